@@ -49,7 +49,7 @@ pub fn has_all(sent: &[Event], got: &[Event]) -> bool {
 /// For a failed test: the missing messages, and the queue offsets that each consumer received, in
 /// order.
 #[must_use]
-pub fn who_got_what(sent: &[Event], got: &[Event]) -> String {
+pub(crate) fn who_got_what(sent: &[Event], got: &[Event]) -> String {
     let have: BTreeSet<_> = got.iter().map(Event::message).collect();
     let missing = sent.iter().filter(|event| !have.contains(&event.message()));
     let missing: Vec<_> = missing.map(|event| event.get("body")).collect();

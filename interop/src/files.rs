@@ -27,7 +27,7 @@ pub fn cargo() -> Command {
 }
 
 /// The folder with the jars and the compiled Java drivers. Downloads them if they are missing.
-pub fn cache() -> &'static Path {
+pub(crate) fn cache() -> &'static Path {
     static CACHE: OnceLock<PathBuf> = OnceLock::new();
     CACHE.get_or_init(|| {
         run(&mut Command::new(interop().join("java/fetch")));
@@ -36,7 +36,7 @@ pub fn cache() -> &'static Path {
 }
 
 /// The driver of the Go client. Builds it if it is out of date.
-pub fn go_driver() -> &'static Path {
+pub(crate) fn go_driver() -> &'static Path {
     static DRIVER: OnceLock<PathBuf> = OnceLock::new();
     DRIVER.get_or_init(|| {
         let driver = interop().join(".cache/go-driver");
@@ -50,7 +50,7 @@ pub fn go_driver() -> &'static Path {
 }
 
 /// Python with the Python client installed, and its driver. Installs the client if it is missing.
-pub fn python_driver() -> [PathBuf; 2] {
+pub(crate) fn python_driver() -> [PathBuf; 2] {
     static FETCHED: OnceLock<()> = OnceLock::new();
     FETCHED.get_or_init(|| run(&mut Command::new(interop().join("python/fetch"))));
     [interop().join(".cache/python/bin/python"), interop().join("python/driver.py")]
@@ -65,7 +65,7 @@ pub fn grpc_drivers() -> [PathBuf; 2] {
 }
 
 /// The folder with the Node client, and its driver. Installs the client if it is missing.
-pub fn node_driver() -> [PathBuf; 2] {
+pub(crate) fn node_driver() -> [PathBuf; 2] {
     static FETCHED: OnceLock<()> = OnceLock::new();
     FETCHED.get_or_init(|| run(&mut Command::new(interop().join("node/fetch"))));
     [interop().join(".cache/node/node_modules"), interop().join("node/driver.js")]
@@ -73,13 +73,13 @@ pub fn node_driver() -> [PathBuf; 2] {
 
 /// The driver of the Rust client. Builds it if it is out of date; the first build takes some
 /// minutes.
-pub fn rust_driver() -> &'static Path {
+pub(crate) fn rust_driver() -> &'static Path {
     static DRIVER: OnceLock<PathBuf> = OnceLock::new();
     DRIVER.get_or_init(|| build("rust", ".cache/rust").join("debug/rust-driver"))
 }
 
 /// The driver of the Rust client that speaks gRPC, built like [`rust_driver`].
-pub fn grpc_rust_driver() -> &'static Path {
+pub(crate) fn grpc_rust_driver() -> &'static Path {
     static DRIVER: OnceLock<PathBuf> = OnceLock::new();
     DRIVER.get_or_init(|| build("grpc/rust", ".cache/grpc/rust").join("debug/grpc-rust-driver"))
 }
@@ -94,18 +94,18 @@ fn build(package: &str, target: &str) -> PathBuf {
     target
 }
 
-pub fn java_server() -> PathBuf {
+pub(crate) fn java_server() -> PathBuf {
     interop().join("java-server")
 }
 
 /// MinIO: the program that `./test s3_server` has got, or else the one in `PATH`.
-pub fn minio() -> Option<PathBuf> {
+pub(crate) fn minio() -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let folders = [interop().join(".cache/programs/minio/bin")].into_iter();
     folders.chain(env::split_paths(&path)).map(|it| it.join("minio")).find(|it| it.is_file())
 }
 
-pub fn logback() -> PathBuf {
+pub(crate) fn logback() -> PathBuf {
     interop().join("java/logback.xml")
 }
 

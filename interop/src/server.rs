@@ -392,7 +392,7 @@ impl Cluster {
     }
 
     /// Starts `skua standalone` without waiting.
-    pub fn launch_standalone(scene: &Scene) -> Self {
+    pub(crate) fn launch_standalone(scene: &Scene) -> Self {
         let dir = scene.folder("skua");
         let ports = (ports::free(), ports::free());
         let process = standalone(&dir, ports);

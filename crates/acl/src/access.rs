@@ -114,7 +114,7 @@ fn is_retry(topic: &str) -> bool {
 ///
 /// # Errors
 /// If the body contains the names of resources and cannot be read.
-pub fn accesses(request: &Command, cluster: &str) -> Result<Vec<Access>, Unreadable> {
+pub(crate) fn accesses(request: &Command, cluster: &str) -> Result<Vec<Access>, Unreadable> {
     let Some(code) = RequestCode::from_i32(request.code) else { return Ok(Vec::new()) };
     let field = |name: &str| request.fields.get(name);
     // Java uses this text for a missing name. The handler then refuses the request.
@@ -192,7 +192,7 @@ fn on(
 ///
 /// The real topic of a half message, a delayed message or a timer message is the topic that gets the
 /// message later. A message in a retry topic needs rights on its group and on its first topic.
-pub fn of_record(code: i32, record: &Record<'_>) -> Vec<Access> {
+pub(crate) fn of_record(code: i32, record: &Record<'_>) -> Vec<Access> {
     let actions = match RequestCode::from_i32(code).map(RequestCode::right) {
         Some(Right::On(actions, _)) => actions,
         // Other requests do not find records in this way.

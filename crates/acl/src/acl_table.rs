@@ -15,12 +15,12 @@ use crate::placeholder::is_placeholder;
 use crate::resource::{Action, Resource};
 use crate::sign::SigningKey;
 
-pub use decide::Unauthorized;
+pub(crate) use decide::Unauthorized;
 
 /// The most users, and the most rules of one user. The whole ACL table is in memory and is saved as one
 /// file.
-pub const USERS_MAX: usize = 100_000;
-pub const ENTRIES_MAX: usize = 10_000;
+pub(crate) const USERS_MAX: usize = 100_000;
+pub(crate) const ENTRIES_MAX: usize = 10_000;
 
 skua_protocol::named! {
     UserType {

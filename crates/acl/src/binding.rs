@@ -64,7 +64,7 @@ pub(crate) struct Binding<'a> {
 }
 
 impl<'a> Binding<'a> {
-    pub fn parse(text: &'a str) -> Option<Self> {
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
         let mut words = text.strip_prefix(MARK)?.split(' ');
         let at = Millis(words.next()?.parse().ok()?);
         let to = words.next()?.parse().ok()?;
@@ -73,7 +73,7 @@ impl<'a> Binding<'a> {
     }
 
     /// Returns the binding for a request in its current form.
-    pub fn make(
+    pub(crate) fn make(
         key: &SigningKey,
         purpose: Purpose,
         request: &Command,
@@ -84,7 +84,7 @@ impl<'a> Binding<'a> {
     }
 
     /// Checks that the binding was made for this request and is not too old.
-    pub fn check(
+    pub(crate) fn check(
         &self,
         key: &SigningKey,
         purpose: Purpose,

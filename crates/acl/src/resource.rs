@@ -53,7 +53,7 @@ impl Resource {
         Some(Self { kind, name: name.map(str::to_owned), pattern })
     }
 
-    pub fn literal(kind: ResourceType, name: &str) -> Self {
+    pub(crate) fn literal(kind: ResourceType, name: &str) -> Self {
         Self { kind, name: Some(name.to_owned()), pattern: Pattern::Literal }
     }
 

@@ -48,18 +48,18 @@ pub enum Signed {
 pub(crate) struct Mac(hmac::Context);
 
 impl Mac {
-    pub fn new(key: &SigningKey, purpose: &str) -> Self {
+    pub(crate) fn new(key: &SigningKey, purpose: &str) -> Self {
         let mut mac = Self(hmac::Context::with_key(&key.mac));
         mac.add(purpose.as_bytes());
         mac
     }
 
-    pub fn add(&mut self, part: &[u8]) {
+    pub(crate) fn add(&mut self, part: &[u8]) {
         self.0.update(&(part.len() as u64).to_be_bytes());
         self.0.update(part);
     }
 
-    pub fn finish(self) -> [u8; 32] {
+    pub(crate) fn finish(self) -> [u8; 32] {
         let mut bytes = [0; 32];
         bytes.copy_from_slice(self.0.sign().as_ref());
         bytes
@@ -100,7 +100,7 @@ impl SigningKey {
     }
 
     /// Returns true if `signature` is the HMAC-SHA1 of `text` in hexadecimal digits.
-    pub fn verify_text(&self, text: &str, signature: &str) -> bool {
+    pub(crate) fn verify_text(&self, text: &str, signature: &str) -> bool {
         let expected = hmac::sign(&self.signature, text.as_bytes());
         let expected: String = expected.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
         expected.as_bytes().ct_eq(signature.to_ascii_lowercase().as_bytes()).into()
@@ -108,7 +108,7 @@ impl SigningKey {
 
     /// Like [`verify`](Self::verify), but accepts requests whose `_UNIQUE_KEY_QUERY` was added
     /// before or after signing, because clients of ACL 1.0 do both.
-    pub fn verify_either(&self, request: &Command) -> Option<Signed> {
+    pub(crate) fn verify_either(&self, request: &Command) -> Option<Signed> {
         given(request, self.over(request, true)).or_else(|| {
             request.fields.get(UNIQUE_KEY_QUERY)?;
             given(request, self.over(request, false))

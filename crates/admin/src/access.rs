@@ -19,7 +19,7 @@ use crate::failure::{Failure, Role};
 
 /// The users and rules of a cluster, without passwords.
 #[derive(Serialize)]
-pub struct Access {
+pub(crate) struct Access {
     pub users: Vec<UserInfo>,
     pub rules: Vec<Rule>,
     /// Whether all masters enforce the rules. `None` if a master does not tell, as RocketMQ's do.
@@ -30,7 +30,7 @@ pub struct Access {
 }
 
 #[derive(Clone, Deserialize, PartialEq, Serialize)]
-pub struct Rule {
+pub(crate) struct Rule {
     pub subject: String,
     pub policy: Option<String>,
     pub rule: PolicyEntryInfo,
@@ -44,7 +44,7 @@ fn list<T: DeserializeOwned>(answer: &Answer) -> Result<Vec<T>, Failure> {
 impl Access {
     /// Unites the answers of all masters, so that a change that has stopped halfway can be
     /// repeated. `name` is the name of the cluster.
-    pub async fn read(cluster: &Cluster, name: &str) -> Result<Self, Failure> {
+    pub(crate) async fn read(cluster: &Cluster, name: &str) -> Result<Self, Failure> {
         let masters = route::some_masters_of(&cluster.info().await?, name)?;
         let mut answers = client::several(masters.iter().map(|addr| Self::at(cluster, addr))).await;
         if answers.iter().all(Result::is_err) {
@@ -70,7 +70,7 @@ impl Access {
         Ok(Self { users, rules, checked, incomplete: holders.into_keys().collect() })
     }
 
-    pub async fn at(cluster: &Cluster, addr: &str) -> Result<Self, Failure> {
+    pub(crate) async fn at(cluster: &Cluster, addr: &str) -> Result<Self, Failure> {
         let users = users_at(cluster, addr).await?;
         let users = users.into_iter().map(|user| UserInfo { password: None, ..user }).collect();
         let (rules, checked) = rules_at(cluster, addr).await?;
@@ -79,12 +79,15 @@ impl Access {
 }
 
 /// The users of one broker, with their passwords if the broker shows them.
-pub async fn users_at(cluster: &Cluster, addr: &str) -> Result<Vec<UserInfo>, Failure> {
+pub(crate) async fn users_at(cluster: &Cluster, addr: &str) -> Result<Vec<UserInfo>, Failure> {
     list(&cluster.broker(addr, &AuthListUser { filter: None }).await?)
 }
 
 /// The rules of one broker, and whether it enforces them, if it tells that.
-pub async fn rules_at(cluster: &Cluster, addr: &str) -> Result<(Vec<Rule>, Option<bool>), Failure> {
+pub(crate) async fn rules_at(
+    cluster: &Cluster,
+    addr: &str,
+) -> Result<(Vec<Rule>, Option<bool>), Failure> {
     let all = AuthListAcl { subject_filter: None, resource_filter: None };
     let (answer, mut rules) = (cluster.broker(addr, &all).await?, Vec::new());
     for acl in list::<AclInfo>(&answer)? {
@@ -99,7 +102,7 @@ pub async fn rules_at(cluster: &Cluster, addr: &str) -> Result<(Vec<Rule>, Optio
 }
 
 /// Asks a Skua broker whether a user has this password. `None` if the broker does not tell.
-pub async fn has_password(
+pub(crate) async fn has_password(
     cluster: &Cluster,
     addr: &str,
     user: &str,
@@ -111,16 +114,16 @@ pub async fn has_password(
     Ok(answer.command.fields.get(PASSWORD_PROOF).and_then(|text| text.parse().ok()))
 }
 
-pub fn is_super(user: &UserInfo) -> bool {
+pub(crate) fn is_super(user: &UserInfo) -> bool {
     user.user_type.as_ref().is_some_and(|kind| kind.eq_ignore_ascii_case("super"))
 }
 
-pub fn is_enabled(user: &UserInfo) -> bool {
+pub(crate) fn is_enabled(user: &UserInfo) -> bool {
     user.user_status.as_ref().is_none_or(|status| !status.eq_ignore_ascii_case("disable"))
 }
 
 /// The body that creates or changes a user. A change keeps the settings that are `None`.
-pub fn user_info(
+pub(crate) fn user_info(
     name: &str,
     password: Option<String>,
     is_super: Option<bool>,
@@ -134,11 +137,11 @@ pub fn user_info(
     }
 }
 
-pub fn subject(user: &str) -> String {
+pub(crate) fn subject(user: &str) -> String {
     format!("User:{user}")
 }
 
-pub enum Change {
+pub(crate) enum Change {
     CreateUser(UserInfo),
     AlterUser(UserInfo),
     DeleteUser(String),
@@ -180,7 +183,7 @@ impl Change {
     }
 
     /// Makes the change at one broker. It succeeds if a slave has it from its master already.
-    pub async fn apply_at(
+    pub(crate) async fn apply_at(
         self,
         cluster: &Cluster,
         addr: &str,
@@ -194,7 +197,7 @@ impl Change {
 
     /// Makes the change at every broker of the cluster `name`, slaves included, because RocketMQ's
     /// slaves copy no rules. A failure at one broker does not stop the change at the others.
-    pub async fn apply(self, cluster: &Cluster, name: &str) -> Result<(), Failure> {
+    pub(crate) async fn apply(self, cluster: &Cluster, name: &str) -> Result<(), Failure> {
         let needs_user = matches!(self, Self::AlterUser(_) | Self::PutRule(_));
         let (request, info) = (self.request()?, cluster.info().await?);
         let masters = route::some_masters_of(&info, name)?;

@@ -1,7 +1,7 @@
 //! Reads the audit log of brokers: who changed what, and when.
 
 use skua_protocol::ResponseCode;
-pub use skua_protocol::body::Change;
+pub(crate) use skua_protocol::body::Change;
 use skua_protocol::request::GetChanges;
 
 use crate::client::Cluster;
@@ -11,7 +11,11 @@ use crate::failure::Failure;
 /// (milliseconds, `i64`) and the texts `user`, `address`, `action`, `target`, `old` and `new`.
 ///
 /// Ask slaves too, because each broker has only the changes that it made itself.
-pub async fn newest(cluster: &Cluster, addr: &str, count: usize) -> Result<Vec<Change>, Failure> {
+pub(crate) async fn newest(
+    cluster: &Cluster,
+    addr: &str,
+    count: usize,
+) -> Result<Vec<Change>, Failure> {
     let count = i32::try_from(count).unwrap_or(i32::MAX);
     match cluster.broker(addr, &GetChanges { count }).await {
         Err(failure) if failure.is_code(ResponseCode::RequestCodeNotSupported) => {

@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::options::{Entry, Given, UsageError};
 
 /// A row of the table of commands.
-pub struct SubCommand {
+pub(crate) struct SubCommand {
     pub name: &'static str,
     pub about: &'static str,
     /// Arguments that work; the help shows them.
@@ -32,21 +32,21 @@ pub struct SubCommand {
     pub run: for<'a> fn(&'a Context<'a>) -> Running<'a>,
 }
 
-pub type Running<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
+pub(crate) type Running<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 
 /// An answer: `Display` gives what Java's tool prints, line end included, `Serialize` the JSON.
-pub trait Report: Display + Serialize {}
+pub(crate) trait Report: Display + Serialize {}
 impl<T: Display + Serialize> Report for T {}
 
 /// Decides whether a command continues with the other brokers after one broker refuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnRefusal {
+pub(crate) enum OnRefusal {
     Stop,
     /// Print the refusal and ask the others, if `-c` named a whole cluster.
     GoOn,
 }
 
-pub struct Context<'a> {
+pub(crate) struct Context<'a> {
     pub cluster: Cluster,
     given: Given,
     json: bool,
@@ -57,7 +57,7 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    pub fn new(
+    pub(crate) fn new(
         given: Given,
         json: bool,
         cluster: Cluster,
@@ -69,12 +69,12 @@ impl<'a> Context<'a> {
     }
 
     /// Writes an answer: as text, or with `--json` as one line of JSON.
-    pub fn print(&self, report: &impl Report) -> Result<(), Failure> {
+    pub(crate) fn print(&self, report: &impl Report) -> Result<(), Failure> {
         self.show(report, report)
     }
 
     /// As [`Context::print`], for an answer that has no type of its own. `text` includes line ends.
-    pub fn show(&self, json: impl Serialize, text: impl Display) -> Result<(), Failure> {
+    pub(crate) fn show(&self, json: impl Serialize, text: impl Display) -> Result<(), Failure> {
         // A dry run changes nothing, so a command must not print that it succeeded.
         if self.cluster.rehearsal().is_some_and(|rehearsal| !rehearsal.is_empty()) {
             return Ok(());
@@ -83,7 +83,7 @@ impl<'a> Context<'a> {
     }
 
     /// Prints the requests that a dry run did not send.
-    pub fn print_rehearsal(&self) -> Result<(), Failure> {
+    pub(crate) fn print_rehearsal(&self) -> Result<(), Failure> {
         let held = self.cluster.rehearsal().map(Rehearsal::take).unwrap_or_default();
         held.iter().try_for_each(|request| self.write(request, request))
     }
@@ -101,26 +101,26 @@ impl<'a> Context<'a> {
     }
 
     /// Prints the failure of one part while the command continues. The exit status will be 1.
-    pub fn complain(&self, failure: &Failure) {
+    pub(crate) fn complain(&self, failure: &Failure) {
         self.failed.set(self.failed.get() + 1);
         // If even the error output fails, nobody can be told.
         let _ = writeln!(self.err.borrow_mut(), "mqadmin: {failure}");
     }
 
     /// Prints a warning. The exit status stays 0.
-    pub fn warn(&self, text: &str) {
+    pub(crate) fn warn(&self, text: &str) {
         let _ = writeln!(self.err.borrow_mut(), "mqadmin: warning: {text}");
     }
 
     /// Prints a warning for each option that the command has not used.
-    pub fn warn_of_unread(&self) {
+    pub(crate) fn warn_of_unread(&self) {
         for key in self.given.unread() {
             self.warn(&format!("option -{key} had no effect on this command"));
         }
     }
 
     /// Prints a warning if a change of `key` does not count at once in a server of Skua.
-    pub fn warn_of_update(&self, role: skua_config::Role, key: &str) {
+    pub(crate) fn warn_of_update(&self, role: skua_config::Role, key: &str) {
         let settings = skua_config::Settings::defaults(role, &skua_config::Environment::default());
         if let Some(warning) = settings.warning_of_update(key) {
             self.warn(&warning);
@@ -128,7 +128,7 @@ impl<'a> Context<'a> {
     }
 
     /// An error if [`Context::complain`] was called.
-    pub fn finish(&self) -> Result<(), Failure> {
+    pub(crate) fn finish(&self) -> Result<(), Failure> {
         match self.failed.get() {
             0 => Ok(()),
             1 => Err(Failure::other("one part failed, see above")),
@@ -137,25 +137,25 @@ impl<'a> Context<'a> {
     }
 
     /// True if answers are printed as JSON.
-    pub fn json(&self) -> bool {
+    pub(crate) fn json(&self) -> bool {
         self.json
     }
 
-    pub fn has(&self, key: &str) -> bool {
+    pub(crate) fn has(&self, key: &str) -> bool {
         self.given.has(key)
     }
 
-    pub fn get(&self, key: &str) -> Option<&str> {
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.given.get(key)
     }
 
     /// The value of an option that the syntax requires.
-    pub fn required(&self, key: &'static str) -> Result<&str, Failure> {
+    pub(crate) fn required(&self, key: &'static str) -> Result<&str, Failure> {
         self.get(key).ok_or(Failure::Usage(UsageError::MissingValue(key)))
     }
 
     /// The value of an option after `read`; `accepted` tells the user what is valid.
-    pub fn parsed<T>(
+    pub(crate) fn parsed<T>(
         &self,
         key: &'static str,
         accepted: &'static str,
@@ -166,24 +166,24 @@ impl<'a> Context<'a> {
     }
 
     /// The value of a numeric option.
-    pub fn number<T: FromStr>(&self, key: &'static str) -> Result<Option<T>, Failure> {
+    pub(crate) fn number<T: FromStr>(&self, key: &'static str) -> Result<Option<T>, Failure> {
         self.parsed(key, "a whole number in range", |text| text.parse().ok())
     }
 
     /// `true` or `false`. Java reads every other word as false, which hides mistakes.
-    pub fn truth(&self, key: &'static str) -> Result<Option<bool>, Failure> {
+    pub(crate) fn truth(&self, key: &'static str) -> Result<Option<bool>, Failure> {
         self.parsed(key, "true or false", |text| text.to_ascii_lowercase().parse().ok())
     }
 
     /// Waits as many seconds as option `key` says before the next round; false if it is not given.
-    pub async fn again(&self, key: &'static str) -> Result<bool, Failure> {
+    pub(crate) async fn again(&self, key: &'static str) -> Result<bool, Failure> {
         let Some(seconds) = self.number::<u64>(key)? else { return Ok(false) };
         tokio::time::sleep(Duration::from_secs(seconds.max(1))).await;
         Ok(true)
     }
 
     /// The contents of the JSON file that an option names.
-    pub fn json_file<T: DeserializeOwned>(&self, key: &'static str) -> Result<T, Failure> {
+    pub(crate) fn json_file<T: DeserializeOwned>(&self, key: &'static str) -> Result<T, Failure> {
         let path = self.required(key)?;
         let text =
             std::fs::read(path).map_err(|cause| Failure::File { path: path.to_owned(), cause })?;
@@ -192,7 +192,7 @@ impl<'a> Context<'a> {
     }
 
     /// The broker of `-b` (an address), or the masters of `-c` (a cluster).
-    pub async fn masters(&self) -> Result<Vec<String>, Failure> {
+    pub(crate) async fn masters(&self) -> Result<Vec<String>, Failure> {
         match self.get("b") {
             Some(addr) => Ok(vec![addr.to_owned()]),
             None => route::masters_of(&self.cluster.info().await?, self.required("c")?),
@@ -200,7 +200,7 @@ impl<'a> Context<'a> {
     }
 
     /// The broker of `-b` (an address), or all brokers of `-c` (a cluster), slaves included.
-    pub async fn members(&self) -> Result<Vec<String>, Failure> {
+    pub(crate) async fn members(&self) -> Result<Vec<String>, Failure> {
         match self.get("b") {
             Some(addr) => Ok(vec![addr.to_owned()]),
             None => route::members_of(&self.cluster.info().await?, self.required("c")?),
@@ -208,7 +208,7 @@ impl<'a> Context<'a> {
     }
 
     /// Sends one request to each of `addrs` and prints `sentence` for each that accepted it.
-    pub async fn change<H: Request>(
+    pub(crate) async fn change<H: Request>(
         &self,
         addrs: Vec<String>,
         on_refusal: OnRefusal,
@@ -232,7 +232,7 @@ impl<'a> Context<'a> {
 
 /// A sentence that says what was done. The names in it are JSON fields too.
 #[derive(Debug, Serialize)]
-pub struct Done {
+pub(crate) struct Done {
     #[serde(rename = "done")]
     pub sentence: String,
     #[serde(flatten)]
@@ -240,11 +240,11 @@ pub struct Done {
 }
 
 impl Done {
-    pub fn new(sentence: impl Into<String>) -> Self {
+    pub(crate) fn new(sentence: impl Into<String>) -> Self {
         Self { sentence: sentence.into(), facts: serde_json::Map::new() }
     }
 
-    pub fn with(mut self, name: &str, value: impl Into<serde_json::Value>) -> Self {
+    pub(crate) fn with(mut self, name: &str, value: impl Into<serde_json::Value>) -> Self {
         self.facts.insert(name.to_owned(), value.into());
         self
     }

@@ -12,7 +12,7 @@ use crate::client::{Cluster, several};
 use crate::failure::Failure;
 
 /// The dead letters in one queue.
-pub struct Letters {
+pub(crate) struct Letters {
     pub queue: Queue,
     pub kept: Range<i64>,
     /// The offset of the first letter that is not handled. `None` if the broker does not remember it.
@@ -22,7 +22,7 @@ pub struct Letters {
 impl Letters {
     /// The letters at all brokers. This asks the brokers, because the first letter of a group has no
     /// route for a moment.
-    pub async fn of(cluster: &Cluster, group: &str) -> Result<Vec<Self>, Failure> {
+    pub(crate) async fn of(cluster: &Cluster, group: &str) -> Result<Vec<Self>, Failure> {
         let brokers = cluster.info().await?.broker_addr_table;
         let found = several(brokers.values().map(|broker| Self::at(cluster, broker, group))).await;
         Ok(found.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
@@ -56,14 +56,14 @@ impl Letters {
     }
 
     /// The letters that are not known to be handled.
-    pub fn unhandled(&self) -> Range<i64> {
+    pub(crate) fn unhandled(&self) -> Range<i64> {
         self.first_new.unwrap_or(self.kept.start)..self.kept.end
     }
 }
 
 /// Tells the broker at `addr` that the letters before `offset` are handled, and that `resent` of
 /// them were sent again.
-pub async fn mark(
+pub(crate) async fn mark(
     cluster: &Cluster,
     addr: &str,
     group: &str,

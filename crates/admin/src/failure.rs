@@ -56,7 +56,7 @@ impl Failure {
         Self::Other(text.into())
     }
 
-    pub fn bad_value(
+    pub(crate) fn bad_value(
         option: &'static str,
         given: impl Into<String>,
         accepted: &'static str,
@@ -68,7 +68,7 @@ impl Failure {
         Self::Usage(UsageError::MissingRequired(vec![option.to_owned()]))
     }
 
-    pub fn no_broker() -> Self {
+    pub(crate) fn no_broker() -> Self {
         Self::other("no broker is registered with the name server")
     }
 
@@ -83,7 +83,7 @@ impl Failure {
     }
 
     /// Adds the servers that have got a change before this failure stopped it.
-    pub fn after(self, done: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+    pub(crate) fn after(self, done: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let done = Vec::from_iter(done.into_iter().map(|name| name.as_ref().to_owned()));
         if done.is_empty() {
             return self;

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::{stored, topics};
 
 /// The settings at each broker that has the group.
-pub async fn configs(
+pub(crate) async fn configs(
     cluster: &Cluster,
     addrs: &[String],
     name: &str,
@@ -25,7 +25,7 @@ pub async fn configs(
 }
 
 /// Creates or changes a group at one broker. Its attributes stay as they are.
-pub async fn put(
+pub(crate) async fn put(
     cluster: &Cluster,
     addr: &str,
     config: SubscriptionGroupConfig,
@@ -37,7 +37,10 @@ pub async fn put(
 }
 
 /// The harm that new settings can do.
-pub fn warnings(old: &SubscriptionGroupConfig, new: &SubscriptionGroupConfig) -> Vec<&'static str> {
+pub(crate) fn warnings(
+    old: &SubscriptionGroupConfig,
+    new: &SubscriptionGroupConfig,
+) -> Vec<&'static str> {
     let [was_ordered, is_ordered] = [old, new].map(|it| it.consume_message_orderly);
     let all = [
         (old.consume_enable && !new.consume_enable, "The consumers will get no more messages."),
@@ -51,7 +54,11 @@ pub fn warnings(old: &SubscriptionGroupConfig, new: &SubscriptionGroupConfig) ->
 }
 
 /// Deletes a group at these brokers, with its offsets, its retries and its dead letters.
-pub async fn remove(cluster: &Cluster, name: &str, brokers: &[BrokerData]) -> Result<(), Failure> {
+pub(crate) async fn remove(
+    cluster: &Cluster,
+    name: &str,
+    brokers: &[BrokerData],
+) -> Result<(), Failure> {
     cluster.require_all_servers(brokers).await?;
     let addrs = Vec::from_iter(brokers.iter().filter_map(route::master_addr).map(str::to_owned));
     let own = stored::own_topics(cluster, &addrs, name).await?;

@@ -6,7 +6,7 @@
 //! read the snapshots of one `survey`, and show the same `findings`.
 
 mod access;
-pub mod changes;
+mod changes;
 pub mod client;
 mod command;
 mod commands;

@@ -13,7 +13,7 @@ const LEN_MAX: usize = FRAME_LEN_MAX;
 /// The JSON fields that every printed message has.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct MessageFields {
+pub(crate) struct MessageFields {
     pub topic: String,
     pub queue_id: i32,
     pub queue_offset: i64,
@@ -27,10 +27,10 @@ pub struct MessageFields {
 
 impl MessageFields {
     /// The names of the fields, for the table of commands.
-    pub const NAMES: &'static str = "topic queueId queueOffset bornTimestamp bornHost \
+    pub(crate) const NAMES: &'static str = "topic queueId queueOffset bornTimestamp bornHost \
                                      storeTimestamp storeHost reconsumeTimes properties.*";
 
-    pub fn of(message: &Message) -> Self {
+    pub(crate) fn of(message: &Message) -> Self {
         Self {
             topic: message.topic.to_string(),
             queue_id: message.queue_id,
@@ -45,20 +45,20 @@ impl MessageFields {
     }
 }
 
-pub fn properties(message: &Message) -> BTreeMap<String, String> {
+pub(crate) fn properties(message: &Message) -> BTreeMap<String, String> {
     let pairs = message.properties();
     pairs.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// The body after decompression.
-pub fn plain_body(message: &Message) -> Result<Bytes, BodyError> {
+pub(crate) fn plain_body(message: &Message) -> Result<Bytes, BodyError> {
     message.plain_body(LEN_MAX)
 }
 
 /// A message as JSON.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Printed<'a> {
+pub(crate) struct Printed<'a> {
     #[serde(flatten)]
     fields: MessageFields,
     broker: &'a str,
@@ -76,17 +76,17 @@ pub struct Printed<'a> {
 }
 
 /// Longest body that the console decompresses.
-pub const SHOWN_MAX: usize = 1 << 20;
+pub(crate) const SHOWN_MAX: usize = 1 << 20;
 
 /// A message as `--json` prints it, for the console.
-pub fn to_json(message: &Message, broker: &str) -> serde_json::Value {
+pub(crate) fn to_json(message: &Message, broker: &str) -> serde_json::Value {
     // A page has many messages, and a few bytes can be a long body. Longer ones are shown as they are.
     let body = message.plain_body(SHOWN_MAX).unwrap_or_else(|_| message.body.clone());
     // Text and numbers always convert.
     serde_json::to_value(printed(message, broker, &body)).unwrap_or_default()
 }
 
-pub fn printed<'a>(message: &'a Message, broker: &'a str, body: &'a [u8]) -> Printed<'a> {
+pub(crate) fn printed<'a>(message: &'a Message, broker: &'a str, body: &'a [u8]) -> Printed<'a> {
     let text = std::str::from_utf8(body).ok();
     Printed {
         fields: MessageFields::of(message),

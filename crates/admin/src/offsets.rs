@@ -11,29 +11,32 @@ use crate::client::{Cluster, several};
 use crate::failure::Failure;
 
 /// The times by which a reset names the ends of a queue.
-pub const BEGINNING: Millis = Millis(0);
-pub const END: Millis = Millis(-1);
+pub(crate) const BEGINNING: Millis = Millis(0);
+pub(crate) const END: Millis = Millis(-1);
 
 /// The number of messages from one offset to another.
-pub fn between(from: i64, to: i64) -> i64 {
+pub(crate) fn between(from: i64, to: i64) -> i64 {
     to.saturating_sub(from).max(0)
 }
 
 /// The number of messages that wait for a group in one queue.
-pub fn lag(of: &ConsumeOffset) -> i64 {
+pub(crate) fn lag(of: &ConsumeOffset) -> i64 {
     between(of.consumer_offset, of.broker_offset)
 }
 
 /// Whether a group's part of the answer to `GetBrokerConsumeStats` has the queues that the group
 /// reads. That answer lists the write queues; [`Cluster::progress`] lists the read queues.
-pub fn has_read_queues(stats: &[ConsumeStats], topics: &TopicConfigSerializeWrapper) -> bool {
+pub(crate) fn has_read_queues(
+    stats: &[ConsumeStats],
+    topics: &TopicConfigSerializeWrapper,
+) -> bool {
     let queues = stats.iter().flat_map(|stats| stats.offset_table.keys());
     let mut topics = queues.filter_map(|queue| topics.topic_config_table.get(&queue.topic));
     topics.all(|topic| topic.read_queue_nums == topic.write_queue_nums)
 }
 
 /// The request that moves a group in all queues of a topic.
-pub fn reset_request(group: &str, topic: &str, to: Millis) -> InvokeBrokerToResetOffset {
+pub(crate) fn reset_request(group: &str, topic: &str, to: Millis) -> InvokeBrokerToResetOffset {
     InvokeBrokerToResetOffset {
         group: group.into(),
         topic: topic.into(),
@@ -45,7 +48,7 @@ pub fn reset_request(group: &str, topic: &str, to: Millis) -> InvokeBrokerToRese
 }
 
 /// A reset of a group's offsets to the first messages that were stored at `to` or later.
-pub struct Reset<'a> {
+pub(crate) struct Reset<'a> {
     pub cluster: &'a Cluster,
     pub group: &'a str,
     pub to: Millis,
@@ -54,7 +57,7 @@ pub struct Reset<'a> {
 /// The effect of a reset on one topic at one broker, in messages.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Move {
+pub(crate) struct Move {
     pub topic: String,
     pub broker: String,
     pub skipped: i64,
@@ -70,7 +73,7 @@ pub struct Move {
 
 impl Reset<'_> {
     /// The effect at each broker of a topic. Changes nothing, and fails if a master is missing.
-    pub async fn plan(&self, topic: &str, route: &RouteData) -> Result<Vec<Move>, Failure> {
+    pub(crate) async fn plan(&self, topic: &str, route: &RouteData) -> Result<Vec<Move>, Failure> {
         route::require_masters(&route.broker_datas)?;
         let consumer = Consumer::new(self.cluster, topic, "*");
         let header = GetConsumeStats {
@@ -105,7 +108,7 @@ impl Reset<'_> {
         Ok(moves)
     }
 
-    pub async fn apply(&self, plan: &Move) -> Result<(), Failure> {
+    pub(crate) async fn apply(&self, plan: &Move) -> Result<(), Failure> {
         let header = reset_request(self.group, &plan.topic, self.to);
         match self.cluster.broker(&plan.addr, &header).await {
             // Without `useServerSideResetOffset`, a broker only passes a reset on to consumers.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// One option. `short` may have several letters (`-qn`) or be empty.
 #[derive(Clone, Copy, Debug)]
-pub struct Opt {
+pub(crate) struct Opt {
     pub short: &'static str,
     pub long: &'static str,
     pub takes_value: bool,
@@ -17,7 +17,7 @@ pub struct Opt {
 
 /// The declaration of one or several options. Missing ones are reported in the order of the table.
 #[derive(Clone, Copy, Debug)]
-pub enum Entry {
+pub(crate) enum Entry {
     One(Opt),
     /// Exactly one of these must be given.
     OneOf(&'static [Opt]),
@@ -26,17 +26,17 @@ pub enum Entry {
 }
 
 /// An optional option with a value.
-pub const fn value(short: &'static str, long: &'static str, help: &'static str) -> Entry {
+pub(crate) const fn value(short: &'static str, long: &'static str, help: &'static str) -> Entry {
     Entry::One(alternative(short, long, help))
 }
 
 /// An option that must be given.
-pub const fn required(short: &'static str, long: &'static str, help: &'static str) -> Entry {
+pub(crate) const fn required(short: &'static str, long: &'static str, help: &'static str) -> Entry {
     Entry::One(Opt { short, long, takes_value: true, required: true, help })
 }
 
 /// An option without a value.
-pub const fn flag(short: &'static str, long: &'static str, help: &'static str) -> Entry {
+pub(crate) const fn flag(short: &'static str, long: &'static str, help: &'static str) -> Entry {
     Entry::One(switch(short, long, help))
 }
 
@@ -45,14 +45,18 @@ const fn switch(short: &'static str, long: &'static str, help: &'static str) -> 
 }
 
 /// A member of [`Entry::OneOf`] or [`Entry::AnyOf`].
-pub const fn alternative(short: &'static str, long: &'static str, help: &'static str) -> Opt {
+pub(crate) const fn alternative(
+    short: &'static str,
+    long: &'static str,
+    help: &'static str,
+) -> Opt {
     Opt { short, long, takes_value: true, required: false, help }
 }
 
 const HELP: Entry = flag("h", "help", "Print help");
 /// The options that only Skua has; every command accepts them. Their names must be written in full,
 /// so that every abbreviation of Java's options keeps its meaning.
-pub const OWN: [Opt; 3] = [
+pub(crate) const OWN: [Opt; 3] = [
     switch("", "json", "Print the answer as JSON, one value a line"),
     switch("", "dry-run", "Change nothing; print the requests that would change something"),
     alternative("", "timeout", "Longest wait for one answer of a server, in seconds (5)"),
@@ -63,7 +67,7 @@ const NAMESRV: Entry =
 
 impl Opt {
     /// The short name, or the long one if there is no short name.
-    pub fn key(&self) -> &'static str {
+    pub(crate) fn key(&self) -> &'static str {
         if self.short.is_empty() { self.long } else { self.short }
     }
 }
@@ -86,20 +90,20 @@ pub enum UsageError {
 
 /// All options that one command accepts: its own, `-h`, `-n` and [`OWN`].
 #[derive(Clone, Debug)]
-pub struct Syntax {
+pub(crate) struct Syntax {
     entries: Vec<Entry>,
 }
 
 /// The options on the command line.
 #[derive(Clone, Debug, Default)]
-pub struct Given {
+pub(crate) struct Given {
     values: BTreeMap<&'static str, Option<String>>,
     /// The options that the command has asked for.
     read: RefCell<BTreeSet<&'static str>>,
 }
 
 impl Given {
-    pub fn has(&self, key: &str) -> bool {
+    pub(crate) fn has(&self, key: &str) -> bool {
         self.read(key).is_some()
     }
 
@@ -110,18 +114,18 @@ impl Given {
     }
 
     /// The options that were given, but that nobody has asked for.
-    pub fn unread(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn unread(&self) -> impl Iterator<Item = &'static str> {
         self.values.keys().copied().filter(|key| !self.read.borrow().contains(key))
     }
 
     /// The value of option `key` without blanks around it.
-    pub fn get(&self, key: &str) -> Option<&str> {
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.read(key)?.as_deref().map(str::trim)
     }
 }
 
 impl Syntax {
-    pub fn new(options: &[Entry]) -> Self {
+    pub(crate) fn new(options: &[Entry]) -> Self {
         let mut entries = vec![HELP];
         // Some commands declare -n themselves.
         let own_namesrv = options.iter().flat_map(|entry| entry.opts()).any(|opt| opt.short == "n");
@@ -133,7 +137,7 @@ impl Syntax {
     }
 
     /// All options but [`OWN`].
-    pub fn all(&self) -> impl Iterator<Item = Opt> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = Opt> {
         self.opts().copied()
     }
 
@@ -176,7 +180,7 @@ impl Syntax {
     }
 
     /// Reads `args`. Like Java's tool, it ignores words that are no options.
-    pub fn parse(&self, args: &[String]) -> Result<Given, UsageError> {
+    pub(crate) fn parse(&self, args: &[String]) -> Result<Given, UsageError> {
         let mut given = Given::default();
         let mut waiting: Option<Opt> = None;
         for token in args {
@@ -338,7 +342,7 @@ impl Syntax {
 
     /// All options of Java's tool in the order of its help, with their group and whether they are
     /// required.
-    pub fn documented(&self) -> Vec<(Opt, Option<&'static [Opt]>, bool)> {
+    pub(crate) fn documented(&self) -> Vec<(Opt, Option<&'static [Opt]>, bool)> {
         let mut list = Vec::new();
         for entry in &self.entries {
             match *entry {

@@ -18,7 +18,7 @@ const GLOBAL_SCOPE: &str = "__global__";
 /// Java: `TopicConfigAndQueueMapping`: a topic's configuration at one broker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Part {
+pub(crate) struct Part {
     #[serde(flatten)]
     pub config: TopicConfig,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -26,11 +26,11 @@ pub struct Part {
 }
 
 /// A topic's configuration at all its brokers, by broker name.
-pub type Parts = BTreeMap<String, Part>;
+pub(crate) type Parts = BTreeMap<String, Part>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Kind {
+pub(crate) enum Kind {
     #[default]
     CreateOrUpdate,
     Remapping,
@@ -39,7 +39,7 @@ pub enum Kind {
 /// Java: `TopicRemappingDetailWrapper`, which is also the format of the tools' files.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Plan {
+pub(crate) struct Plan {
     pub broker_config_map: Parts,
     /// Brokers that get queues.
     pub broker_to_map_in: BTreeSet<String>,
@@ -53,7 +53,7 @@ pub struct Plan {
 
 /// Why a plan is impossible. The texts are Java's if its tool has this error.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum PlanError {
+pub(crate) enum PlanError {
     #[error(
         "Mapping info should not be null in broker {0}: it has the topic, and not as a static one"
     )]
@@ -213,7 +213,7 @@ fn whole(topic: &str, parts: &Parts) -> Result<(i64, i32, Queues), PlanError> {
 }
 
 /// The configuration of a broker without queues of the topic.
-pub fn empty_part(topic: &str, broker: &str, total: i32, epoch: i64) -> Part {
+pub(crate) fn empty_part(topic: &str, broker: &str, total: i32, epoch: i64) -> Part {
     Part {
         config: TopicConfig {
             read_queue_nums: 0.into(),
@@ -262,7 +262,7 @@ fn stamp(parts: &mut Parts, epoch: i64, total: i32) {
 
 impl Plan {
     /// The present state, to be written to a file before a change.
-    pub fn before(topic: &str, parts: &Parts, now: i64) -> Result<Self, PlanError> {
+    pub(crate) fn before(topic: &str, parts: &Parts, now: i64) -> Result<Self, PlanError> {
         let epoch = agreed(topic, parts)?.map_or(now, |(epoch, _)| epoch);
         Ok(Self {
             broker_config_map: parts.clone(),
@@ -274,7 +274,7 @@ impl Plan {
 
     /// Raises the number of logical queues to `total`. New queues go to the brokers of `targets`
     /// that have the fewest.
-    pub fn grow(
+    pub(crate) fn grow(
         topic: &str,
         mut parts: Parts,
         total: i32,
@@ -329,7 +329,7 @@ impl Plan {
 
     /// Distributes all queues over `targets` with as few moves as possible. No broker both gets and
     /// loses queues.
-    pub fn remap(
+    pub(crate) fn remap(
         topic: &str,
         mut parts: Parts,
         targets: &BTreeSet<String>,
@@ -380,7 +380,7 @@ impl Plan {
     }
 
     /// Checks a plan that was read from a file.
-    pub fn check(&self, topic: &str) -> Result<(), PlanError> {
+    pub(crate) fn check(&self, topic: &str) -> Result<(), PlanError> {
         let named = self.broker_to_map_in.iter().chain(&self.broker_to_map_out);
         if let Some(missing) = named.into_iter().find(|b| !self.broker_config_map.contains_key(*b))
         {
@@ -391,7 +391,7 @@ impl Plan {
 
     /// Copies the start offsets of moved queues from the brokers that an earlier, interrupted run
     /// has reached.
-    pub fn resume(&mut self, present: &Parts) {
+    pub(crate) fn resume(&mut self, present: &Parts) {
         let known = |queue: i32, item: &LogicQueueMappingItem| {
             let mapping = present.get(&item.bname)?.mapping_detail.as_ref()?;
             let same = mapping.hosted_queues.get(&queue)?.iter().find(|now| {
@@ -411,7 +411,7 @@ impl Plan {
 
     /// Decides the start offsets of the queues that leave `broker`. `end` gives the ends of its
     /// physical queues.
-    pub fn decide(
+    pub(crate) fn decide(
         &mut self,
         broker: &str,
         end: impl Fn(&LogicQueueMappingItem) -> Option<i64>,

@@ -27,9 +27,9 @@ use crate::table::one_line;
 use crate::topics;
 
 /// Most messages that one broker finds for a key.
-pub const BY_KEY_MAX: usize = 64;
-pub const ANY_TIME: Range<i64> = 0..i64::MAX;
-pub const PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
+pub(crate) const BY_KEY_MAX: usize = 64;
+pub(crate) const ANY_TIME: Range<i64> = 0..i64::MAX;
+pub(crate) const PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 /// Properties that a copy does not get, in addition to those of timers.
 const NOT_COPIED: [&str; 15] = [
     RETRY_TOPIC,
@@ -50,10 +50,10 @@ const NOT_COPIED: [&str; 15] = [
 ];
 
 /// Messages, each with the name of its broker.
-pub type Found = Vec<(String, Message)>;
+pub(crate) type Found = Vec<(String, Message)>;
 
 /// Finds a message by its offset id or its unique id.
-pub async fn by_id(cluster: &Cluster, topic: &str, id: &str) -> Result<Found, Failure> {
+pub(crate) async fn by_id(cluster: &Cluster, topic: &str, id: &str) -> Result<Found, Failure> {
     match at_a_broker(cluster, topic, id).await? {
         Some(found) if *found.1.topic == *topic => Ok(vec![found]),
         _ => indexed(cluster, topic, id, true, ANY_TIME).await,
@@ -75,7 +75,7 @@ async fn at_a_broker(
 }
 
 /// Finds messages through the index of keys.
-pub async fn indexed(
+pub(crate) async fn indexed(
     cluster: &Cluster,
     topic: &str,
     key: &str,
@@ -96,7 +96,7 @@ pub async fn indexed(
 }
 
 /// `queues 0 to 7 on a, queues 0 to 3 on b`, for queues that are sorted by broker name.
-pub fn queue_ranges(queues: &[Queue]) -> String {
+pub(crate) fn queue_ranges(queues: &[Queue]) -> String {
     let of_brokers = queues.chunk_by(|a, b| a.broker_name == b.broker_name);
     let ranges = of_brokers.map(|all| match all.len() - 1 {
         0 => format!("queue 0 on {}", all[0].broker_name),
@@ -105,7 +105,7 @@ pub fn queue_ranges(queues: &[Queue]) -> String {
     if queues.is_empty() { "none".to_owned() } else { Vec::from_iter(ranges).join(", ") }
 }
 
-pub async fn queue(
+pub(crate) async fn queue(
     cluster: &Cluster,
     topic: &str,
     broker: &str,
@@ -120,7 +120,7 @@ pub async fn queue(
 }
 
 /// The message at one offset of a queue.
-pub async fn at(
+pub(crate) async fn at(
     cluster: &Cluster,
     topic: &str,
     queue: &Queue,
@@ -142,7 +142,7 @@ pub async fn at(
 }
 
 /// The messages at this offset of several queues. Fails if none of them has one.
-pub async fn at_each(
+pub(crate) async fn at_each(
     cluster: &Cluster,
     topic: &str,
     queues: &[Queue],
@@ -160,7 +160,7 @@ pub async fn at_each(
 }
 
 /// The messages at these offsets that still exist.
-pub async fn read(
+pub(crate) async fn read(
     consumer: &Consumer<'_>,
     queue: &Queue,
     offsets: Range<i64>,
@@ -169,7 +169,7 @@ pub async fn read(
 }
 
 /// Like [`read`], but keeps only what `keep` makes of each message.
-pub async fn read_as(
+pub(crate) async fn read_as(
     consumer: &Consumer<'_>,
     queue: &Queue,
     offsets: Range<i64>,
@@ -194,7 +194,7 @@ pub async fn read_as(
 ///
 /// A consumer can write any retry or dead letter for its own group, with any properties. So with
 /// access control, such a message leaves its group only as a copy of its original.
-pub struct Copier<'a> {
+pub(crate) struct Copier<'a> {
     cluster: &'a Cluster,
     group: Option<&'a str>,
     /// The operator allows retries and dead letters of this topic without an original.
@@ -207,19 +207,19 @@ pub struct Copier<'a> {
 }
 
 impl<'a> Copier<'a> {
-    pub fn new(cluster: &'a Cluster, group: Option<&'a str>) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster, group: Option<&'a str>) -> Self {
         let (has_plain_acl, targets, producers) = Default::default();
         Self { cluster, group, trusted_topic: None, has_plain_acl, targets, producers }
     }
 
     /// Needs no original for the retries and dead letters that name this topic.
-    pub fn trusting(self, trusted_topic: Option<&'a str>) -> Self {
+    pub(crate) fn trusting(self, trusted_topic: Option<&'a str>) -> Self {
         Self { trusted_topic, ..self }
     }
 
     /// Makes the copy, and returns it with its topic. Changes nothing, and fails if the copy would not
     /// arrive. `addr` is the broker that has the message.
-    pub async fn prepare<'m>(
+    pub(crate) async fn prepare<'m>(
         &mut self,
         addr: &str,
         message: &'m Message,
@@ -277,7 +277,7 @@ impl<'a> Copier<'a> {
         Ok(self.has_plain_acl[addr])
     }
 
-    pub async fn send(&mut self, addr: &str, message: &Message) -> Result<Sent, Failure> {
+    pub(crate) async fn send(&mut self, addr: &str, message: &Message) -> Result<Sent, Failure> {
         let (copy, topic) = self.prepare(addr, message).await?;
         if !self.producers.contains_key(topic) {
             let (cluster, to) = (self.cluster, &self.targets[topic]);
@@ -320,7 +320,7 @@ fn copy(message: &Message) -> Result<NewMessage, Failure> {
 }
 
 /// The group that owns a retry or a dead letter in `topic`. `None` for other topics.
-pub fn group_of<'a>(topic: &'a str, message: &'a Message) -> Option<&'a str> {
+pub(crate) fn group_of<'a>(topic: &'a str, message: &'a Message) -> Option<&'a str> {
     let Some(named) = topic.strip_prefix(RETRY_PREFIX) else {
         return topic.strip_prefix(DLQ_PREFIX);
     };
@@ -373,7 +373,7 @@ fn first_topic(message: &Message) -> Result<&str, Failure> {
 
 /// The topics to delete with a group. The retry topic of `pay_eu` stays if `pay` reads it or the
 /// topic `eu`, because it can then have the retries of `pay` for `eu` too.
-pub async fn own_topics(
+pub(crate) async fn own_topics(
     cluster: &Cluster,
     addrs: &[String],
     group: &str,

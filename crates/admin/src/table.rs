@@ -38,13 +38,13 @@ fn width(text: &str) -> usize {
 }
 
 /// Names with their values, one pair in each line. Empty values are left out.
-pub fn facts<'a>(pairs: impl IntoIterator<Item = (&'a str, String)>) -> String {
+pub(crate) fn facts<'a>(pairs: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty());
     pairs.map(|(name, value)| one_line(&format!("{name:<14}  {value}")) + "\n").collect()
 }
 
 /// Shows control characters, because names and messages come from strangers.
-pub fn one_line(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     let mut line = String::new();
     for letter in text.chars() {
         if letter.is_control() { line.extend(letter.escape_default()) } else { line.push(letter) }
@@ -92,7 +92,7 @@ pub fn span(ms: i64) -> String {
 }
 
 /// `5m ago`; empty without a time.
-pub fn age(at: Option<i64>) -> String {
+pub(crate) fn age(at: Option<i64>) -> String {
     at.map(|at| span(crate::time::now().0.saturating_sub(at)) + " ago").unwrap_or_default()
 }
 

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 /// Writes text with its control characters shown, but for line ends and tabs.
-pub struct Harmless<W>(pub W);
+pub(crate) struct Harmless<W>(pub W);
 
 impl<W: Write> Write for Harmless<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

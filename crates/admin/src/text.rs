@@ -7,16 +7,16 @@ use serde_json::Value;
 
 /// The columns of a table with their titles, as Java's `printf` lays them out:
 /// `{#Topic:<64}  {#QID:<4}`.
-pub struct Columns(pub &'static str);
+pub(crate) struct Columns(pub &'static str);
 
 impl Columns {
     /// Writes the line of titles.
-    pub fn head(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    pub(crate) fn head(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.line(f, None)
     }
 
     /// Writes a line of values; missing ones stay blank.
-    pub fn row(&self, f: &mut fmt::Formatter<'_>, cells: &[&dyn Display]) -> fmt::Result {
+    pub(crate) fn row(&self, f: &mut fmt::Formatter<'_>, cells: &[&dyn Display]) -> fmt::Result {
         self.line(f, Some(cells))
     }
 
@@ -45,12 +45,12 @@ pub fn list(text: &str) -> Vec<String> {
 }
 
 /// Returns the text that Java prints for a field that may be absent.
-pub fn or_null<T: Display>(value: &Option<T>) -> String {
+pub(crate) fn or_null<T: Display>(value: &Option<T>) -> String {
     value.as_ref().map_or_else(|| "null".to_owned(), T::to_string)
 }
 
 /// A queue's text (Java: `MessageQueue.toString`).
-pub fn java_queue(topic: &str, broker_name: &str, id: i32) -> String {
+pub(crate) fn java_queue(topic: &str, broker_name: &str, id: i32) -> String {
     format!("MessageQueue [topic={topic}, brokerName={broker_name}, queueId={id}]")
 }
 
@@ -60,18 +60,18 @@ pub fn lines<T: Display>(items: impl IntoIterator<Item = T>) -> String {
 }
 
 /// A Java list's text: `[a, b]`.
-pub fn java_list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
+pub(crate) fn java_list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     format!("[{}]", items.join(", "))
 }
 
 /// At most the first `size` characters (Java: `UtilAll.frontStringAtLeast`).
-pub fn front(text: &str, size: usize) -> &str {
+pub(crate) fn front(text: &str, size: usize) -> &str {
     text.char_indices().nth(size).map_or(text, |(end, _)| &text[..end])
 }
 
 /// A `double` as Java's `String.valueOf` writes it.
-pub fn double(value: f64) -> String {
+pub(crate) fn double(value: f64) -> String {
     let size = value.abs();
     if value == 0.0 || (1e-3..1e7).contains(&size) {
         return if value.fract() == 0.0 { format!("{value:.1}") } else { value.to_string() };
@@ -91,7 +91,7 @@ pub fn double(value: f64) -> String {
 }
 
 /// JSON as fastjson indents it: by tabs, with numeric keys that have no quotes.
-pub fn pretty_json(value: &Value) -> String {
+pub(crate) fn pretty_json(value: &Value) -> String {
     let mut out = String::new();
     write_json(value, 0, &mut out);
     out
@@ -141,7 +141,7 @@ fn write_json(value: &Value, depth: usize, out: &mut String) {
 }
 
 /// A Java map's text: `{a=b, c=d}`.
-pub fn java_map<K: std::fmt::Display, V: std::fmt::Display>(
+pub(crate) fn java_map<K: std::fmt::Display, V: std::fmt::Display>(
     pairs: impl IntoIterator<Item = (K, V)>,
 ) -> String {
     let pairs: Vec<String> =

@@ -14,7 +14,7 @@ fn local(at: Millis) -> Option<jiff::ZonedDateTime> {
 }
 
 /// The start of the month of `now`.
-pub fn month_start(now: Millis) -> Millis {
+pub(crate) fn month_start(now: Millis) -> Millis {
     let first = local(now).and_then(|now| now.first_of_month().ok()?.start_of_day().ok());
     first.map_or(Millis(0), |start| Millis(start.timestamp().as_millisecond()))
 }
@@ -28,7 +28,7 @@ pub fn with_millis(at: Millis) -> String {
 }
 
 /// `2026-11-23 20:30:27`
-pub fn to_second(at: Millis) -> String {
+pub(crate) fn to_second(at: Millis) -> String {
     local(at).map_or_else(|| at.to_string(), |at| at.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 

@@ -21,10 +21,10 @@ use crate::table::{counted, joined};
 const ROUTE_TRIES: usize = 30;
 
 /// Queues of a new topic on each broker, as with `mqadmin updateTopic`.
-pub const QUEUES: i32 = 8;
+pub(crate) const QUEUES: i32 = 8;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Access {
+pub(crate) enum Access {
     ReadWrite = (PERM_READ | PERM_WRITE) as isize,
     Read = PERM_READ as isize,
     Write = PERM_WRITE as isize,
@@ -32,23 +32,23 @@ pub enum Access {
 }
 
 /// The name of a topic's [`Access`].
-pub fn access(config: &TopicConfig) -> String {
+pub(crate) fn access(config: &TopicConfig) -> String {
     let bits = config.perm & Access::ReadWrite as i32;
     let found = Access::value_variants().iter().find(|access| **access as i32 == bits);
     found.and_then(Access::to_possible_value).map(|name| name.get_name().into()).unwrap_or_default()
 }
 
-pub fn message_type(config: &TopicConfig) -> String {
+pub(crate) fn message_type(config: &TopicConfig) -> String {
     config.attributes.get(MESSAGE_TYPE).map_or("normal".to_owned(), |kind| kind.to_lowercase())
 }
 
 /// Whether the order of a key's messages depends on the number of queues.
-pub fn is_ordered(config: &TopicConfig) -> bool {
+pub(crate) fn is_ordered(config: &TopicConfig) -> bool {
     config.order || message_type(config) == "fifo"
 }
 
 /// The attributes other than the type and the limit, as `name=value`.
-pub fn other_attributes(config: &TopicConfig) -> String {
+pub(crate) fn other_attributes(config: &TopicConfig) -> String {
     let is_other = |name: &str| ![MESSAGE_TYPE, SEND_LIMIT].contains(&name);
     let others = config.attributes.iter().filter(|(name, _)| is_other(name));
     joined(others.map(|(name, value)| format!("{name}={value}")))
@@ -56,7 +56,7 @@ pub fn other_attributes(config: &TopicConfig) -> String {
 
 /// The attributes of a request that turns `old` into `new`. Brokers take only the differences, and
 /// refuse some attributes even with their old value.
-pub fn attribute_changes(old: &Attributes, new: &Attributes) -> Attributes {
+pub(crate) fn attribute_changes(old: &Attributes, new: &Attributes) -> Attributes {
     let set = new.iter().filter(|(name, value)| old.get(*name) != Some(value));
     let set = set.map(|(name, value)| (format!("+{name}"), value.clone()));
     let gone = old.keys().filter(|name| !new.contains_key(*name));
@@ -64,7 +64,7 @@ pub fn attribute_changes(old: &Attributes, new: &Attributes) -> Attributes {
 }
 
 /// The harm that new settings can do at one broker. `stats` has the queues that would be removed.
-pub fn warnings(old: &TopicConfig, new: &TopicConfig, stats: &TopicStats) -> Vec<String> {
+pub(crate) fn warnings(old: &TopicConfig, new: &TopicConfig, stats: &TopicStats) -> Vec<String> {
     let removed = new.read_queue_nums.get()..old.read_queue_nums.get();
     let messages = counted(messages_in(stats, &removed), "message");
     let queues = counted(removed.len() as i64, "queue");
@@ -85,16 +85,16 @@ pub fn warnings(old: &TopicConfig, new: &TopicConfig, stats: &TopicStats) -> Vec
 }
 
 /// The harm if an ordered topic gets other queues.
-pub const KEYS_MOVE: &str =
+pub(crate) const KEYS_MOVE: &str =
     "keys will move to other queues, so new messages may overtake older ones";
 
 /// Waits a few seconds at most, until a name server knows a new topic on this many brokers.
-pub async fn wait_for_route(cluster: &Cluster, topic: &str, brokers: usize) {
+pub(crate) async fn wait_for_route(cluster: &Cluster, topic: &str, brokers: usize) {
     wait_until_route(cluster, topic, |route| route.broker_datas.len() >= brokers).await;
 }
 
 /// Waits a few seconds at most, until the route of a topic is complete.
-pub async fn wait_until_route(
+pub(crate) async fn wait_until_route(
     cluster: &Cluster,
     topic: &str,
     is_complete: impl Fn(&RouteData) -> bool,
@@ -108,19 +108,19 @@ pub async fn wait_until_route(
 }
 
 /// The number of messages that the queues with these ids hold.
-pub fn messages_in(stats: &TopicStats, ids: &Range<i32>) -> i64 {
+pub(crate) fn messages_in(stats: &TopicStats, ids: &Range<i32>) -> i64 {
     let queues = stats.offset_table.iter().filter(|(queue, _)| ids.contains(&queue.queue_id));
     queues.map(|(_, of)| between(of.min_offset, of.max_offset)).fold(0, i64::saturating_add)
 }
 
 /// The topic's own limit of messages per second at one broker.
-pub fn max_rate(config: &TopicConfig) -> Option<i64> {
+pub(crate) fn max_rate(config: &TopicConfig) -> Option<i64> {
     config.attributes.get(SEND_LIMIT)?.parse().ok().filter(|rate| *rate > 0)
 }
 
 /// Writes a broker's number of write queues into the list that `updateTopic -o` has made, if there
 /// is one, because producers take the queues of the topic from that list.
-pub async fn update_order(
+pub(crate) async fn update_order(
     cluster: &Cluster,
     topic: &str,
     broker: &str,
@@ -132,7 +132,11 @@ pub async fn update_order(
 }
 
 /// Deletes a topic from the brokers of its route, then from the name servers.
-pub async fn remove(cluster: &Cluster, topic: &str, brokers: &[BrokerData]) -> Result<(), Failure> {
+pub(crate) async fn remove(
+    cluster: &Cluster,
+    topic: &str,
+    brokers: &[BrokerData],
+) -> Result<(), Failure> {
     cluster.require_all_servers(brokers).await?;
     for addr in brokers.iter().filter_map(route::master_addr) {
         cluster.broker(addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
@@ -145,7 +149,7 @@ pub async fn remove(cluster: &Cluster, topic: &str, brokers: &[BrokerData]) -> R
 }
 
 /// Deletes the routes of a topic to all brokers of these clusters, at every name server.
-pub async fn remove_routes<'a>(
+pub(crate) async fn remove_routes<'a>(
     cluster: &Cluster,
     topic: &str,
     clusters: impl Iterator<Item = &'a str>,

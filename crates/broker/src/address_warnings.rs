@@ -13,12 +13,12 @@ const ADDRESSES_MAX: usize = 16;
 
 /// The addresses that were logged.
 #[derive(Debug, Default)]
-pub struct AddressWarnings(Mutex<BTreeSet<IpAddr>>);
+pub(crate) struct AddressWarnings(Mutex<BTreeSet<IpAddr>>);
 
 impl AddressWarnings {
     /// Logs a warning if `peer` is connected to another address than `given`, the IP address of
     /// `address`, which the broker gives to clients.
-    pub fn check(&self, peer: &dyn Peer, given: IpAddr, address: &str) {
+    pub(crate) fn check(&self, peer: &dyn Peer, given: IpAddr, address: &str) {
         let at = peer.local_addr().ip().to_canonical();
         let from = peer.remote_addr().ip().to_canonical();
         if !is_doubtful(given, at, from) {

@@ -11,17 +11,17 @@ use skua_protocol::sync::{lock, lock_when};
 use skua_store::ConfigFiles;
 use skua_store::disk::DiskResult;
 
-pub const FILE: &str = "changes.log";
+pub(crate) const FILE: &str = "changes.log";
 /// Has the changes that need a right on the cluster once more, so that other users cannot push them out.
 const CLUSTER_FILE: &str = "cluster-changes.log";
 /// At this length the file becomes the backup, and the older backup is deleted.
-pub const FILE_LEN_MAX: u64 = 2 << 20;
+pub(crate) const FILE_LEN_MAX: u64 = 2 << 20;
 /// Longer texts of an entry are cut.
 const TEXT_LEN_MAX: usize = 2048;
 /// Most entries of one write. They must fit into one file.
 const WRITTEN_MAX: usize = 64;
 
-pub struct AuditLog {
+pub(crate) struct AuditLog {
     files: ConfigFiles,
     /// Each entry with whether it belongs into [`CLUSTER_FILE`].
     unsaved: Mutex<Vec<(Change, bool)>>,
@@ -33,7 +33,7 @@ pub struct AuditLog {
 }
 
 /// Frees its targets when it is dropped.
-pub struct LockedTargets<'a>(&'a AuditLog, HashSet<u64>);
+pub(crate) struct LockedTargets<'a>(&'a AuditLog, HashSet<u64>);
 
 impl Drop for LockedTargets<'_> {
     fn drop(&mut self) {
@@ -43,13 +43,13 @@ impl Drop for LockedTargets<'_> {
 }
 
 impl AuditLog {
-    pub fn new(files: ConfigFiles) -> Self {
+    pub(crate) fn new(files: ConfigFiles) -> Self {
         let (unsaved, saving, targets, freed) = Default::default();
         Self { files, unsaved, saving, targets, freed }
     }
 
     /// Makes other changes of these targets wait, so that no user is named for another's change.
-    pub fn lock_targets(&self, targets: &[impl Hash]) -> LockedTargets<'_> {
+    pub(crate) fn lock_targets(&self, targets: &[impl Hash]) -> LockedTargets<'_> {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let wanted: HashSet<u64> = targets.iter().map(|target| hasher.hash_one(target)).collect();
         lock_when(&self.targets, &self.freed, |busy| busy.is_disjoint(&wanted)).extend(&wanted);
@@ -57,7 +57,7 @@ impl AuditLog {
     }
 
     /// Adds an entry for the next [`save`](Self::save). Does not wait for the disk.
-    pub fn add(&self, mut change: Change, is_of_cluster: bool) {
+    pub(crate) fn add(&self, mut change: Change, is_of_cluster: bool) {
         for text in [&mut change.user, &mut change.target, &mut change.old, &mut change.new] {
             *text = escaped(text);
         }
@@ -66,13 +66,13 @@ impl AuditLog {
         lock(&self.unsaved).push((change, is_of_cluster));
     }
 
-    pub fn has_unsaved(&self) -> bool {
+    pub(crate) fn has_unsaved(&self) -> bool {
         !lock(&self.unsaved).is_empty()
     }
 
     /// Writes the new entries. A failure is only logged, because the changes are made already and
     /// because operators must be able to delete topics on a full disk.
-    pub fn save(&self) {
+    pub(crate) fn save(&self) {
         let _saving = lock(&self.saving);
         let changes = std::mem::take(&mut *lock(&self.unsaved));
         for changes in changes.chunks(WRITTEN_MAX) {
@@ -91,7 +91,7 @@ impl AuditLog {
     }
 
     /// The newest entries, the newest first. Leaves out lines that a crash has damaged.
-    pub fn newest(&self, count: usize) -> DiskResult<Vec<Change>> {
+    pub(crate) fn newest(&self, count: usize) -> DiskResult<Vec<Change>> {
         self.save();
         let _saving = lock(&self.saving);
         let (all, of_cluster) =

@@ -2,32 +2,32 @@
 //! parts. Each kind of work has an owner, which borrows only the parts that it uses. [`owners`]
 //! lists them.
 
-pub mod acting;
-pub mod agreement;
+pub(crate) mod acting;
+pub(crate) mod agreement;
 mod clients;
-pub mod controlled;
+pub(crate) mod controlled;
 mod delay;
-pub mod deletion;
-pub mod denied;
-pub mod durability;
-pub mod expiry;
+pub(crate) mod deletion;
+pub(crate) mod denied;
+pub(crate) mod durability;
+pub(crate) mod expiry;
 mod lite_topics;
 mod loss;
-pub mod messages;
-pub mod metrics;
+pub(crate) mod messages;
+pub(crate) mod metrics;
 mod options;
 mod owners;
 mod queues;
 mod registering;
-pub mod replication;
+pub(crate) mod replication;
 mod revive;
 mod role_change;
-pub mod scheduler;
-pub mod slave;
+pub(crate) mod scheduler;
+pub(crate) mod slave;
 mod statistics;
-pub mod stuck;
-pub mod timed;
-pub mod transactions;
+pub(crate) mod stuck;
+pub(crate) mod timed;
+pub(crate) mod transactions;
 
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
@@ -75,7 +75,8 @@ use transactions::Transactions;
 
 #[cfg(test)]
 pub(crate) use lite_topics::LiteDeleter;
-pub use options::{BrokerOptions, OpenError};
+pub use options::BrokerOptions;
+pub(crate) use options::OpenError;
 
 pub struct Broker {
     pub(crate) identity: Identity,

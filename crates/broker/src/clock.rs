@@ -34,7 +34,7 @@ fn store_if_changed(time: &AtomicI64, now: Millis) {
     }
 }
 
-pub struct Clock {
+pub(crate) struct Clock {
     pub started: Millis,
     latest: AtomicI64,
     /// When each kind of timed work runs next, as far as the caller knows.
@@ -52,7 +52,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    pub fn new(runtime: Arc<dyn BrokerRuntime>, now: Millis) -> Self {
+    pub(crate) fn new(runtime: Arc<dyn BrokerRuntime>, now: Millis) -> Self {
         Self {
             started: now,
             latest: AtomicI64::new(now.0),
@@ -67,51 +67,51 @@ impl Clock {
     }
 
     /// The time of the latest request, arrival or timed work.
-    pub fn now(&self) -> Millis {
+    pub(crate) fn now(&self) -> Millis {
         Millis(self.latest.load(Ordering::Relaxed))
     }
 
-    pub fn set(&self, now: Millis) {
+    pub(crate) fn set(&self, now: Millis) {
         store_if_changed(&self.latest, now);
     }
 
     /// Asks for the time, because an idle broker may not have got one for many seconds.
-    pub fn catch_up(&self) -> Millis {
+    pub(crate) fn catch_up(&self) -> Millis {
         let now = self.runtime.now().max(self.now());
         self.set(now);
         now
     }
 
     /// Runs `work` at `at` or earlier.
-    pub fn wake_at(&self, work: TimedWork, at: Millis) {
+    pub(crate) fn wake_at(&self, work: TimedWork, at: Millis) {
         if self.next_runs[work as usize].set(at) {
             self.runtime.wake(work, at);
         }
     }
 
     /// Runs all timed work at once, because the role has changed.
-    pub fn wake_all(&self, now: Millis) {
+    pub(crate) fn wake_all(&self, now: Millis) {
         TimedWork::ALL.into_iter().for_each(|work| self.runtime.wake(work, now));
     }
 
     /// Waits until `work` does not run, and keeps it from running.
-    pub fn hold(&self, work: TimedWork) -> MutexGuard<'_, ()> {
+    pub(crate) fn hold(&self, work: TimedWork) -> MutexGuard<'_, ()> {
         lock(&self.running[work as usize])
     }
 
     /// See [`BrokerRuntime::monotonic`].
-    pub fn monotonic(&self, now: Millis) -> Millis {
+    pub(crate) fn monotonic(&self, now: Millis) -> Millis {
         self.runtime.monotonic(now)
     }
 
     /// Runs [`TimedWork::Timeouts`] at a time of the monotonic clock, or earlier.
-    pub fn wake_for_timeout(&self, at: Millis) {
+    pub(crate) fn wake_for_timeout(&self, at: Millis) {
         let now = self.now();
         self.wake_at(TimedWork::Timeouts, now.plus(at.since(self.monotonic(now))));
     }
 
     /// A future that ends after `ms` milliseconds, even if the wall clock jumps.
-    pub fn sleep(&self, ms: i64) -> Sleep {
+    pub(crate) fn sleep(&self, ms: i64) -> Sleep {
         let now = self.now();
         let sleep = self.deadlines.sleep_until(self.monotonic(now).plus(ms));
         self.wake_at(TimedWork::Timeouts, now.plus(ms));
@@ -120,7 +120,7 @@ impl Clock {
 }
 
 /// The time at which some work is due.
-pub struct Alarm(AtomicI64);
+pub(crate) struct Alarm(AtomicI64);
 
 impl Alarm {
     const OFF: i64 = i64::MAX;
@@ -129,21 +129,26 @@ impl Alarm {
         Self(AtomicI64::new(Self::OFF))
     }
 
-    pub fn at(&self) -> Option<Millis> {
+    pub(crate) fn at(&self) -> Option<Millis> {
         Some(Millis(self.0.load(Ordering::SeqCst))).filter(|at| at.0 != Self::OFF)
     }
 
     /// Keeps the earlier time. Returns true if that is `at`.
-    pub fn set(&self, at: Millis) -> bool {
+    pub(crate) fn set(&self, at: Millis) -> bool {
         self.0.fetch_min(at.0, Ordering::SeqCst) > at.0
     }
 
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.0.store(Self::OFF, Ordering::SeqCst);
     }
 
     /// Does `work` if it [`is_due`]. Returns when it is due next.
-    pub fn run_due(&self, interval_ms: i64, now: Millis, work: impl FnOnce()) -> Option<Millis> {
+    pub(crate) fn run_due(
+        &self,
+        interval_ms: i64,
+        now: Millis,
+        work: impl FnOnce(),
+    ) -> Option<Millis> {
         if is_due(self.at()?, interval_ms, now) {
             self.clear();
             work();
@@ -154,10 +159,10 @@ impl Alarm {
 
 /// Time limits of waiting requests, on the monotonic clock.
 #[derive(Default)]
-pub struct Deadlines(Mutex<Wakers<Millis>>);
+pub(crate) struct Deadlines(Mutex<Wakers<Millis>>);
 
 /// A future that is ready when [`Deadlines::run_due`] was called at or after its deadline.
-pub struct Sleep {
+pub(crate) struct Sleep {
     deadlines: Arc<Deadlines>,
     wait: Wait<Millis>,
 }
@@ -170,7 +175,7 @@ impl Deadlines {
     }
 
     /// Ends all sleeps that are due, and returns the next deadline.
-    pub fn run_due(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(&self, now: Millis) -> Option<Millis> {
         let mut sleeps = lock(&self.0);
         let (due, next) = (sleeps.take_until(now), sleeps.first_mark());
         drop(sleeps);

@@ -20,7 +20,7 @@ const HISTORY: usize = 10;
 
 /// The configuration as it is now.
 #[derive(Clone, Copy, Debug)]
-pub struct Rules {
+pub(crate) struct Rules {
     /// `coldDataFlowControlEnable`
     pub enabled: bool,
     /// `cgColdReadThreshold`: most bytes of a group in a period.
@@ -44,7 +44,7 @@ struct ColdReads {
 
 /// The counters and thresholds. The caller locks them.
 #[derive(Debug, Default)]
-pub struct ColdData {
+pub(crate) struct ColdData {
     /// Thresholds set by an operator.
     configured: BTreeMap<String, i64>,
     /// Thresholds that were adapted to the bytes that are read.
@@ -70,10 +70,10 @@ struct Shown<'a> {
 /// The limit of groups with their own threshold is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{CONFIGURED_MAX} groups have thresholds for cold data, which is the limit")]
-pub struct TooMany;
+pub(crate) struct TooMany;
 
 impl ColdData {
-    pub fn set(&mut self, group: &str, bytes: i64) -> Result<(), TooMany> {
+    pub(crate) fn set(&mut self, group: &str, bytes: i64) -> Result<(), TooMany> {
         if self.configured.len() >= CONFIGURED_MAX && !self.configured.contains_key(group) {
             return Err(TooMany);
         }
@@ -82,15 +82,15 @@ impl ColdData {
     }
 
     /// The thresholds that operators have set, by group.
-    pub fn configured(&self) -> &BTreeMap<String, i64> {
+    pub(crate) fn configured(&self) -> &BTreeMap<String, i64> {
         &self.configured
     }
 
-    pub fn unset(&mut self, group: &str) {
+    pub(crate) fn unset(&mut self, group: &str) {
         self.configured.remove(group);
     }
 
-    pub fn to_json(&self, rules: &Rules) -> Vec<u8> {
+    pub(crate) fn to_json(&self, rules: &Rules) -> Vec<u8> {
         let adapted = self.adapted.iter();
         // Java keeps both in one table.
         let adapted = adapted.map(|(group, bytes)| (format!("{group}||adaptive"), *bytes));
@@ -110,13 +110,13 @@ impl ColdData {
     }
 
     /// Whether the group must wait before it reads more cold data.
-    pub fn is_slowed(&self, group: &str, rules: &Rules) -> bool {
+    pub(crate) fn is_slowed(&self, group: &str, rules: &Rules) -> bool {
         let Some(reads) = self.reads.get(group).filter(|_| rules.enabled) else { return false };
         reads.cold_acc >= self.threshold(group, rules) || self.all >= rules.all_bytes
     }
 
     /// Counts cold data that the group has read. Returns when the period ends.
-    pub fn add(&mut self, group: &str, bytes: u64, now: Millis) -> Millis {
+    pub(crate) fn add(&mut self, group: &str, bytes: u64, now: Millis) -> Millis {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         self.all = self.all.saturating_add(bytes);
         let fresh =
@@ -128,7 +128,7 @@ impl ColdData {
     }
 
     /// Ends the period if it is over. Returns when to call this again.
-    pub fn run_due(&mut self, rules: &Rules, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(&mut self, rules: &Rules, now: Millis) -> Option<Millis> {
         if self.period_ends.is_some_and(|at| crate::clock::is_due(at, PERIOD_MS, now)) {
             if rules.adaptive {
                 self.adapt(rules);

@@ -27,12 +27,13 @@ use journal::Journal;
 use popped::Popped;
 use room::{Charge, Room};
 
-pub use room::{ANSWER_LEN_MAX, OffsetsFull};
+pub(crate) use room::ANSWER_LEN_MAX;
+pub(crate) use room::OffsetsFull;
 
 /// Name of the file under `config/`.
-pub const FILE: &str = "consumerOffset.json";
+pub(crate) const FILE: &str = "consumerOffset.json";
 /// The file of a broker with light queues, under `config/` (Java: `LmqConsumerOffsetManager`).
-pub const LIGHT_FILE: &str = "lmqConsumerOffset.json";
+pub(crate) const LIGHT_FILE: &str = "lmqConsumerOffset.json";
 const SHARDS: usize = 64;
 /// Stands between topic and group in the keys of the file.
 const SEPARATOR: char = '@';
@@ -85,14 +86,14 @@ pub struct LocalCommit {
 }
 
 /// The queues of a topic in which a group has committed an offset.
-pub struct GroupProgress {
+pub(crate) struct GroupProgress {
     pub topic: SmolStr,
     pub group: SmolStr,
     pub queues: Vec<QueueProgress>,
 }
 
 #[derive(Clone, Copy)]
-pub struct QueueProgress {
+pub(crate) struct QueueProgress {
     pub queue: i32,
     pub committed: i64,
     /// See [`ConsumerOffsets::pulled`].
@@ -143,7 +144,7 @@ impl GroupOffsets {
 /// By topic, then by group, so that a look-up builds no key.
 type Shard = HashMap<SmolStr, HashMap<SmolStr, GroupOffsets>>;
 
-pub struct ConsumerOffsets {
+pub(crate) struct ConsumerOffsets {
     shards: Box<[Mutex<Shard>]>,
     /// The topics that the shards have for each group. Lock the shard first.
     topics_by_group: Mutex<HashMap<Box<str>, BTreeSet<Box<str>>>>,
@@ -164,7 +165,7 @@ pub struct ConsumerOffsets {
 }
 
 impl ConsumerOffsets {
-    pub fn new(version_step: u64, now: Millis) -> Self {
+    pub(crate) fn new(version_step: u64, now: Millis) -> Self {
         Self {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
             topics_by_group: Mutex::default(),
@@ -182,13 +183,13 @@ impl ConsumerOffsets {
     }
 
     /// Saves the offsets of groups that are named like light queues in a table of their own.
-    pub fn has_light_queues(&self) {
+    pub(crate) fn has_light_queues(&self) {
         self.light.store(true, Ordering::Relaxed);
     }
 
     /// Adds the offsets in the file. Returns false if there is no file. Drops keys without topic
     /// and group.
-    pub fn load(&self, file: &ConfigFile) -> Result<bool, LoadError> {
+    pub(crate) fn load(&self, file: &ConfigFile) -> Result<bool, LoadError> {
         let Some(file) = file.load(json::from_trusted::<File>)? else { return Ok(false) };
         for (key, offset) in file.lmq_offset_table {
             if let Some((topic, group)) = split_topic_and_group(&key) {
@@ -213,17 +214,17 @@ impl ConsumerOffsets {
     }
 
     /// RocketMQ compares this to find the broker with the newer offsets (`BrokerPreOnlineService`).
-    pub fn version(&self) -> DataVersion {
+    pub(crate) fn version(&self) -> DataVersion {
         *lock(&self.version)
     }
 
-    pub fn set_version(&self, version: DataVersion) {
+    pub(crate) fn set_version(&self, version: DataVersion) {
         *lock(&self.version) = version;
     }
 
     /// The answer to a slave: the file's content. If that does not fit into a frame, the answer has
     /// only the parts that slaves use.
-    pub fn encode_for_slaves(&self) -> Vec<u8> {
+    pub(crate) fn encode_for_slaves(&self) -> Vec<u8> {
         let file = self.file(PhysicalOffset(u64::MAX));
         let content = json::to_vec(&file);
         if content.len() <= ANSWER_LEN_MAX {
@@ -272,12 +273,12 @@ impl ConsumerOffsets {
 
     /// The file's content, if an offset was committed since the last call. Pops are left out if
     /// their check points end after `confirmed`.
-    pub fn encode_if_changed(&self, confirmed: PhysicalOffset) -> Option<Vec<u8>> {
+    pub(crate) fn encode_if_changed(&self, confirmed: PhysicalOffset) -> Option<Vec<u8>> {
         self.changed.swap(false, Ordering::AcqRel).then(|| self.encode_sure(confirmed))
     }
 
     /// Notes that the offsets must be written again, because writing failed.
-    pub fn mark_changed(&self) {
+    pub(crate) fn mark_changed(&self) {
         self.note_change();
     }
 
@@ -286,7 +287,7 @@ impl ConsumerOffsets {
     }
 
     /// Commits the offset if it is larger than the committed one.
-    pub fn commit_forward(&self, key: GroupQueue<&str>, offset: i64, now: Millis) {
+    pub(crate) fn commit_forward(&self, key: GroupQueue<&str>, offset: i64, now: Millis) {
         let GroupQueue { topic, group, queue } = key;
         let marks = self.with(group, topic, |progress| progress.marks(queue)).unwrap_or_default();
         let is_further = marks.committed.is_none_or(|committed| committed < offset);
@@ -324,7 +325,7 @@ impl ConsumerOffsets {
     }
 
     /// Commits an offset. It may be smaller than the one before.
-    pub fn commit(&self, key: GroupQueue<&str>, offset: i64, now: Millis) {
+    pub(crate) fn commit(&self, key: GroupQueue<&str>, offset: i64, now: Millis) {
         self.commit_if(key, offset, |_| true, now);
     }
 
@@ -369,7 +370,7 @@ impl ConsumerOffsets {
 
     /// Moves an offset forward to `next`, because the log shows pops up to there. Does nothing if a
     /// client has committed since this broker became master, or if it is not master any more.
-    pub fn resume_at(&self, key: GroupQueue<&str>, next: i64, now: Millis) -> bool {
+    pub(crate) fn resume_at(&self, key: GroupQueue<&str>, next: i64, now: Millis) -> bool {
         let is_older = |marks: &Marks| {
             self.journal.is_kept()
                 && marks.committed.is_none_or(|old| marks.inherited && old < next)
@@ -388,7 +389,10 @@ impl ConsumerOffsets {
 
     /// The next offset that the group wants: the reset offset if there is one, else the committed
     /// offset.
-    pub fn committed(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> Option<i64> {
+    pub(crate) fn committed(
+        &self,
+        GroupQueue { topic, group, queue }: GroupQueue<&str>,
+    ) -> Option<i64> {
         self.with(group, topic, |progress| {
             let marks = progress.marks(queue);
             marks.reset.or(marks.committed)
@@ -397,7 +401,7 @@ impl ConsumerOffsets {
     }
 
     /// The offset up to which messages were handed out, else like [`committed`](Self::committed).
-    pub fn pulled(&self, key: GroupQueue<&str>) -> Option<i64> {
+    pub(crate) fn pulled(&self, key: GroupQueue<&str>) -> Option<i64> {
         let GroupQueue { topic, group, queue } = key;
         let pulled = self.with(group, topic, |progress| progress.marks(queue).pulled).flatten();
         pulled.or_else(|| self.committed(key))
@@ -405,7 +409,7 @@ impl ConsumerOffsets {
 
     /// This broker becomes master, and inherits the offsets. Pulls from its time as a slave say nothing
     /// about the master's messages.
-    pub fn inherit(&self) {
+    pub(crate) fn inherit(&self) {
         for shard in &self.shards {
             for progress in lock(shard).values_mut().flat_map(|groups| groups.values_mut()) {
                 for marks in &mut progress.queues {
@@ -417,7 +421,11 @@ impl ConsumerOffsets {
 
     /// Notes the first offset of the next pull, if there is an entry for the queue
     /// ([`make_room`](Self::make_room)).
-    pub fn note_pull(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>, next: i64) {
+    pub(crate) fn note_pull(
+        &self,
+        GroupQueue { topic, group, queue }: GroupQueue<&str>,
+        next: i64,
+    ) {
         let mut shard = lock(self.shard(topic));
         let progress = shard.get_mut(topic).and_then(|groups| groups.get_mut(group));
         if let Some(progress) = progress
@@ -428,7 +436,7 @@ impl ConsumerOffsets {
     }
 
     /// Makes the group's next pull of the queue go back to `offset`.
-    pub fn reset(&self, key: GroupQueue<&str>, offset: i64) {
+    pub(crate) fn reset(&self, key: GroupQueue<&str>, offset: i64) {
         let GroupQueue { topic, group, queue } = key;
         let journals = self.journal.is_kept();
         let is_new = self.with_mut(group, topic, |progress| {
@@ -443,12 +451,12 @@ impl ConsumerOffsets {
         self.note_change();
     }
 
-    pub fn is_reset(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> bool {
+    pub(crate) fn is_reset(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> bool {
         self.with(group, topic, |progress| progress.marks(queue).reset.is_some()).unwrap_or(false)
     }
 
     /// Removes and returns the reset offset.
-    pub fn take_reset(&self, key: GroupQueue<&str>) -> Option<i64> {
+    pub(crate) fn take_reset(&self, key: GroupQueue<&str>) -> Option<i64> {
         let GroupQueue { topic, group, queue } = key;
         if !self.is_reset(key) {
             return None;
@@ -457,14 +465,14 @@ impl ConsumerOffsets {
     }
 
     /// The group's committed offsets in the topic, by queue.
-    pub fn committed_queues(&self, group: &str, topic: &str) -> Vec<(i32, i64)> {
+    pub(crate) fn committed_queues(&self, group: &str, topic: &str) -> Vec<(i32, i64)> {
         let committed = |marks: &Marks| Some((marks.queue, marks.committed?));
         self.with(group, topic, |progress| progress.queues.iter().filter_map(committed).collect())
             .unwrap_or_default()
     }
 
     /// Copies the committed offsets of group `from` in `topic` to group `to`.
-    pub fn clone_group(&self, from: &str, to: &str, topic: &str) {
+    pub(crate) fn clone_group(&self, from: &str, to: &str, topic: &str) {
         let offsets = self.committed_queues(from, topic);
         if offsets.is_empty() {
             return;
@@ -484,7 +492,7 @@ impl ConsumerOffsets {
     }
 
     /// Deletes the offsets of a topic.
-    pub fn remove_topic(&self, topic: &str) {
+    pub(crate) fn remove_topic(&self, topic: &str) {
         self.drop_topic(topic);
         self.journal.removed_topic(topic);
     }
@@ -509,7 +517,7 @@ impl ConsumerOffsets {
     }
 
     /// Deletes the offsets of a group.
-    pub fn remove_group(&self, group: &str) {
+    pub(crate) fn remove_group(&self, group: &str) {
         self.drop_group(group);
         self.journal.removed_group(group);
     }
@@ -550,13 +558,13 @@ impl ConsumerOffsets {
     }
 
     /// All pairs of topic and group that have a committed offset.
-    pub fn committed_pairs(&self) -> Vec<(Box<str>, Box<str>)> {
+    pub(crate) fn committed_pairs(&self) -> Vec<(Box<str>, Box<str>)> {
         self.find_all(|topic, group, it| it.has_commits().then(|| (topic.into(), group.into())))
             .collect()
     }
 
     /// The same pairs, with their offsets.
-    pub fn all_progress(&self) -> impl Iterator<Item = GroupProgress> {
+    pub(crate) fn all_progress(&self) -> impl Iterator<Item = GroupProgress> {
         self.find_all(|topic, group, offsets| {
             let progress = |marks: &Marks| {
                 let (queue, committed) = (marks.queue, marks.committed?);
@@ -573,7 +581,7 @@ impl ConsumerOffsets {
 
     /// Marks all offsets above 0 as unchecked, and gives each of their queues to `visit`, with true if
     /// the offset is from the log. `visit` is called without a lock.
-    pub fn begin_checks<E>(
+    pub(crate) fn begin_checks<E>(
         &self,
         mut visit: impl FnMut(GroupQueue<&str>, bool) -> Result<(), E>,
     ) -> Result<(), E> {
@@ -595,19 +603,19 @@ impl ConsumerOffsets {
     }
 
     /// Sets an unchecked offset to `end` if it is greater. Returns true in that case.
-    pub fn check(&self, key: GroupQueue<&str>, end: i64, now: Millis) -> bool {
+    pub(crate) fn check(&self, key: GroupQueue<&str>, end: i64, now: Millis) -> bool {
         self.commit_if(key, end, |marks| marks.unchecked && marks.committed > Some(end), now)
     }
 
     /// Topics in which the group has a committed offset.
-    pub fn topics_of(&self, group: &str) -> BTreeSet<String> {
+    pub(crate) fn topics_of(&self, group: &str) -> BTreeSet<String> {
         let has_commits =
             |topic: &String| self.with(group, topic, GroupOffsets::has_commits) == Some(true);
         self.known_topics(group).into_iter().filter(has_commits).collect()
     }
 
     /// Groups that have a committed offset in the topic.
-    pub fn groups_of(&self, topic: &str) -> BTreeSet<String> {
+    pub(crate) fn groups_of(&self, topic: &str) -> BTreeSet<String> {
         let shard = lock(self.shard(topic));
         let groups = shard.get(topic).into_iter().flatten();
         let groups = groups.filter(|(_, progress)| progress.has_commits());

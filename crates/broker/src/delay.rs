@@ -49,7 +49,7 @@ const NEVER: i64 = i64::MAX;
 pub struct DelayLevelError(String);
 
 /// The delays in milliseconds, from level 1 on, of a text like `1s 5s 10s`.
-pub fn parse_levels(text: &str) -> Result<Vec<i64>, DelayLevelError> {
+pub(crate) fn parse_levels(text: &str) -> Result<Vec<i64>, DelayLevelError> {
     text.split_whitespace()
         .map(|level| {
             let bad = || DelayLevelError(level.to_owned());
@@ -139,7 +139,7 @@ struct UnconfirmedDelivery {
     next: i64,
 }
 
-pub struct DelayLevels {
+pub(crate) struct DelayLevels {
     levels: Vec<Level>,
     /// Only so many levels get new messages. The others deliver those that still wait.
     configured: usize,
@@ -161,7 +161,7 @@ struct Saving {
 
 /// Why the master's progress was not copied.
 #[derive(Debug, thiserror::Error)]
-pub enum TakeError {
+pub(crate) enum TakeError {
     #[error(transparent)]
     Json(#[from] json::JsonError),
     #[error(transparent)]
@@ -170,14 +170,14 @@ pub enum TakeError {
 
 /// How often the file is written, and how often its version changes.
 #[derive(Clone, Copy, Debug)]
-pub struct SaveRules {
+pub(crate) struct SaveRules {
     pub interval_ms: i64,
     pub version_step: u64,
 }
 
 impl DelayLevels {
     /// The store has `queues` queues of levels.
-    pub fn open(
+    pub(crate) fn open(
         delays_ms: &[i64],
         queues: usize,
         file: ConfigFile,
@@ -212,13 +212,13 @@ impl DelayLevels {
     }
 
     /// The level for a message that asks for `level`. The highest level if it asks for more.
-    pub fn level(&self, level: i32) -> i32 {
+    pub(crate) fn level(&self, level: i32) -> i32 {
         level.min(i32::try_from(self.configured).unwrap_or(i32::MAX))
     }
 
     /// Handles a new delayed message. Returns when it is due, if that is earlier than all others in
     /// its level.
-    pub fn arrived(&self, queue: QueueId, deliver_at: i64) -> Option<Millis> {
+    pub(crate) fn arrived(&self, queue: QueueId, deliver_at: i64) -> Option<Millis> {
         let level = self.levels.get(queue.0 as usize)?;
         let before = level.due.fetch_min(deliver_at, Ordering::AcqRel);
         (deliver_at < before).then_some(Millis(deliver_at))
@@ -226,7 +226,7 @@ impl DelayLevels {
 
     /// Delivers some of the due messages of each level, and reports each to `delivered`. Returns when
     /// to call this again. Must not run twice at the same time.
-    pub fn run_due(
+    pub(crate) fn run_due(
         &self,
         store: &Store,
         delivered: &dyn Fn(&str, Traffic),
@@ -274,7 +274,7 @@ impl DelayLevels {
     }
 
     /// Counts the confirmed deliveries of all levels, so that the next master does not repeat them.
-    pub fn count_confirmed(&self, store: &Store, now: Millis) {
+    pub(crate) fn count_confirmed(&self, store: &Store, now: Millis) {
         for (queue, level) in (0..).map(QueueId).zip(&self.levels) {
             self.settle(store, queue, level, &mut lock(&level.under_way), now);
         }
@@ -377,7 +377,7 @@ impl DelayLevels {
     }
 
     /// Writes the file if that is due. Returns when to call this again.
-    pub fn save_due(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn save_due(&self, now: Millis) -> Option<Millis> {
         let save_at = lock(&self.saving).save_at?;
         if !is_due(save_at, lock(&self.saving).interval_ms, now) {
             return Some(save_at);
@@ -391,23 +391,23 @@ impl DelayLevels {
         lock(&self.saving).save_at
     }
 
-    pub fn save(&self) -> Result<(), SaveError> {
+    pub(crate) fn save(&self) -> Result<(), SaveError> {
         self.file.save(|| self.encode())
     }
 
     /// The content of the file.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let offset_table = self.offsets().filter(|(_, next)| *next > 0).collect();
         json::to_vec(&DelayOffsets { data_version: lock(&self.saving).version, offset_table })
     }
 
     /// Each level with the queue offset of its first message that is not delivered.
-    pub fn offsets(&self) -> impl Iterator<Item = (i32, i64)> {
+    pub(crate) fn offsets(&self) -> impl Iterator<Item = (i32, i64)> {
         (1..).zip(self.levels.iter().map(|level| level.next.load(Ordering::Relaxed)))
     }
 
     /// Takes the leader's [offset](Self::offsets) for each level.
-    pub fn follow(&self, offset_of: impl Fn(i32) -> i64, now: Millis) {
+    pub(crate) fn follow(&self, offset_of: impl Fn(i32) -> i64, now: Millis) {
         for (number, level) in (1..).zip(&self.levels) {
             let next = offset_of(number).max(0);
             if level.next.swap(next, Ordering::Relaxed) != next {
@@ -417,7 +417,7 @@ impl DelayLevels {
     }
 
     /// Copies the master's progress, the content of its file, and writes it.
-    pub fn copy_from_master(&self, content: &[u8]) -> Result<(), TakeError> {
+    pub(crate) fn copy_from_master(&self, content: &[u8]) -> Result<(), TakeError> {
         let offsets = json::from_trusted::<DelayOffsets>(content)?;
         for (level, next) in &offsets.offset_table {
             let nth = usize::try_from(*level).ok().and_then(|level| level.checked_sub(1));
@@ -432,7 +432,7 @@ impl DelayLevels {
     }
 
     /// This broker became master. The next run looks for waiting messages, like after a start.
-    pub fn rescan(&self) {
+    pub(crate) fn rescan(&self) {
         for level in &self.levels {
             *lock(&level.under_way) = None;
             *lock(&level.steps_back) = StepsBack::default();
@@ -442,7 +442,7 @@ impl DelayLevels {
 
     /// Moves progress beyond the end of a level's queue back to that end. Returns the number of
     /// such levels.
-    pub fn correct(&self, store: &Store) -> Result<usize, DiskError> {
+    pub(crate) fn correct(&self, store: &Store) -> Result<usize, DiskError> {
         let mut corrected = 0;
         for (queue, level) in (0..).map(QueueId).zip(&self.levels) {
             let next = level.next.load(Ordering::Relaxed);
@@ -457,7 +457,7 @@ impl DelayLevels {
 
     /// The progress of each level that has had messages: level, offset of the next delivery, end of
     /// the queue.
-    pub fn progress(&self, store: &Store) -> Vec<(usize, i64, u64)> {
+    pub(crate) fn progress(&self, store: &Store) -> Vec<(usize, i64, u64)> {
         let with_messages = (0u32..).zip(&self.levels).filter_map(|(queue, level)| {
             let max = store.max_offset(SCHEDULE_TOPIC, QueueId(queue))?;
             let next = level.next.load(Ordering::Relaxed);
@@ -468,7 +468,7 @@ impl DelayLevels {
 }
 
 /// A waiting message.
-pub struct Waiting {
+pub(crate) struct Waiting {
     pub queue_offset: i64,
     pub physical_offset: PhysicalOffset,
     pub deliver_at: i64,
@@ -484,7 +484,7 @@ impl Waiting {
 }
 
 /// The waiting messages from `next` on. Moves `next` into the queue if it is outside.
-pub fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Waiting> {
+pub(crate) fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Waiting> {
     let mut entries = Vec::new();
     let limits = ReadLimits { max_messages: ENTRIES_AT_A_TIME };
     let read = store.read(SCHEDULE_TOPIC, queue, *next, limits, &mut |entry| {
@@ -590,7 +590,7 @@ fn without_crc(given: Properties<'_>) -> Option<Vec<u8>> {
 }
 
 /// Name of the file under `config/`.
-pub const FILE: &str = "delayOffset.json";
+pub(crate) const FILE: &str = "delayOffset.json";
 
 #[cfg(test)]
 mod tests;

@@ -18,10 +18,10 @@ use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::table_change::{Change, Journal, LoggedTable, OFFSETS_MAX};
 
 /// Name of the file under `config/`.
-pub const FILE: &str = "deletedTopics.json";
+pub(crate) const FILE: &str = "deletedTopics.json";
 
 /// By topic, the physical offset of the record of its last deletion.
-pub type Deletions = BTreeMap<String, u64>;
+pub(crate) type Deletions = BTreeMap<String, u64>;
 
 /// The format of [`RecentDeletions`] at the name servers.
 const FORMAT: u32 = 1;
@@ -120,7 +120,7 @@ pub(crate) struct DeletedTopics {
 impl DeletedTopics {
     /// Reads the table for a log that ends at `log_end`. Drops deletions after that end, because
     /// the log was truncated since, and new records may come in the place of the old ones.
-    pub fn open(file: ConfigFile, log_end: PhysicalOffset) -> Result<Self, LoadError> {
+    pub(crate) fn open(file: ConfigFile, log_end: PhysicalOffset) -> Result<Self, LoadError> {
         let mut deletions = file.load(json::from_slice::<Deletions>)?.unwrap_or_default();
         let before = deletions.len();
         deletions.retain(|_, end| *end <= log_end.0);
@@ -136,14 +136,14 @@ impl DeletedTopics {
     }
 
     /// The newest deletions at the physical offset `from` or later.
-    pub fn recent_from(&self, from: u64) -> RecentDeletions {
+    pub(crate) fn recent_from(&self, from: u64) -> RecentDeletions {
         let mut recent = lock(&self.recent).clone();
         recent.remove_known(&Deletions::new(), from);
         recent
     }
 
     /// The deletions of `change` that this table does not have.
-    pub fn new_in<'a>(&self, change: &'a Change) -> Vec<(&'a str, u64)> {
+    pub(crate) fn new_in<'a>(&self, change: &'a Change) -> Vec<(&'a str, u64)> {
         let own = lock(&self.deletions);
         let logged = change.deletions.iter().flat_map(|logged| &logged.entries);
         let logged = logged.filter_map(|(topic, position)| Some((topic.as_str(), (*position)?)));
@@ -151,7 +151,7 @@ impl DeletedTopics {
     }
 
     /// The log has records with these deletions.
-    pub fn add(&self, new: &[(&str, u64)]) {
+    pub(crate) fn add(&self, new: &[(&str, u64)]) {
         if new.is_empty() {
             return;
         }
@@ -167,24 +167,24 @@ impl DeletedTopics {
     }
 
     /// Notes the deletions of the master. Those before `known_before` count as known.
-    pub fn note_announced(&self, mut announced: RecentDeletions, known_before: u64) {
+    pub(crate) fn note_announced(&self, mut announced: RecentDeletions, known_before: u64) {
         let deletions = lock(&self.deletions);
         announced.remove_known(&deletions, known_before);
         self.missed.store(Arc::new(announced));
     }
 
-    pub fn missed_names(&self) -> Option<String> {
+    pub(crate) fn missed_names(&self) -> Option<String> {
         self.missed.load().names()
     }
 
     /// Whether the master has announced a deletion of the topic that is missing here.
-    pub fn is_missed(&self, topic: &str) -> bool {
+    pub(crate) fn is_missed(&self, topic: &str) -> bool {
         self.missed.load().position_of(topic) > 0
     }
 
     /// Saves the table if the file lacks a change. Forgets the deletions before `log_begin` then, because
     /// the log has none of their messages.
-    pub fn export(&self, log_begin: PhysicalOffset) -> Result<(), SaveError> {
+    pub(crate) fn export(&self, log_begin: PhysicalOffset) -> Result<(), SaveError> {
         self.file.export(|| {
             let mut deletions = lock(&self.deletions);
             deletions.retain(|_, position| *position >= log_begin.0);

@@ -3,7 +3,7 @@
 //! The remarks are Java's, because clients show them, some clients compare them, and mqadmin prints
 //! them.
 
-pub mod code;
+pub(crate) mod code;
 
 use std::io;
 use std::net::SocketAddr;
@@ -37,11 +37,11 @@ use crate::users::ChangeError;
 const SEE_FAQ: &str =
     "\nSee https://rocketmq.apache.org/docs/bestPractice/06FAQ for further details.";
 /// Start of the remark of every refusal for lack of room. Clients slow down when they get its code.
-pub const FLOW_CONTROL: &str = "start flow control for a while";
+pub(crate) const FLOW_CONTROL: &str = "start flow control for a while";
 
 /// Who forbids a pull: the field `forbiddenType` of the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ForbiddenBy {
+pub(crate) enum ForbiddenBy {
     Broker = 1,
     Group = 2,
     Topic = 3,
@@ -51,7 +51,7 @@ pub enum ForbiddenBy {
 
 /// Why a request is refused.
 #[derive(Debug, thiserror::Error)]
-pub enum RequestError {
+pub(crate) enum RequestError {
     #[error(transparent)]
     Header(#[from] DecodeFieldsError),
     #[error(transparent)]
@@ -495,7 +495,7 @@ impl From<WorkError> for RequestError {
 }
 
 impl RequestError {
-    pub fn remark(&self) -> String {
+    pub(crate) fn remark(&self) -> String {
         match self {
             Self::Append(error) => append_remark(error),
             other => other.to_string(),
@@ -503,7 +503,7 @@ impl RequestError {
     }
 
     /// Who forbids a pull that is refused for lack of permission.
-    pub fn forbidden_by(&self) -> Option<ForbiddenBy> {
+    pub(crate) fn forbidden_by(&self) -> Option<ForbiddenBy> {
         match self {
             Self::BrokerNotReadable { .. } | Self::LitePullForbidden { .. } => {
                 Some(ForbiddenBy::Broker)
@@ -516,7 +516,7 @@ impl RequestError {
         }
     }
 
-    pub fn answer(&self) -> Command {
+    pub(crate) fn answer(&self) -> Command {
         let code = self.code();
         tracing::debug!(%code, error = %self, "request refused");
         Command::error(code, self.remark())
@@ -536,7 +536,7 @@ fn append_remark(error: &AppendError) -> String {
 }
 
 /// A topic's configuration, as Java prints it in remarks.
-pub fn topic_text(topic: &Topic) -> String {
+pub(crate) fn topic_text(topic: &Topic) -> String {
     let config = &topic.config;
     let flag = |bit: i32, letter: char| if config.perm & bit != 0 { letter } else { '-' };
     let perm: String = [flag(4, 'R'), flag(2, 'W'), flag(1, 'X')].iter().collect();

@@ -24,34 +24,34 @@ use crate::transaction::half_queue::Identity;
 /// Name of the file under `config/`.
 const FILE: &str = "escaped";
 /// With this many entries, a slave leaves further messages to its master.
-pub const ENTRIES_MAX: usize = 1_000_000;
+pub(crate) const ENTRIES_MAX: usize = 1_000_000;
 /// Most entries in one answer.
 const PAGE: usize = if cfg!(test) { 2 } else { 50_000 };
 
 /// Names a waiting message on all brokers that have its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Key(u128);
+pub(crate) struct Key(u128);
 
 impl Key {
     /// A delayed or timer message is delivered. The time is a part of the key, because another
     /// record can get the same offset after a power cut.
-    pub fn delivered(record: &Record<'_>) -> Self {
+    pub(crate) fn delivered(record: &Record<'_>) -> Self {
         let numbers = [record.physical_offset(), record.store_timestamp().0].map(i64::to_be_bytes);
         Self(fingerprint(&[b"delivered", numbers.as_flattened()]))
     }
 
     /// A transaction is committed. Its message may not be delivered yet.
-    pub fn committed(half: Identity) -> Self {
+    pub(crate) fn committed(half: Identity) -> Self {
         Self(fingerprint(&[b"committed", &half.0.to_be_bytes()]))
     }
 
     /// A transaction is rolled back, or its message is delivered.
-    pub fn ended(half: Identity) -> Self {
+    pub(crate) fn ended(half: Identity) -> Self {
         Self(fingerprint(&[b"ended", &half.0.to_be_bytes()]))
     }
 
     /// A message that was popped from a queue is acknowledged or delivered again.
-    pub fn popped(
+    pub(crate) fn popped(
         GroupQueue { topic, group, queue }: GroupQueue<&str>,
         offset: i64,
         pop_time: i64,
@@ -63,7 +63,7 @@ impl Key {
 
 /// A position in the list of one broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Cursor {
+pub(crate) struct Cursor {
     /// Changes whenever entries may have moved.
     pub version: i64,
     pub next: i64,
@@ -82,7 +82,7 @@ struct List {
     log_begin: u64,
 }
 
-pub struct Escaped {
+pub(crate) struct Escaped {
     files: ConfigFiles,
     list: Mutex<List>,
     /// Held during a write, and locked before `list`.
@@ -93,7 +93,7 @@ pub struct Escaped {
 }
 
 impl Escaped {
-    pub fn open(files: ConfigFiles, is_complete: bool, now: Millis) -> Self {
+    pub(crate) fn open(files: ConfigFiles, is_complete: bool, now: Millis) -> Self {
         let lines = files.read(FILE).unwrap_or_else(|error| {
             tracing::error!(%error, "messages that a slave has delivered may be delivered again");
             None
@@ -110,25 +110,25 @@ impl Escaped {
         escaped
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.len.load(Ordering::SeqCst)
     }
 
     /// Calls `key` only if the list has entries, so that other brokers pay nothing.
-    pub fn has(&self, key: impl FnOnce() -> Key) -> bool {
+    pub(crate) fn has(&self, key: impl FnOnce() -> Key) -> bool {
         self.count() > 0 && lock(&self.list).keys.contains(&key())
     }
 
     /// False if a slave may have entries that this list lacks. A master then delivers nothing.
-    pub fn is_complete(&self, monotonic: Millis) -> bool {
+    pub(crate) fn is_complete(&self, monotonic: Millis) -> bool {
         monotonic.0 < self.complete_until.load(Ordering::SeqCst)
     }
 
-    pub fn set_complete(&self, until: Millis) {
+    pub(crate) fn set_complete(&self, until: Millis) {
         self.complete_until.store(until.0, Ordering::SeqCst);
     }
 
-    pub fn due_action(&self, record: &Record<'_>, monotonic: Millis) -> DueAction {
+    pub(crate) fn due_action(&self, record: &Record<'_>, monotonic: Millis) -> DueAction {
         match self.is_complete(monotonic) {
             false => DueAction::Wait,
             true if self.has(|| Key::delivered(record)) => DueAction::Skip,
@@ -137,7 +137,7 @@ impl Escaped {
     }
 
     /// Adds an entry in memory. It is kept until the log begins at `log_end` or later.
-    pub fn add(&self, key: Key, log_end: PhysicalOffset) {
+    pub(crate) fn add(&self, key: Key, log_end: PhysicalOffset) {
         let mut list = lock(&self.list);
         // The lists of several slaves together can be longer than the limit of each.
         let has_room = list.entries.len() < 2 * ENTRIES_MAX;
@@ -148,7 +148,7 @@ impl Escaped {
     }
 
     /// Skips broken lines, because a crash can leave half a line.
-    pub fn add_lines(&self, lines: &[u8]) {
+    pub(crate) fn add_lines(&self, lines: &[u8]) {
         for line in String::from_utf8_lossy(lines).lines() {
             if let Some((end, key)) = line.split_once(' ').filter(|(_, key)| key.len() == 32)
                 && let (Ok(end), Ok(key)) = (end.parse(), u128::from_str_radix(key, 16))
@@ -159,7 +159,7 @@ impl Escaped {
     }
 
     /// The next lines after `from`, and the position after them.
-    pub fn page(&self, from: Cursor) -> (Vec<u8>, Cursor) {
+    pub(crate) fn page(&self, from: Cursor) -> (Vec<u8>, Cursor) {
         let list = lock(&self.list);
         let first = usize::try_from(from.next).ok().filter(|_| from.version == list.version);
         let first = first.unwrap_or(0).min(list.entries.len());
@@ -168,7 +168,7 @@ impl Escaped {
     }
 
     /// Makes all entries durable. Removes those whose messages were before `log_begin`.
-    pub fn save(&self, log_begin: PhysicalOffset) -> Result<(), DiskError> {
+    pub(crate) fn save(&self, log_begin: PhysicalOffset) -> Result<(), DiskError> {
         let _writing = lock(&self.writing);
         let mut list = lock(&self.list);
         let before = list.entries.len();

@@ -15,17 +15,17 @@ use skua_protocol::{Millis, PhysicalOffset, json};
 use crate::files::ConfigFile;
 
 /// Name of the file under `config/`.
-pub const FILE: &str = "expiredUnread.json";
+pub(crate) const FILE: &str = "expiredUnread.json";
 /// A loss that nobody acknowledges is reported for this long.
 const REPORTED_MS: i64 = 72 * 3_600_000;
 /// Most lines in the log for one deletion.
 const LINES_MAX: usize = 20;
 
 /// Stands for the group of deleted messages that waited for their delivery. No group has this name.
-pub const WAITING: &str = "(waiting)";
+pub(crate) const WAITING: &str = "(waiting)";
 
 /// Messages of a topic that a group has not read.
-pub struct Unread {
+pub(crate) struct Unread {
     pub group: String,
     pub topic: String,
     pub messages: u64,
@@ -33,7 +33,7 @@ pub struct Unread {
 
 /// How new numbers relate to those that are reported already.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Counted {
+pub(crate) enum Counted {
     /// Messages that no report has yet.
     Anew,
     /// All deleted messages after the group's offsets. Some of them may be reported already.
@@ -57,15 +57,15 @@ struct Loss {
 
 /// Only the losses after this time are reported.
 #[derive(Clone, Copy)]
-pub struct ReportedAfter(i64);
+pub(crate) struct ReportedAfter(i64);
 
 impl ReportedAfter {
-    pub fn new(acknowledged_until: i64, now: Millis) -> Self {
+    pub(crate) fn new(acknowledged_until: i64, now: Millis) -> Self {
         Self(acknowledged_until.max(now.plus(-REPORTED_MS).0))
     }
 }
 
-pub struct ExpiredUnreadTable {
+pub(crate) struct ExpiredUnreadTable {
     content: Mutex<Content>,
     /// The messages that were counted since the start.
     total: AtomicU64,
@@ -75,7 +75,7 @@ pub struct ExpiredUnreadTable {
 
 impl ExpiredUnreadTable {
     /// A broken file does not stop the start, because it is only a report.
-    pub fn open(file: ConfigFile) -> Self {
+    pub(crate) fn open(file: ConfigFile) -> Self {
         let content = file.load(json::from_trusted::<Content>).unwrap_or_else(|error| {
             tracing::warn!(%error, "earlier losses of unread messages are not reported");
             None
@@ -84,21 +84,21 @@ impl ExpiredUnreadTable {
         Self { content, total: AtomicU64::new(0), deleting: AtomicU64::new(0), file }
     }
 
-    pub fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
     }
 
-    pub fn counted_until(&self) -> PhysicalOffset {
+    pub(crate) fn counted_until(&self) -> PhysicalOffset {
         PhysicalOffset(lock(&self.content).counted_until.max(self.deleting.load(Ordering::SeqCst)))
     }
 
     /// The messages before `end` are counted, and will be added when their file is deleted.
-    pub fn begin_deletion(&self, end: PhysicalOffset) {
+    pub(crate) fn begin_deletion(&self, end: PhysicalOffset) {
         self.deleting.store(end.0, Ordering::SeqCst);
     }
 
     /// Adds deleted messages, and names them in the log. All before `until` are counted then.
-    pub fn add(
+    pub(crate) fn add(
         &self,
         mut unread: Vec<Unread>,
         counted: Counted,
@@ -142,13 +142,13 @@ impl ExpiredUnreadTable {
         }
     }
 
-    pub fn of_group(&self, group: &str, after: ReportedAfter) -> Vec<ExpiredUnread> {
+    pub(crate) fn of_group(&self, group: &str, after: ReportedAfter) -> Vec<ExpiredUnread> {
         let content = lock(&self.content);
         reported(content.groups.get(group).into_iter().flatten(), after).collect()
     }
 
     /// All losses, each with its group.
-    pub fn all(&self, after: ReportedAfter) -> Vec<(String, ExpiredUnread)> {
+    pub(crate) fn all(&self, after: ReportedAfter) -> Vec<(String, ExpiredUnread)> {
         let content = lock(&self.content);
         let groups = content.groups.iter();
         let losses = groups.flat_map(|(group, topics)| {
@@ -157,14 +157,14 @@ impl ExpiredUnreadTable {
         losses.collect()
     }
 
-    pub fn forget_group(&self, group: &str) {
+    pub(crate) fn forget_group(&self, group: &str) {
         if lock(&self.content).groups.remove(group).is_some() {
             self.file.note_change();
         }
     }
 
     /// Call this while the topic's offsets still exist. `groups` have offsets in it.
-    pub fn forget_topic(&self, topic: &str, groups: impl IntoIterator<Item = String>) {
+    pub(crate) fn forget_topic(&self, topic: &str, groups: impl IntoIterator<Item = String>) {
         let mut content = lock(&self.content);
         for group in groups {
             if content.groups.get_mut(&group).and_then(|topics| topics.remove(topic)).is_some() {
@@ -174,7 +174,7 @@ impl ExpiredUnreadTable {
     }
 
     /// Writes the file if it lacks a change. After an error, the next call tries again.
-    pub fn save(&self) {
+    pub(crate) fn save(&self) {
         if let Err(error) = self.file.export(|| json::to_vec(&*lock(&self.content))) {
             tracing::debug!(%error, "the report of deleted unread messages is saved later");
         }

@@ -8,7 +8,7 @@ use skua_protocol::json::JsonError;
 use skua_protocol::sync::lock;
 
 /// The folder of configuration files. A write replaces the whole file.
-pub trait Files: Send + Sync + 'static {
+pub(crate) trait Files: Send + Sync + 'static {
     /// The file's content; `None` if there is no file.
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
     /// The content before the last write.
@@ -45,12 +45,12 @@ pub enum LoadError {
 
 /// Files that are broken at a start, but whose tables the log may have.
 #[derive(Clone, Default)]
-pub struct BrokenFiles(Arc<Mutex<Vec<(&'static str, JsonError)>>>);
+pub(crate) struct BrokenFiles(Arc<Mutex<Vec<(&'static str, JsonError)>>>);
 
 impl BrokenFiles {
     /// Empties the files if the tables are from the log, so that they are written again, and returns
     /// their names. Otherwise returns the first error.
-    pub fn settle(
+    pub(crate) fn settle(
         self,
         is_from_log: bool,
         file: impl Fn(&'static str) -> ConfigFile,
@@ -70,7 +70,7 @@ impl BrokenFiles {
 }
 
 /// The file of one table. It is always written as a whole.
-pub struct ConfigFile {
+pub(crate) struct ConfigFile {
     files: Arc<dyn Files>,
     name: &'static str,
     private: bool,
@@ -82,7 +82,7 @@ pub struct ConfigFile {
 }
 
 impl ConfigFile {
-    pub fn new(files: Arc<dyn Files>, name: &'static str) -> Self {
+    pub(crate) fn new(files: Arc<dyn Files>, name: &'static str) -> Self {
         Self {
             files,
             name,
@@ -95,29 +95,29 @@ impl ConfigFile {
     }
 
     /// Makes the file readable only for its owner, because it has secrets.
-    pub fn private(self) -> Self {
+    pub(crate) fn private(self) -> Self {
         Self { private: true, ..self }
     }
 
     /// If the file and its backup are broken, they count as missing, and `broken` is told.
-    pub fn tolerating(self, broken: Option<&BrokenFiles>) -> Self {
+    pub(crate) fn tolerating(self, broken: Option<&BrokenFiles>) -> Self {
         Self { broken: broken.cloned(), ..self }
     }
 
     /// Makes the next [`export`](Self::export) write the file.
-    pub fn note_change(&self) {
+    pub(crate) fn note_change(&self) {
         self.asked.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Saves the table if the file lacks a change.
-    pub fn export(&self, content: impl FnOnce() -> Vec<u8>) -> Result<(), SaveError> {
+    pub(crate) fn export(&self, content: impl FnOnce() -> Vec<u8>) -> Result<(), SaveError> {
         let is_current = *lock(&self.written) >= self.asked.load(Ordering::SeqCst);
         if is_current { Ok(()) } else { self.save(content) }
     }
 
     /// The file's content, or the backup's content if the file is broken (Java:
     /// `ConfigManager.load`). `None` if neither exists.
-    pub fn load<T>(
+    pub(crate) fn load<T>(
         &self,
         parse: impl Fn(&[u8]) -> Result<T, JsonError>,
     ) -> Result<Option<T>, LoadError> {
@@ -147,13 +147,13 @@ impl ConfigFile {
 
     /// A caller that makes its content before [`save`](Self::save) must hold this from then on.
     /// Otherwise the older content of another caller could count as its own.
-    pub fn take_turn(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn take_turn(&self) -> MutexGuard<'_, ()> {
         lock(&self.turn)
     }
 
     /// Returns when the file has content that was created after this call began. If several threads
     /// call this at the same time, one write serves them all.
-    pub fn save(&self, content: impl FnOnce() -> Vec<u8>) -> Result<(), SaveError> {
+    pub(crate) fn save(&self, content: impl FnOnce() -> Vec<u8>) -> Result<(), SaveError> {
         let mine = self.asked.fetch_add(1, Ordering::SeqCst) + 1;
         let mut written = lock(&self.written);
         if *written >= mine {
@@ -169,7 +169,7 @@ impl ConfigFile {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use std::collections::HashMap;
 
     use skua_protocol::json;
@@ -178,7 +178,7 @@ pub mod tests {
 
     /// Files in memory, each with a backup.
     #[derive(Default)]
-    pub struct MemoryFiles(Mutex<HashMap<String, Vec<Vec<u8>>>>);
+    pub(crate) struct MemoryFiles(Mutex<HashMap<String, Vec<Vec<u8>>>>);
 
     impl Files for MemoryFiles {
         fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {

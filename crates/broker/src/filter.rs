@@ -16,20 +16,20 @@ use crate::sql92::bloom::GroupBits;
 
 /// Longest expression of a subscription in bytes, and longest list of its tags. Java's only limit
 /// is the frame.
-pub const SUBSCRIPTION_LEN_MAX: usize = crate::sql92::EXPRESSION_LEN_MAX;
+pub(crate) const SUBSCRIPTION_LEN_MAX: usize = crate::sql92::EXPRESSION_LEN_MAX;
 
 /// A subscription's expression is too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the subscription has {0} bytes, at most {SUBSCRIPTION_LEN_MAX} are served")]
-pub struct SubscriptionLength(usize);
+pub(crate) struct SubscriptionLength(usize);
 
 impl SubscriptionLength {
-    pub fn check(expression: &str) -> Result<(), Self> {
+    pub(crate) fn check(expression: &str) -> Result<(), Self> {
         let len = expression.len();
         if len > SUBSCRIPTION_LEN_MAX { Err(Self(len)) } else { Ok(()) }
     }
 
-    pub fn check_data(data: &SubscriptionData) -> Result<(), Self> {
+    pub(crate) fn check_data(data: &SubscriptionData) -> Result<(), Self> {
         Self::check(&data.sub_string)?;
         let tags = data.tags_set.iter().map(String::len).sum();
         if tags > SUBSCRIPTION_LEN_MAX { Err(Self(tags)) } else { Ok(()) }
@@ -39,7 +39,7 @@ impl SubscriptionLength {
 /// The part of a subscription's filter that the broker applies. The client compares the tags
 /// themselves, so equal hashes of different tags do no harm.
 #[derive(Clone)]
-pub enum Filter {
+pub(crate) enum Filter {
     All,
     /// Tag hashes, sorted.
     Tags(Arc<[i32]>),
@@ -68,7 +68,7 @@ impl fmt::Debug for Filter {
 impl Filter {
     /// The filter of a subscription by tags. Java: a subscription that is neither `*` nor has tags
     /// matches nothing. Filtering by class no longer exists, and matches everything.
-    pub fn of(subscription: &SubscriptionData) -> Self {
+    pub(crate) fn of(subscription: &SubscriptionData) -> Self {
         let all = matches!(subscription.sub_string.as_str(), SUBSCRIBE_ALL | "");
         if subscription.class_filter_mode || all {
             return Self::All;
@@ -77,7 +77,7 @@ impl Filter {
     }
 
     /// Whether the tag hash of a queue entry matches.
-    pub fn takes(&self, tags_code: i64) -> bool {
+    pub(crate) fn takes(&self, tags_code: i64) -> bool {
         match self {
             Self::All | Self::Sql(..) | Self::Retried { .. } => true,
             // A number that is no hash says where the hash is. The client compares the tags in this
@@ -89,7 +89,7 @@ impl Filter {
     }
 
     /// Whether the record may match, by the bit map in its queue entry.
-    pub fn takes_bits(&self, store_time: Millis, bit_map: &[u8]) -> bool {
+    pub(crate) fn takes_bits(&self, store_time: Millis, bit_map: &[u8]) -> bool {
         match self {
             Self::Sql(_, Some(group)) => group.may_match(store_time, bit_map),
             _ => true,
@@ -97,17 +97,17 @@ impl Filter {
     }
 
     /// Whether the filter can use bit maps.
-    pub fn looks_at_bits(&self) -> bool {
+    pub(crate) fn looks_at_bits(&self) -> bool {
         matches!(self, Self::Sql(_, Some(_)))
     }
 
     /// Whether the filter needs the record.
-    pub fn looks_at_records(&self) -> bool {
+    pub(crate) fn looks_at_records(&self) -> bool {
         matches!(self, Self::Sql(..) | Self::Retried { .. })
     }
 
     /// Whether a record with these properties matches. Only for records whose queue entry matches.
-    pub fn takes_record(&self, properties: Properties<'_>) -> bool {
+    pub(crate) fn takes_record(&self, properties: Properties<'_>) -> bool {
         match self {
             Self::All | Self::Tags(_) => true,
             Self::Sql(filter, _) => filter.matches(properties),
@@ -118,7 +118,7 @@ impl Filter {
     }
 
     /// Whether a new message may match. `record` returns the message if it can be read.
-    pub fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool {
+    pub(crate) fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool {
         if !self.takes(tags_code) || !self.looks_at_records() {
             return self.takes(tags_code);
         }

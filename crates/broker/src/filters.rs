@@ -18,7 +18,7 @@ use crate::sql92::consumer_filters::{ConsumerFilters, NotKept};
 /// How often changed filters are written and old ones removed.
 const SAVE_EVERY_MS: i64 = 10_000;
 
-pub struct Filters {
+pub(crate) struct Filters {
     table: Mutex<ConsumerFilters>,
     /// False while no group filters by SQL, so that other groups need not take the lock.
     any: AtomicBool,
@@ -28,7 +28,7 @@ pub struct Filters {
 }
 
 /// A group's filter for a topic.
-pub struct Found {
+pub(crate) struct Found {
     /// The subscription's `subVersion`.
     pub client_version: i64,
     /// `None`: the saved expression does not compile any more, and every message matches.
@@ -38,7 +38,7 @@ pub struct Found {
 }
 
 impl Filters {
-    pub fn open(bloom: Bloom, file: ConfigFile, now: Millis) -> Result<Self, LoadError> {
+    pub(crate) fn open(bloom: Bloom, file: ConfigFile, now: Millis) -> Result<Self, LoadError> {
         let mut table = ConsumerFilters::new(bloom);
         if let Some(loaded) = file.load(json::from_trusted)? {
             table.load(loaded, now);
@@ -59,7 +59,7 @@ impl Filters {
 
     /// Replaces a group's filters. A heartbeat has all subscriptions of the group. `of` is the group, and
     /// the user of the client that sends the heartbeat. `exists` tells whether there is a topic.
-    pub fn register(
+    pub(crate) fn register(
         &self,
         of: (&str, &Holder),
         subscriptions: &[SubscriptionData],
@@ -76,7 +76,7 @@ impl Filters {
     }
 
     /// Adds the filter of one subscription, for example if its topic is new.
-    pub fn register_one(
+    pub(crate) fn register_one(
         &self,
         of: (&str, &Holder),
         subscription: &SubscriptionData,
@@ -96,13 +96,13 @@ impl Filters {
     }
 
     /// Removes the filters of a deleted topic.
-    pub fn topic_deleted(&self, topic: &str) {
+    pub(crate) fn topic_deleted(&self, topic: &str) {
         if let Some(mut table) = self.table() {
             table.remove_topic(topic);
         }
     }
 
-    pub fn find(&self, topic: &str, group: &str) -> Option<Found> {
+    pub(crate) fn find(&self, topic: &str, group: &str) -> Option<Found> {
         let table = self.table()?;
         let data = table.get(topic, group)?;
         Some(Found {
@@ -114,12 +114,12 @@ impl Filters {
 
     /// The bit map for the queue entry of a new message, with the groups whose filter matches;
     /// `None` if no group filters the topic.
-    pub fn bit_map(&self, topic: &str, properties: Properties<'_>) -> Option<Vec<u8>> {
+    pub(crate) fn bit_map(&self, topic: &str, properties: Properties<'_>) -> Option<Vec<u8>> {
         self.table()?.bit_map(topic, properties)
     }
 
     /// The filter as JSON, like in the file, or `null`.
-    pub fn shown(&self, topic: &str, group: &str) -> String {
+    pub(crate) fn shown(&self, topic: &str, group: &str) -> String {
         let table = self.table();
         let data = table.as_ref().and_then(|table| table.get(topic, group));
         let text = data.map(json::to_vec);
@@ -128,7 +128,7 @@ impl Filters {
 
     /// The filter for a message in a group's retry topic: the filter for the topic that the message
     /// came from. `None`: every message matches.
-    pub fn for_retried(
+    pub(crate) fn for_retried(
         &self,
         group: &str,
         properties: Properties<'_>,
@@ -138,7 +138,7 @@ impl Filters {
     }
 
     /// Calls [`save`](Self::save) if that is due. Returns when to call this again.
-    pub fn run_due(
+    pub(crate) fn run_due(
         &self,
         span_ms: i64,
         has_members: impl Fn(&str) -> bool,
@@ -158,7 +158,7 @@ impl Filters {
 
     /// Marks the filters of groups without members as dead, removes those that have been dead for
     /// `span_ms`, and writes changes.
-    pub fn save(
+    pub(crate) fn save(
         &self,
         span_ms: i64,
         has_members: impl Fn(&str) -> bool,

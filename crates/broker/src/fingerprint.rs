@@ -3,7 +3,7 @@
 use ring::digest::{Context, SHA256};
 
 /// The first 16 bytes of SHA-256 over the parts. Each part follows its length in 4 bytes.
-pub fn fingerprint(parts: &[&[u8]]) -> u128 {
+pub(crate) fn fingerprint(parts: &[&[u8]]) -> u128 {
     let mut hash = Context::new(&SHA256);
     for part in parts {
         hash.update(&(part.len() as u32).to_be_bytes());

@@ -7,7 +7,7 @@ use skua_protocol::QueueId;
 /// `S` is the type of the names, borrowed or owned. `Q` is `i32` for the id in a request, which may
 /// be negative, and [`QueueId`] for a queue that is known to be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct GroupQueue<S, Q = i32> {
+pub(crate) struct GroupQueue<S, Q = i32> {
     pub topic: S,
     pub group: S,
     pub queue: Q,

@@ -25,9 +25,9 @@ const LIGHT_NAME_LEN_MAX: usize = 1024;
 const GROUPS_MADE_MAX: usize = 100;
 
 /// Bit in the forbidden table: the group may not read the topic (Java: `INDEX_PERM_READ`).
-pub const FORBID_READ: i32 = 1 << 2;
+pub(crate) const FORBID_READ: i32 = 1 << 2;
 
-pub struct GroupTable {
+pub(crate) struct GroupTable {
     groups: SwapMap<SubscriptionGroupConfig>,
     /// For each group, the forbidden operations as bits by topic.
     forbidden: SwapMap<BTreeMap<String, i32>>,
@@ -42,7 +42,7 @@ pub struct GroupTable {
 
 /// Which groups are created by their first use.
 #[derive(Clone, Copy, Debug)]
-pub struct AutoCreateGroups {
+pub(crate) struct AutoCreateGroups {
     pub users: bool,
     pub systems: bool,
 }
@@ -52,7 +52,7 @@ const CONFIG_LEN_MAX: usize = 64 << 10;
 
 /// Why a group was not changed.
 #[derive(Debug, thiserror::Error)]
-pub enum GroupError {
+pub(crate) enum GroupError {
     #[error(transparent)]
     Name(#[from] names::NameError),
     #[error(transparent)]
@@ -67,7 +67,7 @@ pub enum GroupError {
 
 impl GroupTable {
     /// A table with the system's groups.
-    pub fn new(file: ConfigFile, now: Millis) -> Self {
+    pub(crate) fn new(file: ConfigFile, now: Millis) -> Self {
         let table = Self {
             groups: SwapMap::default(),
             forbidden: SwapMap::default(),
@@ -83,7 +83,7 @@ impl GroupTable {
     }
 
     /// Adds the groups in the file. They may replace the system's.
-    pub fn load(&self) -> Result<(), LoadError> {
+    pub(crate) fn load(&self) -> Result<(), LoadError> {
         if let Some(file) = self.file.load(json::from_trusted::<SubscriptionGroupTable>)? {
             for (name, config) in file.subscription_group_table {
                 let config = SubscriptionGroupConfig { group_name: name.clone(), ..config };
@@ -96,15 +96,15 @@ impl GroupTable {
     }
 
     /// Enables light queues (Java: `LmqSubscriptionGroupManager`).
-    pub fn has_light_queues(&self) {
+    pub(crate) fn has_light_queues(&self) {
         self.light.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_light(&self, group: &str) -> bool {
+    pub(crate) fn is_light(&self, group: &str) -> bool {
         self.light.load(Ordering::Relaxed) && is_lmq(group) && group.len() <= LIGHT_NAME_LEN_MAX
     }
 
-    pub fn get(&self, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
+    pub(crate) fn get(&self, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
         if self.is_light(group) {
             return Some(Arc::new(SubscriptionGroupConfig::new(group)));
         }
@@ -112,30 +112,33 @@ impl GroupTable {
     }
 
     /// Names of all groups, sorted.
-    pub fn names(&self) -> Vec<Arc<str>> {
+    pub(crate) fn names(&self) -> Vec<Arc<str>> {
         self.groups.entries().into_iter().map(|(name, _)| name).collect()
     }
 
     /// The groups whose names are greater than `after`, sorted by name.
-    pub fn after(&self, after: Option<&str>) -> impl Iterator<Item = Arc<SubscriptionGroupConfig>> {
+    pub(crate) fn after(
+        &self,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = Arc<SubscriptionGroupConfig>> {
         self.groups.values_after(after)
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.groups.len()
     }
 
-    pub fn contains(&self, group: &str) -> bool {
+    pub(crate) fn contains(&self, group: &str) -> bool {
         self.is_light(group) || self.groups.contains(group)
     }
 
     /// Whether [`find`](Self::find) would create the group.
-    pub fn would_create(&self, group: &str, auto: AutoCreateGroups) -> bool {
+    pub(crate) fn would_create(&self, group: &str, auto: AutoCreateGroups) -> bool {
         !self.contains(group) && may_create(group, auto)
     }
 
     /// The group. Creates it if it does not exist and its first use may create it.
-    pub fn find(
+    pub(crate) fn find(
         &self,
         group: &str,
         auto: AutoCreateGroups,
@@ -161,7 +164,7 @@ impl GroupTable {
     }
 
     /// Creates the missing groups whose first use may create them, with one write.
-    pub fn make<'a>(
+    pub(crate) fn make<'a>(
         &self,
         groups: impl Iterator<Item = &'a str>,
         auto: AutoCreateGroups,
@@ -190,7 +193,7 @@ impl GroupTable {
     }
 
     /// Sets configurations. If one is wrong, none is set.
-    pub fn update(
+    pub(crate) fn update(
         &self,
         mut configs: Vec<SubscriptionGroupConfig>,
         now: Millis,
@@ -220,7 +223,7 @@ impl GroupTable {
         Ok(())
     }
 
-    pub fn remove(&self, group: &str, now: Millis) {
+    pub(crate) fn remove(&self, group: &str, now: Millis) {
         {
             let mut version = lock(&self.version);
             self.forbidden.remove(group);
@@ -234,7 +237,7 @@ impl GroupTable {
         self.file.note_change();
     }
 
-    pub fn may_read(&self, group: &str, topic: &str) -> bool {
+    pub(crate) fn may_read(&self, group: &str, topic: &str) -> bool {
         let bits = self.forbidden.get(group).and_then(|topics| topics.get(topic).copied());
         bits.is_none_or(|bits| bits & FORBID_READ == 0)
     }
@@ -259,7 +262,7 @@ impl GroupTable {
     }
 
     /// Allows or forbids a group to read a topic.
-    pub fn set_readable(&self, group: &str, topic: &str, readable: bool, now: Millis) {
+    pub(crate) fn set_readable(&self, group: &str, topic: &str, readable: bool, now: Millis) {
         {
             let mut version = lock(&self.version);
             let mut topics =
@@ -297,7 +300,7 @@ impl GroupTable {
     }
 
     /// Makes this table equal to the master's.
-    pub fn copy_from_master(&self, table: SubscriptionGroupTable) {
+    pub(crate) fn copy_from_master(&self, table: SubscriptionGroupTable) {
         {
             let mut version = lock(&self.version);
             if *version == table.data_version && self.is(&table) {
@@ -318,18 +321,18 @@ impl GroupTable {
         self.file.note_change();
     }
 
-    pub fn version(&self) -> DataVersion {
+    pub(crate) fn version(&self) -> DataVersion {
         *lock(&self.version)
     }
 
     /// The content of the file.
-    pub fn snapshot(&self) -> SubscriptionGroupTable {
+    pub(crate) fn snapshot(&self) -> SubscriptionGroupTable {
         self.page(self.version(), None)
     }
 
     /// The groups at these positions in the order of the names, for the answer to request 201.
     /// `None`: the whole table.
-    pub fn page(
+    pub(crate) fn page(
         &self,
         data_version: DataVersion,
         range: Option<Range<usize>>,
@@ -345,16 +348,16 @@ impl GroupTable {
     }
 
     /// Visits all groups, in any order.
-    pub fn for_each(&self, visit: impl FnMut(&Arc<SubscriptionGroupConfig>)) {
+    pub(crate) fn for_each(&self, visit: impl FnMut(&Arc<SubscriptionGroupConfig>)) {
         self.groups.for_each(visit);
     }
 
     /// See [`ConfigFile::export`].
-    pub fn export(&self) -> Result<(), SaveError> {
+    pub(crate) fn export(&self) -> Result<(), SaveError> {
         self.file.export(|| json::to_vec(&self.snapshot()))
     }
 
-    pub fn save(&self) -> Result<(), SaveError> {
+    pub(crate) fn save(&self) -> Result<(), SaveError> {
         self.file.save(|| json::to_vec(&self.snapshot()))
     }
 }

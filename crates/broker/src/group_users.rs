@@ -11,11 +11,11 @@ use skua_protocol::sync::lock;
 const GROUPS_MAX: usize = 1024;
 
 #[derive(Default)]
-pub struct GroupUsers(Mutex<HashMap<Holder, HashSet<Box<str>>>>);
+pub(crate) struct GroupUsers(Mutex<HashMap<Holder, HashSet<Box<str>>>>);
 
 impl GroupUsers {
     /// Notes that `holder` asks for a part for `group`. Nobody is noted while little is taken.
-    pub fn note(&self, holder: &Holder, group: &str, whole: u64, taken: u64) {
+    pub(crate) fn note(&self, holder: &Holder, group: &str, whole: u64, taken: u64) {
         let mut users = lock(&self.0);
         if taken < room(whole) {
             return users.clear();
@@ -27,7 +27,12 @@ impl GroupUsers {
     }
 
     /// The number of parts that the groups of `holder` have, out of the `taken` ones.
-    pub fn used_by(&self, holder: &Holder, taken: u64, of_group: impl Fn(&str) -> usize) -> u64 {
+    pub(crate) fn used_by(
+        &self,
+        holder: &Holder,
+        taken: u64,
+        of_group: impl Fn(&str) -> usize,
+    ) -> u64 {
         match lock(&self.0).get(holder) {
             Some(groups) if groups.len() < GROUPS_MAX => {
                 groups.iter().map(|group| of_group(group) as u64).sum()

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use skua_protocol::Millis;
 use skua_protocol::message_id::{MessageId, UniqueIdSource};
 
-pub struct Identity {
+pub(crate) struct Identity {
     pub name: String,
     pub cluster_name: String,
     /// `brokerIP1`, the broker's name in remarks.
@@ -25,14 +25,14 @@ pub struct Identity {
 impl Identity {
     /// An id for a message whose sender gave none. Like Java, this counts from the start of the
     /// month, so that mqadmin can tell the day. The month is that of UTC.
-    pub fn unique_id(&self, now: Millis) -> MessageId {
+    pub(crate) fn unique_id(&self, now: Millis) -> MessageId {
         let counter = self.unique_counter.fetch_add(1, Ordering::Relaxed);
         self.unique_ids.id(since_month_start(now), counter)
     }
 }
 
 /// Milliseconds since the start of the month, in UTC. A `u32` holds 31 days.
-pub fn since_month_start(now: Millis) -> u32 {
+pub(crate) fn since_month_start(now: Millis) -> u32 {
     const DAY_MS: i64 = 24 * 60 * 60 * 1000;
     (i64::from(now.utc().day() - 1) * DAY_MS + now.0.rem_euclid(DAY_MS)) as u32
 }

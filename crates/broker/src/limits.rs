@@ -13,7 +13,7 @@ use crate::swap_map::SwapMap;
 
 /// Counts events within each second.
 #[derive(Debug, Default)]
-pub struct RateCounter {
+pub(crate) struct RateCounter {
     /// The number of the second in the upper half, the count in the lower half.
     second: AtomicU64,
 }
@@ -28,7 +28,7 @@ impl RateCounter {
 
     /// Counts `amount`, or returns the count so far if the second has no room for it. An amount
     /// above the limit passes if it is the first in its second.
-    pub fn pass(&self, amount: u32, most: u32, now: Millis) -> Result<(), u32> {
+    pub(crate) fn pass(&self, amount: u32, most: u32, now: Millis) -> Result<(), u32> {
         let this = (now.0.div_euclid(1000) as u64) << 32;
         let mut before = self.second.load(Ordering::Relaxed);
         loop {
@@ -49,27 +49,27 @@ impl RateCounter {
 /// A limit that was reached: its key in the configuration, its value, and the count.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}={value} of {of}, stood at {stood_at}")]
-pub struct Exceeded {
+pub(crate) struct Exceeded {
     pub key: &'static str,
     pub value: i32,
     pub of: String,
     pub stood_at: u64,
 }
 
-pub const PER_CONNECTION: &str = "maxRequestsPerSecondOfConnection";
-pub const PER_TOPIC: &str = "maxMessagesPerSecondOfTopic";
-pub const PER_GROUP: &str = "maxMessagesPerSecondOfGroup";
-pub const WAITING_OF_GROUP: &str = "maxWaitingPullsOfGroup";
+pub(crate) const PER_CONNECTION: &str = "maxRequestsPerSecondOfConnection";
+pub(crate) const PER_TOPIC: &str = "maxMessagesPerSecondOfTopic";
+pub(crate) const PER_GROUP: &str = "maxMessagesPerSecondOfGroup";
+pub(crate) const WAITING_OF_GROUP: &str = "maxWaitingPullsOfGroup";
 
 /// The counters of a group.
 #[derive(Debug, Default)]
-pub struct GroupCounters {
+pub(crate) struct GroupCounters {
     messages: RateCounter,
     waiting: AtomicU64,
 }
 
 /// One waiting pull of a group. Dropping it makes room for another.
-pub struct WaitingPull(Arc<GroupCounters>);
+pub(crate) struct WaitingPull(Arc<GroupCounters>);
 
 impl Drop for WaitingPull {
     fn drop(&mut self) {
@@ -79,7 +79,7 @@ impl Drop for WaitingPull {
 
 /// Uses no memory for keys that are off.
 #[derive(Default)]
-pub struct Limits {
+pub(crate) struct Limits {
     connections: Mutex<HashMap<ConnectionId, Arc<RateCounter>>>,
     topics: SwapMap<RateCounter>,
     groups: SwapMap<GroupCounters>,
@@ -92,7 +92,7 @@ fn limit(value: i32) -> Option<u32> {
 
 impl Limits {
     /// Counts a request of a connection.
-    pub fn request(
+    pub(crate) fn request(
         &self,
         connection: ConnectionId,
         value: i32,
@@ -108,12 +108,12 @@ impl Limits {
         })
     }
 
-    pub fn closed(&self, connection: ConnectionId) {
+    pub(crate) fn closed(&self, connection: ConnectionId) {
         lock(&self.connections).remove(&connection);
     }
 
     /// Counts messages that are sent to an existing topic, against the limit with this key and value.
-    pub fn send(
+    pub(crate) fn send(
         &self,
         topic: &str,
         messages: u32,
@@ -131,7 +131,7 @@ impl Limits {
     }
 
     /// Whether an existing group may get messages now.
-    pub fn may_get(&self, group: &str, value: i32, now: Millis) -> Result<(), Exceeded> {
+    pub(crate) fn may_get(&self, group: &str, value: i32, now: Millis) -> Result<(), Exceeded> {
         let Some(most) = limit(value) else { return Ok(()) };
         let count = self.groups.get(group).map_or(0, |share| share.messages.count(now));
         if count < most {
@@ -142,7 +142,7 @@ impl Limits {
     }
 
     /// Counts messages that an existing group got.
-    pub fn got(&self, group: &str, messages: u32, value: i32, now: Millis) {
+    pub(crate) fn got(&self, group: &str, messages: u32, value: i32, now: Millis) {
         if limit(value).is_some() {
             let share = self.groups.get_or_insert_with(group, GroupCounters::default).0;
             // The messages are already sent. They count against the rest of the second.
@@ -151,7 +151,7 @@ impl Limits {
     }
 
     /// Counts a waiting pull of an existing group; `None` if there is no limit.
-    pub fn wait(&self, group: &str, value: i32) -> Result<Option<WaitingPull>, Exceeded> {
+    pub(crate) fn wait(&self, group: &str, value: i32) -> Result<Option<WaitingPull>, Exceeded> {
         let Some(most) = limit(value) else { return Ok(None) };
         let share = self.groups.get_or_insert_with(group, GroupCounters::default).0;
         let waiting = share.waiting.fetch_add(1, Ordering::Relaxed);
@@ -167,11 +167,11 @@ impl Limits {
         Ok(Some(slot))
     }
 
-    pub fn forget_topic(&self, topic: &str) {
+    pub(crate) fn forget_topic(&self, topic: &str) {
         self.topics.remove(topic);
     }
 
-    pub fn forget_group(&self, group: &str) {
+    pub(crate) fn forget_group(&self, group: &str) {
         self.groups.remove(group);
     }
 }

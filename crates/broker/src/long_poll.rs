@@ -20,11 +20,11 @@ const SHARDS: usize = 32;
 
 /// Most parked pulls. Beyond this, the oldest pulls of the client with the most are refused as
 /// busy.
-pub const PARKED_MAX: usize = 200_000;
+pub(crate) const PARKED_MAX: usize = 200_000;
 
 /// Why a parked pull leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Woken {
+pub(crate) enum Woken {
     /// A message that the pull wants may have arrived.
     Arrival,
     /// The time limit has passed.
@@ -39,19 +39,19 @@ pub enum Woken {
 
 /// Who has parked a pull.
 #[derive(Clone, Debug)]
-pub struct PollOwner {
+pub(crate) struct PollOwner {
     pub connection: ConnectionId,
     pub holder: Holder,
 }
 
 impl PollOwner {
-    pub fn of(peer: &dyn Peer) -> Self {
+    pub(crate) fn of(peer: &dyn Peer) -> Self {
         Self { connection: peer.id(), holder: peer.holder() }
     }
 }
 
 /// A parked pull, as the table sees it.
-pub trait LongPoll {
+pub(crate) trait LongPoll {
     /// Whether the pull may want a message with this tag hash. A wrong yes does no harm. `record`
     /// returns the message if it can still be read.
     fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool;
@@ -61,7 +61,7 @@ pub trait LongPoll {
 
 /// Identifies a parked pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     deadline: Millis,
     id: u64,
     shard: usize,
@@ -112,26 +112,26 @@ impl<W> Shard<W> {
 pub(crate) struct TicketsByConnection<T>(BTreeSet<(ConnectionId, Option<T>)>);
 
 impl<T: Copy + Ord> TicketsByConnection<T> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(BTreeSet::new())
     }
 
-    pub fn insert(&mut self, connection: ConnectionId, ticket: T) {
+    pub(crate) fn insert(&mut self, connection: ConnectionId, ticket: T) {
         self.0.insert((connection, Some(ticket)));
     }
 
-    pub fn remove(&mut self, connection: ConnectionId, ticket: T) {
+    pub(crate) fn remove(&mut self, connection: ConnectionId, ticket: T) {
         self.0.remove(&(connection, Some(ticket)));
     }
 
-    pub fn of(&self, connection: ConnectionId) -> Vec<T> {
+    pub(crate) fn of(&self, connection: ConnectionId) -> Vec<T> {
         let own = self.0.range((connection, None)..).take_while(|(of, _)| *of == connection);
         own.filter_map(|(_, ticket)| *ticket).collect()
     }
 }
 
 /// All parked pulls.
-pub struct LongPolls<W> {
+pub(crate) struct LongPolls<W> {
     shards: Box<[Mutex<Shard<W>>]>,
     hasher: RandomState,
     parked: AtomicUsize,
@@ -139,7 +139,7 @@ pub struct LongPolls<W> {
 }
 
 impl<W: LongPoll> LongPolls<W> {
-    pub fn new(parked_max: usize) -> Self {
+    pub(crate) fn new(parked_max: usize) -> Self {
         let shard = || {
             Mutex::new(Shard {
                 topics: HashMap::new(),
@@ -156,11 +156,11 @@ impl<W: LongPoll> LongPolls<W> {
         }
     }
 
-    pub fn parked(&self) -> usize {
+    pub(crate) fn parked(&self) -> usize {
         self.parked.load(Ordering::Relaxed)
     }
 
-    pub fn parked_max(&self) -> usize {
+    pub(crate) fn parked_max(&self) -> usize {
         self.parked_max
     }
 
@@ -170,7 +170,7 @@ impl<W: LongPoll> LongPolls<W> {
 
     /// Parks a pull until `deadline`. It waits for a message at `from` or after. Returns `wanted`
     /// if the table is full.
-    pub fn park(
+    pub(crate) fn park(
         &self,
         position: PullPosition<'_>,
         by: PollOwner,
@@ -200,7 +200,7 @@ impl<W: LongPoll> LongPolls<W> {
     }
 
     /// Removes a parked pull and returns it; `None` if it was woken meanwhile.
-    pub fn take(&self, ticket: Ticket) -> Option<W> {
+    pub(crate) fn take(&self, ticket: Ticket) -> Option<W> {
         let mut shard = lock(&self.shards[ticket.shard]);
         let TopicQueue { topic, queue } = shard.tickets.remove(&ticket)?;
         let queues = shard.topics.get_mut(&topic)?;
@@ -244,7 +244,7 @@ impl<W: LongPoll> LongPolls<W> {
 
     /// Wakes the pulls that may want this message. Call this after the message can be read, and
     /// after a `SeqCst` fence.
-    pub fn arrived(
+    pub(crate) fn arrived(
         &self,
         topic: &str,
         queue: QueueId,
@@ -266,7 +266,7 @@ impl<W: LongPoll> LongPolls<W> {
     }
 
     /// Wakes the pulls whose time limit has passed. Returns the next deadline.
-    pub fn run_due(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(&self, now: Millis) -> Option<Millis> {
         let mut next = None;
         for shard in &self.shards {
             let mut out = Vec::new();
@@ -291,7 +291,7 @@ impl<W: LongPoll> LongPolls<W> {
     }
 
     /// Removes the pulls of a connection that has ended.
-    pub fn closed(&self, connection: ConnectionId) {
+    pub(crate) fn closed(&self, connection: ConnectionId) {
         if self.parked.load(Ordering::SeqCst) == 0 {
             return;
         }
@@ -303,7 +303,7 @@ impl<W: LongPoll> LongPolls<W> {
     }
 
     /// Wakes all pulls.
-    pub fn shutdown(&self) {
+    pub(crate) fn shutdown(&self) {
         self.drain_all(|_| true, Woken::Shutdown);
     }
 
@@ -341,7 +341,7 @@ impl<W: LongPoll> LongPolls<W> {
 
 /// The queue in which a pull waits, and the first offset that it wants.
 #[derive(Clone, Copy, Debug)]
-pub struct PullPosition<'a> {
+pub(crate) struct PullPosition<'a> {
     pub topic: &'a str,
     pub queue: QueueId,
     pub from: i64,

@@ -29,7 +29,7 @@ pub(crate) struct Outage {
 impl Outage {
     /// Notes whether the broker refuses answers now.
     #[inline]
-    pub fn note(&self, refuses: bool, locks: &QueueLocks, clock: &Clock, now: Millis) {
+    pub(crate) fn note(&self, refuses: bool, locks: &QueueLocks, clock: &Clock, now: Millis) {
         if refuses == self.is_on() {
             return;
         }
@@ -50,12 +50,12 @@ impl Outage {
     }
 
     #[inline]
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Acquire)
     }
 
     /// The last moment at which an answer may have been refused; 0 if there was none.
-    pub fn last(&self, now: Millis) -> Millis {
+    pub(crate) fn last(&self, now: Millis) -> Millis {
         if self.is_on() { now } else { Millis(self.ended.load(Ordering::Acquire)) }
     }
 }

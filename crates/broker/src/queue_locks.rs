@@ -43,7 +43,7 @@ impl QueueLock {
 }
 
 /// The client that holds each lock, by the lock's [`name`].
-pub type Holders = BTreeMap<String, String>;
+pub(crate) type Holders = BTreeMap<String, String>;
 
 #[derive(Default)]
 struct Table {
@@ -142,11 +142,11 @@ impl Table {
 }
 
 #[derive(Default)]
-pub struct QueueLocks(Mutex<Table>);
+pub(crate) struct QueueLocks(Mutex<Table>);
 
 impl QueueLocks {
     /// Takes or renews the locks that are free or held by `client`. Returns their queues.
-    pub fn take(
+    pub(crate) fn take(
         &self,
         user: &Holder,
         group: &str,
@@ -198,7 +198,7 @@ impl QueueLocks {
     }
 
     /// Frees those of `queues` that `client` holds.
-    pub fn give_back(&self, group: &str, queues: &[MessageQueue], client: &str) {
+    pub(crate) fn give_back(&self, group: &str, queues: &[MessageQueue], client: &str) {
         let mut table = lock(&self.0);
         for queue in queues {
             let Some(locks) = table.groups.get(group) else { return };
@@ -210,7 +210,7 @@ impl QueueLocks {
     }
 
     /// Whether the group holds any lock, which means that it consumes in order.
-    pub fn any_live(&self, group: &str, now: Millis) -> bool {
+    pub(crate) fn any_live(&self, group: &str, now: Millis) -> bool {
         lock(&self.0)
             .groups
             .get(group)
@@ -218,14 +218,19 @@ impl QueueLocks {
     }
 
     /// The client that holds the lock of a queue.
-    pub fn holder_of(&self, group: &str, queue: &MessageQueue, now: Millis) -> Option<String> {
+    pub(crate) fn holder_of(
+        &self,
+        group: &str,
+        queue: &MessageQueue,
+        now: Millis,
+    ) -> Option<String> {
         let table = lock(&self.0);
         let queue_lock = table.groups.get(group)?.get(queue).filter(|it| !it.expired(now))?;
         Some(queue_lock.client.to_string())
     }
 
     /// Removes expired locks. Returns when to call this again.
-    pub fn run_due(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(&self, now: Millis) -> Option<Millis> {
         let mut table = lock(&self.0);
         if table.next_sweep.is_some_and(|at| at <= now) {
             table.retain(|_, _, queue_lock| !queue_lock.expired(now));
@@ -236,7 +241,7 @@ impl QueueLocks {
 
     /// This broker becomes master. It does not know when locks were last renewed, so their time
     /// begins now.
-    pub fn lead(&self, now: Millis) {
+    pub(crate) fn lead(&self, now: Millis) {
         let mut table = lock(&self.0);
         for queue_lock in table.groups.values_mut().flat_map(HashMap::values_mut) {
             queue_lock.renewed = Some(now);
@@ -245,14 +250,14 @@ impl QueueLocks {
     }
 
     /// Lets all locks live `ms` longer, because their holders could not renew them for that time.
-    pub fn extend(&self, ms: i64, now: Millis) {
+    pub(crate) fn extend(&self, ms: i64, now: Millis) {
         for queue_lock in lock(&self.0).groups.values_mut().flat_map(HashMap::values_mut) {
             queue_lock.renewed = queue_lock.renewed.map(|renewed| renewed.plus(ms).min(now));
         }
     }
 
     /// Another broker is master now. Locks expire there.
-    pub fn follow(&self) {
+    pub(crate) fn follow(&self) {
         let mut table = lock(&self.0);
         for queue_lock in table.groups.values_mut().flat_map(HashMap::values_mut) {
             queue_lock.renewed = None;
@@ -262,12 +267,12 @@ impl QueueLocks {
 
     /// The holders of all locks.
     #[cfg(test)]
-    pub fn snapshot(&self) -> Holders {
+    pub(crate) fn snapshot(&self) -> Holders {
         lock(&self.0).copy()
     }
 
     /// Frees all locks.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         lock(&self.0).retain(|_, _, _| false);
     }
 

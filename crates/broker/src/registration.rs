@@ -59,7 +59,7 @@ pub(crate) struct WholeBody(Mutex<Option<(BodyKey, Body)>>);
 type BodyKey = (BodySource, u64, u64, DataVersion);
 
 impl WholeBody {
-    pub fn get(&self, source: BodySource, tables: &Tables) -> Body {
+    pub(crate) fn get(&self, source: BodySource, tables: &Tables) -> Body {
         let Tables { topics, static_topics, .. } = tables;
         let key = (
             source,
@@ -75,7 +75,11 @@ impl WholeBody {
 }
 
 impl Body {
-    pub fn encode(source: BodySource, topics: &[Arc<Topic>], static_topics: &StaticTopics) -> Self {
+    pub(crate) fn encode(
+        source: BodySource,
+        topics: &[Arc<Topic>],
+        static_topics: &StaticTopics,
+    ) -> Self {
         let BodySource { version, permission: broker_permission, compressed } = source;
         // If the broker does not permit reading or writing, no topic shows that permission.
         let both = PERM_READ | PERM_WRITE;
@@ -139,7 +143,7 @@ impl Identity {
     }
 
     /// Request 104, for every name server.
-    pub fn unregistration(&self, broker_id: i64) -> UnregisterBroker {
+    pub(crate) fn unregistration(&self, broker_id: i64) -> UnregisterBroker {
         UnregisterBroker {
             broker_name: self.name.as_str().into(),
             broker_addr: self.address.as_str().into(),
@@ -150,7 +154,7 @@ impl Identity {
 }
 
 /// The ordered topics in a name server's answer to a registration.
-pub fn ordered_topics(body: &[u8]) -> Vec<String> {
+pub(crate) fn ordered_topics(body: &[u8]) -> Vec<String> {
     if body.is_empty() {
         return Vec::new();
     }

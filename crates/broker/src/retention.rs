@@ -5,7 +5,7 @@ use skua_store::RetentionRules;
 
 /// The rules of the configuration. The limits of the percentages are Java's
 /// (`CleanCommitLogService`, `MessageStoreConfig.getDiskMaxUsedSpaceRatio`).
-pub fn retention_rules(store: &StoreConfig) -> RetentionRules {
+pub(crate) fn retention_rules(store: &StoreConfig) -> RetentionRules {
     // The ranges in the table of keys exclude negative values.
     let ms = |value: i32| u64::try_from(value).unwrap_or(0);
     let percent = |value: i32, least: i32, most: i32| value.clamp(least, most) as u8;

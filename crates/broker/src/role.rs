@@ -151,7 +151,7 @@ struct Changes {
 }
 
 impl RoleState {
-    pub fn new(role: Role) -> Self {
+    pub(crate) fn new(role: Role) -> Self {
         let leadership = Leadership {
             role,
             epoch: 0,
@@ -173,14 +173,14 @@ impl RoleState {
 
     /// Counts a request that only a master can serve, until the guard is dropped. `None` if this
     /// broker is not master. A master that hands over its role waits for these requests.
-    pub fn begin_request(&self) -> Option<MasterRequest<'_>> {
+    pub(crate) fn begin_request(&self) -> Option<MasterRequest<'_>> {
         let request = self.count_request();
         (self.get() == Role::Master).then_some(request)
     }
 
     /// Counts a request in any role. Call this before reading the role, because a change of the role
     /// sets the role first and reads the counters afterwards.
-    pub fn count_request(&self) -> MasterRequest<'_> {
+    pub(crate) fn count_request(&self) -> MasterRequest<'_> {
         let shard = SHARD.with(|shard| *shard);
         self.in_flight[shard].0.fetch_add(1, Ordering::SeqCst);
         MasterRequest { state: self, shard }
@@ -191,61 +191,61 @@ impl RoleState {
         assert!(before > 0, "a request of the master ends that was not counted");
     }
 
-    pub fn tenure(self: &Arc<Self>) -> Tenure {
+    pub(crate) fn tenure(self: &Arc<Self>) -> Tenure {
         let losses = self.losses.load(Ordering::SeqCst);
         Tenure { state: self.clone(), losses }
     }
 
     /// Ends every [`Tenure`].
-    pub fn note_loss(&self) {
+    pub(crate) fn note_loss(&self) {
         self.losses.fetch_add(1, Ordering::SeqCst);
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.in_flight.iter().all(|count| count.0.load(Ordering::SeqCst) == 0)
     }
 
-    pub fn leadership(&self) -> Arc<Leadership> {
+    pub(crate) fn leadership(&self) -> Arc<Leadership> {
         self.current.load_full()
     }
 
-    pub fn get(&self) -> Role {
+    pub(crate) fn get(&self) -> Role {
         self.current.load().role
     }
 
     /// Whether this broker accepts messages.
-    pub fn is_master(&self) -> bool {
+    pub(crate) fn is_master(&self) -> bool {
         self.get() == Role::Master
     }
 
     /// Whether this broker is master, or is handing that role over.
-    pub fn holds_epoch(&self) -> bool {
+    pub(crate) fn holds_epoch(&self) -> bool {
         self.current.load().holds_epoch
     }
 
     /// Whether this broker accepts no messages.
-    pub fn is_slave(&self) -> bool {
+    pub(crate) fn is_slave(&self) -> bool {
         !self.is_master()
     }
 
     /// Whether this broker's tables may lack entries that its slaves have, so that slaves must not
     /// copy them.
-    pub fn is_incomplete(&self) -> bool {
+    pub(crate) fn is_incomplete(&self) -> bool {
         self.current.load().is_incomplete
     }
 
     /// Whether this broker forwards requests that only a master can serve.
-    pub fn forwards_to_master(&self) -> bool {
+    pub(crate) fn forwards_to_master(&self) -> bool {
         self.current.load().forwards_to_master
     }
 
     /// Whether clients take this slave for its RocketMQ master.
-    pub fn takes_over(&self) -> bool {
+    pub(crate) fn takes_over(&self) -> bool {
         self.current.load().takeover.is_some()
     }
 
     /// Publishes the role together with the other changes that `change` makes.
-    pub fn set(&self, role: Role, change: impl FnOnce(&mut Leadership)) {
+    pub(crate) fn set(&self, role: Role, change: impl FnOnce(&mut Leadership)) {
         self.publish(|next| {
             (next.role, next.is_incomplete) = (role, false);
             // A slave is `Neither` just before its promotion, and must stay in the routes then.
@@ -256,7 +256,7 @@ impl RoleState {
 
     /// Publishes a changed value, and wakes the tasks that wait for it. Returns false if `change`
     /// has changed nothing.
-    pub fn publish(&self, change: impl FnOnce(&mut Leadership)) -> bool {
+    pub(crate) fn publish(&self, change: impl FnOnce(&mut Leadership)) -> bool {
         let waiting = {
             let mut changes = lock(&self.changes);
             let before = self.leadership();
@@ -275,7 +275,7 @@ impl RoleState {
     }
 
     /// A future that ends with the next change.
-    pub fn changed(self: &Arc<Self>) -> Changed {
+    pub(crate) fn changed(self: &Arc<Self>) -> Changed {
         Changed { state: self.clone(), wait: Wait::until(lock(&self.changes).number + 1) }
     }
 }
@@ -288,7 +288,7 @@ pub(crate) struct MasterRequest<'a> {
 
 impl MasterRequest<'_> {
     /// Keeps the request counted after the borrow ends.
-    pub fn keep(self, state: &Arc<RoleState>) -> OwnedMasterRequest {
+    pub(crate) fn keep(self, state: &Arc<RoleState>) -> OwnedMasterRequest {
         let shard = self.shard;
         std::mem::forget(self);
         OwnedMasterRequest { state: state.clone(), shard }
@@ -346,7 +346,7 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.state.losses.load(Ordering::SeqCst) != self.losses
     }
 }

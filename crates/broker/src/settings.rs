@@ -14,32 +14,32 @@ use crate::error::SettingsError;
 use crate::group_table::AutoCreateGroups;
 use crate::retention::retention_rules;
 
-pub struct LiveSettings {
+pub(crate) struct LiveSettings {
     current: ArcSwap<Settings>,
     version: Mutex<DataVersion>,
 }
 
 impl LiveSettings {
-    pub fn new(settings: Arc<Settings>, now: Millis) -> Self {
+    pub(crate) fn new(settings: Arc<Settings>, now: Millis) -> Self {
         Self { current: ArcSwap::from(settings), version: Mutex::new(DataVersion::new(now)) }
     }
 
     #[inline]
-    pub fn load(&self) -> Guard<Arc<Settings>> {
+    pub(crate) fn load(&self) -> Guard<Arc<Settings>> {
         self.current.load()
     }
 
     /// Replaces the settings without saving them. `change` may run more than once.
-    pub fn replace_with(&self, change: impl FnMut(&Arc<Settings>) -> Settings) {
+    pub(crate) fn replace_with(&self, change: impl FnMut(&Arc<Settings>) -> Settings) {
         self.current.rcu(change);
     }
 
-    pub fn version(&self) -> DataVersion {
+    pub(crate) fn version(&self) -> DataVersion {
         *lock(&self.version)
     }
 
     /// Sets new values of configuration keys after `save` has succeeded. If one is wrong, none changes.
-    pub fn update(
+    pub(crate) fn update(
         &self,
         changes: &Properties,
         by: Editor,
@@ -57,19 +57,19 @@ impl LiveSettings {
         Ok(())
     }
 
-    pub fn set(&self, settings: Settings) {
+    pub(crate) fn set(&self, settings: Settings) {
         self.current.store(Arc::new(settings));
     }
 
-    pub fn may_read(&self) -> bool {
+    pub(crate) fn may_read(&self) -> bool {
         self.load().broker.broker_permission & PERM_READ != 0
     }
 
-    pub fn may_write(&self) -> bool {
+    pub(crate) fn may_write(&self) -> bool {
         self.load().broker.broker_permission & PERM_WRITE != 0
     }
 
-    pub fn auto_create_groups(&self) -> AutoCreateGroups {
+    pub(crate) fn auto_create_groups(&self) -> AutoCreateGroups {
         let settings = self.load();
         AutoCreateGroups {
             users: settings.broker.auto_create_subscription_group,
@@ -77,7 +77,7 @@ impl LiveSettings {
         }
     }
 
-    pub fn cold_rules(&self) -> cold_data::Rules {
+    pub(crate) fn cold_rules(&self) -> cold_data::Rules {
         let settings = self.load();
         cold_data::Rules {
             enabled: settings.store.cold_data_flow_control_enable,
@@ -89,13 +89,13 @@ impl LiveSettings {
     }
 
     /// Whether clients are notified when the members of their group change.
-    pub fn notifies_clients(&self) -> bool {
+    pub(crate) fn notifies_clients(&self) -> bool {
         self.load().broker.notify_consumer_ids_changed_enable
     }
 
     /// How long the filters of a group are kept after the group has ended. Only bit maps need
     /// them then.
-    pub fn dead_filters_ms(&self) -> i64 {
+    pub(crate) fn dead_filters_ms(&self) -> i64 {
         let settings = &self.load().broker;
         if settings.enable_calc_filter_bit_map { settings.filter_data_clean_time_span } else { 0 }
     }

@@ -24,18 +24,18 @@ use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::swap_map::SwapMap;
 use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
 
-pub use skua_protocol::body::{
-    LogicQueueMappingItem as Item, TopicQueueMappingDetail as Mapping, item_of, next_item,
-};
+pub use skua_protocol::body::{LogicQueueMappingItem as Item, TopicQueueMappingDetail as Mapping};
+pub(crate) use skua_protocol::body::{LogicQueueMappingItem, TopicQueueMappingDetail};
+pub(crate) use skua_protocol::body::{item_of, next_item};
 
 /// Name of the file under `config/`.
-pub const FILE: &str = "topicQueueMapping.json";
+pub(crate) const FILE: &str = "topicQueueMapping.json";
 /// The most bytes of a scope or of a broker's name in a mapping.
 const NAME_LEN_MAX: usize = 255;
 
 /// Why a mapping is refused. The texts are Java's.
 #[derive(Debug, thiserror::Error)]
-pub enum MappingError {
+pub(crate) enum MappingError {
     #[error("The mapping is of broker {found}, this is {own}")]
     Broker { found: String, own: String },
     #[error("The mapping is of topic {found}, the request of {asked}")]
@@ -90,7 +90,7 @@ struct File {
     topic_queue_mapping_info_map: BTreeMap<String, Mapping>,
 }
 
-pub struct StaticTopics {
+pub(crate) struct StaticTopics {
     broker: String,
     mappings: SwapMap<Mapping>,
     /// False if there are no mappings, which makes the usual look-up cheap.
@@ -103,7 +103,7 @@ pub struct StaticTopics {
 }
 
 impl StaticTopics {
-    pub fn open(broker: &str, file: ConfigFile, now: Millis) -> Result<Self, LoadError> {
+    pub(crate) fn open(broker: &str, file: ConfigFile, now: Millis) -> Result<Self, LoadError> {
         let table = Self {
             broker: broker.to_owned(),
             mappings: SwapMap::default(),
@@ -122,24 +122,29 @@ impl StaticTopics {
         Ok(table)
     }
 
-    pub fn get(&self, topic: &str) -> Option<Arc<Mapping>> {
+    pub(crate) fn get(&self, topic: &str) -> Option<Arc<Mapping>> {
         self.any.load(Ordering::Acquire).then(|| self.mappings.get(topic)).flatten()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         !self.any.load(Ordering::Acquire)
     }
 
-    pub fn entry_changes(&self) -> u64 {
+    pub(crate) fn entry_changes(&self) -> u64 {
         self.mappings.changes()
     }
 
-    pub fn version(&self) -> DataVersion {
+    pub(crate) fn version(&self) -> DataVersion {
         *lock(&self.version)
     }
 
     /// Checks a new mapping. With `force` it may contradict the known one.
-    pub fn check(&self, topic: &str, new: &Mapping, force: bool) -> Result<(), MappingError> {
+    pub(crate) fn check(
+        &self,
+        topic: &str,
+        new: &Mapping,
+        force: bool,
+    ) -> Result<(), MappingError> {
         if new.bname != self.broker {
             let (found, own) = (new.bname.clone(), self.broker.clone());
             return Err(MappingError::Broker { found, own });
@@ -175,7 +180,7 @@ impl StaticTopics {
     }
 
     /// Sets a checked mapping. Queues that it does not name stay.
-    pub fn set(&self, mut new: Mapping, now: Millis) {
+    pub(crate) fn set(&self, mut new: Mapping, now: Millis) {
         {
             let mut version = lock(&self.version);
             if let Some(old) = self.get(&new.topic) {
@@ -197,7 +202,7 @@ impl StaticTopics {
         self.file.note_change();
     }
 
-    pub fn remove(&self, topic: &str, now: Millis) {
+    pub(crate) fn remove(&self, topic: &str, now: Millis) {
         {
             let mut version = lock(&self.version);
             if self.mappings.remove(topic).is_none() {
@@ -210,13 +215,13 @@ impl StaticTopics {
     }
 
     /// All mappings by topic.
-    pub fn all(&self) -> BTreeMap<String, Mapping> {
+    pub(crate) fn all(&self) -> BTreeMap<String, Mapping> {
         let entries = self.mappings.entries().into_iter();
         entries.map(|(topic, mapping)| (topic.to_string(), Mapping::clone(&mapping))).collect()
     }
 
     /// See [`ConfigFile::export`].
-    pub fn export(&self) -> Result<(), SaveError> {
+    pub(crate) fn export(&self) -> Result<(), SaveError> {
         self.file.export(|| self.encode())
     }
 

@@ -29,7 +29,7 @@ type Shard<V> = SmallVec<[Entry<V>; SHARD_LEN_MAX]>;
 type Entry<V> = (u64, SmolStr, Arc<V>);
 type Sorted<V> = BTreeMap<Arc<str>, Arc<V>>;
 
-pub struct SwapMap<V> {
+pub(crate) struct SwapMap<V> {
     shards: ArcSwap<Vec<ArcSwap<Shard<V>>>>,
     /// The same entries. Each change holds this lock.
     sorted: Mutex<Sorted<V>>,
@@ -58,21 +58,25 @@ impl<V> SwapMap<V> {
         look(found.map(|(.., value)| value))
     }
 
-    pub fn get(&self, name: &str) -> Option<Arc<V>> {
+    pub(crate) fn get(&self, name: &str) -> Option<Arc<V>> {
         self.with(name, |value| value.cloned())
     }
 
-    pub fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.with(name, |value| value.is_some())
     }
 
     /// Sets the value of `name`, and returns the old one.
-    pub fn insert(&self, name: &str, value: Arc<V>) -> Option<Arc<V>> {
+    pub(crate) fn insert(&self, name: &str, value: Arc<V>) -> Option<Arc<V>> {
         self.set(&mut lock(&self.sorted), name, Some(value))
     }
 
     /// The value of `name`. Creates it with `make` if there is none, and then returns true.
-    pub fn get_or_insert_with(&self, name: &str, make: impl FnOnce() -> V) -> (Arc<V>, bool) {
+    pub(crate) fn get_or_insert_with(
+        &self,
+        name: &str,
+        make: impl FnOnce() -> V,
+    ) -> (Arc<V>, bool) {
         if let Some(there) = self.get(name) {
             return (there, false);
         }
@@ -85,7 +89,7 @@ impl<V> SwapMap<V> {
         (made, true)
     }
 
-    pub fn remove(&self, name: &str) -> Option<Arc<V>> {
+    pub(crate) fn remove(&self, name: &str) -> Option<Arc<V>> {
         let mut sorted = lock(&self.sorted);
         sorted.contains_key(name).then(|| self.set(&mut sorted, name, None))?
     }
@@ -122,38 +126,38 @@ impl<V> SwapMap<V> {
     }
 
     /// Visits all values, in any order.
-    pub fn for_each(&self, mut visit: impl FnMut(&Arc<V>)) {
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(&Arc<V>)) {
         for shard in self.shards.load_full().iter() {
             shard.load().iter().for_each(|(.., value)| visit(value));
         }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len.load(Ordering::SeqCst)
     }
 
     /// The number of changes so far. It counts a change after readers can see it.
-    pub fn changes(&self) -> u64 {
+    pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::SeqCst)
     }
 
     /// All names, sorted.
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.entries().into_iter().map(|(name, _)| name.to_string()).collect()
     }
 
     /// All entries, sorted by name.
-    pub fn entries(&self) -> Vec<(Arc<str>, Arc<V>)> {
+    pub(crate) fn entries(&self) -> Vec<(Arc<str>, Arc<V>)> {
         self.page(0..usize::MAX)
     }
 
     /// All values, sorted by name.
-    pub fn values(&self) -> Vec<Arc<V>> {
+    pub(crate) fn values(&self) -> Vec<Arc<V>> {
         lock(&self.sorted).values().cloned().collect()
     }
 
     /// The values whose names are greater than `after`, sorted by name.
-    pub fn values_after(&self, after: Option<&str>) -> impl Iterator<Item = Arc<V>> {
+    pub(crate) fn values_after(&self, after: Option<&str>) -> impl Iterator<Item = Arc<V>> {
         let mut after = after.map(Arc::<str>::from);
         let next = move || {
             let sorted = lock(&self.sorted);
@@ -166,7 +170,7 @@ impl<V> SwapMap<V> {
     }
 
     /// The entries at these positions in the order of the names.
-    pub fn page(&self, range: Range<usize>) -> Vec<(Arc<str>, Arc<V>)> {
+    pub(crate) fn page(&self, range: Range<usize>) -> Vec<(Arc<str>, Arc<V>)> {
         let sorted = lock(&self.sorted);
         let page = sorted.iter().skip(range.start).take(range.len());
         page.map(|(name, value)| (name.clone(), value.clone())).collect()

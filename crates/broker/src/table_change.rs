@@ -14,18 +14,18 @@ use skua_protocol::names::split_topic_and_group;
 /// The newest format of records that this release reads. It writes the format that
 /// [`Tables::format`](crate::tables::Tables::format) returns. A field that older releases may ignore
 /// needs no new format. Unit tests play the next release, so that they can try a change of the format.
-pub const FORMAT: u32 = skua_config::FORMAT_VERSION_MAX + cfg!(test) as u32;
+pub(crate) const FORMAT: u32 = skua_config::FORMAT_VERSION_MAX + cfg!(test) as u32;
 
 /// Most entries in one record, for each table.
-pub const OFFSETS_MAX: usize = 500;
-pub const CONFIGS_MAX: usize = 50;
-pub const ORDERS_MAX: usize = 200;
-pub const HOLDERS_MAX: usize = 500;
+pub(crate) const OFFSETS_MAX: usize = 500;
+pub(crate) const CONFIGS_MAX: usize = 50;
+pub(crate) const ORDERS_MAX: usize = 200;
+pub(crate) const HOLDERS_MAX: usize = 500;
 /// A table adds no further entry to a record after so many bytes, because a record must fit into a file.
 const TABLE_LEN_MAX: usize = 16 << 10;
 
 /// A table whose changes are records in the log. It reads and writes only its own part of a [`Change`].
-pub trait LoggedTable {
+pub(crate) trait LoggedTable {
     /// The table notes its changes from now on.
     fn begin_journal(&self);
     /// The names of all entries, for a [`Snapshot`].
@@ -44,7 +44,7 @@ pub trait LoggedTable {
 /// The body of a record.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Change {
+pub(crate) struct Change {
     /// See [`FORMAT`]. Skua 0.2.0 wrote none, which counts as 0.
     pub format: u32,
     /// The queue offset that the writer expected for this record. If the record got another offset,
@@ -88,7 +88,7 @@ pub struct Change {
 
 /// The part of a record that every format has.
 #[derive(Deserialize)]
-pub struct Head {
+pub(crate) struct Head {
     #[serde(default)]
     pub format: u32,
 }
@@ -96,7 +96,7 @@ pub struct Head {
 /// A run of records that has every entry of every table. Other changes go on meanwhile, in the same
 /// records. So the records from its start on give the whole state, without any file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     /// The queue offset of the first record.
     pub from: u64,
     /// No record of the snapshot is before this physical offset.
@@ -105,7 +105,7 @@ pub struct Snapshot {
 
 impl Change {
     /// A change that empties all tables. Records are [added](Self::add) to it.
-    pub fn whole() -> Self {
+    pub(crate) fn whole() -> Self {
         Self {
             topics: Some(TableChanges::whole()),
             groups: Some(TableChanges::whole()),
@@ -124,7 +124,7 @@ impl Change {
 
     /// Adds the topics that this record deletes to `deletions`. A record cannot have its own physical
     /// offset in its body, so this follows the append and each read. Returns false if there are none.
-    pub fn note_deletions(&mut self, position: u64) -> bool {
+    pub(crate) fn note_deletions(&mut self, position: u64) -> bool {
         let topics = self.topics.iter().flat_map(|topics| &topics.entries);
         let mut deleted = topics.filter(|(_, config)| config.is_none()).peekable();
         let has_any = deleted.peek().is_some();
@@ -137,7 +137,7 @@ impl Change {
     }
 
     /// Whether this changes a table whose file RocketMQ writes at each change.
-    pub fn has_definitions(&self) -> bool {
+    pub(crate) fn has_definitions(&self) -> bool {
         self.topics.is_some()
             || self.groups.is_some()
             || self.modes.is_some()
@@ -145,13 +145,13 @@ impl Change {
             || self.users.is_some()
     }
 
-    pub fn has_batch_topics(&self) -> bool {
+    pub(crate) fn has_batch_topics(&self) -> bool {
         let topics = self.topics.iter().flat_map(|topics| topics.entries.values());
         topics.flatten().any(TopicConfig::has_batch_queues)
     }
 
     /// Applies the next record to a [whole](Self::whole) state.
-    pub fn add(&mut self, next: Self) {
+    pub(crate) fn add(&mut self, next: Self) {
         // Without `..`, so that a new table cannot be forgotten here.
         let Self {
             topics,
@@ -190,13 +190,13 @@ impl Change {
 }
 
 /// The forbidden operations as bits, by group and topic.
-pub type Forbidden = BTreeMap<String, BTreeMap<String, i32>>;
+pub(crate) type Forbidden = BTreeMap<String, BTreeMap<String, i32>>;
 
 /// Changes in one record of the log. Topics and groups were removed before the offsets were
 /// committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct OffsetChanges {
+pub(crate) struct OffsetChanges {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removed_topics: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -244,11 +244,11 @@ impl OffsetChanges {
         }
     }
 
-    pub fn sets_back(&self) -> bool {
+    pub(crate) fn sets_back(&self) -> bool {
         !self.set_back.is_empty()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.removed_topics.is_empty()
             && self.removed_groups.is_empty()
             && self.offset_table.is_empty()
@@ -264,7 +264,7 @@ fn index_key(keys_by_group: &mut BTreeMap<String, BTreeSet<String>>, key: &str) 
 /// Java: `ConsumerOrderInfoManager.OrderInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct OrderInfo {
+pub(crate) struct OrderInfo {
     /// The client's id of the attempt. The client may repeat the attempt and gets the same
     /// messages.
     #[serde(rename = "a", skip_serializing_if = "Option::is_none")]
@@ -292,7 +292,7 @@ pub struct OrderInfo {
 
 /// The names of the entries that have changed.
 #[derive(Debug, Default)]
-pub struct Journal {
+pub(crate) struct Journal {
     is_kept: bool,
     names: BTreeSet<String>,
     /// A record is wanted even if no entry has changed.
@@ -300,21 +300,21 @@ pub struct Journal {
 }
 
 impl Journal {
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.is_kept = true;
     }
 
     /// Asks for a record even if no entry changes.
-    pub fn touch(&mut self) {
+    pub(crate) fn touch(&mut self) {
         self.is_touched = self.is_kept;
     }
 
-    pub fn is_kept(&self) -> bool {
+    pub(crate) fn is_kept(&self) -> bool {
         self.is_kept
     }
 
     /// Returns false if changes are not recorded.
-    pub fn note(&mut self, name: &str) -> bool {
+    pub(crate) fn note(&mut self, name: &str) -> bool {
         if self.is_kept {
             self.names.insert(name.to_owned());
         }
@@ -323,18 +323,18 @@ impl Journal {
 
     /// Whether an entry whose name has this prefix, and for which `holds` returns true, may have
     /// changed.
-    pub fn has_any(&self, prefix: &str, holds: impl Fn(&str) -> bool) -> bool {
+    pub(crate) fn has_any(&self, prefix: &str, holds: impl Fn(&str) -> bool) -> bool {
         let from = self.names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         let mut here = from.take_while(|name| name.starts_with(prefix));
         here.any(|name| holds(name))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.names.is_empty() && !self.is_touched
     }
 
     /// Takes at most `most` of the changes. `entry` gives the present value of a name.
-    pub fn take<C: Serialize>(
+    pub(crate) fn take<C: Serialize>(
         &mut self,
         version: DataVersion,
         most: usize,
@@ -357,7 +357,7 @@ impl Journal {
     }
 
     /// Notes changes again that could not be written to the log.
-    pub fn put_back<C>(&mut self, taken: Option<TableChanges<C>>) {
+    pub(crate) fn put_back<C>(&mut self, taken: Option<TableChanges<C>>) {
         if let Some(taken) = taken {
             self.touch();
             self.names.extend(taken.entries.into_keys());
@@ -365,7 +365,7 @@ impl Journal {
     }
 
     /// Forgets the changes that `logged` replaces.
-    pub fn replaced_by<C>(&mut self, logged: &TableChanges<C>) {
+    pub(crate) fn replaced_by<C>(&mut self, logged: &TableChanges<C>) {
         self.is_touched = false;
         if logged.is_whole {
             self.names.clear();
@@ -379,7 +379,7 @@ impl Journal {
 /// Changed entries of a table, with the table's version; `None`: deleted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct TableChanges<C> {
+pub(crate) struct TableChanges<C> {
     /// The default for tables without versions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: DataVersion,
@@ -411,7 +411,7 @@ impl<C> TableChanges<C> {
     }
 
     /// The entries of a table that a whole state does not have. `names` lists the table.
-    pub fn unknown(&self, names: impl FnOnce() -> Vec<String>) -> Vec<String> {
+    pub(crate) fn unknown(&self, names: impl FnOnce() -> Vec<String>) -> Vec<String> {
         let mut names = if self.is_whole { names() } else { Vec::new() };
         names.retain(|name| !self.entries.contains_key(name));
         names

@@ -1,8 +1,8 @@
 //! The tables that all brokers of one name share, and their files under `config/`. The log has every
 //! change, so the files are only copies: for RocketMQ, and for a log without a snapshot.
 
-pub mod log;
-pub mod pause;
+pub(crate) mod log;
+pub(crate) mod pause;
 mod progress;
 #[cfg(test)]
 mod simulation;
@@ -37,10 +37,10 @@ use log::{EntryName, Source, TableLog};
 use pause::Pause;
 use progress::Progress;
 
-pub const TOPICS_FILE: &str = "topics.json";
-pub const GROUPS_FILE: &str = "subscriptionGroup.json";
+pub(crate) const TOPICS_FILE: &str = "topics.json";
+pub(crate) const GROUPS_FILE: &str = "subscriptionGroup.json";
 /// File under `config/` that says how many records the other table files include.
-pub const FILE: &str = "groupTables.json";
+pub(crate) const FILE: &str = "groupTables.json";
 /// A field with a number of records in the topic of table changes. In a leader's answer to a
 /// forwarded change of users: the records that have the change. In a request that forwards a commit:
 /// the records that the follower has read.
@@ -54,10 +54,10 @@ pub(crate) const SET_BACK_AT: &str = "setBackAt";
 pub(crate) const ONLY_FORWARD: &str = "onlyForward";
 
 /// The queue of [`TABLES_TOPIC`] that has the changes.
-pub const QUEUE: QueueId = QueueId(0);
+pub(crate) const QUEUE: QueueId = QueueId(0);
 
 /// The number of records that the group has agreed on, as far as this broker can read them.
-pub fn records_in(store: &Store) -> u64 {
+pub(crate) fn records_in(store: &Store) -> u64 {
     store.max_offset(TABLES_TOPIC, QUEUE).map_or(0, |max| max.0)
 }
 
@@ -72,7 +72,7 @@ struct Saved {
     offsets_version: Option<DataVersion>,
 }
 
-pub struct Tables {
+pub(crate) struct Tables {
     pub topics: TopicTable,
     pub groups: GroupTable,
     pub offsets: ConsumerOffsets,
@@ -119,7 +119,7 @@ pub struct Tables {
 
 impl Tables {
     /// Reads the files, except those of [`load_large_files`](Self::load_large_files).
-    pub fn open(
+    pub(crate) fn open(
         settings: &Settings,
         trace_topic: Option<&str>,
         users: Users,
@@ -190,13 +190,13 @@ impl Tables {
     }
 
     /// Set if the log has a record that only a newer release can apply.
-    pub fn unknown_format(&self) -> Option<LeadError> {
+    pub(crate) fn unknown_format(&self) -> Option<LeadError> {
         let format = self.unknown_format.load(Ordering::SeqCst);
         (format != 0).then_some(LeadError::Format(format))
     }
 
     /// Reads the files of topics, groups and offsets. A start does not need them if the log has the tables.
-    pub fn load_large_files(&self) -> Result<(), LoadError> {
+    pub(crate) fn load_large_files(&self) -> Result<(), LoadError> {
         self.topics.load()?;
         self.groups.load()?;
         let light = self.light_offsets_file.as_ref();
@@ -208,7 +208,11 @@ impl Tables {
 
     /// From now on the tables in memory count, and not the records before `until`. Call this before
     /// the tables get entries that are in no record.
-    pub fn overrule_log(&self, store: &Store, until: PhysicalOffset) -> Result<(), SaveError> {
+    pub(crate) fn overrule_log(
+        &self,
+        store: &Store,
+        until: PhysicalOffset,
+    ) -> Result<(), SaveError> {
         let next = records_in(store);
         {
             let mut log = lock(&self.log);
@@ -222,7 +226,7 @@ impl Tables {
 
     /// The tables are from the files, and the records so far do not count. The broker also starts if it
     /// cannot write that down, because it must serve consumers and delete files on a full disk.
-    pub fn take_files(&self, store: &Store) {
+    pub(crate) fn take_files(&self, store: &Store) {
         self.has_taken_files.store(true, Ordering::SeqCst);
         let saved = self.overrule_log(store, store.appended());
         if let Err(error) = saved.and_then(|()| self.note_files_taken(store)) {
@@ -231,7 +235,7 @@ impl Tables {
     }
 
     /// Keeps the next start from taking the files again. This must succeed before the log gets a change.
-    pub fn note_files_taken(&self, store: &Store) -> Result<(), SaveError> {
+    pub(crate) fn note_files_taken(&self, store: &Store) -> Result<(), SaveError> {
         if self.has_taken_files.load(Ordering::SeqCst) {
             self.save_position(records_in(store))?;
             store
@@ -243,13 +247,13 @@ impl Tables {
     }
 
     /// Whether the tables of this slave may not come from a log, because its master may be RocketMQ's.
-    pub fn may_follow_java(&self) -> bool {
+    pub(crate) fn may_follow_java(&self) -> bool {
         self.follows_java.load(Ordering::SeqCst)
             || !self.has_met_skua.load(Ordering::SeqCst) && lock(&self.log).source != Source::Log
     }
 
     /// Records from `end` on count, because the log may have been truncated since it was overruled.
-    pub fn trust_log_from(&self, end: PhysicalOffset) -> Result<(), SaveError> {
+    pub(crate) fn trust_log_from(&self, end: PhysicalOffset) -> Result<(), SaveError> {
         if self.founded.fetch_min(end.0, Ordering::SeqCst) <= end.0 {
             return Ok(());
         }
@@ -269,7 +273,7 @@ impl Tables {
     }
 
     /// Whether the tables have only what follows from the configuration.
-    pub fn are_blank(&self) -> bool {
+    pub(crate) fn are_blank(&self) -> bool {
         self.topics.has_only_system_topics()
             && self.groups.count() <= skua_protocol::names::SYSTEM_GROUPS.len()
             && self.users.are_only_configured()
@@ -293,7 +297,7 @@ impl Tables {
     }
 
     /// All entries of all tables.
-    pub fn entry_names(&self) -> Vec<EntryName> {
+    pub(crate) fn entry_names(&self) -> Vec<EntryName> {
         let mut all = Vec::new();
         for (table, logged) in self.logged().iter().enumerate() {
             all.extend(logged.entry_names().into_iter().map(|name| EntryName { table, name }));
@@ -301,45 +305,45 @@ impl Tables {
         all
     }
 
-    pub fn note_entry(&self, entry: EntryName) {
+    pub(crate) fn note_entry(&self, entry: EntryName) {
         self.logged()[entry.table].note_entry(&entry.name);
     }
 
-    pub fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         self.logged().iter().any(|table| table.has_changes())
     }
 
     /// Whether topics or subscription groups have changes that are not in the log yet.
-    pub fn has_config_changes(&self) -> bool {
+    pub(crate) fn has_config_changes(&self) -> bool {
         self.topics.has_changes() || self.groups.has_changes()
     }
 
     /// The format for a new record. Only the key `formatVersion` raises it, so that the previous
     /// release can use the log until an operator decides otherwise. It never goes back.
-    pub fn format(&self, settings: &Settings) -> u32 {
+    pub(crate) fn format(&self, settings: &Settings) -> u32 {
         let wanted = settings.broker.format_version;
         self.log_format.fetch_max(wanted, Ordering::SeqCst).max(wanted)
     }
 
     /// Takes the changes for the record with the queue offset `at`.
-    pub fn take_changes(&self, at: u64, format: u32) -> Change {
+    pub(crate) fn take_changes(&self, at: u64, format: u32) -> Change {
         let mut change = Change { format, at, ..Change::default() };
         self.logged().iter().for_each(|table| table.take_changes(&mut change));
         change
     }
 
-    pub fn put_back(&self, mut change: Change) {
+    pub(crate) fn put_back(&self, mut change: Change) {
         self.logged().iter().for_each(|table| table.put_back(&mut change));
     }
 
     /// Returns true if topics have changed.
-    pub fn apply_logged(&self, mut change: Change) -> bool {
+    pub(crate) fn apply_logged(&self, mut change: Change) -> bool {
         self.logged().iter().for_each(|table| table.apply_logged(&mut change));
         change.has_changed_topics
     }
 
     /// Saves the files that lack a change, and the position in the log that they are from.
-    pub fn save_consumed(
+    pub(crate) fn save_consumed(
         &self,
         store: &Store,
         role: &RoleState,
@@ -362,7 +366,7 @@ impl Tables {
     }
 
     /// Saves the tables that RocketMQ writes at each change, if their files lack one.
-    pub fn export_definitions(&self, store: &Store) -> Result<(), SaveError> {
+    pub(crate) fn export_definitions(&self, store: &Store) -> Result<(), SaveError> {
         self.deleted_topics.export(store.min_physical_offset())?;
         self.topics.export()?;
         self.groups.export()?;
@@ -386,17 +390,17 @@ impl Tables {
     }
 
     /// How many records this follower has read.
-    pub fn records_read(&self) -> u64 {
+    pub(crate) fn records_read(&self) -> u64 {
         self.followed.load(Ordering::SeqCst)
     }
 
     /// Whether this follower has not read all records that its leader has named in an answer.
-    pub fn lacks_records(&self) -> bool {
+    pub(crate) fn lacks_records(&self) -> bool {
         self.followed.load(Ordering::SeqCst) < self.must_follow.load(Ordering::SeqCst)
     }
 
     /// The groups whose popped messages come back through this retry topic.
-    pub fn popping_groups<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn popping_groups<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a str> {
         let name = topic.strip_prefix(RETRY_PREFIX).filter(|_| self.topics.contains(topic));
         let name = name.unwrap_or_default();
         let groups = name.match_indices('_').map(|(end, _)| &name[..end]);

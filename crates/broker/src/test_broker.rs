@@ -32,13 +32,13 @@ use crate::runtime::{BrokerRuntime, CallFailed, TimedWork};
 use crate::store_options::found_deletions;
 use crate::test_peer::TestPeer;
 
-pub const START: Millis = Millis(1_795_465_219_000);
+pub(crate) const START: Millis = Millis(1_795_465_219_000);
 
 /// Another broker, and the connection to it.
-pub type Other = (Arc<Broker>, Arc<TestPeer>);
+pub(crate) type Other = (Arc<Broker>, Arc<TestPeer>);
 
 /// Stands for the process around the broker, and counts its calls.
-pub struct TestRuntime {
+pub(crate) struct TestRuntime {
     pub registrations: AtomicU64,
     /// If set, name servers do not answer. The calls that wait are answered when it is removed.
     pub hanging: Mutex<Option<Vec<Sender<()>>>>,
@@ -56,16 +56,16 @@ pub struct TestRuntime {
 }
 
 /// A region that cannot be written to the test's configuration file.
-pub const DISK_FULL: &str = "disk-full";
+pub(crate) const DISK_FULL: &str = "disk-full";
 
 impl TestRuntime {
     /// From now on name servers do not answer.
-    pub fn hang_name_servers(&self) {
+    pub(crate) fn hang_name_servers(&self) {
         *lock(&self.hanging) = Some(Vec::new());
     }
 
     /// From now on name servers answer again, and so are the waiting calls.
-    pub fn revive_name_servers(&self) {
+    pub(crate) fn revive_name_servers(&self) {
         let waiting = lock(&self.hanging).take();
         waiting.into_iter().flatten().for_each(|sender| sender.send(()));
     }
@@ -177,7 +177,7 @@ impl BrokerRuntime for TestRuntime {
     }
 }
 
-pub struct TestBroker {
+pub(crate) struct TestBroker {
     pub broker: Arc<Broker>,
     pub store: Arc<Store>,
     pub disk: SimDisk,
@@ -188,19 +188,19 @@ pub struct TestBroker {
 }
 
 /// An answer that has not arrived yet.
-pub type Waiting = BoxFuture<Command>;
+pub(crate) type Waiting = BoxFuture<Command>;
 
 impl TestBroker {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::with("")
     }
 
     /// A broker with these lines in its configuration, in addition to its name and address.
-    pub fn with(conf: &str) -> Self {
+    pub(crate) fn with(conf: &str) -> Self {
         Self::on(SimDisk::new(1), conf, START)
     }
 
-    pub fn on(disk: SimDisk, conf: &str, now: Millis) -> Self {
+    pub(crate) fn on(disk: SimDisk, conf: &str, now: Millis) -> Self {
         let text = format!("brokerName=broker-a\nbrokerIP1=127.0.0.1\n{conf}");
         let properties = Properties::parse(text.as_bytes(), "broker.conf");
         let environment = Environment::default();
@@ -282,12 +282,12 @@ impl TestBroker {
     }
 
     /// Stops the broker like SIGTERM does, and starts it again.
-    pub fn restart(self) -> Self {
+    pub(crate) fn restart(self) -> Self {
         self.restart_after(|| ())
     }
 
     /// Like [`restart`](Self::restart). Calls `change` after the tables are written.
-    pub fn restart_after(self, change: impl FnOnce()) -> Self {
+    pub(crate) fn restart_after(self, change: impl FnOnce()) -> Self {
         self.broker.shutdown(self.now);
         change();
         let Self { broker, store, disk, now, conf, .. } = self;
@@ -297,12 +297,12 @@ impl TestBroker {
     }
 
     /// Ends the broker like `kill -9` does, and starts it again. The content of the files stays.
-    pub fn crash(self) -> Self {
+    pub(crate) fn crash(self) -> Self {
         self.end_by(Crash::Process)
     }
 
     /// Ends the broker by a power cut, and starts it again. Only synced content is sure to stay.
-    pub fn cut_power(self) -> Self {
+    pub(crate) fn cut_power(self) -> Self {
         self.end_by(Crash::Power)
     }
 
@@ -314,7 +314,7 @@ impl TestBroker {
     }
 
     /// Makes the broker refuse the answers of clients, or take them again.
-    pub fn refuse(&mut self, cause: Refusal, is_on: bool) {
+    pub(crate) fn refuse(&mut self, cause: Refusal, is_on: bool) {
         match cause {
             Refusal::NoLease => self.asked.lacks_lease.store(is_on, Ordering::SeqCst),
             Refusal::FullDisk => {
@@ -328,13 +328,13 @@ impl TestBroker {
     }
 
     /// Lets time pass, without any timed work.
-    pub fn pass(&mut self, ms: i64) {
+    pub(crate) fn pass(&mut self, ms: i64) {
         self.now = self.now.plus(ms);
         self.asked.now.store(self.now.0, Ordering::SeqCst);
     }
 
     /// Lets time pass, and does the work that is due.
-    pub fn run_after(&mut self, ms: i64) -> Option<Millis> {
+    pub(crate) fn run_after(&mut self, ms: i64) -> Option<Millis> {
         self.pass(ms);
         let next = run_all(&self.broker, self.now);
         self.asked.wake.store(i64::MAX, Ordering::SeqCst);
@@ -342,40 +342,40 @@ impl TestBroker {
     }
 
     /// Does the timer's work. Returns when to call this again.
-    pub fn run_timer(&self) -> Option<Millis> {
+    pub(crate) fn run_timer(&self) -> Option<Millis> {
         self.dispatch();
         self.store.timer_due(self.now)
     }
 
     /// Dispatches all stored messages to their queues.
-    pub fn dispatch(&self) {
+    pub(crate) fn dispatch(&self) {
         while self.store.dispatch() > 0 {}
     }
 
     /// The answer to a request that does not wait.
-    pub fn call(&self, request: Command) -> Command {
+    pub(crate) fn call(&self, request: Command) -> Command {
         match self.start(&self.peer, request) {
             Ok(answer) => answer,
             Err(_) => panic!("there is no answer yet"),
         }
     }
 
-    pub fn request<H: Request>(&self, header: &H) -> Command {
+    pub(crate) fn request<H: Request>(&self, header: &H) -> Command {
         self.call(Command::request(header))
     }
 
-    pub fn with_body<H: Request>(&self, header: &H, body: impl Into<Bytes>) -> Command {
+    pub(crate) fn with_body<H: Request>(&self, header: &H, body: impl Into<Bytes>) -> Command {
         self.call(Command::request(header).with_body(body))
     }
 
     /// Sends a request with any code and fields.
-    pub fn raw(&self, code: i32, fields: Fields, body: impl Into<Bytes>) -> Command {
+    pub(crate) fn raw(&self, code: i32, fields: Fields, body: impl Into<Bytes>) -> Command {
         let request = Command::raw_request(RequestCode::HeartBeat, fields).with_body(body);
         self.call(Command { code, ..request })
     }
 
     /// The answer, or a future if the request waits.
-    pub fn start(&self, peer: &Arc<TestPeer>, request: Command) -> Result<Command, Waiting> {
+    pub(crate) fn start(&self, peer: &Arc<TestPeer>, request: Command) -> Result<Command, Waiting> {
         let peer: Arc<dyn Peer> = peer.clone();
         let serve = || self.broker.clone().serve(&peer, request, self.now);
         let mut outcome = as_deadline_thread(Some("worker"), serve);
@@ -393,7 +393,7 @@ impl TestBroker {
         }
     }
 
-    pub fn create_topic(&self, config: TopicConfig) {
+    pub(crate) fn create_topic(&self, config: TopicConfig) {
         self.broker.tables.topics.update(vec![config], self.now).expect("saved");
         if !self.broker.replica_set.has_elections {
             self.settle_tables();
@@ -401,7 +401,7 @@ impl TestBroker {
     }
 
     /// Does all work that follows a change of the tables, so that it does not disturb a test later.
-    pub fn settle_tables(&self) {
+    pub(crate) fn settle_tables(&self) {
         let Broker { clock, tables, role, .. } = &*self.broker;
         for _ in 0..2 {
             clock.log_tables.set(self.now);
@@ -416,14 +416,14 @@ impl TestBroker {
     }
 
     /// Sends a message to a queue, and dispatches it.
-    pub fn send(&self, topic: &str, queue: i32, properties: &str, body: &str) -> Command {
+    pub(crate) fn send(&self, topic: &str, queue: i32, properties: &str, body: &str) -> Command {
         let answer =
             self.with_body(&self.message(topic, queue, properties), body.as_bytes().to_vec());
         self.dispatch();
         answer
     }
 
-    pub fn message(&self, topic: &str, queue: i32, properties: &str) -> SendMessage {
+    pub(crate) fn message(&self, topic: &str, queue: i32, properties: &str) -> SendMessage {
         SendMessage {
             producer_group: "PG".into(),
             topic: topic.into(),
@@ -437,11 +437,16 @@ impl TestBroker {
     }
 
     /// A push consumer's heartbeat.
-    pub fn beat(&self, peer: &Arc<TestPeer>, group: &str, subscriptions: Vec<SubscriptionData>) {
+    pub(crate) fn beat(
+        &self,
+        peer: &Arc<TestPeer>,
+        group: &str,
+        subscriptions: Vec<SubscriptionData>,
+    ) {
         self.beat_as(<_>::default(), peer, group, subscriptions);
     }
 
-    pub fn beat_as(
+    pub(crate) fn beat_as(
         &self,
         consume_type: skua_protocol::body::ConsumeType,
         peer: &Arc<TestPeer>,
@@ -466,7 +471,7 @@ impl TestBroker {
     }
 
     /// All messages of a queue, read from the store.
-    pub fn stored(&self, topic: &str, queue: u32) -> Vec<Message> {
+    pub(crate) fn stored(&self, topic: &str, queue: u32) -> Vec<Message> {
         let limits = skua_store::ReadLimits { max_messages: 32 };
         let queue = skua_protocol::QueueId(queue);
         let mut messages = Vec::new();
@@ -482,14 +487,14 @@ impl TestBroker {
     }
 
     /// Lets this broker reach `other` at `addr`.
-    pub fn reach(&self, addr: &str, other: &Self) {
+    pub(crate) fn reach(&self, addr: &str, other: &Self) {
         other.broker.clock.set(other.now);
         lock(&self.asked.others)
             .insert(addr.to_owned(), (other.broker.clone(), other.peer.clone()));
     }
 
     /// Copies the rest of the master's log to this slave, with all changes of tables.
-    pub fn copy_log(&self, master: &Self) {
+    pub(crate) fn copy_log(&self, master: &Self) {
         master.broker.tables.progress.sample(&master.broker.delay, &master.store);
         master.broker.agreement().log_tables(master.now);
         let (end, file) = (master.store.appended(), master.store.commit_log_file_size());
@@ -504,19 +509,19 @@ impl TestBroker {
     }
 
     /// Stores a record that no client may send.
-    pub fn append(&self, record: &NewRecord<'_>) {
+    pub(crate) fn append(&self, record: &NewRecord<'_>) {
         self.store.append(record, self.now).expect("stored");
         self.dispatch();
     }
 }
 
 /// Polls a waiting answer once.
-pub fn poll<F: Future + ?Sized>(future: &mut Pin<Box<F>>) -> Poll<F::Output> {
+pub(crate) fn poll<F: Future + ?Sized>(future: &mut Pin<Box<F>>) -> Poll<F::Output> {
     future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
 }
 
 /// Does each kind of timed work once. Returns the earliest time at which one wants to run again.
-pub fn run_all(broker: &Broker, now: Millis) -> Option<Millis> {
+pub(crate) fn run_all(broker: &Broker, now: Millis) -> Option<Millis> {
     let run = |work: TimedWork| {
         let thread = work.has_deadlines().then(|| work.thread_name());
         as_deadline_thread(thread, || broker.run_due(work, now))
@@ -528,7 +533,7 @@ pub fn run_all(broker: &Broker, now: Millis) -> Option<Millis> {
 }
 
 /// The answer of a request that has stopped waiting.
-pub fn ready<T>(waiting: impl Future<Output = T>) -> T {
+pub(crate) fn ready<T>(waiting: impl Future<Output = T>) -> T {
     match poll(&mut Box::pin(waiting)) {
         Poll::Ready(answer) => answer,
         Poll::Pending => panic!("there is no answer yet"),
@@ -537,7 +542,7 @@ pub fn ready<T>(waiting: impl Future<Output = T>) -> T {
 
 /// Why a master refuses the answers of clients.
 #[derive(Clone, Copy, Debug)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     NoLease,
     FullDisk,
 }

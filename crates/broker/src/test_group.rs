@@ -25,7 +25,7 @@ struct Entry {
 }
 
 /// A broker, and its member of the Raft group.
-pub struct Member {
+pub(crate) struct Member {
     test: Option<TestBroker>,
     is_up: bool,
     term: u64,
@@ -96,7 +96,7 @@ impl Member {
     }
 }
 
-pub struct TestGroup {
+pub(crate) struct TestGroup {
     pub members: Vec<Member>,
     pub now: Millis,
     /// The entries that the group has agreed on.
@@ -105,25 +105,25 @@ pub struct TestGroup {
 }
 
 impl TestGroup {
-    pub fn new(size: usize, conf: &str) -> Self {
+    pub(crate) fn new(size: usize, conf: &str) -> Self {
         let members = (0..size).map(|_| Member::new(conf)).collect();
         Self { members, now: START, agreed: Vec::new(), term: 0 }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.members.len()
     }
 
-    pub fn is_up(&self, nth: usize) -> bool {
+    pub(crate) fn is_up(&self, nth: usize) -> bool {
         self.members[nth].is_up
     }
 
-    pub fn at(&self, nth: usize) -> &TestBroker {
+    pub(crate) fn at(&self, nth: usize) -> &TestBroker {
         self.members[nth].test()
     }
 
     /// Lets time pass for all members.
-    pub fn pass(&mut self, ms: i64) {
+    pub(crate) fn pass(&mut self, ms: i64) {
         self.now = self.now.plus(ms);
         for member in &mut self.members {
             member.test.as_mut().expect("taken out for a restart only").now = self.now;
@@ -131,24 +131,24 @@ impl TestGroup {
     }
 
     /// The member that leads in the newest term, if it is up.
-    pub fn leader(&self) -> Option<usize> {
+    pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |nth: &usize| self.members[*nth].is_up && self.members[*nth].leads;
         (0..self.len()).filter(leads).max_by_key(|nth| self.members[*nth].term)
     }
 
-    pub fn is_master(&self, nth: usize) -> bool {
+    pub(crate) fn is_master(&self, nth: usize) -> bool {
         self.is_up(nth) && self.at(nth).broker.is_master()
     }
 
     /// The members that are up and could vote for this one.
-    pub fn voters(&self, nth: usize) -> Vec<usize> {
+    pub(crate) fn voters(&self, nth: usize) -> Vec<usize> {
         let own = self.members[nth].newest();
         let votes = |of: &usize| self.is_up(*of) && self.members[*of].newest() <= own;
         (0..self.len()).filter(votes).collect()
     }
 
     /// Elects a member with these votes, if they are enough. The others hear of the election later.
-    pub fn elect(&mut self, nth: usize, voters: &[usize]) -> bool {
+    pub(crate) fn elect(&mut self, nth: usize, voters: &[usize]) -> bool {
         if !self.is_up(nth) || voters.len() <= self.len() / 2 {
             return false;
         }
@@ -167,7 +167,7 @@ impl TestGroup {
     }
 
     /// Lets the leader propose the new records as an entry: all of them, or one.
-    pub fn propose(&mut self, nth: usize, one: bool) {
+    pub(crate) fn propose(&mut self, nth: usize, one: bool) {
         let member = &mut self.members[nth];
         if !member.is_up || !member.is_open {
             return;
@@ -183,7 +183,7 @@ impl TestGroup {
 
     /// The leader sends a follower at most `most` missing entries, and how many are agreed on. The
     /// follower answers.
-    pub fn talk(&mut self, from: usize, to: usize, most: usize) {
+    pub(crate) fn talk(&mut self, from: usize, to: usize, most: usize) {
         let (leader, follower) = (&self.members[from], &self.members[to]);
         if from == to || !leader.leads || !leader.is_up || !follower.is_up {
             return;
@@ -269,7 +269,7 @@ impl TestGroup {
     }
 
     /// Dispatches the agreed entries to the queues of a member, and opens appends if it leads.
-    pub fn dispatch(&mut self, nth: usize) {
+    pub(crate) fn dispatch(&mut self, nth: usize) {
         let member = &mut self.members[nth];
         if !member.is_up {
             return;
@@ -283,7 +283,7 @@ impl TestGroup {
 
     /// The broker hears the state of its member. This may be late, and the broker may miss some
     /// changes.
-    pub fn hear(&mut self, nth: usize) {
+    pub(crate) fn hear(&mut self, nth: usize) {
         let now = self.now;
         let id = nth as i64 + 1;
         let member = &mut self.members[nth];
@@ -313,7 +313,7 @@ impl TestGroup {
     }
 
     /// Lets every member reach the others that are up.
-    pub fn connect(&self) {
+    pub(crate) fn connect(&self) {
         for member in &self.members {
             let mut others = lock(&member.test().asked.others);
             others.clear();
@@ -325,20 +325,20 @@ impl TestGroup {
     }
 
     /// Does the work that is due at a member.
-    pub fn due(&mut self, nth: usize) {
+    pub(crate) fn due(&mut self, nth: usize) {
         if self.is_up(nth) {
             crate::test_broker::run_all(&self.at(nth).broker, self.now);
         }
     }
 
     /// Ends a member like `kill -9` does. The caller drops the requests that wait there.
-    pub fn kill(&mut self, nth: usize) {
+    pub(crate) fn kill(&mut self, nth: usize) {
         self.members[nth].is_up = false;
         self.connect();
     }
 
     /// Starts a member again after [`kill`](Self::kill), or restarts it `in_order`.
-    pub fn start(&mut self, nth: usize, in_order: bool) {
+    pub(crate) fn start(&mut self, nth: usize, in_order: bool) {
         let member = &mut self.members[nth];
         if in_order {
             member.lose_lead();
@@ -361,7 +361,7 @@ impl TestGroup {
     }
 
     /// Starts a request at a member. The caller completes the outcome.
-    pub fn start_request(&self, nth: usize, request: Command) -> Outcome {
+    pub(crate) fn start_request(&self, nth: usize, request: Command) -> Outcome {
         let test = self.at(nth);
         let peer: Arc<dyn skua_protocol::service::Peer> = test.peer.clone();
         skua_protocol::service::Service::serve(test.broker.clone(), &peer, request, self.now)

@@ -9,7 +9,7 @@ use skua_protocol::Command;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
 use skua_protocol::sync::lock;
 
-pub struct TestPeer {
+pub(crate) struct TestPeer {
     id: u64,
     notified: Mutex<Vec<Command>>,
     closed: AtomicBool,
@@ -19,7 +19,7 @@ pub struct TestPeer {
 }
 
 impl TestPeer {
-    pub fn new(id: u64) -> Arc<Self> {
+    pub(crate) fn new(id: u64) -> Arc<Self> {
         Arc::new(Self {
             id,
             notified: Mutex::default(),
@@ -30,21 +30,21 @@ impl TestPeer {
     }
 
     /// Adds an answer for a later call.
-    pub fn will_answer(&self, answer: Command) {
+    pub(crate) fn will_answer(&self, answer: Command) {
         lock(&self.answers).push_back(answer);
     }
 
     /// The requests since the last call that the client had to answer.
-    pub fn take_called(&self) -> Vec<Command> {
+    pub(crate) fn take_called(&self) -> Vec<Command> {
         std::mem::take(&mut *lock(&self.called))
     }
 
     /// The one-way requests since the last call.
-    pub fn take_notified(&self) -> Vec<Command> {
+    pub(crate) fn take_notified(&self) -> Vec<Command> {
         std::mem::take(&mut *lock(&self.notified))
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::SeqCst)
     }
 }

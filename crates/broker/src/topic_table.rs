@@ -3,7 +3,7 @@
 //! Readers take no lock. A change is in the log before its request is answered, because a topic
 //! with acknowledged messages must exist after a crash.
 
-pub use skua_protocol::attributes;
+pub(crate) use skua_protocol::attributes;
 mod system;
 
 use std::cell::Cell;
@@ -28,7 +28,7 @@ use crate::swap_map::SwapMap;
 use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
 use attributes::{AttributeError, Attributes};
 
-pub use system::SystemTopicOptions;
+pub(crate) use system::SystemTopicOptions;
 
 /// Light queues exist without being created, so this is the only check of their names.
 fn can_be_light_queue(topic: &str) -> bool {
@@ -36,12 +36,12 @@ fn can_be_light_queue(topic: &str) -> bool {
 }
 
 /// `topic_sys_flag`: the topic belongs to a unit.
-pub const SYS_FLAG_UNIT: i32 = 1;
+pub(crate) const SYS_FLAG_UNIT: i32 = 1;
 /// `topic_sys_flag`: some unit subscribes to the topic.
-pub const SYS_FLAG_UNIT_SUB: i32 = 2;
+pub(crate) const SYS_FLAG_UNIT_SUB: i32 = 2;
 
 /// The configuration and the counters of a topic.
-pub struct Topic {
+pub(crate) struct Topic {
     pub config: TopicConfig,
     /// The name again, because a short one needs no further access to memory here.
     pub name: SmolStr,
@@ -53,13 +53,13 @@ pub struct Topic {
 
 impl Topic {
     /// The value of an attribute that is a number.
-    pub fn number<T: std::str::FromStr>(&self, attribute: &str) -> Option<T> {
+    pub(crate) fn number<T: std::str::FromStr>(&self, attribute: &str) -> Option<T> {
         self.config.attributes.get(attribute)?.parse().ok()
     }
 
     /// Asks the processor for the memory that the metrics of this topic need. With many topics,
     /// waiting for it would be most of their cost.
-    pub fn prefetch_metrics(&self) {
+    pub(crate) fn prefetch_metrics(&self) {
         prefetch_index(std::slice::from_ref(&self.config.attributes), 0);
         prefetch_index(std::slice::from_ref(&self.name), 0);
         self.stats.prefetch();
@@ -79,7 +79,7 @@ pub fn note_new_topics<T>(work: impl FnOnce() -> T) -> (T, bool) {
     (result, USES_NEW.replace(before))
 }
 
-pub struct TopicTable {
+pub(crate) struct TopicTable {
     topics: SwapMap<Topic>,
     /// The changed topics that are or were compacted or have batch queues, until the store is told.
     changed_kinds: Mutex<BTreeSet<String>>,
@@ -115,7 +115,7 @@ struct Changes {
 
 /// The topic that the first message to it asks for.
 #[derive(Clone, Copy, Debug)]
-pub struct AutoCreate<'a> {
+pub(crate) struct AutoCreate<'a> {
     pub topic: &'a str,
     /// The topic whose configuration the new topic gets.
     pub template: &'a str,
@@ -127,7 +127,7 @@ pub struct AutoCreate<'a> {
 
 impl TopicTable {
     /// A table with the system's topics.
-    pub fn new(file: ConfigFile, system: &SystemTopicOptions<'_>, now: Millis) -> Self {
+    pub(crate) fn new(file: ConfigFile, system: &SystemTopicOptions<'_>, now: Millis) -> Self {
         let table = Self {
             topics: SwapMap::default(),
             changed_kinds: Mutex::default(),
@@ -154,7 +154,7 @@ impl TopicTable {
     }
 
     /// Adds the topics in the file. They may replace the system's.
-    pub fn load(&self) -> Result<(), LoadError> {
+    pub(crate) fn load(&self) -> Result<(), LoadError> {
         if let Some(file) = self.file.load(json::from_trusted::<TopicConfigSerializeWrapper>)? {
             for (name, config) in file.topic_config_table {
                 self.put(TopicConfig { topic_name: name, ..config });
@@ -164,7 +164,7 @@ impl TopicTable {
         Ok(())
     }
 
-    pub fn get(&self, topic: &str) -> Option<Arc<Topic>> {
+    pub(crate) fn get(&self, topic: &str) -> Option<Arc<Topic>> {
         match &self.light {
             // Java: `LmqTopicConfigManager`.
             Some(stats) if can_be_light_queue(topic) => {
@@ -180,52 +180,52 @@ impl TopicTable {
         }
     }
 
-    pub fn contains(&self, topic: &str) -> bool {
+    pub(crate) fn contains(&self, topic: &str) -> bool {
         (self.light.is_some() && can_be_light_queue(topic)) || self.topics.contains(topic)
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.topics.len()
     }
 
-    pub fn has_only_system_topics(&self) -> bool {
+    pub(crate) fn has_only_system_topics(&self) -> bool {
         self.count() <= self.system.len()
     }
 
     /// Notes the system topics that the log does not have. For a broker that becomes master.
-    pub fn note_new_system_topics(&self) {
+    pub(crate) fn note_new_system_topics(&self) {
         let mut changes = lock(&self.changes);
         for name in std::mem::take(&mut changes.unlogged) {
             self.note(&mut changes, &name);
         }
     }
 
-    pub fn is_ordered(&self, topic: &str) -> bool {
+    pub(crate) fn is_ordered(&self, topic: &str) -> bool {
         self.get(topic).is_some_and(|topic| topic.config.order)
     }
 
     /// A request that has waited for messages asks this, because the permission may have changed.
-    pub fn is_unreadable(&self, topic: &str) -> bool {
+    pub(crate) fn is_unreadable(&self, topic: &str) -> bool {
         self.get(topic).is_some_and(|topic| !topic.config.is_readable())
     }
 
-    pub fn version(&self) -> DataVersion {
+    pub(crate) fn version(&self) -> DataVersion {
         lock(&self.changes).version
     }
 
     /// All topics, sorted by name.
-    pub fn all(&self) -> Vec<Arc<Topic>> {
+    pub(crate) fn all(&self) -> Vec<Arc<Topic>> {
         self.topics.values()
     }
 
     /// The topics whose names are greater than `after`, sorted by name.
-    pub fn after(&self, after: Option<&str>) -> impl Iterator<Item = Arc<Topic>> {
+    pub(crate) fn after(&self, after: Option<&str>) -> impl Iterator<Item = Arc<Topic>> {
         self.topics.values_after(after)
     }
 
     /// Visits the topics that have changed since the last call, and are or were compacted or have batch
     /// queues. `None` is a deleted topic.
-    pub fn take_changed_kinds(&self, mut visit: impl FnMut(&str, Option<&TopicConfig>)) {
+    pub(crate) fn take_changed_kinds(&self, mut visit: impl FnMut(&str, Option<&TopicConfig>)) {
         // The lock makes a second caller wait until its topics are visited.
         let _visiting = lock(&self.visiting_kinds);
         let names = std::mem::take(&mut *lock(&self.changed_kinds));
@@ -245,25 +245,25 @@ impl TopicTable {
     }
 
     /// The number of changes of entries since the start, also of those that keep the version.
-    pub fn entry_changes(&self) -> u64 {
+    pub(crate) fn entry_changes(&self) -> u64 {
         self.topics.changes()
     }
 
     /// Notes that the answer depends on this topic. The answer then waits until the name servers
     /// know the topic, so that clients find its route at once.
-    pub fn note_use(&self, topic: &Topic) {
+    pub(crate) fn note_use(&self, topic: &Topic) {
         if topic.change > self.known.load(Ordering::Relaxed) {
             USES_NEW.set(true);
         }
     }
 
     /// Number of the last change.
-    pub fn last_change(&self) -> u64 {
+    pub(crate) fn last_change(&self) -> u64 {
         lock(&self.changes).count
     }
 
     /// Notes that the name servers know all changes up to this one, or that they took too long.
-    pub fn set_known(&self, change: u64) {
+    pub(crate) fn set_known(&self, change: u64) {
         self.known.fetch_max(change, Ordering::Relaxed);
     }
 
@@ -291,7 +291,7 @@ impl TopicTable {
 
     /// Creates a topic for its first message, if the template permits that; else returns `None`.
     /// The second value is true if the topic is new.
-    pub fn auto_create(
+    pub(crate) fn auto_create(
         &self,
         asked: AutoCreate<'_>,
         auto_create_enabled: bool,
@@ -326,7 +326,7 @@ impl TopicTable {
 
     /// Makes sure that a topic exists which the broker itself needs, for retries or dead letters.
     /// Returns true if the topic is new, or if its order flag changed.
-    pub fn ensure(
+    pub(crate) fn ensure(
         &self,
         config: TopicConfig,
         now: Millis,
@@ -354,7 +354,7 @@ impl TopicTable {
     }
 
     /// Like [`ensure`](Self::ensure) for several topics, with one write.
-    pub fn ensure_all(
+    pub(crate) fn ensure_all(
         &self,
         configs: impl Iterator<Item = TopicConfig>,
         now: Millis,
@@ -367,7 +367,7 @@ impl TopicTable {
     }
 
     /// Sets configurations. Their attributes are changes with signs. If one is wrong, none is set.
-    pub fn update(&self, configs: Vec<TopicConfig>, now: Millis) -> Result<(), UpdateError> {
+    pub(crate) fn update(&self, configs: Vec<TopicConfig>, now: Millis) -> Result<(), UpdateError> {
         {
             let mut changes = lock(&self.changes);
             let mut altered = Vec::with_capacity(configs.len());
@@ -390,7 +390,7 @@ impl TopicTable {
     }
 
     /// Sets attributes of a topic, if it exists.
-    pub fn set_numbers(
+    pub(crate) fn set_numbers(
         &self,
         topic: &str,
         numbers: &[(&str, i64)],
@@ -409,7 +409,7 @@ impl TopicTable {
     }
 
     /// Deletes a topic. Returns false if it does not exist.
-    pub fn remove(&self, topic: &str, now: Millis) -> Result<bool, SaveError> {
+    pub(crate) fn remove(&self, topic: &str, now: Millis) -> Result<bool, SaveError> {
         {
             let mut changes = lock(&self.changes);
             // The group may not know yet that the topic does not exist.
@@ -426,7 +426,7 @@ impl TopicTable {
 
     /// Marks the topics as ordered that the name server's configuration names. Returns true if one
     /// was not.
-    pub fn mark_ordered<'a>(
+    pub(crate) fn mark_ordered<'a>(
         &self,
         topics: impl Iterator<Item = &'a str>,
         now: Millis,
@@ -453,7 +453,10 @@ impl TopicTable {
     }
 
     /// Makes this table equal to the master's. Returns false if it was.
-    pub fn copy_from_master(&self, table: TopicConfigSerializeWrapper) -> Result<bool, SaveError> {
+    pub(crate) fn copy_from_master(
+        &self,
+        table: TopicConfigSerializeWrapper,
+    ) -> Result<bool, SaveError> {
         {
             let mut changes = lock(&self.changes);
             let mut changed = changes.version != table.data_version;
@@ -482,7 +485,12 @@ impl TopicTable {
 
     /// This broker became master. `state` must be higher than the state version of earlier masters.
     /// Without `is_logged`, the version gets no record of its own.
-    pub fn begin_state(&self, state: i64, is_logged: bool, now: Millis) -> Result<(), SaveError> {
+    pub(crate) fn begin_state(
+        &self,
+        state: i64,
+        is_logged: bool,
+        now: Millis,
+    ) -> Result<(), SaveError> {
         {
             let mut changes = lock(&self.changes);
             changes.version.state_version = state;
@@ -497,19 +505,19 @@ impl TopicTable {
 
     /// The permission of the whole broker has changed, which changes how name servers see every
     /// topic.
-    pub fn bump_version(&self, now: Millis) {
+    pub(crate) fn bump_version(&self, now: Millis) {
         lock(&self.changes).version.bump(now);
     }
 
     /// Makes the next registration include all topics.
-    pub fn mark_all_unregistered(&self) {
+    pub(crate) fn mark_all_unregistered(&self) {
         USES_NEW.set(true);
         lock(&self.changes).are_all_unregistered = true;
     }
 
     /// The version of the table, and the topics that changed since the last call. `None` stands for
     /// all topics.
-    pub fn take_unregistered(&self) -> (DataVersion, Option<Vec<Arc<Topic>>>) {
+    pub(crate) fn take_unregistered(&self) -> (DataVersion, Option<Vec<Arc<Topic>>>) {
         let mut changes = lock(&self.changes);
         let (version, names) = (changes.version, std::mem::take(&mut changes.unregistered));
         let are_all = std::mem::take(&mut changes.are_all_unregistered);
@@ -534,12 +542,12 @@ impl TopicTable {
     }
 
     #[cfg(test)]
-    pub fn snapshot(&self) -> TopicConfigSerializeWrapper {
+    pub(crate) fn snapshot(&self) -> TopicConfigSerializeWrapper {
         self.page(self.version(), 0..usize::MAX)
     }
 
     /// The topics at these positions in the order of the names, for the answer to request 21.
-    pub fn page(
+    pub(crate) fn page(
         &self,
         data_version: DataVersion,
         range: Range<usize>,
@@ -553,12 +561,12 @@ impl TopicTable {
         }
     }
 
-    pub fn save(&self) -> Result<(), SaveError> {
+    pub(crate) fn save(&self) -> Result<(), SaveError> {
         self.file.save(|| self.encode())
     }
 
     /// Leaves the file to the next export, unless a topic with batch queues has changed.
-    pub fn changed(&self) -> Result<(), SaveError> {
+    pub(crate) fn changed(&self) -> Result<(), SaveError> {
         if self.must_save.swap(false, Ordering::SeqCst) {
             return self.save();
         }
@@ -567,7 +575,7 @@ impl TopicTable {
     }
 
     /// See [`ConfigFile::export`].
-    pub fn export(&self) -> Result<(), SaveError> {
+    pub(crate) fn export(&self) -> Result<(), SaveError> {
         self.file.export(|| self.encode())
     }
 
@@ -582,7 +590,7 @@ impl TopicTable {
 
 /// The topics with batch queues in a `topics.json`. The store needs them before there is a broker.
 /// Empty for a broken file. If that hides such a topic, the broker does not start.
-pub fn batch_topics(content: &[u8]) -> Vec<String> {
+pub(crate) fn batch_topics(content: &[u8]) -> Vec<String> {
     // Few tables have such a topic, and this search takes far less time than the parser.
     if !std::str::from_utf8(content).is_ok_and(|text| text.contains("queue.type")) {
         return Vec::new();
@@ -602,7 +610,7 @@ struct TopicsFile<'a> {
 
 /// Why topics were not changed.
 #[derive(Debug, thiserror::Error)]
-pub enum UpdateError {
+pub(crate) enum UpdateError {
     #[error(transparent)]
     Queues(#[from] TooManyQueues),
     #[error(transparent)]
@@ -612,7 +620,11 @@ pub enum UpdateError {
 }
 
 /// A group's retry topic.
-pub fn retry_topic_config(group: &str, queues: impl Into<QueueCount>, unit: bool) -> TopicConfig {
+pub(crate) fn retry_topic_config(
+    group: &str,
+    queues: impl Into<QueueCount>,
+    unit: bool,
+) -> TopicConfig {
     TopicConfig {
         topic_sys_flag: if unit { SYS_FLAG_UNIT_SUB } else { 0 },
         ..TopicConfig::new(skua_protocol::names::retry_topic(group), queues, PERM_READ | PERM_WRITE)
@@ -620,15 +632,15 @@ pub fn retry_topic_config(group: &str, queues: impl Into<QueueCount>, unit: bool
 }
 
 /// A group's dead letter topic.
-pub fn dlq_topic_config(group: &str) -> TopicConfig {
+pub(crate) fn dlq_topic_config(group: &str) -> TopicConfig {
     TopicConfig::new(skua_protocol::names::dlq_topic(group), DLQ_QUEUES, PERM_READ | PERM_WRITE)
 }
 
 /// Queues of a dead letter topic.
-pub const DLQ_QUEUES: i32 = 1;
+pub(crate) const DLQ_QUEUES: i32 = 1;
 
 /// Converts a queue id that was checked, or chosen by the topic.
-pub fn queue_id(queue: i32) -> QueueId {
+pub(crate) fn queue_id(queue: i32) -> QueueId {
     QueueId(u32::try_from(queue).unwrap_or(0))
 }
 

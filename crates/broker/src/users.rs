@@ -5,7 +5,7 @@
 //! valid when the whole file is written.
 
 mod logged;
-pub mod seal;
+pub(crate) mod seal;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -22,7 +22,7 @@ use skua_protocol::{Millis, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 
-pub const FILE: &str = "auth.json";
+pub(crate) const FILE: &str = "auth.json";
 /// Longest content of the file. It is read and written as a whole.
 const FILE_LEN_MAX: usize = 32 << 20;
 
@@ -64,7 +64,7 @@ pub enum ChangeError {
     OtherKey,
 }
 
-pub struct Users {
+pub(crate) struct Users {
     acl_table: Arc<ArcSwap<AclTable>>,
     file: ConfigFile,
     /// Held during a change. Has the length of the users in the file.
@@ -76,7 +76,7 @@ pub struct Users {
 }
 
 impl Users {
-    pub fn open(
+    pub(crate) fn open(
         file: ConfigFile,
         config: &AuthConfig,
         seal: Option<seal::Seal>,
@@ -94,7 +94,7 @@ impl Users {
     }
 
     /// Adds the users in the configuration, if they do not exist.
-    pub fn add_configured(&self, config: &AuthConfig) -> Result<(), UsersError> {
+    pub(crate) fn add_configured(&self, config: &AuthConfig) -> Result<(), UsersError> {
         let stored = self.acl_table.load_full();
         let with_own = with_own((*stored).clone(), config)?;
         if with_own.differences(&stored).next().is_some() {
@@ -104,13 +104,13 @@ impl Users {
     }
 
     /// Whether the log would get no other users than those in the configuration.
-    pub fn are_only_configured(&self) -> bool {
+    pub(crate) fn are_only_configured(&self) -> bool {
         self.seal.as_ref().is_none_or(|seal| self.acl_table.load().to_json() == seal.configured)
     }
 
     /// Makes the change of a request, which may only be about the user `name`. Only a change at the
     /// master gets a new version.
-    pub fn change_by_request(
+    pub(crate) fn change_by_request(
         &self,
         name: &str,
         is_master: bool,
@@ -153,17 +153,17 @@ impl Users {
         Ok(())
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.acl_table.load().count()
     }
 
     /// The users and rules as they are now.
-    pub fn acl_table(&self) -> &Arc<ArcSwap<AclTable>> {
+    pub(crate) fn acl_table(&self) -> &Arc<ArcSwap<AclTable>> {
         &self.acl_table
     }
 
     /// Makes a change that follows from the configuration.
-    pub fn change(
+    pub(crate) fn change(
         &self,
         change: impl FnOnce(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), ChangeError> {
@@ -180,7 +180,7 @@ impl Users {
     }
 
     /// See [`ConfigFile::export`].
-    pub fn export(&self) -> Result<(), SaveError> {
+    pub(crate) fn export(&self) -> Result<(), SaveError> {
         let _turn = self.file.take_turn();
         self.file.export(|| self.acl_table.load().to_json())
     }
@@ -271,7 +271,7 @@ fn given(text: Option<&str>) -> Option<&str> {
 }
 
 /// Returns the broker's access control settings. Others reach the broker at `address`.
-pub fn authorizer_rules(
+pub(crate) fn authorizer_rules(
     settings: &Settings,
     acl_table: &AclTable,
     address: SocketAddr,

@@ -14,10 +14,10 @@ use crate::oneshot::Sender;
 use crate::pop::polls::{ANY_QUEUE, Polls};
 
 /// The queue under which notifications wait in `lite_pops`, so that they take no wake-up from a pop.
-pub const LITE_NOTIFICATIONS: i32 = 0;
+pub(crate) const LITE_NOTIFICATIONS: i32 = 0;
 
 /// A pull, pop or notification that waits for a message.
-pub struct Waiter {
+pub(crate) struct Waiter {
     pub filter: Filter,
     pub sender: Sender<Woken>,
 }
@@ -32,7 +32,7 @@ impl LongPoll for Waiter {
     }
 }
 
-pub struct Waiting {
+pub(crate) struct Waiting {
     pub pulls: LongPolls<Waiter>,
     pub pops: Polls<Waiter>,
     pub notifications: Polls<Waiter>,
@@ -40,7 +40,7 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             pulls: LongPolls::new(PARKED_MAX),
             pops: Polls::default(),
@@ -50,7 +50,7 @@ impl Waiting {
     }
 
     /// Wakes the requests that may want a new message. `record` reads the message.
-    pub fn arrived(&self, arrival: &Arrival<'_>, record: &dyn Fn() -> Option<Bytes>) {
+    pub(crate) fn arrived(&self, arrival: &Arrival<'_>, record: &dyn Fn() -> Option<Bytes>) {
         let Arrival { topic, queue_id, queue_offset, tags_code, .. } = *arrival;
         self.pulls.arrived(topic, queue_id, queue_offset.0 as i64, tags_code, record);
         let queue = i32::try_from(queue_id.0).unwrap_or(i32::MAX);
@@ -58,7 +58,7 @@ impl Waiting {
         self.notifications.arrived(topic, queue, tags_code, record);
     }
 
-    pub fn closed(&self, connection: ConnectionId) {
+    pub(crate) fn closed(&self, connection: ConnectionId) {
         self.pulls.closed(connection);
         self.pops.closed(connection);
         self.notifications.closed(connection);
@@ -66,7 +66,7 @@ impl Waiting {
     }
 
     /// Ends every wait, as if its time were over.
-    pub fn wake_all(&self) {
+    pub(crate) fn wake_all(&self) {
         self.pulls.shutdown();
         for polls in [&self.pops, &self.notifications, &self.lite_pops] {
             polls.wake_all(Woken::Shutdown);
@@ -74,7 +74,7 @@ impl Waiting {
     }
 
     /// Wakes pops and notifications of a group, because the queue may have a message for them.
-    pub fn wake_pops(&self, key: GroupQueue<&str>) {
+    pub(crate) fn wake_pops(&self, key: GroupQueue<&str>) {
         let GroupQueue { topic, group, .. } = key;
         for waiting in [&self.pops, &self.notifications] {
             waiting.more(GroupQueue { topic, group, queue: ANY_QUEUE });
@@ -83,7 +83,7 @@ impl Waiting {
     }
 
     /// Wakes the requests whose time is over, and returns the next limit.
-    pub fn end_waits(&self, clock: &Clock, now: Millis) -> Option<Millis> {
+    pub(crate) fn end_waits(&self, clock: &Clock, now: Millis) -> Option<Millis> {
         let mut next = earlier(clock.deadlines.run_due(now), self.pulls.run_due(now));
         for polls in [&self.pops, &self.notifications, &self.lite_pops] {
             next = earlier(next, polls.run_due(now));

@@ -1,6 +1,7 @@
 //! Expressions, files and requests that only a broken or hostile sender would send.
 
 #[path = "hostile/targets.rs"]
+#[allow(unreachable_pub, reason = "the crate in `fuzz/` exports this module")]
 mod targets;
 
 use std::collections::BTreeSet;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// Returns the value of a variable if it is set.
-pub type Lookup = dyn Fn(&str) -> Option<String> + Send + Sync;
+pub(crate) type Lookup = dyn Fn(&str) -> Option<String> + Send + Sync;
 
 #[derive(Clone)]
 pub struct Environment {

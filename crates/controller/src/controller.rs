@@ -74,7 +74,7 @@ impl Controller {
 
     /// Refuses a broker that names another replica set than the table. `id` is the text from its
     /// request. Brokers of RocketMQ, new brokers and tools name none.
-    pub fn check_replica_set(&self, name: &str, id: Option<&str>) -> Result<(), Refusal> {
+    pub(crate) fn check_replica_set(&self, name: &str, id: Option<&str>) -> Result<(), Refusal> {
         let recorded = self.get(name).ok().and_then(|set| set.replica_set_id);
         match ReplicaSetId::conflict(id.and_then(|id| id.parse().ok()), recorded) {
             Some((broker, recorded)) => Err(Refusal::OtherReplicaSet { broker, recorded }),

@@ -39,7 +39,7 @@ pub(crate) struct Election<'a> {
 
 impl Election<'_> {
     /// Returns the broker that should be master. This may be the present master.
-    pub fn choose(&self, set: &BrokerSet, ballot: Ballot) -> Result<BrokerId, Refusal> {
+    pub(crate) fn choose(&self, set: &BrokerSet, ballot: Ballot) -> Result<BrokerId, Refusal> {
         let Self { name, liveness, now, .. } = *self;
         let is_lost = |id: &BrokerId| liveness.is_lost(name, *id, now);
         if self.is_outdated(set) {
@@ -81,7 +81,7 @@ impl Election<'_> {
 
     /// True if a broker has an epoch that the table has not reached, as after the restore of a backup.
     /// A replica outside the sync-state set cannot unseat a living master in this way.
-    pub fn is_outdated(&self, set: &BrokerSet) -> bool {
+    pub(crate) fn is_outdated(&self, set: &BrokerSet) -> bool {
         let Self { name, liveness, now, .. } = *self;
         let has_master = || set.master.is_some_and(|id| liveness.alive(name, id, now).is_some());
         let counts =
@@ -111,7 +111,7 @@ impl Election<'_> {
 
     /// Raises the epochs before the first election, because brokers ignore epochs that are not above
     /// those of their former controllers.
-    pub fn skip_used_epochs(&self, set: &mut BrokerSet) {
+    pub(crate) fn skip_used_epochs(&self, set: &mut BrokerSet) {
         let heard = self.liveness.all_alive(self.name, self.now).map(|(_, heard)| heard.epoch);
         set.master_epoch = heard.max().unwrap_or(0).clamp(0, HEARD_EPOCH_MAX);
         if set.is_adopted {

@@ -54,7 +54,7 @@ impl Contact {
     }
 
     /// False if the broker has been silent for a quarter of its timeout.
-    pub fn is_fresh(&self, now: Millis) -> bool {
+    pub(crate) fn is_fresh(&self, now: Millis) -> bool {
         now.since(self.at) <= self.timeout_ms / 4
     }
 
@@ -72,7 +72,7 @@ pub(crate) struct Liveness {
 
 impl Liveness {
     /// Returns an error if a broker that is not in the table would need room that is used up.
-    pub fn check_room(&self, name: &str, id: BrokerId) -> Result<(), Refusal> {
+    pub(crate) fn check_room(&self, name: &str, id: BrokerId) -> Result<(), Refusal> {
         match self.contacts.get(name) {
             None if self.contacts.len() >= NAMES_MAX => {
                 Err(Refusal::Full { what: "broker names", max: NAMES_MAX })
@@ -84,7 +84,13 @@ impl Liveness {
         }
     }
 
-    pub fn hear(&mut self, on: ConnectionId, id: BrokerId, beat: &BrokerHeartbeat, now: Millis) {
+    pub(crate) fn hear(
+        &mut self,
+        on: ConnectionId,
+        id: BrokerId,
+        beat: &BrokerHeartbeat,
+        now: Millis,
+    ) {
         let contact = self.entry(&beat.broker_name, id, now);
         // A late heartbeat on an old connection must not make the end of that connection count.
         let is_same = *contact.address == *beat.broker_addr;
@@ -105,14 +111,14 @@ impl Liveness {
     }
 
     /// Forgets the brokers of other replica sets, which were heard before `id` was known here.
-    pub fn forget_strangers(&mut self, name: &str, id: Option<ReplicaSetId>) {
+    pub(crate) fn forget_strangers(&mut self, name: &str, id: Option<ReplicaSetId>) {
         if let Some(contacts) = self.contacts.get_mut(name) {
             contacts.retain(|_, one| ReplicaSetId::conflict(one.replica_set_id, id).is_none());
         }
     }
 
     /// Forgets the heartbeats from before a broker's start, and waits for new ones.
-    pub fn expect(&mut self, name: &str, id: BrokerId, now: Millis) {
+    pub(crate) fn expect(&mut self, name: &str, id: BrokerId, now: Millis) {
         *self.entry(name, id, now) = Contact::expected(now);
     }
 
@@ -122,7 +128,7 @@ impl Liveness {
     }
 
     /// Returns true if a broker has sent its heartbeats on this connection.
-    pub fn close(&mut self, connection: ConnectionId) -> bool {
+    pub(crate) fn close(&mut self, connection: ConnectionId) -> bool {
         let mut was_used = false;
         for contact in self.contacts.values_mut().flat_map(BTreeMap::values_mut) {
             if contact.link == Link::Open(connection) {
@@ -133,7 +139,7 @@ impl Liveness {
     }
 
     /// Removes contacts that would also count as lost if they were unknown.
-    pub fn expire(&mut self, now: Millis) {
+    pub(crate) fn expire(&mut self, now: Millis) {
         let since = self.listens_since;
         self.contacts.retain(|_, ids| {
             ids.retain(|_, one| now.since(one.at.max(since)) < one.timeout_ms.max(TIMEOUT_MS));
@@ -141,16 +147,20 @@ impl Liveness {
         });
     }
 
-    pub fn alive(&self, name: &str, id: BrokerId, now: Millis) -> Option<&Contact> {
+    pub(crate) fn alive(&self, name: &str, id: BrokerId, now: Millis) -> Option<&Contact> {
         self.contacts.get(name)?.get(&id).filter(|contact| contact.is_alive(now))
     }
 
-    pub fn all_alive(&self, name: &str, now: Millis) -> impl Iterator<Item = (BrokerId, &Contact)> {
+    pub(crate) fn all_alive(
+        &self,
+        name: &str,
+        now: Millis,
+    ) -> impl Iterator<Item = (BrokerId, &Contact)> {
         let all = self.contacts.get(name).into_iter().flatten();
         all.filter(move |(_, contact)| contact.is_alive(now)).map(|(id, contact)| (*id, contact))
     }
 
-    pub fn is_lost(&self, name: &str, id: BrokerId, now: Millis) -> bool {
+    pub(crate) fn is_lost(&self, name: &str, id: BrokerId, now: Millis) -> bool {
         let since = self.listens_since;
         let Some(contact) = self.contacts.get(name).and_then(|ids| ids.get(&id)) else {
             return now.since(since) >= TIMEOUT_MS;

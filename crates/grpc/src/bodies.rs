@@ -43,7 +43,7 @@ fn framed_len(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Reads a body that has exactly one message.
-pub async fn read_one<T: Asked>(
+pub(crate) async fn read_one<T: Asked>(
     mut body: impl Incoming,
     memory: &Memory,
 ) -> Result<Decoded<T>, Status> {
@@ -75,7 +75,7 @@ fn unframe<T: Asked>(mut body: Bytes, memory: &Memory) -> Result<Decoded<T>, Sta
 }
 
 /// Reads a body that has any number of messages.
-pub fn read_many<T: Asked>(body: impl Incoming, memory: Memory) -> Streaming<Decoded<T>> {
+pub(crate) fn read_many<T: Asked>(body: impl Incoming, memory: Memory) -> Streaming<Decoded<T>> {
     Streaming::new_request(Counting(memory, PhantomData), body, None, None)
 }
 
@@ -100,7 +100,7 @@ impl From<Status> for Reply {
 }
 
 /// An answer with one message.
-pub fn write_one(message: &impl Message) -> Reply {
+pub(crate) fn write_one(message: &impl Message) -> Reply {
     let len = message.encoded_len();
     let mut framed = Vec::with_capacity(PREFIX_LEN + len);
     framed.put_u8(0);
@@ -110,7 +110,7 @@ pub fn write_one(message: &impl Message) -> Reply {
 }
 
 /// An answer with any number of messages.
-pub fn write_many<T: Message + 'static>(
+pub(crate) fn write_many<T: Message + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
 ) -> Response<Body> {
     let encoder = ProstEncoder::new(buffers());

@@ -28,8 +28,8 @@ use skua_protocol::{Command, Millis, RequestCode, json, properties};
 use tokio::sync::oneshot;
 
 use self::answers::UnconfirmedAnswers;
-pub use self::answers::{Answer, AskedQueue};
-pub use self::room::{Room, Said, Stream};
+pub(crate) use self::answers::{Answer, AskedQueue};
+pub(crate) use self::room::{Room, Said, Stream};
 use crate::handle::{Handle, TransactionId};
 use crate::memory::Memory;
 use crate::message;
@@ -52,14 +52,14 @@ const TOPIC_LEN: usize = 192;
 
 /// The memory of all clients. Each user gets a share of each half.
 #[derive(Clone)]
-pub struct ClientMemory {
+pub(crate) struct ClientMemory {
     settings: Shares,
     in_flight: Shares,
     half: u64,
 }
 
 impl ClientMemory {
-    pub fn new(bytes_max: u64) -> Self {
+    pub(crate) fn new(bytes_max: u64) -> Self {
         Self { settings: Shares::default(), in_flight: Shares::default(), half: bytes_max / 2 }
     }
 }
@@ -100,7 +100,7 @@ pub struct Signed {
 
 /// A popped message that a push consumer works on.
 #[derive(Clone, Debug)]
-pub struct InFlight {
+pub(crate) struct InFlight {
     pub group: String,
     pub topic: String,
     /// The newest receipt; the client goes on using the first.
@@ -118,7 +118,7 @@ impl InFlight {
     }
 }
 
-pub struct Client {
+pub(crate) struct Client {
     id: ConnectionId,
     pub client_id: Arc<str>,
     pub language: Language,
@@ -136,7 +136,7 @@ pub struct Client {
 }
 
 /// Counts a receive until it is dropped.
-pub struct OpenReceive(Arc<Client>);
+pub(crate) struct OpenReceive(Arc<Client>);
 
 impl Drop for OpenReceive {
     fn drop(&mut self) {
@@ -186,7 +186,7 @@ struct Call {
 }
 
 impl Client {
-    pub fn new(
+    pub(crate) fn new(
         caller: &Caller,
         body_max: usize,
         runtime: Arc<dyn GrpcRuntime>,
@@ -208,17 +208,17 @@ impl Client {
         }
     }
 
-    pub fn user(&self) -> Option<Arc<str>> {
+    pub(crate) fn user(&self) -> Option<Arc<str>> {
         self.signed().map(|signed| signed.user.clone())
     }
 
     /// The signature of the client's latest call. Older ones may not count any more.
-    pub fn signed(&self) -> Option<Arc<Signed>> {
+    pub(crate) fn signed(&self) -> Option<Arc<Signed>> {
         self.state().signed.clone()
     }
 
     /// The client has made another call.
-    pub fn called(&self, caller: &Caller) {
+    pub(crate) fn called(&self, caller: &Caller) {
         self.see(caller.called_at);
         let mut state = self.state();
         state.signed.clone_from(&caller.signed);
@@ -226,7 +226,7 @@ impl Client {
         state.stream_gone = None;
     }
 
-    pub fn open_receive(self: &Arc<Self>) -> OpenReceive {
+    pub(crate) fn open_receive(self: &Arc<Self>) -> OpenReceive {
         self.receives.fetch_add(1, Relaxed);
         OpenReceive(self.clone())
     }
@@ -256,22 +256,22 @@ impl Client {
         lock(&self.state)
     }
 
-    pub fn see(&self, now: Millis) {
+    pub(crate) fn see(&self, now: Millis) {
         self.seen.store(now.0, Relaxed);
     }
 
-    pub fn settings(&self) -> Option<(Arc<Settings>, Millis)> {
+    pub(crate) fn settings(&self) -> Option<(Arc<Settings>, Millis)> {
         let state = self.state();
         state.settings.clone().map(|settings| (settings, state.settings_at))
     }
 
     /// The bytes that its settings need.
-    pub fn settings_len(&self) -> usize {
+    pub(crate) fn settings_len(&self) -> usize {
         self.state().settings_share.as_ref().map_or(0, |(_, len)| *len as usize)
     }
 
     /// Notes settings for the next heartbeat, if the client has sent none.
-    pub fn assume(&self, settings: impl FnOnce() -> Option<Settings>) {
+    pub(crate) fn assume(&self, settings: impl FnOnce() -> Option<Settings>) {
         let mut state = self.state();
         if state.settings.is_none() && state.assumed.is_none() {
             let kept = settings().filter(|it| self.reserve_settings(&mut state, it).is_ok());
@@ -279,7 +279,7 @@ impl Client {
         }
     }
 
-    pub fn use_assumed(&self, now: Millis) {
+    pub(crate) fn use_assumed(&self, now: Millis) {
         let mut state = self.state();
         if let (Some(assumed), true) = (state.assumed.take(), state.settings.is_none()) {
             state.settings = Some(assumed);
@@ -288,7 +288,7 @@ impl Client {
     }
 
     /// How long a receive waits for a message, by the client's settings.
-    pub fn long_poll(&self) -> Option<prost_types::Duration> {
+    pub(crate) fn long_poll(&self) -> Option<prost_types::Duration> {
         match &self.state().settings.as_ref()?.pub_sub {
             Some(settings::PubSub::Subscription(subscription)) => subscription.long_polling_timeout,
             _ => None,
@@ -296,7 +296,7 @@ impl Client {
     }
 
     /// Keeps the client's settings. Fails if its user has no memory left for them.
-    pub fn set(&self, settings: Arc<Settings>, now: Millis) -> Result<(), Refusal> {
+    pub(crate) fn set(&self, settings: Arc<Settings>, now: Millis) -> Result<(), Refusal> {
         let mut state = self.state();
         if state.settings.as_ref() != Some(&settings) {
             self.reserve_settings(&mut state, &settings)?;
@@ -307,17 +307,17 @@ impl Client {
     }
 
     /// The client as a part of the table of clients, by who uses it.
-    pub fn part(self: &Arc<Self>) -> Part<Holder, Arc<Self>> {
+    pub(crate) fn part(self: &Arc<Self>) -> Part<Holder, Arc<Self>> {
         let since = self.seen.load(Relaxed).unsigned_abs();
         Part { holder: self.holder(), amount: 1, since, id: self.clone() }
     }
 
-    pub fn has_stream(&self) -> bool {
+    pub(crate) fn has_stream(&self) -> bool {
         self.state().stream.is_some()
     }
 
     /// The client has opened a telemetry stream on `connection`; returns the stream's number.
-    pub fn opened(&self, stream: Stream, connection: SocketAddr) -> u64 {
+    pub(crate) fn opened(&self, stream: Stream, connection: SocketAddr) -> u64 {
         let mut state = self.state();
         state.unconfirmed.stream_changed(Some(connection));
         state.streams += 1;
@@ -328,7 +328,7 @@ impl Client {
     }
 
     /// A telemetry stream has ended.
-    pub fn stream_ended(&self, number: u64, now: Millis) {
+    pub(crate) fn stream_ended(&self, number: u64, now: Millis) {
         let mut state = self.state();
         if state.stream.as_ref().is_some_and(|(newest, _)| *newest == number) {
             state.stream = None;
@@ -339,7 +339,7 @@ impl Client {
 
     /// Returns true if the client has made no call for `silent_ms`, or for `stream_ms` since the end
     /// of its stream. A receive that waits counts as a call in the second case.
-    pub fn is_gone(&self, now: Millis, stream_ms: i64, silent_ms: i64) -> bool {
+    pub(crate) fn is_gone(&self, now: Millis, stream_ms: i64, silent_ms: i64) -> bool {
         let mut state = self.state();
         if self.receives.load(Relaxed) > 0 {
             state.stream_gone = state.stream_gone.and(Some(now));
@@ -352,7 +352,7 @@ impl Client {
 
     /// A push consumer starts a receive. Returns the messages of an earlier call with the same
     /// `attempt_id`, because a client repeats an attempt only if it did not get the answer.
-    pub fn asks(&self, next: &Answer, now: Millis) -> Vec<InFlight> {
+    pub(crate) fn asks(&self, next: &Answer, now: Millis) -> Vec<InFlight> {
         let mut state = self.state();
         state.unconfirmed.asked(next, now);
         if next.attempt.is_none() {
@@ -368,7 +368,7 @@ impl Client {
 
     /// The client has the messages of `answer` until it acknowledges them. If there is no memory for
     /// them, they come back when their first invisible time is over. Returns false if the client has ended.
-    pub fn hold(&self, answer: &Arc<Answer>, messages: &[InFlight]) -> bool {
+    pub(crate) fn hold(&self, answer: &Arc<Answer>, messages: &[InFlight]) -> bool {
         let mut state = self.state();
         if state.has_ended {
             return false;
@@ -390,18 +390,18 @@ impl Client {
     }
 
     /// A message with its newest receipt, by the receipt that the client knows.
-    pub fn in_flight(&self, first: &str) -> Option<InFlight> {
+    pub(crate) fn in_flight(&self, first: &str) -> Option<InFlight> {
         self.state().in_flight.get(first).cloned()
     }
 
     /// The client has finished a message.
-    pub fn finished(&self, first: &str) {
+    pub(crate) fn finished(&self, first: &str) {
         if let Some(answer) = self.release(first).and_then(|in_flight| in_flight.answer) {
             self.state().unconfirmed.finished(&answer);
         }
     }
 
-    pub fn release(&self, first: &str) -> Option<InFlight> {
+    pub(crate) fn release(&self, first: &str) -> Option<InFlight> {
         let mut state = self.state();
         let in_flight = state.in_flight.remove(first)?;
         state.count_in_flight();
@@ -410,7 +410,7 @@ impl Client {
 
     /// Returns the client's messages. Their memory counts until the client is dropped, because it takes
     /// time to give them back.
-    pub fn end(&self) -> Vec<InFlight> {
+    pub(crate) fn end(&self) -> Vec<InFlight> {
         let mut state = self.state();
         state.has_ended = true;
         std::mem::take(&mut state.in_flight).into_values().collect()
@@ -418,7 +418,7 @@ impl Client {
 
     /// The first receipts and the brokers of the messages whose invisible time ends within `ahead_ms`.
     /// Forgets messages that are visible again, or that the client has had for too long.
-    pub fn ending(&self, now: Millis, ahead_ms: i64) -> Vec<(Box<str>, String)> {
+    pub(crate) fn ending(&self, now: Millis, ahead_ms: i64) -> Vec<(Box<str>, String)> {
         let mut state = self.state();
         let before = state.in_flight.len();
         state.in_flight.retain(|_, it| it.until > now && it.handle.visible_at() > now.0);
@@ -434,14 +434,14 @@ impl Client {
         ending.map(|(first, in_flight)| (first.clone(), in_flight.handle.broker.clone())).collect()
     }
 
-    pub fn prolonged(&self, first: &str, handle: Handle) {
+    pub(crate) fn prolonged(&self, first: &str, handle: Handle) {
         if let Some(in_flight) = self.state().in_flight.get_mut(first) {
             in_flight.handle = handle;
         }
     }
 
     /// Ends the calls that are due.
-    pub fn expire_calls(&self, now: Millis) {
+    pub(crate) fn expire_calls(&self, now: Millis) {
         let mut expired = Vec::new();
         let mut state = self.state();
         expired.extend(state.calls.extract_if(|_, call| {
@@ -456,7 +456,7 @@ impl Client {
     }
 
     /// Hands an answer of the client to the call that waits for it.
-    pub fn answered(&self, nonce: &str, answer: TelemetryCommand) {
+    pub(crate) fn answered(&self, nonce: &str, answer: TelemetryCommand) {
         let Ok(nonce) = nonce.parse::<u64>() else { return };
         if let Some(call) = self.state().calls.remove(&nonce) {
             let _ = call.answer.send(Ok(answer));

@@ -30,7 +30,7 @@ const NUMBER: usize = 16;
 const LIST: usize = 48;
 
 /// A request of the protocol.
-pub trait Asked: Message + Default + Send + 'static {
+pub(crate) trait Asked: Message + Default + Send + 'static {
     /// Its name in `service.proto`.
     const NAME: &'static str;
 
@@ -43,12 +43,12 @@ pub trait Asked: Message + Default + Send + 'static {
 }
 
 /// The method that has this request: `SendMessage` for `SendMessageRequest`.
-pub fn method_of(request: &'static str) -> &'static str {
+pub(crate) fn method_of(request: &'static str) -> &'static str {
     request.strip_suffix("Request").unwrap_or(request)
 }
 
 /// The method in the path of a call.
-pub fn method_at(path: &str) -> Option<&'static str> {
+pub(crate) fn method_at(path: &str) -> Option<&'static str> {
     let name = path.rsplit('/').next()?;
     ASKED.iter().map(|request| method_of(request)).find(|method| *method == name)
 }
@@ -85,15 +85,15 @@ asked! {
 }
 
 /// Buffers start small and grow, because each call and each idle client has two of them.
-pub fn buffers() -> BufferSettings {
+pub(crate) fn buffers() -> BufferSettings {
     BufferSettings::new(256, 32 << 10)
 }
 
 /// A request, and the reservation for its lists.
-pub type Decoded<U> = (U, Option<Reservation>);
+pub(crate) type Decoded<U> = (U, Option<Reservation>);
 
 /// Decodes a request, which must be in one piece.
-pub fn decode<U: Asked>(encoded: impl Buf, memory: &Memory) -> Result<Decoded<U>, Status> {
+pub(crate) fn decode<U: Asked>(encoded: impl Buf, memory: &Memory) -> Result<Decoded<U>, Status> {
     let needed = SHAPES.needed(U::shape(), encoded.chunk()).map_err(|unfit| match unfit {
         Unfit::Broken => Status::internal("failed to decode Protobuf message"),
         Unfit::TooLarge => Status::resource_exhausted(format!(
@@ -109,7 +109,7 @@ pub fn decode<U: Asked>(encoded: impl Buf, memory: &Memory) -> Result<Decoded<U>
 }
 
 /// [`decode`] for the gRPC library.
-pub struct Counting<U>(pub Memory, pub PhantomData<U>);
+pub(crate) struct Counting<U>(pub Memory, pub PhantomData<U>);
 
 impl<U: Asked> Decoder for Counting<U> {
     type Item = Decoded<U>;

@@ -467,7 +467,7 @@ pub(crate) mod tests {
     use crate::brokers::OneBroker;
 
     /// A runtime whose clock stands still.
-    pub struct Still;
+    pub(crate) struct Still;
 
     impl GrpcRuntime for Still {
         fn now(&self) -> Millis {
@@ -484,7 +484,7 @@ pub(crate) mod tests {
         }
     }
 
-    pub fn options() -> Options {
+    pub(crate) fn options() -> Options {
         let (message, pushes) = <_>::default();
         Options {
             cluster: "C".into(),
@@ -495,7 +495,7 @@ pub(crate) mod tests {
         }
     }
 
-    pub fn caller(user: Option<&str>) -> Caller {
+    pub(crate) fn caller(user: Option<&str>) -> Caller {
         let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
         let signed = |user: &str| {
             Arc::new(Signed { user: user.into(), text: "now".into(), signature: "s".into() })

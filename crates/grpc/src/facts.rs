@@ -39,7 +39,7 @@ const RETRY_MS: [i64; 18] = [
 ];
 
 #[derive(Clone, Debug)]
-pub struct Topic {
+pub(crate) struct Topic {
     /// Sorted by the name of the broker.
     pub queues: Vec<Queues>,
     /// See [`FoundTopic::group_queues`].
@@ -51,7 +51,7 @@ pub struct Topic {
 }
 
 impl Topic {
-    pub fn of(found: FoundTopic) -> Self {
+    pub(crate) fn of(found: FoundTopic) -> Self {
         let FoundTopic { queues, attributes, group_queues } = found;
         let Some(attributes) = attributes else {
             return Self { queues, group_queues, kinds: ANY_KIND.to_vec(), is_to_come: true };
@@ -69,12 +69,12 @@ impl Topic {
     }
 
     /// The number of queues that consumers can read, over all brokers.
-    pub fn readable(&self) -> i32 {
+    pub(crate) fn readable(&self) -> i32 {
         self.queues.iter().map(Queues::readable).sum()
     }
 
     /// The number of queues that producers can write, over all brokers.
-    pub fn writable(&self) -> i32 {
+    pub(crate) fn writable(&self) -> i32 {
         self.queues.iter().map(Queues::writable).sum()
     }
 }
@@ -88,7 +88,7 @@ const ANY_KIND: [MessageType; 5] = [
 ];
 
 #[derive(Clone, Debug)]
-pub struct Group {
+pub(crate) struct Group {
     pub fifo: bool,
     pub max_attempts: i32,
     /// How long a push consumer may work on a message.
@@ -101,7 +101,7 @@ pub struct Group {
 }
 
 impl Group {
-    pub fn of(config: &SubscriptionGroupConfig) -> Self {
+    pub(crate) fn of(config: &SubscriptionGroupConfig) -> Self {
         let policy = &config.group_retry_policy;
         let backoff = match (policy.kind, &policy.exponential_retry_policy) {
             (GroupRetryPolicyType::Exponential, given) => {
@@ -145,7 +145,7 @@ fn is_to_renew(at: &mut Millis, age_ms: i64, now: Millis) -> bool {
 }
 
 #[derive(Default)]
-pub struct Facts {
+pub(crate) struct Facts {
     kept: Mutex<Kept>,
 }
 
@@ -184,22 +184,34 @@ impl Facts {
     }
 
     /// The topic, and true if the caller has to look whether it has changed.
-    pub fn topic(&self, user: &User, name: &str, now: Millis) -> Option<(Arc<Topic>, bool)> {
+    pub(crate) fn topic(&self, user: &User, name: &str, now: Millis) -> Option<(Arc<Topic>, bool)> {
         self.kept().topics.get(user, name, TOPIC_MS, now)
     }
 
-    pub fn keep_topic(&self, user: User, name: &str, topic: Topic, now: Millis) -> Arc<Topic> {
+    pub(crate) fn keep_topic(
+        &self,
+        user: User,
+        name: &str,
+        topic: Topic,
+        now: Millis,
+    ) -> Arc<Topic> {
         let topic = Arc::new(topic);
         self.kept().topics.keep(user, name, topic.clone(), now);
         topic
     }
 
     /// The group, and true if the caller has to look whether it has changed.
-    pub fn group(&self, user: &User, name: &str, now: Millis) -> Option<(Arc<Group>, bool)> {
+    pub(crate) fn group(&self, user: &User, name: &str, now: Millis) -> Option<(Arc<Group>, bool)> {
         self.kept().groups.get(user, name, GROUP_MS, now)
     }
 
-    pub fn keep_group(&self, user: User, name: &str, group: Group, now: Millis) -> Arc<Group> {
+    pub(crate) fn keep_group(
+        &self,
+        user: User,
+        name: &str,
+        group: Group,
+        now: Millis,
+    ) -> Arc<Group> {
         let group = Arc::new(group);
         self.kept().groups.keep(user, name, group.clone(), now);
         group

@@ -18,7 +18,7 @@ use crate::refusal::Refusal;
 /// The first eight parts are the receipt that the broker knows. Handles of Java's and of this proxy
 /// are interchangeable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Handle {
+pub(crate) struct Handle {
     /// First offset of the check point.
     pub start: i64,
     pub pop_time: i64,
@@ -34,7 +34,7 @@ pub struct Handle {
 }
 
 impl Handle {
-    pub fn parse(text: &str) -> Result<Self, Refusal> {
+    pub(crate) fn parse(text: &str) -> Result<Self, Refusal> {
         let refused = || {
             let shown: String = text.chars().take(200).collect();
             let accepted = "a receipt_handle of ReceiveMessage or ChangeInvisibleDuration";
@@ -66,12 +66,12 @@ impl Handle {
         })
     }
 
-    pub fn visible_at(&self) -> i64 {
+    pub(crate) fn visible_at(&self) -> i64 {
         self.pop_time.saturating_add(self.invisible_ms)
     }
 
     /// The topic that the message was popped from: the one that clients name, or a retry topic.
-    pub fn stored_topic(&self, topic: &str, group: &str) -> String {
+    pub(crate) fn stored_topic(&self, topic: &str, group: &str) -> String {
         match self.kind {
             '1' => format!("{RETRY_PREFIX}{group}_{topic}"),
             '2' => format!("{RETRY_PREFIX}{group}+{topic}"),
@@ -80,7 +80,7 @@ impl Handle {
     }
 
     /// The receipt as the broker knows it.
-    pub fn receipt(&self) -> String {
+    pub(crate) fn receipt(&self) -> String {
         let mut text = String::with_capacity(64 + self.broker.len());
         for number in [self.start, self.pop_time, self.invisible_ms, self.revive_queue.into()] {
             text.push_str(itoa::Buffer::new().format(number));
@@ -94,7 +94,7 @@ impl Handle {
     }
 
     /// The handle as clients know it.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut text = self.receipt();
         if let Some(offset) = self.physical_offset {
             push_number(&mut text, offset);
@@ -117,7 +117,7 @@ impl fmt::Display for Handle {
 
 /// The broker that a recall handle names (Java: `RecallMessageHandle`, `v1 topic broker time id` in base
 /// 64).
-pub fn broker_of_recall(handle: &str) -> Option<String> {
+pub(crate) fn broker_of_recall(handle: &str) -> Option<String> {
     let text = BASE64_URL_SAFE_NO_PAD.decode(handle.trim_end_matches('=')).ok()?;
     let text = String::from_utf8(text).ok()?;
     text.strip_prefix("v1 ")?.split(' ').nth(1).map(str::to_owned)
@@ -125,7 +125,7 @@ pub fn broker_of_recall(handle: &str) -> Option<String> {
 
 /// The id of a transaction: the message's id, and where the half message lies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransactionId {
+pub(crate) struct TransactionId {
     pub message_id: String,
     pub broker: String,
     pub queue_offset: i64,
@@ -133,7 +133,7 @@ pub struct TransactionId {
 }
 
 impl TransactionId {
-    pub fn parse(text: &str) -> Result<Self, Refusal> {
+    pub(crate) fn parse(text: &str) -> Result<Self, Refusal> {
         // A message id may contain anything.
         let mut parts = text.rsplitn(4, ':');
         let mut found = || {

@@ -136,7 +136,7 @@ impl Default for MessageLimits {
 
 /// The name that a topic or group has in the broker: with its namespace as remoting clients write it
 /// (Java: `NamespaceUtil.wrapNamespace`).
-pub fn full_name(resource: Option<&Resource>) -> String {
+pub(crate) fn full_name(resource: Option<&Resource>) -> String {
     let Some(Resource { resource_namespace, name }) = resource else { return String::new() };
     if resource_namespace.is_empty() {
         return name.clone();
@@ -147,7 +147,7 @@ pub fn full_name(resource: Option<&Resource>) -> String {
 }
 
 /// The topics that a client publishes or subscribes to.
-pub fn topics_of(settings: &Settings) -> Vec<&Resource> {
+pub(crate) fn topics_of(settings: &Settings) -> Vec<&Resource> {
     match &settings.pub_sub {
         Some(settings::PubSub::Publishing(publishing)) => publishing.topics.iter().collect(),
         Some(settings::PubSub::Subscription(subscription)) => {
@@ -157,31 +157,31 @@ pub fn topics_of(settings: &Settings) -> Vec<&Resource> {
     }
 }
 
-pub fn millis(time: &Timestamp) -> Millis {
+pub(crate) fn millis(time: &Timestamp) -> Millis {
     Millis(time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000))
 }
 
-pub fn timestamp(at: Millis) -> Timestamp {
+pub(crate) fn timestamp(at: Millis) -> Timestamp {
     let nanos = at.0.rem_euclid(1000) as i32 * 1_000_000;
     Timestamp { seconds: at.0.div_euclid(1000), nanos }
 }
 
-pub fn duration_ms(duration: &Duration) -> i64 {
+pub(crate) fn duration_ms(duration: &Duration) -> i64 {
     duration.seconds.saturating_mul(1000).saturating_add(i64::from(duration.nanos) / 1_000_000)
 }
 
-pub fn duration(ms: i64) -> Duration {
+pub(crate) fn duration(ms: i64) -> Duration {
     Duration { seconds: ms / 1000, nanos: (ms % 1000) as i32 * 1_000_000 }
 }
 
 /// The system properties of a message; empty ones if it has none.
-pub fn system(message: &Message) -> &SystemProperties {
+pub(crate) fn system(message: &Message) -> &SystemProperties {
     static NONE: LazyLock<SystemProperties> = LazyLock::new(SystemProperties::default);
     message.system_properties.as_ref().unwrap_or_else(|| &NONE)
 }
 
 /// Returns the type of a message. The message's properties decide, not its `message_type`.
-pub fn kind_of(system: &SystemProperties) -> MessageType {
+pub(crate) fn kind_of(system: &SystemProperties) -> MessageType {
     if system.message_type == MessageType::Transaction as i32 {
         MessageType::Transaction
     } else if system.delivery_timestamp.is_some() {
@@ -209,7 +209,7 @@ where
 }
 
 /// Checks a message to be sent, and encodes its properties for the broker.
-pub fn encode(
+pub(crate) fn encode(
     message: &Message,
     topic: &str,
     limits: &MessageLimits,
@@ -338,7 +338,7 @@ fn check_user_properties(message: &Message, limits: &MessageLimits) -> Result<us
     Ok(message.user_properties.iter().map(|(name, value)| name.len() + value.len()).sum())
 }
 
-pub fn check_lite_topic(name: &str, limits: &MessageLimits) -> Result<(), Refusal> {
+pub(crate) fn check_lite_topic(name: &str, limits: &MessageLimits) -> Result<(), Refusal> {
     let most = limits.lite_topic_bytes_max;
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     let fits = !name.is_empty() && name.len() <= most && name.bytes().all(legal);
@@ -456,7 +456,7 @@ fn delivered_body(stored: &Stored, body_max: usize) -> (Bytes, Encoding) {
 }
 
 /// A stored message as clients get it, from the `topic` that they asked for.
-pub fn deliver(
+pub(crate) fn deliver(
     stored: &Stored,
     topic: Resource,
     handle: Option<&Handle>,

@@ -4,7 +4,7 @@
 use crate::proto::{self, Resource, Settings, TelemetryCommand, settings, telemetry_command};
 
 /// A request, or a part of one, that names topics or groups.
-pub trait Namespaced {
+pub(crate) trait Namespaced {
     /// Sets the namespace of each topic and group that has none.
     fn default_to(&mut self, namespace: &str);
 }

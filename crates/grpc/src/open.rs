@@ -20,7 +20,7 @@ use crate::proto::{Message, Resource};
 const SHORT: usize = 64 << 10;
 
 /// The contents of a long answer.
-pub type Contents<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(crate) type Contents<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl Endpoint {
     /// An answer with messages. Each is opened when the connection takes it, so that an answer that

@@ -40,7 +40,7 @@ fn remark(answer: &Command) -> String {
 }
 
 /// The gRPC code of a response code.
-pub fn code_of(code: i32) -> Code {
+pub(crate) fn code_of(code: i32) -> Code {
     use ResponseCode as R;
     let Some(code) = ResponseCode::from_i32(code) else { return Code::InternalServerError };
     match code {
@@ -74,12 +74,12 @@ impl From<Refusal> for Status {
 }
 
 /// The `Status` of a call that was served.
-pub fn ok() -> Status {
+pub(crate) fn ok() -> Status {
     Status { code: Code::Ok as i32, message: "OK".to_owned() }
 }
 
 /// The status of a call with these entries. It has the reason, too, because clients show only this text.
-pub fn of_all<'a>(mut entries: impl Iterator<Item = &'a Status>) -> Status {
+pub(crate) fn of_all<'a>(mut entries: impl Iterator<Item = &'a Status>) -> Status {
     let Some(first) = entries.next() else { return ok() };
     let several = Code::MultipleResults;
     match entries.all(|entry| entry.code == first.code) {

@@ -22,7 +22,7 @@ use crate::refusal::{Refusal, ok};
 const ENDPOINTS_LEN_MAX: usize = 1024;
 const ADDRESS_LEN: usize = 16;
 /// A pop of any queue.
-pub const ANY_QUEUE: i32 = -1;
+pub(crate) const ANY_QUEUE: i32 = -1;
 
 impl Endpoint {
     pub async fn query_route(

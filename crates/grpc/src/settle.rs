@@ -154,7 +154,7 @@ impl Endpoint {
         })
     }
 
-    pub async fn forward_to_dead_letters(
+    pub(crate) async fn forward_to_dead_letters(
         &self,
         caller: &Caller,
         request: ForwardMessageToDeadLetterQueueRequest,

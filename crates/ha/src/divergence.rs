@@ -96,7 +96,7 @@ impl DivergenceSearch {
     }
 
     /// True if a record from the master was equal to the slave's.
-    pub fn has_common(&self) -> bool {
+    pub(crate) fn has_common(&self) -> bool {
         self.same_to > self.claimed_end
     }
 }

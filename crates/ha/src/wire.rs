@@ -46,11 +46,11 @@ use crate::entry::Nonce;
 use crate::{EpochStart, Epochs, Span};
 
 /// Bytes of one report from a slave.
-pub const REPORT_LEN: usize = 8;
+pub(crate) const REPORT_LEN: usize = 8;
 /// Bytes before a frame's content.
-pub const HEADER_LEN: usize = 12;
+pub(crate) const HEADER_LEN: usize = 12;
 /// The most bytes of a frame's content. Java sends `haTransferBatchSize` bytes, 32 KiB by default.
-pub const FRAME_MAX: usize = 64 << 20;
+pub(crate) const FRAME_MAX: usize = 64 << 20;
 /// The number of words of -1 that a Skua slave starts with.
 pub(crate) const KNOCK_WORDS: usize = 3;
 /// The offset of frames that are not about the log. Its last bytes are the text "SKUA" and a 1.

@@ -220,7 +220,7 @@ impl Common {
     }
 
     /// The number of requests in flight on each connection.
-    pub fn slots(&self) -> impl Iterator<Item = usize> + use<> {
+    pub(crate) fn slots(&self) -> impl Iterator<Item = usize> + use<> {
         let (in_flight, connections) = (self.in_flight as usize, self.connections());
         (0..connections).map(move |index| {
             in_flight / connections + usize::from(index < in_flight % connections)

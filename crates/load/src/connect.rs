@@ -10,7 +10,7 @@ use crate::args::Connect;
 use crate::connection::{Connection, ConnectionError};
 
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Connected {
+pub(crate) struct Connected {
     pub connections: u32,
     pub groups: u32,
     /// Heartbeats that the broker refused.
@@ -18,7 +18,7 @@ pub struct Connected {
 }
 
 /// Opens the connections one after another. They stay open until the result is dropped.
-pub async fn run(args: &Connect) -> Result<(Connected, Vec<TcpStream>), ConnectionError> {
+pub(crate) async fn run(args: &Connect) -> Result<(Connected, Vec<TcpStream>), ConnectionError> {
     let mut streams = Vec::with_capacity(args.count as usize);
     let mut refused = 0;
     for number in 0..args.count {

@@ -13,9 +13,9 @@ use crate::frames::{Answer, AnswerError, Input};
 /// Bytes that are read at once.
 const READ_LEN: usize = 256 * 1024;
 /// Requests are collected up to this many bytes before they are written.
-pub const WRITE_LEN: usize = 256 * 1024;
+pub(crate) const WRITE_LEN: usize = 256 * 1024;
 
-pub struct Connection {
+pub(crate) struct Connection {
     pub addr: String,
     stream: TcpStream,
     input: Input,
@@ -30,7 +30,7 @@ pub struct Connection {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum ConnectionError {
+pub(crate) enum ConnectionError {
     #[error("cannot connect to {addr}: {cause}")]
     Connect { addr: String, cause: io::Error },
     #[error("connection to {addr} failed: {cause}")]
@@ -46,7 +46,7 @@ pub enum ConnectionError {
 }
 
 impl Connection {
-    pub async fn open(addr: &str, timeout: Duration) -> Result<Self, ConnectionError> {
+    pub(crate) async fn open(addr: &str, timeout: Duration) -> Result<Self, ConnectionError> {
         let stream = tokio::time::timeout(timeout, TcpStream::connect(addr))
             .await
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
@@ -65,7 +65,7 @@ impl Connection {
     }
 
     /// The socket alone, without the buffers.
-    pub fn into_stream(self) -> TcpStream {
+    pub(crate) fn into_stream(self) -> TcpStream {
         self.stream
     }
 
@@ -74,7 +74,7 @@ impl Connection {
     }
 
     /// Writes the collected requests as far as the kernel accepts them now.
-    pub fn flush(&mut self) -> Result<(), ConnectionError> {
+    pub(crate) fn flush(&mut self) -> Result<(), ConnectionError> {
         while self.written < self.output.len() {
             match self.stream.try_write(&self.output[self.written..]) {
                 Ok(count) => self.written += count,
@@ -92,7 +92,7 @@ impl Connection {
     ///
     /// # Errors
     /// [`ConnectionError::Silent`] if nothing arrives for the time limit of [`Connection::open`].
-    pub async fn answers(
+    pub(crate) async fn answers(
         &mut self,
         mut take: impl FnMut(&Answer<'_>, Instant),
     ) -> Result<(), ConnectionError> {

@@ -34,7 +34,7 @@ struct Reading {
     offset: u64,
 }
 
-pub async fn run(args: &Consume, target: &Target) -> Result<Report, BenchError> {
+pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, BenchError> {
     let common = &args.common;
     let cluster = common.cluster();
     let consumer = Consumer::new(&cluster, &target.topic, "*");

@@ -15,7 +15,7 @@ use crate::schedule::{Schedule, or_due};
 use crate::{BenchError, Pace};
 
 /// The effect of an answer on its job.
-pub enum Step {
+pub(crate) enum Step {
     /// The job continues with the request that was written.
     Continue,
     /// The job is done, with this number of messages and of their bytes.
@@ -27,7 +27,7 @@ pub enum Step {
 }
 
 /// The jobs of one connection.
-pub trait Jobs {
+pub(crate) trait Jobs {
     /// Messages of each job, or 0 if only the answer tells.
     fn messages(&self) -> u64;
 
@@ -51,14 +51,14 @@ pub trait Jobs {
 }
 
 /// A connection with its jobs and the number of them in flight.
-pub struct Share<J> {
+pub(crate) struct Share<J> {
     pub connection: Connection,
     pub jobs: J,
     pub slots: usize,
 }
 
 /// The state that all connections of a run share.
-pub struct Clock {
+pub(crate) struct Clock {
     start: Instant,
     pub measure_from: Instant,
     measure_until: Option<Instant>,
@@ -70,7 +70,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    pub fn start(pace: &Pace) -> Rc<Self> {
+    pub(crate) fn start(pace: &Pace) -> Rc<Self> {
         let start = Instant::now();
         let measure_from = start + pace.warm_up;
         Rc::new(Self {
@@ -83,7 +83,7 @@ impl Clock {
         })
     }
 
-    pub fn is_over(&self, now: Instant) -> bool {
+    pub(crate) fn is_over(&self, now: Instant) -> bool {
         self.broken.get()
             || self.left.get() == 0
             || self.measure_until.is_some_and(|until| now >= until)
@@ -91,21 +91,21 @@ impl Clock {
 
     /// A run of a fixed time counts what is answered in that time; a run of a fixed number of
     /// messages counts all jobs that began after the warm-up.
-    pub fn counts(&self, began: Instant, answered: Instant) -> bool {
+    pub(crate) fn counts(&self, began: Instant, answered: Instant) -> bool {
         match self.measure_until {
             Some(until) => answered >= self.measure_from && answered <= until,
             None => began >= self.measure_from,
         }
     }
 
-    pub fn take(&self, messages: u64) {
+    pub(crate) fn take(&self, messages: u64) {
         self.left.set(self.left.get().saturating_sub(messages));
     }
 }
 
 /// Runs the jobs of all connections, `rate` of them a second if that is given. Returns the
 /// connections too, because some servers forget a client that closes its connection.
-pub async fn run<J: Jobs + 'static>(
+pub(crate) async fn run<J: Jobs + 'static>(
     shares: Vec<Share<J>>,
     pace: &Pace,
     rate: Option<u32>,

@@ -26,7 +26,7 @@ use crate::grpc::{PREFIX_LEN, framed};
 const READ_LEN: usize = 256 * 1024;
 
 /// Runs until the process ends.
-pub fn run(args: &Echo) -> io::Result<Infallible> {
+pub(crate) fn run(args: &Echo) -> io::Result<Infallible> {
     let threads = args.threads as usize;
     if args.remoting {
         return run_remoting(&args.listen, threads);

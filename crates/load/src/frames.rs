@@ -12,7 +12,7 @@ use skua_protocol::frame::{self, FRAME_LEN_MAX};
 /// Placeholder of the opaque number, with 10 digits like every real one.
 const OPAQUE_MARK: i32 = 1_987_654_321;
 /// The opaque number of slot 0.
-pub const OPAQUE_BASE: i32 = 1_000_000_000;
+pub(crate) const OPAQUE_BASE: i32 = 1_000_000_000;
 /// Bytes before the header: the length of the frame and that of the header.
 const PREFIX_LEN: usize = 8;
 /// Position of the opaque number with a binary header, after code, language and version.
@@ -20,7 +20,7 @@ const BINARY_OPAQUE_AT: usize = PREFIX_LEN + 2 + 1 + 2;
 
 /// An encoded request with placeholders.
 #[derive(Clone, Debug)]
-pub struct Template {
+pub(crate) struct Template {
     bytes: Vec<u8>,
     codec: HeaderCodec,
     opaque_at: usize,
@@ -28,7 +28,7 @@ pub struct Template {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum TemplateError {
+pub(crate) enum TemplateError {
     #[error("the encoded request does not contain `{0}`")]
     MarkMissing(String),
 }
@@ -36,7 +36,7 @@ pub enum TemplateError {
 impl Template {
     /// Encodes `request`. `marks` are the placeholders in it, in the order in which
     /// [`Template::write`] gets the texts that replace them.
-    pub fn new(mut request: Command, marks: &[&str]) -> Result<Self, TemplateError> {
+    pub(crate) fn new(mut request: Command, marks: &[&str]) -> Result<Self, TemplateError> {
         request.opaque = OPAQUE_MARK;
         let codec = request.codec;
         let mut encoded = BytesMut::new();
@@ -54,12 +54,12 @@ impl Template {
     }
 
     /// Appends the frame to `out`, with `slot` as opaque number (see [`Answer::slot`]).
-    pub fn write(&self, slot: u32, fill: &[&[u8]], out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, slot: u32, fill: &[&[u8]], out: &mut Vec<u8>) {
         self.write_opaque(OPAQUE_BASE + slot as i32, fill, out);
     }
 
     /// Appends the frame with any opaque number.
-    pub fn write_opaque(&self, opaque: i32, fill: &[&[u8]], out: &mut Vec<u8>) {
+    pub(crate) fn write_opaque(&self, opaque: i32, fill: &[&[u8]], out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&self.bytes);
         let frame = &mut out[start..];
@@ -78,7 +78,7 @@ impl Template {
 }
 
 /// Writes `value` in decimal over the whole of `out`, with leading zeros.
-pub fn digits(mut value: u64, out: &mut [u8]) {
+pub(crate) fn digits(mut value: u64, out: &mut [u8]) {
     for place in out.iter_mut().rev() {
         *place = b'0' + (value % 10) as u8;
         value /= 10;
@@ -86,7 +86,7 @@ pub fn digits(mut value: u64, out: &mut [u8]) {
 }
 
 /// Writes `value` in upper-case hex over the whole of `out`, with leading zeros.
-pub fn hex(mut value: u64, out: &mut [u8]) {
+pub(crate) fn hex(mut value: u64, out: &mut [u8]) {
     for place in out.iter_mut().rev() {
         *place = b"0123456789ABCDEF"[(value & 15) as usize];
         value >>= 4;
@@ -95,7 +95,7 @@ pub fn hex(mut value: u64, out: &mut [u8]) {
 
 /// One answer of a server.
 #[derive(Clone, Copy, Debug)]
-pub struct Answer<'a> {
+pub(crate) struct Answer<'a> {
     pub code: i32,
     pub opaque: i32,
     /// False for a request that the server sends.
@@ -108,7 +108,7 @@ pub struct Answer<'a> {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum AnswerError {
+pub(crate) enum AnswerError {
     #[error("a frame of {0} bytes is over the limit")]
     TooLong(u64),
     #[error("a header of {header} bytes in a frame of {frame}")]
@@ -120,7 +120,7 @@ pub enum AnswerError {
 }
 
 /// The length of the first frame of `buffer`, or `None` if its first 4 bytes have not arrived.
-pub fn frame_len(buffer: &[u8]) -> Result<Option<usize>, AnswerError> {
+pub(crate) fn frame_len(buffer: &[u8]) -> Result<Option<usize>, AnswerError> {
     let Some(length) = buffer.first_chunk::<4>() else { return Ok(None) };
     let len = u64::from(u32::from_be_bytes(*length)) + 4;
     match usize::try_from(len) {
@@ -130,7 +130,7 @@ pub fn frame_len(buffer: &[u8]) -> Result<Option<usize>, AnswerError> {
 }
 
 /// Reads the first frame of `buffer`, or `None` if a part of it has not arrived.
-pub fn next(buffer: &[u8]) -> Result<Option<Answer<'_>>, AnswerError> {
+pub(crate) fn next(buffer: &[u8]) -> Result<Option<Answer<'_>>, AnswerError> {
     let Some(len) = frame_len(buffer)? else { return Ok(None) };
     let Some(frame) = buffer.get(..len) else { return Ok(None) };
     let header_len =
@@ -185,12 +185,12 @@ pub fn next(buffer: &[u8]) -> Result<Option<Answer<'_>>, AnswerError> {
 impl Answer<'_> {
     /// The slot that [`Template::write`] got. It is out of range if the answer is to another
     /// request.
-    pub fn slot(&self) -> usize {
+    pub(crate) fn slot(&self) -> usize {
         self.opaque.wrapping_sub(OPAQUE_BASE) as u32 as usize
     }
 
     /// An extension field that is a whole number.
-    pub fn number(&self, name: &str) -> Option<i64> {
+    pub(crate) fn number(&self, name: &str) -> Option<i64> {
         match self.codec {
             HeaderCodec::Json => {
                 let quoted = format!("\"{name}\":");
@@ -211,7 +211,7 @@ impl Answer<'_> {
 
 impl<'a> Answer<'a> {
     /// The first line of the remark. This decodes the whole frame, so it is slow.
-    pub fn remark(&self) -> String {
+    pub(crate) fn remark(&self) -> String {
         let remark = match frame::decode(&mut BytesMut::from(self.frame)) {
             Ok(Some(command)) => command.remark,
             _ => None,
@@ -220,7 +220,7 @@ impl<'a> Answer<'a> {
     }
 
     /// An extension field that is a text without escapes.
-    pub fn text(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn text(&self, name: &str) -> Option<&'a str> {
         let bytes = match self.codec {
             HeaderCodec::Json => {
                 let quoted = format!("\"{name}\":\"");
@@ -263,7 +263,7 @@ fn rfind(text: &[u8], wanted: &[u8]) -> Option<usize> {
 }
 
 /// Received bytes of which a part may be the beginning of a frame.
-pub struct Input {
+pub(crate) struct Input {
     bytes: Vec<u8>,
     end: usize,
     len_min: usize,
@@ -271,21 +271,21 @@ pub struct Input {
 
 impl Input {
     /// The buffer grows for frames that are longer than `len`.
-    pub fn new(len: usize) -> Self {
+    pub(crate) fn new(len: usize) -> Self {
         Self { bytes: vec![0; len], end: 0, len_min: len }
     }
 
     /// Room for more bytes; report their number to [`Input::received`].
-    pub fn room(&mut self) -> &mut [u8] {
+    pub(crate) fn room(&mut self) -> &mut [u8] {
         &mut self.bytes[self.end..]
     }
 
-    pub fn received(&mut self, count: usize) {
+    pub(crate) fn received(&mut self, count: usize) {
         self.end += count;
     }
 
     /// Gives every complete frame to `take` and removes it.
-    pub fn frames(&mut self, mut take: impl FnMut(&Answer<'_>)) -> Result<(), AnswerError> {
+    pub(crate) fn frames(&mut self, mut take: impl FnMut(&Answer<'_>)) -> Result<(), AnswerError> {
         let mut start = 0;
         while let Some(answer) = next(&self.bytes[start..self.end])? {
             take(&answer);

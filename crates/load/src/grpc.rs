@@ -28,7 +28,7 @@ use crate::{BenchError, moment};
 /// Bytes that the server may send ahead.
 const WINDOW: u32 = 16 << 20;
 /// A flag and a length stand before each gRPC message.
-pub const PREFIX_LEN: usize = 5;
+pub(crate) const PREFIX_LEN: usize = 5;
 /// Bytes of one read or write of a socket.
 const BUFFER_LEN: usize = 64 << 10;
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-mq-request-id");
@@ -41,7 +41,7 @@ fn failed(cause: impl std::fmt::Display) -> BenchError {
 }
 
 /// A connection with its own client id.
-pub struct Client {
+pub(crate) struct Client {
     calls: SendRequest<Bytes>,
     endpoint: String,
     /// By method.
@@ -177,7 +177,7 @@ fn headers() -> Result<HeaderMap, BenchError> {
     Ok(headers)
 }
 
-pub fn framed(message: &impl prost::Message) -> Bytes {
+pub(crate) fn framed(message: &impl prost::Message) -> Bytes {
     let len = message.encoded_len();
     let mut frame = Vec::with_capacity(PREFIX_LEN + len);
     frame.put_u8(0);
@@ -301,7 +301,7 @@ async fn drive(
     Ok(Report::new(setting, &tally.into_inner(), measured, 0))
 }
 
-pub async fn produce(endpoint: &str, args: &Produce) -> Result<Report, BenchError> {
+pub(crate) async fn produce(endpoint: &str, args: &Produce) -> Result<Report, BenchError> {
     let topic = &args.common.topic;
     let body = Bytes::from(vec![b'x'; args.size as usize]);
     let send = async |client: &Client| {
@@ -348,7 +348,7 @@ async fn new_group(common: &Common, target: &Target) -> Result<String, BenchErro
 }
 
 /// Receives as a simple consumer, and acknowledges each message with a call of its own.
-pub async fn consume(
+pub(crate) async fn consume(
     endpoint: &str,
     args: &Consume,
     target: &Target,
@@ -404,7 +404,7 @@ pub async fn consume(
 }
 
 /// Starts idle producers, each with a telemetry stream and one heartbeat.
-pub async fn connect(args: &Connect) -> Result<(Connected, Vec<Client>), BenchError> {
+pub(crate) async fn connect(args: &Connect) -> Result<(Connected, Vec<Client>), BenchError> {
     let beat = proto::HeartbeatRequest { group: None, client_type: ClientType::Producer as i32 };
     let (mut clients, mut refused) = (Vec::new(), 0);
     for _ in 0..args.count {

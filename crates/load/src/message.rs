@@ -5,10 +5,10 @@ use skua_protocol::ResponseCode;
 use crate::moment;
 
 /// Placeholder of the time of sending, in milliseconds.
-pub const BORN_MARK: &str = "1699999999999";
+pub(crate) const BORN_MARK: &str = "1699999999999";
 
 /// Printable bytes without early repetition. If there is room, they begin with [`moment::MARK`].
-pub fn payload(size: usize) -> Vec<u8> {
+pub(crate) fn payload(size: usize) -> Vec<u8> {
     let mut state = 1;
     let letter = |_| b' ' + ((crate::numbers::random(&mut state) >> 33) % 95) as u8;
     let mut body: Vec<u8> = (0..size).map(letter).collect();
@@ -19,7 +19,7 @@ pub fn payload(size: usize) -> Vec<u8> {
 }
 
 /// True for the codes of a stored message, whether it is flushed and replicated in time or not.
-pub fn is_stored(code: i32) -> bool {
+pub(crate) fn is_stored(code: i32) -> bool {
     use ResponseCode::{FlushDiskTimeout, FlushSlaveTimeout, SlaveNotAvailable, Success};
     [Success, FlushDiskTimeout, SlaveNotAvailable, FlushSlaveTimeout]
         .iter()

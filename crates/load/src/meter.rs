@@ -48,7 +48,7 @@ impl Speed {
 }
 
 /// A histogram of times in nanoseconds up to a minute, with three significant digits.
-pub fn histogram() -> Histogram<u64> {
+pub(crate) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 60_000_000_000, 3).expect("these constants are within its bounds")
 }
 

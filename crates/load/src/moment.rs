@@ -7,24 +7,24 @@ use skua_protocol::Millis;
 use crate::frames;
 
 /// Placeholder at the start of a body; each send replaces it by `@` and nanoseconds in hex.
-pub const MARK: &str = "@0F1E2D3C4B5A6978";
+pub(crate) const MARK: &str = "@0F1E2D3C4B5A6978";
 
 /// Nanoseconds since 1970.
-pub fn now() -> i128 {
+pub(crate) fn now() -> i128 {
     Timestamp::now().as_nanosecond()
 }
 
-pub fn now_ms() -> Millis {
+pub(crate) fn now_ms() -> Millis {
     Millis(Timestamp::now().as_millisecond())
 }
 
-pub fn write(nanos: i128, out: &mut [u8; MARK.len()]) {
+pub(crate) fn write(nanos: i128, out: &mut [u8; MARK.len()]) {
     out[0] = b'@';
     frames::hex(nanos as u64, &mut out[1..]);
 }
 
 /// The time at the start of `body`, or `None` if the load generator did not send the message.
-pub fn read(body: &[u8]) -> Option<i128> {
+pub(crate) fn read(body: &[u8]) -> Option<i128> {
     let (mark, _) = body.split_first_chunk::<{ MARK.len() }>()?;
     let hex = mark.strip_prefix(b"@")?;
     u64::from_str_radix(std::str::from_utf8(hex).ok()?, 16).ok().map(i128::from)

@@ -41,7 +41,7 @@ impl Namesrv {
 
 /// Registers the brokers. They stay registered until the connections are dropped, because a name
 /// server forgets a broker that closes its connection.
-pub async fn register(args: &Namesrv) -> Result<(Report, Vec<Connection>), BenchError> {
+pub(crate) async fn register(args: &Namesrv) -> Result<(Report, Vec<Connection>), BenchError> {
     let mut brokers = Vec::with_capacity(args.brokers as usize);
     for number in 0..args.brokers {
         let mut versions = FIRST_VERSION..;
@@ -54,7 +54,7 @@ pub async fn register(args: &Namesrv) -> Result<(Report, Vec<Connection>), Bench
 }
 
 /// Asks for the routes of the topics that [`register`] has registered.
-pub async fn routes(args: &Namesrv) -> Result<Report, BenchError> {
+pub(crate) async fn routes(args: &Namesrv) -> Result<Report, BenchError> {
     let mut clients = Vec::new();
     for index in 0..args.in_flight.div_ceil(SLOTS_MAX) {
         let slots = (args.in_flight - index * SLOTS_MAX).min(SLOTS_MAX) as usize;

@@ -28,7 +28,7 @@ const INVISIBLE_WITHOUT_ACK: Duration = Duration::from_secs(3600);
 /// enough, because other pops may have locked the queues.
 const EMPTY_MAX: usize = 20;
 
-pub async fn run(args: &Consume, target: &Target) -> Result<Report, BenchError> {
+pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, BenchError> {
     let common = &args.common;
     // A new group starts at the first message.
     let group = format!("skua_bench_pop_{}_{}", std::process::id(), moment::now() % 1_000_000_007);

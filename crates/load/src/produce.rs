@@ -31,7 +31,7 @@ const PREPARED: &str = "4";
 /// Unique ids contain the milliseconds of the month.
 const MONTH_MS: u64 = 31 * 24 * 3600 * 1000;
 
-pub async fn run(args: &Produce, targets: &[Target]) -> Result<Report, BenchError> {
+pub(crate) async fn run(args: &Produce, targets: &[Target]) -> Result<Report, BenchError> {
     let common = &args.common;
     let body = payload(args.size as usize);
     let brokers: BTreeSet<&String> = targets.iter().flat_map(|target| &target.brokers).collect();

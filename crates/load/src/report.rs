@@ -15,7 +15,7 @@ use crate::usage::cpu_seconds;
 
 /// The counts without the warm-up.
 #[derive(Clone, Debug)]
-pub struct Tally {
+pub(crate) struct Tally {
     pub messages: u64,
     pub bytes: u64,
     /// Messages that pulls went over, including those that a filter removed.
@@ -29,7 +29,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             messages: 0,
             bytes: 0,
@@ -40,7 +40,7 @@ impl Tally {
         }
     }
 
-    pub fn done(&mut self, messages: u64, bytes: u64, latency: Duration) {
+    pub(crate) fn done(&mut self, messages: u64, bytes: u64, latency: Duration) {
         self.messages += messages;
         self.bytes += bytes;
         if messages > 0 {
@@ -48,11 +48,11 @@ impl Tally {
         }
     }
 
-    pub fn refused(&mut self, answer: &Answer<'_>, messages: u64) {
+    pub(crate) fn refused(&mut self, answer: &Answer<'_>, messages: u64) {
         self.errors.entry(answer.code).or_insert_with(|| (0, answer.remark())).0 += messages;
     }
 
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         self.messages += other.messages;
         self.bytes += other.bytes;
         self.gone_over += other.gone_over;
@@ -67,7 +67,7 @@ impl Tally {
 
 /// Measures the CPU time of this process and of servers.
 #[derive(Clone, Debug)]
-pub struct Watch {
+pub(crate) struct Watch {
     started: Instant,
     cpu: Duration,
     servers: Vec<u32>,
@@ -75,19 +75,19 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub fn start(servers: &[u32]) -> Self {
+    pub(crate) fn start(servers: &[u32]) -> Self {
         let servers_cpu = cpu_seconds(servers);
         Self { started: Instant::now(), cpu: cpu_time(), servers: servers.to_vec(), servers_cpu }
     }
 
     /// The share of one core that this process has used.
-    pub fn busy(&self) -> f64 {
+    pub(crate) fn busy(&self) -> f64 {
         let passed = self.started.elapsed().as_secs_f64().max(1e-9);
         cpu_time().saturating_sub(self.cpu).as_secs_f64() / passed
     }
 
     /// CPU seconds of the servers since the start, or `None` without servers.
-    pub fn servers(&self) -> Option<f64> {
+    pub(crate) fn servers(&self) -> Option<f64> {
         (!self.servers.is_empty()).then(|| cpu_seconds(&self.servers) - self.servers_cpu)
     }
 }
@@ -98,7 +98,7 @@ fn cpu_time() -> Duration {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct ErrorCount {
+pub(crate) struct ErrorCount {
     pub code: i32,
     pub count: u64,
     pub remark: String,
@@ -106,7 +106,7 @@ pub struct ErrorCount {
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Report {
+pub(crate) struct Report {
     pub what: &'static str,
     pub topic: String,
     pub brokers: Vec<String>,
@@ -136,7 +136,7 @@ pub struct Report {
 
 /// The settings of a run for its report.
 #[derive(Clone, Debug)]
-pub struct Setting {
+pub(crate) struct Setting {
     pub what: &'static str,
     pub topic: String,
     pub brokers: Vec<String>,
@@ -149,7 +149,12 @@ pub struct Setting {
 }
 
 impl Report {
-    pub fn new(setting: Setting, tally: &Tally, measured: Duration, unanswered: u64) -> Self {
+    pub(crate) fn new(
+        setting: Setting,
+        tally: &Tally,
+        measured: Duration,
+        unanswered: u64,
+    ) -> Self {
         let speed = Speed::of(tally.messages, tally.bytes, measured);
         let seconds = measured.as_secs_f64().max(1e-9);
         Self {

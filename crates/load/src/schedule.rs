@@ -13,7 +13,7 @@ use tokio::net::unix::pipe::Receiver;
 use crate::connection::ConnectionError;
 
 /// The times at which the requests of one connection are due, at equal intervals.
-pub struct Schedule {
+pub(crate) struct Schedule {
     start: Instant,
     period: Duration,
     sent: u32,
@@ -24,7 +24,12 @@ pub struct Schedule {
 impl Schedule {
     /// The schedule of connection `index` of `connections`, which together send `rate` requests a
     /// second from `start` on.
-    pub fn new(start: Instant, rate: u32, index: usize, connections: usize) -> io::Result<Self> {
+    pub(crate) fn new(
+        start: Instant,
+        rate: u32,
+        index: usize,
+        connections: usize,
+    ) -> io::Result<Self> {
         let between_all = Duration::from_secs(1) / rate.max(1);
         let count = u32::try_from(connections).unwrap_or(u32::MAX);
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
@@ -45,7 +50,7 @@ impl Schedule {
     }
 
     /// If the next request is due, returns its time and moves to the request after it.
-    pub fn take(&mut self, now: Instant) -> Option<Instant> {
+    pub(crate) fn take(&mut self, now: Instant) -> Option<Instant> {
         let due = self.next();
         let come = due <= now;
         self.sent += u32::from(come);
@@ -58,7 +63,7 @@ impl Schedule {
     }
 
     /// Waits until the next request is due.
-    pub async fn wait(&self) -> io::Result<()> {
+    pub(crate) async fn wait(&self) -> io::Result<()> {
         loop {
             let left = self.next().saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -86,7 +91,7 @@ impl Schedule {
 
 /// Waits for an answer, or with a schedule until the next request is due. Sockets are read even if
 /// a request is due already, because otherwise a connection that is late would never get an answer.
-pub async fn or_due(
+pub(crate) async fn or_due(
     answers: impl Future<Output = Result<(), ConnectionError>>,
     schedule: Option<&Schedule>,
 ) -> Result<(), ConnectionError> {

@@ -15,7 +15,7 @@ const AT_ONCE: usize = 64;
 const IN_A_LIST: usize = 1000;
 
 #[derive(Clone, Debug)]
-pub struct Target {
+pub(crate) struct Target {
     pub topic: String,
     pub queues: Vec<Queue>,
     /// The different addresses of `queues`.
@@ -25,7 +25,7 @@ pub struct Target {
 impl Target {
     /// The queues of each topic that `choose` selects. Missing topics are created with `queues`
     /// queues. With the address of a `broker`, no name server is needed.
-    pub async fn find_all(
+    pub(crate) async fn find_all(
         cluster: &Cluster,
         topics: &[String],
         broker: Option<&str>,

@@ -12,7 +12,7 @@ use skua_protocol::{Command, ResponseCode};
 use crate::memory::{AnswerTooLong, Full};
 
 #[derive(Debug, thiserror::Error)]
-pub enum RequestError {
+pub(crate) enum RequestError {
     #[error("{}", skua_protocol::request_code::Server::NameServer.refusal_of(*.0))]
     NotSupported(i32),
     #[error(transparent)]
@@ -54,7 +54,7 @@ pub enum RequestError {
 
 impl RequestError {
     /// The error for a body that could not be read with `limit` bytes of memory.
-    pub fn of_body(what: &'static str, error: JsonError, limit: usize) -> Self {
+    pub(crate) fn of_body(what: &'static str, error: JsonError, limit: usize) -> Self {
         match error {
             JsonError::TooLarge { .. } => Self::BodyTooLarge { cause: error.to_string(), limit },
             error => Self::Body { what, error },
@@ -82,7 +82,7 @@ impl RequestError {
         }
     }
 
-    pub fn answer(&self) -> Command {
+    pub(crate) fn answer(&self) -> Command {
         Command::error(self.code(), self.to_string())
     }
 }

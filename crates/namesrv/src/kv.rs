@@ -12,7 +12,7 @@ use skua_protocol::json::{self, JsonError};
 
 use crate::memory::text_bytes;
 
-pub use skua_protocol::names::ORDER_TOPIC_CONFIG;
+pub(crate) use skua_protocol::names::ORDER_TOPIC_CONFIG;
 
 /// The memory of a namespace and of an entry, without their texts.
 const NAMESPACE_BYTES: usize = 768;
@@ -21,23 +21,23 @@ const ENTRY_BYTES: usize = 128;
 /// All namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct KvConfig {
+pub(crate) struct KvConfig {
     config_table: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl KvConfig {
     /// Reads `kvConfig.json`.
-    pub fn decode(text: &[u8]) -> Result<Self, JsonError> {
+    pub(crate) fn decode(text: &[u8]) -> Result<Self, JsonError> {
         json::from_trusted(text)
     }
 
     /// The content of `kvConfig.json`.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         json::to_vec(self)
     }
 
     /// The estimate of its memory.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let mut bytes = 0;
         for (namespace, table) in &self.config_table {
             bytes += NAMESPACE_BYTES + text_bytes(namespace);
@@ -48,25 +48,25 @@ impl KvConfig {
         bytes
     }
 
-    pub fn remove_empty_namespaces(&mut self) {
+    pub(crate) fn remove_empty_namespaces(&mut self) {
         self.config_table.retain(|_, table| !table.is_empty());
     }
 
-    pub fn get(&self, namespace: &str, key: &str) -> Option<&str> {
+    pub(crate) fn get(&self, namespace: &str, key: &str) -> Option<&str> {
         self.config_table.get(namespace)?.get(key).map(String::as_str)
     }
 
     /// Returns all keys of a namespace; `None` if it never had a key.
-    pub fn namespace(&self, namespace: &str) -> Option<KvTable> {
+    pub(crate) fn namespace(&self, namespace: &str) -> Option<KvTable> {
         Some(KvTable { table: self.config_table.get(namespace)?.clone() })
     }
 
-    pub fn put(&mut self, namespace: String, key: String, value: String) {
+    pub(crate) fn put(&mut self, namespace: String, key: String, value: String) {
         self.config_table.entry(namespace).or_default().insert(key, value);
     }
 
     /// Java: a namespace whose last key is deleted stays and is empty.
-    pub fn delete(&mut self, namespace: &str, key: &str) {
+    pub(crate) fn delete(&mut self, namespace: &str, key: &str) {
         if let Some(table) = self.config_table.get_mut(namespace) {
             table.remove(key);
         }

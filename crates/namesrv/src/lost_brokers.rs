@@ -17,10 +17,10 @@ const TEXTS_LEN_MAX: usize = 768;
 
 /// Each broker has the time of its loss.
 #[derive(Default)]
-pub struct LostBrokers(VecDeque<(LostBroker, Millis)>);
+pub(crate) struct LostBrokers(VecDeque<(LostBroker, Millis)>);
 
 impl LostBrokers {
-    pub fn add(&mut self, members: &[RemovedMember], cause: LossCause, now: Millis) {
+    pub(crate) fn add(&mut self, members: &[RemovedMember], cause: LossCause, now: Millis) {
         for RemovedMember { cluster, broker_name, broker_id, addr, was_closed, .. } in members {
             if *was_closed || cluster.len() + broker_name.len() + addr.len() > TEXTS_LEN_MAX {
                 continue;
@@ -41,7 +41,7 @@ impl LostBrokers {
     }
 
     /// A broker has registered at an address that the routes did not have.
-    pub fn came(&mut self, name: &str, id: i64, address: &str, has_master: bool) {
+    pub(crate) fn came(&mut self, name: &str, id: i64, address: &str, has_master: bool) {
         if self.forget(name, Some(address)) {
             return;
         }
@@ -54,18 +54,18 @@ impl LostBrokers {
     }
 
     /// Returns false if the list has no such broker.
-    pub fn forget(&mut self, name: &str, address: Option<&str>) -> bool {
+    pub(crate) fn forget(&mut self, name: &str, address: Option<&str>) -> bool {
         let before = self.0.len();
         self.0
             .retain(|(it, _)| it.broker_name != name || address.is_some_and(|of| of != it.address));
         self.0.len() < before
     }
 
-    pub fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(it, _)| it.broker_name == name)
     }
 
-    pub fn all(&self, now: Millis) -> Vec<LostBroker> {
+    pub(crate) fn all(&self, now: Millis) -> Vec<LostBroker> {
         let shown = |(lost, at): &(LostBroker, Millis)| LostBroker {
             millis: now.since(*at).max(0),
             ..lost.clone()

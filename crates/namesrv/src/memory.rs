@@ -24,7 +24,7 @@ pub struct Account {
     "the name server's memory for {name} is full: {used} bytes are used, {wanted} more are needed, \
      and the limit is {limit}; remove entries, or give the name server more memory (memoryLimitMiB)"
 )]
-pub struct Full {
+pub(crate) struct Full {
     name: &'static str,
     used: usize,
     wanted: usize,
@@ -37,17 +37,17 @@ pub struct Full {
     "this answer needs about {bytes} bytes, and the limit is {limit}; remove brokers or topics, or \
      give the name server more memory (memoryLimitMiB)"
 )]
-pub struct AnswerTooLong {
+pub(crate) struct AnswerTooLong {
     bytes: usize,
     limit: usize,
 }
 
 /// The most bytes that one answer may need.
 #[derive(Clone, Copy, Debug)]
-pub struct AnswerLimit(pub usize);
+pub(crate) struct AnswerLimit(pub usize);
 
 impl AnswerLimit {
-    pub fn admit(self, bytes: usize) -> Result<(), AnswerTooLong> {
+    pub(crate) fn admit(self, bytes: usize) -> Result<(), AnswerTooLong> {
         if bytes <= self.0 { Ok(()) } else { Err(AnswerTooLong { bytes, limit: self.0 }) }
     }
 }
@@ -101,7 +101,7 @@ impl Account {
 }
 
 /// The bytes of a text in a JSON answer. They are at least its bytes in memory.
-pub fn text_bytes(text: &str) -> usize {
+pub(crate) fn text_bytes(text: &str) -> usize {
     let escaped = text.bytes().filter(|byte| matches!(byte, ..0x20 | b'"' | b'\\')).count();
     text.len() + 5 * escaped
 }

@@ -25,7 +25,7 @@ const BROKER_BYTES: usize = 64;
 /// The number of queues that producers can write, by broker name.
 type Queues = BTreeMap<String, i32>;
 
-pub struct MessageGroupQueues {
+pub(crate) struct MessageGroupQueues {
     /// By topic.
     topics: BTreeMap<String, Queues>,
     pub account: Account,
@@ -37,7 +37,7 @@ pub struct MessageGroupQueues {
 }
 
 /// The path of the file.
-pub fn path(kv_config_path: &str) -> String {
+pub(crate) fn path(kv_config_path: &str) -> String {
     Path::new(kv_config_path).with_file_name("messageGroupQueues.json").display().to_string()
 }
 
@@ -48,7 +48,7 @@ fn bytes_of(topic: &str, queues: &Queues) -> usize {
 
 impl MessageGroupQueues {
     /// `file` is the content of the file, if there is one.
-    pub fn new(file: Option<&[u8]>, limit: usize) -> Result<Self, JsonError> {
+    pub(crate) fn new(file: Option<&[u8]>, limit: usize) -> Result<Self, JsonError> {
         let topics: BTreeMap<String, Queues> =
             file.map(json::from_trusted).transpose()?.unwrap_or_default();
         let mut account = Account::new("message_group_queues", limit);
@@ -56,21 +56,21 @@ impl MessageGroupQueues {
         Ok(Self { topics, account, changes: 0, saved: 0, is_in_use: file.is_some() })
     }
 
-    pub fn must_save(&self) -> bool {
+    pub(crate) fn must_save(&self) -> bool {
         self.is_in_use && self.changes > self.saved
     }
 
     /// The content of the file.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         json::to_vec(&self.topics)
     }
 
-    pub fn get(&self, topic: &str) -> Option<&Queues> {
+    pub(crate) fn get(&self, topic: &str) -> Option<&Queues> {
         self.topics.get(topic)
     }
 
     /// Whether a topic is kept here: it is already, or its type allows message groups.
-    pub fn is_for(&self, config: &TopicConfig) -> bool {
+    pub(crate) fn is_for(&self, config: &TopicConfig) -> bool {
         let kind = config.attributes.get(MESSAGE_TYPE).map(String::as_str);
         matches!(kind, Some("FIFO" | "LITE" | "MIXED"))
             || self.topics.contains_key(&config.topic_name)
@@ -78,12 +78,12 @@ impl MessageGroupQueues {
 
     /// Whether there is room for a topic of another type. Anybody can ask for that, so half of the memory
     /// stays for the topics that need it.
-    pub fn has_room_for_any_type(&self) -> bool {
+    pub(crate) fn has_room_for_any_type(&self) -> bool {
         self.account.fits(self.account.limit() / 2)
     }
 
     /// Copies the numbers of queues of a topic's brokers from the routes.
-    pub fn update(&mut self, topic: &str, routes: &RouteTable, now: Millis) {
+    pub(crate) fn update(&mut self, topic: &str, routes: &RouteTable, now: Millis) {
         let known = self.topics.get(topic).into_iter().flat_map(|queues| queues.keys().cloned());
         let brokers: Vec<_> = known.chain(routes.brokers_of(topic).map(str::to_owned)).collect();
         brokers.iter().for_each(|broker| self.update_broker(topic, broker, routes, now));
@@ -91,7 +91,13 @@ impl MessageGroupQueues {
 
     /// Copies one broker's number of queues from the routes. Keeps the old number if the broker has no
     /// master, because its route may then lack the write permission.
-    pub fn update_broker(&mut self, topic: &str, broker: &str, routes: &RouteTable, now: Millis) {
+    pub(crate) fn update_broker(
+        &mut self,
+        topic: &str,
+        broker: &str,
+        routes: &RouteTable,
+        now: Millis,
+    ) {
         let old = self.topics.get(topic).and_then(|queues| queues.get(broker)).copied();
         let new = routes.writable_queues(topic, broker);
         if old == new || old.is_some() && !routes.has_master(broker) {
@@ -107,7 +113,7 @@ impl MessageGroupQueues {
     }
 
     /// The number of topics of each broker name.
-    pub fn topic_counts(&self) -> BTreeMap<&str, usize> {
+    pub(crate) fn topic_counts(&self) -> BTreeMap<&str, usize> {
         let mut counts = BTreeMap::new();
         for broker in self.topics.values().flat_map(Queues::keys) {
             *counts.entry(broker.as_str()).or_default() += 1;
@@ -116,7 +122,7 @@ impl MessageGroupQueues {
     }
 
     /// An operator has closed the broker to producers. Returns the number of its topics here.
-    pub fn remove_broker(&mut self, broker: &str) -> usize {
+    pub(crate) fn remove_broker(&mut self, broker: &str) -> usize {
         let of_broker = self.topics.iter().filter(|(_, queues)| queues.contains_key(broker));
         let topics: Vec<_> = of_broker.map(|(topic, _)| topic.clone()).collect();
         topics.iter().for_each(|topic| self.change(topic, |queues| _ = queues.remove(broker)));
@@ -124,7 +130,7 @@ impl MessageGroupQueues {
     }
 
     /// An operator has deleted the topic. It may remain in the routes for another cluster.
-    pub fn remove_topic(&mut self, topic: &str, routes: &RouteTable, now: Millis) {
+    pub(crate) fn remove_topic(&mut self, topic: &str, routes: &RouteTable, now: Millis) {
         if self.topics.contains_key(topic) {
             self.change(topic, Queues::clear);
             self.update(topic, routes, now);

@@ -25,19 +25,21 @@ use skua_protocol::{Millis, QueueCount};
 use crate::memory::{Account, AnswerLimit};
 use cache::RouteCache;
 
-pub use register::{Refused, Registered, Registration};
-pub use remove::RemovedMember;
-pub use view::{Network, UnitTopics, ZoneFilter};
+pub(crate) use register::Refused;
+pub(crate) use register::{Registered, Registration};
+pub(crate) use remove::RemovedMember;
+pub(crate) use view::Network;
+pub(crate) use view::{UnitTopics, ZoneFilter};
 
 /// Milliseconds after which a silent broker is removed, if it has not set another time.
-pub const BROKER_TIMEOUT_MS: i64 = 120_000;
+pub(crate) const BROKER_TIMEOUT_MS: i64 = 120_000;
 
 /// The most displaced members that are kept for one broker name. The oldest is forgotten first.
 const DISPLACED_MAX: usize = 8;
 
 /// Settings that affect the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rules {
+pub(crate) struct Rules {
     /// Routes show the smallest slave as master while a broker has no master.
     pub support_acting_master: bool,
     /// Members are told when the smallest broker id of their broker changes.
@@ -47,7 +49,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    pub fn of(settings: &Settings) -> Self {
+    pub(crate) fn of(settings: &Settings) -> Self {
         let config = &settings.namesrv;
         Self {
             support_acting_master: config.support_acting_master,
@@ -64,7 +66,7 @@ impl Rules {
 
 /// A notice for the members of a broker whose smallest broker id has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MinBrokerIdChange {
+pub(crate) struct MinBrokerIdChange {
     pub min_broker_id: i64,
     pub min_broker_addr: String,
     pub offline_broker_addr: Option<String>,
@@ -74,7 +76,7 @@ pub struct MinBrokerIdChange {
 }
 
 /// Topics, their routes, and brokers. The lock of the name server protects the table.
-pub struct RouteTable {
+pub(crate) struct RouteTable {
     /// A hash map, because every route query searches it. Lists are sorted when they are requested.
     topics: HashMap<Arc<str>, Topic>,
     brokers: BTreeMap<Arc<str>, Broker>,
@@ -163,14 +165,14 @@ impl Topic {
 
 /// A change of the write permission by [`RouteTable::set_write_perm`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WritePerm {
+pub(crate) enum WritePerm {
     Wipe,
     /// Java: sets read and write permission, and clears all other bits.
     Add,
 }
 
 impl RouteTable {
-    pub fn new(budget: MemoryBudget) -> Self {
+    pub(crate) fn new(budget: MemoryBudget) -> Self {
         Self {
             topics: HashMap::new(),
             brokers: BTreeMap::new(),
@@ -181,19 +183,19 @@ impl RouteTable {
     }
 
     /// The memory of the table and of its cache.
-    pub fn accounts(&self) -> [Account; 2] {
+    pub(crate) fn accounts(&self) -> [Account; 2] {
         [self.account, self.cache.account]
     }
 
     /// Makes every encoded route outdated, because data outside the table that routes contain has
     /// changed.
-    pub fn invalidate(&mut self) {
+    pub(crate) fn invalidate(&mut self) {
         self.cache.clear();
     }
 
     /// Records a sign of life. Returns false if the broker is not in the table and must register
     /// again.
-    pub fn refresh(&mut self, cluster: &str, name: &str, addr: &str, now: Millis) -> bool {
+    pub(crate) fn refresh(&mut self, cluster: &str, name: &str, addr: &str, now: Millis) -> bool {
         let Some(broker) = self.brokers.get_mut(name).filter(|b| b.cluster == cluster) else {
             return false;
         };
@@ -208,14 +210,19 @@ impl RouteTable {
     }
 
     /// Returns the data version of the broker's last registration.
-    pub fn data_version(&self, cluster: &str, name: &str, addr: &str) -> Option<&DataVersion> {
+    pub(crate) fn data_version(
+        &self,
+        cluster: &str,
+        name: &str,
+        addr: &str,
+    ) -> Option<&DataVersion> {
         let broker = self.brokers.get(name).filter(|b| b.cluster == cluster)?;
         broker.members.values().find(|m| m.addr == addr).map(|m| &m.data_version)
     }
 
     /// Changes the write permission of all topics of the broker, until it registers a newer data
     /// version. Returns the number of its topics.
-    pub fn set_write_perm(&mut self, broker: &str, change: WritePerm) -> usize {
+    pub(crate) fn set_write_perm(&mut self, broker: &str, change: WritePerm) -> usize {
         self.cache.clear();
         let mut count = 0;
         for topic in self.topics.values_mut() {

@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Longest wait for a list of members.
 const CALL_MS: u64 = 1_000;
 
-pub struct Acting {
+pub(crate) struct Acting {
     talk: Task,
     work: Task,
     stop: oneshot::Sender<()>,
@@ -29,7 +29,7 @@ pub struct Acting {
 impl Acting {
     /// Returns `None` if the mode is off. Otherwise replaces `serves` with a signal that also waits
     /// until a master has the progress of its slaves.
-    pub fn start(
+    pub(crate) fn start(
         runtime: &Runtime,
         broker: &Arc<Broker>,
         namesrvs: &NameServers,
@@ -59,7 +59,7 @@ impl Acting {
     }
 
     /// Waits for the messages that are on their way, so that nobody sends them again.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         let _ = self.stop.send(());
         self.work.join().await;
         drop(self.talk);

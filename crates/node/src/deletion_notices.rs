@@ -20,7 +20,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 const CONFIRM: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-pub struct DeletionNotices {
+pub(crate) struct DeletionNotices {
     runtime: Runtime,
     broker: Arc<Broker>,
     store: Arc<Store>,
@@ -28,7 +28,7 @@ pub struct DeletionNotices {
 }
 
 impl DeletionNotices {
-    pub fn new(
+    pub(crate) fn new(
         runtime: Runtime,
         broker: Arc<Broker>,
         store: Arc<Store>,
@@ -42,7 +42,7 @@ impl DeletionNotices {
 
     /// Records the master's deletions at one name server. Each registration does this after a deletion,
     /// so the name server has the deletion before the creation of a new topic is answered.
-    pub async fn announce(&self, namesrv: &str, mut own: RecentDeletions) {
+    pub(crate) async fn announce(&self, namesrv: &str, mut own: RecentDeletions) {
         let Some(old) = self.entry.value_at(namesrv).await else { return };
         // A refilled broker does not know the oldest deletions, so those stay. All others that it lacks
         // were lost with an earlier master, or belong to another installation.
@@ -58,7 +58,7 @@ impl DeletionNotices {
     }
 
     /// Reads what the master has announced.
-    pub async fn ask(&self) {
+    pub(crate) async fn ask(&self) {
         let mut announced = RecentDeletions::default();
         if !self.broker.leads() {
             let values = self.entry.read().await.values;
@@ -68,7 +68,7 @@ impl DeletionNotices {
     }
 
     /// Asks again and again. Never ends.
-    pub async fn keep_asking(self) {
+    pub(crate) async fn keep_asking(self) {
         let (mut last, mut logged) = (None, None);
         loop {
             self.runtime.sleep(PERIOD).await;

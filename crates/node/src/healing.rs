@@ -205,7 +205,7 @@ impl Copies {
     }
 
     /// Waits until another broker of this replica set is the master and answers.
-    pub async fn wait_for_master(&self) -> anyhow::Result<()> {
+    pub(crate) async fn wait_for_master(&self) -> anyhow::Result<()> {
         let runtime = &self.runtime;
         let (began, client) = (runtime.instant(), runtime.client());
         loop {
@@ -250,7 +250,7 @@ impl Copies {
     }
 
     /// Runs the store's scrub from the time when its log is first replicated.
-    pub async fn scrub(self: Arc<Self>, broker: Arc<Broker>, store: Arc<Store>) {
+    pub(crate) async fn scrub(self: Arc<Self>, broker: Arc<Broker>, store: Arc<Store>) {
         let runtime = &self.runtime;
         let has_sums = store.has_checksums();
         let slaves = || broker.slaves().0.len();

@@ -38,7 +38,7 @@ impl JavaSlaves {
         }
     }
 
-    pub fn contain(&self, addr: IpAddr, now: Millis) -> bool {
+    pub(crate) fn contain(&self, addr: IpAddr, now: Millis) -> bool {
         self.known(now).contains_key(&addr)
     }
 

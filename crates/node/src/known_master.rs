@@ -6,7 +6,7 @@ use skua_broker::{Broker, MasterAddresses};
 
 /// The master that a link copies from.
 #[derive(Clone)]
-pub struct KnownMaster {
+pub(crate) struct KnownMaster {
     /// `None` if the master never changes.
     broker: Option<Arc<Broker>>,
     seen: MasterAddresses,
@@ -14,28 +14,28 @@ pub struct KnownMaster {
 
 impl KnownMaster {
     /// The master in the broker's `Leadership`.
-    pub fn of(broker: Arc<Broker>) -> Self {
+    pub(crate) fn of(broker: Arc<Broker>) -> Self {
         Self { broker: Some(broker), seen: MasterAddresses::default() }
     }
 
-    pub fn fixed(addresses: MasterAddresses) -> Self {
+    pub(crate) fn fixed(addresses: MasterAddresses) -> Self {
         Self { broker: None, seen: addresses }
     }
 
     /// The present addresses.
-    pub fn get(&self) -> MasterAddresses {
+    pub(crate) fn get(&self) -> MasterAddresses {
         let published = self.broker.as_ref().map(|broker| broker.leadership().master.clone());
         published.unwrap_or_else(|| self.seen.clone())
     }
 
     /// Like [`get`](Self::get), but [`changed`](Self::changed) then waits for other addresses.
-    pub fn refresh(&mut self) -> &MasterAddresses {
+    pub(crate) fn refresh(&mut self) -> &MasterAddresses {
         self.seen = self.get();
         &self.seen
     }
 
     /// Returns when the addresses differ from those of its last call, or of `refresh`.
-    pub async fn changed(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         let Some(broker) = &self.broker else { return std::future::pending().await };
         loop {
             let changed = broker.role_changed();

@@ -91,7 +91,7 @@ impl LastRun {
     }
 
     /// Whether the store has everything that the last run has written, also without a sync.
-    pub fn has_all_writes(&self) -> bool {
+    pub(crate) fn has_all_writes(&self) -> bool {
         self.has_all_writes
     }
 
@@ -111,12 +111,12 @@ impl LastRun {
         format!("{:x}", self.runtime.disk().identity(path).unwrap_or(0))
     }
 
-    pub fn may_lack_records(&self) -> bool {
+    pub(crate) fn may_lack_records(&self) -> bool {
         self.may_lack_records.load(Ordering::SeqCst)
     }
 
     /// What this broker knows if it becomes master without a handover.
-    pub fn succession(&self) -> Succession {
+    pub(crate) fn succession(&self) -> Succession {
         if self.may_lack_records() { Succession::MayLackRecords } else { Succession::Clean }
     }
 

@@ -20,7 +20,7 @@ use crate::runtime::Client;
 const CALL_MS: u64 = 1_000;
 
 /// The answers of all name servers for one entry.
-pub struct Found {
+pub(crate) struct Found {
     /// The values of those that have the entry. For a silent name server, its last answer counts until
     /// another one changes its value.
     pub values: Vec<String>,
@@ -30,7 +30,7 @@ pub struct Found {
 
 /// All clones share what the name servers have answered.
 #[derive(Clone)]
-pub struct NameServerEntry {
+pub(crate) struct NameServerEntry {
     client: Client,
     namesrvs: NameServers,
     key: String,
@@ -46,13 +46,18 @@ struct State {
 
 impl NameServerEntry {
     /// The entry `KIND/CLUSTER/BROKER_NAME`.
-    pub fn new(kind: &str, client: Client, namesrvs: NameServers, names: &BrokerConfig) -> Self {
+    pub(crate) fn new(
+        kind: &str,
+        client: Client,
+        namesrvs: NameServers,
+        names: &BrokerConfig,
+    ) -> Self {
         let key = format!("{kind}/{}/{}", names.broker_cluster_name, names.broker_name);
         Self { client, namesrvs, key, state: Arc::default() }
     }
 
     /// Asks all name servers.
-    pub async fn read(&self) -> Found {
+    pub(crate) async fn read(&self) -> Found {
         let namesrvs = self.namesrvs.now();
         let answers = join_all(namesrvs.iter().map(|namesrv| self.value_at(namesrv))).await;
         let is_silent = self.namesrvs.is_configured() && answers.iter().all(Option::is_none);
@@ -71,7 +76,7 @@ impl NameServerEntry {
     }
 
     /// The value at one name server. The outer `None` means that it is silent or busy.
-    pub async fn value_at(&self, namesrv: &str) -> Option<Option<String>> {
+    pub(crate) async fn value_at(&self, namesrv: &str) -> Option<Option<String>> {
         let asked = GetKvConfig { namespace: SKUA_NAMESPACE.into(), key: self.key.as_str().into() };
         let answer = self.client.call(namesrv, Command::request(&asked), CALL_MS).await.ok()?;
         let is_busy = answer.code == ResponseCode::SystemBusy as i32;
@@ -79,7 +84,7 @@ impl NameServerEntry {
     }
 
     /// Saves the value at one name server. Only the first failure is logged.
-    pub async fn put(&self, namesrv: &str, value: &str) {
+    pub(crate) async fn put(&self, namesrv: &str, value: &str) {
         let (namespace, key) = (SKUA_NAMESPACE.into(), self.key.as_str().into());
         let put = PutKvConfig { namespace, key, value: value.into() };
         if let Err(error) = self.client.request(namesrv, &put, CALL_MS).await
@@ -94,7 +99,7 @@ impl NameServerEntry {
     }
 
     /// Saves the value at each name server that has another one.
-    pub async fn put_everywhere(&self, value: &str) {
+    pub(crate) async fn put_everywhere(&self, value: &str) {
         let put = |namesrv: String| async move {
             if self.value_at(&namesrv).await.is_some_and(|old| old.as_deref() != Some(value)) {
                 self.put(&namesrv, value).await;
@@ -104,7 +109,7 @@ impl NameServerEntry {
     }
 
     /// The command that removes the entry.
-    pub fn how_to_remove(&self) -> String {
+    pub(crate) fn how_to_remove(&self) -> String {
         let namesrvs = self.namesrvs.now().join(";");
         format!("mqadmin deleteKvConfig -n '{namesrvs}' -s {SKUA_NAMESPACE} -k {}", self.key)
     }

@@ -72,7 +72,7 @@ impl NameServers {
         Self::start(runtime, &config).await
     }
 
-    pub fn none() -> Self {
+    pub(crate) fn none() -> Self {
         Self { list: watch::channel(Vec::new()).1, is_configured: false }
     }
 
@@ -81,7 +81,7 @@ impl NameServers {
     }
 
     /// True if the broker should have name servers, even if it has found none yet.
-    pub fn is_configured(&self) -> bool {
+    pub(crate) fn is_configured(&self) -> bool {
         self.is_configured
     }
 

@@ -17,7 +17,7 @@ const BELIEVED: Duration = Duration::from_secs(30);
 /// Most addresses that are remembered. Beyond this, all are forgotten.
 const KEPT_MAX: usize = 1024;
 
-pub struct Neighbours {
+pub(crate) struct Neighbours {
     runtime: Runtime,
     client: Client,
     namesrvs: NameServers,
@@ -26,7 +26,7 @@ pub struct Neighbours {
 }
 
 impl Neighbours {
-    pub fn new(
+    pub(crate) fn new(
         runtime: Runtime,
         client: Client,
         namesrvs: NameServers,
@@ -36,7 +36,7 @@ impl Neighbours {
     }
 
     /// Calls a broker by its name. Returns its answer, or why there is none.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         name: &str,
         request: Command,
@@ -86,7 +86,7 @@ impl Neighbours {
 }
 
 /// The ids and addresses of the brokers of one name, as one name server knows them.
-pub async fn members_at(
+pub(crate) async fn members_at(
     client: &Client,
     namesrv: &str,
     cluster: &str,

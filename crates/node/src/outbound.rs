@@ -29,7 +29,7 @@ const NO_GROUP: &str = "this broker is in no group that elects its master";
 
 /// The services that the process gives to the broker: calls to other servers, registrations, timed
 /// work and the configuration file.
-pub struct OutboundCalls {
+pub(crate) struct OutboundCalls {
     pub runtime: Runtime,
     pub registrations: Arc<Requests>,
     /// Wakes the thread of each kind of timed work.

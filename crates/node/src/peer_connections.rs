@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 const PERMITS: usize = 64;
 
 #[derive(Default)]
-pub struct PeerConnections {
+pub(crate) struct PeerConnections {
     /// By the order in which they came.
     open: Mutex<BTreeMap<u64, Arc<Connection>>>,
 }
@@ -34,7 +34,7 @@ impl PeerConnections {
     /// Returns a place for a new connection. If there is none, the oldest unproved connection gives way, from
     /// the address that has the most. Connections from known addresses are the last to do so. `None` if all
     /// places are in use by servers.
-    pub fn enter(self: &Arc<Self>, from: IpAddr, is_known: bool) -> Option<PeerPermit> {
+    pub(crate) fn enter(self: &Arc<Self>, from: IpAddr, is_known: bool) -> Option<PeerPermit> {
         let mut open = lock(&self.open);
         if open.len() >= PERMITS {
             let oldest = |is_known: bool| {
@@ -67,7 +67,7 @@ impl PeerConnections {
 }
 
 /// The place of an open connection.
-pub struct PeerPermit {
+pub(crate) struct PeerPermit {
     all: Arc<PeerConnections>,
     number: u64,
     connection: Arc<Connection>,
@@ -75,12 +75,12 @@ pub struct PeerPermit {
 
 impl PeerPermit {
     /// The other side has shown that it belongs here, and keeps its place.
-    pub fn prove(&self) {
+    pub(crate) fn prove(&self) {
         self.connection.is_proved.store(true, Relaxed);
     }
 
     /// Serves the connection until it ends or gives way.
-    pub async fn serve(&self, connection: impl Future<Output = ()>) {
+    pub(crate) async fn serve(&self, connection: impl Future<Output = ()>) {
         tokio::select! {
             biased;
             () = connection => {}

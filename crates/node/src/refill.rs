@@ -16,12 +16,17 @@ const CUT_MARK: &str = "cut";
 
 /// Requests that the next start sets the store aside and begins with an empty one. The file has the
 /// folder for the old store, and the cause.
-pub fn request_new_store(disk: &dyn Disk, root: &Path, why: &str, now: Millis) -> DiskResult<()> {
+pub(crate) fn request_new_store(
+    disk: &dyn Disk,
+    root: &Path,
+    why: &str,
+    now: Millis,
+) -> DiskResult<()> {
     disk.replace(&root.join(REFILL_MARK), format!("{}\n{why}\n", aside_name(now)).as_bytes())
 }
 
 /// Requests that the next start truncates the log to `offset`.
-pub fn request_truncation(
+pub(crate) fn request_truncation(
     disk: &dyn Disk,
     root: &Path,
     offset: u64,
@@ -33,7 +38,7 @@ pub fn request_truncation(
 }
 
 /// The offset to which a slave's log must be truncated; `None` if that was not requested.
-pub fn truncation_at_start(
+pub(crate) fn truncation_at_start(
     disk: &dyn Disk,
     root: &Path,
     is_slave: bool,
@@ -55,13 +60,13 @@ pub fn truncation_at_start(
 }
 
 /// Removes the request, because the log was truncated and synced, or because the request failed.
-pub fn truncation_done(disk: &dyn Disk, root: &Path) -> DiskResult<()> {
+pub(crate) fn truncation_done(disk: &dyn Disk, root: &Path) -> DiskResult<()> {
     disk.remove(&root.join(CUT_MARK))?;
     disk.sync_dir(root)
 }
 
 /// Sets the store of a slave or member aside if that was requested.
-pub fn set_aside_at_start(
+pub(crate) fn set_aside_at_start(
     disk: &dyn Disk,
     options: &StoreOptions,
     is_slave: bool,

@@ -44,7 +44,7 @@ const FAREWELL_MS: u64 = 1_000;
 
 /// The broker's requests for a registration.
 #[derive(Default)]
-pub struct Requests {
+pub(crate) struct Requests {
     asked: AtomicU64,
     /// Notified by each request.
     changed: Notify,
@@ -54,7 +54,7 @@ pub struct Requests {
 
 impl Requests {
     /// See [`BrokerRuntime::register`](skua_broker::BrokerRuntime::register).
-    pub fn ask(&self, runtime: &Runtime) -> BoxFuture<()> {
+    pub(crate) fn ask(&self, runtime: &Runtime) -> BoxFuture<()> {
         let mine = self.asked.fetch_add(1, Ordering::SeqCst) + 1;
         let (mut done, runtime) = (self.done.subscribe(), runtime.clone());
         self.changed.notify_one();
@@ -67,7 +67,7 @@ impl Requests {
 
 /// The parts of the node that registrations use.
 #[derive(Clone)]
-pub struct Parts {
+pub(crate) struct Parts {
     pub runtime: Runtime,
     pub broker: Arc<Broker>,
     pub client: Client,
@@ -111,7 +111,7 @@ pub struct RegisteredAt {
 
 impl RegisteredAt {
     /// True if a registration has succeeded since the start.
-    pub fn has_registered(&self) -> bool {
+    pub(crate) fn has_registered(&self) -> bool {
         self.has_registered.load(Ordering::Relaxed)
     }
 
@@ -127,7 +127,7 @@ impl RegisteredAt {
     }
 
     /// Returns a text if the broker should have name servers and is registered at none.
-    pub fn why_unknown_to_clients(&self) -> Option<String> {
+    pub(crate) fn why_unknown_to_clients(&self) -> Option<String> {
         match self.counts() {
             (0, 0) => self.is_configured.then(|| "no name server was found yet".to_owned()),
             (0, _) => {
@@ -179,7 +179,7 @@ impl Links {
 }
 
 /// The tasks that register a broker.
-pub struct Registrar {
+pub(crate) struct Registrar {
     reached: Arc<RegisteredAt>,
     parts: Parts,
     task: Task,
@@ -188,7 +188,11 @@ pub struct Registrar {
 impl Registrar {
     /// Registers the broker at its name servers: first when `serves` becomes true, then after each
     /// change and every `registerNameServerPeriod`.
-    pub fn start(parts: Parts, list: NameServers, mut serves: watch::Receiver<bool>) -> Self {
+    pub(crate) fn start(
+        parts: Parts,
+        list: NameServers,
+        mut serves: watch::Receiver<bool>,
+    ) -> Self {
         let is_configured = list.is_configured();
         let reached = Arc::new(RegisteredAt {
             servers: ArcSwap::default(),
@@ -209,17 +213,17 @@ impl Registrar {
         Self { reached, parts, task }
     }
 
-    pub fn reached(&self) -> Arc<RegisteredAt> {
+    pub(crate) fn reached(&self) -> Arc<RegisteredAt> {
         self.reached.clone()
     }
 
     /// Makes no more registrations, so that the name servers keep the present role.
-    pub fn keep_role(&self) {
+    pub(crate) fn keep_role(&self) {
         self.task.abort();
     }
 
     /// Ends the tasks and unregisters the broker at every name server.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.task.abort();
         // The end of this task ends the tasks of the name servers.
         self.task.join().await;

@@ -23,7 +23,7 @@ use crate::peer_auth::PeerAuth;
 use crate::runtime::{Client, Runtime};
 
 /// The file in the store's root. It has the id, the word `drawn` or `adopted`, and a CRC of both.
-pub const FILE: &str = "replicaSetId";
+pub(crate) const FILE: &str = "replicaSetId";
 
 /// The replica set that a store belongs to.
 pub struct ReplicaSet {
@@ -65,13 +65,13 @@ impl ReplicaSet {
 
     /// The id that this broker demands of its master and its controller. A drawn id counts only from
     /// the first record on, so that a broker which was started as a master by mistake can still join.
-    pub fn settled_id(&self, store: &Store) -> Option<ReplicaSetId> {
+    pub(crate) fn settled_id(&self, store: &Store) -> Option<ReplicaSetId> {
         self.id().filter(|_| !self.is_drawn.load(Ordering::SeqCst) || store.appended().0 > 0)
     }
 
     /// Draws an id if the store has none. May wait for the disk. After a failure the broker goes on
     /// without an id, because consumers must be served from a full disk, too.
-    pub fn draw_if_missing(&self) {
+    pub(crate) fn draw_if_missing(&self) {
         let _writing = lock(&self.writing);
         if self.id().is_some() {
             return;
@@ -83,7 +83,7 @@ impl ReplicaSet {
     }
 
     /// Saves the id of another broker or of the controller.
-    pub async fn adopt(self: &Arc<Self>, id: ReplicaSetId) -> io::Result<()> {
+    pub(crate) async fn adopt(self: &Arc<Self>, id: ReplicaSetId) -> io::Result<()> {
         let (own, before) = (self.clone(), self.id());
         let adopt = move |_: &Runtime| {
             let _writing = lock(&own.writing);
@@ -136,7 +136,7 @@ fn question() -> Command {
 }
 
 /// The question of a [`ServerCheck`], which must sign its request itself.
-pub fn signed_question(
+pub(crate) fn signed_question(
     runtime: &Runtime,
     account: Option<&Credentials>,
     to: SocketAddr,
@@ -153,7 +153,7 @@ fn id_in(answer: &Command) -> Option<ReplicaSetId> {
 }
 
 /// The replica set id of the broker at `addr`; `None` if it names none, as a Java broker does.
-pub async fn id_at(
+pub(crate) async fn id_at(
     client: &Client,
     addr: &str,
     limit_ms: u64,
@@ -162,7 +162,11 @@ pub async fn id_at(
 }
 
 /// The origin of the Raft member at `addr`; `None` if the broker there names none.
-pub async fn origin_at(client: &Client, addr: &str, limit_ms: u64) -> anyhow::Result<Option<u64>> {
+pub(crate) async fn origin_at(
+    client: &Client,
+    addr: &str,
+    limit_ms: u64,
+) -> anyhow::Result<Option<u64>> {
     let answer = client.call(addr, question(), limit_ms).await?;
     let remark = answer.remark.as_deref().unwrap_or_default();
     anyhow::ensure!(answer.code == 0, "{addr} does not name its group: {remark}");

@@ -32,11 +32,11 @@ const FORWARD_CHECK: Duration = Duration::from_millis(100);
 const WITHOUT_MASTER: Duration = Duration::from_secs(3);
 
 /// Why a role cannot be moved any more.
-pub const STOPPING: &str = "the broker is stopping";
+pub(crate) const STOPPING: &str = "the broker is stopping";
 
 /// How a broker becomes master.
 #[derive(Clone, Copy)]
-pub struct Promotion {
+pub(crate) struct Promotion {
     /// The Raft term or the controller's epoch; 0 if an operator decides.
     pub epoch: i64,
     pub succession: Succession,
@@ -71,7 +71,7 @@ pub struct ClosedLog {
 
 impl ClosedLog {
     /// The time that a successor has for getting the whole log.
-    pub fn time_left(&self, runtime: &Runtime) -> Duration {
+    pub(crate) fn time_left(&self, runtime: &Runtime) -> Duration {
         HOLD.saturating_sub(runtime.elapsed(self.since))
     }
 }
@@ -131,22 +131,22 @@ impl RoleChanger {
     }
 
     /// The epoch in which this broker is master, or is handing that role over.
-    pub fn led_epoch(&self) -> Option<i64> {
+    pub(crate) fn led_epoch(&self) -> Option<i64> {
         self.broker.leadership().led_epoch()
     }
 
     /// True if this broker has been master since its start, or has caught up with one so far that it
     /// could take over.
-    pub fn has_been_ready(&self) -> bool {
+    pub(crate) fn has_been_ready(&self) -> bool {
         self.has_been_ready.load(Ordering::Relaxed)
     }
 
-    pub fn note_ready(&self) {
+    pub(crate) fn note_ready(&self) {
         self.has_been_ready.store(true, Ordering::Relaxed);
     }
 
     /// Ends the link to the master, so that the end of the log stays where it is.
-    pub async fn stop_following(&self) {
+    pub(crate) async fn stop_following(&self) {
         if let Role::Slave(_) = self.broker.role() {
             self.broker.stop_accepting();
         }
@@ -157,7 +157,7 @@ impl RoleChanger {
     /// The result ends when the name servers know the new master.
     ///
     /// After an error the broker is not master, and the call can be repeated.
-    pub async fn promote(
+    pub(crate) async fn promote(
         self: &Arc<Self>,
         promotion: Promotion,
         prepare: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
@@ -192,14 +192,14 @@ impl RoleChanger {
     }
 
     /// Notes that the log of this master needs no further pause. Waits for the disk.
-    pub fn end_doubt(&self) {
+    pub(crate) fn end_doubt(&self) {
         if self.last_run.may_lack_records() && self.store.flush_now().is_ok() {
             self.last_run.set(false);
         }
     }
 
     /// Notes that this slave has everything that its elected master has confirmed.
-    pub async fn note_caught_up(&self) {
+    pub(crate) async fn note_caught_up(&self) {
         if self.last_run.may_lack_records() {
             let (store, last_run) = (self.store.clone(), self.last_run.clone());
             let noted = move |_: &Runtime| store.flush_now().map(|()| last_run.set(false));
@@ -209,7 +209,7 @@ impl RoleChanger {
 
     /// Makes the broker neither master nor slave, with the broker id `id`. Afterwards nothing is
     /// appended, and answers that still wait do not say that their message is safe.
-    pub async fn demote(&self, id: i64) {
+    pub(crate) async fn demote(&self, id: i64) {
         {
             let _step = lock(&self.step);
             if self.led_epoch().is_some() {
@@ -244,13 +244,13 @@ impl RoleChanger {
     }
 
     /// Sets the master that a slave follows and forwards to, and its epoch if the elector names it.
-    pub fn set_master(&self, epoch: Option<i64>, addresses: MasterAddresses) {
+    pub(crate) fn set_master(&self, epoch: Option<i64>, addresses: MasterAddresses) {
         self.broker.set_master(epoch, |master| *master = addresses);
     }
 
     /// Takes the master's addresses from a name server or from another broker. They are empty while
     /// there is no master.
-    pub fn master_found(&self, ha: Option<&str>, address: Option<&str>) {
+    pub(crate) fn master_found(&self, ha: Option<&str>, address: Option<&str>) {
         if self.is_elected {
             return;
         }
@@ -263,7 +263,7 @@ impl RoleChanger {
     }
 
     /// Lets epochs begin again, because the elector has lost its data. Call this after `demote`.
-    pub fn restart_epochs(&self) {
+    pub(crate) fn restart_epochs(&self) {
         self.broker.restart_epochs();
     }
 
@@ -333,17 +333,17 @@ impl RoleChanger {
     }
 
     /// Whether this broker has been master, and knows no master now.
-    pub fn lacks_successor(&self) -> bool {
+    pub(crate) fn lacks_successor(&self) -> bool {
         lock(&self.led_until).is_some() && self.broker.master_address().is_none()
     }
 
-    pub fn skip_late_requests(&self) {
+    pub(crate) fn skip_late_requests(&self) {
         *lock(&self.led_until) = None;
     }
 
     /// For a broker that stops. Returns when no connected client can have a route that names this
     /// broker as the master, or when there is no other master to forward to.
-    pub async fn forward_late_requests(&self) {
+    pub(crate) async fn forward_late_requests(&self) {
         let Self { runtime, broker, .. } = self;
         let Some(led_until) = *lock(&self.led_until) else { return };
         let refresh_ms = broker.current_settings().broker.client_refresh_millis;

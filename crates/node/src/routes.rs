@@ -21,7 +21,7 @@ const TOPICS_MAX: usize = 10_000;
 
 type Kept = HashMap<String, (Instant, Option<Arc<RouteData>>)>;
 
-pub struct Routes {
+pub(crate) struct Routes {
     runtime: Runtime,
     client: Client,
     addrs: NameServers,
@@ -29,12 +29,12 @@ pub struct Routes {
 }
 
 impl Routes {
-    pub fn new(runtime: Runtime, client: Client, addrs: NameServers) -> Arc<Self> {
+    pub(crate) fn new(runtime: Runtime, client: Client, addrs: NameServers) -> Arc<Self> {
         Arc::new(Self { runtime, client, addrs, kept: Mutex::default() })
     }
 
     /// The topic's route; `None` if no name server knows the topic or answers.
-    pub async fn of(&self, topic: &str) -> Option<Arc<RouteData>> {
+    pub(crate) async fn of(&self, topic: &str) -> Option<Arc<RouteData>> {
         let runtime = &self.runtime;
         let kept = || lock(&self.kept);
         if let Some((at, route)) = kept().get(topic)

@@ -222,7 +222,7 @@ impl Runtime {
     }
 
     /// The monotonic clock, for the state machines of other crates.
-    pub fn monotonic(&self) -> Millis {
+    pub(crate) fn monotonic(&self) -> Millis {
         Millis(self.instant().0.as_millis() as i64)
     }
 
@@ -268,7 +268,7 @@ impl Runtime {
     }
 
     /// Starts a task that runs to its end even if the result is dropped.
-    pub fn run_to_end<F: Future<Output: Send> + Send + 'static>(
+    pub(crate) fn run_to_end<F: Future<Output: Send> + Send + 'static>(
         &self,
         work: F,
     ) -> impl Future<Output = io::Result<F::Output>> + use<F> {
@@ -301,7 +301,7 @@ impl Runtime {
     }
 
     /// Starts the threads of a store. They end when it is closed.
-    pub fn spawn_workers(&self, store: &Arc<Store>) -> io::Result<Vec<Thread>> {
+    pub(crate) fn spawn_workers(&self, store: &Arc<Store>) -> io::Result<Vec<Thread>> {
         store.expect_workers();
         let spawn = |worker: Worker| {
             let (store, runtime) = (store.clone(), self.clone());

@@ -53,7 +53,7 @@ const LOOK: Duration = Duration::from_millis(2);
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// The parts of the node that a switch uses.
-pub struct Parts {
+pub(crate) struct Parts {
     pub runtime: Runtime,
     pub role: Weak<RoleChanger>,
     pub store: Arc<Store>,
@@ -64,7 +64,7 @@ pub struct Parts {
     pub elections: Option<Elections>,
 }
 
-pub struct Switch {
+pub(crate) struct Switch {
     parts: Parts,
     /// Held while a role is moved.
     busy: Mutex<()>,
@@ -72,7 +72,7 @@ pub struct Switch {
 }
 
 impl Switch {
-    pub fn new(parts: Parts) -> Self {
+    pub(crate) fn new(parts: Parts) -> Self {
         Self { parts, busy: Mutex::default(), stops: watch::Sender::new(false) }
     }
 
@@ -86,7 +86,7 @@ impl Switch {
 
     /// For a broker that stops. A slave that takes over from RocketMQ gives the routes back, and
     /// forwards until clients have them.
-    pub async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         self.stops.send_replace(true);
         if self.role().is_ok_and(|role| role.broker.leadership().takeover.is_some()) {
             drop(self.busy.lock().await);
@@ -94,7 +94,7 @@ impl Switch {
     }
 
     /// Does the master's part. If the master is RocketMQ, its slave does both parts.
-    pub async fn hand_over(&self, asked: HandOver) -> Result<HandOverResponse, String> {
+    pub(crate) async fn hand_over(&self, asked: HandOver) -> Result<HandOverResponse, String> {
         let _busy = self.busy.try_lock().map_err(|_| "another change of roles is running")?;
         let role = self.role()?;
         let millis = |ms: Option<i64>| Some(Duration::from_millis(u64::try_from(ms?).ok()?));
@@ -237,7 +237,7 @@ impl Switch {
     }
 
     /// Does the slave's part. If the question is repeated, the answer is the same.
-    pub async fn take_over(&self, asked: TakeOver) -> Result<TakeOverResponse, String> {
+    pub(crate) async fn take_over(&self, asked: TakeOver) -> Result<TakeOverResponse, String> {
         let _busy = self.busy.lock().await;
         let (runtime, role) = (&self.parts.runtime, self.role()?);
         let broker = role.broker.clone();
@@ -285,7 +285,7 @@ struct PairSteps<'a> {
 
 impl PairSteps<'_> {
     /// Asks the other broker to change its role, again and again while the result is not known.
-    pub async fn ask(
+    pub(crate) async fn ask(
         &self,
         client: &Client,
         addr: &str,
@@ -319,7 +319,11 @@ impl PairSteps<'_> {
     }
 
     /// After an error, the configuration file has the role of the slave `id`.
-    pub async fn become_master(&self, kind: BrokerRole, id: i64) -> Result<BoxFuture<()>, String> {
+    pub(crate) async fn become_master(
+        &self,
+        kind: BrokerRole,
+        id: i64,
+    ) -> Result<BoxFuture<()>, String> {
         let promotion = Promotion {
             epoch: 0,
             succession: Succession::Clean,

@@ -153,7 +153,7 @@ pub(crate) struct Copying {
 }
 
 impl Copying {
-    pub fn start(runtime: &Runtime, tiered: Arc<TieredStore>, broker: &Arc<Broker>) -> Self {
+    pub(crate) fn start(runtime: &Runtime, tiered: Arc<TieredStore>, broker: &Arc<Broker>) -> Self {
         let (stop, stopped) = oneshot::channel();
         let copier = Copier::new(tiered.clone(), Arc::new(TieredSource(broker.clone())));
         let task = runtime.spawn(copier.run(stopped.map(|end| end.unwrap_or(0))));
@@ -161,7 +161,7 @@ impl Copying {
     }
 
     /// Copies the rest of the log. Fails if the object store does not have it in time.
-    pub async fn finish(self, runtime: &Runtime, store: &Arc<Store>) -> anyhow::Result<()> {
+    pub(crate) async fn finish(self, runtime: &Runtime, store: &Arc<Store>) -> anyhow::Result<()> {
         let own = store.clone();
         let dispatch = move |_: &Runtime| {
             // With `SYNC_FLUSH`, only records on the disk are dispatched.

@@ -20,7 +20,7 @@ pub const FLAG_ONE_WAY: i32 = 2;
 /// The version that Skua reports: RocketMQ 5.5.0 (ordinal of `MQVersion.Version.V5_5_0`).
 pub const VERSION: i32 = 513;
 /// The language that Skua reports. Clients choose their behaviour by it.
-pub const LANGUAGE: Language = Language::JAVA;
+pub(crate) const LANGUAGE: Language = Language::JAVA;
 
 /// The language of a peer (Java: `LanguageCode`). Unknown names are read as `OTHER`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -68,7 +68,7 @@ pub fn to_string<T: Serialize + ?Sized>(value: &T) -> String {
 }
 
 /// Reads a map whose keys are queues. Use it with `#[serde(deserialize_with)]`.
-pub fn mq_map<'de, D, V>(deserializer: D) -> Result<BTreeMap<MessageQueue, V>, D::Error>
+pub(crate) fn mq_map<'de, D, V>(deserializer: D) -> Result<BTreeMap<MessageQueue, V>, D::Error>
 where
     D: Deserializer<'de>,
     V: Deserialize<'de>,
@@ -85,7 +85,7 @@ where
 
 /// Writes objects that `serde_json` cannot write, because they have maps whose keys are queues.
 #[derive(Debug)]
-pub struct ObjectWriter(Vec<u8>);
+pub(crate) struct ObjectWriter(Vec<u8>);
 
 impl Default for ObjectWriter {
     fn default() -> Self {
@@ -94,17 +94,17 @@ impl Default for ObjectWriter {
 }
 
 impl ObjectWriter {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(b"{".to_vec())
     }
 
     /// Adds a member with a value in standard JSON.
-    pub fn member<T: Serialize + ?Sized>(self, name: &str, value: &T) -> Self {
+    pub(crate) fn member<T: Serialize + ?Sized>(self, name: &str, value: &T) -> Self {
         self.raw_member(name, &to_vec(value))
     }
 
     /// Adds a member whose value is already written.
-    pub fn raw_member(mut self, name: &str, value: &[u8]) -> Self {
+    pub(crate) fn raw_member(mut self, name: &str, value: &[u8]) -> Self {
         if self.0.len() > 1 {
             self.0.push(b',');
         }
@@ -115,18 +115,18 @@ impl ObjectWriter {
     }
 
     /// Adds a map with whole objects as keys, as Java's tools expect it.
-    pub fn mq_map<V: Serialize>(self, name: &str, map: &BTreeMap<MessageQueue, V>) -> Self {
+    pub(crate) fn mq_map<V: Serialize>(self, name: &str, map: &BTreeMap<MessageQueue, V>) -> Self {
         self.raw_member(name, &mq_map_text(map))
     }
 
-    pub fn finish(mut self) -> Vec<u8> {
+    pub(crate) fn finish(mut self) -> Vec<u8> {
         self.0.push(b'}');
         self.0
     }
 }
 
 /// Writes a map whose keys are queues: `{{"brokerName":…}:…,…}`.
-pub fn mq_map_text<V: Serialize>(map: &BTreeMap<MessageQueue, V>) -> Vec<u8> {
+pub(crate) fn mq_map_text<V: Serialize>(map: &BTreeMap<MessageQueue, V>) -> Vec<u8> {
     let mut out = b"{".to_vec();
     for (queue, value) in map {
         if out.len() > 1 {
@@ -141,7 +141,7 @@ pub fn mq_map_text<V: Serialize>(map: &BTreeMap<MessageQueue, V>) -> Vec<u8> {
 }
 
 /// Writes the array `[a,b]` from values that are already written.
-pub fn array_text(items: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
+pub(crate) fn array_text(items: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
     let mut out = b"[".to_vec();
     for item in items {
         if out.len() > 1 {

@@ -26,7 +26,7 @@ pub mod record;
 mod replica_set_id;
 pub mod request;
 pub mod request_code;
-pub mod response_code;
+mod response_code;
 pub mod right;
 mod search;
 pub mod service;

@@ -47,7 +47,7 @@ const NEW_QUEUES_MAX: i32 = 4;
 const TO_ONE_BROKER_MAX: u64 = 27_000;
 
 #[derive(Clone)]
-pub struct Cluster(Arc<Shared>);
+pub(crate) struct Cluster(Arc<Shared>);
 
 /// Clients with their connections.
 type Clients = HashMap<ConnectionId, (Weak<dyn Peer>, Arc<Connections>)>;
@@ -86,7 +86,7 @@ struct Shared {
 
 impl Cluster {
     /// `account` is the brokers' account, if the brokers have access control.
-    pub fn new(
+    pub(crate) fn new(
         runtime: &Runtime,
         name_servers: Option<NameServers>,
         cluster: String,
@@ -119,16 +119,16 @@ impl Cluster {
         }))
     }
 
-    pub fn runtime(&self) -> &Runtime {
+    pub(crate) fn runtime(&self) -> &Runtime {
         &self.0.runtime
     }
 
-    pub fn directory(&self) -> &Directory {
+    pub(crate) fn directory(&self) -> &Directory {
         &self.0.directory
     }
 
     /// Keeps the list of brokers up to date, and tells why there is none.
-    pub async fn follow(self) {
+    pub(crate) async fn follow(self) {
         let mut told = None;
         loop {
             self.directory().refresh().await;
@@ -166,7 +166,7 @@ impl Cluster {
     }
 
     /// Why no client can be served, if no broker makes the demanded checks.
-    pub fn why_unchecked(&self) -> Option<String> {
+    pub(crate) fn why_unchecked(&self) -> Option<String> {
         self.0.demanded.as_ref()?.why_unchecked(&self.0.directory.members())
     }
 

@@ -11,13 +11,13 @@ use skua_config::Checks;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode};
 
-pub struct Demanded {
+pub(crate) struct Demanded {
     demand: Demand,
     unmet: Mutex<BTreeSet<Arc<str>>>,
 }
 
 impl Demanded {
-    pub fn of(checks: Checks) -> Option<Self> {
+    pub(crate) fn of(checks: Checks) -> Option<Self> {
         let demand = match checks {
             Checks::None => return None,
             Checks::Authentication => Demand::Authentication,
@@ -26,13 +26,13 @@ impl Demanded {
         Some(Self { demand, unmet: Mutex::default() })
     }
 
-    pub fn wrap(&self, request: Command) -> Command {
+    pub(crate) fn wrap(&self, request: Command) -> Command {
         forwarded::wrap(request, self.demand)
     }
 
     /// Notes a broker's answer to a wrapped request. Returns the refusal for the client if the
     /// broker does not make the checks.
-    pub fn refusal(&self, broker: &Arc<str>, answer: &Command) -> Option<Command> {
+    pub(crate) fn refusal(&self, broker: &Arc<str>, answer: &Command) -> Option<Command> {
         if !forwarded::is_unmet(answer) {
             if answer.code == ResponseCode::Success as i32 && lock(&self.unmet).remove(broker) {
                 tracing::info!(%broker, "the broker checks clients now");
@@ -47,7 +47,7 @@ impl Demanded {
     }
 
     /// Why no client can be served, if none of these brokers makes the checks.
-    pub fn why_unchecked(&self, brokers: &[Arc<str>]) -> Option<String> {
+    pub(crate) fn why_unchecked(&self, brokers: &[Arc<str>]) -> Option<String> {
         let unmet = lock(&self.unmet);
         let first = brokers.first()?;
         brokers.iter().all(|broker| unmet.contains(broker)).then(|| self.why(first))

@@ -25,7 +25,7 @@ const AGAIN: Duration = Duration::from_millis(50);
 /// A broker that could not be reached, or that was late, is the last choice for so long.
 const AVOIDED: Duration = Duration::from_secs(5);
 
-pub struct Directory {
+pub(crate) struct Directory {
     runtime: Runtime,
     client: Client,
     /// `None` in a broker, which knows its master itself.
@@ -106,7 +106,7 @@ impl Known {
 }
 
 impl Directory {
-    pub fn new(
+    pub(crate) fn new(
         runtime: &Runtime,
         client: Client,
         name_servers: Option<NameServers>,
@@ -128,7 +128,7 @@ impl Directory {
     }
 
     /// From now on this broker names the master, because it knows a new one before the name servers do.
-    pub fn use_master_of(&self, member: &Arc<Broker>) {
+    pub(crate) fn use_master_of(&self, member: &Arc<Broker>) {
         self.member.get_or_init(|| Arc::downgrade(member));
     }
 
@@ -141,13 +141,13 @@ impl Directory {
     }
 
     /// Names of the brokers of the cluster, sorted. Brokers that could not be reached lately come last.
-    pub fn members(&self) -> Vec<Arc<str>> {
+    pub(crate) fn members(&self) -> Vec<Arc<str>> {
         let members = self.known().members.iter().cloned().collect();
         self.reachable_first(members)
     }
 
     /// Puts the brokers last that could not be reached lately.
-    pub fn reachable_first(&self, mut names: Vec<Arc<str>>) -> Vec<Arc<str>> {
+    pub(crate) fn reachable_first(&self, mut names: Vec<Arc<str>>) -> Vec<Arc<str>> {
         let mut known = self.known();
         known.failed.retain(|_, at| self.runtime.elapsed(*at) < AVOIDED);
         if !known.failed.is_empty() {
@@ -156,12 +156,12 @@ impl Directory {
         names
     }
 
-    pub fn has_failed(&self, broker: &Arc<str>) {
+    pub(crate) fn has_failed(&self, broker: &Arc<str>) {
         self.known().failed.insert(broker.clone(), self.runtime.instant());
     }
 
     /// The addresses of a broker's master.
-    pub fn masters(&self, broker: &str) -> Vec<Arc<str>> {
+    pub(crate) fn masters(&self, broker: &str) -> Vec<Arc<str>> {
         if let Some(member) = self.member.get().and_then(Weak::upgrade) {
             return member.master_address().map(Arc::from).into_iter().collect();
         }
@@ -169,12 +169,12 @@ impl Directory {
     }
 
     /// Watches the addresses of masters.
-    pub fn silent_brokers(&self) -> &SilenceDetector {
+    pub(crate) fn silent_brokers(&self) -> &SilenceDetector {
         &self.silent_brokers
     }
 
     /// True if a master of the broker is known, and all its addresses are silent.
-    pub fn is_silent(&self, broker: &str) -> bool {
+    pub(crate) fn is_silent(&self, broker: &str) -> bool {
         let masters = self.masters(broker);
         !masters.is_empty() && masters.iter().all(|addr| self.silent_brokers.is_silent(addr))
     }
@@ -188,12 +188,12 @@ impl Directory {
     }
 
     /// Why no broker of the cluster is known, if that is so.
-    pub fn last_error(&self) -> Option<String> {
+    pub(crate) fn last_error(&self) -> Option<String> {
         self.known().last_error.clone()
     }
 
     /// Asks all name servers for the brokers. Callers that come at the same time share one question.
-    pub async fn refresh(&self) {
+    pub(crate) async fn refresh(&self) {
         let came = self.runtime.instant();
         let mut asked = self.asked.lock().await;
         if let Some(at) = *asked {
@@ -234,7 +234,7 @@ impl Directory {
 
     /// The queues of a topic. All name servers are asked, because one that has just started may not know
     /// all brokers of the topic's message groups. `of_any_type` means that any topic may have such groups.
-    pub async fn route(&self, topic: &str, of_any_type: bool) -> Result<Route, Command> {
+    pub(crate) async fn route(&self, topic: &str, of_any_type: bool) -> Result<Route, Command> {
         let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
         let mut request = Command::request(&header);
         request
@@ -257,7 +257,7 @@ impl Directory {
 
 /// The name servers' answers about a topic. The first one that knows something counts.
 #[derive(Default)]
-pub struct Route {
+pub(crate) struct Route {
     /// `None` if no registered broker has the topic.
     pub data: Option<RouteData>,
     /// The queues of its message groups by broker name, also of brokers that are down. RocketMQ's name

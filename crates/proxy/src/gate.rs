@@ -25,13 +25,13 @@ const KEPT_MAX: usize = 10_000;
 
 type Checked = HashMap<Option<Arc<Signed>>, Instant>;
 
-pub struct AtBrokers {
+pub(crate) struct AtBrokers {
     cluster: Cluster,
     checked: Arc<Mutex<Checked>>,
 }
 
 impl AtBrokers {
-    pub fn new(cluster: Cluster) -> Self {
+    pub(crate) fn new(cluster: Cluster) -> Self {
         Self { cluster, checked: Arc::default() }
     }
 }
@@ -76,7 +76,7 @@ impl Gate for AtBrokers {
 }
 
 /// Writes the client and its signature into a request, so that another broker can check them.
-pub fn identify(signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
+pub(crate) fn identify(signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
     let caller = signed.map(|signed| Caller {
         user: &signed.user,
         text: &signed.text,

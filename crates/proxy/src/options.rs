@@ -24,7 +24,7 @@ pub const PORT_KEYS: [&str; 10] = [
 ];
 
 /// The keys for a broker's own port: those of the proxy's file, else the broker's with the same meaning.
-pub fn of_broker(broker: &Settings) -> ProxyConfig {
+pub(crate) fn of_broker(broker: &Settings) -> ProxyConfig {
     let file = broker.local_proxy.as_deref();
     let is_missing = |key: &str| file.is_none_or(|file| !file.is_given(key));
     let mut config = file.unwrap_or(broker).proxy.clone();
@@ -46,11 +46,11 @@ pub fn of_broker(broker: &Settings) -> ProxyConfig {
 }
 
 /// The time after which a connection without calls is closed.
-pub fn idle_ms_max(config: &ProxyConfig) -> u64 {
+pub(crate) fn idle_ms_max(config: &ProxyConfig) -> u64 {
     config.idle_ms_max.max(1000).unsigned_abs()
 }
 
-pub fn of_endpoint(
+pub(crate) fn of_endpoint(
     config: &ProxyConfig,
     pushes: Arc<Pushes>,
     budget: MemoryBudget,

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 const WAITING_MAX: usize = 4_096;
 
 /// The clock, tasks and threads of this process.
-pub struct EndpointRuntime {
+pub(crate) struct EndpointRuntime {
     runtime: Runtime,
     threads: Arc<Semaphore>,
     places_for_messages: Arc<Semaphore>,
@@ -21,7 +21,7 @@ pub struct EndpointRuntime {
 }
 
 impl EndpointRuntime {
-    pub fn new(runtime: &Runtime) -> Arc<Self> {
+    pub(crate) fn new(runtime: &Runtime) -> Arc<Self> {
         let count = runtime.system().memory().disk_threads();
         let [threads, places_for_messages] = [count; 2].map(Semaphore::new).map(Arc::new);
         Arc::new(Self {

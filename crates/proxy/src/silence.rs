@@ -27,7 +27,7 @@ const PROBE_PAUSE: Duration = Duration::from_millis(200);
 
 /// The time that a call gets.
 #[derive(Clone, Copy)]
-pub struct Wait {
+pub(crate) struct Wait {
     /// How long the server may hold the request on purpose. 0 unless the request is a long poll.
     pub poll_ms: u64,
     /// Time for the answer after that.
@@ -35,7 +35,7 @@ pub struct Wait {
 }
 
 /// Watches the servers of one kind.
-pub struct SilenceDetector {
+pub(crate) struct SilenceDetector {
     runtime: Runtime,
     client: Client,
     probe: Command,
@@ -52,21 +52,21 @@ struct Suspect {
 
 impl SilenceDetector {
     /// `client` sends the probes. Any answer to `probe` counts, also a refusal.
-    pub fn new(runtime: &Runtime, client: Client, probe: Command) -> Self {
+    pub(crate) fn new(runtime: &Runtime, client: Client, probe: Command) -> Self {
         Self { runtime: runtime.clone(), client, probe, suspects: Arc::default() }
     }
 
-    pub fn is_silent(&self, addr: &str) -> bool {
+    pub(crate) fn is_silent(&self, addr: &str) -> bool {
         lock(&self.suspects).get(addr).is_some_and(|suspect| suspect.is_silent)
     }
 
     /// Stops the probes of servers that are no longer in use.
-    pub fn retain(&self, is_in_use: impl Fn(&str) -> bool) {
+    pub(crate) fn retain(&self, is_in_use: impl Fn(&str) -> bool) {
         lock(&self.suspects).retain(|addr, _| is_in_use(addr));
     }
 
     /// Calls a server and watches the time. Runs `when_late` if the call is late and no long poll.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         client: &Client,
         addr: &str,

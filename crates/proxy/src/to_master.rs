@@ -18,7 +18,7 @@ use skua_remoting::ServerCheck;
 use crate::cluster::Cluster;
 use crate::port::round;
 
-pub struct ToMaster {
+pub(crate) struct ToMaster {
     broker: Arc<Broker>,
     name: String,
     cluster: Cluster,
@@ -26,7 +26,7 @@ pub struct ToMaster {
 }
 
 impl ToMaster {
-    pub fn new(
+    pub(crate) fn new(
         runtime: &Runtime,
         broker: Arc<Broker>,
         settings: &Settings,
@@ -44,7 +44,7 @@ impl ToMaster {
         }))
     }
 
-    pub fn forwards(&self) -> bool {
+    pub(crate) fn forwards(&self) -> bool {
         self.broker.role() != Role::Master
     }
 }

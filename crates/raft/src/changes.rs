@@ -28,7 +28,7 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    pub fn open(disk: Arc<dyn Disk>, root: &Path) -> DiskResult<Self> {
+    pub(crate) fn open(disk: Arc<dyn Disk>, root: &Path) -> DiskResult<Self> {
         let dir = root.join("raft");
         let mut changes = Self { disk, dir, file: None, end: 0, by_index: BTreeMap::new() };
         let path = changes.path();
@@ -50,12 +50,18 @@ impl Changes {
     }
 
     /// The encoded change in the entry at `index`, if that entry is of `term`.
-    pub fn get(&self, index: u64, term: u64) -> Option<&[u8]> {
+    pub(crate) fn get(&self, index: u64, term: u64) -> Option<&[u8]> {
         self.by_index.get(&index).filter(|(of, _)| *of == term).map(|(_, change)| &change[..])
     }
 
     /// Adds a change and syncs the file. Changes of entries before `first` may be dropped.
-    pub fn put(&mut self, index: u64, term: u64, change: &Change, first: u64) -> DiskResult<()> {
+    pub(crate) fn put(
+        &mut self,
+        index: u64,
+        term: u64,
+        change: &Change,
+        first: u64,
+    ) -> DiskResult<()> {
         let bytes = change.encode();
         let record = encode(index, term, &bytes);
         let fits = self.end + record.len() as u64 <= FILE_LEN;
@@ -73,7 +79,7 @@ impl Changes {
 
     /// Writes a new file with the changes from the entry `first` on, syncs it and replaces the old
     /// file.
-    pub fn rewrite(&mut self, first: u64) -> DiskResult<()> {
+    pub(crate) fn rewrite(&mut self, first: u64) -> DiskResult<()> {
         self.by_index = self.by_index.split_off(&first);
         if self.by_index.is_empty() && self.file.is_none() {
             return Ok(());

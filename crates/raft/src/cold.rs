@@ -57,22 +57,22 @@ pub(crate) struct ColdReads {
 
 impl ColdReads {
     /// True if the range was read into memory recently.
-    pub fn is_warm(&self, range: &Range<u64>) -> bool {
+    pub(crate) fn is_warm(&self, range: &Range<u64>) -> bool {
         self.warm.iter().any(|warm| warm.start <= range.start && range.end <= warm.end)
     }
 
     /// True if a repair of the bytes at `at` was tried recently.
-    pub fn repair_was_tried(&self, at: u64) -> bool {
+    pub(crate) fn repair_was_tried(&self, at: u64) -> bool {
         self.repaired.iter().any(|repaired| repaired.contains(&at))
     }
 
     /// Asks for a read of `range`, whose first bytes are only on the disk.
-    pub fn request(&mut self, range: Range<u64>, purpose: Purpose) {
+    pub(crate) fn request(&mut self, range: Range<u64>, purpose: Purpose) {
         self.add(range, false, purpose);
     }
 
     /// Asks for a repair of `range`, which starts with a record.
-    pub fn request_repair(&mut self, range: Range<u64>, purpose: Purpose) {
+    pub(crate) fn request_repair(&mut self, range: Range<u64>, purpose: Purpose) {
         self.add(range, true, purpose);
     }
 
@@ -94,7 +94,7 @@ impl ColdReads {
     }
 
     /// The next read that has not been handed out yet, and its number.
-    pub fn next(&mut self) -> Option<(u64, LogRead)> {
+    pub(crate) fn next(&mut self) -> Option<(u64, LogRead)> {
         let reading = self.under_way.iter_mut().find(|reading| !reading.is_handed_out)?;
         reading.is_handed_out = true;
         let Range { start: at, end } = reading.range;
@@ -102,7 +102,7 @@ impl ColdReads {
     }
 
     /// Marks a read as finished. Returns who needs the bytes.
-    pub fn done(&mut self, number: u64) -> Option<Purpose> {
+    pub(crate) fn done(&mut self, number: u64) -> Option<Purpose> {
         let nth = self.under_way.iter().position(|reading| reading.number == number)?;
         let reading = self.under_way.remove(nth)?;
         let done = if reading.is_damaged { &mut self.repaired } else { &mut self.warm };

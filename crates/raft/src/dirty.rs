@@ -14,7 +14,7 @@ pub(crate) struct DirtyFiles {
 }
 
 impl DirtyFiles {
-    pub fn add(&self, file: &Arc<dyn DiskFile>) {
+    pub(crate) fn add(&self, file: &Arc<dyn DiskFile>) {
         let mut files = lock(&self.files);
         if !files.iter().any(|other| other.path() == file.path()) {
             files.push(Arc::clone(file));
@@ -22,18 +22,18 @@ impl DirtyFiles {
     }
 
     /// Adds the folder of a new file. The folder may be new, too.
-    pub fn add_folder(&self, disk: &Arc<dyn Disk>, folder: &Path) {
+    pub(crate) fn add_folder(&self, disk: &Arc<dyn Disk>, folder: &Path) {
         *lock(&self.folder) = Some((disk.clone(), folder.to_owned()));
     }
 
     /// Removes a deleted file from the list.
-    pub fn forget(&self, file: &Arc<dyn DiskFile>) {
+    pub(crate) fn forget(&self, file: &Arc<dyn DiskFile>) {
         lock(&self.files).retain(|other| other.path() != file.path());
     }
 
     /// Syncs all files in the list. Calls must not overlap, because the second one would find the
     /// list empty and return before the first has synced.
-    pub fn sync(&self) -> DiskResult<()> {
+    pub(crate) fn sync(&self) -> DiskResult<()> {
         let files = std::mem::take(&mut *lock(&self.files));
         files.iter().try_for_each(|file| file.sync())?;
         let Some((disk, folder)) = lock(&self.folder).take() else { return Ok(()) };

@@ -144,7 +144,7 @@ pub fn frame_len(head: &[u8]) -> Result<usize, FrameError> {
 }
 
 /// The id of the member that sent the frame that starts with `head`.
-pub fn frame_sender(head: &[u8]) -> Result<u64, FrameError> {
+pub(crate) fn frame_sender(head: &[u8]) -> Result<u64, FrameError> {
     frame_len(head)?;
     let mut reader = Reader(head);
     reader.take(32)?;

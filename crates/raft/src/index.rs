@@ -56,13 +56,13 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    pub fn dir(root: &Path) -> PathBuf {
+    pub(crate) fn dir(root: &Path) -> PathBuf {
         root.join("raft").join("index")
     }
 
     /// Reads the slots after `base`, up to the first one that is invalid or does not follow the one
     /// before.
-    pub fn open(
+    pub(crate) fn open(
         disk: Arc<dyn Disk>,
         root: &Path,
         dirty: Arc<DirtyFiles>,
@@ -189,25 +189,25 @@ impl Index {
         self.dir.join(format!("{first:020}"))
     }
 
-    pub fn base(&self) -> Base {
+    pub(crate) fn base(&self) -> Base {
         self.base
     }
 
-    pub fn first(&self) -> u64 {
+    pub(crate) fn first(&self) -> u64 {
         self.base.index + 1
     }
 
-    pub fn last(&self) -> u64 {
+    pub(crate) fn last(&self) -> u64 {
         self.last
     }
 
     /// The offset in the commit log at which the next entry starts.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.recent.back().map_or(self.base.end, Slot::end)
     }
 
     /// The slot of an entry. `None` if the index does not have the entry.
-    pub fn slot(&self, index: u64) -> DiskResult<Option<Slot>> {
+    pub(crate) fn slot(&self, index: u64) -> DiskResult<Option<Slot>> {
         if index <= self.base.index || index > self.last {
             return Ok(None);
         }
@@ -230,7 +230,7 @@ impl Index {
     }
 
     /// The term of an entry or of the base.
-    pub fn term(&self, index: u64) -> DiskResult<Option<u64>> {
+    pub(crate) fn term(&self, index: u64) -> DiskResult<Option<u64>> {
         if index == self.base.index {
             return Ok(Some(self.base.term));
         }
@@ -238,7 +238,7 @@ impl Index {
     }
 
     /// The offset in the commit log at which an entry or the base ends.
-    pub fn end_of(&self, index: u64) -> DiskResult<Option<u64>> {
+    pub(crate) fn end_of(&self, index: u64) -> DiskResult<Option<u64>> {
         if index == self.base.index {
             return Ok(Some(self.base.end));
         }
@@ -246,7 +246,7 @@ impl Index {
     }
 
     /// The last entry that ends at or before `end`.
-    pub fn last_before(&self, end: u64) -> DiskResult<u64> {
+    pub(crate) fn last_before(&self, end: u64) -> DiskResult<u64> {
         let (mut low, mut high) = (self.base.index, self.last);
         while low < high {
             let middle = low + (high - low).div_ceil(2);
@@ -260,7 +260,7 @@ impl Index {
 
     /// The last entry with bytes that ends at or before `end`. Entries without bytes may follow it
     /// and end there, too, but an offset in the commit log says nothing about them.
-    pub fn last_with_bytes(&self, end: u64) -> DiskResult<u64> {
+    pub(crate) fn last_with_bytes(&self, end: u64) -> DiskResult<u64> {
         let mut last = self.last_before(end)?;
         while self.slot(last)?.is_some_and(|slot| slot.len == 0) {
             last -= 1;
@@ -270,7 +270,7 @@ impl Index {
 
     /// Writes the slots from the entry `from` on again, unchanged. The next sync makes them
     /// durable.
-    pub fn rewrite(&mut self, from: u64) -> DiskResult<()> {
+    pub(crate) fn rewrite(&mut self, from: u64) -> DiskResult<()> {
         for index in from.max(self.first())..=self.last {
             let slot = self.read(index)?;
             let nth = self.files.partition_point(|file| file.first <= index);
@@ -285,7 +285,7 @@ impl Index {
 
     /// Creates the next file if the next slot needs one, so that a full disk is noticed before
     /// anything is written.
-    pub fn make_room(&mut self) -> DiskResult<()> {
+    pub(crate) fn make_room(&mut self) -> DiskResult<()> {
         let index = self.last + 1;
         let fits = |file: &IndexFile| index < file.first + self.file_slots;
         if self.files.back().is_some_and(fits) {
@@ -296,7 +296,7 @@ impl Index {
     }
 
     /// Writes the slot of the next entry. The next sync makes it durable.
-    pub fn push(&mut self, slot: Slot) -> DiskResult<()> {
+    pub(crate) fn push(&mut self, slot: Slot) -> DiskResult<()> {
         let index = self.last + 1;
         self.make_room()?;
         if let Some(IndexFile { first, file }) = self.files.back() {
@@ -327,7 +327,7 @@ impl Index {
     }
 
     /// Removes the entries from `from` on, and syncs that.
-    pub fn truncate(&mut self, from: u64) -> DiskResult<()> {
+    pub(crate) fn truncate(&mut self, from: u64) -> DiskResult<()> {
         if from > self.last {
             return Ok(());
         }
@@ -361,13 +361,13 @@ impl Index {
     }
 
     /// Whether [`purge`](Self::purge) would delete a file.
-    pub fn has_file_before(&self, base: Base) -> bool {
+    pub(crate) fn has_file_before(&self, base: Base) -> bool {
         self.files.len() > 1 && self.files[0].first + self.file_slots <= base.index + 1
     }
 
     /// Deletes the files whose entries are all at or before `base`. If there are any, the base must
     /// already be durable in `raft/state`.
-    pub fn purge(&mut self, base: Base) -> DiskResult<()> {
+    pub(crate) fn purge(&mut self, base: Base) -> DiskResult<()> {
         self.base = base;
         while self.has_file_before(base)
             && let Some(file) = self.files.front()
@@ -387,7 +387,7 @@ impl Index {
 
     /// Empties the index. The next entry follows `base`, which the caller saves in `raft/state`
     /// afterwards.
-    pub fn clear(&mut self, base: Base) -> DiskResult<()> {
+    pub(crate) fn clear(&mut self, base: Base) -> DiskResult<()> {
         while let Some(file) = self.files.pop_back() {
             self.dirty.forget(&file.file);
             self.disk.remove(&self.path(file.first))?;

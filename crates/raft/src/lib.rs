@@ -69,10 +69,10 @@ mod wire;
 
 pub use cold::{ColdReader, LogRead};
 pub use error::{ChangeError, FRAME_MAX, FrameError, GroupError, OpenError};
-pub use frame::{FRAME_HEAD, frame_len, frame_sender, is_append_or_heartbeat};
+pub use frame::{FRAME_HEAD, frame_len, is_append_or_heartbeat};
 pub use group::{Effect, Group, LogHint, Sender, log_hint};
 pub use members::Change;
-pub use options::{ADDRESS_MAX, GroupOptions, IN_FLIGHT_MAX, PEERS_MAX, Peer, PeerId};
+pub use options::{GroupOptions, IN_FLIGHT_MAX, Peer, PeerId};
 pub use restore::{RestoredMember, restore_single_member};
 pub use state::saved_origin;
 pub use status::{PeerStatus, Role, Status};

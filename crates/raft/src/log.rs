@@ -32,7 +32,7 @@ pub(crate) struct DataHeader {
 pub(crate) const DATA_HEADER_LEN: usize = 19;
 
 impl DataHeader {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(DATA_HEADER_LEN);
         out.extend(self.at.to_be_bytes());
         out.extend(self.len.to_be_bytes());
@@ -42,7 +42,7 @@ impl DataHeader {
         out
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
         let mut reader = Reader(bytes);
         let header = Self {
             at: reader.u64()?,
@@ -81,23 +81,23 @@ pub(crate) struct GroupLog {
 impl GroupLog {
     /// Writes the state. `durably` syncs it, which is needed for votes and everything else that
     /// others rely on.
-    pub fn save(&mut self, durably: bool) -> DiskResult<()> {
+    pub(crate) fn save(&mut self, durably: bool) -> DiskResult<()> {
         self.state_file.write(&self.state, durably)
     }
 
     /// True if this member has all entries that it ever acknowledged.
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         !self.state.copying && !self.state.suspect && self.applied >= self.state.floor.0
     }
 
     /// True if no leader has ever added an entry.
-    pub fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         let last = self.index.last();
         last <= 1 && last == self.index.base().index
     }
 
     /// Makes the slot for the entry that follows the last one.
-    pub fn slot_for(&self, entry: &Entry) -> Result<Slot, GroupError> {
+    pub(crate) fn slot_for(&self, entry: &Entry) -> Result<Slot, GroupError> {
         let (term, end) = (entry.term, self.index.end());
         let kind = kind_of(entry);
         let (mut len, mut flags, mut messages, mut crc) = (0, 0, 0, crc32fast::hash(&[]));
@@ -158,7 +158,11 @@ impl GroupLog {
     }
 
     /// Returns bytes of the log. `None` if they are only on the disk and were not read recently.
-    pub fn bytes_now(&self, at: u64, len: usize) -> Result<Option<bytes::Bytes>, GroupError> {
+    pub(crate) fn bytes_now(
+        &self,
+        at: u64,
+        len: usize,
+    ) -> Result<Option<bytes::Bytes>, GroupError> {
         let from = PhysicalOffset(at);
         if let Some(bytes) = self.store.log_bytes_now(from, len)? {
             return Ok(Some(bytes));
@@ -222,7 +226,7 @@ impl GroupLog {
     }
 
     /// The change of the members in an entry.
-    pub fn change(&self, entry: &Entry) -> Result<Change, GroupError> {
+    pub(crate) fn change(&self, entry: &Entry) -> Result<Change, GroupError> {
         Change::decode(&entry.context).map_err(broken)
     }
 }
@@ -240,7 +244,7 @@ fn other(cause: impl std::error::Error + Send + Sync + 'static) -> raft::Error {
 pub(crate) struct SharedLog(pub Arc<Mutex<GroupLog>>);
 
 impl SharedLog {
-    pub fn lock(&self) -> MutexGuard<'_, GroupLog> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, GroupLog> {
         lock(&self.0)
     }
 }

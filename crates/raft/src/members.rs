@@ -17,27 +17,27 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    pub fn of(peers: &[Peer]) -> Self {
+    pub(crate) fn of(peers: &[Peer]) -> Self {
         let mut voters: Vec<_> = peers.iter().map(|peer| peer.id.0).collect();
         voters.sort_unstable();
         let addresses = peers.iter().map(|peer| (peer.id.0, peer.address.clone())).collect();
         Self { voters, learners: Vec::new(), addresses }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.voters.is_empty() && self.learners.is_empty()
     }
 
-    pub fn ids(&self) -> impl Iterator<Item = u64> + '_ {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> + '_ {
         self.voters.iter().chain(&self.learners).copied()
     }
 
-    pub fn conf_state(&self) -> ConfState {
+    pub(crate) fn conf_state(&self) -> ConfState {
         ConfState::from((self.voters.clone(), self.learners.clone()))
     }
 
     /// Takes over the members after a change was applied.
-    pub fn set(&mut self, state: &ConfState, change: &Change) {
+    pub(crate) fn set(&mut self, state: &ConfState, change: &Change) {
         self.voters = state.voters.clone();
         self.learners = state.learners.clone();
         self.voters.sort_unstable();
@@ -49,7 +49,7 @@ impl Members {
         self.addresses.retain(|id, _| known.contains(id));
     }
 
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.push(self.voters.len() as u8);
         out.push(self.learners.len() as u8);
         for id in self.ids() {
@@ -59,7 +59,7 @@ impl Members {
         }
     }
 
-    pub fn decode(reader: &mut Reader<'_>) -> Result<Self, FrameError> {
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, FrameError> {
         let (voters, learners) = (usize::from(reader.u8()?), usize::from(reader.u8()?));
         if voters + learners > 2 * PEERS_MAX {
             return Err(FrameError::Malformed("too many members"));

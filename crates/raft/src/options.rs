@@ -27,9 +27,9 @@ pub struct Peer {
 }
 
 /// The most members that a group can have.
-pub const PEERS_MAX: usize = 9;
+pub(crate) const PEERS_MAX: usize = 9;
 /// The most bytes that a member's address can have.
-pub const ADDRESS_MAX: usize = 255;
+pub(crate) const ADDRESS_MAX: usize = 255;
 
 /// The most bytes of entries in one message, unless a single record is longer.
 const MESSAGE_BYTES: usize = 1 << 20;

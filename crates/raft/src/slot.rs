@@ -20,7 +20,7 @@ pub(crate) enum EntryKind {
 }
 
 impl EntryKind {
-    pub fn code(self) -> u8 {
+    pub(crate) fn code(self) -> u8 {
         match self {
             Self::Data => 1,
             Self::Empty => 2,
@@ -28,7 +28,7 @@ impl EntryKind {
         }
     }
 
-    pub fn of(code: u8) -> Option<Self> {
+    pub(crate) fn of(code: u8) -> Option<Self> {
         match code {
             1 => Some(Self::Data),
             2 => Some(Self::Empty),
@@ -58,16 +58,16 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.at + u64::from(self.len)
     }
 
     /// The number of bytes that are sent.
-    pub fn data_len(&self) -> usize {
+    pub(crate) fn data_len(&self) -> usize {
         if self.flags & FILE_END != 0 { FILLER_HEAD_LEN } else { self.len as usize }
     }
 
-    pub fn encode(&self, index: u64) -> [u8; SLOT_LEN] {
+    pub(crate) fn encode(&self, index: u64) -> [u8; SLOT_LEN] {
         let mut out = [0; SLOT_LEN];
         out[..8].copy_from_slice(&self.term.to_be_bytes());
         out[8..16].copy_from_slice(&self.at.to_be_bytes());
@@ -82,7 +82,7 @@ impl Slot {
     }
 
     /// `None` if the bytes are not the slot of the entry `index`.
-    pub fn decode(index: u64, bytes: &[u8; SLOT_LEN]) -> Option<Self> {
+    pub(crate) fn decode(index: u64, bytes: &[u8; SLOT_LEN]) -> Option<Self> {
         let (content, crc) = bytes.split_at(28);
         if slot_crc(index, content).to_be_bytes() != crc {
             return None;

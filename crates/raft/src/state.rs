@@ -221,12 +221,15 @@ pub(crate) struct StateFile {
 }
 
 impl StateFile {
-    pub fn path(root: &Path) -> PathBuf {
+    pub(crate) fn path(root: &Path) -> PathBuf {
         root.join("raft").join("state")
     }
 
     /// Reads the newest valid slot. `None` if there is no file.
-    pub fn read(disk: &Arc<dyn Disk>, root: &Path) -> Result<Option<(Self, State)>, OpenError> {
+    pub(crate) fn read(
+        disk: &Arc<dyn Disk>,
+        root: &Path,
+    ) -> Result<Option<(Self, State)>, OpenError> {
         let path = Self::path(root);
         let Some(bytes) = disk.read_whole(&path)? else { return Ok(None) };
         let Some((number, durable, state)) = newest_slot(&bytes) else {
@@ -243,7 +246,7 @@ impl StateFile {
     }
 
     /// Creates the file with `state` in it, and syncs it.
-    pub fn create(disk: &Arc<dyn Disk>, root: &Path, state: &State) -> DiskResult<Self> {
+    pub(crate) fn create(disk: &Arc<dyn Disk>, root: &Path, state: &State) -> DiskResult<Self> {
         let (path, new) = (Self::path(root), root.join("raft").join("state.new"));
         disk.remove(&new)?;
         let file = disk.create(&new, SLOT * SLOTS, Allocation::Reserved)?;
@@ -266,7 +269,7 @@ impl StateFile {
 
     /// Writes the state. `durably` syncs it, which is needed for votes and everything else that
     /// others rely on.
-    pub fn write(&mut self, state: &State, durably: bool) -> DiskResult<()> {
+    pub(crate) fn write(&mut self, state: &State, durably: bool) -> DiskResult<()> {
         let slot = 1 - self.durable;
         self.file.write_at(&state.encode(self.number + 1), slot * SLOT)?;
         self.number += 1;

@@ -6,7 +6,7 @@ use crate::error::FrameError;
 pub(crate) struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
-    pub fn take(&mut self, len: usize) -> Result<&'a [u8], FrameError> {
+    pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], FrameError> {
         if self.0.len() < len {
             return Err(FrameError::Malformed("too short"));
         }
@@ -21,23 +21,23 @@ impl<'a> Reader<'a> {
         Ok(array)
     }
 
-    pub fn u8(&mut self) -> Result<u8, FrameError> {
+    pub(crate) fn u8(&mut self) -> Result<u8, FrameError> {
         Ok(self.array::<1>()?[0])
     }
 
-    pub fn u16(&mut self) -> Result<u16, FrameError> {
+    pub(crate) fn u16(&mut self) -> Result<u16, FrameError> {
         self.array().map(u16::from_be_bytes)
     }
 
-    pub fn u32(&mut self) -> Result<u32, FrameError> {
+    pub(crate) fn u32(&mut self) -> Result<u32, FrameError> {
         self.array().map(u32::from_be_bytes)
     }
 
-    pub fn u64(&mut self) -> Result<u64, FrameError> {
+    pub(crate) fn u64(&mut self) -> Result<u64, FrameError> {
         self.array().map(u64::from_be_bytes)
     }
 
-    pub fn bool(&mut self) -> Result<bool, FrameError> {
+    pub(crate) fn bool(&mut self) -> Result<bool, FrameError> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
@@ -46,7 +46,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Bytes after their length, which takes two bytes.
-    pub fn short(&mut self, max: usize) -> Result<&'a [u8], FrameError> {
+    pub(crate) fn short(&mut self, max: usize) -> Result<&'a [u8], FrameError> {
         let len = usize::from(self.u16()?);
         if len > max {
             return Err(FrameError::Malformed("a field is too long"));
@@ -54,12 +54,12 @@ impl<'a> Reader<'a> {
         self.take(len)
     }
 
-    pub fn string(&mut self, max: usize) -> Result<String, FrameError> {
+    pub(crate) fn string(&mut self, max: usize) -> Result<String, FrameError> {
         let bytes = self.short(max)?.to_vec();
         String::from_utf8(bytes).map_err(|_| FrameError::Malformed("text is not UTF-8"))
     }
 
-    pub fn end(self) -> Result<(), FrameError> {
+    pub(crate) fn end(self) -> Result<(), FrameError> {
         if self.0.is_empty() { Ok(()) } else { Err(FrameError::Malformed("too long")) }
     }
 }

@@ -160,13 +160,13 @@ impl State {
 }
 
 impl BlockingPool {
-    pub fn new(threads_max: usize, waiting_max: usize) -> Arc<Self> {
+    pub(crate) fn new(threads_max: usize, waiting_max: usize) -> Arc<Self> {
         Arc::new(Self { threads_max: threads_max.max(1), waiting_max, state: Mutex::default() })
     }
 
     /// Runs `job` on a pool thread as soon as one is free. If too many jobs wait, refuses `job`, or
     /// jobs of the client that has most.
-    pub fn submit(self: &Arc<Self>, connection: ConnectionId, holder: Holder, job: Job) {
+    pub(crate) fn submit(self: &Arc<Self>, connection: ConnectionId, holder: Holder, job: Job) {
         let mut refused = Vec::new();
         let mut state = self.lock();
         let (waiting, limit) = (state.waiting, self.waiting_max);

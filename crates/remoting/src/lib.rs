@@ -28,7 +28,8 @@ pub mod wrong_port;
 
 pub use client::{CallError, Client, ClientOptions, Hook, ProxiedFor, ServerCheck, read_answer};
 pub use dial::{DialError, SILENCE_LIMIT, dial, keep_alive};
-pub use limits::{Limits, PROGRESS_BYTES};
+pub use limits::Limits;
+pub(crate) use limits::PROGRESS_BYTES;
 pub use link::canonical;
 pub use listener::{BindError, BindOptions, Listener, Server, ServerOptions, StopReport};
 pub use metrics::{Exchange, Metrics};

@@ -56,7 +56,7 @@ pub struct Limits {
 
 /// Bytes of an unfinished frame that count as progress. Slow connections may take their time for a
 /// long message, but a client that sends single bytes to keep a connection open is idle.
-pub const PROGRESS_BYTES: usize = 4096;
+pub(crate) const PROGRESS_BYTES: usize = 4096;
 
 impl Default for Limits {
     fn default() -> Self {

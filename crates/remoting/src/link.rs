@@ -75,7 +75,7 @@ struct Call {
 pub(crate) struct Waiting(oneshot::Receiver<Result<Command, PeerError>>);
 
 impl Waiting {
-    pub async fn answer(self) -> Result<Command, PeerError> {
+    pub(crate) async fn answer(self) -> Result<Command, PeerError> {
         self.0.await.unwrap_or(Err(PeerError::Closed))
     }
 }
@@ -90,7 +90,7 @@ pub(crate) struct Outgoing {
 }
 
 impl Link {
-    pub fn new(
+    pub(crate) fn new(
         id: ConnectionId,
         remote_addr: SocketAddr,
         local_addr: SocketAddr,
@@ -114,7 +114,11 @@ impl Link {
     }
 
     /// Sends `request` with a new opaque and returns the waiting call.
-    pub fn start_call(&self, mut request: Command, timeout_ms: u64) -> Result<Waiting, PeerError> {
+    pub(crate) fn start_call(
+        &self,
+        mut request: Command,
+        timeout_ms: u64,
+    ) -> Result<Waiting, PeerError> {
         let (answer, waiting) = oneshot::channel();
         let due = Instant::now() + Duration::from_millis(timeout_ms);
         let (calls_max, bytes_max) = (self.calls_max, self.outgoing_bytes_max);
@@ -143,7 +147,7 @@ impl Link {
     }
 
     /// Sends a one-way request.
-    pub fn send(&self, request: Command) -> Result<(), PeerError> {
+    pub(crate) fn send(&self, request: Command) -> Result<(), PeerError> {
         let bytes = len_of(&request);
         let was_idle = self.queue(bytes, |state| {
             let opaque = state.free_opaque();
@@ -181,43 +185,43 @@ impl Link {
     }
 
     /// Returns true if new requests may use this connection.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         let state = self.lock();
         state.ended.is_none() && !state.close_asked && !state.retired
     }
 
     /// Stops new requests from using this connection. Open calls continue.
-    pub fn retire(&self) {
+    pub(crate) fn retire(&self) {
         self.lock().retired = true;
     }
 
     /// True if calls have timed out, and no answer at all has come for `limit`.
-    pub fn is_silent_for(&self, limit: Duration) -> bool {
+    pub(crate) fn is_silent_for(&self, limit: Duration) -> bool {
         self.lock().silent_since.is_some_and(|since| since.elapsed() >= limit)
     }
 
     /// Returns why the connection ended; `None` while it is open.
-    pub fn ended(&self) -> Option<Arc<str>> {
+    pub(crate) fn ended(&self) -> Option<Arc<str>> {
         self.lock().ended.clone()
     }
 
     // Only the connection's task uses the methods below.
 
-    pub fn register(&self, waker: &Waker) {
+    pub(crate) fn register(&self, waker: &Waker) {
         self.waker.register(waker);
     }
 
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.waker.wake();
     }
 
-    pub fn set_proxied_addr(&self, addr: SocketAddr) {
+    pub(crate) fn set_proxied_addr(&self, addr: SocketAddr) {
         // A connection has at most one preamble, so the address is set at most once.
         let _ = self.proxied_addr.set(Box::new(canonical(addr)));
     }
 
     /// Takes requests until they have `room` bytes. The others stay where their queue is bounded.
-    pub fn take_outgoing(&self, room: usize) -> Outgoing {
+    pub(crate) fn take_outgoing(&self, room: usize) -> Outgoing {
         let mut state = self.lock();
         let (requests, bytes) = state.take(room);
         let are_more = !state.outgoing.is_empty();
@@ -229,13 +233,13 @@ impl Link {
         Outgoing { requests, are_more, close_asked, calls_due }
     }
 
-    pub fn has_calls(&self) -> bool {
+    pub(crate) fn has_calls(&self) -> bool {
         let state = self.lock();
         !state.calls.is_empty() || !state.outgoing.is_empty()
     }
 
     /// Passes an answer to its call. Returns false if no call waits for it.
-    pub fn answer(&self, response: Command) -> bool {
+    pub(crate) fn answer(&self, response: Command) -> bool {
         let mut state = self.lock();
         (state.answers, state.silent_since) = (state.answers + 1, None);
         let call = state.calls.remove(&response.opaque);
@@ -244,7 +248,7 @@ impl Link {
     }
 
     /// Fails the calls that are due. Returns the time when the next call is due.
-    pub fn expire_calls(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn expire_calls(&self, now: Instant) -> Option<Instant> {
         let mut expired = Vec::new();
         let mut state = self.lock();
         expired.extend(state.calls.extract_if(|_, call| call.due <= now).map(|(_, call)| call));
@@ -262,7 +266,7 @@ impl Link {
     }
 
     /// Marks the connection as ended. Open calls fail.
-    pub fn end(&self, cause: Arc<str>) {
+    pub(crate) fn end(&self, cause: Arc<str>) {
         let mut state = self.lock();
         state.ended.get_or_insert(cause);
         state.outgoing = VecDeque::new();

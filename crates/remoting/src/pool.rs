@@ -233,7 +233,7 @@ impl Lease {
         if self.is_waiting() { 0 } else { self.bytes }
     }
 
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.place.is_some()
     }
 

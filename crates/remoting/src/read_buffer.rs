@@ -44,7 +44,7 @@ pub(crate) struct ReadBuffer {
 
 impl ReadBuffer {
     /// Heap bytes of the unfinished frame, or 0 if every connection may hold that much.
-    pub fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         match self.bytes.capacity() {
             capacity if capacity > SHORT_LEN_MAX => capacity,
             _ => 0,
@@ -53,7 +53,7 @@ impl ReadBuffer {
 
     /// Reads once. `reserved` is the length of the first frame if it has a reservation, or else 0. If
     /// memory `is_short`, reads little besides that frame. `Ready(0)` means the end of the stream.
-    pub fn poll_fill(
+    pub(crate) fn poll_fill(
         &mut self,
         cx: &mut Context<'_>,
         socket: &mut (impl AsyncRead + Unpin),
@@ -87,14 +87,14 @@ impl ReadBuffer {
     }
 
     /// Returns the [`early_answers`] for the whole frames in the buffer.
-    pub fn half_of_few(&self) -> usize {
+    pub(crate) fn half_of_few(&self) -> usize {
         // This counts all frames. A loop that stops earlier makes LLVM 22 hang (constraint
         // elimination).
         early_answers(frame::count(&self.bytes))
     }
 
     /// Frees memory that is shared with decoded frames, by copying the remaining bytes.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         if self.shared {
             self.bytes = BytesMut::from(&self.bytes[..]);
             self.shared = false;

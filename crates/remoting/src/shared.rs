@@ -77,7 +77,7 @@ pub(crate) struct Accepts {
 }
 
 impl Shared {
-    pub fn new(
+    pub(crate) fn new(
         service: Arc<dyn Service>,
         limits: Limits,
         answer_codec: AnswerCodec,
@@ -111,7 +111,7 @@ impl Shared {
     }
 
     /// Milliseconds since the start, plus 1, because 0 stands for "never".
-    pub fn clock(&self) -> u64 {
+    pub(crate) fn clock(&self) -> u64 {
         1 + self.started.elapsed().as_millis() as u64
     }
 
@@ -128,7 +128,7 @@ impl Shared {
 
     /// Counts a TLS handshake that begins on `link`. At the limit, ends the oldest handshakes of
     /// the client that has most.
-    pub fn begin_handshake(&self, link: &Link) {
+    pub(crate) fn begin_handshake(&self, link: &Link) {
         let limit = self.limits.tls_handshakes_max as u64;
         if self.handshakes.fetch_add(1, Relaxed) as u64 >= limit {
             let gone = self.give_way(room(limit), |link| {
@@ -153,7 +153,7 @@ impl Shared {
     }
 
     /// Counts the end of a handshake. Does nothing if `link` has none.
-    pub fn end_handshake(&self, link: &Link) {
+    pub(crate) fn end_handshake(&self, link: &Link) {
         if link.handshake.swap(0, Relaxed) != 0 {
             self.handshakes.fetch_sub(1, Relaxed);
         }
@@ -162,7 +162,7 @@ impl Shared {
     /// Returns true if `holder` may have one more connection although the port is full. For that,
     /// closes the oldest connections of the client that has most. Returns false if that client is
     /// `holder`.
-    pub fn has_capacity(&self, holder: &Holder) -> bool {
+    pub(crate) fn has_capacity(&self, holder: &Holder) -> bool {
         let now = self.clock();
         let mut refused = lock(&self.refused);
         if refused.as_ref().is_some_and(|(until, most)| now < *until && most == holder) {
@@ -182,7 +182,7 @@ impl Shared {
 
     /// Waits at most `drain` for open requests, then closes all connections. Returns how many were
     /// closed before their requests were answered.
-    pub async fn stop(&self, drain: Duration) -> usize {
+    pub(crate) async fn stop(&self, drain: Duration) -> usize {
         self.enter(Stage::Draining);
         if timeout(drain, self.wait_all_gone()).await.is_ok() {
             return 0;
@@ -194,7 +194,7 @@ impl Shared {
     }
 
     /// Ends all connections without waiting for them.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.enter(Stage::Closing);
     }
 
@@ -205,7 +205,7 @@ impl Shared {
         links.values().for_each(|link| link.wake());
     }
 
-    pub fn stage(&self) -> Stage {
+    pub(crate) fn stage(&self) -> Stage {
         match self.stage.load(Relaxed) {
             0 => Stage::Running,
             1 => Stage::Draining,
@@ -235,14 +235,14 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    pub fn new(shared: &Arc<Shared>, link: &Arc<Link>) -> Self {
+    pub(crate) fn new(shared: &Arc<Shared>, link: &Arc<Link>) -> Self {
         Metrics::add(&shared.metrics.connections_now, 1);
         shared.links().insert(link.id(), Arc::clone(link));
         Self { shared: Arc::clone(shared), link: Arc::clone(link) }
     }
 
     /// Whom the memory of the connection counts for.
-    pub fn holder(&self) -> Holder {
+    pub(crate) fn holder(&self) -> Holder {
         self.shared.proxied_for.clone().unwrap_or_else(|| self.link.holder())
     }
 }

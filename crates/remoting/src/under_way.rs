@@ -19,24 +19,24 @@ use crate::pool::Lease;
 pub(crate) struct Requests(Option<FuturesUnordered<UnderWay>>);
 
 impl Requests {
-    pub fn push(&mut self, request: UnderWay) {
+    pub(crate) fn push(&mut self, request: UnderWay) {
         self.0.get_or_insert_default().push(request);
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, FuturesUnordered::len)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Ends all requests without an answer.
-    pub fn cancel_all(&mut self) -> impl Iterator<Item = Ticket> + use<> {
+    pub(crate) fn cancel_all(&mut self) -> impl Iterator<Item = Ticket> + use<> {
         self.0.take().into_iter().flatten().filter_map(|request| request.ticket)
     }
 
-    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Finished>> {
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Finished>> {
         self.0.as_mut().map_or(Poll::Ready(None), |requests| requests.poll_next_unpin(cx))
     }
 }
@@ -53,14 +53,14 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    pub fn new(request: &Command, bytes: usize, read_at: Instant) -> Self {
+    pub(crate) fn new(request: &Command, bytes: usize, read_at: Instant) -> Self {
         let Command { code, opaque, codec, .. } = *request;
         let one_way = request.is_one_way();
         Self { code, opaque, codec, one_way, bytes, read_at, has_waited: false }
     }
 
     /// True if the request hides messages from other consumers, also if nobody reads its answer.
-    pub fn is_pop(&self) -> bool {
+    pub(crate) fn is_pop(&self) -> bool {
         [RequestCode::PopMessage, RequestCode::PopLiteMessage]
             .iter()
             .any(|pop| *pop as i32 == self.code)
@@ -68,7 +68,7 @@ impl Ticket {
 
     /// False for the frequent requests whose answers are always short. They pass while others wait
     /// for memory, so consumers that read slowly do not delay producers, commits and elections.
-    pub fn needs_turn(&self) -> bool {
+    pub(crate) fn needs_turn(&self) -> bool {
         use RequestCode as Code;
         let is_short = matches!(
             RequestCode::from_i32(self.code),

@@ -32,22 +32,22 @@ pub(crate) struct WriteQueue {
 
 impl WriteQueue {
     /// Bytes in memory.
-    pub fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.len + self.written_of_first
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Returns true if there are enough large answers to write them before the next request is
     /// served.
-    pub fn is_worth_writing(&self) -> bool {
+    pub(crate) fn is_worth_writing(&self) -> bool {
         // A large answer has two pieces: its header and its body.
         self.pieces.len() >= 2 * LARGE_AHEAD && self.len >= LARGE_AHEAD_LEN
     }
 
-    pub fn push(&mut self, command: &Command) {
+    pub(crate) fn push(&mut self, command: &Command) {
         let before = self.tail.len();
         if command.body.len() < BODY_BY_REFERENCE_LEN_MIN {
             frame::encode(command, &mut self.tail);
@@ -62,7 +62,7 @@ impl WriteQueue {
 
     /// Writes until the queue is empty (`Ready`) or the socket accepts no more. Adds the bytes to
     /// `written`.
-    pub fn poll_write(
+    pub(crate) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
         socket: &mut (impl AsyncWrite + Unpin),
@@ -109,7 +109,7 @@ impl WriteQueue {
     }
 
     /// Frees the memory of an empty queue.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         if self.is_empty() && (self.tail.capacity() > 0 || self.pieces.capacity() > 0) {
             *self = Self::default();
         }

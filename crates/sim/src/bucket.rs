@@ -44,12 +44,12 @@ impl ObjectStores {
         self.by_url.borrow_mut().entry(url.to_owned()).or_default().clone()
     }
 
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.by_url.borrow().values().for_each(|store| store.health.set(Health::Good));
     }
 
     /// Small sizes, so that a short history has many borders.
-    pub fn sizes_of_start(&self, world: &World) -> Sizes {
+    pub(crate) fn sizes_of_start(&self, world: &World) -> Sizes {
         self.sizes.get().unwrap_or_else(|| Sizes {
             segment: world.pick(&[20_000, 50_000, 1 << 20]),
             page: world.pick(&[512, 4096]),
@@ -78,7 +78,7 @@ impl ObjectStore {
     }
 }
 
-pub struct SimBucket(pub SendWrapper<(World, Rc<ObjectStore>)>);
+pub(crate) struct SimBucket(pub SendWrapper<(World, Rc<ObjectStore>)>);
 
 type Called<T> = BoxFuture<Result<T, BucketError>>;
 

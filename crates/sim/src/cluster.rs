@@ -25,7 +25,7 @@ const CLIENTS: u8 = 200;
 /// The most milliseconds between two questions of clients to a name server.
 const ROUTE_MS: i64 = 3000;
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub servers: Servers,
     /// The route of remoting clients, and that of gRPC clients.
     pub route: Rc<Route>,
@@ -41,7 +41,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(site: &Site, plan: &Plan) -> Rc<Self> {
+    pub(crate) fn new(site: &Site, plan: &Plan) -> Rc<Self> {
         let servers = Servers::new(site, plan);
         let master = Cell::new(servers.brokers()[0].addr());
         let route = Rc::new(Route { site: site.clone(), host: site.host(CLIENTS), master });
@@ -58,15 +58,15 @@ impl Cluster {
         })
     }
 
-    pub fn world(&self) -> &World {
+    pub(crate) fn world(&self) -> &World {
         &self.route.site.world
     }
 
-    pub fn note(&self, what: What) {
+    pub(crate) fn note(&self, what: What) {
         self.route.site.history.note(what);
     }
 
-    pub fn broker_addrs(&self) -> Vec<SocketAddr> {
+    pub(crate) fn broker_addrs(&self) -> Vec<SocketAddr> {
         self.servers.brokers().iter().map(|machine| machine.addr()).collect()
     }
 
@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     /// Starts the servers, creates the topics and starts all clients.
-    pub async fn begin(self: Rc<Self>) {
+    pub(crate) async fn begin(self: Rc<Self>) {
         let Self { route, plan, .. } = &*self;
         let world = self.world().clone();
         self.servers.all().iter().for_each(Machine::start);
@@ -220,7 +220,7 @@ impl Cluster {
     }
 
     /// Ends all lasting faults and starts everything that has stopped.
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.route.site.ports.network.heal();
         self.route.site.ports.object_stores.heal();
         self.servers.all().iter().for_each(Machine::heal);
@@ -228,7 +228,7 @@ impl Cluster {
     }
 
     /// The brokers that copy each other's log, if there are several.
-    pub fn replicas(&self) -> Vec<Rc<Machine>> {
+    pub(crate) fn replicas(&self) -> Vec<Rc<Machine>> {
         let has_copies = !matches!(self.plan.brokers, Brokers::Single | Brokers::Proxied);
         if has_copies { self.servers.brokers() } else { Vec::new() }
     }
@@ -239,25 +239,25 @@ impl Cluster {
         states.iter().all(|state| state.is_some() && *state == states[0])
     }
 
-    pub fn has_one_log(&self) -> bool {
+    pub(crate) fn has_one_log(&self) -> bool {
         self.agree_on(|running| running.store.appended())
     }
 
     /// Returns true if all replicas have the same log and the same topics and queues. Consumers then
     /// get the same messages from each of them.
-    pub fn is_copied(&self) -> bool {
+    pub(crate) fn is_copied(&self) -> bool {
         self.has_one_log()
             && self.agree_on(|running| running.queue_ends())
             && self.agree_on(|running| running.broker.missed_deletions())
     }
 
     /// The first broker that thinks it is master.
-    pub fn master(&self) -> Option<Rc<Machine>> {
+    pub(crate) fn master(&self) -> Option<Rc<Machine>> {
         self.servers.brokers().into_iter().find(|machine| is_master(machine))
     }
 
     /// A topic of the clients for which a name server does not name the master.
-    pub fn topic_without_route(&self) -> Option<String> {
+    pub(crate) fn topic_without_route(&self) -> Option<String> {
         let master = self.master().and_then(|master| Some((master.addr(), master.running()?)));
         let Some((addr, running)) = master else { return Some(self.plan.topics[0].0.clone()) };
         let is_used = |topic: &String| {
@@ -277,7 +277,7 @@ fn is_master(machine: &Machine) -> bool {
 }
 
 /// A member of a consumer group. It is one consumer at a time, which can be replaced.
-pub struct Member {
+pub(crate) struct Member {
     route: Rc<Route>,
     /// The number of masters behind the proxy; `None` for a remoting client.
     proxied: Option<usize>,
@@ -303,7 +303,7 @@ impl Member {
         })
     }
 
-    pub fn start(&self) {
+    pub(crate) fn start(&self) {
         if self.running.borrow().is_some() {
             return;
         }
@@ -356,7 +356,7 @@ impl Member {
         *self.running.borrow_mut() = Some((client, consumer));
     }
 
-    pub fn stop(&self, in_order: bool) {
+    pub(crate) fn stop(&self, in_order: bool) {
         let Some((client, consumer)) = self.running.borrow_mut().take() else { return };
         let (group, number) = (self.group.name.clone(), client.number);
         self.history.note(What::MemberEnds { group, client: number, in_order });

@@ -19,7 +19,12 @@ use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 const METHOD: &str = "method";
 
 /// A client's call.
-pub fn call(method: &str, message: &impl Message, client_id: &str, timeout_ms: i64) -> Command {
+pub(crate) fn call(
+    method: &str,
+    message: &impl Message,
+    client_id: &str,
+    timeout_ms: i64,
+) -> Command {
     let mut fields = Fields::new();
     fields.push(METHOD, method);
     fields.push("x-mq-client-id", client_id);
@@ -30,7 +35,7 @@ pub fn call(method: &str, message: &impl Message, client_id: &str, timeout_ms: i
 }
 
 /// The messages in the answer to a [`call`].
-pub fn messages<M: Message + Default>(answer: &Command) -> Vec<M> {
+pub(crate) fn messages<M: Message + Default>(answer: &Command) -> Vec<M> {
     let (mut body, mut messages) = (answer.body.clone(), Vec::new());
     while body.has_remaining() {
         let (_is_compressed, len) = (body.get_u8(), body.get_u32());
@@ -40,7 +45,7 @@ pub fn messages<M: Message + Default>(answer: &Command) -> Vec<M> {
 }
 
 /// Gives calls to the product's endpoint.
-pub struct GrpcPort(pub Arc<Endpoint>);
+pub(crate) struct GrpcPort(pub Arc<Endpoint>);
 
 impl Service for GrpcPort {
     fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, call: Command, _: Millis) -> Outcome {

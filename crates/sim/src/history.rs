@@ -366,7 +366,7 @@ impl History {
         Self { world: world.clone(), events: Rc::default() }
     }
 
-    pub fn note(&self, what: What) {
+    pub(crate) fn note(&self, what: What) {
         let at = self.world.now().since(START);
         let event = Event { at, what };
         tracing::info!(target: "history", "{event}");

@@ -33,7 +33,7 @@ use crate::world::channel::Signal;
 use crate::world::{OPERATOR, World};
 
 /// The most queues of a topic.
-pub const QUEUES_MAX: i32 = 16;
+pub(crate) const QUEUES_MAX: i32 = 16;
 
 /// What all machines and clients of a run share.
 #[derive(Clone)]
@@ -62,7 +62,7 @@ pub fn ip(number: u8) -> IpAddr {
     [10, 0, 0, number].into()
 }
 
-pub fn port_of(role: Role) -> u16 {
+pub(crate) fn port_of(role: Role) -> u16 {
     match role {
         Role::NameServer => 9876,
         Role::Controller => 9878,
@@ -81,7 +81,7 @@ pub struct Running {
 
 impl Running {
     /// The next queue offsets of all topics.
-    pub fn queue_ends(&self) -> BTreeMap<String, Vec<u64>> {
+    pub(crate) fn queue_ends(&self) -> BTreeMap<String, Vec<u64>> {
         let end = |topic: &str, queue| {
             self.store.max_offset(topic, QueueId(queue)).map_or(0, |offset| offset.0)
         };
@@ -155,7 +155,7 @@ impl Machine {
     }
 
     /// The value of a key in the configuration file.
-    pub fn key(&self, key: &str) -> Option<String> {
+    pub(crate) fn key(&self, key: &str) -> Option<String> {
         Properties::parse(self.file.text.borrow().as_bytes(), "").get(key).map(str::to_owned)
     }
 
@@ -353,7 +353,7 @@ impl Machine {
     }
 
     /// Sends SIGTERM, and starts the server again after its end.
-    pub fn restart(self: &Rc<Self>) {
+    pub(crate) fn restart(self: &Rc<Self>) {
         self.terminate.borrow().give();
         self.start();
     }
@@ -414,7 +414,7 @@ impl Machine {
     }
 
     /// Opens the store of a broker that does not run, without changing its log.
-    pub fn open_store(&self) -> Store {
+    pub(crate) fn open_store(&self) -> Store {
         let (runtime, settings) = self.tool();
         let options = runtime.store_options(&settings).expect("valid keys");
         Store::open(options, runtime.disk().clone(), runtime.now()).expect("an intact store")
@@ -428,7 +428,7 @@ impl Machine {
     }
 
     /// Makes the disk fail until the next call of this method.
-    pub fn fail_disk(&self, faults: Option<Faults>) {
+    pub(crate) fn fail_disk(&self, faults: Option<Faults>) {
         self.has_bad_disk.set(self.has_bad_disk.get() || faults.is_some());
         self.host.disk.set_faults(faults.unwrap_or_default());
     }
@@ -451,7 +451,7 @@ impl Machine {
     }
 
     /// Flips one bit of the byte at `offset`.
-    pub fn flip_bit(&self, path: PathBuf, offset: usize, byte: u8) {
+    pub(crate) fn flip_bit(&self, path: PathBuf, offset: usize, byte: u8) {
         let flipped = byte ^ 1 << self.site.world.below(8);
         self.fail_disk(None);
         self.host.disk.damage(&path, offset as u64, &[flipped]);
@@ -469,12 +469,12 @@ impl Machine {
     }
 
     /// True if the store has stopped because of its disk.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.running().is_some_and(|running| running.store.failure().is_some())
     }
 
     /// Makes the thread with this name wait for some time.
-    pub fn hang(&self, thread: &'static str, ms: i64) {
+    pub(crate) fn hang(&self, thread: &'static str, ms: i64) {
         self.process.borrow().as_ref().inspect(|process| process.hang(thread, ms));
         let (machine, keeps_from_flushing) =
             (self.name.clone(), matches!(thread, "flush" | "raft-sync"));
@@ -497,7 +497,7 @@ impl Machine {
     }
 
     /// Ends all lasting faults.
-    pub fn heal(self: &Rc<Self>) {
+    pub(crate) fn heal(self: &Rc<Self>) {
         self.process.borrow().as_ref().inspect(|process| process.heal());
         self.fail_disk(None);
         self.set_clock_error(0);

@@ -75,7 +75,7 @@ impl Network {
     }
 
     /// The address that `host:port` stands for.
-    pub fn lookup(&self, addr: &str) -> io::Result<SocketAddr> {
+    pub(crate) fn lookup(&self, addr: &str) -> io::Result<SocketAddr> {
         let by_name = || {
             let (name, port) = addr.rsplit_once(':')?;
             Some(SocketAddr::new(*self.0.names.borrow().get(name)?, port.parse().ok()?))
@@ -99,23 +99,23 @@ impl Network {
         pipes.iter().filter_map(Weak::upgrade).for_each(|pipe| pipe.black_hole(port));
     }
 
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.0.cuts.borrow_mut().clear();
     }
 
-    pub fn power_off(&self, host: IpAddr) {
+    pub(crate) fn power_off(&self, host: IpAddr) {
         let boots = self.boots(host) + 1;
         self.0.power.borrow_mut().insert(host, (boots, true));
         self.probe_all();
     }
 
-    pub fn power_on(&self, host: IpAddr) {
+    pub(crate) fn power_on(&self, host: IpAddr) {
         let boots = self.boots(host);
         self.0.power.borrow_mut().insert(host, (boots, false));
     }
 
     /// The number of power cuts of a host.
-    pub fn boots(&self, host: IpAddr) -> u32 {
+    pub(crate) fn boots(&self, host: IpAddr) -> u32 {
         self.0.power.borrow().get(&host).map_or(0, |(boots, _)| *boots)
     }
 
@@ -126,12 +126,12 @@ impl Network {
     }
 
     /// True if packets and their acknowledgements get through.
-    pub fn reaches(&self, from: IpAddr, to: IpAddr) -> bool {
+    pub(crate) fn reaches(&self, from: IpAddr, to: IpAddr) -> bool {
         self.is_open(from, to) && self.is_open(to, from)
     }
 
     /// Returns when a request for a connection is answered.
-    pub async fn until_reached(&self, from: IpAddr, to: IpAddr) {
+    pub(crate) async fn until_reached(&self, from: IpAddr, to: IpAddr) {
         let mut pause = CONNECT_AGAIN_MS;
         while !self.reaches(from, to) {
             self.0.world.sleep(pause).await;
@@ -146,7 +146,7 @@ impl Network {
     }
 
     /// Makes a connection from `client` to a port of `server`. Returns their ends.
-    pub fn connect<T: 'static>(
+    pub(crate) fn connect<T: 'static>(
         &self,
         client: &Endpoint,
         server: &Endpoint,
@@ -305,21 +305,21 @@ impl<T: 'static> Pipe<T> {
 }
 
 /// One end of a connection. Dropping it closes the connection.
-pub struct Socket<T: 'static> {
+pub(crate) struct Socket<T: 'static> {
     pipe: Rc<Pipe<T>>,
     pub local: SocketAddr,
     pub remote: SocketAddr,
 }
 
 impl<T> Socket<T> {
-    pub fn send(&self, value: T) {
+    pub(crate) fn send(&self, value: T) {
         if (self.pipe.from.is_alive)() {
             self.pipe.send(Some(value));
         }
     }
 
     /// The next value; `None` if the connection has ended.
-    pub fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<T>> {
+    pub(crate) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<T>> {
         let inbox = &mut *self.pipe.own.borrow_mut();
         let Some((at, packet)) = inbox.packets.front() else {
             inbox.waker = Some(context.waker().clone());
@@ -335,7 +335,7 @@ impl<T> Socket<T> {
     }
 
     /// Makes this end see the end of the connection.
-    pub fn shut_down(&self) {
+    pub(crate) fn shut_down(&self) {
         self.pipe.own.borrow_mut().push(self.pipe.world().now(), None);
     }
 }
@@ -349,13 +349,13 @@ impl<T> Drop for Socket<T> {
 }
 
 /// A connection of bytes.
-pub struct ByteStream {
+pub(crate) struct ByteStream {
     socket: SendWrapper<Socket<Bytes>>,
     unread: Bytes,
 }
 
 impl ByteStream {
-    pub fn new(socket: Socket<Bytes>) -> Self {
+    pub(crate) fn new(socket: Socket<Bytes>) -> Self {
         Self { socket: SendWrapper::new(socket), unread: Bytes::new() }
     }
 }

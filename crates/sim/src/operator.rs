@@ -28,7 +28,7 @@ const LOOK_MS: i64 = 3000;
 const STALL_MS: i64 = 8000;
 const COMMIT_LOG: &str = "/store/commitlog";
 
-pub struct Operator {
+pub(crate) struct Operator {
     cluster: Rc<Cluster>,
     /// A fault is going on whose end the checker must see.
     pub is_in_long_fault: Cell<bool>,
@@ -41,7 +41,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    pub fn new(cluster: &Rc<Cluster>) -> Rc<Self> {
+    pub(crate) fn new(cluster: &Rc<Cluster>) -> Rc<Self> {
         let (is_in_long_fault, is_busy, has_flipped_bit, old_master) = Default::default();
         Rc::new(Self {
             cluster: cluster.clone(),
@@ -61,7 +61,7 @@ impl Operator {
     }
 
     /// Does what the errors of brokers tell an operator to do.
-    pub async fn look_after_brokers(self: Rc<Self>) {
+    pub(crate) async fn look_after_brokers(self: Rc<Self>) {
         loop {
             self.world().sleep(LOOK_MS).await;
             let brokers = &self.cluster.servers.brokers();
@@ -97,7 +97,7 @@ impl Operator {
     }
 
     /// Causes faults until the task is ended.
-    pub async fn fail(self: Rc<Self>) {
+    pub(crate) async fn fail(self: Rc<Self>) {
         let world = self.world();
         loop {
             world.sleep(world.between(1, 2 * self.cluster.plan.fault_every_ms)).await;

@@ -78,7 +78,7 @@ pub enum Fault {
 
 impl Fault {
     /// True if the operator needs many seconds for the fault, and must not be interrupted.
-    pub fn is_long(self) -> bool {
+    pub(crate) fn is_long(self) -> bool {
         use Fault::*;
         matches!(self, Partition | MasterGoesDark | CopyRestored | PromotedByHand | LeadReturns)
     }
@@ -170,7 +170,7 @@ pub struct Plan {
 
 /// The delay levels of all simulated brokers in milliseconds. They are shorter than the default
 /// ones.
-pub const DELAY_LEVELS: [i64; 6] = [1000, 5000, 10_000, 15_000, 20_000, 30_000];
+pub(crate) const DELAY_LEVELS: [i64; 6] = [1000, 5000, 10_000, 15_000, 20_000, 30_000];
 const DELAY_LEVELS_KEY: &str = "messageDelayLevel=1s 5s 10s 15s 20s 30s\n";
 
 /// With these keys, brokers keep users and copy them from each other.
@@ -376,7 +376,7 @@ impl Plan {
         .with_flush(flush)
     }
 
-    pub fn with_flush(mut self, flush: Flush) -> Self {
+    pub(crate) fn with_flush(mut self, flush: Flush) -> Self {
         self.flush = flush;
         self.promises = match flush {
             Flush::Async => Promises::async_flush(),
@@ -386,7 +386,7 @@ impl Plan {
     }
 
     /// The promises for this plan. Pops do not get messages in order.
-    pub fn promises(&self) -> Promises {
+    pub(crate) fn promises(&self) -> Promises {
         let ordered = self.groups.iter().filter(|group| group.mode != ConsumeMode::Pop);
         let ordered_groups = ordered.map(|group| group.name.clone()).collect();
         let copies = match self.brokers {
@@ -400,7 +400,7 @@ impl Plan {
     }
 
     /// The lines of the configuration file that all brokers have.
-    pub fn broker_conf(&self) -> String {
+    pub(crate) fn broker_conf(&self) -> String {
         let flush = match self.flush {
             Flush::Sync if self.planted == Some(Planted::AnswersBeforeFlush) => "ASYNC_FLUSH",
             Flush::Async => "ASYNC_FLUSH",

@@ -95,7 +95,7 @@ impl Planted {
     }
 
     /// Changes the answer to a request with this code.
-    pub fn answer(self, request: i32, answer: &mut Command) {
+    pub(crate) fn answer(self, request: i32, answer: &mut Command) {
         let is_pull = request == RequestCode::PullMessage as i32 && answer.code == 0;
         if self == Self::PullSkipsOne && is_pull {
             add_one(answer, "nextBeginOffset");
@@ -118,7 +118,7 @@ fn add_one(command: &mut Command, field: &str) {
 
 /// The disk of a store with a planted mistake.
 #[derive(Debug)]
-pub struct PlantedDisk {
+pub(crate) struct PlantedDisk {
     pub disk: SimDisk,
     pub planted: Option<Planted>,
 }

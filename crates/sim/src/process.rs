@@ -42,7 +42,7 @@ impl Host {
 
 /// Why a process has ended by itself.
 #[derive(Clone, Debug)]
-pub enum Exit {
+pub(crate) enum Exit {
     /// The disk has crashed the machine in the middle of a call.
     InCall,
     Error,
@@ -88,7 +88,7 @@ impl Process {
         &self.host.world
     }
 
-    pub fn is_alive(&self) -> bool {
+    pub(crate) fn is_alive(&self) -> bool {
         if !self.is_killed.get() && self.host.disk.is_down() {
             self.exit(Exit::InCall);
         }
@@ -96,14 +96,14 @@ impl Process {
     }
 
     /// Ends the process. Its machine cleans up a moment later.
-    pub fn exit(&self, exit: Exit) {
+    pub(crate) fn exit(&self, exit: Exit) {
         let exit = if self.host.disk.is_down() { Exit::InCall } else { exit };
         self.exit.borrow_mut().get_or_insert(exit);
         self.exited.give();
     }
 
     /// Returns when the process has ended; `None` if it was killed.
-    pub async fn exited(&self) -> Option<Exit> {
+    pub(crate) async fn exited(&self) -> Option<Exit> {
         self.exited.wait().await;
         self.exit.borrow().clone().filter(|_| !self.is_killed.get())
     }
@@ -141,7 +141,7 @@ impl Process {
     }
 
     /// True if a call into the server may have to wait for the disk or for a lock.
-    pub fn may_block(&self) -> bool {
+    pub(crate) fn may_block(&self) -> bool {
         self.host.stall_ends.get().is_some() || !self.blocked.borrow().is_empty()
     }
 
@@ -154,7 +154,7 @@ impl Process {
     }
 
     /// Starts a task that stands for a thread of its own.
-    pub fn spawn_thread(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn_thread(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
         let process = self.clone();
         // `Err` has the key of a task that is blocked.
         let mut state: Option<Result<Task, Owner>> = Some(Ok(Box::pin(task)));
@@ -206,7 +206,7 @@ impl Process {
         self.world().spawn(self.owner, run);
     }
 
-    pub fn endpoint(self: &Rc<Self>, silence_limit_ms: Option<i64>) -> Endpoint {
+    pub(crate) fn endpoint(self: &Rc<Self>, silence_limit_ms: Option<i64>) -> Endpoint {
         let process = self.clone();
         let is_alive = Rc::new(move || process.is_alive());
         Endpoint {
@@ -218,28 +218,28 @@ impl Process {
         }
     }
 
-    pub fn is_frozen(&self) -> bool {
+    pub(crate) fn is_frozen(&self) -> bool {
         self.world().now() < self.frozen_until.get()
     }
 
     /// All tasks go on together, also those that have waited for the end of an earlier freeze.
-    pub fn freeze_until(&self, end: Millis) {
+    pub(crate) fn freeze_until(&self, end: Millis) {
         self.frozen_until.set(end);
         self.frozen.take().into_iter().for_each(Waker::wake);
     }
 
-    pub fn hang(&self, thread: &'static str, ms: i64) {
+    pub(crate) fn hang(&self, thread: &'static str, ms: i64) {
         self.hangs.borrow_mut().push((thread, self.world().now().plus(ms)));
     }
 
-    pub fn hangs_until(&self, thread: &str) -> Millis {
+    pub(crate) fn hangs_until(&self, thread: &str) -> Millis {
         let hangs = self.hangs.borrow();
         let own = hangs.iter().filter(|(name, _)| *name == thread);
         own.map(|(_, until)| *until).max().unwrap_or(Millis(0))
     }
 
     /// Ends all waits that have not begun yet.
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.hangs.borrow_mut().clear();
         self.freeze_until(Millis(0));
     }

@@ -33,14 +33,14 @@ use crate::world::channel::{Receiver, Woken, channel};
 use crate::world::{START, World};
 
 /// A server's configuration file.
-pub struct ConfigFile {
+pub(crate) struct ConfigFile {
     pub text: RefCell<String>,
     /// Called after the server has changed the file.
     pub on_change: Box<dyn Fn(&str)>,
 }
 
 /// The state of one process's runtime.
-pub struct Simulated {
+pub(crate) struct Simulated {
     process: Rc<Process>,
     ports: Ports,
     file: Rc<ConfigFile>,
@@ -65,7 +65,7 @@ impl std::ops::Deref for Shared {
 }
 
 impl Simulated {
-    pub fn runtime(
+    pub(crate) fn runtime(
         process: &Rc<Process>,
         ports: &Ports,
         file: &Rc<ConfigFile>,
@@ -235,7 +235,7 @@ impl Network for Shared {
 }
 
 /// A port for a server that takes connections by a function.
-pub fn listen(
+pub(crate) fn listen(
     ports: &Ports,
     process: &Rc<Process>,
     port: u16,

@@ -24,15 +24,15 @@ cleanFileForciblyEnable=false
 
 /// The number of the first host of each kind.
 const BROKERS: u8 = 1;
-pub const SUCCESSOR: u8 = 50;
+pub(crate) const SUCCESSOR: u8 = 50;
 const CONTROLLERS: u8 = 51;
 const NAME_SERVERS: u8 = 101;
 const PROXY: u8 = 151;
 
 /// The port on which the members of a Raft group talk to each other.
-pub const MEMBER_PORT: u16 = 40_911;
+pub(crate) const MEMBER_PORT: u16 = 40_911;
 
-pub struct Servers {
+pub(crate) struct Servers {
     site: Site,
     /// The lines of the configuration file that all brokers have.
     shared_conf: String,
@@ -46,7 +46,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    pub fn new(site: &Site, plan: &Plan) -> Self {
+    pub(crate) fn new(site: &Site, plan: &Plan) -> Self {
         let (brokers, controllers) = match plan.brokers {
             Brokers::Single => (1, 0),
             Brokers::Pair | Brokers::AsyncPair | Brokers::ActingPair | Brokers::Proxied => (2, 0),
@@ -125,14 +125,14 @@ impl Servers {
     }
 
     /// A second master that takes over from a drained one. It gets no faults.
-    pub fn successor(&self) -> Rc<Machine> {
+    pub(crate) fn successor(&self) -> Rc<Machine> {
         let (own, shared) = (ip(SUCCESSOR), &self.shared_conf);
         let conf = format!("brokerName=broker-b\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
         Machine::new(&self.site, Role::Broker, "the successor", SUCCESSOR, conf)
     }
 
     /// A machine for a restore of `broker-a`. It knows no other server.
-    pub fn spare(&self) -> Rc<Machine> {
+    pub(crate) fn spare(&self) -> Rc<Machine> {
         let (own, shared) = (ip(SUCCESSOR), &self.shared_conf);
         let conf = format!("brokerName=broker-a\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
         let machine = Machine::new(&self.site, Role::Broker, "the spare", SUCCESSOR, conf);
@@ -141,14 +141,14 @@ impl Servers {
     }
 
     /// A new machine for a Raft group. Its file lists itself and the other members.
-    pub fn add_member(&self) -> Rc<Machine> {
+    pub(crate) fn add_member(&self) -> Rc<Machine> {
         let nth = (self.brokers.borrow().len() + self.removed.borrow().len()) as u8;
         let peers = format!("{};n{nth}-{}:{MEMBER_PORT}", self.peers(), ip(BROKERS + nth));
         self.add_broker(nth, &member_conf(nth, &peers))
     }
 
     /// Switches off a member that has left its group, and corrects the files of the others.
-    pub fn remove_member(&self, old: &Rc<Machine>) {
+    pub(crate) fn remove_member(&self, old: &Rc<Machine>) {
         self.brokers.borrow_mut().retain(|machine| !Rc::ptr_eq(machine, old));
         self.removed.borrow_mut().push(old.clone());
         old.crash(Crash::Process);
@@ -162,17 +162,17 @@ impl Servers {
         self.brokers().iter().map(peer).collect::<Vec<_>>().join(";")
     }
 
-    pub fn brokers(&self) -> Vec<Rc<Machine>> {
+    pub(crate) fn brokers(&self) -> Vec<Rc<Machine>> {
         self.brokers.borrow().clone()
     }
 
-    pub fn all(&self) -> Vec<Rc<Machine>> {
+    pub(crate) fn all(&self) -> Vec<Rc<Machine>> {
         let others = self.name_servers.iter().chain(&self.controllers).chain(&self.proxy);
         others.cloned().chain(self.brokers()).collect()
     }
 
     /// Frees the memory at the end of a run.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.all().iter().chain(&*self.removed.borrow()).for_each(|machine| machine.remove());
     }
 }

@@ -17,7 +17,7 @@ use skua_store::note_appends;
 /// Only the pages that a poll touches cost memory.
 const STACK_LEN: usize = 4 << 20;
 
-pub type Task = Pin<Box<dyn Future<Output = ()>>>;
+pub(crate) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
 thread_local! {
     /// Belongs to the poll that runs now; null if that has no stack of its own.
@@ -28,15 +28,15 @@ thread_local! {
 }
 
 /// A poll that waits inside a call.
-pub struct Blocked(Coroutine<(), (), (Task, Poll<()>)>);
+pub(crate) struct Blocked(Coroutine<(), (), (Task, Poll<()>)>);
 
-pub enum Polled {
+pub(crate) enum Polled {
     Blocked(Blocked),
     Returned(Task, Poll<()>),
 }
 
 /// Polls a task once, on a stack of its own. `is_stalled`: the disk stalls now.
-pub fn poll(mut task: Task, waker: Waker, is_stalled: bool) -> Polled {
+pub(crate) fn poll(mut task: Task, waker: Waker, is_stalled: bool) -> Polled {
     skua_protocol::sync::simulate_threads(switch);
     let stack = FREE_STACKS.with_borrow_mut(Vec::pop);
     let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_LEN).expect("there is memory"));
@@ -51,7 +51,7 @@ pub fn poll(mut task: Task, waker: Waker, is_stalled: bool) -> Polled {
 
 impl Blocked {
     /// Lets the call look again whether it can go on.
-    pub fn resume(mut self) -> Polled {
+    pub(crate) fn resume(mut self) -> Polled {
         /// Also clears the pointer when the task panics.
         struct Clear;
         impl Drop for Clear {

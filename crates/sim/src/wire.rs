@@ -44,7 +44,7 @@ type Forge = fn(&mut Command);
 type Table<T> = Rc<RefCell<BTreeMap<SocketAddr, Weak<T>>>>;
 
 /// A port for connections of bytes. It is open until it is dropped.
-pub struct StreamPort {
+pub(crate) struct StreamPort {
     pub endpoint: Endpoint,
     pub accept: Box<dyn Fn(Socket<Bytes>)>,
 }
@@ -75,14 +75,18 @@ impl Ports {
         }
     }
 
-    pub fn listen(&self, port: u16, listener: StreamPort) -> Rc<StreamPort> {
+    pub(crate) fn listen(&self, port: u16, listener: StreamPort) -> Rc<StreamPort> {
         let listener = Rc::new(listener);
         let addr = SocketAddr::new(listener.endpoint.host, port);
         self.streams.borrow_mut().insert(addr, Rc::downgrade(&listener));
         listener
     }
 
-    pub async fn connect(&self, from: &Endpoint, to: SocketAddr) -> io::Result<Socket<Bytes>> {
+    pub(crate) async fn connect(
+        &self,
+        from: &Endpoint,
+        to: SocketAddr,
+    ) -> io::Result<Socket<Bytes>> {
         self.network.until_reached(from.host, to.ip()).await;
         let port = self.streams.borrow().get(&to).and_then(Weak::upgrade);
         let port = port.filter(|_| (from.is_alive)()).ok_or_else(refused)?;
@@ -91,7 +95,7 @@ impl Ports {
         Ok(near)
     }
 
-    pub fn serve(
+    pub(crate) fn serve(
         &self,
         process: &Rc<Process>,
         port: u16,
@@ -114,7 +118,7 @@ impl Ports {
 
     /// Serves a request while time stands still, on a connection of its own. `None` if the answer
     /// needs time.
-    pub fn call_at_once(
+    pub(crate) fn call_at_once(
         &self,
         from: &Endpoint,
         to: SocketAddr,
@@ -316,7 +320,7 @@ pub struct Pool {
 }
 
 /// A client's end of a connection.
-pub struct Connection {
+pub(crate) struct Connection {
     socket: Socket<Frame>,
     /// `None` after the connection has ended.
     waiting: RefCell<Option<BTreeMap<u64, Sender<Command>>>>,
@@ -335,12 +339,12 @@ impl Pool {
         Self { ports, process, endpoint, open: RefCell::default(), notices }
     }
 
-    pub fn call_at_once(&self, to: SocketAddr, request: Command) -> Option<Command> {
+    pub(crate) fn call_at_once(&self, to: SocketAddr, request: Command) -> Option<Command> {
         self.ports.call_at_once(&self.endpoint, to, request).filter(|_| self.process.is_alive())
     }
 
     /// The open connection to `to`, or a new one if that needs no time.
-    pub fn connection_now(&self, to: SocketAddr) -> Result<Rc<Connection>, NoAnswer> {
+    pub(crate) fn connection_now(&self, to: SocketAddr) -> Result<Rc<Connection>, NoAnswer> {
         if let Some(open) =
             self.open.borrow().get(&to).filter(|open| open.waiting.borrow().is_some())
         {
@@ -377,7 +381,11 @@ impl Pool {
         Ok(connection)
     }
 
-    pub async fn connection(&self, to: SocketAddr, ms: i64) -> Result<Rc<Connection>, NoAnswer> {
+    pub(crate) async fn connection(
+        &self,
+        to: SocketAddr,
+        ms: i64,
+    ) -> Result<Rc<Connection>, NoAnswer> {
         let world = self.process.world();
         match self.connection_now(to) {
             Err(NoAnswer::Unreachable) => {
@@ -394,15 +402,15 @@ impl Pool {
     }
 
     /// The next call opens a new connection. The old one ends after its last call.
-    pub fn retire(&self, connection: &Rc<Connection>) {
+    pub(crate) fn retire(&self, connection: &Rc<Connection>) {
         self.open.borrow_mut().retain(|_, open| !Rc::ptr_eq(open, connection));
     }
 
-    pub fn retire_all(&self) {
+    pub(crate) fn retire_all(&self) {
         drop(self.open.take());
     }
 
-    pub async fn call_on(
+    pub(crate) async fn call_on(
         &self,
         connection: &Connection,
         request: Command,
@@ -423,7 +431,7 @@ impl Pool {
 
 impl Connection {
     /// Sends a one-way request.
-    pub fn tell(&self, request: Command) {
+    pub(crate) fn tell(&self, request: Command) {
         self.socket.send((None, request.one_way()));
     }
 }

@@ -14,13 +14,13 @@ use crate::tools::{bundle, generate};
 #[command(name = "skua", version, about)]
 // `context::parse` takes this option out of the command line. It is here for help and completion.
 #[command(arg = clap::arg!(--context <CONTEXT> "The cluster for tools to call, as `skua context` names it [env: SKUA_CONTEXT]").global(true).display_order(900))]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(subcommand)]
     pub program: Program,
 }
 
 #[derive(Subcommand)]
-pub enum Program {
+pub(crate) enum Program {
     /// Start a name server and a broker in one process, without configuration
     Standalone(Standalone),
     /// Start a whole cluster on this machine, to try things out and to break them
@@ -88,13 +88,13 @@ pub enum Program {
 }
 
 #[derive(Args)]
-pub struct Raft {
+pub(crate) struct Raft {
     #[command(subcommand)]
     pub what: RaftOf,
 }
 
 #[derive(Subcommand)]
-pub enum RaftOf {
+pub(crate) enum RaftOf {
     #[command(flatten)]
     Group(skua_admin::raft::What),
     /// Make the member of this stopped broker a group of its own, because most other members are
@@ -103,7 +103,7 @@ pub enum RaftOf {
 }
 
 #[derive(Args)]
-pub struct RaftRestore {
+pub(crate) struct RaftRestore {
     /// The broker's configuration file
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     pub config: PathBuf,
@@ -113,13 +113,13 @@ pub struct RaftRestore {
 }
 
 #[derive(Args)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     #[command(subcommand)]
     pub what: ClusterOf,
 }
 
 #[derive(Subcommand)]
-pub enum ClusterOf {
+pub(crate) enum ClusterOf {
     /// List the brokers with their roles, and the problems of the cluster
     Status(skua_admin::verbs::cluster::Status),
     /// Move the clients of a broker to the other brokers, and wait until it can be switched off
@@ -133,7 +133,7 @@ pub enum ClusterOf {
 }
 
 #[derive(Subcommand)]
-pub enum Migrate {
+pub(crate) enum Migrate {
     /// Show what moves as it is and what would not work, and print the steps; changes nothing
     Check(skua_admin::migrate::Check),
     /// Take from a running RocketMQ broker what Skua cannot read from its store
@@ -143,11 +143,11 @@ pub enum Migrate {
 }
 
 /// The address of the console, and the variable by which the image changes it.
-pub const CONSOLE_LISTEN: &str = "127.0.0.1:8088";
-pub const CONSOLE_VARIABLE: &str = "SKUA_CONSOLE_LISTEN";
+pub(crate) const CONSOLE_LISTEN: &str = "127.0.0.1:8088";
+pub(crate) const CONSOLE_VARIABLE: &str = "SKUA_CONSOLE_LISTEN";
 
 #[derive(Args)]
-pub struct Console {
+pub(crate) struct Console {
     #[command(flatten)]
     pub namesrv: skua_admin::client::NameServers,
     /// Where to listen. On a network address, everybody who reaches it sees the console, unless the
@@ -163,7 +163,7 @@ pub struct Console {
 }
 
 #[derive(Args)]
-pub struct Standalone {
+pub(crate) struct Standalone {
     /// Folder for all data; created if it does not exist
     #[arg(long, value_name = "DIR", default_value = "skua-data")]
     pub data: PathBuf,
@@ -206,13 +206,13 @@ pub struct Standalone {
 }
 
 #[derive(Args)]
-pub struct NameServer {
+pub(crate) struct NameServer {
     #[command(flatten)]
     pub common: Common,
 }
 
 #[derive(Args)]
-pub struct Broker {
+pub(crate) struct Broker {
     #[command(flatten)]
     pub common: Common,
     /// Print the important configuration items and exit
@@ -228,7 +228,7 @@ pub struct Broker {
 }
 
 #[derive(Args)]
-pub struct Proxy {
+pub(crate) struct Proxy {
     /// Configuration file, a JSON object (-pc) [default: conf/rmq-proxy.json in RMQ_PROXY_HOME or
     /// ROCKETMQ_HOME, if it exists]
     #[arg(long = "proxyConfigPath", value_name = "FILE")]
@@ -259,7 +259,7 @@ const PROXY_OPTIONS: [(&str, &str); 3] =
 
 /// Options that Java's mqnamesrv, mqbroker and mqcontroller share.
 #[derive(Args)]
-pub struct Common {
+pub(crate) struct Common {
     /// Configuration file with `key=value` lines
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -278,7 +278,7 @@ pub struct Common {
 
 impl Program {
     /// Fails if a server would start although a word asks for something else, as in `skua broker list`.
-    pub fn check_words(&self) -> Result<(), String> {
+    pub(crate) fn check_words(&self) -> Result<(), String> {
         let (name, option, words) = match self {
             Self::Standalone(args) => ("standalone", "-c", &args.words),
             Self::Namesrv(args) => ("namesrv", "-c", &args.common.words),
@@ -322,7 +322,7 @@ const STOP: &str = "To stop a server, send it SIGTERM with `kill PID` or `system
 /// The arguments for `skua`. If it is called through a link named `mqnamesrv`, `mqbroker`, `mqproxy`,
 /// `mqcontroller` or `mqadmin`, the name of the link is the program. Another name may mean anything, so
 /// it starts no server. `own` is the path of this binary.
-pub fn arguments(
+pub(crate) fn arguments(
     given: impl IntoIterator<Item = OsString>,
     own: Option<&Path>,
 ) -> Result<Vec<OsString>, String> {

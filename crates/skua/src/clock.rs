@@ -5,26 +5,26 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use skua_protocol::Millis;
 
-pub fn now() -> Millis {
+pub(crate) fn now() -> Millis {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Millis(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// The value of `TZ`, if it names no time zone that this machine knows.
-pub fn unknown_zone() -> Option<String> {
+pub(crate) fn unknown_zone() -> Option<String> {
     let zone = std::env::var("TZ").ok().filter(|zone| !zone.is_empty() && zone != "UTC")?;
     jiff::tz::TimeZone::try_system().is_err().then_some(zone)
 }
 
 /// The hour of the day in this machine's time zone.
-pub fn local_hour(at: Millis) -> u8 {
+pub(crate) fn local_hour(at: Millis) -> u8 {
     let zone = jiff::tz::TimeZone::system();
     // No clock shows a time out of range. If one did, the hour would be 0.
     jiff::Timestamp::from_millisecond(at.0).map_or(0, |at| at.to_zoned_datetime(zone).hour() as u8)
 }
 
 /// The time as `2026-11-23#20:30:27:123` in this machine's time zone.
-pub fn local_text(at: Millis) -> String {
+pub(crate) fn local_text(at: Millis) -> String {
     let zone = jiff::tz::TimeZone::system();
     let Ok(moment) = jiff::Timestamp::from_millisecond(at.0) else { return at.to_string() };
     let local = moment.to_zoned_datetime(zone);
@@ -32,6 +32,6 @@ pub fn local_text(at: Millis) -> String {
 }
 
 /// The time from now until `deadline`.
-pub fn until(deadline: Millis) -> Duration {
+pub(crate) fn until(deadline: Millis) -> Duration {
     Duration::from_millis(u64::try_from(deadline.since(now())).unwrap_or(0))
 }

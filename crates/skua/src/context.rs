@@ -20,7 +20,7 @@ use skua_remoting::tls::{ClientTls, ClientTlsOptions, KeyFiles};
 const ADDRESSES: &str = "NAMESRV_ADDR";
 
 #[derive(Subcommand)]
-pub enum What {
+pub(crate) enum What {
     /// Name a cluster. The first context is used at once
     Add {
         name: String,
@@ -58,7 +58,7 @@ pub enum What {
 
 #[derive(Args, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Context {
+pub(crate) struct Context {
     /// Name servers, `host:port` separated by `;`
     #[arg(short, long)]
     pub namesrv: String,
@@ -83,7 +83,7 @@ pub struct Context {
 }
 
 impl Context {
-    pub fn tls(&self) -> Option<ClientTlsOptions> {
+    pub(crate) fn tls(&self) -> Option<ClientTlsOptions> {
         (self.tls_insecure || self.tls_ca.is_some()).then(|| ClientTlsOptions {
             test: false,
             own: KeyFiles {
@@ -116,7 +116,7 @@ impl Context {
 
 /// The content of the file.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Contexts {
+pub(crate) struct Contexts {
     current: Option<String>,
     pub contexts: BTreeMap<String, Context>,
 }
@@ -126,7 +126,7 @@ impl Contexts {
         Some(defaults::folder()?.join("contexts.json"))
     }
 
-    pub fn read() -> anyhow::Result<Self> {
+    pub(crate) fn read() -> anyhow::Result<Self> {
         // Accounts of services often have a home that they cannot enter.
         let Some(path) = Self::path().filter(|path| path.exists()) else {
             return Ok(Self::default());
@@ -180,11 +180,11 @@ impl Contexts {
 }
 
 /// Creates a new file that only its owner can read.
-pub fn create_private(path: &std::path::Path) -> std::io::Result<std::fs::File> {
+pub(crate) fn create_private(path: &std::path::Path) -> std::io::Result<std::fs::File> {
     std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
-pub fn run(what: What) -> anyhow::Result<()> {
+pub(crate) fn run(what: What) -> anyhow::Result<()> {
     let mut all = Contexts::read()?;
     let done = match what {
         What::List { json } => {
@@ -239,17 +239,17 @@ fn variable(name: &str) -> Option<String> {
 static ACTIVE: OnceLock<(String, Context)> = OnceLock::new();
 
 /// The context of this process, with its name.
-pub fn active() -> Option<&'static (String, Context)> {
+pub(crate) fn active() -> Option<&'static (String, Context)> {
     ACTIVE.get()
 }
 
 /// The name servers for a command without `-n`.
-pub fn name_servers() -> Option<String> {
+pub(crate) fn name_servers() -> Option<String> {
     active().map(|(_, context)| context.namesrv.clone()).or(variable(ADDRESSES))
 }
 
 /// Chooses the context of this process. `named` and `addrs` come from the command line.
-pub fn activate(named: Option<String>, addrs: Option<String>) -> anyhow::Result<()> {
+pub(crate) fn activate(named: Option<String>, addrs: Option<String>) -> anyhow::Result<()> {
     let all = Contexts::read()?;
     let (name, addrs) = match (named, variable("SKUA_CONTEXT"), &all.current) {
         (Some(name), ..) => (name, None),
@@ -267,7 +267,7 @@ pub fn activate(named: Option<String>, addrs: Option<String>) -> anyhow::Result<
 }
 
 /// Removes an option from `words` and returns its value.
-pub fn take_option(words: &mut Vec<OsString>, names: &[&str]) -> Option<String> {
+pub(crate) fn take_option(words: &mut Vec<OsString>, names: &[&str]) -> Option<String> {
     let texts: Vec<_> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     texts.iter().take_while(|word| *word != "--").enumerate().find_map(|(at, word)| {
         let (name, value, len) = match word.split_once('=') {
@@ -294,7 +294,7 @@ fn with_default(command: Command, addrs: &'static str) -> Command {
 
 /// Reads the command line. Every command that takes its name servers from `NAMESRV_ADDR` gets those
 /// of the context, so commands need no code for contexts.
-pub fn parse<Cli: Parser>(mut words: Vec<OsString>) -> anyhow::Result<Cli> {
+pub(crate) fn parse<Cli: Parser>(mut words: Vec<OsString>) -> anyhow::Result<Cli> {
     // mqadmin reads its other options itself.
     let named = take_option(&mut words, &["--context"]);
     let all = Cli::command();

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 const OTHERS_TOLD_MAX: usize = 3;
 
 /// The address for clients, and the reason for this choice.
-pub struct Advertised {
+pub(crate) struct Advertised {
     pub ip: IpAddr,
     pub reason: String,
     /// The address was found on this machine, and not given as an argument.
@@ -21,7 +21,7 @@ struct Card {
     is_point_to_point: bool,
 }
 
-pub fn advertised_ip() -> Advertised {
+pub(crate) fn advertised_ip() -> Advertised {
     let mut listed = if_addrs::get_if_addrs().unwrap_or_default();
     listed.sort_by_key(|interface| interface.index);
     let cards = listed.into_iter().map(|interface| Card {
@@ -91,18 +91,18 @@ fn rank(card: &Card) -> Option<u8> {
 }
 
 /// The host's name, which is RocketMQ's default for `brokerName`.
-pub fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     if name.is_empty() { "DEFAULT_BROKER".into() } else { name }
 }
 
 /// The home folder. RocketMQ's default paths are in it.
-pub fn home() -> String {
+pub(crate) fn home() -> String {
     let home = std::env::home_dir().map(|home| home.to_string_lossy().into_owned());
     home.filter(|home| !home.is_empty()).unwrap_or_else(|| "/".into())
 }
 
-pub fn cores() -> usize {
+pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 

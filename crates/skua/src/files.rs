@@ -9,7 +9,7 @@ use skua_config::{Settings, properties};
 use skua_namesrv::Files;
 
 /// The name server's files on the machine's file system.
-pub struct Disk;
+pub(crate) struct Disk;
 
 impl Files for Disk {
     fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
@@ -27,19 +27,19 @@ impl Files for Disk {
 
 /// Writes a new file, syncs it, renames it to `path`, and syncs the folder. The mode and the owner
 /// stay.
-pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     replace_as(path, content, 0o7777)
 }
 
 /// Writes the keys that requests have changed into the configuration file.
-pub fn save_settings(path: &Path, settings: &Settings) -> io::Result<()> {
+pub(crate) fn save_settings(path: &Path, settings: &Settings) -> io::Result<()> {
     let write = if settings.has_secrets() { replace_secret } else { replace };
     write(path, properties::edit(&fs::read(path)?, settings.changes()).as_bytes())
 }
 
 /// Like [`replace`], for files with secrets. Afterwards only the owner and the group can read the
 /// file.
-pub fn replace_secret(path: &Path, content: &[u8]) -> io::Result<()> {
+pub(crate) fn replace_secret(path: &Path, content: &[u8]) -> io::Result<()> {
     replace_as(path, content, 0o770)
 }
 
@@ -77,7 +77,7 @@ fn keep_owner(file: &File, other: &fs::Metadata) -> u32 {
 }
 
 /// Raises the limit of open files as far as the system allows, because each connection needs one.
-pub fn raise_open_file_limit() {
+pub(crate) fn raise_open_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };

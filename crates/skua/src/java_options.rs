@@ -68,7 +68,7 @@ fn posix_zone(zone: &str) -> String {
 }
 
 /// The keys of a broker that properties replace, with their new values.
-pub fn broker_keys() -> anyhow::Result<Vec<(&'static str, String)>> {
+pub(crate) fn broker_keys() -> anyhow::Result<Vec<(&'static str, String)>> {
     let mut keys = Vec::new();
     for property in properties() {
         let Some(key) = property.target(&AS_KEYS) else { continue };
@@ -87,7 +87,7 @@ pub fn broker_keys() -> anyhow::Result<Vec<(&'static str, String)>> {
 }
 
 /// Logs a warning for each property of RocketMQ that Skua does not read.
-pub fn warn_of_unread() {
+pub(crate) fn warn_of_unread() {
     for property in properties() {
         let is_read = property.target(&AS_VARIABLES).or(property.target(&AS_KEYS)).is_some();
         if property.name.contains("rocketmq.") && !is_read {

@@ -9,7 +9,7 @@ use skua_remoting::pool::Pools;
 
 static MEMORY: OnceLock<Memory> = OnceLock::new();
 
-pub struct Memory {
+pub(crate) struct Memory {
     /// Bytes of the machine or of the cgroup. They include the page cache.
     pub available: u64,
     pub budget: MemoryBudget,
@@ -19,12 +19,12 @@ pub struct Memory {
 
 impl Memory {
     /// The memory of this process. A server calls [`start`](Self::start) first.
-    pub fn get() -> &'static Self {
+    pub(crate) fn get() -> &'static Self {
         MEMORY.get_or_init(|| Self::find(0))
     }
 
     /// Sets the budget of a server, and logs it.
-    pub fn start(config: &ServerConfig) {
+    pub(crate) fn start(config: &ServerConfig) {
         let Self { budget, source, .. } =
             MEMORY.get_or_init(|| Self::find(config.memory_limit_mib));
         if budget.is_small() {
@@ -43,7 +43,7 @@ impl Memory {
     }
 
     /// For a process that handles the segments of an object store. Messages of 4 MiB need no system call.
-    pub fn expect_segments(&self) {
+    pub(crate) fn expect_segments(&self) {
         if !self.budget.is_small() {
             return_large_blocks(5 << 20, 6 << 20);
         }

@@ -36,7 +36,7 @@ struct Remote {
 }
 
 /// Opens the object store of a `tieredStoreUrl`. Its query has options of the library.
-pub fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
+pub(crate) fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
     let url = Url::parse(text)?;
     let threads = threads()?;
     Memory::get().expect_segments();

@@ -19,7 +19,7 @@ const LOG_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs a server. Later panics do not change the exit code, because the server has saved its state,
 /// and tokio's timers panic in tasks that still run when their runtime is dropped.
-pub fn end_process_during<T>(serve: impl FnOnce() -> T) -> T {
+pub(crate) fn end_process_during<T>(serve: impl FnOnce() -> T) -> T {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(end_process));
     let result = serve();

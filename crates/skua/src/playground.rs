@@ -32,7 +32,7 @@ const STOP: Duration = Duration::from_secs(10);
 
 /// The type of the cluster. The names are RocketMQ's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// One broker
     #[value(name = "single")]
     Single,
@@ -54,7 +54,7 @@ pub enum Mode {
 }
 
 #[derive(Args)]
-pub struct Playground {
+pub(crate) struct Playground {
     #[arg(default_value = "2m-2s-sync")]
     pub mode: Mode,
     /// Also serve the web console
@@ -451,7 +451,7 @@ fn node(
 }
 
 /// Runs until the user quits, or until a signal comes.
-pub async fn run(args: Playground, mut signals: Signals) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Playground, mut signals: Signals) -> anyhow::Result<()> {
     let console = args.console.or(args.demo.then(|| CONSOLE.parse()).transpose()?);
     if let Some((addr, Err(cause))) = console.map(|addr| (addr, TcpListener::bind(addr))) {
         bail!("the console needs {addr}: {cause}. Choose another address with --console");

@@ -35,7 +35,7 @@ use crate::{clock, files};
 const TABLE_LEN_MAX: usize = 256 << 20;
 
 /// The runtime of a server. Changed keys are written to `config_file`.
-pub fn of_server(tls: &Tls, config_file: Option<PathBuf>) -> Runtime {
+pub(crate) fn of_server(tls: &Tls, config_file: Option<PathBuf>) -> Runtime {
     let peer_tls = tls.replication.clone().map(|client| (client, tls.server.clone()));
     new(
         Tcp { calls: tls.signed_calls(), peer_tls },
@@ -44,7 +44,7 @@ pub fn of_server(tls: &Tls, config_file: Option<PathBuf>) -> Runtime {
 }
 
 /// The runtime of a tool. Outside of tokio, it can only [block on](Runtime::block_on) calls.
-pub fn of_tool(calls: ClientOptions) -> Runtime {
+pub(crate) fn of_tool(calls: ClientOptions) -> Runtime {
     new(Tcp { calls, peer_tls: None }, Linux { config_file: None, tls: None })
 }
 
@@ -67,7 +67,7 @@ impl Tokio {
 
 /// Lets other tasks go on during `work`. The runtime of the thread `heal` has no other thread for them,
 /// and tokio would panic there.
-pub fn block_in_place(work: &mut dyn FnMut()) {
+pub(crate) fn block_in_place(work: &mut dyn FnMut()) {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),

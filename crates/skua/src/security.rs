@@ -23,14 +23,14 @@ use crate::{clock, context};
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Signs every request with these credentials, for the server that gets the request.
-pub fn signing(credentials: Option<Credentials>) -> Option<Hook> {
+pub(crate) fn signing(credentials: Option<Credentials>) -> Option<Hook> {
     credentials.map(|credentials| {
         Hook(Arc::new(move |request, to| credentials.sign_for(request, to, clock::now())))
     })
 }
 
 /// Random bytes that nobody can predict.
-pub fn nonce() -> anyhow::Result<[u8; 32]> {
+pub(crate) fn nonce() -> anyhow::Result<[u8; 32]> {
     let mut bytes = [0; 32];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| anyhow::anyhow!("the system returns no random bytes"))?;
@@ -40,7 +40,7 @@ pub fn nonce() -> anyhow::Result<[u8; 32]> {
 /// The options with which mqadmin and the small clients call others. The account is in
 /// the context, in `SKUA_ACCESS_KEY` and `SKUA_SECRET_KEY`, or in RocketMQ's `conf/tools.yml` under
 /// `ROCKETMQ_HOME`.
-pub fn tool_options() -> anyhow::Result<ClientOptions> {
+pub(crate) fn tool_options() -> anyhow::Result<ClientOptions> {
     let wanted = TlsSettings::of(None)?;
     let tls = match context::active().and_then(|(_, context)| context.tls()) {
         Some(options) => Some(ClientTls::new(options).context("cannot use the context's TLS")?),
@@ -51,7 +51,7 @@ pub fn tool_options() -> anyhow::Result<ClientOptions> {
 
 /// The TLS of one role, for calls from others and to others, and its account among brokers.
 #[derive(Clone)]
-pub struct Tls {
+pub(crate) struct Tls {
     pub server: Arc<ServerTls>,
     /// Set if the role uses TLS for its calls.
     pub client: Option<Arc<ClientTls>>,
@@ -61,7 +61,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    pub fn of(settings: &Settings) -> anyhow::Result<Self> {
+    pub(crate) fn of(settings: &Settings) -> anyhow::Result<Self> {
         let wanted = TlsSettings::of(Some(settings))?;
         let server = wanted.server()?;
         // Java: `useTLS` decides, else `tls.enable`, else the mode of the role's own port.
@@ -88,7 +88,7 @@ impl Tls {
     }
 
     /// The options for calls to other servers, signed with the account of brokers.
-    pub fn signed_calls(&self) -> ClientOptions {
+    pub(crate) fn signed_calls(&self) -> ClientOptions {
         let hook = signing(self.brokers.account.clone());
         ClientOptions {
             hook,
@@ -99,7 +99,7 @@ impl Tls {
     }
 
     /// Reads renewed certificates until the task ends.
-    pub fn follow(&self) -> JoinHandle<()> {
+    pub(crate) fn follow(&self) -> JoinHandle<()> {
         let tls = self.clone();
         tokio::spawn(async move {
             loop {

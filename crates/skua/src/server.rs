@@ -38,7 +38,7 @@ use crate::{files, java_options, logging, panics, runtime, signals};
 /// while other clients keep sending.
 const TASKS_PER_LOOK: u32 = 4;
 
-pub fn namesrv(args: NameServer) -> anyhow::Result<()> {
+pub(crate) fn namesrv(args: NameServer) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.common.log)?;
     let config = args.common.config.clone();
     let settings = load(Role::NameServer, args.common.config.as_deref(), &[], &env)?;
@@ -74,7 +74,7 @@ pub fn namesrv(args: NameServer) -> anyhow::Result<()> {
     })
 }
 
-pub fn controller(args: Common) -> anyhow::Result<()> {
+pub(crate) fn controller(args: Common) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.log)?;
     let settings = load(Role::Controller, args.config.as_deref(), &[], &env)?;
     check_options(&args, &settings)?;
@@ -110,7 +110,7 @@ async fn start_controller(
     Ok(role)
 }
 
-pub fn broker(args: Broker) -> anyhow::Result<()> {
+pub(crate) fn broker(args: Broker) -> anyhow::Result<()> {
     let Common { config, namesrv_addr, words, print_all, log } = args.common;
     // RocketMQ reads this file without being told.
     let usual = in_conf("rmq-proxy.json").filter(|_| args.enable_proxy && !print_all);
@@ -196,7 +196,7 @@ fn wants_restart(error: anyhow::Error) -> anyhow::Result<bool> {
     if error.is::<MustRestart>() { Ok(true) } else { Err(error) }
 }
 
-pub fn proxy(args: Proxy) -> anyhow::Result<()> {
+pub(crate) fn proxy(args: Proxy) -> anyhow::Result<()> {
     let (env, advertised) = surroundings(None, &args.log)?;
     let given = [
         ("namesrvAddr", args.namesrv_addr.as_deref()),
@@ -277,7 +277,7 @@ fn check_usual_broker_file(given: Option<&Path>, broker: &Settings) -> anyhow::R
     })
 }
 
-pub fn standalone(args: Standalone) -> anyhow::Result<()> {
+pub(crate) fn standalone(args: Standalone) -> anyhow::Result<()> {
     let (mut env, advertised) = surroundings(args.advertise, &args.log)?;
     let data = args.data.canonicalize().or_else(|_| std::path::absolute(&args.data))?;
     // Queues and offsets of clients have the broker's name, and each container has another host name.
@@ -394,7 +394,7 @@ fn default_console() -> anyhow::Result<std::net::SocketAddr> {
     text.parse().with_context(|| format!("{CONSOLE_VARIABLE}={text}: accepted is IP:PORT"))
 }
 
-pub fn console(args: Console) -> anyhow::Result<()> {
+pub(crate) fn console(args: Console) -> anyhow::Result<()> {
     logging::start(&args.log)?;
     run(async {
         let signals = Signals::listen()?;
@@ -419,7 +419,7 @@ fn addresses(list: &str) -> Vec<String> {
 }
 
 /// The options of a store for a tool.
-pub fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Result<StoreOptions> {
+pub(crate) fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Result<StoreOptions> {
     let (env, _) = surroundings(None, &LogArgs::default())?;
     // `standalone --data` has the store in a subfolder.
     let dir = place.dir.as_ref().map(|dir| {
@@ -441,13 +441,13 @@ pub fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Result<St
 }
 
 /// The settings of a broker's file for a tool.
-pub fn broker_settings(file: &Path) -> anyhow::Result<Settings> {
+pub(crate) fn broker_settings(file: &Path) -> anyhow::Result<Settings> {
     let (env, _) = surroundings(None, &LogArgs::default())?;
     load(Role::Broker, Some(file), &[], &env)
 }
 
 /// Makes the member of a stopped broker its whole group.
-pub fn restore_group(args: &RaftRestore) -> anyhow::Result<()> {
+pub(crate) fn restore_group(args: &RaftRestore) -> anyhow::Result<()> {
     let settings = broker_settings(&args.config)?;
     let options = group_options(&settings)?;
     let options = options.context("enableDLegerCommitLog is not true there")?;
@@ -481,7 +481,7 @@ fn stop_http(http: Option<Http>) {
     }
 }
 
-pub fn playground(args: Playground) -> anyhow::Result<()> {
+pub(crate) fn playground(args: Playground) -> anyhow::Result<()> {
     run(async { playground::run(args, Signals::listen()?).await })
 }
 

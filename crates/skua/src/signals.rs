@@ -8,13 +8,13 @@ use anyhow::Context;
 use skua_config::Properties;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-pub struct Signals {
+pub(crate) struct Signals {
     term: Signal,
     interrupt: Signal,
 }
 
 impl Signals {
-    pub fn listen() -> std::io::Result<Self> {
+    pub(crate) fn listen() -> std::io::Result<Self> {
         Ok(Self {
             term: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
@@ -22,7 +22,7 @@ impl Signals {
     }
 
     /// Waits for the next SIGTERM or SIGINT, and returns its name.
-    pub async fn next(&mut self) -> &'static str {
+    pub(crate) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.term.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
@@ -30,7 +30,7 @@ impl Signals {
     }
 
     /// From now on, the next signal ends the process at once.
-    pub fn exit_on_next(mut self) {
+    pub(crate) fn exit_on_next(mut self) {
         tokio::spawn(async move {
             let name = self.next().await;
             tracing::warn!(
@@ -43,7 +43,7 @@ impl Signals {
 }
 
 /// From now on, SIGHUP is for the log. Otherwise it would end the process.
-pub fn on_hangup(config_file: Option<PathBuf>) -> std::io::Result<()> {
+pub(crate) fn on_hangup(config_file: Option<PathBuf>) -> std::io::Result<()> {
     let mut hangup = signal(SignalKind::hangup())?;
     tokio::spawn(async move {
         while hangup.recv().await.is_some() {
@@ -67,7 +67,7 @@ pub fn on_hangup(config_file: Option<PathBuf>) -> std::io::Result<()> {
 
 /// Replaces this process by the same program with the same arguments. The process id stays, so that
 /// process managers see no end.
-pub fn start_again_if(again: bool) -> anyhow::Result<()> {
+pub(crate) fn start_again_if(again: bool) -> anyhow::Result<()> {
     if !again {
         return Ok(());
     }

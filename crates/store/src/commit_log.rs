@@ -48,7 +48,7 @@ use window::{ActiveWindow, HotWindow, Prepared};
 pub(crate) use append::{AppendPart, Appended, ExpectedOffset, QueueOffsets};
 pub(crate) use blocks::{Block, worth_blocks};
 pub(crate) use extent::Extent;
-pub use extent::LOG_EXTENT_FILE;
+pub(crate) use extent::LOG_EXTENT_FILE;
 pub(crate) use heal::PIECE_MAX;
 pub use heal::{Healed, LogHealth};
 pub(crate) use properties::PropertyReader;

@@ -1,7 +1,7 @@
 //! Names of files and folders that several parts of the store know.
 
 /// The folder in the store's root with the checksums of the commit log.
-pub const CHECKSUMS_FOLDER: &str = "checksums";
+pub(crate) const CHECKSUMS_FOLDER: &str = "checksums";
 /// Name of a file in the store's root that exists while another store's log is being imported.
 pub const IMPORT_MARK: &str = "import-unfinished";
 
@@ -15,7 +15,7 @@ pub(crate) fn base_of(name: &str) -> Option<u64> {
 }
 
 /// Returns true if the topic can be the name of a directory.
-pub fn is_storable_topic(topic: &str) -> bool {
+pub(crate) fn is_storable_topic(topic: &str) -> bool {
     !matches!(topic, "" | "." | "..") && !topic.bytes().any(|byte| matches!(byte, b'/' | 0))
 }
 

@@ -40,16 +40,16 @@ pub(crate) struct Pieces {
 }
 
 impl Pieces {
-    pub fn new(file: Arc<dyn DiskFile>) -> Self {
+    pub(crate) fn new(file: Arc<dyn DiskFile>) -> Self {
         Self { file, buffer: Vec::new(), buffered: 0..0 }
     }
 
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.file.len()
     }
 
     /// Returns the bytes from `at` on: at least `least`, unless the file ends earlier.
-    pub fn bytes(&mut self, at: u64, least: usize) -> DiskResult<&[u8]> {
+    pub(crate) fn bytes(&mut self, at: u64, least: usize) -> DiskResult<&[u8]> {
         let end = self.len();
         let wanted = end.min(at.saturating_add(least as u64));
         if at < self.buffered.start || wanted > self.buffered.end || at > self.buffered.end {

@@ -42,7 +42,7 @@ mod timer;
 mod torn;
 mod watermark;
 
-pub use commit_log::{Healed, LOG_EXTENT_FILE, LogHealth};
+pub use commit_log::{Healed, LogHealth};
 pub use config_files::ConfigFiles;
 pub use consume_queue::{Entry, OnLoad};
 pub use disk::{Disk, DiskError, RealDisk, WriteBy};
@@ -51,7 +51,8 @@ pub use error::{
     AppendError, Damage, DiskFull, Failure, FlushError, Obstacle, OpenError, ReadError,
     ReplicateError, Unconfirmed,
 };
-pub use file_names::{IMPORT_MARK, can_have_queues, is_storable_topic};
+pub(crate) use file_names::is_storable_topic;
+pub use file_names::{IMPORT_MARK, can_have_queues};
 pub use flush::Flushed;
 pub use index::{Found, KeyKind, KeyQuery};
 pub use log_end::{OnFlush, OnRound};

@@ -43,7 +43,7 @@ pub(crate) struct LogEnd {
 }
 
 impl LogEnd {
-    pub fn new(
+    pub(crate) fn new(
         disk: Arc<dyn Disk>,
         log: Arc<CommitLog>,
         watermark: Arc<Watermark>,
@@ -69,18 +69,18 @@ impl LogEnd {
 
     /// Returns the end of the visible part of the log. Records after it are not dispatched, and
     /// readers do not see them.
-    pub fn visible(&self) -> u64 {
+    pub(crate) fn visible(&self) -> u64 {
         self.copyable().min(self.watermark.confirmed())
     }
 
     /// Returns the end of the part of the log that other brokers may copy.
-    pub fn copyable(&self) -> u64 {
+    pub(crate) fn copyable(&self) -> u64 {
         let limit = if self.shows_unflushed { u64::MAX } else { self.mark.get() };
         self.log.appended().min(limit)
     }
 
     /// Makes the whole log durable, then wakes everyone who waited for that.
-    pub fn flush(&self) -> DiskResult<()> {
+    pub(crate) fn flush(&self) -> DiskResult<()> {
         let flushing = lock(&self.flushing);
         let end = self.log.appended();
         let flushed = self.mark.get();
@@ -103,7 +103,7 @@ impl LogEnd {
     }
 
     /// Makes the zeros in `range` durable, which is after the end of the log.
-    pub fn sync_zeros(&self, range: Range<u64>) -> DiskResult<()> {
+    pub(crate) fn sync_zeros(&self, range: Range<u64>) -> DiskResult<()> {
         self.sync(&lock(&self.flushing), || self.log.sync(range.start, range.end))
     }
 
@@ -127,25 +127,25 @@ impl LogEnd {
     }
 
     /// Writes the records that the log has gathered. They then survive a crash of the process.
-    pub fn write(&self) -> Result<(), Failure> {
+    pub(crate) fn write(&self) -> Result<(), Failure> {
         self.log.write_before(self.log.appended()).map_err(|cause| self.fail(cause))
     }
 
     /// Like [`write`](Self::write), but leaves the records to the thread that is appending now, or
     /// to the flush. So a stalled write stops only one thread.
-    pub fn try_write(&self) {
+    pub(crate) fn try_write(&self) {
         if let Err(cause) = self.log.try_write() {
             self.fail(cause);
         }
     }
 
     /// Keeps flushes from running while the guard exists.
-    pub fn pause_flushing(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn pause_flushing(&self) -> MutexGuard<'_, ()> {
         lock(&self.flushing)
     }
 
     /// Stops all writes after a disk error. Everyone who waits for a flush gets the error.
-    pub fn fail(&self, cause: DiskError) -> Failure {
+    pub(crate) fn fail(&self, cause: DiskError) -> Failure {
         // Not a `Once`, because the simulation can wait only for locks.
         let mut is_noted = lock(&self.failure_noted);
         if !std::mem::replace(&mut *is_noted, true) {
@@ -164,7 +164,7 @@ impl LogEnd {
     }
 
     /// Calls `on_round` if the log has grown since the last call.
-    pub fn tell_round(&self) {
+    pub(crate) fn tell_round(&self) {
         if let Some(tell) = self.on_round.get() {
             let end = self.copyable();
             if self.round_told.swap(end, Ordering::SeqCst) != end {

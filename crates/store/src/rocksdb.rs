@@ -75,7 +75,7 @@ struct Manifest {
 
 impl<'a> RocksDb<'a> {
     /// Returns `None` if the folder is not a RocksDB.
-    pub fn find(disk: &'a dyn Disk, root: &Path, folder: &str) -> DiskResult<Option<Self>> {
+    pub(crate) fn find(disk: &'a dyn Disk, root: &Path, folder: &str) -> DiskResult<Option<Self>> {
         let path = root.join(folder);
         if !disk.exists(&path.join("CURRENT")) {
             return Ok(None);
@@ -89,12 +89,12 @@ impl<'a> RocksDb<'a> {
     }
 
     /// A random text that RocksDB chooses when it creates the folder.
-    pub fn identity(&self) -> DiskResult<String> {
+    pub(crate) fn identity(&self) -> DiskResult<String> {
         Ok(self.disk.read_text(&self.path.join("IDENTITY"))?.unwrap_or_default())
     }
 
     /// After a kill, the rows may be in the write-ahead log only.
-    pub fn has_rows(&self) -> DiskResult<bool> {
+    pub(crate) fn has_rows(&self) -> DiskResult<bool> {
         let has_rows = |file: &Listed| {
             file.name.ends_with(".sst")
                 || (file.name.ends_with(".log") && file.len > EMPTY_WAL_LEN_MAX)
@@ -103,7 +103,7 @@ impl<'a> RocksDb<'a> {
     }
 
     /// The number of the last write. Each added, changed or deleted row raises it.
-    pub fn last_sequence(&self) -> DiskResult<u64> {
+    pub(crate) fn last_sequence(&self) -> DiskResult<u64> {
         let mut last = 0;
         // The logs come first, because a flush moves writes from a log to the manifest.
         self.each_file(".log", &mut |bytes| {
@@ -119,7 +119,7 @@ impl<'a> RocksDb<'a> {
     }
 
     /// The values of the `wanted` keys. These must not be in a deleted range.
-    pub fn rows(
+    pub(crate) fn rows(
         &self,
         family: &str,
         wanted: impl Fn(&[u8]) -> bool,
@@ -140,7 +140,7 @@ impl<'a> RocksDb<'a> {
         Ok(newest.into_iter().filter_map(|(key, (_, value))| Some((key, value?))).collect())
     }
 
-    pub fn unknown_format(&self) -> DiskError {
+    pub(crate) fn unknown_format(&self) -> DiskError {
         unknown_format(&self.path)
     }
 

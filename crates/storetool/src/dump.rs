@@ -16,7 +16,7 @@ const BODY_CHARS: usize = 120;
 const BODY_LEN_MAX: usize = 4 << 20;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     location: StoreLocation,
     /// The topic. Its messages are printed in the order in which they were stored. Without this
@@ -30,7 +30,11 @@ pub struct Args {
     json: bool,
 }
 
-pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
+pub(crate) fn run(
+    args: &Args,
+    locate: Locate<'_>,
+    out: &mut dyn Write,
+) -> Result<Outcome, Failure> {
     let directory = open(&args.location, locate)?;
     let mut outcome = Outcome::Good;
     args.selection.walk(&directory, args.topic.as_deref(), &mut |shown| {

@@ -12,10 +12,10 @@ use crate::select::{Selected, Selection};
 use crate::{Failure, Locate, Outcome, StoreLocation, open, topics};
 
 /// The version of the file format.
-pub const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     location: StoreLocation,
     /// The topic.
@@ -31,7 +31,7 @@ pub struct Args {
 /// The first line of an exported file.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Head {
+pub(crate) struct Head {
     /// Always `topic`.
     pub skua_export: String,
     pub version: u32,
@@ -41,7 +41,11 @@ pub struct Head {
     pub topic_config: Option<Value>,
 }
 
-pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
+pub(crate) fn run(
+    args: &Args,
+    locate: Locate<'_>,
+    out: &mut dyn Write,
+) -> Result<Outcome, Failure> {
     let directory = open(&args.location, locate)?;
     let table = directory.table(topics::FILE)?.unwrap_or_default();
     let head = Head {

@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 use skua_protocol::Millis;
 
 /// A size such as `12.3 MiB`.
-pub fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["bytes", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;
     let mut unit = 0;
@@ -18,7 +18,7 @@ pub fn size(bytes: u64) -> String {
 }
 
 /// A time such as `2026-11-23 20:30:27.123`, in the local time zone. 0 is `never`.
-pub fn moment(millis: i64) -> String {
+pub(crate) fn moment(millis: i64) -> String {
     if millis <= 0 {
         return "never".to_owned();
     }
@@ -29,7 +29,7 @@ pub fn moment(millis: i64) -> String {
 
 /// Reads milliseconds since 1970, or a date and time with or without a time zone. Without one the
 /// time is local.
-pub fn parse_moment(text: &str) -> Result<Millis, String> {
+pub(crate) fn parse_moment(text: &str) -> Result<Millis, String> {
     let text = text.trim();
     if let Ok(millis) = text.parse() {
         return Ok(Millis(millis));

@@ -16,7 +16,7 @@ use crate::message_line::MessageLine;
 use crate::{Failure, Locate, Outcome, StoreLocation, topics};
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     location: StoreLocation,
     /// The exported file, or `-` for standard input.
@@ -27,7 +27,11 @@ pub struct Args {
     topic: Option<String>,
 }
 
-pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
+pub(crate) fn run(
+    args: &Args,
+    locate: Locate<'_>,
+    out: &mut dyn Write,
+) -> Result<Outcome, Failure> {
     let named = |why: String| Failure::Usage(format!("{}: {why}", args.file.display()));
     let mut input: Box<dyn BufRead> = if args.file.as_os_str() == "-" {
         Box::new(std::io::stdin().lock())
@@ -125,7 +129,7 @@ fn import(
     Ok((count, queues))
 }
 
-pub fn now() -> Millis {
+pub(crate) fn now() -> Millis {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Millis(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }

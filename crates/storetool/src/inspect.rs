@@ -13,7 +13,7 @@ use crate::{Failure, Locate, Outcome, StoreLocation, open};
 const TOPIC_WIDTH_MAX: usize = 40;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     location: StoreLocation,
     /// Only topics whose names contain this text.
@@ -83,7 +83,11 @@ struct Queue {
     last_store_time: i64,
 }
 
-pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
+pub(crate) fn run(
+    args: &Args,
+    locate: Locate<'_>,
+    out: &mut dyn Write,
+) -> Result<Outcome, Failure> {
     let directory = open(&args.location, locate)?;
     let overview = overview(&directory, args.topic.as_deref())?;
     if args.json {

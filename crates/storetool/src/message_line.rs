@@ -16,7 +16,7 @@ use skua_protocol::record::Record;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct MessageLine {
+pub(crate) struct MessageLine {
     pub topic: String,
     pub queue_id: u32,
     pub queue_offset: i64,
@@ -40,7 +40,7 @@ pub struct MessageLine {
 }
 
 impl MessageLine {
-    pub fn of(record: &Record<'_>) -> Self {
+    pub(crate) fn of(record: &Record<'_>) -> Self {
         let encoded = record.properties().encoded();
         let pairs = Pairs::of(encoded);
         let is_text = pairs.encode() == encoded;
@@ -66,7 +66,7 @@ impl MessageLine {
     }
 
     /// The properties in their stored form.
-    pub fn encoded_properties(&self) -> Result<Vec<u8>, String> {
+    pub(crate) fn encoded_properties(&self) -> Result<Vec<u8>, String> {
         match (&self.properties, &self.properties_base64) {
             (Some(pairs), None) => Ok(pairs.encode()),
             (None, Some(text)) => STANDARD.decode(text).map_err(|why| why.to_string()),
@@ -78,7 +78,7 @@ impl MessageLine {
     }
 
     /// The body in its stored form.
-    pub fn body_bytes(&self) -> Result<Vec<u8>, String> {
+    pub(crate) fn body_bytes(&self) -> Result<Vec<u8>, String> {
         match (&self.body, &self.body_base64) {
             (Some(text), None) => Ok(text.clone().into_bytes()),
             (None, Some(text)) => STANDARD.decode(text).map_err(|why| why.to_string()),
@@ -90,7 +90,7 @@ impl MessageLine {
 
 /// Properties in their stored order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pairs(Vec<(String, String)>);
+pub(crate) struct Pairs(Vec<(String, String)>);
 
 impl Pairs {
     fn of(encoded: &[u8]) -> Self {

@@ -14,7 +14,7 @@ use crate::import::now;
 use crate::{Failure, Locate, Outcome, StoreLocation, open};
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     location: StoreLocation,
     /// End the log before the first damage. All later messages are deleted.
@@ -41,7 +41,11 @@ struct DamagedPart {
     messages_after: u64,
 }
 
-pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
+pub(crate) fn run(
+    args: &Args,
+    locate: Locate<'_>,
+    out: &mut dyn Write,
+) -> Result<Outcome, Failure> {
     let directory = open(&args.location, locate)?;
     let damage = show(&directory, out)?;
     if damage && !args.cut && !args.bridge {

@@ -17,7 +17,7 @@ use crate::format::parse_moment;
 const CHUNK: usize = 1024;
 
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Selection {
+pub(crate) struct Selection {
     /// Only this queue (with --topic).
     #[arg(short = 'q', long = "queue", value_name = "ID")]
     pub queue: Option<u32>,
@@ -43,7 +43,7 @@ pub struct Selection {
 }
 
 /// A message, or an offset that should have one.
-pub enum Selected<'a> {
+pub(crate) enum Selected<'a> {
     Message(&'a Record<'a>),
     /// An offset that has no intact message.
     Damage {
@@ -56,7 +56,7 @@ type Visit<'v> = &'v mut dyn FnMut(Selected<'_>) -> Result<(), Failure>;
 
 impl Selection {
     /// Passes all selected messages to `visit`, from `topic` or from the whole log.
-    pub fn walk(
+    pub(crate) fn walk(
         &self,
         directory: &Directory,
         topic: Option<&str>,

@@ -8,12 +8,16 @@ use crate::import::now;
 use crate::{Failure, Locate, Outcome, StoreLocation, open};
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     location: StoreLocation,
 }
 
-pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
+pub(crate) fn run(
+    args: &Args,
+    locate: Locate<'_>,
+    out: &mut dyn Write,
+) -> Result<Outcome, Failure> {
     open(&args.location, locate)?;
     let options = locate(&args.location).map_err(Failure::Usage)?;
     // A closed output must not leave the store half moved.

@@ -7,28 +7,28 @@ use skua_store::ConfigFiles;
 
 use crate::Failure;
 
-pub const FILE: &str = "topics.json";
+pub(crate) const FILE: &str = "topics.json";
 const TABLE: &str = "topicConfigTable";
 
 /// The topic's entry, if the table has one.
-pub fn entry(table: &[u8], topic: &str) -> Option<Value> {
+pub(crate) fn entry(table: &[u8], topic: &str) -> Option<Value> {
     let table: Value = from_trusted(table).ok()?;
     table.get(TABLE)?.get(topic).cloned()
 }
 
 /// True if the JSON is a table of topics.
-pub fn is_table(table: &[u8]) -> bool {
+pub(crate) fn is_table(table: &[u8]) -> bool {
     from_trusted::<Value>(table).is_ok_and(|table| table.get(TABLE).is_some_and(Value::is_object))
 }
 
 /// True if a topic's entry says that its queues are of the batch type.
-pub fn has_batch_queues(entry: &Value) -> bool {
+pub(crate) fn has_batch_queues(entry: &Value) -> bool {
     let config = serde_json::from_value::<TopicConfig>(entry.clone());
     config.is_ok_and(|config| config.has_batch_queues())
 }
 
 /// Adds the topic if it does not exist. Returns true if it was added.
-pub fn add(
+pub(crate) fn add(
     files: &ConfigFiles,
     topic: &str,
     like: Option<&Value>,

@@ -12,7 +12,7 @@ use skua_store::{Disk, Fetched, OtherCopies, RealDisk, heal_log};
 use crate::{Failure, Locate, Outcome, StoreLocation, open};
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     location: StoreLocation,
     /// Print one JSON object per finding, and a summary at the end.
@@ -25,7 +25,11 @@ pub struct Args {
     repair_from: Option<String>,
 }
 
-pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
+pub(crate) fn run(
+    args: &Args,
+    locate: Locate<'_>,
+    out: &mut dyn Write,
+) -> Result<Outcome, Failure> {
     if let Some(peer) = &args.repair_from {
         open(&args.location, locate)?;
         let is_folder = Path::new(peer).is_dir();

@@ -9,7 +9,7 @@ pub(crate) struct Buffer(BytesMut);
 impl Buffer {
     /// Returns empty room for `len` bytes. This is the same memory as last time, if nothing refers to that
     /// any more.
-    pub fn take(&mut self, len: u64) -> BytesMut {
+    pub(crate) fn take(&mut self, len: u64) -> BytesMut {
         self.0.reserve(len as usize);
         self.0.split_off(0)
     }

@@ -94,12 +94,12 @@ impl State {
 }
 
 impl Cache {
-    pub fn new(objects: Arc<Objects>, len_max: usize) -> Self {
+    pub(crate) fn new(objects: Arc<Objects>, len_max: usize) -> Self {
         Self { objects, len_max, calls: Semaphore::new(CALLS_MAX), state: Mutex::default() }
     }
 
     /// A page of an object, or its head. The first poll only looks into the cache.
-    pub async fn get(
+    pub(crate) async fn get(
         self: &Arc<Self>,
         name: ObjectName,
         page: Option<&Page>,

@@ -46,12 +46,16 @@ pub(crate) struct Catalog {
 
 impl Catalog {
     /// The catalog of a log of which nothing is in an index yet.
-    pub fn empty(log_start: u64) -> Self {
+    pub(crate) fn empty(log_start: u64) -> Self {
         Self { valid_until: log_start, ..Self::default() }
     }
 
     /// Fetches the rows of the first and the last index. Only an error of the last one counts.
-    pub async fn load(objects: &Objects, indexes: Vec<ObjectName>, has_gap: bool) -> Result<Self> {
+    pub(crate) async fn load(
+        objects: &Objects,
+        indexes: Vec<ObjectName>,
+        has_gap: bool,
+    ) -> Result<Self> {
         let (Some(&oldest), Some(&newest)) = (indexes.first(), indexes.last()) else {
             return Ok(Self::default());
         };
@@ -86,15 +90,15 @@ impl Catalog {
         self.queues.binary_search_by(|it| (it.topic.as_str(), it.queue).cmp(&(topic, queue))).ok()
     }
 
-    pub fn queue(&self, topic: &str, QueueId(queue): QueueId) -> Option<&KeptQueue> {
+    pub(crate) fn queue(&self, topic: &str, QueueId(queue): QueueId) -> Option<&KeptQueue> {
         self.position(topic, queue).map(|at| &self.queues[at])
     }
 
-    pub fn start(&self) -> Option<Point> {
+    pub(crate) fn start(&self) -> Option<Point> {
         self.indexes.first().map(|first| first.from)
     }
 
-    pub fn end(&self) -> Option<Point> {
+    pub(crate) fn end(&self) -> Option<Point> {
         self.indexes.last().map(|last| last.to)
     }
 }

@@ -19,12 +19,12 @@ pub(crate) struct DeletionGuard {
 }
 
 impl DeletionGuard {
-    pub fn new(tiered: Arc<TieredStore>) -> Self {
+    pub(crate) fn new(tiered: Arc<TieredStore>) -> Self {
         Self { tiered }
     }
 
     /// Never ends. Checks when the oldest files change, and once in `tieredStoreCopyMillis`.
-    pub async fn run(self, pause_ms: i64) {
+    pub(crate) async fn run(self, pause_ms: i64) {
         let tiered = self.tiered.clone();
         let (host, mut checked, mut next_check) =
             (&tiered.objects.host, Vec::new(), Millis(i64::MIN));

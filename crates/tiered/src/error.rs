@@ -22,7 +22,7 @@ pub enum TieredError {
 
 impl TieredError {
     /// Whether the server works, but an object is missing or damaged.
-    pub fn is_of_object(&self) -> bool {
+    pub(crate) fn is_of_object(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Damaged(_) | Self::Gap(_))
     }
 }

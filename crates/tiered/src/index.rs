@@ -60,7 +60,7 @@ pub(crate) struct Row<'a> {
 }
 
 impl Row<'_> {
-    pub fn runs(&self) -> impl Iterator<Item = Run> {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = Run> {
         let mut input = Input(self.runs);
         std::iter::from_fn(move || {
             Some(Run { segment: input.u16()?, end: input.u64()?, time: input.time()? })
@@ -106,14 +106,17 @@ pub(crate) struct IndexBuilder {
 
 impl IndexBuilder {
     /// `queues` are the rows of the index before this one.
-    pub fn new(from: Point, queues: impl Iterator<Item = ((SmolStr, u32), QueueState)>) -> Self {
+    pub(crate) fn new(
+        from: Point,
+        queues: impl Iterator<Item = ((SmolStr, u32), QueueState)>,
+    ) -> Self {
         let row = |state: QueueState| OpenRow { state, before: state.end, runs: Vec::new() };
         let rows = queues.map(|(key, state)| (key, row(state))).collect();
         Self { from, rows, segments: Vec::new(), keys: Vec::new(), runs: 0 }
     }
 
     /// The segments that were added.
-    pub fn segments(&self) -> &[ObjectName] {
+    pub(crate) fn segments(&self) -> &[ObjectName] {
         &self.segments
     }
 
@@ -123,13 +126,13 @@ impl IndexBuilder {
     }
 
     /// Whether the index takes no further segment.
-    pub fn is_full(&self, file_size: u64, sizes: Sizes) -> bool {
+    pub(crate) fn is_full(&self, file_size: u64, sizes: Sizes) -> bool {
         !self.segments.is_empty() && self.end().offset.is_multiple_of(file_size)
             || self.segments.len() >= sizes.segments
             || size_of_val(&self.keys[..]) + self.runs * size_of::<Run>() >= BUILDER_LEN_MAX
     }
 
-    pub fn add(&mut self, object: &Object, topic_changes: TopicChanges) {
+    pub(crate) fn add(&mut self, object: &Object, topic_changes: TopicChanges) {
         assert_eq!(object.name.from, self.end(), "the segments of an index follow each other");
         let segment = self.segments.len() as u16;
         self.segments.push(object.name);
@@ -168,7 +171,7 @@ impl IndexBuilder {
         }
     }
 
-    pub fn finish(self, head: Head, sizes: Sizes) -> Encoded {
+    pub(crate) fn finish(self, head: Head, sizes: Sizes) -> Encoded {
         let last = self.segments.iter().rfind(|segment| segment.has_records());
         let time = last.map_or(Millis(0), |last| last.time);
         let name = ObjectName::new(Kind::Index, self.from, self.end(), time);

@@ -34,7 +34,7 @@ pub(crate) struct Janitor {
 }
 
 impl Janitor {
-    pub fn new(tiered: Arc<TieredStore>, source: Arc<dyn Source>) -> Self {
+    pub(crate) fn new(tiered: Arc<TieredStore>, source: Arc<dyn Source>) -> Self {
         Self {
             tiered,
             source,
@@ -46,7 +46,7 @@ impl Janitor {
     }
 
     /// Never ends.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut last_error = None;
         loop {
             self.tiered.objects.host.sleep(self.tiered.options.copy_ms).await;

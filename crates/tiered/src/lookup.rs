@@ -62,7 +62,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    pub fn at(offset: u64) -> Self {
+    pub(crate) fn at(offset: u64) -> Self {
         Self { offset, time: Millis(i64::MIN) }
     }
 
@@ -160,7 +160,7 @@ impl Lookup {
         found
     }
 
-    pub async fn find(&self, queue: &KeptQueue, mut target: Target) -> Result<Found> {
+    pub(crate) async fn find(&self, queue: &KeptQueue, mut target: Target) -> Result<Found> {
         target.offset = target.offset.max(queue.offsets().start);
         if !target.is_reached(queue.state.end, queue.state.time) {
             return Ok(Found::default());
@@ -192,7 +192,7 @@ impl Lookup {
     }
 
     /// Gives the links their records, and drops the messages after too many of them.
-    pub async fn follow_links(&self, messages: &mut Vec<Message>) -> Result<()> {
+    pub(crate) async fn follow_links(&self, messages: &mut Vec<Message>) -> Result<()> {
         let links: Vec<usize> =
             (0..messages.len()).filter(|at| messages[*at].bytes.is_empty()).collect();
         for (nth, at) in links.into_iter().enumerate() {
@@ -208,7 +208,7 @@ impl Lookup {
     }
 
     /// The record that begins at a physical offset, if it is in a queue that still exists.
-    pub async fn record_at(&self, position: u64) -> Result<Option<Bytes>> {
+    pub(crate) async fn record_at(&self, position: u64) -> Result<Option<Bytes>> {
         self.entry_at(position, |entry| self.is_of_queue(entry)).await
     }
 
@@ -245,7 +245,7 @@ impl Lookup {
     }
 
     /// The newest messages before a physical offset that match, by their physical offsets.
-    pub async fn find_by_key(
+    pub(crate) async fn find_by_key(
         &self,
         query: KeyQuery<'_>,
         before: u64,

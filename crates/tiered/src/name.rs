@@ -19,11 +19,11 @@ pub(crate) struct Point {
 
 impl Point {
     /// The start of a chain.
-    pub fn root(offset: u64) -> Self {
+    pub(crate) fn root(offset: u64) -> Self {
         Self { offset, checksum: 0 }
     }
 
-    pub fn is_root(self) -> bool {
+    pub(crate) fn is_root(self) -> bool {
         self.checksum == 0
     }
 }
@@ -52,7 +52,7 @@ impl Kind {
         }
     }
 
-    pub fn folder(self) -> &'static str {
+    pub(crate) fn folder(self) -> &'static str {
         match self {
             Self::Segment | Self::Tail => "log",
             Self::Index => "index",
@@ -78,12 +78,12 @@ pub(crate) struct ObjectName {
 
 impl ObjectName {
     /// The name of an object without content.
-    pub fn new(kind: Kind, from: Point, to: Point, time: Millis) -> Self {
+    pub(crate) fn new(kind: Kind, from: Point, to: Point, time: Millis) -> Self {
         Self { from, to, kind, time: time.max(Millis(0)), len: 0, head_len: 0, head_crc: 0 }
     }
 
     /// Returns `None` for the name of any other object.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let (numbers, extension) = text.split_once('.')?;
         let parts: Vec<&str> = numbers.split('-').collect();
         let [from, to, before, after, time, len, head_len, head_crc] = parts[..] else {
@@ -107,7 +107,7 @@ impl ObjectName {
         (is_valid && name.to_string() == text).then_some(name)
     }
 
-    pub fn has_records(self) -> bool {
+    pub(crate) fn has_records(self) -> bool {
         self.time.0 > 0
     }
 }
@@ -152,14 +152,14 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub fn of(names: impl IntoIterator<Item = ObjectName>) -> Self {
+    pub(crate) fn of(names: impl IntoIterator<Item = ObjectName>) -> Self {
         let mut links = Self::default();
         names.into_iter().for_each(|name| links.add(name));
         links
     }
 
     /// If two objects have the same end, a segment counts, or else the first one.
-    pub fn add(&mut self, name: ObjectName) {
+    pub(crate) fn add(&mut self, name: ObjectName) {
         if name.kind == Kind::Start {
             return self.starts.push(name);
         }
@@ -169,35 +169,35 @@ impl Links {
         }
     }
 
-    pub fn ends(&self) -> impl Iterator<Item = Point> {
+    pub(crate) fn ends(&self) -> impl Iterator<Item = Point> {
         self.by_end.keys().copied()
     }
 
     /// The object before a point; `None` at the start of a chain.
-    pub fn before(&self, point: Point) -> Option<ObjectName> {
+    pub(crate) fn before(&self, point: Point) -> Option<ObjectName> {
         self.by_end.get(&point).copied().filter(|_| !self.has_expired_before(point))
     }
 
     /// The longest chain that ends at a point, oldest first.
-    pub fn chain_to(&self, end: Point) -> Vec<ObjectName> {
+    pub(crate) fn chain_to(&self, end: Point) -> Vec<ObjectName> {
         let back = std::iter::successors(self.before(end), |name| self.before(name.from));
         let mut chain: Vec<_> = back.collect();
         chain.reverse();
         chain
     }
 
-    pub fn has_expired_before(&self, point: Point) -> bool {
+    pub(crate) fn has_expired_before(&self, point: Point) -> bool {
         self.starts.iter().any(|start| start.to == point)
     }
 
     /// Whether an object lies before the start of some chain.
-    pub fn is_expired(&self, name: ObjectName) -> bool {
+    pub(crate) fn is_expired(&self, name: ObjectName) -> bool {
         self.starts.iter().any(|start| name.to.offset <= start.to.offset)
     }
 
     /// Whether objects are missing before the first one of a chain. Another generation may have let them
     /// expire. Its start is then later in the log, and later in time.
-    pub fn is_gap(&self, first: ObjectName) -> bool {
+    pub(crate) fn is_gap(&self, first: ObjectName) -> bool {
         let is_later = |start: &ObjectName| {
             start.to.offset > first.from.offset && first.has_records() && start.time >= first.time
         };

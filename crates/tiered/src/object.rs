@@ -46,13 +46,13 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    pub fn has_content(&self, bytes: &[u8]) -> bool {
+    pub(crate) fn has_content(&self, bytes: &[u8]) -> bool {
         bytes.len() as u64 == self.range.end - self.range.start
             && crc32fast::hash(bytes) == self.crc
     }
 
     /// The position of the page in its object.
-    pub fn range_in(&self, name: ObjectName) -> Range<u64> {
+    pub(crate) fn range_in(&self, name: ObjectName) -> Range<u64> {
         let head = u64::from(name.head_len);
         head + self.range.start..head + self.range.end
     }
@@ -81,13 +81,17 @@ pub(crate) struct Head {
 
 impl Head {
     /// The numbers of the pages of one kind.
-    pub fn pages_of(&self, kind: PageKind) -> Range<usize> {
+    pub(crate) fn pages_of(&self, kind: PageKind) -> Range<usize> {
         let pages = &self.pages;
         pages.partition_point(|it| it.kind < kind)..pages.partition_point(|it| it.kind <= kind)
     }
 
     /// The pages of one kind, from the first whose last entry is not before what is searched.
-    pub fn pages_from(&self, kind: PageKind, is_before: impl Fn(&PageKey) -> bool) -> Range<usize> {
+    pub(crate) fn pages_from(
+        &self,
+        kind: PageKind,
+        is_before: impl Fn(&PageKey) -> bool,
+    ) -> Range<usize> {
         let all = self.pages_of(kind);
         all.start + self.pages[all.clone()].partition_point(|it| is_before(&it.last))..all.end
     }
@@ -116,7 +120,7 @@ impl Head {
     }
 
     /// Returns `None` if the bytes are not the head of this object.
-    pub fn decode(name: ObjectName, bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(name: ObjectName, bytes: &[u8]) -> Option<Self> {
         use PageKind::{Keys, Positions, Queues, Records};
         let mut input = Input(bytes);
         if crc32fast::hash(bytes) != name.head_crc || input.array()? != [FORMAT] {
@@ -153,7 +157,7 @@ pub(crate) struct Object {
 }
 
 impl Object {
-    pub fn decode(name: ObjectName, bytes: Bytes) -> Option<Self> {
+    pub(crate) fn decode(name: ObjectName, bytes: Bytes) -> Option<Self> {
         let head = Head::decode(name, bytes.get(..name.head_len as usize)?)?;
         let object = (bytes.len() as u64 == name.len).then_some(Self { name, head, bytes })?;
         let is_intact = object.head.pages.iter().all(|page| page.has_content(object.content(page)));
@@ -165,7 +169,7 @@ impl Object {
         &self.bytes[start as usize..end as usize]
     }
 
-    pub fn pages(&self, kind: PageKind) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn pages(&self, kind: PageKind) -> impl Iterator<Item = &[u8]> {
         self.head.pages[self.head.pages_of(kind)].iter().map(|page| self.content(page))
     }
 }
@@ -187,17 +191,17 @@ pub(crate) struct PageWriter {
 }
 
 impl PageWriter {
-    pub fn new(room: BytesMut) -> Self {
+    pub(crate) fn new(room: BytesMut) -> Self {
         Self { open: room, last: PageKey::default(), pages: Vec::new(), content: Vec::new() }
     }
 
     /// The number of the open page.
-    pub fn number(&self) -> u16 {
+    pub(crate) fn number(&self) -> u16 {
         u16::try_from(self.pages.len()).expect("the sizes allow only some thousand pages")
     }
 
     /// Ends the open page, unless it is empty.
-    pub fn close(&mut self, kind: PageKind) {
+    pub(crate) fn close(&mut self, kind: PageKind) {
         if !self.open.is_empty() {
             let (bytes, last) = (self.open.split().freeze(), std::mem::take(&mut self.last));
             self.push(kind, last, bytes);
@@ -212,7 +216,7 @@ impl PageWriter {
     }
 
     /// Sorts the slots, and adds them as pages of about `page_len` bytes.
-    pub fn add_slots(&mut self, kind: PageKind, mut slots: Vec<Slot>, page_len: usize) {
+    pub(crate) fn add_slots(&mut self, kind: PageKind, mut slots: Vec<Slot>, page_len: usize) {
         slots.sort_unstable_by_key(|it| read_slot(*it));
         slots.dedup();
         let mut rest = Bytes::from(slots.into_flattened());
@@ -224,7 +228,7 @@ impl PageWriter {
     }
 
     /// Adds the pages to `head`, and the lengths and the checksum to `name`.
-    pub fn finish(self, name: ObjectName, head: Head) -> Encoded {
+    pub(crate) fn finish(self, name: ObjectName, head: Head) -> Encoded {
         assert!(self.open.is_empty(), "the last page is not closed");
         let pages_len = self.pages.last().map_or(0, |page| page.range.end);
         let head = Head { pages: self.pages, ..head }.encode();
@@ -265,7 +269,7 @@ pub(crate) fn put_text(out: &mut impl BufMut, text: &str) {
 pub(crate) struct Input<'a>(pub &'a [u8]);
 
 impl<'a> Input<'a> {
-    pub fn take(&mut self, len: usize) -> Option<&'a [u8]> {
+    pub(crate) fn take(&mut self, len: usize) -> Option<&'a [u8]> {
         self.0.split_off(..len)
     }
 
@@ -273,23 +277,23 @@ impl<'a> Input<'a> {
         self.take(N)?.try_into().ok()
     }
 
-    pub fn u16(&mut self) -> Option<u16> {
+    pub(crate) fn u16(&mut self) -> Option<u16> {
         self.array().map(u16::from_be_bytes)
     }
 
-    pub fn u32(&mut self) -> Option<u32> {
+    pub(crate) fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_be_bytes)
     }
 
-    pub fn u64(&mut self) -> Option<u64> {
+    pub(crate) fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_be_bytes)
     }
 
-    pub fn time(&mut self) -> Option<Millis> {
+    pub(crate) fn time(&mut self) -> Option<Millis> {
         self.array().map(i64::from_be_bytes).map(Millis)
     }
 
-    pub fn text(&mut self) -> Option<&'a str> {
+    pub(crate) fn text(&mut self) -> Option<&'a str> {
         let len = self.u16()?;
         std::str::from_utf8(self.take(len.into())?).ok()
     }

@@ -39,33 +39,38 @@ pub(crate) struct Objects {
 }
 
 impl Objects {
-    pub fn new(bucket: Arc<dyn Bucket>, host: Arc<dyn Host>, folder: &str, list_ms: i64) -> Self {
+    pub(crate) fn new(
+        bucket: Arc<dyn Bucket>,
+        host: Arc<dyn Host>,
+        folder: &str,
+        list_ms: i64,
+    ) -> Self {
         let (requests, damaged) = Default::default();
         Self { bucket, host, folder: folder.to_owned(), list_ms, requests, damaged }
     }
 
-    pub fn requests(&self) -> TieredRequests {
+    pub(crate) fn requests(&self) -> TieredRequests {
         *lock(&self.requests)
     }
 
-    pub fn path(&self, name: ObjectName) -> String {
+    pub(crate) fn path(&self, name: ObjectName) -> String {
         format!("{}/{}/{name}", self.folder, name.kind.folder())
     }
 
     /// Some objects that were missing or damaged when they were last used.
-    pub fn damaged(&self) -> BTreeMap<ObjectName, TieredError> {
+    pub(crate) fn damaged(&self) -> BTreeMap<ObjectName, TieredError> {
         lock(&self.damaged).clone()
     }
 
-    pub fn forget_damage(&self, name: ObjectName) {
+    pub(crate) fn forget_damage(&self, name: ObjectName) {
         lock(&self.damaged).remove(&name);
     }
 
-    pub fn note_missing(&self, name: ObjectName) -> TieredError {
+    pub(crate) fn note_missing(&self, name: ObjectName) -> TieredError {
         self.note(name, TieredError::Missing(self.path(name)))
     }
 
-    pub fn note_damaged(&self, name: ObjectName) -> TieredError {
+    pub(crate) fn note_damaged(&self, name: ObjectName) -> TieredError {
         self.note(name, TieredError::Damaged(self.path(name)))
     }
 
@@ -131,25 +136,25 @@ impl Objects {
     }
 
     /// Lists a folder that has only a few objects.
-    pub async fn list_folder(&self, folder: &str) -> Result<Vec<Listed>> {
+    pub(crate) async fn list_folder(&self, folder: &str) -> Result<Vec<Listed>> {
         self.list_at(folder, "!".to_owned().."~".to_owned()).await
     }
 
-    pub async fn put_empty(&self, folder: &str, name: &str) -> Result<()> {
+    pub(crate) async fn put_empty(&self, folder: &str, name: &str) -> Result<()> {
         self.put_at(&format!("{}/{folder}/{name}", self.folder), Vec::new()).await
     }
 
-    pub async fn delete_in(&self, folder: &str, name: &str) -> Result<()> {
+    pub(crate) async fn delete_in(&self, folder: &str, name: &str) -> Result<()> {
         self.delete_at(&format!("{}/{folder}/{name}", self.folder)).await
     }
 
-    pub async fn put(&self, object: Encoded) -> Result<()> {
+    pub(crate) async fn put(&self, object: Encoded) -> Result<()> {
         self.put_at(&self.path(object.name), object.content).await?;
         self.forget_damage(object.name);
         Ok(())
     }
 
-    pub async fn delete(&self, name: ObjectName) -> Result<()> {
+    pub(crate) async fn delete(&self, name: ObjectName) -> Result<()> {
         self.delete_at(&self.path(name)).await?;
         self.forget_damage(name);
         Ok(())
@@ -157,12 +162,12 @@ impl Objects {
 
     /// The objects in the folder of `kind` that begin in a range of physical offsets. An object of the
     /// wrong length counts as missing.
-    pub async fn list(&self, kind: Kind, offsets: Range<u64>) -> Result<Listing> {
+    pub(crate) async fn list(&self, kind: Kind, offsets: Range<u64>) -> Result<Listing> {
         self.list_with_cut(kind, offsets, &mut Vec::new()).await
     }
 
     /// Like [`list`](Self::list). Adds the objects of the wrong length to `cut`.
-    pub async fn list_with_cut(
+    pub(crate) async fn list_with_cut(
         &self,
         kind: Kind,
         offsets: Range<u64>,
@@ -181,7 +186,7 @@ impl Objects {
 
     /// The indexes that begin in a range of physical offsets, and all starts. The starts are listed last,
     /// because a start is stored before the indexes that it replaces are deleted.
-    pub async fn list_indexes(&self, offsets: Range<u64>) -> Result<Listing> {
+    pub(crate) async fn list_indexes(&self, offsets: Range<u64>) -> Result<Listing> {
         let mut listed = self.list(Kind::Index, offsets).await?;
         listed.append(&mut self.list(Kind::Start, 0..u64::MAX).await?);
         Ok(listed)
@@ -194,13 +199,13 @@ impl Objects {
         }
     }
 
-    pub async fn head(&self, name: ObjectName) -> Result<Head> {
+    pub(crate) async fn head(&self, name: ObjectName) -> Result<Head> {
         let bytes = self.get(name, 0..name.head_len.into(), BytesMut::new()).await?;
         Head::decode(name, &bytes).ok_or_else(|| self.note_damaged(name))
     }
 
     /// Fetches pages that follow each other, with one call.
-    pub async fn pages(&self, name: ObjectName, pages: &[Page]) -> Result<Vec<Bytes>> {
+    pub(crate) async fn pages(&self, name: ObjectName, pages: &[Page]) -> Result<Vec<Bytes>> {
         let (Some(first), Some(last)) = (pages.first(), pages.last()) else {
             return Ok(Vec::new());
         };
@@ -215,18 +220,18 @@ impl Objects {
     }
 
     /// The pages with the rows of an index.
-    pub async fn rows(&self, index: ObjectName) -> Result<Vec<Bytes>> {
+    pub(crate) async fn rows(&self, index: ObjectName) -> Result<Vec<Bytes>> {
         let head = self.head(index).await?;
         self.pages(index, &head.pages[head.pages_of(PageKind::Queues)]).await
     }
 
     /// Fetches an object and checks all of it. A segment must give the log that its name promises.
-    pub async fn whole(&self, name: ObjectName) -> Result<Object> {
+    pub(crate) async fn whole(&self, name: ObjectName) -> Result<Object> {
         self.whole_in(name, BytesMut::new()).await
     }
 
     /// Like [`whole`](Self::whole), in the given memory.
-    pub async fn whole_in(&self, name: ObjectName, room: BytesMut) -> Result<Object> {
+    pub(crate) async fn whole_in(&self, name: ObjectName, room: BytesMut) -> Result<Object> {
         let bytes = self.get(name, 0..name.len, room).await?;
         let is_whole = move |object: &Object| {
             name.kind == Kind::Index || point_at(object, name.to.offset) == Some(name.to)
@@ -239,7 +244,7 @@ impl Objects {
 
     /// Puts, reads, lists and deletes an object, because only that proves the rights. Returns the time
     /// of the object store.
-    pub async fn probe(&self, writer: &str) -> Result<Millis> {
+    pub(crate) async fn probe(&self, writer: &str) -> Result<Millis> {
         const CONTENT: &[u8] = b"Skua tries the object store";
         let name = writer.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         let path = format!("{}/probe/{name}", self.folder);

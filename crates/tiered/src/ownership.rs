@@ -39,7 +39,7 @@ fn is_empty(store: &Store) -> bool {
 }
 
 impl Ownership {
-    pub fn open(
+    pub(crate) fn open(
         options: &TieredOptions,
         objects: Arc<Objects>,
         store: Arc<Store>,
@@ -56,16 +56,16 @@ impl Ownership {
         Ok(Self { objects, store, disk: disk.clone(), path, folder, location, is_proven })
     }
 
-    pub fn is_proven(&self) -> bool {
+    pub(crate) fn is_proven(&self) -> bool {
         self.is_proven.load(Ordering::SeqCst)
     }
 
-    pub fn is_log_empty(&self) -> bool {
+    pub(crate) fn is_log_empty(&self) -> bool {
         is_empty(&self.store)
     }
 
     /// Returns false if the folder has only other logs.
-    pub async fn prove(&self) -> Result<bool> {
+    pub(crate) async fn prove(&self) -> Result<bool> {
         if self.is_proven() {
             return Ok(true);
         }
@@ -84,7 +84,7 @@ impl Ownership {
     }
 
     /// The error for a failed [proof](Self::prove).
-    pub fn refusal(&self) -> TieredError {
+    pub(crate) fn refusal(&self) -> TieredError {
         let folder = &self.folder;
         TieredError::Other(if self.is_log_empty() {
             format!(

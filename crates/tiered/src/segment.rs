@@ -59,7 +59,7 @@ enum Part<'a> {
 
 impl Piece {
     /// Reads the dispatched log up to `limit` into `room`, but at least one record. Waits for the disk.
-    pub fn read(store: &Store, from: Point, limit: u64, room: BytesMut) -> Result<Self> {
+    pub(crate) fn read(store: &Store, from: Point, limit: u64, room: BytesMut) -> Result<Self> {
         let file_size = store.commit_log_file_size();
         let file_end = (from.offset / file_size + 1) * file_size;
         let end = store.dispatched().0.min(file_end);
@@ -140,7 +140,7 @@ impl Piece {
     }
 
     /// Whether the local log has the content of a segment. Waits for the disk.
-    pub fn is_in_log(store: &Store, name: ObjectName) -> Result<bool> {
+    pub(crate) fn is_in_log(store: &Store, name: ObjectName) -> Result<bool> {
         let (from, to) = (name.from.offset, name.to.offset);
         if from < store.min_physical_offset().0 || to > store.dispatched().0 {
             return Ok(false);
@@ -150,7 +150,7 @@ impl Piece {
     }
 
     /// Makes a segment or a tail in `room`. `head` gets the end of the piece, and returns the object's head.
-    pub fn encode(
+    pub(crate) fn encode(
         &self,
         store: &Store,
         kind: Kind,
@@ -296,7 +296,7 @@ pub(crate) struct Stored<'a> {
 
 impl Stored<'_> {
     /// The queue offset after this entry.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.offset.saturating_add(self.messages.into())
     }
 }

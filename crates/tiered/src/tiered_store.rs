@@ -51,15 +51,15 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    pub fn new(disk: &Arc<dyn Disk>, root: &Path) -> Self {
+    pub(crate) fn new(disk: &Arc<dyn Disk>, root: &Path) -> Self {
         Self { disk: disk.clone(), path: root.join(MARK) }
     }
 
-    pub fn says_copied(&self) -> Result<bool> {
+    pub(crate) fn says_copied(&self) -> Result<bool> {
         Ok(self.disk.read_whole(&self.path)?.is_some_and(|content| !content.is_empty()))
     }
 
-    pub fn note_copied(&self) -> Result<()> {
+    pub(crate) fn note_copied(&self) -> Result<()> {
         if !self.says_copied()? {
             self.disk.replace(&self.path, COPIED)?;
         }

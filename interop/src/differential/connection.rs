@@ -15,13 +15,13 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 /// Java sends some requests only at a periodic check, every few seconds.
 const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
-pub enum Received {
+pub(crate) enum Received {
     Frame(Box<Command>),
     Nothing,
     Closed,
 }
 
-pub struct Connection {
+pub(crate) struct Connection {
     stream: TcpStream,
     frames: Receiver<Command>,
     answers: VecDeque<Command>,
@@ -29,7 +29,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn open(addr: &str) -> Self {
+    pub(crate) fn open(addr: &str) -> Self {
         let stream = TcpStream::connect(addr).unwrap_or_else(|e| panic!("{addr}: {e}"));
         stream.set_nodelay(true).expect("a TCP socket");
         let mut reader = stream.try_clone().expect("a second handle of the socket");
@@ -50,16 +50,16 @@ impl Connection {
         Self { stream, frames, answers: VecDeque::new(), requests: VecDeque::new() }
     }
 
-    pub fn send(&mut self, bytes: &[u8]) {
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
         // An error means that the connection is closed. The wait for the answer reports that.
         let _ = self.stream.write_all(bytes);
     }
 
-    pub fn answer(&mut self, opaque: i32) -> Received {
+    pub(crate) fn answer(&mut self, opaque: i32) -> Received {
         self.wait(ANSWER_LIMIT, move |c| c.is_response() && c.opaque == opaque)
     }
 
-    pub fn request(&mut self, code: i32) -> Received {
+    pub(crate) fn request(&mut self, code: i32) -> Received {
         self.wait(REQUEST_LIMIT, move |c| !c.is_response() && c.code == code)
     }
 

@@ -60,7 +60,7 @@ pub enum Action {
 }
 
 /// Names and values, before variables are replaced.
-pub type Pairs = Vec<(String, String)>;
+pub(crate) type Pairs = Vec<(String, String)>;
 
 #[derive(Clone, Debug, Default)]
 pub struct Request {

@@ -47,7 +47,7 @@ const VARIABLE_PARTS: &[&str] = &[
 
 /// Masks the fields of both lists. This is done at the comparison, so that a new name in the lists
 /// needs no new recording.
-pub fn mask_fields(value: &Value) -> Value {
+pub(crate) fn mask_fields(value: &Value) -> Value {
     match value {
         Value::Object(members) => {
             let of_the_run = |name: &str| {
@@ -99,12 +99,12 @@ fn dates_replaced(text: &str) -> String {
     out
 }
 
-pub struct Normal {
+pub(crate) struct Normal {
     replaced: Vec<(String, &'static str)>,
 }
 
 impl Normal {
-    pub fn new(broker: &str, namesrv: &str, folder: &Path) -> Self {
+    pub(crate) fn new(broker: &str, namesrv: &str, folder: &Path) -> Self {
         let (host, port) = broker.rsplit_once(':').expect("host:port");
         let port: u16 = port.parse().expect("a port");
         let replaced = vec![
@@ -119,7 +119,7 @@ impl Normal {
 
     /// The comparable form of an answer to a request with this code, or of a request that the
     /// server sent.
-    pub fn comparable(&self, command: &Command, code: i32, read: Option<&str>) -> Value {
+    pub(crate) fn comparable(&self, command: &Command, code: i32, read: Option<&str>) -> Value {
         let mut comparable = Map::new();
         comparable.insert("code".into(), command.code.into());
         if let Some(remark) = &command.remark {

@@ -3,7 +3,7 @@
 use super::corpus::Pairs;
 
 /// Splits at blanks, except between quotes. Quotes may begin inside a word.
-pub fn words(line: &str, at: &str) -> Vec<String> {
+pub(crate) fn words(line: &str, at: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = None::<String>;
     let mut quoted = false;
@@ -24,7 +24,7 @@ pub fn words(line: &str, at: &str) -> Vec<String> {
     words
 }
 
-pub fn unescape(text: &str, at: &str) -> String {
+pub(crate) fn unescape(text: &str, at: &str) -> String {
     let mut out = String::new();
     let mut rest = text.chars();
     while let Some(c) = rest.next() {
@@ -53,7 +53,7 @@ fn escape(rest: &mut std::str::Chars<'_>, at: &str) -> char {
 }
 
 /// `name=value`, or `name@=a:1,b:2` for message properties.
-pub fn pair(word: &str, at: &str) -> (String, String) {
+pub(crate) fn pair(word: &str, at: &str) -> (String, String) {
     let (name, value) = word.split_once('=').unwrap_or_else(|| panic!("{at}: no `=` in `{word}`"));
     match name.strip_suffix('@') {
         None => (name.to_owned(), value.to_owned()),
@@ -65,7 +65,7 @@ pub fn pair(word: &str, at: &str) -> (String, String) {
     }
 }
 
-pub fn properties(text: &str) -> Pairs {
+pub(crate) fn properties(text: &str) -> Pairs {
     let items = text.split(',').filter(|item| !item.is_empty());
     items
         .map(|item| {
@@ -75,13 +75,13 @@ pub fn properties(text: &str) -> Pairs {
         .collect()
 }
 
-pub fn hex(text: &str) -> Vec<u8> {
+pub(crate) fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<_> = text.chars().filter_map(|c| c.to_digit(16)).collect();
     digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect()
 }
 
 /// Replaces each `${name}` by `value(name)`.
-pub fn substitute(text: &str, value: impl Fn(&str) -> String) -> String {
+pub(crate) fn substitute(text: &str, value: impl Fn(&str) -> String) -> String {
     let mut out = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("${") {

@@ -168,7 +168,7 @@ pub struct Difference {
     pub why: &'static str,
 }
 
-pub const DIFFERENCES: &[Difference] = &[
+pub(crate) const DIFFERENCES: &[Difference] = &[
     Difference {
         of: "createUser",
         on_java: Some(false),

@@ -65,7 +65,12 @@ impl Entry {
 
 impl AclTable {
     /// Checks that `user` may have `access` from the address `from`.
-    pub fn authorize(&self, user: &str, access: &Access, from: IpAddr) -> Result<(), Unauthorized> {
+    pub(crate) fn authorize(
+        &self,
+        user: &str,
+        access: &Access,
+        from: IpAddr,
+    ) -> Result<(), Unauthorized> {
         let found = self.users.get(user).filter(|found| found.status == UserStatus::Enable);
         let kind = found.map(|found| found.kind);
         if kind == Some(UserType::Super) {

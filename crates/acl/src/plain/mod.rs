@@ -28,7 +28,7 @@ pub struct Permission {
 }
 
 impl Permission {
-    pub const DENY: Self = Self { publish: false, subscribe: false };
+    pub(crate) const DENY: Self = Self { publish: false, subscribe: false };
 
     /// Java: unknown text means that everything is denied.
     pub fn parse(text: &str) -> Self {
@@ -177,7 +177,7 @@ impl Account {
 
 impl Rules {
     /// Returns true if another account is an administrator.
-    pub fn has_other_administrator(&self, name: &str) -> bool {
+    pub(crate) fn has_other_administrator(&self, name: &str) -> bool {
         self.accounts.values().any(|account| account.admin && account.access_key != name)
     }
 
@@ -204,7 +204,7 @@ impl Rules {
     }
 
     /// Checks that an authenticated account has all rights in `wanted`.
-    pub fn allow(
+    pub(crate) fn allow(
         &self,
         access_key: Option<&str>,
         wanted: &[Access],
@@ -220,7 +220,7 @@ impl Rules {
 
     /// Returns true if an administrator has signed the request. An address in a white list is not
     /// enough.
-    pub fn is_admin(&self, request: &Command) -> bool {
+    pub(crate) fn is_admin(&self, request: &Command) -> bool {
         let account = request.fields.get(ACCESS_KEY).and_then(|name| self.accounts.get(name));
         account.is_some_and(|account| account.admin && account.key.verify_either(request).is_some())
     }

@@ -1,5 +1,6 @@
 //! Invalid files, rules and requests, by seed.
 
+#[allow(unreachable_pub, reason = "the crate in `fuzz/` exports this module")]
 mod targets;
 
 use crate::counting::{Counting, peak_of};

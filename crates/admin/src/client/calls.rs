@@ -84,7 +84,7 @@ impl Cluster {
 }
 
 /// The request of [`Cluster::put_topic`].
-pub fn topic_request(topic: &TopicConfig) -> UpdateAndCreateTopic {
+pub(crate) fn topic_request(topic: &TopicConfig) -> UpdateAndCreateTopic {
     let attribute = |(name, value): (&String, &String)| match value.as_str() {
         "" => name.clone(),
         value => format!("{name}={value}"),

@@ -92,7 +92,7 @@ impl<'a> Consumer<'a> {
     }
 
     /// Pulls in the name of `group`, so that its permissions apply.
-    pub fn in_group(mut self, group: Option<&str>) -> Self {
+    pub(crate) fn in_group(mut self, group: Option<&str>) -> Self {
         if let Some(group) = group {
             group.clone_into(&mut self.group);
         }
@@ -115,7 +115,7 @@ impl<'a> Consumer<'a> {
         Ok(answer.header::<GetMaxOffsetResponse>()?.offset)
     }
 
-    pub async fn offset_at(&self, queue: &Queue, time: Millis) -> Result<i64, Failure> {
+    pub(crate) async fn offset_at(&self, queue: &Queue, time: Millis) -> Result<i64, Failure> {
         let header = SearchOffsetByTimestamp {
             topic: self.topic.as_str().into(),
             queue_id: queue.id,
@@ -194,7 +194,7 @@ impl<'a> Consumer<'a> {
     }
 
     /// Pulls as many messages as a broker gives at once.
-    pub async fn pull_some(
+    pub(crate) async fn pull_some(
         &self,
         queue: &Queue,
         offset: i64,

@@ -6,9 +6,9 @@
 mod calls;
 pub mod consumer;
 pub mod producer;
-pub mod rehearsal;
+pub(crate) mod rehearsal;
 pub mod route;
-pub mod unique_id;
+pub(crate) mod unique_id;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,7 @@ pub fn connect_with(options: ClientOptions) {
 }
 
 /// The user that signs the calls of this process.
-pub fn account() -> Option<String> {
+pub(crate) fn account() -> Option<String> {
     let mut request = Command::request(&GetBrokerRuntimeInfo {});
     (OPTIONS.get()?.hook.as_ref()?.0)(&mut request, ([127, 0, 0, 1], 0).into());
     request.fields.get(skua_acl::ACCESS_KEY).map(str::to_owned)
@@ -73,7 +73,7 @@ pub struct Cluster {
 }
 
 /// The values of `MQVersion` from 4.0.0 to the last one of RocketMQ 4.
-pub const VERSIONS_4: std::ops::Range<i32> = 212..412;
+pub(crate) const VERSIONS_4: std::ops::Range<i32> = 212..412;
 
 /// A name server of RocketMQ 4 gives no answer at all to these requests. The client refuses them for it,
 /// so that callers need not wait, and do not take the server for dead.
@@ -117,7 +117,7 @@ impl Answer {
     }
 
     /// This answer if its code is success, else the server's refusal as an error.
-    pub fn accepted(self, role: Role) -> Result<Self, Failure> {
+    pub(crate) fn accepted(self, role: Role) -> Result<Self, Failure> {
         if self.command.code == ResponseCode::Success as i32 {
             Ok(self)
         } else {
@@ -166,7 +166,7 @@ pub struct ClientRefresh {
 
 impl ClientRefresh {
     /// RocketMQ's clients ask for routes every 30 s (`ClientConfig.pollNameServerInterval`).
-    pub const DEFAULT: Self = Self { seconds: 35 };
+    pub(crate) const DEFAULT: Self = Self { seconds: 35 };
 
     pub fn duration(self) -> Duration {
         Duration::from_secs(self.seconds.into())
@@ -199,16 +199,16 @@ impl Cluster {
     }
 
     /// Returns true if the requests are signed.
-    pub fn has_account(&self) -> bool {
+    pub(crate) fn has_account(&self) -> bool {
         self.has_account
     }
 
     /// Starts a dry run: requests that would change something are recorded and not sent.
-    pub fn rehearse(&mut self) {
+    pub(crate) fn rehearse(&mut self) {
         self.rehearsal = Some(Rehearsal::default());
     }
 
-    pub fn rehearsal(&self) -> Option<&Rehearsal> {
+    pub(crate) fn rehearsal(&self) -> Option<&Rehearsal> {
         self.rehearsal.as_ref()
     }
 
@@ -299,7 +299,7 @@ impl Cluster {
     }
 
     /// The answer of the first of `addrs` that accepts the request, else the last failure.
-    pub async fn first_broker<H: Request>(
+    pub(crate) async fn first_broker<H: Request>(
         &self,
         addrs: &[String],
         header: &H,
@@ -325,7 +325,7 @@ impl Cluster {
     }
 
     /// Sends a request to one name server; a refusal is an error.
-    pub async fn namesrv_at<H: Request>(
+    pub(crate) async fn namesrv_at<H: Request>(
         &self,
         addr: &str,
         header: &H,
@@ -349,7 +349,10 @@ impl Cluster {
     }
 
     /// Sends a request to every name server, also if one fails. The error is the first failure.
-    pub async fn every_namesrv<H: Request>(&self, header: &H) -> Result<Vec<Answer>, Failure> {
+    pub(crate) async fn every_namesrv<H: Request>(
+        &self,
+        header: &H,
+    ) -> Result<Vec<Answer>, Failure> {
         let mut answers = Vec::new();
         for addr in self.name_servers()? {
             answers.push(self.namesrv_at(addr, header, Bytes::new()).await);
@@ -359,7 +362,7 @@ impl Cluster {
 
     /// Fails unless a deletion at these brokers can be whole. It needs their masters and all name
     /// servers. A broker of their clusters that is gone could bring the deleted thing back.
-    pub async fn require_all_servers(&self, brokers: &[BrokerData]) -> Result<(), Failure> {
+    pub(crate) async fn require_all_servers(&self, brokers: &[BrokerData]) -> Result<(), Failure> {
         route::require_masters(brokers)?;
         let refuse = |why: String| Err(Failure::other(format!("nothing was changed: {why}")));
         let is_chosen = |cluster: &str| brokers.iter().any(|it| it.cluster == cluster);
@@ -395,7 +398,7 @@ impl Cluster {
 
     /// A broker name of the chosen clusters that a name server has lost, and that has no other member.
     /// RocketMQ's name servers do not remember such brokers.
-    pub async fn gone_broker(
+    pub(crate) async fn gone_broker(
         &self,
         is_chosen: impl Fn(&str) -> bool,
     ) -> Result<Option<String>, Failure> {
@@ -423,7 +426,7 @@ impl Cluster {
 }
 
 /// Runs [`AT_ONCE`] futures at a time. The answers are in the order of the futures.
-pub async fn several<F: Future>(work: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+pub(crate) async fn several<F: Future>(work: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     stream::iter(work).buffered(AT_ONCE).collect().await
 }
 

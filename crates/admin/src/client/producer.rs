@@ -62,7 +62,7 @@ pub struct Sent {
 
 impl Sent {
     /// Fails if the broker has stored the message, but not as safely as its configuration promises.
-    pub fn confirmed(self) -> Result<Self, Failure> {
+    pub(crate) fn confirmed(self) -> Result<Self, Failure> {
         if self.status == SendStatus::Ok {
             return Ok(self);
         }
@@ -73,7 +73,7 @@ impl Sent {
     }
 
     /// Java: `SendResult.toString`.
-    pub fn java_text(&self, topic: &str) -> String {
+    pub(crate) fn java_text(&self, topic: &str) -> String {
         format!(
             "SendResult [sendStatus={}, msgId={}, offsetMsgId={}, messageQueue={}, queueOffset={}, recallHandle=null]",
             self.status.name(),
@@ -166,7 +166,7 @@ impl<'a> Producer<'a> {
     }
 
     /// The queue that a proxy chooses for the gRPC messages of this message group.
-    pub async fn queue_of(&self, message_group: &str) -> Result<&Queue, Failure> {
+    pub(crate) async fn queue_of(&self, message_group: &str) -> Result<&Queue, Failure> {
         let counts = self.group_queues.get_or_try_init(|| self.find_group_queues()).await?;
         let place = place_of_group(message_group, counts.iter().map(|(at, count)| (at, *count)));
         let (broker, id) = place.ok_or_else(|| Failure::other("the topic has no queues"))?;
@@ -217,7 +217,7 @@ impl<'a> Producer<'a> {
     }
 
     /// Sends several messages as one batch to `queue`, or to the next queue in turn.
-    pub async fn send_batch(
+    pub(crate) async fn send_batch(
         &self,
         messages: &[NewMessage],
         queue: Option<&Queue>,

@@ -9,12 +9,12 @@ use skua_protocol::{Command, RequestCode};
 
 /// The requests that were recorded, in their order.
 #[derive(Debug, Default)]
-pub struct Rehearsal(RefCell<Vec<Unsent>>);
+pub(crate) struct Rehearsal(RefCell<Vec<Unsent>>);
 
 /// A request that a real run would send, without its body because that may hold a password.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Unsent {
+pub(crate) struct Unsent {
     pub would_send: &'static str,
     pub to: String,
     pub fields: Map<String, Value>,
@@ -37,7 +37,7 @@ impl std::fmt::Display for Unsent {
 
 impl Rehearsal {
     /// Records `request` and returns true, or returns false if the request only reads.
-    pub fn records(&self, addr: &str, request: &Command) -> bool {
+    pub(crate) fn records(&self, addr: &str, request: &Command) -> bool {
         let Some(code) = RequestCode::from_i32(request.code) else { return false };
         if code.effect() == Effect::Reads {
             return false;
@@ -57,11 +57,11 @@ impl Rehearsal {
         true
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }
 
-    pub fn take(&self) -> Vec<Unsent> {
+    pub(crate) fn take(&self) -> Vec<Unsent> {
         self.0.take()
     }
 }

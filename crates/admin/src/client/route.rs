@@ -7,7 +7,7 @@ use skua_protocol::body::{
 use crate::failure::Failure;
 
 /// Selects queues from a route: [`writable`] or [`readable`].
-pub type Choose = fn(&RouteData) -> Vec<Queue>;
+pub(crate) type Choose = fn(&RouteData) -> Vec<Queue>;
 
 pub use skua_protocol::names::MASTER_ID;
 
@@ -20,13 +20,13 @@ pub struct Queue {
 }
 
 /// `RW-` (Java: `PermName.perm2String`).
-pub fn perm_text(perm: i32) -> String {
+pub(crate) fn perm_text(perm: i32) -> String {
     let letter = |bit, letter| if perm & bit == bit { letter } else { '-' };
     [letter(PERM_READ, 'R'), letter(PERM_WRITE, 'W'), letter(PERM_INHERIT, 'X')].iter().collect()
 }
 
 /// The master's address, or that of the slave with the lowest id if there is no master.
-pub fn any_addr(broker: &BrokerData) -> Option<&str> {
+pub(crate) fn any_addr(broker: &BrokerData) -> Option<&str> {
     broker.broker_addrs.values().next().map(|addr| &**addr)
 }
 
@@ -35,7 +35,7 @@ pub fn master_addr(broker: &BrokerData) -> Option<&str> {
 }
 
 /// Fails unless all `brokers` have a master, so that a change is not made in part.
-pub fn require_masters(brokers: &[BrokerData]) -> Result<(), Failure> {
+pub(crate) fn require_masters(brokers: &[BrokerData]) -> Result<(), Failure> {
     let lacks = brokers.iter().find(|broker| master_addr(broker).is_none());
     lacks.map_or(Ok(()), |broker| {
         Err(Failure::other(format!("nothing was changed: {} has no master", broker.broker_name)))
@@ -53,7 +53,7 @@ pub fn readable(route: &RouteData) -> Vec<Queue> {
 }
 
 /// As [`readable`], but also the queues of a topic whose permission forbids reading.
-pub fn read_queues(route: &RouteData) -> Vec<Queue> {
+pub(crate) fn read_queues(route: &RouteData) -> Vec<Queue> {
     queues(route, 0, |data| data.read_queue_nums.get(), any_addr)
 }
 
@@ -79,12 +79,12 @@ fn queues(
 }
 
 /// One address for each broker name of a route: the master's if there is one.
-pub fn broker_addrs(route: &RouteData) -> Vec<String> {
+pub(crate) fn broker_addrs(route: &RouteData) -> Vec<String> {
     route.broker_datas.iter().filter_map(any_addr).map(str::to_owned).collect()
 }
 
 /// The brokers of one cluster, by name.
-pub fn brokers_of<'a>(
+pub(crate) fn brokers_of<'a>(
     info: &'a ClusterInfo,
     cluster: &str,
 ) -> Result<Vec<&'a BrokerData>, Failure> {
@@ -102,19 +102,19 @@ pub fn brokers_of<'a>(
 }
 
 /// Addresses of the masters of `cluster`.
-pub fn masters_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn masters_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, Failure> {
     let brokers = brokers_of(info, cluster)?;
     Ok(brokers.into_iter().filter_map(master_addr).map(str::to_owned).collect())
 }
 
 /// As [`masters_of`], but never empty.
-pub fn some_masters_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn some_masters_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, Failure> {
     let masters = Some(masters_of(info, cluster)?).filter(|masters| !masters.is_empty());
     masters.ok_or_else(|| Failure::other(format!("the cluster {cluster} has no master")))
 }
 
 /// Addresses of all brokers of `cluster`.
-pub fn members_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn members_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, Failure> {
     let brokers = brokers_of(info, cluster)?;
     Ok(brokers
         .into_iter()
@@ -124,7 +124,7 @@ pub fn members_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, Fail
 }
 
 /// The name of the broker at `addr`.
-pub fn broker_name_of(info: &ClusterInfo, addr: &str) -> Result<String, Failure> {
+pub(crate) fn broker_name_of(info: &ClusterInfo, addr: &str) -> Result<String, Failure> {
     info.broker_addr_table
         .values()
         .find(|broker| broker.broker_addrs.values().any(|known| &**known == addr))

@@ -9,14 +9,14 @@ use skua_protocol::message_id::UniqueIdSource;
 use crate::time;
 
 #[derive(Debug)]
-pub struct UniqueIds {
+pub(crate) struct UniqueIds {
     source: UniqueIdSource,
     month_start: Millis,
     counter: AtomicU16,
 }
 
 impl UniqueIds {
-    pub fn new(now: Millis) -> Self {
+    pub(crate) fn new(now: Millis) -> Self {
         let source = UniqueIdSource {
             ip: own_address().into(),
             process_id: std::process::id() as u16,
@@ -26,14 +26,14 @@ impl UniqueIds {
         Self { source, month_start: time::month_start(now), counter: AtomicU16::new(0) }
     }
 
-    pub fn next(&self, now: Millis) -> String {
+    pub(crate) fn next(&self, now: Millis) -> String {
         let since = now.since(self.month_start) as u32;
         self.source.id(since, self.counter.fetch_add(1, Relaxed)).into()
     }
 }
 
 /// The address of the network interface that this machine uses for outgoing connections.
-pub fn own_address() -> Ipv4Addr {
+pub(crate) fn own_address() -> Ipv4Addr {
     // `connect` on a datagram socket only selects a route; nothing is sent to this address.
     let found = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
         .and_then(|socket| socket.connect(("192.0.2.1", 9)).and_then(|()| socket.local_addr()));

@@ -21,7 +21,7 @@ const USERS: &str = "brokerAddr users[].{password userStatus userType username}"
 const ACLS: &str = "[].policies[].entries[].{actions[] decision resource sourceIps[]} \
                     [].policies[].policyType [].subject";
 
-pub const CREATE_USER: SubCommand = SubCommand {
+pub(crate) const CREATE_USER: SubCommand = SubCommand {
     name: "createUser",
     about: "Create user to cluster.",
     example: "-c DefaultCluster -u alice -p secret12",
@@ -38,7 +38,7 @@ pub const CREATE_USER: SubCommand = SubCommand {
     run: |context| Box::pin(create_user(context)),
 };
 
-pub const UPDATE_USER: SubCommand = SubCommand {
+pub(crate) const UPDATE_USER: SubCommand = SubCommand {
     name: "updateUser",
     about: "Update user to cluster.",
     example: "-c DefaultCluster -u alice -s disable",
@@ -58,7 +58,7 @@ pub const UPDATE_USER: SubCommand = SubCommand {
     run: |context| Box::pin(update_user(context)),
 };
 
-pub const DELETE_USER: SubCommand = SubCommand {
+pub(crate) const DELETE_USER: SubCommand = SubCommand {
     name: "deleteUser",
     about: "Delete user from cluster.",
     example: "-c DefaultCluster -u alice",
@@ -73,7 +73,7 @@ pub const DELETE_USER: SubCommand = SubCommand {
     run: |context| Box::pin(delete_user(context)),
 };
 
-pub const GET_USER: SubCommand = SubCommand {
+pub(crate) const GET_USER: SubCommand = SubCommand {
     name: "getUser",
     about: "Get user from cluster.",
     example: "-b 192.168.0.1:10911 -u alice",
@@ -88,7 +88,7 @@ pub const GET_USER: SubCommand = SubCommand {
     run: |context| Box::pin(get_user(context)),
 };
 
-pub const LIST_USER: SubCommand = SubCommand {
+pub(crate) const LIST_USER: SubCommand = SubCommand {
     name: "listUser",
     about: "List user from cluster.",
     example: "-b 192.168.0.1:10911",
@@ -103,7 +103,7 @@ pub const LIST_USER: SubCommand = SubCommand {
     run: |context| Box::pin(list_users(context)),
 };
 
-pub const COPY_USER: SubCommand = SubCommand {
+pub(crate) const COPY_USER: SubCommand = SubCommand {
     name: "copyUser",
     about: "Copy user to cluster.",
     example: "-f 192.168.0.1:10911 -t 192.168.0.2:10911",
@@ -116,7 +116,7 @@ pub const COPY_USER: SubCommand = SubCommand {
     run: |context| Box::pin(copy::<UserInfo>(context, "u")),
 };
 
-pub const CREATE_ACL: SubCommand = SubCommand {
+pub(crate) const CREATE_ACL: SubCommand = SubCommand {
     name: "createAcl",
     about: "Create acl to cluster.",
     example: "-c DefaultCluster -s User:alice -r Topic:TopicTest -a Pub,Sub -d Allow",
@@ -135,7 +135,7 @@ pub const CREATE_ACL: SubCommand = SubCommand {
     run: |context| Box::pin(create_acl(context)),
 };
 
-pub const UPDATE_ACL: SubCommand = SubCommand {
+pub(crate) const UPDATE_ACL: SubCommand = SubCommand {
     name: "updateAcl",
     about: "Update acl to cluster.",
     example: "-c DefaultCluster -s User:alice -r Topic:TopicTest -a Pub -d Deny",
@@ -154,7 +154,7 @@ pub const UPDATE_ACL: SubCommand = SubCommand {
     run: |context| Box::pin(update_acl(context)),
 };
 
-pub const DELETE_ACL: SubCommand = SubCommand {
+pub(crate) const DELETE_ACL: SubCommand = SubCommand {
     name: "deleteAcl",
     about: "Delete acl from cluster.",
     example: "-c DefaultCluster -s User:alice",
@@ -170,7 +170,7 @@ pub const DELETE_ACL: SubCommand = SubCommand {
     run: |context| Box::pin(delete_acl(context)),
 };
 
-pub const GET_ACL: SubCommand = SubCommand {
+pub(crate) const GET_ACL: SubCommand = SubCommand {
     name: "getAcl",
     about: "Get acl from cluster.",
     example: "-b 192.168.0.1:10911 -s User:alice",
@@ -185,7 +185,7 @@ pub const GET_ACL: SubCommand = SubCommand {
     run: |context| Box::pin(get_acl(context)),
 };
 
-pub const LIST_ACL: SubCommand = SubCommand {
+pub(crate) const LIST_ACL: SubCommand = SubCommand {
     name: "listAcl",
     about: "List acl from cluster.",
     example: "-b 192.168.0.1:10911",
@@ -201,7 +201,7 @@ pub const LIST_ACL: SubCommand = SubCommand {
     run: |context| Box::pin(list_acls(context)),
 };
 
-pub const COPY_ACL: SubCommand = SubCommand {
+pub(crate) const COPY_ACL: SubCommand = SubCommand {
     name: "copyAcl",
     about: "Copy acl to cluster.",
     example: "-f 192.168.0.1:10911 -t 192.168.0.2:10911",

@@ -21,7 +21,7 @@ const BROKER_OR_CLUSTER: &[Opt] = &[
     alternative("c", "clusterName", "which cluster"),
 ];
 
-pub const BROKER_STATUS: SubCommand = SubCommand {
+pub(crate) const BROKER_STATUS: SubCommand = SubCommand {
     name: "brokerStatus",
     about: "Fetch broker runtime status data.",
     example: "-b 192.168.0.1:10911",
@@ -30,7 +30,7 @@ pub const BROKER_STATUS: SubCommand = SubCommand {
     run: |context| Box::pin(broker_status(context)),
 };
 
-pub const GET_BROKER_CONFIG: SubCommand = SubCommand {
+pub(crate) const GET_BROKER_CONFIG: SubCommand = SubCommand {
     name: "getBrokerConfig",
     about: "Get broker config by cluster or special broker.",
     example: "-b 192.168.0.1:10911",
@@ -42,7 +42,7 @@ pub const GET_BROKER_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(get_config(context)),
 };
 
-pub const UPDATE_BROKER_CONFIG: SubCommand = SubCommand {
+pub(crate) const UPDATE_BROKER_CONFIG: SubCommand = SubCommand {
     name: "updateBrokerConfig",
     about: "Update broker's config.",
     example: "-b 192.168.0.1:10911 -k fileReservedTime -v 48",
@@ -59,7 +59,7 @@ pub const UPDATE_BROKER_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(update_config(context)),
 };
 
-pub const CLEAN_EXPIRED_CQ: SubCommand = SubCommand {
+pub(crate) const CLEAN_EXPIRED_CQ: SubCommand = SubCommand {
     name: "cleanExpiredCQ",
     about: "Clean expired ConsumeQueue on broker.",
     example: "-b 192.168.0.1:10911",
@@ -68,7 +68,7 @@ pub const CLEAN_EXPIRED_CQ: SubCommand = SubCommand {
     run: |context| Box::pin(clean(context, RequestCode::CleanExpiredConsumeQueue)),
 };
 
-pub const DELETE_EXPIRED_COMMIT_LOG: SubCommand = SubCommand {
+pub(crate) const DELETE_EXPIRED_COMMIT_LOG: SubCommand = SubCommand {
     name: "deleteExpiredCommitLog",
     about: "Delete expired CommitLog files.",
     example: "-b 192.168.0.1:10911",
@@ -77,7 +77,7 @@ pub const DELETE_EXPIRED_COMMIT_LOG: SubCommand = SubCommand {
     run: |context| Box::pin(clean(context, RequestCode::DeleteExpiredCommitLog)),
 };
 
-pub const CLEAN_UNUSED_TOPIC: SubCommand = SubCommand {
+pub(crate) const CLEAN_UNUSED_TOPIC: SubCommand = SubCommand {
     name: "cleanUnusedTopic",
     about: "Clean unused topic on broker.",
     example: "-b 192.168.0.1:10911",
@@ -89,7 +89,7 @@ pub const CLEAN_UNUSED_TOPIC: SubCommand = SubCommand {
 const CLEANING: &[Entry] =
     &[value("b", "brokerAddr", "Broker address"), value("c", "cluster", "clustername")];
 
-pub const RESET_MASTER_FLUSH_OFFSET: SubCommand = SubCommand {
+pub(crate) const RESET_MASTER_FLUSH_OFFSET: SubCommand = SubCommand {
     name: "resetMasterFlushOffset",
     about: "Reset master flush offset in slave.",
     example: "-b 192.168.0.1:10911 -o 0",
@@ -101,7 +101,7 @@ pub const RESET_MASTER_FLUSH_OFFSET: SubCommand = SubCommand {
     run: |context| Box::pin(reset_master_flush_offset(context)),
 };
 
-pub const ADD_BROKER: SubCommand = SubCommand {
+pub(crate) const ADD_BROKER: SubCommand = SubCommand {
     name: "addBroker",
     about: "Add a broker to specified container.",
     example: "-c 192.168.0.1:10811 -b /etc/rocketmq/broker-b.conf",
@@ -113,7 +113,7 @@ pub const ADD_BROKER: SubCommand = SubCommand {
     run: |context| Box::pin(add_broker(context)),
 };
 
-pub const REMOVE_BROKER: SubCommand = SubCommand {
+pub(crate) const REMOVE_BROKER: SubCommand = SubCommand {
     name: "removeBroker",
     about: "Remove a broker from specified container.",
     example: "-c 192.168.0.1:10811 -b DefaultCluster:broker-b:1",
@@ -129,7 +129,7 @@ pub const REMOVE_BROKER: SubCommand = SubCommand {
     run: |context| Box::pin(remove_broker(context)),
 };
 
-pub const SWITCH_TIMER_ENGINE: SubCommand = SubCommand {
+pub(crate) const SWITCH_TIMER_ENGINE: SubCommand = SubCommand {
     name: "switchTimerEngine",
     about: "switch the engine of timer message in broker",
     example: "-b 192.168.0.1:10911 -e F",
@@ -166,7 +166,7 @@ async fn broker_status(context: &Context<'_>) -> Result<(), Failure> {
 
 /// A server's configuration as Java prints it.
 #[derive(Serialize)]
-pub struct Config {
+pub(crate) struct Config {
     #[serde(skip)]
     pub title: String,
     pub addr: String,
@@ -182,7 +182,7 @@ impl fmt::Display for Config {
 }
 
 /// The brokers of `-b` or `-c`, slaves included: address and title.
-pub async fn titled(context: &Context<'_>) -> Result<Vec<(String, String)>, Failure> {
+pub(crate) async fn titled(context: &Context<'_>) -> Result<Vec<(String, String)>, Failure> {
     if let Some(addr) = context.get("b") {
         return Ok(vec![(addr.to_owned(), addr.to_owned())]);
     }

@@ -13,7 +13,7 @@ use crate::options::{flag, value};
 use crate::text::Columns;
 use crate::time;
 
-pub const CLUSTER_LIST: SubCommand = SubCommand {
+pub(crate) const CLUSTER_LIST: SubCommand = SubCommand {
     name: "clusterList",
     about: "List cluster infos.",
     example: "",

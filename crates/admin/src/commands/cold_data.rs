@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::options::{required, value};
 use crate::{text, time};
 
-pub const GET_COLD_DATA_FLOW_CTR_INFO: SubCommand = SubCommand {
+pub(crate) const GET_COLD_DATA_FLOW_CTR_INFO: SubCommand = SubCommand {
     name: "getColdDataFlowCtrInfo",
     about: "Get cold data flow ctr info.",
     example: "-b 192.168.0.1:10911",
@@ -26,7 +26,7 @@ pub const GET_COLD_DATA_FLOW_CTR_INFO: SubCommand = SubCommand {
     run: |context| Box::pin(get_info(context)),
 };
 
-pub const UPDATE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: SubCommand = SubCommand {
+pub(crate) const UPDATE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: SubCommand = SubCommand {
     name: "updateColdDataFlowCtrGroupConfig",
     about: "Add or update cold data flow ctr group config.",
     example: "-b 192.168.0.1:10911 -g GroupTest -v 4096",
@@ -40,7 +40,7 @@ pub const UPDATE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(update_group(context)),
 };
 
-pub const REMOVE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: SubCommand = SubCommand {
+pub(crate) const REMOVE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: SubCommand = SubCommand {
     name: "removeColdDataFlowCtrGroupConfig",
     about: "Remove consumer from cold ctr config.",
     example: "-b 192.168.0.1:10911 -g GroupTest",
@@ -53,7 +53,7 @@ pub const REMOVE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(remove_group(context)),
 };
 
-pub const SET_COMMIT_LOG_READ_AHEAD_MODE: SubCommand = SubCommand {
+pub(crate) const SET_COMMIT_LOG_READ_AHEAD_MODE: SubCommand = SubCommand {
     name: "setCommitLogReadAheadMode",
     about: "Set read ahead mode for all commitlog files.",
     example: "-b 192.168.0.1:10911 -m 1",

@@ -24,7 +24,7 @@ use crate::text::{self, Columns};
 use crate::time;
 use skua_protocol::names::{RETRY_PREFIX, retry_topic};
 
-pub const CONSUMER_PROGRESS: SubCommand = SubCommand {
+pub(crate) const CONSUMER_PROGRESS: SubCommand = SubCommand {
     name: "consumerProgress",
     about: "Query consumer's progress, speed.",
     example: "-g GroupTest",
@@ -42,7 +42,7 @@ pub const CONSUMER_PROGRESS: SubCommand = SubCommand {
     run: |context| Box::pin(progress(context)),
 };
 
-pub const CONSUMER_CONNECTION: SubCommand = SubCommand {
+pub(crate) const CONSUMER_CONNECTION: SubCommand = SubCommand {
     name: "consumerConnection",
     about: "Query consumer's socket connection, client version and subscription.",
     example: "-g GroupTest",
@@ -57,7 +57,7 @@ pub const CONSUMER_CONNECTION: SubCommand = SubCommand {
     run: |context| Box::pin(consumer_connection(context)),
 };
 
-pub const PRODUCER_CONNECTION: SubCommand = SubCommand {
+pub(crate) const PRODUCER_CONNECTION: SubCommand = SubCommand {
     name: "producerConnection",
     about: "Query producer's socket connection and client version.",
     example: "-g ProducerTest -t TopicTest",
@@ -69,7 +69,7 @@ pub const PRODUCER_CONNECTION: SubCommand = SubCommand {
     run: |context| Box::pin(producer_connection(context)),
 };
 
-pub const PRODUCER: SubCommand = SubCommand {
+pub(crate) const PRODUCER: SubCommand = SubCommand {
     name: "producer",
     about: "Query producer's instances, connection, status, etc.",
     example: "-b 192.168.0.1:10911",
@@ -79,7 +79,7 @@ pub const PRODUCER: SubCommand = SubCommand {
 };
 
 /// The offsets of a group in all queues, from the brokers of `route_topic`.
-pub async fn consume_stats(
+pub(crate) async fn consume_stats(
     context: &Context<'_>,
     route_topic: &str,
     group: &str,
@@ -90,7 +90,7 @@ pub async fn consume_stats(
 }
 
 /// The clients of a group, from the broker at `addr` or the first one that knows the group.
-pub async fn connections(
+pub(crate) async fn connections(
     context: &Context<'_>,
     group: &str,
     addr: Option<&str>,
@@ -275,7 +275,7 @@ impl fmt::Display for Groups {
     }
 }
 
-pub async fn progress_of_all(context: &Context<'_>) -> Result<(), Failure> {
+pub(crate) async fn progress_of_all(context: &Context<'_>) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for retry in all_topics(&context.cluster).await? {
         let Some(group) = retry.strip_prefix(RETRY_PREFIX) else { continue };

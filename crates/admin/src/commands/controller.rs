@@ -19,7 +19,7 @@ use crate::failure::{Failure, Role};
 use crate::options::{flag, required, value};
 use crate::{text, time};
 
-pub const GET_CONTROLLER_META_DATA: SubCommand = SubCommand {
+pub(crate) const GET_CONTROLLER_META_DATA: SubCommand = SubCommand {
     name: "getControllerMetaData",
     about: "Get controller cluster's metadata.",
     example: "-a 192.168.0.1:9878",
@@ -28,7 +28,7 @@ pub const GET_CONTROLLER_META_DATA: SubCommand = SubCommand {
     run: |context| Box::pin(get_metadata(context)),
 };
 
-pub const GET_CONTROLLER_CONFIG: SubCommand = SubCommand {
+pub(crate) const GET_CONTROLLER_CONFIG: SubCommand = SubCommand {
     name: "getControllerConfig",
     about: "Get controller config.",
     example: "-a 192.168.0.1:9878",
@@ -41,7 +41,7 @@ pub const GET_CONTROLLER_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(get_config(context)),
 };
 
-pub const UPDATE_CONTROLLER_CONFIG: SubCommand = SubCommand {
+pub(crate) const UPDATE_CONTROLLER_CONFIG: SubCommand = SubCommand {
     name: "updateControllerConfig",
     about: "Update controller config.",
     example: "-a 192.168.0.1:9878 -k scanNotActiveBrokerInterval -v 5000",
@@ -58,7 +58,7 @@ pub const UPDATE_CONTROLLER_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(update_config(context)),
 };
 
-pub const ELECT_MASTER: SubCommand = SubCommand {
+pub(crate) const ELECT_MASTER: SubCommand = SubCommand {
     name: "electMaster",
     about: "Re-elect the specified broker as master.",
     example: "-a 192.168.0.1:9878 -b 2 -bn broker-a -c DefaultCluster",
@@ -76,7 +76,7 @@ pub const ELECT_MASTER: SubCommand = SubCommand {
     run: |context| Box::pin(elect_master(context)),
 };
 
-pub const CLEAN_BROKER_METADATA: SubCommand = SubCommand {
+pub(crate) const CLEAN_BROKER_METADATA: SubCommand = SubCommand {
     name: "cleanBrokerMetadata",
     about: "Clean metadata of broker on controller.",
     example: "-a 192.168.0.1:9878 -b 2 -bn broker-a -c DefaultCluster",
@@ -100,7 +100,7 @@ pub const CLEAN_BROKER_METADATA: SubCommand = SubCommand {
 };
 
 /// Sends a request to one controller; a refusal is an error.
-pub async fn controller<H: Request>(
+pub(crate) async fn controller<H: Request>(
     context: &Context<'_>,
     addr: &str,
     header: &H,
@@ -124,7 +124,7 @@ async fn metadata(context: &Context<'_>) -> Result<ControllerGetMetadataInfoResp
 }
 
 /// The address of the controller that leads the group and accepts changes.
-pub async fn leader(context: &Context<'_>) -> Result<String, Failure> {
+pub(crate) async fn leader(context: &Context<'_>) -> Result<String, Failure> {
     let metadata = metadata(context).await?;
     match metadata.controller_leader_address.as_deref() {
         Some(addr) if !addr.is_empty() => Ok(addr.to_owned()),

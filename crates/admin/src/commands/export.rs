@@ -61,7 +61,7 @@ const CONFIG_KEYS: &[&str] = &[
     "autoCreateSubscriptionGroup",
 ];
 
-pub const EXPORT_METADATA: SubCommand = SubCommand {
+pub(crate) const EXPORT_METADATA: SubCommand = SubCommand {
     name: "exportMetadata",
     about: "Export metadata.",
     example: "-c DefaultCluster -f /tmp/rocketmq/export",
@@ -77,7 +77,7 @@ pub const EXPORT_METADATA: SubCommand = SubCommand {
     run: |context| Box::pin(export_metadata(context)),
 };
 
-pub const EXPORT_CONFIGS: SubCommand = SubCommand {
+pub(crate) const EXPORT_CONFIGS: SubCommand = SubCommand {
     name: "exportConfigs",
     about: "Export configs.",
     example: "-c DefaultCluster -f /tmp/rocketmq/export",
@@ -89,7 +89,7 @@ pub const EXPORT_CONFIGS: SubCommand = SubCommand {
     run: |context| Box::pin(export_configs(context)),
 };
 
-pub const EXPORT_METRICS: SubCommand = SubCommand {
+pub(crate) const EXPORT_METRICS: SubCommand = SubCommand {
     name: "exportMetrics",
     about: "Export metrics.",
     example: "-c DefaultCluster -f /tmp/rocketmq/export",
@@ -101,7 +101,7 @@ pub const EXPORT_METRICS: SubCommand = SubCommand {
     run: |context| Box::pin(export_metrics(context)),
 };
 
-pub const EXPORT_POP_RECORD: SubCommand = SubCommand {
+pub(crate) const EXPORT_POP_RECORD: SubCommand = SubCommand {
     name: "exportPopRecord",
     about: "Export pop consumer record",
     example: "-c DefaultCluster -d true",

@@ -16,7 +16,7 @@ use crate::options::{Entry, alternative, required, value};
 use crate::text;
 use skua_protocol::names::{dlq_topic, retry_topic};
 
-pub const UPDATE_SUB_GROUP: SubCommand = SubCommand {
+pub(crate) const UPDATE_SUB_GROUP: SubCommand = SubCommand {
     name: "updateSubGroup",
     about: "Update or create subscription group.",
     example: "-c DefaultCluster -g GroupTest -r 16",
@@ -51,7 +51,7 @@ pub const UPDATE_SUB_GROUP: SubCommand = SubCommand {
     run: |context| Box::pin(update_group(context)),
 };
 
-pub const UPDATE_SUB_GROUP_LIST: SubCommand = SubCommand {
+pub(crate) const UPDATE_SUB_GROUP_LIST: SubCommand = SubCommand {
     name: "updateSubGroupList",
     about: "Update or create subscription group in batch",
     example: "-c DefaultCluster -f groups.json",
@@ -70,7 +70,7 @@ pub const UPDATE_SUB_GROUP_LIST: SubCommand = SubCommand {
     run: |context| Box::pin(update_group_list(context)),
 };
 
-pub const DELETE_SUB_GROUP: SubCommand = SubCommand {
+pub(crate) const DELETE_SUB_GROUP: SubCommand = SubCommand {
     name: "deleteSubGroup",
     about: "Delete subscription group from broker.",
     example: "-c DefaultCluster -g GroupTest --dry-run",
@@ -86,7 +86,7 @@ pub const DELETE_SUB_GROUP: SubCommand = SubCommand {
     run: |context| Box::pin(delete_group(context)),
 };
 
-pub const GET_CONSUMER_CONFIG: SubCommand = SubCommand {
+pub(crate) const GET_CONSUMER_CONFIG: SubCommand = SubCommand {
     name: "getConsumerConfig",
     about: "Get consumer config by subscription group name.",
     example: "-g GroupTest",

@@ -9,9 +9,9 @@ use crate::command::{Context, Done, SubCommand};
 use crate::failure::Failure;
 use crate::options::{required, value};
 
-pub use skua_protocol::names::ORDER_TOPIC_CONFIG;
+pub(crate) use skua_protocol::names::ORDER_TOPIC_CONFIG;
 
-pub const UPDATE_KV_CONFIG: SubCommand = SubCommand {
+pub(crate) const UPDATE_KV_CONFIG: SubCommand = SubCommand {
     name: "updateKvConfig",
     about: "Create or update KV config.",
     example: "-s NAMESPACE -k key -v value",
@@ -24,7 +24,7 @@ pub const UPDATE_KV_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(update(context)),
 };
 
-pub const DELETE_KV_CONFIG: SubCommand = SubCommand {
+pub(crate) const DELETE_KV_CONFIG: SubCommand = SubCommand {
     name: "deleteKvConfig",
     about: "Delete KV config.",
     example: "-s NAMESPACE -k key",
@@ -36,7 +36,7 @@ pub const DELETE_KV_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(delete(context)),
 };
 
-pub const UPDATE_ORDER_CONF: SubCommand = SubCommand {
+pub(crate) const UPDATE_ORDER_CONF: SubCommand = SubCommand {
     name: "updateOrderConf",
     about: "Create or update or delete order conf.",
     example: "-t TopicTest -m get",
@@ -50,7 +50,11 @@ pub const UPDATE_ORDER_CONF: SubCommand = SubCommand {
 };
 
 /// The value of a key, from the first name server that can be reached.
-pub async fn get(cluster: &Cluster, namespace: &str, key: &str) -> Result<Option<String>, Failure> {
+pub(crate) async fn get(
+    cluster: &Cluster,
+    namespace: &str,
+    key: &str,
+) -> Result<Option<String>, Failure> {
     let header = GetKvConfig { namespace: namespace.into(), key: key.into() };
     match cluster.namesrv(&header).await {
         Ok(answer) => {
@@ -63,7 +67,7 @@ pub async fn get(cluster: &Cluster, namespace: &str, key: &str) -> Result<Option
 }
 
 /// Sets the value of a key at every name server.
-pub async fn put(
+pub(crate) async fn put(
     cluster: &Cluster,
     namespace: &str,
     key: &str,
@@ -74,7 +78,7 @@ pub async fn put(
 }
 
 /// Removes a key at every name server.
-pub async fn remove(cluster: &Cluster, namespace: &str, key: &str) -> Result<(), Failure> {
+pub(crate) async fn remove(cluster: &Cluster, namespace: &str, key: &str) -> Result<(), Failure> {
     let header = DeleteKvConfig { namespace: namespace.into(), key: key.into() };
     cluster.every_namesrv(&header).await.map(drop)
 }

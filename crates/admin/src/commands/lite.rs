@@ -23,7 +23,7 @@ use crate::time;
 /// Default number of lite topics that getLiteGroupInfo prints.
 const TOP: i32 = 20;
 
-pub const GET_BROKER_LITE_INFO: SubCommand = SubCommand {
+pub(crate) const GET_BROKER_LITE_INFO: SubCommand = SubCommand {
     name: "getBrokerLiteInfo",
     about: "Get broker lite info.",
     example: "-b 192.168.0.1:10911",
@@ -41,7 +41,7 @@ pub const GET_BROKER_LITE_INFO: SubCommand = SubCommand {
     run: |context| Box::pin(broker_info(context)),
 };
 
-pub const GET_PARENT_TOPIC_INFO: SubCommand = SubCommand {
+pub(crate) const GET_PARENT_TOPIC_INFO: SubCommand = SubCommand {
     name: "getParentTopicInfo",
     about: "Get parent topic info.",
     example: "-p LiteTest",
@@ -50,7 +50,7 @@ pub const GET_PARENT_TOPIC_INFO: SubCommand = SubCommand {
     run: |context| Box::pin(parent_info(context)),
 };
 
-pub const GET_LITE_TOPIC_INFO: SubCommand = SubCommand {
+pub(crate) const GET_LITE_TOPIC_INFO: SubCommand = SubCommand {
     name: "getLiteTopicInfo",
     about: "Get lite topic info.",
     example: "-p LiteTest -l lite-1",
@@ -66,7 +66,7 @@ pub const GET_LITE_TOPIC_INFO: SubCommand = SubCommand {
     run: |context| Box::pin(topic_info(context)),
 };
 
-pub const GET_LITE_CLIENT_INFO: SubCommand = SubCommand {
+pub(crate) const GET_LITE_CLIENT_INFO: SubCommand = SubCommand {
     name: "getLiteClientInfo",
     about: "Get lite client info.",
     example: "-p LiteTest -g GroupTest -c 192.168.0.11@1",
@@ -83,7 +83,7 @@ pub const GET_LITE_CLIENT_INFO: SubCommand = SubCommand {
     run: |context| Box::pin(client_info(context)),
 };
 
-pub const GET_LITE_GROUP_INFO: SubCommand = SubCommand {
+pub(crate) const GET_LITE_GROUP_INFO: SubCommand = SubCommand {
     name: "getLiteGroupInfo",
     about: "Get lite group info.",
     example: "-p LiteTest -g GroupTest",
@@ -102,7 +102,7 @@ pub const GET_LITE_GROUP_INFO: SubCommand = SubCommand {
     run: |context| Box::pin(group_info(context)),
 };
 
-pub const TRIGGER_LITE_DISPATCH: SubCommand = SubCommand {
+pub(crate) const TRIGGER_LITE_DISPATCH: SubCommand = SubCommand {
     name: "triggerLiteDispatch",
     about: "Trigger Lite Dispatch.",
     example: "-p LiteTest -g GroupTest",

@@ -23,7 +23,7 @@ use shown::show;
 
 const CLUSTER_HELP: &str = "Cluster name or lmq parent topic, lmq is used to find the route.";
 
-pub const QUERY_MSG_BY_ID: SubCommand = SubCommand {
+pub(crate) const QUERY_MSG_BY_ID: SubCommand = SubCommand {
     name: "queryMsgById",
     about: "Query Message by Id.",
     example: "-t TopicTest -i C0A8000100002A9F0000000000000000",
@@ -41,7 +41,7 @@ pub const QUERY_MSG_BY_ID: SubCommand = SubCommand {
     run: |context| Box::pin(by_id(context)),
 };
 
-pub const QUERY_MSG_BY_KEY: SubCommand = SubCommand {
+pub(crate) const QUERY_MSG_BY_KEY: SubCommand = SubCommand {
     name: "queryMsgByKey",
     about: "Query Message by Key.",
     example: "-t TopicTest -k order-1",
@@ -63,7 +63,7 @@ pub const QUERY_MSG_BY_KEY: SubCommand = SubCommand {
     run: |context| Box::pin(by_key(context)),
 };
 
-pub const QUERY_MSG_BY_UNIQUE_KEY: SubCommand = SubCommand {
+pub(crate) const QUERY_MSG_BY_UNIQUE_KEY: SubCommand = SubCommand {
     name: "queryMsgByUniqueKey",
     about: "Query Message by Unique key.",
     example: "-t TopicTest -i 7F000001ABCD1B28BC0400000001",
@@ -81,7 +81,7 @@ pub const QUERY_MSG_BY_UNIQUE_KEY: SubCommand = SubCommand {
     run: |context| Box::pin(by_unique_key(context)),
 };
 
-pub const QUERY_MSG_BY_OFFSET: SubCommand = SubCommand {
+pub(crate) const QUERY_MSG_BY_OFFSET: SubCommand = SubCommand {
     name: "queryMsgByOffset",
     about: "Query Message by offset.",
     example: "-t TopicTest -b broker-a -i 0 -o 0",
@@ -98,7 +98,7 @@ pub const QUERY_MSG_BY_OFFSET: SubCommand = SubCommand {
 };
 
 /// Refuses every encoding but UTF-8, because that is how bodies are printed.
-pub fn check_charset(context: &Context<'_>, option: &'static str) -> Result<(), Failure> {
+pub(crate) fn check_charset(context: &Context<'_>, option: &'static str) -> Result<(), Failure> {
     let known = |name: &str| {
         ["utf-8", "utf8", "us-ascii", "ascii"].contains(&&*name.to_lowercase()).then_some(())
     };
@@ -107,7 +107,7 @@ pub fn check_charset(context: &Context<'_>, option: &'static str) -> Result<(), 
 
 /// The messages with the key in `header`, each with the name of its broker. Asks the brokers of
 /// `route_topic`.
-pub async fn search(
+pub(crate) async fn search(
     cluster: &Cluster,
     route_topic: &str,
     header: &QueryMessage,
@@ -132,7 +132,7 @@ pub async fn search(
 }
 
 /// As [`search`], but no message is an error with Java's text.
-pub async fn query(
+pub(crate) async fn query(
     cluster: &Cluster,
     route_topic: &str,
     header: &QueryMessage,
@@ -148,7 +148,7 @@ pub async fn query(
 }
 
 /// The message with this offset id, or `None` if `id` is a unique id.
-pub async fn by_offset_id(
+pub(crate) async fn by_offset_id(
     cluster: &Cluster,
     topic: &str,
     id: &str,
@@ -366,7 +366,7 @@ async fn by_offset(context: &Context<'_>) -> Result<(), Failure> {
 
 /// A queue by broker name and queue id. Its address comes from the route of the topic of `-r`, or
 /// of `topic`.
-pub async fn queue_at(
+pub(crate) async fn queue_at(
     context: &Context<'_>,
     topic: &str,
     broker_name: &str,

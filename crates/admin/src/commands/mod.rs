@@ -11,9 +11,9 @@ mod consumer;
 mod controller;
 mod export;
 mod group;
-pub mod kv;
+pub(crate) mod kv;
 mod lite;
-pub mod message;
+pub(crate) mod message;
 mod namesrv;
 mod not_served;
 mod offset;
@@ -25,13 +25,13 @@ mod running;
 mod send;
 mod static_topic;
 mod statistics;
-pub mod topic;
-pub mod trace;
+pub(crate) mod topic;
+pub(crate) mod trace;
 
 use crate::command::SubCommand;
 
 /// All commands, in the order of Java's list.
-pub static COMMANDS: &[&SubCommand] = &[
+pub(crate) static COMMANDS: &[&SubCommand] = &[
     &topic::UPDATE_TOPIC,
     &topic::UPDATE_TOPIC_LIST,
     &topic::DELETE_TOPIC,

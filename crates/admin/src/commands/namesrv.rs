@@ -12,7 +12,7 @@ use crate::command::{Context, Done, SubCommand};
 use crate::failure::Failure;
 use crate::options::required;
 
-pub const WIPE_WRITE_PERM: SubCommand = SubCommand {
+pub(crate) const WIPE_WRITE_PERM: SubCommand = SubCommand {
     name: "wipeWritePerm",
     about: "Wipe write perm of broker in all name server you defined in the -n param.",
     example: "-b broker-a",
@@ -29,7 +29,7 @@ pub const WIPE_WRITE_PERM: SubCommand = SubCommand {
     },
 };
 
-pub const ADD_WRITE_PERM: SubCommand = SubCommand {
+pub(crate) const ADD_WRITE_PERM: SubCommand = SubCommand {
     name: "addWritePerm",
     about: "Add write perm of broker in all name server you defined in the -n param.",
     example: "-b broker-a",
@@ -46,7 +46,7 @@ pub const ADD_WRITE_PERM: SubCommand = SubCommand {
     },
 };
 
-pub const GET_NAMESRV_CONFIG: SubCommand = SubCommand {
+pub(crate) const GET_NAMESRV_CONFIG: SubCommand = SubCommand {
     name: "getNamesrvConfig",
     about: "Get configs of name server.",
     example: "",
@@ -55,7 +55,7 @@ pub const GET_NAMESRV_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(get_config(context)),
 };
 
-pub const UPDATE_NAMESRV_CONFIG: SubCommand = SubCommand {
+pub(crate) const UPDATE_NAMESRV_CONFIG: SubCommand = SubCommand {
     name: "updateNamesrvConfig",
     about: "Update configs of name server.",
     example: "-k orderMessageEnable -v true",

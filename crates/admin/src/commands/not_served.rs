@@ -7,7 +7,7 @@ use crate::options::{required, value};
 
 const ROCKSDB: &str = "Skua keeps its configuration in JSON files and its consume queues in files of RocketMQ's default format; it has no RocksDB to read";
 
-pub const EXPORT_METADATA_IN_ROCKS_DB: SubCommand = SubCommand {
+pub(crate) const EXPORT_METADATA_IN_ROCKS_DB: SubCommand = SubCommand {
     name: "exportMetadataInRocksDB",
     about: "export RocksDB kv config (topics/subscriptionGroups). Recommend to use [mqadmin rocksDBConfigToJson]",
     example: "-p /root/store/config/topics -t topics",
@@ -20,7 +20,7 @@ pub const EXPORT_METADATA_IN_ROCKS_DB: SubCommand = SubCommand {
     run: |context| Box::pin(rocksdb(context)),
 };
 
-pub const ROCKS_DBCONFIG_TO_JSON: SubCommand = SubCommand {
+pub(crate) const ROCKS_DBCONFIG_TO_JSON: SubCommand = SubCommand {
     name: "rocksDBConfigToJson",
     about: "Convert RocksDB kv config (topics/subscriptionGroups/consumerOffsets) to json. [rpc mode] Use [-n, -c, -b, -t] to send Request to broker ( version >= 5.3.2 ) or [local mode] use [-p, -t, -j, -e] to load RocksDB. If -e is provided, tools will export json file instead of std print",
     example: "-p /root/store/config -t topics",
@@ -61,7 +61,7 @@ pub const ROCKS_DBCONFIG_TO_JSON: SubCommand = SubCommand {
     run: |context| Box::pin(rocksdb(context)),
 };
 
-pub const CHECK_ROCKSDB_CQ_WRITE_PROGRESS: SubCommand = SubCommand {
+pub(crate) const CHECK_ROCKSDB_CQ_WRITE_PROGRESS: SubCommand = SubCommand {
     name: "checkRocksdbCqWriteProgress",
     about: "check if rocksdb cq is same as file cq",
     example: "-c DefaultCluster -n 192.168.0.1:9876",

@@ -18,7 +18,7 @@ use crate::text::{self, Columns};
 use crate::time;
 use skua_protocol::names::retry_topic;
 
-pub const RESET_OFFSET_BY_TIME: SubCommand = SubCommand {
+pub(crate) const RESET_OFFSET_BY_TIME: SubCommand = SubCommand {
     name: "resetOffsetByTime",
     about: "Reset consumer offset by timestamp(without client restart).",
     example: "-g GroupTest -t TopicTest -s 2026-01-31#08:00:00:000",
@@ -40,7 +40,7 @@ pub const RESET_OFFSET_BY_TIME: SubCommand = SubCommand {
     run: |context| Box::pin(reset_by_time(context)),
 };
 
-pub const SKIP_ACCUMULATED: SubCommand = SubCommand {
+pub(crate) const SKIP_ACCUMULATED: SubCommand = SubCommand {
     name: "skipAccumulatedMessage",
     about: "Skip all messages that are accumulated (not consumed) currently.",
     example: "-g GroupTest -t TopicTest",
@@ -54,7 +54,7 @@ pub const SKIP_ACCUMULATED: SubCommand = SubCommand {
     run: |context| Box::pin(skip(context)),
 };
 
-pub const CLONE_GROUP_OFFSET: SubCommand = SubCommand {
+pub(crate) const CLONE_GROUP_OFFSET: SubCommand = SubCommand {
     name: "cloneGroupOffset",
     about: "Clone offset from other group.",
     example: "-s GroupTest -d GroupCopy -t TopicTest",

@@ -29,7 +29,7 @@ const SUBSCRIPTION: &str = "Subscribe Expression(eg: TagA || TagB)";
 const BEGIN: &str = "Begin timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]";
 const END: &str = "End timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]";
 
-pub const DUMP_COMPACTION_LOG: SubCommand = SubCommand {
+pub(crate) const DUMP_COMPACTION_LOG: SubCommand = SubCommand {
     name: "dumpCompactionLog",
     about: "Parse compaction log to message.",
     example: "-f /root/store/compaction/compactionLog/TopicTest/0/00000000000000000000",
@@ -38,7 +38,7 @@ pub const DUMP_COMPACTION_LOG: SubCommand = SubCommand {
     run: |context| Box::pin(dump(context)),
 };
 
-pub const PRINT_MSG: SubCommand = SubCommand {
+pub(crate) const PRINT_MSG: SubCommand = SubCommand {
     name: "printMsg",
     about: "Print Message Detail.",
     example: "-t TopicTest -b 1700000000000 -d true",
@@ -55,7 +55,7 @@ pub const PRINT_MSG: SubCommand = SubCommand {
     run: |context| Box::pin(print_topic(context)),
 };
 
-pub const PRINT_MSG_BY_QUEUE: SubCommand = SubCommand {
+pub(crate) const PRINT_MSG_BY_QUEUE: SubCommand = SubCommand {
     name: "printMsgByQueue",
     about: "Print Message Detail by queueId.",
     example: "-t TopicTest -a broker-a -i 0 -p true -d true",
@@ -75,7 +75,7 @@ pub const PRINT_MSG_BY_QUEUE: SubCommand = SubCommand {
     run: |context| Box::pin(print_queue(context)),
 };
 
-pub const CONSUME_MESSAGE: SubCommand = SubCommand {
+pub(crate) const CONSUME_MESSAGE: SubCommand = SubCommand {
     name: "consumeMessage",
     about: "Consume message.",
     example: "-t TopicTest -c 10",

@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::options::{required, value};
 use crate::text;
 
-pub const QUERY_CQ: SubCommand = SubCommand {
+pub(crate) const QUERY_CQ: SubCommand = SubCommand {
     name: "queryCq",
     about: "Query cq command.",
     example: "-t TopicTest -q 0 -i 0 -c 5",
@@ -37,7 +37,7 @@ pub const QUERY_CQ: SubCommand = SubCommand {
     run: |context| Box::pin(query_cq(context)),
 };
 
-pub const SET_CONSUME_MODE: SubCommand = SubCommand {
+pub(crate) const SET_CONSUME_MODE: SubCommand = SubCommand {
     name: "setConsumeMode",
     about: "Set consume message mode. pull/pop etc.",
     example: "-c DefaultCluster -t TopicTest -g GroupTest -m POP -q 8",
@@ -53,7 +53,7 @@ pub const SET_CONSUME_MODE: SubCommand = SubCommand {
     run: |context| Box::pin(set_consume_mode(context)),
 };
 
-pub const ALLOCATE_MQ: SubCommand = SubCommand {
+pub(crate) const ALLOCATE_MQ: SubCommand = SubCommand {
     name: "allocateMQ",
     about: "Allocate MQ.",
     example: "-t TopicTest -i 192.168.0.11,192.168.0.12",

@@ -16,7 +16,7 @@ use crate::options::{Entry, alternative, required, value};
 use crate::text::{self, Columns};
 use crate::time;
 
-pub const HA_STATUS: SubCommand = SubCommand {
+pub(crate) const HA_STATUS: SubCommand = SubCommand {
     name: "haStatus",
     about: "Fetch ha runtime status data.",
     example: "-b 192.168.0.1:10911",
@@ -34,7 +34,7 @@ pub const HA_STATUS: SubCommand = SubCommand {
     run: |context| Box::pin(ha_status(context)),
 };
 
-pub const GET_SYNC_STATE_SET: SubCommand = SubCommand {
+pub(crate) const GET_SYNC_STATE_SET: SubCommand = SubCommand {
     name: "getSyncStateSet",
     about: "Fetch syncStateSet for target brokers.",
     example: "-a 192.168.0.1:9878 -c DefaultCluster",
@@ -52,7 +52,7 @@ pub const GET_SYNC_STATE_SET: SubCommand = SubCommand {
     run: |context| Box::pin(sync_state_set(context)),
 };
 
-pub const GET_BROKER_EPOCH: SubCommand = SubCommand {
+pub(crate) const GET_BROKER_EPOCH: SubCommand = SubCommand {
     name: "getBrokerEpoch",
     about: "Fetch broker epoch entries.",
     example: "-c DefaultCluster",

@@ -14,7 +14,7 @@ use crate::options::{flag, required, value};
 use crate::text::{self, Columns};
 use crate::time;
 
-pub const TOPIC_ROUTE: SubCommand = SubCommand {
+pub(crate) const TOPIC_ROUTE: SubCommand = SubCommand {
     name: "topicRoute",
     about: "Examine topic route info.",
     example: "-t TopicTest",
@@ -30,7 +30,7 @@ pub const TOPIC_ROUTE: SubCommand = SubCommand {
     run: |context| Box::pin(topic_route(context)),
 };
 
-pub const TOPIC_STATUS: SubCommand = SubCommand {
+pub(crate) const TOPIC_STATUS: SubCommand = SubCommand {
     name: "topicStatus",
     about: "Examine topic Status info.",
     example: "-t TopicTest",

@@ -27,7 +27,7 @@ const BLOCKED_AFTER_MS: i64 = 60_000;
 /// needs time to reach all clients.
 const SETTLED_AFTER_MS: i64 = 120_000;
 
-pub const CONSUMER_STATUS: SubCommand = SubCommand {
+pub(crate) const CONSUMER_STATUS: SubCommand = SubCommand {
     name: "consumerStatus",
     about: "Query consumer's internal data structure.",
     example: "-g GroupTest",
@@ -41,7 +41,7 @@ pub const CONSUMER_STATUS: SubCommand = SubCommand {
     run: |context| Box::pin(consumer_status(context)),
 };
 
-pub const START_MONITORING: SubCommand = SubCommand {
+pub(crate) const START_MONITORING: SubCommand = SubCommand {
     name: "startMonitoring",
     about: "Start Monitoring.",
     example: "",
@@ -51,7 +51,7 @@ pub const START_MONITORING: SubCommand = SubCommand {
 };
 
 /// The state of a client, from the first broker that can reach it.
-pub async fn running_info(
+pub(crate) async fn running_info(
     context: &Context<'_>,
     group: &str,
     client_id: &str,

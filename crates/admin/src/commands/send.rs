@@ -17,7 +17,7 @@ use crate::time;
 
 const GROUP: &str = "TOOLS_PRODUCER";
 
-pub const SEND_MESSAGE: SubCommand = SubCommand {
+pub(crate) const SEND_MESSAGE: SubCommand = SubCommand {
     name: "sendMessage",
     about: "Send a message.",
     example: "-t TopicTest -p hello -k order-1 -c TagA",
@@ -34,7 +34,7 @@ pub const SEND_MESSAGE: SubCommand = SubCommand {
     run: |context| Box::pin(send_message(context)),
 };
 
-pub const CHECK_MSG_SEND_RT: SubCommand = SubCommand {
+pub(crate) const CHECK_MSG_SEND_RT: SubCommand = SubCommand {
     name: "checkMsgSendRT",
     about: "Check message send response time.",
     example: "-t TopicTest -a 10 -s 128",
@@ -47,7 +47,7 @@ pub const CHECK_MSG_SEND_RT: SubCommand = SubCommand {
     run: |context| Box::pin(check_send(context)),
 };
 
-pub const SEND_MSG_STATUS: SubCommand = SubCommand {
+pub(crate) const SEND_MSG_STATUS: SubCommand = SubCommand {
     name: "sendMsgStatus",
     about: "Send msg to broker.",
     example: "-b broker-a -s 128 -c 3",
@@ -64,7 +64,7 @@ pub const SEND_MSG_STATUS: SubCommand = SubCommand {
     run: |context| Box::pin(send_status(context)),
 };
 
-pub const CLUSTER_RT: SubCommand = SubCommand {
+pub(crate) const CLUSTER_RT: SubCommand = SubCommand {
     name: "clusterRT",
     about: "List All clusters Message Send RT.",
     example: "-c DefaultCluster -a 10 -s 128",

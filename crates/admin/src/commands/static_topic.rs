@@ -24,7 +24,7 @@ const TARGETS: Entry = Entry::OneOf(&[
     alternative("b", "brokers", "remapping static topic to brokers, comma separated"),
 ]);
 
-pub const UPDATE_STATIC_TOPIC: SubCommand = SubCommand {
+pub(crate) const UPDATE_STATIC_TOPIC: SubCommand = SubCommand {
     name: "updateStaticTopic",
     about: "Update or create static topic, which has fixed number of queues.",
     example: "-c DefaultCluster -t StaticTest -qn 8",
@@ -39,7 +39,7 @@ pub const UPDATE_STATIC_TOPIC: SubCommand = SubCommand {
     run: |context| Box::pin(update(context)),
 };
 
-pub const REMAPPING_STATIC_TOPIC: SubCommand = SubCommand {
+pub(crate) const REMAPPING_STATIC_TOPIC: SubCommand = SubCommand {
     name: "remappingStaticTopic",
     about: "Remapping static topic.",
     example: "-c DefaultCluster -t StaticTest",

@@ -23,7 +23,7 @@ const TABLE_TIMEOUT: Duration = Duration::from_secs(50);
 /// Topics that are queried at the same time.
 const TOPICS_AT_ONCE: usize = 16;
 
-pub const BROKER_CONSUME_STATS: SubCommand = SubCommand {
+pub(crate) const BROKER_CONSUME_STATS: SubCommand = SubCommand {
     name: "brokerConsumeStats",
     about: "Fetch broker consume stats data.",
     example: "-b 192.168.0.1:10911",
@@ -40,7 +40,7 @@ pub const BROKER_CONSUME_STATS: SubCommand = SubCommand {
     run: |context| Box::pin(broker_consume_stats(context)),
 };
 
-pub const STATS_ALL: SubCommand = SubCommand {
+pub(crate) const STATS_ALL: SubCommand = SubCommand {
     name: "statsAll",
     about: "Topic and Consumer tps stats.",
     example: "-t TopicTest",
@@ -225,7 +225,7 @@ async fn counted(context: &Context<'_>, masters: &[&str], name: &str, key: &str)
 }
 
 /// One counter of a broker.
-pub async fn broker_stats(
+pub(crate) async fn broker_stats(
     context: &Context<'_>,
     addr: &str,
     name: &str,
@@ -236,7 +236,7 @@ pub async fn broker_stats(
 }
 
 /// The count of the last day, or of the last hour or minute if the broker has not run for longer.
-pub fn day_sum(stats: &BrokerStats) -> i64 {
+pub(crate) fn day_sum(stats: &BrokerStats) -> i64 {
     let spans: [BrokerStatsItem; 3] = [stats.stats_day, stats.stats_hour, stats.stats_minute];
     spans.iter().map(|span| span.sum).find(|sum| *sum != 0).unwrap_or(0)
 }

@@ -23,7 +23,7 @@ use crate::options::{Entry, alternative, flag, required, value};
 use crate::text;
 use skua_protocol::names::is_of_group;
 
-pub const UPDATE_TOPIC: SubCommand = SubCommand {
+pub(crate) const UPDATE_TOPIC: SubCommand = SubCommand {
     name: "updateTopic",
     about: "Update or create topic.",
     example: "-c DefaultCluster -t TopicTest -r 8 -w 8",
@@ -48,7 +48,7 @@ pub const UPDATE_TOPIC: SubCommand = SubCommand {
     run: |context| Box::pin(update_topic(context)),
 };
 
-pub const UPDATE_TOPIC_LIST: SubCommand = SubCommand {
+pub(crate) const UPDATE_TOPIC_LIST: SubCommand = SubCommand {
     name: "updateTopicList",
     about: "create or update topic in batch",
     example: "-c DefaultCluster -f topics.json",
@@ -63,7 +63,7 @@ pub const UPDATE_TOPIC_LIST: SubCommand = SubCommand {
     run: |context| Box::pin(update_topic_list(context)),
 };
 
-pub const UPDATE_TOPIC_PERM: SubCommand = SubCommand {
+pub(crate) const UPDATE_TOPIC_PERM: SubCommand = SubCommand {
     name: "updateTopicPerm",
     about: "Update topic perm.",
     example: "-c DefaultCluster -t TopicTest -p 4",
@@ -82,7 +82,7 @@ pub const UPDATE_TOPIC_PERM: SubCommand = SubCommand {
     run: |context| Box::pin(update_topic_perm(context)),
 };
 
-pub const DELETE_TOPIC: SubCommand = SubCommand {
+pub(crate) const DELETE_TOPIC: SubCommand = SubCommand {
     name: "deleteTopic",
     about: "Delete topic from broker and NameServer.",
     example: "-c DefaultCluster -t TopicTest --dry-run",
@@ -94,7 +94,7 @@ pub const DELETE_TOPIC: SubCommand = SubCommand {
     run: |context| Box::pin(delete_topic(context)),
 };
 
-pub const TOPIC_LIST: SubCommand = SubCommand {
+pub(crate) const TOPIC_LIST: SubCommand = SubCommand {
     name: "topicList",
     about: "Fetch all topic list from name server.",
     example: "",
@@ -103,7 +103,7 @@ pub const TOPIC_LIST: SubCommand = SubCommand {
     run: |context| Box::pin(topic_list(context)),
 };
 
-pub const TOPIC_CLUSTER_LIST: SubCommand = SubCommand {
+pub(crate) const TOPIC_CLUSTER_LIST: SubCommand = SubCommand {
     name: "topicClusterList",
     about: "Get cluster info for topic.",
     example: "-t TopicTest",
@@ -140,7 +140,7 @@ impl fmt::Display for Printed<'_> {
 }
 
 /// Reads `+a=b,+c=d,-e`.
-pub fn attributes(text: &str) -> Result<BTreeMap<String, String>, Failure> {
+pub(crate) fn attributes(text: &str) -> Result<BTreeMap<String, String>, Failure> {
     let mut attributes = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (name, value, sign) = match part.split_once('=') {
@@ -241,7 +241,7 @@ async fn set_order(context: &Context<'_>, topic: &TopicConfig) -> Result<(), Fai
 }
 
 /// The list `before` with `entry` in place of the entry of `broker`.
-pub fn merge_order(before: &str, broker: &str, entry: &str) -> String {
+pub(crate) fn merge_order(before: &str, broker: &str, entry: &str) -> String {
     let mut entries: BTreeMap<&str, &str> = before
         .split(';')
         .filter(|part| !part.is_empty())
@@ -312,7 +312,11 @@ async fn delete_topic(context: &Context<'_>) -> Result<(), Failure> {
 }
 
 /// Deletes `topic` from every master of `cluster`, then from the name servers.
-pub async fn delete(servers: &client::Cluster, topic: &str, cluster: &str) -> Result<(), Failure> {
+pub(crate) async fn delete(
+    servers: &client::Cluster,
+    topic: &str,
+    cluster: &str,
+) -> Result<(), Failure> {
     let info = servers.info().await?;
     for addr in route::masters_of(&info, cluster)? {
         servers.broker(&addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
@@ -348,7 +352,7 @@ impl fmt::Display for Readers {
     }
 }
 
-pub async fn all_topics(cluster: &client::Cluster) -> Result<Vec<String>, Failure> {
+pub(crate) async fn all_topics(cluster: &client::Cluster) -> Result<Vec<String>, Failure> {
     let list: TopicList = cluster.namesrv(&GetAllTopicListFromNameServer {}).await?.json()?;
     Ok(list.topic_list.iter().map(ToString::to_string).collect())
 }
@@ -405,7 +409,7 @@ async fn readers(
 }
 
 /// The consumer groups of `topic`, from all brokers of its route.
-pub async fn groups_of(
+pub(crate) async fn groups_of(
     context: &Context<'_>,
     route: &RouteData,
     topic: &str,

@@ -21,7 +21,7 @@ use skua_protocol::names::TRACE_TOPIC;
 const RECORD_END: char = '\u{2}';
 const FIELD_END: char = '\u{1}';
 
-pub const QUERY_MSG_TRACE_BY_ID: SubCommand = SubCommand {
+pub(crate) const QUERY_MSG_TRACE_BY_ID: SubCommand = SubCommand {
     name: "queryMsgTraceById",
     about: "Query a message trace.",
     example: "-i 7F000001ABCD1B28BC0400000001",
@@ -38,7 +38,7 @@ pub const QUERY_MSG_TRACE_BY_ID: SubCommand = SubCommand {
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Trace {
+pub(crate) struct Trace {
     sent: bool,
     group: String,
     client_host: String,
@@ -49,7 +49,7 @@ pub struct Trace {
 }
 
 /// The records about message `id` in one trace message, without broken ones.
-pub fn traces(text: &str, id: &str, host: &str) -> Vec<Trace> {
+pub(crate) fn traces(text: &str, id: &str, host: &str) -> Vec<Trace> {
     text.split(RECORD_END).filter_map(|record| trace(record, id, host)).collect()
 }
 

@@ -9,12 +9,12 @@ use crate::access::{self, Access, Rule};
 use crate::client::Cluster;
 use crate::failure::Failure;
 
-pub async fn show(cluster: &Cluster, name: &str) -> Result<Value, Failure> {
+pub(crate) async fn show(cluster: &Cluster, name: &str) -> Result<Value, Failure> {
     Ok(json!(Access::read(cluster, name).await?))
 }
 
 #[derive(Deserialize)]
-pub struct Change {
+pub(crate) struct Change {
     cluster: String,
     #[serde(flatten)]
     what: What,
@@ -30,7 +30,7 @@ enum What {
     DeleteRule(Rule),
 }
 
-pub async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
+pub(crate) async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
     let what = match change.what {
         What::CreateUser(user) => access::Change::CreateUser(user),
         What::ChangeUser(user) => access::Change::AlterUser(user),

@@ -27,7 +27,7 @@ const SAME_MS: u64 = 10_000;
 
 /// Status and configuration of a broker. The address must be registered, because a visitor, or a
 /// page that abuses the visitor's browser, must not make this process connect anywhere else.
-pub async fn show(cluster: &Cluster, addr: &str) -> Result<Value, Failure> {
+pub(crate) async fn show(cluster: &Cluster, addr: &str) -> Result<Value, Failure> {
     route::broker_name_of(&cluster.info().await?, addr)?;
     let (status, config) = (cluster.runtime(addr).await?, cluster.broker_config(addr).await?);
     Ok(json!({ "status": status, "config": config }))
@@ -39,13 +39,13 @@ async fn registered(cluster: &Cluster, name: &str) -> Result<BrokerData, Failure
 }
 
 #[derive(Deserialize)]
-pub struct Switch {
+pub(crate) struct Switch {
     name: String,
     /// The address of the slave.
     to: String,
 }
 
-pub async fn switch(cluster: &Cluster, switch: Switch) -> Result<Value, Failure> {
+pub(crate) async fn switch(cluster: &Cluster, switch: Switch) -> Result<Value, Failure> {
     let broker = registered(cluster, &switch.name).await?;
     let slave = broker.broker_addrs.iter().find(|(id, addr)| **id > 0 && **addr == switch.to);
     let (Some(master), Some((&broker_id, _))) = (route::master_addr(&broker), slave) else {
@@ -69,12 +69,12 @@ async fn leader(cluster: &Cluster, name: &str) -> Result<(String, Value), Failur
     raft::look(cluster, &addrs).await
 }
 
-pub async fn members(cluster: &Cluster, name: &str) -> Result<Value, Failure> {
+pub(crate) async fn members(cluster: &Cluster, name: &str) -> Result<Value, Failure> {
     Ok(leader(cluster, name).await?.1)
 }
 
 #[derive(Deserialize)]
-pub struct Membership {
+pub(crate) struct Membership {
     name: String,
     /// `transfer`, `add` or `remove`.
     action: String,
@@ -82,7 +82,10 @@ pub struct Membership {
     address: Option<String>,
 }
 
-pub async fn change_members(cluster: &Cluster, change: Membership) -> Result<Value, Failure> {
+pub(crate) async fn change_members(
+    cluster: &Cluster,
+    change: Membership,
+) -> Result<Value, Failure> {
     let Membership { name, action, member, address } = change;
     let address = address.map(Into::into);
     let header = RaftControl { action: action.into(), id: Some(member), address };
@@ -90,7 +93,7 @@ pub async fn change_members(cluster: &Cluster, change: Membership) -> Result<Val
 }
 
 /// The audit logs of all brokers as one list, the newest change first.
-pub async fn changes(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
+pub(crate) async fn changes(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
     let info = cluster.info().await?;
     let addrs = info.broker_addr_table.values().flat_map(|broker| broker.broker_addrs.values());
     let logs =

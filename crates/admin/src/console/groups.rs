@@ -41,7 +41,7 @@ async fn existing(
     }
 }
 
-pub async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, Failure> {
+pub(crate) async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, Failure> {
     let metrics = &seen.metrics;
     let mut new = Group::default();
     let group = match metrics.groups.get(name) {
@@ -109,7 +109,7 @@ async fn oldest_waiting(
 }
 
 /// Asks each client for its subscriptions, because a broker knows only the newest of a group.
-pub async fn clients(cluster: &Cluster, seen: &Seen, group: &str) -> Result<Value, Failure> {
+pub(crate) async fn clients(cluster: &Cluster, seen: &Seen, group: &str) -> Result<Value, Failure> {
     let mut clients = BTreeMap::new();
     for addr in brokers(cluster, &seen.metrics.without).await? {
         for client in cluster.consumers(&addr, group).await?.connection_set {
@@ -150,7 +150,7 @@ pub async fn clients(cluster: &Cluster, seen: &Seen, group: &str) -> Result<Valu
     Ok(rows.into())
 }
 
-pub async fn stack(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
+pub(crate) async fn stack(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
     let header = running(&asked.group, &asked.client, true);
     let answer = cluster.first_broker(&brokers(cluster, &[]).await?, &header).await?;
     Ok(json!({ "stack": answer.json::<ConsumerRunningInfo>()?.jstack }))
@@ -194,13 +194,13 @@ impl Settings {
 }
 
 #[derive(Deserialize)]
-pub struct New {
+pub(crate) struct New {
     name: String,
     cluster: String,
     new: Settings,
 }
 
-pub async fn create(cluster: &Cluster, group: New) -> Result<Value, Failure> {
+pub(crate) async fn create(cluster: &Cluster, group: New) -> Result<Value, Failure> {
     let (name, masters) = (&group.name, topics::masters(cluster, &group.cluster).await?);
     if !configs(cluster, &masters, name).await?.is_empty() {
         return Err(Failure::other(format!("the group {name} exists, and was not changed")));
@@ -212,13 +212,13 @@ pub async fn create(cluster: &Cluster, group: New) -> Result<Value, Failure> {
 }
 
 #[derive(Deserialize)]
-pub struct Change {
+pub(crate) struct Change {
     name: String,
     old: Settings,
     new: Settings,
 }
 
-pub async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
+pub(crate) async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
     let configs = existing(cluster, &change.name).await?;
     if !configs.iter().any(|(_, config)| Settings::of(config) == change.old) {
         return Err(changed_meanwhile(&change.name));
@@ -229,7 +229,7 @@ pub async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure>
     Ok(json!({}))
 }
 
-pub async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Failure> {
+pub(crate) async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Failure> {
     let name = deletion.confirmed()?;
     existing(cluster, name).await?;
     let all = Vec::from_iter(cluster.info().await?.broker_addr_table.into_values());
@@ -239,7 +239,7 @@ pub async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Fail
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Skip {
+pub(crate) struct Skip {
     group: String,
     topic: String,
     broker: String,
@@ -248,7 +248,7 @@ pub struct Skip {
 }
 
 /// The broker refuses unless the message is still the group's next one.
-pub async fn skip(cluster: &Cluster, skip: Skip) -> Result<Value, Failure> {
+pub(crate) async fn skip(cluster: &Cluster, skip: Skip) -> Result<Value, Failure> {
     let Skip { group, topic, broker, queue_id, queue_offset: offset } = skip;
     let queue = stored::queue(cluster, &topic, &broker, queue_id).await?;
     let header = SkipMessage { group: group.into(), topic: topic.into(), queue_id, offset };
@@ -257,7 +257,7 @@ pub async fn skip(cluster: &Cluster, skip: Skip) -> Result<Value, Failure> {
 }
 
 #[derive(Deserialize)]
-pub struct Reset {
+pub(crate) struct Reset {
     group: String,
     /// All topics of the group, without its retries, if this is missing.
     topic: Option<String>,
@@ -270,7 +270,7 @@ pub struct Reset {
     skips: Option<i64>,
 }
 
-pub async fn reset(cluster: &Cluster, reset: Reset) -> Result<Value, Failure> {
+pub(crate) async fn reset(cluster: &Cluster, reset: Reset) -> Result<Value, Failure> {
     let group = &*reset.group;
     let accepted = "now, milliseconds since 1970 or a date with a time";
     let mut time = time::parse(&reset.time, time::now())

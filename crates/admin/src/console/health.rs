@@ -11,7 +11,7 @@ use crate::findings::{self, Bounds, Finding};
 use crate::survey::{Broker, Snapshot};
 
 #[derive(Default)]
-pub struct Health {
+pub(crate) struct Health {
     pub time: i64,
     /// Each finding with the time at which it was first seen.
     pub findings: Vec<(Finding, i64)>,
@@ -22,7 +22,7 @@ pub struct Health {
 }
 
 #[derive(Default)]
-pub struct Point {
+pub(crate) struct Point {
     pub sent: Option<f64>,
     pub delivered: Option<f64>,
     pub behind: Option<f64>,
@@ -32,7 +32,7 @@ pub struct Point {
 /// One process of a broker.
 #[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Node {
+pub(crate) struct Node {
     pub cluster: String,
     pub name: String,
     pub id: i64,
@@ -109,7 +109,7 @@ impl Node {
 }
 
 impl Health {
-    pub fn after(last: &Self, snapshot: &Snapshot) -> Self {
+    pub(crate) fn after(last: &Self, snapshot: &Snapshot) -> Self {
         let now = snapshot.time.0;
         let known = |addr: &str| last.nodes.iter().find(|node| node.addr == addr);
         let mut nodes: Vec<Node> =
@@ -143,7 +143,11 @@ impl Health {
 
     /// The findings for the page of a group, a topic or a broker name. A group or a topic can have
     /// further problems at each broker that could not be checked.
-    pub fn concerning(&self, about: About, name: &str) -> impl Iterator<Item = &(Finding, i64)> {
+    pub(crate) fn concerning(
+        &self,
+        about: About,
+        name: &str,
+    ) -> impl Iterator<Item = &(Finding, i64)> {
         self.findings.iter().filter(move |(finding, _)| {
             finding.concerns(about, name)
                 || (about != About::Broker && finding.all().any(Finding::is_about_unknown))

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-pub const HOUR_MS: i64 = 3_600_000;
+pub(crate) const HOUR_MS: i64 = 3_600_000;
 const POINTS_MAX: usize = 61;
 /// A rate is an average over at least this time, because consumers commit only every few seconds.
 const WINDOW_MS: i64 = 9_000;
 
 /// Points with their times, the oldest first.
-pub struct History<T>(Vec<(i64, Arc<T>)>);
+pub(crate) struct History<T>(Vec<(i64, Arc<T>)>);
 
 impl<T> Default for History<T> {
     fn default() -> Self {
@@ -24,7 +24,7 @@ impl<T> Clone for History<T> {
 
 impl<T> History<T> {
     /// This history with one more point. If it is full, it loses a point where they are closest.
-    pub fn with(&self, time: i64, point: T) -> Self {
+    pub(crate) fn with(&self, time: i64, point: T) -> Self {
         let kept = self.0.iter().filter(|(at, _)| (time - HOUR_MS..time).contains(at));
         let mut points: Vec<_> = kept.cloned().chain([(time, Arc::new(point))]).collect();
         if points.len() > POINTS_MAX
@@ -35,30 +35,30 @@ impl<T> History<T> {
         Self(points)
     }
 
-    pub fn times(&self) -> Vec<i64> {
+    pub(crate) fn times(&self) -> Vec<i64> {
         self.0.iter().map(|(time, _)| *time).collect()
     }
 
-    pub fn line<V>(&self, value: impl Fn(&T) -> V) -> Vec<V> {
+    pub(crate) fn line<V>(&self, value: impl Fn(&T) -> V) -> Vec<V> {
         self.0.iter().map(|(_, point)| value(point)).collect()
     }
 
     /// The first point at `time` or later.
-    pub fn since(&self, time: i64) -> Option<(i64, &T)> {
+    pub(crate) fn since(&self, time: i64) -> Option<(i64, &T)> {
         self.0.iter().find(|(at, _)| *at >= time).map(|(at, point)| (*at, &**point))
     }
 }
 
 /// A counter and how fast it grows.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Rate {
+pub(crate) struct Rate {
     /// Two earlier counts with their times, the older one first.
     marks: [(i64, i64); 2],
     per_second: Option<f64>,
 }
 
 impl Rate {
-    pub fn after(last: Option<&Self>, count: i64, time: i64) -> Self {
+    pub(crate) fn after(last: Option<&Self>, count: i64, time: i64) -> Self {
         let now = (count, time);
         // A counter goes back when a broker restarts or offsets are reset.
         let marks = last.map(|last| last.marks).filter(|[_, new]| new.0 <= count && new.1 < time);
@@ -71,13 +71,13 @@ impl Rate {
     }
 
     /// `None` until there are two measurements.
-    pub fn known(&self) -> Option<f64> {
+    pub(crate) fn known(&self) -> Option<f64> {
         self.per_second.map(|rate| (rate * 100.0).round() / 100.0)
     }
 }
 
 /// Adds to a sum that is unknown until one of its parts is known.
-pub fn add(sum: &mut Option<f64>, part: Option<f64>) {
+pub(crate) fn add(sum: &mut Option<f64>, part: Option<f64>) {
     if let Some(part) = part {
         *sum.get_or_insert(0.0) += part;
     }

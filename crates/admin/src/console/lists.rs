@@ -45,7 +45,7 @@ async fn shown<'a>(
 }
 
 /// The findings of one group, topic or broker name.
-pub async fn findings(cluster: &Cluster, seen: &Seen, asked: &Asked) -> Value {
+pub(crate) async fn findings(cluster: &Cluster, seen: &Seen, asked: &Asked) -> Value {
     let about = match &*asked.kind {
         "group" => About::Group,
         "topic" => About::Topic,
@@ -54,7 +54,7 @@ pub async fn findings(cluster: &Cluster, seen: &Seen, asked: &Asked) -> Value {
     shown(cluster, seen, seen.health.concerning(about, &asked.name)).await.into()
 }
 
-pub async fn overview(cluster: &Cluster, seen: &Seen, user: Option<&str>) -> Value {
+pub(crate) async fn overview(cluster: &Cluster, seen: &Seen, user: Option<&str>) -> Value {
     let Seen { health, metrics, .. } = seen;
     let findings = || health.findings.iter().map(|(finding, _)| finding);
     let count = |level| findings().filter(|finding| finding.level == level).count();
@@ -84,7 +84,7 @@ pub async fn overview(cluster: &Cluster, seen: &Seen, user: Option<&str>) -> Val
     })
 }
 
-pub fn find(seen: &Seen, asked: &Asked) -> Value {
+pub(crate) fn find(seen: &Seen, asked: &Asked) -> Value {
     let fits = search(&asked.search);
     let best = |mut names: Vec<(bool, &String)>| {
         names.retain(|(_, name)| fits(name));
@@ -98,7 +98,7 @@ pub fn find(seen: &Seen, asked: &Asked) -> Value {
     })
 }
 
-pub fn topics(seen: &Seen, asked: &Asked) -> Value {
+pub(crate) fn topics(seen: &Seen, asked: &Asked) -> Value {
     let rows = seen.metrics.topics.iter().filter(|(_, topic)| {
         (asked.system || !topic.system) && (asked.kind.is_empty() || asked.kind == topic.kind)
     });
@@ -115,7 +115,7 @@ pub fn topics(seen: &Seen, asked: &Asked) -> Value {
     paged(&rows, asked.page, |(name, topic)| topic_row(&seen.metrics, name, topic))
 }
 
-pub fn groups(seen: &Seen, asked: &Asked) -> Value {
+pub(crate) fn groups(seen: &Seen, asked: &Asked) -> Value {
     let rows = seen.metrics.groups.iter().filter(|(_, group)| {
         (asked.system || !group.system) && (asked.kind != "dead" || group.dead > Some(0.0))
     });
@@ -130,14 +130,14 @@ pub fn groups(seen: &Seen, asked: &Asked) -> Value {
     paged(&rows, asked.page, |(name, group)| group_row(&seen.metrics, name, group))
 }
 
-pub fn topic_row(metrics: &Metrics, name: &str, topic: &Topic) -> Value {
+pub(crate) fn topic_row(metrics: &Metrics, name: &str, topic: &Topic) -> Value {
     let mut row = json!(topic);
     row["name"] = name.into();
     row["trend"] = metrics.history.line(|point| Some(point.rates(name)?[0])).into();
     row
 }
 
-pub fn group_row(metrics: &Metrics, name: &str, group: &Group) -> Value {
+pub(crate) fn group_row(metrics: &Metrics, name: &str, group: &Group) -> Value {
     let mut row = json!(group);
     row["name"] = name.into();
     row["trend"] = metrics.history.line(|point| point.lag_of(name)).into();
@@ -170,7 +170,7 @@ fn sorted<'a, T>(
 }
 
 /// Tells whether a text has all the words, in upper or lower case.
-pub fn search(words: &str) -> impl Fn(&str) -> bool {
+pub(crate) fn search(words: &str) -> impl Fn(&str) -> bool {
     let words: Vec<String> = words.split_whitespace().map(str::to_lowercase).collect();
     move |text| {
         let text = text.to_lowercase();
@@ -179,7 +179,7 @@ pub fn search(words: &str) -> impl Fn(&str) -> bool {
 }
 
 /// The rows of page `page`, which counts from 0, and the total number of rows.
-pub fn paged<T>(all: &[T], page: usize, row: impl Fn(&T) -> Value) -> Value {
+pub(crate) fn paged<T>(all: &[T], page: usize, row: impl Fn(&T) -> Value) -> Value {
     let page = page.min(all.len().saturating_sub(1) / PAGE);
     let rows: Vec<_> = all.iter().skip(page * PAGE).take(PAGE).map(row).collect();
     json!({ "total": all.len(), "page": page, "pageSize": PAGE, "rows": rows })

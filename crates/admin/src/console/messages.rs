@@ -34,7 +34,7 @@ const LISTED_MAX: usize = 64 << 10;
 /// Most steps in the trace of a message.
 const STEPS_MAX: usize = 1000;
 
-pub async fn find(cluster: &Cluster, topic: &str, asked: &Asked) -> Result<Value, Failure> {
+pub(crate) async fn find(cluster: &Cluster, topic: &str, asked: &Asked) -> Result<Value, Failure> {
     let mut found = match (&*asked.id, &*asked.key, asked.offset) {
         (.., Some(offset)) => by_offset(cluster, topic, asked, offset).await?,
         ("", "", _) => by_time(cluster, topic, asked.from, asked.to, 4 * MESSAGES_MAX).await?,
@@ -130,7 +130,7 @@ async fn by_time(
 }
 
 /// Dead letters of a group, and the offsets of all of them.
-pub async fn dead_letters(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
+pub(crate) async fn dead_letters(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
     let topic = dlq_topic(&asked.group);
     let queues = Letters::of(cluster, &asked.group).await?;
     if queues.is_empty() {
@@ -144,7 +144,7 @@ pub async fn dead_letters(cluster: &Cluster, asked: &Asked) -> Result<Value, Fai
 }
 
 /// The senders of the newest messages, because brokers do not note who sends to which topic.
-pub async fn producers(cluster: &Cluster, topic: &str) -> Result<Value, Failure> {
+pub(crate) async fn producers(cluster: &Cluster, topic: &str) -> Result<Value, Failure> {
     let newest = by_time(cluster, topic, None, None, MESSAGES_MAX).await?;
     let mut known = BTreeMap::new();
     for addr in route::broker_addrs(&cluster.route(topic).await?) {
@@ -177,7 +177,7 @@ pub async fn producers(cluster: &Cluster, topic: &str) -> Result<Value, Failure>
 }
 
 /// How far each group is from one message, and the message's trace if its clients write one.
-pub async fn fate(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
+pub(crate) async fn fate(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
     let (info, topic) = (cluster.info().await?, &*asked.topic);
     let broker = leading(&info).into_iter().find(|(name, _)| *name == asked.broker);
     let (_, addr) =

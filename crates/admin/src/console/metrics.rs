@@ -17,7 +17,7 @@ const GROWTH_MS: i64 = 300_000;
 const GONE_MAX: usize = 32;
 
 #[derive(Default)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     pub topics: BTreeMap<String, Topic>,
     pub groups: BTreeMap<String, Group>,
     /// Brokers that are missing in the sums.
@@ -28,7 +28,7 @@ pub struct Metrics {
 }
 
 #[derive(Default, Serialize)]
-pub struct Topic {
+pub(crate) struct Topic {
     pub kind: String,
     pub system: bool,
     #[serde(rename = "in")]
@@ -47,7 +47,7 @@ pub struct Topic {
 }
 
 #[derive(Default, Serialize)]
-pub struct Group {
+pub(crate) struct Group {
     pub system: bool,
     pub lag: Option<f64>,
     /// Change of the lag per second.
@@ -85,7 +85,7 @@ pub struct Group {
 
 impl Group {
     /// Seconds until no message waits; infinite if the lag does not shrink.
-    pub fn caught_up_in(&self) -> Option<f64> {
+    pub(crate) fn caught_up_in(&self) -> Option<f64> {
         // Clients commit every 5 s, so the messages of this time only seem to wait.
         if self.lag? <= self.rate.unwrap_or(0.0) * 6.0 {
             return Some(0.0);
@@ -108,7 +108,7 @@ impl Group {
 
 /// The values of one moment. To save memory, it has hashes for names, and no zeros.
 #[derive(Default)]
-pub struct Point {
+pub(crate) struct Point {
     pub lag: f64,
     /// `None` in the first point, because a rate needs two.
     topics: Option<HashMap<u64, [f32; 2]>>,
@@ -117,11 +117,11 @@ pub struct Point {
 
 impl Point {
     /// Messages per second, in and out.
-    pub fn rates(&self, topic: &str) -> Option<[f32; 2]> {
+    pub(crate) fn rates(&self, topic: &str) -> Option<[f32; 2]> {
         Some(self.topics.as_ref()?.get(&key(topic)).copied().unwrap_or_default())
     }
 
-    pub fn lag_of(&self, group: &str) -> f64 {
+    pub(crate) fn lag_of(&self, group: &str) -> f64 {
         self.groups.get(&key(group)).copied().unwrap_or_default()
     }
 }
@@ -133,7 +133,7 @@ fn key(name: impl Hash) -> u64 {
 }
 
 impl Metrics {
-    pub fn after<'a>(
+    pub(crate) fn after<'a>(
         last: &Self,
         snapshot: &Snapshot,
         findings: impl Iterator<Item = &'a Finding>,

@@ -18,7 +18,7 @@ const LETTERS_MAX: i64 = 64;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub struct Test {
+pub(crate) struct Test {
     topic: String,
     body: String,
     key: String,
@@ -32,7 +32,7 @@ fn told(sent: &Sent) -> Value {
     json!({ "sent": sent.status.name(), "uniqueId": sent.unique_ids.first() })
 }
 
-pub async fn send(cluster: &Cluster, test: Test) -> Result<Value, Failure> {
+pub(crate) async fn send(cluster: &Cluster, test: Test) -> Result<Value, Failure> {
     let Test { topic, body, key, tag, delay, mut properties } = test;
     // A misspelt name must not create a topic.
     cluster.route(&topic).await?;
@@ -47,7 +47,7 @@ pub async fn send(cluster: &Cluster, test: Test) -> Result<Value, Failure> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Selection {
+pub(crate) struct Selection {
     #[serde(default)]
     topic: String,
     #[serde(default)]
@@ -62,7 +62,7 @@ pub struct Selection {
 }
 
 /// Sends a copy of a message to its topic: to the same queue, if that can still be written.
-pub async fn again(cluster: &Cluster, selection: Selection) -> Result<Value, Failure> {
+pub(crate) async fn again(cluster: &Cluster, selection: Selection) -> Result<Value, Failure> {
     let Selection { topic, broker, queue_id, queue_offset, .. } = &selection;
     let queue = stored::queue(cluster, topic, broker, *queue_id).await?;
     let message = stored::at(cluster, topic, &queue, *queue_offset).await?;
@@ -73,7 +73,10 @@ pub async fn again(cluster: &Cluster, selection: Selection) -> Result<Value, Fai
 
 /// Sends dead letters to a retry topic of their group, because only that group reads it. Clients
 /// see each message under its original topic. `next` is the offset of the first letter not sent.
-pub async fn dead_letters(cluster: &Cluster, selection: Selection) -> Result<Value, Failure> {
+pub(crate) async fn dead_letters(
+    cluster: &Cluster,
+    selection: Selection,
+) -> Result<Value, Failure> {
     let Selection { group, broker, queue_id, queue_offset: first, count, to_topic, .. } =
         &selection;
     let (topic, count) = (dlq_topic(group), count.unwrap_or(1));
@@ -103,7 +106,7 @@ pub async fn dead_letters(cluster: &Cluster, selection: Selection) -> Result<Val
 }
 
 #[derive(Deserialize)]
-pub struct Mark {
+pub(crate) struct Mark {
     group: String,
     broker: String,
     /// The dead letters before this offset are handled.
@@ -111,7 +114,7 @@ pub struct Mark {
     resent: i64,
 }
 
-pub async fn mark(cluster: &Cluster, mark: Mark) -> Result<Value, Failure> {
+pub(crate) async fn mark(cluster: &Cluster, mark: Mark) -> Result<Value, Failure> {
     let queue = stored::queue(cluster, &dlq_topic(&mark.group), &mark.broker, 0).await?;
     dead_letters::mark(cluster, &queue.addr, &mark.group, mark.offset, mark.resent).await?;
     Ok(json!({}))

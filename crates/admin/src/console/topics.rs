@@ -18,7 +18,7 @@ const QUEUES_MAX: i32 = 4096;
 const READERS_MAX: usize = 200;
 
 /// A topic at one broker.
-pub struct Part {
+pub(crate) struct Part {
     pub broker: String,
     pub addr: String,
     pub config: TopicConfig,
@@ -26,7 +26,7 @@ pub struct Part {
 }
 
 /// The topic at all its brokers, except those of `without`.
-pub async fn parts(
+pub(crate) async fn parts(
     cluster: &Cluster,
     name: &str,
     without: &[String],
@@ -50,7 +50,7 @@ pub async fn parts(
     client::all(parts).await.into_iter().collect()
 }
 
-pub fn queues(parts: &[Part]) -> Vec<Value> {
+pub(crate) fn queues(parts: &[Part]) -> Vec<Value> {
     let queues = parts.iter().flat_map(|part| &part.stats.offset_table);
     let rows = queues.map(|(queue, at)| {
         json!({
@@ -79,7 +79,7 @@ fn settings(parts: &[Part]) -> Value {
     rows.collect()
 }
 
-pub async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, Failure> {
+pub(crate) async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, Failure> {
     let metrics = &seen.metrics;
     let parts = parts(cluster, name, &metrics.without).await?;
     let groups = metrics.groups.iter();
@@ -109,7 +109,7 @@ fn check_queues(queues: i32) -> Result<i32, Failure> {
 }
 
 #[derive(Deserialize)]
-pub struct New {
+pub(crate) struct New {
     name: String,
     cluster: String,
     queues: i32,
@@ -118,7 +118,7 @@ pub struct New {
 }
 
 /// Creates a topic on every master of a cluster, unless one of them has it.
-pub async fn create(cluster: &Cluster, new: New) -> Result<Value, Failure> {
+pub(crate) async fn create(cluster: &Cluster, new: New) -> Result<Value, Failure> {
     let name = &new.name;
     let mut config = TopicConfig::new(name, check_queues(new.queues)?, new.perm);
     config.attributes.extend(new.kind.map(|kind| ("+message.type".to_owned(), kind)));
@@ -136,13 +136,13 @@ pub async fn create(cluster: &Cluster, new: New) -> Result<Value, Failure> {
     Ok(json!({ "brokers": masters.len() }))
 }
 
-pub async fn masters(cluster: &Cluster, name: &str) -> Result<Vec<String>, Failure> {
+pub(crate) async fn masters(cluster: &Cluster, name: &str) -> Result<Vec<String>, Failure> {
     route::some_masters_of(&cluster.info().await?, name)
 }
 
 /// A value that is missing stays as it is, because brokers can have different ones.
 #[derive(Deserialize)]
-pub struct Change {
+pub(crate) struct Change {
     name: String,
     read: Option<i32>,
     write: Option<i32>,
@@ -158,7 +158,7 @@ pub struct Change {
     old: Value,
 }
 
-pub async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
+pub(crate) async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
     let read = change.read.map(check_queues).transpose()?;
     let write = change.write.map(check_queues).transpose()?;
     let parts = parts(cluster, &change.name, &[]).await?;
@@ -191,7 +191,7 @@ pub async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure>
     Ok(json!({ "old": old, "lostQueues": queues, "lostMessages": messages }))
 }
 
-pub async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Failure> {
+pub(crate) async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Failure> {
     let name = deletion.confirmed()?;
     remove(cluster, name, &cluster.route(name).await?.broker_datas).await?;
     Ok(json!({}))

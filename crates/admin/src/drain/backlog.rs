@@ -32,7 +32,7 @@ const HANDLED_OFFSET: &str = "handled.offset";
 
 /// The part of a broker that a reading covers.
 #[derive(Clone, Copy)]
-pub enum Scope<'a> {
+pub(crate) enum Scope<'a> {
     /// These topics, and the queues of the broker itself. This shows progress, but proves nothing.
     Topics(&'a BTreeSet<String>),
     All,
@@ -43,18 +43,18 @@ pub enum Scope<'a> {
 
 /// The results of earlier readings of one master.
 #[derive(Default)]
-pub struct Backlog {
+pub(crate) struct Backlog {
     timers: Timers,
     transactions: RocksDbTransactions,
 }
 
 impl Backlog {
     /// For a broker that was empty when it was closed. Its old messages are not read again.
-    pub fn of_drained() -> Self {
+    pub(crate) fn of_drained() -> Self {
         Self { timers: Timers::from_end(), transactions: RocksDbTransactions::from_end() }
     }
 
-    pub async fn read(
+    pub(crate) async fn read(
         &mut self,
         servers: Servers<'_>,
         broker: &Broker,
@@ -283,7 +283,7 @@ impl Reading<'_> {
 }
 
 /// For each logical queue of a static topic, the brokers that have its parts. The last one is written.
-pub fn static_queues(mapping: &serde_json::Value) -> impl Iterator<Item = Vec<&str>> {
+pub(crate) fn static_queues(mapping: &serde_json::Value) -> impl Iterator<Item = Vec<&str>> {
     let queues = mapping["hostedQueues"].as_object().into_iter().flat_map(|it| it.values());
     queues.map(|parts| {
         parts.as_array().into_iter().flatten().filter_map(|part| part["bname"].as_str()).collect()

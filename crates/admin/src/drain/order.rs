@@ -19,10 +19,10 @@ use super::wait::{Kind, Wait};
 use crate::failure::Failure;
 
 /// Broker names with their numbers of queues, in the order in which producers list them.
-pub type Positions = Vec<(String, i32)>;
+pub(crate) type Positions = Vec<(String, i32)>;
 
 /// Reads an entry of `ORDER_TOPIC_CONFIG`, such as `broker-a:4;broker-b:4`.
-pub fn positions_in(list: &str) -> Positions {
+pub(crate) fn positions_in(list: &str) -> Positions {
     let position = |part: &str| {
         let (name, count) = part.split_once(':')?;
         Some((name.to_owned(), count.parse().ok()?))
@@ -31,7 +31,7 @@ pub fn positions_in(list: &str) -> Positions {
 }
 
 /// The entry of `ORDER_TOPIC_CONFIG` without `broker`. A successor that is not in it takes its position.
-pub fn list_without(list: &str, broker: &str, successor: Option<&str>) -> String {
+pub(crate) fn list_without(list: &str, broker: &str, successor: Option<&str>) -> String {
     let positions = positions_in(list);
     let successor = successor.filter(|new| positions.iter().all(|(name, _)| name != new));
     let part = |(name, count): &(String, i32)| {
@@ -41,7 +41,7 @@ pub fn list_without(list: &str, broker: &str, successor: Option<&str>) -> String
 }
 
 /// The brokers to which a route sends producers, unless it has an entry of `ORDER_TOPIC_CONFIG`.
-pub fn writers(route: &RouteData) -> Positions {
+pub(crate) fn writers(route: &RouteData) -> Positions {
     let queues = route.queue_datas.iter();
     let open = queues.filter(|it| it.perm & PERM_WRITE != 0 && it.write_queue_nums.get() > 0);
     let mut all =
@@ -51,7 +51,7 @@ pub fn writers(route: &RouteData) -> Positions {
 }
 
 /// How the producers of one topic choose their queues.
-pub struct Layout<'a> {
+pub(crate) struct Layout<'a> {
     pub broker: &'a str,
     /// It has `broker`.
     pub writers: Positions,
@@ -65,7 +65,7 @@ pub struct Layout<'a> {
 
 impl Layout<'_> {
     /// The hand-over to `successor`, or the reason why it would move other keys, too.
-    pub fn hand_over(&self, successor: &str) -> Result<HandOver, String> {
+    pub(crate) fn hand_over(&self, successor: &str) -> Result<HandOver, String> {
         let Self { broker, writers, listed, has_message_groups, is_atomic } = self;
         let has = |list: &Positions| list.iter().any(|(name, _)| name == successor);
         let by_name = (listed.is_none() || *has_message_groups).then_some(writers);
@@ -100,7 +100,7 @@ fn lags(progress: &Progress, queues: &BTreeMap<String, Queues>, options: &Option
 
 /// A hand-over stops all consumers of the topic until the slowest is done. So it does not begin while
 /// messages wait for a group without consumers.
-pub async fn idle_groups(
+pub(crate) async fn idle_groups(
     servers: Servers<'_>,
     (broker, progress): (&Broker, &Progress),
     topic: &str,
@@ -116,7 +116,7 @@ pub async fn idle_groups(
 
 /// A hand-over lets producers write to queues that nobody can read yet. Broadcast consumers would skip
 /// these messages.
-pub fn broadcast(progress: &Progress, topic: &str, options: &Options) -> Option<Wait> {
+pub(crate) fn broadcast(progress: &Progress, topic: &str, options: &Options) -> Option<Wait> {
     let group = progress.broadcast_groups(topic, options).into_iter().next()?;
     let text = format!(
         "the broadcast consumers of {group} would skip messages of the ordered topic {topic}. Stop its \
@@ -127,7 +127,7 @@ pub fn broadcast(progress: &Progress, topic: &str, options: &Options) -> Option<
 }
 
 /// An undo cannot take topics back from a successor that has passed them on.
-pub fn check_way_back(broker: &Broker, successor: &Broker) -> Result<(), Failure> {
+pub(crate) fn check_way_back(broker: &Broker, successor: &Broker) -> Result<(), Failure> {
     if successor.markers().next().is_none() {
         return Ok(());
     }
@@ -169,7 +169,7 @@ impl Transfer<'_> {
 
 /// The hand-overs that this process has seen. After a new start, each waits for the clients again.
 #[derive(Default)]
-pub struct HandOvers {
+pub(crate) struct HandOvers {
     /// Since when all name servers have the new route, on the monotonic clock.
     switched_at: BTreeMap<String, Millis>,
     /// The ends of old queues that stay open, from the time when all producers had the new route.
@@ -189,7 +189,7 @@ struct Direction<'a> {
 impl HandOvers {
     /// Takes the next step of each hand-over in the record. An undo finishes each one first, and then
     /// does it the other way round.
-    pub async fn advance(
+    pub(crate) async fn advance(
         &mut self,
         (servers, options): (Servers<'_>, &Options),
         (registry, broker): (&Registry, &Broker),

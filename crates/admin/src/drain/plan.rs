@@ -42,7 +42,7 @@ const FEATURES: [&str; 6] = [
 /// Most names in one sentence.
 const NAMES_MAX: usize = 8;
 
-pub fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+pub(crate) fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     let all = Vec::from_iter(names.into_iter().map(String::as_str));
     let (shown, rest) = all.split_at(all.len().min(NAMES_MAX));
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
@@ -84,7 +84,7 @@ fn shows_order(
 
 /// Gives a new broker the topics, groups and users of `source` that it lacks. Returns the topics that
 /// are left out, because they are ordered or have broadcast consumers.
-pub async fn fill(
+pub(crate) async fn fill(
     servers: Servers<'_>,
     source: &Broker,
     broker: Broker,
@@ -275,7 +275,7 @@ impl Target {
     }
 }
 
-pub struct Plan<'a> {
+pub(crate) struct Plan<'a> {
     servers: Servers<'a>,
     options: &'a Options,
     source: &'a Broker,
@@ -303,7 +303,7 @@ pub struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     /// Changes nothing.
-    pub async fn make(
+    pub(crate) async fn make(
         (servers, options): (Servers<'a>, &'a Options),
         (registry, source): (&Registry, &'a Broker),
         readers: &mut Readers,
@@ -636,7 +636,7 @@ impl<'a> Plan<'a> {
     }
 
     /// The changes and the notes, as sentences.
-    pub fn sentences(&self) -> Vec<String> {
+    pub(crate) fn sentences(&self) -> Vec<String> {
         let count = |count: usize, noun| (count > 0).then(|| counted(count as i64, noun));
         let mut lines = Vec::new();
         for Target { broker, groups, topics, users, .. } in &self.targets {
@@ -669,7 +669,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the topics that cannot be closed yet. The hand-overs are only written into the record.
-    pub async fn apply(&self, record: &mut Record) -> Result<Vec<Wait>, Failure> {
+    pub(crate) async fn apply(&self, record: &mut Record) -> Result<Vec<Wait>, Failure> {
         let Self { servers, source, .. } = *self;
         let remember = |record: &mut Record| {
             record.ordered.extend(self.ordered.iter().cloned());
@@ -735,7 +735,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Whether a topic is closed that the broker refuses when it is read-only.
-    pub fn closes_ordered_topic(&self) -> bool {
+    pub(crate) fn closes_ordered_topic(&self) -> bool {
         !self.hand_overs.is_empty() || self.closings.iter().any(|topic| topic.order)
     }
 }

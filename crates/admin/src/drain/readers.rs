@@ -24,18 +24,18 @@ use crate::offsets::between;
 use crate::table::counted;
 
 /// Offsets by queue id.
-pub type Offsets = BTreeMap<i32, i64>;
+pub(crate) type Offsets = BTreeMap<i32, i64>;
 /// The first and the last offset of each queue of a topic.
-pub type Queues = BTreeMap<i32, TopicOffset>;
+pub(crate) type Queues = BTreeMap<i32, TopicOffset>;
 /// Offsets by topic and group.
-pub type OffsetTable = BTreeMap<String, BTreeMap<String, Offsets>>;
+pub(crate) type OffsetTable = BTreeMap<String, BTreeMap<String, Offsets>>;
 
-pub fn message_type(topic: &TopicConfig) -> &str {
+pub(crate) fn message_type(topic: &TopicConfig) -> &str {
     topic.attributes.get(MESSAGE_TYPE).map_or("", String::as_str)
 }
 
 /// The number of messages from these offsets on. A queue without an offset counts in full.
-pub fn messages_from(offsets: &Offsets, queues: &Queues) -> i64 {
+pub(crate) fn messages_from(offsets: &Offsets, queues: &Queues) -> i64 {
     let rest = |(id, queue): (&i32, &TopicOffset)| {
         let next = offsets.get(id).map_or(queue.min_offset, |next| queue.min_offset.max(*next));
         between(next, queue.max_offset)
@@ -44,7 +44,7 @@ pub fn messages_from(offsets: &Offsets, queues: &Queues) -> i64 {
 }
 
 /// The committed offsets of all groups at a broker.
-pub async fn committed(servers: Servers<'_>, addr: &str) -> Result<OffsetTable, Failure> {
+pub(crate) async fn committed(servers: Servers<'_>, addr: &str) -> Result<OffsetTable, Failure> {
     let all: ConsumerOffsets = servers.json(addr, &GetAllConsumerOffset {}).await?;
     let light = all.lmq_offset_table.into_iter().map(|(key, offset)| (key, [(0, offset)].into()));
     let mut table = OffsetTable::new();
@@ -57,7 +57,7 @@ pub async fn committed(servers: Servers<'_>, addr: &str) -> Result<OffsetTable, 
 }
 
 /// The queues that a topic has now, and those with the `further` ids.
-pub async fn queues(
+pub(crate) async fn queues(
     servers: Servers<'_>,
     addr: &str,
     topic: &str,
@@ -95,7 +95,7 @@ async fn running_info(
 
 /// The groups of one broker name. It forgets no subscription, because a consumer may be restarting.
 #[derive(Default)]
-pub struct Readers {
+pub(crate) struct Readers {
     /// Groups by topic. They need not have offsets yet.
     subscribed: BTreeMap<String, BTreeSet<String>>,
     connected: BTreeMap<String, ConsumerConnection>,
@@ -110,12 +110,16 @@ pub struct Readers {
 }
 
 impl Readers {
-    pub fn add(&mut self, topic: &str, group: &str) {
+    pub(crate) fn add(&mut self, topic: &str, group: &str) {
         self.subscribed.entry(topic.to_owned()).or_default().insert(group.to_owned());
     }
 
     /// Asks which consumers are connected. This takes one request for each group.
-    pub async fn refresh(&mut self, servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
+    pub(crate) async fn refresh(
+        &mut self,
+        servers: Servers<'_>,
+        broker: &Broker,
+    ) -> Result<(), Failure> {
         let asked = broker.own_groups().map(async |group| {
             let name = &group.group_name;
             let header = GetConsumerConnectionList { consumer_group: name.as_str().into() };
@@ -140,7 +144,7 @@ impl Readers {
     }
 
     /// Asks one consumer of each group whether it consumes in order. Returns the groups that do not tell.
-    pub async fn ask_order(&mut self, servers: Servers<'_>, broker: &Broker) -> Vec<String> {
+    pub(crate) async fn ask_order(&mut self, servers: Servers<'_>, broker: &Broker) -> Vec<String> {
         let pushed = self.connected.iter().filter(|(group, consumers)| {
             !self.orderly.contains(*group)
                 && consumers.consume_type == ConsumeType::Passively
@@ -162,12 +166,12 @@ impl Readers {
         silent
     }
 
-    pub fn is_orderly(&self, group: &str) -> bool {
+    pub(crate) fn is_orderly(&self, group: &str) -> bool {
         self.orderly.contains(group)
     }
 
     /// Asks each broadcast consumer for its queues. It lists a queue when it has chosen its first offset.
-    pub async fn ask_queues(&mut self, servers: Servers<'_>, broker: &Broker) {
+    pub(crate) async fn ask_queues(&mut self, servers: Servers<'_>, broker: &Broker) {
         let mut clients = BTreeSet::new();
         for ((_, group), of_group) in &self.broadcast {
             clients.extend(of_group.keys().map(|client| (group.clone(), client.clone())));
@@ -180,7 +184,7 @@ impl Readers {
     }
 
     /// Whether all consumers of a broadcast group read all queues of this topic at this broker.
-    pub fn has_queues(&self, group: &str, topic: &TopicConfig, broker: &str) -> bool {
+    pub(crate) fn has_queues(&self, group: &str, topic: &TopicConfig, broker: &str) -> bool {
         let queue = |queue_id| MessageQueue {
             broker_name: broker.into(),
             queue_id,
@@ -194,7 +198,7 @@ impl Readers {
         })
     }
 
-    pub async fn progress(
+    pub(crate) async fn progress(
         &mut self,
         servers: Servers<'_>,
         broker: &Broker,
@@ -250,7 +254,7 @@ impl Readers {
 }
 
 /// The offsets of all groups at one moment. Read the ends of the queues afterwards.
-pub struct Progress {
+pub(crate) struct Progress {
     /// The groups of applications.
     pub groups: OffsetTable,
     system: OffsetTable,
@@ -264,39 +268,39 @@ pub struct Progress {
 
 impl Progress {
     /// The offsets by which the broker follows one of its own topics.
-    pub fn of_system(&self, topic: &str, group: &str) -> Offsets {
+    pub(crate) fn of_system(&self, topic: &str, group: &str) -> Offsets {
         self.system.get(topic).and_then(|groups| groups.get(group)).cloned().unwrap_or_default()
     }
 
-    pub fn readers(&self, topic: &str) -> impl Iterator<Item = &String> {
+    pub(crate) fn readers(&self, topic: &str) -> impl Iterator<Item = &String> {
         self.groups.get(topic).into_iter().flat_map(BTreeMap::keys)
     }
 
-    pub fn is_broadcast(&self, topic: &str, group: &str) -> bool {
+    pub(crate) fn is_broadcast(&self, topic: &str, group: &str) -> bool {
         self.broadcast.get(topic).is_some_and(|groups| groups.contains_key(group))
     }
 
     /// The broadcast groups that must get all messages of a topic. They ignore the offsets at a broker,
     /// and start a new queue at its end.
-    pub fn broadcast_groups(&self, topic: &str, options: &Options) -> Vec<String> {
+    pub(crate) fn broadcast_groups(&self, topic: &str, options: &Options) -> Vec<String> {
         let is_left = |group: &String| options.leave.contains(&Leave::Group(group.clone()));
         let groups = self.readers(topic).filter(|it| self.is_broadcast(topic, it) && !is_left(it));
         groups.cloned().collect()
     }
 
     /// The names that begin with `prefix` and have readers.
-    pub fn topics_from(&self, prefix: String) -> impl Iterator<Item = &String> {
+    pub(crate) fn topics_from(&self, prefix: String) -> impl Iterator<Item = &String> {
         let names = self.groups.range(prefix.clone()..).map(|(name, _)| name);
         names.take_while(move |name| name.starts_with(&prefix))
     }
 
     /// The light queues of a lite topic that have readers.
-    pub fn lite_queues(&self, topic: &str) -> impl Iterator<Item = &String> + use<'_> {
+    pub(crate) fn lite_queues(&self, topic: &str) -> impl Iterator<Item = &String> + use<'_> {
         self.topics_from(format!("{LITE_PREFIX}{topic}$"))
     }
 
     /// The queues of a topic, with those that it had when a group last read it.
-    pub async fn queues(
+    pub(crate) async fn queues(
         &self,
         servers: Servers<'_>,
         addr: &str,
@@ -309,7 +313,7 @@ impl Progress {
     }
 
     /// The queues of a topic and of its lite topics, by name.
-    pub async fn all_queues(
+    pub(crate) async fn all_queues(
         &self,
         servers: Servers<'_>,
         addr: &str,
@@ -322,7 +326,7 @@ impl Progress {
     }
 
     /// One wait for each group that has not consumed these queues.
-    pub fn lags(&self, topic: &str, queues: &Queues) -> Vec<Wait> {
+    pub(crate) fn lags(&self, topic: &str, queues: &Queues) -> Vec<Wait> {
         let lag = |(group, offsets): (&String, &Offsets)| {
             let lag = Some(messages_from(offsets, queues)).filter(|lag| *lag > 0)?;
             let is_implied = names::is_of_group(topic) || topic.starts_with(LMQ_PREFIX);

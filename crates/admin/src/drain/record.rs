@@ -46,7 +46,7 @@ impl Stage {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Record {
+pub(crate) struct Record {
     /// The time of the start.
     pub id: i64,
     /// Counts the changes, because a name server can miss one.
@@ -73,7 +73,7 @@ pub struct Record {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct HandOver {
+pub(crate) struct HandOver {
     pub successor: String,
     /// Producers already sent to the successor before the drain.
     pub is_merge: bool,
@@ -89,16 +89,16 @@ fn key(broker: &Broker) -> String {
 }
 
 impl Record {
-    pub fn marker(&self) -> String {
+    pub(crate) fn marker(&self) -> String {
         format!("{DRAIN_GROUP_PREFIX}{}", self.id)
     }
 
-    pub fn is_of(&self, broker: &Broker) -> bool {
+    pub(crate) fn is_of(&self, broker: &Broker) -> bool {
         broker.group(&self.marker()).is_some()
     }
 
     /// The newest record for this broker name, and whether all name servers have it.
-    pub async fn load(
+    pub(crate) async fn load(
         servers: Servers<'_>,
         broker: &Broker,
     ) -> Result<Option<(Self, bool)>, Failure> {
@@ -125,7 +125,7 @@ impl Record {
 
     /// Fails if another command has changed or deleted the record. Call this before a change of the
     /// broker, because a round can take longer than a whole undo.
-    pub async fn check(&self, servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
+    pub(crate) async fn check(&self, servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
         let stored = Self::load(servers, broker).await?;
         // A new record replaces one that has lost its marker.
         let is_current = stored.map_or(self.revision == 0, |(stored, _)| {
@@ -136,7 +136,7 @@ impl Record {
     }
 
     /// Saves a change. The record stays as it was if that fails.
-    pub async fn update(
+    pub(crate) async fn update(
         &mut self,
         servers: Servers<'_>,
         broker: &Broker,
@@ -152,13 +152,17 @@ impl Record {
     }
 
     /// Call this before the change that the record describes.
-    pub async fn save(&mut self, servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
+    pub(crate) async fn save(
+        &mut self,
+        servers: Servers<'_>,
+        broker: &Broker,
+    ) -> Result<(), Failure> {
         self.check(servers, broker).await?;
         self.revision += 1;
         servers.put_value(SKUA_NAMESPACE, &key(broker), &json::to_string(self)).await
     }
 
-    pub async fn delete(servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
+    pub(crate) async fn delete(servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
         let header = DeleteKvConfig { namespace: SKUA_NAMESPACE.into(), key: key(broker).into() };
         for addr in servers.name_servers() {
             servers.ask(addr, &header).await?;

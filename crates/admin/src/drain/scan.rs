@@ -93,7 +93,7 @@ async fn only_queue(
 }
 
 /// The progress of a timer.
-pub struct TimerState {
+pub(crate) struct TimerState {
     /// The messages that were due before this time are delivered.
     delivered_until: Millis,
     /// The offset in the timer's topic after the last message that `waiting` covers.
@@ -103,7 +103,10 @@ pub struct TimerState {
 
 impl TimerState {
     /// `None` for a broker without a timer.
-    pub async fn read(servers: Servers<'_>, broker: &Broker) -> Result<Option<Self>, Failure> {
+    pub(crate) async fn read(
+        servers: Servers<'_>,
+        broker: &Broker,
+    ) -> Result<Option<Self>, Failure> {
         if !broker.is_on("timerWheelEnable") {
             return Ok(None);
         }
@@ -129,14 +132,14 @@ impl TimerState {
 }
 
 #[derive(Default)]
-pub struct Timers {
+pub(crate) struct Timers {
     cursor: Cursor,
     /// The topics of the messages that wait, and of the last due ones, by time and id.
     messages: BTreeMap<(Millis, String), String>,
 }
 
 impl Timers {
-    pub fn from_end() -> Self {
+    pub(crate) fn from_end() -> Self {
         Self { cursor: Cursor::from_end(), ..Self::default() }
     }
 
@@ -158,7 +161,7 @@ impl Timers {
         Ok(stored.is_some_and(|stored| stored < earliest))
     }
 
-    pub async fn read(
+    pub(crate) async fn read(
         &mut self,
         servers: Servers<'_>,
         broker: &Broker,
@@ -220,7 +223,7 @@ impl Timers {
 
 /// The transactions of `transRocksDBEnable`. Each op message names the position of its half message.
 #[derive(Default)]
-pub struct RocksDbTransactions {
+pub(crate) struct RocksDbTransactions {
     halves: Cursor,
     ops: Cursor,
     open: BTreeSet<i64>,
@@ -231,12 +234,12 @@ pub struct RocksDbTransactions {
 }
 
 impl RocksDbTransactions {
-    pub fn from_end() -> Self {
+    pub(crate) fn from_end() -> Self {
         Self { halves: Cursor::from_end(), ops: Cursor::from_end(), ..Self::default() }
     }
 
     /// Reads the op messages. They are the progress of the half messages.
-    pub async fn read_ends(
+    pub(crate) async fn read_ends(
         &mut self,
         servers: Servers<'_>,
         broker: &Broker,
@@ -259,7 +262,7 @@ impl RocksDbTransactions {
     }
 
     /// Reads the half messages, after [`read_ends`](Self::read_ends).
-    pub async fn read_open(
+    pub(crate) async fn read_open(
         &mut self,
         servers: Servers<'_>,
         broker: &Broker,

@@ -23,9 +23,9 @@ use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 use crate::client::{AT_ONCE, Answer, topic_request};
 use crate::failure::{Failure, Role};
 
-pub const READ_WRITE: i32 = PERM_READ | PERM_WRITE;
+pub(crate) const READ_WRITE: i32 = PERM_READ | PERM_WRITE;
 /// Most topics or groups in one request. A broker registers once for each request.
-pub const BATCH: usize = 200;
+pub(crate) const BATCH: usize = 200;
 
 /// The network and the clocks of a drain. The command has real ones, and the simulation its own.
 pub trait Runtime {
@@ -43,16 +43,16 @@ pub trait Runtime {
 }
 
 /// Keys with their values: a broker's configuration or its runtime information.
-pub type Values = BTreeMap<String, String>;
+pub(crate) type Values = BTreeMap<String, String>;
 
 #[derive(Clone, Copy)]
-pub struct Servers<'a>(pub &'a dyn Runtime);
+pub(crate) struct Servers<'a>(pub &'a dyn Runtime);
 
 /// The broker names that any name server lists.
-pub type Registry = BTreeMap<String, Registered>;
+pub(crate) type Registry = BTreeMap<String, Registered>;
 
 #[derive(Default)]
-pub struct Registered {
+pub(crate) struct Registered {
     pub cluster: String,
     pub members: BTreeSet<String>,
     /// The address of the master, by name server.
@@ -60,13 +60,13 @@ pub struct Registered {
 }
 
 impl Registered {
-    pub fn has_master(&self) -> bool {
+    pub(crate) fn has_master(&self) -> bool {
         !self.masters.is_empty()
     }
 }
 
 /// A broker name with the tables of its master.
-pub struct Broker {
+pub(crate) struct Broker {
     pub name: String,
     pub cluster: String,
     /// The address of the master.
@@ -83,16 +83,16 @@ pub struct Broker {
 }
 
 impl Broker {
-    pub fn topic(&self, name: &str) -> Option<&TopicConfig> {
+    pub(crate) fn topic(&self, name: &str) -> Option<&TopicConfig> {
         self.topics.topic_config_table.get(name)
     }
 
-    pub fn is_system_topic(&self, name: &str) -> bool {
+    pub(crate) fn is_system_topic(&self, name: &str) -> bool {
         self.system_topics.contains(name) || self.listed_system_topics.iter().any(|it| it == name)
     }
 
     /// The topics that an operator can change, and that are not static.
-    pub fn own_topics(&self) -> impl Iterator<Item = &TopicConfig> {
+    pub(crate) fn own_topics(&self) -> impl Iterator<Item = &TopicConfig> {
         self.topics.topic_config_table.values().filter(|topic| {
             !self.is_system_topic(&topic.topic_name)
                 && !self.topics.topic_queue_mapping_detail_map.contains_key(&topic.topic_name)
@@ -100,51 +100,51 @@ impl Broker {
     }
 
     /// The topics that a drain closes. Retries and dead letters must still be stored.
-    pub fn producer_topics(&self) -> impl Iterator<Item = &TopicConfig> {
+    pub(crate) fn producer_topics(&self) -> impl Iterator<Item = &TopicConfig> {
         self.own_topics().filter(|topic| !names::is_of_group(&topic.topic_name))
     }
 
-    pub fn group(&self, name: &str) -> Option<&SubscriptionGroupConfig> {
+    pub(crate) fn group(&self, name: &str) -> Option<&SubscriptionGroupConfig> {
         self.groups.subscription_group_table.get(name)
     }
 
-    pub fn own_groups(&self) -> impl Iterator<Item = &SubscriptionGroupConfig> {
+    pub(crate) fn own_groups(&self) -> impl Iterator<Item = &SubscriptionGroupConfig> {
         let groups = self.groups.subscription_group_table.values();
         groups.filter(|group| !names::is_system_group(&group.group_name))
     }
 
     /// The groups by which drains have marked this broker.
-    pub fn markers(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn markers(&self) -> impl Iterator<Item = &String> {
         let groups = self.groups.subscription_group_table.keys();
         groups.filter(|name| name.starts_with(names::DRAIN_GROUP_PREFIX))
     }
 
-    pub fn is_on(&self, key: &str) -> bool {
+    pub(crate) fn is_on(&self, key: &str) -> bool {
         self.config.get(key).is_some_and(|value| value == "true")
     }
 
-    pub fn is_skua(&self) -> bool {
+    pub(crate) fn is_skua(&self) -> bool {
         self.runtime.contains_key(names::SKUA_VERSION)
     }
 
     /// Such a broker may leave a request of RocketMQ 5 without an answer.
-    pub fn is_version_4(&self) -> bool {
+    pub(crate) fn is_version_4(&self) -> bool {
         self.runtime.get("brokerVersionDesc").is_some_and(|version| version.starts_with("V4"))
     }
 
     /// The address and the start time of the master's process.
-    pub fn process(&self) -> (String, Option<String>) {
+    pub(crate) fn process(&self) -> (String, Option<String>) {
         (self.addr.clone(), self.runtime.get("bootTimestamp").cloned())
     }
 }
 
 /// The value of `brokerPermission`.
-pub fn permission(config: &Values) -> i32 {
+pub(crate) fn permission(config: &Values) -> i32 {
     config.get("brokerPermission").and_then(|it| it.parse().ok()).unwrap_or(READ_WRITE)
 }
 
 /// Whether a broker says that it is a master. RocketMQ 4 tells that only in its configuration.
-pub fn is_master(runtime: &Values, config: &Values) -> bool {
+pub(crate) fn is_master(runtime: &Values, config: &Values) -> bool {
     match runtime.get("brokerActive") {
         Some(active) => active == "true",
         None => config.get("brokerRole").is_some_and(|role| role != "SLAVE"),
@@ -152,17 +152,17 @@ pub fn is_master(runtime: &Values, config: &Values) -> bool {
 }
 
 /// A change of a topic's permission. Its attributes stay, because a request lists only their changes.
-pub fn with_perm(topic: &TopicConfig, perm: i32) -> TopicConfig {
+pub(crate) fn with_perm(topic: &TopicConfig, perm: i32) -> TopicConfig {
     TopicConfig { perm, attributes: BTreeMap::new(), ..topic.clone() }
 }
 
 /// A broker's queues in a route.
-pub fn queues_in<'a>(route: &'a RouteData, broker: &str) -> Option<&'a QueueData> {
+pub(crate) fn queues_in<'a>(route: &'a RouteData, broker: &str) -> Option<&'a QueueData> {
     route.queue_datas.iter().find(|queues| queues.broker_name == broker)
 }
 
 /// Runs [`AT_ONCE`] calls at a time, and stops at the first failure.
-pub async fn each<T, F>(work: impl IntoIterator<Item = F>) -> Result<Vec<T>, Failure>
+pub(crate) async fn each<T, F>(work: impl IntoIterator<Item = F>) -> Result<Vec<T>, Failure>
 where
     F: Future<Output = Result<T, Failure>>,
 {
@@ -170,7 +170,10 @@ where
 }
 
 /// Turns a refusal with this code into `None`.
-pub fn unless<T>(code: ResponseCode, result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+pub(crate) fn unless<T>(
+    code: ResponseCode,
+    result: Result<T, Failure>,
+) -> Result<Option<T>, Failure> {
     match result {
         Err(failure) if failure.is_code(code) => Ok(None),
         result => result.map(Some),
@@ -178,19 +181,19 @@ pub fn unless<T>(code: ResponseCode, result: Result<T, Failure>) -> Result<Optio
 }
 
 impl<'a> Servers<'a> {
-    pub fn name_servers(self) -> &'a [String] {
+    pub(crate) fn name_servers(self) -> &'a [String] {
         self.0.name_servers()
     }
 
     /// Sends a request. The answer may be a refusal.
-    pub async fn call(self, addr: &str, request: Command) -> Result<Answer, Failure> {
+    pub(crate) async fn call(self, addr: &str, request: Command) -> Result<Answer, Failure> {
         let code = RequestCode::from_i32(request.code).unwrap_or(RequestCode::GetBrokerClusterInfo);
         let command = self.0.call(addr, request).await?;
         Ok(Answer { addr: addr.to_owned(), request: code, command })
     }
 
     /// Sends a request with a body. A refusal is an error.
-    pub async fn send(
+    pub(crate) async fn send(
         self,
         addr: &str,
         header: &impl Request,
@@ -201,11 +204,11 @@ impl<'a> Servers<'a> {
         self.call(addr, Command::request(header).with_body(body)).await?.accepted(role)
     }
 
-    pub async fn ask(self, addr: &str, header: &impl Request) -> Result<Answer, Failure> {
+    pub(crate) async fn ask(self, addr: &str, header: &impl Request) -> Result<Answer, Failure> {
         self.send(addr, header, Bytes::new()).await
     }
 
-    pub async fn json<T: DeserializeOwned>(
+    pub(crate) async fn json<T: DeserializeOwned>(
         self,
         addr: &str,
         header: &impl Request,
@@ -214,7 +217,7 @@ impl<'a> Servers<'a> {
     }
 
     /// Fails if a name server does not answer, because its clients may have any route.
-    pub async fn registry(self) -> Result<Registry, Failure> {
+    pub(crate) async fn registry(self) -> Result<Registry, Failure> {
         let mut registry = Registry::new();
         for server in self.name_servers() {
             let info: ClusterInfo = self.json(server, &GetBrokerClusterInfo {}).await?;
@@ -230,7 +233,7 @@ impl<'a> Servers<'a> {
     }
 
     /// Fails unless all name servers name the same master.
-    pub async fn broker(self, registry: &Registry, name: &str) -> Result<Broker, Failure> {
+    pub(crate) async fn broker(self, registry: &Registry, name: &str) -> Result<Broker, Failure> {
         let Some(Registered { cluster, members, masters }) = registry.get(name) else {
             let known = Vec::from_iter(registry.keys().map(String::as_str)).join(", ");
             return Err(Failure::other(format!(
@@ -264,20 +267,20 @@ impl<'a> Servers<'a> {
         })
     }
 
-    pub async fn topics(self, addr: &str) -> Result<TopicConfigSerializeWrapper, Failure> {
+    pub(crate) async fn topics(self, addr: &str) -> Result<TopicConfigSerializeWrapper, Failure> {
         self.json(addr, &GetAllTopicConfig::default()).await
     }
 
-    pub async fn runtime(self, addr: &str) -> Result<Values, Failure> {
+    pub(crate) async fn runtime(self, addr: &str) -> Result<Values, Failure> {
         Ok(self.json::<KvTable>(addr, &GetBrokerRuntimeInfo {}).await?.table)
     }
 
-    pub async fn config(self, addr: &str) -> Result<Values, Failure> {
+    pub(crate) async fn config(self, addr: &str) -> Result<Values, Failure> {
         Ok(self.ask(addr, &GetBrokerConfig {}).await?.properties())
     }
 
     /// The route of a topic at each name server. It is empty where the topic is unknown.
-    pub async fn routes(self, topic: &str) -> Result<Vec<RouteData>, Failure> {
+    pub(crate) async fn routes(self, topic: &str) -> Result<Vec<RouteData>, Failure> {
         let header =
             GetRouteInfoByTopic { topic: topic.into(), accept_standard_json_only: Some(true) };
         let mut routes = Vec::new();
@@ -290,7 +293,7 @@ impl<'a> Servers<'a> {
 
     /// The name servers that run Skua, or RocketMQ from 5.1.4 on. Only they can
     /// [set a route](Self::set_route). RocketMQ 4 does not even answer a request that it lacks.
-    pub async fn new_name_servers(self) -> Result<Vec<&'a str>, Failure> {
+    pub(crate) async fn new_name_servers(self) -> Result<Vec<&'a str>, Failure> {
         const V5_1_4: i32 = 441;
         let mut new = Vec::new();
         for server in self.name_servers() {
@@ -301,7 +304,7 @@ impl<'a> Servers<'a> {
     }
 
     /// Replaces the queues of several brokers in a route, in one step at each of these name servers.
-    pub async fn set_route(
+    pub(crate) async fn set_route(
         self,
         name_servers: &[&str],
         topic: &str,
@@ -312,14 +315,19 @@ impl<'a> Servers<'a> {
         each(name_servers.iter().map(|addr| self.send(addr, &header, body.clone()))).await.map(drop)
     }
 
-    pub async fn put_value(self, namespace: &str, key: &str, value: &str) -> Result<(), Failure> {
+    pub(crate) async fn put_value(
+        self,
+        namespace: &str,
+        key: &str,
+        value: &str,
+    ) -> Result<(), Failure> {
         let header =
             PutKvConfig { namespace: namespace.into(), key: key.into(), value: value.into() };
         each(self.name_servers().iter().map(|server| self.ask(server, &header))).await.map(drop)
     }
 
     /// Sends a request that not all versions have. Returns `None` if the broker lacks it.
-    pub async fn send_if_known(
+    pub(crate) async fn send_if_known(
         self,
         broker: &Broker,
         header: &impl Request,
@@ -332,7 +340,11 @@ impl<'a> Servers<'a> {
     }
 
     /// Creates or changes topics. Their attributes are changes, such as `+name`.
-    pub async fn put_topics(self, broker: &Broker, topics: &[TopicConfig]) -> Result<(), Failure> {
+    pub(crate) async fn put_topics(
+        self,
+        broker: &Broker,
+        topics: &[TopicConfig],
+    ) -> Result<(), Failure> {
         for batch in topics.chunks(BATCH) {
             let body = json::to_vec(&TopicConfigList { topic_config_list: batch.to_vec() });
             if self.send_if_known(broker, &UpdateAndCreateTopicList {}, body).await?.is_none() {
@@ -345,7 +357,7 @@ impl<'a> Servers<'a> {
     }
 
     /// Creates or changes groups. Their attributes are changes, such as `+name`.
-    pub async fn put_groups(
+    pub(crate) async fn put_groups(
         self,
         broker: &Broker,
         groups: &[SubscriptionGroupConfig],

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 
 /// Users with their passwords, if the broker shows those. Never print this.
 #[derive(Default)]
-pub struct Users {
+pub(crate) struct Users {
     users: Vec<UserInfo>,
     rules: Vec<AclInfo>,
 }
@@ -31,7 +31,7 @@ async fn list<T: DeserializeOwned>(
 
 impl Users {
     /// `None` if the broker has no table of users.
-    pub async fn read(
+    pub(crate) async fn read(
         servers: Servers<'_>,
         broker: &Broker,
         addr: &str,
@@ -56,7 +56,7 @@ impl Users {
     }
 
     /// The users and rules that `other` lacks. Users whose password is not shown are returned by name.
-    pub fn missing_in(&self, other: &Self) -> (Self, Vec<String>) {
+    pub(crate) fn missing_in(&self, other: &Self) -> (Self, Vec<String>) {
         let known: BTreeSet<_> = other.users.iter().map(|user| &user.username).collect();
         let has_password = |user: &UserInfo| {
             user.password.as_ref().is_some_and(|it| it.chars().any(|letter| letter != '*'))
@@ -85,13 +85,13 @@ impl Users {
     }
 
     /// The numbers of users and of rules.
-    pub fn counts(&self) -> (usize, usize) {
+    pub(crate) fn counts(&self) -> (usize, usize) {
         let policies = self.rules.iter().flat_map(|acl| &acl.policies);
         (self.users.len(), policies.map(|policy| policy.entries.len()).sum())
     }
 
     /// Deletes those users and rules at their broker that `other` lacks or has in another form.
-    pub async fn delete_unless_in(
+    pub(crate) async fn delete_unless_in(
         &self,
         other: &Self,
         servers: Servers<'_>,
@@ -112,7 +112,7 @@ impl Users {
         Ok(())
     }
 
-    pub async fn create(&self, servers: Servers<'_>, addr: &str) -> Result<(), Failure> {
+    pub(crate) async fn create(&self, servers: Servers<'_>, addr: &str) -> Result<(), Failure> {
         for user in &self.users {
             let header = AuthCreateUser { username: user.username.as_deref().map(Into::into) };
             servers.send(addr, &header, json::to_vec(user)).await?;

@@ -98,7 +98,7 @@ impl Wait {
     }
 
     /// The value of `--leave` that ends this wait.
-    pub fn way_out(&self) -> Option<Leave> {
+    pub(crate) fn way_out(&self) -> Option<Leave> {
         let of_kind = LEAVABLE.iter().any(|(_, kind)| *kind == self.kind);
         let of_topic = self.topic.clone().filter(|_| self.has_messages()).map(Leave::Topic);
         let of_group = self.group.clone().map(Leave::Group);

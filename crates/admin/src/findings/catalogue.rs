@@ -7,7 +7,7 @@
 use super::Level::{self, Critical, Note, Warning};
 use Cause::{Any, Equal, Master, Peer, Same, SameTopic};
 
-pub struct Kind {
+pub(crate) struct Kind {
     /// The name of the constant.
     pub name: &'static str,
     pub code: &'static str,
@@ -32,12 +32,12 @@ pub struct Kind {
     pub hidden_by: &'static [Cause],
 }
 
-pub type Text = [&'static str; 2];
+pub(crate) type Text = [&'static str; 2];
 
 /// The type of a finding's subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum About {
+pub(crate) enum About {
     NameServer,
     /// A broker name, or one of its members.
     Broker,
@@ -50,7 +50,7 @@ pub enum About {
     Machine,
 }
 
-pub enum Cause {
+pub(crate) enum Cause {
     /// A finding of this kind about the same process, group or topic.
     Same(&'static Kind),
     /// A finding of this kind about the same group, if it names the same topic.
@@ -84,7 +84,7 @@ const DEFAULTS: Kind = Kind {
 macro_rules! catalogue {
     ($($name:ident = $code:literal, $about:ident, $levels:tt { $($field:ident: $value:expr,)* })*) => {
         $(#[allow(clippy::needless_update)]
-        pub const $name: Kind = Kind {
+        pub(crate) const $name: Kind = Kind {
             name: stringify!($name),
             code: $code,
             about: About::$about,
@@ -93,7 +93,7 @@ macro_rules! catalogue {
             ..DEFAULTS
         };)*
 
-        pub const ALL: &[&Kind] = &[$(&$name),*];
+        pub(crate) const ALL: &[&Kind] = &[$(&$name),*];
     };
 }
 

@@ -3,7 +3,7 @@
 //!
 //! The [`catalogue`] has the words of each kind of finding, and [`rules`] have its condition.
 
-pub mod catalogue;
+pub(crate) mod catalogue;
 mod rules;
 mod template;
 
@@ -18,7 +18,7 @@ use skua_protocol::names::MASTER_ID;
 use crate::survey::Snapshot;
 use crate::table::{counted, one_line};
 use catalogue::{About, Cause, Kind, Text};
-pub use template::Language;
+pub(crate) use template::Language;
 use template::Value;
 
 /// Most findings with one code that a text or a page shows.
@@ -26,7 +26,7 @@ const PRINTED_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Level {
+pub(crate) enum Level {
     /// Messages are refused or lost now, or will be soon.
     Critical,
     /// Something does not work as it should.
@@ -36,16 +36,16 @@ pub enum Level {
 }
 
 impl Level {
-    pub const ALL: [Self; 3] = [Self::Critical, Self::Warning, Self::Note];
+    pub(crate) const ALL: [Self; 3] = [Self::Critical, Self::Warning, Self::Note];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         ["critical", "warning", "note"][self as usize]
     }
 }
 
 /// Limits that the doctor's options can change.
 #[derive(Clone, Copy, Debug)]
-pub struct Bounds {
+pub(crate) struct Bounds {
     pub lag_messages: i64,
     pub clock_ms: i64,
 }
@@ -76,7 +76,7 @@ pub fn example_commands() -> Vec<String> {
 }
 
 #[derive(Clone)]
-pub struct Finding {
+pub(crate) struct Finding {
     pub kind: &'static Kind,
     pub level: Level,
     pub about: About,
@@ -96,22 +96,22 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub fn code(&self) -> &'static str {
+    pub(crate) fn code(&self) -> &'static str {
         self.kind.code
     }
 
     /// The subject: its name, with the id of a broker.
-    pub fn of(&self) -> String {
+    pub(crate) fn of(&self) -> String {
         self.member.map_or_else(|| self.name.clone(), |id| format!("{}:{id}", self.name))
     }
 
     /// This finding and those that it hides.
-    pub fn all(&self) -> impl Iterator<Item = &Self> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Self> {
         [self].into_iter().chain(&self.related)
     }
 
     /// Whether the page of this group, topic or broker name shows the finding.
-    pub fn concerns(&self, about: About, name: &str) -> bool {
+    pub(crate) fn concerns(&self, about: About, name: &str) -> bool {
         let keys: &[&str] = match about {
             About::Topic => &["topic", "topics", "unread"],
             About::Group => &["group"],
@@ -127,7 +127,7 @@ impl Finding {
     }
 
     /// True if the finding says that a part of the cluster is not known.
-    pub fn is_about_unknown(&self) -> bool {
+    pub(crate) fn is_about_unknown(&self) -> bool {
         [catalogue::UNCHECKED.code, catalogue::NO_ACCESS.code].contains(&self.code())
     }
 
@@ -149,12 +149,12 @@ impl Finding {
         filled.unwrap_or_else(|| self.kind.label[language as usize].to_owned())
     }
 
-    pub fn risk(&self) -> String {
+    pub(crate) fn risk(&self) -> String {
         self.sentence(self.kind.risk, Language::English)
     }
 
     /// The cause, with the words of the server.
-    pub fn what(&self) -> String {
+    pub(crate) fn what(&self) -> String {
         let why = self.sentence(self.kind.why, Language::English);
         self.detail.as_ref().map_or_else(|| why.clone(), |detail| format!("{why} ({detail})"))
     }
@@ -186,12 +186,12 @@ impl Finding {
     }
 
     /// The command that shows more.
-    pub fn look(&self) -> Option<String> {
+    pub(crate) fn look(&self) -> Option<String> {
         self.command(self.kind.look, self.addr.as_ref())
     }
 
     /// The command that ends the finding.
-    pub fn cure(&self) -> Option<String> {
+    pub(crate) fn cure(&self) -> Option<String> {
         let addrs = [self.addr.as_ref()].into_iter().chain(self.further_addrs.iter().map(Some));
         let commands: Option<Vec<_>> = addrs.map(|at| self.command(self.kind.cure, at)).collect();
         Some(commands?.join(" && "))
@@ -204,7 +204,7 @@ impl Finding {
     }
 
     /// The JSON of all tools. `text` has each sentence alone, in both languages.
-    pub fn json(&self) -> serde_json::Value {
+    pub(crate) fn json(&self) -> serde_json::Value {
         let kind = self.kind;
         let text = |language| {
             let [label, risk, why, advice] = [kind.label, kind.risk, kind.why, kind.advice]
@@ -271,7 +271,7 @@ impl fmt::Display for Finding {
 }
 
 /// All findings, the worst first. Each has the findings with the same cause in `related`.
-pub fn examine(snapshot: &Snapshot, bounds: &Bounds) -> Vec<Finding> {
+pub(crate) fn examine(snapshot: &Snapshot, bounds: &Bounds) -> Vec<Finding> {
     let mut findings = rules::apply(snapshot, bounds);
     let order = |of: &Finding| {
         // The largest lag comes first.
@@ -331,7 +331,7 @@ fn causes(findings: &[Finding]) -> Vec<Option<usize>> {
 }
 
 /// Findings for a terminal, each after an empty line.
-pub fn text(findings: &[Finding]) -> String {
+pub(crate) fn text(findings: &[Finding]) -> String {
     let (mut text, mut counts) = (String::new(), std::collections::BTreeMap::<_, usize>::new());
     for finding in findings {
         let count = counts.entry(finding.code()).or_default();
@@ -348,7 +348,7 @@ pub fn text(findings: &[Finding]) -> String {
 }
 
 /// A test that passes the first findings of each code, so that one code cannot push out the others.
-pub fn first_of_each_code() -> impl FnMut(&Finding) -> bool {
+pub(crate) fn first_of_each_code() -> impl FnMut(&Finding) -> bool {
     let mut counts = HashMap::<_, usize>::new();
     move |finding| {
         let count = counts.entry(finding.code()).or_default();
@@ -358,7 +358,7 @@ pub fn first_of_each_code() -> impl FnMut(&Finding) -> bool {
 }
 
 /// `2 problems, 1 note`. Says "no problems" only if everything could be checked.
-pub fn verdict(findings: &[Finding]) -> String {
+pub(crate) fn verdict(findings: &[Finding]) -> String {
     let notes = findings.iter().filter(|finding| finding.level == Level::Note).count();
     let notes_text = if notes == 0 { "no notes".to_owned() } else { counted(notes as i64, "note") };
     match findings.len() - notes {
@@ -368,7 +368,7 @@ pub fn verdict(findings: &[Finding]) -> String {
     }
 }
 
-pub fn is_partial(findings: &[Finding]) -> bool {
+pub(crate) fn is_partial(findings: &[Finding]) -> bool {
     findings.iter().flat_map(Finding::all).any(Finding::is_about_unknown)
 }
 

@@ -54,7 +54,7 @@ const DESCRIPTORS_MIN: f64 = 65_536.0;
 /// With fewer open files, one large application can use them up.
 const DESCRIPTORS_FEW: f64 = 8_192.0;
 
-pub fn apply(snapshot: &Snapshot, bounds: &Bounds) -> Vec<Finding> {
+pub(crate) fn apply(snapshot: &Snapshot, bounds: &Bounds) -> Vec<Finding> {
     let namesrv = snapshot.namesrv.as_str().into();
     let mut rules = Rules { snapshot, bounds, namesrv, found: Vec::new() };
     // The survey of one topic or group knows too little about the servers to judge them.

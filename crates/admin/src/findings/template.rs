@@ -14,13 +14,13 @@ const NAMES_MAX: usize = 5;
 
 /// The index of a language in a [`Text`](super::catalogue::Text).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Language {
+pub(crate) enum Language {
     English,
     Chinese,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Value {
+pub(crate) enum Value {
     /// A name, an address or an offset. It is the same in all languages.
     Plain(String),
     Count(i64),
@@ -34,26 +34,26 @@ pub enum Value {
 }
 
 impl Value {
-    pub fn plain(value: impl ToString) -> Self {
+    pub(crate) fn plain(value: impl ToString) -> Self {
         Self::Plain(value.to_string())
     }
 
-    pub fn count(count: impl TryInto<i64>) -> Self {
+    pub(crate) fn count(count: impl TryInto<i64>) -> Self {
         Self::Count(count.try_into().unwrap_or(i64::MAX))
     }
 
-    pub fn seconds(seconds: u64) -> Self {
+    pub(crate) fn seconds(seconds: u64) -> Self {
         Self::Seconds(seconds.try_into().unwrap_or(i64::MAX))
     }
 
     /// `None` for an empty list.
-    pub fn names(names: impl IntoIterator<Item = impl ToString>) -> Option<Self> {
+    pub(crate) fn names(names: impl IntoIterator<Item = impl ToString>) -> Option<Self> {
         let mut names = names.into_iter();
         let first: Vec<_> = names.by_ref().take(NAMES_MAX).map(|name| name.to_string()).collect();
         (!first.is_empty()).then(|| Self::Names(first, names.count()))
     }
 
-    pub fn text(&self, language: Language) -> String {
+    pub(crate) fn text(&self, language: Language) -> String {
         let pick = |words: [&'static str; 2]| words[language as usize];
         let comma = pick([", ", "、"]);
         // Names come from strangers.
@@ -79,7 +79,7 @@ impl Value {
     }
 
     /// The value as one word of a shell.
-    pub fn word(&self) -> String {
+    pub(crate) fn word(&self) -> String {
         let word = match self {
             Self::Count(value) | Self::Time(value) => value.to_string(),
             other => other.text(Language::English),
@@ -89,13 +89,16 @@ impl Value {
     }
 }
 
-pub fn quoted(word: &str) -> String {
+pub(crate) fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// Fills a template. `value` gives the text of a name, and whether it is the number 1. The result is
 /// `None` if a value outside of brackets is missing.
-pub fn fill(template: &str, value: &dyn Fn(&str) -> Option<(String, bool)>) -> Option<String> {
+pub(crate) fn fill(
+    template: &str,
+    value: &dyn Fn(&str) -> Option<(String, bool)>,
+) -> Option<String> {
     let (mut text, mut rest) = (String::new(), template);
     while let Some(at) = rest.find(['{', '[']) {
         text += &rest[..at];

@@ -29,19 +29,19 @@ const DELETED_TOPICS: &str = "deleted topics";
 const NAME_SERVERS: &str = "the name servers";
 
 /// Makes the changes of a plan.
-pub struct Executor<'a> {
+pub(crate) struct Executor<'a> {
     cluster: &'a Cluster,
     /// The steps so far: the kind of work, its server, and the number of items that are done.
     steps: Vec<(&'static str, String, usize)>,
 }
 
 impl<'a> Executor<'a> {
-    pub fn new(cluster: &'a Cluster) -> Self {
+    pub(crate) fn new(cluster: &'a Cluster) -> Self {
         Self { cluster, steps: Vec::new() }
     }
 
     /// The steps that have changed something.
-    pub fn completed(&self) -> Vec<String> {
+    pub(crate) fn completed(&self) -> Vec<String> {
         let done = self.steps.iter().filter(|(.., count)| *count > 0);
         done.map(|(work, server, count)| format!("{work} on {server}: {}", number(*count as i64)))
             .collect()
@@ -49,7 +49,7 @@ impl<'a> Executor<'a> {
 
     /// Groups come before topics, so that consumers are not refused when they find a new broker.
     /// Deletions come last, because they cannot be undone.
-    pub async fn run(&mut self, plan: Plan<'_>, state: &State) -> Result<(), Failure> {
+    pub(crate) async fn run(&mut self, plan: Plan<'_>, state: &State) -> Result<(), Failure> {
         self.send_all(plan, state).await.map_err(|failure| {
             let step = self.steps.last().map(|(work, server, _)| format!("{work} on {server}"));
             let completed = self.completed();

@@ -16,7 +16,7 @@ struct Table<'a, S> {
 }
 
 /// The file that describes `state`. Its users have the passwords that `state` has.
-pub fn manifest(state: &State, kinds: &[Kind], notes: &mut Notes) -> Manifest {
+pub(crate) fn manifest(state: &State, kinds: &[Kind], notes: &mut Notes) -> Manifest {
     state.note_limits(kinds, notes);
     let clusters = BTreeSet::from_iter(state.brokers.iter().map(|it| it.data.cluster.as_str()));
     let (mut topics, mut groups, mut users) = (Vec::new(), Vec::new(), Vec::new());

@@ -6,10 +6,10 @@ use skua_acl::yaml::{Mistake, Node, Value};
 use skua_protocol::names::shown;
 
 /// A table that has only known keys.
-pub struct Members<'a>(&'a Node);
+pub(crate) struct Members<'a>(&'a Node);
 
 /// The mistake of a word that is none of the `known` ones.
-pub fn unknown(line: usize, noun: &str, word: &str, known: &[&str]) -> Mistake {
+pub(crate) fn unknown(line: usize, noun: &str, word: &str, known: &[&str]) -> Mistake {
     let hint = match skua_config::nearest(word, known.iter().copied()) {
         Some(meant) => format!("Did you mean `{meant}`?"),
         None => format!("Known are: {}", known.join(", ")),
@@ -17,12 +17,12 @@ pub fn unknown(line: usize, noun: &str, word: &str, known: &[&str]) -> Mistake {
     Mistake::new(line, format!("unknown {noun} `{}`. {hint}", shown(word)))
 }
 
-pub fn text(key: &str, node: &Node) -> Result<String, Mistake> {
+pub(crate) fn text(key: &str, node: &Node) -> Result<String, Mistake> {
     let text = node.text().map(str::to_owned);
     text.ok_or_else(|| Mistake::new(node.line, format!("`{key}` needs a value in this line")))
 }
 
-pub fn number<T>(key: &str, node: &Node, range: RangeInclusive<T>) -> Result<T, Mistake>
+pub(crate) fn number<T>(key: &str, node: &Node, range: RangeInclusive<T>) -> Result<T, Mistake>
 where
     T: std::str::FromStr + std::fmt::Display + PartialOrd,
 {
@@ -34,13 +34,13 @@ where
 }
 
 /// The one of the `known` words that a node has, in upper or lower case.
-pub fn word<'k>(key: &str, node: &Node, known: &[&'k str]) -> Result<&'k str, Mistake> {
+pub(crate) fn word<'k>(key: &str, node: &Node, known: &[&'k str]) -> Result<&'k str, Mistake> {
     let given = text(key, node)?;
     let found = known.iter().copied().find(|word| word.eq_ignore_ascii_case(&given));
     found.ok_or_else(|| unknown(node.line, &format!("value of {key}"), &given, known))
 }
 
-pub fn pairs(node: &Node) -> Result<impl Iterator<Item = (&str, &Node)>, Mistake> {
+pub(crate) fn pairs(node: &Node) -> Result<impl Iterator<Item = (&str, &Node)>, Mistake> {
     match &node.value {
         Value::Table(members) => Ok(members.iter().map(|(key, node)| (&**key, node))),
         _ => Err(Mistake::new(node.line.max(1), "expected lines of the form `key: value`")),
@@ -48,12 +48,12 @@ pub fn pairs(node: &Node) -> Result<impl Iterator<Item = (&str, &Node)>, Mistake
 }
 
 impl<'a> Members<'a> {
-    pub fn of(node: &'a Node, keys: &[&str]) -> Result<Self, Mistake> {
+    pub(crate) fn of(node: &'a Node, keys: &[&str]) -> Result<Self, Mistake> {
         Self::checked(node, keys, |_| false)
     }
 
     /// Like [`of`](Self::of), but ignores keys that begin with `x-`, so that they can hold anchors.
-    pub fn of_file(node: &'a Node, keys: &[&str]) -> Result<Self, Mistake> {
+    pub(crate) fn of_file(node: &'a Node, keys: &[&str]) -> Result<Self, Mistake> {
         Self::checked(node, keys, |key| key.starts_with("x-"))
     }
 
@@ -68,39 +68,48 @@ impl<'a> Members<'a> {
         }
     }
 
-    pub fn get(&self, key: &str) -> Option<&'a Node> {
+    pub(crate) fn get(&self, key: &str) -> Option<&'a Node> {
         self.0.get(key)
     }
 
-    pub fn line_of(&self, key: &str) -> usize {
+    pub(crate) fn line_of(&self, key: &str) -> usize {
         self.get(key).unwrap_or(self.0).line
     }
 
-    pub fn mistake(&self, key: &str, cause: impl Into<String>) -> Mistake {
+    pub(crate) fn mistake(&self, key: &str, cause: impl Into<String>) -> Mistake {
         Mistake::new(self.line_of(key), cause)
     }
 
-    pub fn missing(&self, key: &str) -> Mistake {
+    pub(crate) fn missing(&self, key: &str) -> Mistake {
         self.mistake(key, format!("the entry needs `{key}`"))
     }
 
-    pub fn text(&self, key: &str) -> Result<Option<String>, Mistake> {
+    pub(crate) fn text(&self, key: &str) -> Result<Option<String>, Mistake> {
         self.get(key).map(|node| text(key, node)).transpose()
     }
 
-    pub fn required(&self, key: &str) -> Result<String, Mistake> {
+    pub(crate) fn required(&self, key: &str) -> Result<String, Mistake> {
         self.text(key)?.ok_or_else(|| self.missing(key))
     }
 
-    pub fn word<'k>(&self, key: &str, known: &[&'k str]) -> Result<Option<&'k str>, Mistake> {
+    pub(crate) fn word<'k>(
+        &self,
+        key: &str,
+        known: &[&'k str],
+    ) -> Result<Option<&'k str>, Mistake> {
         self.get(key).map(|node| word(key, node, known)).transpose()
     }
 
-    pub fn flag(&self, key: &str, default: bool) -> Result<bool, Mistake> {
+    pub(crate) fn flag(&self, key: &str, default: bool) -> Result<bool, Mistake> {
         Ok(self.word(key, &["true", "false"])?.map_or(default, |word| word == "true"))
     }
 
-    pub fn number<T>(&self, key: &str, default: T, range: RangeInclusive<T>) -> Result<T, Mistake>
+    pub(crate) fn number<T>(
+        &self,
+        key: &str,
+        default: T,
+        range: RangeInclusive<T>,
+    ) -> Result<T, Mistake>
     where
         T: std::str::FromStr + std::fmt::Display + PartialOrd,
     {
@@ -108,7 +117,7 @@ impl<'a> Members<'a> {
     }
 
     /// A key without a value is a mistake, because a file that was cut off looks like that.
-    pub fn list<T>(
+    pub(crate) fn list<T>(
         &self,
         key: &str,
         item: impl FnMut(&Node) -> Result<T, Mistake>,

@@ -4,12 +4,12 @@
 //! that state into a [`Manifest`]. [`plan`] compares a manifest with the state, and [`execute`] makes
 //! the changes.
 
-pub mod execute;
-pub mod export;
+pub(crate) mod execute;
+pub(crate) mod export;
 mod members;
-pub mod plan;
-pub mod spec;
-pub mod state;
+pub(crate) mod plan;
+pub(crate) mod spec;
+pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 
@@ -26,12 +26,12 @@ use spec::{Group, Spec, Topic, User};
 use crate::table::joined;
 
 /// The longest file. 100,000 topics with all settings take about a third of this.
-pub const FILE_LEN_MAX: u64 = 64 << 20;
+pub(crate) const FILE_LEN_MAX: u64 = 64 << 20;
 /// Enough for 100,000 entries that each take their settings from an anchor.
 const COPIES_MAX: usize = 4_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Kind {
+pub(crate) enum Kind {
     Topics,
     Groups,
     Users,
@@ -39,16 +39,16 @@ pub enum Kind {
 
 /// A kind is `None` if the file does not mention it.
 #[derive(Default)]
-pub struct Manifest {
+pub(crate) struct Manifest {
     pub topics: Option<Entries<Topic>>,
     pub groups: Option<Entries<Group>>,
     pub users: Option<Entries<User>>,
 }
 
 /// The entries of each name. No two of them name the same broker or the same cluster.
-pub type Entries<S> = BTreeMap<String, Vec<Entry<S>>>;
+pub(crate) type Entries<S> = BTreeMap<String, Vec<Entry<S>>>;
 
-pub struct Entry<S> {
+pub(crate) struct Entry<S> {
     pub line: usize,
     pub placement: Placement,
     pub spec: S,
@@ -56,14 +56,14 @@ pub struct Entry<S> {
 
 /// The brokers that an entry is for. If several entries fit a broker, the least one counts.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Placement {
+pub(crate) enum Placement {
     Brokers(BTreeSet<String>),
     Cluster(String),
     Everywhere,
 }
 
 impl Placement {
-    pub fn has(&self, broker: &BrokerData) -> bool {
+    pub(crate) fn has(&self, broker: &BrokerData) -> bool {
         match self {
             Self::Brokers(names) => names.contains(&broker.broker_name),
             Self::Cluster(name) => *name == broker.cluster,
@@ -93,12 +93,15 @@ impl Placement {
 }
 
 /// The entry that counts for a broker.
-pub fn entry_for<'a, S>(entries: &'a [Entry<S>], broker: &BrokerData) -> Option<&'a Entry<S>> {
+pub(crate) fn entry_for<'a, S>(
+    entries: &'a [Entry<S>],
+    broker: &BrokerData,
+) -> Option<&'a Entry<S>> {
     entries.iter().filter(|entry| entry.placement.has(broker)).min_by_key(|entry| &entry.placement)
 }
 
 impl Manifest {
-    pub fn parse(text: &str) -> Result<Self, Mistake> {
+    pub(crate) fn parse(text: &str) -> Result<Self, Mistake> {
         let root = yaml::parse(text, COPIES_MAX)?;
         let members = Members::of_file(&root, &["topics", "groups", "users"])?;
         let manifest = Self {
@@ -112,20 +115,20 @@ impl Manifest {
         Ok(manifest)
     }
 
-    pub fn kinds(&self) -> Vec<Kind> {
+    pub(crate) fn kinds(&self) -> Vec<Kind> {
         let topics = self.topics.as_ref().map(|_| Kind::Topics);
         let groups = self.groups.as_ref().map(|_| Kind::Groups);
         [topics, groups, self.users.as_ref().map(|_| Kind::Users)].into_iter().flatten().collect()
     }
 
-    pub fn retain(&mut self, kinds: &[Kind]) {
+    pub(crate) fn retain(&mut self, kinds: &[Kind]) {
         self.topics.take_if(|_| !kinds.contains(&Kind::Topics));
         self.groups.take_if(|_| !kinds.contains(&Kind::Groups));
         self.users.take_if(|_| !kinds.contains(&Kind::Users));
     }
 
     /// The different placements of all entries, each with one of its lines.
-    pub fn placements(&self) -> BTreeMap<&Placement, usize> {
+    pub(crate) fn placements(&self) -> BTreeMap<&Placement, usize> {
         fn of<S>(all: &Option<Entries<S>>) -> impl Iterator<Item = (&Placement, usize)> {
             all.iter().flatten().flat_map(|(_, own)| own).map(|it| (&it.placement, it.line))
         }
@@ -133,7 +136,7 @@ impl Manifest {
     }
 
     /// The text of the file. It leaves out settings that have their default.
-    pub fn to_yaml(&self) -> String {
+    pub(crate) fn to_yaml(&self) -> String {
         let mut text = String::new();
         write_entries(&mut text, "topics", self.topics.as_ref());
         write_entries(&mut text, "groups", self.groups.as_ref());
@@ -209,18 +212,18 @@ fn scalar(text: &str) -> String {
 
 /// Sentences, each with the brokers for which it is true.
 #[derive(Default)]
-pub struct Notes(BTreeMap<String, BTreeSet<String>>);
+pub(crate) struct Notes(BTreeMap<String, BTreeSet<String>>);
 
 impl Notes {
-    pub fn add(&mut self, text: impl Into<String>) {
+    pub(crate) fn add(&mut self, text: impl Into<String>) {
         self.0.entry(text.into()).or_default();
     }
 
-    pub fn add_at(&mut self, broker: &str, text: impl Into<String>) {
+    pub(crate) fn add_at(&mut self, broker: &str, text: impl Into<String>) {
         self.0.entry(text.into()).or_default().insert(broker.to_owned());
     }
 
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let line = |(text, brokers): (&String, &BTreeSet<String>)| {
             if brokers.is_empty() {
                 text.clone()

@@ -32,7 +32,7 @@ const ALL_QUEUES: Range<i32> = 0..i32::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Action {
+pub(crate) enum Action {
     Create,
     Alter,
     Delete,
@@ -61,7 +61,7 @@ impl Setting {
 
 /// One line of the difference: the same change on one or more brokers.
 #[derive(Serialize)]
-pub struct Change {
+pub(crate) struct Change {
     pub action: Action,
     kind: &'static str,
     name: String,
@@ -79,7 +79,7 @@ impl Change {
 
 /// The requests for one master.
 #[derive(Default)]
-pub struct Requests {
+pub(crate) struct Requests {
     pub groups: Vec<SubscriptionGroupConfig>,
     pub forbidden: Vec<UpdateAndGetGroupForbidden>,
     pub topics: Vec<TopicConfig>,
@@ -90,14 +90,14 @@ pub struct Requests {
 
 /// The routes of a deleted topic. Name servers delete routes only for whole clusters.
 #[derive(Default)]
-pub struct RouteDeletion {
+pub(crate) struct RouteDeletion {
     pub clusters: BTreeSet<String>,
     /// The addresses of the other masters with this topic there, which must register it again.
     pub kept: BTreeSet<String>,
 }
 
 #[derive(Default)]
-pub struct Plan<'a> {
+pub(crate) struct Plan<'a> {
     /// By action, kind, name and the text of the settings.
     changes: BTreeMap<(Action, &'static str, String, String), Change>,
     pub warnings: Notes,
@@ -116,7 +116,7 @@ pub struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    pub async fn make(
+    pub(crate) async fn make(
         cluster: &'a Cluster,
         manifest: &'a Manifest,
         state: &'a State,
@@ -138,12 +138,12 @@ impl<'a> Plan<'a> {
         Ok(planner.plan)
     }
 
-    pub fn changes(&self) -> impl Iterator<Item = &Change> {
+    pub(crate) fn changes(&self) -> impl Iterator<Item = &Change> {
         self.changes.values()
     }
 
     /// One line for each change.
-    pub fn lines(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
         self.changes.iter().map(|((action, kind, name, settings), change)| {
             let sign = match action {
                 Action::Create => '+',

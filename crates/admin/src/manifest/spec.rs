@@ -25,13 +25,13 @@ const QUEUE_COUNTS: std::ops::RangeInclusive<i32> = 0..=QueueCount::MAX;
 
 /// The program of a broker, which decides the settings that it can keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Software {
+pub(crate) enum Software {
     Skua,
     RocketMq5,
     RocketMq4,
 }
 
-pub trait Spec: Clone + Default + PartialEq {
+pub(crate) trait Spec: Clone + Default + PartialEq {
     const NOUN: &'static str;
 
     fn check_name(name: &str) -> Result<(), String>;
@@ -96,7 +96,7 @@ fn read_attributes(members: &Members<'_>, known: &[Attribute]) -> Result<Attribu
 
 /// The settings of a topic, without its name.
 #[derive(Clone, PartialEq)]
-pub struct Topic(pub TopicConfig);
+pub(crate) struct Topic(pub TopicConfig);
 
 /// The bits of `perm` that the file has.
 const PERM_BITS: i32 = Access::ReadWrite as i32 | PERM_INHERIT;
@@ -105,7 +105,7 @@ const IMPLIED_ATTRIBUTES: [(&str, &str); 3] =
     [(MESSAGE_TYPE, "NORMAL"), (QUEUE_TYPE, "SimpleCQ"), (CLEANUP_POLICY, "DELETE")];
 
 impl Topic {
-    pub fn of(config: TopicConfig) -> Self {
+    pub(crate) fn of(config: TopicConfig) -> Self {
         Self(TopicConfig {
             topic_name: String::new(),
             read_queue_nums: config.read_queue_nums.get().max(0).into(),
@@ -115,7 +115,7 @@ impl Topic {
     }
 
     /// Whether brokers, proxies or groups own a topic of this name on every broker.
-    pub fn is_system(name: &str) -> bool {
+    pub(crate) fn is_system(name: &str) -> bool {
         static FIXED: std::sync::LazyLock<SystemTopics> =
             std::sync::LazyLock::new(|| SystemTopics::new("", "", None));
         FIXED.contains(name)
@@ -215,7 +215,7 @@ impl Spec for Topic {
 
 /// The settings of a group, without its name.
 #[derive(Clone, Default, PartialEq)]
-pub struct Group {
+pub(crate) struct Group {
     pub config: SubscriptionGroupConfig,
     /// The topics that the group pops, with the number of queues that its consumers share.
     pub pop: BTreeMap<String, i32>,
@@ -225,7 +225,7 @@ pub struct Group {
 
 impl Group {
     /// Removes the parts of the retry policy that have no effect.
-    pub fn of(config: SubscriptionGroupConfig) -> Self {
+    pub(crate) fn of(config: SubscriptionGroupConfig) -> Self {
         let old = config.group_retry_policy;
         let mut policy = GroupRetryPolicy { kind: old.kind, ..GroupRetryPolicy::default() };
         match old.kind {
@@ -248,7 +248,7 @@ impl Group {
         Self { config, ..Self::default() }
     }
 
-    pub fn is_system(name: &str) -> bool {
+    pub(crate) fn is_system(name: &str) -> bool {
         // RocketMQ's proxy makes the second one.
         names::is_system_group(name) || name == "CID_DefaultHeartBeatSyncerTopic"
     }
@@ -399,7 +399,7 @@ impl Spec for Group {
 
 /// The settings of a user. The type has no `Debug`, so that the password cannot be printed.
 #[derive(Clone, Default, PartialEq)]
-pub struct User {
+pub(crate) struct User {
     pub is_super: bool,
     pub is_disabled: bool,
     /// `None` if the file does not mention the rules of the user, or the broker does not show them.
@@ -412,13 +412,13 @@ pub struct User {
 
 /// A user has one rule for each key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RuleKey {
+pub(crate) struct RuleKey {
     pub is_default: bool,
     pub resource: String,
 }
 
 #[derive(Clone, PartialEq)]
-pub struct RuleSpec {
+pub(crate) struct RuleSpec {
     pub denies: bool,
     /// In lower case.
     pub actions: BTreeSet<String>,
@@ -426,7 +426,7 @@ pub struct RuleSpec {
 }
 
 impl RuleSpec {
-    pub fn of(Rule { policy, rule, .. }: Rule) -> (RuleKey, Self) {
+    pub(crate) fn of(Rule { policy, rule, .. }: Rule) -> (RuleKey, Self) {
         let is = |text: Option<String>, word| text.is_some_and(|it| it.eq_ignore_ascii_case(word));
         let resource = rule.resource.unwrap_or_default();
         let spec = Self {
@@ -437,7 +437,7 @@ impl RuleSpec {
         (RuleKey { is_default: is(policy, "default"), resource }, spec)
     }
 
-    pub fn to_rule(&self, user: &str, key: &RuleKey) -> Rule {
+    pub(crate) fn to_rule(&self, user: &str, key: &RuleKey) -> Rule {
         let actions = self.actions.iter().filter_map(|name| skua_acl::Action::from_name(name));
         Rule {
             subject: access::subject(user),
@@ -452,7 +452,7 @@ impl RuleSpec {
     }
 
     /// This rule, with the actions and the addresses of `other` too.
-    pub fn union(&self, other: &Self) -> Self {
+    pub(crate) fn union(&self, other: &Self) -> Self {
         let is_for_all = self.from.is_empty() || other.from.is_empty();
         let from = if is_for_all { BTreeSet::new() } else { &self.from | &other.from };
         let mut actions = &self.actions | &other.actions;
@@ -462,7 +462,7 @@ impl RuleSpec {
         Self { denies: self.denies, actions, from }
     }
 
-    pub fn value(&self) -> Value {
+    pub(crate) fn value(&self) -> Value {
         let mut value = json!({});
         value[if self.denies { "deny" } else { "allow" }] = json!(self.actions);
         if !self.from.is_empty() {

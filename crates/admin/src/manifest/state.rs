@@ -21,7 +21,7 @@ use crate::{access, topics};
 
 /// The chosen brokers of a cluster.
 #[derive(Default)]
-pub struct State {
+pub(crate) struct State {
     pub brokers: Vec<BrokerState>,
     /// The other brokers of the same clusters, without their users. No plan changes them.
     pub others: Vec<BrokerState>,
@@ -40,7 +40,7 @@ pub struct State {
 }
 
 /// The master of a broker name, and the users of all its members.
-pub struct BrokerState {
+pub(crate) struct BrokerState {
     pub data: BrokerData,
     pub addr: String,
     pub software: Software,
@@ -56,7 +56,7 @@ pub struct BrokerState {
     pub members: Vec<Member>,
 }
 
-pub struct Member {
+pub(crate) struct Member {
     pub addr: String,
     pub is_slave: bool,
     /// The broker name, and the id of a slave.
@@ -68,7 +68,7 @@ pub struct Member {
 
 impl State {
     /// Fails unless each of the `brokers` has a master that answers. `all` has every registered broker.
-    pub async fn read(
+    pub(crate) async fn read(
         cluster: &Cluster,
         brokers: &[BrokerData],
         all: &[BrokerData],
@@ -144,17 +144,17 @@ impl State {
     }
 
     /// The chosen brokers and the others.
-    pub fn known(&self) -> impl Iterator<Item = &BrokerState> {
+    pub(crate) fn known(&self) -> impl Iterator<Item = &BrokerState> {
         self.brokers.iter().chain(&self.others)
     }
 
     /// The brokers whose topics and groups the file describes.
-    pub fn active(&self) -> impl Iterator<Item = &BrokerState> {
+    pub(crate) fn active(&self) -> impl Iterator<Item = &BrokerState> {
         self.brokers.iter().filter(|broker| !broker.is_draining)
     }
 
     /// Notes the things that brokers have and that no file describes.
-    pub fn note_limits(&self, kinds: &[Kind], notes: &mut Notes) {
+    pub(crate) fn note_limits(&self, kinds: &[Kind], notes: &mut Notes) {
         for broker in &self.brokers {
             let mut note = |text: &str| notes.add_at(broker.name(), text);
             if broker.is_draining && kinds != [Kind::Users] {
@@ -178,12 +178,12 @@ impl State {
 }
 
 impl BrokerState {
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.data.broker_name
     }
 
     /// The value of a boolean configuration key, if the broker has the key.
-    pub fn is_on(&self, key: &str) -> Option<bool> {
+    pub(crate) fn is_on(&self, key: &str) -> Option<bool> {
         self.config.get(key)?.parse().ok()
     }
 
@@ -275,7 +275,7 @@ impl BrokerState {
         Ok(())
     }
 
-    pub fn has_topic(&self, name: &str) -> bool {
+    pub(crate) fn has_topic(&self, name: &str) -> bool {
         self.topics.contains_key(name)
             || self.static_topics.contains(name)
             || self.system_topics.contains(name)
@@ -283,7 +283,7 @@ impl BrokerState {
 
     /// The retry topics that may belong to pops, each with its group and its topic. A name can occur
     /// several times, because `_` is also a part of names.
-    pub fn pop_retry_topics(&self) -> impl Iterator<Item = (&str, &str, &str)> {
+    pub(crate) fn pop_retry_topics(&self) -> impl Iterator<Item = (&str, &str, &str)> {
         let names =
             self.system_topics.iter().filter_map(|it| Some((it, it.strip_prefix(RETRY_PREFIX)?)));
         let all = names.flat_map(|(name, rest)| {
@@ -341,7 +341,7 @@ async fn read_users(
 }
 
 /// The brokers and their numbers of queues in the list of an ordered topic: `a:8;b:8`.
-pub fn order_entries(list: &str) -> BTreeMap<String, String> {
+pub(crate) fn order_entries(list: &str) -> BTreeMap<String, String> {
     let entries = list.split(';').filter_map(|entry| entry.split_once(':'));
     entries.map(|(broker, queues)| (broker.to_owned(), queues.to_owned())).collect()
 }

@@ -22,10 +22,10 @@ use crate::survey::{self, Check, Scope, Snapshot, Survey};
 const PROXY_GROUP: &str = "CID_DefaultHeartBeatSyncerTopic";
 
 /// Major, minor and patch version.
-pub type Version = (u32, u32, u32);
+pub(crate) type Version = (u32, u32, u32);
 
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub(crate) struct Facts {
     /// All name servers, as option `-n` takes them.
     pub namesrv: String,
     pub name_servers: Vec<Server>,
@@ -41,14 +41,14 @@ pub struct Facts {
 
 /// A name server or a controller that has answered.
 #[derive(Clone, Debug, Default)]
-pub struct Server {
+pub(crate) struct Server {
     pub addr: String,
     pub is_skua: bool,
     pub config: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct ControllerGroup {
+pub(crate) struct ControllerGroup {
     pub members: Vec<Server>,
     /// All members have answered, and one of them leads.
     pub is_known: bool,
@@ -59,7 +59,7 @@ pub struct ControllerGroup {
 
 /// The brokers of one name.
 #[derive(Clone, Debug, Default)]
-pub struct ReplicaSet {
+pub(crate) struct ReplicaSet {
     pub cluster: String,
     pub name: String,
     /// Sorted by id, so the master is the first.
@@ -71,7 +71,7 @@ pub struct ReplicaSet {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Member {
+pub(crate) struct Member {
     pub id: i64,
     pub addr: String,
     pub config: BTreeMap<String, String>,
@@ -85,50 +85,50 @@ pub struct Member {
 }
 
 impl Server {
-    pub fn config(&self) -> Config<'_> {
+    pub(crate) fn config(&self) -> Config<'_> {
         Config(&self.config)
     }
 
-    pub fn has_java_controller(&self) -> bool {
+    pub(crate) fn has_java_controller(&self) -> bool {
         !self.is_skua && self.config().is_on("enableControllerInNamesrv")
     }
 
-    pub fn judge(&self, program: Program) -> Judgement {
+    pub(crate) fn judge(&self, program: Program) -> Judgement {
         keys::judge(program, self.config(), |_| false)
     }
 }
 
 impl Member {
-    pub fn config(&self) -> Config<'_> {
+    pub(crate) fn config(&self) -> Config<'_> {
         Config(&self.config)
     }
 
-    pub fn is_skua(&self) -> bool {
+    pub(crate) fn is_skua(&self) -> bool {
         self.config().is_of_skua()
     }
 
-    pub fn is_before(&self, version: Version) -> bool {
+    pub(crate) fn is_before(&self, version: Version) -> bool {
         self.version.is_some_and(|own| own < version)
     }
 
-    pub fn is_supported(&self) -> bool {
+    pub(crate) fn is_supported(&self) -> bool {
         self.is_skua() || self.version.is_some_and(|it| ((4, 9, 0)..(5, 6, 0)).contains(&it))
     }
 
     /// Whether it obeys `plain_acl.yml`. RocketMQ has ignored the key since 5.3.3.
-    pub fn has_plain_acl(&self) -> bool {
+    pub(crate) fn has_plain_acl(&self) -> bool {
         self.config().is_on("aclEnable") && self.is_before((5, 3, 3))
     }
 
-    pub fn ignores_plain_acl(&self) -> bool {
+    pub(crate) fn ignores_plain_acl(&self) -> bool {
         self.config().is_on("aclEnable") && !self.has_plain_acl()
     }
 
-    pub fn is_in_container(&self) -> bool {
+    pub(crate) fn is_in_container(&self) -> bool {
         self.config().is_on("isInBrokerContainer")
     }
 
-    pub fn judge(&self) -> Judgement {
+    pub(crate) fn judge(&self) -> Judgement {
         let is_tiered = self.config().has_tiered_store();
         keys::judge(Program::Broker, self.config(), |key| {
             (key == "aclEnable" && self.ignores_plain_acl())
@@ -138,16 +138,16 @@ impl Member {
 }
 
 impl ReplicaSet {
-    pub fn java_members(&self) -> impl Iterator<Item = &Member> {
+    pub(crate) fn java_members(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| !member.is_skua())
     }
 
     /// The state that only a drain can move.
-    pub fn out_of_reach(&self) -> BTreeSet<&'static str> {
+    pub(crate) fn out_of_reach(&self) -> BTreeSet<&'static str> {
         self.java_members().flat_map(|member| member.out_of_reach.clone()).collect()
     }
 
-    pub fn writable_topics(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn writable_topics(&self) -> impl Iterator<Item = &String> {
         let is_open = self.members.first().is_some_and(|master| {
             master
                 .config()
@@ -161,7 +161,7 @@ impl ReplicaSet {
 
 impl Facts {
     /// Fails only if no name server answers.
-    pub async fn gather(mut cluster: Cluster) -> Result<Self, Failure> {
+    pub(crate) async fn gather(mut cluster: Cluster) -> Result<Self, Failure> {
         let mut snapshot = Survey::default().take(&cluster, Scope::Servers).await?;
         if let Some(cause) = snapshot.failure() {
             return Err(Failure::other(cause));
@@ -345,7 +345,7 @@ async fn name_server(cluster: &Cluster, server: &survey::NameServer) -> Result<S
     Ok(known)
 }
 
-pub async fn metadata(
+pub(crate) async fn metadata(
     cluster: &Cluster,
     addr: &str,
 ) -> Result<ControllerGetMetadataInfoResponse, Failure> {
@@ -396,7 +396,7 @@ async fn member(
 }
 
 /// Reads a name such as `V4_9_8`.
-pub fn version(name: &str) -> Option<Version> {
+pub(crate) fn version(name: &str) -> Option<Version> {
     let mut parts = name.strip_prefix('V')?.split('_').map(|part| part.parse().ok());
     Some((parts.next()??, parts.next()??, parts.next()??))
 }

@@ -16,7 +16,7 @@ const NAMES_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Verdict {
+pub(crate) enum Verdict {
     Moves,
     Differs,
     NeedsStep,
@@ -25,7 +25,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    pub fn title(self) -> &'static str {
+    pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Moves => "Moves as it is",
             Self::Differs => "Moves, but is different in Skua",
@@ -37,7 +37,7 @@ impl Verdict {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Finding {
+pub(crate) struct Finding {
     pub verdict: Verdict,
     /// The servers or clients, separated by commas.
     pub subject: String,
@@ -49,7 +49,7 @@ pub struct Finding {
 struct Findings(Vec<(Verdict, String, Vec<String>)>);
 
 /// The findings, with the worst at the end.
-pub fn of(facts: &Facts) -> Vec<Finding> {
+pub(crate) fn of(facts: &Facts) -> Vec<Finding> {
     let mut found = Findings::default();
     for server in &facts.name_servers {
         found.name_server(server);
@@ -74,7 +74,7 @@ pub fn of(facts: &Facts) -> Vec<Finding> {
 }
 
 /// `a, b and 3 more`
-pub fn some_of<T: AsRef<str>>(names: &[T]) -> String {
+pub(crate) fn some_of<T: AsRef<str>>(names: &[T]) -> String {
     let shown = Vec::from_iter(names.iter().take(NAMES_MAX).map(AsRef::as_ref)).join(", ");
     match names.len().saturating_sub(NAMES_MAX) {
         0 => shown,

@@ -38,7 +38,7 @@ const OF_ONE_MEMBER: [&str; 6] = [
 const SOURCE: &str = "the configuration";
 
 #[derive(Clone, Debug, Default)]
-pub struct Judgement {
+pub(crate) struct Judgement {
     /// The reasons why Skua would not start.
     pub refusals: Vec<String>,
     /// Keys that change what RocketMQ does, and have no effect in Skua.
@@ -58,7 +58,7 @@ fn rows(key: &str) -> impl Iterator<Item = &'static Key> {
 }
 
 /// `ignored` are keys that a step removes, or that another finding names.
-pub fn judge(role: Role, config: Config<'_>, ignored: impl Fn(&str) -> bool) -> Judgement {
+pub(crate) fn judge(role: Role, config: Config<'_>, ignored: impl Fn(&str) -> bool) -> Judgement {
     let env = Environment::default();
     let is_default = |key: &str, value: &str| {
         JAVAS_OWN.contains(&(key, value))

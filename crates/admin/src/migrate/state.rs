@@ -50,7 +50,7 @@ impl<'a> Config<'a> {
         self.has_v2_tables() || self.is("storeType", "defaultRocksDB")
     }
 
-    pub fn has_rocksdb_queues(self) -> bool {
+    pub(crate) fn has_rocksdb_queues(self) -> bool {
         self.is("storeType", "defaultRocksDB") || self.is_on("rocksdbCQDoubleWriteEnable")
     }
 
@@ -74,7 +74,7 @@ impl<'a> Config<'a> {
         self.get("authorizationMetadataProvider").is_some()
     }
 
-    pub fn has_tiered_store(self) -> bool {
+    pub(crate) fn has_tiered_store(self) -> bool {
         self.get("messageStorePlugIn").is_some_and(|it| it.contains("TieredMessageStore"))
     }
 

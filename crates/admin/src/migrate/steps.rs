@@ -28,7 +28,7 @@ const BACK_TO_JAVA: &str = "Stop Skua with SIGTERM, and start RocketMQ with the 
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Action {
+pub(crate) enum Action {
     Run,
     Stop,
     Start,
@@ -38,7 +38,7 @@ pub enum Action {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Target {
+pub(crate) struct Target {
     /// `namesrv`, `controller` or `broker`, as the command of Skua is named.
     pub kind: &'static str,
     pub name: Option<String>,
@@ -48,7 +48,7 @@ pub struct Target {
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Step {
+pub(crate) struct Step {
     pub number: usize,
     pub action: Action,
     pub text: String,
@@ -77,7 +77,7 @@ struct Steps<'a> {
     list: Vec<Step>,
 }
 
-pub fn of(facts: &Facts, refresh: ClientRefresh) -> Vec<Step> {
+pub(crate) fn of(facts: &Facts, refresh: ClientRefresh) -> Vec<Step> {
     let mut steps = Steps { facts, refresh: refresh.seconds.to_string(), list: Vec::new() };
     // A name server with a controller moves together with the other controllers.
     let is_later = |server: &Server| server.has_java_controller() && !facts.controllers.is_empty();

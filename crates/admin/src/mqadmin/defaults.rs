@@ -14,7 +14,7 @@ const KEYS: &str = "namesrvAddr, timeoutSeconds or json";
 const TIMEOUT_MAX: f64 = 3600.0;
 
 #[derive(Debug, Default, PartialEq)]
-pub struct Defaults {
+pub(crate) struct Defaults {
     pub name_servers: Option<String>,
     pub timeout: Option<Duration>,
     pub json: bool,
@@ -47,12 +47,12 @@ pub fn seconds(text: &str) -> Option<Duration> {
 }
 
 /// [`seconds`] for clap.
-pub fn seconds_or_why(text: &str) -> Result<Duration, String> {
+pub(crate) fn seconds_or_why(text: &str) -> Result<Duration, String> {
     seconds(text).ok_or_else(|| "not a number of seconds above 0 and up to 3600".to_owned())
 }
 
 impl Defaults {
-    pub fn read(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
         let shown = path.display().to_string();
         let text = std::fs::read_to_string(path)
             .map_err(|cause| Failure::File { path: shown.clone(), cause })?;

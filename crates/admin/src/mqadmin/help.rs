@@ -8,7 +8,7 @@ const LEFT_PAD: usize = 1;
 const DESCRIPTION_PAD: usize = 3;
 
 /// The text of `-h`: Java's usage, the options that only Skua has, and an example.
-pub fn full(command: &SubCommand) -> String {
+pub(crate) fn full(command: &SubCommand) -> String {
     let mut text = usage(command.name, &Syntax::new(command.options));
     text.push_str("beyond RocketMQ's:\n");
     let widest = OWN.iter().map(|opt| names(opt).len()).max().unwrap_or(0);
@@ -22,7 +22,7 @@ pub fn full(command: &SubCommand) -> String {
 }
 
 /// The `usage:` line and one line for each option.
-pub fn usage(command: &str, syntax: &Syntax) -> String {
+pub(crate) fn usage(command: &str, syntax: &Syntax) -> String {
     let options = syntax.documented();
     let mut line = format!("usage: mqadmin {command} ");
     let mut groups: Vec<*const Opt> = Vec::new();

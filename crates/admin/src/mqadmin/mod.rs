@@ -6,7 +6,7 @@
 
 pub mod defaults;
 pub mod docs;
-pub mod help;
+pub(crate) mod help;
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;

@@ -5,7 +5,7 @@
 
 mod servers;
 mod snapshot;
-pub mod subscriptions;
+pub(crate) mod subscriptions;
 mod sums;
 pub(crate) mod unread;
 mod visit;
@@ -19,8 +19,9 @@ use skua_protocol::names::{self, SystemTopics};
 use crate::client::{self, Cluster};
 use crate::failure::Failure;
 use crate::time;
-pub use servers::{http_addr, http_get, wall_clock};
-pub use snapshot::*;
+pub use servers::http_get;
+pub(crate) use servers::{http_addr, wall_clock};
+pub(crate) use snapshot::*;
 use visit::{Memory, Visit};
 
 /// A broker that RocketMQ's name servers have dropped counts as lost for this time.
@@ -28,7 +29,7 @@ const LOST_MS: i64 = 3_600_000;
 
 /// The part of a cluster that a survey asks for.
 #[derive(Clone, Copy)]
-pub enum Scope<'a> {
+pub(crate) enum Scope<'a> {
     /// All servers, topics and groups.
     Cluster,
     /// The same, but without the offsets of topics if each topic would need its own request.
@@ -54,19 +55,19 @@ pub struct Filter {
 }
 
 impl Filter {
-    pub fn shows(&self, name: &str, is_system: bool) -> bool {
+    pub(crate) fn shows(&self, name: &str, is_system: bool) -> bool {
         (self.all || !is_system) && is_found(name, self.search.as_deref())
     }
 }
 
 /// Whether `name` contains `search`, in either case.
-pub fn is_found(name: &str, search: Option<&str>) -> bool {
+pub(crate) fn is_found(name: &str, search: Option<&str>) -> bool {
     search.is_none_or(|search| name.to_lowercase().contains(&search.to_lowercase()))
 }
 
 /// Takes snapshots. A tool that watches a cluster keeps its survey, so that it asks less.
 #[derive(Default)]
-pub struct Survey {
+pub(crate) struct Survey {
     memory: Memory,
     compared: subscriptions::Compared,
     /// The brokers that were registered, by address, each with the time when it was last seen.
@@ -75,7 +76,11 @@ pub struct Survey {
 
 impl Survey {
     /// Fails only for a scope with topics or groups alone, if their brokers cannot be found.
-    pub async fn take(&mut self, cluster: &Cluster, scope: Scope<'_>) -> Result<Snapshot, Failure> {
+    pub(crate) async fn take(
+        &mut self,
+        cluster: &Cluster,
+        scope: Scope<'_>,
+    ) -> Result<Snapshot, Failure> {
         let addrs = cluster.name_servers()?;
         let mut snapshot =
             Snapshot { time: time::now(), namesrv: addrs.join(";"), ..Snapshot::default() };

@@ -35,7 +35,7 @@ const DISPLACED: &str = "displacedBrokers";
 /// The metrics that the rules read.
 const METRICS: [&str; 3] = ["process_open_fds", "process_max_fds", "skua_raft_voters"];
 
-pub async fn name_server(cluster: &Cluster, memory: &Memory, addr: &str) -> NameServer {
+pub(crate) async fn name_server(cluster: &Cluster, memory: &Memory, addr: &str) -> NameServer {
     let registry = registry(cluster, memory, addr).await.map_err(|failure| failure.plain());
     NameServer { addr: addr.to_owned(), registry }
 }
@@ -80,7 +80,7 @@ fn clock(told: i64, before: Millis) -> Clock {
 
 /// A broker's wall clock. RocketMQ's brokers tell only their start and their running time, such as
 /// `[ 0 days, 0 hours, 2 minutes, 54 seconds ]`. It is cut to seconds, so half a second is added.
-pub fn wall_clock(runtime: &BTreeMap<String, String>) -> Option<i64> {
+pub(crate) fn wall_clock(runtime: &BTreeMap<String, String>) -> Option<i64> {
     if let Some(told) = runtime.get(names::CLOCK_MILLIS) {
         return told.parse().ok();
     }
@@ -93,7 +93,7 @@ pub fn wall_clock(runtime: &BTreeMap<String, String>) -> Option<i64> {
 }
 
 /// The state of a broker. Unless `is_whole`, the answer has only its counters and settings.
-pub async fn broker(visit: &Visit<'_>, is_whole: bool) -> Broker {
+pub(crate) async fn broker(visit: &Visit<'_>, is_whole: bool) -> Broker {
     let (key, addr) = (visit.source.key.clone(), visit.source.addr.clone());
     let before = time::now();
     // A broker that does not answer this request counts as unreachable.
@@ -201,7 +201,7 @@ fn rule(subject: &str, mut entry: PolicyEntryInfo) -> String {
 }
 
 /// The controllers of all brokers that have some.
-pub async fn controllers(cluster: &Cluster, snapshot: &Snapshot) -> Vec<Controllers> {
+pub(crate) async fn controllers(cluster: &Cluster, snapshot: &Snapshot) -> Vec<Controllers> {
     let mut managed = BTreeMap::<String, BTreeSet<String>>::new();
     for (broker, answer) in snapshot.answers().filter(|(_, answer)| answer.has_controller()) {
         let listed = answer.setting("controllerAddr").unwrap_or_default();
@@ -262,7 +262,7 @@ async fn controller_group(
 }
 
 /// The address of a Skua broker's metrics.
-pub fn http_addr(addr: &str, answer: &Answer) -> Option<String> {
+pub(crate) fn http_addr(addr: &str, answer: &Answer) -> Option<String> {
     let (host, listens) = addr.rsplit_once(':')?;
     let port = match answer.setting("httpPort")?.parse::<i32>().ok()? {
         -1 => return None,

@@ -14,7 +14,7 @@ use skua_protocol::body::{
 use skua_protocol::names::{self, MASTER_ID};
 
 #[derive(Clone, Debug, Default)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     pub time: Millis,
     /// The name servers as option `-n` takes them.
     pub namesrv: String,
@@ -37,7 +37,7 @@ pub struct Snapshot {
 /// Messages of a topic at a broker to which no client of a connected group is connected.
 #[derive(Clone, Debug, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Unread {
+pub(crate) struct Unread {
     pub topic: String,
     pub broker: String,
     pub messages: i64,
@@ -49,17 +49,17 @@ pub struct Unread {
 
 impl Snapshot {
     /// The brokers that have answered.
-    pub fn answers(&self) -> impl Iterator<Item = (&Broker, &Answer)> {
+    pub(crate) fn answers(&self) -> impl Iterator<Item = (&Broker, &Answer)> {
         self.brokers.iter().filter_map(|broker| Some((broker, broker.answer.as_ref().ok()?)))
     }
 
     /// The registered brokers with this name.
-    pub fn members<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Broker> {
+    pub(crate) fn members<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Broker> {
         self.brokers.iter().filter(move |broker| broker.key.name == name)
     }
 
     /// Whether a drain of this broker name has begun, and is not undone.
-    pub fn is_drained(&self, broker: &str) -> bool {
+    pub(crate) fn is_drained(&self, broker: &str) -> bool {
         let prefix = names::DRAIN_GROUP_PREFIX;
         let groups = self.groups.range(prefix.to_owned()..);
         let mut markers = groups.take_while(|(name, _)| name.starts_with(prefix));
@@ -67,13 +67,13 @@ impl Snapshot {
     }
 
     /// Why nothing is known: the cause of the first name server, if none of them answers.
-    pub fn failure(&self) -> Option<&str> {
+    pub(crate) fn failure(&self) -> Option<&str> {
         let causes = self.name_servers.iter().map(|server| server.registry.as_ref().err());
         causes.collect::<Option<Vec<_>>>()?.first().map(|cause| cause.as_str())
     }
 
     /// The bytes of its master's log that a slave lacks.
-    pub fn behind(&self, slave: &Broker) -> Option<i64> {
+    pub(crate) fn behind(&self, slave: &Broker) -> Option<i64> {
         let end = |broker: &Broker| broker.answer.as_ref().ok()?.number("commitLogMaxOffset");
         let master =
             self.members(&slave.key.name).find(|it| it.is_master() && !slave.is_master())?;
@@ -81,7 +81,7 @@ impl Snapshot {
     }
 
     /// The dead letters of a group at all brokers; `None` if they are not known.
-    pub fn dead_letters(&self, name: &str) -> Option<DeadLetters> {
+    pub(crate) fn dead_letters(&self, name: &str) -> Option<DeadLetters> {
         let group = self.groups.get(name)?;
         if group.parts.iter().all(|part| part.is_full && part.source.key.id == MASTER_ID) {
             let all = || group.sums().filter_map(|sums| sums.dead_letters);
@@ -112,7 +112,7 @@ fn sum(parts: impl Iterator<Item = i64>) -> Option<i64> {
 
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct DeadLetters {
+pub(crate) struct DeadLetters {
     pub kept: i64,
     /// Letters that nobody has sent again or dismissed. RocketMQ's brokers do not know this.
     pub new: Option<i64>,
@@ -123,7 +123,7 @@ pub struct DeadLetters {
 
 /// A question that a broker has not answered.
 #[derive(Clone, Debug)]
-pub struct Gap {
+pub(crate) struct Gap {
     pub source: Arc<Source>,
     pub check: Check,
     pub cause: String,
@@ -132,7 +132,7 @@ pub struct Gap {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Check {
+pub(crate) enum Check {
     Groups,
     Topics,
     Settings,
@@ -144,7 +144,7 @@ pub enum Check {
 
 /// The controllers that brokers name in `controllerAddr`.
 #[derive(Clone, Debug, Default)]
-pub struct Controllers {
+pub(crate) struct Controllers {
     /// The value of that key.
     pub listed: String,
     pub broker_names: BTreeSet<String>,
@@ -162,14 +162,14 @@ pub struct Controllers {
 
 /// A name server of option `-n`.
 #[derive(Clone, Debug)]
-pub struct NameServer {
+pub(crate) struct NameServer {
     pub addr: String,
     /// The table of the name server, or the reason why it did not answer.
     pub registry: Result<Registry, String>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Registry {
+pub(crate) struct Registry {
     /// The address of each broker, as clients get it.
     pub brokers: BTreeMap<BrokerKey, String>,
     pub topics: BTreeSet<String>,
@@ -185,14 +185,14 @@ pub struct Registry {
 
 /// A server's clock, compared with the clock of this machine.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
+pub(crate) struct Clock {
     pub ahead_ms: i64,
     /// The error of `ahead_ms` is at most this large.
     pub error_ms: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BrokerKey {
+pub(crate) struct BrokerKey {
     pub cluster: String,
     pub name: String,
     pub id: i64,
@@ -206,20 +206,20 @@ impl fmt::Display for BrokerKey {
 
 /// A broker at an address that clients get from a name server.
 #[derive(Clone, Debug)]
-pub struct Broker {
+pub(crate) struct Broker {
     pub key: BrokerKey,
     pub addr: String,
     pub answer: Result<Answer, NoAnswer>,
 }
 
 impl Broker {
-    pub fn is_master(&self) -> bool {
+    pub(crate) fn is_master(&self) -> bool {
         self.key.id == MASTER_ID
     }
 }
 
 #[derive(Clone, Debug)]
-pub struct NoAnswer {
+pub(crate) struct NoAnswer {
     pub cause: String,
     /// The broker runs, but refuses the account.
     pub is_denied: bool,
@@ -227,7 +227,7 @@ pub struct NoAnswer {
 
 /// The state of a broker. A missing answer is empty here, and is a [`Gap`].
 #[derive(Clone, Debug, Default)]
-pub struct Answer {
+pub(crate) struct Answer {
     /// The time of this machine at half of the wait for `runtime`.
     pub asked_at: Millis,
     pub clock: Option<Clock>,
@@ -247,20 +247,20 @@ pub struct Answer {
 }
 
 impl Answer {
-    pub fn number(&self, key: &str) -> Option<f64> {
+    pub(crate) fn number(&self, key: &str) -> Option<f64> {
         self.runtime.get(key)?.trim().parse().ok()
     }
 
-    pub fn setting(&self, key: &str) -> Option<&str> {
+    pub(crate) fn setting(&self, key: &str) -> Option<&str> {
         self.config.get(key).map(String::as_str)
     }
 
-    pub fn is_set(&self, key: &str, value: &str) -> bool {
+    pub(crate) fn is_set(&self, key: &str, value: &str) -> bool {
         self.setting(key).is_some_and(|given| given.eq_ignore_ascii_case(value))
     }
 
     /// True if the broker says that it has this name and id now.
-    pub fn claims(&self, key: &BrokerKey) -> bool {
+    pub(crate) fn claims(&self, key: &BrokerKey) -> bool {
         let is_configured = self.setting("brokerId") == Some(&key.id.to_string());
         // An elected master may have another id in its settings.
         let has_id = match &self.ha {
@@ -272,21 +272,21 @@ impl Answer {
     }
 
     /// True if the broker is in a Raft group.
-    pub fn elects(&self) -> bool {
+    pub(crate) fn elects(&self) -> bool {
         self.is_set("enableDLegerCommitLog", "true")
     }
 
-    pub fn has_controller(&self) -> bool {
+    pub(crate) fn has_controller(&self) -> bool {
         self.is_set("enableControllerMode", "true")
     }
 
     /// True for Skua, because RocketMQ's brokers do not have the key `httpPort`.
-    pub fn is_skua(&self) -> bool {
+    pub(crate) fn is_skua(&self) -> bool {
         self.config.contains_key("httpPort")
     }
 
     /// `Skua 0.3.0` or `RocketMQ 5.5.0`.
-    pub fn version(&self) -> Option<String> {
+    pub(crate) fn version(&self) -> Option<String> {
         match self.runtime.get(names::SKUA_VERSION) {
             Some(version) => Some(format!("Skua {version}")),
             None if self.is_skua() => Some("Skua".to_owned()),
@@ -297,38 +297,38 @@ impl Answer {
     }
 
     /// The bits of `brokerPermission`. An unknown value counts as reading and writing.
-    pub fn permission(&self) -> i32 {
+    pub(crate) fn permission(&self) -> i32 {
         self.setting("brokerPermission")
             .and_then(|it| it.parse().ok())
             .unwrap_or(PERM_READ | PERM_WRITE)
     }
 
     /// The milliseconds since a send last failed, by reason.
-    pub fn failed_sends(&self) -> BTreeMap<String, i64> {
+    pub(crate) fn failed_sends(&self) -> BTreeMap<String, i64> {
         let told = self.runtime.get(names::FAILED_SENDS);
         told.and_then(|told| serde_json::from_str(told).ok()).unwrap_or_default()
     }
 
-    pub fn given_up(&self) -> Option<GivenUp> {
+    pub(crate) fn given_up(&self) -> Option<GivenUp> {
         serde_json::from_str(self.runtime.get(names::GIVEN_UP)?).ok()
     }
 
     /// `tieredStoreUrl` without its options, because each broker may have its own way to the bucket. It is
     /// empty without an object store, and `None` if the settings are unknown.
-    pub fn object_store(&self) -> Option<&str> {
+    pub(crate) fn object_store(&self) -> Option<&str> {
         let url = self.setting("tieredStoreUrl").unwrap_or_default();
         let (bucket, _) = url.split_once('?').unwrap_or((url, ""));
         (!self.config.is_empty()).then(|| bucket.trim_end_matches('/'))
     }
 
     /// `None` if the broker has no object store.
-    pub fn tiered(&self) -> Option<TieredState> {
+    pub(crate) fn tiered(&self) -> Option<TieredState> {
         serde_json::from_str(self.runtime.get(names::TIERED)?).ok()
     }
 
     /// The use of the disk with its limits. If the broker does not tell them, they come from its
     /// settings and from `growth`.
-    pub fn retention(&self) -> Option<RetentionState> {
+    pub(crate) fn retention(&self) -> Option<RetentionState> {
         if let Some(told) = self.runtime.get(names::RETENTION) {
             return serde_json::from_str(told).ok();
         }
@@ -368,14 +368,14 @@ fn total_bytes(text: &str) -> Option<f64> {
 
 /// The broker that was asked.
 #[derive(Debug, Default)]
-pub struct Source {
+pub(crate) struct Source {
     pub key: BrokerKey,
     pub addr: String,
 }
 
 /// A topic or a group at one broker name.
 #[derive(Clone, Debug, Default)]
-pub struct Part<Sums, Detail> {
+pub(crate) struct Part<Sums, Detail> {
     pub source: Arc<Source>,
     pub sums: Sums,
     /// When the offsets were read; `None` if they are not known.
@@ -386,59 +386,59 @@ pub struct Part<Sums, Detail> {
     pub detail: Option<Box<Detail>>,
 }
 
-pub type TopicPart = Part<TopicSums, (TopicConfig, TopicStats)>;
-pub type GroupPart = Part<GroupSums, (ConsumeStats, ConsumerConnection)>;
+pub(crate) type TopicPart = Part<TopicSums, (TopicConfig, TopicStats)>;
+pub(crate) type GroupPart = Part<GroupSums, (ConsumeStats, ConsumerConnection)>;
 
 /// A topic or a group at all broker names.
 #[derive(Clone, Debug, Default)]
-pub struct Parts<Sums, Detail> {
+pub(crate) struct Parts<Sums, Detail> {
     /// Brokers and clients create it for themselves.
     pub is_system: bool,
     pub parts: Vec<Part<Sums, Detail>>,
 }
 
-pub type Topic = Parts<TopicSums, (TopicConfig, TopicStats)>;
-pub type Group = Parts<GroupSums, (ConsumeStats, ConsumerConnection)>;
+pub(crate) type Topic = Parts<TopicSums, (TopicConfig, TopicStats)>;
+pub(crate) type Group = Parts<GroupSums, (ConsumeStats, ConsumerConnection)>;
 
 impl<Sums, Detail> Parts<Sums, Detail> {
     /// The sums whose offsets are known.
-    pub fn sums(&self) -> impl Iterator<Item = &Sums> {
+    pub(crate) fn sums(&self) -> impl Iterator<Item = &Sums> {
         self.parts.iter().filter(|part| part.at.is_some()).map(|part| &part.sums)
     }
 
-    pub fn details(&self) -> impl Iterator<Item = (&str, &Detail)> {
+    pub(crate) fn details(&self) -> impl Iterator<Item = (&str, &Detail)> {
         self.parts.iter().filter_map(|part| Some((&*part.source.key.name, part.detail.as_deref()?)))
     }
 }
 
 /// The type of a topic's messages, from its attribute `message.type` and its flag `order`.
-pub fn kind_of(message_type: Option<&String>, is_ordered: bool) -> &str {
+pub(crate) fn kind_of(message_type: Option<&String>, is_ordered: bool) -> &str {
     message_type.map_or(if is_ordered { "FIFO" } else { "NORMAL" }, String::as_str)
 }
 
 impl Topic {
-    pub fn kind(&self) -> &str {
+    pub(crate) fn kind(&self) -> &str {
         self.parts.first().map_or("", |it| kind_of(it.sums.message_type.as_ref(), it.sums.order))
     }
 
-    pub fn queues(&self) -> i64 {
+    pub(crate) fn queues(&self) -> i64 {
         self.parts.iter().map(|part| i64::from(part.sums.read_queues)).sum()
     }
 
-    pub fn messages(&self) -> Option<i64> {
+    pub(crate) fn messages(&self) -> Option<i64> {
         sum(self.sums().map(|sums| sums.kept))
     }
 
-    pub fn per_second(&self) -> Option<f64> {
+    pub(crate) fn per_second(&self) -> Option<f64> {
         self.sums().map(|sums| sums.per_second).reduce(|sum, rate| sum + rate)
     }
 
-    pub fn last_message_at(&self) -> Option<i64> {
+    pub(crate) fn last_message_at(&self) -> Option<i64> {
         self.sums().map(|sums| sums.last).max().filter(|at| *at > 0)
     }
 
     /// An estimate of the bytes that the messages have; `None` unless every broker tells it.
-    pub fn bytes(&self) -> Option<u64> {
+    pub(crate) fn bytes(&self) -> Option<u64> {
         let bytes = |part: &TopicPart| {
             part.sums.kept_bytes_estimate.or((part.is_full && part.sums.kept == 0).then_some(0))
         };
@@ -446,7 +446,7 @@ impl Topic {
     }
 
     /// The bytes per second at a rate of messages that a tool has measured itself.
-    pub fn bytes_at(&self, rate: Option<f64>) -> Option<f64> {
+    pub(crate) fn bytes_at(&self, rate: Option<f64>) -> Option<f64> {
         let size = match self.per_second()? {
             told if told > 0.0 => self.bytes_per_second()? / told,
             _ => self.bytes()? as f64 / self.messages()?.max(1) as f64,
@@ -454,29 +454,29 @@ impl Topic {
         Some((rate? * size).round())
     }
 
-    pub fn bytes_per_second(&self) -> Option<f64> {
+    pub(crate) fn bytes_per_second(&self) -> Option<f64> {
         let add = |sum, part: &TopicPart| part.is_full.then_some(sum + part.sums.bytes_per_second);
         self.parts.iter().try_fold(0.0, add)
     }
 }
 
 impl Group {
-    pub fn lag(&self) -> Option<i64> {
+    pub(crate) fn lag(&self) -> Option<i64> {
         sum(self.sums().map(GroupSums::lag))
     }
 
-    pub fn per_second(&self) -> Option<f64> {
+    pub(crate) fn per_second(&self) -> Option<f64> {
         self.sums().map(|sums| sums.per_second).reduce(|sum, rate| sum + rate)
     }
 
     /// The counts of the last minute; `None` unless every broker tells them.
-    pub fn recent(&self) -> Option<Recent> {
+    pub(crate) fn recent(&self) -> Option<Recent> {
         let add = |sum: Recent, part: &GroupPart| part.is_full.then(|| sum.plus(part.sums.recent));
         self.parts.iter().try_fold(Recent::default(), add)
     }
 
     /// One for each topic, with the examined messages of all brokers that report it.
-    pub fn filter_misses(&self) -> Vec<FilterMiss> {
+    pub(crate) fn filter_misses(&self) -> Vec<FilterMiss> {
         let mut all = BTreeMap::<&str, FilterMiss>::new();
         for miss in self.sums().flat_map(|sums| &sums.filter_misses) {
             let sum = all
@@ -489,7 +489,7 @@ impl Group {
     }
 
     /// The protocol of each client if a broker tells it, and the brokers to which it is connected.
-    pub fn connections(&self) -> BTreeMap<&str, (Option<&'static str>, BTreeSet<&str>)> {
+    pub(crate) fn connections(&self) -> BTreeMap<&str, (Option<&'static str>, BTreeSet<&str>)> {
         let mut all = BTreeMap::<&str, (Option<&'static str>, BTreeSet<&str>)>::new();
         for Part { source, sums, is_full, .. } in &self.parts {
             let popping: BTreeSet<_> = sums.popping_clients.iter().collect();
@@ -504,44 +504,44 @@ impl Group {
     }
 
     /// The connected clients by id; `None` if no broker has told them.
-    pub fn clients(&self) -> Option<BTreeMap<&str, &Connection>> {
+    pub(crate) fn clients(&self) -> Option<BTreeMap<&str, &Connection>> {
         let mut told = self.parts.iter().filter_map(|part| part.sums.clients.as_ref()).peekable();
         told.peek()?;
         Some(told.flatten().map(|client| (&*client.client_id, client)).collect())
     }
 
-    pub fn config(&self) -> SubscriptionGroupConfig {
+    pub(crate) fn config(&self) -> SubscriptionGroupConfig {
         self.parts.first().map(|part| part.sums.config()).unwrap_or_default()
     }
 
     /// False for an ordered group, unless remoting clients are connected.
-    pub fn reads_retries(&self) -> bool {
+    pub(crate) fn reads_retries(&self) -> bool {
         let has_clients = self.clients().is_some_and(|clients| !clients.is_empty());
         !self.config().consume_message_orderly || has_clients && !self.sums().any(|sums| sums.pops)
     }
 
     /// The stuck queues, each with the name of its broker.
-    pub fn stuck(&self) -> impl Iterator<Item = (&str, &StuckQueue)> {
+    pub(crate) fn stuck(&self) -> impl Iterator<Item = (&str, &StuckQueue)> {
         self.parts.iter().flat_map(|part| {
             part.sums.stuck.iter().map(move |queue| (&*part.source.key.name, queue))
         })
     }
 
     /// The different subscriptions of the clients; empty if they agree.
-    pub fn subscriptions(&self) -> &[SubscriptionSet] {
+    pub(crate) fn subscriptions(&self) -> &[SubscriptionSet] {
         let all = self.parts.iter().map(|part| &*part.sums.subscriptions);
         all.max_by_key(|sets| sets.len()).unwrap_or_default()
     }
 
     /// Whether the connected clients consume in order; `None` if no broker knows.
-    pub fn in_order(&self) -> Option<bool> {
+    pub(crate) fn in_order(&self) -> Option<bool> {
         self.sums().filter_map(|sums| sums.in_order).max()
     }
 }
 
 /// A configuration file of the doctor's option `-c`.
 #[derive(Clone, Debug)]
-pub struct ConfigFile {
+pub(crate) struct ConfigFile {
     pub path: String,
     pub content: Result<Vec<u8>, String>,
 }

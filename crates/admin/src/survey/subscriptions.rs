@@ -16,14 +16,14 @@ const AGAIN_MS: i64 = 300_000;
 /// Most groups of one survey. The others follow in the next ones.
 const GROUPS_MAX: usize = 64;
 /// Longest wait for the clients of a group, because some kinds of clients never answer.
-pub const CLIENTS_TIME: Duration = Duration::from_secs(3);
+pub(crate) const CLIENTS_TIME: Duration = Duration::from_secs(3);
 
-pub fn running(group: &str, client: &str, jstack_enable: bool) -> GetConsumerRunningInfo {
+pub(crate) fn running(group: &str, client: &str, jstack_enable: bool) -> GetConsumerRunningInfo {
     GetConsumerRunningInfo { consumer_group: group.into(), client_id: client.into(), jstack_enable }
 }
 
 /// The filter of a client for each topic. Tags are sorted, so that equal filters have equal texts.
-pub fn filters(info: &ConsumerRunningInfo) -> BTreeMap<String, String> {
+pub(crate) fn filters(info: &ConsumerRunningInfo) -> BTreeMap<String, String> {
     let own = info.subscription_set.iter().filter(|of| !names::is_of_group(&of.topic));
     let own = own.map(|of| {
         if of.tags_set.is_empty() {
@@ -48,7 +48,7 @@ struct Comparison {
 
 impl Compared {
     /// Adds the different subscriptions to the groups of `snapshot` that lack them.
-    pub async fn fill(&mut self, cluster: &Cluster, snapshot: &mut Snapshot) {
+    pub(crate) async fn fill(&mut self, cluster: &Cluster, snapshot: &mut Snapshot) {
         let (now, mut last) = (snapshot.time.0, std::mem::take(&mut self.0));
         let count = |part: &GroupPart| part.sums.clients.as_ref().map_or(0, Vec::len);
         let mut groups = Vec::new();

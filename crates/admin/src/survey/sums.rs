@@ -29,12 +29,12 @@ use crate::time;
 /// Longest wait for the table of all consumer offsets.
 const TABLE_TIME: Duration = Duration::from_secs(30);
 
-pub fn is_system_topic(system: &SystemTopics, topic: &str) -> bool {
+pub(crate) fn is_system_topic(system: &SystemTopics, topic: &str) -> bool {
     system.contains(topic) || names::is_of_group(topic)
 }
 
 /// The topics and groups of a scope at one broker.
-pub async fn parts(visit: &Visit<'_>, scope: Scope<'_>) -> (Vec<TopicPart>, Vec<GroupPart>) {
+pub(crate) async fn parts(visit: &Visit<'_>, scope: Scope<'_>) -> (Vec<TopicPart>, Vec<GroupPart>) {
     match scope {
         Scope::Servers => Default::default(),
         Scope::Cluster | Scope::Findings => {
@@ -131,7 +131,7 @@ async fn topics(
 }
 
 /// Makes the sums from the offsets of each queue.
-pub async fn topic_of(visit: &Visit<'_>, config: TopicConfig) -> TopicPart {
+pub(crate) async fn topic_of(visit: &Visit<'_>, config: TopicConfig) -> TopicPart {
     let name = &config.topic_name;
     let stats =
         visit.json::<TopicStats>(name, &GetTopicStatsInfo { topic: name.as_str().into() }).await;

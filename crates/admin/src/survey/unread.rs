@@ -62,7 +62,7 @@ pub(super) async fn add_topics(visits: &[Visit<'_>], snapshot: &mut Snapshot) {
 }
 
 /// Fills [`Snapshot::unread`]. Messages without an offset of the group become a part of its lag.
-pub fn fill(snapshot: &mut Snapshot) {
+pub(crate) fn fill(snapshot: &mut Snapshot) {
     let gaps = snapshot.gaps.iter().filter(|gap| gap.check == Check::Groups);
     // The clients of a broker that has just started are not back yet.
     let new = snapshot.answers().filter(|(broker, answer)| {

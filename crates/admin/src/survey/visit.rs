@@ -22,7 +22,7 @@ type Question = (String, &'static str, String);
 
 /// The results of earlier surveys that spare requests.
 #[derive(Default)]
-pub struct Memory {
+pub(crate) struct Memory {
     /// The time, the code and the remark of each refusal.
     refused: RefCell<HashMap<Question, (Instant, i32, String)>>,
     /// The end of each broker's log, with the time of the measurement.
@@ -30,13 +30,13 @@ pub struct Memory {
 }
 
 impl Memory {
-    pub fn expire(&mut self) {
+    pub(crate) fn expire(&mut self) {
         self.refused.get_mut().retain(|_, (at, ..)| at.elapsed() < REFUSED_TIME);
         self.log_ends.get_mut().retain(|_, (at, _)| at.elapsed() < REFUSED_TIME);
     }
 }
 
-pub struct Visit<'a> {
+pub(crate) struct Visit<'a> {
     pub cluster: &'a Cluster,
     pub memory: &'a Memory,
     pub source: Arc<Source>,
@@ -46,13 +46,18 @@ pub struct Visit<'a> {
 }
 
 impl<'a> Visit<'a> {
-    pub fn new(cluster: &'a Cluster, memory: &'a Memory, key: &BrokerKey, addr: &str) -> Self {
+    pub(crate) fn new(
+        cluster: &'a Cluster,
+        memory: &'a Memory,
+        key: &BrokerKey,
+        addr: &str,
+    ) -> Self {
         let source = Arc::new(Source { key: key.clone(), addr: addr.to_owned() });
         Self { cluster, memory, source, silence: RefCell::default(), gaps: RefCell::default() }
     }
 
     /// Sends a request about the topic or group `name`, which is empty for other requests.
-    pub async fn call<H: Request>(&self, name: &str, header: &H) -> Result<Answer, Failure> {
+    pub(crate) async fn call<H: Request>(&self, name: &str, header: &H) -> Result<Answer, Failure> {
         let addr = &self.source.addr;
         if let Some(cause) = self.silence.borrow().clone() {
             return Err(Failure::Call { addr: addr.clone(), cause });
@@ -65,7 +70,7 @@ impl<'a> Visit<'a> {
     }
 
     /// Makes `call`, unless the server has refused this request a short time ago.
-    pub async fn remembered<H>(
+    pub(crate) async fn remembered<H>(
         &self,
         name: &str,
         call: impl Future<Output = Result<Answer, Failure>>,
@@ -90,7 +95,7 @@ impl<'a> Visit<'a> {
         answer
     }
 
-    pub async fn json<T: DeserializeOwned>(
+    pub(crate) async fn json<T: DeserializeOwned>(
         &self,
         name: &str,
         header: &impl Request,
@@ -99,7 +104,7 @@ impl<'a> Visit<'a> {
     }
 
     /// The value, or `None` after noting that `check` could not be made.
-    pub fn or_gap<T>(&self, check: Check, result: Result<T, Failure>) -> Option<T> {
+    pub(crate) fn or_gap<T>(&self, check: Check, result: Result<T, Failure>) -> Option<T> {
         let note = |failure: Failure| {
             let is_silent = matches!(failure, Failure::Call { .. });
             let mut gaps = self.gaps.borrow_mut();
@@ -111,7 +116,7 @@ impl<'a> Visit<'a> {
         result.map_err(note).ok()
     }
 
-    pub fn into_gaps(self) -> impl Iterator<Item = Gap> {
+    pub(crate) fn into_gaps(self) -> impl Iterator<Item = Gap> {
         self.gaps.into_inner().into_values()
     }
 }

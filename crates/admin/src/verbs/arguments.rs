@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::{table, time};
 
 #[derive(Debug, Args)]
-pub struct TopicName {
+pub(crate) struct TopicName {
     /// The name of the topic
     #[arg(required_unless_present = "topic_option")]
     topic: Option<String>,
@@ -23,7 +23,10 @@ pub struct TopicName {
 
 impl TopicName {
     /// The topic and the word after it. With `-t`, that word stands in the place of the topic.
-    pub fn and<'a>(&'a self, next: Option<&'a str>) -> Result<(&'a str, Option<&'a str>), Failure> {
+    pub(crate) fn and<'a>(
+        &'a self,
+        next: Option<&'a str>,
+    ) -> Result<(&'a str, Option<&'a str>), Failure> {
         let words = [self.topic_option.as_deref(), self.topic.as_deref(), next];
         match Vec::from_iter(words.into_iter().flatten())[..] {
             [topic] => Ok((topic, None)),
@@ -32,7 +35,7 @@ impl TopicName {
         }
     }
 
-    pub fn alone(&self) -> Result<&str, Failure> {
+    pub(crate) fn alone(&self) -> Result<&str, Failure> {
         let (topic, next) = self.and(None)?;
         next.map_or(Ok(topic), |_| Err(Self::twice()))
     }
@@ -43,7 +46,7 @@ impl TopicName {
 }
 
 #[derive(Debug, Args)]
-pub struct QueuePosition {
+pub(crate) struct QueuePosition {
     /// The name of the broker
     #[arg(short, long)]
     pub broker: Option<String>,
@@ -56,17 +59,21 @@ pub struct QueuePosition {
 }
 
 impl QueuePosition {
-    pub fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         self.broker.is_some() || self.queue.is_some() || self.offset.is_some()
     }
 
-    pub fn has(&self, broker: &str, queue: i32) -> bool {
+    pub(crate) fn has(&self, broker: &str, queue: i32) -> bool {
         self.broker.as_ref().is_none_or(|own| own == broker)
             && self.queue.is_none_or(|own| own == queue)
     }
 
     /// The queues of `topic` that fit. Fails if none does.
-    pub fn choose(&self, topic: &str, mut queues: Vec<Queue>) -> Result<Vec<Queue>, Failure> {
+    pub(crate) fn choose(
+        &self,
+        topic: &str,
+        mut queues: Vec<Queue>,
+    ) -> Result<Vec<Queue>, Failure> {
         let known = crate::stored::queue_ranges(&queues);
         queues.retain(|queue| self.has(&queue.broker_name, queue.id));
         if queues.is_empty() {
@@ -104,14 +111,14 @@ fn millis(text: &str) -> Option<i64> {
     })
 }
 
-pub fn duration(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     let ms =
         millis(text).filter(|ms| *ms > 0).ok_or("not a duration such as 10s, 15m, 2h or 1d")?;
     Ok(Duration::from_millis(ms.unsigned_abs()))
 }
 
 /// Reads a position in a queue: `beginning`, `end`, an offset, or a time.
-pub fn position(text: &str) -> Result<From, String> {
+pub(crate) fn position(text: &str) -> Result<From, String> {
     match (text, text.parse()) {
         ("beginning", _) => Ok(From::Beginning),
         ("end", _) => Ok(From::End),
@@ -121,7 +128,7 @@ pub fn position(text: &str) -> Result<From, String> {
 }
 
 /// Reads a time for clap: `15m` (ago), `10:00` (today), or a form of [`time::parse`].
-pub fn moment(text: &str) -> Result<Millis, String> {
+pub(crate) fn moment(text: &str) -> Result<Millis, String> {
     moment_at(text, time::now()).ok_or_else(|| {
         "not a time such as 15m, 2h or 3d (ago), 10:00 (today), 2026-01-31T10:00, or @ and \
          milliseconds since 1970"

@@ -47,7 +47,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub fn of(snapshot: &Snapshot, broker: &Broker) -> Self {
+    pub(crate) fn of(snapshot: &Snapshot, broker: &Broker) -> Self {
         let (key, answer) = (&broker.key, broker.answer.as_ref().ok());
         Self {
             cluster: key.cluster.clone(),

@@ -20,7 +20,7 @@ use crate::message::{plain_body, printed};
 const HOLD: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Args)]
-pub struct Reading {
+pub(crate) struct Reading {
     #[command(flatten)]
     pub topic: TopicName,
     /// Only messages with one of these tags, `a || b`
@@ -57,7 +57,9 @@ pub struct Args {
 }
 
 /// Ctrl-C is the usual end of these commands, and so is a reader such as `head` that has enough.
-pub async fn until_ended(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+pub(crate) async fn until_ended(
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
     let done = tokio::select! {
         done = work => done,
         _ = tokio::signal::ctrl_c() => Ok(()),
@@ -140,7 +142,7 @@ fn print(of: &Message, queue: &Queue, json: bool, out: &mut impl Write) -> io::R
 
 /// Gives at most `max` messages to `take`, from each queue's offset in `starts` on. `take` also gets
 /// the offset of the first message that it has not got.
-pub async fn read<'a>(
+pub(crate) async fn read<'a>(
     consumer: &Consumer<'_>,
     starts: impl IntoIterator<Item = (&'a Queue, i64)>,
     follow: bool,

@@ -58,7 +58,7 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    pub fn options(&self) -> Options {
+    pub(crate) fn options(&self) -> Options {
         Options {
             client_refresh_ms: millis(self.client_refresh.duration()),
             leave: self.leave.clone(),
@@ -75,11 +75,11 @@ pub(super) struct Reporter<'a> {
 }
 
 impl<'a> Reporter<'a> {
-    pub fn new(tool: &'a Tool) -> Self {
+    pub(crate) fn new(tool: &'a Tool) -> Self {
         Self { tool, last: None }
     }
 
-    pub fn report(&mut self, name: &str, status: &Status) {
+    pub(crate) fn report(&mut self, name: &str, status: &Status) {
         let is_due = self.last.as_ref().is_none_or(|(at, shown)| {
             shown.stage != status.stage
                 || at.elapsed() >= REPORT_EVERY[usize::from(shown == status)]
@@ -100,7 +100,7 @@ pub(super) struct RealRuntime<'a> {
 }
 
 impl<'a> RealRuntime<'a> {
-    pub fn new(cluster: &'a Cluster) -> Result<Self, Failure> {
+    pub(crate) fn new(cluster: &'a Cluster) -> Result<Self, Failure> {
         Ok(Self { cluster, name_servers: cluster.name_servers()?, start: Instant::now() })
     }
 }

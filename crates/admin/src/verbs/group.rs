@@ -63,7 +63,7 @@ pub(super) async fn run(tool: &Tool, what: &What) -> Result<(), Failure> {
 /// A row of a list. A figure is missing if no broker has told it.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Row {
+pub(crate) struct Row {
     pub group: String,
     pub lag: Option<i64>,
     pub out_per_second: Option<f64>,
@@ -72,7 +72,7 @@ pub struct Row {
 }
 
 impl Row {
-    pub fn of(name: &str, group: &Group) -> Self {
+    pub(crate) fn of(name: &str, group: &Group) -> Self {
         Self {
             group: name.to_owned(),
             lag: group.lag(),

@@ -47,18 +47,22 @@ fn system_topics(broker: &BrokerData) -> SystemTopics {
 }
 
 /// The address for reading.
-pub fn addr(broker: &BrokerData) -> &str {
+pub(crate) fn addr(broker: &BrokerData) -> &str {
     route::any_addr(broker).unwrap_or_default()
 }
 
-pub fn unknown<'a>(kind: &str, name: &str, known: impl Iterator<Item = &'a String>) -> Failure {
+pub(crate) fn unknown<'a>(
+    kind: &str,
+    name: &str,
+    known: impl Iterator<Item = &'a String>,
+) -> Failure {
     let nearest = skua_config::nearest(name, known.map(String::as_str));
     let hint = nearest.map(|name| format!(" Did you mean {name}?")).unwrap_or_default();
     Failure::other(format!("{kind} {name} does not exist.{hint}"))
 }
 
 /// Fails if `name` is new and looks like a misspelt known name, because a broker would create it.
-pub fn check_spelling(
+pub(crate) fn check_spelling(
     kind: &str,
     name: &str,
     known: &[String],
@@ -80,7 +84,7 @@ pub fn check_spelling(
 }
 
 impl Tool {
-    pub async fn brokers(&self) -> Result<Vec<BrokerData>, Failure> {
+    pub(crate) async fn brokers(&self) -> Result<Vec<BrokerData>, Failure> {
         let brokers = self.cluster.info().await?.broker_addr_table;
         if brokers.is_empty() {
             Err(Failure::no_broker())
@@ -90,7 +94,7 @@ impl Tool {
     }
 
     /// The brokers of the named cluster, or of the only one. There is at least one.
-    pub async fn brokers_of(&self, name: &ClusterName) -> Result<Vec<BrokerData>, Failure> {
+    pub(crate) async fn brokers_of(&self, name: &ClusterName) -> Result<Vec<BrokerData>, Failure> {
         let mut brokers = self.brokers().await?;
         let clusters: BTreeSet<String> = brokers.iter().map(|of| of.cluster.clone()).collect();
         match &name.cluster {
@@ -105,7 +109,7 @@ impl Tool {
     }
 
     /// The queues of a topic that can be read. There is at least one.
-    pub async fn readable(&self, topic: &str) -> Result<Vec<Queue>, Failure> {
+    pub(crate) async fn readable(&self, topic: &str) -> Result<Vec<Queue>, Failure> {
         let queues = route::readable(&self.route(topic).await?);
         if queues.is_empty() {
             return Err(Failure::other(format!("topic {topic} has no queue that can be read")));
@@ -113,7 +117,7 @@ impl Tool {
         Ok(queues)
     }
 
-    pub async fn route(&self, topic: &str) -> Result<RouteData, Failure> {
+    pub(crate) async fn route(&self, topic: &str) -> Result<RouteData, Failure> {
         match self.cluster.route(topic).await {
             Err(failure) if failure.is_code(ResponseCode::TopicNotExist) => {
                 let known = all_topics(&self.cluster).await.unwrap_or_default();
@@ -124,7 +128,7 @@ impl Tool {
     }
 
     /// The answers of all brokers. A broker that fails leaves a gap.
-    pub async fn ask_all<'a, T: DeserializeOwned>(
+    pub(crate) async fn ask_all<'a, T: DeserializeOwned>(
         &self,
         brokers: &'a [BrokerData],
         header: &impl Request,
@@ -139,7 +143,7 @@ impl Tool {
     }
 
     /// Reads the whole table, because the request for one group creates an unknown group.
-    pub async fn group_configs(
+    pub(crate) async fn group_configs(
         &self,
         brokers: &[BrokerData],
     ) -> BTreeMap<String, SubscriptionGroupConfig> {
@@ -148,7 +152,7 @@ impl Tool {
         tables.into_iter().flat_map(|(_, table)| table.subscription_group_table).collect()
     }
 
-    pub async fn group_config(
+    pub(crate) async fn group_config(
         &self,
         brokers: &[BrokerData],
         group: &str,

@@ -23,7 +23,7 @@ const LINE_LEN_MAX: usize = 16 * 1024 * 1024;
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug, clap::Args)]
-pub struct Sending {
+pub(crate) struct Sending {
     /// Keys by which `skua message find` finds the message, separated by blanks
     #[arg(short, long)]
     key: Option<String>,

@@ -147,7 +147,7 @@ pub(super) async fn run(tool: &Tool, what: &What) -> Result<(), Failure> {
 /// A row of a list. A figure is missing if the brokers have not told it.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Row {
+pub(crate) struct Row {
     pub topic: String,
     #[serde(rename = "type")]
     kind: String,
@@ -161,7 +161,7 @@ pub struct Row {
 }
 
 impl Row {
-    pub fn of(name: &str, topic: &Topic) -> Self {
+    pub(crate) fn of(name: &str, topic: &Topic) -> Self {
         Self {
             topic: name.to_owned(),
             kind: topic.kind().to_lowercase(),

@@ -7,7 +7,7 @@
 
 mod backlog;
 mod escape;
-pub mod members;
+pub(crate) mod members;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -33,7 +33,8 @@ use crate::static_topics::StaticTopics;
 use crate::tables::Tables;
 use crate::transaction::WorkError;
 use backlog::Backlog;
-pub use escape::{ESCAPED, Escape};
+pub(crate) use escape::ESCAPED;
+pub(crate) use escape::Escape;
 
 #[derive(Default)]
 pub(crate) struct Acting {

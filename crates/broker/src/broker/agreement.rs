@@ -38,7 +38,7 @@ use crate::tables::{QUEUE, Tables, records_in};
 use crate::transaction::WorkError;
 
 /// How long an answer waits for the others. Java: `maxWaitAckTimeMs` of DLedger.
-pub const WAIT_MS: i64 = 2_500;
+pub(crate) const WAIT_MS: i64 = 2_500;
 
 /// How long a leader with a full disk keeps offsets that no other member has. Meanwhile a member
 /// with disk space can become leader.

@@ -21,7 +21,7 @@ pub(crate) struct ControlledState {
 }
 
 impl ControlledState {
-    pub fn members(&self) -> usize {
+    pub(crate) fn members(&self) -> usize {
         self.members.load(Ordering::Relaxed)
     }
 }
@@ -33,7 +33,7 @@ impl Broker {
     }
 
     /// True if this master refuses changes, because another broker may be the master by now.
-    pub fn lacks_lease(&self) -> bool {
+    pub(crate) fn lacks_lease(&self) -> bool {
         !self.runtime.has_lease() && self.is_master()
     }
 

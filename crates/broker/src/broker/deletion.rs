@@ -44,7 +44,7 @@ use crate::table_change::FORMAT;
 use crate::tables::Tables;
 
 /// The queue of [`TABLES_TOPIC`] that has the records.
-pub const QUEUE: QueueId = QueueId(1);
+pub(crate) const QUEUE: QueueId = QueueId(1);
 /// The pause after a deletion has failed.
 const AGAIN_MS: i64 = 1_000;
 

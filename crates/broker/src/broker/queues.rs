@@ -22,7 +22,7 @@ pub(crate) struct RoundRobin(AtomicU32);
 
 impl RoundRobin {
     /// Chooses one of a topic's queues in turn, for a message whose sender names none.
-    pub fn next_queue(&self, queues: i32) -> i32 {
+    pub(crate) fn next_queue(&self, queues: i32) -> i32 {
         match u32::try_from(queues) {
             Ok(queues @ 1..) => (self.0.fetch_add(1, Ordering::Relaxed) % queues) as i32,
             _ => 0,

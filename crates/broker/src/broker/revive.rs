@@ -72,7 +72,7 @@ pub(super) enum Refused {
 }
 
 /// The group whose offsets say how far the revive topic is settled.
-pub fn revive_group() -> String {
+pub(crate) fn revive_group() -> String {
     format!("{SYSTEM_GROUP_PREFIX}REVIVE_GROUP")
 }
 

@@ -11,7 +11,7 @@ use crate::settings::LiveSettings;
 use crate::tables::Tables;
 
 /// How long changes are collected if no answer waits for them.
-pub const GATHER_MS: i64 = 50;
+pub(crate) const GATHER_MS: i64 = 50;
 /// The files of topics, groups and users wait for one millisecond for so many entries.
 const EXPORTED_PER_MS: usize = 10;
 /// The files of offsets and ordered pops wait for one millisecond for so many bytes.

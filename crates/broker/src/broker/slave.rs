@@ -28,22 +28,22 @@ pub(crate) struct SlaveState {
 }
 
 impl SlaveState {
-    pub fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         let keys = &settings.broker;
         let acting_timeout_ms =
             keys.enable_slave_acting_master.then_some(keys.broker_not_active_timeout_millis);
         Self { acting_timeout_ms, ..Self::default() }
     }
 
-    pub fn view(&self) -> SlaveView {
+    pub(crate) fn view(&self) -> SlaveView {
         lock(&self.view).clone()
     }
 
-    pub fn set_grace(&self, until: Millis) {
+    pub(crate) fn set_grace(&self, until: Millis) {
         self.grace_until.store(until.0, Ordering::Relaxed);
     }
 
-    pub fn grace(&self) -> Millis {
+    pub(crate) fn grace(&self) -> Millis {
         Millis(self.grace_until.load(Ordering::Relaxed))
     }
 }

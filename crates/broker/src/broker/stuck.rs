@@ -59,7 +59,7 @@ pub(crate) struct StuckQueues {
 impl StuckQueues {
     /// The stuck queues of a group, the longest first. Queues whose offset has moved since the last
     /// scan are left out.
-    pub fn of_group(
+    pub(crate) fn of_group(
         &self,
         tables: &Tables,
         group: &str,
@@ -86,7 +86,7 @@ impl StuckQueues {
 
     /// Scans if that is due. Returns the milliseconds until the next scan. `limit_ms` is 0 if this
     /// broker must not scan.
-    pub fn run_due(&self, heads: &Heads<'_>, limit_ms: i64, now: Millis) -> Option<i64> {
+    pub(crate) fn run_due(&self, heads: &Heads<'_>, limit_ms: i64, now: Millis) -> Option<i64> {
         if limit_ms == 0 || heads.consumers.is_empty() {
             self.clear();
             return None;
@@ -106,7 +106,7 @@ impl StuckQueues {
         Some(next_scan.since(now))
     }
 
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let mut behind = lock(&self.behind);
         if !behind.is_empty() {
             *behind = Arc::default();
@@ -218,7 +218,7 @@ impl Heads<'_> {
     }
 
     /// The filter of a group. It passes all messages if the group is not connected.
-    pub fn filter(&self, group: &str, topic: &str) -> Filter {
+    pub(crate) fn filter(&self, group: &str, topic: &str) -> Filter {
         match self.consumers.subscription(group, topic) {
             None => Filter::All,
             // Clients that pop need not send the hashes of their tags.
@@ -233,7 +233,7 @@ impl Heads<'_> {
     }
 
     /// Searches from the offset `from` on, and counts `reads` down. Waits for the disk.
-    pub fn find(
+    pub(crate) fn find(
         &self,
         topic: &str,
         queue: QueueId,

@@ -40,7 +40,7 @@ use crate::transaction::work::{self, Copied, Queues as _, Round, Turn};
 use stored::{HALF_QUEUE, StoredQueues};
 
 pub(crate) use stored::COPY_ROOM;
-pub use stored::HalfMessage;
+pub(crate) use stored::HalfMessage;
 
 /// Pause after the store has refused work, and before the offset of the op queue follows that of
 /// the half queue.
@@ -58,14 +58,14 @@ const HALVES_READ_MAX: usize = 1000;
 
 /// How a transaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub(crate) enum Decision {
     Commit,
     RollBack,
 }
 
 /// A decision about a transaction.
 #[derive(Clone, Copy, Debug)]
-pub struct Ending {
+pub(crate) struct Ending {
     pub decision: Decision,
     /// The producer waits for an answer, so the decision must be in the log before the answer.
     pub is_awaited: bool,
@@ -73,7 +73,7 @@ pub struct Ending {
 
 /// The effect of a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub(crate) enum Ended {
     Now,
     /// The transaction was settled or given up before.
     Before,
@@ -105,7 +105,7 @@ impl TransactionContext<'_> {
 }
 
 #[derive(Default)]
-pub struct Transactions {
+pub(crate) struct Transactions {
     /// `None` on a slave, and until the queue is read from the store.
     queue: ArcSwapOption<Mutex<HalfQueue>>,
     /// Held while the queue is read.
@@ -129,7 +129,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             // The first round finds out whether there are open transactions.
             round_due: AtomicI64::new(i64::MIN),
@@ -143,7 +143,7 @@ impl Transactions {
     }
 
     /// This broker became master. Everything is read from the store, like at a start.
-    pub fn reload(&self) {
+    pub(crate) fn reload(&self) {
         let _loading = lock(&self.loading);
         self.queue.store(None);
         *lock(&self.kept) = None;
@@ -153,7 +153,7 @@ impl Transactions {
     }
 
     /// A half message was stored at this offset. A round must look at it.
-    pub fn half_stored(&self, clock: &Clock, offset: u64, settings: &Settings, now: Millis) {
+    pub(crate) fn half_stored(&self, clock: &Clock, offset: u64, settings: &Settings, now: Millis) {
         // Set this first, because a round that ends takes the time of the next round and then reads
         // `end`.
         self.end.fetch_max(offset + 1, Ordering::AcqRel);
@@ -181,7 +181,7 @@ impl Transactions {
 
     /// Reads the open transactions of a new master, because that can take too long for the thread that
     /// checks them. Returns when to try again.
-    pub fn load_due(&self, broker: &TransactionContext<'_>, now: Millis) -> Option<Millis> {
+    pub(crate) fn load_due(&self, broker: &TransactionContext<'_>, now: Millis) -> Option<Millis> {
         let is_wanted = broker.role.is_master()
             && broker.escaped.is_complete(broker.clock.monotonic(now))
             && self.queue.load().is_none();
@@ -210,7 +210,7 @@ impl Transactions {
     }
 
     /// Commits a half message, which stores it for its consumers, or rolls it back.
-    pub fn end(
+    pub(crate) fn end(
         &self,
         broker: &TransactionContext<'_>,
         half: &HalfMessage,
@@ -224,7 +224,7 @@ impl Transactions {
     /// Like [`end`](Self::end), but returns `None` if that would wait for the disk. The caller must
     /// dispatch the records afterwards (`Store::dispatch_here`). Other threads hold the half queue
     /// only for an append, unless they read it again from the disk.
-    pub fn try_end(
+    pub(crate) fn try_end(
         &self,
         broker: &TransactionContext<'_>,
         half: &HalfMessage,
@@ -241,7 +241,7 @@ impl Transactions {
 
     /// The number of open transactions of each topic. Reads the disk. Messages that are not read
     /// count for the empty name.
-    pub fn open_by_topic(&self, broker: &TransactionContext<'_>) -> BTreeMap<String, u64> {
+    pub(crate) fn open_by_topic(&self, broker: &TransactionContext<'_>) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
         let Some(queue) = self.queue.load_full() else { return counts };
         let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE).map_or(0, |end| end.0);
@@ -259,7 +259,7 @@ impl Transactions {
     }
 
     /// Takes back a message that was given up, and asks its producer again.
-    pub fn resume(
+    pub(crate) fn resume(
         &self,
         broker: &TransactionContext<'_>,
         record: &Record<'_>,
@@ -277,7 +277,7 @@ impl Transactions {
 
     /// Does all work that is due. Returns when to call this again. Must not run twice at the same
     /// time.
-    pub fn run_due(&self, broker: &TransactionContext<'_>, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(&self, broker: &TransactionContext<'_>, now: Millis) -> Option<Millis> {
         let settings = broker.settings();
         match broker.role.get() {
             Role::Master if !broker.escaped.is_complete(broker.clock.monotonic(now)) => {
@@ -460,7 +460,7 @@ impl Transactions {
     }
 
     /// Writes all known decisions and offsets, for the next start and for Java's broker.
-    pub fn shutdown(&self, broker: &TransactionContext<'_>, now: Millis) {
+    pub(crate) fn shutdown(&self, broker: &TransactionContext<'_>, now: Millis) {
         let Some(shared) = self.queue.load_full() else { return };
         let mut queue = lock(&shared);
         if let Err(error) = write_ops(broker, &mut queue, now) {

@@ -23,7 +23,7 @@ const TAG_LEN: usize = 80;
 const CODE_LEN: usize = 16;
 
 /// One group's subscription to one topic.
-pub struct Subscription {
+pub(crate) struct Subscription {
     pub data: SubscriptionData,
     pub filter: Filter,
     /// The end of the log when the group subscribed, if the group starts there.
@@ -46,7 +46,7 @@ impl Subscription {
 
 /// The state of a consumer group. A change creates a new value, which shares the members.
 #[derive(Clone)]
-pub struct ConsumerGroup {
+pub(crate) struct ConsumerGroup {
     pub name: Arc<str>,
     pub consume_type: ConsumeType,
     pub message_model: MessageModel,
@@ -58,17 +58,17 @@ pub struct ConsumerGroup {
 
 impl ConsumerGroup {
     /// True if the application chooses its queues, and the times of its commits.
-    pub fn pulls_itself(&self) -> bool {
+    pub(crate) fn pulls_itself(&self) -> bool {
         self.consume_type == ConsumeType::Actively && !self.members.has_popping()
     }
 
-    pub fn member(&self, client_id: &str) -> Option<Arc<Member>> {
+    pub(crate) fn member(&self, client_id: &str) -> Option<Arc<Member>> {
         self.members.all().into_iter().find(|member| *member.client_id == *client_id)
     }
 }
 
 /// The part of a heartbeat about one group.
-pub struct ConsumerBeat<'a> {
+pub(crate) struct ConsumerBeat<'a> {
     pub group: &'a str,
     pub consume_type: ConsumeType,
     pub message_model: MessageModel,
@@ -118,7 +118,7 @@ impl Writer {
     }
 }
 
-pub struct Consumers {
+pub(crate) struct Consumers {
     groups: SwapMap<ConsumerGroup>,
     writer: Mutex<Writer>,
     /// Each user, else each address, gets a share of [`CONSUMER_BYTES_MAX`].
@@ -128,39 +128,44 @@ pub struct Consumers {
 }
 
 impl Consumers {
-    pub fn new(expire_after_ms: i64) -> Self {
+    pub(crate) fn new(expire_after_ms: i64) -> Self {
         let (groups, writer, bytes) = <_>::default();
         Self { groups, writer, bytes, expire_after_ms }
     }
 
-    pub fn get(&self, group: &str) -> Option<Arc<ConsumerGroup>> {
+    pub(crate) fn get(&self, group: &str) -> Option<Arc<ConsumerGroup>> {
         self.groups.get(group)
     }
 
     /// All groups, sorted by name.
-    pub fn all(&self) -> Vec<Arc<ConsumerGroup>> {
+    pub(crate) fn all(&self) -> Vec<Arc<ConsumerGroup>> {
         self.groups.values()
     }
 
     /// The group's subscription to a topic.
-    pub fn subscription(&self, group: &str, topic: &str) -> Option<Arc<Subscription>> {
+    pub(crate) fn subscription(&self, group: &str, topic: &str) -> Option<Arc<Subscription>> {
         self.get(group)?.subscriptions.get(topic).cloned()
     }
 
     /// Names of the groups that subscribe to a topic.
-    pub fn groups_of_topic(&self, topic: &str) -> BTreeSet<String> {
+    pub(crate) fn groups_of_topic(&self, topic: &str) -> BTreeSet<String> {
         let writer = lock(&self.writer);
         writer.subscribers.get(topic).into_iter().flatten().map(|name| name.to_string()).collect()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.groups.len() == 0
     }
 
     /// Handles the part of a heartbeat about one group. Returns whether the group's fingerprint has
     /// changed, or `None` if the client has no room for the new member or subscriptions. Call
     /// [`send_notices`](Self::send_notices) after this.
-    pub fn beat(&self, member: Member, beat: &ConsumerBeat<'_>, now: Millis) -> Option<bool> {
+    pub(crate) fn beat(
+        &self,
+        member: Member,
+        beat: &ConsumerBeat<'_>,
+        now: Millis,
+    ) -> Option<bool> {
         let mut writer = lock(&self.writer);
         let before = self.get(beat.group);
         let (connection, holder) = (member.peer.id(), member.peer.holder());
@@ -240,12 +245,12 @@ impl Consumers {
     }
 
     /// Removes a client from a group. Call [`send_notices`](Self::send_notices) after this.
-    pub fn unregister(&self, group: &str, connection: ConnectionId, notify: bool) {
+    pub(crate) fn unregister(&self, group: &str, connection: ConnectionId, notify: bool) {
         self.leave(&mut lock(&self.writer), group, connection, notify);
     }
 
     /// Like [`unregister`](Self::unregister), for all groups of a connection that has ended.
-    pub fn closed(&self, connection: ConnectionId, notify: bool) {
+    pub(crate) fn closed(&self, connection: ConnectionId, notify: bool) {
         let mut writer = lock(&self.writer);
         for group in writer.memberships.groups_of(connection) {
             self.leave(&mut writer, &group, connection, notify);
@@ -254,7 +259,7 @@ impl Consumers {
 
     /// Tells the members of changed groups. Returns when to call this again. Both times are of the
     /// monotonic clock.
-    pub fn send_notices(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn send_notices(&self, now: Millis) -> Option<Millis> {
         let (groups, next) = lock(&self.writer).notices.take_due(now);
         for group in groups.iter().filter_map(|name| self.get(name)) {
             let header = NotifyConsumerIdsChanged { consumer_group: (*group.name).into() };
@@ -269,7 +274,7 @@ impl Consumers {
 
     /// Removes silent clients, and closes their connections. Returns when to call this again. Call
     /// [`send_notices`](Self::send_notices) after this.
-    pub fn run_due(&self, now: Millis, notify: impl Fn(&str) -> bool) -> Option<Millis> {
+    pub(crate) fn run_due(&self, now: Millis, notify: impl Fn(&str) -> bool) -> Option<Millis> {
         let next_scan = lock(&self.writer).next_scan?;
         if !is_due(next_scan, SCAN_EVERY_MS, now) {
             return Some(next_scan);

@@ -23,17 +23,17 @@ use skua_protocol::service::{ConnectionId, Peer};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
-pub use consumers::{ConsumerBeat, ConsumerGroup, Consumers};
-pub use producers::Producers;
-pub use pulled_subscriptions::PulledSubscriptions;
+pub(crate) use consumers::{ConsumerBeat, ConsumerGroup, Consumers};
+pub(crate) use producers::Producers;
+pub(crate) use pulled_subscriptions::PulledSubscriptions;
 
 /// How often the tables are checked for silent clients.
-pub const SCAN_EVERY_MS: i64 = 10_000;
+pub(crate) const SCAN_EVERY_MS: i64 = 10_000;
 /// Bytes for the members and the subscriptions of all consumer groups.
 const CONSUMER_BYTES_MAX: u64 = 384 << 20;
 
 /// A client in a group.
-pub struct Member {
+pub(crate) struct Member {
     pub peer: Arc<dyn Peer>,
     pub client_id: Arc<str>,
     pub language: Language,
@@ -49,7 +49,7 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn new(
+    pub(crate) fn new(
         peer: Arc<dyn Peer>,
         client_id: &str,
         language: Language,
@@ -70,11 +70,11 @@ impl Member {
     }
 
     /// Sets the account with which the client signs its requests.
-    pub fn of_user(self, user: Option<&str>) -> Self {
+    pub(crate) fn of_user(self, user: Option<&str>) -> Self {
         Self { user: user.map(Into::into), ..self }
     }
 
-    pub fn last_seen(&self) -> Millis {
+    pub(crate) fn last_seen(&self) -> Millis {
         Millis(self.seen.load(Ordering::Relaxed))
     }
 
@@ -83,13 +83,13 @@ impl Member {
     }
 
     /// A copy of this member, for another group.
-    pub fn again(&self) -> Self {
+    pub(crate) fn again(&self) -> Self {
         let (peer, seen) = (self.peer.clone(), self.last_seen());
         let again = Self::new(peer, &self.client_id, self.language, self.version, seen);
         again.of_user(self.user.as_deref())
     }
 
-    pub fn connection(&self) -> Connection {
+    pub(crate) fn connection(&self) -> Connection {
         Connection {
             client_addr: self.peer.remote_addr().to_string(),
             client_id: self.client_id.to_string(),
@@ -101,7 +101,7 @@ impl Member {
 
 /// The members of a group, by their connections. There may be thousands.
 #[derive(Default)]
-pub struct Members {
+pub(crate) struct Members {
     by_connection: Mutex<BTreeMap<ConnectionId, Arc<Member>>>,
     /// The number of members that pop.
     popping: AtomicUsize,
@@ -109,15 +109,15 @@ pub struct Members {
 
 impl Members {
     /// All members, oldest connection first.
-    pub fn all(&self) -> Vec<Arc<Member>> {
+    pub(crate) fn all(&self) -> Vec<Arc<Member>> {
         lock(&self.by_connection).values().cloned().collect()
     }
 
-    pub fn get(&self, connection: ConnectionId) -> Option<Arc<Member>> {
+    pub(crate) fn get(&self, connection: ConnectionId) -> Option<Arc<Member>> {
         lock(&self.by_connection).get(&connection).cloned()
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         lock(&self.by_connection).len()
     }
 
@@ -135,7 +135,7 @@ impl Members {
 
     /// The members that divide the queues among themselves. Members that pop count only if there
     /// are no others, because nobody would pull their queues.
-    pub fn sharing_queues(&self) -> Vec<Arc<Member>> {
+    pub(crate) fn sharing_queues(&self) -> Vec<Arc<Member>> {
         let mut members = self.all();
         if members.iter().any(|member| !member.pops) {
             members.retain(|member| !member.pops);
@@ -147,16 +147,16 @@ impl Members {
         self.len() > self.popping.load(Ordering::Relaxed)
     }
 
-    pub fn has_popping(&self) -> bool {
+    pub(crate) fn has_popping(&self) -> bool {
         self.popping.load(Ordering::Relaxed) > 0
     }
 
-    pub fn is_mixed(&self) -> bool {
+    pub(crate) fn is_mixed(&self) -> bool {
         self.has_pulling() && self.has_popping()
     }
 
     /// The member with the oldest connection.
-    pub fn first(&self) -> Option<Arc<Member>> {
+    pub(crate) fn first(&self) -> Option<Arc<Member>> {
         lock(&self.by_connection).values().next().cloned()
     }
 

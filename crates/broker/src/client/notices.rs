@@ -12,13 +12,13 @@ use skua_protocol::Millis;
 
 /// The time between two notices to a large group, or after two changes within one pause. So a consumer
 /// then gets at most three notices in a second.
-pub const PAUSE_MS: i64 = 400;
+pub(crate) const PAUSE_MS: i64 = 400;
 const SHORT_PAUSE_MS: i64 = 25;
 /// The most members of a small group.
 const SMALL: usize = 16;
 
 #[derive(Default)]
-pub struct Notices {
+pub(crate) struct Notices {
     /// Changed groups that are in no pause, with their number of members.
     ready: BTreeMap<Arc<str>, usize>,
     paused: HashMap<Arc<str>, Pause>,
@@ -41,7 +41,7 @@ impl Pause {
 
 impl Notices {
     /// The group has changed, and has this number of members now.
-    pub fn note_change(&mut self, group: &Arc<str>, members: usize) {
+    pub(crate) fn note_change(&mut self, group: &Arc<str>, members: usize) {
         match self.paused.get_mut(group) {
             Some(pause) => (pause.changes, pause.members) = (pause.changes + 1, members),
             None => _ = self.ready.insert(group.clone(), members),
@@ -49,7 +49,7 @@ impl Notices {
     }
 
     /// Returns the groups that get a notice now, and when to call this again.
-    pub fn take_due(&mut self, now: Millis) -> (Vec<Arc<str>>, Option<Millis>) {
+    pub(crate) fn take_due(&mut self, now: Millis) -> (Vec<Arc<str>>, Option<Millis>) {
         while self.ends.first().is_some_and(|(end, _)| *end <= now)
             && let Some((_, group)) = self.ends.pop_first()
             && let Some(pause) = self.paused.remove(&group)

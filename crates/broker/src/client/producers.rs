@@ -29,7 +29,7 @@ struct Writer {
     next_scan: Option<Millis>,
 }
 
-pub struct Producers {
+pub(crate) struct Producers {
     groups: SwapMap<Members>,
     /// For replies.
     clients: Mutex<Clients>,
@@ -41,7 +41,7 @@ pub struct Producers {
 }
 
 impl Producers {
-    pub fn new(expire_after_ms: i64) -> Self {
+    pub(crate) fn new(expire_after_ms: i64) -> Self {
         Self {
             groups: SwapMap::default(),
             clients: Mutex::default(),
@@ -52,17 +52,17 @@ impl Producers {
         }
     }
 
-    pub fn get(&self, group: &str) -> Option<Arc<Members>> {
+    pub(crate) fn get(&self, group: &str) -> Option<Arc<Members>> {
         self.groups.get(group)
     }
 
     /// All groups, sorted by name.
-    pub fn all(&self) -> Vec<(Arc<str>, Arc<Members>)> {
+    pub(crate) fn all(&self) -> Vec<(Arc<str>, Arc<Members>)> {
         self.groups.entries()
     }
 
     /// The client that gets a reply: the newest connection with the id, of the user who sent the request.
-    pub fn receiver_of(&self, reply: Properties<'_>) -> Option<Arc<Member>> {
+    pub(crate) fn receiver_of(&self, reply: Properties<'_>) -> Option<Arc<Member>> {
         let id: Arc<str> = reply.get(REPLY_TO_CLIENT)?.into();
         let user = self.requests.user_of(reply);
         let clients = lock(&self.clients);
@@ -80,7 +80,7 @@ impl Producers {
 
     /// Sends a one-way request to one member for which `may_see` returns true. Each member gets its
     /// turn. Returns false if no member could be reached.
-    pub fn notify_one(
+    pub(crate) fn notify_one(
         &self,
         group: &str,
         request: &Command,
@@ -97,7 +97,7 @@ impl Producers {
     }
 
     /// Returns false if the client's user, or else its address, has no room for another member.
-    pub fn beat(&self, member: Member, group: &str, now: Millis) -> bool {
+    pub(crate) fn beat(&self, member: Member, group: &str, now: Millis) -> bool {
         let mut writer = lock(&self.writer);
         let connection = member.peer.id();
         writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
@@ -126,12 +126,12 @@ impl Producers {
         true
     }
 
-    pub fn unregister(&self, group: &str, connection: ConnectionId) {
+    pub(crate) fn unregister(&self, group: &str, connection: ConnectionId) {
         let mut writer = lock(&self.writer);
         self.leave(&mut writer, group, connection);
     }
 
-    pub fn closed(&self, connection: ConnectionId) {
+    pub(crate) fn closed(&self, connection: ConnectionId) {
         let mut writer = lock(&self.writer);
         for group in writer.memberships.groups_of(connection) {
             self.leave(&mut writer, &group, connection);
@@ -139,7 +139,7 @@ impl Producers {
     }
 
     /// Removes silent clients, and closes their connections. Returns when to call this again.
-    pub fn run_due(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(&self, now: Millis) -> Option<Millis> {
         let next_scan = lock(&self.writer).next_scan?;
         if !is_due(next_scan, SCAN_EVERY_MS, now) {
             return Some(next_scan);

@@ -40,13 +40,13 @@ impl Subscribed {
 /// Subscriptions by group and topic. A subscription expires when no request has repeated it for
 /// `subscriptionExpiredTimeout`.
 #[derive(Default)]
-pub struct PulledSubscriptions {
+pub(crate) struct PulledSubscriptions {
     groups: Mutex<Groups>,
 }
 
 impl PulledSubscriptions {
     /// Records the subscription of a pull or pop.
-    pub fn note(
+    pub(crate) fn note(
         &self,
         (group, topic): (&str, &str),
         (kind, expression): (&str, &str),
@@ -73,7 +73,7 @@ impl PulledSubscriptions {
     }
 
     /// Removes the expired subscriptions from time to time, if they may soon take the room of others.
-    pub fn expire_due(&self, expire_after_ms: i64, now: Millis) {
+    pub(crate) fn expire_due(&self, expire_after_ms: i64, now: Millis) {
         let Groups { by_name, bytes, next_scan } = &mut *lock(&self.groups);
         if *bytes < BYTES_MAX / 2 || !is_due(*next_scan, SCAN_EVERY_MS, now) {
             return;
@@ -86,7 +86,7 @@ impl PulledSubscriptions {
         });
     }
 
-    pub fn find(
+    pub(crate) fn find(
         &self,
         group: &str,
         topic: &str,

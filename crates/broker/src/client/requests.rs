@@ -13,7 +13,7 @@ use skua_protocol::sync::lock;
 const OF_USER_MAX: usize = 16_384;
 
 #[derive(Default)]
-pub struct Requests {
+pub(crate) struct Requests {
     hasher: RandomState,
     table: Mutex<Table>,
 }
@@ -32,7 +32,7 @@ impl Requests {
     }
 
     /// The first sender counts, because each consumer of the request could send a copy.
-    pub fn note(&self, request: Properties<'_>, user: &str) {
+    pub(crate) fn note(&self, request: Properties<'_>, user: &str) {
         let key = self.key(request);
         let Table { users, by_user } = &mut *lock(&self.table);
         let Entry::Vacant(entry) = users.entry(key) else { return };
@@ -48,7 +48,7 @@ impl Requests {
     }
 
     /// The user who has asked for this reply at this broker.
-    pub fn user_of(&self, reply: Properties<'_>) -> Option<Arc<str>> {
+    pub(crate) fn user_of(&self, reply: Properties<'_>) -> Option<Arc<str>> {
         let key = self.key(reply);
         lock(&self.table).users.get(&key).cloned()
     }

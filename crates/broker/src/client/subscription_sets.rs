@@ -74,7 +74,7 @@ impl Members {
     }
 
     /// The members by their subscriptions. Empty if all have the same.
-    pub fn differing_subscriptions(&self) -> Vec<SubscriptionSet> {
+    pub(crate) fn differing_subscriptions(&self) -> Vec<SubscriptionSet> {
         let mut sets = BTreeMap::<Arc<[TopicFilter]>, Vec<Arc<Member>>>::new();
         for member in self.all() {
             let filters = lock(&member.subscriptions).clone();

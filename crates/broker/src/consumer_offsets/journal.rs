@@ -32,11 +32,11 @@ struct Changes {
 }
 
 impl Journal {
-    pub fn is_kept(&self) -> bool {
+    pub(crate) fn is_kept(&self) -> bool {
         self.is_kept.load(Ordering::Acquire)
     }
 
-    pub fn push(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
+    pub(crate) fn push(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
         lock(&self.changes).keys.push_back(GroupQueue {
             topic: topic.into(),
             group: group.into(),
@@ -44,13 +44,13 @@ impl Journal {
         });
     }
 
-    pub fn removed_topic(&self, topic: &str) {
+    pub(crate) fn removed_topic(&self, topic: &str) {
         if self.is_kept() {
             lock(&self.changes).topics.push(topic.to_owned());
         }
     }
 
-    pub fn removed_group(&self, group: &str) {
+    pub(crate) fn removed_group(&self, group: &str) {
         if self.is_kept() {
             lock(&self.changes).groups.push(group.to_owned());
         }
@@ -60,7 +60,7 @@ impl Journal {
 impl ConsumerOffsets {
     /// Writes the committed offset of a queue to the log if it is not there, because an answer has
     /// it.
-    pub fn log_committed(&self, key: GroupQueue<&str>) {
+    pub(crate) fn log_committed(&self, key: GroupQueue<&str>) {
         let GroupQueue { topic, group, queue } = key;
         if !self.journal.is_kept() || self.committed(key).is_none() {
             return;
@@ -77,7 +77,7 @@ impl ConsumerOffsets {
     }
 
     /// This broker leads. Its commits go to the log, including those that it got as a follower.
-    pub fn lead(&self) {
+    pub(crate) fn lead(&self) {
         self.journal.is_kept.store(true, Ordering::Release);
         for LocalCommit { topic, group, queue, .. } in self.local_commits() {
             self.log_committed(GroupQueue { topic: &topic, group: &group, queue });
@@ -85,7 +85,7 @@ impl ConsumerOffsets {
     }
 
     /// Another broker leads. The group has agreed on the log up to `confirmed`.
-    pub fn follow(&self, confirmed: PhysicalOffset) {
+    pub(crate) fn follow(&self, confirmed: PhysicalOffset) {
         self.undo_pops_after(confirmed);
         if !self.journal.is_kept.swap(false, Ordering::AcqRel) {
             return;

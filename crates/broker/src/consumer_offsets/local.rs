@@ -11,19 +11,19 @@ use super::{ConsumerOffsets, LocalCommit};
 
 impl ConsumerOffsets {
     /// This broker is a slave. From now on commits are marked until the master has them.
-    pub fn keep_local_commits(&self) {
+    pub(crate) fn keep_local_commits(&self) {
         self.keeps_local.store(true, Ordering::Relaxed);
     }
 
     /// This broker is now the master, so its offsets are the valid ones.
-    pub fn become_master(&self) {
+    pub(crate) fn become_master(&self) {
         self.keeps_local.store(false, Ordering::Relaxed);
         self.mark_local(false);
     }
 
     /// This broker was the master, and its successor may have older offsets. All offsets count as
     /// committed at this slave.
-    pub fn become_slave(&self) {
+    pub(crate) fn become_slave(&self) {
         if !self.keeps_local.swap(true, Ordering::Relaxed) {
             self.mark_local(true);
         }
@@ -31,7 +31,7 @@ impl ConsumerOffsets {
 
     /// Offsets that were committed here may be older than the master's, so they no longer count as
     /// local.
-    pub fn forget_local(&self) {
+    pub(crate) fn forget_local(&self) {
         self.mark_local(false);
     }
 
@@ -49,7 +49,7 @@ impl ConsumerOffsets {
     }
 
     /// Offsets that were committed here and that the master does not have yet.
-    pub fn local_commits(&self) -> Vec<LocalCommit> {
+    pub(crate) fn local_commits(&self) -> Vec<LocalCommit> {
         let mut commits = Vec::new();
         let _turn = lock(&self.local_search);
         if !self.may_have_local.swap(false, Ordering::SeqCst) {
@@ -77,7 +77,7 @@ impl ConsumerOffsets {
     }
 
     /// The master has the offset.
-    pub fn mark_commit_known(&self, commit: &LocalCommit) {
+    pub(crate) fn mark_commit_known(&self, commit: &LocalCommit) {
         self.with_mut(&commit.group, &commit.topic, |progress| {
             let marks = progress.marks_mut(commit.queue);
             if marks.committed == Some(commit.offset) {
@@ -88,7 +88,7 @@ impl ConsumerOffsets {
 
     /// Copies the master's table. Larger offsets that were committed here stay. Java never deletes
     /// entries (`SlaveSynchronize.syncConsumerOffset`).
-    pub fn copy_from_master(&self, file: File) {
+    pub(crate) fn copy_from_master(&self, file: File) {
         for (key, offsets) in file.offset_table {
             let Some((topic, group)) = split_topic_and_group(&key) else { continue };
             self.with_mut(group, topic, |progress| {

@@ -47,7 +47,7 @@ impl ConsumerOffsets {
     /// Notes that the messages from queue offset `from` on are popped. Call this before the next
     /// offset is committed. `end` is the end of the check point in the log, and `confirmed` is how
     /// far the group has agreed on the log.
-    pub fn note_pop(
+    pub(crate) fn note_pop(
         &self,
         GroupQueue { topic, group, queue }: GroupQueue<&str>,
         from: i64,

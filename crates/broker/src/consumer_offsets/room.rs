@@ -17,7 +17,7 @@ use super::{ConsumerOffsets, GroupOffsets};
 /// The longest table: about a million queues.
 const LEN_MAX: u64 = 32 << 20;
 /// The longest answer with a table. The frame also has a header.
-pub const ANSWER_LEN_MAX: usize = FRAME_LEN_MAX - (64 << 10);
+pub(crate) const ANSWER_LEN_MAX: usize = FRAME_LEN_MAX - (64 << 10);
 /// The longest text of one queue: `"1023":-9223372036854775808,`.
 const QUEUE_LEN: u64 = 28;
 /// The text around topic and group: `"@":{},`.
@@ -30,7 +30,7 @@ const PAIR_LEN: u64 = 7;
      are of this client, so it gets no room for {queues} new ones; delete groups or topics that \
      are not used"
 )]
-pub struct OffsetsFull {
+pub(crate) struct OffsetsFull {
     taken: u64,
     own: u64,
     queues: usize,
@@ -62,7 +62,7 @@ impl Room {
     }
 
     /// Counts a topic and group that is no longer in the table.
-    pub fn remove(&self, topic: &str, group: &str, progress: &GroupOffsets) {
+    pub(crate) fn remove(&self, topic: &str, group: &str, progress: &GroupOffsets) {
         let len = pair_len(topic, group) + progress.queues.len() as u64 * QUEUE_LEN;
         self.taken.fetch_sub(len, Ordering::Relaxed);
         let Some(Charge { holder, len }) = &progress.charge else { return };
@@ -76,7 +76,7 @@ impl Room {
     }
 
     /// Counts what a change has added to a topic and group, which had `before` queues.
-    pub fn count(
+    pub(crate) fn count(
         &self,
         (topic, group): (&str, &str),
         before: Option<usize>,
@@ -111,7 +111,7 @@ fn pair_len(topic: &str, group: &str) -> u64 {
 
 impl ConsumerOffsets {
     /// Counts a refused commit whose client gets no answer. The log names fewer and fewer of them.
-    pub fn note_dropped(&self, group: &str, topic: &str, cause: &dyn std::fmt::Display) {
+    pub(crate) fn note_dropped(&self, group: &str, topic: &str, cause: &dyn std::fmt::Display) {
         let dropped = self.room.dropped.fetch_add(1, Ordering::Relaxed) + 1;
         if dropped.is_power_of_two() {
             tracing::warn!(group, topic, %cause, dropped, "a consumer's commit is dropped");
@@ -119,23 +119,23 @@ impl ConsumerOffsets {
     }
 
     /// The calls of [`note_dropped`](Self::note_dropped) since the start.
-    pub fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.room.dropped.load(Ordering::Relaxed)
     }
 
     /// The longest text that the entries can have, in bytes.
-    pub fn text_len(&self) -> u64 {
+    pub(crate) fn text_len(&self) -> u64 {
         self.room.taken.load(Ordering::Relaxed)
     }
 
     /// How much of its room the table takes, from 0 to 100. From 87 on, one client may get no more.
-    pub fn percent_taken(&self) -> u64 {
+    pub(crate) fn percent_taken(&self) -> u64 {
         self.text_len() * 100 / LEN_MAX
     }
 
     /// Adds entries for the queues if they are missing, at the expense of the client that asks for
     /// them. Call this before a client's request stores offsets.
-    pub fn make_room(
+    pub(crate) fn make_room(
         &self,
         group: &str,
         topic: &str,

@@ -11,7 +11,7 @@ use crate::static_topics::MappingError;
 use crate::topic_table::UpdateError;
 
 impl RequestError {
-    pub fn code(&self) -> ResponseCode {
+    pub(crate) fn code(&self) -> ResponseCode {
         use RequestError as E;
         match self {
             E::NotSupported(_) => ResponseCode::RequestCodeNotSupported,
@@ -196,7 +196,7 @@ fn users_code(error: &AclTableError) -> ResponseCode {
     }
 }
 
-pub fn append_code(error: &AppendError) -> ResponseCode {
+pub(crate) fn append_code(error: &AppendError) -> ResponseCode {
     match error {
         AppendError::Failed(_)
         | AppendError::NoSpace(_)

@@ -30,7 +30,7 @@ const WILDCARD_MARK: char = '@';
 /// Clients with a subscription, which may be empty.
 const CLIENTS_MAX: usize = 131_072;
 
-pub struct Rules {
+pub(crate) struct Rules {
     /// Pops read only the lite topics with events. If false, they read all lite topics of the
     /// client.
     pub by_events: bool,
@@ -44,7 +44,7 @@ pub struct Rules {
 
 /// The attributes of a group.
 #[derive(Clone, Debug, Default)]
-pub struct GroupFacts {
+pub(crate) struct GroupFacts {
     pub bound: Option<Name>,
     pub wildcard: bool,
     pub exclusive: bool,
@@ -54,7 +54,7 @@ pub struct GroupFacts {
 }
 
 /// Questions of this module to the broker.
-pub trait BrokerView {
+pub(crate) trait BrokerView {
     fn group(&self, group: &str) -> GroupFacts;
     /// 0 if the light queue has no messages.
     fn max_offset(&self, queue: &str) -> i64;
@@ -65,14 +65,14 @@ pub trait BrokerView {
 }
 
 /// The input and the results of a change.
-pub struct Change<'a> {
+pub(crate) struct Change<'a> {
     pub broker: &'a dyn BrokerView,
     pub rules: &'a Rules,
     pub effects: Vec<Effect>,
     pub now: Millis,
 }
 
-pub enum Effect {
+pub(crate) enum Effect {
     /// A waiting pop of the client must try again.
     Wake { client: Name, group: Name },
     /// The lite topic is empty, so a group without an offset begins with its first message.
@@ -85,7 +85,7 @@ pub enum Effect {
 
 /// Where the group begins for a new subscriber (Java: `OffsetOption`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub(crate) enum Start {
     Min,
     Max,
     At(i64),
@@ -96,7 +96,7 @@ pub enum Start {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SubscribeError {
+pub(crate) enum SubscribeError {
     #[error("lite subscription quota exceeded {0}")]
     TooMany(usize),
     #[error("subscribe lite operation is not supported for this group")]
@@ -105,14 +105,14 @@ pub enum SubscribeError {
 
 /// A client, its group, and the parent topic.
 #[derive(Clone, Copy)]
-pub struct Subscriber<'a> {
+pub(crate) struct Subscriber<'a> {
     pub client: &'a str,
     pub group: &'a str,
     pub parent: &'a str,
     pub holder: &'a Holder,
 }
 
-pub struct Subscription {
+pub(crate) struct Subscription {
     queues: BTreeSet<Name>,
     updated: Millis,
     /// Counts `queues` for the user who has made the subscription.
@@ -135,7 +135,7 @@ fn member(client: &str, group: &str) -> Member {
 }
 
 #[derive(Default)]
-pub struct LiteClients {
+pub(crate) struct LiteClients {
     peers: HashMap<Member, Arc<dyn Peer>>,
     subscriptions: BTreeMap<Member, Subscription>,
     /// By light queue, or by `parent@group` for wildcard groups.
@@ -160,28 +160,28 @@ pub struct LiteClients {
 
 impl LiteClients {
     /// The number of pairs of client and lite topic.
-    pub fn subscriptions(&self) -> usize {
+    pub(crate) fn subscriptions(&self) -> usize {
         self.pairs
     }
 
     /// The number of clients that have events, or had some lately.
-    pub fn clients_with_events(&self) -> usize {
+    pub(crate) fn clients_with_events(&self) -> usize {
         self.events.len()
     }
 
     /// When the client last asked for its events.
-    pub fn last_access(&self, client: &str, group: &str) -> Option<Millis> {
+    pub(crate) fn last_access(&self, client: &str, group: &str) -> Option<Millis> {
         self.events.get(&member(client, group)).map(|events| events.accessed)
     }
 
     /// The light queues that a client subscribes to; `None` if the client is unknown.
-    pub fn queues(&self, client: &str, group: &str) -> Option<Vec<Name>> {
+    pub(crate) fn queues(&self, client: &str, group: &str) -> Option<Vec<Name>> {
         let subscription = self.subscriptions.get(&member(client, group))?;
         Some(subscription.queues.iter().cloned().collect())
     }
 
     /// The clients and groups that get the messages of a light queue.
-    pub fn members(&self, queue: &str) -> Vec<Member> {
+    pub(crate) fn members(&self, queue: &str) -> Vec<Member> {
         let own = self.members.get(queue).into_iter().flatten().cloned();
         let wildcards = super::parent_of(queue).and_then(|parent| self.wildcards.get(parent));
         let wildcards = wildcards.into_iter().flatten();
@@ -191,7 +191,7 @@ impl LiteClients {
     }
 
     /// Whether a client subscribes to the light queue by its name.
-    pub fn is_subscribed(&self, queue: &str) -> bool {
+    pub(crate) fn is_subscribed(&self, queue: &str) -> bool {
         self.members.contains_key(queue)
     }
 
@@ -200,7 +200,7 @@ impl LiteClients {
     }
 
     /// Sets the connection of a client.
-    pub fn connect(&mut self, client: &str, group: &str, peer: Arc<dyn Peer>) {
+    pub(crate) fn connect(&mut self, client: &str, group: &str, peer: Arc<dyn Peer>) {
         self.peers.insert(member(client, group), peer);
     }
 
@@ -238,7 +238,7 @@ impl LiteClients {
     }
 
     /// Adds light queues to a client's subscription.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         of: Subscriber<'_>,
         queues: Vec<Name>,
@@ -265,7 +265,7 @@ impl LiteClients {
     }
 
     /// Removes light queues from a client's subscription.
-    pub fn remove(&mut self, of: Subscriber<'_>, queues: &[Name], at: &mut Change<'_>) {
+    pub(crate) fn remove(&mut self, of: Subscriber<'_>, queues: &[Name], at: &mut Change<'_>) {
         if self.check_room(of, 0, at.rules).is_err() {
             // The client has no subscription.
             return;
@@ -285,7 +285,7 @@ impl LiteClients {
 
     /// Replaces a client's subscription. A client of a wildcard group subscribes to all lite
     /// topics.
-    pub fn replace(
+    pub(crate) fn replace(
         &mut self,
         of: Subscriber<'_>,
         queues: Vec<Name>,
@@ -313,7 +313,7 @@ impl LiteClients {
     }
 
     /// Removes a client. Its events go to other clients.
-    pub fn remove_client(&mut self, client: &str, group: &str, at: &mut Change<'_>) {
+    pub(crate) fn remove_client(&mut self, client: &str, group: &str, at: &mut Change<'_>) {
         let member = member(client, group);
         self.peers.remove(&member);
         let Some(subscription) = self.subscriptions.remove(&member) else { return };
@@ -326,7 +326,7 @@ impl LiteClients {
     }
 
     /// Removes a deleted light queue.
-    pub fn forget(&mut self, queue: &str) {
+    pub(crate) fn forget(&mut self, queue: &str) {
         for member in self.members.remove(queue).unwrap_or_default() {
             self.pairs -= 1;
             if let Some(subscription) = self.subscriptions.get_mut(&member) {

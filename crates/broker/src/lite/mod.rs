@@ -4,7 +4,7 @@
 //! ordered: a group gets no more messages of a lite topic until the last ones are acknowledged or
 //! visible again.
 
-pub mod clients;
+pub(crate) mod clients;
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -24,13 +24,13 @@ use clients::LiteClients;
 
 const SEPARATOR: char = '$';
 /// The only queue id of a light queue.
-pub const QUEUE: i32 = 0;
+pub(crate) const QUEUE: i32 = 0;
 /// The revive queue id in receipts of lite topics.
-pub const REVIVE_QUEUE: i32 = 999;
+pub(crate) const REVIVE_QUEUE: i32 = 999;
 
 /// The light queue of a lite topic; `None` if either name is empty, or if the lite topic's name has
 /// a sign that would make it the name of other queues.
-pub fn queue_name(parent: &str, lite: &str) -> Option<String> {
+pub(crate) fn queue_name(parent: &str, lite: &str) -> Option<String> {
     (fits(parent, lite)
         && !parent.is_empty()
         && !lite.is_empty()
@@ -39,12 +39,12 @@ pub fn queue_name(parent: &str, lite: &str) -> Option<String> {
 }
 
 /// The beginning of the names of a parent's light queues.
-pub fn prefix_of(parent: &str) -> String {
+pub(crate) fn prefix_of(parent: &str) -> String {
     format!("{LITE_PREFIX}{parent}{SEPARATOR}")
 }
 
 /// Whether the name of the light queue is short enough for a folder.
-pub fn fits(parent: &str, lite: &str) -> bool {
+pub(crate) fn fits(parent: &str, lite: &str) -> bool {
     LITE_PREFIX.len() + parent.len() + SEPARATOR.len_utf8() + lite.len() <= PREFIXED_TOPIC_LEN_MAX
 }
 
@@ -54,38 +54,38 @@ fn split(queue: &str) -> Option<(&str, &str)> {
     (!parent.is_empty() && !lite.is_empty() && !lite.contains(SEPARATOR)).then_some((parent, lite))
 }
 
-pub fn parent_of(queue: &str) -> Option<&str> {
+pub(crate) fn parent_of(queue: &str) -> Option<&str> {
     split(queue).map(|(parent, _)| parent)
 }
 
-pub fn lite_of(queue: &str) -> Option<&str> {
+pub(crate) fn lite_of(queue: &str) -> Option<&str> {
     split(queue).map(|(_, lite)| lite)
 }
 
-pub fn is_queue(topic: &str) -> bool {
+pub(crate) fn is_queue(topic: &str) -> bool {
     topic.starts_with(LITE_PREFIX)
 }
 
-pub fn is_parent(topic: &Topic) -> bool {
+pub(crate) fn is_parent(topic: &Topic) -> bool {
     topic.config.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == MESSAGE_TYPE_LITE)
 }
 
 /// Minutes after its last message when a lite topic of `topic` expires; `-1`: never.
-pub fn expiration(topic: &Topic) -> i32 {
+pub(crate) fn expiration(topic: &Topic) -> i32 {
     let minutes = topic.config.attributes.get(LITE_EXPIRATION);
     minutes.and_then(|minutes| minutes.parse().ok()).unwrap_or(-1)
 }
 
-pub fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
+pub(crate) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
     group.attributes.get(LITE_BIND_TOPIC).map(String::as_str)
 }
 
-pub fn is_wildcard(group: &SubscriptionGroupConfig) -> bool {
+pub(crate) fn is_wildcard(group: &SubscriptionGroupConfig) -> bool {
     group.attributes.contains_key(LITE_WILDCARD)
 }
 
 /// The state of lite topics. Only offsets are saved.
-pub struct Lite {
+pub(crate) struct Lite {
     pub clients: Mutex<LiteClients>,
     /// Some client subscribes to a lite topic.
     pub in_use: AtomicBool,
@@ -96,7 +96,7 @@ pub struct Lite {
 }
 
 impl Lite {
-    pub fn new(now: Millis) -> Self {
+    pub(crate) fn new(now: Millis) -> Self {
         Self {
             clients: Mutex::default(),
             in_use: AtomicBool::new(false),
@@ -107,7 +107,7 @@ impl Lite {
     }
 
     /// Reads the clients' subscriptions and events.
-    pub fn read<T>(&self, read: impl FnOnce(&LiteClients) -> T) -> T {
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&LiteClients) -> T) -> T {
         read(&lock(&self.clients))
     }
 }

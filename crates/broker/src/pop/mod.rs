@@ -6,13 +6,13 @@
 //! which messages must be delivered again, and the broker delivers them. Ordered pops have no check
 //! points, but block their queue ([`order`]). Pops that find nothing wait in [`polls`].
 
-pub mod modes;
-pub mod order;
-pub mod polls;
-pub mod receipt;
-pub mod record;
-pub mod resume;
-pub mod revive;
+pub(crate) mod modes;
+pub(crate) mod order;
+pub(crate) mod polls;
+pub(crate) mod receipt;
+pub(crate) mod record;
+pub(crate) mod resume;
+pub(crate) mod revive;
 #[cfg(test)]
 mod simulation;
 
@@ -33,19 +33,19 @@ use revive::Revival;
 
 /// Most pending check points. When few are left, pops of the users with the most are refused as
 /// busy.
-pub const PENDING_MAX: usize = 1_000_000;
+pub(crate) const PENDING_MAX: usize = 1_000_000;
 /// Longest time for which a popped message is invisible. RocketMQ's timer takes no longer delays
 /// (the default of `timerMaxDelaySec`).
-pub const INVISIBLE_MS_MAX: i64 = 3 * 24 * 60 * 60 * 1000;
+pub(crate) const INVISIBLE_MS_MAX: i64 = 3 * 24 * 60 * 60 * 1000;
 /// Number of locks for queues. Two queues may share a lock.
 const STRIPES: usize = 1024;
 
 /// The offsets of groups that were found so far in each revive queue. Empty if the committed offsets
 /// are known to be as new as the check points.
-pub type Recovery = Vec<Resume>;
+pub(crate) type Recovery = Vec<Resume>;
 
 /// The state of pop consumption.
-pub struct PopState {
+pub(crate) struct PopState {
     pub revive_topic: String,
     /// The state of each revive queue, by its id.
     pub revivals: Box<[Mutex<Revival>]>,
@@ -71,7 +71,7 @@ pub struct PopState {
 }
 
 impl PopState {
-    pub fn new(revive_topic: String, revive_queues: u32) -> Self {
+    pub(crate) fn new(revive_topic: String, revive_queues: u32) -> Self {
         Self {
             revive_topic,
             revivals: (0..revive_queues.max(1)).map(|_| Mutex::default()).collect(),
@@ -89,33 +89,33 @@ impl PopState {
     }
 
     /// The revive queue for a new check point. Each queue gets its turn.
-    pub fn next_revive_queue(&self, queues: i32) -> i32 {
+    pub(crate) fn next_revive_queue(&self, queues: i32) -> i32 {
         let queues = u32::try_from(queues).unwrap_or(1).clamp(1, self.revivals.len() as u32);
         (self.turn.fetch_add(1, Ordering::Relaxed) % queues) as i32
     }
 
     /// The revive queue with this id, if it exists.
-    pub fn revive_queue(&self, queue: i32) -> Option<QueueId> {
+    pub(crate) fn revive_queue(&self, queue: i32) -> Option<QueueId> {
         let queue = u32::try_from(queue).ok()?;
         ((queue as usize) < self.revivals.len()).then_some(QueueId(queue))
     }
 
     /// Call this before `revivals` counts the records of these receipts as written.
-    pub fn note_unconfirmed(&self, receipts: &[Receipt]) {
+    pub(crate) fn note_unconfirmed(&self, receipts: &[Receipt]) {
         let Some(last) = receipts.last() else { return };
         lock(&self.unconfirmed).get_or_insert((last.epoch, last.end)).1 = last.end;
     }
 
-    pub fn is_recovered(&self) -> bool {
+    pub(crate) fn is_recovered(&self) -> bool {
         self.is_recovered.load(Ordering::SeqCst)
     }
 
-    pub fn pending(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         self.pending.load(Ordering::Relaxed)
     }
 
     /// Whether a user may have one more check point for a group.
-    pub fn has_room(&self, holder: &Holder, group: &str) -> bool {
+    pub(crate) fn has_room(&self, holder: &Holder, group: &str) -> bool {
         let (whole, taken) = (PENDING_MAX as u64, self.pending() as u64);
         self.users.note(holder, group, whole, taken);
         // No user has more than all together, so usually there is no need to count.
@@ -128,7 +128,7 @@ impl PopState {
     }
 
     /// Messages of a queue that a group has popped and not acknowledged.
-    pub fn in_flight(&self, key: GroupQueue<&str>) -> usize {
+    pub(crate) fn in_flight(&self, key: GroupQueue<&str>) -> usize {
         self.revivals.iter().map(|revival| lock(revival).in_flight(key)).sum()
     }
 
@@ -141,7 +141,7 @@ impl PopState {
     }
 
     /// Locks queues, so that no pop uses them. Waits for running pops.
-    pub fn lock_queues(
+    pub(crate) fn lock_queues(
         &self,
         topic: &str,
         group: &str,
@@ -155,17 +155,17 @@ impl PopState {
     }
 
     /// Returns when every pop has left the queue that it was reading at this call.
-    pub fn wait_for_running_pops(&self) {
+    pub(crate) fn wait_for_running_pops(&self) {
         self.stripes.iter().for_each(|stripe| drop(lock(stripe)));
     }
 
     /// Locks a queue, so that no other pop uses it; `None` if a pop is using it now.
-    pub fn try_lock_queue(&self, key: GroupQueue<&str>) -> Option<MutexGuard<'_, ()>> {
+    pub(crate) fn try_lock_queue(&self, key: GroupQueue<&str>) -> Option<MutexGuard<'_, ()>> {
         try_lock(self.stripe(key))
     }
 
     /// Like [`try_lock_queue`](Self::try_lock_queue), but waits.
-    pub fn lock_queue(&self, key: GroupQueue<&str>) -> MutexGuard<'_, ()> {
+    pub(crate) fn lock_queue(&self, key: GroupQueue<&str>) -> MutexGuard<'_, ()> {
         lock(self.stripe(key))
     }
 }

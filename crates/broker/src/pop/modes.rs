@@ -11,9 +11,9 @@ use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
 
 /// Name of the file under `config/`.
-pub const FILE: &str = "messageRequestMode.json";
+pub(crate) const FILE: &str = "messageRequestMode.json";
 
-pub struct Modes {
+pub(crate) struct Modes {
     modes: Mutex<MessageRequestModes>,
     /// Locked after `modes`.
     journal: Mutex<Journal>,
@@ -21,17 +21,17 @@ pub struct Modes {
 }
 
 impl Modes {
-    pub fn open(file: ConfigFile) -> Result<Self, LoadError> {
+    pub(crate) fn open(file: ConfigFile) -> Result<Self, LoadError> {
         let modes = file.load(json::from_trusted::<MessageRequestModes>)?.unwrap_or_default();
         Ok(Self { modes: Mutex::new(modes), journal: Mutex::default(), file })
     }
 
-    pub fn get(&self, topic: &str, group: &str) -> Option<MessageRequestModeConfig> {
+    pub(crate) fn get(&self, topic: &str, group: &str) -> Option<MessageRequestModeConfig> {
         lock(&self.modes).message_request_mode_map.get(topic)?.get(group).cloned()
     }
 
     /// Sets a group's mode.
-    pub fn set(&self, mode: MessageRequestModeConfig) {
+    pub(crate) fn set(&self, mode: MessageRequestModeConfig) {
         {
             let mut modes = lock(&self.modes);
             lock(&self.journal).note(&name(&mode.topic, &mode.consumer_group));
@@ -42,7 +42,7 @@ impl Modes {
     }
 
     /// Makes this table equal to the master's.
-    pub fn copy_from_master(&self, modes: MessageRequestModes) {
+    pub(crate) fn copy_from_master(&self, modes: MessageRequestModes) {
         {
             let mut own = lock(&self.modes);
             if *own == modes {
@@ -54,12 +54,12 @@ impl Modes {
     }
 
     /// See [`ConfigFile::export`].
-    pub fn export(&self) -> Result<(), SaveError> {
+    pub(crate) fn export(&self) -> Result<(), SaveError> {
         self.file.export(|| self.encode())
     }
 
     /// The content of the file, and of the answer to request 402.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         json::to_vec(&*lock(&self.modes))
     }
 }

@@ -19,7 +19,7 @@ use crate::group_queue::GroupQueue;
 use crate::table_change::{Change, Journal, LoggedTable, ORDERS_MAX, OrderInfo};
 
 /// Name of the file under `config/`.
-pub const FILE: &str = "consumerOrderInfo.json";
+pub(crate) const FILE: &str = "consumerOrderInfo.json";
 const SEPARATOR: char = '@';
 /// Entries without a pop for this long are removed.
 const FORGOTTEN_AFTER_MS: i64 = 24 * 60 * 60 * 1000;
@@ -68,7 +68,7 @@ impl OrderInfo {
 }
 
 /// A pop from an ordered queue.
-pub struct OrderedPop<'a> {
+pub(crate) struct OrderedPop<'a> {
     pub attempt_id: Option<&'a str>,
     pub pop_time: Millis,
     pub invisible_time: i64,
@@ -77,7 +77,7 @@ pub struct OrderedPop<'a> {
 
 /// How often the messages of a pop were delivered before.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub(crate) struct Counts {
     /// By queue offset. Has only messages that were delivered before.
     pub each: Vec<(i64, i32)>,
     pub least: i32,
@@ -85,7 +85,7 @@ pub struct Counts {
 
 /// The effect of an acknowledgement of an ordered message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Acked {
+pub(crate) enum Acked {
     /// The group's offset is now this.
     Commit(i64),
     /// None, because the acknowledgement belongs to an earlier pop.
@@ -208,14 +208,14 @@ fn parse(name: &str) -> Option<(&str, i32)> {
 /// The file's content.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct File {
+pub(crate) struct File {
     table: BTreeMap<String, BTreeMap<i32, OrderInfo>>,
 }
 
 #[cfg(test)]
 impl File {
     /// The entries by their names in the group's log.
-    pub fn queues(self) -> BTreeMap<String, OrderInfo> {
+    pub(crate) fn queues(self) -> BTreeMap<String, OrderInfo> {
         let queues = self.table.into_iter().flat_map(|(key, queues)| {
             queues.into_iter().map(move |(queue, info)| (name(&key, queue), info))
         });
@@ -223,7 +223,7 @@ impl File {
     }
 }
 
-pub struct Orders {
+pub(crate) struct Orders {
     table: Mutex<Table>,
     /// `None`: the entries are only in memory.
     file: Option<ConfigFile>,
@@ -231,11 +231,11 @@ pub struct Orders {
 
 impl Orders {
     /// Entries that are only in memory (Java: `MemoryConsumerOrderInfoManager`).
-    pub fn in_memory() -> Self {
+    pub(crate) fn in_memory() -> Self {
         Self { table: Mutex::default(), file: None }
     }
 
-    pub fn open(file: ConfigFile) -> Result<Self, LoadError> {
+    pub(crate) fn open(file: ConfigFile) -> Result<Self, LoadError> {
         let stored = file.load(json::from_trusted::<File>)?.unwrap_or_default();
         let mut table = Table { infos: stored.table, ..Table::default() };
         let keys: Vec<Key> = table
@@ -257,7 +257,7 @@ impl Orders {
     }
 
     /// Notes a pop. Returns how often its messages were delivered before.
-    pub fn popped(
+    pub(crate) fn popped(
         &self,
         group_queue: GroupQueue<&str>,
         pop: &OrderedPop<'_>,
@@ -305,7 +305,7 @@ impl Orders {
     }
 
     /// Whether the queue gives no messages to this attempt now.
-    pub fn blocks(
+    pub(crate) fn blocks(
         &self,
         GroupQueue { topic, group, queue }: GroupQueue<&str>,
         attempt_id: Option<&str>,
@@ -322,7 +322,7 @@ impl Orders {
     }
 
     /// Notes an acknowledgement.
-    pub fn ack(&self, group_queue: GroupQueue<&str>, offset: i64, pop_time: i64) -> Acked {
+    pub(crate) fn ack(&self, group_queue: GroupQueue<&str>, offset: i64, pop_time: i64) -> Acked {
         let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
         let queues = table.infos.get_mut(&key(topic, group));
@@ -348,7 +348,7 @@ impl Orders {
 
     /// Changes when a message becomes visible again. Does nothing if the message belongs to an
     /// earlier pop.
-    pub fn change(
+    pub(crate) fn change(
         &self,
         group_queue: GroupQueue<&str>,
         offset: i64,
@@ -367,7 +367,13 @@ impl Orders {
     }
 
     /// Whether the pop at `pop_time` still blocks its queue, and this message of it is not acknowledged.
-    pub fn hides(&self, of: GroupQueue<&str>, offset: i64, pop_time: i64, now: Millis) -> bool {
+    pub(crate) fn hides(
+        &self,
+        of: GroupQueue<&str>,
+        offset: i64,
+        pop_time: i64,
+        now: Millis,
+    ) -> bool {
         let table = lock(&self.table);
         let info = table.infos.get(&key(of.topic, of.group)).and_then(|it| it.get(&of.queue));
         info.is_some_and(|info| {
@@ -378,7 +384,7 @@ impl Orders {
     }
 
     /// Hides all messages of a pop until `visible_at`. This does not count as a delivery.
-    pub fn suspend(&self, group_queue: GroupQueue<&str>, pop_time: i64, visible_at: Millis) {
+    pub(crate) fn suspend(&self, group_queue: GroupQueue<&str>, pop_time: i64, visible_at: Millis) {
         let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
         let queues = table.infos.get_mut(&key(topic, group));
@@ -394,17 +400,17 @@ impl Orders {
     }
 
     /// The number of pairs of topic and group.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         lock(&self.table).infos.len()
     }
 
     /// Removes old entries.
-    pub fn forget(&self, now: Millis) {
+    pub(crate) fn forget(&self, now: Millis) {
         self.tidy(|_, _| true, now);
     }
 
     /// Removes old entries, and entries of deleted topics and groups.
-    pub fn tidy(&self, lives: impl Fn(&str, &str) -> bool, now: Millis) {
+    pub(crate) fn tidy(&self, lives: impl Fn(&str, &str) -> bool, now: Millis) {
         self.in_parts(|table, range| {
             table.retain(range, |key, _, info| {
                 now.since(Millis(info.last_popped)) <= FORGOTTEN_AFTER_MS
@@ -426,14 +432,14 @@ impl Orders {
     }
 
     /// Removes the entries of a deleted topic.
-    pub fn remove_topic(&self, topic: &str) {
+    pub(crate) fn remove_topic(&self, topic: &str) {
         // `A` follows `@` in the order of characters.
         lock(&self.table).retain(key(topic, "")..format!("{topic}A"), |_, _, _| false);
     }
 
     /// Removes pops of messages after the end of their queue, which `end_of` returns. Returns how
     /// many there were.
-    pub fn forget_after<E>(
+    pub(crate) fn forget_after<E>(
         &self,
         end_of: impl Fn(&str, i32) -> Result<i64, E>,
     ) -> Result<usize, E> {
@@ -454,7 +460,7 @@ impl Orders {
     }
 
     /// Frees the queue, because an operator has set the group's offset.
-    pub fn clear(&self, group_queue: GroupQueue<&str>) {
+    pub(crate) fn clear(&self, group_queue: GroupQueue<&str>) {
         let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
         let name = name(&key(topic, group), queue);
@@ -465,7 +471,7 @@ impl Orders {
     }
 
     /// Returns the queues that may be free now, and when to call this again.
-    pub fn run_due(&self, now: Millis) -> (Vec<Key>, Option<Millis>) {
+    pub(crate) fn run_due(&self, now: Millis) -> (Vec<Key>, Option<Millis>) {
         let mut table = lock(&self.table);
         let mut free = Vec::new();
         while table.releases.first().is_some_and(|(at, _)| *at <= now) {
@@ -478,13 +484,13 @@ impl Orders {
     }
 
     /// Whether the file must be written.
-    pub fn is_changed(&self) -> bool {
+    pub(crate) fn is_changed(&self) -> bool {
         let table = lock(&self.table);
         table.changes != table.saved
     }
 
     /// The file's content.
-    pub fn snapshot(&self) -> File {
+    pub(crate) fn snapshot(&self) -> File {
         let mut file = File::default();
         self.in_parts(|table, range| {
             let part = table.infos.range(range);
@@ -494,7 +500,7 @@ impl Orders {
     }
 
     /// Writes the file if anything has changed.
-    pub fn save(&self) -> Result<(), SaveError> {
+    pub(crate) fn save(&self) -> Result<(), SaveError> {
         let Some(file) = self.file.as_ref().filter(|_| self.is_changed()) else { return Ok(()) };
         let changes = lock(&self.table).changes;
         file.save(|| json::to_vec(&self.snapshot()))?;

@@ -20,11 +20,11 @@ use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, PollOwner, TicketsByConnection, Woken};
 
 /// The queue id of polls that wait for all queues.
-pub const ANY_QUEUE: i32 = -1;
+pub(crate) const ANY_QUEUE: i32 = -1;
 
 /// Identifies a parked poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     deadline: Millis,
     id: u64,
 }
@@ -52,14 +52,14 @@ struct Table<W> {
 
 /// The most polls that may wait.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// For all queues together (`maxPopPollingSize`).
     pub all: usize,
     /// For one queue of one group (`popPollingSize`).
     pub queue: usize,
 }
 
-pub struct Polls<W> {
+pub(crate) struct Polls<W> {
     table: Mutex<Table<W>>,
     parked: AtomicUsize,
 }
@@ -139,14 +139,14 @@ impl<W> Table<W> {
 
 impl<W: LongPoll> Polls<W> {
     /// The number of polls of a group for a queue.
-    pub fn parked_at(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> usize {
+    pub(crate) fn parked_at(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> usize {
         let table = lock(&self.table);
         let queues = table.topics.get(topic).and_then(|groups| groups.get(group));
         queues.and_then(|queues| queues.get(&queue)).map_or(0, VecDeque::len)
     }
 
     /// Parks a poll until `deadline`. Returns `wanted` if there is no room.
-    pub fn park(
+    pub(crate) fn park(
         &self,
         GroupQueue { topic, group, queue }: GroupQueue<&str>,
         by: PollOwner,
@@ -201,7 +201,7 @@ impl<W: LongPoll> Polls<W> {
     }
 
     /// Removes a parked poll and returns it; `None` if it was woken meanwhile.
-    pub fn take(&self, ticket: Ticket) -> Option<W> {
+    pub(crate) fn take(&self, ticket: Ticket) -> Option<W> {
         self.with(|table| table.take(ticket))
     }
 
@@ -214,7 +214,7 @@ impl<W: LongPoll> Polls<W> {
 
     /// Wakes polls for a new message. Call this after the message can be read, and
     /// after a `SeqCst` fence.
-    pub fn arrived(
+    pub(crate) fn arrived(
         &self,
         topic: &str,
         queue: i32,
@@ -246,7 +246,7 @@ impl<W: LongPoll> Polls<W> {
     }
 
     /// Wakes one poll, because a queue may have more messages.
-    pub fn more(&self, key: GroupQueue<&str>) {
+    pub(crate) fn more(&self, key: GroupQueue<&str>) {
         if self.parked.load(Ordering::SeqCst) == 0 {
             return;
         }
@@ -255,7 +255,7 @@ impl<W: LongPoll> Polls<W> {
     }
 
     /// Wakes the polls whose time limit has passed. Returns the next deadline.
-    pub fn run_due(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(&self, now: Millis) -> Option<Millis> {
         let mut woken = Vec::new();
         let next = self.with(|table| {
             while let Some((&ticket, _)) = table.tickets.first_key_value() {
@@ -271,13 +271,13 @@ impl<W: LongPoll> Polls<W> {
     }
 
     /// Removes the polls of a connection that has ended.
-    pub fn closed(&self, connection: ConnectionId) {
+    pub(crate) fn closed(&self, connection: ConnectionId) {
         if self.parked.load(Ordering::SeqCst) != 0 {
             self.wake(|table| table.connections.of(connection), Woken::Closed);
         }
     }
 
-    pub fn wake_all(&self, why: Woken) {
+    pub(crate) fn wake_all(&self, why: Woken) {
         self.wake(|table| table.tickets.keys().copied().collect(), why);
     }
 

@@ -5,28 +5,28 @@ use skua_protocol::names::{PREFIXED_TOPIC_LEN_MAX, RETRY_PREFIX, pop_topic_kind}
 use skua_protocol::record::body_crc;
 
 /// The revive queue id in receipts of ordered pops, which have no check point.
-pub const ORDERED: i32 = 999;
+pub(crate) const ORDERED: i32 = 999;
 
 /// Whether a receipt belongs to an ordered pop.
-pub fn is_of_ordered(receipt: &str) -> bool {
+pub(crate) fn is_of_ordered(receipt: &str) -> bool {
     receipt.split(' ').nth(3).is_some_and(|revive| revive.parse() == Ok(ORDERED))
 }
 
 /// The first form of a retry topic: `%RETRY%group_topic`.
-pub fn retry_topic_v1(topic: &str, group: &str) -> String {
+pub(crate) fn retry_topic_v1(topic: &str, group: &str) -> String {
     let name = format!("{RETRY_PREFIX}{group}_{topic}");
     shortened(&name).unwrap_or(name)
 }
 
 /// The second form of a retry topic: `%RETRY%group+topic`. It shows where the group ends.
-pub fn retry_topic_v2(topic: &str, group: &str) -> String {
+pub(crate) fn retry_topic_v2(topic: &str, group: &str) -> String {
     let name = format!("{RETRY_PREFIX}{group}+{topic}");
     shortened(&name).unwrap_or(name)
 }
 
 /// The name under which a retry topic is stored if its own name is too long for a folder: the start
 /// of that name, the separator of its form, and a checksum. Clients go on using the long name.
-pub fn shortened(topic: &str) -> Option<String> {
+pub(crate) fn shortened(topic: &str) -> Option<String> {
     if topic.len() <= PREFIXED_TOPIC_LEN_MAX || !topic.starts_with(RETRY_PREFIX) {
         return None;
     }
@@ -36,18 +36,18 @@ pub fn shortened(topic: &str) -> Option<String> {
 }
 
 /// Whether several groups can have a retry topic with this name.
-pub fn may_be_shared(topic: &str) -> bool {
+pub(crate) fn may_be_shared(topic: &str) -> bool {
     topic.strip_prefix(RETRY_PREFIX).is_some_and(|name| name.contains('_'))
 }
 
 /// Whether `topic` is a retry topic of the first form for pops of `group`.
-pub fn is_shared_with(topic: &str, group: &str) -> bool {
+pub(crate) fn is_shared_with(topic: &str, group: &str) -> bool {
     let rest = topic.strip_prefix(RETRY_PREFIX).and_then(|name| name.strip_prefix(group));
     rest.is_some_and(|rest| rest.starts_with('_'))
 }
 
 /// The topic of an item in a batch of acknowledgements; `None` if the type is unknown.
-pub fn real_topic(topic: &str, group: &str, kind: &str) -> Option<String> {
+pub(crate) fn real_topic(topic: &str, group: &str, kind: &str) -> Option<String> {
     match kind {
         "0" => Some(topic.to_owned()),
         "1" => Some(retry_topic_v1(topic, group)),
@@ -58,7 +58,7 @@ pub fn real_topic(topic: &str, group: &str, kind: &str) -> Option<String> {
 
 /// The parts of a receipt that the broker needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Receipt {
+pub(crate) struct Receipt {
     /// First offset of the check point.
     pub start_offset: i64,
     pub pop_time: i64,
@@ -69,7 +69,7 @@ pub struct Receipt {
 
 /// Why a receipt cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ReceiptError {
+pub(crate) enum ReceiptError {
     #[error("the receipt has {0} parts of at least 6")]
     Parts(usize),
     #[error("the receipt's {part} `{value}` is not a number")]
@@ -82,7 +82,7 @@ pub enum ReceiptError {
 impl Receipt {
     /// Reads `start popTime invisibleTime reviveQueue kind broker queue offset`. Receipts of old
     /// clients do not have the last two.
-    pub fn parse(text: &str) -> Result<Self, ReceiptError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, ReceiptError> {
         let mut parts = text.split(' ');
         let [Some(start), Some(pop_time), Some(invisible), Some(revive), _kind, Some(broker)] =
             [(); 6].map(|()| parts.next())
@@ -109,12 +109,12 @@ impl Receipt {
         })
     }
 
-    pub fn is_ordered(&self) -> bool {
+    pub(crate) fn is_ordered(&self) -> bool {
         self.revive_queue == ORDERED
     }
 
     /// The receipt for one message.
-    pub fn text(&self, topic: &str, queue: i32, offset: i64) -> String {
+    pub(crate) fn text(&self, topic: &str, queue: i32, offset: i64) -> String {
         let Self { start_offset, pop_time, invisible_time, revive_queue, broker_name } = self;
         format!(
             "{start_offset} {pop_time} {invisible_time} {revive_queue} {} {broker_name} {queue} \
@@ -132,7 +132,7 @@ fn separate(text: &mut String) {
 
 /// The three texts in the answer to a pop.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Texts {
+pub(crate) struct Texts {
     pub start_offsets: String,
     pub message_offsets: String,
     pub order_counts: String,
@@ -140,7 +140,7 @@ pub struct Texts {
 
 impl Texts {
     /// Adds the messages of one queue.
-    pub fn add(&mut self, topic: &str, queue: i32, start: i64, offsets: &[i64]) {
+    pub(crate) fn add(&mut self, topic: &str, queue: i32, start: i64, offsets: &[i64]) {
         use std::fmt::Write as _;
         let kind = pop_topic_kind(topic);
         separate(&mut self.start_offsets);
@@ -155,7 +155,13 @@ impl Texts {
 
     /// Adds how often messages of an ordered queue were delivered before. Old clients read only
     /// `least`, the lowest count of the queue.
-    pub fn add_counts(&mut self, topic: &str, queue: i32, counts: &[(i64, i32)], least: i32) {
+    pub(crate) fn add_counts(
+        &mut self,
+        topic: &str,
+        queue: i32,
+        counts: &[(i64, i32)],
+        least: i32,
+    ) {
         use std::fmt::Write as _;
         let kind = pop_topic_kind(topic);
         for (offset, count) in counts {

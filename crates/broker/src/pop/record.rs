@@ -20,12 +20,12 @@ const ACK_TAG: &str = "ack";
 const BATCH_ACK_TAG: &str = "bAck";
 
 /// Most messages in one check point, because its map has 32 bits.
-pub const MESSAGES_MAX: usize = 32;
+pub(crate) const MESSAGES_MAX: usize = 32;
 
 /// Java: `PopCheckPoint`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct CheckPoint {
+pub(crate) struct CheckPoint {
     /// Bit `i`: the message with difference `i` is acknowledged.
     #[serde(rename = "bm")]
     pub bit_map: i32,
@@ -66,7 +66,7 @@ pub struct CheckPoint {
 
 impl CheckPoint {
     /// The check point of a pop at `pop_time` that read a queue from `start_offset`.
-    pub fn of(
+    pub(crate) fn of(
         broker_name: &str,
         GroupQueue { topic, group, queue: queue_id }: GroupQueue<&str>,
         start_offset: i64,
@@ -90,12 +90,12 @@ impl CheckPoint {
     }
 
     /// The offset at which the group goes on after these messages.
-    pub fn next_offset(&self) -> Option<i64> {
+    pub(crate) fn next_offset(&self) -> Option<i64> {
         self.offsets().last().map(|last| last.saturating_add(1))
     }
 
     /// Queue offsets of the messages.
-    pub fn offsets(&self) -> Vec<i64> {
+    pub(crate) fn offsets(&self) -> Vec<i64> {
         let count = usize::from(self.count).min(MESSAGES_MAX);
         match self.differences.as_deref() {
             Some(differences) if !differences.is_empty() => differences
@@ -111,7 +111,7 @@ impl CheckPoint {
 /// Java: `AckMsg`, and `BatchAckMsg` if it has a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Ack {
+pub(crate) struct Ack {
     /// -1 if the list has the offsets.
     #[serde(rename = "ao", alias = "ackOffset")]
     pub offset: i64,
@@ -137,14 +137,14 @@ pub struct Ack {
 
 impl Ack {
     /// Queue offsets of the acknowledged messages.
-    pub fn offsets(&self) -> &[i64] {
+    pub(crate) fn offsets(&self) -> &[i64] {
         self.offsets.as_deref().unwrap_or(std::slice::from_ref(&self.offset))
     }
 }
 
 /// The entries that change a message's time: a new check point, then the acknowledgement of the old
 /// one. Also returns the new receipt.
-pub fn changed(
+pub(crate) fn changed(
     key: GroupQueue<&str>,
     offset: i64,
     receipt: &Receipt,
@@ -179,14 +179,14 @@ pub fn changed(
 
 /// A record of the revive topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Entry {
+pub(crate) enum Entry {
     CheckPoint(CheckPoint),
     Ack(Ack),
 }
 
 /// An entry that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub(crate) struct Stored {
     pub entry: Entry,
     /// The entry waited in Java's timer, so its acknowledgements may arrive until the message is
     /// due.
@@ -195,7 +195,7 @@ pub struct Stored {
 
 impl Entry {
     /// `None` for a broken or unknown record.
-    pub fn read(record: &Record<'_>) -> Option<Stored> {
+    pub(crate) fn read(record: &Record<'_>) -> Option<Stored> {
         let names = [properties::TAGS, properties::TIMER_ENQUEUE_MS, properties::TIMER_OUT_MS];
         let [tag, enqueued, out] = record.properties().get_each(names);
         let entry = match tag? {
@@ -247,14 +247,14 @@ fn unique_id(
 }
 
 /// Entries that are about to be stored in a revive queue.
-pub struct Outgoing(Vec<(Vec<u8>, Vec<u8>)>);
+pub(crate) struct Outgoing(Vec<(Vec<u8>, Vec<u8>)>);
 
 impl Outgoing {
-    pub fn new(entries: &[Entry], now: Millis) -> Self {
+    pub(crate) fn new(entries: &[Entry], now: Millis) -> Self {
         Self(entries.iter().map(|entry| entry.encode(now)).collect())
     }
 
-    pub fn records<'a>(
+    pub(crate) fn records<'a>(
         &'a self,
         revive_topic: &'a str,
         revive_queue: QueueId,
@@ -270,7 +270,11 @@ impl Outgoing {
 }
 
 /// The properties of a message that is stored again.
-pub fn revived_properties(record: &Record<'_>, check_point_time: i64, group: &str) -> String {
+pub(crate) fn revived_properties(
+    record: &Record<'_>,
+    check_point_time: i64,
+    group: &str,
+) -> String {
     let given: Properties<'_> = record.properties();
     let mut editor = PropertiesEditor::from(given);
     // The checksum belongs to the old record.
@@ -286,7 +290,7 @@ pub fn revived_properties(record: &Record<'_>, check_point_time: i64, group: &st
 ///
 /// Two groups may share a retry topic, because the name `%RETRY%group_topic` does not show where
 /// the group ends. A group that pulls may also use it.
-pub fn is_retried_for(group: &str, properties: Properties<'_>) -> bool {
+pub(crate) fn is_retried_for(group: &str, properties: Properties<'_>) -> bool {
     match properties.get_each([properties::ORIGIN_GROUP, properties::RETRY_TOPIC]) {
         [Some(origin), _] => origin == group,
         // Only pulled messages that were sent back have `RETRY_TOPIC` alone.
@@ -295,7 +299,7 @@ pub fn is_retried_for(group: &str, properties: Properties<'_>) -> bool {
 }
 
 /// Whether a message in `topic` came back after a pop of another group.
-pub fn is_retried_for_other(group: &str, topic: &str, properties: Properties<'_>) -> bool {
+pub(crate) fn is_retried_for_other(group: &str, topic: &str, properties: Properties<'_>) -> bool {
     let origin = properties.get(properties::ORIGIN_GROUP);
     origin.is_some_and(|origin| origin != group && super::receipt::is_shared_with(topic, origin))
 }

@@ -18,7 +18,7 @@ const ALL_QUEUES: i32 = -1;
 
 /// A mark, for check points that no longer say where groups go on.
 #[derive(Clone, Copy, Debug)]
-pub struct Mark<'a> {
+pub(crate) struct Mark<'a> {
     pub topic: &'a str,
     /// `None`: all groups.
     pub group: Option<&'a str>,
@@ -27,7 +27,7 @@ pub struct Mark<'a> {
 }
 
 impl Mark<'_> {
-    pub fn entry(&self, broker_name: &str, now: Millis) -> Entry {
+    pub(crate) fn entry(&self, broker_name: &str, now: Millis) -> Entry {
         Entry::Ack(Ack {
             offset: MARK,
             offsets: None,
@@ -43,16 +43,16 @@ impl Mark<'_> {
 }
 
 /// The deleted topic, if the mark is for one.
-pub fn deleted_topic(ack: &Ack) -> Option<&str> {
+pub(crate) fn deleted_topic(ack: &Ack) -> Option<&str> {
     (ack.start_offset == MARK && ack.group.is_empty()).then_some(&ack.topic)
 }
 
 /// Where the groups of one revive queue go on. Gets the entries in their order.
 #[derive(Debug, Default)]
-pub struct Resume(BTreeMap<GroupQueue<String>, i64>);
+pub(crate) struct Resume(BTreeMap<GroupQueue<String>, i64>);
 
 impl Resume {
-    pub fn note(&mut self, stored: Option<&Stored>) {
+    pub(crate) fn note(&mut self, stored: Option<&Stored>) {
         match stored.map(|stored| &stored.entry) {
             Some(Entry::CheckPoint(ck)) if !ck.again => {
                 let Some(next) = ck.next_offset() else { return };
@@ -81,7 +81,7 @@ impl Resume {
     }
 
     /// The offset after the last check point, by topic, group and queue.
-    pub fn next_offsets(&self) -> impl Iterator<Item = (&GroupQueue<String>, i64)> {
+    pub(crate) fn next_offsets(&self) -> impl Iterator<Item = (&GroupQueue<String>, i64)> {
         self.0.iter().map(|(key, &next)| (key, next))
     }
 }

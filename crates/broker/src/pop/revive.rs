@@ -74,7 +74,7 @@ struct EarlyAck {
 
 /// Messages that are due.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Due {
+pub(crate) struct Due {
     /// The offset of the check point in the revive queue.
     pub revive_offset: i64,
     pub topic: Arc<str>,
@@ -90,13 +90,13 @@ pub struct Due {
 
 impl Due {
     /// The name of one of these messages in the list of an acting slave.
-    pub fn key(&self, offset: i64) -> escaped::Key {
+    pub(crate) fn key(&self, offset: i64) -> escaped::Key {
         let key = GroupQueue { topic: &*self.topic, group: &*self.group, queue: self.queue };
         escaped::Key::popped(key, offset, self.pop_time)
     }
 
     /// An acknowledgement of all these messages.
-    pub fn end(&self) -> Entry {
+    pub(crate) fn end(&self) -> Entry {
         Entry::Ack(Ack {
             offset: -1,
             offsets: Some(self.offsets.clone()),
@@ -112,7 +112,7 @@ impl Due {
 }
 
 /// The topic, group and queue id of a pop.
-pub type PoppedQueue = GroupQueue<Arc<str>>;
+pub(crate) type PoppedQueue = GroupQueue<Arc<str>>;
 
 /// When the pending check points are due. Topics take turns, so that the many check points of one
 /// topic do not delay those of another.
@@ -170,7 +170,7 @@ impl DueTimes {
 }
 
 #[derive(Default)]
-pub struct Revival {
+pub(crate) struct Revival {
     /// The next offset to read in the revive queue.
     next: i64,
     /// Pending check points, by their offsets in the revive queue.
@@ -193,36 +193,36 @@ pub struct Revival {
 }
 
 impl Revival {
-    pub fn new(next: i64) -> Self {
+    pub(crate) fn new(next: i64) -> Self {
         Self { next, ..Self::default() }
     }
 
     /// The next offset to read in the revive queue.
-    pub fn next(&self) -> i64 {
+    pub(crate) fn next(&self) -> i64 {
         self.next
     }
 
     /// Goes on at `next`, because the entries before it are gone.
-    pub fn skip_to(&mut self, next: i64) {
+    pub(crate) fn skip_to(&mut self, next: i64) {
         self.next = next;
     }
 
-    pub fn pending(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         self.pending.len()
     }
 
     /// The number of pending check points of a group.
-    pub fn pending_of(&self, group: &str) -> usize {
+    pub(crate) fn pending_of(&self, group: &str) -> usize {
         self.groups.get(group).copied().unwrap_or(0)
     }
 
     /// The first offset that the next start must read again.
-    pub fn settled(&self) -> i64 {
+    pub(crate) fn settled(&self) -> i64 {
         let pending = self.pending.first_key_value().map_or(self.next, |(&first, _)| first);
         self.early.first_key_value().map_or(pending, |(&first, _)| first.min(pending))
     }
 
-    pub fn in_flight(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> usize {
+    pub(crate) fn in_flight(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> usize {
         let (Some(topic), Some(group)) = (self.names.get(topic), self.names.get(group)) else {
             return 0;
         };
@@ -233,7 +233,7 @@ impl Revival {
     }
 
     /// The check point of a receipt, if it still waits for the acknowledgement of this message.
-    pub fn awaiting_ack(
+    pub(crate) fn awaiting_ack(
         &self,
         key: GroupQueue<&str>,
         offset: i64,
@@ -252,12 +252,12 @@ impl Revival {
     }
 
     /// The queue of each pending check point, and its first message that is not acknowledged.
-    pub fn first_open(&self) -> impl Iterator<Item = (PoppedQueue, i64)> {
+    pub(crate) fn first_open(&self) -> impl Iterator<Item = (PoppedQueue, i64)> {
         self.pending.values().filter_map(|it| Some((it.queue_key(), it.open().min()?)))
     }
 
     /// When the next check point is due.
-    pub fn next_deadline(&self) -> Option<Millis> {
+    pub(crate) fn next_deadline(&self) -> Option<Millis> {
         self.by_due.firsts.first_key_value().map(|((due, _), _)| *due)
     }
 
@@ -275,7 +275,7 @@ impl Revival {
     }
 
     /// Adds the entry at `revive_offset`; `None` for a record that cannot be read.
-    pub fn note(&mut self, revive_offset: i64, stored: Option<Stored>) {
+    pub(crate) fn note(&mut self, revive_offset: i64, stored: Option<Stored>) {
         self.next = revive_offset + 1;
         // The queue may have been cut, so that another entry has got this offset.
         self.remove(revive_offset);
@@ -398,14 +398,14 @@ impl Revival {
     }
 
     /// Removes acknowledgements whose check point will not arrive any more.
-    pub fn forget_early_acks(&mut self, now: Millis) {
+    pub(crate) fn forget_early_acks(&mut self, now: Millis) {
         let is_late = |(&at, early): (&i64, &EarlyAck)| (early.until <= now).then_some(at);
         let late: Vec<i64> = self.early.iter().filter_map(is_late).collect();
         late.into_iter().for_each(|at| self.remove_early_ack(at));
     }
 
     /// Marks one message of a check point as done.
-    pub fn finish(&mut self, revive_offset: i64, offset: i64) {
+    pub(crate) fn finish(&mut self, revive_offset: i64, offset: i64) {
         let Some(pending) = self.pending.get_mut(&revive_offset) else { return };
         let Some(at) = pending.offsets.iter().position(|&o| o == offset) else { return };
         if pending.acked & (1 << at) != 0 {
@@ -420,7 +420,7 @@ impl Revival {
     }
 
     /// Removes a check point.
-    pub fn drop_check_point(&mut self, revive_offset: i64) {
+    pub(crate) fn drop_check_point(&mut self, revive_offset: i64) {
         self.remove(revive_offset);
     }
 
@@ -451,12 +451,12 @@ impl Revival {
 
     /// Some check points that are due, at most `most`. Each stays until
     /// [`finish`](Self::finish) was called for all its messages.
-    pub fn due(&self, now: Millis, most: usize) -> Vec<Due> {
+    pub(crate) fn due(&self, now: Millis, most: usize) -> Vec<Due> {
         self.shown(self.by_due.due(now, most))
     }
 
     /// All pending check points of a topic.
-    pub fn of_topic(&self, topic: &str) -> Vec<Due> {
+    pub(crate) fn of_topic(&self, topic: &str) -> Vec<Due> {
         let times = self.by_due.by_topic.get(topic).into_iter().flatten();
         self.shown(times.map(|(_, revive_offset)| *revive_offset))
     }
@@ -466,7 +466,7 @@ impl Revival {
     }
 
     /// Makes a check point due again at `at`, because its messages could not be stored.
-    pub fn postpone(&mut self, revive_offset: i64, at: Millis) {
+    pub(crate) fn postpone(&mut self, revive_offset: i64, at: Millis) {
         if let Some(pending) = self.pending.get_mut(&revive_offset) {
             self.by_due.remove(revive_offset, pending);
             pending.due = at;
@@ -478,7 +478,11 @@ impl Revival {
     /// the clock was set back. Returns the next deadline if that may have changed.
     ///
     /// `now` may be older than a pop, so `clock` decides.
-    pub fn follow_clock(&mut self, now: Millis, clock: impl FnOnce() -> Millis) -> Option<Millis> {
+    pub(crate) fn follow_clock(
+        &mut self,
+        now: Millis,
+        clock: impl FnOnce() -> Millis,
+    ) -> Option<Millis> {
         if self.latest_pop_time <= now.0 {
             return None;
         }
@@ -498,13 +502,13 @@ impl Revival {
     }
 
     /// The number of entries that the next start needs.
-    pub fn needed(&self) -> usize {
+    pub(crate) fn needed(&self) -> usize {
         self.pending.len() + self.early.len()
     }
 
     /// The oldest entry that the next start needs, if more than `entries` entries follow it. If it
     /// is written again, the next start can begin later in the queue.
-    pub fn oldest_to_rewrite(&self, entries: i64) -> Option<Entry> {
+    pub(crate) fn oldest_to_rewrite(&self, entries: i64) -> Option<Entry> {
         let oldest = self.settled();
         if self.next - oldest <= entries {
             return None;

@@ -27,7 +27,7 @@ use crate::topic_table::Topic;
 /// Most messages that one item of a batch may acknowledge.
 const BATCH_MAX: usize = 4096;
 
-pub fn ack(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn ack(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let mut header: AckMessage = request.header()?;
     header.topic = shortened(&header.topic).map_or(header.topic, Into::into);
@@ -181,7 +181,7 @@ fn ack_ordered(
     }
 }
 
-pub fn batch_ack(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn batch_ack(call: &Call<'_>, request: Command) -> Served {
     let Call { peer, now, .. } = *call;
     if request.body.is_empty() {
         return Ok(Outcome::Reply(Command::response(ResponseCode::NoMessage)));
@@ -273,7 +273,7 @@ fn bits(text: &str) -> Result<Vec<i64>, RequestError> {
     Ok(bits)
 }
 
-pub fn check_receipt(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn check_receipt(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, is_in_flight, .. } = *call;
     let header: CheckReceipt = request.header()?;
     let topic = shortened(&header.topic).map_or(header.topic, Into::into);
@@ -293,7 +293,7 @@ pub fn check_receipt(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::response(if holds { ResponseCode::Success } else { ResponseCode::NoMessage }))
 }
 
-pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, .. } = *call;
     let refuse = |error: RequestError| Outcome::Reply(unchanged(error.answer()));
     let mut header: ChangeMessageInvisibleTime = match request.header() {

@@ -15,7 +15,7 @@ use super::call::{Answer, Call, Served};
 use crate::broker::Broker;
 use crate::error::RequestError;
 
-pub fn query(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn query(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let asked: QueryAssignmentBody = json::from_slice(&request.body)?;
     let route = broker.runtime.route(&asked.topic);
@@ -164,7 +164,7 @@ fn shared(
     }
 }
 
-pub fn set_mode(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn set_mode(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let mode: MessageRequestModeConfig = json::from_slice(&request.body)?;
     if mode.topic.starts_with(RETRY_PREFIX) {
@@ -185,7 +185,7 @@ pub fn set_mode(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success())
 }
 
-pub fn all_modes(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn all_modes(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
     Ok(Command::success().with_body(broker.tables.modes.encode()))
 }

@@ -22,11 +22,11 @@ use crate::role::Role;
 use crate::runtime::TimedWork;
 use target::{Target, Values};
 
-pub use target::Subject;
+pub(crate) use target::Subject;
 
 type Handler = fn(&Call<'_>, Command) -> Served;
 
-pub fn newest(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn newest(call: &Call<'_>, request: Command) -> Answer {
     let GetChanges { count } = request.header()?;
     let count = usize::try_from(count).map_err(|_| RequestError::Parameter {
         name: "count",
@@ -39,7 +39,12 @@ pub fn newest(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Runs a handler and records its changes. Waits for the disk, except for roles and members.
-pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn record(
+    subject: Subject,
+    handler: Handler,
+    call: &Call<'_>,
+    request: Command,
+) -> Served {
     let broker = call.broker;
     let entry = Change {
         time: call.now.0,

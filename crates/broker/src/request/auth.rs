@@ -42,7 +42,7 @@ fn may_come_twice(Call { broker, .. }: &Call<'_>) -> bool {
         && (broker.replica_set.has_elections || !broker.is_master() || has_slaves())
 }
 
-pub fn create_user(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn create_user(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthCreateUser = request.header()?;
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
@@ -59,7 +59,7 @@ pub fn create_user(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
-pub fn update_user(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update_user(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthUpdateUser = request.header()?;
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
@@ -68,7 +68,7 @@ pub fn update_user(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
-pub fn delete_user(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn delete_user(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthDeleteUser = request.header()?;
     let name = header.username.as_deref().unwrap_or_default();
     change(call, name, |acl_table| acl_table.delete_user(name, request.fields.get(ACCESS_KEY)))
@@ -87,7 +87,7 @@ fn shown(call: &Call<'_>, acl_table: &AclTable, request: &Command) -> impl Fn(&U
 }
 
 /// Java: for an unknown user the answer is a success without a body.
-pub fn get_user(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get_user(call: &Call<'_>, request: Command) -> Answer {
     let users = &call.broker.tables.users;
     let header: AuthGetUser = request.header()?;
     let name = header.username.as_deref().filter(|name| !name.trim().is_empty());
@@ -108,7 +108,7 @@ pub fn get_user(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
-pub fn list_users(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn list_users(call: &Call<'_>, request: Command) -> Answer {
     let users = &call.broker.tables.users;
     let header: AuthListUser = request.header()?;
     let acl_table = users.acl_table().load();
@@ -117,12 +117,12 @@ pub fn list_users(call: &Call<'_>, request: Command) -> Answer {
     Ok(list(&found))
 }
 
-pub fn create_acl(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn create_acl(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthCreateAcl = request.header()?;
     put_acl(call, header.subject.as_deref(), &request)
 }
 
-pub fn update_acl(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update_acl(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthUpdateAcl = request.header()?;
     put_acl(call, header.subject.as_deref(), &request)
 }
@@ -133,7 +133,7 @@ fn put_acl(call: &Call<'_>, subject: Option<&str>, request: &Command) -> Answer 
     change(call, user, |acl_table| acl_table.put_acl(subject, &acl))
 }
 
-pub fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthDeleteAcl = request.header()?;
     let subject = header.subject.as_deref();
     let kind = header.policy_type.as_deref().and_then(PolicyType::from_name);
@@ -145,7 +145,7 @@ pub fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
-pub fn get_acl(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get_acl(call: &Call<'_>, request: Command) -> Answer {
     let users = &call.broker.tables.users;
     let header: AuthGetAcl = request.header()?;
     Ok(match users.acl_table().load().acl(header.subject.as_deref())? {
@@ -154,7 +154,7 @@ pub fn get_acl(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
-pub fn list_acls(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn list_acls(call: &Call<'_>, request: Command) -> Answer {
     let users = &call.broker.tables.users;
     let header: AuthListAcl = request.header()?;
     let acl_table = users.acl_table().load();

@@ -8,19 +8,19 @@ use crate::broker::Broker;
 use crate::broker::messages::Messages;
 
 /// An offset that is not after the first message of a queue. Java answers 0 for queues that do not exist.
-pub fn min_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
+pub(crate) fn min_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
     let queue = broker.queues().find(topic, queue);
     queue.map_or(0, |queue| Messages::from(broker).start(topic, queue) as i64)
 }
 
 /// Like [`min_of`], but exact. Reads the disk.
-pub fn exact_min_of(broker: &Broker, topic: &str, queue: i32) -> Result<i64, Pending> {
+pub(crate) fn exact_min_of(broker: &Broker, topic: &str, queue: i32) -> Result<i64, Pending> {
     let Some(queue) = broker.queues().find(topic, queue) else { return Ok(0) };
     Ok(Messages::from(broker).min_offset(topic, queue)? as i64)
 }
 
 /// The offset after the last message of a queue that has its copies.
-pub fn max_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
+pub(crate) fn max_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
     let max = broker
         .queues()
         .find(topic, queue)
@@ -29,19 +29,19 @@ pub fn max_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
 }
 
 /// Like [`max_of`], for an offset at which a consumer may pull.
-pub fn readable_max_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
+pub(crate) fn readable_max_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
     readable(broker, topic, queue, max_of(broker, topic, queue))
 }
 
 /// During a pause after a loss, consumers must not learn an offset of a new message.
-pub fn readable(broker: &Broker, topic: &str, queue: i32, offset: i64) -> i64 {
+pub(crate) fn readable(broker: &Broker, topic: &str, queue: i32, offset: i64) -> i64 {
     let queue = broker.tables.pause.log_end().and_then(|_| broker.queues().find(topic, queue));
     let end = queue.and_then(|queue| broker.loss_guard().paused_end(topic, queue));
     end.map_or(offset, |end| offset.min(end))
 }
 
 /// The first or last offset of a queue's messages for a time.
-pub fn offset_at(
+pub(crate) fn offset_at(
     broker: &Broker,
     topic: &str,
     queue: i32,

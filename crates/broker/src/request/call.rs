@@ -9,13 +9,13 @@ use crate::broker::Broker;
 use crate::error::RequestError;
 
 /// A handler's answer, or the reason why there is none.
-pub type Answer = Result<Command, RequestError>;
+pub(crate) type Answer = Result<Command, RequestError>;
 
 /// The result of a handler whose answer may come later.
-pub type Served = Result<Outcome, RequestError>;
+pub(crate) type Served = Result<Outcome, RequestError>;
 
 /// The sender, the broker and the time, which each handler gets with the request.
-pub struct Call<'a> {
+pub(crate) struct Call<'a> {
     pub broker: &'a Arc<Broker>,
     pub peer: &'a Arc<dyn Peer>,
     pub code: RequestCode,
@@ -27,18 +27,21 @@ pub struct Call<'a> {
 
 impl Call<'_> {
     /// Runs the rest of a handler on a thread that may wait for the disk.
-    pub fn blocking(&self, rest: impl FnOnce(&Arc<Broker>) -> Answer + Send + 'static) -> Outcome {
+    pub(crate) fn blocking(
+        &self,
+        rest: impl FnOnce(&Arc<Broker>) -> Answer + Send + 'static,
+    ) -> Outcome {
         let broker = self.broker.clone();
         Outcome::Blocking(Box::new(move || reply(rest(&broker))))
     }
 }
 
-pub fn reply(answer: Answer) -> Outcome {
+pub(crate) fn reply(answer: Answer) -> Outcome {
     Outcome::Reply(answer.unwrap_or_else(|error| error.answer()))
 }
 
 /// Refuses a long id or name that the broker would keep, perhaps once for each queue or group.
-pub fn check_kept(name: &'static str, text: &str) -> Result<(), RequestError> {
+pub(crate) fn check_kept(name: &'static str, text: &str) -> Result<(), RequestError> {
     if text.len() <= 1024 {
         return Ok(());
     }

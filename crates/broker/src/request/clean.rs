@@ -12,7 +12,7 @@ use super::deletion;
 use crate::broker::deletion::Deletion;
 
 /// Deletes expired files of the commit log soon, at any hour.
-pub fn expired_commit_log(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn expired_commit_log(call: &Call<'_>, _: Command) -> Answer {
     let store = &call.broker.store;
     tracing::info!("expired files of the commit log are deleted by request");
     store.delete_expired();
@@ -20,7 +20,7 @@ pub fn expired_commit_log(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// Soon deletes files of consume queues whose messages are all gone.
-pub fn expired_consume_queues(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn expired_consume_queues(call: &Call<'_>, _: Command) -> Answer {
     let store = &call.broker.store;
     tracing::info!("expired files of consume queues are deleted by request");
     store.delete_expired_queue_files();
@@ -28,7 +28,7 @@ pub fn expired_consume_queues(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// Deletes the queues of topics that do not exist.
-pub fn unused_topics(call: &Call<'_>, _: Command) -> Served {
+pub(crate) fn unused_topics(call: &Call<'_>, _: Command) -> Served {
     let broker = call.broker;
     let mut topics: BTreeSet<_> =
         broker.store.topics("")?.iter().map(|topic| topic.to_string()).collect();

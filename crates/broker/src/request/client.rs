@@ -26,7 +26,7 @@ use crate::topic_table::{note_new_topics, retry_topic_config};
 /// Handles a heartbeat. Missing groups and retry topics are created first. The name servers must
 /// know the retry topics before the other members hear of the client and before the client gets its
 /// answer, because clients ask for the route at once, and again only after 20 to 30 seconds.
-pub fn heartbeat(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn heartbeat(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let heartbeat = HeartbeatData::decode(&request.body)?;
     if heartbeat.client_id.is_empty() {
@@ -198,7 +198,7 @@ impl Beat {
     }
 }
 
-pub fn unregister(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn unregister(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: UnregisterClient = request.header()?;
     if let Some(group) = header.producer_group {
@@ -212,7 +212,7 @@ pub fn unregister(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Checks whether a subscription can be served. Consumers ask this before they start.
-pub fn check_config(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn check_config(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     if request.body.is_empty() {
         return Ok(Command::success());
@@ -241,7 +241,7 @@ struct ConsumerIds<'a> {
 }
 
 /// The ids of a group's clients. All clients of the group must get the same ids, in any order.
-pub fn list(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn list(call: &Call<'_>, request: Command) -> Answer {
     let consumers = &call.broker.consumers;
     let header: GetConsumerListByGroup = request.header()?;
     let Some(group) = consumers.get(&header.consumer_group) else {
@@ -255,7 +255,7 @@ pub fn list(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub fn consumers(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn consumers(call: &Call<'_>, request: Command) -> Answer {
     let consumers = &call.broker.consumers;
     let header: GetConsumerConnectionList = request.header()?;
     let Some(group) = consumers.get(&header.consumer_group) else {
@@ -274,7 +274,7 @@ pub fn consumers(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub fn producers(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn producers(call: &Call<'_>, request: Command) -> Answer {
     let producers = &call.broker.producers;
     let header: GetProducerConnectionList = request.header()?;
     let Some(group) = producers.get(&header.producer_group) else {
@@ -285,7 +285,7 @@ pub fn producers(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub fn all_producers(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn all_producers(call: &Call<'_>, _: Command) -> Answer {
     let producers = &call.broker.producers;
     let info = |member: &Arc<Member>| ProducerInfo {
         client_id: member.client_id.to_string(),

@@ -7,7 +7,7 @@ use skua_protocol::{Command, json, names};
 use super::call::{Answer, Call};
 
 /// Changes keys that may change while the broker runs. If one is refused, none changes.
-pub fn update(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let changes = Properties::parse(&request.body, "the request");
     let settings = broker.settings();
@@ -34,7 +34,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// All keys with their values, sorted.
-pub fn get(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn get(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
     let text = broker.settings().to_text();
     let version = json::to_string(&broker.settings.version()).into();

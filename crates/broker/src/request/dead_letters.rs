@@ -23,7 +23,7 @@ use crate::topic_table::dlq_topic_config;
 /// Most reads in the search for the next message that passes a group's filter.
 const READS_MAX: usize = 4096;
 
-pub fn skip(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn skip(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let SkipMessage { group, topic, queue_id: queue, offset } = request.header()?;
     let (group, topic) = (&*group, &*topic);
@@ -132,7 +132,7 @@ fn tell_push_consumers(broker: &Broker, key: GroupQueue<&str>, next: i64, now: M
     }
 }
 
-pub fn mark(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn mark(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let MarkDeadLetters { group, offset, resent } = request.header()?;
     let name = names::dlq_topic(&group);

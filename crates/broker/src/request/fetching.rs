@@ -122,7 +122,7 @@ pub(super) async fn answer_of(mut outcome: Outcome) -> Command {
 pub(super) struct Optional(Vec<Pending>);
 
 impl Optional {
-    pub fn take<T>(&mut self, result: Result<T, Pending>) -> Option<T> {
+    pub(crate) fn take<T>(&mut self, result: Result<T, Pending>) -> Option<T> {
         let keep = |pending| self.0.extend((self.0.len() < OPTIONAL_MAX).then_some(pending));
         result.map_err(keep).ok()
     }

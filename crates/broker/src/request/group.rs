@@ -19,7 +19,7 @@ use crate::consumer_offsets::ANSWER_LEN_MAX;
 use crate::error::RequestError;
 use crate::lite::bound_topic;
 
-pub fn update(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
     let now = call.now;
     let groups = &call.broker.tables.groups;
     let config: SubscriptionGroupConfig = json::from_slice(&request.body)?;
@@ -28,7 +28,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success())
 }
 
-pub fn update_list(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update_list(call: &Call<'_>, request: Command) -> Answer {
     let now = call.now;
     let groups = &call.broker.tables.groups;
     let list: SubscriptionGroupConfigList = json::from_slice(&request.body)?;
@@ -40,7 +40,7 @@ pub fn update_list(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Java: an unknown group is created and returned, if groups may be created by their first use.
-pub fn get(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: GetSubscriptionGroupConfig = request.header()?;
     match broker.tables.groups.find(&header.group, broker.settings.auto_create_groups(), now) {
@@ -50,7 +50,7 @@ pub fn get(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Returns all groups, or one page if the client asks for it.
-pub fn get_all(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get_all(call: &Call<'_>, request: Command) -> Answer {
     let groups = &call.broker.tables.groups;
     let settings = &call.broker.settings();
     let header: GetAllSubscriptionGroupConfig = request.header()?;
@@ -76,13 +76,13 @@ pub fn get_all(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_header(&header).with_body(body))
 }
 
-pub fn delete(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn delete(call: &Call<'_>, request: Command) -> Served {
     let header: DeleteSubscriptionGroup = request.header()?;
     delete_all(call, &[&*header.group_name], header.clean_offset == Some(true))
 }
 
 /// Deletes nothing if one name is blank.
-pub fn delete_list(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn delete_list(call: &Call<'_>, request: Command) -> Served {
     let GroupsToDelete { group_name_list: groups, clean_offset } = json::from_slice(&request.body)?;
     let name = "groupNameList";
     super::topic::check_deletions(name, groups.len())?;
@@ -105,7 +105,7 @@ fn delete_all(call: &Call<'_>, groups: &[impl AsRef<str>], clean_offset: bool) -
 }
 
 /// Java answers with an empty remark.
-pub fn forbidden(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn forbidden(call: &Call<'_>, request: Command) -> Answer {
     let now = call.now;
     let groups = &call.broker.tables.groups;
     let UpdateAndGetGroupForbidden { group, topic, readable } = request.header()?;
@@ -124,7 +124,7 @@ pub fn forbidden(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// The subscription of a group that is connected or pulls. The answer has none if there is none.
-pub fn subscription(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn subscription(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: QuerySubscriptionByConsumer = request.header()?;
     let topic = header.topic.ok_or(DecodeFieldsError::Missing("topic"))?;

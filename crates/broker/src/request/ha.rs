@@ -19,7 +19,7 @@ use crate::error::RequestError;
 
 /// Answers a slave with this master's address. If the request has an address, this slave notes it as
 /// its master's.
-pub fn exchange(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn exchange(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: ExchangeBrokerHaInfo = request.header()?;
     let mut answer = ExchangeBrokerHaInfoResponse::default();
@@ -41,7 +41,7 @@ pub fn exchange(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// The epochs of the log in controller mode.
-pub fn epochs(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn epochs(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
     // Java's text.
     let refusal = || RequestError::Other("this request only for controllerMode ".into());
@@ -69,13 +69,13 @@ pub fn epochs(call: &Call<'_>, _: Command) -> Answer {
 
 /// Handles the notice of an election. The broker asks its controller, because anybody could have sent
 /// the notice.
-pub fn role_changed(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn role_changed(call: &Call<'_>, _: Command) -> Answer {
     call.broker.runtime.ask_controller();
     Ok(Command::success())
 }
 
 /// Only access control can answer this, because it knows the accounts.
-pub fn vouch(_: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn vouch(_: &Call<'_>, _: Command) -> Answer {
     Err(RequestError::Other(
         "this broker has no access control, so it cannot check signatures".into(),
     ))
@@ -90,7 +90,7 @@ const NEAR: u64 = 256 << 20;
 /// id, or for the origin of its Raft group. The answer of a broker without either has the value `none`.
 pub const GROUP_ORIGIN: &str = "groupOrigin";
 
-pub fn status(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn status(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, now, .. } = *call;
     let is_asked = request.fields.get(GROUP_ORIGIN).is_some();
     let with_origin = move |mut answer: Command, origin: Option<String>| {
@@ -188,7 +188,7 @@ fn status_of_pair(broker: &Broker) -> Answer {
 }
 
 /// Java: a slave notes how far the master's log was on the disk, for its own start.
-pub fn reset_flushed(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn reset_flushed(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: ResetMasterFlushOffset = request.header()?;
     if broker.role.is_slave() {
@@ -200,7 +200,7 @@ pub fn reset_flushed(call: &Call<'_>, request: Command) -> Answer {
 
 /// The queues whose messages have all expired, as triples of topic, queue id and next offset. A new
 /// slave's log has no message that says where they go on. Looks at every queue.
-pub fn ended_queues(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn ended_queues(call: &Call<'_>, _: Command) -> Answer {
     let (store, mut ended) = (&call.broker.store, Vec::new());
     let min = store.min_physical_offset();
     for topic in store.topics("")? {
@@ -211,7 +211,7 @@ pub fn ended_queues(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// Sends bytes of the log to a broker or a tool that heals a damaged copy.
-pub fn read_log(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn read_log(call: &Call<'_>, request: Command) -> Answer {
     let ReadLog { offset, length } = request.header()?;
     let (Ok(at), Ok(len)) = (u64::try_from(offset), usize::try_from(length)) else {
         let why = format!("offset {offset} and length {length} must not be negative");
@@ -227,7 +227,7 @@ pub fn read_log(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// The messages that a slave has settled for its master.
-pub fn escaped(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn escaped(call: &Call<'_>, request: Command) -> Answer {
     // The sender may remember an address that a broker of another name has now.
     let name = &call.broker.identity.name;
     if request.fields.get("bname") != Some(name.as_str()) {
@@ -237,7 +237,7 @@ pub fn escaped(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Does what operators ask of the group.
-pub fn raft_control(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn raft_control(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: RaftControl = request.header()?;
     let done = broker.runtime.raft_control(header);
@@ -250,7 +250,7 @@ pub fn raft_control(call: &Call<'_>, request: Command) -> Served {
 }
 
 /// Hands this master's role to a slave, for an operator.
-pub fn hand_over(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn hand_over(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: HandOver = request.header()?;
     let done = broker.runtime.hand_over(header);
@@ -263,7 +263,7 @@ pub fn hand_over(call: &Call<'_>, request: Command) -> Served {
 }
 
 /// Takes over the master's role.
-pub fn take_over(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn take_over(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: TakeOver = request.header()?;
     let done = broker.runtime.take_over(header);

@@ -14,7 +14,7 @@ pub(super) fn asks(request: &Command) -> Option<LockBatch> {
 }
 
 /// Always succeeds. The answer has the queues whose lock was granted.
-pub fn take(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn take(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let LockBatch { client_id, consumer_group, mq_set, .. } = json::from_slice(&request.body)?;
     for (name, value) in [("clientId", &client_id), ("consumerGroup", &consumer_group)] {
@@ -50,7 +50,7 @@ pub(super) fn copy_from_master(
     }
 }
 
-pub fn give_back(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn give_back(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let LockBatch { client_id, consumer_group, mq_set, .. } = json::from_slice(&request.body)?;
     let queues: Vec<_> = mq_set.into_iter().collect();

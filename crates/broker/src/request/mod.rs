@@ -71,7 +71,7 @@ use row::{About, Agrees, Row, ServedBy, Share};
 pub use forward::{NOT_TAKEN, has_replica_at};
 pub use ha::GROUP_ORIGIN;
 #[cfg(test)]
-pub use pop::tests as pop_tests;
+pub(crate) use pop::tests as pop_tests;
 pub use table::{is_consuming, is_long_poll};
 
 impl Service for Broker {

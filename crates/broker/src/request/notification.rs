@@ -44,7 +44,7 @@ fn check_broker(broker: &Broker) -> Result<(), RequestError> {
     Ok(())
 }
 
-pub fn notification(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn notification(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let header: Notification = request.header()?;
     if header.is_lite_consumer == Some(true) {
@@ -157,7 +157,7 @@ fn answer(has_msg: bool, full: bool) -> Command {
 }
 
 /// The number of a group's pops that wait for a queue.
-pub fn polling_info(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn polling_info(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: PollingInfo = request.header()?;
     let key = GroupQueue {
@@ -175,7 +175,7 @@ pub fn polling_info(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Returns the messages that a pop would get, without taking them.
-pub fn peek(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn peek(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: PeekMessage = request.header()?;
     let key = GroupQueue {

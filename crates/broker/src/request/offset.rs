@@ -26,7 +26,7 @@ use crate::pop::resume::Mark;
 use crate::replica_set::Quorum;
 
 /// A group's offset. For a group without one, [`starts`] finds the start, or the client decides.
-pub fn query(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn query(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: QueryConsumerOffset = request.header()?;
     let found =
@@ -47,7 +47,7 @@ pub fn query(call: &Call<'_>, request: Command) -> Served {
 }
 
 /// The offset that this broker knows, if it finds no leader of its group.
-pub fn known_here(broker: &Broker, request: &Command) -> Command {
+pub(crate) fn known_here(broker: &Broker, request: &Command) -> Command {
     let answer = request.header().map_err(RequestError::from).and_then(|header| {
         let QueryConsumerOffset { consumer_group, topic, queue_id, .. } = header;
         let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
@@ -63,7 +63,7 @@ pub fn known_here(broker: &Broker, request: &Command) -> Command {
 
 /// Commits a group's offset. An offset that goes back is flushed before the answer, like a reset.
 /// Otherwise a power cut could bring the larger offset back, and the group would skip messages.
-pub fn update(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn update(call: &Call<'_>, request: Command) -> Served {
     let header: UpdateConsumerOffset = request.header()?;
     let (group, topic) = (header.consumer_group.clone(), header.topic.clone());
     commit(call, &request, header).inspect_err(|cause| {
@@ -121,21 +121,21 @@ fn commit(call: &Call<'_>, request: &Command, header: UpdateConsumerOffset) -> S
     }))
 }
 
-pub fn max(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn max(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetMaxOffset = request.header()?;
     let offset = readable_max_of(broker, &header.topic, header.queue_id);
     Ok(Command::success().with_header(&GetMaxOffsetResponse { offset }))
 }
 
-pub fn min(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn min(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetMinOffset = request.header()?;
     let offset = exact_min_of(broker, &header.topic, header.queue_id)?;
     Ok(Command::success().with_header(&GetMinOffsetResponse { offset }))
 }
 
-pub fn by_time(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn by_time(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: SearchOffsetByTimestamp = request.header()?;
     let upper = header.boundary_type.is_some_and(|name| name.eq_ignore_ascii_case("UPPER"));
@@ -148,7 +148,7 @@ pub fn by_time(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_header(&SearchOffsetByTimestampResponse { offset }))
 }
 
-pub fn earliest_time(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn earliest_time(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetEarliestMsgStoreTime = request.header()?;
     let queue = broker.queues().find(&header.topic, header.queue_id);
@@ -158,7 +158,7 @@ pub fn earliest_time(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// The content of `consumerOffset.json`, for a slave.
-pub fn all(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn all(call: &Call<'_>, _: Command) -> Answer {
     let body = call.broker.tables.offsets.encode_for_slaves();
     if body.len() > ANSWER_LEN_MAX {
         return Err(RequestError::Other(format!(
@@ -171,14 +171,14 @@ pub fn all(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// The content of `delayOffset.json`, for a slave.
-pub fn all_delay(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn all_delay(call: &Call<'_>, _: Command) -> Answer {
     let delay = &call.broker.delay;
     Ok(Command::success().with_body(delay.encode()))
 }
 
 /// Sets a group's offsets: to a time, to the end, or to a given offset of one queue. The next pulls
 /// go on there.
-pub fn reset(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn reset(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     if !broker.settings().broker.use_server_side_reset_offset {
         return to_client::reset_offsets(broker, request.language, &request);
@@ -254,7 +254,7 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
 
 /// Copies a group's offsets to another group, for one topic or for all. The other group must exist,
 /// or its first use may create it.
-pub fn clone_group(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn clone_group(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: CloneGroupOffset = request.header()?;
     let (from, to) = (&*header.src_group, &*header.dest_group);
@@ -293,7 +293,7 @@ pub fn clone_group(call: &Call<'_>, request: Command) -> Answer {
 
 /// For each queue, the smallest offset that any group has committed. Java: `i64::MAX` for queues in
 /// which the compared group is behind that offset, so that it keeps its own.
-pub fn correction(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn correction(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: QueryCorrectionOffset = request.header()?;
     let offsets = &broker.tables.offsets;

@@ -30,7 +30,7 @@ use crate::topic_table::Topic;
 use crate::waiting::Waiter;
 use attempt::{Attempt, attempt};
 
-pub use attempt::{first_offset, has_messages};
+pub(crate) use attempt::{first_offset, has_messages};
 
 /// A request is refused if it is older than its poll time plus this.
 const LATE_MS: i64 = 500;
@@ -78,11 +78,11 @@ impl Pop {
 }
 
 /// Java: moves the pop records from RocksDB to the log. Skua always keeps them in the log.
-pub fn rollback(_: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn rollback(_: &Call<'_>, _: Command) -> Answer {
     Ok(Command::success())
 }
 
-pub fn pop(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn pop(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let header: PopMessage = request.header()?;
     if broker
@@ -131,7 +131,11 @@ fn refuse(error: &RequestError) -> Outcome {
 }
 
 /// Refuses a request for a new check point if its sender has its share of them.
-pub fn check_room(broker: &Broker, peer: &dyn Peer, group: &str) -> Result<(), RequestError> {
+pub(crate) fn check_room(
+    broker: &Broker,
+    peer: &dyn Peer,
+    group: &str,
+) -> Result<(), RequestError> {
     if broker.pop.has_room(&peer.holder(), group) {
         return Ok(());
     }
@@ -139,12 +143,12 @@ pub fn check_room(broker: &Broker, peer: &dyn Peer, group: &str) -> Result<(), R
 }
 
 /// Refuses a time after which nobody would see the message again.
-pub fn check_invisible_time(ms: i64) -> Result<(), RequestError> {
+pub(crate) fn check_invisible_time(ms: i64) -> Result<(), RequestError> {
     if ms > INVISIBLE_MS_MAX { Err(RequestError::InvisibleTime { ms }) } else { Ok(()) }
 }
 
 /// The checks that pops, peeks and notifications share.
-pub fn check_topic_and_group(
+pub(crate) fn check_topic_and_group(
     broker: &Broker,
     peer: &Arc<dyn Peer>,
     GroupQueue { topic, group, queue }: GroupQueue<&str>,
@@ -262,7 +266,7 @@ fn filter(broker: &Broker, header: &PopMessage) -> Result<Filter, RequestError> 
 }
 
 /// The retry topics that a pop of the group reads. The topic that is in use now comes first.
-pub fn retry_topics(broker: &Broker, topic: &str, group: &str) -> Vec<Arc<Topic>> {
+pub(crate) fn retry_topics(broker: &Broker, topic: &str, group: &str) -> Vec<Arc<Topic>> {
     let settings = broker.settings();
     let v1 = || retry_topic_v1(topic, group);
     let names = match settings.broker.enable_retry_topic_v2 {
@@ -317,7 +321,7 @@ fn limits(broker: &Broker) -> Limits {
 }
 
 /// Parks a pop or notification in `polls`. Wakes it at once if `has_more` then returns true.
-pub fn park_in(
+pub(crate) fn park_in(
     broker: &Broker,
     polls: &Polls<Waiter>,
     peer: &Arc<dyn Peer>,
@@ -442,4 +446,4 @@ async fn wait(
 }
 
 #[cfg(test)]
-pub mod tests;
+pub(crate) mod tests;

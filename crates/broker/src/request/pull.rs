@@ -1,6 +1,6 @@
 //! Pull requests: 11 and 361.
 
-pub mod filter;
+pub(crate) mod filter;
 
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ impl Pull {
     }
 }
 
-pub fn pull(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn pull(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, code, .. } = *call;
     let header: PullMessage = match request.header() {
         Ok(header) => header,

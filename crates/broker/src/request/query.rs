@@ -25,7 +25,7 @@ const NOTHING_FOUND: &str = "can not find message, maybe time range not correct"
 
 /// Finds messages by a key, in the order of their time. `lastKey` is for Java's index in RocksDB,
 /// and ignored here.
-pub fn by_key(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn by_key(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let header: QueryMessage = request.header()?;
     let query = query_of(broker, &header);
@@ -99,7 +99,7 @@ fn found_answer(broker: &Broker, user: Option<RetryUser>, mut found: Found) -> C
 }
 
 /// One message by its physical offset.
-pub fn view(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn view(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: ViewMessageById = request.header()?;
     let missing = || RequestError::NoMessageToView(header.offset);
@@ -118,7 +118,7 @@ pub fn view(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Shows entries of a consume queue, and a group's filter for them.
-pub fn consume_queue(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn consume_queue(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: QueryConsumeQueue = request.header()?;
     let topic = header.topic.unwrap_or_default();

@@ -31,7 +31,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// The handle of a waiting message (Java: `RecallMessageHandle`): `v1 topic broker time id` in
 /// base64.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Handle<'a> {
+pub(crate) struct Handle<'a> {
     pub topic: &'a str,
     pub broker: &'a str,
     /// A time in the message's slot, in milliseconds.
@@ -40,14 +40,14 @@ pub struct Handle<'a> {
 }
 
 impl Handle<'_> {
-    pub fn encode(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         let Self { topic, broker, time, unique_id } = self;
         BASE64.encode(format!("{HANDLE_VERSION} {topic} {broker} {time} {unique_id}"))
     }
 }
 
 /// The handle in the answer to a send; `None` for retries.
-pub fn handle(broker: &Broker, topic: &str, slot: i64, unique_id: &str) -> Option<String> {
+pub(crate) fn handle(broker: &Broker, topic: &str, slot: i64, unique_id: &str) -> Option<String> {
     // Java adds one, because rounding subtracts one.
     let time = slot.saturating_add(1).to_string();
     let handle = Handle { topic, broker: broker.identity.name.as_str(), time: &time, unique_id };
@@ -69,7 +69,7 @@ fn parse(text: &str) -> Option<Handle<'_>> {
     (!handle.unique_id.is_empty()).then_some(handle)
 }
 
-pub fn recall(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn recall(call: &Call<'_>, request: Command) -> Outcome {
     let broker = call.broker;
     let mut answer = store(call, &request).unwrap_or_else(|error| error.answer());
     answer.fields.push(properties::MSG_REGION, broker.identity.region.as_str());

@@ -18,7 +18,7 @@ use crate::error::RequestError;
 use crate::pop::receipt::{is_shared_with, may_be_shared};
 
 /// The sender of a request about a retry topic that groups may share.
-pub struct RetryUser {
+pub(crate) struct RetryUser {
     authorizer: Arc<Authorizer>,
     user: Option<Box<str>>,
     from: IpAddr,
@@ -27,7 +27,7 @@ pub struct RetryUser {
 
 impl RetryUser {
     /// `None` for other topics, and without access control.
-    pub fn of(
+    pub(crate) fn of(
         broker: &Broker,
         request: &Command,
         topic: &str,
@@ -50,13 +50,13 @@ impl RetryUser {
             .map_err(RequestError::Denied)
     }
 
-    pub fn may_read(&self, message: Properties<'_>) -> bool {
+    pub(crate) fn may_read(&self, message: Properties<'_>) -> bool {
         let group = message.get(ORIGIN_GROUP);
         group.is_none_or(|group| self.check(group, &[Action::Sub, Action::Get]).is_ok())
     }
 
     /// Returns the `ORIGIN_GROUP` that a new message needs, if pops of another group would get it otherwise.
-    pub fn group_to_set(&self, message: Properties<'_>) -> Option<&str> {
+    pub(crate) fn group_to_set(&self, message: Properties<'_>) -> Option<&str> {
         let is_harmless = match message.get_each([ORIGIN_GROUP, RETRY_TOPIC]) {
             [Some(group), _] => self.check(group, &[Action::Sub]).is_ok(),
             [None, Some(_)] => true,
@@ -70,7 +70,7 @@ impl RetryUser {
     }
 
     /// A change of the topic needs the same right on each group that pops from it.
-    pub fn check_change(
+    pub(crate) fn check_change(
         &self,
         broker: &Broker,
         actions: &'static [Action],

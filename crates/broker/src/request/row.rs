@@ -8,7 +8,7 @@ use crate::broker::Broker;
 
 /// One request's row.
 #[derive(Clone, Copy)]
-pub struct Row {
+pub(crate) struct Row {
     pub handler: fn(&Call<'_>, Command) -> Outcome,
     pub runs: Runs,
     pub served_by: ServedBy,
@@ -23,7 +23,7 @@ pub struct Row {
 
 /// The thread that a handler runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Runs {
+pub(crate) enum Runs {
     /// The connection's thread. The handler must not wait for the disk.
     Here,
     /// Like `Here`, for long polls, which may wait for messages.
@@ -35,7 +35,7 @@ pub enum Runs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ServedBy {
+pub(crate) enum ServedBy {
     /// The request appends to the log, or gives a queue or a message to one client alone. Other
     /// brokers forward the request to their master.
     Master,
@@ -71,7 +71,7 @@ impl Row {
 
 /// The replicas have to agree on this before the broker answers.
 #[derive(Clone, Copy)]
-pub enum Agrees {
+pub(crate) enum Agrees {
     Nothing,
     /// The records that the request has appended.
     Log,
@@ -99,7 +99,7 @@ impl Agrees {
 /// Whether `maxRequestsPerSecondOfConnection` limits the request, and whether the second port serves
 /// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Share {
+pub(crate) enum Share {
     Counted,
     /// Counted. The second port (`listenPort` - 2) refuses the request, so that sends get through
     /// there.
@@ -110,7 +110,7 @@ pub enum Share {
 
 /// The fields that name a topic and its queue.
 #[derive(Clone, Copy, Debug)]
-pub struct LogicalQueue {
+pub(crate) struct LogicalQueue {
     pub topic: &'static str,
     pub queue: &'static str,
     pub about: About,
@@ -118,7 +118,7 @@ pub struct LogicalQueue {
 
 /// The operation on the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum About {
+pub(crate) enum About {
     Send,
     Pull,
     Commit,

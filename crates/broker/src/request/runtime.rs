@@ -15,7 +15,7 @@ use crate::stats::SendFailure;
 
 /// The counters and the state under RocketMQ's names. Names about thread pools have the values of
 /// empty queues, because there are no such pools.
-pub fn info(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn info(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let mut table = BTreeMap::new();
     let mut put = |name: &str, value: String| {

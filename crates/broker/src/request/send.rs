@@ -39,7 +39,7 @@ use crate::topic_table::{
 use message::Message;
 
 /// First client version whose own retry limit counts (Java: `V3_4_9`).
-pub const VERSION_WITH_OWN_RETRY_LIMIT: i32 = 121;
+pub(crate) const VERSION_WITH_OWN_RETRY_LIMIT: i32 = 121;
 
 /// Most queues that a message may name in `INNER_MULTI_DISPATCH`, because each new one gets folders
 /// and a file.
@@ -61,7 +61,7 @@ impl<E: Into<RequestError>> From<E> for Stop {
 /// The types that a message can give its new topic. A topic without a type takes normal messages.
 const NEW_TOPIC_TYPES: [&str; 5] = ["FIFO", "DELAY", "TRANSACTION", "LITE", "PRIORITY"];
 
-pub fn send(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn send(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, code, is_in_flight } = *call;
     let from = sender(&**peer, &request);
     match (Send { broker, from, code, request: &request, now, is_in_flight, on_connection: true })
@@ -103,7 +103,7 @@ fn refuse(broker: &Broker, error: &RequestError) -> Command {
     answer
 }
 
-pub fn trace_text(settings: &Settings) -> &'static str {
+pub(crate) fn trace_text(settings: &Settings) -> &'static str {
     if settings.broker.trace_on { "true" } else { "false" }
 }
 
@@ -566,7 +566,7 @@ fn is_old_retry(header: &SendHeader<'_>, message: &Message<'_>) -> bool {
 }
 
 /// How many retries a message may have before it goes to the dead letter topic.
-pub fn retry_limit(version: i32, asked: Option<i32>, of_group: i32) -> i32 {
+pub(crate) fn retry_limit(version: i32, asked: Option<i32>, of_group: i32) -> i32 {
     match asked {
         Some(asked) if version >= VERSION_WITH_OWN_RETRY_LIMIT => asked,
         _ => of_group,

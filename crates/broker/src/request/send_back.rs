@@ -22,7 +22,7 @@ use crate::topic_table::{DLQ_QUEUES, Topic, dlq_topic_config, queue_id, retry_to
 /// The delay level of the first retry. Each further retry uses the next level.
 const FIRST_RETRY_LEVEL: i32 = 3;
 
-pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn send_back(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: ConsumerSendMsgBack = request.header()?;
     let group = &*header.group;

@@ -21,7 +21,7 @@ use crate::group_queue::GroupQueue;
 ///
 /// Only push consumers count. A `DefaultMQPullConsumer` also says that it starts at the end, but
 /// its user chooses the offset.
-pub fn is_at_end(consumer: &ConsumerData) -> bool {
+pub(crate) fn is_at_end(consumer: &ConsumerData) -> bool {
     use ConsumeFromWhere as From;
     consumer.consume_type == ConsumeType::Passively
         && consumer.message_model == MessageModel::Clustering
@@ -30,7 +30,10 @@ pub fn is_at_end(consumer: &ConsumerData) -> bool {
 
 /// The queue's first message after the group subscribed to its topic, if the group starts at the
 /// end. Reads the disk.
-pub fn noted(broker: &Broker, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> Option<i64> {
+pub(crate) fn noted(
+    broker: &Broker,
+    GroupQueue { topic, group, queue }: GroupQueue<&str>,
+) -> Option<i64> {
     if topic.starts_with(RETRY_PREFIX) {
         return None;
     }
@@ -45,7 +48,7 @@ pub fn noted(broker: &Broker, GroupQueue { topic, group, queue }: GroupQueue<&st
 }
 
 /// The offset at which a new group starts; `None` if only the client knows. Reads the disk.
-pub fn of_new_group(broker: &Broker, key: GroupQueue<&str>) -> Option<i64> {
+pub(crate) fn of_new_group(broker: &Broker, key: GroupQueue<&str>) -> Option<i64> {
     let GroupQueue { topic, group, queue } = key;
     let queues = broker.tables.topics.get(topic)?.config.read_queue_nums.get();
     if !(0..queues).contains(&queue) {

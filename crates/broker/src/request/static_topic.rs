@@ -24,7 +24,7 @@ use crate::group_queue::GroupQueue;
 use crate::static_topics::{Item, Mapping, item_of, next_item};
 
 /// Creates or changes this broker's part of a static topic.
-pub fn update(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: UpdateAndCreateStaticTopic = request.header()?;
     let mapping: Mapping = json::from_slice(&request.body)?;

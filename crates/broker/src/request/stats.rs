@@ -22,7 +22,7 @@ use crate::group_queue::GroupQueue;
 use crate::topic_table::Topic;
 
 /// The offsets of a topic's queues.
-pub fn topic(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn topic(call: &Call<'_>, request: Command) -> Served {
     with_optional(call, request, topic_offsets)
 }
 
@@ -72,7 +72,7 @@ fn stored_at(
 
 /// A group's progress, in the given topics or in all topics with a committed offset. Java: leaves
 /// out topics that a connected group does not subscribe to, unless the request lists them.
-pub fn consume(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn consume(call: &Call<'_>, request: Command) -> Served {
     with_optional(call, request, progress)
 }
 
@@ -113,7 +113,12 @@ fn progress(call: &Call<'_>, request: &Command, optional: &mut Optional) -> Answ
 }
 
 /// Removes the topics that a connected group does not subscribe to.
-pub fn keep_subscribed(broker: &Broker, group: &str, topics: &mut BTreeSet<String>, now: Millis) {
+pub(crate) fn keep_subscribed(
+    broker: &Broker,
+    group: &str,
+    topics: &mut BTreeSet<String>,
+    now: Millis,
+) {
     if let Some(connected) = broker.consumers.get(group)
         && !connected.subscriptions.is_empty()
     {
@@ -156,7 +161,7 @@ fn add_consumed(
 
 /// The progress of all groups, for ordered topics only if the request says so. Java: leaves out
 /// messages that were handed out but not committed.
-pub fn consume_all(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn consume_all(call: &Call<'_>, request: Command) -> Served {
     with_optional(call, request, progress_of_all)
 }
 
@@ -206,7 +211,7 @@ fn progress_of_all(call: &Call<'_>, request: &Command, optional: &mut Optional) 
 }
 
 /// When a topic's first and last messages were stored, and the messages that a group consumes next.
-pub fn time_span(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn time_span(call: &Call<'_>, request: Command) -> Served {
     with_optional(call, request, time_spans)
 }
 
@@ -253,7 +258,7 @@ fn time_spans(call: &Call<'_>, request: &Command, optional: &mut Optional) -> An
 }
 
 /// The counter `name` for `key` in the last minute, hour and day.
-pub fn view(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn view(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: ViewBrokerStatsData = request.header()?;
     let (name, key) = (&*header.stats_name, &*header.stats_key);

@@ -23,13 +23,13 @@ use crate::topic_table::{Topic, queue_id};
 /// time even if all its queues must be loaded.
 const ITEMS_MAX: usize = if cfg!(test) { 20 } else { 8192 };
 
-pub fn groups(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn groups(call: &Call<'_>, request: Command) -> Answer {
     let GetGroupSums { after } = request.header()?;
     let groups = call.broker.tables.groups.after(after.as_deref());
     Ok(page(groups, |group| &group.group_name, |group| of_group(call.broker, group, call.now)))
 }
 
-pub fn group(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn group(call: &Call<'_>, request: Command) -> Answer {
     let GetSumsOfGroup { group } = request.header()?;
     let config = call.broker.tables.groups.get(&group);
     let config = config.ok_or_else(|| {
@@ -38,7 +38,7 @@ pub fn group(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&of_group(call.broker, &config, call.now).0)))
 }
 
-pub fn topics(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn topics(call: &Call<'_>, request: Command) -> Answer {
     let GetTopicSums { after, only } = request.header()?;
     let table = &call.broker.tables.topics;
     let all = only.is_none().then(|| table.after(after.as_deref())).into_iter().flatten();

@@ -32,7 +32,7 @@ const CALL_TIMEOUT_MS: u64 = 10_000;
 const STATUS_TIMEOUT_MS: u64 = 5_000;
 
 /// Asks a consumer for its own state.
-pub fn running_info(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn running_info(call: &Call<'_>, request: Command) -> Served {
     let header: GetConsumerRunningInfo = request.header()?;
     Ok(call_client(
         call.broker,
@@ -43,7 +43,7 @@ pub fn running_info(call: &Call<'_>, request: Command) -> Served {
 }
 
 /// Lets a consumer consume one stored message now, and returns the result. Reads the disk.
-pub fn consume_directly(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn consume_directly(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let mut header: ConsumeMessageDirectly = request.header()?;
     let group = header.consumer_group.to_string();
@@ -96,7 +96,7 @@ fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> O
 
 /// Sends new offsets to the connected clients of a group, if the broker does not store resets
 /// (`useServerSideResetOffset=false`). Reads the disk.
-pub fn reset_offsets(broker: &Broker, language: Language, request: &Command) -> Answer {
+pub(crate) fn reset_offsets(broker: &Broker, language: Language, request: &Command) -> Answer {
     let header: InvokeBrokerToResetOffset = request.header()?;
     let (group, topic) = (&*header.group, &*header.topic);
     let Some(config) = broker.tables.topics.get(topic) else {
@@ -174,7 +174,7 @@ fn check_version(member: &Member) -> Result<(), RequestError> {
 }
 
 /// The offsets of a group's clients, for all clients or for one.
-pub fn status(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn status(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: InvokeBrokerToGetConsumerStatus = request.header()?;
     let (group, topic) = (header.group.clone(), header.topic.clone());

@@ -26,7 +26,7 @@ use crate::static_topics::Mapping;
 use crate::topic_table::attributes::{self, MESSAGE_TYPE, MESSAGE_TYPE_MIXED, RESERVE_TIME};
 
 /// Creates or changes a topic.
-pub fn update(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
     let header: UpdateAndCreateTopic = request.header()?;
     let filter_type = TopicFilterType::from_name(&header.topic_filter_type);
     let text = header.attributes.as_deref().unwrap_or_default();
@@ -48,7 +48,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     change(call, &request, vec![config])
 }
 
-pub fn update_list(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update_list(call: &Call<'_>, request: Command) -> Answer {
     let list: TopicConfigList = json::from_slice(&request.body)?;
     change(call, &request, list.topic_config_list)
 }
@@ -123,12 +123,12 @@ fn check_not_system(broker: &Broker, topic: &str) -> Result<(), RequestError> {
 
 /// Deletes a topic with its messages and offsets. Also deletes the retry topics of pop, if
 /// configured.
-pub fn delete(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn delete(call: &Call<'_>, request: Command) -> Served {
     let header: DeleteTopicInBroker = request.header()?;
     delete_all(call, &request, &[&header.topic])
 }
 
-pub fn delete_list(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn delete_list(call: &Call<'_>, request: Command) -> Served {
     let list: TopicList = json::from_slice(&request.body)?;
     let topics: Vec<&str> = list.topic_list.iter().map(|topic| &**topic).collect();
     check_deletions("topicList", topics.len())?;
@@ -174,7 +174,7 @@ struct ConfigAndMapping<'a> {
 }
 
 /// A topic's configuration. Has the mapping of a static topic, unless another broker asks.
-pub fn get(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetTopicConfig = request.header()?;
     let Some(topic) = broker.tables.topics.get(&header.topic) else {
@@ -187,7 +187,7 @@ pub fn get(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Returns all topics, or one page if the client asks for it.
-pub fn get_all(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get_all(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetAllTopicConfig = request.header()?;
     let settings = &broker.settings();
@@ -211,7 +211,7 @@ pub fn get_all(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// The part of a table that a client asks for.
-pub struct Page<'a> {
+pub(crate) struct Page<'a> {
     pub first: Option<i32>,
     /// The version of the client's earlier pages, as JSON.
     pub version: Option<&'a str>,
@@ -220,7 +220,7 @@ pub struct Page<'a> {
 
 /// The entries to return; `None`: all. If the table has changed since the last page, the client
 /// gets the first page again.
-pub fn page(
+pub(crate) fn page(
     asked: &Page<'_>,
     total: usize,
     version: DataVersion,
@@ -241,7 +241,7 @@ pub fn page(
     Some(first..first.saturating_add(max).min(total))
 }
 
-pub fn system_list(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn system_list(call: &Call<'_>, _: Command) -> Answer {
     let system = &call.broker.system_topics;
     let topic_list = system.iter().map(str::to_owned).collect();
     let body = TopicList { broker_addr: None, topic_list };
@@ -249,7 +249,7 @@ pub fn system_list(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// Groups that subscribe to a topic or have consumed it.
-pub fn consumed_by(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn consumed_by(call: &Call<'_>, request: Command) -> Answer {
     let consumers = &call.broker.consumers;
     let offsets = &call.broker.tables.offsets;
     let header: QueryTopicConsumeByWho = request.header()?;
@@ -260,7 +260,7 @@ pub fn consumed_by(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Topics in which a group has committed offsets.
-pub fn of_consumer(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn of_consumer(call: &Call<'_>, request: Command) -> Answer {
     let offsets = &call.broker.tables.offsets;
     let broker_addr = call.broker.identity.address.clone();
     let header: QueryTopicsByConsumer = request.header()?;

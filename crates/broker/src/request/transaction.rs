@@ -29,7 +29,7 @@ struct EndRequest {
 
 /// Ends a transaction, by the producer's own decision or after the broker has asked. This does not
 /// read the disk if the half message is new.
-pub fn end(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn end(call: &Call<'_>, request: Command) -> Outcome {
     settle(call, request).unwrap_or_else(|error| reply(Err(error)))
 }
 
@@ -144,7 +144,7 @@ fn answer_to(ended: Ended) -> Command {
 }
 
 /// Lets the broker ask again about a half message that was given up.
-pub fn resume_check(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn resume_check(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: ResumeCheckHalfMessage = request.header()?;
     // Java's text for every failure, followed by the cause.

@@ -49,7 +49,7 @@ pub struct GroupBits {
 
 impl GroupBits {
     /// Whether a message may match. Only then its properties must be read.
-    pub fn may_match(&self, store_time: Millis, bit_map: &[u8]) -> bool {
+    pub(crate) fn may_match(&self, store_time: Millis, bit_map: &[u8]) -> bool {
         store_time <= self.born_time || self.bloom.may_have(bit_map, &self.bits)
     }
 }
@@ -73,12 +73,12 @@ impl Bloom {
     }
 
     /// The number of bits in a map, a multiple of 8.
-    pub fn bits(self) -> i32 {
+    pub(crate) fn bits(self) -> i32 {
         self.bits
     }
 
     /// The bits of a group's subscription to a topic.
-    pub fn bits_of(self, group: &str, topic: &str) -> BloomBits {
+    pub(crate) fn bits_of(self, group: &str, topic: &str) -> BloomBits {
         let hash = murmur3(format!("{group}#{topic}").as_bytes());
         let (first, second) = (hash as i32, (hash >> 32) as i32);
         let bit = |i: i32| {
@@ -89,13 +89,13 @@ impl Bloom {
     }
 
     /// Whether the bits were computed for maps of this size.
-    pub fn fits(self, bits: &BloomBits) -> bool {
+    pub(crate) fn fits(self, bits: &BloomBits) -> bool {
         bits.bit_num == self.bits
             && bits.bit_pos.len() as i32 == self.hashes
             && bits.bit_pos.iter().all(|bit| (0..self.bits).contains(bit))
     }
 
-    pub fn empty_map(self) -> Vec<u8> {
+    pub(crate) fn empty_map(self) -> Vec<u8> {
         vec![0; self.bits as usize / 8]
     }
 
@@ -110,7 +110,7 @@ impl Bloom {
 
     /// Whether the group's filter may match. True if the sizes differ, because then the map says
     /// nothing.
-    pub fn may_have(self, map: &[u8], bits: &BloomBits) -> bool {
+    pub(crate) fn may_have(self, map: &[u8], bits: &BloomBits) -> bool {
         !self.is_for(map, bits)
             || bits.bit_pos.iter().all(|&bit| map[bit as usize / 8] & 1 << (bit % 8) != 0)
     }

@@ -164,7 +164,7 @@ impl ConsumerFilters {
     }
 
     /// Adds the filter of one subscription, if it is not by tags.
-    pub fn register_one(
+    pub(crate) fn register_one(
         &mut self,
         (group, by): (&str, &Holder),
         subscription: &SubscriptionData,
@@ -231,7 +231,7 @@ impl ConsumerFilters {
     }
 
     /// Marks the filters of groups as dead for which `is_there` returns false.
-    pub fn mark_absent_dead(&mut self, is_there: impl Fn(&str) -> bool, now: Millis) {
+    pub(crate) fn mark_absent_dead(&mut self, is_there: impl Fn(&str) -> bool, now: Millis) {
         for filters in self.topics.values_mut() {
             for (group, data) in &mut filters.group_filter_data {
                 if !data.is_dead() && !is_there(group) {
@@ -254,7 +254,7 @@ impl ConsumerFilters {
     }
 
     /// Removes filters that have been dead for `span_ms`.
-    pub fn clean(&mut self, span_ms: i64, now: Millis) {
+    pub(crate) fn clean(&mut self, span_ms: i64, now: Millis) {
         let before = Millis(now.0.saturating_sub(span_ms));
         for (topic, filters) in &mut self.topics {
             filters.group_filter_data.retain(|group, data| {
@@ -271,7 +271,7 @@ impl ConsumerFilters {
 
     /// The bit map for the queue entry of a new message, with the groups whose filter matches;
     /// `None` if no group filters the topic.
-    pub fn bit_map(&self, topic: &str, properties: Properties<'_>) -> Option<Vec<u8>> {
+    pub(crate) fn bit_map(&self, topic: &str, properties: Properties<'_>) -> Option<Vec<u8>> {
         let filters = self.topics.get(topic)?;
         let mut map = self.bloom.empty_map();
         for data in filters.group_filter_data.values() {
@@ -285,7 +285,7 @@ impl ConsumerFilters {
     }
 
     /// Reads the bit maps for this filter.
-    pub fn group_bits(&self, data: &FilterData) -> Option<GroupBits> {
+    pub(crate) fn group_bits(&self, data: &FilterData) -> Option<GroupBits> {
         let bits = data.bloom_filter_data.clone().filter(|bits| self.bloom.fits(bits))?;
         Some(GroupBits { bloom: self.bloom, bits, born_time: data.born_time })
     }
@@ -334,7 +334,7 @@ impl ConsumerFilters {
     }
 
     /// Removes the filters of a deleted topic.
-    pub fn remove_topic(&mut self, topic: &str) {
+    pub(crate) fn remove_topic(&mut self, topic: &str) {
         let Some(filters) = self.topics.remove(topic) else { return };
         filters.group_filter_data.keys().for_each(|group| self.index.remove(topic, group));
         self.has_changed = true;

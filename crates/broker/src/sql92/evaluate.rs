@@ -29,7 +29,7 @@ pub(super) struct Values<'v, 'a> {
 }
 
 impl<'v, 'a> Values<'v, 'a> {
-    pub fn new(slots: &'v [Option<&'a str>], steps: &'v Cell<u32>) -> Self {
+    pub(crate) fn new(slots: &'v [Option<&'a str>], steps: &'v Cell<u32>) -> Self {
         Self { slots, steps }
     }
 

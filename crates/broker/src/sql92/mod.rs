@@ -31,12 +31,12 @@ use evaluate::Values;
 use tree::Expression;
 
 /// Longest expression in bytes. Java's only limit is the frame.
-pub const EXPRESSION_LEN_MAX: usize = 64 << 10;
+pub(crate) const EXPRESSION_LEN_MAX: usize = 64 << 10;
 /// Most operators and operands in an expression. The texts of an IN list do not count.
-pub const TERMS_MAX: usize = 16 << 10;
+pub(crate) const TERMS_MAX: usize = 16 << 10;
 /// Deepest nesting of parentheses and operators. A chain of AND or of OR is one level. Java goes on
 /// until its stack overflows, and then also reports a syntax error.
-pub const NESTING_MAX: usize = 100;
+pub(crate) const NESTING_MAX: usize = 100;
 /// Most steps of one evaluation: one for each node, and one for each [`STEP_LEN`] bytes of a
 /// property that is read. A message that needs more steps does not match.
 const STEPS_MAX: u32 = 20_000;

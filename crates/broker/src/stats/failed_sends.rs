@@ -12,15 +12,15 @@ macro_rules! reasons {
     ($($reason:ident $name:literal,)*) => {
         /// Why the answer to a send was not `SEND_OK`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum SendFailure {
+        pub(crate) enum SendFailure {
             $($reason),*
         }
 
         impl SendFailure {
-            pub const ALL: &[Self] = &[$(Self::$reason),*];
+            pub(crate) const ALL: &[Self] = &[$(Self::$reason),*];
 
             /// The value of the metric's label.
-            pub fn name(self) -> &'static str {
+            pub(crate) fn name(self) -> &'static str {
                 match self {
                     $(Self::$reason => $name),*
                 }
@@ -47,21 +47,21 @@ reasons! {
 
 /// The number of failures of each reason, and the time of the last one on the monotonic clock.
 #[derive(Default)]
-pub struct FailedSends([(AtomicU64, AtomicI64); SendFailure::ALL.len()]);
+pub(crate) struct FailedSends([(AtomicU64, AtomicI64); SendFailure::ALL.len()]);
 
 impl FailedSends {
-    pub fn count(&self, reason: SendFailure, now: Millis) {
+    pub(crate) fn count(&self, reason: SendFailure, now: Millis) {
         let (count, last) = &self.0[reason as usize];
         last.store(now.0, Ordering::Relaxed);
         count.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn of(&self, reason: SendFailure) -> u64 {
+    pub(crate) fn of(&self, reason: SendFailure) -> u64 {
         self.0[reason as usize].0.load(Ordering::Relaxed)
     }
 
     /// The milliseconds since the last failure of each reason, if that is recent.
-    pub fn recent(&self, now: Millis) -> BTreeMap<&'static str, i64> {
+    pub(crate) fn recent(&self, now: Millis) -> BTreeMap<&'static str, i64> {
         let ago = |&reason: &SendFailure| {
             let ago = now.since(Millis(self.0[reason as usize].1.load(Ordering::Relaxed)));
             (self.of(reason) > 0 && ago < RECENT_MS).then_some((reason.name(), ago.max(0)))

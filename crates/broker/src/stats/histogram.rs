@@ -8,13 +8,13 @@ use smallvec::SmallVec;
 /// The upper bounds of all ranges but the last.
 type Bounds = [u64; 6];
 
-pub const MESSAGE_BYTES: Bounds = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
-pub const DELAY_SECONDS: Bounds = [60, 600, 3600, 12 * 3600, 24 * 3600, 72 * 3600];
-pub const TRANSACTION_SECONDS: Bounds = [5, 60, 600, 3600, 12 * 3600, 24 * 3600];
+pub(crate) const MESSAGE_BYTES: Bounds = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
+pub(crate) const DELAY_SECONDS: Bounds = [60, 600, 3600, 12 * 3600, 24 * 3600, 72 * 3600];
+pub(crate) const TRANSACTION_SECONDS: Bounds = [5, 60, 600, 3600, 12 * 3600, 24 * 3600];
 
 /// The bounds are not stored, because every topic has histograms.
 #[derive(Default)]
-pub struct Histogram {
+pub(crate) struct Histogram {
     counts: [AtomicU64; 7],
     sum: AtomicU64,
 }
@@ -34,16 +34,16 @@ impl Distribution {
 }
 
 impl Histogram {
-    pub fn add(&self, bounds: &Bounds, value: u64) {
+    pub(crate) fn add(&self, bounds: &Bounds, value: u64) {
         self.counts[bounds.partition_point(|bound| *bound < value)].fetch_add(1, Relaxed);
         self.sum.fetch_add(value, Relaxed);
     }
 
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.counts.iter().map(|count| count.load(Relaxed)).sum()
     }
 
-    pub fn read(&self, bounds: &Bounds) -> Distribution {
+    pub(crate) fn read(&self, bounds: &Bounds) -> Distribution {
         let bounds = bounds.iter().map(|bound| *bound as f64).chain([f64::INFINITY]);
         let counts = self.counts.iter().map(|count| count.load(Relaxed));
         Distribution { ranges: bounds.zip(counts).collect(), sum: self.sum.load(Relaxed) as f64 }

@@ -10,11 +10,11 @@ use skua_protocol::body::{BrokerStats, BrokerStatsItem};
 use skua_protocol::sync::lock;
 
 /// The length of a tick.
-pub const TICK_MS: i64 = 10_000;
+pub(crate) const TICK_MS: i64 = 10_000;
 
 /// The number of whole ticks since the broker's start.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Tick(pub u32);
+pub(crate) struct Tick(pub u32);
 
 /// The ticks between two samples of a window, and its number of samples.
 #[derive(Clone, Copy)]
@@ -37,7 +37,7 @@ impl Span {
 }
 
 /// `N` sums of values that are added together, and how many additions there were.
-pub struct Item<const N: usize = 1> {
+pub(crate) struct Item<const N: usize = 1> {
     values: [AtomicU64; N],
     times: AtomicU64,
     /// The tick after that of the last addition; 0 before the first.
@@ -71,7 +71,7 @@ impl<const N: usize> Default for Item<N> {
 }
 
 impl<const N: usize> Item<N> {
-    pub fn add(&self, values: [u64; N], times: u64, now: Tick) {
+    pub(crate) fn add(&self, values: [u64; N], times: u64, now: Tick) {
         if self.next_tick.load(Ordering::Acquire) <= now.0 {
             self.begin_tick(now);
         }
@@ -104,7 +104,7 @@ impl<const N: usize> Item<N> {
     }
 
     /// Whether anything was ever counted. Java creates the item with the first value.
-    pub fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         self.next_tick.load(Ordering::Relaxed) > 0
     }
 
@@ -114,7 +114,7 @@ impl<const N: usize> Item<N> {
     }
 
     /// The windows of the sum with the index `nth`; `None` if nothing was counted.
-    pub fn windows(&self, nth: usize, now: Tick) -> Option<BrokerStats> {
+    pub(crate) fn windows(&self, nth: usize, now: Tick) -> Option<BrokerStats> {
         self.is_used().then(|| BrokerStats {
             stats_minute: self.window(nth, MINUTE, now),
             stats_hour: self.window(nth, HOUR, now),
@@ -152,22 +152,22 @@ impl<const N: usize> Item<N> {
 }
 
 impl Item {
-    pub fn value(&self) -> u64 {
+    pub(crate) fn value(&self) -> u64 {
         self.values[0].load(Ordering::Relaxed)
     }
 
     /// The sum of the last minute and of the current tick.
-    pub fn in_last_minute(&self, Tick(now): Tick) -> u64 {
+    pub(crate) fn in_last_minute(&self, Tick(now): Tick) -> u64 {
         let before = self.sums_at(&lock(&self.history), now.saturating_sub(MINUTE.samples));
         self.value().saturating_sub(before.values[0])
     }
 
-    pub fn is_used_in_last_hour(&self, Tick(now): Tick) -> bool {
+    pub(crate) fn is_used_in_last_hour(&self, Tick(now): Tick) -> bool {
         self.is_used() && self.next_tick.load(Ordering::Relaxed) + HOUR.ticks * HOUR.samples > now
     }
 
     /// The value per second in the last minute.
-    pub fn per_second(&self, now: Tick) -> f64 {
+    pub(crate) fn per_second(&self, now: Tick) -> f64 {
         self.window(0, MINUTE, now).tps
     }
 }

@@ -23,14 +23,14 @@ const STEPS: [(u64, &str); 13] = [
 ];
 
 #[derive(Default)]
-pub struct Latencies {
+pub(crate) struct Latencies {
     counts: [AtomicU64; STEPS.len()],
     last_minute: Mutex<Option<[u64; STEPS.len()]>>,
     max_ms: AtomicU64,
 }
 
 impl Latencies {
-    pub fn add(&self, ms: u64) {
+    pub(crate) fn add(&self, ms: u64) {
         let step = STEPS.iter().position(|(end, _)| ms <= *end).unwrap_or(STEPS.len() - 1);
         self.counts[step].fetch_add(1, Ordering::Relaxed);
         if ms > self.max_ms() {
@@ -39,7 +39,7 @@ impl Latencies {
     }
 
     /// Begins new counts, as Java does each minute. RocketMQ's exporter fails on counts above 2³¹.
-    pub fn end_minute(&self) {
+    pub(crate) fn end_minute(&self) {
         let counts = self.counts.each_ref().map(|count| count.swap(0, Ordering::Relaxed));
         *lock(&self.last_minute) = Some(counts);
     }
@@ -50,12 +50,12 @@ impl Latencies {
         lock(&self.last_minute).unwrap_or_else(running)
     }
 
-    pub fn max_ms(&self) -> u64 {
+    pub(crate) fn max_ms(&self) -> u64 {
         self.max_ms.load(Ordering::Relaxed)
     }
 
     /// `[<=0ms]:5 [0~10ms]:0 …`
-    pub fn distribution(&self) -> String {
+    pub(crate) fn distribution(&self) -> String {
         let counts = self.shown();
         let steps = STEPS.iter().zip(counts).map(|((_, name), count)| format!("{name}:{count}"));
         steps.collect::<Vec<_>>().join(" ")
@@ -63,7 +63,7 @@ impl Latencies {
 
     /// The milliseconds in which this share of the requests was served, as precise as the steps
     /// are.
-    pub fn within(&self, share: f64) -> f64 {
+    pub(crate) fn within(&self, share: f64) -> f64 {
         let counts = self.shown();
         let wanted = (counts.iter().sum::<u64>() as f64 * share).ceil();
         let mut done = 0;

@@ -17,11 +17,12 @@ use skua_protocol::sync::lock;
 use crate::clock::is_due;
 use item::TICK_MS;
 
-pub use failed_sends::{FailedSends, SendFailure};
-pub use histogram::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
-pub use item::{Item, Tick};
-pub use latency::Latencies;
-pub use topic::{GroupStats, QueueStats, TopicStats};
+pub(crate) use failed_sends::{FailedSends, SendFailure};
+pub use histogram::Distribution;
+pub(crate) use histogram::{DELAY_SECONDS, MESSAGE_BYTES, TRANSACTION_SECONDS};
+pub(crate) use item::{Item, Tick};
+pub(crate) use latency::Latencies;
+pub(crate) use topic::{GroupStats, QueueStats, TopicStats};
 
 const TICKS_A_MINUTE: u32 = (60_000 / TICK_MS) as u32;
 /// All windows are empty after so many ticks, so a longer jump of the clock counts as this.
@@ -68,7 +69,7 @@ impl<const W: i64> RateOver<W> {
 
 /// A total, and its rates over ten seconds, a minute and ten minutes.
 #[derive(Default)]
-pub struct Counter {
+pub(crate) struct Counter {
     total: AtomicU64,
     ten_seconds: RateOver<10_000>,
     minute: RateOver<60_000>,
@@ -76,18 +77,18 @@ pub struct Counter {
 }
 
 impl Counter {
-    pub fn add(&self, events: u64, now: Millis) {
+    pub(crate) fn add(&self, events: u64, now: Millis) {
         self.ten_seconds.roll(&self.total, now);
         self.minute.roll(&self.total, now);
         self.ten_minutes.roll(&self.total, now);
         self.total.fetch_add(events, Ordering::Relaxed);
     }
 
-    pub fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
     }
 
-    pub fn rates(&self, now: Millis) -> [f64; 3] {
+    pub(crate) fn rates(&self, now: Millis) -> [f64; 3] {
         [
             self.ten_seconds.per_second(&self.total, now),
             self.minute.per_second(&self.total, now),
@@ -98,7 +99,7 @@ impl Counter {
 
 /// The counters of the whole broker.
 #[derive(Default)]
-pub struct Counters {
+pub(crate) struct Counters {
     /// Messages that were stored for clients.
     pub put: Counter,
     pub put_bytes: AtomicU64,
@@ -131,17 +132,17 @@ pub struct Counters {
 }
 
 impl Counters {
-    pub fn new(now: Millis) -> Self {
+    pub(crate) fn new(now: Millis) -> Self {
         Self { tick_ends: AtomicI64::new(now.plus(TICK_MS).0), ..Self::default() }
     }
 
-    pub fn tick(&self) -> Tick {
+    pub(crate) fn tick(&self) -> Tick {
         Tick(self.tick.load(Ordering::Relaxed))
     }
 
     /// Begins the next tick if that is due, and notes the totals at midnight. Returns when to call
     /// this again; `None` if nothing was counted yet.
-    pub fn tick_due(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn tick_due(&self, now: Millis) -> Option<Millis> {
         let ends = || Millis(self.tick_ends.load(Ordering::Relaxed));
         if is_due(ends(), TICK_MS, now) {
             self.end_tick(ends(), now);
@@ -164,7 +165,7 @@ impl Counters {
     }
 
     /// The counters of a group in a topic. They are made at their first use.
-    pub fn of_group(&self, topic: &Arc<TopicStats>, group: &str) -> Arc<GroupStats> {
+    pub(crate) fn of_group(&self, topic: &Arc<TopicStats>, group: &str) -> Arc<GroupStats> {
         topic.find_group(group).unwrap_or_else(|| {
             let mut topics_by_group = lock(&self.topics_by_group);
             let topics = topics_by_group.entry(group.into()).or_default();
@@ -178,25 +179,25 @@ impl Counters {
     }
 
     /// Removes the counters of a deleted group.
-    pub fn forget_group(&self, group: &str) {
+    pub(crate) fn forget_group(&self, group: &str) {
         let topics = lock(&self.topics_by_group).remove(group).unwrap_or_default();
         topics.iter().filter_map(Weak::upgrade).for_each(|topic| topic.forget_group(group));
     }
 
     /// Counts stored messages.
-    pub fn put(&self, messages: u64, bytes: u64, now: Millis) {
+    pub(crate) fn put(&self, messages: u64, bytes: u64, now: Millis) {
         self.put.add(messages, now);
         self.put_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Call this from time to time, so that no midnight is missed.
-    pub fn note_day(&self, now: Millis) {
+    pub(crate) fn note_day(&self, now: Millis) {
         self.put_days.note(self.user_puts.value(), now);
         self.got_days.note(self.user_gets.value(), now);
     }
 
     /// Counts a pull that got this many messages.
-    pub fn get(&self, messages: u32, now: Millis) {
+    pub(crate) fn get(&self, messages: u32, now: Millis) {
         if messages == 0 {
             self.get_missed.add(1, now);
         } else {
@@ -208,7 +209,7 @@ impl Counters {
 
 /// The totals at the last two midnights (UTC).
 #[derive(Default)]
-pub struct Days {
+pub(crate) struct Days {
     day: AtomicI64,
     yesterday_morning: AtomicU64,
     today_morning: AtomicU64,
@@ -218,7 +219,7 @@ const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
 impl Days {
     /// Notes the total if a new day has begun.
-    pub fn note(&self, total: u64, now: Millis) {
+    pub(crate) fn note(&self, total: u64, now: Millis) {
         let day = now.0.div_euclid(DAY_MS);
         if self.day.swap(day, Ordering::Relaxed) != day {
             let before = self.today_morning.swap(total, Ordering::Relaxed);
@@ -226,7 +227,7 @@ impl Days {
         }
     }
 
-    pub fn mornings(&self) -> (u64, u64) {
+    pub(crate) fn mornings(&self) -> (u64, u64) {
         let yesterday = self.yesterday_morning.load(Ordering::Relaxed);
         (yesterday, self.today_morning.load(Ordering::Relaxed))
     }

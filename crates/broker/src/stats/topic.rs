@@ -17,7 +17,7 @@ use super::item::{Item, Tick};
 // The fields of a send come first, so that they share lines of the CPU's cache.
 #[derive(Default)]
 #[repr(C)]
-pub struct TopicStats {
+pub(crate) struct TopicStats {
     pub queues: QueueStats,
     pub put_nums: Item,
     pub put_size: Item,
@@ -34,11 +34,11 @@ pub struct TopicStats {
 /// The sends to each queue, or the reads of a group from it: messages, bytes and milliseconds. Sorted by
 /// queue id.
 #[derive(Default)]
-pub struct QueueStats(RwLock<Vec<(i32, Item<3>)>>);
+pub(crate) struct QueueStats(RwLock<Vec<(i32, Item<3>)>>);
 
 /// The messages of a topic that a group has read.
 #[derive(Default)]
-pub struct GroupStats {
+pub(crate) struct GroupStats {
     pub get_nums: Item,
     pub get_size: Item,
     pub get_latency: Item,
@@ -58,7 +58,7 @@ pub struct GroupStats {
 
 impl TopicStats {
     /// Asks the processor for the counters that metrics read.
-    pub fn prefetch(&self) {
+    pub(crate) fn prefetch(&self) {
         // Index 1 is the address after a field, which may be in the next line of the cache.
         for end in [0, 1] {
             prefetch_index(from_ref(&self.put_nums), end);
@@ -72,12 +72,12 @@ impl TopicStats {
         write_lock(&self.groups).entry(group.into()).or_default().clone()
     }
 
-    pub fn find_group(&self, group: &str) -> Option<Arc<GroupStats>> {
+    pub(crate) fn find_group(&self, group: &str) -> Option<Arc<GroupStats>> {
         read_lock(&self.groups).get(group).cloned()
     }
 
     /// All groups that have read the topic.
-    pub fn groups(&self) -> Vec<(SmolStr, Arc<GroupStats>)> {
+    pub(crate) fn groups(&self) -> Vec<(SmolStr, Arc<GroupStats>)> {
         let groups = read_lock(&self.groups);
         groups.iter().map(|(name, stats)| (name.clone(), stats.clone())).collect()
     }
@@ -88,7 +88,7 @@ impl TopicStats {
 }
 
 impl QueueStats {
-    pub fn add(&self, queue: i32, values: [u64; 3], now: Tick) {
+    pub(crate) fn add(&self, queue: i32, values: [u64; 3], now: Tick) {
         {
             let queues = read_lock(&self.0);
             if let Ok(at) = position(&queues, queue) {
@@ -104,7 +104,7 @@ impl QueueStats {
     }
 
     /// See [`Item::windows`].
-    pub fn windows(&self, queue: i32, nth: usize, now: Tick) -> Option<BrokerStats> {
+    pub(crate) fn windows(&self, queue: i32, nth: usize, now: Tick) -> Option<BrokerStats> {
         let queues = read_lock(&self.0);
         queues[position(&queues, queue).ok()?].1.windows(nth, now)
     }

@@ -16,7 +16,7 @@ const REPLAY_MIN: u64 = 1 << 20;
 const LATER_RECORDS_MAX: u64 = 4096;
 
 #[derive(Debug, Default)]
-pub struct TableLog {
+pub(crate) struct TableLog {
     /// The epoch in which this broker writes the log.
     leads: Option<Epoch>,
     /// For a leader, the offset of its next record. For a follower, the offset of the first record
@@ -49,7 +49,7 @@ pub struct TableLog {
 
 /// The bytes of the records of the newest snapshot, and of all records from its start on.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Lens {
+pub(crate) struct Lens {
     pub snapshot: u64,
     pub replay: u64,
     /// The number of records after the snapshot.
@@ -58,7 +58,7 @@ pub struct Lens {
 
 /// Where the tables in memory come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Source {
+pub(crate) enum Source {
     /// They may differ from the log, so they must be restored from its snapshot.
     #[default]
     Unchecked,
@@ -69,7 +69,7 @@ pub enum Source {
 
 /// A snapshot that is not complete.
 #[derive(Debug)]
-pub struct Draft {
+pub(crate) struct Draft {
     pub snapshot: Snapshot,
     /// The bytes of its records so far.
     pub len: u64,
@@ -79,17 +79,17 @@ pub struct Draft {
 
 /// An entry, and the index of its table among the logged tables.
 #[derive(Debug)]
-pub struct EntryName {
+pub(crate) struct EntryName {
     pub table: usize,
     pub name: String,
 }
 
 /// The work that an answer waits for. With a number, all changes must be written once more after that round.
 #[derive(Clone, Copy, Debug)]
-pub struct Ticket(Option<u64>);
+pub(crate) struct Ticket(Option<u64>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Write all changes to the log.
     Append,
     /// Wait until the group agrees on the log up to here. Then ask again.
@@ -98,36 +98,36 @@ pub enum Step {
 }
 
 impl TableLog {
-    pub fn from(next: u64) -> Self {
+    pub(crate) fn from(next: u64) -> Self {
         Self { next, kept: next, ..Self::default() }
     }
 
-    pub fn next(&self) -> u64 {
+    pub(crate) fn next(&self) -> u64 {
         self.next
     }
 
-    pub fn kept(&self) -> u64 {
+    pub(crate) fn kept(&self) -> u64 {
         self.kept
     }
 
     /// The end of this leader's newest record in the commit log.
-    pub fn end(&self) -> PhysicalOffset {
+    pub(crate) fn end(&self) -> PhysicalOffset {
         self.end
     }
 
     /// Whether this broker leads in `epoch`.
-    pub fn leads(&self, epoch: Option<Epoch>) -> bool {
+    pub(crate) fn leads(&self, epoch: Option<Epoch>) -> bool {
         self.leads.is_some() && self.leads == epoch
     }
 
     /// Whether this broker has led and has not given up. Its log may be closed for a handover.
-    pub fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.leads.is_some()
     }
 
     /// Applies the bounds of the queue. Returns true if records are gone that this broker has not
     /// read.
-    pub fn bound(&mut self, min: u64, max: u64) -> bool {
+    pub(crate) fn bound(&mut self, min: u64, max: u64) -> bool {
         let is_torn = self.next < min;
         self.next = self.next.clamp(min.min(max), max);
         self.kept = self.kept.min(self.next);
@@ -138,17 +138,17 @@ impl TableLog {
     }
 
     /// The newest snapshot that the group has agreed on.
-    pub fn kept_snapshot(&self) -> Option<Snapshot> {
+    pub(crate) fn kept_snapshot(&self) -> Option<Snapshot> {
         self.kept_snapshot
     }
 
     /// Whether the log has no snapshot, and none is being written.
-    pub fn lacks_snapshot(&self) -> bool {
+    pub(crate) fn lacks_snapshot(&self) -> bool {
         self.snapshot.is_none() && self.draft.is_none()
     }
 
     /// From where the commit log must stay. `None` if it has no snapshot.
-    pub fn needed_from(&self) -> Option<u64> {
+    pub(crate) fn needed_from(&self) -> Option<u64> {
         let first =
             self.kept_snapshot.or(self.snapshot).or(self.draft.as_ref().map(|it| it.snapshot));
         let is_unknown = self.source == Source::Unchecked && self.next > 0;
@@ -156,13 +156,13 @@ impl TableLog {
     }
 
     /// The snapshot that the next record names. `has_all`: no change is left for a later record.
-    pub fn snapshot_for_record(&self, has_all: bool) -> Option<Snapshot> {
+    pub(crate) fn snapshot_for_record(&self, has_all: bool) -> Option<Snapshot> {
         let complete = self.draft.as_ref().filter(|draft| has_all && draft.left.is_empty());
         complete.map(|draft| draft.snapshot).or(self.snapshot)
     }
 
     /// This leader has appended a record of `len` bytes that names `snapshot`.
-    pub fn wrote(&mut self, snapshot: Option<Snapshot>, len: u64) {
+    pub(crate) fn wrote(&mut self, snapshot: Option<Snapshot>, len: u64) {
         self.lens.replay += len;
         self.lens.later_records += 1;
         let Some(draft) = &mut self.draft else { return };
@@ -175,7 +175,7 @@ impl TableLog {
     }
 
     /// This follower has applied a record of `len` bytes that names `snapshot`.
-    pub fn read(&mut self, snapshot: Option<Snapshot>, len: u64) {
+    pub(crate) fn read(&mut self, snapshot: Option<Snapshot>, len: u64) {
         self.lens.replay += len;
         self.lens.later_records += 1;
         if snapshot != self.snapshot {
@@ -184,7 +184,7 @@ impl TableLog {
     }
 
     /// The tables were restored from `snapshot`, by reading `lens`. `None`: that has failed.
-    pub fn restored(&mut self, snapshot: Option<Snapshot>, lens: Option<Lens>) {
+    pub(crate) fn restored(&mut self, snapshot: Option<Snapshot>, lens: Option<Lens>) {
         (self.snapshot, self.kept_snapshot) = (snapshot, snapshot);
         self.lens = lens.unwrap_or_default();
         self.source = if lens.is_some() { Source::Log } else { Source::Files };
@@ -195,7 +195,7 @@ impl TableLog {
     ///
     /// An empty log stays empty, so that its broker can still join any replica set. A snapshot before
     /// `wanted_from` is of no use to some slave.
-    pub fn snapshot_due_at(&self, file_len: u64, wanted_from: u64) -> u64 {
+    pub(crate) fn snapshot_due_at(&self, file_len: u64, wanted_from: u64) -> u64 {
         let snapshot = self.snapshot.filter(|snapshot| snapshot.position >= wanted_from);
         let Some(Snapshot { position, .. }) = snapshot else { return 1 };
         let spacing = self.lens.snapshot.saturating_mul(SNAPSHOT_SPACING);
@@ -211,31 +211,31 @@ impl TableLog {
 
     /// Whether a snapshot that is due at `due_at` should still wait. Otherwise a busy broker with large
     /// tables would write one after the other.
-    pub fn is_snapshot_early(&self, due_at: u64, now: Millis) -> bool {
+    pub(crate) fn is_snapshot_early(&self, due_at: u64, now: Millis) -> bool {
         let pause_ms = (self.lens.snapshot / SNAPSHOT_BYTES_PER_MS) as i64;
         self.snapshot.is_some_and(|newest| due_at > newest.position.max(1))
             && self.drafted.is_some_and(|drafted| now.since(drafted) < pause_ms)
     }
 
     /// The newest record sets an offset back or deletes a topic.
-    pub fn set_back(&mut self) {
+    pub(crate) fn set_back(&mut self) {
         self.set_back = self.next;
     }
 
     /// A follower that has read fewer records may have offsets or messages that do not count any
     /// more.
-    pub fn set_back_at(&self) -> u64 {
+    pub(crate) fn set_back_at(&self) -> u64 {
         self.set_back
     }
 
     /// A follower has applied the records before `next`.
-    pub fn took(&mut self, next: u64) {
+    pub(crate) fn took(&mut self, next: u64) {
         assert!(!self.is_leader(), "a leader gives up before it reads records");
         (self.next, self.kept) = (next, next);
     }
 
     /// This broker has read everything, and writes from now on.
-    pub fn lead(&mut self, epoch: Option<Epoch>) {
+    pub(crate) fn lead(&mut self, epoch: Option<Epoch>) {
         self.leads = epoch;
         self.end = PhysicalOffset(0);
         self.full_since = None;
@@ -244,12 +244,12 @@ impl TableLog {
     }
 
     /// This broker has kept its role after a handover that failed. Its store may have a new epoch.
-    pub fn lead_on(&mut self, epoch: Option<Epoch>) {
+    pub(crate) fn lead_on(&mut self, epoch: Option<Epoch>) {
         self.leads = self.leads.and(epoch);
     }
 
     /// This broker does not write any more. Records may be gone that the group has not agreed on.
-    pub fn give_up(&mut self) {
+    pub(crate) fn give_up(&mut self) {
         if self.leads.take().is_some() {
             self.source = Source::Unchecked;
         }
@@ -258,7 +258,7 @@ impl TableLog {
     }
 
     /// The group has agreed on this leader's records before `max`.
-    pub fn agreed_up_to(&mut self, max: u64) {
+    pub(crate) fn agreed_up_to(&mut self, max: u64) {
         self.kept = self.kept.max(max.min(self.next));
         if self.completed_at < self.kept {
             self.kept_snapshot = self.snapshot;
@@ -267,7 +267,7 @@ impl TableLog {
 
     /// A record was stored. Returns false if the record is ignored because another leader was in
     /// between.
-    pub fn appended(&mut self, at: u64, end: PhysicalOffset, epoch: Epoch) -> bool {
+    pub(crate) fn appended(&mut self, at: u64, end: PhysicalOffset, epoch: Epoch) -> bool {
         if at != self.next || !self.leads(Some(epoch)) {
             self.give_up();
             return false;
@@ -278,24 +278,24 @@ impl TableLog {
     }
 
     /// All changes are in the log.
-    pub fn has_all(&mut self) {
+    pub(crate) fn has_all(&mut self) {
         self.rounds += 1;
         self.full_since = None;
     }
 
     /// The disk has no room for a record. Returns for how many milliseconds.
-    pub fn found_full(&mut self, now: Millis) -> i64 {
+    pub(crate) fn found_full(&mut self, now: Millis) -> i64 {
         now.since(*self.full_since.get_or_insert(now))
     }
 
     /// A ticket for an answer that depends on all changes so far. `has_changes`: some are not in
     /// the log yet.
-    pub fn ticket(&self, has_changes: bool) -> Ticket {
+    pub(crate) fn ticket(&self, has_changes: bool) -> Ticket {
         Ticket(has_changes.then_some(self.rounds))
     }
 
     /// Only one round runs at a time. Answers that come meanwhile share the next round.
-    pub fn step(&self, ticket: Ticket, confirmed: PhysicalOffset) -> Step {
+    pub(crate) fn step(&self, ticket: Ticket, confirmed: PhysicalOffset) -> Step {
         let is_in = ticket.0.is_none_or(|round| self.rounds > round);
         match self.end <= confirmed {
             true if is_in => Step::Done,

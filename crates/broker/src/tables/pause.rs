@@ -20,7 +20,7 @@ use crate::table_change::{Change, Journal, LoggedTable};
 const ENTRY: &str = "logEnd";
 const NO_PAUSE: u64 = u64::MAX;
 
-pub struct Pause {
+pub(crate) struct Pause {
     /// A copy of the entry for pulls, or [`NO_PAUSE`].
     log_end: AtomicU64,
     state: Mutex<State>,
@@ -43,13 +43,13 @@ impl Default for Pause {
 impl Pause {
     /// The records from here on are new. `None` outside of a pause.
     #[inline]
-    pub fn log_end(&self) -> Option<PhysicalOffset> {
+    pub(crate) fn log_end(&self) -> Option<PhysicalOffset> {
         Some(self.log_end.load(Ordering::SeqCst)).filter(|end| *end != NO_PAUSE).map(PhysicalOffset)
     }
 
     /// This broker becomes master. `loss` is the end of its log if that may lack records. A pause
     /// that has not ended gets its whole time again.
-    pub fn lead(&self, loss: Option<PhysicalOffset>) {
+    pub(crate) fn lead(&self, loss: Option<PhysicalOffset>) {
         let mut state = lock(&self.state);
         let entry = loss.into_iter().chain(self.log_end()).min().map(|end| end.0);
         if entry != state.entry {
@@ -65,7 +65,7 @@ impl Pause {
 
     /// Ends the pause when it has been counted for `pause_ms`. A slave counts only while it has no
     /// master that could end the pause. Returns when to call this again. Both times are monotonic.
-    pub fn run_due(&self, counter: Counter, pause_ms: i64, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(&self, counter: Counter, pause_ms: i64, now: Millis) -> Option<Millis> {
         self.log_end()?;
         let mut state = lock(&self.state);
         if counter == Counter::Nobody {
@@ -88,7 +88,7 @@ impl Pause {
 
 /// Who counts the time of a pause at this broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Counter {
+pub(crate) enum Counter {
     Master,
     /// A slave that will get no record from a Skua master.
     Slave,

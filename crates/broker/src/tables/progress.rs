@@ -25,7 +25,7 @@ const LEVEL: &str = "level/";
 const WAITING: &str = "waiting/";
 
 #[derive(Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     state: Mutex<State>,
     /// Held during a sample, so that older counts do not replace newer ones.
     sampling: Mutex<()>,
@@ -72,7 +72,7 @@ impl State {
 
 impl Progress {
     /// Notes the progress of this leader.
-    pub fn sample(&self, delay: &DelayLevels, store: &Store) {
+    pub(crate) fn sample(&self, delay: &DelayLevels, store: &Store) {
         let _sampling = lock(&self.sampling);
         let timer = store.timer_progress().filter(|(timer, _)| timer.queue_offset > 0);
         let mut state = lock(&self.state);
@@ -109,7 +109,7 @@ impl Progress {
     }
 
     /// Gives the numbers from the log to their owners. May wait for the disk.
-    pub fn publish(&self, delay: &DelayLevels, store: &Store, now: Millis) {
+    pub(crate) fn publish(&self, delay: &DelayLevels, store: &Store, now: Millis) {
         let mut state = lock(&self.state);
         if !std::mem::take(&mut state.is_new) {
             return;

@@ -25,15 +25,15 @@ use world::{Expected, Key, QUEUES, World};
 const SEEDS: u64 = 200;
 const STEPS: usize = 120;
 
-pub const TOPICS: [&str; 2] = ["a", "b"];
-pub const GROUPS: [&str; 2] = ["x", "y"];
+pub(crate) const TOPICS: [&str; 2] = ["a", "b"];
+pub(crate) const GROUPS: [&str; 2] = ["x", "y"];
 /// Never deleted. The offsets of this topic and group only grow.
-pub const TOPIC: &str = "Kept";
-pub const GROUP: &str = "kept";
+pub(crate) const TOPIC: &str = "Kept";
+pub(crate) const GROUP: &str = "kept";
 /// A group whose offsets may be deleted.
-pub const FREE_GROUP: &str = "free";
+pub(crate) const FREE_GROUP: &str = "free";
 
-pub fn commit(group: &str, topic: &str, queue_id: i32, commit_offset: i64) -> Command {
+pub(crate) fn commit(group: &str, topic: &str, queue_id: i32, commit_offset: i64) -> Command {
     let (consumer_group, topic) = (group.into(), topic.into());
     Command::request(&UpdateConsumerOffset { consumer_group, topic, queue_id, commit_offset })
 }
@@ -47,7 +47,7 @@ fn query(queue_id: i32) -> Command {
     })
 }
 
-pub fn make_topic(name: &str, queues: i32) -> Command {
+pub(crate) fn make_topic(name: &str, queues: i32) -> Command {
     Command::request(&UpdateAndCreateTopic {
         topic: name.into(),
         default_topic: "TBW102".into(),
@@ -62,7 +62,7 @@ pub fn make_topic(name: &str, queues: i32) -> Command {
     })
 }
 
-pub fn make_group(name: &str, retries: i32) -> Command {
+pub(crate) fn make_group(name: &str, retries: i32) -> Command {
     let mut config = SubscriptionGroupConfig::new(name);
     config.retry_max_times = retries;
     let request = Command::raw_request(

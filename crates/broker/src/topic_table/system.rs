@@ -9,7 +9,7 @@ const READ_WRITE: i32 = PERM_READ | PERM_WRITE;
 
 /// The configuration for the system's topics.
 #[derive(Clone, Copy, Debug)]
-pub struct SystemTopicOptions<'a> {
+pub(crate) struct SystemTopicOptions<'a> {
     pub cluster: &'a str,
     pub broker_name: &'a str,
     pub auto_create_topics: bool,
@@ -25,7 +25,7 @@ pub struct SystemTopicOptions<'a> {
 }
 
 impl SystemTopicOptions<'_> {
-    pub fn topics(&self) -> Vec<TopicConfig> {
+    pub(crate) fn topics(&self) -> Vec<TopicConfig> {
         let inherited = |enabled: bool| PERM_INHERIT | if enabled { READ_WRITE } else { 0 };
         let mut topics = vec![
             TopicConfig::new(names::SELF_TEST_TOPIC, 1, READ_WRITE),

@@ -25,11 +25,11 @@ use super::ranges::Ranges;
 
 /// A hash that all copies of one half message have in common, and no other half message has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Identity(pub u128);
+pub(crate) struct Identity(pub u128);
 
 /// The facts about a half message that matter here.
 #[derive(Clone, Copy, Debug)]
-pub struct Half {
+pub(crate) struct Half {
     pub identity: Identity,
     pub born: Millis,
     pub stored: Millis,
@@ -46,7 +46,7 @@ pub struct Half {
 
 impl Half {
     /// The sender chooses its own time, so a time in the future does not count.
-    pub fn immune_until(&self) -> Millis {
+    pub(crate) fn immune_until(&self) -> Millis {
         self.born.min(self.stored).plus(self.immunity_ms.unwrap_or(0))
     }
 }
@@ -61,7 +61,7 @@ struct Immune {
 
 /// When producers are asked.
 #[derive(Clone, Copy, Debug)]
-pub struct Rules {
+pub(crate) struct Rules {
     /// The broker may have refused or missed answers before this time.
     pub answers_since: Millis,
     /// `transactionTimeOut`
@@ -78,14 +78,14 @@ pub struct Rules {
 
 /// Why a half message is given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GiveUpReason {
+pub(crate) enum GiveUpReason {
     AskedTooOften,
     TooOld,
 }
 
 /// The next step for a half message that is not settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NextAction {
+pub(crate) enum NextAction {
     /// Skip it, because a later copy replaces it.
     Superseded,
     /// Wait. Later messages must wait, too.
@@ -103,7 +103,7 @@ pub enum NextAction {
 
 /// Whether a half message can be settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HalfState {
+pub(crate) enum HalfState {
     /// It can be settled. The number is its current queue offset.
     Open(u64),
     Settled,
@@ -111,7 +111,7 @@ pub enum HalfState {
 
 /// The offsets of `CID_RMQ_SYS_TRANS`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TransactionOffsets {
+pub(crate) struct TransactionOffsets {
     pub half: u64,
     pub op: u64,
 }
@@ -125,7 +125,7 @@ struct Op {
 }
 
 #[derive(Debug)]
-pub struct HalfQueue {
+pub(crate) struct HalfQueue {
     /// All half messages before this offset are settled, except those in `immune`.
     next: u64,
     immune: BTreeMap<u64, Immune>,
@@ -150,7 +150,7 @@ pub struct HalfQueue {
 }
 
 impl HalfQueue {
-    pub fn new(progress: TransactionOffsets, now: Millis) -> Self {
+    pub(crate) fn new(progress: TransactionOffsets, now: Millis) -> Self {
         Self {
             next: progress.half,
             immune: BTreeMap::new(),
@@ -170,7 +170,7 @@ impl HalfQueue {
     }
 
     /// The first half message that no round has looked at, or the end of the queue.
-    pub fn next(&self) -> u64 {
+    pub(crate) fn next(&self) -> u64 {
         self.next
     }
 
@@ -182,7 +182,7 @@ impl HalfQueue {
     // ---- reading the queues at the start
 
     /// Adds an op message of the queue.
-    pub fn found_op(&mut self, offset: u64, halves: &[u64]) {
+    pub(crate) fn found_op(&mut self, offset: u64, halves: &[u64]) {
         let here = halves.iter().copied().filter(|&half| half >= self.next);
         let mut last_half = None;
         for half in here {
@@ -197,7 +197,7 @@ impl HalfQueue {
     }
 
     /// Adds a half message of the queue.
-    pub fn found_half(&mut self, offset: u64, half: &Half) {
+    pub(crate) fn found_half(&mut self, offset: u64, half: &Half) {
         if half.is_copy {
             self.set_copy(half.identity, offset);
         }
@@ -205,7 +205,7 @@ impl HalfQueue {
 
     /// Adds what `old` knows about the same queues. It may be newer than the records that were
     /// read.
-    pub fn adopt(&mut self, old: Self) {
+    pub(crate) fn adopt(&mut self, old: Self) {
         for offset in old.unwritten {
             self.settle(offset);
         }
@@ -222,7 +222,7 @@ impl HalfQueue {
     // ---- settling
 
     /// `identity` is called only if there are copies, because it computes a hash.
-    pub fn state_of(&self, offset: u64, identity: impl FnOnce() -> Identity) -> HalfState {
+    pub(crate) fn state_of(&self, offset: u64, identity: impl FnOnce() -> Identity) -> HalfState {
         let live = match self.has_copies().then(identity).and_then(|it| self.copies.get(&it)) {
             Some(&copy) if copy > offset => copy,
             _ => offset,
@@ -236,7 +236,7 @@ impl HalfQueue {
     }
 
     /// The number of open half messages before `end`, and the offsets of the first `most` of them.
-    pub fn open(&self, end: u64, most: usize) -> (u64, Vec<u64>) {
+    pub(crate) fn open(&self, end: u64, most: usize) -> (u64, Vec<u64>) {
         let mut first: Vec<u64> = self.immune.keys().copied().take(most).collect();
         let (mut count, mut from) = (self.immune.len() as u64, self.next);
         for (start, after) in self.settled.runs().chain([(end, end)]) {
@@ -249,7 +249,7 @@ impl HalfQueue {
     }
 
     /// Notes that a half message was committed or rolled back.
-    pub fn settle(&mut self, offset: u64) {
+    pub(crate) fn settle(&mut self, offset: u64) {
         if offset >= self.next {
             self.settled.insert(offset);
         } else if self.remove_immune(offset) {
@@ -265,7 +265,7 @@ impl HalfQueue {
     }
 
     /// When the next op message must be written.
-    pub fn op_due(&self, interval_ms: i64, size_max: usize) -> Option<Millis> {
+    pub(crate) fn op_due(&self, interval_ms: i64, size_max: usize) -> Option<Millis> {
         if self.unwritten.is_empty() {
             return None;
         }
@@ -274,7 +274,7 @@ impl HalfQueue {
     }
 
     /// The body of the next op message, and the number of decisions in it.
-    pub fn op_body(&self, size_max: usize) -> Option<(String, usize)> {
+    pub(crate) fn op_body(&self, size_max: usize) -> Option<(String, usize)> {
         let mut body = String::new();
         let mut count = 0;
         for offset in &self.unwritten {
@@ -289,7 +289,7 @@ impl HalfQueue {
     }
 
     /// Notes that an op message with the first `count` decisions was written.
-    pub fn op_written(&mut self, offset: u64, count: usize, now: Millis) {
+    pub(crate) fn op_written(&mut self, offset: u64, count: usize, now: Millis) {
         let mut last_half = 0;
         for half in self.unwritten.drain(..count) {
             self.unwritten_len -= text_len(half);
@@ -302,7 +302,7 @@ impl HalfQueue {
     // ---- rounds
 
     /// Begins a round. `log_end` is the end of the log.
-    pub fn begin_round(&mut self, log_end: u64, rules: &Rules) {
+    pub(crate) fn begin_round(&mut self, log_end: u64, rules: &Rules) {
         let kept = rules.log_kept + 2 * self.immune_len;
         let first = self.immune.first_key_value().map(|(_, first)| first.physical_offset);
         let must_move =
@@ -312,23 +312,23 @@ impl HalfQueue {
 
     /// The next half message before [`next`](Self::next) that needs work: it must be stored again,
     /// or its producer may be asked now.
-    pub fn next_immune(&self, now: Millis) -> Option<u64> {
+    pub(crate) fn next_immune(&self, now: Millis) -> Option<u64> {
         let moves = self.immune.first_key_value().map(|(&first, _)| first);
         let ends = self.immune_until.first().filter(|(until, _)| *until < now);
         moves.filter(|&first| first < self.moves_before).or(ends.map(|&(_, offset)| offset))
     }
 
     /// Whether the message at `offset` is not settled, although later ones are.
-    pub fn is_immune(&self, offset: u64) -> bool {
+    pub(crate) fn is_immune(&self, offset: u64) -> bool {
         self.immune.contains_key(&offset)
     }
 
-    pub fn has_immune(&self) -> bool {
+    pub(crate) fn has_immune(&self) -> bool {
         !self.immune.is_empty()
     }
 
     /// Leaves a half message where it is, because its producer does not want to be asked yet.
-    pub fn leave(&mut self, offset: u64, half: &Half) {
+    pub(crate) fn leave(&mut self, offset: u64, half: &Half) {
         self.remove_immune(offset);
         let until = half.immune_until();
         self.immune.insert(
@@ -349,7 +349,7 @@ impl HalfQueue {
 
     /// The next step for the half message at `offset`, in a round that began when the log ended
     /// at `log_end`.
-    pub fn next_action(
+    pub(crate) fn next_action(
         &self,
         offset: u64,
         half: &Half,
@@ -390,7 +390,7 @@ impl HalfQueue {
     }
 
     /// Skips settled messages.
-    pub fn pass_settled(&mut self) {
+    pub(crate) fn pass_settled(&mut self) {
         if let Some(end) = self.settled.end_of(self.next) {
             self.pass_to(end);
         }
@@ -398,7 +398,7 @@ impl HalfQueue {
 
     /// Notes that everything from [`next`](Self::next) to `next` is settled, except messages that
     /// were [left](Self::leave).
-    pub fn pass_to(&mut self, next: u64) {
+    pub(crate) fn pass_to(&mut self, next: u64) {
         let before = self.next;
         self.next = before.max(next);
         self.settled.remove_below(self.next);
@@ -408,7 +408,7 @@ impl HalfQueue {
     }
 
     /// Notes that the half message at `offset` needs no more work, although nobody has settled it.
-    pub fn finish(&mut self, offset: u64) {
+    pub(crate) fn finish(&mut self, offset: u64) {
         self.remove_immune(offset);
         self.forget_copy(offset);
         self.pass_to(offset + 1);
@@ -419,18 +419,18 @@ impl HalfQueue {
     }
 
     /// Notes that the half message at `offset` was stored again at `copy`.
-    pub fn moved(&mut self, offset: u64, identity: Identity, copy: u64) {
+    pub(crate) fn moved(&mut self, offset: u64, identity: Identity, copy: u64) {
         self.set_copy(identity, copy);
         self.finish(offset);
     }
 
     /// Whether some messages that were stored again are not settled.
-    pub fn has_copies(&self) -> bool {
+    pub(crate) fn has_copies(&self) -> bool {
         !self.copies.is_empty()
     }
 
     /// Notes a half message that an operator has stored again.
-    pub fn resumed(&mut self, identity: Identity, copy: u64) {
+    pub(crate) fn resumed(&mut self, identity: Identity, copy: u64) {
         self.set_copy(identity, copy);
     }
 
@@ -451,7 +451,7 @@ impl HalfQueue {
 
     /// The offsets to save. The offset of the op queue follows the other one a call later. So a
     /// reader that gets both during a change never misses an op message.
-    pub fn progress(&mut self) -> TransactionOffsets {
+    pub(crate) fn progress(&mut self) -> TransactionOffsets {
         while self.ops.front().is_some_and(|op| op.last_half < self.noted) {
             let op = self.ops.pop_front().expect("there is a first one");
             self.op_next = op.offset + 1;
@@ -461,7 +461,7 @@ impl HalfQueue {
     }
 
     /// Whether the next call of [`progress`](Self::progress) returns new offsets.
-    pub fn has_progress(&self) -> bool {
+    pub(crate) fn has_progress(&self) -> bool {
         self.first_open() > self.noted
             || self.ops.front().is_some_and(|op| op.last_half < self.noted)
     }

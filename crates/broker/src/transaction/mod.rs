@@ -5,9 +5,9 @@
 //! [`half_queue`] has the rules and the state, and [`work`] does the work. `broker/transactions.rs`
 //! connects them to the store.
 
-pub mod half_queue;
+pub(crate) mod half_queue;
 mod ranges;
-pub mod work;
+pub(crate) mod work;
 
 use skua_protocol::record::RecordError;
 use skua_store::{AppendError, DiskError, ReadError};

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 /// The first offset of each range, and the offset after its last.
 #[derive(Debug, Default)]
-pub struct Ranges(BTreeMap<u64, u64>);
+pub(crate) struct Ranges(BTreeMap<u64, u64>);
 
 impl Ranges {
-    pub fn contains(&self, offset: u64) -> bool {
+    pub(crate) fn contains(&self, offset: u64) -> bool {
         self.end_of(offset).is_some()
     }
 
     /// The offset after the range that contains `offset`.
-    pub fn end_of(&self, offset: u64) -> Option<u64> {
+    pub(crate) fn end_of(&self, offset: u64) -> Option<u64> {
         let (_, &end) = self.0.range(..=offset).next_back()?;
         (offset < end).then_some(end)
     }
 
-    pub fn insert(&mut self, offset: u64) {
+    pub(crate) fn insert(&mut self, offset: u64) {
         if self.contains(offset) {
             return;
         }
@@ -29,12 +29,12 @@ impl Ranges {
     }
 
     /// The first offset of each range, and the offset after its last.
-    pub fn runs(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (u64, u64)> {
         self.0.iter().map(|(&first, &end)| (first, end))
     }
 
     /// Removes all offsets before `least`.
-    pub fn remove_below(&mut self, least: u64) {
+    pub(crate) fn remove_below(&mut self, least: u64) {
         let kept = self.0.split_off(&least);
         let cut = self.0.last_key_value().map(|(_, &end)| end).filter(|&end| end > least);
         self.0 = kept;

@@ -14,7 +14,7 @@ use super::half_queue::{
 const LOOKED_AT_MAX: usize = 512;
 
 /// Some messages of a queue.
-pub struct Chunk<T> {
+pub(crate) struct Chunk<T> {
     pub messages: Vec<(u64, T)>,
     /// The offset for the next call. If there is no message yet, the same offset as in this call.
     pub next: u64,
@@ -22,7 +22,7 @@ pub struct Chunk<T> {
 
 /// A committed message in the log.
 #[derive(Clone, Copy, Debug)]
-pub struct Committed {
+pub(crate) struct Committed {
     /// Queue offset of its half message.
     pub half_offset: u64,
     pub identity: Identity,
@@ -30,13 +30,13 @@ pub struct Committed {
 
 /// The offsets of a half message that was stored again.
 #[derive(Clone, Copy, Debug)]
-pub struct Copied {
+pub(crate) struct Copied {
     pub queue_offset: u64,
     pub physical_offset: PhysicalOffset,
 }
 
 /// The storage of the half queue and the op queue.
-pub trait Queues {
+pub(crate) trait Queues {
     type Message;
     type Error: std::fmt::Display;
 
@@ -79,7 +79,7 @@ pub trait Queues {
 }
 
 /// Reads both queues, from the saved offsets on.
-pub fn load<Q: Queues>(
+pub(crate) fn load<Q: Queues>(
     queues: &Q,
     progress: TransactionOffsets,
     now: Millis,
@@ -127,13 +127,13 @@ pub fn load<Q: Queues>(
 
 /// A round in which producers are asked.
 #[derive(Clone, Copy, Debug)]
-pub struct Round {
+pub(crate) struct Round {
     /// The end of the log when the round began. Later half messages wait for the next round.
     log_end: u64,
 }
 
 /// Begins a round.
-pub fn begin_round<Q: Queues>(queue: &Mutex<HalfQueue>, queues: &Q, rules: &Rules) -> Round {
+pub(crate) fn begin_round<Q: Queues>(queue: &Mutex<HalfQueue>, queues: &Q, rules: &Rules) -> Round {
     let log_end = queues.log_end();
     lock(queue).begin_round(log_end, rules);
     Round { log_end }
@@ -141,14 +141,14 @@ pub fn begin_round<Q: Queues>(queue: &Mutex<HalfQueue>, queues: &Q, rules: &Rule
 
 /// How a turn of work ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub(crate) enum Turn {
     /// There are more messages to check.
     GoOn,
     Done,
 }
 
 /// Checks half messages until one must wait, the queue ends, or the turn is over.
-pub fn check<Q: Queues>(
+pub(crate) fn check<Q: Queues>(
     queue: &Mutex<HalfQueue>,
     queues: &Q,
     round: Round,
@@ -266,7 +266,7 @@ fn work_on<Q: Queues>(
 }
 
 /// Writes one op message. Returns false if there are no decisions to write.
-pub fn write_op<Q: Queues>(
+pub(crate) fn write_op<Q: Queues>(
     queue: &mut HalfQueue,
     queues: &Q,
     size_max: usize,

@@ -34,13 +34,13 @@ pub(super) struct State {
 
 impl Users {
     /// Whether the users of this broker follow those of its master.
-    pub fn are_shared(&self) -> bool {
+    pub(crate) fn are_shared(&self) -> bool {
         let state = lock(&self.logged);
         self.seal.is_some() && !state.is_apart && state.unreadable.is_empty()
     }
 
     /// This broker leads. Returns true if the log needs a new snapshot with its users.
-    pub fn lead(&self) -> bool {
+    pub(crate) fn lead(&self) -> bool {
         let mut state = lock(&self.logged);
         if self.seal.is_none() {
             return false;

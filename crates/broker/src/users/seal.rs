@@ -11,7 +11,7 @@ use skua_config::Settings;
 use super::{configured_users, given};
 
 /// Encrypts users for the brokers of one name.
-pub struct Seal {
+pub(crate) struct Seal {
     cipher: LessSafeKey,
     nonces: hmac::Key,
     /// The ACL table of a new broker, as JSON.
@@ -20,7 +20,7 @@ pub struct Seal {
 
 impl Seal {
     /// `None` if one of the two accounts is missing, or if the broker checks no users.
-    pub fn of(settings: &Settings) -> Option<Self> {
+    pub(crate) fn of(settings: &Settings) -> Option<Self> {
         let auth = &settings.auth;
         given(auth.inner_client_authentication_credentials.as_deref())
             .filter(|_| auth.authentication_enabled)?;
@@ -42,7 +42,7 @@ impl Seal {
 
     /// Returns the nonce and the encrypted ACL table. The nonce follows from the content, so two different
     /// ACL tables never share one.
-    pub fn close(&self, acl_table: &AclTable) -> Option<Vec<u8>> {
+    pub(crate) fn close(&self, acl_table: &AclTable) -> Option<Vec<u8>> {
         let mut content = acl_table.to_json();
         let nonce = *hmac::sign(&self.nonces, &content).as_ref().first_chunk::<NONCE_LEN>()?;
         let unique = Nonce::assume_unique_for_key(nonce);

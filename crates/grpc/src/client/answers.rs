@@ -17,7 +17,7 @@ use super::Caller;
 
 /// The queue that a receive names.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct AskedQueue {
+pub(crate) struct AskedQueue {
     pub topic: String,
     pub broker: String,
     pub id: i32,
@@ -25,7 +25,7 @@ pub struct AskedQueue {
 
 /// A receive of a push consumer. The messages of its answer share it.
 #[derive(Debug)]
-pub struct Answer {
+pub(crate) struct Answer {
     queue: AskedQueue,
     /// The `attempt_id` of the call, unless the broker repeats attempts itself.
     pub attempt: Option<Box<str>>,
@@ -35,7 +35,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    pub fn new(caller: &Caller, queue: AskedQueue, attempt: Option<&str>) -> Self {
+    pub(crate) fn new(caller: &Caller, queue: AskedQueue, attempt: Option<&str>) -> Self {
         Self {
             queue,
             attempt: attempt.map(Into::into),
@@ -46,14 +46,14 @@ impl Answer {
     }
 
     /// If true, the invisible time of its messages is not extended.
-    pub fn may_be_lost(&self) -> bool {
+    pub(crate) fn may_be_lost(&self) -> bool {
         self.may_be_lost.load(Relaxed)
     }
 }
 
 /// The answers that one client has not confirmed yet: at most one for each queue.
 #[derive(Default)]
-pub struct UnconfirmedAnswers {
+pub(crate) struct UnconfirmedAnswers {
     by_queue: HashMap<AskedQueue, Unconfirmed>,
     /// The connection of the open telemetry stream.
     stream_connection: Option<SocketAddr>,
@@ -68,7 +68,7 @@ struct Unconfirmed {
 }
 
 impl UnconfirmedAnswers {
-    pub fn sent(&mut self, answer: &Arc<Answer>) {
+    pub(crate) fn sent(&mut self, answer: &Arc<Answer>) {
         let new = Unconfirmed { answer: Arc::downgrade(answer), has_finished_another: false };
         // A receive on a broken connection can be open beside the client's next one.
         let replaced = self.by_queue.insert(answer.queue.clone(), new);
@@ -82,7 +82,7 @@ impl UnconfirmedAnswers {
     }
 
     /// The client has started the receive `next`.
-    pub fn asked(&mut self, next: &Answer, now: Millis) {
+    pub(crate) fn asked(&mut self, next: &Answer, now: Millis) {
         self.has_one_connection |= self.stream_connection == Some(next.connection);
         let Some(last) = self.by_queue.remove(&next.queue) else { return };
         let Some(answer) = last.answer.upgrade() else { return };
@@ -92,7 +92,7 @@ impl UnconfirmedAnswers {
     }
 
     /// The client has finished a message of `answer`, so it has got that answer.
-    pub fn finished(&mut self, answer: &Arc<Answer>) {
+    pub(crate) fn finished(&mut self, answer: &Arc<Answer>) {
         answer.may_be_lost.store(false, Relaxed);
         match self.by_queue.get_mut(&answer.queue) {
             Some(last) if std::ptr::eq(last.answer.as_ptr(), Arc::as_ptr(answer)) => {
@@ -104,7 +104,7 @@ impl UnconfirmedAnswers {
     }
 
     /// A telemetry stream has started on `connection`, or has ended.
-    pub fn stream_changed(&mut self, connection: Option<SocketAddr>) {
+    pub(crate) fn stream_changed(&mut self, connection: Option<SocketAddr>) {
         if std::mem::replace(&mut self.stream_connection, connection).is_some() {
             let answers = self.by_queue.drain().filter_map(|(_, last)| last.answer.upgrade());
             answers.for_each(|answer| answer.may_be_lost.store(true, Relaxed));
@@ -112,7 +112,7 @@ impl UnconfirmedAnswers {
     }
 
     /// Forgets the answers whose messages are all gone.
-    pub fn clean(&mut self) {
+    pub(crate) fn clean(&mut self) {
         self.by_queue.retain(|_, last| last.answer.strong_count() > 0);
         self.by_queue.shrink_to(4 * self.by_queue.len());
     }

@@ -23,10 +23,10 @@ const COMMANDS_MAX: usize = 256;
 const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 /// An item that the server sends on a telemetry stream. An error ends the stream.
-pub type Said = Result<TelemetryCommand, tonic::Status>;
+pub(crate) type Said = Result<TelemetryCommand, tonic::Status>;
 
 /// The way to a client. If it is dropped, the stream ends after the commands that wait.
-pub struct Stream(pub Arc<Room>);
+pub(crate) struct Stream(pub Arc<Room>);
 
 impl Drop for Stream {
     fn drop(&mut self) {
@@ -35,7 +35,7 @@ impl Drop for Stream {
 }
 
 /// The commands that wait, and their bytes. A channel would take 1 KiB for each idle client.
-pub struct Room {
+pub(crate) struct Room {
     queue: Mutex<Queue>,
     reader: AtomicWaker,
     emptied: Notify,
@@ -62,7 +62,7 @@ impl Recipient for Room {
 }
 
 impl Room {
-    pub fn new(all: &Arc<Pushes>, client: &Client) -> Arc<Self> {
+    pub(crate) fn new(all: &Arc<Pushes>, client: &Client) -> Arc<Self> {
         Arc::new_cyclic(|room: &Weak<Self>| Self {
             queue: Mutex::default(),
             reader: AtomicWaker::new(),
@@ -75,7 +75,7 @@ impl Room {
     }
 
     /// The next command for the client.
-    pub fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<Said>> {
+    pub(crate) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<Said>> {
         self.reader.register(context.waker());
         let mut queue = lock(&self.queue);
         if queue.has_ended || !queue.commands.is_empty() {
@@ -93,7 +93,7 @@ impl Room {
     }
 
     /// Ends the stream and drops its commands. A client that lives opens a new stream.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.end();
         lock(&self.queue).commands = VecDeque::new();
         self.clear();
@@ -101,12 +101,12 @@ impl Room {
     }
 
     /// Returns after [`close`](Self::close). Only one task may wait for this.
-    pub async fn closed(&self) {
+    pub(crate) async fn closed(&self) {
         self.closing.notified().await;
     }
 
     /// Waits until at least half of the places for commands are free.
-    pub async fn has_capacity(&self) {
+    pub(crate) async fn has_capacity(&self) {
         while lock(&self.queue).commands.len() > COMMANDS_MAX / 2 {
             self.emptied.notified().await;
         }
@@ -114,7 +114,7 @@ impl Room {
 
     /// Adds a command for `client`. The caller holds no lock of a client, because others may have to give
     /// way.
-    pub fn push(&self, client: &Client, said: Said) -> Result<(), PeerError> {
+    pub(crate) fn push(&self, client: &Client, said: Said) -> Result<(), PeerError> {
         lock(&self.queue).check_capacity()?;
         if let Ok(command) = &said {
             self.count(client, command)?;

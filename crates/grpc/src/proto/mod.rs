@@ -5,7 +5,7 @@
 include!("generated.rs");
 
 /// The file's descriptors, which reflection shows.
-pub const DESCRIPTORS: &[u8] = include_bytes!("descriptors.bin");
+pub(crate) const DESCRIPTORS: &[u8] = include_bytes!("descriptors.bin");
 
 /// The first part of the path of each call.
 pub const SERVICE_NAME: &str = "apache.rocketmq.v2.MessagingService";

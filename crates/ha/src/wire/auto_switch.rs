@@ -37,7 +37,7 @@ pub(crate) enum FromMaster {
 }
 
 impl FromSlave {
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut frame = BytesMut::with_capacity(16);
         match *self {
             Self::Handshake { from_last_file, is_learner, broker_id } => {
@@ -55,7 +55,7 @@ impl FromSlave {
     }
 
     /// Takes the next frame from `input`; `None` if it is not complete.
-    pub fn take(input: &mut BytesMut) -> Result<Option<Self>, LinkError> {
+    pub(crate) fn take(input: &mut BytesMut) -> Result<Option<Self>, LinkError> {
         let mut rest = &input[..];
         let frame = match rest.try_get_i32() {
             Ok(HANDSHAKE) if rest.len() >= 12 => Self::Handshake {
@@ -73,7 +73,7 @@ impl FromSlave {
 }
 
 impl FromMaster {
-    pub fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut frame = Vec::with_capacity(36);
         match self {
             Self::Handshake { end, epochs } => {
@@ -95,7 +95,7 @@ impl FromMaster {
     }
 
     /// Takes the next handshake or header from `input`; `None` if it is not complete.
-    pub fn take(input: &mut BytesMut) -> Result<Option<Self>, LinkError> {
+    pub(crate) fn take(input: &mut BytesMut) -> Result<Option<Self>, LinkError> {
         let mut rest = &input[..];
         let (Ok(state), Ok(size)) = (rest.try_get_i32(), rest.try_get_i32()) else {
             return Ok(None);

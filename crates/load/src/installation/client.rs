@@ -18,17 +18,17 @@ use super::shape::Shape;
 use crate::frames::{Answer, Input, OPAQUE_BASE};
 
 /// The default of `heartbeatBrokerInterval`.
-pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
-pub const PRODUCER_GROUP: &str = "skua_bench";
+pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
+pub(crate) const PRODUCER_GROUP: &str = "skua_bench";
 /// The slot of requests whose answer does not matter.
-pub const IGNORED: u32 = 1_000_000_000;
+pub(crate) const IGNORED: u32 = 1_000_000_000;
 /// The slot of [`Client::call`].
 const CALL: u32 = IGNORED + 1;
 const READ_LEN: usize = 4096;
 const RUNNING_INFO: &[u8] =
     br#"{"mqTable":{},"properties":{},"statusTable":{},"subscriptionSet":[]}"#;
 
-pub struct Client {
+pub(crate) struct Client {
     stream: TcpStream,
     input: Input,
     /// Frames that [`Client::flush`] writes.
@@ -38,18 +38,18 @@ pub struct Client {
 }
 
 impl Client {
-    pub async fn open(addr: &str) -> io::Result<Self> {
+    pub(crate) async fn open(addr: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(addr).await?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, input: Input::new(READ_LEN), output: Vec::new(), notices: Vec::new() })
     }
 
     /// Adds a request to the output. Its answer has this [`Answer::slot`].
-    pub fn push(&mut self, slot: u32, request: Command) {
+    pub(crate) fn push(&mut self, slot: u32, request: Command) {
         encode(Command { opaque: OPAQUE_BASE + slot as i32, ..request }, &mut self.output);
     }
 
-    pub async fn flush(&mut self) -> io::Result<()> {
+    pub(crate) async fn flush(&mut self) -> io::Result<()> {
         self.stream.write_all(&self.output).await?;
         self.output.clear();
         Ok(())
@@ -57,7 +57,7 @@ impl Client {
 
     /// Reads once, gives the answers to `take`, and adds the answers to the broker's requests to the
     /// output. The future may be dropped without a loss.
-    pub async fn receive(&mut self, mut take: impl FnMut(&Answer<'_>)) -> io::Result<()> {
+    pub(crate) async fn receive(&mut self, mut take: impl FnMut(&Answer<'_>)) -> io::Result<()> {
         let count = self.stream.read(self.input.room()).await?;
         if count == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -78,7 +78,7 @@ impl Client {
     }
 
     /// Sends a request, and returns what `read` makes of its answer. Other answers are dropped.
-    pub async fn call<T>(
+    pub(crate) async fn call<T>(
         &mut self,
         request: Command,
         read: impl Fn(&Answer<'_>) -> T,
@@ -103,7 +103,7 @@ impl Client {
     }
 
     /// Like [`Client::call`], but a refusal is an error.
-    pub async fn require(&mut self, request: Command) -> io::Result<()> {
+    pub(crate) async fn require(&mut self, request: Command) -> io::Result<()> {
         let code = request.code;
         self.call(request, |answer| match answer.code {
             0 => Ok(()),
@@ -121,7 +121,7 @@ fn encode(command: Command, output: &mut Vec<u8>) {
     output.extend_from_slice(&encoded);
 }
 
-pub fn request(code: RequestCode, fields: &[(&str, &dyn Display)]) -> Command {
+pub(crate) fn request(code: RequestCode, fields: &[(&str, &dyn Display)]) -> Command {
     let mut all = Fields::new();
     for (name, value) in fields {
         all.push(name, value.to_string());
@@ -130,12 +130,12 @@ pub fn request(code: RequestCode, fields: &[(&str, &dyn Display)]) -> Command {
 }
 
 /// The id of the consumer of a group.
-pub fn consumer_id(group: u32) -> String {
+pub(crate) fn consumer_id(group: u32) -> String {
     format!("127.0.0.1@consumer-{group}")
 }
 
 /// The heartbeat of a consumer of `group`, or of a producer.
-pub fn heartbeat(shape: Shape, client_id: String, group: Option<u32>) -> Command {
+pub(crate) fn heartbeat(shape: Shape, client_id: String, group: Option<u32>) -> Command {
     let subscription = |topic| SubscriptionData {
         topic,
         sub_string: "*".to_owned(),

@@ -25,7 +25,7 @@ const JOIN_EVERY: Duration = Duration::from_millis(5);
 /// The last notice has come when no further one comes for this long.
 const SILENCE: Duration = Duration::from_secs(5);
 
-pub struct Consumer {
+pub(crate) struct Consumer {
     shape: Shape,
     group: u32,
     queues: Vec<Queue>,
@@ -38,7 +38,7 @@ struct Queue {
 }
 
 impl Consumer {
-    pub fn new(shape: Shape, group: u32) -> Self {
+    pub(crate) fn new(shape: Shape, group: u32) -> Self {
         let queue = |topic, id| Queue { topic, id, offset: None };
         let of_topic = |topic| (0..Shape::QUEUES).map(move |id| queue(Shape::topic(topic), id));
         let retry = queue(Shape::retry_topic(group), 0);
@@ -46,7 +46,7 @@ impl Consumer {
         Self { shape, group, queues }
     }
 
-    pub fn heartbeat(&self) -> Command {
+    pub(crate) fn heartbeat(&self) -> Command {
         heartbeat(self.shape, consumer_id(self.group), Some(self.group))
     }
 
@@ -56,7 +56,7 @@ impl Consumer {
     }
 
     /// Joins the group. The request `start` gives the offset of each queue that has none yet.
-    pub async fn join(&mut self, addr: &str, start: RequestCode) -> io::Result<Client> {
+    pub(crate) async fn join(&mut self, addr: &str, start: RequestCode) -> io::Result<Client> {
         let mut client = Client::open(addr).await?;
         client.require(self.heartbeat()).await?;
         client.require(self.members()).await?;
@@ -70,7 +70,7 @@ impl Consumer {
     }
 
     /// Pulls until the connection fails. `arrived` gets the time at which each message was due.
-    pub async fn follow(
+    pub(crate) async fn follow(
         &mut self,
         client: &mut Client,
         heartbeats: &mut Interval,
@@ -126,7 +126,7 @@ impl Consumer {
         })
     }
 
-    pub async fn leave(&self, mut client: Client) -> io::Result<()> {
+    pub(crate) async fn leave(&self, mut client: Client) -> io::Result<()> {
         let (id, group) = (consumer_id(self.group), Shape::group(self.group));
         let leave =
             request(RequestCode::UnregisterClient, &[("clientID", &id), ("consumerGroup", &group)]);
@@ -146,14 +146,14 @@ fn due_times(mut body: &[u8]) -> impl Iterator<Item = i128> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Notices {
+pub(crate) struct Notices {
     all: usize,
     /// The most that one consumer got within one second.
     most_in_a_second: usize,
 }
 
 /// Lets `consumers` consumers join the first group, one after the other.
-pub async fn join(addr: &str, shape: Shape, consumers: u32) -> io::Result<Notices> {
+pub(crate) async fn join(addr: &str, shape: Shape, consumers: u32) -> io::Result<Notices> {
     let last_joins = Instant::now() + JOIN_EVERY * consumers;
     let member = async |number: u32| {
         sleep(JOIN_EVERY * number).await;

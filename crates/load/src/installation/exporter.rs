@@ -30,7 +30,7 @@ enum Task {
     Rates,
 }
 
-pub struct Exporter {
+pub(crate) struct Exporter {
     shape: Shape,
     started: Instant,
     /// The topics that all tasks together have visited.
@@ -38,7 +38,7 @@ pub struct Exporter {
 }
 
 impl Exporter {
-    pub fn new(shape: Shape) -> Self {
+    pub(crate) fn new(shape: Shape) -> Self {
         Self { shape, started: Instant::now(), visited: AtomicU64::new(0) }
     }
 
@@ -48,7 +48,7 @@ impl Exporter {
     }
 
     /// The share of the visits that were due so far and were made.
-    pub fn share_done(&self) -> f64 {
+    pub(crate) fn share_done(&self) -> f64 {
         let rounds = self.started.elapsed().div_duration_f64(ROUND);
         let due = 3.0 * (rounds * f64::from(self.topics())).floor().max(1.0);
         (self.visited.load(Ordering::Relaxed) as f64 / due).min(1.0)
@@ -56,7 +56,7 @@ impl Exporter {
 
     /// Runs for ever. The visits are spread over the minute, so that a faster broker does not get
     /// them at a higher rate.
-    pub async fn run(&self, master: &watch::Receiver<String>) {
+    pub(crate) async fn run(&self, master: &watch::Receiver<String>) {
         let task = async |task| {
             let mut visit = 0;
             loop {
@@ -166,13 +166,13 @@ async fn rates(client: &mut Client, topic: &str) -> io::Result<()> {
 /// Mean times from a request to its answer.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Times {
+pub(crate) struct Times {
     groups_of_topic_ms: f64,
     progress_of_group_ms: f64,
 }
 
 /// Measures requests 300 and 208. Request 208 names no topic, so the broker must find the topics.
-pub async fn measure(addr: &str, shape: Shape) -> io::Result<Times> {
+pub(crate) async fn measure(addr: &str, shape: Shape) -> io::Result<Times> {
     let mut client = Client::open(addr).await?;
     let mut mean_ms = async |of_group: fn(u32) -> Command| {
         let (started, mut count) = (Instant::now(), 0);

@@ -26,7 +26,7 @@ const TOPIC_MARK: u32 = 999_998;
 const GROUP_MARK: u32 = 999_997;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     /// Seconds of load.
     #[arg(short, long, value_parser = parse_seconds)]
     duration: f64,
@@ -40,10 +40,10 @@ pub struct Args {
 
 /// An encoded send for each queue id.
 #[derive(Clone)]
-pub struct Messages(Vec<Template>);
+pub(crate) struct Messages(Vec<Template>);
 
 impl Messages {
-    pub fn new() -> Result<Self, TemplateError> {
+    pub(crate) fn new() -> Result<Self, TemplateError> {
         let (born, unique) = (BORN_MARK, "FEDCBA9876543210");
         let properties = format!("UNIQ_KEY\u{1}7F00000100005B0A{unique}\u{2}WAIT\u{1}true\u{2}");
         let template = |queue| {
@@ -71,7 +71,7 @@ impl Messages {
     }
 
     /// Appends a send to the queue with the id `turn` modulo the number of queues.
-    pub fn write(&self, slot: u32, topic: u32, turn: u32, due: i128, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, slot: u32, topic: u32, turn: u32, due: i128, out: &mut Vec<u8>) {
         let (mut born, mut unique) = ([0; BORN_MARK.len()], [0; 16]);
         let mut time = [0; moment::MARK.len()];
         digits((due / 1_000_000) as u64, &mut born);
@@ -88,7 +88,7 @@ fn number(value: u32) -> [u8; 6] {
     text
 }
 
-pub async fn send(addr: &str, shape: Shape, args: &Args) -> Result<Report, BenchError> {
+pub(crate) async fn send(addr: &str, shape: Shape, args: &Args) -> Result<Report, BenchError> {
     let (messages, evenly) = (Messages::new()?, args.evenly);
     let write = move |slot, turn: u32, due, out: &mut Vec<u8>| {
         let mut state = u64::from(turn).wrapping_mul(0x9E37_79B9_7F4A_7C15);
@@ -104,7 +104,7 @@ pub async fn send(addr: &str, shape: Shape, args: &Args) -> Result<Report, Bench
 }
 
 /// Returns the reports of the sends and of the commits.
-pub async fn fill(addr: &str, shape: Shape) -> Result<[Report; 2], BenchError> {
+pub(crate) async fn fill(addr: &str, shape: Shape) -> Result<[Report; 2], BenchError> {
     let messages = Messages::new()?;
     let send = move |slot, turn, due, out: &mut Vec<u8>| {
         messages.write(slot, turn / Shape::QUEUES, turn, due, out);

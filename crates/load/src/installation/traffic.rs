@@ -43,7 +43,7 @@ const DRAIN: Duration = Duration::from_secs(30);
 const VISIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     /// Messages a second.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
@@ -60,7 +60,7 @@ pub struct Args {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Report {
+pub(crate) struct Report {
     /// A message that never arrived counts with the time until the end of the run.
     end_to_end_ms: Option<Latency>,
     floor_ms: Option<Latency>,
@@ -327,7 +327,7 @@ fn send_later(outbox: &Outbox, message: Message) {
 }
 
 /// Connects all clients. They send only heartbeats, until the runtime ends.
-pub async fn connect(master: String, shape: Shape) -> Result<(), BenchError> {
+pub(crate) async fn connect(master: String, shape: Shape) -> Result<(), BenchError> {
     let clients = Clients::new(master, shape)?;
     for number in 0..shape.connections {
         clients.start_producer(number, (number < shape.consumers()).then_some(number));
@@ -336,7 +336,7 @@ pub async fn connect(master: String, shape: Shape) -> Result<(), BenchError> {
 }
 
 /// `find_master` asks the name server for the current master.
-pub async fn run(
+pub(crate) async fn run(
     master: String,
     find_master: impl AsyncFn() -> Option<String>,
     shape: Shape,

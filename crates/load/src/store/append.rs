@@ -18,7 +18,7 @@ const THREADS: usize = 2;
 
 /// Measures appends with `writers` of them in flight. With `sync` an append is done when it is on
 /// the disk.
-pub fn rate(
+pub(crate) fn rate(
     dir: &Path,
     size: usize,
     writers: usize,

@@ -11,18 +11,18 @@ use super::{BenchError, Pace};
 use crate::meter::Meter;
 
 /// Bytes of a stored message with a body of `size`.
-pub fn record_len(size: usize) -> u64 {
+pub(crate) fn record_len(size: usize) -> u64 {
     record(0, &body(size)).encoded_len() as u64
 }
 
 /// Writes records one after another into a file whose space is reserved.
-pub fn write(dir: &Path, size: usize, pace: Pace) -> Result<Rate, BenchError> {
+pub(crate) fn write(dir: &Path, size: usize, pace: Pace) -> Result<Rate, BenchError> {
     run(dir, size, 1, false, pace)
 }
 
 /// Writes one record for each writer, then calls `fdatasync`, again and again. No store that waits
 /// for the disk before it answers a writer can be faster.
-pub fn group_commit(
+pub(crate) fn group_commit(
     dir: &Path,
     size: usize,
     writers: usize,

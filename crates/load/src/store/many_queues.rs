@@ -21,7 +21,7 @@ const NEWS: u32 = 1000;
 
 /// Creates `queues` queues with one message each, after `history` GiB of old log, and measures
 /// after each step.
-pub fn run(dir: &Path, queues: u32, history: u64) -> Result<Vec<State>, BenchError> {
+pub(crate) fn run(dir: &Path, queues: u32, history: u64) -> Result<Vec<State>, BenchError> {
     let folder = Folder::new(dir)?;
     let path = folder.path().join("store");
     create_history(&path, history)?;

@@ -73,7 +73,7 @@ enum BenchError {
     Read(u64, u64),
 }
 
-pub fn run(args: &Args) -> ExitCode {
+pub(crate) fn run(args: &Args) -> ExitCode {
     let measured = match args.queues {
         Some(queues) => many_queues::run(&args.dir, queues, args.history)
             .map(|states| report::states(&states, args.json)),

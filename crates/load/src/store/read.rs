@@ -34,7 +34,7 @@ fn filled(folder: &Folder, pace: Pace) -> Result<(Rig, u64), BenchError> {
     Ok((Rig::open(folder, false)?, each))
 }
 
-pub fn rates(dir: &Path, pace: Pace) -> Result<Vec<ReadRate>, BenchError> {
+pub(crate) fn rates(dir: &Path, pace: Pace) -> Result<Vec<ReadRate>, BenchError> {
     let folder = Folder::new(dir)?;
     let (rig, each) = filled(&folder, pace)?;
     let mut rates = Vec::new();
@@ -99,7 +99,7 @@ fn random(store: &Store, each: u64, cold: bool, duration: Duration) -> ReadRate 
 }
 
 /// Latencies of appends alone, and while old data is read from the disk.
-pub fn sends_beside_reads(dir: &Path, pace: Pace) -> Result<[SendTimes; 2], BenchError> {
+pub(crate) fn sends_beside_reads(dir: &Path, pace: Pace) -> Result<[SendTimes; 2], BenchError> {
     let folder = Folder::new(dir)?;
     let (rig, each) = filled(&folder, pace)?;
     forget_cache(folder.path())?;

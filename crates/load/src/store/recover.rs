@@ -15,7 +15,7 @@ use crate::moment::now_ms as now;
 /// Most bytes that a start reads, because checkpoints are written that often (`checkpoint_bytes`).
 const BEHIND: u64 = 512 << 20;
 
-pub fn starts(dir: &Path, pace: Pace) -> Result<Vec<Start>, BenchError> {
+pub(crate) fn starts(dir: &Path, pace: Pace) -> Result<Vec<Start>, BenchError> {
     let folder = Folder::new(dir)?;
     let options = || StoreOptions::new(folder.path().join("store"));
     let open = || Store::open(options(), Arc::new(RealDisk), now());

@@ -9,7 +9,7 @@ use crate::meter::Speed;
 
 /// The rate of appends, or of a bare loop.
 #[derive(Clone, Debug, Serialize)]
-pub struct Rate {
+pub(crate) struct Rate {
     #[serde(rename = "bodyBytes")]
     pub size: usize,
     pub writers: usize,
@@ -19,7 +19,7 @@ pub struct Rate {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct ReadRate {
+pub(crate) struct ReadRate {
     pub random: bool,
     pub cold: bool,
     #[serde(flatten)]
@@ -28,7 +28,7 @@ pub struct ReadRate {
 
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct SendTimes {
+pub(crate) struct SendTimes {
     pub count: u64,
     pub p50_us: f64,
     pub p99_us: f64,
@@ -37,7 +37,7 @@ pub struct SendTimes {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Start {
+pub(crate) struct Start {
     pub killed: bool,
     pub records: u64,
     pub bytes: u64,
@@ -47,7 +47,7 @@ pub struct Start {
 /// The resources that a store with many queues uses after one step.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct State {
+pub(crate) struct State {
     pub step: &'static str,
     pub seconds: f64,
     /// Memory that is not pages of files, and memory that is.
@@ -59,7 +59,7 @@ pub struct State {
     pub mappings: usize,
 }
 
-pub fn states(states: &[State], as_json: bool) -> String {
+pub(crate) fn states(states: &[State], as_json: bool) -> String {
     if as_json {
         return format!("{}\n", json!(states));
     }
@@ -78,7 +78,7 @@ pub fn states(states: &[State], as_json: bool) -> String {
 }
 
 #[derive(Debug, Default)]
-pub struct Report {
+pub(crate) struct Report {
     pub floors: Vec<Rate>,
     pub appends: Vec<Rate>,
     pub reads: Vec<ReadRate>,
@@ -98,7 +98,7 @@ impl Report {
         })
     }
 
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         // Writing to a String cannot fail.
         let _ = self.write(&mut text);
@@ -155,7 +155,7 @@ impl Report {
         Ok(())
     }
 
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let appends = self.appends.iter().map(|append| {
             let mut value = json!(append);
             let floor = self.floor_of(append).map_or(0.0, |floor| floor.speed.per_second);

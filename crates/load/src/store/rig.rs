@@ -12,25 +12,25 @@ use skua_store::{FileSize, Flushed, IndexOptions, RealDisk, Store, StoreOptions,
 use super::BenchError;
 use crate::moment::{self, now_ms as now};
 
-pub const TOPIC: &str = "SkuaBenchStore";
-pub const QUEUES: u32 = 8;
+pub(crate) const TOPIC: &str = "SkuaBenchStore";
+pub(crate) const QUEUES: u32 = 8;
 /// Typical properties of a message.
-pub const PROPERTIES: &[u8] =
+pub(crate) const PROPERTIES: &[u8] =
     b"UNIQ_KEY\x017F0000010000000000000000000000025000\x02WAIT\x01true\x02TAGS\x01TagA\x02";
 const FILE_SIZE: u64 = 1 << 30;
 
 /// A folder that is deleted when this value is dropped.
-pub struct Folder(PathBuf);
+pub(crate) struct Folder(PathBuf);
 
 impl Folder {
-    pub fn new(dir: &Path) -> Result<Self, BenchError> {
+    pub(crate) fn new(dir: &Path) -> Result<Self, BenchError> {
         let name = format!("skua-bench-{}-{}", std::process::id(), moment::now());
         let path = dir.join(name);
         std::fs::create_dir_all(&path)?;
         Ok(Self(path))
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 }
@@ -42,14 +42,14 @@ impl Drop for Folder {
     }
 }
 
-pub struct Rig {
+pub(crate) struct Rig {
     pub store: Arc<Store>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Rig {
     /// With `sync` the store has the options of synchronous flush.
-    pub fn open(folder: &Folder, sync: bool) -> Result<Self, BenchError> {
+    pub(crate) fn open(folder: &Folder, sync: bool) -> Result<Self, BenchError> {
         let options = StoreOptions {
             commit_log_file_size: FileSize::AsFound { otherwise: FILE_SIZE },
             index: Some(IndexOptions::default()),
@@ -66,7 +66,7 @@ impl Rig {
         Ok(Self { store, threads })
     }
 
-    pub fn close(self) -> Result<(), BenchError> {
+    pub(crate) fn close(self) -> Result<(), BenchError> {
         let closed = self.store.close();
         for thread in self.threads {
             // A panic has printed its message already.
@@ -76,13 +76,13 @@ impl Rig {
     }
 }
 
-pub fn record(queue: u32, body: &[u8]) -> NewRecord<'_> {
+pub(crate) fn record(queue: u32, body: &[u8]) -> NewRecord<'_> {
     let host = ([127, 0, 0, 1], 10911).into();
     NewRecord { body, properties: PROPERTIES, ..NewRecord::own(TOPIC, QueueId(queue), host, now()) }
 }
 
 /// A body that does not compress well.
-pub fn body(len: usize) -> Vec<u8> {
+pub(crate) fn body(len: usize) -> Vec<u8> {
     (0..len).map(|n| b'a' + (n * 7 % 26) as u8).collect()
 }
 
@@ -95,7 +95,7 @@ impl Wake for Unpark {
 }
 
 /// Blocks this thread until the append is on the disk.
-pub fn wait(mut flushed: Flushed) -> Result<(), BenchError> {
+pub(crate) fn wait(mut flushed: Flushed) -> Result<(), BenchError> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
     loop {
@@ -107,7 +107,7 @@ pub fn wait(mut flushed: Flushed) -> Result<(), BenchError> {
 }
 
 /// Removes the folder's files from the page cache.
-pub fn forget_cache(dir: &Path) -> Result<(), BenchError> {
+pub(crate) fn forget_cache(dir: &Path) -> Result<(), BenchError> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {

@@ -23,7 +23,7 @@ use crate::route::{Network, Refused, Registered, Registration};
 /// Java's ordinal of `V3_0_11`.
 const VERSION_WITH_REGISTER_BODY: i32 = 39;
 
-pub fn register(
+pub(crate) fn register(
     namesrv: Arc<Namesrv>,
     peer: Arc<dyn Peer>,
     request: Command,
@@ -166,7 +166,7 @@ fn take(
     })
 }
 
-pub fn unregister(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn unregister(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     let UnregisterBroker { broker_name, broker_addr, .. } = request.header()?;
     let rules = namesrv.rules();
     let mut state = namesrv.state();
@@ -180,12 +180,12 @@ pub fn unregister(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     Ok(Command::success())
 }
 
-pub fn known(namesrv: &Namesrv, now: Millis) -> Answer {
+pub(crate) fn known(namesrv: &Namesrv, now: Millis) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&namesrv.known_brokers(now))))
 }
 
 /// Forgets lost brokers. If no broker of their name is left, its message groups go to other brokers.
-pub fn forget(namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn forget(namesrv: &Namesrv, request: &Command) -> Answer {
     let ForgetBroker { broker_name, address } = request.header()?;
     let mut state = namesrv.state();
     let was_lost = state.lost.forget(&broker_name, address.as_deref());
@@ -198,7 +198,7 @@ pub fn forget(namesrv: &Namesrv, request: &Command) -> Answer {
     Ok(Command::success())
 }
 
-pub fn query_data_version(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn query_data_version(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     let QueryDataVersion { cluster_name, broker_name, broker_addr, .. } = request.header()?;
     let asked: Option<DataVersion> = if request.body.is_empty() {
         None
@@ -219,7 +219,7 @@ pub fn query_data_version(namesrv: &Namesrv, request: &Command, now: Millis) -> 
     })
 }
 
-pub fn heartbeat(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn heartbeat(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     let BrokerHeartbeat { cluster_name, broker_name, broker_addr, .. } = request.header()?;
     if !namesrv.state().routes.refresh(&cluster_name, &broker_name, &broker_addr, now) {
         tracing::debug!(%broker_name, %broker_addr, "heartbeat of a broker that is not registered");
@@ -227,7 +227,7 @@ pub fn heartbeat(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     Ok(Command::success())
 }
 
-pub fn member_group(network: Network, namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn member_group(network: Network, namesrv: &Namesrv, request: &Command) -> Answer {
     let GetBrokerMemberGroup { cluster_name, broker_name } = request.header()?;
     let state = namesrv.state();
     let mut broker_member_group = state.routes.member_group(&cluster_name, &broker_name)?;

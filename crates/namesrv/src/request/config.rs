@@ -6,12 +6,12 @@ use super::Answer;
 use crate::Namesrv;
 
 /// Returns all keys of the name server and its network as properties text, in alphabetical order.
-pub fn get(namesrv: &Namesrv) -> Answer {
+pub(crate) fn get(namesrv: &Namesrv) -> Answer {
     Ok(Command::success().with_body(namesrv.settings().to_text()))
 }
 
 /// Changes known keys. If one of the keys must not be changed, changes none.
-pub fn update(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn update(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     namesrv.change_settings(&request.body, now)?;
     Ok(Command::success())
 }

@@ -21,7 +21,12 @@ const ZONE_NAME: &str = "__ZONE_NAME";
 /// `skua doctor` adds this field to request 106. The answer then lists the displaced brokers in it.
 const DISPLACED: &str = "displacedBrokers";
 
-pub fn query(network: Network, namesrv: Arc<Namesrv>, request: &Command, now: Millis) -> Outcome {
+pub(crate) fn query(
+    network: Network,
+    namesrv: Arc<Namesrv>,
+    request: &Command,
+    now: Millis,
+) -> Outcome {
     let mut answer = command(route(network, &namesrv, request, now));
     let Some(wanted) = request.fields.get(MESSAGE_GROUP_QUEUES) else {
         return Outcome::Reply(answer);
@@ -86,7 +91,7 @@ fn zone_filter(request: &Command) -> Option<ZoneFilter> {
     Some(ZoneFilter(zone.to_owned()))
 }
 
-pub fn cluster_info(network: Network, namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn cluster_info(network: Network, namesrv: &Namesrv, request: &Command) -> Answer {
     let mut answer = Command::success();
     let state = namesrv.state();
     let mut info = state.routes.cluster_info()?;

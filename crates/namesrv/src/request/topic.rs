@@ -16,7 +16,7 @@ use crate::error::RequestError;
 use crate::namesrv::State;
 use crate::route::{Network, Refused, UnitTopics, WritePerm};
 
-pub fn all(namesrv: &Namesrv) -> Answer {
+pub(crate) fn all(namesrv: &Namesrv) -> Answer {
     if !namesrv.settings().namesrv.enable_all_topic_list {
         return Err(RequestError::ListDisabled);
     }
@@ -24,19 +24,19 @@ pub fn all(namesrv: &Namesrv) -> Answer {
     list(names.sorted()?)
 }
 
-pub fn by_cluster(namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn by_cluster(namesrv: &Namesrv, request: &Command) -> Answer {
     require_lists(namesrv)?;
     let GetTopicsByCluster { cluster } = request.header()?;
     let names = namesrv.state().routes.topics_by_cluster(&cluster);
     list(names.sorted()?)
 }
 
-pub fn system(network: Network, namesrv: &Namesrv) -> Answer {
+pub(crate) fn system(network: Network, namesrv: &Namesrv) -> Answer {
     let topics = namesrv.state().routes.system_topics(network)?;
     list(topics)
 }
 
-pub fn unit(namesrv: &Namesrv, which: UnitTopics) -> Answer {
+pub(crate) fn unit(namesrv: &Namesrv, which: UnitTopics) -> Answer {
     require_lists(namesrv)?;
     let names = namesrv.state().routes.unit_topics(which);
     list(names.sorted()?)
@@ -54,7 +54,7 @@ fn list(topics: TopicList) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&topics)))
 }
 
-pub fn register(namesrv: Arc<Namesrv>, request: Command, now: Millis) -> Outcome {
+pub(crate) fn register(namesrv: Arc<Namesrv>, request: Command, now: Millis) -> Outcome {
     if request.body.len() <= INLINE_BODY_LEN_MAX {
         return reply(register_now(&namesrv, &request, now));
     }
@@ -79,7 +79,7 @@ fn register_now(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     Ok(Command::success())
 }
 
-pub fn delete(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn delete(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     let DeleteTopicInNamesrv { topic, cluster_name } = request.header()?;
     let cluster = cluster_name.as_deref().filter(|cluster| !cluster.is_empty());
     let mut state = namesrv.state();
@@ -91,7 +91,7 @@ pub fn delete(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     Ok(Command::success())
 }
 
-pub fn wipe_write_perm(namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn wipe_write_perm(namesrv: &Namesrv, request: &Command) -> Answer {
     let WipeWritePermOfBroker { broker_name } = request.header()?;
     let mut state = namesrv.state();
     let in_routes = state.routes.set_write_perm(&broker_name, WritePerm::Wipe);
@@ -103,7 +103,7 @@ pub fn wipe_write_perm(namesrv: &Namesrv, request: &Command) -> Answer {
         .with_header(&WipeWritePermOfBrokerResponse { wipe_topic_count: saturate(count) }))
 }
 
-pub fn add_write_perm(namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn add_write_perm(namesrv: &Namesrv, request: &Command) -> Answer {
     let AddWritePermOfBroker { broker_name } = request.header()?;
     let count = namesrv.state().routes.set_write_perm(&broker_name, WritePerm::Add);
     tracing::info!(%broker_name, count, "write permission added");

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::estimate::CACHED;
 use crate::memory::Account;
 
-pub struct RouteCache {
+pub(crate) struct RouteCache {
     routes: HashMap<Box<str>, Bytes>,
     pub account: Account,
 }
@@ -17,16 +17,16 @@ fn bytes_of(topic: &str, route: &Bytes) -> usize {
 }
 
 impl RouteCache {
-    pub fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self { routes: HashMap::new(), account: Account::new("route_cache", limit) }
     }
 
-    pub fn get(&self, topic: &str) -> Option<Bytes> {
+    pub(crate) fn get(&self, topic: &str) -> Option<Bytes> {
         self.routes.get(topic).cloned()
     }
 
     /// Adds a missing route. A full cache starts again, so that routes that nobody asks for do not stay.
-    pub fn insert(&mut self, topic: &str, route: &Bytes) {
+    pub(crate) fn insert(&mut self, topic: &str, route: &Bytes) {
         let bytes = bytes_of(topic, route);
         if bytes > self.account.limit() {
             return;
@@ -38,13 +38,13 @@ impl RouteCache {
         self.routes.insert(topic.into(), route.clone());
     }
 
-    pub fn remove(&mut self, topic: &str) {
+    pub(crate) fn remove(&mut self, topic: &str) {
         if let Some(route) = self.routes.remove(topic) {
             self.account.replace(bytes_of(topic, &route), 0);
         }
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.routes = HashMap::new();
         self.account.replace(self.account.used(), 0);
     }

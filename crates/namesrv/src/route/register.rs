@@ -14,7 +14,7 @@ use super::{
 use crate::memory::{Full, text_bytes};
 
 /// A broker's registration (request code 103): its header and body.
-pub struct Registration {
+pub(crate) struct Registration {
     pub cluster: String,
     pub broker_name: String,
     pub broker_addr: String,
@@ -66,14 +66,14 @@ impl Registration {
 
 /// The master of a slave.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Master {
+pub(crate) struct Master {
     pub addr: String,
     pub ha_server_addr: String,
 }
 
 /// The result of an accepted or ignored registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Registered {
+pub(crate) enum Registered {
     Accepted {
         /// True if the address was unknown before.
         new: bool,
@@ -89,7 +89,7 @@ pub enum Registered {
 
 /// Why a registration of a broker or a topic has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub(crate) enum Refused {
     /// The broker must register again with all its topics.
     #[error(
         "broker {broker_name} id {broker_id} is not registered, so it cannot register the one topic {topic}"
@@ -102,7 +102,7 @@ pub enum Refused {
 }
 
 impl RouteTable {
-    pub fn register(
+    pub(crate) fn register(
         &mut self,
         registration: Registration,
         rules: &Rules,
@@ -327,7 +327,7 @@ impl RouteTable {
     }
 
     /// Adds rows for a topic, if all its brokers are known (request code 217).
-    pub fn register_topic(
+    pub(crate) fn register_topic(
         &mut self,
         topic: &str,
         queues: &[QueueData],

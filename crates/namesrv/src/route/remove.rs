@@ -11,12 +11,12 @@ use super::{Broker, Member, MinBrokerIdChange, RouteTable, Rules, estimate};
 
 /// The removed members, and the notices to send about them.
 #[derive(Default)]
-pub struct Removed {
+pub(crate) struct Removed {
     pub members: Vec<RemovedMember>,
     pub notices: Vec<MinBrokerIdChange>,
 }
 
-pub struct RemovedMember {
+pub(crate) struct RemovedMember {
     pub cluster: String,
     pub broker_name: Arc<str>,
     pub broker_id: i64,
@@ -29,17 +29,22 @@ pub struct RemovedMember {
 
 impl RouteTable {
     /// Removes a broker that has unregistered (request code 104).
-    pub fn unregister(&mut self, broker_name: &str, broker_addr: &str, rules: &Rules) -> Removed {
+    pub(crate) fn unregister(
+        &mut self,
+        broker_name: &str,
+        broker_addr: &str,
+        rules: &Rules,
+    ) -> Removed {
         self.remove_members(rules, |name, member| name == broker_name && member.addr == broker_addr)
     }
 
     /// Removes the members whose last registration came through a connection that has ended.
-    pub fn closed(&mut self, peer: ConnectionId, rules: &Rules) -> Removed {
+    pub(crate) fn closed(&mut self, peer: ConnectionId, rules: &Rules) -> Removed {
         self.remove_members(rules, |_, member| member.peer.id() == peer)
     }
 
     /// Removes members that were silent for too long.
-    pub fn expire(&mut self, rules: &Rules, now: Millis) -> Removed {
+    pub(crate) fn expire(&mut self, rules: &Rules, now: Millis) -> Removed {
         self.remove_members(rules, |_, member| member.expires_at() < now)
     }
 
@@ -141,7 +146,7 @@ impl RouteTable {
     }
 
     /// Deletes a topic on all brokers, or on the brokers of `cluster` only.
-    pub fn delete_topic(&mut self, name: &str, cluster: Option<&str>) {
+    pub(crate) fn delete_topic(&mut self, name: &str, cluster: Option<&str>) {
         let Some(topic) = self.topics.get(name) else { return };
         let brokers: Vec<Arc<str>> = topic.rows.iter().map(|row| row.broker.clone()).collect();
         for broker_name in brokers.iter().rev() {

@@ -19,7 +19,7 @@ const FLAG_UNIT_SUB: i32 = 2;
 
 /// The topics that [`RouteTable::unit_topics`] lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UnitTopics {
+pub(crate) enum UnitTopics {
     Unit,
     HasUnitSub,
     HasUnitSubButIsNoUnit,
@@ -27,12 +27,12 @@ pub enum UnitTopics {
 
 /// The zone of a client that wants to see only brokers of this zone (Java: `ZoneRouteRPCHook`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ZoneFilter(pub String);
+pub(crate) struct ZoneFilter(pub String);
 
 /// The network through which a client asks. The client gets the addresses of that network, as in Kafka
 /// (KIP-103).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Network {
+pub(crate) enum Network {
     Internal,
     /// The client has connected to `externalListenPort`.
     External,
@@ -41,7 +41,12 @@ pub enum Network {
 impl RouteTable {
     /// Replaces the addresses of a broker's members by those for this network. A member without an
     /// external address keeps its only one.
-    pub fn translate(&self, network: Network, name: &str, addrs: &mut BTreeMap<i64, String>) {
+    pub(crate) fn translate(
+        &self,
+        network: Network,
+        name: &str,
+        addrs: &mut BTreeMap<i64, String>,
+    ) {
         if let Some(broker) = self.brokers.get(name).filter(|_| network == Network::External) {
             for (id, addr) in addrs {
                 // Only a slave that acts as the master is listed under another id.
@@ -55,7 +60,7 @@ impl RouteTable {
 
     /// Returns the encoded route of a topic. Calls `order_conf` only if the route must be encoded
     /// again.
-    pub fn encoded_route(
+    pub(crate) fn encoded_route(
         &mut self,
         name: &str,
         rules: &Rules,
@@ -71,24 +76,28 @@ impl RouteTable {
         Ok(Some(encoded))
     }
 
-    pub fn route(&self, name: &str, rules: &Rules) -> Result<Option<RouteData>, AnswerTooLong> {
+    pub(crate) fn route(
+        &self,
+        name: &str,
+        rules: &Rules,
+    ) -> Result<Option<RouteData>, AnswerTooLong> {
         let Some(topic) = self.topics.get(name) else { return Ok(None) };
         let of_row = |row: &Row| row.bytes() + self.bytes_of_broker(&row.broker);
         self.answer_limit.admit(topic.rows.iter().map(of_row).sum())?;
         Ok(Some(build(name, topic, &self.brokers, rules)))
     }
 
-    pub fn brokers_of(&self, topic: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn brokers_of(&self, topic: &str) -> impl Iterator<Item = &str> {
         self.topics.get(topic).into_iter().flat_map(|topic| &topic.rows).map(|row| &*row.broker)
     }
 
     /// The number of queues of a topic that producers can write at a broker, if there are any.
-    pub fn writable_queues(&self, topic: &str, broker: &str) -> Option<i32> {
+    pub(crate) fn writable_queues(&self, topic: &str, broker: &str) -> Option<i32> {
         let row = self.row(topic, broker).filter(|row| row.perm & PERM_WRITE != 0)?;
         Some(row.write_queue_nums.get()).filter(|count| *count > 0)
     }
 
-    pub fn has_master(&self, broker: &str) -> bool {
+    pub(crate) fn has_master(&self, broker: &str) -> bool {
         self.brokers.get(broker).is_some_and(|broker| !broker.has_no_master())
     }
 
@@ -101,7 +110,7 @@ impl RouteTable {
         self.answer_limit.admit(self.brokers.iter().map(|(name, broker)| broker.bytes(name)).sum())
     }
 
-    pub fn cluster_info(&self) -> Result<ClusterInfo, AnswerTooLong> {
+    pub(crate) fn cluster_info(&self) -> Result<ClusterInfo, AnswerTooLong> {
         self.admit_all_brokers()?;
         let mut clusters: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (name, broker) in &self.brokers {
@@ -114,7 +123,7 @@ impl RouteTable {
 
     /// Returns cluster and name of each broker name, with the numbers of its masters, its slaves and
     /// its [displaced](Self::displaced) brokers.
-    pub fn member_counts(&self) -> impl Iterator<Item = (&str, &str, [usize; 3])> {
+    pub(crate) fn member_counts(&self) -> impl Iterator<Item = (&str, &str, [usize; 3])> {
         self.brokers.iter().map(|(name, broker)| {
             let masters = usize::from(!broker.has_no_master());
             let counts = [masters, broker.members.len() - masters, broker.displaced.len()];
@@ -123,7 +132,7 @@ impl RouteTable {
     }
 
     /// Returns the names whose master has topics, but none that producers may write.
-    pub fn closed_brokers(&self) -> Vec<String> {
+    pub(crate) fn closed_brokers(&self) -> Vec<String> {
         let is_closed = |(name, broker): &(&Arc<str>, &Broker)| {
             let mut rows = broker.topics.iter().filter_map(|it| self.row(it, name)).peekable();
             !broker.has_no_master()
@@ -133,13 +142,13 @@ impl RouteTable {
         self.brokers.iter().filter(is_closed).map(|(name, _)| name.to_string()).collect()
     }
 
-    pub fn has_broker(&self, name: &str) -> bool {
+    pub(crate) fn has_broker(&self, name: &str) -> bool {
         self.brokers.contains_key(name)
     }
 
     /// Returns cluster, broker name, broker id and address of each connected broker whose id
     /// another address has taken.
-    pub fn displaced(&self) -> Vec<(&str, &str, i64, &str)> {
+    pub(crate) fn displaced(&self) -> Vec<(&str, &str, i64, &str)> {
         let mut all = Vec::new();
         for (name, broker) in &self.brokers {
             for (id, member) in &broker.displaced {
@@ -150,7 +159,7 @@ impl RouteTable {
     }
 
     /// Returns the members of a broker name. The list is empty if the name is unknown.
-    pub fn member_group(
+    pub(crate) fn member_group(
         &self,
         cluster: &str,
         broker_name: &str,
@@ -163,18 +172,18 @@ impl RouteTable {
         })
     }
 
-    pub fn all_topics(&self) -> TopicNames {
+    pub(crate) fn all_topics(&self) -> TopicNames {
         self.topics_where(|_| true)
     }
 
-    pub fn topics_by_cluster(&self, cluster: &str) -> TopicNames {
+    pub(crate) fn topics_by_cluster(&self, cluster: &str) -> TopicNames {
         let in_cluster = |row: &Row| {
             self.brokers.get(&row.broker).is_some_and(|broker| broker.cluster == cluster)
         };
         self.topics_where(|topic| topic.rows.iter().any(in_cluster))
     }
 
-    pub fn unit_topics(&self, which: UnitTopics) -> TopicNames {
+    pub(crate) fn unit_topics(&self, which: UnitTopics) -> TopicNames {
         self.topics_where(|topic| {
             let flag = topic.rows.first().map_or(0, |row| row.topic_sys_flag);
             let (unit, unit_sub) = (flag & FLAG_UNIT != 0, flag & FLAG_UNIT_SUB != 0);
@@ -188,7 +197,7 @@ impl RouteTable {
 
     /// Returns the names of clusters and brokers, which are also names of topics, and the address
     /// of a broker that has more system topics.
-    pub fn system_topics(&self, network: Network) -> Result<TopicList, AnswerTooLong> {
+    pub(crate) fn system_topics(&self, network: Network) -> Result<TopicList, AnswerTooLong> {
         self.admit_all_brokers()?;
         let mut names: BTreeSet<&str> = self.brokers.keys().map(AsRef::as_ref).collect();
         names.extend(self.brokers.values().map(|broker| broker.cluster.as_str()));
@@ -212,10 +221,10 @@ impl Member {
 }
 
 /// Topic names in any order. They are sorted after the lock of the table is free.
-pub struct TopicNames(Vec<Arc<str>>, AnswerLimit);
+pub(crate) struct TopicNames(Vec<Arc<str>>, AnswerLimit);
 
 impl TopicNames {
-    pub fn sorted(mut self) -> Result<TopicList, AnswerTooLong> {
+    pub(crate) fn sorted(mut self) -> Result<TopicList, AnswerTooLong> {
         self.1.admit(self.0.iter().map(|name| estimate::STRING + text_bytes(name)).sum())?;
         self.0.sort_unstable();
         Ok(TopicList {
@@ -290,7 +299,7 @@ fn addrs(broker: &Broker) -> BTreeMap<i64, String> {
 impl ZoneFilter {
     /// Keeps the brokers of the zone, and brokers without a master, because any zone may read from
     /// them.
-    pub fn apply(&self, route: &mut RouteData) {
+    pub(crate) fn apply(&self, route: &mut RouteData) {
         let (kept, removed): (Vec<_>, Vec<_>) =
             std::mem::take(&mut route.broker_datas).into_iter().partition(|data| {
                 let zone = data.zone_name.as_deref().unwrap_or_default();

@@ -1,4 +1,4 @@
 //! The two ways in which brokers find out who is master without an operator.
 
-pub mod controller;
-pub mod raft;
+pub(crate) mod controller;
+pub(crate) mod raft;

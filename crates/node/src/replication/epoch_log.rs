@@ -21,7 +21,7 @@ use crate::runtime::{Instant, Runtime};
 /// How long an answer waits for the controller. Clients give up after 3 s.
 const CONFIRM: Duration = Duration::from_millis(2_500);
 
-pub struct EpochLog {
+pub(crate) struct EpochLog {
     runtime: Runtime,
     store: Arc<Store>,
     path: PathBuf,
@@ -56,12 +56,12 @@ struct Leading {
 }
 
 impl EpochLog {
-    pub fn path(settings: &Settings) -> PathBuf {
+    pub(crate) fn path(settings: &Settings) -> PathBuf {
         let default = Path::new(&settings.store.store_path_root_dir).join("epochFileCheckpoint");
         settings.store.store_path_epoch_file.as_ref().map_or(default, PathBuf::from)
     }
 
-    pub fn open(
+    pub(crate) fn open(
         runtime: &Runtime,
         store: Arc<Store>,
         settings: &Settings,
@@ -93,23 +93,23 @@ impl EpochLog {
     }
 
     /// The time for [`SyncSet`], from a clock that never goes back.
-    pub fn now(&self) -> Millis {
+    pub(crate) fn now(&self) -> Millis {
         self.time_of(self.runtime.instant())
     }
 
-    pub fn time_of(&self, at: Instant) -> Millis {
+    pub(crate) fn time_of(&self, at: Instant) -> Millis {
         Millis(at.0.saturating_sub(self.started.0).as_millis() as i64)
     }
 
     /// The epochs that have started at the end of the log or before.
-    pub fn epochs(&self) -> Epochs {
+    pub(crate) fn epochs(&self) -> Epochs {
         let mut epochs = lock(&self.epochs).clone();
         epochs.truncate(self.store.appended().0);
         epochs
     }
 
     /// Writes the epoch file if its content changes.
-    pub fn save(&self, epochs: Epochs) -> io::Result<()> {
+    pub(crate) fn save(&self, epochs: Epochs) -> io::Result<()> {
         let runtime = &self.runtime;
         if *lock(&self.epochs) != epochs {
             runtime
@@ -124,12 +124,12 @@ impl EpochLog {
     }
 
     /// Reads the clock, because a process that was frozen must not trust an earlier result.
-    pub fn has_lease(&self) -> bool {
+    pub(crate) fn has_lease(&self) -> bool {
         self.now().0 < self.lease_ends.load(Ordering::Relaxed)
     }
 
     /// True if the controller names this master in its answer to a request that is sent from now on.
-    pub fn confirm_master(self: Arc<Self>) -> impl Future<Output = bool> {
+    pub(crate) fn confirm_master(self: Arc<Self>) -> impl Future<Output = bool> {
         let question = self.questions.fetch_add(1, Ordering::SeqCst) + 1;
         let answered = lock(&self.leading).as_ref().map(|leading| leading.answered.subscribe());
         self.ask_controller.notify_one();
@@ -140,37 +140,37 @@ impl EpochLog {
         }
     }
 
-    pub fn questions(&self) -> u64 {
+    pub(crate) fn questions(&self) -> u64 {
         self.questions.load(Ordering::SeqCst)
     }
 
     /// The controller names this master. `questions` was read before the request was sent.
-    pub fn answer(&self, questions: u64) {
+    pub(crate) fn answer(&self, questions: u64) {
         if let Some(leading) = &*lock(&self.leading) {
             leading.answered.send_replace(questions);
         }
     }
 
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.is_complete.load(Ordering::Relaxed)
     }
 
     /// From now on, `set` decides which records are confirmed.
-    pub fn lead(&self, epoch: i32, set: SyncSet) {
+    pub(crate) fn lead(&self, epoch: i32, set: SyncSet) {
         self.is_complete.store(true, Ordering::Relaxed);
         *lock(&self.leading) =
             Some(Leading { epoch, set, links: BTreeMap::new(), answered: watch::Sender::new(0) });
     }
 
     /// Confirms no more records as master, and ends the links to slaves.
-    pub fn stop_leading(&self) {
+    pub(crate) fn stop_leading(&self) {
         *lock(&self.leading) = None;
         self.advanced.notify_waiters();
     }
 
     /// Reads or changes the sync-state set, and shows readers the records that are confirmed by
     /// that. `None` if this broker is not the master.
-    pub fn with_set<T>(&self, work: impl FnOnce(&mut SyncSet, Millis) -> T) -> Option<T> {
+    pub(crate) fn with_set<T>(&self, work: impl FnOnce(&mut SyncSet, Millis) -> T) -> Option<T> {
         let result = self.confirm_after(|leading, now| work(&mut leading.set, now))?;
         self.store.dispatch_here();
         Some(result)
@@ -204,7 +204,7 @@ impl EpochLog {
     }
 
     /// Sets the kind of master for this slave's next link.
-    pub fn follow(&self, is_java: bool) {
+    pub(crate) fn follow(&self, is_java: bool) {
         self.master_is_java.store(is_java, Ordering::SeqCst);
     }
 
@@ -271,7 +271,7 @@ pub(super) struct SlaveReports<'a> {
 impl SlaveReports<'_> {
     /// Takes the slave's offset from `link`, and gives it the confirm offset. Fails if the link must
     /// end.
-    pub fn exchange(&self, link: &mut MasterLink) -> io::Result<()> {
+    pub(crate) fn exchange(&self, link: &mut MasterLink) -> io::Result<()> {
         let store = &self.log.store;
         let report = link.broker_id().zip(link.acked()).filter(|_| link.counts_as_copy());
         let counted = self.log.confirm_after(|leading, now| {

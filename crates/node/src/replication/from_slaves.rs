@@ -71,7 +71,7 @@ const FILLING: &str = "filling";
 
 /// The part of its log that a starting master may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MissingLog {
+pub(crate) enum MissingLog {
     /// The end of the log, which this many slaves may have.
     End { slaves: usize },
     /// The whole log: the store is empty and the name servers know slaves, or the store is being
@@ -83,7 +83,7 @@ pub enum MissingLog {
 
 /// Finds the slaves of a starting master.
 #[derive(Clone)]
-pub struct Slaves {
+pub(crate) struct Slaves {
     runtime: Runtime,
     client: Client,
     namesrvs: NameServers,
@@ -95,7 +95,7 @@ pub struct Slaves {
 }
 
 impl Slaves {
-    pub fn new(
+    pub(crate) fn new(
         runtime: Runtime,
         client: Client,
         namesrvs: NameServers,
@@ -112,7 +112,7 @@ impl Slaves {
     /// Finds out which part of the log this master may lack. Asks name servers only if the store is
     /// empty or has had slaves. The name servers get [`CALL_MS`] to answer, and the slaves the same
     /// time again.
-    pub async fn look(&self, store: &Store, root: &Path) -> Option<MissingLog> {
+    pub(crate) async fn look(&self, store: &Store, root: &Path) -> Option<MissingLog> {
         let runtime = &self.runtime;
         if runtime.disk().exists(&root.join(FILLING)) {
             return Some(MissingLog::Everything);
@@ -158,7 +158,7 @@ impl Slaves {
     }
 
     /// The ids and addresses of all other brokers of this name. `None` if no name server answers.
-    pub async fn other_brokers(&self) -> Option<Vec<(i64, String)>> {
+    pub(crate) async fn other_brokers(&self) -> Option<Vec<(i64, String)>> {
         let ask = |namesrv: String| async move {
             let asked = Command::request(&GetBrokerClusterInfo {});
             let answer = self.client.call(&namesrv, asked, CALL_MS).await.ok()?;

@@ -19,26 +19,26 @@ use crate::runtime::{Client, Runtime};
 const AGAIN: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub struct HadSlaves {
+pub(crate) struct HadSlaves {
     pub entry: NameServerEntry,
     root: String,
 }
 
 impl HadSlaves {
-    pub fn new(client: Client, namesrvs: NameServers, settings: &Settings) -> Self {
+    pub(crate) fn new(client: Client, namesrvs: NameServers, settings: &Settings) -> Self {
         let entry = NameServerEntry::new("hadSlaves", client, namesrvs, &settings.broker);
         Self { entry, root: settings.store.store_path_root_dir.clone() }
     }
 
     /// Whether any name server has the entry. `None` if that is unknown, because none answers.
-    pub async fn is_recorded(&self) -> Option<bool> {
+    pub(crate) async fn is_recorded(&self) -> Option<bool> {
         let found = self.entry.read().await;
         let is_own = found.values.iter().any(|root| Path::new(root) == Path::new(&self.root));
         (is_own || !found.is_silent).then_some(is_own)
     }
 
     /// Keeps the entry at all name servers. Never ends.
-    pub async fn keep(self, runtime: Runtime) {
+    pub(crate) async fn keep(self, runtime: Runtime) {
         loop {
             self.entry.put_everywhere(&self.root).await;
             runtime.sleep(AGAIN).await;

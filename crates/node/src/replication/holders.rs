@@ -29,7 +29,7 @@ pub(super) struct Holders {
 }
 
 impl Holders {
-    pub fn new(disk: Arc<dyn Disk>, root: &Path) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, root: &Path) -> Self {
         Self { disk, path: root.join(NAME), hosts: Mutex::default() }
     }
 
@@ -83,7 +83,7 @@ pub(super) struct Holder {
 impl Holder {
     /// Writes the slave into the file and syncs it. Must be called before the slave gets any
     /// record.
-    pub async fn note(shared: &Arc<Shared>, host: IpAddr) -> io::Result<Self> {
+    pub(crate) async fn note(shared: &Arc<Shared>, host: IpAddr) -> io::Result<Self> {
         let syncs = shared.settings.store.flush_disk_type == FlushDiskType::SyncFlush;
         let host = (!syncs).then_some(host);
         let holder = Self { shared: shared.clone(), host };

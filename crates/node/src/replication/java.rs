@@ -18,7 +18,11 @@ const CALL_MS: u64 = 3000;
 
 /// Reads a range from the replication port at `addr`, as a slave would. Times out if the log does
 /// not have the range.
-pub async fn read_log(runtime: &Runtime, addr: &str, range: Range<u64>) -> io::Result<Vec<u8>> {
+pub(crate) async fn read_log(
+    runtime: &Runtime,
+    addr: &str,
+    range: Range<u64>,
+) -> io::Result<Vec<u8>> {
     let read = async {
         // Java takes offset 0 for "the last file". The first byte of a log is the highest byte of
         // a record's size, which is 0 below 16 MiB.

@@ -345,12 +345,12 @@ pub(super) struct Rate {
 }
 
 impl Rate {
-    pub fn add(&mut self, bytes: u64, now: Millis) {
+    pub(crate) fn add(&mut self, bytes: u64, now: Millis) {
         self.turn(now);
         self.bytes += bytes;
     }
 
-    pub fn last(&mut self, now: Millis) -> u64 {
+    pub(crate) fn last(&mut self, now: Millis) -> u64 {
         self.turn(now);
         self.before
     }

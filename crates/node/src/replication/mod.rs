@@ -35,7 +35,7 @@ use crate::peer_auth::PeerAuth;
 use crate::replica_set::ReplicaSet;
 use crate::role::RoleChanger;
 use crate::runtime::{Runtime, Task};
-pub use epoch_log::EpochLog;
+pub(crate) use epoch_log::EpochLog;
 use from_slaves::{MissingLog, Slaves};
 use holders::Holders;
 
@@ -110,7 +110,7 @@ impl Grown {
 }
 
 /// How a master starts. If its log misses nothing, it serves at once.
-pub struct MasterStart {
+pub(crate) struct MasterStart {
     pub auth: PeerAuth,
     pub slaves: Slaves,
     pub lacks: Option<MissingLog>,
@@ -122,7 +122,7 @@ pub struct MasterStart {
 }
 
 /// The replication tasks of a broker.
-pub struct Replication {
+pub(crate) struct Replication {
     tasks: Vec<Task>,
     shared: Arc<Shared>,
 }
@@ -130,7 +130,7 @@ pub struct Replication {
 impl Replication {
     /// Starts a listener, which serves slaves while the broker is a master, and a link to the
     /// master for the time when the broker is a slave.
-    pub fn start(
+    pub(crate) fn start(
         runtime: &Runtime,
         role: Arc<RoleChanger>,
         store: Arc<Store>,
@@ -191,11 +191,11 @@ impl Replication {
         Ok(Self { tasks, shared })
     }
 
-    pub async fn wants_restart(&self) {
+    pub(crate) async fn wants_restart(&self) {
         self.shared.restart.notified().await;
     }
 
-    pub fn stop(self) {
+    pub(crate) fn stop(self) {
         drop(self.tasks);
     }
 }

@@ -124,7 +124,7 @@ pub(super) struct Slave {
 }
 
 impl Slave {
-    pub fn new(shared: Arc<Shared>, news: Arc<watch::Sender<MasterNews>>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, news: Arc<watch::Sender<MasterNews>>) -> Self {
         Self {
             shared,
             news,
@@ -137,7 +137,7 @@ impl Slave {
     }
 
     /// For a master that follows its slave for a while.
-    pub fn of_master(shared: Arc<Shared>) -> Self {
+    pub(crate) fn of_master(shared: Arc<Shared>) -> Self {
         Self { is_master: true, ..Self::new(shared, Arc::default()) }
     }
 
@@ -208,7 +208,11 @@ impl Slave {
     }
 
     /// Runs one connection. Returns why it ended, and true if it has brought any bytes of the log.
-    pub async fn connection(&mut self, addr: &str, addresses: &mut KnownMaster) -> (End, bool) {
+    pub(crate) async fn connection(
+        &mut self,
+        addr: &str,
+        addresses: &mut KnownMaster,
+    ) -> (End, bool) {
         self.view.master_ha = Some(addr.to_owned());
         self.master = None;
         let before = self.shared.store.appended();

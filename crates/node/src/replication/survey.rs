@@ -8,7 +8,7 @@ use skua_protocol::request::{GetBrokerConfig, GetBrokerRuntimeInfo};
 use crate::runtime::Client;
 
 /// The part of the log that a broker has, and the address of its replication port.
-pub async fn survey(client: &Client, addr: &str, limit_ms: u64) -> anyhow::Result<Survey> {
+pub(crate) async fn survey(client: &Client, addr: &str, limit_ms: u64) -> anyhow::Result<Survey> {
     let info = GetBrokerRuntimeInfo {};
     let ((), body) = client.request_with_body(addr, &info, "", limit_ms).await?;
     let KvTable { table } = json::from_trusted(&body)?;
@@ -39,7 +39,7 @@ pub async fn survey(client: &Client, addr: &str, limit_ms: u64) -> anyhow::Resul
     })
 }
 
-pub struct Survey {
+pub(crate) struct Survey {
     pub min: u64,
     pub end: u64,
     pub ha: String,

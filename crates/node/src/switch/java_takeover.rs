@@ -61,7 +61,7 @@ pub(super) struct JavaTakeover<'a> {
 
 impl JavaTakeover<'_> {
     /// An error says whether the master has kept its role.
-    pub async fn run(
+    pub(crate) async fn run(
         &self,
         catch_up: Duration,
         refresh: Duration,

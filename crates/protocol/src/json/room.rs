@@ -38,12 +38,12 @@ impl Room {
     }
 
     /// The room for a text that anybody may have sent.
-    pub fn for_text(text: &[u8]) -> Self {
+    pub(crate) fn for_text(text: &[u8]) -> Self {
         Self::new(FREE.saturating_add(text.len().saturating_mul(TIMES)))
     }
 
     /// The longest text that can be read with `memory` bytes.
-    pub fn text_len_max(memory: usize) -> usize {
+    pub(crate) fn text_len_max(memory: usize) -> usize {
         memory / COPIES
     }
 

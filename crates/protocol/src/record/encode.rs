@@ -68,7 +68,7 @@ impl<'a> NewRecord<'a> {
     }
 
     /// `sys_flag` with the right bits for IPv6 hosts.
-    pub fn stored_sys_flag(&self) -> i32 {
+    pub(crate) fn stored_sys_flag(&self) -> i32 {
         let mut sys_flag = self.sys_flag & !(FLAG_BORN_HOST_V6 | FLAG_STORE_HOST_V6);
         if self.born_host.is_ipv6() {
             sys_flag |= FLAG_BORN_HOST_V6;

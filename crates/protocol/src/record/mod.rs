@@ -24,7 +24,7 @@ pub use encode::{NewRecord, move_to, stamp};
 pub use hash::{java_hash, tags_code};
 pub(crate) use message::inflate;
 pub use message::{BodyError, Message};
-pub use seal::{SEAL_LEN, check_seal, reserve_seal, seal};
+pub use seal::{check_seal, reserve_seal, seal};
 pub use view::{Peek, Record, next};
 
 /// Magic number of a record whose topic length has one byte.
@@ -47,21 +47,21 @@ pub const FLAG_TRANSACTION_COMMIT: i32 = 0x8;
 /// `sysFlag`: a transaction that was rolled back.
 pub const FLAG_TRANSACTION_ROLLBACK: i32 = 0xC;
 /// `sysFlag`: the born host is an IPv6 address.
-pub const FLAG_BORN_HOST_V6: i32 = 0x10;
+pub(crate) const FLAG_BORN_HOST_V6: i32 = 0x10;
 /// `sysFlag`: the store host is an IPv6 address.
-pub const FLAG_STORE_HOST_V6: i32 = 0x20;
+pub(crate) const FLAG_STORE_HOST_V6: i32 = 0x20;
 /// `sysFlag`: the body has several messages that the client separates.
 pub const FLAG_NEED_UNWRAP: i32 = 0x40;
 /// `sysFlag`: the body has several messages.
 pub const FLAG_INNER_BATCH: i32 = 0x80;
 /// `sysFlag`: the compression type. 0 is zlib, from old clients.
-pub const FLAG_COMPRESSION_MASK: i32 = 0x700;
-pub const FLAG_COMPRESSION_LZ4: i32 = 0x100;
+pub(crate) const FLAG_COMPRESSION_MASK: i32 = 0x700;
+pub(crate) const FLAG_COMPRESSION_LZ4: i32 = 0x100;
 pub const FLAG_COMPRESSION_ZSTD: i32 = 0x200;
-pub const FLAG_COMPRESSION_ZLIB: i32 = 0x300;
+pub(crate) const FLAG_COMPRESSION_ZLIB: i32 = 0x300;
 
 /// The longest topic whose length fits into one signed byte.
-pub const TOPIC_LEN_V1_MAX: usize = i8::MAX as usize;
+pub(crate) const TOPIC_LEN_V1_MAX: usize = i8::MAX as usize;
 
 const SIZE_AT: usize = 0;
 const MAGIC_AT: usize = SIZE_AT + 4;

@@ -12,7 +12,7 @@ use crate::properties::{CRC32, NAME_END, VALUE_END, append};
 const DIGITS: usize = 10;
 const DIGITS_AT: usize = CRC32.len() + 1;
 /// The length of the property in bytes.
-pub const SEAL_LEN: usize = DIGITS_AT + DIGITS + 1;
+pub(crate) const SEAL_LEN: usize = DIGITS_AT + DIGITS + 1;
 
 /// Appends the property, without its value yet, to encoded properties.
 pub fn reserve_seal(properties: &mut Vec<u8>) {

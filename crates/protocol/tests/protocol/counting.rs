@@ -8,7 +8,7 @@ thread_local! {
     static PEAK: Cell<isize> = const { Cell::new(0) };
 }
 
-pub struct Counting;
+pub(crate) struct Counting;
 
 fn count(bytes: isize) {
     // A thread that is ending has no counters any more, and nobody reads them.
@@ -40,7 +40,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 /// Runs `work` and returns the most bytes that it held in addition to those before.
-pub fn peak_of(work: impl FnOnce()) -> usize {
+pub(crate) fn peak_of(work: impl FnOnce()) -> usize {
     let before = LIVE.get();
     PEAK.set(before);
     work();

@@ -1,6 +1,7 @@
 //! Feeds mutated frames and records to the decoders, with a fixed seed.
 
 use crate::wire::fixture;
+#[allow(unreachable_pub, reason = "the crate in `fuzz/` exports this module")]
 mod targets;
 
 use crate::counting::{Counting, peak_of};

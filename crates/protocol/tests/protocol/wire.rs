@@ -2,7 +2,7 @@
 
 mod bodies;
 mod exchange;
-pub mod fixture;
+pub(crate) mod fixture;
 mod headers;
 
 use bytes::BytesMut;

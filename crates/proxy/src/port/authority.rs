@@ -29,13 +29,13 @@ const AUTHORITY_INDEX: u8 = 1;
 const HUFFMAN_X: u8 = 0xfc;
 
 /// The connection of a client, from its first byte on.
-pub struct AnyAuthority<S> {
+pub(crate) struct AnyAuthority<S> {
     stream: S,
     frames: Frames,
 }
 
 impl<S> AnyAuthority<S> {
-    pub fn new(stream: S) -> Self {
+    pub(crate) fn new(stream: S) -> Self {
         Self { stream, frames: Frames::new() }
     }
 }

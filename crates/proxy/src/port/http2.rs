@@ -37,14 +37,14 @@ const PING: Duration = Duration::from_secs(30);
 const PING_ANSWER: Duration = Duration::from_secs(20);
 
 /// A call that is counted, but has not started.
-pub struct Accepted {
+pub(crate) struct Accepted {
     pub head: Parts,
     pub body: Received,
     pub respond: SendResponse<Chunk>,
     pub call: Arc<Call>,
 }
 
-pub struct Http2<S> {
+pub(crate) struct Http2<S> {
     pub streams: h2::server::Connection<AnyAuthority<S>, Chunk>,
     memory: Arc<Connection>,
     /// Each refusal of a call that is not written yet has a clone.
@@ -52,7 +52,7 @@ pub struct Http2<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Http2<S> {
-    pub async fn open(
+    pub(crate) async fn open(
         stream: S,
         budget: MemoryBudget,
         memory: Arc<Connection>,
@@ -101,7 +101,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Calls for Http2<S> {
 }
 
 /// Sends pings while no bytes of calls move. Returns if the client does not answer one.
-pub async fn keep_alive(mut pings: PingPong, connection: &Connection) -> anyhow::Error {
+pub(crate) async fn keep_alive(mut pings: PingPong, connection: &Connection) -> anyhow::Error {
     loop {
         sleep(PING.saturating_sub(connection.still_for())).await;
         if connection.still_for() < PING {
@@ -116,7 +116,7 @@ pub async fn keep_alive(mut pings: PingPong, connection: &Connection) -> anyhow:
 }
 
 /// The body of a call.
-pub struct Received(RecvStream);
+pub(crate) struct Received(RecvStream);
 
 impl Body for Received {
     type Data = Bytes;
@@ -138,7 +138,7 @@ impl Body for Received {
 }
 
 /// Sends an answer as fast as the client takes it. Ends early if the client gives the call up.
-pub struct Sending(Option<Box<Transfer>>);
+pub(crate) struct Sending(Option<Box<Transfer>>);
 
 struct Transfer {
     stream: SendStream<Chunk>,
@@ -150,7 +150,7 @@ struct Transfer {
 
 impl Sending {
     /// `reply` is `None` if the client has given the call up.
-    pub fn new(mut respond: SendResponse<Chunk>, reply: Option<Counted>) -> Self {
+    pub(crate) fn new(mut respond: SendResponse<Chunk>, reply: Option<Counted>) -> Self {
         // An error means that the client has given the call up.
         Self(reply.and_then(|reply| Self::start(&mut respond, reply).ok()?))
     }

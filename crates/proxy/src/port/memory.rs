@@ -47,7 +47,7 @@ const PROGRESS: usize = 4096;
 const LOOK_AGAIN_MS: u64 = 100;
 
 /// All connections of the port.
-pub struct Connections {
+pub(crate) struct Connections {
     open: Mutex<HashMap<u64, Arc<Connection>>>,
     next: AtomicU64,
     /// Calls that have not ended.
@@ -62,7 +62,7 @@ pub struct Connections {
     work: Shares,
 }
 
-pub struct Connection {
+pub(crate) struct Connection {
     id: u64,
     holder: Mutex<Holder>,
     /// Bytes of its calls and their buffers.
@@ -93,7 +93,7 @@ pub struct Connection {
 }
 
 impl Connections {
-    pub fn new(budget: MemoryBudget, pools: Pools) -> Arc<Self> {
+    pub(crate) fn new(budget: MemoryBudget, pools: Pools) -> Arc<Self> {
         Arc::new(Self {
             open: Mutex::default(),
             next: AtomicU64::new(1),
@@ -112,18 +112,22 @@ impl Connections {
         1 + self.started.elapsed().as_millis() as u64
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         lock(&self.open).len()
     }
 
     /// The number of calls that have not ended, and the bytes that are held for clients.
-    pub fn in_use(&self) -> (u64, u64) {
+    pub(crate) fn in_use(&self) -> (u64, u64) {
         (self.calls.load(Relaxed), lock(&self.open).values().map(|one| one.bytes()).sum())
     }
 
     /// A new connection. `None` if there is no place and nobody has more connections than this client.
     /// `is_short` means that the process has few descriptors left.
-    pub fn enter(self: &Arc<Self>, holder: Holder, is_short: bool) -> Option<OpenConnection> {
+    pub(crate) fn enter(
+        self: &Arc<Self>,
+        holder: Holder,
+        is_short: bool,
+    ) -> Option<OpenConnection> {
         let now = self.clock();
         let mut open = lock(&self.open);
         // Half the descriptors are for the other ports and for files.
@@ -191,13 +195,13 @@ impl Connections {
         gone.iter().for_each(|part| part.id.close());
     }
 
-    pub fn close_all(&self) {
+    pub(crate) fn close_all(&self) {
         lock(&self.open).values().for_each(|one| one.close());
     }
 
     /// Closes connections whose clients do not read, keep memory from others, or have had no call for
     /// `idle_ms_max`. To be called each second.
-    pub fn close_unused(&self, idle_ms_max: u64) {
+    pub(crate) fn close_unused(&self, idle_ms_max: u64) {
         let (now, instant) = (self.clock(), Instant::now());
         let open = lock(&self.open);
         self.make_room_for_calls(&open);
@@ -219,7 +223,7 @@ impl Connections {
 }
 
 /// The place of an open connection.
-pub struct OpenConnection(pub Arc<Connection>);
+pub(crate) struct OpenConnection(pub Arc<Connection>);
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
@@ -236,7 +240,7 @@ impl Drop for Connection {
 
 impl Connection {
     /// The wrong signatures at this port, and the id that this connection has there.
-    pub fn trials(&self) -> (&Trials, ConnectionId) {
+    pub(crate) fn trials(&self) -> (&Trials, ConnectionId) {
         (&self.all.trials, ConnectionId(self.id))
     }
 
@@ -245,7 +249,7 @@ impl Connection {
     }
 
     /// The client is known better than by the other end of the socket.
-    pub fn is_of(&self, holder: Holder) {
+    pub(crate) fn is_of(&self, holder: Holder) {
         *lock(&self.holder) = holder;
     }
 
@@ -286,7 +290,7 @@ impl Connection {
     }
 
     /// Polls `work` only while there is memory for its answer. `work` must count that answer.
-    pub async fn in_turns<T>(&self, mut work: Pin<&mut impl Future<Output = T>>) -> T {
+    pub(crate) async fn in_turns<T>(&self, mut work: Pin<&mut impl Future<Output = T>>) -> T {
         let mut turn = self.all.pools.answers.lease();
         poll_fn(|context| {
             ready!(turn.poll_turn(context, || self.holder()));
@@ -311,7 +315,7 @@ impl Connection {
     }
 
     /// The time since the last look that found that bytes of calls had come or gone.
-    pub fn still_for(&self) -> Duration {
+    pub(crate) fn still_for(&self) -> Duration {
         Duration::from_millis(self.still_ms(self.all.clock()))
     }
 
@@ -319,22 +323,22 @@ impl Connection {
         self.closing.notify_one();
     }
 
-    pub fn has_calls(&self) -> bool {
+    pub(crate) fn has_calls(&self) -> bool {
         self.bytes() > 0
     }
 
     /// Returns when the connection has to be closed.
-    pub async fn closed(&self) {
+    pub(crate) async fn closed(&self) {
         self.closing.notified().await;
     }
 
     /// Returns when the connection has had no call for too long.
-    pub async fn idle(&self) {
+    pub(crate) async fn idle(&self) {
         self.idle.notified().await;
     }
 
     /// Returns when the client has read most of its answers.
-    pub async fn caught_up(&self) {
+    pub(crate) async fn caught_up(&self) {
         while self.unread.load(Relaxed) > UNREAD_MAX {
             let mut read = pin!(self.was_read.notified());
             read.as_mut().enable();
@@ -345,7 +349,7 @@ impl Connection {
     }
 
     /// A call with these headers begins, if there is memory for it.
-    pub fn call(self: &Arc<Self>, headers: &HeaderMap) -> Result<Arc<Call>, Status> {
+    pub(crate) fn call(self: &Arc<Self>, headers: &HeaderMap) -> Result<Arc<Call>, Status> {
         let len = CALL + headers.values().map(|value| HEADER + value.len() as u64).sum::<u64>();
         let pool = &self.all.pools.short_requests;
         // If the pool is full, a connection gets an equal share, and always its first call.
@@ -360,7 +364,7 @@ impl Connection {
 }
 
 /// The memory that a call uses until its answer is written.
-pub struct Call {
+pub(crate) struct Call {
     of: Arc<Connection>,
     len: AtomicU64,
     buffers: AtomicU64,
@@ -368,7 +372,7 @@ pub struct Call {
 }
 
 impl Call {
-    pub fn connection(&self) -> &Connection {
+    pub(crate) fn connection(&self) -> &Connection {
         &self.of
     }
 
@@ -381,7 +385,7 @@ impl Call {
     }
 
     /// Its messages were worked on.
-    pub fn is_done(&self) {
+    pub(crate) fn is_done(&self) {
         self.set_request(None);
         self.of.free(self.len.swap(CALL, Relaxed).saturating_sub(CALL));
     }
@@ -515,7 +519,7 @@ struct Reserving {
 }
 
 /// The body of a request. A long message is reserved with its whole length as soon as it begins.
-pub struct Request<B> {
+pub(crate) struct Request<B> {
     inner: B,
     call: Arc<Call>,
     messages: Messages,
@@ -531,7 +535,7 @@ pub struct Request<B> {
 }
 
 impl<B> Request<B> {
-    pub fn new(inner: B, call: Arc<Call>, message_max: usize, is_long_lived: bool) -> Self {
+    pub(crate) fn new(inner: B, call: Arc<Call>, message_max: usize, is_long_lived: bool) -> Self {
         let (messages, buffer) = <_>::default();
         let (pause, reserving, unfinished) = (None, None, None);
         let message_max = message_max.min(call.of.all.budget.long_requests());
@@ -685,7 +689,7 @@ impl Drop for Unread {
 }
 
 /// A part of an answer, until it is written to the socket.
-pub struct Chunk {
+pub(crate) struct Chunk {
     data: Bytes,
     _unread: Unread,
     /// A clone of [`Connection::unwritten`].
@@ -724,13 +728,13 @@ impl Buf for Chunk {
 }
 
 /// A [`Reply`] whose memory counts until it is written.
-pub enum Counted {
+pub(crate) enum Counted {
     One(Chunk),
     Stream(Box<Response<Answer<tonic::body::Body>>>),
 }
 
 impl Counted {
-    pub fn new(reply: Reply, call: &Arc<Call>, has_messages: bool) -> Self {
+    pub(crate) fn new(reply: Reply, call: &Arc<Call>, has_messages: bool) -> Self {
         match reply {
             Reply::One(data) => {
                 let is_new = data.len() > SHORT_LEN_MAX;
@@ -748,7 +752,7 @@ impl Counted {
 }
 
 /// The body of an answer with several parts.
-pub struct Answer<B> {
+pub(crate) struct Answer<B> {
     inner: B,
     call: Arc<Call>,
     /// Bytes that the answer keeps besides its next part.
@@ -760,14 +764,14 @@ pub struct Answer<B> {
 }
 
 impl<B> Answer<B> {
-    pub fn new(inner: B, call: Arc<Call>, kept: usize) -> Self {
+    pub(crate) fn new(inner: B, call: Arc<Call>, kept: usize) -> Self {
         let kept = (kept > 0).then(|| Unread::new(&call.of, kept));
         let buffer = Buffer { longest: if kept.is_some() { BUFFER } else { 0 }, counted: 0 };
         Self { inner, call, kept, buffer, len: 0, has_messages: false }
     }
 
     /// An answer with messages keeps them until its end, also while it waits for the next one.
-    pub fn with_messages(self, has_messages: bool) -> Self {
+    pub(crate) fn with_messages(self, has_messages: bool) -> Self {
         Self { has_messages, ..self }
     }
 }

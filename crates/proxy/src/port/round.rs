@@ -26,12 +26,12 @@ thread_local! {
 }
 
 /// Whether this thread is in a round. Work that is needed once for all calls can wait for its end.
-pub fn is_open() -> bool {
+pub(crate) fn is_open() -> bool {
     IS_OPEN.get()
 }
 
 /// A connection with calls.
-pub trait Calls {
+pub(crate) trait Calls {
     type Call;
     type End;
 
@@ -65,20 +65,24 @@ impl Wake for ConnectionWaker {
     }
 }
 
-pub struct Rounds<C: Calls> {
+pub(crate) struct Rounds<C: Calls> {
     pub connection: C,
     /// Calls that have not started.
     waiting: VecDeque<C::Call>,
 }
 
 impl<C: Calls> Rounds<C> {
-    pub fn new(connection: C) -> Self {
+    pub(crate) fn new(connection: C) -> Self {
         Self { connection, waiting: VecDeque::new() }
     }
 
     /// Runs the connection until it ends. `answer` works on a call, and returns the work that sends
     /// its answer. Calls `ended` after each round.
-    pub async fn run<A, S>(&mut self, answer: impl Fn(C::Call) -> A, ended: impl Fn()) -> C::End
+    pub(crate) async fn run<A, S>(
+        &mut self,
+        answer: impl Fn(C::Call) -> A,
+        ended: impl Fn(),
+    ) -> C::End
     where
         A: Future<Output = S> + Send + 'static,
         S: Future<Output = ()> + Send + Unpin + 'static,

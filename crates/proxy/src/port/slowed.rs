@@ -9,7 +9,7 @@ use super::memory::Connection;
 use crate::clock;
 
 /// Checks the signature of a call when its turn comes.
-pub async fn admit(
+pub(crate) async fn admit(
     endpoint: &Endpoint,
     connection: &Connection,
     ends: Ends,

@@ -19,7 +19,7 @@ pub(super) struct Advances(BTreeMap<u64, Advance>);
 
 impl Advances {
     /// Notes the id and the last entry of each member whose log is known, and forgets the others.
-    pub fn note(&mut self, known: impl Iterator<Item = (u64, u64)>, last: u64, now: Millis) {
+    pub(crate) fn note(&mut self, known: impl Iterator<Item = (u64, u64)>, last: u64, now: Millis) {
         let advance = |(id, index)| {
             let advance = match self.0.get(&id) {
                 Some(old) if old.index == index && index < last => *old,
@@ -31,7 +31,7 @@ impl Advances {
         self.0 = known.map(advance).collect();
     }
 
-    pub fn get(&self, id: u64) -> Option<Advance> {
+    pub(crate) fn get(&self, id: u64) -> Option<Advance> {
         self.0.get(&id).copied()
     }
 }

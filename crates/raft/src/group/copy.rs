@@ -32,7 +32,7 @@ pub(super) struct IncomingCopy {
 }
 
 impl IncomingCopy {
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.offer.end
     }
 }

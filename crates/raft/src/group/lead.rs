@@ -40,7 +40,7 @@ struct Transfer {
 }
 
 impl Leading {
-    pub fn takes_appends(&self) -> bool {
+    pub(crate) fn takes_appends(&self) -> bool {
         self.epoch.is_some()
     }
 }

@@ -55,11 +55,11 @@ pub(super) struct LostStoreCheck {
 }
 
 impl LostStoreCheck {
-    pub fn after(previous: u64) -> Self {
+    pub(crate) fn after(previous: u64) -> Self {
         Self { previous, asked: -ASK_MS, answers: BTreeMap::new() }
     }
 
-    pub fn forget(&mut self, peer: u64) {
+    pub(crate) fn forget(&mut self, peer: u64) {
         self.answers.remove(&peer);
     }
 }

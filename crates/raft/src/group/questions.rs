@@ -24,12 +24,12 @@ pub(super) struct Questions {
 
 impl Questions {
     /// Earlier questions belong to earlier terms.
-    pub fn after(asked: u64) -> Self {
+    pub(crate) fn after(asked: u64) -> Self {
         Self { asked, is_asking: false, waits_for: None }
     }
 
     /// True if `context` belongs to the round in progress.
-    pub fn is_asked(&self, context: &[u8]) -> bool {
+    pub(crate) fn is_asked(&self, context: &[u8]) -> bool {
         self.is_asking && context == self.asked.to_be_bytes()
     }
 }

@@ -72,7 +72,7 @@ impl Memory {
     }
 
     /// Begins a wake-up.
-    pub fn begin(&mut self, cx: &Context<'_>, of: &Registration, share: u64) {
+    pub(crate) fn begin(&mut self, cx: &Context<'_>, of: &Registration, share: u64) {
         (self.share, self.wants_turn) = (share, false);
         if let Some(leases) = self.leases.as_mut().filter(|leases| leases.frame.is_waiting()) {
             // A connection that is paused for another reason must also see that it holds bytes.
@@ -82,7 +82,7 @@ impl Memory {
 
     /// Reserves the first frame of the read buffer, which has `read` of its `len` bytes. Returns the
     /// reserved bytes. A length alone reserves nothing.
-    pub fn poll_frame(
+    pub(crate) fn poll_frame(
         &mut self,
         cx: &Context<'_>,
         of: &Registration,
@@ -96,12 +96,12 @@ impl Memory {
         frame.poll_reserve(cx, len as u64, || of.holder()).map(|()| len)
     }
 
-    pub fn count_read(&mut self, len: usize) {
+    pub(crate) fn count_read(&mut self, len: usize) {
         self.moved += self.leases.as_ref().map_or(0, |leases| leases.frame.bytes()).min(len as u64);
     }
 
     /// Lets a long answer of `len` bytes count until its body is dropped, if it is for a proxy's client.
-    pub fn count_answer(of: &Registration, mut answer: Command, len: usize) -> Command {
+    pub(crate) fn count_answer(of: &Registration, mut answer: Command, len: usize) -> Command {
         if of.shared.proxied_for.is_some() && len > SHORT_LEN_MAX {
             let mut lease = of.shared.limits.pools.long_requests.lease();
             lease.set(len as u64);
@@ -111,7 +111,7 @@ impl Memory {
     }
 
     /// Ends the reservation of a frame that was served.
-    pub fn frame_served(&mut self) {
+    pub(crate) fn frame_served(&mut self) {
         if let Some(leases) = self.leases.as_mut().filter(|leases| leases.frame.bytes() > 0) {
             leases.long_requests.set(self.long_bytes);
             leases.frame.set(0);
@@ -119,7 +119,7 @@ impl Memory {
     }
 
     /// Returns true if the connection may make long answers in this wake-up. Otherwise it is woken.
-    pub fn has_turn(&mut self, cx: &Context<'_>, of: &Registration) -> bool {
+    pub(crate) fn has_turn(&mut self, cx: &Context<'_>, of: &Registration) -> bool {
         // A proxy's client has only short answers for a broker.
         if of.shared.proxied_for.is_some() {
             return true;
@@ -129,19 +129,19 @@ impl Memory {
     }
 
     /// Counts the write queue before the end of the wake-up.
-    pub fn count_answers(&mut self, pools: &Pools, queued: usize) {
+    pub(crate) fn count_answers(&mut self, pools: &Pools, queued: usize) {
         self.leases(pools).answers.set(queued as u64);
     }
 
     /// Counts a request that is not answered at once.
-    pub fn hold(&mut self, ticket: &Ticket) {
+    pub(crate) fn hold(&mut self, ticket: &Ticket) {
         match ticket.bytes as u64 {
             bytes if is_long(ticket) => self.long_bytes += bytes,
             bytes => self.short_bytes += bytes + REQUEST_OVERHEAD,
         }
     }
 
-    pub fn release(&mut self, ticket: &Ticket) {
+    pub(crate) fn release(&mut self, ticket: &Ticket) {
         match ticket.bytes as u64 {
             bytes if is_long(ticket) => {
                 self.long_bytes -= bytes;
@@ -152,12 +152,12 @@ impl Memory {
     }
 
     /// Returns true if the unanswered requests have too many bytes for another request.
-    pub fn is_full(&self, long_bytes_max: usize) -> bool {
+    pub(crate) fn is_full(&self, long_bytes_max: usize) -> bool {
         self.long_bytes >= long_bytes_max as u64 || self.short_bytes > self.share
     }
 
     /// Ends a wake-up, and tells the pools what the connection holds.
-    pub fn end(&mut self, pools: &Pools, held: Held, now: Instant) {
+    pub(crate) fn end(&mut self, pools: &Pools, held: Held, now: Instant) {
         let moved = std::mem::take(&mut self.moved);
         if self.leases.is_none()
             && self.long_bytes + self.short_bytes + held.read + held.queued == 0
@@ -184,7 +184,7 @@ impl Memory {
     }
 
     /// The time of the next [`check`](Self::check).
-    pub fn due(&self, pools: &Pools, now: Instant) -> Option<Instant> {
+    pub(crate) fn due(&self, pools: &Pools, now: Instant) -> Option<Instant> {
         let leases = self.leases.as_ref()?;
         // Nothing wakes the connection when its share grows.
         let share = self.was_over_share.then(|| now + pools.short_requests.recheck());
@@ -193,7 +193,7 @@ impl Memory {
     }
 
     /// Fails if the connection is too slow while others wait for its memory.
-    pub fn check(&mut self, pools: &Pools, now: Instant) -> Result<(), Stalled> {
+    pub(crate) fn check(&mut self, pools: &Pools, now: Instant) -> Result<(), Stalled> {
         let Some(leases) = &mut self.leases else { return Ok(()) };
         leases.request_pace.check(&pools.long_requests, now)?;
         leases.answer_pace.check(&pools.answers, now)

@@ -56,7 +56,7 @@ fn broken(path: &Path, error: &pem::Error) -> FileError {
 }
 
 /// Reads all certificates of a file, in the order of the file.
-pub fn certs(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
+pub(crate) fn certs(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let text = read(path)?;
     let certs: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     let certs = certs.map_err(|error| broken(path, &error))?;
@@ -67,7 +67,7 @@ pub fn certs(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
 }
 
 /// When a certificate expires; `None` if it cannot be parsed (RFC 5280, `notAfter`).
-pub fn not_after(cert: &[u8]) -> Option<Millis> {
+pub(crate) fn not_after(cert: &[u8]) -> Option<Millis> {
     fn members(sequence: AnyRef<'_>) -> impl Iterator<Item = AnyRef<'_>> {
         let mut reader = SliceReader::new(sequence.value()).ok();
         std::iter::from_fn(move || reader.as_mut()?.decode().ok())
@@ -124,7 +124,7 @@ fn encrypted_key(text: &[u8]) -> Option<Option<Vec<u8>>> {
 
 /// Reads a key and its certificates. `keys` are the names of the two configuration keys, for
 /// errors.
-pub fn certified(own: &KeyFiles, keys: [&'static str; 2]) -> Result<CertifiedKey, TlsError> {
+pub(crate) fn certified(own: &KeyFiles, keys: [&'static str; 2]) -> Result<CertifiedKey, TlsError> {
     let [key_name, cert_name] = keys;
     let key_path = own.key.as_ref().ok_or(TlsError::Missing { key: key_name })?;
     let cert_path = own.cert.as_ref().ok_or(TlsError::Missing { key: cert_name })?;
@@ -145,20 +145,20 @@ pub fn certified(own: &KeyFiles, keys: [&'static str; 2]) -> Result<CertifiedKey
 }
 
 /// Files that are watched for changes of their time and length.
-pub struct Watched {
+pub(crate) struct Watched {
     paths: Vec<PathBuf>,
     seen: Vec<Option<(SystemTime, u64)>>,
 }
 
 impl Watched {
-    pub fn new<'a>(paths: impl IntoIterator<Item = &'a Option<PathBuf>>) -> Self {
+    pub(crate) fn new<'a>(paths: impl IntoIterator<Item = &'a Option<PathBuf>>) -> Self {
         let paths: Vec<_> = paths.into_iter().flatten().cloned().collect();
         let seen = look(&paths);
         Self { paths, seen }
     }
 
     /// Returns true if a file has changed since the last call.
-    pub fn changed(&mut self) -> bool {
+    pub(crate) fn changed(&mut self) -> bool {
         let now = look(&self.paths);
         let changed = now != self.seen;
         self.seen = now;

@@ -20,7 +20,7 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    pub fn new(socket: TcpStream) -> Self {
+    pub(crate) fn new(socket: TcpStream) -> Self {
         Self { before: Bytes::new(), socket }
     }
 }
@@ -145,7 +145,7 @@ impl Stream {
         }
     }
 
-    pub fn is_tls(&self) -> bool {
+    pub(crate) fn is_tls(&self) -> bool {
         !matches!(self.kind, Kind::Plain(_))
     }
 
@@ -155,7 +155,7 @@ impl Stream {
     }
 
     /// Waits for the end of the TLS handshake.
-    pub async fn established(&mut self) -> io::Result<()> {
+    pub(crate) async fn established(&mut self) -> io::Result<()> {
         std::future::poll_fn(|cx| self.poll_established(cx)).await
     }
 

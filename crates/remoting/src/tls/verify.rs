@@ -65,7 +65,7 @@ fn is_trusted_itself(
 }
 
 #[derive(Debug)]
-pub struct AnyServer;
+pub(crate) struct AnyServer;
 
 impl ServerCertVerifier for AnyServer {
     fn verify_server_cert(
@@ -83,13 +83,13 @@ impl ServerCertVerifier for AnyServer {
 }
 
 #[derive(Debug)]
-pub struct KnownServers {
+pub(crate) struct KnownServers {
     trusted: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
 }
 
 impl KnownServers {
-    pub fn new(trusted: Vec<CertificateDer<'static>>) -> Result<Self, TlsError> {
+    pub(crate) fn new(trusted: Vec<CertificateDer<'static>>) -> Result<Self, TlsError> {
         Ok(Self { roots: roots(&trusted), trusted })
     }
 }
@@ -121,7 +121,7 @@ impl ServerCertVerifier for KnownServers {
 }
 
 #[derive(Debug)]
-pub struct AnyClient {
+pub(crate) struct AnyClient {
     pub mandatory: bool,
 }
 
@@ -147,14 +147,17 @@ impl ClientCertVerifier for AnyClient {
 }
 
 #[derive(Debug)]
-pub struct KnownClients {
+pub(crate) struct KnownClients {
     trusted: Vec<CertificateDer<'static>>,
     chain: Arc<dyn ClientCertVerifier>,
     mandatory: bool,
 }
 
 impl KnownClients {
-    pub fn new(trusted: Vec<CertificateDer<'static>>, mandatory: bool) -> Result<Self, TlsError> {
+    pub(crate) fn new(
+        trusted: Vec<CertificateDer<'static>>,
+        mandatory: bool,
+    ) -> Result<Self, TlsError> {
         let chain = WebPkiClientVerifier::builder_with_provider(roots(&trusted).into(), provider())
             .build()
             .map_err(|error| Error::General(format!("trusted certificates: {error}")))?;

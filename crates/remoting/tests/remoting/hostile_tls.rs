@@ -1,5 +1,6 @@
 //! Invalid handshakes and changed TLS sessions, by seed.
 
+#[allow(unreachable_pub, reason = "the crate in `fuzz/` exports this module")]
 mod targets;
 
 use std::io::Read;

@@ -176,7 +176,7 @@ struct Deletion {
 
 /// Collects the events of a history and finds broken promises.
 #[derive(Default)]
-pub struct Checker {
+pub(crate) struct Checker {
     messages: BTreeMap<MessageId, Message>,
     groups: BTreeMap<String, Group>,
     /// The last deletion of each topic.
@@ -216,7 +216,7 @@ pub struct Checker {
 
 impl Checker {
     /// Reads the new events of a history.
-    pub fn read(&mut self, events: &[Event]) {
+    pub(crate) fn read(&mut self, events: &[Event]) {
         for Event { at, what } in &events[self.read..] {
             self.take(*at, what);
         }
@@ -224,7 +224,7 @@ impl Checker {
     }
 
     /// True if a send was acknowledged after the faults had ended.
-    pub fn has_served_since_faults(&self) -> bool {
+    pub(crate) fn has_served_since_faults(&self) -> bool {
         self.served_since
     }
 
@@ -590,7 +590,7 @@ impl Checker {
     }
 
     /// All messages that groups must get and have not consumed.
-    pub fn missing(&self, promises: &Promises) -> Vec<Violation> {
+    pub(crate) fn missing(&self, promises: &Promises) -> Vec<Violation> {
         let mut missing = Vec::new();
         for (&id, message) in &self.messages {
             for (name, group) in &self.groups {
@@ -615,7 +615,7 @@ impl Checker {
     }
 
     /// All promises that were broken.
-    pub fn finish(mut self, promises: &Promises) -> Vec<Violation> {
+    pub(crate) fn finish(mut self, promises: &Promises) -> Vec<Violation> {
         let missing = self.missing(promises);
         self.found.extend(missing);
         for (change, acknowledged) in std::mem::take(&mut self.undone) {

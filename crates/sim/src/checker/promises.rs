@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 /// Milliseconds after a partition within which a send must be acknowledged.
-pub const SERVICE_BACK_MS: i64 = 5000;
+pub(crate) const SERVICE_BACK_MS: i64 = 5000;
 
 /// Milliseconds for which a master that starts after a power cut asks its slave.
-pub const ASKS_FOR_MS: i64 = 5000;
+pub(crate) const ASKS_FOR_MS: i64 = 5000;
 
 /// The machines that have an acknowledged message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Promises {
 
 impl Promises {
     /// The promises of `flushDiskType=ASYNC_FLUSH`. Messages that were not flushed yet may be lost.
-    pub fn async_flush() -> Self {
+    pub(crate) fn async_flush() -> Self {
         Self {
             lost_before_power_cut_ms: Some(FLUSHED_WITHIN_MS),
             copies: Copies::One,
@@ -44,7 +44,7 @@ impl Promises {
     }
 
     /// The promises of `flushDiskType=SYNC_FLUSH`. No acknowledged message is lost.
-    pub fn sync_flush() -> Self {
+    pub(crate) fn sync_flush() -> Self {
         Self {
             lost_before_power_cut_ms: None,
             copies: Copies::One,
@@ -55,4 +55,4 @@ impl Promises {
 }
 
 /// The value of `flushIntervalCommitLog`, and 50 ms because a thread may run a little late.
-pub const FLUSHED_WITHIN_MS: i64 = 550;
+pub(crate) const FLUSHED_WITHIN_MS: i64 = 550;

@@ -11,12 +11,12 @@ use skua_protocol::request::{
 use super::{Client, TIMEOUT_MS};
 use crate::history::What;
 
-pub struct Admin {
+pub(crate) struct Admin {
     client: Rc<Client>,
 }
 
 impl Admin {
-    pub fn new(client: &Rc<Client>) -> Self {
+    pub(crate) fn new(client: &Rc<Client>) -> Self {
         Self { client: client.clone() }
     }
 
@@ -31,19 +31,19 @@ impl Admin {
         }
     }
 
-    pub async fn create_topic(&self, topic: &str, queues: i32) {
+    pub(crate) async fn create_topic(&self, topic: &str, queues: i32) {
         self.ask(topic_creation(topic, queues)).await;
         self.client.history.note(What::TopicCreated { topic: topic.to_owned() });
     }
 
-    pub async fn delete_topic(&self, topic: &str) {
+    pub(crate) async fn delete_topic(&self, topic: &str) {
         self.client.history.note(What::TopicDeletion { topic: topic.to_owned(), is_done: false });
         self.ask(Command::request(&DeleteTopicInBroker { topic: topic.into() })).await;
         self.client.history.note(What::TopicDeletion { topic: topic.to_owned(), is_done: true });
     }
 
     /// Resets a group's offsets to the position of `back_ms` ago, or to the end of the topic.
-    pub async fn reset_offsets(&self, group: &str, topic: &str, back_ms: Option<i64>) {
+    pub(crate) async fn reset_offsets(&self, group: &str, topic: &str, back_ms: Option<i64>) {
         let timestamp = back_ms.map_or(-1, |back| self.client.world.now().plus(-back).0);
         let reset = |is_done| What::OffsetsReset {
             group: group.to_owned(),
@@ -68,7 +68,7 @@ impl Admin {
     }
 }
 
-pub fn topic_creation(topic: &str, queues: i32) -> Command {
+pub(crate) fn topic_creation(topic: &str, queues: i32) -> Command {
     Command::request(&UpdateAndCreateTopic {
         topic: topic.into(),
         default_topic: "TBW102".into(),

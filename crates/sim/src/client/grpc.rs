@@ -31,7 +31,7 @@ fn is_ok(status: Option<&Status>) -> bool {
 }
 
 /// The messages of the answer. There are none if the call has failed.
-pub async fn call<A: prost::Message + Default>(
+pub(crate) async fn call<A: prost::Message + Default>(
     client: &Client,
     method: &str,
     request: &impl prost::Message,
@@ -43,7 +43,7 @@ pub async fn call<A: prost::Message + Default>(
 }
 
 /// One attempt to send a message. Returns its queue offset, or why it is not acknowledged.
-pub async fn send(
+pub(crate) async fn send(
     client: &Client,
     topic: &str,
     id: MessageId,
@@ -72,7 +72,7 @@ pub async fn send(
 }
 
 /// Sends until `stops` is true.
-pub async fn produce(
+pub(crate) async fn produce(
     client: Rc<Client>,
     habits: producer::Habits,
     numbers: producer::Numbers,
@@ -98,7 +98,7 @@ pub async fn produce(
 }
 
 /// One queue of each broker that has the topic. Empty if the call has failed.
-pub async fn route(client: &Client, topic: &str) -> Vec<MessageQueue> {
+pub(crate) async fn route(client: &Client, topic: &str) -> Vec<MessageQueue> {
     let request = QueryRouteRequest { topic: named(topic), endpoints: None };
     let answer = call::<QueryRouteResponse>(client, "QueryRoute", &request, TIMEOUT_MS).await.pop();
     answer
@@ -109,7 +109,7 @@ pub async fn route(client: &Client, topic: &str) -> Vec<MessageQueue> {
 }
 
 /// The messages that a long poll of `poll_s` seconds gets; `None` if the call has failed.
-pub async fn receive(
+pub(crate) async fn receive(
     client: &Client,
     group: &str,
     queue: &MessageQueue,
@@ -140,7 +140,12 @@ pub async fn receive(
 }
 
 /// Receives from the brokers of a topic in turn, until the client ends.
-pub async fn consume(client: Rc<Client>, habits: pop::Habits, topic: String, brokers: usize) {
+pub(crate) async fn consume(
+    client: Rc<Client>,
+    habits: pop::Habits,
+    topic: String,
+    brokers: usize,
+) {
     let (Client { world, history, .. }, group) = (&*client, &habits.group);
     let mut queues = Vec::new();
     while queues.len() < brokers {

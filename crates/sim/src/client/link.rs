@@ -21,7 +21,7 @@ pub struct Route {
 
 impl Route {
     /// A route from the same host to one server.
-    pub fn to(&self, server: SocketAddr) -> Rc<Self> {
+    pub(crate) fn to(&self, server: SocketAddr) -> Rc<Self> {
         Rc::new(Self {
             site: self.site.clone(),
             host: self.host.clone(),
@@ -65,14 +65,14 @@ impl Link {
     }
 
     /// Sends a one-way request to the master.
-    pub fn tell(&self, request: Command) {
+    pub(crate) fn tell(&self, request: Command) {
         if let Ok(connection) = self.pool.connection_now(self.route.master.get()) {
             connection.tell(request);
         }
     }
 
     /// The next request from a broker to this client.
-    pub async fn notice(&self) -> Command {
+    pub(crate) async fn notice(&self) -> Command {
         self.notices.next().await.expect("the pool has the sender")
     }
 }

@@ -1,14 +1,14 @@
 //! Models of the official clients. Brokers cannot see a difference.
 
-pub mod admin;
+pub(crate) mod admin;
 pub mod grpc;
 pub mod link;
-pub mod nasty;
-pub mod pop;
-pub mod producer;
-pub mod push;
-pub mod tables;
-pub mod witness;
+pub(crate) mod nasty;
+pub(crate) mod pop;
+pub(crate) mod producer;
+pub(crate) mod push;
+pub(crate) mod tables;
+pub(crate) mod witness;
 
 use std::rc::Rc;
 
@@ -26,9 +26,9 @@ use crate::world::{Owner, World};
 use link::{Link, Route};
 
 /// Milliseconds that the official clients wait for most answers.
-pub const TIMEOUT_MS: i64 = 3000;
+pub(crate) const TIMEOUT_MS: i64 = 3000;
 /// Milliseconds between two heartbeats.
-pub const HEARTBEAT_EVERY_MS: i64 = 30_000;
+pub(crate) const HEARTBEAT_EVERY_MS: i64 = 30_000;
 
 /// The parts that every client has.
 pub struct Client {
@@ -52,18 +52,18 @@ impl Client {
         })
     }
 
-    pub fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         format!("client-{}", self.number)
     }
 
     /// Sends a heartbeat. Returns true if the broker has accepted it.
-    pub async fn beat(&self, heartbeat: &HeartbeatData) -> bool {
+    pub(crate) async fn beat(&self, heartbeat: &HeartbeatData) -> bool {
         let request = Command::raw_request(RequestCode::HeartBeat, Fields::new());
         let answer = self.link.call(request.with_body(json::to_vec(heartbeat)), TIMEOUT_MS).await;
         answer.is_ok_and(|answer| answer.code == 0)
     }
 
-    pub fn heartbeat_of_producer(&self, group: &str) -> HeartbeatData {
+    pub(crate) fn heartbeat_of_producer(&self, group: &str) -> HeartbeatData {
         HeartbeatData {
             client_id: self.id(),
             producer_data_set: vec![ProducerData { group_name: group.to_owned() }],
@@ -71,7 +71,7 @@ impl Client {
         }
     }
 
-    pub fn heartbeat_of_consumer(
+    pub(crate) fn heartbeat_of_consumer(
         &self,
         group: &str,
         consume_type: ConsumeType,
@@ -94,7 +94,7 @@ impl Client {
     }
 
     /// Records a delivery. Returns the message's id.
-    pub fn note_delivery(&self, group: &str, message: &Message) -> Option<MessageId> {
+    pub(crate) fn note_delivery(&self, group: &str, message: &Message) -> Option<MessageId> {
         let position = (message.queue_id, message.queue_offset);
         self.note_body(group, &message.body, position, message.reconsume_times > 0)
     }

@@ -62,7 +62,7 @@ const NUMBERS: [&str; 26] = [
 ];
 
 /// Starts the client. It continues until `stops` is true.
-pub fn start(client: &Rc<Client>, stops: &Rc<Cell<bool>>) {
+pub(crate) fn start(client: &Rc<Client>, stops: &Rc<Cell<bool>>) {
     let (client, stops) = (client.clone(), stops.clone());
     let (world, owner) = (client.world.clone(), client.owner);
     world.clone().spawn(owner, async move {

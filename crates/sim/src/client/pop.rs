@@ -21,7 +21,7 @@ use crate::planted::Planted;
 const POLL_MS: i64 = 15_000;
 
 #[derive(Clone, Debug)]
-pub struct Habits {
+pub(crate) struct Habits {
     pub group: String,
     pub topics: Vec<(String, i32)>,
     pub invisible_ms: i64,
@@ -36,7 +36,7 @@ struct PopConsumer {
     habits: Habits,
 }
 
-pub fn start(client: &Rc<Client>, habits: &Habits) {
+pub(crate) fn start(client: &Rc<Client>, habits: &Habits) {
     let consumer = Rc::new(PopConsumer { client: client.clone(), habits: habits.clone() });
     let world = client.world.clone();
     world.spawn(client.owner, async move {

@@ -22,7 +22,7 @@ const ATTEMPTS: u32 = 3;
 
 /// The messages that a producer sends, and how fast.
 #[derive(Clone, Debug)]
-pub struct Habits {
+pub(crate) struct Habits {
     pub topics: Vec<(String, i32)>,
     pub kinds: Vec<Kind>,
     /// The longest pause between two messages.
@@ -33,10 +33,10 @@ pub struct Habits {
 
 /// Gives each message of a history its number.
 #[derive(Clone, Default)]
-pub struct Numbers(Rc<Cell<u32>>);
+pub(crate) struct Numbers(Rc<Cell<u32>>);
 
 impl Numbers {
-    pub fn next(&self) -> MessageId {
+    pub(crate) fn next(&self) -> MessageId {
         self.0.set(self.0.get() + 1);
         MessageId(self.0.get())
     }
@@ -53,7 +53,12 @@ struct Producer {
 
 /// Starts a producer that sends until `stops` is true. After that it still answers questions about
 /// transactions.
-pub fn start(client: &Rc<Client>, habits: &Habits, numbers: &Numbers, stops: &Rc<Cell<bool>>) {
+pub(crate) fn start(
+    client: &Rc<Client>,
+    habits: &Habits,
+    numbers: &Numbers,
+    stops: &Rc<Cell<bool>>,
+) {
     let producer = Rc::new(Producer {
         client: client.clone(),
         group: format!("producers-{}", client.number),

@@ -26,7 +26,7 @@ const COMMIT_EVERY_MS: i64 = 5000;
 const SUSPEND_MS: i64 = 15_000;
 const PULL_TIMEOUT_MS: i64 = 30_000;
 /// A message that has failed this many times counts as consumed.
-pub const FAILS_MAX: i32 = 3;
+pub(crate) const FAILS_MAX: i32 = 3;
 /// The pause after a failed pull, in milliseconds.
 const AFTER_ERROR_MS: i64 = 3000;
 
@@ -38,7 +38,7 @@ const OFFSET_MOVED: i32 = ResponseCode::PullOffsetMoved as i32;
 
 /// The behaviour of a consumer.
 #[derive(Clone, Debug)]
-pub struct Habits {
+pub(crate) struct Habits {
     pub group: String,
     /// Topics and their numbers of queues.
     pub topics: Vec<(String, i32)>,
@@ -66,7 +66,7 @@ struct Assigned {
     pulled_to: Cell<i64>,
 }
 
-pub struct PushConsumer {
+pub(crate) struct PushConsumer {
     client: Rc<Client>,
     habits: Habits,
     since: Millis,
@@ -86,7 +86,7 @@ impl Habits {
 }
 
 impl PushConsumer {
-    pub fn start(client: &Rc<Client>, habits: &Habits) -> Rc<Self> {
+    pub(crate) fn start(client: &Rc<Client>, habits: &Habits) -> Rc<Self> {
         let consumer = Rc::new(Self {
             client: client.clone(),
             habits: habits.clone(),
@@ -143,7 +143,7 @@ impl PushConsumer {
     }
 
     /// Stops in order: commits offsets and unregisters.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.commit();
         let (client_id, group) = (self.client.id(), self.habits.group.as_str());
         self.client.link.tell(Command::request(&UnregisterClient {

@@ -30,7 +30,7 @@ struct Change {
 }
 
 /// Changes `tables` until `stops` is true. `master` names a broker that thinks it is master.
-pub async fn change(
+pub(crate) async fn change(
     client: Rc<Client>,
     tables: Vec<Table>,
     master: impl Fn() -> Option<SocketAddr>,

@@ -14,14 +14,14 @@ use crate::history::What;
 /// A short time limit, so that a silent broker does not delay the questions to the others.
 const TIMEOUT_MS: i64 = 300;
 /// The topic of [`until_served`]. Nobody consumes it.
-pub const PROBE_TOPIC: &str = "Probe";
+pub(crate) const PROBE_TOPIC: &str = "Probe";
 
 /// Asks each broker for the lock of one queue, each for another client, until `stops` is true. Every
 /// round has a new queue.
 ///
 /// An election may undo a lock, so two brokers can grant it one after the other. But if both renew
 /// it afterwards, they are masters at the same time.
-pub async fn ask_for_locks(
+pub(crate) async fn ask_for_locks(
     client: Rc<Client>,
     brokers: impl Fn() -> Vec<SocketAddr>,
     stops: Rc<Cell<bool>>,
@@ -60,7 +60,7 @@ async fn grants(client: &Client, broker: SocketAddr, queue_id: i32) -> bool {
 }
 
 /// Sends to all brokers in turn, and returns when one of them has acknowledged a message.
-pub async fn until_served(client: &Client, brokers: &[SocketAddr]) {
+pub(crate) async fn until_served(client: &Client, brokers: &[SocketAddr]) {
     let header = SendMessage {
         producer_group: "probes".into(),
         topic: PROBE_TOPIC.into(),

@@ -123,7 +123,7 @@ impl Producer {
         self.failures.borrow().clone()
     }
 
-    pub fn halt(&self) {
+    pub(crate) fn halt(&self) {
         self.is_halted.set(true);
         self.sim.until("the last answers", || self.senders.get() == 0);
     }

@@ -24,9 +24,9 @@ thread_local! {
 }
 
 /// Keeps the lines of this thread until it is dropped.
-pub struct Recording;
+pub(crate) struct Recording;
 
-pub fn record() -> Recording {
+pub(crate) fn record() -> Recording {
     // One subscriber for all threads, because `tracing` remembers for the whole process whether a line
     // is wanted.
     static INSTALL: Once = Once::new();
@@ -39,7 +39,7 @@ pub fn record() -> Recording {
 }
 
 /// The number of lines of this host that contain the text.
-pub fn count(host: IpAddr, text: &str) -> usize {
+pub(crate) fn count(host: IpAddr, text: &str) -> usize {
     LINES.with_borrow(|lines| {
         let lines = lines.iter().flatten();
         lines.filter(|(source, line)| *source == Some(host) && line.contains(text)).count()

@@ -17,18 +17,18 @@ struct Shared<T> {
     waker: Option<Waker>,
 }
 
-pub struct Sender<T>(Rc<RefCell<Shared<T>>>);
+pub(crate) struct Sender<T>(Rc<RefCell<Shared<T>>>);
 
-pub struct Receiver<T>(Rc<RefCell<Shared<T>>>);
+pub(crate) struct Receiver<T>(Rc<RefCell<Shared<T>>>);
 
-pub fn channel<T>() -> (Sender<T>, Receiver<T>) {
+pub(crate) fn channel<T>() -> (Sender<T>, Receiver<T>) {
     let shared = Shared { values: VecDeque::new(), closed: false, waker: None };
     let shared = Rc::new(RefCell::new(shared));
     (Sender(shared.clone()), Receiver(shared))
 }
 
 impl<T> Sender<T> {
-    pub fn send(&self, value: T) {
+    pub(crate) fn send(&self, value: T) {
         let mut shared = self.0.borrow_mut();
         shared.values.push_back(value);
         let waker = shared.waker.take();
@@ -53,7 +53,7 @@ impl<T> Drop for Sender<T> {
 
 impl<T> Receiver<T> {
     /// The next value. `None` if the sender was dropped and no value is left.
-    pub fn next(&self) -> impl Future<Output = Option<T>> + '_ {
+    pub(crate) fn next(&self) -> impl Future<Output = Option<T>> + '_ {
         std::future::poll_fn(|context| {
             let mut shared = self.0.borrow_mut();
             match shared.values.pop_front() {
@@ -70,10 +70,10 @@ impl<T> Receiver<T> {
 
 /// Wakes one waiting task. If no task waits, the signal is kept.
 #[derive(Clone, Default)]
-pub struct Signal(Rc<RefCell<(bool, Option<Waker>)>>);
+pub(crate) struct Signal(Rc<RefCell<(bool, Option<Waker>)>>);
 
 impl Signal {
-    pub fn give(&self) {
+    pub(crate) fn give(&self) {
         let mut state = self.0.borrow_mut();
         state.0 = true;
         let waker = state.1.take();
@@ -83,7 +83,7 @@ impl Signal {
         }
     }
 
-    pub fn wait(&self) -> impl Future<Output = ()> + '_ {
+    pub(crate) fn wait(&self) -> impl Future<Output = ()> + '_ {
         std::future::poll_fn(|context| {
             let mut state = self.0.borrow_mut();
             if std::mem::take(&mut state.0) {
@@ -97,15 +97,15 @@ impl Signal {
 
 /// A signal that the product's code gives through a [`Waker`].
 #[derive(Default)]
-pub struct Woken(Mutex<(bool, Option<Waker>)>);
+pub(crate) struct Woken(Mutex<(bool, Option<Waker>)>);
 
 impl Woken {
-    pub fn new() -> (Arc<Self>, Waker) {
+    pub(crate) fn new() -> (Arc<Self>, Waker) {
         let woken = Arc::<Self>::default();
         (woken.clone(), woken.into())
     }
 
-    pub fn wait(&self) -> impl Future<Output = ()> + '_ {
+    pub(crate) fn wait(&self) -> impl Future<Output = ()> + '_ {
         std::future::poll_fn(|context| {
             let mut state = lock(&self.0);
             let is_woken = std::mem::take(&mut state.0);

@@ -4,7 +4,7 @@
 //! Time stands still while a task can run. Then it jumps to the next moment for which a task
 //! sleeps. Random numbers choose which task runs next, so the seed decides the order of all events.
 
-pub mod channel;
+pub(crate) mod channel;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use skua_protocol::sync::lock;
 use skua_seeds::Random;
 
 /// The time at the start of every history.
-pub const START: Millis = Millis(1_795_465_219_000);
+pub(crate) const START: Millis = Millis(1_795_465_219_000);
 
 /// The most tasks that may run without progress of time. More mean an endless loop.
 const POLLS_MAX: u64 = 100_000;
@@ -93,7 +93,7 @@ impl World {
     }
 
     /// The number of times that a task has run.
-    pub fn polls(&self) -> u64 {
+    pub(crate) fn polls(&self) -> u64 {
         self.0.polls.get()
     }
 
@@ -120,7 +120,7 @@ impl World {
         self.0.next_id.get()
     }
 
-    pub fn new_owner(&self) -> Owner {
+    pub(crate) fn new_owner(&self) -> Owner {
         Owner(self.next_id())
     }
 
@@ -136,7 +136,7 @@ impl World {
         self.0.tasks.borrow_mut().insert(id, task);
     }
 
-    pub fn is_dead(&self, owner: Owner) -> bool {
+    pub(crate) fn is_dead(&self, owner: Owner) -> bool {
         self.0.dead.borrow().contains(&owner)
     }
 
@@ -163,7 +163,7 @@ impl World {
         drop(self.0.sleeping.take());
     }
 
-    pub fn sleep_until(&self, at: Millis) -> Sleep {
+    pub(crate) fn sleep_until(&self, at: Millis) -> Sleep {
         Sleep { world: self.clone(), at: at.0, key: None }
     }
 
@@ -172,7 +172,7 @@ impl World {
     }
 
     /// Lets other tasks run first, if the seed wants that.
-    pub fn yield_now(&self) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn yield_now(&self) -> impl Future<Output = ()> + use<> {
         let mut has_yielded = false;
         std::future::poll_fn(move |context| {
             if std::mem::replace(&mut has_yielded, true) {
@@ -184,12 +184,12 @@ impl World {
     }
 
     /// The milliseconds that a client or operator needs here if a real one needs `ms`.
-    pub fn paced(&self, ms: i64) -> i64 {
+    pub(crate) fn paced(&self, ms: i64) -> i64 {
         ms / self.0.pace
     }
 
     /// A pause of a client or operator. See [`paced`](Self::paced).
-    pub fn pause(&self, ms: i64) -> Sleep {
+    pub(crate) fn pause(&self, ms: i64) -> Sleep {
         self.sleep(self.paced(ms))
     }
 

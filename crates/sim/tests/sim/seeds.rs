@@ -62,7 +62,7 @@ fn short_histories_keep_the_promises() {
 }
 
 /// Prints the servers' log lines that match the filter in `LOG`, if `SEED` chooses one history.
-pub fn with_log<T>(run: impl FnOnce() -> T) -> T {
+pub(crate) fn with_log<T>(run: impl FnOnce() -> T) -> T {
     match std::env::var("LOG") {
         Ok(filter) if skua_seeds::number("SEED").is_some() => {
             let lines = tracing_subscriber::fmt().with_env_filter(filter).without_time();

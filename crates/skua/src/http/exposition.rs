@@ -8,13 +8,13 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
-pub use skua_broker::Distribution;
+pub(crate) use skua_broker::Distribution;
 use skua_protocol::times::{BOUNDS_MS, Times};
 use smol_str::SmolStr;
 
 use super::metric::{self, Metric};
 
-pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Most label sets of one metric, so that ten thousand topics do not make a page of megabytes.
 const SAMPLES_MAX: usize = 1000;
@@ -73,7 +73,7 @@ impl Family {
     }
 
     /// Adds a value of a histogram.
-    pub fn add_distribution<const N: usize>(
+    pub(crate) fn add_distribution<const N: usize>(
         &mut self,
         labels: [(&'static str, &str); N],
         distribution: Distribution,
@@ -82,7 +82,11 @@ impl Family {
     }
 
     /// Adds a value of a histogram of milliseconds.
-    pub fn add_times<const N: usize>(&mut self, labels: [(&'static str, &str); N], times: &Times) {
+    pub(crate) fn add_times<const N: usize>(
+        &mut self,
+        labels: [(&'static str, &str); N],
+        times: &Times,
+    ) {
         let bounds = BOUNDS_MS.iter().map(|bound| *bound as f64).chain([f64::INFINITY]);
         let ranges = bounds.zip(times.ranges).collect();
         self.add_distribution(labels, Distribution { ranges, sum: times.sum_ms as f64 });
@@ -152,7 +156,7 @@ impl Collector for Family {
 
 /// The page with all metrics. Metrics with the same name are merged, because several roles may have
 /// them.
-pub fn page(families: Vec<Family>) -> String {
+pub(crate) fn page(families: Vec<Family>) -> String {
     let mut together: Vec<Family> = Vec::new();
     for family in families {
         match together.iter_mut().find(|known| known.name == family.name) {

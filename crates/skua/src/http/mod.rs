@@ -34,7 +34,8 @@ use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::timeout;
 
-pub use exposition::{Distribution, Family};
+pub(crate) use exposition::Distribution;
+pub use exposition::Family;
 
 /// Most connections at the same time. Beyond this, the oldest connections of the client with the
 /// most are closed, so that a probe always gets its answer.
@@ -90,12 +91,12 @@ impl Health {
     }
 
     /// Notes that every role was added.
-    pub fn all_started(&self) {
+    pub(crate) fn all_started(&self) {
         self.started.store(true, std::sync::atomic::Ordering::SeqCst);
     }
 
     /// Answers `/ready` with yes while `work` runs, although the roles have not started.
-    pub async fn ready_during<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn ready_during<T>(&self, work: impl Future<Output = T>) -> T {
         self.all_started();
         let done = work.await;
         self.started.store(false, std::sync::atomic::Ordering::SeqCst);
@@ -125,7 +126,7 @@ impl Health {
 }
 
 /// The port's listener.
-pub struct Http {
+pub(crate) struct Http {
     addr: SocketAddr,
     accepting: JoinHandle<()>,
 }
@@ -133,7 +134,7 @@ pub struct Http {
 impl Http {
     /// Starts the port; `None` if the configuration has none. If the port is in use, this is an
     /// error only if the port is configured, because several brokers may run on one machine.
-    pub fn start(settings: &Settings, health: Arc<Health>) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn start(settings: &Settings, health: Arc<Health>) -> anyhow::Result<Option<Self>> {
         let Some((host, port, given)) = address(settings)? else { return Ok(None) };
         let key =
             if settings.server.http_port == 0 { "metricsPromExporterPort" } else { "httpPort" };
@@ -149,11 +150,11 @@ impl Http {
         Ok(Some(Self { addr, accepting: tokio::spawn(accept(listener, routes(health))) }))
     }
 
-    pub fn addr(&self) -> SocketAddr {
+    pub(crate) fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    pub fn stop(self) {
+    pub(crate) fn stop(self) {
         self.accepting.abort();
     }
 }

@@ -13,7 +13,7 @@ const PAGE_LEN: u64 = 4096;
 const OPEN_FILES: &str = "/proc/self/fd";
 
 /// The metrics that the system provides.
-pub fn metrics() -> Vec<Family> {
+pub(crate) fn metrics() -> Vec<Family> {
     let mut families =
         vec![Family::of(metric::BUILD_INFO).with([("version", env!("CARGO_PKG_VERSION"))], 1_u32)];
     families

@@ -16,7 +16,7 @@ const VALUE_MAX: usize = 500;
 const JSON_LEN_MAX: usize = 8 * 1024;
 
 /// Fields as text: `message name=value name=value`.
-pub struct Plain;
+pub(crate) struct Plain;
 
 impl<'w> FormatFields<'w> for Plain {
     fn format_fields<R: RecordFields>(&self, writer: Writer<'w>, fields: R) -> fmt::Result {
@@ -96,7 +96,7 @@ fn is_command(char: char) -> bool {
 }
 
 /// Writes lines of JSON, and cuts long texts. JSON escapes control characters itself.
-pub struct ShortJson<W>(pub W);
+pub(crate) struct ShortJson<W>(pub W);
 
 impl<W: Write> Write for ShortJson<W> {
     /// Each call has one whole line.

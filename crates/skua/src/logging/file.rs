@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use skua_protocol::sync::lock;
 
 #[derive(Debug)]
-pub struct RotatedFile {
+pub(crate) struct RotatedFile {
     path: PathBuf,
     size_max: u64,
     files: u64,
@@ -32,7 +32,7 @@ impl Open {
 
 impl RotatedFile {
     /// Appends to the file of an earlier process.
-    pub fn open(path: &Path, size_max: u64, files: u64) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, size_max: u64, files: u64) -> io::Result<Self> {
         if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
             fs::create_dir_all(folder)?;
         }
@@ -40,7 +40,7 @@ impl RotatedFile {
         Ok(Self { path: path.to_owned(), size_max, files, open })
     }
 
-    pub fn reopen(&self) -> io::Result<()> {
+    pub(crate) fn reopen(&self) -> io::Result<()> {
         let mut open = lock(&self.open);
         *open = Open::append(&self.path)?;
         Ok(())

@@ -26,7 +26,7 @@ const DEFAULT_LEVELS: &str = "info";
 
 /// The target and the format of the log.
 #[derive(Args, Clone, Debug, Default)]
-pub struct LogArgs {
+pub(crate) struct LogArgs {
     /// One line of text, or one JSON object, for each event
     #[arg(
         long,
@@ -48,7 +48,7 @@ pub struct LogArgs {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     #[default]
     Text,
     Json,
@@ -69,7 +69,7 @@ fn levels_of_environment() -> Option<String> {
 }
 
 /// Starts the log, before anything is logged.
-pub fn start(args: &LogArgs) -> anyhow::Result<()> {
+pub(crate) fn start(args: &LogArgs) -> anyhow::Result<()> {
     let levels = levels_of_environment().unwrap_or_else(|| DEFAULT_LEVELS.to_owned());
     let filter = EnvFilter::try_new(&levels)
         .with_context(|| format!("RUST_LOG={levels} is not a list of log levels"))?;
@@ -97,14 +97,14 @@ pub fn start(args: &LogArgs) -> anyhow::Result<()> {
 }
 
 /// Applies the levels of the configuration at the start, unless `RUST_LOG` is set.
-pub fn configured(levels: &str) {
+pub(crate) fn configured(levels: &str) {
     if levels_of_environment().is_none() {
         set_levels(levels);
     }
 }
 
 /// Changes the levels. Logs the change.
-pub fn set_levels(levels: &str) {
+pub(crate) fn set_levels(levels: &str) {
     let Some(running) = RUNNING.get() else { return };
     let mut held = lock(&running.levels);
     if *held == levels {
@@ -123,7 +123,7 @@ pub fn set_levels(levels: &str) {
 }
 
 /// Logs why the process ends, whatever the levels are. Standard error gets the text in any case.
-pub fn last_error(text: &str) {
+pub(crate) fn last_error(text: &str) {
     let running = RUNNING.get();
     if let Some(running) = running {
         let _ = running.filter.reload(EnvFilter::new("error"));
@@ -135,7 +135,7 @@ pub fn last_error(text: &str) {
 }
 
 /// Opens the log file again, because another program may have moved it.
-pub fn reopen() {
+pub(crate) fn reopen() {
     let Some(file) = RUNNING.get().and_then(|running| running.file.as_ref()) else { return };
     if let Err(cause) = file.reopen() {
         tracing::error!(%cause, "cannot open the log file again, so the old one stays in use");

@@ -20,7 +20,7 @@ const NO_USER: &str = "authenticationEnabled=true, but there is no user: add \
 
 /// Fails if the broker cannot give the access control that its configuration asks for. This changes
 /// nothing, so it comes before the store is opened.
-pub fn check(settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     let auth = &settings.auth;
     let mut has_user = !configured_users(auth)?.is_empty();
     if auth.migrate_auth_from_v1_enabled {
@@ -49,7 +49,7 @@ pub fn check(settings: &Settings) -> anyhow::Result<()> {
 
 /// Sets up the broker's access control. With ACL 1.0, also starts the task that reads changed
 /// files.
-pub fn start_authorizer(
+pub(crate) fn start_authorizer(
     settings: &Settings,
     broker: &Broker,
 ) -> anyhow::Result<(Arc<Authorizer>, Option<JoinHandle<()>>)> {

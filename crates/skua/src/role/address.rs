@@ -19,7 +19,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// The address at which clients reach the broker.
 #[derive(Debug)]
-pub struct Given {
+pub(crate) struct Given {
     /// The address in message ids.
     pub host: SocketAddr,
     /// The address that name servers give to clients. Has the name if `brokerIP1` is a name.
@@ -28,7 +28,7 @@ pub struct Given {
 
 impl Given {
     /// `listened` is the port on which the broker listens. The port for clients may differ.
-    pub fn of(config: &BrokerConfig, listened: u16) -> anyhow::Result<Self> {
+    pub(crate) fn of(config: &BrokerConfig, listened: u16) -> anyhow::Result<Self> {
         let port = match config.advertised_port {
             0 => listened,
             port => port,
@@ -52,7 +52,7 @@ impl Given {
 /// Waits until `brokerIP1` has an address, because message ids contain it. Meanwhile the process
 /// listens. A master without elections is also ready, because Kubernetes by default publishes the name
 /// of a pod only when the pod is ready. All other brokers must catch up first.
-pub async fn wait_for_own_name(
+pub(crate) async fn wait_for_own_name(
     settings: &Settings,
     tls: &Tls,
     health: &Health,

@@ -22,7 +22,7 @@ use crate::http::Watched;
 use crate::runtime;
 use crate::security::Tls;
 
-pub struct BrokerRole {
+pub(crate) struct BrokerRole {
     node: Node,
     ports: Ports,
     address: String,
@@ -38,7 +38,7 @@ struct Ports {
 
 impl BrokerRole {
     /// Opens the store, which may include recovery, listens, and starts to register.
-    pub async fn start(
+    pub(crate) async fn start(
         settings: Settings,
         config_file: Option<PathBuf>,
         tls: &Tls,
@@ -88,7 +88,7 @@ impl BrokerRole {
     }
 
     /// The health and the metrics of this broker, for the HTTP port.
-    pub fn watched(&self) -> Arc<dyn Watched> {
+    pub(crate) fn watched(&self) -> Arc<dyn Watched> {
         let broker = self.node.broker();
         let names = &broker.current_settings().broker;
         let (cluster, name) = (&names.broker_cluster_name, &names.broker_name);
@@ -113,28 +113,28 @@ impl BrokerRole {
     }
 
     /// The address for clients.
-    pub fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
     /// The addresses on which the broker listens, for people.
-    pub fn listens_on(&self) -> String {
+    pub(crate) fn listens_on(&self) -> String {
         let addrs = self.ports.servers.iter().map(|server| server.local_addr().to_string());
         addrs.collect::<Vec<_>>().join(" and ")
     }
 
     /// The address for clients of the gRPC protocol.
-    pub fn grpc_addr(&self) -> Option<SocketAddr> {
+    pub(crate) fn grpc_addr(&self) -> Option<SocketAddr> {
         self.ports.grpc.as_ref().map(Port::addr)
     }
 
     /// See [`Node::wants_restart`].
-    pub async fn wants_restart(&self) {
+    pub(crate) async fn wants_restart(&self) {
         self.node.wants_restart().await;
     }
 
     /// Answers the running requests, and stops the node.
-    pub async fn stop(self) -> anyhow::Result<()> {
+    pub(crate) async fn stop(self) -> anyhow::Result<()> {
         let Ports { servers, grpc, following } = self.ports;
         let close_ports = async {
             following.iter().for_each(JoinHandle::abort);

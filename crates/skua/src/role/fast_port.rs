@@ -7,7 +7,7 @@ use skua_broker::{Broker, is_consuming};
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis, ResponseCode};
 
-pub struct FastPort(pub Arc<Broker>);
+pub(crate) struct FastPort(pub Arc<Broker>);
 
 impl Service for FastPort {
     fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {

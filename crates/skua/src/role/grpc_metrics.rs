@@ -7,7 +7,7 @@ use crate::http::Family;
 use crate::http::metric::{self, Metric};
 
 /// A port, with the labels that RocketMQ's proxy gives to all its metrics.
-pub struct WatchedPort {
+pub(crate) struct WatchedPort {
     pub metrics: PortMetrics,
     pub cluster: String,
     pub name: String,
@@ -16,7 +16,7 @@ pub struct WatchedPort {
 }
 
 impl WatchedPort {
-    pub fn metrics(&self) -> Vec<Family> {
+    pub(crate) fn metrics(&self) -> Vec<Family> {
         let Self { metrics, cluster, name, mode } = self;
         let [cluster, node_type, node_id, mode] = [
             ("cluster", cluster.as_str()),

@@ -19,7 +19,7 @@ use crate::clock;
 /// Limits how many requests that had to wait here use the disk at the same time.
 static BLOCKING: Semaphore = Semaphore::const_new(2);
 
-pub struct Guarded {
+pub(crate) struct Guarded {
     broker: Arc<Broker>,
     authorizer: Arc<Authorizer>,
     service: Arc<dyn Service>,
@@ -27,7 +27,7 @@ pub struct Guarded {
 }
 
 /// Returns `service` itself if access control is off, so that it costs nothing.
-pub fn guarded(
+pub(crate) fn guarded(
     service: Arc<dyn Service>,
     broker: &Arc<Broker>,
     java_slaves: &Arc<JavaSlaves>,

@@ -1,16 +1,16 @@
 //! The roles of a process, with their ports.
 
-pub mod access;
-pub mod address;
-pub mod broker;
-pub mod controller;
+pub(crate) mod access;
+pub(crate) mod address;
+pub(crate) mod broker;
+pub(crate) mod controller;
 mod fast_port;
 mod grpc_metrics;
 mod guarded;
-pub mod namesrv;
+pub(crate) mod namesrv;
 mod namesrv_checks;
 mod namesrv_guard;
-pub mod proxy;
+pub(crate) mod proxy;
 mod watch;
 
 use std::io::ErrorKind;
@@ -26,11 +26,11 @@ use crate::memory::Memory;
 use crate::security::Tls;
 
 /// How long a role that stops waits for running requests.
-pub const DRAIN: Duration = Duration::from_secs(5);
+pub(crate) const DRAIN: Duration = Duration::from_secs(5);
 
 /// Stops servers at the same time, after their running requests are answered. Logs how many
 /// connections were closed before that.
-pub async fn stop_servers(servers: Vec<Server>) {
+pub(crate) async fn stop_servers(servers: Vec<Server>) {
     let stopping: Vec<_> =
         servers.into_iter().map(|server| tokio::spawn(server.stop(DRAIN))).collect();
     for stopped in stopping {
@@ -62,7 +62,7 @@ fn listen(key: &str, host: &str, port: u16, options: &BindOptions) -> anyhow::Re
 }
 
 /// Socket and connection settings from the configuration.
-pub fn server_options(
+pub(crate) fn server_options(
     config: &skua_config::ServerConfig,
     tls: &Tls,
 ) -> (BindOptions, ServerOptions) {

@@ -24,7 +24,7 @@ use crate::security::Tls;
 /// Longest sleep, so that a clock that goes back delays timed work by no more than this.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-pub struct NameServer {
+pub(crate) struct NameServer {
     namesrv: Arc<Namesrv>,
     /// The server at `listenPort`, and the one at `externalListenPort`.
     servers: Vec<Server>,
@@ -36,7 +36,7 @@ pub struct NameServer {
 }
 
 impl NameServer {
-    pub fn start(settings: Settings, tls: &Tls) -> anyhow::Result<Self> {
+    pub(crate) fn start(settings: Settings, tls: &Tls) -> anyhow::Result<Self> {
         let (bind, options) = server_options(&settings.server, tls);
         let following = tls.follow();
         let (host, keys) = (&settings.server.bind_address, &settings.namesrv);
@@ -82,12 +82,12 @@ impl NameServer {
         Ok(Self { namesrv: watched, servers, ready_at, tls: tls.server.clone(), due, following })
     }
 
-    pub fn local_addr(&self) -> SocketAddr {
+    pub(crate) fn local_addr(&self) -> SocketAddr {
         self.servers[0].local_addr()
     }
 
     /// The health and the metrics of this name server, for the HTTP port.
-    pub fn watched(&self) -> Arc<dyn Watched> {
+    pub(crate) fn watched(&self) -> Arc<dyn Watched> {
         let of_servers = self.servers.iter().map(|server| server.metrics().clone());
         Arc::new(WatchedNameServer {
             ready_at: self.ready_at,
@@ -97,7 +97,7 @@ impl NameServer {
         })
     }
 
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.due.abort();
         self.following.abort();
         stop_servers(self.servers).await;

@@ -26,9 +26,9 @@ const RIGHT_MS: i64 = 3_600_000;
 const RIGHT_MAX: usize = 10_000;
 
 /// The account that a change names, and the address that the change came from.
-pub type Sender = (IpAddr, String);
+pub(crate) type Sender = (IpAddr, String);
 
-pub struct Checks {
+pub(crate) struct Checks {
     bytes_max: u64,
     of_known: Semaphore,
     of_others: Semaphore,
@@ -43,7 +43,7 @@ struct State {
 }
 
 impl Checks {
-    pub fn new(budget: MemoryBudget) -> Self {
+    pub(crate) fn new(budget: MemoryBudget) -> Self {
         let bytes_max = WAITING_BYTES_MAX.min(budget.long_requests() as u64);
         let (of_known, of_others) = (Semaphore::new(ASKING_MAX), Semaphore::new(ASKING_MAX));
         Self { bytes_max, of_known, of_others, state: Mutex::default() }
@@ -51,7 +51,7 @@ impl Checks {
 }
 
 /// The turn of a change.
-pub struct Turn<'a> {
+pub(crate) struct Turn<'a> {
     _asks: SemaphorePermit<'a>,
     _waits: Waits<'a>,
 }
@@ -101,7 +101,12 @@ impl Checks {
     ///
     /// # Errors
     /// If too many bytes wait already.
-    pub async fn turn(&self, sender: &Sender, len: usize, now: Millis) -> Result<Turn<'_>, String> {
+    pub(crate) async fn turn(
+        &self,
+        sender: &Sender,
+        len: usize,
+        now: Millis,
+    ) -> Result<Turn<'_>, String> {
         let waits = self.wait(sender.0, len)?;
         let is_known = {
             let state = self.state();
@@ -113,7 +118,7 @@ impl Checks {
     }
 
     /// A broker has answered about the sender's signature.
-    pub fn answered(&self, sender: Sender, is_right: bool, now: Millis) {
+    pub(crate) fn answered(&self, sender: Sender, is_right: bool, now: Millis) {
         let mut state = self.state();
         if !is_right {
             state.right.remove(&sender);

@@ -55,7 +55,7 @@ const ADDRESS_LEN_MAX: usize = 260;
 const CHANGE_LEN_MAX: usize = frame::FRAME_LEN_MAX - 4096;
 
 /// The accounts in the name server's configuration file.
-pub enum Accounts {
+pub(crate) enum Accounts {
     /// None. If there are brokers with access control, they check the signatures.
     NotConfigured,
     /// `authenticationEnabled=false`: like in RocketMQ, everybody may change everything.
@@ -64,7 +64,7 @@ pub enum Accounts {
 }
 
 impl Accounts {
-    pub fn of(settings: &Settings) -> anyhow::Result<Self> {
+    pub(crate) fn of(settings: &Settings) -> anyhow::Result<Self> {
         let auth = &settings.auth;
         let said = settings.given("authenticationEnabled");
         if said.is_some() && !auth.authentication_enabled {
@@ -89,7 +89,7 @@ impl Accounts {
 
 /// Returns `service` itself if everybody may change everything. `serves` names the requests of the
 /// service, which is a name server or a controller.
-pub fn guarded(
+pub(crate) fn guarded(
     service: Arc<dyn Service>,
     serves: fn(RequestCode) -> bool,
     accounts: Accounts,

@@ -15,7 +15,7 @@ use crate::http::{Family, Watched};
 use crate::runtime;
 use crate::security::Tls;
 
-pub struct Proxy {
+pub(crate) struct Proxy {
     proxy: skua_proxy::Proxy,
     watched: Arc<WatchedProxy>,
     /// The task that reads renewed certificates.
@@ -24,7 +24,7 @@ pub struct Proxy {
 
 impl Proxy {
     /// Listens at once. Clients get an error that names the reason while there is no broker.
-    pub async fn start(settings: &Settings, tls: &Tls) -> anyhow::Result<Self> {
+    pub(crate) async fn start(settings: &Settings, tls: &Tls) -> anyhow::Result<Self> {
         let config = &settings.proxy;
         let (runtime, account) = (runtime::of_server(tls, None), tls.brokers.account.clone());
         let node = ProxyNode::start(&runtime, settings, account).await?;
@@ -42,16 +42,16 @@ impl Proxy {
         Ok(Self { proxy, watched, following: tls.follow() })
     }
 
-    pub fn addr(&self) -> SocketAddr {
+    pub(crate) fn addr(&self) -> SocketAddr {
         self.proxy.port().addr()
     }
 
     /// The health and the metrics of this proxy, for the HTTP port.
-    pub fn watched(&self) -> Arc<dyn Watched> {
+    pub(crate) fn watched(&self) -> Arc<dyn Watched> {
         self.watched.clone()
     }
 
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.following.abort();
         self.proxy.stop().await;
     }

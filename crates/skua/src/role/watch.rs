@@ -29,9 +29,9 @@ const REMOTING: (&str, &str) = ("protocol_type", "remoting");
 const TIMER_BOUNDS: [i64; 8] = [5, 60, 300, 900, 3600, 4 * 3600, 8 * 3600, 24 * 3600];
 
 /// The metrics of each server, with the name of its port.
-pub type Ports = Vec<(&'static str, Arc<Metrics>)>;
+pub(crate) type Ports = Vec<(&'static str, Arc<Metrics>)>;
 
-pub struct WatchedBroker {
+pub(crate) struct WatchedBroker {
     pub broker: Arc<Broker>,
     pub store: Arc<Store>,
     pub cluster: String,
@@ -613,7 +613,7 @@ impl WatchedBroker {
     }
 }
 
-pub struct WatchedNameServer {
+pub(crate) struct WatchedNameServer {
     /// Until then, routes may lack brokers that have not registered again.
     pub ready_at: Instant,
     pub namesrv: Arc<Namesrv>,
@@ -661,7 +661,7 @@ fn flag(is: bool) -> &'static str {
 }
 
 /// The family is empty without a certificate from a file.
-pub fn of_certificate(server: &str, tls: &ServerTls) -> Family {
+pub(crate) fn of_certificate(server: &str, tls: &ServerTls) -> Family {
     let mut family = Family::of(metric::TLS_CERTIFICATE_END_SECONDS);
     if let Some(end) = tls.certificate_end() {
         family.add([("server", server)], end.0 / 1000);
@@ -669,7 +669,7 @@ pub fn of_certificate(server: &str, tls: &ServerTls) -> Family {
     family
 }
 
-pub fn of_ports(ports: &Ports) -> Vec<Family> {
+pub(crate) fn of_ports(ports: &Ports) -> Vec<Family> {
     type Get = fn(&Metrics) -> &AtomicU64;
     let rows: [(Metric, Get); 14] = [
         (metric::CONNECTIONS, |m| &m.connections_now),

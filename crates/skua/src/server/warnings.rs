@@ -8,7 +8,7 @@ use skua_config::{Checks, Effect, Key, Role, Settings};
 use crate::cli::Common;
 
 /// Logs a warning for each option that name servers and controllers accept, but do not use.
-pub fn check_options(args: &Common, settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check_options(args: &Common, settings: &Settings) -> anyhow::Result<()> {
     if args.namesrv_addr.is_some() {
         tracing::warn!("-n has no effect here, as in RocketMQ: only brokers and proxies need it");
     }
@@ -18,7 +18,7 @@ pub fn check_options(args: &Common, settings: &Settings) -> anyhow::Result<()> {
 /// Logs a warning for each word after the options, unless the configuration says the same. The words
 /// are not obeyed, because a command line must do what it did with RocketMQ. Fails if a word
 /// asks for protection.
-pub fn check_words(words: &[String], settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check_words(words: &[String], settings: &Settings) -> anyhow::Result<()> {
     for (key, value) in words.iter().filter_map(|word| word.split_once('=')) {
         settings.check_line("the command line", key, value)?;
         if settings.pairs().get(key).is_none_or(|set| set != value) {
@@ -32,7 +32,7 @@ pub fn check_words(words: &[String], settings: &Settings) -> anyhow::Result<()> 
 }
 
 /// Logs a warning if anybody can use the server.
-pub fn warn_of_openness(settings: &Settings, file: &str) {
+pub(crate) fn warn_of_openness(settings: &Settings, file: &str) {
     let host = &settings.server.bind_address;
     let is_local = host == "localhost"
         || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback());
@@ -61,7 +61,7 @@ pub fn warn_of_openness(settings: &Settings, file: &str) {
 }
 
 /// Logs a warning if other users of this machine can read passwords.
-pub fn warn_of_readers(settings: &Settings, file: Option<&Path>) {
+pub(crate) fn warn_of_readers(settings: &Settings, file: Option<&Path>) {
     use std::os::unix::fs::MetadataExt as _;
     let Some(path) = file.filter(|_| settings.has_secrets()) else { return };
     if std::fs::metadata(path).is_ok_and(|file| file.mode() & 0o004 != 0) {
@@ -74,7 +74,7 @@ pub fn warn_of_readers(settings: &Settings, file: Option<&Path>) {
 
 /// In the mode LOCAL, the broker's file sets up all but the port for gRPC clients. Warns of the proxy's
 /// other keys, and fails if clients would not get the protection that the proxy's file asks for.
-pub fn check_local_proxy(proxy: &Settings, broker: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check_local_proxy(proxy: &Settings, broker: &Settings) -> anyhow::Result<()> {
     const READ: [&str; 4] = ["proxyMode", "brokerConfigPath", "grpcServerPort", "namesrvAddr"];
     let source = &proxy.source;
     let keys = match proxy.checks() {

@@ -17,7 +17,7 @@ use skua_tiered::{Backup, Generation, TieredError};
 use crate::{clock, runtime};
 
 #[derive(clap::Subcommand)]
-pub enum What {
+pub(crate) enum What {
     /// List the generations of the backup, with the times that can be restored
     List {
         #[command(flatten)]
@@ -35,14 +35,14 @@ pub enum What {
 }
 
 #[derive(clap::Args)]
-pub struct BrokerFile {
+pub(crate) struct BrokerFile {
     /// The broker's configuration file, which has tieredStoreUrl and the names of cluster and broker
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     config: PathBuf,
 }
 
 #[derive(clap::Args)]
-pub struct Restore {
+pub(crate) struct Restore {
     #[command(flatten)]
     broker: BrokerFile,
     /// Restore only what was stored up to this time: "YYYY-MM-DD HH:MM:SS", or milliseconds since 1970
@@ -60,7 +60,7 @@ fn parse_time(text: &str) -> Result<Millis, String> {
 }
 
 impl What {
-    pub fn config_file(&self) -> &PathBuf {
+    pub(crate) fn config_file(&self) -> &PathBuf {
         match self {
             Self::List { broker, .. }
             | Self::Verify(broker)
@@ -70,7 +70,7 @@ impl What {
 }
 
 /// The exit code is 0 for success, 1 if damage or a loss was found, and 2 for any other failure.
-pub fn run(what: &What, settings: anyhow::Result<Settings>) -> ExitCode {
+pub(crate) fn run(what: &What, settings: anyhow::Result<Settings>) -> ExitCode {
     let work = async {
         let (settings, runtime) = (settings?, runtime::of_tool(ClientOptions::default()));
         let backup = open_backup(&runtime, &settings).await?;

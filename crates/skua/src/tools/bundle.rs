@@ -33,7 +33,7 @@ const SYSTEM_FILES: [&str; 5] =
     ["/etc/os-release", "/proc/version", "/proc/meminfo", "/proc/loadavg", "/proc/diskstats"];
 
 #[derive(clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     namesrv: NameServers,
     /// The archive; it must not exist [default: skua-support-TIME.tar.gz]
@@ -142,7 +142,7 @@ impl Bundle {
     }
 }
 
-pub fn run(args: &Args) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let folder = format!("skua-support-{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let path = args.output.clone().unwrap_or_else(|| format!("{folder}.tar.gz").into());
     let shown = path.display();

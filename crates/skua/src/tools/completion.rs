@@ -15,7 +15,7 @@ use crate::context::{self, Contexts, take_option};
 const VARIABLE: &str = "SKUA_COMPLETE";
 
 /// The script that completes `skua`, and a link named `mqadmin`.
-pub fn script(shell: Shell) -> anyhow::Result<String> {
+pub(crate) fn script(shell: Shell) -> anyhow::Result<String> {
     let (shells, mut script) = (Shells::builtins(), Vec::new());
     let shell = shells.completer(&shell.to_string()).context("this shell is not supported")?;
     for program in ["skua", "mqadmin"] {
@@ -26,7 +26,7 @@ pub fn script(shell: Shell) -> anyhow::Result<String> {
 
 /// If a shell asks for completions, prints them and ends the process. `cli` returns the command line
 /// of `skua`.
-pub fn answer(cli: fn() -> Command) {
+pub(crate) fn answer(cli: fn() -> Command) {
     let index = std::env::var("_CLAP_COMPLETE_INDEX").ok().and_then(|at| at.parse::<usize>().ok());
     // The library would take the port of `-n host:port` for a further argument.
     if let Some(index) = index.filter(|_| std::env::var(VARIABLE).is_ok_and(|of| of == "bash")) {

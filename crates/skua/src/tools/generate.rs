@@ -3,7 +3,7 @@
 use clap::{Subcommand, ValueEnum};
 
 #[derive(Subcommand)]
-pub enum What {
+pub(crate) enum What {
     /// A dashboard for Grafana
     Grafana,
     /// Alert rules for Prometheus
@@ -18,7 +18,7 @@ pub enum What {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-pub enum Server {
+pub(crate) enum Server {
     Broker,
     Namesrv,
     Controller,
@@ -30,7 +30,7 @@ macro_rules! packaged {
     };
 }
 
-pub fn text(what: &What) -> &'static str {
+pub(crate) fn text(what: &What) -> &'static str {
     match what {
         What::Grafana => packaged!("grafana/skua.json"),
         What::Alerts => packaged!("prometheus/alerts.yml"),

@@ -19,7 +19,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 const ANSWER_LEN_MAX: u64 = 1 << 20;
 
 /// Waits without a time limit, and tells each new reason on the error output.
-pub fn print_host(service: &str) -> anyhow::Result<()> {
+pub(crate) fn print_host(service: &str) -> anyhow::Result<()> {
     let variable = |name| std::env::var(name).with_context(|| format!("{name}: this is not a pod"));
     let server =
         host_and_port(&variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);

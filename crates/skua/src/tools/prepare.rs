@@ -44,7 +44,7 @@ const AGAIN: Duration = Duration::from_millis(300);
 const QUEUE_WRITE: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     /// The configuration file of the RocketMQ broker that runs on this machine
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     pub config: PathBuf,
@@ -57,7 +57,7 @@ struct Source {
     config: BTreeMap<String, String>,
 }
 
-pub fn run(args: &Args, mut settings: Settings) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args, mut settings: Settings) -> anyhow::Result<()> {
     restrict_backup(&args.config);
     let prepared = skua_admin::block_on(async {
         let source = Source::connect(&settings).await.context("nothing was changed")?;

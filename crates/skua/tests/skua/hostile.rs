@@ -1,5 +1,6 @@
 //! Malformed and mutated HTTP requests, made from a seed.
 
+#[allow(unreachable_pub, reason = "the crate in `fuzz/` exports this module")]
 mod targets;
 
 use std::sync::Arc;

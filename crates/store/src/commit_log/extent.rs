@@ -13,7 +13,7 @@ use super::CommitLog;
 use crate::disk::{Disk, DiskResult};
 
 /// The name of the file. If it is empty, the store may start without a commit log.
-pub const LOG_EXTENT_FILE: &str = "commitlog-extent";
+pub(crate) const LOG_EXTENT_FILE: &str = "commitlog-extent";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extent {

@@ -161,7 +161,7 @@ pub(super) struct KnownBounds {
 
 impl KnownBounds {
     /// Reads the file. A damaged file counts as empty, because the lost parts may have deletions.
-    pub fn read(disk: &dyn Disk, root: &Path) -> DiskResult<Self> {
+    pub(crate) fn read(disk: &dyn Disk, root: &Path) -> DiskResult<Self> {
         let dir = root.join(CHECKSUMS_FOLDER);
         let (mut file, mut table) = (File::Missing, Table::default());
         if let Some(content) = disk.read_whole(&dir.join(FILE))? {
@@ -179,7 +179,7 @@ impl KnownBounds {
         Ok(Self { dir, file, table })
     }
 
-    pub fn of(&self, queue: &Queue) -> Option<Bounds> {
+    pub(crate) fn of(&self, queue: &Queue) -> Option<Bounds> {
         lock(&self.table).get(&queue.topic, queue.id.0)
     }
 

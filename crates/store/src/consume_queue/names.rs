@@ -17,7 +17,7 @@ pub(super) struct TopicNames {
 }
 
 impl TopicNames {
-    pub fn insert(&self, topic: &str) {
+    pub(crate) fn insert(&self, topic: &str) {
         let mut names = lock(&self.names);
         if !names.contains(topic) {
             names.insert(topic.into());
@@ -25,13 +25,13 @@ impl TopicNames {
     }
 
     /// Call this after the topic's folder is deleted.
-    pub fn remove(&self, topic: &str) {
+    pub(crate) fn remove(&self, topic: &str) {
         // A list that is being made may still have the folder.
         let _listing = lock(&self.is_complete);
         lock(&self.names).remove(topic);
     }
 
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let mut is_complete = lock(&self.is_complete);
         *is_complete = false;
         lock(&self.names).clear();

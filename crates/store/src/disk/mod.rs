@@ -16,7 +16,8 @@ use std::{fmt, io};
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
-pub use real::{RealDisk, physical_memory};
+pub use real::RealDisk;
+pub(crate) use real::physical_memory;
 pub use sim::{Crash, DiskWork, Faults, SimDisk, Stall};
 pub(crate) use window::WindowSlice;
 pub use window::{Window, WindowReader, WindowWriter};
@@ -61,7 +62,7 @@ impl DiskError {
     }
 
     /// The process, or the machine, has as many files open as it may. The disk was not asked.
-    pub fn wants_descriptors(&self) -> bool {
+    pub(crate) fn wants_descriptors(&self) -> bool {
         use rustix::io::Errno;
         let number = self.cause.raw_os_error();
         [Errno::MFILE, Errno::NFILE].into_iter().any(|errno| number == Some(errno.raw_os_error()))
@@ -69,11 +70,11 @@ impl DiskError {
 
     /// Returns true if the call would have had to wait for the disk and was not allowed to. The
     /// disk is fine.
-    pub fn would_block(&self) -> bool {
+    pub(crate) fn would_block(&self) -> bool {
         self.cause.kind() == io::ErrorKind::WouldBlock
     }
 
-    pub fn is_not_found(&self) -> bool {
+    pub(crate) fn is_not_found(&self) -> bool {
         self.cause.kind() == io::ErrorKind::NotFound
     }
 }
@@ -143,7 +144,7 @@ impl Space {
     }
 
     /// Returns the bytes that can be written until more than `percent` are used.
-    pub fn available_until(&self, percent: u8) -> u64 {
+    pub(crate) fn available_until(&self, percent: u8) -> u64 {
         let used = self.total.saturating_sub(self.free);
         let usable = u128::from(used) + u128::from(self.available);
         let limit = usable * u128::from(percent) / 100;
@@ -324,7 +325,7 @@ pub enum WriteBy {
 }
 
 /// Every window begins at a multiple of this, which is the largest page size in use.
-pub const WINDOW_ALIGNMENT: u64 = 64 * 1024;
+pub(crate) const WINDOW_ALIGNMENT: u64 = 64 * 1024;
 
 /// The windows in use on one open file.
 #[derive(Debug, Default)]

@@ -32,7 +32,7 @@ const SIGNATURE: &[u8; 4] = b"skua";
 pub struct RealDisk;
 
 /// Returns the physical memory of this machine in bytes.
-pub fn physical_memory() -> u64 {
+pub(crate) fn physical_memory() -> u64 {
     #[cfg(target_os = "linux")]
     {
         let info = rustix::system::sysinfo();

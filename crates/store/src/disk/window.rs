@@ -95,7 +95,7 @@ impl Window {
     }
 
     /// Loads all pages for writing now, so that later writes cause no page faults. Best effort.
-    pub fn populate(&self) {
+    pub(crate) fn populate(&self) {
         #[cfg(target_os = "linux")]
         if let Memory::Mapped(map) = &self.memory {
             // Kernels before 5.14 do not support this. Then the writes cause page faults.

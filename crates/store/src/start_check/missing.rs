@@ -46,7 +46,7 @@ struct File<'a> {
 }
 
 impl<'a> Log<'a> {
-    pub fn look(
+    pub(crate) fn look(
         options: &'a StoreOptions,
         disk: &'a dyn Disk,
         folders: &'a Folders,
@@ -69,7 +69,7 @@ impl<'a> Log<'a> {
         })
     }
 
-    pub fn find_missing(&self) -> DiskResult<Option<Obstacle>> {
+    pub(crate) fn find_missing(&self) -> DiskResult<Option<Obstacle>> {
         if let Some(link) = self.broken_link()? {
             return Ok(Some(link));
         }

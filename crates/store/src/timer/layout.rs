@@ -24,7 +24,7 @@ pub(super) struct WheelSlot {
 pub(super) const SLOT_LEN: usize = 32;
 
 impl WheelSlot {
-    pub fn encode(&self) -> [u8; SLOT_LEN] {
+    pub(crate) fn encode(&self) -> [u8; SLOT_LEN] {
         let mut bytes = [0; SLOT_LEN];
         bytes[..8].copy_from_slice(&self.tick.to_be_bytes());
         bytes[8..16].copy_from_slice(&self.first.to_be_bytes());
@@ -34,7 +34,7 @@ impl WheelSlot {
         bytes
     }
 
-    pub fn decode(bytes: &[u8; SLOT_LEN]) -> Self {
+    pub(crate) fn decode(bytes: &[u8; SLOT_LEN]) -> Self {
         Self {
             tick: int8(bytes, 0),
             first: int8(bytes, 8),
@@ -80,20 +80,20 @@ pub(super) const BLANK_LEN: usize = 16;
 
 impl TimerUnit {
     /// Returns the time of the unit, which decides its slot.
-    pub fn time(&self) -> i64 {
+    pub(crate) fn time(&self) -> i64 {
         self.write_time.saturating_add(i64::from(self.delay))
     }
 
-    pub fn rolls(&self) -> bool {
+    pub(crate) fn rolls(&self) -> bool {
         self.magic & MAGIC_ROLL != 0
     }
 
     /// Returns true if this is a delete request in its own slot.
-    pub fn deletes(&self) -> bool {
+    pub(crate) fn deletes(&self) -> bool {
         self.magic & MAGIC_DELETE != 0 && !self.rolls()
     }
 
-    pub fn encode(&self) -> [u8; UNIT_LEN] {
+    pub(crate) fn encode(&self) -> [u8; UNIT_LEN] {
         let mut bytes = [0; UNIT_LEN];
         bytes[..4].copy_from_slice(&(UNIT_LEN as u32).to_be_bytes());
         bytes[4..12].copy_from_slice(&self.before.to_be_bytes());
@@ -119,7 +119,7 @@ pub(super) enum DecodedUnit {
 
 impl DecodedUnit {
     /// Decodes `bytes`, which are at `position`.
-    pub fn decode(bytes: &[u8; UNIT_LEN], position: u64) -> Self {
+    pub(crate) fn decode(bytes: &[u8; UNIT_LEN], position: u64) -> Self {
         let unit = TimerUnit {
             before: int8(bytes, 4),
             magic: int4(bytes, 12),

@@ -43,7 +43,11 @@ pub(super) struct TimerLog {
 }
 
 impl TimerLog {
-    pub fn open(disk: Arc<dyn Disk>, dir: PathBuf, size: FileSize) -> Result<Self, OpenError> {
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        dir: PathBuf,
+        size: FileSize,
+    ) -> Result<Self, OpenError> {
         let mut bases = Vec::new();
         let mut found = None;
         for listed in disk.list(&dir)?.into_iter().filter(|listed| !listed.is_dir) {
@@ -92,16 +96,16 @@ impl TimerLog {
         })
     }
 
-    pub fn start(&self) -> u64 {
+    pub(crate) fn start(&self) -> u64 {
         self.files.start
     }
 
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.end
     }
 
     /// Returns true if there are no files.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
@@ -125,19 +129,19 @@ impl TimerLog {
     }
 
     /// Returns true if a unit may begin at `position`.
-    pub fn is_unit_start(&self, position: u64) -> bool {
+    pub(crate) fn is_unit_start(&self, position: u64) -> bool {
         self.files.contains(&position)
             && (position % self.file_size).is_multiple_of(UNIT_LEN as u64)
     }
 
     /// Returns true if the last file ends at `position`, because the log may end there too.
-    pub fn is_file_end(&self, position: u64) -> bool {
+    pub(crate) fn is_file_end(&self, position: u64) -> bool {
         position == self.files.end && !self.files.is_empty()
     }
 
     /// Finds the end of the log: after the last unit from `from` on that `keep` accepts. Deletes
     /// everything after it.
-    pub fn recover(
+    pub(crate) fn recover(
         &mut self,
         from: u64,
         keep: &mut dyn FnMut(u64, &TimerUnit) -> DiskResult<bool>,
@@ -153,7 +157,7 @@ impl TimerLog {
 
     /// Passes the units from `from` on to `keep`, as long as it accepts them. Returns the position
     /// where this ended.
-    pub fn walk(
+    pub(crate) fn walk(
         &mut self,
         from: u64,
         keep: &mut dyn FnMut(u64, &TimerUnit) -> DiskResult<bool>,
@@ -200,7 +204,7 @@ impl TimerLog {
     }
 
     /// Deletes all files. The next unit has position 0.
-    pub fn clear(&mut self, unsynced: &mut Unsynced) -> DiskResult<()> {
+    pub(crate) fn clear(&mut self, unsynced: &mut Unsynced) -> DiskResult<()> {
         unsynced.delete_expired()?;
         unsynced.files.clear();
         self.unwritten.clear();
@@ -235,7 +239,7 @@ impl TimerLog {
     }
 
     /// Writes everything from `from` on again, because a failed sync may have lost it.
-    pub fn rewrite(&mut self, from: u64) -> DiskResult<()> {
+    pub(crate) fn rewrite(&mut self, from: u64) -> DiskResult<()> {
         let mut at = from.max(self.files.start);
         let mut bytes = Vec::new();
         while at < self.end {
@@ -253,7 +257,7 @@ impl TimerLog {
 
     /// Adds a unit and returns its position. The next [`write`](Self::write) writes it, or a full
     /// file does.
-    pub fn push(&mut self, unit: &TimerUnit) -> DiskResult<u64> {
+    pub(crate) fn push(&mut self, unit: &TimerUnit) -> DiskResult<u64> {
         let position = self.room()?;
         self.unwritten.extend_from_slice(&unit.encode());
         self.end += UNIT_LEN as u64;
@@ -288,7 +292,7 @@ impl TimerLog {
     }
 
     /// Writes the added units. After an error, the next call tries them again.
-    pub fn write(&mut self) -> DiskResult<()> {
+    pub(crate) fn write(&mut self) -> DiskResult<()> {
         if self.unwritten.is_empty() {
             return Ok(());
         }
@@ -303,7 +307,7 @@ impl TimerLog {
     }
 
     /// Returns the unit at `position`; `None` if there is none or its file was deleted.
-    pub fn unit(&mut self, position: i64) -> DiskResult<Option<TimerUnit>> {
+    pub(crate) fn unit(&mut self, position: i64) -> DiskResult<Option<TimerUnit>> {
         let Ok(at) = u64::try_from(position) else { return Ok(None) };
         let end = at + UNIT_LEN as u64;
         if at < self.files.start || end > self.end {
@@ -327,7 +331,7 @@ impl TimerLog {
         })
     }
 
-    pub fn nothing_unsynced(&self) -> Unsynced {
+    pub(crate) fn nothing_unsynced(&self) -> Unsynced {
         let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
         Unsynced {
             disk,
@@ -341,7 +345,7 @@ impl TimerLog {
     /// Leaves all that is not durable to a flush. Also gives up the files whose messages are all before
     /// offset `min` of the commit log, except the last file (Java:
     /// `deleteExpiredFileByOffsetForTimerLog`).
-    pub fn hand_over(&mut self, to: &mut Unsynced, min: u64) -> DiskResult<()> {
+    pub(crate) fn hand_over(&mut self, to: &mut Unsynced, min: u64) -> DiskResult<()> {
         self.write()?;
         to.has_new_file |= std::mem::take(&mut self.has_new_file);
         let mut base = self.base(self.synced).max(self.files.start);
@@ -380,7 +384,7 @@ pub(super) struct Unsynced {
 }
 
 impl Unsynced {
-    pub fn sync(&mut self) -> DiskResult<()> {
+    pub(crate) fn sync(&mut self) -> DiskResult<()> {
         if self.has_new_file {
             self.disk.sync_dir(&self.dir)?;
             if let Some(root) = self.dir.parent() {
@@ -393,7 +397,7 @@ impl Unsynced {
         Ok(())
     }
 
-    pub fn delete_expired(&mut self) -> DiskResult<()> {
+    pub(crate) fn delete_expired(&mut self) -> DiskResult<()> {
         while let Some(base) = self.expired.front() {
             self.disk.remove(&TimerLog::path(&self.dir, *base))?;
             tracing::info!(file = base, "timer log file deleted: its messages have expired");

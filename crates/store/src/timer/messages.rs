@@ -23,19 +23,22 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    pub fn from_now(messages: &dyn Messages) -> Self {
+    pub(crate) fn from_now(messages: &dyn Messages) -> Self {
         Self { epoch: messages.epoch(), end: 0 }
     }
 
     /// Returns whether the messages are confirmed; `None` if this is not decided yet. Call this
     /// only after all of them are stored.
-    pub fn is_confirmed(&mut self, messages: &dyn Messages) -> Option<Result<(), Unconfirmed>> {
+    pub(crate) fn is_confirmed(
+        &mut self,
+        messages: &dyn Messages,
+    ) -> Option<Result<(), Unconfirmed>> {
         self.end_here(messages);
         messages.is_confirmed(self.end, self.epoch)
     }
 
     /// Later messages do not count. Only the first call has an effect.
-    pub fn end_here(&mut self, messages: &dyn Messages) {
+    pub(crate) fn end_here(&mut self, messages: &dyn Messages) {
         if self.end == 0 {
             self.end = messages.appended();
         }

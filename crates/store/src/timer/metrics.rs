@@ -28,7 +28,7 @@ pub(super) struct Metrics {
 impl Metrics {
     /// Loads the counts. They start at zero if the file cannot be parsed, because they are only
     /// informative.
-    pub fn load(files: &ConfigFiles) -> DiskResult<Self> {
+    pub(crate) fn load(files: &ConfigFiles) -> DiskResult<Self> {
         let read = |content: Option<Vec<u8>>| {
             content.and_then(|content| json::from_trusted::<TimerMetrics>(&content).ok())
         };
@@ -43,13 +43,13 @@ impl Metrics {
     }
 
     /// Replaces the counts with those of the master.
-    pub fn replace(&mut self, told: TimerMetrics) {
+    pub(crate) fn replace(&mut self, told: TimerMetrics) {
         self.version = told.data_version;
         self.topics = told.timing_count.into_iter().collect();
         self.unsaved = usize::MAX;
     }
 
-    pub fn add(&mut self, topic: &str, change: i64, now: Millis) {
+    pub(crate) fn add(&mut self, topic: &str, change: i64, now: Millis) {
         if change == 0 {
             return;
         }
@@ -63,7 +63,7 @@ impl Metrics {
         self.note_changed(topic);
     }
 
-    pub fn set(&mut self, topic: &str, count: i64, now: Millis) {
+    pub(crate) fn set(&mut self, topic: &str, count: i64, now: Millis) {
         if count == 0 {
             self.forget(topic);
         } else {
@@ -71,7 +71,7 @@ impl Metrics {
         }
     }
 
-    pub fn forget(&mut self, topic: &str) {
+    pub(crate) fn forget(&mut self, topic: &str) {
         if self.topics.remove(topic).is_some() {
             self.note_changed(topic);
         }
@@ -89,12 +89,12 @@ impl Metrics {
     }
 
     /// Returns the counts that have changed since the last call.
-    pub fn take_changed(&mut self) -> Vec<(String, i64)> {
+    pub(crate) fn take_changed(&mut self) -> Vec<(String, i64)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         changed.map(|topic| (self.count(&topic), topic)).map(|(count, it)| (it, count)).collect()
     }
 
-    pub fn table(&self) -> TimerMetrics {
+    pub(crate) fn table(&self) -> TimerMetrics {
         TimerMetrics {
             data_version: self.version,
             timing_count: self.topics.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
@@ -102,13 +102,13 @@ impl Metrics {
     }
 
     /// Makes the next flush save all changes.
-    pub fn save_soon(&mut self) {
+    pub(crate) fn save_soon(&mut self) {
         self.unsaved = self.unsaved.saturating_mul(usize::MAX);
     }
 
     /// Returns the table if the file must be written. A large table waits for about as many changes
     /// as it has topics. A start after a crash takes the counts from the broker's log.
-    pub fn take_unsaved(&mut self) -> Option<TimerMetrics> {
+    pub(crate) fn take_unsaved(&mut self) -> Option<TimerMetrics> {
         (self.unsaved > self.topics.len().saturating_sub(FEW_TOPICS)).then(|| {
             self.unsaved = 0;
             self.table()
@@ -129,12 +129,12 @@ pub(super) struct Rate {
 }
 
 impl Rate {
-    pub fn add(&mut self, count: u64, now: Millis) {
+    pub(crate) fn add(&mut self, count: u64, now: Millis) {
         self.turn(now);
         self.count += count;
     }
 
-    pub fn per_second(&mut self, now: Millis) -> u64 {
+    pub(crate) fn per_second(&mut self, now: Millis) -> u64 {
         self.turn(now);
         self.before
     }

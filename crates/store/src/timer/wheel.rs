@@ -34,7 +34,11 @@ pub(super) struct Wheel {
 impl Wheel {
     /// Opens the file, or creates it; the second value is true if it is new. No slot counts as
     /// waiting until [`load`](Self::load).
-    pub fn open(disk: &dyn Disk, path: &Path, slots: u64) -> Result<(Self, bool), OpenError> {
+    pub(crate) fn open(
+        disk: &dyn Disk,
+        path: &Path,
+        slots: u64,
+    ) -> Result<(Self, bool), OpenError> {
         let expected = slots * SLOT_LEN as u64;
         let found = disk.open(path);
         let (file, is_new) = match found {
@@ -64,7 +68,7 @@ impl Wheel {
 
     /// Finds the slots from `read` on that must be delivered. Returns the last position in the
     /// timer log that they contain.
-    pub fn load(&mut self, read: i64) -> DiskResult<i64> {
+    pub(crate) fn load(&mut self, read: i64) -> DiskResult<i64> {
         let mut last = NONE;
         let mut found = Vec::new();
         self.each(&mut |index, slot| {
@@ -104,7 +108,7 @@ impl Wheel {
     }
 
     /// Writes all slots again, because a failed sync may have lost them.
-    pub fn rewrite(&self) -> DiskResult<()> {
+    pub(crate) fn rewrite(&self) -> DiskResult<()> {
         let mut again = Vec::new();
         self.each(&mut |index, slot| again.push((index, slot)))?;
         for (index, slot) in again {
@@ -114,7 +118,7 @@ impl Wheel {
     }
 
     /// Clears the wheel, so that it can be rebuilt from the timer log.
-    pub fn clear(&mut self) -> DiskResult<()> {
+    pub(crate) fn clear(&mut self) -> DiskResult<()> {
         self.changed.clear();
         self.unread.fill(0);
         self.waiting = 0;
@@ -123,7 +127,7 @@ impl Wheel {
     }
 
     /// Empties the saved slots of these times, which are delivered, so that they can be used again.
-    pub fn reuse(&mut self, ticks: Range<i64>) -> DiskResult<()> {
+    pub(crate) fn reuse(&mut self, ticks: Range<i64>) -> DiskResult<()> {
         let mut found = Vec::new();
         self.each(&mut |index, slot| found.extend(ticks.contains(&slot.tick).then_some(index)))?;
         let empty = WheelSlot::decode(&[0; SLOT_LEN]);
@@ -136,7 +140,7 @@ impl Wheel {
     }
 
     /// Returns the slot of this time; an empty one if its position contains another time.
-    pub fn get(&self, tick: i64) -> DiskResult<WheelSlot> {
+    pub(crate) fn get(&self, tick: i64) -> DiskResult<WheelSlot> {
         let index = self.index(tick);
         let slot = match self.changed.get(&index) {
             Some(slot) => *slot,
@@ -153,7 +157,7 @@ impl Wheel {
     }
 
     /// Adds a unit to `slot`, which [`get`](Self::get) returned.
-    pub fn add(&mut self, slot: WheelSlot, position: u64, counts: i32) {
+    pub(crate) fn add(&mut self, slot: WheelSlot, position: u64, counts: i32) {
         let index = self.index(slot.tick);
         let first = if slot.first == NONE { position as i64 } else { slot.first };
         let count = slot.count.saturating_add(counts);
@@ -167,7 +171,7 @@ impl Wheel {
     }
 
     /// Takes a unit out of the count of a slot that is not delivered.
-    pub fn uncount(&mut self, tick: i64, counts: i32) -> DiskResult<()> {
+    pub(crate) fn uncount(&mut self, tick: i64, counts: i32) -> DiskResult<()> {
         let slot = self.get(tick)?;
         if let Ok(last) = u64::try_from(slot.last) {
             self.add(slot, last, -counts);
@@ -177,7 +181,7 @@ impl Wheel {
 
     /// Returns the first slot from `from` on that is not delivered. All are within one turn of the
     /// wheel.
-    pub fn next_unread(&self, from: i64) -> Option<i64> {
+    pub(crate) fn next_unread(&self, from: i64) -> Option<i64> {
         let start = self.index(from);
         let distance = |index: u64| from + (index + self.slots - start) as i64 % self.slots as i64;
         self.first_bit(start..self.slots).or_else(|| self.first_bit(0..start)).map(distance)
@@ -185,7 +189,7 @@ impl Wheel {
 
     /// Counts the messages in the first slots of `ticks` with one read, and removes these slots from
     /// `ticks`.
-    pub fn count_some(&self, ticks: &mut Range<i64>) -> DiskResult<i64> {
+    pub(crate) fn count_some(&self, ticks: &mut Range<i64>) -> DiskResult<i64> {
         let first = self.next_unread(ticks.start).map_or(ticks.end, |tick| tick.min(ticks.end));
         let start = self.index(first);
         let len = ((ticks.end - first) as u64).min(self.slots - start) as usize;
@@ -218,7 +222,7 @@ impl Wheel {
     }
 
     /// Marks a slot as delivered.
-    pub fn mark_delivered(&mut self, tick: i64) -> DiskResult<()> {
+    pub(crate) fn mark_delivered(&mut self, tick: i64) -> DiskResult<()> {
         let count = self.get(tick)?.count;
         let index = self.index(tick);
         let (word, bit) = (index as usize / 64, 1 << (index % 64));
@@ -229,30 +233,30 @@ impl Wheel {
         Ok(())
     }
 
-    pub fn is_unread(&self, tick: i64) -> bool {
+    pub(crate) fn is_unread(&self, tick: i64) -> bool {
         let index = self.index(tick);
         self.unread[index as usize / 64] & (1 << (index % 64)) != 0
     }
 
-    pub fn unread_slots(&self) -> u32 {
+    pub(crate) fn unread_slots(&self) -> u32 {
         self.unread.iter().map(|word| word.count_ones()).sum()
     }
 
     /// Returns the number of slots of one turn.
-    pub fn turn(&self) -> i64 {
+    pub(crate) fn turn(&self) -> i64 {
         self.slots as i64
     }
 
-    pub fn waiting(&self) -> i64 {
+    pub(crate) fn waiting(&self) -> i64 {
         self.waiting
     }
 
-    pub fn changed(&self) -> usize {
+    pub(crate) fn changed(&self) -> usize {
         self.changed.len()
     }
 
     /// Returns the changed slots in their present state; `None` if there is nothing to save.
-    pub fn snapshot(&self) -> Option<Snapshot> {
+    pub(crate) fn snapshot(&self) -> Option<Snapshot> {
         if self.changed.is_empty() && !self.is_unsure {
             return None;
         }
@@ -261,7 +265,7 @@ impl Wheel {
     }
 
     /// Forgets changed slots that are now in the file.
-    pub fn saved(&mut self, snapshot: &Snapshot) {
+    pub(crate) fn saved(&mut self, snapshot: &Snapshot) {
         self.is_unsure = false;
         for (index, slot) in &snapshot.changed {
             if self.changed.get(index) == Some(slot) {
@@ -281,7 +285,7 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     /// Writes the slots, adjacent ones together, and makes them durable.
-    pub fn save(&self) -> DiskResult<()> {
+    pub(crate) fn save(&self) -> DiskResult<()> {
         let mut bytes = Vec::new();
         for run in self.changed.chunk_by(|a, b| a.0 + 1 == b.0) {
             bytes.clear();

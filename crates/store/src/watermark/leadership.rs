@@ -23,7 +23,7 @@ pub(super) struct LeadershipChecks {
 
 impl LeadershipChecks {
     /// Returns everyone who waits, because an epoch begins or ends and their checks fail.
-    pub fn take_waiting(&mut self) -> impl Iterator<Item = Waker> + use<> {
+    pub(crate) fn take_waiting(&mut self) -> impl Iterator<Item = Waker> + use<> {
         self.waiting.take_all()
     }
 }

@@ -7,20 +7,20 @@ const FILLER_LEN: u64 = 8;
 
 /// The end of the new log while it is written.
 #[derive(Clone, Copy, Debug)]
-pub struct Layout {
+pub(crate) struct Layout {
     pub file_size: u64,
     pub at: u64,
 }
 
 impl Layout {
     /// The bytes that are left in the current file.
-    pub fn room(&self) -> u64 {
+    pub(crate) fn room(&self) -> u64 {
         self.file_size - self.at % self.file_size
     }
 
     /// The offset for a record of `size` bytes, and the bytes to fill before it. `None` if the
     /// record is too long for any file.
-    pub fn next(&mut self, size: u64) -> Option<(u64, u64)> {
+    pub(crate) fn next(&mut self, size: u64) -> Option<(u64, u64)> {
         if size + FILLER_LEN > self.file_size {
             return None;
         }
@@ -33,7 +33,7 @@ impl Layout {
 }
 
 /// The filler for the last `len` bytes of a file.
-pub fn filler(len: u64) -> Vec<u8> {
+pub(crate) fn filler(len: u64) -> Vec<u8> {
     let mut bytes = vec![0; len as usize];
     if let Some(head) = bytes.first_chunk_mut::<8>() {
         head[..4].copy_from_slice(&(len as u32).to_be_bytes());

@@ -20,7 +20,7 @@ use source::{ImportError, Source, SourceSummary};
 use target::Target;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     /// The new store, which must be empty or not exist.
     #[command(flatten)]
     location: StoreLocation,
@@ -142,7 +142,11 @@ impl Report {
     }
 }
 
-pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
+pub(crate) fn run(
+    args: &Args,
+    locate: Locate<'_>,
+    out: &mut dyn Write,
+) -> Result<Outcome, Failure> {
     match import(args, locate) {
         Ok(report) if args.json => {
             let text = serde_json::to_string(&report).map_err(std::io::Error::from)?;

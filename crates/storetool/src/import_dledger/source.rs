@@ -16,7 +16,7 @@ use crate::Failure;
 
 /// Why an import failed.
 #[derive(Debug)]
-pub enum ImportError {
+pub(crate) enum ImportError {
     Source(DLedgerError),
     Other(Failure),
 }
@@ -51,12 +51,12 @@ impl From<std::io::Error> for ImportError {
     }
 }
 
-pub fn refuse(why: String) -> ImportError {
+pub(crate) fn refuse(why: String) -> ImportError {
     ImportError::Other(Failure::Usage(why))
 }
 
 /// An item of the source.
-pub enum SourceItem<'a> {
+pub(crate) enum SourceItem<'a> {
     /// A message of the ordinary commit log, which keeps its offset.
     Plain(Record<'a>),
     /// The end of a file of the ordinary commit log.
@@ -64,7 +64,7 @@ pub enum SourceItem<'a> {
     Entry(&'a DLedgerEntry<'a>, Record<'a>),
 }
 
-pub struct Source {
+pub(crate) struct Source {
     pub directory: Directory,
     pub dledger: DLedger,
     committed_only: bool,
@@ -73,7 +73,7 @@ pub struct Source {
 
 /// The size and the limits of the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SourceSummary {
+pub(crate) struct SourceSummary {
     /// Bytes of one file of the new log.
     pub file_size: u64,
     /// The offsets where the new log starts and ends.
@@ -95,7 +95,7 @@ pub struct SourceSummary {
 }
 
 impl Source {
-    pub fn open(args: &Args) -> Result<Self, ImportError> {
+    pub(crate) fn open(args: &Args) -> Result<Self, ImportError> {
         let root = &args.from;
         let mut options = StoreOptions::new(root);
         let mut folders = args.from_log.iter();
@@ -110,7 +110,7 @@ impl Source {
     }
 
     /// Reads everything and changes nothing. `wanted` is the configured file size of the new store.
-    pub fn summary(&self, wanted: Option<u64>) -> Result<SourceSummary, ImportError> {
+    pub(crate) fn summary(&self, wanted: Option<u64>) -> Result<SourceSummary, ImportError> {
         let plain_size = self.plain_file_size()?;
         let mut plain_end = None;
         let mut summary = SourceSummary::default();
@@ -215,7 +215,7 @@ impl Source {
     }
 
     /// Passes everything that is imported to `each`.
-    pub fn walk(
+    pub(crate) fn walk(
         &self,
         each: &mut dyn FnMut(SourceItem<'_>) -> Result<(), ImportError>,
     ) -> Result<(), ImportError> {
@@ -272,20 +272,24 @@ fn lock(root: &Path) -> Result<Option<Box<dyn DiskLock>>, ImportError> {
 }
 
 /// Finds the new offset of a record from its offset in the source.
-pub struct OffsetMap {
+pub(crate) struct OffsetMap {
     pub positions: Positions,
     lookup: DLedger,
     divided: u64,
 }
 
 impl OffsetMap {
-    pub fn new(args: &Args, directory: &Directory, divided: u64) -> Result<Self, ImportError> {
+    pub(crate) fn new(
+        args: &Args,
+        directory: &Directory,
+        divided: u64,
+    ) -> Result<Self, ImportError> {
         let lookup = directory.dledger(args.member.as_deref(), &args.data)?;
         Ok(Self { positions: Positions::default(), lookup, divided })
     }
 
     /// Records before DLedger's log keep their offsets. `None` if the record has expired.
-    pub fn new_of(&mut self, old: u64) -> DiskResult<Option<u64>> {
+    pub(crate) fn new_of(&mut self, old: u64) -> DiskResult<Option<u64>> {
         if old < self.divided {
             return Ok(Some(old));
         }
@@ -295,6 +299,6 @@ impl OffsetMap {
 }
 
 /// The path in the form in which it is shown.
-pub fn canonical(path: &Path) -> PathBuf {
+pub(crate) fn canonical(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }

@@ -25,7 +25,7 @@ const QUEUE_OFFSET_MAX: u64 = 1 << 56;
 /// Bytes of a queue entry.
 const QUEUE_ENTRY_LEN: u64 = 20;
 
-pub struct Target {
+pub(crate) struct Target {
     options: StoreOptions,
     mark: Vec<u8>,
     is_begun: bool,
@@ -33,7 +33,7 @@ pub struct Target {
 
 impl Target {
     /// Checks that the directory is new, empty, or has an earlier part of the same import.
-    pub fn look(
+    pub(crate) fn look(
         args: &Args,
         mut options: StoreOptions,
         source: &Source,
@@ -78,7 +78,7 @@ impl Target {
     }
 
     /// The configured length of a commit log file.
-    pub fn wanted_file_size(&self) -> Option<u64> {
+    pub(crate) fn wanted_file_size(&self) -> Option<u64> {
         match self.options.commit_log_file_size {
             FileSize::Exactly(size) => Some(size),
             FileSize::AsFound { .. } => None,
@@ -86,7 +86,11 @@ impl Target {
     }
 
     /// Returns an error if the disk has too little space.
-    pub fn check_space(&self, source: &Source, summary: &SourceSummary) -> Result<(), ImportError> {
+    pub(crate) fn check_space(
+        &self,
+        source: &Source,
+        summary: &SourceSummary,
+    ) -> Result<(), ImportError> {
         if !self.options.commit_log_more.is_empty() {
             // With several disks, nobody knows which one will be used.
             return Ok(());
@@ -118,7 +122,7 @@ impl Target {
     }
 
     /// Writes the whole store.
-    pub fn fill(
+    pub(crate) fn fill(
         mut self,
         args: &Args,
         source: &Source,

@@ -48,7 +48,7 @@ pub struct Delete {
 }
 
 #[derive(Debug, Args)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// Give gRPC consumers the messages of each message group in order [new groups: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     ordered: Option<bool>,

@@ -10,7 +10,7 @@ use skua_protocol::{Command, Millis};
 use skua_protocol::{RequestCode, ResponseCode};
 use skua_remoting::{BindOptions, Listener, Server, ServerOptions};
 
-pub fn fixture(name: &str) -> String {
+pub(crate) fn fixture(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/fixtures/mqadmin")
         .join(format!("{name}.txt"));
@@ -18,18 +18,18 @@ pub fn fixture(name: &str) -> String {
 }
 
 /// A part of a fixture, such as `### command`.
-pub fn part<'a>(text: &'a str, name: &str) -> &'a str {
+pub(crate) fn part<'a>(text: &'a str, name: &str) -> &'a str {
     let head = format!("### {name}\n");
     let start = text.find(&head).expect("the part is there") + head.len();
     text[start..].split_once("### ").map_or(&text[start..], |(part, _)| part)
 }
 
 /// The output of Java's tool, with a line end where Java leaves out the last one.
-pub fn stdout(name: &str) -> String {
+pub(crate) fn stdout(name: &str) -> String {
     part(&fixture(name), "stdout").replace("@NONEWLINE@\n", "")
 }
 
-pub struct Fake {
+pub(crate) struct Fake {
     pub addr: String,
     pub requests: Arc<Mutex<Vec<Command>>>,
     _server: Server,
@@ -37,18 +37,18 @@ pub struct Fake {
 }
 
 /// The result of a command.
-pub struct Ran {
+pub(crate) struct Ran {
     pub status: u8,
     pub out: String,
     pub err: String,
 }
 
-pub fn run(args: &[&str], name_servers: Option<&str>) -> Ran {
+pub(crate) fn run(args: &[&str], name_servers: Option<&str>) -> Ran {
     run_with(args, name_servers, None)
 }
 
 /// As [`run`], with a file of default options.
-pub fn run_with(
+pub(crate) fn run_with(
     args: &[&str],
     name_servers: Option<&str>,
     defaults: Option<std::path::PathBuf>,
@@ -67,7 +67,7 @@ pub fn run_with(
 }
 
 impl Fake {
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -84,12 +84,12 @@ impl Fake {
         Self { addr, requests, _server: server, _runtime: runtime }
     }
 
-    pub fn run(&self, args: &[&str]) -> Ran {
+    pub(crate) fn run(&self, args: &[&str]) -> Ran {
         run(args, Some(&self.addr))
     }
 
     /// The requests with this code.
-    pub fn asked(&self, code: RequestCode) -> Vec<Command> {
+    pub(crate) fn asked(&self, code: RequestCode) -> Vec<Command> {
         let requests = self.requests.lock().expect("not poisoned");
         requests.iter().filter(|request| request.code == code as i32).cloned().collect()
     }

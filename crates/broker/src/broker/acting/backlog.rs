@@ -62,7 +62,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    pub fn read(acting: &ActingSlave<'_>, now: Millis) -> Self {
+    pub(crate) fn read(acting: &ActingSlave<'_>, now: Millis) -> Self {
         let levels = acting.delay.progress(acting.store).into_iter();
         let mut backlog = Self {
             log_end: acting.store.appended(),
@@ -89,7 +89,7 @@ impl Backlog {
     }
 
     /// Asks about open transactions in every interval. Only the master gives a transaction up.
-    pub fn ask_producers(&mut self, acting: &ActingSlave<'_>, now: Millis) {
+    pub(crate) fn ask_producers(&mut self, acting: &ActingSlave<'_>, now: Millis) {
         let interval_ms = acting.settings.load().broker.transaction_check_interval;
         if !is_due(self.next_check, interval_ms, now) {
             return;
@@ -103,7 +103,7 @@ impl Backlog {
     }
 
     /// Returns `None` if this slave cannot know whether the transaction is open.
-    pub fn end(
+    pub(crate) fn end(
         &mut self,
         acting: &ActingSlave<'_>,
         half: &HalfMessage,
@@ -123,7 +123,7 @@ impl Backlog {
     }
 
     /// The next messages to send. The topic that has waited longest for its turn comes first.
-    pub fn take_due(
+    pub(crate) fn take_due(
         &mut self,
         acting: &ActingSlave<'_>,
         now: Millis,
@@ -164,7 +164,7 @@ impl Backlog {
 
     /// Queues the messages again that no master took. They come last, so that a message which
     /// every master refuses does not hold up its topic.
-    pub fn put_back(&mut self, sent: Vec<Escape>, now: Millis) {
+    pub(crate) fn put_back(&mut self, sent: Vec<Escape>, now: Millis) {
         for Escape { topic, mut item, failure, .. } in sent {
             let Some(cause) = failure else { continue };
             item.failures += 1;

@@ -22,7 +22,7 @@ use crate::pop::revive::Due;
 
 /// A field of a send: the first broker has already decided that this retry is no dead letter. Java
 /// ignores the field.
-pub const ESCAPED: &str = "escaped";
+pub(crate) const ESCAPED: &str = "escaped";
 /// Longest wait for an answer. A master may wait 5 s for its disk.
 const SEND_MS: u64 = 6_000;
 

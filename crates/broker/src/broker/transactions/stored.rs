@@ -23,11 +23,11 @@ use crate::transaction::half_queue::{GiveUpReason, Half, Identity};
 use crate::transaction::work::{Chunk, Committed, Copied, Queues};
 
 /// Java: all half messages are in one queue, whatever the configuration of the topic says.
-pub const HALF_QUEUE: QueueId = QueueId(0);
+pub(crate) const HALF_QUEUE: QueueId = QueueId(0);
 /// Tag of op messages whose body has the offsets of settled half messages.
 const REMOVE_TAG: &str = "d";
 /// Bytes of properties that the broker may add when it stores a message again.
-pub const COPY_ROOM: usize = 256;
+pub(crate) const COPY_ROOM: usize = 256;
 /// The longest time in which the producer is not asked. The broker remembers the message for that time,
 /// and a start reads the log from there.
 const IMMUNITY_MS_MAX: i64 = 3_600_000;
@@ -36,21 +36,21 @@ const ENTRIES_AT_A_TIME: u32 = 64;
 
 /// The record of a half message.
 #[derive(Clone, Debug)]
-pub struct HalfMessage(Bytes);
+pub(crate) struct HalfMessage(Bytes);
 
 impl HalfMessage {
     /// Returns `None` if the bytes are not a half message.
-    pub fn of(bytes: Bytes) -> Option<Self> {
+    pub(crate) fn of(bytes: Bytes) -> Option<Self> {
         let record = Record::parse(&bytes).ok()?;
         (record.topic() == HALF_TOPIC && record.queue_id() == HALF_QUEUE.0 as i32)
             .then_some(Self(bytes))
     }
 
-    pub fn record(&self) -> Record<'_> {
+    pub(crate) fn record(&self) -> Record<'_> {
         Record::parse(&self.0).expect("checked when it was made")
     }
 
-    pub fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> Identity {
         identity(&self.record())
     }
 }
@@ -89,7 +89,7 @@ fn halves_of(record: &Record<'_>) -> Vec<u64> {
     body.split(',').filter_map(|offset| offset.parse().ok()).collect()
 }
 
-pub struct StoredQueues<'a> {
+pub(crate) struct StoredQueues<'a> {
     pub broker: &'a TransactionContext<'a>,
 }
 
@@ -164,7 +164,11 @@ impl StoredQueues<'_> {
     }
 
     /// Stores a half message again that was given up, so that its producer is asked again.
-    pub fn resume(&self, record: &Record<'_>, now: Millis) -> Result<(u64, Identity), WorkError> {
+    pub(crate) fn resume(
+        &self,
+        record: &Record<'_>,
+        now: Millis,
+    ) -> Result<(u64, Identity), WorkError> {
         let mut properties = editor(record);
         properties.set(properties::TRANSACTION_CHECK_TIMES, "0");
         let receipt = self.store_as(record, HALF_TOPIC, &properties, now)?;

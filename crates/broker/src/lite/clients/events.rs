@@ -74,7 +74,7 @@ pub(super) enum Round {
 
 impl LiteClients {
     /// The light queue may have messages, for one group or for all.
-    pub fn dispatch(
+    pub(crate) fn dispatch(
         &mut self,
         group: Option<&str>,
         queue: &str,
@@ -157,25 +157,25 @@ impl LiteClients {
     }
 
     /// The client's next event. If there is none, the caller checks the client's lite topics.
-    pub fn next_event(&mut self, client: &str, group: &str, now: Millis) -> Option<Name> {
+    pub(crate) fn next_event(&mut self, client: &str, group: &str, now: Millis) -> Option<Name> {
         let events = self.events.get_mut(&member(client, group))?;
         events.accessed = now;
         events.take()
     }
 
-    pub fn has_event(&self, client: &str, group: &str) -> bool {
+    pub(crate) fn has_event(&self, client: &str, group: &str) -> bool {
         self.events.get(&member(client, group)).is_some_and(|events| !events.queue.is_empty())
     }
 
     /// Gives an event back that could not be served now.
-    pub fn put_back(&mut self, client: &str, group: &str, queue: &Name) {
+    pub(crate) fn put_back(&mut self, client: &str, group: &str, queue: &Name) {
         if let Some(events) = self.events.get_mut(&member(client, group)) {
             events.offer(queue);
         }
     }
 
     /// Creates events for all lite topics of a client that have messages, as far as allowed.
-    pub fn round_of_client(&mut self, client: &str, group: &str, at: &mut Change<'_>) {
+    pub(crate) fn round_of_client(&mut self, client: &str, group: &str, at: &mut Change<'_>) {
         let member = member(client, group);
         let Some(subscription) = self.subscriptions.get(&member) else { return };
         if !at.rules.by_events || subscription.queues.is_empty() {
@@ -223,7 +223,7 @@ impl LiteClients {
     }
 
     /// Creates events for all lite topics of a group that have messages.
-    pub fn round_of_group(&mut self, group: &str, at: &mut Change<'_>) {
+    pub(crate) fn round_of_group(&mut self, group: &str, at: &mut Change<'_>) {
         if at.broker.group(group).wildcard {
             return self.round_of_wildcard(&group.into(), at);
         }
@@ -246,13 +246,13 @@ impl LiteClients {
     }
 
     /// When [`run_due`](Self::run_due) must be called.
-    pub fn due(&self) -> Option<Millis> {
+    pub(crate) fn due(&self) -> Option<Millis> {
         let round = self.rounds.first().map(|(at, _)| *at);
         [round, self.scan_at, self.check_at].into_iter().flatten().min()
     }
 
     /// Removes clients that do not ask for their events, and does the checks that are due.
-    pub fn run_due(&mut self, at: &mut Change<'_>) {
+    pub(crate) fn run_due(&mut self, at: &mut Change<'_>) {
         let now = at.now;
         if self.scan_at.is_some_and(|due| is_due(due, at.rules.scan_every_ms.max(1), now)) {
             self.unresponsive.retain(|_, until| !is_due(*until, UNRESPONSIVE_MS, now));

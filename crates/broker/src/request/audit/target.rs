@@ -18,11 +18,11 @@ use crate::group_queue::GroupQueue;
 use crate::topic_table::attributes::{HANDLED_OFFSET, HANDLED_RESENT};
 
 /// The values of a target by name. Empty if the target does not exist.
-pub type Values = BTreeMap<String, String>;
+pub(crate) type Values = BTreeMap<String, String>;
 
 /// The kind of thing that a request changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject {
+pub(crate) enum Subject {
     Topic,
     TopicList,
     Group,
@@ -50,7 +50,7 @@ pub enum Subject {
 
 /// One thing that a request may change. Pairs of names are a group and a topic.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Target {
+pub(crate) enum Target {
     Topic(String),
     Group(String),
     Offsets(String, String),
@@ -73,7 +73,7 @@ fn body<T: DeserializeOwned + Default>(request: &Command) -> T {
 }
 
 impl Subject {
-    pub fn targets(self, call: &Call<'_>, request: &Command) -> Vec<Target> {
+    pub(crate) fn targets(self, call: &Call<'_>, request: &Command) -> Vec<Target> {
         let field = |name| request.fields.get(name).unwrap_or_default().to_owned();
         let mut targets = match self {
             Self::Topic => vec![Target::Topic(field("topic"))],
@@ -129,7 +129,7 @@ impl Subject {
 }
 
 impl Target {
-    pub fn values(&self, broker: &Broker) -> Values {
+    pub(crate) fn values(&self, broker: &Broker) -> Values {
         let mut values = Values::new();
         match self {
             // A deletion that has started counts as done.
@@ -199,12 +199,12 @@ impl Target {
         values
     }
 
-    pub fn is_secret(&self, key: &str) -> bool {
+    pub(crate) fn is_secret(&self, key: &str) -> bool {
         matches!(self, Self::User(_) | Self::Configuration) && skua_config::is_secret(key)
     }
 
     /// The action and the target of an entry.
-    pub fn title(&self, broker: &Broker, old: &Values, new: &Values) -> (String, String) {
+    pub(crate) fn title(&self, broker: &Broker, old: &Values, new: &Values) -> (String, String) {
         let verb = match (old.is_empty(), new.is_empty()) {
             (true, _) => "create",
             (_, true) => "delete",

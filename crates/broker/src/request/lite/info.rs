@@ -64,7 +64,7 @@ fn groups_of_parents(broker: &Broker) -> BTreeMap<String, std::collections::BTre
     by_topic
 }
 
-pub fn broker_info(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn broker_info(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
     let topics = broker.store.topics("")?;
     let parents = broker.tables.topics.all().into_iter().filter(|topic| lite::is_parent(topic));
@@ -88,7 +88,7 @@ pub fn broker_info(call: &Call<'_>, _: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub fn parent_info(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn parent_info(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let GetParentTopicInfo { topic } = request.header()?;
     let found = parent(broker, &topic)?;
@@ -104,7 +104,7 @@ pub fn parent_info(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub fn topic_info(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn topic_info(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetLiteTopicInfo = request.header()?;
     let parent_topic = header.parent_topic.as_deref().unwrap_or_default();
@@ -148,7 +148,7 @@ fn stored_at(broker: &Broker, queue: &str, offset: i64) -> i64 {
     broker.lite_topics().lite_store_time(queue, offset).map_or(-1, |at| at.0)
 }
 
-pub fn client_info(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn client_info(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetLiteClientInfo = request.header()?;
     let most = header.max_count.unwrap_or(SHOWN_BY_DEFAULT);
@@ -181,7 +181,7 @@ pub fn client_info(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub fn group_info(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn group_info(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetLiteGroupInfo = request.header()?;
     let group = &*header.group;
@@ -255,7 +255,7 @@ fn lags(broker: &Broker, group: &str, most: usize, body: &mut LiteGroupInfo) {
     body.lag_timestamp_top_k = Some(lags);
 }
 
-pub fn trigger_dispatch(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn trigger_dispatch(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let TriggerLiteDispatch { group, client_id } = request.header()?;
     lite_group(broker, &group)?;

@@ -18,11 +18,14 @@ use crate::error::RequestError;
 use crate::lite::clients::{Start, Subscriber};
 use crate::lite::{fits, queue_name};
 
-pub use info::{broker_info, client_info, group_info, parent_info, topic_info, trigger_dispatch};
-pub use pop::{ack, change_invisible_time, pop};
+pub(crate) use info::{
+    broker_info, client_info, group_info, parent_info, topic_info, trigger_dispatch,
+};
+pub(crate) use pop::pop;
+pub(crate) use pop::{ack, change_invisible_time};
 
 /// Changes the subscriptions of clients. Skips entries without a client, group or topic.
-pub fn subscribe(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn subscribe(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     if request.body.is_empty() {
         return Err(RequestError::LiteRequest("Request body is null."));

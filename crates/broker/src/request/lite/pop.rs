@@ -107,7 +107,7 @@ impl Attempt {
     }
 }
 
-pub fn pop(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn pop(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let header: PopLiteMessage = request.header()?;
     let (broker, peer) = (broker.clone(), peer.clone());
@@ -407,7 +407,7 @@ fn add_counts(text: &mut String, counts: &Counts, messages: usize) {
 }
 
 /// Acknowledges a message of a lite topic.
-pub fn ack(
+pub(crate) fn ack(
     broker: &Broker,
     holder: Holder,
     header: &AckMessage,
@@ -457,7 +457,7 @@ pub fn ack(
 }
 
 /// Changes when a message of a lite topic becomes visible again.
-pub fn change_invisible_time(
+pub(crate) fn change_invisible_time(
     broker: &Broker,
     header: &ChangeMessageInvisibleTime,
     lite: &str,

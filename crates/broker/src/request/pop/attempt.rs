@@ -33,7 +33,7 @@ use crate::topic_table::attributes::{MESSAGE_TYPE, MESSAGE_TYPE_PRIORITY, PRIORI
 const INIT_MIN: i32 = 0;
 
 /// The outcome of an attempt.
-pub struct Attempt {
+pub(crate) struct Attempt {
     header: PopMessageResponse,
     texts: Texts,
     bodies: Vec<Bytes>,
@@ -68,11 +68,11 @@ impl Attempt {
         None
     }
 
-    pub fn is_final(&self) -> bool {
+    pub(crate) fn is_final(&self) -> bool {
         self.messages > 0 || self.failed.is_some()
     }
 
-    pub fn answer(self) -> Command {
+    pub(crate) fn answer(self) -> Command {
         // The next pop then finds these messages, even if other queues always have some.
         self.fetch.into_iter().for_each(Pending::start);
         let found = self.messages > 0;
@@ -104,12 +104,12 @@ impl Attempt {
         answer.with_body(body)
     }
 
-    pub fn full(self) -> Command {
+    pub(crate) fn full(self) -> Command {
         Command { code: ResponseCode::PollingFull as i32, ..self.answer() }
     }
 }
 
-pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Attempt {
+pub(crate) fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Attempt {
     let settings = broker.settings();
     let revive_queue = if pop.ordered {
         ORDERED
@@ -447,7 +447,12 @@ fn is_full(broker: &Broker, key: GroupQueue<&str>) -> bool {
 }
 
 /// Where the group goes on. Commits the start of a new group.
-pub fn first_offset(broker: &Broker, key: GroupQueue<&str>, init_mode: i32, now: Millis) -> i64 {
+pub(crate) fn first_offset(
+    broker: &Broker,
+    key: GroupQueue<&str>,
+    init_mode: i32,
+    now: Millis,
+) -> i64 {
     if let Some(committed) = broker.tables.offsets.committed(key).filter(|&o| o >= 0) {
         return committed;
     }
@@ -478,7 +483,7 @@ fn offset_of(broker: &Broker, key: GroupQueue<&str>, init_mode: i32) -> i64 {
 }
 
 /// Whether a pop of the group may find a message in a queue, in all queues, or in the retry topics.
-pub fn has_messages(
+pub(crate) fn has_messages(
     broker: &Broker,
     GroupQueue { topic, group, queue }: GroupQueue<&str>,
     ordered: Option<&Option<ByteString>>,

@@ -13,13 +13,13 @@ use crate::test_peer::TestPeer;
 const INVISIBLE_MS: i64 = 10_000;
 const POLL_MS: i64 = 15_000;
 
-pub fn with_topic(conf: &str) -> TestBroker {
+pub(crate) fn with_topic(conf: &str) -> TestBroker {
     let test = TestBroker::with(conf);
     test.create_topic(TopicConfig::new("T", 1, 6));
     test
 }
 
-pub fn request(most: i32) -> PopMessage {
+pub(crate) fn request(most: i32) -> PopMessage {
     PopMessage {
         consumer_group: "g".into(),
         topic: "T".into(),
@@ -33,7 +33,7 @@ pub fn request(most: i32) -> PopMessage {
 
 /// A popped message, and its receipt.
 #[derive(Clone, Debug)]
-pub struct Popped {
+pub(crate) struct Popped {
     pub message: Message,
     pub body: String,
     pub topic: String,
@@ -49,7 +49,7 @@ fn header(answer: &Command) -> PopMessageResponse {
 }
 
 /// Builds receipts from the texts in the answer, like Java's client.
-pub fn popped(answer: &Command) -> Vec<Popped> {
+pub(crate) fn popped(answer: &Command) -> Vec<Popped> {
     let header = header(answer);
     let starts = header.start_offset_info.clone().unwrap_or_default();
     let messages = Message::decode_all(&answer.body).expect("records");
@@ -80,11 +80,11 @@ pub fn popped(answer: &Command) -> Vec<Popped> {
     messages.into_iter().map(of).collect()
 }
 
-pub fn bodies(answer: &Command) -> Vec<String> {
+pub(crate) fn bodies(answer: &Command) -> Vec<String> {
     popped(answer).into_iter().map(|popped| popped.body).collect()
 }
 
-pub fn ack(popped: &Popped) -> AckMessage {
+pub(crate) fn ack(popped: &Popped) -> AckMessage {
     AckMessage {
         consumer_group: "g".into(),
         topic: popped.topic.as_str().into(),
@@ -95,7 +95,7 @@ pub fn ack(popped: &Popped) -> AckMessage {
     }
 }
 
-pub fn change(popped: &Popped, invisible_time: i64) -> ChangeMessageInvisibleTime {
+pub(crate) fn change(popped: &Popped, invisible_time: i64) -> ChangeMessageInvisibleTime {
     ChangeMessageInvisibleTime {
         consumer_group: "g".into(),
         topic: popped.topic.as_str().into(),

@@ -17,7 +17,10 @@ use crate::sql92::{CompiledFilter, consumer_filters};
 
 /// Compiles the filter in the request, so that the group needs no heartbeat. Java: an expression
 /// that does not compile matches every message. This broker refuses it.
-pub fn filter_of_request(broker: &Broker, header: &PullMessage) -> Result<Filter, RequestError> {
+pub(crate) fn filter_of_request(
+    broker: &Broker,
+    header: &PullMessage,
+) -> Result<Filter, RequestError> {
     let kind = header.expression_type.as_deref().unwrap_or(EXPRESSION_TAG);
     let expression = header.subscription.as_deref().unwrap_or_default();
     if kind.is_empty() || kind == EXPRESSION_TAG {
@@ -37,7 +40,7 @@ pub fn filter_of_request(broker: &Broker, header: &PullMessage) -> Result<Filter
     Ok(sql_filter(broker, header, Some(Arc::new(compiled)), None))
 }
 
-pub fn may_filter_by(broker: &Broker, kind: &str) -> Result<(), RequestError> {
+pub(crate) fn may_filter_by(broker: &Broker, kind: &str) -> Result<(), RequestError> {
     if broker.settings().broker.enable_property_filter {
         Ok(())
     } else {
@@ -59,7 +62,7 @@ fn sql_filter(
     compiled.map_or(Filter::All, |compiled| Filter::Sql(compiled, bits))
 }
 
-pub fn filter_of_group(
+pub(crate) fn filter_of_group(
     broker: &Broker,
     peer: &Arc<dyn Peer>,
     config: &SubscriptionGroupConfig,

@@ -36,7 +36,7 @@ const HALF_PARTS: [&str; 5] = [
 const APPENDED_LEN: usize = 128;
 
 impl<'a> Message<'a> {
-    pub fn read(given: &'a str, dead_letter: bool) -> Result<Self, RequestError> {
+    pub(crate) fn read(given: &'a str, dead_letter: bool) -> Result<Self, RequestError> {
         let mut message = Self {
             properties: Vec::with_capacity(given.len() + APPENDED_LEN),
             unique_id: None,
@@ -131,7 +131,7 @@ impl<'a> Message<'a> {
         self.properties.extend_from_slice(editor.encode().as_bytes());
     }
 
-    pub fn set(&mut self, name: &str, value: &str) {
+    pub(crate) fn set(&mut self, name: &str, value: &str) {
         let text = String::from_utf8_lossy(&self.properties).into_owned();
         let mut editor = PropertiesEditor::from(Properties::new(&text));
         editor.set(name, value);
@@ -139,7 +139,7 @@ impl<'a> Message<'a> {
     }
 
     #[inline]
-    pub fn append(&mut self, name: &str, value: &str) {
+    pub(crate) fn append(&mut self, name: &str, value: &str) {
         properties::append(&mut self.properties, name, value);
     }
 }

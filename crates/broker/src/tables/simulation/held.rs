@@ -23,14 +23,14 @@ const MESSAGES: i64 = 6;
 const CLIENTS: usize = 3;
 /// Only one client at a time asks for the first queue.
 const LOCKS: usize = 2;
-pub const LOCK: i32 = 0;
+pub(crate) const LOCK: i32 = 0;
 /// How long a client relies on a lock, and how long it waits for the answer.
 const BELIEVED_MS: i64 = 30_000;
 const PATIENCE_MS: i64 = 3_000;
 const LOCK_LIVE_MS: i64 = 60_000;
 
 #[derive(Clone, Copy, Debug)]
-pub enum Request {
+pub(crate) enum Request {
     /// `is_free`: the queue was known to be free.
     Lock {
         queue: i32,
@@ -73,7 +73,7 @@ struct Pop {
 }
 
 #[derive(Debug)]
-pub struct Held {
+pub(crate) struct Held {
     believes: [[Millis; CLIENTS]; LOCKS],
     /// How often each client has given a queue back. Answers to earlier lock requests are then
     /// void.
@@ -100,7 +100,7 @@ impl Default for Held {
     }
 }
 
-pub fn client_name(client: usize) -> String {
+pub(crate) fn client_name(client: usize) -> String {
     format!("client-{client}")
 }
 
@@ -135,7 +135,7 @@ fn field(answer: &Command, name: &str) -> i64 {
 
 impl World {
     /// Starts a member. Pops need the key of the timer, which these stores do not have.
-    pub fn start(&mut self, nth: usize, in_order: bool) {
+    pub(crate) fn start(&mut self, nth: usize, in_order: bool) {
         self.group.start(nth, in_order);
         self.allow_pops(nth);
     }
@@ -156,7 +156,7 @@ impl World {
             .expect("a key that may be changed");
     }
 
-    pub fn begin_to_hold(&mut self) {
+    pub(crate) fn begin_to_hold(&mut self) {
         (0..self.group.len()).for_each(|nth| self.allow_pops(nth));
         self.begin(0, make_topic(POPPED, 1), Expected::Nothing);
         self.begin(0, make_group(POPPERS, 1), Expected::Nothing);
@@ -174,7 +174,7 @@ impl World {
     }
 
     /// A client sends a request about locks or pops.
-    pub fn hold(&mut self, at: usize) {
+    pub(crate) fn hold(&mut self, at: usize) {
         let client = self.dice.below(CLIENTS as u64) as usize;
         let queue = self.dice.below(LOCKS as u64) as i32;
         let is_of_first = |asked: &Expected| {
@@ -278,7 +278,7 @@ impl World {
         self.begin_held(at, request, Request::Ack { pop, offset });
     }
 
-    pub fn held_answered(&mut self, began: Millis, asked: Request, answer: &Command) {
+    pub(crate) fn held_answered(&mut self, began: Millis, asked: Request, answer: &Command) {
         if !is_success(answer) {
             return;
         }
@@ -362,7 +362,7 @@ impl World {
     }
 
     /// Whether the first queue has the known holder, or its lock has expired.
-    pub fn is_lock_as_known(&self, nth: usize, known: Option<i32>) -> bool {
+    pub(crate) fn is_lock_as_known(&self, nth: usize, known: Option<i32>) -> bool {
         let name = format!("{GROUP}\n{TOPIC}\nbroker-a\n{LOCK}");
         let there = self.group.at(nth).broker.tables.locks.snapshot().remove(&name);
         there == known.map(|client| client_name(client as usize))
@@ -370,7 +370,7 @@ impl World {
     }
 
     /// All members work. A client gets each lock after its time, and pops reach every message.
-    pub fn heal_held(&mut self, leader: usize) {
+    pub(crate) fn heal_held(&mut self, leader: usize) {
         self.group.pass(LOCK_LIVE_MS + 1_000);
         self.settle_all(leader);
         for queue_id in 0..LOCKS as i32 {

@@ -11,11 +11,11 @@ use crate::table_change::Change;
 use crate::table_change::OrderInfo;
 use crate::test_group::TestGroup;
 
-pub const SYSTEM_GROUP: &str = "@CID_RMQ_SYS_";
+pub(crate) const SYSTEM_GROUP: &str = "@CID_RMQ_SYS_";
 
 /// The tables that the records describe, as this test reads them.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Tables {
+pub(crate) struct Tables {
     pub topics: BTreeMap<String, i32>,
     pub groups: BTreeMap<String, i32>,
     pub forbidden: BTreeMap<String, BTreeMap<String, i32>>,
@@ -46,7 +46,7 @@ fn take<C>(table: &mut BTreeMap<String, C>, entries: BTreeMap<String, Option<C>>
 }
 
 impl Tables {
-    pub fn assert_are(&self, others: &Self, what: &str) {
+    pub(crate) fn assert_are(&self, others: &Self, what: &str) {
         let first = differ(&self.topics, &others.topics)
             .or_else(|| differ(&self.groups, &others.groups))
             .or_else(|| differ(&self.forbidden, &others.forbidden))
@@ -57,7 +57,7 @@ impl Tables {
         assert_eq!(self.topics_at, others.topics_at, "{what}");
     }
 
-    pub fn take(&mut self, change: Change) {
+    pub(crate) fn take(&mut self, change: Change) {
         for topic in &change.offsets.removed_topics {
             self.offsets.retain(|(key, _), _| !key.starts_with(&format!("{topic}@")));
         }
@@ -97,7 +97,7 @@ impl Tables {
     }
 
     /// The tables of a broker.
-    pub fn of(group: &TestGroup, nth: usize) -> Self {
+    pub(crate) fn of(group: &TestGroup, nth: usize) -> Self {
         let broker = &group.at(nth).broker;
         let mut tables = Self { topics_at: broker.tables.topics.version(), ..Self::default() };
         broker.tables.topics.all().iter().for_each(|topic| {

@@ -23,7 +23,7 @@ use crate::tables::log::Source;
 use crate::test_broker::poll;
 use crate::test_group::TestGroup;
 
-pub const QUEUES: usize = 3;
+pub(crate) const QUEUES: usize = 3;
 /// A member that finds no leader answers from its own table after this time.
 const LOOK_MS: i64 = 2_500;
 /// The stores of this test have files of 256 KiB. The simulation ends before a file is full.
@@ -31,7 +31,7 @@ const LOG_MAX: u64 = 200 << 10;
 
 /// Something that one client at a time sets to a new number; `None`: deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Key {
+pub(crate) enum Key {
     Topic(&'static str),
     Group(&'static str),
     /// A group, and a topic that it may read.
@@ -44,7 +44,7 @@ pub enum Key {
 
 /// The entries that a request should change, or return.
 #[derive(Clone, Debug)]
-pub enum Expected {
+pub(crate) enum Expected {
     Nothing,
     Commit {
         queue: i32,
@@ -66,7 +66,7 @@ pub enum Expected {
     },
 }
 
-pub struct Call {
+pub(crate) struct Call {
     at: usize,
     began: Millis,
     pub asked: Expected,
@@ -79,7 +79,7 @@ enum State {
     Answered(Command),
 }
 
-pub struct World {
+pub(crate) struct World {
     pub dice: Random,
     pub group: TestGroup,
     pub calls: Vec<Call>,
@@ -104,7 +104,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let mut dice = Random(seed);
         let group = TestGroup::new(if dice.one_in(4) { 5 } else { 3 }, "timerWheelEnable=false\n");
         group.connect();
@@ -135,21 +135,21 @@ impl World {
         world
     }
 
-    pub fn any(&mut self) -> usize {
+    pub(crate) fn any(&mut self) -> usize {
         self.dice.below(self.group.len() as u64) as usize
     }
 
-    pub fn next_number(&mut self) -> i32 {
+    pub(crate) fn next_number(&mut self) -> i32 {
         self.number += 1;
         self.number
     }
 
-    pub fn is_near_the_files_end(&self) -> bool {
+    pub(crate) fn is_near_the_files_end(&self) -> bool {
         (0..self.group.len()).any(|nth| self.group.at(nth).store.appended().0 > LOG_MAX)
     }
 
     /// The member that a client asks: usually one that takes itself for the master.
-    pub fn client_of(&mut self) -> usize {
+    pub(crate) fn client_of(&mut self) -> usize {
         let masters: Vec<usize> =
             (0..self.group.len()).filter(|nth| self.group.is_master(*nth)).collect();
         if masters.is_empty() || self.dice.one_in(4) {
@@ -159,7 +159,7 @@ impl World {
         }
     }
 
-    pub fn elect(&mut self, nth: usize) {
+    pub(crate) fn elect(&mut self, nth: usize) {
         let mut voters = self.group.voters(nth);
         // Keep the smallest majority at times, so that the other members do not hear of the
         // election.
@@ -172,7 +172,7 @@ impl World {
         self.group.elect(nth, &voters);
     }
 
-    pub fn begin(&mut self, at: usize, request: Command, asked: Expected) {
+    pub(crate) fn begin(&mut self, at: usize, request: Command, asked: Expected) {
         if !self.group.is_up(at) {
             return;
         }
@@ -181,12 +181,12 @@ impl World {
         self.calls.push(Call { at, began, asked, state });
     }
 
-    pub fn begin_one_way(&mut self, at: usize, request: Command) {
+    pub(crate) fn begin_one_way(&mut self, at: usize, request: Command) {
         self.begin(at, request.one_way(), Expected::Nothing);
     }
 
     /// Looks at all running requests.
-    pub fn answers(&mut self) {
+    pub(crate) fn answers(&mut self) {
         for nth in (0..self.calls.len()).rev() {
             self.look(nth);
         }
@@ -252,7 +252,7 @@ impl World {
     }
 
     /// The most records that any member has ever read or written.
-    pub fn records_known(&mut self) -> u64 {
+    pub(crate) fn records_known(&mut self) -> u64 {
         for nth in 0..self.group.len() {
             self.newest = self.newest.max(self.next_of(nth));
         }
@@ -264,7 +264,7 @@ impl World {
     }
 
     /// A follower forwards its commits.
-    pub fn forward_commits(&mut self, to: usize) {
+    pub(crate) fn forward_commits(&mut self, to: usize) {
         let Some(from) = self.group.leader().filter(|from| *from != to) else { return };
         if !self.group.is_up(to) || self.group.is_master(to) {
             return;
@@ -276,7 +276,7 @@ impl World {
         }
     }
 
-    pub fn end_or_start(&mut self, nth: usize) {
+    pub(crate) fn end_or_start(&mut self, nth: usize) {
         let in_order = self.group.is_up(nth) && self.dice.one_in(4);
         if self.group.is_up(nth) {
             // Clients of this member get no answer.
@@ -312,7 +312,7 @@ impl World {
     }
 
     /// Checks a member.
-    pub fn check(&mut self, nth: usize) {
+    pub(crate) fn check(&mut self, nth: usize) {
         if !self.group.is_up(nth) {
             return;
         }
@@ -382,7 +382,7 @@ impl World {
         }
     }
 
-    pub fn settle_all(&mut self, leader: usize) {
+    pub(crate) fn settle_all(&mut self, leader: usize) {
         self.settle(leader, 2);
         let begun = self.group.now;
         while !self.calls.is_empty() {
@@ -392,7 +392,7 @@ impl World {
     }
 
     /// Restarts all members. Then every answered change is there, and all tables are equal.
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         for nth in 0..self.group.len() {
             if !self.group.is_up(nth) {
                 self.start(nth, false);

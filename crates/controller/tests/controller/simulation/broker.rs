@@ -5,18 +5,18 @@ use skua_protocol::Millis;
 use skua_protocol::body::SyncStateSet;
 use skua_protocol::request::BrokerHeartbeat;
 
-pub const HEARTBEAT_TIMEOUT_MS: i64 = 2000;
+pub(crate) const HEARTBEAT_TIMEOUT_MS: i64 = 2000;
 
 /// The content of an answer or a notice.
 #[derive(Clone)]
-pub struct View {
+pub(crate) struct View {
     pub master: Option<i64>,
     pub epoch: i32,
     pub set: SyncStateSet,
 }
 
 #[derive(Clone)]
-pub enum Request {
+pub(crate) enum Request {
     Register,
     Elect,
     Look,
@@ -25,7 +25,7 @@ pub enum Request {
 
 /// Everything that a kill removes.
 #[derive(Default)]
-pub struct Memory {
+pub(crate) struct Memory {
     pub is_registered: bool,
     /// The highest master epoch that the broker knows, and its master.
     pub epoch: i32,
@@ -41,7 +41,7 @@ pub struct Memory {
 }
 
 #[derive(Default)]
-pub struct Broker {
+pub(crate) struct Broker {
     pub id: i64,
     /// Each message is a number that is used once.
     pub log: Vec<u32>,
@@ -56,17 +56,17 @@ pub struct Broker {
 }
 
 impl Broker {
-    pub fn new(id: i64) -> Self {
+    pub(crate) fn new(id: i64) -> Self {
         let heartbeat_timeout_millis = Some(HEARTBEAT_TIMEOUT_MS);
         let heartbeat = BrokerHeartbeat { heartbeat_timeout_millis, ..crate::heartbeat(id) };
         Self { id, heartbeat, connection: id as u64, ..Self::default() }
     }
 
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.log.len() as u64
     }
 
-    pub fn learn(&mut self, view: View, all_ack: bool, at: Millis) {
+    pub(crate) fn learn(&mut self, view: View, all_ack: bool, at: Millis) {
         let (end, memory) = (self.end(), &mut self.memory);
         if view.epoch > memory.epoch {
             (memory.epoch, memory.master) = (view.epoch, view.master);
@@ -84,7 +84,7 @@ impl Broker {
         }
     }
 
-    pub fn next_request(&mut self, now: Millis) -> Option<Request> {
+    pub(crate) fn next_request(&mut self, now: Millis) -> Option<Request> {
         let memory = &mut self.memory;
         if memory.asked_at.is_some() {
             return None;
@@ -100,7 +100,7 @@ impl Broker {
     }
 
     /// Copies at most `most` messages. Returns false if `master` is not the master of its epoch.
-    pub fn copy_from(&mut self, master: &Self, most: usize, truncates: bool) -> bool {
+    pub(crate) fn copy_from(&mut self, master: &Self, most: usize, truncates: bool) -> bool {
         if master.memory.leads.is_none() || master.memory.epoch != self.memory.epoch {
             return false;
         }

@@ -18,7 +18,7 @@ const ANSWER_MS: i64 = 750;
 
 /// A planted fault that the checks must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub(crate) enum Flaw {
     UncleanElections,
     AnswersBeforeAgreement,
     AcceptsOldProposals,
@@ -56,7 +56,7 @@ fn view(set: &BrokerSet) -> View {
     View { master: set.master, epoch: set.master_epoch, set: set.sync_state_set() }
 }
 
-pub struct World {
+pub(crate) struct World {
     random: Random,
     flaw: Option<Flaw>,
     /// Only controllers fail in this run, so the first master must stay.
@@ -78,7 +78,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, flaw: Option<Flaw>) -> Self {
+    pub(crate) fn new(seed: u64, flaw: Option<Flaw>) -> Self {
         let (mut controllers, now) = (<[Controller; 2]>::default(), Millis(0));
         controllers[0].lead(Table::new(), now);
         for id in 1..=3 {
@@ -102,7 +102,7 @@ impl World {
     }
 
     /// Returns the last master epoch and the number of acknowledged messages.
-    pub fn run(mut self) -> Checked<(i32, usize)> {
+    pub(crate) fn run(mut self) -> Checked<(i32, usize)> {
         while self.acknowledged_at <= FAULTS_UNTIL || self.agreed.in_sync.len() < 3 {
             self.now = self.now.plus(STEP_MS);
             check(self.now < HEALED_BY, "the brokers do not recover")?;

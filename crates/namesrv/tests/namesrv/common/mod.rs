@@ -19,31 +19,31 @@ use skua_protocol::request::{RegisterBroker, Request, UnregisterBroker};
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, PeerError, Service};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
-pub const CLUSTER: &str = "DefaultCluster";
-pub const START: Millis = Millis(1_700_000_000_000);
-pub const KV_PATH: &str = "/kv/kvConfig.json";
-pub const CONFIG_PATH: &str = "/kv/namesrv.properties";
+pub(crate) const CLUSTER: &str = "DefaultCluster";
+pub(crate) const START: Millis = Millis(1_700_000_000_000);
+pub(crate) const KV_PATH: &str = "/kv/kvConfig.json";
+pub(crate) const CONFIG_PATH: &str = "/kv/namesrv.properties";
 
 /// The client's end of a connection.
-pub struct TestPeer {
+pub(crate) struct TestPeer {
     id: ConnectionId,
     port: u16,
     pub closed: AtomicBool,
 }
 
 impl TestPeer {
-    pub fn new() -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         Self::at(9876)
     }
 
     /// A connection to this port of the name server.
-    pub fn at(port: u16) -> Arc<Self> {
+    pub(crate) fn at(port: u16) -> Arc<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let id = ConnectionId(NEXT.fetch_add(1, Ordering::Relaxed));
         Arc::new(Self { id, port, closed: AtomicBool::new(false) })
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }
 }
@@ -76,13 +76,13 @@ impl Peer for TestPeer {
 
 /// Files by path. Writes fail while `broken` is true.
 #[derive(Default)]
-pub struct MemoryFiles {
+pub(crate) struct MemoryFiles {
     pub files: Mutex<BTreeMap<String, Vec<u8>>>,
     pub broken: AtomicBool,
 }
 
 impl MemoryFiles {
-    pub fn text(&self, path: &str) -> Option<String> {
+    pub(crate) fn text(&self, path: &str) -> Option<String> {
         let content = self.files.lock().unwrap().get(path).cloned()?;
         Some(String::from_utf8(content).unwrap())
     }
@@ -104,10 +104,10 @@ impl Files for MemoryFiles {
 
 /// The requests that the name server has sent, with their addresses.
 #[derive(Default)]
-pub struct Sent(pub Mutex<Vec<(String, Command)>>);
+pub(crate) struct Sent(pub Mutex<Vec<(String, Command)>>);
 
 impl Sent {
-    pub fn take(&self) -> Vec<(String, Command)> {
+    pub(crate) fn take(&self) -> Vec<(String, Command)> {
         std::mem::take(&mut self.0.lock().unwrap())
     }
 }
@@ -118,7 +118,7 @@ impl Outbound for Sent {
     }
 }
 
-pub struct World {
+pub(crate) struct World {
     pub namesrv: Arc<Namesrv>,
     pub files: Arc<MemoryFiles>,
     pub sent: Arc<Sent>,
@@ -127,15 +127,15 @@ pub struct World {
 
 impl World {
     /// `keys` are lines of namesrv.conf.
-    pub fn new(keys: &[(&str, &str)]) -> Self {
+    pub(crate) fn new(keys: &[(&str, &str)]) -> Self {
         Self::with_files(keys, Arc::default())
     }
 
-    pub fn with_files(keys: &[(&str, &str)], files: Arc<MemoryFiles>) -> Self {
+    pub(crate) fn with_files(keys: &[(&str, &str)], files: Arc<MemoryFiles>) -> Self {
         Self::with_budget(keys, files, MemoryBudget::AMPLE)
     }
 
-    pub fn with_budget(
+    pub(crate) fn with_budget(
         keys: &[(&str, &str)],
         files: Arc<MemoryFiles>,
         budget: MemoryBudget,
@@ -152,44 +152,44 @@ impl World {
         Self { namesrv, files, sent, now: START }
     }
 
-    pub fn pass(&mut self, ms: i64) {
+    pub(crate) fn pass(&mut self, ms: i64) {
         self.now = self.now.plus(ms);
     }
 
     /// Moves the clock forward and runs the work that is due.
-    pub fn run(&mut self, ms: i64) {
+    pub(crate) fn run(&mut self, ms: i64) {
         self.pass(ms);
         self.namesrv.run_due(self.now);
     }
 
-    pub fn send_over(&self, peer: &Arc<TestPeer>, request: Command) -> Command {
+    pub(crate) fn send_over(&self, peer: &Arc<TestPeer>, request: Command) -> Command {
         finish(self.start_over(peer, request))
     }
 
     /// Starts a request like a connection does. The caller runs work for the blocking pool.
-    pub fn start_over(&self, peer: &Arc<TestPeer>, request: Command) -> Outcome {
+    pub(crate) fn start_over(&self, peer: &Arc<TestPeer>, request: Command) -> Outcome {
         let peer: Arc<dyn Peer> = peer.clone();
         self.namesrv.clone().serve(&peer, request, self.now)
     }
 
-    pub fn send(&self, request: Command) -> Command {
+    pub(crate) fn send(&self, request: Command) -> Command {
         self.send_over(&TestPeer::new(), request)
     }
 
-    pub fn ask<H: Request>(&self, header: &H) -> Command {
+    pub(crate) fn ask<H: Request>(&self, header: &H) -> Command {
         self.send(Command::request(header))
     }
 
-    pub fn close(&self, peer: &Arc<TestPeer>) {
+    pub(crate) fn close(&self, peer: &Arc<TestPeer>) {
         self.namesrv.closed(peer.id(), self.now);
     }
 
-    pub fn ask_code(&self, code: RequestCode) -> Command {
+    pub(crate) fn ask_code(&self, code: RequestCode) -> Command {
         self.send(Command::raw_request(code, Fields::new()))
     }
 
     /// Returns the route of a topic, as a client reads it.
-    pub fn route(&self, topic: &str) -> Option<RouteData> {
+    pub(crate) fn route(&self, topic: &str) -> Option<RouteData> {
         let mut request = Command::raw_request(RequestCode::GetRouteInfoByTopic, Fields::new());
         request.fields.push("topic", topic);
         let answer = self.send(request);
@@ -199,35 +199,35 @@ impl World {
         Some(body(&answer))
     }
 
-    pub fn topics(&self) -> Vec<String> {
+    pub(crate) fn topics(&self) -> Vec<String> {
         let answer: TopicList = body(&self.ask_code(RequestCode::GetAllTopicListFromNameServer));
         answer.topic_list.into_iter().collect()
     }
 
-    pub fn cluster_info(&self) -> ClusterInfo {
+    pub(crate) fn cluster_info(&self) -> ClusterInfo {
         body(&self.ask_code(RequestCode::GetBrokerClusterInfo))
     }
 
     /// Returns the addresses of a broker by id, as the cluster information shows them.
-    pub fn members(&self, broker: &str) -> BTreeMap<i64, String> {
+    pub(crate) fn members(&self, broker: &str) -> BTreeMap<i64, String> {
         let mut table = self.cluster_info().broker_addr_table;
         table.remove(broker).map(|data| data.broker_addrs).unwrap_or_default()
     }
 
-    pub fn perm(&self, topic: &str, broker: &str) -> i32 {
+    pub(crate) fn perm(&self, topic: &str, broker: &str) -> i32 {
         let route = self.route(topic).unwrap();
         route.queue_datas.iter().find(|queue| queue.broker_name == broker).unwrap().perm
     }
 }
 
-pub fn settings(keys: &[(&str, &str)]) -> Settings {
+pub(crate) fn settings(keys: &[(&str, &str)]) -> Settings {
     let file = Properties::default();
     let loaded = Settings::load(Role::NameServer, &file, keys, &Environment::default());
     loaded.unwrap().0
 }
 
 /// Runs the work that a server runs on another thread, and returns the answer.
-pub fn finish(outcome: Outcome) -> Command {
+pub(crate) fn finish(outcome: Outcome) -> Command {
     match outcome {
         Outcome::Reply(answer) => answer,
         Outcome::Blocking(work) => finish(work()),
@@ -236,37 +236,37 @@ pub fn finish(outcome: Outcome) -> Command {
 }
 
 /// Returns the body of a successful answer.
-pub fn body<T: DeserializeOwned>(answer: &Command) -> T {
+pub(crate) fn body<T: DeserializeOwned>(answer: &Command) -> T {
     assert_success(answer);
     // Skua must write standard JSON, so this uses a strict reader.
     serde_json::from_slice(&answer.body).unwrap()
 }
 
-pub fn header<T: FromFields>(answer: &Command) -> T {
+pub(crate) fn header<T: FromFields>(answer: &Command) -> T {
     assert_success(answer);
     answer.header().unwrap()
 }
 
-pub fn assert_success(answer: &Command) {
+pub(crate) fn assert_success(answer: &Command) {
     assert_eq!(answer.code, ResponseCode::Success as i32, "{:?}", answer.remark);
 }
 
-pub fn assert_refused(answer: &Command, code: ResponseCode, remark: &str) {
+pub(crate) fn assert_refused(answer: &Command, code: ResponseCode, remark: &str) {
     assert_eq!(answer.code, code as i32);
     assert_eq!(answer.remark.as_deref(), Some(remark));
 }
 
-pub fn version(counter: i64) -> DataVersion {
+pub(crate) fn version(counter: i64) -> DataVersion {
     DataVersion { counter, state_version: 0, timestamp: 1_700_000_000_000 }
 }
 
-pub fn topic(name: &str, queues: i32) -> TopicConfig {
+pub(crate) fn topic(name: &str, queues: i32) -> TopicConfig {
     TopicConfig::new(name, queues, 6)
 }
 
 /// A broker process.
 #[derive(Clone)]
-pub struct TestBroker {
+pub(crate) struct TestBroker {
     pub header: RegisterBroker,
     pub body: RegisterBrokerBody,
     pub peer: Arc<TestPeer>,
@@ -274,7 +274,7 @@ pub struct TestBroker {
 
 impl TestBroker {
     /// Registers two topics of four queues.
-    pub fn new(name: &str, id: i64, addr: &str) -> Self {
+    pub(crate) fn new(name: &str, id: i64, addr: &str) -> Self {
         let header = RegisterBroker {
             broker_name: name.to_owned().into(),
             broker_addr: addr.to_owned().into(),
@@ -290,31 +290,31 @@ impl TestBroker {
         broker
     }
 
-    pub fn table(&mut self) -> &mut TopicConfigSerializeWrapper {
+    pub(crate) fn table(&mut self) -> &mut TopicConfigSerializeWrapper {
         &mut self.body.topic_config_serialize_wrapper
     }
 
-    pub fn set_topics(&mut self, version: DataVersion, topics: &[TopicConfig]) {
+    pub(crate) fn set_topics(&mut self, version: DataVersion, topics: &[TopicConfig]) {
         let table = self.table();
         table.data_version = version;
         table.topic_config_table =
             topics.iter().map(|config| (config.topic_name.clone(), config.clone())).collect();
     }
 
-    pub fn acting(mut self) -> Self {
+    pub(crate) fn acting(mut self) -> Self {
         self.header.enable_acting_master = Some(true);
         self
     }
 
-    pub fn request(&self) -> Command {
+    pub(crate) fn request(&self) -> Command {
         Command::request(&self.header).with_body(json::to_vec(&self.body))
     }
 
-    pub fn register(&self, world: &World) -> Command {
+    pub(crate) fn register(&self, world: &World) -> Command {
         world.send_over(&self.peer, self.request())
     }
 
-    pub fn unregister(&self, world: &World) -> Command {
+    pub(crate) fn unregister(&self, world: &World) -> Command {
         world.send_over(
             &self.peer,
             Command::request(&UnregisterBroker {

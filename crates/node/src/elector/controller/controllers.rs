@@ -36,7 +36,7 @@ pub(super) struct Controllers {
 }
 
 impl Controllers {
-    pub fn new(parts: &Parts, client: Client) -> Arc<Self> {
+    pub(crate) fn new(parts: &Parts, client: Client) -> Arc<Self> {
         let Parts { runtime, settings, replica_set, store, .. } = parts;
         let addrs = addresses::split(&settings.broker.controller_addr).map(str::to_owned).collect();
         Arc::new(Self {
@@ -55,7 +55,7 @@ impl Controllers {
     }
 
     /// Takes every address of the configured names for a controller, for as long as this runs.
-    pub async fn follow_dns(self: Arc<Self>) {
+    pub(crate) async fn follow_dns(self: Arc<Self>) {
         let runtime = &self.runtime;
         let names = std::mem::take(&mut *lock(&self.addrs));
         loop {
@@ -79,7 +79,7 @@ impl Controllers {
     }
 
     /// The address of the leader. It is looked for again after a call has failed.
-    pub async fn leader(&self) -> anyhow::Result<String> {
+    pub(crate) async fn leader(&self) -> anyhow::Result<String> {
         if let Some(leader) = &*lock(&self.leader) {
             return Ok(leader.clone());
         }
@@ -106,7 +106,7 @@ impl Controllers {
     }
 
     /// The leader has had a heartbeat at this time or later, so its time limit counts from there.
-    pub fn last_heartbeat(&self) -> Option<Instant> {
+    pub(crate) fn last_heartbeat(&self) -> Option<Instant> {
         let leader = lock(&self.leader).clone()?;
         lock(&self.heartbeats).get(&leader).copied()
     }
@@ -124,7 +124,7 @@ impl Controllers {
     }
 
     /// Sends a request to the leader, exactly once.
-    pub async fn call<H: Request>(
+    pub(crate) async fn call<H: Request>(
         &self,
         header: &H,
         body: Vec<u8>,
@@ -133,7 +133,7 @@ impl Controllers {
     }
 
     /// Like [`call`](Self::call). Also returns the fields of the answer, because Skua's have more.
-    pub async fn call_with_fields<H: Request>(
+    pub(crate) async fn call_with_fields<H: Request>(
         &self,
         header: &H,
         body: Vec<u8>,
@@ -191,7 +191,7 @@ pub(super) struct Heartbeats {
 impl Heartbeats {
     /// Returns when the leader has answered a heartbeat, so that it can elect this broker. `client`
     /// must have no other user.
-    pub async fn start(
+    pub(crate) async fn start(
         controllers: Arc<Controllers>,
         client: Client,
         interval: Duration,

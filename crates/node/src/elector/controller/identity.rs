@@ -27,7 +27,11 @@ pub(super) struct Identity {
 
 impl Identity {
     /// Fails if the store belongs to another cluster or broker name.
-    pub fn open(runtime: Runtime, settings: &Settings, address: String) -> anyhow::Result<Self> {
+    pub(crate) fn open(
+        runtime: Runtime,
+        settings: &Settings,
+        address: String,
+    ) -> anyhow::Result<Self> {
         let default = Path::new(&settings.store.store_path_root_dir).join("brokerIdentity");
         let path =
             settings.store.store_path_broker_identity.as_ref().map_or(default, PathBuf::from);
@@ -65,7 +69,7 @@ impl Identity {
     }
 
     /// Tells the controller this broker's address, and returns the broker's id.
-    pub async fn register(&self, controllers: &Controllers) -> anyhow::Result<i64> {
+    pub(crate) async fn register(&self, controllers: &Controllers) -> anyhow::Result<i64> {
         let runtime = &self.runtime;
         let id = match self.read(&self.path)? {
             Some((id, _)) => id,

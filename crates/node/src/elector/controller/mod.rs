@@ -33,7 +33,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const RETRY: Duration = Duration::from_millis(200);
 
 /// The parts of the process that the role depends on.
-pub struct Parts {
+pub(crate) struct Parts {
     pub broker: Arc<Broker>,
     pub store: Arc<Store>,
     pub log: Arc<EpochLog>,
@@ -54,7 +54,7 @@ struct Shared {
 }
 
 /// The tasks of a broker in controller mode. They end when this is dropped.
-pub struct Member {
+pub(crate) struct Member {
     shared: Arc<Shared>,
     roles: Arc<Mutex<Roles>>,
     _tasks: Vec<Task>,
@@ -62,7 +62,7 @@ pub struct Member {
 
 impl Member {
     /// Sets the options for a store whose readers see only confirmed records.
-    pub fn prepare(runtime: &Runtime, options: &mut StoreOptions, settings: &Settings) {
+    pub(crate) fn prepare(runtime: &Runtime, options: &mut StoreOptions, settings: &Settings) {
         // Readers have seen the whole log if allAckInSyncStateSet is off or no epoch file exists.
         let has_tail = settings.store.all_ack_in_sync_state_set
             && runtime.disk().exists(&EpochLog::path(settings));
@@ -70,7 +70,7 @@ impl Member {
         options.is_controlled = true;
     }
 
-    pub fn start(parts: Parts, address: String) -> anyhow::Result<Self> {
+    pub(crate) fn start(parts: Parts, address: String) -> anyhow::Result<Self> {
         let runtime = parts.runtime.clone();
         let identity = Identity::open(runtime.clone(), &parts.settings, address)?;
         let client = runtime.client();
@@ -85,12 +85,12 @@ impl Member {
         Ok(Self { shared, roles, _tasks: tasks })
     }
 
-    pub fn elections(&self) -> Elections {
+    pub(crate) fn elections(&self) -> Elections {
         Elections { shared: Arc::downgrade(&self.shared), roles: Arc::downgrade(&self.roles) }
     }
 
     /// Hands the role of master to another member of the sync-state set if possible.
-    pub async fn leave(&self) {
+    pub(crate) async fn leave(&self) {
         if let Err(error) = self.roles.lock().await.hand_over().await {
             let error = crate::text::with_causes(&error);
             tracing::warn!(error, "the role of master was not handed over");
@@ -99,28 +99,28 @@ impl Member {
 }
 
 /// The elections that an operator asks a broker for (`skua cluster switch`).
-pub struct Elections {
+pub(crate) struct Elections {
     shared: Weak<Shared>,
     roles: Weak<Mutex<Roles>>,
 }
 
 impl Elections {
     /// Hands the role of this master to the member `id` of the sync-state set.
-    pub async fn hand_over(&self, id: i64) -> Result<ClosedLog, String> {
+    pub(crate) async fn hand_over(&self, id: i64) -> Result<ClosedLog, String> {
         let roles = self.roles.upgrade().ok_or(STOPPING)?;
         let handed = roles.lock().await.hand_over_to(id).await;
         handed.map_err(|error| crate::text::with_causes(&error))
     }
 
     /// Fails unless the broker `id` is in the sync-state set.
-    pub async fn check_in_sync(&self, id: i64) -> Result<(), String> {
+    pub(crate) async fn check_in_sync(&self, id: i64) -> Result<(), String> {
         let view = self.shared.upgrade().ok_or(STOPPING)?.view().await;
         let set = view.map_err(|error| crate::text::with_causes(&error))?.set.sync_state_set;
         set.contains(&id).then_some(()).ok_or(format!("broker {id} is not in the sync-state set"))
     }
 
     /// Has the controller elect this slave, whose id is `id`.
-    pub async fn elect(&self, id: i64) -> Result<(), HandoverError> {
+    pub(crate) async fn elect(&self, id: i64) -> Result<(), HandoverError> {
         let stopping = || HandoverError::NothingDone(STOPPING.to_owned());
         let shared = self.shared.upgrade().ok_or_else(stopping)?;
         let elected = shared.elect_member(id).await;

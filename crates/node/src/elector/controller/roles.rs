@@ -38,7 +38,7 @@ pub(super) struct Roles {
 }
 
 impl Roles {
-    pub fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
         let epoch = (-1, shared.parts.runtime.instant());
         Self {
             shared,
@@ -52,7 +52,7 @@ impl Roles {
 
     /// Asks the controller once, and does what follows from the answer. Returns false if the next
     /// step should come soon.
-    pub async fn step(&mut self) -> anyhow::Result<bool> {
+    pub(crate) async fn step(&mut self) -> anyhow::Result<bool> {
         let runtime = &self.shared.parts.runtime.clone();
         let shared = self.shared.clone();
         let id = match self.id {
@@ -235,7 +235,7 @@ impl Roles {
 
     /// Makes another member of the sync-state set the master, while new requests wait. Does nothing
     /// at a slave, or at a master that is alone.
-    pub async fn hand_over(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn hand_over(&mut self) -> anyhow::Result<()> {
         let runtime = &self.shared.parts.runtime.clone();
         let shared = self.shared.clone();
         let Parts { broker, log, .. } = &shared.parts;
@@ -269,7 +269,7 @@ impl Roles {
     }
 
     /// Makes the member `successor` the master, while new requests wait. This broker stays its slave.
-    pub async fn hand_over_to(&mut self, successor: i64) -> anyhow::Result<ClosedLog> {
+    pub(crate) async fn hand_over_to(&mut self, successor: i64) -> anyhow::Result<ClosedLog> {
         let shared = self.shared.clone();
         let is_member = shared.parts.log.with_set(|set, _| set.members().contains(&successor));
         let Some((id, is_member)) = self.id.zip(is_member) else {

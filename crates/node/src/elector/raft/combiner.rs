@@ -12,21 +12,21 @@ use skua_protocol::sync::{lock, try_lock};
 const TURNS_MAX: usize = 16;
 
 #[derive(Debug)]
-pub struct Combiner<T> {
+pub(crate) struct Combiner<T> {
     value: Mutex<T>,
     /// True if new work has come since the last turn started.
     is_wanted: AtomicBool,
 }
 
 impl<T> Combiner<T> {
-    pub fn new(value: T) -> Self {
+    pub(crate) fn new(value: T) -> Self {
         Self { value: Mutex::new(value), is_wanted: AtomicBool::new(false) }
     }
 
     /// Makes sure that a turn is taken after the start of this call, either by this thread or by
     /// the thread that uses the value now. Returns false if there was too much work. Then another
     /// thread must call [`work_waiting`](Self::work_waiting).
-    pub fn work(&self, mut turn: impl FnMut(&mut T)) -> bool {
+    pub(crate) fn work(&self, mut turn: impl FnMut(&mut T)) -> bool {
         self.want();
         for _ in 0..TURNS_MAX {
             let Some(mut value) = try_lock(&self.value) else { return true };
@@ -43,7 +43,7 @@ impl<T> Combiner<T> {
 
     /// Like [`work`](Self::work), but waits until the value is free, and returns only when no work
     /// is left.
-    pub fn work_waiting(&self, mut turn: impl FnMut(&mut T)) {
+    pub(crate) fn work_waiting(&self, mut turn: impl FnMut(&mut T)) {
         loop {
             let mut value = self.lock();
             self.is_wanted.store(false, Ordering::SeqCst);

@@ -64,12 +64,12 @@ impl Control {
     }
 
     /// Returns true if another member is connected from this host.
-    pub fn has_member_at(&self, host: std::net::IpAddr) -> bool {
+    pub(crate) fn has_member_at(&self, host: std::net::IpAddr) -> bool {
         self.handle.has_member_at(host)
     }
 
     /// Runs `append` unless the store's `epoch` has ended. May wait for the disk.
-    pub fn append_in<T>(&self, epoch: Epoch, append: impl FnOnce() -> T) -> Option<T> {
+    pub(crate) fn append_in<T>(&self, epoch: Epoch, append: impl FnOnce() -> T) -> Option<T> {
         self.handle.append_in(epoch, append)
     }
 
@@ -180,7 +180,7 @@ impl Control {
 
     /// Gives the vote to each new member that has caught up, while this member leads. A member that
     /// voted earlier would weaken the group.
-    pub async fn promote_learners(self: Arc<Self>) {
+    pub(crate) async fn promote_learners(self: Arc<Self>) {
         loop {
             self.runtime.sleep(LEARNER_CHECK).await;
             let status = self.status();
@@ -228,7 +228,7 @@ impl Control {
     }
 
     /// Hands the leadership over while this member leads and has no disk space.
-    pub async fn hand_over_without_space(self: Arc<Self>) {
+    pub(crate) async fn hand_over_without_space(self: Arc<Self>) {
         let runtime = &self.runtime;
         loop {
             runtime.sleep(SPACE_CHECK).await;
@@ -254,7 +254,7 @@ impl Control {
     }
 
     /// Tells the others that this member stops. Hands the leadership to one of them, if this member leads.
-    pub async fn leave(&self) {
+    pub(crate) async fn leave(&self) {
         self.handle.leave();
         let status = self.status();
         if let (Role::Leader { .. }, Some(to)) = (status.role, Self::successor(&status))
@@ -265,7 +265,7 @@ impl Control {
     }
 
     /// Hands the leadership to a preferred member whenever it can lead.
-    pub async fn move_to_preferred(self: Arc<Self>) {
+    pub(crate) async fn move_to_preferred(self: Arc<Self>) {
         let runtime = &self.runtime;
         if self.preferred.is_empty() {
             return;

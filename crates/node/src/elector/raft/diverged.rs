@@ -20,7 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const CAUSE: &str = "the other members went on without acknowledged messages that this member has";
 
 /// Waits until the member has diverged. Then requests a new store and a `restart`.
-pub fn replace_store(
+pub(crate) fn replace_store(
     runtime: Runtime,
     member: Handle,
     store: Arc<Store>,
@@ -61,7 +61,7 @@ pub struct MustRestart;
 
 /// If `error` says that the member's files are damaged, requests a new store and returns
 /// [`MustRestart`], because they cannot be healed in place. Returns the error if that is not safe.
-pub async fn replace_if_broken(
+pub(crate) async fn replace_if_broken(
     runtime: &Runtime,
     error: anyhow::Error,
     settings: &Settings,

@@ -26,7 +26,7 @@ const NOTHING: [u8; 32] = [0; 32];
 
 /// The member that listens.
 #[derive(Clone, Copy, Debug)]
-pub struct Listening {
+pub(crate) struct Listening {
     pub group: u64,
     pub id: PeerId,
 }
@@ -61,7 +61,7 @@ fn is_same(right: &[u8; 32], shown: &[u8; 32]) -> bool {
 
 /// Connects to the member `to`, if this broker has an account: proves it, and with access control asks
 /// for the same proof. `own` is a nonce.
-pub async fn show(
+pub(crate) async fn show(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     to: Listening,
     brokers: &PeerAuth,
@@ -85,7 +85,7 @@ pub async fn show(
 
 /// Checks the account of the member that connects, if necessary. Returns the first 8 bytes of its
 /// greeting.
-pub async fn first_word(
+pub(crate) async fn first_word(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: Listening,
     brokers: &PeerAuth,

@@ -16,17 +16,17 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::runtime::{Runtime, Task};
 
-pub const PING: &[u8; 4] = b"SKPI";
+pub(crate) const PING: &[u8; 4] = b"SKPI";
 /// The time between two pings, and between two acknowledgements.
-pub const TICK: Duration = Duration::from_millis(400);
+pub(crate) const TICK: Duration = Duration::from_millis(400);
 /// The sender replaces a connection without an acknowledgement for this long. That leaves time for an
 /// election within 5 s.
-pub const ACK_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The receiver closes a connection without bytes for this many ticks, to free its place.
 const SILENT_TICKS_MAX: u32 = 25;
 
 /// A reader that acknowledges what it reads.
-pub struct AckReader<S> {
+pub(crate) struct AckReader<S> {
     stream: S,
     /// A task counts these, so that a read needs no clock and no timer.
     silent_ticks: Arc<AtomicU32>,
@@ -34,7 +34,7 @@ pub struct AckReader<S> {
 
 impl<S> AckReader<S> {
     /// Also returns a task that ends when the sender has been silent for too long.
-    pub fn new(runtime: &Runtime, stream: S) -> (Self, Task) {
+    pub(crate) fn new(runtime: &Runtime, stream: S) -> (Self, Task) {
         let silent_ticks = Arc::new(AtomicU32::new(1));
         let (ticks, clock) = (silent_ticks.clone(), runtime.clone());
         let silence = runtime.spawn(async move {

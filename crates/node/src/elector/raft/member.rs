@@ -72,7 +72,7 @@ pub struct Handle(Arc<Inner>);
 
 impl Handle {
     /// Tells the group after each round of appends. The store must not keep the member alive.
-    pub fn on_round(&self) -> skua_store::OnRound {
+    pub(crate) fn on_round(&self) -> skua_store::OnRound {
         let member = Arc::downgrade(&self.0);
         Box::new(move || {
             if let Some(member) = member.upgrade() {
@@ -92,7 +92,7 @@ impl Handle {
 
     /// Runs `append` unless the store's `epoch` has ended. The leadership cannot change meanwhile. May
     /// wait for the disk.
-    pub fn append_in<T>(&self, epoch: Epoch, append: impl FnOnce() -> T) -> Option<T> {
+    pub(crate) fn append_in<T>(&self, epoch: Epoch, append: impl FnOnce() -> T) -> Option<T> {
         let (mut append, mut result) = (Some(append), None);
         self.0.core.work_waiting(|core| {
             if let Some(append) = append.take().filter(|_| self.0.store.epoch() == Some(epoch)) {
@@ -115,21 +115,21 @@ impl Handle {
         lock(&self.0.status).clone()
     }
 
-    pub fn has_member_at(&self, host: std::net::IpAddr) -> bool {
+    pub(crate) fn has_member_at(&self, host: std::net::IpAddr) -> bool {
         self.0.net.has_guest_at(host)
     }
 
     /// See [`Group::set_doubt`].
-    pub fn end_doubt(&self) {
+    pub(crate) fn end_doubt(&self) {
         let _ = self.0.events.send(Event::EndDoubt);
     }
 
     /// See [`Group::leave`].
-    pub fn leave(&self) {
+    pub(crate) fn leave(&self) {
         let _ = self.0.events.send(Event::Leave);
     }
 
-    pub async fn transfer(&self, to: PeerId) -> Result<(), String> {
+    pub(crate) async fn transfer(&self, to: PeerId) -> Result<(), String> {
         self.ask(|done| Event::Transfer(to, done)).await
     }
 
@@ -186,7 +186,7 @@ impl Inbox for Handle {
 }
 
 /// The member's own thread, before it runs.
-pub struct Member {
+pub(crate) struct Member {
     handle: Handle,
     events: UnboundedReceiver<Event>,
     tick: Duration,
@@ -195,7 +195,7 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn new(
+    pub(crate) fn new(
         runtime: &Runtime,
         group: Group,
         store: Arc<Store>,
@@ -227,12 +227,12 @@ impl Member {
         Ok(Self { handle, events, tick, next_tick, ticks: 0 })
     }
 
-    pub fn handle(&self) -> Handle {
+    pub(crate) fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
     /// Runs the thread until the member is stopped.
-    pub fn start(mut self) -> std::io::Result<Thread> {
+    pub(crate) fn start(mut self) -> std::io::Result<Thread> {
         let runtime = self.handle.0.runtime.clone();
         runtime.spawn_thread("raft", Box::new(move |context| self.step(context)))
     }

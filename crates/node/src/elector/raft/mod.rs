@@ -9,7 +9,7 @@ mod keepalive;
 mod member;
 mod net;
 mod peer_queue;
-pub mod peers;
+pub(crate) mod peers;
 mod roles;
 mod same_group;
 
@@ -27,13 +27,14 @@ use crate::peer_auth::PeerAuth;
 use crate::role::RoleChanger;
 use crate::runtime::{Accepted, Runtime, Task, Thread};
 pub use control::Control;
-pub use diverged::{MustRestart, replace_if_broken};
+pub use diverged::MustRestart;
+pub(crate) use diverged::replace_if_broken;
 use member::{Handle, Member};
 use net::PeerNetwork;
 use same_group::SameGroup;
 
 /// Sets the options that a member's store needs.
-pub fn prepare_store(
+pub(crate) fn prepare_store(
     runtime: &Runtime,
     group: &GroupOptions,
     options: &mut StoreOptions,
@@ -78,7 +79,7 @@ async fn open_member(
     Ok((member, net, changes))
 }
 
-pub struct Raft {
+pub(crate) struct Raft {
     runtime: Runtime,
     net: Arc<PeerNetwork>,
     handle: Handle,
@@ -91,7 +92,7 @@ pub struct Raft {
 impl Raft {
     /// Starts taking part in the group. The store was opened for the group, and its threads do not
     /// run yet.
-    pub async fn start(
+    pub(crate) async fn start(
         runtime: &Runtime,
         options: GroupOptions,
         role: &Arc<RoleChanger>,
@@ -132,7 +133,7 @@ impl Raft {
 
     /// Starts a controller's part in its group. The controller's port must pass the connections of
     /// members to [`acceptor`](Self::acceptor).
-    pub async fn of_controller(
+    pub(crate) async fn of_controller(
         runtime: &Runtime,
         options: GroupOptions,
         store: &Arc<Store>,
@@ -152,7 +153,7 @@ impl Raft {
     }
 
     /// Takes the connections of members that came in at a port of another protocol.
-    pub fn acceptor(&self) -> impl Fn(Accepted) + Send + Sync + use<> {
+    pub(crate) fn acceptor(&self) -> impl Fn(Accepted) + Send + Sync + use<> {
         let (runtime, net, member) = (self.runtime.clone(), self.net.clone(), self.handle.clone());
         move |accepted| {
             if let Some(serving) = net.clone().serve(accepted, member.clone()) {
@@ -162,13 +163,13 @@ impl Raft {
     }
 
     /// Returns when the process must restart, because the store must be replaced.
-    pub async fn wants_restart(&self) {
+    pub(crate) async fn wants_restart(&self) {
         self.restart.notified().await;
     }
 
     /// The check for connections to the leader's port for clients. `None` with access control but
     /// without an account for brokers, because the leader would refuse the question.
-    pub fn leader_check(&self, auth: &PeerAuth) -> Option<Arc<dyn ServerCheck>> {
+    pub(crate) fn leader_check(&self, auth: &PeerAuth) -> Option<Arc<dyn ServerCheck>> {
         let (member, runtime) = (self.handle.clone(), self.runtime.clone());
         let check = SameGroup {
             member,
@@ -179,17 +180,17 @@ impl Raft {
         auth.may_ask().then(|| Arc::new(check) as _)
     }
 
-    pub fn control(&self) -> Arc<Control> {
+    pub(crate) fn control(&self) -> Arc<Control> {
         self.control.clone()
     }
 
     /// Hands the leadership to another member if possible.
-    pub async fn leave(&self) {
+    pub(crate) async fn leave(&self) {
         self.control.leave().await;
     }
 
     /// Stops in order. Must be called before the store is closed.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         drop(self.tasks);
         self.handle.stop();
         self.thread.join().await;

@@ -51,7 +51,7 @@ const GUESTS_MAX: usize = 32;
 const GREETING: Duration = Duration::from_secs(5);
 
 /// The member, as its connections see it.
-pub trait Inbox: Clone + Send + Sync + 'static {
+pub(crate) trait Inbox: Clone + Send + Sync + 'static {
     /// Processes an event from a peer. If that commits entries, they must be dispatched soon
     /// ([`dispatch`](Self::dispatch)), but after the answers that wait for them.
     fn hear(&self, heard: PeerEvent);
@@ -61,14 +61,14 @@ pub trait Inbox: Clone + Send + Sync + 'static {
 }
 
 /// An event on a peer's connection.
-pub enum PeerEvent {
+pub(crate) enum PeerEvent {
     Frame(Incoming),
     /// The peer's connection has ended, and there is no newer one.
     Disconnected(PeerId),
 }
 
 /// A received frame.
-pub struct Incoming {
+pub(crate) struct Incoming {
     pub connection: Arc<Connection>,
     pub frame: Vec<u8>,
     budget: Arc<AtomicUsize>,
@@ -87,7 +87,7 @@ struct Outgoing {
 }
 
 /// A connection from another broker, and what that broker has said about itself.
-pub struct Connection {
+pub(crate) struct Connection {
     pub from: PeerId,
     host: IpAddr,
     address: String,
@@ -99,7 +99,7 @@ pub struct Connection {
     is_member: AtomicBool,
 }
 
-pub struct PeerNetwork {
+pub(crate) struct PeerNetwork {
     id: PeerId,
     client_address: String,
     /// The addresses in this member's configuration, including its own.
@@ -120,7 +120,7 @@ pub struct PeerNetwork {
 }
 
 impl PeerNetwork {
-    pub fn new(
+    pub(crate) fn new(
         runtime: Runtime,
         id: PeerId,
         client_address: String,
@@ -144,7 +144,7 @@ impl PeerNetwork {
         })
     }
 
-    pub fn client_address(&self, of: PeerId) -> Option<String> {
+    pub(crate) fn client_address(&self, of: PeerId) -> Option<String> {
         lock(&self.clients).get(&of).cloned()
     }
 
@@ -154,7 +154,7 @@ impl PeerNetwork {
 
     /// Connects to the members in `status`, and returns it with the addresses that are used.
     /// Connections to other brokers end, unless those brokers are connected here.
-    pub fn connect_members(self: &Arc<Self>, mut status: Status) -> Status {
+    pub(crate) fn connect_members(self: &Arc<Self>, mut status: Status) -> Status {
         let guests = lock(&self.guests);
         for peer in &mut status.peers {
             let configured = self.configured.get(&peer.id).map(String::as_str);
@@ -211,14 +211,14 @@ impl PeerNetwork {
     }
 
     /// Sends a frame, or drops it if it cannot be sent now.
-    pub fn send(&self, to: PeerId, frame: Vec<u8>) {
+    pub(crate) fn send(&self, to: PeerId, frame: Vec<u8>) {
         if let Some(peer) = lock(&self.peers).get(&to) {
             peer.queue.send(frame);
         }
     }
 
     /// Accepts connections until the task ends. `member` gets the events.
-    pub async fn listen(self: Arc<Self>, listener: Box<dyn Listener>, member: impl Inbox) {
+    pub(crate) async fn listen(self: Arc<Self>, listener: Box<dyn Listener>, member: impl Inbox) {
         let runtime = &self.runtime;
         let mut connections = Vec::new();
         loop {
@@ -246,7 +246,7 @@ impl PeerNetwork {
     }
 
     /// The task of a new connection; `None` if the connection is refused.
-    pub fn serve<I: Inbox>(
+    pub(crate) fn serve<I: Inbox>(
         self: Arc<Self>,
         Accepted { remote, stream, .. }: Accepted,
         member: I,
@@ -270,12 +270,12 @@ impl PeerNetwork {
     }
 
     /// Returns true if a broker whose frames the group accepts is connected from this host.
-    pub fn has_guest_at(&self, host: IpAddr) -> bool {
+    pub(crate) fn has_guest_at(&self, host: IpAddr) -> bool {
         lock(&self.guests).values().any(|guest| guest.host == host.to_canonical())
     }
 
     /// Uses what a connection has said, as far as the group trusts the sender of its last frame.
-    pub fn note_sender(self: &Arc<Self>, connection: &Arc<Connection>, sender: Sender) {
+    pub(crate) fn note_sender(self: &Arc<Self>, connection: &Arc<Connection>, sender: Sender) {
         let from = connection.from;
         if sender == Sender::Leader {
             let mut clients = lock(&self.clients);

@@ -31,7 +31,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub struct PeerQueue {
+pub(crate) struct PeerQueue {
     out: Mutex<Out>,
     wake: Notify,
     /// The host from which the member has connected last.
@@ -103,7 +103,7 @@ impl PeerQueue {
     }
 
     /// Sends a frame, or drops it if too many bytes wait.
-    pub fn send(&self, frame: Vec<u8>) {
+    pub(crate) fn send(&self, frame: Vec<u8>) {
         let mut out = self.out();
         if out.bytes + frame.len() > BYTES_MAX || out.waiting.len() >= FRAMES_MAX {
             return;
@@ -165,7 +165,7 @@ fn at_host(address: &str, host: IpAddr) -> Option<String> {
 ///
 /// When the member connects from a host, the next attempt goes there. All other attempts use its
 /// name, because the host may be only a gateway.
-pub async fn send_all(
+pub(crate) async fn send_all(
     runtime: Runtime,
     to: Listening,
     address: String,

@@ -64,7 +64,10 @@ pub fn controller_options(settings: &Settings) -> anyhow::Result<GroupOptions> {
 }
 
 /// Sets the options that depend on the machine.
-pub fn for_machine(mut options: GroupOptions, system: &dyn System) -> anyhow::Result<GroupOptions> {
+pub(crate) fn for_machine(
+    mut options: GroupOptions,
+    system: &dyn System,
+) -> anyhow::Result<GroupOptions> {
     if options.sync || system.cores() < 4 {
         options.election_ticks = SLOW_ELECTION_TICKS;
     }
@@ -75,7 +78,7 @@ pub fn for_machine(mut options: GroupOptions, system: &dyn System) -> anyhow::Re
 }
 
 /// Logs a warning if the group is too small, and one for each difference from `dLegerPeers`.
-pub fn warn_of_members(settings: &Settings, status: &Status) {
+pub(crate) fn warn_of_members(settings: &Settings, status: &Status) {
     let voters = status.peers.iter().filter(|peer| peer.votes).count();
     let is_controller = settings.role == Role::Controller;
     if let Some(warning) = too_few(voters).filter(|_| !is_controller) {
@@ -105,7 +108,7 @@ pub fn warn_of_members(settings: &Settings, status: &Status) {
 }
 
 /// A warning for groups that are too small to survive a failure.
-pub fn too_few(voters: usize) -> Option<&'static str> {
+pub(crate) fn too_few(voters: usize) -> Option<&'static str> {
     match voters {
         0 | 1 => Some("a group of one has no replica: if the disk is lost, all messages are lost"),
         2 => Some("a group of two survives no failure, because both members are needed"),
@@ -114,14 +117,14 @@ pub fn too_few(voters: usize) -> Option<&'static str> {
 }
 
 /// The members that should lead if they can, in order of preference.
-pub fn preferred(settings: &Settings) -> anyhow::Result<Vec<PeerId>> {
+pub(crate) fn preferred(settings: &Settings) -> anyhow::Result<Vec<PeerId>> {
     let text = settings.store.preferred_leader_id.clone().unwrap_or_default();
     let ids = text.split([';', ',']).map(str::trim).filter(|id| !id.is_empty());
     ids.map(id_of).collect::<anyhow::Result<_>>().context("preferredLeaderId")
 }
 
 /// The port in this member's own entry, where the member listens.
-pub fn own_port(options: &GroupOptions) -> anyhow::Result<u16> {
+pub(crate) fn own_port(options: &GroupOptions) -> anyhow::Result<u16> {
     let own = options.peers.iter().find(|peer| peer.id == options.id);
     let own = own.context("a member of its own group")?;
     let (_, port) = own.address.rsplit_once(':').context("host:port")?;

@@ -17,7 +17,7 @@ const COMMITS: Duration = Duration::from_millis(500);
 /// The pause after a leader's failed attempt to become master.
 const AGAIN: Duration = Duration::from_millis(20);
 
-pub fn follow_group(
+pub(crate) fn follow_group(
     runtime: &Runtime,
     id: PeerId,
     role: &Arc<RoleChanger>,

@@ -3,7 +3,7 @@
 use super::fixture::{Fixture, all};
 
 /// All requests, with their answers if those were recorded.
-pub fn exchanges() -> Vec<(Fixture, Option<Fixture>)> {
+pub(crate) fn exchanges() -> Vec<(Fixture, Option<Fixture>)> {
     let (requests, mut answers): (Vec<_>, Vec<_>) =
         all().into_iter().partition(|fixture| fixture.name.ends_with("_req"));
     requests

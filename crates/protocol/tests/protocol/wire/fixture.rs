@@ -7,7 +7,7 @@ use serde_json::Value;
 use skua_protocol::command::Command;
 use skua_protocol::frame;
 
-pub struct Fixture {
+pub(crate) struct Fixture {
     pub name: String,
     pub frame: Vec<u8>,
     /// The frame as the recorder's decoder sees it.
@@ -15,13 +15,13 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    pub fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         frame::decode(&mut BytesMut::from(&self.frame[..])).unwrap().unwrap()
     }
 }
 
 /// All recorded frames, by name.
-pub fn all() -> Vec<Fixture> {
+pub(crate) fn all() -> Vec<Fixture> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/wire");
     let mut fixtures: Vec<_> = std::fs::read_dir(folder)
         .unwrap()

@@ -23,7 +23,7 @@ struct Acknowledged {
 
 /// Everything that the members of a cluster have promised so far.
 #[derive(Default)]
-pub struct Truth {
+pub(crate) struct Truth {
     /// The longest log that any member has called committed.
     log: Vec<u8>,
     /// Up to where the log's records were checked, and the next offset of each queue.
@@ -39,19 +39,19 @@ pub struct Truth {
 
 impl Truth {
     /// Takes over the log that the group starts with.
-    pub fn begins_with(&mut self, store: &Store) {
+    pub(crate) fn begins_with(&mut self, store: &Store) {
         self.committed(0, store, store.appended().0);
         self.compared.clear();
     }
 
     /// Notes that a member's directory is empty again.
-    pub fn forget(&mut self, id: u64) {
+    pub(crate) fn forget(&mut self, id: u64) {
         self.compared.remove(&id);
         self.votes.retain(|(node, _), _| *node != id);
     }
 
     /// Notes that all members lost power and may have lost what comes after `end`.
-    pub fn forget_after(&mut self, end: u64) {
+    pub(crate) fn forget_after(&mut self, end: u64) {
         self.log.truncate(end as usize);
         self.acknowledged.split_off(&end);
         for compared in self.compared.values_mut() {
@@ -62,20 +62,20 @@ impl Truth {
         self.read();
     }
 
-    pub fn vote(&mut self, id: u64, term: u64, vote: Option<PeerId>) {
+    pub(crate) fn vote(&mut self, id: u64, term: u64, vote: Option<PeerId>) {
         if let Some(vote) = vote {
             let first = self.votes.entry((id, term)).or_insert(vote);
             assert_eq!(*first, vote, "n{id} votes twice in term {term}");
         }
     }
 
-    pub fn leads(&mut self, id: u64, term: u64) {
+    pub(crate) fn leads(&mut self, id: u64, term: u64) {
         let first = self.leaders.entry(term).or_insert(id);
         assert_eq!(*first, id, "two leaders in term {term}");
     }
 
     /// Checks what a member calls committed: its log up to `end`.
-    pub fn committed(&mut self, id: u64, store: &Store, end: u64) {
+    pub(crate) fn committed(&mut self, id: u64, store: &Store, end: u64) {
         assert!(store.appended().0 >= end, "n{id} has agreed on more than it has");
         let from = self.compared.get(&id).copied().unwrap_or(0);
         let mut at = from.max(store.min_physical_offset().0);
@@ -114,7 +114,7 @@ impl Truth {
         }
     }
 
-    pub fn acknowledge(&mut self, sent: &Sent) {
+    pub(crate) fn acknowledge(&mut self, sent: &Sent) {
         let acknowledged = Acknowledged {
             topic: sent.topic,
             queue: sent.queue,
@@ -129,17 +129,17 @@ impl Truth {
     }
 
     /// Up to where any member has called the log committed.
-    pub fn agreed(&self) -> u64 {
+    pub(crate) fn agreed(&self) -> u64 {
         self.log.len() as u64
     }
 
-    pub fn acknowledged(&self) -> usize {
+    pub(crate) fn acknowledged(&self) -> usize {
         self.acknowledged.len()
     }
 
     /// Checks that a leader has every message that was acknowledged before its term, at the same
     /// offset.
-    pub fn check_acknowledged(&self, id: u64, term: u64, store: &Store) {
+    pub(crate) fn check_acknowledged(&self, id: u64, term: u64, store: &Store) {
         let min = store.min_physical_offset().0;
         for (at, wanted) in self.acknowledged.range(min..).filter(|(_, sent)| sent.term < term) {
             let found = store.record_at(PhysicalOffset(*at), None).expect("reads");
@@ -156,7 +156,7 @@ impl Truth {
 
     /// Checks that the whole log is the committed one, and that the queues show every message once
     /// and in order.
-    pub fn check_all(&mut self, id: u64, store: &Store) {
+    pub(crate) fn check_all(&mut self, id: u64, store: &Store) {
         self.compared.remove(&id);
         self.committed(id, store, store.confirmed().0);
         assert_eq!(store.confirmed(), store.appended());

@@ -6,7 +6,7 @@ use super::{Cluster, Node, Wire};
 
 impl Cluster {
     /// Gives the member the directory of a single broker.
-    pub fn move_in(&mut self, id: u64) {
+    pub(crate) fn move_in(&mut self, id: u64) {
         let count = 1 + self.random.below(40);
         let closes = self.random.one_in(2);
         let now = self.now;
@@ -23,14 +23,14 @@ impl Cluster {
     }
 
     /// Adds a machine that is to join the group.
-    pub fn add(&mut self, id: u64) {
+    pub(crate) fn add(&mut self, id: u64) {
         let seed = self.random.below(u64::MAX);
         self.nodes.insert(id, Node::new(id, seed));
         self.start(id);
     }
 
     /// Starts and connects all members, and waits for a leader.
-    pub fn quiet(&mut self) {
+    pub(crate) fn quiet(&mut self) {
         self.cut.clear();
         self.wire = Wire { lost: 0, doubled: 0, late: 0, most_ms: 4 };
         for node in self.nodes.values_mut() {
@@ -40,7 +40,7 @@ impl Cluster {
     }
 
     /// The members as the leader knows them.
-    pub fn members(&self) -> Vec<u64> {
+    pub(crate) fn members(&self) -> Vec<u64> {
         let leader = self.leader().expect("somebody leads");
         let incarnation = self.nodes[&leader].incarnation.as_ref().expect("it lives");
         incarnation.group.status().peers.iter().map(|peer| peer.id.0).collect()

@@ -12,24 +12,24 @@ use skua_raft::{Effect, GroupOptions, Peer, PeerId, Role};
 use skua_seeds::Random;
 use skua_store::disk::Crash;
 
-pub use check::Truth;
+pub(crate) use check::Truth;
 use node::Copies;
-pub use node::{LeadershipQuestion, Node, Sent};
+pub(crate) use node::{LeadershipQuestion, Node, Sent};
 
-pub const NOW: i64 = 1_700_000_000_000;
-pub const TICK_MS: i64 = 25;
+pub(crate) const NOW: i64 = 1_700_000_000_000;
+pub(crate) const TICK_MS: i64 = 25;
 /// Milliseconds of one step of the simulation.
-pub const STEP_MS: i64 = 5;
+pub(crate) const STEP_MS: i64 = 5;
 
 /// Bytes of one commit log file.
-pub const FILE: u64 = 4096;
+pub(crate) const FILE: u64 = 4096;
 /// With `ASYNC_FLUSH`, entries that were committed longer ago than this survive a power cut of all
 /// members. It is the sum of `flush_ms` and the longest sync.
-pub const UNSYNCED_MS: i64 = 500 + 400 + 2 * TICK_MS;
+pub(crate) const UNSYNCED_MS: i64 = 500 + 400 + 2 * TICK_MS;
 
 /// The quality of the network.
 #[derive(Clone, Debug)]
-pub struct Wire {
+pub(crate) struct Wire {
     /// The number of lost frames out of a thousand.
     pub lost: u64,
     pub doubled: u64,
@@ -37,7 +37,7 @@ pub struct Wire {
     pub most_ms: u64,
 }
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub now: i64,
     pub random: Random,
     pub nodes: BTreeMap<u64, Node>,
@@ -81,7 +81,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(seed: u64, members: u64, sync: bool) -> Self {
+    pub(crate) fn new(seed: u64, members: u64, sync: bool) -> Self {
         Self {
             now: NOW,
             random: Random(seed),
@@ -112,7 +112,7 @@ impl Cluster {
         }
     }
 
-    pub fn options(&self, id: u64) -> GroupOptions {
+    pub(crate) fn options(&self, id: u64) -> GroupOptions {
         let all = || (1..=3.min(self.nodes.len() as u64)).map(peer).collect();
         let mut peers: Vec<_> = self.lists.get(&id).cloned().unwrap_or_else(all);
         if !peers.iter().any(|peer| peer.id.0 == id) {
@@ -132,7 +132,7 @@ impl Cluster {
         options
     }
 
-    pub fn note(&mut self, what: &[u8]) {
+    pub(crate) fn note(&mut self, what: &[u8]) {
         if std::env::var_os("TRACE").is_some() {
             eprintln!("{}", String::from_utf8_lossy(what));
         }
@@ -141,7 +141,7 @@ impl Cluster {
         }
     }
 
-    pub fn start(&mut self, id: u64) {
+    pub(crate) fn start(&mut self, id: u64) {
         let options = self.options(id);
         let (now, expires) = (self.now, self.expires);
         let Some(node) = self.nodes.get_mut(&id) else { return };
@@ -153,7 +153,7 @@ impl Cluster {
         self.after(id);
     }
 
-    pub fn start_all(&mut self) {
+    pub(crate) fn start_all(&mut self) {
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         for id in ids {
             self.start(id);
@@ -161,7 +161,7 @@ impl Cluster {
     }
 
     /// Ends a member's process, or cuts its machine's power.
-    pub fn crash(&mut self, id: u64, how: Crash) {
+    pub(crate) fn crash(&mut self, id: u64, how: Crash) {
         self.note(format!("{} {id} {how:?}", self.now).as_bytes());
         if let Some(node) = self.nodes.get_mut(&id) {
             node.crash(how);
@@ -177,7 +177,7 @@ impl Cluster {
     }
 
     /// Cuts the power of all machines at once. They start again later.
-    pub fn crash_all(&mut self) {
+    pub(crate) fn crash_all(&mut self) {
         let until = self.now - UNSYNCED_MS;
         let durable = self.agreed.iter().take_while(|(at, _)| *at <= until).last();
         let durable = durable.map_or(0, |(_, end)| *end);
@@ -195,7 +195,7 @@ impl Cluster {
     }
 
     /// Removes the store of a stopped member, or puts an old copy in its place.
-    pub fn lose_store(&mut self, id: u64, keeps_copy: bool) {
+    pub(crate) fn lose_store(&mut self, id: u64, keeps_copy: bool) {
         self.crash(id, Crash::Process);
         let node = self.nodes.get_mut(&id).expect("a member");
         if keeps_copy {
@@ -207,7 +207,7 @@ impl Cluster {
     }
 
     /// Tells `to` that the connection that brought frames from `from` has ended.
-    pub fn end_connection(&mut self, from: u64, to: u64) {
+    pub(crate) fn end_connection(&mut self, from: u64, to: u64) {
         if self.cut.contains(&(from, to)) {
             return;
         }
@@ -299,7 +299,7 @@ impl Cluster {
     }
 
     /// Advances the time of all members by one step.
-    pub fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         self.now += STEP_MS;
         while let Some(entry) = self.frames.first_entry()
             && entry.key().0 <= self.now
@@ -397,7 +397,7 @@ impl Cluster {
         self.after(id);
     }
 
-    pub fn run(&mut self, ms: i64) {
+    pub(crate) fn run(&mut self, ms: i64) {
         let until = self.now + ms;
         while self.now < until {
             self.step();
@@ -405,7 +405,7 @@ impl Cluster {
     }
 
     /// Runs until `done` returns true. Panics after `ms` milliseconds.
-    pub fn run_until(&mut self, ms: i64, what: &str, mut done: impl FnMut(&Self) -> bool) {
+    pub(crate) fn run_until(&mut self, ms: i64, what: &str, mut done: impl FnMut(&Self) -> bool) {
         let until = self.now + ms;
         while !done(self) {
             assert!(self.now < until, "{what} within {ms} ms; {}", self.describe());
@@ -414,7 +414,7 @@ impl Cluster {
     }
 
     /// The member that takes appends in the newest term.
-    pub fn leader(&self) -> Option<u64> {
+    pub(crate) fn leader(&self) -> Option<u64> {
         let leads = |(id, node): (&u64, &Node)| match node.incarnation.as_ref()?.role {
             Role::Leader { term } => Some((term, *id)),
             _ => None,
@@ -423,7 +423,7 @@ impl Cluster {
     }
 
     /// Sends a message to the member. Returns true if the member took it.
-    pub fn send(&mut self, id: u64) -> bool {
+    pub(crate) fn send(&mut self, id: u64) -> bool {
         self.number += 1;
         let (number, now) = (self.number, self.now);
         let (topic, queue) = (self.random.below(2) as usize, self.random.below(2) as u32);
@@ -451,7 +451,7 @@ impl Cluster {
     }
 
     /// Asks the member whether it still leads. Returns true if the member takes appends.
-    pub fn ask(&mut self, id: u64) -> bool {
+    pub(crate) fn ask(&mut self, id: u64) -> bool {
         let (now, floor) = (self.now, self.truth.agreed());
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.paused_until <= now) else {
             return false;
@@ -506,18 +506,18 @@ impl Cluster {
         self.sent = sent;
     }
 
-    pub fn awaited(&self) -> usize {
+    pub(crate) fn awaited(&self) -> usize {
         self.sent.len()
     }
 
     /// The number of questions without an answer.
-    pub fn open_questions(&self) -> usize {
+    pub(crate) fn open_questions(&self) -> usize {
         self.questions.len()
     }
 
     /// Starts and connects all members. Checks that all soon have the same log and that sends
     /// succeed.
-    pub fn heal_and_check(&mut self, wanted: &[u64]) {
+    pub(crate) fn heal_and_check(&mut self, wanted: &[u64]) {
         self.cut.clear();
         self.wire = Wire { lost: 0, doubled: 0, late: 0, most_ms: 4 };
         for (id, node) in &mut self.nodes {
@@ -581,7 +581,7 @@ impl Cluster {
         }
     }
 
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let each = self.nodes.values().map(|node| match &node.incarnation {
             Some(incarnation) => {
                 let status = incarnation.group.status();
@@ -594,6 +594,6 @@ impl Cluster {
     }
 }
 
-pub fn peer(id: u64) -> Peer {
+pub(crate) fn peer(id: u64) -> Peer {
     Peer { id: PeerId(id), address: format!("host{id}:40911") }
 }

@@ -19,9 +19,9 @@ use skua_store::{
     StoreOptions,
 };
 
-pub const TOPICS: [&str; 2] = ["TopicA", "TopicB"];
+pub(crate) const TOPICS: [&str; 2] = ["TopicA", "TopicB"];
 
-pub struct Incarnation {
+pub(crate) struct Incarnation {
     pub store: Arc<Store>,
     pub group: Group,
     pub role: Role,
@@ -31,7 +31,7 @@ pub struct Incarnation {
     pub reads: VecDeque<(u64, LogRead, i64)>,
 }
 
-pub struct Node {
+pub(crate) struct Node {
     pub id: u64,
     pub disk: SimDisk,
     pub incarnation: Option<Incarnation>,
@@ -57,7 +57,7 @@ pub struct Node {
 }
 
 /// A message that a member has taken.
-pub struct Sent {
+pub(crate) struct Sent {
     pub node: u64,
     pub topic: usize,
     pub queue: u32,
@@ -69,7 +69,7 @@ pub struct Sent {
 
 impl Sent {
     /// `Some(true)` if the message is safe, `None` while that is unknown.
-    pub fn poll(&mut self) -> Option<bool> {
+    pub(crate) fn poll(&mut self) -> Option<bool> {
         let mut context = Context::from_waker(Waker::noop());
         match self.safe.as_mut().poll(&mut context) {
             Poll::Ready(Ok(())) => Some(true),
@@ -80,7 +80,7 @@ impl Sent {
 }
 
 /// A question whether a member still leads.
-pub struct LeadershipQuestion {
+pub(crate) struct LeadershipQuestion {
     pub node: u64,
     /// The greatest committed offset of any member before the question.
     pub floor: u64,
@@ -89,7 +89,7 @@ pub struct LeadershipQuestion {
 
 impl LeadershipQuestion {
     /// `Some(true)` if the member led, `None` while that is unknown.
-    pub fn poll(&mut self) -> Option<bool> {
+    pub(crate) fn poll(&mut self) -> Option<bool> {
         let mut context = Context::from_waker(Waker::noop());
         match self.answer.as_mut().poll(&mut context) {
             Poll::Ready(answer) => Some(answer.is_ok()),
@@ -99,7 +99,7 @@ impl LeadershipQuestion {
 }
 
 /// The stores of all running members.
-pub type Copies = Arc<Mutex<BTreeMap<u64, Weak<Store>>>>;
+pub(crate) type Copies = Arc<Mutex<BTreeMap<u64, Weak<Store>>>>;
 
 /// The stores of all members but one.
 #[derive(Debug)]
@@ -116,7 +116,7 @@ impl OtherCopies for Others {
     }
 }
 
-pub fn store_options(expires: bool) -> StoreOptions {
+pub(crate) fn store_options(expires: bool) -> StoreOptions {
     let mut options = StoreOptions::new("/store");
     options.commit_log_file_size = FileSize::Exactly(FILE);
     options.consume_queue_file_size = FileSize::Exactly(200);
@@ -136,7 +136,7 @@ pub fn store_options(expires: bool) -> StoreOptions {
 }
 
 impl Node {
-    pub fn new(id: u64, seed: u64) -> Self {
+    pub(crate) fn new(id: u64, seed: u64) -> Self {
         let disk = SimDisk::new(seed.wrapping_mul(31).wrapping_add(id));
         disk.set_cold(seed % 4 >= 2);
         Self {
@@ -158,7 +158,13 @@ impl Node {
         }
     }
 
-    pub fn start(&mut self, options: GroupOptions, now: i64, expires: bool, copies: &Copies) {
+    pub(crate) fn start(
+        &mut self,
+        options: GroupOptions,
+        now: i64,
+        expires: bool,
+        copies: &Copies,
+    ) {
         let other_copies = Some(Arc::new(Others(self.id, Arc::clone(copies))) as _);
         self.started = now;
         self.disk.set_faults(self.faults.clone());
@@ -203,12 +209,12 @@ impl Node {
 
     /// Records what the member says of itself. Right after its start it may not know yet that its
     /// store is old.
-    pub fn says_whole(&mut self, whole: bool, now: i64) {
+    pub(crate) fn says_whole(&mut self, whole: bool, now: i64) {
         self.is_whole = whole && now - self.started >= 1500;
     }
 
     /// The crash of the disk in the last call, if there was one.
-    pub fn died(&mut self) -> Option<Crash> {
+    pub(crate) fn died(&mut self) -> Option<Crash> {
         let failed = self.failed.take();
         if self.disk.is_down() {
             return Some(Crash::Power);
@@ -216,7 +222,7 @@ impl Node {
         failed.map(|_| Crash::Process)
     }
 
-    pub fn crash(&mut self, how: Crash) {
+    pub(crate) fn crash(&mut self, how: Crash) {
         self.incarnation = None;
         self.waiting.clear();
         self.paused_until = 0;
@@ -231,7 +237,7 @@ impl Node {
     }
 
     /// Removes everything from the disk.
-    pub fn wipe(&mut self) {
+    pub(crate) fn wipe(&mut self) {
         self.crash(Crash::Process);
         self.disk.set_faults(Faults::default());
         self.disk.remove_dir_all();
@@ -239,13 +245,13 @@ impl Node {
     }
 
     /// Puts the earlier copy of the disk back.
-    pub fn put_back(&mut self) {
+    pub(crate) fn put_back(&mut self) {
         self.crash(Crash::Process);
         self.disk = self.backup.as_ref().expect("a copy was made").copy();
         self.is_whole = false;
     }
 
-    pub fn heal(&mut self, is_wanted: bool, now: i64) {
+    pub(crate) fn heal(&mut self, is_wanted: bool, now: i64) {
         self.faults = Faults::default();
         self.disk.set_faults(Faults::default());
         self.is_wanted = is_wanted;
@@ -256,7 +262,7 @@ impl Node {
         }
     }
 
-    pub fn run(&mut self, call: impl FnOnce(&mut Incarnation) -> Result<(), GroupError>) {
+    pub(crate) fn run(&mut self, call: impl FnOnce(&mut Incarnation) -> Result<(), GroupError>) {
         let Some(incarnation) = &mut self.incarnation else { return };
         if self.failed.is_some() || self.disk.is_down() {
             return;
@@ -281,7 +287,7 @@ impl Node {
     }
 
     /// Gives the group a frame. An empty frame means that the connection has ended.
-    pub fn hear(&mut self, from: u64, frame: &[u8]) {
+    pub(crate) fn hear(&mut self, from: u64, frame: &[u8]) {
         self.run(|incarnation| {
             if frame.is_empty() {
                 incarnation.group.peer_disconnected(PeerId(from));
@@ -298,7 +304,7 @@ impl Node {
     }
 
     /// Does the work of the store's threads.
-    pub fn work(&mut self, now: i64, dice: u64) {
+    pub(crate) fn work(&mut self, now: i64, dice: u64) {
         self.disk.set_time(Millis(now));
         self.run(|incarnation| {
             let store = &incarnation.store;
@@ -326,7 +332,12 @@ impl Node {
     }
 
     /// Runs a broker without a group on this disk.
-    pub fn was_alone(&mut self, count: u64, closes: bool, now: i64) -> (Arc<Store>, Vec<Sent>) {
+    pub(crate) fn was_alone(
+        &mut self,
+        count: u64,
+        closes: bool,
+        now: i64,
+    ) -> (Arc<Store>, Vec<Sent>) {
         let disk = Arc::new(self.disk.clone());
         let store = Store::open(store_options(false), disk, Millis(now)).expect("opens");
         let store = Arc::new(store);
@@ -344,13 +355,13 @@ impl Node {
     }
 
     /// Asks whether the member still leads. `None` if it does not take appends.
-    pub fn ask(&mut self, floor: u64) -> Option<LeadershipQuestion> {
+    pub(crate) fn ask(&mut self, floor: u64) -> Option<LeadershipQuestion> {
         let store = &self.incarnation.as_ref()?.store;
         let answer = Box::pin(store.confirm_leadership(store.epoch()?));
         Some(LeadershipQuestion { node: self.id, floor, answer })
     }
 
-    pub fn send(
+    pub(crate) fn send(
         &mut self,
         number: u64,
         topic: usize,

@@ -12,17 +12,17 @@ use rcgen::{
 };
 
 /// The years in which certificates end.
-pub const VALID: i32 = 2120;
-pub const EXPIRED: i32 = 2021;
+pub(crate) const VALID: i32 = 2120;
+pub(crate) const EXPIRED: i32 = 2021;
 
 /// The files of a key (PKCS #8) and its certificate.
-pub struct Issued {
+pub(crate) struct Issued {
     pub key: PathBuf,
     pub cert: PathBuf,
 }
 
 /// A certificate authority whose files lie in one folder.
-pub struct Authority {
+pub(crate) struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     dir: PathBuf,
     name: String,
@@ -46,7 +46,7 @@ fn write(dir: &Path, name: &str, key: &KeyPair, cert: &str) -> Issued {
 }
 
 impl Authority {
-    pub fn new(dir: &Path, name: &str) -> Self {
+    pub(crate) fn new(dir: &Path, name: &str) -> Self {
         let mut params = params(name, VALID);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
@@ -57,12 +57,12 @@ impl Authority {
     }
 
     /// Returns the certificate of the authority.
-    pub fn trust(&self) -> PathBuf {
+    pub(crate) fn trust(&self) -> PathBuf {
         self.dir.join(format!("{}.pem", self.name))
     }
 
     /// Makes `name.key` and `name.pem`, which ends in the year `until`.
-    pub fn issue(&self, name: &str, until: i32) -> Issued {
+    pub(crate) fn issue(&self, name: &str, until: i32) -> Issued {
         let key = KeyPair::generate().expect("a key");
         let cert = params(name, until).signed_by(&key, &self.issuer).expect("a certificate");
         write(&self.dir, name, &key, &cert.pem())
@@ -70,7 +70,7 @@ impl Authority {
 }
 
 /// Makes a self-signed certificate. Like most of them, it is an authority.
-pub fn self_signed(dir: &Path, name: &str, until: i32) -> Issued {
+pub(crate) fn self_signed(dir: &Path, name: &str, until: i32) -> Issued {
     let mut params = params(name, until);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let key = KeyPair::generate().expect("a key");

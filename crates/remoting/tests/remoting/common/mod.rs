@@ -20,34 +20,34 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 /// Answers with the request's body.
-pub const ECHO: i32 = 10_001;
+pub(crate) const ECHO: i32 = 10_001;
 /// Answers when the test releases the request's opaque.
-pub const PARK: i32 = 10_002;
+pub(crate) const PARK: i32 = 10_002;
 /// Like [`PARK`], but the server does not take it for a long poll.
-pub const PARK_SEND: i32 = RequestCode::SendBatchMessage as i32;
+pub(crate) const PARK_SEND: i32 = RequestCode::SendBatchMessage as i32;
 /// Answers with as many bytes as the body says.
-pub const BIG: i32 = 10_003;
+pub(crate) const BIG: i32 = 10_003;
 /// Blocking work that ends when the test releases the opaque, then answers later.
-pub const BLOCK: i32 = 10_007;
+pub(crate) const BLOCK: i32 = 10_007;
 /// Calls the client with `CALL_BACK` and answers with the result. Body: timeout in ms.
-pub const CALL_ME: i32 = 10_008;
+pub(crate) const CALL_ME: i32 = 10_008;
 /// Notifies the client with `CALL_BACK` and answers whether the notice was queued.
-pub const NOTIFY_ME: i32 = 10_009;
+pub(crate) const NOTIFY_ME: i32 = 10_009;
 /// Answers with the client's address.
-pub const WHO: i32 = 10_010;
+pub(crate) const WHO: i32 = 10_010;
 /// Closes the connection.
-pub const CLOSE_ME: i32 = 10_011;
+pub(crate) const CLOSE_ME: i32 = 10_011;
 /// Sent by the server.
-pub const CALL_BACK: i32 = 10_012;
+pub(crate) const CALL_BACK: i32 = 10_012;
 /// Blocks the connection's thread until the test releases it.
-pub const HOLD: i32 = 10_013;
+pub(crate) const HOLD: i32 = 10_013;
 /// Like [`BIG`], but as blocking work.
-pub const BIG_BLOCKING: i32 = 10_014;
+pub(crate) const BIG_BLOCKING: i32 = 10_014;
 
 const HOLD_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub struct TestService {
+pub(crate) struct TestService {
     pub one_way: AtomicU64,
     /// Requests since the end of the last round.
     pub in_round: AtomicU64,
@@ -58,20 +58,20 @@ pub struct TestService {
 }
 
 impl TestService {
-    pub fn parked(&self) -> usize {
+    pub(crate) fn parked(&self) -> usize {
         self.parked.lock().expect("no test panics with it").len()
     }
 
-    pub fn release(&self, opaque: i32) {
+    pub(crate) fn release(&self, opaque: i32) {
         let parked = self.parked.lock().expect("no test panics with it").remove(&opaque);
         let _ = parked.expect("a parked request").send(());
     }
 
-    pub fn release_all(&self) {
+    pub(crate) fn release_all(&self) {
         self.parked.lock().expect("no test panics with it").clear();
     }
 
-    pub fn let_go(&self) {
+    pub(crate) fn let_go(&self) {
         *self.let_go.0.lock().expect("no test panics with it") = true;
         self.let_go.1.notify_all();
     }
@@ -165,22 +165,22 @@ impl Service for TestService {
 }
 
 /// A request with any code.
-pub fn raw(code: i32, body: impl Into<Bytes>) -> Command {
+pub(crate) fn raw(code: i32, body: impl Into<Bytes>) -> Command {
     let mut request = Command::raw_request(RequestCode::SendMessage, Fields::new()).with_body(body);
     request.code = code;
     request
 }
 
-pub struct Running {
+pub(crate) struct Running {
     pub service: Arc<TestService>,
     pub server: Server,
 }
 
-pub fn start(limits: Limits) -> Running {
+pub(crate) fn start(limits: Limits) -> Running {
     start_with(ServerOptions { limits, ..Default::default() })
 }
 
-pub fn start_with(options: ServerOptions) -> Running {
+pub(crate) fn start_with(options: ServerOptions) -> Running {
     let listener = Listener::bind("127.0.0.1", 0, &BindOptions::default()).expect("a free port");
     let service = Arc::new(TestService::default());
     let server = Server::start(listener, service.clone(), options).expect("a bound socket");
@@ -189,7 +189,7 @@ pub fn start_with(options: ServerOptions) -> Running {
 
 /// Runs a test whose server has its own threads. [`HOLD`] blocks one of them, perhaps the one that
 /// polls all sockets of its runtime.
-pub fn with_server_apart(test: impl AsyncFnOnce(&Running)) {
+pub(crate) fn with_server_apart(test: impl AsyncFnOnce(&Running)) {
     let of_server = Runtime::new().expect("threads");
     let running = of_server.block_on(async { start(Limits::default()) });
     let own = Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -197,42 +197,42 @@ pub fn with_server_apart(test: impl AsyncFnOnce(&Running)) {
 }
 
 impl Running {
-    pub fn addr(&self) -> SocketAddr {
+    pub(crate) fn addr(&self) -> SocketAddr {
         self.server.local_addr()
     }
 
-    pub fn metrics(&self) -> Arc<Metrics> {
+    pub(crate) fn metrics(&self) -> Arc<Metrics> {
         Arc::clone(self.server.metrics())
     }
 
-    pub async fn client(&self) -> Raw {
+    pub(crate) async fn client(&self) -> Raw {
         Raw::connect(self.addr()).await
     }
 }
 
-pub struct Raw {
+pub(crate) struct Raw {
     pub socket: TcpStream,
     buffer: BytesMut,
 }
 
 impl Raw {
-    pub async fn connect(addr: SocketAddr) -> Self {
+    pub(crate) async fn connect(addr: SocketAddr) -> Self {
         let socket = TcpStream::connect(addr).await.expect("a listening server");
         Self { socket, buffer: BytesMut::new() }
     }
 
-    pub async fn send(&mut self, opaque: i32, request: Command) {
+    pub(crate) async fn send(&mut self, opaque: i32, request: Command) {
         let mut bytes = BytesMut::new();
         frame::encode(&Command { opaque, ..request }, &mut bytes);
         self.send_bytes(&bytes).await;
     }
 
-    pub async fn send_bytes(&mut self, bytes: &[u8]) {
+    pub(crate) async fn send_bytes(&mut self, bytes: &[u8]) {
         self.socket.write_all(bytes).await.expect("an open connection");
     }
 
     /// Returns the next frame; `None` if the server closed or reset the connection.
-    pub async fn receive(&mut self) -> Option<Command> {
+    pub(crate) async fn receive(&mut self) -> Option<Command> {
         within("a frame or the end", async {
             loop {
                 if let Some(command) = frame::decode(&mut self.buffer).expect("a good frame") {
@@ -249,11 +249,11 @@ impl Raw {
         .await
     }
 
-    pub async fn answer(&mut self) -> Command {
+    pub(crate) async fn answer(&mut self) -> Command {
         self.receive().await.expect("an answer, not the end")
     }
 
-    pub async fn ask(&mut self, opaque: i32, request: Command) -> Command {
+    pub(crate) async fn ask(&mut self, opaque: i32, request: Command) -> Command {
         self.send(opaque, request).await;
         let answer = self.answer().await;
         assert_eq!(answer.opaque, opaque);
@@ -263,7 +263,7 @@ impl Raw {
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(PATIENCE, future).await {
         Ok(value) => value,
         Err(_) => panic!("waited for {what} for {PATIENCE:?}"),
@@ -271,7 +271,7 @@ pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
 }
 
 /// Waits until `condition` holds.
-pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
         assert!(start.elapsed() < PATIENCE, "waited for {what} for {PATIENCE:?}");

@@ -14,7 +14,7 @@ const CALLS_MAX: usize = 12;
 const OWN_CALLS_MAX: usize = 4;
 const KNOWN_MAX: usize = 256;
 
-pub struct CallPermits {
+pub(crate) struct CallPermits {
     all: Arc<Semaphore>,
     own: Mutex<HashMap<Holder, Weak<Semaphore>>>,
     /// The accounts that a broker accepted last. All other visitors count by their address,
@@ -31,7 +31,7 @@ impl Default for CallPermits {
 
 impl CallPermits {
     /// Waits for a place. It is free again when the result is dropped.
-    pub async fn take(
+    pub(crate) async fn take(
         &self,
         account: Option<&Account>,
         ip: IpAddr,
@@ -55,7 +55,7 @@ impl CallPermits {
     }
 
     /// Notes whether a broker accepted an account.
-    pub fn note(&self, account: &Account, accepted: bool) {
+    pub(crate) fn note(&self, account: &Account, accepted: bool) {
         let mut known = lock(&self.known);
         known.retain(|other| other != account);
         if accepted {

@@ -12,7 +12,7 @@ use skua_remoting::tls::ServerTls;
 use crate::http::{Distribution, Family, Watched, metric};
 use crate::role::watch::{Ports, of_certificate, of_ports};
 
-pub struct WatchedController {
+pub(crate) struct WatchedController {
     pub service: Arc<ControllerService>,
     pub ports: Ports,
     pub tls: Arc<ServerTls>,

@@ -31,7 +31,7 @@ const FRAME_LEN_MAX: usize = 32 << 10;
 /// Unanswered requests of one connection. TCP slows down a sender that has more.
 const IN_FLIGHT_MAX: usize = 64;
 
-pub struct ControllerRole {
+pub(crate) struct ControllerRole {
     node: ControllerNode,
     server: Server,
     tls: Arc<ServerTls>,
@@ -41,7 +41,7 @@ pub struct ControllerRole {
 
 impl ControllerRole {
     /// Opens the log, listens, and joins the other controllers.
-    pub async fn start(settings: Settings) -> anyhow::Result<Self> {
+    pub(crate) async fn start(settings: Settings) -> anyhow::Result<Self> {
         let group = controller_options(&settings)?;
         let accounts = match Accounts::of(&settings)? {
             // No broker can check signatures for a controller, because brokers need it to start.
@@ -70,12 +70,12 @@ impl ControllerRole {
         Ok(Self { node, server, tls: tls.server.clone(), following: tls.follow() })
     }
 
-    pub fn local_addr(&self) -> SocketAddr {
+    pub(crate) fn local_addr(&self) -> SocketAddr {
         self.server.local_addr()
     }
 
     /// The health and the metrics of this controller, for the HTTP port.
-    pub fn watched(&self) -> Arc<dyn Watched> {
+    pub(crate) fn watched(&self) -> Arc<dyn Watched> {
         let ports = vec![("controller", self.server.metrics().clone())];
         Arc::new(WatchedController {
             service: self.node.service().clone(),
@@ -84,7 +84,7 @@ impl ControllerRole {
         })
     }
 
-    pub async fn stop(self) -> anyhow::Result<()> {
+    pub(crate) async fn stop(self) -> anyhow::Result<()> {
         self.following.abort();
         self.node.stop(stop_servers(vec![self.server])).await
     }

@@ -23,7 +23,7 @@ const QUEUE_MAX: usize = 256;
 /// How long a heartbeat counts.
 const HEARD: Duration = Duration::from_secs(60);
 
-pub struct Paced {
+pub(crate) struct Paced {
     service: Arc<dyn Service>,
     senders: Mutex<HashMap<Holder, Sender>>,
 }
@@ -46,7 +46,7 @@ impl Sender {
 }
 
 impl Paced {
-    pub fn new(service: Arc<dyn Service>) -> Arc<Self> {
+    pub(crate) fn new(service: Arc<dyn Service>) -> Arc<Self> {
         Arc::new(Self { service, senders: Mutex::default() })
     }
 

@@ -3,7 +3,7 @@
 use std::process::{Child, Command};
 
 /// Stops the server when the test ends or panics.
-pub struct Server(pub Child);
+pub(crate) struct Server(pub Child);
 
 impl Drop for Server {
     fn drop(&mut self) {
@@ -14,12 +14,12 @@ impl Drop for Server {
 }
 
 /// Different free ports, each with the neighbours that a broker needs.
-pub fn ports<const N: usize>() -> [u16; N] {
+pub(crate) fn ports<const N: usize>() -> [u16; N] {
     std::array::from_fn(|_| skua_interop::free_port())
 }
 
 /// The binary, without the environment variables that it reads.
-pub fn skua() -> Command {
+pub(crate) fn skua() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_skua"));
     for name in ["RUST_LOG", "NAMESRV_ADDR", "ROCKETMQ_HOME", "SKUA_ACCESS_KEY", "SKUA_SECRET_KEY"]
     {
@@ -30,12 +30,12 @@ pub fn skua() -> Command {
 }
 
 /// Makes the harness start the binary that cargo has built for these tests.
-pub fn use_binary() {
+pub(crate) fn use_binary() {
     skua_interop::use_binary(env!("CARGO_BIN_EXE_skua"));
 }
 
 /// The folder of a test whose servers the harness starts.
-pub fn scene() -> skua_interop::Scene {
+pub(crate) fn scene() -> skua_interop::Scene {
     use_binary();
     skua_interop::Scene::new()
 }

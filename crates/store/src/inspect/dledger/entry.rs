@@ -9,7 +9,7 @@
 //! message. The rest of a file is filled with `| 4 magic, -1 | 4 size |`.
 
 /// Bytes before the body.
-pub const HEAD_LEN: usize = 48;
+pub(crate) const HEAD_LEN: usize = 48;
 const MAGIC: i32 = 1;
 const MAGIC_BLANK: i32 = -1;
 

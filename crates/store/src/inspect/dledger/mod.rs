@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use skua_protocol::record::{Peek, Record, next};
 
-pub use entry::HEAD_LEN;
+pub(crate) use entry::HEAD_LEN;
 pub use positions::Positions;
 
 use super::{Directory, Pieces};

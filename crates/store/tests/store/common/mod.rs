@@ -9,13 +9,13 @@ use skua_protocol::{Millis, QueueId};
 use skua_store::disk::SimDisk;
 use skua_store::{Entry, FileSize, ReadLimits, ReadStatus, Store, StoreOptions};
 
-pub const NOW: Millis = Millis(1_700_000_000_000);
+pub(crate) const NOW: Millis = Millis(1_700_000_000_000);
 
-pub fn host() -> SocketAddr {
+pub(crate) fn host() -> SocketAddr {
     ([127, 0, 0, 1], 10911).into()
 }
 
-pub fn message<'a>(topic: &'a str, queue: u32, body: &'a [u8]) -> NewRecord<'a> {
+pub(crate) fn message<'a>(topic: &'a str, queue: u32, body: &'a [u8]) -> NewRecord<'a> {
     NewRecord {
         topic,
         queue_id: QueueId(queue),
@@ -32,7 +32,7 @@ pub fn message<'a>(topic: &'a str, queue: u32, body: &'a [u8]) -> NewRecord<'a> 
 }
 
 /// Options with small files, so that tests cross file ends.
-pub fn small_options() -> StoreOptions {
+pub(crate) fn small_options() -> StoreOptions {
     let mut options = StoreOptions::new("/store");
     options.commit_log_file_size = FileSize::Exactly(4096);
     options.consume_queue_file_size = FileSize::Exactly(100);
@@ -44,17 +44,17 @@ pub fn small_options() -> StoreOptions {
     options
 }
 
-pub fn open(disk: &SimDisk) -> Store {
+pub(crate) fn open(disk: &SimDisk) -> Store {
     Store::open(small_options(), Arc::new(disk.clone()), NOW).expect("the store opens")
 }
 
-pub fn dispatch_all(store: &Store) {
+pub(crate) fn dispatch_all(store: &Store) {
     while store.dispatch() > 0 {}
     assert_eq!(store.dispatched(), store.appended());
 }
 
 /// Returns all entries of a queue, as a filter sees them.
-pub fn entries(store: &Store, topic: &str, queue: u32) -> Vec<Entry> {
+pub(crate) fn entries(store: &Store, topic: &str, queue: u32) -> Vec<Entry> {
     let mut all = Vec::new();
     let mut from = store.min_offset(topic, QueueId(queue)).map_or(0, |min| min.0 as i64);
     loop {
@@ -71,7 +71,7 @@ pub fn entries(store: &Store, topic: &str, queue: u32) -> Vec<Entry> {
 }
 
 /// Returns all messages of a queue. Records with several messages are split.
-pub fn messages(store: &Store, topic: &str, queue: u32) -> Vec<Message> {
+pub(crate) fn messages(store: &Store, topic: &str, queue: u32) -> Vec<Message> {
     let mut all = Vec::new();
     let mut from = store.min_offset(topic, QueueId(queue)).map_or(0, |min| min.0 as i64);
     loop {

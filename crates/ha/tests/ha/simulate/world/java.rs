@@ -8,7 +8,7 @@ use super::{FILE, Log};
 
 /// Takes the last whole word that came as the slave's offset, and checks nothing else.
 #[derive(Default)]
-pub struct JavaMaster {
+pub(crate) struct JavaMaster {
     input: Vec<u8>,
     request: i64,
     asked: bool,
@@ -17,7 +17,7 @@ pub struct JavaMaster {
 }
 
 impl JavaMaster {
-    pub fn run(&mut self, log: &Log, bytes: &[u8], now: Millis, out: &mut VecDeque<u8>) {
+    pub(crate) fn run(&mut self, log: &Log, bytes: &[u8], now: Millis, out: &mut VecDeque<u8>) {
         self.input.extend(bytes);
         let whole = self.input.len() / 8 * 8;
         if whole > 0 {
@@ -55,7 +55,7 @@ impl JavaMaster {
 
 /// Appends bytes that start at the end of its log, and reports its new end.
 #[derive(Default)]
-pub struct JavaSlave {
+pub(crate) struct JavaSlave {
     input: Vec<u8>,
     begun: bool,
     written_at: Option<Millis>,
@@ -63,7 +63,7 @@ pub struct JavaSlave {
 
 impl JavaSlave {
     /// Returns false when it closes the connection.
-    pub fn run(
+    pub(crate) fn run(
         &mut self,
         log: &mut Log,
         bytes: &[u8],

@@ -14,7 +14,7 @@ use skua_protocol::record::{MAGIC_END_OF_FILE, NewRecord, Peek, next, stamp};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_seeds::Random;
 
-pub const FILE: u64 = 2048;
+pub(crate) const FILE: u64 = 2048;
 const GROUP: u64 = 77;
 /// The number of refusals after which the final state counts as stable.
 const REFUSALS: u32 = 20;
@@ -22,28 +22,28 @@ const REFUSALS: u32 = 20;
 const DAYS: i64 = 4 * 86_400_000;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Kind {
+pub(crate) struct Kind {
     pub java_master: bool,
     pub java_slave: bool,
 }
 
 /// A log that starts at `min`.
 #[derive(Clone, Default)]
-pub struct Log {
+pub(crate) struct Log {
     pub min: u64,
     pub bytes: Vec<u8>,
 }
 
 impl Log {
-    pub fn span(&self) -> Span {
+    pub(crate) fn span(&self) -> Span {
         Span { min: self.min, end: self.end() }
     }
 
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.min + self.bytes.len() as u64
     }
 
-    pub fn read(&self, from: u64, to: u64) -> &[u8] {
+    pub(crate) fn read(&self, from: u64, to: u64) -> &[u8] {
         &self.bytes[(from - self.min) as usize..(to - self.min) as usize]
     }
 
@@ -152,7 +152,7 @@ struct Connection {
     down: Pipe,
 }
 
-pub struct World {
+pub(crate) struct World {
     kind: Kind,
     /// True if the master's log is sometimes truncated.
     diverges: bool,
@@ -177,7 +177,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(kind: Kind, diverges: bool, random: &mut Random) -> Self {
+    pub(crate) fn new(kind: Kind, diverges: bool, random: &mut Random) -> Self {
         let mut world = Self {
             kind,
             diverges,
@@ -212,7 +212,7 @@ impl World {
         world
     }
 
-    pub fn step(&mut self, random: &mut Random) {
+    pub(crate) fn step(&mut self, random: &mut Random) {
         match random.below(20) {
             0..4 => self.master.append_record(random, self.now),
             4..10 => self.exchange(random),
@@ -484,7 +484,7 @@ impl World {
         }
     }
 
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         let held = self.replicas.held_by(1);
         let may_count =
             if self.sync_flush && !self.kind.java_slave { self.flushed } else { self.slave.end() };
@@ -518,7 +518,7 @@ impl World {
     }
 
     /// Lets the connection run without faults. The slave must catch up or say why it cannot.
-    pub fn settle(&mut self, random: &mut Random) {
+    pub(crate) fn settle(&mut self, random: &mut Random) {
         self.refused = None;
         let mut refusals = 0;
         for _ in 0..400 {
