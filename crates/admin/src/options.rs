@@ -21,8 +21,6 @@ pub(crate) enum Entry {
     One(Opt),
     /// Exactly one of these must be given.
     OneOf(&'static [Opt]),
-    /// At most one of these may be given.
-    AnyOf(&'static [Opt]),
 }
 
 /// An optional option with a value.
@@ -44,7 +42,7 @@ const fn switch(short: &'static str, long: &'static str, help: &'static str) -> 
     Opt { short, long, takes_value: false, required: false, help }
 }
 
-/// A member of [`Entry::OneOf`] or [`Entry::AnyOf`].
+/// A member of [`Entry::OneOf`].
 pub(crate) const fn alternative(
     short: &'static str,
     long: &'static str,
@@ -282,7 +280,7 @@ impl Syntax {
         given: &mut Given,
     ) -> Result<Option<Opt>, UsageError> {
         for entry in &self.entries {
-            let (Entry::OneOf(group) | Entry::AnyOf(group)) = entry else { continue };
+            let Entry::OneOf(group) = entry else { continue };
             if !group.iter().any(|member| member.key() == opt.key()) {
                 continue;
             }
@@ -334,7 +332,6 @@ impl Syntax {
                         format!("[{}]", members.join(", "))
                     })
                 }
-                Entry::AnyOf(_) => None,
             })
             .collect();
         if missing.is_empty() { Ok(()) } else { Err(UsageError::MissingRequired(missing)) }
@@ -348,7 +345,6 @@ impl Syntax {
             match *entry {
                 Entry::One(opt) => list.push((opt, None, opt.required)),
                 Entry::OneOf(group) => list.extend(group.iter().map(|o| (*o, Some(group), true))),
-                Entry::AnyOf(group) => list.extend(group.iter().map(|o| (*o, Some(group), false))),
             }
         }
         list.sort_by_key(|(opt, _, _)| (opt.key().to_lowercase(), opt.key()));
@@ -360,7 +356,7 @@ impl Entry {
     fn opts(&self) -> &[Opt] {
         match self {
             Self::One(opt) => std::slice::from_ref(opt),
-            Self::OneOf(group) | Self::AnyOf(group) => group,
+            Self::OneOf(group) => group,
         }
     }
 }

@@ -72,10 +72,6 @@ impl NameServers {
         Self::start(runtime, &config).await
     }
 
-    pub(crate) fn none() -> Self {
-        Self { list: watch::channel(Vec::new()).1, is_configured: false }
-    }
-
     pub fn now(&self) -> Vec<String> {
         self.list.borrow().clone()
     }

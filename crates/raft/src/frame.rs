@@ -143,14 +143,6 @@ pub fn frame_len(head: &[u8]) -> Result<usize, FrameError> {
     if len > FRAME_MAX { Err(FrameError::TooLong(len)) } else { Ok(len) }
 }
 
-/// The id of the member that sent the frame that starts with `head`.
-pub(crate) fn frame_sender(head: &[u8]) -> Result<u64, FrameError> {
-    frame_len(head)?;
-    let mut reader = Reader(head);
-    reader.take(32)?;
-    reader.u64()
-}
-
 /// True if a frame has entries or a heartbeat of `term`, or the answer to them. The receiver of
 /// such a frame need not save a term or a vote, so it does not wait for a disk. The frame itself is
 /// not checked.

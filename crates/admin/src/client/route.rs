@@ -6,9 +6,6 @@ use skua_protocol::body::{
 
 use crate::failure::Failure;
 
-/// Selects queues from a route: [`writable`] or [`readable`].
-pub(crate) type Choose = fn(&RouteData) -> Vec<Queue>;
-
 pub use skua_protocol::names::MASTER_ID;
 
 /// One queue and the address that serves it.

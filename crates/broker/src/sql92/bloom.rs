@@ -72,11 +72,6 @@ impl Bloom {
         Ok(Self { bits: bits as i32, hashes: hashes as i32 })
     }
 
-    /// The number of bits in a map, a multiple of 8.
-    pub(crate) fn bits(self) -> i32 {
-        self.bits
-    }
-
     /// The bits of a group's subscription to a topic.
     pub(crate) fn bits_of(self, group: &str, topic: &str) -> BloomBits {
         let hash = murmur3(format!("{group}#{topic}").as_bytes());
@@ -177,7 +172,7 @@ mod tests {
         ];
         for (rate, consumers, bits, group, topic, expected) in cases {
             let bloom = Bloom::new(rate, consumers).expect("measures in range");
-            assert_eq!(bloom.bits(), bits, "{rate} % {consumers}");
+            assert_eq!(bloom.bits, bits, "{rate} % {consumers}");
             let found = bloom.bits_of(group, topic);
             assert_eq!(found, BloomBits { bit_num: bits, bit_pos: expected });
         }
@@ -188,7 +183,7 @@ mod tests {
         assert_eq!(Bloom::new(0, 32), Err(BloomError::ErrorRate(0)));
         assert_eq!(Bloom::new(100, 32), Err(BloomError::ErrorRate(100)));
         assert_eq!(Bloom::new(20, 0), Err(BloomError::Consumers(0)));
-        assert!(Bloom::new(1, CONSUMERS_MAX).is_ok_and(|bloom| bloom.bits() > 0));
+        assert!(Bloom::new(1, CONSUMERS_MAX).is_ok_and(|bloom| bloom.bits > 0));
     }
 
     #[test]

@@ -88,7 +88,6 @@ fn every_frame_comes_back_as_it_was() {
     for body in bodies() {
         let frame = encode(&HEAD, &body);
         assert_eq!(frame_len(&frame[..FRAME_HEAD]), Ok(frame.len()));
-        assert_eq!(frame_sender(&frame[..FRAME_HEAD]), Ok(2));
         assert_eq!(decode(&frame), Ok((HEAD, body)));
     }
 }

@@ -145,10 +145,6 @@ impl Stream {
         }
     }
 
-    pub(crate) fn is_tls(&self) -> bool {
-        !matches!(self.kind, Kind::Plain(_))
-    }
-
     /// Returns true during the TLS handshake.
     pub(crate) fn is_accepting(&self) -> bool {
         matches!(self.kind, Kind::Accepting(_))

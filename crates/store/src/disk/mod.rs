@@ -17,7 +17,6 @@ use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
 pub use real::RealDisk;
-pub(crate) use real::physical_memory;
 pub use sim::{Crash, DiskWork, Faults, SimDisk, Stall};
 pub(crate) use window::WindowSlice;
 pub use window::{Window, WindowReader, WindowWriter};

@@ -31,19 +31,6 @@ const SIGNATURE: &[u8; 4] = b"skua";
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
-/// Returns the physical memory of this machine in bytes.
-pub(crate) fn physical_memory() -> u64 {
-    #[cfg(target_os = "linux")]
-    {
-        let info = rustix::system::sysinfo();
-        (info.totalram as u64).saturating_mul(u64::from(info.mem_unit))
-    }
-    #[cfg(not(target_os = "linux"))]
-    {
-        8 << 30
-    }
-}
-
 /// Writes and syncs a file. `mode` are its permissions before the process's umask is applied.
 fn write_with_mode(path: &Path, content: &[u8], mode: u32) -> DiskResult<()> {
     let write = || -> io::Result<()> {
