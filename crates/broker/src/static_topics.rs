@@ -24,8 +24,9 @@ use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::swap_map::SwapMap;
 use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
 
-pub use skua_protocol::body::{LogicQueueMappingItem as Item, TopicQueueMappingDetail as Mapping};
-pub(crate) use skua_protocol::body::{LogicQueueMappingItem, TopicQueueMappingDetail};
+pub(crate) use skua_protocol::body::{
+    LogicQueueMappingItem as Item, TopicQueueMappingDetail as Mapping,
+};
 pub(crate) use skua_protocol::body::{item_of, next_item};
 
 /// Name of the file under `config/`.
