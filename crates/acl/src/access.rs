@@ -6,7 +6,7 @@
 //! need a right here that Java does not ask for. `docs/reference/rights.md` has the right of each
 //! request.
 //!
-//! An offset, an id or a key in a request can lead to a record of another topic. [`of_record`]
+//! An offset, an id or a key in a request can lead to a record of another topic. `of_record`
 //! returns the rights for such a record.
 
 use std::collections::HashSet;

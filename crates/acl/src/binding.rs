@@ -10,7 +10,7 @@
 //!       name and value of each field in order, body; a length before each text
 //! ```
 //! Fields are signed in the order of their names, and `AccessBinding` is the first name. So the signed
-//! text of a bound request begins with [`MARK`]. Nobody can remove the binding, because the first
+//! text of a bound request begins with `MARK`. Nobody can remove the binding, because the first
 //! signature covers this mark and Skua's servers look for it. RocketMQ's servers ignore the field.
 
 use std::net::SocketAddr;

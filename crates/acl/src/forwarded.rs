@@ -7,7 +7,7 @@
 //! is still not forwarded again, which can harm only its sender.
 //!
 //! A proxy does the same for its gRPC clients. They sign only the time of a call, so the proxy adds this
-//! text in [`SIGNED_TEXT`]. The broker checks the client's signature and rights itself.
+//! text in `SIGNED_TEXT`. The broker checks the client's signature and rights itself.
 //!
 //! A proxy that is told to check [wraps](wrap) each request in a code that only access control knows. So
 //! a broker without access control serves no such request, even if it is a broker of RocketMQ.

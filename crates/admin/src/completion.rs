@@ -1,6 +1,6 @@
 //! Describes mqadmin's commands to clap, which completes them in a shell.
 //!
-//! mqadmin itself reads its options with [`crate::options`], because clap has no short names of
+//! mqadmin itself reads its options with `crate::options`, because clap has no short names of
 //! several letters.
 
 use clap::{Arg, ArgAction, Command};

@@ -1,7 +1,7 @@
 //! The parts of `skua` that call a cluster from outside: mqadmin, the [`verbs`], `doctor` and the
 //! pages of the console.
 //!
-//! [`mqadmin`] finds and runs a command of [`commands`]. All parts use the small RocketMQ client in
+//! [`mqadmin`] finds and runs a command of `commands`. All parts use the small RocketMQ client in
 //! [`client`], and all work with Java's name server and broker too. Lists, the doctor and the console
 //! read the snapshots of one `survey`, and show the same `findings`.
 

@@ -4,8 +4,8 @@
 //! requests: the broker of the same process ([`OneBroker`]), or all brokers of a cluster. This crate has no
 //! sockets, clock or runtime. It gets them through [`GrpcRuntime`].
 //!
-//! Start at [`service`](crate::service) for the methods, at [`endpoint`](crate::endpoint) for what they
-//! share, and at [`client`](crate::client) for what is kept of each client.
+//! Start at `service` for the methods, at `endpoint` for what they
+//! share, and at `client` for what is kept of each client.
 
 mod bodies;
 mod brokers;

@@ -9,7 +9,7 @@
 //!   | 8 physical offset | 4 size | size bytes of the log |        size 0 is a heartbeat
 //! ```
 //! A Skua slave starts with three words of -1, the *knock*, which a Java master ignores. A Skua
-//! master answers with a frame at the offset [`CONTROL_OFFSET`], which no log has. Then both use
+//! master answers with a frame at the offset `CONTROL_OFFSET`, which no log has. Then both use
 //! the extensions:
 //!
 //! ```text
@@ -17,7 +17,7 @@
 //!                     | start of the checked tail | CRC of the tail | where to start
 //! master, frames at CONTROL_OFFSET: | 1 kind | ... |   7 hello, 2 refusal, 3 acceptance
 //! ```
-//! A hello begins with the newest [`FORMAT`] that the master knows. Both sides use format 1 unless the
+//! A hello begins with the newest `FORMAT` that the master knows. Both sides use format 1 unless the
 //! slave asks for a later one, which it may do only if the hello offers it.
 //!
 //! If a master accepts only brokers that have its account, its hello ends with a nonce. The slave

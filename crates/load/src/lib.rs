@@ -1,7 +1,7 @@
 //! `skua bench`: puts load on a server or on the store, and reports rates and times.
 //!
-//! The load comes from one thread, because it often shares a machine with the server. [`drive`]
-//! keeps the requests in flight; [`frames`] makes each of them cheap.
+//! The load comes from one thread, because it often shares a machine with the server. `drive`
+//! keeps the requests in flight; `frames` makes each of them cheap.
 
 mod args;
 mod connect;

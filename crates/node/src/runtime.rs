@@ -226,7 +226,7 @@ impl Runtime {
         Millis(self.instant().0.as_millis() as i64)
     }
 
-    /// The time until [`monotonic`](Self::monotonic) returns `deadline`.
+    /// The time until `monotonic` returns `deadline`.
     pub fn until(&self, deadline: Millis) -> Duration {
         Duration::from_millis(u64::try_from(deadline.since(self.monotonic())).unwrap_or(0))
     }

@@ -3,7 +3,7 @@
 //! fastjson writes map keys without quotes if they are numbers or objects (`{0:"a"}`,
 //! `{{"queueId":0,…}:1}`). [`from_slice`] tries standard JSON first. If that fails, it adds the
 //! quotes and removes members with the value null. Java's tools read maps whose keys are queues
-//! only without quotes, so [`ObjectWriter::mq_map`] writes that form.
+//! only without quotes, so `ObjectWriter::mq_map` writes that form.
 
 use std::collections::BTreeMap;
 

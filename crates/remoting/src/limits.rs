@@ -38,7 +38,7 @@ pub struct Limits {
     pub pools: Pools,
     /// Milliseconds without progress after which a connection is closed, as Netty's
     /// `IdleStateHandler(ALL_IDLE)` does (Java: `serverChannelMaxIdleTimeSeconds`). Progress is a
-    /// whole frame, [`PROGRESS_BYTES`](crate::PROGRESS_BYTES) of a long one, or any bytes written.
+    /// whole frame, `PROGRESS_BYTES` of a long one, or any bytes written.
     pub idle_ms_max: u64,
     /// Milliseconds that a client has for its TLS handshake before the connection is closed.
     pub tls_handshake_ms_max: u64,

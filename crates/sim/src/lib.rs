@@ -3,8 +3,8 @@
 //!
 //! [`plan`] makes the configuration, the clients and the faults of a run from its seed. [`run`]
 //! carries the plan out in a [`world`]. Each [`machine`] runs the product's own broker, controller,
-//! proxy or name server on a simulated [`runtime`]. Models of the official clients ([`client`]) use them, and
-//! an [`operator`] causes faults. [`checker`] compares the [`history`] with what RocketMQ
+//! proxy or name server on a simulated `runtime`. Models of the official clients ([`client`]) use them, and
+//! an `operator` causes faults. [`checker`] compares the [`history`] with what RocketMQ
 //! promises. The same seed gives the same history, byte by byte.
 //!
 //! ```text

@@ -1,6 +1,6 @@
 //! A machine with one server: a broker, a controller, a proxy or a name server.
 //!
-//! The servers are the product's own code on a [`Simulated`] runtime. This module only does what the
+//! The servers are the product's own code on a `Simulated` runtime. This module only does what the
 //! binary's `main` and a service manager do: it opens the port, and starts and stops the process.
 
 use std::cell::{Cell, RefCell};

@@ -1,6 +1,6 @@
 //! Sends one corpus of requests to Java's servers and to Skua, and compares the answers.
 //!
-//! - `corpus/<family>.txt`: the requests, grouped into scenes; [`corpus`] describes the format.
+//! - `corpus/<family>.txt`: the requests, grouped into scenes; `corpus` describes the format.
 //! - `corpus/java/<family>.json`: the answers of Java 5.5.0, without values that change with each
 //!   run. `cargo run -p skua-interop --bin record-java-answers [FAMILY …]` records them.
 //! - `corpus/differences.txt`: the known differences of Skua's answers, each with a reason.

@@ -1,6 +1,6 @@
 //! The data and the actions of the web console, as JSON.
 //!
-//! Lists and charts come from a [`watch`], which measures the cluster in the background. All other
+//! Lists and charts come from a `watch`, which measures the cluster in the background. All other
 //! pages, and all actions, call the cluster with the account of the visitor. The public functions
 //! block, so the HTTP server calls them on threads that may wait.
 

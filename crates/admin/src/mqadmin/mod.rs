@@ -2,7 +2,7 @@
 //! succeeded, 1 if it failed and 2 if the command line was wrong. A failure prints one line on the
 //! error output.
 //!
-//! The commands are in [`crate::commands`].
+//! The commands are in `crate::commands`.
 
 pub mod defaults;
 pub mod docs;

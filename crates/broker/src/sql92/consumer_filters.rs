@@ -143,7 +143,7 @@ impl ConsumerFilters {
     /// Replaces the group's filters by those of its subscriptions. New SQL expressions are
     /// compiled. Filters for other topics die.
     ///
-    /// Topics that do not exist get no filter. [`register_one`](Self::register_one) adds it at the first
+    /// Topics that do not exist get no filter. `register_one` adds it at the first
     /// pull.
     pub fn register<'s>(
         &mut self,

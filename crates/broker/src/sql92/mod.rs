@@ -2,8 +2,8 @@
 //! 5.5.
 //!
 //! A [`CompiledFilter`] is built once for each subscription, and evaluated for each message.
-//! [`lexer`] splits the text into tokens, [`parser`] builds a tree and refuses what Java refuses,
-//! and [`evaluate`] evaluates the tree with the numbers that [`number`] reads from properties.
+//! `lexer` splits the text into tokens, `parser` builds a tree and refuses what Java refuses,
+//! and `evaluate` evaluates the tree with the numbers that `number` reads from properties.
 //! [`consumer_filters`] has the filters of all consumer groups and their file. [`bloom`] has the
 //! bits of each group in the bit maps of consume queues.
 //!

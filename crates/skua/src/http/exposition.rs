@@ -58,7 +58,7 @@ impl Family {
         Self { name, with_unit, help, kind, samples: Vec::new(), floor: None, left_out: 0 }
     }
 
-    /// Adds one value. If there are more than [`SAMPLES_MAX`], the page has only the largest.
+    /// Adds one value. If there are more than `SAMPLES_MAX`, the page has only the largest.
     pub fn with<const N: usize>(
         mut self,
         labels: [(&'static str, &str); N],

@@ -1,5 +1,5 @@
 //! All metrics with their names, types and meanings. The code can use only metrics of this table,
-//! so that a test can check dashboards against [`ALL`].
+//! so that a test can check dashboards against `ALL`.
 
 use prometheus_client::metrics::MetricType;
 

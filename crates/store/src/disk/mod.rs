@@ -289,7 +289,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     fn read_at(&self, into: &mut [u8], offset: u64) -> DiskResult<()>;
 
     /// Like [`read_at`](Self::read_at), but never waits for the disk. If it would have to, returns
-    /// an error for which [`would_block`](DiskError::would_block) is true.
+    /// an error for which `would_block` is true.
     fn read_cached(&self, into: &mut [u8], offset: u64) -> DiskResult<()>;
 
     /// A hint that `range` will be read soon. Does not wait.
@@ -304,7 +304,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     fn zero(&self, range: Range<u64>, how: Allocation) -> DiskResult<()>;
 
     /// Maps `range` as a writable window. Its first `published` bytes count as written. `range`
-    /// must begin at a multiple of [`WINDOW_ALIGNMENT`]. Returns an error if it overlaps a window
+    /// must begin at a multiple of `WINDOW_ALIGNMENT`. Returns an error if it overlaps a window
     /// that is still in use.
     fn window(&self, range: Range<u64>, published: usize, by: WriteBy) -> DiskResult<WindowWriter>;
 
