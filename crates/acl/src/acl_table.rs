@@ -20,7 +20,7 @@ pub(crate) use decide::Unauthorized;
 /// The most users, and the most rules of one user. The whole ACL table is in memory and is saved as one
 /// file.
 pub(crate) const USERS_MAX: usize = 100_000;
-pub(crate) const ENTRIES_MAX: usize = 10_000;
+pub(crate) const POLICY_ENTRIES_MAX: usize = 10_000;
 
 skua_protocol::named! {
     UserType {
@@ -392,8 +392,11 @@ impl AclTable {
                     None => entries.push(entry),
                 }
             }
-            if entries.len() > ENTRIES_MAX {
-                return Err(AclTableError::Full { what: "rules of this user", limit: ENTRIES_MAX });
+            if entries.len() > POLICY_ENTRIES_MAX {
+                return Err(AclTableError::Full {
+                    what: "rules of this user",
+                    limit: POLICY_ENTRIES_MAX,
+                });
             }
         }
         Ok(Self { policies: self.policies.insert(name.to_owned(), own), ..self.clone() })

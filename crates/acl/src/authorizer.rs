@@ -19,7 +19,7 @@ use skua_protocol::{Command, Millis, RequestCode};
 
 use crate::access::{self, Access, Unreadable};
 use crate::acl_table::{AclTable, Unauthorized, UserStatus, UserType};
-use crate::binding::{BINDING, Binding, Purpose, Unbound};
+use crate::binding::{BINDING_FIELD, Binding, Purpose, Unbound};
 use crate::credentials::Credentials;
 use crate::sign::{ACCESS_KEY, Signed, SigningKey};
 use crate::trials::Trials;
@@ -27,7 +27,7 @@ use crate::voucher::Voucher;
 use crate::{forwarded, plain};
 
 /// The most log lines about refusals per second. Further refusals are only counted.
-const LINES_PER_SECOND: u64 = 5;
+const DENIAL_LOGS_PER_SECOND: u64 = 5;
 
 /// Request codes that are accepted without a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -206,7 +206,7 @@ impl Denials {
         if self.second.swap(second, Relaxed) != second {
             self.in_second.store(0, Relaxed);
         }
-        if self.in_second.fetch_add(1, Relaxed) < LINES_PER_SECOND {
+        if self.in_second.fetch_add(1, Relaxed) < DENIAL_LOGS_PER_SECOND {
             return Some(self.unlogged.swap(0, Relaxed));
         }
         self.unlogged.fetch_add(1, Relaxed);
@@ -260,7 +260,7 @@ impl Authorizer {
                 receiver = Receiver::Another;
             }
             arrival.from = client.unwrap_or(arrival.from);
-            if let Some(text) = request.fields.remove(forwarded::SIGNED_TEXT) {
+            if let Some(text) = request.fields.remove(forwarded::SIGNED_TEXT_FIELD) {
                 let client = client.ok_or(Refusal::UnknownProxy)?;
                 return self.admit_proxied(request, &text, client.ip(), arrival.now);
             }
@@ -514,7 +514,7 @@ impl Authorizer {
             }
             return Ok(Visitor { signer, is_bound: false });
         }
-        let text = request.fields.get(BINDING).ok_or(Unbound::OtherRequest)?;
+        let text = request.fields.get(BINDING_FIELD).ok_or(Unbound::OtherRequest)?;
         let binding = Binding::parse(text).ok_or(Unbound::Unreadable)?;
         binding.check(key, Purpose::Request, request, now)?;
         if let Receiver::At(arrived) = receiver

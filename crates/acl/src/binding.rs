@@ -10,7 +10,7 @@
 //!       name and value of each field in order, body; a length before each text
 //! ```
 //! Fields are signed in the order of their names, and `AccessBinding` is the first name. So the signed
-//! text of a bound request begins with `MARK`. Nobody can remove the binding, because the first
+//! text of a bound request begins with `BINDING_PREFIX`. Nobody can remove the binding, because the first
 //! signature covers this mark and Skua's servers look for it. RocketMQ's servers ignore the field.
 
 use std::net::SocketAddr;
@@ -20,14 +20,14 @@ use base64::prelude::BASE64_STANDARD;
 use skua_protocol::{Command, Millis};
 use subtle::ConstantTimeEq;
 
-use crate::sign::{ACCESS_KEY, MARK, Mac, SIGNATURE, SigningKey};
+use crate::sign::{ACCESS_KEY, BINDING_PREFIX, Mac, SIGNATURE_FIELD, SigningKey};
 
 /// The field of the binding.
-pub const BINDING: &str = "AccessBinding";
-const _: () = assert!(BINDING.as_bytes()[6] < ACCESS_KEY.as_bytes()[6], "the first in order");
+pub const BINDING_FIELD: &str = "AccessBinding";
+const _: () = assert!(BINDING_FIELD.as_bytes()[6] < ACCESS_KEY.as_bytes()[6], "the first in order");
 /// The longest time between signing and checking. It covers the transfer and differences between
 /// clocks.
-const APART_MS_MAX: i64 = 120_000;
+const SIGNATURE_AGE_MS_MAX: i64 = 120_000;
 
 /// The use of a binding.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +51,7 @@ pub enum Unbound {
     )]
     Elsewhere(SocketAddr),
     #[error(
-        "the signature was made {0} ms before this server's time; {APART_MS_MAX} ms is the most"
+        "the signature was made {0} ms before this server's time; {SIGNATURE_AGE_MS_MAX} ms is the most"
     )]
     OtherTime(i64),
 }
@@ -65,7 +65,7 @@ pub(crate) struct Binding<'a> {
 
 impl<'a> Binding<'a> {
     pub(crate) fn parse(text: &'a str) -> Option<Self> {
-        let mut words = text.strip_prefix(MARK)?.split(' ');
+        let mut words = text.strip_prefix(BINDING_PREFIX)?.split(' ');
         let at = Millis(words.next()?.parse().ok()?);
         let to = words.next()?.parse().ok()?;
         let mac = words.next()?;
@@ -80,7 +80,7 @@ impl<'a> Binding<'a> {
         to: SocketAddr,
         now: Millis,
     ) -> String {
-        format!("{MARK}{} {to} {}", now.0, mac(key, purpose, request, to, now))
+        format!("{BINDING_PREFIX}{} {to} {}", now.0, mac(key, purpose, request, to, now))
     }
 
     /// Checks that the binding was made for this request and is not too old.
@@ -96,7 +96,7 @@ impl<'a> Binding<'a> {
             return Err(Unbound::OtherRequest);
         }
         let ago = now.since(self.at);
-        if ago.unsigned_abs() > APART_MS_MAX as u64 {
+        if ago.unsigned_abs() > SIGNATURE_AGE_MS_MAX as u64 {
             return Err(Unbound::OtherTime(ago));
         }
         Ok(())
@@ -111,7 +111,7 @@ fn mac(
     at: Millis,
 ) -> String {
     let (purpose, client, skipped): (_, _, &[&str]) = match purpose {
-        Purpose::Request => ("request", String::new(), &[SIGNATURE, BINDING]),
+        Purpose::Request => ("request", String::new(), &[SIGNATURE_FIELD, BINDING_FIELD]),
         Purpose::Forwarded { client } => ("forwarded", client.to_string(), &[]),
     };
     let mut fields: Vec<_> =
@@ -165,7 +165,7 @@ mod tests {
         for other in others {
             assert_eq!(check(&other, NOW), Err(Unbound::OtherRequest), "{other:?}");
         }
-        for late in [-APART_MS_MAX - 1, APART_MS_MAX + 1] {
+        for late in [-SIGNATURE_AGE_MS_MAX - 1, SIGNATURE_AGE_MS_MAX + 1] {
             assert_eq!(check(&bound, NOW.plus(late)), Err(Unbound::OtherTime(late)));
         }
         let moved = text.replace("192.0.2.1", "192.0.2.2");

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use serde::Deserialize;
 use skua_protocol::{Command, Millis};
 
-use crate::binding::{BINDING, Binding, Purpose};
+use crate::binding::{BINDING_FIELD, Binding, Purpose};
 use crate::forwarded;
-use crate::sign::{ACCESS_KEY, Mac, SIGNATURE, SigningKey};
+use crate::sign::{ACCESS_KEY, Mac, SIGNATURE_FIELD, SigningKey};
 
 /// The field for the token of accounts that have one.
 const SECURITY_TOKEN: &str = "SecurityToken";
@@ -114,13 +114,13 @@ impl Credentials {
             request.remark = Some(forwarded::remark(client, &binding).into());
             return;
         }
-        while request.fields.remove(BINDING).is_some() {}
+        while request.fields.remove(BINDING_FIELD).is_some() {}
         request.fields.set(ACCESS_KEY, self.access_key.as_str());
         if let Some(token) = &self.token {
             request.fields.set(SECURITY_TOKEN, token.as_str());
         }
         let binding = Binding::make(&self.key, Purpose::Request, request, to, now);
-        request.fields.push(BINDING, binding);
+        request.fields.push(BINDING_FIELD, binding);
         self.sign(request);
     }
 
@@ -130,9 +130,9 @@ impl Credentials {
         if let Some(token) = &self.token {
             request.fields.set(SECURITY_TOKEN, token.as_str());
         }
-        while request.fields.remove(SIGNATURE).is_some() {}
+        while request.fields.remove(SIGNATURE_FIELD).is_some() {}
         let signature = self.key.sign(request);
-        request.fields.push(SIGNATURE, signature);
+        request.fields.push(SIGNATURE_FIELD, signature);
     }
 }
 

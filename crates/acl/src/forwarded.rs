@@ -7,7 +7,7 @@
 //! is still not forwarded again, which can harm only its sender.
 //!
 //! A proxy does the same for its gRPC clients. They sign only the time of a call, so the proxy adds this
-//! text in `SIGNED_TEXT`. The broker checks the client's signature and rights itself.
+//! text in `SIGNED_TEXT_FIELD`. The broker checks the client's signature and rights itself.
 //!
 //! A proxy that is told to check [wraps](wrap) each request in a code that only access control knows. So
 //! a broker without access control serves no such request, even if it is a broker of RocketMQ.
@@ -16,20 +16,20 @@ use std::net::SocketAddr;
 
 use skua_protocol::{Command, ResponseCode};
 
-use crate::sign::{ACCESS_KEY, SIGNATURE};
+use crate::sign::{ACCESS_KEY, SIGNATURE_FIELD};
 
-const FORWARDED_FOR: &str = "forwarded for ";
-const BY: &str = " by ";
+const FORWARDED_FOR_PREFIX: &str = "forwarded for ";
+const FORWARDED_BY_SEPARATOR: &str = " by ";
 /// The field with the text that a gRPC client has signed.
-pub(crate) const SIGNED_TEXT: &str = "AccessSignedText";
+pub(crate) const SIGNED_TEXT_FIELD: &str = "AccessSignedText";
 /// The field of an answer that access control has refused a forwarded request.
-const DENIED: &str = "accessDenied";
+const ACCESS_DENIED_FIELD: &str = "accessDenied";
 
 /// The code of a wrapped request. It must not get a row in the table of requests.
-const WRAPPED: i32 = 779_000;
+const WRAPPED_REQUEST_CODE: i32 = 779_000;
 /// The fields of a wrapped request with its own code, and with the [`Demand`].
-const WRAPPED_CODE: &str = "AccessWrappedCode";
-const DEMAND: &str = "AccessDemand";
+const WRAPPED_CODE_FIELD: &str = "AccessWrappedCode";
+const REQUIRED_AUTH_FIELD: &str = "AccessDemand";
 
 /// The checks that a proxy demands of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,18 +41,18 @@ pub enum Demand {
 
 /// Changes a request so that only a broker that makes these checks can serve it.
 pub fn wrap(mut request: Command, demand: Demand) -> Command {
-    request.fields.set(WRAPPED_CODE, request.code.to_string());
+    request.fields.set(WRAPPED_CODE_FIELD, request.code.to_string());
     let name = match demand {
         Demand::Authentication => "authentication",
         Demand::Authorization => "authorization",
     };
-    request.fields.set(DEMAND, name);
-    Command { code: WRAPPED, ..request }
+    request.fields.set(REQUIRED_AUTH_FIELD, name);
+    Command { code: WRAPPED_REQUEST_CODE, ..request }
 }
 
 /// The demand of a wrapped request.
 pub fn demand(request: &Command) -> Option<Demand> {
-    (request.code == WRAPPED).then(|| match request.fields.get(DEMAND) {
+    (request.code == WRAPPED_REQUEST_CODE).then(|| match request.fields.get(REQUIRED_AUTH_FIELD) {
         Some("authentication") => Demand::Authentication,
         _ => Demand::Authorization,
     })
@@ -61,21 +61,24 @@ pub fn demand(request: &Command) -> Option<Demand> {
 /// Gives a wrapped request its own code again, and returns its demand.
 pub(crate) fn unwrap(request: &mut Command) -> Option<Demand> {
     let demand = demand(request)?;
-    request.fields.remove(DEMAND);
-    request.code = request.fields.remove(WRAPPED_CODE)?.parse().ok()?;
+    request.fields.remove(REQUIRED_AUTH_FIELD);
+    request.code = request.fields.remove(WRAPPED_CODE_FIELD)?.parse().ok()?;
     Some(demand)
 }
 
 /// The answer of a broker that does not meet a demand. Brokers that do not know the code say the same.
 pub fn unmet() -> Command {
-    let remark = format!(" request type {WRAPPED} not supported");
+    let remark = format!(" request type {WRAPPED_REQUEST_CODE} not supported");
     Command::error(ResponseCode::RequestCodeNotSupported, remark)
 }
 
 /// Returns true if a broker has refused a wrapped request, because it does not make the checks.
 pub fn is_unmet(answer: &Command) -> bool {
     answer.code == ResponseCode::RequestCodeNotSupported as i32
-        && answer.remark.as_ref().is_some_and(|remark| remark.contains(&WRAPPED.to_string()))
+        && answer
+            .remark
+            .as_ref()
+            .is_some_and(|remark| remark.contains(&WRAPPED_REQUEST_CODE.to_string()))
 }
 
 /// The user of a gRPC client, with its signature over a text.
@@ -88,38 +91,38 @@ pub struct Caller<'a> {
 
 /// Writes the client's address into the remark of a request that is forwarded.
 pub fn mark(request: Command, client: SocketAddr) -> Command {
-    request.with_remark(format!("{FORWARDED_FOR}{client}"))
+    request.with_remark(format!("{FORWARDED_FOR_PREFIX}{client}"))
 }
 
 /// Writes a gRPC client into a request that a proxy makes for it.
 pub fn mark_call(request: Command, client: SocketAddr, caller: Option<Caller<'_>>) -> Command {
     let mut request = mark(request, client);
-    request.fields.set(SIGNED_TEXT, caller.map_or("", |caller| caller.text));
+    request.fields.set(SIGNED_TEXT_FIELD, caller.map_or("", |caller| caller.text));
     if let Some(Caller { user, signature, .. }) = caller {
         request.fields.set(ACCESS_KEY, user);
-        request.fields.set(SIGNATURE, signature);
+        request.fields.set(SIGNATURE_FIELD, signature);
     }
     request
 }
 
 /// Marks the answer to a request that access control has refused.
 pub fn mark_denied(mut answer: Command) -> Command {
-    answer.fields.push(DENIED, "true");
+    answer.fields.push(ACCESS_DENIED_FIELD, "true");
     answer
 }
 
 /// Returns true if access control has refused the forwarded request.
 pub fn is_denied(answer: &Command) -> bool {
-    answer.fields.get(DENIED).is_some()
+    answer.fields.get(ACCESS_DENIED_FIELD).is_some()
 }
 
 pub(crate) fn remark(client: SocketAddr, binding: &str) -> String {
-    format!("{FORWARDED_FOR}{client}{BY}{binding}")
+    format!("{FORWARDED_FOR_PREFIX}{client}{FORWARDED_BY_SEPARATOR}{binding}")
 }
 
 /// Returns true if the remark says that a broker forwards the request. This is not proved yet.
 pub fn is_forwarded(request: &Command) -> bool {
-    request.remark.as_ref().is_some_and(|remark| remark.starts_with(FORWARDED_FOR))
+    request.remark.as_ref().is_some_and(|remark| remark.starts_with(FORWARDED_FOR_PREFIX))
 }
 
 /// Returns the client's address. When a handler gets the request, only a proved address is left.
@@ -135,12 +138,12 @@ pub(crate) fn binding(request: &Command) -> Option<&str> {
 /// Keeps only a proved address in the remark.
 pub fn settle(request: &mut Command, client: Option<SocketAddr>) {
     let client = client.map(|client| client.to_string()).unwrap_or_default();
-    request.remark = Some(format!("{FORWARDED_FOR}{client}").into());
+    request.remark = Some(format!("{FORWARDED_FOR_PREFIX}{client}").into());
 }
 
 fn parts(request: &Command) -> Option<(&str, Option<&str>)> {
-    let rest = request.remark.as_ref()?.strip_prefix(FORWARDED_FOR)?;
-    Some(match rest.split_once(BY) {
+    let rest = request.remark.as_ref()?.strip_prefix(FORWARDED_FOR_PREFIX)?;
+    Some(match rest.split_once(FORWARDED_BY_SEPARATOR) {
         Some((client, binding)) => (client, Some(binding)),
         None => (rest, None),
     })

@@ -32,6 +32,6 @@ pub use credentials::{Credentials, CredentialsError};
 pub use ip::{Network, NetworkError};
 pub use placeholder::is_placeholder;
 pub use resource::{Action, Pattern, Resource, ResourceType};
-pub use sign::{ACCESS_KEY, PASSWORD_PROOF, SIGNATURE, SigningKey};
+pub use sign::{ACCESS_KEY, PASSWORD_PROOF_FIELD, SIGNATURE_FIELD, SigningKey};
 pub use trials::{Trials, Turn, Wait};
 pub use voucher::{Statement, Voucher};

@@ -12,17 +12,17 @@ use skua_protocol::Command;
 use subtle::ConstantTimeEq;
 
 /// The start of a binding's text. The digit is the version.
-pub(crate) const MARK: &str = "skua1 ";
+pub(crate) const BINDING_PREFIX: &str = "skua1 ";
 
 /// The field with the name of the sender.
 pub const ACCESS_KEY: &str = "AccessKey";
 /// The field with the signature.
-pub const SIGNATURE: &str = "Signature";
+pub const SIGNATURE_FIELD: &str = "Signature";
 /// Only in Skua: the field of `AuthGetUser` with a [proof](SigningKey::password_proof) of a password.
 /// The answer has the field too, with `true` if the user has this password, else with `false`.
-pub const PASSWORD_PROOF: &str = "passwordProof";
+pub const PASSWORD_PROOF_FIELD: &str = "passwordProof";
 /// A field that old clients add after signing, to query messages by unique key.
-const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
+const UNIQUE_KEY_QUERY_FIELD: &str = "_UNIQUE_KEY_QUERY";
 /// Java: ordinal of `MQVersion.Version.V4_9_3`, the last version that adds the field after signing.
 const VERSION_V4_9_3: i32 = 399;
 
@@ -78,7 +78,7 @@ impl SigningKey {
         Self { signature: key(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY), mac: key(hmac::HMAC_SHA256) }
     }
 
-    /// Returns the value of [`SIGNATURE`] for this request and secret.
+    /// Returns the value of [`SIGNATURE_FIELD`] for this request and secret.
     pub fn sign(&self, request: &Command) -> String {
         self.over(request, true).signature
     }
@@ -110,7 +110,7 @@ impl SigningKey {
     /// before or after signing, because clients of ACL 1.0 do both.
     pub(crate) fn verify_either(&self, request: &Command) -> Option<Signed> {
         given(request, self.over(request, true)).or_else(|| {
-            request.fields.get(UNIQUE_KEY_QUERY)?;
+            request.fields.get(UNIQUE_KEY_QUERY_FIELD)?;
             given(request, self.over(request, false))
         })
     }
@@ -119,8 +119,8 @@ impl SigningKey {
         let mut fields: Vec<(Cow<'_, str>, &str)> = request
             .fields
             .iter()
-            .filter(|(name, _)| *name != SIGNATURE)
-            .filter(|(name, _)| with_unique_key_query || *name != UNIQUE_KEY_QUERY)
+            .filter(|(name, _)| *name != SIGNATURE_FIELD)
+            .filter(|(name, _)| with_unique_key_query || *name != UNIQUE_KEY_QUERY_FIELD)
             .map(|(name, value)| (Cow::Borrowed(name), value))
             .collect();
         // Java compares names by UTF-16 units. For ASCII names this is the same as comparing bytes.
@@ -134,7 +134,7 @@ impl SigningKey {
         let mut content = hmac::Context::with_key(&self.signature);
         // The rest of the mark that the text must still contain; `None` if the text starts
         // differently.
-        let mut mark = Some(MARK.as_bytes());
+        let mut mark = Some(BINDING_PREFIX.as_bytes());
         // If a field occurs twice, both values are signed, so that nobody can add a second value.
         for (_, value) in &fields {
             content.update(value.as_bytes());
@@ -154,7 +154,7 @@ fn rest_of<'a>(mark: &'a [u8], text: &[u8]) -> Option<&'a [u8]> {
 }
 
 fn given(request: &Command, expected: Expected) -> Option<Signed> {
-    let given = request.fields.get(SIGNATURE).unwrap_or_default();
+    let given = request.fields.get(SIGNATURE_FIELD).unwrap_or_default();
     let is_same: bool = expected.signature.as_bytes().ct_eq(given.as_bytes()).into();
     is_same.then_some(expected.signed)
 }
@@ -183,7 +183,7 @@ mod tests {
     fn what_was_changed_after_signing_is_found() {
         let key = SigningKey::new("secretkey1");
         let mut signed = request();
-        signed.fields.set(SIGNATURE, key.sign(&signed));
+        signed.fields.set(SIGNATURE_FIELD, key.sign(&signed));
         assert_eq!(key.verify(&signed), Some(Signed::Values));
         assert_eq!(SigningKey::new("secretkey2").verify(&signed), None);
         let mut changed = signed.clone().with_body(&b"d"[..]);
@@ -198,7 +198,7 @@ mod tests {
         changed.fields.push("b", "b");
         assert_eq!(key.verify(&changed), None, "a field twice");
         changed = signed.clone();
-        changed.fields.remove(SIGNATURE);
+        changed.fields.remove(SIGNATURE_FIELD);
         assert_eq!(key.verify(&changed), None, "no signature");
     }
 
@@ -206,8 +206,8 @@ mod tests {
     fn old_clients_add_the_mark_of_unique_keys_after_signing() {
         let key = SigningKey::new("secretkey1");
         let mut signed = request();
-        signed.fields.set(SIGNATURE, key.sign(&signed));
-        signed.fields.push(UNIQUE_KEY_QUERY, "true");
+        signed.fields.set(SIGNATURE_FIELD, key.sign(&signed));
+        signed.fields.push(UNIQUE_KEY_QUERY_FIELD, "true");
         assert!(key.verify(&signed).is_none() && key.verify_either(&signed).is_some());
         signed.version = VERSION_V4_9_3;
         assert!(key.verify(&signed).is_some());
@@ -219,7 +219,7 @@ mod tests {
         let signed = |fields: &[(&'static str, &'static str)]| {
             let fields = Fields::from_iter(fields.iter().copied());
             let mut request = Command::raw_request(RequestCode::AuthListUser, fields);
-            request.fields.set(SIGNATURE, key.sign(&request));
+            request.fields.set(SIGNATURE_FIELD, key.sign(&request));
             key.verify(&request).expect("signed")
         };
         assert_eq!(signed(&[("AccessBinding", "skua1 1 2 3"), ("AccessKey", "me")]), Signed::Bound);

@@ -20,23 +20,23 @@ use skua_protocol::sync::{read_lock, write_lock};
 
 /// Microseconds between two checks for one address, which allows about 600 checks a second. So a client
 /// with a wrong password that retries every few milliseconds does not wait.
-const GAP_US: i64 = 1_600;
+const AUTH_CHECK_INTERVAL_US: i64 = 1_600;
 /// An address is forgotten after this time without a wrong signature or a waiting request.
-const FORGET_MS: i64 = 10_000;
+const ADDRESS_TTL_MS: i64 = 10_000;
 /// New connections of an address are suspect after this many connections with wrong signatures, each
-/// within [`FORGET_MS`] of the one before.
-const CONNECTIONS_TRIED_MAX: u32 = 64;
+/// within [`ADDRESS_TTL_MS`] of the one before.
+const FAILED_CONNECTIONS_MAX: u32 = 64;
 /// The number of addresses with their own queue. All others share one queue.
-const ADDRESSES_MAX: usize = 16_384;
+const TRACKED_ADDRESSES_MAX: usize = 16_384;
 /// Limits for waiting requests and their bytes.
-const WAITING_MAX: usize = 32_768;
+const WAITING_REQUESTS_MAX: usize = 32_768;
 const WAITING_BYTES_MAX: usize = 64 << 20;
 /// The longest wait. Requests that are cancelled make a queue longer, too.
 const WAIT_MS_MAX: u64 = 60_000;
 /// Requests of a new connection that pass the queue of its address.
-const FIRST_REQUESTS: u8 = 4;
+const UNTHROTTLED_FIRST_REQUESTS: u8 = 4;
 /// Users that one connection can prove.
-const PROVED_MAX: usize = 64;
+const USERS_PER_CONNECTION_MAX: usize = 64;
 
 /// The time when the signature of a request may be checked.
 #[derive(Debug)]
@@ -134,12 +134,13 @@ impl State {
 
     fn line(&mut self, address: IpAddr, now: Millis) -> &mut Line {
         // If the clock was set back, all addresses are forgotten, too.
-        if !(0..FORGET_MS).contains(&now.since(self.swept)) {
+        if !(0..ADDRESS_TTL_MS).contains(&now.since(self.swept)) {
             self.swept = now;
-            self.lines.retain(|_, line| (0..FORGET_MS).contains(&now.since(line.touched)));
+            self.lines.retain(|_, line| (0..ADDRESS_TTL_MS).contains(&now.since(line.touched)));
         }
         let network = network(address);
-        let is_full = self.lines.len() >= ADDRESSES_MAX && !self.lines.contains_key(&network);
+        let is_full =
+            self.lines.len() >= TRACKED_ADDRESSES_MAX && !self.lines.contains_key(&network);
         let key = if is_full { Ipv6Addr::UNSPECIFIED.into() } else { network };
         let line = self.lines.entry(key).or_default();
         line.touched = now;
@@ -176,7 +177,7 @@ impl Trials {
         let mut state = self.change();
         let suspect = state.connections.entry(connection).or_default();
         suspect.requests = suspect.requests.saturating_add(1);
-        let is_first = !suspect.has_failed && suspect.requests <= FIRST_REQUESTS;
+        let is_first = !suspect.has_failed && suspect.requests <= UNTHROTTLED_FIRST_REQUESTS;
         self.count(&state);
         let now_us = now.0.saturating_mul(1000);
         let line = state.line(from, now);
@@ -187,23 +188,25 @@ impl Trials {
             let requests = self.waiting.requests.fetch_add(1, Relaxed);
             let bytes = self.waiting.bytes.fetch_add(len, Relaxed).saturating_add(len);
             turn = Turn::After(Wait { ms, len, all: self.waiting.clone() });
-            if requests >= WAITING_MAX && !is_first || bytes > WAITING_BYTES_MAX || ms > WAIT_MS_MAX
+            if requests >= WAITING_REQUESTS_MAX && !is_first
+                || bytes > WAITING_BYTES_MAX
+                || ms > WAIT_MS_MAX
             {
                 return Turn::Never;
             }
         }
         if is_first {
-            line.next_first_us = at + GAP_US;
+            line.next_first_us = at + AUTH_CHECK_INTERVAL_US;
         }
         // A request that passes the queue uses up a turn there, so that the rate stays the same.
-        line.next_us = line.next_us.max(now_us) + GAP_US;
+        line.next_us = line.next_us.max(now_us) + AUTH_CHECK_INTERVAL_US;
         turn
     }
 
     /// Records that a suspect connection has sent a right signature of `user`.
     pub fn passed(&self, connection: ConnectionId, user: &str) {
         if let Some(Suspect { proved, .. }) = self.change().connections.get_mut(&connection)
-            && proved.len() < PROVED_MAX
+            && proved.len() < USERS_PER_CONNECTION_MAX
             && proved.iter().all(|proved| **proved != *user)
         {
             proved.push(user.into());
@@ -218,7 +221,7 @@ impl Trials {
         if !std::mem::replace(&mut suspect.has_failed, true) {
             let line = state.line(from, now);
             line.tried += 1;
-            if line.tried >= CONNECTIONS_TRIED_MAX {
+            if line.tried >= FAILED_CONNECTIONS_MAX {
                 line.suspect_after.get_or_insert(connection);
             }
         }
@@ -280,7 +283,7 @@ mod tests {
         turn(301, NOW);
         assert!(matches!(turn(302, NOW), Turn::After(_)), "a new connection of this address");
         assert!(matches!(turn(5, NOW), Turn::Now), "one that was there before");
-        let later = NOW.plus(2 * FORGET_MS);
+        let later = NOW.plus(2 * ADDRESS_TTL_MS);
         trials.failed(connection(400), HERE, later);
         assert!(matches!(turn(401, later), Turn::Now), "it is over");
     }
@@ -289,14 +292,15 @@ mod tests {
     fn what_waits_and_what_is_remembered_is_bounded() {
         let trials = Trials::default();
         trials.failed(connection(1), HERE, NOW);
-        let turns = (0..WAITING_MAX + 10).map(|_| trials.turn(connection(1), HERE, 0, NOW));
+        let turns =
+            (0..WAITING_REQUESTS_MAX + 10).map(|_| trials.turn(connection(1), HERE, 0, NOW));
         let turns: Vec<_> = turns.collect();
         assert!(matches!(turns.last(), Some(Turn::Never)));
-        for id in 0..ADDRESSES_MAX as u32 + 100 {
+        for id in 0..TRACKED_ADDRESSES_MAX as u32 + 100 {
             trials.failed(connection(u64::from(id) + 2), IpAddr::V4(id.into()), NOW);
         }
         let state = trials.state.read().expect("nobody panicked");
-        assert!(state.lines.len() <= ADDRESSES_MAX + 1);
+        assert!(state.lines.len() <= TRACKED_ADDRESSES_MAX + 1);
     }
 
     #[test]
@@ -304,7 +308,7 @@ mod tests {
         let trials = Trials::default();
         (1..100).for_each(|id| trials.failed(connection(id), HERE, NOW));
         let turn = |id| trials.turn(connection(id), HERE, 0, NOW);
-        let _queue: Vec<_> = (0..WAITING_MAX + 10).map(|_| turn(1)).collect();
+        let _queue: Vec<_> = (0..WAITING_REQUESTS_MAX + 10).map(|_| turn(1)).collect();
         assert!(matches!(turn(200), Turn::Now));
         assert!(matches!(turn(201), Turn::After(wait) if wait.ms < 5));
         let is_suspect = |user| trials.is_suspect(connection(200), HERE, || Some(user));

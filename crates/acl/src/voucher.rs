@@ -12,7 +12,7 @@ use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use crate::credentials::Credentials;
 
 /// Makes guessing the secret slow for someone who has seen the public key.
-const ITERATIONS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
+const PBKDF2_ITERATIONS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
 
 /// A broker's answer to the question who signed a request.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,7 @@ impl Voucher {
         let salt = [b"skua voucher ", account.access_key().as_bytes()].concat();
         let mut seed = [0; 32];
         let secret = account.secret().as_bytes();
-        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, &salt, secret, &mut seed);
+        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, PBKDF2_ITERATIONS, &salt, secret, &mut seed);
         Ed25519KeyPair::from_seed_unchecked(&seed).ok().map(Self)
     }
 

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use skua_acl::{PASSWORD_PROOF, SigningKey};
+use skua_acl::{PASSWORD_PROOF_FIELD, SigningKey};
 use skua_protocol::Command;
 use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use skua_protocol::json::to_vec;
-use skua_protocol::names::AUTHORIZATION_ENABLED;
+use skua_protocol::names::AUTHORIZATION_ENABLED_FIELD;
 use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthGetUser, AuthListAcl,
     AuthListUser, AuthUpdateUser,
@@ -97,7 +97,7 @@ pub(crate) async fn rules_at(
             rules.extend(entries.into_iter().map(rule));
         }
     }
-    let checked = answer.command.fields.get(AUTHORIZATION_ENABLED);
+    let checked = answer.command.fields.get(AUTHORIZATION_ENABLED_FIELD);
     Ok((rules, checked.and_then(|text| text.parse().ok())))
 }
 
@@ -109,9 +109,9 @@ pub(crate) async fn has_password(
     password: &str,
 ) -> Result<Option<bool>, Failure> {
     let mut request = Command::request(&AuthGetUser { username: Some(user.into()) });
-    request.fields.push(PASSWORD_PROOF, SigningKey::new(password).password_proof(user));
+    request.fields.push(PASSWORD_PROOF_FIELD, SigningKey::new(password).password_proof(user));
     let answer = cluster.call(addr, request).await?.accepted(Role::Broker)?;
-    Ok(answer.command.fields.get(PASSWORD_PROOF).and_then(|text| text.parse().ok()))
+    Ok(answer.command.fields.get(PASSWORD_PROOF_FIELD).and_then(|text| text.parse().ok()))
 }
 
 pub(crate) fn is_super(user: &UserInfo) -> bool {

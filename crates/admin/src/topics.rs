@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use skua_protocol::QueueCount;
 use skua_protocol::attributes::Attributes;
 use skua_protocol::body::{BrokerData, PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicStats};
-use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT};
+use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
 use skua_protocol::request::{DeleteTopicInBroker, DeleteTopicInNamesrv};
 
 use crate::client::{Cluster, ROUTE_RETRY, route};
@@ -49,7 +49,7 @@ pub(crate) fn is_ordered(config: &TopicConfig) -> bool {
 
 /// The attributes other than the type and the limit, as `name=value`.
 pub(crate) fn other_attributes(config: &TopicConfig) -> String {
-    let is_other = |name: &str| ![MESSAGE_TYPE, SEND_LIMIT].contains(&name);
+    let is_other = |name: &str| ![MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE].contains(&name);
     let others = config.attributes.iter().filter(|(name, _)| is_other(name));
     joined(others.map(|(name, value)| format!("{name}={value}")))
 }
@@ -115,7 +115,7 @@ pub(crate) fn messages_in(stats: &TopicStats, ids: &Range<i32>) -> i64 {
 
 /// The topic's own limit of messages per second at one broker.
 pub(crate) fn max_rate(config: &TopicConfig) -> Option<i64> {
-    config.attributes.get(SEND_LIMIT)?.parse().ok().filter(|rate| *rate > 0)
+    config.attributes.get(SEND_LIMIT_ATTRIBUTE)?.parse().ok().filter(|rate| *rate > 0)
 }
 
 /// Writes a broker's number of write queues into the list that `updateTopic -o` has made, if there

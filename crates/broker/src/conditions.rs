@@ -12,7 +12,9 @@ use crate::broker::messages::Messages;
 use crate::client::ConsumerGroup;
 use crate::replica_set::Quorum;
 use crate::topic_table::Topic;
-use crate::topic_table::attributes::{HANDLED_OFFSET, HANDLED_RESENT, HANDLED_TIME, MESSAGE_TYPE};
+use crate::topic_table::attributes::{
+    HANDLED_OFFSET, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE, MESSAGE_TYPE,
+};
 
 /// Most stuck queues, and most topics without order, that a group lists.
 const LISTED_MAX: usize = 16;
@@ -184,10 +186,10 @@ impl Broker {
         let handled = topic.number(HANDLED_OFFSET).filter(|offset| *offset <= end).unwrap_or(0);
         DeadLetters {
             end,
-            handled_at: topic.number(HANDLED_TIME).unwrap_or(0),
+            handled_at: topic.number(HANDLED_TIME_ATTRIBUTE).unwrap_or(0),
             kept: end - start,
             new: end - start.max(handled),
-            resent: topic.number(HANDLED_RESENT).unwrap_or(0),
+            resent: topic.number(HANDLED_RESENT_ATTRIBUTE).unwrap_or(0),
         }
     }
 }

@@ -15,7 +15,7 @@ use skua_store::is_lmq;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::swap_map::SwapMap;
 use crate::table_change::{CONFIGS_MAX, Change, Forbidden, Journal, LoggedTable};
-use crate::topic_table::attributes::{self, AttributeError, OF_GROUPS};
+use crate::topic_table::attributes::{self, AttributeError, GROUP_ATTRIBUTES};
 
 /// The most bytes of the name of a light queue's group. Such a group exists without being created, but
 /// its offsets must fit into a record of the log.
@@ -203,7 +203,7 @@ impl GroupTable {
             config.retry_queue_nums.check("retryQueueNums")?;
             let there = self.groups.get(&config.group_name);
             let current = there.as_deref().map(|there| &there.attributes);
-            config.attributes = attributes::alter(&OF_GROUPS, current, &config.attributes)?;
+            config.attributes = attributes::alter(&GROUP_ATTRIBUTES, current, &config.attributes)?;
             let len = json::to_vec(config).len();
             if len > CONFIG_LEN_MAX {
                 return Err(GroupError::TooLong(len));

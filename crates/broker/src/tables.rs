@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use serde::{Deserialize, Serialize};
 use skua_config::Settings;
 use skua_protocol::body::DataVersion;
-use skua_protocol::names::{RETRY_PREFIX, TABLES_TOPIC};
+use skua_protocol::names::{METADATA_TOPIC, RETRY_PREFIX};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::Store;
@@ -53,12 +53,12 @@ pub(crate) const SET_BACK_AT: &str = "setBackAt";
 /// A field of request 15 from slaves of Skua. The offset must not go back. Java ignores the field.
 pub(crate) const ONLY_FORWARD: &str = "onlyForward";
 
-/// The queue of [`TABLES_TOPIC`] that has the changes.
+/// The queue of [`METADATA_TOPIC`] that has the changes.
 pub(crate) const QUEUE: QueueId = QueueId(0);
 
 /// The number of records that the group has agreed on, as far as this broker can read them.
 pub(crate) fn records_in(store: &Store) -> u64 {
-    store.max_offset(TABLES_TOPIC, QUEUE).map_or(0, |max| max.0)
+    store.max_offset(METADATA_TOPIC, QUEUE).map_or(0, |max| max.0)
 }
 
 /// The content of [`FILE`].

@@ -379,7 +379,7 @@ impl TopicTable {
                 let current: Option<&Attributes> =
                     current.as_ref().map(|topic| &topic.config.attributes);
                 let attributes =
-                    attributes::alter(&attributes::OF_TOPICS, current, &config.attributes)?;
+                    attributes::alter(&attributes::TOPIC_ATTRIBUTES, current, &config.attributes)?;
                 altered.push(TopicConfig { attributes, ..config });
             }
             for config in altered {

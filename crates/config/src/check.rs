@@ -167,8 +167,8 @@ pub(crate) fn optional_folders(text: &str) -> Result<(), String> {
 
 /// Log levels, as `info` or `skua_store=debug,info`.
 pub(crate) fn log_levels(text: &str) -> Result<(), String> {
-    const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
-    let is_level = |text: &str| LEVELS.iter().any(|level| text.eq_ignore_ascii_case(level));
+    const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+    let is_level = |text: &str| LOG_LEVELS.iter().any(|level| text.eq_ignore_ascii_case(level));
     let is_target = |text: &str| {
         !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "_:-".contains(c))
     };
@@ -186,7 +186,7 @@ pub(crate) fn log_levels(text: &str) -> Result<(), String> {
 /// RocketMQ's own classes for authentication and authorization. Skua cannot know the rules of other
 /// classes.
 pub(crate) fn auth_class(text: &str) -> Result<(), String> {
-    const CLASSES: [&str; 5] = [
+    const JAVA_CLASSES: [&str; 5] = [
         "auth.authentication.provider.DefaultAuthenticationProvider",
         "auth.authentication.provider.LocalAuthenticationMetadataProvider",
         "auth.authentication.strategy.StatefulAuthenticationStrategy",
@@ -196,7 +196,7 @@ pub(crate) fn auth_class(text: &str) -> Result<(), String> {
     // Each class has a twin for authorization.
     let class = text.replace("uthorization", "uthentication");
     let class = class.strip_prefix("org.apache.rocketmq.").unwrap_or_default();
-    if text.is_empty() || CLASSES.contains(&class) {
+    if text.is_empty() || JAVA_CLASSES.contains(&class) {
         Ok(())
     } else {
         Err("no value, or one of RocketMQ's own classes, because Skua runs no Java classes".into())

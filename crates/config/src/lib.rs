@@ -21,7 +21,9 @@ use arc_swap::ArcSwap;
 pub use environment::{BadVariable, Environment};
 pub use nearest::nearest;
 pub use properties::Properties;
-pub use settings::{Checks, ConfigError, Editor, HIDDEN, Role, Settings, Warning, is_secret};
+pub use settings::{
+    Checks, ConfigError, Editor, REDACTED_TEXT, Role, Settings, Warning, is_secret,
+};
 pub use table::{
     AuthConfig, BrokerConfig, ByRequest, ClientConfig, ClientLibraryConfig, ControllerConfig,
     Effect, Key, NamesrvConfig, NoEffect, ProxyConfig, ServerConfig, StoreConfig, TlsConfig,

@@ -21,7 +21,7 @@ impl Readiness {
     pub fn why_not_ready(&self) -> Vec<String> {
         let mut reasons = self.role.broker.why_not_ready();
         if !self.role.has_been_ready() {
-            reasons.push(skua_protocol::names::CATCHES_UP.to_owned());
+            reasons.push(skua_protocol::names::CATCHING_UP_REASON.to_owned());
         }
         if !self.registered_at.has_registered() {
             reasons.extend(self.registered_at.why_unknown_to_clients());

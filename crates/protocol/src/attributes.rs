@@ -47,7 +47,7 @@ pub struct Attribute {
     values: Values,
 }
 
-pub const OF_TOPICS: [Attribute; 9] = [
+pub const TOPIC_ATTRIBUTES: [Attribute; 9] = [
     Attribute {
         name: QUEUE_TYPE,
         changeable: false,
@@ -72,67 +72,87 @@ pub const OF_TOPICS: [Attribute; 9] = [
             MESSAGE_TYPE_PRIORITY,
         ]),
     },
-    Attribute { name: RESERVE_TIME, changeable: true, values: Values::Number(-1, i64::MAX) },
     Attribute {
-        name: LITE_EXPIRATION,
+        name: RESERVE_TIME_ATTRIBUTE,
+        changeable: true,
+        values: Values::Number(-1, i64::MAX),
+    },
+    Attribute {
+        name: LITE_EXPIRATION_ATTRIBUTE,
         changeable: true,
         values: Values::Number(-1, LITE_EXPIRATION_MAX_MINUTES),
     },
     // RocketMQ does not have the attributes below.
-    Attribute { name: SEND_LIMIT, changeable: true, values: Values::Number(0, i32::MAX as i64) },
+    Attribute {
+        name: SEND_LIMIT_ATTRIBUTE,
+        changeable: true,
+        values: Values::Number(0, i32::MAX as i64),
+    },
     Attribute { name: HANDLED_OFFSET, changeable: true, values: Values::Number(0, i64::MAX) },
-    Attribute { name: HANDLED_TIME, changeable: true, values: Values::Number(0, i64::MAX) },
-    Attribute { name: HANDLED_RESENT, changeable: true, values: Values::Number(0, i64::MAX) },
+    Attribute {
+        name: HANDLED_TIME_ATTRIBUTE,
+        changeable: true,
+        values: Values::Number(0, i64::MAX),
+    },
+    Attribute {
+        name: HANDLED_RESENT_ATTRIBUTE,
+        changeable: true,
+        values: Values::Number(0, i64::MAX),
+    },
 ];
 
-const BOOLEAN: Values = Values::OneOf(&["true", "false"]);
+const BOOLEAN_VALUES: Values = Values::OneOf(&["true", "false"]);
 
-pub const OF_GROUPS: [Attribute; 8] = [
-    Attribute { name: PRIORITY_FACTOR, changeable: true, values: Values::Number(0, 100) },
+pub const GROUP_ATTRIBUTES: [Attribute; 8] = [
+    Attribute { name: PRIORITY_FACTOR_ATTRIBUTE, changeable: true, values: Values::Number(0, 100) },
     Attribute { name: LITE_BIND_TOPIC, changeable: true, values: Values::Text },
     Attribute {
-        name: LITE_SUB_MODEL,
+        name: LITE_SUB_MODEL_ATTRIBUTE,
         changeable: true,
         values: Values::OneOf(&["Shared", LITE_SUB_EXCLUSIVE]),
     },
-    Attribute { name: LITE_RESET_EXCLUSIVE, changeable: true, values: BOOLEAN },
-    Attribute { name: LITE_RESET_UNSUBSCRIBE, changeable: true, values: BOOLEAN },
+    Attribute { name: LITE_RESET_EXCLUSIVE_ATTRIBUTE, changeable: true, values: BOOLEAN_VALUES },
+    Attribute { name: LITE_RESET_UNSUBSCRIBE_ATTRIBUTE, changeable: true, values: BOOLEAN_VALUES },
     Attribute {
         name: "lite.sub.client.quota",
         changeable: true,
         values: Values::Number(-1, i64::MAX),
     },
-    Attribute { name: LITE_EVENTS_MAX, changeable: true, values: Values::Number(10, i64::MAX) },
-    Attribute { name: LITE_WILDCARD, changeable: true, values: Values::Text },
+    Attribute {
+        name: LITE_EVENT_LIMIT_ATTRIBUTE,
+        changeable: true,
+        values: Values::Number(10, i64::MAX),
+    },
+    Attribute { name: LITE_WILDCARD_ATTRIBUTE, changeable: true, values: Values::Text },
 ];
 
 /// Hours for which a topic keeps its messages. With -1 or 0, the broker's keys decide.
-pub const RESERVE_TIME: &str = "reserve.time";
+pub const RESERVE_TIME_ATTRIBUTE: &str = "reserve.time";
 /// Minutes after its last message when a lite topic expires.
-pub const LITE_EXPIRATION: &str = "lite.topic.expiration";
+pub const LITE_EXPIRATION_ATTRIBUTE: &str = "lite.topic.expiration";
 const LITE_EXPIRATION_MAX_MINUTES: i64 = 30 * 24 * 60;
 /// The topic whose lite topics a group consumes.
 pub const LITE_BIND_TOPIC: &str = "lite.bind.topic";
-pub const LITE_SUB_MODEL: &str = "lite.sub.model";
+pub const LITE_SUB_MODEL_ATTRIBUTE: &str = "lite.sub.model";
 pub const LITE_SUB_EXCLUSIVE: &str = "Exclusive";
-pub const LITE_RESET_EXCLUSIVE: &str = "lite.sub.reset.offset.exclusive";
-pub const LITE_RESET_UNSUBSCRIBE: &str = "lite.sub.reset.offset.unsubscribe";
-pub const LITE_EVENTS_MAX: &str = "lite.sub.client.max.event.cnt";
+pub const LITE_RESET_EXCLUSIVE_ATTRIBUTE: &str = "lite.sub.reset.offset.exclusive";
+pub const LITE_RESET_UNSUBSCRIBE_ATTRIBUTE: &str = "lite.sub.reset.offset.unsubscribe";
+pub const LITE_EVENT_LIMIT_ATTRIBUTE: &str = "lite.sub.client.max.event.cnt";
 /// Clients of the group get the messages of all lite topics.
-pub const LITE_WILDCARD: &str = "lite.sub.wildcard";
+pub const LITE_WILDCARD_ATTRIBUTE: &str = "lite.sub.wildcard";
 
 /// A dead letter topic notes up to which offset its messages are handled, when that was, and how many
 /// were sent again. So the notes are replicated, and they are deleted with the messages.
 pub const HANDLED_OFFSET: &str = "handled.offset";
-pub const HANDLED_TIME: &str = "handled.time";
-pub const HANDLED_RESENT: &str = "handled.resent";
+pub const HANDLED_TIME_ATTRIBUTE: &str = "handled.time";
+pub const HANDLED_RESENT_ATTRIBUTE: &str = "handled.resent";
 
-pub use crate::names::{MESSAGE_TYPE, SEND_LIMIT};
+pub use crate::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
 pub const MESSAGE_TYPE_MIXED: &str = "MIXED";
 pub const MESSAGE_TYPE_LITE: &str = "LITE";
 pub const MESSAGE_TYPE_PRIORITY: &str = "PRIORITY";
 /// Percent of a group's pops that follow the priorities.
-pub const PRIORITY_FACTOR: &str = "priority.factor";
+pub const PRIORITY_FACTOR_ATTRIBUTE: &str = "priority.factor";
 
 /// Reads `+name=value,-name` into a map. The names keep their signs.
 pub fn parse(text: &str) -> Result<Attributes, AttributeError> {
@@ -231,10 +251,10 @@ mod tests {
     #[test]
     fn attributes_are_added_changed_and_deleted() {
         let asked = parse("+message.type=DELAY,+queue.type=SimpleCQ").expect("well-formed");
-        let made = alter(&OF_TOPICS, None, &asked).expect("known");
+        let made = alter(&TOPIC_ATTRIBUTES, None, &asked).expect("known");
         assert_eq!(made, attributes(&[("message.type", "DELAY"), ("queue.type", "SimpleCQ")]));
         let asked = parse("-message.type").expect("well-formed");
-        let made = alter(&OF_TOPICS, Some(&made), &asked).expect("there");
+        let made = alter(&TOPIC_ATTRIBUTES, Some(&made), &asked).expect("there");
         assert_eq!(made, attributes(&[("queue.type", "SimpleCQ")]));
     }
 
@@ -244,7 +264,8 @@ mod tests {
         assert!(matches!(parse("a"), Err(AttributeError::NotADeletion(_))));
         assert!(matches!(parse("+a=b,+a=c"), Err(AttributeError::Duplicate(_))));
         let current = attributes(&[("queue.type", "SimpleCQ")]);
-        let alter = |current, text| alter(&OF_TOPICS, current, &parse(text).expect("well-formed"));
+        let alter =
+            |current, text| alter(&TOPIC_ATTRIBUTES, current, &parse(text).expect("well-formed"));
         assert!(matches!(alter(None, "-message.type"), Err(AttributeError::OnlyAdditions(_))));
         assert!(matches!(alter(None, "+x=y"), Err(AttributeError::Unknown(_))));
         assert!(matches!(alter(None, "+message.type=X"), Err(AttributeError::Value { .. })));

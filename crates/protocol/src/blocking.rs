@@ -9,25 +9,25 @@ use std::sync::OnceLock;
 thread_local! {
     static DEADLINE_THREAD: Cell<Option<&'static str>> = const { Cell::new(None) };
     /// The calls of [`block_in_place`] that run. The simulation runs many threads on this one.
-    static BLOCKED_IN_PLACE: Cell<usize> = const { Cell::new(0) };
+    static BLOCK_IN_PLACE_DEPTH: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Calls its argument once, and gives the other tasks of the thread to another thread meanwhile.
 type HandOverTasks = fn(&mut dyn FnMut());
 
-static HAND_OVER_TASKS: OnceLock<HandOverTasks> = OnceLock::new();
+static BLOCK_IN_PLACE_HOOK: OnceLock<HandOverTasks> = OnceLock::new();
 
 /// Sets the function of the process's runtime for [`block_in_place`]. Only the first call counts.
 pub fn set_block_in_place(hand_over_tasks: HandOverTasks) {
-    let _ = HAND_OVER_TASKS.set(hand_over_tasks);
+    let _ = BLOCK_IN_PLACE_HOOK.set(hand_over_tasks);
 }
 
 /// Runs `work`, which may wait for the disk although this thread may have deadlines. Other tasks go on
 /// meanwhile. This is only for rare work that the caller cannot leave to another thread.
 pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-    BLOCKED_IN_PLACE.set(BLOCKED_IN_PLACE.get() + 1);
-    let _count = OnDrop(|| BLOCKED_IN_PLACE.set(BLOCKED_IN_PLACE.get() - 1));
-    let Some(hand_over_tasks) = HAND_OVER_TASKS.get() else {
+    BLOCK_IN_PLACE_DEPTH.set(BLOCK_IN_PLACE_DEPTH.get() + 1);
+    let _count = OnDrop(|| BLOCK_IN_PLACE_DEPTH.set(BLOCK_IN_PLACE_DEPTH.get() - 1));
+    let Some(hand_over_tasks) = BLOCK_IN_PLACE_HOOK.get() else {
         return as_deadline_thread(None, work);
     };
     let (mut work, mut result) = (Some(work), None);
@@ -52,7 +52,7 @@ pub fn assert_may_wait(what: impl std::fmt::Display) {
 
 /// Like [`assert_may_wait`], for a lock. Its owner may be in [`block_in_place`].
 pub fn assert_may_wait_for_lock() {
-    if BLOCKED_IN_PLACE.get() == 0 {
+    if BLOCK_IN_PLACE_DEPTH.get() == 0 {
         assert_may_wait("a lock whose owner waits for the disk");
     }
 }

@@ -16,7 +16,7 @@ use crate::header::HeaderError;
 /// `com.rocketmq.remoting.frameMaxLength`).
 pub const FRAME_LEN_MAX: usize = 16 * 1024 * 1024;
 
-const LENGTH_LEN: usize = 4;
+const LENGTH_FIELD_LEN: usize = 4;
 const HEADER_WORD_LEN: usize = 4;
 const HEADER_LEN_MASK: u32 = 0x00ff_ffff;
 const CODEC_SHIFT: u32 = 24;
@@ -51,10 +51,10 @@ pub fn decode(buffer: &mut BytesMut) -> Result<Option<Command>, FrameError> {
 
 /// Like [`decode`], but with another limit than [`FRAME_LEN_MAX`].
 pub fn decode_up_to(buffer: &mut BytesMut, max: usize) -> Result<Option<Command>, FrameError> {
-    let Some(length) = buffer.first_chunk::<LENGTH_LEN>() else { return Ok(None) };
+    let Some(length) = buffer.first_chunk::<LENGTH_FIELD_LEN>() else { return Ok(None) };
     let length = i32::from_be_bytes(*length);
     let length = usize::try_from(length).map_err(|_| FrameError::NegativeLength(length))?;
-    let total = LENGTH_LEN + length;
+    let total = LENGTH_FIELD_LEN + length;
     if total > max {
         return Err(FrameError::TooLong { len: total as u64, max });
     }
@@ -66,7 +66,7 @@ pub fn decode_up_to(buffer: &mut BytesMut, max: usize) -> Result<Option<Command>
     }
 
     let mut frame = buffer.split_to(total).freeze();
-    frame.advance(LENGTH_LEN);
+    frame.advance(LENGTH_FIELD_LEN);
     let word = frame.get_u32();
     let header_len = (word & HEADER_LEN_MASK) as usize;
     if header_len > frame.len() {
@@ -86,8 +86,8 @@ pub fn decode_up_to(buffer: &mut BytesMut, max: usize) -> Result<Option<Command>
 /// checks the rest.
 pub fn count(mut bytes: &[u8]) -> usize {
     let mut count = 0;
-    while let Some(length) = bytes.first_chunk::<LENGTH_LEN>() {
-        let total = LENGTH_LEN.saturating_add(u32::from_be_bytes(*length) as usize);
+    while let Some(length) = bytes.first_chunk::<LENGTH_FIELD_LEN>() {
+        let total = LENGTH_FIELD_LEN.saturating_add(u32::from_be_bytes(*length) as usize);
         if bytes.len() < total {
             break;
         }

@@ -8,7 +8,7 @@ const MIB: u64 = 1 << 20;
 
 /// An answer with messages of several queues reads no further queue once it has this many bytes. So
 /// it is never much longer than one message, and it fits into a frame.
-pub const ANSWER_LEN_ENOUGH: usize = 1 << 20;
+pub const RESPONSE_LEN_SOFT_MAX: usize = 1 << 20;
 
 /// The bytes that a process may use. Limits of bytes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,22 +9,22 @@ use bytestring::ByteString;
 use crate::units::PhysicalOffset;
 
 /// The most bytes of an id: an IPv6 address and twelve more bytes.
-const BYTES_MAX: usize = 28;
+const MESSAGE_ID_BYTES_MAX: usize = 28;
 
 /// A message id. Every answer to a send has one, so this type allocates no memory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct MessageId {
     /// Hexadecimal digits in upper case.
-    digits: [u8; 2 * BYTES_MAX],
+    digits: [u8; 2 * MESSAGE_ID_BYTES_MAX],
     len: u8,
 }
 
 impl MessageId {
     fn new(bytes: &[u8]) -> Self {
-        const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-        let mut digits = [0; 2 * BYTES_MAX];
+        const HEX_DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+        let mut digits = [0; 2 * MESSAGE_ID_BYTES_MAX];
         for (pair, byte) in digits.as_chunks_mut().0.iter_mut().zip(bytes) {
-            *pair = [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]];
+            *pair = [HEX_DIGITS[usize::from(byte >> 4)], HEX_DIGITS[usize::from(byte & 15)]];
         }
         Self { digits, len: 2 * bytes.len() as u8 }
     }
@@ -74,7 +74,7 @@ pub enum MessageIdError {
 /// Encodes IP, port (4 bytes) and physical offset as upper-case hexadecimal digits: 32 characters,
 /// or 56 for IPv6. Clients connect to the address in the id, so it must be the advertised one.
 pub fn offset_id(store_host: SocketAddr, offset: PhysicalOffset) -> MessageId {
-    let mut bytes = [0u8; BYTES_MAX];
+    let mut bytes = [0u8; MESSAGE_ID_BYTES_MAX];
     let ip_len = put_ip(&mut bytes, store_host.ip());
     bytes[ip_len..ip_len + 4].copy_from_slice(&u32::from(store_host.port()).to_be_bytes());
     bytes[ip_len + 4..ip_len + 12].copy_from_slice(&offset.0.to_be_bytes());
@@ -95,7 +95,7 @@ pub fn parse_offset_id(id: &str) -> Result<(SocketAddr, PhysicalOffset), Message
     if id.len() != 32 && id.len() != 56 {
         return Err(MessageIdError::Length(id.len()));
     }
-    let mut bytes = [0u8; BYTES_MAX];
+    let mut bytes = [0u8; MESSAGE_ID_BYTES_MAX];
     for (byte, pair) in bytes.iter_mut().zip(id.as_bytes().chunks_exact(2)) {
         let digit = |at: usize| char::from(pair[at]).to_digit(16).map(|digit| digit as u8);
         match (digit(0), digit(1)) {
@@ -131,7 +131,7 @@ impl UniqueIdSource {
     /// IPv6. `since_month_start` is in milliseconds of local time, because Java's mqadmin finds the
     /// day with it. `counter` must differ within a millisecond.
     pub fn id(&self, since_month_start: u32, counter: u16) -> MessageId {
-        let mut bytes = [0u8; BYTES_MAX];
+        let mut bytes = [0u8; MESSAGE_ID_BYTES_MAX];
         let ip_len = put_ip(&mut bytes, self.ip);
         bytes[ip_len..ip_len + 2].copy_from_slice(&self.process_id.to_be_bytes());
         bytes[ip_len + 2..ip_len + 6].copy_from_slice(&self.salt.to_be_bytes());
@@ -141,7 +141,7 @@ impl UniqueIdSource {
     }
 }
 
-fn put_ip(bytes: &mut [u8; BYTES_MAX], ip: IpAddr) -> usize {
+fn put_ip(bytes: &mut [u8; MESSAGE_ID_BYTES_MAX], ip: IpAddr) -> usize {
     match ip {
         IpAddr::V4(ip) => {
             bytes[..4].copy_from_slice(&ip.octets());

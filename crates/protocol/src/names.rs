@@ -13,30 +13,30 @@ pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 /// Only in Skua: a proxy adds this field to its question for a route. The answer then has it, too, with
 /// the queues that the topic's message groups are spread over: `{"broker-a":4,"broker-b":4}`. They include
 /// brokers that are down. The value [`ANY_TOPIC_TYPE`] asks for them whatever the topic's type is.
-pub const MESSAGE_GROUP_QUEUES: &str = "messageGroupQueues";
+pub const MESSAGE_GROUP_QUEUES_FIELD: &str = "messageGroupQueues";
 pub const ANY_TOPIC_TYPE: &str = "anyType";
 /// The topic attribute that says which messages are allowed.
 pub const MESSAGE_TYPE: &str = "message.type";
 /// Only in Skua: the field of a send with the [`MESSAGE_TYPE`] that the topic gets if the send creates it.
 pub const NEW_TOPIC_TYPE: &str = "newTopicType";
 /// Only in Skua: the field of the answer to `AuthListAcl` that says whether the broker checks the rules.
-pub const AUTHORIZATION_ENABLED: &str = "authorizationEnabled";
+pub const AUTHORIZATION_ENABLED_FIELD: &str = "authorizationEnabled";
 /// A key of a broker's runtime information: [`RetentionState`](crate::body::RetentionState).
-pub const RETENTION: &str = "retentionState";
+pub const RETENTION_STATE_KEY: &str = "retentionState";
 /// A key of a broker's runtime information: [`GivenUp`](crate::body::GivenUp).
-pub const GIVEN_UP: &str = "transactionsGivenUp";
+pub const ABANDONED_TRANSACTIONS_KEY: &str = "transactionsGivenUp";
 /// A key of a broker's runtime information: [`TieredState`](crate::body::TieredState).
-pub const TIERED: &str = "tieredState";
+pub const TIERED_STATE_KEY: &str = "tieredState";
 /// The configuration key by which an operator acknowledges the losses up to a time.
-pub const LOSSES_ACKNOWLEDGED: &str = "lossesAcknowledgedUntil";
+pub const LOSSES_ACKNOWLEDGED_KEY: &str = "lossesAcknowledgedUntil";
 /// Only in Skua: the topic attribute with the most messages per second that a broker accepts.
-pub const SEND_LIMIT: &str = "max.messages.per.second";
+pub const SEND_LIMIT_ATTRIBUTE: &str = "max.messages.per.second";
 /// A field of a send to a retry topic: an operator sends the message again, and no consumer has
 /// given it up.
-pub const RESENT: &str = "resent";
+pub const RESENT_FIELD: &str = "resent";
 
 /// Only in Skua: a field of `UpdateBrokerConfig`. The change also counts if the file cannot be written.
-pub const MAY_STAY_UNSAVED: &str = "mayStayUnsaved";
+pub const MAY_STAY_UNSAVED_FIELD: &str = "mayStayUnsaved";
 /// Only in Skua: with this field, `GetBrokerRuntimeInfo` also tells under this key how many clients use the
 /// broker's own gRPC port.
 pub const GRPC_CLIENTS: &str = "grpcClients";
@@ -46,24 +46,24 @@ pub const DRAIN_GROUP_PREFIX: &str = "CID_RMQ_SYS_DRAIN_";
 // Keys of a broker's runtime information that only Skua has.
 pub const SKUA_VERSION: &str = "skuaVersion";
 /// The broker's wall clock.
-pub const CLOCK_MILLIS: &str = "clockMillis";
+pub const CLOCK_MILLIS_KEY: &str = "clockMillis";
 /// Why a slave does not follow its master. The key is missing while it follows.
-pub const NOT_FOLLOWING: &str = "notFollowingCause";
+pub const NOT_FOLLOWING_KEY: &str = "notFollowingCause";
 /// The number of slaves that a master needs for a send.
-pub const SLAVES_NEEDED: &str = "slavesNeeded";
+pub const SLAVES_NEEDED_KEY: &str = "slavesNeeded";
 /// Why the broker cannot do its work, as a JSON list. The key is missing while it can.
-pub const NOT_READY: &str = "notReadyCauses";
+pub const NOT_READY_KEY: &str = "notReadyCauses";
 /// The reason in `/ready` of a replica after its start.
-pub const CATCHES_UP: &str =
+pub const CATCHING_UP_REASON: &str =
     "this server has not caught up with a master or leader since its start";
 /// The milliseconds since a send last failed, by reason, as JSON. It has only the last minute.
-pub const FAILED_SENDS: &str = "sendsFailedMillisAgo";
+pub const FAILED_SENDS_KEY: &str = "sendsFailedMillisAgo";
 /// The age of a master's oldest record that is not flushed. The key is missing without one.
-pub const UNFLUSHED_MILLIS: &str = "unflushedMillis";
+pub const UNFLUSHED_MILLIS_KEY: &str = "unflushedMillis";
 /// When the TLS certificate expires. The key is missing without a certificate from a file.
-pub const CERTIFICATE_END: &str = "certificateEndMillis";
+pub const CERTIFICATE_EXPIRY_KEY: &str = "certificateEndMillis";
 /// The number of users with rules, if the broker does not check rules.
-pub const RULES_NOT_ENFORCED: &str = "rulesNotEnforced";
+pub const ACL_NOT_ENFORCED_KEY: &str = "rulesNotEnforced";
 
 pub const RETRY_PREFIX: &str = "%RETRY%";
 pub const DLQ_PREFIX: &str = "%DLQ%";
@@ -103,7 +103,7 @@ pub const OFFSET_MOVED_TOPIC: &str = "OFFSET_MOVED_EVENT";
 pub const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
 pub const TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 /// Holds the changes of tables that a group of brokers agrees on.
-pub const TABLES_TOPIC: &str = "rmq_sys_GROUP_TABLES";
+pub const METADATA_TOPIC: &str = "rmq_sys_GROUP_TABLES";
 /// Holds the table of a controller, in the controller's own store.
 pub const CONTROLLER_TOPIC: &str = "rmq_sys_CONTROLLER";
 pub const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
@@ -188,7 +188,7 @@ pub fn is_closed_to_senders(topic: &str) -> bool {
         ROCKSDB_HALF_TOPIC,
         ROCKSDB_OP_HALF_TOPIC,
         TIMER_TOPIC,
-        TABLES_TOPIC,
+        METADATA_TOPIC,
     ]
     .contains(&topic)
 }

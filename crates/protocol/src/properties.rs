@@ -13,9 +13,9 @@ use memchr::memmem;
 use crate::search::first_of;
 
 /// Separates a name from its value.
-pub const NAME_END: u8 = 1;
+pub const NAME_VALUE_SEPARATOR: u8 = 1;
 /// Ends a value.
-pub const VALUE_END: u8 = 2;
+pub const PROPERTY_SEPARATOR: u8 = 2;
 /// The most bytes of encoded properties. Their length is a signed 16-bit number in the record.
 pub const PROPERTIES_LEN_MAX: usize = i16::MAX as usize;
 
@@ -159,7 +159,7 @@ impl<'a> Properties<'a> {
         for (name, value) in pair_ranges(self.0) {
             if names.iter().all(|gone| gone.as_bytes() != &self.0[name.clone()]) {
                 kept.extend_from_slice(&self.0[name.start..value.end]);
-                kept.push(VALUE_END);
+                kept.push(PROPERTY_SEPARATOR);
             }
         }
         kept
@@ -179,7 +179,7 @@ pub struct PropertyFinder(memmem::Finder<'static>);
 impl PropertyFinder {
     /// `name` must not be empty, and must not contain a separator.
     pub fn new(name: &str) -> Self {
-        Self(memmem::Finder::new(&[name.as_bytes(), &[NAME_END]].concat()).into_owned())
+        Self(memmem::Finder::new(&[name.as_bytes(), &[NAME_VALUE_SEPARATOR]].concat()).into_owned())
     }
 
     /// Returns the same as [`Properties::get`].
@@ -188,9 +188,11 @@ impl PropertyFinder {
         let (bytes, mut at, mut last) = (properties.0, 0, None);
         while let Some(found) = self.0.find(&bytes[at..]) {
             let (name, value) = (at + found, at + found + self.0.needle().len());
-            at = first_of([VALUE_END], &bytes[value..]).map_or(bytes.len(), |len| value + len);
+            at = first_of([PROPERTY_SEPARATOR], &bytes[value..])
+                .map_or(bytes.len(), |len| value + len);
             // The name may be the end of a longer one, or a part of a value.
-            if value < at && bytes[..name].last().is_none_or(|before| *before == VALUE_END) {
+            if value < at && bytes[..name].last().is_none_or(|before| *before == PROPERTY_SEPARATOR)
+            {
                 last = std::str::from_utf8(&bytes[value..at]).ok().or(last);
             }
         }
@@ -227,13 +229,14 @@ fn pair_ranges(bytes: &[u8]) -> impl Iterator<Item = (Range<usize>, Range<usize>
     let mut at = 0;
     std::iter::from_fn(move || {
         loop {
-            let name = at..at + first_of([NAME_END, VALUE_END], bytes.get(at..)?)?;
+            let name =
+                at..at + first_of([NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR], bytes.get(at..)?)?;
             at = name.end + 1;
-            if bytes[name.end] == VALUE_END {
+            if bytes[name.end] == PROPERTY_SEPARATOR {
                 continue;
             }
             let rest = &bytes[at..];
-            let value = at..at + first_of([VALUE_END], rest).unwrap_or(rest.len());
+            let value = at..at + first_of([PROPERTY_SEPARATOR], rest).unwrap_or(rest.len());
             at = value.end + 1;
             if !name.is_empty() && !value.is_empty() {
                 return Some((name, value));
@@ -250,18 +253,18 @@ fn pair_ranges(bytes: &[u8]) -> impl Iterator<Item = (Range<usize>, Range<usize>
 pub fn append(encoded: &mut Vec<u8>, name: &str, value: &str) {
     let is_readable = !name.is_empty()
         && !value.is_empty()
-        && first_of([NAME_END, VALUE_END], name.as_bytes()).is_none()
-        && first_of([VALUE_END], value.as_bytes()).is_none();
+        && first_of([NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR], name.as_bytes()).is_none()
+        && first_of([PROPERTY_SEPARATOR], value.as_bytes()).is_none();
     if !is_readable {
         return;
     }
-    if encoded.last().is_some_and(|&last| last != VALUE_END) {
-        encoded.push(VALUE_END);
+    if encoded.last().is_some_and(|&last| last != PROPERTY_SEPARATOR) {
+        encoded.push(PROPERTY_SEPARATOR);
     }
     encoded.extend_from_slice(name.as_bytes());
-    encoded.push(NAME_END);
+    encoded.push(NAME_VALUE_SEPARATOR);
     encoded.extend_from_slice(value.as_bytes());
-    encoded.push(VALUE_END);
+    encoded.push(PROPERTY_SEPARATOR);
 }
 
 /// Properties that can be changed. Unchanged pairs keep their order.
@@ -332,7 +335,16 @@ mod tests {
         skua_seeds::each(20, |seed| {
             let mut random = skua_seeds::Random(seed);
             for len in (0..60).cycle().take(1000) {
-                let alphabet = [NAME_END, NAME_END, VALUE_END, VALUE_END, b'a', b'a', b'b', 0xff];
+                let alphabet = [
+                    NAME_VALUE_SEPARATOR,
+                    NAME_VALUE_SEPARATOR,
+                    PROPERTY_SEPARATOR,
+                    PROPERTY_SEPARATOR,
+                    b'a',
+                    b'a',
+                    b'b',
+                    0xff,
+                ];
                 let bytes: Vec<u8> = (0..len).map(|_| *random.pick(&alphabet)).collect();
                 let properties = Properties::new(&bytes);
                 for name in ["a", "ab", "aa"] {

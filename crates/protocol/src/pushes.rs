@@ -15,7 +15,7 @@ use crate::sync::lock;
 use crate::units::Millis;
 
 /// Clients give way first if they have read nothing for so long.
-const STILL_MS: i64 = 1_000;
+const STALL_THRESHOLD_MS: i64 = 1_000;
 /// How soon clients are looked through again after none gave way.
 const LOOK_AGAIN_MS: i64 = 100;
 
@@ -104,7 +104,7 @@ impl Table {
         }
         let needed = (self.bytes + len).saturating_sub(max);
         let missing = needed.max(room(max));
-        let mut gone = give_way(self.parts(STILL_MS, now), missing);
+        let mut gone = give_way(self.parts(STALL_THRESHOLD_MS, now), missing);
         if gone.iter().map(|part| part.amount).sum::<u64>() < needed {
             gone = give_way(self.parts(0, now), missing);
             if gone.first().is_none_or(|first| first.holder == *by) {
@@ -228,7 +228,7 @@ mod tests {
             Ok(vec![user("1")]),
             "others go on at once"
         );
-        let later = now.plus(STILL_MS);
+        let later = now.plus(STALL_THRESHOLD_MS);
         other.sent(100, later);
         assert_eq!(
             alive.add(user("eve"), 1000, later).map(ids),

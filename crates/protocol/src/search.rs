@@ -6,15 +6,16 @@
 /// The position of the first byte that is one of `wanted`. Compares eight bytes at a time.
 #[inline]
 pub(crate) fn first_of<const N: usize>(wanted: [u8; N], bytes: &[u8]) -> Option<usize> {
-    const ONES: u64 = 0x0101_0101_0101_0101;
-    const HIGHS: u64 = 0x8080_8080_8080_8080;
+    const BYTE_LOW_BITS: u64 = 0x0101_0101_0101_0101;
+    const BYTE_HIGH_BITS: u64 = 0x8080_8080_8080_8080;
     // Sets the highest bit of each byte that is zero. Only the result for the first one is reliable.
-    let zeros = |word: u64| word.wrapping_sub(ONES) & !word & HIGHS;
+    let zeros = |word: u64| word.wrapping_sub(BYTE_LOW_BITS) & !word & BYTE_HIGH_BITS;
     let mut rest = bytes;
     while let Some((chunk, after)) = rest.split_first_chunk::<8>() {
         let word = u64::from_le_bytes(*chunk);
-        let found =
-            wanted.iter().fold(0, |all, byte| all | zeros(word ^ (ONES * u64::from(*byte))));
+        let found = wanted
+            .iter()
+            .fold(0, |all, byte| all | zeros(word ^ (BYTE_LOW_BITS * u64::from(*byte))));
         if found != 0 {
             return Some(bytes.len() - rest.len() + found.trailing_zeros() as usize / 8);
         }

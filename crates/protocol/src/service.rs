@@ -22,8 +22,8 @@ pub struct ConnectionId(pub u64);
 impl ConnectionId {
     /// An id that nothing in this process has yet.
     pub fn next() -> Self {
-        static NEXT: AtomicU64 = AtomicU64::new(1);
-        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+        static NEXT_CONNECTION_ID: AtomicU64 = AtomicU64::new(1);
+        Self(NEXT_CONNECTION_ID.fetch_add(1, Ordering::Relaxed))
     }
 }
 

@@ -89,14 +89,14 @@ pub fn give_way<K: Clone + Eq + Hash, I>(
 }
 
 /// A holder may have this many times the free part.
-const TIMES_LEFT: u64 = 7;
+const FAIR_SHARE_FACTOR: u64 = 7;
 
 /// Returns true if a holder with `own` parts may take one more. `taken` parts of `whole` are in use.
 ///
 /// A single holder gets up to seven eighths. Two holders get less than half each. Something always
 /// remains for the next client.
 pub fn may_take(whole: u64, taken: u64, own: u64) -> bool {
-    own < whole.saturating_sub(taken).saturating_mul(TIMES_LEFT)
+    own < whole.saturating_sub(taken).saturating_mul(FAIR_SHARE_FACTOR)
 }
 
 /// Counts how much of a resource each holder has, for [`may_take`].

@@ -12,18 +12,18 @@ use std::sync::{
 use std::task::Waker;
 
 thread_local! {
-    static SWITCH: Cell<Option<fn()>> = const { Cell::new(None) };
+    static THREAD_SWITCH_HOOK: Cell<Option<fn()>> = const { Cell::new(None) };
 }
 
 /// For a simulation that runs many threads on this one: instead of waiting, the functions of this
 /// module call `switch`, which lets the other simulated threads run.
 pub fn simulate_threads(switch: fn()) {
-    SWITCH.set(Some(switch));
+    THREAD_SWITCH_HOOK.set(Some(switch));
 }
 
 /// Lets other threads run, real or simulated ones.
 pub fn yield_thread() {
-    SWITCH.get().unwrap_or(std::thread::yield_now)();
+    THREAD_SWITCH_HOOK.get().unwrap_or(std::thread::yield_now)();
 }
 
 #[inline]
@@ -77,7 +77,7 @@ fn guard_of<G>(tried: TryLockResult<G>) -> Option<G> {
 /// Does nothing on a real thread.
 #[cold]
 fn yield_until(is_free: &dyn Fn() -> bool) {
-    if let Some(switch) = SWITCH.get() {
+    if let Some(switch) = THREAD_SWITCH_HOOK.get() {
         while !is_free() {
             switch();
         }

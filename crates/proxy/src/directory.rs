@@ -10,7 +10,7 @@ use skua_node::runtime::{Client, Instant};
 use skua_node::{NameServers, Runtime};
 use skua_protocol::body::{ClusterInfo, RouteData};
 use skua_protocol::header::Fields;
-use skua_protocol::names::{ANY_TOPIC_TYPE, MESSAGE_GROUP_QUEUES};
+use skua_protocol::names::{ANY_TOPIC_TYPE, MESSAGE_GROUP_QUEUES_FIELD};
 use skua_protocol::request::{GetBrokerClusterInfo, GetRouteInfoByTopic};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, QueueCount, RequestCode, ResponseCode, json};
@@ -239,7 +239,7 @@ impl Directory {
         let mut request = Command::request(&header);
         request
             .fields
-            .push(MESSAGE_GROUP_QUEUES, if of_any_type { ANY_TOPIC_TYPE } else { "true" });
+            .push(MESSAGE_GROUP_QUEUES_FIELD, if of_any_type { ANY_TOPIC_TYPE } else { "true" });
         let addrs = self.name_servers();
         let answers = join_all(addrs.iter().map(|addr| self.ask(addr, request.clone()))).await;
         let (mut route, mut errors) = (Route::default(), Vec::new());
@@ -275,7 +275,7 @@ impl Route {
             Some(ResponseCode::Success | ResponseCode::TopicNotExist) => {}
             _ => return Err(answer.remark.as_deref().unwrap_or_default().to_owned()),
         }
-        if let Some(queues) = answer.fields.get(MESSAGE_GROUP_QUEUES) {
+        if let Some(queues) = answer.fields.get(MESSAGE_GROUP_QUEUES_FIELD) {
             let later = json::from_slice(queues.as_bytes()).map_err(broken)?;
             let mut earlier = std::mem::replace(&mut self.group_queues, later);
             self.group_queues.append(&mut earlier);

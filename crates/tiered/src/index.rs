@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
 use skua_protocol::Millis;
-use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::Record;
 use smol_str::SmolStr;
 
@@ -150,7 +150,7 @@ impl IndexBuilder {
             row.runs.push(Run { segment, end, time });
             self.runs += 1;
         }
-        for entry in entries.iter().filter(|entry| entry.topic == TABLES_TOPIC) {
+        for entry in entries.iter().filter(|entry| entry.topic == METADATA_TOPIC) {
             let changes = Record::parse(entry.bytes).map(|record| topic_changes(&record));
             for (topic, change) in changes.unwrap_or_default() {
                 if change == TopicChange::Deleted {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{Disk, FileSize, IMPORT_MARK, Store, StoreOptions, note_possible_loss};
@@ -328,13 +328,13 @@ impl Backup {
     async fn find_snapshot(&self, log: &[ObjectName], end: u64) -> Result<Option<u64>> {
         for &name in log.iter().rev() {
             let head = self.objects.head(name).await?;
-            let from = head.pages_from(PageKind::Records, |it| it.topic.as_str() < TABLES_TOPIC);
+            let from = head.pages_from(PageKind::Records, |it| it.topic.as_str() < METADATA_TOPIC);
             let pages = &head.pages[from];
-            let count = pages.iter().take_while(|it| it.last.topic == TABLES_TOPIC).count() + 1;
+            let count = pages.iter().take_while(|it| it.last.topic == METADATA_TOPIC).count() + 1;
             let pages = self.objects.pages(name, &pages[..count.min(pages.len())]).await?;
             let all = pages.iter().flat_map(|page| entries(name, page));
             let own: Vec<_> =
-                all.filter(|it| it.topic == TABLES_TOPIC && it.position < end).collect();
+                all.filter(|it| it.topic == METADATA_TOPIC && it.position < end).collect();
             let mut records = own.iter().rev().filter_map(|it| Record::parse(it.bytes).ok());
             if let Some(position) = records.find_map(|record| (self.snapshot_position)(&record)) {
                 return Ok(Some(position));
@@ -424,7 +424,7 @@ impl Writer {
                 piece.clear();
             }
             piece.extend_from_slice(entry.bytes);
-            if entry.topic == TABLES_TOPIC
+            if entry.topic == METADATA_TOPIC
                 && let Ok(record) = Record::parse(entry.bytes)
             {
                 for (topic, change) in (self.topic_changes)(&record) {

@@ -32,13 +32,13 @@ impl Entry {
     /// allow access to system topics.
     fn is_meant(&self, access: &Access) -> bool {
         /// `rmq_sys_*` means system topics. Shorter prefixes such as `r*` mean topics of users.
-        const PREFIX_LEN_MIN: usize = skua_protocol::names::SYSTEM_TOPIC_PREFIX.len();
+        const SYSTEM_PREFIX_LEN_MIN: usize = skua_protocol::names::SYSTEM_TOPIC_PREFIX.len();
         let name_len = self.resource.name.as_ref().map_or(0, String::len);
         self.decision == Decision::Deny
             || !access.is_of_system()
             || match self.resource.pattern {
                 Pattern::Literal => true,
-                Pattern::Prefixed => name_len >= PREFIX_LEN_MIN,
+                Pattern::Prefixed => name_len >= SYSTEM_PREFIX_LEN_MIN,
                 Pattern::Any => false,
             }
     }

@@ -12,18 +12,18 @@ use super::{Authorizer, Refusal, Visitor};
 use crate::acl_table::{UserStatus, UserType};
 use crate::forwarded::{self, Demand};
 use crate::plain;
-use crate::sign::{ACCESS_KEY, SIGNATURE};
+use crate::sign::{ACCESS_KEY, SIGNATURE_FIELD};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 /// Clients write the time as `20261223T061500Z`. Some write their local time, so it may be most of a day
 /// away.
-const APART_SECONDS_MAX: i64 = 15 * 3600;
+const CLOCK_SKEW_SECONDS_MAX: i64 = 15 * 3600;
 
 fn is_time_of_call(text: &str, now: Millis) -> bool {
     let seconds = time_of_call(text).map(|time| time.as_second() - now.0.div_euclid(1000));
-    seconds.is_some_and(|apart| apart.abs() <= APART_SECONDS_MAX)
+    seconds.is_some_and(|apart| apart.abs() <= CLOCK_SKEW_SECONDS_MAX)
 }
 
 fn time_of_call(text: &str) -> Option<Timestamp> {
@@ -106,7 +106,7 @@ impl Authorizer {
         now: Millis,
     ) -> Result<Visitor, Refusal> {
         let demand = forwarded::unwrap(request);
-        let signature = request.fields.remove(SIGNATURE).unwrap_or_default();
+        let signature = request.fields.remove(SIGNATURE_FIELD).unwrap_or_default();
         let name = request.fields.get(ACCESS_KEY);
         self.check_caller(name, text, &signature, from, now)?;
         self.admit_caller(name, request, from)?;
@@ -146,7 +146,7 @@ impl Authorizer {
             let lists = self.plain.load();
             if let Some(account) = name.and_then(|name| lists.accounts.get(name)) {
                 let signature = account.key().sign(&request);
-                request.fields.set(SIGNATURE, signature);
+                request.fields.set(SIGNATURE_FIELD, signature);
             }
             lists.check(&request, from, &rules.cluster)?;
         }

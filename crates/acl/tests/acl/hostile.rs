@@ -5,7 +5,7 @@ mod targets;
 
 use crate::counting::{Counting, peak_of};
 use bytes::BytesMut;
-use skua_acl::{ACCESS_KEY, Credentials, SIGNATURE};
+use skua_acl::{ACCESS_KEY, Credentials, SIGNATURE_FIELD};
 use skua_protocol::command::HeaderCodec;
 use skua_protocol::header::Fields;
 use skua_protocol::{Command, RequestCode, frame};
@@ -209,7 +209,11 @@ fn a_signed_request_that_was_changed_is_nobody_elses() {
                 targets::signed_content(&changed, *mark) == targets::signed_content(&good, true)
             });
             assert!(same, "{changed:?}");
-            assert_eq!(changed.fields.get(SIGNATURE), good.fields.get(SIGNATURE), "{changed:?}");
+            assert_eq!(
+                changed.fields.get(SIGNATURE_FIELD),
+                good.fields.get(SIGNATURE_FIELD),
+                "{changed:?}"
+            );
             if changed.code == good.code && user != "rootroot" {
                 assert_eq!(changed.fields.get("b"), Some(topic), "{changed:?}");
             }

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use skua_acl::binding::{BINDING, Unbound};
+use skua_acl::binding::{BINDING_FIELD, Unbound};
 use skua_acl::{
-    ACCESS_KEY, AclTable, Arrival, Authorizer, AuthorizerRules, Credentials, Refusal, SIGNATURE,
-    Signer, User, UserType, forwarded,
+    ACCESS_KEY, AclTable, Arrival, Authorizer, AuthorizerRules, Credentials, Refusal,
+    SIGNATURE_FIELD, Signer, User, UserType, forwarded,
 };
 use skua_protocol::header::Fields;
 use skua_protocol::{Command, Millis, RequestCode};
@@ -83,12 +83,12 @@ fn a_bound_signature_counts_once_at_one_place() {
 fn nobody_takes_the_binding_away() {
     let authorizer = authorizer(rules());
     let good = signed_for(RequestCode::GetMinOffset, &admin(), here());
-    let binding = good.fields.get(BINDING).expect("bound").to_owned();
+    let binding = good.fields.get(BINDING_FIELD).expect("bound").to_owned();
     // The first signature is valid for all of these, because it does not cover names.
     let names: [&[&str]; 3] = [&["A"], &["AccessA", "AccessB"], &["", "A", "AB"]];
     for names in names {
         let mut moved = Command { code: RequestCode::AuthListUser as i32, ..good.clone() };
-        while moved.fields.remove(BINDING).is_some() {}
+        while moved.fields.remove(BINDING_FIELD).is_some() {}
         let mut rest = binding.as_str();
         for (nth, name) in names.iter().enumerate() {
             let len = if nth + 1 == names.len() { rest.len() } else { 3 };
@@ -100,7 +100,7 @@ fn nobody_takes_the_binding_away() {
         assert_eq!(refused, Err(Refusal::Unbound(Unbound::OtherRequest)), "{names:?}");
     }
     let mut without = good;
-    while without.fields.remove(BINDING).is_some() {}
+    while without.fields.remove(BINDING_FIELD).is_some() {}
     assert_eq!(say(&authorizer, &without, NOW), Err(Refusal::Signature));
 }
 
@@ -179,14 +179,14 @@ fn only_brokers_say_for_whom_they_send() {
     };
     let mut of_client = request(RequestCode::GetBrokerConfig);
     Credentials::new("ann", "ann-pw").sign(&mut of_client);
-    let signature = of_client.fields.get(SIGNATURE).map(str::to_owned);
+    let signature = of_client.fields.get(SIGNATURE_FIELD).map(str::to_owned);
 
     let claimed = forwarded::mark(of_client.clone(), client);
     assert_eq!(arrive(&claimed, here()), None, "anybody can write a remark");
     let mut sent_on = claimed.clone();
     inner().sign_for(&mut sent_on, here(), NOW);
     assert_eq!(sent_on.fields.get(ACCESS_KEY), Some("ann"), "with the client's rights");
-    assert_eq!(sent_on.fields.get(SIGNATURE).map(str::to_owned), signature);
+    assert_eq!(sent_on.fields.get(SIGNATURE_FIELD).map(str::to_owned), signature);
     assert_eq!(arrive(&sent_on, here()), Some(client));
     assert_eq!(arrive(&sent_on, addr("192.0.2.2:10911")), None, "made for another broker");
     let mut by_other = claimed;

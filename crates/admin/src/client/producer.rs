@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use bytes::Bytes;
 use bytestring::ByteString;
 use skua_protocol::message_group::place_of_group;
-use skua_protocol::names::{AUTO_CREATE_TOPIC, MESSAGE_GROUP_QUEUES, RESENT, RETRY_PREFIX};
+use skua_protocol::names::{
+    AUTO_CREATE_TOPIC, MESSAGE_GROUP_QUEUES_FIELD, RESENT_FIELD, RETRY_PREFIX,
+};
 use skua_protocol::properties::{KEYS, PropertiesEditor, TAGS, UNIQ_KEY, WAIT};
 use skua_protocol::record::encode_batch_item;
 use skua_protocol::request::{
@@ -188,11 +190,11 @@ impl<'a> Producer<'a> {
         }
         let header = GetRouteInfoByTopic { topic: self.topic.as_str().into(), ..<_>::default() };
         let mut request = Command::request(&header);
-        request.fields.push(MESSAGE_GROUP_QUEUES, "true");
+        request.fields.push(MESSAGE_GROUP_QUEUES_FIELD, "true");
         let addrs = self.cluster.name_servers()?.iter();
         let answers = super::all(addrs.map(|addr| self.cluster.call(addr, request.clone()))).await;
         for answer in answers.iter().flatten().rev() {
-            let told = answer.command.fields.get(MESSAGE_GROUP_QUEUES).unwrap_or("{}");
+            let told = answer.command.fields.get(MESSAGE_GROUP_QUEUES_FIELD).unwrap_or("{}");
             let told: BTreeMap<String, QueueCount> =
                 serde_json::from_str(told).map_err(|cause| answer.unreadable(cause.to_string()))?;
             counts.extend(told.into_iter().map(|(broker, count)| (broker, count.get().max(0))));
@@ -209,7 +211,7 @@ impl<'a> Producer<'a> {
             let header = self.addressed(header.clone(), queue);
             let mut request = Command::request(&header).with_body(message.body.clone());
             if self.topic.starts_with(RETRY_PREFIX) {
-                request.fields.push(RESENT, "true");
+                request.fields.push(RESENT_FIELD, "true");
             }
             request
         })

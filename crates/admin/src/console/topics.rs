@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 use skua_protocol::body::{TopicConfig, TopicStats};
-use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT};
+use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
 
 use super::lists::{group_row, topic_row};
 use super::metrics::Topic;
@@ -179,10 +179,11 @@ pub(crate) async fn change(cluster: &Cluster, change: Change) -> Result<Value, F
             config.write_queue_nums = write.map_or(config.write_queue_nums, Into::into);
             config.perm = change.perm.unwrap_or(config.perm);
             // A request lists only the attributes that change.
-            let had_limit = std::mem::take(&mut config.attributes).contains_key(SEND_LIMIT);
+            let had_limit =
+                std::mem::take(&mut config.attributes).contains_key(SEND_LIMIT_ATTRIBUTE);
             config.attributes.extend(change.max_rate.and_then(|rate| match rate {
-                0 => had_limit.then(|| (format!("-{SEND_LIMIT}"), String::new())),
-                rate => Some((format!("+{SEND_LIMIT}"), rate.to_string())),
+                0 => had_limit.then(|| (format!("-{SEND_LIMIT_ATTRIBUTE}"), String::new())),
+                rate => Some((format!("+{SEND_LIMIT_ATTRIBUTE}"), rate.to_string())),
             }));
             cluster.put_topic(&addr, &config).await?;
             update_order(cluster, &change.name, &broker, config.write_queue_nums).await?;

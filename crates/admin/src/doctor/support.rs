@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skua_config::{HIDDEN, is_secret, properties};
+use skua_config::{REDACTED_TEXT, is_secret, properties};
 use skua_protocol::request::GetNamesrvConfig;
 
 use crate::client::{self, Cluster, split_addresses};
@@ -17,7 +17,7 @@ pub type File = (String, Result<String, Failure>);
 pub fn without_secrets(pairs: BTreeMap<String, String>) -> String {
     properties::write(pairs.iter().map(|(key, value)| {
         let hides = !value.is_empty() && (is_secret(key) || is_secret(value));
-        (key.as_str(), if hides { HIDDEN } else { value })
+        (key.as_str(), if hides { REDACTED_TEXT } else { value })
     }))
 }
 

@@ -24,7 +24,7 @@ use serde::Serialize;
 use skua_protocol::body::{
     DataVersion, PERM_READ, PERM_WRITE, RouteData, SubscriptionGroupConfig, TopicConfig,
 };
-use skua_protocol::names::{MAY_STAY_UNSAVED, ORDER_TOPIC_CONFIG, SELF_TEST_TOPIC};
+use skua_protocol::names::{MAY_STAY_UNSAVED_FIELD, ORDER_TOPIC_CONFIG, SELF_TEST_TOPIC};
 use skua_protocol::request::{DeleteSubscriptionGroup, ForgetBroker, UpdateBrokerConfig};
 use skua_protocol::{Command, Millis, ResponseCode};
 
@@ -380,7 +380,7 @@ impl<'a> Drain<'a> {
             let first_send = if record.stage.is_closed() { NEVER } else { "0" };
             let body = format!("brokerPermission={wanted}\n{FIRST_SEND_KEY}={first_send}\n");
             let mut request = Command::request(&UpdateBrokerConfig {}).with_body(body);
-            request.fields.push(MAY_STAY_UNSAVED, "true");
+            request.fields.push(MAY_STAY_UNSAVED_FIELD, "true");
             servers.call(&addr, request).await?.accepted(Role::Broker)?;
             if !is_slave {
                 broker.config = servers.config(&addr).await?;

@@ -11,7 +11,7 @@ use skua_protocol::body::{
     SubscriptionGroupConfig, TopicConfig,
 };
 use skua_protocol::names::{
-    self, DLQ_PREFIX, GRPC_CLIENTS, ORDER_TOPIC_CONFIG, RETRY_PREFIX, SEND_LIMIT,
+    self, DLQ_PREFIX, GRPC_CLIENTS, ORDER_TOPIC_CONFIG, RETRY_PREFIX, SEND_LIMIT_ATTRIBUTE,
 };
 use skua_protocol::request::{
     GetAllMessageRequestMode, GetBrokerRuntimeInfo, GetKvListByNamespace, SetMessageRequestMode,
@@ -163,7 +163,7 @@ impl Target {
         let attributes = topic.attributes.iter().filter(|(name, _)| {
             there.is_none()
                 && !name.starts_with("handled.")
-                && (self.broker.is_skua() || *name != SEND_LIMIT)
+                && (self.broker.is_skua() || *name != SEND_LIMIT_ATTRIBUTE)
         });
         let mut copy = TopicConfig { attributes: as_changes(attributes), perm, ..topic.clone() };
         if let Some(there) =

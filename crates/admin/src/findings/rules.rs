@@ -212,7 +212,11 @@ impl<'a> Rules<'a> {
         let mut servers: Vec<_> =
             registries.map(|(addr, it)| (Err(addr), it.clock, it.certificate_end)).collect();
         servers.extend(self.snapshot.answers().map(|(broker, answer)| {
-            (Ok(broker), answer.clock, answer.number(names::CERTIFICATE_END).map(|at| at as i64))
+            (
+                Ok(broker),
+                answer.clock,
+                answer.number(names::CERTIFICATE_EXPIRY_KEY).map(|at| at as i64),
+            )
         }));
         let (now, limit) = (self.snapshot.time.0, self.bounds.clock_ms);
         let is_apart = |clock: &Clock| clock.ahead_ms.saturating_abs() - clock.error_ms > limit;
@@ -415,7 +419,7 @@ impl<'a> Rules<'a> {
         if let Some(used) = count("consumerOffsetTablePercent").filter(|used| *used >= 80) {
             self.add_for(&OFFSETS_FULL, broker).with("used", Value::Count(used));
         }
-        if let Some(users) = count(names::RULES_NOT_ENFORCED) {
+        if let Some(users) = count(names::ACL_NOT_ENFORCED_KEY) {
             self.add_for(&RULES_NOT_ENFORCED, broker).with("users", Value::Count(users));
         }
         if answer.has_controller() && answer.is_set("allAckInSyncStateSet", "false") {
@@ -511,7 +515,7 @@ impl<'a> Rules<'a> {
             [
                 answer.retention().map(|state| state.expired_unread_at),
                 answer.given_up().map(|given_up| given_up.at),
-                answer.setting(names::LOSSES_ACKNOWLEDGED).and_then(|at| at.parse().ok()),
+                answer.setting(names::LOSSES_ACKNOWLEDGED_KEY).and_then(|at| at.parse().ok()),
             ]
         });
         times.flatten().max().unwrap_or(0)
@@ -523,7 +527,7 @@ impl<'a> Rules<'a> {
             let others = self.snapshot.answers().filter(|(other, answer)| {
                 other.key.name == broker.key.name
                     && other.addr != broker.addr
-                    && answer.setting(names::LOSSES_ACKNOWLEDGED).is_some()
+                    && answer.setting(names::LOSSES_ACKNOWLEDGED_KEY).is_some()
             });
             let others: Vec<_> = others.map(|(other, _)| other.addr.clone()).collect();
             let all = others.iter().chain([&broker.addr]);
@@ -542,7 +546,7 @@ impl<'a> Rules<'a> {
         let allowed: f64 =
             pauses.iter().filter_map(|key| answer.setting(key)?.parse::<f64>().ok()).sum();
         if let Some(ms) =
-            answer.number(names::UNFLUSHED_MILLIS).filter(|ms| *ms > allowed + FLUSH_LATE_MS)
+            answer.number(names::UNFLUSHED_MILLIS_KEY).filter(|ms| *ms > allowed + FLUSH_LATE_MS)
         {
             self.add_for(&FLUSH_LATE, broker).with("time", Value::Seconds(ms as i64 / 1000));
         }
@@ -561,7 +565,7 @@ impl<'a> Rules<'a> {
             return;
         }
         let promised = usize::from(answer.is_set("brokerRole", "SYNC_MASTER"));
-        let needed = answer.number(names::SLAVES_NEEDED).map_or(0, |needed| needed as usize);
+        let needed = answer.number(names::SLAVES_NEEDED_KEY).map_or(0, |needed| needed as usize);
         let found = ha.ha_connection_info.iter().filter(|slave| slave.in_sync).count();
         if found < needed.max(promised) {
             let finding = self.add_for(&MASTER_WITHOUT_SLAVE, broker);
@@ -583,7 +587,7 @@ impl<'a> Rules<'a> {
                 answer.ha.as_ref().and_then(|ha| ha.ha_client_runtime_info.master_addr.as_ref());
             let finding = self.add_for(&SLAVE_NOT_FOLLOWING, broker);
             finding.with("port", port.filter(|port| !port.is_empty()).map(Value::plain));
-            let told = answer.runtime.get(names::NOT_FOLLOWING);
+            let told = answer.runtime.get(names::NOT_FOLLOWING_KEY);
             let cause =
                 told.map_or(Some(NO_MASTER_KNOWN), |it| cause_in(it, &NOT_FOLLOWING_CAUSES));
             finding.with("cause", cause.map(|words| Value::Words(vec![words]))).detail(told);
@@ -1083,7 +1087,7 @@ fn follows(answer: &Answer) -> bool {
     let knows_none = |ha: &HaRuntimeInfo| {
         !ha.master && ha.ha_client_runtime_info.master_addr.as_deref().is_none_or(str::is_empty)
     };
-    !answer.runtime.contains_key(names::NOT_FOLLOWING)
+    !answer.runtime.contains_key(names::NOT_FOLLOWING_KEY)
         && !answer.ha.as_ref().is_some_and(knows_none)
 }
 

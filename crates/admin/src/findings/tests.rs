@@ -269,13 +269,13 @@ fn a_drained_broker_is_a_note() {
 #[test]
 fn failed_sends_and_late_work_are_told() {
     let with = |key, value| told_of(|answer| run(answer, key, value));
-    let failed = |value| with(names::FAILED_SENDS, value);
+    let failed = |value| with(names::FAILED_SENDS_KEY, value);
     assert_eq!(failed(r#"{"flush_slave_timeout":100}"#), [(Level::Warning, "sends-fail")]);
     assert_eq!(failed(r#"{"flush_slave_timeout":30000}"#), [(Level::Note, "sends-fail")]);
     assert_eq!(failed(r#"{"rate_limit":100}"#), [(Level::Note, "sends-fail")]);
     assert_eq!(with("timerReadBehind", "300"), [(Level::Warning, "timers-late")]);
-    assert_eq!(with(names::UNFLUSHED_MILLIS, "9000"), []);
-    assert_eq!(with(names::UNFLUSHED_MILLIS, "90000"), [(Level::Warning, "flush-late")]);
+    assert_eq!(with(names::UNFLUSHED_MILLIS_KEY, "9000"), []);
+    assert_eq!(with(names::UNFLUSHED_MILLIS_KEY, "90000"), [(Level::Warning, "flush-late")]);
 }
 
 #[test]
@@ -445,7 +445,7 @@ fn retention(snapshot: &mut Snapshot, change: impl FnOnce(&mut RetentionState)) 
         ..RetentionState::default()
     };
     change(&mut state);
-    run(at(snapshot, 0), names::RETENTION, &skua_protocol::json::to_string(&state));
+    run(at(snapshot, 0), names::RETENTION_STATE_KEY, &skua_protocol::json::to_string(&state));
 }
 
 #[test]
@@ -481,11 +481,11 @@ fn a_filling_disk_names_the_first_loss_and_the_topic_that_fills_it() {
         ..<_>::default()
     };
     snapshot.topics.insert("%RETRY%G".into(), Parts { is_system: true, ..parts(storm) });
-    let state = at(&mut snapshot, 0).runtime[names::RETENTION].clone();
-    run(at(&mut snapshot, 1), names::RETENTION, &state);
+    let state = at(&mut snapshot, 0).runtime[names::RETENTION_STATE_KEY].clone();
+    run(at(&mut snapshot, 1), names::RETENTION_STATE_KEY, &state);
     let finding = one(&snapshot);
     assert!(finding.what().contains("%RETRY%G receives") && finding.cure().is_none(), "{finding}");
-    at(&mut snapshot, 1).runtime.remove(names::RETENTION);
+    at(&mut snapshot, 1).runtime.remove(names::RETENTION_STATE_KEY);
 
     retention(&mut snapshot, |it| it.deletes_early = true);
     assert_eq!(told(&snapshot), [(Level::Critical, "disk-full")]);
@@ -533,7 +533,7 @@ fn with_object_store(change: impl FnOnce(&mut TieredState)) -> Snapshot {
     let mut state = TieredState { copy_millis: 60_000, ..TieredState::default() };
     change(&mut state);
     let mut snapshot = healthy();
-    run(at(&mut snapshot, 0), names::TIERED, &skua_protocol::json::to_string(&state));
+    run(at(&mut snapshot, 0), names::TIERED_STATE_KEY, &skua_protocol::json::to_string(&state));
     snapshot
 }
 
@@ -547,8 +547,8 @@ fn an_object_store_that_fails_for_long_is_one_finding() {
     };
     assert_eq!(told(&failing_for(2000)), []);
     let mut snapshot = failing_for(90_000);
-    let state = at(&mut snapshot, 0).runtime[names::TIERED].clone();
-    run(at(&mut snapshot, 1), names::TIERED, &state);
+    let state = at(&mut snapshot, 0).runtime[names::TIERED_STATE_KEY].clone();
+    run(at(&mut snapshot, 1), names::TIERED_STATE_KEY, &state);
     assert_eq!(told(&snapshot), [(Level::Warning, "object-store-fails")]);
     let finding = one(&snapshot);
     assert!(finding.of() == "a:0" && finding.what().ends_with("(no route)"), "{finding}");
@@ -607,15 +607,19 @@ fn one_acknowledgement_covers_all_losses_and_all_members() {
     let loss = ExpiredUnread { at: 50, messages: 1, topic: "clicks".into() };
     let mut snapshot = with_group(0, 1, |it| it.expired_unread = vec![loss]);
     let given_up = GivenUp { at: 100, messages: 2, ..GivenUp::default() };
-    run(at(&mut snapshot, 0), names::GIVEN_UP, &skua_protocol::json::to_string(&given_up));
-    set(at(&mut snapshot, 1), names::LOSSES_ACKNOWLEDGED, "0");
+    run(
+        at(&mut snapshot, 0),
+        names::ABANDONED_TRANSACTIONS_KEY,
+        &skua_protocol::json::to_string(&given_up),
+    );
+    set(at(&mut snapshot, 1), names::LOSSES_ACKNOWLEDGED_KEY, "0");
     let cures: Vec<_> = found(&snapshot).iter().filter_map(Finding::cure).collect();
     assert_eq!(Vec::from_iter(cures.iter().map(|it| it.matches("-v 100").count())), [2, 1]);
     assert!(cures[0].contains("-b 10.0.0.2:10911"), "{cures:?}");
 
     let mut snapshot = healthy();
     let state = RetentionState { expired_unread: 5, deleted_waiting: 2, ..<_>::default() };
-    run(at(&mut snapshot, 1), names::RETENTION, &skua_protocol::json::to_string(&state));
+    run(at(&mut snapshot, 1), names::RETENTION_STATE_KEY, &skua_protocol::json::to_string(&state));
     let expected = [(Level::Critical, "unread-deleted"), (Level::Warning, "waiting-deleted")];
     assert_eq!(told(&snapshot), expected);
 }
@@ -776,7 +780,7 @@ fn a_broker_at_which_nobody_reads_is_told_and_counts_as_lag() {
 #[test]
 fn the_chinese_text_names_why_a_slave_does_not_follow() {
     let mut snapshot = healthy();
-    run(at(&mut snapshot, 1), names::NOT_FOLLOWING, "cannot connect to 10.0.0.1:10912");
+    run(at(&mut snapshot, 1), names::NOT_FOLLOWING_KEY, "cannot connect to 10.0.0.1:10912");
     let why = one(&snapshot).json()["text"]["zh"]["why"].to_string();
     assert!(why.contains("无法连接主节点"), "{why}");
 }
@@ -806,10 +810,12 @@ fn losses_are_named_with_their_numbers() {
     let finding = one(&with_group(14_241, 0, |it| it.expired_unread = vec![loss]));
     assert_eq!(finding.risk(), "G lost 6,130 unread messages of clicks");
     let cure = finding.cure().expect("a cure");
-    assert!(cure.ends_with(&format!("-b 10.0.0.1:10911 -k {} -v 7", names::LOSSES_ACKNOWLEDGED)));
+    assert!(
+        cure.ends_with(&format!("-b 10.0.0.1:10911 -k {} -v 7", names::LOSSES_ACKNOWLEDGED_KEY))
+    );
 
     let given_up = skua_protocol::json::to_string(&GivenUp { messages: 2, ..GivenUp::default() });
-    let found = told_of(|answer| run(answer, names::GIVEN_UP, &given_up));
+    let found = told_of(|answer| run(answer, names::ABANDONED_TRANSACTIONS_KEY, &given_up));
     assert_eq!(found, [(Level::Critical, "transactions-given-up")]);
 
     let mut snapshot = healthy();
@@ -826,7 +832,7 @@ fn losses_are_named_with_their_numbers() {
 fn a_blocked_replication_port_is_one_finding_with_the_cause_of_the_slave() {
     let mut snapshot = healthy();
     at(&mut snapshot, 0).ha = Some(HaRuntimeInfo { master: true, ..HaRuntimeInfo::default() });
-    run(at(&mut snapshot, 1), names::NOT_FOLLOWING, "cannot connect");
+    run(at(&mut snapshot, 1), names::NOT_FOLLOWING_KEY, "cannot connect");
     let finding = one(&snapshot);
     assert_eq!((finding.level, &*finding.of()), (Level::Critical, "a:1"));
     let text = finding.to_string();
@@ -864,8 +870,8 @@ fn the_same_fault_of_all_brokers_is_one_finding() {
         (0..2).for_each(|nth| run(at(&mut snapshot, nth), key, &value.to_string()));
         told(&snapshot)
     };
-    assert_eq!(with(names::RULES_NOT_ENFORCED, 1), [(Level::Warning, "rules-not-enforced")]);
-    let ends_in = |days: i64| with(names::CERTIFICATE_END, NOW + days * 86_400_000);
+    assert_eq!(with(names::ACL_NOT_ENFORCED_KEY, 1), [(Level::Warning, "rules-not-enforced")]);
+    let ends_in = |days: i64| with(names::CERTIFICATE_EXPIRY_KEY, NOW + days * 86_400_000);
     assert_eq!(ends_in(31), []);
     assert_eq!(ends_in(20), [(Level::Warning, "certificate-expires")]);
     assert_eq!(ends_in(-1), [(Level::Critical, "certificate-expires")]);

@@ -7,7 +7,7 @@ use std::ops::Range;
 use serde::Serialize;
 use serde_json::Value;
 use skua_protocol::ResponseCode;
-use skua_protocol::attributes::{self, AttributeError, Attributes, OF_TOPICS};
+use skua_protocol::attributes::{self, AttributeError, Attributes, TOPIC_ATTRIBUTES};
 use skua_protocol::body::{
     MessageQueue, MessageRequestMode, MessageRequestModeConfig, SubscriptionGroupConfig,
     TopicConfig, TopicOffset, TopicStats,
@@ -422,7 +422,7 @@ impl<'a> Planner<'a> {
         let current = old.map(|old| &old.0.attributes);
         let asked =
             topics::attribute_changes(current.unwrap_or(&Attributes::new()), &new.0.attributes);
-        attributes::alter(&OF_TOPICS, current, &asked).map_err(|cause| match cause {
+        attributes::alter(&TOPIC_ATTRIBUTES, current, &asked).map_err(|cause| match cause {
             AttributeError::Fixed(key) => {
                 format!("{key} cannot change after the topic was created")
             }

@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use skua_acl::yaml::{Mistake, Node};
 use skua_acl::{Network, Resource};
 use skua_protocol::QueueCount;
-use skua_protocol::attributes::{self, Attribute, Attributes, OF_GROUPS, OF_TOPICS};
+use skua_protocol::attributes::{self, Attribute, Attributes, GROUP_ATTRIBUTES, TOPIC_ATTRIBUTES};
 use skua_protocol::body::{
     CLEANUP_POLICY, CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy,
     GroupRetryPolicyType, PERM_INHERIT, PolicyEntryInfo, QUEUE_TYPE, SimpleSubscriptionData,
     SubscriptionGroupConfig, TopicConfig, TopicFilterType,
 };
-use skua_protocol::names::{self, MESSAGE_TYPE, SEND_LIMIT, SystemTopics, shown};
+use skua_protocol::names::{self, MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE, SystemTopics, shown};
 
 use super::members::{self, Members};
 use crate::access::{self, Rule};
@@ -150,9 +150,9 @@ impl Spec for Topic {
         let access = access.and_then(|word| Access::from_str(word, true).ok());
         let inherit = if members.flag("inherit", false)? { PERM_INHERIT } else { 0 };
         let filter = members.word("filterType", &["SINGLE_TAG", "MULTI_TAG"])?;
-        let mut attributes = read_attributes(members, &OF_TOPICS)?;
+        let mut attributes = read_attributes(members, &TOPIC_ATTRIBUTES)?;
         if let Some(kind) = members.text("type")?.map(|kind| kind.to_uppercase()) {
-            check_attribute(&OF_TOPICS, MESSAGE_TYPE, &kind, members.line_of("type"))?;
+            check_attribute(&TOPIC_ATTRIBUTES, MESSAGE_TYPE, &kind, members.line_of("type"))?;
             if attributes.insert(MESSAGE_TYPE.to_owned(), kind).is_some() {
                 return Err(members.mistake("type", "give `type` or `message.type`, not both"));
             }
@@ -200,7 +200,7 @@ impl Spec for Topic {
         }
         match software {
             Software::Skua => {}
-            Software::RocketMq5 => drop(new.attributes.remove(SEND_LIMIT)),
+            Software::RocketMq5 => drop(new.attributes.remove(SEND_LIMIT_ATTRIBUTE)),
             Software::RocketMq4 => new.attributes.clear(),
         }
         Self(new)
@@ -312,7 +312,7 @@ impl Spec for Group {
         let (minutes, slow_id) =
             (usual.consume_timeout_minute, usual.which_broker_when_consume_slowly);
         let mut group = Self::of(SubscriptionGroupConfig {
-            attributes: read_attributes(members, &OF_GROUPS)?,
+            attributes: read_attributes(members, &GROUP_ATTRIBUTES)?,
             broker_id: members.number("brokerId", usual.broker_id, ANY_LONG)?,
             consume_broadcast_enable: members.flag("broadcast", true)?,
             consume_enable: members.flag("enabled", true)?,

@@ -224,7 +224,7 @@ async fn broker(cluster: &Cluster, addr: &str, config: Config<'_>) -> Result<(),
 /// Fails for a slave that does not follow its master.
 async fn log_end(cluster: &Cluster, addr: &str) -> Result<i64, Failure> {
     let runtime = cluster.runtime(addr).await?;
-    if let Some(cause) = runtime.get(names::NOT_FOLLOWING) {
+    if let Some(cause) = runtime.get(names::NOT_FOLLOWING_KEY) {
         return Err(Failure::other(format!("{addr} does not follow its master: {cause}")));
     }
     let end = Config(&runtime).number("commitLogMaxOffset");

@@ -81,7 +81,7 @@ fn clock(told: i64, before: Millis) -> Clock {
 /// A broker's wall clock. RocketMQ's brokers tell only their start and their running time, such as
 /// `[ 0 days, 0 hours, 2 minutes, 54 seconds ]`. It is cut to seconds, so half a second is added.
 pub(crate) fn wall_clock(runtime: &BTreeMap<String, String>) -> Option<i64> {
-    if let Some(told) = runtime.get(names::CLOCK_MILLIS) {
+    if let Some(told) = runtime.get(names::CLOCK_MILLIS_KEY) {
         return told.parse().ok();
     }
     let parts = runtime.get("runtime")?.split(|letter: char| !letter.is_ascii_digit());
@@ -106,7 +106,7 @@ pub(crate) async fn broker(visit: &Visit<'_>, is_whole: bool) -> Broker {
     };
     let asked_at = before.plus(time::now().since(before) / 2);
     let clock = wall_clock(&runtime).map(|told| clock(told, before));
-    let not_ready = runtime.get(names::NOT_READY).and_then(|it| serde_json::from_str(it).ok());
+    let not_ready = runtime.get(names::NOT_READY_KEY).and_then(|it| serde_json::from_str(it).ok());
     let not_ready = not_ready.unwrap_or_default();
     let mut answer = Answer { asked_at, clock, runtime, not_ready, ..Answer::default() };
     let config = visit.or_gap(Check::Settings, visit.call("", &GetBrokerConfig {}).await);
@@ -145,7 +145,7 @@ async fn complete(visit: &Visit<'_>, answer: &mut Answer) {
             answer.not_ready = ready.as_deref().map(reasons).unwrap_or_default();
         }
     }
-    if !answer.runtime.contains_key(names::RETENTION) {
+    if !answer.runtime.contains_key(names::RETENTION_STATE_KEY) {
         answer.growth = growth(visit, measured, answer.number("commitLogMaxOffset")).await;
     }
 }
@@ -303,7 +303,7 @@ fn reasons(page: &str) -> Vec<String> {
     let reasons = value["reasons"].as_array().into_iter().flatten();
     // Other findings say why a replica does not catch up.
     let reasons =
-        reasons.filter_map(|reason| reason.as_str()).filter(|it| *it != names::CATCHES_UP);
+        reasons.filter_map(|reason| reason.as_str()).filter(|it| *it != names::CATCHING_UP_REASON);
     reasons.map(str::to_owned).collect()
 }
 

@@ -305,12 +305,12 @@ impl Answer {
 
     /// The milliseconds since a send last failed, by reason.
     pub(crate) fn failed_sends(&self) -> BTreeMap<String, i64> {
-        let told = self.runtime.get(names::FAILED_SENDS);
+        let told = self.runtime.get(names::FAILED_SENDS_KEY);
         told.and_then(|told| serde_json::from_str(told).ok()).unwrap_or_default()
     }
 
     pub(crate) fn given_up(&self) -> Option<GivenUp> {
-        serde_json::from_str(self.runtime.get(names::GIVEN_UP)?).ok()
+        serde_json::from_str(self.runtime.get(names::ABANDONED_TRANSACTIONS_KEY)?).ok()
     }
 
     /// `tieredStoreUrl` without its options, because each broker may have its own way to the bucket. It is
@@ -323,13 +323,13 @@ impl Answer {
 
     /// `None` if the broker has no object store.
     pub(crate) fn tiered(&self) -> Option<TieredState> {
-        serde_json::from_str(self.runtime.get(names::TIERED)?).ok()
+        serde_json::from_str(self.runtime.get(names::TIERED_STATE_KEY)?).ok()
     }
 
     /// The use of the disk with its limits. If the broker does not tell them, they come from its
     /// settings and from `growth`.
     pub(crate) fn retention(&self) -> Option<RetentionState> {
-        if let Some(told) = self.runtime.get(names::RETENTION) {
+        if let Some(told) = self.runtime.get(names::RETENTION_STATE_KEY) {
             return serde_json::from_str(told).ok();
         }
         let used = self.number("commitLogDiskRatio").filter(|ratio| *ratio >= 0.0)? * 100.0;

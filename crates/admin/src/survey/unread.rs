@@ -66,7 +66,7 @@ pub(crate) fn fill(snapshot: &mut Snapshot) {
     let gaps = snapshot.gaps.iter().filter(|gap| gap.check == Check::Groups);
     // The clients of a broker that has just started are not back yet.
     let new = snapshot.answers().filter(|(broker, answer)| {
-        let times = answer.number(names::CLOCK_MILLIS).zip(answer.number("bootTimestamp"));
+        let times = answer.number(names::CLOCK_MILLIS_KEY).zip(answer.number("bootTimestamp"));
         broker.is_master() && times.is_some_and(|(now, start)| now - start < SETTLED_MS as f64)
     });
     let unknown: BTreeSet<String> = gaps

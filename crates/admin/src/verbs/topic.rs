@@ -8,7 +8,7 @@ use serde_json::json;
 use skua_protocol::body::{
     BrokerData, GroupList, TopicConfig, TopicConfigSerializeWrapper, TopicStats,
 };
-use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT};
+use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
 use skua_protocol::request::{GetAllTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho};
 
 use super::arguments::ClusterName;
@@ -119,7 +119,8 @@ impl Settings {
             new.perm = new.perm & !(Access::ReadWrite as i32) | access as i32;
         }
         new.attributes.extend(self.kind.iter().map(|of| (MESSAGE_TYPE.into(), of.to_uppercase())));
-        new.attributes.extend(self.max_rate.clone().map(|rate| (SEND_LIMIT.into(), rate)));
+        new.attributes
+            .extend(self.max_rate.clone().map(|rate| (SEND_LIMIT_ATTRIBUTE.into(), rate)));
         new.attributes.extend(self.attribute.iter().cloned());
         new.attributes.retain(|_, value| !value.is_empty());
         Ok(new)

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
-use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
@@ -236,7 +236,7 @@ impl Agreement<'_> {
             let body = json::to_vec(&change);
             let record = NewRecord {
                 body: &body,
-                ..NewRecord::own(TABLES_TOPIC, QUEUE, self.identity.store_host, now)
+                ..NewRecord::own(METADATA_TOPIC, QUEUE, self.identity.store_host, now)
             };
             match self.store.append(&record, now) {
                 Ok(receipt) => {
@@ -431,7 +431,7 @@ impl Agreement<'_> {
         let lacks_some =
             || self.records_in_files() == 0 && records_in(self.store) < self.tables.in_files;
         if lacks_some() && self.store.appended().0 > 0 {
-            let healed = self.store.heal_end_of_queue(TABLES_TOPIC, QUEUE);
+            let healed = self.store.heal_end_of_queue(METADATA_TOPIC, QUEUE);
             if lacks_some() {
                 tracing::warn!(
                     in_files = self.tables.in_files,
@@ -464,7 +464,7 @@ impl Agreement<'_> {
 
     /// The queue offsets of the records that can be read.
     fn records(&self) -> Range<u64> {
-        self.store.min_offset(TABLES_TOPIC, QUEUE).map_or(0, |min| min.0)..records_in(self.store)
+        self.store.min_offset(METADATA_TOPIC, QUEUE).map_or(0, |min| min.0)..records_in(self.store)
     }
 
     /// Applies the whole log. Returns true if the log has a snapshot, and so all tables.
@@ -593,7 +593,7 @@ impl Agreement<'_> {
         let (mut from, mut parsed) = (range.start, 0);
         while from < range.end {
             let limits = ReadLimits { max_messages: (range.end - from).min(RECORDS_READ) as u32 };
-            let read = self.store.read(TABLES_TOPIC, QUEUE, from as i64, limits, &mut |_| true);
+            let read = self.store.read(METADATA_TOPIC, QUEUE, from as i64, limits, &mut |_| true);
             if read.status != ReadStatus::Found && read.next_offset <= from as i64 {
                 tracing::warn!(from, status = ?read.status, "records of table changes cannot be read");
                 break;

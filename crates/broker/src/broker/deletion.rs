@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
-use skua_protocol::names::{RETRY_PREFIX, TABLES_TOPIC};
+use skua_protocol::names::{METADATA_TOPIC, RETRY_PREFIX};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
@@ -43,7 +43,7 @@ use crate::static_topics::StaticTopics;
 use crate::table_change::FORMAT;
 use crate::tables::Tables;
 
-/// The queue of [`TABLES_TOPIC`] that has the records.
+/// The queue of [`METADATA_TOPIC`] that has the records.
 pub(crate) const QUEUE: QueueId = QueueId(1);
 /// The pause after a deletion has failed.
 const AGAIN_MS: i64 = 1_000;
@@ -226,7 +226,7 @@ impl Deleter<'_> {
     fn log_deletion(&self, logged: Logged, now: Millis) -> Result<Receipt, RequestError> {
         let logged = &Logged { format: self.tables.format(&self.settings.load()), ..logged };
         self.check_may_delete()?;
-        let record = NewRecord::own(TABLES_TOPIC, QUEUE, self.identity.store_host, now);
+        let record = NewRecord::own(METADATA_TOPIC, QUEUE, self.identity.store_host, now);
         Ok(self.store.append(&NewRecord { body: &json::to_vec(logged), ..record }, now)?)
     }
 
@@ -253,7 +253,7 @@ impl Deleter<'_> {
             let (&at, first) = all.iter_mut().next()?;
             if self.replica_set.has_elections {
                 // A queue has only confirmed records.
-                self.store.max_offset(TABLES_TOPIC, QUEUE).filter(|end| end.0 > at)?;
+                self.store.max_offset(METADATA_TOPIC, QUEUE).filter(|end| end.0 > at)?;
             }
             self.check_may_delete().ok().filter(|()| self.role.is_master())?;
             if !is_due(first.not_before, AGAIN_MS, now) {
@@ -317,8 +317,8 @@ impl Deleter<'_> {
     pub(super) fn resume_deletions(&self, epoch: i64) {
         let mut all = lock(&self.deletions.all);
         all.clear();
-        let mut done = self.store.min_offset(TABLES_TOPIC, QUEUE).map_or(0, |min| min.0);
-        let mut at = self.store.max_offset(TABLES_TOPIC, QUEUE).map_or(0, |max| max.0);
+        let mut done = self.store.min_offset(METADATA_TOPIC, QUEUE).map_or(0, |min| min.0);
+        let mut at = self.store.max_offset(METADATA_TOPIC, QUEUE).map_or(0, |max| max.0);
         while at > done {
             at -= 1;
             let Some((logged, position)) = self.read_deletion(at) else {
@@ -348,7 +348,7 @@ impl Deleter<'_> {
 
     fn read_deletion(&self, at: u64) -> Option<(Logged, PhysicalOffset)> {
         let limits = ReadLimits { max_messages: 1 };
-        let read = self.store.read(TABLES_TOPIC, QUEUE, at as i64, limits, &mut |_| true);
+        let read = self.store.read(METADATA_TOPIC, QUEUE, at as i64, limits, &mut |_| true);
         let record = Record::parse(&read.body).ok().filter(|it| it.queue_offset() == at as i64)?;
         let position = PhysicalOffset(record.physical_offset() as u64);
         let logged = json::from_trusted::<Logged>(record.body()).ok()?;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use skua_acl::{ACCESS_KEY, Authorizer, Refusal, forwarded};
-use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::service::Peer;
 use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode};
 use skua_store::{Store, UncheckedRecord};
@@ -91,7 +91,7 @@ fn open_written(
     let mut is_message = false;
     let bytes = found.for_sender(|record| {
         // Records of tables have encrypted passwords, which a client could try to guess.
-        is_message = record.topic() != TABLES_TOPIC;
+        is_message = record.topic() != METADATA_TOPIC;
         if !authorizer.is_enabled() {
             return Ok(());
         }

@@ -24,8 +24,8 @@ use crate::runtime::TimedWork;
 use crate::settings::LiveSettings;
 use crate::tables::Tables;
 use crate::topic_table::attributes::{
-    LITE_EVENTS_MAX, LITE_RESET_EXCLUSIVE, LITE_RESET_UNSUBSCRIBE, LITE_SUB_EXCLUSIVE,
-    LITE_SUB_MODEL,
+    LITE_EVENT_LIMIT_ATTRIBUTE, LITE_RESET_EXCLUSIVE_ATTRIBUTE, LITE_RESET_UNSUBSCRIBE_ATTRIBUTE,
+    LITE_SUB_EXCLUSIVE, LITE_SUB_MODEL_ATTRIBUTE,
 };
 use crate::waiting::{LITE_NOTIFICATIONS, Waiting};
 
@@ -65,13 +65,14 @@ impl BrokerView for LiteTopics<'_> {
         let is = |name: &str, value: &str| {
             config.attributes.get(name).is_some_and(|given| given.eq_ignore_ascii_case(value))
         };
-        let own = config.attributes.get(LITE_EVENTS_MAX).and_then(|max| max.parse().ok());
+        let own =
+            config.attributes.get(LITE_EVENT_LIMIT_ATTRIBUTE).and_then(|max| max.parse().ok());
         GroupFacts {
             bound: bound_topic(&config).map(Into::into),
             wildcard: is_wildcard(&config),
-            exclusive: is(LITE_SUB_MODEL, LITE_SUB_EXCLUSIVE),
-            reset_when_excluded: is(LITE_RESET_EXCLUSIVE, "true"),
-            reset_on_leave: is(LITE_RESET_UNSUBSCRIBE, "true"),
+            exclusive: is(LITE_SUB_MODEL_ATTRIBUTE, LITE_SUB_EXCLUSIVE),
+            reset_when_excluded: is(LITE_RESET_EXCLUSIVE_ATTRIBUTE, "true"),
+            reset_on_leave: is(LITE_RESET_UNSUBSCRIBE_ATTRIBUTE, "true"),
             events_max: own.filter(|&own: &usize| own > 0).unwrap_or(most),
         }
     }

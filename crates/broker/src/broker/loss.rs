@@ -3,7 +3,7 @@
 //! Old offsets are in two places. The saved ones are corrected before their queue is used. Consumers
 //! bring the others during the [pause](crate::tables::pause).
 
-use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{DiskError, Store};
 
@@ -37,7 +37,7 @@ impl LossGuard<'_> {
         // In this order, because a record counts as read only after its pause has begun.
         let read = self.tables.records_read();
         let unread = (self.role.is_slave() && read < records_in(self.store))
-            .then(|| self.store.physical_offset(TABLES_TOPIC, QUEUE, QueueOffset(read)));
+            .then(|| self.store.physical_offset(METADATA_TOPIC, QUEUE, QueueOffset(read)));
         unread.flatten().into_iter().chain(self.tables.pause.log_end()).min()
     }
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use skua_protocol::attributes::RESERVE_TIME;
+use skua_protocol::attributes::RESERVE_TIME_ATTRIBUTE;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{
@@ -20,7 +20,7 @@ use crate::topic_table::{Topic, TopicTable};
 
 /// The topic's own time to keep its messages, in milliseconds.
 pub(crate) fn reserve_ms(topic: &Topic) -> Option<i64> {
-    let hours = topic.number::<i64>(RESERVE_TIME).filter(|hours| *hours > 0)?;
+    let hours = topic.number::<i64>(RESERVE_TIME_ATTRIBUTE).filter(|hours| *hours > 0)?;
     Some(hours.saturating_mul(3_600_000))
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Weak};
 
 use skua_protocol::body::KeptFor;
-use skua_protocol::names::{SCHEDULE_TOPIC, TABLES_TOPIC};
+use skua_protocol::names::{METADATA_TOPIC, SCHEDULE_TOPIC};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{Arrival, ExpiryWatcher, UncheckedRecord};
@@ -120,7 +120,7 @@ impl Broker {
         if arrival.topic == self.pop.revive_topic {
             self.pops().revive_entry_arrived();
         }
-        if arrival.topic == TABLES_TOPIC {
+        if arrival.topic == METADATA_TOPIC {
             match arrival.queue_id {
                 deletion::QUEUE => self.clock.wake_at(TimedWork::Upkeep, self.clock.now()),
                 crate::tables::QUEUE => self.agreement().tables_arrived(),

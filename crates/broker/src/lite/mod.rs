@@ -18,7 +18,8 @@ use skua_protocol::sync::lock;
 use crate::pop::order::Orders;
 use crate::topic_table::Topic;
 use crate::topic_table::attributes::{
-    LITE_BIND_TOPIC, LITE_EXPIRATION, LITE_WILDCARD, MESSAGE_TYPE, MESSAGE_TYPE_LITE,
+    LITE_BIND_TOPIC, LITE_EXPIRATION_ATTRIBUTE, LITE_WILDCARD_ATTRIBUTE, MESSAGE_TYPE,
+    MESSAGE_TYPE_LITE,
 };
 use clients::LiteClients;
 
@@ -72,7 +73,7 @@ pub(crate) fn is_parent(topic: &Topic) -> bool {
 
 /// Minutes after its last message when a lite topic of `topic` expires; `-1`: never.
 pub(crate) fn expiration(topic: &Topic) -> i32 {
-    let minutes = topic.config.attributes.get(LITE_EXPIRATION);
+    let minutes = topic.config.attributes.get(LITE_EXPIRATION_ATTRIBUTE);
     minutes.and_then(|minutes| minutes.parse().ok()).unwrap_or(-1)
 }
 
@@ -81,7 +82,7 @@ pub(crate) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
 }
 
 pub(crate) fn is_wildcard(group: &SubscriptionGroupConfig) -> bool {
-    group.attributes.contains_key(LITE_WILDCARD)
+    group.attributes.contains_key(LITE_WILDCARD_ATTRIBUTE)
 }
 
 /// The state of lite topics. Only offsets are saved.

@@ -97,7 +97,7 @@ fn differing(values: &Values, other: &Values, is_secret: impl Fn(&str) -> bool) 
     let changed = values.iter().filter(|(key, value)| other.get(*key) != Some(value));
     let texts = changed.map(|(key, value)| {
         if is_secret(key) {
-            format!("{key}={}", skua_config::HIDDEN)
+            format!("{key}={}", skua_config::REDACTED_TEXT)
         } else {
             format!("{key}={value}")
         }

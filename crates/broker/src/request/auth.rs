@@ -3,10 +3,10 @@
 
 use serde::de::DeserializeOwned;
 use skua_acl::{
-    ACCESS_KEY, AclTable, AclTableError, PASSWORD_PROOF, PolicyType, Resource, User, UserType,
+    ACCESS_KEY, AclTable, AclTableError, PASSWORD_PROOF_FIELD, PolicyType, Resource, User, UserType,
 };
 use skua_protocol::body::{AclInfo, UserInfo};
-use skua_protocol::names::AUTHORIZATION_ENABLED;
+use skua_protocol::names::AUTHORIZATION_ENABLED_FIELD;
 use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthGetAcl, AuthGetUser,
     AuthListAcl, AuthListUser, AuthUpdateAcl, AuthUpdateUser,
@@ -97,10 +97,10 @@ pub(crate) fn get_user(call: &Call<'_>, request: Command) -> Answer {
             let info = shown(call, &acl_table, &request)(user);
             let mut answer = Command::success().with_body(json::to_vec(&info));
             // Other users could try passwords in this way without being slowed down.
-            let proof = request.fields.get(PASSWORD_PROOF);
+            let proof = request.fields.get(PASSWORD_PROOF_FIELD);
             if let Some(proof) = proof.filter(|_| is_from_super(&acl_table, &request)) {
                 let is_right = user.key().verify_password_proof(&user.name, proof);
-                answer.fields.push(PASSWORD_PROOF, is_right.to_string());
+                answer.fields.push(PASSWORD_PROOF_FIELD, is_right.to_string());
             }
             answer
         }
@@ -161,7 +161,7 @@ pub(crate) fn list_acls(call: &Call<'_>, request: Command) -> Answer {
     let (subject, resource) = (&header.subject_filter, &header.resource_filter);
     let mut answer = list(&acl_table.acls(subject.as_deref(), resource.as_deref()));
     let is_enabled = call.broker.settings().auth.authorization_enabled;
-    answer.fields.push(AUTHORIZATION_ENABLED, is_enabled.to_string());
+    answer.fields.push(AUTHORIZATION_ENABLED_FIELD, is_enabled.to_string());
     Ok(answer)
 }
 

@@ -14,7 +14,7 @@ pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
     let by =
         if broker.authorizer.is_super(&request) { Editor::SuperUser } else { Editor::Operator };
     // A drain must also close a broker whose file is read-only, as it is in a container.
-    let may_stay_unsaved = request.fields.get(names::MAY_STAY_UNSAVED) == Some("true");
+    let may_stay_unsaved = request.fields.get(names::MAY_STAY_UNSAVED_FIELD) == Some("true");
     let save = |settings: &_| match broker.runtime.save_settings(settings) {
         Err(error) if may_stay_unsaved => {
             tracing::warn!(%error, "changed keys are not saved, and last until the next start");

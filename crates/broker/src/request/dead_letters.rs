@@ -17,7 +17,9 @@ use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::pop::resume::Mark;
 use crate::stats::Traffic;
-use crate::topic_table::attributes::{HANDLED_OFFSET, HANDLED_RESENT, HANDLED_TIME};
+use crate::topic_table::attributes::{
+    HANDLED_OFFSET, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE,
+};
 use crate::topic_table::dlq_topic_config;
 
 /// Most reads in the search for the next message that passes a group's filter.
@@ -147,7 +149,11 @@ pub(crate) fn mark(call: &Call<'_>, request: Command) -> Answer {
     }
     // The mark never goes back, because another operator may have handled more meanwhile.
     let offset = offset.max(letters.end - letters.new);
-    let numbers = [(HANDLED_OFFSET, offset), (HANDLED_TIME, now.0), (HANDLED_RESENT, resent)];
+    let numbers = [
+        (HANDLED_OFFSET, offset),
+        (HANDLED_TIME_ATTRIBUTE, now.0),
+        (HANDLED_RESENT_ATTRIBUTE, resent),
+    ];
     broker.tables.topics.set_numbers(&name, &numbers, now)?;
     Ok(Command::success())
 }

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use bytestring::ByteString;
 use skua_protocol::body::PERM_READ;
 use skua_protocol::header::DecodeFieldsError;
-use skua_protocol::memory::ANSWER_LEN_ENOUGH;
+use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::properties::Properties;
 use skua_protocol::request::{
     Notification, NotificationResponse, PeekMessage, PollingInfo, PollingInfoResponse,
@@ -240,7 +240,7 @@ impl Peeked<'_> {
             broker.tables.offsets.committed(GroupQueue { topic: name, group: self.group, queue });
         let offset = committed.unwrap_or_else(|| min_of(broker, name, queue));
         self.rest = self.rest.saturating_add(max_of(broker, name, queue).saturating_sub(offset));
-        if self.messages >= self.most || self.body.len() >= ANSWER_LEN_ENOUGH {
+        if self.messages >= self.most || self.body.len() >= RESPONSE_LEN_SOFT_MAX {
             return Ok(());
         }
         let limits = ReadLimits { max_messages: (self.most - self.messages) as u32 };

@@ -89,12 +89,12 @@ pub(crate) fn info(call: &Call<'_>, request: Command) -> Answer {
     store_info(&broker.store, &mut put);
     let expiry = Expiry::from(&**broker);
     let text = |json: Vec<u8>| String::from_utf8_lossy(&json).into_owned();
-    put(names::RETENTION, text(json::to_vec(&expiry.state(now))));
+    put(names::RETENTION_STATE_KEY, text(json::to_vec(&expiry.state(now))));
     if let Some(given_up) = expiry.given_up() {
-        put(names::GIVEN_UP, text(json::to_vec(&given_up)));
+        put(names::ABANDONED_TRANSACTIONS_KEY, text(json::to_vec(&given_up)));
     }
     if let Some(tiered) = &broker.tiered {
-        put(names::TIERED, text(json::to_vec(&tiered.state())));
+        put(names::TIERED_STATE_KEY, text(json::to_vec(&tiered.state())));
     }
     // Java has no such key, so it appears only if it is of interest.
     let percent = broker.tables.offsets.percent_taken();
@@ -108,15 +108,18 @@ pub(crate) fn info(call: &Call<'_>, request: Command) -> Answer {
     let causes = broker.why_not_ready();
     let failed = counters.failed_sends.recent(broker.clock.monotonic(now));
     for (name, value) in [
-        (names::NOT_READY, (!causes.is_empty()).then(|| json::to_string(&causes))),
-        (names::FAILED_SENDS, (!failed.is_empty()).then(|| json::to_string(&failed))),
-        (names::UNFLUSHED_MILLIS, broker.unflushed_ms(now).map(|ms| ms.to_string())),
+        (names::NOT_READY_KEY, (!causes.is_empty()).then(|| json::to_string(&causes))),
+        (names::FAILED_SENDS_KEY, (!failed.is_empty()).then(|| json::to_string(&failed))),
+        (names::UNFLUSHED_MILLIS_KEY, broker.unflushed_ms(now).map(|ms| ms.to_string())),
         (names::SKUA_VERSION, Some(env!("CARGO_PKG_VERSION").to_owned())),
-        (names::CLOCK_MILLIS, Some(now.0.to_string())),
-        (names::NOT_FOLLOWING, broker.not_following()),
-        (names::SLAVES_NEEDED, positive(broker.slaves_needed())),
-        (names::CERTIFICATE_END, broker.runtime.certificate_end().map(|end| end.0.to_string())),
-        (names::RULES_NOT_ENFORCED, positive(broker.rules_not_enforced())),
+        (names::CLOCK_MILLIS_KEY, Some(now.0.to_string())),
+        (names::NOT_FOLLOWING_KEY, broker.not_following()),
+        (names::SLAVES_NEEDED_KEY, positive(broker.slaves_needed())),
+        (
+            names::CERTIFICATE_EXPIRY_KEY,
+            broker.runtime.certificate_end().map(|end| end.0.to_string()),
+        ),
+        (names::ACL_NOT_ENFORCED_KEY, positive(broker.rules_not_enforced())),
     ] {
         value.into_iter().for_each(|value| put(name, value));
     }

@@ -449,7 +449,7 @@ impl Send<'_> {
         }
         // An operator's copy is no failed attempt, and the name of a pop's retry topic is no group.
         let attempts = header.reconsume_times.unwrap_or(0);
-        if attempts == 0 && self.request.fields.get(names::RESENT).is_some() {
+        if attempts == 0 && self.request.fields.get(names::RESENT_FIELD).is_some() {
             return Ok(None);
         }
         // The retry topics of pop add `+` and the topic to the group's name.
@@ -521,8 +521,8 @@ impl Send<'_> {
         topic: &Topic,
         messages: usize,
     ) -> Result<(), RequestError> {
-        let most = match topic.number(names::SEND_LIMIT) {
-            Some(own) => (names::SEND_LIMIT, own),
+        let most = match topic.number(names::SEND_LIMIT_ATTRIBUTE) {
+            Some(own) => (names::SEND_LIMIT_ATTRIBUTE, own),
             None => (crate::limits::PER_TOPIC, settings.broker.max_messages_per_second_of_topic),
         };
         let messages = u32::try_from(messages).unwrap_or(u32::MAX);

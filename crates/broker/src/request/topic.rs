@@ -23,7 +23,9 @@ use crate::broker::deletion::Deletion;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::static_topics::Mapping;
-use crate::topic_table::attributes::{self, MESSAGE_TYPE, MESSAGE_TYPE_MIXED, RESERVE_TIME};
+use crate::topic_table::attributes::{
+    self, MESSAGE_TYPE, MESSAGE_TYPE_MIXED, RESERVE_TIME_ATTRIBUTE,
+};
 
 /// Creates or changes a topic.
 pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
@@ -76,8 +78,10 @@ fn change(call: &Call<'_>, request: &Command, configs: Vec<TopicConfig>) -> Answ
         {
             return Err(RequestError::MixedType);
         }
-        let hours =
-            config.attributes.get(&format!("+{RESERVE_TIME}")).and_then(|it| it.parse().ok());
+        let hours = config
+            .attributes
+            .get(&format!("+{RESERVE_TIME_ATTRIBUTE}"))
+            .and_then(|it| it.parse().ok());
         let limit = settings.store.file_reserved_time;
         if let Some(hours) =
             hours.filter(|hours| *hours > i64::from(limit) && broker.tiered.is_none())

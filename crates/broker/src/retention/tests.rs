@@ -98,7 +98,7 @@ fn queues_of_topics_in_no_table_go_when_asked_for() {
     let left = test.store.queue_list().expect("listed");
     let left: Vec<_> = left.iter().map(|queue| queue.topic.as_str()).collect();
     assert_eq!(left[..2], ["%LMQ%kept", "TopicA"]);
-    assert!(left[2..].iter().all(|topic| *topic == skua_protocol::names::TABLES_TOPIC));
+    assert!(left[2..].iter().all(|topic| *topic == skua_protocol::names::METADATA_TOPIC));
 }
 
 #[test]

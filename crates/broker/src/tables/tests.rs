@@ -526,10 +526,10 @@ fn a_slave_that_becomes_master_goes_on_with_locks_and_ordered_pops() {
 #[test]
 fn the_next_release_writes_its_new_format_only_after_the_operator_has_asked() {
     let formats_after_change = |test: &TestBroker, topic: &str| {
-        let before = test.stored(names::TABLES_TOPIC, 0).len();
+        let before = test.stored(names::METADATA_TOPIC, 0).len();
         assert_eq!(test.call(make_topic(topic, 1)).code, 0);
         test.settle_tables();
-        let records = test.stored(names::TABLES_TOPIC, 0).split_off(before);
+        let records = test.stored(names::METADATA_TOPIC, 0).split_off(before);
         let format = |it: &Message| json::from_trusted::<Change>(&it.body).expect("JSON").format;
         std::collections::BTreeSet::from_iter(records.iter().map(format))
     };

@@ -68,25 +68,25 @@ pub struct Settings {
 }
 
 /// The headers of exported metrics, which can contain a password.
-const EXPORTER_HEADER: &str = "metricsGrpcExporterHeader";
+const EXPORTER_HEADER_KEY: &str = "metricsGrpcExporterHeader";
 /// Keys whose values are, or contain, passwords.
-const SECRETS: [&str; 6] = [
+const SECRET_KEYS: [&str; 6] = [
     "initAuthenticationUser",
     "innerClientAuthenticationCredentials",
-    EXPORTER_HEADER,
+    EXPORTER_HEADER_KEY,
     "tls.client.keyPassword",
     "tls.server.keyPassword",
     "tlsKeyPassword",
 ];
 
 /// The text that is shown in place of a secret.
-pub const HIDDEN: &str = "(hidden)";
+pub const REDACTED_TEXT: &str = "(hidden)";
 
 /// Whether the value of a key may contain a password. Also judges keys that Skua does not know.
 pub fn is_secret(key: &str) -> bool {
     let words = ["passw", "secret", "credential", "token", "socksproxy"];
     let key = key.to_ascii_lowercase();
-    SECRETS.iter().chain(&words).any(|word| key.contains(&word.to_ascii_lowercase()))
+    SECRET_KEYS.iter().chain(&words).any(|word| key.contains(&word.to_ascii_lowercase()))
 }
 
 impl Settings {
@@ -103,7 +103,7 @@ impl Settings {
 
     /// True if the file or the command line contains passwords.
     pub fn has_secrets(&self) -> bool {
-        SECRETS.iter().any(|key| self.given(key).is_some_and(|value| !value.trim().is_empty()))
+        SECRET_KEYS.iter().any(|key| self.given(key).is_some_and(|value| !value.trim().is_empty()))
     }
 
     /// The rows of the role's classes. A key of several classes occurs several times, because each
@@ -136,7 +136,7 @@ impl Settings {
         let secret = || AuthConfig::KEYS.iter().chain(TlsConfig::KEYS);
         pairs.retain(|key, _| secret().all(|row| row.name != key));
         // Java lists this key, too.
-        if let Some(header) = pairs.get_mut(EXPORTER_HEADER) {
+        if let Some(header) = pairs.get_mut(EXPORTER_HEADER_KEY) {
             header.clear();
         }
         pairs
@@ -357,9 +357,9 @@ impl Settings {
 
 /// The value of a key for messages and listings.
 fn shown<'a>(key: &str, value: &'a str) -> &'a str {
-    let is_secret =
-        SECRETS.contains(&key) || key == "tieredStoreUrl" && crate::check::has_credentials(value);
-    if is_secret && !value.is_empty() { HIDDEN } else { value }
+    let is_secret = SECRET_KEYS.contains(&key)
+        || key == "tieredStoreUrl" && crate::check::has_credentials(value);
+    if is_secret && !value.is_empty() { REDACTED_TEXT } else { value }
 }
 
 fn bad_value(place: &str, key: &str, given: &str, accepted: String) -> ConfigError {

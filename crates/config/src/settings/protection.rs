@@ -8,7 +8,7 @@ use crate::nearest::nearest;
 use crate::table::{Key, classes};
 use crate::{Properties, addresses};
 
-const ACCOUNT: &str = "innerClientAuthenticationCredentials";
+const CREDENTIALS_KEY: &str = "innerClientAuthenticationCredentials";
 
 /// The checks of a server's access control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +42,7 @@ impl Settings {
     }
 
     fn has_account(&self) -> bool {
-        self.given(ACCOUNT).is_some_and(|account| !account.is_empty())
+        self.given(CREDENTIALS_KEY).is_some_and(|account| !account.is_empty())
     }
 
     /// Fails if a line of the server's own file asks for protection that it would not give.
@@ -56,7 +56,7 @@ impl Settings {
             && !self.has_account()
         {
             return wrong(format!(
-                "access control at a proxy needs {ACCOUNT}, because the brokers check the clients, \
+                "access control at a proxy needs {CREDENTIALS_KEY}, because the brokers check the clients, \
                  and trust only a proxy with their own account. Set the same account here and on \
                  the brokers, and set authenticationEnabled=true and authorizationEnabled=true on \
                  the brokers (docs/run/proxy.md)"
@@ -144,7 +144,7 @@ impl Settings {
                 authorizationEnabled=true in the broker's file, and name the file with -c"
                 .into(),
             Role::NameServer | Role::Controller if is_switch => format!(
-                "Access control here needs {ACCOUNT}, the account of the brokers, in the file for \
+                "Access control here needs {CREDENTIALS_KEY}, the account of the brokers, in the file for \
                  -c, and no authenticationEnabled=false"
             ),
             Role::Broker if key == "boundSignaturesOnly" => {

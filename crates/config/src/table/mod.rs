@@ -40,7 +40,7 @@ use crate::Environment;
 use macros::config_table;
 
 /// The reason why a key that Skua does not serve yet accepts only one value.
-const NOT_SERVED: &str =
+const UNSUPPORTED_KEY_REASON: &str =
     "Skua does not have this feature yet, and to ignore the key would be dangerous";
 
 /// The effect of setting a key.
@@ -141,7 +141,7 @@ impl Key {
             return Ok(());
         }
         let default = if default.is_empty() { "an empty value" } else { &default };
-        Err(format!("{default} only: {NOT_SERVED}"))
+        Err(format!("{default} only: {UNSUPPORTED_KEY_REASON}"))
     }
 }
 

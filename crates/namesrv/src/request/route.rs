@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use skua_protocol::names::{ANY_TOPIC_TYPE, MESSAGE_GROUP_QUEUES};
+use skua_protocol::names::{ANY_TOPIC_TYPE, MESSAGE_GROUP_QUEUES_FIELD};
 use skua_protocol::request::GetRouteInfoByTopic;
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, json};
@@ -28,7 +28,7 @@ pub(crate) fn query(
     now: Millis,
 ) -> Outcome {
     let mut answer = command(route(network, &namesrv, request, now));
-    let Some(wanted) = request.fields.get(MESSAGE_GROUP_QUEUES) else {
+    let Some(wanted) = request.fields.get(MESSAGE_GROUP_QUEUES_FIELD) else {
         return Outcome::Reply(answer);
     };
     let topic = request.fields.get("topic").unwrap_or_default();
@@ -40,7 +40,7 @@ pub(crate) fn query(
         message_groups.update(topic, routes, now);
     }
     if let Some(queues) = message_groups.get(topic) {
-        answer.fields.push(MESSAGE_GROUP_QUEUES, json::to_string(queues));
+        answer.fields.push(MESSAGE_GROUP_QUEUES_FIELD, json::to_string(queues));
     }
     drop(state);
     when_saved(namesrv, Ok(answer))

@@ -2,7 +2,7 @@
 
 use skua_protocol::Command;
 use skua_protocol::body::{KnownBrokers, LossCause};
-use skua_protocol::names::{ANY_TOPIC_TYPE, MESSAGE_GROUP_QUEUES, MESSAGE_TYPE};
+use skua_protocol::names::{ANY_TOPIC_TYPE, MESSAGE_GROUP_QUEUES_FIELD, MESSAGE_TYPE};
 use skua_protocol::request::{
     DeleteTopicInNamesrv, ForgetBroker, GetKnownBrokers, GetRouteInfoByTopic, WipeWritePermOfBroker,
 };
@@ -31,8 +31,8 @@ fn two_brokers() -> (World, TestBroker) {
 fn queues(world: &World, topic: &str, wanted: &str) -> String {
     let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
     let mut request = Command::request(&header);
-    request.fields.push(MESSAGE_GROUP_QUEUES, wanted);
-    world.send(request).fields.get(MESSAGE_GROUP_QUEUES).unwrap_or_default().to_owned()
+    request.fields.push(MESSAGE_GROUP_QUEUES_FIELD, wanted);
+    world.send(request).fields.get(MESSAGE_GROUP_QUEUES_FIELD).unwrap_or_default().to_owned()
 }
 
 #[test]

@@ -69,11 +69,11 @@ pub struct HeartbeatData {
 /// Most groups and topics that a heartbeat names.
 pub const HEARTBEAT_NAMES_MAX: usize = 4096;
 /// Memory for so many of them, each with a list of its own.
-const HEARTBEAT_ROOM: usize = 16 << 20;
+const HEARTBEAT_DECODE_BUDGET: usize = 16 << 20;
 
 impl HeartbeatData {
     pub fn decode(body: &[u8]) -> Result<Self, JsonError> {
-        let heartbeat: Self = json::Room::new(HEARTBEAT_ROOM).read(body)?;
+        let heartbeat: Self = json::Room::new(HEARTBEAT_DECODE_BUDGET).read(body)?;
         let consumers = heartbeat.consumer_data_set.iter();
         let count = heartbeat.producer_data_set.len()
             + consumers.map(|group| 1 + group.subscription_data_set.len()).sum::<usize>();

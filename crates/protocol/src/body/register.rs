@@ -24,20 +24,20 @@ use crate::record::{BodyError, inflate};
 /// The most bytes of a decompressed body.
 pub const REGISTER_BODY_LEN_MAX: usize = 64 * 1024 * 1024;
 /// A compressed body opens to at most so many times its length, and the first megabyte.
-const OPEN_TIMES_MAX: usize = 64;
-const OPEN_FREE: usize = 1024 * 1024;
+const COMPRESSION_RATIO_MAX: usize = 64;
+const DECOMPRESS_ALLOWANCE_BYTES: usize = 1024 * 1024;
 /// Memory for the parts of a compressed body: so many times its length when it is open, as a topic with a
 /// short name and an attribute needs, and at least the first number and at most the second.
-const ROOM_TIMES: usize = 16;
-const ROOM: [usize; 2] = [16 << 20, 256 << 20];
+const DECODE_BUDGET_FACTOR: usize = 16;
+const DECODE_BUDGET_RANGE: [usize; 2] = [16 << 20, 256 << 20];
 /// The fields in the text of a topic. Further fields are ignored.
-const TOPIC_FIELDS: usize = 6;
+const TOPIC_FIELD_COUNT: usize = 6;
 /// The most bytes of a broken topic that an error shows.
-const SHOWN_LEN_MAX: usize = 400;
+const ERROR_EXCERPT_LEN_MAX: usize = 400;
 /// `MQVersion.Version.V5_0_0`, the first version that writes mappings.
 const VERSION_WITH_MAPPINGS: i32 = 413;
 /// The first byte of a zlib stream with the usual window size.
-const ZLIB_HEAD: u8 = 0x78;
+const ZLIB_HEADER_BYTE: u8 = 0x78;
 
 /// Java: `RegisterBrokerBody`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -76,7 +76,7 @@ impl RegisterBrokerBody {
     /// Returns true for the compressed form. Only the first byte shows that, because Java 5
     /// compresses the body and still sends `compressed=false` in the header.
     pub fn is_compressed(body: &[u8]) -> bool {
-        body.first() == Some(&ZLIB_HEAD)
+        body.first() == Some(&ZLIB_HEADER_BYTE)
     }
 
     /// Reads either form. `version` is the request's version.
@@ -93,12 +93,13 @@ impl RegisterBrokerBody {
         if !Self::is_compressed(body) {
             return Ok(json::from_slice_within(body, memory)?);
         }
-        let open_max = OPEN_FREE + body.len().saturating_mul(OPEN_TIMES_MAX);
+        let open_max =
+            DECOMPRESS_ALLOWANCE_BYTES + body.len().saturating_mul(COMPRESSION_RATIO_MAX);
         let open_max = open_max.min(REGISTER_BODY_LEN_MAX).min(Room::text_len_max(memory));
         let open = inflate(body, open_max)?;
         let mut parts = Parts(&open);
-        let [least, most] = ROOM;
-        let room = Room::new(open.len().saturating_mul(ROOM_TIMES).clamp(least, most));
+        let [least, most] = DECODE_BUDGET_RANGE;
+        let room = Room::new(open.len().saturating_mul(DECODE_BUDGET_FACTOR).clamp(least, most));
         let room = room.within(memory, &open)?;
         let mut read = Self::default();
         let wrapper = &mut read.topic_config_serialize_wrapper;
@@ -138,7 +139,7 @@ impl RegisterBrokerBody {
         }
         let packed = zlib(&open, Compression::best());
         // Many topics with similar names can be compressed more than a name server accepts.
-        if open.len() > OPEN_FREE + packed.len() * OPEN_TIMES_MAX {
+        if open.len() > DECOMPRESS_ALLOWANCE_BYTES + packed.len() * COMPRESSION_RATIO_MAX {
             zlib(&open, Compression::none())
         } else {
             packed
@@ -180,10 +181,10 @@ fn or_default<T: Default>(read: Result<T, JsonError>) -> Result<T, JsonError> {
 fn topic_from_text(text: &[u8], room: &Room) -> Result<TopicConfig, RegisterBodyError> {
     // With its name as the key, in a table that may be half empty.
     room.take(2 * (size_of::<TopicConfig>() + size_of::<String>()))?;
-    let shown = &text[..text.len().min(SHOWN_LEN_MAX)];
+    let shown = &text[..text.len().min(ERROR_EXCERPT_LEN_MAX)];
     let bad = || RegisterBodyError::BadTopic(String::from_utf8_lossy(shown).into_owned());
     let fields = std::str::from_utf8(text).map_err(|_| bad())?.split(' ');
-    let fields: Vec<_> = fields.take(TOPIC_FIELDS).collect();
+    let fields: Vec<_> = fields.take(TOPIC_FIELD_COUNT).collect();
     let [topic_name, read, write, perm, filter_type, rest @ ..] = fields.as_slice() else {
         return Err(bad());
     };
@@ -279,7 +280,7 @@ mod tests {
         let compressed = |open: &[u8]| zlib(open, Compression::best());
         let bomb = compressed(&vec![0; 2 * REGISTER_BODY_LEN_MAX]);
         let error = RegisterBrokerBody::decode(&bomb, 513).unwrap_err();
-        let max = OPEN_FREE + bomb.len() * OPEN_TIMES_MAX;
+        let max = DECOMPRESS_ALLOWANCE_BYTES + bomb.len() * COMPRESSION_RATIO_MAX;
         assert_eq!(error.to_string(), format!("the body is longer than {max} bytes"));
         let mut many = Vec::new();
         put(&mut many, b"{}");

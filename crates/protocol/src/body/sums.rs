@@ -226,7 +226,7 @@ pub struct Stranded {
 }
 
 /// The state of a broker's retention. The runtime information has it as JSON, under the key
-/// [`RETENTION`](crate::names::RETENTION).
+/// [`RETENTION_STATE_KEY`](crate::names::RETENTION_STATE_KEY).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RetentionState {
@@ -294,7 +294,7 @@ impl KeptFor {
 }
 
 /// The state of a broker's object store. The runtime information has it as JSON, under the key
-/// [`TIERED`](crate::names::TIERED), if `tieredStoreUrl` is set.
+/// [`TIERED_STATE_KEY`](crate::names::TIERED_STATE_KEY), if `tieredStoreUrl` is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TieredState {
@@ -332,7 +332,7 @@ pub struct TieredRequests {
 }
 
 /// Transactions that a broker gave up. The runtime information has them as JSON, under the key
-/// [`GIVEN_UP`](crate::names::GIVEN_UP), if there are any.
+/// [`ABANDONED_TRANSACTIONS_KEY`](crate::names::ABANDONED_TRANSACTIONS_KEY), if there are any.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GivenUp {

@@ -14,12 +14,12 @@ use crate::header::{FIELDS_MAX, Fields, HeaderError};
 
 /// Request codes above 65535 lose this much, because the header has only 16 bits for the code (pop:
 /// 200050 becomes 3442).
-const CODE_LOST: i32 = 200_050 - 3442;
+const TRUNCATED_CODE_OFFSET: i32 = 200_050 - 3442;
 const CODES_TRUNCATED: std::ops::RangeInclusive<i32> = 3442..=3543;
 
 /// Up to this many fields, each new field is compared with those before it. Headers that clients
 /// write twice never have more fields.
-const TWICE_MAX: usize = 64;
+const LINEAR_DUPLICATE_CHECK_MAX: usize = 64;
 /// The first capacity for fields. A send has fourteen, and more than sixteen are rare.
 const FIELDS_EXPECTED: usize = 16;
 
@@ -65,7 +65,7 @@ pub(crate) fn decode(mut header: &[u8]) -> Result<Command, HeaderError> {
                 // As in Java, the last value counts. Java's client writes all fields of some
                 // headers twice after a hook has read them, for example the hook that signs
                 // requests.
-                if fields.len() < TWICE_MAX && seen.before(name) {
+                if fields.len() < LINEAR_DUPLICATE_CHECK_MAX && seen.before(name) {
                     fields.set(name, value);
                 } else {
                     fields.push(name, value);
@@ -106,8 +106,10 @@ impl Seen {
 /// Restores the codes of pop and lite requests that were cut to 16 bits. No other request code has
 /// such a number.
 fn restored(code: i32) -> i32 {
-    if CODES_TRUNCATED.contains(&code) && RequestCode::from_i32(code + CODE_LOST).is_some() {
-        code + CODE_LOST
+    if CODES_TRUNCATED.contains(&code)
+        && RequestCode::from_i32(code + TRUNCATED_CODE_OFFSET).is_some()
+    {
+        code + TRUNCATED_CODE_OFFSET
     } else {
         code
     }

@@ -169,7 +169,7 @@ impl<'a> ser::Serializer for FieldsWriter<'a> {
     fn serialize_struct(self, _: &'static str, len: usize) -> Result<Self, NotFlat> {
         // Every answer to a send gets two more fields.
         self.0.spans.reserve(len + 2);
-        self.0.own.reserve(len * TEXT_LEN);
+        self.0.own.reserve(len * FIELD_CAPACITY_BYTES);
         Ok(self)
     }
 }
@@ -214,7 +214,7 @@ impl SerializeMap for MapWriter<'_> {
 }
 
 /// The capacity for a field's name and value.
-const TEXT_LEN: usize = 24;
+const FIELD_CAPACITY_BYTES: usize = 24;
 
 /// Writes one value as text at the end of the string. Returns false for an absent value.
 struct Text<'a>(&'a mut String);

@@ -14,15 +14,15 @@ use serde::de::{
 use super::{JsonError, standardise};
 
 /// Memory that every text may need.
-const FREE: usize = 4 << 20;
+const BASE_BUDGET_BYTES: usize = 4 << 20;
 /// A longer text may need so many times its length. Tables of topics with attributes need four times.
-const TIMES: usize = 8;
+const BUDGET_FACTOR: usize = 8;
 /// The copies of a text that no room counts: its strings, and the text in standard JSON or decompressed.
-const COPIES: usize = 4;
+const UNCOUNTED_TEXT_COPIES: usize = 4;
 /// The first element of a list or a map may get memory for so many.
-const SLOTS_FIRST: usize = 11;
+const INITIAL_CAPACITY: usize = 11;
 /// Each later one, because lists grow to twice their length.
-const SLOTS_NEXT: usize = 2;
+const GROWTH_FACTOR: usize = 2;
 
 /// Memory for the lists and maps of one or more texts.
 #[derive(Debug)]
@@ -39,17 +39,17 @@ impl Room {
 
     /// The room for a text that anybody may have sent.
     pub(crate) fn for_text(text: &[u8]) -> Self {
-        Self::new(FREE.saturating_add(text.len().saturating_mul(TIMES)))
+        Self::new(BASE_BUDGET_BYTES.saturating_add(text.len().saturating_mul(BUDGET_FACTOR)))
     }
 
     /// The longest text that can be read with `memory` bytes.
     pub(crate) fn text_len_max(memory: usize) -> usize {
-        memory / COPIES
+        memory / UNCOUNTED_TEXT_COPIES
     }
 
     /// Makes a new room so small that it fits into `memory` bytes together with the copies of `text`.
     pub fn within(self, memory: usize, text: &[u8]) -> Result<Self, JsonError> {
-        let left = memory.checked_sub(text.len().saturating_mul(COPIES));
+        let left = memory.checked_sub(text.len().saturating_mul(UNCOUNTED_TEXT_COPIES));
         Ok(Self::new(self.size.min(left.ok_or(JsonError::TooLarge { max: memory })?)))
     }
 
@@ -124,7 +124,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
     type Error = D::Error;
 
     deserialize! {
-        deserialize_any() takes SLOTS_FIRST;
+        deserialize_any() takes INITIAL_CAPACITY;
         deserialize_bool() takes 0;
         deserialize_i8() takes 0;
         deserialize_i16() takes 0;
@@ -141,16 +141,16 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
         deserialize_char() takes 0;
         deserialize_str() takes 0;
         deserialize_string() takes 0;
-        deserialize_bytes() takes SLOTS_FIRST;
-        deserialize_byte_buf() takes SLOTS_FIRST;
-        deserialize_option() takes SLOTS_FIRST;
+        deserialize_bytes() takes INITIAL_CAPACITY;
+        deserialize_byte_buf() takes INITIAL_CAPACITY;
+        deserialize_option() takes INITIAL_CAPACITY;
         deserialize_unit() takes 0;
         deserialize_unit_struct(name: &'static str) takes 0;
-        deserialize_newtype_struct(name: &'static str) takes SLOTS_FIRST;
-        deserialize_seq() takes SLOTS_FIRST;
+        deserialize_newtype_struct(name: &'static str) takes INITIAL_CAPACITY;
+        deserialize_seq() takes INITIAL_CAPACITY;
         deserialize_tuple(len: usize) takes 0;
         deserialize_tuple_struct(name: &'static str, len: usize) takes 0;
-        deserialize_map() takes SLOTS_FIRST;
+        deserialize_map() takes INITIAL_CAPACITY;
         deserialize_struct(name: &'static str, fields: &'static [&'static str]) takes 0;
         deserialize_enum(name: &'static str, variants: &'static [&'static str]) takes 0;
         deserialize_identifier() takes 0;
@@ -237,7 +237,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Counted<'_, A> {
         inner: S,
     ) -> Result<Option<S::Value>, A::Error> {
         let seed = Counted { inner, room: self.room, slots: self.slots };
-        self.slots = self.slots.min(SLOTS_NEXT);
+        self.slots = self.slots.min(GROWTH_FACTOR);
         self.inner.next_element_seed(seed)
     }
 
@@ -258,7 +258,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Counted<'_, A> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, inner: S) -> Result<S::Value, A::Error> {
         let seed = Counted { inner, room: self.room, slots: self.slots };
-        self.slots = self.slots.min(SLOTS_NEXT);
+        self.slots = self.slots.min(GROWTH_FACTOR);
         self.inner.next_value_seed(seed)
     }
 

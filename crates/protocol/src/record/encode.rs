@@ -4,9 +4,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::{
-    FLAG_BORN_HOST_V6, FLAG_STORE_HOST_V6, MAGIC_V1, MAGIC_V2, Offsets, PHYSICAL_OFFSET_AT,
-    QUEUE_OFFSET_AT, Record, RecordError, SYS_FLAG_AT, TOPIC_LEN_V1_MAX, body_crc, check_seal,
-    seal,
+    FLAG_BORN_HOST_V6, FLAG_STORE_HOST_V6, MAGIC_V1, MAGIC_V2, Offsets, PHYSICAL_OFFSET_POSITION,
+    QUEUE_OFFSET_POSITION, Record, RecordError, SYS_FLAG_POSITION, TOPIC_LEN_V1_MAX, body_crc,
+    check_seal, seal,
 };
 use crate::properties::PROPERTIES_LEN_MAX;
 use crate::units::{Millis, PhysicalOffset, QueueId, QueueOffset};
@@ -153,11 +153,13 @@ pub fn stamp(
     physical_offset: PhysicalOffset,
     store_timestamp: Millis,
 ) {
-    let sys_flag: [u8; 4] =
-        record[SYS_FLAG_AT..SYS_FLAG_AT + 4].try_into().expect("the range has four bytes");
+    let sys_flag: [u8; 4] = record[SYS_FLAG_POSITION..SYS_FLAG_POSITION + 4]
+        .try_into()
+        .expect("the range has four bytes");
     let store_timestamp_at = Offsets::of(i32::from_be_bytes(sys_flag)).store_timestamp;
-    record[QUEUE_OFFSET_AT..QUEUE_OFFSET_AT + 8].copy_from_slice(&queue_offset.0.to_be_bytes());
-    record[PHYSICAL_OFFSET_AT..PHYSICAL_OFFSET_AT + 8]
+    record[QUEUE_OFFSET_POSITION..QUEUE_OFFSET_POSITION + 8]
+        .copy_from_slice(&queue_offset.0.to_be_bytes());
+    record[PHYSICAL_OFFSET_POSITION..PHYSICAL_OFFSET_POSITION + 8]
         .copy_from_slice(&physical_offset.0.to_be_bytes());
     record[store_timestamp_at..store_timestamp_at + 8]
         .copy_from_slice(&store_timestamp.0.to_be_bytes());
@@ -174,10 +176,11 @@ pub fn move_to(
     physical_offset: PhysicalOffset,
     prepared_transaction_offset: i64,
 ) {
-    let sys_flag: [u8; 4] =
-        record[SYS_FLAG_AT..SYS_FLAG_AT + 4].try_into().expect("the range has four bytes");
+    let sys_flag: [u8; 4] = record[SYS_FLAG_POSITION..SYS_FLAG_POSITION + 4]
+        .try_into()
+        .expect("the range has four bytes");
     let prepared_at = Offsets::of(i32::from_be_bytes(sys_flag)).prepared_transaction_offset;
-    record[PHYSICAL_OFFSET_AT..PHYSICAL_OFFSET_AT + 8]
+    record[PHYSICAL_OFFSET_POSITION..PHYSICAL_OFFSET_POSITION + 8]
         .copy_from_slice(&physical_offset.0.to_be_bytes());
     record[prepared_at..prepared_at + 8]
         .copy_from_slice(&prepared_transaction_offset.to_be_bytes());

@@ -188,12 +188,12 @@ impl Message {
 
 /// Decompresses zlib data. Returns an error if the result has more than `len_max` bytes.
 pub(crate) fn inflate(compressed: &[u8], len_max: usize) -> Result<Vec<u8>, BodyError> {
-    const STEP: usize = 64 * 1024;
+    const DECOMPRESS_CHUNK_BYTES: usize = 64 * 1024;
     let mut inflater = Decompress::new(true);
     let mut out = Vec::new();
     loop {
         let rest = &compressed[inflater.total_in() as usize..];
-        out.reserve(STEP.min(compressed.len().saturating_mul(4).max(64)));
+        out.reserve(DECOMPRESS_CHUNK_BYTES.min(compressed.len().saturating_mul(4).max(64)));
         let before = (inflater.total_in(), inflater.total_out());
         let status = inflater
             .decompress_vec(rest, &mut out, FlushDecompress::None)

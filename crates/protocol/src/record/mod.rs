@@ -65,14 +65,14 @@ pub(crate) const TOPIC_LEN_V1_MAX: usize = i8::MAX as usize;
 
 const SIZE_AT: usize = 0;
 const MAGIC_AT: usize = SIZE_AT + 4;
-const BODY_CRC_AT: usize = MAGIC_AT + 4;
-const QUEUE_ID_AT: usize = BODY_CRC_AT + 4;
-const FLAG_AT: usize = QUEUE_ID_AT + 4;
-const QUEUE_OFFSET_AT: usize = FLAG_AT + 4;
-const PHYSICAL_OFFSET_AT: usize = QUEUE_OFFSET_AT + 8;
-const SYS_FLAG_AT: usize = PHYSICAL_OFFSET_AT + 8;
-const BORN_TIMESTAMP_AT: usize = SYS_FLAG_AT + 4;
-const BORN_HOST_AT: usize = BORN_TIMESTAMP_AT + 8;
+const BODY_CRC_POSITION: usize = MAGIC_AT + 4;
+const QUEUE_ID_POSITION: usize = BODY_CRC_POSITION + 4;
+const FLAG_POSITION: usize = QUEUE_ID_POSITION + 4;
+const QUEUE_OFFSET_POSITION: usize = FLAG_POSITION + 4;
+const PHYSICAL_OFFSET_POSITION: usize = QUEUE_OFFSET_POSITION + 8;
+const SYS_FLAG_POSITION: usize = PHYSICAL_OFFSET_POSITION + 8;
+const BORN_TIMESTAMP_POSITION: usize = SYS_FLAG_POSITION + 4;
+const BORN_HOST_POSITION: usize = BORN_TIMESTAMP_POSITION + 8;
 
 /// The positions of the parts after the born host. They depend on the lengths of the two hosts.
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +87,7 @@ struct Offsets {
 
 impl Offsets {
     fn of(sys_flag: i32) -> Self {
-        let store_timestamp = BORN_HOST_AT + host_len(sys_flag & FLAG_BORN_HOST_V6 != 0);
+        let store_timestamp = BORN_HOST_POSITION + host_len(sys_flag & FLAG_BORN_HOST_V6 != 0);
         let store_host = store_timestamp + 8;
         let reconsume_times = store_host + host_len(sys_flag & FLAG_STORE_HOST_V6 != 0);
         let prepared_transaction_offset = reconsume_times + 4;

@@ -7,12 +7,12 @@
 //! `enabledAppendPropCRC`).
 
 use super::{RecordError, body_crc};
-use crate::properties::{CRC32, NAME_END, VALUE_END, append};
+use crate::properties::{CRC32, NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR, append};
 
-const DIGITS: usize = 10;
-const DIGITS_AT: usize = CRC32.len() + 1;
+const CRC_DIGITS: usize = 10;
+const CRC_DIGITS_POSITION: usize = CRC32.len() + 1;
 /// The length of the property in bytes.
-pub(crate) const SEAL_LEN: usize = DIGITS_AT + DIGITS + 1;
+pub(crate) const CRC_PROPERTY_LEN: usize = CRC_DIGITS_POSITION + CRC_DIGITS + 1;
 
 /// Appends the property, without its value yet, to encoded properties.
 pub fn reserve_seal(properties: &mut Vec<u8>) {
@@ -25,9 +25,9 @@ pub fn reserve_seal(properties: &mut Vec<u8>) {
 ///
 /// If `record` is shorter than the property.
 pub fn seal(record: &mut [u8]) {
-    let (content, property) = record.split_at_mut(record.len() - SEAL_LEN);
+    let (content, property) = record.split_at_mut(record.len() - CRC_PROPERTY_LEN);
     let mut crc = body_crc(content);
-    for digit in &mut property[DIGITS_AT..DIGITS_AT + DIGITS] {
+    for digit in &mut property[CRC_DIGITS_POSITION..CRC_DIGITS_POSITION + CRC_DIGITS] {
         *digit = b'0' + (crc % 10) as u8;
         crc /= 10;
     }
@@ -35,10 +35,12 @@ pub fn seal(record: &mut [u8]) {
 
 /// Compares the record with its checksum. `None` if it has no checksum.
 pub fn check_seal(record: &[u8]) -> Option<Result<(), RecordError>> {
-    let (content, property) = record.split_at_checked(record.len().checked_sub(SEAL_LEN)?)?;
-    let (name, digits) = property.split_at(DIGITS_AT);
-    let (digits, end) = digits.split_at(DIGITS);
-    let is_seal = name.strip_prefix(CRC32.as_bytes()) == Some(&[NAME_END]) && end == [VALUE_END];
+    let (content, property) =
+        record.split_at_checked(record.len().checked_sub(CRC_PROPERTY_LEN)?)?;
+    let (name, digits) = property.split_at(CRC_DIGITS_POSITION);
+    let (digits, end) = digits.split_at(CRC_DIGITS);
+    let is_seal = name.strip_prefix(CRC32.as_bytes()) == Some(&[NAME_VALUE_SEPARATOR])
+        && end == [PROPERTY_SEPARATOR];
     if !is_seal || !digits.iter().all(u8::is_ascii_digit) {
         return None;
     }
@@ -57,7 +59,7 @@ mod tests {
         let mut record = b"something like a record".to_vec();
         let plain = record.clone();
         reserve_seal(&mut record);
-        assert_eq!(record.len() - plain.len(), SEAL_LEN + 1, "and the separator before");
+        assert_eq!(record.len() - plain.len(), CRC_PROPERTY_LEN + 1, "and the separator before");
         seal(&mut record);
         assert_eq!(check_seal(&record), Some(Ok(())));
         for at in 0..plain.len() {

@@ -4,9 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Range;
 
 use super::{
-    BODY_CRC_AT, BORN_HOST_AT, BORN_TIMESTAMP_AT, FLAG_AT, FLAG_BORN_HOST_V6, FLAG_STORE_HOST_V6,
-    MAGIC_AT, MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, Offsets, PHYSICAL_OFFSET_AT, QUEUE_ID_AT,
-    QUEUE_OFFSET_AT, RecordError, SIZE_AT, SYS_FLAG_AT, body_crc, tags_code,
+    BODY_CRC_POSITION, BORN_HOST_POSITION, BORN_TIMESTAMP_POSITION, FLAG_BORN_HOST_V6,
+    FLAG_POSITION, FLAG_STORE_HOST_V6, MAGIC_AT, MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, Offsets,
+    PHYSICAL_OFFSET_POSITION, QUEUE_ID_POSITION, QUEUE_OFFSET_POSITION, RecordError, SIZE_AT,
+    SYS_FLAG_POSITION, body_crc, tags_code,
 };
 use crate::properties::{Properties, TAGS};
 use crate::units::Millis;
@@ -81,7 +82,7 @@ impl<'a> Record<'a> {
             Peek::Empty => return Err(RecordError::BadSize(0)),
         };
         let bytes = &bytes[..size];
-        let offsets = Offsets::of(read_i32(bytes, SYS_FLAG_AT));
+        let offsets = Offsets::of(read_i32(bytes, SYS_FLAG_POSITION));
         let part = |part, start: usize, length: i64| {
             let end = usize::try_from(length).ok().and_then(|length| start.checked_add(length));
             match end {
@@ -143,35 +144,35 @@ impl<'a> Record<'a> {
     }
 
     pub fn body_crc(&self) -> u32 {
-        read_u32(self.bytes, BODY_CRC_AT)
+        read_u32(self.bytes, BODY_CRC_POSITION)
     }
 
     pub fn queue_id(&self) -> i32 {
-        read_i32(self.bytes, QUEUE_ID_AT)
+        read_i32(self.bytes, QUEUE_ID_POSITION)
     }
 
     pub fn flag(&self) -> i32 {
-        read_i32(self.bytes, FLAG_AT)
+        read_i32(self.bytes, FLAG_POSITION)
     }
 
     pub fn queue_offset(&self) -> i64 {
-        read_i64(self.bytes, QUEUE_OFFSET_AT)
+        read_i64(self.bytes, QUEUE_OFFSET_POSITION)
     }
 
     pub fn physical_offset(&self) -> i64 {
-        read_i64(self.bytes, PHYSICAL_OFFSET_AT)
+        read_i64(self.bytes, PHYSICAL_OFFSET_POSITION)
     }
 
     pub fn sys_flag(&self) -> i32 {
-        read_i32(self.bytes, SYS_FLAG_AT)
+        read_i32(self.bytes, SYS_FLAG_POSITION)
     }
 
     pub fn born_timestamp(&self) -> Millis {
-        Millis(read_i64(self.bytes, BORN_TIMESTAMP_AT))
+        Millis(read_i64(self.bytes, BORN_TIMESTAMP_POSITION))
     }
 
     pub fn born_host(&self) -> SocketAddr {
-        read_host(self.bytes, BORN_HOST_AT, self.sys_flag() & FLAG_BORN_HOST_V6 != 0)
+        read_host(self.bytes, BORN_HOST_POSITION, self.sys_flag() & FLAG_BORN_HOST_V6 != 0)
     }
 
     pub fn store_timestamp(&self) -> Millis {

@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 pub(crate) use skua_broker::Distribution;
-use skua_protocol::times::{BOUNDS_MS, Times};
+use skua_protocol::times::{LATENCY_BUCKETS_MS, Times};
 use smol_str::SmolStr;
 
 use super::metric::{self, Metric};
@@ -87,7 +87,7 @@ impl Family {
         labels: [(&'static str, &str); N],
         times: &Times,
     ) {
-        let bounds = BOUNDS_MS.iter().map(|bound| *bound as f64).chain([f64::INFINITY]);
+        let bounds = LATENCY_BUCKETS_MS.iter().map(|bound| *bound as f64).chain([f64::INFINITY]);
         let ranges = bounds.zip(times.ranges).collect();
         self.add_distribution(labels, Distribution { ranges, sum: times.sum_ms as f64 });
     }

@@ -19,7 +19,7 @@ use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Bytes, BytesMut};
-use skua_acl::binding::BINDING;
+use skua_acl::binding::BINDING_FIELD;
 use skua_acl::{
     ACCESS_KEY, Authorizer, AuthorizerRules, Check, Denials, Signer, Statement, Trials, Turn,
 };
@@ -212,7 +212,7 @@ impl Change {
             };
             (header.broker_addr.to_string(), identity)
         });
-        let is_bound = request.fields.get(BINDING).is_some();
+        let is_bound = request.fields.get(BINDING_FIELD).is_some();
         let sender = (from, request.fields.get(ACCESS_KEY).unwrap_or_default().to_owned());
         Self {
             code,

@@ -12,7 +12,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use skua_admin::client::{CALL_TIMEOUT, NameServers};
 use skua_admin::doctor::support::{self, file_name, without_secrets};
-use skua_config::{HIDDEN, Properties, is_secret};
+use skua_config::{Properties, REDACTED_TEXT, is_secret};
 
 use crate::context;
 
@@ -203,7 +203,7 @@ fn scrubbed(text: &str) -> String {
         for word in line.split_inclusive(|letter: char| !letter.is_alphanumeric()) {
             clean += word;
             if is_suspect && is_secret(word) {
-                clean += HIDDEN;
+                clean += REDACTED_TEXT;
                 break;
             }
         }

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::properties::{
     self, CRC32, INNER_BASE, INNER_MULTI_DISPATCH, INNER_MULTI_QUEUE_OFFSET, INNER_NUM, Properties,
     PropertiesEditor,
@@ -134,7 +134,7 @@ impl Store {
         stored: &mut dyn FnMut(Receipt),
     ) -> Result<(), AppendError> {
         // A nearly full disk needs these records: deletions, and a snapshot that lets files expire.
-        if records.iter().any(|it| it.topic != TABLES_TOPIC) {
+        if records.iter().any(|it| it.topic != METADATA_TOPIC) {
             self.check_space()?;
         }
         Self::with_buffer(|buffer| self.append_encoded(records, now, buffer, stored))

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use skua_acl::plain::{Addresses, Rules};
 use skua_acl::{
     ACCESS_KEY, AclTable, Arrival, Authorizer, AuthorizerRules, Credentials, Network, Refusal,
-    Resource, ResourceType, SIGNATURE, User, UserType,
+    Resource, ResourceType, SIGNATURE_FIELD, User, UserType,
 };
 use skua_protocol::body::AclInfo;
 use skua_protocol::header::Fields;
@@ -62,7 +62,7 @@ pub fn file(data: &[u8]) {
     // An access key without a signature must be refused, unless the file allows its address.
     for (key, account) in &rules.accounts {
         assert!(key.chars().count() > 6, "{key}");
-        let fields = Fields::from_iter([(ACCESS_KEY, key.as_str()), (SIGNATURE, "")]);
+        let fields = Fields::from_iter([(ACCESS_KEY, key.as_str()), (SIGNATURE_FIELD, "")]);
         let unsigned = Command::raw_request(RequestCode::UpdateBrokerConfig, fields);
         let by_address =
             account.white.contain(HERE) || rules.white.iter().any(|of| of.contain(HERE));
@@ -156,7 +156,7 @@ pub fn signed_content(request: &Command, with_mark: bool) -> Vec<u8> {
     let mut fields: Vec<_> = request
         .fields
         .iter()
-        .filter(|(name, _)| *name != SIGNATURE && (with_mark || *name != "_UNIQUE_KEY_QUERY"))
+        .filter(|(name, _)| *name != SIGNATURE_FIELD && (with_mark || *name != "_UNIQUE_KEY_QUERY"))
         .collect();
     fields.sort_by_cached_key(|(name, _)| name.encode_utf16().collect::<Vec<_>>());
     let values = fields.iter().flat_map(|(_, value)| value.bytes());

@@ -70,7 +70,7 @@ fn topic_sums(test: &TestBroker) -> TopicSums {
 }
 
 fn acknowledge(test: &TestBroker, at: i64) {
-    configure(test, &format!("{}={at}", names::LOSSES_ACKNOWLEDGED));
+    configure(test, &format!("{}={at}", names::LOSSES_ACKNOWLEDGED_KEY));
 }
 
 fn configure(test: &TestBroker, change: &str) {
@@ -297,7 +297,7 @@ fn each_failed_send_is_counted_once_by_its_reason() {
         counts.retain(|(_, count)| *count > 0);
         assert_eq!(counts, [(reason.name(), 1)], "{answer:?}");
         let info = json::from_slice::<KvTable>(&test.request(&GetBrokerRuntimeInfo {}).body);
-        assert!(info.expect("a table").table[names::FAILED_SENDS].contains(reason.name()));
+        assert!(info.expect("a table").table[names::FAILED_SENDS_KEY].contains(reason.name()));
     }
 }
 

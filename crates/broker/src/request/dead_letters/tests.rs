@@ -155,7 +155,7 @@ fn a_group_tells_different_subscriptions_and_a_missing_order() {
 #[test]
 fn a_topic_has_its_own_send_limit() {
     let test = TestBroker::new();
-    let attributes = [(names::SEND_LIMIT.to_owned(), "1".to_owned())];
+    let attributes = [(names::SEND_LIMIT_ATTRIBUTE.to_owned(), "1".to_owned())];
     let signed = attributes.map(|(name, value)| (format!("+{name}"), value)).into();
     let limited = TopicConfig { attributes: signed, ..TopicConfig::new("T", 1, 6) };
     test.broker.tables.topics.update(vec![limited], test.now).expect("a known attribute");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 use skua_protocol::body::{PERM_READ, SubscriptionGroupConfig};
-use skua_protocol::memory::ANSWER_LEN_ENOUGH;
+use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::request::{
     AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, PopLiteMessage,
     PopLiteMessageResponse,
@@ -84,7 +84,7 @@ struct Attempt {
 impl Attempt {
     fn has_enough(&self, pop: &Pop) -> bool {
         self.messages >= pop.max_messages
-            || self.bodies.iter().map(Bytes::len).sum::<usize>() >= ANSWER_LEN_ENOUGH
+            || self.bodies.iter().map(Bytes::len).sum::<usize>() >= RESPONSE_LEN_SOFT_MAX
     }
 
     fn answer(self, pop: &Pop, empty: ResponseCode, now: Millis) -> Command {

@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
-use skua_protocol::memory::ANSWER_LEN_ENOUGH;
+use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::{NewRecord, Record, stamp};
@@ -27,7 +27,9 @@ use crate::request::starts;
 use crate::runtime::TimedWork;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
-use crate::topic_table::attributes::{MESSAGE_TYPE, MESSAGE_TYPE_PRIORITY, PRIORITY_FACTOR};
+use crate::topic_table::attributes::{
+    MESSAGE_TYPE, MESSAGE_TYPE_PRIORITY, PRIORITY_FACTOR_ATTRIBUTE,
+};
 
 /// Value of `initMode`: a new group starts at the first message of the queue.
 const INIT_MIN: i32 = 0;
@@ -55,7 +57,7 @@ pub(crate) struct Attempt {
 impl Attempt {
     fn has_enough(&self, pop: &Pop) -> bool {
         self.messages >= pop.max_messages
-            || self.bodies.iter().map(Bytes::len).sum::<usize>() >= ANSWER_LEN_ENOUGH
+            || self.bodies.iter().map(Bytes::len).sum::<usize>() >= RESPONSE_LEN_SOFT_MAX
     }
 
     /// Notes what a read would have to wait for: the object store, or with `None` the disk.
@@ -187,7 +189,7 @@ enum Order {
 /// Whether this pop reads the queue with the highest priority first. `turn` is from 0 to 99.
 fn follows_priorities(pop: &Pop, turn: i32) -> bool {
     let kind = pop.topic.config.attributes.get(MESSAGE_TYPE);
-    let percent = || pop.group.attributes.get(PRIORITY_FACTOR)?.parse().ok();
+    let percent = || pop.group.attributes.get(PRIORITY_FACTOR_ATTRIBUTE)?.parse().ok();
     kind.is_some_and(|kind| kind == MESSAGE_TYPE_PRIORITY)
         && !pop.ordered
         && turn < percent().unwrap_or(100)

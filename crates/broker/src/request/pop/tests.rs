@@ -290,7 +290,7 @@ fn a_new_group_is_in_the_log_before_its_first_check_point() {
     test.send("T", 0, "", "x");
     assert_eq!(popped(&test.request(&request(1))).len(), 1);
     test.dispatch();
-    let records = test.stored(skua_protocol::names::TABLES_TOPIC, 0);
+    let records = test.stored(skua_protocol::names::METADATA_TOPIC, 0);
     let has_group = |record: &&Message| String::from_utf8_lossy(&record.body).contains(r#""g":{"#);
     let group = records.iter().find(has_group).expect("the group is in the log");
     assert!(

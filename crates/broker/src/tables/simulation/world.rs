@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::Message;
 use skua_protocol::service::{BoxFuture, Outcome};
 use skua_protocol::sync::lock;
@@ -300,7 +300,7 @@ impl World {
         let store = &self.group.at(nth).store;
         let from = self.tables.len() as i64 - 1;
         let read =
-            store.read(TABLES_TOPIC, QUEUE, from, ReadLimits { max_messages: 32 }, &mut |_| true);
+            store.read(METADATA_TOPIC, QUEUE, from, ReadLimits { max_messages: 32 }, &mut |_| true);
         for message in Message::decode_all(&read.body).expect("own records") {
             let mut tables = self.tables.last().expect("the first").clone();
             let change = json::from_slice::<Change>(&message.body).expect("own records");

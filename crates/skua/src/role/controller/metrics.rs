@@ -42,7 +42,8 @@ impl Watched for WatchedController {
         let diverged =
             "the other controllers have another log; start this one with an empty folder";
         let status = self.service.group.status();
-        let reasons = [(status.diverged, diverged), (!status.has_caught_up, names::CATCHES_UP)];
+        let reasons =
+            [(status.diverged, diverged), (!status.has_caught_up, names::CATCHING_UP_REASON)];
         let reasons = reasons.into_iter().filter(|(holds, _)| *holds).map(|(_, it)| it.to_owned());
         self.service.failure().into_iter().chain(reasons).collect()
     }
