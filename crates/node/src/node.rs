@@ -116,12 +116,12 @@ impl Node {
             LastRun::open(runtime, &settings, was_killed, is_slave && !rules.has_elections);
         let use_files = Path::new(&settings.store.store_path_root_dir)
             .join("config")
-            .join(skua_store::USE_FILES_MARK);
+            .join(skua_store::USE_FILES_MARKER);
         let (is_asked, was_used) = (runtime.disk().exists(&use_files), store.was_used_by_other());
         let takes_files = is_asked || was_used && may_be_javas;
         if takes_files {
             let cause = if is_asked {
-                skua_store::USE_FILES_MARK
+                skua_store::USE_FILES_MARKER
             } else {
                 "RocketMQ or Skua 0.2.0 has used this store"
             };

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context;
 use skua_protocol::Millis;
 use skua_store::disk::DiskResult;
-use skua_store::{Disk, REFILL_MARK, StoreOptions, aside_name, is_of_member, move_aside};
+use skua_store::{Disk, REFILL_MARKER_FILE, StoreOptions, aside_name, is_of_member, move_aside};
 
 use crate::replica_set;
 
@@ -22,7 +22,7 @@ pub(crate) fn request_new_store(
     why: &str,
     now: Millis,
 ) -> DiskResult<()> {
-    disk.replace(&root.join(REFILL_MARK), format!("{}\n{why}\n", aside_name(now)).as_bytes())
+    disk.replace(&root.join(REFILL_MARKER_FILE), format!("{}\n{why}\n", aside_name(now)).as_bytes())
 }
 
 /// Requests that the next start truncates the log to `offset`.
@@ -73,7 +73,7 @@ pub(crate) fn set_aside_at_start(
     is_member: bool,
 ) -> anyhow::Result<()> {
     let root = &options.root;
-    let mark = root.join(REFILL_MARK);
+    let mark = root.join(REFILL_MARKER_FILE);
     let Some(asked) = disk.read_text(&mark)? else { return Ok(()) };
     let (name, why) = asked.trim_end().split_once('\n').unwrap_or((asked.trim_end(), ""));
     if !(is_slave || is_member && is_of_member(disk, root, name)) {

@@ -151,7 +151,7 @@ impl Disk for PlantedDisk {
 
     fn resolve(&self, path: &Path) -> Option<PathBuf> {
         let overrules = self.planted == Some(Planted::FilesOverruleLog);
-        if overrules && path.ends_with(skua_store::USE_FILES_MARK) {
+        if overrules && path.ends_with(skua_store::USE_FILES_MARKER) {
             return Some(path.to_owned());
         }
         self.disk.resolve(path)

@@ -15,13 +15,13 @@ use std::sync::Arc;
 
 use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
 
-const LEN: usize = 4096;
-const OWN_AT: usize = 128;
-const OWN_MAGIC: [u8; 4] = *b"SKUA";
-const OWN_VERSION: u32 = 2;
-const OWN_LEN: usize = 4 + 4 + 6 * 8 + 4;
+const CHECKPOINT_FILE_LEN: usize = 4096;
+const SKUA_SECTION_POSITION: usize = 128;
+const SKUA_SECTION_MAGIC: [u8; 4] = *b"SKUA";
+const SKUA_SECTION_VERSION: u32 = 2;
+const SKUA_SECTION_LEN: usize = 4 + 4 + 6 * 8 + 4;
 /// The second sector, because it is written apart from the first.
-const WATERMARK_AT: usize = 512;
+const WATERMARK_POSITION: usize = 512;
 
 /// How the last run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ impl Checkpoint {
             return Ok(());
         }
         let bytes = disk.read_whole(&CheckpointFile::new(root).path)?.unwrap_or_default();
-        if bytes.len() < LEN || Self::broken_marks(&bytes).is_some() {
+        if bytes.len() < CHECKPOINT_FILE_LEN || Self::broken_marks(&bytes).is_some() {
             return Ok(());
         }
         disk.remove_dir(&dir)?;
@@ -96,7 +96,7 @@ impl Checkpoint {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut bytes = vec![0; LEN];
+        let mut bytes = vec![0; CHECKPOINT_FILE_LEN];
         let fields = [
             self.physic_timestamp,
             self.logics_timestamp,
@@ -106,9 +106,9 @@ impl Checkpoint {
         ];
         put(&mut bytes, &fields);
         if let Some(own) = self.own {
-            let part = &mut bytes[OWN_AT..OWN_AT + OWN_LEN];
-            part[..4].copy_from_slice(&OWN_MAGIC);
-            part[4..8].copy_from_slice(&OWN_VERSION.to_be_bytes());
+            let part = &mut bytes[SKUA_SECTION_POSITION..SKUA_SECTION_POSITION + SKUA_SECTION_LEN];
+            part[..4].copy_from_slice(&SKUA_SECTION_MAGIC);
+            part[4..8].copy_from_slice(&SKUA_SECTION_VERSION.to_be_bytes());
             let fields = [
                 self.physic_timestamp,
                 self.logics_timestamp,
@@ -118,18 +118,19 @@ impl Checkpoint {
                 own.index.header,
             ];
             put(&mut part[8..], &fields);
-            let crc = crc32fast::hash(&part[..OWN_LEN - 4]);
-            part[OWN_LEN - 4..].copy_from_slice(&crc.to_be_bytes());
+            let crc = crc32fast::hash(&part[..SKUA_SECTION_LEN - 4]);
+            part[SKUA_SECTION_LEN - 4..].copy_from_slice(&crc.to_be_bytes());
         }
         bytes
     }
 
     /// Returns the position of Skua's own part if its checksum is wrong. Used to search for damage.
     pub(crate) fn broken_marks(bytes: &[u8]) -> Option<u64> {
-        let part = bytes.get(OWN_AT..OWN_AT + OWN_LEN)?;
-        let (content, crc) = part.split_at(OWN_LEN - 4);
-        let is_ours = content[..4] == OWN_MAGIC;
-        (is_ours && crc != crc32fast::hash(content).to_be_bytes()).then_some(OWN_AT as u64)
+        let part = bytes.get(SKUA_SECTION_POSITION..SKUA_SECTION_POSITION + SKUA_SECTION_LEN)?;
+        let (content, crc) = part.split_at(SKUA_SECTION_LEN - 4);
+        let is_ours = content[..4] == SKUA_SECTION_MAGIC;
+        (is_ours && crc != crc32fast::hash(content).to_be_bytes())
+            .then_some(SKUA_SECTION_POSITION as u64)
     }
 
     /// Never fails: missing fields count as 0.
@@ -154,10 +155,10 @@ impl Checkpoint {
 }
 
 fn decode_own(bytes: &[u8], checkpoint: &Checkpoint) -> Option<Marks> {
-    let part = bytes.get(OWN_AT..OWN_AT + OWN_LEN)?;
-    let (content, crc) = part.split_at(OWN_LEN - 4);
-    if content[..4] != OWN_MAGIC
-        || content[4..8] != OWN_VERSION.to_be_bytes()
+    let part = bytes.get(SKUA_SECTION_POSITION..SKUA_SECTION_POSITION + SKUA_SECTION_LEN)?;
+    let (content, crc) = part.split_at(SKUA_SECTION_LEN - 4);
+    if content[..4] != SKUA_SECTION_MAGIC
+        || content[4..8] != SKUA_SECTION_VERSION.to_be_bytes()
         || crc != crc32fast::hash(content).to_be_bytes()
     {
         return None;
@@ -188,7 +189,7 @@ pub(crate) fn write_watermark(file: &dyn DiskFile, watermark: Option<u64>) -> Di
         bytes[..8].copy_from_slice(&watermark);
         bytes[8..].copy_from_slice(&crc32fast::hash(&watermark).to_be_bytes());
     }
-    file.write_at(&bytes, WATERMARK_AT as u64)
+    file.write_at(&bytes, WATERMARK_POSITION as u64)
 }
 
 /// The checkpoint file on disk.
@@ -209,7 +210,7 @@ impl CheckpointFile {
     /// Returns `None` if the file has no high watermark, or a damaged one.
     pub(crate) fn read_watermark(&self, disk: &dyn Disk) -> DiskResult<Option<u64>> {
         let bytes = disk.read_whole(&self.path)?.unwrap_or_default();
-        let part = bytes.get(WATERMARK_AT..).and_then(<[u8]>::split_first_chunk::<8>);
+        let part = bytes.get(WATERMARK_POSITION..).and_then(<[u8]>::split_first_chunk::<8>);
         let part = part.filter(|(it, rest)| rest.starts_with(&crc32fast::hash(*it).to_be_bytes()));
         Ok(part.map(|(watermark, _)| u64::from_be_bytes(*watermark)))
     }
@@ -243,7 +244,8 @@ impl CheckpointFile {
         let file = match disk.open(&self.path) {
             Ok(file) => file,
             Err(error) if error.is_not_found() => {
-                let file = disk.create(&self.path, LEN as u64, Allocation::Reserved)?;
+                let file =
+                    disk.create(&self.path, CHECKPOINT_FILE_LEN as u64, Allocation::Reserved)?;
                 if let Some(dir) = self.path.parent() {
                     disk.sync_dir(dir)?;
                 }
@@ -251,7 +253,11 @@ impl CheckpointFile {
             }
             Err(error) => return Err(error),
         };
-        let len = if file.len() < LEN as u64 { LEN } else { WATERMARK_AT };
+        let len = if file.len() < CHECKPOINT_FILE_LEN as u64 {
+            CHECKPOINT_FILE_LEN
+        } else {
+            WATERMARK_POSITION
+        };
         file.write_at(&checkpoint.encode()[..len], 0)?;
         file.sync()
     }
@@ -288,7 +294,7 @@ mod tests {
 
     #[test]
     fn marks_with_a_flipped_bit_do_not_count() {
-        for byte in OWN_AT..OWN_AT + OWN_LEN {
+        for byte in SKUA_SECTION_POSITION..SKUA_SECTION_POSITION + SKUA_SECTION_LEN {
             let mut bytes = CHECKPOINT.encode();
             bytes[byte] ^= 4;
             assert_eq!(Checkpoint::decode(&bytes).own, None);

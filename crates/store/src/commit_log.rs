@@ -49,18 +49,18 @@ pub(crate) use append::{AppendPart, Appended, ExpectedOffset, QueueOffsets};
 pub(crate) use blocks::{Block, worth_blocks};
 pub(crate) use extent::Extent;
 pub(crate) use extent::LOG_EXTENT_FILE;
-pub(crate) use heal::PIECE_MAX;
+pub(crate) use heal::FETCH_BYTES_MAX;
 pub use heal::{Healed, LogHealth};
 pub(crate) use properties::PropertyReader;
 pub(crate) use search::{MAGIC_AT, MAGIC_LEN, NextRecord};
-pub(crate) use sums::{SUM_BLOCK, Sums, summed_files};
+pub(crate) use sums::{CHECKSUM_BLOCK_LEN, Sums, summed_files};
 
 pub(crate) use folders::Folders;
 
 /// Length of the filler that ends every file: size and magic. No record uses these last bytes.
 pub(crate) const END_OF_FILE_LEN: u64 = 8;
 /// The log's owner number in [`Handles`].
-const LOG: u64 = 0;
+const LOG_OWNER_ID: u64 = 0;
 
 /// The commit log. `tail` is the append lock; all other fields are read without it.
 #[derive(Debug)]
@@ -237,7 +237,7 @@ impl CommitLog {
                 break;
             }
             cut += dirty_bytes(&*self.file(last)?, 0)?;
-            self.handles.forget(FileKey { owner: LOG, base: last });
+            self.handles.forget(FileKey { owner: LOG_OWNER_ID, base: last });
             self.disk.remove(&self.path(last))?;
             self.disk.sync_dir(self.folders.of(last))?;
             self.folders.forget(last);
@@ -325,7 +325,7 @@ impl CommitLog {
     }
 
     fn file(&self, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
-        self.handles.get(FileKey { owner: LOG, base }, || self.path(base))
+        self.handles.get(FileKey { owner: LOG_OWNER_ID, base }, || self.path(base))
     }
 
     /// Makes the bytes `from..to` durable.
@@ -374,7 +374,7 @@ impl CommitLog {
         let path = dir.join(format!("{base:020}"));
         let file = self.disk.create(&path, self.file_size, Allocation::Reserved)?;
         self.disk.sync_dir(dir)?;
-        self.handles.insert(FileKey { owner: LOG, base }, file);
+        self.handles.insert(FileKey { owner: LOG_OWNER_ID, base }, file);
         write_lock(&self.files).push(base);
         self.save_extent()
     }
@@ -463,9 +463,9 @@ impl CommitLog {
 /// Returns the position of the last byte that is not zero. Checks 256 bytes at a time, because log
 /// files end in many megabytes of zeros.
 fn last_not_zero(bytes: &[u8]) -> Option<usize> {
-    const LINE: usize = 256;
+    const SCAN_CHUNK_BYTES: usize = 256;
     let mut end = bytes.len();
-    for line in bytes.rchunks(LINE) {
+    for line in bytes.rchunks(SCAN_CHUNK_BYTES) {
         if line.iter().fold(0, |all, byte| all | byte) != 0 {
             let in_line = line.iter().rposition(|byte| *byte != 0)?;
             return Some(end - line.len() + in_line);

@@ -22,15 +22,15 @@ use crate::error::{Damage, ReadError};
 const SECTOR: u64 = 512;
 /// This many zeros at the end of a sector count as a sign that the sector was lost. Fewer are
 /// enough if they are all bytes of the sector in the checked range.
-const LOST_LEAST: u64 = 8;
+const LOST_SECTOR_ZEROS_MIN: u64 = 8;
 /// The first two bytes of a record are zero unless it is very long, so they are no sign of a lost
 /// sector.
-const HEAD_ZEROS: u64 = 2;
+const LEADING_ZEROS: u64 = 2;
 /// In a short record the first three bytes may be zero, so they are no sign that the sector was
 /// saved.
-const HEAD_ZEROS_MOST: u64 = 3;
+const LEADING_ZEROS_MAX: u64 = 3;
 /// Bytes read at a time.
-const STEP: u64 = 1 << 20;
+const READ_CHUNK_BYTES: u64 = 1 << 20;
 
 /// An offset of the log where no valid record begins.
 #[derive(Debug)]
@@ -113,14 +113,17 @@ fn has_lost_sector(log: &CommitLog, range: Range<u64>) -> DiskResult<bool> {
     // Every file begins at the start of a sector.
     let file_start = log.file_of(range.end).unwrap_or(0);
     let of_next = (range.end - file_start) % SECTOR;
-    let end = if of_next + HEAD_ZEROS_MOST >= SECTOR { range.end } else { range.end - of_next };
+    let end = if of_next + LEADING_ZEROS_MAX >= SECTOR { range.end } else { range.end - of_next };
     let mut at = range.start;
     let mut bytes = Vec::new();
     while at < end
         && let Some(base) = log.file_of(at)
     {
         let in_file = at - base;
-        let to = (in_file + STEP).next_multiple_of(SECTOR).min(log.file_size()).min(end - base);
+        let to = (in_file + READ_CHUNK_BYTES)
+            .next_multiple_of(SECTOR)
+            .min(log.file_size())
+            .min(end - base);
         bytes.clear();
         match log.read_into(at, (to - in_file) as usize, Wait::ForDisk, &mut bytes) {
             Ok(()) => {}
@@ -133,7 +136,7 @@ fn has_lost_sector(log: &CommitLog, range: Range<u64>) -> DiskResult<bool> {
             let share = (SECTOR - position % SECTOR).min(rest.len() as u64);
             let (sector, later) = rest.split_at(share as usize);
             let zeros = sector.iter().rev().take_while(|byte| **byte == 0).count() as u64;
-            if zeros >= LOST_LEAST || (zeros == share && share > HEAD_ZEROS) {
+            if zeros >= LOST_SECTOR_ZEROS_MIN || (zeros == share && share > LEADING_ZEROS) {
                 return Ok(true);
             }
             (rest, position) = (later, position + share);

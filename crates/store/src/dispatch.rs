@@ -22,7 +22,7 @@ use crate::record_check::{RECORD_LEN_MAX, Trust, check};
 
 /// Maximum number of records in one round. Limits the memory, and how long the first record waits
 /// for the last.
-const ROUND_RECORDS: usize = 1024;
+const DISPATCH_BATCH_RECORDS: usize = 1024;
 /// Bytes of log read at a time.
 const ROUND_BYTES: usize = 1 << 20;
 
@@ -157,7 +157,7 @@ impl Dispatcher {
         if let Some(keys) = &mut self.keys {
             keys.begin(position);
         }
-        while count < ROUND_RECORDS && position < end {
+        while count < DISPATCH_BATCH_RECORDS && position < end {
             let Some(base) = log.file_of(position) else { break };
             let file_end = base + log.file_size();
             let mut buffer = std::mem::take(&mut self.buffer);
@@ -169,7 +169,7 @@ impl Dispatcher {
                         file_end.min(end),
                         trust,
                         queues,
-                        ROUND_RECORDS - count,
+                        DISPATCH_BATCH_RECORDS - count,
                     )
                 });
             self.buffer = buffer;

@@ -3,7 +3,7 @@
 /// The folder in the store's root with the checksums of the commit log.
 pub(crate) const CHECKSUMS_FOLDER: &str = "checksums";
 /// Name of a file in the store's root that exists while another store's log is being imported.
-pub const IMPORT_MARK: &str = "import-unfinished";
+pub const IMPORT_MARKER_FILE: &str = "import-unfinished";
 
 /// Returns the offset that a file's name says; `None` if the name is not 20 digits.
 pub(crate) fn base_of(name: &str) -> Option<u64> {

@@ -13,7 +13,7 @@ use crate::options::StoreOptions;
 use crate::record_check::RECORD_LEN_MAX;
 
 /// Bytes read at a time.
-pub(crate) const STEP: usize = 1 << 20;
+pub(crate) const READ_CHUNK_BYTES: usize = 1 << 20;
 /// Size and magic.
 const HEAD_LEN: usize = 8;
 
@@ -53,7 +53,7 @@ impl Pieces {
         let end = self.len();
         let wanted = end.min(at.saturating_add(least as u64));
         if at < self.buffered.start || wanted > self.buffered.end || at > self.buffered.end {
-            let to = end.min(at.saturating_add(least.max(STEP) as u64)).max(at);
+            let to = end.min(at.saturating_add(least.max(READ_CHUNK_BYTES) as u64)).max(at);
             self.buffer.resize((to - at) as usize, 0);
             self.buffered = 0..0;
             if to > at {

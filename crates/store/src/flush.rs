@@ -18,10 +18,10 @@ use crate::options::FlushRules;
 use crate::signal::Signal;
 
 /// Page size for the flush rules.
-const PAGE: u64 = 4096;
+const PAGE_SIZE: u64 = 4096;
 /// A checkpoint writes a page for each busy queue. So it waits for this many bytes of log for each of
 /// them, or it would cost more than the messages did.
-const LOG_BYTES_PER_QUEUE: u64 = 16 * PAGE;
+const LOG_BYTES_PER_QUEUE: u64 = 16 * PAGE_SIZE;
 
 /// The flushed offset, and who waits for it.
 #[derive(Debug, Default)]
@@ -222,7 +222,7 @@ impl CheckpointClock {
 impl FlushRules {
     /// Returns true if the log has enough dirty pages for a flush.
     pub(crate) fn log_is_due(&self, appended: u64, flushed: u64) -> bool {
-        appended > flushed && appended / PAGE - flushed / PAGE >= self.log_least_pages
+        appended > flushed && appended / PAGE_SIZE - flushed / PAGE_SIZE >= self.log_least_pages
     }
 }
 

@@ -52,12 +52,12 @@ pub use error::{
     ReplicateError, Unconfirmed,
 };
 pub(crate) use file_names::is_storable_topic;
-pub use file_names::{IMPORT_MARK, can_have_queues};
+pub use file_names::{IMPORT_MARKER_FILE, can_have_queues};
 pub use flush::Flushed;
 pub use index::{Found, KeyKind, KeyQuery};
 pub use log_end::{OnFlush, OnRound};
 pub use multi_dispatch::{MultiDispatch, is_lmq};
-pub use next_start::{LAST_RUN_FILE, USE_FILES_MARK, has_noted_loss, note_possible_loss};
+pub use next_start::{LAST_RUN_FILE, USE_FILES_MARKER, has_noted_loss, note_possible_loss};
 pub use options::{
     FileSize, FlushRules, IndexOptions, OnDamage, StoreOptions, TimerOptions, TransferRules,
 };
@@ -65,7 +65,7 @@ pub use other_copies::{Fetched, OtherCopies};
 pub use preparation::{InRocksDb, OpenPop, PREPARED_FILE, Preparation, TableLayout, TableVersions};
 pub use recovery::Recovered;
 pub use retention::RetentionRules;
-pub use set_aside::{REFILL_MARK, SetAsideError, aside_name, is_of_member, move_aside};
+pub use set_aside::{REFILL_MARKER_FILE, SetAsideError, aside_name, is_of_member, move_aside};
 pub use signal::{Step, run_steps};
 pub use skua_protocol::names::SCHEDULE_TOPIC;
 pub use start_check::{check_start, check_tables};

@@ -13,7 +13,7 @@ use skua_protocol::{QueueId, TopicQueue};
 
 /// Id of the only queue of a light queue's topic.
 pub(crate) const LMQ_QUEUE_ID: QueueId = QueueId(0);
-const SEPARATOR: char = ',';
+const QUEUE_NAME_SEPARATOR: char = ',';
 
 /// Returns true if the topic is a light queue.
 pub fn is_lmq(topic: &str) -> bool {
@@ -54,12 +54,12 @@ impl MultiDispatch {
             return Vec::new();
         };
         // With an empty offset at the end Java dispatches to none of the queues.
-        if names(queues).count() != offsets.split(SEPARATOR).count() {
+        if names(queues).count() != offsets.split(QUEUE_NAME_SEPARATOR).count() {
             return Vec::new();
         }
         let own = u32::try_from(record.queue_id()).map_or(LMQ_QUEUE_ID, QueueId);
         names(queues)
-            .zip(offsets.split(SEPARATOR))
+            .zip(offsets.split(QUEUE_NAME_SEPARATOR))
             .filter_map(|(name, offset)| {
                 let queue_id = if self.lmq && is_lmq(name) { LMQ_QUEUE_ID } else { own };
                 Some((TopicQueue { topic: name, queue: queue_id }, offset.parse().ok()?))
@@ -70,7 +70,7 @@ impl MultiDispatch {
 
 /// Splits the list in a property. Like Java, ignores empty names at the end.
 pub(crate) fn names(list: &str) -> impl Iterator<Item = &str> {
-    list.trim_end_matches(SEPARATOR).split(SEPARATOR)
+    list.trim_end_matches(QUEUE_NAME_SEPARATOR).split(QUEUE_NAME_SEPARATOR)
 }
 
 /// Java: `MixAll.topicAllowsLMQ`.

@@ -368,10 +368,10 @@ fn utc_hour(now: Millis) -> u8 {
 }
 
 fn default_delay_levels() -> Vec<i64> {
-    const SECOND: i64 = 1000;
-    const MINUTE: i64 = 60 * SECOND;
-    let mut levels = vec![SECOND, 5 * SECOND, 10 * SECOND, 30 * SECOND];
-    levels.extend((1..=10).map(|minutes| minutes * MINUTE));
-    levels.extend([20 * MINUTE, 30 * MINUTE, 60 * MINUTE, 120 * MINUTE]);
+    const SECOND_MS: i64 = 1000;
+    const MINUTE_MS: i64 = 60 * SECOND_MS;
+    let mut levels = vec![SECOND_MS, 5 * SECOND_MS, 10 * SECOND_MS, 30 * SECOND_MS];
+    levels.extend((1..=10).map(|minutes| minutes * MINUTE_MS));
+    levels.extend([20 * MINUTE_MS, 30 * MINUTE_MS, 60 * MINUTE_MS, 120 * MINUTE_MS]);
     levels
 }

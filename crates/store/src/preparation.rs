@@ -29,13 +29,14 @@ use crate::error::{Obstacle, OpenError};
 use crate::file_walk::{Piece, log_files, walk_log};
 use crate::options::StoreOptions;
 use crate::rocksdb::{
-    ACCESS, DEFAULT_FAMILY, FOLDERS, GROUPS, OFFSETS, POPS, QUEUES, RocksDb, SHARED, SINGLE,
-    TOPICS, V2,
+    ACL_DB_PATHS, CONFIG_V2_DB_PATH, CONSUME_QUEUE_DB_PATHS, DB_FOLDERS, DEFAULT_COLUMN_FAMILY,
+    GROUPS_DB_PATH, METADATA_DB_PATH, OFFSETS_DB_PATH, POP_DB_PATH, RocksDb, SHARED_DB_PATH,
+    TOPICS_DB_PATH,
 };
 
 /// The path of the file in the root folder.
 pub const PREPARED_FILE: &str = "config/prepared.json";
-pub(crate) const PREPARE: &str = "Start RocketMQ with its old keys, run `skua migrate prepare -c \
+pub(crate) const PREPARE_ADVICE: &str = "Start RocketMQ with its old keys, run `skua migrate prepare -c \
                                   FILE` with its file, and stop it. See docs/help/rocksdb.md";
 const TOPICS_FILE: &str = "topics.json";
 /// The queues of a topic that a send creates, unless the producer asks for another number.
@@ -76,17 +77,19 @@ pub struct InRocksDb {
 impl InRocksDb {
     /// Finds rows that the broker cannot hand over, because it was started without their keys.
     pub fn find_unread(self, disk: &dyn Disk, root: &Path) -> DiskResult<Option<Obstacle>> {
-        for (folder, content) in FOLDERS {
+        for (folder, content) in DB_FOLDERS {
             let is_read = match folder {
-                POPS => self.pops,
-                SHARED => self.shared,
-                V2 => self.tables == Some(TableLayout::V2),
-                SINGLE => self.tables == Some(TableLayout::Single),
+                POP_DB_PATH => self.pops,
+                SHARED_DB_PATH => self.shared,
+                CONFIG_V2_DB_PATH => self.tables == Some(TableLayout::V2),
+                METADATA_DB_PATH => self.tables == Some(TableLayout::Single),
                 // RocketMQ copies the separate tables into the single RocksDB.
-                TOPICS | GROUPS | OFFSETS => self.tables.is_some_and(|it| it != TableLayout::V2),
-                _ if folder == ACCESS[0] => self.users,
-                _ if folder == ACCESS[1] => self.rules,
-                _ => QUEUES.contains(&folder),
+                TOPICS_DB_PATH | GROUPS_DB_PATH | OFFSETS_DB_PATH => {
+                    self.tables.is_some_and(|it| it != TableLayout::V2)
+                }
+                _ if folder == ACL_DB_PATHS[0] => self.users,
+                _ if folder == ACL_DB_PATHS[1] => self.rules,
+                _ => CONSUME_QUEUE_DB_PATHS.contains(&folder),
             };
             if let Some(db) = RocksDb::find(disk, root, folder)?.filter(|_| !is_read)
                 && db.has_rows()?
@@ -117,7 +120,7 @@ pub struct OpenPop {
 
 impl OpenPop {
     pub fn all(disk: &dyn Disk, root: &Path) -> DiskResult<Vec<Self>> {
-        let Some(db) = RocksDb::find(disk, root, POPS)? else { return Ok(Vec::new()) };
+        let Some(db) = RocksDb::find(disk, root, POP_DB_PATH)? else { return Ok(Vec::new()) };
         let rows = db.rows("popState", |_| true)?.into_values();
         rows.map(|row| json::from_slice(&row).map_err(|_| db.unknown_format())).collect()
     }
@@ -186,9 +189,9 @@ impl Preparation {
     /// Notes each RocksDB of a store as it is now. Ask the broker for its state after this call.
     pub fn begin(disk: &dyn Disk, root: &Path, now: Millis) -> DiskResult<Self> {
         let mut databases = BTreeMap::new();
-        for (folder, _) in FOLDERS {
+        for (folder, _) in DB_FOLDERS {
             if let Some(db) = RocksDb::find(disk, root, folder)? {
-                let is_watched = folder == POPS || ACCESS.contains(&folder);
+                let is_watched = folder == POP_DB_PATH || ACL_DB_PATHS.contains(&folder);
                 let sequence = is_watched.then(|| db.last_sequence()).transpose()?;
                 let database =
                     Database { identity: db.identity()?, manifest: db.manifest, sequence };
@@ -200,14 +203,14 @@ impl Preparation {
 
     /// Returns false if the store has no RocksDB, or only the empty one that each start makes.
     pub fn is_needed(&self, disk: &dyn Disk, root: &Path) -> DiskResult<bool> {
-        let shared = RocksDb::find(disk, root, SHARED)?;
-        Ok(self.databases.keys().any(|folder| folder != SHARED)
+        let shared = RocksDb::find(disk, root, SHARED_DB_PATH)?;
+        Ok(self.databases.keys().any(|folder| folder != SHARED_DB_PATH)
             || shared.map_or(Ok(false), |db| db.has_rows())?)
     }
 
     /// Whether the start builds the consume queues again, and so needs `queue_ends`.
     pub fn rebuilds_queues(&self) -> bool {
-        QUEUES.iter().any(|folder| self.databases.contains_key(*folder))
+        CONSUME_QUEUE_DB_PATHS.iter().any(|folder| self.databases.contains_key(*folder))
     }
 
     /// Whether RocketMQ's queue had none of the records before `log_end`.
@@ -225,7 +228,8 @@ impl Preparation {
         let path = root.join(PREPARED_FILE);
         let Some(content) = disk.read_whole(&path)? else { return Ok(None) };
         // The parser's own text is left out, because it may quote a password.
-        let what = format!("this file is damaged, or is of another release. Delete it. {PREPARE}");
+        let what =
+            format!("this file is damaged, or is of another release. Delete it. {PREPARE_ADVICE}");
         serde_json::from_slice(&content)
             .map_err(|_| OpenError::Refused(vec![Obstacle { path, what }]))
     }
@@ -246,7 +250,7 @@ impl Preparation {
 
     /// Returns the first reason why this preparation is out of date.
     pub fn find_change(&self, disk: &dyn Disk, root: &Path) -> DiskResult<Option<String>> {
-        for (folder, content) in FOLDERS {
+        for (folder, content) in DB_FOLDERS {
             let found = (RocksDb::find(disk, root, folder)?, self.databases.get(folder));
             let change = match found {
                 (None, None) => continue,
@@ -357,7 +361,7 @@ impl Preparation {
         let Some(change) = self.find_change(disk, root)? else { return Ok(None) };
         Ok(Some(self.find_renamed(disk, root).unwrap_or_else(|| Obstacle {
             path: root.join(PREPARED_FILE),
-            what: format!("the preparation is out of date, because {change}. {PREPARE}"),
+            what: format!("the preparation is out of date, because {change}. {PREPARE_ADVICE}"),
         })))
     }
 
@@ -374,7 +378,7 @@ impl Preparation {
         let what = format!(
             "a start of Skua has renamed folders and has not finished, so RocketMQ does not find the \
              state in {}. Stop RocketMQ. Give each folder whose name ends with {} its old name, and \
-             move any new folder of that name out of the store first. {PREPARE}",
+             move any new folder of that name out of the store first. {PREPARE_ADVICE}",
             renamed.join(", "),
             self.aside("")
         );
@@ -407,13 +411,14 @@ impl Preparation {
             replace_private(disk, &config.join(name), content.as_bytes())?;
         }
         let mut in_place = Vec::new();
-        for (folder, _) in FOLDERS.iter().filter(|(folder, _)| !ACCESS.contains(folder)) {
+        for (folder, _) in DB_FOLDERS.iter().filter(|(folder, _)| !ACL_DB_PATHS.contains(folder)) {
             in_place.extend(RocksDb::find(disk, root, folder)?.map(|_| *folder));
         }
         // Queues in files may be older than those in RocksDB. They go first, because a later
         // start could not tell them from the queues that recovery has built.
-        let has_queues = in_place.iter().any(|folder| QUEUES.contains(folder));
-        let files = [QUEUES[0], "consumequeue_ext", "batchconsumequeue"].into_iter();
+        let has_queues = in_place.iter().any(|folder| CONSUME_QUEUE_DB_PATHS.contains(folder));
+        let files =
+            [CONSUME_QUEUE_DB_PATHS[0], "consumequeue_ext", "batchconsumequeue"].into_iter();
         let files = Vec::from_iter(files.filter(|it| has_queues && !in_place.contains(it)));
         for folder in files.iter().chain(&in_place).filter(|it| disk.exists(&root.join(it))) {
             disk.rename(&root.join(folder), &root.join(prepared.aside(folder)))?;
@@ -430,7 +435,7 @@ impl Preparation {
 
     /// Does step 4. Later starts still notice it if RocketMQ changes users or rules.
     pub(crate) fn finish(mut self, disk: &dyn Disk, root: &Path) -> DiskResult<()> {
-        self.databases.retain(|folder, _| ACCESS.contains(&folder.as_str()));
+        self.databases.retain(|folder, _| ACL_DB_PATHS.contains(&folder.as_str()));
         let Self { made_at, databases, .. } = self;
         let taken = Self { made_at, databases, is_taken: true, ..Self::default() };
         replace_private(disk, &root.join(PREPARED_FILE), &taken.to_json())
@@ -450,18 +455,18 @@ struct Table {
 
 impl TableLayout {
     fn topics(self) -> Table {
-        self.table(TOPICS, ["topic", "topicVersion"], 3)
+        self.table(TOPICS_DB_PATH, ["topic", "topicVersion"], 3)
     }
 
     fn groups(self) -> Table {
-        self.table(GROUPS, ["subscriptionGroup", "subscriptionGroupVersion"], 4)
+        self.table(GROUPS_DB_PATH, ["subscriptionGroup", "subscriptionGroupVersion"], 4)
     }
 
     fn table(self, own_folder: &'static str, families: [&'static str; 2], id: u8) -> Table {
         let (folder, [family, version_family], prefix, steps) = match self {
-            Self::Separate => (own_folder, [DEFAULT_FAMILY, "kvDataVersion"], None, 1),
-            Self::Single => (SINGLE, families, None, 1),
-            Self::V2 => (V2, [DEFAULT_FAMILY; 2], Some([1, 0, id]), 2),
+            Self::Separate => (own_folder, [DEFAULT_COLUMN_FAMILY, "kvDataVersion"], None, 1),
+            Self::Single => (METADATA_DB_PATH, families, None, 1),
+            Self::V2 => (CONFIG_V2_DB_PATH, [DEFAULT_COLUMN_FAMILY; 2], Some([1, 0, id]), 2),
         };
         Table { folder, family, version_family, prefix, steps }
     }

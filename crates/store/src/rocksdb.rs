@@ -10,41 +10,42 @@ use bytes::Buf;
 
 use crate::disk::{Disk, DiskError, DiskResult, Listed};
 
-pub(crate) const TOPICS: &str = "config/topics";
-pub(crate) const GROUPS: &str = "config/subscriptionGroups";
-pub(crate) const OFFSETS: &str = "config/consumerOffsets";
-pub(crate) const SINGLE: &str = "config/metadata";
-pub(crate) const V2: &str = "config/rdb";
-pub(crate) const POPS: &str = "kvStore";
+pub(crate) const TOPICS_DB_PATH: &str = "config/topics";
+pub(crate) const GROUPS_DB_PATH: &str = "config/subscriptionGroups";
+pub(crate) const OFFSETS_DB_PATH: &str = "config/consumerOffsets";
+pub(crate) const METADATA_DB_PATH: &str = "config/metadata";
+pub(crate) const CONFIG_V2_DB_PATH: &str = "config/rdb";
+pub(crate) const POP_DB_PATH: &str = "kvStore";
 /// Timers, transactions and the index share this RocksDB. RocketMQ 5.5.0 makes it at every start.
-pub(crate) const SHARED: &str = "rocksdbstore";
-pub(crate) const ACCESS: [&str; 2] = ["config/users", "config/acls"];
-pub(crate) const QUEUES: [&str; 3] = ["consumequeue", "consumequeue_r", "consumequeue_rocksdb"];
+pub(crate) const SHARED_DB_PATH: &str = "rocksdbstore";
+pub(crate) const ACL_DB_PATHS: [&str; 2] = ["config/users", "config/acls"];
+pub(crate) const CONSUME_QUEUE_DB_PATHS: [&str; 3] =
+    ["consumequeue", "consumequeue_r", "consumequeue_rocksdb"];
 
-const OF_QUEUES: &str = "consume queues (storeType, rocksdbCQDoubleWriteEnable)";
+const CONSUME_QUEUE_DB_LABEL: &str = "consume queues (storeType, rocksdbCQDoubleWriteEnable)";
 
 /// The folder of each RocksDB, and its content.
-pub(crate) const FOLDERS: [(&str, &str); 12] = [
-    (TOPICS, "topics (storeType)"),
-    (GROUPS, "subscription groups (storeType)"),
-    (OFFSETS, "consumer offsets (storeType)"),
-    (SINGLE, "topics, groups and offsets (useSingleRocksDBForAllConfigs)"),
-    (V2, "topics, groups and offsets (configManagerVersion)"),
-    (QUEUES[0], OF_QUEUES),
-    (QUEUES[1], OF_QUEUES),
-    (QUEUES[2], OF_QUEUES),
-    (POPS, "popped messages (popConsumerKVServiceEnable)"),
+pub(crate) const DB_FOLDERS: [(&str, &str); 12] = [
+    (TOPICS_DB_PATH, "topics (storeType)"),
+    (GROUPS_DB_PATH, "subscription groups (storeType)"),
+    (OFFSETS_DB_PATH, "consumer offsets (storeType)"),
+    (METADATA_DB_PATH, "topics, groups and offsets (useSingleRocksDBForAllConfigs)"),
+    (CONFIG_V2_DB_PATH, "topics, groups and offsets (configManagerVersion)"),
+    (CONSUME_QUEUE_DB_PATHS[0], CONSUME_QUEUE_DB_LABEL),
+    (CONSUME_QUEUE_DB_PATHS[1], CONSUME_QUEUE_DB_LABEL),
+    (CONSUME_QUEUE_DB_PATHS[2], CONSUME_QUEUE_DB_LABEL),
+    (POP_DB_PATH, "popped messages (popConsumerKVServiceEnable)"),
     (
-        SHARED,
+        SHARED_DB_PATH,
         "timers, transactions or the index (timerRocksDBEnable, transRocksDBEnable, \
          indexRocksDBEnable)",
     ),
-    (ACCESS[0], "users"),
-    (ACCESS[1], "access rules"),
+    (ACL_DB_PATHS[0], "users"),
+    (ACL_DB_PATHS[1], "access rules"),
 ];
 
 /// The column family that has the id 0.
-pub(crate) const DEFAULT_FAMILY: &str = "default";
+pub(crate) const DEFAULT_COLUMN_FAMILY: &str = "default";
 
 /// RocksDB writes one empty batch into a new write-ahead log: a header of at most 11 bytes, and 12
 /// bytes.
@@ -53,7 +54,7 @@ const EMPTY_WAL_LEN_MAX: u64 = 23;
 const LOG_BLOCK_LEN: usize = 32 << 10;
 const LOG_HEADER_LEN: usize = 7;
 /// The kind of a write that sets a value.
-const PUT: u8 = 1;
+const WRITE_TYPE_PUT: u8 = 1;
 /// A bit in the last number of a block. The RocksDB of pops has such blocks.
 const HAS_HASH_INDEX: u32 = 1 << 31;
 const FOOTER_LEN: usize = 53;
@@ -126,7 +127,7 @@ impl<'a> RocksDb<'a> {
     ) -> DiskResult<BTreeMap<Vec<u8>, Vec<u8>>> {
         let mut families = self.read_manifest()?.families.into_iter();
         let named = families.find(|(_, name)| name == family.as_bytes()).map(|(id, _)| id);
-        let id = named.or((family == DEFAULT_FAMILY).then_some(0));
+        let id = named.or((family == DEFAULT_COLUMN_FAMILY).then_some(0));
         let mut newest = BTreeMap::<Vec<u8>, (u64, Option<Vec<u8>>)>::new();
         let mut found = |key: &[u8], sequence: u64, value: Option<&[u8]>| {
             if wanted(key) && newest.get(key).is_none_or(|(known, _)| *known <= sequence) {
@@ -218,26 +219,28 @@ fn log_records(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
 
 /// Each record of a manifest is a list of tagged fields. The wanted ones come before its files.
 fn manifest(bytes: &[u8]) -> Option<Manifest> {
-    const COMPARATOR: u64 = 1;
-    const LAST_SEQUENCE: u64 = 4;
-    const FAMILY: u64 = 200;
-    const NEW_FAMILY: u64 = 201;
-    const OTHER_NUMBERS: [u64; 5] = [2, 3, 9, 10, 203];
+    const TAG_COMPARATOR: u64 = 1;
+    const TAG_LAST_SEQUENCE: u64 = 4;
+    const TAG_COLUMN_FAMILY: u64 = 200;
+    const TAG_COLUMN_FAMILY_ADD: u64 = 201;
+    const OTHER_NUMERIC_TAGS: [u64; 5] = [2, 3, 9, 10, 203];
     /// Fields with this bit have a length.
-    const SKIPPABLE: u64 = 1 << 13;
+    const TAG_SKIPPABLE_BIT: u64 = 1 << 13;
     let (mut manifest, mut has_sequence) = (Manifest::default(), false);
     for record in log_records(bytes)? {
         let (fields, mut family) = (&mut &record[..], 0);
         while let Some(tag) = varint(fields) {
             match tag {
-                LAST_SEQUENCE => {
+                TAG_LAST_SEQUENCE => {
                     manifest.last_sequence = manifest.last_sequence.max(varint(fields)?);
                     has_sequence = true;
                 }
-                FAMILY => family = varint(fields)?,
-                NEW_FAMILY => manifest.families.push((family, counted(fields)?.to_vec())),
-                _ if OTHER_NUMBERS.contains(&tag) => _ = varint(fields)?,
-                _ if tag == COMPARATOR || tag & SKIPPABLE != 0 => _ = counted(fields)?,
+                TAG_COLUMN_FAMILY => family = varint(fields)?,
+                TAG_COLUMN_FAMILY_ADD => {
+                    manifest.families.push((family, counted(fields)?.to_vec()))
+                }
+                _ if OTHER_NUMERIC_TAGS.contains(&tag) => _ = varint(fields)?,
+                _ if tag == TAG_COMPARATOR || tag & TAG_SKIPPABLE_BIT != 0 => _ = counted(fields)?,
                 _ => break,
             }
         }
@@ -255,21 +258,23 @@ type Found<'a> = dyn FnMut(&[u8], u64, Option<&[u8]>) + 'a;
 
 /// Calls `found` for each write of a batch into this column family.
 fn each_write(batch: &[u8], family: Option<u64>, found: &mut Found<'_>) -> Option<()> {
-    const PUT_IN_FAMILY: u8 = 5;
+    const WRITE_TYPE_COLUMN_FAMILY_PUT: u8 = 5;
     let (sequence, _, mut rest) = batch_head(batch)?;
     while let Ok(kind) = rest.try_get_u8() {
         // The other kinds delete a key or a range, or merge values.
         let (has_family, has_value) = match kind {
             0 | 7 => (false, false),
-            PUT | 2 | 15 => (false, true),
+            WRITE_TYPE_PUT | 2 | 15 => (false, true),
             4 | 8 => (true, false),
-            PUT_IN_FAMILY | 6 | 14 => (true, true),
+            WRITE_TYPE_COLUMN_FAMILY_PUT | 6 | 14 => (true, true),
             _ => return None,
         };
         let written_family = if has_family { varint(&mut rest)? } else { 0 };
         let key = counted(&mut rest)?;
         let value = if has_value { Some(counted(&mut rest)?) } else { None };
-        if Some(written_family) == family && (!has_value || matches!(kind, PUT | PUT_IN_FAMILY)) {
+        if Some(written_family) == family
+            && (!has_value || matches!(kind, WRITE_TYPE_PUT | WRITE_TYPE_COLUMN_FAMILY_PUT))
+        {
             found(key, sequence, value);
         }
     }
@@ -297,7 +302,11 @@ fn each_in_table(file: &[u8], family: &str, found: &mut Found<'_>) -> Option<()>
         each_row(block(file, &mut index)?, &mut |row, value| {
             // A row's key ends with its kind and its sequence number.
             if let Some((key, end)) = row.split_last_chunk::<8>() {
-                found(key, u64::from_le_bytes(*end) >> 8, (end[0] == PUT).then_some(value));
+                found(
+                    key,
+                    u64::from_le_bytes(*end) >> 8,
+                    (end[0] == WRITE_TYPE_PUT).then_some(value),
+                );
             }
         })?;
     }

@@ -11,14 +11,14 @@ use crate::options::StoreOptions;
 
 /// These stay in the root: the lock, which is held while files are moved, the tables, the
 /// broker's id in controller mode, and the folder of the file system.
-const STAYS: [&str; 4] = ["lock", "config", "brokerIdentity", "lost+found"];
+const PRESERVED_FILES: [&str; 4] = ["lock", "config", "brokerIdentity", "lost+found"];
 /// These tables are moved, too, because they say how far the timer has read the log.
-const OF_THE_LOG: [&str; 2] = ["timercheck", "timermetrics"];
+const LOG_DEPENDENT_FILES: [&str; 2] = ["timercheck", "timermetrics"];
 /// A member of a group keeps only its users, because its other tables follow from the log.
-const USERS: &str = "auth.json";
-const ASIDE: &str = "aside-";
+const USERS_FILE: &str = "auth.json";
+const ASIDE_FOLDER_PREFIX: &str = "aside-";
 /// This file marks a store that a slave will set aside at its next start. It is moved last.
-pub const REFILL_MARK: &str = "refill";
+pub const REFILL_MARKER_FILE: &str = "refill";
 
 /// Why a store was not set aside.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub enum SetAsideError {
 
 /// The name of the folder for a store that is set aside at `now`.
 pub fn aside_name(now: Millis) -> String {
-    format!("{ASIDE}{}", now.0)
+    format!("{ASIDE_FOLDER_PREFIX}{}", now.0)
 }
 
 /// True for the store of a member of a group, also if a part of it is in the folder `name` already.
@@ -57,7 +57,7 @@ pub fn move_aside(
     name: &str,
     moved: &mut dyn FnMut(&Path, &Path),
 ) -> Result<PathBuf, SetAsideError> {
-    if !name.starts_with(ASIDE) || name.contains(['/', '\\']) {
+    if !name.starts_with(ASIDE_FOLDER_PREFIX) || name.contains(['/', '\\']) {
         return Err(SetAsideError::Name(name.to_owned()));
     }
     let root = &options.root;
@@ -68,7 +68,10 @@ pub fn move_aside(
     let mut moves = Vec::new();
     for entry in disk.list(root)? {
         let name = entry.name.as_str();
-        if name != REFILL_MARK && !STAYS.contains(&name) && !name.starts_with(ASIDE) {
+        if name != REFILL_MARKER_FILE
+            && !PRESERVED_FILES.contains(&name)
+            && !name.starts_with(ASIDE_FOLDER_PREFIX)
+        {
             add_moves(disk, &entry, (root, &aside), identity.as_deref(), &mut moves)?;
         }
     }
@@ -77,7 +80,9 @@ pub fn move_aside(
     disk.create_dir(&config)?;
     for entry in disk.list(&config)? {
         let table = entry.name.trim_end_matches(".bak");
-        if OF_THE_LOG.contains(&table) || is_member && table.ends_with(".json") && table != USERS {
+        if LOG_DEPENDENT_FILES.contains(&table)
+            || is_member && table.ends_with(".json") && table != USERS_FILE
+        {
             add_moves(disk, &entry, (&config, &kept_config), None, &mut moves)?;
         }
     }
@@ -101,8 +106,8 @@ pub fn move_aside(
     // Otherwise the next start would take the offsets in the tables for a sign of a lost log.
     disk.write_whole(&root.join(LOG_EXTENT_FILE), b"")?;
     settle()?;
-    if disk.exists(&root.join(REFILL_MARK)) {
-        disk.rename(&root.join(REFILL_MARK), &aside.join(REFILL_MARK))?;
+    if disk.exists(&root.join(REFILL_MARKER_FILE)) {
+        disk.rename(&root.join(REFILL_MARKER_FILE), &aside.join(REFILL_MARKER_FILE))?;
         settle()?;
     }
     Ok(aside)

@@ -11,7 +11,7 @@ use crate::commit_log::{Folders, check_log_files, log_file_size};
 use crate::consume_queue::{FileSizes, found_file_size};
 use crate::disk::Disk;
 use crate::error::{Obstacle, OpenError};
-use crate::file_names::{IMPORT_MARK, base_of};
+use crate::file_names::{IMPORT_MARKER_FILE, base_of};
 use crate::options::StoreOptions;
 
 /// Returns an error if the store must not be opened with these options. Changes nothing.
@@ -23,7 +23,7 @@ pub fn check_start(options: &StoreOptions, disk: &dyn Disk) -> Result<(), OpenEr
     if options.continues_import {
         return Ok(());
     }
-    let unfinished = options.root.join(IMPORT_MARK);
+    let unfinished = options.root.join(IMPORT_MARKER_FILE);
     if disk.read_whole(&unfinished)?.is_some() {
         return Err(OpenError::Unfinished(unfinished));
     }

@@ -57,7 +57,7 @@ use unchecked::UncheckedRecord;
 /// Longest sleep of a thread that waits to be woken.
 const LONG_SLEEP: Duration = Duration::from_secs(3600);
 /// Milliseconds between two rounds of the files thread if nobody wakes it.
-const FILES_INTERVAL_MS: u64 = 1000;
+const FILE_MAINTENANCE_INTERVAL_MS: u64 = 1000;
 
 /// Called with messages of one queue that have become readable.
 pub type OnArrival = Box<dyn Fn(&[Arrival<'_>]) + Send + Sync>;
@@ -696,7 +696,7 @@ impl Store {
         }
         self.log.forget_cold_windows();
         let next = self.retention_due(now).min(self.compaction_due(now));
-        next.min(now.plus(FILES_INTERVAL_MS as i64))
+        next.min(now.plus(FILE_MAINTENANCE_INTERVAL_MS as i64))
     }
 
     fn files_step(&self, context: &Context<'_>, clock: &dyn Fn() -> Millis) -> Duration {

@@ -9,7 +9,7 @@ use skua_protocol::record::Record;
 /// A disk writes a sector as a whole or not at all.
 const SECTOR: u64 = 512;
 /// Fewer zeros than this in a row are allowed in properties.
-const ZEROS_LEAST: usize = 8;
+const TORN_WRITE_ZEROS_MIN: usize = 8;
 
 /// Returns the length of the longest run of zero bytes in `properties` if it is not allowed.
 pub(crate) fn forbidden_zeros(properties: &[u8]) -> Option<usize> {
@@ -23,13 +23,14 @@ pub(crate) fn forbidden_zeros(properties: &[u8]) -> Option<usize> {
     }
     let runs = properties.chunk_by(|a, b| *a == 0 && *b == 0);
     let longest = runs.filter(|run| run[0] == 0).map(<[u8]>::len).max()?;
-    (longest >= ZEROS_LEAST).then_some(longest)
+    (longest >= TORN_WRITE_ZEROS_MIN).then_some(longest)
 }
 
 /// Returns true if the properties end with zeros, or if all their bytes in one sector are zero.
 pub(crate) fn has_lost_sector(record: &Record<'_>, position: u64) -> bool {
     let mut properties = record.properties().encoded();
-    if properties.len() >= ZEROS_LEAST && properties.ends_with(&[0; ZEROS_LEAST]) {
+    if properties.len() >= TORN_WRITE_ZEROS_MIN && properties.ends_with(&[0; TORN_WRITE_ZEROS_MIN])
+    {
         return true;
     }
     let mut at = position + (record.size() - properties.len()) as u64;
@@ -37,7 +38,9 @@ pub(crate) fn has_lost_sector(record: &Record<'_>, position: u64) -> bool {
         let here = properties.len().min((SECTOR - at % SECTOR) as usize);
         let (part, rest) = properties.split_at(here);
         // The last sector may contain only a few bytes of the properties.
-        if (part.len() >= ZEROS_LEAST || rest.is_empty()) && part.iter().all(|byte| *byte == 0) {
+        if (part.len() >= TORN_WRITE_ZEROS_MIN || rest.is_empty())
+            && part.iter().all(|byte| *byte == 0)
+        {
             return true;
         }
         at += here as u64;

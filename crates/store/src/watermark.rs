@@ -28,7 +28,7 @@ use leadership::LeadershipChecks;
 pub use leadership::LeadershipCheck;
 
 /// The most ends of the log that are remembered until they are confirmed.
-const ENDS_MAX: usize = 4096;
+const UNCONFIRMED_OFFSETS_MAX: usize = 4096;
 
 /// Counts how often this broker became leader and opened its log for appends. An offset identifies
 /// a record only within one epoch, because another leader may have replaced the records.
@@ -134,7 +134,7 @@ impl Watermark {
         let mut state = lock(&self.state);
         let (ends, end) = (&mut state.ends, log_end());
         if ends.back() < Some(&end) {
-            ends.truncate(ENDS_MAX - 1);
+            ends.truncate(UNCONFIRMED_OFFSETS_MAX - 1);
             ends.push_back(end);
         }
         let reached = ends.partition_point(|end| *end <= until);

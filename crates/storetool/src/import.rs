@@ -69,7 +69,7 @@ pub(crate) fn run(
     let result = imported.and_then(|(count, queues)| {
         let added = topics::add(&closed, &topic, head.topic_config.as_ref(), queues)?;
         if added {
-            closed.write(skua_store::USE_FILES_MARK, b"")?;
+            closed.write(skua_store::USE_FILES_MARKER, b"")?;
         }
         Ok((count, added))
     });

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use skua_store::{Disk, FileSize, IMPORT_MARK, Store, StoreOptions, note_possible_loss};
+use skua_store::{Disk, FileSize, IMPORT_MARKER_FILE, Store, StoreOptions, note_possible_loss};
 
 use crate::backup::{Backup, FETCHES_MAX, Generation, intact};
 use crate::bucket::blocking;
@@ -404,7 +404,7 @@ impl Writer {
             return refuse(format!("the backup needs mappedFileSizeCommitLog={}", plan.file_size));
         }
         disk.create_dir(&root)?;
-        disk.replace(&root.join(IMPORT_MARK), b"skua backup restore\n")?;
+        disk.replace(&root.join(IMPORT_MARKER_FILE), b"skua backup restore\n")?;
         options.commit_log_file_size = FileSize::Exactly(plan.file_size);
         // The first start makes the files of the timer, from the log and the progress in its tables.
         (options.is_copy, options.continues_import, options.timer) = (true, true, None);
@@ -477,7 +477,7 @@ impl Writer {
         let note = format!("up to physical offset {} and time {}\n", plan.to.0, plan.last_stored.0);
         disk.create_dir(&root.join("config"))?;
         disk.replace(&root.join("config/restored"), note.as_bytes())?;
-        disk.remove(&root.join(IMPORT_MARK))?;
+        disk.remove(&root.join(IMPORT_MARKER_FILE))?;
         Ok(disk.sync_dir(&root)?)
     }
 }

@@ -13,7 +13,7 @@ use skua_protocol::sync::lock;
 use super::dirty_bytes_in;
 use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult};
 
-const NAME: &str = "abort";
+const ABORT_FILE: &str = "abort";
 
 #[derive(Debug)]
 pub(crate) struct AbortFile {
@@ -37,7 +37,7 @@ impl AbortFile {
     }
 
     fn path(&self) -> PathBuf {
-        self.root.join(NAME)
+        self.root.join(ABORT_FILE)
     }
 
     /// Finishes a cut of the last run, and creates the file. Returns true if it was there.

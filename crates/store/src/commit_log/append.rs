@@ -17,7 +17,7 @@ use crate::watermark::Epoch;
 
 /// Appends overtake each other all the time. Up to this many milliseconds, that is not worth a look
 /// at the clock.
-const OVERTAKEN_MS: i64 = 100;
+const TIMESTAMP_REORDER_MS_MAX: i64 = 100;
 
 /// Returns the current time.
 pub(super) struct Clock(Box<dyn Fn() -> Millis + Send + Sync>);
@@ -150,7 +150,9 @@ impl CommitLog {
         let last = Millis(self.last_timestamp.load(Ordering::Relaxed) as i64);
         let timestamp = match self.clock.get() {
             // A record without a store time is invalid.
-            Some(Clock(read)) if last.since(now) > OVERTAKEN_MS => read().min(last).max(Millis(1)),
+            Some(Clock(read)) if last.since(now) > TIMESTAMP_REORDER_MS_MAX => {
+                read().min(last).max(Millis(1))
+            }
             _ => last.max(now),
         };
         self.last_timestamp.store(timestamp.0 as u64, Ordering::Relaxed);

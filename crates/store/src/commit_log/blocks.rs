@@ -23,21 +23,21 @@ use crate::error::ReadError;
 /// Bytes of a block. Each begins at a multiple of this in its file.
 const BLOCK_LEN: u64 = 64 * 1024;
 /// A block is cached when this many single records were read from it.
-const VISITS: u64 = 3;
+const READS_BEFORE_CACHING: u64 = 3;
 /// Number of counters for such reads. A block uses the counter at its number modulo this.
-const VISITED: usize = 1024;
+const READ_COUNTER_SLOTS: usize = 1024;
 /// Longer records are always read alone.
-const SCATTERED_LEN_MAX: usize = BLOCK_LEN as usize / 4;
+const CACHED_RECORD_LEN_MAX: usize = BLOCK_LEN as usize / 4;
 /// If the records of an answer are farther apart than this, each is read alone, because most of a
 /// block would be read for nothing.
-const GAP_MAX: u64 = BLOCK_LEN / 4;
+const COALESCE_GAP_MAX: u64 = BLOCK_LEN / 4;
 /// Fewer pieces than this are read one by one.
-const RUNS_MIN: usize = 4;
+const COALESCED_READS_MIN: usize = 4;
 
 /// Returns true if reading whole blocks is cheaper for `runs` pieces between the offsets `first`
 /// and `last`.
 pub(crate) fn worth_blocks(first: u64, last: u64, runs: usize) -> bool {
-    runs >= RUNS_MIN && last.saturating_sub(first) / runs as u64 <= GAP_MAX
+    runs >= COALESCED_READS_MIN && last.saturating_sub(first) / runs as u64 <= COALESCE_GAP_MAX
 }
 
 /// A block of the log and its first offset.
@@ -64,7 +64,7 @@ impl Blocks {
     /// A cache of at most this many bytes, and half as many for properties.
     pub(super) fn new(bytes: usize) -> Self {
         let capacity = (bytes / BLOCK_LEN as usize).max(1);
-        let visited = std::iter::repeat_with(AtomicU64::default).take(VISITED).collect();
+        let visited = std::iter::repeat_with(AtomicU64::default).take(READ_COUNTER_SLOTS).collect();
         let properties = PropertyCache::new(bytes / 2);
         Self { capacity, kept: Mutex::default(), cuts: AtomicU64::default(), visited, properties }
     }
@@ -151,13 +151,13 @@ impl Blocks {
     /// whole.
     fn visit(&self, start: u64) -> bool {
         let number = start / BLOCK_LEN;
-        let counter = &self.visited[number as usize % VISITED];
+        let counter = &self.visited[number as usize % READ_COUNTER_SLOTS];
         let before = counter.load(Ordering::Relaxed);
         let visits = if before >> 8 == number { (before & 0xff) + 1 } else { 1 };
         // If two readers count at the same time, one read is lost. The block is then cached a
         // little later.
-        counter.store(number << 8 | visits.min(VISITS), Ordering::Relaxed);
-        visits >= VISITS
+        counter.store(number << 8 | visits.min(READS_BEFORE_CACHING), Ordering::Relaxed);
+        visits >= READS_BEFORE_CACHING
     }
 }
 
@@ -239,7 +239,7 @@ impl CommitLog {
     ) -> Option<(Block, Range<usize>)> {
         let (base, Range { start, end }) = self.block_range(from)?;
         let in_block = (from - start) as usize..(from - start) as usize + len;
-        if len > SCATTERED_LEN_MAX || from + len as u64 > end || end > self.cold_end() {
+        if len > CACHED_RECORD_LEN_MAX || from + len as u64 > end || end > self.cold_end() {
             return None;
         }
         if let Some(block) = self.blocks.get(start) {
@@ -327,11 +327,12 @@ mod tests {
     #[test]
     fn a_block_is_worth_reading_once_others_have_been_there() {
         let blocks = Blocks::new(BLOCKS * BLOCK_LEN as usize);
-        let visits = |start| (0..VISITS).map(|_| blocks.visit(start)).collect::<Vec<_>>();
+        let visits =
+            |start| (0..READS_BEFORE_CACHING).map(|_| blocks.visit(start)).collect::<Vec<_>>();
         assert_eq!(visits(BLOCK_LEN), [false, false, true]);
         assert!(blocks.visit(BLOCK_LEN));
         // A block that shares the counter.
-        assert!(!blocks.visit(BLOCK_LEN * (1 + VISITED as u64)));
+        assert!(!blocks.visit(BLOCK_LEN * (1 + READ_COUNTER_SLOTS as u64)));
         assert!(!blocks.visit(BLOCK_LEN), "counted again");
     }
 

@@ -8,15 +8,15 @@ use std::ops::Range;
 
 use skua_protocol::sync::lock;
 
-use super::heal::PIECE_MAX;
-use super::sums::{SUM_BLOCK, Sum};
-use super::{CommitLog, Healed, LOG};
+use super::heal::FETCH_BYTES_MAX;
+use super::sums::{CHECKSUM_BLOCK_LEN, Sum};
+use super::{CommitLog, Healed, LOG_OWNER_ID};
 use crate::disk::{Allocation, DiskError, DiskResult, Wait};
 use crate::handles::FileKey;
 use crate::other_copies::Fetched;
 
 /// The most damaged blocks that are remembered.
-const DAMAGED_MAX: usize = 1 << 20;
+const DAMAGED_BLOCKS_MAX: usize = 1 << 20;
 
 /// Whole blocks of one file, as the disk returned them.
 struct ReadBlocks {
@@ -68,7 +68,7 @@ impl CommitLog {
         self.write_before(range.end)?;
         let sums = self.sums.get(base, range.clone(), wait)?;
         let start = sums.first().map_or(range.start, |(at, _)| *at);
-        let end = (start + sums.len() as u64 * SUM_BLOCK).min(base + self.file_size);
+        let end = (start + sums.len() as u64 * CHECKSUM_BLOCK_LEN).min(base + self.file_size);
         let read = |at: u64, into: &mut [u8]| self.file(base)?.read(into, at - base, wait);
         let mut bytes = vec![0; (end - start) as usize];
         let is_read = match read(start, &mut bytes) {
@@ -78,7 +78,9 @@ impl CommitLog {
             result => result.is_ok(),
         };
         let mut damaged = Vec::new();
-        for ((at, sum), block) in sums.into_iter().zip(bytes.chunks_mut(SUM_BLOCK as usize)) {
+        for ((at, sum), block) in
+            sums.into_iter().zip(bytes.chunks_mut(CHECKSUM_BLOCK_LEN as usize))
+        {
             let result = if is_read { Ok(()) } else { read(at, block) };
             match sum {
                 Some(sum) if result.is_err() || !sum.matches(block) => damaged.push((at, sum)),
@@ -92,7 +94,7 @@ impl CommitLog {
     /// nothing, so that two brokers never wait for each other.
     pub(crate) fn undamaged(&self, range: Range<u64>) -> Fetched {
         let Some(base) = self.file_of(range.start) else { return Fetched::Missing };
-        let end = range.end.min(base + self.file_size).min(range.start + PIECE_MAX as u64);
+        let end = range.end.min(base + self.file_size).min(range.start + FETCH_BYTES_MAX as u64);
         let read = match self.read_blocks(base, range.start..end, Wait::ForDisk) {
             Ok(read) => read,
             Err(cause) if cause.is_temporary() => return Fetched::NotNow,
@@ -167,7 +169,7 @@ impl CommitLog {
             tracing::error!(file = %file.display(), offset, blocks, "the commit log is damaged: {why}");
         }
         for (at, _) in read.damaged {
-            if noted.len() < DAMAGED_MAX && noted.get(&at) != Some(&Healed::Lost) {
+            if noted.len() < DAMAGED_BLOCKS_MAX && noted.get(&at) != Some(&Healed::Lost) {
                 noted.insert(at, otherwise);
             }
         }
@@ -215,7 +217,7 @@ impl CommitLog {
         let Some((at, base)) = first.and_then(|at| Some((at, self.file_of(at)?))) else {
             return Ok(None);
         };
-        let end = (at + PIECE_MAX as u64).min(base + self.file_size);
+        let end = (at + FETCH_BYTES_MAX as u64).min(base + self.file_size);
         let read = self.read_blocks(base, at..self.summed().clamp(at, end), Wait::ForDisk)?;
         let is_damaged = |block: &u64| read.damaged.iter().any(|(at, _)| at == block);
         lock(&self.damaged).retain(|block, _| !(at..end).contains(block) || is_damaged(block));
@@ -231,15 +233,18 @@ impl CommitLog {
             let _rewriting = lock(&self.rewriting);
             let end = range.end.min(settled());
             let Some(base) = self.file_of(from).filter(|_| from < end) else { return Ok(()) };
-            let to = end.min(base + self.file_size).min(from + PIECE_MAX as u64);
+            let to = end.min(base + self.file_size).min(from + FETCH_BYTES_MAX as u64);
             let old = self.sums.get(base, from..to, Wait::ForDisk)?;
             let old = old.into_iter().map(|(at, sum)| (at, sum.unwrap_or_default()));
-            let is_whole = |(at, sum): &(u64, Sum)| sum.len as u64 >= SUM_BLOCK.min(to - at);
+            let is_whole =
+                |(at, sum): &(u64, Sum)| sum.len as u64 >= CHECKSUM_BLOCK_LEN.min(to - at);
             let mut sums: Vec<_> = old.skip_while(is_whole).collect();
             if let Some((start, _)) = sums.first().copied() {
                 bytes.resize((to - start) as usize, 0);
                 self.file(base)?.read_at(&mut bytes, start - base)?;
-                for ((_, sum), block) in sums.iter_mut().zip(bytes.chunks(SUM_BLOCK as usize)) {
+                for ((_, sum), block) in
+                    sums.iter_mut().zip(bytes.chunks(CHECKSUM_BLOCK_LEN as usize))
+                {
                     *sum = sum.extended(block);
                 }
                 self.sums.put(base, &sums)?;
@@ -252,7 +257,7 @@ impl CommitLog {
     /// the caller holds `rewriting`.
     pub(crate) fn forget_sums(&self, range: Range<u64>) -> DiskResult<()> {
         let base = self.file_of(range.start).unwrap_or(range.start);
-        let blocks = range.start - (range.start - base) % SUM_BLOCK..range.end;
+        let blocks = range.start - (range.start - base) % CHECKSUM_BLOCK_LEN..range.end;
         lock(&self.damaged).retain(|at, _| !blocks.contains(at));
         self.sums.forget(range, |file, range| {
             self.cut_file(file, range, crate::disk::Allocation::Reserved)
@@ -262,7 +267,7 @@ impl CommitLog {
     /// Closes a full file, so that the next read notices if it was deleted or replaced.
     pub(crate) fn reopen(&self, base: u64) {
         if base + self.file_size <= self.summed() {
-            self.handles.forget(FileKey { owner: LOG, base });
+            self.handles.forget(FileKey { owner: LOG_OWNER_ID, base });
         }
     }
 
@@ -315,9 +320,9 @@ impl CommitLog {
 
     /// Says if the disk has much space, and another broker has the file at `base`.
     fn can_restore(&self, base: u64) -> DiskResult<Healed> {
-        const USED_PERCENT_MAX: u8 = 75;
+        const DISK_USED_PERCENT_MAX: u8 = 75;
         let space = self.disk.space(self.dir());
-        let is_full = space.is_ok_and(|space| space.available_until(USED_PERCENT_MAX) == 0);
+        let is_full = space.is_ok_and(|space| space.available_until(DISK_USED_PERCENT_MAX) == 0);
         let mut otherwise = Healed::Lost;
         let Some(sum) = self.sum_at(base, base)?.filter(|_| !is_full) else { return Ok(otherwise) };
         for member in self.members() {
@@ -332,7 +337,8 @@ impl CommitLog {
 
     /// Marks the file at `base` as damaged from byte `from` on, so that the scrub heals it.
     fn suspect(&self, base: u64, from: u64) {
-        let rest = base + from - from % SUM_BLOCK..self.summed().min(base + self.file_size);
-        lock(&self.damaged).extend(rest.step_by(PIECE_MAX).map(|at| (at, Healed::NotYet)));
+        let rest =
+            base + from - from % CHECKSUM_BLOCK_LEN..self.summed().min(base + self.file_size);
+        lock(&self.damaged).extend(rest.step_by(FETCH_BYTES_MAX).map(|at| (at, Healed::NotYet)));
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use skua_protocol::sync::{lock, write_lock};
 
-use super::{CommitLog, LOG};
+use super::{CommitLog, LOG_OWNER_ID};
 use crate::disk::DiskResult;
 
 impl CommitLog {
@@ -38,7 +38,7 @@ impl CommitLog {
             self.hot.swap(Arc::new(kept))
         };
         drop(gone);
-        self.handles.forget_before(LOG, min);
+        self.handles.forget_before(LOG_OWNER_ID, min);
         // Sync after each file, so that a power cut cannot leave a gap between two files.
         let dir = self.folders.of(base).to_owned();
         self.folders.forget(base);

@@ -24,11 +24,11 @@ use crate::other_copies::Fetched;
 use crate::record_check::{Checks, RECORD_LEN_MAX, Trust, check};
 
 /// Maximum bytes of one fetched piece, unless a single record is longer.
-pub(crate) const PIECE_MAX: usize = 1 << 20;
+pub(crate) const FETCH_BYTES_MAX: usize = 1 << 20;
 /// Size and magic of a record, or of the filler that ends a file.
 const HEAD_LEN: usize = 8;
 /// These first bytes identify a record. They have its CRC, its offsets and both of its times.
-const IDENTITY_LEN: u64 = 76;
+const RECORD_IDENTITY_LEN: u64 = 76;
 
 /// Figures about damage in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,7 +100,7 @@ impl CommitLog {
     ) -> DiskResult<Option<Bytes>> {
         let Some(base) = self.file_of(at).filter(|_| at < end) else { return Ok(None) };
         let end = end.min(base + self.file_size);
-        let mut bytes = read(at..end.min(at + len.clamp(HEAD_LEN, PIECE_MAX) as u64))?;
+        let mut bytes = read(at..end.min(at + len.clamp(HEAD_LEN, FETCH_BYTES_MAX) as u64))?;
         // The first record may be longer than the bytes that were read.
         if let Err(record::RecordError::Truncated { size, .. }) = record::next(&bytes)
             && size <= RECORD_LEN_MAX
@@ -140,7 +140,7 @@ impl CommitLog {
     /// Asks a member once. The answer has at least one byte, and none after `range`.
     pub(super) fn fetch(&self, member: &str, range: Range<u64>) -> Fetched {
         let Some(others) = &self.other_copies else { return Fetched::Missing };
-        let len = (range.end - range.start).min(PIECE_MAX as u64) as usize;
+        let len = (range.end - range.start).min(FETCH_BYTES_MAX as u64) as usize;
         match others.read(member, PhysicalOffset(range.start), len) {
             Fetched::Bytes(bytes) if !(1..=len).contains(&bytes.len()) => Fetched::Missing,
             fetched => fetched,
@@ -246,13 +246,13 @@ impl CommitLog {
             let says_something = own.iter().any(|byte| *byte != 0);
             Ok::<_, DiskError>(says_something && own == self.theirs(member, range)?)
         };
-        if is_same(last..last + IDENTITY_LEN)? {
+        if is_same(last..last + RECORD_IDENTITY_LEN)? {
             return Ok(true);
         }
         match self.next_record_offset(last)? {
-            Some(next) => is_same(next..next + IDENTITY_LEN),
+            Some(next) => is_same(next..next + RECORD_IDENTITY_LEN),
             // The damage reaches to the end of the log, so only earlier bytes can be compared.
-            None => is_same(first.saturating_sub(PIECE_MAX as u64).max(self.min())..first),
+            None => is_same(first.saturating_sub(FETCH_BYTES_MAX as u64).max(self.min())..first),
         }
     }
 
@@ -294,14 +294,14 @@ impl CommitLog {
     /// Returns true if bytes at `offset` look like a damaged record: the magic or the record's own
     /// offset is still there.
     fn looks_like_record(&self, offset: u64) -> bool {
-        const OFFSET_AT: usize = 28;
+        const PHYSICAL_OFFSET_POSITION: usize = 28;
         let mut head = Vec::new();
-        if self.read_into(offset, OFFSET_AT + 8, Wait::ForDisk, &mut head).is_err() {
+        if self.read_into(offset, PHYSICAL_OFFSET_POSITION + 8, Wait::ForDisk, &mut head).is_err() {
             return false;
         }
         let magic = &head[4..8];
         magic == MAGIC_V1.to_be_bytes()
             || magic == MAGIC_V2.to_be_bytes()
-            || head[OFFSET_AT..] == offset.to_be_bytes()
+            || head[PHYSICAL_OFFSET_POSITION..] == offset.to_be_bytes()
     }
 }

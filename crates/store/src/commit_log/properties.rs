@@ -22,14 +22,14 @@ use super::CommitLog;
 use crate::disk::Wait;
 
 /// Most bytes of log that one call reads.
-const RUN_LEN: u64 = 256 * 1024;
+const READ_CHUNK_BYTES: u64 = 256 * 1024;
 /// Records that the processor fetches from memory while a filter looks at an earlier one.
-const PREFETCHED: usize = 6;
+const PREFETCHED_RECORDS: usize = 6;
 const CACHE_LINE: usize = 64;
 
 thread_local! {
     /// Memory for reading a run. It is kept, so that it is filled with zeros only once.
-    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    static READ_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 /// The properties of records that follow each other in the log.
@@ -127,9 +127,10 @@ impl Kept {
         // A gap after the last run would cost the other queues one more call.
         let before = self.slots.range(bounds.start..first.start).next_back();
         let near = before.filter(|(_, slot)| slot.ends_with_record).map(|(_, slot)| slot.range.end);
-        let start = near.filter(|end| first.start - end < RUN_LEN / 4).unwrap_or(first.start);
+        let start =
+            near.filter(|end| first.start - end < READ_CHUNK_BYTES / 4).unwrap_or(first.start);
         let next = self.slots.range(start..).next().map_or(u64::MAX, |(next, _)| *next);
-        let limit = next.min(bounds.end).min(start + RUN_LEN);
+        let limit = next.min(bounds.end).min(start + READ_CHUNK_BYTES);
         let mut ends = std::iter::once(first).chain(records).map(|record| record.end).peekable();
         let last = std::iter::from_fn(|| ends.next_if(|end| *end <= limit)).max()?;
         // If the reader's records end early, its next pull will need the rest of the run.
@@ -232,15 +233,15 @@ impl CommitLog {
         let bounds = base..self.cold_end().clamp(base, base + self.file_size);
         self.blocks.properties.get(records, &bounds, |Range { start, end }| {
             self.check_range(start, end).ok()?;
-            let mut buffer = BUFFER.take();
-            buffer.resize(RUN_LEN as usize + CACHE_LINE, 0);
+            let mut buffer = READ_BUFFER.take();
+            buffer.resize(READ_CHUNK_BYTES as usize + CACHE_LINE, 0);
             // The kernel copies faster if both sides have the same position in their cache lines.
             let skipped =
                 ((start - base) as usize).wrapping_sub(buffer.as_ptr().addr()) % CACHE_LINE;
             let bytes = &mut buffer[skipped..][..(end - start) as usize];
             let read = self.read_file(base, start, bytes, wait);
             let run = read.ok().and_then(|()| PropertyRun::of(start, bytes));
-            BUFFER.set(buffer);
+            READ_BUFFER.set(buffer);
             run
         })
     }
@@ -280,7 +281,7 @@ impl PropertyReader {
             self.loaded.push_back((record, before.1..end.1));
             before = end;
         }
-        for (_, properties) in self.loaded.iter().take(PREFETCHED) {
+        for (_, properties) in self.loaded.iter().take(PREFETCHED_RECORDS) {
             prefetch(&run.bytes[properties.clone()]);
         }
     }
@@ -291,7 +292,7 @@ impl PropertyReader {
         let (_, properties) =
             std::iter::from_fn(|| self.loaded.pop_front()).find(|loaded| loaded.0 == *record)?;
         let bytes = &self.run.as_ref()?.bytes;
-        if let Some((_, later)) = self.loaded.get(PREFETCHED - 1) {
+        if let Some((_, later)) = self.loaded.get(PREFETCHED_RECORDS - 1) {
             prefetch(&bytes[later.clone()]);
         }
         Some(Properties::new(&bytes[properties]))
@@ -303,8 +304,10 @@ impl PropertyReader {
 #[inline]
 fn prefetch<T>(items: &[T]) {
     /// The processor notices a longer sequence by itself.
-    const LINES_MAX: usize = 32;
-    for nth in (0..items.len()).step_by(CACHE_LINE / size_of::<T>()).take(LINES_MAX) {
+    const PREFETCHED_CACHE_LINES_MAX: usize = 32;
+    for nth in
+        (0..items.len()).step_by(CACHE_LINE / size_of::<T>()).take(PREFETCHED_CACHE_LINES_MAX)
+    {
         prefetch_index(items, nth);
     }
     prefetch_index(items, items.len().saturating_sub(1));
@@ -346,7 +349,9 @@ mod tests {
         });
         assert_eq!(found.expect("the first run is read").range, first.range);
         let [second] = &reads.take()[..] else { panic!("one read is enough") };
-        assert!(second.start == first.range.end && second.end - second.start > RUN_LEN / 2);
+        assert!(
+            second.start == first.range.end && second.end - second.start > READ_CHUNK_BYTES / 2
+        );
         assert_eq!(slots(&cache), [(first.range, true), (second.clone(), true)]);
     }
 
@@ -383,8 +388,8 @@ mod tests {
     fn a_short_pull_reads_a_whole_run_and_no_claim_begins_inside_a_record() {
         let cache = PropertyCache::new(1 << 20);
         let claim = |records| lock(&cache.kept).claim(records, &BOUNDS).expect("it is free").range;
-        assert_eq!(claim(records(0).take(4)), BOUNDS.start..BOUNDS.start + RUN_LEN);
-        assert_eq!(claim(records(3).take(800)).start, BOUNDS.start + RUN_LEN + 3 * SIZE);
+        assert_eq!(claim(records(0).take(4)), BOUNDS.start..BOUNDS.start + READ_CHUNK_BYTES);
+        assert_eq!(claim(records(3).take(800)).start, BOUNDS.start + READ_CHUNK_BYTES + 3 * SIZE);
     }
 
     #[test]
@@ -403,12 +408,15 @@ mod tests {
             let random = RefCell::new(skua_seeds::Random(seed));
             let below = |end: u64| random.borrow_mut().below(end);
             let cache = PropertyCache::new(2000);
-            let bounds = RUN_LEN..8 * RUN_LEN;
+            let bounds = READ_CHUNK_BYTES..8 * READ_CHUNK_BYTES;
             for _ in 0..200 {
-                let starts = std::iter::repeat_with(|| below(9 * RUN_LEN)).take(6);
-                let records: Vec<_> = starts.map(|at| at..at + below(RUN_LEN * 2) / 16).collect();
+                let starts = std::iter::repeat_with(|| below(9 * READ_CHUNK_BYTES)).take(6);
+                let records: Vec<_> =
+                    starts.map(|at| at..at + below(READ_CHUNK_BYTES * 2) / 16).collect();
                 cache.get(records.into_iter(), &bounds, |Range { start, end }| {
-                    assert!(bounds.start <= start && end <= bounds.end.min(start + RUN_LEN));
+                    assert!(
+                        bounds.start <= start && end <= bounds.end.min(start + READ_CHUNK_BYTES)
+                    );
                     run(start..end - below(end - start)).filter(|_| below(4) > 0)
                 });
                 let slots = slots(&cache);

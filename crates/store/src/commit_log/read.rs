@@ -137,11 +137,11 @@ impl CommitLog {
         size: Option<usize>,
         buffer: &mut Vec<u8>,
     ) -> Result<(), ReadError> {
-        const HEAD: usize = 8;
+        const HEADER_LEN: usize = 8;
         let at = PhysicalOffset(offset);
         buffer.clear();
         let room = self.appended().saturating_sub(offset);
-        self.read_into(offset, size.unwrap_or(HEAD), Wait::ForDisk, buffer)?;
+        self.read_into(offset, size.unwrap_or(HEADER_LEN), Wait::ForDisk, buffer)?;
         if size.is_none() {
             let announced = i32::from_be_bytes([buffer[0], buffer[1], buffer[2], buffer[3]]);
             let announced = usize::try_from(announced).unwrap_or(0);
@@ -155,7 +155,7 @@ impl CommitLog {
                 }
                 cause => Err(ReadError::NoRecord { offset: at, cause }),
             })?;
-            if announced < HEAD || announced as u64 > room {
+            if announced < HEADER_LEN || announced as u64 > room {
                 let cause = record::RecordError::Truncated { size: announced, have: room as usize };
                 return Err(ReadError::NoRecord { offset: at, cause });
             }

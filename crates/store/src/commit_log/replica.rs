@@ -7,7 +7,7 @@ use bytes::Bytes;
 use skua_protocol::Millis;
 use skua_protocol::sync::{lock, write_lock};
 
-use super::{CommitLog, LOG};
+use super::{CommitLog, LOG_OWNER_ID};
 use crate::disk::{DiskResult, Wait};
 use crate::error::{ReadError, ReplicateError};
 use crate::handles::FileKey;
@@ -69,7 +69,7 @@ impl CommitLog {
         self.save_empty_extent()?;
         // An empty log has at most one file, which was prepared for the first records.
         for base in self.files() {
-            self.handles.forget(FileKey { owner: LOG, base });
+            self.handles.forget(FileKey { owner: LOG_OWNER_ID, base });
             self.disk.remove(&self.path(base))?;
             self.disk.sync_dir(self.folders.of(base))?;
             self.folders.forget(base);

@@ -10,7 +10,7 @@ use crate::error::ReadError;
 use crate::torn;
 
 /// Bytes searched at a time.
-const STEP: u64 = 1 << 20;
+const SCAN_CHUNK_BYTES: u64 = 1 << 20;
 /// Position of the magic in a record.
 pub(crate) const MAGIC_AT: u64 = 4;
 pub(crate) const MAGIC_LEN: u64 = 4;
@@ -38,26 +38,34 @@ impl CommitLog {
             if file_end <= end {
                 continue;
             }
-            self.search(base, end.max(base) - base, STEP, MAGIC_LEN - 1, &mut |start, bytes| {
-                for at in magics(bytes) {
-                    let Some(offset) = (base + start + at).checked_sub(MAGIC_AT) else { continue };
-                    if offset <= end {
-                        continue;
+            self.search(
+                base,
+                end.max(base) - base,
+                SCAN_CHUNK_BYTES,
+                MAGIC_LEN - 1,
+                &mut |start, bytes| {
+                    for at in magics(bytes) {
+                        let Some(offset) = (base + start + at).checked_sub(MAGIC_AT) else {
+                            continue;
+                        };
+                        if offset <= end {
+                            continue;
+                        }
+                        match self.record_at(offset, None, &mut record) {
+                            Ok(()) => {}
+                            Err(ReadError::Disk(cause)) => return Err(cause),
+                            Err(_) => continue,
+                        }
+                        let Ok(parsed) = Record::parse_with(&record, true) else { continue };
+                        let timestamp = parsed.store_timestamp();
+                        if timestamp >= since && !torn::has_lost_sector(&parsed, offset) {
+                            found = Some(NextRecord { offset, timestamp });
+                            return Ok(true);
+                        }
                     }
-                    match self.record_at(offset, None, &mut record) {
-                        Ok(()) => {}
-                        Err(ReadError::Disk(cause)) => return Err(cause),
-                        Err(_) => continue,
-                    }
-                    let Ok(parsed) = Record::parse_with(&record, true) else { continue };
-                    let timestamp = parsed.store_timestamp();
-                    if timestamp >= since && !torn::has_lost_sector(&parsed, offset) {
-                        found = Some(NextRecord { offset, timestamp });
-                        return Ok(true);
-                    }
-                }
-                Ok(false)
-            })?;
+                    Ok(false)
+                },
+            )?;
             if found.is_some() {
                 break;
             }
@@ -70,9 +78,12 @@ impl CommitLog {
 fn magics(bytes: &[u8]) -> impl Iterator<Item = u64> + '_ {
     // Both magic numbers have the same first three bytes.
     const _: () = assert!(MAGIC_V1 >> 8 == MAGIC_V2 >> 8);
-    const COMMON: [u8; 3] = [(MAGIC_V1 >> 24) as u8, (MAGIC_V1 >> 16) as u8, (MAGIC_V1 >> 8) as u8];
+    const MAGIC_PREFIX: [u8; 3] =
+        [(MAGIC_V1 >> 24) as u8, (MAGIC_V1 >> 16) as u8, (MAGIC_V1 >> 8) as u8];
     let last = [MAGIC_V1 as u8, MAGIC_V2 as u8];
-    memmem::find_iter(bytes, &COMMON)
-        .filter(move |at| bytes.get(at + COMMON.len()).is_some_and(|byte| last.contains(byte)))
+    memmem::find_iter(bytes, &MAGIC_PREFIX)
+        .filter(move |at| {
+            bytes.get(at + MAGIC_PREFIX.len()).is_some_and(|byte| last.contains(byte))
+        })
         .map(|at| at as u64)
 }

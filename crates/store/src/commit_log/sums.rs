@@ -25,10 +25,10 @@ use crate::file_names::base_of;
 use crate::handles::{FileKey, Handles};
 
 /// Bytes of a block. Blocks count from the start of their file.
-pub(crate) const SUM_BLOCK: u64 = 4096;
+pub(crate) const CHECKSUM_BLOCK_LEN: u64 = 4096;
 const ENTRY_LEN: usize = 8;
 /// The owner number of these files in [`Handles`]. No queue gets so high a number.
-const OWNER: u64 = 1 << 61;
+const CHECKSUM_OWNER_ID: u64 = 1 << 61;
 
 /// The checksum of the first `len` bytes of a block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,7 +59,8 @@ impl Sum {
     fn decode(bytes: [u8; ENTRY_LEN], at: u64) -> Option<Self> {
         let entry = u64::from_be_bytes(bytes);
         let sum = Self { crc: (entry >> 32) as u32, len: usize::from((entry >> 16) as u16) };
-        ((1..=SUM_BLOCK).contains(&(sum.len as u64)) && sum.encode(at) == bytes).then_some(sum)
+        ((1..=CHECKSUM_BLOCK_LEN).contains(&(sum.len as u64)) && sum.encode(at) == bytes)
+            .then_some(sum)
     }
 }
 
@@ -123,7 +124,7 @@ impl Sums {
     }
 
     fn file(&self, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
-        self.handles.get(FileKey { owner: OWNER, base }, || self.path(base))
+        self.handles.get(FileKey { owner: CHECKSUM_OWNER_ID, base }, || self.path(base))
     }
 
     /// Returns the first offset and the checksum of each block that has bytes of `range`, which is
@@ -134,7 +135,8 @@ impl Sums {
         range: Range<u64>,
         wait: Wait,
     ) -> DiskResult<Vec<(u64, Option<Sum>)>> {
-        let blocks = (range.start - base) / SUM_BLOCK..(range.end - base).div_ceil(SUM_BLOCK);
+        let blocks = (range.start - base) / CHECKSUM_BLOCK_LEN
+            ..(range.end - base).div_ceil(CHECKSUM_BLOCK_LEN);
         let mut entries = vec![[0; ENTRY_LEN]; (blocks.end - blocks.start) as usize];
         if read_lock(&self.files).contains(&base) {
             let position = blocks.start * ENTRY_LEN as u64;
@@ -151,13 +153,13 @@ impl Sums {
                 Ok(()) | Err(_) => {}
             }
         }
-        let offsets = blocks.map(|block| base + block * SUM_BLOCK);
+        let offsets = blocks.map(|block| base + block * CHECKSUM_BLOCK_LEN);
         Ok(offsets.zip(entries).map(|(at, entry)| (at, Sum::decode(entry, at))).collect())
     }
 
     /// Opens the file for writing. Creates it if it is missing.
     fn writable(&self, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
-        let len = self.file_size.div_ceil(SUM_BLOCK) * ENTRY_LEN as u64;
+        let len = self.file_size.div_ceil(CHECKSUM_BLOCK_LEN) * ENTRY_LEN as u64;
         let file = match self.file(base) {
             Err(cause) if cause.is_not_found() => {
                 self.disk.create(&self.path(base), len, Allocation::Reserved)?
@@ -178,7 +180,7 @@ impl Sums {
         let file = self.writable(base)?;
         // A write that fails may still have stored some entries.
         self.end.fetch_max(last + sum.len as u64, Ordering::SeqCst);
-        file.write_at(&entries, (first - base) / SUM_BLOCK * ENTRY_LEN as u64)
+        file.write_at(&entries, (first - base) / CHECKSUM_BLOCK_LEN * ENTRY_LEN as u64)
     }
 
     /// Removes the checksums of all blocks that have bytes of `range`. `cut` writes durable zeros.
@@ -192,10 +194,11 @@ impl Sums {
             if (from, to) == (base, base + self.file_size) {
                 self.disk.remove(&self.path(base))?;
                 write_lock(&self.files).remove(&base);
-                self.handles.forget(FileKey { owner: OWNER, base });
+                self.handles.forget(FileKey { owner: CHECKSUM_OWNER_ID, base });
                 self.disk.sync_deletions(&self.dir)?;
             } else if from < to.min(self.end()) {
-                let (first, end) = ((from - base) / SUM_BLOCK, (to - base).div_ceil(SUM_BLOCK));
+                let (first, end) =
+                    ((from - base) / CHECKSUM_BLOCK_LEN, (to - base).div_ceil(CHECKSUM_BLOCK_LEN));
                 cut(&*self.writable(base)?, first * ENTRY_LEN as u64..end * ENTRY_LEN as u64)?;
             }
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use skua_protocol::sync::{lock, write_lock};
 
-use super::{CommitLog, LOG};
+use super::{CommitLog, LOG_OWNER_ID};
 use crate::disk::{Allocation, DiskResult};
 use crate::error::ReplicateError;
 use crate::handles::FileKey;
@@ -47,7 +47,7 @@ impl CommitLog {
         self.hot.store(Arc::default());
         self.save_empty_extent()?;
         for base in self.files().into_iter().rev() {
-            self.handles.forget(FileKey { owner: LOG, base });
+            self.handles.forget(FileKey { owner: LOG_OWNER_ID, base });
             self.disk.remove(&self.path(base))?;
             self.disk.sync_dir(self.folders.of(base))?;
             self.folders.forget(base);
@@ -101,7 +101,7 @@ impl CommitLog {
         while let [.., last] = self.files()[..]
             && last > to
         {
-            self.handles.forget(FileKey { owner: LOG, base: last });
+            self.handles.forget(FileKey { owner: LOG_OWNER_ID, base: last });
             self.disk.remove(&self.path(last))?;
             self.disk.sync_dir(self.folders.of(last))?;
             self.folders.forget(last);

@@ -35,10 +35,10 @@ pub(super) struct HotWindow {
 
 /// Zeros written per call. The kernel then uses one folio of this size, which needs few page faults
 /// and does not slow down a flush that finds it half written.
-const PAGES_AT_ONCE: usize = 128 << 10;
+const ZERO_FILL_CHUNK_BYTES: usize = 128 << 10;
 /// With `SYNC_FLUSH`, this many zeros are synced at a time. Otherwise one flush of records would
 /// have to wait for the zeros of a whole window.
-const SYNCED_AT_ONCE: u64 = 256 << 10;
+const ZERO_SYNC_CHUNK_BYTES: u64 = 256 << 10;
 
 /// Makes a range of the log durable.
 type SyncZeros<'a> = &'a dyn Fn(Range<u64>) -> DiskResult<()>;
@@ -183,7 +183,7 @@ impl CommitLog {
             }
             *prepared = Some(Prepared::Begun(next));
         }
-        let zeros = vec![0; PAGES_AT_ONCE];
+        let zeros = vec![0; ZERO_FILL_CHUNK_BYTES];
         let (mut at, mut synced) = (next, next);
         while at < range.end {
             // Hold the lock for each write. An append then either finds the window finished, or
@@ -192,7 +192,7 @@ impl CommitLog {
             if !self.is_being_made(&prepared, next) {
                 return Ok(false);
             }
-            let len = (range.end - at).min(PAGES_AT_ONCE as u64);
+            let len = (range.end - at).min(ZERO_FILL_CHUNK_BYTES as u64);
             let written =
                 self.file(base).and_then(|f| f.write_at(&zeros[..len as usize], at - base));
             if let Err(cause) = written {
@@ -201,7 +201,8 @@ impl CommitLog {
             }
             drop(prepared);
             at += len;
-            if self.write_by == WriteBy::Call && (at - synced >= SYNCED_AT_ONCE || at == range.end)
+            if self.write_by == WriteBy::Call
+                && (at - synced >= ZERO_SYNC_CHUNK_BYTES || at == range.end)
             {
                 sync(std::mem::replace(&mut synced, at)..at)?;
             }

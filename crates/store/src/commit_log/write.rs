@@ -16,9 +16,9 @@ use crate::error::Failure;
 /// Size and magic of a record. While they are zero, readers see no record.
 const HEAD_LEN: usize = 8;
 /// Appends of this many bytes are not gathered, because the copy would cost more than it saves.
-const LARGE_LEN: usize = 16 << 10;
+const UNBUFFERED_WRITE_LEN_MIN: usize = 16 << 10;
 /// The most bytes that are gathered.
-const GATHERED_LEN_MAX: usize = 256 << 10;
+const WRITE_BUFFER_LEN_MAX: usize = 256 << 10;
 
 impl CommitLog {
     /// Adds `bytes` to the log at `at`. Windows must cover them. Returns true if the caller must
@@ -29,9 +29,9 @@ impl CommitLog {
         let gathers = self.write_by == WriteBy::Call
             && tail.epoch.is_some()
             && at == tail.end
-            && bytes.len() < LARGE_LEN
+            && bytes.len() < UNBUFFERED_WRITE_LEN_MIN
             && tail.windows.front().is_some_and(|window| end < window.range.end);
-        if !gathers || tail.gathered.len() + bytes.len() > GATHERED_LEN_MAX {
+        if !gathers || tail.gathered.len() + bytes.len() > WRITE_BUFFER_LEN_MAX {
             self.write_tail(tail)?;
         }
         if gathers {

@@ -26,11 +26,11 @@ use crate::error::ReadError;
 
 /// Bytes of an entry on disk.
 pub(crate) const BATCH_ENTRY_LEN: usize = 46;
-const LEN: u64 = BATCH_ENTRY_LEN as u64;
+const ENTRY_BYTES: u64 = BATCH_ENTRY_LEN as u64;
 /// If the last entry does not match its record, this many entries before it are checked one by one.
 const NEAR_END: u64 = 1024;
 /// Entries read at a time.
-const CHUNK: u64 = 32;
+const ENTRIES_PER_READ: u64 = 32;
 
 /// An entry of a batch queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl Queues {
     /// Returns the entry at `index`, counted from the first entry that the queue ever had.
     fn batch(&self, queue: &Queue, index: u64, wait: Wait) -> DiskResult<BatchSlot> {
         let mut bytes = [0; BATCH_ENTRY_LEN];
-        self.read(queue, index * LEN, &mut bytes, wait)?;
+        self.read(queue, index * ENTRY_BYTES, &mut bytes, wait)?;
         Ok(BatchSlot::decode(&bytes))
     }
 
@@ -145,11 +145,11 @@ impl Queues {
         let mut expected = None;
         let mut bytes = Vec::new();
         while index < end {
-            let at = index * LEN;
+            let at = index * ENTRY_BYTES;
             let base = self.base(queue, at);
-            let file_end = (base + self.file_size(queue)) / LEN;
-            let to = end.min(file_end).min(index + CHUNK);
-            bytes.resize(((to - index) * LEN) as usize, 0);
+            let file_end = (base + self.file_size(queue)) / ENTRY_BYTES;
+            let to = end.min(file_end).min(index + ENTRIES_PER_READ);
+            bytes.resize(((to - index) * ENTRY_BYTES) as usize, 0);
             self.read(queue, at, &mut bytes, wait)?;
             for slot in bytes.as_chunks::<BATCH_ENTRY_LEN>().0.iter().map(BatchSlot::decode) {
                 let is_wanted = match expected {
@@ -223,10 +223,10 @@ impl Queues {
                 .is_none_or(|(after, _)| next.is_none_or(|next| next == after.first));
             if fits && between.len() as u64 == index - next_index {
                 for (entry_index, (slot, _)) in (next_index..index).zip(between) {
-                    let byte = entry_index * LEN;
+                    let byte = entry_index * ENTRY_BYTES;
                     let base = self.base(queue, byte);
                     self.file(queue, base)?.write_at(&slot.encode(), byte - base)?;
-                    self.note_dirty(queue, &mut state, byte..byte + LEN);
+                    self.note_dirty(queue, &mut state, byte..byte + ENTRY_BYTES);
                     changed = true;
                 }
             }
@@ -271,7 +271,7 @@ impl Queues {
                 return Ok(());
             }
             let index = state.batches.end;
-            let at = index * LEN;
+            let at = index * ENTRY_BYTES;
             let base = self.base(queue, at);
             let exists = state.files.contains(&base);
             let file = if exists {
@@ -280,7 +280,7 @@ impl Queues {
                 self.add_file(queue, &mut state, base)?
             };
             file.write_at(&slot.encode(), at - base)?;
-            self.note_dirty(queue, &mut state, at..at + LEN);
+            self.note_dirty(queue, &mut state, at..at + ENTRY_BYTES);
             state.batches.end = index + 1;
             state.physical_end = slot.end();
             let is_first = state.batches.start == index;
@@ -325,7 +325,7 @@ impl Queues {
             let mut state = queue.state();
             let (files, has_bad_files) = self.find_files(queue)?;
             *state = QueueState { files, ..QueueState::default() };
-            let (first, last) = (state.files.start / LEN, state.files.end / LEN);
+            let (first, last) = (state.files.start / ENTRY_BYTES, state.files.end / ENTRY_BYTES);
             let end = self.last_valid_batch_end(queue, first..last, trusted)?;
             let log_min = self.log.min();
             let start = bisect(first..end, |index| {
@@ -365,8 +365,8 @@ impl Queues {
 
     /// Returns true if each file continues where the one before it ends.
     fn files_follow(&self, queue: &Queue, state: &QueueState) -> DiskResult<bool> {
-        let per_file = self.file_size(queue) / LEN;
-        let mut index = state.files.start / LEN + per_file;
+        let per_file = self.file_size(queue) / ENTRY_BYTES;
+        let mut index = state.files.start / ENTRY_BYTES + per_file;
         while index < state.batches.end {
             let before = self.batch(queue, index - 1, Wait::ForDisk)?;
             let after = self.batch(queue, index, Wait::ForDisk)?;
@@ -439,7 +439,7 @@ impl Queues {
         state: &QueueState,
         trusted: u64,
     ) -> DiskResult<bool> {
-        let end_byte = state.batches.end * LEN;
+        let end_byte = state.batches.end * ENTRY_BYTES;
         let mut base = state.files.end;
         while base > state.files.start && base > end_byte {
             base -= self.file_size(queue);
@@ -448,7 +448,7 @@ impl Queues {
             if bytes == 0 {
                 continue;
             }
-            let last = (base + from + bytes - 1) / LEN;
+            let last = (base + from + bytes - 1) / ENTRY_BYTES;
             for index in last.saturating_sub(1).max(state.batches.end)..=last {
                 let slot = self.batch(queue, index, Wait::ForDisk)?;
                 let is_known = (self.log.min()..trusted).contains(&slot.physical_offset);
@@ -479,13 +479,13 @@ impl Queues {
         if !queue.is_batch() {
             return Ok(true);
         }
-        let first = self.batch(queue, base / LEN, Wait::ForDisk)?;
+        let first = self.batch(queue, base / ENTRY_BYTES, Wait::ForDisk)?;
         Ok(first.is_written() && first.physical_offset < durable)
     }
 
     /// Deletes everything after the end of the queue.
     pub(super) fn trim_batches(&self, queue: &Queue, state: &mut QueueState) -> DiskResult<()> {
-        self.cut_after_byte(queue, state, state.batches.end * LEN)
+        self.cut_after_byte(queue, state, state.batches.end * ENTRY_BYTES)
     }
 
     /// Moves the start of the queue to its first record that is still in the log. The caller holds
@@ -505,7 +505,7 @@ impl Queues {
         };
         state.batches.start = start;
         queue.raise_min(min);
-        Ok(start * LEN)
+        Ok(start * ENTRY_BYTES)
     }
 }
 

@@ -26,9 +26,9 @@ use super::{Queue, Queues};
 use crate::disk::{Disk, DiskResult};
 use crate::file_names::CHECKSUMS_FOLDER;
 
-const FILE: &str = "queues";
+const QUEUE_BOUNDS_FILE: &str = "queues";
 /// The file is written again if it has this many rows for each queue.
-const ROWS_MAX: usize = 3;
+const ROWS_PER_QUEUE_MAX: usize = 3;
 const ROW_LEN: usize = 36;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,7 +164,7 @@ impl KnownBounds {
     pub(crate) fn read(disk: &dyn Disk, root: &Path) -> DiskResult<Self> {
         let dir = root.join(CHECKSUMS_FOLDER);
         let (mut file, mut table) = (File::Missing, Table::default());
-        if let Some(content) = disk.read_whole(&dir.join(FILE))? {
+        if let Some(content) = disk.read_whole(&dir.join(QUEUE_BOUNDS_FILE))? {
             let (mut rest, mut count) = (&content[..], 0);
             while let Some((part, after)) = decode(rest) {
                 (rest, count) = (after, count + rows(&part));
@@ -191,13 +191,13 @@ impl KnownBounds {
         let rows_max = {
             let mut table = lock(&self.table);
             table.apply(part);
-            ROWS_MAX * table.queues
+            ROWS_PER_QUEUE_MAX * table.queues
         };
         let File::Intact { len, rows } = std::mem::replace(file, File::Unknown) else {
             return false;
         };
         let write = || {
-            let file = disk.open(&self.dir.join(FILE))?;
+            let file = disk.open(&self.dir.join(QUEUE_BOUNDS_FILE))?;
             file.write_at(&bytes, len).and_then(|()| file.sync())
         };
         let is_written = rows + new_rows <= rows_max && write().is_ok();
@@ -213,7 +213,7 @@ impl KnownBounds {
             let mut table = lock(&self.table);
             (table.encode_from(log_min), table.queues)
         };
-        disk.write_whole(&self.dir.join(FILE), &bytes)?;
+        disk.write_whole(&self.dir.join(QUEUE_BOUNDS_FILE), &bytes)?;
         *file = File::Intact { len: bytes.len() as u64, rows };
         Ok(())
     }
@@ -221,7 +221,7 @@ impl KnownBounds {
     fn remove(&self, disk: &dyn Disk, file: &mut File) -> DiskResult<()> {
         if *file != File::Missing {
             *file = File::Unknown;
-            disk.remove(&self.dir.join(FILE))?;
+            disk.remove(&self.dir.join(QUEUE_BOUNDS_FILE))?;
             disk.sync_deletions(&self.dir)?;
             *file = File::Missing;
         }

@@ -25,14 +25,14 @@ use crate::handles::FileKey;
 const HEAD_LEN: usize = 20;
 const UNIT_LEN_MAX: usize = i16::MAX as usize;
 /// Bytes that stay free at the end of a file for the end mark (Java: `END_BLANK_DATA_LENGTH`).
-const END_LEN: u64 = 4;
-const END_MARK: [u8; 2] = (-1i16).to_be_bytes();
+const END_MARKER_LEN: u64 = 4;
+const END_MARKER: [u8; 2] = (-1i16).to_be_bytes();
 /// The last position whose address is below all hashes.
 const POSITION_MAX: u64 = (i32::MIN as i64 - 1).wrapping_sub(i64::MIN) as u64;
 /// Maximum number of entries searched for the last one with an address.
-const LOOKS_BACK: u64 = 4096;
+const LOOKBACK_ENTRIES_MAX: u64 = 4096;
 /// This bit in the owner number of an open file marks the queue's extension files.
-const OWNER_BIT: u64 = 1 << 63;
+const EXTENSION_OWNER_BIT: u64 = 1 << 63;
 
 /// The extra data of one queue entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Queues {
     }
 
     pub(super) fn extension_owner(queue: &Queue) -> u64 {
-        queue.owner | OWNER_BIT
+        queue.owner | EXTENSION_OWNER_BIT
     }
 
     fn extension_file(&self, queue: &Queue, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
@@ -187,17 +187,17 @@ impl Queues {
         let file_size = self.extension_file_size;
         let len = unit.len() as u64;
         if unit.len() > UNIT_LEN_MAX
-            || len + END_LEN > file_size
+            || len + END_MARKER_LEN > file_size
             || extension.end > POSITION_MAX - len
         {
             return Ok(None);
         }
         let mut base = extension.end / file_size * file_size;
-        if extension.end + len + END_LEN > base + file_size {
+        if extension.end + len + END_MARKER_LEN > base + file_size {
             if extension.files.contains(&extension.end) {
                 let position = extension.end;
-                self.extension_file(queue, base)?.write_at(&END_MARK, position - base)?;
-                merge(&mut extension.dirty, position..position + END_MARK.len() as u64);
+                self.extension_file(queue, base)?.write_at(&END_MARKER, position - base)?;
+                merge(&mut extension.dirty, position..position + END_MARKER.len() as u64);
             }
             base += file_size;
             extension.end = base;
@@ -234,7 +234,7 @@ impl Queues {
         };
         let mut end = files.end;
         let start = state.files.start / ENTRY_LEN as u64;
-        for index in (start.max(index.saturating_sub(LOOKS_BACK))..index).rev() {
+        for index in (start.max(index.saturating_sub(LOOKBACK_ENTRIES_MAX))..index).rev() {
             let tags_code = self.slot(queue, index)?.tags_code;
             let Some(position) = position_of(tags_code) else { continue };
             end = match self.unit(queue, tags_code, Wait::ForDisk)? {

@@ -19,7 +19,7 @@ use crate::flush::Dirty;
 use crate::handles::FileKey;
 
 /// Page size for the flush rules.
-const PAGE: u64 = 4096;
+const PAGE_SIZE: u64 = 4096;
 
 impl Queues {
     pub(super) fn queue_dir(&self, queue: &Queue) -> PathBuf {
@@ -255,7 +255,7 @@ impl Queues {
             }
             let mut state = queue.state();
             let Some(range) = state.dirty.clone() else { continue };
-            let is_small = range.end / PAGE - range.start / PAGE < least_pages;
+            let is_small = range.end / PAGE_SIZE - range.start / PAGE_SIZE < least_pages;
             let written = self.write_out(&queue, &mut state);
             if written.is_ok() && !is_small {
                 state.dirty = None;
@@ -380,7 +380,7 @@ impl Queues {
 }
 
 /// Maximum number of files checked for their length.
-const LOOKS: usize = 16;
+const CHECKED_FILES_MAX: usize = 16;
 
 /// Returns the most frequent length of the first queue files found; `None` if there are no files.
 pub(crate) fn found_file_size(
@@ -390,7 +390,7 @@ pub(crate) fn found_file_size(
 ) -> DiskResult<Option<u64>> {
     let mut found = Vec::new();
     // There may be a million topics, but the first ones nearly always have enough files.
-    'files: for most in [4 * LOOKS, usize::MAX] {
+    'files: for most in [4 * CHECKED_FILES_MAX, usize::MAX] {
         found.clear();
         let topics = disk.some_dirs(dir, most)?;
         for topic in topics.iter().map(|name| dir.join(name)) {
@@ -399,7 +399,7 @@ pub(crate) fn found_file_size(
                     if !file.is_dir && file.len > 0 && base_of(&file.name).is_some() {
                         found.push(file.len);
                     }
-                    if found.len() >= LOOKS {
+                    if found.len() >= CHECKED_FILES_MAX {
                         break 'files;
                     }
                 }

@@ -22,14 +22,14 @@ use crate::error::ReadError;
 use crate::multi_dispatch::is_lmq;
 
 /// Maximum number of entries on each side that are searched for a valid one.
-const NEIGHBOURS_MAX: u64 = 4096;
+const NEIGHBOUR_ENTRIES_MAX: u64 = 4096;
 /// Entries added at a time.
-const BATCH: usize = 1024;
+const BATCH_ENTRIES: usize = 1024;
 /// Bytes of log read at a time.
-const STEP: usize = 1 << 20;
+const READ_CHUNK_BYTES: usize = 1 << 20;
 /// Maximum number of entries remembered as impossible to rebuild, because their records are damaged
 /// as well.
-const UNREPAIRABLE_MAX: usize = 10_000;
+const UNREPAIRABLE_ENTRIES_MAX: usize = 10_000;
 
 impl Queues {
     /// Returns true if the queue's entries can be rebuilt from the log.
@@ -46,7 +46,7 @@ impl Queues {
         let mut first = 0;
         self.records_of(queue, stretch, &mut |record, offset| {
             let Some((index, slot)) = self.entry_of(record, offset) else { return Ok(true) };
-            if index != first + row.len() as u64 || row.len() >= BATCH {
+            if index != first + row.len() as u64 || row.len() >= BATCH_ENTRIES {
                 self.put(queue, first, &row)?;
                 row.clear();
                 first = index;
@@ -83,7 +83,7 @@ impl Queues {
                 "entries of the consume queue were damaged and were rebuilt from the log");
         } else {
             let mut unrepairable = lock(&self.unrepairable);
-            if unrepairable.len() + wrong.len() > UNREPAIRABLE_MAX {
+            if unrepairable.len() + wrong.len() > UNREPAIRABLE_ENTRIES_MAX {
                 unrepairable.clear();
             }
             unrepairable.extend(wrong.iter().map(|entry| (queue.owner, entry.queue_offset.0)));
@@ -156,8 +156,9 @@ impl Queues {
     /// valid entries.
     fn neighbours(&self, queue: &Queue, wanted: &Range<u64>) -> DiskResult<(u64, u64)> {
         let mut from = self.log.min();
-        for index in
-            (queue.min().max(wanted.start.saturating_sub(NEIGHBOURS_MAX))..wanted.start).rev()
+        for index in (queue.min().max(wanted.start.saturating_sub(NEIGHBOUR_ENTRIES_MAX))
+            ..wanted.start)
+            .rev()
         {
             if self.matches_record(queue, index)? {
                 from = from.max(self.slot(queue, index)?.end());
@@ -165,7 +166,7 @@ impl Queues {
             }
         }
         let mut until = self.log.appended();
-        for index in wanted.end..queue.max().min(wanted.end.saturating_add(NEIGHBOURS_MAX)) {
+        for index in wanted.end..queue.max().min(wanted.end.saturating_add(NEIGHBOUR_ENTRIES_MAX)) {
             if self.matches_record(queue, index)? {
                 until = until.min(self.slot(queue, index)?.physical_offset);
                 break;
@@ -202,7 +203,7 @@ impl Queues {
         while at + 8 <= stretch.end {
             let Some(base) = self.log.file_of(at) else { return Ok(()) };
             let file_end = base + self.log.file_size();
-            let most = STEP.max(least);
+            let most = READ_CHUNK_BYTES.max(least);
             let walked = self.log.with_bytes(at, least, most, &mut buffer, |bytes| {
                 let mut done = 0;
                 loop {
@@ -282,9 +283,10 @@ const MAGIC_END: usize = 8;
 
 /// Returns the distance from the start of `rest` to the next possible record, found by its magic.
 fn next_magic(rest: &[u8]) -> Option<usize> {
-    const AT: usize = 4;
+    const MAGIC_POSITION: usize = 4;
     let magic = &MAGIC_V1.to_be_bytes()[..3];
-    let found = rest.get(AT + 1..)?.windows(magic.len()).position(|window| window == magic)?;
+    let found =
+        rest.get(MAGIC_POSITION + 1..)?.windows(magic.len()).position(|window| window == magic)?;
     Some(found + 1)
 }
 

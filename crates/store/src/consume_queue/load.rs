@@ -25,11 +25,11 @@ use crate::multi_dispatch::is_lmq;
 
 /// Position of the size in an entry.
 const SIZE_AT: u64 = 8;
-const SIZE_LEN: usize = 4;
+const SIZE_FIELD_LEN: usize = 4;
 /// If the last entry does not match its record, this many entries before it are checked one by one.
 const NEAR_END: u64 = 1024;
 /// Entries at the end of the last file that are read in one call. They cover more than a page.
-const LAST_ENTRIES: u64 = 206;
+const TAIL_READ_ENTRIES: u64 = 206;
 
 /// The last entries in a queue's last file. Only zeros follow them.
 #[derive(Default)]
@@ -119,17 +119,20 @@ impl Queues {
     /// Reads the end of the data in the last file, because a search in its holes would fill the
     /// page cache with zeros.
     fn last_entries(&self, queue: &Queue, files: &Range<u64>) -> DiskResult<LastEntries> {
-        const LEN: u64 = ENTRY_LEN as u64;
+        const ENTRY_BYTES: u64 = ENTRY_LEN as u64;
         if files.is_empty() {
             return Ok(LastEntries::default());
         }
         let base = files.end - self.file_size;
         let file = self.file(queue, base)?;
-        let end = file.data(0)?.last().map_or(0, |data| data.end.min(self.file_size).div_ceil(LEN));
-        let start = end.saturating_sub(LAST_ENTRIES);
-        let mut bytes = vec![0; ((end - start) * LEN) as usize];
-        file.read_at(&mut bytes, start * LEN)?;
-        Ok(LastEntries { first: base / LEN + start, bytes })
+        let end = file
+            .data(0)?
+            .last()
+            .map_or(0, |data| data.end.min(self.file_size).div_ceil(ENTRY_BYTES));
+        let start = end.saturating_sub(TAIL_READ_ENTRIES);
+        let mut bytes = vec![0; ((end - start) * ENTRY_BYTES) as usize];
+        file.read_at(&mut bytes, start * ENTRY_BYTES)?;
+        Ok(LastEntries { first: base / ENTRY_BYTES + start, bytes })
     }
 
     /// Returns the end of the entries in `range` whose records are in the log. Invalid entries are
@@ -364,13 +367,13 @@ impl Queues {
         if state.files.contains(&end_byte) {
             let base = self.base(queue, end_byte);
             let file = self.file(queue, base)?;
-            let mut size = [0; SIZE_LEN];
+            let mut size = [0; SIZE_FIELD_LEN];
             file.read_at(&mut size, end_byte - base + SIZE_AT)?;
-            if size != [0; SIZE_LEN] {
+            if size != [0; SIZE_FIELD_LEN] {
                 // Clear the size first, because without it half an entry could look like the entry
                 // of an older record. Sync the size, because the rest may be zeros already.
                 let at = end_byte - base + SIZE_AT;
-                self.log.cut_file(&*file, at..at + SIZE_LEN as u64, Allocation::Sparse)?;
+                self.log.cut_file(&*file, at..at + SIZE_FIELD_LEN as u64, Allocation::Sparse)?;
             }
         }
         self.cut_after_byte(queue, state, end_byte)

@@ -300,7 +300,7 @@ impl Queues {
         new: &mut [u8],
         is_extended: bool,
     ) -> DiskResult<bool> {
-        const TAGS_AT: usize = 12;
+        const TAGS_CODE_POSITION: usize = 12;
         let mut bytes = vec![0; new.len()];
         file.read_at(&mut bytes, at)?;
         if is_extended {
@@ -314,7 +314,7 @@ impl Queues {
                 continue;
             }
             // A power cut may have torn the entry.
-            let unit = if old[..TAGS_AT] == new[..TAGS_AT] {
+            let unit = if old[..TAGS_CODE_POSITION] == new[..TAGS_CODE_POSITION] {
                 self.unit(queue, Slot::decode(old).tags_code, Wait::ForDisk)?
             } else {
                 None

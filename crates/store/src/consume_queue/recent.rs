@@ -9,7 +9,7 @@ use skua_protocol::by_name::mix;
 use super::{Queue, Queues};
 
 /// Number of queues that can be found. The name of a queue decides its only possible place.
-const SLOTS: usize = 512;
+const CACHE_SLOTS: usize = 512;
 
 /// Gives out numbers instead of queues, because a clone of a queue costs two atomic writes.
 #[derive(Default)]
@@ -24,10 +24,10 @@ impl RecentQueues {
     /// queue may not be loaded yet.
     pub(crate) fn get(&mut self, queues: &Queues, topic: &str, id: QueueId) -> usize {
         if self.slots.is_empty() {
-            self.slots.resize(SLOTS, (0, 0));
+            self.slots.resize(CACHE_SLOTS, (0, 0));
         }
         let hash = (mix(0, topic) as usize).wrapping_add(id.0 as usize);
-        let slot = &mut self.slots[hash % SLOTS];
+        let slot = &mut self.slots[hash % CACHE_SLOTS];
         let is_wanted = |it: &Arc<Queue>| it.id() == id && it.topic() == topic && !it.is_deleted();
         if slot.0 != hash || !self.queues.get(slot.1).is_some_and(is_wanted) {
             *slot = (hash, self.queues.len());
@@ -38,7 +38,7 @@ impl RecentQueues {
 
     /// Empties the cache if most of its queues have lost their place.
     pub(crate) fn trim(&mut self) {
-        if self.queues.len() > 4 * SLOTS {
+        if self.queues.len() > 4 * CACHE_SLOTS {
             self.queues = Vec::new();
         }
     }

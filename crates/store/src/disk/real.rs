@@ -25,7 +25,7 @@ use super::{
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
 /// The content of a lock file that Skua has held last.
-const SIGNATURE: &[u8; 4] = b"skua";
+const LOCK_FILE_SIGNATURE: &[u8; 4] = b"skua";
 
 /// The machine's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -234,9 +234,9 @@ impl Disk for RealDisk {
         }
         let metadata = file.metadata().map_err(fail)?;
         if metadata.len() == 0 {
-            file.write_all(SIGNATURE).map_err(fail)?;
+            file.write_all(LOCK_FILE_SIGNATURE).map_err(fail)?;
         }
-        let mut content = [0; SIGNATURE.len()];
+        let mut content = [0; LOCK_FILE_SIGNATURE.len()];
         let was_held_by_other = file.read_exact_at(&mut content, 0).is_ok() && content == *b"lock";
         let id = (metadata.dev(), metadata.ino());
         held.insert(id);
@@ -270,16 +270,16 @@ impl FileSystem for RealFileSystem {
 #[cfg(target_os = "linux")]
 fn tells_of_failed_writes(file: &File) -> io::Result<bool> {
     use rustix::fs::FsWord;
-    const EXT4: FsWord = 0xEF53;
-    const XFS: FsWord = 0x5846_5342;
-    const BTRFS: FsWord = 0x9123_683E;
-    const TMPFS: FsWord = 0x0102_1994;
+    const EXT4_MAGIC: FsWord = 0xEF53;
+    const XFS_MAGIC: FsWord = 0x5846_5342;
+    const BTRFS_MAGIC: FsWord = 0x9123_683E;
+    const TMPFS_MAGIC: FsWord = 0x0102_1994;
     let name = rustix::system::uname();
     let release = name.release().to_string_lossy();
     let mut parts = release.split(['.', '-']).map(|part| part.parse().unwrap_or(0));
     let version: (u32, u32) = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
     let kind = rustix::fs::fstatfs(file)?.f_type;
-    Ok(version >= (5, 8) && [EXT4, XFS, BTRFS, TMPFS].contains(&kind))
+    Ok(version >= (5, 8) && [EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC, TMPFS_MAGIC].contains(&kind))
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -305,7 +305,8 @@ impl DiskLock for RealLock {
     }
 
     fn sign(&self) -> DiskResult<()> {
-        let signed = self.file.write_all_at(SIGNATURE, 0).and_then(|()| self.file.sync_data());
+        let signed =
+            self.file.write_all_at(LOCK_FILE_SIGNATURE, 0).and_then(|()| self.file.sync_data());
         signed.map_err(|e| DiskError::new("write", &self.path, e))
     }
 }

@@ -7,11 +7,11 @@ use super::layout::{ENTRY_LEN, HEADER_LEN, Header, IndexEntry, Layout, SLOT_LEN}
 use crate::disk::{DiskFile, DiskResult};
 
 /// Slots that are less than this many bytes apart are read and written together.
-const GAP_MAX: u64 = 1024;
+const COALESCE_GAP_MAX: u64 = 1024;
 /// Bytes of the slot table handled at a time.
-const RUN_BYTES: u64 = 256 * 1024;
+const SLOT_CHUNK_BYTES: u64 = 256 * 1024;
 /// Entries read at a time when a slot table is built.
-const BLOCK_ENTRIES: u32 = 64 * 1024;
+const ENTRIES_PER_READ: u32 = 64 * 1024;
 
 /// The newest entries, which are not in their file yet.
 #[derive(Debug, Default)]
@@ -121,8 +121,8 @@ fn runs<T>(items: &[T], slot: impl Fn(&T) -> u32 + Copy) -> impl Iterator<Item =
         let mut last = first;
         let end = rest.iter().position(|item| {
             let at = slot(item);
-            let is_far = u64::from(at - last) * SLOT_LEN > GAP_MAX
-                || u64::from(at - first) * SLOT_LEN >= RUN_BYTES;
+            let is_far = u64::from(at - last) * SLOT_LEN > COALESCE_GAP_MAX
+                || u64::from(at - first) * SLOT_LEN >= SLOT_CHUNK_BYTES;
             last = at;
             is_far && at != first
         });
@@ -144,7 +144,7 @@ pub(super) fn rebuild_slots(
     let mut bytes = Vec::new();
     let mut number = 1;
     while number < header.count {
-        let count = BLOCK_ENTRIES.min(header.count - number);
+        let count = ENTRIES_PER_READ.min(header.count - number);
         bytes.resize(count as usize * ENTRY_LEN, 0);
         file.read_at(&mut bytes, layout.entry_at(number))?;
         let (entries, _) = bytes.as_chunks::<ENTRY_LEN>();
@@ -156,7 +156,7 @@ pub(super) fn rebuild_slots(
     }
     header.used_slots = table.iter().filter(|number| **number != 0).count() as u32;
     let mut at = HEADER_LEN as u64;
-    for part in table.chunks((RUN_BYTES / SLOT_LEN) as usize) {
+    for part in table.chunks((SLOT_CHUNK_BYTES / SLOT_LEN) as usize) {
         let wanted: Vec<u8> = part.iter().flat_map(|number| number.to_be_bytes()).collect();
         bytes.resize(wanted.len(), 0);
         file.read_at(&mut bytes, at)?;

@@ -11,7 +11,7 @@ use skua_protocol::record::Record;
 use super::hashes::{KeyProperties, hashes_to_index};
 
 /// Maximum number of waiting keys. The others are read from the log later.
-const KEYS_MAX: usize = 32 * 1024;
+const PENDING_KEYS_MAX: usize = 32 * 1024;
 
 /// One key of a record.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +55,7 @@ impl Keys {
             self.begin(more.stretch.start);
         }
         let follows = self.stretch.end == more.stretch.start;
-        if follows && self.keys.len() + more.keys.len() <= KEYS_MAX {
+        if follows && self.keys.len() + more.keys.len() <= PENDING_KEYS_MAX {
             self.keys.extend_from_slice(&more.keys);
             self.stretch.end = more.stretch.end;
         }

@@ -152,11 +152,11 @@ impl IndexEntry {
 /// Java's `String.hashCode` for a text that continues after another text, whose hash is `before`.
 pub(crate) fn hash_on(before: i32, text: &str) -> i32 {
     /// Characters processed together, because single steps would have to wait for each other.
-    const UNITS: usize = 8;
+    const HASH_CHUNK_CHARS: usize = 8;
     /// 31 to the power of the distance from the end.
-    const POWERS: [i32; UNITS + 1] = {
-        let mut powers = [1_i32; UNITS + 1];
-        let mut at = UNITS;
+    const POWERS_OF_31: [i32; HASH_CHUNK_CHARS + 1] = {
+        let mut powers = [1_i32; HASH_CHUNK_CHARS + 1];
+        let mut at = HASH_CHUNK_CHARS;
         while at > 0 {
             powers[at - 1] = powers[at].wrapping_mul(31);
             at -= 1;
@@ -167,13 +167,13 @@ pub(crate) fn hash_on(before: i32, text: &str) -> i32 {
     if !text.is_ascii() {
         return text.encode_utf16().fold(before, step);
     }
-    let (chunks, rest) = text.as_bytes().as_chunks::<UNITS>();
+    let (chunks, rest) = text.as_bytes().as_chunks::<HASH_CHUNK_CHARS>();
     let hash = chunks.iter().fold(before, |hash, units| {
         let terms = units
             .iter()
-            .zip(&POWERS[1..])
+            .zip(&POWERS_OF_31[1..])
             .map(|(unit, power)| i32::from(*unit).wrapping_mul(*power));
-        terms.fold(hash.wrapping_mul(POWERS[0]), i32::wrapping_add)
+        terms.fold(hash.wrapping_mul(POWERS_OF_31[0]), i32::wrapping_add)
     });
     rest.iter().fold(hash, |hash, byte| step(hash, u16::from(*byte)))
 }

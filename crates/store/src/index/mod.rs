@@ -39,7 +39,7 @@ pub(crate) use hashes::{KeyProperties, key_hashes};
 pub use query::{Found, KeyKind, KeyQuery};
 
 /// Owner number of the index files among the open files. No queue has it.
-const OWNER: u64 = u64::MAX;
+const INDEX_OWNER_ID: u64 = u64::MAX;
 /// Entries collected before they are written: about 2 MB. With this many, updating the slot table
 /// costs little per entry.
 const BATCH_ENTRIES: usize = 64 * 1024;
@@ -144,7 +144,7 @@ impl Index {
     }
 
     fn file(&self, name: u64) -> DiskResult<Arc<dyn DiskFile>> {
-        self.handles.get(FileKey { owner: OWNER, base: name }, || path_of(&self.dir, name))
+        self.handles.get(FileKey { owner: INDEX_OWNER_ID, base: name }, || path_of(&self.dir, name))
     }
 
     /// Rebuilds the slots of the newest file after a crash, which reads all its entries.
@@ -189,7 +189,7 @@ impl Index {
         let header = Header::after(newest.map(|newest| &newest.header));
         let size = self.layout.file_size();
         let file = self.disk.create(&path_of(&self.dir, name), size, Allocation::Sparse)?;
-        self.handles.insert(FileKey { owner: OWNER, base: name }, file);
+        self.handles.insert(FileKey { owner: INDEX_OWNER_ID, base: name }, file);
         state.last_name = name;
         state.has_new_file = true;
         state.files.push(File { name, header, saved: Header::default(), needs_slots: false });
@@ -212,7 +212,7 @@ impl Index {
     fn delete_expired(&self, state: &mut State, min: u64) -> DiskResult<()> {
         while state.files.len() > 1 && state.files[0].header.last_offset < min {
             let name = state.files[0].name;
-            self.handles.forget(FileKey { owner: OWNER, base: name });
+            self.handles.forget(FileKey { owner: INDEX_OWNER_ID, base: name });
             self.disk.remove(&path_of(&self.dir, name))?;
             state.files.remove(0);
         }

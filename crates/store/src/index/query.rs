@@ -14,9 +14,9 @@ use crate::disk::{DiskFile, DiskResult};
 
 /// Maximum number of entries read for one search. Java has no limit, so a tag with millions of
 /// messages and a short time range can take minutes.
-const ENTRIES_MAX: u32 = 2_000_000;
+const SCANNED_ENTRIES_MAX: u32 = 2_000_000;
 /// Entries read at a time, because older entries of a slot are often close.
-const BLOCK_ENTRIES: u32 = 64;
+const ENTRIES_PER_READ: u32 = 64;
 
 /// The kind of key that the search compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl Index {
                 while let Some(entry) = chain.next()? {
                     looked_at += 1;
                     let is_hit = entry.hash == hash && is_within(header, &entry, begin, end);
-                    if looked_at > ENTRIES_MAX || (is_hit && !hit(entry.offset)?) {
+                    if looked_at > SCANNED_ENTRIES_MAX || (is_hit && !hit(entry.offset)?) {
                         return Ok(());
                     }
                 }
@@ -171,7 +171,7 @@ impl<'a> Chain<'a> {
             }
             let in_block = number.wrapping_sub(self.block_start) as usize * ENTRY_LEN;
             if number < self.block_start || in_block + ENTRY_LEN > self.block.len() {
-                self.block_start = number.saturating_sub(BLOCK_ENTRIES - 1);
+                self.block_start = number.saturating_sub(ENTRIES_PER_READ - 1);
                 let count = number - self.block_start + 1;
                 self.block.resize(count as usize * ENTRY_LEN, 0);
                 let at = self.layout.entry_at(self.block_start);

@@ -141,7 +141,7 @@ fn a_change_is_found_in_a_write_ahead_log_and_in_a_table_file() {
             assert!(refusal(&disk).contains(changed), "{layout}");
         }
     }
-    for (folder, changed) in [(POPS, "popped messages"), (ACCESS[1], "access rules")] {
+    for (folder, changed) in [(POP_DB_PATH, "popped messages"), (ACL_DB_PATHS[1], "access rules")] {
         let disk = fixtures.disk("separate/stopped");
         edit(&disk, |it| {
             let known = it.databases.get_mut(folder).expect("noted");
@@ -175,10 +175,10 @@ fn a_broker_that_runs_without_its_keys_cannot_hand_the_rows_over() {
     let all = InRocksDb { tables, pops: true, users: true, rules: true, shared: false };
     let unread = |keys: InRocksDb| keys.find_unread(&disk, root()).expect("read").map(|it| it.path);
     assert_eq!(unread(all), None);
-    assert_eq!(unread(InRocksDb { tables: None, ..all }), Some(root().join(TOPICS)));
-    assert_eq!(unread(InRocksDb { pops: false, ..all }), Some(root().join(POPS)));
+    assert_eq!(unread(InRocksDb { tables: None, ..all }), Some(root().join(TOPICS_DB_PATH)));
+    assert_eq!(unread(InRocksDb { pops: false, ..all }), Some(root().join(POP_DB_PATH)));
     // The key for another layout does not read these rows.
-    for (layout, folder) in [("v2", V2), ("single", SINGLE)] {
+    for (layout, folder) in [("v2", CONFIG_V2_DB_PATH), ("single", METADATA_DB_PATH)] {
         let disk = Fixtures::unpack().disk(&format!("{layout}/stopped"));
         let unread = all.find_unread(&disk, root()).expect("read");
         assert_eq!(unread.map(|it| it.path), Some(root().join(folder)));
@@ -188,8 +188,8 @@ fn a_broker_that_runs_without_its_keys_cannot_hand_the_rows_over() {
 #[test]
 fn damaged_files_of_rocksdb_cause_no_panic() {
     let disk = Fixtures::unpack().disk("single/running");
-    let folder = root().join(SINGLE);
-    let db = RocksDb::find(&disk, root(), SINGLE).expect("read").expect("a RocksDB");
+    let folder = root().join(METADATA_DB_PATH);
+    let db = RocksDb::find(&disk, root(), METADATA_DB_PATH).expect("read").expect("a RocksDB");
     for file in disk.list(&folder).expect("listed") {
         let path = folder.join(&file.name);
         let whole = disk.read_whole(&path).expect("read").expect("listed");
@@ -315,7 +315,7 @@ fn rocketmq_after_a_failed_start_is_not_prepared_again() {
     assert!(unfinished().is_some());
     check_start(&options(), &disk).expect("Skua can start again");
     // RocketMQ creates the folder again.
-    fixtures.copy(&disk, "separate/running", TOPICS);
+    fixtures.copy(&disk, "separate/running", TOPICS_DB_PATH);
     put(&disk, "config/topics/IDENTITY", b"new");
     let refused = refusal(&disk);
     assert!(refused.contains("its old name") && !refused.contains("out of date"), "{refused}");
@@ -331,9 +331,9 @@ fn open_pops_are_read_and_searched_in_the_log() {
     }
     // The beginning of the write-ahead log has the rows before their deletion.
     let disk = fixtures.disk("separate/running");
-    let files = disk.list(&root().join(POPS)).expect("listed");
+    let files = disk.list(&root().join(POP_DB_PATH)).expect("listed");
     let name = files.iter().map(|it| &it.name).filter(|it| it.ends_with(".log")).max();
-    let name = format!("{POPS}/{}", name.expect("a write-ahead log"));
+    let name = format!("{POP_DB_PATH}/{}", name.expect("a write-ahead log"));
     let whole = disk.read_whole(&root().join(&name)).expect("read").expect("listed");
     let pops = (0..whole.len()).step_by(50).find_map(|len| {
         put(&disk, &name, &whole[..len]);

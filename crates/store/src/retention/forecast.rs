@@ -7,11 +7,11 @@ use skua_protocol::Millis;
 use super::RetentionRules;
 
 /// The rate is that of this many milliseconds. So it is right one minute after the load has changed.
-const WINDOW_MS: i64 = 55_000;
+const RATE_WINDOW_MS: i64 = 55_000;
 /// Minimum milliseconds between two samples, because shorter times give no useful rate.
-const SAMPLE_MS: i64 = 5000;
+const SAMPLE_INTERVAL_MS: i64 = 5000;
 /// In every time zone, an hour begins at a multiple of this.
-const QUARTER_MS: i64 = 15 * 60_000;
+const QUARTER_HOUR_MS: i64 = 15 * 60_000;
 
 /// The growth rate of the log.
 #[derive(Clone, Debug, Default)]
@@ -26,11 +26,11 @@ impl Forecast {
         match self.samples.back().map(|(then, _)| now.since(*then)) {
             // The clock was set back.
             Some(..0) => self.samples.clear(),
-            Some(0..SAMPLE_MS) => return,
+            Some(0..SAMPLE_INTERVAL_MS) => return,
             _ => {}
         }
         self.samples.push_back((now, end));
-        while self.samples.len() > 2 && now.since(self.samples[0].0) > WINDOW_MS {
+        while self.samples.len() > 2 && now.since(self.samples[0].0) > RATE_WINDOW_MS {
             self.samples.pop_front();
         }
     }
@@ -55,8 +55,8 @@ pub(crate) fn next_delete_hour(
     from: Millis,
     local_hour: impl Fn(Millis) -> u8,
 ) -> Option<Millis> {
-    let quarter = from.0.div_euclid(QUARTER_MS);
+    let quarter = from.0.div_euclid(QUARTER_HOUR_MS);
     let mut times =
-        (0..=100).map(|nth| from.max(Millis((quarter + nth).saturating_mul(QUARTER_MS))));
+        (0..=100).map(|nth| from.max(Millis((quarter + nth).saturating_mul(QUARTER_HOUR_MS))));
     times.find(|time| rules.delete_hours.contains(&local_hour(*time)))
 }

@@ -9,8 +9,8 @@ use crate::disk::{Disk, DiskResult, Listed};
 use crate::error::{Obstacle, OpenError};
 use crate::file_names::base_of;
 use crate::options::StoreOptions;
-use crate::preparation::{PREPARE, Preparation};
-use crate::rocksdb::{ACCESS, FOLDERS, RocksDb, SHARED};
+use crate::preparation::{PREPARE_ADVICE, Preparation};
+use crate::rocksdb::{ACL_DB_PATHS, DB_FOLDERS, RocksDb, SHARED_DB_PATH};
 
 /// Users and rules in Skua's format.
 const USERS_FILE: &str = "config/auth.json";
@@ -83,19 +83,19 @@ fn rocksdbs(
 ) -> DiskResult<Vec<Obstacle>> {
     let halves = root.join("consumequeue").join(ROCKSDB_HALF_TOPIC);
     let mut found = Vec::new();
-    for (folder, content) in FOLDERS {
+    for (folder, content) in DB_FOLDERS {
         let Some(db) = RocksDb::find(disk, root, folder)? else { continue };
-        let is_access = ACCESS.contains(&folder);
+        let is_access = ACL_DB_PATHS.contains(&folder);
         let is_copied = match taken.filter(|it| is_access && it.knows(folder)) {
             Some(taken) => taken.has_all_of(folder, &db)?,
             // After a kill, half messages may be in the commit log only. RocketMQ reads them again.
-            None if !db.has_rows()? => folder != SHARED || disk.list(&halves)?.is_empty(),
+            None if !db.has_rows()? => folder != SHARED_DB_PATH || disk.list(&halves)?.is_empty(),
             // Earlier releases asked the operator to copy the users.
             None => is_access && taken.is_none() && disk.exists(&root.join(USERS_FILE)),
         };
         if !is_copied {
             let what = format!(
-                "RocketMQ keeps {content} in this RocksDB, which Skua does not read. {PREPARE}"
+                "RocketMQ keeps {content} in this RocksDB, which Skua does not read. {PREPARE_ADVICE}"
             );
             found.push(Obstacle { path: db.path, what });
         }
@@ -104,13 +104,13 @@ fn rocksdbs(
 }
 
 fn tiered_store(root: &Path, disk: &dyn Disk) -> DiskResult<Option<Obstacle>> {
-    const OF_A_SEGMENT: &str = "\"baseOffset\"";
+    const TIERED_SEGMENT_JSON_KEY: &str = "\"baseOffset\"";
     let path = root.join("config/tieredStoreMetadata.json");
     let content = disk.read_whole(&path)?.unwrap_or_default();
     let what = "RocketMQ has messages in its tiered store (messageStorePlugIn), which Skua does not \
                 read. Consume them with RocketMQ: `skua migrate check` prints the steps. When nobody \
                 needs them, move this file out of the store";
-    let has_segments = String::from_utf8_lossy(&content).contains(OF_A_SEGMENT);
+    let has_segments = String::from_utf8_lossy(&content).contains(TIERED_SEGMENT_JSON_KEY);
     Ok(has_segments.then(|| Obstacle { path, what: what.to_owned() }))
 }
 

@@ -18,8 +18,8 @@ use crate::file_walk::{Piece, walk_one_file};
 use crate::options::StoreOptions;
 use crate::timer::TimerCheckpoint;
 
-const MOUNT: &str = "Mount the disk, or correct storePathCommitLog";
-const SET_ASIDE: &str = "To start with an empty store instead, run `skua store set-aside -c FILE` \
+const MOUNT_ADVICE: &str = "Mount the disk, or correct storePathCommitLog";
+const SET_ASIDE_ADVICE: &str = "To start with an empty store instead, run `skua store set-aside -c FILE` \
                          with the broker's file";
 /// Tables with queue offsets. An offset above 0 shows that there was a message.
 const OFFSET_TABLES: [&str; 3] =
@@ -88,11 +88,11 @@ impl<'a> Log<'a> {
 
     /// Operators put the queues or the tables on another disk with a symbolic link.
     fn broken_link(&self) -> DiskResult<Option<Obstacle>> {
-        const FOLDERS: [&str; 5] =
+        const STORE_FOLDERS: [&str; 5] =
             ["config", "consumequeue", "batchconsumequeue", "timerlog", "raft"];
         let root = &self.options.root;
         let listed = self.disk.list(root)?.into_iter();
-        let links = listed.filter(|entry| !entry.is_dir && FOLDERS.contains(&&*entry.name));
+        let links = listed.filter(|entry| !entry.is_dir && STORE_FOLDERS.contains(&&*entry.name));
         let leads_nowhere = |path: &PathBuf| self.disk.space(path).is_err_and(|e| e.is_not_found());
         let what = "this link leads nowhere. Mount the disk, or correct the link. If the files are \
                     lost, remove the link";
@@ -125,7 +125,7 @@ impl<'a> Log<'a> {
         let others: String = others.iter().map(|dir| format!(" or in {dir}")).collect();
         let what = format!(
             "there is no commit log in this folder{others}, but {} shows that the store had \
-             messages. {MOUNT}. {SET_ASIDE}",
+             messages. {MOUNT_ADVICE}. {SET_ASIDE_ADVICE}",
             witness.display()
         );
         Ok(Some(Obstacle { path: self.folders.first().to_owned(), what }))
@@ -170,9 +170,9 @@ impl<'a> Log<'a> {
 
     /// Finds a log with messages whose root folder is away.
     fn root(&self) -> DiskResult<Option<Obstacle>> {
-        const OF_A_STORE: [&str; 4] = ["config", "checkpoint", "consumequeue", "abort"];
+        const STORE_FILE_NAMES: [&str; 4] = ["config", "checkpoint", "consumequeue", "abort"];
         let root = &self.options.root;
-        if self.disk.list(root)?.iter().any(|entry| OF_A_STORE.contains(&&*entry.name)) {
+        if self.disk.list(root)?.iter().any(|entry| STORE_FILE_NAMES.contains(&&*entry.name)) {
             return Ok(None);
         }
         for folder in self.folders.all().iter().filter(|folder| !folder.starts_with(root)) {
@@ -181,7 +181,7 @@ impl<'a> Log<'a> {
                     "there are no topics, offsets or queues in this folder, but {} \
                      (storePathCommitLog) has messages. Mount the disk, or correct \
                      storePathRootDir. If the folder is lost, create {} to go on with the messages \
-                     alone. {SET_ASIDE}",
+                     alone. {SET_ASIDE_ADVICE}",
                     folder.display(),
                     root.join("config").display()
                 );
@@ -210,22 +210,25 @@ impl<'a> Log<'a> {
         let len = files.iter().map(|file| file.end - file.base).max().unwrap_or(0);
         let gap = files.windows(2).find(|pair| pair[1].base - pair[0].base > len);
         let (at, otherwise) = if let Some(pair) = gap.filter(|_| is_away) {
-            (pair[0].end, SET_ASIDE.to_owned())
+            (pair[0].end, SET_ASIDE_ADVICE.to_owned())
         } else if let Some(extent) = extent.filter(|it| is_away && it.start < first.base) {
             (extent.start, forget(&[LOG_EXTENT_FILE]))
         } else if last.end < end && (is_away || (!self.is_repaired() && self.has_size(last, len))) {
             let names = ["checkpoint", LOG_EXTENT_FILE];
             (
                 last.end,
-                format!("{}. {SET_ASIDE}", forget(&names[..1 + usize::from(extent.is_some())])),
+                format!(
+                    "{}. {SET_ASIDE_ADVICE}",
+                    forget(&names[..1 + usize::from(extent.is_some())])
+                ),
             )
         } else if is_away && self.is_javas() && self.is_full(last)? {
-            (last.end, format!("{}. {SET_ASIDE}", forget(&["checkpoint"])))
+            (last.end, format!("{}. {SET_ASIDE_ADVICE}", forget(&["checkpoint"])))
         } else {
             return Ok(None);
         };
         let what = format!(
-            "the commit log had a file for physical offset {at}, but it is missing. {MOUNT}. \
+            "the commit log had a file for physical offset {at}, but it is missing. {MOUNT_ADVICE}. \
              {otherwise}"
         );
         let path = empty.map_or(self.folders.first(), |dir| dir).to_owned();
@@ -265,8 +268,8 @@ impl<'a> Log<'a> {
         let checkpoint = self.options.root.join("checkpoint");
         let what = format!(
             "this is not the commit log that {0} describes, because it lacks the record that ends \
-             at physical offset {flushed}. {MOUNT}. If this is the right log, it is damaged or an \
-             older copy: delete {0} to go on with it. {SET_ASIDE}",
+             at physical offset {flushed}. {MOUNT_ADVICE}. If this is the right log, it is damaged or an \
+             older copy: delete {0} to go on with it. {SET_ASIDE_ADVICE}",
             checkpoint.display()
         );
         Ok(Some(Obstacle { path: file.path.to_owned(), what }))
@@ -309,10 +312,10 @@ fn record_size(head: [u8; HEAD_LEN]) -> Option<u64> {
 /// Returns true if a record that is not newer than `newest` ends at `end`. Searches backwards, so
 /// it reads the whole file only if there is none.
 fn has_record_before(file: &dyn DiskFile, end: u64, newest: u64) -> DiskResult<bool> {
-    const STEP: u64 = 64 << 10;
+    const READ_CHUNK_BYTES: u64 = 64 << 10;
     let mut bytes = Vec::new();
-    for from in (0..end.div_ceil(STEP)).rev().map(|step| step * STEP) {
-        bytes.resize((end - from).min(STEP + HEAD_LEN as u64 - 1) as usize, 0);
+    for from in (0..end.div_ceil(READ_CHUNK_BYTES)).rev().map(|step| step * READ_CHUNK_BYTES) {
+        bytes.resize((end - from).min(READ_CHUNK_BYTES + HEAD_LEN as u64 - 1) as usize, 0);
         file.read_at(&mut bytes, from)?;
         for (at, head) in (from..).zip(bytes.windows(HEAD_LEN)) {
             if head.first_chunk().and_then(|head| record_size(*head)) == Some(end - at)

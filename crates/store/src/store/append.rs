@@ -22,22 +22,22 @@ use crate::torn;
 use crate::watermark::Epoch;
 
 /// A thread keeps its encoding buffer for the next message unless it is larger than this.
-const KEPT_BUFFER_LEN: usize = 1 << 20;
+const REUSED_BUFFER_LEN_MAX: usize = 1 << 20;
 
 thread_local! {
-    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    static ENCODE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     /// End of the last record that this thread appended since [`note_appends`] began; 0 if it
     /// appended none.
-    static APPENDED: Cell<u64> = const { Cell::new(0) };
+    static LAST_APPEND_END: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Runs `work`. Also returns the end of the last record that it appended on this thread, if any.
 /// The code that answers a request uses this to learn what the answer must wait for. In nested
 /// calls, only the innermost one sees a record.
 pub fn note_appends<T>(work: impl FnOnce() -> T) -> (T, Option<PhysicalOffset>) {
-    let before = APPENDED.replace(0);
+    let before = LAST_APPEND_END.replace(0);
     let result = work();
-    let end = APPENDED.replace(before);
+    let end = LAST_APPEND_END.replace(before);
     (result, (end > 0).then_some(PhysicalOffset(end)))
 }
 
@@ -61,7 +61,7 @@ impl Store {
     /// Makes [`note_appends`] return the end of the whole log, because the answer depends on a
     /// record that was appended earlier, perhaps by another request.
     pub fn note_log(&self) {
-        APPENDED.set(self.appended().0);
+        LAST_APPEND_END.set(self.appended().0);
     }
 
     /// Runs appends that the answer does not wait for, so [`note_appends`] does not see them. Their
@@ -160,11 +160,11 @@ impl Store {
     fn with_buffer(
         append: impl FnOnce(&mut Vec<u8>) -> Result<(), AppendError>,
     ) -> Result<(), AppendError> {
-        let mut buffer = BUFFER.take();
+        let mut buffer = ENCODE_BUFFER.take();
         buffer.clear();
         let result = append(&mut buffer);
-        if buffer.capacity() <= KEPT_BUFFER_LEN {
-            BUFFER.set(buffer);
+        if buffer.capacity() <= REUSED_BUFFER_LEN_MAX {
+            ENCODE_BUFFER.set(buffer);
         }
         result
     }
@@ -410,6 +410,6 @@ fn receipt(
 ) -> Receipt {
     let size = part.bytes.len();
     let end = physical_offset.plus(size as u64);
-    APPENDED.set(end.0);
+    LAST_APPEND_END.set(end.0);
     Receipt { physical_offset, queue_offset, size: size as u32, end, store_timestamp, epoch }
 }

@@ -19,7 +19,7 @@ use crate::timer::TIMER_TOPIC;
 /// Pause of the dispatch thread when the disk is full.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 /// Rounds of dispatch on a connection's thread before the dispatch thread takes over.
-const ROUNDS_HERE: usize = 4;
+const INLINE_DISPATCH_ROUNDS: usize = 4;
 
 impl Store {
     /// Dispatches some of the new records; returns how many. Returns 0 if there are none or the
@@ -43,7 +43,7 @@ impl Store {
         self.end.try_write();
         self.end.tell_round();
         self.wake_flush_for_append();
-        for _ in 0..ROUNDS_HERE {
+        for _ in 0..INLINE_DISPATCH_ROUNDS {
             if self.dispatched().0 >= self.end.visible() {
                 return;
             }

@@ -14,12 +14,12 @@ use crate::index::Snapshot;
 
 /// Pause before indexing continues after it was idle, because many records at once cost less than
 /// single ones.
-const REST: Duration = Duration::from_millis(20);
+const INDEX_LINGER: Duration = Duration::from_millis(20);
 /// Pause when the disk is full.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 const LONG_SLEEP: Duration = Duration::from_secs(3600);
 /// When the store closes, it indexes at most this many bytes of log. The next start does the rest.
-const CLOSE_BYTES: u64 = 1 << 30;
+const SHUTDOWN_INDEX_BYTES_MAX: u64 = 1 << 30;
 
 impl Store {
     /// Indexes some of the dispatched records. Returns how many bytes of log; 0 if there are none
@@ -62,7 +62,7 @@ impl Store {
     pub(crate) fn index_step(&self, context: &Context<'_>, now: Millis) -> Option<Duration> {
         let index = self.index.as_ref()?;
         if self.is_index_idle.swap(false, Ordering::Relaxed) {
-            return Some(REST);
+            return Some(INDEX_LINGER);
         }
         Some(match self.index_round(now) {
             Ok(0) => {
@@ -104,7 +104,7 @@ impl Store {
     pub(crate) fn finish_index(&self) -> DiskResult<()> {
         let Some(index) = &self.index else { return Ok(()) };
         let mut done = 0;
-        while done < CLOSE_BYTES {
+        while done < SHUTDOWN_INDEX_BYTES_MAX {
             // There is no clock here, so a new file is named after the last message's time.
             match self.index_round(self.dispatched_time())? {
                 0 => return Ok(()),

@@ -11,10 +11,10 @@ use crate::error::ReadError;
 use crate::index::{Found, KeyQuery, key_hash};
 
 /// Maximum bytes of messages in an answer, because clients refuse frames of 16 MiB.
-const BYTES_MAX: usize = 12 << 20;
+const RESULT_BYTES_MAX: usize = 12 << 20;
 /// Maximum number of messages read for one search, because messages with other keys can have the same
 /// hash.
-const MESSAGES_MAX: usize = 4_096;
+const SCANNED_MESSAGES_MAX: usize = 4_096;
 /// Maximum number of indexing rounds that a search runs first.
 const CATCH_UP_ROUNDS: usize = 64;
 
@@ -39,12 +39,12 @@ impl Store {
         let mut looked_at = 0;
         index.search(hash, begin, end, &mut |offset| {
             looked_at += 1;
-            if found.len() >= query.count || looked_at > MESSAGES_MAX {
+            if found.len() >= query.count || looked_at > SCANNED_MESSAGES_MAX {
                 return Ok(false);
             }
             match self.matching(query, offset) {
                 Ok(Some(message)) => {
-                    if !found.is_empty() && bytes + message.len() > BYTES_MAX {
+                    if !found.is_empty() && bytes + message.len() > RESULT_BYTES_MAX {
                         return Ok(false);
                     }
                     bytes += message.len();

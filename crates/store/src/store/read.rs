@@ -22,11 +22,11 @@ use crate::options::TransferRules;
 use check::{are_records, keep_records};
 
 /// Queue entries read at first, and later at a time. Only a filter needs the later ones.
-const CHUNK: usize = 64;
-const LATER_CHUNK: usize = 1024;
+const FIRST_READ_ENTRIES: usize = 64;
+const LATER_READ_ENTRIES: usize = 1024;
 /// Largest memory reserved for an answer before its records are read, because a damaged entry may
 /// claim any size.
-const BODY_LEN_USUAL: usize = 1 << 20;
+const PREALLOCATED_BYTES_MAX: usize = 1 << 20;
 
 /// Result of a read (Java: `GetMessageStatus`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -275,7 +275,7 @@ impl Store {
         let log_end = self.log.appended();
         let scan_max = (rules.scan_bytes / 20).max(u64::from(limits.max_messages)).max(1);
         let end = max.min(from.saturating_add(scan_max));
-        let mut wanted = limits.max_messages.clamp(1, CHUNK as u32) as usize;
+        let mut wanted = limits.max_messages.clamp(1, FIRST_READ_ENTRIES as u32) as usize;
         let mut selected = Selected {
             entries: Vec::new(),
             messages: 0,
@@ -340,7 +340,7 @@ impl Store {
                 }
             }
             if (selected.entries.len() as u64) < (selected.next - from) / 2 {
-                wanted = LATER_CHUNK;
+                wanted = LATER_READ_ENTRIES;
             }
         }
         Ok(selected)
@@ -382,7 +382,7 @@ impl Store {
         if wait == Wait::ForDisk {
             self.log.will_need(first);
         }
-        let mut body = Vec::with_capacity((selected.bytes as usize).min(BODY_LEN_USUAL));
+        let mut body = Vec::with_capacity((selected.bytes as usize).min(PREALLOCATED_BYTES_MAX));
         let last = selected.entries.last().map_or(first, |entry| entry.physical_offset.0);
         let count = selected.entries.chunk_by(together).count();
         let mut fetch = Fetch { by_blocks: worth_blocks(first, last, count), last: None, wait };

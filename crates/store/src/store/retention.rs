@@ -19,19 +19,19 @@ use crate::retention::forecast::{Forecast, next_delete_hour};
 use crate::timer::{TIMER_TOPIC, Timer};
 
 /// Milliseconds between two checks of the disk usage.
-const LOOK_MS: i64 = 1000;
+const DISK_CHECK_INTERVAL_MS: i64 = 1000;
 /// Number of rounds that delete after an operator asked for it (Java:
 /// `MAX_MANUAL_DELETE_FILE_TIMES`).
-const ASKED_ROUNDS: u32 = 20;
+const MANUAL_DELETE_ROUNDS: u32 = 20;
 /// Milliseconds between two warnings of one kind.
-const WARNING_MS: i64 = 600_000;
+const WARN_INTERVAL_MS: i64 = 600_000;
 /// Queues whose first offset is updated in one call. Then the thread returns, because appends may
 /// need a new log file.
-const QUEUES_AT_ONCE: usize = 256;
+const QUEUES_PER_STEP: usize = 256;
 /// Topics whose files are checked in one call.
 const TOPICS_AT_ONCE: usize = 32;
 /// Pause of the copying of timer messages, if they fill most of the log.
-const RELOCATION_PAUSE_MS: i64 = 3_600_000;
+const RELOCATION_BACKOFF_MS: i64 = 3_600_000;
 
 /// The broker's part in the deletion of a log file. The files thread calls it.
 pub trait ExpiryWatcher: Send + Sync {
@@ -335,7 +335,7 @@ impl Store {
         let mut progress = lock(&self.retention.progress);
         let progress = &mut *progress;
         if self.retention.is_log_asked.swap(false, Ordering::SeqCst) {
-            (progress.asked, progress.next_round) = (ASKED_ROUNDS, Millis(0));
+            (progress.asked, progress.next_round) = (MANUAL_DELETE_ROUNDS, Millis(0));
         }
         if self.retention.is_search_asked.swap(false, Ordering::SeqCst) {
             (progress.queues_wanted, progress.has_searched) = (true, false);
@@ -367,12 +367,12 @@ impl Store {
         for (at, pause_ms) in [
             (&mut progress.next_log_file, rules.log_pause_ms as i64),
             (&mut progress.next_queue_file, rules.queue_pause_ms as i64),
-            (&mut progress.next_space_warning, WARNING_MS),
-            (&mut progress.next_failure_warning, WARNING_MS),
+            (&mut progress.next_space_warning, WARN_INTERVAL_MS),
+            (&mut progress.next_failure_warning, WARN_INTERVAL_MS),
         ] {
             *at = now.plus(pause_ms).min(*at);
         }
-        let mut next = now.plus(LOOK_MS);
+        let mut next = now.plus(DISK_CHECK_INTERVAL_MS);
         if self.failure().is_some() {
             return next;
         }
@@ -380,7 +380,7 @@ impl Store {
             && now >= progress.next_failure_warning
         {
             tracing::warn!(%cause, "an expired file of the commit log cannot be deleted");
-            progress.next_failure_warning = now.plus(WARNING_MS);
+            progress.next_failure_warning = now.plus(WARN_INTERVAL_MS);
         }
         if progress.left > 0 {
             next = next.min(progress.next_log_file);
@@ -392,7 +392,7 @@ impl Store {
                 progress.has_searched = false;
                 if now >= progress.next_failure_warning {
                     tracing::warn!(%cause, "expired files of consume queues cannot be deleted");
-                    progress.next_failure_warning = now.plus(WARNING_MS);
+                    progress.next_failure_warning = now.plus(WARN_INTERVAL_MS);
                 }
             }
         }
@@ -408,7 +408,7 @@ impl Store {
         now: Millis,
     ) -> DiskResult<()> {
         // While appends are refused, do not wait for a long interval.
-        let most = if verdict.full.is_some() { LOOK_MS } else { i64::MAX };
+        let most = if verdict.full.is_some() { DISK_CHECK_INTERVAL_MS } else { i64::MAX };
         let interval = i64::try_from(rules.round_ms).unwrap_or(i64::MAX).min(most);
         progress.next_round = progress.next_round.min(now.plus(interval));
         let begins = progress.left == 0 && now >= progress.next_round;
@@ -446,7 +446,7 @@ impl Store {
         self.retention.set_kept_for(kept_for);
         if kept_for == Some(KeptFor::Timers) {
             // The copies take only a moment, and the next files may have timer messages, too.
-            progress.next_round = progress.next_round.min(now.plus(LOOK_MS));
+            progress.next_round = progress.next_round.min(now.plus(DISK_CHECK_INTERVAL_MS));
         }
         if !is_due || kept_for.is_some() {
             if begins {
@@ -495,7 +495,7 @@ impl Store {
             let (appended, bytes) = (self.log.appended(), timer.relocated_bytes());
             // If timer messages fill most of the log, another pass would only wear out the disk.
             let is_useless = bytes - pass.bytes_before > pass.len / 2;
-            if is_useless && (0..RELOCATION_PAUSE_MS).contains(&now.since(pass.began)) {
+            if is_useless && (0..RELOCATION_BACKOFF_MS).contains(&now.since(pass.began)) {
                 return Ok(Some(KeptFor::Timers));
             }
             let len = appended.saturating_sub(self.log.min());
@@ -560,7 +560,7 @@ impl Store {
         if used <= rules.max_used_percent || now < progress.next_space_warning {
             return;
         }
-        progress.next_space_warning = now.plus(WARNING_MS);
+        progress.next_space_warning = now.plus(WARN_INTERVAL_MS);
         let forecast = match disk_use.seconds_left {
             _ if verdict.full.is_some() => "messages are refused".to_owned(),
             Some(seconds) => format!(
@@ -595,7 +595,7 @@ impl Store {
                 progress.topics.extend(self.queues.topics("")?);
             }
         }
-        for _ in 0..QUEUES_AT_ONCE {
+        for _ in 0..QUEUES_PER_STEP {
             let Some(queue) = progress.queues.pop() else { break };
             if self.queues.correct_min(&queue)? {
                 progress.topics.insert(queue.topic().into());

@@ -10,22 +10,22 @@ use skua_protocol::sync::lock;
 
 use super::Store;
 use crate::checkpoint::CheckpointFile;
-use crate::commit_log::{CommitLog, Healed, LogHealth, PIECE_MAX};
+use crate::commit_log::{CommitLog, FETCH_BYTES_MAX, Healed, LogHealth};
 use crate::disk::{Disk, DiskResult, Wait};
 use crate::error::OpenError;
 use crate::handles::Handles;
 use crate::options::StoreOptions;
 
 /// Only this many bytes at the end of the log get their checksums at once. A pass does the rest.
-const NEW_BYTES_MAX: u64 = 1 << 30;
+const TAIL_CHECKSUM_BYTES_MAX: u64 = 1 << 30;
 /// The most pieces that one round heals, because new bytes wait for their checksums meanwhile.
-const HEALS_MAX: usize = 64;
+const REPAIRS_PER_ROUND_MAX: usize = 64;
 /// A pass begins no sooner than this many rounds after the one before.
-const ROUNDS_MIN: u64 = 10;
+const SCRUB_INTERVAL_ROUNDS_MIN: u64 = 10;
 /// A record counts as at least this many bytes, because its queue entry is read, too.
-const RECORD_COST: u64 = 512;
+const RECORD_COST_BYTES_MIN: u64 = 512;
 /// The most damaged records that are counted.
-const RECORDS_MAX: usize = 10_000;
+const DAMAGED_RECORDS_MAX: usize = 10_000;
 
 /// The progress of the scrub.
 #[derive(Debug, Default)]
@@ -61,16 +61,19 @@ impl Scrub {
         if at == base {
             log.reopen(base);
         }
-        let mut intact = log.intact(at, PIECE_MAX, self.end)?;
+        let mut intact = log.intact(at, FETCH_BYTES_MAX, self.end)?;
         if intact.is_none() {
             let next = log.next_record_offset(at)?.map(|next| next.min(self.end));
             log.refetch(at, next.map_or(1, |next| next - at))?;
-            intact = log.intact(at, PIECE_MAX, self.end)?;
+            intact = log.intact(at, FETCH_BYTES_MAX, self.end)?;
             self.at = next.unwrap_or(self.end);
         }
         let Some(bytes) = intact else {
             // The file may have expired during the fetch.
-            if at >= log.min() && self.records.len() < RECORDS_MAX && self.records.insert(at) {
+            if at >= log.min()
+                && self.records.len() < DAMAGED_RECORDS_MAX
+                && self.records.insert(at)
+            {
                 tracing::error!(
                     offset = at,
                     "a record is damaged, and no other broker has sent a copy of it"
@@ -86,7 +89,7 @@ impl Scrub {
         let mut next = at + bytes.len() as u64;
         // A filler ends the file. Its bytes are read, too, because slaves compare them.
         while !rest.is_empty() && next < base + log.file_size() {
-            let len = (base + log.file_size() - next).min(PIECE_MAX as u64);
+            let len = (base + log.file_size() - next).min(FETCH_BYTES_MAX as u64);
             let _ = log.bytes(next, len as usize, Wait::ForDisk);
             next += len;
         }
@@ -121,7 +124,7 @@ impl Store {
             // A start trusts the checksums only if the checkpoint is not Java's.
             self.flush_all()?;
         }
-        for _ in 0..HEALS_MAX {
+        for _ in 0..REPAIRS_PER_ROUND_MAX {
             let tried = self.log.heal_known(std::mem::take(&mut scrub.retry_at))?;
             let Some((healed, next)) = tried else { break };
             scrub.retry_at = next;
@@ -144,8 +147,8 @@ impl Store {
                 records += 1;
                 self.queues.check_entry(record)
             });
-            let read = scrub.at.saturating_sub(from).min(PIECE_MAX as u64);
-            scrub.debt += read.max(records * RECORD_COST);
+            let read = scrub.at.saturating_sub(from).min(FETCH_BYTES_MAX as u64);
+            scrub.debt += read.max(records * RECORD_COST_BYTES_MIN);
             match stepped {
                 Ok(()) => self.log.add_sums(from..scrub.at, || self.settled())?,
                 Err(cause) if cause.is_temporary() => return Err(cause),
@@ -159,14 +162,16 @@ impl Store {
         }
         scrub.debt = scrub.debt.saturating_sub(bytes);
         if scrub.at >= scrub.end {
-            scrub.pause = ROUNDS_MIN.saturating_sub(std::mem::take(&mut scrub.rounds));
+            scrub.pause =
+                SCRUB_INTERVAL_ROUNDS_MIN.saturating_sub(std::mem::take(&mut scrub.rounds));
         }
         Ok(())
     }
 
     pub(crate) fn sum_new_bytes(&self) -> DiskResult<()> {
         let end = self.settled();
-        let from = self.log.summed().max(self.log.min()).max(end.saturating_sub(NEW_BYTES_MAX));
+        let from =
+            self.log.summed().max(self.log.min()).max(end.saturating_sub(TAIL_CHECKSUM_BYTES_MAX));
         self.log.add_sums(from..end, || self.settled())
     }
 

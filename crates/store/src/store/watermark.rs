@@ -81,14 +81,15 @@ impl Store {
 
     /// The end of the last record from `from` on that ends at `limit` or earlier.
     fn last_record_end(&self, mut from: u64, limit: u64) -> u64 {
-        const CHUNK: u64 = 256 << 10;
-        const SIZE_LEN: usize = 4;
+        const READ_CHUNK_BYTES: u64 = 256 << 10;
+        const SIZE_FIELD_LEN: usize = 4;
         let file_size = self.log.file_size();
         while from < limit {
-            let len = (limit - from).min(file_size - from % file_size).min(CHUNK) as usize;
+            let len =
+                (limit - from).min(file_size - from % file_size).min(READ_CHUNK_BYTES) as usize;
             let Ok(bytes) = self.log.bytes(from, len, Wait::OnlyForDisk) else { break };
             let mut at = 0;
-            while let Some(size) = bytes.get(at..).and_then(<[u8]>::first_chunk::<SIZE_LEN>) {
+            while let Some(size) = bytes.get(at..).and_then(<[u8]>::first_chunk::<SIZE_FIELD_LEN>) {
                 let size = u32::from_be_bytes(*size) as usize;
                 if size == 0 || from + (at + size) as u64 > limit {
                     return from + at as u64;

@@ -6,7 +6,7 @@
 //! position; then piece by piece from the oldest unit on.
 //!
 //! This needs little memory, however many messages the slot has: one position per piece, one piece,
-//! and the keys of at most [`KEYS_MAX`] messages to delete. If there are more keys, they are split
+//! and the keys of at most [`DELETE_KEYS_MAX`] messages to delete. If there are more keys, they are split
 //! into parts, and the chain is read once for each part.
 //!
 //! Topics with few messages go first, also those of later slots, so that a burst does not delay
@@ -24,28 +24,28 @@ use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId};
 
-use super::layout::{NONE, TimerUnit};
+use super::layout::{NO_PREVIOUS_UNIT, TimerUnit};
 use super::log::TimerLog;
 use super::messages::Stored;
-use super::moved::NOWHERE;
+use super::moved::INVALID_PHYSICAL_OFFSET;
 use super::{DueAction, Messages, TIMER_TOPIC, Timer, TimerOptions, Work};
 use crate::disk::DiskResult;
 
 /// Units of a piece.
-const PIECE: u64 = if cfg!(test) { 3 } else { 1024 };
+const UNITS_PER_CHUNK: u64 = if cfg!(test) { 3 } else { 1024 };
 /// Units read in one step that stores nothing.
-const WALK: usize = if cfg!(test) { 2 } else { 4096 };
+const UNITS_SCANNED_PER_STEP: usize = if cfg!(test) { 2 } else { 4096 };
 /// Milliseconds between two checks whether stored messages are confirmed and dispatched.
-pub(super) const ON_ITS_WAY_MS: i64 = 2;
+pub(super) const CONFIRM_POLL_INTERVAL_MS: i64 = 2;
 /// Messages delivered in one step.
-const DELIVERIES: usize = if cfg!(test) { 2 } else { 256 };
+const DELIVERIES_PER_STEP: usize = if cfg!(test) { 2 } else { 256 };
 /// The most slots that pass a burst.
 const SLOTS_AHEAD_MAX: i64 = 1024;
 /// Maximum number of keys to delete in memory.
-const KEYS_MAX: u64 = if cfg!(test) { 3 } else { 1 << 20 };
+const DELETE_KEYS_MAX: u64 = if cfg!(test) { 3 } else { 1 << 20 };
 /// The last bytes of a key decide its part, because a delete request may put the topic before the
 /// key.
-const PART_BYTES: usize = 8;
+const KEY_SUFFIX_BYTES: usize = 8;
 
 /// A slot that is being delivered.
 #[derive(Debug)]
@@ -113,7 +113,7 @@ impl Keys {
 
     fn part(&self, key: &str, parts: u64) -> u64 {
         let key = key.as_bytes();
-        let end = &key[key.len().saturating_sub(PART_BYTES)..];
+        let end = &key[key.len().saturating_sub(KEY_SUFFIX_BYTES)..];
         self.hashers.0.hash_one(end) % parts
     }
 }
@@ -156,8 +156,8 @@ impl SlotWork {
     fn count(&mut self, work: &mut Work, from: i64, options: &TimerOptions) -> DiskResult<()> {
         let log = &mut work.log;
         let mut at = from;
-        for _ in 0..WALK {
-            let unit = if at == NONE { None } else { self.unit(log, at, options)? };
+        for _ in 0..UNITS_SCANNED_PER_STEP {
+            let unit = if at == NO_PREVIOUS_UNIT { None } else { self.unit(log, at, options)? };
             let Some(unit) = unit else {
                 if at >= log.start() as i64 || (at < 0 && self.units == 0) {
                     let time = self.tick * options.precision_ms;
@@ -166,11 +166,11 @@ impl SlotWork {
                     return Ok(());
                 }
                 self.follow_sizes(&work.slots);
-                self.parts = self.deletes.div_ceil(KEYS_MAX).max(1);
+                self.parts = self.deletes.div_ceil(DELETE_KEYS_MAX).max(1);
                 self.begin_part();
                 return Ok(());
             };
-            if self.units.is_multiple_of(PIECE) {
+            if self.units.is_multiple_of(UNITS_PER_CHUNK) {
                 self.pieces.push(at);
             }
             self.units += 1;
@@ -224,14 +224,14 @@ impl SlotWork {
         self.left = at;
         self.piece.clear();
         let mut position = self.pieces[at];
-        while position != NONE
-            && (self.piece.len() as u64) < PIECE
+        while position != NO_PREVIOUS_UNIT
+            && (self.piece.len() as u64) < UNITS_PER_CHUNK
             && let Some(unit) = self.unit(log, position, options)?
         {
             position = unit.before;
             self.piece.push(unit);
         }
-        if (self.piece.len() as u64) < PIECE && position >= log.start() as i64 {
+        if (self.piece.len() as u64) < UNITS_PER_CHUNK && position >= log.start() as i64 {
             self.piece.clear();
             self.phase = Phase::Damaged;
         }
@@ -246,7 +246,7 @@ impl SlotWork {
 
 /// Topics of up to one piece have class 0. Each further class is 16 times as large.
 fn size_class(units: u64) -> u32 {
-    units.div_ceil(PIECE).next_power_of_two().ilog2().div_ceil(4)
+    units.div_ceil(UNITS_PER_CHUNK).next_power_of_two().ilog2().div_ceil(4)
 }
 
 /// The index of the slot that has the smallest topics left; of several, the earliest.
@@ -258,7 +258,7 @@ fn most_urgent(slots: &VecDeque<SlotWork>) -> Option<usize> {
 /// Pauses until stored messages may be confirmed, unless a slot has work meanwhile.
 fn wait_for_group(work: &mut Work, now: Millis) {
     if most_urgent(&work.slots).is_none() {
-        work.retry_at = Some(now.plus(ON_ITS_WAY_MS));
+        work.retry_at = Some(now.plus(CONFIRM_POLL_INTERVAL_MS));
     }
 }
 
@@ -409,7 +409,7 @@ impl Timer {
                 return Ok(());
             }
         }
-        for _ in 0..DELIVERIES {
+        for _ in 0..DELIVERIES_PER_STEP {
             let Some(unit) = slot.piece.last().copied() else { return Ok(()) };
             if !self.deliver_unit(&unit, slot, work, messages, now)? {
                 work.retry_at = Some(now.plus(self.retry_after()));
@@ -436,7 +436,8 @@ impl Timer {
         let sent = match messages.record(unit.physical_offset, unit.size, &mut bytes) {
             Ok(true) => Ok(self.deliver_record(unit, &bytes, slot, work, messages, now)),
             Ok(false)
-                if (messages.min_physical_offset()..NOWHERE).contains(&unit.physical_offset) =>
+                if (messages.min_physical_offset()..INVALID_PHYSICAL_OFFSET)
+                    .contains(&unit.physical_offset) =>
             {
                 tracing::error!(offset = unit.physical_offset, "a timer unit refers to no record");
                 slot.phase = Phase::Damaged;

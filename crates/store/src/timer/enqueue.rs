@@ -5,7 +5,7 @@ use skua_protocol::properties::{REAL_TOPIC, TIMER_DEL_UNIQKEY, TIMER_OUT_MS};
 use skua_protocol::record::{Record, java_hash};
 use skua_protocol::sync::lock;
 
-use super::dequeue::{ON_ITS_WAY_MS, Sent, store_again};
+use super::dequeue::{CONFIRM_POLL_INTERVAL_MS, Sent, store_again};
 use super::layout::{MAGIC_DEFAULT, MAGIC_DELETE, MAGIC_ROLL, TimerUnit, WheelSlot};
 use super::messages::Stored;
 use super::relocate::relocated_until;
@@ -14,9 +14,9 @@ use crate::consume_queue::Entry;
 use crate::disk::DiskResult;
 
 /// Queue entries handled in one step.
-const ENTRIES: usize = if cfg!(test) { 3 } else { 256 };
+const ENTRIES_PER_STEP: usize = if cfg!(test) { 3 } else { 256 };
 /// Enqueue time of a message that was never in the wheel, as in Java.
-const NEVER_WAITED: i64 = i64::MAX;
+const NO_ENQUEUE_TIME: i64 = i64::MAX;
 
 /// Messages that were already due and were delivered without the wheel.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Timer {
         }
         let mut entries = std::mem::take(&mut work.entries);
         entries.clear();
-        messages.entries(next, ENTRIES.min((until - next) as usize), &mut entries)?;
+        messages.entries(next, ENTRIES_PER_STEP.min((until - next) as usize), &mut entries)?;
         let mut taken = 0;
         let (mut result, mut relocated) = (Ok(()), 0);
         for entry in &entries {
@@ -98,7 +98,7 @@ impl Timer {
     ) -> bool {
         let Some(late) = &mut work.late else { return true };
         let Some(outcome) = late.stored.is_confirmed(messages) else {
-            work.retry_at = Some(now.plus(ON_ITS_WAY_MS));
+            work.retry_at = Some(now.plus(CONFIRM_POLL_INTERVAL_MS));
             return false;
         };
         if outcome.is_ok() {
@@ -183,7 +183,7 @@ impl Timer {
             }
             let stored = Stored::from_now(messages);
             return Ok(
-                match store_again(messages, &record, Some(NEVER_WAITED), false, work, now) {
+                match store_again(messages, &record, Some(NO_ENQUEUE_TIME), false, work, now) {
                     Sent::Yes => {
                         work.late.get_or_insert(Late { stored, next: 0 });
                         let mut shared = lock(&self.shared);

@@ -62,9 +62,9 @@ pub(super) struct TimerUnit {
     pub topic_hash: i32,
 }
 
-pub(super) const UNIT_LEN: usize = 52;
+pub(super) const TIMER_UNIT_LEN: usize = 52;
 /// The position if there is no unit before.
-pub(super) const NONE: i64 = -1;
+pub(super) const NO_PREVIOUS_UNIT: i64 = -1;
 
 /// Every unit has this bit.
 pub(super) const MAGIC_DEFAULT: i32 = 1;
@@ -93,9 +93,9 @@ impl TimerUnit {
         self.magic & MAGIC_DELETE != 0 && !self.rolls()
     }
 
-    pub(crate) fn encode(&self) -> [u8; UNIT_LEN] {
-        let mut bytes = [0; UNIT_LEN];
-        bytes[..4].copy_from_slice(&(UNIT_LEN as u32).to_be_bytes());
+    pub(crate) fn encode(&self) -> [u8; TIMER_UNIT_LEN] {
+        let mut bytes = [0; TIMER_UNIT_LEN];
+        bytes[..4].copy_from_slice(&(TIMER_UNIT_LEN as u32).to_be_bytes());
         bytes[4..12].copy_from_slice(&self.before.to_be_bytes());
         bytes[12..16].copy_from_slice(&self.magic.to_be_bytes());
         bytes[16..24].copy_from_slice(&self.write_time.to_be_bytes());
@@ -119,7 +119,7 @@ pub(super) enum DecodedUnit {
 
 impl DecodedUnit {
     /// Decodes `bytes`, which are at `position`.
-    pub(crate) fn decode(bytes: &[u8; UNIT_LEN], position: u64) -> Self {
+    pub(crate) fn decode(bytes: &[u8; TIMER_UNIT_LEN], position: u64) -> Self {
         let unit = TimerUnit {
             before: int8(bytes, 4),
             magic: int4(bytes, 12),
@@ -132,9 +132,9 @@ impl DecodedUnit {
         if unit.magic == BLANK_MAGIC {
             return Self::Blank;
         }
-        let is_right = int4(bytes, 0) == UNIT_LEN as i32
+        let is_right = int4(bytes, 0) == TIMER_UNIT_LEN as i32
             && (1..16).contains(&unit.magic)
-            && (NONE..position as i64).contains(&unit.before)
+            && (NO_PREVIOUS_UNIT..position as i64).contains(&unit.before)
             && unit.write_time >= 0
             && i64::try_from(unit.physical_offset).is_ok()
             && (1..=i32::MAX as u32).contains(&unit.size);
@@ -161,37 +161,40 @@ pub struct TimerCheckpoint {
 pub(super) const CHECKPOINT_FILE_LEN: usize = 4096;
 const CHECKPOINT_LEN: usize = 56;
 /// Position of Skua's own copy with a checksum, where Java has zeros.
-const OWN_AT: usize = 64;
+const SKUA_SECTION_POSITION: usize = 64;
 /// Position of Skua's number of undelivered slots, with a checksum that includes the checkpoint.
-const SLOTS_AT: u64 = 128;
+const SLOT_COUNT_POSITION: u64 = 128;
 /// Position of Skua's mark that timer log and wheel must be rebuilt.
-const DAMAGED_AT: u64 = 136;
+const DAMAGED_FLAG_POSITION: u64 = 136;
 /// Position of Skua's physical offset before which units do not count, with a checksum.
-const RELOCATED_AT: u64 = 144;
+const RELOCATED_OFFSET_POSITION: u64 = 144;
 
 /// The next write of the checkpoint makes this durable.
 pub(super) fn write_relocated(file: &dyn DiskFile, until: u64) -> DiskResult<()> {
     let until = until.to_be_bytes();
-    file.write_at(&[&until[..], &crc32fast::hash(&until).to_be_bytes()].concat(), RELOCATED_AT)
+    file.write_at(
+        &[&until[..], &crc32fast::hash(&until).to_be_bytes()].concat(),
+        RELOCATED_OFFSET_POSITION,
+    )
 }
 
 /// Returns 0 if the number is damaged, because a second delivery is better than none.
 pub(super) fn read_relocated(file: &dyn DiskFile) -> DiskResult<u64> {
     let mut bytes = [0; 12];
-    file.read_at(&mut bytes, RELOCATED_AT)?;
+    file.read_at(&mut bytes, RELOCATED_OFFSET_POSITION)?;
     let is_whole = bytes[8..] == crc32fast::hash(&bytes[..8]).to_be_bytes();
     Ok(if is_whole { int8(&bytes, 0) as u64 } else { 0 })
 }
 
 /// Sets or removes the mark in the checkpoint's file, and makes that durable.
 pub(super) fn mark_damaged(file: &dyn DiskFile, is_damaged: bool) -> DiskResult<()> {
-    file.write_at(&[u8::from(is_damaged)], DAMAGED_AT)?;
+    file.write_at(&[u8::from(is_damaged)], DAMAGED_FLAG_POSITION)?;
     file.sync()
 }
 
 pub(super) fn is_marked_damaged(file: &dyn DiskFile) -> DiskResult<bool> {
     let mut mark = [0];
-    file.read_at(&mut mark, DAMAGED_AT)?;
+    file.read_at(&mut mark, DAMAGED_FLAG_POSITION)?;
     Ok(mark == [1])
 }
 
@@ -219,7 +222,7 @@ impl TimerCheckpoint {
         let bytes = self.encode();
         let mut own = bytes.to_vec();
         own.extend_from_slice(&crc32fast::hash(&bytes).to_be_bytes());
-        file.write_at(&own, OWN_AT as u64)?;
+        file.write_at(&own, SKUA_SECTION_POSITION as u64)?;
         file.write_at(&bytes, 0)?;
         file.sync()
     }
@@ -228,10 +231,10 @@ impl TimerCheckpoint {
     /// write was interrupted, and the copy is valid. Java does not change the copy but increases
     /// the counter.
     pub(super) fn read(file: &dyn DiskFile) -> DiskResult<Self> {
-        let mut bytes = [0; OWN_AT + CHECKPOINT_LEN + 4];
+        let mut bytes = [0; SKUA_SECTION_POSITION + CHECKPOINT_LEN + 4];
         file.read_at(&mut bytes, 0)?;
         let found = Self::decode(&bytes[..CHECKPOINT_LEN]);
-        let (own, crc) = bytes[OWN_AT..].split_at(CHECKPOINT_LEN);
+        let (own, crc) = bytes[SKUA_SECTION_POSITION..].split_at(CHECKPOINT_LEN);
         let copy = Self::decode(own);
         let is_whole = crc == crc32fast::hash(own).to_be_bytes();
         Ok(if is_whole && found.version.counter < copy.version.counter { copy } else { found })
@@ -245,13 +248,13 @@ impl TimerCheckpoint {
 
     /// Notes how many slots are not delivered at this checkpoint. `write` makes this durable.
     pub(super) fn write_slots(&self, file: &dyn DiskFile, slots: u32) -> DiskResult<()> {
-        file.write_at(&self.encode_slots(slots), SLOTS_AT)
+        file.write_at(&self.encode_slots(slots), SLOT_COUNT_POSITION)
     }
 
     /// Returns that number; `None` if it belongs to another checkpoint, as after a run of Java.
     pub(super) fn read_slots(&self, file: &dyn DiskFile) -> DiskResult<Option<u32>> {
         let mut bytes = [0; 8];
-        file.read_at(&mut bytes, SLOTS_AT)?;
+        file.read_at(&mut bytes, SLOT_COUNT_POSITION)?;
         let slots = int4(&bytes, 0) as u32;
         Ok((self.encode_slots(slots) == bytes).then_some(slots))
     }
@@ -307,7 +310,7 @@ mod tests {
         };
         assert_eq!(DecodedUnit::decode(&unit.encode(), 104), DecodedUnit::Unit(unit));
         assert_eq!(DecodedUnit::decode(&unit.encode(), 52), DecodedUnit::Nothing, "a loop");
-        assert_eq!(DecodedUnit::decode(&[0; UNIT_LEN], 0), DecodedUnit::Nothing);
+        assert_eq!(DecodedUnit::decode(&[0; TIMER_UNIT_LEN], 0), DecodedUnit::Nothing);
         let checkpoint = TimerCheckpoint {
             last_read_time: 1,
             log_flushed: 2,

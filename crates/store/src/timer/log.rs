@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use skua_protocol::blocking::block_in_place;
 
-use super::layout::{BLANK_LEN, BLANK_MAGIC, DecodedUnit, TimerUnit, UNIT_LEN};
+use super::layout::{BLANK_LEN, BLANK_MAGIC, DecodedUnit, TIMER_UNIT_LEN, TimerUnit};
 use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
 use crate::error::OpenError;
 use crate::file_names::base_of;
 use crate::options::FileSize;
 
 /// Bytes read for a single unit, because chains lead backwards, often to the unit just before.
-const PAGE: u64 = 4096;
+const PAGE_SIZE: u64 = 4096;
 /// Bytes read at a time when a whole file is read.
-const CHUNK: usize = 1024 * UNIT_LEN;
+const READ_CHUNK_BYTES: usize = 1024 * TIMER_UNIT_LEN;
 
 #[derive(Debug)]
 pub(super) struct TimerLog {
@@ -62,7 +62,7 @@ impl TimerLog {
             bases.push((base, listed.len, path));
         }
         let file_size = size.resolve(found);
-        if file_size < (UNIT_LEN + BLANK_LEN) as u64 {
+        if file_size < (TIMER_UNIT_LEN + BLANK_LEN) as u64 {
             let (key, must) = ("mappedFileSizeTimerLog", "at least 68");
             return Err(OpenError::Option { key, value: file_size, must });
         }
@@ -131,7 +131,7 @@ impl TimerLog {
     /// Returns true if a unit may begin at `position`.
     pub(crate) fn is_unit_start(&self, position: u64) -> bool {
         self.files.contains(&position)
-            && (position % self.file_size).is_multiple_of(UNIT_LEN as u64)
+            && (position % self.file_size).is_multiple_of(TIMER_UNIT_LEN as u64)
     }
 
     /// Returns true if the last file ends at `position`, because the log may end there too.
@@ -167,14 +167,14 @@ impl TimerLog {
         'files: while self.files.contains(&at) {
             let base = self.base(at);
             let file = self.file(base)?;
-            while at + UNIT_LEN as u64 <= base + self.file_size {
+            while at + TIMER_UNIT_LEN as u64 <= base + self.file_size {
                 let room = base + self.file_size - at;
-                bytes.resize((CHUNK as u64).min(room) as usize, 0);
+                bytes.resize((READ_CHUNK_BYTES as u64).min(room) as usize, 0);
                 file.read_at(&mut bytes, at - base)?;
-                let (units, _) = bytes.as_chunks::<UNIT_LEN>();
+                let (units, _) = bytes.as_chunks::<TIMER_UNIT_LEN>();
                 for unit in units {
                     match DecodedUnit::decode(unit, at) {
-                        DecodedUnit::Unit(unit) if keep(at, &unit)? => at += UNIT_LEN as u64,
+                        DecodedUnit::Unit(unit) if keep(at, &unit)? => at += TIMER_UNIT_LEN as u64,
                         // The rest of the file is unused.
                         DecodedUnit::Blank => {
                             at = base + self.file_size;
@@ -244,7 +244,7 @@ impl TimerLog {
         let mut bytes = Vec::new();
         while at < self.end {
             let base = self.base(at);
-            let to = self.end.min(base + self.file_size).min(at + CHUNK as u64);
+            let to = self.end.min(base + self.file_size).min(at + READ_CHUNK_BYTES as u64);
             bytes.resize((to - at) as usize, 0);
             let file = self.file(base)?;
             file.read_at(&mut bytes, at - base)?;
@@ -260,7 +260,7 @@ impl TimerLog {
     pub(crate) fn push(&mut self, unit: &TimerUnit) -> DiskResult<u64> {
         let position = self.room()?;
         self.unwritten.extend_from_slice(&unit.encode());
-        self.end += UNIT_LEN as u64;
+        self.end += TIMER_UNIT_LEN as u64;
         Ok(position)
     }
 
@@ -269,7 +269,7 @@ impl TimerLog {
         if self.files.contains(&self.end) {
             let base = self.base(self.end);
             let left = base + self.file_size - self.end;
-            if left >= (UNIT_LEN + BLANK_LEN) as u64 {
+            if left >= (TIMER_UNIT_LEN + BLANK_LEN) as u64 {
                 return Ok(self.end);
             }
             self.write()?;
@@ -309,7 +309,7 @@ impl TimerLog {
     /// Returns the unit at `position`; `None` if there is none or its file was deleted.
     pub(crate) fn unit(&mut self, position: i64) -> DiskResult<Option<TimerUnit>> {
         let Ok(at) = u64::try_from(position) else { return Ok(None) };
-        let end = at + UNIT_LEN as u64;
+        let end = at + TIMER_UNIT_LEN as u64;
         if at < self.files.start || end > self.end {
             return Ok(None);
         }
@@ -317,7 +317,7 @@ impl TimerLog {
         let is_here =
             at >= self.page_at && end <= self.page_at + self.page.len() as u64 && end > base;
         if !is_here {
-            self.page_at = end.saturating_sub(PAGE).max(base);
+            self.page_at = end.saturating_sub(PAGE_SIZE).max(base);
             self.page.resize((end - self.page_at) as usize, 0);
             let (from, mut page) = (self.page_at - base, std::mem::take(&mut self.page));
             self.file(base)?.read_at(&mut page, from)?;
@@ -357,8 +357,8 @@ impl TimerLog {
         while self.files.start + self.file_size < self.files.end
             && self.files.start + self.file_size <= self.end
         {
-            let units = (self.file_size as usize - BLANK_LEN) / UNIT_LEN;
-            let last = self.files.start + ((units - 1) * UNIT_LEN) as u64;
+            let units = (self.file_size as usize - BLANK_LEN) / TIMER_UNIT_LEN;
+            let last = self.files.start + ((units - 1) * TIMER_UNIT_LEN) as u64;
             if self.unit(last as i64)?.is_none_or(|unit| unit.physical_offset >= min) {
                 break;
             }

@@ -9,9 +9,9 @@ use crate::config_files::ConfigFiles;
 use crate::disk::DiskResult;
 
 /// Name of the file under `config/`.
-const FILE: &str = "timermetrics";
+const TIMER_METRICS_FILE: &str = "timermetrics";
 /// With up to this many topics, each flush saves the changed counts.
-const FEW_TOPICS: usize = 256;
+const EAGER_SAVE_TOPICS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Metrics {
@@ -32,9 +32,9 @@ impl Metrics {
         let read = |content: Option<Vec<u8>>| {
             content.and_then(|content| json::from_trusted::<TimerMetrics>(&content).ok())
         };
-        let stored = match read(files.read(FILE)?) {
+        let stored = match read(files.read(TIMER_METRICS_FILE)?) {
             Some(stored) => stored,
-            None => read(files.read_backup(FILE)?).unwrap_or_default(),
+            None => read(files.read_backup(TIMER_METRICS_FILE)?).unwrap_or_default(),
         };
         let mut metrics = Self::default();
         metrics.replace(stored);
@@ -109,7 +109,7 @@ impl Metrics {
     /// Returns the table if the file must be written. A large table waits for about as many changes
     /// as it has topics. A start after a crash takes the counts from the broker's log.
     pub(crate) fn take_unsaved(&mut self) -> Option<TimerMetrics> {
-        (self.unsaved > self.topics.len().saturating_sub(FEW_TOPICS)).then(|| {
+        (self.unsaved > self.topics.len().saturating_sub(EAGER_SAVE_TOPICS_MAX)).then(|| {
             self.unsaved = 0;
             self.table()
         })
@@ -117,7 +117,7 @@ impl Metrics {
 }
 
 pub(super) fn save(files: &ConfigFiles, table: &TimerMetrics) -> DiskResult<()> {
-    files.write(FILE, &json::to_vec(table))
+    files.write(TIMER_METRICS_FILE, &json::to_vec(table))
 }
 
 /// Number of events in the last full second.

@@ -72,7 +72,7 @@ pub use waiting::DueAction;
 /// Slots of half a turn that no message is put into (Java: `TIMER_BLANK_SLOTS`).
 const BLANK_SLOTS: u32 = 60;
 /// Maximum number of steps to finish a slot when the store closes: about a million messages.
-const FINISH_STEPS_MAX: u32 = 8 * 1024;
+const SHUTDOWN_STEPS_MAX: u32 = 8 * 1024;
 /// Pause after the store refused a message, for a precision of one second. Shorter for smaller
 /// ones.
 const RETRY_AFTER_MS: i64 = 500;
@@ -313,7 +313,7 @@ impl Timer {
         let mut work = lock(&self.work);
         let work = &mut *work;
         work.log.write()?;
-        for _ in 0..FINISH_STEPS_MAX {
+        for _ in 0..SHUTDOWN_STEPS_MAX {
             let Some(tick) = work.slots.back().map(SlotWork::tick) else {
                 return Ok(self.settle_late(work, messages, now));
             };

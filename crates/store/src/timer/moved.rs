@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
-use super::layout::{DecodedUnit, UNIT_LEN};
+use super::layout::{DecodedUnit, TIMER_UNIT_LEN};
 use crate::disk::{Allocation, Disk, DiskResult};
 use crate::file_names::base_of;
 
-const CHUNK: usize = 4096 * UNIT_LEN;
+const READ_CHUNK_BYTES: usize = 4096 * TIMER_UNIT_LEN;
 /// A physical offset without a record.
-pub(super) const NOWHERE: u64 = i64::MAX as u64;
+pub(super) const INVALID_PHYSICAL_OFFSET: u64 = i64::MAX as u64;
 
 /// Copies timer log and wheel from the store at `from` to the store at `to`. `new_of` returns the
 /// new offset of a record; a unit whose record is missing then refers to no record. Returns the
@@ -28,9 +28,9 @@ pub fn copy_timer(
         let base = base_of(&entry.name).unwrap_or_default();
         let mut ended = false;
         copy(disk, &source.join(&entry.name), &target.join(&entry.name), &mut |at, bytes| {
-            let (chunks, _) = bytes.as_chunks_mut::<UNIT_LEN>();
+            let (chunks, _) = bytes.as_chunks_mut::<TIMER_UNIT_LEN>();
             for (nth, chunk) in chunks.iter_mut().enumerate() {
-                let position = base.saturating_add(at + (nth * UNIT_LEN) as u64);
+                let position = base.saturating_add(at + (nth * TIMER_UNIT_LEN) as u64);
                 if ended {
                     break;
                 }
@@ -38,7 +38,8 @@ pub fn copy_timer(
                     ended = true;
                     break;
                 };
-                unit.physical_offset = new_of(unit.physical_offset)?.unwrap_or(NOWHERE);
+                unit.physical_offset =
+                    new_of(unit.physical_offset)?.unwrap_or(INVALID_PHYSICAL_OFFSET);
                 *chunk = unit.encode();
                 units += 1;
             }
@@ -69,7 +70,7 @@ fn copy(
     let mut at = 0;
     let mut bytes = Vec::new();
     while at < source.len() {
-        bytes.resize((source.len() - at).min(CHUNK as u64) as usize, 0);
+        bytes.resize((source.len() - at).min(READ_CHUNK_BYTES as u64) as usize, 0);
         source.read_at(&mut bytes, at)?;
         change(at, &mut bytes)?;
         if bytes.iter().any(|byte| *byte != 0) {

@@ -19,7 +19,7 @@ use super::{Messages, TIMER_TOPIC, Timer, Work};
 use crate::disk::DiskResult;
 
 /// Queue entries read at a time.
-const ENTRIES: u64 = if cfg!(test) { 3 } else { 1024 };
+const ENTRIES_PER_READ: u64 = if cfg!(test) { 3 } else { 1024 };
 
 /// The messages of the timer topic that are not delivered.
 pub(super) struct NotDelivered {
@@ -128,7 +128,7 @@ impl Timer {
             // Old messages may expire meanwhile.
             let (min, max) = messages.queue()?;
             next = min.max(next);
-            let count = until.min(max).saturating_sub(next).min(ENTRIES);
+            let count = until.min(max).saturating_sub(next).min(ENTRIES_PER_READ);
             if count == 0 {
                 return Ok(());
             }

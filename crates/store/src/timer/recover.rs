@@ -14,7 +14,8 @@ use skua_protocol::record::Record;
 
 use super::flush::Flusher;
 use super::layout::{
-    NONE, TimerCheckpoint, TimerUnit, WheelSlot, is_marked_damaged, mark_damaged, read_relocated,
+    NO_PREVIOUS_UNIT, TimerCheckpoint, TimerUnit, WheelSlot, is_marked_damaged, mark_damaged,
+    read_relocated,
 };
 use super::log::TimerLog;
 use super::metrics::Metrics;
@@ -79,7 +80,7 @@ impl Timer {
             if is_right {
                 let tick = options.tick(unit.time());
                 recovered.push_back((unit.physical_offset, tick));
-                if unit.before == NONE {
+                if unit.before == NO_PREVIOUS_UNIT {
                     new_slots.insert(tick);
                 }
             }

@@ -10,14 +10,14 @@ use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 
 use super::layout::{MAGIC_DELETE, TimerUnit};
-use super::moved::NOWHERE;
+use super::moved::INVALID_PHYSICAL_OFFSET;
 use super::{Messages, TIMER_TOPIC, Timer, Work};
 use crate::disk::DiskResult;
 
 /// Units that are read while the timer is locked.
-const UNITS_AT_ONCE: usize = if cfg!(test) { 3 } else { 16 * 1024 };
+const UNITS_PER_READ: usize = if cfg!(test) { 3 } else { 16 * 1024 };
 /// Messages that are copied in one step.
-const COPIES_AT_ONCE: usize = if cfg!(test) { 2 } else { 256 };
+const MESSAGES_PER_STEP: usize = if cfg!(test) { 2 } else { 256 };
 
 /// The offset after the start of the original, if the record is a copy. A client can set any
 /// property, but not this field. Transactions use only values from 0 on.
@@ -65,7 +65,7 @@ impl Timer {
         work.log.walk(from, &mut |position, unit| {
             let counts = counting.contains(&unit.physical_offset) && !unit.deletes();
             count += u64::from(counts && self.is_undelivered(position, unit)?);
-            Ok(!(end..NOWHERE).contains(&unit.physical_offset))
+            Ok(!(end..INVALID_PHYSICAL_OFFSET).contains(&unit.physical_offset))
         })?;
         Ok(count)
     }
@@ -87,8 +87,9 @@ impl Timer {
         most: usize,
     ) -> DiskResult<Option<Vec<TimerUnit>>> {
         work.log.write()?;
-        let counting = messages.min_physical_offset().max(work.relocated_until)..NOWHERE;
-        let (mut units, mut first, mut left) = (Vec::new(), None, UNITS_AT_ONCE);
+        let counting =
+            messages.min_physical_offset().max(work.relocated_until)..INVALID_PHYSICAL_OFFSET;
+        let (mut units, mut first, mut left) = (Vec::new(), None, UNITS_PER_READ);
         let (from, mut has_enough) = (work.waiting_from.max(work.log.start()), false);
         let stopped = work.log.walk(from, &mut |position, unit| {
             let counts = counting.contains(&unit.physical_offset);
@@ -124,7 +125,7 @@ impl Timer {
             return Ok(false);
         }
         let end = work.relocate_before;
-        let Some(units) = self.first_waiting(work, messages, end, COPIES_AT_ONCE)? else {
+        let Some(units) = self.first_waiting(work, messages, end, MESSAGES_PER_STEP)? else {
             return Ok(true);
         };
         if units.is_empty() {
@@ -201,7 +202,7 @@ impl Timer {
                 let counts = if unit.magic & MAGIC_DELETE == 0 { 1 } else { -1 };
                 lock(&self.shared).wheel.uncount(self.options.tick(unit.time()), counts)?;
             }
-            Ok(!(until..NOWHERE).contains(&unit.physical_offset))
+            Ok(!(until..INVALID_PHYSICAL_OFFSET).contains(&unit.physical_offset))
         })?;
         work.waiting_from = stopped.min(work.log.end());
         Ok(())

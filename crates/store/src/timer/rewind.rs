@@ -9,7 +9,7 @@ use skua_protocol::Millis;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 
-use super::layout::NONE;
+use super::layout::NO_PREVIOUS_UNIT;
 use super::rebuild::NotDelivered;
 use super::{Messages, Timer, Work};
 use crate::disk::DiskResult;
@@ -98,7 +98,7 @@ impl Timer {
         let mut position = shared.wheel.get(read)?.last;
         drop(shared);
         let mut others = HashSet::new();
-        while position != NONE
+        while position != NO_PREVIOUS_UNIT
             && let Some(unit) = work.log.unit(position)?
         {
             others.insert(unit.physical_offset);

@@ -5,7 +5,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Timer;
-use super::layout::NONE;
+use super::layout::NO_PREVIOUS_UNIT;
 use crate::disk::DiskResult;
 
 /// The next step for a waiting message whose time has come.
@@ -45,7 +45,7 @@ impl Timer {
         let is_lost = position < 0 && tick - shared.read < shared.wheel.turn();
         drop(shared);
         let mut records = Vec::new();
-        while position != NONE
+        while position != NO_PREVIOUS_UNIT
             && let Some(unit) = work.log.unit(position)?
             && self.options.tick(unit.time()) == tick
         {

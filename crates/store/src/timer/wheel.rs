@@ -10,12 +10,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::layout::{NONE, SLOT_LEN, WheelSlot};
+use super::layout::{NO_PREVIOUS_UNIT, SLOT_LEN, WheelSlot};
 use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
 use crate::error::OpenError;
 
 /// Bytes read at a time when the whole wheel is read.
-const CHUNK: usize = 64 * 1024;
+const READ_CHUNK_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Wheel {
@@ -69,7 +69,7 @@ impl Wheel {
     /// Finds the slots from `read` on that must be delivered. Returns the last position in the
     /// timer log that they contain.
     pub(crate) fn load(&mut self, read: i64) -> DiskResult<i64> {
-        let mut last = NONE;
+        let mut last = NO_PREVIOUS_UNIT;
         let mut found = Vec::new();
         self.each(&mut |index, slot| {
             let is_own = slot.tick > 0 && slot.tick as u64 % self.slots == index;
@@ -93,7 +93,7 @@ impl Wheel {
             let end = stretch.end.next_multiple_of(SLOT_LEN as u64).min(self.file.len());
             let mut at = start;
             while at < end {
-                bytes.resize(CHUNK.min((end - at) as usize), 0);
+                bytes.resize(READ_CHUNK_BYTES.min((end - at) as usize), 0);
                 self.file.read_at(&mut bytes, at)?;
                 let (slots, _) = bytes.as_chunks::<SLOT_LEN>();
                 for (index, slot) in (at / SLOT_LEN as u64..).zip(slots) {
@@ -153,13 +153,13 @@ impl Wheel {
         if slot.tick == tick {
             return Ok(slot);
         }
-        Ok(WheelSlot { tick, first: NONE, last: NONE, count: 0, unused: 0 })
+        Ok(WheelSlot { tick, first: NO_PREVIOUS_UNIT, last: NO_PREVIOUS_UNIT, count: 0, unused: 0 })
     }
 
     /// Adds a unit to `slot`, which [`get`](Self::get) returned.
     pub(crate) fn add(&mut self, slot: WheelSlot, position: u64, counts: i32) {
         let index = self.index(slot.tick);
-        let first = if slot.first == NONE { position as i64 } else { slot.first };
+        let first = if slot.first == NO_PREVIOUS_UNIT { position as i64 } else { slot.first };
         let count = slot.count.saturating_add(counts);
         self.changed.insert(index, WheelSlot { first, last: position as i64, count, ..slot });
         let (word, bit) = (index as usize / 64, 1 << (index % 64));
@@ -193,7 +193,7 @@ impl Wheel {
         let first = self.next_unread(ticks.start).map_or(ticks.end, |tick| tick.min(ticks.end));
         let start = self.index(first);
         let len = ((ticks.end - first) as u64).min(self.slots - start) as usize;
-        let mut bytes = vec![0; CHUNK.min(len * SLOT_LEN)];
+        let mut bytes = vec![0; READ_CHUNK_BYTES.min(len * SLOT_LEN)];
         self.file.read_at(&mut bytes, start * SLOT_LEN as u64)?;
         let (slots, _) = bytes.as_chunks::<SLOT_LEN>();
         ticks.start = first + slots.len() as i64;

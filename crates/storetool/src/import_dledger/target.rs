@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use skua_protocol::record::{FLAG_TRANSACTION_MASK, move_to};
 use skua_protocol::{PhysicalOffset, QueueOffset};
 use skua_store::inspect::Directory;
-use skua_store::{Disk, FileSize, IMPORT_MARK, RealDisk, Store, StoreOptions, copy_timer, is_lmq};
+use skua_store::{
+    Disk, FileSize, IMPORT_MARKER_FILE, RealDisk, Store, StoreOptions, copy_timer, is_lmq,
+};
 
 use super::layout::{Layout, filler};
 use super::source::{ImportError, OffsetMap, Source, SourceItem, SourceSummary, canonical, refuse};
@@ -49,7 +51,7 @@ impl Target {
         let id = source.dledger.id();
         let mark = json!({"from": from, "member": id, "committedOnly": args.committed_only});
         let mark = format!("{mark}\n").into_bytes();
-        let found = RealDisk.read_whole(&root.join(IMPORT_MARK))?;
+        let found = RealDisk.read_whole(&root.join(IMPORT_MARKER_FILE))?;
         let is_begun = match &found {
             // An empty mark means that the import stopped while it wrote the mark.
             Some(found) if *found == mark || found.is_empty() => true,
@@ -130,7 +132,7 @@ impl Target {
         report: &mut Report,
     ) -> Result<(), ImportError> {
         let root = self.options.root.clone();
-        let mark = root.join(IMPORT_MARK);
+        let mark = root.join(IMPORT_MARKER_FILE);
         std::fs::create_dir_all(&root)
             .map_err(|why| Failure::Usage(format!("{}: {why}", root.display())))?;
         RealDisk.write_whole(&mark, &self.mark)?;

@@ -14,7 +14,7 @@ use skua_protocol::record::{
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, properties};
 use skua_seeds::Random;
 use skua_store::inspect::Directory;
-use skua_store::{FileSize, IMPORT_MARK, OpenError, RealDisk, Store, StoreOptions};
+use skua_store::{FileSize, IMPORT_MARKER_FILE, OpenError, RealDisk, Store, StoreOptions};
 use skua_storetool::{Args, StoreLocation, run_on};
 use tempfile::TempDir;
 
@@ -363,7 +363,7 @@ fn an_import_that_was_broken_off_goes_on_and_no_broker_starts_on_it() {
     let target = source.target();
     let from = source.root().canonicalize().expect("there");
     let mark = serde_json::json!({"from": from, "member": "n0", "committedOnly": false});
-    fs::write(target.join(IMPORT_MARK), format!("{mark}\n")).expect("writable");
+    fs::write(target.join(IMPORT_MARKER_FILE), format!("{mark}\n")).expect("writable");
     fs::remove_dir_all(target.join("config")).expect("there");
     fs::remove_dir_all(target.join("consumequeue")).expect("there");
     fs::remove_file(target.join("checkpoint")).expect("there");

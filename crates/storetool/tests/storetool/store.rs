@@ -12,7 +12,7 @@ use serde_json::Value;
 use skua_protocol::record::{FLAG_INNER_BATCH, FLAG_NEED_UNWRAP, NewRecord, encode_batch_item};
 use skua_protocol::{Millis, QueueId};
 use skua_store::{FileSize, IndexOptions, RealDisk, Store, StoreOptions};
-use skua_store::{REFILL_MARK, move_aside};
+use skua_store::{REFILL_MARKER_FILE, move_aside};
 use skua_storetool::{Args, StoreLocation, run_on};
 use tempfile::TempDir;
 
@@ -287,7 +287,7 @@ fn a_log_is_set_aside_and_can_still_be_read() {
 fn what_a_kill_left_half_set_aside_is_finished_under_the_same_name() {
     let fixture = Fixture::unpack("store-clean");
     let before = fixture.lines("dump --json").len();
-    fs::write(fixture.path(REFILL_MARK), "aside-1\nbehind\n").expect("writable");
+    fs::write(fixture.path(REFILL_MARKER_FILE), "aside-1\nbehind\n").expect("writable");
     fs::create_dir_all(fixture.path("aside-1/config")).expect("writable");
     fs::rename(fixture.path("commitlog"), fixture.path("aside-1/commitlog")).expect("moved");
     fs::create_dir(fixture.path("own")).expect("writable");
@@ -299,10 +299,10 @@ fn what_a_kill_left_half_set_aside_is_finished_under_the_same_name() {
     for name in ["elsewhere", "aside-1/..", "../aside-1"] {
         assert!(move_aside(&RealDisk, &options, name, &mut |_, _| ()).is_err(), "{name}");
     }
-    assert!(fixture.path(REFILL_MARK).exists(), "until all is done");
+    assert!(fixture.path(REFILL_MARKER_FILE).exists(), "until all is done");
     let aside = move_aside(&RealDisk, &options, "aside-1", &mut |_, _| ()).expect("it goes on");
     assert!(fixture.path("own/id").exists() && aside.join("own/epochs").exists());
-    assert!(!fixture.path(REFILL_MARK).exists() && !fixture.path("consumequeue").exists());
+    assert!(!fixture.path(REFILL_MARKER_FILE).exists() && !fixture.path("consumequeue").exists());
     let aside = Fixture { root: aside, _dir: fixture._dir };
     assert_eq!(aside.lines("dump --json").len(), before);
 }

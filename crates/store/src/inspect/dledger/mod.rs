@@ -21,7 +21,7 @@ use crate::disk::{Disk, DiskError, DiskFile, DiskResult};
 use crate::file_names::{base_of, is_storable_topic};
 use entry::{DecodedEntry, Head, decode};
 
-const PREFIX: &str = "dledger-";
+const DLEDGER_FOLDER_PREFIX: &str = "dledger-";
 /// A size above this is damage.
 const ENTRY_LEN_MAX: usize = 256 << 20;
 
@@ -86,8 +86,9 @@ impl Directory {
     pub fn dledger(&self, id: Option<&str>, data: &[PathBuf]) -> Result<DLedger, DLedgerError> {
         let root = self.root();
         let listed = self.disk.list(root)?.into_iter().filter(|entry| entry.is_dir);
-        let ids: Vec<_> =
-            listed.filter_map(|entry| Some(entry.name.strip_prefix(PREFIX)?.to_owned())).collect();
+        let ids: Vec<_> = listed
+            .filter_map(|entry| Some(entry.name.strip_prefix(DLEDGER_FOLDER_PREFIX)?.to_owned()))
+            .collect();
         let id = match (id, &ids[..]) {
             (Some(id), _) if ids.iter().any(|known| known == id) => id.to_owned(),
             (None, [id]) => id.clone(),
@@ -96,7 +97,7 @@ impl Directory {
             }
             _ => return Err(DLedgerError::NoMember(root.to_owned())),
         };
-        let home = root.join(format!("{PREFIX}{id}"));
+        let home = root.join(format!("{DLEDGER_FOLDER_PREFIX}{id}"));
         let standard = [home.join("data")];
         let dirs = if data.is_empty() { &standard[..] } else { data };
         let (files, file_size) = data_files(&*self.disk, dirs)?;
@@ -288,7 +289,10 @@ impl DLedger {
         for stretch in file.data(0)? {
             let mut from = stretch.start;
             while from < stretch.end.min(self.file_size) {
-                let to = stretch.end.min(self.file_size).min(from + crate::file_walk::STEP as u64);
+                let to = stretch
+                    .end
+                    .min(self.file_size)
+                    .min(from + crate::file_walk::READ_CHUNK_BYTES as u64);
                 buffer.resize((to - from) as usize, 0);
                 file.read_at(&mut buffer, from)?;
                 if let Some(place) = buffer.iter().position(|byte| *byte != 0) {

@@ -14,7 +14,7 @@ use crate::disk::DiskResult;
 use crate::inspect::{Piece, QueueEntry};
 
 /// Maximum number of cached blocks of queue files while the log is read: 16 MiB.
-const BLOCKS_MAX: usize = 4096;
+const CACHED_BLOCKS_MAX: usize = 4096;
 /// Approximate length of a block in bytes. A block contains whole entries.
 const BLOCK_LEN: u64 = 4096;
 
@@ -219,7 +219,7 @@ impl Verify<'_> {
             if !bytes.is_empty() {
                 file.read_at(&mut bytes, start)?;
             }
-            if self.blocks.len() >= BLOCKS_MAX {
+            if self.blocks.len() >= CACHED_BLOCKS_MAX {
                 self.blocks.clear();
             }
             self.blocks.insert(key.clone(), bytes);

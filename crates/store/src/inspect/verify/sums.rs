@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Verify;
-use crate::commit_log::{SUM_BLOCK, Sums};
+use crate::commit_log::{CHECKSUM_BLOCK_LEN, Sums};
 use crate::disk::{DiskResult, Wait};
 use crate::handles::Handles;
 
@@ -17,7 +17,7 @@ impl Verify<'_> {
         };
         let handles = Arc::new(Handles::new(Arc::clone(&directory.disk), 1));
         let sums = Sums::open(Arc::clone(&directory.disk), handles, directory.root(), file_size)?;
-        let mut block = [0; SUM_BLOCK as usize];
+        let mut block = [0; CHECKSUM_BLOCK_LEN as usize];
         for log in &directory.log {
             let Some(base) = log.base.filter(|base| *base < sums.end()) else { continue };
             let file = directory.disk.open_read(&log.path)?;
@@ -28,8 +28,8 @@ impl Verify<'_> {
                     damaged.push(at - base);
                 }
             }
-            for run in damaged.chunk_by(|a, b| a + SUM_BLOCK == *b) {
-                let bytes = run.len() as u64 * SUM_BLOCK;
+            for run in damaged.chunk_by(|a, b| a + CHECKSUM_BLOCK_LEN == *b) {
+                let bytes = run.len() as u64 * CHECKSUM_BLOCK_LEN;
                 let what = format!("{bytes} bytes do not match their checksums");
                 self.damage(log.path.clone(), run[0], what);
             }

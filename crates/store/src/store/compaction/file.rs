@@ -16,10 +16,10 @@ use crate::consume_queue::bisect;
 use crate::disk::{Allocation, Disk, DiskFile, DiskResult, Wait};
 
 const MAGIC: [u8; 8] = *b"SKUAKEPT";
-const PLACE_LEN: u64 = 16;
+const INDEX_ENTRY_LEN: u64 = 16;
 const FOOTER_LEN: usize = 8 + 8 + 8 + 8 + 8 + 4;
 /// Bytes read or written at a time.
-const STEP: u64 = 1 << 16;
+const IO_CHUNK_BYTES: u64 = 1 << 16;
 
 /// A complete file.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl Compacted {
         file.read_at(&mut footer, footer_at)?;
         let (told, crc) = footer.split_at(FOOTER_LEN - 4);
         let (count, list_at) = (number(told, 24), number(told, 32));
-        let fits = count.checked_mul(PLACE_LEN).and_then(|len| len.checked_add(list_at));
+        let fits = count.checked_mul(INDEX_ENTRY_LEN).and_then(|len| len.checked_add(list_at));
         if told[..8] != MAGIC || fits != Some(footer_at) {
             return Ok(None);
         }
@@ -78,7 +78,7 @@ impl Compacted {
         let mut at = list_at;
         let mut first = None;
         while at < footer_at {
-            let mut bytes = vec![0; STEP.min(footer_at - at) as usize];
+            let mut bytes = vec![0; IO_CHUNK_BYTES.min(footer_at - at) as usize];
             file.read_at(&mut bytes, at)?;
             hasher.update(&bytes);
             first = first.or_else(|| Some(number(&bytes, 0)));
@@ -97,8 +97,8 @@ impl Compacted {
         if nth >= self.count {
             return Ok((self.until, self.list_at));
         }
-        let mut bytes = [0; PLACE_LEN as usize];
-        self.file.read(&mut bytes, self.list_at + nth * PLACE_LEN, wait)?;
+        let mut bytes = [0; INDEX_ENTRY_LEN as usize];
+        self.file.read(&mut bytes, self.list_at + nth * INDEX_ENTRY_LEN, wait)?;
         Ok((number(&bytes, 0), number(&bytes, 8)))
     }
 
@@ -157,7 +157,7 @@ impl Writer {
     ) -> DiskResult<Self> {
         let path = dir.join(format!("{until:020}"));
         disk.remove(&path)?;
-        let len = bytes + count * PLACE_LEN + FOOTER_LEN as u64;
+        let len = bytes + count * INDEX_ENTRY_LEN + FOOTER_LEN as u64;
         let file = disk.create(&path, len, Allocation::Sparse)?;
         Ok(Self {
             dir: dir.to_path_buf(),
@@ -177,12 +177,12 @@ impl Writer {
         self.places.extend_from_slice(&(self.at + self.pending.len() as u64).to_be_bytes());
         self.pending.extend_from_slice(record);
         self.count += 1;
-        if self.pending.len() as u64 >= STEP {
+        if self.pending.len() as u64 >= IO_CHUNK_BYTES {
             self.file.write_at(&self.pending, self.at)?;
             self.at += self.pending.len() as u64;
             self.pending.clear();
         }
-        if self.places.len() as u64 >= STEP {
+        if self.places.len() as u64 >= IO_CHUNK_BYTES {
             self.file.write_at(&self.places, self.places_at)?;
             self.places_at += self.places.len() as u64;
             self.places.clear();
@@ -200,11 +200,11 @@ impl Writer {
         self.file.write_at(&self.pending, self.at)?;
         self.at += self.pending.len() as u64;
         self.file.write_at(&self.places, self.places_at)?;
-        let len = self.count * PLACE_LEN;
+        let len = self.count * INDEX_ENTRY_LEN;
         let (mut done, list_at) = (0, self.at);
         let mut hasher = crc32fast::Hasher::new();
         while done < len {
-            let mut bytes = vec![0; STEP.min(len - done) as usize];
+            let mut bytes = vec![0; IO_CHUNK_BYTES.min(len - done) as usize];
             self.file.read_at(&mut bytes, self.list_at + done)?;
             hasher.update(&bytes);
             self.file.write_at(&bytes, list_at + done)?;

@@ -15,9 +15,9 @@ use crate::disk::{DiskError, DiskResult, Wait};
 
 /// Maximum number of new messages in one round. Limits the memory for their keys, about 48 bytes
 /// each.
-const ROUND_MESSAGES: u64 = 1 << 20;
+const MESSAGES_PER_ROUND_MAX: u64 = 1 << 20;
 /// Entries read at a time.
-const CHUNK: usize = 512;
+const ENTRIES_PER_READ: usize = 512;
 
 /// A hash with 128 bits, so that different keys practically never have the same one.
 struct Keys(RandomState, RandomState);
@@ -84,7 +84,7 @@ impl Store {
         let mut latest: HashMap<u128, u64> = HashMap::new();
         let mut bytes = 0;
         let (mut until, mut end) = (from, old.as_ref().map_or(0, |file| file.log_end));
-        let round_end = from.saturating_add(ROUND_MESSAGES);
+        let round_end = from.saturating_add(MESSAGES_PER_ROUND_MAX);
         self.each_entry(queue, from..round_end.min(queue.max()), &mut |entry, record| {
             let record_end = entry.physical_offset.0 + u64::from(entry.size);
             if record_end > durable || log_end.is_some_and(|log_end| record_end > log_end) {
@@ -151,11 +151,11 @@ impl Store {
         visit: &mut dyn FnMut(&Entry, Option<Record<'_>>) -> DiskResult<bool>,
     ) -> DiskResult<()> {
         let mut next = range.start;
-        let mut entries = Vec::with_capacity(CHUNK);
+        let mut entries = Vec::with_capacity(ENTRIES_PER_READ);
         let mut bytes = Vec::new();
         while next < range.end {
             entries.clear();
-            let count = CHUNK.min((range.end - next) as usize);
+            let count = ENTRIES_PER_READ.min((range.end - next) as usize);
             self.queues.entries(queue, next, count, Wait::ForDisk, &mut entries)?;
             let Some(last) = entries.last() else { return Ok(()) };
             next = last.queue_offset.0 + 1;
