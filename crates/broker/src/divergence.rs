@@ -1,6 +1,6 @@
 //! Finds the point where the log of a slave starts to differ from its master's.
 
-use skua_ha::{Divergence, DivergenceSearch, ProbeResult, Span, TAIL_LEN};
+use skua_ha::{COMPARED_TAIL_LEN, Divergence, DivergenceSearch, ProbeResult, Span};
 use skua_protocol::PhysicalOffset;
 use skua_protocol::record::{MAGIC_END_OF_FILE, Peek, Record, RecordError, next};
 use skua_store::{ReadError, Store};
@@ -111,7 +111,7 @@ fn no_record(at: u64, cause: RecordError) -> ReadError {
 }
 
 /// Some offsets at which records begin, in order: the starts of files and, in the last file, an
-/// offset about every [`TAIL_LEN`] bytes and the last one before `until`.
+/// offset about every [`COMPARED_TAIL_LEN`] bytes and the last one before `until`.
 fn starts(store: &Store, min: u64, until: u64) -> Result<Vec<u64>, ReadError> {
     let file_size = store.commit_log_file_size();
     let last_file = until.saturating_sub(1) / file_size * file_size;
@@ -134,7 +134,7 @@ fn starts(store: &Store, min: u64, until: u64) -> Result<Vec<u64>, ReadError> {
         if end <= until {
             last = Some(end);
             let before = starts.last().copied().unwrap_or(0);
-            if starts.len() <= 1 || end - before >= TAIL_LEN {
+            if starts.len() <= 1 || end - before >= COMPARED_TAIL_LEN {
                 starts.push(end);
             }
         }

@@ -10,10 +10,10 @@ use skua_protocol::{Millis, ReplicaSetId};
 use crate::election::{Ballot, Election};
 use crate::error::Refusal;
 use crate::liveness::Liveness;
-use crate::table::{BrokerId, BrokerSet, NAMES_MAX, REPLICAS_MAX, Table, check_text};
+use crate::table::{BROKER_NAMES_MAX, BrokerId, BrokerSet, REPLICAS_MAX, Table, check_text};
 
 /// A longer time between two calls of [`Controller::run_due`] means that the process stood still.
-const PAUSE_MS: i64 = 1000;
+const STALL_THRESHOLD_MS: i64 = 1000;
 
 /// A new row of the table. The owner must write it into the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,7 +149,7 @@ impl Controller {
 
     /// After a pause, heartbeats wait unread in the sockets. So the silence does not count.
     fn notice_pause(&mut self, now: Millis) {
-        if now.since(std::mem::replace(&mut self.ran_at, now)) > PAUSE_MS {
+        if now.since(std::mem::replace(&mut self.ran_at, now)) > STALL_THRESHOLD_MS {
             self.liveness.listens_since = now;
         }
     }
@@ -341,8 +341,8 @@ impl Controller {
         match table.get(name) {
             Some(set) if set.cluster == cluster => Ok(set.clone()),
             Some(set) => Err(Refusal::OtherCluster(set.cluster.clone())),
-            None if table.len() >= NAMES_MAX => {
-                Err(Refusal::Full { what: "broker names", max: NAMES_MAX })
+            None if table.len() >= BROKER_NAMES_MAX => {
+                Err(Refusal::Full { what: "broker names", max: BROKER_NAMES_MAX })
             }
             None => Ok(BrokerSet { cluster: cluster.to_owned(), ..BrokerSet::default() }),
         }

@@ -15,7 +15,7 @@ const ADOPTED_EPOCH_GAP: i32 = 100;
 /// seen fewer changes than this in an average master epoch.
 const ADOPTED_CHANGES_PER_EPOCH: i32 = 1000;
 /// The highest epoch that is taken from a heartbeat, so that room is left for later elections.
-const HEARD_EPOCH_MAX: i32 = 1_000_000;
+const HEARTBEAT_EPOCH_MAX: i32 = 1_000_000;
 
 /// The cause of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl Election<'_> {
     /// those of their former controllers.
     pub(crate) fn skip_used_epochs(&self, set: &mut BrokerSet) {
         let heard = self.liveness.all_alive(self.name, self.now).map(|(_, heard)| heard.epoch);
-        set.master_epoch = heard.max().unwrap_or(0).clamp(0, HEARD_EPOCH_MAX);
+        set.master_epoch = heard.max().unwrap_or(0).clamp(0, HEARTBEAT_EPOCH_MAX);
         if set.is_adopted {
             set.master_epoch += ADOPTED_EPOCH_GAP;
             set.in_sync_epoch = set.master_epoch * ADOPTED_CHANGES_PER_EPOCH;

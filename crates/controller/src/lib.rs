@@ -20,8 +20,8 @@ pub use controller::{Change, Controller};
 pub use election::Ballot;
 pub use error::Refusal;
 pub use log::{Log, LogError};
-pub use table::{BrokerId, BrokerSet, NAMES_MAX, REPLICAS_MAX, Replica, Table};
+pub use table::{BROKER_NAMES_MAX, BrokerId, BrokerSet, REPLICAS_MAX, Replica, Table};
 
 /// A field of the answer to request 1004: the master was elected from outside the sync-state set.
 /// RocketMQ's controllers do not say that.
-pub const UNCLEAN_ELECTION: &str = "uncleanElection";
+pub const UNCLEAN_ELECTION_FIELD: &str = "uncleanElection";

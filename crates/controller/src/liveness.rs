@@ -11,11 +11,11 @@ use skua_protocol::service::ConnectionId;
 use skua_protocol::{Millis, ReplicaSetId};
 
 use crate::error::Refusal;
-use crate::table::{BrokerId, NAMES_MAX, REPLICAS_MAX};
+use crate::table::{BROKER_NAMES_MAX, BrokerId, REPLICAS_MAX};
 
 /// The timeout of a broker that has named none (Java: `controllerHeartBeatTimeoutMills`).
-const TIMEOUT_MS: i64 = 10_000;
-const TIMEOUT_MS_MAX: i64 = 600_000;
+const HEARTBEAT_TIMEOUT_MS: i64 = 10_000;
+const HEARTBEAT_TIMEOUT_MS_MAX: i64 = 600_000;
 
 /// The last sign of life of a broker.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ impl Contact {
     fn expected(at: Millis) -> Self {
         Self {
             at,
-            timeout_ms: TIMEOUT_MS,
+            timeout_ms: HEARTBEAT_TIMEOUT_MS,
             link: Link::Expected,
             address: String::new(),
             epoch: -1,
@@ -74,8 +74,8 @@ impl Liveness {
     /// Returns an error if a broker that is not in the table would need room that is used up.
     pub(crate) fn check_room(&self, name: &str, id: BrokerId) -> Result<(), Refusal> {
         match self.contacts.get(name) {
-            None if self.contacts.len() >= NAMES_MAX => {
-                Err(Refusal::Full { what: "broker names", max: NAMES_MAX })
+            None if self.contacts.len() >= BROKER_NAMES_MAX => {
+                Err(Refusal::Full { what: "broker names", max: BROKER_NAMES_MAX })
             }
             Some(ids) if ids.len() >= REPLICAS_MAX && !ids.contains_key(&id) => {
                 Err(Refusal::Full { what: "replicas of a broker name", max: REPLICAS_MAX })
@@ -101,7 +101,8 @@ impl Liveness {
             return;
         }
         let timeout_ms = beat.heartbeat_timeout_millis.filter(|ms| *ms > 0);
-        contact.timeout_ms = timeout_ms.unwrap_or(TIMEOUT_MS).min(TIMEOUT_MS_MAX);
+        contact.timeout_ms =
+            timeout_ms.unwrap_or(HEARTBEAT_TIMEOUT_MS).min(HEARTBEAT_TIMEOUT_MS_MAX);
         (contact.at, contact.link) = (now, Link::Open(on));
         (*beat.broker_addr).clone_into(&mut contact.address);
         contact.priority = beat.election_priority.unwrap_or(i32::MAX);
@@ -142,7 +143,9 @@ impl Liveness {
     pub(crate) fn expire(&mut self, now: Millis) {
         let since = self.listens_since;
         self.contacts.retain(|_, ids| {
-            ids.retain(|_, one| now.since(one.at.max(since)) < one.timeout_ms.max(TIMEOUT_MS));
+            ids.retain(|_, one| {
+                now.since(one.at.max(since)) < one.timeout_ms.max(HEARTBEAT_TIMEOUT_MS)
+            });
             !ids.is_empty()
         });
     }
@@ -163,7 +166,7 @@ impl Liveness {
     pub(crate) fn is_lost(&self, name: &str, id: BrokerId, now: Millis) -> bool {
         let since = self.listens_since;
         let Some(contact) = self.contacts.get(name).and_then(|ids| ids.get(&id)) else {
-            return now.since(since) >= TIMEOUT_MS;
+            return now.since(since) >= HEARTBEAT_TIMEOUT_MS;
         };
         // An end shortly before the leadership counts, because one machine often runs both the
         // master and the old leader.

@@ -18,9 +18,9 @@ use skua_store::{
 
 use crate::{BrokerSet, Change, Table};
 
-const QUEUE: QueueId = QueueId(0);
+const QUEUE_ID: QueueId = QueueId(0);
 /// Bytes of a file. The longest row has less than a tenth of that.
-const FILE_BYTES: u64 = 1 << 20;
+const LOG_FILE_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
@@ -55,9 +55,9 @@ impl Log {
     /// The options of a controller's store in the folder `root`.
     pub fn store_options(root: &Path) -> StoreOptions {
         StoreOptions {
-            commit_log_file_size: FileSize::Exactly(FILE_BYTES),
+            commit_log_file_size: FileSize::Exactly(LOG_FILE_BYTES),
             consume_queue_file_size: FileSize::Exactly(20 * 4096),
-            window_bytes: FILE_BYTES,
+            window_bytes: LOG_FILE_BYTES,
             open_files: 32,
             // No file expires before `delete_old_files`, and a full disk deletes no needed file.
             retention: RetentionRules { delete_hours: Vec::new(), ..retention() },
@@ -89,7 +89,7 @@ impl Log {
     }
 
     fn at_end(store: Arc<Store>) -> Result<Self, LogError> {
-        let next = store.end_of_queue(CONTROLLER_TOPIC, QUEUE)?.0;
+        let next = store.end_of_queue(CONTROLLER_TOPIC, QUEUE_ID)?.0;
         let Some(last) = next.checked_sub(1) else {
             return Ok(Self { store, start: 0, next, start_at: PhysicalOffset(0) });
         };
@@ -111,7 +111,7 @@ impl Log {
         }
         let end = self.store.appended();
         let is_mostly_old = self.next - self.start > 2 * table.len() as u64;
-        if is_mostly_old && end.0 - self.start_at.0 > FILE_BYTES {
+        if is_mostly_old && end.0 - self.start_at.0 > LOG_FILE_BYTES {
             let start = self.next;
             for (name, set) in table {
                 self.write(name, Some(set), now)?;
@@ -124,7 +124,7 @@ impl Log {
 
     fn write(&mut self, name: &str, set: Option<&BrokerSet>, now: Millis) -> Result<(), LogError> {
         let body = json::to_vec(&Row { start: self.start, name: name.into(), set: set.cloned() });
-        let empty = NewRecord::own(CONTROLLER_TOPIC, QUEUE, SocketAddr::from(([0; 4], 0)), now);
+        let empty = NewRecord::own(CONTROLLER_TOPIC, QUEUE_ID, SocketAddr::from(([0; 4], 0)), now);
         let receipt = self.store.append_only(&NewRecord { body: &body, ..empty }, now)?;
         self.next = receipt.queue_offset.0 + 1;
         Ok(())
@@ -146,7 +146,7 @@ fn retention() -> RetentionRules {
 
 fn read(store: &Store, offset: u64) -> Result<(Row, PhysicalOffset), LogError> {
     let one = ReadLimits { max_messages: 1 };
-    let read = store.read(CONTROLLER_TOPIC, QUEUE, offset as i64, one, &mut |_| true);
+    let read = store.read(CONTROLLER_TOPIC, QUEUE_ID, offset as i64, one, &mut |_| true);
     // The store skips damaged records, but a table without one of them would be wrong.
     let record = Record::parse_with(&read.body, true).ok();
     let record = record.filter(|record| record.queue_offset() == offset as i64);

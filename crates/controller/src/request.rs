@@ -17,7 +17,7 @@ use skua_protocol::{Command, Millis, ReplicaSetId, RequestCode, ResponseCode, js
 use crate::{Ballot, BrokerSet, Controller, Refusal};
 
 /// The most broker names in one question, because strangers may ask and the table is locked meanwhile.
-const ASKED_NAMES_MAX: usize = 1000;
+const NAMES_PER_REQUEST_MAX: usize = 1000;
 
 pub type Answer = Result<Command, Refusal>;
 
@@ -191,7 +191,7 @@ fn replica_info(controller: &mut Controller, request: &Command, _: Millis) -> An
         answer.fields.push(ReplicaSetId::FIELD, id.to_string());
     }
     if set.is_unclean {
-        answer.fields.push(crate::UNCLEAN_ELECTION, "true");
+        answer.fields.push(crate::UNCLEAN_ELECTION_FIELD, "true");
     }
     Ok(answer)
 }
@@ -214,9 +214,9 @@ fn alter(controller: &mut Controller, request: &Command, now: Millis) -> Answer 
 
 fn sync_state_data(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
     let table = controller.table()?;
-    if request.body.split(|byte| *byte == b',').nth(ASKED_NAMES_MAX).is_some() {
+    if request.body.split(|byte| *byte == b',').nth(NAMES_PER_REQUEST_MAX).is_some() {
         return Err(Refusal::Failed(format!(
-            "ask for at most {ASKED_NAMES_MAX} broker names at once"
+            "ask for at most {NAMES_PER_REQUEST_MAX} broker names at once"
         )));
     }
     let mut body = BrokerReplicasInfo::default();

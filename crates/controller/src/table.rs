@@ -9,11 +9,11 @@ use skua_protocol::body::SyncStateSet;
 use crate::error::Refusal;
 
 /// The most broker names. Further names are refused.
-pub const NAMES_MAX: usize = 4096;
+pub const BROKER_NAMES_MAX: usize = 4096;
 /// The most replicas of a broker name, including dead ones that nobody has cleaned.
 pub const REPLICAS_MAX: usize = 64;
 /// The most bytes of a name, an address or a check code.
-const TEXT_MAX: usize = 300;
+const TEXT_LEN_MAX: usize = 300;
 
 /// The id that a broker keeps for life. The first is 1.
 pub type BrokerId = i64;
@@ -102,8 +102,8 @@ impl BrokerSet {
 
 /// Checks a text from the network before it enters a table or a line of the log.
 pub(crate) fn check_text(field: &'static str, text: &str) -> Result<(), Refusal> {
-    if text.is_empty() || text.len() > TEXT_MAX || text.contains(char::is_control) {
-        return Err(Refusal::BadText { field, len: text.len(), max: TEXT_MAX });
+    if text.is_empty() || text.len() > TEXT_LEN_MAX || text.contains(char::is_control) {
+        return Err(Refusal::BadText { field, len: text.len(), max: TEXT_LEN_MAX });
     }
     Ok(())
 }

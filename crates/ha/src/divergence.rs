@@ -5,7 +5,7 @@ use bytes::Bytes;
 use skua_protocol::Millis;
 use skua_protocol::record::{Peek, RecordError, next};
 
-use crate::{LinkError, Piece, SlaveAct, SlaveLink, SlaveRules, Span, TAIL_LEN};
+use crate::{COMPARED_TAIL_LEN, LinkError, Piece, SlaveAct, SlaveLink, SlaveRules, Span};
 
 /// The search for the first record that the slave has and its master does not have.
 ///
@@ -41,7 +41,13 @@ impl DivergenceSearch {
     pub fn new(own: Span, mut record_starts: Vec<u64>) -> Option<Self> {
         record_starts.retain(|claimed_end| *claimed_end > own.min && *claimed_end <= own.end);
         let claimed_end = record_starts.pop()?;
-        Some(Self { own, record_starts, claimed_end, same_to: claimed_end, step: TAIL_LEN })
+        Some(Self {
+            own,
+            record_starts,
+            claimed_end,
+            same_to: claimed_end,
+            step: COMPARED_TAIL_LEN,
+        })
     }
 
     /// The end of the log that the slave claims in the next connection.

@@ -53,7 +53,7 @@ impl Span {
 }
 
 /// The number of bytes at the end of a slave's log that the master compares with its own log.
-pub const TAIL_LEN: u64 = 64 << 10;
+pub const COMPARED_TAIL_LEN: u64 = 64 << 10;
 
 /// The checksum that two brokers compare for a range of the log.
 pub fn checksum(bytes: &[u8]) -> u32 {

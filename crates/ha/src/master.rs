@@ -9,10 +9,10 @@ use skua_protocol::{Millis, ReplicaSetId};
 
 use crate::entry::Admits;
 use crate::wire::{
-    self, ASK_EPOCHS, ASK_EPOCHS_AS_LEARNER, Hello, INTRODUCTION, INTRODUCTION_WORDS, Introduction,
-    KNOCK_WORDS, PROOF, REPLICA_SET,
+    self, AUTH_PROOF_MAGIC, EPOCH_REQUEST_MAGIC, HANDSHAKE_MAGIC, HANDSHAKE_WORDS, Hello,
+    Introduction, LEARNER_EPOCH_REQUEST_MAGIC, PREAMBLE_WORDS, REPLICA_SET_MAGIC,
 };
-use crate::{LinkError, Span, TAIL_LEN};
+use crate::{COMPARED_TAIL_LEN, LinkError, Span};
 use with_epochs::WithEpochs;
 
 #[derive(Clone, Debug)]
@@ -119,9 +119,9 @@ pub struct MasterLink {
 }
 
 /// Milliseconds in which a slave has to prove its account, if it needs one.
-const PROOF_MS: i64 = 5_000;
+const AUTH_TIMEOUT_MS: i64 = 5_000;
 /// The most frames that are remembered to measure the lag.
-const UNDER_WAY_MAX: usize = 1024;
+const TRACKED_FRAMES_MAX: usize = 1024;
 
 impl MasterLink {
     /// `trusted`: the offset up to which earlier connections have sent the log to the same host.
@@ -234,8 +234,8 @@ impl MasterLink {
             self.error = self.read_auto_switch(log, now).err();
             return;
         }
-        while self.input.len() >= wire::REPORT_LEN {
-            let word = self.input.split_to(wire::REPORT_LEN);
+        while self.input.len() >= wire::OFFSET_REPORT_LEN {
+            let word = self.input.split_to(wire::OFFSET_REPORT_LEN);
             let word = i64::from_be_bytes(word[..].try_into().expect("split at 8"));
             if let Err(error) = self.word(word, log, now) {
                 self.error = Some(error);
@@ -247,7 +247,7 @@ impl MasterLink {
     fn word(&mut self, word: i64, log: Span, now: Millis) -> Result<(), LinkError> {
         if let Some(words) = &mut self.introduction {
             words.push(word);
-            let Ok(words) = <&[i64; INTRODUCTION_WORDS]>::try_from(&words[..]) else {
+            let Ok(words) = <&[i64; HANDSHAKE_WORDS]>::try_from(&words[..]) else {
                 return Ok(());
             };
             let introduction = wire::read_introduction(words);
@@ -268,19 +268,23 @@ impl MasterLink {
         match (self.stage, word) {
             (
                 Stage::Silent { .. } | Stage::Greeted,
-                0.. | INTRODUCTION | REPLICA_SET | ASK_EPOCHS | ASK_EPOCHS_AS_LEARNER,
+                0..
+                | HANDSHAKE_MAGIC
+                | REPLICA_SET_MAGIC
+                | EPOCH_REQUEST_MAGIC
+                | LEARNER_EPOCH_REQUEST_MAGIC,
             ) if !self.is_admitted => Err(LinkError::Stranger),
-            (Stage::Greeted, PROOF) => {
+            (Stage::Greeted, AUTH_PROOF_MAGIC) => {
                 self.proof = Some(Vec::with_capacity(4));
                 Ok(())
             }
-            (Stage::Greeted, REPLICA_SET) => {
+            (Stage::Greeted, REPLICA_SET_MAGIC) => {
                 self.slave_id = SlaveId::Announced;
                 Ok(())
             }
             (Stage::Silent { knocks }, -1) => {
                 self.stage = Stage::Silent { knocks: knocks + 1 };
-                if knocks + 1 >= KNOCK_WORDS {
+                if knocks + 1 >= PREAMBLE_WORDS {
                     self.is_skua = true;
                     self.stage = Stage::Greeted;
                     let MasterRules { group, file_size, ref admits, .. } = self.rules;
@@ -290,10 +294,10 @@ impl MasterLink {
                 }
                 Ok(())
             }
-            (Stage::Greeted, ASK_EPOCHS) => self.send_epochs(false),
-            (Stage::Greeted, ASK_EPOCHS_AS_LEARNER) => self.send_epochs(true),
-            (Stage::Greeted, INTRODUCTION) => {
-                self.introduction = Some(Vec::with_capacity(INTRODUCTION_WORDS));
+            (Stage::Greeted, EPOCH_REQUEST_MAGIC) => self.send_epochs(false),
+            (Stage::Greeted, LEARNER_EPOCH_REQUEST_MAGIC) => self.send_epochs(true),
+            (Stage::Greeted, HANDSHAKE_MAGIC) => {
+                self.introduction = Some(Vec::with_capacity(HANDSHAKE_WORDS));
                 Ok(())
             }
             // Java: an empty slave gets only the last file.
@@ -344,7 +348,7 @@ impl MasterLink {
         } else {
             introduction.begin == introduction.log.end
                 && introduction.tail_from <= introduction.log.end
-                && introduction.log.end - introduction.tail_from <= TAIL_LEN
+                && introduction.log.end - introduction.tail_from <= COMPARED_TAIL_LEN
         };
         if !goes_on {
             return Err(LinkError::BadReport(introduction.begin as i64));
@@ -426,8 +430,11 @@ impl MasterLink {
             Stage::Silent { .. } | Stage::Greeted => {
                 let waited = now.since(self.began_at);
                 let housekeeping_ms = self.rules.housekeeping_ms;
-                let most =
-                    if self.is_admitted { housekeeping_ms } else { PROOF_MS.min(housekeeping_ms) };
+                let most = if self.is_admitted {
+                    housekeeping_ms
+                } else {
+                    AUTH_TIMEOUT_MS.min(housekeeping_ms)
+                };
                 if waited > most {
                     return MasterAct::Close(LinkError::AsksNothing(waited), None);
                 }
@@ -473,7 +480,7 @@ impl MasterLink {
         self.next += len;
         self.second.1 += len;
         self.written_at = now;
-        if self.under_way.len() < UNDER_WAY_MAX {
+        if self.under_way.len() < TRACKED_FRAMES_MAX {
             self.under_way.push_back((self.next, now));
         }
         MasterAct::Transfer { header, offset, len: len as usize }

@@ -1,7 +1,7 @@
 //! The pause before a slave connects to its master again.
 
-const FIRST_MS: u64 = 200;
-const LONGEST_MS: u64 = 1000;
+const INITIAL_BACKOFF_MS: u64 = 200;
+const BACKOFF_MS_MAX: u64 = 1000;
 
 /// The pauses between attempts: each is twice as long as the one before, up to one second.
 ///
@@ -14,7 +14,7 @@ pub struct ReconnectPause {
 
 impl Default for ReconnectPause {
     fn default() -> Self {
-        Self { next_ms: FIRST_MS }
+        Self { next_ms: INITIAL_BACKOFF_MS }
     }
 }
 
@@ -22,7 +22,7 @@ impl ReconnectPause {
     /// The pause before the next attempt, in milliseconds.
     pub fn next_ms(&mut self) -> u64 {
         let pause = self.next_ms;
-        self.next_ms = (pause * 2).min(LONGEST_MS);
+        self.next_ms = (pause * 2).min(BACKOFF_MS_MAX);
         pause
     }
 }

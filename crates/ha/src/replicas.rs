@@ -14,7 +14,7 @@ use skua_protocol::Millis;
 use skua_protocol::sync::{Wait, Wakers, lock};
 
 /// The most hosts whose progress is remembered after a disconnect.
-const HOSTS_MAX: usize = 64;
+const TRACKED_HOSTS_MAX: usize = 64;
 
 /// The number of slaves that must have a message. The master's own copy does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -173,7 +173,7 @@ impl Replicas {
     /// only in its numbers is not new.
     pub fn note_diverged(&self, host: IpAddr, why: &str) -> bool {
         let mut table = self.table();
-        if table.diverged.len() >= HOSTS_MAX && !table.diverged.contains_key(&host) {
+        if table.diverged.len() >= TRACKED_HOSTS_MAX && !table.diverged.contains_key(&host) {
             table.diverged.pop_first();
         }
         let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
@@ -295,7 +295,7 @@ impl Drop for Replica {
             if let Some(row) = table.rows.remove(&self.row)
                 && row.progress.acked.is_some()
             {
-                if table.hosts.len() >= HOSTS_MAX && !table.hosts.contains_key(&self.host) {
+                if table.hosts.len() >= TRACKED_HOSTS_MAX && !table.hosts.contains_key(&self.host) {
                     table.hosts.pop_first();
                 }
                 // The slave accepted the first bytes where its log ended, so the later bytes fit,

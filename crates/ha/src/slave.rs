@@ -11,10 +11,10 @@ use skua_protocol::{Millis, ReplicaSetId};
 use crate::entry::Key;
 use crate::wire::auto_switch::FromSlave;
 use crate::wire::{
-    self, ASK_EPOCHS, ASK_EPOCHS_AS_LEARNER, CONTROL_MAX, CONTROL_OFFSET, Control, FRAME_MAX,
-    HEADER_LEN, Hello, Introduction,
+    self, CONTROL_FRAME_LEN_MAX, CONTROL_FRAME_OFFSET, Control, EPOCH_REQUEST_MAGIC, FRAME_MAX,
+    HEADER_LEN, Hello, Introduction, LEARNER_EPOCH_REQUEST_MAGIC,
 };
-use crate::{Epochs, LinkError, Span, TAIL_LEN};
+use crate::{COMPARED_TAIL_LEN, Epochs, LinkError, Span};
 
 pub use with_epochs::EpochRules;
 
@@ -212,8 +212,8 @@ impl SlaveLink {
             let offset = i64::from_be_bytes(offset.try_into().expect("8 of 12 bytes"));
             let size = i32::from_be_bytes(size.try_into().expect("4 of 12 bytes"));
             let bytes = usize::try_from(size).map_err(|_| LinkError::FrameSize(size))?;
-            if offset == CONTROL_OFFSET {
-                if bytes > CONTROL_MAX {
+            if offset == CONTROL_FRAME_OFFSET {
+                if bytes > CONTROL_FRAME_LEN_MAX {
                     return Err(LinkError::FrameSize(size));
                 }
                 if self.input.len() < HEADER_LEN + bytes {
@@ -274,7 +274,11 @@ impl SlaveLink {
                 }
                 self.master = Some(hello.log);
                 let Some(rules) = &self.epoch_rules else { return self.compare_ends(hello) };
-                let word = if rules.is_learner { ASK_EPOCHS_AS_LEARNER } else { ASK_EPOCHS };
+                let word = if rules.is_learner {
+                    LEARNER_EPOCH_REQUEST_MAGIC
+                } else {
+                    EPOCH_REQUEST_MAGIC
+                };
                 self.out.push_back(Bytes::copy_from_slice(&word.to_be_bytes()));
                 self.stage = Stage::AskedForEpochs(Some(hello));
                 Ok(())
@@ -448,7 +452,7 @@ impl SlaveLink {
                 self.reported = None;
             }
             Stage::Greeted(hello) => {
-                let from = self.own.end.saturating_sub(TAIL_LEN);
+                let from = self.own.end.saturating_sub(COMPARED_TAIL_LEN);
                 let from = from.max(self.own.min).max(hello.log.min.min(self.own.end));
                 return SlaveAct::Tail { from };
             }

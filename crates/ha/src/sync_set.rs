@@ -10,11 +10,11 @@ use skua_protocol::Millis;
 use skua_protocol::body::SyncStateSet;
 
 /// A slave may join if it lags by at most this time.
-const NEAR_MS: i64 = 1_000;
+const JOIN_LAG_MS_MAX: i64 = 1_000;
 /// The pause before a slave is proposed again that the controller has refused.
-const REFUSED_MS: i64 = 1_000;
+const PROPOSAL_RETRY_DELAY_MS: i64 = 1_000;
 /// How long a new master waits for a slave before it confirms records alone.
-const ALONE_AFTER_MS: i64 = 1_000;
+const SLAVE_WAIT_TIMEOUT_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug)]
 pub struct SyncRules {
@@ -76,7 +76,7 @@ impl SyncSet {
             refused: None,
             slaves: BTreeMap::new(),
             confirmed: epoch_start,
-            alone_from: Some(now.plus(ALONE_AFTER_MS)),
+            alone_from: Some(now.plus(SLAVE_WAIT_TIMEOUT_MS)),
             heard_at: now,
         }
     }
@@ -140,10 +140,10 @@ impl SyncSet {
 
     /// The slaves that lag so little that they may join.
     fn near(&self, now: Millis) -> impl Iterator<Item = i64> {
-        let most = NEAR_MS.min(self.rules.lag_max_ms);
+        let most = JOIN_LAG_MS_MAX.min(self.rules.lag_max_ms);
         let is_near = move |slave: &Slave| {
             slave.caught_up_at.is_some_and(|at| now.since(at) <= most)
-                && slave.refused_at.is_none_or(|at| now.since(at) >= REFUSED_MS)
+                && slave.refused_at.is_none_or(|at| now.since(at) >= PROPOSAL_RETRY_DELAY_MS)
         };
         self.slaves.iter().filter(move |(_, slave)| is_near(slave)).map(|(id, _)| *id)
     }

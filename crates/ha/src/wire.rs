@@ -9,7 +9,7 @@
 //!   | 8 physical offset | 4 size | size bytes of the log |        size 0 is a heartbeat
 //! ```
 //! A Skua slave starts with three words of -1, the *knock*, which a Java master ignores. A Skua
-//! master answers with a frame at the offset `CONTROL_OFFSET`, which no log has. Then both use
+//! master answers with a frame at the offset `CONTROL_FRAME_OFFSET`, which no log has. Then both use
 //! the extensions:
 //!
 //! ```text
@@ -17,7 +17,7 @@
 //!                     | start of the checked tail | CRC of the tail | where to start
 //! master, frames at CONTROL_OFFSET: | 1 kind | ... |   7 hello, 2 refusal, 3 acceptance
 //! ```
-//! A hello begins with the newest `FORMAT` that the master knows. Both sides use format 1 unless the
+//! A hello begins with the newest `PROTOCOL_VERSION` that the master knows. Both sides use format 1 unless the
 //! slave asks for a later one, which it may do only if the hello offers it.
 //!
 //! If a master accepts only brokers that have its account, its hello ends with a nonce. The slave
@@ -33,7 +33,7 @@
 //! ```text
 //! slave, words: REPLICA_SET | id
 //! ```
-//! In controller mode the slave then sends the word `ASK_EPOCHS`. The master sends two more kinds of
+//! In controller mode the slave then sends the word `EPOCH_REQUEST_MAGIC`. The master sends two more kinds of
 //! frames: 4 its epochs, 5 its confirm offset. Java's brokers use other frames in this mode; those
 //! are in `auto_switch.rs`.
 
@@ -46,43 +46,43 @@ use crate::entry::Nonce;
 use crate::{EpochStart, Epochs, Span};
 
 /// Bytes of one report from a slave.
-pub(crate) const REPORT_LEN: usize = 8;
+pub(crate) const OFFSET_REPORT_LEN: usize = 8;
 /// Bytes before a frame's content.
 pub(crate) const HEADER_LEN: usize = 12;
 /// The most bytes of a frame's content. Java sends `haTransferBatchSize` bytes, 32 KiB by default.
 pub(crate) const FRAME_MAX: usize = 64 << 20;
 /// The number of words of -1 that a Skua slave starts with.
-pub(crate) const KNOCK_WORDS: usize = 3;
+pub(crate) const PREAMBLE_WORDS: usize = 3;
 /// The offset of frames that are not about the log. Its last bytes are the text "SKUA" and a 1.
-pub(crate) const CONTROL_OFFSET: i64 = i64::MIN + 0x53_4b55_4101;
+pub(crate) const CONTROL_FRAME_OFFSET: i64 = i64::MIN + 0x53_4b55_4101;
 /// The word that starts the introduction of a Skua slave.
-pub(crate) const INTRODUCTION: i64 = i64::MIN + 0x53_4b55_4102;
-/// The number of words after [`INTRODUCTION`].
-pub(crate) const INTRODUCTION_WORDS: usize = 8;
+pub(crate) const HANDSHAKE_MAGIC: i64 = i64::MIN + 0x53_4b55_4102;
+/// The number of words after [`HANDSHAKE_MAGIC`].
+pub(crate) const HANDSHAKE_WORDS: usize = 8;
 /// The word that starts a slave's answer to the master's nonce. Four words follow.
-pub(crate) const PROOF: i64 = i64::MIN + 0x53_4b55_4103;
+pub(crate) const AUTH_PROOF_MAGIC: i64 = i64::MIN + 0x53_4b55_4103;
 /// The word before the replica set id of a slave.
-pub(crate) const REPLICA_SET: i64 = i64::MIN + 0x53_4b55_4104;
+pub(crate) const REPLICA_SET_MAGIC: i64 = i64::MIN + 0x53_4b55_4104;
 /// The word by which a slave in controller mode asks for the master's epochs.
-pub(crate) const ASK_EPOCHS: i64 = i64::MIN + 0x53_4b55_4110;
-/// Like [`ASK_EPOCHS`], from a slave that must not join the sync-state set.
-pub(crate) const ASK_EPOCHS_AS_LEARNER: i64 = ASK_EPOCHS + 1;
+pub(crate) const EPOCH_REQUEST_MAGIC: i64 = i64::MIN + 0x53_4b55_4110;
+/// Like [`EPOCH_REQUEST_MAGIC`], from a slave that must not join the sync-state set.
+pub(crate) const LEARNER_EPOCH_REQUEST_MAGIC: i64 = EPOCH_REQUEST_MAGIC + 1;
 /// Bytes of an epoch and its start.
-const EPOCH_LEN: usize = 12;
-/// The most bytes of a frame at [`CONTROL_OFFSET`].
-pub(crate) const CONTROL_MAX: usize = 16 << 10;
+const EPOCH_ENTRY_LEN: usize = 12;
+/// The most bytes of a frame at [`CONTROL_FRAME_OFFSET`].
+pub(crate) const CONTROL_FRAME_LEN_MAX: usize = 16 << 10;
 
 /// The newest format of the link that this release knows.
-const FORMAT: u64 = 1;
+const PROTOCOL_VERSION: u64 = 1;
 
 /// The hello of Skua 0.2.0, whose log does not have the tables.
-const OLD_HELLO: u8 = 1;
-const REFUSAL: u8 = 2;
-const ACCEPTED: u8 = 3;
-const EPOCHS: u8 = 4;
-const CONFIRMED: u8 = 5;
-const ADOPT: u8 = 6;
-const HELLO: u8 = 7;
+const FRAME_KIND_OLD_HELLO: u8 = 1;
+const FRAME_KIND_REFUSAL: u8 = 2;
+const FRAME_KIND_ACCEPTED: u8 = 3;
+const FRAME_KIND_EPOCHS: u8 = 4;
+const FRAME_KIND_CONFIRMED: u8 = 5;
+const FRAME_KIND_ADOPT: u8 = 6;
+const FRAME_KIND_HELLO: u8 = 7;
 
 /// The first frame of a master to a Skua slave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,7 +106,7 @@ pub(crate) struct Introduction {
     pub begin: u64,
 }
 
-/// The content of a frame at [`CONTROL_OFFSET`].
+/// The content of a frame at [`CONTROL_FRAME_OFFSET`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Control {
     Hello(Hello),
@@ -120,12 +120,12 @@ pub(crate) enum Control {
     Unknown,
 }
 
-pub(crate) fn report(offset: u64) -> [u8; REPORT_LEN] {
+pub(crate) fn report(offset: u64) -> [u8; OFFSET_REPORT_LEN] {
     (offset as i64).to_be_bytes()
 }
 
 pub(crate) fn knock() -> Bytes {
-    Bytes::from_static(&[0xff; KNOCK_WORDS * REPORT_LEN])
+    Bytes::from_static(&[0xff; PREAMBLE_WORDS * OFFSET_REPORT_LEN])
 }
 
 pub(crate) fn header(offset: u64, size: usize) -> [u8; HEADER_LEN] {
@@ -137,7 +137,7 @@ pub(crate) fn header(offset: u64, size: usize) -> [u8; HEADER_LEN] {
 
 fn control_frame(content: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(HEADER_LEN + content.len());
-    frame.put_i64(CONTROL_OFFSET);
+    frame.put_i64(CONTROL_FRAME_OFFSET);
     frame.put_i32(content.len() as i32);
     frame.put_slice(content);
     frame.freeze()
@@ -150,30 +150,33 @@ fn numbers(kind: u8, numbers: &[u64]) -> Bytes {
 }
 
 pub(crate) fn hello(hello: &Hello) -> Bytes {
-    let own = [FORMAT, hello.group, hello.file_size, hello.log.min, hello.log.end];
+    let own = [PROTOCOL_VERSION, hello.group, hello.file_size, hello.log.min, hello.log.end];
     let nonce = hello.nonce.iter().flatten().copied();
     let id = hello.replica_set_id.map(|id| ReplicaSetId::to_word(Some(id)));
-    numbers(HELLO, &own.into_iter().chain(nonce).chain(id).collect::<Vec<_>>())
+    numbers(FRAME_KIND_HELLO, &own.into_iter().chain(nonce).chain(id).collect::<Vec<_>>())
 }
 
 pub(crate) fn adopt(id: ReplicaSetId) -> Bytes {
-    numbers(ADOPT, &[ReplicaSetId::to_word(Some(id))])
+    numbers(FRAME_KIND_ADOPT, &[ReplicaSetId::to_word(Some(id))])
 }
 
 pub(crate) fn replica_set(id: Option<ReplicaSetId>) -> Bytes {
-    [REPLICA_SET as u64, ReplicaSetId::to_word(id)].into_iter().flat_map(u64::to_be_bytes).collect()
+    [REPLICA_SET_MAGIC as u64, ReplicaSetId::to_word(id)]
+        .into_iter()
+        .flat_map(u64::to_be_bytes)
+        .collect()
 }
 
 pub(crate) fn accepted() -> Bytes {
-    numbers(ACCEPTED, &[])
+    numbers(FRAME_KIND_ACCEPTED, &[])
 }
 
 pub(crate) fn confirmed(offset: u64) -> Bytes {
-    numbers(CONFIRMED, &[offset])
+    numbers(FRAME_KIND_CONFIRMED, &[offset])
 }
 
 pub(crate) fn epochs(epochs: &Epochs) -> Bytes {
-    let mut content = vec![EPOCHS];
+    let mut content = vec![FRAME_KIND_EPOCHS];
     put_epochs(&mut content, epochs.entries());
     control_frame(&content)
 }
@@ -187,12 +190,12 @@ fn put_epochs(frame: &mut Vec<u8>, entries: &[EpochStart]) {
 
 fn read_epochs(bytes: &[u8]) -> Epochs {
     let entry = |mut entry: &[u8]| EpochStart { epoch: entry.get_i32(), start: entry.get_u64() };
-    bytes.chunks_exact(EPOCH_LEN).map(entry).collect()
+    bytes.chunks_exact(EPOCH_ENTRY_LEN).map(entry).collect()
 }
 
 pub(crate) fn refusal(text: &str) -> Bytes {
-    let mut content = vec![REFUSAL];
-    content.extend(text.bytes().take(CONTROL_MAX - 1));
+    let mut content = vec![FRAME_KIND_REFUSAL];
+    content.extend(text.bytes().take(CONTROL_FRAME_LEN_MAX - 1));
     control_frame(&content)
 }
 
@@ -210,25 +213,27 @@ pub(crate) fn read_control(content: &[u8]) -> Control {
         Some(Control::Hello(Hello { group, file_size, log, nonce, replica_set_id }))
     };
     match *kind {
-        HELLO => hello().unwrap_or(Control::Unknown),
-        OLD_HELLO => Control::Refusal("it runs Skua 0.2.0; upgrade it, too".to_owned()),
-        ACCEPTED => Control::Accepted,
-        EPOCHS => Control::Epochs(read_epochs(rest)),
-        CONFIRMED => word(0).map_or(Control::Unknown, Control::Confirmed),
-        ADOPT => word(0).and_then(ReplicaSetId::from_word).map_or(Control::Unknown, Control::Adopt),
-        REFUSAL => Control::Refusal(String::from_utf8_lossy(rest).into_owned()),
+        FRAME_KIND_HELLO => hello().unwrap_or(Control::Unknown),
+        FRAME_KIND_OLD_HELLO => Control::Refusal("it runs Skua 0.2.0; upgrade it, too".to_owned()),
+        FRAME_KIND_ACCEPTED => Control::Accepted,
+        FRAME_KIND_EPOCHS => Control::Epochs(read_epochs(rest)),
+        FRAME_KIND_CONFIRMED => word(0).map_or(Control::Unknown, Control::Confirmed),
+        FRAME_KIND_ADOPT => {
+            word(0).and_then(ReplicaSetId::from_word).map_or(Control::Unknown, Control::Adopt)
+        }
+        FRAME_KIND_REFUSAL => Control::Refusal(String::from_utf8_lossy(rest).into_owned()),
         _ => Control::Unknown,
     }
 }
 
 pub(crate) fn proof(answer: &[u64; 4]) -> Bytes {
-    let words = [PROOF as u64].into_iter().chain(answer.iter().copied());
+    let words = [AUTH_PROOF_MAGIC as u64].into_iter().chain(answer.iter().copied());
     words.flat_map(u64::to_be_bytes).collect()
 }
 
 pub(crate) fn introduction(introduction: &Introduction) -> Bytes {
-    let mut bytes = BytesMut::with_capacity((1 + INTRODUCTION_WORDS) * REPORT_LEN);
-    bytes.put_i64(INTRODUCTION);
+    let mut bytes = BytesMut::with_capacity((1 + HANDSHAKE_WORDS) * OFFSET_REPORT_LEN);
+    bytes.put_i64(HANDSHAKE_MAGIC);
     bytes.put_i64(introduction.broker_id);
     for word in [
         introduction.group,
@@ -244,7 +249,7 @@ pub(crate) fn introduction(introduction: &Introduction) -> Bytes {
     bytes.freeze()
 }
 
-pub(crate) fn read_introduction(words: &[i64; INTRODUCTION_WORDS]) -> Introduction {
+pub(crate) fn read_introduction(words: &[i64; HANDSHAKE_WORDS]) -> Introduction {
     let [broker_id, group, file_size, min, end, tail_from, tail_crc, begin] = *words;
     Introduction {
         broker_id,

@@ -15,8 +15,8 @@ use crate::memory::text_bytes;
 pub(crate) use skua_protocol::names::ORDER_TOPIC_CONFIG;
 
 /// The memory of a namespace and of an entry, without their texts.
-const NAMESPACE_BYTES: usize = 768;
-const ENTRY_BYTES: usize = 128;
+const NAMESPACE_OVERHEAD_BYTES: usize = 768;
+const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// All namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,9 +40,9 @@ impl KvConfig {
     pub(crate) fn bytes(&self) -> usize {
         let mut bytes = 0;
         for (namespace, table) in &self.config_table {
-            bytes += NAMESPACE_BYTES + text_bytes(namespace);
+            bytes += NAMESPACE_OVERHEAD_BYTES + text_bytes(namespace);
             for (key, value) in table {
-                bytes += ENTRY_BYTES + text_bytes(key) + text_bytes(value);
+                bytes += ENTRY_OVERHEAD_BYTES + text_bytes(key) + text_bytes(value);
             }
         }
         bytes

@@ -11,9 +11,9 @@ use skua_protocol::names::MASTER_ID;
 use crate::route::RemovedMember;
 
 /// Most brokers in the list. The oldest is forgotten first.
-const LOST_MAX: usize = 256;
+const LOST_BROKERS_MAX: usize = 256;
 /// A broker with longer names and address is not listed, so that the list stays small.
-const TEXTS_LEN_MAX: usize = 768;
+const BROKER_IDENTITY_LEN_MAX: usize = 768;
 
 /// Each broker has the time of its loss.
 #[derive(Default)]
@@ -22,10 +22,12 @@ pub(crate) struct LostBrokers(VecDeque<(LostBroker, Millis)>);
 impl LostBrokers {
     pub(crate) fn add(&mut self, members: &[RemovedMember], cause: LossCause, now: Millis) {
         for RemovedMember { cluster, broker_name, broker_id, addr, was_closed, .. } in members {
-            if *was_closed || cluster.len() + broker_name.len() + addr.len() > TEXTS_LEN_MAX {
+            if *was_closed
+                || cluster.len() + broker_name.len() + addr.len() > BROKER_IDENTITY_LEN_MAX
+            {
                 continue;
             }
-            if self.0.len() == LOST_MAX {
+            if self.0.len() == LOST_BROKERS_MAX {
                 self.0.pop_front();
             }
             let lost = LostBroker {

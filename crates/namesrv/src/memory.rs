@@ -6,7 +6,7 @@
 use skua_protocol::Millis;
 
 /// The time between two warnings that an account is full.
-const WARN_EVERY_MS: i64 = 60_000;
+const WARN_INTERVAL_MS: i64 = 60_000;
 
 /// The estimated bytes of one part of the name server, and their limit.
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +86,7 @@ impl Account {
         }
         let full = Full { name: self.name, used: self.used, wanted: growth, limit: self.limit };
         self.refusals += 1;
-        if self.warned.is_none_or(|at| now.since(at).abs() >= WARN_EVERY_MS) {
+        if self.warned.is_none_or(|at| now.since(at).abs() >= WARN_INTERVAL_MS) {
             self.warned = Some(now);
             tracing::warn!(refusals = self.refusals, "changes are refused, because {full}");
         }

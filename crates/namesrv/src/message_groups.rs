@@ -19,8 +19,8 @@ use crate::memory::{Account, text_bytes};
 use crate::route::RouteTable;
 
 /// The memory of a topic and of one of its brokers, without their names.
-const TOPIC_BYTES: usize = 512;
-const BROKER_BYTES: usize = 64;
+const TOPIC_OVERHEAD_BYTES: usize = 512;
+const BROKER_OVERHEAD_BYTES: usize = 64;
 
 /// The number of queues that producers can write, by broker name.
 type Queues = BTreeMap<String, i32>;
@@ -42,8 +42,9 @@ pub(crate) fn path(kv_config_path: &str) -> String {
 }
 
 fn bytes_of(topic: &str, queues: &Queues) -> usize {
-    let brokers: usize = queues.keys().map(|broker| BROKER_BYTES + text_bytes(broker)).sum();
-    if queues.is_empty() { 0 } else { TOPIC_BYTES + text_bytes(topic) + brokers }
+    let brokers: usize =
+        queues.keys().map(|broker| BROKER_OVERHEAD_BYTES + text_bytes(broker)).sum();
+    if queues.is_empty() { 0 } else { TOPIC_OVERHEAD_BYTES + text_bytes(topic) + brokers }
 }
 
 impl MessageGroupQueues {
@@ -103,7 +104,8 @@ impl MessageGroupQueues {
         if old == new || old.is_some() && !routes.has_master(broker) {
             return;
         }
-        let growth = TOPIC_BYTES + BROKER_BYTES + text_bytes(topic) + text_bytes(broker);
+        let growth =
+            TOPIC_OVERHEAD_BYTES + BROKER_OVERHEAD_BYTES + text_bytes(topic) + text_bytes(broker);
         if old.is_some() || self.account.admit(growth, now).is_ok() {
             self.change(topic, |queues| match new {
                 Some(count) => _ = queues.insert(broker.to_owned(), count),

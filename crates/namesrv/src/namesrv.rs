@@ -21,7 +21,7 @@ use crate::route::{MinBrokerIdChange, RouteTable, Rules};
 use crate::{Files, Outbound};
 
 /// The memory that a text of settings may need for each of its bytes, if its lines are short.
-const SETTINGS_TIMES: usize = 64;
+const SETTINGS_MEMORY_FACTOR: usize = 64;
 
 pub struct NamesrvOptions {
     pub settings: Settings,
@@ -296,7 +296,7 @@ impl Namesrv {
     pub(crate) fn change_settings(&self, text: &[u8], now: Millis) -> Result<(), RequestError> {
         let _writing = lock(&self.writing);
         // The keys are fixed, so a bound on each change also bounds what is kept.
-        self.state().config.admit(text.len().saturating_mul(SETTINGS_TIMES), now)?;
+        self.state().config.admit(text.len().saturating_mul(SETTINGS_MEMORY_FACTOR), now)?;
         let changes = &Properties::parse(text, "the request");
         let changed = self.settings().updated(changes, Editor::Operator)?;
         let path = changed.namesrv.config_store_path.clone();

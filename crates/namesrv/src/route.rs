@@ -35,7 +35,7 @@ pub(crate) use view::{UnitTopics, ZoneFilter};
 pub(crate) const BROKER_TIMEOUT_MS: i64 = 120_000;
 
 /// The most displaced members that are kept for one broker name. The oldest is forgotten first.
-const DISPLACED_MAX: usize = 8;
+const DISPLACED_BROKERS_MAX: usize = 8;
 
 /// Settings that affect the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -134,7 +134,7 @@ impl Broker {
     }
 
     fn displace(&mut self, id: i64, member: Member) {
-        if self.displaced.len() == DISPLACED_MAX {
+        if self.displaced.len() == DISPLACED_BROKERS_MAX {
             self.displaced.remove(0);
         }
         self.displaced.push((id, member));

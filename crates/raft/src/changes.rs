@@ -13,9 +13,9 @@ use skua_store::disk::{Allocation, DiskFile, DiskResult};
 use crate::members::Change;
 
 const FILE_LEN: u64 = 64 << 10;
-const HEAD: usize = 16;
+const HEADER_LEN: usize = 16;
 /// Kind, id and length of the address.
-const FIXED: usize = 11;
+const FIXED_FIELDS_LEN: usize = 11;
 
 /// The content of `raft/conf`, in memory and on disk.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ impl Changes {
 }
 
 fn encode(index: u64, term: u64, change: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(HEAD + change.len() + 4);
+    let mut out = Vec::with_capacity(HEADER_LEN + change.len() + 4);
     out.extend(index.to_be_bytes());
     out.extend(term.to_be_bytes());
     out.extend(change);
@@ -115,9 +115,9 @@ fn encode(index: u64, term: u64, change: &[u8]) -> Vec<u8> {
 /// Reads the record at `at`. Returns its index, term and change, and the position after it.
 fn record(bytes: &[u8], at: usize) -> Option<(u64, u64, &[u8], usize)> {
     let rest = bytes.get(at..)?;
-    let fixed = rest.get(..HEAD + FIXED)?;
-    let len = u16::from_be_bytes([fixed[HEAD + 9], fixed[HEAD + 10]]);
-    let end = HEAD + FIXED + usize::from(len);
+    let fixed = rest.get(..HEADER_LEN + FIXED_FIELDS_LEN)?;
+    let len = u16::from_be_bytes([fixed[HEADER_LEN + 9], fixed[HEADER_LEN + 10]]);
+    let end = HEADER_LEN + FIXED_FIELDS_LEN + usize::from(len);
     let content = rest.get(..end)?;
     let crc = rest.get(end..end + 4)?;
     if crc != crc32fast::hash(content).to_be_bytes() {
@@ -125,6 +125,6 @@ fn record(bytes: &[u8], at: usize) -> Option<(u64, u64, &[u8], usize)> {
     }
     let index = u64::from_be_bytes(content[..8].try_into().ok()?);
     let term = u64::from_be_bytes(content[8..16].try_into().ok()?);
-    Change::decode(&content[HEAD..]).ok()?;
-    Some((index, term, &content[HEAD..], at + end + 4))
+    Change::decode(&content[HEADER_LEN..]).ok()?;
+    Some((index, term, &content[HEADER_LEN..], at + end + 4))
 }

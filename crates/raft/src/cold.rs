@@ -10,13 +10,13 @@ use skua_protocol::PhysicalOffset;
 use skua_store::Store;
 
 /// The most reads in progress. If there are more, the peer waits until the next attempt.
-const READS_MAX: usize = 16;
+const CONCURRENT_READS_MAX: usize = 16;
 /// The number of recent ranges that are remembered as being in memory.
-const WARM_MAX: usize = 32;
+const CACHED_RANGES_MAX: usize = 32;
 /// The most bytes of one read.
-const READ_MAX: u64 = 8 << 20;
+const READ_BYTES_MAX: u64 = 8 << 20;
 /// The bytes that are read in one call.
-const STEP: u64 = 1 << 20;
+const READ_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The user of the bytes of a read.
 #[derive(Debug)]
@@ -77,9 +77,9 @@ impl ColdReads {
     }
 
     fn add(&mut self, range: Range<u64>, is_damaged: bool, purpose: Purpose) {
-        let range = range.start..range.end.min(range.start.saturating_add(READ_MAX));
+        let range = range.start..range.end.min(range.start.saturating_add(READ_BYTES_MAX));
         let is_known = self.under_way.iter().any(|reading| reading.range == range);
-        if is_known || self.under_way.len() >= READS_MAX {
+        if is_known || self.under_way.len() >= CONCURRENT_READS_MAX {
             return;
         }
         self.next_number += 1;
@@ -106,7 +106,7 @@ impl ColdReads {
         let nth = self.under_way.iter().position(|reading| reading.number == number)?;
         let reading = self.under_way.remove(nth)?;
         let done = if reading.is_damaged { &mut self.repaired } else { &mut self.warm };
-        if done.len() >= WARM_MAX {
+        if done.len() >= CACHED_RANGES_MAX {
             done.pop_front();
         }
         done.push_back(reading.range);
@@ -135,7 +135,7 @@ impl ColdReader {
         let end = at.saturating_add(len);
         let mut from = at;
         while from < end {
-            let len = STEP.min(end - from);
+            let len = READ_CHUNK_BYTES.min(end - from);
             if self.store.log_bytes(PhysicalOffset(from), len as usize).is_err() {
                 return;
             }

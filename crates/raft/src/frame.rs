@@ -16,15 +16,15 @@ use skua_store::EndedQueue;
 use crate::error::{FRAME_MAX, FrameError};
 use crate::log::{DataHeader, kind_of};
 use crate::members::{Change, Members};
-use crate::slot::{EntryKind, FILE_END, FILLER_HEAD_LEN};
+use crate::slot::{EntryKind, FILLER_HEADER_LEN, FLAG_FILE_END};
 use crate::wire::{Reader, put_short};
 
-pub const FRAME_HEAD: usize = 56;
+pub const FRAME_HEADER_LEN: usize = 56;
 const MAGIC: &[u8; 4] = b"SKRF";
-const VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 const KIND_RAFT: u8 = 2;
 const ENTRIES_MAX: usize = 1 << 16;
-const CONTEXT_MAX: usize = 64;
+const CONTEXT_LEN_MAX: usize = 64;
 /// The origin in the frames of a member that has no settled one.
 pub(crate) const NO_ORIGIN: u64 = u64::MAX;
 
@@ -128,18 +128,18 @@ pub(crate) struct Chunk {
     pub data: Vec<u8>,
 }
 
-/// The length of the frame that starts with `head`, which has [`FRAME_HEAD`] bytes.
+/// The length of the frame that starts with `head`, which has [`FRAME_HEADER_LEN`] bytes.
 pub fn frame_len(head: &[u8]) -> Result<usize, FrameError> {
     let mut reader = Reader(head);
     if reader.take(4)? != MAGIC {
         return Err(FrameError::Malformed("not a frame"));
     }
     let version = reader.u8()?;
-    if version != VERSION {
+    if version != FORMAT_VERSION {
         return Err(FrameError::Version(version));
     }
     reader.take(43)?;
-    let len = FRAME_HEAD + reader.u32()? as usize;
+    let len = FRAME_HEADER_LEN + reader.u32()? as usize;
     if len > FRAME_MAX { Err(FrameError::TooLong(len)) } else { Ok(len) }
 }
 
@@ -153,16 +153,17 @@ pub fn is_append_or_heartbeat(frame: &[u8], term: u64) -> bool {
         MessageType::MsgHeartbeat,
         MessageType::MsgHeartbeatResponse,
     ];
-    let message = frame.get(FRAME_HEAD..FRAME_HEAD + 10).filter(|_| frame[5] == KIND_RAFT);
+    let message =
+        frame.get(FRAME_HEADER_LEN..FRAME_HEADER_LEN + 10).filter(|_| frame[5] == KIND_RAFT);
     message.is_some_and(|message| {
         kinds.iter().any(|kind| *kind as u8 == message[0]) && message[2..] == term.to_be_bytes()
     })
 }
 
 pub(crate) fn encode(head: &Head, body: &Body) -> Vec<u8> {
-    let mut out = Vec::with_capacity(FRAME_HEAD + 128);
+    let mut out = Vec::with_capacity(FRAME_HEADER_LEN + 128);
     out.extend(MAGIC);
-    out.extend([VERSION, kind(body), 0, 0]);
+    out.extend([FORMAT_VERSION, kind(body), 0, 0]);
     for field in [head.group, head.origin, head.incarnation, head.from, head.to] {
         out.extend(field.to_be_bytes());
     }
@@ -216,7 +217,7 @@ pub(crate) fn encode(head: &Head, body: &Body) -> Vec<u8> {
             }
         }
     }
-    let len = (out.len() - FRAME_HEAD) as u32;
+    let len = (out.len() - FRAME_HEADER_LEN) as u32;
     out[48..52].copy_from_slice(&len.to_be_bytes());
     let crc = checksum(&out);
     out[52..56].copy_from_slice(&crc.to_be_bytes());
@@ -227,8 +228,8 @@ pub(crate) fn encode(head: &Head, body: &Body) -> Vec<u8> {
 /// much harm as a wrong body.
 fn checksum(frame: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&frame[..FRAME_HEAD - 4]);
-    hasher.update(&frame[FRAME_HEAD..]);
+    hasher.update(&frame[..FRAME_HEADER_LEN - 4]);
+    hasher.update(&frame[FRAME_HEADER_LEN..]);
     hasher.finalize()
 }
 
@@ -391,7 +392,7 @@ fn decode_message(reader: &mut Reader<'_>, head: &Head) -> Result<Message, Frame
     message.request_snapshot = reader.u64()?;
     message.reject_hint = reader.u64()?;
     message.priority = reader.u64()? as i64;
-    message.context = reader.short(CONTEXT_MAX)?.to_vec().into();
+    message.context = reader.short(CONTEXT_LEN_MAX)?.to_vec().into();
     let count = reader.u32()? as usize;
     let wrong = |cause| Err(FrameError::Malformed(cause));
     if count > ENTRIES_MAX || (count > 0 && kind != MessageType::MsgAppend) {
@@ -455,7 +456,7 @@ fn decode_entry(
 fn check_length(at: u64, len: u32, flags: u8, data: usize) -> Result<(), FrameError> {
     let fits = match flags {
         0 => data == len as usize,
-        FILE_END => data == FILLER_HEAD_LEN && len as usize >= FILLER_HEAD_LEN,
+        FLAG_FILE_END => data == FILLER_HEADER_LEN && len as usize >= FILLER_HEADER_LEN,
         _ => false,
     };
     if fits && at <= u64::MAX / 2 { Ok(()) } else { Err(FrameError::Malformed("length of bytes")) }

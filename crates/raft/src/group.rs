@@ -42,10 +42,10 @@ pub use open::{LogHint, log_hint};
 pub use receive::Sender;
 
 /// Milliseconds between two greetings to all members, and between two checks for expired entries.
-const HELLO_MS: u64 = 1000;
+const HELLO_INTERVAL_MS: u64 = 1000;
 
 /// The context of a vote from a member in doubt. The library gives votes no context.
-const IN_DOUBT: &[u8] = b"?";
+const IN_DOUBT_VOTE_CONTEXT: &[u8] = b"?";
 
 /// A task for the owner of a [`Group`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -176,7 +176,7 @@ impl Group {
         self.note_advances();
         self.tick_flush();
         let every = |ms: u64| self.ticks % (ms / self.options.tick_ms).max(1) == 1;
-        let is_second = every(HELLO_MS) || self.options.tick_ms >= HELLO_MS;
+        let is_second = every(HELLO_INTERVAL_MS) || self.options.tick_ms >= HELLO_INTERVAL_MS;
         if self.pending.is_some() && !self.finish_pending()? {
             // The member sends nothing else meanwhile, so the leader would report it as away.
             if is_second {
@@ -450,7 +450,7 @@ impl Group {
         for mut message in messages {
             let to = message.to;
             if self.is_in_doubt && message.get_msg_type() == MessageType::MsgRequestVoteResponse {
-                message.context = IN_DOUBT.into();
+                message.context = IN_DOUBT_VOTE_CONTEXT.into();
             }
             if let Some(body) = self.offer(message) {
                 self.send(to, &body);

@@ -20,11 +20,11 @@ use crate::slot::{SLOT_LEN, Slot};
 
 const HEAD_LEN: usize = 64;
 const MAGIC: &[u8; 8] = b"SKUARAFT";
-const VERSION: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 /// The most slots that are kept in memory.
-const RECENT_MAX: usize = 1 << 16;
+const CACHED_SLOTS_MAX: usize = 1 << 16;
 /// The number of slots that are read at a time when the index is opened.
-const CHUNK: u64 = 4096;
+const SLOTS_PER_READ: u64 = 4096;
 
 /// The last entry that was removed from the start of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -132,7 +132,7 @@ impl Index {
             let mut at = (*first).max(self.base.index + 1);
             let end = first + self.file_slots;
             while at < end {
-                let count = (end - at).min(CHUNK);
+                let count = (end - at).min(SLOTS_PER_READ);
                 buffer.resize(count as usize * SLOT_LEN, 0);
                 file.read_at(&mut buffer, slot_offset(*first, at))?;
                 for bytes in buffer.chunks_exact(SLOT_LEN) {
@@ -140,7 +140,7 @@ impl Index {
                     match Slot::decode(at, bytes) {
                         Some(slot) if slot.at == before.end() && slot.term >= before.term => {
                             before = slot;
-                            if self.recent.len() >= RECENT_MAX {
+                            if self.recent.len() >= CACHED_SLOTS_MAX {
                                 self.recent.pop_front();
                             }
                             self.recent.push_back(slot);
@@ -177,7 +177,7 @@ impl Index {
     fn head(&self, first: u64) -> [u8; HEAD_LEN] {
         let mut head = [0; HEAD_LEN];
         head[..8].copy_from_slice(MAGIC);
-        head[8..12].copy_from_slice(&VERSION.to_be_bytes());
+        head[8..12].copy_from_slice(&FORMAT_VERSION.to_be_bytes());
         head[12..20].copy_from_slice(&first.to_be_bytes());
         head[20..28].copy_from_slice(&self.file_slots.to_be_bytes());
         let crc = crc32fast::hash(&head[..60]);
@@ -304,7 +304,7 @@ impl Index {
             self.dirty.add(file);
         }
         self.last = index;
-        if self.recent.len() >= RECENT_MAX {
+        if self.recent.len() >= CACHED_SLOTS_MAX {
             self.recent.pop_front();
         }
         self.recent.push_back(slot);

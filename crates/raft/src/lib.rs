@@ -41,7 +41,7 @@
 //! - **Errors** that a method returns are final: the process must end and name the cause. A panic
 //!   in the library must end the process, too.
 //! - **Frames** are self-contained. On a stream, [`frame_len`] reads the length of a frame from its
-//!   first [`FRAME_HEAD`] bytes. Frames may be lost, late, out of order or doubled. Frames from an
+//!   first [`FRAME_HEADER_LEN`] bytes. Frames may be lost, late, out of order or doubled. Frames from an
 //!   earlier run of a peer are dropped. The peer port is for a trusted network.
 //!
 //! Read next: `group.rs` for the calls, `group/ready.rs` for the order of the steps,
@@ -69,10 +69,10 @@ mod wire;
 
 pub use cold::{ColdReader, LogRead};
 pub use error::{ChangeError, FRAME_MAX, FrameError, GroupError, OpenError};
-pub use frame::{FRAME_HEAD, frame_len, is_append_or_heartbeat};
+pub use frame::{FRAME_HEADER_LEN, frame_len, is_append_or_heartbeat};
 pub use group::{Effect, Group, LogHint, Sender, log_hint};
 pub use members::Change;
-pub use options::{GroupOptions, IN_FLIGHT_MAX, Peer, PeerId};
+pub use options::{GroupOptions, IN_FLIGHT_BYTES_MAX, Peer, PeerId};
 pub use restore::{RestoredMember, restore_single_member};
 pub use state::saved_origin;
 pub use status::{PeerStatus, Role, Status};

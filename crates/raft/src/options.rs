@@ -32,13 +32,13 @@ pub(crate) const PEERS_MAX: usize = 9;
 pub(crate) const ADDRESS_MAX: usize = 255;
 
 /// The most bytes of entries in one message, unless a single record is longer.
-const MESSAGE_BYTES: usize = 1 << 20;
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// The most messages with entries that may be on their way to one peer.
-const WINDOW: usize = 16;
+const IN_FLIGHT_MESSAGES_MAX: usize = 16;
 /// The most bytes that may be on their way to one peer. A peer that comes back after a lag is sent
 /// all of them in one go, and heartbeats to the other members wait for that. With 256 MiB the
 /// others elected another leader.
-pub const IN_FLIGHT_MAX: usize = WINDOW * MESSAGE_BYTES;
+pub const IN_FLIGHT_BYTES_MAX: usize = IN_FLIGHT_MESSAGES_MAX * MESSAGE_BYTES_MAX;
 
 /// Options of a member. All times are in milliseconds.
 #[derive(Clone, Debug)]
@@ -102,8 +102,8 @@ impl GroupOptions {
             hold_ms: 10_000,
             waits_for_all: false,
             entry_bytes: 1 << 20,
-            message_bytes: MESSAGE_BYTES,
-            window: WINDOW,
+            message_bytes: MESSAGE_BYTES_MAX,
+            window: IN_FLIGHT_MESSAGES_MAX,
             rounds: 4,
             uncommitted_bytes: 128 << 20,
             index_file_slots: 1 << 20,

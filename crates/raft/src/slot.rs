@@ -39,9 +39,9 @@ impl EntryKind {
 }
 
 /// Flag of an entry that is the end of a commit log file. Only the head of the filler is sent.
-pub(crate) const FILE_END: u8 = 1;
+pub(crate) const FLAG_FILE_END: u8 = 1;
 /// Bytes of a filler's head.
-pub(crate) const FILLER_HEAD_LEN: usize = 8;
+pub(crate) const FILLER_HEADER_LEN: usize = 8;
 
 /// The index's data about one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Slot {
 
     /// The number of bytes that are sent.
     pub(crate) fn data_len(&self) -> usize {
-        if self.flags & FILE_END != 0 { FILLER_HEAD_LEN } else { self.len as usize }
+        if self.flags & FLAG_FILE_END != 0 { FILLER_HEADER_LEN } else { self.len as usize }
     }
 
     pub(crate) fn encode(&self, index: u64) -> [u8; SLOT_LEN] {

@@ -27,9 +27,9 @@ use crate::members::Members;
 use crate::wire::Reader;
 
 const MAGIC: &[u8; 4] = b"SKRS";
-const VERSION: u32 = 1;
-const SLOT: u64 = 8192;
-const SLOTS: u64 = 2;
+const FORMAT_VERSION: u32 = 1;
+const SLOT_LEN: u64 = 8192;
+const SLOT_COUNT: u64 = 2;
 
 /// The content of `raft/state`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl State {
     fn encode(&self, number: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(512);
         out.extend(MAGIC);
-        out.extend(VERSION.to_be_bytes());
+        out.extend(FORMAT_VERSION.to_be_bytes());
         out.extend([0; 4]);
         for field in [number, self.group, self.id, self.incarnation] {
             out.extend(field.to_be_bytes());
@@ -124,7 +124,7 @@ impl State {
 
     fn decode(bytes: &[u8]) -> Result<(u64, Self), FrameError> {
         let mut reader = Reader(bytes);
-        if reader.take(4)? != MAGIC || reader.u32()? != VERSION {
+        if reader.take(4)? != MAGIC || reader.u32()? != FORMAT_VERSION {
             return Err(FrameError::Malformed("not a state"));
         }
         let len = reader.u32()? as usize;
@@ -180,7 +180,7 @@ impl State {
 
 /// The number, the place and the content of the newest valid slot.
 fn newest_slot(bytes: &[u8]) -> Option<(u64, u64, State)> {
-    let slots = bytes.chunks(SLOT as usize).zip(0..).filter_map(|(slot, nth)| {
+    let slots = bytes.chunks(SLOT_LEN as usize).zip(0..).filter_map(|(slot, nth)| {
         let (number, state) = State::decode(slot).ok()?;
         Some((number, nth, state))
     });
@@ -249,7 +249,7 @@ impl StateFile {
     pub(crate) fn create(disk: &Arc<dyn Disk>, root: &Path, state: &State) -> DiskResult<Self> {
         let (path, new) = (Self::path(root), root.join("raft").join("state.new"));
         disk.remove(&new)?;
-        let file = disk.create(&new, SLOT * SLOTS, Allocation::Reserved)?;
+        let file = disk.create(&new, SLOT_LEN * SLOT_COUNT, Allocation::Reserved)?;
         let mut made = Self {
             file,
             number: 0,
@@ -271,7 +271,7 @@ impl StateFile {
     /// others rely on.
     pub(crate) fn write(&mut self, state: &State, durably: bool) -> DiskResult<()> {
         let slot = 1 - self.durable;
-        self.file.write_at(&state.encode(self.number + 1), slot * SLOT)?;
+        self.file.write_at(&state.encode(self.number + 1), slot * SLOT_LEN)?;
         self.number += 1;
         if durably {
             // Raft must have saved a term or a vote before it goes on (section 5.1 of the paper).

@@ -1,6 +1,8 @@
 //! The rules for ids, elections and sync-state sets, case by case.
 
-use skua_controller::{Ballot, BrokerSet, Controller, NAMES_MAX, REPLICAS_MAX, Refusal, Table};
+use skua_controller::{
+    BROKER_NAMES_MAX, Ballot, BrokerSet, Controller, REPLICAS_MAX, Refusal, Table,
+};
 use skua_protocol::Millis;
 use skua_protocol::body::SyncStateSet;
 use skua_protocol::request::BrokerHeartbeat;
@@ -216,13 +218,13 @@ fn tables_are_bounded_and_known_brokers_are_always_heard() {
     assert_eq!(added + 4, REPLICAS_MAX);
     lab.pass(11, &[]);
     let (mut applied, mut heard) = (1, 0);
-    for name in (0..NAMES_MAX + 9).map(|nth| nth.to_string()) {
+    for name in (0..BROKER_NAMES_MAX + 9).map(|nth| nth.to_string()) {
         applied += usize::from(lab.controller.apply_id(CLUSTER, &name, 1, "a:1", lab.now).is_ok());
         heard += usize::from(
             lab.hear(BrokerHeartbeat { broker_name: name.into(), ..heartbeat(9) }) == 0,
         );
     }
-    assert_eq!((applied, heard, lab.hear(heartbeat(1))), (NAMES_MAX, NAMES_MAX, 0));
+    assert_eq!((applied, heard, lab.hear(heartbeat(1))), (BROKER_NAMES_MAX, BROKER_NAMES_MAX, 0));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use super::estimate::CACHED;
+use super::estimate::CACHE_ENTRY_OVERHEAD_BYTES;
 use crate::memory::Account;
 
 pub(crate) struct RouteCache {
@@ -13,7 +13,7 @@ pub(crate) struct RouteCache {
 }
 
 fn bytes_of(topic: &str, route: &Bytes) -> usize {
-    CACHED + topic.len() + route.len()
+    CACHE_ENTRY_OVERHEAD_BYTES + topic.len() + route.len()
 }
 
 impl RouteCache {

@@ -60,7 +60,7 @@ impl RouteTable {
             let topic = if config.topic_name.is_empty() { key } else { &config.topic_name };
             let stays = self.row(topic, name).is_some() && !is_deleted(topic);
             if !stays && added.insert(topic.as_str()) {
-                growth.taken += estimate::ROW + self.bytes_of_own_topic(topic, name);
+                growth.taken += estimate::ROW_OVERHEAD_BYTES + self.bytes_of_own_topic(topic, name);
             }
         }
         for (topic, mapping) in new.mappings.iter().filter(|(_, mapping)| mapping.bname == name) {
@@ -79,7 +79,8 @@ impl RouteTable {
         let brokers = rows.iter().map(|row| &*row.broker);
         let added: HashSet<&str> = brokers.filter(|it| self.row(topic, it).is_none()).collect();
         let is_new = !rows.is_empty() && !self.topics.contains_key(topic);
-        added.len() * estimate::ROW + if is_new { estimate::of_topic(topic) } else { 0 }
+        added.len() * estimate::ROW_OVERHEAD_BYTES
+            + if is_new { estimate::of_topic(topic) } else { 0 }
     }
 
     pub(super) fn row(&self, topic: &str, broker: &str) -> Option<&Row> {

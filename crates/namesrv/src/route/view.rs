@@ -225,7 +225,9 @@ pub(crate) struct TopicNames(Vec<Arc<str>>, AnswerLimit);
 
 impl TopicNames {
     pub(crate) fn sorted(mut self) -> Result<TopicList, AnswerTooLong> {
-        self.1.admit(self.0.iter().map(|name| estimate::STRING + text_bytes(name)).sum())?;
+        self.1.admit(
+            self.0.iter().map(|name| estimate::STRING_OVERHEAD_BYTES + text_bytes(name)).sum(),
+        )?;
         self.0.sort_unstable();
         Ok(TopicList {
             broker_addr: None,

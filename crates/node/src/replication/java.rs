@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
-use skua_ha::{LinkError, Span, TAIL_LEN, checksum};
+use skua_ha::{COMPARED_TAIL_LEN, LinkError, Span, checksum};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Shared;
@@ -55,7 +55,7 @@ pub(super) async fn compare(
     master: &mut Option<Span>,
 ) -> Result<(), End> {
     let runtime = &shared.runtime;
-    let mut from = own.end.saturating_sub(TAIL_LEN).max(own.min);
+    let mut from = own.end.saturating_sub(COMPARED_TAIL_LEN).max(own.min);
     let client = runtime.client();
     // Equal bytes are enough to follow, so replication needs no answer from this port.
     if let Some(address) = address

@@ -78,7 +78,12 @@ fn bodies() -> Vec<Body> {
         Body::LastEntry { term: 4, last: 5 },
         Body::WantBytes { at: 4096, until: 8192 },
         Body::Chunk(Chunk { at: 4096, len: 3, flags: 0, data: b"abc".to_vec() }),
-        Body::Chunk(Chunk { at: 4096, len: 300, flags: FILE_END, data: vec![1; FILLER_HEAD_LEN] }),
+        Body::Chunk(Chunk {
+            at: 4096,
+            len: 300,
+            flags: FLAG_FILE_END,
+            data: vec![1; FILLER_HEADER_LEN],
+        }),
         Body::StartAt { min: 4096, ended: vec![ended] },
     ]
 }
@@ -87,7 +92,7 @@ fn bodies() -> Vec<Body> {
 fn every_frame_comes_back_as_it_was() {
     for body in bodies() {
         let frame = encode(&HEAD, &body);
-        assert_eq!(frame_len(&frame[..FRAME_HEAD]), Ok(frame.len()));
+        assert_eq!(frame_len(&frame[..FRAME_HEADER_LEN]), Ok(frame.len()));
         assert_eq!(decode(&frame), Ok((HEAD, body)));
     }
 }
@@ -100,7 +105,7 @@ fn what_is_append_or_heartbeat_is_told_from_the_first_bytes() {
     let found: Vec<_> = bodies().into_iter().filter(|body| is_one(body, 4)).collect();
     assert_eq!(found, [Body::Raft(append())]);
     let frame = encode(&HEAD, &Body::Raft(append()));
-    assert!((0..FRAME_HEAD + 10).all(|len| !is_append_or_heartbeat(&frame[..len], 4)));
+    assert!((0..FRAME_HEADER_LEN + 10).all(|len| !is_append_or_heartbeat(&frame[..len], 4)));
 }
 
 #[test]
@@ -120,9 +125,9 @@ fn bytes_that_are_no_frame_are_refused_whatever_they_are() {
                 _ => frame.insert(at, random.below(256) as u8),
             }
         }
-        if frame.len() >= FRAME_HEAD && random.below(4) > 0 {
+        if frame.len() >= FRAME_HEADER_LEN && random.below(4) > 0 {
             // A sender that sets the right length and checksum.
-            let len = (frame.len() - FRAME_HEAD) as u32;
+            let len = (frame.len() - FRAME_HEADER_LEN) as u32;
             frame[48..52].copy_from_slice(&len.to_be_bytes());
             let crc = checksum(&frame);
             frame[52..56].copy_from_slice(&crc.to_be_bytes());

@@ -20,7 +20,7 @@ const ASK_MS: i64 = 500;
 /// The most topics that one tick looks at in an [`EndedQueueScan`].
 const TOPICS_AT_ONCE: usize = 64;
 /// Milliseconds without a request before the leader makes the member a new offer.
-const SILENCE_MS: i64 = 3000;
+const SNAPSHOT_IDLE_TIMEOUT_MS: i64 = 3000;
 
 /// The copy that this member receives.
 #[derive(Debug)]
@@ -351,7 +351,7 @@ impl Group {
         let silent: Vec<u64> = self
             .outgoing
             .iter()
-            .filter(|(_, outgoing)| now.since(outgoing.heard) >= SILENCE_MS)
+            .filter(|(_, outgoing)| now.since(outgoing.heard) >= SNAPSHOT_IDLE_TIMEOUT_MS)
             .map(|(id, _)| *id)
             .collect();
         for id in silent {

@@ -14,9 +14,9 @@ use crate::members::Change;
 use crate::options::{ADDRESS_MAX, PEERS_MAX, PeerId};
 
 /// The most bytes that a learner may lag when it gets the vote.
-const PROMOTE_LAG: u64 = 4 << 20;
+const PROMOTE_LAG_BYTES_MAX: u64 = 4 << 20;
 /// Milliseconds that a successor has to catch up.
-const TRANSFER_MS: i64 = 3000;
+const LEADER_TRANSFER_TIMEOUT_MS: i64 = 3000;
 
 /// The state of an elected leader.
 #[derive(Debug)]
@@ -156,7 +156,7 @@ impl Group {
             return Err(ChangeError::NoSpace(to.0));
         }
         self.store.pause_appends();
-        let until = self.now.0 + TRANSFER_MS;
+        let until = self.now.0 + LEADER_TRANSFER_TIMEOUT_MS;
         leading.transfer = Some(Transfer { to: to.0, until, is_sent: false });
         Ok(())
     }
@@ -246,7 +246,7 @@ impl Group {
                 let matched = self.node.raft.prs().get(id).map_or(0, |peer| peer.matched);
                 let at = log.index.end_of(matched).ok().flatten().unwrap_or(0);
                 let lag = log.index.end().saturating_sub(at);
-                if lag > PROMOTE_LAG || matched == 0 {
+                if lag > PROMOTE_LAG_BYTES_MAX || matched == 0 {
                     return Err(ChangeError::Behind { id, lag });
                 }
                 Ok(())

@@ -12,7 +12,7 @@ use crate::error::GroupError;
 use crate::options::PeerId;
 
 /// The number of early attempts of each member. After that it waits for the election timeout.
-const TRIES: u32 = 4;
+const EARLY_ELECTION_ATTEMPTS: u32 = 4;
 
 /// A leader whose connection has ended.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl Group {
             StateRole::PreCandidate => tries > 0,
             StateRole::Candidate | StateRole::Leader => false,
         };
-        if !waits || raft.term != term || tries >= TRIES {
+        if !waits || raft.term != term || tries >= EARLY_ELECTION_ATTEMPTS {
             self.lost_leader = None;
             return Ok(());
         }

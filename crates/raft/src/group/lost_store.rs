@@ -6,7 +6,7 @@
 //! life is one run of the process. The store is lost if it is empty, or if it does not know of that
 //! life. A member that has lost its store
 //!
-//! - follows no leader before all other voters have answered, or [`PATIENCE_MS`] have passed;
+//! - follows no leader before all other voters have answered, or [`LOST_STORE_WAIT_MS`] have passed;
 //! - does not vote in a term that a voter knew when it answered, because the member may have voted
 //!   in that term already;
 //! - votes only for a member whose log is as long as the longest log of a voter when it answered,
@@ -30,13 +30,13 @@ use crate::frame::{Body, Head, LastIncarnation};
 /// Milliseconds between two questions.
 const ASK_MS: i64 = 100;
 /// The time for which a member asks if nothing seems to be lost.
-const ASK_FOR_MS: i64 = 10_000;
+const INCARNATION_QUERY_TIMEOUT_MS: i64 = 10_000;
 /// The time for which a member that has lost its store waits for answers before it follows a
 /// leader.
-const PATIENCE_MS: i64 = 2000;
+const LOST_STORE_WAIT_MS: i64 = 2000;
 /// The time after its start for which a member refuses its vote to a candidate that has not
 /// answered yet.
-const REFUSE_UNANSWERED_MS: i64 = 1000;
+const STARTUP_VOTE_DELAY_MS: i64 = 1000;
 /// A life is a time in milliseconds. Greater numbers are ignored, because no clock is that far
 /// ahead.
 const INCARNATION_MAX: u64 = u64::MAX / 2;
@@ -107,18 +107,21 @@ impl Group {
 
     /// True if this member has lost its store and must still wait for answers.
     pub(super) fn waits_for_answers(&self) -> bool {
-        self.has_lost_store() && self.age() < PATIENCE_MS && self.longest_log().is_none()
+        self.has_lost_store() && self.age() < LOST_STORE_WAIT_MS && self.longest_log().is_none()
     }
 
     /// True if `candidate` might know of a lost store and has not answered yet.
     pub(super) fn may_know_of_lost_store(&self, candidate: u64) -> bool {
-        self.age() < REFUSE_UNANSWERED_MS && !self.lost_store_check.answers.contains_key(&candidate)
+        self.age() < STARTUP_VOTE_DELAY_MS
+            && !self.lost_store_check.answers.contains_key(&candidate)
     }
 
     pub(super) fn ask_last_incarnations(&mut self) {
         let suspect = self.log.lock().state.suspect;
         let age = self.age();
-        if age - self.lost_store_check.asked < ASK_MS || (age >= ASK_FOR_MS && !suspect) {
+        if age - self.lost_store_check.asked < ASK_MS
+            || (age >= INCARNATION_QUERY_TIMEOUT_MS && !suspect)
+        {
             return;
         }
         self.lost_store_check.asked = age;

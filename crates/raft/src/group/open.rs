@@ -24,7 +24,7 @@ use crate::slot::EntryKind;
 use crate::state::{State, StateFile};
 
 /// The number of bytes at the start of the log that its origin is made of.
-const ORIGIN_BYTES: usize = 1 << 16;
+const LOG_FINGERPRINT_BYTES: usize = 1 << 16;
 
 /// Facts about its group that the store must know when it is opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -231,7 +231,7 @@ fn new_node(options: &GroupOptions, log: &SharedLog) -> Result<RawNode<SharedLog
         // Followers learn what is committed with the next entries or with the next tick.
         skip_bcast_commit: true,
         // The first tick sets the priority.
-        priority: super::space::NOT_SAID,
+        priority: super::space::PRIORITY_UNKNOWN,
         ..Config::default()
     };
     RawNode::new(&config, log.clone(), &logger())
@@ -262,7 +262,7 @@ fn first_state(options: &GroupOptions, disk: &dyn Disk, store: &Store) -> Result
     if min < end {
         // The broker's log becomes the start of the group's log.
         store.flush_now()?;
-        let len = (end.0 - min.0).min(ORIGIN_BYTES as u64) as usize;
+        let len = (end.0 - min.0).min(LOG_FINGERPRINT_BYTES as u64) as usize;
         let bytes = store.log_bytes(min, len)?;
         let ends = [min.0, end.0, id].map(u64::to_be_bytes).concat();
         state.origin = hash(&[&bytes, &ends]).clamp(1, NO_ORIGIN - 1);

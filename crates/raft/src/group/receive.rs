@@ -3,7 +3,7 @@
 use raft::eraftpb::{Message, MessageType};
 use skua_protocol::Millis;
 
-use super::{Group, IN_DOUBT};
+use super::{Group, IN_DOUBT_VOTE_CONTEXT};
 use crate::error::{FrameError, GroupError};
 use crate::frame::{self, Body, Head, Hello, NO_ORIGIN};
 use crate::members::Members;
@@ -12,8 +12,9 @@ use crate::state::{INCARNATIONS_MAX, Incarnations};
 
 /// The most answers to heartbeats from one peer that the library gets in one tick. Heartbeats are
 /// sent every second tick.
-const HEARTBEAT_ANSWERS_MAX: u32 = 2;
-const OTHER_LIST: &str = "its dLegerPeers differs from ours, so the group does not start";
+const HEARTBEAT_RESPONSES_MAX: u32 = 2;
+const PEER_LIST_MISMATCH_ERROR: &str =
+    "its dLegerPeers differs from ours, so the group does not start";
 
 /// Facts that this member knows about another one.
 #[derive(Debug)]
@@ -176,7 +177,7 @@ impl Group {
             heard.has_begun = !hello.first_members.is_empty();
             heard.peers = hello.peers;
             let disagrees = self.disagrees(hello);
-            let is_over = |what: &String| what != OTHER_LIST || !disagrees;
+            let is_over = |what: &String| what != PEER_LIST_MISMATCH_ERROR || !disagrees;
             if self.peer_errors.get(&head.from).is_some_and(is_over) {
                 self.peer_errors.remove(&head.from);
             }
@@ -231,7 +232,7 @@ impl Group {
                 self.begin(hello.first_members.clone())?;
             }
         } else if self.disagrees(hello) {
-            self.error(head.from, OTHER_LIST.to_owned());
+            self.error(head.from, PEER_LIST_MISMATCH_ERROR.to_owned());
         }
         Ok(())
     }
@@ -284,7 +285,7 @@ impl Group {
         let before =
             if heard.heartbeat_answers.0 == self.ticks { heard.heartbeat_answers.1 } else { 0 };
         heard.heartbeat_answers = (self.ticks, before + 1);
-        before >= HEARTBEAT_ANSWERS_MAX
+        before >= HEARTBEAT_RESPONSES_MAX
     }
 
     fn take_message(&mut self, head: &Head, mut message: Message) -> Result<(), GroupError> {
@@ -355,7 +356,10 @@ impl Group {
             // No peer can have entries that the leader does not have.
             return Ok(());
         }
-        if kind == MsgRequestVoteResponse && !message.reject && message.context == IN_DOUBT {
+        if kind == MsgRequestVoteResponse
+            && !message.reject
+            && message.context == IN_DOUBT_VOTE_CONTEXT
+        {
             self.doubtful_term = self.doubtful_term.max(message.term);
         }
         match self.node.step(message) {

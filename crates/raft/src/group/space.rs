@@ -15,26 +15,26 @@ use crate::options::PeerId;
 /// Milliseconds for which a member counts as lacking space after it has said so. This is longer
 /// than the time between two such messages, so that the leadership does not move back and forth at
 /// the limit.
-const LACKS_MS: i64 = 10_000;
+const DISK_FULL_TTL_MS: i64 = 10_000;
 /// A successor must have been heard within this many milliseconds, and must lag by at most this
 /// many bytes.
 const HEARD_MS: i64 = 2000;
-const LAG_MAX: u64 = 1 << 20;
+const LAG_BYTES_MAX: u64 = 1 << 20;
 
 /// Priorities in an election.
-pub(super) const NOT_SAID: i64 = i64::MIN;
-const CANNOT_LEAD: i64 = -2;
-const SHOULD_NOT_LEAD: i64 = -1;
-const CAN_LEAD: i64 = 0;
+pub(super) const PRIORITY_UNKNOWN: i64 = i64::MIN;
+const PRIORITY_CANNOT_LEAD: i64 = -2;
+const PRIORITY_SHOULD_NOT_LEAD: i64 = -1;
+const PRIORITY_CAN_LEAD: i64 = 0;
 
 impl Group {
     pub(super) fn set_priority(&mut self) {
         let priority = match (self.may_campaign(), self.store.lacks_space() || self.is_leaving) {
             // In term 0 the library cannot send a refusal, so nobody may have a lower priority.
-            _ if self.node.raft.term == 0 => NOT_SAID,
-            (false, _) => CANNOT_LEAD,
-            (true, true) => SHOULD_NOT_LEAD,
-            (true, false) => CAN_LEAD,
+            _ if self.node.raft.term == 0 => PRIORITY_UNKNOWN,
+            (false, _) => PRIORITY_CANNOT_LEAD,
+            (true, true) => PRIORITY_SHOULD_NOT_LEAD,
+            (true, false) => PRIORITY_CAN_LEAD,
         };
         self.node.raft.set_priority(priority);
     }
@@ -64,7 +64,7 @@ impl Group {
     }
 
     pub(super) fn take_lacks_space(&mut self, from: u64) {
-        let until = self.now.plus(LACKS_MS);
+        let until = self.now.plus(DISK_FULL_TTL_MS);
         if let Some(heard) = self.heard.get_mut(&from) {
             heard.lacks_space_until = until;
         }
@@ -95,6 +95,6 @@ impl Group {
         let can_lead =
             others.filter(|id| is_heard(**id) && !self.lacks_space(**id) && !self.is_leaving(**id));
         let near = can_lead.filter_map(|id| Some((lag(*id)?, *id)));
-        near.filter(|(lag, _)| *lag <= LAG_MAX).min().map(|(_, id)| PeerId(id))
+        near.filter(|(lag, _)| *lag <= LAG_BYTES_MAX).min().map(|(_, id)| PeerId(id))
     }
 }

@@ -1,7 +1,7 @@
 //! The requests of a registered broker to its controller.
 
 use anyhow::Context;
-use skua_controller::UNCLEAN_ELECTION;
+use skua_controller::UNCLEAN_ELECTION_FIELD;
 use skua_protocol::body::{BrokerReplicasInfo, ReplicaIdentity, SyncStateSet};
 use skua_protocol::request::{
     BrokerHeartbeat, ControllerAlterSyncStateSet, ControllerElectMaster, ControllerGetReplicaInfo,
@@ -23,7 +23,7 @@ pub(super) struct View {
     pub lease_from: Millis,
     /// Only the controllers of Skua record this id.
     pub replica_set_id: Option<ReplicaSetId>,
-    /// See [`UNCLEAN_ELECTION`].
+    /// See [`UNCLEAN_ELECTION_FIELD`].
     pub is_unclean: bool,
 }
 
@@ -71,7 +71,7 @@ impl Shared {
             set: json::from_slice(&body)?,
             lease_from: self.lease_from(asked_at),
             replica_set_id: fields.get(ReplicaSetId::FIELD).and_then(|id| id.parse().ok()),
-            is_unclean: fields.get(UNCLEAN_ELECTION).is_some(),
+            is_unclean: fields.get(UNCLEAN_ELECTION_FIELD).is_some(),
         })
     }
 

@@ -31,7 +31,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skua_protocol::sync::lock;
-use skua_raft::{FRAME_HEAD, PeerId, Sender, Status, frame_len};
+use skua_raft::{FRAME_HEADER_LEN, PeerId, Sender, Status, frame_len};
 use skua_remoting::canonical;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 
@@ -368,7 +368,7 @@ impl PeerNetwork {
         member: &impl Inbox,
     ) -> io::Result<()> {
         let runtime = &self.runtime;
-        let mut head = [0; FRAME_HEAD];
+        let mut head = [0; FRAME_HEADER_LEN];
         loop {
             stream.read_exact(&mut head[..4]).await?;
             if connection.is_stranger.load(Ordering::Relaxed) {
@@ -389,8 +389,8 @@ impl PeerNetwork {
             let mut frame = Vec::with_capacity(len.min(1 << 20));
             frame.extend_from_slice(&head);
             let read =
-                (&mut stream).take((len - FRAME_HEAD) as u64).read_to_end(&mut frame).await?;
-            if read < len - FRAME_HEAD {
+                (&mut stream).take((len - FRAME_HEADER_LEN) as u64).read_to_end(&mut frame).await?;
+            if read < len - FRAME_HEADER_LEN {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             let held = self.held.fetch_add(len, Ordering::Relaxed);

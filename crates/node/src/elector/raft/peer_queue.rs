@@ -24,7 +24,7 @@ use crate::runtime::{Runtime, Stream};
 /// The most bytes that wait to be sent.
 const BYTES_MAX: usize = 64 << 20;
 // With less, a member that lags would get no heartbeats.
-const _: () = assert!(BYTES_MAX >= 2 * skua_raft::IN_FLIGHT_MAX);
+const _: () = assert!(BYTES_MAX >= 2 * skua_raft::IN_FLIGHT_BYTES_MAX);
 const FRAMES_MAX: usize = 4096;
 const CONNECT: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(50);

@@ -508,7 +508,7 @@ impl World {
             // The slave counts only for bytes that the master has, too, even when the logs differ.
             let held = held.min(self.slave.end());
             let from = self.slave.min.max(self.master.min);
-            let from = from.max(held.saturating_sub(skua_ha::TAIL_LEN));
+            let from = from.max(held.saturating_sub(skua_ha::COMPARED_TAIL_LEN));
             if from < held {
                 let (slave, master) = (self.slave.span(), self.master.span());
                 let same = self.slave.read(from, held) == self.master.read(from, held);
