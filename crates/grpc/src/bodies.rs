@@ -22,7 +22,7 @@ use tonic_prost::ProstEncoder;
 use crate::codec::{Asked, Counting, Decoded, buffers, decode};
 use crate::memory::Memory;
 
-const PREFIX_LEN: usize = 5;
+const MESSAGE_PREFIX_LEN: usize = 5;
 
 /// The body of a call. It must fail when a message begins that is longer than
 /// [`request_max`](crate::request_max).
@@ -38,8 +38,8 @@ impl<B> Incoming for B where
 
 /// The length of the first message with its prefix, if the prefix is complete.
 fn framed_len(bytes: &[u8]) -> Option<usize> {
-    let [_, len @ ..] = *bytes.first_chunk::<PREFIX_LEN>()?;
-    Some(PREFIX_LEN.saturating_add(u32::from_be_bytes(len) as usize))
+    let [_, len @ ..] = *bytes.first_chunk::<MESSAGE_PREFIX_LEN>()?;
+    Some(MESSAGE_PREFIX_LEN.saturating_add(u32::from_be_bytes(len) as usize))
 }
 
 /// Reads a body that has exactly one message.
@@ -70,7 +70,7 @@ fn unframe<T: Asked>(mut body: Bytes, memory: &Memory) -> Result<Decoded<T>, Sta
     if body[0] != 0 {
         return Err(Status::unimplemented("the call is compressed; use grpc-encoding identity"));
     }
-    body.advance(PREFIX_LEN);
+    body.advance(MESSAGE_PREFIX_LEN);
     decode(body, memory)
 }
 
@@ -102,7 +102,7 @@ impl From<Status> for Reply {
 /// An answer with one message.
 pub(crate) fn write_one(message: &impl Message) -> Reply {
     let len = message.encoded_len();
-    let mut framed = Vec::with_capacity(PREFIX_LEN + len);
+    let mut framed = Vec::with_capacity(MESSAGE_PREFIX_LEN + len);
     framed.put_u8(0);
     framed.put_u32(len as u32);
     message.encode(&mut framed).expect("a vector grows");

@@ -12,10 +12,10 @@ use crate::runtime::{GrpcRuntime, finish};
 
 /// The field of an answer that names the broker that has stored a message. Only answers to requests for
 /// [`To::WriterOf`] have it.
-pub const STORED_BY: &str = "bname";
+pub const BROKER_NAME_FIELD: &str = "bname";
 
 /// The field of an answer that says that access control has refused the request.
-pub const DENIED: &str = "denied";
+pub const DENIED_FIELD: &str = "denied";
 
 /// The receiver of a request.
 #[derive(Clone, Copy, Debug)]

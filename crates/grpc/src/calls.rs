@@ -9,14 +9,14 @@ use skua_protocol::times::Times;
 use crate::proto::Code;
 
 /// The reasons of `skua_sends_failed` that the endpoint can have.
-const REASONS: [&str; 6] =
+const SEND_FAILURE_REASONS: [&str; 6] =
     ["no_topic", "no_permission", "access_denied", "rate_limit", "illegal_message", "other"];
 
 #[derive(Default)]
 pub struct Calls {
     answered: Mutex<BTreeMap<(&'static str, i32), Times>>,
-    /// By the index in [`REASONS`].
-    unsent: Mutex<[u64; REASONS.len()]>,
+    /// By the index in [`SEND_FAILURE_REASONS`].
+    unsent: Mutex<[u64; SEND_FAILURE_REASONS.len()]>,
 }
 
 impl Calls {
@@ -41,7 +41,7 @@ impl Calls {
     /// The sends that the endpoint has refused, by reason.
     pub fn unsent(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         let counts = *lock(&self.unsent);
-        REASONS.into_iter().zip(counts)
+        SEND_FAILURE_REASONS.into_iter().zip(counts)
     }
 
     /// Each method with a code and the times of these calls.
@@ -80,7 +80,7 @@ mod tests {
             MessageBodyTooLarge,
             InternalError,
         ];
-        for (code, reason) in codes.into_iter().zip(REASONS) {
+        for (code, reason) in codes.into_iter().zip(SEND_FAILURE_REASONS) {
             let calls = Calls::default();
             calls.count_unsent(code);
             assert_eq!(calls.unsent().find(|(_, count)| *count > 0), Some((reason, 1)));

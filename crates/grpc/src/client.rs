@@ -44,11 +44,11 @@ use crate::runtime::GrpcRuntime;
 use crate::subscriptions::subscriptions;
 
 /// Calls to one client that wait for its answer.
-const CALLS_MAX: usize = 64;
+const PENDING_CALLS_MAX: usize = 64;
 /// Bytes of an [`InFlight`] with names of usual lengths.
-const IN_FLIGHT_LEN: u64 = 640;
+const IN_FLIGHT_ENTRY_BYTES: u64 = 640;
 /// Bytes that each topic needs in decoded settings, besides its encoded length.
-const TOPIC_LEN: usize = 192;
+const TOPIC_OVERHEAD_BYTES: usize = 192;
 
 /// The memory of all clients. Each user gets a share of each half.
 #[derive(Clone)]
@@ -172,7 +172,7 @@ impl State {
     /// Brings the share for messages up to date.
     fn count_in_flight(&mut self) {
         if let Some(share) = &mut self.in_flight_share {
-            share.set(IN_FLIGHT_LEN * self.in_flight.len() as u64);
+            share.set(IN_FLIGHT_ENTRY_BYTES * self.in_flight.len() as u64);
         }
     }
 }
@@ -238,7 +238,8 @@ impl Client {
 
     /// Counts `settings` instead of the earlier ones, if the client's user has room for them.
     fn reserve_settings(&self, state: &mut State, settings: &Settings) -> Result<(), Refusal> {
-        let len = (settings.encoded_len() + TOPIC_LEN * message::topics_of(settings).len()) as u64;
+        let len = (settings.encoded_len()
+            + TOPIC_OVERHEAD_BYTES * message::topics_of(settings).len()) as u64;
         let (holder, limit) = (self.holder_of(state), self.memory.half);
         let before = state.settings_share.as_ref().map_or(0, |(_, before)| *before);
         if !self.memory.settings.has_room(limit, &holder, len.saturating_sub(before)) {
@@ -374,7 +375,11 @@ impl Client {
             return false;
         }
         let (holder, limit) = (self.holder_of(&state), self.memory.half);
-        if !self.memory.in_flight.has_room(limit, &holder, IN_FLIGHT_LEN * messages.len() as u64) {
+        if !self.memory.in_flight.has_room(
+            limit,
+            &holder,
+            IN_FLIGHT_ENTRY_BYTES * messages.len() as u64,
+        ) {
             if !std::mem::replace(&mut state.was_out_of_memory, true) {
                 tracing::warn!(client_id = %self.client_id, %holder, limit, "messages of a push consumer come again after their first invisible time, because the user's share of the memory for gRPC clients is full");
             }
@@ -550,10 +555,10 @@ impl Client {
         let (answer, waiting) = oneshot::channel();
         let nonce = {
             let mut state = self.state();
-            if state.calls.len() >= CALLS_MAX {
+            if state.calls.len() >= PENDING_CALLS_MAX {
                 return Err(PeerError::Full {
                     what: "calls to one client",
-                    limit: CALLS_MAX as u64,
+                    limit: PENDING_CALLS_MAX as u64,
                 });
             }
             state.next_call += 1;

@@ -18,16 +18,16 @@ use crate::memory::{Memory, Reservation};
 use crate::proto;
 
 /// Memory for the lists of one request: 1,024 messages with as many properties as they may have.
-const ROOM: usize = 64 << 20;
+const DECODE_BUDGET_BYTES: usize = 64 << 20;
 /// The port counts so much for the lists of every call.
-const COUNTED: usize = 4 << 10;
+const PRERESERVED_BYTES: usize = 4 << 10;
 /// A list takes memory for up to so many elements when it gets one.
-const PLACES: usize = 4;
+const LIST_INITIAL_CAPACITY: usize = 4;
 /// More than a text or a number takes.
-const TEXT: usize = 32;
-const NUMBER: usize = 16;
+const STRING_OVERHEAD_BYTES: usize = 32;
+const NUMBER_OVERHEAD_BYTES: usize = 16;
 /// A list or a map without its elements.
-const LIST: usize = 48;
+const LIST_OVERHEAD_BYTES: usize = 48;
 
 /// A request of the protocol.
 pub(crate) trait Asked: Message + Default + Send + 'static {
@@ -59,10 +59,10 @@ macro_rules! asked {
             const NAME: &'static str = stringify!($name);
 
             fn shape() -> usize {
-                static SHAPE: LazyLock<usize> = LazyLock::new(|| {
-                    SHAPES.by_name[concat!(".apache.rocketmq.v2.", stringify!($name))]
+                static SCHEMA_INDEX: LazyLock<usize> = LazyLock::new(|| {
+                    MESSAGE_SCHEMAS.by_name[concat!(".apache.rocketmq.v2.", stringify!($name))]
                 });
-                *SHAPE
+                *SCHEMA_INDEX
             }
 
             #[allow(clippy::needless_update, reason = "a request may have only its list")]
@@ -94,14 +94,15 @@ pub(crate) type Decoded<U> = (U, Option<Reservation>);
 
 /// Decodes a request, which must be in one piece.
 pub(crate) fn decode<U: Asked>(encoded: impl Buf, memory: &Memory) -> Result<Decoded<U>, Status> {
-    let needed = SHAPES.needed(U::shape(), encoded.chunk()).map_err(|unfit| match unfit {
-        Unfit::Broken => Status::internal("failed to decode Protobuf message"),
-        Unfit::TooLarge => Status::resource_exhausted(format!(
-            "the lists of this {} need more than {ROOM} bytes of memory",
-            U::NAME
-        )),
-    })?;
-    let reservation = (needed > COUNTED).then(|| memory.reserve(needed)).transpose();
+    let needed =
+        MESSAGE_SCHEMAS.needed(U::shape(), encoded.chunk()).map_err(|unfit| match unfit {
+            Unfit::Broken => Status::internal("failed to decode Protobuf message"),
+            Unfit::TooLarge => Status::resource_exhausted(format!(
+                "the lists of this {} need more than {DECODE_BUDGET_BYTES} bytes of memory",
+                U::NAME
+            )),
+        })?;
+    let reservation = (needed > PRERESERVED_BYTES).then(|| memory.reserve(needed)).transpose();
     let reservation = reservation.map_err(|refusal| Status::resource_exhausted(refusal.message))?;
     let mut request = U::with_room();
     request.merge(encoded).map_err(|error| Status::internal(error.to_string()))?;
@@ -145,7 +146,7 @@ struct Shapes {
     by_name: HashMap<String, usize>,
 }
 
-static SHAPES: LazyLock<Shapes> = LazyLock::new(|| {
+static MESSAGE_SCHEMAS: LazyLock<Shapes> = LazyLock::new(|| {
     let files = FileDescriptorSet::decode(proto::DESCRIPTORS).expect("generated with the code");
     let mut types = Types::default();
     for file in &files.file {
@@ -184,8 +185,10 @@ impl<'a> Types<'a> {
         let message = self.by_name.get(field.type_name()).copied();
         let is_number = !matches!(field.r#type(), Type::Message | Type::String | Type::Bytes);
         let (each, each_byte) = match field.label() {
-            Label::Repeated if is_number => (PLACES * NUMBER, NUMBER),
-            Label::Repeated => (PLACES * self.element(field), 0),
+            Label::Repeated if is_number => {
+                (LIST_INITIAL_CAPACITY * NUMBER_OVERHEAD_BYTES, NUMBER_OVERHEAD_BYTES)
+            }
+            Label::Repeated => (LIST_INITIAL_CAPACITY * self.element(field), 0),
             // It is a part of its message.
             _ => (0, 0),
         };
@@ -194,20 +197,20 @@ impl<'a> Types<'a> {
 
     fn element(&self, field: &FieldDescriptorProto) -> usize {
         match field.r#type() {
-            Type::String | Type::Bytes => TEXT,
+            Type::String | Type::Bytes => STRING_OVERHEAD_BYTES,
             Type::Message => {
                 let found = self.by_name.get(field.type_name());
-                found.map_or(2 * NUMBER, |&at| {
+                found.map_or(2 * NUMBER_OVERHEAD_BYTES, |&at| {
                     let members = self.all[at].field.iter();
                     members
                         .map(|member| match member.label() {
-                            Label::Repeated => LIST,
+                            Label::Repeated => LIST_OVERHEAD_BYTES,
                             _ => self.element(member),
                         })
                         .sum()
                 })
             }
-            _ => NUMBER,
+            _ => NUMBER_OVERHEAD_BYTES,
         }
     }
 }
@@ -215,9 +218,9 @@ impl<'a> Types<'a> {
 impl Shapes {
     /// The bytes that the lists of a message need.
     fn needed(&self, shape: usize, encoded: &[u8]) -> Result<usize, Unfit> {
-        let mut left = ROOM;
+        let mut left = DECODE_BUDGET_BYTES;
         self.take(shape, encoded, &mut left)?;
-        Ok(ROOM - left)
+        Ok(DECODE_BUDGET_BYTES - left)
     }
 
     fn take(&self, shape: usize, mut encoded: &[u8], left: &mut usize) -> Result<(), Unfit> {
@@ -287,7 +290,7 @@ mod tests {
     };
 
     fn check<T: Asked>(request: &T) -> Result<(), Unfit> {
-        SHAPES.needed(T::shape(), &request.encode_to_vec()).map(drop)
+        MESSAGE_SCHEMAS.needed(T::shape(), &request.encode_to_vec()).map(drop)
     }
 
     #[test]
@@ -301,7 +304,10 @@ mod tests {
     #[test]
     fn every_request_has_a_shape() {
         for name in ASKED {
-            assert!(SHAPES.by_name.contains_key(&format!(".apache.rocketmq.v2.{name}")), "{name}");
+            assert!(
+                MESSAGE_SCHEMAS.by_name.contains_key(&format!(".apache.rocketmq.v2.{name}")),
+                "{name}"
+            );
         }
     }
 
@@ -336,23 +342,28 @@ mod tests {
 
     #[test]
     fn an_element_is_counted_with_at_least_its_size() {
-        let at = SHAPES.by_name[".apache.rocketmq.v2.SendMessageRequest"];
-        assert!(SHAPES.fields[at][1].each >= PLACES * size_of::<Sent>());
-        let at = SHAPES.by_name[".apache.rocketmq.v2.Publishing"];
-        assert!(SHAPES.fields[at][1].each >= PLACES * size_of::<Resource>());
+        let at = MESSAGE_SCHEMAS.by_name[".apache.rocketmq.v2.SendMessageRequest"];
+        assert!(MESSAGE_SCHEMAS.fields[at][1].each >= LIST_INITIAL_CAPACITY * size_of::<Sent>());
+        let at = MESSAGE_SCHEMAS.by_name[".apache.rocketmq.v2.Publishing"];
+        assert!(
+            MESSAGE_SCHEMAS.fields[at][1].each >= LIST_INITIAL_CAPACITY * size_of::<Resource>()
+        );
     }
 
     #[test]
     fn a_send_of_one_message_needs_no_reservation() {
         let request = SendMessageRequest { messages: vec![Sent::default()] }.encode_to_vec();
-        let needed = SHAPES.needed(SendMessageRequest::shape(), &request);
-        assert!(needed.is_ok_and(|needed| needed <= COUNTED), "{needed:?}");
+        let needed = MESSAGE_SCHEMAS.needed(SendMessageRequest::shape(), &request);
+        assert!(needed.is_ok_and(|needed| needed <= PRERESERVED_BYTES), "{needed:?}");
     }
 
     #[test]
     fn broken_bytes_are_refused() {
         for broken in [&[0x0a][..], &[0x0a, 5, 1], &[0x0b, 0x0c], &[0xff; 11]] {
-            assert_eq!(SHAPES.needed(SendMessageRequest::shape(), broken), Err(Unfit::Broken));
+            assert_eq!(
+                MESSAGE_SCHEMAS.needed(SendMessageRequest::shape(), broken),
+                Err(Unfit::Broken)
+            );
         }
     }
 }

@@ -30,14 +30,14 @@ use crate::refusal::Refusal;
 use crate::runtime::{GrpcRuntime, finish};
 
 /// Long bodies that are opened at a time. The threads for this also read the disk.
-const OPENED_MAX: usize = 4;
+const CONCURRENT_DECOMPRESSIONS_MAX: usize = 4;
 
 /// Bytes that a request to another server needs without its fields and its body: the state of its
 /// call, and a short answer.
-const FORWARDED_LEN: usize = 8 << 10;
+const FORWARD_OVERHEAD_BYTES: usize = 8 << 10;
 
 /// Bytes of the longest name of a broker in a call. A receive keeps it.
-const BROKER_NAME_MAX: usize = 1024;
+const BROKER_NAME_LEN_MAX: usize = 1024;
 
 /// One item for each message of a call. Most calls have one message, and then this needs no allocation.
 pub(crate) type Few<T> = SmallVec<[T; 1]>;
@@ -127,7 +127,7 @@ impl Endpoint {
             clients: RwLock::default(),
             forgotten: Mutex::default(),
             renewals: Mutex::default(),
-            opening: Arc::new(Semaphore::new(OPENED_MAX)),
+            opening: Arc::new(Semaphore::new(CONCURRENT_DECOMPRESSIONS_MAX)),
             calls: Calls::default(),
         })
     }
@@ -199,7 +199,7 @@ impl Endpoint {
         if self.brokers.is_remote() {
             let fields: usize = request.fields.iter().map(|(_, value)| value.len()).sum();
             // The request, its copy in the connection's queue and a receive may outlive the call.
-            let reservation = caller.memory.reserve(FORWARDED_LEN + 3 * fields)?;
+            let reservation = caller.memory.reserve(FORWARD_OVERHEAD_BYTES + 3 * fields)?;
             let body = (!request.body.is_empty()).then(|| caller.memory.of_request());
             request.body = keeping(request.body, (reservation, body));
         }
@@ -272,7 +272,7 @@ impl Endpoint {
             return Ok(only);
         }
         let named = queue.and_then(|queue| queue.broker.as_ref()).map(|broker| &*broker.name);
-        named.filter(|name| (1..=BROKER_NAME_MAX).contains(&name.len())).ok_or_else(|| {
+        named.filter(|name| (1..=BROKER_NAME_LEN_MAX).contains(&name.len())).ok_or_else(|| {
             let text = "the message queue does not name its broker; accepted: a queue of \
                         QueryRoute or QueryAssignment";
             Refusal::new(Code::BadRequest, text)

@@ -16,9 +16,9 @@ use crate::proto::{Code, HeartbeatResponse, SERVICE_NAME};
 use crate::refusal::Refusal;
 
 /// The service that balancers ask without an account.
-const HEALTH: &str = "grpc.health.v1.Health";
+const HEALTH_SERVICE_NAME: &str = "grpc.health.v1.Health";
 /// Bytes of a user, a time and a signature together. Each client keeps them, also if nobody checks them.
-const SIGNED_LEN_MAX: usize = 512;
+const CREDENTIALS_LEN_MAX: usize = 512;
 
 /// The two ends of the connection that a call came by.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,7 @@ pub(crate) fn service_of(call: &Parts) -> &str {
 impl Endpoint {
     /// The gate that checks this call.
     fn gate_of(&self, call: &Parts) -> Option<&Arc<dyn Gate>> {
-        self.gate.as_ref().filter(|_| service_of(call) != HEALTH)
+        self.gate.as_ref().filter(|_| service_of(call) != HEALTH_SERVICE_NAME)
     }
 
     /// The user whose password [`admit`](Self::admit) checks for this call.
@@ -93,9 +93,9 @@ fn signed(headers: &HeaderMap) -> Result<Option<Signed>, Refusal> {
     let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let ((user, signature), text) = (signer(header("authorization")), header("x-mq-date-time"));
     let len = user.len() + text.len() + signature.len();
-    if len > SIGNED_LEN_MAX {
+    if len > CREDENTIALS_LEN_MAX {
         let text =
-            format!("user, time and signature of {len} bytes: accepted are {SIGNED_LEN_MAX}");
+            format!("user, time and signature of {len} bytes: accepted are {CREDENTIALS_LEN_MAX}");
         return Err(Refusal::new(Code::Unauthorized, text));
     }
     let signed = || Signed { user: user.into(), text: text.into(), signature: signature.into() };
@@ -133,6 +133,6 @@ mod tests {
             headers.insert("authorization", header.parse().expect("it is ASCII"));
             signed(&headers).is_ok_and(|signed| signed.is_some())
         };
-        assert_eq!([40, SIGNED_LEN_MAX].map(is_kept), [true, false]);
+        assert_eq!([40, CREDENTIALS_LEN_MAX].map(is_kept), [true, false]);
     }
 }

@@ -15,13 +15,13 @@ use crate::proto::retry_policy::Strategy;
 use crate::proto::{CustomizedBackoff, ExponentialBackoff, MessageType};
 
 /// How long a topic is taken to be as it was.
-const TOPIC_MS: i64 = 1_000;
+const TOPIC_CACHE_TTL_MS: i64 = 1_000;
 /// How long a group is taken to be as it was.
-const GROUP_MS: i64 = 5_000;
+const GROUP_CACHE_TTL_MS: i64 = 5_000;
 /// A topic or group that was not looked at for so long may have changed much.
-const OLD_MS: i64 = 60_000;
+const STALE_AFTER_MS: i64 = 60_000;
 /// Topics and groups kept; then all are forgotten.
-const KEPT_MAX: usize = 10_000;
+const CACHE_ENTRIES_MAX: usize = 10_000;
 
 /// The user for whom something is kept, because others may have no right to know it.
 type User = Option<Arc<str>>;
@@ -29,11 +29,11 @@ type User = Option<Arc<str>>;
 /// The group attribute that names the topic whose lite topics the group consumes.
 const LITE_BIND_TOPIC: &str = "lite.bind.topic";
 /// The group attribute that limits the lite topics of one client, and its default.
-const LITE_QUOTA: &str = "lite.sub.client.quota";
+const LITE_QUOTA_ATTRIBUTE: &str = "lite.sub.client.quota";
 const LITE_QUOTA_DEFAULT: i32 = 2000;
 
 /// Milliseconds until a message that failed comes again (Java: `CustomizedRetryPolicy`).
-const RETRY_MS: [i64; 18] = [
+const RETRY_DELAYS_MS: [i64; 18] = [
     1_000, 5_000, 10_000, 30_000, 60_000, 120_000, 180_000, 240_000, 300_000, 360_000, 420_000,
     480_000, 540_000, 600_000, 1_200_000, 1_800_000, 3_600_000, 7_200_000,
 ];
@@ -54,7 +54,12 @@ impl Topic {
     pub(crate) fn of(found: FoundTopic) -> Self {
         let FoundTopic { queues, attributes, group_queues } = found;
         let Some(attributes) = attributes else {
-            return Self { queues, group_queues, kinds: ANY_KIND.to_vec(), is_to_come: true };
+            return Self {
+                queues,
+                group_queues,
+                kinds: ALL_MESSAGE_TYPES.to_vec(),
+                is_to_come: true,
+            };
         };
         let kinds = match attributes.get(MESSAGE_TYPE).map(String::as_str) {
             Some("FIFO") => vec![MessageType::Fifo],
@@ -62,7 +67,7 @@ impl Topic {
             Some("TRANSACTION") => vec![MessageType::Transaction],
             Some("LITE") => vec![MessageType::Lite],
             Some("PRIORITY") => vec![MessageType::Priority],
-            Some("MIXED") => ANY_KIND.to_vec(),
+            Some("MIXED") => ALL_MESSAGE_TYPES.to_vec(),
             _ => vec![MessageType::Normal],
         };
         Self { queues, group_queues, kinds, is_to_come: false }
@@ -79,7 +84,7 @@ impl Topic {
     }
 }
 
-const ANY_KIND: [MessageType; 5] = [
+const ALL_MESSAGE_TYPES: [MessageType; 5] = [
     MessageType::Normal,
     MessageType::Fifo,
     MessageType::Delay,
@@ -114,7 +119,7 @@ impl Group {
             }
             (GroupRetryPolicyType::Customized, _) => {
                 let given = policy.customized_retry_policy.as_ref().map(|policy| &policy.next[..]);
-                let next = given.filter(|next| !next.is_empty()).unwrap_or(&RETRY_MS);
+                let next = given.filter(|next| !next.is_empty()).unwrap_or(&RETRY_DELAYS_MS);
                 let next = next.iter().map(|ms| duration(*ms)).collect();
                 Strategy::CustomizedBackoff(CustomizedBackoff { next })
             }
@@ -125,7 +130,7 @@ impl Group {
             consume_timeout_ms: i64::from(config.consume_timeout_minute.max(1)) * 60_000,
             backoff,
             lite_of: config.attributes.get(LITE_BIND_TOPIC).cloned(),
-            lite_quota: (config.attributes.get(LITE_QUOTA))
+            lite_quota: (config.attributes.get(LITE_QUOTA_ATTRIBUTE))
                 .map_or(LITE_QUOTA_DEFAULT, |quota| quota.parse().unwrap_or(i32::MAX)),
         }
     }
@@ -138,7 +143,7 @@ fn is_to_renew(at: &mut Millis, age_ms: i64, now: Millis) -> bool {
     if (0..age_ms).contains(&age) {
         return false;
     }
-    if (0..OLD_MS).contains(&age) {
+    if (0..STALE_AFTER_MS).contains(&age) {
         *at = now;
     }
     true
@@ -165,7 +170,7 @@ impl<T> ByUser<T> {
     }
 
     fn keep(&mut self, user: User, name: &str, new: Arc<T>, now: Millis) {
-        if self.0.values().map(HashMap::len).sum::<usize>() >= KEPT_MAX {
+        if self.0.values().map(HashMap::len).sum::<usize>() >= CACHE_ENTRIES_MAX {
             self.0.clear();
         }
         self.0.entry(user).or_default().insert(name.to_owned(), (now, new));
@@ -185,7 +190,7 @@ impl Facts {
 
     /// The topic, and true if the caller has to look whether it has changed.
     pub(crate) fn topic(&self, user: &User, name: &str, now: Millis) -> Option<(Arc<Topic>, bool)> {
-        self.kept().topics.get(user, name, TOPIC_MS, now)
+        self.kept().topics.get(user, name, TOPIC_CACHE_TTL_MS, now)
     }
 
     pub(crate) fn keep_topic(
@@ -202,7 +207,7 @@ impl Facts {
 
     /// The group, and true if the caller has to look whether it has changed.
     pub(crate) fn group(&self, user: &User, name: &str, now: Millis) -> Option<(Arc<Group>, bool)> {
-        self.kept().groups.get(user, name, GROUP_MS, now)
+        self.kept().groups.get(user, name, GROUP_CACHE_TTL_MS, now)
     }
 
     pub(crate) fn keep_group(

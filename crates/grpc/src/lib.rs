@@ -38,7 +38,9 @@ mod telemetry;
 mod transaction;
 
 pub use bodies::{Incoming, Reply};
-pub use brokers::{Brokers, DENIED, FoundTopic, Needs, OneBroker, Queues, STORED_BY, To};
+pub use brokers::{
+    BROKER_NAME_FIELD, Brokers, DENIED_FIELD, FoundTopic, Needs, OneBroker, Queues, To,
+};
 pub use calls::Calls;
 pub use client::Signed;
 pub use endpoint::{Endpoint, Gate, Options};

@@ -20,11 +20,11 @@ use crate::proto::{
 use crate::refusal::Refusal;
 
 /// Longest time that a broker may wait before it asks about a transaction.
-const RECOVERY_SECONDS_MAX: i64 = 3600;
+const TRANSACTION_RECOVERY_SECONDS_MAX: i64 = 3600;
 
 /// A body is converted to gzip if it has at most so many times `maxMessageSize` after decompression.
 /// Other deliveries may wait for that work.
-const CONVERTED_TIMES_MAX: usize = 8;
+const DECOMPRESSED_SIZE_FACTOR_MAX: usize = 8;
 
 /// Whether only RocketMQ itself sets this property. Clients must not set it, and do not see it.
 fn is_reserved(name: &str) -> bool {
@@ -176,8 +176,8 @@ pub(crate) fn duration(ms: i64) -> Duration {
 
 /// The system properties of a message; empty ones if it has none.
 pub(crate) fn system(message: &Message) -> &SystemProperties {
-    static NONE: LazyLock<SystemProperties> = LazyLock::new(SystemProperties::default);
-    message.system_properties.as_ref().unwrap_or_else(|| &NONE)
+    static EMPTY_PROPERTIES: LazyLock<SystemProperties> = LazyLock::new(SystemProperties::default);
+    message.system_properties.as_ref().unwrap_or_else(|| &EMPTY_PROPERTIES)
 }
 
 /// Returns the type of a message. The message's properties decide, not its `message_type`.
@@ -292,7 +292,7 @@ pub(crate) fn encode(
     if system.message_type == MessageType::Transaction as i32 {
         add(names::TRAN_MSG, "true");
         if let Some(wait) = &system.orphaned_transaction_recovery_duration {
-            let most = RECOVERY_SECONDS_MAX;
+            let most = TRANSACTION_RECOVERY_SECONDS_MAX;
             refuse_unless((0..=most).contains(&wait.seconds), Code::BadRequest, || {
                 format!(
                     "transaction recovery time of {} s: accepted are 0 to {most} s",
@@ -448,7 +448,8 @@ fn delivered_body(stored: &Stored, body_max: usize) -> (Bytes, Encoding) {
     if let Ok(plain) = stored.plain_body(body_max) {
         return (plain, Encoding::Identity);
     }
-    let deflated = stored.deflated_body(body_max.saturating_mul(CONVERTED_TIMES_MAX), body_max);
+    let deflated =
+        stored.deflated_body(body_max.saturating_mul(DECOMPRESSED_SIZE_FACTOR_MAX), body_max);
     deflated.map(|body| (body, Encoding::Gzip)).unwrap_or_else(|cause| {
         tracing::warn!(%cause, id = stored.offset_id(), "a body is delivered as it is stored");
         (stored.body.clone(), Encoding::Identity)

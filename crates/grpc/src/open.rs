@@ -17,7 +17,7 @@ use crate::message::deliver;
 use crate::proto::{Message, Resource};
 
 /// Shorter bodies are opened at once.
-const SHORT: usize = 64 << 10;
+const INLINE_DECOMPRESS_LEN_MAX: usize = 64 << 10;
 
 /// The contents of a long answer.
 pub(crate) type Contents<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -58,7 +58,8 @@ impl Endpoint {
         handle: Option<Handle>,
     ) -> Result<Message, Status> {
         let body_max = self.options.message.body_max;
-        if stored.sys_flag & FLAG_COMPRESSED == 0 && stored.body.len() <= SHORT {
+        if stored.sys_flag & FLAG_COMPRESSED == 0 && stored.body.len() <= INLINE_DECOMPRESS_LEN_MAX
+        {
             return Ok(deliver(&stored, topic, handle.as_ref(), body_max));
         }
         let permit = self.opening.clone().acquire_owned().await;

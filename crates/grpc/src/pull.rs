@@ -27,7 +27,7 @@ use crate::refusal::{Refusal, ok};
 use crate::subscriptions::filter;
 
 const LONG_POLL_MS: i64 = 20_000;
-const BATCH_MAX: i32 = 32;
+const BATCH_SIZE_MAX: i32 = 32;
 
 impl Endpoint {
     /// The topic and id of a queue, and its broker.
@@ -78,7 +78,7 @@ impl Endpoint {
             topic: topic.into(),
             queue_id,
             queue_offset: request.offset,
-            max_msg_nums: request.batch_size.clamp(1, BATCH_MAX),
+            max_msg_nums: request.batch_size.clamp(1, BATCH_SIZE_MAX),
             sys_flag: PULL_SUBSCRIPTION | if poll > 0 { PULL_SUSPEND } else { 0 },
             suspend_timeout_millis: poll,
             sub_version: now.0,

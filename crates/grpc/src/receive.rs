@@ -34,25 +34,26 @@ use crate::route::ANY_QUEUE;
 use crate::runtime::too_busy;
 use crate::subscriptions::{assumed, filter};
 
-const BATCH_MAX: i32 = 32;
+const BATCH_SIZE_MAX: i32 = 32;
 const LONG_POLL_MS: i64 = 20_000;
 /// An answer is sent this much before the client gives up.
 const ANSWER_BEFORE_MS: i64 = 300;
 /// Brokers end a pop 50 ms before its poll time, but gRPC clients expect to wait for the whole time.
-const POLL_LONGER_MS: i64 = 60;
+const POLL_EXTENSION_MS: i64 = 60;
 const INVISIBLE_MS_MIN: i64 = 10_000;
 const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
 /// A message that its consumer works on is kept from others for so long.
-const WORK_MS_MAX: i64 = 3 * 60 * 60 * 1000;
+const PROCESSING_MS_MAX: i64 = 3 * 60 * 60 * 1000;
 /// The first invisible time for push consumers of ordered messages. It is short, because the whole
 /// queue waits for so long if a crash loses the answer or the acknowledgement.
-const ORDERED_MS: i64 = 60_000;
+const FIFO_INVISIBLE_MS: i64 = 60_000;
 /// A longer `attempt_id` is not kept. Clients send a UUID.
-const ATTEMPT_LEN_MAX: usize = 64;
+const ATTEMPT_ID_LEN_MAX: usize = 64;
 /// A new group starts after the last message.
 const INIT_MAX: i32 = 1;
 
-static RECEIPT: LazyLock<PropertyFinder> = LazyLock::new(|| PropertyFinder::new(POP_CK));
+static RECEIPT_PROPERTY_FINDER: LazyLock<PropertyFinder> =
+    LazyLock::new(|| PropertyFinder::new(POP_CK));
 
 /// A checked call.
 #[derive(Clone)]
@@ -86,7 +87,7 @@ impl Endpoint {
         let group = self.group(&client, &name).await?;
         client.assume(|| assumed(&request));
         let invisible_ms = match request.auto_renew {
-            true if group.fifo => group.consume_timeout_ms.min(ORDERED_MS),
+            true if group.fifo => group.consume_timeout_ms.min(FIFO_INVISIBLE_MS),
             true => group.consume_timeout_ms,
             false => invisible(request.invisible_duration.as_ref().map_or(0, duration_ms))?,
         };
@@ -95,15 +96,15 @@ impl Endpoint {
         let asked = request.long_polling_timeout.or_else(|| client.long_poll());
         let asked = asked.as_ref().map_or(LONG_POLL_MS, duration_ms);
         let left = caller.deadline.map_or(i64::MAX, |at| at.since(now) - ANSWER_BEFORE_MS);
-        let wait = if asked > 0 { asked.min(LONG_POLL_MS) + POLL_LONGER_MS } else { 0 };
+        let wait = if asked > 0 { asked.min(LONG_POLL_MS) + POLL_EXTENSION_MS } else { 0 };
         let poll_time = wait.min(left).max(0);
         let (kind, expression) = filter(request.filter_expression.as_ref());
         let tags = (kind == "TAG" && expression != "*").then(|| expression.into());
-        let max = request.batch_size.clamp(0, BATCH_MAX);
+        let max = request.batch_size.clamp(0, BATCH_SIZE_MAX);
         let attempt_id = request.attempt_id.as_deref().map(Into::into);
         // The broker itself repeats the answer to an ordered pop.
         let is_ordered = group.fifo || group.lite_of.is_some();
-        let is_kept = |id: &&str| !is_ordered && (1..=ATTEMPT_LEN_MAX).contains(&id.len());
+        let is_kept = |id: &&str| !is_ordered && (1..=ATTEMPT_ID_LEN_MAX).contains(&id.len());
         let attempt = request.attempt_id.as_deref().filter(is_kept);
         let is_push = request.auto_renew;
         let answer = is_push.then(|| {
@@ -251,7 +252,9 @@ impl Endpoint {
         let counts = Counts::of(header.order_count_info.as_deref().unwrap_or_default());
         let mut messages = Vec::with_capacity(stored.len());
         for (nth, mut message) in stored.into_iter().enumerate() {
-            let given = RECEIPT.get(message.properties()).and_then(|text| Handle::parse(text).ok());
+            let given = RECEIPT_PROPERTY_FINDER
+                .get(message.properties())
+                .and_then(|text| Handle::parse(text).ok());
             let mut handle =
                 given.filter(|it| it.pop_time == header.pop_time).unwrap_or_else(|| {
                     let (queue, offset) = if pop.is_lite {
@@ -305,7 +308,7 @@ impl Endpoint {
         // The delivery gets its messages before anything is awaited, because the call may end then.
         let mut others = Vec::new();
         for (stored, handle) in messages {
-            let in_flight = pop.in_flight(&stored, handle, now.plus(WORK_MS_MAX));
+            let in_flight = pop.in_flight(&stored, handle, now.plus(PROCESSING_MS_MAX));
             let is_wanted = pop.tags.as_ref().is_none_or(|tags| {
                 stored.tags().is_some_and(|tag| tags.split("||").any(|wanted| wanted.trim() == tag))
             });

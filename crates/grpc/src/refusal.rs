@@ -3,7 +3,7 @@
 
 use skua_protocol::{Command, ResponseCode};
 
-use crate::brokers::DENIED;
+use crate::brokers::DENIED_FIELD;
 use crate::proto::{Code, Status};
 
 /// The reason why a call was not served, for the `Status` of its answer.
@@ -23,7 +23,7 @@ impl Refusal {
     pub fn check(answer: &Command) -> Result<(), Self> {
         match code_of(answer.code) {
             Code::Ok => Ok(()),
-            _ if answer.fields.get(DENIED).is_some() => {
+            _ if answer.fields.get(DENIED_FIELD).is_some() => {
                 Err(Self::new(Code::Unauthorized, remark(answer)))
             }
             code => Err(Self::new(code, remark(answer))),

@@ -20,7 +20,7 @@ use crate::refusal::{Refusal, ok};
 
 /// The most bytes of the endpoints that a client names, and the bytes of an address without its host.
 const ENDPOINTS_LEN_MAX: usize = 1024;
-const ADDRESS_LEN: usize = 16;
+const ADDRESS_OVERHEAD_BYTES: usize = 16;
 /// A pop of any queue.
 pub(crate) const ANY_QUEUE: i32 = -1;
 
@@ -95,7 +95,7 @@ impl Endpoint {
     fn endpoints(&self, caller: &Caller, dialled: Option<Endpoints>) -> Result<Endpoints, Refusal> {
         // The answer has them once for each queue.
         let addresses = dialled.iter().flat_map(|endpoints| &endpoints.addresses);
-        let len: usize = addresses.map(|address| address.host.len() + ADDRESS_LEN).sum();
+        let len: usize = addresses.map(|address| address.host.len() + ADDRESS_OVERHEAD_BYTES).sum();
         if len > ENDPOINTS_LEN_MAX {
             let text = format!("endpoints of {len} bytes: accepted are {ENDPOINTS_LEN_MAX}");
             return Err(Refusal::new(Code::IllegalAccessPoint, text));

@@ -13,7 +13,7 @@ use skua_protocol::request::{
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
-use crate::brokers::{Needs, Queues, STORED_BY, To};
+use crate::brokers::{BROKER_NAME_FIELD, Needs, Queues, To};
 use crate::client::{Caller, Client};
 use crate::endpoint::{Endpoint, Few};
 use crate::facts::Topic;
@@ -201,7 +201,7 @@ impl Endpoint {
 
     /// The name of the broker that has stored a message.
     fn stored_by(&self, answer: &Command) -> String {
-        let told = answer.fields.get(STORED_BY);
+        let told = answer.fields.get(BROKER_NAME_FIELD);
         told.or(self.brokers.only().map(|name| &**name)).unwrap_or_default().to_owned()
     }
 

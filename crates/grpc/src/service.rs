@@ -31,7 +31,7 @@ use crate::proto::{
 use crate::refusal::Refusal;
 use crate::services::{Answered, Kept, not_served};
 
-const TIMEOUT: &str = "grpc-timeout";
+const TIMEOUT_HEADER: &str = "grpc-timeout";
 
 /// The caller, or what is wrong with its headers.
 type Known = Result<Caller, Refusal>;
@@ -104,7 +104,7 @@ impl Endpoint {
         if !self.brokers.is_remote() {
             return None;
         }
-        let [timeout] = texts(headers, [TIMEOUT]);
+        let [timeout] = texts(headers, [TIMEOUT_HEADER]);
         let ms = timeout_ms(timeout)?;
         u64::try_from(ms).ok().map(Duration::from_millis)
     }
@@ -136,7 +136,13 @@ impl Endpoint {
         let Admitted { ends, signed, memory } = admitted;
         let [client_id, namespace, timeout, language, client_version] = texts(
             headers,
-            ["x-mq-client-id", "x-mq-namespace", TIMEOUT, "x-mq-language", "x-mq-client-version"],
+            [
+                "x-mq-client-id",
+                "x-mq-namespace",
+                TIMEOUT_HEADER,
+                "x-mq-language",
+                "x-mq-client-version",
+            ],
         );
         if client_id.trim().is_empty() {
             let message = "client id cannot be empty: the header x-mq-client-id is needed";

@@ -19,15 +19,15 @@ use crate::entry::{Admitted, service_of};
 use crate::proto::{DESCRIPTORS, SERVICE_NAME};
 
 /// Longest request: 32 messages with the longest body, and their properties.
-const REQUEST_MAX: usize = 130 << 20;
+const REQUEST_LEN_MAX: usize = 130 << 20;
 /// Longest request of all methods that do not send messages.
-const SHORT_REQUEST_MAX: usize = 4 << 20;
+const SHORT_REQUEST_LEN_MAX: usize = 4 << 20;
 /// An answer about the protocol itself.
-const REFLECTION: usize = 64 << 10;
+const REFLECTION_RESPONSE_BYTES: usize = 64 << 10;
 
 /// The longest message that the method of this path accepts.
 pub fn request_max(path: &str) -> usize {
-    if path.ends_with("/SendMessage") { REQUEST_MAX } else { SHORT_REQUEST_MAX }
+    if path.ends_with("/SendMessage") { REQUEST_LEN_MAX } else { SHORT_REQUEST_LEN_MAX }
 }
 
 /// Whether a request of this path goes on for as long as its client lives.
@@ -102,7 +102,7 @@ where
         let answer = service.clone().call(request);
         let keeping = async move {
             let Ok(mut answer) = answer.await;
-            answer.extensions_mut().insert(Kept(REFLECTION));
+            answer.extensions_mut().insert(Kept(REFLECTION_RESPONSE_BYTES));
             Ok(answer.into())
         };
         Box::pin(keeping) as BoxFuture<Answered>

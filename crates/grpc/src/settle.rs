@@ -18,9 +18,9 @@ use crate::refusal::{Refusal, of_all, ok};
 
 const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
 /// Entries in one AckMessage, because each becomes a request to a broker. Clients send one.
-const ENTRIES_MAX: usize = 1024;
+const ACK_ENTRIES_MAX: usize = 1024;
 /// `delay_level`: to the dead letters.
-const TO_DEAD_LETTERS: i32 = -1;
+const DLQ_DELAY_LEVEL: i32 = -1;
 
 impl Endpoint {
     /// A received message by the handle that the client has.
@@ -89,9 +89,9 @@ impl Endpoint {
         if request.entries.is_empty() {
             return Err(Refusal::new(Code::BadRequest, "there is no entry to acknowledge"));
         }
-        if request.entries.len() > ENTRIES_MAX {
+        if request.entries.len() > ACK_ENTRIES_MAX {
             let len = request.entries.len();
-            let text = format!("{len} entries in one AckMessage: accepted are {ENTRIES_MAX}");
+            let text = format!("{len} entries in one AckMessage: accepted are {ACK_ENTRIES_MAX}");
             return Err(Refusal::new(Code::PayloadTooLarge, text));
         }
         // All answers are waited for together, because the entries may be of several brokers.
@@ -225,7 +225,7 @@ fn send_back(in_flight: &InFlight, message_id: String) -> Result<ConsumerSendMsg
     Ok(ConsumerSendMsgBack {
         offset,
         group: in_flight.group.as_str().into(),
-        delay_level: TO_DEAD_LETTERS,
+        delay_level: DLQ_DELAY_LEVEL,
         origin_msg_id: Some(message_id.into()),
         origin_topic: Some(
             in_flight.handle.stored_topic(&in_flight.topic, &in_flight.group).into(),

@@ -39,14 +39,14 @@ use crate::proto::{
 use crate::runtime::GrpcRuntime;
 
 const SEEDS: u64 = 20;
-const STEPS: usize = 150;
-const MESSAGES: usize = 6;
-const CONSUMERS: usize = 3;
-const START: i64 = 1_800_000_000_000;
+const STEPS_PER_RUN: usize = 150;
+const MESSAGE_COUNT: usize = 6;
+const CONSUMER_COUNT: usize = 3;
+const START_TIME_MS: i64 = 1_800_000_000_000;
 /// The endpoint looks for clients that are gone each second; a busy machine does it later. Longer times have
 /// few looks, because each costs time here.
-const LOOK_MS: u64 = 3_000;
-const LOOK_MS_MAX: u64 = 20_000;
+const CLIENT_SCAN_DELAY_MS: u64 = 3_000;
+const CLIENT_SCAN_DELAY_MS_MAX: u64 = 20_000;
 
 /// The clock and the tasks of the simulated process.
 #[derive(Default)]
@@ -92,7 +92,7 @@ struct Stored {
 }
 
 struct Model {
-    messages: Mutex<[Stored; MESSAGES]>,
+    messages: Mutex<[Stored; MESSAGE_COUNT]>,
     /// Every pop has a time of its own.
     last_pop: AtomicI64,
     /// `consumeTimeoutMinute` of the group.
@@ -100,7 +100,7 @@ struct Model {
 }
 
 impl Model {
-    fn messages(&self) -> MutexGuard<'_, [Stored; MESSAGES]> {
+    fn messages(&self) -> MutexGuard<'_, [Stored; MESSAGE_COUNT]> {
         self.messages.lock().expect("no panic under it")
     }
 
@@ -153,7 +153,7 @@ impl Model {
 
     /// The message of a receipt, if the receipt is the newest.
     fn of_receipt<'a>(
-        messages: &'a mut [Stored; MESSAGES],
+        messages: &'a mut [Stored; MESSAGE_COUNT],
         receipt: &str,
     ) -> Option<&'a mut Stored> {
         let handle = Handle::parse(receipt).expect("the front sends what it got");
@@ -285,7 +285,7 @@ impl Run {
     fn new(seed: u64) -> Self {
         let mut dice = Random(seed);
         let world = Arc::<World>::default();
-        world.now.store(START, Relaxed);
+        world.now.store(START_TIME_MS, Relaxed);
         let broker = Arc::new(Model {
             messages: Mutex::default(),
             last_pop: AtomicI64::new(0),
@@ -295,7 +295,7 @@ impl Run {
         let consumers = Vec::new();
         let mut run =
             Self { dice, world, broker, endpoint, restarted_at: 0, consumers, next_id: 0 };
-        for at in 0..CONSUMERS {
+        for at in 0..CONSUMER_COUNT {
             let consumer = run.new_consumer();
             run.consumers.push(consumer);
             run.connect(at);
@@ -357,7 +357,7 @@ impl Run {
 
     /// Consumers whose stream the endpoint has ended open a new one.
     fn reconnect(&mut self) {
-        for at in 0..CONSUMERS {
+        for at in 0..CONSUMER_COUNT {
             let stream = self.consumers[at].stream.as_mut();
             if stream.is_some_and(|(_, _, room)| {
                 let next = std::future::poll_fn(|context| room.poll_next(context));
@@ -381,11 +381,11 @@ impl Run {
     /// Time goes on. Consumers with a stream call each ten seconds, if `all_call`.
     fn pass(&mut self, ms: i64, all_call: bool) {
         let until = self.now() + ms;
-        let look_ms = LOOK_MS.max((ms as u64 / 100).min(LOOK_MS_MAX));
+        let look_ms = CLIENT_SCAN_DELAY_MS.max((ms as u64 / 100).min(CLIENT_SCAN_DELAY_MS_MAX));
         while self.now() < until {
             let step = 1 + self.dice.below(look_ms) as i64;
             self.world.now.fetch_add(step.min(until - self.now()), Relaxed);
-            for at in (0..CONSUMERS).filter(|_| all_call) {
+            for at in (0..CONSUMER_COUNT).filter(|_| all_call) {
                 self.reconnect();
                 let consumer = &self.consumers[at];
                 if consumer.stream.is_some() && consumer.caller.called_at.0 + 10_000 <= self.now() {
@@ -467,7 +467,7 @@ impl Run {
             let receipt = system.receipt_handle.expect("it was popped");
             let message = system.queue_offset.expect("it is stored") as usize;
             let now = self.now();
-            for owner in 0..CONSUMERS {
+            for owner in 0..CONSUMER_COUNT {
                 for work in self.consumers[owner].work.iter().filter(|one| one.message == message) {
                     let loses = self.may_lose(owner, work);
                     assert!(loses, "message {message} of consumer {owner} goes to {at} at {now}");
@@ -545,7 +545,7 @@ impl Run {
 
     fn step(&mut self) {
         self.reconnect();
-        let at = self.dice.below(CONSUMERS as u64) as usize;
+        let at = self.dice.below(CONSUMER_COUNT as u64) as usize;
         let is_connected = self.consumers[at].stream.is_some();
         match self.dice.below(40) {
             0..12 => self.receive(at),
@@ -565,7 +565,7 @@ impl Run {
                 // The process of the endpoint is killed.
                 self.endpoint = endpoint(&self.world, &self.broker);
                 self.restarted_at = self.now();
-                (0..CONSUMERS).for_each(|at| self.consumers[at].stream = None);
+                (0..CONSUMER_COUNT).for_each(|at| self.consumers[at].stream = None);
             }
             26 => {
                 let silence = self.dice.below(200_000) as i64;
@@ -592,12 +592,12 @@ impl Run {
 
     /// In the end one consumer gets everything that the others had.
     fn finish(mut self) {
-        for at in 1..CONSUMERS {
+        for at in 1..CONSUMER_COUNT {
             self.disconnect(at);
         }
         self.connect(0);
         self.pass(15_000 + self.consume_timeout(), true);
-        for _ in 0..100 * MESSAGES {
+        for _ in 0..100 * MESSAGE_COUNT {
             self.receive(0);
             self.settle(0);
             self.pass(5_000, true);
@@ -610,7 +610,7 @@ impl Run {
 fn no_message_is_lost_or_taken_from_a_living_consumer() {
     skua_seeds::each(SEEDS, |seed| {
         let mut run = Run::new(seed);
-        (0..STEPS).for_each(|_| run.step());
+        (0..STEPS_PER_RUN).for_each(|_| run.step());
         run.finish();
     });
 }

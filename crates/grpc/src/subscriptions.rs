@@ -13,12 +13,14 @@ use crate::proto::{
 };
 
 /// Bytes of the longest receive that stands in for settings, because they are kept.
-const ASSUMED_LEN_MAX: usize = 2048;
+const IMPLICIT_SETTINGS_LEN_MAX: usize = 2048;
 
 /// The settings of a consumer, as far as one receive shows them.
 pub(crate) fn assumed(receive: &ReceiveMessageRequest) -> Option<Settings> {
-    let queue =
-        receive.message_queue.as_ref().filter(|_| receive.encoded_len() <= ASSUMED_LEN_MAX)?;
+    let queue = receive
+        .message_queue
+        .as_ref()
+        .filter(|_| receive.encoded_len() <= IMPLICIT_SETTINGS_LEN_MAX)?;
     let entry = SubscriptionEntry {
         topic: queue.topic.clone(),
         expression: receive.filter_expression.clone(),

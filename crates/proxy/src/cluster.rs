@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use skua_acl::{Credentials, forwarded};
 use skua_broker::NOT_TAKEN;
-use skua_grpc::{Brokers, DENIED, FoundTopic, Needs, Queues, STORED_BY, To};
+use skua_grpc::{BROKER_NAME_FIELD, Brokers, DENIED_FIELD, FoundTopic, Needs, Queues, To};
 use skua_node::runtime::{CallerOptions, Client, Proxied};
 use skua_node::{NameServers, Runtime};
 use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
@@ -398,10 +398,10 @@ fn unavailable(why: &str) -> Command {
 
 /// Adds to an answer what the endpoint reads there.
 fn told_by(mut answer: Command, broker: &str) -> Command {
-    if forwarded::is_denied(&answer) && answer.fields.get(DENIED).is_none() {
-        answer.fields.push(DENIED, "true");
+    if forwarded::is_denied(&answer) && answer.fields.get(DENIED_FIELD).is_none() {
+        answer.fields.push(DENIED_FIELD, "true");
     }
-    answer.fields.push(STORED_BY, broker);
+    answer.fields.push(BROKER_NAME_FIELD, broker);
     answer
 }
 

@@ -16,7 +16,7 @@ use crate::segment::point_at;
 /// The time limit of a listing of all objects.
 const LIST_MS: i64 = 3_600_000;
 /// The most objects that a tool fetches at a time.
-pub(crate) const FETCHES_MAX: usize = 3;
+pub(crate) const CONCURRENT_FETCHES_MAX: usize = 3;
 
 /// One log in the object store. A new generation begins when a master goes on from an earlier point: after
 /// a restore, after a loss, or beside another master. Generations share the objects before that point.
@@ -209,8 +209,9 @@ impl Backup {
         let mut unchecked: Vec<_> = names.iter().rev().copied().collect();
         while !unchecked.is_empty() {
             let fetch = |name| async move { (name, self.objects.whole(name).await) };
-            let mut fetched =
-                stream::iter(std::mem::take(&mut unchecked)).map(fetch).buffered(FETCHES_MAX);
+            let mut fetched = stream::iter(std::mem::take(&mut unchecked))
+                .map(fetch)
+                .buffered(CONCURRENT_FETCHES_MAX);
             while let Some((name, object)) = fetched.next().await {
                 match object {
                     // An index may name another copy of a segment than the chain does.

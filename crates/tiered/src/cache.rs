@@ -18,10 +18,10 @@ use crate::object::{Head, Page};
 use crate::objects::Objects;
 
 /// The most calls of readers at a time, and the most that wait for their turn.
-const CALLS_MAX: usize = 16;
-const WAITING_MAX: usize = 1024;
+const CONCURRENT_FETCHES_MAX: usize = 16;
+const QUEUED_FETCHES_MAX: usize = 1024;
 /// The memory that an entry needs beside its content.
-const ENTRY_LEN: usize = 400;
+const ENTRY_OVERHEAD_BYTES: usize = 400;
 
 pub(crate) enum Cached {
     Head(Arc<Head>),
@@ -30,7 +30,7 @@ pub(crate) enum Cached {
 
 impl Cached {
     fn memory(&self) -> usize {
-        ENTRY_LEN
+        ENTRY_OVERHEAD_BYTES
             + match self {
                 Self::Head(head) => size_of_val(&head.pages[..]) + size_of_val(&head.segments[..]),
                 Self::Page(bytes) => bytes.len(),
@@ -95,7 +95,12 @@ impl State {
 
 impl Cache {
     pub(crate) fn new(objects: Arc<Objects>, len_max: usize) -> Self {
-        Self { objects, len_max, calls: Semaphore::new(CALLS_MAX), state: Mutex::default() }
+        Self {
+            objects,
+            len_max,
+            calls: Semaphore::new(CONCURRENT_FETCHES_MAX),
+            state: Mutex::default(),
+        }
     }
 
     /// A page of an object, or its head. The first poll only looks into the cache.
@@ -117,8 +122,8 @@ impl Cache {
             }
             let running = state.fetches.get(&key).and_then(Fetch::upgrade);
             let is_new = running.is_none();
-            if is_new && state.fetches.len() >= WAITING_MAX {
-                let text = format!("{WAITING_MAX} reads already wait for the object store");
+            if is_new && state.fetches.len() >= QUEUED_FETCHES_MAX {
+                let text = format!("{QUEUED_FETCHES_MAX} reads already wait for the object store");
                 return Err(TieredError::Other(text));
             }
             let fetch =

@@ -30,7 +30,7 @@ use crate::segment::Piece;
 use crate::tiered_store::TieredStore;
 
 /// The longest pause between two rounds.
-const ROUND_MS: i64 = 1000;
+const POLL_INTERVAL_MS: i64 = 1000;
 
 /// The work in the background of a broker with an object store.
 pub struct Copier {
@@ -126,7 +126,7 @@ impl Copier {
     pub async fn run(mut self, stop: impl Future<Output = u64>) {
         let Log { tiered, source } = self.log.clone();
         let janitor = pin!(Janitor::new(tiered.clone(), source.clone()).run());
-        let pause_ms = ROUND_MS.min(tiered.options.copy_ms / 4);
+        let pause_ms = POLL_INTERVAL_MS.min(tiered.options.copy_ms / 4);
         let guard = pin!(DeletionGuard::new(tiered.clone()).run(pause_ms));
         let copier = pin!(async move {
             let (host, mut stop) = (&tiered.objects.host, pin!(stop));

@@ -12,7 +12,7 @@ use crate::name::{Kind, ObjectName};
 use crate::tiered_store::TieredStore;
 
 /// The indexes of one check. Their segments fill about one page of a listing.
-const INDEXES_MAX: usize = 15;
+const INDEXES_PER_CHECK_MAX: usize = 15;
 
 pub(crate) struct DeletionGuard {
     tiered: Arc<TieredStore>,
@@ -37,7 +37,7 @@ impl DeletionGuard {
             };
             let local =
                 &catalog.indexes[catalog.indexes.partition_point(|it| it.to.offset <= start)..];
-            let oldest = &local[..local.len().min(INDEXES_MAX)];
+            let oldest = &local[..local.len().min(INDEXES_PER_CHECK_MAX)];
             let Some(last) = oldest.last() else { continue };
             if oldest == checked && host.monotonic() < next_check {
                 continue;

@@ -23,9 +23,9 @@ use crate::object::{
 use crate::options::{Sizes, TopicChange, TopicChanges};
 use crate::segment::{Stored, all_entries};
 
-const RUN_LEN: usize = 18;
+const QUEUE_RANGE_ENTRY_LEN: usize = 18;
 /// An index ends when its keys and runs need so much memory.
-const BUILDER_LEN_MAX: usize = 24 << 20;
+const INDEX_BUILDER_BYTES_MAX: usize = 24 << 20;
 
 /// A queue since its topic was last created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,13 @@ pub(crate) fn rows(page: &[u8]) -> impl Iterator<Item = Row<'_>> {
         let (start, first, end) = (input.u64()?, input.u64()?, input.u64()?);
         let state = QueueState { start, first, end, last: input.u64()?, time: input.time()? };
         let (before, runs) = (input.u64()?, input.u16()?);
-        Some(Row { topic, queue, state, before, runs: input.take(usize::from(runs) * RUN_LEN)? })
+        Some(Row {
+            topic,
+            queue,
+            state,
+            before,
+            runs: input.take(usize::from(runs) * QUEUE_RANGE_ENTRY_LEN)?,
+        })
     })
 }
 
@@ -129,7 +135,7 @@ impl IndexBuilder {
     pub(crate) fn is_full(&self, file_size: u64, sizes: Sizes) -> bool {
         !self.segments.is_empty() && self.end().offset.is_multiple_of(file_size)
             || self.segments.len() >= sizes.segments
-            || size_of_val(&self.keys[..]) + self.runs * size_of::<Run>() >= BUILDER_LEN_MAX
+            || size_of_val(&self.keys[..]) + self.runs * size_of::<Run>() >= INDEX_BUILDER_BYTES_MAX
     }
 
     pub(crate) fn add(&mut self, object: &Object, topic_changes: TopicChanges) {

@@ -14,11 +14,11 @@ use crate::error::Result;
 use crate::name::{Kind, Links, ObjectName, Point, leading_to};
 use crate::object::Encoded;
 use crate::options::Source;
-use crate::retention::FOR_EVER;
+use crate::retention::UNLIMITED_RETENTION_MS;
 use crate::tiered_store::TieredStore;
 
 /// The most deletions at a time.
-const DELETIONS_MAX: usize = 8;
+const CONCURRENT_DELETIONS_MAX: usize = 8;
 
 pub(crate) struct Janitor {
     tiered: Arc<TieredStore>,
@@ -71,7 +71,7 @@ impl Janitor {
         }
         let keep_ms = self.tiered.agree_on_retention(&self.source).await?;
         // The other master may need these objects.
-        if keep_ms != FOR_EVER && lock(&self.tiered.status).other_writer.is_none() {
+        if keep_ms != UNLIMITED_RETENTION_MS && lock(&self.tiered.status).other_writer.is_none() {
             self.expire(catalog, keep_ms).await?;
         }
         self.check_next_index(catalog).await
@@ -188,7 +188,7 @@ impl Janitor {
             let ends = named.iter().map(|it| it.to).chain([index.to]);
             let mut old = leading_to(ends, listed.into_keys().collect());
             old.extend(starts.iter().filter(|it| it.to == index.from));
-            for some in old.chunks(DELETIONS_MAX) {
+            for some in old.chunks(CONCURRENT_DELETIONS_MAX) {
                 let deletions: Vec<_> = some.iter().map(|it| objects.delete(*it)).collect();
                 join_all(deletions).await.into_iter().collect::<Result<()>>()?;
             }

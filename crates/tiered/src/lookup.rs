@@ -19,13 +19,13 @@ use crate::object::{Head, Page, PageKind, slots};
 use crate::segment::{Stored, entries, key_hash};
 
 /// The most messages of one read.
-const MESSAGES_MAX: usize = 256;
+const MESSAGES_PER_READ_MAX: usize = 256;
 /// The most links of one read, because each may need a page of its own.
-const LINKS_MAX: usize = 8;
+const LINKS_PER_READ_MAX: usize = 8;
 /// A search by key asks so many indexes at a time, and leaves the other calls to consumers.
-const SEARCHES_MAX: usize = 8;
+const CONCURRENT_SEARCHES_MAX: usize = 8;
 /// The most bytes that a search by key returns.
-const FOUND_LEN_MAX: usize = 2 << 20;
+const RESULT_BYTES_MAX: usize = 2 << 20;
 
 /// A record of a queue.
 #[derive(Clone, Debug)]
@@ -184,7 +184,7 @@ impl Lookup {
         let mut found = Found::default();
         for entry in own {
             found.page_end = entry.end();
-            if found.messages.len() < MESSAGES_MAX {
+            if found.messages.len() < MESSAGES_PER_READ_MAX {
                 found.messages.push(Message::new(&page, &entry));
             }
         }
@@ -196,7 +196,7 @@ impl Lookup {
         let links: Vec<usize> =
             (0..messages.len()).filter(|at| messages[*at].bytes.is_empty()).collect();
         for (nth, at) in links.into_iter().enumerate() {
-            if nth == LINKS_MAX {
+            if nth == LINKS_PER_READ_MAX {
                 messages.truncate(at);
                 break;
             }
@@ -252,7 +252,9 @@ impl Lookup {
     ) -> Result<BTreeMap<u64, Bytes>> {
         let hash = key_hash(query.topic, query.kind, query.key);
         let (mut found, mut len) = (BTreeMap::new(), 0);
-        for indexes in indexes_for(&self.catalog.indexes, &query, before).chunks(SEARCHES_MAX) {
+        for indexes in
+            indexes_for(&self.catalog.indexes, &query, before).chunks(CONCURRENT_SEARCHES_MAX)
+        {
             let mut searches = Vec::new();
             for index in indexes {
                 searches.push(self.unpinned().segments_with(*index, hash));
@@ -276,7 +278,7 @@ impl Lookup {
                     for hit in hits.into_iter().rev() {
                         len += hit.bytes.len();
                         found.insert(hit.position, Bytes::copy_from_slice(hit.bytes));
-                        if found.len() >= query.count || len >= FOUND_LEN_MAX {
+                        if found.len() >= query.count || len >= RESULT_BYTES_MAX {
                             return Ok(found);
                         }
                     }

@@ -6,7 +6,7 @@ use std::fmt;
 use skua_protocol::Millis;
 
 /// No object is longer, because a record has at most 256 MiB.
-const LEN_MAX: u64 = 512 << 20;
+const OBJECT_LEN_MAX: u64 = 512 << 20;
 
 /// A position in one log. Logs that differ before it have different checksums there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,7 +103,7 @@ impl ObjectName {
         let is_valid = (covered > 0) != (name.kind == Kind::Start)
             && covered <= i32::MAX as u64
             && name.to.offset <= i64::MAX as u64
-            && (u64::from(name.head_len)..=LEN_MAX).contains(&name.len);
+            && (u64::from(name.head_len)..=OBJECT_LEN_MAX).contains(&name.len);
         (is_valid && name.to_string() == text).then_some(name)
     }
 

@@ -10,7 +10,7 @@ use smol_str::SmolStr;
 use crate::name::ObjectName;
 
 /// The first byte of a head. A release reads no object of a newer format.
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 /// The pages of an object are in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,7 +97,7 @@ impl Head {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut out = vec![FORMAT];
+        let mut out = vec![FORMAT_VERSION];
         put_text(&mut out, &self.writer);
         out.put_u64(self.file_size);
         let Needs { as_of, from } = self.needs.unwrap_or(Needs { as_of: u64::MAX, from: 0 });
@@ -123,7 +123,7 @@ impl Head {
     pub(crate) fn decode(name: ObjectName, bytes: &[u8]) -> Option<Self> {
         use PageKind::{Keys, Positions, Queues, Records};
         let mut input = Input(bytes);
-        if crc32fast::hash(bytes) != name.head_crc || input.array()? != [FORMAT] {
+        if crc32fast::hash(bytes) != name.head_crc || input.array()? != [FORMAT_VERSION] {
             return None;
         }
         let (writer, file_size) = (input.text()?.to_owned(), input.u64()?);

@@ -24,7 +24,7 @@ const SLOWEST_BYTES_PER_MS: u64 = 512;
 /// The time limit of a listing of a broker, which has a few pages.
 pub(crate) const LIST_MS: i64 = 60_000;
 /// The most missing and damaged objects that are remembered.
-const DAMAGED_MAX: usize = 16;
+const DAMAGED_OBJECTS_MAX: usize = 16;
 
 /// The listed objects with the times at which they were stored.
 pub(crate) type Listing = BTreeMap<ObjectName, Millis>;
@@ -76,7 +76,7 @@ impl Objects {
 
     fn note(&self, name: ObjectName, error: TieredError) -> TieredError {
         let mut damaged = lock(&self.damaged);
-        if damaged.len() < DAMAGED_MAX && damaged.insert(name, error.clone()).is_none() {
+        if damaged.len() < DAMAGED_OBJECTS_MAX && damaged.insert(name, error.clone()).is_none() {
             tracing::error!("{error}");
         }
         error
@@ -245,14 +245,15 @@ impl Objects {
     /// Puts, reads, lists and deletes an object, because only that proves the rights. Returns the time
     /// of the object store.
     pub(crate) async fn probe(&self, writer: &str) -> Result<Millis> {
-        const CONTENT: &[u8] = b"Skua tries the object store";
+        const PROBE_CONTENT: &[u8] = b"Skua tries the object store";
         let name = writer.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         let path = format!("{}/probe/{name}", self.folder);
-        self.put_at(&path, vec![Bytes::from_static(CONTENT)]).await?;
+        self.put_at(&path, vec![Bytes::from_static(PROBE_CONTENT)]).await?;
         let part = self.get_at(&path, 5..10, BytesMut::new()).await?;
         let listed = self.list_folder("probe").await?;
         self.delete_at(&path).await?;
-        let own = listed.into_iter().find(|it| it.name == name).filter(|_| part == CONTENT[5..10]);
+        let own =
+            listed.into_iter().find(|it| it.name == name).filter(|_| part == PROBE_CONTENT[5..10]);
         let wrong = || TieredError::Refused(format!("show {path} as it was stored"));
         own.map(|own| own.modified).ok_or_else(wrong)
     }

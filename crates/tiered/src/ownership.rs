@@ -19,9 +19,9 @@ use crate::segment::{Piece, in_log_order};
 
 /// This file in a store's root names the folder for which the proof has succeeded. A log that loses all
 /// its records in a power cut could not repeat the proof.
-const FILE: &str = "tieredStoreFolder";
+const OWNERSHIP_FILE: &str = "tieredStoreFolder";
 /// The most objects that are compared with the log.
-const COMPARED_MAX: usize = 8;
+const COMPARED_OBJECTS_MAX: usize = 8;
 
 pub(crate) struct Ownership {
     objects: Arc<Objects>,
@@ -29,7 +29,7 @@ pub(crate) struct Ownership {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     folder: String,
-    /// The content of [`FILE`] for this folder.
+    /// The content of [`OWNERSHIP_FILE`] for this folder.
     location: String,
     is_proven: AtomicBool,
 }
@@ -45,7 +45,7 @@ impl Ownership {
         store: Arc<Store>,
         (disk, root): (&Arc<dyn Disk>, &Path),
     ) -> Result<Self> {
-        let (path, folder) = (root.join(FILE), options.folder.clone());
+        let (path, folder) = (root.join(OWNERSHIP_FILE), options.folder.clone());
         let location = format!("{}\n{folder}\n", options.url);
         // Only a crash can empty a log. Otherwise somebody has removed it, and has left this file.
         if is_empty(&store) && !store.recovered().was_killed && disk.exists(&path) {
@@ -123,7 +123,7 @@ impl Ownership {
         if listed.is_empty() {
             listed = objects.list(Kind::Segment, start..end).await?;
         }
-        for name in listed.into_keys().filter(|it| it.has_records()).take(COMPARED_MAX) {
+        for name in listed.into_keys().filter(|it| it.has_records()).take(COMPARED_OBJECTS_MAX) {
             let store = self.store.clone();
             if blocking(host, move || Piece::is_in_log(&store, name)).await? {
                 return Ok(true);

@@ -12,7 +12,7 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{Disk, FileSize, IMPORT_MARKER_FILE, Store, StoreOptions, note_possible_loss};
 
-use crate::backup::{Backup, FETCHES_MAX, Generation, intact};
+use crate::backup::{Backup, CONCURRENT_FETCHES_MAX, Generation, intact};
 use crate::bucket::blocking;
 use crate::error::{Result, TieredError};
 use crate::index::rows;
@@ -23,10 +23,10 @@ use crate::segment::{entries, in_log_order};
 use crate::tiered_store::Mark;
 
 /// Bytes that are given to the store at a time.
-const PIECE_LEN: usize = 1 << 20;
+const WRITE_CHUNK_BYTES: usize = 1 << 20;
 /// The most heads that a plan reads to learn what the broker needed. Without an answer, the restore
 /// fetches the whole generation.
-const HEADS_MAX: usize = 128;
+const HEADER_READS_MAX: usize = 128;
 
 /// The part of a generation that a restore fetches.
 #[derive(Clone, Debug)]
@@ -258,7 +258,7 @@ impl Backup {
         let (first, log) = (generation.first(), &generation.log);
         let log = &log[..log.partition_point(|it| it.from.offset < cut.offset)];
         let (mut needed, mut file_size) = (None, None);
-        for &name in log.iter().rev().take(HEADS_MAX) {
+        for &name in log.iter().rev().take(HEADER_READS_MAX) {
             let head = match self.objects.head(name).await {
                 // A running master has replaced it since the listing.
                 Err(TieredError::Missing(_)) if name.kind == Kind::Tail => continue,
@@ -361,7 +361,8 @@ impl Backup {
         }
         let now = host.now();
         let mut writer = blocking(host, move || Writer::create(target, &own_plan, now)).await?;
-        let mut fetched = stream::iter(segments).map(|it| objects.whole(it)).buffered(FETCHES_MAX);
+        let mut fetched =
+            stream::iter(segments).map(|it| objects.whole(it)).buffered(CONCURRENT_FETCHES_MAX);
         for name in &plan.segments {
             let segment = match fetched_tails.remove(name) {
                 Some(tail) => tail,
@@ -418,7 +419,7 @@ impl Writer {
     fn append(&mut self, segment: &Object, to: u64) -> Result<()> {
         let (mut at, mut piece) = (segment.name.from.offset, Vec::new());
         for entry in in_log_order(segment).into_iter().take_while(|entry| entry.position < to) {
-            if piece.len() >= PIECE_LEN {
+            if piece.len() >= WRITE_CHUNK_BYTES {
                 self.store.append_copy(PhysicalOffset(at), &piece)?;
                 at = entry.position;
                 piece.clear();

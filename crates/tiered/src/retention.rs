@@ -14,12 +14,12 @@ use crate::bucket::Listed;
 use crate::error::Result;
 use crate::objects::Objects;
 
-const FOLDER: &str = "retention";
+const RETENTION_FOLDER: &str = "retention";
 /// The retention time of a broker without `tieredStoreFileReservedTime`.
-pub(crate) const FOR_EVER: i64 = i64::MAX;
+pub(crate) const UNLIMITED_RETENTION_MS: i64 = i64::MAX;
 /// A retention time ends so long after a master has first wanted a shorter one. Then a mistake on Friday
 /// can still be undone on Monday.
-const GRACE_MS: i64 = 4 * 24 * 3_600_000;
+const RETENTION_GRACE_MS: i64 = 4 * 24 * 3_600_000;
 
 struct Entry {
     name: String,
@@ -49,21 +49,21 @@ pub(crate) async fn agree(
     wanted_ms: i64,
     has_indexes: bool,
 ) -> Result<i64> {
-    let listed = objects.list_folder(FOLDER).await?;
+    let listed = objects.list_folder(RETENTION_FOLDER).await?;
     let (endings, mut keeps): (Vec<_>, Vec<_>) =
         listed.into_iter().filter_map(Entry::parse).partition(|it| it.ending_since.is_some());
     // Skua 0.3.0 has recorded no time, so its master may have wanted any.
     if keeps.is_empty() && has_indexes {
-        let name = format!("{FOR_EVER}.keep");
-        objects.put_empty(FOLDER, &name).await?;
-        keeps.push(Entry { name, keep_ms: FOR_EVER, ending_since: None });
+        let name = format!("{UNLIMITED_RETENTION_MS}.keep");
+        objects.put_empty(RETENTION_FOLDER, &name).await?;
+        keeps.push(Entry { name, keep_ms: UNLIMITED_RETENTION_MS, ending_since: None });
     }
     let is_longer = |ms: i64| ms > wanted_ms && keeps.iter().any(|it| it.keep_ms == ms);
     for ending in endings.iter().filter(|it| !is_longer(it.keep_ms)) {
-        objects.delete_in(FOLDER, &ending.name).await?;
+        objects.delete_in(RETENTION_FOLDER, &ending.name).await?;
     }
     if keeps.iter().all(|it| it.keep_ms != wanted_ms) {
-        objects.put_empty(FOLDER, &format!("{wanted_ms}.keep")).await?;
+        objects.put_empty(RETENTION_FOLDER, &format!("{wanted_ms}.keep")).await?;
     }
     let (mut longest_ms, now) = (wanted_ms, objects.host.now());
     for Entry { name, keep_ms, .. } in keeps.iter().filter(|it| it.keep_ms != wanted_ms) {
@@ -72,22 +72,23 @@ pub(crate) async fn agree(
             _ if *keep_ms < wanted_ms => true,
             // Both clocks must agree, so that one wrong clock cannot end the grace period.
             Some(since) => {
-                now.since(since) > GRACE_MS && objects.probe(writer).await?.since(since) > GRACE_MS
+                now.since(since) > RETENTION_GRACE_MS
+                    && objects.probe(writer).await?.since(since) > RETENTION_GRACE_MS
             }
             None => {
-                objects.put_empty(FOLDER, &format!("{keep_ms}-{}.ending", now.0)).await?;
+                objects.put_empty(RETENTION_FOLDER, &format!("{keep_ms}-{}.ending", now.0)).await?;
                 tracing::warn!(
                     from = in_hours(*keep_ms),
                     to = in_hours(wanted_ms),
                     "the time to keep messages has become shorter. The object store deletes by the new \
                      time only after {} hours. If that is a mistake, undo it or restore before then",
-                    in_hours(GRACE_MS)
+                    in_hours(RETENTION_GRACE_MS)
                 );
                 false
             }
         };
         if has_ended {
-            objects.delete_in(FOLDER, name).await?;
+            objects.delete_in(RETENTION_FOLDER, name).await?;
         } else {
             longest_ms = longest_ms.max(*keep_ms);
         }
@@ -96,5 +97,5 @@ pub(crate) async fn agree(
 }
 
 fn in_hours(ms: i64) -> String {
-    if ms == FOR_EVER { "for ever".to_owned() } else { (ms / 3_600_000).to_string() }
+    if ms == UNLIMITED_RETENTION_MS { "for ever".to_owned() } else { (ms / 3_600_000).to_string() }
 }

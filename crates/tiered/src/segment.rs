@@ -26,7 +26,7 @@ const ENTRY_LEN: usize = 26;
 /// Size and magic of a record, or of the filler that ends a file.
 const HEAD_LEN: usize = 8;
 /// A segment ends after so many keys and entries, because one message can have thousands.
-const ENTRIES_MAX: usize = 1 << 19;
+const SEGMENT_ENTRIES_MAX: usize = 1 << 19;
 /// The log is read in steps that fit into the processor's cache, because the store checks the bytes.
 const READ_LEN: u64 = 128 << 10;
 
@@ -184,7 +184,7 @@ impl Piece {
             }
             queues.entry(own).or_default().push(item);
             count += 1;
-            count + hashes.len() < ENTRIES_MAX
+            count + hashes.len() < SEGMENT_ENTRIES_MAX
         });
         if to.offset == self.from.offset {
             let at = to.offset;

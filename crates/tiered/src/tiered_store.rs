@@ -25,25 +25,25 @@ use crate::options::{Source, TieredOptions};
 use crate::ownership::Ownership;
 use crate::retention;
 
-/// This file in a store's root says that the object store has worked. It has the text [`COPIED`] if
+/// This file in a store's root says that the object store has worked. It has the text [`COPIED_MARKER_TEXT`] if
 /// the object store must have the log before the first local file.
-const MARK: &str = "tieredStore";
-const COPIED: &[u8] = b"copied\n";
+const MARKER_FILE: &str = "tieredStore";
+const COPIED_MARKER_TEXT: &[u8] = b"copied\n";
 
 /// The longest wait of a reader. Lite pull consumers give up after 10 s.
-const READ_MS: i64 = 8000;
+const READ_TIMEOUT_MS: i64 = 8000;
 /// How long a start waits for an object store that has worked before.
-const RESTART_MS: i64 = 5000;
+const STARTUP_TIMEOUT_MS: i64 = 5000;
 /// The pause between two looks for the catalog.
-const CATALOG_MS: i64 = 20;
+const CATALOG_POLL_INTERVAL_MS: i64 = 20;
 
 /// The most results of searches that are remembered.
-const FIRSTS_MAX: usize = 16_384;
+const CACHED_SEARCHES_MAX: usize = 16_384;
 
 /// The physical offset at which a queue begins, its id and topic, and the offset and time of a search.
 type Search = (u64, u32, SmolStr, u64, Millis);
 
-/// The file [`MARK`].
+/// The file [`MARKER_FILE`].
 #[derive(Clone)]
 pub(crate) struct Mark {
     disk: Arc<dyn Disk>,
@@ -52,7 +52,7 @@ pub(crate) struct Mark {
 
 impl Mark {
     pub(crate) fn new(disk: &Arc<dyn Disk>, root: &Path) -> Self {
-        Self { disk: disk.clone(), path: root.join(MARK) }
+        Self { disk: disk.clone(), path: root.join(MARKER_FILE) }
     }
 
     pub(crate) fn says_copied(&self) -> Result<bool> {
@@ -61,7 +61,7 @@ impl Mark {
 
     pub(crate) fn note_copied(&self) -> Result<()> {
         if !self.says_copied()? {
-            self.disk.replace(&self.path, COPIED)?;
+            self.disk.replace(&self.path, COPIED_MARKER_TEXT)?;
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ impl TieredStore {
             ownership.prove().await
         };
         let is_foreign = if disk.exists(&mark.path) {
-            match within(&*host, RESTART_MS, is_own).await {
+            match within(&*host, STARTUP_TIMEOUT_MS, is_own).await {
                 Some(Err(error @ TieredError::Refused(_))) => return Err(error),
                 is_own => is_own == Some(Ok(false)),
             }
@@ -281,7 +281,7 @@ impl TieredStore {
                 let longest = move || Ok(source.longest_reserve_ms().max(keep_ms));
                 blocking(&*self.objects.host, longest).await?
             }
-            None => retention::FOR_EVER,
+            None => retention::UNLIMITED_RETENTION_MS,
         };
         let has_indexes = self.catalog().is_none_or(|it| !it.indexes.is_empty());
         retention::agree(&self.objects, writer, wanted_ms, has_indexes).await
@@ -315,9 +315,9 @@ impl TieredStore {
     }
 
     async fn in_time<T>(&self, search: impl Future<Output = Result<T>>) -> Result<T> {
-        within(&*self.objects.host, READ_MS, search).await.unwrap_or_else(|| {
+        within(&*self.objects.host, READ_TIMEOUT_MS, search).await.unwrap_or_else(|| {
             let failure = lock(&self.status).failure.clone();
-            let late = || TieredError::Failed(format!("answer a read within {READ_MS} ms"));
+            let late = || TieredError::Failed(format!("answer a read within {READ_TIMEOUT_MS} ms"));
             Err(failure.map_or_else(late, |(error, _)| error))
         })
     }
@@ -328,7 +328,7 @@ impl TieredStore {
                 return Lookup { cache: self.cache.clone(), catalog, pins };
             }
             yield_once().await;
-            self.objects.host.sleep(CATALOG_MS).await;
+            self.objects.host.sleep(CATALOG_POLL_INTERVAL_MS).await;
         }
     }
 
@@ -409,7 +409,7 @@ impl TieredStore {
             let found = lookup.find(&queue, Target { offset, time }).await?;
             let first = found.messages.first().map(|first| (first.queue_offset, first.store_time));
             let mut firsts = lock(&tiered.firsts);
-            if firsts.len() >= FIRSTS_MAX {
+            if firsts.len() >= CACHED_SEARCHES_MAX {
                 firsts.clear();
             }
             firsts.extend(first.map(|first| (key, first)));

@@ -18,7 +18,7 @@ use crate::proto::TelemetryCommand;
 
 /// Commands that may wait for a client that does not read its stream; more are dropped, and the
 /// broker asks again.
-const COMMANDS_MAX: usize = 256;
+const QUEUED_COMMANDS_MAX: usize = 256;
 /// Bytes of such commands; the first may have more. [`Pushes`] has the limit for all clients.
 const COMMAND_BYTES_MAX: usize = 8 << 20;
 
@@ -107,7 +107,7 @@ impl Room {
 
     /// Waits until at least half of the places for commands are free.
     pub(crate) async fn has_capacity(&self) {
-        while lock(&self.queue).commands.len() > COMMANDS_MAX / 2 {
+        while lock(&self.queue).commands.len() > QUEUED_COMMANDS_MAX / 2 {
             self.emptied.notified().await;
         }
     }
@@ -156,10 +156,10 @@ impl Queue {
         if self.has_ended {
             return Err(PeerError::Closed);
         }
-        if self.commands.len() >= COMMANDS_MAX {
+        if self.commands.len() >= QUEUED_COMMANDS_MAX {
             return Err(PeerError::Full {
                 what: "commands for one client",
-                limit: COMMANDS_MAX as u64,
+                limit: QUEUED_COMMANDS_MAX as u64,
             });
         }
         Ok(())

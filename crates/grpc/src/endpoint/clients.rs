@@ -29,24 +29,24 @@ use crate::subscriptions::heartbeat;
 /// Clients at a time. For one more, those of the user with the most are forgotten.
 const CLIENTS_MAX: u64 = 65_536;
 /// Bytes of a client without its settings and messages. A small memory allows fewer clients.
-const CLIENT_LEN: u64 = 1024;
+const CLIENT_OVERHEAD_BYTES: u64 = 1024;
 /// Longest id of a client, in bytes.
-const CLIENT_ID_MAX: usize = 1024;
+const CLIENT_ID_LEN_MAX: usize = 1024;
 /// A client is gone if it makes no call for this time after the end of its telemetry stream.
-const STREAM_GONE_MS: i64 = 10_000;
+const STREAM_CLOSED_GRACE_MS: i64 = 10_000;
 /// After this time without any call a client is gone.
-const SILENT_MS: i64 = 120_000;
+const CLIENT_IDLE_TIMEOUT_MS: i64 = 120_000;
 /// The invisible time of a message in work is extended this long before it ends.
 const RENEW_AHEAD_MS: i64 = 30_000;
 /// Seconds between two checks whether the user of a client still exists.
-const USER_CHECKED_EVERY: u64 = 4;
+const USER_CHECK_INTERVAL_SECONDS: u64 = 4;
 
 impl Endpoint {
     /// The client that calls; known from its first call on.
     pub(crate) fn client(&self, caller: &Caller) -> Result<Arc<Client>, Refusal> {
-        if caller.client_id.len() > CLIENT_ID_MAX {
+        if caller.client_id.len() > CLIENT_ID_LEN_MAX {
             let text = format!(
-                "client id of {} bytes: accepted are {CLIENT_ID_MAX}",
+                "client id of {} bytes: accepted are {CLIENT_ID_LEN_MAX}",
                 caller.client_id.len()
             );
             return Err(Refusal::new(Code::BadRequest, text));
@@ -68,7 +68,7 @@ impl Endpoint {
     }
 
     fn clients_max(&self) -> u64 {
-        CLIENTS_MAX.min(self.options.client_bytes_max / CLIENT_LEN)
+        CLIENTS_MAX.min(self.options.client_bytes_max / CLIENT_OVERHEAD_BYTES)
     }
 
     /// Forgets clients of the user with the most. Clients without a telemetry stream go first,
@@ -200,7 +200,7 @@ impl Endpoint {
     /// Returns true if the client's user is gone or has another password. The clients take turns.
     fn has_lost_user(&self, client: &Client, now: Millis) -> bool {
         let Some(gate) = &self.gate else { return false };
-        (client.id().0 + now.0.unsigned_abs() / 1000).is_multiple_of(USER_CHECKED_EVERY)
+        (client.id().0 + now.0.unsigned_abs() / 1000).is_multiple_of(USER_CHECK_INTERVAL_SECONDS)
             && gate.check_signature(client.signed().as_deref(), client.remote_addr().ip()).is_err()
     }
 
@@ -212,7 +212,9 @@ impl Endpoint {
         let mut due = BTreeMap::<String, Renewals>::new();
         for client in clients {
             client.expire_calls(now);
-            if client.is_gone(now, STREAM_GONE_MS, SILENT_MS) || self.has_lost_user(&client, now) {
+            if client.is_gone(now, STREAM_CLOSED_GRACE_MS, CLIENT_IDLE_TIMEOUT_MS)
+                || self.has_lost_user(&client, now)
+            {
                 tracing::info!(client_id = %client.client_id, "gRPC client is gone");
                 gone.push(client);
                 continue;

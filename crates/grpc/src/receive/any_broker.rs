@@ -15,7 +15,7 @@ use crate::refusal::Refusal;
 use crate::route::ANY_QUEUE;
 
 /// How long a broker is asked to wait for messages at a time. It goes on waiting if another broker has some.
-const WAIT_MS: i64 = 5_000;
+const BROKER_POLL_TIMEOUT_MS: i64 = 5_000;
 
 impl Endpoint {
     /// The brokers where a group can read the topic, beginning with the one that the client has chosen.
@@ -110,7 +110,7 @@ impl Endpoint {
             if until <= now || now.since(asked) < poll_time / 2 {
                 return None;
             }
-            poll_time = until.since(now).min(WAIT_MS);
+            poll_time = until.since(now).min(BROKER_POLL_TIMEOUT_MS);
         }
         None
     }
