@@ -9,7 +9,7 @@ use skua_protocol::service::Peer;
 use skua_protocol::sync::lock;
 
 /// The most addresses that are logged. Each is logged once.
-const ADDRESSES_MAX: usize = 16;
+const LOGGED_ADDRESSES_MAX: usize = 16;
 
 /// The addresses that were logged.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl AddressWarnings {
             return;
         }
         let mut warned = lock(&self.0);
-        if warned.len() < ADDRESSES_MAX && warned.insert(at) {
+        if warned.len() < LOGGED_ADDRESSES_MAX && warned.insert(at) {
             tracing::warn!(
                 client = %from,
                 reached_at = %at,

@@ -11,19 +11,19 @@ use skua_protocol::sync::{lock, lock_when};
 use skua_store::ConfigFiles;
 use skua_store::disk::DiskResult;
 
-pub(crate) const FILE: &str = "changes.log";
+pub(crate) const AUDIT_LOG_FILE: &str = "changes.log";
 /// Has the changes that need a right on the cluster once more, so that other users cannot push them out.
-const CLUSTER_FILE: &str = "cluster-changes.log";
+const CLUSTER_AUDIT_LOG_FILE: &str = "cluster-changes.log";
 /// At this length the file becomes the backup, and the older backup is deleted.
 pub(crate) const FILE_LEN_MAX: u64 = 2 << 20;
 /// Longer texts of an entry are cut.
 const TEXT_LEN_MAX: usize = 2048;
 /// Most entries of one write. They must fit into one file.
-const WRITTEN_MAX: usize = 64;
+const ENTRIES_PER_WRITE_MAX: usize = 64;
 
 pub(crate) struct AuditLog {
     files: ConfigFiles,
-    /// Each entry with whether it belongs into [`CLUSTER_FILE`].
+    /// Each entry with whether it belongs into [`CLUSTER_AUDIT_LOG_FILE`].
     unsaved: Mutex<Vec<(Change, bool)>>,
     /// Held while the files are written or read.
     saving: Mutex<()>,
@@ -75,10 +75,11 @@ impl AuditLog {
     pub(crate) fn save(&self) {
         let _saving = lock(&self.saving);
         let changes = std::mem::take(&mut *lock(&self.unsaved));
-        for changes in changes.chunks(WRITTEN_MAX) {
-            for file in [FILE, CLUSTER_FILE] {
-                let changes =
-                    changes.iter().filter(|(_, is_of_cluster)| file == FILE || *is_of_cluster);
+        for changes in changes.chunks(ENTRIES_PER_WRITE_MAX) {
+            for file in [AUDIT_LOG_FILE, CLUSTER_AUDIT_LOG_FILE] {
+                let changes = changes
+                    .iter()
+                    .filter(|(_, is_of_cluster)| file == AUDIT_LOG_FILE || *is_of_cluster);
                 let lines: String = changes.map(|(one, _)| json::to_string(one) + "\n").collect();
                 if !lines.is_empty()
                     && let Err(error) =
@@ -94,8 +95,10 @@ impl AuditLog {
     pub(crate) fn newest(&self, count: usize) -> DiskResult<Vec<Change>> {
         self.save();
         let _saving = lock(&self.saving);
-        let (all, of_cluster) =
-            (self.files.read_lines(FILE)?, self.files.read_lines(CLUSTER_FILE)?);
+        let (all, of_cluster) = (
+            self.files.read_lines(AUDIT_LOG_FILE)?,
+            self.files.read_lines(CLUSTER_AUDIT_LOG_FILE)?,
+        );
         let is_end = |byte: &u8| *byte == b'\n';
         let known: HashSet<&[u8]> = all.rsplit(is_end).collect();
         let lines = all

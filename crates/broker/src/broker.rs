@@ -144,13 +144,14 @@ impl Broker {
         } = options;
         let broken = crate::files::BrokenFiles::default();
         let file = |name| {
-            let is_logged = options::LOGGED.contains(&name) && !takes_files;
+            let is_logged = options::REPLICATED_TABLE_FILES.contains(&name) && !takes_files;
             options::config_file(&store, name).tolerating(is_logged.then_some(&broken))
         };
         let (broker, stored) = (&settings.broker, &settings.store);
 
         let trace_topic = broker.trace_topic_enable.then_some(broker.msg_trace_topic_name.as_str());
-        let users = Users::open(file(users::FILE).private(), &settings.auth, Seal::of(&settings))?;
+        let users =
+            Users::open(file(users::USERS_FILE).private(), &settings.auth, Seal::of(&settings))?;
         users.add_configured(&settings.auth)?;
         let tables = Tables::open(&settings, trace_topic, users, file, store.appended(), now)?;
         if takes_files {
@@ -166,7 +167,8 @@ impl Broker {
             broker.max_error_rate_of_bloom_filter,
             broker.expect_consumer_num_use_filter,
         )?;
-        let filters = Arc::new(Filters::open(bloom, file(consumer_filters::FILE), now)?);
+        let filters =
+            Arc::new(Filters::open(bloom, file(consumer_filters::CONSUMER_FILTER_FILE), now)?);
 
         let delays = delay_levels::parse_levels(&stored.message_delay_level)?;
         let rules = SaveRules {
@@ -175,8 +177,9 @@ impl Broker {
         };
         let queues_of = |topic: &str| store.queue_ids(topic).last().map_or(0, |last| last.0 + 1);
         let queues = queues_of(names::SCHEDULE_TOPIC) as usize;
-        let delay = DelayLevels::open(&delays, queues, file(delay_levels::FILE), rules, now)?;
-        let expired_unread = ExpiredUnreadTable::open(file(expired_unread::FILE));
+        let delay =
+            DelayLevels::open(&delays, queues, file(delay_levels::DELAY_OFFSET_FILE), rules, now)?;
+        let expired_unread = ExpiredUnreadTable::open(file(expired_unread::EXPIRED_UNREAD_FILE));
 
         store.set_read_ahead(stored.data_read_ahead_enable);
         let revive_topic = names::revive_topic(&broker.broker_cluster_name);

@@ -8,15 +8,15 @@ use serde::Serialize;
 use skua_protocol::{Millis, json};
 
 /// Length of a period. The bytes are counted from 0 in each.
-const PERIOD_MS: i64 = 5_000;
+const FLOW_CONTROL_PERIOD_MS: i64 = 5_000;
 /// A group that has read no cold data for this long is removed.
-const FORGET_AFTER_MS: i64 = 60_000;
+const IDLE_GROUP_TTL_MS: i64 = 60_000;
 /// Most groups for which an operator may set a threshold.
-const CONFIGURED_MAX: usize = 10_000;
+const CONFIGURED_GROUPS_MAX: usize = 10_000;
 /// Most groups whose threshold is lowered after a period.
-const LOWERED_MAX: usize = 3;
+const THROTTLED_GROUPS_MAX: usize = 3;
 /// Periods that the control loop uses.
-const HISTORY: usize = 10;
+const HISTORY_PERIODS: usize = 10;
 
 /// The configuration as it is now.
 #[derive(Clone, Copy, Debug)]
@@ -69,12 +69,12 @@ struct Shown<'a> {
 
 /// The limit of groups with their own threshold is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{CONFIGURED_MAX} groups have thresholds for cold data, which is the limit")]
+#[error("{CONFIGURED_GROUPS_MAX} groups have thresholds for cold data, which is the limit")]
 pub(crate) struct TooMany;
 
 impl ColdData {
     pub(crate) fn set(&mut self, group: &str, bytes: i64) -> Result<(), TooMany> {
-        if self.configured.len() >= CONFIGURED_MAX && !self.configured.contains_key(group) {
+        if self.configured.len() >= CONFIGURED_GROUPS_MAX && !self.configured.contains_key(group) {
             return Err(TooMany);
         }
         self.configured.insert(group.to_owned(), bytes);
@@ -124,19 +124,21 @@ impl ColdData {
         let reads = self.reads.entry(group.to_owned()).or_insert(fresh);
         reads.cold_acc = reads.cold_acc.saturating_add(bytes);
         reads.last_cold_read_time_mills = now.0;
-        *self.period_ends.get_or_insert(now.plus(PERIOD_MS))
+        *self.period_ends.get_or_insert(now.plus(FLOW_CONTROL_PERIOD_MS))
     }
 
     /// Ends the period if it is over. Returns when to call this again.
     pub(crate) fn run_due(&mut self, rules: &Rules, now: Millis) -> Option<Millis> {
-        if self.period_ends.is_some_and(|at| crate::clock::is_due(at, PERIOD_MS, now)) {
+        if self.period_ends.is_some_and(|at| crate::clock::is_due(at, FLOW_CONTROL_PERIOD_MS, now))
+        {
             if rules.adaptive {
                 self.adapt(rules);
             } else {
                 self.adapted.clear();
             }
             self.reads.retain(|group, reads| {
-                let kept = now.0 < reads.last_cold_read_time_mills.saturating_add(FORGET_AFTER_MS);
+                let kept =
+                    now.0 < reads.last_cold_read_time_mills.saturating_add(IDLE_GROUP_TTL_MS);
                 if !kept {
                     self.adapted.remove(group);
                 }
@@ -144,7 +146,7 @@ impl ColdData {
                 kept
             });
             self.all = 0;
-            self.period_ends = (!self.reads.is_empty()).then(|| now.plus(PERIOD_MS));
+            self.period_ends = (!self.reads.is_empty()).then(|| now.plus(FLOW_CONTROL_PERIOD_MS));
         }
         self.period_ends
     }
@@ -153,7 +155,7 @@ impl ColdData {
     /// are below their limit. If they are above it, lowers the largest thresholds by a fifth.
     fn adapt(&mut self, rules: &Rules) {
         self.errors.push_back(rules.all_bytes / 5 * 4 - self.all);
-        if self.errors.len() > HISTORY {
+        if self.errors.len() > HISTORY_PERIODS {
             self.errors.pop_front();
         }
         let beyond = self.all > rules.all_bytes;
@@ -174,7 +176,7 @@ impl ColdData {
         if lower {
             let mut greatest: Vec<_> = self.adapted.values_mut().collect();
             greatest.sort_unstable_by(|a, b| b.cmp(a));
-            for threshold in greatest.into_iter().take(LOWERED_MAX) {
+            for threshold in greatest.into_iter().take(THROTTLED_GROUPS_MAX) {
                 *threshold = ((*threshold as f64 * 0.8) as i64).max(rules.group_bytes);
             }
         }
@@ -184,7 +186,7 @@ impl ColdData {
     fn control(&self) -> f64 {
         let mut latest = self.errors.iter().rev();
         let (Some(last), Some(before)) = (latest.next(), latest.next()) else { return 0.0 };
-        if self.errors.len() < HISTORY {
+        if self.errors.len() < HISTORY_PERIODS {
             return 0.0;
         }
         let sum: f64 = self.errors.iter().map(|error| *error as f64).sum();
@@ -213,7 +215,7 @@ mod tests {
         cold.add("g", 1, Millis(1));
         assert!(cold.is_slowed("g", &RULES));
         assert!(!cold.is_slowed("g", &Rules { enabled: false, ..RULES }));
-        assert_eq!(cold.run_due(&RULES, ends), Some(ends.plus(PERIOD_MS)));
+        assert_eq!(cold.run_due(&RULES, ends), Some(ends.plus(FLOW_CONTROL_PERIOD_MS)));
         assert!(!cold.is_slowed("g", &RULES));
         cold.set("g", 10).expect("room");
         cold.add("g", 10, ends);
@@ -241,10 +243,10 @@ mod tests {
         let mut last = Millis(0);
         while let Some(at) = due {
             last = at;
-            due = cold.run_due(&RULES, at.plus(PERIOD_MS));
+            due = cold.run_due(&RULES, at.plus(FLOW_CONTROL_PERIOD_MS));
         }
         assert!(cold.reads.is_empty());
-        assert!(last.0 >= FORGET_AFTER_MS - PERIOD_MS);
+        assert!(last.0 >= IDLE_GROUP_TTL_MS - FLOW_CONTROL_PERIOD_MS);
     }
 
     #[test]
@@ -254,17 +256,17 @@ mod tests {
             let mut cold = ColdData::default();
             let mut now = Millis(0);
             for _ in 0..12 {
-                now = now.plus(PERIOD_MS);
+                now = now.plus(FLOW_CONTROL_PERIOD_MS);
                 let most = cold.threshold("g", &rules).min(400);
                 cold.add("g", most as u64, now);
-                cold.run_due(&rules, now.plus(PERIOD_MS));
+                cold.run_due(&rules, now.plus(FLOW_CONTROL_PERIOD_MS));
             }
             let raised = cold.threshold("g", &rules);
             assert!(raised > 100, "{by_control_loop} {raised}");
             for _ in 0..30 {
-                now = now.plus(PERIOD_MS);
+                now = now.plus(FLOW_CONTROL_PERIOD_MS);
                 cold.add("g", 5000, now);
-                cold.run_due(&rules, now.plus(PERIOD_MS));
+                cold.run_due(&rules, now.plus(FLOW_CONTROL_PERIOD_MS));
             }
             assert!(cold.threshold("g", &rules) < raised, "{by_control_loop}");
         }

@@ -17,9 +17,9 @@ use crate::topic_table::attributes::{
 };
 
 /// Most stuck queues, and most topics without order, that a group lists.
-const LISTED_MAX: usize = 16;
+const LISTED_QUEUES_MAX: usize = 16;
 /// An ordered consumer has locked its queues after this time, if `queueStuckMillis` gives no time.
-const LOCKS_WITHIN_MS: i64 = 60_000;
+const QUEUE_LOCK_GRACE_MS: i64 = 60_000;
 
 impl Broker {
     /// Why the broker cannot do its work now. Empty if it can.
@@ -132,7 +132,7 @@ impl Broker {
             sums.stuck = self.stuck_queues.of_group(&self.tables, name, limit_ms, at);
         }
         sums.stuck_count = sums.stuck.len();
-        sums.stuck.truncate(LISTED_MAX);
+        sums.stuck.truncate(LISTED_QUEUES_MAX);
         for stuck in &mut sums.stuck {
             let (broker_name, topic) = (self.identity.name.clone(), stuck.topic.clone());
             let queue = MessageQueue { broker_name, queue_id: stuck.queue_id, topic };
@@ -146,7 +146,7 @@ impl Broker {
                     && (topic.config.order || kind.is_some_and(|kind| kind == "FIFO"))
             };
             let topics = group.subscriptions.keys().filter_map(|it| self.tables.topics.get(it));
-            let ordered = topics.filter(|topic| is_ordered(topic)).take(LISTED_MAX);
+            let ordered = topics.filter(|topic| is_ordered(topic)).take(LISTED_QUEUES_MAX);
             sums.unordered_topics = ordered.map(|topic| topic.name.to_string()).collect();
         }
     }
@@ -165,7 +165,7 @@ impl Broker {
             return Some(true);
         }
         let limit_ms = self.settings().broker.queue_stuck_millis;
-        let limit_ms = if limit_ms > 0 { limit_ms } else { LOCKS_WITHIN_MS };
+        let limit_ms = if limit_ms > 0 { limit_ms } else { QUEUE_LOCK_GRACE_MS };
         let has_had_time = now.since(group.members.first()?.joined) >= limit_ms;
         // A consumer that an operator has set to pop takes no locks, with or without order.
         let topics = || group.subscriptions.keys();

@@ -27,16 +27,16 @@ use journal::Journal;
 use popped::Popped;
 use room::{Charge, Room};
 
-pub(crate) use room::ANSWER_LEN_MAX;
 pub(crate) use room::OffsetsFull;
+pub(crate) use room::RESPONSE_LEN_MAX;
 
 /// Name of the file under `config/`.
-pub(crate) const FILE: &str = "consumerOffset.json";
+pub(crate) const CONSUMER_OFFSET_FILE: &str = "consumerOffset.json";
 /// The file of a broker with light queues, under `config/` (Java: `LmqConsumerOffsetManager`).
-pub(crate) const LIGHT_FILE: &str = "lmqConsumerOffset.json";
+pub(crate) const LMQ_OFFSET_FILE: &str = "lmqConsumerOffset.json";
 const SHARDS: usize = 64;
 /// Stands between topic and group in the keys of the file.
-const SEPARATOR: char = '@';
+const TOPIC_GROUP_SEPARATOR: char = '@';
 
 /// The offsets of one queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -227,7 +227,7 @@ impl ConsumerOffsets {
     pub(crate) fn encode_for_slaves(&self) -> Vec<u8> {
         let file = self.file(PhysicalOffset(u64::MAX));
         let content = json::to_vec(&file);
-        if content.len() <= ANSWER_LEN_MAX {
+        if content.len() <= RESPONSE_LEN_MAX {
             return content;
         }
         let File { data_version, offset_table, .. } = file;
@@ -252,7 +252,7 @@ impl ConsumerOffsets {
                     };
                     let committed = of(&|marks| progress.sure(marks, confirmed));
                     let pulled = of(&|marks| marks.pulled);
-                    let key = format!("{topic}{SEPARATOR}{group}");
+                    let key = format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}");
                     if !pulled.is_empty() {
                         file.pull_offset_table.insert(key.clone(), pulled);
                     }

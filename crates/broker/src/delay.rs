@@ -29,19 +29,19 @@ use crate::stats::Traffic;
 /// Pause after the store has refused a delivery.
 const RETRY_AFTER_MS: i64 = 100;
 /// Pause before asking again whether the group has agreed on the delivered messages.
-const AGREED_AFTER_MS: i64 = 2;
+const COMMIT_POLL_INTERVAL_MS: i64 = 2;
 /// Queue entries in one read.
 const ENTRIES_AT_A_TIME: u32 = 64;
 /// Most deliveries of one level, before other levels and other work get their turn.
-const DELIVERIES_MAX: usize = 1024;
+const DELIVERIES_PER_STEP_MAX: usize = 1024;
 /// Most reads in one search for steps back, so that a long queue does not hold up other work.
 const SEARCH_READS_MAX: u32 = 256;
 /// Levels that a broker always serves, because another broker of its name may have more levels.
-const LEVELS_MIN: usize = 32;
+const DELAY_LEVELS_MIN: usize = 32;
 /// The delay of a level that is not configured. Its messages keep their delivery times.
-const REMOVED_DELAY_MS: i64 = 10 * 365 * 24 * 3_600_000;
+const UNCONFIGURED_LEVEL_DELAY_MS: i64 = 10 * 365 * 24 * 3_600_000;
 /// The value of `due` for a level without waiting messages.
-const NEVER: i64 = i64::MAX;
+const NO_DEADLINE: i64 = i64::MAX;
 
 /// `messageDelayLevel` has a value that is not a delay.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,7 +71,7 @@ struct Level {
     delay_ms: i64,
     /// Queue offset of the first message that is not delivered.
     next: AtomicI64,
-    /// When that message is due, or [`NEVER`].
+    /// When that message is due, or [`NO_DEADLINE`].
     due: AtomicI64,
     /// Delivered messages that the group has not agreed on yet.
     under_way: Mutex<Option<UnconfirmedDelivery>>,
@@ -187,8 +187,8 @@ impl DelayLevels {
         let offsets = file.load(json::from_trusted::<DelayOffsets>)?.unwrap_or_else(|| {
             DelayOffsets { data_version: DataVersion::new(now), ..DelayOffsets::default() }
         });
-        let all = delays_ms.iter().copied().chain(std::iter::repeat(REMOVED_DELAY_MS));
-        let all = all.take(delays_ms.len().max(queues).max(LEVELS_MIN));
+        let all = delays_ms.iter().copied().chain(std::iter::repeat(UNCONFIGURED_LEVEL_DELAY_MS));
+        let all = all.take(delays_ms.len().max(queues).max(DELAY_LEVELS_MIN));
         let levels = (1..).zip(all).map(|(level, delay_ms)| Level {
             delay_ms,
             next: AtomicI64::new(offsets.offset_table.get(&level).copied().unwrap_or(0).max(0)),
@@ -239,7 +239,7 @@ impl DelayLevels {
                 self.deliver(store, delivered, queue, level, now);
             }
             let due = level.due.load(Ordering::Acquire);
-            next = crate::clock::earlier(next, (due != NEVER).then_some(Millis(due)));
+            next = crate::clock::earlier(next, (due != NO_DEADLINE).then_some(Millis(due)));
         }
         next
     }
@@ -253,10 +253,10 @@ impl DelayLevels {
         now: Millis,
     ) {
         // Messages that arrive from now on set the time again.
-        level.due.store(NEVER, Ordering::Release);
+        level.due.store(NO_DEADLINE, Ordering::Release);
         let mut under_way = lock(&level.under_way);
         self.settle(store, queue, level, &mut under_way, now);
-        let mut due = now.plus(AGREED_AFTER_MS).0;
+        let mut due = now.plus(COMMIT_POLL_INTERVAL_MS).0;
         if under_way.is_none() {
             let (epoch, started_at) = (store.epoch(), level.next.load(Ordering::Relaxed));
             let mut next = started_at;
@@ -316,11 +316,11 @@ impl DelayLevels {
         next: &mut i64,
         now: Millis,
     ) -> i64 {
-        let mut left = DELIVERIES_MAX;
+        let mut left = DELIVERIES_PER_STEP_MAX;
         while left > 0 {
             let mut waiting = waiting(store, queue, next);
             if waiting.is_empty() {
-                return NEVER;
+                return NO_DEADLINE;
             }
             waiting.truncate(left);
             left -= waiting.len();
@@ -590,7 +590,7 @@ fn without_crc(given: Properties<'_>) -> Option<Vec<u8>> {
 }
 
 /// Name of the file under `config/`.
-pub(crate) const FILE: &str = "delayOffset.json";
+pub(crate) const DELAY_OFFSET_FILE: &str = "delayOffset.json";
 
 #[cfg(test)]
 mod tests;

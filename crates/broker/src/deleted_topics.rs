@@ -15,24 +15,24 @@ use skua_protocol::{PhysicalOffset, json};
 use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::table_change::{Change, Journal, LoggedTable, OFFSETS_MAX};
+use crate::table_change::{Change, Journal, LoggedTable, OFFSETS_PER_RECORD_MAX};
 
 /// Name of the file under `config/`.
-pub(crate) const FILE: &str = "deletedTopics.json";
+pub(crate) const DELETED_TOPICS_FILE: &str = "deletedTopics.json";
 
 /// By topic, the physical offset of the record of its last deletion.
 pub(crate) type Deletions = BTreeMap<String, u64>;
 
 /// The format of [`RecentDeletions`] at the name servers.
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 /// The most topics that [`RecentDeletions`] names. Each replica reads them twice a second.
-const NAMED_MAX: usize = 64;
+const RECENT_DELETIONS_MAX: usize = 64;
 
 /// The newest deletions of topics, with the physical offsets of their records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecentDeletions {
-    /// See [`FORMAT`].
+    /// See [`FORMAT_VERSION`].
     format: u32,
     topics: Deletions,
     /// The newest deletion that `topics` has no room for. It counts for every topic. 0 if there is none.
@@ -46,7 +46,7 @@ impl RecentDeletions {
             return;
         }
         self.topics.insert(topic.to_owned(), position);
-        if self.topics.len() > NAMED_MAX {
+        if self.topics.len() > RECENT_DELETIONS_MAX {
             self.unname_until(self.topics.values().copied().min().unwrap_or(0));
         }
     }
@@ -64,7 +64,7 @@ impl RecentDeletions {
     /// Ignores any other text, and newer formats.
     pub fn merge(&mut self, text: &str, end: u64) {
         let Ok(other) = json::from_slice::<Self>(text.as_bytes()) else { return };
-        if other.format > FORMAT {
+        if other.format > FORMAT_VERSION {
             return;
         }
         if other.others < end {
@@ -77,7 +77,7 @@ impl RecentDeletions {
 
     /// Returns one line of JSON.
     pub fn encode(&self) -> String {
-        String::from_utf8_lossy(&json::to_vec(&Self { format: FORMAT, ..self.clone() }))
+        String::from_utf8_lossy(&json::to_vec(&Self { format: FORMAT_VERSION, ..self.clone() }))
             .into_owned()
     }
 
@@ -98,7 +98,7 @@ impl RecentDeletions {
     /// The topics, as a text for operators. `None` if there is none.
     fn names(&self) -> Option<String> {
         if self.others > 0 {
-            return Some(format!("all, because more than {NAMED_MAX} were deleted"));
+            return Some(format!("all, because more than {RECENT_DELETIONS_MAX} were deleted"));
         }
         let names: Vec<_> = self.topics.keys().map(String::as_str).collect();
         (!names.is_empty()).then(|| names.join(" "))
@@ -213,7 +213,8 @@ impl LoggedTable for DeletedTopics {
     fn take_changes(&self, change: &mut Change) {
         let deletions = lock(&self.deletions);
         let position = |topic: &str| deletions.get(topic).copied();
-        change.deletions = lock(&self.journal).take(DataVersion::default(), OFFSETS_MAX, position);
+        change.deletions =
+            lock(&self.journal).take(DataVersion::default(), OFFSETS_PER_RECORD_MAX, position);
     }
 
     fn put_back(&self, change: &mut Change) {
@@ -259,7 +260,8 @@ mod tests {
     #[test]
     fn a_deletion_in_the_first_record_of_the_log_is_not_forgotten() {
         let files = Arc::new(crate::files::tests::MemoryFiles::default());
-        let table = DeletedTopics::open(ConfigFile::new(files, FILE), PhysicalOffset(0));
+        let table =
+            DeletedTopics::open(ConfigFile::new(files, DELETED_TOPICS_FILE), PhysicalOffset(0));
         let table = table.expect("there is no file");
         table.add(&[("topic1", 10)]);
         table.export(PhysicalOffset(10)).expect("saved");

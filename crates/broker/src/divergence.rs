@@ -5,7 +5,7 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::record::{MAGIC_END_OF_FILE, Peek, Record, RecordError, next};
 use skua_store::{ReadError, Store};
 
-const NOTHING_COMMON: &str = "the logs have no record in common";
+const NO_COMMON_RECORD_ERROR: &str = "the logs have no record in common";
 /// Bytes of the log in one read.
 const ROUND_BYTES: usize = 1 << 20;
 
@@ -35,7 +35,7 @@ impl TruncationSearch {
         let record_starts = starts(store, own.min, own.end.min(master.end))?;
         Ok(match DivergenceSearch::new(own, record_starts) {
             Some(divergence) => SearchStep::Ask(Self { divergence, end: own.end }),
-            None => SearchStep::Refused(NOTHING_COMMON.into()),
+            None => SearchStep::Refused(NO_COMMON_RECORD_ERROR.into()),
         })
     }
 
@@ -53,7 +53,7 @@ impl TruncationSearch {
                 "both logs have the message at offset {at}, and one copy is damaged"
             )),
             ProbeResult::DiffersBefore if self.divergence.further_back() => SearchStep::Ask(self),
-            ProbeResult::DiffersBefore => SearchStep::Refused(NOTHING_COMMON.into()),
+            ProbeResult::DiffersBefore => SearchStep::Refused(NO_COMMON_RECORD_ERROR.into()),
         }
     }
 }

@@ -34,10 +34,10 @@ use crate::transaction::WorkError;
 use crate::users::ChangeError;
 
 /// End of remarks that the documentation of RocketMQ explains.
-const SEE_FAQ: &str =
+const FAQ_REMARK_SUFFIX: &str =
     "\nSee https://rocketmq.apache.org/docs/bestPractice/06FAQ for further details.";
 /// Start of the remark of every refusal for lack of room. Clients slow down when they get its code.
-pub(crate) const FLOW_CONTROL: &str = "start flow control for a while";
+pub(crate) const FLOW_CONTROL_REMARK: &str = "start flow control for a while";
 
 /// Who forbids a pull: the field `forbiddenType` of the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub(crate) enum RequestError {
     ClosedTopic(String),
     #[error("the topic[{0}] sending message is forbidden")]
     TopicNotWritable(String),
-    #[error("topic[{0}] not exist, apply first please!{see}", see = SEE_FAQ)]
+    #[error("topic[{0}] not exist, apply first please!{see}", see = FAQ_REMARK_SUFFIX)]
     NoTopicToSend(String),
     #[error("request queueId[{queue}] is illegal, {topic} Producer: {peer}")]
     SendQueue { queue: i32, topic: String, peer: SocketAddr },
@@ -164,7 +164,7 @@ pub(crate) enum RequestError {
     RecallFailed,
     #[error(transparent)]
     Append(#[from] AppendError),
-    #[error("[REJECTREQUEST]system busy, {flow}: the broker is a slave", flow = FLOW_CONTROL)]
+    #[error("[REJECTREQUEST]system busy, {flow}: the broker is a slave", flow = FLOW_CONTROL_REMARK)]
     Slave,
 
     /// Starts with Java's text for this case.
@@ -205,7 +205,7 @@ pub(crate) enum RequestError {
     #[error("in-sync replicas not enough: {there} copies, minInSyncReplicas={least}")]
     TooFewCopies { there: i32, least: i32 },
 
-    #[error("subscription group not exist, {0} {see}", see = SEE_FAQ)]
+    #[error("subscription group not exist, {0} {see}", see = FAQ_REMARK_SUFFIX)]
     NoGroupToSend(String),
     #[error("look message by offset failed, {0}")]
     NoMessageAt(i64),
@@ -218,11 +218,11 @@ pub(crate) enum RequestError {
     BrokerNotReadable { ip: String },
     #[error("the broker[{ip}] for lite pull consumer is forbidden")]
     LitePullForbidden { ip: String },
-    #[error("subscription group [{0}] does not exist, {see}", see = SEE_FAQ)]
+    #[error("subscription group [{0}] does not exist, {see}", see = FAQ_REMARK_SUFFIX)]
     NoGroupToPull(String),
     #[error("subscription group no permission, {0}")]
     GroupNotReadable(String),
-    #[error("topic[{0}] not exist, apply first please! {see}", see = SEE_FAQ)]
+    #[error("topic[{0}] not exist, apply first please! {see}", see = FAQ_REMARK_SUFFIX)]
     NoTopicToPull(String),
     #[error("the topic[{0}] pulling message is forbidden")]
     TopicNotReadable(String),
@@ -231,18 +231,18 @@ pub(crate) enum RequestError {
          consumer:[/{peer}]"
     )]
     PullQueue { queue: i32, topic: String, queues: i32, peer: SocketAddr },
-    #[error("the consumer's group info not exist{see}", see = SEE_FAQ)]
+    #[error("the consumer's group info not exist{see}", see = FAQ_REMARK_SUFFIX)]
     GroupNotConnected,
     #[error(
         "the consumer's group info not exist, or the pull consumer is rejected by server.{see}",
-        see = SEE_FAQ
+        see = FAQ_REMARK_SUFFIX
     )]
     PullConsumerRejected,
     #[error("the consumer group[{0}] can not consume by broadcast way")]
     BroadcastForbidden(String),
     #[error("the consumer group[{group}] is forbidden for topic[{topic}]")]
     SubscriptionForbidden { group: String, topic: String },
-    #[error("the consumer's subscription not exist{see}", see = SEE_FAQ)]
+    #[error("the consumer's subscription not exist{see}", see = FAQ_REMARK_SUFFIX)]
     NoSubscription,
     #[error("the consumer's subscription not latest")]
     OldSubscription,
@@ -264,16 +264,16 @@ pub(crate) enum RequestError {
     OldFilter,
     #[error(
         "[OVERLOAD]system busy, {flow}: {parked} pulls wait, the limit is {limit}",
-        flow = FLOW_CONTROL
+        flow = FLOW_CONTROL_REMARK
     )]
     TooManyParked { parked: usize, limit: usize },
     /// RocketMQ does not have this limit.
-    #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL)]
+    #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
     Limited(#[from] Exceeded),
     /// Like [`Limited`](Self::Limited), for requests on whose code clients wait only a short time.
-    #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL)]
+    #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
     LimitedPull(Exceeded),
-    #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL)]
+    #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
     OffsetsFull(#[from] OffsetsFull),
     #[error("{topic}-{queue} does not exit in request process of current broker {broker}")]
     NotLeader { topic: String, queue: i32, broker: String },
@@ -298,7 +298,7 @@ pub(crate) enum RequestError {
     PopWithoutTimer { ip: String },
     #[error(
         "[OVERLOAD]system busy, {flow}: {pending} check points are pending, the limit is {limit}",
-        flow = FLOW_CONTROL
+        flow = FLOW_CONTROL_REMARK
     )]
     TooManyCheckPoints { pending: usize, limit: usize },
     #[error("the topic[{0}] peeking message is forbidden")]
@@ -332,9 +332,9 @@ pub(crate) enum RequestError {
     LiteSubscribe(#[from] SubscribeError),
     #[error("the broker[{ip}] pop message's num is greater than 32")]
     LitePopTooMany { ip: String },
-    #[error("topic [{0}] not exist, apply first please! {SEE_FAQ}")]
+    #[error("topic [{0}] not exist, apply first please! {FAQ_REMARK_SUFFIX}")]
     NoTopicToPop(String),
-    #[error("subscription group [{0}] not exist, {SEE_FAQ}")]
+    #[error("subscription group [{0}] not exist, {FAQ_REMARK_SUFFIX}")]
     NoGroupToPop(String),
     #[error("the topic [{0}] message type not match")]
     NotParentToPop(String),

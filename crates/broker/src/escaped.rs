@@ -22,11 +22,11 @@ use crate::group_queue::GroupQueue;
 use crate::transaction::half_queue::Identity;
 
 /// Name of the file under `config/`.
-const FILE: &str = "escaped";
+const ESCAPED_MESSAGES_FILE: &str = "escaped";
 /// With this many entries, a slave leaves further messages to its master.
-pub(crate) const ENTRIES_MAX: usize = 1_000_000;
+pub(crate) const ESCAPED_MESSAGES_MAX: usize = 1_000_000;
 /// Most entries in one answer.
-const PAGE: usize = if cfg!(test) { 2 } else { 50_000 };
+const PAGE_SIZE: usize = if cfg!(test) { 2 } else { 50_000 };
 
 /// Names a waiting message on all brokers that have its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -94,7 +94,7 @@ pub(crate) struct Escaped {
 
 impl Escaped {
     pub(crate) fn open(files: ConfigFiles, is_complete: bool, now: Millis) -> Self {
-        let lines = files.read(FILE).unwrap_or_else(|error| {
+        let lines = files.read(ESCAPED_MESSAGES_FILE).unwrap_or_else(|error| {
             tracing::error!(%error, "messages that a slave has delivered may be delivered again");
             None
         });
@@ -140,7 +140,7 @@ impl Escaped {
     pub(crate) fn add(&self, key: Key, log_end: PhysicalOffset) {
         let mut list = lock(&self.list);
         // The lists of several slaves together can be longer than the limit of each.
-        let has_room = list.entries.len() < 2 * ENTRIES_MAX;
+        let has_room = list.entries.len() < 2 * ESCAPED_MESSAGES_MAX;
         if has_room && log_end.0 > list.log_begin && list.keys.insert(key) {
             list.entries.push((key, log_end));
             self.len.store(list.entries.len(), Ordering::SeqCst);
@@ -163,7 +163,7 @@ impl Escaped {
         let list = lock(&self.list);
         let first = usize::try_from(from.next).ok().filter(|_| from.version == list.version);
         let first = first.unwrap_or(0).min(list.entries.len());
-        let end = (first + PAGE).min(list.entries.len());
+        let end = (first + PAGE_SIZE).min(list.entries.len());
         (lines(&list.entries[first..end]), Cursor { version: list.version, next: end as i64 })
     }
 
@@ -185,9 +185,9 @@ impl Escaped {
         drop(list);
         if len < before {
             // The backup would be read instead of an empty file.
-            self.files.write(FILE, &[b"\n", &new[..]].concat())?;
+            self.files.write(ESCAPED_MESSAGES_FILE, &[b"\n", &new[..]].concat())?;
         } else if !new.is_empty() {
-            self.files.append_lines(FILE, &new, u64::MAX)?;
+            self.files.append_lines(ESCAPED_MESSAGES_FILE, &new, u64::MAX)?;
         }
         lock(&self.list).saved = len;
         Ok(())

@@ -15,14 +15,14 @@ use skua_protocol::{Millis, PhysicalOffset, json};
 use crate::files::ConfigFile;
 
 /// Name of the file under `config/`.
-pub(crate) const FILE: &str = "expiredUnread.json";
+pub(crate) const EXPIRED_UNREAD_FILE: &str = "expiredUnread.json";
 /// A loss that nobody acknowledges is reported for this long.
-const REPORTED_MS: i64 = 72 * 3_600_000;
+const LOSS_REPORT_TTL_MS: i64 = 72 * 3_600_000;
 /// Most lines in the log for one deletion.
-const LINES_MAX: usize = 20;
+const LOG_LINES_MAX: usize = 20;
 
 /// Stands for the group of deleted messages that waited for their delivery. No group has this name.
-pub(crate) const WAITING: &str = "(waiting)";
+pub(crate) const UNDELIVERED_PSEUDO_GROUP: &str = "(waiting)";
 
 /// Messages of a topic that a group has not read.
 pub(crate) struct Unread {
@@ -61,7 +61,7 @@ pub(crate) struct ReportedAfter(i64);
 
 impl ReportedAfter {
     pub(crate) fn new(acknowledged_until: i64, now: Millis) -> Self {
-        Self(acknowledged_until.max(now.plus(-REPORTED_MS).0))
+        Self(acknowledged_until.max(now.plus(-LOSS_REPORT_TTL_MS).0))
     }
 }
 
@@ -129,7 +129,7 @@ impl ExpiredUnreadTable {
         unread.sort_by_key(|it| std::cmp::Reverse(it.messages));
         let sum = |some: &[Unread]| some.iter().map(|it| it.messages).sum::<u64>();
         self.total.fetch_add(sum(&unread), Ordering::Relaxed);
-        let (named, rest) = unread.split_at(unread.len().min(LINES_MAX));
+        let (named, rest) = unread.split_at(unread.len().min(LOG_LINES_MAX));
         for Unread { group, topic, messages } in named {
             tracing::warn!(group, topic, messages, "unread messages were deleted");
         }

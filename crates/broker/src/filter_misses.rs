@@ -17,11 +17,11 @@ use crate::filter::Filter;
 use crate::topic_table::{Topic, queue_id};
 
 /// Limits for one topic: queues, messages of each queue, and different tags that are read.
-const QUEUES_MAX: usize = 4;
-const MESSAGES_MAX: i64 = 32;
-const TAGS_MAX: usize = 16;
+const SAMPLED_QUEUES_MAX: usize = 4;
+const SAMPLED_MESSAGES_MAX: i64 = 32;
+const SAMPLED_TAGS_MAX: usize = 16;
 /// Most topics that a group lists.
-const LISTED_MAX: usize = 16;
+const LISTED_TOPICS_MAX: usize = 16;
 
 /// Adds the number of its reads to `work`. Waits for the disk.
 pub(crate) fn of_group(
@@ -58,7 +58,7 @@ pub(crate) fn of_group(
             topic: name.to_string(),
         })
     });
-    misses.take(LISTED_MAX).collect()
+    misses.take(LISTED_TOPICS_MAX).collect()
 }
 
 /// The newest messages of a topic.
@@ -76,11 +76,11 @@ impl<'a> Sample<'a> {
         let queues = || (0..topic.config.read_queue_nums.get()).map(queue_id);
         let ranges =
             queues().zip(store.ends_for_sums(name, queues())).filter_map(|(queue, end)| {
-                let from =
-                    (end as i64 - MESSAGES_MAX).max(store.start_for_sums(name, queue) as i64);
+                let from = (end as i64 - SAMPLED_MESSAGES_MAX)
+                    .max(store.start_for_sums(name, queue) as i64);
                 (from < end as i64).then_some((queue, from, end as i64))
             });
-        Self { heads, topic: name, ranges: ranges.take(QUEUES_MAX).collect(), work }
+        Self { heads, topic: name, ranges: ranges.take(SAMPLED_QUEUES_MAX).collect(), work }
     }
 
     /// The store time and the tag of the first message from `from` on that passes `filter`.
@@ -91,7 +91,7 @@ impl<'a> Sample<'a> {
         filter: &Filter,
     ) -> Option<(Millis, Option<String>)> {
         *self.work += 1;
-        let mut reads = MESSAGES_MAX as usize;
+        let mut reads = SAMPLED_MESSAGES_MAX as usize;
         let Ok(Head::Found(_, bytes)) =
             self.heads.find(self.topic, queue, from, filter, &mut reads)
         else {
@@ -144,7 +144,7 @@ impl<'a> Sample<'a> {
         let wanted = parsed(expression).code_set;
         let others = codes.into_iter().filter(|(code, _)| !wanted.contains(code));
         let plain = |tag: &str| tag.split_whitespace().collect::<String>().to_lowercase();
-        others.take(TAGS_MAX).find_map(|(code, (queue, from))| {
+        others.take(SAMPLED_TAGS_MAX).find_map(|(code, (queue, from))| {
             let found = self.find(queue, from, &Filter::Tags([code].into()))?.1?;
             let own = absent.iter().find(|tag| plain(tag) == plain(&found))?;
             Some((names::shown(own), found))

@@ -16,7 +16,7 @@ use crate::sql92::bloom::{Bloom, GroupBits};
 use crate::sql92::consumer_filters::{ConsumerFilters, NotKept};
 
 /// How often changed filters are written and old ones removed.
-const SAVE_EVERY_MS: i64 = 10_000;
+const SAVE_INTERVAL_MS: i64 = 10_000;
 
 pub(crate) struct Filters {
     table: Mutex<ConsumerFilters>,
@@ -44,7 +44,7 @@ impl Filters {
             table.load(loaded, now);
         }
         let any = !table.is_empty();
-        let due = if any { now.0 + SAVE_EVERY_MS } else { i64::MAX };
+        let due = if any { now.0 + SAVE_INTERVAL_MS } else { i64::MAX };
         Ok(Self {
             table: Mutex::new(table),
             any: AtomicBool::new(any),
@@ -91,7 +91,7 @@ impl Filters {
     fn note_changed(&self, table: &ConsumerFilters, now: Millis) {
         if !table.is_empty() {
             self.any.store(true, Ordering::Release);
-            self.due.fetch_min(now.0 + SAVE_EVERY_MS, Ordering::Relaxed);
+            self.due.fetch_min(now.0 + SAVE_INTERVAL_MS, Ordering::Relaxed);
         }
     }
 
@@ -145,13 +145,13 @@ impl Filters {
         now: Millis,
     ) -> Option<Millis> {
         let due = self.due.load(Ordering::Relaxed);
-        if !is_due(Millis(due), SAVE_EVERY_MS, now) {
+        if !is_due(Millis(due), SAVE_INTERVAL_MS, now) {
             return (due != i64::MAX).then_some(Millis(due));
         }
         if let Err(error) = self.save(span_ms, has_members, now) {
             tracing::error!(%error, "filters of consumers not saved");
         }
-        let next = self.table().map(|_| now.plus(SAVE_EVERY_MS));
+        let next = self.table().map(|_| now.plus(SAVE_INTERVAL_MS));
         self.due.store(next.map_or(i64::MAX, |next| next.0), Ordering::Relaxed);
         next
     }

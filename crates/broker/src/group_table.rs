@@ -14,18 +14,18 @@ use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::swap_map::SwapMap;
-use crate::table_change::{CONFIGS_MAX, Change, Forbidden, Journal, LoggedTable};
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Forbidden, Journal, LoggedTable};
 use crate::topic_table::attributes::{self, AttributeError, GROUP_ATTRIBUTES};
 
 /// The most bytes of the name of a light queue's group. Such a group exists without being created, but
 /// its offsets must fit into a record of the log.
-const LIGHT_NAME_LEN_MAX: usize = 1024;
+const LMQ_GROUP_LEN_MAX: usize = 1024;
 
 /// Most groups that one heartbeat may create.
-const GROUPS_MADE_MAX: usize = 100;
+const AUTO_CREATED_GROUPS_MAX: usize = 100;
 
 /// Bit in the forbidden table: the group may not read the topic (Java: `INDEX_PERM_READ`).
-pub(crate) const FORBID_READ: i32 = 1 << 2;
+pub(crate) const FORBID_READ_BIT: i32 = 1 << 2;
 
 pub(crate) struct GroupTable {
     groups: SwapMap<SubscriptionGroupConfig>,
@@ -57,7 +57,7 @@ pub(crate) enum GroupError {
     Name(#[from] names::NameError),
     #[error(transparent)]
     Queues(#[from] TooManyQueues),
-    #[error("a heartbeat would create {0} groups, the limit is {GROUPS_MADE_MAX}")]
+    #[error("a heartbeat would create {0} groups, the limit is {AUTO_CREATED_GROUPS_MAX}")]
     TooManyNew(usize),
     #[error("the configuration of a group has {0} bytes, the limit is {CONFIG_LEN_MAX}")]
     TooLong(usize),
@@ -101,7 +101,7 @@ impl GroupTable {
     }
 
     pub(crate) fn is_light(&self, group: &str) -> bool {
-        self.light.load(Ordering::Relaxed) && is_lmq(group) && group.len() <= LIGHT_NAME_LEN_MAX
+        self.light.load(Ordering::Relaxed) && is_lmq(group) && group.len() <= LMQ_GROUP_LEN_MAX
     }
 
     pub(crate) fn get(&self, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
@@ -171,7 +171,7 @@ impl GroupTable {
         now: Millis,
     ) -> Result<(), GroupError> {
         let missing: BTreeSet<&str> = groups.filter(|g| self.would_create(g, auto)).collect();
-        if missing.len() > GROUPS_MADE_MAX {
+        if missing.len() > AUTO_CREATED_GROUPS_MAX {
             return Err(GroupError::TooManyNew(missing.len()));
         }
         if missing.is_empty() {
@@ -239,7 +239,7 @@ impl GroupTable {
 
     pub(crate) fn may_read(&self, group: &str, topic: &str) -> bool {
         let bits = self.forbidden.get(group).and_then(|topics| topics.get(topic).copied());
-        bits.is_none_or(|bits| bits & FORBID_READ == 0)
+        bits.is_none_or(|bits| bits & FORBID_READ_BIT == 0)
     }
 
     fn add_forbidden(&self, forbidden: Forbidden) {
@@ -270,7 +270,7 @@ impl GroupTable {
             if readable {
                 topics.remove(topic);
             } else {
-                topics.insert(topic.to_owned(), FORBID_READ);
+                topics.insert(topic.to_owned(), FORBID_READ_BIT);
             }
             if topics.is_empty() {
                 self.forbidden.remove(group);
@@ -388,7 +388,7 @@ impl LoggedTable for GroupTable {
     fn take_changes(&self, change: &mut Change) {
         let version = lock(&self.version);
         let config = |name: &str| self.groups.get(name).map(|config| (*config).clone());
-        change.groups = lock(&self.journal).take(*version, CONFIGS_MAX, config);
+        change.groups = lock(&self.journal).take(*version, CONFIGS_PER_RECORD_MAX, config);
         change.forbidden = self.forbidden_to(change.groups.iter().flat_map(|it| it.entries.keys()));
     }
 

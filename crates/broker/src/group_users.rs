@@ -8,7 +8,7 @@ use skua_protocol::share::{Holder, room};
 use skua_protocol::sync::lock;
 
 /// A user with this many groups counts as the holder of everything.
-const GROUPS_MAX: usize = 1024;
+const GROUPS_PER_USER_MAX: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct GroupUsers(Mutex<HashMap<Holder, HashSet<Box<str>>>>);
@@ -21,7 +21,7 @@ impl GroupUsers {
             return users.clear();
         }
         let groups = users.entry(holder.clone()).or_default();
-        if groups.len() < GROUPS_MAX && !groups.contains(group) {
+        if groups.len() < GROUPS_PER_USER_MAX && !groups.contains(group) {
             groups.insert(group.into());
         }
     }
@@ -34,7 +34,7 @@ impl GroupUsers {
         of_group: impl Fn(&str) -> usize,
     ) -> u64 {
         match lock(&self.0).get(holder) {
-            Some(groups) if groups.len() < GROUPS_MAX => {
+            Some(groups) if groups.len() < GROUPS_PER_USER_MAX => {
                 groups.iter().map(|group| of_group(group) as u64).sum()
             }
             _ => taken,

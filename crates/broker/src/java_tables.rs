@@ -24,8 +24,8 @@ use crate::broker::Broker;
 use crate::master_calls::{CopyError, MasterCalls, with};
 
 /// Topics or groups in one answer, like Java's slave.
-const PAGE: i32 = 2000;
-const TOTAL_GROUPS: &str = "totalGroupNum";
+const PAGE_SIZE: i32 = 2000;
+const TOTAL_GROUPS_FIELD: &str = "totalGroupNum";
 
 /// Asks a master for its tables, as a slave of RocketMQ does (Java: `SlaveSynchronize`).
 pub struct JavaTables {
@@ -118,9 +118,9 @@ impl JavaTables {
 
     /// Like [`body`](Self::body), for a request that RocketMQ 4 does not know.
     async fn body_since_5(&self, code: RequestCode) -> Result<Option<Bytes>, CopyError> {
-        const UNKNOWN: i32 = ResponseCode::RequestCodeNotSupported as i32;
+        const NOT_SUPPORTED_CODE: i32 = ResponseCode::RequestCodeNotSupported as i32;
         match self.body(code).await {
-            Err(CopyError::Refused { answer: UNKNOWN, .. }) => Ok(None),
+            Err(CopyError::Refused { answer: NOT_SUPPORTED_CODE, .. }) => Ok(None),
             body => body.map(Some),
         }
     }
@@ -139,7 +139,7 @@ impl JavaTables {
             };
             let header = GetAllTopicConfig {
                 topic_seq: i32::try_from(have).ok(),
-                max_topic_num: Some(PAGE),
+                max_topic_num: Some(PAGE_SIZE),
                 data_version: Some(version),
             };
             let answer = self.master.call(Command::request(&header)).await?;
@@ -172,13 +172,13 @@ impl JavaTables {
             };
             let header = GetAllSubscriptionGroupConfig {
                 group_seq: i32::try_from(have).ok(),
-                max_group_num: Some(PAGE),
+                max_group_num: Some(PAGE_SIZE),
                 data_version: Some(version),
             };
             let mut request = Command::request(&header);
             // Java: with access control, a master looks for this field of the answer in the request. It
             // logs an error each time if the field is missing.
-            request.fields.push(TOTAL_GROUPS, "0");
+            request.fields.push(TOTAL_GROUPS_FIELD, "0");
             let answer = self.master.call(request).await?;
             let page = json::from_trusted::<SubscriptionGroupTable>(&answer.body);
             let page = page.map_err(with("subscription groups"))?;
@@ -191,7 +191,7 @@ impl JavaTables {
                 }
                 table => table.insert(page),
             };
-            let total = total(&answer, TOTAL_GROUPS);
+            let total = total(&answer, TOTAL_GROUPS_FIELD);
             if given == 0 || total.is_none_or(|total| table.subscription_group_table.len() >= total)
             {
                 return Ok(std::mem::take(table));

@@ -67,9 +67,9 @@ mod users;
 mod waiting;
 
 pub use broker::acting::members::Members;
-pub use broker::controlled::{IS_LEARNER, IS_SKUA, LACKS_SPACE};
+pub use broker::controlled::{IS_LEARNER_FIELD, IS_SKUA_FIELD, LACKS_SPACE_FIELD};
 pub use broker::denied::deny;
-pub use broker::metrics::{BrokerMetrics, HandedOut, LAGS_MAX, Lag, Sent, TopicMetric};
+pub use broker::metrics::{BrokerMetrics, HandedOut, LAG_SERIES_MAX, Lag, Sent, TopicMetric};
 pub use broker::slave::SlaveView;
 pub use broker::{Broker, BrokerOptions};
 pub use consumer_offsets::LocalCommit;
@@ -80,7 +80,9 @@ pub use java_tables::{CopiedProgress, JavaTables};
 pub use master_calls::{CopyError, MasterCalls};
 pub use registration::Registration;
 pub use replica_set::{Quorum, ReplicaSetRules};
-pub use request::{GROUP_ORIGIN, NOT_TAKEN, has_replica_at, is_consuming, is_long_poll};
+pub use request::{
+    GROUP_ORIGIN_FIELD, NOT_ACCEPTED_FIELD, has_replica_at, is_consuming, is_long_poll,
+};
 pub use role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession, Takeover};
 pub use runtime::{BrokerRuntime, CallFailed, TimedWork};
 pub use stats::Distribution;

@@ -56,10 +56,10 @@ pub(crate) struct Exceeded {
     pub stood_at: u64,
 }
 
-pub(crate) const PER_CONNECTION: &str = "maxRequestsPerSecondOfConnection";
-pub(crate) const PER_TOPIC: &str = "maxMessagesPerSecondOfTopic";
-pub(crate) const PER_GROUP: &str = "maxMessagesPerSecondOfGroup";
-pub(crate) const WAITING_OF_GROUP: &str = "maxWaitingPullsOfGroup";
+pub(crate) const CONNECTION_RATE_LIMIT_KEY: &str = "maxRequestsPerSecondOfConnection";
+pub(crate) const TOPIC_RATE_LIMIT_KEY: &str = "maxMessagesPerSecondOfTopic";
+pub(crate) const GROUP_RATE_LIMIT_KEY: &str = "maxMessagesPerSecondOfGroup";
+pub(crate) const WAITING_PULLS_LIMIT_KEY: &str = "maxWaitingPullsOfGroup";
 
 /// The counters of a group.
 #[derive(Debug, Default)]
@@ -101,7 +101,7 @@ impl Limits {
         let Some(most) = limit(value) else { return Ok(()) };
         let gate = lock(&self.connections).entry(connection).or_default().clone();
         gate.pass(1, most, now).map_err(|count| Exceeded {
-            key: PER_CONNECTION,
+            key: CONNECTION_RATE_LIMIT_KEY,
             value,
             of: "this connection".to_owned(),
             stood_at: u64::from(count),
@@ -138,7 +138,7 @@ impl Limits {
             return Ok(());
         }
         let (of, stood_at) = (format!("group {group}"), u64::from(count));
-        Err(Exceeded { key: PER_GROUP, value, of, stood_at })
+        Err(Exceeded { key: GROUP_RATE_LIMIT_KEY, value, of, stood_at })
     }
 
     /// Counts messages that an existing group got.
@@ -158,7 +158,7 @@ impl Limits {
         let slot = WaitingPull(share);
         if waiting >= u64::from(most) {
             return Err(Exceeded {
-                key: WAITING_OF_GROUP,
+                key: WAITING_PULLS_LIMIT_KEY,
                 value,
                 of: format!("group {group}"),
                 stood_at: waiting,

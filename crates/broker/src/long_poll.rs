@@ -20,7 +20,7 @@ const SHARDS: usize = 32;
 
 /// Most parked pulls. Beyond this, the oldest pulls of the client with the most are refused as
 /// busy.
-pub(crate) const PARKED_MAX: usize = 200_000;
+pub(crate) const SUSPENDED_PULLS_MAX: usize = 200_000;
 
 /// Why a parked pull leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

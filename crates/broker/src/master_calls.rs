@@ -11,12 +11,12 @@ use skua_store::EndedQueue;
 
 use crate::broker::Broker;
 use crate::consumer_offsets::LocalCommit;
-use crate::tables::{ONLY_FORWARD, TABLES_AT};
+use crate::tables::{METADATA_POSITION_FIELD, ONLY_FORWARD_FIELD};
 
 /// Longest wait for one answer.
 const CALL_MS: u64 = 3_000;
 /// Most offsets that are sent back at once.
-const COMMITS_MAX: usize = 1000;
+const OFFSETS_PER_SYNC_MAX: usize = 1000;
 
 /// Why a slave did not get what it needs from its master.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +74,9 @@ impl MasterCalls {
     pub async fn send_commits(&self) -> Result<(), CopyError> {
         // Before the list, because later records may delete or reset these offsets.
         let read = self.broker.tables.records_read();
-        for commit in self.broker.tables.offsets.local_commits().into_iter().take(COMMITS_MAX) {
+        for commit in
+            self.broker.tables.offsets.local_commits().into_iter().take(OFFSETS_PER_SYNC_MAX)
+        {
             let answer = self.ask(commit_request(&commit, read)).await?;
             commit_answered(&self.broker, &commit, &answer);
         }
@@ -148,8 +150,8 @@ pub(crate) fn commit_request(commit: &LocalCommit, read: u64) -> Command {
         queue_id: commit.queue,
         commit_offset: commit.offset,
     });
-    request.fields.push(ONLY_FORWARD, "true");
-    request.fields.push(TABLES_AT, read.to_string());
+    request.fields.push(ONLY_FORWARD_FIELD, "true");
+    request.fields.push(METADATA_POSITION_FIELD, read.to_string());
     request
 }
 

@@ -16,7 +16,7 @@ use crate::queue_locks::QueueLocks;
 use crate::runtime::TimedWork;
 
 /// How often the broker checks whether an outage has ended.
-pub(crate) const CHECK_EVERY_MS: i64 = 1000;
+pub(crate) const CHECK_INTERVAL_MS: i64 = 1000;
 
 #[derive(Default)]
 pub(crate) struct Outage {

@@ -16,19 +16,19 @@ use skua_protocol::share::{Holder, may_take};
 use skua_protocol::sync::lock;
 
 use crate::group_users::GroupUsers;
-use crate::table_change::{Change, HOLDERS_MAX, Journal, LoggedTable};
+use crate::table_change::{Change, Journal, LOCKS_PER_RECORD_MAX, LoggedTable};
 
 /// A lock expires after this time without a renewal (Java:
 /// `rocketmq.broker.rebalance.lockMaxLiveTime`). Clients renew their locks every 20 s.
 const LOCK_LIVE_MS: i64 = 60_000;
 /// How often expired locks are removed.
-const SWEEP_EVERY_MS: i64 = 60_000;
+const SWEEP_INTERVAL_MS: i64 = 60_000;
 /// Most locks of all groups, because clients may ask for queues that do not exist.
 const LOCKS_MAX: u64 = 1_000_000;
 /// Separates the parts of a lock's name in the log. No topic or group contains it.
-const SEPARATOR: char = '\n';
+const LOCK_NAME_SEPARATOR: char = '\n';
 /// Longest name of a lock, and longest client id. Longer ones get no lock.
-const NAME_MAX: usize = 1024;
+const NAME_LEN_MAX: usize = 1024;
 
 struct QueueLock {
     client: Box<str>,
@@ -58,12 +58,14 @@ struct Table {
 
 fn name(group: &str, queue: &MessageQueue) -> String {
     let MessageQueue { topic, broker_name, queue_id } = queue;
-    format!("{group}{SEPARATOR}{topic}{SEPARATOR}{broker_name}{SEPARATOR}{queue_id}")
+    format!(
+        "{group}{LOCK_NAME_SEPARATOR}{topic}{LOCK_NAME_SEPARATOR}{broker_name}{LOCK_NAME_SEPARATOR}{queue_id}"
+    )
 }
 
 /// The group and the queue in a lock's name.
 fn parse(name: &str) -> Option<(&str, MessageQueue)> {
-    let parts: Vec<&str> = name.split(SEPARATOR).collect();
+    let parts: Vec<&str> = name.split(LOCK_NAME_SEPARATOR).collect();
     let [group, topic, broker_name, queue_id] = parts[..] else { return None };
     let queue = MessageQueue {
         topic: topic.into(),
@@ -154,7 +156,7 @@ impl QueueLocks {
         client: &str,
         now: Millis,
     ) -> Vec<MessageQueue> {
-        if group.len() > NAME_MAX {
+        if group.len() > NAME_LEN_MAX {
             return Vec::new();
         }
         let mut table = lock(&self.0);
@@ -192,7 +194,7 @@ impl QueueLocks {
             taken.push(queue);
         }
         if !taken.is_empty() {
-            table.next_sweep.get_or_insert(now.plus(SWEEP_EVERY_MS));
+            table.next_sweep.get_or_insert(now.plus(SWEEP_INTERVAL_MS));
         }
         taken
     }
@@ -234,7 +236,7 @@ impl QueueLocks {
         let mut table = lock(&self.0);
         if table.next_sweep.is_some_and(|at| at <= now) {
             table.retain(|_, _, queue_lock| !queue_lock.expired(now));
-            table.next_sweep = (!table.groups.is_empty()).then(|| now.plus(SWEEP_EVERY_MS));
+            table.next_sweep = (!table.groups.is_empty()).then(|| now.plus(SWEEP_INTERVAL_MS));
         }
         table.next_sweep
     }
@@ -246,7 +248,7 @@ impl QueueLocks {
         for queue_lock in table.groups.values_mut().flat_map(HashMap::values_mut) {
             queue_lock.renewed = Some(now);
         }
-        table.next_sweep = (!table.groups.is_empty()).then(|| now.plus(SWEEP_EVERY_MS));
+        table.next_sweep = (!table.groups.is_empty()).then(|| now.plus(SWEEP_INTERVAL_MS));
     }
 
     /// Lets all locks live `ms` longer, because their holders could not renew them for that time.
@@ -281,12 +283,12 @@ impl QueueLocks {
         let table = lock(&self.0);
         let is_its =
             |name: &str| table.holder(name).is_some_and(|queue_lock| *queue_lock.client == *client);
-        table.journal.has_any(&format!("{group}{SEPARATOR}"), is_its)
+        table.journal.has_any(&format!("{group}{LOCK_NAME_SEPARATOR}"), is_its)
     }
 }
 
 fn fits(name: &str, client: &str) -> bool {
-    name.len() <= NAME_MAX && client.len() <= NAME_MAX && parse(name).is_some()
+    name.len() <= NAME_LEN_MAX && client.len() <= NAME_LEN_MAX && parse(name).is_some()
 }
 
 impl LoggedTable for QueueLocks {
@@ -310,7 +312,7 @@ impl LoggedTable for QueueLocks {
         let mut table = lock(&self.0);
         let mut journal = std::mem::take(&mut table.journal);
         let entry = |name: &str| table.holder(name).map(|it| it.client.to_string());
-        change.locks = journal.take(DataVersion::default(), HOLDERS_MAX, entry);
+        change.locks = journal.take(DataVersion::default(), LOCKS_PER_RECORD_MAX, entry);
         table.journal = journal;
     }
 

@@ -21,9 +21,9 @@ use crate::tables::Tables;
 use crate::topic_table::Topic;
 
 /// A longer registration is compressed, whatever the configuration says.
-const PLAIN_LEN_MAX: usize = FRAME_LEN_MAX / 2;
+const UNCOMPRESSED_LEN_MAX: usize = FRAME_LEN_MAX / 2;
 /// No topic has fewer bytes in a plain registration.
-const TOPIC_LEN_MIN: usize = 140;
+const ENCODED_TOPIC_LEN_MIN: usize = 140;
 
 /// Request 103, for every name server.
 #[derive(Clone, Debug)]
@@ -94,7 +94,8 @@ impl Body {
         } else {
             static_topics.version()
         };
-        let may_be_plain = !compressed && topics.len() <= PLAIN_LEN_MAX / TOPIC_LEN_MIN;
+        let may_be_plain =
+            !compressed && topics.len() <= UNCOMPRESSED_LEN_MAX / ENCODED_TOPIC_LEN_MIN;
         let topics = topics.iter().map(|topic| {
             let config = &topic.config;
             let config = TopicConfig { perm: config.perm & mask, ..config.clone() };
@@ -112,7 +113,7 @@ impl Body {
         };
         let plain = may_be_plain.then(|| json::to_vec(&body));
         // Name servers close the connection if a frame is too long.
-        let plain = plain.filter(|plain| plain.len() <= PLAIN_LEN_MAX);
+        let plain = plain.filter(|plain| plain.len() <= UNCOMPRESSED_LEN_MAX);
         let compressed = plain.is_none();
         let body = plain.unwrap_or_else(|| body.encode_compressed(VERSION));
         Self { crc: body_crc(&body) as i32, bytes: body.into(), compressed }

@@ -14,7 +14,7 @@ use skua_protocol::sync::{Wait, Wakers, lock};
 use skua_store::{DiskError, Store};
 
 use crate::files::SaveError;
-use crate::table_change::FORMAT;
+use crate::table_change::FORMAT_VERSION;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -106,7 +106,7 @@ pub enum LeadError {
     Tables,
     #[error(
         "the commit log has table changes in format {0}, but this release of Skua reads only formats \
-         up to {FORMAT}; start the release that wrote them, or a later one"
+         up to {FORMAT_VERSION}; start the release that wrote them, or a later one"
     )]
     Format(u32),
     #[error("the log has {appended} bytes, but only {dispatched} of them are dispatched to queues")]
@@ -140,7 +140,7 @@ const SHARDS: usize = 16;
 struct RequestCount(AtomicUsize);
 
 thread_local! {
-    static SHARD: usize = NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % SHARDS;
+    static THREAD_SHARD: usize = NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % SHARDS;
 }
 static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
 
@@ -181,7 +181,7 @@ impl RoleState {
     /// Counts a request in any role. Call this before reading the role, because a change of the role
     /// sets the role first and reads the counters afterwards.
     pub(crate) fn count_request(&self) -> MasterRequest<'_> {
-        let shard = SHARD.with(|shard| *shard);
+        let shard = THREAD_SHARD.with(|shard| *shard);
         self.in_flight[shard].0.fetch_add(1, Ordering::SeqCst);
         MasterRequest { state: self, shard }
     }

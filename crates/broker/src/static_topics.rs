@@ -22,7 +22,7 @@ use skua_protocol::{Millis, TooManyQueues, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::swap_map::SwapMap;
-use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Journal, LoggedTable};
 
 pub(crate) use skua_protocol::body::{
     LogicQueueMappingItem as Item, TopicQueueMappingDetail as Mapping,
@@ -30,7 +30,7 @@ pub(crate) use skua_protocol::body::{
 pub(crate) use skua_protocol::body::{item_of, next_item};
 
 /// Name of the file under `config/`.
-pub(crate) const FILE: &str = "topicQueueMapping.json";
+pub(crate) const QUEUE_MAPPING_FILE: &str = "topicQueueMapping.json";
 /// The most bytes of a scope or of a broker's name in a mapping.
 const NAME_LEN_MAX: usize = 255;
 
@@ -252,7 +252,7 @@ impl LoggedTable for StaticTopics {
     fn take_changes(&self, change: &mut Change) {
         let version = lock(&self.version);
         let mapping = |topic: &str| self.mappings.get(topic).as_deref().cloned();
-        change.mappings = lock(&self.journal).take(*version, CONFIGS_MAX, mapping);
+        change.mappings = lock(&self.journal).take(*version, CONFIGS_PER_RECORD_MAX, mapping);
     }
 
     fn put_back(&self, change: &mut Change) {

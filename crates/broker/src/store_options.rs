@@ -168,7 +168,7 @@ fn found_batch_topics(disk: &dyn Disk, root: &str) -> Vec<String> {
 
 /// Topics that were deleted. Recovery must not bring their messages back.
 pub(crate) fn found_deletions(disk: &dyn Disk, root: &str) -> Option<Deletions> {
-    let mut contents = file_and_backup(disk, root, deleted_topics::FILE);
+    let mut contents = file_and_backup(disk, root, deleted_topics::DELETED_TOPICS_FILE);
     contents.find_map(|content| skua_protocol::json::from_slice(&content).ok())
 }
 

@@ -20,7 +20,7 @@ const SHARDS_MIN: usize = 32;
 /// The most entries of an average shard.
 const SHARD_LEN_MAX: usize = 4;
 /// Entries that a walk in the order of the names takes at a time.
-const WALK_LEN: usize = if cfg!(test) { 4 } else { 256 };
+const ITERATION_BATCH_SIZE: usize = if cfg!(test) { 4 } else { 256 };
 
 /// The entries and short names are in the shard itself, because in a large map each pointer misses the
 /// CPU's cache.
@@ -162,7 +162,7 @@ impl<V> SwapMap<V> {
         let next = move || {
             let sorted = lock(&self.sorted);
             let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let next = sorted.range::<str, _>((from, Bound::Unbounded)).take(WALK_LEN);
+            let next = sorted.range::<str, _>((from, Bound::Unbounded)).take(ITERATION_BATCH_SIZE);
             after = Some(next.clone().last()?.0.clone());
             Some(next.map(|(_, value)| value.clone()).collect::<Vec<_>>())
         };

@@ -14,13 +14,13 @@ use skua_protocol::names::split_topic_and_group;
 /// The newest format of records that this release reads. It writes the format that
 /// [`Tables::format`](crate::tables::Tables::format) returns. A field that older releases may ignore
 /// needs no new format. Unit tests play the next release, so that they can try a change of the format.
-pub(crate) const FORMAT: u32 = skua_config::FORMAT_VERSION_MAX + cfg!(test) as u32;
+pub(crate) const FORMAT_VERSION: u32 = skua_config::FORMAT_VERSION_MAX + cfg!(test) as u32;
 
 /// Most entries in one record, for each table.
-pub(crate) const OFFSETS_MAX: usize = 500;
-pub(crate) const CONFIGS_MAX: usize = 50;
-pub(crate) const ORDERS_MAX: usize = 200;
-pub(crate) const HOLDERS_MAX: usize = 500;
+pub(crate) const OFFSETS_PER_RECORD_MAX: usize = 500;
+pub(crate) const CONFIGS_PER_RECORD_MAX: usize = 50;
+pub(crate) const ORDER_INFOS_PER_RECORD_MAX: usize = 200;
+pub(crate) const LOCKS_PER_RECORD_MAX: usize = 500;
 /// A table adds no further entry to a record after so many bytes, because a record must fit into a file.
 const TABLE_LEN_MAX: usize = 16 << 10;
 
@@ -45,7 +45,7 @@ pub(crate) trait LoggedTable {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Change {
-    /// See [`FORMAT`]. Skua 0.2.0 wrote none, which counts as 0.
+    /// See [`FORMAT_VERSION`]. Skua 0.2.0 wrote none, which counts as 0.
     pub format: u32,
     /// The queue offset that the writer expected for this record. If the record got another offset,
     /// it is ignored, because its writer did not know the records of a leader in between.

@@ -40,28 +40,28 @@ use progress::Progress;
 pub(crate) const TOPICS_FILE: &str = "topics.json";
 pub(crate) const GROUPS_FILE: &str = "subscriptionGroup.json";
 /// File under `config/` that says how many records the other table files include.
-pub(crate) const FILE: &str = "groupTables.json";
+pub(crate) const METADATA_CHECKPOINT_FILE: &str = "groupTables.json";
 /// A field with a number of records in the topic of table changes. In a leader's answer to a
 /// forwarded change of users: the records that have the change. In a request that forwards a commit:
 /// the records that the follower has read.
-pub(crate) const TABLES_AT: &str = "tablesAt";
+pub(crate) const METADATA_POSITION_FIELD: &str = "tablesAt";
 /// A field in a leader's answer to a forwarded question for an offset: the records that the
 /// follower must have read before it serves pulls. The offset may be of a topic that was deleted
 /// and created again.
-pub(crate) const SET_BACK_AT: &str = "setBackAt";
+pub(crate) const REWIND_POSITION_FIELD: &str = "setBackAt";
 
 /// A field of request 15 from slaves of Skua. The offset must not go back. Java ignores the field.
-pub(crate) const ONLY_FORWARD: &str = "onlyForward";
+pub(crate) const ONLY_FORWARD_FIELD: &str = "onlyForward";
 
 /// The queue of [`METADATA_TOPIC`] that has the changes.
-pub(crate) const QUEUE: QueueId = QueueId(0);
+pub(crate) const METADATA_QUEUE_ID: QueueId = QueueId(0);
 
 /// The number of records that the group has agreed on, as far as this broker can read them.
 pub(crate) fn records_in(store: &Store) -> u64 {
-    store.max_offset(METADATA_TOPIC, QUEUE).map_or(0, |max| max.0)
+    store.max_offset(METADATA_TOPIC, METADATA_QUEUE_ID).map_or(0, |max| max.0)
 }
 
-/// The content of [`FILE`].
+/// The content of [`METADATA_CHECKPOINT_FILE`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Saved {
@@ -89,7 +89,7 @@ pub(crate) struct Tables {
     pub mastered: AtomicU64,
     /// A copy of [`TableLog::next`] for the pulls at a follower, which must not wait for the lock.
     pub followed: AtomicU64,
-    /// The greatest [`SET_BACK_AT`] that this follower was told.
+    /// The greatest [`REWIND_POSITION_FIELD`] that this follower was told.
     pub must_follow: AtomicU64,
     /// A copy of [`TableLog::snapshot_due_at`] at a leader, for the dispatch.
     pub snapshot_due_at: AtomicU64,
@@ -145,13 +145,14 @@ impl Tables {
 
         let step = u64::try_from(broker.consumer_offset_update_version_step).unwrap_or(1);
         let offsets = ConsumerOffsets::new(step, now);
-        let offsets_file = file(consumer_offsets::FILE);
-        let light_offsets_file = stored.enable_lmq.then(|| file(consumer_offsets::LIGHT_FILE));
+        let offsets_file = file(consumer_offsets::CONSUMER_OFFSET_FILE);
+        let light_offsets_file = stored.enable_lmq.then(|| file(consumer_offsets::LMQ_OFFSET_FILE));
         if stored.enable_lmq {
             offsets.has_light_queues();
             groups.has_light_queues();
         }
-        let saved = file(FILE).load(json::from_trusted::<Saved>)?.unwrap_or_default();
+        let saved =
+            file(METADATA_CHECKPOINT_FILE).load(json::from_trusted::<Saved>)?.unwrap_or_default();
         if let Some(version) = saved.offsets_version {
             offsets.set_version(version);
         }
@@ -159,14 +160,21 @@ impl Tables {
             topics,
             groups,
             offsets,
-            orders: Orders::open(file(order::FILE))?,
+            orders: Orders::open(file(order::ORDER_INFO_FILE))?,
             locks: QueueLocks::default(),
-            modes: Modes::open(file(modes::FILE))?,
-            static_topics: StaticTopics::open(&broker.broker_name, file(static_topics::FILE), now)?,
+            modes: Modes::open(file(modes::REQUEST_MODE_FILE))?,
+            static_topics: StaticTopics::open(
+                &broker.broker_name,
+                file(static_topics::QUEUE_MAPPING_FILE),
+                now,
+            )?,
             users,
             progress: Progress::default(),
             pause: Pause::default(),
-            deleted_topics: DeletedTopics::open(file(deleted_topics::FILE), log_end)?,
+            deleted_topics: DeletedTopics::open(
+                file(deleted_topics::DELETED_TOPICS_FILE),
+                log_end,
+            )?,
             log: Mutex::new(TableLog::from(saved.next)),
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
@@ -180,7 +188,7 @@ impl Tables {
             follows_java: AtomicBool::new(false),
             has_met_skua: AtomicBool::new(false),
             has_taken_files: AtomicBool::new(false),
-            file: file(FILE),
+            file: file(METADATA_CHECKPOINT_FILE),
             saved: Mutex::new(saved),
             offsets_file,
             light_offsets_file,

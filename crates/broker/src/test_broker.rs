@@ -32,7 +32,7 @@ use crate::runtime::{BrokerRuntime, CallFailed, TimedWork};
 use crate::store_options::found_deletions;
 use crate::test_peer::TestPeer;
 
-pub(crate) const START: Millis = Millis(1_795_465_219_000);
+pub(crate) const START_TIME: Millis = Millis(1_795_465_219_000);
 
 /// Another broker, and the connection to it.
 pub(crate) type Other = (Arc<Broker>, Arc<TestPeer>);
@@ -197,7 +197,7 @@ impl TestBroker {
 
     /// A broker with these lines in its configuration, in addition to its name and address.
     pub(crate) fn with(conf: &str) -> Self {
-        Self::on(SimDisk::new(1), conf, START)
+        Self::on(SimDisk::new(1), conf, START_TIME)
     }
 
     pub(crate) fn on(disk: SimDisk, conf: &str, now: Millis) -> Self {

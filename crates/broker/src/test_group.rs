@@ -13,9 +13,9 @@ use skua_protocol::{Command, Millis, PhysicalOffset};
 use skua_store::disk::SimDisk;
 
 use crate::role::{LeadError, Role};
-use crate::test_broker::{START, TestBroker};
+use crate::test_broker::{START_TIME, TestBroker};
 
-const CONF: &str =
+const BROKER_CONF: &str =
     "enableDLegerCommitLog=true\ndLegerPeers=n0-h:1;n1-h:2;n2-h:3\ndLegerSelfId=n0\n";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub(crate) struct Member {
 
 impl Member {
     fn new(conf: &str) -> Self {
-        let test = TestBroker::on(SimDisk::new(1), &format!("{CONF}{conf}"), START);
+        let test = TestBroker::on(SimDisk::new(1), &format!("{BROKER_CONF}{conf}"), START_TIME);
         test.broker.forward_to_master();
         Self {
             test: Some(test),
@@ -107,7 +107,7 @@ pub(crate) struct TestGroup {
 impl TestGroup {
     pub(crate) fn new(size: usize, conf: &str) -> Self {
         let members = (0..size).map(|_| Member::new(conf)).collect();
-        Self { members, now: START, agreed: Vec::new(), term: 0 }
+        Self { members, now: START_TIME, agreed: Vec::new(), term: 0 }
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -11,7 +11,7 @@ use crate::broker::Broker;
 use crate::broker::expiry::Expiry;
 use crate::broker::messages::reserve_ms;
 use crate::table_change::Change;
-use crate::tables::QUEUE;
+use crate::tables::METADATA_QUEUE_ID;
 
 pub struct TieredSource(pub Arc<Broker>);
 
@@ -33,14 +33,15 @@ impl Source for TieredSource {
 /// The physical offset of the snapshot that a record of the tables names.
 pub fn snapshot_position(record: &Record<'_>) -> Option<u64> {
     let change = json::from_trusted::<Change>(record.body()).ok()?;
-    let counts = record.queue_id() == QUEUE.0 as i32 && change.at as i64 == record.queue_offset();
+    let counts = record.queue_id() == METADATA_QUEUE_ID.0 as i32
+        && change.at as i64 == record.queue_offset();
     change.snapshot.filter(|_| counts).map(|snapshot| snapshot.position)
 }
 
 /// The changes of topics in a record of the tables.
 pub fn topic_changes(record: &Record<'_>) -> Vec<(String, TopicChange)> {
     // Most records have only offsets, and are not worth parsing.
-    if record.queue_id() != QUEUE.0 as i32
+    if record.queue_id() != METADATA_QUEUE_ID.0 as i32
         || memchr::memmem::find(record.body(), b"\"topics\"").is_none()
     {
         return Vec::new();

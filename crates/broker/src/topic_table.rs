@@ -25,7 +25,7 @@ use smol_str::SmolStr;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::TopicStats;
 use crate::swap_map::SwapMap;
-use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Journal, LoggedTable};
 use attributes::{AttributeError, Attributes};
 
 pub(crate) use system::SystemTopicOptions;
@@ -68,15 +68,15 @@ impl Topic {
 
 thread_local! {
     /// Whether this thread has used a new topic since [`note_new_topics`] began.
-    static USES_NEW: Cell<bool> = const { Cell::new(false) };
+    static USES_NEW_TOPIC: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs `work`. Returns whether it created, changed or used a topic on this thread that the name
 /// servers may not know yet. If calls are nested, only the innermost call notices a topic.
 pub fn note_new_topics<T>(work: impl FnOnce() -> T) -> (T, bool) {
-    let before = USES_NEW.replace(false);
+    let before = USES_NEW_TOPIC.replace(false);
     let result = work();
-    (result, USES_NEW.replace(before))
+    (result, USES_NEW_TOPIC.replace(before))
 }
 
 pub(crate) struct TopicTable {
@@ -253,7 +253,7 @@ impl TopicTable {
     /// know the topic, so that clients find its route at once.
     pub(crate) fn note_use(&self, topic: &Topic) {
         if topic.change > self.known.load(Ordering::Relaxed) {
-            USES_NEW.set(true);
+            USES_NEW_TOPIC.set(true);
         }
     }
 
@@ -511,7 +511,7 @@ impl TopicTable {
 
     /// Makes the next registration include all topics.
     pub(crate) fn mark_all_unregistered(&self) {
-        USES_NEW.set(true);
+        USES_NEW_TOPIC.set(true);
         lock(&self.changes).are_all_unregistered = true;
     }
 
@@ -531,7 +531,7 @@ impl TopicTable {
         changes.count += 1;
         changes.unregistered.insert(config.topic_name.clone());
         self.note(changes, &config.topic_name);
-        USES_NEW.set(true);
+        USES_NEW_TOPIC.set(true);
         self.put_changed(config, changes.count)
     }
 
@@ -667,7 +667,7 @@ impl LoggedTable for TopicTable {
     fn take_changes(&self, change: &mut Change) {
         let Changes { version, journal, .. } = &mut *lock(&self.changes);
         let config = |name: &str| self.topics.get(name).map(|topic| topic.config.clone());
-        change.topics = journal.take(*version, CONFIGS_MAX, config);
+        change.topics = journal.take(*version, CONFIGS_PER_RECORD_MAX, config);
         self.has_changes.store(!journal.is_empty(), Ordering::Release);
     }
 

@@ -22,7 +22,7 @@ use skua_protocol::{Millis, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 
-pub(crate) const FILE: &str = "auth.json";
+pub(crate) const USERS_FILE: &str = "auth.json";
 /// Longest content of the file. It is read and written as a whole.
 const FILE_LEN_MAX: usize = 32 << 20;
 
@@ -212,7 +212,7 @@ fn warn_of_passwords(stored: &AclTable, configured: &AclTable) {
                  set another one with mqadmin updateUser"
             ),
             (Some(own), false) if !own.has_password_of(user) => tracing::warn!(
-                "the configured password of {name} differs from the one in config/{FILE}. The stored \
+                "the configured password of {name} differs from the one in config/{USERS_FILE}. The stored \
                  password counts: change it with mqadmin updateUser"
             ),
             _ => {}
@@ -313,7 +313,7 @@ mod tests {
     use crate::files::tests::MemoryFiles;
 
     fn open(files: &Arc<MemoryFiles>, config: &AuthConfig) -> Result<Users, UsersError> {
-        let users = Users::open(ConfigFile::new(files.clone(), FILE), config, None)?;
+        let users = Users::open(ConfigFile::new(files.clone(), USERS_FILE), config, None)?;
         users.add_configured(config).map(|()| users)
     }
 
@@ -340,7 +340,7 @@ mod tests {
         use crate::files::Files;
         let files = Arc::<MemoryFiles>::default();
         open(&files, &AuthConfig::default()).expect("empty");
-        assert_eq!(files.read(FILE).expect("memory"), None);
+        assert_eq!(files.read(USERS_FILE).expect("memory"), None);
     }
 
     #[test]

@@ -9,12 +9,12 @@ use skua_store::Arrival;
 use crate::clock::{Clock, earlier};
 use crate::filter::Filter;
 use crate::group_queue::GroupQueue;
-use crate::long_poll::{LongPoll, LongPolls, PARKED_MAX, Woken};
+use crate::long_poll::{LongPoll, LongPolls, SUSPENDED_PULLS_MAX, Woken};
 use crate::oneshot::Sender;
 use crate::pop::polls::{ANY_QUEUE, Polls};
 
 /// The queue under which notifications wait in `lite_pops`, so that they take no wake-up from a pop.
-pub(crate) const LITE_NOTIFICATIONS: i32 = 0;
+pub(crate) const LITE_NOTIFICATION_QUEUE_ID: i32 = 0;
 
 /// A pull, pop or notification that waits for a message.
 pub(crate) struct Waiter {
@@ -42,7 +42,7 @@ pub(crate) struct Waiting {
 impl Waiting {
     pub(crate) fn new() -> Self {
         Self {
-            pulls: LongPolls::new(PARKED_MAX),
+            pulls: LongPolls::new(SUSPENDED_PULLS_MAX),
             pops: Polls::default(),
             notifications: Polls::default(),
             lite_pops: Polls::default(),

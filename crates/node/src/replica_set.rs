@@ -12,7 +12,7 @@ use std::{fmt, io};
 
 use anyhow::Context;
 use skua_acl::Credentials;
-use skua_broker::GROUP_ORIGIN;
+use skua_broker::GROUP_ORIGIN_FIELD;
 use skua_protocol::request::GetBrokerHaStatus;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, ReplicaSetId};
@@ -131,7 +131,7 @@ fn decode(text: &str) -> Option<(ReplicaSetId, bool)> {
 /// Asks a broker for the id of its replica set or the origin of its Raft group.
 fn question() -> Command {
     let mut request = Command::request(&GetBrokerHaStatus {});
-    request.fields.push(GROUP_ORIGIN, "true");
+    request.fields.push(GROUP_ORIGIN_FIELD, "true");
     request
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn signed_question(
 }
 
 fn id_in(answer: &Command) -> Option<ReplicaSetId> {
-    answer.fields.get(GROUP_ORIGIN)?.parse().ok()
+    answer.fields.get(GROUP_ORIGIN_FIELD)?.parse().ok()
 }
 
 /// The replica set id of the broker at `addr`; `None` if it names none, as a Java broker does.
@@ -170,7 +170,10 @@ pub(crate) async fn origin_at(
     let answer = client.call(addr, question(), limit_ms).await?;
     let remark = answer.remark.as_deref().unwrap_or_default();
     anyhow::ensure!(answer.code == 0, "{addr} does not name its group: {remark}");
-    Ok(answer.fields.get(GROUP_ORIGIN).and_then(|origin| u64::from_str_radix(origin, 16).ok()))
+    Ok(answer
+        .fields
+        .get(GROUP_ORIGIN_FIELD)
+        .and_then(|origin| u64::from_str_radix(origin, 16).ok()))
 }
 
 /// Keeps forwarded requests and copies of tables away from a broker of another replica set.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use skua_acl::{Credentials, forwarded};
-use skua_broker::NOT_TAKEN;
+use skua_broker::NOT_ACCEPTED_FIELD;
 use skua_grpc::{BROKER_NAME_FIELD, Brokers, DENIED_FIELD, FoundTopic, Needs, Queues, To};
 use skua_node::runtime::{CallerOptions, Client, Proxied};
 use skua_node::{NameServers, Runtime};
@@ -282,7 +282,7 @@ impl Shared {
                         continue;
                     }
                     match answer {
-                        Ok(answer) if answer.fields.get(NOT_TAKEN).is_some() => {
+                        Ok(answer) if answer.fields.get(NOT_ACCEPTED_FIELD).is_some() => {
                             why = Some(format!("broker {name} has no master now"));
                         }
                         // Another broker may store the message.

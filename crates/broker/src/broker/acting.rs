@@ -21,7 +21,7 @@ use super::revive::Pops;
 use super::slave::{Slave, SlaveState};
 use super::transactions::{Decision, Ended, HalfMessage, TransactionContext};
 use crate::delay::DelayLevels;
-use crate::escaped::{ENTRIES_MAX, Escaped, Key};
+use crate::escaped::{ESCAPED_MESSAGES_MAX, Escaped, Key};
 use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
 use crate::pop::PopState;
@@ -33,7 +33,7 @@ use crate::static_topics::StaticTopics;
 use crate::tables::Tables;
 use crate::transaction::WorkError;
 use backlog::Backlog;
-pub(crate) use escape::ESCAPED;
+pub(crate) use escape::ESCAPED_FIELD;
 pub(crate) use escape::Escape;
 
 #[derive(Default)]
@@ -101,8 +101,8 @@ impl ActingSlave<'_> {
             tracing::warn!(enableRemoteEscape = escapes, "this slave acts for its master");
             return Ok(Vec::new());
         };
-        if self.escaped.count() >= ENTRIES_MAX {
-            return Err(WorkError::TooManyEscaped(ENTRIES_MAX));
+        if self.escaped.count() >= ESCAPED_MESSAGES_MAX {
+            return Err(WorkError::TooManyEscaped(ESCAPED_MESSAGES_MAX));
         }
         known.ask_producers(self, now);
         let due = if escapes { known.take_due(self, now)? } else { Vec::new() };
@@ -121,8 +121,8 @@ impl ActingSlave<'_> {
         now: Millis,
         settle: impl FnOnce(&mut Backlog) -> T,
     ) -> Result<T, WorkError> {
-        if self.escaped.count() >= ENTRIES_MAX {
-            return Err(WorkError::TooManyEscaped(ENTRIES_MAX));
+        if self.escaped.count() >= ESCAPED_MESSAGES_MAX {
+            return Err(WorkError::TooManyEscaped(ESCAPED_MESSAGES_MAX));
         }
         let mut backlog = lock(&self.acting.backlog);
         let settled =

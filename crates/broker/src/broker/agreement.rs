@@ -20,7 +20,7 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{AppendError, Epoch, ReadLimits, ReadStatus, Store, Unconfirmed};
 
 use super::queues::TopicQueues;
-use super::scheduler::{GATHER_MS, Scheduler};
+use super::scheduler::{LINGER_MS, Scheduler};
 use crate::clock::{Clock, earlier};
 use crate::consumer_offsets::LocalCommit;
 use crate::delay::DelayLevels;
@@ -31,27 +31,27 @@ use crate::replica_set::{Quorum, ReplicaSetRules};
 use crate::role::{LeadError, Role, RoleState};
 use crate::runtime::TimedWork;
 use crate::settings::LiveSettings;
-use crate::table_change::{Change, FORMAT, Head, LoggedTable, Snapshot};
+use crate::table_change::{Change, FORMAT_VERSION, Head, LoggedTable, Snapshot};
 use crate::tables::log::{Draft, Lens, Source, Step, TableLog};
 use crate::tables::pause::Counter;
-use crate::tables::{QUEUE, Tables, records_in};
+use crate::tables::{METADATA_QUEUE_ID, Tables, records_in};
 use crate::transaction::WorkError;
 
 /// How long an answer waits for the others. Java: `maxWaitAckTimeMs` of DLedger.
-pub(crate) const WAIT_MS: i64 = 2_500;
+pub(crate) const COMMIT_TIMEOUT_MS: i64 = 2_500;
 
 /// How long a leader with a full disk keeps offsets that no other member has. Meanwhile a member
 /// with disk space can become leader.
-const HAND_OVER_MS: i64 = 5_000;
+const HANDOVER_TIMEOUT_MS: i64 = 5_000;
 
 /// Most records in one read.
-const RECORDS_READ: u64 = 32;
+const RECORDS_PER_READ: u64 = 32;
 
 /// The entries of a snapshot that are written at a time. Answers wait meanwhile.
-const SNAPSHOT_ENTRIES: usize = 1000;
+const SNAPSHOT_ENTRIES_PER_WRITE: usize = 1000;
 
 /// The shortest time between two restores of a follower that has entries of its own.
-const OWN_ENTRIES_MS: i64 = 5_000;
+const RESTORE_INTERVAL_MS_MIN: i64 = 5_000;
 
 /// Facts about tables in an answer, beside the changes of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,7 +173,7 @@ impl Agreement<'_> {
                             if answer == TableAnswer::Entries
                                 && cause.is_full()
                                 && self.tables.offsets.has_changes()
-                                && log.found_full(self.clock.now()) < HAND_OVER_MS =>
+                                && log.found_full(self.clock.now()) < HANDOVER_TIMEOUT_MS =>
                         {
                             return Err(cause);
                         }
@@ -236,7 +236,7 @@ impl Agreement<'_> {
             let body = json::to_vec(&change);
             let record = NewRecord {
                 body: &body,
-                ..NewRecord::own(METADATA_TOPIC, QUEUE, self.identity.store_host, now)
+                ..NewRecord::own(METADATA_TOPIC, METADATA_QUEUE_ID, self.identity.store_host, now)
             };
             match self.store.append(&record, now) {
                 Ok(receipt) => {
@@ -324,7 +324,7 @@ impl Agreement<'_> {
             self.drop_own_entries(monotonic);
         }
         let next =
-            self.clock.log_tables.run_due(GATHER_MS, now, || self.write_or_follow_tables(now));
+            self.clock.log_tables.run_due(LINGER_MS, now, || self.write_or_follow_tables(now));
         earlier(next, pause_ends.map(|at| now.plus(at.since(monotonic))))
     }
 
@@ -341,7 +341,7 @@ impl Agreement<'_> {
         if log.source != Source::Log || log.leads(self.epoch()) || !self.tables.has_changes() {
             return;
         }
-        if now.since(since) < OWN_ENTRIES_MS {
+        if now.since(since) < RESTORE_INTERVAL_MS_MIN {
             log.differs_since = Some(since);
         } else {
             log.source = Source::Unchecked;
@@ -389,7 +389,7 @@ impl Agreement<'_> {
             log.draft = Some(Draft { snapshot, len: 0, left });
         }
         if let Some(Draft { left, .. }) = &mut log.draft {
-            let some = left.drain(left.len().saturating_sub(SNAPSHOT_ENTRIES)..);
+            let some = left.drain(left.len().saturating_sub(SNAPSHOT_ENTRIES_PER_WRITE)..);
             some.for_each(|entry| self.tables.note_entry(entry));
         }
         if (self.tables.has_changes() || log.draft.is_some())
@@ -431,7 +431,7 @@ impl Agreement<'_> {
         let lacks_some =
             || self.records_in_files() == 0 && records_in(self.store) < self.tables.in_files;
         if lacks_some() && self.store.appended().0 > 0 {
-            let healed = self.store.heal_end_of_queue(METADATA_TOPIC, QUEUE);
+            let healed = self.store.heal_end_of_queue(METADATA_TOPIC, METADATA_QUEUE_ID);
             if lacks_some() {
                 tracing::warn!(
                     in_files = self.tables.in_files,
@@ -464,7 +464,8 @@ impl Agreement<'_> {
 
     /// The queue offsets of the records that can be read.
     fn records(&self) -> Range<u64> {
-        self.store.min_offset(METADATA_TOPIC, QUEUE).map_or(0, |min| min.0)..records_in(self.store)
+        self.store.min_offset(METADATA_TOPIC, METADATA_QUEUE_ID).map_or(0, |min| min.0)
+            ..records_in(self.store)
     }
 
     /// Applies the whole log. Returns true if the log has a snapshot, and so all tables.
@@ -592,8 +593,15 @@ impl Agreement<'_> {
     ) -> (u64, bool) {
         let (mut from, mut parsed) = (range.start, 0);
         while from < range.end {
-            let limits = ReadLimits { max_messages: (range.end - from).min(RECORDS_READ) as u32 };
-            let read = self.store.read(METADATA_TOPIC, QUEUE, from as i64, limits, &mut |_| true);
+            let limits =
+                ReadLimits { max_messages: (range.end - from).min(RECORDS_PER_READ) as u32 };
+            let read = self.store.read(
+                METADATA_TOPIC,
+                METADATA_QUEUE_ID,
+                from as i64,
+                limits,
+                &mut |_| true,
+            );
             if read.status != ReadStatus::Found && read.next_offset <= from as i64 {
                 tracing::warn!(from, status = ?read.status, "records of table changes cannot be read");
                 break;
@@ -602,7 +610,7 @@ impl Agreement<'_> {
                 let change = json::from_trusted::<Change>(&message.body).ok();
                 let head = || json::from_trusted::<Head>(&message.body).map_or(0, |it| it.format);
                 let format = change.as_ref().map_or_else(head, |change| change.format);
-                if format > FORMAT {
+                if format > FORMAT_VERSION {
                     tracing::error!("{}", LeadError::Format(format));
                     self.tables.unknown_format.store(format, Ordering::SeqCst);
                     return ((message.queue_offset as u64).max(from), true);

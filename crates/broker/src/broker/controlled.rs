@@ -8,11 +8,11 @@ use super::Broker;
 
 /// A field of the answer to request 906 in controller mode. It says that the master knows Skua's
 /// frames of replication.
-pub const IS_SKUA: &str = "skua";
+pub const IS_SKUA_FIELD: &str = "skua";
 /// A field of the answer to request 1007 from a broker with `asyncLearner`.
-pub const IS_LEARNER: &str = "asyncLearner";
+pub const IS_LEARNER_FIELD: &str = "asyncLearner";
 /// A field of the answer to request 1007 from a broker whose disk is full.
-pub const LACKS_SPACE: &str = "lacksSpace";
+pub const LACKS_SPACE_FIELD: &str = "lacksSpace";
 
 #[derive(Default)]
 pub(crate) struct ControlledState {

@@ -40,11 +40,11 @@ use crate::replica_set::ReplicaSetRules;
 use crate::role::RoleState;
 use crate::settings::LiveSettings;
 use crate::static_topics::StaticTopics;
-use crate::table_change::FORMAT;
+use crate::table_change::FORMAT_VERSION;
 use crate::tables::Tables;
 
 /// The queue of [`METADATA_TOPIC`] that has the records.
-pub(crate) const QUEUE: QueueId = QueueId(1);
+pub(crate) const DELETION_QUEUE_ID: QueueId = QueueId(1);
 /// The pause after a deletion has failed.
 const AGAIN_MS: i64 = 1_000;
 
@@ -63,7 +63,7 @@ pub(crate) struct Deletion {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Logged {
-    /// See [`FORMAT`].
+    /// See [`FORMAT_VERSION`].
     format: u32,
     started: Option<Deletion>,
     /// The epoch or term of the master that started.
@@ -226,7 +226,8 @@ impl Deleter<'_> {
     fn log_deletion(&self, logged: Logged, now: Millis) -> Result<Receipt, RequestError> {
         let logged = &Logged { format: self.tables.format(&self.settings.load()), ..logged };
         self.check_may_delete()?;
-        let record = NewRecord::own(METADATA_TOPIC, QUEUE, self.identity.store_host, now);
+        let record =
+            NewRecord::own(METADATA_TOPIC, DELETION_QUEUE_ID, self.identity.store_host, now);
         Ok(self.store.append(&NewRecord { body: &json::to_vec(logged), ..record }, now)?)
     }
 
@@ -253,7 +254,9 @@ impl Deleter<'_> {
             let (&at, first) = all.iter_mut().next()?;
             if self.replica_set.has_elections {
                 // A queue has only confirmed records.
-                self.store.max_offset(METADATA_TOPIC, QUEUE).filter(|end| end.0 > at)?;
+                self.store
+                    .max_offset(METADATA_TOPIC, DELETION_QUEUE_ID)
+                    .filter(|end| end.0 > at)?;
             }
             self.check_may_delete().ok().filter(|()| self.role.is_master())?;
             if !is_due(first.not_before, AGAIN_MS, now) {
@@ -317,8 +320,10 @@ impl Deleter<'_> {
     pub(super) fn resume_deletions(&self, epoch: i64) {
         let mut all = lock(&self.deletions.all);
         all.clear();
-        let mut done = self.store.min_offset(METADATA_TOPIC, QUEUE).map_or(0, |min| min.0);
-        let mut at = self.store.max_offset(METADATA_TOPIC, QUEUE).map_or(0, |max| max.0);
+        let mut done =
+            self.store.min_offset(METADATA_TOPIC, DELETION_QUEUE_ID).map_or(0, |min| min.0);
+        let mut at =
+            self.store.max_offset(METADATA_TOPIC, DELETION_QUEUE_ID).map_or(0, |max| max.0);
         while at > done {
             at -= 1;
             let Some((logged, position)) = self.read_deletion(at) else {
@@ -348,11 +353,12 @@ impl Deleter<'_> {
 
     fn read_deletion(&self, at: u64) -> Option<(Logged, PhysicalOffset)> {
         let limits = ReadLimits { max_messages: 1 };
-        let read = self.store.read(METADATA_TOPIC, QUEUE, at as i64, limits, &mut |_| true);
+        let read =
+            self.store.read(METADATA_TOPIC, DELETION_QUEUE_ID, at as i64, limits, &mut |_| true);
         let record = Record::parse(&read.body).ok().filter(|it| it.queue_offset() == at as i64)?;
         let position = PhysicalOffset(record.physical_offset() as u64);
         let logged = json::from_trusted::<Logged>(record.body()).ok()?;
-        (logged.format <= FORMAT).then_some((logged, position))
+        (logged.format <= FORMAT_VERSION).then_some((logged, position))
     }
 
     /// Does the work. It may be repeated.

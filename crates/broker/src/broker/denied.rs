@@ -19,14 +19,14 @@ use crate::error::code::refusal_code;
 #[inline]
 pub(crate) fn is_send(request: &Command) -> bool {
     use RequestCode as Code;
-    const SENDS: [i32; 5] = [
+    const SEND_REQUEST_CODES: [i32; 5] = [
         Code::SendMessage as i32,
         Code::SendMessageV2 as i32,
         Code::SendBatchMessage as i32,
         Code::SendReplyMessage as i32,
         Code::SendReplyMessageV2 as i32,
     ];
-    SENDS.contains(&request.code)
+    SEND_REQUEST_CODES.contains(&request.code)
 }
 
 /// Counts and logs a refusal, and returns the answer.

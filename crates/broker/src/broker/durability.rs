@@ -27,7 +27,7 @@ use crate::waiting::Waiting;
 
 /// Copies that a SYNC_MASTER needs if no number is configured: its own and one more. RocketMQ 5
 /// needs only its own, which contradicts the name.
-const SYNC_COPIES: usize = 2;
+const DEFAULT_SYNC_REPLICAS: usize = 2;
 
 /// The copies that a send waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl Durability<'_> {
                 CopiesWanted::Slaves(Copies::AtLeast(slaves) | Copies::EverySynced(slaves)) => {
                     slaves
                 }
-                CopiesWanted::NotAvailable => SYNC_COPIES - 1,
+                CopiesWanted::NotAvailable => DEFAULT_SYNC_REPLICAS - 1,
             },
         }
     }
@@ -140,7 +140,7 @@ impl Durability<'_> {
         let given = settings.is_given("inSyncReplicas");
         let count = |key: i32| usize::try_from(key).unwrap_or(1);
         let in_sync = self.replicas.in_sync(end.0);
-        let mut copies = if given { count(store.in_sync_replicas) } else { SYNC_COPIES };
+        let mut copies = if given { count(store.in_sync_replicas) } else { DEFAULT_SYNC_REPLICAS };
         if store.enable_auto_in_sync_replicas {
             copies = copies.min(in_sync + 1).max(count(store.min_in_sync_replicas));
         }
@@ -199,7 +199,7 @@ impl Durability<'_> {
         let copies = match (self.wanted(&settings, end), late) {
             // Operators make changes just after they have started both brokers.
             (CopiesWanted::NotAvailable, UnsafeAnswer::Change { awaits_slave: true }) => {
-                CopiesWanted::Slaves(Copies::AtLeast(SYNC_COPIES - 1))
+                CopiesWanted::Slaves(Copies::AtLeast(DEFAULT_SYNC_REPLICAS - 1))
             }
             (wanted, _) => wanted,
         };
@@ -346,9 +346,9 @@ impl UnsafeAnswer {
             // The disk failed, so waiting longer would not help.
             answer.remark = Some(cause.to_string().into());
         } else if matches!(self, Self::Error) {
-            answer.remark = Some(LATE.into());
+            answer.remark = Some(RECORD_TIMEOUT_REMARK.into());
         } else if matches!(self, Self::Change { .. }) {
-            answer.remark = Some(LATE_CHANGE.into());
+            answer.remark = Some(CHANGE_TIMEOUT_REMARK.into());
         }
         if matches!(self, Self::Error) {
             // Popped messages must not reach the client before their check point is safe.
@@ -358,9 +358,9 @@ impl UnsafeAnswer {
 }
 
 /// The remark if the answer is an error for this reason.
-const LATE: &str = "the record is stored, but not safe yet: the disk or a slave did not confirm it in time; try again";
+const RECORD_TIMEOUT_REMARK: &str = "the record is stored, but not safe yet: the disk or a slave did not confirm it in time; try again";
 
-const LATE_CHANGE: &str = "the master has made the change, but it is not safe yet, because the disk or a \
+const CHANGE_TIMEOUT_REMARK: &str = "the master has made the change, but it is not safe yet, because the disk or a \
     slave did not confirm it; a SYNC_MASTER needs a running slave (see mqadmin haStatus); try again";
 
 /// The number of slaves that must have a record, whether they are in the sync-state set or not.

@@ -26,7 +26,9 @@ use super::transactions::Transactions;
 use crate::client::Consumers;
 use crate::clock::Clock;
 use crate::delay::DelayLevels;
-use crate::expired_unread::{Counted, ExpiredUnreadTable, ReportedAfter, Unread, WAITING};
+use crate::expired_unread::{
+    Counted, ExpiredUnreadTable, ReportedAfter, UNDELIVERED_PSEUDO_GROUP, Unread,
+};
 use crate::group_queue::GroupQueue;
 use crate::role::RoleState;
 use crate::runtime::TimedWork;
@@ -35,9 +37,9 @@ use crate::tables::Tables;
 use crate::topic_table::queue_id;
 
 /// Most queues that one forecast loads.
-const LOADS_MAX: u32 = 100;
+const QUEUE_LOADS_MAX: u32 = 100;
 /// Most given-up transactions that are read for their names.
-const GIVEN_UP_READ_MAX: u32 = 16;
+const ABANDONED_TRANSACTION_READS_MAX: u32 = 16;
 
 /// The result of the last search for the oldest unread message.
 #[derive(Default)]
@@ -169,7 +171,7 @@ impl Expiry<'_> {
         let waiting = waiting.into_iter().filter(|(_, messages)| *messages > 0);
         let mut messages: Vec<_> = waiting
             .map(|(topic, messages)| Unread {
-                group: WAITING.into(),
+                group: UNDELIVERED_PSEUDO_GROUP.into(),
                 topic: topic.into(),
                 messages,
             })
@@ -282,7 +284,7 @@ impl Expiry<'_> {
     /// Reads the disk.
     pub(crate) fn state(&self, now: Millis) -> RetentionState {
         let losses = self.table.all(self.reported_after(now));
-        let waiting = losses.iter().filter(|(group, _)| group == WAITING);
+        let waiting = losses.iter().filter(|(group, _)| group == UNDELIVERED_PSEUDO_GROUP);
         RetentionState {
             deleted_waiting: waiting.map(|(_, loss)| loss.messages).sum(),
             expired_unread: losses.iter().map(|(_, loss)| loss.messages).sum(),
@@ -302,7 +304,7 @@ impl Expiry<'_> {
     }
 
     fn search(&self, now: Millis) -> Search {
-        let (mut found, mut loads) = (None::<(PhysicalOffset, SmolStr, SmolStr)>, LOADS_MAX);
+        let (mut found, mut loads) = (None::<(PhysicalOffset, SmolStr, SmolStr)>, QUEUE_LOADS_MAX);
         let looked_at = self.each_behind(now, |Behind { group, topic, queue, committed }| {
             let next = QueueOffset(committed.unwrap_or(0));
             let Some(at) = self.store.position_for_sums(topic, queue, next, &mut loads) else {
@@ -327,8 +329,8 @@ impl Expiry<'_> {
         let at = store.store_time(topic, queue, QueueOffset(end - 1));
         let at = at.filter(|at| *at > acknowledged)?;
         let first = store.offset_by_time(topic, queue, acknowledged.plus(1), Boundary::Lower)?.0;
-        let from = first.max(end.saturating_sub(GIVEN_UP_READ_MAX.into()));
-        let limits = ReadLimits { max_messages: GIVEN_UP_READ_MAX };
+        let from = first.max(end.saturating_sub(ABANDONED_TRANSACTION_READS_MAX.into()));
+        let limits = ReadLimits { max_messages: ABANDONED_TRANSACTION_READS_MAX };
         let read = store.read(topic, queue, from as i64, limits, &mut |_| true);
         let (mut rest, mut groups, mut topics) = (&read.body[..], BTreeSet::new(), BTreeSet::new());
         while let Ok(record) = Record::parse(rest) {

@@ -15,7 +15,8 @@ use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::lite::clients::{BrokerView, Change, Effect, GroupFacts, LiteClients, Rules};
 use crate::lite::{
-    Lite, QUEUE, bound_topic, expiration, is_parent, is_wildcard, lite_of, parent_of, prefix_of,
+    LITE_QUEUE_ID, Lite, bound_topic, expiration, is_parent, is_wildcard, lite_of, parent_of,
+    prefix_of,
 };
 use crate::outage::Outage;
 use crate::pop::polls::ANY_QUEUE;
@@ -27,11 +28,11 @@ use crate::topic_table::attributes::{
     LITE_EVENT_LIMIT_ATTRIBUTE, LITE_RESET_EXCLUSIVE_ATTRIBUTE, LITE_RESET_UNSUBSCRIBE_ATTRIBUTE,
     LITE_SUB_EXCLUSIVE, LITE_SUB_MODEL_ATTRIBUTE,
 };
-use crate::waiting::{LITE_NOTIFICATIONS, Waiting};
+use crate::waiting::{LITE_NOTIFICATION_QUEUE_ID, Waiting};
 
 const QUEUE_ID: QueueId = QueueId(0);
 /// Most expired lite topics in one record of the log.
-const EXPIRED_MAX: usize = 200;
+const EXPIRED_TOPICS_PER_RECORD_MAX: usize = 200;
 
 /// Deletes the lite topics that have expired.
 pub(crate) trait LiteDeleter {
@@ -84,7 +85,7 @@ impl BrokerView for LiteTopics<'_> {
     fn committed(&self, group: &str, queue: &str) -> i64 {
         self.tables
             .offsets
-            .committed(GroupQueue { topic: queue, group, queue: QUEUE })
+            .committed(GroupQueue { topic: queue, group, queue: LITE_QUEUE_ID })
             .unwrap_or(-1)
     }
 
@@ -139,7 +140,7 @@ impl LiteTopics<'_> {
     fn do_lite(&self, effect: Effect, now: Millis) {
         match effect {
             Effect::Wake { client, group } => {
-                for queue in [ANY_QUEUE, LITE_NOTIFICATIONS] {
+                for queue in [ANY_QUEUE, LITE_NOTIFICATION_QUEUE_ID] {
                     self.waiting.lite_pops.more(GroupQueue {
                         topic: &client,
                         group: &group,
@@ -149,7 +150,7 @@ impl LiteTopics<'_> {
             }
             Effect::Begin { group, queue, by } => {
                 if self.tables.topics.contains(&queue) && self.make_room(&group, &queue, by) {
-                    let key = GroupQueue { topic: &*queue, group: &*group, queue: QUEUE };
+                    let key = GroupQueue { topic: &*queue, group: &*group, queue: LITE_QUEUE_ID };
                     self.tables.offsets.commit_forward(key, 0, now);
                     self.scheduler.wake_to_save_offsets(now);
                 }
@@ -158,7 +159,7 @@ impl LiteTopics<'_> {
                 if !self.make_room(&group, &queue, by) {
                     return;
                 }
-                let key = GroupQueue { topic: &*queue, group: &*group, queue: QUEUE };
+                let key = GroupQueue { topic: &*queue, group: &*group, queue: LITE_QUEUE_ID };
                 self.tables.offsets.reset(key, offset);
                 self.lite.orders.clear(key);
                 self.scheduler.wake_to_save_offsets(now);
@@ -181,7 +182,7 @@ impl LiteTopics<'_> {
     /// Returns false if there is no room for the group's offset.
     fn make_room(&self, group: &str, queue: &str, by: Holder) -> bool {
         let offsets = &self.tables.offsets;
-        let room = offsets.make_room(group, queue, QUEUE..=QUEUE, || by);
+        let room = offsets.make_room(group, queue, LITE_QUEUE_ID..=LITE_QUEUE_ID, || by);
         room.inspect_err(|full| offsets.note_dropped(group, queue, full)).is_ok()
     }
 
@@ -243,7 +244,7 @@ impl LiteTopics<'_> {
                 }
             }
         }
-        for some in expired.chunks(EXPIRED_MAX) {
+        for some in expired.chunks(EXPIRED_TOPICS_PER_RECORD_MAX) {
             if let Err(error) = deleter.delete_expired(some, now) {
                 tracing::warn!(%error, "expired lite topics are not deleted");
             }
@@ -288,7 +289,11 @@ impl LiteTopics<'_> {
     /// Forgets the offsets, pops and subscriptions of a deleted lite topic.
     pub(super) fn forget(&self, queue: &str, now: Millis) {
         for group in self.tables.offsets.groups_of(queue) {
-            self.lite.orders.clear(GroupQueue { topic: queue, group: &group, queue: QUEUE });
+            self.lite.orders.clear(GroupQueue {
+                topic: queue,
+                group: &group,
+                queue: LITE_QUEUE_ID,
+            });
         }
         self.tables.offsets.remove_topic(queue);
         self.with_lite(now, |clients, _| clients.forget(queue));

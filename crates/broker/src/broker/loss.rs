@@ -10,9 +10,10 @@ use skua_store::{DiskError, Store};
 use crate::delay::DelayLevels;
 use crate::group_queue::GroupQueue;
 use crate::role::RoleState;
-use crate::tables::{QUEUE, Tables, records_in};
+use crate::tables::{METADATA_QUEUE_ID, Tables, records_in};
 
-const CORRECTED: &str = "saved offsets after the end of their queue were set to that end";
+const OFFSETS_CORRECTED_TEXT: &str =
+    "saved offsets after the end of their queue were set to that end";
 
 /// Decides how far consumers may pull, and corrects saved offsets.
 pub(crate) struct LossGuard<'a> {
@@ -36,8 +37,9 @@ impl LossGuard<'_> {
     pub(crate) fn held_from(&self) -> Option<PhysicalOffset> {
         // In this order, because a record counts as read only after its pause has begun.
         let read = self.tables.records_read();
-        let unread = (self.role.is_slave() && read < records_in(self.store))
-            .then(|| self.store.physical_offset(METADATA_TOPIC, QUEUE, QueueOffset(read)));
+        let unread = (self.role.is_slave() && read < records_in(self.store)).then(|| {
+            self.store.physical_offset(METADATA_TOPIC, METADATA_QUEUE_ID, QueueOffset(read))
+        });
         unread.flatten().into_iter().chain(self.tables.pause.log_end()).min()
     }
 
@@ -93,7 +95,7 @@ impl LossGuard<'_> {
                 ordered_pops = pops,
                 delay_levels = delays,
                 example,
-                "{CORRECTED}"
+                "{OFFSETS_CORRECTED_TEXT}"
             );
         }
         Ok(())
@@ -117,7 +119,7 @@ impl LossGuard<'_> {
         });
         if let Some(example) = groups.first() {
             let example = format!("{example} in {topic}:{queue}");
-            tracing::warn!(consumers = groups.len(), example, "{CORRECTED}");
+            tracing::warn!(consumers = groups.len(), example, "{OFFSETS_CORRECTED_TEXT}");
         }
         !groups.is_empty()
     }

@@ -21,13 +21,16 @@ use crate::consumer_offsets::{GroupProgress, QueueProgress};
 use crate::group_queue::GroupQueue;
 use crate::pop::PopState;
 use crate::role::RoleState;
-use crate::stats::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, SendFailure, TRANSACTION_SECONDS};
+use crate::stats::{
+    DELAY_SECONDS_BUCKETS, Distribution, MESSAGE_BYTES_BUCKETS, SendFailure,
+    TRANSACTION_SECONDS_BUCKETS,
+};
 use crate::topic_table::{Topic, queue_id};
 
 /// Most lags whose age is looked up, the largest first. Each look-up reads the log.
-const AGES_MAX: usize = 100;
+const LAG_AGE_LOOKUPS_MAX: usize = 100;
 /// Most lags that are sorted, so that each page of metrics has the same ones.
-pub const LAGS_MAX: usize = 1000;
+pub const LAG_SERIES_MAX: usize = 1000;
 /// Topics whose counters the processor fetches from memory at the same time.
 const PREFETCHED_TOPICS: usize = 64;
 
@@ -41,7 +44,7 @@ pub struct BrokerMetrics {
     pub connections: BTreeMap<ClientKind, usize>,
     pub parked_pulls: usize,
     pub parked_pulls_max: usize,
-    /// The [`LAGS_MAX`] largest lags, the largest first. The others are a [`TopicMetric::Lag`].
+    /// The [`LAG_SERIES_MAX`] largest lags, the largest first. The others are a [`TopicMetric::Lag`].
     pub lags: Vec<Lag>,
     /// The sends whose answer was not `SEND_OK`, for every reason.
     pub sends_failed: Vec<(&'static str, u64)>,
@@ -166,7 +169,7 @@ impl Broker {
         let lags = (progress.filter(|it| !names::is_system_group(&it.group)))
             .filter_map(|it| lag(self.into(), &self.pop, it));
         let mut lags = largest(lags, |lag| visit(TopicMetric::Lag(lag)));
-        for lag in lags.iter_mut().take(AGES_MAX) {
+        for lag in lags.iter_mut().take(LAG_AGE_LOOKUPS_MAX) {
             [lag.age_ms, lag.ready_age_ms] = [lag.oldest, lag.oldest_ready].map(|position| {
                 let (queue, offset) = position?;
                 let stored = Messages::from(self).store_time(&lag.topic, QueueId(queue), offset);
@@ -286,7 +289,7 @@ impl BrokerMetrics {
                 is_system: system.contains(name),
                 messages: of.put_nums.value(),
                 bytes: of.put_size.value(),
-                sizes: of.sizes.read(&MESSAGE_BYTES),
+                sizes: of.sizes.read(&MESSAGE_BYTES_BUCKETS),
                 from_timer: of.timer_deliveries.load(Ordering::Relaxed),
             }));
         }
@@ -308,35 +311,35 @@ impl BrokerMetrics {
         let (open, rollbacks) =
             (open.remove(name).unwrap_or(0), of.rollbacks.load(Ordering::Relaxed));
         if open + of.commits.count() + rollbacks > 0 {
-            let (topic, commits) = (name.to_owned(), of.commits.read(&TRANSACTION_SECONDS));
+            let (topic, commits) = (name.to_owned(), of.commits.read(&TRANSACTION_SECONDS_BUCKETS));
             self.transactions.push(TopicTransactions { topic, open, commits, rollbacks });
         }
         if of.delays.count() > 0 {
-            self.delays.push((name.to_owned(), of.delays.read(&DELAY_SECONDS)));
+            self.delays.push((name.to_owned(), of.delays.read(&DELAY_SECONDS_BUCKETS)));
         }
     }
 }
 
-/// Returns the [`LAGS_MAX`] largest lags, sorted. The others go to `rest`.
+/// Returns the [`LAG_SERIES_MAX`] largest lags, sorted. The others go to `rest`.
 fn largest(lags: impl Iterator<Item = Lag>, mut rest: impl FnMut(Lag)) -> Vec<Lag> {
     let order =
         |a: &Lag, b: &Lag| (b.messages, &a.group, &a.topic).cmp(&(a.messages, &b.group, &b.topic));
     let mut kept: Vec<Lag> = Vec::new();
     let mut is_trimmed = false;
     for lag in lags {
-        if is_trimmed && order(&lag, &kept[LAGS_MAX - 1]).is_gt() {
+        if is_trimmed && order(&lag, &kept[LAG_SERIES_MAX - 1]).is_gt() {
             rest(lag);
             continue;
         }
         kept.push(lag);
-        if kept.len() == 2 * LAGS_MAX {
-            kept.select_nth_unstable_by(LAGS_MAX - 1, order);
-            kept.drain(LAGS_MAX..).for_each(&mut rest);
+        if kept.len() == 2 * LAG_SERIES_MAX {
+            kept.select_nth_unstable_by(LAG_SERIES_MAX - 1, order);
+            kept.drain(LAG_SERIES_MAX..).for_each(&mut rest);
             is_trimmed = true;
         }
     }
     kept.sort_unstable_by(order);
-    kept.drain(kept.len().min(LAGS_MAX)..).for_each(rest);
+    kept.drain(kept.len().min(LAG_SERIES_MAX)..).for_each(rest);
     kept
 }
 
@@ -470,7 +473,7 @@ mod tests {
         test.create_topic(TopicConfig::new("T", 1, 6));
         (0..7).for_each(|_| drop(test.send("T", 0, "", "x")));
         let mut all = Vec::new();
-        for nth in 0..4 * LAGS_MAX as u64 + 50 {
+        for nth in 0..4 * LAG_SERIES_MAX as u64 + 50 {
             let (group, offset) = (SmolStr::from(format!("g{nth}")), nth % 8);
             let key = GroupQueue { topic: "T", group: &*group, queue: 0 };
             test.broker.tables.offsets.commit(key, offset as i64, test.now);
@@ -484,8 +487,11 @@ mod tests {
         });
         all.sort_unstable();
         rest.sort_unstable();
-        assert_eq!(metrics.lags.iter().map(key).collect::<Vec<_>>(), all[..LAGS_MAX]);
-        assert_eq!(rest, all[LAGS_MAX..]);
-        assert_eq!(metrics.lags.iter().position(|lag| lag.age_ms.is_none()), Some(AGES_MAX));
+        assert_eq!(metrics.lags.iter().map(key).collect::<Vec<_>>(), all[..LAG_SERIES_MAX]);
+        assert_eq!(rest, all[LAG_SERIES_MAX..]);
+        assert_eq!(
+            metrics.lags.iter().position(|lag| lag.age_ms.is_none()),
+            Some(LAG_AGE_LOOKUPS_MAX)
+        );
     }
 }

@@ -76,31 +76,31 @@ pub enum OpenError {
 }
 
 /// The files whose tables every log with a snapshot has. That is not true of the users.
-pub(super) const LOGGED: [&str; 9] = [
-    crate::deleted_topics::FILE,
+pub(super) const REPLICATED_TABLE_FILES: [&str; 9] = [
+    crate::deleted_topics::DELETED_TOPICS_FILE,
     TOPICS_FILE,
     GROUPS_FILE,
-    modes::FILE,
-    static_topics::FILE,
-    crate::consumer_offsets::FILE,
-    crate::consumer_offsets::LIGHT_FILE,
-    crate::pop::order::FILE,
-    crate::delay::FILE,
+    modes::REQUEST_MODE_FILE,
+    static_topics::QUEUE_MAPPING_FILE,
+    crate::consumer_offsets::CONSUMER_OFFSET_FILE,
+    crate::consumer_offsets::LMQ_OFFSET_FILE,
+    crate::pop::order::ORDER_INFO_FILE,
+    crate::delay::DELAY_OFFSET_FILE,
 ];
 
 /// Files that say what exists, and nothing about progress in the log.
-const DEFINITIONS: [&str; 6] = [
+const DEFINITION_FILES: [&str; 6] = [
     TOPICS_FILE,
     GROUPS_FILE,
-    users::FILE,
-    modes::FILE,
-    static_topics::FILE,
-    consumer_filters::FILE,
+    users::USERS_FILE,
+    modes::REQUEST_MODE_FILE,
+    static_topics::QUEUE_MAPPING_FILE,
+    consumer_filters::CONSUMER_FILTER_FILE,
 ];
 
 /// A file in `config/`. A write of progress flushes the log first, so that the file is never ahead of it.
 pub(super) fn config_file(store: &Store, name: &'static str) -> ConfigFile {
-    let files = if DEFINITIONS.contains(&name) {
+    let files = if DEFINITION_FILES.contains(&name) {
         store.config_files().without_log_flush()
     } else {
         store.config_files()

@@ -14,7 +14,7 @@ use crate::tables::Tables;
 
 /// Requests may name queue ids up to this, because a topic may have had more queues than it has
 /// now.
-const QUEUES_ASKED_MAX: i32 = 1024;
+const REQUESTED_QUEUE_ID_MAX: i32 = 1024;
 
 /// Counts the choices of a queue.
 #[derive(Default)]
@@ -47,8 +47,11 @@ impl TopicQueues<'_> {
     pub(crate) fn find(&self, topic: &str, queue: i32) -> Option<QueueId> {
         let found = self.tables.topics.get(topic)?;
         let config = &found.config;
-        let most =
-            config.write_queue_nums.get().max(config.read_queue_nums.get()).max(QUEUES_ASKED_MAX);
+        let most = config
+            .write_queue_nums
+            .get()
+            .max(config.read_queue_nums.get())
+            .max(REQUESTED_QUEUE_ID_MAX);
         u32::try_from(queue).ok().filter(|_| queue < most).map(QueueId)
     }
 

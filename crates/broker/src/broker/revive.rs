@@ -44,22 +44,22 @@ use crate::waiting::Waiting;
 /// Entries in one read.
 const ENTRIES_AT_A_TIME: u32 = 64;
 /// How long new entries wait before they are read, if nothing is due.
-const READ_AFTER_MS: i64 = 50;
+const READ_DELAY_MS: i64 = 50;
 /// Pause before checking again whether the appended entries can be read.
-const BARRIER_MS: i64 = 5;
+const DISPATCH_POLL_INTERVAL_MS: i64 = 5;
 /// Pause after a message could not be read or stored.
 const RETRY_AFTER_MS: i64 = 1000;
 /// After an outage, clients have this time to repeat the acknowledgements that were refused.
-const AFTER_OUTAGE_MS: i64 = 3000;
+const OUTAGE_GRACE_MS: i64 = 3000;
 /// Most check points of each revive queue in one round.
-const CHECK_POINTS_AT_A_TIME: usize = 32;
+const CHECK_POINTS_PER_STEP: usize = 32;
 /// Most reads of each revive queue in one step of the recovery.
 const RECOVERY_READS_MAX: usize = 8;
 /// An old check point is written again if more than this many entries follow it, and more than
-/// [`ENTRIES_KEPT_PER_PENDING`] for each pending check point. So a start need not read many more
+/// [`REWRITE_THRESHOLD_PER_PENDING`] for each pending check point. So a start need not read many more
 /// entries.
-const ENTRIES_KEPT: i64 = 100_000;
-const ENTRIES_KEPT_PER_PENDING: i64 = 4;
+const REWRITE_THRESHOLD_ENTRIES: i64 = 100_000;
+const REWRITE_THRESHOLD_PER_PENDING: i64 = 4;
 
 /// Why a message was not stored again.
 #[derive(Debug, thiserror::Error)]
@@ -145,7 +145,7 @@ impl Pops<'_> {
     /// Does a short step of the recovery, unless another thread does. Returns when to call this again.
     pub(crate) fn recover_some(&self, now: Millis) -> Option<Millis> {
         let Some(mut recovery) = try_lock(&self.pop.recovery) else {
-            return Some(now.plus(READ_AFTER_MS));
+            return Some(now.plus(READ_DELAY_MS));
         };
         (!self.recover(&mut recovery, now)).then_some(now)
     }
@@ -332,7 +332,7 @@ impl Pops<'_> {
     /// Handles a new entry in the revive topic.
     #[inline]
     pub(crate) fn revive_entry_arrived(&self) {
-        let at = self.clock.now().plus(READ_AFTER_MS);
+        let at = self.clock.now().plus(READ_DELAY_MS);
         let read_at = &self.pop.read_at;
         if read_at.load(Ordering::Relaxed) == i64::MAX
             && read_at.swap(at.0, Ordering::SeqCst) == i64::MAX
@@ -357,8 +357,8 @@ impl Pops<'_> {
         {
             return earlier(next, Some(again));
         }
-        let resumes = self.outage.last(now).plus(AFTER_OUTAGE_MS);
-        if !is_due(resumes, AFTER_OUTAGE_MS, now) {
+        let resumes = self.outage.last(now).plus(OUTAGE_GRACE_MS);
+        if !is_due(resumes, OUTAGE_GRACE_MS, now) {
             return earlier(next, Some(resumes));
         }
         if self.escaped.is_complete(self.clock.monotonic(now)) {
@@ -374,7 +374,7 @@ impl Pops<'_> {
         let read_at = Millis(self.pop.read_at.load(Ordering::SeqCst));
         let barrier = *lock(&self.pop.barrier);
         let due = barrier.is_some() || self.next_due_pop().is_some_and(|due| due <= now);
-        if !is_due(read_at, READ_AFTER_MS, now) && !due {
+        if !is_due(read_at, READ_DELAY_MS, now) && !due {
             let read_at = (read_at.0 != i64::MAX).then_some(read_at);
             return earlier(read_at, self.next_due_pop());
         }
@@ -392,12 +392,12 @@ impl Pops<'_> {
         let mut next = None;
         if due && !readable {
             *lock(&self.pop.barrier) = Some((end, time));
-            next = Some(now.plus(BARRIER_MS));
+            next = Some(now.plus(DISPATCH_POLL_INTERVAL_MS));
         } else {
             // A deletion must find every retry topic that has messages of its topic.
             let Some(_paused) = self.pause_deletions() else {
                 self.count_pending();
-                return Some(now.plus(READ_AFTER_MS));
+                return Some(now.plus(READ_DELAY_MS));
             };
             *lock(&self.pop.barrier) = None;
             for queue in 0..self.pop.revivals.len() as i32 {
@@ -498,11 +498,11 @@ impl Pops<'_> {
 
     /// Stores messages again that were due at `time`.
     fn revive_due(&self, queue: i32, time: Millis, now: Millis) -> Option<Millis> {
-        let mut due = lock(&self.pop.revivals[queue as usize]).due(time, CHECK_POINTS_AT_A_TIME);
+        let mut due = lock(&self.pop.revivals[queue as usize]).due(time, CHECK_POINTS_PER_STEP);
         // An attempt has not failed if its acknowledgement may have been refused.
         let outage = self.outage.last(now);
         due.iter_mut().for_each(|due| due.suspend |= due.pop_time < outage.0);
-        let more = due.len() == CHECK_POINTS_AT_A_TIME;
+        let more = due.len() == CHECK_POINTS_PER_STEP;
         self.revive_all(queue, due, now);
         more.then_some(now)
     }
@@ -687,8 +687,8 @@ impl Pops<'_> {
     fn shorten(&self, queue: i32, now: Millis) {
         let oldest = {
             let revival = lock(&self.pop.revivals[queue as usize]);
-            let kept = ENTRIES_KEPT_PER_PENDING.saturating_mul(revival.needed() as i64);
-            revival.oldest_to_rewrite(kept.max(ENTRIES_KEPT))
+            let kept = REWRITE_THRESHOLD_PER_PENDING.saturating_mul(revival.needed() as i64);
+            revival.oldest_to_rewrite(kept.max(REWRITE_THRESHOLD_ENTRIES))
         };
         let Some(oldest) = oldest else { return };
         if let Err(error) = self.append_pop_entries(queue, &[oldest], false, now) {

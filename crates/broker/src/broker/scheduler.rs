@@ -11,13 +11,13 @@ use crate::settings::LiveSettings;
 use crate::tables::Tables;
 
 /// How long changes are collected if no answer waits for them.
-pub(crate) const GATHER_MS: i64 = 50;
+pub(crate) const LINGER_MS: i64 = 50;
 /// The files of topics, groups and users wait for one millisecond for so many entries.
-const EXPORTED_PER_MS: usize = 10;
+const SAVED_ENTRIES_PER_MS: usize = 10;
 /// The files of offsets and ordered pops wait for one millisecond for so many bytes.
 const SAVED_BYTES_PER_MS: u64 = 100;
 /// About the length of an ordered pop in its file.
-const ORDER_LEN: u64 = 100;
+const ORDER_INFO_BYTES: u64 = 100;
 
 /// Sets the times at which changed tables are saved, logged and registered.
 #[derive(Clone, Copy)]
@@ -32,7 +32,7 @@ pub(crate) struct Scheduler<'a> {
 impl Scheduler<'_> {
     pub(crate) fn wake_for_clients(&self, now: Millis) {
         let in_ms = match self.settings.load().broker.queue_stuck_millis {
-            0 => crate::client::SCAN_EVERY_MS,
+            0 => crate::client::SCAN_INTERVAL_MS,
             limit_ms => super::stuck::scan_every_ms(limit_ms),
         };
         self.clock.wake_at(TimedWork::Upkeep, now.plus(in_ms));
@@ -51,7 +51,8 @@ impl Scheduler<'_> {
 
     /// `flushConsumerOffsetInterval`, or longer for large tables, because the log has each change.
     fn save_pause_ms(&self) -> i64 {
-        let bytes = self.tables.offsets.text_len() + self.tables.orders.count() as u64 * ORDER_LEN;
+        let bytes =
+            self.tables.offsets.text_len() + self.tables.orders.count() as u64 * ORDER_INFO_BYTES;
         let interval_ms = self.settings.load().broker.flush_consumer_offset_interval;
         i64::from(interval_ms).max((bytes / SAVED_BYTES_PER_MS) as i64)
     }
@@ -60,7 +61,7 @@ impl Scheduler<'_> {
     #[inline]
     pub(crate) fn wake_to_log_tables(&self, now: Millis) {
         if self.clock.log_tables.at().is_none() {
-            let at = now.plus(GATHER_MS);
+            let at = now.plus(LINGER_MS);
             self.clock.log_tables.set(at);
             self.clock.wake_at(TimedWork::Tables, at);
         }
@@ -79,7 +80,7 @@ impl Scheduler<'_> {
     fn export_pause_ms(&self) -> i64 {
         let entries =
             self.tables.topics.count() + self.tables.groups.count() + self.tables.users.count();
-        (entries / EXPORTED_PER_MS) as i64
+        (entries / SAVED_ENTRIES_PER_MS) as i64
     }
 
     /// Writes those files if that is due. Returns when to call this again.

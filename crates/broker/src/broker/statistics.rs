@@ -12,7 +12,8 @@ use crate::clock::Clock;
 use crate::pop::record::Entry;
 use crate::settings::LiveSettings;
 use crate::stats::{
-    Counters, GroupStats, Item, MESSAGE_BYTES, QueueStats, TRANSACTION_SECONDS, Traffic,
+    Counters, GroupStats, Item, MESSAGE_BYTES_BUCKETS, QueueStats, TRANSACTION_SECONDS_BUCKETS,
+    Traffic,
 };
 use crate::tables::Tables;
 use crate::topic_table::Topic;
@@ -21,9 +22,9 @@ use crate::topic_table::Topic;
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 
 /// The indexes of the sums in [`QueueStats`].
-const MESSAGES: usize = 0;
-const BYTES: usize = 1;
-const LATENCY: usize = 2;
+const MESSAGES_INDEX: usize = 0;
+const BYTES_INDEX: usize = 1;
+const LATENCY_INDEX: usize = 2;
 
 /// Counts traffic, and finds the counters by their names in RocketMQ.
 #[derive(Clone, Copy)]
@@ -42,7 +43,7 @@ impl Statistics<'_> {
         let (stats, tick) = (&topic.stats, self.counters.tick());
         stats.put_nums.add([messages], 1, tick);
         stats.put_size.add([bytes], 1, tick);
-        stats.sizes.add(&MESSAGE_BYTES, bytes / messages.max(1));
+        stats.sizes.add(&MESSAGE_BYTES_BUCKETS, bytes / messages.max(1));
         let took = self.clock.now().since(now).max(0) as u64;
         self.counters.put_latency.add(took);
         stats.queues.add(queue, [messages, bytes, took], tick);
@@ -162,7 +163,7 @@ impl Statistics<'_> {
         let Some(topic) = topic.and_then(|topic| self.tables.topics.get(topic)) else { return };
         if is_commit {
             let seconds = now.0.saturating_sub(half.born_timestamp().0).max(0) / 1000;
-            topic.stats.commits.add(&TRANSACTION_SECONDS, seconds as u64);
+            topic.stats.commits.add(&TRANSACTION_SECONDS_BUCKETS, seconds as u64);
         } else {
             topic.stats.rollbacks.fetch_add(1, Ordering::Relaxed);
         }
@@ -185,9 +186,9 @@ impl Statistics<'_> {
         let has_details = self.settings.load().broker.enable_detail_stat;
         let of_queue = |queues: &QueueStats, queue: &str| {
             let nth = match name.rsplit('_').next() {
-                Some("NUMS") => MESSAGES,
-                Some("SIZE") => BYTES,
-                _ => LATENCY,
+                Some("NUMS") => MESSAGES_INDEX,
+                Some("SIZE") => BYTES_INDEX,
+                _ => LATENCY_INDEX,
             };
             queues.windows(queue.parse().ok()?, nth, tick)
         };

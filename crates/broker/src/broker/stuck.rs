@@ -26,11 +26,11 @@ use crate::topic_table::attributes::{MESSAGE_TYPE, MESSAGE_TYPE_LITE, MESSAGE_TY
 use crate::topic_table::queue_id;
 
 /// Most reads of the store in one scan. Only groups with a filter need them.
-const READS_MAX: usize = 256;
+const READS_PER_SCAN_MAX: usize = 256;
 
 /// The time between two scans, for this value of `queueStuckMillis`.
 pub(crate) fn scan_every_ms(limit_ms: i64) -> i64 {
-    (limit_ms / 6).clamp(100, crate::client::SCAN_EVERY_MS)
+    (limit_ms / 6).clamp(100, crate::client::SCAN_INTERVAL_MS)
 }
 
 /// A queue that had messages after the group's offset at the last scan.
@@ -94,7 +94,7 @@ impl StuckQueues {
         let (every_ms, mut next_scan) = (scan_every_ms(limit_ms), lock(&self.next_scan));
         if is_due(*next_scan, every_ms, now) {
             *next_scan = now.plus(every_ms);
-            let (before, mut reads) = (lock(&self.behind).clone(), READS_MAX);
+            let (before, mut reads) = (lock(&self.behind).clone(), READS_PER_SCAN_MAX);
             let of_group = |group: Arc<ConsumerGroup>| {
                 let before = before.get(&group.name).map_or(&[][..], Vec::as_slice);
                 let behind = heads.behind(&group, before, &mut reads, now);

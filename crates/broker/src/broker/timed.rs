@@ -18,7 +18,7 @@ use crate::stats::Traffic;
 use crate::{lite, outage};
 
 /// Most filters by properties that are evaluated when a message arrives.
-const FILTERS_AT_ARRIVAL: u32 = 64;
+const FILTERS_PER_ARRIVAL_MAX: u32 = 64;
 
 struct Watcher(Weak<Broker>);
 
@@ -103,7 +103,7 @@ impl Broker {
             // Beyond the limit, the message is not read here. Its consumers wake up and look for it
             // on their own threads.
             looks.set(looks.get() + 1);
-            if looks.get() > FILTERS_AT_ARRIVAL {
+            if looks.get() > FILTERS_PER_ARRIVAL_MAX {
                 return None;
             }
             let size = Some(arrival.size);
@@ -122,8 +122,10 @@ impl Broker {
         }
         if arrival.topic == METADATA_TOPIC {
             match arrival.queue_id {
-                deletion::QUEUE => self.clock.wake_at(TimedWork::Upkeep, self.clock.now()),
-                crate::tables::QUEUE => self.agreement().tables_arrived(),
+                deletion::DELETION_QUEUE_ID => {
+                    self.clock.wake_at(TimedWork::Upkeep, self.clock.now())
+                }
+                crate::tables::METADATA_QUEUE_ID => self.agreement().tables_arrived(),
                 _ => {}
             }
         }
@@ -181,14 +183,14 @@ impl Broker {
         next = earlier(next, self.lite_topics().run_lite(now));
         next = earlier(next, self.transactions.run_due(&self.transaction_context(), now));
         self.durability().update_high_watermark();
-        earlier(next, self.outage.is_on().then(|| now.plus(outage::CHECK_EVERY_MS)))
+        earlier(next, self.outage.is_on().then(|| now.plus(outage::CHECK_INTERVAL_MS)))
     }
 
     fn run_upkeep(&self, now: Millis) -> Option<Millis> {
         let monotonic = self.clock.monotonic(now);
         note_outage(self, now);
         let mut next = if self.outage.is_on() {
-            Some(now.plus(outage::CHECK_EVERY_MS))
+            Some(now.plus(outage::CHECK_INTERVAL_MS))
         } else {
             self.tables.locks.run_due(monotonic).map(|at| now.plus(at.since(monotonic)))
         };

@@ -37,24 +37,24 @@ use crate::tables::Tables;
 use crate::transaction::WorkError;
 use crate::transaction::half_queue::{HalfQueue, HalfState, Rules, TransactionOffsets};
 use crate::transaction::work::{self, Copied, Queues as _, Round, Turn};
-use stored::{HALF_QUEUE, StoredQueues};
+use stored::{HALF_QUEUE_ID, StoredQueues};
 
-pub(crate) use stored::COPY_ROOM;
 pub(crate) use stored::HalfMessage;
+pub(crate) use stored::RESERVED_PROPERTY_BYTES;
 
 /// Pause after the store has refused work, and before the offset of the op queue follows that of
 /// the half queue.
-const LOOK_AGAIN_MS: i64 = 1000;
+const RETRY_DELAY_MS: i64 = 1000;
 /// No round is due.
-const NEVER: i64 = i64::MAX;
+const NO_DEADLINE: i64 = i64::MAX;
 const HOUR_MS: i64 = 60 * 60 * 1000;
 /// A short `fileReservedTime` gives no transaction up, because the file of an open one is kept.
-const OPEN_HOURS_MIN: i32 = 72;
+const TRANSACTION_TTL_HOURS_MIN: i32 = 72;
 /// A start may always have to read this many bytes of log for transactions.
-const LOG_KEPT: u64 = 256 << 20;
+const REPLAY_ALLOWANCE_BYTES: u64 = 256 << 20;
 
 /// Most half messages that are read for one page of metrics.
-const HALVES_READ_MAX: usize = 1000;
+const HALF_MESSAGE_READS_MAX: usize = 1000;
 
 /// How a transaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,7 +187,7 @@ impl Transactions {
             && self.queue.load().is_none();
         let error = is_wanted.then(|| self.load(broker, now))?.err()?;
         tracing::error!(%error, "the open transactions are read again later");
-        Some(now.plus(LOOK_AGAIN_MS))
+        Some(now.plus(RETRY_DELAY_MS))
     }
 
     fn load(
@@ -244,8 +244,8 @@ impl Transactions {
     pub(crate) fn open_by_topic(&self, broker: &TransactionContext<'_>) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
         let Some(queue) = self.queue.load_full() else { return counts };
-        let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE).map_or(0, |end| end.0);
-        let (mut unread, first) = lock(&queue).open(end, HALVES_READ_MAX);
+        let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
+        let (mut unread, first) = lock(&queue).open(end, HALF_MESSAGE_READS_MAX);
         let queues = StoredQueues { broker };
         for half in first.into_iter().filter_map(|at| queues.half_message(at).ok().flatten()) {
             let topic = half.record().properties().get(REAL_TOPIC).unwrap_or_default();
@@ -295,7 +295,7 @@ impl Transactions {
             Ok(next) => next,
             Err(error) => {
                 tracing::error!(%error, "the work on transactions is tried again later");
-                Some(now.plus(LOOK_AGAIN_MS))
+                Some(now.plus(RETRY_DELAY_MS))
             }
         }
     }
@@ -359,8 +359,10 @@ impl Transactions {
             answers_since: broker.outage.last(now).max(loaded_at).min(now),
             timeout_ms: settings.broker.transaction_time_out,
             check_max: settings.broker.transaction_check_max,
-            reserved_ms: i64::from(settings.store.file_reserved_time.max(OPEN_HOURS_MIN)) * HOUR_MS,
-            log_kept: LOG_KEPT,
+            reserved_ms: i64::from(
+                settings.store.file_reserved_time.max(TRANSACTION_TTL_HOURS_MIN),
+            ) * HOUR_MS,
+            log_kept: REPLAY_ALLOWANCE_BYTES,
             expires_before: self.expires_before.load(Ordering::Acquire),
         };
         let queues = StoredQueues { broker };
@@ -370,9 +372,9 @@ impl Transactions {
             None => {
                 let due = self.round_due.load(Ordering::Acquire);
                 if !is_due(Millis(due), settings.broker.transaction_check_interval, now) {
-                    return Ok((due != NEVER).then_some(Millis(due)));
+                    return Ok((due != NO_DEADLINE).then_some(Millis(due)));
                 }
-                self.round_due.store(NEVER, Ordering::Release);
+                self.round_due.store(NO_DEADLINE, Ordering::Release);
                 if self.offsets_were_set(broker) {
                     tracing::warn!(
                         "consumer offsets of {TRANSACTION_GROUP} were set, so the half messages are read again"
@@ -388,14 +390,14 @@ impl Transactions {
         }
         *under_way = None;
         // Some stored messages may not be dispatched yet.
-        let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE).map_or(0, |end| end.0);
+        let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
         let queue = lock(shared);
         let is_behind = queue.next() < end.max(self.end.load(Ordering::Acquire));
         if is_behind || queue.has_copies() || queue.has_immune() {
             self.arm(broker.clock, settings, now);
         }
         let due = self.round_due.load(Ordering::Acquire);
-        Ok((due != NEVER).then_some(Millis(due)))
+        Ok((due != NO_DEADLINE).then_some(Millis(due)))
     }
 
     /// Commits the queue's offsets as consumer offsets. Returns when to look again.
@@ -406,7 +408,7 @@ impl Transactions {
         now: Millis,
     ) -> Option<Millis> {
         let is_kept = self.keep_agreed(broker, queue, now);
-        (!is_kept || queue.has_progress()).then(|| now.plus(LOOK_AGAIN_MS))
+        (!is_kept || queue.has_progress()).then(|| now.plus(RETRY_DELAY_MS))
     }
 
     /// Returns false if the group has not yet agreed on the records that the offsets depend on.
@@ -436,7 +438,7 @@ impl Transactions {
         if *kept != Some(progress) || progress.half > 0 && offsets.committed(half).is_none() {
             let commit = |topic, offset: u64| {
                 let key =
-                    GroupQueue { topic, group: TRANSACTION_GROUP, queue: HALF_QUEUE.0 as i32 };
+                    GroupQueue { topic, group: TRANSACTION_GROUP, queue: HALF_QUEUE_ID.0 as i32 };
                 offsets.commit(key, offset as i64, now);
             };
             commit(HALF_TOPIC, progress.half);
@@ -479,7 +481,7 @@ pub(super) fn for_each_open(
 ) -> Result<(), WorkError> {
     let queues = StoredQueues { broker };
     let queue = work::load(&queues, stored_progress(broker), now)?;
-    let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE).map_or(0, |end| end.0);
+    let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
     for offset in queue.open(end, usize::MAX).1 {
         if let Some(half) = queues.half_message(offset)?
             && queue.state_of(offset, || half.identity()) == HalfState::Open(offset)
@@ -519,9 +521,9 @@ fn op_due(queue: &HalfQueue, settings: &Settings) -> Option<Millis> {
 fn stored_progress(broker: &TransactionContext<'_>) -> TransactionOffsets {
     let of = |topic| {
         let store = broker.store;
-        let end = store.max_offset(topic, HALF_QUEUE).map_or(0, |end| end.0);
-        let first = store.min_offset(topic, HALF_QUEUE).map_or(0, |first| first.0);
-        let key = GroupQueue { topic, group: TRANSACTION_GROUP, queue: HALF_QUEUE.0 as i32 };
+        let end = store.max_offset(topic, HALF_QUEUE_ID).map_or(0, |end| end.0);
+        let first = store.min_offset(topic, HALF_QUEUE_ID).map_or(0, |first| first.0);
+        let key = GroupQueue { topic, group: TRANSACTION_GROUP, queue: HALF_QUEUE_ID.0 as i32 };
         broker.tables.offsets.take_reset(key);
         let committed = broker.tables.offsets.committed(key).unwrap_or(0);
         u64::try_from(committed).unwrap_or(0).clamp(first.min(end), end)

@@ -11,7 +11,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
 use super::notices::Notices;
-use super::{CONSUMER_BYTES_MAX, Member, Members, Memberships, SCAN_EVERY_MS};
+use super::{CONSUMER_BYTES_MAX, Member, Members, Memberships, SCAN_INTERVAL_MS};
 use crate::clock::is_due;
 use crate::filter::Filter;
 use crate::swap_map::SwapMap;
@@ -19,8 +19,8 @@ use crate::swap_map::SwapMap;
 /// Bytes of a member, of a subscription, of a tag and of a tag's hash, each without its texts.
 const MEMBER_LEN: usize = 256;
 const SUBSCRIPTION_LEN: usize = 768;
-const TAG_LEN: usize = 80;
-const CODE_LEN: usize = 16;
+const TAG_OVERHEAD_BYTES: usize = 80;
+const TAG_HASH_OVERHEAD_BYTES: usize = 16;
 
 /// One group's subscription to one topic.
 pub(crate) struct Subscription {
@@ -39,8 +39,8 @@ impl Subscription {
             + data.sub_string.len()
             + data.expression_type.len()
             + data.filter_class_source.as_ref().map_or(0, String::len);
-        let tags: usize = data.tags_set.iter().map(|tag| TAG_LEN + tag.len()).sum();
-        (SUBSCRIPTION_LEN + texts + tags + CODE_LEN * data.code_set.len()) as u64
+        let tags: usize = data.tags_set.iter().map(|tag| TAG_OVERHEAD_BYTES + tag.len()).sum();
+        (SUBSCRIPTION_LEN + texts + tags + TAG_HASH_OVERHEAD_BYTES * data.code_set.len()) as u64
     }
 }
 
@@ -192,7 +192,7 @@ impl Consumers {
         let name = group.name.clone();
         let share = self.bytes.take(holder.clone(), member_bytes(&member));
         writer.memberships.insert(connection, name.clone(), share);
-        writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
+        writer.next_scan.get_or_insert(now.plus(SCAN_INTERVAL_MS));
         let pops = beat.consume_type == ConsumeType::Pop;
         let was_mixed = group.members.is_mixed();
         let is_new_member = join(&group, Member { pops, ..member }, now);
@@ -276,7 +276,7 @@ impl Consumers {
     /// [`send_notices`](Self::send_notices) after this.
     pub(crate) fn run_due(&self, now: Millis, notify: impl Fn(&str) -> bool) -> Option<Millis> {
         let next_scan = lock(&self.writer).next_scan?;
-        if !is_due(next_scan, SCAN_EVERY_MS, now) {
+        if !is_due(next_scan, SCAN_INTERVAL_MS, now) {
             return Some(next_scan);
         }
         for group in self.all() {
@@ -287,7 +287,7 @@ impl Consumers {
             }
         }
         let mut writer = lock(&self.writer);
-        writer.next_scan = (self.groups.len() > 0).then(|| now.plus(SCAN_EVERY_MS));
+        writer.next_scan = (self.groups.len() > 0).then(|| now.plus(SCAN_INTERVAL_MS));
         writer.next_scan
     }
 

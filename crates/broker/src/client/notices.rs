@@ -12,10 +12,10 @@ use skua_protocol::Millis;
 
 /// The time between two notices to a large group, or after two changes within one pause. So a consumer
 /// then gets at most three notices in a second.
-pub(crate) const PAUSE_MS: i64 = 400;
-const SHORT_PAUSE_MS: i64 = 25;
+pub(crate) const NOTIFY_DEBOUNCE_MS: i64 = 400;
+const SHORT_DEBOUNCE_MS: i64 = 25;
 /// The most members of a small group.
-const SMALL: usize = 16;
+const SMALL_GROUP_MEMBERS_MAX: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct Notices {
@@ -34,8 +34,8 @@ struct Pause {
 
 impl Pause {
     fn end(&self) -> Millis {
-        let is_short = self.members <= SMALL && self.changes <= 1;
-        self.since.plus(if is_short { SHORT_PAUSE_MS } else { PAUSE_MS })
+        let is_short = self.members <= SMALL_GROUP_MEMBERS_MAX && self.changes <= 1;
+        self.since.plus(if is_short { SHORT_DEBOUNCE_MS } else { NOTIFY_DEBOUNCE_MS })
     }
 }
 
@@ -96,6 +96,6 @@ mod tests {
         assert_eq!(told(0, 5, 30), [0, 30, 60, 90, 120]);
         assert_eq!(told(0, 2, 5), [0, 25]);
         assert_eq!(told(0, 200, 5), [0, 400, 800, 1200]);
-        assert_eq!(told(SMALL, 20, 30), [0, 400, 800]);
+        assert_eq!(told(SMALL_GROUP_MEMBERS_MAX, 20, 30), [0, 400, 800]);
     }
 }

@@ -11,12 +11,12 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
 use super::requests::Requests;
-use super::{Member, Members, Memberships, SCAN_EVERY_MS};
+use super::{Member, Members, Memberships, SCAN_INTERVAL_MS};
 use crate::clock::is_due;
 use crate::swap_map::SwapMap;
 
 /// Bytes for the members of all groups, and for one member without its names.
-const BYTES_MAX: u64 = 256 << 20;
+const PRODUCER_BYTES_MAX: u64 = 256 << 20;
 const MEMBER_LEN: usize = 256;
 
 /// The clients by their ids and connections, each with the number of its groups.
@@ -100,7 +100,7 @@ impl Producers {
     pub(crate) fn beat(&self, member: Member, group: &str, now: Millis) -> bool {
         let mut writer = lock(&self.writer);
         let connection = member.peer.id();
-        writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
+        writer.next_scan.get_or_insert(now.plus(SCAN_INTERVAL_MS));
         let before = self.get(group);
         let known = before.as_ref().and_then(|group| group.get(connection));
         match known {
@@ -108,7 +108,7 @@ impl Producers {
             None => {
                 let len = (MEMBER_LEN + 2 * (member.client_id.len() + group.len())) as u64;
                 let holder = member.peer.holder();
-                if !writer.bytes.has_room(BYTES_MAX, &holder, len) {
+                if !writer.bytes.has_room(PRODUCER_BYTES_MAX, &holder, len) {
                     return false;
                 }
                 let share = writer.bytes.take(holder, len);
@@ -141,7 +141,7 @@ impl Producers {
     /// Removes silent clients, and closes their connections. Returns when to call this again.
     pub(crate) fn run_due(&self, now: Millis) -> Option<Millis> {
         let next_scan = lock(&self.writer).next_scan?;
-        if !is_due(next_scan, SCAN_EVERY_MS, now) {
+        if !is_due(next_scan, SCAN_INTERVAL_MS, now) {
             return Some(next_scan);
         }
         for (name, group) in self.all() {
@@ -152,7 +152,7 @@ impl Producers {
             }
         }
         let mut writer = lock(&self.writer);
-        writer.next_scan = (self.groups.len() > 0).then(|| now.plus(SCAN_EVERY_MS));
+        writer.next_scan = (self.groups.len() > 0).then(|| now.plus(SCAN_INTERVAL_MS));
         writer.next_scan
     }
 

@@ -8,11 +8,11 @@ use skua_protocol::Millis;
 use skua_protocol::body::{EXPRESSION_TAG, SubscriptionData};
 use skua_protocol::sync::lock;
 
-use super::SCAN_EVERY_MS;
+use super::SCAN_INTERVAL_MS;
 use crate::clock::is_due;
 
 /// The memory of all subscriptions, and of one subscription without its texts, in bytes.
-const BYTES_MAX: usize = 32 << 20;
+const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
 const SUBSCRIPTION_LEN: usize = 256;
 
 struct Subscribed {
@@ -66,7 +66,7 @@ impl PulledSubscriptions {
         let new = Subscribed { expression: expression.into(), kind: kind.into(), at: now };
         let memory = new.memory(group, topic);
         // Only admin requests read it, so it may be left out to limit the memory.
-        if *bytes + memory <= BYTES_MAX {
+        if *bytes + memory <= SUBSCRIPTION_BYTES_MAX {
             *bytes += memory;
             by_name.entry(group.into()).or_default().insert(topic.into(), new);
         }
@@ -75,10 +75,10 @@ impl PulledSubscriptions {
     /// Removes the expired subscriptions from time to time, if they may soon take the room of others.
     pub(crate) fn expire_due(&self, expire_after_ms: i64, now: Millis) {
         let Groups { by_name, bytes, next_scan } = &mut *lock(&self.groups);
-        if *bytes < BYTES_MAX / 2 || !is_due(*next_scan, SCAN_EVERY_MS, now) {
+        if *bytes < SUBSCRIPTION_BYTES_MAX / 2 || !is_due(*next_scan, SCAN_INTERVAL_MS, now) {
             return;
         }
-        (*bytes, *next_scan) = (0, now.plus(SCAN_EVERY_MS));
+        (*bytes, *next_scan) = (0, now.plus(SCAN_INTERVAL_MS));
         by_name.retain(|group, topics| {
             topics.retain(|_, known| now.since(known.at) <= expire_after_ms);
             *bytes += topics.iter().map(|(topic, known)| known.memory(group, topic)).sum::<usize>();
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn expired_subscriptions_make_room_for_new_ones() {
         let subscriptions = PulledSubscriptions::default();
-        let long = "a".repeat(BYTES_MAX / 4);
+        let long = "a".repeat(SUBSCRIPTION_BYTES_MAX / 4);
         for topic in ["T0", "T1", "T2", "T3"] {
             subscriptions.note(("g", topic), ("SQL92", &long), Millis(0));
         }

@@ -10,7 +10,7 @@ use skua_protocol::properties::{CORRELATION_ID, Properties, REPLY_TO_CLIENT};
 use skua_protocol::sync::lock;
 
 /// Requests that are kept for each user.
-const OF_USER_MAX: usize = 16_384;
+const REQUESTS_PER_USER_MAX: usize = 16_384;
 
 #[derive(Default)]
 pub(crate) struct Requests {
@@ -39,7 +39,7 @@ impl Requests {
         let own = by_user.entry(user.into());
         entry.insert(own.key().clone());
         let own = own.or_default();
-        if own.len() >= OF_USER_MAX
+        if own.len() >= REQUESTS_PER_USER_MAX
             && let Some(oldest) = own.pop_front()
         {
             users.remove(&oldest);

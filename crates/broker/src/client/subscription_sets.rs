@@ -13,16 +13,16 @@ use skua_protocol::{Millis, by_name, names};
 use super::{CONSUMER_BYTES_MAX, Member, Members};
 
 /// The subscriptions of a consumer with more topics are not kept, to limit the memory.
-const KEPT_TOPICS_MAX: usize = 1024;
+const TRACKED_TOPICS_MAX: usize = 1024;
 /// A longer expression keeps its start and a hash.
 const EXPRESSION_CHARS_MAX: usize = 200;
 /// Limits of an answer: sets, client ids of a set, and topics.
-const SETS_MAX: usize = 8;
+const SUBSCRIPTION_SETS_MAX: usize = 8;
 const CLIENTS_MAX: usize = 16;
 const TOPICS_MAX: usize = 32;
 
 /// Bytes of a [`TopicFilter`] without its texts.
-const FILTER_LEN: usize = 96;
+const FILTER_OVERHEAD_BYTES: usize = 96;
 
 /// The subscriptions of one or more consumers, sorted by topic.
 pub(super) struct TopicFilters {
@@ -56,13 +56,14 @@ impl Members {
         let Some(member) = self.get(connection) else { return };
         // Clients subscribe to their retry topic by themselves, and only some kinds of them do.
         let own = all.iter().filter(|data| !data.topic.starts_with(names::RETRY_PREFIX));
-        let mut filters: Vec<_> = own.take(KEPT_TOPICS_MAX + 1).map(filter_of).collect();
+        let mut filters: Vec<_> = own.take(TRACKED_TOPICS_MAX + 1).map(filter_of).collect();
         filters.sort();
         // A consumer that assigns queues to itself has no subscriptions.
-        let kept = (1..=KEPT_TOPICS_MAX).contains(&filters.len()).then(|| {
+        let kept = (1..=TRACKED_TOPICS_MAX).contains(&filters.len()).then(|| {
             let of_first = self.first().and_then(|first| lock(&first.subscriptions).clone());
             of_first.filter(|shared| *shared.list == *filters).or_else(|| {
-                let of_one = |it: &TopicFilter| FILTER_LEN + it.topic.len() + it.expression.len();
+                let of_one =
+                    |it: &TopicFilter| FILTER_OVERHEAD_BYTES + it.topic.len() + it.expression.len();
                 let len = filters.iter().map(of_one).sum::<usize>() as u64;
                 let holder = member.peer.holder();
                 bytes.has_room(CONSUMER_BYTES_MAX, &holder, len).then(|| {
@@ -87,7 +88,7 @@ impl Members {
         }
         let mut sets = Vec::from_iter(sets);
         sets.sort_by_key(|(_, members)| std::cmp::Reverse(members.len()));
-        sets.truncate(SETS_MAX);
+        sets.truncate(SUBSCRIPTION_SETS_MAX);
         let is_in_all =
             |filter: &TopicFilter| sets.iter().all(|(set, _)| set.binary_search(filter).is_ok());
         let differing = sets.iter().flat_map(|(set, _)| set.iter()).filter(|it| !is_in_all(it));

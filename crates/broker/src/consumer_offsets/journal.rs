@@ -9,9 +9,11 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::names::split_topic_and_group;
 use skua_protocol::sync::lock;
 
-use super::{ConsumerOffsets, GroupOffsets, LocalCommit, SEPARATOR};
+use super::{ConsumerOffsets, GroupOffsets, LocalCommit, TOPIC_GROUP_SEPARATOR};
 use crate::group_queue::GroupQueue;
-use crate::table_change::{CONFIGS_MAX, Change, LoggedTable, OFFSETS_MAX, OffsetChanges};
+use crate::table_change::{
+    CONFIGS_PER_RECORD_MAX, Change, LoggedTable, OFFSETS_PER_RECORD_MAX, OffsetChanges,
+};
 
 /// A record gets no further offset after so many bytes of names.
 const NAMES_LEN_MAX: usize = 64 << 10;
@@ -107,7 +109,8 @@ impl ConsumerOffsets {
         for shard in &self.shards {
             for (topic, groups) in lock(shard).iter_mut() {
                 for (group, progress) in groups.iter_mut() {
-                    let logged = whole.offset_table.get(&format!("{topic}{SEPARATOR}{group}"));
+                    let logged =
+                        whole.offset_table.get(&format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}"));
                     for marks in &mut progress.queues {
                         marks.reset = None;
                         if !marks.local && logged.is_none_or(|it| !it.contains_key(&marks.queue)) {
@@ -127,7 +130,7 @@ impl LoggedTable for ConsumerOffsets {
     fn entry_names(&self) -> Vec<String> {
         let pairs = self.committed_pairs().into_iter();
         let mut names: Vec<_> =
-            pairs.map(|(topic, group)| format!("{topic}{SEPARATOR}{group}")).collect();
+            pairs.map(|(topic, group)| format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}")).collect();
         names.sort();
         names
     }
@@ -149,11 +152,13 @@ impl LoggedTable for ConsumerOffsets {
         let (keys, removed_topics, removed_groups) = {
             let Changes { keys, topics, groups } = &mut *lock(&self.journal.changes);
             // A record that is too long for the log would block all later changes.
-            let some =
-                |names: &mut Vec<_>| names.split_off(names.len().saturating_sub(CONFIGS_MAX));
+            let some = |names: &mut Vec<_>| {
+                names.split_off(names.len().saturating_sub(CONFIGS_PER_RECORD_MAX))
+            };
             let (removed_topics, removed_groups) = (some(topics), some(groups));
             // Offsets wait for the removals, because a later removal would drop them.
-            let most = if topics.is_empty() && groups.is_empty() { OFFSETS_MAX } else { 0 };
+            let most =
+                if topics.is_empty() && groups.is_empty() { OFFSETS_PER_RECORD_MAX } else { 0 };
             let mut len = 0;
             let fitting = keys.iter().take(most).take_while(|key| {
                 let has_room = len < NAMES_LEN_MAX;
@@ -171,7 +176,7 @@ impl LoggedTable for ConsumerOffsets {
                 (marks.committed, std::mem::take(&mut marks.back))
             });
             if let Some(offset) = offset {
-                let key = format!("{topic}{SEPARATOR}{group}");
+                let key = format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}");
                 if is_back {
                     taken.set_back.entry(key.clone()).or_default().insert(queue);
                 }

@@ -11,7 +11,7 @@ use crate::group_queue::GroupQueue;
 
 /// The most pops of a topic and group that are remembered one by one. Above this number, the last
 /// pops of a queue are merged.
-const KEPT_MAX: usize = 16;
+const TRACKED_POPS_MAX: usize = 16;
 
 /// A pop whose check point was not agreed on when it was last looked at.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +60,7 @@ impl ConsumerOffsets {
         self.with_mut(group, topic, |progress| {
             let popped = &mut progress.popped;
             popped.retain(|pop| pop.end > confirmed);
-            let is_full = popped.len() >= KEPT_MAX;
+            let is_full = popped.len() >= TRACKED_POPS_MAX;
             match popped.iter_mut().rfind(|pop| pop.queue == queue) {
                 Some(last) if is_full => (last.from, last.end) = (last.from.min(from), end),
                 _ => popped.push(Popped { queue, from, end }),

@@ -15,18 +15,18 @@ use skua_protocol::sync::lock;
 use super::{ConsumerOffsets, GroupOffsets};
 
 /// The longest table: about a million queues.
-const LEN_MAX: u64 = 32 << 20;
+const OFFSET_TABLE_LEN_MAX: u64 = 32 << 20;
 /// The longest answer with a table. The frame also has a header.
-pub(crate) const ANSWER_LEN_MAX: usize = FRAME_LEN_MAX - (64 << 10);
+pub(crate) const RESPONSE_LEN_MAX: usize = FRAME_LEN_MAX - (64 << 10);
 /// The longest text of one queue: `"1023":-9223372036854775808,`.
-const QUEUE_LEN: u64 = 28;
+const QUEUE_JSON_LEN: u64 = 28;
 /// The text around topic and group: `"@":{},`.
-const PAIR_LEN: u64 = 7;
+const TOPIC_GROUP_JSON_OVERHEAD: u64 = 7;
 
 /// The table has no room for new offsets of this client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the offsets of all consumer groups take {taken} bytes of at most {LEN_MAX}, and {own} of them \
+    "the offsets of all consumer groups take {taken} bytes of at most {OFFSET_TABLE_LEN_MAX}, and {own} of them \
      are of this client, so it gets no room for {queues} new ones; delete groups or topics that \
      are not used"
 )]
@@ -63,7 +63,7 @@ impl Room {
 
     /// Counts a topic and group that is no longer in the table.
     pub(crate) fn remove(&self, topic: &str, group: &str, progress: &GroupOffsets) {
-        let len = pair_len(topic, group) + progress.queues.len() as u64 * QUEUE_LEN;
+        let len = pair_len(topic, group) + progress.queues.len() as u64 * QUEUE_JSON_LEN;
         self.taken.fetch_sub(len, Ordering::Relaxed);
         let Some(Charge { holder, len }) = &progress.charge else { return };
         let mut holders = lock(&self.holders);
@@ -84,7 +84,7 @@ impl Room {
     ) {
         let added = progress.queues.len() - before.unwrap_or(0);
         let pair = if before.is_none() { pair_len(topic, group) } else { 0 };
-        let len = pair + added as u64 * QUEUE_LEN;
+        let len = pair + added as u64 * QUEUE_JSON_LEN;
         if len > 0 {
             self.add(progress, len);
         }
@@ -93,11 +93,11 @@ impl Room {
     fn check(&self, len: u64, queues: usize, holder: &Holder) -> Result<(), OffsetsFull> {
         let taken = self.taken.load(Ordering::Relaxed);
         // Nobody has more than all together, so usually there is no need to look.
-        if may_take(LEN_MAX, taken + len, taken + len) {
+        if may_take(OFFSET_TABLE_LEN_MAX, taken + len, taken + len) {
             return Ok(());
         }
         let own = lock(&self.holders).get(holder).copied().unwrap_or(0);
-        if may_take(LEN_MAX, taken + len, own + len) {
+        if may_take(OFFSET_TABLE_LEN_MAX, taken + len, own + len) {
             Ok(())
         } else {
             Err(OffsetsFull { taken, own, queues })
@@ -106,7 +106,7 @@ impl Room {
 }
 
 fn pair_len(topic: &str, group: &str) -> u64 {
-    (topic.len() + group.len()) as u64 + PAIR_LEN
+    (topic.len() + group.len()) as u64 + TOPIC_GROUP_JSON_OVERHEAD
 }
 
 impl ConsumerOffsets {
@@ -130,7 +130,7 @@ impl ConsumerOffsets {
 
     /// How much of its room the table takes, from 0 to 100. From 87 on, one client may get no more.
     pub(crate) fn percent_taken(&self) -> u64 {
-        self.text_len() * 100 / LEN_MAX
+        self.text_len() * 100 / OFFSET_TABLE_LEN_MAX
     }
 
     /// Adds entries for the queues if they are missing, at the expense of the client that asks for
@@ -151,7 +151,7 @@ impl ConsumerOffsets {
         let pair = if missing.is_none() { pair_len(topic, group) } else { 0 };
         let missing = missing.unwrap_or_else(|| queues.clone().count());
         let holder = holder();
-        self.room.check(pair + missing as u64 * QUEUE_LEN, missing, &holder)?;
+        self.room.check(pair + missing as u64 * QUEUE_JSON_LEN, missing, &holder)?;
         self.with_mut(group, topic, |progress| {
             progress.charge.get_or_insert(Charge { holder, len: 0 });
             for queue in queues {
@@ -200,7 +200,7 @@ mod tests {
         // Entries that exist need no room.
         assert!(table.make_room("group-1-0", "wide", 0..4096, || holder(1)).is_ok());
         let error = table.make_room("more", "wide", 0..4096, || holder(1)).expect_err("full");
-        assert!(error.to_string().contains(&LEN_MAX.to_string()), "{error}");
+        assert!(error.to_string().contains(&OFFSET_TABLE_LEN_MAX.to_string()), "{error}");
         assert!(table.percent_taken() > 87);
 
         table.remove_topic("wide");

@@ -8,7 +8,7 @@ use crate::files::tests::MemoryFiles;
 use crate::group_queue::GroupQueue;
 
 fn file_with(content: &[u8]) -> ConfigFile {
-    let file = ConfigFile::new(Arc::new(MemoryFiles::default()), FILE);
+    let file = ConfigFile::new(Arc::new(MemoryFiles::default()), CONSUMER_OFFSET_FILE);
     let saved: Result<(), SaveError> = file.save(|| content.to_vec());
     saved.expect("memory");
     file
@@ -116,7 +116,7 @@ fn committed(table: &ConsumerOffsets) -> Known {
 fn play(seed: u64) {
     let mut chance = Random(seed);
     let files = std::sync::Arc::new(crate::files::tests::MemoryFiles::default());
-    let file = ConfigFile::new(files, FILE);
+    let file = ConfigFile::new(files, CONSUMER_OFFSET_FILE);
     let mut table = ConsumerOffsets::new(1, Millis(0));
     let (mut known, mut written) = (Known::new(), Known::new());
     let mut resets = BTreeMap::new();

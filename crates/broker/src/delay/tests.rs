@@ -178,10 +178,10 @@ fn javas_progress_file_is_understood() {
         1:2,18:0}}"#;
     let files = std::sync::Arc::new(crate::files::tests::MemoryFiles::default());
     let file_of = |name| ConfigFile::new(files.clone(), name);
-    file_of(FILE).save(|| file.into()).expect("memory");
+    file_of(DELAY_OFFSET_FILE).save(|| file.into()).expect("memory");
     let rules = SaveRules { interval_ms: 10_000, version_step: 200 };
-    let levels =
-        DelayLevels::open(&[1_000; 18], 0, file_of(FILE), rules, Millis(0)).expect("Java's");
+    let levels = DelayLevels::open(&[1_000; 18], 0, file_of(DELAY_OFFSET_FILE), rules, Millis(0))
+        .expect("Java's");
     assert_eq!(levels.levels[0].next.load(Ordering::Relaxed), 2);
     let text = String::from_utf8(levels.encode()).expect("JSON");
     assert!(text.contains("\"counter\":17") && text.contains("\"1\":2"), "{text}");

@@ -23,10 +23,10 @@ use events::{Events, Round};
 type Name = Arc<str>;
 
 /// A new client of a wildcard group gets events for existing messages after this time.
-const WILDCARD_FIRST_MS: i64 = 5_000;
+const WILDCARD_INITIAL_DELAY_MS: i64 = 5_000;
 /// In the subscription of a wildcard client, `parent@group` stands for all lite topics of the
 /// parent.
-const WILDCARD_MARK: char = '@';
+const WILDCARD_SEPARATOR: char = '@';
 /// Clients with a subscription, which may be empty.
 const CLIENTS_MAX: usize = 131_072;
 
@@ -342,7 +342,7 @@ impl LiteClients {
         }
         self.pairs += 1;
         if at.broker.group(&group).wildcard {
-            self.schedule(Round::Wildcard { group }, WILDCARD_FIRST_MS, at.now);
+            self.schedule(Round::Wildcard { group }, WILDCARD_INITIAL_DELAY_MS, at.now);
         } else if at.broker.max_offset(queue) > 0 {
             self.dispatch(Some(&group), queue, None, at);
         } else {
@@ -394,7 +394,7 @@ impl LiteClients {
 }
 
 fn wildcard_mark(parent: &str, group: &str) -> Name {
-    format!("{parent}{WILDCARD_MARK}{group}").into()
+    format!("{parent}{WILDCARD_SEPARATOR}{group}").into()
 }
 
 fn reset(queue: &Name, by: Subscriber<'_>, start: Start, at: &mut Change<'_>) {

@@ -23,11 +23,11 @@ use crate::topic_table::attributes::{
 };
 use clients::LiteClients;
 
-const SEPARATOR: char = '$';
+const LITE_TOPIC_SEPARATOR: char = '$';
 /// The only queue id of a light queue.
-pub(crate) const QUEUE: i32 = 0;
+pub(crate) const LITE_QUEUE_ID: i32 = 0;
 /// The revive queue id in receipts of lite topics.
-pub(crate) const REVIVE_QUEUE: i32 = 999;
+pub(crate) const REVIVE_QUEUE_ID: i32 = 999;
 
 /// The light queue of a lite topic; `None` if either name is empty, or if the lite topic's name has
 /// a sign that would make it the name of other queues.
@@ -35,24 +35,26 @@ pub(crate) fn queue_name(parent: &str, lite: &str) -> Option<String> {
     (fits(parent, lite)
         && !parent.is_empty()
         && !lite.is_empty()
-        && !lite.contains([SEPARATOR, ',']))
-    .then(|| format!("{LITE_PREFIX}{parent}{SEPARATOR}{lite}"))
+        && !lite.contains([LITE_TOPIC_SEPARATOR, ',']))
+    .then(|| format!("{LITE_PREFIX}{parent}{LITE_TOPIC_SEPARATOR}{lite}"))
 }
 
 /// The beginning of the names of a parent's light queues.
 pub(crate) fn prefix_of(parent: &str) -> String {
-    format!("{LITE_PREFIX}{parent}{SEPARATOR}")
+    format!("{LITE_PREFIX}{parent}{LITE_TOPIC_SEPARATOR}")
 }
 
 /// Whether the name of the light queue is short enough for a folder.
 pub(crate) fn fits(parent: &str, lite: &str) -> bool {
-    LITE_PREFIX.len() + parent.len() + SEPARATOR.len_utf8() + lite.len() <= PREFIXED_TOPIC_LEN_MAX
+    LITE_PREFIX.len() + parent.len() + LITE_TOPIC_SEPARATOR.len_utf8() + lite.len()
+        <= PREFIXED_TOPIC_LEN_MAX
 }
 
 /// The parent and the lite topic of a light queue.
 fn split(queue: &str) -> Option<(&str, &str)> {
-    let (parent, lite) = queue.strip_prefix(LITE_PREFIX)?.split_once(SEPARATOR)?;
-    (!parent.is_empty() && !lite.is_empty() && !lite.contains(SEPARATOR)).then_some((parent, lite))
+    let (parent, lite) = queue.strip_prefix(LITE_PREFIX)?.split_once(LITE_TOPIC_SEPARATOR)?;
+    (!parent.is_empty() && !lite.is_empty() && !lite.contains(LITE_TOPIC_SEPARATOR))
+        .then_some((parent, lite))
 }
 
 pub(crate) fn parent_of(queue: &str) -> Option<&str> {

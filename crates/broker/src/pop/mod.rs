@@ -33,12 +33,12 @@ use revive::Revival;
 
 /// Most pending check points. When few are left, pops of the users with the most are refused as
 /// busy.
-pub(crate) const PENDING_MAX: usize = 1_000_000;
+pub(crate) const PENDING_CHECK_POINTS_MAX: usize = 1_000_000;
 /// Longest time for which a popped message is invisible. RocketMQ's timer takes no longer delays
 /// (the default of `timerMaxDelaySec`).
 pub(crate) const INVISIBLE_MS_MAX: i64 = 3 * 24 * 60 * 60 * 1000;
 /// Number of locks for queues. Two queues may share a lock.
-const STRIPES: usize = 1024;
+const LOCK_STRIPES: usize = 1024;
 
 /// The offsets of groups that were found so far in each revive queue. Empty if the committed offsets
 /// are known to be as new as the check points.
@@ -83,7 +83,7 @@ impl PopState {
             is_recovered: AtomicBool::new(false),
             turn: AtomicU32::new(0),
             users: GroupUsers::default(),
-            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
+            stripes: (0..LOCK_STRIPES).map(|_| Mutex::default()).collect(),
             hasher: RandomState::new(),
         }
     }
@@ -116,7 +116,7 @@ impl PopState {
 
     /// Whether a user may have one more check point for a group.
     pub(crate) fn has_room(&self, holder: &Holder, group: &str) -> bool {
-        let (whole, taken) = (PENDING_MAX as u64, self.pending() as u64);
+        let (whole, taken) = (PENDING_CHECK_POINTS_MAX as u64, self.pending() as u64);
         self.users.note(holder, group, whole, taken);
         // No user has more than all together, so usually there is no need to count.
         may_take(whole, taken, taken) || {
@@ -133,7 +133,7 @@ impl PopState {
     }
 
     fn stripe_of(&self, key: GroupQueue<&str>) -> usize {
-        self.hasher.hash_one(key) as usize % STRIPES
+        self.hasher.hash_one(key) as usize % LOCK_STRIPES
     }
 
     fn stripe(&self, key: GroupQueue<&str>) -> &Mutex<()> {

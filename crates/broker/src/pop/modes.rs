@@ -8,10 +8,10 @@ use skua_protocol::json;
 use skua_protocol::sync::lock;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Journal, LoggedTable};
 
 /// Name of the file under `config/`.
-pub(crate) const FILE: &str = "messageRequestMode.json";
+pub(crate) const REQUEST_MODE_FILE: &str = "messageRequestMode.json";
 
 pub(crate) struct Modes {
     modes: Mutex<MessageRequestModes>,
@@ -92,10 +92,11 @@ impl LoggedTable for Modes {
 
     fn take_changes(&self, change: &mut Change) {
         let modes = &lock(&self.modes).message_request_mode_map;
-        change.modes = lock(&self.journal).take(DataVersion::default(), CONFIGS_MAX, |name| {
-            let [topic, group]: [String; 2] = serde_json::from_str(name).ok()?;
-            modes.get(&topic)?.get(&group).cloned()
-        });
+        change.modes =
+            lock(&self.journal).take(DataVersion::default(), CONFIGS_PER_RECORD_MAX, |name| {
+                let [topic, group]: [String; 2] = serde_json::from_str(name).ok()?;
+                modes.get(&topic)?.get(&group).cloned()
+            });
     }
 
     fn put_back(&self, change: &mut Change) {

@@ -16,20 +16,20 @@ use skua_protocol::{Millis, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::group_queue::GroupQueue;
-use crate::table_change::{Change, Journal, LoggedTable, ORDERS_MAX, OrderInfo};
+use crate::table_change::{Change, Journal, LoggedTable, ORDER_INFOS_PER_RECORD_MAX, OrderInfo};
 
 /// Name of the file under `config/`.
-pub(crate) const FILE: &str = "consumerOrderInfo.json";
-const SEPARATOR: char = '@';
+pub(crate) const ORDER_INFO_FILE: &str = "consumerOrderInfo.json";
+const TOPIC_GROUP_SEPARATOR: char = '@';
 /// Entries without a pop for this long are removed.
-const FORGOTTEN_AFTER_MS: i64 = 24 * 60 * 60 * 1000;
+const ORDER_INFO_TTL_MS: i64 = 24 * 60 * 60 * 1000;
 /// Most messages in one pop, because the acknowledgements are a map of 64 bits.
-const MESSAGES_MAX: usize = 64;
+const MESSAGES_PER_POP_MAX: usize = 64;
 /// The group's log does not have longer attempt ids. Another leader takes such an attempt for a new
 /// one.
-const ATTEMPT_ID_MAX: usize = 128;
+const ATTEMPT_ID_LEN_MAX: usize = 128;
 /// Work on the whole table releases its lock after so many pairs of topic and group.
-const KEYS_AT_A_TIME: usize = 64;
+const KEYS_PER_STEP: usize = 64;
 
 impl OrderInfo {
     fn offset(&self, at: usize) -> Option<i64> {
@@ -38,7 +38,7 @@ impl OrderInfo {
     }
 
     fn queue_offsets(&self) -> impl Iterator<Item = i64> {
-        (0..self.offsets.len().min(MESSAGES_MAX)).filter_map(|at| self.offset(at))
+        (0..self.offsets.len().min(MESSAGES_PER_POP_MAX)).filter_map(|at| self.offset(at))
     }
 
     fn open(&self) -> impl Iterator<Item = i64> {
@@ -62,7 +62,7 @@ impl OrderInfo {
     /// The entry as the group's log has it.
     fn logged(&self) -> Self {
         let mut logged = self.clone();
-        logged.attempt_id.take_if(|id| id.len() > ATTEMPT_ID_MAX);
+        logged.attempt_id.take_if(|id| id.len() > ATTEMPT_ID_LEN_MAX);
         logged
     }
 }
@@ -192,16 +192,16 @@ impl Table {
 }
 
 fn key(topic: &str, group: &str) -> String {
-    format!("{topic}{SEPARATOR}{group}")
+    format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}")
 }
 
 fn name(key: &str, queue: i32) -> String {
-    format!("{key}{SEPARATOR}{queue}")
+    format!("{key}{TOPIC_GROUP_SEPARATOR}{queue}")
 }
 
 /// The key of topic and group, and the queue id.
 fn parse(name: &str) -> Option<(&str, i32)> {
-    let (key, queue) = name.rsplit_once(SEPARATOR)?;
+    let (key, queue) = name.rsplit_once(TOPIC_GROUP_SEPARATOR)?;
     Some((key, queue.parse().ok()?))
 }
 
@@ -413,7 +413,7 @@ impl Orders {
     pub(crate) fn tidy(&self, lives: impl Fn(&str, &str) -> bool, now: Millis) {
         self.in_parts(|table, range| {
             table.retain(range, |key, _, info| {
-                now.since(Millis(info.last_popped)) <= FORGOTTEN_AFTER_MS
+                now.since(Millis(info.last_popped)) <= ORDER_INFO_TTL_MS
                     && split_topic_and_group(key).is_some_and(|(topic, group)| lives(topic, group))
             });
         });
@@ -425,7 +425,7 @@ impl Orders {
         while let Some(first) = from {
             let mut table = lock(&self.table);
             let mut rest = table.infos.range(first.clone()..);
-            from = rest.nth(KEYS_AT_A_TIME).map(|(key, _)| key.clone());
+            from = rest.nth(KEYS_PER_STEP).map(|(key, _)| key.clone());
             let end = from.clone().map_or(Bound::Unbounded, Bound::Excluded);
             visit(&mut table, (Bound::Included(first), end));
         }
@@ -530,7 +530,7 @@ impl LoggedTable for Orders {
         let mut table = lock(&self.table);
         let mut journal = std::mem::take(&mut table.journal);
         let entry = |name: &str| table.at(name).map(OrderInfo::logged);
-        change.orders = journal.take(DataVersion::default(), ORDERS_MAX, entry);
+        change.orders = journal.take(DataVersion::default(), ORDER_INFOS_PER_RECORD_MAX, entry);
         table.journal = journal;
     }
 

@@ -5,11 +5,11 @@ use skua_protocol::names::{PREFIXED_TOPIC_LEN_MAX, RETRY_PREFIX, pop_topic_kind}
 use skua_protocol::record::body_crc;
 
 /// The revive queue id in receipts of ordered pops, which have no check point.
-pub(crate) const ORDERED: i32 = 999;
+pub(crate) const ORDERED_REVIVE_QUEUE_ID: i32 = 999;
 
 /// Whether a receipt belongs to an ordered pop.
 pub(crate) fn is_of_ordered(receipt: &str) -> bool {
-    receipt.split(' ').nth(3).is_some_and(|revive| revive.parse() == Ok(ORDERED))
+    receipt.split(' ').nth(3).is_some_and(|revive| revive.parse() == Ok(ORDERED_REVIVE_QUEUE_ID))
 }
 
 /// The first form of a retry topic: `%RETRY%group_topic`.
@@ -110,7 +110,7 @@ impl Receipt {
     }
 
     pub(crate) fn is_ordered(&self) -> bool {
-        self.revive_queue == ORDERED
+        self.revive_queue == ORDERED_REVIVE_QUEUE_ID
     }
 
     /// The receipt for one message.

@@ -20,7 +20,7 @@ const ACK_TAG: &str = "ack";
 const BATCH_ACK_TAG: &str = "bAck";
 
 /// Most messages in one check point, because its map has 32 bits.
-pub(crate) const MESSAGES_MAX: usize = 32;
+pub(crate) const CHECK_POINT_MESSAGES_MAX: usize = 32;
 
 /// Java: `PopCheckPoint`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +80,7 @@ impl CheckPoint {
             group: group.to_owned(),
             differences: Some(offsets.iter().map(difference).collect()),
             invisible_time,
-            count: offsets.len().min(MESSAGES_MAX) as u8,
+            count: offsets.len().min(CHECK_POINT_MESSAGES_MAX) as u8,
             pop_time,
             queue_id,
             start_offset,
@@ -96,7 +96,7 @@ impl CheckPoint {
 
     /// Queue offsets of the messages.
     pub(crate) fn offsets(&self) -> Vec<i64> {
-        let count = usize::from(self.count).min(MESSAGES_MAX);
+        let count = usize::from(self.count).min(CHECK_POINT_MESSAGES_MAX);
         match self.differences.as_deref() {
             Some(differences) if !differences.is_empty() => differences
                 .iter()

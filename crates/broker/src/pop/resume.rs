@@ -12,7 +12,7 @@ use crate::group_queue::GroupQueue;
 
 /// The start offset of a mark. No check point has it, so the mark acknowledges nothing for Java's
 /// broker.
-const MARK: i64 = -1;
+const RESUME_MARKER_OFFSET: i64 = -1;
 /// Means all queues of a topic.
 const ALL_QUEUES: i32 = -1;
 
@@ -29,14 +29,14 @@ pub(crate) struct Mark<'a> {
 impl Mark<'_> {
     pub(crate) fn entry(&self, broker_name: &str, now: Millis) -> Entry {
         Entry::Ack(Ack {
-            offset: MARK,
+            offset: RESUME_MARKER_OFFSET,
             offsets: None,
             broker_name: broker_name.to_owned(),
             group: self.group.unwrap_or_default().to_owned(),
             invisible_time: None,
             pop_time: now.0,
             queue_id: self.queue.unwrap_or(ALL_QUEUES),
-            start_offset: MARK,
+            start_offset: RESUME_MARKER_OFFSET,
             topic: self.topic.to_owned(),
         })
     }
@@ -44,7 +44,7 @@ impl Mark<'_> {
 
 /// The deleted topic, if the mark is for one.
 pub(crate) fn deleted_topic(ack: &Ack) -> Option<&str> {
-    (ack.start_offset == MARK && ack.group.is_empty()).then_some(&ack.topic)
+    (ack.start_offset == RESUME_MARKER_OFFSET && ack.group.is_empty()).then_some(&ack.topic)
 }
 
 /// Where the groups of one revive queue go on. Gets the entries in their order.
@@ -64,7 +64,7 @@ impl Resume {
                 let largest = self.0.entry(key).or_insert(next);
                 *largest = next.max(*largest);
             }
-            Some(Entry::Ack(ack)) if ack.start_offset == MARK => {
+            Some(Entry::Ack(ack)) if ack.start_offset == RESUME_MARKER_OFFSET => {
                 let (topic, group) = (ack.topic.clone(), ack.group.clone());
                 let is_marked = |key: &&GroupQueue<String>| {
                     key.topic == ack.topic && (ack.group.is_empty() || key.group == ack.group)

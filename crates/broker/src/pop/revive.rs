@@ -12,7 +12,7 @@ use skua_protocol::share::may_take;
 
 use super::INVISIBLE_MS_MAX;
 use super::receipt::Receipt;
-use super::record::{Ack, CheckPoint, Entry, MESSAGES_MAX, Stored};
+use super::record::{Ack, CHECK_POINT_MESSAGES_MAX, CheckPoint, Entry, Stored};
 use super::resume::deleted_topic;
 use crate::escaped;
 use crate::group_queue::GroupQueue;
@@ -20,7 +20,7 @@ use crate::group_queue::GroupQueue;
 /// Acknowledgements from Java's timer may arrive this long after their check point is due.
 const TIMER_GRACE_MS: i64 = 3000;
 /// Check points from Java's timer may arrive this long after they are due.
-const TIMER_LATE_MS: i64 = 60_000;
+const TIMER_LAG_MS_MAX: i64 = 60_000;
 /// Most acknowledgements that wait for their check point. When few are left, those of the groups
 /// with the most are ignored, and their messages are delivered again.
 const EARLY_ACKS_MAX: u64 = 10_000;
@@ -49,7 +49,9 @@ struct Pending {
 
 impl Pending {
     fn all(&self) -> u32 {
-        u32::MAX.checked_shr(MESSAGES_MAX as u32 - self.offsets.len() as u32).unwrap_or(0)
+        u32::MAX
+            .checked_shr(CHECK_POINT_MESSAGES_MAX as u32 - self.offsets.len() as u32)
+            .unwrap_or(0)
     }
 
     fn is_done(&self) -> bool {
@@ -382,7 +384,7 @@ impl Revival {
         }
         // Clients choose both times. Java's timer has no check point for longer.
         let invisible_time = invisible_time.min(INVISIBLE_MS_MAX);
-        let until = Millis(ack.pop_time).plus(invisible_time).plus(TIMER_LATE_MS);
+        let until = Millis(ack.pop_time).plus(invisible_time).plus(TIMER_LAG_MS_MAX);
         self.early_of.entry(key.clone()).or_default().push(revive_offset);
         self.early.insert(revive_offset, EarlyAck { key, offsets, invisible_time, until });
     }
@@ -610,7 +612,7 @@ mod tests {
         let late = Ack { invisible_time: Some(500), pop_time: 1, ..Ack::default() };
         revival.note(3, stored(Entry::Ack(late), false));
         assert_eq!(revival.settled(), 3);
-        revival.forget_early_acks(Millis(501 + TIMER_LATE_MS));
+        revival.forget_early_acks(Millis(501 + TIMER_LAG_MS_MAX));
         assert_eq!(revival.settled(), 4);
     }
 
@@ -636,7 +638,7 @@ mod tests {
         let again = revival.oldest_to_rewrite(50).expect("an old entry");
         revival.note(100, Some(Stored { entry: again, from_timer: false }));
         assert_eq!(revival.settled(), 100);
-        revival.forget_early_acks(now.plus(INVISIBLE_MS_MAX + TIMER_LATE_MS));
+        revival.forget_early_acks(now.plus(INVISIBLE_MS_MAX + TIMER_LAG_MS_MAX));
         assert_eq!(revival.settled(), 101);
     }
 }

@@ -21,10 +21,10 @@ use crate::files::tests::MemoryFiles;
 use crate::group_queue::GroupQueue;
 
 const SEEDS: u64 = 3000;
-const STEPS: usize = 45;
+const STEPS_PER_RUN: usize = 45;
 const TOPIC: &str = "T";
-const RETRY: &str = "%RETRY%g_T";
-const BROKER: &str = "broker-a";
+const RETRY_TOPIC: &str = "%RETRY%g_T";
+const BROKER_NAME: &str = "broker-a";
 
 /// The promises to the consumers of a message.
 #[derive(Clone, Copy, Debug, Default)]
@@ -148,10 +148,10 @@ impl World {
             self.now += 1;
         }
         let invisible = 1 + self.dice.below(60_000) as i64;
-        let topic = if retry { RETRY } else { TOPIC };
+        let topic = if retry { RETRY_TOPIC } else { TOPIC };
         let offsets: Vec<i64> = taken.iter().map(|(offset, _)| *offset).collect();
         let ck = CheckPoint::of(
-            BROKER,
+            BROKER_NAME,
             GroupQueue { topic, group: "g", queue: 0 },
             from,
             &offsets,
@@ -179,7 +179,7 @@ impl World {
                 pop_time: self.now,
                 invisible_time: invisible,
                 revive_queue: 0,
-                broker_name: BROKER.to_owned(),
+                broker_name: BROKER_NAME.to_owned(),
             };
             self.held.push(Held { message, retry, offset, receipt, incarnation: self.incarnation });
         }
@@ -210,12 +210,12 @@ impl World {
             offset: if batch { -1 } else { held.offset },
             offsets: batch.then(|| vec![held.offset]),
             invisible_time: None,
-            broker_name: BROKER.to_owned(),
+            broker_name: BROKER_NAME.to_owned(),
             group: "g".to_owned(),
             pop_time: held.receipt.pop_time,
             queue_id: 0,
             start_offset: held.receipt.start_offset,
-            topic: if held.retry { RETRY } else { TOPIC }.to_owned(),
+            topic: if held.retry { RETRY_TOPIC } else { TOPIC }.to_owned(),
         };
         let lost = self.append(&[Entry::Ack(ack)], crash);
         if !held.retry && held.incarnation != self.incarnation {
@@ -238,7 +238,7 @@ impl World {
     fn change(&mut self) {
         let Some(at) = self.any_held() else { return };
         let held = self.held[at].clone();
-        let topic = if held.retry { RETRY } else { TOPIC };
+        let topic = if held.retry { RETRY_TOPIC } else { TOPIC };
         let time = 1 + self.dice.below(60_000) as i64;
         let name = |now: i64| (held.retry, held.offset, now.max(held.receipt.pop_time + 1));
         while !self.names.insert(name(self.now)) {
@@ -284,7 +284,7 @@ impl World {
         self.read(false);
         for due in self.revival.due(Millis(self.now), 100) {
             for &offset in &due.offsets {
-                let retry = &*due.topic == RETRY;
+                let retry = &*due.topic == RETRY_TOPIC;
                 let message =
                     if retry { self.retry[offset as usize] } else { self.normal[offset as usize] };
                 let done = Entry::Ack(Ack {
@@ -351,7 +351,7 @@ impl World {
         }
         let mark = Mark { topic: TOPIC, group: Some("g"), queue: Some(0) };
         let crash = self.dice.one_in(8);
-        if self.append(&[mark.entry(BROKER, Millis(self.now))], crash) {
+        if self.append(&[mark.entry(BROKER_NAME, Millis(self.now))], crash) {
             // Messages that were handed out before and not acknowledged may come again or not.
             for at in to..from.max(to) {
                 self.messages[self.normal[at]].torn = true;
@@ -374,7 +374,7 @@ impl World {
         let ends: Vec<Entry> = pending.iter().map(Due::end).collect();
         self.append(&ends, false);
         let mark = Mark { topic: TOPIC, group: None, queue: None };
-        self.append(&[mark.entry(BROKER, Millis(self.now))], false);
+        self.append(&[mark.entry(BROKER_NAME, Millis(self.now))], false);
         // Messages in the retry topic stay. All others are gone.
         for &message in &self.normal {
             let state = &mut self.messages[message];
@@ -466,7 +466,7 @@ impl World {
 fn every_message_is_acknowledged_or_comes_again_and_none_too_early() {
     skua_seeds::each(SEEDS, |seed| {
         let mut world = World::new(seed);
-        for _ in 0..STEPS {
+        for _ in 0..STEPS_PER_RUN {
             world.step();
         }
         world.drain();
@@ -479,13 +479,15 @@ fn ordered_pops_keep_their_order_over_restarts() {
     skua_seeds::each(SEEDS, |seed| {
         let mut dice = Random(seed);
         let files = std::sync::Arc::new(MemoryFiles::default());
-        let open =
-            || Orders::open(ConfigFile::new(files.clone(), super::order::FILE)).expect("whole");
+        let open = || {
+            Orders::open(ConfigFile::new(files.clone(), super::order::ORDER_INFO_FILE))
+                .expect("whole")
+        };
         let (mut orders, mut now) = (open(), 1_700_000_000_000i64);
         let (mut sent, mut committed) = (0i64, 0i64);
         let mut visible_at = Vec::<i64>::new();
         let mut held: Vec<(i64, i64)> = Vec::new();
-        for _ in 0..STEPS {
+        for _ in 0..STEPS_PER_RUN {
             match dice.below(12) {
                 0..=2 => {
                     sent += 1;

@@ -11,12 +11,12 @@ use skua_seeds::Random;
 use super::{LOCK_LIVE_MS, QueueLocks, name as lock_name};
 
 const SEEDS: u64 = 3000;
-const STEPS: usize = 120;
-const QUEUES: usize = 4;
-const CLIENTS: usize = 3;
+const STEPS_PER_RUN: usize = 120;
+const QUEUE_COUNT: usize = 4;
+const CLIENT_COUNT: usize = 3;
 const GROUPS: [&str; 2] = ["g", "h"];
 /// How often clients renew their locks.
-const RENEW_MS: i64 = 20_000;
+const RENEW_INTERVAL_MS: i64 = 20_000;
 /// How long clients rely on a lock (Java: `ProcessQueue.REBALANCE_LOCK_MAX_LIVE_TIME`).
 const BELIEVED_MS: i64 = 30_000;
 
@@ -26,18 +26,18 @@ struct Client {
     up: bool,
     renews_at: i64,
     /// The time until which the client relies on the lock of each queue.
-    believes: [[i64; QUEUES]; GROUPS.len()],
+    believes: [[i64; QUEUE_COUNT]; GROUPS.len()],
 }
 
 struct World {
     dice: Random,
     now: i64,
     locks: QueueLocks,
-    clients: [Client; CLIENTS],
+    clients: [Client; CLIENT_COUNT],
     /// The client that should have each queue, by the last rebalance.
-    assigned: [[usize; QUEUES]; GROUPS.len()],
+    assigned: [[usize; QUEUE_COUNT]; GROUPS.len()],
     /// The client that was last granted each queue since the broker's start, and when.
-    granted: [[Option<(usize, i64)>; QUEUES]; GROUPS.len()],
+    granted: [[Option<(usize, i64)>; QUEUE_COUNT]; GROUPS.len()],
     /// The last restart. Until clients have renewed their locks, two may rely on the same one.
     restarted: i64,
 }
@@ -57,9 +57,9 @@ impl World {
             dice: Random(seed),
             now: 1_700_000_000_000,
             locks: QueueLocks::default(),
-            clients: [up; CLIENTS],
-            assigned: [[0; QUEUES]; GROUPS.len()],
-            granted: [[None; QUEUES]; GROUPS.len()],
+            clients: [up; CLIENT_COUNT],
+            assigned: [[0; QUEUE_COUNT]; GROUPS.len()],
+            granted: [[None; QUEUE_COUNT]; GROUPS.len()],
             restarted: 0,
         }
     }
@@ -69,7 +69,7 @@ impl World {
     fn renew(&mut self, client: usize) {
         for (at, group) in GROUPS.into_iter().enumerate() {
             let wanted: Vec<usize> =
-                (0..QUEUES).filter(|&id| self.assigned[at][id] == client).collect();
+                (0..QUEUE_COUNT).filter(|&id| self.assigned[at][id] == client).collect();
             let asked = wanted.iter().map(|&id| queue(id)).collect();
             let got = self.locks.take(
                 &super::Holder::User("ann".into()),
@@ -91,7 +91,7 @@ impl World {
                 }
             }
         }
-        self.clients[client].renews_at = self.now + RENEW_MS;
+        self.clients[client].renews_at = self.now + RENEW_INTERVAL_MS;
     }
 
     /// A rebalance gives a queue to another client. The old one gives its lock back, if it can.
@@ -111,12 +111,12 @@ impl World {
     }
 
     fn step(&mut self) {
-        let client = self.dice.below(CLIENTS as u64) as usize;
+        let client = self.dice.below(CLIENT_COUNT as u64) as usize;
         match self.dice.below(21) {
             0..=9 => {
                 self.now += self.dice.below(15_000) as i64;
                 self.locks.run_due(Millis(self.now));
-                for client in 0..CLIENTS {
+                for client in 0..CLIENT_COUNT {
                     if self.clients[client].up && self.clients[client].renews_at <= self.now {
                         self.renew(client);
                     }
@@ -124,7 +124,7 @@ impl World {
             }
             10..=13 => {
                 let at = self.dice.below(GROUPS.len() as u64) as usize;
-                let id = self.dice.below(QUEUES as u64) as usize;
+                let id = self.dice.below(QUEUE_COUNT as u64) as usize;
                 self.assign(at, id, client);
                 if self.clients[client].up {
                     self.renew(client);
@@ -153,7 +153,7 @@ impl World {
                 }
                 self.locks.lead(Millis(self.now));
                 for (at, group) in GROUPS.into_iter().enumerate() {
-                    for id in 0..QUEUES {
+                    for id in 0..QUEUE_COUNT {
                         if let Some((_, renewed)) = &mut self.granted[at][id]
                             && holders.contains_key(&lock_name(group, &queue(id)))
                         {
@@ -172,7 +172,7 @@ impl World {
 
     fn check(&self) {
         for (at, group) in GROUPS.into_iter().enumerate() {
-            for id in 0..QUEUES {
+            for id in 0..QUEUE_COUNT {
                 let believe = |client: &&Client| client.believes[at][id] > self.now;
                 let believers = self.clients.iter().filter(believe).count();
                 let after_restart = self.now - self.restarted <= BELIEVED_MS;
@@ -190,13 +190,13 @@ impl World {
             client.up = true;
         }
         for _ in 0..5 {
-            self.now += RENEW_MS;
-            for client in 0..CLIENTS {
+            self.now += RENEW_INTERVAL_MS;
+            for client in 0..CLIENT_COUNT {
                 self.renew(client);
             }
         }
         for at in 0..GROUPS.len() {
-            for id in 0..QUEUES {
+            for id in 0..QUEUE_COUNT {
                 let holder = self.granted[at][id].map(|(holder, _)| holder);
                 assert_eq!(holder, Some(self.assigned[at][id]));
             }
@@ -214,7 +214,7 @@ impl World {
 
 fn run(seed: u64) {
     let mut world = World::new(seed);
-    for _ in 0..STEPS {
+    for _ in 0..STEPS_PER_RUN {
         world.step();
         world.check();
     }

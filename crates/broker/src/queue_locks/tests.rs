@@ -44,8 +44,8 @@ fn only_the_holder_gives_a_lock_back() {
 fn expired_locks_are_forgotten_and_the_sweep_ends() {
     let locks = QueueLocks::default();
     locks.take(&user(), "g", vec![queue(0)], "one", Millis(0));
-    assert_eq!(locks.run_due(Millis(SWEEP_EVERY_MS)), Some(Millis(2 * SWEEP_EVERY_MS)));
-    assert_eq!(locks.run_due(Millis(2 * SWEEP_EVERY_MS)), None);
+    assert_eq!(locks.run_due(Millis(SWEEP_INTERVAL_MS)), Some(Millis(2 * SWEEP_INTERVAL_MS)));
+    assert_eq!(locks.run_due(Millis(2 * SWEEP_INTERVAL_MS)), None);
 }
 
 #[derive(Clone, Debug)]

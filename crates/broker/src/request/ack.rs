@@ -19,13 +19,13 @@ use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::pop::order::Acked;
-use crate::pop::receipt::{ORDERED, Receipt, real_topic, shortened};
+use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, Receipt, real_topic, shortened};
 use crate::pop::record::{Ack, CheckPoint, Entry, changed};
 use crate::runtime::TimedWork;
 use crate::topic_table::Topic;
 
 /// Most messages that one item of a batch may acknowledge.
-const BATCH_MAX: usize = 4096;
+const BATCH_ACK_MESSAGES_MAX: usize = 4096;
 
 pub(crate) fn ack(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
@@ -219,7 +219,7 @@ fn ack_item(
         return Ok(());
     };
     broker.stats().count_acks(&found, &item.consumer_group, offsets.len() as u64);
-    if item.revive_queue_id == ORDERED {
+    if item.revive_queue_id == ORDERED_REVIVE_QUEUE_ID {
         for offset in offsets {
             let key =
                 GroupQueue { topic: &*topic, group: &*item.consumer_group, queue: item.queue_id };
@@ -265,7 +265,7 @@ fn bits(text: &str) -> Result<Vec<i64>, RequestError> {
             let byte = (pool >> pooled) as u8;
             bits.extend((0..8).filter(|bit| byte & (1 << bit) != 0).map(|bit| bytes * 8 + bit));
             bytes += 1;
-            if bits.len() > BATCH_MAX {
+            if bits.len() > BATCH_ACK_MESSAGES_MAX {
                 return Err(bad());
             }
         }
@@ -281,7 +281,7 @@ pub(crate) fn check_receipt(call: &Call<'_>, request: Command) -> Answer {
     let key = GroupQueue { topic: &*topic, group: &*header.consumer_group, queue: header.queue_id };
     let holds = if let Some(name) = lite_topic(&header.lite_topic) {
         let queue = crate::lite::queue_name(&topic, &name).ok_or(RequestError::LiteAckQueue)?;
-        let key = GroupQueue { topic: &*queue, queue: crate::lite::QUEUE, ..key };
+        let key = GroupQueue { topic: &*queue, queue: crate::lite::LITE_QUEUE_ID, ..key };
         broker.lite.orders.hides(key, offset, receipt.pop_time, now)
     } else if receipt.is_ordered() {
         broker.tables.orders.hides(key, offset, receipt.pop_time, now)

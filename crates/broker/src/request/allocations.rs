@@ -7,7 +7,7 @@ use skua_protocol::{Command, frame};
 
 use crate::test_broker::TestBroker;
 
-const MANY: u64 = 200;
+const ITERATIONS: u64 = 200;
 
 /// The average number of allocations for one request, after some requests to warm up.
 fn each(broker: &TestBroker, codec: HeaderCodec, request: Command) -> u64 {
@@ -37,7 +37,7 @@ fn each(broker: &TestBroker, codec: HeaderCodec, request: Command) -> u64 {
         allocations
     };
     count(20);
-    count(MANY).div_ceil(MANY)
+    count(ITERATIONS).div_ceil(ITERATIONS)
 }
 
 #[test]

@@ -23,7 +23,7 @@ use crate::topic_table::attributes::{
 use crate::topic_table::dlq_topic_config;
 
 /// Most reads in the search for the next message that passes a group's filter.
-const READS_MAX: usize = 4096;
+const SEARCH_READS_MAX: usize = 4096;
 
 pub(crate) fn skip(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
@@ -53,16 +53,17 @@ pub(crate) fn skip(call: &Call<'_>, request: Command) -> Answer {
     if is_internal {
         return refused("only the broker itself consumes this topic".into());
     }
-    let bytes =
-        match heads.find(topic, id, from, &heads.filter(group, topic), &mut { READS_MAX })? {
-            Head::Found(found, bytes) if found == offset => bytes,
-            Head::Found(found, _) => {
-                return refused(format!("the next message of {group} has the offset {found}"));
-            }
-            Head::NotBefore(end) => {
-                return refused(format!("no message before offset {end} waits for {group}"));
-            }
-        };
+    let bytes = match heads
+        .find(topic, id, from, &heads.filter(group, topic), &mut { SEARCH_READS_MAX })?
+    {
+        Head::Found(found, bytes) if found == offset => bytes,
+        Head::Found(found, _) => {
+            return refused(format!("the next message of {group} has the offset {found}"));
+        }
+        Head::NotBefore(end) => {
+            return refused(format!("no message before offset {end} waits for {group}"));
+        }
+    };
     let record = Record::parse(&bytes).map_err(|cause| RequestError::Other(cause.to_string()))?;
     let from = sender(&**peer, &request).ip();
     broker.authorizer.check_record(&request, from, &record).map_err(RequestError::Denied)?;

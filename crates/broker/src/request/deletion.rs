@@ -7,7 +7,7 @@ use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis};
 
 use crate::broker::Broker;
-use crate::broker::agreement::WAIT_MS;
+use crate::broker::agreement::COMMIT_TIMEOUT_MS;
 use crate::broker::deletion::Deletion;
 use crate::error::RequestError;
 
@@ -22,7 +22,7 @@ pub(super) fn serve(
     };
     let broker = broker.clone();
     Ok(Outcome::Later(Box::pin(async move {
-        let limit = broker.clock.sleep(WAIT_MS);
+        let limit = broker.clock.sleep(COMMIT_TIMEOUT_MS);
         let done = Box::pin(async {
             broker.store.confirmed_when(receipt.end, receipt.epoch).await.ok()?;
             done.await;

@@ -29,7 +29,7 @@ use crate::topic_table::note_new_topics;
 
 /// Longest wait of an answer until the name servers know its topics. Clients give up after 3
 /// seconds, and a name server that hangs must not fail the first send to a topic.
-const KNOWN_WITHIN_MS: i64 = 2_000;
+const REGISTRATION_TIMEOUT_MS: i64 = 2_000;
 
 /// The work of a request so far that its answer has to wait for.
 #[derive(Clone, Copy, Default)]
@@ -283,13 +283,13 @@ fn when_controller_confirms(broker: &Broker, answer: Command) -> BoxFuture<Comma
 }
 
 /// Registers all topics. The future ends when the name servers know them, or after
-/// [`KNOWN_WITHIN_MS`]. The registration does not depend on the future.
+/// [`REGISTRATION_TIMEOUT_MS`]. The registration does not depend on the future.
 pub(super) fn topics_registered(broker: &Arc<Broker>) -> BoxFuture<()> {
     let change = broker.tables.topics.last_change();
     let told = broker.scheduler().register_topics();
     let broker = broker.clone();
     Box::pin(async move {
-        let limit = Box::pin(async { broker.clock.sleep(KNOWN_WITHIN_MS).await });
+        let limit = Box::pin(async { broker.clock.sleep(REGISTRATION_TIMEOUT_MS).await });
         select(told, limit).await;
         broker.tables.topics.set_known(change);
     })

@@ -9,12 +9,13 @@ use crate::group_queue::GroupQueue;
 use crate::test_broker::TestBroker;
 
 /// No message counts as in memory, so a group without an offset starts at the end.
-const CONF: &str = "enableLmq=true\nenableMultiDispatch=true\naccessMessageInMemoryMaxRatio=0\n";
-const QUEUE: &str = "%LMQ%commands";
+const BROKER_CONF: &str =
+    "enableLmq=true\nenableMultiDispatch=true\naccessMessageInMemoryMaxRatio=0\n";
+const LMQ_NAME: &str = "%LMQ%commands";
 const LITE_QUEUE: &str = "%LMQ%$P$one";
-const PULL: &str = "queueOffset=0 maxMsgNums=32 commitOffset=0 suspendTimeoutMillis=0 \
+const PULL_FIELDS: &str = "queueOffset=0 maxMsgNums=32 commitOffset=0 suspendTimeoutMillis=0 \
                     subscription=* subVersion=0 expressionType=TAG";
-const POP: &str = "maxMsgNums=32 invisibleTime=60000 pollTime=0 bornTime=0 initMode=1";
+const POP_FIELDS: &str = "maxMsgNums=32 invisibleTime=60000 pollTime=0 bornTime=0 initMode=1";
 
 fn ask(test: &TestBroker, code: Code, pairs: &str, body: &str) -> Command {
     let mut fields = Fields::new();
@@ -43,24 +44,31 @@ fn count(answer: &Command) -> usize {
 fn each_way_to_consume_leaves_an_offset_that_outlives_a_restart() {
     let ways = [
         (Code::UpdateConsumerOffset, "commitOffset=0".to_owned()),
-        (Code::PullMessage, format!("sysFlag=5 {PULL}")),
-        (Code::PopMessage, POP.to_owned()),
-        (Code::PopMessage, format!("order=true {POP}")),
+        (Code::PullMessage, format!("sysFlag=5 {PULL_FIELDS}")),
+        (Code::PopMessage, POP_FIELDS.to_owned()),
+        (Code::PopMessage, format!("order=true {POP_FIELDS}")),
     ];
     for group in ["%LMQ%device", "g"] {
         for (code, fields) in &ways {
-            let test = TestBroker::with(CONF);
+            let test = TestBroker::with(BROKER_CONF);
             test.beat(&test.peer, "g", Vec::new());
-            let place = format!("consumerGroup={group} topic={QUEUE} queueId=0");
+            let place = format!("consumerGroup={group} topic={LMQ_NAME} queueId=0");
             let first = ask(&test, *code, &format!("{place} {fields}"), "");
-            assert!(!test.store.is_queue_loaded(QUEUE, QueueId(0)), "{code:?} uses memory");
+            assert!(!test.store.is_queue_loaded(LMQ_NAME, QueueId(0)), "{code:?} uses memory");
 
             let test = test.restart();
-            assert_eq!(stored_offset(&test, group, QUEUE), Some(0), "{group} {code:?}: {first:?}");
-            send_three(&test, "T", "INNER_MULTI_DISPATCH", QUEUE);
+            assert_eq!(
+                stored_offset(&test, group, LMQ_NAME),
+                Some(0),
+                "{group} {code:?}: {first:?}"
+            );
+            send_three(&test, "T", "INNER_MULTI_DISPATCH", LMQ_NAME);
             let offset = ask(&test, Code::QueryConsumerOffset, &place, "");
             assert_eq!(offset.fields.get("offset"), Some("0"), "{group} {code:?}: {first:?}");
-            assert_eq!(count(&ask(&test, Code::PopMessage, &format!("{place} {POP}"), "")), 3);
+            assert_eq!(
+                count(&ask(&test, Code::PopMessage, &format!("{place} {POP_FIELDS}"), "")),
+                3
+            );
         }
     }
 }
@@ -68,7 +76,7 @@ fn each_way_to_consume_leaves_an_offset_that_outlives_a_restart() {
 #[test]
 fn names_with_an_at_sign_keep_their_offsets_in_a_restart() {
     let (groups, topic) = (["%LMQ%device", "%LMQ%ann@home", "g"], "%LMQ%to%ann@example.com%");
-    let test = TestBroker::with(CONF);
+    let test = TestBroker::with(BROKER_CONF);
     test.beat(&test.peer, "g", Vec::new());
     for group in groups {
         let commit = format!("consumerGroup={group} topic={topic} queueId=0 commitOffset=0");
@@ -80,11 +88,11 @@ fn names_with_an_at_sign_keep_their_offsets_in_a_restart() {
 
 #[test]
 fn a_long_name_does_not_reach_the_log() {
-    let (test, long) = (TestBroker::with(CONF), format!("%LMQ%{}", "x".repeat(2000)));
+    let (test, long) = (TestBroker::with(BROKER_CONF), format!("%LMQ%{}", "x".repeat(2000)));
     let before = (test.store.appended(), test.broker.tables.offsets.text_len());
     for (code, fields) in [
         (Code::UpdateConsumerOffset, format!("consumerGroup=%LMQ%device topic={long}")),
-        (Code::UpdateConsumerOffset, format!("consumerGroup={long} topic={QUEUE}")),
+        (Code::UpdateConsumerOffset, format!("consumerGroup={long} topic={LMQ_NAME}")),
         (Code::DeleteTopicInBroker, format!("topic={long}")),
     ] {
         assert_ne!(ask(&test, code, &format!("{fields} queueId=0 commitOffset=0"), "").code, 0);
@@ -94,16 +102,17 @@ fn a_long_name_does_not_reach_the_log() {
 
 #[test]
 fn a_pull_without_a_commit_stores_nothing() {
-    let test = TestBroker::with(CONF);
+    let test = TestBroker::with(BROKER_CONF);
     let before = test.broker.tables.offsets.text_len();
-    let pull = format!("consumerGroup=%LMQ%device topic={QUEUE} queueId=0 sysFlag=4 {PULL}");
+    let pull =
+        format!("consumerGroup=%LMQ%device topic={LMQ_NAME} queueId=0 sysFlag=4 {PULL_FIELDS}");
     assert_eq!(ask(&test, Code::PullMessage, &pull, "").code, 19);
     assert_eq!(test.broker.tables.offsets.text_len(), before);
 }
 
 /// A broker with the parent topic `P`, whose lite topics live for an hour, and its group `L`.
 fn with_lite_topics(conf: &str) -> TestBroker {
-    let test = TestBroker::with(&format!("{CONF}{conf}"));
+    let test = TestBroker::with(&format!("{BROKER_CONF}{conf}"));
     let attributes = [("+message.type", "LITE"), ("+lite.topic.expiration", "60")];
     let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     test.create_topic(TopicConfig { attributes, ..TopicConfig::new("P", 1, 6) });

@@ -10,21 +10,21 @@ use crate::test_broker::TestBroker;
 /// Requests with the fields that they need.
 const REQUESTS: &[(RequestCode, &[(&str, &str)])] = {
     use RequestCode as C;
-    const TOPIC: &[(&str, &str)] = &[("topic", "T")];
-    const QUEUE: &[(&str, &str)] = &[("topic", "T"), ("queueId", "0"), ("timestamp", "0")];
-    const GROUP: &[(&str, &str)] =
+    const TOPIC_FIELDS: &[(&str, &str)] = &[("topic", "T")];
+    const QUEUE_FIELDS: &[(&str, &str)] = &[("topic", "T"), ("queueId", "0"), ("timestamp", "0")];
+    const GROUP_FIELDS: &[(&str, &str)] =
         &[("consumerGroup", "g"), ("groupName", "g"), ("group", "g"), ("topic", "T")];
     &[
-        (C::GetMaxOffset, QUEUE),
-        (C::GetMinOffset, QUEUE),
-        (C::SearchOffsetByTimestamp, QUEUE),
-        (C::GetEarliestMsgStoreTime, QUEUE),
-        (C::GetTopicStatsInfo, TOPIC),
-        (C::GetTopicConfig, TOPIC),
+        (C::GetMaxOffset, QUEUE_FIELDS),
+        (C::GetMinOffset, QUEUE_FIELDS),
+        (C::SearchOffsetByTimestamp, QUEUE_FIELDS),
+        (C::GetEarliestMsgStoreTime, QUEUE_FIELDS),
+        (C::GetTopicStatsInfo, TOPIC_FIELDS),
+        (C::GetTopicConfig, TOPIC_FIELDS),
         (C::GetBrokerRuntimeInfo, &[]),
         (C::GetBrokerConsumeStats, &[("isOrder", "false")]),
-        (C::GetConsumeStats, GROUP),
-        (C::QueryConsumeTimeSpan, GROUP),
+        (C::GetConsumeStats, GROUP_FIELDS),
+        (C::QueryConsumeTimeSpan, GROUP_FIELDS),
         (C::GetAllConsumerOffset, &[]),
         (C::GetAllDelayOffset, &[]),
         (C::GetTimerCheckPoint, &[]),
@@ -42,7 +42,7 @@ const REQUESTS: &[(RequestCode, &[(&str, &str)])] = {
             &[("srcGroup", "g"), ("destGroup", "h"), ("topic", "T"), ("offline", "true")],
         ),
         (C::DeleteSubscriptionGroup, &[("groupName", "g"), ("cleanOffset", "true")]),
-        (C::DeleteTopicInBroker, TOPIC),
+        (C::DeleteTopicInBroker, TOPIC_FIELDS),
         (C::DeleteTopicInBroker, &[("topic", "of batches")]),
         (C::DeleteTopicInBroker, &[("topic", "compacted")]),
         (C::DeleteTopicInBroker, &[("topic", "nobody's")]),

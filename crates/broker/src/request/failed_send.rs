@@ -7,13 +7,13 @@ use skua_protocol::service::Outcome;
 use skua_protocol::{Command, ResponseCode};
 use skua_store::AppendError;
 
-use super::forward::NOT_TAKEN;
+use super::forward::NOT_ACCEPTED_FIELD;
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::stats::SendFailure;
 
 /// A field of an answer that carries the reason to [`counted`]. No client sees it.
-const REASON: &str = "failedBecause";
+const FAILURE_REASON_FIELD: &str = "failedBecause";
 
 /// Notes the reason in the answer if its response code has several meanings.
 pub(super) fn note_reason(answer: &mut Command, error: &RequestError) {
@@ -31,7 +31,7 @@ pub(super) fn note_reason(answer: &mut Command, error: &RequestError) {
         RequestError::BeingDeleted(_) => SendFailure::NoTopic,
         _ => return,
     };
-    answer.fields.push(REASON, reason.name());
+    answer.fields.push(FAILURE_REASON_FIELD, reason.name());
 }
 
 /// Counts the answer to a send when there is one. A broker that `forwards` leaves the answers of
@@ -48,11 +48,11 @@ pub(super) fn counted(broker: Arc<Broker>, forwards: bool, outcome: Outcome) -> 
 
 #[cold]
 fn count(broker: &Broker, forwards: bool, answer: &mut Command) {
-    let noted = answer.fields.remove(REASON);
+    let noted = answer.fields.remove(FAILURE_REASON_FIELD);
     let noted = SendFailure::ALL.iter().find(|reason| noted.as_deref() == Some(reason.name()));
     let is_masters = forwards && noted.is_none() && answer.fields.get(MSG_REGION).is_some();
     // The broker that has forwarded the send tries it again.
-    if is_masters || answer.fields.get(NOT_TAKEN).is_some() {
+    if is_masters || answer.fields.get(NOT_ACCEPTED_FIELD).is_some() {
         return;
     }
     let is_not_agreed = || answer.remark == RequestError::NotAgreed.answer().remark;

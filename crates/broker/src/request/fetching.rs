@@ -15,12 +15,12 @@ use crate::broker::Broker;
 use crate::error::RequestError;
 
 /// A request gives up after this time, even if each of its fetches succeeds.
-const FETCHES_MS: i64 = 20_000;
+const TOTAL_FETCH_TIMEOUT_MS: i64 = 20_000;
 /// A poll waits this long for a fetch, even if it asks for no wait.
 const POLL_MS_MIN: i64 = 1000;
 /// The longest wait for [`Optional`] values, and the most that are fetched.
-const OPTIONAL_MS: i64 = 1500;
-const OPTIONAL_MAX: usize = 64;
+const OPTIONAL_FETCH_TIMEOUT_MS: i64 = 1500;
+const OPTIONAL_FETCHES_MAX: usize = 64;
 
 /// Runs a handler. One that may wait for the disk may also return [`RequestError::NotFetched`], so it must
 /// do nothing before that which it may not do twice.
@@ -77,12 +77,12 @@ pub(super) async fn until_fetched<T>(
     mut attempt: impl FnMut() -> Result<T, Pending>,
 ) -> Result<T, RequestError> {
     let now = || broker.clock.monotonic(broker.clock.catch_up());
-    let ends = now().plus(FETCHES_MS);
+    let ends = now().plus(TOTAL_FETCH_TIMEOUT_MS);
     loop {
         let _pins = pending.wait().await?;
         pending = match attempt() {
             Ok(result) => return Ok(result),
-            Err(_) if now() >= ends => return Err(late(FETCHES_MS)),
+            Err(_) if now() >= ends => return Err(late(TOTAL_FETCH_TIMEOUT_MS)),
             Err(next) => next,
         };
     }
@@ -123,7 +123,8 @@ pub(super) struct Optional(Vec<Pending>);
 
 impl Optional {
     pub(crate) fn take<T>(&mut self, result: Result<T, Pending>) -> Option<T> {
-        let keep = |pending| self.0.extend((self.0.len() < OPTIONAL_MAX).then_some(pending));
+        let keep =
+            |pending| self.0.extend((self.0.len() < OPTIONAL_FETCHES_MAX).then_some(pending));
         result.map_err(keep).ok()
     }
 }
@@ -144,7 +145,7 @@ pub(super) fn with_optional(
     let Call { code, now, is_in_flight, .. } = *call;
     Ok(Outcome::Later(Box::pin(async move {
         let fetches = pin!(join_all(optional.0.into_iter().map(Pending::wait)));
-        let _pins = select(fetches, broker.clock.sleep(OPTIONAL_MS)).await;
+        let _pins = select(fetches, broker.clock.sleep(OPTIONAL_FETCH_TIMEOUT_MS)).await;
         let call = Call { broker: &broker, peer: &peer, code, now, is_in_flight };
         let answer = block_in_place(|| handler(&call, &request, &mut Optional::default()));
         answer.unwrap_or_else(|error| error.answer())

@@ -19,17 +19,17 @@ use super::{lock, offset};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::runtime::CallFailed;
-use crate::tables::{SET_BACK_AT, TABLES_AT};
+use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
 
 /// A field of an answer: the broker is not the master and has done nothing.
-pub const NOT_TAKEN: &str = "notTaken";
+pub const NOT_ACCEPTED_FIELD: &str = "notTaken";
 
 /// How long the broker looks for a master. Clients wait for 3 seconds by default.
-const LOOK_MS: i64 = 2_500;
+const MASTER_LOOKUP_TIMEOUT_MS: i64 = 2_500;
 /// Pause before a broker is asked again that is not reachable, or not master yet.
 const AGAIN_MS: i64 = 50;
 /// Pause between two looks at the records that this follower has read.
-const READ_AGAIN_MS: i64 = 10;
+const APPLY_POLL_INTERVAL_MS: i64 = 10;
 /// Longest wait for the answer, in addition to the poll time of the request.
 const ANSWER_MS: i64 = 10_000;
 
@@ -56,7 +56,7 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
     let takes_over = call.broker.role.takes_over();
     if forwarded::is_forwarded(&request) && !takes_over {
         let mut answer = RequestError::NoMaster.answer();
-        answer.fields.push(NOT_TAKEN, "true");
+        answer.fields.push(NOT_ACCEPTED_FIELD, "true");
         return Outcome::Reply(answer);
     }
     // A request without a client's address would get this broker's signature.
@@ -77,16 +77,17 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
                 if let Some((holder, request)) = &lock {
                     lock::copy_from_master(&broker, holder, request, &answer);
                 }
-                if let Some(at) = answer.fields.remove(SET_BACK_AT) {
+                if let Some(at) = answer.fields.remove(REWIND_POSITION_FIELD) {
                     broker.agreement().follow_up_to(at.parse().unwrap_or(0));
                 }
                 // A client may use a new user here at once, so this follower reads the change first.
-                let at = answer.fields.remove(TABLES_AT).and_then(|at| at.parse().ok());
-                for _ in 0..LOOK_MS / READ_AGAIN_MS {
+                let at =
+                    answer.fields.remove(METADATA_POSITION_FIELD).and_then(|at| at.parse().ok());
+                for _ in 0..MASTER_LOOKUP_TIMEOUT_MS / APPLY_POLL_INTERVAL_MS {
                     if at <= Some(broker.tables.records_read()) || broker.is_master() {
                         break;
                     }
-                    broker.clock.sleep(READ_AGAIN_MS).await;
+                    broker.clock.sleep(APPLY_POLL_INTERVAL_MS).await;
                 }
                 answer
             }
@@ -108,7 +109,7 @@ async fn call_master(
     let polls: i64 = request.fields.get("pollTime").and_then(|ms| ms.parse().ok()).unwrap_or(0);
     let timeout_ms = ANSWER_MS.saturating_add(polls.clamp(0, 60_000));
     // A takeover ends with a master, so a client with a long time limit gains by waiting.
-    let look_ms = if broker.role.takes_over() { ANSWER_MS } else { LOOK_MS };
+    let look_ms = if broker.role.takes_over() { ANSWER_MS } else { MASTER_LOOKUP_TIMEOUT_MS };
     let give_up = broker.clock.monotonic(now).plus(look_ms);
     loop {
         let changed = broker.role_changed();
@@ -130,7 +131,7 @@ async fn call_master(
                     call.await
                 };
                 match answer {
-                    Ok(answer) if answer.fields.get(NOT_TAKEN).is_none() => {
+                    Ok(answer) if answer.fields.get(NOT_ACCEPTED_FIELD).is_none() => {
                         return Some(answer);
                     }
                     Ok(_) | Err(CallFailed::NotSent(_)) => AGAIN_MS,
@@ -139,7 +140,7 @@ async fn call_master(
                     }
                 }
             }
-            None => LOOK_MS,
+            None => MASTER_LOOKUP_TIMEOUT_MS,
         };
         drop(in_flight);
         let left_ms = give_up.since(broker.clock.monotonic(broker.clock.now()));

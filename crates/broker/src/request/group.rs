@@ -15,7 +15,7 @@ use super::call::{Answer, Call, Served, check_kept};
 use super::deletion;
 use super::topic::{Page, page};
 use crate::broker::deletion::Deletion;
-use crate::consumer_offsets::ANSWER_LEN_MAX;
+use crate::consumer_offsets::RESPONSE_LEN_MAX;
 use crate::error::RequestError;
 use crate::lite::bound_topic;
 
@@ -65,7 +65,7 @@ pub(crate) fn get_all(call: &Call<'_>, request: Command) -> Answer {
         let body = json::to_vec(&groups.page(version, range.clone()));
         match &mut range {
             // The client asks for the rest of a page that does not fit into a frame.
-            Some(range) if body.len() > ANSWER_LEN_MAX && range.len() > 1 => {
+            Some(range) if body.len() > RESPONSE_LEN_MAX && range.len() > 1 => {
                 range.end = range.start + range.len() / 2;
             }
             _ => break body,

@@ -14,7 +14,7 @@ use skua_store::Fetched;
 
 use super::call::{Answer, Call, Served, reply};
 use crate::broker::Broker;
-use crate::broker::controlled::{IS_LEARNER, IS_SKUA, LACKS_SPACE};
+use crate::broker::controlled::{IS_LEARNER_FIELD, IS_SKUA_FIELD, LACKS_SPACE_FIELD};
 use crate::error::RequestError;
 
 /// Answers a slave with this master's address. If the request has an address, this slave notes it as
@@ -35,7 +35,7 @@ pub(crate) fn exchange(call: &Call<'_>, request: Command) -> Answer {
     let mut answer = Command::success().with_header(&answer);
     // Only a slave that replicates with epochs reads this field.
     if broker.runtime.epochs().is_some() {
-        answer.fields.push(IS_SKUA, "true");
+        answer.fields.push(IS_SKUA_FIELD, "true");
     }
     Ok(answer)
 }
@@ -59,10 +59,10 @@ pub(crate) fn epochs(call: &Call<'_>, _: Command) -> Answer {
         max_offset: broker.store.appended().0 as i64,
     }));
     if broker.store.lacks_space() {
-        answer.fields.push(LACKS_SPACE, "true");
+        answer.fields.push(LACKS_SPACE_FIELD, "true");
     }
     if broker.settings().store.async_learner {
-        answer.fields.push(IS_LEARNER, "true");
+        answer.fields.push(IS_LEARNER_FIELD, "true");
     }
     Ok(answer)
 }
@@ -88,14 +88,14 @@ const NEAR: u64 = 256 << 20;
 
 /// A field of request 907 and of its answer, with which a broker asks another one for its replica set
 /// id, or for the origin of its Raft group. The answer of a broker without either has the value `none`.
-pub const GROUP_ORIGIN: &str = "groupOrigin";
+pub const GROUP_ORIGIN_FIELD: &str = "groupOrigin";
 
 pub(crate) fn status(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, now, .. } = *call;
-    let is_asked = request.fields.get(GROUP_ORIGIN).is_some();
+    let is_asked = request.fields.get(GROUP_ORIGIN_FIELD).is_some();
     let with_origin = move |mut answer: Command, origin: Option<String>| {
         if is_asked {
-            answer.fields.push(GROUP_ORIGIN, origin.unwrap_or_else(|| "none".to_owned()));
+            answer.fields.push(GROUP_ORIGIN_FIELD, origin.unwrap_or_else(|| "none".to_owned()));
         }
         answer
     };

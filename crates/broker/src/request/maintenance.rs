@@ -81,11 +81,11 @@ pub(crate) fn check_rocksdb(_: &Call<'_>, request: Command) -> Answer {
 
 /// The tables are already JSON files.
 pub(crate) fn export_rocksdb(_: &Call<'_>, request: Command) -> Answer {
-    const KINDS: [&str; 3] = ["topics", "subscriptionGroups", "consumerOffsets"];
+    const CONFIG_TYPES: [&str; 3] = ["topics", "subscriptionGroups", "consumerOffsets"];
     let header: ExportRocksDbConfigToJson = request.header()?;
     let kinds = header.config_type.split(';').filter(|kind| !kind.is_empty());
     for kind in kinds {
-        if !KINDS.iter().any(|known| known.eq_ignore_ascii_case(kind.trim())) {
+        if !CONFIG_TYPES.iter().any(|known| known.eq_ignore_ascii_case(kind.trim())) {
             return Err(RequestError::Other(format!("Unknown config type: {kind}")));
         }
     }

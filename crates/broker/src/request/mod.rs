@@ -64,12 +64,12 @@ use crate::broker::timed::note_outage;
 use crate::error::RequestError;
 use crate::replica_set::Quorum;
 use crate::role::Role;
-use crate::tables::{SET_BACK_AT, TABLES_AT};
+use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
 use call::{Call, reply};
 use row::{About, Agrees, Row, ServedBy, Share};
 
-pub use forward::{NOT_TAKEN, has_replica_at};
-pub use ha::GROUP_ORIGIN;
+pub use forward::{NOT_ACCEPTED_FIELD, has_replica_at};
+pub use ha::GROUP_ORIGIN_FIELD;
 #[cfg(test)]
 pub(crate) use pop::tests as pop_tests;
 pub use table::{is_consuming, is_long_poll};
@@ -243,8 +243,11 @@ fn with_position(broker: Arc<Broker>, row: &Row, outcome: Outcome) -> Outcome {
     }
     outcome.map(move |mut answer| {
         let log = sync::lock(&broker.tables.log);
-        let (field, at) =
-            if is_change { (TABLES_AT, log.next()) } else { (SET_BACK_AT, log.set_back_at()) };
+        let (field, at) = if is_change {
+            (METADATA_POSITION_FIELD, log.next())
+        } else {
+            (REWIND_POSITION_FIELD, log.set_back_at())
+        };
         answer.fields.push(field, at.to_string());
         answer
     })

@@ -32,7 +32,7 @@ use crate::lite::clients::BrokerView;
 use crate::long_poll::Woken;
 use crate::pop::record::is_retried_for;
 use crate::topic_table::Topic;
-use crate::waiting::LITE_NOTIFICATIONS;
+use crate::waiting::LITE_NOTIFICATION_QUEUE_ID;
 
 /// A waiting notification is answered this long before its client gives up.
 const ANSWER_BEFORE_MS: i64 = 50;
@@ -126,9 +126,10 @@ impl Waiting {
     fn park(self) -> Outcome {
         let (waiting, group) = (&self.broker.waiting, &*self.header.consumer_group);
         let (polls, key) = match self.lite_client() {
-            Some(client) => {
-                (&waiting.lite_pops, GroupQueue { topic: client, group, queue: LITE_NOTIFICATIONS })
-            }
+            Some(client) => (
+                &waiting.lite_pops,
+                GroupQueue { topic: client, group, queue: LITE_NOTIFICATION_QUEUE_ID },
+            ),
             None => (&waiting.notifications, self.group_queue()),
         };
         let wanted = (self.deadline, Filter::All);

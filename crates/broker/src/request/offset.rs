@@ -18,7 +18,7 @@ use super::call::{Answer, Call, Served, reply};
 use super::{starts, to_client};
 use crate::broker::Broker;
 use crate::broker::messages::Messages;
-use crate::consumer_offsets::ANSWER_LEN_MAX;
+use crate::consumer_offsets::RESPONSE_LEN_MAX;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::lite;
@@ -89,7 +89,8 @@ fn commit(call: &Call<'_>, request: &Command, header: UpdateConsumerOffset) -> S
     if broker.tables.offsets.is_reset(key.into()) {
         return Ok(reply(Ok(Command::success().with_remark("Offset has been previously reset"))));
     }
-    let read = request.fields.get(crate::tables::TABLES_AT).and_then(|at| at.parse().ok());
+    let read =
+        request.fields.get(crate::tables::METADATA_POSITION_FIELD).and_then(|at| at.parse().ok());
     if read.is_some_and(|read| broker.agreement().offsets_set_back_since(read)) {
         return Err(RequestError::Other("the offset was set back meanwhile".to_owned()));
     }
@@ -103,7 +104,7 @@ fn commit(call: &Call<'_>, request: &Command, header: UpdateConsumerOffset) -> S
     let before = broker.tables.offsets.committed(key.into());
     let mut goes_back = call.is_in_flight && !request.is_one_way();
     // A slave sends an offset that was committed there while the master was away.
-    if request.fields.get(crate::tables::ONLY_FORWARD).is_some() {
+    if request.fields.get(crate::tables::ONLY_FORWARD_FIELD).is_some() {
         broker.tables.offsets.commit_forward(key.into(), commit_offset, now);
         goes_back = false;
     } else {
@@ -160,9 +161,9 @@ pub(crate) fn earliest_time(call: &Call<'_>, request: Command) -> Answer {
 /// The content of `consumerOffset.json`, for a slave.
 pub(crate) fn all(call: &Call<'_>, _: Command) -> Answer {
     let body = call.broker.tables.offsets.encode_for_slaves();
-    if body.len() > ANSWER_LEN_MAX {
+    if body.len() > RESPONSE_LEN_MAX {
         return Err(RequestError::Other(format!(
-            "the offsets of all groups take {} bytes, and an answer can have {ANSWER_LEN_MAX}; ask \
+            "the offsets of all groups take {} bytes, and an answer can have {RESPONSE_LEN_MAX}; ask \
              for single groups, and use Skua as slave, because it does not need this request",
             body.len()
         )));

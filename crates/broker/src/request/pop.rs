@@ -23,8 +23,8 @@ use crate::long_poll::{PollOwner, Woken};
 use crate::oneshot::{Receiver, oneshot};
 use crate::pop::polls::{ANY_QUEUE, Limits, Polls, Ticket};
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
-use crate::pop::record::MESSAGES_MAX;
-use crate::pop::{INVISIBLE_MS_MAX, PENDING_MAX};
+use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
+use crate::pop::{INVISIBLE_MS_MAX, PENDING_CHECK_POINTS_MAX};
 use crate::sql92::consumer_filters;
 use crate::topic_table::Topic;
 use crate::waiting::Waiter;
@@ -33,15 +33,15 @@ use attempt::{Attempt, attempt};
 pub(crate) use attempt::{first_offset, has_messages};
 
 /// A request is refused if it is older than its poll time plus this.
-const LATE_MS: i64 = 500;
+const REQUEST_EXPIRY_GRACE_MS: i64 = 500;
 /// A waiting pop is answered this long before its client gives up.
 const ANSWER_BEFORE_MS: i64 = 50;
 /// Pause before the next attempt when other pops use all queues.
 const BUSY_MS: i64 = 2;
 /// Attempts between two pauses.
-const TRIES_AT_ONCE: u32 = 8;
+const ATTEMPTS_BEFORE_BACKOFF: u32 = 8;
 /// Attempts of a pop that does not wait.
-const BUSY_TRIES: u32 = 5;
+const BUSY_ATTEMPTS_MAX: u32 = 5;
 
 /// A checked pop. It may wait for a long time, so it keeps no part of the request's frame.
 struct Pop {
@@ -139,7 +139,10 @@ pub(crate) fn check_room(
     if broker.pop.has_room(&peer.holder(), group) {
         return Ok(());
     }
-    Err(RequestError::TooManyCheckPoints { pending: broker.pop.pending(), limit: PENDING_MAX })
+    Err(RequestError::TooManyCheckPoints {
+        pending: broker.pop.pending(),
+        limit: PENDING_CHECK_POINTS_MAX,
+    })
 }
 
 /// Refuses a time after which nobody would see the message again.
@@ -186,13 +189,13 @@ fn check(
 ) -> Result<Pop, RequestError> {
     let settings = broker.settings();
     let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
-    if now.since(born).saturating_sub(header.poll_time) > LATE_MS {
+    if now.since(born).saturating_sub(header.poll_time) > REQUEST_EXPIRY_GRACE_MS {
         return Err(RequestError::PopTooLate { ip: broker.identity.ip.clone() });
     }
     if settings.broker.broker_permission & PERM_READ == 0 {
         return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "pop" });
     }
-    if header.max_msg_nums > MESSAGES_MAX as i32 {
+    if header.max_msg_nums > CHECK_POINT_MESSAGES_MAX as i32 {
         return Err(RequestError::PopTooMany { ip: broker.identity.ip.clone() });
     }
     if !settings.store.timer_wheel_enable {
@@ -396,7 +399,7 @@ async fn wait(
             // There may be a message that this pop cannot have. Pause from time to time, so that it
             // does not try without end.
             (None, Some((ticket, woken)))
-                if !last.busy && tries % TRIES_AT_ONCE != TRIES_AT_ONCE - 1 =>
+                if !last.busy && tries % ATTEMPTS_BEFORE_BACKOFF != ATTEMPTS_BEFORE_BACKOFF - 1 =>
             {
                 let mut parking = Parking { broker: &broker, pop: &pop, ticket, is_over: false };
                 let why = woken.await;
@@ -432,7 +435,7 @@ async fn wait(
                 matches!(why, Woken::Timeout | Woken::Shutdown)
                     || deadline <= broker.clock.monotonic(now)
             }
-            None => tries >= BUSY_TRIES,
+            None => tries >= BUSY_ATTEMPTS_MAX,
         };
         if over {
             return last.answer();

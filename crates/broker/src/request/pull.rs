@@ -26,7 +26,7 @@ use super::call::Call;
 use super::fetching;
 use super::retries::RetryUser;
 use crate::broker::Broker;
-use crate::broker::agreement::WAIT_MS;
+use crate::broker::agreement::COMMIT_TIMEOUT_MS;
 use crate::broker::messages::Messages;
 use crate::client::sender;
 use crate::error::RequestError;
@@ -111,7 +111,7 @@ fn start(
     }
     let is_long = !may_block && is_long(broker, &pull);
     if broker.slave().has_old_queues() || broker.lacks_deletion_of(&header.topic) {
-        return nothing_yet(broker, &pull, OLD_QUEUES_MS, now);
+        return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now);
     }
     if may_block {
         let found = read(broker, &pull);
@@ -170,7 +170,7 @@ fn read_from_disk(
     broker.clock.wake_at(TimedWork::Upkeep, ends);
     match after_fetch(broker, peer, pull, found, now) {
         Outcome::Reply(answer) if is_throttled => {
-            let sleep = broker.clock.sleep(COLD_HOLD_MS);
+            let sleep = broker.clock.sleep(COLD_READ_DELAY_MS);
             Outcome::Later(Box::pin(async move {
                 sleep.await;
                 answer
@@ -181,7 +181,7 @@ fn read_from_disk(
 }
 
 /// Delay of the answer to a pull consumer whose group has read too much cold data.
-const COLD_HOLD_MS: i64 = 3_000;
+const COLD_READ_DELAY_MS: i64 = 3_000;
 
 fn refuse(error: &RequestError) -> Outcome {
     let mut answer = error.answer();
@@ -367,7 +367,12 @@ fn first_attempt(
     }
     let Some(read) = without_held(broker, &pull, read) else {
         let is_paused = broker.tables.pause.log_end().is_some();
-        return nothing_yet(broker, &pull, if is_paused { PAUSED_MS } else { UNREAD_MS }, now);
+        return nothing_yet(
+            broker,
+            &pull,
+            if is_paused { PAUSED_RETRY_DELAY_MS } else { METADATA_APPLY_RETRY_DELAY_MS },
+            now,
+        );
     };
     let answer = answer_of(broker, &pull, read, now);
     match pull.suspend_ms {
@@ -384,17 +389,17 @@ fn first_attempt(
 /// Sends a consumer back only if no newer master exists, because the consumer may have read there.
 fn if_still_master(broker: &Arc<Broker>, pull: Pull, moved: Command, now: Millis) -> Outcome {
     if broker.lacks_lease() || broker.agreement().has_lost_leadership() {
-        return nothing_yet(broker, &pull, OLD_QUEUES_MS, now);
+        return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now);
     }
     if broker.replica_set.quorum != Quorum::Majority {
         return Outcome::Reply(moved);
     }
     let Some(epoch) = broker.store.epoch() else {
-        return nothing_yet(broker, &pull, OLD_QUEUES_MS, now);
+        return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now);
     };
     let (leads, broker) = (broker.store.confirm_leadership(epoch), broker.clone());
     Outcome::Later(Box::pin(async move {
-        match select(leads, broker.clock.sleep(WAIT_MS)).await {
+        match select(leads, broker.clock.sleep(COMMIT_TIMEOUT_MS)).await {
             Either::Left((Ok(()), _)) => moved,
             _ => nothing(&broker, &pull, broker.clock.now()),
         }
@@ -511,10 +516,10 @@ fn park(
 }
 
 /// How long a consumer waits before it asks a slave again whose queues are too old.
-const OLD_QUEUES_MS: i64 = 200;
+const STALE_SLAVE_RETRY_DELAY_MS: i64 = 200;
 /// The same during a pause after a loss, and while a replica applies a record of tables.
-const PAUSED_MS: i64 = 500;
-const UNREAD_MS: i64 = 10;
+const PAUSED_RETRY_DELAY_MS: i64 = 500;
+const METADATA_APPLY_RETRY_DELAY_MS: i64 = 10;
 
 /// Tells the consumer that there is no new message, and sends it to the master if there is one.
 fn nothing(broker: &Broker, pull: &Pull, now: Millis) -> Command {

@@ -19,9 +19,9 @@ use crate::client::sender;
 use crate::error::RequestError;
 
 /// Most entries of a consume queue in one answer.
-const ENTRIES_MAX: i32 = 65_536;
+const QUEUE_ENTRIES_MAX: i32 = 65_536;
 /// Java's exact text if nothing is found.
-const NOTHING_FOUND: &str = "can not find message, maybe time range not correct";
+const NOT_FOUND_REMARK: &str = "can not find message, maybe time range not correct";
 
 /// Finds messages by a key, in the order of their time. `lastKey` is for Java's index in RocksDB,
 /// and ignored here.
@@ -92,7 +92,7 @@ fn found_answer(broker: &Broker, user: Option<RetryUser>, mut found: Found) -> C
         index_last_update_phyoffset: found.last_offset.0 as i64,
     };
     if found.messages.is_empty() {
-        let answer = Command::error(ResponseCode::QueryNotFound, NOTHING_FOUND);
+        let answer = Command::error(ResponseCode::QueryNotFound, NOT_FOUND_REMARK);
         return answer.with_header(&last);
     }
     Command::success().with_header(&last).with_body(found.messages.concat())
@@ -146,7 +146,7 @@ pub(crate) fn consume_queue(call: &Call<'_>, request: Command) -> Answer {
         let remark = format!("Index {index} of {queue_id}@{topic} is not exist!");
         return Ok(Command::success().with_remark(remark));
     }
-    let end = index.saturating_add(i64::from(header.count.min(ENTRIES_MAX)));
+    let end = index.saturating_add(i64::from(header.count.min(QUEUE_ENTRIES_MAX)));
     let mut from = index;
     while from < end.min(body.max_queue_index) {
         let limits = ReadLimits { max_messages: 1 };

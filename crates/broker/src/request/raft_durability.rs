@@ -15,7 +15,7 @@ use super::call::Call;
 use super::row::{Agrees, Row};
 use super::{forward, lock, run};
 use crate::broker::Broker;
-use crate::broker::agreement::{TableAnswer, WAIT_MS};
+use crate::broker::agreement::{COMMIT_TIMEOUT_MS, TableAnswer};
 use crate::broker::durability::Safety;
 use crate::error::RequestError;
 
@@ -113,7 +113,7 @@ fn is_promise(promised: &Promised, answer: &Command) -> bool {
 /// Gets the promised tables into the log, and then waits until the log is safe. Both steps share one
 /// time limit.
 async fn agreed(broker: &Broker, epoch: Epoch, promised: Promised, answer: Command) -> Command {
-    let mut limit = broker.clock.sleep(WAIT_MS);
+    let mut limit = broker.clock.sleep(COMMIT_TIMEOUT_MS);
     if promised != Promised::Records || broker.tables.has_config_changes() {
         let tells = match &promised {
             Promised::Records | Promised::Tables => TableAnswer::Changes,

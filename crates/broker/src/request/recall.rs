@@ -18,7 +18,7 @@ use crate::stats::Traffic;
 use crate::topic_table::queue_id;
 
 const HANDLE_VERSION: &str = "v1";
-const TAG: &str = "_RECALL_TAG_";
+const RECALL_TAG: &str = "_RECALL_TAG_";
 
 /// Java's encoder adds padding. Its decoder accepts texts with and without padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -124,7 +124,7 @@ fn store(call: &Call<'_>, request: &Command) -> Answer {
     let born = now.0.to_string();
     let mut encoded = Vec::new();
     for (name, value) in [
-        (properties::TAGS, TAG),
+        (properties::TAGS, RECALL_TAG),
         (properties::TIMER_DEL_UNIQKEY, &*key),
         (properties::UNIQ_KEY, handle.unique_id),
         (properties::TIMER_DELIVER_MS, handle.time),

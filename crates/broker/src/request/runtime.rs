@@ -68,11 +68,11 @@ pub(crate) fn info(call: &Call<'_>, request: Command) -> Answer {
 
     for pool in ["send", "pull", "litePull", "query", "ack"] {
         put(&format!("{pool}ThreadPoolQueueSize"), "0".to_owned());
-        put(&format!("{pool}ThreadPoolQueueCapacity"), NO_POOL.to_owned());
+        put(&format!("{pool}ThreadPoolQueueCapacity"), ABSENT_POOL_CAPACITY.to_owned());
         put(&format!("{pool}ThreadPoolQueueHeadWaitTimeMills"), "0".to_owned());
     }
     put("EndTransactionQueueSize", "0".to_owned());
-    put("EndTransactionThreadPoolQueueCapacity", NO_POOL.to_owned());
+    put("EndTransactionThreadPoolQueueCapacity", ABSENT_POOL_CAPACITY.to_owned());
     let timer = broker.store.timer_state(now)?.unwrap_or_default();
     put("timerReadBehind", (timer.behind_ms / 1000).to_string());
     put("timerOffsetBehind", timer.behind_messages.to_string());
@@ -129,7 +129,7 @@ pub(crate) fn info(call: &Call<'_>, request: Command) -> Answer {
 /// RocketMQ's name for the version that Skua announces.
 const VERSION_TEXT: &str = "V5_5_0";
 /// The capacity of thread pools that do not exist.
-const NO_POOL: &str = "0";
+const ABSENT_POOL_CAPACITY: &str = "0";
 
 /// The running time in Java's format: `[ 0 days, 0 hours, 2 minutes, 54 seconds ]`.
 fn running_time(ms: i64) -> String {
@@ -179,18 +179,18 @@ fn store_info(store: &Store, put: &mut dyn FnMut(&str, String)) {
 
 /// A size in Java's format: `523 B`, `238.2 GiB`.
 fn readable_bytes(bytes: u64) -> String {
-    const UNIT: f64 = 1024.0;
-    if bytes < UNIT as u64 {
+    const BYTES_PER_KIB: f64 = 1024.0;
+    if bytes < BYTES_PER_KIB as u64 {
         return format!("{bytes} B");
     }
-    let mut size = bytes as f64 / UNIT;
+    let mut size = bytes as f64 / BYTES_PER_KIB;
     let mut units = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"].into_iter();
     let mut unit = units.next().unwrap_or_default();
     for larger in units {
-        if size < UNIT {
+        if size < BYTES_PER_KIB {
             break;
         }
-        size /= UNIT;
+        size /= BYTES_PER_KIB;
         unit = larger;
     }
     format!("{size:.1} {unit}")

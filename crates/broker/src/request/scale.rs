@@ -11,17 +11,17 @@ use skua_protocol::request::SendMessageResponse;
 use skua_protocol::service::{Peer, Service};
 use skua_protocol::{Command, RequestCode as Code};
 
-use crate::broker::scheduler::GATHER_MS;
+use crate::broker::scheduler::LINGER_MS;
 use crate::test_broker::{TestBroker, Waiting};
 use crate::test_peer::TestPeer;
 
-const SMALL: usize = 32;
-const LARGE: usize = 512;
+const SMALL_TOPIC_COUNT: usize = 32;
+const LARGE_TOPIC_COUNT: usize = 512;
 /// The median of so many operations counts. A few of them pay for a checkpoint, for a new window of the
 /// log, or for a table that doubles.
-const TIMES: usize = 11;
-const CONF: &str = "enablePropertyFilter=true\nenableLmq=true\nenableMultiDispatch=true\n";
-const HALF: &str = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}PG\u{2}";
+const REPETITIONS: usize = 11;
+const BROKER_CONF: &str = "enablePropertyFilter=true\nenableLmq=true\nenableMultiDispatch=true\n";
+const HALF_MESSAGE_PROPERTIES: &str = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}PG\u{2}";
 
 /// A broker, and the requests that wait in it. The item `nth` has the topic `T{nth}`, the group
 /// `G{nth}` and a connection.
@@ -43,7 +43,7 @@ fn request(code: Code, fields: &str, body: &str, nth: usize) -> Command {
 impl Installation {
     /// Calls each of `add` for `size` items.
     fn of(size: usize, add: &[Operation]) -> Self {
-        Self::with(CONF, size, add)
+        Self::with(BROKER_CONF, size, add)
     }
 
     fn with(conf: &str, size: usize, add: &[Operation]) -> Self {
@@ -59,7 +59,7 @@ impl Installation {
         made.test.run_timer();
         // The snapshot of the tables takes several rounds.
         for _ in 0..8 {
-            made.test.run_after(GATHER_MS);
+            made.test.run_after(LINGER_MS);
             made.test.settle_tables();
         }
         made
@@ -86,7 +86,7 @@ impl Installation {
             operation(self, nth);
             // The files of tables are left out, because they wait longer for larger tables.
             self.test.broker.clock.export_tables.clear();
-            self.test.run_after(GATHER_MS);
+            self.test.run_after(LINGER_MS);
             self.test.dispatch();
             self.test.broker.changes();
         });
@@ -99,18 +99,19 @@ const AUTO_CREATE: crate::group_table::AutoCreateGroups =
     crate::group_table::AutoCreateGroups { users: true, systems: true };
 
 fn check(add: &[Operation], operations: &[(&str, Operation)]) {
-    check_with(CONF, add, operations);
+    check_with(BROKER_CONF, add, operations);
 }
 
 fn check_with(conf: &str, add: &[Operation], operations: &[(&str, Operation)]) {
-    let [small, large] = [SMALL, LARGE].map(|size| {
+    let [small, large] = [SMALL_TOPIC_COUNT, LARGE_TOPIC_COUNT].map(|size| {
         let mut installation = Installation::with(conf, size, add);
         let median = |(_, operation): &(&str, Operation)| {
-            let all: Vec<_> = (0..TIMES).map(|nth| installation.work_of(*operation, nth)).collect();
+            let all: Vec<_> =
+                (0..REPETITIONS).map(|nth| installation.work_of(*operation, nth)).collect();
             std::array::from_fn::<_, 5, _>(|kind| {
                 let mut counts: Vec<u64> = all.iter().map(|work| work[kind]).collect();
                 counts.sort_unstable();
-                counts[TIMES / 2]
+                counts[REPETITIONS / 2]
             })
         };
         operations.iter().map(median).collect::<Vec<_>>()
@@ -120,7 +121,7 @@ fn check_with(conf: &str, add: &[Operation], operations: &[(&str, Operation)]) {
     let mut grown = Vec::new();
     for (((name, _), small), large) in operations.iter().zip(small).zip(large) {
         if (0..slack.len()).any(|kind| large[kind] > small[kind] + slack[kind]) {
-            grown.push(format!("{name}: {small:?} with {SMALL} items, {large:?} with {LARGE}"));
+            grown.push(format!("{name}: {small:?} with {SMALL_TOPIC_COUNT} items, {large:?} with {LARGE_TOPIC_COUNT}"));
         }
     }
     assert!(grown.is_empty(), "{grown:#?}");
@@ -294,8 +295,10 @@ fn timers_and_transactions() {
     };
     let delay: Operation = |it, nth| drop(it.send(&format!("T{nth}"), "DELAY\u{1}10\u{2}"));
     let half: Operation = |it, nth| {
-        let sent =
-            it.send(&format!("T{nth}"), &format!("{HALF}UNIQ_KEY\u{1}{}\u{2}", it.halves.len()));
+        let sent = it.send(
+            &format!("T{nth}"),
+            &format!("{HALF_MESSAGE_PROPERTIES}UNIQ_KEY\u{1}{}\u{2}", it.halves.len()),
+        );
         it.halves.push(sent.header().expect("an answer to a send"));
     };
     let end: Operation = |it, nth| {
@@ -316,7 +319,7 @@ fn timers_and_transactions() {
 
 #[test]
 fn users_and_rules() {
-    const SHARED: &str = r#"authenticationEnabled=true
+    const AUTH_CONF: &str = r#"authenticationEnabled=true
         initAuthenticationUser={"username":"admin","password":"one"}
         innerClientAuthenticationCredentials={"accessKey":"brokers","secretKey":"two"}"#;
     let create: Operation =
@@ -329,7 +332,7 @@ fn users_and_rules() {
         it.ask(nth, Code::AuthCreateAcl, "subject=User:U#", body);
     };
     check_with(
-        SHARED,
+        AUTH_CONF,
         &[create, allow],
         &[
             ("update", update),
@@ -425,7 +428,7 @@ fn a_start_loads_no_queue_and_still_corrects_the_offset_of_a_lost_queue() {
         let test = test.crash();
         (test.disk.take_work().calls, test)
     };
-    let ((small, _), (large, test)) = (start(SMALL), start(LARGE / 2));
+    let ((small, _), (large, test)) = (start(SMALL_TOPIC_COUNT), start(LARGE_TOPIC_COUNT / 2));
     assert!(large < small + 100, "{small} and {large} calls of the disk");
 
     let key = |queue| crate::group_queue::GroupQueue { topic: "T0", group: "G0", queue };

@@ -25,13 +25,13 @@ use super::call::Call;
 use super::retries::RetryUser;
 use super::{failed_send, recall};
 use crate::broker::Broker;
-use crate::broker::acting::ESCAPED;
-use crate::broker::transactions::COPY_ROOM;
+use crate::broker::acting::ESCAPED_FIELD;
+use crate::broker::transactions::RESERVED_PROPERTY_BYTES;
 use crate::client::sender;
 use crate::error::{RequestError, topic_text};
 use crate::lite;
 use crate::role::Role;
-use crate::stats::{DELAY_SECONDS, Traffic};
+use crate::stats::{DELAY_SECONDS_BUCKETS, Traffic};
 use crate::topic_table::{
     AutoCreate, DLQ_QUEUES, SYS_FLAG_UNIT, SYS_FLAG_UNIT_SUB, Topic, dlq_topic_config, queue_id,
     retry_topic_config,
@@ -43,7 +43,7 @@ pub(crate) const VERSION_WITH_OWN_RETRY_LIMIT: i32 = 121;
 
 /// Most queues that a message may name in `INNER_MULTI_DISPATCH`, because each new one gets folders
 /// and a file.
-const FURTHER_QUEUES_MAX: usize = 128;
+const MULTI_DISPATCH_QUEUES_MAX: usize = 128;
 
 /// Why a send did not reach the store.
 pub(super) enum Stop {
@@ -191,8 +191,8 @@ impl Send<'_> {
         let queues = given.get(properties::INNER_MULTI_DISPATCH).unwrap_or_default().split(',');
         let queues = queues.filter(|queue| !queue.is_empty());
         let count = queues.clone().count();
-        if count > FURTHER_QUEUES_MAX {
-            return Err(RequestError::FurtherQueues { count, limit: FURTHER_QUEUES_MAX });
+        if count > MULTI_DISPATCH_QUEUES_MAX {
+            return Err(RequestError::FurtherQueues { count, limit: MULTI_DISPATCH_QUEUES_MAX });
         }
         if !authorizer.is_enabled() {
             return Ok(());
@@ -383,7 +383,11 @@ impl Send<'_> {
             }
         }
         let properties = message.properties;
-        self.check_size(settings, self.request.body.len(), properties.len() + COPY_ROOM)?;
+        self.check_size(
+            settings,
+            self.request.body.len(),
+            properties.len() + RESERVED_PROPERTY_BYTES,
+        )?;
         if target.filter_type == TopicFilterType::MultiTag {
             sys_flag |= FLAG_MULTI_TAGS;
         }
@@ -405,7 +409,7 @@ impl Send<'_> {
             topic
                 .stats
                 .delays
-                .add(&DELAY_SECONDS, Millis(slot).since(self.now).max(0) as u64 / 1000);
+                .add(&DELAY_SECONDS_BUCKETS, Millis(slot).since(self.now).max(0) as u64 / 1000);
         }
         if dead.is_some()
             && let Some(group) = target.topic.strip_prefix(names::DLQ_PREFIX)
@@ -444,7 +448,9 @@ impl Send<'_> {
         let authorizer = &self.broker.authorizer;
         let brokers = authorizer.brokers().map(|account| account.access_key());
         let is_broker = || brokers.is_some() && authorizer.user_of(self.request) == brokers;
-        if self.request.fields.get(ESCAPED).is_some() && (!authorizer.is_enabled() || is_broker()) {
+        if self.request.fields.get(ESCAPED_FIELD).is_some()
+            && (!authorizer.is_enabled() || is_broker())
+        {
             return Ok(None);
         }
         // An operator's copy is no failed attempt, and the name of a pop's retry topic is no group.
@@ -523,7 +529,10 @@ impl Send<'_> {
     ) -> Result<(), RequestError> {
         let most = match topic.number(names::SEND_LIMIT_ATTRIBUTE) {
             Some(own) => (names::SEND_LIMIT_ATTRIBUTE, own),
-            None => (crate::limits::PER_TOPIC, settings.broker.max_messages_per_second_of_topic),
+            None => (
+                crate::limits::TOPIC_RATE_LIMIT_KEY,
+                settings.broker.max_messages_per_second_of_topic,
+            ),
         };
         let messages = u32::try_from(messages).unwrap_or(u32::MAX);
         Ok(self.broker.limits.send(&topic.name, messages, most, self.now)?)

@@ -21,7 +21,7 @@ use crate::topic_table::{Topic, queue_id};
 
 /// A page ends after this many rows, queues and clients. So it fits into a frame, and it comes in
 /// time even if all its queues must be loaded.
-const ITEMS_MAX: usize = if cfg!(test) { 20 } else { 8192 };
+const PAGE_ITEMS_MAX: usize = if cfg!(test) { 20 } else { 8192 };
 
 pub(crate) fn groups(call: &Call<'_>, request: Command) -> Answer {
     let GetGroupSums { after } = request.header()?;
@@ -57,7 +57,7 @@ fn page<T, R: Serialize>(
         let (row, more) = row(&one);
         page.rows.push(row);
         items += 1 + more;
-        if items >= ITEMS_MAX {
+        if items >= PAGE_ITEMS_MAX {
             page.next = Some(name(&one).to_owned());
             break;
         }

@@ -17,7 +17,7 @@ use crate::broker::denied::{open_message, open_record};
 use crate::broker::transactions::{Decision, Ended, Ending, HalfMessage};
 use crate::error::RequestError;
 
-const ENDED_BEFORE: &str = "The transaction has been ended before";
+const ALREADY_ENDED_REMARK: &str = "The transaction has been ended before";
 
 /// A checked request to end a transaction.
 struct EndRequest {
@@ -138,7 +138,7 @@ impl EndRequest {
 fn answer_to(ended: Ended) -> Command {
     let mut answer = Command::success();
     if ended == Ended::Before {
-        answer.remark = Some(ENDED_BEFORE.into());
+        answer.remark = Some(ALREADY_ENDED_REMARK.into());
     }
     answer
 }

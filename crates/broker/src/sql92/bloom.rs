@@ -118,10 +118,10 @@ impl Bloom {
 /// The first half of MurmurHash3 in its 128-bit variant for x64, with seed 0 (Java: Guava's
 /// `murmur3_128`).
 fn murmur3(bytes: &[u8]) -> u64 {
-    const C1: u64 = 0x87c3_7b91_1142_53d5;
-    const C2: u64 = 0x4cf5_ad43_2745_937f;
-    let mix1 = |k: u64| k.wrapping_mul(C1).rotate_left(31).wrapping_mul(C2);
-    let mix2 = |k: u64| k.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1);
+    const MURMUR3_C1: u64 = 0x87c3_7b91_1142_53d5;
+    const MURMUR3_C2: u64 = 0x4cf5_ad43_2745_937f;
+    let mix1 = |k: u64| k.wrapping_mul(MURMUR3_C1).rotate_left(31).wrapping_mul(MURMUR3_C2);
+    let mix2 = |k: u64| k.wrapping_mul(MURMUR3_C2).rotate_left(33).wrapping_mul(MURMUR3_C1);
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |k, &byte| k << 8 | u64::from(byte));
 
     let (mut h1, mut h2) = (0u64, 0u64);

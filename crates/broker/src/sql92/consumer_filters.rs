@@ -22,7 +22,7 @@ use super::CompiledFilter;
 use super::bloom::{Bloom, BloomBits, GroupBits};
 
 /// Name of the file under `config/`.
-pub const FILE: &str = "consumerFilter.json";
+pub const CONSUMER_FILTER_FILE: &str = "consumerFilter.json";
 /// Filters that were in use when the file was written count as dead for this long when it is read.
 const DEAD_AT_LOAD_MS: i64 = 30_000;
 
@@ -84,13 +84,13 @@ impl FilterData {
 }
 
 /// Most memory of all filters, including dead ones, in bytes. One user alone can use most of it.
-const KEPT_MAX: u64 = 64 << 20;
+const FILTER_BYTES_MAX: u64 = 64 << 20;
 
 /// Why a subscription has no filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotKept {
     #[error(
-        "the filters of this user have {own} bytes already, and those of all users {taken} of {KEPT_MAX}"
+        "the filters of this user have {own} bytes already, and those of all users {taken} of {FILTER_BYTES_MAX}"
     )]
     Full { own: u64, taken: u64 },
     #[error("{0}")]
@@ -196,10 +196,10 @@ impl ConsumerFilters {
                 return Ok(());
             }
         }
-        if !self.index.memory.has_room(KEPT_MAX, by, 1) {
+        if !self.index.memory.has_room(FILTER_BYTES_MAX, by, 1) {
             self.clean(0, now);
         }
-        if !self.index.memory.has_room(KEPT_MAX, by, 1) {
+        if !self.index.memory.has_room(FILTER_BYTES_MAX, by, 1) {
             let (taken, own) = self.index.memory.taken_and_own(by);
             self.remove(topic, group);
             return Err(NotKept::Full { own, taken });
@@ -297,7 +297,9 @@ impl ConsumerFilters {
         let groups = file.filter_data_by_topic.values_mut();
         for data in groups.flat_map(|filters| filters.group_filter_data.values_mut()) {
             if !data.bloom_filter_data.as_ref().is_some_and(|bits| self.bloom.fits(bits)) {
-                tracing::info!("the size of filter bit maps has changed, so {FILE} is dropped");
+                tracing::info!(
+                    "the size of filter bit maps has changed, so {CONSUMER_FILTER_FILE} is dropped"
+                );
                 return;
             }
             match compile(&data.expression_type, &data.expression) {

@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::cmp::Ordering;
 
-use super::STEP_LEN;
+use super::BYTES_PER_EVALUATION_STEP;
 use super::error::EvaluateError;
 use super::number;
 use super::tree::{Between, Expression, In, Order, Search, SearchPosition};
@@ -83,7 +83,7 @@ impl Expression {
         Ok(match self {
             Self::Property(property) => {
                 let text = values.get(*property);
-                values.step(text.map_or(0, |text| text.len() / STEP_LEN))?;
+                values.step(text.map_or(0, |text| text.len() / BYTES_PER_EVALUATION_STEP))?;
                 text.map(Value::Text)
             }
             Self::Text(text) => Some(Value::Text(text)),

@@ -37,12 +37,12 @@ pub(crate) const TERMS_MAX: usize = 16 << 10;
 /// Deepest nesting of parentheses and operators. A chain of AND or of OR is one level. Java goes on
 /// until its stack overflows, and then also reports a syntax error.
 pub(crate) const NESTING_MAX: usize = 100;
-/// Most steps of one evaluation: one for each node, and one for each [`STEP_LEN`] bytes of a
+/// Most steps of one evaluation: one for each node, and one for each [`BYTES_PER_EVALUATION_STEP`] bytes of a
 /// property that is read. A message that needs more steps does not match.
-const STEPS_MAX: u32 = 20_000;
-const STEP_LEN: usize = 32;
+const EVALUATION_STEPS_MAX: u32 = 20_000;
+const BYTES_PER_EVALUATION_STEP: usize = 32;
 /// Most properties that are searched one by one. More of them are found faster in one pass.
-const FINDERS_MAX: usize = 4;
+const PROPERTY_FINDERS_MAX: usize = 4;
 /// Most properties whose values need no allocation.
 const PROPERTIES_INLINE: usize = 8;
 
@@ -52,7 +52,7 @@ pub struct CompiledFilter {
     expression: Box<str>,
     /// The names of the properties in the expression, sorted, with their slots.
     slots: Box<[(Box<str>, usize)]>,
-    /// One finder for each slot. Empty if there are more than [`FINDERS_MAX`] slots.
+    /// One finder for each slot. Empty if there are more than [`PROPERTY_FINDERS_MAX`] slots.
     finders: Box<[PropertyFinder]>,
     root: Expression,
 }
@@ -60,7 +60,7 @@ pub struct CompiledFilter {
 impl CompiledFilter {
     pub fn compile(expression: &str) -> Result<Self, SyntaxError> {
         let (root, slots) = parser::parse(expression)?;
-        let few = if slots.len() <= FINDERS_MAX { &*slots } else { &[] };
+        let few = if slots.len() <= PROPERTY_FINDERS_MAX { &*slots } else { &[] };
         let finders = few.iter().map(|(name, _)| PropertyFinder::new(name)).collect();
         Ok(Self { expression: expression.into(), slots, finders, root })
     }
@@ -93,17 +93,17 @@ impl CompiledFilter {
         if self.slots.len() <= PROPERTIES_INLINE {
             let mut values = [None; PROPERTIES_INLINE];
             self.fill(&mut values, properties);
-            self.root.truth(Values::new(&values, &Cell::new(STEPS_MAX)))
+            self.root.truth(Values::new(&values, &Cell::new(EVALUATION_STEPS_MAX)))
         } else {
             let mut values = vec![None; self.slots.len()];
             self.fill(&mut values, properties);
-            self.root.truth(Values::new(&values, &Cell::new(STEPS_MAX)))
+            self.root.truth(Values::new(&values, &Cell::new(EVALUATION_STEPS_MAX)))
         }
     }
 
     /// Looks for each property only once, however often the expression names it.
     fn fill<'a>(&self, values: &mut [Option<&'a str>], properties: Properties<'a>) {
-        if self.slots.len() <= FINDERS_MAX {
+        if self.slots.len() <= PROPERTY_FINDERS_MAX {
             for (finder, (_, slot)) in self.finders.iter().zip(&self.slots) {
                 values[*slot] = finder.get(properties);
             }

@@ -2,7 +2,7 @@
 
 /// The zeros of the decimal digits outside ASCII that Java's `Character.digit` knows and that have
 /// one UTF-16 unit.
-const ZEROS: [char; 36] = [
+const UNICODE_ZERO_DIGITS: [char; 36] = [
     '\u{660}', '\u{6f0}', '\u{7c0}', '\u{966}', '\u{9e6}', '\u{a66}', '\u{ae6}', '\u{b66}',
     '\u{be6}', '\u{c66}', '\u{ce6}', '\u{d66}', '\u{de6}', '\u{e50}', '\u{ed0}', '\u{f20}',
     '\u{1040}', '\u{1090}', '\u{17e0}', '\u{1810}', '\u{1946}', '\u{19d0}', '\u{1a80}', '\u{1a90}',
@@ -14,8 +14,8 @@ fn digit(c: char) -> Option<i64> {
     if c.is_ascii() {
         return c.to_digit(10).map(i64::from);
     }
-    let at = ZEROS.partition_point(|zero| *zero <= c);
-    let value = u32::from(c) - u32::from(*ZEROS.get(at.checked_sub(1)?)?);
+    let at = UNICODE_ZERO_DIGITS.partition_point(|zero| *zero <= c);
+    let value = u32::from(c) - u32::from(*UNICODE_ZERO_DIGITS.get(at.checked_sub(1)?)?);
     (value < 10).then_some(i64::from(value))
 }
 

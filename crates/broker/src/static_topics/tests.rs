@@ -18,7 +18,8 @@ fn mapping(epoch: i64, items: Vec<Item>) -> Mapping {
 }
 
 fn open(files: &Arc<MemoryFiles>) -> StaticTopics {
-    StaticTopics::open("b1", ConfigFile::new(files.clone(), FILE), Millis(0)).expect("readable")
+    StaticTopics::open("b1", ConfigFile::new(files.clone(), QUEUE_MAPPING_FILE), Millis(0))
+        .expect("readable")
 }
 
 #[test]
@@ -68,7 +69,7 @@ fn the_file_is_javas() {
         "hostedQueues":{0:[{"bname":"b1","endOffset":-1,"gen":3,"logicOffset":5,"queueId":2,
         "startOffset":0,"timeOfEnd":-1,"timeOfStart":-1}]},"scope":"__global__","topic":"S",
         "totalQueues":4}}}"#;
-    ConfigFile::new(files.clone(), FILE).save(|| java.into()).expect("memory");
+    ConfigFile::new(files.clone(), QUEUE_MAPPING_FILE).save(|| java.into()).expect("memory");
     let table = open(&files);
     assert_eq!(table.version().timestamp, 7);
     assert_eq!(table.get("S").expect("there").hosted_queues[&0][0].generation, 3);

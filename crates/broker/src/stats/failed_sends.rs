@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use skua_protocol::Millis;
 
 /// A failure is recent for this time.
-const RECENT_MS: i64 = 60_000;
+const FAILURE_WINDOW_MS: i64 = 60_000;
 
 macro_rules! reasons {
     ($($reason:ident $name:literal,)*) => {
@@ -64,7 +64,7 @@ impl FailedSends {
     pub(crate) fn recent(&self, now: Millis) -> BTreeMap<&'static str, i64> {
         let ago = |&reason: &SendFailure| {
             let ago = now.since(Millis(self.0[reason as usize].1.load(Ordering::Relaxed)));
-            (self.of(reason) > 0 && ago < RECENT_MS).then_some((reason.name(), ago.max(0)))
+            (self.of(reason) > 0 && ago < FAILURE_WINDOW_MS).then_some((reason.name(), ago.max(0)))
         };
         SendFailure::ALL.iter().filter_map(ago).collect()
     }

@@ -8,9 +8,10 @@ use smallvec::SmallVec;
 /// The upper bounds of all ranges but the last.
 type Bounds = [u64; 6];
 
-pub(crate) const MESSAGE_BYTES: Bounds = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
-pub(crate) const DELAY_SECONDS: Bounds = [60, 600, 3600, 12 * 3600, 24 * 3600, 72 * 3600];
-pub(crate) const TRANSACTION_SECONDS: Bounds = [5, 60, 600, 3600, 12 * 3600, 24 * 3600];
+pub(crate) const MESSAGE_BYTES_BUCKETS: Bounds =
+    [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
+pub(crate) const DELAY_SECONDS_BUCKETS: Bounds = [60, 600, 3600, 12 * 3600, 24 * 3600, 72 * 3600];
+pub(crate) const TRANSACTION_SECONDS_BUCKETS: Bounds = [5, 60, 600, 3600, 12 * 3600, 24 * 3600];
 
 /// The bounds are not stored, because every topic has histograms.
 #[derive(Default)]

@@ -23,9 +23,9 @@ struct Span {
     samples: u32,
 }
 
-const MINUTE: Span = Span { ticks: 1, samples: 6 };
-const HOUR: Span = Span { ticks: 60, samples: 6 };
-const DAY: Span = Span { ticks: 360, samples: 24 };
+const MINUTE_WINDOW: Span = Span { ticks: 1, samples: 6 };
+const HOUR_WINDOW: Span = Span { ticks: 60, samples: 6 };
+const DAY_WINDOW: Span = Span { ticks: 360, samples: 24 };
 
 impl Span {
     /// Whether the window needs a sample at the start of a tick after `after` and up to `until`, now or
@@ -93,7 +93,9 @@ impl<const N: usize> Item<N> {
                 let mut after = *first;
                 samples.retain(|(tick, _)| {
                     let after = std::mem::replace(&mut after, *tick);
-                    [MINUTE, HOUR, DAY].iter().any(|span| span.needs(after, *tick, now))
+                    [MINUTE_WINDOW, HOUR_WINDOW, DAY_WINDOW]
+                        .iter()
+                        .any(|span| span.needs(after, *tick, now))
                 });
                 // There may be a million counters, so none keeps room for later samples.
                 samples.reserve_exact(1);
@@ -116,9 +118,9 @@ impl<const N: usize> Item<N> {
     /// The windows of the sum with the index `nth`; `None` if nothing was counted.
     pub(crate) fn windows(&self, nth: usize, now: Tick) -> Option<BrokerStats> {
         self.is_used().then(|| BrokerStats {
-            stats_minute: self.window(nth, MINUTE, now),
-            stats_hour: self.window(nth, HOUR, now),
-            stats_day: self.window(nth, DAY, now),
+            stats_minute: self.window(nth, MINUTE_WINDOW, now),
+            stats_hour: self.window(nth, HOUR_WINDOW, now),
+            stats_day: self.window(nth, DAY_WINDOW, now),
         })
     }
 
@@ -158,17 +160,19 @@ impl Item {
 
     /// The sum of the last minute and of the current tick.
     pub(crate) fn in_last_minute(&self, Tick(now): Tick) -> u64 {
-        let before = self.sums_at(&lock(&self.history), now.saturating_sub(MINUTE.samples));
+        let before = self.sums_at(&lock(&self.history), now.saturating_sub(MINUTE_WINDOW.samples));
         self.value().saturating_sub(before.values[0])
     }
 
     pub(crate) fn is_used_in_last_hour(&self, Tick(now): Tick) -> bool {
-        self.is_used() && self.next_tick.load(Ordering::Relaxed) + HOUR.ticks * HOUR.samples > now
+        self.is_used()
+            && self.next_tick.load(Ordering::Relaxed) + HOUR_WINDOW.ticks * HOUR_WINDOW.samples
+                > now
     }
 
     /// The value per second in the last minute.
     pub(crate) fn per_second(&self, now: Tick) -> f64 {
-        self.window(0, MINUTE, now).tps
+        self.window(0, MINUTE_WINDOW, now).tps
     }
 }
 
@@ -227,7 +231,7 @@ mod tests {
                 if now % step == 0 {
                     item.add([1], 1, Tick(now));
                 }
-                for span in [MINUTE, HOUR, DAY] {
+                for span in [MINUTE_WINDOW, HOUR_WINDOW, DAY_WINDOW] {
                     let last = now / span.ticks;
                     let before = |sample: u32| (sample * span.ticks).div_ceil(step);
                     let sum = before(last) - before(last.saturating_sub(span.samples));

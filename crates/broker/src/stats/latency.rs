@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use skua_protocol::sync::lock;
 
 /// The upper ends of the steps in milliseconds, with Java's names.
-const STEPS: [(u64, &str); 13] = [
+const LATENCY_BUCKETS: [(u64, &str); 13] = [
     (0, "[<=0ms]"),
     (10, "[0~10ms]"),
     (50, "[10~50ms]"),
@@ -24,14 +24,17 @@ const STEPS: [(u64, &str); 13] = [
 
 #[derive(Default)]
 pub(crate) struct Latencies {
-    counts: [AtomicU64; STEPS.len()],
-    last_minute: Mutex<Option<[u64; STEPS.len()]>>,
+    counts: [AtomicU64; LATENCY_BUCKETS.len()],
+    last_minute: Mutex<Option<[u64; LATENCY_BUCKETS.len()]>>,
     max_ms: AtomicU64,
 }
 
 impl Latencies {
     pub(crate) fn add(&self, ms: u64) {
-        let step = STEPS.iter().position(|(end, _)| ms <= *end).unwrap_or(STEPS.len() - 1);
+        let step = LATENCY_BUCKETS
+            .iter()
+            .position(|(end, _)| ms <= *end)
+            .unwrap_or(LATENCY_BUCKETS.len() - 1);
         self.counts[step].fetch_add(1, Ordering::Relaxed);
         if ms > self.max_ms() {
             self.max_ms.fetch_max(ms, Ordering::Relaxed);
@@ -45,7 +48,7 @@ impl Latencies {
     }
 
     /// The counts of the last whole minute, or those since the start.
-    fn shown(&self) -> [u64; STEPS.len()] {
+    fn shown(&self) -> [u64; LATENCY_BUCKETS.len()] {
         let running = || self.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
         lock(&self.last_minute).unwrap_or_else(running)
     }
@@ -57,7 +60,8 @@ impl Latencies {
     /// `[<=0ms]:5 [0~10ms]:0 …`
     pub(crate) fn distribution(&self) -> String {
         let counts = self.shown();
-        let steps = STEPS.iter().zip(counts).map(|((_, name), count)| format!("{name}:{count}"));
+        let steps =
+            LATENCY_BUCKETS.iter().zip(counts).map(|((_, name), count)| format!("{name}:{count}"));
         steps.collect::<Vec<_>>().join(" ")
     }
 
@@ -67,7 +71,7 @@ impl Latencies {
         let counts = self.shown();
         let wanted = (counts.iter().sum::<u64>() as f64 * share).ceil();
         let mut done = 0;
-        for ((end, _), count) in STEPS.iter().zip(counts) {
+        for ((end, _), count) in LATENCY_BUCKETS.iter().zip(counts) {
             done += count;
             if done as f64 >= wanted {
                 return (*end).min(self.max_ms()) as f64;

@@ -19,14 +19,16 @@ use item::TICK_MS;
 
 pub(crate) use failed_sends::{FailedSends, SendFailure};
 pub use histogram::Distribution;
-pub(crate) use histogram::{DELAY_SECONDS, MESSAGE_BYTES, TRANSACTION_SECONDS};
+pub(crate) use histogram::{
+    DELAY_SECONDS_BUCKETS, MESSAGE_BYTES_BUCKETS, TRANSACTION_SECONDS_BUCKETS,
+};
 pub(crate) use item::{Item, Tick};
 pub(crate) use latency::Latencies;
 pub(crate) use topic::{GroupStats, QueueStats, TopicStats};
 
-const TICKS_A_MINUTE: u32 = (60_000 / TICK_MS) as u32;
+const TICKS_PER_MINUTE: u32 = (60_000 / TICK_MS) as u32;
 /// All windows are empty after so many ticks, so a longer jump of the clock counts as this.
-const TICKS_PASSED_MAX: i64 = 2 * DAY_MS / TICK_MS;
+const ELAPSED_TICKS_MAX: i64 = 2 * DAY_MS / TICK_MS;
 
 /// The growth of a total per second, over about the last `W` milliseconds. An event changes only
 /// the total, and there is no timer.
@@ -155,9 +157,9 @@ impl Counters {
     fn end_tick(&self, ends: Millis, now: Millis) {
         // If the clock was set back, the tick ends now.
         let late_ms = now.since(ends).max(0);
-        let passed = (late_ms / TICK_MS + 1).min(TICKS_PASSED_MAX) as u32;
+        let passed = (late_ms / TICK_MS + 1).min(ELAPSED_TICKS_MAX) as u32;
         let before = self.tick.fetch_add(passed, Ordering::Relaxed);
-        if (before + passed) / TICKS_A_MINUTE > before / TICKS_A_MINUTE {
+        if (before + passed) / TICKS_PER_MINUTE > before / TICKS_PER_MINUTE {
             self.put_latency.end_minute();
         }
         self.note_day(now);

@@ -7,13 +7,13 @@ use skua_store::Epoch;
 use crate::table_change::Snapshot;
 
 /// A snapshot is written again only after this many times its bytes, which bounds its share of the log.
-const SNAPSHOT_SPACING: u64 = 3;
+const SNAPSHOT_SPACING_FACTOR: u64 = 3;
 /// A snapshot that is not urgent waits one millisecond for so many bytes of the last one.
 const SNAPSHOT_BYTES_PER_MS: u64 = 200;
 /// So many bytes of records are read quickly, however small the tables are.
-const REPLAY_MIN: u64 = 1 << 20;
+const REPLAY_BYTES_MIN: u64 = 1 << 20;
 /// More records after a snapshot make a start slow, because each may need its own read of the disk.
-const LATER_RECORDS_MAX: u64 = 4096;
+const RECORDS_AFTER_SNAPSHOT_MAX: u64 = 4096;
 
 #[derive(Debug, Default)]
 pub(crate) struct TableLog {
@@ -198,11 +198,11 @@ impl TableLog {
     pub(crate) fn snapshot_due_at(&self, file_len: u64, wanted_from: u64) -> u64 {
         let snapshot = self.snapshot.filter(|snapshot| snapshot.position >= wanted_from);
         let Some(Snapshot { position, .. }) = snapshot else { return 1 };
-        let spacing = self.lens.snapshot.saturating_mul(SNAPSHOT_SPACING);
-        if self.lens.replay > spacing.max(REPLAY_MIN) {
+        let spacing = self.lens.snapshot.saturating_mul(SNAPSHOT_SPACING_FACTOR);
+        if self.lens.replay > spacing.max(REPLAY_BYTES_MIN) {
             return 0;
         }
-        if self.lens.later_records > LATER_RECORDS_MAX {
+        if self.lens.later_records > RECORDS_AFTER_SNAPSHOT_MAX {
             return position.saturating_add(spacing);
         }
         let next_file = (position - position % file_len).saturating_add(file_len);

@@ -17,7 +17,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 use crate::table_change::{Change, Journal, LoggedTable};
 
 /// The name of the only entry. Its value is the end of the log after the loss.
-const ENTRY: &str = "logEnd";
+const LOG_END_KEY: &str = "logEnd";
 const NO_PAUSE: u64 = u64::MAX;
 
 pub(crate) struct Pause {
@@ -53,7 +53,7 @@ impl Pause {
         let mut state = lock(&self.state);
         let entry = loss.into_iter().chain(self.log_end()).min().map(|end| end.0);
         if entry != state.entry {
-            state.journal.note(ENTRY);
+            state.journal.note(LOG_END_KEY);
         }
         self.set(&mut state, entry);
     }
@@ -80,7 +80,7 @@ impl Pause {
         self.log_end.store(NO_PAUSE, Ordering::SeqCst);
         if counter == Counter::Master {
             state.entry = None;
-            state.journal.note(ENTRY);
+            state.journal.note(LOG_END_KEY);
         }
         None
     }
@@ -101,7 +101,7 @@ impl LoggedTable for Pause {
     }
 
     fn entry_names(&self) -> Vec<String> {
-        lock(&self.state).entry.iter().map(|_| ENTRY.to_owned()).collect()
+        lock(&self.state).entry.iter().map(|_| LOG_END_KEY.to_owned()).collect()
     }
 
     fn note_entry(&self, name: &str) {
@@ -125,7 +125,7 @@ impl LoggedTable for Pause {
         let Some(logged) = change.pause.take() else { return };
         let mut state = lock(&self.state);
         state.journal.replaced_by(&logged);
-        let entry = logged.entries.get(ENTRY).copied().flatten();
+        let entry = logged.entries.get(LOG_END_KEY).copied().flatten();
         if entry != state.entry {
             self.set(&mut state, entry);
         }

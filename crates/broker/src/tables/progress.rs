@@ -12,17 +12,17 @@ use skua_protocol::sync::lock;
 use skua_store::{Store, TimerCheckpoint};
 
 use crate::delay::DelayLevels;
-use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Journal, LoggedTable};
 
 // These two names sort first, so they are always in the same record.
 /// The timer has delivered the slots before this time.
-const DELIVERED_UNTIL: &str = "deliveredUntil";
+const DELIVERED_UNTIL_KEY: &str = "deliveredUntil";
 /// The timer has handled the messages before this queue offset.
-const ENQUEUED: &str = "enqueued";
+const ENQUEUED_OFFSET_KEY: &str = "enqueued";
 /// Before the number of a level: the queue offset of its next message.
-const LEVEL: &str = "level/";
+const DELAY_LEVEL_PREFIX: &str = "level/";
 /// Before a topic: the number of its timer messages that wait.
-const WAITING: &str = "waiting/";
+const TIMER_COUNT_PREFIX: &str = "waiting/";
 
 #[derive(Default)]
 pub(crate) struct Progress {
@@ -66,7 +66,9 @@ impl State {
     }
 
     fn waiting(&self) -> impl Iterator<Item = (&str, i64)> {
-        self.numbers.iter().filter_map(|(name, count)| Some((name.strip_prefix(WAITING)?, *count)))
+        self.numbers
+            .iter()
+            .filter_map(|(name, count)| Some((name.strip_prefix(TIMER_COUNT_PREFIX)?, *count)))
     }
 }
 
@@ -77,20 +79,20 @@ impl Progress {
         let timer = store.timer_progress().filter(|(timer, _)| timer.queue_offset > 0);
         let mut state = lock(&self.state);
         for (level, next) in delay.offsets() {
-            state.set(&format!("{LEVEL}{level}"), next);
+            state.set(&format!("{DELAY_LEVEL_PREFIX}{level}"), next);
         }
         state.unpublished = None;
         let Some((timer, in_wheel)) = timer else { return };
         let is_first = state.in_wheel.is_none();
         // Time also passes empty slots. That is not noted, so that an idle log does not grow.
         if state.in_wheel.replace(in_wheel) == Some(in_wheel)
-            && timer.queue_offset == state.get(ENQUEUED)
-            && timer.last_read_time >= state.get(DELIVERED_UNTIL)
+            && timer.queue_offset == state.get(ENQUEUED_OFFSET_KEY)
+            && timer.last_read_time >= state.get(DELIVERED_UNTIL_KEY)
         {
             return;
         }
-        state.set(DELIVERED_UNTIL, timer.last_read_time);
-        state.set(ENQUEUED, timer.queue_offset);
+        state.set(DELIVERED_UNTIL_KEY, timer.last_read_time);
+        state.set(ENQUEUED_OFFSET_KEY, timer.queue_offset);
         let mut counts = BTreeMap::new();
         if is_first {
             counts.extend(state.waiting().map(|(topic, _)| (topic.to_owned(), 0)));
@@ -104,7 +106,7 @@ impl Progress {
         }
         let mut state = lock(&self.state);
         for (topic, count) in counts {
-            state.set(&format!("{WAITING}{topic}"), count);
+            state.set(&format!("{TIMER_COUNT_PREFIX}{topic}"), count);
         }
     }
 
@@ -114,17 +116,18 @@ impl Progress {
         if !std::mem::take(&mut state.is_new) {
             return;
         }
-        delay.follow(|level| state.get(&format!("{LEVEL}{level}")), now);
+        delay.follow(|level| state.get(&format!("{DELAY_LEVEL_PREFIX}{level}")), now);
         let (last_read_time, master_queue_offset) =
-            (state.get(DELIVERED_UNTIL), state.get(ENQUEUED));
+            (state.get(DELIVERED_UNTIL_KEY), state.get(ENQUEUED_OFFSET_KEY));
         if master_queue_offset <= 0 {
             return;
         }
         let names = state.unpublished.replace(BTreeSet::new());
         let counts: Vec<_> = match &names {
             Some(names) => {
-                let count =
-                    |it: &String| Some((it.strip_prefix(WAITING)?.to_owned(), state.get(it)));
+                let count = |it: &String| {
+                    Some((it.strip_prefix(TIMER_COUNT_PREFIX)?.to_owned(), state.get(it)))
+                };
                 names.iter().filter_map(count).collect()
             }
             None => state.waiting().map(|(topic, count)| (topic.to_owned(), count)).collect(),
@@ -167,7 +170,7 @@ impl LoggedTable for Progress {
     fn take_changes(&self, change: &mut Change) {
         let State { numbers, journal, .. } = &mut *lock(&self.state);
         let number = |name: &str| numbers.get(name).copied();
-        change.progress = journal.take(DataVersion::default(), CONFIGS_MAX, number);
+        change.progress = journal.take(DataVersion::default(), CONFIGS_PER_RECORD_MAX, number);
     }
 
     fn put_back(&self, change: &mut Change) {

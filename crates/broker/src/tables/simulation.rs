@@ -20,10 +20,10 @@ use skua_protocol::request::{
 use skua_protocol::{Command, RequestCode, ResponseCode, json};
 use skua_seeds::each;
 
-use world::{Expected, Key, QUEUES, World};
+use world::{Expected, Key, QUEUE_COUNT, World};
 
 const SEEDS: u64 = 200;
-const STEPS: usize = 120;
+const STEPS_PER_RUN: usize = 120;
 
 pub(crate) const TOPICS: [&str; 2] = ["a", "b"];
 pub(crate) const GROUPS: [&str; 2] = ["x", "y"];
@@ -31,7 +31,7 @@ pub(crate) const GROUPS: [&str; 2] = ["x", "y"];
 pub(crate) const TOPIC: &str = "Kept";
 pub(crate) const GROUP: &str = "kept";
 /// A group whose offsets may be deleted.
-pub(crate) const FREE_GROUP: &str = "free";
+pub(crate) const DELETABLE_GROUP: &str = "free";
 
 pub(crate) fn commit(group: &str, topic: &str, queue_id: i32, commit_offset: i64) -> Command {
     let (consumer_group, topic) = (group.into(), topic.into());
@@ -90,7 +90,7 @@ impl World {
         match self.dice.below(18) {
             12.. => self.hold(at),
             0..=2 => {
-                let queue = self.dice.below(QUEUES as u64) as i32;
+                let queue = self.dice.below(QUEUE_COUNT as u64) as i32;
                 // A queue has one consumer, which waits for its answer.
                 let is_of = |asked: &Expected| matches!(asked, Expected::Commit { queue: of, .. } if *of == queue);
                 if self.calls.iter().any(|call| is_of(&call.asked)) {
@@ -106,7 +106,7 @@ impl World {
                 }
             }
             3..=5 => {
-                let queue = self.dice.below(QUEUES as u64) as i32;
+                let queue = self.dice.below(QUEUE_COUNT as u64) as i32;
                 let floor = self.told[queue as usize];
                 self.begin(at, query(queue), Expected::Offset { queue, floor });
             }
@@ -145,7 +145,7 @@ impl World {
         let key = match self.dice.below(7) {
             0 | 1 => Key::Topic(topic),
             2 | 3 => Key::Group(group),
-            4 | 5 => Key::Offset(FREE_GROUP),
+            4 | 5 => Key::Offset(DELETABLE_GROUP),
             _ => Key::Readable(GROUP, topic),
         };
         if self.calls.iter().any(|call| matches!(call.asked, Expected::Set(of, _) if of == key)) {
@@ -213,7 +213,7 @@ impl World {
 fn answered_table_changes_survive_every_change_of_leader() {
     let answers: Vec<u64> = each(SEEDS, |seed| {
         let mut world = World::new(seed);
-        for _ in 0..STEPS {
+        for _ in 0..STEPS_PER_RUN {
             if world.is_near_the_files_end() {
                 break;
             }

@@ -17,10 +17,10 @@ use skua_store::Store;
 
 use super::simulation::make_topic;
 use super::*;
-use crate::broker::scheduler::GATHER_MS;
+use crate::broker::scheduler::LINGER_MS;
 use crate::group_queue::GroupQueue;
 use crate::role::Role;
-use crate::tables::QUEUE;
+use crate::tables::METADATA_QUEUE_ID;
 use crate::test_broker::{TestBroker, poll, ready};
 
 const MEMBER: &str = "enableDLegerCommitLog=true\ndLegerPeers=n0-h:1\ndLegerSelfId=n0\n";
@@ -153,7 +153,7 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     let groups = ["kept", "dropped"].map(SubscriptionGroupConfig::new).to_vec();
     leader.broker.tables.groups.update(groups, leader.now).expect("saved");
     let before = records_in(&leader.store);
-    leader.run_after(GATHER_MS);
+    leader.run_after(LINGER_MS);
     agree(&leader.store);
     assert_eq!(records_in(&leader.store), before + 1);
     replicate(&leader, &mut follower);
@@ -164,7 +164,7 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     leader.broker.tables.groups.remove("dropped", leader.now);
     leader.broker.tables.groups.set_readable("kept", "T", false, leader.now);
     leader.broker.scheduler().wake_to_save_offsets(leader.now);
-    leader.run_after(GATHER_MS);
+    leader.run_after(LINGER_MS);
     agree(&leader.store);
     replicate(&leader, &mut follower);
     assert_eq!(
@@ -190,7 +190,7 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
         leader.now,
     );
     leader.broker.scheduler().wake_to_save_offsets(leader.now);
-    leader.run_after(GATHER_MS);
+    leader.run_after(LINGER_MS);
     assert_eq!(leader.store.appended(), end);
 }
 
@@ -271,7 +271,7 @@ fn fill_disk(leader: &TestBroker) {
     let host = ([127, 0, 0, 1], 1).into();
     let record = NewRecord {
         topic: "T",
-        queue_id: QUEUE,
+        queue_id: METADATA_QUEUE_ID,
         flag: 0,
         sys_flag: 0,
         born_timestamp: leader.now,
@@ -325,9 +325,9 @@ fn changes_from_a_lost_term_are_agreed_on_before_they_are_answered() {
     ready(waiting);
     replicate(&leader, &mut follower);
     // It does not read records again that it knows to be agreed on.
-    leader.run_after(GATHER_MS);
+    leader.run_after(LINGER_MS);
     leader.broker.scheduler().wake_to_log_tables(leader.now);
-    leader.run_after(GATHER_MS);
+    leader.run_after(LINGER_MS);
     // A leader creates one topic and deletes another, but cannot answer. Both requests come again.
     let made = leader.start(&leader.peer, make_topic("Again", 1)).expect_err("not agreed on yet");
     let delete = || Command::request(&DeleteTopicInBroker { topic: "Kept".into() });
@@ -537,7 +537,7 @@ fn the_next_release_writes_its_new_format_only_after_the_operator_has_asked() {
     assert_eq!(formats_after_change(&test, "A"), [1].into());
 
     let mut settings = (**test.broker.settings()).clone();
-    settings.broker.format_version = crate::table_change::FORMAT;
+    settings.broker.format_version = crate::table_change::FORMAT_VERSION;
     test.broker.settings.set(settings);
     assert_eq!(formats_after_change(&test, "B"), [2].into());
     // The file of this start still has the old value.

@@ -20,10 +20,10 @@ use super::half_queue::{
 use super::work::{self, Chunk, Committed, Copied, Queues, Round, Turn};
 
 const SEEDS: u64 = 3000;
-const STEPS: u64 = 120;
+const STEPS_PER_RUN: u64 = 120;
 const OP_SIZE_MAX: usize = 12;
 const OP_INTERVAL_MS: i64 = 300;
-const RULES: Rules = Rules {
+const CHECK_OPTIONS: Rules = Rules {
     answers_since: Millis(i64::MIN),
     timeout_ms: 1000,
     check_max: 6,
@@ -338,10 +338,10 @@ impl World {
         }
         let round = match self.round {
             Some(round) => round,
-            None => work::begin_round(&self.queue, &self.log, &RULES),
+            None => work::begin_round(&self.queue, &self.log, &CHECK_OPTIONS),
         };
         self.round = Some(round);
-        if work::check(&self.queue, &self.log, round, self.now, &RULES)? == Turn::Done {
+        if work::check(&self.queue, &self.log, round, self.now, &CHECK_OPTIONS)? == Turn::Done {
             self.round = None;
         }
         Ok(())
@@ -480,7 +480,7 @@ impl World {
 
 fn run(seed: u64) {
     let mut world = World::new(seed);
-    for _ in 0..STEPS {
+    for _ in 0..STEPS_PER_RUN {
         world.step();
     }
     world.finish();

@@ -13,7 +13,7 @@ use skua_protocol::body::DataVersion;
 use skua_protocol::sync::lock;
 
 use super::{ChangeError, Users};
-use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Journal, LoggedTable};
 
 #[derive(Default)]
 pub(super) struct State {
@@ -86,7 +86,7 @@ impl LoggedTable for Users {
         if unreadable.is_empty() {
             (version.counter, version.timestamp) = (acl_table.version, acl_table.origin);
         }
-        change.users = journal.take(*version, CONFIGS_MAX, |name| {
+        change.users = journal.take(*version, CONFIGS_PER_RECORD_MAX, |name| {
             let sealed =
                 || Some(STANDARD.encode(self.seal.as_ref()?.close(&acl_table.only(name)?)?));
             unreadable.get(name).cloned().or_else(sealed)

@@ -19,7 +19,7 @@ pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0
 /// Most label sets of one metric, so that ten thousand topics do not make a page of megabytes.
 const SAMPLES_MAX: usize = 1000;
 // The choice among equal lags would otherwise change from page to page.
-const _: () = assert!(SAMPLES_MAX <= skua_broker::LAGS_MAX);
+const _: () = assert!(SAMPLES_MAX <= skua_broker::LAG_SERIES_MAX);
 
 type Labels = Vec<(&'static str, SmolStr)>;
 

@@ -15,7 +15,7 @@ use super::escape::{Escape, Item, Kind};
 use crate::broker::transactions::{self, Decision, Ended, HalfMessage};
 use crate::clock::is_due;
 use crate::delay;
-use crate::escaped::{ENTRIES_MAX, Key};
+use crate::escaped::{ESCAPED_MESSAGES_MAX, Key};
 use crate::pop::revive::Revival;
 use crate::transaction::WorkError;
 use crate::transaction::half_queue::Identity;
@@ -23,13 +23,13 @@ use crate::transaction::half_queue::Identity;
 /// Messages of one kind that one call looks at, so that requests get their turn.
 const LOOKED_AT_MAX: usize = 4096;
 /// Most messages, and about the most bytes, that are on their way together.
-const SENT_MAX: usize = 128;
-const SENT_LEN_MAX: usize = 8 << 20;
+const IN_FLIGHT_MESSAGES_MAX: usize = 128;
+const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 /// Pause for a topic after no master took its messages.
 const RETRY_AFTER_MS: i64 = 1000;
 /// A message that was due this long before the master's last record is left to the master. The master
 /// has most likely delivered it, and this slave lacks the progress because it was still being filled.
-const OVERDUE_MS: i64 = 60_000;
+const OVERDUE_THRESHOLD_MS: i64 = 60_000;
 
 /// The due messages of one topic.
 #[derive(Default)]
@@ -129,8 +129,8 @@ impl Backlog {
         now: Millis,
     ) -> Result<Vec<Escape>, WorkError> {
         self.due.retain(|_, line| !line.items.is_empty());
-        if self.due.values().map(|line| line.items.len()).sum::<usize>() < ENTRIES_MAX {
-            let oldest = acting.store.dispatched_time().plus(-OVERDUE_MS).0;
+        if self.due.values().map(|line| line.items.len()).sum::<usize>() < ESCAPED_MESSAGES_MAX {
+            let oldest = acting.store.dispatched_time().plus(-OVERDUE_THRESHOLD_MS).0;
             self.find_delayed(acting, oldest, now)?;
             // A record that cannot be read may be a delete request.
             if self.timer_next.is_some()
@@ -146,8 +146,8 @@ impl Backlog {
         let (mut taken, mut len) = (Vec::new(), 0);
         lines.retain(|(_, line)| is_due(line.next_turn, RETRY_AFTER_MS, now));
         for (topic, line) in lines {
-            while taken.len() < SENT_MAX
-                && len < SENT_LEN_MAX
+            while taken.len() < IN_FLIGHT_MESSAGES_MAX
+                && len < IN_FLIGHT_BYTES_MAX
                 && let Some(item) = line.items.pop_front()
             {
                 line.next_turn = now;
@@ -296,7 +296,7 @@ impl Backlog {
         if let Some(id) = deleted {
             let id = id.strip_prefix(&format!("{topic}+")).unwrap_or(id);
             self.recalled.insert((slot, format!("{topic}+{id}")));
-        } else if self.timers.len() < ENTRIES_MAX {
+        } else if self.timers.len() < ESCAPED_MESSAGES_MAX {
             self.timers.insert((slot, at));
         }
         Ok(())
@@ -304,7 +304,9 @@ impl Backlog {
 
     fn find_popped(&mut self, acting: &ActingSlave<'_>, now: Millis) {
         for queue in 0..self.revivals.len() {
-            for due in self.revivals[queue].due(now, SENT_MAX).into_iter().map(Arc::new) {
+            for due in
+                self.revivals[queue].due(now, IN_FLIGHT_MESSAGES_MAX).into_iter().map(Arc::new)
+            {
                 self.revivals[queue].drop_check_point(due.revive_offset);
                 for &offset in &due.offsets {
                     if acting.tables.groups.contains(&due.group)

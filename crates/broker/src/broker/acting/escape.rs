@@ -22,9 +22,9 @@ use crate::pop::revive::Due;
 
 /// A field of a send: the first broker has already decided that this retry is no dead letter. Java
 /// ignores the field.
-pub(crate) const ESCAPED: &str = "escaped";
+pub(crate) const ESCAPED_FIELD: &str = "escaped";
 /// Longest wait for an answer. A master may wait 5 s for its disk.
-const SEND_MS: u64 = 6_000;
+const SEND_TIMEOUT_MS: u64 = 6_000;
 
 pub(super) enum Kind {
     /// A delayed or timer message.
@@ -157,8 +157,8 @@ impl ActingSlave<'_> {
         let header = SendMessage { queue_id: queue % queues, ..escape.header.clone() };
         let mut send =
             Command::request(&SendMessageV2::from(header)).with_body(escape.body.clone());
-        send.fields.push(ESCAPED, "true");
-        let answer = self.runtime.call_other(addr, send, SEND_MS).await;
+        send.fields.push(ESCAPED_FIELD, "true");
+        let answer = self.runtime.call_other(addr, send, SEND_TIMEOUT_MS).await;
         let answer = answer.map_err(|cause| cause.to_string())?;
         use ResponseCode as C;
         match C::from_i32(answer.code) {

@@ -23,7 +23,7 @@ use crate::escaped::Cursor;
 /// Longest wait for one answer.
 const CALL_MS: u64 = 2_000;
 /// Most answers of one broker in a round.
-const PAGES_MAX: usize = 50;
+const PAGES_PER_ROUND_MAX: usize = 50;
 /// A slave does not act for this many rounds after a broker with a lower id has asked.
 const YIELD_ROUNDS: i64 = 3;
 
@@ -93,7 +93,7 @@ impl Members {
 
 /// Copies the rest of a broker's list. Returns its last answer; `None` if the copy failed.
 async fn copy(broker: &Broker, addr: &str, cursor: &mut Cursor) -> Option<GetEscapedResponse> {
-    for _ in 0..PAGES_MAX {
+    for _ in 0..PAGES_PER_ROUND_MAX {
         let Cursor { version, next } = *cursor;
         let asked = GetEscaped { broker_id: broker.role().id(), version, next };
         let mut request = Command::request(&asked);

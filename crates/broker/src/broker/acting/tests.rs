@@ -340,7 +340,7 @@ fn only_brokers_may_say_that_a_retry_is_no_dead_letter() {
     header.reconsume_times = Some(99);
     for user in ["inner", "mallory"] {
         let mut send = skua_protocol::Command::request(&header).with_body(user);
-        send.fields.push(ESCAPED, "true");
+        send.fields.push(ESCAPED_FIELD, "true");
         send.fields.push(skua_acl::ACCESS_KEY, user);
         test.call(send);
     }

@@ -7,7 +7,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, QueueId, ResponseCode, json};
 
 use super::*;
-use crate::test_broker::{START, TestBroker};
+use crate::test_broker::{START_TIME, TestBroker};
 
 fn with_topic(conf: &str) -> TestBroker {
     let test = TestBroker::with(&format!("recallMessageEnable=true\n{conf}"));
@@ -37,9 +37,11 @@ fn delivered(test: &TestBroker) -> Vec<String> {
 #[test]
 fn each_of_the_three_properties_delays_to_its_tick() {
     // START is a whole second.
-    for (name, value) in
-        [("TIMER_DELAY_MS", 3500), ("TIMER_DELAY_SEC", 4), ("TIMER_DELIVER_MS", START.0 + 3200)]
-    {
+    for (name, value) in [
+        ("TIMER_DELAY_MS", 3500),
+        ("TIMER_DELAY_SEC", 4),
+        ("TIMER_DELIVER_MS", START_TIME.0 + 3200),
+    ] {
         let mut test = with_topic("");
         sent(&test, name, value, "m");
         assert_eq!(delivered(&test), [""; 0], "{name}");
@@ -48,9 +50,9 @@ fn each_of_the_three_properties_delays_to_its_tick() {
         test.pass(1);
         assert_eq!(delivered(&test), ["m"], "{name}");
         let message = test.stored("T", 0).remove(0);
-        assert_eq!(message.property("TIMER_OUT_MS"), Some(&*(START.0 + 3000).to_string()));
+        assert_eq!(message.property("TIMER_OUT_MS"), Some(&*(START_TIME.0 + 3000).to_string()));
         assert_eq!(message.property("REAL_TOPIC"), Some("T"), "Java keeps it");
-        assert_eq!(message.property("TIMER_ENQUEUE_MS"), Some(&*START.0.to_string()));
+        assert_eq!(message.property("TIMER_ENQUEUE_MS"), Some(&*START_TIME.0.to_string()));
         assert_eq!(message.property("TIMER_DEQUEUE_MS"), Some(&*test.now.0.to_string()));
         assert_eq!(message.property(name), Some(&*value.to_string()));
     }
@@ -59,7 +61,7 @@ fn each_of_the_three_properties_delays_to_its_tick() {
 #[test]
 fn what_is_due_already_is_delivered_at_once() {
     let test = with_topic("");
-    let answer = sent(&test, "TIMER_DELIVER_MS", START.0 - 5, "late");
+    let answer = sent(&test, "TIMER_DELIVER_MS", START_TIME.0 - 5, "late");
     assert_eq!(answer.recall_handle, None);
     sent(&test, "TIMER_DELAY_MS", 0, "now");
     assert_eq!(delivered(&test), ["late", "now"]);
@@ -75,7 +77,8 @@ fn refusals_are_javas() {
     assert!(answer.remark.unwrap_or_default().contains("max delay 60000ms"));
     sent(&test, "TIMER_DELAY_MS", 60_000, "just");
     assert_eq!(test.send("T", 0, "TIMER_DELAY_MS\u{1}x\u{2}", "bad").code, illegal);
-    let past = format!("TIMER_DEL_UNIQKEY\u{1}k\u{2}TIMER_DELIVER_MS\u{1}{}\u{2}", START.0 - 1);
+    let past =
+        format!("TIMER_DEL_UNIQKEY\u{1}k\u{2}TIMER_DELIVER_MS\u{1}{}\u{2}", START_TIME.0 - 1);
     assert_eq!(test.send("T", 0, &past, "delete").code, illegal);
 
     let test = with_topic("timerWheelEnable=false");
@@ -165,7 +168,7 @@ fn what_waits_is_kept_over_a_restart_and_told() {
 #[test]
 fn a_record_that_cannot_be_delivered_does_not_block_others() {
     let mut test = with_topic("");
-    let out = START.0 + 1000;
+    let out = START_TIME.0 + 1000;
     let long = "x".repeat(20_000);
     for properties in [
         format!("TIMER_OUT_MS\u{1}{out}\u{2}"),
@@ -179,7 +182,7 @@ fn a_record_that_cannot_be_delivered_does_not_block_others() {
             queue_id: QueueId(0),
             flag: 0,
             sys_flag: 0,
-            born_timestamp: START,
+            born_timestamp: START_TIME,
             born_host: ([127, 0, 0, 1], 1).into(),
             store_host: ([127, 0, 0, 1], 2).into(),
             reconsume_times: 0,

@@ -8,7 +8,7 @@ use skua_protocol::request::{
 use skua_protocol::Command;
 
 use super::*;
-use crate::tables::ONLY_FORWARD;
+use crate::tables::ONLY_FORWARD_FIELD;
 use crate::test_broker::{TestBroker, ready};
 
 /// A slave that has the log before `held`.
@@ -233,7 +233,7 @@ fn what_a_slave_sends_back_never_lowers_an_offset() {
     let test = with_topic("");
     test.request(&commit(7));
     let mut from_slave = Command::request(&commit(4));
-    from_slave.fields.push(ONLY_FORWARD, "true");
+    from_slave.fields.push(ONLY_FORWARD_FIELD, "true");
     test.call(from_slave);
     assert_eq!(committed(&test), Some(7));
     test.request(&commit(4));

@@ -23,14 +23,14 @@ use crate::transaction::half_queue::{GiveUpReason, Half, Identity};
 use crate::transaction::work::{Chunk, Committed, Copied, Queues};
 
 /// Java: all half messages are in one queue, whatever the configuration of the topic says.
-pub(crate) const HALF_QUEUE: QueueId = QueueId(0);
+pub(crate) const HALF_QUEUE_ID: QueueId = QueueId(0);
 /// Tag of op messages whose body has the offsets of settled half messages.
 const REMOVE_TAG: &str = "d";
 /// Bytes of properties that the broker may add when it stores a message again.
-pub(crate) const COPY_ROOM: usize = 256;
+pub(crate) const RESERVED_PROPERTY_BYTES: usize = 256;
 /// The longest time in which the producer is not asked. The broker remembers the message for that time,
 /// and a start reads the log from there.
-const IMMUNITY_MS_MAX: i64 = 3_600_000;
+const CHECK_IMMUNITY_MS_MAX: i64 = 3_600_000;
 /// Queue entries in one read.
 const ENTRIES_AT_A_TIME: u32 = 64;
 
@@ -42,7 +42,7 @@ impl HalfMessage {
     /// Returns `None` if the bytes are not a half message.
     pub(crate) fn of(bytes: Bytes) -> Option<Self> {
         let record = Record::parse(&bytes).ok()?;
-        (record.topic() == HALF_TOPIC && record.queue_id() == HALF_QUEUE.0 as i32)
+        (record.topic() == HALF_TOPIC && record.queue_id() == HALF_QUEUE_ID.0 as i32)
             .then_some(Self(bytes))
     }
 
@@ -103,7 +103,7 @@ impl StoredQueues<'_> {
         let mut entries = Vec::new();
         let limits = ReadLimits { max_messages };
         let at = i64::try_from(from).unwrap_or(i64::MAX);
-        let read = self.broker.store.read(topic, HALF_QUEUE, at, limits, &mut |entry| {
+        let read = self.broker.store.read(topic, HALF_QUEUE_ID, at, limits, &mut |entry| {
             entries.push(*entry);
             false
         });
@@ -133,7 +133,7 @@ impl StoredQueues<'_> {
         let mut messages = Vec::with_capacity(entries.len());
         for entry in entries {
             let offset = entry.queue_offset.0;
-            match self.broker.store.record_of(topic, HALF_QUEUE, &entry)? {
+            match self.broker.store.record_of(topic, HALF_QUEUE_ID, &entry)? {
                 Some(found) => messages.push((offset, found.for_broker())),
                 None if entry.physical_offset < self.broker.store.min_physical_offset() => {}
                 None => {
@@ -156,7 +156,7 @@ impl StoredQueues<'_> {
         let properties = properties.encode();
         let message = NewRecord {
             topic,
-            queue_id: HALF_QUEUE,
+            queue_id: HALF_QUEUE_ID,
             properties: properties.as_bytes(),
             ..NewRecord::copy_of(record)
         };
@@ -244,7 +244,7 @@ impl Queues for StoredQueues<'_> {
         // Java: a value that is no number of seconds means the broker's own timeout.
         let own = self.broker.settings().broker.transaction_time_out;
         let immunity_ms = immunity.map(|text| match text.parse::<i64>() {
-            Ok(seconds) if seconds != -1 => seconds.saturating_mul(1000).min(IMMUNITY_MS_MAX),
+            Ok(seconds) if seconds != -1 => seconds.saturating_mul(1000).min(CHECK_IMMUNITY_MS_MAX),
             _ => own,
         });
         Half {
@@ -380,7 +380,7 @@ impl Queues for StoredQueues<'_> {
         let message = NewRecord {
             body: body.as_bytes(),
             properties: &encoded,
-            ..NewRecord::own(OP_HALF_TOPIC, HALF_QUEUE, host, now)
+            ..NewRecord::own(OP_HALF_TOPIC, HALF_QUEUE_ID, host, now)
         };
         Ok(self.broker.store.append(&message, now)?.queue_offset.0)
     }

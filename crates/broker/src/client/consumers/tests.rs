@@ -4,7 +4,7 @@ use skua_protocol::command::Language;
 use skua_protocol::service::Peer;
 
 use super::*;
-use crate::client::notices::PAUSE_MS;
+use crate::client::notices::NOTIFY_DEBOUNCE_MS;
 use crate::test_peer::TestPeer;
 
 const NOW: Millis = Millis(1_000);
@@ -33,7 +33,7 @@ fn beat<'a>(group: &'a str, subscriptions: &'a [SubscriptionData]) -> ConsumerBe
 /// The notices that a client has got when all pauses have ended.
 fn notices(consumers: &Consumers, peer: &TestPeer) -> Vec<String> {
     thread_local!(static TIME: Cell<i64> = const { Cell::new(0) });
-    TIME.set(TIME.get() + PAUSE_MS);
+    TIME.set(TIME.get() + NOTIFY_DEBOUNCE_MS);
     consumers.send_notices(Millis(TIME.get()));
     let told = peer.take_notified();
     told.iter()

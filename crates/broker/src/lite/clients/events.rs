@@ -10,16 +10,16 @@ use crate::clock::is_due;
 use crate::lite::parent_of;
 
 /// A client that has events but does not ask for them counts as gone after this time.
-const IDLE_WITH_EVENTS_MS: i64 = 10_000;
+const IDLE_TIMEOUT_WITH_EVENTS_MS: i64 = 10_000;
 /// A client without events counts as gone after this time, which is longer than a pop waits.
-const IDLE_MS: i64 = 35_000;
+const IDLE_TIMEOUT_MS: i64 = 35_000;
 /// For this long, a client that counted as gone gets events only if no other client can take them.
-const UNRESPONSIVE_MS: i64 = 10_000;
+const UNRESPONSIVE_BACKOFF_MS: i64 = 10_000;
 /// Shortest pause between two checks of a client's lite topics.
-const AGAIN_MIN_MS: i64 = 50;
-/// A client's lite topics are checked only if it has less than one `LOW_WATER`th of its allowed
+const RECHECK_INTERVAL_MS_MIN: i64 = 50;
+/// A client's lite topics are checked only if it has less than one `LOW_WATERMARK_DIVISOR`th of its allowed
 /// events.
-const LOW_WATER: usize = 5;
+const LOW_WATERMARK_DIVISOR: usize = 5;
 
 pub(super) struct Events {
     queue: VecDeque<Name>,
@@ -62,7 +62,7 @@ impl Events {
 
     fn is_idle(&self, now: Millis) -> bool {
         let idle = now.since(self.accessed);
-        idle > IDLE_MS || !self.queue.is_empty() && idle > IDLE_WITH_EVENTS_MS
+        idle > IDLE_TIMEOUT_MS || !self.queue.is_empty() && idle > IDLE_TIMEOUT_WITH_EVENTS_MS
     }
 }
 
@@ -152,7 +152,7 @@ impl LiteClients {
 
     pub(super) fn schedule(&mut self, round: Round, after_ms: i64, now: Millis) {
         if self.scheduled.insert(round.clone()) {
-            self.rounds.insert((now.plus(after_ms.max(AGAIN_MIN_MS)), round));
+            self.rounds.insert((now.plus(after_ms.max(RECHECK_INTERVAL_MS_MIN)), round));
         }
     }
 
@@ -185,7 +185,8 @@ impl LiteClients {
         let facts = at.broker.group(&group);
         let events = self.events.entry(member.clone());
         let events = events.or_insert_with(|| Events::new(&facts, at.now));
-        let full = events.is_idle(at.now) || events.queue.len() * LOW_WATER >= events.max;
+        let full =
+            events.is_idle(at.now) || events.queue.len() * LOW_WATERMARK_DIVISOR >= events.max;
         let waits =
             |queue: &&Name| at.broker.committed(&group, queue) < at.broker.max_offset(queue);
         let all = full
@@ -255,14 +256,14 @@ impl LiteClients {
     pub(crate) fn run_due(&mut self, at: &mut Change<'_>) {
         let now = at.now;
         if self.scan_at.is_some_and(|due| is_due(due, at.rules.scan_every_ms.max(1), now)) {
-            self.unresponsive.retain(|_, until| !is_due(*until, UNRESPONSIVE_MS, now));
+            self.unresponsive.retain(|_, until| !is_due(*until, UNRESPONSIVE_BACKOFF_MS, now));
             let idle = self.events.iter().filter(|(_, events)| events.is_idle(now));
             let idle: Vec<Member> = idle.map(|(member, _)| member.clone()).collect();
             for member in idle {
                 let Some(events) = self.events.remove(&member) else { continue };
                 let (client, left) = (&member.0, events.queue.len());
                 tracing::debug!(%client, left, "a client does not pop its lite topics");
-                self.unresponsive.insert(member.clone(), now.plus(UNRESPONSIVE_MS));
+                self.unresponsive.insert(member.clone(), now.plus(UNRESPONSIVE_BACKOFF_MS));
                 self.reassign(&member, events, at);
             }
             let more = !self.events.is_empty() || !self.unresponsive.is_empty();

@@ -172,7 +172,7 @@ impl World {
         }
         for (name, members) in &self.clients.members {
             for (_, group) in members {
-                let queues: Vec<String> = if name.contains(WILDCARD_MARK) {
+                let queues: Vec<String> = if name.contains(WILDCARD_SEPARATOR) {
                     self.store.queues_of(PARENT)
                 } else {
                     vec![name.to_string()]

@@ -15,8 +15,8 @@ fn pop<'a>(offsets: &'a [i64], attempt_id: Option<&'a str>) -> OrderedPop<'a> {
 fn javas_file_is_read_and_written() {
     let files = Arc::new(MemoryFiles::default());
     let text = br#"{"table":{"T@g":{3:{"a":"one","cm":1,"i":1000,"l":1700000000000,"o":[5,1],"oc":{6:2},"popTime":1700000000000}}}}"#;
-    files.write(FILE, text).expect("in memory");
-    let open = || Orders::open(ConfigFile::new(files.clone(), FILE)).expect("whole");
+    files.write(ORDER_INFO_FILE, text).expect("in memory");
+    let open = || Orders::open(ConfigFile::new(files.clone(), ORDER_INFO_FILE)).expect("whole");
     let orders = open();
     assert!(orders.blocks(GroupQueue { topic: "T", group: "g", queue: 3 }, None, 0, NOW.plus(999)));
     assert!(!orders.blocks(GroupQueue { topic: "T", group: "g", queue: 3 }, Some("one"), 0, NOW));
@@ -41,8 +41,8 @@ fn javas_file_is_read_and_written() {
 
 #[test]
 fn acknowledgements_count_for_their_own_pop() {
-    let orders =
-        Orders::open(ConfigFile::new(Arc::new(MemoryFiles::default()), FILE)).expect("nothing");
+    let orders = Orders::open(ConfigFile::new(Arc::new(MemoryFiles::default()), ORDER_INFO_FILE))
+        .expect("nothing");
     assert_eq!(
         orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1),
         Acked::Commit(5),
@@ -71,8 +71,8 @@ fn acknowledgements_count_for_their_own_pop() {
 
 #[test]
 fn queues_are_announced_when_they_may_be_free() {
-    let orders =
-        Orders::open(ConfigFile::new(Arc::new(MemoryFiles::default()), FILE)).expect("nothing");
+    let orders = Orders::open(ConfigFile::new(Arc::new(MemoryFiles::default()), ORDER_INFO_FILE))
+        .expect("nothing");
     orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4], None), NOW);
     assert_eq!(orders.run_due(NOW), (vec![], Some(NOW.plus(1000))));
     orders.change(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, NOW.0, NOW.plus(5000));

@@ -5,7 +5,7 @@ use skua_protocol::right::{Action, Body, Right};
 use super::super::row::Runs;
 use super::super::table::row;
 use super::*;
-use crate::audit_log::{FILE, FILE_LEN_MAX};
+use crate::audit_log::{AUDIT_LOG_FILE, FILE_LEN_MAX};
 use crate::test_broker::TestBroker;
 
 /// Sends a request. `fields` is `name=value name=value`.
@@ -139,13 +139,13 @@ fn the_log_is_limited_and_goes_on_after_half_a_line() {
         log.add(Change { time, new: "x".repeat(3000), ..Change::default() }, time == 0);
     }
     log.save();
-    files.append_lines(FILE, b"{\"time\":", FILE_LEN_MAX).expect("written");
+    files.append_lines(AUDIT_LOG_FILE, b"{\"time\":", FILE_LEN_MAX).expect("written");
     topic(&test, "t", 1);
     let mut all = changes(&test);
     assert_eq!(all.pop().map(|oldest| oldest.time), Some(0), "a change of the cluster stays");
     assert_eq!((&*all[0].target, all[1].time), ("t", 2499));
     assert!(all[1..].windows(2).all(|two| two[0].time == two[1].time + 1));
-    let len = files.read_lines(FILE).expect("read").len() as u64;
+    let len = files.read_lines(AUDIT_LOG_FILE).expect("read").len() as u64;
     assert!((FILE_LEN_MAX..2 * FILE_LEN_MAX).contains(&len), "{len}");
 }
 

@@ -17,13 +17,13 @@ use crate::broker::Broker;
 use crate::broker::messages::Messages;
 use crate::error::RequestError;
 use crate::lite::clients::BrokerView;
-use crate::lite::{self, QUEUE};
+use crate::lite::{self, LITE_QUEUE_ID};
 use crate::request::call::{Answer, Call};
 use crate::topic_table::Topic;
 
 /// Most lite topics of a client in one answer.
-const SHOWN_MAX: usize = 10_000;
-const SHOWN_BY_DEFAULT: i32 = 1_000;
+const LISTED_TOPICS_MAX: usize = 10_000;
+const LISTED_TOPICS_DEFAULT: i32 = 1_000;
 
 fn parent(broker: &Broker, topic: &str) -> Result<Arc<Topic>, RequestError> {
     let shown = || names::shown(topic);
@@ -139,7 +139,7 @@ fn offsets(broker: &Broker, queue: &str) -> TopicOffset {
     TopicOffset {
         last_update_timestamp: stored_at(broker, queue, max_offset - 1),
         max_offset,
-        min_offset: Messages::from(broker).start(queue, QueueId(QUEUE as u32)) as i64,
+        min_offset: Messages::from(broker).start(queue, QueueId(LITE_QUEUE_ID as u32)) as i64,
     }
 }
 
@@ -151,7 +151,7 @@ fn stored_at(broker: &Broker, queue: &str, offset: i64) -> i64 {
 pub(crate) fn client_info(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetLiteClientInfo = request.header()?;
-    let most = header.max_count.unwrap_or(SHOWN_BY_DEFAULT);
+    let most = header.max_count.unwrap_or(LISTED_TOPICS_DEFAULT);
     let Some(most) = usize::try_from(most).ok().filter(|&most| most > 0) else {
         return Err(RequestError::LiteMaxCount);
     };
@@ -174,7 +174,7 @@ pub(crate) fn client_info(call: &Call<'_>, request: Command) -> Answer {
         last_consume_time: 0,
         lite_topic_count: queues.as_ref().map_or(-1, |queues| number(queues.len())),
         lite_topic_set: queues.map(|queues| {
-            queues.iter().take(most.min(SHOWN_MAX)).map(|queue| queue.to_string()).collect()
+            queues.iter().take(most.min(LISTED_TOPICS_MAX)).map(|queue| queue.to_string()).collect()
         }),
         parent_topic: parent_topic.to_owned(),
     };

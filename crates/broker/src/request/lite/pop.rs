@@ -23,13 +23,13 @@ use crate::error::RequestError;
 use crate::filter::Filter;
 use crate::group_queue::GroupQueue;
 use crate::lite::clients::BrokerView;
-use crate::lite::{self, QUEUE, REVIVE_QUEUE};
+use crate::lite::{self, LITE_QUEUE_ID, REVIVE_QUEUE_ID};
 use crate::long_poll::Woken;
 use crate::oneshot::Receiver;
 use crate::pop::order::{Acked, Counts, OrderedPop};
 use crate::pop::polls::{ANY_QUEUE, Ticket};
 use crate::pop::receipt::Receipt;
-use crate::pop::record::MESSAGES_MAX;
+use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
 use crate::request::call::{Call, Served, check_kept};
 use crate::request::fetching;
 use crate::request::pop::{check_invisible_time, first_offset, park_in};
@@ -38,7 +38,7 @@ use crate::stats::Traffic;
 use crate::topic_table::Topic;
 
 /// A request is refused if it is older than its poll time plus this.
-const LATE_MS: i64 = 500;
+const REQUEST_EXPIRY_GRACE_MS: i64 = 500;
 /// A waiting pop is answered this long before its client gives up.
 const ANSWER_BEFORE_MS: i64 = 50;
 /// Pause before the next attempt when another pop uses the same lite topic.
@@ -92,7 +92,7 @@ impl Attempt {
         let header = PopLiteMessageResponse {
             pop_time: now.0,
             invisible_time: pop.invisible_time,
-            revive_qid: REVIVE_QUEUE,
+            revive_qid: REVIVE_QUEUE_ID,
             order_count_info: Some(self.counts.into()),
             ..PopLiteMessageResponse::default()
         };
@@ -126,13 +126,13 @@ fn check(
     now: Millis,
 ) -> Result<Pop, RequestError> {
     let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
-    if now.since(born).saturating_sub(header.poll_time) > LATE_MS {
+    if now.since(born).saturating_sub(header.poll_time) > REQUEST_EXPIRY_GRACE_MS {
         return Err(RequestError::PopTooLate { ip: broker.identity.ip.clone() });
     }
     if broker.settings().broker.broker_permission & PERM_READ == 0 {
         return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "pop" });
     }
-    if header.max_msg_num > MESSAGES_MAX as i32 {
+    if header.max_msg_num > CHECK_POINT_MESSAGES_MAX as i32 {
         return Err(RequestError::LitePopTooMany { ip: broker.identity.ip.clone() });
     }
     check_invisible_time(header.invisible_time)?;
@@ -288,7 +288,7 @@ fn attempt(broker: &Broker, pop: &Pop, now: Millis) -> Attempt {
 /// Returns false if another pop is using the queue.
 fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, now: Millis) -> bool {
     let group = &*pop.group.group_name;
-    let key = GroupQueue { topic: queue, group, queue: QUEUE };
+    let key = GroupQueue { topic: queue, group, queue: LITE_QUEUE_ID };
     let Some(_guard) = broker.pop.try_lock_queue(key) else { return false };
     let orders = &broker.lite.orders;
     let id = pop.attempt_id.as_deref();
@@ -296,7 +296,10 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
         return true;
     }
     let room =
-        broker.tables.offsets.make_room(group, queue, QUEUE..QUEUE + 1, || pop.holder.clone());
+        broker
+            .tables
+            .offsets
+            .make_room(group, queue, LITE_QUEUE_ID..LITE_QUEUE_ID + 1, || pop.holder.clone());
     if let Err(error) = room {
         tracing::warn!(%error, group, queue, "a lite topic is passed over");
         return true;
@@ -337,8 +340,11 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
     }
     attempt.messages += offsets.len();
     broker.counters.get(offsets.len() as u32, now);
-    let got =
-        Traffic { queue: QUEUE, messages: offsets.len() as u64, bytes: read.body.len() as u64 };
+    let got = Traffic {
+        queue: LITE_QUEUE_ID,
+        messages: offsets.len() as u64,
+        bytes: read.body.len() as u64,
+    };
     broker.stats().count_got(&pop.topic, group, got, now);
     let most = broker.settings().broker.max_messages_per_second_of_group;
     broker.limits.got(group, offsets.len() as u32, most, now);
@@ -375,7 +381,7 @@ fn read(
                 "a group goes on at another offset of a lite topic"
             );
             broker.tables.offsets.commit(
-                GroupQueue { topic: queue, group, queue: QUEUE },
+                GroupQueue { topic: queue, group, queue: LITE_QUEUE_ID },
                 read.next_offset,
                 now,
             );
@@ -402,7 +408,7 @@ fn add_counts(text: &mut String, counts: &Counts, messages: usize) {
     }
     for (offset, count) in &counts.each {
         separate(text);
-        let _ = write!(text, "0 qo{QUEUE}%{offset} {count}");
+        let _ = write!(text, "0 qo{LITE_QUEUE_ID}%{offset} {count}");
     }
 }
 
@@ -425,14 +431,14 @@ pub(crate) fn ack(
         return Err(RequestError::LiteAckOffset { offset: header.offset, max });
     }
     let receipt = Receipt::parse(&header.extra_info)?;
-    if header.queue_id != QUEUE || receipt.revive_queue != REVIVE_QUEUE {
+    if header.queue_id != LITE_QUEUE_ID || receipt.revive_queue != REVIVE_QUEUE_ID {
         return Err(RequestError::LiteAckQueue);
     }
     let is_past = || header.offset < broker.lite_topics().committed(group, &queue);
     if is_past() {
         return Ok(Command::success());
     }
-    let key = GroupQueue { topic: &*queue, group, queue: QUEUE };
+    let key = GroupQueue { topic: &*queue, group, queue: LITE_QUEUE_ID };
     let _guard = broker.pop.lock_queue(key);
     // The lite topic may have been deleted during the wait for the lock.
     if is_past() || broker.lite_topics().max_offset(&queue) < max {
@@ -441,7 +447,12 @@ pub(crate) fn ack(
     let orders = &broker.lite.orders;
     match orders.ack(key, header.offset, receipt.pop_time) {
         Acked::Commit(next) => {
-            broker.tables.offsets.make_room(group, &queue, QUEUE..=QUEUE, || holder)?;
+            broker.tables.offsets.make_room(
+                group,
+                &queue,
+                LITE_QUEUE_ID..=LITE_QUEUE_ID,
+                || holder,
+            )?;
             if !broker.tables.offsets.is_reset(key) {
                 broker.tables.offsets.commit(key, next, now);
             }
@@ -474,7 +485,7 @@ pub(crate) fn change_invisible_time(
     if is_past() {
         return Ok(nothing());
     }
-    let key = GroupQueue { topic: &*queue, group, queue: QUEUE };
+    let key = GroupQueue { topic: &*queue, group, queue: LITE_QUEUE_ID };
     let _guard = broker.pop.lock_queue(key);
     if is_past() {
         return Ok(nothing());

@@ -20,7 +20,7 @@ use crate::broker::messages::Messages;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::pop::order::OrderedPop;
-use crate::pop::receipt::{ORDERED, Receipt, Texts, may_be_shared};
+use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, Receipt, Texts, may_be_shared};
 use crate::pop::record::{self, CheckPoint, is_retried_for, is_retried_for_other};
 use crate::request::bounds::{max_of, min_of};
 use crate::request::starts;
@@ -114,7 +114,7 @@ impl Attempt {
 pub(crate) fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Attempt {
     let settings = broker.settings();
     let revive_queue = if pop.ordered {
-        ORDERED
+        ORDERED_REVIVE_QUEUE_ID
     } else {
         broker.pop.next_revive_queue(settings.broker.revive_queue_num)
     };

@@ -6,7 +6,7 @@ use skua_protocol::service::Service;
 
 use super::*;
 use crate::group_queue::GroupQueue;
-use crate::pop::receipt::{ORDERED, Receipt};
+use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, Receipt};
 use crate::test_broker::{Refusal, TestBroker, Waiting, poll, ready};
 use crate::test_peer::TestPeer;
 
@@ -375,7 +375,7 @@ fn an_ordered_queue_waits_for_what_was_popped_from_it() {
         test.send("T", 0, "", body);
     }
     let answer = test.request(&ordered(2, "one"));
-    assert_eq!(header(&answer).revive_qid, ORDERED);
+    assert_eq!(header(&answer).revive_qid, ORDERED_REVIVE_QUEUE_ID);
     assert_eq!(header(&answer).order_count_info.as_deref(), Some("0 0 0"));
     assert_eq!(bodies(&answer), ["a", "b"]);
     assert_eq!(bodies(&test.request(&ordered(2, "two"))), [""; 0]);

@@ -70,7 +70,7 @@ fn nothing_found_is_told_in_javas_words() {
     for nothing in [query("k70", 1), query("tag", 1), query("k7", 0), query("k7", -1), late] {
         let answer = test.request(&nothing);
         assert_eq!(answer.code, ResponseCode::QueryNotFound as i32);
-        assert_eq!(answer.remark.as_deref(), Some(NOTHING_FOUND));
+        assert_eq!(answer.remark.as_deref(), Some(NOT_FOUND_REMARK));
         let header: QueryMessageResponse = answer.header().expect("the answer has one");
         assert_eq!(header.index_last_update_phyoffset, 0);
     }

@@ -24,7 +24,7 @@ pub(super) struct Message<'a> {
 }
 
 /// Properties of half messages that only the broker may set.
-const HALF_PARTS: [&str; 5] = [
+const HALF_MESSAGE_PROPERTIES: [&str; 5] = [
     properties::TRANSACTION_ID,
     properties::TRANSACTION_CHECK_TIMES,
     properties::TRAN_PREPARED_QUEUE_OFFSET,
@@ -33,12 +33,12 @@ const HALF_PARTS: [&str; 5] = [
 ];
 
 /// Bytes reserved for the properties that the broker appends.
-const APPENDED_LEN: usize = 128;
+const RESERVED_PROPERTY_BYTES: usize = 128;
 
 impl<'a> Message<'a> {
     pub(crate) fn read(given: &'a str, dead_letter: bool) -> Result<Self, RequestError> {
         let mut message = Self {
-            properties: Vec::with_capacity(given.len() + APPENDED_LEN),
+            properties: Vec::with_capacity(given.len() + RESERVED_PROPERTY_BYTES),
             unique_id: None,
             delay_level: 0,
             waits: true,
@@ -108,7 +108,7 @@ impl<'a> Message<'a> {
             editor.remove(properties::PRIORITY);
         }
         if self.half {
-            for name in HALF_PARTS {
+            for name in HALF_MESSAGE_PROPERTIES {
                 editor.remove(name);
             }
         }

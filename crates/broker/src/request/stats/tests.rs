@@ -7,7 +7,7 @@ use skua_protocol::request::{
 use skua_protocol::service::Service;
 
 use super::*;
-use crate::test_broker::{START, TestBroker};
+use crate::test_broker::{START_TIME, TestBroker};
 
 /// Queue 0 of `T` has five messages. Group `g` has pulled three and committed two.
 fn consumed() -> TestBroker {
@@ -103,8 +103,8 @@ fn time_spans_tell_what_a_group_consumes_next() {
     let asked = QueryConsumeTimeSpan { topic: "T".into(), group: "g".into() };
     let spans: ConsumeTimeSpans = body(&test, &asked);
     let span = &spans.consume_time_span_set[0];
-    assert_eq!((span.min_time_stamp, span.max_time_stamp), (START.0, START.0));
-    assert_eq!((span.consume_time_stamp, span.delay_time), (START.0, 5_000));
+    assert_eq!((span.min_time_stamp, span.max_time_stamp), (START_TIME.0, START_TIME.0));
+    assert_eq!((span.consume_time_stamp, span.delay_time), (START_TIME.0, 5_000));
     let empty = &spans.consume_time_span_set[1];
     assert_eq!((empty.min_time_stamp, empty.max_time_stamp), (-1, -1));
     let nowhere = QueryConsumeTimeSpan { topic: "U".into(), ..asked };

@@ -17,16 +17,16 @@ use super::world::{Expected, Key, World};
 use super::{GROUP, TOPIC, is_success, make_group, make_topic};
 use crate::group_queue::GroupQueue;
 
-const POPPED: &str = "popped";
-const POPPERS: &str = "poppers";
-const MESSAGES: i64 = 6;
-const CLIENTS: usize = 3;
+const POP_TOPIC: &str = "popped";
+const POP_GROUP: &str = "poppers";
+const MESSAGE_COUNT: i64 = 6;
+const CLIENT_COUNT: usize = 3;
 /// Only one client at a time asks for the first queue.
-const LOCKS: usize = 2;
+const LOCK_COUNT: usize = 2;
 pub(crate) const LOCK: i32 = 0;
 /// How long a client relies on a lock, and how long it waits for the answer.
 const BELIEVED_MS: i64 = 30_000;
-const PATIENCE_MS: i64 = 3_000;
+const RESPONSE_TIMEOUT_MS: i64 = 3_000;
 const LOCK_LIVE_MS: i64 = 60_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -74,10 +74,10 @@ struct Pop {
 
 #[derive(Debug)]
 pub(crate) struct Held {
-    believes: [[Millis; CLIENTS]; LOCKS],
+    believes: [[Millis; CLIENT_COUNT]; LOCK_COUNT],
     /// How often each client has given a queue back. Answers to earlier lock requests are then
     /// void.
-    given_back: [[u32; CLIENTS]; LOCKS],
+    given_back: [[u32; CLIENT_COUNT]; LOCK_COUNT],
     /// When the first queue was last granted.
     granted: Millis,
     pops: Vec<Pop>,
@@ -90,8 +90,8 @@ pub(crate) struct Held {
 impl Default for Held {
     fn default() -> Self {
         Self {
-            believes: [[Millis(0); CLIENTS]; LOCKS],
-            given_back: [[0; CLIENTS]; LOCKS],
+            believes: [[Millis(0); CLIENT_COUNT]; LOCK_COUNT],
+            given_back: [[0; CLIENT_COUNT]; LOCK_COUNT],
             granted: Millis(0),
             pops: Vec::new(),
             floor: 0,
@@ -120,8 +120,8 @@ fn lock(code: RequestCode, client: usize, queue_id: i32) -> Command {
 
 fn pop(invisible_time: i64) -> Command {
     Command::request(&PopMessage {
-        consumer_group: POPPERS.into(),
-        topic: POPPED.into(),
+        consumer_group: POP_GROUP.into(),
+        topic: POP_TOPIC.into(),
         max_msg_nums: 2,
         invisible_time,
         order: Some(true),
@@ -158,11 +158,11 @@ impl World {
 
     pub(crate) fn begin_to_hold(&mut self) {
         (0..self.group.len()).for_each(|nth| self.allow_pops(nth));
-        self.begin(0, make_topic(POPPED, 1), Expected::Nothing);
-        self.begin(0, make_group(POPPERS, 1), Expected::Nothing);
+        self.begin(0, make_topic(POP_TOPIC, 1), Expected::Nothing);
+        self.begin(0, make_group(POP_GROUP, 1), Expected::Nothing);
         self.settle_all(0);
-        for _ in 0..MESSAGES {
-            let message = self.group.at(0).message(POPPED, 0, "");
+        for _ in 0..MESSAGE_COUNT {
+            let message = self.group.at(0).message(POP_TOPIC, 0, "");
             let request = Command::request(&message).with_body(b"x".to_vec());
             self.begin(0, request, Expected::Nothing);
         }
@@ -175,8 +175,8 @@ impl World {
 
     /// A client sends a request about locks or pops.
     pub(crate) fn hold(&mut self, at: usize) {
-        let client = self.dice.below(CLIENTS as u64) as usize;
-        let queue = self.dice.below(LOCKS as u64) as i32;
+        let client = self.dice.below(CLIENT_COUNT as u64) as usize;
+        let queue = self.dice.below(LOCK_COUNT as u64) as i32;
         let is_of_first = |asked: &Expected| {
             matches!(
                 asked,
@@ -240,8 +240,8 @@ impl World {
                 let until = popped.until.get_mut(&offset).expect("it was popped");
                 *until = (*until).min(self.group.now.0 + invisible_time);
                 let request = Command::request(&ChangeMessageInvisibleTime {
-                    consumer_group: POPPERS.into(),
-                    topic: POPPED.into(),
+                    consumer_group: POP_GROUP.into(),
+                    topic: POP_TOPIC.into(),
                     queue_id: 0,
                     extra_info: popped.receipt.as_str().into(),
                     offset,
@@ -268,8 +268,8 @@ impl World {
         popped.asked.insert(offset);
         self.held.asked.insert(offset);
         let request = Command::request(&AckMessage {
-            consumer_group: POPPERS.into(),
-            topic: POPPED.into(),
+            consumer_group: POP_GROUP.into(),
+            topic: POP_TOPIC.into(),
             queue_id: 0,
             extra_info,
             offset,
@@ -289,7 +289,7 @@ impl World {
                 let granted = granted.expect("an answer").locked.contains(&queue(queue_id));
                 assert!(granted || !is_free, "{client} does not get {queue_id}, which is free");
                 let is_over = given_back != self.held.given_back[queue_id as usize][client];
-                let is_late = is_over || now.since(began) > PATIENCE_MS;
+                let is_late = is_over || now.since(began) > RESPONSE_TIMEOUT_MS;
                 let until = if granted && !is_late { now.plus(BELIEVED_MS) } else { Millis(0) };
                 let believes = &mut self.held.believes[queue_id as usize];
                 believes[client] = until;
@@ -373,7 +373,7 @@ impl World {
     pub(crate) fn heal_held(&mut self, leader: usize) {
         self.group.pass(LOCK_LIVE_MS + 1_000);
         self.settle_all(leader);
-        for queue_id in 0..LOCKS as i32 {
+        for queue_id in 0..LOCK_COUNT as i32 {
             let asked = Request::Lock {
                 queue: queue_id,
                 client: 0,
@@ -385,7 +385,7 @@ impl World {
             let until = self.held.believes[queue_id as usize][0];
             assert!(until > self.group.now, "nobody gets {queue_id}");
         }
-        for _ in 0..=MESSAGES {
+        for _ in 0..=MESSAGE_COUNT {
             let floor = self.held.floor;
             self.begin_held(leader, pop(40_000), Request::Pop { floor });
             self.settle_all(leader);
@@ -397,12 +397,12 @@ impl World {
             }
         }
         let committed = self.group.at(leader).broker.tables.offsets.committed(GroupQueue {
-            topic: POPPED,
-            group: POPPERS,
+            topic: POP_TOPIC,
+            group: POP_GROUP,
             queue: 0,
         });
-        assert_eq!(committed, Some(MESSAGES), "all is popped and acknowledged");
-        let passed = (0..MESSAGES).find(|offset| !self.held.asked.contains(offset));
+        assert_eq!(committed, Some(MESSAGE_COUNT), "all is popped and acknowledged");
+        let passed = (0..MESSAGE_COUNT).find(|offset| !self.held.asked.contains(offset));
         assert_eq!(passed, None, "all was popped");
     }
 }

@@ -13,21 +13,21 @@ use skua_store::ReadLimits;
 
 use super::held::{self, Held};
 use super::snapshot::Tables;
-use super::{FREE_GROUP, GROUP, TOPIC, is_success, make_group, make_topic};
+use super::{DELETABLE_GROUP, GROUP, TOPIC, is_success, make_group, make_topic};
 use crate::consumer_offsets::LocalCommit;
 use crate::group_queue::GroupQueue;
 use crate::role::Role;
 use crate::table_change::Change;
-use crate::tables::QUEUE;
+use crate::tables::METADATA_QUEUE_ID;
 use crate::tables::log::Source;
 use crate::test_broker::poll;
 use crate::test_group::TestGroup;
 
-pub(crate) const QUEUES: usize = 3;
+pub(crate) const QUEUE_COUNT: usize = 3;
 /// A member that finds no leader answers from its own table after this time.
-const LOOK_MS: i64 = 2_500;
+const LEADER_LOOKUP_TIMEOUT_MS: i64 = 2_500;
 /// The stores of this test have files of 256 KiB. The simulation ends before a file is full.
-const LOG_MAX: u64 = 200 << 10;
+const LOG_BYTES_MAX: u64 = 200 << 10;
 
 /// Something that one client at a time sets to a new number; `None`: deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,8 +89,8 @@ pub(crate) struct World {
     compared: Vec<Option<u64>>,
     /// By queue: the offset that the consumer has reached, and the largest offset that was
     /// answered.
-    pub done: [i64; QUEUES],
-    pub told: [i64; QUEUES],
+    pub done: [i64; QUEUE_COUNT],
+    pub told: [i64; QUEUE_COUNT],
     /// The last answered value, and the most records at that time. Removed while a new change is
     /// under way.
     pub known: BTreeMap<Key, (Option<i32>, u64)>,
@@ -115,8 +115,8 @@ impl World {
             calls: Vec::new(),
             tables: vec![Tables::default()],
             compared,
-            done: [0; QUEUES],
-            told: [-1; QUEUES],
+            done: [0; QUEUE_COUNT],
+            told: [-1; QUEUE_COUNT],
             known: BTreeMap::new(),
             perhaps: BTreeSet::new(),
             sent: Vec::new(),
@@ -127,9 +127,9 @@ impl World {
         };
         world.elect(0);
         world.settle(0, 8);
-        world.begin(0, make_topic(TOPIC, QUEUES as i32), Expected::Nothing);
+        world.begin(0, make_topic(TOPIC, QUEUE_COUNT as i32), Expected::Nothing);
         world.begin(0, make_group(GROUP, 1), Expected::Nothing);
-        world.begin(0, make_group(FREE_GROUP, 1), Expected::Nothing);
+        world.begin(0, make_group(DELETABLE_GROUP, 1), Expected::Nothing);
         world.settle_all(0);
         world.begin_to_hold();
         world
@@ -145,7 +145,7 @@ impl World {
     }
 
     pub(crate) fn is_near_the_files_end(&self) -> bool {
-        (0..self.group.len()).any(|nth| self.group.at(nth).store.appended().0 > LOG_MAX)
+        (0..self.group.len()).any(|nth| self.group.at(nth).store.appended().0 > LOG_BYTES_MAX)
     }
 
     /// The member that a client asks: usually one that takes itself for the master.
@@ -220,7 +220,7 @@ impl World {
                 *told = offset.max(*told);
             }
             // A member that found no leader may answer with an old offset.
-            Expected::Offset { .. } if self.group.now.since(began) >= LOOK_MS => {}
+            Expected::Offset { .. } if self.group.now.since(began) >= LEADER_LOOKUP_TIMEOUT_MS => {}
             Expected::Offset { queue, floor } => {
                 let told = match success {
                     true => answer.fields.get("offset").and_then(|text| text.parse().ok()),
@@ -299,8 +299,13 @@ impl World {
     fn read_records(&mut self, nth: usize) {
         let store = &self.group.at(nth).store;
         let from = self.tables.len() as i64 - 1;
-        let read =
-            store.read(METADATA_TOPIC, QUEUE, from, ReadLimits { max_messages: 32 }, &mut |_| true);
+        let read = store.read(
+            METADATA_TOPIC,
+            METADATA_QUEUE_ID,
+            from,
+            ReadLimits { max_messages: 32 },
+            &mut |_| true,
+        );
         for message in Message::decode_all(&read.body).expect("own records") {
             let mut tables = self.tables.last().expect("the first").clone();
             let change = json::from_slice::<Change>(&message.body).expect("own records");
@@ -407,7 +412,7 @@ impl World {
         self.group.pass(3_000);
         self.settle_all(leader);
         self.heal_held(leader);
-        for queue in 0..QUEUES as i32 {
+        for queue in 0..QUEUE_COUNT as i32 {
             let floor = self.told[queue as usize];
             self.begin(leader, super::query(queue), Expected::Offset { queue, floor });
         }

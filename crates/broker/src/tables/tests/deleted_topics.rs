@@ -111,7 +111,11 @@ fn a_deletion_is_saved_later_if_the_disk_fails_at_first() {
     follower.run_after(1);
     follower.disk.set_faults(Faults::default());
     let saved = |member: &TestBroker| {
-        member.store.config_files().read(crate::deleted_topics::FILE).expect("the disk works")
+        member
+            .store
+            .config_files()
+            .read(crate::deleted_topics::DELETED_TOPICS_FILE)
+            .expect("the disk works")
     };
     assert_eq!(saved(&follower), None);
     assert!(saved(&follower.restart()).is_some_and(|file| file.starts_with(br#"{"T":"#)));
@@ -127,7 +131,7 @@ fn messages_of_a_deleted_topic_stay_away_when_members_rebuild_their_queues() {
     for request in [make_topic("T", 2), send(0), delete, make_topic("T", 2), send(1)] {
         assert_eq!(agreed(&leader, request).code, 0);
     }
-    leader.run_after(GATHER_MS);
+    leader.run_after(LINGER_MS);
     replicate(&leader, &mut follower);
     for member in [leader, follower] {
         member.broker.shutdown(member.now);

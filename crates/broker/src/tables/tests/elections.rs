@@ -68,7 +68,7 @@ fn a_deletion_that_nobody_agreed_on_deletes_nothing() {
         for request in [delete(), Command::request(&group)] {
             let (mut a, b) = pair(conf);
             let answer = a.start(&a.peer, request);
-            a.run_after(GATHER_MS);
+            a.run_after(LINGER_MS);
             assert_eq!(state(&a), (3, Some(2)));
             step_down(&a);
             assert_ne!(answer.unwrap_or_else(ready).code, 0);
@@ -86,7 +86,7 @@ fn a_deletion_that_nobody_agreed_on_deletes_nothing() {
 fn a_popped_message_comes_again_if_the_leader_loses_the_record_that_revived_it() {
     fn work(at: &mut TestBroker, agrees: bool) {
         for _ in 0..5 {
-            at.run_after(GATHER_MS);
+            at.run_after(LINGER_MS);
             if agrees {
                 agree(&at.store);
             }
@@ -173,7 +173,10 @@ fn the_next_master_finishes_an_agreed_deletion_once() {
 fn a_topic_stays_if_a_java_master_has_used_it_since_its_deletion_started() {
     let (mut a, _) = pair(CONTROLLED);
     drop(a.start(&a.peer, delete()));
-    a.append(&NewRecord { body: b"x", ..NewRecord::own("T", QUEUE, a.broker.store_host(), a.now) });
+    a.append(&NewRecord {
+        body: b"x",
+        ..NewRecord::own("T", METADATA_QUEUE_ID, a.broker.store_host(), a.now)
+    });
     agree(&a.store);
     step_down(&a);
     elect(&a, 3);
@@ -295,7 +298,7 @@ fn a_member_that_has_a_revived_message_has_its_new_retry_topic() {
     let is_revived = (0..1000).any(|_| {
         a.run_after(10);
         agree(&a.store);
-        a.store.max_offset(&retries, QUEUE).is_some_and(|end| end.0 == 1)
+        a.store.max_offset(&retries, METADATA_QUEUE_ID).is_some_and(|end| end.0 == 1)
     });
     assert!(is_revived);
     replicate(&a, &mut b);

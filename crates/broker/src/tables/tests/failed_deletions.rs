@@ -51,7 +51,7 @@ fn start_again(at: TestBroker, is_elected: bool) -> TestBroker {
 
 fn deletion_records(at: &TestBroker) -> usize {
     at.dispatch();
-    at.stored(names::METADATA_TOPIC, deletion::QUEUE.0).len()
+    at.stored(names::METADATA_TOPIC, deletion::DELETION_QUEUE_ID.0).len()
 }
 
 #[test]
@@ -80,7 +80,8 @@ fn a_store_with_the_logged_deletion_of_a_long_name_deletes_again() {
         for topic in [&long, "Blocked"] {
             let body = format!(r#"{{"started":{{"topics":["{topic}"]}},"epoch":1}}"#);
             let host = test.broker.identity.store_host;
-            let record = NewRecord::own(names::METADATA_TOPIC, deletion::QUEUE, host, Millis(0));
+            let record =
+                NewRecord::own(names::METADATA_TOPIC, deletion::DELETION_QUEUE_ID, host, Millis(0));
             test.append(&NewRecord { body: body.as_bytes(), ..record });
         }
         agree(&test.store);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::join_all;
-use skua_broker::{IS_LEARNER, LACKS_SPACE, Succession, Takeover};
+use skua_broker::{IS_LEARNER_FIELD, LACKS_SPACE_FIELD, Succession, Takeover};
 use skua_ha::{EpochStart, Epochs, SyncRules, SyncSet};
 use skua_protocol::body::{EpochCache, ReplicaIdentity};
 use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
@@ -121,7 +121,7 @@ async fn log_of(shared: &Shared, other: &ReplicaIdentity) -> anyhow::Result<Othe
         rank = (None, 0);
     }
     let [is_learner, lacks_space] =
-        [IS_LEARNER, LACKS_SPACE].map(|field| answer.fields.get(field).is_some());
+        [IS_LEARNER_FIELD, LACKS_SPACE_FIELD].map(|field| answer.fields.get(field).is_some());
     Ok(OtherLog { id: other.broker_id, rank, is_learner, lacks_space })
 }
 

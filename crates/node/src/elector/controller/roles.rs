@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
-use skua_broker::{IS_SKUA, MasterAddresses, Role};
+use skua_broker::{IS_SKUA_FIELD, MasterAddresses, Role};
 use skua_protocol::body::ReplicaIdentity;
 use skua_protocol::request::{ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, TakeOver};
 use skua_protocol::{Command, ResponseCode};
@@ -216,7 +216,7 @@ impl Roles {
         ensure!(answer.code == 0, "the master {address} refuses request 906: {remark}");
         // The address is missing until the other broker has become master.
         if let Some(ha) = answer.header::<ExchangeBrokerHaInfoResponse>()?.master_ha_address {
-            let is_java = answer.fields.get(IS_SKUA).is_none();
+            let is_java = answer.fields.get(IS_SKUA_FIELD).is_none();
             log.follow(is_java);
             // A Java master waits for ever for a slave that stops while it joins the set.
             let ha = (!(is_java && self.is_leaving)).then(|| ha.into());

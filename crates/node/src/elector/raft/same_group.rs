@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use skua_acl::Credentials;
-use skua_broker::GROUP_ORIGIN;
+use skua_broker::GROUP_ORIGIN_FIELD;
 use skua_protocol::{Command, ResponseCode};
 use skua_remoting::ServerCheck;
 
@@ -56,7 +56,7 @@ fn judge(own: &str, answer: &Command) -> Result<(), String> {
         return Err(format!("this broker does not name its group: {remark}"));
     }
     // A leader of version 0.2.0 names no origin.
-    match answer.fields.get(GROUP_ORIGIN) {
+    match answer.fields.get(GROUP_ORIGIN_FIELD) {
         Some(origin) if origin != own => Err(format!(
             "this broker is in another group with the same name (origin {origin}, not {own}); \
              check brokerIP1 of the leader, and DNS"
@@ -73,7 +73,7 @@ mod tests {
     fn only_a_broker_of_the_same_origin_passes() {
         let passes = |origin: &'static str| {
             let mut answer = Command::success();
-            answer.fields.push(GROUP_ORIGIN, origin);
+            answer.fields.push(GROUP_ORIGIN_FIELD, origin);
             judge("0a", &answer).is_ok()
         };
         assert!(passes("0a") && !passes("0b") && !passes("none"));
