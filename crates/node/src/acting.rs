@@ -16,7 +16,7 @@ use crate::neighbours::members_at;
 use crate::runtime::{Client, Runtime, Task};
 
 /// The pause when no message is due, and between the rounds of a starting master.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest wait for a list of members.
 const CALL_MS: u64 = 1_000;
 
@@ -79,7 +79,7 @@ async fn work(runtime: Runtime, broker: Arc<Broker>, mut stopped: oneshot::Recei
         }
         sent = broker.escape(due.unwrap_or_default()).await;
         if sent.is_empty() {
-            runtime.sleep(PAUSE).await;
+            runtime.sleep(POLL_INTERVAL).await;
         }
     }
     if let Ok(Err(error)) = runtime.spawn_blocking(move |_| broker.save_escaped()).await {
@@ -139,7 +139,11 @@ impl Calls {
                 }
             }
             runtime
-                .sleep(if is_online { millis(keys.sync_broker_member_group_period) } else { PAUSE })
+                .sleep(if is_online {
+                    millis(keys.sync_broker_member_group_period)
+                } else {
+                    POLL_INTERVAL
+                })
                 .await;
         }
     }

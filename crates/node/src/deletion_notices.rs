@@ -15,7 +15,7 @@ use crate::name_servers::NameServers;
 use crate::runtime::{Client, Runtime};
 
 /// How often a broker that is not the master asks for deletions.
-const PERIOD: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a master waits for its group to confirm that it still leads.
 const CONFIRM: Duration = Duration::from_secs(1);
 
@@ -71,7 +71,7 @@ impl DeletionNotices {
     pub(crate) async fn keep_asking(self) {
         let (mut last, mut logged) = (None, None);
         loop {
-            self.runtime.sleep(PERIOD).await;
+            self.runtime.sleep(POLL_INTERVAL).await;
             self.ask().await;
             let missed = self.broker.missed_deletions();
             // A healthy replica can hear of a deletion a moment before its record arrives.

@@ -30,18 +30,18 @@ use crate::runtime::{Client, Instant, Runtime};
 /// while it is away.
 const MEMBERS_FILE: &str = "members";
 /// A broker that no name server has listed for so long no longer counts as a copy.
-const FORGET_AFTER: Duration = Duration::from_secs(24 * 3600);
+const MEMBER_TTL: Duration = Duration::from_secs(24 * 3600);
 const MEMBERS_MAX: usize = 32;
 /// The time limit of one answer, in milliseconds.
 const CALL_MS: u64 = 3000;
 /// The time between two rounds of the scrub, and between two calls that have failed.
-const ROUND: Duration = Duration::from_secs(1);
+const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
 /// Rounds between two updates of the members.
-const ROUNDS_PER_LOOK: u64 = 30;
+const ROUNDS_PER_MEMBER_REFRESH: u64 = 30;
 /// The pause of a reader that waits for an unreachable member, because it tries again at once.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How long a start waits for other members, which may be starting, too.
-const START: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn members_file(settings: &Settings) -> PathBuf {
     Path::new(&settings.store.store_path_root_dir).join(MEMBERS_FILE)
@@ -127,7 +127,7 @@ impl Copies {
     fn look(&self) {
         let runtime = &self.runtime;
         let mut looked = lock(&self.looked);
-        let is_due = looked.is_none_or(|at| runtime.elapsed(at) >= ROUND);
+        let is_due = looked.is_none_or(|at| runtime.elapsed(at) >= SCRUB_INTERVAL);
         let Some(own) = self.own.as_ref().filter(|_| is_due) else { return };
         let listed = runtime.block_on(self.listed());
         *looked = Some(runtime.instant());
@@ -142,7 +142,7 @@ impl Copies {
             times.sort_unstable();
             let oldest = times.into_iter().nth_back(MEMBERS_MAX);
             members.retain(|_, Member { listed, .. }| {
-                runtime.elapsed(*listed) < FORGET_AFTER && Some(*listed) > oldest
+                runtime.elapsed(*listed) < MEMBER_TTL && Some(*listed) > oldest
             });
             members.keys().map(|addr| format!("{addr}\n")).collect()
         };
@@ -218,10 +218,10 @@ impl Copies {
                     Err(error) => error,
                 };
             }
-            if runtime.elapsed(began) > START {
+            if runtime.elapsed(began) > STARTUP_TIMEOUT {
                 return Err(why);
             }
-            runtime.sleep(ROUND).await;
+            runtime.sleep(SCRUB_INTERVAL).await;
         }
     }
 
@@ -236,8 +236,10 @@ impl Copies {
                 Store::open(attempt, runtime.disk().clone(), runtime.now())
             };
             match runtime.spawn_blocking(open).await? {
-                Err(error) if error.waits_for_copy() && runtime.elapsed(began) < START => {
-                    runtime.sleep(ROUND).await
+                Err(error)
+                    if error.waits_for_copy() && runtime.elapsed(began) < STARTUP_TIMEOUT =>
+                {
+                    runtime.sleep(SCRUB_INTERVAL).await
                 }
                 Err(error) if error.waits_for_copy() => bail!(
                     "{error}. Start the other brokers, {self:?}. If they cannot start either, see \
@@ -255,15 +257,15 @@ impl Copies {
         let has_sums = store.has_checksums();
         let slaves = || broker.slaves().0.len();
         while !(has_sums || store.is_raft() || store.is_copy() || slaves() > 0) {
-            runtime.sleep(ROUND).await;
+            runtime.sleep(SCRUB_INTERVAL).await;
         }
         let mut said = String::new();
         for round in 0_u64.. {
-            let is_new = round < ROUNDS_PER_LOOK || lock(&self.members).len() < slaves();
+            let is_new = round < ROUNDS_PER_MEMBER_REFRESH || lock(&self.members).len() < slaves();
             let bytes = broker.current_settings().store.scrub_bytes_per_second;
             let (copies, store) = (self.clone(), store.clone());
             let done = runtime.spawn_blocking(move |_| {
-                if is_new || round.is_multiple_of(ROUNDS_PER_LOOK) {
+                if is_new || round.is_multiple_of(ROUNDS_PER_MEMBER_REFRESH) {
                     copies.look();
                 }
                 store.scrub(u64::try_from(bytes).unwrap_or(0))
@@ -273,7 +275,7 @@ impl Copies {
             {
                 tracing::warn!(%cause, "a part of the commit log is not checked");
             }
-            runtime.sleep(ROUND).await;
+            runtime.sleep(SCRUB_INTERVAL).await;
         }
     }
 }
@@ -291,8 +293,8 @@ impl OtherCopies for Copies {
     fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched {
         let runtime = &self.runtime;
         let failed = lock(&self.members).get(member).and_then(|member| member.failed);
-        if failed.is_some_and(|at| runtime.elapsed(at) < ROUND) {
-            let _ = runtime.block_on(runtime.sleep(PAUSE));
+        if failed.is_some_and(|at| runtime.elapsed(at) < SCRUB_INTERVAL) {
+            let _ = runtime.block_on(runtime.sleep(RETRY_DELAY));
             return Fetched::NotNow;
         }
         let note = |failed: bool| {

@@ -13,10 +13,10 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, RequestCode};
 
 /// A slave is gone if it has not asked for this time.
-const REMEMBERED_MS: i64 = 300_000;
+const SLAVE_TTL_MS: i64 = 300_000;
 /// Only slaves send these requests. RocketMQ's slaves ask for the timer's check point every 3 s, and for
 /// the offsets every minute. With `timerWheelEnable=false` they ask only for the offsets.
-const OF_SLAVES: [RequestCode; 2] =
+const SLAVE_REQUEST_CODES: [RequestCode; 2] =
     [RequestCode::GetTimerCheckPoint, RequestCode::GetAllConsumerOffset];
 /// More slaves than any broker has.
 const SLAVES_MAX: usize = 64;
@@ -27,7 +27,7 @@ pub struct JavaSlaves(Mutex<HashMap<IpAddr, Millis>>);
 impl JavaSlaves {
     /// Looks at a request of the brokers' account that was let in.
     pub fn note(&self, code: i32, visitor: Visitor, from: IpAddr, now: Millis) {
-        let is_slaves = OF_SLAVES.iter().any(|of_slaves| *of_slaves as i32 == code);
+        let is_slaves = SLAVE_REQUEST_CODES.iter().any(|of_slaves| *of_slaves as i32 == code);
         // Skua's slaves show their account themselves.
         if !is_slaves || visitor.is_bound || visitor.signer == Signer::Other {
             return;
@@ -44,7 +44,7 @@ impl JavaSlaves {
 
     fn known(&self, now: Millis) -> MutexGuard<'_, HashMap<IpAddr, Millis>> {
         let mut known = lock(&self.0);
-        known.retain(|_, seen| now.since(*seen).abs() < REMEMBERED_MS);
+        known.retain(|_, seen| now.since(*seen).abs() < SLAVE_TTL_MS);
         known
     }
 }
@@ -57,7 +57,7 @@ mod tests {
     fn only_slaves_that_sign_as_rocketmqs_do_are_known_by_address() {
         let (addr, now) = (IpAddr::from([192, 0, 2, 7]), Millis(1_000_000));
         let brokers = Visitor { signer: Signer::Brokers, is_bound: false };
-        for code in OF_SLAVES.map(|code| code as i32) {
+        for code in SLAVE_REQUEST_CODES.map(|code| code as i32) {
             let slaves = JavaSlaves::default();
             slaves.note(code, Visitor { signer: Signer::Other, ..brokers }, addr, now);
             slaves.note(code, Visitor { is_bound: true, ..brokers }, addr, now);
@@ -65,7 +65,7 @@ mod tests {
             assert!(!slaves.contain(addr, now));
             slaves.note(code, brokers, addr, now);
             assert!(slaves.contain(addr, now.plus(60_000)));
-            assert!(!slaves.contain(addr, now.plus(REMEMBERED_MS)));
+            assert!(!slaves.contain(addr, now.plus(SLAVE_TTL_MS)));
         }
     }
 }

@@ -19,11 +19,11 @@ use skua_store::disk::{Allocation, DiskResult};
 
 use crate::runtime::Runtime;
 
-const FORMAT: &str = "1";
+const FORMAT_VERSION: &str = "1";
 /// Whether consumers could see records that were not on the disk.
-const SHOWN: [&str; 2] = ["flushed", "unflushed"];
+const VISIBILITY_LABELS: [&str; 2] = ["flushed", "unflushed"];
 /// Whether the log may lack records.
-const LOG: [&str; 2] = ["whole", "doubtful"];
+const LOG_COMPLETENESS_LABELS: [&str; 2] = ["whole", "doubtful"];
 
 pub struct LastRun {
     runtime: Runtime,
@@ -72,17 +72,17 @@ impl LastRun {
             text => text.ok().flatten().unwrap_or_default(),
         };
         let words: Vec<_> = text.split_whitespace().collect();
-        let [FORMAT, boot, identity, shown, log] = words[..] else {
+        let [FORMAT_VERSION, boot, identity, shown, log] = words[..] else {
             return (Some("the file lastRun was changed"), false);
         };
         let has_failed = disk.exists(&self.path.with_file_name("disk-failed"));
         let is_cut_off = was_killed && (boot != self.boot() || has_lost_cache || has_failed);
         let is_copy = identity != self.identity(&self.path);
-        let doubt = if log != LOG[0] {
+        let doubt = if log != LOG_COMPLETENESS_LABELS[0] {
             Some("this broker was a slave, or has not made up for an earlier loss")
         } else if is_copy {
             Some("the store is a copy")
-        } else if is_cut_off && shown != SHOWN[0] {
+        } else if is_cut_off && shown != VISIBILITY_LABELS[0] {
             Some("the machine or its disk has failed")
         } else {
             None
@@ -142,9 +142,12 @@ impl LastRun {
         disk.remove(&new)?;
         disk.create(&new, 0, Allocation::Sparse)?;
         let (boot, identity) = (self.boot(), self.identity(&new));
-        let shown = SHOWN[usize::from(self.shows_unflushed)];
-        let log = LOG[usize::from(may_lack_records)];
-        disk.write_whole(&new, format!("{FORMAT} {boot} {identity} {shown} {log}\n").as_bytes())?;
+        let shown = VISIBILITY_LABELS[usize::from(self.shows_unflushed)];
+        let log = LOG_COMPLETENESS_LABELS[usize::from(may_lack_records)];
+        disk.write_whole(
+            &new,
+            format!("{FORMAT_VERSION} {boot} {identity} {shown} {log}\n").as_bytes(),
+        )?;
         disk.rename(&new, &self.path)?;
         disk.sync_dir(self.path.parent().unwrap_or(Path::new(".")))
     }

@@ -12,9 +12,9 @@ use tokio::sync::watch;
 use crate::runtime::Runtime;
 
 /// The time limit for one search.
-const SEARCH: Duration = Duration::from_secs(3);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most name servers that a search can find. Each one costs a task and a connection.
-const FOUND_MAX: usize = 64;
+const NAME_SERVERS_MAX: usize = 64;
 
 /// The current list. The search for changes ends when the last clone is dropped.
 #[derive(Clone)]
@@ -137,11 +137,11 @@ impl Source {
                 Ok(names.iter().flat_map(|(_, last)| last.clone()).collect())
             }
             Self::AddressServer { addr, path } => {
-                let page = runtime.network().http_get(addr, path, SEARCH).await;
+                let page = runtime.network().http_get(addr, path, DISCOVERY_TIMEOUT).await;
                 let page = page.with_context(|| format!("http://{addr}{path} does not answer"))?;
                 let line = page.trim().lines().next().unwrap_or_default();
                 let found: Vec<_> =
-                    addresses::split(line).take(FOUND_MAX).map(str::to_owned).collect();
+                    addresses::split(line).take(NAME_SERVERS_MAX).map(str::to_owned).collect();
                 let is_list =
                     !found.is_empty() && found.iter().all(|addr| addresses::is_valid(addr));
                 ensure!(is_list, "the answer of http://{addr}{path} is not host:port;host:port");
@@ -154,12 +154,13 @@ impl Source {
 /// The addresses of a name. If it has IPv4 addresses, its IPv6 addresses are left out, because they
 /// belong to the same servers.
 async fn resolve(runtime: &Runtime, name: &str) -> Vec<String> {
-    let Ok(Ok(found)) = runtime.timeout(SEARCH, runtime.network().lookup(name)).await else {
+    let Ok(Ok(found)) = runtime.timeout(DISCOVERY_TIMEOUT, runtime.network().lookup(name)).await
+    else {
         return Vec::new();
     };
     let (v4, v6): (Vec<_>, Vec<_>) = found.into_iter().partition(SocketAddr::is_ipv4);
     let found = if v4.is_empty() { v6 } else { v4 };
-    found.iter().take(FOUND_MAX).map(SocketAddr::to_string).collect()
+    found.iter().take(NAME_SERVERS_MAX).map(SocketAddr::to_string).collect()
 }
 
 struct Search {

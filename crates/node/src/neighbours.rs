@@ -13,9 +13,9 @@ use crate::name_servers::NameServers;
 use crate::runtime::{Client, Instant, Runtime};
 
 /// How long a broker's address is used before the name servers are asked again.
-const BELIEVED: Duration = Duration::from_secs(30);
+const ADDRESS_TTL: Duration = Duration::from_secs(30);
 /// Most addresses that are remembered. Beyond this, all are forgotten.
-const KEPT_MAX: usize = 1024;
+const CACHED_ADDRESSES_MAX: usize = 1024;
 
 pub(crate) struct Neighbours {
     runtime: Runtime,
@@ -57,7 +57,8 @@ impl Neighbours {
     async fn find(&self, name: &str, timeout_ms: u64) -> Result<String, String> {
         let runtime = &self.runtime;
         let believed = self.addrs().get(name).cloned();
-        if let Some((addr, _)) = believed.filter(|(_, since)| runtime.elapsed(*since) < BELIEVED) {
+        if let Some((addr, _)) = believed.filter(|(_, since)| runtime.elapsed(*since) < ADDRESS_TTL)
+        {
             return Ok(addr);
         }
         let mut why = "there is no name server".to_owned();
@@ -73,7 +74,7 @@ impl Neighbours {
             // The master, or the broker that acts for it.
             if let Some(addr) = members.into_values().next() {
                 let mut addrs = self.addrs();
-                if addrs.len() >= KEPT_MAX {
+                if addrs.len() >= CACHED_ADDRESSES_MAX {
                     addrs.clear();
                 }
                 addrs.insert(name.to_owned(), (addr.clone(), runtime.instant()));

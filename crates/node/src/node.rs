@@ -44,7 +44,7 @@ use crate::tiered::{self, Copying};
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// The smallest jump of the wall clock that the log names.
-const JUMP_MIN_MS: i64 = 1000;
+const CLOCK_JUMP_MS_MIN: i64 = 1000;
 
 pub struct NodeOptions {
     pub settings: Settings,
@@ -532,7 +532,7 @@ fn timed_work(
 /// Compares [`clock_offset_ms`] with its last value, and replaces that.
 fn warn_of_clock_jump(runtime: &Runtime, offset_ms: &mut Option<i64>) {
     let jump_ms = clock_offset_ms(runtime).map(|now| now - offset_ms.replace(now).unwrap_or(now));
-    if let Some(jump_ms) = jump_ms.filter(|ms| ms.abs() >= JUMP_MIN_MS) {
+    if let Some(jump_ms) = jump_ms.filter(|ms| ms.abs() >= CLOCK_JUMP_MS_MIN) {
         let direction = if jump_ms > 0 { "forward" } else { "back" };
         tracing::warn!(ms = jump_ms.abs(), "the clock of this machine has jumped {direction}");
     }

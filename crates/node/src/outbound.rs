@@ -24,8 +24,8 @@ use crate::runtime::{Client, Runtime};
 use crate::switch::Switch;
 
 /// Why a role cannot be moved yet.
-const STARTING: &str = "the broker is starting, or its group decides who is master";
-const NO_GROUP: &str = "this broker is in no group that elects its master";
+const BROKER_STARTING_ERROR: &str = "the broker is starting, or its group decides who is master";
+const NO_ELECTION_GROUP_ERROR: &str = "this broker is in no group that elects its master";
 
 /// The services that the process gives to the broker: calls to other servers, registrations, timed
 /// work and the configuration file.
@@ -171,7 +171,7 @@ impl BrokerRuntime for OutboundCalls {
 
     fn raft_control(&self, asked: RaftControl) -> BoxFuture<Result<Vec<u8>, String>> {
         let group = self.group.get().cloned();
-        self.to_its_end(async move { group.ok_or(NO_GROUP)?.handle(asked).await })
+        self.to_its_end(async move { group.ok_or(NO_ELECTION_GROUP_ERROR)?.handle(asked).await })
     }
 
     fn group_status(&self) -> Option<BoxFuture<Result<Vec<u8>, String>>> {
@@ -186,12 +186,12 @@ impl BrokerRuntime for OutboundCalls {
 
     fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>> {
         let switch = self.switch.get().cloned();
-        self.to_its_end(async move { switch.ok_or(STARTING)?.hand_over(asked).await })
+        self.to_its_end(async move { switch.ok_or(BROKER_STARTING_ERROR)?.hand_over(asked).await })
     }
 
     fn take_over(&self, asked: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>> {
         let switch = self.switch.get().cloned();
-        self.to_its_end(async move { switch.ok_or(STARTING)?.take_over(asked).await })
+        self.to_its_end(async move { switch.ok_or(BROKER_STARTING_ERROR)?.take_over(asked).await })
     }
 
     fn save_settings(&self, settings: &Settings) -> io::Result<()> {

@@ -14,7 +14,7 @@ use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 
 /// Most connections at a time, which is more than any port of this kind needs.
-const PERMITS: usize = 64;
+const CONNECTIONS_MAX: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct PeerConnections {
@@ -36,7 +36,7 @@ impl PeerConnections {
     /// places are in use by servers.
     pub(crate) fn enter(self: &Arc<Self>, from: IpAddr, is_known: bool) -> Option<PeerPermit> {
         let mut open = lock(&self.open);
-        if open.len() >= PERMITS {
+        if open.len() >= CONNECTIONS_MAX {
             let oldest = |is_known: bool| {
                 let unproved = open
                     .iter()
@@ -117,7 +117,7 @@ mod tests {
         assert!(strangers.iter().all(Option::is_some));
         let is_open = |permit: &PeerPermit| lock(&permits.open).contains_key(&permit.number);
         assert!(is_open(&slave) && is_open(&knocks));
-        assert_eq!(lock(&permits.open).len(), PERMITS);
+        assert_eq!(lock(&permits.open).len(), CONNECTIONS_MAX);
         drop((strangers, knocks, slave));
         assert!(lock(&permits.open).is_empty());
     }
@@ -129,7 +129,8 @@ mod tests {
         let others: Vec<_> = (0..200).map(|last| permits.enter(at(2 + last), false)).collect();
         assert!(lock(&permits.open).contains_key(&known.number));
         drop((known, others));
-        let servers: Vec<_> = (0..PERMITS).filter_map(|_| permits.enter(at(9), true)).collect();
+        let servers: Vec<_> =
+            (0..CONNECTIONS_MAX).filter_map(|_| permits.enter(at(9), true)).collect();
         servers.iter().for_each(PeerPermit::prove);
         assert!(permits.enter(at(10), true).is_none());
     }

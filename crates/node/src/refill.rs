@@ -12,7 +12,7 @@ use crate::replica_set;
 
 /// The file that requests a truncation. It has the new end of the log, the folder with the removed
 /// records, and the cause.
-const CUT_MARK: &str = "cut";
+const TRUNCATE_MARKER_FILE: &str = "cut";
 
 /// Requests that the next start sets the store aside and begins with an empty one. The file has the
 /// folder for the old store, and the cause.
@@ -34,7 +34,7 @@ pub(crate) fn request_truncation(
     why: &str,
 ) -> DiskResult<()> {
     let content = format!("{offset}\n{}\n{why}\n", kept.display());
-    disk.replace(&root.join(CUT_MARK), content.as_bytes())
+    disk.replace(&root.join(TRUNCATE_MARKER_FILE), content.as_bytes())
 }
 
 /// The offset to which a slave's log must be truncated; `None` if that was not requested.
@@ -43,7 +43,7 @@ pub(crate) fn truncation_at_start(
     root: &Path,
     is_slave: bool,
 ) -> anyhow::Result<Option<u64>> {
-    let mark = root.join(CUT_MARK);
+    let mark = root.join(TRUNCATE_MARKER_FILE);
     let Some(asked) = disk.read_text(&mark)? else { return Ok(None) };
     if !is_slave {
         // The broker's role has changed since, and its log is the valid one now.
@@ -61,7 +61,7 @@ pub(crate) fn truncation_at_start(
 
 /// Removes the request, because the log was truncated and synced, or because the request failed.
 pub(crate) fn truncation_done(disk: &dyn Disk, root: &Path) -> DiskResult<()> {
-    disk.remove(&root.join(CUT_MARK))?;
+    disk.remove(&root.join(TRUNCATE_MARKER_FILE))?;
     disk.sync_dir(root)
 }
 
@@ -84,8 +84,8 @@ pub(crate) fn set_aside_at_start(
     let aside = move_aside(disk, options, name, &mut |_, _| ())
         .with_context(|| format!("setting the store aside, as {} asks for", mark.display()))?;
     // The broker stays in its replica set, so that it is not filled from a stranger.
-    if let Some(id) = disk.read_whole(&aside.join(replica_set::FILE))? {
-        disk.replace(&root.join(replica_set::FILE), &id)?;
+    if let Some(id) = disk.read_whole(&aside.join(replica_set::REPLICA_SET_ID_FILE))? {
+        disk.replace(&root.join(replica_set::REPLICA_SET_ID_FILE), &id)?;
     }
     tracing::warn!(kept = %aside.display(), why, "the store was set aside, and the new one copies the master's log");
     Ok(())

@@ -27,20 +27,20 @@ use crate::runtime::{Client, Runtime, Task};
 /// The time limit for a name server's answer.
 const CALL_MS: u64 = 3_000;
 /// How long a request that changed topics waits until the name servers know the change.
-const WAIT: Duration = Duration::from_millis(CALL_MS + 500);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_millis(CALL_MS + 500);
 /// The pause after a failed registration. It doubles each time, up to the period.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The pause between two probes of a name server that has missed a registration.
-const PROBE: Duration = Duration::from_millis(500);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The time limit of a probe.
 const PROBE_MS: u64 = 2_000;
 /// How often a slave without a master asks for its address.
-const LOST: Duration = Duration::from_secs(2);
+const MASTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 /// The most registrations that wait for a slow name server. If there are more, it gets one with
 /// everything instead.
-const QUEUED_MAX: usize = 64;
+const QUEUED_REGISTRATIONS_MAX: usize = 64;
 /// The time limit for unregistering when the broker stops.
-const FAREWELL_MS: u64 = 1_000;
+const UNREGISTER_TIMEOUT_MS: u64 = 1_000;
 
 /// The broker's requests for a registration.
 #[derive(Default)]
@@ -60,7 +60,8 @@ impl Requests {
         self.changed.notify_one();
         Box::pin(async move {
             // After the time limit, or when the broker stops, the caller goes on anyway.
-            let _ = runtime.timeout(WAIT, done.wait_for(|done| *done >= mine)).await;
+            let _ =
+                runtime.timeout(REGISTRATION_TIMEOUT, done.wait_for(|done| *done >= mine)).await;
         })
     }
 }
@@ -165,7 +166,7 @@ impl Links {
                 wants_all: AtomicBool::new(true),
                 registered: AtomicBool::new(false),
             });
-            let (jobs, queue) = mpsc::channel(QUEUED_MAX);
+            let (jobs, queue) = mpsc::channel(QUEUED_REGISTRATIONS_MAX);
             let telling = tell(server.clone(), self.reached.clone(), queue, parts.clone());
             self.all.push(Link { server, jobs, _task: parts.runtime.spawn(telling) });
         }
@@ -229,7 +230,9 @@ impl Registrar {
         self.task.join().await;
         let farewell = self.parts.broker.unregistration();
         join_all(self.reached.addrs().iter().map(|addr| async {
-            if let Err(error) = self.parts.client.request(addr, &farewell, FAREWELL_MS).await {
+            if let Err(error) =
+                self.parts.client.request(addr, &farewell, UNREGISTER_TIMEOUT_MS).await
+            {
                 tracing::warn!(%error, "not unregistered");
             }
         }))
@@ -241,7 +244,7 @@ impl Registrar {
 /// name servers.
 async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
     let Parts { runtime, broker, requests, .. } = &parts;
-    let mut retry = RETRY;
+    let mut retry = RETRY_DELAY;
     let mut whole_due = runtime.instant();
     let mut last_whole = whole_due;
     // The number of registrations, and how many of them all name servers have finished.
@@ -253,12 +256,12 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
         if broker.lacks_master() {
             // A slave learns its master's address from the answer. A master that has lost the end
             // of its log finds its slaves through the name servers, which may have restarted, too.
-            whole_due = whole_due.min(last_whole + LOST.min(period));
+            whole_due = whole_due.min(last_whole + MASTER_LOOKUP_INTERVAL.min(period));
         }
         let due = if links.any_wants_all() {
             whole_due.min(runtime.instant() + retry)
         } else {
-            retry = RETRY;
+            retry = RETRY_DELAY;
             whole_due
         };
         let timed = tokio::select! {
@@ -267,7 +270,7 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
             () = runtime.sleep_until(due) => true,
             () = links.list.changed() => {
                 links.follow_list(&parts);
-                retry = RETRY;
+                retry = RETRY_DELAY;
                 true
             }
         };
@@ -415,7 +418,7 @@ async fn tell(
 /// After a pause, returns true if the name server gives any answer. This costs far less than a
 /// registration with all topics.
 async fn probe(addr: &str, parts: &Parts) -> bool {
-    parts.runtime.sleep(PROBE).await;
+    parts.runtime.sleep(PROBE_INTERVAL).await;
     let asked =
         GetKvConfig { namespace: skua_protocol::names::SKUA_NAMESPACE.into(), key: "probe".into() };
     parts.client.call(addr, Command::request(&asked), PROBE_MS).await.is_ok()

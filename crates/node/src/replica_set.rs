@@ -23,7 +23,7 @@ use crate::peer_auth::PeerAuth;
 use crate::runtime::{Client, Runtime};
 
 /// The file in the store's root. It has the id, the word `drawn` or `adopted`, and a CRC of both.
-pub(crate) const FILE: &str = "replicaSetId";
+pub(crate) const REPLICA_SET_ID_FILE: &str = "replicaSetId";
 
 /// The replica set that a store belongs to.
 pub struct ReplicaSet {
@@ -39,7 +39,7 @@ pub struct ReplicaSet {
 impl ReplicaSet {
     /// Reads the id. A new store has none, and neither has a store of RocketMQ or Skua 0.2.0.
     pub fn open(runtime: &Runtime, root: &Path) -> anyhow::Result<Arc<Self>> {
-        let path = root.join(FILE);
+        let path = root.join(REPLICA_SET_ID_FILE);
         let damaged = || {
             format!(
                 "{} is damaged. Delete this file and start again. The broker then agrees on the id \

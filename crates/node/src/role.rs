@@ -22,17 +22,17 @@ use crate::runtime::{Instant, Runtime};
 
 /// The longest time for which a handover lets requests wait before a successor is ready. Clients give
 /// up after 3 s.
-const HOLD: Duration = Duration::from_millis(1_500);
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The part of that time in which earlier requests can end, and their answers can still succeed.
 const CONFIRM: Duration = Duration::from_secs(1);
 /// The pause between two looks at a condition.
 const LOOK: Duration = Duration::from_millis(2);
-const FORWARD_CHECK: Duration = Duration::from_millis(100);
+const FORWARD_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A broker that stops gives up forwarding after this time without a master. Clients wait for 3 s.
-const WITHOUT_MASTER: Duration = Duration::from_secs(3);
+const NO_MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a role cannot be moved any more.
-pub(crate) const STOPPING: &str = "the broker is stopping";
+pub(crate) const BROKER_STOPPING_ERROR: &str = "the broker is stopping";
 
 /// How a broker becomes master.
 #[derive(Clone, Copy)]
@@ -72,7 +72,7 @@ pub struct ClosedLog {
 impl ClosedLog {
     /// The time that a successor has for getting the whole log.
     pub(crate) fn time_left(&self, runtime: &Runtime) -> Duration {
-        HOLD.saturating_sub(runtime.elapsed(self.since))
+        HANDOVER_TIMEOUT.saturating_sub(runtime.elapsed(self.since))
     }
 }
 
@@ -315,7 +315,7 @@ impl RoleChanger {
         let end = end.ok_or("an election has ended the role of this master meanwhile")?;
         // With `SYNC_FLUSH`, slaves get only records that are on the disk.
         if store.copyable() < end {
-            let _ = runtime.timeout(left(HOLD), store.flushed(end)).await;
+            let _ = runtime.timeout(left(HANDOVER_TIMEOUT), store.flushed(end)).await;
         }
         Ok(ClosedLog { end, since, was_idle })
     }
@@ -352,14 +352,14 @@ impl RoleChanger {
         while broker.has_clients() && !broker.is_master() && runtime.instant() < end {
             if broker.master_address().is_some() {
                 had_master = runtime.instant();
-            } else if runtime.elapsed(had_master) >= WITHOUT_MASTER {
+            } else if runtime.elapsed(had_master) >= NO_MASTER_TIMEOUT {
                 return;
             }
             if !std::mem::replace(&mut has_told, true) {
                 let seconds = end.0.saturating_sub(runtime.instant().0).as_secs();
                 tracing::info!(seconds, "requests are forwarded until clients know the new master");
             }
-            runtime.sleep(FORWARD_CHECK).await;
+            runtime.sleep(FORWARD_CHECK_INTERVAL).await;
         }
     }
 }

@@ -15,9 +15,9 @@ use crate::runtime::{Client, Instant, Runtime};
 /// Longest wait for one name server's answer.
 const CALL_MS: u64 = 3_000;
 /// Longest use of a route. New queues may be assigned this much later.
-const KEPT: Duration = Duration::from_secs(5);
+const ROUTE_TTL: Duration = Duration::from_secs(5);
 /// Most routes that are kept.
-const TOPICS_MAX: usize = 10_000;
+const CACHED_ROUTES_MAX: usize = 10_000;
 
 type Kept = HashMap<String, (Instant, Option<Arc<RouteData>>)>;
 
@@ -38,13 +38,13 @@ impl Routes {
         let runtime = &self.runtime;
         let kept = || lock(&self.kept);
         if let Some((at, route)) = kept().get(topic)
-            && runtime.elapsed(*at) < KEPT
+            && runtime.elapsed(*at) < ROUTE_TTL
         {
             return route.clone();
         }
         let route = self.ask(topic).await.map(Arc::new);
         let mut kept = kept();
-        if kept.len() >= TOPICS_MAX {
+        if kept.len() >= CACHED_ROUTES_MAX {
             kept.clear();
         }
         kept.insert(topic.to_owned(), (runtime.instant(), route.clone()));

@@ -28,7 +28,7 @@ use tokio::sync::{Mutex, watch};
 
 use crate::elector::controller::Elections;
 use crate::name_servers::NameServers;
-use crate::role::{ClosedLog, HandoverError, Promotion, RoleChanger, STOPPING};
+use crate::role::{BROKER_STOPPING_ERROR, ClosedLog, HandoverError, Promotion, RoleChanger};
 use crate::runtime::{Client, Runtime};
 use crate::text::with_causes;
 use java_takeover::JavaTakeover;
@@ -38,16 +38,16 @@ const NEAR: u64 = 1 << 20;
 /// How long the slave may take to catch up, unless the operator gives another limit.
 const CATCH_UP: Duration = Duration::from_secs(30);
 /// Longest wait for a slave that is not connected.
-const COMES_BACK: Duration = Duration::from_secs(1);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longest wait for one answer of the slave, and how long the question is repeated if there is
 /// none.
 const ANSWER_MS: u64 = 2_000;
-const ASK_AGAIN: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the name servers may take to learn of the new master before the old one gets its
 /// answer.
-const REGISTERED: Duration = Duration::from_millis(700);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a new master with SYNC_MASTER waits for the old one to connect as its slave.
-const SLAVE_COMES_MS: i64 = 10_000;
+const SLAVE_CONNECT_TIMEOUT_MS: i64 = 10_000;
 const LOOK: Duration = Duration::from_millis(2);
 /// The pause before a question or the saving of a role is repeated.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -77,7 +77,7 @@ impl Switch {
     }
 
     fn role(&self) -> Result<Arc<RoleChanger>, String> {
-        self.parts.role.upgrade().ok_or_else(|| STOPPING.to_owned())
+        self.parts.role.upgrade().ok_or_else(|| BROKER_STOPPING_ERROR.to_owned())
     }
 
     fn steps<'a>(&'a self, role: &'a Arc<RoleChanger>) -> PairSteps<'a> {
@@ -124,7 +124,7 @@ impl Switch {
         }
         if let Some(elections) = elections {
             let log = elections.hand_over(asked.broker_id).await?;
-            role.wait_until(ASK_AGAIN, || role.broker.master_address().is_some()).await;
+            role.wait_until(RETRY_TIMEOUT, || role.broker.master_address().is_some()).await;
             return Ok(HandOverResponse {
                 master_address: asked.slave_address,
                 offset: log.end.0 as i64,
@@ -217,7 +217,9 @@ impl Switch {
                 Some(held) if held >= wanted => return Ok(()),
                 Some(_) if runtime.elapsed(began) < limit => runtime.sleep(LOOK).await,
                 // Its connection may have ended a moment ago.
-                None if runtime.elapsed(began) < limit.min(COMES_BACK) => runtime.sleep(LOOK).await,
+                None if runtime.elapsed(began) < limit.min(RECONNECT_TIMEOUT) => {
+                    runtime.sleep(LOOK).await
+                }
                 None => {
                     let known: Vec<_> =
                         views.iter().filter_map(|view| view.progress.broker_id).collect();
@@ -266,7 +268,7 @@ impl Switch {
         };
         match self.steps(&role).become_master(kind, id).await {
             // Without this wait, clients might find no master for a moment.
-            Ok(registered) => drop(runtime.timeout(REGISTERED, registered).await),
+            Ok(registered) => drop(runtime.timeout(REGISTRATION_TIMEOUT, registered).await),
             Err(cause) => {
                 role.follow(id).await;
                 return Err(cause);
@@ -311,7 +313,7 @@ impl PairSteps<'_> {
             if !has_open_attempt {
                 return Err(HandoverError::NothingDone(cause));
             }
-            if self.runtime.elapsed(began) > ASK_AGAIN {
+            if self.runtime.elapsed(began) > RETRY_TIMEOUT {
                 return Err(HandoverError::Unknown(cause));
             }
             self.runtime.sleep(AGAIN).await;
@@ -327,7 +329,7 @@ impl PairSteps<'_> {
         let promotion = Promotion {
             epoch: 0,
             succession: Succession::Clean,
-            slaves_come_ms: Some(SLAVE_COMES_MS),
+            slaves_come_ms: Some(SLAVE_CONNECT_TIMEOUT_MS),
         };
         // After a power cut, a master with a shorter log would make the other broker truncate its own.
         let store = self.store.clone();

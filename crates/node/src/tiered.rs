@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use crate::runtime::{Runtime, Task};
 
 /// How long a stop waits for the copy of the rest of the log.
-const LAST_COPY: Duration = Duration::from_secs(5);
+const FINAL_UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct OnRuntime(Runtime);
 
@@ -171,7 +171,7 @@ impl Copying {
         let _ = runtime.spawn_blocking(dispatch).await;
         let end = store.dispatched().0;
         let _ = self.stop.send(end);
-        let _ = runtime.timeout(LAST_COPY, self.task.join()).await;
+        let _ = runtime.timeout(FINAL_UPLOAD_TIMEOUT, self.task.join()).await;
         self.tiered.check_copied(end).context(
             "the broker has stopped, but its backup is not complete. Keep its store, and start it again \
              or let another master copy the rest",

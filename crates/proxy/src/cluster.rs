@@ -30,21 +30,21 @@ use crate::directory::{Directory, Route};
 use crate::silence::Wait;
 
 /// How often the name servers are asked for the brokers, and while there are none.
-const REFRESH: Duration = Duration::from_secs(10);
-const REFRESH_WITHOUT_BROKERS: Duration = Duration::from_millis(500);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+const NO_BROKERS_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a broker is looked for that cannot be reached. Clients wait for 3 s unless told otherwise.
-const LOOK: Duration = Duration::from_millis(2_500);
+const BROKER_LOOKUP_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Time for an answer, besides the time that the request itself says. The port ends a client's call
 /// earlier if the client waits for less.
 const ANSWER_MS: u64 = 10_000;
 /// Time for a connection. A master that is gone must not hold requests up.
 const CONNECT_MS: u64 = 1_000;
 /// Time for a client's answer to a broker's question.
-const CLIENT_MS: u64 = 9_000;
+const CLIENT_RESPONSE_TIMEOUT_MS: u64 = 9_000;
 /// Queues that a topic gets from its first message, as with clients of the remoting protocol.
-const NEW_QUEUES_MAX: i32 = 4;
+const AUTO_CREATED_QUEUES_MAX: i32 = 4;
 /// Connections to one broker. Linux has about 28,000 ports for them.
-const TO_ONE_BROKER_MAX: u64 = 27_000;
+const CONNECTIONS_PER_BROKER_MAX: u64 = 27_000;
 
 #[derive(Clone)]
 pub(crate) struct Cluster(Arc<Shared>);
@@ -146,7 +146,11 @@ impl Cluster {
                 told.clone_from(&last_error);
             }
             self.runtime()
-                .sleep(if last_error.is_some() { REFRESH_WITHOUT_BROKERS } else { REFRESH })
+                .sleep(if last_error.is_some() {
+                    NO_BROKERS_REFRESH_INTERVAL
+                } else {
+                    REFRESH_INTERVAL
+                })
                 .await;
         }
     }
@@ -209,7 +213,7 @@ impl Shared {
         let to_one = by_broker.entry(addr.to_owned()).or_default();
         // The other descriptors are for the connections from clients.
         let has_room = all.has_room(descriptors::max() / 2, &of.holder, 1)
-            && to_one.has_room(TO_ONE_BROKER_MAX, &of.holder, 1);
+            && to_one.has_room(CONNECTIONS_PER_BROKER_MAX, &of.holder, 1);
         if has_room {
             own.push((
                 addr.to_owned(),
@@ -303,7 +307,7 @@ impl Shared {
             }
             // The time counts from the first failure, because a receive may have waited before it.
             let now = self.runtime.instant();
-            if now >= *give_up.get_or_insert(now + LOOK) {
+            if now >= *give_up.get_or_insert(now + BROKER_LOOKUP_TIMEOUT) {
                 return unavailable(&why.unwrap_or_else(|| "there is no broker".into()));
             }
             self.directory.refresh().await;
@@ -332,7 +336,8 @@ impl Shared {
             };
             let mut queues = queues_of(route);
             for at in &mut queues {
-                (at.read, at.write) = (at.read.min(NEW_QUEUES_MAX), at.write.min(NEW_QUEUES_MAX));
+                (at.read, at.write) =
+                    (at.read.min(AUTO_CREATED_QUEUES_MAX), at.write.min(AUTO_CREATED_QUEUES_MAX));
                 (at.may_read, at.may_write) = (true, true);
             }
             queues.retain(|queues| queues.writable() > 0);
@@ -466,7 +471,7 @@ impl Service for Questions {
             client.notify(request);
             return Outcome::Reply(Command::success());
         }
-        let answer = client.call(request, CLIENT_MS);
+        let answer = client.call(request, CLIENT_RESPONSE_TIMEOUT_MS);
         Outcome::Later(Box::pin(async move {
             answer.await.unwrap_or_else(|error| {
                 Command::error(ResponseCode::SystemError, error.to_string())

@@ -19,11 +19,11 @@ use skua_remoting::{CallError, read_answer};
 use crate::silence::{SilenceDetector, Wait};
 
 /// Time for one name server's answer.
-const NAME_SERVER_WAIT: Wait = Wait { poll_ms: 0, answer_ms: 1_000 };
+const NAME_SERVER_TIMEOUT: Wait = Wait { poll_ms: 0, answer_ms: 1_000 };
 /// Shortest time between two questions for the brokers of the cluster.
-const AGAIN: Duration = Duration::from_millis(50);
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// A broker that could not be reached, or that was late, is the last choice for so long.
-const AVOIDED: Duration = Duration::from_secs(5);
+const FAILED_BROKER_BACKOFF: Duration = Duration::from_secs(5);
 
 pub(crate) struct Directory {
     runtime: Runtime,
@@ -149,7 +149,7 @@ impl Directory {
     /// Puts the brokers last that could not be reached lately.
     pub(crate) fn reachable_first(&self, mut names: Vec<Arc<str>>) -> Vec<Arc<str>> {
         let mut known = self.known();
-        known.failed.retain(|_, at| self.runtime.elapsed(*at) < AVOIDED);
+        known.failed.retain(|_, at| self.runtime.elapsed(*at) < FAILED_BROKER_BACKOFF);
         if !known.failed.is_empty() {
             names.sort_by_key(|name| known.failed.contains_key(name));
         }
@@ -200,7 +200,7 @@ impl Directory {
             if at > came {
                 return;
             }
-            self.runtime.sleep_until(at + AGAIN).await;
+            self.runtime.sleep_until(at + REFRESH_INTERVAL_MIN).await;
         }
         let started = self.runtime.instant();
         let addrs = self.name_servers();
@@ -218,10 +218,10 @@ impl Directory {
     /// Calls a name server. Fails at once if the name server is known to be silent.
     async fn ask(&self, addr: &str, request: Command) -> Result<Command, CallError> {
         if self.silent_name_servers.is_silent(addr) {
-            let timeout_ms = NAME_SERVER_WAIT.answer_ms;
+            let timeout_ms = NAME_SERVER_TIMEOUT.answer_ms;
             return Err(CallError::Timeout { addr: addr.to_owned(), timeout_ms });
         }
-        self.silent_name_servers.call(&self.client, addr, request, NAME_SERVER_WAIT, || ()).await
+        self.silent_name_servers.call(&self.client, addr, request, NAME_SERVER_TIMEOUT, || ()).await
     }
 
     async fn clusters(&self, name_server: &str) -> Result<ClusterInfo, String> {

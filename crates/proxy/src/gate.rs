@@ -19,9 +19,9 @@ use skua_protocol::{Command, RequestCode};
 use crate::cluster::Cluster;
 
 /// How long a signature is not checked again. The brokers check each request anyway.
-const KEPT: Duration = Duration::from_secs(60);
+const SIGNATURE_CACHE_TTL: Duration = Duration::from_secs(60);
 /// Signatures that are kept; then all are forgotten.
-const KEPT_MAX: usize = 10_000;
+const CACHED_SIGNATURES_MAX: usize = 10_000;
 
 type Checked = HashMap<Option<Arc<Signed>>, Instant>;
 
@@ -43,8 +43,9 @@ impl Gate for AtBrokers {
         from: SocketAddr,
     ) -> BoxFuture<Result<(), Refusal>> {
         let (signed, runtime) = (signed.cloned(), self.cluster.runtime().clone());
-        let is_checked =
-            lock(&self.checked).get(&signed).is_some_and(|at| runtime.elapsed(*at) < KEPT);
+        let is_checked = lock(&self.checked)
+            .get(&signed)
+            .is_some_and(|at| runtime.elapsed(*at) < SIGNATURE_CACHE_TTL);
         if is_checked && self.cluster.why_unchecked().is_none() {
             return Box::pin(std::future::ready(Ok(())));
         }
@@ -58,7 +59,7 @@ impl Gate for AtBrokers {
                 Refusal::check(&answer.await)?;
             }
             let mut checked = lock(&checked);
-            if checked.len() >= KEPT_MAX {
+            if checked.len() >= CACHED_SIGNATURES_MAX {
                 checked.clear();
             }
             checked.insert(signed, runtime.instant());

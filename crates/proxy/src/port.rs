@@ -18,7 +18,7 @@ use skua_protocol::memory::MemoryBudget;
 use skua_protocol::share::Holder;
 use skua_remoting::pool::Pools;
 use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, Preamble};
-use skua_remoting::tls::{HANDSHAKE, Mode, ServerTls, Stream};
+use skua_remoting::tls::{Mode, ServerTls, Stream, TLS_HANDSHAKE_BYTE};
 use skua_remoting::wrong_port::Protocol;
 use skua_remoting::{OtherClient, OtherProtocol, Proxies, canonical, descriptors};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -38,13 +38,13 @@ pub(crate) mod round;
 mod slowed;
 
 /// Time until a connection has shown what it speaks.
-const OPENING: Duration = Duration::from_secs(10);
+const PROTOCOL_DETECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two looks at a preamble that has not come in full.
 const LOOK: Duration = Duration::from_millis(10);
 /// Time for calls under way when the broker stops.
 const DRAIN: Duration = Duration::from_secs(3);
 /// The last calls of an idle connection may take this many times [`DRAIN`].
-const IDLE_DRAINS: u32 = 20;
+const IDLE_DRAIN_TIMEOUT_FACTOR: u32 = 20;
 /// How often clients that are gone are looked for.
 const TICK: Duration = Duration::from_secs(1);
 
@@ -336,7 +336,7 @@ async fn connection(
 ) -> anyhow::Result<()> {
     socket.set_nodelay(true)?;
     let local = canonical(socket.local_addr()?);
-    let opened = Box::pin(timeout(OPENING, open(socket, &shared.tls))).await;
+    let opened = Box::pin(timeout(PROTOCOL_DETECT_TIMEOUT, open(socket, &shared.tls))).await;
     let (stream, proxied) = opened.context("nothing came")??;
     let remote = canonical(remote);
     let proxied = proxied.filter(|_| shared.proxies.include(remote.ip()));
@@ -356,7 +356,11 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     // The box keeps the state of the handshake out of the task of an idle connection.
-    let opened = Box::pin(timeout(OPENING, Http2::open(stream, shared.budget, held.clone()))).await;
+    let opened = Box::pin(timeout(
+        PROTOCOL_DETECT_TIMEOUT,
+        Http2::open(stream, shared.budget, held.clone()),
+    ))
+    .await;
     let mut rounds = Rounds::new(opened.context("HTTP/2 did not start")??);
     let pings = rounds.connection.streams.ping_pong().expect("nobody has taken it");
     let answer = |accepted| shared.clone().serve(ends, accepted);
@@ -373,7 +377,7 @@ where
     }
     rounds.connection.streams.graceful_shutdown();
     // A last call may arrive while an idle connection closes. That call gets time for a long poll.
-    for _ in 0..IDLE_DRAINS {
+    for _ in 0..IDLE_DRAIN_TIMEOUT_FACTOR {
         match timeout(DRAIN, rounds.run(answer, round_ended)).await {
             Ok(ended) => return Ok(ended?),
             Err(_) if *stopping.borrow() || !held.has_calls() => break,
@@ -412,7 +416,7 @@ async fn open(
             }
         }
     }
-    let is_tls = seen[0] == HANDSHAKE;
+    let is_tls = seen[0] == TLS_HANDSHAKE_BYTE;
     match tls.mode() {
         Mode::Disabled if is_tls => {
             Err(io::Error::other("a client wants TLS, which tls.server.mode=disabled refuses")

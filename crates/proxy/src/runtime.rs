@@ -10,7 +10,7 @@ use skua_protocol::service::{BoxFuture, Outcome};
 use tokio::sync::Semaphore;
 
 /// Calls that wait for a thread that may wait for the disk.
-const WAITING_MAX: usize = 4_096;
+const QUEUED_BLOCKING_CALLS_MAX: usize = 4_096;
 
 /// The clock, tasks and threads of this process.
 pub(crate) struct EndpointRuntime {
@@ -51,7 +51,7 @@ impl GrpcRuntime for EndpointRuntime {
         let (threads, place) = (self.threads.clone(), Open::new(&self.waiting));
         let runtime = self.runtime.clone();
         Box::pin(async move {
-            if place.0.load(Relaxed) > WAITING_MAX {
+            if place.0.load(Relaxed) > QUEUED_BLOCKING_CALLS_MAX {
                 return None;
             }
             let thread = threads.acquire_owned().await.ok()?;

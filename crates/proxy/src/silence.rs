@@ -15,15 +15,15 @@ use skua_protocol::Command;
 use skua_protocol::sync::lock;
 use skua_remoting::CallError;
 
-/// A call is late after this time. `LATE` and [`PROBE_MS`] together are shorter than the 3 s that clients
+/// A call is late after this time. `SLOW_CALL_THRESHOLD` and [`PROBE_MS`] together are shorter than the 3 s that clients
 /// wait, so that their next attempt avoids a silent server.
-const LATE: Duration = Duration::from_secs(1);
+const SLOW_CALL_THRESHOLD: Duration = Duration::from_secs(1);
 /// A call also starts a probe if its client gives up after at least this time.
-const ABANDONED: Duration = Duration::from_millis(100);
+const ABANDONED_CALL_THRESHOLD: Duration = Duration::from_millis(100);
 /// Time for the answer to a probe.
 const PROBE_MS: u64 = 1_000;
 /// Time between two probes of a silent server.
-const PROBE_PAUSE: Duration = Duration::from_millis(200);
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The time that a call gets.
 #[derive(Clone, Copy)]
@@ -75,10 +75,10 @@ impl SilenceDetector {
         when_late: impl FnOnce(),
     ) -> Result<Command, CallError> {
         let poll = Duration::from_millis(poll_ms);
-        let probe_from = Some(self.runtime.instant() + poll + ABANDONED);
+        let probe_from = Some(self.runtime.instant() + poll + ABANDONED_CALL_THRESHOLD);
         let mut unanswered = Unanswered { detector: self, addr, probe_from };
         let mut call = pin!(client.call(addr, request, poll_ms + answer_ms));
-        let answer = match self.runtime.timeout(poll + LATE, &mut call).await {
+        let answer = match self.runtime.timeout(poll + SLOW_CALL_THRESHOLD, &mut call).await {
             Ok(answer) => answer,
             Err(_) => {
                 self.suspect(addr, false);
@@ -158,7 +158,7 @@ async fn probe(
         if !std::mem::replace(&mut is_logged, true) {
             tracing::warn!(%addr, "a server gets no requests of gRPC clients until it answers again");
         }
-        runtime.sleep(PROBE_PAUSE).await;
+        runtime.sleep(PROBE_INTERVAL).await;
     }
     if is_logged {
         tracing::info!(%addr, "the server answers again");

@@ -40,7 +40,7 @@ pub struct ClientOptions {
     pub tls: Option<Arc<ClientTls>>,
     /// If set, a new connection is used only after the server has passed this check.
     pub check: Option<Arc<dyn ServerCheck>>,
-    /// A connection ends if a request waits for [`SILENCE_LIMIT`](crate::SILENCE_LIMIT) to reach the other
+    /// A connection ends if a request waits for [`DEAD_PEER_TIMEOUT`](crate::DEAD_PEER_TIMEOUT) to reach the other
     /// machine. It is replaced if calls time out, and it has no answer for that long. An idle one
     /// stays, because a name server forgets a broker whose connection ends.
     pub limits_silence: bool,
@@ -217,7 +217,7 @@ impl Client {
         };
         // A proxy in between may accept bytes that never arrive. The connection is not closed, because
         // a server that is only frozen would take this side for dead.
-        if answer.is_err() && self.0.limits_silence && link.is_silent_for(dial::SILENCE_LIMIT) {
+        if answer.is_err() && self.0.limits_silence && link.is_silent_for(dial::DEAD_PEER_TIMEOUT) {
             link.retire();
         }
         let answer = answer.map_err(|error| match error {

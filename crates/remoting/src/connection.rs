@@ -48,10 +48,10 @@ mod memory;
 /// Rounds, and so reads, of one wake-up before other connections get their turn.
 const ROUNDS_PER_POLL: usize = 2;
 /// Calls time out in steps of this length, so that the table of calls is searched rarely.
-const CALL_EXPIRY_GRAIN: Duration = Duration::from_millis(5);
+const CALL_TIMEOUT_GRANULARITY: Duration = Duration::from_millis(5);
 /// Time for the client to close first after the last answer before a stop. Closing a socket with
 /// unread bytes would reset the connection, and the client might lose that answer.
-const LINGER: Duration = Duration::from_millis(500);
+const CLOSE_LINGER: Duration = Duration::from_millis(500);
 
 /// Fields are dropped in this order: the socket and the futures of handlers before the
 /// registration, because dropping the registration tells the service and `Shared::stop` that the
@@ -168,7 +168,7 @@ fn run(mut connection: Connection) -> impl Future<Output = ()> {
             End::Stopped => {
                 // An error means that the client is gone, which is what this waits for. The box
                 // keeps the task of each connection small.
-                let _ = Box::pin(timeout(LINGER, linger(&mut connection.socket))).await;
+                let _ = Box::pin(timeout(CLOSE_LINGER, linger(&mut connection.socket))).await;
             }
             End::WrongPort(other) => {
                 let client = connection.peer.remote_addr();
@@ -433,7 +433,7 @@ impl Connection {
             return Ok(false);
         }
         let Some(first) = self.read.bytes.first() else { return Ok(false) };
-        let is_tls = *first == tls::HANDSHAKE;
+        let is_tls = *first == tls::TLS_HANDSHAKE_BYTE;
         let mode = self.shared().tls.as_ref().map_or(Mode::Disabled, |tls| tls.mode());
         match (is_tls, mode) {
             (true, Mode::Disabled) => return Err(End::TlsRefused),
@@ -645,7 +645,7 @@ impl Connection {
             }
             idle_at = self.memory.due(pools, now).map_or(idle_at, |due| due.min(idle_at));
             let calls_due =
-                self.link().expire_calls(now).map(|due| due.max(now + CALL_EXPIRY_GRAIN));
+                self.link().expire_calls(now).map(|due| due.max(now + CALL_TIMEOUT_GRANULARITY));
             timer.as_mut().reset(calls_due.map_or(idle_at, |due| due.min(idle_at)));
         }
         Poll::Pending

@@ -11,8 +11,8 @@ use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream};
 
 /// The reserve is this fraction of all descriptors, within the limits below.
-const RESERVED_PART: u64 = 8;
-const RESERVED: std::ops::RangeInclusive<u64> = 64..=2048;
+const RESERVED_FDS_DIVISOR: u64 = 8;
+const RESERVED_FDS_RANGE: std::ops::RangeInclusive<u64> = 64..=2048;
 
 /// The kind of program that opened a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,8 @@ pub fn max() -> u64 {
 pub(crate) fn is_reserved(socket: &TcpStream, by: Use) -> bool {
     let number = u64::try_from(socket.as_raw_fd()).unwrap_or(0);
     let max = max();
-    let reserved = (max / RESERVED_PART).clamp(*RESERVED.start(), *RESERVED.end());
+    let reserved =
+        (max / RESERVED_FDS_DIVISOR).clamp(*RESERVED_FDS_RANGE.start(), *RESERVED_FDS_RANGE.end());
     let kept = if by == Use::Clients { reserved } else { reserved / 2 };
     number >= max.saturating_sub(kept)
 }

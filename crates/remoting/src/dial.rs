@@ -10,17 +10,18 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// A connection between two servers ends if the other machine answers nothing for this long. Without
 /// a limit, TCP doubles its pause up to two minutes, and stays silent that long after a partition.
-pub const SILENCE_LIMIT: Duration = Duration::from_secs(4);
+pub const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Ends an idle connection when the other machine has been silent for [`SILENCE_LIMIT`].
+/// Ends an idle connection when the other machine has been silent for [`DEAD_PEER_TIMEOUT`].
 pub fn keep_alive(socket: &TcpStream) -> io::Result<()> {
-    let probes = TcpKeepalive::new().with_time(SILENCE_LIMIT / 2).with_interval(SILENCE_LIMIT / 4);
+    let probes =
+        TcpKeepalive::new().with_time(DEAD_PEER_TIMEOUT / 2).with_interval(DEAD_PEER_TIMEOUT / 4);
     SockRef::from(socket).set_tcp_keepalive(&probes.with_retries(2))
 }
 
-/// Ends a connection when bytes have waited for [`SILENCE_LIMIT`] to be sent or acknowledged.
+/// Ends a connection when bytes have waited for [`DEAD_PEER_TIMEOUT`] to be sent or acknowledged.
 pub(crate) fn limit_silence(socket: &TcpStream) -> io::Result<()> {
-    SockRef::from(socket).set_tcp_user_timeout(Some(SILENCE_LIMIT))
+    SockRef::from(socket).set_tcp_user_timeout(Some(DEAD_PEER_TIMEOUT))
 }
 
 /// The reason why there is no connection. It comes from the last address that was tried.
@@ -35,7 +36,7 @@ pub enum DialError {
 }
 
 /// Connects to `addr`, a `host:port`, within `limit`. Looks the name up each time, because its
-/// address may have changed. The connection has the [`SILENCE_LIMIT`].
+/// address may have changed. The connection has the [`DEAD_PEER_TIMEOUT`].
 pub async fn dial(addr: &str, limit: Duration) -> Result<TcpStream, DialError> {
     let socket = dial_by(addr, Instant::now() + limit, connect).await?;
     limit_silence(&socket).and_then(|()| keep_alive(&socket)).map_err(DialError::Connect)?;

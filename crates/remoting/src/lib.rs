@@ -27,7 +27,7 @@ mod write_queue;
 pub mod wrong_port;
 
 pub use client::{CallError, Client, ClientOptions, Hook, ProxiedFor, ServerCheck, read_answer};
-pub use dial::{DialError, SILENCE_LIMIT, dial, keep_alive};
+pub use dial::{DEAD_PEER_TIMEOUT, DialError, dial, keep_alive};
 pub use limits::Limits;
 pub(crate) use limits::PROGRESS_BYTES;
 pub use link::canonical;

@@ -22,7 +22,7 @@ use crate::tls::{ServerTls, Stream};
 use crate::{AnswerCodec, Limits, Metrics, OtherProtocol};
 
 /// Pause after `accept` has failed, usually because there are no file descriptors.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Socket options, named after the keys of Java's `NettyServerConfig`.
 #[derive(Clone, Debug)]
@@ -215,7 +215,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, local_addr: SocketAd
                 if failing.is_first() {
                     tracing::error!(%local_addr, %error, "cannot accept connections");
                 }
-                tokio::time::sleep(ACCEPT_RETRY).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };

@@ -17,13 +17,13 @@ use skua_protocol::sync::lock;
 use tokio::time::Instant;
 
 /// Requests up to this length need no reservation, so they pass while long requests wait.
-pub const SHORT_LEN_MAX: usize = 4 * 1024;
+pub const SMALL_REQUEST_LEN_MAX: usize = 4 * 1024;
 /// The room that a turn reserves: one message of the usual maximum size.
-const TURN_LEN: u64 = 4 << 20;
+const DEFAULT_RESERVATION_BYTES: u64 = 4 << 20;
 /// The time for which a stalled client may make others wait. Java's producers wait 3 s.
-const PATIENCE: Duration = Duration::from_secs(2);
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time between two warnings that a pool is full.
-const WARN_EVERY: Duration = Duration::from_secs(60);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// All pools of a process. Clones share them. They are separate, so that no request waits for
 /// memory that only a later request can free.
@@ -41,7 +41,7 @@ pub struct Pools {
 
 impl Pools {
     pub fn new(budget: MemoryBudget) -> Self {
-        Self::with_patience(budget, PATIENCE)
+        Self::with_patience(budget, STALL_TIMEOUT)
     }
 
     /// `patience` is the time for which a stalled client may make others wait.
@@ -173,7 +173,7 @@ impl Pool {
     pub fn count_wait(&self) {
         self.waits.fetch_add(1, Relaxed);
         let mut queue = lock(&self.queue);
-        if queue.warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+        if queue.warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
             queue.warned = Some(Instant::now());
             drop(queue);
             let (pool, limit) = (self.name, self.limit);
@@ -284,7 +284,7 @@ impl Lease {
         if self.bytes == 0 && !self.pool.is_full() {
             return Poll::Ready(());
         }
-        self.poll_reserve(cx, TURN_LEN.min(self.pool.limit / 4), holder)
+        self.poll_reserve(cx, DEFAULT_RESERVATION_BYTES.min(self.pool.limit / 4), holder)
     }
 }
 
@@ -370,7 +370,7 @@ mod tests {
 
     #[test]
     fn a_client_with_many_connections_does_not_make_another_wait_for_all_of_them() {
-        let pool = Pool::new("test", 100, PATIENCE);
+        let pool = Pool::new("test", 100, STALL_TIMEOUT);
         let mut many: Vec<_> = (0..50).map(|_| pool.lease()).collect();
         assert_eq!(many.iter_mut().filter_map(|one| reserve(one, 100, 1).then_some(())).count(), 1);
         let mut other = pool.lease();
@@ -395,7 +395,7 @@ mod tests {
             }
         }
         for count in [10, 10_000] {
-            let (pool, wakes) = (Pool::new("test", 100, PATIENCE), Arc::new(Wakes(0.into())));
+            let (pool, wakes) = (Pool::new("test", 100, STALL_TIMEOUT), Arc::new(Wakes(0.into())));
             let waker = Waker::from(wakes.clone());
             let mut leases: Vec<_> = (0..count).map(|_| pool.lease()).collect();
             for lease in &mut leases {
@@ -409,7 +409,7 @@ mod tests {
 
     #[test]
     fn a_slow_connection_ends_only_while_others_wait() {
-        let (pool, start) = (Pool::new("test", 1600, PATIENCE), Instant::now());
+        let (pool, start) = (Pool::new("test", 1600, STALL_TIMEOUT), Instant::now());
         let (mut held, mut other) = (pool.lease(), pool.lease());
         held.set(1600);
         // The number of the first check that fails, with a check every half second.

@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use skua_protocol::frame;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-use crate::pool::SHORT_LEN_MAX;
+use crate::pool::SMALL_REQUEST_LEN_MAX;
 use crate::proxy_protocol;
 
 /// Frames up to this length are read through the buffer of the thread.
@@ -31,7 +31,7 @@ pub fn early_answers(requests: usize) -> usize {
 }
 
 thread_local! {
-    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; SCRATCH_LEN].into());
+    static SCRATCH_BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; SCRATCH_LEN].into());
 }
 
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl ReadBuffer {
     /// Heap bytes of the unfinished frame, or 0 if every connection may hold that much.
     pub(crate) fn held(&self) -> usize {
         match self.bytes.capacity() {
-            capacity if capacity > SHORT_LEN_MAX => capacity,
+            capacity if capacity > SMALL_REQUEST_LEN_MAX => capacity,
             _ => 0,
         }
     }
@@ -68,9 +68,9 @@ impl ReadBuffer {
             }
             return pin!(socket.read_buf(&mut self.bytes)).poll(cx);
         }
-        SCRATCH.with_borrow_mut(|scratch| {
+        SCRATCH_BUFFER.with_borrow_mut(|scratch| {
             let start = self.bytes.len();
-            let more = if is_short { SHORT_LEN_MAX } else { READ_LEN };
+            let more = if is_short { SMALL_REQUEST_LEN_MAX } else { READ_LEN };
             let end = reserved.max(start + more).min(SCRATCH_LEN);
             let mut target = ReadBuf::new(&mut scratch[..end - start]);
             ready!(Pin::new(socket).poll_read(cx, &mut target))?;

@@ -49,7 +49,7 @@ pub(crate) struct Shared {
 }
 
 /// Time between two searches for connections to close, if the first found none.
-const SEARCH_PAUSE_MS: u64 = 100;
+const EVICTION_SCAN_INTERVAL_MS: u64 = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd)]
 #[repr(u8)]
@@ -172,7 +172,7 @@ impl Shared {
         let gone = self.give_way(wanted, |link| Some((1, link.id().0)));
         let largest = gone.first().map(|link| link.holder());
         let Some(largest) = largest.filter(|most| most != holder) else {
-            *refused = Some((now + SEARCH_PAUSE_MS, holder.clone()));
+            *refused = Some((now + EVICTION_SCAN_INTERVAL_MS, holder.clone()));
             return false;
         };
         tracing::warn!(closed = gone.len(), holder = %largest, "connections closed for others");

@@ -15,10 +15,10 @@ const BODY_BY_REFERENCE_LEN_MIN: usize = 4096;
 /// Large answers are written before the next request is served if there are this many, with this
 /// many bytes in total. Writing each large answer at once costs more calls than it gains
 /// (`docs/inside/performance.md`).
-const LARGE_AHEAD: usize = 2;
-const LARGE_AHEAD_LEN: usize = 24 * 1024;
+const QUEUED_LARGE_RESPONSES_MAX: usize = 2;
+const QUEUED_LARGE_BYTES_MAX: usize = 24 * 1024;
 /// Most buffers of one system call.
-const SLICES_MAX: usize = 32;
+const IO_SLICES_MAX: usize = 32;
 
 /// Invariant: `tail` comes after all `pieces`; `len` is the sum of both.
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl WriteQueue {
     /// served.
     pub(crate) fn is_worth_writing(&self) -> bool {
         // A large answer has two pieces: its header and its body.
-        self.pieces.len() >= 2 * LARGE_AHEAD && self.len >= LARGE_AHEAD_LEN
+        self.pieces.len() >= 2 * QUEUED_LARGE_RESPONSES_MAX && self.len >= QUEUED_LARGE_BYTES_MAX
     }
 
     pub(crate) fn push(&mut self, command: &Command) {
@@ -69,10 +69,10 @@ impl WriteQueue {
         written: &mut u64,
     ) -> Poll<io::Result<()>> {
         while self.len > 0 {
-            let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+            let mut slices = [IoSlice::new(&[]); IO_SLICES_MAX];
             let mut count = 0;
             for piece in self.pieces.iter().map(|piece| &piece[..]).chain([&self.tail[..]]) {
-                if count == SLICES_MAX {
+                if count == IO_SLICES_MAX {
                     break;
                 }
                 if !piece.is_empty() {

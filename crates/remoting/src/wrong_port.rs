@@ -14,10 +14,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 /// Such clients try again all the time, so each protocol gets one line of log in this time.
-const LOG_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest time for the answer, and the most bytes that are read for it.
-const ANSWER_TIME: Duration = Duration::from_secs(1);
-const READ_MAX: u64 = 64 * 1024;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const READ_BYTES_MAX: u64 = 64 * 1024;
 
 /// The protocol of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,21 +60,22 @@ impl Protocol {
 
     /// Logs the mistake and answers the client. The caller closes the connection after this.
     pub async fn refuse(self, socket: impl AsyncRead + AsyncWrite + Unpin, client: SocketAddr) {
-        static LOGGED: Mutex<[Option<Instant>; 3]> = Mutex::new([None; 3]);
+        static LAST_LOGGED_AT: Mutex<[Option<Instant>; 3]> = Mutex::new([None; 3]);
         let is_due = {
-            let logged = &mut lock(&LOGGED)[self as usize];
-            logged.take_if(|at| at.elapsed() >= LOG_EVERY);
+            let logged = &mut lock(&LAST_LOGGED_AT)[self as usize];
+            logged.take_if(|at| at.elapsed() >= LOG_INTERVAL);
             logged.is_none() && logged.replace(Instant::now()).is_none()
         };
         if is_due {
             tracing::warn!(%client, "{}", self.advice());
         }
         // An error means that the client is gone.
-        let _ = timeout(ANSWER_TIME, self.answer(socket)).await;
+        let _ = timeout(RESPONSE_TIMEOUT, self.answer(socket)).await;
     }
 
     async fn answer(self, socket: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
-        let (text, mut out, mut socket) = (self.advice(), BytesMut::new(), socket.take(READ_MAX));
+        let (text, mut out, mut socket) =
+            (self.advice(), BytesMut::new(), socket.take(READ_BYTES_MAX));
         match self {
             Self::Grpc => {
                 // Empty SETTINGS, then GOAWAY with PROTOCOL_ERROR and the text as its debug data.

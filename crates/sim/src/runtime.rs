@@ -20,7 +20,7 @@ use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, RequestCode};
 use skua_raft::GroupOptions;
-use skua_remoting::{CallError, DialError, SILENCE_LIMIT};
+use skua_remoting::{CallError, DEAD_PEER_TIMEOUT, DialError};
 use skua_store::{Step, StoreOptions, TimerOptions, Worker};
 use skua_tiered::{Bucket, Sizes};
 
@@ -93,7 +93,7 @@ impl Simulated {
         use Planted::{SilentBrokersStayInUse, SilentConnectionsStay};
         let has_limit =
             !matches!(self.planted, Some(SilentConnectionsStay | SilentBrokersStayInUse));
-        let limited = self.process.endpoint(has_limit.then(|| millis(SILENCE_LIMIT)));
+        let limited = self.process.endpoint(has_limit.then(|| millis(DEAD_PEER_TIMEOUT)));
         Endpoint { keeps_alive: keeps_alive && has_limit, ..limited }
     }
 

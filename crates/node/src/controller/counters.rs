@@ -7,14 +7,14 @@ use skua_controller::Change;
 use skua_protocol::RequestCode;
 
 /// The upper bounds of the histograms, in microseconds.
-const BOUNDS: [f64; 7] = [1e2, 1e3, 1e4, 1e5, 1e6, 3e6, f64::INFINITY];
+const LATENCY_BUCKETS_US: [f64; 7] = [1e2, 1e3, 1e4, 1e5, 1e6, 3e6, f64::INFINITY];
 
 /// The results and durations of one kind of work.
 #[derive(Default)]
 pub struct Calls {
     succeeded: u64,
     failed: u64,
-    by_duration: [u64; BOUNDS.len()],
+    by_duration: [u64; LATENCY_BUCKETS_US.len()],
     /// The sum of all durations.
     pub micros: f64,
 }
@@ -23,7 +23,7 @@ impl Calls {
     fn add(&mut self, is_success: bool, time: Duration) {
         *(if is_success { &mut self.succeeded } else { &mut self.failed }) += 1;
         let micros = time.as_micros() as f64;
-        self.by_duration[BOUNDS.partition_point(|bound| *bound < micros)] += 1;
+        self.by_duration[LATENCY_BUCKETS_US.partition_point(|bound| *bound < micros)] += 1;
         self.micros += micros;
     }
 
@@ -33,7 +33,7 @@ impl Calls {
 
     /// The upper bound in microseconds and the count of each range of durations.
     pub fn durations(&self) -> Vec<(f64, u64)> {
-        BOUNDS.into_iter().zip(self.by_duration).collect()
+        LATENCY_BUCKETS_US.into_iter().zip(self.by_duration).collect()
     }
 }
 

@@ -21,7 +21,7 @@ use crate::runtime::{Client, Instant, Runtime};
 /// The time between two searches for silent masters.
 const TICK: Duration = Duration::from_millis(25);
 /// The pause after the log could not be read or written.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The longest wait of an answer for the group. A Java broker closes its connection after 3 s, and
 /// would then count as dead.
 const CONFIRM: Duration = Duration::from_millis(2500);
@@ -137,7 +137,7 @@ impl ControllerService {
         let is_due = {
             let state = lock(&self.state);
             state.log.is_none()
-                && state.failure.as_ref().is_none_or(|(at, _)| runtime.elapsed(*at) > RETRY)
+                && state.failure.as_ref().is_none_or(|(at, _)| runtime.elapsed(*at) > RETRY_DELAY)
         };
         if !is_due || self.store.dispatched() != self.store.appended() {
             return true;

@@ -4,7 +4,7 @@
 //! from an older copy lacks the end, too, and an empty store lacks the whole log.
 //!
 //! A slave sends its log from its replication port, and the master follows it as a slave would.
-//! After a crash the master waits for its slaves for at most [`WAIT`], because producers wait, too.
+//! After a crash the master waits for its slaves for at most [`SLAVE_WAIT_TIMEOUT`], because producers wait, too.
 //! The time starts when a name server answers. After an orderly stop the master asks only the
 //! slaves that are there. A master that never had a slave asks nobody, unless its store is empty.
 //!
@@ -45,29 +45,29 @@ use crate::role::Promotion;
 use crate::runtime::{Client, Instant, Runtime};
 
 /// How long the master waits for slaves that may have more of the log.
-const WAIT: Duration = Duration::from_secs(5);
+const SLAVE_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a master with a log waits for name servers, which know the slaves. Without name servers
 /// no new client finds this broker anyway.
-const WAIT_FOR_NAMESRVS: Duration = Duration::from_secs(30);
+const NAMESRV_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two attempts to find slaves.
 const LOOK: Duration = Duration::from_millis(100);
 /// The time limit of one answer, in milliseconds.
 const CALL_MS: u64 = 1_000;
 /// The time limit for the answer of a slave that may have missing records, in milliseconds. Two
-/// attempts fit into [`WAIT`].
-const SURVEY_MS: u64 = 2_400;
+/// attempts fit into [`SLAVE_WAIT_TIMEOUT`].
+const LOG_QUERY_TIMEOUT_MS: u64 = 2_400;
 /// How long to wait for further name servers after one has answered.
-const LATE: Duration = Duration::from_millis(100);
+const NAMESRV_GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// How long a master that waits for copies waits for the slaves that it has asked, in milliseconds.
 const SLAVES_COME_MS: i64 = 5_000;
 /// The pause after a failed promotion.
 const AGAIN: Duration = Duration::from_secs(1);
 /// How often a master that does not serve logs the reason.
-const SAY: Duration = Duration::from_secs(30);
+const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// An operator creates this file in the store's root to have an empty store filled from a slave.
 /// The file stays until the log is complete.
-const FILLING: &str = "filling";
+const FILL_MARKER_FILE: &str = "filling";
 
 /// The part of its log that a starting master may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl Slaves {
     /// time again.
     pub(crate) async fn look(&self, store: &Store, root: &Path) -> Option<MissingLog> {
         let runtime = &self.runtime;
-        if runtime.disk().exists(&root.join(FILLING)) {
+        if runtime.disk().exists(&root.join(FILL_MARKER_FILE)) {
             return Some(MissingLog::Everything);
         }
         let noted = holders::noted(runtime, root);
@@ -151,7 +151,7 @@ impl Slaves {
     /// Whether this store is new, although a master in its place has had a slave. `None` if no name
     /// server answers.
     async fn has_lost_store(&self, root: &Path) -> Option<bool> {
-        if self.runtime.disk().exists(&root.join(crate::replica_set::FILE)) {
+        if self.runtime.disk().exists(&root.join(crate::replica_set::REPLICA_SET_ID_FILE)) {
             return Some(false);
         }
         self.had_slaves.is_recorded().await
@@ -172,7 +172,7 @@ impl Slaves {
             let next = if told.is_empty() {
                 asking.next().await
             } else {
-                self.runtime.timeout(LATE, asking.next()).await.unwrap_or(None)
+                self.runtime.timeout(NAMESRV_GRACE_PERIOD, asking.next()).await.unwrap_or(None)
             };
             let Some(answer) = next else { break };
             told.extend(answer);
@@ -200,7 +200,7 @@ pub(super) async fn run(
     let broker = shared.broker.clone();
     let before = shared.store.appended();
     let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
-    let must = runtime.disk().exists(&root.join(FILLING));
+    let must = runtime.disk().exists(&root.join(FILL_MARKER_FILE));
     let asked = BTreeSet::new();
     let mut completion =
         LogCompletion { shared: shared.clone(), slaves, lacks, asked, must, root: root.clone() };
@@ -251,7 +251,7 @@ impl LogCompletion {
             self.lacks = lacks;
         }
         let (part, needed, mut limit) = match self.lacks {
-            MissingLog::End { slaves } => ("the end", slaves, WAIT_FOR_NAMESRVS),
+            MissingLog::End { slaves } => ("the end", slaves, NAMESRV_WAIT_TIMEOUT),
             MissingLog::Everything | MissingLog::Unknown => ("everything", 1, Duration::MAX),
         };
         tracing::info!(part, "this master asks its slaves for what its log may lack");
@@ -261,10 +261,10 @@ impl LogCompletion {
         loop {
             let before = self.shared.store.appended();
             let addrs = self.slaves.addresses().await;
-            if addrs.is_some() && limit != WAIT {
+            if addrs.is_some() && limit != SLAVE_WAIT_TIMEOUT {
                 // If the name servers were lost together with the master, the slaves register again
                 // within seconds.
-                (began, limit) = (runtime.instant(), WAIT);
+                (began, limit) = (runtime.instant(), SLAVE_WAIT_TIMEOUT);
             }
             for addr in addrs.unwrap_or_default() {
                 if self.asked.contains(&addr) {
@@ -275,7 +275,7 @@ impl LogCompletion {
                     Ok(()) => drop(self.asked.insert(addr)),
                     Err(error)
                         if must != self.must
-                            || said.is_none_or(|said| runtime.elapsed(said) > SAY) =>
+                            || said.is_none_or(|said| runtime.elapsed(said) > WARN_INTERVAL) =>
                     {
                         said = Some(runtime.instant());
                         let error = crate::text::with_causes(&error);
@@ -296,7 +296,10 @@ impl LogCompletion {
             let is_late = runtime.elapsed(began) > limit;
             if self.lacks == MissingLog::Everything && !self.must && !is_done {
                 has_lost = self.slaves.has_lost_store(&self.root).await != Some(false);
-                if has_lost && is_late && warned.is_none_or(|at| runtime.elapsed(at) > SAY) {
+                if has_lost
+                    && is_late
+                    && warned.is_none_or(|at| runtime.elapsed(at) > WARN_INTERVAL)
+                {
                     warned = Some(runtime.instant());
                     self.wait_for_slave();
                 }
@@ -319,7 +322,7 @@ impl LogCompletion {
         let Shared { runtime, store, connected, .. } = &*self.shared;
         let mut said: Option<Instant> = None;
         loop {
-            if said.is_none_or(|said| runtime.elapsed(said) > SAY) {
+            if said.is_none_or(|said| runtime.elapsed(said) > WARN_INTERVAL) {
                 said = Some(runtime.instant());
                 tracing::warn!(
                     namesrvAddr = self.slaves.namesrvs.now().join(";"),
@@ -343,7 +346,7 @@ impl LogCompletion {
     }
 
     fn refuse(&self, addr: &str, error: &str) {
-        let filling = self.root.join(FILLING);
+        let filling = self.root.join(FILL_MARKER_FILE);
         let why = format!(
             "the store of this master is empty or incomplete, but its slave {addr} has messages. This \
              broker takes no requests, because nobody would get those messages any more: {error}. \
@@ -379,10 +382,13 @@ impl LogCompletion {
         let runtime = &self.shared.runtime.clone();
         let store = self.shared.store.clone();
         let was_empty = self.is_empty();
-        let survey = survey(&self.slaves.client, addr, SURVEY_MS).await?;
+        let survey = survey(&self.slaves.client, addr, LOG_QUERY_TIMEOUT_MS).await?;
         let set = self.shared.replica_set.clone();
-        let id =
-            if survey.is_skua { id_at(&self.slaves.client, addr, SURVEY_MS).await? } else { None };
+        let id = if survey.is_skua {
+            id_at(&self.slaves.client, addr, LOG_QUERY_TIMEOUT_MS).await?
+        } else {
+            None
+        };
         // An operator decides whether an empty store is filled, whatever its id is.
         if !was_empty && let Some((own, other)) = ReplicaSetId::conflict(set.id(), id) {
             bail!("it belongs to replica set {other}, but this master to replica set {own}");
@@ -396,7 +402,10 @@ impl LogCompletion {
         }
         if self.lacks == MissingLog::Everything {
             self.must = true;
-            ensure!(runtime.disk().exists(&self.root.join(FILLING)), "an operator must decide");
+            ensure!(
+                runtime.disk().exists(&self.root.join(FILL_MARKER_FILE)),
+                "an operator must decide"
+            );
             block_in_place(|| runtime.disk().sync_dir(&self.root))?;
         }
         let last_file = survey.end - survey.end % store.commit_log_file_size();
@@ -443,7 +452,7 @@ impl LogCompletion {
                 runtime.sleep(LOOK).await;
             }
             tables::complete_from(&self.shared, addr, survey.is_skua).await?;
-            block_in_place(|| runtime.disk().remove(&self.root.join(FILLING)))?;
+            block_in_place(|| runtime.disk().remove(&self.root.join(FILL_MARKER_FILE)))?;
             self.must = false;
         }
         tracing::warn!(slave = addr, from, to = to.0, "the log was completed from a slave");

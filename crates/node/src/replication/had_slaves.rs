@@ -16,7 +16,7 @@ use crate::name_servers::NameServers;
 use crate::runtime::{Client, Runtime};
 
 /// How often the entry is checked, because a name server may be new or may have lost its disk.
-const AGAIN: Duration = Duration::from_secs(30);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(crate) struct HadSlaves {
@@ -41,7 +41,7 @@ impl HadSlaves {
     pub(crate) async fn keep(self, runtime: Runtime) {
         loop {
             self.entry.put_everywhere(&self.root).await;
-            runtime.sleep(AGAIN).await;
+            runtime.sleep(RECHECK_INTERVAL).await;
         }
     }
 }

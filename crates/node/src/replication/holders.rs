@@ -19,7 +19,7 @@ use skua_store::Disk;
 use super::Shared;
 use crate::runtime::Runtime;
 
-const NAME: &str = "slaves";
+const SLAVES_FILE: &str = "slaves";
 
 /// The hosts of the slaves in the file, with the number of connections from each.
 pub(super) struct Holders {
@@ -30,7 +30,7 @@ pub(super) struct Holders {
 
 impl Holders {
     pub(crate) fn new(disk: Arc<dyn Disk>, root: &Path) -> Self {
-        Self { disk, path: root.join(NAME), hosts: Mutex::default() }
+        Self { disk, path: root.join(SLAVES_FILE), hosts: Mutex::default() }
     }
 
     /// Creates the file if it does not exist, which notes that this broker has slaves.
@@ -62,13 +62,13 @@ impl Holders {
 
 /// The number of slaves in the file; `None` if this broker never had one.
 pub(super) fn noted(runtime: &Runtime, root: &Path) -> Option<usize> {
-    let hosts = block_in_place(|| runtime.disk().read_whole(&root.join(NAME))).ok()??;
+    let hosts = block_in_place(|| runtime.disk().read_whole(&root.join(SLAVES_FILE))).ok()??;
     Some(hosts.split(|byte| *byte == b'\n').filter(|host| !host.is_empty()).count())
 }
 
 /// Empties the file after the slaves were asked.
 pub(super) fn forget(runtime: &Runtime, root: &Path) {
-    let path = root.join(NAME);
+    let path = root.join(SLAVES_FILE);
     if let Err(error) = runtime.disk().write_whole(&path, b"") {
         tracing::warn!(path = %path.display(), %error, "the file cannot be emptied");
     }

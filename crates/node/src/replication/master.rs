@@ -24,9 +24,9 @@ use crate::peer_connections::{PeerConnections, PeerPermit};
 use crate::runtime::{Accepted, Listener, Stream, Task};
 
 /// The time limit of a TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most bytes that are written at a time.
-const PENDING_MAX: usize = 256 << 10;
+const WRITE_BYTES_MAX: usize = 256 << 10;
 
 pub(super) async fn listen(shared: Arc<Shared>, listener: Box<dyn Listener>) {
     let runtime = &shared.runtime;
@@ -134,7 +134,7 @@ fn rules(shared: &Shared, to: Recipient, admits: Admits) -> MasterRules {
 async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, permit: &PeerPermit) {
     let runtime = &shared.runtime;
     let (addr, local) = (canonical(accepted.remote), accepted.local);
-    let stream = match runtime.timeout(HANDSHAKE, accepted.stream).await {
+    let stream = match runtime.timeout(HANDSHAKE_TIMEOUT, accepted.stream).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             tracing::warn!(%addr, %error, "a replication connection was refused");
@@ -218,7 +218,7 @@ async fn run(
             reports.exchange(&mut link)?;
         }
         let mut wait = None;
-        while wait.is_none() && pending.len() < PENDING_MAX {
+        while wait.is_none() && pending.len() < WRITE_BYTES_MAX {
             let now = runtime.monotonic();
             link.accept();
             match link.act(span(shared), now) {

@@ -26,17 +26,17 @@ use crate::refill;
 use crate::runtime::Instant;
 
 /// The time limit for the last bytes of a connection.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for the hello of a Skua master. The time doubles after a hello that came too
 /// late.
-const KNOCK_MS: i64 = 500;
-const KNOCK_MAX_MS: i64 = 10_000;
+const HELLO_TIMEOUT_MS: i64 = 500;
+const HELLO_TIMEOUT_MS_MAX: i64 = 10_000;
 /// How often the numbers for operators are updated.
-const VIEW_MS: i64 = 500;
+const STATUS_INTERVAL_MS: i64 = 500;
 /// The most bytes of a record, which is more than any useful limit for messages.
-const RECORD_MAX: u64 = 256 << 20;
+const RECORD_LEN_MAX: u64 = 256 << 20;
 /// Before a slave replaces its log, this part of the log's length must be free in addition (1/8).
-const REFILL_MORE: u64 = 8;
+const REFILL_HEADROOM_DIVISOR: u64 = 8;
 /// How long a slave whose log was not truncated waits before it checks again.
 const LOOK_AGAIN: Duration = Duration::from_secs(30);
 
@@ -56,7 +56,7 @@ pub(super) async fn follow(
         };
         let (mut end, lasted) = slave.connection(&addr, &mut addresses).await;
         if matches!(end, End::Link(LinkError::LateHello)) {
-            slave.knock_ms = (slave.knock_ms * 2).min(KNOCK_MAX_MS);
+            slave.knock_ms = (slave.knock_ms * 2).min(HELLO_TIMEOUT_MS_MAX);
         }
         let refused = match slave.cut_back(&addr, &end).await {
             Cut::Asked => {
@@ -128,7 +128,7 @@ impl Slave {
         Self {
             shared,
             news,
-            knock_ms: KNOCK_MS,
+            knock_ms: HELLO_TIMEOUT_MS,
             view: SlaveView::default(),
             master: None,
             refused_cut: None,
@@ -198,7 +198,7 @@ impl Slave {
             broker_id: self.shared.broker.role().id().max(1),
             file_size,
             check_crc: store.check_crc_on_recover,
-            record_max: file_size.min(RECORD_MAX) as usize,
+            record_max: file_size.min(RECORD_LEN_MAX) as usize,
             key: entry_key(&self.shared, to),
         }
     }
@@ -242,7 +242,7 @@ impl Slave {
         let store = &self.shared.store;
         let space = store.space().map_err(|error| error.to_string())?;
         // The added part is for queues and index files, which are smaller than the log.
-        let needed = bytes.saturating_add(bytes / REFILL_MORE);
+        let needed = bytes.saturating_add(bytes / REFILL_HEADROOM_DIVISOR);
         if space.available < needed {
             let free = space.available;
             return Err(format!(
@@ -309,7 +309,7 @@ impl Slave {
         let mut unflushed = false;
         let (mut input, mut pending) = (vec![0; 256 << 10], BytesMut::new());
         let mut rate = Rate::default();
-        let mut viewed = Millis(-VIEW_MS);
+        let mut viewed = Millis(-STATUS_INTERVAL_MS);
         let mut is_empty = own.end == 0;
         let mut flushing: Option<Flushed> = None;
         let mut said = false;
@@ -366,7 +366,7 @@ impl Slave {
                             writer.write_all(&pending).await?;
                             writer.flush().await
                         };
-                        let _ = runtime.timeout(LAST_WORDS, last).await;
+                        let _ = runtime.timeout(CLOSE_TIMEOUT, last).await;
                         return Err(link_error.into());
                     }
                 }
@@ -379,7 +379,7 @@ impl Slave {
                     compared = java::compare(&shared, addr, address, own, &mut self.master) => {
                         // A slow Skua master refuses such a comparison. The next try waits longer.
                         if matches!(compared, Err(End::Io(_))) {
-                            self.knock_ms = self.knock_ms.max(4 * KNOCK_MS);
+                            self.knock_ms = self.knock_ms.max(4 * HELLO_TIMEOUT_MS);
                         }
                         compared?;
                     }
@@ -399,7 +399,7 @@ impl Slave {
                     !std::mem::replace(&mut news.follows, true)
                 });
             }
-            if now >= viewed.plus(VIEW_MS) {
+            if now >= viewed.plus(STATUS_INTERVAL_MS) {
                 viewed = now;
                 let (heard_at, told_at) = link.heard_and_told();
                 let wall = |at: Millis| runtime.now().plus(at.since(runtime.monotonic()));
@@ -442,7 +442,7 @@ impl Slave {
                         link.received(&input[..len], runtime.monotonic());
                     }
                 },
-                () = runtime.sleep(runtime.until(until.min(viewed.plus(VIEW_MS)))) => {}
+                () = runtime.sleep(runtime.until(until.min(viewed.plus(STATUS_INTERVAL_MS)))) => {}
             }
         }
     }

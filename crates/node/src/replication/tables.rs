@@ -14,13 +14,13 @@ use super::{MasterNews, Shared};
 use crate::known_master::KnownMaster;
 
 /// How often a Java master's tables are copied (Java: `BrokerController.initializeBrokerScheduledTasks`).
-const COPY: Duration = Duration::from_secs(3);
+const METADATA_SYNC_INTERVAL: Duration = Duration::from_secs(3);
 /// How often offsets that were committed at this slave are sent to a Skua master.
 const COMMITS: Duration = Duration::from_millis(500);
 /// How long copied tables wait for their messages. Newer tables would have to wait even longer.
-const REACHES: Duration = Duration::from_secs(30);
+const LOG_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a slave checks whether its log has the messages that an answer refers to.
-const LOG_LOOK: Duration = Duration::from_millis(5);
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) async fn keep_in_step(
     shared: Arc<Shared>,
@@ -52,7 +52,7 @@ pub(super) async fn keep_in_step(
                     }
                 }
                 let is_idle = told.is_java && addr.is_some() && was_well;
-                shared.runtime.sleep(if is_idle { COPY } else { COMMITS }).await;
+                shared.runtime.sleep(if is_idle { METADATA_SYNC_INTERVAL } else { COMMITS }).await;
             }
         };
         tokio::select! {
@@ -135,10 +135,10 @@ impl Link<'_> {
         let Shared { runtime, store, .. } = self.shared;
         let dispatched = async {
             while store.dispatched() < end {
-                runtime.sleep(LOG_LOOK).await;
+                runtime.sleep(LOG_POLL_INTERVAL).await;
             }
         };
-        runtime.timeout(REACHES, dispatched).await.is_ok()
+        runtime.timeout(LOG_CATCH_UP_TIMEOUT, dispatched).await.is_ok()
     }
 }
 

@@ -25,11 +25,11 @@ use super::link::{End, connect, tail};
 use crate::refill;
 
 /// A crash loses at most the records of this many milliseconds.
-const CRASH_LOSES_MS: i64 = 60_000;
+const CRASH_LOSS_WINDOW_MS: i64 = 60_000;
 /// This file marks a folder with truncated records. It has their range.
-const RANGE_FILE: &str = "truncated";
+const TRUNCATED_RANGE_FILE: &str = "truncated";
 /// The most folders with truncated records. The oldest ones are deleted.
-const KEPT_MAX: usize = 16;
+const TRUNCATION_BACKUPS_MAX: usize = 16;
 
 /// The result of the search.
 pub(super) enum Cut {
@@ -72,7 +72,8 @@ pub(super) async fn cut_back(
     // A master that was restored from an old copy must not make its slave drop days of messages.
     let own = shared.broker.store_host();
     if shared.settings.store.slave_refill != SlaveRefill::Diverged
-        && blocking(shared, move |store| copied_span_ms(store, at, own)).await? > CRASH_LOSES_MS
+        && blocking(shared, move |store| copied_span_ms(store, at, own)).await?
+            > CRASH_LOSS_WINDOW_MS
     {
         let why = "the master lacks more than a minute of records that this slave has copied";
         return Ok(Cut::Refused(Some(why.to_owned())));
@@ -247,7 +248,7 @@ fn copy_records(
         Ok(file.append(record)?)
     })?;
     last.map(KeptFile::finish).transpose()?;
-    disk.write_whole(&folder.join(RANGE_FILE), format!("{from}..{to}\n").as_bytes())?;
+    disk.write_whole(&folder.join(TRUNCATED_RANGE_FILE), format!("{from}..{to}\n").as_bytes())?;
     disk.sync_dir(&log)?;
     Ok(disk.sync_dir(folder)?)
 }
@@ -285,13 +286,14 @@ impl KeptFile {
     }
 }
 
-/// Limits the folders with truncated records to [`KEPT_MAX`], including `newest`. Stores that were
+/// Limits the folders with truncated records to [`TRUNCATION_BACKUPS_MAX`], including `newest`. Stores that were
 /// set aside as a whole stay. Call this only when the truncation is certain, so that failed tries
 /// delete nothing.
 pub(super) fn delete_oldest(disk: &dyn Disk, root: &Path, newest: &Path) {
     let paths = disk.list(root).unwrap_or_default().into_iter().map(|entry| root.join(entry.name));
-    let older = paths.filter(|path| path != newest && disk.exists(&path.join(RANGE_FILE)));
-    for folder in older.rev().skip(KEPT_MAX - 1) {
+    let older =
+        paths.filter(|path| path != newest && disk.exists(&path.join(TRUNCATED_RANGE_FILE)));
+    for folder in older.rev().skip(TRUNCATION_BACKUPS_MAX - 1) {
         tracing::warn!(folder = %folder.display(), "the oldest folder with truncated records is deleted");
         discard(disk, &folder);
     }
@@ -345,7 +347,7 @@ mod tests {
         let (disk, root) = (SimDisk::new(1), Path::new("/store"));
         let folder = |nth: usize| root.join(format!("aside-{nth:013}"));
         for nth in 0..20 {
-            let name = if nth == 0 { "checkpoint" } else { RANGE_FILE };
+            let name = if nth == 0 { "checkpoint" } else { TRUNCATED_RANGE_FILE };
             disk.write_whole(&folder(nth).join(name), b"").expect("written");
         }
         // The clock went back, so the newest folder has an old name.

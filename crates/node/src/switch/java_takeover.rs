@@ -29,18 +29,18 @@ use skua_protocol::{Command, PhysicalOffset, json};
 use skua_store::Store;
 use tokio::sync::watch;
 
-use super::{AGAIN, ANSWER_MS, ASK_AGAIN, NEAR, PairSteps};
+use super::{AGAIN, ANSWER_MS, NEAR, PairSteps, RETRY_TIMEOUT};
 use crate::elector::controller::Elections;
 use crate::name_servers::NameServers;
 use crate::role::{HandoverError, RoleChanger};
 use crate::runtime::{Client, Instant, Runtime};
 
 /// How long requests may wait before the master is made a slave. Clients give up after 3 s.
-const COPY: Duration = Duration::from_millis(1_200);
+const FINAL_SYNC_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// The pause between two looks at the routes, and after a copy that was too slow.
-const PAUSE: Duration = Duration::from_secs(1);
+const ROUTE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// RocketMQ's brokers register at least once a minute.
-const REGISTERS: Duration = Duration::from_secs(65);
+const JAVA_REGISTRATION_TIMEOUT: Duration = Duration::from_secs(65);
 
 /// One takeover, at the slave.
 pub(super) struct JavaTakeover<'a> {
@@ -124,7 +124,7 @@ impl JavaTakeover<'_> {
                 self.runtime.sleep(AGAIN).await;
             }
         };
-        let _ = self.runtime.timeout(REGISTERS, replaced).await;
+        let _ = self.runtime.timeout(JAVA_REGISTRATION_TIMEOUT, replaced).await;
         self.role.broker.set_takeover(None).await;
         // A broker that stops must forward until clients have these routes.
         if *self.stops.borrow() {
@@ -160,7 +160,7 @@ impl JavaTakeover<'_> {
             cause = self.until_out_of_routes() => return Err(cause),
             () = runtime.sleep(refresh) => {}
         }
-        self.repeat(catch_up, PAUSE, || async {
+        self.repeat(catch_up, ROUTE_POLL_INTERVAL, || async {
             self.check_near().await?;
             let other_slaves = self.slaves_in_routes().await?;
             let (kind, has_buffer) = self.masters_keys().await?;
@@ -170,8 +170,8 @@ impl JavaTakeover<'_> {
             flushed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
             let held_since = runtime.instant();
             drop(broker.set_takeover(Some(Takeover::Holding)));
-            let copied = runtime.timeout(COPY, self.copy_tables(has_buffer)).await;
-            let slow = |_| format!("the master's tables were not copied in {COPY:?}");
+            let copied = runtime.timeout(FINAL_SYNC_TIMEOUT, self.copy_tables(has_buffer)).await;
+            let slow = |_| format!("the master's tables were not copied in {FINAL_SYNC_TIMEOUT:?}");
             if let Err(cause) = copied.map_err(slow).flatten() {
                 drop(broker.set_takeover(Some(Takeover::Forwarding)));
                 return Err(cause);
@@ -234,7 +234,7 @@ impl JavaTakeover<'_> {
     async fn until_out_of_routes(&self) -> String {
         let own = self.role.broker.unregistration().broker_addr;
         loop {
-            self.runtime.sleep(PAUSE).await;
+            self.runtime.sleep(ROUTE_POLL_INTERVAL).await;
             for (addr, members) in self.routes().await {
                 if members.is_ok_and(|it| it.get(&MASTER_ID).is_none_or(|master| own != *master)) {
                     return format!("the name server {addr} no longer sends clients to the slave");
@@ -273,7 +273,7 @@ impl JavaTakeover<'_> {
     /// The end of the master's log. Fails while acknowledged records may still be in a buffer after
     /// that end, which happens with `transientStorePoolEnable`.
     async fn final_end(&self) -> Result<u64, String> {
-        let (asked, limit_ms) = (GetBrokerRuntimeInfo {}, ASK_AGAIN.as_millis() as u64);
+        let (asked, limit_ms) = (GetBrokerRuntimeInfo {}, RETRY_TIMEOUT.as_millis() as u64);
         let answer = self.client.request_with_body(&self.master, &asked, "", limit_ms).await;
         let ((), body) = answer.map_err(|error| error.to_string())?;
         let KvTable { table } = json::from_trusted(&body).map_err(|error| error.to_string())?;
@@ -286,13 +286,13 @@ impl JavaTakeover<'_> {
 
     /// Waits for the forwarded requests, and copies the tables and the log as they are then.
     async fn copy_tables(&self, has_buffer: bool) -> Result<(), String> {
-        self.role.wait_until(COPY, || self.role.broker.is_idle()).await;
+        self.role.wait_until(FINAL_SYNC_TIMEOUT, || self.role.broker.is_idle()).await;
         let progress = self.tables().copy().await.map_err(|error| error.to_string())?;
         let mut end = progress.log_end.0;
         if has_buffer {
-            end = self.repeat(COPY, AGAIN, || self.final_end()).await?;
+            end = self.repeat(FINAL_SYNC_TIMEOUT, AGAIN, || self.final_end()).await?;
         }
-        self.role.wait_until(COPY, || self.store.appended().0 >= end).await;
+        self.role.wait_until(FINAL_SYNC_TIMEOUT, || self.store.appended().0 >= end).await;
         let applied = self.runtime.spawn_blocking(move |runtime| progress.apply(runtime.now()));
         applied.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
@@ -304,18 +304,18 @@ impl JavaTakeover<'_> {
             // The election may have taken effect although its answer is lost.
             let (limit, cause) = match elections.elect(self.id).await {
                 Ok(()) => {
-                    (ASK_AGAIN, "this broker is elected, but is not the master yet".to_owned())
+                    (RETRY_TIMEOUT, "this broker is elected, but is not the master yet".to_owned())
                 }
-                Err(error) => (COPY, error.to_string()),
+                Err(error) => (FINAL_SYNC_TIMEOUT, error.to_string()),
             };
             // The controller decides the roles, so only the routes are this broker's to undo.
             let leads = self.role.wait_until(limit, || self.role.broker.is_master()).await;
             return leads.then_some(end).ok_or(HandoverError::NothingDone(cause));
         }
         self.demote_master().await?;
-        let end = self.repeat(ASK_AGAIN, AGAIN, || self.final_end()).await;
+        let end = self.repeat(RETRY_TIMEOUT, AGAIN, || self.final_end()).await;
         let end = PhysicalOffset(end.map_err(HandoverError::Unknown)?);
-        if !self.role.wait_until(ASK_AGAIN, || self.store.appended() >= end).await {
+        if !self.role.wait_until(RETRY_TIMEOUT, || self.store.appended() >= end).await {
             let (held, end) = (self.store.appended().0, end.0);
             let cause = format!("the slave's log ends at {held}, the master's at {end}");
             return Err(HandoverError::Unknown(cause));

@@ -15,13 +15,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const PREFACE_LEN: usize = 24;
 const FRAME_HEADER_LEN: usize = 9;
-const HEADERS: u8 = 0x1;
-const CONTINUATION: u8 = 0x9;
-const PADDED: u8 = 0x8;
-const PRIORITY: u8 = 0x20;
+const FRAME_TYPE_HEADERS: u8 = 0x1;
+const FRAME_TYPE_CONTINUATION: u8 = 0x9;
+const FLAG_PADDED: u8 = 0x8;
+const FLAG_PRIORITY: u8 = 0x20;
 const PRIORITY_LEN: usize = 5;
 
-const AUTHORITY: &[u8] = b":authority";
+const AUTHORITY_HEADER: &[u8] = b":authority";
 /// The index of this name in the static table.
 const AUTHORITY_INDEX: u8 = 1;
 /// The letter X, whose Huffman code has 8 bits. Clients use that code to save bytes, so the new value is
@@ -127,15 +127,15 @@ impl Frames {
         self.header[self.header_len] = byte;
         self.header_len += 1;
         let [high, middle, low, kind, flags, .., padding] = self.header;
-        let is_padded = kind == HEADERS && flags & PADDED != 0;
+        let is_padded = kind == FRAME_TYPE_HEADERS && flags & FLAG_PADDED != 0;
         if self.header_len < FRAME_HEADER_LEN + usize::from(is_padded) {
             return;
         }
         self.header_len = 0;
         let len = u32::from_be_bytes([0, high, middle, low]) as usize;
         self.before = match kind {
-            HEADERS if flags & PRIORITY != 0 => PRIORITY_LEN,
-            HEADERS | CONTINUATION => 0,
+            FRAME_TYPE_HEADERS if flags & FLAG_PRIORITY != 0 => PRIORITY_LEN,
+            FRAME_TYPE_HEADERS | FRAME_TYPE_CONTINUATION => 0,
             _ => len,
         };
         self.after = if is_padded { padding.into() } else { 0 };
@@ -191,7 +191,7 @@ impl Field {
                     if role == Role::AuthorityValue {
                         part.fill(if is_huffman { HUFFMAN_X } else { b'X' });
                     } else if role == Role::AuthorityName
-                        && !AUTHORITY[..AUTHORITY.len() - left].ends_with(part)
+                        && !AUTHORITY_HEADER[..AUTHORITY_HEADER.len() - left].ends_with(part)
                     {
                         role = Role::OtherName;
                     }
@@ -245,7 +245,7 @@ impl Field {
     }
 
     fn new_string(role: Role, is_huffman: bool, len: usize) -> Self {
-        let is_other = role == Role::AuthorityName && (is_huffman || len != AUTHORITY.len());
+        let is_other = role == Role::AuthorityName && (is_huffman || len != AUTHORITY_HEADER.len());
         Self::in_string(if is_other { Role::OtherName } else { role }, is_huffman, len)
     }
 
@@ -294,10 +294,10 @@ mod tests {
         let frames = [
             b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
             frame(4, 0, &[]),
-            frame(HEADERS, PADDED | PRIORITY, &padded),
-            frame(CONTINUATION, 4, rest),
-            frame(0, PADDED, b"\x00\x41\x01:"),
-            frame(HEADERS, 4, &block),
+            frame(FRAME_TYPE_HEADERS, FLAG_PADDED | FLAG_PRIORITY, &padded),
+            frame(FRAME_TYPE_CONTINUATION, 4, rest),
+            frame(0, FLAG_PADDED, b"\x00\x41\x01:"),
+            frame(FRAME_TYPE_HEADERS, 4, &block),
         ];
         frames.concat()
     }

@@ -31,10 +31,10 @@ const STREAMS_MAX: u32 = 16_384;
 /// Bytes of the headers of a call.
 const HEADERS_LEN_MAX: u32 = 16 << 10;
 /// A connection ends if its client does not read so many refusals, because no pool counts them.
-const REFUSALS_MAX: usize = 256;
+const UNREAD_REJECTIONS_MAX: usize = 256;
 /// Balancers cut connections that are silent for a minute or so.
-const PING: Duration = Duration::from_secs(30);
-const PING_ANSWER: Duration = Duration::from_secs(20);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A call that is counted, but has not started.
 pub(crate) struct Accepted {
@@ -85,7 +85,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Calls for Http2<S> {
             let (head, body) = request.into_parts();
             match self.memory.call(&head.headers) {
                 Ok(call) => calls.push_back(Accepted { head, body: Received(body), respond, call }),
-                Err(_) if Arc::strong_count(&self.refusals) > REFUSALS_MAX => {
+                Err(_) if Arc::strong_count(&self.refusals) > UNREAD_REJECTIONS_MAX => {
                     return Poll::Ready(Err(h2::Reason::ENHANCE_YOUR_CALM.into()));
                 }
                 Err(no_room) => {
@@ -103,15 +103,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Calls for Http2<S> {
 /// Sends pings while no bytes of calls move. Returns if the client does not answer one.
 pub(crate) async fn keep_alive(mut pings: PingPong, connection: &Connection) -> anyhow::Error {
     loop {
-        sleep(PING.saturating_sub(connection.still_for())).await;
-        if connection.still_for() < PING {
+        sleep(PING_INTERVAL.saturating_sub(connection.still_for())).await;
+        if connection.still_for() < PING_INTERVAL {
             continue;
         }
-        let answer = timeout(PING_ANSWER, pings.ping(Ping::opaque())).await;
+        let answer = timeout(PING_TIMEOUT, pings.ping(Ping::opaque())).await;
         if let Err(cause) = answer.context("no answer to a ping").and_then(|pong| Ok(pong?)) {
             return cause;
         }
-        sleep(PING).await;
+        sleep(PING_INTERVAL).await;
     }
 }
 

@@ -21,28 +21,28 @@ use skua_protocol::service::ConnectionId;
 use skua_protocol::share::{Holder, Part, Share, Shares, give_way, room};
 use skua_protocol::sync::lock;
 use skua_remoting::descriptors;
-use skua_remoting::pool::{Lease, Pace, Pool, Pools, SHORT_LEN_MAX, Stalled, WaitsFor};
+use skua_remoting::pool::{Lease, Pace, Pool, Pools, SMALL_REQUEST_LEN_MAX, Stalled, WaitsFor};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
 
 /// Answers that a client has not read. Above it, further calls on its connection wait.
-const UNREAD_MAX: u64 = 1 << 20;
+const UNREAD_BYTES_MAX: u64 = 1 << 20;
 /// A connection is closed if its client has read nothing of them for so long.
-const UNREAD_MS: u64 = 30_000;
+const SLOW_READER_TIMEOUT_MS: u64 = 30_000;
 /// The least that a call needs, with short lists in its request.
-const CALL: u64 = 8 << 10;
+const CALL_OVERHEAD_BYTES: u64 = 8 << 10;
 /// Twice what a header needs, because one thread cannot use the memory that another has freed.
-const HEADER: u64 = 256;
+const HEADER_OVERHEAD_BYTES: u64 = 256;
 /// The least buffer that the gRPC library keeps for an answer with several parts.
-const BUFFER: usize = 8 << 10;
+const STREAM_BUFFER_BYTES_MIN: usize = 8 << 10;
 /// Bytes that the handles and the other new fields of 32 messages add to their answer, at most.
-const MESSAGE_FIELDS_MAX: u64 = 64 << 10;
+const MESSAGE_OVERHEAD_BYTES_MAX: u64 = 64 << 10;
 /// The part after the last message is not longer.
-const CLOSING_PART_MAX: usize = 64;
-/// A request ends if less than [`PROGRESS`] bytes of it come in this time.
-const REQUEST_PAUSE: Duration = Duration::from_secs(30);
-const PROGRESS: usize = 4096;
+const LAST_CHUNK_LEN_MAX: usize = 64;
+/// A request ends if less than [`PROGRESS_BYTES_MIN`] bytes of it come in this time.
+const REQUEST_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const PROGRESS_BYTES_MIN: usize = 4096;
 /// How soon connections are looked through again after none gave way.
 const LOOK_AGAIN_MS: u64 = 100;
 
@@ -214,7 +214,7 @@ impl Connections {
             if !one.has_calls() && still_ms >= idle_ms_max {
                 one.idle.notify_one();
             }
-            if one.unread.load(Relaxed) > 0 && still_ms >= UNREAD_MS {
+            if one.unread.load(Relaxed) > 0 && still_ms >= SLOW_READER_TIMEOUT_MS {
                 tracing::info!(holder = %one.holder(), bytes = one.unread.load(Relaxed), "gRPC connection closed, because its client does not read answers");
                 one.close();
             }
@@ -339,10 +339,10 @@ impl Connection {
 
     /// Returns when the client has read most of its answers.
     pub(crate) async fn caught_up(&self) {
-        while self.unread.load(Relaxed) > UNREAD_MAX {
+        while self.unread.load(Relaxed) > UNREAD_BYTES_MAX {
             let mut read = pin!(self.was_read.notified());
             read.as_mut().enable();
-            if self.unread.load(Relaxed) > UNREAD_MAX {
+            if self.unread.load(Relaxed) > UNREAD_BYTES_MAX {
                 read.await;
             }
         }
@@ -350,7 +350,8 @@ impl Connection {
 
     /// A call with these headers begins, if there is memory for it.
     pub(crate) fn call(self: &Arc<Self>, headers: &HeaderMap) -> Result<Arc<Call>, Status> {
-        let len = CALL + headers.values().map(|value| HEADER + value.len() as u64).sum::<u64>();
+        let len = CALL_OVERHEAD_BYTES
+            + headers.values().map(|value| HEADER_OVERHEAD_BYTES + value.len() as u64).sum::<u64>();
         let pool = &self.all.pools.short_requests;
         // If the pool is full, a connection gets an equal share, and always its first call.
         if self.call_bytes() > pool.share(|| self.all.count() as u64) {
@@ -387,7 +388,8 @@ impl Call {
     /// Its messages were worked on.
     pub(crate) fn is_done(&self) {
         self.set_request(None);
-        self.of.free(self.len.swap(CALL, Relaxed).saturating_sub(CALL));
+        self.of
+            .free(self.len.swap(CALL_OVERHEAD_BYTES, Relaxed).saturating_sub(CALL_OVERHEAD_BYTES));
     }
 }
 
@@ -584,7 +586,7 @@ impl<B> Request<B> {
     fn read(&mut self, data: &[u8]) -> Result<usize, Status> {
         self.came += data.len();
         let (all, longest) = self.messages.read(data);
-        if self.came >= PROGRESS || self.messages.is_between() {
+        if self.came >= PROGRESS_BYTES_MIN || self.messages.is_between() {
             self.came = 0;
             self.pause = None;
             self.call.of.move_on();
@@ -601,7 +603,10 @@ impl<B> Request<B> {
         }
         // The buffer of a stream stays as long as its longest message.
         let buffers = &self.call.of.all.pools.short_requests;
-        if self.is_long_lived && longest > self.buffer.longest.max(BUFFER) && buffers.is_full() {
+        if self.is_long_lived
+            && longest > self.buffer.longest.max(STREAM_BUFFER_BYTES_MIN)
+            && buffers.is_full()
+        {
             return Err(refuse(buffers, longest));
         }
         self.buffer.longest = self.buffer.longest.max(longest);
@@ -633,15 +638,17 @@ where
         match Pin::new(&mut self.inner).poll_frame(context) {
             Poll::Pending if rests => Poll::Pending,
             Poll::Pending => {
-                let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(REQUEST_PAUSE)));
+                let pause =
+                    self.pause.get_or_insert_with(|| Box::pin(sleep(REQUEST_STALL_TIMEOUT)));
                 ready!(pause.as_mut().poll(context));
-                let text =
-                    format!("the request did not end, and nothing came for {REQUEST_PAUSE:?}");
+                let text = format!(
+                    "the request did not end, and nothing came for {REQUEST_STALL_TIMEOUT:?}"
+                );
                 Poll::Ready(Some(Err(Status::deadline_exceeded(text).into())))
             }
             Poll::Ready(Some(Ok(frame))) => {
                 let len = frame.data_ref().map_or(Ok(0), |data| self.read(data))?;
-                if len <= SHORT_LEN_MAX {
+                if len <= SMALL_REQUEST_LEN_MAX {
                     return Poll::Ready(Some(Ok(frame)));
                 }
                 // A call that waits must hold nothing, or calls could block each other.
@@ -682,7 +689,7 @@ impl Drop for Unread {
     fn drop(&mut self) {
         let len = self.lease.bytes();
         let before = self.of.unread.fetch_sub(len, Relaxed);
-        if before > UNREAD_MAX && before - len <= UNREAD_MAX {
+        if before > UNREAD_BYTES_MAX && before - len <= UNREAD_BYTES_MAX {
             self.of.was_read.notify_waiters();
         }
     }
@@ -737,7 +744,7 @@ impl Counted {
     pub(crate) fn new(reply: Reply, call: &Arc<Call>, has_messages: bool) -> Self {
         match reply {
             Reply::One(data) => {
-                let is_new = data.len() > SHORT_LEN_MAX;
+                let is_new = data.len() > SMALL_REQUEST_LEN_MAX;
                 let refused = |status: Status| Self::new(status.into(), call, false);
                 Chunk::new(data, call, is_new).map_or_else(refused, Self::One)
             }
@@ -766,7 +773,10 @@ pub(crate) struct Answer<B> {
 impl<B> Answer<B> {
     pub(crate) fn new(inner: B, call: Arc<Call>, kept: usize) -> Self {
         let kept = (kept > 0).then(|| Unread::new(&call.of, kept));
-        let buffer = Buffer { longest: if kept.is_some() { BUFFER } else { 0 }, counted: 0 };
+        let buffer = Buffer {
+            longest: if kept.is_some() { STREAM_BUFFER_BYTES_MIN } else { 0 },
+            counted: 0,
+        };
         Self { inner, call, kept, buffer, len: 0, has_messages: false }
     }
 
@@ -808,9 +818,9 @@ where
         let kept = self.kept.as_ref().map_or(0, |kept| kept.lease.bytes());
         self.len += data.len() as u64;
         let is_new = if self.has_messages {
-            self.len > MESSAGE_FIELDS_MAX + 2 * kept && data.len() > CLOSING_PART_MAX
+            self.len > MESSAGE_OVERHEAD_BYTES_MAX + 2 * kept && data.len() > LAST_CHUNK_LEN_MAX
         } else {
-            data.len() > SHORT_LEN_MAX
+            data.len() > SMALL_REQUEST_LEN_MAX
         };
         let chunk = Chunk::new(data, &self.call, is_new)?;
         self.buffer.longest = self.buffer.longest.max(chunk.data.len());

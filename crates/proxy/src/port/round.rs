@@ -17,17 +17,17 @@ use futures_util::task::AtomicWaker;
 use skua_remoting::early_answers;
 
 /// The most calls of a round. The client can work on their answers during the next round.
-const CALLS_MAX: usize = 64;
+const CALLS_PER_ROUND_MAX: usize = 64;
 /// After this time other connections have their turn.
-const TURN_MAX: Duration = Duration::from_millis(5);
+const TIME_SLICE_MAX: Duration = Duration::from_millis(5);
 
 thread_local! {
-    static IS_OPEN: Cell<bool> = const { Cell::new(false) };
+    static IS_ROUND_ACTIVE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether this thread is in a round. Work that is needed once for all calls can wait for its end.
 pub(crate) fn is_open() -> bool {
-    IS_OPEN.get()
+    IS_ROUND_ACTIVE.get()
 }
 
 /// A connection with calls.
@@ -103,26 +103,26 @@ impl<C: Calls> Rounds<C> {
                     self.waiting = VecDeque::new();
                     return Poll::Pending;
                 }
-                if started.elapsed() > TURN_MAX {
+                if started.elapsed() > TIME_SLICE_MAX {
                     task.waker().wake_by_ref();
                     return Poll::Pending;
                 }
                 let early = if is_split { 0 } else { early_answers(self.waiting.len()) };
                 is_split = early > 0;
                 wakes.is_in_round.store(true, SeqCst);
-                IS_OPEN.set(true);
-                for _ in 0..if is_split { early } else { CALLS_MAX } {
+                IS_ROUND_ACTIVE.set(true);
+                for _ in 0..if is_split { early } else { CALLS_PER_ROUND_MAX } {
                     let Some(call) = self.waiting.pop_front() else { break };
                     if C::is_long(&call) && !self.waiting.is_empty() {
                         spawn(Box::pin(answer(call)));
                         continue;
                     }
                     start(answer(call), &mut spare);
-                    if started.elapsed() > TURN_MAX {
+                    if started.elapsed() > TIME_SLICE_MAX {
                         break;
                     }
                 }
-                IS_OPEN.set(false);
+                IS_ROUND_ACTIVE.set(false);
                 ended();
                 wakes.is_in_round.store(false, SeqCst);
             }
@@ -208,6 +208,6 @@ mod tests {
         Rounds::new(Burst((0..200).collect())).run(answer, || rounds.set(rounds.get() + 1)).await;
         let expected: Vec<_> = (0..200).map(|call| (call, true)).collect();
         assert_eq!(*lock(&started), expected);
-        assert!(rounds.get() > 200 / CALLS_MAX && !is_open());
+        assert!(rounds.get() > 200 / CALLS_PER_ROUND_MAX && !is_open());
     }
 }

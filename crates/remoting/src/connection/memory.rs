@@ -6,12 +6,12 @@ use skua_protocol::Command;
 use skua_protocol::share::keeping;
 use tokio::time::Instant;
 
-use crate::pool::{Lease, Pace, Pools, SHORT_LEN_MAX, Stalled, WaitsFor};
+use crate::pool::{Lease, Pace, Pools, SMALL_REQUEST_LEN_MAX, Stalled, WaitsFor};
 use crate::shared::Registration;
 use crate::under_way::Ticket;
 
 /// The longest request with a filter: its expression, and the rest of its header.
-const FILTERED_LEN_MAX: usize = (64 << 10) + SHORT_LEN_MAX;
+const FILTER_REQUEST_LEN_MAX: usize = (64 << 10) + SMALL_REQUEST_LEN_MAX;
 /// The memory that an unanswered short request needs besides its frame.
 const REQUEST_OVERHEAD: u64 = 1024;
 
@@ -89,7 +89,7 @@ impl Memory {
         len: usize,
         read: usize,
     ) -> Poll<usize> {
-        if len <= SHORT_LEN_MAX || read < SHORT_LEN_MAX {
+        if len <= SMALL_REQUEST_LEN_MAX || read < SMALL_REQUEST_LEN_MAX {
             return Poll::Ready(0);
         }
         let frame = &mut self.leases(&of.shared.limits.pools).frame;
@@ -102,7 +102,7 @@ impl Memory {
 
     /// Lets a long answer of `len` bytes count until its body is dropped, if it is for a proxy's client.
     pub(crate) fn count_answer(of: &Registration, mut answer: Command, len: usize) -> Command {
-        if of.shared.proxied_for.is_some() && len > SHORT_LEN_MAX {
+        if of.shared.proxied_for.is_some() && len > SMALL_REQUEST_LEN_MAX {
             let mut lease = of.shared.limits.pools.long_requests.lease();
             lease.set(len as u64);
             answer.body = keeping(answer.body, lease);
@@ -202,5 +202,5 @@ impl Memory {
 
 /// Whether an unanswered request must leave its pool soon. A long poll may stay, also with a long filter.
 fn is_long(ticket: &Ticket) -> bool {
-    ticket.bytes > if ticket.needs_turn() { FILTERED_LEN_MAX } else { SHORT_LEN_MAX }
+    ticket.bytes > if ticket.needs_turn() { FILTER_REQUEST_LEN_MAX } else { SMALL_REQUEST_LEN_MAX }
 }

@@ -110,11 +110,11 @@ fn key(path: &Path, password: Option<&str>) -> Result<PrivateKeyDer<'static>, Fi
 /// Returns the content of an encrypted PKCS #8 key; `None` if there is none. The PEM reader ignores
 /// such keys.
 fn encrypted_key(text: &[u8]) -> Option<Option<Vec<u8>>> {
-    const BEGIN: &str = "-----BEGIN ENCRYPTED PRIVATE KEY-----";
-    const END: &str = "-----END ENCRYPTED PRIVATE KEY-----";
+    const ENCRYPTED_PEM_BEGIN: &str = "-----BEGIN ENCRYPTED PRIVATE KEY-----";
+    const ENCRYPTED_PEM_END: &str = "-----END ENCRYPTED PRIVATE KEY-----";
     let text = std::str::from_utf8(text).ok()?;
-    let (_, rest) = text.split_once(BEGIN)?;
-    let (body, _) = rest.split_once(END)?;
+    let (_, rest) = text.split_once(ENCRYPTED_PEM_BEGIN)?;
+    let (body, _) = rest.split_once(ENCRYPTED_PEM_END)?;
     // The PEM reader knows the label of unencrypted keys.
     let relabelled = format!("-----BEGIN PRIVATE KEY-----{body}-----END PRIVATE KEY-----\n");
     let mut input = relabelled.as_bytes();

@@ -32,7 +32,7 @@ pub use stream::Stream;
 
 /// The first byte of a TLS handshake. No PROXY preamble begins with it, and no frame, because the
 /// frame would be too long.
-pub const HANDSHAKE: u8 = 0x16;
+pub const TLS_HANDSHAKE_BYTE: u8 = 0x16;
 
 /// `tls.server.mode`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,8 +102,8 @@ pub enum TlsError {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())).clone()
+    static CRYPTO_PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
+    CRYPTO_PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())).clone()
 }
 
 /// The TLS configuration of a server, with its certificates.

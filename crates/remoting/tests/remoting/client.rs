@@ -132,7 +132,7 @@ async fn a_connection_without_answers_is_replaced() {
     let running = start(Limits::default());
     let addr = running.server.local_addr().to_string();
     let client = Client::new(ClientOptions { limits_silence: true, ..ClientOptions::default() });
-    let limit_ms = skua_remoting::SILENCE_LIMIT.as_millis() as u64;
+    let limit_ms = skua_remoting::DEAD_PEER_TIMEOUT.as_millis() as u64;
     for (timeout_ms, connections) in [(200, 1), (limit_ms + 100, 2)] {
         client.call(&addr, raw(PARK, ""), timeout_ms).await.expect_err("no answer");
         client.call(&addr, raw(ECHO, ""), 30_000).await.expect("an answer");

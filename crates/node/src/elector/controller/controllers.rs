@@ -22,7 +22,7 @@ use crate::runtime::{Client, Instant, Runtime, Task};
 /// The time limit for the answer of a controller or of another replica.
 pub(super) const CALL_MS: u64 = 2_000;
 /// How often the controllers' names are looked up.
-const LOOKUP: Duration = Duration::from_secs(3);
+const DNS_REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) struct Controllers {
     runtime: Runtime,
@@ -74,7 +74,7 @@ impl Controllers {
             if !found.is_empty() {
                 *lock(&self.addrs) = found;
             }
-            runtime.sleep(LOOKUP).await;
+            runtime.sleep(DNS_REFRESH_INTERVAL).await;
         }
     }
 

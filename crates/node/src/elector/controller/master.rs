@@ -23,13 +23,13 @@ use crate::runtime::{Instant, Task};
 /// How often the lease and the lag of slaves are checked.
 const TICK: Duration = Duration::from_millis(50);
 /// How often replicas outside the sync-state set are told where the master is.
-const INVITE: Duration = Duration::from_secs(1);
+const MASTER_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long sends wait for slaves after an election, although `minInSyncReplicas` is not reached.
 const SLAVES_COME_MS: i64 = 2_000;
 /// How long a broker waits for silent replicas if it has no sign of a loss.
-const SHORT_WAIT_MS: u64 = 5_000;
+const REPLICA_WAIT_TIMEOUT_MS: u64 = 5_000;
 /// The offset of a handover by a master that has lost the end of its log.
-pub(super) const LOST_END: i64 = i64::MAX;
+pub(super) const LOST_LOG_END_OFFSET: i64 = i64::MAX;
 
 /// Finds the replica with the most records, if it has more than this broker. The controller does not
 /// know that a member has lost its disk or the end of its log, and may elect it. Fails while a
@@ -49,7 +49,7 @@ pub(super) async fn longer_log(
     let wait_ms = match epoch {
         ..=1 => 0,
         _ if may_have_lost_power || end == 0 => most_ms,
-        _ => most_ms.min(SHORT_WAIT_MS),
+        _ => most_ms.min(REPLICA_WAIT_TIMEOUT_MS),
     };
     let mut others = shared.others(epoch).await?;
     // A replica that has lost its store has an old id, too. Only its newest id counts.
@@ -144,7 +144,7 @@ pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::
     let handed_over_at = role.handed_over_at.swap(u64::MAX, Ordering::SeqCst);
     let succession = if handed_over_at == end || takes_over {
         Succession::Clean
-    } else if view.is_unclean || may_lag || handed_over_at == LOST_END as u64 {
+    } else if view.is_unclean || may_lag || handed_over_at == LOST_LOG_END_OFFSET as u64 {
         Succession::MayLackRecords
     } else {
         role.last_run.succession()
@@ -229,6 +229,6 @@ async fn invite(shared: Arc<Shared>, epoch: i32) {
             let addrs = others.iter().map(|other| &other.broker_address);
             join_all(addrs.map(|addr| shared.client.request(addr, &invitation, CALL_MS))).await;
         }
-        runtime.sleep(INVITE).await;
+        runtime.sleep(MASTER_ANNOUNCE_INTERVAL).await;
     }
 }

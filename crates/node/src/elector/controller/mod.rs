@@ -21,16 +21,16 @@ use tokio::sync::{Mutex, watch};
 
 use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
-use crate::role::{ClosedLog, HandoverError, RoleChanger, STOPPING};
+use crate::role::{BROKER_STOPPING_ERROR, ClosedLog, HandoverError, RoleChanger};
 use crate::runtime::{Client, Runtime, Task};
 use controllers::{Controllers, refusal};
 use identity::Identity;
 use roles::Roles;
 
 /// The shortest pause between two questions to the controller.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// The pause after a failure.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The parts of the process that the role depends on.
 pub(crate) struct Parts {
@@ -107,21 +107,21 @@ pub(crate) struct Elections {
 impl Elections {
     /// Hands the role of this master to the member `id` of the sync-state set.
     pub(crate) async fn hand_over(&self, id: i64) -> Result<ClosedLog, String> {
-        let roles = self.roles.upgrade().ok_or(STOPPING)?;
+        let roles = self.roles.upgrade().ok_or(BROKER_STOPPING_ERROR)?;
         let handed = roles.lock().await.hand_over_to(id).await;
         handed.map_err(|error| crate::text::with_causes(&error))
     }
 
     /// Fails unless the broker `id` is in the sync-state set.
     pub(crate) async fn check_in_sync(&self, id: i64) -> Result<(), String> {
-        let view = self.shared.upgrade().ok_or(STOPPING)?.view().await;
+        let view = self.shared.upgrade().ok_or(BROKER_STOPPING_ERROR)?.view().await;
         let set = view.map_err(|error| crate::text::with_causes(&error))?.set.sync_state_set;
         set.contains(&id).then_some(()).ok_or(format!("broker {id} is not in the sync-state set"))
     }
 
     /// Has the controller elect this slave, whose id is `id`.
     pub(crate) async fn elect(&self, id: i64) -> Result<(), HandoverError> {
-        let stopping = || HandoverError::NothingDone(STOPPING.to_owned());
+        let stopping = || HandoverError::NothingDone(BROKER_STOPPING_ERROR.to_owned());
         let shared = self.shared.upgrade().ok_or_else(stopping)?;
         let elected = shared.elect_member(id).await;
         shared.parts.log.ask_controller.notify_one();
@@ -132,7 +132,7 @@ impl Elections {
 async fn run(shared: Arc<Shared>, roles: Arc<Mutex<Roles>>) {
     let runtime = &shared.parts.runtime;
     let mut said = String::new();
-    let mut unsettled_pause = PAUSE_MIN;
+    let mut unsettled_pause = POLL_INTERVAL_MIN;
     let mut was_refused = false;
     loop {
         let stepped = roles.lock().await.step().await;
@@ -151,11 +151,11 @@ async fn run(shared: Arc<Shared>, roles: Arc<Mutex<Roles>>) {
         let pause = match stepped {
             Ok(true) => {
                 said.clear();
-                unsettled_pause = PAUSE_MIN;
+                unsettled_pause = POLL_INTERVAL_MIN;
                 shared.period()
             }
             Ok(false) => {
-                unsettled_pause = (unsettled_pause + PAUSE_MIN).min(shared.period());
+                unsettled_pause = (unsettled_pause + POLL_INTERVAL_MIN).min(shared.period());
                 unsettled_pause
             }
             Err(error) => {
@@ -164,11 +164,11 @@ async fn run(shared: Arc<Shared>, roles: Arc<Mutex<Roles>>) {
                     tracing::warn!(error, "the broker cannot follow its controller for now");
                     said = error;
                 }
-                runtime.sleep(RETRY).await;
+                runtime.sleep(RETRY_DELAY).await;
                 continue;
             }
         };
-        runtime.sleep(PAUSE_MIN).await;
+        runtime.sleep(POLL_INTERVAL_MIN).await;
         let _ = runtime.timeout(pause, shared.parts.log.ask_controller.notified()).await;
     }
 }
@@ -178,6 +178,6 @@ impl Shared {
     fn period(&self) -> Duration {
         let keys = &self.parts.settings.broker;
         let ms = i64::from(keys.broker_heartbeat_interval).min(keys.controller_timeout_ms / 4);
-        Duration::from_millis(ms.unsigned_abs()).max(PAUSE_MIN)
+        Duration::from_millis(ms.unsigned_abs()).max(POLL_INTERVAL_MIN)
     }
 }

@@ -15,14 +15,14 @@ use skua_protocol::{Command, ResponseCode};
 
 use super::controllers::{CALL_MS, Heartbeats, has_no_effect, refusal};
 use super::requests::{Election, View};
-use super::{PAUSE_MIN, Parts, Shared, master};
+use super::{POLL_INTERVAL_MIN, Parts, Shared, master};
 use crate::role::{ClosedLog, HandoverError};
 use crate::runtime::{Instant, Task};
 
 /// The time limit for each step of a change of roles. Clients give up after 3 s.
-const STEP: Duration = Duration::from_secs(1);
+const ROLE_CHANGE_STEP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a master that stops waits for the controllers, and then until its successor serves.
-const SUCCESSOR: Duration = Duration::from_secs(5);
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Roles {
     shared: Arc<Shared>,
@@ -171,7 +171,7 @@ impl Roles {
             let mut set = view.set;
             if set.sync_state_set.insert(better.broker_id) {
                 // Consumers may have seen records that only this broker had, so the other one must pause.
-                let notice = Command::request(&self.take_over(master::LOST_END));
+                let notice = Command::request(&self.take_over(master::LOST_LOG_END_OFFSET));
                 shared.client.call(&better.broker_address, notice, CALL_MS).await?;
             }
             let altered = shared.alter(id, view.epoch, set).await;
@@ -209,7 +209,7 @@ impl Roles {
             biased;
             answer = self.shared.client.call(&address, ask, CALL_MS) => answer,
             // A frozen master must not delay the news of its successor.
-            () = async { runtime.sleep(STEP / 4).await; log.ask_controller.notified().await } => return Ok(false),
+            () = async { runtime.sleep(ROLE_CHANGE_STEP_TIMEOUT / 4).await; log.ask_controller.notified().await } => return Ok(false),
         };
         let Ok(answer) = answer else { return Ok(false) };
         let remark = answer.remark.as_deref().unwrap_or("");
@@ -245,7 +245,9 @@ impl Roles {
         let began = runtime.instant();
         let others = loop {
             match shared.others(self.epoch.0).await {
-                Err(_) if runtime.elapsed(began) < SUCCESSOR => runtime.sleep(PAUSE_MIN).await,
+                Err(_) if runtime.elapsed(began) < SUCCESSOR_TIMEOUT => {
+                    runtime.sleep(POLL_INTERVAL_MIN).await
+                }
                 others => break others?,
             }
             if self.step().await.is_ok() && !broker.is_master() {
@@ -260,10 +262,10 @@ impl Roles {
         }
         self.is_leaving = true;
         let began = runtime.instant();
-        while broker.master_address().is_none() && runtime.elapsed(began) < SUCCESSOR {
+        while broker.master_address().is_none() && runtime.elapsed(began) < SUCCESSOR_TIMEOUT {
             // An error only delays the news of the successor.
             let _ = self.step().await;
-            runtime.sleep(PAUSE_MIN).await;
+            runtime.sleep(POLL_INTERVAL_MIN).await;
         }
         Ok(())
     }
@@ -331,14 +333,18 @@ impl Roles {
             let ids: Vec<i64> = log.with_set(|set, _| set.members_with(closed.end.0).collect())?;
             others.iter().find(|other| other.alive == Some(true) && ids.contains(&other.broker_id))
         };
-        role.wait_until(STEP, || ready().is_some()).await;
+        role.wait_until(ROLE_CHANGE_STEP_TIMEOUT, || ready().is_some()).await;
         let nobody = "no member of the sync-state set has the whole log";
         let successor = ready().ok_or(HandoverError::NothingDone(nobody.to_owned()))?;
         // A Skua broker learns that it lacks nothing. A Java broker does not know the request.
         let notice = self.take_over(closed.end.0 as i64);
         let _ = shared
             .client
-            .request(&successor.broker_address, &notice, STEP.as_millis() as u64)
+            .request(
+                &successor.broker_address,
+                &notice,
+                ROLE_CHANGE_STEP_TIMEOUT.as_millis() as u64,
+            )
             .await;
         shared.elect_member(successor.broker_id).await.map(|()| closed)
     }

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard};
 use skua_protocol::sync::{lock, try_lock};
 
 /// The most turns that one caller takes for others.
-const TURNS_MAX: usize = 16;
+const COMBINING_PASSES_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(crate) struct Combiner<T> {
@@ -28,7 +28,7 @@ impl<T> Combiner<T> {
     /// thread must call [`work_waiting`](Self::work_waiting).
     pub(crate) fn work(&self, mut turn: impl FnMut(&mut T)) -> bool {
         self.want();
-        for _ in 0..TURNS_MAX {
+        for _ in 0..COMBINING_PASSES_MAX {
             let Some(mut value) = try_lock(&self.value) else { return true };
             if self.is_wanted.swap(false, Ordering::SeqCst) {
                 turn(&mut value);

@@ -15,18 +15,18 @@ use crate::runtime::Runtime;
 
 const LOOK: Duration = Duration::from_millis(5);
 /// The time limit for a successor.
-const TRANSFER: Duration = Duration::from_secs(5);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a leader checks whether a preferred member can lead.
-const PREFERRED_CHECK: Duration = Duration::from_secs(3);
+const PREFERRED_LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// How often a leader checks whether another member should lead, because this one has no disk
 /// space.
-const SPACE_CHECK: Duration = Duration::from_millis(250);
+const DISK_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A successor must have been heard within this many milliseconds, and must lag by fewer bytes than
 /// this.
 const HEARD_MS: u64 = 3000;
 const NEAR: u64 = 1 << 20;
 /// How often a leader checks whether a new member has caught up.
-const LEARNER_CHECK: Duration = Duration::from_millis(250);
+const LEARNER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The time limit for a new member to catch up. It gets its vote afterwards.
 const CATCH_UP: Duration = Duration::from_secs(600);
 
@@ -145,7 +145,7 @@ impl Control {
                     return Err(format!("{} did not take the leadership over", name(to)));
                 }
                 Role::Follower { leader: Some(leader) } if leader == to => return Ok(()),
-                _ if runtime.elapsed(began) > TRANSFER => {
+                _ if runtime.elapsed(began) > LEADER_TRANSFER_TIMEOUT => {
                     return Err(format!("{} has not become the leader in time", name(to)));
                 }
                 _ => runtime.sleep(LOOK).await,
@@ -173,7 +173,7 @@ impl Control {
                 Some(_) if self.runtime.elapsed(began) > CATCH_UP => {
                     return Err(format!("{id} has not caught up yet. It votes as soon as it has"));
                 }
-                Some(_) => self.runtime.sleep(LEARNER_CHECK).await,
+                Some(_) => self.runtime.sleep(LEARNER_CHECK_INTERVAL).await,
             }
         }
     }
@@ -182,7 +182,7 @@ impl Control {
     /// voted earlier would weaken the group.
     pub(crate) async fn promote_learners(self: Arc<Self>) {
         loop {
-            self.runtime.sleep(LEARNER_CHECK).await;
+            self.runtime.sleep(LEARNER_CHECK_INTERVAL).await;
             let status = self.status();
             let is_heard = |peer: &&PeerStatus| peer.heard_ms.is_some_and(|ms| ms < HEARD_MS);
             let learners = status.peers.iter().filter(|peer| !peer.votes && peer.lag.is_some());
@@ -211,7 +211,7 @@ impl Control {
             if wanted(member) {
                 return Ok(());
             }
-            if runtime.elapsed(began) > TRANSFER {
+            if runtime.elapsed(began) > LEADER_TRANSFER_TIMEOUT {
                 return Err(
                     "the change was proposed, but a majority has not confirmed it yet".to_owned()
                 );
@@ -231,7 +231,7 @@ impl Control {
     pub(crate) async fn hand_over_without_space(self: Arc<Self>) {
         let runtime = &self.runtime;
         loop {
-            runtime.sleep(SPACE_CHECK).await;
+            runtime.sleep(DISK_SPACE_CHECK_INTERVAL).await;
             if let Some(to) = self.status().successor {
                 match self.transfer(to).await {
                     Ok(()) => {
@@ -246,7 +246,7 @@ impl Control {
                             cause,
                             "this member has no disk space, but no other member could take the leadership"
                         );
-                        runtime.sleep(TRANSFER).await;
+                        runtime.sleep(LEADER_TRANSFER_TIMEOUT).await;
                     }
                 }
             }
@@ -271,7 +271,7 @@ impl Control {
             return;
         }
         loop {
-            runtime.sleep(PREFERRED_CHECK).await;
+            runtime.sleep(PREFERRED_LEADER_CHECK_INTERVAL).await;
             let status = self.status();
             if !matches!(status.role, Role::Leader { .. }) {
                 continue;

@@ -16,8 +16,9 @@ use crate::healing::Copies;
 use crate::refill;
 use crate::runtime::Runtime;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-const CAUSE: &str = "the other members went on without acknowledged messages that this member has";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const DIVERGENCE_REASON: &str =
+    "the other members went on without acknowledged messages that this member has";
 
 /// Waits until the member has diverged. Then requests a new store and a `restart`.
 pub(crate) fn replace_store(
@@ -35,19 +36,21 @@ pub(crate) fn replace_store(
         ensure!(!syncs, "a power failure cannot be the cause with SYNC_FLUSH");
         let needed = store.appended().0 - store.min_physical_offset().0;
         check_space(store.space()?.available, needed)?;
-        Ok(refill::request_new_store(&**runtime.disk(), &root, CAUSE, runtime.now())?)
+        Ok(refill::request_new_store(&**runtime.disk(), &root, DIVERGENCE_REASON, runtime.now())?)
     };
     async move {
         while !member.status().diverged {
-            runtime.sleep(LOOK_EVERY).await;
+            runtime.sleep(POLL_INTERVAL).await;
         }
         match block_in_place(|| request(&runtime)) {
             Ok(()) => {
-                tracing::error!("{CAUSE}; it moves its store to a folder and starts again");
+                tracing::error!(
+                    "{DIVERGENCE_REASON}; it moves its store to a folder and starts again"
+                );
                 restart.notify_one();
             }
             Err(why) => tracing::error!(
-                "{CAUSE}. It keeps its store and cannot follow, because {why}. If the others are \
+                "{DIVERGENCE_REASON}. It keeps its store and cannot follow, because {why}. If the others are \
                  right, stop it, run `skua store set-aside -c broker.conf`, and start it"
             ),
         }

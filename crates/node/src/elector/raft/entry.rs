@@ -22,7 +22,7 @@ use crate::peer_auth::PeerAuth;
 
 const MAGIC: &[u8; 8] = b"SKUAAUTH";
 /// The proof of a member that has no account, or that got a wrong proof.
-const NOTHING: [u8; 32] = [0; 32];
+const EMPTY_AUTH_PROOF: [u8; 32] = [0; 32];
 
 /// The member that listens.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +106,9 @@ pub(crate) async fn first_word(
     stream.read_exact(&mut shown).await?;
     let account = brokers.account.as_ref();
     let account = account.filter(|account| is_same(&handshake.of_connecting(account), &shown));
-    stream.write_all(&account.map_or(NOTHING, |account| handshake.of_listening(account))).await?;
+    stream
+        .write_all(&account.map_or(EMPTY_AUTH_PROOF, |account| handshake.of_listening(account)))
+        .await?;
     stream.flush().await?;
     if must_prove && account.is_none() {
         return Err(stranger());

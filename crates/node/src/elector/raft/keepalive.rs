@@ -1,7 +1,7 @@
 //! Finds connections between members that have gone silent. TCP's own limits are not enough, because
 //! a balancer in between can accept bytes and drop them.
 //!
-//! The sender puts a [`PING`] between its frames, so a connection is never idle. The receiver answers
+//! The sender puts a [`PING_MAGIC`] between its frames, so a connection is never idle. The receiver answers
 //! the first bytes in each tick with one byte. Any bytes count, because a ping may wait behind long
 //! frames on a slow network.
 
@@ -16,14 +16,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::runtime::{Runtime, Task};
 
-pub(crate) const PING: &[u8; 4] = b"SKPI";
+pub(crate) const PING_MAGIC: &[u8; 4] = b"SKPI";
 /// The time between two pings, and between two acknowledgements.
-pub(crate) const TICK: Duration = Duration::from_millis(400);
+pub(crate) const PING_INTERVAL: Duration = Duration::from_millis(400);
 /// The sender replaces a connection without an acknowledgement for this long. That leaves time for an
 /// election within 5 s.
 pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The receiver closes a connection without bytes for this many ticks, to free its place.
-const SILENT_TICKS_MAX: u32 = 25;
+const IDLE_TICKS_MAX: u32 = 25;
 
 /// A reader that acknowledges what it reads.
 pub(crate) struct AckReader<S> {
@@ -38,8 +38,8 @@ impl<S> AckReader<S> {
         let silent_ticks = Arc::new(AtomicU32::new(1));
         let (ticks, clock) = (silent_ticks.clone(), runtime.clone());
         let silence = runtime.spawn(async move {
-            while ticks.fetch_add(1, Ordering::Relaxed) < SILENT_TICKS_MAX {
-                clock.sleep(TICK).await;
+            while ticks.fetch_add(1, Ordering::Relaxed) < IDLE_TICKS_MAX {
+                clock.sleep(PING_INTERVAL).await;
             }
         });
         (Self { stream, silent_ticks }, silence)

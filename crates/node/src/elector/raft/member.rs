@@ -26,9 +26,9 @@ use super::net::{Inbox, PeerEvent, PeerNetwork};
 use crate::runtime::{Instant, Runtime, Thread};
 
 /// The most frames that wait. Further frames are dropped.
-const FRAMES_MAX: usize = 8192;
+const QUEUED_FRAMES_MAX: usize = 8192;
 /// The number of ticks between two updates of the status.
-const STATUS_TICKS: u64 = 4;
+const STATUS_INTERVAL_TICKS: u64 = 4;
 
 /// Few events wait at a time, because the group limits its syncs and reads, and operators take turns.
 enum Event {
@@ -162,7 +162,7 @@ impl Inbox for Handle {
         };
         {
             let mut frames = lock(&self.0.frames);
-            if frames.len() >= FRAMES_MAX {
+            if frames.len() >= QUEUED_FRAMES_MAX {
                 return;
             }
             frames.push_back(heard);
@@ -260,7 +260,7 @@ impl Member {
             if std::mem::take(&mut is_tick) {
                 inner.or_exit(core, |core| core.group.tick());
                 inner.apply(core);
-                if self.ticks % STATUS_TICKS == 1 {
+                if self.ticks % STATUS_INTERVAL_TICKS == 1 {
                     inner.look(core);
                 }
             }
@@ -366,7 +366,7 @@ impl Inner {
 }
 
 /// The pause of a thread that only waits to be woken.
-const IDLE: Duration = Duration::from_secs(3600);
+const IDLE_SLEEP: Duration = Duration::from_secs(3600);
 
 fn sync_all(
     runtime: Runtime,
@@ -375,7 +375,7 @@ fn sync_all(
     events: UnboundedSender<Event>,
 ) -> Step {
     Box::new(move |context| {
-        let Poll::Ready(number) = numbers.poll_recv(context) else { return Some(IDLE) };
+        let Poll::Ready(number) = numbers.poll_recv(context) else { return Some(IDLE_SLEEP) };
         let number = std::iter::from_fn(|| numbers.try_recv().ok()).last().or(number)?;
         if let Err(error) = store.flush_now() {
             exit(&runtime, &GroupError::Disk(error));
@@ -391,7 +391,7 @@ fn read_all(
     events: UnboundedSender<Event>,
 ) -> Step {
     Box::new(move |context| {
-        let Poll::Ready(next) = wanted.poll_recv(context) else { return Some(IDLE) };
+        let Poll::Ready(next) = wanted.poll_recv(context) else { return Some(IDLE_SLEEP) };
         let (number, read) = next?;
         reader.read(read);
         events.send(Event::Read(number)).ok().map(|()| Duration::ZERO)

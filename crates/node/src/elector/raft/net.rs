@@ -36,7 +36,7 @@ use skua_remoting::canonical;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 
 use super::entry::{self, Listening};
-use super::keepalive::{ACK_TIMEOUT, AckReader, PING};
+use super::keepalive::{ACK_TIMEOUT, AckReader, PING_MAGIC};
 use super::peer_queue::{PeerQueue, send_all};
 use crate::peer_auth::PeerAuth;
 use crate::peer_connections::{PeerConnections, PeerPermit};
@@ -47,8 +47,8 @@ const ADDRESS_MAX: usize = 255;
 /// The most bytes of a frame. The entries of one message have 4 MiB, or a single longer record.
 const FRAME_LEN_MAX: usize = 64 << 20;
 /// The most brokers that may be connected here.
-const GUESTS_MAX: usize = 32;
-const GREETING: Duration = Duration::from_secs(5);
+const INBOUND_PEERS_MAX: usize = 32;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The member, as its connections see it.
 pub(crate) trait Inbox: Clone + Send + Sync + 'static {
@@ -254,7 +254,7 @@ impl PeerNetwork {
         let (permit, addr) = (self.enter(remote)?, canonical(remote));
         Some(async move {
             let received = async {
-                let stream = self.runtime.timeout(GREETING, stream).await??;
+                let stream = self.runtime.timeout(HANDSHAKE_TIMEOUT, stream).await??;
                 self.receive_all(stream, addr.ip(), &member, &permit).await
             };
             let received = async { received.await.unwrap_or_else(|error| log_end(addr, &error)) };
@@ -286,7 +286,7 @@ impl PeerNetwork {
         let mut guests = lock(&self.guests);
         let is_new = match guests.get(&from) {
             Some(guest) => !Arc::ptr_eq(guest, connection),
-            None => guests.len() < GUESTS_MAX,
+            None => guests.len() < INBOUND_PEERS_MAX,
         };
         let has_ended = connection.has_ended.load(Ordering::SeqCst);
         let enters = is_new && !has_ended && sender != Sender::Stranger;
@@ -321,7 +321,7 @@ impl PeerNetwork {
         let mut stream = BufReader::new(stream);
         let magic = runtime
             .timeout(
-                GREETING,
+                HANDSHAKE_TIMEOUT,
                 entry::first_word(
                     &mut stream,
                     self.listening(self.id),
@@ -338,7 +338,7 @@ impl PeerNetwork {
             return Err(io::Error::other("the other side is not a member of a Skua group"));
         }
         let connection =
-            Arc::new(runtime.timeout(GREETING, self.greeted(&mut stream, host)).await??);
+            Arc::new(runtime.timeout(HANDSHAKE_TIMEOUT, self.greeted(&mut stream, host)).await??);
         permit.prove();
         let (stream, silence) = AckReader::new(runtime, stream);
         let stream = BufReader::with_capacity(256 << 10, stream);
@@ -376,7 +376,7 @@ impl PeerNetwork {
                 runtime.sleep(ACK_TIMEOUT).await;
                 return Ok(());
             }
-            if &head[..4] == PING {
+            if &head[..4] == PING_MAGIC {
                 continue;
             }
             stream.read_exact(&mut head[4..]).await?;
@@ -421,7 +421,7 @@ impl PeerNetwork {
             return Err(io::Error::other(format!("member {from} cannot connect to itself")));
         }
         let guests = lock(&self.guests);
-        if guests.len() >= GUESTS_MAX && !guests.contains_key(&from) {
+        if guests.len() >= INBOUND_PEERS_MAX && !guests.contains_key(&from) {
             return Err(io::Error::other("too many brokers are connected"));
         }
         let [has_ended, is_stranger, is_member] = Default::default();

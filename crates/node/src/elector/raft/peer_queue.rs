@@ -17,15 +17,15 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::{Notify, watch};
 
 use super::entry::{self, Listening};
-use super::keepalive::{ACK_TIMEOUT, PING, TICK};
+use super::keepalive::{ACK_TIMEOUT, PING_INTERVAL, PING_MAGIC};
 use crate::peer_auth::PeerAuth;
 use crate::runtime::{Runtime, Stream};
 
 /// The most bytes that wait to be sent.
-const BYTES_MAX: usize = 64 << 20;
+const QUEUED_BYTES_MAX: usize = 64 << 20;
 // With less, a member that lags would get no heartbeats.
-const _: () = assert!(BYTES_MAX >= 2 * skua_raft::IN_FLIGHT_BYTES_MAX);
-const FRAMES_MAX: usize = 4096;
+const _: () = assert!(QUEUED_BYTES_MAX >= 2 * skua_raft::IN_FLIGHT_BYTES_MAX);
+const QUEUED_FRAMES_MAX: usize = 4096;
 const CONNECT: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -105,7 +105,7 @@ impl PeerQueue {
     /// Sends a frame, or drops it if too many bytes wait.
     pub(crate) fn send(&self, frame: Vec<u8>) {
         let mut out = self.out();
-        if out.bytes + frame.len() > BYTES_MAX || out.waiting.len() >= FRAMES_MAX {
+        if out.bytes + frame.len() > QUEUED_BYTES_MAX || out.waiting.len() >= QUEUED_FRAMES_MAX {
             return;
         }
         out.bytes += frame.len();
@@ -142,8 +142,8 @@ impl PeerQueue {
         };
         let pings = async {
             loop {
-                self.send(PING.to_vec());
-                runtime.sleep(TICK).await;
+                self.send(PING_MAGIC.to_vec());
+                runtime.sleep(PING_INTERVAL).await;
             }
         };
         tokio::select! {

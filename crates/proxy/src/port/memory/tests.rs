@@ -72,7 +72,7 @@ async fn the_client_with_most_calls_is_refused_and_closed() {
     let all = connections();
     let [other, stranger] = [1, 2].map(|last| all.enter(at(last), false).expect("a place"));
     let calls: Vec<_> = std::iter::from_fn(|| stranger.0.call(&HeaderMap::new()).ok()).collect();
-    assert_eq!(calls.len() as u64 * CALL, 8 << 20);
+    assert_eq!(calls.len() as u64 * CALL_OVERHEAD_BYTES, 8 << 20);
     let _own = [call(&other), call(&other)];
     all.close_unused(u64::MAX);
     assert!(stranger.0.closed().now_or_never().is_some());

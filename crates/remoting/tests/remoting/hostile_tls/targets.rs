@@ -10,7 +10,7 @@ use skua_protocol::header::Fields;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis, RequestCode};
 use skua_remoting::tls::{
-    ClientTls, ClientTlsOptions, HANDSHAKE, Mode, ServerTls, ServerTlsOptions,
+    ClientTls, ClientTlsOptions, Mode, ServerTls, ServerTlsOptions, TLS_HANDSHAKE_BYTE,
 };
 use skua_remoting::{BindOptions, Client, ClientOptions, Limits, Listener, Server, ServerOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -85,7 +85,7 @@ pub fn enforcing(data: &[u8]) {
 
 pub fn permissive(data: &[u8]) {
     let served = sent(Mode::Permissive, data);
-    assert!(served.is_empty() || data.first() != Some(&HANDSHAKE));
+    assert!(served.is_empty() || data.first() != Some(&TLS_HANDSHAKE_BYTE));
 }
 
 /// Changes bytes between a valid client and the server. Four bytes of `data` describe a change:
