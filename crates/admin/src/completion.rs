@@ -6,7 +6,7 @@
 use clap::{Arg, ArgAction, Command};
 
 use crate::commands::COMMANDS;
-use crate::options::{OWN, Opt, Syntax};
+use crate::options::{Opt, SKUA_OPTIONS, Syntax};
 
 /// `mqadmin` with all its commands and options.
 pub fn mqadmin() -> Command {
@@ -16,7 +16,7 @@ pub fn mqadmin() -> Command {
         .disable_help_subcommand(true);
     command.subcommands(COMMANDS.iter().map(|sub| {
         let syntax = Syntax::new(sub.options);
-        let args = syntax.all().chain(OWN).map(|opt| arg(&opt));
+        let args = syntax.all().chain(SKUA_OPTIONS).map(|opt| arg(&opt));
         Command::new(sub.name).about(sub.about).disable_help_flag(true).args(args)
     }))
 }

@@ -21,14 +21,14 @@ use crate::client::{self, Cluster};
 use crate::failure::Failure;
 use crate::{groups, time, topics};
 
-const ROUND: Duration = Duration::from_secs(1);
-const TIMEOUT: Duration = Duration::from_secs(2);
+const TRAFFIC_INTERVAL: Duration = Duration::from_secs(1);
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest wait for the start, which may need an election.
-const START: Duration = Duration::from_secs(20);
-const QUEUES: i32 = 2;
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
+const QUEUES_PER_TOPIC: i32 = 2;
 /// Messages that wait for the slow group at the start. The doctor warns above 10,000.
-const BACKLOG: i64 = 12_000;
-const BATCH: i64 = 500;
+const INITIAL_BACKLOG: i64 = 12_000;
+const BATCH_SIZE: i64 = 500;
 
 struct Topic {
     name: &'static str,
@@ -39,30 +39,30 @@ struct Topic {
     per_round: f64,
 }
 
-const ORDERS: Topic =
+const ORDERS_TOPIC: Topic =
     Topic { name: "orders", kind: "NORMAL", noun: "order", tags: &["web", "app"], per_round: 4.0 };
-const MAILS: Topic = Topic {
+const MAILS_TOPIC: Topic = Topic {
     name: "mails",
     kind: "NORMAL",
     noun: "mail",
     tags: &["receipt", "newsletter"],
     per_round: 2.0,
 };
-const PARCELS: Topic = Topic {
+const PARCELS_TOPIC: Topic = Topic {
     name: "parcels",
     kind: "FIFO",
     noun: "parcel",
     tags: &["packed", "shipped", "delivered"],
     per_round: 1.5,
 };
-const CLICKS: Topic = Topic {
+const CLICKS_TOPIC: Topic = Topic {
     name: "clicks",
     kind: "NORMAL",
     noun: "click",
     tags: &["product", "search"],
     per_round: 12.0,
 };
-const TOPICS: [Topic; 4] = [ORDERS, MAILS, PARCELS, CLICKS];
+const DEMO_TOPICS: [Topic; 4] = [ORDERS_TOPIC, MAILS_TOPIC, PARCELS_TOPIC, CLICKS_TOPIC];
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
@@ -75,12 +75,12 @@ enum Fault {
     Stuck,
 }
 
-const GROUPS: [(&str, Topic, Fault); 5] = [
-    ("billing", ORDERS, Fault::None),
-    ("search-index", ORDERS, Fault::None),
-    ("mailer", MAILS, Fault::DeadLetters),
-    ("shipping", PARCELS, Fault::Stuck),
-    ("analytics", CLICKS, Fault::Slow),
+const DEMO_GROUPS: [(&str, Topic, Fault); 5] = [
+    ("billing", ORDERS_TOPIC, Fault::None),
+    ("search-index", ORDERS_TOPIC, Fault::None),
+    ("mailer", MAILS_TOPIC, Fault::DeadLetters),
+    ("shipping", PARCELS_TOPIC, Fault::Stuck),
+    ("analytics", CLICKS_TOPIC, Fault::Slow),
 ];
 
 /// The traffic ends when this is dropped.
@@ -102,14 +102,14 @@ impl Demo {
                 Ok::<_, Failure>(())
             })
         })?;
-        let _ = prepared.recv_timeout(START);
+        let _ = prepared.recv_timeout(STARTUP_TIMEOUT);
         Ok(Self { _running: running })
     }
 }
 
 async fn run(name_servers: &[String], preparing: mpsc::Sender<()>) {
-    let connect = || Cluster::new(name_servers.to_vec(), TIMEOUT);
-    let (shop, mut rounds) = (connect(), tokio::time::interval(ROUND));
+    let connect = || Cluster::new(name_servers.to_vec(), RPC_TIMEOUT);
+    let (shop, mut rounds) = (connect(), tokio::time::interval(TRAFFIC_INTERVAL));
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while prepare(&shop).await.is_err() {
         rounds.tick().await;
@@ -117,12 +117,12 @@ async fn run(name_servers: &[String], preparing: mpsc::Sender<()>) {
     drop(preparing);
     // Each client has its own connections, as in a real shop.
     let clients =
-        GROUPS.map(|(group, topic, fault)| Client { cluster: connect(), group, topic, fault });
-    let mut sent = [0, 0, 0, BACKLOG];
+        DEMO_GROUPS.map(|(group, topic, fault)| Client { cluster: connect(), group, topic, fault });
+    let mut sent = [0, 0, 0, INITIAL_BACKLOG];
     for round in 0_u32.. {
         rounds.tick().await;
         let sends =
-            TOPICS.iter().zip(&mut sent).map(|(topic, sent)| topic.send(&shop, round, sent));
+            DEMO_TOPICS.iter().zip(&mut sent).map(|(topic, sent)| topic.send(&shop, round, sent));
         client::all(sends).await;
         client::all(clients.iter().map(Client::consume)).await;
     }
@@ -135,22 +135,24 @@ async fn prepare(cluster: &Cluster) -> Result<(), Failure> {
     route::require_masters(&brokers)?;
     for addr in brokers.iter().filter_map(route::master_addr) {
         let known = cluster.topics(addr).await?.topic_config_table;
-        for topic in TOPICS.iter().filter(|topic| !known.contains_key(topic.name)) {
-            let mut config = TopicConfig::new(topic.name, QUEUES, PERM_READ | PERM_WRITE);
+        for topic in DEMO_TOPICS.iter().filter(|topic| !known.contains_key(topic.name)) {
+            let mut config = TopicConfig::new(topic.name, QUEUES_PER_TOPIC, PERM_READ | PERM_WRITE);
             config.attributes.insert(format!("+{MESSAGE_TYPE}"), topic.kind.to_owned());
             cluster.put_topic(addr, &config).await?;
         }
         let known = cluster.groups(addr).await?.subscription_group_table;
-        for (name, ..) in GROUPS.iter().filter(|(name, ..)| !known.contains_key(*name)) {
+        for (name, ..) in DEMO_GROUPS.iter().filter(|(name, ..)| !known.contains_key(*name)) {
             groups::put(cluster, addr, SubscriptionGroupConfig::new(*name)).await?;
         }
     }
-    topics::wait_for_route(cluster, CLICKS.name, brokers.len()).await;
-    cluster.route(CLICKS.name).await?;
-    let producer = Producer::new(cluster, CLICKS.name, "shop").await?;
-    if Consumer::new(cluster, CLICKS.name, "*").max_offset(&producer.queues()[0]).await? == 0 {
-        for first in (0..BACKLOG).step_by(BATCH as usize) {
-            let batch = Vec::from_iter((first..first + BATCH).map(|nth| CLICKS.message(nth)));
+    topics::wait_for_route(cluster, CLICKS_TOPIC.name, brokers.len()).await;
+    cluster.route(CLICKS_TOPIC.name).await?;
+    let producer = Producer::new(cluster, CLICKS_TOPIC.name, "shop").await?;
+    if Consumer::new(cluster, CLICKS_TOPIC.name, "*").max_offset(&producer.queues()[0]).await? == 0
+    {
+        for first in (0..INITIAL_BACKLOG).step_by(BATCH_SIZE as usize) {
+            let batch =
+                Vec::from_iter((first..first + BATCH_SIZE).map(|nth| CLICKS_TOPIC.message(nth)));
             producer.send_batch(&batch, None).await?;
         }
     }

@@ -8,7 +8,7 @@ use skua_protocol::frame::FRAME_LEN_MAX;
 use skua_protocol::record::{BodyError, Message};
 
 /// Longest body after decompression: the longest that anybody can send without compression.
-const LEN_MAX: usize = FRAME_LEN_MAX;
+const DECOMPRESSED_LEN_MAX: usize = FRAME_LEN_MAX;
 
 /// The JSON fields that every printed message has.
 #[derive(Clone, Debug, Serialize)]
@@ -52,7 +52,7 @@ pub(crate) fn properties(message: &Message) -> BTreeMap<String, String> {
 
 /// The body after decompression.
 pub(crate) fn plain_body(message: &Message) -> Result<Bytes, BodyError> {
-    message.plain_body(LEN_MAX)
+    message.plain_body(DECOMPRESSED_LEN_MAX)
 }
 
 /// A message as JSON.
@@ -76,12 +76,12 @@ pub(crate) struct Printed<'a> {
 }
 
 /// Longest body that the console decompresses.
-pub(crate) const SHOWN_MAX: usize = 1 << 20;
+pub(crate) const DISPLAYED_BODY_LEN_MAX: usize = 1 << 20;
 
 /// A message as `--json` prints it, for the console.
 pub(crate) fn to_json(message: &Message, broker: &str) -> serde_json::Value {
     // A page has many messages, and a few bytes can be a long body. Longer ones are shown as they are.
-    let body = message.plain_body(SHOWN_MAX).unwrap_or_else(|_| message.body.clone());
+    let body = message.plain_body(DISPLAYED_BODY_LEN_MAX).unwrap_or_else(|_| message.body.clone());
     // Text and numbers always convert.
     serde_json::to_value(printed(message, broker, &body)).unwrap_or_default()
 }

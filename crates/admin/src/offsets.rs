@@ -11,8 +11,8 @@ use crate::client::{Cluster, several};
 use crate::failure::Failure;
 
 /// The times by which a reset names the ends of a queue.
-pub(crate) const BEGINNING: Millis = Millis(0);
-pub(crate) const END: Millis = Millis(-1);
+pub(crate) const EARLIEST_TIMESTAMP: Millis = Millis(0);
+pub(crate) const LATEST_TIMESTAMP: Millis = Millis(-1);
 
 /// The number of messages from one offset to another.
 pub(crate) fn between(from: i64, to: i64) -> i64 {
@@ -86,7 +86,7 @@ impl Reset<'_> {
             let Queue { broker_name: broker, addr, .. } = queues[0].clone();
             let committed: ConsumeStats = self.cluster.broker(&addr, &header).await?.json()?;
             let targets = several(queues.iter().map(async |queue| match self.to {
-                END => consumer.max_offset(queue).await,
+                LATEST_TIMESTAMP => consumer.max_offset(queue).await,
                 time => consumer.offset_at(queue, time).await,
             }));
             let targets = targets.await.into_iter().collect::<Result<Vec<_>, _>>()?;

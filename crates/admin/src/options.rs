@@ -51,16 +51,16 @@ pub(crate) const fn alternative(
     Opt { short, long, takes_value: true, required: false, help }
 }
 
-const HELP: Entry = flag("h", "help", "Print help");
+const HELP_OPTION: Entry = flag("h", "help", "Print help");
 /// The options that only Skua has; every command accepts them. Their names must be written in full,
 /// so that every abbreviation of Java's options keeps its meaning.
-pub(crate) const OWN: [Opt; 3] = [
+pub(crate) const SKUA_OPTIONS: [Opt; 3] = [
     switch("", "json", "Print the answer as JSON, one value a line"),
     switch("", "dry-run", "Change nothing; print the requests that would change something"),
     alternative("", "timeout", "Longest wait for one answer of a server, in seconds (5)"),
 ];
 
-const NAMESRV: Entry =
+const NAMESRV_OPTION: Entry =
     value("n", "namesrvAddr", "Name server address list, eg: '192.168.0.1:9876;192.168.0.2:9876'");
 
 impl Opt {
@@ -86,7 +86,7 @@ pub enum UsageError {
     AlreadySelected { given: &'static str, before: &'static str },
 }
 
-/// All options that one command accepts: its own, `-h`, `-n` and [`OWN`].
+/// All options that one command accepts: its own, `-h`, `-n` and [`SKUA_OPTIONS`].
 #[derive(Clone, Debug)]
 pub(crate) struct Syntax {
     entries: Vec<Entry>,
@@ -124,17 +124,17 @@ impl Given {
 
 impl Syntax {
     pub(crate) fn new(options: &[Entry]) -> Self {
-        let mut entries = vec![HELP];
+        let mut entries = vec![HELP_OPTION];
         // Some commands declare -n themselves.
         let own_namesrv = options.iter().flat_map(|entry| entry.opts()).any(|opt| opt.short == "n");
         if !own_namesrv {
-            entries.push(NAMESRV);
+            entries.push(NAMESRV_OPTION);
         }
         entries.extend_from_slice(options);
         Self { entries }
     }
 
-    /// All options but [`OWN`].
+    /// All options but [`SKUA_OPTIONS`].
     pub(crate) fn all(&self) -> impl Iterator<Item = Opt> {
         self.opts().copied()
     }
@@ -143,14 +143,14 @@ impl Syntax {
         self.entries.iter().flat_map(|entry| entry.opts())
     }
 
-    /// Reads `--name` or `--name=value` if it is one of [`OWN`].
+    /// Reads `--name` or `--name=value` if it is one of [`SKUA_OPTIONS`].
     fn own(token: &str) -> Option<(Opt, Option<&str>)> {
         let body = token.strip_prefix("--")?;
         let (name, value) = match body.split_once('=') {
             Some((name, value)) => (name, Some(value)),
             None => (body, None),
         };
-        let opt = OWN.into_iter().find(|opt| opt.long == name)?;
+        let opt = SKUA_OPTIONS.into_iter().find(|opt| opt.long == name)?;
         (opt.takes_value || value.is_none()).then_some((opt, value))
     }
 

@@ -13,9 +13,9 @@ use crate::client::{CALL_TIMEOUT, Cluster, NameServers};
 use crate::failure::{Failure, Role};
 
 /// Longest wait for a new member, because it must receive the whole log first.
-const ADD: Duration = Duration::from_secs(620);
+const ADD_MEMBER_TIMEOUT: Duration = Duration::from_secs(620);
 /// The additional time that the leader gets for its answer, compared with the first member.
-const GRACE: Duration = Duration::from_secs(1);
+const LEADER_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub enum What {
@@ -106,7 +106,9 @@ async fn ask(what: &What, group_args: &GroupArgs) -> Result<Value, Failure> {
     let (action, id, address, limit) = match what {
         What::Status(_) => return Ok(look(&cluster, &addrs).await?.1),
         What::Transfer { member, .. } => ("transfer", Some(*member), None, CALL_TIMEOUT * 3),
-        What::Add { member, address, .. } => ("add", Some(*member), Some(address), ADD),
+        What::Add { member, address, .. } => {
+            ("add", Some(*member), Some(address), ADD_MEMBER_TIMEOUT)
+        }
         What::Remove { member, .. } => ("remove", Some(*member), None, CALL_TIMEOUT * 3),
     };
     let (addr, status) = look(&cluster, &addrs).await?;
@@ -155,7 +157,7 @@ pub(crate) async fn look(cluster: &Cluster, addrs: &[String]) -> Result<(String,
                 if best.as_ref().is_none_or(|(_, known)| rank(known) < rank(&status)) {
                     best = Some((addr.clone(), status));
                 }
-                until = until.min(Instant::now() + GRACE);
+                until = until.min(Instant::now() + LEADER_GRACE_PERIOD);
             }
             Err(failure) => failed = Some(failure),
         }

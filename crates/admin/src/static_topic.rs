@@ -11,7 +11,7 @@ use skua_protocol::body::{
 
 /// The logical offsets of a moved queue start at a multiple of this, at least half of it after the
 /// old leader's last offset, so that messages that are still under way have room.
-const BLOCK: i64 = 10_000;
+const LOGICAL_OFFSET_BLOCK_SIZE: i64 = 10_000;
 /// Java: `MixAll.METADATA_SCOPE_GLOBAL`.
 const GLOBAL_SCOPE: &str = "__global__";
 
@@ -458,8 +458,9 @@ fn shares(queues: &Queues, targets: &BTreeSet<String>) -> BTreeMap<String, usize
 }
 
 fn round_up(offset: i64) -> i64 {
-    let blocks = offset / BLOCK + if offset % BLOCK < BLOCK / 2 { 1 } else { 2 };
-    blocks * BLOCK
+    let blocks = offset / LOGICAL_OFFSET_BLOCK_SIZE
+        + if offset % LOGICAL_OFFSET_BLOCK_SIZE < LOGICAL_OFFSET_BLOCK_SIZE / 2 { 1 } else { 2 };
+    blocks * LOGICAL_OFFSET_BLOCK_SIZE
 }
 
 #[cfg(test)]

@@ -27,11 +27,11 @@ use crate::table::one_line;
 use crate::topics;
 
 /// Most messages that one broker finds for a key.
-pub(crate) const BY_KEY_MAX: usize = 64;
-pub(crate) const ANY_TIME: Range<i64> = 0..i64::MAX;
+pub(crate) const KEY_QUERY_RESULTS_MAX: usize = 64;
+pub(crate) const FULL_TIME_RANGE: Range<i64> = 0..i64::MAX;
 pub(crate) const PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 /// Properties that a copy does not get, in addition to those of timers.
-const NOT_COPIED: [&str; 15] = [
+const EXCLUDED_PROPERTIES: [&str; 15] = [
     RETRY_TOPIC,
     ORIGIN_GROUP,
     "UNIQ_KEY",
@@ -56,7 +56,7 @@ pub(crate) type Found = Vec<(String, Message)>;
 pub(crate) async fn by_id(cluster: &Cluster, topic: &str, id: &str) -> Result<Found, Failure> {
     match at_a_broker(cluster, topic, id).await? {
         Some(found) if *found.1.topic == *topic => Ok(vec![found]),
-        _ => indexed(cluster, topic, id, true, ANY_TIME).await,
+        _ => indexed(cluster, topic, id, true, FULL_TIME_RANGE).await,
     }
 }
 
@@ -85,7 +85,7 @@ pub(crate) async fn indexed(
     let header = QueryMessage {
         topic: topic.into(),
         key: key.into(),
-        max_num: BY_KEY_MAX as i32,
+        max_num: KEY_QUERY_RESULTS_MAX as i32,
         // The index has only whole seconds, so the caller must check the exact times.
         begin_timestamp: (times.start - 1000).max(0),
         end_timestamp: times.end,
@@ -315,7 +315,8 @@ async fn create_if_missing(cluster: &Cluster, addr: &str, topic: &str) -> Result
 fn copy(message: &Message) -> Result<NewMessage, Failure> {
     let body = plain_body(message).map_err(|cause| Failure::other(cause.to_string()))?;
     let mut properties = properties(message);
-    properties.retain(|name, _| !NOT_COPIED.contains(&&**name) && !name.starts_with("TIMER_"));
+    properties
+        .retain(|name, _| !EXCLUDED_PROPERTIES.contains(&&**name) && !name.starts_with("TIMER_"));
     Ok(NewMessage { body, properties, ..NewMessage::default() })
 }
 

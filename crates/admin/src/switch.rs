@@ -15,16 +15,16 @@ use crate::client::{Answer, CALL_TIMEOUT, ClientRefresh, Cluster, NameServers, a
 use crate::failure::{Failure, Role};
 
 /// Longest time for the change itself, after the slave has caught up.
-const MOVE: Duration = Duration::from_secs(30);
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The same for a master of RocketMQ. After a failure, it needs up to a minute to register again.
-const TAKEOVER: Duration = Duration::from_secs(120);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The first version whose name server prefers the master with the higher state version.
 const V5_0_0: i32 = 413;
 /// The first version that ignores `plain_acl.yml`.
 const V5_3_3: i32 = 479;
 /// Keys with which a RocketMQ master keeps waiting messages outside its log.
-const NOT_IN_LOG: [(&str, &str, &str); 3] = [
+const UNREPLICATED_STATE_KEYS: [(&str, &str, &str); 3] = [
     ("popConsumerKVServiceEnable", "true", "popped messages"),
     ("timerRocksDBEnable", "true", "the progress of timers"),
     ("transWriteOriginTransHalfEnable", "false", "open transactions"),
@@ -124,7 +124,8 @@ async fn switch(args: &Args) -> Result<Moved, Failure> {
         timeout_millis: i64::try_from(catch_up.as_millis()).ok(),
         client_refresh_millis: Some(i64::from(args.client_refresh.seconds) * 1000),
     });
-    let mut answer = cluster.call_within(master, request.clone(), catch_up + MOVE).await?;
+    let mut answer =
+        cluster.call_within(master, request.clone(), catch_up + SWITCH_TIMEOUT).await?;
     if answer.command.code == ResponseCode::RequestCodeNotSupported as i32 {
         let others = data.broker_addrs.values().filter(|addr| ![master, slave.1].contains(addr));
         check_takeover(&cluster, &answer, slave.1, &Vec::from_iter(others)).await?;
@@ -133,7 +134,7 @@ async fn switch(args: &Args) -> Result<Moved, Failure> {
             "{master} runs RocketMQ. Clients move to {} first, which takes {} s",
             slave.1, refresh.seconds
         );
-        let limit = 2 * catch_up + refresh.duration() + TAKEOVER;
+        let limit = 2 * catch_up + refresh.duration() + TAKEOVER_TIMEOUT;
         answer = cluster.call_within(slave.1, request, limit).await?;
     }
     let done: HandOverResponse = answer.accepted(Role::Broker)?.header()?;
@@ -173,7 +174,9 @@ async fn check_takeover(
             ));
         }
     }
-    if let Some((key, value, state)) = NOT_IN_LOG.iter().find(|(key, value, _)| is(key, value)) {
+    if let Some((key, value, state)) =
+        UNREPLICATED_STATE_KEYS.iter().find(|(key, value, _)| is(key, value))
+    {
         return refuse(format!(
             "{master} keeps {state} in RocksDB ({key}={value}), so the slave lacks them. \
              `skua migrate check` prints the steps for this broker"

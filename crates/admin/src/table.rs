@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 /// Units of time with their milliseconds.
-pub(crate) const UNITS: [(&str, i64); 4] =
+pub(crate) const TIME_UNITS: [(&str, i64); 4] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
 
 /// A table whose columns are as wide as their content. A title that begins with `>` aligns its
@@ -87,7 +87,8 @@ pub fn bytes(mut count: f64) -> String {
 
 /// `90s`, `5m`, `3d`
 pub fn span(ms: i64) -> String {
-    let (unit, size) = UNITS.into_iter().find(|(_, size)| ms >= 2 * size).unwrap_or(UNITS[3]);
+    let (unit, size) =
+        TIME_UNITS.into_iter().find(|(_, size)| ms >= 2 * size).unwrap_or(TIME_UNITS[3]);
     format!("{}{unit}", ms.max(0) / size)
 }
 

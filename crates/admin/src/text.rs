@@ -154,16 +154,19 @@ pub(crate) fn java_map<K: std::fmt::Display, V: std::fmt::Display>(
 /// numbers.
 pub fn version_name(version: i32) -> String {
     const V4_0_0_SNAPSHOT: i32 = 212;
-    const PER_MINOR: i32 = 20;
-    const PER_MAJOR: i32 = 10 * PER_MINOR;
+    const VERSIONS_PER_MINOR: i32 = 20;
+    const VERSIONS_PER_MAJOR: i32 = 10 * VERSIONS_PER_MINOR;
     let Some(ordinal) = version.checked_sub(V4_0_0_SNAPSHOT).filter(|ordinal| *ordinal >= 0) else {
         return format!("version {version}");
     };
-    if ordinal >= 2 * PER_MAJOR {
+    if ordinal >= 2 * VERSIONS_PER_MAJOR {
         return "HIGHER_VERSION".to_owned();
     }
-    let (major, minor, patch) =
-        (4 + ordinal / PER_MAJOR, ordinal % PER_MAJOR / PER_MINOR, ordinal % PER_MINOR / 2);
+    let (major, minor, patch) = (
+        4 + ordinal / VERSIONS_PER_MAJOR,
+        ordinal % VERSIONS_PER_MAJOR / VERSIONS_PER_MINOR,
+        ordinal % VERSIONS_PER_MINOR / 2,
+    );
     let snapshot = if ordinal % 2 == 0 { "_SNAPSHOT" } else { "" };
     format!("V{major}_{minor}_{patch}{snapshot}")
 }

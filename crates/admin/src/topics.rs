@@ -10,7 +10,7 @@ use skua_protocol::body::{BrokerData, PERM_READ, PERM_WRITE, RouteData, TopicCon
 use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
 use skua_protocol::request::{DeleteTopicInBroker, DeleteTopicInNamesrv};
 
-use crate::client::{Cluster, ROUTE_RETRY, route};
+use crate::client::{Cluster, ROUTE_RETRY_DELAY, route};
 use crate::commands::kv::{self, ORDER_TOPIC_CONFIG};
 use crate::commands::topic::merge_order;
 use crate::failure::Failure;
@@ -18,10 +18,10 @@ use crate::offsets::between;
 use crate::table::{counted, joined};
 
 /// How often the route of a new topic is asked for.
-const ROUTE_TRIES: usize = 30;
+const ROUTE_LOOKUP_ATTEMPTS: usize = 30;
 
 /// Queues of a new topic on each broker, as with `mqadmin updateTopic`.
-pub(crate) const QUEUES: i32 = 8;
+pub(crate) const DEFAULT_QUEUE_COUNT: i32 = 8;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Access {
@@ -74,7 +74,7 @@ pub(crate) fn warnings(old: &TopicConfig, new: &TopicConfig, stats: &TopicStats)
         (old.is_readable() && !new.is_readable(), "consumers will be refused"),
         (old.is_writable() && !new.is_writable(), "producers will be refused"),
         (limit(new) < limit(old), "sends above the limit will be refused"),
-        (is_ordered(old) && old.write_queue_nums != new.write_queue_nums, KEYS_MOVE),
+        (is_ordered(old) && old.write_queue_nums != new.write_queue_nums, KEY_REMAPPING_WARNING),
         (message_type(old) != message_type(new), "gRPC producers must send the new type"),
         (
             other_attributes(old) != other_attributes(new),
@@ -85,7 +85,7 @@ pub(crate) fn warnings(old: &TopicConfig, new: &TopicConfig, stats: &TopicStats)
 }
 
 /// The harm if an ordered topic gets other queues.
-pub(crate) const KEYS_MOVE: &str =
+pub(crate) const KEY_REMAPPING_WARNING: &str =
     "keys will move to other queues, so new messages may overtake older ones";
 
 /// Waits a few seconds at most, until a name server knows a new topic on this many brokers.
@@ -99,11 +99,11 @@ pub(crate) async fn wait_until_route(
     topic: &str,
     is_complete: impl Fn(&RouteData) -> bool,
 ) {
-    for _ in 0..ROUTE_TRIES {
+    for _ in 0..ROUTE_LOOKUP_ATTEMPTS {
         if cluster.route(topic).await.is_ok_and(|route| is_complete(&route)) {
             break;
         }
-        tokio::time::sleep(ROUTE_RETRY).await;
+        tokio::time::sleep(ROUTE_RETRY_DELAY).await;
     }
 }
 

@@ -103,7 +103,7 @@ async fn wait_for_route(cluster: &Cluster, topic: &str) -> Result<RouteData, Fai
         match cluster.route(topic).await {
             Err(refused) if refused.is_code(ResponseCode::TopicNotExist) && tries < 100 => {
                 tries += 1;
-                tokio::time::sleep(client::ROUTE_RETRY).await;
+                tokio::time::sleep(client::ROUTE_RETRY_DELAY).await;
             }
             done => return done,
         }

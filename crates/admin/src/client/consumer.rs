@@ -20,7 +20,7 @@ use crate::failure::{Failure, Role};
 /// The group that pulls name, because every broker has it.
 pub const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
 /// Most messages of one pull; by default brokers give no more.
-const PULL_COUNT: i32 = 32;
+const PULL_BATCH_SIZE: i32 = 32;
 
 /// The position at which reading starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,7 +175,7 @@ impl<'a> Consumer<'a> {
             topic: self.topic.as_str().into(),
             queue_id: queue.id,
             queue_offset: offset,
-            max_msg_nums: count.min(PULL_COUNT),
+            max_msg_nums: count.min(PULL_BATCH_SIZE),
             sys_flag: PULL_SUBSCRIPTION | suspend,
             commit_offset: 0,
             suspend_timeout_millis: hold_ms,
@@ -200,7 +200,7 @@ impl<'a> Consumer<'a> {
         offset: i64,
         hold: Option<Duration>,
     ) -> Result<Pulled, Failure> {
-        self.pull(queue, offset, PULL_COUNT, hold).await
+        self.pull(queue, offset, PULL_BATCH_SIZE, hold).await
     }
 
     fn pulled(&self, answer: &Answer, status: PullStatus) -> Result<Pulled, Failure> {

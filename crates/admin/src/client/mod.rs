@@ -40,23 +40,23 @@ use rehearsal::Rehearsal;
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause between two requests for the route of a topic that was just created.
-pub const ROUTE_RETRY: Duration = Duration::from_millis(100);
+pub const ROUTE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Most requests that one list or page has under way.
-pub const AT_ONCE: usize = 16;
+pub const CONCURRENT_REQUESTS_MAX: usize = 16;
 
-static OPTIONS: OnceLock<ClientOptions> = OnceLock::new();
+static CLIENT_OPTIONS: OnceLock<ClientOptions> = OnceLock::new();
 
 /// Sets the account and the TLS options for all calls of this process. Only the first call of this
 /// function has an effect; make it before the first request.
 pub fn connect_with(options: ClientOptions) {
-    let _ = OPTIONS.set(options);
+    let _ = CLIENT_OPTIONS.set(options);
 }
 
 /// The user that signs the calls of this process.
 pub(crate) fn account() -> Option<String> {
     let mut request = Command::request(&GetBrokerRuntimeInfo {});
-    (OPTIONS.get()?.hook.as_ref()?.0)(&mut request, ([127, 0, 0, 1], 0).into());
+    (CLIENT_OPTIONS.get()?.hook.as_ref()?.0)(&mut request, ([127, 0, 0, 1], 0).into());
     request.fields.get(skua_acl::ACCESS_KEY).map(str::to_owned)
 }
 
@@ -73,7 +73,7 @@ pub struct Cluster {
 }
 
 /// The values of `MQVersion` from 4.0.0 to the last one of RocketMQ 4.
-pub(crate) const VERSIONS_4: std::ops::Range<i32> = 212..412;
+pub(crate) const ROCKETMQ_4_VERSIONS: std::ops::Range<i32> = 212..412;
 
 /// A name server of RocketMQ 4 gives no answer at all to these requests. The client refuses them for it,
 /// so that callers need not wait, and do not take the server for dead.
@@ -136,13 +136,13 @@ impl Answer {
 }
 
 /// The name server of `skua standalone`.
-pub const LOCAL: &str = "127.0.0.1:9876";
+pub const LOCAL_NAMESRV_ADDR: &str = "127.0.0.1:9876";
 
 // The option `-n` of every tool. A doc comment here would replace the help of the commands.
 #[derive(Debug, clap::Args)]
 pub struct NameServers {
     /// Name servers, `host:port` separated by `;`
-    #[arg(short, long, alias = "namesrvAddr", global = true, value_name = "ADDRS", env = "NAMESRV_ADDR", default_value = LOCAL)]
+    #[arg(short, long, alias = "namesrvAddr", global = true, value_name = "ADDRS", env = "NAMESRV_ADDR", default_value = LOCAL_NAMESRV_ADDR)]
     namesrv: String,
 }
 
@@ -181,7 +181,7 @@ pub fn split_addresses(list: &str) -> Vec<String> {
 impl Cluster {
     /// `name_servers` may be empty if only brokers are called, by address.
     pub fn new(name_servers: Vec<String>, timeout: Duration) -> Self {
-        Self::with(OPTIONS.get().cloned().unwrap_or_default(), name_servers, timeout)
+        Self::with(CLIENT_OPTIONS.get().cloned().unwrap_or_default(), name_servers, timeout)
     }
 
     /// A cluster that is called with these options in place of those of [`connect_with`].
@@ -258,7 +258,7 @@ impl Cluster {
                 self.send(addr, Command::request(&any), timeout).await?.version
             }
         };
-        Ok(VERSIONS_4.contains(&version))
+        Ok(ROCKETMQ_4_VERSIONS.contains(&version))
     }
 
     async fn send(
@@ -425,9 +425,9 @@ impl Cluster {
     }
 }
 
-/// Runs [`AT_ONCE`] futures at a time. The answers are in the order of the futures.
+/// Runs [`CONCURRENT_REQUESTS_MAX`] futures at a time. The answers are in the order of the futures.
 pub(crate) async fn several<F: Future>(work: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    stream::iter(work).buffered(AT_ONCE).collect().await
+    stream::iter(work).buffered(CONCURRENT_REQUESTS_MAX).collect().await
 }
 
 /// Runs all futures at the same time. The answers are in the order of the futures.

@@ -26,7 +26,7 @@ use crate::{text, time};
 /// Queues of a topic that its first send creates (Java: `defaultTopicQueueNums` of the producer).
 const DEFAULT_TOPIC_QUEUES: i32 = 4;
 /// Number of retries (Java: `retryTimesWhenSendFailed`).
-const RETRIES: usize = 2;
+const SEND_RETRIES: usize = 2;
 
 /// Codes after which Java's producer tries another broker.
 const RETRY_CODES: [i32; 8] = [
@@ -294,7 +294,7 @@ impl<'a> Producer<'a> {
                 Failure::Refused { code, .. } => RETRY_CODES.contains(code),
                 _ => false,
             };
-            if !again || wanted.is_some() || tries == RETRIES {
+            if !again || wanted.is_some() || tries == SEND_RETRIES {
                 return Err(failure);
             }
             tries += 1;

@@ -17,8 +17,8 @@ use crate::options::{Entry, alternative, required, value};
 use crate::text::{self, Columns};
 
 /// Fields of printed users and of printed access rules.
-const USERS: &str = "brokerAddr users[].{password userStatus userType username}";
-const ACLS: &str = "[].policies[].entries[].{actions[] decision resource sourceIps[]} \
+const USER_JSON_FIELDS: &str = "brokerAddr users[].{password userStatus userType username}";
+const ACL_JSON_FIELDS: &str = "[].policies[].entries[].{actions[] decision resource sourceIps[]} \
                     [].policies[].policyType [].subject";
 
 pub(crate) const CREATE_USER: SubCommand = SubCommand {
@@ -77,7 +77,7 @@ pub(crate) const GET_USER: SubCommand = SubCommand {
     name: "getUser",
     about: "Get user from cluster.",
     example: "-b 192.168.0.1:10911 -u alice",
-    answer: &[USERS],
+    answer: &[USER_JSON_FIELDS],
     options: &[
         Entry::OneOf(&[
             alternative("b", "brokerAddr", "get user for which broker"),
@@ -92,7 +92,7 @@ pub(crate) const LIST_USER: SubCommand = SubCommand {
     name: "listUser",
     about: "List user from cluster.",
     example: "-b 192.168.0.1:10911",
-    answer: &[USERS],
+    answer: &[USER_JSON_FIELDS],
     options: &[
         Entry::OneOf(&[
             alternative("b", "brokerAddr", "list user for which broker"),
@@ -174,7 +174,7 @@ pub(crate) const GET_ACL: SubCommand = SubCommand {
     name: "getAcl",
     about: "Get acl from cluster.",
     example: "-b 192.168.0.1:10911 -s User:alice",
-    answer: &[ACLS],
+    answer: &[ACL_JSON_FIELDS],
     options: &[
         Entry::OneOf(&[
             alternative("b", "brokerAddr", "get acl for which broker"),
@@ -189,7 +189,7 @@ pub(crate) const LIST_ACL: SubCommand = SubCommand {
     name: "listAcl",
     about: "List acl from cluster.",
     example: "-b 192.168.0.1:10911",
-    answer: &[ACLS],
+    answer: &[ACL_JSON_FIELDS],
     options: &[
         Entry::OneOf(&[
             alternative("b", "brokerAddr", "list acl for which broker."),

@@ -16,7 +16,7 @@ use crate::failure::{Failure, Role};
 use crate::options::{Entry, Opt, alternative, required, value};
 use crate::text;
 
-const BROKER_OR_CLUSTER: &[Opt] = &[
+const BROKER_OR_CLUSTER_OPTIONS: &[Opt] = &[
     alternative("b", "brokerAddr", "Broker address"),
     alternative("c", "clusterName", "which cluster"),
 ];
@@ -26,7 +26,7 @@ pub(crate) const BROKER_STATUS: SubCommand = SubCommand {
     about: "Fetch broker runtime status data.",
     example: "-b 192.168.0.1:10911",
     answer: &["addr table.*"],
-    options: &[Entry::OneOf(BROKER_OR_CLUSTER)],
+    options: &[Entry::OneOf(BROKER_OR_CLUSTER_OPTIONS)],
     run: |context| Box::pin(broker_status(context)),
 };
 
@@ -64,7 +64,7 @@ pub(crate) const CLEAN_EXPIRED_CQ: SubCommand = SubCommand {
     about: "Clean expired ConsumeQueue on broker.",
     example: "-b 192.168.0.1:10911",
     answer: &["done"],
-    options: CLEANING,
+    options: CLEANUP_OPTIONS,
     run: |context| Box::pin(clean(context, RequestCode::CleanExpiredConsumeQueue)),
 };
 
@@ -73,7 +73,7 @@ pub(crate) const DELETE_EXPIRED_COMMIT_LOG: SubCommand = SubCommand {
     about: "Delete expired CommitLog files.",
     example: "-b 192.168.0.1:10911",
     answer: &["done"],
-    options: CLEANING,
+    options: CLEANUP_OPTIONS,
     run: |context| Box::pin(clean(context, RequestCode::DeleteExpiredCommitLog)),
 };
 
@@ -86,7 +86,7 @@ pub(crate) const CLEAN_UNUSED_TOPIC: SubCommand = SubCommand {
     run: |context| Box::pin(clean(context, RequestCode::CleanUnusedTopic)),
 };
 
-const CLEANING: &[Entry] =
+const CLEANUP_OPTIONS: &[Entry] =
     &[value("b", "brokerAddr", "Broker address"), value("c", "cluster", "clustername")];
 
 pub(crate) const RESET_MASTER_FLUSH_OFFSET: SubCommand = SubCommand {

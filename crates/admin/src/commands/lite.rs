@@ -21,7 +21,7 @@ use crate::text::{self, Columns};
 use crate::time;
 
 /// Default number of lite topics that getLiteGroupInfo prints.
-const TOP: i32 = 20;
+const DEFAULT_TOP_K: i32 = 20;
 
 pub(crate) const GET_BROKER_LITE_INFO: SubCommand = SubCommand {
     name: "getBrokerLiteInfo",
@@ -449,7 +449,7 @@ async fn group_info(context: &Context<'_>) -> Result<(), Failure> {
     let header = GetLiteGroupInfo {
         group: group.into(),
         lite_topic: lite_topic.map(Into::into),
-        top_k: Some(context.number("k")?.unwrap_or(TOP)),
+        top_k: Some(context.number("k")?.unwrap_or(DEFAULT_TOP_K)),
     };
     let brokers = ask(context, &header).await?;
     context.print(&GroupReport {

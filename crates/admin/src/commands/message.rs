@@ -27,7 +27,12 @@ pub(crate) const QUERY_MSG_BY_ID: SubCommand = SubCommand {
     name: "queryMsgById",
     about: "Query Message by Id.",
     example: "-t TopicTest -i C0A8000100002A9F0000000000000000",
-    answer: &[MessageFields::NAMES, shown::FOUND, Consumed::NAMES, "done offsetMsgId"],
+    answer: &[
+        MessageFields::NAMES,
+        shown::MESSAGE_JSON_FIELDS,
+        Consumed::NAMES,
+        "done offsetMsgId",
+    ],
     options: &[
         required("t", "topic", "topic name"),
         required("i", "msgId", "Message Id"),
@@ -67,7 +72,7 @@ pub(crate) const QUERY_MSG_BY_UNIQUE_KEY: SubCommand = SubCommand {
     name: "queryMsgByUniqueKey",
     about: "Query Message by Unique key.",
     example: "-t TopicTest -i 7F000001ABCD1B28BC0400000001",
-    answer: &[MessageFields::NAMES, shown::FOUND, Consumed::NAMES],
+    answer: &[MessageFields::NAMES, shown::MESSAGE_JSON_FIELDS, Consumed::NAMES],
     options: &[
         required("i", "msgId", "Message Id"),
         value("g", "consumerGroup", "consumer group name"),
@@ -85,7 +90,7 @@ pub(crate) const QUERY_MSG_BY_OFFSET: SubCommand = SubCommand {
     name: "queryMsgByOffset",
     about: "Query Message by offset.",
     example: "-t TopicTest -b broker-a -i 0 -o 0",
-    answer: &[MessageFields::NAMES, shown::FOUND],
+    answer: &[MessageFields::NAMES, shown::MESSAGE_JSON_FIELDS],
     options: &[
         required("t", "topic", "topic name"),
         required("b", "brokerName", "Broker Name"),

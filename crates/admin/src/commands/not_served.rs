@@ -5,7 +5,7 @@ use crate::command::{Context, SubCommand};
 use crate::failure::Failure;
 use crate::options::{required, value};
 
-const ROCKSDB: &str = "Skua keeps its configuration in JSON files and its consume queues in files of RocketMQ's default format; it has no RocksDB to read";
+const ROCKSDB_UNSUPPORTED_TEXT: &str = "Skua keeps its configuration in JSON files and its consume queues in files of RocketMQ's default format; it has no RocksDB to read";
 
 pub(crate) const EXPORT_METADATA_IN_ROCKS_DB: SubCommand = SubCommand {
     name: "exportMetadataInRocksDB",
@@ -76,5 +76,5 @@ pub(crate) const CHECK_ROCKSDB_CQ_WRITE_PROGRESS: SubCommand = SubCommand {
 };
 
 async fn rocksdb(_: &Context<'_>) -> Result<(), Failure> {
-    Err(Failure::NotServed { reason: ROCKSDB })
+    Err(Failure::NotServed { reason: ROCKSDB_UNSUPPORTED_TEXT })
 }

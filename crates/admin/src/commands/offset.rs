@@ -12,7 +12,7 @@ use crate::client::consumer::Consumer;
 use crate::client::route::{self, Queue};
 use crate::command::{Context, Done, SubCommand};
 use crate::failure::Failure;
-use crate::offsets::{END, reset_request};
+use crate::offsets::{LATEST_TIMESTAMP, reset_request};
 use crate::options::{required, value};
 use crate::text::{self, Columns};
 use crate::time;
@@ -106,7 +106,7 @@ async fn reset(context: &Context<'_>, timestamp: Millis) -> Result<Offsets, Fail
 }
 
 async fn skip(context: &Context<'_>) -> Result<(), Failure> {
-    let offsets = reset(context, END).await?;
+    let offsets = reset(context, LATEST_TIMESTAMP).await?;
     context.print(&offsets)
 }
 

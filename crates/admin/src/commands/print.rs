@@ -22,18 +22,18 @@ use crate::{text, time};
 /// Largest compaction log that is read, in bytes.
 const DUMP_LEN_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// The JSON fields of a printed message, in addition to [`MessageFields`].
-const PRINTED: &str = "msgId brokerName storeSize sysFlag offsetMsgId commitLogOffset bodyCRC \
+const MESSAGE_JSON_FIELDS: &str = "msgId brokerName storeSize sysFlag offsetMsgId commitLogOffset bodyCRC \
                        preparedTransactionOffset flag body";
-const CHARSET: &str = "CharsetName(eg: UTF-8,GBK)";
-const SUBSCRIPTION: &str = "Subscribe Expression(eg: TagA || TagB)";
-const BEGIN: &str = "Begin timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]";
-const END: &str = "End timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]";
+const CHARSET_HELP: &str = "CharsetName(eg: UTF-8,GBK)";
+const SUBSCRIPTION_HELP: &str = "Subscribe Expression(eg: TagA || TagB)";
+const BEGIN_TIME_HELP: &str = "Begin timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]";
+const END_TIME_HELP: &str = "End timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]";
 
 pub(crate) const DUMP_COMPACTION_LOG: SubCommand = SubCommand {
     name: "dumpCompactionLog",
     about: "Parse compaction log to message.",
     example: "-f /root/store/compaction/compactionLog/TopicTest/0/00000000000000000000",
-    answer: &[MessageFields::NAMES, PRINTED],
+    answer: &[MessageFields::NAMES, MESSAGE_JSON_FIELDS],
     options: &[value("f", "file", "to dump file name")],
     run: |context| Box::pin(dump(context)),
 };
@@ -42,13 +42,13 @@ pub(crate) const PRINT_MSG: SubCommand = SubCommand {
     name: "printMsg",
     about: "Print Message Detail.",
     example: "-t TopicTest -b 1700000000000 -d true",
-    answer: &[MessageFields::NAMES, PRINTED, "note queue"],
+    answer: &[MessageFields::NAMES, MESSAGE_JSON_FIELDS, "note queue"],
     options: &[
         required("t", "topic", "topic name"),
-        value("c", "charsetName", CHARSET),
-        value("s", "subExpression", SUBSCRIPTION),
-        value("b", "beginTimestamp", BEGIN),
-        value("e", "endTimestamp", END),
+        value("c", "charsetName", CHARSET_HELP),
+        value("s", "subExpression", SUBSCRIPTION_HELP),
+        value("b", "beginTimestamp", BEGIN_TIME_HELP),
+        value("e", "endTimestamp", END_TIME_HELP),
         value("d", "printBody", "print body"),
         value("l", "lmqParentTopic", "Lmq parent topic, lmq is used to find the route."),
     ],
@@ -59,15 +59,15 @@ pub(crate) const PRINT_MSG_BY_QUEUE: SubCommand = SubCommand {
     name: "printMsgByQueue",
     about: "Print Message Detail by queueId.",
     example: "-t TopicTest -a broker-a -i 0 -p true -d true",
-    answer: &[MessageFields::NAMES, PRINTED, "note queue tags[].*"],
+    answer: &[MessageFields::NAMES, MESSAGE_JSON_FIELDS, "note queue tags[].*"],
     options: &[
         required("t", "topic", "topic name"),
         required("a", "brokerName", "broker name"),
         required("i", "queueId", "queue id"),
-        value("c", "charsetName", CHARSET),
-        value("s", "subExpression", SUBSCRIPTION),
-        value("b", "beginTimestamp", BEGIN),
-        value("e", "endTimestamp", END),
+        value("c", "charsetName", CHARSET_HELP),
+        value("s", "subExpression", SUBSCRIPTION_HELP),
+        value("b", "beginTimestamp", BEGIN_TIME_HELP),
+        value("e", "endTimestamp", END_TIME_HELP),
         value("p", "print msg", "print msg. eg: true | false(default)"),
         value("d", "printBody", "print body. eg: true | false(default)"),
         value("f", "calculate", "calculate by tag. eg: true | false(default)"),
@@ -79,15 +79,15 @@ pub(crate) const CONSUME_MESSAGE: SubCommand = SubCommand {
     name: "consumeMessage",
     about: "Consume message.",
     example: "-t TopicTest -c 10",
-    answer: &[MessageFields::NAMES, PRINTED, "note queue"],
+    answer: &[MessageFields::NAMES, MESSAGE_JSON_FIELDS, "note queue"],
     options: &[
         required("t", "topic", "Topic name"),
         value("b", "brokerName", "Broker name"),
         value("i", "queueId", "Queue Id"),
         value("o", "offset", "Queue offset"),
         value("g", "consumerGroup", "Consumer group name"),
-        value("s", "beginTimestamp", BEGIN),
-        value("e", "endTimestamp", END),
+        value("s", "beginTimestamp", BEGIN_TIME_HELP),
+        value("e", "endTimestamp", END_TIME_HELP),
         value("c", "MessageNumber", "Number of message to be consumed"),
     ],
     run: |context| Box::pin(consume(context)),

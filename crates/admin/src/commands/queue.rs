@@ -72,20 +72,20 @@ struct Entries {
 
 impl fmt::Display for Entries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const RULE: &str = "======================================";
+        const SEPARATOR_LINE: &str = "======================================";
         let found = &self.found;
         if let Some(subscription) = &found.subscription_data {
             let value = serde_json::to_value(subscription).map_err(|_| fmt::Error)?;
-            writeln!(f, "Subscription data: \n{}\n{RULE}", text::pretty_json(&value))?;
+            writeln!(f, "Subscription data: \n{}\n{SEPARATOR_LINE}", text::pretty_json(&value))?;
             let filter = text::or_null(&found.filter_data);
-            writeln!(f, "Filter data: \n{filter}\n{RULE}")?;
+            writeln!(f, "Filter data: \n{filter}\n{SEPARATOR_LINE}")?;
         }
         let (max, min) = (found.max_queue_index, found.min_queue_index);
-        writeln!(f, "Queue data: \nmax: {max}, min: {min}\n{RULE}")?;
+        writeln!(f, "Queue data: \nmax: {max}, min: {min}\n{SEPARATOR_LINE}")?;
         found.queue_data.iter().zip(self.first..).try_for_each(|(entry, index)| {
             writeln!(
                 f,
-                "idx: {index}\nConsumeQueueData{{physicOffset={}, physicSize={}, tagsCode={}, extendDataJson='{}', bitMap='{}', eval={}, msg='{}'}}\n{RULE}",
+                "idx: {index}\nConsumeQueueData{{physicOffset={}, physicSize={}, tagsCode={}, extendDataJson='{}', bitMap='{}', eval={}, msg='{}'}}\n{SEPARATOR_LINE}",
                 entry.physic_offset,
                 entry.physic_size,
                 entry.tags_code,

@@ -20,12 +20,12 @@ use crate::{text, time};
 use skua_protocol::names::retry_topic;
 
 /// Pause between two rounds of startMonitoring (Java: `MonitorConfig.roundInterval`).
-const ROUND: Duration = Duration::from_secs(60);
+const MONITOR_INTERVAL: Duration = Duration::from_secs(60);
 /// A queue is blocked if the client has messages of it and has consumed none for this long.
 const BLOCKED_AFTER_MS: i64 = 60_000;
 /// Subscriptions are compared only if the first client has run for this long, because a change
 /// needs time to reach all clients.
-const SETTLED_AFTER_MS: i64 = 120_000;
+const CLIENT_UPTIME_MS_MIN: i64 = 120_000;
 
 pub(crate) const CONSUMER_STATUS: SubCommand = SubCommand {
     name: "consumerStatus",
@@ -300,7 +300,7 @@ fn same_subscription(clients: &[Client], now: Millis) -> bool {
     let Some(Client { info: Info(first), .. }) = clients.first() else { return true };
     let started = first.properties.get("PROP_CONSUMER_START_TIMESTAMP");
     let started: i64 = started.and_then(|at| at.parse().ok()).unwrap_or(now.0);
-    if !is_push(first) || now.0 - started <= SETTLED_AFTER_MS {
+    if !is_push(first) || now.0 - started <= CLIENT_UPTIME_MS_MIN {
         return true;
     }
     let subscribed = |client: &Client| -> BTreeSet<(String, String)> {
@@ -340,6 +340,6 @@ fn blocked(client: &Client, now: Millis) -> Vec<String> {
 async fn monitor(context: &Context<'_>) -> Result<(), Failure> {
     loop {
         progress_of_all(context).await?;
-        tokio::time::sleep(ROUND).await;
+        tokio::time::sleep(MONITOR_INTERVAL).await;
     }
 }

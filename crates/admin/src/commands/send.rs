@@ -15,7 +15,7 @@ use crate::options::{required, value};
 use crate::text::{self, Columns};
 use crate::time;
 
-const GROUP: &str = "TOOLS_PRODUCER";
+const PRODUCER_GROUP: &str = "TOOLS_PRODUCER";
 
 pub(crate) const SEND_MESSAGE: SubCommand = SubCommand {
     name: "sendMessage",
@@ -124,7 +124,7 @@ async fn send_message(context: &Context<'_>) -> Result<(), Failure> {
     if context.truth("m")? == Some(true) {
         return Err(Failure::bad_value("m", "true", "false: this tool sends no traces"));
     }
-    let producer = Producer::new(&context.cluster, topic, GROUP).await?;
+    let producer = Producer::new(&context.cluster, topic, PRODUCER_GROUP).await?;
     let sent = match (context.get("b"), context.number::<i32>("i")?) {
         (None, Some(_)) => return Err(Failure::missing("b")),
         (Some(broker), queue_id) => {
@@ -180,7 +180,7 @@ impl fmt::Display for Times {
 async fn check_send(context: &Context<'_>) -> Result<(), Failure> {
     let amount = context.number::<u32>("a")?.unwrap_or(100);
     let message = message_of(context.number("s")?.unwrap_or(128));
-    let producer = Producer::new(&context.cluster, context.required("t")?, GROUP).await?;
+    let producer = Producer::new(&context.cluster, context.required("t")?, PRODUCER_GROUP).await?;
     let mut queues: Vec<&Queue> = producer.queues().iter().collect();
     queues.sort();
     let mut sends = Vec::new();
@@ -213,7 +213,7 @@ async fn send_status(context: &Context<'_>) -> Result<(), Failure> {
     let topic = context.required("b")?;
     let message = message_of(context.number("s")?.unwrap_or(128));
     let count = context.number::<u32>("c")?.unwrap_or(50);
-    let producer = Producer::new(&context.cluster, topic, GROUP).await?;
+    let producer = Producer::new(&context.cluster, topic, PRODUCER_GROUP).await?;
     // The first send also connects, so it is not printed.
     producer.send(&message_of(16), None).await?;
     for _ in 0..count {
@@ -248,7 +248,7 @@ async fn cluster_times(context: &Context<'_>) -> Result<(), Failure> {
         for cluster in &clusters {
             for broker in route::brokers_of(&info, cluster)? {
                 let name = broker.broker_name.to_string();
-                let producer = Producer::new(&context.cluster, &name, GROUP).await?;
+                let producer = Producer::new(&context.cluster, &name, PRODUCER_GROUP).await?;
                 let (mut sent, mut failed, mut later) = (0, 0, 0);
                 for turn in 0..amount {
                     let start = Instant::now();

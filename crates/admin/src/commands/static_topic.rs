@@ -17,9 +17,9 @@ use crate::{text, time};
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 
 /// Largest number of logical queues.
-const MAX_QUEUES: i32 = 65_536;
+const LOGICAL_QUEUES_MAX: i32 = 65_536;
 
-const TARGETS: Entry = Entry::OneOf(&[
+const TARGET_OPTIONS: Entry = Entry::OneOf(&[
     alternative("c", "clusters", "remapping static topic to clusters, comma separated"),
     alternative("b", "brokers", "remapping static topic to brokers, comma separated"),
 ]);
@@ -30,7 +30,7 @@ pub(crate) const UPDATE_STATIC_TOPIC: SubCommand = SubCommand {
     example: "-c DefaultCluster -t StaticTest -qn 8",
     answer: &["done file"],
     options: &[
-        TARGETS,
+        TARGET_OPTIONS,
         required("t", "topic", "topic name"),
         required("qn", "totalQueueNum", "total queue num"),
         value("mf", "mapFile", "The mapping data file name"),
@@ -45,7 +45,7 @@ pub(crate) const REMAPPING_STATIC_TOPIC: SubCommand = SubCommand {
     example: "-c DefaultCluster -t StaticTest",
     answer: &["done file"],
     options: &[
-        TARGETS,
+        TARGET_OPTIONS,
         required("t", "topic", "topic name"),
         value("mf", "mapFile", "The mapping data file name "),
         value("fr", "forceReplace", "Force replace the old mapping"),
@@ -57,7 +57,7 @@ async fn update(context: &Context<'_>) -> Result<(), Failure> {
     let cluster = Brokers::ask(context).await?;
     let topic = cluster.topic;
     let total = context.number::<i32>("qn")?.unwrap_or_default();
-    if !(1..=MAX_QUEUES).contains(&total) {
+    if !(1..=LOGICAL_QUEUES_MAX).contains(&total) {
         return Err(Failure::bad_value("qn", total.to_string(), "from 1 to 65536"));
     }
     if let Some(plan) = planned(context, topic, Kind::CreateOrUpdate)? {

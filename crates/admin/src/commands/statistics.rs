@@ -19,9 +19,9 @@ use crate::time;
 use skua_protocol::names::{is_of_group, retry_topic};
 
 /// Longest wait for the table of all groups (Java's default for `-t`).
-const TABLE_TIMEOUT: Duration = Duration::from_secs(50);
+const CONSUME_STATS_TIMEOUT: Duration = Duration::from_secs(50);
 /// Topics that are queried at the same time.
-const TOPICS_AT_ONCE: usize = 16;
+const CONCURRENT_TOPICS_MAX: usize = 16;
 
 pub(crate) const BROKER_CONSUME_STATS: SubCommand = SubCommand {
     name: "brokerConsumeStats",
@@ -99,7 +99,7 @@ impl fmt::Display for Lags {
 async fn broker_consume_stats(context: &Context<'_>) -> Result<(), Failure> {
     let header = GetBrokerConsumeStats { is_order: context.truth("o")?.unwrap_or(false) };
     let level = context.number::<i64>("l")?.unwrap_or(0);
-    let timeout = context.number("t")?.map_or(TABLE_TIMEOUT, Duration::from_millis);
+    let timeout = context.number("t")?.map_or(CONSUME_STATS_TIMEOUT, Duration::from_millis);
     let addr = context.required("b")?;
     let answer = context.cluster.call_within(addr, Command::request(&header), timeout).await?;
     let stats: BrokerConsumeStats = answer.accepted(Role::Broker)?.json()?;
@@ -167,7 +167,7 @@ async fn stats_all(context: &Context<'_>) -> Result<(), Failure> {
         topics.retain(|topic| topic == only);
     }
     let mut rates = Vec::new();
-    for some in topics.chunks(TOPICS_AT_ONCE) {
+    for some in topics.chunks(CONCURRENT_TOPICS_MAX) {
         for found in client::all(some.iter().map(|topic| rates_of(context, topic))).await {
             match found {
                 Ok(found) => rates.extend(found),

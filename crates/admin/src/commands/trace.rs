@@ -18,8 +18,8 @@ use crate::time;
 use skua_protocol::names::TRACE_TOPIC;
 
 /// The separators of records and of their fields (Java: `TraceConstants`).
-const RECORD_END: char = '\u{2}';
-const FIELD_END: char = '\u{1}';
+const RECORD_SEPARATOR: char = '\u{2}';
+const FIELD_SEPARATOR: char = '\u{1}';
 
 pub(crate) const QUERY_MSG_TRACE_BY_ID: SubCommand = SubCommand {
     name: "queryMsgTraceById",
@@ -50,11 +50,11 @@ pub(crate) struct Trace {
 
 /// The records about message `id` in one trace message, without broken ones.
 pub(crate) fn traces(text: &str, id: &str, host: &str) -> Vec<Trace> {
-    text.split(RECORD_END).filter_map(|record| trace(record, id, host)).collect()
+    text.split(RECORD_SEPARATOR).filter_map(|record| trace(record, id, host)).collect()
 }
 
 fn trace(record: &str, id: &str, host: &str) -> Option<Trace> {
-    let fields: Vec<&str> = record.split(FIELD_END).collect();
+    let fields: Vec<&str> = record.split(FIELD_SEPARATOR).collect();
     let number = |index: usize| fields.get(index).and_then(|field| field.parse::<i64>().ok());
     let text = |index: usize| fields.get(index).copied().unwrap_or_default().to_owned();
     let client_host = host.to_owned();
@@ -87,21 +87,21 @@ struct Traces(Vec<Trace>);
 impl fmt::Display for Traces {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Java has other titles for producers and for consumers.
-        const SENT: Columns = Columns(
+        const SENT_COLUMNS: Columns = Columns(
             "{#Type:<10} {#ProducerGroup:<20} {#ClientHost:<20} {#SendTime:<20} {#CostTimes:<10} {#Status:<10}",
         );
-        const CONSUMED: Columns = Columns(
+        const CONSUMED_COLUMNS: Columns = Columns(
             "{#Type:<10} {#ConsumerGroup:<20} {#ClientHost:<20} {#ConsumerTime:<20} {#CostTimes:<10} {#Status:<10}",
         );
         let line = |f: &mut fmt::Formatter<'_>, kind: &str, trace: &Trace| {
             let (time, cost) = (time::to_second(Millis(trace.time)), format!("{}ms", trace.cost));
             let status = if trace.success { "success" } else { "failed" };
-            SENT.row(f, &[&kind, &trace.group, &trace.client_host, &time, &cost, &status])
+            SENT_COLUMNS.row(f, &[&kind, &trace.group, &trace.client_host, &time, &cost, &status])
         };
         let mut groups: BTreeMap<&str, Vec<&Trace>> = BTreeMap::new();
         for trace in &self.0 {
             if trace.sent {
-                SENT.head(f)?;
+                SENT_COLUMNS.head(f)?;
                 line(f, "Pub", trace)?;
                 writeln!(f)?;
             } else {
@@ -109,7 +109,7 @@ impl fmt::Display for Traces {
             }
         }
         for traces in groups.values() {
-            CONSUMED.head(f)?;
+            CONSUMED_COLUMNS.head(f)?;
             traces.iter().try_for_each(|trace| line(f, "Sub", trace))?;
             writeln!(f)?;
         }

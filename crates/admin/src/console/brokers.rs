@@ -17,13 +17,13 @@ use crate::failure::{Failure, Role};
 use crate::raft;
 
 /// Longest wait for a change of roles. An HTTP connection may be closed after a minute.
-const MOVE: Duration = Duration::from_secs(55);
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(55);
 /// The part of that time in which the slave must catch up.
-const CATCH_UP_MS: i64 = 25_000;
+const CATCH_UP_TIMEOUT_MS: i64 = 25_000;
 /// Changes that are read from each broker.
-const CHANGES_MAX: usize = 1000;
+const AUDIT_ENTRIES_MAX: usize = 1000;
 /// Equal changes at several brokers within this time are shown as one.
-const SAME_MS: u64 = 10_000;
+const AUDIT_MERGE_WINDOW_MS: u64 = 10_000;
 
 /// Status and configuration of a broker. The address must be registered, because a visitor, or a
 /// page that abuses the visitor's browser, must not make this process connect anywhere else.
@@ -55,10 +55,10 @@ pub(crate) async fn switch(cluster: &Cluster, switch: Switch) -> Result<Value, F
     let header = HandOver {
         broker_id,
         slave_address,
-        timeout_millis: Some(CATCH_UP_MS),
+        timeout_millis: Some(CATCH_UP_TIMEOUT_MS),
         ..HandOver::default()
     };
-    let answer = cluster.call_within(master, Command::request(&header), MOVE).await?;
+    let answer = cluster.call_within(master, Command::request(&header), SWITCH_TIMEOUT).await?;
     let done: HandOverResponse = answer.accepted(Role::Broker)?.header()?;
     Ok(json!({ "waitedMillis": done.waited_millis }))
 }
@@ -89,15 +89,15 @@ pub(crate) async fn change_members(
     let Membership { name, action, member, address } = change;
     let address = address.map(Into::into);
     let header = RaftControl { action: action.into(), id: Some(member), address };
-    raft::control(cluster, &leader(cluster, &name).await?.0, header, MOVE).await
+    raft::control(cluster, &leader(cluster, &name).await?.0, header, SWITCH_TIMEOUT).await
 }
 
 /// The audit logs of all brokers as one list, the newest change first.
 pub(crate) async fn changes(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
     let info = cluster.info().await?;
     let addrs = info.broker_addr_table.values().flat_map(|broker| broker.broker_addrs.values());
-    let logs =
-        addrs.map(|addr| async move { (addr, changes::newest(cluster, addr, CHANGES_MAX).await) });
+    let logs = addrs
+        .map(|addr| async move { (addr, changes::newest(cluster, addr, AUDIT_ENTRIES_MAX).await) });
     let (mut all, mut failures) = (Vec::new(), Vec::new());
     for (addr, log) in client::all(logs).await {
         match log {
@@ -119,7 +119,8 @@ pub(crate) async fn changes(cluster: &Cluster, asked: &Asked) -> Result<Value, F
         let text = format!("{user}\n{action}\n{target}\n{old}\n{new}");
         match row_of.get(&text).map(|at| &mut rows[*at]) {
             Some((same, at))
-                if same.time.abs_diff(change.time) < SAME_MS && !at.contains(&addr) =>
+                if same.time.abs_diff(change.time) < AUDIT_MERGE_WINDOW_MS
+                    && !at.contains(&addr) =>
             {
                 at.push(addr);
             }

@@ -18,7 +18,7 @@ use crate::client::{Cluster, several};
 use crate::failure::Failure;
 use crate::groups::{self, configs};
 use crate::offsets::{self, Move, between};
-use crate::survey::subscriptions::{CLIENTS_TIME, filters, running};
+use crate::survey::subscriptions::{CLIENT_QUERY_TIMEOUT, filters, running};
 use crate::{stored, text, time};
 
 /// One address of each broker, except those of `without`.
@@ -124,7 +124,7 @@ pub(crate) async fn clients(cluster: &Cluster, seen: &Seen, group: &str) -> Resu
             "version": text::version_name(client.version),
         })
     };
-    let until = tokio::time::Instant::now() + CLIENTS_TIME;
+    let until = tokio::time::Instant::now() + CLIENT_QUERY_TIMEOUT;
     let mut rows = several(clients.values().map(|(addr, client)| async move {
         let mut row = row(client);
         let header = running(group, &client.client_id, false);

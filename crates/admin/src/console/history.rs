@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 pub(crate) const HOUR_MS: i64 = 3_600_000;
-const POINTS_MAX: usize = 61;
+const SAMPLES_MAX: usize = 61;
 /// A rate is an average over at least this time, because consumers commit only every few seconds.
-const WINDOW_MS: i64 = 9_000;
+const RATE_WINDOW_MS: i64 = 9_000;
 
 /// Points with their times, the oldest first.
 pub(crate) struct History<T>(Vec<(i64, Arc<T>)>);
@@ -27,8 +27,8 @@ impl<T> History<T> {
     pub(crate) fn with(&self, time: i64, point: T) -> Self {
         let kept = self.0.iter().filter(|(at, _)| (time - HOUR_MS..time).contains(at));
         let mut points: Vec<_> = kept.cloned().chain([(time, Arc::new(point))]).collect();
-        if points.len() > POINTS_MAX
-            && let Some(at) = (1..POINTS_MAX).min_by_key(|at| points[at + 1].0 - points[at - 1].0)
+        if points.len() > SAMPLES_MAX
+            && let Some(at) = (1..SAMPLES_MAX).min_by_key(|at| points[at + 1].0 - points[at - 1].0)
         {
             points.remove(at);
         }
@@ -65,7 +65,7 @@ impl Rate {
         let Some([old, new]) = marks else {
             return Self { marks: [now; 2], per_second: last.and_then(|last| last.per_second) };
         };
-        let marks = if time - new.1 < WINDOW_MS { [old, new] } else { [new, now] };
+        let marks = if time - new.1 < RATE_WINDOW_MS { [old, new] } else { [new, now] };
         let grown = count.saturating_sub(marks[0].0) as f64;
         Self { marks, per_second: Some(grown * 1000.0 / (time - marks[0].1) as f64) }
     }
@@ -91,7 +91,7 @@ mod tests {
     fn a_history_covers_the_last_hour_evenly() {
         let history = (0..3000).fold(History::default(), |history, n| history.with(n * 5000, ()));
         let times = history.times();
-        assert!(times.len() <= POINTS_MAX && times.last() == Some(&14_995_000));
+        assert!(times.len() <= SAMPLES_MAX && times.last() == Some(&14_995_000));
         assert!((HOUR_MS - 150_000..=HOUR_MS).contains(&(14_995_000 - times[0])));
         assert!(times.windows(2).all(|two| two[1] - two[0] <= 150_000), "{times:?}");
     }

@@ -11,9 +11,9 @@ use crate::findings::catalogue::{ACCESS_DIFFERS, About};
 use crate::findings::{Bounds, Finding, Level, first_of_each_code};
 
 /// Rows on a page.
-const PAGE: usize = 50;
+const PAGE_SIZE: usize = 50;
 /// Most names of each kind that a search suggests.
-const SUGGESTED: usize = 8;
+const SUGGESTIONS_MAX: usize = 8;
 
 /// The first findings of each code for this visitor. Only a visitor who may list users sees their names.
 async fn shown<'a>(
@@ -89,7 +89,7 @@ pub(crate) fn find(seen: &Seen, asked: &Asked) -> Value {
     let best = |mut names: Vec<(bool, &String)>| {
         names.retain(|(_, name)| fits(name));
         names.sort_by_key(|(system, name)| (*system, name.len()));
-        json!(names.iter().take(SUGGESTED).map(|(_, name)| name).collect::<Vec<_>>())
+        json!(names.iter().take(SUGGESTIONS_MAX).map(|(_, name)| name).collect::<Vec<_>>())
     };
     let Metrics { topics, groups, .. } = &seen.metrics;
     json!({
@@ -180,9 +180,9 @@ pub(crate) fn search(words: &str) -> impl Fn(&str) -> bool {
 
 /// The rows of page `page`, which counts from 0, and the total number of rows.
 pub(crate) fn paged<T>(all: &[T], page: usize, row: impl Fn(&T) -> Value) -> Value {
-    let page = page.min(all.len().saturating_sub(1) / PAGE);
-    let rows: Vec<_> = all.iter().skip(page * PAGE).take(PAGE).map(row).collect();
-    json!({ "total": all.len(), "page": page, "pageSize": PAGE, "rows": rows })
+    let page = page.min(all.len().saturating_sub(1) / PAGE_SIZE);
+    let rows: Vec<_> = all.iter().skip(page * PAGE_SIZE).take(PAGE_SIZE).map(row).collect();
+    json!({ "total": all.len(), "page": page, "pageSize": PAGE_SIZE, "rows": rows })
 }
 
 #[cfg(test)]

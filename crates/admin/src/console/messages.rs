@@ -18,31 +18,31 @@ use crate::client::{Cluster, several};
 use crate::commands::trace::traces;
 use crate::dead_letters::Letters;
 use crate::failure::Failure;
-use crate::message::{SHOWN_MAX, to_json};
+use crate::message::{DISPLAYED_BODY_LEN_MAX, to_json};
 use crate::offsets::between;
-use crate::stored::{self, ANY_TIME, Found, by_id, indexed, read_as};
+use crate::stored::{self, FULL_TIME_RANGE, Found, by_id, indexed, read_as};
 use crate::text;
 
 /// Most messages on a page.
 const MESSAGES_MAX: usize = 64;
 /// Queues that are read at the same time.
-const QUEUES_AT_ONCE: usize = 4;
+const CONCURRENT_QUEUES_MAX: usize = 4;
 /// Most groups for which the fate of a message is told.
 const GROUPS_MAX: usize = 100;
 /// Longest body in a list by time. Other pages share [`MESSAGES_MAX`] times this among their bodies.
-const LISTED_MAX: usize = 64 << 10;
+const LISTED_BODY_LEN_MAX: usize = 64 << 10;
 /// Most steps in the trace of a message.
-const STEPS_MAX: usize = 1000;
+const TRACE_STEPS_MAX: usize = 1000;
 
 pub(crate) async fn find(cluster: &Cluster, topic: &str, asked: &Asked) -> Result<Value, Failure> {
     let mut found = match (&*asked.id, &*asked.key, asked.offset) {
         (.., Some(offset)) => by_offset(cluster, topic, asked, offset).await?,
         ("", "", _) => by_time(cluster, topic, asked.from, asked.to, 4 * MESSAGES_MAX).await?,
-        ("", key, _) => indexed(cluster, topic, key, false, ANY_TIME).await?,
+        ("", key, _) => indexed(cluster, topic, key, false, FULL_TIME_RANGE).await?,
         (id, ..) => by_id(cluster, topic, id).await?,
     };
     cut(&mut found, asked.from.is_some());
-    let each = LISTED_MAX * MESSAGES_MAX / found.len().max(1);
+    let each = LISTED_BODY_LEN_MAX * MESSAGES_MAX / found.len().max(1);
     Ok(found.into_iter().map(|(broker, of)| to_json(&shortened(of, each), &broker)).collect())
 }
 
@@ -65,7 +65,7 @@ async fn by_offset(
 /// Cuts a long body, and says so in a property. All parts are copied, because a slice would keep
 /// the broker's whole answer in memory.
 fn shortened(mut message: Message, len_max: usize) -> Message {
-    let plain = message.plain_body(SHOWN_MAX).ok();
+    let plain = message.plain_body(DISPLAYED_BODY_LEN_MAX).ok();
     let body = plain.clone().unwrap_or_else(|| message.body.clone());
     let mut note = String::new();
     if body.len().max(message.body.len()) > len_max {
@@ -117,9 +117,9 @@ async fn by_time(
     let reads = spans.into_iter().map(|(queue, span)| async move {
         let first = if from.is_some() { span.start } else { span.start.max(span.end - each) };
         let offsets = first..span.end.min(first + each);
-        (queue, read_as(consumer, queue, offsets, |of| shortened(of, LISTED_MAX)).await)
+        (queue, read_as(consumer, queue, offsets, |of| shortened(of, LISTED_BODY_LEN_MAX)).await)
     });
-    let mut reads = stream::iter(reads).buffered(QUEUES_AT_ONCE);
+    let mut reads = stream::iter(reads).buffered(CONCURRENT_QUEUES_MAX);
     let (mut found, times) = (Vec::new(), from.unwrap_or(0)..=to.unwrap_or(i64::MAX));
     while let Some((queue, messages)) = reads.next().await {
         let wanted = messages?.into_iter().filter(|of| times.contains(&of.store_timestamp.0));
@@ -191,7 +191,7 @@ pub(crate) async fn fate(cluster: &Cluster, asked: &Asked) -> Result<Value, Fail
         let at = queues.find(|of| of.0.queue_id == asked.queue).map(|of| of.1.consumer_offset);
         let clients = cluster.consumers(addr, group).await.unwrap_or_default();
         let tags = clients.subscription_table.get(topic).map(|of| &of.tags_set);
-        let dead = indexed(cluster, &dlq_topic(group), &asked.id, true, ANY_TIME).await;
+        let dead = indexed(cluster, &dlq_topic(group), &asked.id, true, FULL_TIME_RANGE).await;
         let state = match at {
             _ if dead.is_ok_and(|letters| !letters.is_empty()) => "dead",
             None => "unknown",
@@ -204,11 +204,11 @@ pub(crate) async fn fate(cluster: &Cluster, asked: &Asked) -> Result<Value, Fail
     .await;
     // Most clusters have no topic for traces.
     let records =
-        indexed(cluster, TRACE_TOPIC, &asked.id, false, ANY_TIME).await.unwrap_or_default();
+        indexed(cluster, TRACE_TOPIC, &asked.id, false, FULL_TIME_RANGE).await.unwrap_or_default();
     let trace = records.iter().take(MESSAGES_MAX).flat_map(|(_, record)| {
-        let mut body = record.plain_body(SHOWN_MAX).unwrap_or_default();
-        body.truncate(SHOWN_MAX);
+        let mut body = record.plain_body(DISPLAYED_BODY_LEN_MAX).unwrap_or_default();
+        body.truncate(DISPLAYED_BODY_LEN_MAX);
         traces(&String::from_utf8_lossy(&body), &asked.id, &record.born_host.ip().to_string())
     });
-    Ok(json!({ "groups": groups, "trace": trace.take(STEPS_MAX).collect::<Vec<_>>() }))
+    Ok(json!({ "groups": groups, "trace": trace.take(TRACE_STEPS_MAX).collect::<Vec<_>>() }))
 }

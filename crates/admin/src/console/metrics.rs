@@ -12,9 +12,9 @@ use crate::findings::{Finding, Level};
 use crate::survey::{Check, DeadLetters, Snapshot};
 
 /// The growth of a lag is an average over this time.
-const GROWTH_MS: i64 = 300_000;
+const LAG_GROWTH_WINDOW_MS: i64 = 300_000;
 /// Most clients of one group that are remembered after they left.
-const GONE_MAX: usize = 32;
+const DISCONNECTED_CLIENTS_MAX: usize = 32;
 
 #[derive(Default)]
 pub(crate) struct Metrics {
@@ -102,7 +102,7 @@ impl Group {
         });
         // A client that restarts has a new id.
         let missing = (last.connected.len() + last.gone.len()).saturating_sub(self.connected.len());
-        self.gone.truncate(missing.min(GONE_MAX));
+        self.gone.truncate(missing.min(DISCONNECTED_CLIENTS_MAX));
     }
 }
 
@@ -225,7 +225,7 @@ impl Metrics {
     /// Adds all that depends on earlier measurements.
     fn follow(&mut self, last: &Self, now: i64) {
         let mut point = Point::default();
-        let earlier = last.history.since(now - GROWTH_MS).filter(|(at, _)| *at < now);
+        let earlier = last.history.since(now - LAG_GROWTH_WINDOW_MS).filter(|(at, _)| *at < now);
         for (name, group) in &mut self.groups {
             if let Some(last) = last.groups.get(name).filter(|_| group.clients.is_some()) {
                 group.note_gone(last, now);

@@ -34,7 +34,7 @@ use crate::mqadmin;
 use watch::Seen;
 pub use watch::{Report, Watches};
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A cluster as one visitor may see it.
 pub struct Console {

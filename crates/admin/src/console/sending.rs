@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::stored::{self, Copier, PRODUCER_GROUP};
 
 /// Most dead letters of one request.
-const LETTERS_MAX: i64 = 64;
+const DEAD_LETTERS_MAX: i64 = 64;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -80,8 +80,8 @@ pub(crate) async fn dead_letters(
     let Selection { group, broker, queue_id, queue_offset: first, count, to_topic, .. } =
         &selection;
     let (topic, count) = (dlq_topic(group), count.unwrap_or(1));
-    if !(1..=LETTERS_MAX).contains(&count) {
-        return Err(Failure::other(format!("count must be 1 to {LETTERS_MAX}, not {count}")));
+    if !(1..=DEAD_LETTERS_MAX).contains(&count) {
+        return Err(Failure::other(format!("count must be 1 to {DEAD_LETTERS_MAX}, not {count}")));
     }
     let (queue, end) =
         (stored::queue(cluster, &topic, broker, *queue_id).await?, first.saturating_add(count));

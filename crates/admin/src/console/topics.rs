@@ -15,7 +15,7 @@ use crate::topics::{max_rate, messages_in, remove, update_order, wait_for_route}
 
 const QUEUES_MAX: i32 = 4096;
 /// Most groups on the page of a topic, those with the most lag.
-const READERS_MAX: usize = 200;
+const LISTED_GROUPS_MAX: usize = 200;
 
 /// A topic at one broker.
 pub(crate) struct Part {
@@ -85,7 +85,7 @@ pub(crate) async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<V
     let groups = metrics.groups.iter();
     let mut readers: Vec<_> = groups.filter_map(|of| Some((of, of.1.topics.get(name)?))).collect();
     readers.sort_by_key(|(_, (lag, _))| -lag);
-    let groups = readers.iter().take(READERS_MAX).map(|((name, group), (lag, rate))| {
+    let groups = readers.iter().take(LISTED_GROUPS_MAX).map(|((name, group), (lag, rate))| {
         let mut row = group_row(metrics, name, group);
         (row["lag"], row["rate"]) = (json!(lag), json!(rate));
         row

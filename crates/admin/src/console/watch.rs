@@ -14,7 +14,7 @@ use skua_remoting::ClientOptions;
 
 use super::health::Health;
 use super::metrics::Metrics;
-use super::{Account, Console, TIMEOUT, accepted};
+use super::{Account, Console, RPC_TIMEOUT, accepted};
 use crate::client::{self, Cluster};
 use crate::failure::Failure;
 use crate::findings::catalogue::About;
@@ -22,19 +22,19 @@ use crate::findings::{Finding, Level};
 use crate::survey::{Scope, Survey, http_addr};
 
 /// Time between two measurements while somebody looks, and while nobody does.
-const OFTEN: Duration = Duration::from_secs(5);
-const SELDOM: Duration = Duration::from_secs(60);
+const ACTIVE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// A pause is at least so many times as long as the measurement, to spare large clusters.
-const REST: u32 = 2;
+const POLL_BACKOFF_FACTOR: u32 = 2;
 /// For a scraper of metrics the pause is longer, because a scraper never goes away.
-const SCRAPED_REST: u32 = 9;
+const SCRAPE_BACKOFF_FACTOR: u32 = 9;
 /// Most subjects with one code in a [`Report`], so that one kind cannot push out the others.
-const SUBJECTS_MAX: usize = 50;
+const FINDINGS_PER_CODE_MAX: usize = 50;
 /// A visitor's watch ends this long after the last visit.
-const KEPT: Duration = Duration::from_secs(3600);
-const VISITORS_MAX: usize = 8;
+const MONITOR_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+const USER_MONITORS_MAX: usize = 8;
 /// Longest wait of a page for the first measurement.
-const FIRST: Duration = Duration::from_secs(20);
+const FIRST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(20);
 const TICK: Duration = Duration::from_millis(200);
 
 /// The newest measurements.
@@ -97,7 +97,7 @@ impl Watches {
     }
 
     pub(super) fn cluster(&self, options: &ClientOptions) -> Cluster {
-        Cluster::with(options.clone(), self.name_servers.clone(), TIMEOUT)
+        Cluster::with(options.clone(), self.name_servers.clone(), RPC_TIMEOUT)
     }
 
     /// The result of this process's own watch, for readers without an account. Keeps the watch fresh
@@ -123,7 +123,7 @@ impl Watches {
         let mut subjects = BTreeMap::<_, BTreeSet<String>>::new();
         let findings = all().filter(|it| {
             let own = subjects.entry((it.level, it.code())).or_default();
-            own.len() < SUBJECTS_MAX && own.insert(subject(it))
+            own.len() < FINDINGS_PER_CODE_MAX && own.insert(subject(it))
         });
         Some(Report {
             time: seen.as_ref().map(|seen| seen.health.time),
@@ -154,7 +154,7 @@ impl Watches {
         };
         let started = Instant::now();
         lock(&watch).visited = Some(started);
-        while started.elapsed() < FIRST {
+        while started.elapsed() < FIRST_SAMPLE_TIMEOUT {
             if let State { seen: Some(seen), was_accepted, .. } = &*lock(&watch)
                 && *was_accepted
             {
@@ -174,7 +174,7 @@ impl Watches {
             None => self.start(&by.options, false)?,
         };
         visitors.insert(0, (by.account.clone(), watch.clone()));
-        visitors.truncate(VISITORS_MAX);
+        visitors.truncate(USER_MONITORS_MAX);
         Ok(watch)
     }
 
@@ -227,7 +227,7 @@ impl Pace {
     fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> Option<T> {
         let watch = self.watch.upgrade()?;
         let mut state = lock(&watch);
-        let left = state.visited.is_some_and(|at| at.elapsed() > KEPT);
+        let left = state.visited.is_some_and(|at| at.elapsed() > MONITOR_IDLE_TIMEOUT);
         if !self.lasting && (left || state.refused) {
             *state = State { ended: true, ..State::default() };
         }
@@ -236,16 +236,17 @@ impl Pace {
 
     /// Waits for the next measurement after the one that began at `begun`.
     async fn rest(&self, started: Instant) -> Option<()> {
-        let often = OFTEN.max(started.elapsed() * (1 + REST));
-        let scraped = often.max((started.elapsed() * (1 + SCRAPED_REST)).min(SELDOM / 2));
+        let often = ACTIVE_POLL_INTERVAL.max(started.elapsed() * (1 + POLL_BACKOFF_FACTOR));
+        let scraped = often
+            .max((started.elapsed() * (1 + SCRAPE_BACKOFF_FACTOR)).min(IDLE_POLL_INTERVAL / 2));
         let is_due = |state: &mut State| {
-            let watched = state.visited.is_some_and(|at| at.elapsed() < OFTEN * 3);
+            let watched = state.visited.is_some_and(|at| at.elapsed() < ACTIVE_POLL_INTERVAL * 3);
             let pause = match state.scraped {
                 _ if watched => often,
                 // Brokers log each refusal.
-                _ if state.refused => SELDOM * 10,
-                Some(at) if at.elapsed() < SELDOM * 2 => scraped,
-                _ => often.max(SELDOM),
+                _ if state.refused => IDLE_POLL_INTERVAL * 10,
+                Some(at) if at.elapsed() < IDLE_POLL_INTERVAL * 2 => scraped,
+                _ => often.max(IDLE_POLL_INTERVAL),
             };
             started.elapsed() >= pause
                 || (watched && state.changed > Some(started) && !state.refused)

@@ -23,10 +23,10 @@ use super::scan::{RocksDbTransactions, TimerState, Timers};
 use super::servers::{Broker, Servers, Values, each, is_master};
 use super::wait::{Kind, Wait};
 use crate::failure::Failure;
-use crate::table::{UNITS, counted};
+use crate::table::{TIME_UNITS, counted};
 
 /// Entries of a revive queue in one request.
-const REVIVE_ENTRIES: i32 = 1000;
+const REVIVE_ENTRIES_PER_REQUEST: i32 = 1000;
 /// The attribute of a dead letter topic with the offset up to which an operator has handled it.
 const HANDLED_OFFSET: &str = "handled.offset";
 
@@ -216,7 +216,7 @@ impl Reading<'_> {
             let of_unit = |(unit, ms): &(&str, i64)| {
                 Some(i64::from(level.strip_suffix(unit)?.parse::<u32>().ok()?) * ms)
             };
-            UNITS.iter().find_map(of_unit)
+            TIME_UNITS.iter().find_map(of_unit)
         };
         let delays: Vec<_> = levels.split_whitespace().map(delay).collect();
         let listed = delay_progress(runtime);
@@ -262,7 +262,7 @@ impl Reading<'_> {
                     topic: Some(topic.as_str().into()),
                     queue_id,
                     index,
-                    count: REVIVE_ENTRIES,
+                    count: REVIVE_ENTRIES_PER_REQUEST,
                     consumer_group: None,
                 };
                 let page: ConsumeQueueEntries = servers.json(&broker.addr, &header).await?;

@@ -43,13 +43,13 @@ use servers::{
 pub use wait::{Kind, Leave, Wait};
 
 /// The shortest pause between two rounds. A slow round is followed by a longer pause.
-const PAUSE_MS: i64 = 1000;
+const POLL_INTERVAL_MS_MIN: i64 = 1000;
 /// All topics and groups are read in one of so many rounds, and whenever the drain may end.
-const ROUNDS_PER_FULL_READING: u64 = 15;
+const ROUNDS_PER_FULL_SCAN: u64 = 15;
 /// Brokers refuse all sends before the time in this key.
-const FIRST_SEND_KEY: &str = "startAcceptSendRequestTimeStamp";
+const ACCEPT_SEND_TIME_KEY: &str = "startAcceptSendRequestTimeStamp";
 /// Its value at a closed broker: the start of the year 9000.
-const NEVER: &str = "221845392000000";
+const FAR_FUTURE_TIMESTAMP: &str = "221845392000000";
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -226,7 +226,11 @@ impl<'a> Drain<'a> {
                 let first = status.waits.first().map(|it| format!(" ({})", it.text));
                 return Err(self.stopped(&format!("the time is over{}", first.unwrap_or_default())));
             }
-            runtime.sleep(now.since(round_start).clamp(PAUSE_MS, 10 * PAUSE_MS)).await;
+            runtime
+                .sleep(
+                    now.since(round_start).clamp(POLL_INTERVAL_MS_MIN, 10 * POLL_INTERVAL_MS_MIN),
+                )
+                .await;
         }
     }
 
@@ -318,7 +322,7 @@ impl<'a> Drain<'a> {
             return Ok(Status { done: true, ..Status::default() });
         };
         self.follow(&broker, &record);
-        if self.master.rounds.is_multiple_of(ROUNDS_PER_FULL_READING) {
+        if self.master.rounds.is_multiple_of(ROUNDS_PER_FULL_SCAN) {
             self.readers.refresh(servers, &broker).await?;
         }
         let mut waits = Vec::new();
@@ -372,13 +376,14 @@ impl<'a> Drain<'a> {
                 Stage::ReadOnly => former & !PERM_WRITE,
                 Stage::Closed | Stage::Drained => 0,
             };
-            let refuses = config.get(FIRST_SEND_KEY).is_some_and(|time| time == NEVER);
+            let refuses =
+                config.get(ACCEPT_SEND_TIME_KEY).is_some_and(|time| time == FAR_FUTURE_TIMESTAMP);
             if permission(&config) == wanted && refuses == record.stage.is_closed() {
                 continue;
             }
             record.check(servers, broker).await?;
-            let first_send = if record.stage.is_closed() { NEVER } else { "0" };
-            let body = format!("brokerPermission={wanted}\n{FIRST_SEND_KEY}={first_send}\n");
+            let first_send = if record.stage.is_closed() { FAR_FUTURE_TIMESTAMP } else { "0" };
+            let body = format!("brokerPermission={wanted}\n{ACCEPT_SEND_TIME_KEY}={first_send}\n");
             let mut request = Command::request(&UpdateBrokerConfig {}).with_body(body);
             request.fields.push(MAY_STAY_UNSAVED_FIELD, "true");
             servers.call(&addr, request).await?.accepted(Role::Broker)?;
@@ -464,7 +469,7 @@ impl<'a> Drain<'a> {
         let scope = if is_proof {
             self.readers.refresh(servers, broker).await?;
             if stage == Stage::Emptying { Scope::All } else { Scope::Proof }
-        } else if master.rounds.is_multiple_of(ROUNDS_PER_FULL_READING) {
+        } else if master.rounds.is_multiple_of(ROUNDS_PER_FULL_SCAN) {
             Scope::All
         } else {
             Scope::Topics(&master.watched)
@@ -548,7 +553,7 @@ impl<'a> Drain<'a> {
         let notes = absent.map(|(addr, former)| {
             format!(
                 "{addr} is not registered. Before its next start, make sure that its file has \
-                 brokerPermission={former} and no {FIRST_SEND_KEY}."
+                 brokerPermission={former} and no {ACCEPT_SEND_TIME_KEY}."
             )
         });
         let closed = record.closed_copies.iter().map(|(other, topics)| {

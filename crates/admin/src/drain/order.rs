@@ -14,7 +14,9 @@ use skua_protocol::names::ORDER_TOPIC_CONFIG;
 use super::Options;
 use super::readers::{Progress, Queues, Readers};
 use super::record::{HandOver, Record, Stage};
-use super::servers::{BATCH, Broker, READ_WRITE, Registry, Servers, each, queues_in, with_perm};
+use super::servers::{
+    BATCH_SIZE, Broker, READ_WRITE, Registry, Servers, each, queues_in, with_perm,
+};
 use super::wait::{Kind, Wait};
 use crate::failure::Failure;
 
@@ -298,7 +300,7 @@ impl HandOvers {
         let is_new =
             |it: &&Transfer<'_>| !it.has(PERM_WRITE) || !self.switched_at.contains_key(it.topic());
         let new: Vec<_> = transfers.iter().filter(is_new).collect();
-        for batch in new.chunks(BATCH) {
+        for batch in new.chunks(BATCH_SIZE) {
             batch.iter().for_each(|it| _ = self.switched_at.remove(it.topic()));
             direction.switch(batch).await?;
             let shown = each(batch.iter().map(|it| direction.is_in_routes(it))).await?;

@@ -31,7 +31,7 @@ use crate::failure::{Failure, Role};
 use crate::table::counted;
 
 /// Clients can fail at another broker if one of these keys is on only at the drained broker.
-const FEATURES: [&str; 6] = [
+const FEATURE_KEYS: [&str; 6] = [
     "autoCreateTopicEnable",
     "autoCreateSubscriptionGroup",
     "enableLmq",
@@ -40,11 +40,11 @@ const FEATURES: [&str; 6] = [
     "traceTopicEnable",
 ];
 /// Most names in one sentence.
-const NAMES_MAX: usize = 8;
+const LISTED_NAMES_MAX: usize = 8;
 
 pub(crate) fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     let all = Vec::from_iter(names.into_iter().map(String::as_str));
-    let (shown, rest) = all.split_at(all.len().min(NAMES_MAX));
+    let (shown, rest) = all.split_at(all.len().min(LISTED_NAMES_MAX));
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
     shown.join(", ") + &more
 }
@@ -621,7 +621,7 @@ impl<'a> Plan<'a> {
     fn compare_settings(&mut self) {
         let source = self.source;
         for Target { broker, .. } in &self.targets {
-            let lacking = FEATURES.iter().filter(|key| source.is_on(key) && !broker.is_on(key));
+            let lacking = FEATURE_KEYS.iter().filter(|key| source.is_on(key) && !broker.is_on(key));
             let mut keys = Vec::from_iter(lacking.map(|key| (*key).to_owned()));
             let levels = "messageDelayLevel";
             keys.extend(

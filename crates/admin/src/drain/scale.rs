@@ -19,7 +19,7 @@ use skua_protocol::{Millis, ResponseCode, json};
 use super::plan::{self, listed};
 use super::servers::{Broker, Runtime, Servers, unless};
 use super::users::Users;
-use super::{Drain, Options, PAUSE_MS, Status};
+use super::{Drain, Options, POLL_INTERVAL_MS_MIN, Status};
 use crate::failure::Failure;
 use crate::table::counted;
 
@@ -188,7 +188,7 @@ impl<'a> Scale<'a> {
                 self.tell(&format!("Waiting: {failure}."));
                 told = failure;
             }
-            self.servers.0.sleep(PAUSE_MS).await;
+            self.servers.0.sleep(POLL_INTERVAL_MS_MIN).await;
         }
     }
 

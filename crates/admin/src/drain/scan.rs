@@ -23,13 +23,13 @@ use crate::survey::wall_clock;
 use crate::table::counted;
 
 /// Most pulls from one topic in one reading, so that the drain goes on showing its progress.
-const PULLS_MAX: usize = 1000;
+const PULLS_PER_SCAN_MAX: usize = 1000;
 /// A timer with a wheel counts its messages, so only so many of the newest are read.
-const NEWEST_TIMERS: i64 = 100_000;
+const SCANNED_TIMERS_MAX: i64 = 100_000;
 /// RocketMQ does not tell how far its timer in RocksDB is, so it gets this time for a due message.
-const ROCKSDB_LATE_MS: i64 = 10_000;
+const ROCKSDB_TIMER_GRACE_MS: i64 = 10_000;
 /// So many due timer messages are remembered, because some of them may turn out to be recalled.
-const DUE_TIMERS_KEPT: usize = 1000;
+const DUE_TIMERS_MAX: usize = 1000;
 
 /// A position in the only queue of a topic.
 #[derive(Default)]
@@ -54,7 +54,7 @@ impl Cursor {
         let next = self.next.get_or_insert(if self.starts_at_end { queue.max_offset } else { 0 });
         *next = queue.min_offset.max(*next);
         let is_readable = permission(&broker.config) & PERM_READ != 0;
-        for _ in 0..PULLS_MAX {
+        for _ in 0..PULLS_PER_SCAN_MAX {
             if *next >= queue.max_offset || !is_readable {
                 break;
             }
@@ -124,7 +124,8 @@ impl TimerState {
         let mut state = Self { delivered_until: Millis(read_time), counted_until: offset, waiting };
         if broker.is_on("timerRocksDBEnable") {
             let now = wall_clock(&runtime).ok_or_else(|| unknown("its time"))?;
-            state.delivered_until = state.delivered_until.min(Millis(now).plus(-ROCKSDB_LATE_MS));
+            state.delivered_until =
+                state.delivered_until.min(Millis(now).plus(-ROCKSDB_TIMER_GRACE_MS));
             state.counted_until = i64::MAX;
         }
         Ok(Some(state))
@@ -170,7 +171,7 @@ impl Timers {
         let mut queue = only_queue(servers, broker, TIMER_TOPIC).await?;
         let has_rocksdb = broker.is_on("timerRocksDBEnable");
         if !has_rocksdb {
-            queue.min_offset = queue.min_offset.max(queue.max_offset - NEWEST_TIMERS);
+            queue.min_offset = queue.min_offset.max(queue.max_offset - SCANNED_TIMERS_MAX);
         }
         let messages = &mut self.messages;
         let visit = |message: &Message| {
@@ -186,7 +187,7 @@ impl Timers {
         };
         let unread = self.cursor.read(servers, broker, (TIMER_TOPIC, &queue), visit).await?;
         let until = (state.delivered_until, String::new());
-        if let Some((first, _)) = self.messages.range(..&until).nth_back(DUE_TIMERS_KEPT) {
+        if let Some((first, _)) = self.messages.range(..&until).nth_back(DUE_TIMERS_MAX) {
             self.messages = self.messages.split_off(&first.clone());
         }
 

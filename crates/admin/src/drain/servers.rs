@@ -20,12 +20,12 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
-use crate::client::{AT_ONCE, Answer, topic_request};
+use crate::client::{Answer, CONCURRENT_REQUESTS_MAX, topic_request};
 use crate::failure::{Failure, Role};
 
 pub(crate) const READ_WRITE: i32 = PERM_READ | PERM_WRITE;
 /// Most topics or groups in one request. A broker registers once for each request.
-pub(crate) const BATCH: usize = 200;
+pub(crate) const BATCH_SIZE: usize = 200;
 
 /// The network and the clocks of a drain. The command has real ones, and the simulation its own.
 pub trait Runtime {
@@ -161,12 +161,12 @@ pub(crate) fn queues_in<'a>(route: &'a RouteData, broker: &str) -> Option<&'a Qu
     route.queue_datas.iter().find(|queues| queues.broker_name == broker)
 }
 
-/// Runs [`AT_ONCE`] calls at a time, and stops at the first failure.
+/// Runs [`CONCURRENT_REQUESTS_MAX`] calls at a time, and stops at the first failure.
 pub(crate) async fn each<T, F>(work: impl IntoIterator<Item = F>) -> Result<Vec<T>, Failure>
 where
     F: Future<Output = Result<T, Failure>>,
 {
-    stream::iter(work).buffered(AT_ONCE).try_collect().await
+    stream::iter(work).buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
 }
 
 /// Turns a refusal with this code into `None`.
@@ -345,7 +345,7 @@ impl<'a> Servers<'a> {
         broker: &Broker,
         topics: &[TopicConfig],
     ) -> Result<(), Failure> {
-        for batch in topics.chunks(BATCH) {
+        for batch in topics.chunks(BATCH_SIZE) {
             let body = json::to_vec(&TopicConfigList { topic_config_list: batch.to_vec() });
             if self.send_if_known(broker, &UpdateAndCreateTopicList {}, body).await?.is_none() {
                 for topic in batch {
@@ -362,7 +362,7 @@ impl<'a> Servers<'a> {
         broker: &Broker,
         groups: &[SubscriptionGroupConfig],
     ) -> Result<(), Failure> {
-        for batch in groups.chunks(BATCH) {
+        for batch in groups.chunks(BATCH_SIZE) {
             let list = SubscriptionGroupConfigList { group_config_list: batch.to_vec() };
             let header = UpdateAndCreateSubscriptionGroupList {};
             if self.send_if_known(broker, &header, json::to_vec(&list)).await?.is_none() {

@@ -32,7 +32,7 @@ pub enum Kind {
 }
 
 /// The kinds that `--leave` accepts.
-const LEAVABLE: [(&str, Kind); 8] = [
+const LEAVE_OPTION_VALUES: [(&str, Kind); 8] = [
     ("dead-letters", Kind::DeadLetters),
     ("unread", Kind::Unread),
     ("delayed", Kind::Delayed),
@@ -99,7 +99,7 @@ impl Wait {
 
     /// The value of `--leave` that ends this wait.
     pub(crate) fn way_out(&self) -> Option<Leave> {
-        let of_kind = LEAVABLE.iter().any(|(_, kind)| *kind == self.kind);
+        let of_kind = LEAVE_OPTION_VALUES.iter().any(|(_, kind)| *kind == self.kind);
         let of_topic = self.topic.clone().filter(|_| self.has_messages()).map(Leave::Topic);
         let of_group = self.group.clone().map(Leave::Group);
         of_kind.then_some(Leave::Kind(self.kind)).or(of_group).or(of_topic)
@@ -126,14 +126,14 @@ impl FromStr for Leave {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let kind = LEAVABLE.iter().find(|(name, _)| *name == text);
+        let kind = LEAVE_OPTION_VALUES.iter().find(|(name, _)| *name == text);
         match (text.split_once(':'), kind) {
             (Some(("group", name)), _) => Ok(Self::Group(name.to_owned())),
             (Some(("topic", name)), _) => Ok(Self::Topic(name.to_owned())),
             (_, Some((_, kind))) => Ok(Self::Kind(*kind)),
             _ => Err(format!(
                 "not group:NAME, topic:NAME or one of {}",
-                LEAVABLE.map(|(name, _)| name).join(", ")
+                LEAVE_OPTION_VALUES.map(|(name, _)| name).join(", ")
             )),
         }
     }
@@ -145,7 +145,7 @@ impl fmt::Display for Leave {
             Self::Group(name) => write!(f, "group:{name}"),
             Self::Topic(name) => write!(f, "topic:{name}"),
             Self::Kind(own) => {
-                let found = LEAVABLE.iter().find(|(_, kind)| kind == own);
+                let found = LEAVE_OPTION_VALUES.iter().find(|(_, kind)| kind == own);
                 f.write_str(found.map_or("", |(name, _)| name))
             }
         }

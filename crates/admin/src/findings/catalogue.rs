@@ -65,7 +65,7 @@ pub(crate) enum Cause {
     Equal,
 }
 
-const DEFAULTS: Kind = Kind {
+const FINDING_DEFAULTS: Kind = Kind {
     name: "",
     code: "",
     about: About::Broker,
@@ -90,7 +90,7 @@ macro_rules! catalogue {
             about: About::$about,
             levels: &$levels,
             $($field: $value,)*
-            ..DEFAULTS
+            ..FINDING_DEFAULTS
         };)*
 
         pub(crate) const ALL: &[&Kind] = &[$(&$name),*];

@@ -22,7 +22,7 @@ pub(crate) use template::Language;
 use template::Value;
 
 /// Most findings with one code that a text or a page shows.
-const PRINTED_MAX: usize = 20;
+const PRINTED_FINDINGS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -253,7 +253,7 @@ impl fmt::Display for Finding {
         if let Some(names) = Value::names(equal.iter().map(|other| other.of())) {
             line("also", &format!("The same is true of {}.", names.text(Language::English)))?;
         }
-        for other in others.iter().take(PRINTED_MAX) {
+        for other in others.iter().take(PRINTED_FINDINGS_MAX) {
             line("also", &format!("{}. {}", other.risk(), other.what()))?;
         }
         line("do", &self.sentence(self.kind.advice, Language::English))?;
@@ -336,12 +336,12 @@ pub(crate) fn text(findings: &[Finding]) -> String {
     for finding in findings {
         let count = counts.entry(finding.code()).or_default();
         *count += 1;
-        if *count <= PRINTED_MAX {
+        if *count <= PRINTED_FINDINGS_MAX {
             let _ = write!(text, "\n{finding}");
         }
     }
-    for (code, count) in counts.into_iter().filter(|(_, count)| *count > PRINTED_MAX) {
-        let more = counted((count - PRINTED_MAX) as i64, "more finding");
+    for (code, count) in counts.into_iter().filter(|(_, count)| *count > PRINTED_FINDINGS_MAX) {
+        let more = counted((count - PRINTED_FINDINGS_MAX) as i64, "more finding");
         let _ = writeln!(text, "\nThe option --json shows {more} with the code {code}.");
     }
     text
@@ -353,7 +353,7 @@ pub(crate) fn first_of_each_code() -> impl FnMut(&Finding) -> bool {
     move |finding| {
         let count = counts.entry(finding.code()).or_default();
         *count += 1;
-        *count <= PRINTED_MAX
+        *count <= PRINTED_FINDINGS_MAX
     }
 }
 

@@ -24,35 +24,35 @@ use crate::survey::{
     Snapshot, Topic,
 };
 
-const HOUR: u64 = 3600;
-const DAY: u64 = 24 * HOUR;
+const HOUR_SECONDS: u64 = 3600;
+const DAY_SECONDS: u64 = 24 * HOUR_SECONDS;
 /// A larger difference between clocks is critical.
-const CLOCK_BROKEN_MS: i64 = 60_000;
+const CLOCK_SKEW_CRITICAL_MS: i64 = 60_000;
 /// A certificate is reported so many days before its end, and is critical in the last ones.
-const CERTIFICATE_DAYS: [i64; 2] = [30, 7];
+const CERTIFICATE_EXPIRY_WARNING_DAYS: [i64; 2] = [30, 7];
 /// A larger lag of a slave is reported.
-const LAG_BYTES: i64 = 16 << 20;
+const SLAVE_LAG_BYTES_MAX: i64 = 16 << 20;
 /// More bytes that wait for dispatch are reported.
-const DISPATCH_BYTES: f64 = 64.0 * 1024.0 * 1024.0;
+const DISPATCH_LAG_BYTES_MAX: f64 = 64.0 * 1024.0 * 1024.0;
 /// A Raft member is reported if it is silent, or does not advance, for this time.
-const MEMBER_MS: u64 = 5000;
+const RAFT_MEMBER_TIMEOUT_MS: u64 = 5000;
 /// A part of the error with which a Raft member ignores a member of another installation.
-const OTHER_ORIGIN: &str = "a member of another group uses this name";
+const FOREIGN_PEER_ERROR: &str = "a member of another group uses this name";
 /// Sends still fail if the last one has failed within this time.
-const FAILING_MS: i64 = 10_000;
+const SEND_FAILURE_WINDOW_MS: i64 = 10_000;
 /// An object store is reported if it fails for half of `tieredStoreCopyMillis`, within these limits.
-const OBJECT_STORE_MS_MIN: u64 = 5000;
-const OBJECT_STORE_MS_MAX: u64 = 30_000;
+const OBJECT_STORE_OUTAGE_MS_MIN: u64 = 5000;
+const OBJECT_STORE_OUTAGE_MS_MAX: u64 = 30_000;
 /// A flush is reported if it is so much later than its settings allow.
-const FLUSH_LATE_MS: f64 = 30_000.0;
+const FLUSH_LAG_MS_MAX: f64 = 30_000.0;
 /// A timer is reported if it is so many seconds behind.
-const TIMER_LATE: f64 = 60.0;
+const TIMER_LAG_SECONDS_MAX: f64 = 60.0;
 /// Fewer retries in a minute can come from one or two messages.
-const RETRIES_MIN: u64 = 10;
+const RETRIES_PER_MINUTE_MIN: u64 = 10;
 /// The open files that `docs/run/sizing.md` asks for.
-const DESCRIPTORS_MIN: f64 = 65_536.0;
+const OPEN_FILES_RECOMMENDED: f64 = 65_536.0;
 /// With fewer open files, one large application can use them up.
-const DESCRIPTORS_FEW: f64 = 8_192.0;
+const OPEN_FILES_MIN: f64 = 8_192.0;
 
 pub(crate) fn apply(snapshot: &Snapshot, bounds: &Bounds) -> Vec<Finding> {
     let namesrv = snapshot.namesrv.as_str().into();
@@ -230,10 +230,11 @@ impl<'a> Rules<'a> {
                 Err(addr) => fill(self.add_as(kind, About::NameServer, addr)),
             };
             if let Some(clock) = clock.filter(is_apart) {
-                let is_broken = clock.ahead_ms.saturating_abs() > CLOCK_BROKEN_MS;
+                let is_broken = clock.ahead_ms.saturating_abs() > CLOCK_SKEW_CRITICAL_MS;
                 add(&CLOCK_APART, &|finding| tell(finding.level_if(is_broken, Critical), clock));
             }
-            let [soon, urgent] = CERTIFICATE_DAYS.map(|days| now + days * DAY as i64 * 1000);
+            let [soon, urgent] =
+                CERTIFICATE_EXPIRY_WARNING_DAYS.map(|days| now + days * DAY_SECONDS as i64 * 1000);
             if let Some(end) = end.filter(|end| *end < soon) {
                 add(&CERTIFICATE, &|finding| {
                     finding.with(if end < now { "ended" } else { "ends" }, Value::Time(end));
@@ -316,24 +317,28 @@ impl<'a> Rules<'a> {
         let is_foreign =
             |it: &&RaftStatus| origin(it).zip(origin(view)).is_some_and(|(a, b)| a != b);
         let members = views().filter(|it| !is_foreign(it)).flat_map(|it| &it.members);
-        let ignored =
-            members.filter(|it| it.error.as_ref().is_some_and(|it| it.contains(OTHER_ORIGIN)));
+        let ignored = members
+            .filter(|it| it.error.as_ref().is_some_and(|it| it.contains(FOREIGN_PEER_ERROR)));
         let foreign = views().filter(is_foreign).map(|it| &it.id).chain(ignored.map(|it| &it.id));
         if let Some(members) = Value::names(foreign.collect::<BTreeSet<_>>()) {
             self.add(&MEMBER_FOREIGN, name).with("members", members);
         }
         self.member_list(name, listed(), view);
         for member in view.members.iter().filter(|it| view.role == "leader" && !it.is_leader) {
-            let finding =
-                if member.silent_millis.or(member.heard_millis).is_none_or(|ms| ms > MEMBER_MS) {
-                    self.add(&MEMBER_SILENT, name)
-                } else if let Some(ms) = member.stalled_millis.filter(|ms| *ms > MEMBER_MS) {
-                    let finding =
-                        self.add(&MEMBER_STALLED, name).with("time", Value::seconds(ms / 1000));
-                    finding.with("bytes", member.lag_bytes.map(|bytes| Value::Bytes(bytes as i64)))
-                } else {
-                    continue;
-                };
+            let finding = if member
+                .silent_millis
+                .or(member.heard_millis)
+                .is_none_or(|ms| ms > RAFT_MEMBER_TIMEOUT_MS)
+            {
+                self.add(&MEMBER_SILENT, name)
+            } else if let Some(ms) = member.stalled_millis.filter(|ms| *ms > RAFT_MEMBER_TIMEOUT_MS)
+            {
+                let finding =
+                    self.add(&MEMBER_STALLED, name).with("time", Value::seconds(ms / 1000));
+                finding.with("bytes", member.lag_bytes.map(|bytes| Value::Bytes(bytes as i64)))
+            } else {
+                continue;
+            };
             finding.with("member", Value::plain(&member.id)).detail(member.error.as_ref());
             finding.with("address", Value::plain(&member.address));
         }
@@ -412,7 +417,8 @@ impl<'a> Rules<'a> {
         if let Some(bytes) = count("commitLogHealedBytes") {
             self.add_for(&LOG_HEALED, broker).with("bytes", Value::Bytes(bytes));
         }
-        if let Some(bytes) = answer.number("dispatchBehindBytes").filter(|it| *it > DISPATCH_BYTES)
+        if let Some(bytes) =
+            answer.number("dispatchBehindBytes").filter(|it| *it > DISPATCH_LAG_BYTES_MAX)
         {
             self.add_for(&DISPATCH_BEHIND, broker).with("bytes", Value::Bytes(bytes as i64));
         }
@@ -441,12 +447,14 @@ impl<'a> Rules<'a> {
     /// The recent failures that no state of the broker explains.
     fn failed_sends(&mut self, broker: &Broker, answer: &Answer) {
         let recent = answer.failed_sends();
-        for (kind, reasons) in [(&SENDS_FAIL, &FAULTS[..]), (&SENDS_REFUSED, &REFUSALS[..])] {
+        for (kind, reasons) in
+            [(&SENDS_FAIL, &SERVER_SEND_FAILURES[..]), (&SENDS_REFUSED, &CLIENT_SEND_FAILURES[..])]
+        {
             let found =
                 || reasons.iter().filter_map(|(name, words)| Some((*recent.get(*name)?, *words)));
             let Some(ago) = found().map(|(ago, _)| ago).min() else { continue };
             self.add_for(kind, broker)
-                .level_if(ago > FAILING_MS, Note)
+                .level_if(ago > SEND_FAILURE_WINDOW_MS, Note)
                 .with("ago", Value::Seconds(ago / 1000))
                 .with("reasons", Value::Words(found().map(|(_, words)| words).collect()));
         }
@@ -464,7 +472,8 @@ impl<'a> Rules<'a> {
         }
         let Some(state) = answer.tiered() else { return };
         let is_disk_filling = answer.retention().is_some_and(|it| waits_for_copy(&it));
-        let tolerated = (state.copy_millis / 2).clamp(OBJECT_STORE_MS_MIN, OBJECT_STORE_MS_MAX);
+        let tolerated =
+            (state.copy_millis / 2).clamp(OBJECT_STORE_OUTAGE_MS_MIN, OBJECT_STORE_OUTAGE_MS_MAX);
         if state.error.is_some() && state.failing_millis >= tolerated {
             self.add_for(&OBJECT_STORE_FAILS, broker)
                 .level_if(is_disk_filling, Critical)
@@ -539,14 +548,16 @@ impl<'a> Rules<'a> {
                 .with("at", Value::Time(at))
                 .further_addrs = others;
         }
-        if let Some(seconds) = answer.number("timerReadBehind").filter(|it| *it > TIMER_LATE) {
+        if let Some(seconds) =
+            answer.number("timerReadBehind").filter(|it| *it > TIMER_LAG_SECONDS_MAX)
+        {
             self.add_for(&TIMERS_LATE, broker).with("time", Value::Seconds(seconds as i64));
         }
         let pauses = ["flushIntervalCommitLog", "flushCommitLogThoroughInterval"];
         let allowed: f64 =
             pauses.iter().filter_map(|key| answer.setting(key)?.parse::<f64>().ok()).sum();
         if let Some(ms) =
-            answer.number(names::UNFLUSHED_MILLIS_KEY).filter(|ms| *ms > allowed + FLUSH_LATE_MS)
+            answer.number(names::UNFLUSHED_MILLIS_KEY).filter(|ms| *ms > allowed + FLUSH_LAG_MS_MAX)
         {
             self.add_for(&FLUSH_LATE, broker).with("time", Value::Seconds(ms as i64 / 1000));
         }
@@ -554,7 +565,9 @@ impl<'a> Rules<'a> {
         let Some(ha) = answer.ha.as_ref().filter(|ha| ha.master) else { return };
         let limit = answer.setting("haMaxGapNotInSync").and_then(|gap| gap.parse().ok());
         let limit: i64 = limit.unwrap_or(256 << 20);
-        for slave in ha.ha_connection_info.iter().filter(|it| it.diff > LAG_BYTES.min(limit)) {
+        for slave in
+            ha.ha_connection_info.iter().filter(|it| it.diff > SLAVE_LAG_BYTES_MAX.min(limit))
+        {
             self.add_for(&REPLICATION_LAG, broker)
                 .level_if(slave.diff > limit, Critical)
                 .with("slave", Value::plain(&slave.addr))
@@ -589,7 +602,7 @@ impl<'a> Rules<'a> {
             finding.with("port", port.filter(|port| !port.is_empty()).map(Value::plain));
             let told = answer.runtime.get(names::NOT_FOLLOWING_KEY);
             let cause =
-                told.map_or(Some(NO_MASTER_KNOWN), |it| cause_in(it, &NOT_FOLLOWING_CAUSES));
+                told.map_or(Some(NO_MASTER_KNOWN_TEXT), |it| cause_in(it, &NOT_FOLLOWING_CAUSES));
             finding.with("cause", cause.map(|words| Value::Words(vec![words]))).detail(told);
         }
     }
@@ -628,7 +641,7 @@ impl<'a> Rules<'a> {
             None => state.refused_in_seconds.map(|seconds| (&DISK_WILL_REFUSE, seconds)),
         };
         let forecast = forecast.filter(|(_, seconds)| {
-            *seconds < DAY && (lacks_copy || !expires_in_time(answer, state, *seconds))
+            *seconds < DAY_SECONDS && (lacks_copy || !expires_in_time(answer, state, *seconds))
         });
         let is_high = used >= state.expired_above_percent;
         let kinds = if state.refuses_sends {
@@ -676,7 +689,7 @@ impl<'a> Rules<'a> {
             let speed = busiest.map(|sums| sums.bytes_per_second as i64).filter(|speed| *speed > 0);
             finding.with("speed", speed.map(Value::Bytes));
             if let Some((_, seconds)) = forecast.filter(|(own, _)| own.name == kind.name) {
-                let mut share = seconds as f64 / (2 * DAY) as f64;
+                let mut share = seconds as f64 / (2 * DAY_SECONDS) as f64;
                 // Soon after a load begins, the forecast's average is still below the topic's rate.
                 if let (Some(speed), average @ 1..) = (speed, state.bytes_per_second) {
                     share *= (average as f64 / speed as f64).min(1.0);
@@ -685,7 +698,7 @@ impl<'a> Rules<'a> {
                 let rate =
                     limited.map(|sums| Value::Count(((sums.per_second * share) as i64).max(1)));
                 finding.with("time", Value::seconds(seconds)).with("rate", rate);
-                finding.level_if(seconds < HOUR, Critical);
+                finding.level_if(seconds < HOUR_SECONDS, Critical);
             }
         }
     }
@@ -706,10 +719,13 @@ impl<'a> Rules<'a> {
         let hours = answer.setting("fileReservedTime").and_then(|hours| hours.parse::<i32>().ok());
         // Such a message is at least 18 hours old, so the group does not keep up in this topic.
         let is_old = hours.is_some_and(|hours| hours >= 24);
-        if !loss.is_early && loss.in_seconds < 6 * HOUR && (is_old || self.is_behind(&loss.group)) {
+        if !loss.is_early
+            && loss.in_seconds < 6 * HOUR_SECONDS
+            && (is_old || self.is_behind(&loss.group))
+        {
             self.add(&UNREAD_EXPIRES, &loss.group)
                 .addr(&broker.addr)
-                .level_if(loss.in_seconds < HOUR, Critical)
+                .level_if(loss.in_seconds < HOUR_SECONDS, Critical)
                 .with("topic", Value::Plain(loss.topic))
                 .with("time", Value::seconds(loss.in_seconds))
                 .with("broker", Value::plain(&broker.key.name))
@@ -723,10 +739,11 @@ impl<'a> Rules<'a> {
             return;
         };
         let is_used_up = open > limit * 0.8;
-        if is_used_up || limit < DESCRIPTORS_MIN {
-            let wanted = if limit < DESCRIPTORS_MIN { DESCRIPTORS_MIN } else { 2.0 * limit };
+        if is_used_up || limit < OPEN_FILES_RECOMMENDED {
+            let wanted =
+                if limit < OPEN_FILES_RECOMMENDED { OPEN_FILES_RECOMMENDED } else { 2.0 * limit };
             self.add_for(&DESCRIPTORS, broker)
-                .level_if(limit < DESCRIPTORS_FEW, Warning)
+                .level_if(limit < OPEN_FILES_MIN, Warning)
                 .level_if(is_used_up, Critical)
                 .with("limit", Value::Count(limit as i64))
                 .with("open", is_used_up.then_some(Value::Count(open as i64)))
@@ -992,7 +1009,10 @@ impl<'a> Rules<'a> {
         }
         let recent = group.sums().fold(Recent::default(), |sum, it| sum.plus(it.recent));
         let is_connected = group.sums().any(|sums| sums.connected_millis.is_some());
-        if is_connected && recent.retries >= RETRIES_MIN && recent.retries > recent.deliveries / 2 {
+        if is_connected
+            && recent.retries >= RETRIES_PER_MINUTE_MIN
+            && recent.retries > recent.deliveries / 2
+        {
             self.add(&MANY_RETRIES, name)
                 .with("retries", Value::count(recent.retries))
                 .with("deliveries", Value::count(recent.deliveries))
@@ -1017,7 +1037,7 @@ impl<'a> Rules<'a> {
     }
 }
 
-const NO_MASTER_KNOWN: Text = ["it knows no master", "它不知道主节点的地址"];
+const NO_MASTER_KNOWN_TEXT: Text = ["it knows no master", "它不知道主节点的地址"];
 
 /// Parts of a slave's own words, as `docs/help/slave-does-not-follow.md` lists them.
 const NOT_FOLLOWING_CAUSES: [(&str, Text); 12] = [
@@ -1032,7 +1052,7 @@ const NOT_FOLLOWING_CAUSES: [(&str, Text); 12] = [
     ("cannot connect", ["it cannot connect", "无法连接主节点"]),
     ("nothing was heard", ["the master is silent", "主节点没有响应"]),
     ("has not answered yet", ["the master is silent", "主节点没有响应"]),
-    ("is not known yet", NO_MASTER_KNOWN),
+    ("is not known yet", NO_MASTER_KNOWN_TEXT),
 ];
 
 const NOT_READY_CAUSES: [(&str, Text); 3] = [
@@ -1050,14 +1070,14 @@ fn cause_in(told: &str, causes: &[(&str, Text)]) -> Option<Text> {
 }
 
 /// The reasons of failed sends that are faults of the cluster, and have no finding of their own.
-const FAULTS: [(&str, Text); 3] = [
+const SERVER_SEND_FAILURES: [(&str, Text); 3] = [
     ("flush_disk_timeout", ["the disk is too slow", "磁盘太慢"]),
     ("flush_slave_timeout", ["the copies are too slow", "副本太慢"]),
     ("other", ["other errors", "其他错误"]),
 ];
 
 /// The reasons of failed sends that lie with a producer or with a setting.
-const REFUSALS: [(&str, Text); 4] = [
+const CLIENT_SEND_FAILURES: [(&str, Text); 4] = [
     ("rate_limit", ["a rate limit", "限速"]),
     ("no_topic", ["a topic does not exist", "主题不存在"]),
     ("no_permission", ["a topic or the broker is closed", "主题或 Broker 不可写"]),
@@ -1067,7 +1087,8 @@ const REFUSALS: [(&str, Text); 4] = [
 /// True if the log stops growing within `seconds`, because its old files expire as fast as new ones come.
 fn expires_in_time(answer: &Answer, state: &RetentionState, seconds: u64) -> bool {
     let fits = || {
-        let reserved = answer.setting("fileReservedTime")?.parse::<f64>().ok()? * HOUR as f64;
+        let reserved =
+            answer.setting("fileReservedTime")?.parse::<f64>().ok()? * HOUR_SECONDS as f64;
         let log = answer.number("commitLogMaxOffset")? - answer.number("commitLogMinOffset")?;
         let oldest = answer.number("earliestMessageTimeStamp").filter(|at| *at > 0.0)?;
         let age = (answer.asked_at.0 as f64 - oldest) / 1000.0;

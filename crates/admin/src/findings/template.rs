@@ -10,7 +10,7 @@ use crate::table::{bytes, number, one_line};
 use crate::time;
 
 /// Longest list of names in a sentence.
-const NAMES_MAX: usize = 5;
+const LISTED_NAMES_MAX: usize = 5;
 
 /// The index of a language in a [`Text`](super::catalogue::Text).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,8 @@ impl Value {
     /// `None` for an empty list.
     pub(crate) fn names(names: impl IntoIterator<Item = impl ToString>) -> Option<Self> {
         let mut names = names.into_iter();
-        let first: Vec<_> = names.by_ref().take(NAMES_MAX).map(|name| name.to_string()).collect();
+        let first: Vec<_> =
+            names.by_ref().take(LISTED_NAMES_MAX).map(|name| name.to_string()).collect();
         (!first.is_empty()).then(|| Self::Names(first, names.count()))
     }
 

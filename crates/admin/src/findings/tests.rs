@@ -628,7 +628,7 @@ fn one_acknowledgement_covers_all_losses_and_all_members() {
 fn many_findings_of_one_code_do_not_push_out_the_others() {
     let many = one(&with_group(5, 0, |_| {}));
     let mut is_shown = first_of_each_code();
-    assert_eq!((0..100).filter(|_| is_shown(&many)).count(), PRINTED_MAX);
+    assert_eq!((0..100).filter(|_| is_shown(&many)).count(), PRINTED_FINDINGS_MAX);
     assert!(is_shown(&one(&with_group(50_000, 1, |_| {}))));
 }
 

@@ -14,19 +14,19 @@ use skua_protocol::request::{
 
 use super::plan::{Plan, RouteDeletion};
 use super::state::State;
-use crate::client::{self, AT_ONCE, Cluster};
+use crate::client::{self, CONCURRENT_REQUESTS_MAX, Cluster};
 use crate::commands::kv;
 use crate::failure::Failure;
 use crate::table::number;
 use crate::topics;
 
 /// The names in one request. A broker must be able to answer within the time limit of a call.
-const BATCH: usize = 500;
+const BATCH_SIZE: usize = 500;
 /// Each deletion waits for the broker's disk.
-const DELETION_BATCH: usize = 50;
+const DELETION_BATCH_SIZE: usize = 50;
 
-const DELETED_TOPICS: &str = "deleted topics";
-const NAME_SERVERS: &str = "the name servers";
+const DELETED_TOPICS_LABEL: &str = "deleted topics";
+const NAME_SERVERS_LABEL: &str = "the name servers";
 
 /// Makes the changes of a plan.
 pub(crate) struct Executor<'a> {
@@ -55,7 +55,7 @@ impl<'a> Executor<'a> {
             let completed = self.completed();
             let done = if completed.is_empty() { "nothing".to_owned() } else { completed.join("; ") };
             // The next run finds only the topics that brokers still have.
-            let has_deleted = self.steps.iter().any(|(work, _, count)| *work == DELETED_TOPICS && *count > 0);
+            let has_deleted = self.steps.iter().any(|(work, _, count)| *work == DELETED_TOPICS_LABEL && *count > 0);
             let routes = ". `mqadmin deleteTopic` removes the routes of topics that no broker has any more";
             let routes = if has_deleted { routes } else { "" };
             Failure::other(format!(
@@ -76,7 +76,7 @@ impl<'a> Executor<'a> {
         // A broker would set the flag of an ordered topic again while its list exists.
         let (removed, written): (Vec<_>, Vec<_>) =
             plan.order_lists.iter().partition(|it| it.1.is_empty());
-        self.begin("removed order lists", NAME_SERVERS);
+        self.begin("removed order lists", NAME_SERVERS_LABEL);
         self.each(removed, async |(topic, _)| kv::remove(cluster, ORDER_TOPIC_CONFIG, topic).await)
             .await?;
         for &(name, addr, requests) in &brokers {
@@ -88,7 +88,7 @@ impl<'a> Executor<'a> {
                 .batches(
                     addr,
                     &UpdateAndCreateSubscriptionGroupList {},
-                    requests.groups.chunks(BATCH),
+                    requests.groups.chunks(BATCH_SIZE),
                     body,
                 )
                 .await?;
@@ -102,7 +102,12 @@ impl<'a> Executor<'a> {
             self.begin("saved topics", name);
             let body = |all: &[_]| to_vec(&TopicConfigList { topic_config_list: all.to_vec() });
             let rest = self
-                .batches(addr, &UpdateAndCreateTopicList {}, requests.topics.chunks(BATCH), body)
+                .batches(
+                    addr,
+                    &UpdateAndCreateTopicList {},
+                    requests.topics.chunks(BATCH_SIZE),
+                    body,
+                )
                 .await?;
             self.each(rest, async |it| cluster.put_topic(addr, it).await).await?;
             self.begin("saved pop modes", name);
@@ -112,7 +117,7 @@ impl<'a> Executor<'a> {
             })
             .await?;
         }
-        self.begin("saved order lists", NAME_SERVERS);
+        self.begin("saved order lists", NAME_SERVERS_LABEL);
         self.each(written, async |(topic, list)| {
             kv::put(cluster, ORDER_TOPIC_CONFIG, topic, list).await
         })
@@ -125,14 +130,14 @@ impl<'a> Executor<'a> {
             .await?;
         }
         for &(name, addr, requests) in &brokers {
-            self.begin(DELETED_TOPICS, name);
+            self.begin(DELETED_TOPICS_LABEL, name);
             let body =
                 |all: &[_]| to_vec(&TopicList { broker_addr: None, topic_list: all.to_vec() });
             let rest = self
                 .batches(
                     addr,
                     &DeleteTopicInBrokerList {},
-                    requests.deleted_topics.chunks(DELETION_BATCH),
+                    requests.deleted_topics.chunks(DELETION_BATCH_SIZE),
                     body,
                 )
                 .await?;
@@ -148,7 +153,7 @@ impl<'a> Executor<'a> {
                 .batches(
                     addr,
                     &DeleteSubscriptionGroupList {},
-                    requests.deleted_groups.chunks(DELETION_BATCH),
+                    requests.deleted_groups.chunks(DELETION_BATCH_SIZE),
                     body,
                 )
                 .await?;
@@ -158,7 +163,7 @@ impl<'a> Executor<'a> {
             };
             self.each(rest, async |it| cluster.broker(addr, &header(it)).await).await?;
         }
-        self.begin("deleted routes", NAME_SERVERS);
+        self.begin("deleted routes", NAME_SERVERS_LABEL);
         self.delete_routes(&Vec::from_iter(&plan.routes)).await?;
         // The next command of a script needs the routes.
         for &(name, _, requests) in &brokers {
@@ -239,7 +244,7 @@ impl<'a> Executor<'a> {
             }
             result
         };
-        for routes in routes.chunks(AT_ONCE) {
+        for routes in routes.chunks(CONCURRENT_REQUESTS_MAX) {
             let answers =
                 client::all(routes.iter().map(|(topic, route)| delete(topic, route))).await;
             self.count(answers.iter().flatten().count());

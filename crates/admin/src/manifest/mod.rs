@@ -203,10 +203,11 @@ fn flow(value: &Value) -> String {
 
 /// Quotes every text that some YAML reader would take for something else.
 fn scalar(text: &str) -> String {
-    const WORDS: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
+    const YAML_RESERVED_WORDS: [&str; 9] =
+        ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
     let is_plain = text.starts_with(|first: char| first.is_ascii_alphabetic())
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-.".contains(letter))
-        && !WORDS.iter().any(|word| text.eq_ignore_ascii_case(word));
+        && !YAML_RESERVED_WORDS.iter().any(|word| text.eq_ignore_ascii_case(word));
     if is_plain { text.to_owned() } else { Value::from(text).to_string() }
 }
 

@@ -310,8 +310,9 @@ impl<'a> Planner<'a> {
             altered.iter().zip(client::several(stats).await)
         {
             let stats = stats?;
-            for text in
-                topics::warnings(old, new, &stats).iter().filter(|it| *it != topics::KEYS_MOVE)
+            for text in topics::warnings(old, new, &stats)
+                .iter()
+                .filter(|it| *it != topics::KEY_REMAPPING_WARNING)
             {
                 self.plan.warnings.add_at(broker.name(), format!("topic {name}: {text}."));
             }
@@ -392,7 +393,9 @@ impl<'a> Planner<'a> {
                 }
             }
             if is_ordered && stays_writable {
-                self.plan.warnings.add(format!("Topic {topic}: {}.", topics::KEYS_MOVE));
+                self.plan
+                    .warnings
+                    .add(format!("Topic {topic}: {}.", topics::KEY_REMAPPING_WARNING));
                 let harm = "new messages may overtake them";
                 hazards.extend(copies.iter().map(|&(broker, _)| Hazard {
                     broker,

@@ -17,11 +17,11 @@ use skua_protocol::names::{self, MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE, SystemTopic
 
 use super::members::{self, Members};
 use crate::access::{self, Rule};
-use crate::topics::{self, Access, QUEUES};
+use crate::topics::{self, Access, DEFAULT_QUEUE_COUNT};
 
-const ANY_INT: std::ops::RangeInclusive<i32> = i32::MIN..=i32::MAX;
-const ANY_LONG: std::ops::RangeInclusive<i64> = i64::MIN..=i64::MAX;
-const QUEUE_COUNTS: std::ops::RangeInclusive<i32> = 0..=QueueCount::MAX;
+const INT_RANGE: std::ops::RangeInclusive<i32> = i32::MIN..=i32::MAX;
+const LONG_RANGE: std::ops::RangeInclusive<i64> = i64::MIN..=i64::MAX;
+const QUEUE_COUNT_RANGE: std::ops::RangeInclusive<i32> = 0..=QueueCount::MAX;
 
 /// The program of a broker, which decides the settings that it can keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ pub(crate) struct Topic(pub TopicConfig);
 /// The bits of `perm` that the file has.
 const PERM_BITS: i32 = Access::ReadWrite as i32 | PERM_INHERIT;
 /// The values that these attributes have if they are not set.
-const IMPLIED_ATTRIBUTES: [(&str, &str); 3] =
+const DEFAULT_ATTRIBUTES: [(&str, &str); 3] =
     [(MESSAGE_TYPE, "NORMAL"), (QUEUE_TYPE, "SimpleCQ"), (CLEANUP_POLICY, "DELETE")];
 
 impl Topic {
@@ -116,9 +116,9 @@ impl Topic {
 
     /// Whether brokers, proxies or groups own a topic of this name on every broker.
     pub(crate) fn is_system(name: &str) -> bool {
-        static FIXED: std::sync::LazyLock<SystemTopics> =
+        static SYSTEM_TOPICS: std::sync::LazyLock<SystemTopics> =
             std::sync::LazyLock::new(|| SystemTopics::new("", "", None));
-        FIXED.contains(name)
+        SYSTEM_TOPICS.contains(name)
             || names::is_of_group(name)
             || name.starts_with(names::LMQ_PREFIX)
             || name.starts_with(names::SYSTEM_TOPIC_PREFIX_UPPER)
@@ -129,7 +129,7 @@ impl Topic {
 
 impl Default for Topic {
     fn default() -> Self {
-        Self(TopicConfig::new("", QUEUES, Access::ReadWrite as i32))
+        Self(TopicConfig::new("", DEFAULT_QUEUE_COUNT, Access::ReadWrite as i32))
     }
 }
 
@@ -145,7 +145,7 @@ impl Spec for Topic {
     }
 
     fn read(members: &Members<'_>) -> Result<Self, Mistake> {
-        let queues = members.number("queues", QUEUES, QUEUE_COUNTS)?;
+        let queues = members.number("queues", DEFAULT_QUEUE_COUNT, QUEUE_COUNT_RANGE)?;
         let access = members.word("access", &["read-write", "read", "write", "none"])?;
         let access = access.and_then(|word| Access::from_str(word, true).ok());
         let inherit = if members.flag("inherit", false)? { PERM_INHERIT } else { 0 };
@@ -164,8 +164,8 @@ impl Spec for Topic {
             read_queue_nums: queues.into(),
             topic_filter_type: filter.and_then(TopicFilterType::from_name).unwrap_or_default(),
             topic_name: String::new(),
-            topic_sys_flag: members.number("sysFlag", 0, ANY_INT)?,
-            write_queue_nums: members.number("writeQueues", queues, QUEUE_COUNTS)?.into(),
+            topic_sys_flag: members.number("sysFlag", 0, INT_RANGE)?,
+            write_queue_nums: members.number("writeQueues", queues, QUEUE_COUNT_RANGE)?.into(),
         }))
     }
 
@@ -189,7 +189,7 @@ impl Spec for Topic {
         let mut new = self.0.clone();
         if let Some(Self(old)) = old {
             new.perm = new.perm & PERM_BITS | old.perm & !PERM_BITS;
-            for (name, implied) in IMPLIED_ATTRIBUTES {
+            for (name, implied) in DEFAULT_ATTRIBUTES {
                 let is_implied = |of: &Attributes| of.get(name).is_none_or(|it| it == implied);
                 if is_implied(&old.attributes) && is_implied(&new.attributes) {
                     new.attributes.remove(name);
@@ -284,7 +284,7 @@ fn read_subscription(node: &Node) -> Result<SimpleSubscriptionData, Mistake> {
         topic: members.required("topic")?,
         expression: members.text("expression")?.unwrap_or("*".into()),
         expression_type: members.text("expressionType")?.unwrap_or("TAG".into()),
-        version: members.number("version", 0, ANY_LONG)?,
+        version: members.number("version", 0, LONG_RANGE)?,
     })
 }
 
@@ -313,29 +313,29 @@ impl Spec for Group {
             (usual.consume_timeout_minute, usual.which_broker_when_consume_slowly);
         let mut group = Self::of(SubscriptionGroupConfig {
             attributes: read_attributes(members, &GROUP_ATTRIBUTES)?,
-            broker_id: members.number("brokerId", usual.broker_id, ANY_LONG)?,
+            broker_id: members.number("brokerId", usual.broker_id, LONG_RANGE)?,
             consume_broadcast_enable: members.flag("broadcast", true)?,
             consume_enable: members.flag("enabled", true)?,
             consume_from_min_enable: members.flag("consumeFromMin", true)?,
             consume_message_orderly: members.flag("ordered", false)?,
-            consume_timeout_minute: members.number("consumeTimeoutMinutes", minutes, ANY_INT)?,
+            consume_timeout_minute: members.number("consumeTimeoutMinutes", minutes, INT_RANGE)?,
             group_name: String::new(),
             group_retry_policy: policy.unwrap_or_default(),
-            group_sys_flag: members.number("sysFlag", 0, ANY_INT)?,
+            group_sys_flag: members.number("sysFlag", 0, INT_RANGE)?,
             notify_consumer_ids_changed_enable: members.flag("notifyConsumers", true)?,
             retry_max_times: members.number("retries", usual.retry_max_times, -1..=i32::MAX)?,
-            retry_queue_nums: members.number("retryQueues", 1, QUEUE_COUNTS)?.into(),
+            retry_queue_nums: members.number("retryQueues", 1, QUEUE_COUNT_RANGE)?.into(),
             subscription_data_set: subscriptions.map(BTreeSet::from_iter),
             which_broker_when_consume_slowly: members.number(
                 "brokerIdWhenSlow",
                 slow_id,
-                ANY_LONG,
+                LONG_RANGE,
             )?,
         });
         members.list("pop", |node| {
             let members = Members::of(node, &["topic", "shareQueues"])?;
             let topic = members.get("topic").ok_or_else(|| members.missing("topic"))?;
-            let shared = members.number("shareQueues", 0, ANY_INT)?;
+            let shared = members.number("shareQueues", 0, INT_RANGE)?;
             match group.pop.insert(read_topic_name("topic", topic)?, shared) {
                 Some(_) => Err(members.mistake("topic", "`pop` has this topic already")),
                 None => Ok(()),
@@ -472,7 +472,7 @@ impl RuleSpec {
     }
 
     fn read(node: &Node) -> Result<(RuleKey, Self), Mistake> {
-        const ACTIONS: [&str; 8] =
+        const ACL_ACTIONS: [&str; 8] =
             ["pub", "sub", "create", "update", "delete", "get", "list", "all"];
         let members = Members::of(node, &["resource", "allow", "deny", "from", "default"])?;
         let given = members.required("resource")?;
@@ -482,7 +482,7 @@ impl RuleSpec {
             members.mistake("resource", format!("`{}` is not {forms}", shown(&given)))
         })?;
         let actions =
-            |key| members.list(key, |it| members::word(key, it, &ACTIONS).map(String::from));
+            |key| members.list(key, |it| members::word(key, it, &ACL_ACTIONS).map(String::from));
         let (denies, actions) = match (actions("allow")?, actions("deny")?) {
             (Some(actions), None) if !actions.is_empty() => (false, actions),
             (None, Some(actions)) if !actions.is_empty() => (true, actions),

@@ -197,7 +197,7 @@ impl BrokerState {
         let runtime = cluster.runtime(addr).await?;
         let software = match runtime.get("brokerVersion").and_then(|it| it.parse().ok()) {
             _ if runtime.contains_key(SKUA_VERSION) => Software::Skua,
-            Some(version) if client::VERSIONS_4.contains(&version) => Software::RocketMq4,
+            Some(version) if client::ROCKETMQ_4_VERSIONS.contains(&version) => Software::RocketMq4,
             _ => Software::RocketMq5,
         };
         let mut state = Self {

@@ -299,7 +299,7 @@ impl Facts {
         let groups =
             Vec::from_iter(cluster.groups(addr).await?.subscription_group_table.into_keys());
         // A silent broker must not cost one time limit for each group.
-        for groups in groups.chunks(client::AT_ONCE) {
+        for groups in groups.chunks(client::CONCURRENT_REQUESTS_MAX) {
             let answers = client::all(groups.iter().map(|it| cluster.consumers(addr, it))).await;
             for (group, answer) in groups.iter().zip(answers) {
                 for consumer in answer?.connection_set {

@@ -7,12 +7,12 @@ use skua_config::Role;
 
 use super::facts::{self, Facts, Member, ReplicaSet, Server};
 use super::keys::Judgement;
-use super::state::POP_KEY;
+use super::state::POP_KV_ENABLE_KEY;
 use crate::table::counted;
 use crate::text::version_name;
 
 /// Most names in one sentence.
-const NAMES_MAX: usize = 10;
+const LISTED_NAMES_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -75,8 +75,8 @@ pub(crate) fn of(facts: &Facts) -> Vec<Finding> {
 
 /// `a, b and 3 more`
 pub(crate) fn some_of<T: AsRef<str>>(names: &[T]) -> String {
-    let shown = Vec::from_iter(names.iter().take(NAMES_MAX).map(AsRef::as_ref)).join(", ");
-    match names.len().saturating_sub(NAMES_MAX) {
+    let shown = Vec::from_iter(names.iter().take(LISTED_NAMES_MAX).map(AsRef::as_ref)).join(", ");
+    match names.len().saturating_sub(LISTED_NAMES_MAX) {
         0 => shown,
         more => format!("{shown} and {more} more"),
     }
@@ -226,7 +226,7 @@ impl Findings {
                 "RocketMQ ignores aclEnable=true, but Skua would obey it",
             ),
             (
-                config.has_rocksdb_tables() || config.is_on(POP_KEY),
+                config.has_rocksdb_tables() || config.is_on(POP_KV_ENABLE_KEY),
                 Verdict::Differs,
                 "consumers can get messages again that they have finished since the preparation",
             ),

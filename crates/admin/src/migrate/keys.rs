@@ -12,7 +12,7 @@ use super::state::Config;
 
 /// The values that a broker of RocketMQ has by itself, where Skua's table has another default or no
 /// row. The first one is computed at each start. The others are those of 4.9.8.
-const JAVAS_OWN: [(&str, &str); 12] = [
+const JAVA_DEFAULTS: [(&str, &str); 12] = [
     ("bitMapLengthConsumeQueueExt", "112"),
     ("autoDeleteUnusedStats", "false"),
     ("commercialBigCount", "1"),
@@ -27,7 +27,7 @@ const JAVAS_OWN: [(&str, &str); 12] = [
     ("transactionCheckInterval", "60000"),
 ];
 /// These keys describe one member or its files, so a new broker does not inherit them.
-const OF_ONE_MEMBER: [&str; 6] = [
+const PER_REPLICA_KEYS: [&str; 6] = [
     "brokerPermission",
     "preferredLeaderId",
     "asyncLearner",
@@ -35,7 +35,7 @@ const OF_ONE_MEMBER: [&str; 6] = [
     "brokerRole",
     "startAcceptSendRequestTimeStamp",
 ];
-const SOURCE: &str = "the configuration";
+const CONFIG_SOURCE_LABEL: &str = "the configuration";
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Judgement {
@@ -61,7 +61,7 @@ fn rows(key: &str) -> impl Iterator<Item = &'static Key> {
 pub(crate) fn judge(role: Role, config: Config<'_>, ignored: impl Fn(&str) -> bool) -> Judgement {
     let env = Environment::default();
     let is_default = |key: &str, value: &str| {
-        JAVAS_OWN.contains(&(key, value))
+        JAVA_DEFAULTS.contains(&(key, value))
             || rows(key).any(|row| row.default(&env).unwrap_or_default() == value)
             // Java prints the address of an object.
             || rows(key).any(|row| row.effect == Effect::Unset)
@@ -76,7 +76,7 @@ pub(crate) fn judge(role: Role, config: Config<'_>, ignored: impl Fn(&str) -> bo
     }
     let mut judged = Judgement::default();
     let warnings = loop {
-        let mut file = Properties::parse(b"", SOURCE);
+        let mut file = Properties::parse(b"", CONFIG_SOURCE_LABEL);
         keys.iter().for_each(|(key, value)| file.push(key, value.trim()));
         let error = match Settings::load(role, &file, &[], &env) {
             Ok((_, warnings)) => break warnings,
@@ -113,7 +113,7 @@ pub(crate) fn judge(role: Role, config: Config<'_>, ignored: impl Fn(&str) -> bo
     keys.retain(|key, _| {
         rows(key).next().is_some_and(is_shared)
             && !is_secret(key)
-            && !OF_ONE_MEMBER.contains(&key.as_str())
+            && !PER_REPLICA_KEYS.contains(&key.as_str())
     });
     judged.inherited = keys;
     judged
@@ -131,6 +131,6 @@ fn refused_key(error: &ConfigError) -> Option<&str> {
 }
 
 fn without_position(text: &str) -> String {
-    let rest = text.strip_prefix(SOURCE).and_then(|rest| rest.split_once(": "));
+    let rest = text.strip_prefix(CONFIG_SOURCE_LABEL).and_then(|rest| rest.split_once(": "));
     rest.map_or(text, |(_, rest)| rest).to_owned()
 }

@@ -9,9 +9,9 @@ use skua_protocol::names::ROCKSDB_HALF_TOPIC;
 use crate::client::Cluster;
 use crate::failure::Failure;
 
-pub const POP_KEY: &str = "popConsumerKVServiceEnable";
+pub const POP_KV_ENABLE_KEY: &str = "popConsumerKVServiceEnable";
 /// Advice for a broker with offsets in RocksDB, because Skua gets those of the preparation.
-pub const KEEP_OFFSETS: &str = "Until RocketMQ stops, reset no offsets, and start no group on a new \
+pub const KEEP_OFFSETS_ADVICE: &str = "Until RocketMQ stops, reset no offsets, and start no group on a new \
                                 topic, because that group could skip messages in Skua.";
 
 /// The answer of a server to the request for its configuration.

@@ -11,7 +11,7 @@ use skua_protocol::names::MASTER_ID;
 
 use super::facts::{ControllerGroup, Facts, Member, ReplicaSet, Server};
 use super::findings::some_of;
-use super::state::{KEEP_OFFSETS, POP_KEY};
+use super::state::{KEEP_OFFSETS_ADVICE, POP_KV_ENABLE_KEY};
 use crate::client::{ClientRefresh, split_addresses};
 use crate::table::one_line;
 
@@ -21,10 +21,10 @@ const RESTART_SECONDS: u64 = 35;
 const REBUILT_BYTES_PER_SECOND: u64 = 100 << 20;
 /// Requests wait this long while a role moves.
 const SWITCH_SECONDS: u64 = 2;
-const ACCOUNT_KEY: &str = "innerClientAuthenticationCredentials";
-const NO_CHANGE: &str = "Nothing has changed.";
-const START_JAVA: &str = "Start RocketMQ again.";
-const BACK_TO_JAVA: &str = "Stop Skua with SIGTERM, and start RocketMQ with the same file.";
+const CREDENTIALS_KEY: &str = "innerClientAuthenticationCredentials";
+const NO_CHANGE_TEXT: &str = "Nothing has changed.";
+const START_JAVA_ADVICE: &str = "Start RocketMQ again.";
+const ROLLBACK_ADVICE: &str = "Stop Skua with SIGTERM, and start RocketMQ with the same file.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -192,7 +192,7 @@ impl Steps<'_> {
 
     fn wait(&mut self, text: String, target: &str) -> &mut Step {
         let facts = self.facts;
-        let step = self.add(Action::Wait, text, NO_CHANGE);
+        let step = self.add(Action::Wait, text, NO_CHANGE_TEXT);
         step.skua(&["migrate", "wait", target, "-n", &facts.namesrv])
     }
 
@@ -211,13 +211,18 @@ impl Steps<'_> {
 
     fn check_file(&mut self, server: &Target) {
         let text = format!("On the machine of {server}, check that Skua accepts its file.");
-        self.add(Action::Run, text, NO_CHANGE).on(server).skua(&[server.kind, "-c", "FILE", "-p"]);
+        self.add(Action::Run, text, NO_CHANGE_TEXT).on(server).skua(&[
+            server.kind,
+            "-c",
+            "FILE",
+            "-p",
+        ]);
     }
 
     fn stop(&mut self, server: &Target, more: &str) -> &mut Step {
         let text =
             format!("Stop {server} with SIGTERM, and wait until its process has ended.{more}");
-        self.add(Action::Stop, text, START_JAVA).on(server)
+        self.add(Action::Stop, text, START_JAVA_ADVICE).on(server)
     }
 
     fn start(&mut self, server: &Target, back: &str) {
@@ -230,7 +235,7 @@ impl Steps<'_> {
         self.check_file(target);
         self.stop(target, " Running clients keep their routes.");
         self.withhold_routes(target);
-        self.start(target, BACK_TO_JAVA);
+        self.start(target, ROLLBACK_ADVICE);
         self.wait_for_routes(target);
     }
 
@@ -246,9 +251,9 @@ impl Steps<'_> {
              clients that ask it cannot start in these {seconds} s."
         );
         let mut members = self.facts.sets.iter().flat_map(ReplicaSet::java_members);
-        if members.any(|it| it.config().get(ACCOUNT_KEY).is_some() && it.config().has_users()) {
+        if members.any(|it| it.config().get(CREDENTIALS_KEY).is_some() && it.config().has_users()) {
             text += &format!(
-                " Also copy {ACCOUNT_KEY} and initAuthenticationUser from a broker's file. \
+                " Also copy {CREDENTIALS_KEY} and initAuthenticationUser from a broker's file. \
                  Otherwise it refuses RocketMQ's brokers on the way back."
             );
         }
@@ -325,8 +330,10 @@ impl Steps<'_> {
 
     fn prepare(&mut self, server: &Target, member: &Member, purpose: &str) {
         let text = format!("On the machine of {server}, {purpose}");
-        let back = if member.config().is_on(POP_KEY) {
-            format!("RocketMQ now keeps pops in its log. To undo that, set {POP_KEY}=true again.")
+        let back = if member.config().is_on(POP_KV_ENABLE_KEY) {
+            format!(
+                "RocketMQ now keeps pops in its log. To undo that, set {POP_KV_ENABLE_KEY}=true again."
+            )
         } else {
             "RocketMQ has not changed.".to_owned()
         };
@@ -341,7 +348,7 @@ impl Steps<'_> {
                            Do the next step soon, and change no topic, group or user until then."
                 .to_owned();
         if config.has_rocksdb_tables() {
-            purpose = format!("{purpose} {KEEP_OFFSETS}");
+            purpose = format!("{purpose} {KEEP_OFFSETS_ADVICE}");
         }
         self.prepare(server, member, &purpose);
         let stopped = self.stop(server, stop).number - 1;
@@ -372,7 +379,7 @@ impl Steps<'_> {
             config.is("indexFileWriteEnable", "false").then(|| "indexFileWriteEnable".into()),
         );
         let mut back = if rocksdb.is_empty() {
-            BACK_TO_JAVA.to_owned()
+            ROLLBACK_ADVICE.to_owned()
         } else {
             "If Skua says that the preparation is out of date, start RocketMQ and prepare again. \
              After any other failure, do not start RocketMQ with the keys for RocksDB. Later: stop \

@@ -18,11 +18,11 @@ use crate::client::route::master_addr;
 use crate::client::{CALL_TIMEOUT, Cluster, NameServers, split_addresses};
 use crate::failure::{ACCOUNT_ADVICE, Failure, Role};
 
-const AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A slave has caught up if it gets its master's newest record within this time.
 const LAG_MAX: Duration = Duration::from_secs(1);
 /// The shortest time between two notes about the wait.
-const NOTE: Duration = Duration::from_secs(10);
+const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -68,11 +68,11 @@ async fn wait(args: &Args) -> Result<(), Failure> {
                  Read the server's log, and wait again or go back"
             )));
         }
-        if noted.elapsed() >= NOTE {
+        if noted.elapsed() >= PROGRESS_REPORT_INTERVAL {
             eprintln!("waiting: {}", crate::table::one_line(&cause));
             noted = Instant::now();
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     tokio::time::sleep(Duration::from_secs(args.client_refresh.unwrap_or(0).into())).await;
     Ok(())
@@ -205,7 +205,7 @@ async fn broker(cluster: &Cluster, addr: &str, config: Config<'_>) -> Result<(),
             break;
         }
         require(started.elapsed() < LAG_MAX, || format!("it is {lag} bytes behind {master}"))?;
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     if !config.is_on("enableControllerMode") || config.is_on("asyncLearner") {
         return Ok(());

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::failure::Failure;
 
-const SYSTEM: &str = "/etc/skua/mqadmin.conf";
-const KEYS: &str = "namesrvAddr, timeoutSeconds or json";
+const SYSTEM_CONFIG_PATH: &str = "/etc/skua/mqadmin.conf";
+const KNOWN_KEYS_TEXT: &str = "namesrvAddr, timeoutSeconds or json";
 /// Largest time limit in seconds, because a longer one is a typing error.
 const TIMEOUT_MAX: f64 = 3600.0;
 
@@ -37,7 +37,7 @@ pub fn path() -> Option<PathBuf> {
         return Some(named.into());
     }
     let own = folder().map(|folder| folder.join("mqadmin.conf"));
-    own.into_iter().chain([PathBuf::from(SYSTEM)]).find(|path| path.is_file())
+    own.into_iter().chain([PathBuf::from(SYSTEM_CONFIG_PATH)]).find(|path| path.is_file())
 }
 
 /// Reads a time limit such as `5` or `0.5`.
@@ -85,7 +85,7 @@ impl Defaults {
                         .parse()
                         .map_err(|_| (number, format!("`{value}` is not true or false")))?;
                 }
-                _ => return Err((number, format!("`{key}` is not {KEYS}"))),
+                _ => return Err((number, format!("`{key}` is not {KNOWN_KEYS_TEXT}"))),
             }
         }
         Ok(defaults)

@@ -5,9 +5,9 @@ use std::fmt::Write;
 use super::help;
 use crate::command::SubCommand;
 use crate::commands::COMMANDS;
-use crate::options::{OWN, Syntax};
+use crate::options::{SKUA_OPTIONS, Syntax};
 
-const HEAD: &str = "\
+const PAGE_INTRODUCTION: &str = "\
 # mqadmin
 
 This page lists every command of `mqadmin` with its options and the fields of its JSON answer.
@@ -18,7 +18,7 @@ Names, options and printed columns are those of RocketMQ 5.5.0's `mqadmin`. All 
 |---|---|
 ";
 
-const MIDDLE: &str = "
+const PAGE_MIDDLE_TEXT: &str = "
 Exit status: 0 if the command succeeded; 1 if it failed, with the cause and the address in one line on the error output; 2 if the command line is wrong, or if Skua does not have the feature.
 
 The name servers come from `-n`, else from the environment variable `NAMESRV_ADDR` or a [context](command-line.md#contexts), else from the file with default options. Without all of these, the name server is `127.0.0.1:9876`. The path of that file is `$SKUA_MQADMIN_CONF`, else `~/.config/skua/mqadmin.conf`, else `/etc/skua/mqadmin.conf`:
@@ -38,13 +38,13 @@ With `--json` every answer is one line with one JSON value; a command that does 
 ";
 
 pub fn page() -> String {
-    let mut page = HEAD.to_owned();
-    for opt in &OWN {
+    let mut page = PAGE_INTRODUCTION.to_owned();
+    for opt in &SKUA_OPTIONS {
         let value = if opt.takes_value { " SECONDS" } else { "" };
         // Writing to a String cannot fail.
         let _ = writeln!(page, "| `--{}{value}` | {} |", opt.long, opt.help);
     }
-    page.push_str(MIDDLE);
+    page.push_str(PAGE_MIDDLE_TEXT);
     for command in COMMANDS {
         let _ = writeln!(page, "## {}\n\n{}\n", command.name, command.about);
         let usage = help::usage(command.name, &Syntax::new(command.options));

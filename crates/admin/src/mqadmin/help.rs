@@ -1,9 +1,9 @@
 //! The usage text in the layout of commons-cli's `HelpFormatter`, 110 columns wide.
 
 use crate::command::SubCommand;
-use crate::options::{OWN, Opt, Syntax};
+use crate::options::{Opt, SKUA_OPTIONS, Syntax};
 
-const WIDTH: usize = 110;
+const HELP_WIDTH: usize = 110;
 const LEFT_PAD: usize = 1;
 const DESCRIPTION_PAD: usize = 3;
 
@@ -11,8 +11,8 @@ const DESCRIPTION_PAD: usize = 3;
 pub(crate) fn full(command: &SubCommand) -> String {
     let mut text = usage(command.name, &Syntax::new(command.options));
     text.push_str("beyond RocketMQ's:\n");
-    let widest = OWN.iter().map(|opt| names(opt).len()).max().unwrap_or(0);
-    for opt in &OWN {
+    let widest = SKUA_OPTIONS.iter().map(|opt| names(opt).len()).max().unwrap_or(0);
+    for opt in &SKUA_OPTIONS {
         let line = format!("{:widest$}{:DESCRIPTION_PAD$}{}", names(opt), "", opt.help);
         wrap(&line, widest + DESCRIPTION_PAD, &mut text);
     }
@@ -78,18 +78,18 @@ fn names(opt: &Opt) -> String {
     text
 }
 
-/// Breaks `line` at blanks so that no part is longer than [`WIDTH`], and indents all parts but the
+/// Breaks `line` at blanks so that no part is longer than [`HELP_WIDTH`], and indents all parts but the
 /// first.
 fn wrap(line: &str, indent: usize, out: &mut String) {
     let mut rest = line.trim_end().to_owned();
     let mut first = true;
     loop {
         let width = rest.chars().count();
-        let break_at = if width <= WIDTH {
+        let break_at = if width <= HELP_WIDTH {
             None
         } else {
             let skip = if first { 0 } else { indent };
-            let limit = rest.char_indices().nth(WIDTH).map_or(rest.len(), |(at, _)| at);
+            let limit = rest.char_indices().nth(HELP_WIDTH).map_or(rest.len(), |(at, _)| at);
             let end = (limit + 1).min(rest.len());
             let head = rest.get(..end).unwrap_or(&rest);
             head.rfind(' ').filter(|&at| at > skip).or(Some(limit))

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use defaults::Defaults;
 
-use crate::client::{CALL_TIMEOUT, Cluster, LOCAL, split_addresses};
+use crate::client::{CALL_TIMEOUT, Cluster, LOCAL_NAMESRV_ADDR, split_addresses};
 use crate::command::{Context, SubCommand};
 use crate::commands::COMMANDS;
 use crate::failure::Failure;
@@ -177,7 +177,10 @@ fn settings(
     };
     let list = given.get("n").map(str::to_owned);
     Ok(Settings {
-        name_servers: list.or(name_servers).or(defaults.name_servers).unwrap_or(LOCAL.into()),
+        name_servers: list
+            .or(name_servers)
+            .or(defaults.name_servers)
+            .unwrap_or(LOCAL_NAMESRV_ADDR.into()),
         timeout,
         json: given.has("json") || defaults.json,
     })

@@ -25,7 +25,7 @@ pub(crate) use snapshot::*;
 use visit::{Memory, Visit};
 
 /// A broker that RocketMQ's name servers have dropped counts as lost for this time.
-const LOST_MS: i64 = 3_600_000;
+const LOST_BROKER_TTL_MS: i64 = 3_600_000;
 
 /// The part of a cluster that a survey asks for.
 #[derive(Clone, Copy)]
@@ -168,7 +168,7 @@ impl Survey {
         for (broker, _) in snapshot.answers().filter(|(_, answer)| answer.permission() == 0) {
             self.seen.remove(&broker.addr);
         }
-        self.seen.retain(|_, (_, at)| now.since(*at) < LOST_MS);
+        self.seen.retain(|_, (_, at)| now.since(*at) < LOST_BROKER_TTL_MS);
         let told: Vec<_> = registries(snapshot).filter_map(|it| it.lost.as_ref()).collect();
         let mut lost: Vec<LostBroker> = told.iter().copied().flatten().cloned().collect();
         if told.is_empty() && registries(snapshot).next().is_some() {

@@ -25,15 +25,15 @@ use crate::failure::{Failure, Role};
 use crate::time;
 
 /// Shortest time between two measurements of the end of a log.
-const GROWTH_TIME: Duration = Duration::from_secs(1);
+const GROWTH_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Largest page of metrics in bytes. Ten thousand topics need less.
-const PAGE_MAX: u64 = 8 * 1024 * 1024;
+const METRICS_PAGE_LEN_MAX: u64 = 8 * 1024 * 1024;
 /// The HTTP port is by default `listenPort` plus this.
-const HTTP_PORT_STEP: u16 = 3;
+const HTTP_PORT_OFFSET: u16 = 3;
 /// The field of request 106 that asks a name server for [`Registry::displaced`], and of its answer.
 const DISPLACED: &str = "displacedBrokers";
 /// The metrics that the rules read.
-const METRICS: [&str; 3] = ["process_open_fds", "process_max_fds", "skua_raft_voters"];
+const SCRAPED_METRICS: [&str; 3] = ["process_open_fds", "process_max_fds", "skua_raft_voters"];
 
 pub(crate) async fn name_server(cluster: &Cluster, memory: &Memory, addr: &str) -> NameServer {
     let registry = registry(cluster, memory, addr).await.map_err(|failure| failure.plain());
@@ -157,12 +157,12 @@ async fn growth(visit: &Visit<'_>, at: Instant, end: Option<f64>) -> Option<f64>
     let (first, second) = match last {
         Some(last) => (last, now),
         None => {
-            tokio::time::sleep_until((at + GROWTH_TIME).into()).await;
+            tokio::time::sleep_until((at + GROWTH_SAMPLE_INTERVAL).into()).await;
             let end = visit.cluster.runtime(addr).await.ok()?.get("commitLogMaxOffset")?.parse();
             (now, (Instant::now(), end.ok()?))
         }
     };
-    Some((second.1 - first.1) / (second.0 - first.0).max(GROWTH_TIME).as_secs_f64())
+    Some((second.1 - first.1) / (second.0 - first.0).max(GROWTH_SAMPLE_INTERVAL).as_secs_f64())
 }
 
 async fn access(visit: &Visit<'_>) -> Option<BTreeSet<String>> {
@@ -269,7 +269,7 @@ pub(crate) fn http_addr(addr: &str, answer: &Answer) -> Option<String> {
         0 if answer.is_set("metricsExporterType", "PROM") => {
             answer.setting("metricsPromExporterPort")?.parse().ok()?
         }
-        0 => listens.parse::<u16>().ok()?.checked_add(HTTP_PORT_STEP)?,
+        0 => listens.parse::<u16>().ok()?.checked_add(HTTP_PORT_OFFSET)?,
         port => u16::try_from(port).ok()?,
     };
     Some(format!("{host}:{port}"))
@@ -282,17 +282,17 @@ pub async fn http_get(addr: &str, path: &str, wait: Duration) -> Option<String> 
         let request = format!("GET {path} HTTP/1.0\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
         socket.write_all(request.as_bytes()).await.ok()?;
         let mut answer = String::new();
-        socket.take(PAGE_MAX).read_to_string(&mut answer).await.ok()?;
+        socket.take(METRICS_PAGE_LEN_MAX).read_to_string(&mut answer).await.ok()?;
         let (_, body) = answer.split_once("\r\n\r\n")?;
         Some(body.to_owned())
     };
     tokio::time::timeout(wait, ask).await.ok().flatten()
 }
 
-/// Reads the values of [`METRICS`] from a page in OpenMetrics text format.
+/// Reads the values of [`SCRAPED_METRICS`] from a page in OpenMetrics text format.
 fn metrics(page: &str) -> BTreeMap<String, f64> {
     let value = |line: &str| {
-        let name = METRICS.into_iter().find(|name| line.starts_with(name))?;
+        let name = SCRAPED_METRICS.into_iter().find(|name| line.starts_with(name))?;
         Some((name.to_owned(), line.rsplit_once(' ')?.1.parse().ok()?))
     };
     page.lines().filter_map(value).collect()

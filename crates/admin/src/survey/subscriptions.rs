@@ -12,11 +12,11 @@ use super::snapshot::{GroupPart, Snapshot};
 use crate::client::{Cluster, several};
 
 /// The same clients are asked again after this time.
-const AGAIN_MS: i64 = 300_000;
+const RECHECK_INTERVAL_MS: i64 = 300_000;
 /// Most groups of one survey. The others follow in the next ones.
 const GROUPS_MAX: usize = 64;
 /// Longest wait for the clients of a group, because some kinds of clients never answer.
-pub(crate) const CLIENTS_TIME: Duration = Duration::from_secs(3);
+pub(crate) const CLIENT_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn running(group: &str, client: &str, jstack_enable: bool) -> GetConsumerRunningInfo {
     GetConsumerRunningInfo { consumer_group: group.into(), client_id: client.into(), jstack_enable }
@@ -69,8 +69,8 @@ impl Compared {
             }
         }
         groups.sort_by_key(|(_, known)| known.at);
-        let due = groups.iter_mut().filter(|(_, known)| now - known.at >= AGAIN_MS);
-        let until = tokio::time::Instant::now() + CLIENTS_TIME;
+        let due = groups.iter_mut().filter(|(_, known)| now - known.at >= RECHECK_INTERVAL_MS);
+        let until = tokio::time::Instant::now() + CLIENT_QUERY_TIMEOUT;
         several(due.take(GROUPS_MAX).map(|(part, known)| async move {
             let (addr, group) = (&part.source.addr, &part.sums.group);
             let answers = several(known.clients.iter().map(|client| async move {
@@ -80,7 +80,8 @@ impl Compared {
             }))
             .await;
             // A client that was busy gets its next question sooner.
-            known.at = if answers.contains(&None) { now - AGAIN_MS * 9 / 10 } else { now };
+            known.at =
+                if answers.contains(&None) { now - RECHECK_INTERVAL_MS * 9 / 10 } else { now };
             known.sets = sets(answers.into_iter().flatten());
         }))
         .await;

@@ -27,7 +27,7 @@ use crate::offsets::has_read_queues;
 use crate::time;
 
 /// Longest wait for the table of all consumer offsets.
-const TABLE_TIME: Duration = Duration::from_secs(30);
+const OFFSET_TABLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn is_system_topic(system: &SystemTopics, topic: &str) -> bool {
     system.contains(topic) || names::is_of_group(topic)
@@ -226,7 +226,11 @@ async fn named_groups(
 async fn all_offsets(visit: &Visit<'_>) -> Result<HashMap<String, Vec<ConsumeStats>>, Failure> {
     let topics: TopicConfigSerializeWrapper = visit.json("", &GetAllTopicConfig::default()).await?;
     let header = GetBrokerConsumeStats { is_order: false };
-    let call = visit.cluster.call_within(&visit.source.addr, Command::request(&header), TABLE_TIME);
+    let call = visit.cluster.call_within(
+        &visit.source.addr,
+        Command::request(&header),
+        OFFSET_TABLE_TIMEOUT,
+    );
     let answer =
         visit.remembered::<GetBrokerConsumeStats>("", async { call.await?.accepted(Role::Broker) });
     let all = answer.await?.json::<BrokerConsumeStats>()?.consume_stats_list.into_iter().flatten();

@@ -12,12 +12,13 @@ use super::visit::Visit;
 use crate::client::several;
 
 /// A client has reached all brokers after this time, because it sends a heartbeat every 30 s.
-const SETTLED_MS: i64 = 40_000;
+const CLIENT_UPTIME_MS_MIN: i64 = 40_000;
 
 /// The topics that a group reads with clients that have had the time to reach all brokers.
 fn settled_topics(group: &Group) -> BTreeSet<&str> {
-    let settled =
-        group.sums().filter(|it| !group.is_system && it.connected_millis > Some(SETTLED_MS));
+    let settled = group
+        .sums()
+        .filter(|it| !group.is_system && it.connected_millis > Some(CLIENT_UPTIME_MS_MIN));
     let topics = settled.flat_map(|sums| &sums.topics).map(|progress| &*progress.topic);
     topics.filter(|topic| !names::is_of_group(topic)).collect()
 }
@@ -67,7 +68,8 @@ pub(crate) fn fill(snapshot: &mut Snapshot) {
     // The clients of a broker that has just started are not back yet.
     let new = snapshot.answers().filter(|(broker, answer)| {
         let times = answer.number(names::CLOCK_MILLIS_KEY).zip(answer.number("bootTimestamp"));
-        broker.is_master() && times.is_some_and(|(now, start)| now - start < SETTLED_MS as f64)
+        broker.is_master()
+            && times.is_some_and(|(now, start)| now - start < CLIENT_UPTIME_MS_MIN as f64)
     });
     let unknown: BTreeSet<String> = gaps
         .map(|gap| &gap.source.key)

@@ -15,7 +15,7 @@ use crate::client::{Answer, Cluster};
 use crate::failure::{Failure, Role};
 
 /// A refused request is not repeated for this time, because servers log refusals.
-const REFUSED_TIME: Duration = Duration::from_secs(300);
+const DENIED_RETRY_DELAY: Duration = Duration::from_secs(300);
 
 /// An address, the type of a request, and the topic or group that it names.
 type Question = (String, &'static str, String);
@@ -31,8 +31,8 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(crate) fn expire(&mut self) {
-        self.refused.get_mut().retain(|_, (at, ..)| at.elapsed() < REFUSED_TIME);
-        self.log_ends.get_mut().retain(|_, (at, _)| at.elapsed() < REFUSED_TIME);
+        self.refused.get_mut().retain(|_, (at, ..)| at.elapsed() < DENIED_RETRY_DELAY);
+        self.log_ends.get_mut().retain(|_, (at, _)| at.elapsed() < DENIED_RETRY_DELAY);
     }
 }
 

@@ -24,10 +24,10 @@ use crate::table::{counted, joined, one_line};
 
 /// How often the brokers are compared with the file after the changes, and the pause between two
 /// tries. A slave may get a change from its master a moment later.
-const CHECK_TRIES: usize = 10;
-const CHECK_PAUSE: Duration = Duration::from_millis(300);
+const VERIFY_ATTEMPTS: usize = 10;
+const VERIFY_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The most names that one sentence lists.
-const NAMES_MAX: usize = 5;
+const LISTED_NAMES_MAX: usize = 5;
 const PASSWORD_LEN_MAX: u64 = 4096;
 
 #[derive(Debug, Args)]
@@ -357,9 +357,9 @@ fn effect(plan: &Plan<'_>, warnings: &[String]) -> String {
     }
     lines.extend(warnings.iter().cloned());
     for (noun, names) in &plan.unlisted {
-        let more = if names.len() > NAMES_MAX { ",…" } else { "" };
+        let more = if names.len() > LISTED_NAMES_MAX { ",…" } else { "" };
         let (count, names) =
-            (counted(names.len() as i64, noun), joined(names.iter().take(NAMES_MAX)));
+            (counted(names.len() as i64, noun), joined(names.iter().take(LISTED_NAMES_MAX)));
         lines.push(format!("Not in the file, and kept without --prune: {count} ({names}{more})."));
     }
     lines.iter().map(|line| one_line(line) + "\n").collect()
@@ -447,14 +447,14 @@ async fn check(
         ))
     };
     let mut left = Vec::new();
-    for _ in 0..CHECK_TRIES {
+    for _ in 0..VERIFY_ATTEMPTS {
         let state = read().await.map_err(unchecked)?;
         let plan = Plan::make(&tool.cluster, manifest, &state, false).await.map_err(unchecked)?;
-        left = Vec::from_iter(plan.lines().take(NAMES_MAX));
+        left = Vec::from_iter(plan.lines().take(LISTED_NAMES_MAX));
         if left.is_empty() {
             return Ok(());
         }
-        tokio::time::sleep(CHECK_PAUSE).await;
+        tokio::time::sleep(VERIFY_RETRY_DELAY).await;
     }
     Err(Failure::other(format!(
         "the brokers have accepted all changes, but still differ from the file: {}",

@@ -105,7 +105,7 @@ pub fn read_password() -> Result<String, Failure> {
 
 /// Reads `10s`, `15m`, `2h` or `3d`.
 fn millis(text: &str) -> Option<i64> {
-    table::UNITS.iter().find_map(|(unit, ms)| {
+    table::TIME_UNITS.iter().find_map(|(unit, ms)| {
         let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
         Some(i64::from(count) * ms)
     })

@@ -17,7 +17,7 @@ use crate::message::{plain_body, printed};
 
 /// The longest time that a broker waits for a new message before it answers. Java's push consumers
 /// use the same time.
-const HOLD: Duration = Duration::from_secs(15);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Reading {
@@ -149,7 +149,7 @@ pub(crate) async fn read<'a>(
     max: Option<u64>,
     mut take: impl AsyncFnMut(&Queue, &[Message], i64) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let hold = follow.then_some(HOLD);
+    let hold = follow.then_some(LONG_POLL_TIMEOUT);
     let pull = async |queue: &'a Queue, offset| {
         (queue, offset, consumer.pull_some(queue, offset, hold).await)
     };

@@ -16,10 +16,10 @@ use crate::table::{counted, one_line, span};
 use crate::time;
 
 /// Most waits of one kind in one report, as text and as JSON.
-const LINES_MAX: usize = 5;
-const ITEMS_MAX: usize = 100;
+const REPORT_LINES_MAX: usize = 5;
+const JSON_ITEMS_MAX: usize = 100;
 /// The time between two reports, if the numbers change and if they do not.
-const REPORT_EVERY: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
+const REPORT_INTERVALS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -82,7 +82,7 @@ impl<'a> Reporter<'a> {
     pub(crate) fn report(&mut self, name: &str, status: &Status) {
         let is_due = self.last.as_ref().is_none_or(|(at, shown)| {
             shown.stage != status.stage
-                || at.elapsed() >= REPORT_EVERY[usize::from(shown == status)]
+                || at.elapsed() >= REPORT_INTERVALS[usize::from(shown == status)]
         });
         if is_due {
             let (now, stage) = (time::to_second(time::now()), status.stage.text());
@@ -196,7 +196,7 @@ fn by_kind(waits: &[Wait]) -> impl Iterator<Item = Vec<&Wait>> {
 fn list(title: &str, waits: &[Wait]) -> String {
     let mut text = if waits.is_empty() { String::new() } else { format!("{title}\n") };
     for waits in by_kind(waits) {
-        for wait in waits.iter().take(LINES_MAX) {
+        for wait in waits.iter().take(REPORT_LINES_MAX) {
             let rest_ms = wait.last_due.map(|due| Millis(due).since(time::now()));
             let due = wait.last_due.zip(rest_ms.filter(|ms| *ms > 0)).map(|(due, ms)| {
                 format!("; the last is due at {} (in {})", time::to_second(Millis(due)), span(ms))
@@ -207,7 +207,7 @@ fn list(title: &str, waits: &[Wait]) -> String {
                 String::from_iter([Some(wait.text.clone()), due, way_out].into_iter().flatten());
             text += &format!("  {}\n", one_line(&line));
         }
-        if let Some(rest @ 1..) = waits.len().checked_sub(LINES_MAX) {
+        if let Some(rest @ 1..) = waits.len().checked_sub(REPORT_LINES_MAX) {
             text += &format!("  {} of that kind\n", counted(rest as i64, "more item"));
         }
     }
@@ -216,7 +216,7 @@ fn list(title: &str, waits: &[Wait]) -> String {
 
 fn value(broker: &str, status: &Status) -> serde_json::Value {
     let items = |waits: &[Wait]| {
-        let first = by_kind(waits).flat_map(|waits| waits.into_iter().take(ITEMS_MAX));
+        let first = by_kind(waits).flat_map(|waits| waits.into_iter().take(JSON_ITEMS_MAX));
         let item = |wait: &Wait| {
             let mut item = json!(wait);
             item["leave"] = json!(wait.way_out().map(|it| it.to_string()));

@@ -24,7 +24,7 @@ use crate::stored::{self, Found};
 use crate::{text, time};
 
 /// Characters of a body in a table.
-const PREVIEW: usize = 48;
+const BODY_PREVIEW_CHARS: usize = 48;
 
 #[derive(Debug, Subcommand)]
 pub enum What {
@@ -139,10 +139,13 @@ impl Wanted {
             (Some(id), _) => stored::by_id(cluster, topic, id).await?,
             (_, Some(key)) => {
                 let found = stored::indexed(cluster, topic, key, false, times.clone()).await?;
-                if found.chunk_by(|a, b| a.0 == b.0).any(|of| of.len() >= stored::BY_KEY_MAX) {
+                if found
+                    .chunk_by(|a, b| a.0 == b.0)
+                    .any(|of| of.len() >= stored::KEY_QUERY_RESULTS_MAX)
+                {
                     more = Some(format!(
                         "a broker finds at most {} messages for a key: use --since and --until",
-                        stored::BY_KEY_MAX
+                        stored::KEY_QUERY_RESULTS_MAX
                     ));
                 }
                 found
@@ -220,7 +223,7 @@ fn preview(message: &Message, len: usize) -> String {
 pub(super) fn list(found: &[(String, Message)]) -> String {
     let rows = found.iter().map(|(_, of)| {
         let (tag, keys) = (joined(of.tags()), joined(of.property(KEYS)));
-        [time::with_millis(of.store_timestamp), id(of), tag, keys, preview(of, PREVIEW)]
+        [time::with_millis(of.store_timestamp), id(of), tag, keys, preview(of, BODY_PREVIEW_CHARS)]
     });
     table(["STORED", "ID", "TAG", "KEYS", "BODY"], rows)
 }
@@ -264,7 +267,7 @@ async fn tail(tool: &Tool, Tail { reading, last }: &Tail) -> Result<(), Failure>
         let topic = reading.topic.alone()?;
         let queues = tool.readable(topic).await?;
         let consumer = Consumer::new(&tool.cluster, topic, &reading.tag);
-        let (found, ends) = newest(&consumer, &queues, &stored::ANY_TIME, *last).await?;
+        let (found, ends) = newest(&consumer, &queues, &stored::FULL_TIME_RANGE, *last).await?;
         found.iter().for_each(|(broker, message)| show(broker, message));
         read(&consumer, queues.iter().zip(ends), true, reading.max, async |queue, messages, _| {
             messages.iter().for_each(|message| show(&queue.broker_name, message));

@@ -154,9 +154,11 @@ impl Tool {
 
     /// Notes a failure and goes on, so that one broker does not hide the answers of the others.
     fn or_gap<T>(&self, result: Result<T, Failure>) -> Option<T> {
-        const GAPS_MAX: usize = 10;
+        const PRINTED_FAILURES_MAX: usize = 10;
         let mut gaps = self.gaps.borrow_mut();
-        result.map_err(|failure| gaps.len() < GAPS_MAX && gaps.insert(failure.plain())).ok()
+        result
+            .map_err(|failure| gaps.len() < PRINTED_FAILURES_MAX && gaps.insert(failure.plain()))
+            .ok()
     }
 
     /// Takes a snapshot. Topics and groups that are missing in it make the answer incomplete.

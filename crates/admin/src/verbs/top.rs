@@ -19,7 +19,7 @@ use crate::time;
 /// Most findings above the tables.
 const FINDINGS_MAX: usize = 5;
 /// Rates are averages over this time, because consumers commit only every few seconds.
-const WINDOW: Duration = Duration::from_secs(10);
+const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -69,7 +69,7 @@ impl History {
     /// Notes a value and returns its change per second.
     fn change(&mut self, name: String, value: i64, now: Instant) -> f64 {
         let seen = self.0.entry(name).or_default();
-        while seen.get(1).is_some_and(|(at, _)| now - *at >= WINDOW) {
+        while seen.get(1).is_some_and(|(at, _)| now - *at >= RATE_WINDOW) {
             seen.pop_front();
         }
         let first = seen.front().copied().filter(|(at, _)| *at < now);
@@ -266,7 +266,7 @@ async fn watch(tool: &Tool, args: &Args) -> std::io::Result<()> {
             screen.draw(&look(tool, &args.filter, &mut survey, &mut history).await)?;
             tool.gaps.take();
             // A large cluster is asked less often.
-            tokio::time::sleep((began.elapsed() * 4).min(WINDOW).max(args.interval)).await;
+            tokio::time::sleep((began.elapsed() * 4).min(RATE_WINDOW).max(args.interval)).await;
         }
     };
     tokio::select! {

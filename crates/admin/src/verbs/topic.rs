@@ -20,7 +20,7 @@ use crate::findings::catalogue::About;
 use crate::findings::{self, Bounds};
 use crate::survey::{Filter, Scope, Survey, Topic};
 use crate::table::{age, bytes, counted, facts, joined, number, rate, table};
-use crate::topics::{self, Access, QUEUES, access, message_type};
+use crate::topics::{self, Access, DEFAULT_QUEUE_COUNT, access, message_type};
 
 #[derive(Debug, Subcommand)]
 pub enum What {
@@ -137,7 +137,7 @@ pub(super) async fn run(tool: &Tool, what: &What) -> Result<(), Failure> {
         }
         What::Describe { topic } => describe(tool, topic).await,
         What::Create { name, settings, cluster, if_not_exists } => {
-            let config = TopicConfig::new(name, QUEUES, Access::ReadWrite as i32);
+            let config = TopicConfig::new(name, DEFAULT_QUEUE_COUNT, Access::ReadWrite as i32);
             create(tool, &settings.applied_to(&config)?, cluster, *if_not_exists).await
         }
         What::Alter { topic, settings, consent } => alter(tool, topic, settings, consent).await,
@@ -230,9 +230,10 @@ async fn readers(tool: &Tool, brokers: &[BrokerData], topic: &str) -> BTreeSet<S
     lists.into_iter().flat_map(|(_, list)| list.group_list).collect()
 }
 
-const SETTINGS: [&str; 6] = ["queues", "write queues", "type", "access", "attributes", "max rate"];
+const SETTING_NAMES: [&str; 6] =
+    ["queues", "write queues", "type", "access", "attributes", "max rate"];
 
-/// The values of [`SETTINGS`].
+/// The values of [`SETTING_NAMES`].
 fn settings_of(config: &TopicConfig) -> [String; 6] {
     let others = topics::other_attributes(config);
     let (read, write) = (config.read_queue_nums.to_string(), config.write_queue_nums.to_string());
@@ -366,7 +367,7 @@ async fn alter(
     for part in &parts {
         let new = settings.applied_to(&part.config)?;
         let values = settings_of(&part.config).into_iter().zip(settings_of(&new));
-        for ((old, new), name) in values.zip(SETTINGS).filter(|((old, new), _)| old != new) {
+        for ((old, new), name) in values.zip(SETTING_NAMES).filter(|((old, new), _)| old != new) {
             rows.push([part.broker.broker_name.clone(), name.to_owned(), old, new]);
         }
         let warnings = topics::warnings(&part.config, &new, &part.stats);

@@ -81,5 +81,5 @@ fn of_cluster(kind: Kind) -> Option<Vec<String>> {
     context::activate(take_option(&mut words, &["--context"]), addrs.clone()).ok()?;
     skua_admin::client::connect_with(crate::security::tool_options().ok()?);
     let addrs = addrs.or(context::name_servers());
-    Some(verbs::names(addrs.as_deref().unwrap_or(skua_admin::client::LOCAL), kind))
+    Some(verbs::names(addrs.as_deref().unwrap_or(skua_admin::client::LOCAL_NAMESRV_ADDR), kind))
 }

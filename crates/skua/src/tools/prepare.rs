@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use skua_acl::{AclTable, Credentials};
 use skua_admin::client::{self, Answer, Cluster};
 use skua_admin::failure::{ACCOUNT_ADVICE, Failure};
-use skua_admin::migrate::state::{Config, KEEP_OFFSETS, POP_KEY};
+use skua_admin::migrate::state::{Config, KEEP_OFFSETS_ADVICE, POP_KV_ENABLE_KEY};
 use skua_admin::table::counted;
 use skua_config::Settings;
 use skua_node::{host_and_port, with_causes};
@@ -67,11 +67,13 @@ pub(crate) fn run(args: &Args, mut settings: Settings) -> anyhow::Result<()> {
         source.check(&mut settings).await.context("nothing was changed")?;
         let options = runtime::of_tool(ClientOptions::default()).store_options(&settings)?;
         let mut lines = Vec::new();
-        let changed = if source.config().is_on(POP_KEY) {
+        let changed = if source.config().is_on(POP_KV_ENABLE_KEY) {
             source.keep_pops_in_log(&args.config).await?;
-            lines.push(format!("{POP_KEY} is false now, so RocketMQ keeps pops in its log."));
+            lines.push(format!(
+                "{POP_KV_ENABLE_KEY} is false now, so RocketMQ keeps pops in its log."
+            ));
             format!(
-                "the store is not prepared, but {POP_KEY} is false now. Run this command again, or \
+                "the store is not prepared, but {POP_KV_ENABLE_KEY} is false now. Run this command again, or \
                  set the key to true with `skua mqadmin updateBrokerConfig`"
             )
         } else {
@@ -273,11 +275,11 @@ impl Source {
 
     /// Switches the RocksDB of pops off, so that no pop after the preparation depends on it.
     async fn keep_pops_in_log(&self, file: &Path) -> anyhow::Result<()> {
-        let (request, body) = (UpdateBrokerConfig {}, format!("{POP_KEY}=false\n"));
+        let (request, body) = (UpdateBrokerConfig {}, format!("{POP_KV_ENABLE_KEY}=false\n"));
         let answer = self.cluster.broker_with(&self.addr, &request, body).await.map_err(explain);
         restrict_backup(file);
         answer.with_context(|| {
-            format!("the store is not prepared, and {POP_KEY} may be false now")
+            format!("the store is not prepared, and {POP_KV_ENABLE_KEY} may be false now")
         })?;
         Ok(())
     }
@@ -312,7 +314,9 @@ impl Source {
                          if their offsets are in RocksDB.",
                         path.display()
                     ));
-                    lines.extend(config.has_rocksdb_tables().then(|| KEEP_OFFSETS.to_owned()));
+                    lines.extend(
+                        config.has_rocksdb_tables().then(|| KEEP_OFFSETS_ADVICE.to_owned()),
+                    );
                     return Ok(lines);
                 }
             }
@@ -416,7 +420,7 @@ impl Source {
         // A topic without queues needs its entry too, because it is not deleted.
         let mut ends =
             BTreeMap::from_iter(topics.iter().map(|it| ((*it).to_owned(), BTreeMap::new())));
-        for topics in Vec::from_iter(topics).chunks(client::AT_ONCE) {
+        for topics in Vec::from_iter(topics).chunks(client::CONCURRENT_REQUESTS_MAX) {
             let asked = topics.iter().map(|topic| self.cluster.topic_stats(&self.addr, topic));
             for stats in client::all(asked).await {
                 let stats = match stats {

@@ -21,7 +21,7 @@ use crate::{text, time};
 use skua_protocol::names::retry_topic;
 
 /// The JSON fields of a printed message, in addition to [`MessageFields`].
-pub(super) const FOUND: &str = "offsetID tags keys commitLogOffset systemFlag bodyPath body \
+pub(super) const MESSAGE_JSON_FIELDS: &str = "offsetID tags keys commitLogOffset systemFlag bodyPath body \
                                 tracks[].{consumerGroup exceptionDesc trackType}";
 
 #[derive(Serialize)]

@@ -61,9 +61,9 @@ pub(crate) struct Settings {
     retries: Option<i32>,
 }
 
-const SETTINGS: [&str; 3] = ["ordered", "enabled", "retries"];
+const SETTING_NAMES: [&str; 3] = ["ordered", "enabled", "retries"];
 
-/// The values of [`SETTINGS`].
+/// The values of [`SETTING_NAMES`].
 fn settings_of(of: &SubscriptionGroupConfig) -> [String; 3] {
     [
         of.consume_message_orderly.to_string(),
@@ -137,7 +137,7 @@ pub(super) async fn alter(tool: &Tool, args: &Alter) -> Result<(), Failure> {
         let Some(old) = old else { continue };
         let new = args.settings.applied_to(&old);
         let values = settings_of(&old).into_iter().zip(settings_of(&new));
-        for ((old, new), name) in values.zip(SETTINGS).filter(|((old, new), _)| old != new) {
+        for ((old, new), name) in values.zip(SETTING_NAMES).filter(|((old, new), _)| old != new) {
             rows.push([broker.broker_name.clone(), name.to_owned(), old, new]);
         }
         harm.extend(groups::warnings(&old, &new));

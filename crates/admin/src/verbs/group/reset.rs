@@ -8,7 +8,7 @@ use skua_protocol::body::BrokerData;
 
 use crate::client::consumer::From;
 use crate::failure::Failure;
-use crate::offsets::{BEGINNING, END, Reset};
+use crate::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, Reset};
 use crate::survey::{Scope, Survey};
 use crate::time;
 use crate::verbs::table::{number, table};
@@ -30,8 +30,8 @@ pub struct Args {
 
 fn position(text: &str) -> Result<Millis, String> {
     match arguments::position(text)? {
-        From::Beginning => Ok(BEGINNING),
-        From::End => Ok(END),
+        From::Beginning => Ok(EARLIEST_TIMESTAMP),
+        From::End => Ok(LATEST_TIMESTAMP),
         From::Time(at) if at > time::now() => {
             Err(format!("{} is in the future", time::to_second(at)))
         }
@@ -60,8 +60,8 @@ pub(super) async fn run(tool: &Tool, brokers: &[BrokerData], args: &Args) -> Res
         moves.extend(reset.plan(topic, &tool.route(topic).await?).await?);
     }
     let to = match args.to {
-        BEGINNING => "the beginning".to_owned(),
-        END => "the end".to_owned(),
+        EARLIEST_TIMESTAMP => "the beginning".to_owned(),
+        LATEST_TIMESTAMP => "the end".to_owned(),
         at => time::to_second(at),
     };
     let rows = moves.iter().map(|of| {

@@ -20,13 +20,13 @@ use crate::verbs::lookup::addr;
 use crate::verbs::{Consent, Needs, Tool};
 
 /// Most messages that a search may find, and most that a preview or the JSON answer lists.
-const LIMIT: u32 = 1000;
-const SAMPLE: usize = 10;
+const SEARCH_RESULTS_MAX: u32 = 1000;
+const PREVIEW_MESSAGES_MAX: usize = 10;
 /// Dead letters that are in memory at one time.
-const AT_ONCE: i64 = 32;
+const RESEND_BATCH_SIZE: i64 = 32;
 /// The mark moves after so many letters, because a command that is killed cannot move it.
-const MARK_EVERY: i64 = 1000;
-const FILTERS: [&str; 9] =
+const MESSAGES_PER_OFFSET_COMMIT: i64 = 1000;
+const FILTER_OPTIONS: [&str; 9] =
     ["topic", "topic_option", "key", "id", "since", "until", "broker", "queue", "offset"];
 
 #[derive(Debug, clap::Args)]
@@ -44,13 +44,13 @@ pub struct Args {
     #[arg(long, value_name = "TOPIC")]
     trust_topic: Option<String>,
     /// Also send the dead letters that were sent again or dismissed before
-    #[arg(short, long, conflicts_with_all = FILTERS)]
+    #[arg(short, long, conflicts_with_all = FILTER_OPTIONS)]
     all: bool,
     /// Send nothing, but mark the new dead letters as handled
-    #[arg(long, conflicts_with_all = FILTERS, conflicts_with_all = ["all", "group", "limit"])]
+    #[arg(long, conflicts_with_all = FILTER_OPTIONS, conflicts_with_all = ["all", "group", "limit"])]
     dismiss: bool,
     /// Like --dismiss, but only for the oldest new dead letter on this broker
-    #[arg(long, value_name = "BROKER", conflicts_with_all = FILTERS)]
+    #[arg(long, value_name = "BROKER", conflicts_with_all = FILTER_OPTIONS)]
     #[arg(conflicts_with_all = ["all", "group", "limit", "dismiss"])]
     dismiss_first: Option<String>,
     /// Send nothing if more messages match [default: 1000 for a search, else no limit]
@@ -124,7 +124,7 @@ impl Resend<'_> {
 
     async fn send(&mut self, addr: &str, message: &Message) -> Result<SendStatus, Failure> {
         let sent = self.copier.send(addr, message).await?;
-        if self.sent.len() < LIMIT as usize {
+        if self.sent.len() < SEARCH_RESULTS_MAX as usize {
             self.sent.push(json!({"id": id(message), "newId": sent.unique_ids.first()}));
         }
         Ok(sent.status)
@@ -139,7 +139,7 @@ impl Resend<'_> {
     /// Sends the messages that a search finds, and marks none.
     async fn matches(mut self) -> Result<(), Failure> {
         let Args { wanted, limit, consent, .. } = self.args;
-        let (found, more) = wanted.find(self.tool, limit.unwrap_or(LIMIT)).await?;
+        let (found, more) = wanted.find(self.tool, limit.unwrap_or(SEARCH_RESULTS_MAX)).await?;
         let why = match found.len() {
             0 => Some("no message matches".to_owned()),
             2.. if wanted.position.offset.is_some() => {
@@ -151,7 +151,7 @@ impl Resend<'_> {
             return Err(Failure::other(format!("nothing was sent, because {why}")));
         }
         let (to, count) = (self.receivers(&found).await?, counted(found.len() as i64, "message"));
-        let sample = list(&found[..found.len().min(SAMPLE)]);
+        let sample = list(&found[..found.len().min(PREVIEW_MESSAGES_MAX)]);
         let effect = format!("{sample}{count} will be sent again to {to}. The originals stay.\n");
         let goes = consent.ask(self.tool, &effect, Needs::Yes)?;
         for (sent, (broker, message)) in found.iter().enumerate().filter(|_| goes) {
@@ -247,7 +247,8 @@ impl Resend<'_> {
         let consumer = Consumer::new(&tool.cluster, &dlq_topic(owner), "*");
         let (mut sample, mut notes) = (Vec::new(), BTreeSet::new());
         for (letters @ Letters { queue, first_new, .. }, offsets) in &chosen {
-            let first = offsets.start..offsets.end.min(offsets.start.saturating_add(SAMPLE as i64));
+            let first = offsets.start
+                ..offsets.end.min(offsets.start.saturating_add(PREVIEW_MESSAGES_MAX as i64));
             let read = stored::read(&consumer, queue, first).await?;
             for (nth, letter) in read.into_iter().enumerate() {
                 match self.copier.prepare(&queue.addr, &letter).await.map(drop) {
@@ -270,7 +271,7 @@ impl Resend<'_> {
             }
         }
         let (to, messages) = (self.receivers(&sample).await?, counted(count, "message"));
-        let mut effect = list(&sample[..sample.len().min(SAMPLE)]);
+        let mut effect = list(&sample[..sample.len().min(PREVIEW_MESSAGES_MAX)]);
         effect += &format!("{messages} will be sent again to {to}. The dead letters stay.\n");
         effect.extend(notes);
         let goes = self.args.consent.ask(tool, &effect, Needs::Yes)?;
@@ -312,7 +313,7 @@ impl Resend<'_> {
     ) -> Result<(), Failure> {
         let Letters { queue, first_new, .. } = letters;
         while !rest.is_empty() {
-            let end = rest.end.min(rest.start.saturating_add(AT_ONCE));
+            let end = rest.end.min(rest.start.saturating_add(RESEND_BATCH_SIZE));
             let read = stored::read(consumer, queue, rest.start..end).await?;
             if read.is_empty() {
                 // Only expired letters may be passed. A broker holds others back after a failover.
@@ -333,7 +334,7 @@ impl Resend<'_> {
                     return Err(Failure::other(format!("a copy got {status}. Run `skua doctor`")));
                 }
                 (rest.start, *sent) = (letter.queue_offset + 1, *sent + 1);
-                if *sent % MARK_EVERY == 0 {
+                if *sent % MESSAGES_PER_OFFSET_COMMIT == 0 {
                     if first_new.is_some() {
                         let cluster = &self.tool.cluster;
                         dead_letters::mark(cluster, &queue.addr, owner, rest.start, *sent).await?;
