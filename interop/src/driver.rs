@@ -21,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 const LIMIT_TELLING: Duration = Duration::from_secs(1200);
 /// After a search through all events, the pause is this many times as long as the search, because
 /// the thread that reads events needs the lock.
-const LOOK_PAUSE: u32 = 4;
+const POLL_INTERVAL: u32 = 4;
 
 /// The official client that a driver uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -301,7 +301,7 @@ impl Driver {
             }
             if took > Duration::from_millis(1) {
                 drop(events);
-                thread::sleep(took * LOOK_PAUSE);
+                thread::sleep(took * POLL_INTERVAL);
                 events = self.reported.events.lock().expect("no panic under it");
                 continue;
             }

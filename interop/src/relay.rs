@@ -9,7 +9,7 @@ const PASS: u8 = 0;
 const STALL: u8 = 1;
 const CUT: u8 = 2;
 /// The time between two checks for a change.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Most bytes that are delayed in one direction.
 const ON_THE_WAY_MAX: usize = 8 << 20;
 
@@ -28,7 +28,7 @@ struct State {
 impl State {
     fn wait_while_stalled(&self) {
         while self.mode.load(Ordering::SeqCst) == STALL {
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -155,7 +155,7 @@ fn pump(state: &Arc<State>, mut from: TcpStream, mut to: TcpStream, is_from_clie
     loop {
         state.wait_while_stalled();
         while held.load(Ordering::SeqCst) > ON_THE_WAY_MAX && !writer.is_finished() {
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         let Ok(len @ 1..) = from.read(&mut bytes) else { break };
         if let (Some(observer), true) = (&state.observer, is_from_client) {

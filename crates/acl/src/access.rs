@@ -32,7 +32,7 @@ use crate::resource::{Action, ResourceType};
 use Action::{Create, Delete, Get, Pub, Sub, Update};
 
 /// The attribute in which a group that consumes lite topics names their parent topic.
-const LITE_BIND_TOPIC: &str = "lite.bind.topic";
+const LITE_BIND_TOPIC_ATTRIBUTE: &str = "lite.bind.topic";
 
 /// Prefixes of topics in which the broker keeps messages of all users.
 const SYSTEM_PREFIXES: [&str; 2] = [SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER];
@@ -322,7 +322,7 @@ fn topics(list: &TopicConfigList) -> Vec<Access> {
 /// parent.
 fn group(config: &SubscriptionGroupConfig) -> impl Iterator<Item = Access> {
     let own = Access::own_group(&config.group_name, &[Create, Update]);
-    let is_bound = |name: &str| name.trim_start_matches(['+', '-']) == LITE_BIND_TOPIC;
+    let is_bound = |name: &str| name.trim_start_matches(['+', '-']) == LITE_BIND_TOPIC_ATTRIBUTE;
     let parent = config.attributes.iter().find(|(name, _)| is_bound(name));
     let parent = parent.filter(|(_, topic)| !topic.is_empty());
     [own].into_iter().chain(parent.map(|(_, topic)| Access::topic(topic, &[Sub])))

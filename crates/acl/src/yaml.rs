@@ -11,7 +11,7 @@ use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::TScalarStyle;
 
 /// The deepest nesting of lists and tables.
-const DEPTH_MAX: usize = 32;
+const NESTING_DEPTH_MAX: usize = 32;
 /// A text counts as one more node for each of so many bytes.
 const BYTES_PER_NODE: usize = 64;
 /// The key that copies the members of other tables.
@@ -116,8 +116,11 @@ pub fn parse(text: &str, copies_max: usize) -> Result<Node, Mistake> {
         let (node, anchor) = match event {
             Event::StreamEnd => return Ok(root),
             Event::SequenceStart(anchor, _) | Event::MappingStart(anchor, _) => {
-                if open.len() == DEPTH_MAX {
-                    return Err(Mistake::new(line, format!("more than {DEPTH_MAX} levels")));
+                if open.len() == NESTING_DEPTH_MAX {
+                    return Err(Mistake::new(
+                        line,
+                        format!("more than {NESTING_DEPTH_MAX} levels"),
+                    ));
                 }
                 open.push(Open { line, anchor, nodes: Vec::new() });
                 continue;
@@ -150,8 +153,8 @@ pub fn parse(text: &str, copies_max: usize) -> Result<Node, Mistake> {
             let cause = format!("anchors and aliases make more than {copies_max} nodes");
             return Err(Mistake::new(line, cause));
         }
-        if open.len() + node.depth > DEPTH_MAX {
-            return Err(Mistake::new(line, format!("more than {DEPTH_MAX} levels")));
+        if open.len() + node.depth > NESTING_DEPTH_MAX {
+            return Err(Mistake::new(line, format!("more than {NESTING_DEPTH_MAX} levels")));
         }
         match (open.last_mut(), &root.value, &node.value) {
             (Some(outer), ..) => outer.nodes.push(node),

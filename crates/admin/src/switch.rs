@@ -20,9 +20,9 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for a master of RocketMQ. After a failure, it needs up to a minute to register again.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The first version whose name server prefers the master with the higher state version.
-const V5_0_0: i32 = 413;
+const VERSION_V5_0_0: i32 = 413;
 /// The first version that ignores `plain_acl.yml`.
-const V5_3_3: i32 = 479;
+const VERSION_V5_3_3: i32 = 479;
 /// Keys with which a RocketMQ master keeps waiting messages outside its log.
 const UNREPLICATED_STATE_KEYS: [(&str, &str, &str); 3] = [
     ("popConsumerKVServiceEnable", "true", "popped messages"),
@@ -166,7 +166,7 @@ async fn check_takeover(
         return refuse(format!("{master} and {slave} both run RocketMQ. Replace the slave first"));
     }
     for answer in cluster.every_namesrv(&GetBrokerClusterInfo {}).await? {
-        if answer.command.version < V5_0_0 {
+        if answer.command.version < VERSION_V5_0_0 {
             return refuse(format!(
                 "the name server {} runs RocketMQ 4, and would send clients back to {master}. \
                  Replace the name servers first",
@@ -197,7 +197,7 @@ async fn check_takeover(
         ));
     }
     for key in ["aclEnable", "authenticationEnabled", "authorizationEnabled"] {
-        let is_obeyed = key != "aclEnable" || *version < V5_3_3;
+        let is_obeyed = key != "aclEnable" || *version < VERSION_V5_3_3;
         if is(key, "true") && is_obeyed && slave_keys.get(key).is_none_or(|it| it != "true") {
             return refuse(format!(
                 "{master} has {key}=true, but {slave} would let every client in. Give the slave the \

@@ -123,14 +123,14 @@ impl Clock {
 pub(crate) struct Alarm(AtomicI64);
 
 impl Alarm {
-    const OFF: i64 = i64::MAX;
+    const NO_DEADLINE: i64 = i64::MAX;
 
     fn off() -> Self {
-        Self(AtomicI64::new(Self::OFF))
+        Self(AtomicI64::new(Self::NO_DEADLINE))
     }
 
     pub(crate) fn at(&self) -> Option<Millis> {
-        Some(Millis(self.0.load(Ordering::SeqCst))).filter(|at| at.0 != Self::OFF)
+        Some(Millis(self.0.load(Ordering::SeqCst))).filter(|at| at.0 != Self::NO_DEADLINE)
     }
 
     /// Keeps the earlier time. Returns true if that is `at`.
@@ -139,7 +139,7 @@ impl Alarm {
     }
 
     pub(crate) fn clear(&self) {
-        self.0.store(Self::OFF, Ordering::SeqCst);
+        self.0.store(Self::NO_DEADLINE, Ordering::SeqCst);
     }
 
     /// Does `work` if it [`is_due`]. Returns when it is due next.

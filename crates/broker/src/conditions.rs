@@ -13,7 +13,7 @@ use crate::client::ConsumerGroup;
 use crate::replica_set::Quorum;
 use crate::topic_table::Topic;
 use crate::topic_table::attributes::{
-    HANDLED_OFFSET, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE, MESSAGE_TYPE,
+    HANDLED_OFFSET_ATTRIBUTE, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE, MESSAGE_TYPE,
 };
 
 /// Most stuck queues, and most topics without order, that a group lists.
@@ -183,7 +183,8 @@ impl Broker {
         let end = store.ends_for_sums(&topic.name, [queue].into_iter()).next().unwrap_or(0) as i64;
         let start = (Messages::from(self).start_for_sums(&topic.name, queue) as i64).min(end);
         // A mark after the end is from other messages, for example from a copied configuration.
-        let handled = topic.number(HANDLED_OFFSET).filter(|offset| *offset <= end).unwrap_or(0);
+        let handled =
+            topic.number(HANDLED_OFFSET_ATTRIBUTE).filter(|offset| *offset <= end).unwrap_or(0);
         DeadLetters {
             end,
             handled_at: topic.number(HANDLED_TIME_ATTRIBUTE).unwrap_or(0),

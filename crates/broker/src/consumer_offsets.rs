@@ -34,7 +34,7 @@ pub(crate) use room::RESPONSE_LEN_MAX;
 pub(crate) const CONSUMER_OFFSET_FILE: &str = "consumerOffset.json";
 /// The file of a broker with light queues, under `config/` (Java: `LmqConsumerOffsetManager`).
 pub(crate) const LMQ_OFFSET_FILE: &str = "lmqConsumerOffset.json";
-const SHARDS: usize = 64;
+const SHARD_COUNT: usize = 64;
 /// Stands between topic and group in the keys of the file.
 const TOPIC_GROUP_SEPARATOR: char = '@';
 
@@ -167,7 +167,7 @@ pub(crate) struct ConsumerOffsets {
 impl ConsumerOffsets {
     pub(crate) fn new(version_step: u64, now: Millis) -> Self {
         Self {
-            shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
+            shards: (0..SHARD_COUNT).map(|_| Mutex::default()).collect(),
             topics_by_group: Mutex::default(),
             version: Mutex::new(DataVersion::new(now)),
             commits: AtomicU64::new(0),
@@ -300,7 +300,7 @@ impl ConsumerOffsets {
     }
 
     fn shard(&self, topic: &str) -> &Mutex<Shard> {
-        &self.shards[by_name::mix(0, topic) as usize % SHARDS]
+        &self.shards[by_name::mix(0, topic) as usize % SHARD_COUNT]
     }
 
     fn with<T>(&self, group: &str, topic: &str, f: impl FnOnce(&GroupOffsets) -> T) -> Option<T> {

@@ -27,11 +27,11 @@ use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::Traffic;
 
 /// Pause after the store has refused a delivery.
-const RETRY_AFTER_MS: i64 = 100;
+const RETRY_DELAY_MS: i64 = 100;
 /// Pause before asking again whether the group has agreed on the delivered messages.
 const COMMIT_POLL_INTERVAL_MS: i64 = 2;
 /// Queue entries in one read.
-const ENTRIES_AT_A_TIME: u32 = 64;
+const ENTRIES_PER_READ: u32 = 64;
 /// Most deliveries of one level, before other levels and other work get their turn.
 const DELIVERIES_PER_STEP_MAX: usize = 1024;
 /// Most reads in one search for steps back, so that a long queue does not hold up other work.
@@ -235,7 +235,7 @@ impl DelayLevels {
         let mut next = None;
         for (queue, level) in (0..).map(QueueId).zip(&self.levels) {
             let due = Millis(level.due.load(Ordering::Acquire));
-            if is_due(due, level.delay_ms.max(RETRY_AFTER_MS), now) {
+            if is_due(due, level.delay_ms.max(RETRY_DELAY_MS), now) {
                 self.deliver(store, delivered, queue, level, now);
             }
             let due = level.due.load(Ordering::Acquire);
@@ -352,7 +352,7 @@ impl DelayLevels {
             if let Err(error) = store_again(store, delivered, entry, now) {
                 if matches!(error, Refused::ForNow(_) | Refused::Damaged(_)) {
                     tracing::warn!(%error, "a delayed message cannot be delivered now");
-                    return Some(now.plus(RETRY_AFTER_MS).0);
+                    return Some(now.plus(RETRY_DELAY_MS).0);
                 }
                 tracing::error!(
                     offset = %entry.physical_offset,
@@ -486,7 +486,7 @@ impl Waiting {
 /// The waiting messages from `next` on. Moves `next` into the queue if it is outside.
 pub(crate) fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Waiting> {
     let mut entries = Vec::new();
-    let limits = ReadLimits { max_messages: ENTRIES_AT_A_TIME };
+    let limits = ReadLimits { max_messages: ENTRIES_PER_READ };
     let read = store.read(SCHEDULE_TOPIC, queue, *next, limits, &mut |entry| {
         entries.push(Waiting {
             queue_offset: entry.queue_offset.0 as i64,

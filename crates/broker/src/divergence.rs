@@ -7,7 +7,7 @@ use skua_store::{ReadError, Store};
 
 const NO_COMMON_RECORD_ERROR: &str = "the logs have no record in common";
 /// Bytes of the log in one read.
-const ROUND_BYTES: usize = 1 << 20;
+const READ_CHUNK_BYTES: usize = 1 << 20;
 
 /// A slave's search for the first record that its master does not have.
 pub struct TruncationSearch {
@@ -73,7 +73,7 @@ pub fn walk_log<E: From<ReadError>>(
     let (mut at, mut least) = (from, 8);
     while at < until {
         let file_end = (at / file_size + 1) * file_size;
-        let len = (ROUND_BYTES.max(least) as u64).min(file_end.min(until) - at) as usize;
+        let len = (READ_CHUNK_BYTES.max(least) as u64).min(file_end.min(until) - at) as usize;
         let bytes = store.log_bytes(PhysicalOffset(at), len)?;
         let mut rest = &bytes[..];
         loop {

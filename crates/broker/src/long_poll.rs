@@ -16,7 +16,7 @@ use skua_protocol::share::{Holder, Part, give_way, room};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, TopicQueue};
 
-const SHARDS: usize = 32;
+const SHARD_COUNT: usize = 32;
 
 /// Most parked pulls. Beyond this, the oldest pulls of the client with the most are refused as
 /// busy.
@@ -149,7 +149,7 @@ impl<W: LongPoll> LongPolls<W> {
             })
         };
         Self {
-            shards: (0..SHARDS).map(|_| shard()).collect(),
+            shards: (0..SHARD_COUNT).map(|_| shard()).collect(),
             hasher: RandomState::new(),
             parked: AtomicUsize::new(0),
             parked_max,
@@ -165,7 +165,7 @@ impl<W: LongPoll> LongPolls<W> {
     }
 
     fn shard_of(&self, topic: &str, queue: QueueId) -> usize {
-        self.hasher.hash_one(TopicQueue { topic, queue }) as usize % SHARDS
+        self.hasher.hash_one(TopicQueue { topic, queue }) as usize % SHARD_COUNT
     }
 
     /// Parks a pull until `deadline`. It waits for a message at `from` or after. Returns `wanted`

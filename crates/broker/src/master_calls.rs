@@ -14,7 +14,7 @@ use crate::consumer_offsets::LocalCommit;
 use crate::tables::{METADATA_POSITION_FIELD, ONLY_FORWARD_FIELD};
 
 /// Longest wait for one answer.
-const CALL_MS: u64 = 3_000;
+const RPC_TIMEOUT_MS: u64 = 3_000;
 /// Most offsets that are sent back at once.
 const OFFSETS_PER_SYNC_MAX: usize = 1000;
 
@@ -137,7 +137,7 @@ impl MasterCalls {
 
     async fn ask(&self, request: Command) -> Result<Command, CopyError> {
         let code = request.code;
-        let answer = self.broker.runtime.call(&self.addr, request, CALL_MS).await;
+        let answer = self.broker.runtime.call(&self.addr, request, RPC_TIMEOUT_MS).await;
         answer.map_err(|cause| CopyError::NoAnswer { code, cause: cause.to_string() })
     }
 }

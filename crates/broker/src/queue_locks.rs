@@ -20,7 +20,7 @@ use crate::table_change::{Change, Journal, LOCKS_PER_RECORD_MAX, LoggedTable};
 
 /// A lock expires after this time without a renewal (Java:
 /// `rocketmq.broker.rebalance.lockMaxLiveTime`). Clients renew their locks every 20 s.
-const LOCK_LIVE_MS: i64 = 60_000;
+const LOCK_TTL_MS: i64 = 60_000;
 /// How often expired locks are removed.
 const SWEEP_INTERVAL_MS: i64 = 60_000;
 /// Most locks of all groups, because clients may ask for queues that do not exist.
@@ -38,7 +38,7 @@ struct QueueLock {
 
 impl QueueLock {
     fn expired(&self, now: Millis) -> bool {
-        self.renewed.is_some_and(|renewed| now.since(renewed) > LOCK_LIVE_MS)
+        self.renewed.is_some_and(|renewed| now.since(renewed) > LOCK_TTL_MS)
     }
 }
 

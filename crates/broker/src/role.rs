@@ -129,10 +129,10 @@ pub(crate) struct RoleState {
     pub changing: Mutex<()>,
     /// Counts the requests that are being served as master. Threads use different counters, so that
     /// they do not slow each other down.
-    in_flight: [RequestCount; SHARDS],
+    in_flight: [RequestCount; SHARD_COUNT],
 }
 
-const SHARDS: usize = 16;
+const SHARD_COUNT: usize = 16;
 
 /// A counter with its own cache line.
 #[derive(Default)]
@@ -140,7 +140,7 @@ const SHARDS: usize = 16;
 struct RequestCount(AtomicUsize);
 
 thread_local! {
-    static THREAD_SHARD: usize = NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % SHARDS;
+    static THREAD_SHARD: usize = NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % SHARD_COUNT;
 }
 static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
 

@@ -11,7 +11,7 @@ use crate::filter::Filter;
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, LongPolls, SUSPENDED_PULLS_MAX, Woken};
 use crate::oneshot::Sender;
-use crate::pop::polls::{ANY_QUEUE, Polls};
+use crate::pop::polls::{ANY_QUEUE_ID, Polls};
 
 /// The queue under which notifications wait in `lite_pops`, so that they take no wake-up from a pop.
 pub(crate) const LITE_NOTIFICATION_QUEUE_ID: i32 = 0;
@@ -77,7 +77,7 @@ impl Waiting {
     pub(crate) fn wake_pops(&self, key: GroupQueue<&str>) {
         let GroupQueue { topic, group, .. } = key;
         for waiting in [&self.pops, &self.notifications] {
-            waiting.more(GroupQueue { topic, group, queue: ANY_QUEUE });
+            waiting.more(GroupQueue { topic, group, queue: ANY_QUEUE_ID });
             waiting.more(key);
         }
     }

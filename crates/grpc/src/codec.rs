@@ -50,7 +50,7 @@ pub(crate) fn method_of(request: &'static str) -> &'static str {
 /// The method in the path of a call.
 pub(crate) fn method_at(path: &str) -> Option<&'static str> {
     let name = path.rsplit('/').next()?;
-    ASKED.iter().map(|request| method_of(request)).find(|method| *method == name)
+    REQUEST_NAMES.iter().map(|request| method_of(request)).find(|method| *method == name)
 }
 
 macro_rules! asked {
@@ -72,7 +72,7 @@ macro_rules! asked {
         })+
 
         /// The names of all requests.
-        const ASKED: &[&str] = &[$(stringify!($name)),+];
+        const REQUEST_NAMES: &[&str] = &[$(stringify!($name)),+];
     };
 }
 
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn every_request_has_a_shape() {
-        for name in ASKED {
+        for name in REQUEST_NAMES {
             assert!(
                 MESSAGE_SCHEMAS.by_name.contains_key(&format!(".apache.rocketmq.v2.{name}")),
                 "{name}"

@@ -27,7 +27,7 @@ const CACHE_ENTRIES_MAX: usize = 10_000;
 type User = Option<Arc<str>>;
 
 /// The group attribute that names the topic whose lite topics the group consumes.
-const LITE_BIND_TOPIC: &str = "lite.bind.topic";
+const LITE_BIND_TOPIC_ATTRIBUTE: &str = "lite.bind.topic";
 /// The group attribute that limits the lite topics of one client, and its default.
 const LITE_QUOTA_ATTRIBUTE: &str = "lite.sub.client.quota";
 const LITE_QUOTA_DEFAULT: i32 = 2000;
@@ -129,7 +129,7 @@ impl Group {
             max_attempts: config.retry_max_times.saturating_add(1),
             consume_timeout_ms: i64::from(config.consume_timeout_minute.max(1)) * 60_000,
             backoff,
-            lite_of: config.attributes.get(LITE_BIND_TOPIC).cloned(),
+            lite_of: config.attributes.get(LITE_BIND_TOPIC_ATTRIBUTE).cloned(),
             lite_quota: (config.attributes.get(LITE_QUOTA_ATTRIBUTE))
                 .map_or(LITE_QUOTA_DEFAULT, |quota| quota.parse().unwrap_or(i32::MAX)),
         }

@@ -26,7 +26,7 @@ use crate::proto::{
 use crate::refusal::{Refusal, ok};
 use crate::subscriptions::filter;
 
-const LONG_POLL_MS: i64 = 20_000;
+const LONG_POLL_TIMEOUT_MS: i64 = 20_000;
 const BATCH_SIZE_MAX: i32 = 32;
 
 impl Endpoint {
@@ -71,7 +71,7 @@ impl Endpoint {
         let group = self.group_name(request.group.as_ref())?;
         let (kind, expression) = filter(request.filter_expression.as_ref());
         let poll = request.long_polling_timeout.as_ref().map_or(0, duration_ms);
-        let poll = poll.clamp(0, LONG_POLL_MS);
+        let poll = poll.clamp(0, LONG_POLL_TIMEOUT_MS);
         let now = self.runtime.now();
         let pull = PullMessage {
             consumer_group: group.into(),

@@ -30,14 +30,14 @@ use crate::open::Contents;
 use crate::proto::receive_message_response::Content;
 use crate::proto::{Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Status};
 use crate::refusal::{Refusal, ok};
-use crate::route::ANY_QUEUE;
+use crate::route::ANY_QUEUE_ID;
 use crate::runtime::too_busy;
 use crate::subscriptions::{assumed, filter};
 
 const BATCH_SIZE_MAX: i32 = 32;
-const LONG_POLL_MS: i64 = 20_000;
+const LONG_POLL_TIMEOUT_MS: i64 = 20_000;
 /// An answer is sent this much before the client gives up.
-const ANSWER_BEFORE_MS: i64 = 300;
+const POLL_TIMEOUT_MARGIN_MS: i64 = 300;
 /// Brokers end a pop 50 ms before its poll time, but gRPC clients expect to wait for the whole time.
 const POLL_EXTENSION_MS: i64 = 60;
 const INVISIBLE_MS_MIN: i64 = 10_000;
@@ -50,7 +50,7 @@ const FIFO_INVISIBLE_MS: i64 = 60_000;
 /// A longer `attempt_id` is not kept. Clients send a UUID.
 const ATTEMPT_ID_LEN_MAX: usize = 64;
 /// A new group starts after the last message.
-const INIT_MAX: i32 = 1;
+const CONSUME_INIT_MODE_MAX: i32 = 1;
 
 static RECEIPT_PROPERTY_FINDER: LazyLock<PropertyFinder> =
     LazyLock::new(|| PropertyFinder::new(POP_CK));
@@ -94,9 +94,9 @@ impl Endpoint {
         let now = self.runtime.now();
         // Old clients, such as Java's 5.0.3, name the time in their settings alone.
         let asked = request.long_polling_timeout.or_else(|| client.long_poll());
-        let asked = asked.as_ref().map_or(LONG_POLL_MS, duration_ms);
-        let left = caller.deadline.map_or(i64::MAX, |at| at.since(now) - ANSWER_BEFORE_MS);
-        let wait = if asked > 0 { asked.min(LONG_POLL_MS) + POLL_EXTENSION_MS } else { 0 };
+        let asked = asked.as_ref().map_or(LONG_POLL_TIMEOUT_MS, duration_ms);
+        let left = caller.deadline.map_or(i64::MAX, |at| at.since(now) - POLL_TIMEOUT_MARGIN_MS);
+        let wait = if asked > 0 { asked.min(LONG_POLL_TIMEOUT_MS) + POLL_EXTENSION_MS } else { 0 };
         let poll_time = wait.min(left).max(0);
         let (kind, expression) = filter(request.filter_expression.as_ref());
         let tags = (kind == "TAG" && expression != "*").then(|| expression.into());
@@ -142,12 +142,12 @@ impl Endpoint {
             topic: pop.topic.as_str().into(),
             // A FIFO push consumer polls each queue apart. Others poll one queue after the other,
             // and would wait at an empty one while messages lie in the next.
-            queue_id: if group.fifo && is_push { queue.id } else { ANY_QUEUE },
+            queue_id: if group.fifo && is_push { queue.id } else { ANY_QUEUE_ID },
             max_msg_nums: max,
             invisible_time: invisible_ms,
             poll_time,
             born_time: now.0,
-            init_mode: INIT_MAX,
+            init_mode: CONSUME_INIT_MODE_MAX,
             exp_type: Some(kind.into()),
             exp: Some(expression.into()),
             order: Some(group.fifo),

@@ -22,7 +22,7 @@ use crate::refusal::{Refusal, ok};
 const ENDPOINTS_LEN_MAX: usize = 1024;
 const ADDRESS_OVERHEAD_BYTES: usize = 16;
 /// A pop of any queue.
-pub(crate) const ANY_QUEUE: i32 = -1;
+pub(crate) const ANY_QUEUE_ID: i32 = -1;
 
 impl Endpoint {
     pub async fn query_route(
@@ -77,7 +77,7 @@ impl Endpoint {
         let assignments = readable.flat_map(|queues| {
             let broker = broker(queues, &endpoints);
             let resource = &resource;
-            let ids = if fifo { 0..queues.read } else { ANY_QUEUE..0 };
+            let ids = if fifo { 0..queues.read } else { ANY_QUEUE_ID..0 };
             ids.map(move |id| Assignment {
                 message_queue: Some(MessageQueue {
                     topic: Some(resource.clone()),

@@ -200,11 +200,11 @@ fn timeout_ms(text: &str) -> Option<i64> {
 
 /// The number that remoting clients of the same version send (Java: the ordinals of `MQVersion`).
 fn version(text: &str) -> Option<i32> {
-    const V5_0_0: i32 = 413;
+    const VERSION_V5_0_0: i32 = 413;
     let [b'5', b'.', minor @ b'0'..=b'9', b'.', patch @ b'0'..=b'9'] = *text.as_bytes() else {
         return None;
     };
-    Some(V5_0_0 + 20 * i32::from(minor - b'0') + 2 * i32::from(patch - b'0'))
+    Some(VERSION_V5_0_0 + 20 * i32::from(minor - b'0') + 2 * i32::from(patch - b'0'))
 }
 
 /// The methods whose answers are streams.

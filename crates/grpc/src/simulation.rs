@@ -38,7 +38,7 @@ use crate::proto::{
 };
 use crate::runtime::GrpcRuntime;
 
-const SEEDS: u64 = 20;
+const SEED_COUNT: u64 = 20;
 const STEPS_PER_RUN: usize = 150;
 const MESSAGE_COUNT: usize = 6;
 const CONSUMER_COUNT: usize = 3;
@@ -608,7 +608,7 @@ impl Run {
 
 #[test]
 fn no_message_is_lost_or_taken_from_a_living_consumer() {
-    skua_seeds::each(SEEDS, |seed| {
+    skua_seeds::each(SEED_COUNT, |seed| {
         let mut run = Run::new(seed);
         (0..STEPS_PER_RUN).for_each(|_| run.step());
         run.finish();

@@ -21,7 +21,7 @@ use crate::refusal::{Refusal, ok};
 /// How often a producer tries to send a message.
 const PRODUCER_ATTEMPTS: i32 = 3;
 const RECEIVE_BATCH_SIZE: i32 = 32;
-const LONG_POLL_MS: i64 = 20_000;
+const LONG_POLL_TIMEOUT_MS: i64 = 20_000;
 /// Bytes of a client's settings: the names and filters of as many topics as a heartbeat may have.
 const SETTINGS_BYTES_MAX: usize = 1 << 20;
 
@@ -105,7 +105,9 @@ impl Endpoint {
                 *subscription = Subscription {
                     fifo: Some(group.fifo),
                     receive_batch_size: Some(RECEIVE_BATCH_SIZE),
-                    long_polling_timeout: Some(own.unwrap_or_else(|| duration(LONG_POLL_MS))),
+                    long_polling_timeout: Some(
+                        own.unwrap_or_else(|| duration(LONG_POLL_TIMEOUT_MS)),
+                    ),
                     lite_subscription_quota: Some(group.lite_quota),
                     max_lite_topic_size: i32::try_from(limits.lite_topic_bytes_max).ok(),
                     ..std::mem::take(subscription)

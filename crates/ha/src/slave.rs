@@ -11,7 +11,7 @@ use skua_protocol::{Millis, ReplicaSetId};
 use crate::entry::Key;
 use crate::wire::auto_switch::FromSlave;
 use crate::wire::{
-    self, CONTROL_FRAME_LEN_MAX, CONTROL_FRAME_OFFSET, Control, EPOCH_REQUEST_MAGIC, FRAME_MAX,
+    self, CONTROL_FRAME_LEN_MAX, CONTROL_FRAME_OFFSET, Control, EPOCH_REQUEST_MAGIC, FRAME_LEN_MAX,
     HEADER_LEN, Hello, Introduction, LEARNER_EPOCH_REQUEST_MAGIC,
 };
 use crate::{COMPARED_TAIL_LEN, Epochs, LinkError, Span};
@@ -224,7 +224,7 @@ impl SlaveLink {
                 self.take_control(wire::read_control(&content))?;
                 continue;
             }
-            if bytes > FRAME_MAX {
+            if bytes > FRAME_LEN_MAX {
                 return Err(LinkError::FrameSize(size));
             }
             self.check_offset(offset, bytes)?;

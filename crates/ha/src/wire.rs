@@ -50,7 +50,7 @@ pub(crate) const OFFSET_REPORT_LEN: usize = 8;
 /// Bytes before a frame's content.
 pub(crate) const HEADER_LEN: usize = 12;
 /// The most bytes of a frame's content. Java sends `haTransferBatchSize` bytes, 32 KiB by default.
-pub(crate) const FRAME_MAX: usize = 64 << 20;
+pub(crate) const FRAME_LEN_MAX: usize = 64 << 20;
 /// The number of words of -1 that a Skua slave starts with.
 pub(crate) const PREAMBLE_WORDS: usize = 3;
 /// The offset of frames that are not about the log. Its last bytes are the text "SKUA" and a 1.

@@ -11,9 +11,9 @@ use tokio::time::Sleep;
 use crate::frames::{Answer, AnswerError, Input};
 
 /// Bytes that are read at once.
-const READ_LEN: usize = 256 * 1024;
+const READ_CHUNK_BYTES: usize = 256 * 1024;
 /// Requests are collected up to this many bytes before they are written.
-pub(crate) const WRITE_LEN: usize = 256 * 1024;
+pub(crate) const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
 pub(crate) struct Connection {
     pub addr: String,
@@ -55,8 +55,8 @@ impl Connection {
         Ok(Self {
             addr: addr.to_owned(),
             stream,
-            input: Input::new(READ_LEN),
-            output: Vec::with_capacity(WRITE_LEN),
+            input: Input::new(READ_CHUNK_BYTES),
+            output: Vec::with_capacity(WRITE_BUFFER_BYTES),
             written: 0,
             timeout,
             last_read: Instant::now(),

@@ -20,13 +20,13 @@ use crate::target::Target;
 use crate::{BenchError, moment};
 
 /// Placeholder of the offset to pull from.
-const OFFSET_MARK: &str = "7777777777777777777";
+const OFFSET_PLACEHOLDER: &str = "7777777777777777777";
 /// With `--follow`: how long a broker may wait for a new message.
-const HOLD: Duration = Duration::from_secs(1);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Queue offsets that are requested at the same time.
-const OFFSETS_AT_ONCE: usize = 64;
+const CONCURRENT_OFFSET_QUERIES: usize = 64;
 /// Printed on the error output with `--follow` when the run misses no further message.
-const FOLLOWING: &str = "following";
+const FOLLOW_READY_TEXT: &str = "following";
 
 /// A queue and the offset up to which it was read.
 struct Reading {
@@ -40,7 +40,7 @@ pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, Bench
     let consumer = Consumer::new(&cluster, &target.topic, "*");
     let from = if args.follow { From::End } else { From::Beginning };
     let offsets = stream::iter(&target.queues).map(|queue| consumer.start(queue, from));
-    let offsets: Vec<i64> = offsets.buffered(OFFSETS_AT_ONCE).try_collect().await?;
+    let offsets: Vec<i64> = offsets.buffered(CONCURRENT_OFFSET_QUERIES).try_collect().await?;
     let mut by_broker: Vec<VecDeque<Reading>> =
         target.brokers.iter().map(|_| VecDeque::new()).collect();
     for (queue, offset) in target.queues.iter().zip(offsets) {
@@ -71,7 +71,7 @@ pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, Bench
         shares.push(Share { connection, jobs: Pulls { idle, busy, follow: args.follow }, slots });
     }
     if args.follow {
-        eprintln!("{FOLLOWING}");
+        eprintln!("{FOLLOW_READY_TEXT}");
     }
     let topic = target.topic.clone();
     Ok(drive::run(shares, &common.pace(), args.rate, "consume", topic).await?.0)
@@ -85,16 +85,16 @@ fn template(args: &Consume, topic: &str, queue: &Queue) -> Result<Template, Benc
         queue_id: queue.id,
         max_msg_nums: args.batch,
         sys_flag: PULL_SUBSCRIPTION | if args.follow { PULL_SUSPEND } else { 0 },
-        suspend_timeout_millis: HOLD.as_millis() as i64,
+        suspend_timeout_millis: LONG_POLL_TIMEOUT.as_millis() as i64,
         subscription: Some(expression.as_str().into()),
         expression_type: Some(kind.into()),
         ..Default::default()
     };
     let mut fields = header.to_fields();
-    fields.set("queueOffset", OFFSET_MARK);
+    fields.set("queueOffset", OFFSET_PLACEHOLDER);
     let mut request = Command::raw_request(RequestCode::PullMessage, fields);
     request.codec = args.common.header.into();
-    Ok(Template::new(request, &[OFFSET_MARK])?)
+    Ok(Template::new(request, &[OFFSET_PLACEHOLDER])?)
 }
 
 struct Pulls {
@@ -116,7 +116,7 @@ impl Jobs for Pulls {
 
     fn begin(&mut self, slot: u32, _: i128, out: &mut Vec<u8>) {
         let Some(reading) = self.idle.pop_front() else { return };
-        let mut offset = [0; OFFSET_MARK.len()];
+        let mut offset = [0; OFFSET_PLACEHOLDER.len()];
         digits(reading.offset, &mut offset);
         reading.template.write(slot, &[&offset], out);
         self.busy[slot as usize] = Some(reading);

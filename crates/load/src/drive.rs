@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Instant;
 
-use crate::connection::{Connection, ConnectionError, WRITE_LEN};
+use crate::connection::{Connection, ConnectionError, WRITE_BUFFER_BYTES};
 use crate::frames::Answer;
 use crate::moment;
 use crate::report::{Report, Setting, Tally, Watch};
@@ -172,7 +172,7 @@ async fn drive<J: Jobs>(
     let failed = loop {
         let (now, wall) = (Instant::now(), moment::now());
         let mut is_open = !clock.is_over(now);
-        while is_open && jobs.has_next() && connection.output.len() < WRITE_LEN {
+        while is_open && jobs.has_next() && connection.output.len() < WRITE_BUFFER_BYTES {
             let Some(&slot) = free.last() else { break };
             let due = match &mut schedule {
                 None => now,

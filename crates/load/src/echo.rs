@@ -21,9 +21,9 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::args::Echo;
 use crate::frames::{Input, Template, TemplateError};
-use crate::grpc::{PREFIX_LEN, framed};
+use crate::grpc::{MESSAGE_PREFIX_LEN, framed};
 
-const READ_LEN: usize = 256 * 1024;
+const READ_CHUNK_BYTES: usize = 256 * 1024;
 
 /// Runs until the process ends.
 pub(crate) fn run(args: &Echo) -> io::Result<Infallible> {
@@ -90,7 +90,7 @@ async fn echo(mut stream: TcpStream, json: &Template, binary: &Template) -> io::
     if first == *b"P" {
         return echo_grpc(stream).await.map_err(io::Error::other);
     }
-    let (mut input, mut output) = (Input::new(READ_LEN), Vec::new());
+    let (mut input, mut output) = (Input::new(READ_CHUNK_BYTES), Vec::new());
     loop {
         let count = stream.read(input.room()).await?;
         if count == 0 {
@@ -137,7 +137,7 @@ async fn answer_grpc(
         body.flow_control().release_capacity(data.len())?;
         all = if all.is_empty() { data } else { [all, data].concat().into() };
     }
-    let sent = proto::SendMessageRequest::decode(all.slice(PREFIX_LEN.min(all.len())..));
+    let sent = proto::SendMessageRequest::decode(all.slice(MESSAGE_PREFIX_LEN.min(all.len())..));
     let status = || Some(proto::Status { code: proto::Code::Ok as i32, message: "OK".to_owned() });
     let entry = |message: proto::Message| {
         let message_id = message.system_properties.unwrap_or_default().message_id;

@@ -10,13 +10,13 @@ use skua_protocol::command::HeaderCodec;
 use skua_protocol::frame::{self, FRAME_LEN_MAX};
 
 /// Placeholder of the opaque number, with 10 digits like every real one.
-const OPAQUE_MARK: i32 = 1_987_654_321;
+const OPAQUE_PLACEHOLDER: i32 = 1_987_654_321;
 /// The opaque number of slot 0.
 pub(crate) const OPAQUE_BASE: i32 = 1_000_000_000;
 /// Bytes before the header: the length of the frame and that of the header.
-const PREFIX_LEN: usize = 8;
+const FRAME_PREFIX_LEN: usize = 8;
 /// Position of the opaque number with a binary header, after code, language and version.
-const BINARY_OPAQUE_AT: usize = PREFIX_LEN + 2 + 1 + 2;
+const BINARY_OPAQUE_POSITION: usize = FRAME_PREFIX_LEN + 2 + 1 + 2;
 
 /// An encoded request with placeholders.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ impl Template {
     /// Encodes `request`. `marks` are the placeholders in it, in the order in which
     /// [`Template::write`] gets the texts that replace them.
     pub(crate) fn new(mut request: Command, marks: &[&str]) -> Result<Self, TemplateError> {
-        request.opaque = OPAQUE_MARK;
+        request.opaque = OPAQUE_PLACEHOLDER;
         let codec = request.codec;
         let mut encoded = BytesMut::new();
         frame::encode(&request, &mut encoded);
@@ -46,8 +46,8 @@ impl Template {
             find(&bytes, mark.as_bytes()).ok_or_else(|| TemplateError::MarkMissing(mark.to_owned()))
         };
         let opaque_at = match codec {
-            HeaderCodec::Json => place(&OPAQUE_MARK.to_string())?,
-            HeaderCodec::Binary => BINARY_OPAQUE_AT,
+            HeaderCodec::Json => place(&OPAQUE_PLACEHOLDER.to_string())?,
+            HeaderCodec::Binary => BINARY_OPAQUE_POSITION,
         };
         let holes = marks.iter().map(|mark| place(mark)).collect::<Result<_, _>>()?;
         Ok(Self { bytes, codec, opaque_at, holes })
@@ -124,7 +124,7 @@ pub(crate) fn frame_len(buffer: &[u8]) -> Result<Option<usize>, AnswerError> {
     let Some(length) = buffer.first_chunk::<4>() else { return Ok(None) };
     let len = u64::from(u32::from_be_bytes(*length)) + 4;
     match usize::try_from(len) {
-        Ok(len) if (PREFIX_LEN..=FRAME_LEN_MAX).contains(&len) => Ok(Some(len)),
+        Ok(len) if (FRAME_PREFIX_LEN..=FRAME_LEN_MAX).contains(&len) => Ok(Some(len)),
         _ => Err(AnswerError::TooLong(len)),
     }
 }
@@ -135,10 +135,10 @@ pub(crate) fn next(buffer: &[u8]) -> Result<Option<Answer<'_>>, AnswerError> {
     let Some(frame) = buffer.get(..len) else { return Ok(None) };
     let header_len =
         usize::from(frame[5]) << 16 | usize::from(frame[6]) << 8 | usize::from(frame[7]);
-    let Some(header) = frame.get(PREFIX_LEN..PREFIX_LEN + header_len) else {
+    let Some(header) = frame.get(FRAME_PREFIX_LEN..FRAME_PREFIX_LEN + header_len) else {
         return Err(AnswerError::HeaderTooLong { header: header_len, frame: len });
     };
-    let body = &frame[PREFIX_LEN + header_len..];
+    let body = &frame[FRAME_PREFIX_LEN + header_len..];
     let (codec, code, opaque, flag) = match frame[4] {
         0 => {
             // Every known encoder writes `code` before all free texts, and Java's writes `opaque`

@@ -26,15 +26,15 @@ use crate::target::Target;
 use crate::{BenchError, moment};
 
 /// Bytes that the server may send ahead.
-const WINDOW: u32 = 16 << 20;
+const HTTP2_WINDOW_BYTES: u32 = 16 << 20;
 /// A flag and a length stand before each gRPC message.
-pub(crate) const PREFIX_LEN: usize = 5;
+pub(crate) const MESSAGE_PREFIX_LEN: usize = 5;
 /// Bytes of one read or write of a socket.
 const BUFFER_LEN: usize = 64 << 10;
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-mq-request-id");
-const INVISIBLE: Duration = Duration::from_secs(60);
+const REQUEST_ID_HEADER: HeaderName = HeaderName::from_static("x-mq-request-id");
+const INVISIBLE_TIME: Duration = Duration::from_secs(60);
 /// The shortest wait for messages that Java's proxy grants.
-const POLL: Duration = Duration::from_secs(5);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn failed(cause: impl std::fmt::Display) -> BenchError {
     BenchError::Grpc(cause.to_string())
@@ -67,7 +67,8 @@ impl Client {
                 copy_bidirectional_with_sizes(&mut pipe, &mut socket, BUFFER_LEN, BUFFER_LEN).await
             });
             let mut http = h2::client::Builder::new();
-            http.initial_window_size(WINDOW).initial_connection_window_size(WINDOW);
+            http.initial_window_size(HTTP2_WINDOW_BYTES)
+                .initial_connection_window_size(HTTP2_WINDOW_BYTES);
             let (calls, connection) = http.handshake(frames).await.map_err(failed)?;
             tokio::task::spawn_local(connection);
             let client = Self {
@@ -75,7 +76,7 @@ impl Client {
                 endpoint: endpoint.to_owned(),
                 uris: RefCell::default(),
                 headers: headers()?,
-                timeout: timeout + POLL,
+                timeout: timeout + LONG_POLL_TIMEOUT,
                 last_id: Cell::new(moment::now() << 32),
                 _telemetry: None,
             };
@@ -115,7 +116,7 @@ impl Client {
         (*request.method_mut(), *request.uri_mut()) = (http::Method::POST, self.uri(method)?);
         let headers = request.headers_mut();
         *headers = self.headers.clone();
-        headers.insert(REQUEST_ID, self.unique_id().try_into().map_err(failed)?);
+        headers.insert(REQUEST_ID_HEADER, self.unique_id().try_into().map_err(failed)?);
         if let Some(deadline) = deadline {
             headers.insert("grpc-timeout", HeaderValue::from_static(deadline));
         }
@@ -140,14 +141,14 @@ impl Client {
             }
             let end = body.trailers().await.map_err(failed)?.unwrap_or(head.headers);
             match all.len() {
-                PREFIX_LEN.. => Ok(all.freeze()),
+                MESSAGE_PREFIX_LEN.. => Ok(all.freeze()),
                 _ => Err(failed(format!("{method} ended with {end:?}"))),
             }
         });
         let late = |_| failed(format!("no answer to {method} in {:?}", self.timeout));
         let mut all = read.await.map_err(late)??;
         let mut parts = Vec::new();
-        while all.len() >= PREFIX_LEN {
+        while all.len() >= MESSAGE_PREFIX_LEN {
             all.advance(1);
             let len = (all.get_u32() as usize).min(all.len());
             parts.push(A::decode(all.split_to(len)).map_err(failed)?);
@@ -179,7 +180,7 @@ fn headers() -> Result<HeaderMap, BenchError> {
 
 pub(crate) fn framed(message: &impl prost::Message) -> Bytes {
     let len = message.encoded_len();
-    let mut frame = Vec::with_capacity(PREFIX_LEN + len);
+    let mut frame = Vec::with_capacity(MESSAGE_PREFIX_LEN + len);
     frame.put_u8(0);
     frame.put_u32(len as u32);
     message.encode(&mut frame).expect("a vector grows");
@@ -370,8 +371,8 @@ pub(crate) async fn consume(
             message_queue: Some(any),
             filter_expression: filter.clone(),
             batch_size: args.batch,
-            invisible_duration: INVISIBLE.try_into().ok(),
-            long_polling_timeout: POLL.try_into().ok(),
+            invisible_duration: INVISIBLE_TIME.try_into().ok(),
+            long_polling_timeout: LONG_POLL_TIMEOUT.try_into().ok(),
             ..Default::default()
         };
         let parts = client.call::<Received>("ReceiveMessage", &request).await?;

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-const CHUNK: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Fills `mib` MiB of the page cache and frees them again.
 ///
@@ -14,7 +14,7 @@ const CHUNK: usize = 1 << 20;
 pub fn touch(folder: &Path, mib: u64) -> io::Result<()> {
     let path = folder.join(format!("skua-bench-touched-{}", std::process::id()));
     let mut file = File::create(&path)?;
-    let chunk = vec![0; CHUNK];
+    let chunk = vec![0; CHUNK_BYTES];
     (0..mib).try_for_each(|_| file.write_all(&chunk))?;
     fs::remove_file(path)
 }

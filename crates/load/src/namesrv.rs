@@ -16,13 +16,13 @@ use crate::report::{Report, Tally};
 use crate::{BenchError, Pace, seconds};
 
 /// Placeholder of a registration's version. Each registration says that its topics have changed.
-const VERSION_MARK: i64 = 1_987_654_320;
+const VERSION_PLACEHOLDER: i64 = 1_987_654_320;
 const FIRST_VERSION: u64 = 1_000_000_000;
 /// Placeholder of the number of a topic.
-const TOPIC_MARK: &str = "99999987";
-const QUEUES: i32 = 8;
+const TOPIC_PLACEHOLDER: &str = "99999987";
+const QUEUES_PER_TOPIC: i32 = 8;
 /// Most requests for routes in flight on one connection.
-const SLOTS_MAX: u32 = 64;
+const IN_FLIGHT_MAX: u32 = 64;
 
 impl Namesrv {
     fn pace(&self) -> Pace {
@@ -56,14 +56,15 @@ pub(crate) async fn register(args: &Namesrv) -> Result<(Report, Vec<Connection>)
 /// Asks for the routes of the topics that [`register`] has registered.
 pub(crate) async fn routes(args: &Namesrv) -> Result<Report, BenchError> {
     let mut clients = Vec::new();
-    for index in 0..args.in_flight.div_ceil(SLOTS_MAX) {
-        let slots = (args.in_flight - index * SLOTS_MAX).min(SLOTS_MAX) as usize;
-        let header = GetRouteInfoByTopic { topic: topic(TOPIC_MARK).into(), ..Default::default() };
+    for index in 0..args.in_flight.div_ceil(IN_FLIGHT_MAX) {
+        let slots = (args.in_flight - index * IN_FLIGHT_MAX).min(IN_FLIGHT_MAX) as usize;
+        let header =
+            GetRouteInfoByTopic { topic: topic(TOPIC_PLACEHOLDER).into(), ..Default::default() };
         let request = Command::raw_request(RequestCode::GetRouteInfoByTopic, header.to_fields());
-        let template = Template::new(request, &[TOPIC_MARK])?;
+        let template = Template::new(request, &[TOPIC_PLACEHOLDER])?;
         let (topics, mut state) = (u64::from(args.topics), u64::from(index));
         let next = move || (crate::numbers::random(&mut state) >> 33) % topics;
-        let jobs = Numbered::<_, { TOPIC_MARK.len() }> { template, next };
+        let jobs = Numbered::<_, { TOPIC_PLACEHOLDER.len() }> { template, next };
         let connection = Connection::open(&args.namesrv, seconds(args.timeout)).await?;
         clients.push(Share { connection, jobs, slots });
     }
@@ -89,11 +90,15 @@ fn registration(args: &Namesrv, number: u32) -> Result<Template, BenchError> {
     };
     let config = |number: u32| {
         let name = topic(&format!("{number:08}"));
-        (name.clone(), TopicConfig::new(name, QUEUES, PERM_READ | PERM_WRITE))
+        (name.clone(), TopicConfig::new(name, QUEUES_PER_TOPIC, PERM_READ | PERM_WRITE))
     };
     let body = RegisterBrokerBody {
         topic_config_serialize_wrapper: TopicConfigSerializeWrapper {
-            data_version: DataVersion { counter: VERSION_MARK, state_version: 0, timestamp: 1 },
+            data_version: DataVersion {
+                counter: VERSION_PLACEHOLDER,
+                state_version: 0,
+                timestamp: 1,
+            },
             topic_config_table: (number..args.topics)
                 .step_by(args.brokers as usize)
                 .map(config)
@@ -104,7 +109,7 @@ fn registration(args: &Namesrv, number: u32) -> Result<Template, BenchError> {
     };
     let request = Command::raw_request(RequestCode::RegisterBroker, header.to_fields());
     let request = request.with_body(json::to_vec(&body));
-    Ok(Template::new(request, &[&VERSION_MARK.to_string()])?)
+    Ok(Template::new(request, &[&VERSION_PLACEHOLDER.to_string()])?)
 }
 
 /// Requests that differ only in a number of `DIGITS` digits.

@@ -19,14 +19,14 @@ use crate::target::Target;
 use crate::{BenchError, moment};
 
 /// Placeholder of the time of the pop, in milliseconds.
-const BORN_MARK: &str = "1699999999999";
+const BORN_TIME_PLACEHOLDER: &str = "1699999999999";
 /// The time for which a popped message is invisible to other consumers.
-const INVISIBLE: Duration = Duration::from_secs(60);
+const INVISIBLE_TIME: Duration = Duration::from_secs(60);
 /// The same with `--no-ack`.
-const INVISIBLE_WITHOUT_ACK: Duration = Duration::from_secs(3600);
+const NO_ACK_INVISIBLE_TIME: Duration = Duration::from_secs(3600);
 /// A connection stops after this many empty answers in a row for each of its slots. One is not
 /// enough, because other pops may have locked the queues.
-const EMPTY_MAX: usize = 20;
+const EMPTY_RESPONSES_MAX: usize = 20;
 
 pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, BenchError> {
     let common = &args.common;
@@ -52,7 +52,7 @@ pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, Bench
 }
 
 fn template(args: &Consume, topic: &str, group: &str) -> Result<Template, BenchError> {
-    let invisible = if args.no_ack { INVISIBLE_WITHOUT_ACK } else { INVISIBLE };
+    let invisible = if args.no_ack { NO_ACK_INVISIBLE_TIME } else { INVISIBLE_TIME };
     let header = PopMessage {
         consumer_group: group.into(),
         topic: topic.into(),
@@ -67,10 +67,10 @@ fn template(args: &Consume, topic: &str, group: &str) -> Result<Template, BenchE
         ..Default::default()
     };
     let mut fields = header.to_fields();
-    fields.set("bornTime", BORN_MARK);
+    fields.set("bornTime", BORN_TIME_PLACEHOLDER);
     let mut request = Command::raw_request(RequestCode::PopMessage, fields);
     request.codec = args.common.header.into();
-    Ok(Template::new(request, &[BORN_MARK])?)
+    Ok(Template::new(request, &[BORN_TIME_PLACEHOLDER])?)
 }
 
 /// The messages that one slot has popped.
@@ -134,11 +134,11 @@ impl Jobs for Pops {
     }
 
     fn has_next(&self) -> bool {
-        self.empty < EMPTY_MAX * self.popped.len()
+        self.empty < EMPTY_RESPONSES_MAX * self.popped.len()
     }
 
     fn begin(&mut self, slot: u32, due: i128, out: &mut Vec<u8>) {
-        let mut born = [0; BORN_MARK.len()];
+        let mut born = [0; BORN_TIME_PLACEHOLDER.len()];
         digits((due / 1_000_000) as u64, &mut born);
         self.template.write(slot, &[&born], out);
     }

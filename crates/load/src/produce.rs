@@ -14,20 +14,20 @@ use crate::args::Produce;
 use crate::connection::Connection;
 use crate::drive::{self, Jobs, Share, Step};
 use crate::frames::{Answer, Template, digits, hex};
-use crate::message::{BORN_MARK, is_stored, payload};
+use crate::message::{BORN_TIME_PLACEHOLDER, is_stored, payload};
 use crate::report::{Report, Tally};
 use crate::target::Target;
 use crate::{BenchError, moment};
 
-const GROUP: &str = "skua_bench";
+const PRODUCER_GROUP: &str = "skua_bench";
 /// Placeholder of the end of a unique id: time and counter.
-const UNIQUE_MARK: &str = "FEDCBA987654";
+const UNIQUE_ID_PLACEHOLDER: &str = "FEDCBA987654";
 /// The same within a batch, where four hex digits with the message's number follow.
-const INNER_MARK: &str = "FEDCBA98";
+const BATCH_ID_PLACEHOLDER: &str = "FEDCBA98";
 /// Placeholders of a half message's queue offset and physical offset.
-const OFFSET_MARKS: [&str; 2] = ["7777777777777777777", "6666666666666666666"];
+const OFFSET_PLACEHOLDERS: [&str; 2] = ["7777777777777777777", "6666666666666666666"];
 /// `MessageSysFlag.TRANSACTION_PREPARED_TYPE`.
-const PREPARED: &str = "4";
+const TRANSACTION_PREPARED_FLAG: &str = "4";
 /// Unique ids contain the milliseconds of the month.
 const MONTH_MS: u64 = 31 * 24 * 3600 * 1000;
 
@@ -57,7 +57,7 @@ pub(crate) async fn run(args: &Produce, targets: &[Target]) -> Result<Report, Be
             one_in: args.one_in as usize,
             batch: args.batch as usize,
             size: args.size.into(),
-            born: (0, [0; BORN_MARK.len()]),
+            born: (0, [0; BORN_TIME_PLACEHOLDER.len()]),
             count: (index as u64) << 12,
             commit: args.transaction.then(|| commit(args)).transpose()?,
             committing: vec![false; slots],
@@ -87,7 +87,7 @@ fn send(
         let mut properties = format!("UNIQ_KEY\u{1}{unique}\u{2}WAIT\u{1}true\u{2}");
         let tag = args.tag.iter().map(|tag| ("TAGS", tag.as_str()));
         let given = args.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let transaction = [("TRAN_MSG", "true"), ("PGROUP", GROUP)];
+        let transaction = [("TRAN_MSG", "true"), ("PGROUP", PRODUCER_GROUP)];
         let own = transaction.into_iter().filter(|_| args.transaction);
         for (name, value) in tag.chain(given).filter(|_| marked).chain(own) {
             properties.push_str(&format!("{name}\u{1}{value}\u{2}"));
@@ -96,15 +96,15 @@ fn send(
     };
     let is_batch = args.batch > 1;
     let queue_id = queue.id.to_string();
-    let outer = if is_batch { String::new() } else { properties(UNIQUE_MARK) };
+    let outer = if is_batch { String::new() } else { properties(UNIQUE_ID_PLACEHOLDER) };
     let fields: Fields = [
-        ("a", GROUP),
+        ("a", PRODUCER_GROUP),
         ("b", topic),
         ("c", AUTO_CREATE_TOPIC),
         ("d", "8"),
         ("e", &queue_id),
-        ("f", if args.transaction { PREPARED } else { "0" }),
-        ("g", BORN_MARK),
+        ("f", if args.transaction { TRANSACTION_PREPARED_FLAG } else { "0" }),
+        ("g", BORN_TIME_PLACEHOLDER),
         ("h", "0"),
         ("i", &outer),
         ("j", "0"),
@@ -115,20 +115,20 @@ fn send(
     .into_iter()
     .map(|(name, value)| (name, value.to_owned()))
     .collect();
-    let mut marks = vec![BORN_MARK.to_owned()];
+    let mut marks = vec![BORN_TIME_PLACEHOLDER.to_owned()];
     let (code, body) = if is_batch {
         let mut encoded = Vec::new();
         for number in 0..args.batch {
-            let unique_end = format!("{INNER_MARK}{number:04X}");
+            let unique_end = format!("{BATCH_ID_PLACEHOLDER}{number:04X}");
             encode_batch_item(&mut encoded, 0, body, properties(&unique_end).as_bytes())
                 .map_err(|cause| BenchError::Batch(cause.to_string()))?;
             marks.push(unique_end);
         }
         (RequestCode::SendBatchMessage, encoded)
     } else {
-        marks.push(UNIQUE_MARK.to_owned());
-        if body.starts_with(moment::MARK.as_bytes()) {
-            marks.push(moment::MARK.to_owned());
+        marks.push(UNIQUE_ID_PLACEHOLDER.to_owned());
+        if body.starts_with(moment::TIMESTAMP_PLACEHOLDER.as_bytes()) {
+            marks.push(moment::TIMESTAMP_PLACEHOLDER.to_owned());
         }
         (RequestCode::SendMessageV2, body.to_vec())
     };
@@ -141,7 +141,7 @@ fn send(
 /// The commit of a half message.
 fn commit(args: &Produce) -> Result<Template, BenchError> {
     let header = EndTransaction {
-        producer_group: GROUP.into(),
+        producer_group: PRODUCER_GROUP.into(),
         commit_or_rollback: TRANSACTION_COMMIT,
         from_transaction_check: Some(false),
         msg_id: Some("skua".into()),
@@ -149,11 +149,11 @@ fn commit(args: &Produce) -> Result<Template, BenchError> {
         ..Default::default()
     };
     let mut fields = header.to_fields();
-    fields.set("tranStateTableOffset", OFFSET_MARKS[0]);
-    fields.set("commitLogOffset", OFFSET_MARKS[1]);
+    fields.set("tranStateTableOffset", OFFSET_PLACEHOLDERS[0]);
+    fields.set("commitLogOffset", OFFSET_PLACEHOLDERS[1]);
     let mut request = Command::raw_request(RequestCode::EndTransaction, fields);
     request.codec = args.common.header.into();
-    Ok(Template::new(request, &OFFSET_MARKS)?)
+    Ok(Template::new(request, &OFFSET_PLACEHOLDERS)?)
 }
 
 /// The requests for one queue.
@@ -171,7 +171,7 @@ struct Sends {
     batch: usize,
     size: u64,
     /// The last time of sending in milliseconds, and the same as text.
-    born: (u64, [u8; BORN_MARK.len()]),
+    born: (u64, [u8; BORN_TIME_PLACEHOLDER.len()]),
     /// The last number in a unique id.
     count: u64,
     /// Present for transactions.
@@ -200,13 +200,13 @@ impl Jobs for Sends {
         }
         let count = &mut self.count;
         let mut next_unique = || {
-            let mut text = [0; UNIQUE_MARK.len()];
+            let mut text = [0; UNIQUE_ID_PLACEHOLDER.len()];
             *count += 1;
             hex((millis % MONTH_MS) << 16 | *count & 0xffff, &mut text);
             text
         };
         if self.batch == 1 {
-            let mut moment = [0; moment::MARK.len()];
+            let mut moment = [0; moment::TIMESTAMP_PLACEHOLDER.len()];
             moment::write(due, &mut moment);
             template.write(slot, &[&self.born.1, &next_unique(), &moment], out);
         } else {
@@ -241,7 +241,7 @@ impl Jobs for Sends {
         let (Some((_, physical)), Some(offset)) = (id, offset) else {
             return Step::Refused { messages };
         };
-        let mut texts = [[0; OFFSET_MARKS[0].len()]; 2];
+        let mut texts = [[0; OFFSET_PLACEHOLDERS[0].len()]; 2];
         digits(offset, &mut texts[0]);
         digits(physical.0, &mut texts[1]);
         commit.write(slot, &[&texts[0], &texts[1]], out);

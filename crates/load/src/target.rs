@@ -10,9 +10,9 @@ use skua_protocol::json;
 use skua_protocol::request::UpdateAndCreateTopicList;
 
 /// Routes that are requested at the same time.
-const AT_ONCE: usize = 64;
+const CONCURRENT_ROUTE_QUERIES: usize = 64;
 /// Topics that one request creates.
-const IN_A_LIST: usize = 1000;
+const TOPICS_PER_REQUEST: usize = 1000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
@@ -44,7 +44,8 @@ impl Target {
                 found => found.map(Some),
             }
         });
-        let routes: Vec<Option<RouteData>> = asked.buffered(AT_ONCE).try_collect().await?;
+        let routes: Vec<Option<RouteData>> =
+            asked.buffered(CONCURRENT_ROUTE_QUERIES).try_collect().await?;
         let is_missing =
             |(topic, route): (&String, &Option<RouteData>)| route.is_none().then(|| topic.clone());
         let missing: Vec<String> = topics.iter().zip(&routes).filter_map(is_missing).collect();
@@ -65,7 +66,7 @@ impl Target {
             }
             Ok(target)
         });
-        targets.buffered(AT_ONCE).try_collect().await
+        targets.buffered(CONCURRENT_ROUTE_QUERIES).try_collect().await
     }
 
     fn of(topic: &str, queues: Vec<Queue>) -> Self {
@@ -88,7 +89,7 @@ async fn create_all(
     if let [topic] = topics {
         return cluster.put_topic(addr, &config(topic)).await;
     }
-    for topics in topics.chunks(IN_A_LIST) {
+    for topics in topics.chunks(TOPICS_PER_REQUEST) {
         let list = TopicConfigList { topic_config_list: topics.iter().map(config).collect() };
         let body = json::to_vec(&list);
         cluster.broker_with(addr, &UpdateAndCreateTopicList {}, body).await?;

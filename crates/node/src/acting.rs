@@ -18,7 +18,7 @@ use crate::runtime::{Client, Runtime, Task};
 /// The pause when no message is due, and between the rounds of a starting master.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest wait for a list of members.
-const CALL_MS: u64 = 1_000;
+const RPC_TIMEOUT_MS: u64 = 1_000;
 
 pub(crate) struct Acting {
     talk: Task,
@@ -153,7 +153,7 @@ impl Calls {
         let own = self.broker.unregistration();
         let addrs = self.namesrvs.now();
         let calls = addrs.iter().map(|addr| {
-            members_at(&self.client, addr, &own.cluster_name, &own.broker_name, CALL_MS)
+            members_at(&self.client, addr, &own.cluster_name, &own.broker_name, RPC_TIMEOUT_MS)
         });
         let mut all: Option<BTreeMap<_, _>> = None;
         for listed in join_all(calls).await.into_iter().flatten() {
@@ -172,7 +172,8 @@ impl Calls {
             master_address: self.broker.master_address().map(Into::into),
             master_flush_offset: Some(0),
         };
-        join_all(listed.values().map(|addr| self.client.request(addr, &here, CALL_MS))).await;
+        join_all(listed.values().map(|addr| self.client.request(addr, &here, RPC_TIMEOUT_MS)))
+            .await;
     }
 }
 

@@ -17,7 +17,7 @@ use crate::runtime::{Client, Runtime};
 /// How often a broker that is not the master asks for deletions.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a master waits for its group to confirm that it still leads.
-const CONFIRM: Duration = Duration::from_secs(1);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(crate) struct DeletionNotices {
@@ -52,7 +52,8 @@ impl DeletionNotices {
             return;
         }
         // A master that was replaced must not remove the deletions of its successor.
-        if self.runtime.timeout(CONFIRM, self.broker.confirm_lead()).await.unwrap_or(false) {
+        if self.runtime.timeout(CONFIRM_TIMEOUT, self.broker.confirm_lead()).await.unwrap_or(false)
+        {
             self.entry.put(namesrv, &new).await;
         }
     }

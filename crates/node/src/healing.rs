@@ -33,7 +33,7 @@ const MEMBERS_FILE: &str = "members";
 const MEMBER_TTL: Duration = Duration::from_secs(24 * 3600);
 const MEMBERS_MAX: usize = 32;
 /// The time limit of one answer, in milliseconds.
-const CALL_MS: u64 = 3000;
+const RPC_TIMEOUT_MS: u64 = 3000;
 /// The time between two rounds of the scrub, and between two calls that have failed.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
 /// Rounds between two updates of the members.
@@ -165,7 +165,9 @@ impl Copies {
         let Some(own) = &self.own else { return Ok(false) };
         let is_stranger = match own.replica_set.as_ref().map(|set| set.id()) {
             Some(None) => false,
-            Some(id) => ReplicaSetId::conflict(id, id_at(client, member, CALL_MS).await?).is_some(),
+            Some(id) => {
+                ReplicaSetId::conflict(id, id_at(client, member, RPC_TIMEOUT_MS).await?).is_some()
+            }
             None => {
                 let root = Path::new(&own.settings.store.store_path_root_dir);
                 let origin =
@@ -173,7 +175,7 @@ impl Copies {
                         .context(
                             "no intact file in raft/ says which group this member belongs to",
                         )?;
-                origin_at(client, member, CALL_MS).await? != Some(origin)
+                origin_at(client, member, RPC_TIMEOUT_MS).await? != Some(origin)
             }
         };
         if is_stranger {
@@ -192,12 +194,12 @@ impl Copies {
             return Ok(Bytes::new());
         }
         let request = ReadLog { offset: at.try_into()?, length: len.try_into()? };
-        match client.request_with_body(member, &request, "", CALL_MS).await {
+        match client.request_with_body(member, &request, "", RPC_TIMEOUT_MS).await {
             Err(CallError::Refused { code, .. })
                 if code == ResponseCode::RequestCodeNotSupported as i32 => {}
             answer => return Ok(answer?.1),
         }
-        let log = survey(&client, member, CALL_MS).await?;
+        let log = survey(&client, member, RPC_TIMEOUT_MS).await?;
         if log.has_controller || !(log.min..log.end).contains(&at) {
             return Ok(Bytes::new());
         }

@@ -17,7 +17,7 @@ use crate::name_servers::NameServers;
 use crate::runtime::Client;
 
 /// The time limit of one answer, in milliseconds.
-const CALL_MS: u64 = 1_000;
+const RPC_TIMEOUT_MS: u64 = 1_000;
 
 /// The answers of all name servers for one entry.
 pub(crate) struct Found {
@@ -78,7 +78,8 @@ impl NameServerEntry {
     /// The value at one name server. The outer `None` means that it is silent or busy.
     pub(crate) async fn value_at(&self, namesrv: &str) -> Option<Option<String>> {
         let asked = GetKvConfig { namespace: SKUA_NAMESPACE.into(), key: self.key.as_str().into() };
-        let answer = self.client.call(namesrv, Command::request(&asked), CALL_MS).await.ok()?;
+        let answer =
+            self.client.call(namesrv, Command::request(&asked), RPC_TIMEOUT_MS).await.ok()?;
         let is_busy = answer.code == ResponseCode::SystemBusy as i32;
         (!is_busy).then(|| answer.fields.get("value").map(str::to_owned))
     }
@@ -87,7 +88,7 @@ impl NameServerEntry {
     pub(crate) async fn put(&self, namesrv: &str, value: &str) {
         let (namespace, key) = (SKUA_NAMESPACE.into(), self.key.as_str().into());
         let put = PutKvConfig { namespace, key, value: value.into() };
-        if let Err(error) = self.client.request(namesrv, &put, CALL_MS).await
+        if let Err(error) = self.client.request(namesrv, &put, RPC_TIMEOUT_MS).await
             && !std::mem::replace(&mut lock(&self.state).has_warned, true)
         {
             tracing::warn!(

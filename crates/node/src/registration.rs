@@ -25,15 +25,15 @@ use crate::role::RoleChanger;
 use crate::runtime::{Client, Runtime, Task};
 
 /// The time limit for a name server's answer.
-const CALL_MS: u64 = 3_000;
+const RPC_TIMEOUT_MS: u64 = 3_000;
 /// How long a request that changed topics waits until the name servers know the change.
-const REGISTRATION_TIMEOUT: Duration = Duration::from_millis(CALL_MS + 500);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_millis(RPC_TIMEOUT_MS + 500);
 /// The pause after a failed registration. It doubles each time, up to the period.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The pause between two probes of a name server that has missed a registration.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The time limit of a probe.
-const PROBE_MS: u64 = 2_000;
+const PROBE_TIMEOUT_MS: u64 = 2_000;
 /// How often a slave without a master asks for its address.
 const MASTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 /// The most registrations that wait for a slow name server. If there are more, it gets one with
@@ -421,7 +421,7 @@ async fn probe(addr: &str, parts: &Parts) -> bool {
     parts.runtime.sleep(PROBE_INTERVAL).await;
     let asked =
         GetKvConfig { namespace: skua_protocol::names::SKUA_NAMESPACE.into(), key: "probe".into() };
-    parts.client.call(addr, Command::request(&asked), PROBE_MS).await.is_ok()
+    parts.client.call(addr, Command::request(&asked), PROBE_TIMEOUT_MS).await.is_ok()
 }
 
 async fn tell_one(addr: &str, job: &Job, parts: &Parts) -> anyhow::Result<()> {
@@ -436,14 +436,15 @@ async fn tell_one(addr: &str, job: &Job, parts: &Parts) -> anyhow::Result<()> {
             cluster_name: header.cluster_name.clone(),
             broker_id: header.broker_id,
         };
-        let asked = client.request_with_body(addr, &query, json::to_vec(version), CALL_MS).await;
+        let asked =
+            client.request_with_body(addr, &query, json::to_vec(version), RPC_TIMEOUT_MS).await;
         // If the query fails, the registration is sent.
         if let Ok((QueryDataVersionResponse { changed: false }, _)) = asked {
             return Ok(());
         }
     }
     let request = Command::request(header).with_body(body.clone());
-    let answer = client.call(addr, request, CALL_MS).await?;
+    let answer = client.call(addr, request, RPC_TIMEOUT_MS).await?;
     anyhow::ensure!(
         answer.code == ResponseCode::Success as i32,
         "it answered {}: {}",

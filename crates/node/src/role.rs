@@ -24,9 +24,9 @@ use crate::runtime::{Instant, Runtime};
 /// up after 3 s.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The part of that time in which earlier requests can end, and their answers can still succeed.
-const CONFIRM: Duration = Duration::from_secs(1);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two looks at a condition.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const FORWARD_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A broker that stops gives up forwarding after this time without a master. Clients wait for 3 s.
 const NO_MASTER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -219,7 +219,7 @@ impl RoleChanger {
         }
         self.stop_following().await;
         self.set_master(None, MasterAddresses::default());
-        self.wait_until(CONFIRM, || self.broker.is_idle()).await;
+        self.wait_until(CONFIRM_TIMEOUT, || self.broker.is_idle()).await;
     }
 
     /// Makes the broker a slave with this id.
@@ -301,11 +301,11 @@ impl RoleChanger {
     async fn close_log(self: &Arc<Self>, epoch: i64, since: Instant) -> Result<ClosedLog, String> {
         let Self { runtime, broker, store, .. } = &**self;
         let left = |limit: Duration| limit.saturating_sub(runtime.elapsed(since));
-        let was_idle = self.wait_until(CONFIRM, || broker.is_idle()).await;
+        let was_idle = self.wait_until(CONFIRM_TIMEOUT, || broker.is_idle()).await;
         // Closing the log fails the answers that still wait for slaves.
         let answered = store.appended();
         let is_confirmed = || store.confirmed() >= answered && !store.is_timer_busy();
-        self.wait_until(left(CONFIRM), is_confirmed).await;
+        self.wait_until(left(CONFIRM_TIMEOUT), is_confirmed).await;
         let own = self.clone();
         let closed = runtime.spawn_blocking(move |runtime| {
             let _step = lock(&own.step);
@@ -327,7 +327,7 @@ impl RoleChanger {
             if self.runtime.elapsed(began) >= limit {
                 return false;
             }
-            self.runtime.sleep(LOOK).await;
+            self.runtime.sleep(POLL_INTERVAL).await;
         }
         true
     }

@@ -13,7 +13,7 @@ use crate::name_servers::NameServers;
 use crate::runtime::{Client, Instant, Runtime};
 
 /// Longest wait for one name server's answer.
-const CALL_MS: u64 = 3_000;
+const RPC_TIMEOUT_MS: u64 = 3_000;
 /// Longest use of a route. New queues may be assigned this much later.
 const ROUTE_TTL: Duration = Duration::from_secs(5);
 /// Most routes that are kept.
@@ -54,7 +54,7 @@ impl Routes {
     async fn ask(&self, topic: &str) -> Option<RouteData> {
         let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
         for addr in &self.addrs.now() {
-            match self.client.call(addr, Command::request(&header), CALL_MS).await {
+            match self.client.call(addr, Command::request(&header), RPC_TIMEOUT_MS).await {
                 Ok(answer) if answer.code == ResponseCode::Success as i32 => {
                     return json::from_slice(&answer.body).ok();
                 }

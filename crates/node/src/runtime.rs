@@ -137,7 +137,7 @@ pub trait System: Send + Sync {
     fn machine(&self) -> Machine;
     fn cores(&self) -> usize;
     fn memory(&self) -> MemoryBudget {
-        MemoryBudget::AMPLE
+        MemoryBudget::UNLIMITED
     }
     /// Changes at each start of the machine.
     fn boot_id(&self) -> [u8; 16];

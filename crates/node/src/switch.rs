@@ -34,23 +34,23 @@ use crate::text::with_causes;
 use java_takeover::JavaTakeover;
 
 /// The slave may lag by this many bytes when requests begin to wait.
-const NEAR: u64 = 1 << 20;
+const LAG_BYTES_MAX: u64 = 1 << 20;
 /// How long the slave may take to catch up, unless the operator gives another limit.
-const CATCH_UP: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest wait for a slave that is not connected.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longest wait for one answer of the slave, and how long the question is repeated if there is
 /// none.
-const ANSWER_MS: u64 = 2_000;
+const RESPONSE_TIMEOUT_MS: u64 = 2_000;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the name servers may take to learn of the new master before the old one gets its
 /// answer.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a new master with SYNC_MASTER waits for the old one to connect as its slave.
 const SLAVE_CONNECT_TIMEOUT_MS: i64 = 10_000;
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The pause before a question or the saving of a role is repeated.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The parts of the node that a switch uses.
 pub(crate) struct Parts {
@@ -98,7 +98,7 @@ impl Switch {
         let _busy = self.busy.try_lock().map_err(|_| "another change of roles is running")?;
         let role = self.role()?;
         let millis = |ms: Option<i64>| Some(Duration::from_millis(u64::try_from(ms?).ok()?));
-        let catch_up = millis(asked.timeout_millis).unwrap_or(CATCH_UP);
+        let catch_up = millis(asked.timeout_millis).unwrap_or(CATCH_UP_TIMEOUT);
         let Parts { runtime, store, client, name_servers, elections, .. } = &self.parts;
         if let Some(refresh) = millis(asked.client_refresh_millis)
             && let Some(master) = role.broker.master_address()
@@ -132,7 +132,10 @@ impl Switch {
             });
         }
         let (id, slave) = (asked.broker_id, asked.slave_address);
-        self.wait_held(id, catch_up, || self.parts.store.appended().0.saturating_sub(NEAR)).await?;
+        self.wait_held(id, catch_up, || {
+            self.parts.store.appended().0.saturating_sub(LAG_BYTES_MAX)
+        })
+        .await?;
 
         tracing::info!(slave = id, "requests wait while the role of master moves to the slave");
         match role.hand_over(|log| self.appoint(&role, (id, &slave), log)).await {
@@ -215,10 +218,10 @@ impl Switch {
             let wanted = wanted();
             match held {
                 Some(held) if held >= wanted => return Ok(()),
-                Some(_) if runtime.elapsed(began) < limit => runtime.sleep(LOOK).await,
+                Some(_) if runtime.elapsed(began) < limit => runtime.sleep(POLL_INTERVAL).await,
                 // Its connection may have ended a moment ago.
                 None if runtime.elapsed(began) < limit.min(RECONNECT_TIMEOUT) => {
-                    runtime.sleep(LOOK).await
+                    runtime.sleep(POLL_INTERVAL).await
                 }
                 None => {
                     let known: Vec<_> =
@@ -297,7 +300,7 @@ impl PairSteps<'_> {
         // A refusal says nothing about an earlier attempt that had no answer.
         let mut has_open_attempt = false;
         loop {
-            let cause = match client.call(addr, request.clone(), ANSWER_MS).await {
+            let cause = match client.call(addr, request.clone(), RESPONSE_TIMEOUT_MS).await {
                 Ok(answer) if answer.code == 0 => return Ok(answer),
                 Ok(answer) => format!("{addr}: {}", answer.remark.unwrap_or_default()),
                 Err(error) => {
@@ -316,7 +319,7 @@ impl PairSteps<'_> {
             if self.runtime.elapsed(began) > RETRY_TIMEOUT {
                 return Err(HandoverError::Unknown(cause));
             }
-            self.runtime.sleep(AGAIN).await;
+            self.runtime.sleep(RETRY_DELAY).await;
         }
     }
 
@@ -350,7 +353,7 @@ impl PairSteps<'_> {
             if !std::mem::replace(&mut has_failed, true) {
                 tracing::error!(error, "the role for the next start cannot be saved");
             }
-            self.runtime.sleep(AGAIN).await;
+            self.runtime.sleep(RETRY_DELAY).await;
         }
         Err(with_causes(&error))
     }

@@ -88,7 +88,11 @@ pub const TOPIC_ATTRIBUTES: [Attribute; 9] = [
         changeable: true,
         values: Values::Number(0, i32::MAX as i64),
     },
-    Attribute { name: HANDLED_OFFSET, changeable: true, values: Values::Number(0, i64::MAX) },
+    Attribute {
+        name: HANDLED_OFFSET_ATTRIBUTE,
+        changeable: true,
+        values: Values::Number(0, i64::MAX),
+    },
     Attribute {
         name: HANDLED_TIME_ATTRIBUTE,
         changeable: true,
@@ -105,7 +109,7 @@ const BOOLEAN_VALUES: Values = Values::OneOf(&["true", "false"]);
 
 pub const GROUP_ATTRIBUTES: [Attribute; 8] = [
     Attribute { name: PRIORITY_FACTOR_ATTRIBUTE, changeable: true, values: Values::Number(0, 100) },
-    Attribute { name: LITE_BIND_TOPIC, changeable: true, values: Values::Text },
+    Attribute { name: LITE_BIND_TOPIC_ATTRIBUTE, changeable: true, values: Values::Text },
     Attribute {
         name: LITE_SUB_MODEL_ATTRIBUTE,
         changeable: true,
@@ -132,7 +136,7 @@ pub const RESERVE_TIME_ATTRIBUTE: &str = "reserve.time";
 pub const LITE_EXPIRATION_ATTRIBUTE: &str = "lite.topic.expiration";
 const LITE_EXPIRATION_MAX_MINUTES: i64 = 30 * 24 * 60;
 /// The topic whose lite topics a group consumes.
-pub const LITE_BIND_TOPIC: &str = "lite.bind.topic";
+pub const LITE_BIND_TOPIC_ATTRIBUTE: &str = "lite.bind.topic";
 pub const LITE_SUB_MODEL_ATTRIBUTE: &str = "lite.sub.model";
 pub const LITE_SUB_EXCLUSIVE: &str = "Exclusive";
 pub const LITE_RESET_EXCLUSIVE_ATTRIBUTE: &str = "lite.sub.reset.offset.exclusive";
@@ -143,7 +147,7 @@ pub const LITE_WILDCARD_ATTRIBUTE: &str = "lite.sub.wildcard";
 
 /// A dead letter topic notes up to which offset its messages are handled, when that was, and how many
 /// were sent again. So the notes are replicated, and they are deleted with the messages.
-pub const HANDLED_OFFSET: &str = "handled.offset";
+pub const HANDLED_OFFSET_ATTRIBUTE: &str = "handled.offset";
 pub const HANDLED_TIME_ATTRIBUTE: &str = "handled.time";
 pub const HANDLED_RESENT_ATTRIBUTE: &str = "handled.resent";
 

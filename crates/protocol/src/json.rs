@@ -18,7 +18,7 @@ mod room;
 /// The most bytes of JSON text that are read from others. Frames are shorter.
 pub const TEXT_LEN_MAX: usize = 256 * 1024 * 1024;
 /// The deepest nesting that the reader for fastjson accepts. `serde_json` has its own limit.
-const DEPTH_MAX: usize = 64;
+const NESTING_DEPTH_MAX: usize = 64;
 
 /// Why a body cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub enum JsonError {
     TooLarge { max: usize },
     #[error("{count} groups and topics, at most {max} are read")]
     TooMany { count: usize, max: usize },
-    #[error("JSON nests deeper than {DEPTH_MAX} at byte {at}")]
+    #[error("JSON nests deeper than {NESTING_DEPTH_MAX} at byte {at}")]
     TooDeep { at: usize },
     #[error("unexpected JSON: {0}")]
     Unexpected(#[from] serde_json::Error),
@@ -188,7 +188,7 @@ impl Pass<'_> {
     }
 
     fn value(&mut self, depth: usize) -> Result<(), JsonError> {
-        if depth == DEPTH_MAX {
+        if depth == NESTING_DEPTH_MAX {
             return Err(JsonError::TooDeep { at: self.at });
         }
         match self.next() {

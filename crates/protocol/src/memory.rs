@@ -16,7 +16,7 @@ pub struct MemoryBudget(pub u64);
 
 impl MemoryBudget {
     /// So much that every limit has its maximum. Tools and simulations use it.
-    pub const AMPLE: Self = Self(1 << 40);
+    pub const UNLIMITED: Self = Self(1 << 40);
 
     /// The `nth` part, but at least `min` and at most `max`.
     fn part(self, nth: u64, min: u64, max: u64) -> usize {

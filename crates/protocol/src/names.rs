@@ -258,8 +258,8 @@ pub fn check_group(group: &str) -> Result<(), NameError> {
 
 /// Keeps a hostile name from filling logs and remarks.
 pub fn shown(name: &str) -> String {
-    const SHOWN_MAX: usize = 300;
-    match name.char_indices().nth(SHOWN_MAX) {
+    const ERROR_EXCERPT_LEN_MAX: usize = 300;
+    match name.char_indices().nth(ERROR_EXCERPT_LEN_MAX) {
         Some((end, _)) => format!("{}…", &name[..end]),
         None => name.to_owned(),
     }

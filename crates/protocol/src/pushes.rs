@@ -17,7 +17,7 @@ use crate::units::Millis;
 /// Clients give way first if they have read nothing for so long.
 const STALL_THRESHOLD_MS: i64 = 1_000;
 /// How soon clients are looked through again after none gave way.
-const LOOK_AGAIN_MS: i64 = 100;
+const EVICTION_SCAN_INTERVAL_MS: i64 = 100;
 
 /// A connection or a stream on which bytes wait for a client.
 pub trait Recipient: Send + Sync {
@@ -51,7 +51,7 @@ struct Waiting {
 
 impl Default for Pushes {
     fn default() -> Self {
-        Self::new(MemoryBudget::AMPLE.pushes() as u64)
+        Self::new(MemoryBudget::UNLIMITED.pushes() as u64)
     }
 }
 
@@ -98,7 +98,7 @@ impl Table {
         now: Millis,
     ) -> Result<Vec<Arc<dyn Recipient>>, PeerError> {
         let full = PeerError::Full { what: "bytes for all clients", limit: max };
-        let is_recent = |at: &Millis| (0..LOOK_AGAIN_MS).contains(&now.since(*at));
+        let is_recent = |at: &Millis| (0..EVICTION_SCAN_INTERVAL_MS).contains(&now.since(*at));
         if self.refused.as_ref().is_some_and(|(at, most)| is_recent(at) && most == by) {
             return Err(full);
         }

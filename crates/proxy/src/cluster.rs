@@ -36,9 +36,9 @@ const NO_BROKERS_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 const BROKER_LOOKUP_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Time for an answer, besides the time that the request itself says. The port ends a client's call
 /// earlier if the client waits for less.
-const ANSWER_MS: u64 = 10_000;
+const RESPONSE_TIMEOUT_MS: u64 = 10_000;
 /// Time for a connection. A master that is gone must not hold requests up.
-const CONNECT_MS: u64 = 1_000;
+const CONNECT_TIMEOUT_MS: u64 = 1_000;
 /// Time for a client's answer to a broker's question.
 const CLIENT_RESPONSE_TIMEOUT_MS: u64 = 9_000;
 /// Queues that a topic gets from its first message, as with clients of the remoting protocol.
@@ -104,7 +104,7 @@ impl Cluster {
             }))
         });
         let to_brokers =
-            CallerOptions { check, connect_timeout_ms: Some(CONNECT_MS), proxied: None };
+            CallerOptions { check, connect_timeout_ms: Some(CONNECT_TIMEOUT_MS), proxied: None };
         let own = runtime.client_with(to_brokers.clone());
         Self(Arc::new(Shared {
             runtime: runtime.clone(),
@@ -162,7 +162,7 @@ impl Cluster {
         let ask = |name: Arc<str>| async move {
             let Some(addr) = directory.masters(&name).into_iter().next() else { return };
             let question = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
-            if let Ok(answer) = own.call(&addr, demanded.wrap(question), CONNECT_MS).await {
+            if let Ok(answer) = own.call(&addr, demanded.wrap(question), CONNECT_TIMEOUT_MS).await {
                 demanded.refusal(&name, &answer);
             }
         };
@@ -248,7 +248,7 @@ impl Shared {
     ) -> Command {
         let client = of.map_or(&self.own, |of| &of.client);
         let mut give_up = None;
-        let wait = Wait { poll_ms: polls(&request), answer_ms: ANSWER_MS };
+        let wait = Wait { poll_ms: polls(&request), answer_ms: RESPONSE_TIMEOUT_MS };
         let silence = self.directory.silent_brokers();
         let request = match &self.demanded {
             Some(demanded) => demanded.wrap(request),

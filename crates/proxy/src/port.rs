@@ -40,13 +40,13 @@ mod slowed;
 /// Time until a connection has shown what it speaks.
 const PROTOCOL_DETECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two looks at a preamble that has not come in full.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time for calls under way when the broker stops.
-const DRAIN: Duration = Duration::from_secs(3);
-/// The last calls of an idle connection may take this many times [`DRAIN`].
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The last calls of an idle connection may take this many times [`DRAIN_TIMEOUT`].
 const IDLE_DRAIN_TIMEOUT_FACTOR: u32 = 20;
 /// How often clients that are gone are looked for.
-const TICK: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How clients reach the port, and how their requests reach other servers.
 pub struct Transport {
@@ -177,7 +177,7 @@ impl Port {
             let (endpoint, connections) = (endpoint.clone(), connections.clone());
             async move {
                 loop {
-                    sleep(TICK).await;
+                    sleep(TICK_INTERVAL).await;
                     connections.close_unused(idle_ms_max);
                     endpoint.run_due();
                 }
@@ -223,10 +223,10 @@ impl Port {
         self.stopping.send_replace(true);
         let all_closed = || async {
             while self.connections.count() > 0 {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(DRAIN, all_closed()).await.is_err() {
+        if timeout(DRAIN_TIMEOUT, all_closed()).await.is_err() {
             tracing::info!(connections = self.connections.count(), "gRPC connections cut off");
             // No call may be answered later, because the broker now saves its tables for the last time.
             self.connections.close_all();
@@ -378,7 +378,7 @@ where
     rounds.connection.streams.graceful_shutdown();
     // A last call may arrive while an idle connection closes. That call gets time for a long poll.
     for _ in 0..IDLE_DRAIN_TIMEOUT_FACTOR {
-        match timeout(DRAIN, rounds.run(answer, round_ended)).await {
+        match timeout(DRAIN_TIMEOUT, rounds.run(answer, round_ended)).await {
             Ok(ended) => return Ok(ended?),
             Err(_) if *stopping.borrow() || !held.has_calls() => break,
             Err(_) => {}
@@ -403,7 +403,7 @@ async fn open(
                 if len == seen.len() {
                     seen.resize((2 * len).min(PREAMBLE_LEN_MAX), 0);
                 } else {
-                    sleep(LOOK).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             }
             Preamble::Present { len, source } => {

@@ -15,13 +15,13 @@ use skua_protocol::Command;
 use skua_protocol::sync::lock;
 use skua_remoting::CallError;
 
-/// A call is late after this time. `SLOW_CALL_THRESHOLD` and [`PROBE_MS`] together are shorter than the 3 s that clients
+/// A call is late after this time. `SLOW_CALL_THRESHOLD` and [`PROBE_TIMEOUT_MS`] together are shorter than the 3 s that clients
 /// wait, so that their next attempt avoids a silent server.
 const SLOW_CALL_THRESHOLD: Duration = Duration::from_secs(1);
 /// A call also starts a probe if its client gives up after at least this time.
 const ABANDONED_CALL_THRESHOLD: Duration = Duration::from_millis(100);
 /// Time for the answer to a probe.
-const PROBE_MS: u64 = 1_000;
+const PROBE_TIMEOUT_MS: u64 = 1_000;
 /// Time between two probes of a silent server.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -141,7 +141,7 @@ async fn probe(
 ) {
     let mut is_logged = false;
     loop {
-        let answer = client.call(&addr, request.clone(), PROBE_MS).await;
+        let answer = client.call(&addr, request.clone(), PROBE_TIMEOUT_MS).await;
         {
             let Some(suspects) = suspects.upgrade() else { return };
             let mut suspects = lock(&suspects);

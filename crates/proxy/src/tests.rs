@@ -55,7 +55,7 @@ async fn a_call_ends_when_its_time_is_over() {
     let endpoint = Endpoint::new(Arc::new(broker), silent, None, options);
     let plain = ServerTlsOptions { mode: Mode::Disabled, ..ServerTlsOptions::default() };
     let server_tls = ServerTls::new(plain).expect("it needs no keys");
-    let budget = skua_protocol::memory::MemoryBudget::AMPLE;
+    let budget = skua_protocol::memory::MemoryBudget::UNLIMITED;
     let pools = skua_remoting::pool::Pools::new(budget);
     let transport = Transport { server_tls, proxies: Proxies::Anyone, budget, pools };
     let listener = Listener::bind("127.0.0.1", 0, &BindOptions::default()).expect("a free port");

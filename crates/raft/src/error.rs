@@ -6,7 +6,7 @@ use skua_store::disk::DiskError;
 use skua_store::{ReadError, ReplicateError};
 
 /// The most bytes that a frame can have.
-pub const FRAME_MAX: usize = 256 << 20;
+pub const FRAME_LEN_MAX: usize = 256 << 20;
 
 /// The member cannot start with the files that it found.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +47,7 @@ pub enum GroupError {
 /// Bytes from a peer that are not a valid frame of this group.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    #[error("frame of {0} bytes, at most {FRAME_MAX} are allowed")]
+    #[error("frame of {0} bytes, at most {FRAME_LEN_MAX} are allowed")]
     TooLong(usize),
     #[error("frame is cut off or malformed: {0}")]
     Malformed(&'static str),

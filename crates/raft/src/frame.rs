@@ -13,7 +13,7 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use skua_protocol::{QueueId, QueueOffset};
 use skua_store::EndedQueue;
 
-use crate::error::{FRAME_MAX, FrameError};
+use crate::error::{FRAME_LEN_MAX, FrameError};
 use crate::log::{DataHeader, kind_of};
 use crate::members::{Change, Members};
 use crate::slot::{EntryKind, FILLER_HEADER_LEN, FLAG_FILE_END};
@@ -140,7 +140,7 @@ pub fn frame_len(head: &[u8]) -> Result<usize, FrameError> {
     }
     reader.take(43)?;
     let len = FRAME_HEADER_LEN + reader.u32()? as usize;
-    if len > FRAME_MAX { Err(FrameError::TooLong(len)) } else { Ok(len) }
+    if len > FRAME_LEN_MAX { Err(FrameError::TooLong(len)) } else { Ok(len) }
 }
 
 /// True if a frame has entries or a heartbeat of `term`, or the answer to them. The receiver of
@@ -253,7 +253,7 @@ fn kind(body: &Body) -> u8 {
 }
 
 pub(crate) fn decode(frame: &[u8]) -> Result<(Head, Body), FrameError> {
-    if frame.len() > FRAME_MAX {
+    if frame.len() > FRAME_LEN_MAX {
         return Err(FrameError::TooLong(frame.len()));
     }
     if frame_len(frame)? != frame.len() {

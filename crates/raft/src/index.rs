@@ -18,7 +18,7 @@ use skua_store::disk::{Allocation, DiskError, DiskFile, DiskResult};
 use crate::dirty::DirtyFiles;
 use crate::slot::{SLOT_LEN, Slot};
 
-const HEAD_LEN: usize = 64;
+const HEADER_LEN: usize = 64;
 const MAGIC: &[u8; 8] = b"SKUARAFT";
 const FORMAT_VERSION: u32 = 1;
 /// The most slots that are kept in memory.
@@ -97,13 +97,13 @@ impl Index {
         for listed in self.disk.list(&self.dir)? {
             let path = self.dir.join(&listed.name);
             let first = listed.name.parse().ok().filter(|_| listed.name.len() == 20);
-            let len = HEAD_LEN as u64 + self.file_slots * SLOT_LEN as u64;
+            let len = HEADER_LEN as u64 + self.file_slots * SLOT_LEN as u64;
             let (Some(first), true) = (first, listed.len == len) else {
                 useless.push(path);
                 continue;
             };
             let file = self.disk.open(&path)?;
-            let mut head = [0; HEAD_LEN];
+            let mut head = [0; HEADER_LEN];
             file.read_at(&mut head, 0)?;
             let wanted = next.map_or(first <= self.base.index + 1, |next| first == next);
             if head != self.head(first) || !wanted || first + self.file_slots <= self.base.index + 1
@@ -174,8 +174,8 @@ impl Index {
         Ok(())
     }
 
-    fn head(&self, first: u64) -> [u8; HEAD_LEN] {
-        let mut head = [0; HEAD_LEN];
+    fn head(&self, first: u64) -> [u8; HEADER_LEN] {
+        let mut head = [0; HEADER_LEN];
         head[..8].copy_from_slice(MAGIC);
         head[8..12].copy_from_slice(&FORMAT_VERSION.to_be_bytes());
         head[12..20].copy_from_slice(&first.to_be_bytes());
@@ -315,7 +315,7 @@ impl Index {
         let path = self.path(first);
         // An earlier run may have left the file without using it.
         self.disk.remove(&path)?;
-        let len = HEAD_LEN as u64 + self.file_slots * SLOT_LEN as u64;
+        let len = HEADER_LEN as u64 + self.file_slots * SLOT_LEN as u64;
         let file = self.disk.create(&path, len, Allocation::Reserved)?;
         if let Err(cause) = file.write_at(&self.head(first), 0) {
             let _ = self.disk.remove(&path);
@@ -401,7 +401,7 @@ impl Index {
 }
 
 fn slot_offset(first: u64, index: u64) -> u64 {
-    HEAD_LEN as u64 + (index - first) * SLOT_LEN as u64
+    HEADER_LEN as u64 + (index - first) * SLOT_LEN as u64
 }
 
 /// An empty slot that stands before the first one.

@@ -68,7 +68,7 @@ mod status;
 mod wire;
 
 pub use cold::{ColdReader, LogRead};
-pub use error::{ChangeError, FRAME_MAX, FrameError, GroupError, OpenError};
+pub use error::{ChangeError, FRAME_LEN_MAX, FrameError, GroupError, OpenError};
 pub use frame::{FRAME_HEADER_LEN, frame_len, is_append_or_heartbeat};
 pub use group::{Effect, Group, LogHint, Sender, log_hint};
 pub use members::Change;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 
 use crate::error::FrameError;
-use crate::options::{ADDRESS_MAX, PEERS_MAX, Peer, PeerId};
+use crate::options::{ADDRESS_LEN_MAX, PEERS_MAX, Peer, PeerId};
 use crate::wire::{Reader, put_short};
 
 /// The members as of one entry of the log. Empty before the group has started.
@@ -67,7 +67,7 @@ impl Members {
         let mut members = Self::default();
         for nth in 0..voters + learners {
             let id = reader.u64()?;
-            let address = reader.string(ADDRESS_MAX)?;
+            let address = reader.string(ADDRESS_LEN_MAX)?;
             if id == 0 || members.addresses.insert(id, address).is_some() {
                 return Err(FrameError::Malformed("a member has the id 0 or is listed twice"));
             }
@@ -132,13 +132,13 @@ impl Change {
 
     /// The most bytes that an encoded change can have.
     pub(crate) fn decode_max() -> usize {
-        11 + ADDRESS_MAX
+        11 + ADDRESS_LEN_MAX
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
         let mut reader = Reader(bytes);
         let (kind, id) = (reader.u8()?, PeerId(reader.u64()?));
-        let address = reader.string(ADDRESS_MAX)?;
+        let address = reader.string(ADDRESS_LEN_MAX)?;
         reader.end()?;
         match kind {
             _ if id.0 == 0 => Err(FrameError::Malformed("a change of the member 0")),

@@ -29,7 +29,7 @@ pub struct Peer {
 /// The most members that a group can have.
 pub(crate) const PEERS_MAX: usize = 9;
 /// The most bytes that a member's address can have.
-pub(crate) const ADDRESS_MAX: usize = 255;
+pub(crate) const ADDRESS_LEN_MAX: usize = 255;
 
 /// The most bytes of entries in one message, unless a single record is longer.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -117,7 +117,7 @@ impl GroupOptions {
         }
         let mut ids = BTreeSet::new();
         for Peer { id, address } in &self.peers {
-            if id.0 == 0 || address.is_empty() || address.len() > ADDRESS_MAX {
+            if id.0 == 0 || address.is_empty() || address.len() > ADDRESS_LEN_MAX {
                 return wrong(format!("peer {id} has the address {address:?}"));
             }
             if !ids.insert(*id) {

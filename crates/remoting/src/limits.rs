@@ -60,7 +60,7 @@ pub(crate) const PROGRESS_BYTES: usize = 4096;
 
 impl Default for Limits {
     fn default() -> Self {
-        Self::new(MemoryBudget::AMPLE)
+        Self::new(MemoryBudget::UNLIMITED)
     }
 }
 

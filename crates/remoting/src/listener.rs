@@ -37,7 +37,7 @@ pub struct BindOptions {
 
 impl Default for BindOptions {
     fn default() -> Self {
-        Self::new(MemoryBudget::AMPLE)
+        Self::new(MemoryBudget::UNLIMITED)
     }
 }
 

@@ -20,7 +20,7 @@ use crate::proxy_protocol;
 const SCRATCH_LEN: usize = 128 * 1024;
 /// The most bytes of one read, unless a longer frame has begun. Then other connections get their
 /// turn, even if this client never stops sending.
-const READ_LEN: usize = 64 * 1024;
+const READ_CHUNK_BYTES: usize = 64 * 1024;
 const _: () = assert!(SCRATCH_LEN > proxy_protocol::PREAMBLE_LEN_MAX);
 
 /// How many answers to a burst of `requests` are written early, so that the client works while the server
@@ -70,7 +70,7 @@ impl ReadBuffer {
         }
         SCRATCH_BUFFER.with_borrow_mut(|scratch| {
             let start = self.bytes.len();
-            let more = if is_short { SMALL_REQUEST_LEN_MAX } else { READ_LEN };
+            let more = if is_short { SMALL_REQUEST_LEN_MAX } else { READ_CHUNK_BYTES };
             let end = reserved.max(start + more).min(SCRATCH_LEN);
             let mut target = ReadBuf::new(&mut scratch[..end - start]);
             ready!(Pin::new(socket).poll_read(cx, &mut target))?;

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 /// A long run prints its progress after this many seeds.
-const TELL_EVERY: u64 = 10_000;
+const SEEDS_PER_PROGRESS_REPORT: u64 = 10_000;
 
 /// The generator Splitmix64. It is small and gives the same numbers on every machine.
 #[derive(Clone, Debug)]
@@ -97,7 +97,7 @@ fn each_of<R: Send>(seeds: Range<u64>, run: impl Fn(u64) -> R + Sync) -> Vec<R> 
             if seed >= seeds.end {
                 return;
             }
-            if seed > seeds.start && seed.is_multiple_of(TELL_EVERY) {
+            if seed > seeds.start && seed.is_multiple_of(SEEDS_PER_PROGRESS_REPORT) {
                 eprintln!("at seed {seed}");
             }
             match catch_unwind(AssertUnwindSafe(|| run(seed))) {

@@ -12,10 +12,10 @@ use skua_protocol::service::BoxFuture;
 use skua_tiered::{Bucket, BucketError, Listed, Sizes};
 use tokio::sync::oneshot;
 
-use crate::world::{OPERATOR, World};
+use crate::world::{OPERATOR_TASK_OWNER, World};
 
 /// The longest delay of a call that is late.
-const LATE_MS: i64 = 30_000;
+const CALL_DELAY_MS_MAX: i64 = 30_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Health {
@@ -91,12 +91,12 @@ impl SimBucket {
         let ((world, store), (answer, answered)) = ((*self.0).clone(), oneshot::channel());
         let failed = || Err(BucketError::Failed("connection reset".to_owned()));
         let own = world.clone();
-        world.spawn(OPERATOR, async move {
+        world.spawn(OPERATOR_TASK_OWNER, async move {
             let health = store.health.get();
             let is_flaky = |chances| health == Health::Flaky && own.one_in(chances);
             let delay = |is_late| {
                 own.sleep(if is_late {
-                    own.paced(own.between(0, LATE_MS))
+                    own.paced(own.between(0, CALL_DELAY_MS_MAX))
                 } else {
                     own.between(0, 9)
                 })

@@ -15,15 +15,15 @@ use crate::client::{Client, grpc, nasty, pop, producer, push, tables, witness};
 use crate::history::{History, What};
 use crate::machine::{Machine, QUEUES_MAX, Running, Site, ip};
 use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Fault, Group, Plan};
-use crate::servers::{SUCCESSOR, Servers};
-use crate::world::{OPERATOR, World};
+use crate::servers::{SUCCESSOR_HOST, Servers};
+use crate::world::{OPERATOR_TASK_OWNER, World};
 
 /// The topic that is created and deleted again and again.
-const SHORT_LIVED: &str = "Short";
+const SHORT_LIVED_TOPIC: &str = "Short";
 /// The number of the clients' host.
-const CLIENTS: u8 = 200;
+const CLIENT_HOST_ID: u8 = 200;
 /// The most milliseconds between two questions of clients to a name server.
-const ROUTE_MS: i64 = 3000;
+const ROUTE_REFRESH_INTERVAL_MS: i64 = 3000;
 
 pub(crate) struct Cluster {
     pub servers: Servers,
@@ -44,7 +44,7 @@ impl Cluster {
     pub(crate) fn new(site: &Site, plan: &Plan) -> Rc<Self> {
         let servers = Servers::new(site, plan);
         let master = Cell::new(servers.brokers()[0].addr());
-        let route = Rc::new(Route { site: site.clone(), host: site.host(CLIENTS), master });
+        let route = Rc::new(Route { site: site.clone(), host: site.host(CLIENT_HOST_ID), master });
         Rc::new(Self {
             to_proxy: servers.proxy.as_ref().map(|proxy| route.to(proxy.addr())),
             servers,
@@ -84,10 +84,10 @@ impl Cluster {
     async fn follow_master(self: Rc<Self>) {
         let world = self.world();
         loop {
-            world.sleep(world.paced(world.between(10, ROUTE_MS))).await;
+            world.sleep(world.paced(world.between(10, ROUTE_REFRESH_INTERVAL_MS))).await;
             let name_server = world.pick(&self.servers.name_servers);
             let mut masters = self.masters_at(&name_server, AUTO_CREATE_TOPIC).into_iter();
-            if let Some(master) = masters.rfind(|master| master.ip() != ip(SUCCESSOR)) {
+            if let Some(master) = masters.rfind(|master| master.ip() != ip(SUCCESSOR_HOST)) {
                 self.route.master.set(master);
             }
         }
@@ -99,7 +99,7 @@ impl Cluster {
         let world = self.world().clone();
         self.servers.all().iter().for_each(Machine::start);
         if !self.replicas().is_empty() {
-            world.spawn(OPERATOR, self.clone().follow_master());
+            world.spawn(OPERATOR_TASK_OWNER, self.clone().follow_master());
         }
         let mut masters = vec![route.clone()];
         if plan.brokers == Brokers::Proxied {
@@ -118,13 +118,16 @@ impl Cluster {
                 let mut brokers = cluster.servers.brokers().into_iter();
                 brokers.any(|one| one.addr() == addr && is_master(&one)).then_some(addr)
             };
-            world.spawn(OPERATOR, tables::change(client, plan.tables.clone(), master, stops));
+            world.spawn(
+                OPERATOR_TASK_OWNER,
+                tables::change(client, plan.tables.clone(), master, stops),
+            );
         }
         if matches!(plan.brokers, Brokers::Group | Brokers::Controlled) {
             let (client, stops) = (Client::new(route), self.sending_ends.clone());
             let cluster = self.clone();
             world.spawn(
-                OPERATOR,
+                OPERATOR_TASK_OWNER,
                 witness::ask_for_locks(client, move || cluster.broker_addrs(), stops),
             );
         }
@@ -133,7 +136,7 @@ impl Cluster {
                 let member = Member::new(&self, group, &plan.topics);
                 self.members.borrow_mut().push(member.clone());
                 let own = world.clone();
-                world.spawn(OPERATOR, async move {
+                world.spawn(OPERATOR_TASK_OWNER, async move {
                     own.sleep(member.group.begins_ms).await;
                     member.start();
                 });
@@ -164,7 +167,7 @@ impl Cluster {
         if plan.has_short_lived_topic {
             let cluster = self.clone();
             let lives = async move { cluster.topic_comes_and_goes(numbers).await };
-            world.spawn(OPERATOR, lives);
+            world.spawn(OPERATOR_TASK_OWNER, lives);
         }
         self.is_ready.set(true);
     }
@@ -174,7 +177,7 @@ impl Cluster {
         let sending_ends = &self.sending_ends;
         let world = self.world();
         // If there are many queues, some get no message before the topic is deleted again.
-        let topics = vec![(SHORT_LIVED.to_owned(), world.pick(&[2, QUEUES_MAX]))];
+        let topics = vec![(SHORT_LIVED_TOPIC.to_owned(), world.pick(&[2, QUEUES_MAX]))];
         let group = Group {
             name: "GShort".to_owned(),
             mode: if world.one_in(2) { ConsumeMode::Pop } else { ConsumeMode::Push },
@@ -262,7 +265,7 @@ impl Cluster {
         let Some((addr, running)) = master else { return Some(self.plan.topics[0].0.clone()) };
         let is_used = |topic: &String| {
             topic.starts_with(RETRY_PREFIX)
-                || topic == SHORT_LIVED
+                || topic == SHORT_LIVED_TOPIC
                 || self.plan.topics.iter().any(|(name, _)| name == topic)
         };
         let servers = &self.servers.name_servers;

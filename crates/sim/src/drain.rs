@@ -25,12 +25,12 @@ use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Fault, Plan};
 use crate::planted::Planted;
 use crate::run::Outcome;
 use crate::wire::Ports;
-use crate::world::{OPERATOR, START, World};
+use crate::world::{OPERATOR_TASK_OWNER, START_TIME, World};
 
 /// Milliseconds after the last fault within which the drain must end.
-const DONE_WITHIN_MS: i64 = 600_000;
+const DRAIN_TIMEOUT_MS: i64 = 600_000;
 /// Milliseconds for which clients go on after the end of the drain.
-const AFTER_MS: i64 = 10_000;
+const TRAFFIC_AFTER_DRAIN_MS: i64 = 10_000;
 
 /// Like [`Plan::of_brokers`], with all kinds of messages that wait, and with consumers that fail.
 pub fn plan_of(brokers: Brokers, seed: u64) -> Plan {
@@ -167,7 +167,7 @@ async fn operate(cluster: &Cluster, has_faults: Rc<Cell<bool>>) {
     };
     world.sleep(world.between(0, plan.faulty_ms / 4)).await;
     loop {
-        let ms = if has_faults.get() { world.between(1, plan.faulty_ms) } else { DONE_WITHIN_MS };
+        let ms = if has_faults.get() { world.between(1, plan.faulty_ms) } else { DRAIN_TIMEOUT_MS };
         if world.within(ms, command(&tool, &options)).await.flatten().is_some() {
             return;
         }
@@ -210,10 +210,10 @@ pub fn run(plan: &Plan) -> Outcome {
     let cluster = Cluster::new(&site, plan);
     let (operator, successor) = (Operator::new(&cluster), cluster.servers.successor());
     successor.start();
-    world.spawn(OPERATOR, cluster.clone().begin());
-    world.spawn(OPERATOR, operator.clone().look_after_brokers());
-    world.run_until(START.plus(20_000), || cluster.is_ready.get());
-    world.spawn(OPERATOR, follow_routes(cluster.clone()));
+    world.spawn(OPERATOR_TASK_OWNER, cluster.clone().begin());
+    world.spawn(OPERATOR_TASK_OWNER, operator.clone().look_after_brokers());
+    world.run_until(START_TIME.plus(20_000), || cluster.is_ready.get());
+    world.spawn(OPERATOR_TASK_OWNER, follow_routes(cluster.clone()));
 
     // This producer ignores routes, as one with a fixed queue does.
     let habits = producer::Habits {
@@ -227,7 +227,7 @@ pub fn run(plan: &Plan) -> Outcome {
 
     let (has_faults, is_done) = (Rc::new(Cell::new(true)), Rc::new(Cell::new(false)));
     let (own, own_has_faults, own_is_done) = (cluster.clone(), has_faults.clone(), is_done.clone());
-    world.spawn(OPERATOR, async move {
+    world.spawn(OPERATOR_TASK_OWNER, async move {
         operate(&own, own_has_faults).await;
         own.note(What::Note("broker-a can be switched off".to_owned()));
         own_is_done.set(true);
@@ -237,11 +237,11 @@ pub fn run(plan: &Plan) -> Outcome {
         world.spawn(faults, operator.clone().fail());
     }
     world.run_until(world.now().plus(plan.faulty_ms), || is_done.get());
-    let limit = world.now().plus(DONE_WITHIN_MS);
+    let limit = world.now().plus(DRAIN_TIMEOUT_MS);
     world.run_until(limit, || is_done.get() || !operator.is_in_long_fault.get());
     world.kill(faults);
     has_faults.set(false);
-    let limit = world.now().plus(DONE_WITHIN_MS);
+    let limit = world.now().plus(DRAIN_TIMEOUT_MS);
     while !is_done.get() && world.now() < limit {
         cluster.heal();
         world.run_until(world.now().plus(5000), || is_done.get());
@@ -252,7 +252,7 @@ pub fn run(plan: &Plan) -> Outcome {
     let late = producer::Habits { pause_ms: 1000, ..habits };
     if is_done.get() {
         producer::start(&Client::new(&cluster.route), &late, &cluster.numbers, &never);
-        world.run_until(world.now().plus(AFTER_MS), || false);
+        world.run_until(world.now().plus(TRAFFIC_AFTER_DRAIN_MS), || false);
     }
     let mut checker = Checker::default();
     checker.read(&history.events());

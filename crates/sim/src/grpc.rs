@@ -16,7 +16,7 @@ use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
 /// The field with the name of the method. All other fields are headers.
-const METHOD: &str = "method";
+const METHOD_FIELD: &str = "method";
 
 /// A client's call.
 pub(crate) fn call(
@@ -26,7 +26,7 @@ pub(crate) fn call(
     timeout_ms: i64,
 ) -> Command {
     let mut fields = Fields::new();
-    fields.push(METHOD, method);
+    fields.push(METHOD_FIELD, method);
     fields.push("x-mq-client-id", client_id);
     fields.push("grpc-timeout", format!("{timeout_ms}m"));
     let message = message.encode_to_vec();
@@ -50,7 +50,7 @@ pub(crate) struct GrpcPort(pub Arc<Endpoint>);
 impl Service for GrpcPort {
     fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, call: Command, _: Millis) -> Outcome {
         let field = |name| call.fields.get(name).unwrap_or_default();
-        let mut request = http::Request::post(format!("/{SERVICE_NAME}/{}", field(METHOD)));
+        let mut request = http::Request::post(format!("/{SERVICE_NAME}/{}", field(METHOD_FIELD)));
         for name in ["x-mq-client-id", "grpc-timeout"] {
             request = request.header(name, field(name));
         }

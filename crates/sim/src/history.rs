@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
 
-use crate::world::{START, World};
+use crate::world::{START_TIME, World};
 
 /// Identifies a message in a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -367,7 +367,7 @@ impl History {
     }
 
     pub(crate) fn note(&self, what: What) {
-        let at = self.world.now().since(START);
+        let at = self.world.now().since(START_TIME);
         let event = Event { at, what };
         tracing::info!(target: "history", "{event}");
         self.events.borrow_mut().push(event);

@@ -30,7 +30,7 @@ use crate::process::{Exit, Host, Process};
 use crate::runtime::{self, ConfigFile, Simulated};
 use crate::wire::Ports;
 use crate::world::channel::Signal;
-use crate::world::{OPERATOR, World};
+use crate::world::{OPERATOR_TASK_OWNER, World};
 
 /// The most queues of a topic.
 pub(crate) const QUEUES_MAX: i32 = 16;
@@ -188,7 +188,7 @@ impl Machine {
         let (machine, own) = (self.clone(), process.clone());
         process.spawn_thread(async move { own.exit(machine.main(&own).await) });
         let machine = self.clone();
-        self.site.world.spawn(OPERATOR, async move {
+        self.site.world.spawn(OPERATOR_TASK_OWNER, async move {
             if let Some(exit) = process.exited().await {
                 machine.has_exited(exit);
             }
@@ -336,7 +336,7 @@ impl Machine {
 
     fn start_after(self: &Rc<Self>, ms: i64) {
         let machine = self.clone();
-        self.site.world.spawn(OPERATOR, async move {
+        self.site.world.spawn(OPERATOR_TASK_OWNER, async move {
             machine.site.world.sleep(ms).await;
             machine.start();
         });
@@ -441,7 +441,7 @@ impl Machine {
         }
         host.stall_ends.set(Some(ends));
         host.disk.set_stall(Some(stall));
-        self.site.world.spawn(OPERATOR, async move {
+        self.site.world.spawn(OPERATOR_TASK_OWNER, async move {
             host.world.sleep_until(ends).await;
             if host.stall_ends.get() == Some(ends) {
                 host.stall_ends.set(None);
@@ -544,7 +544,7 @@ impl Outbound for NameServerRuntime {
 /// Reads each configuration only once, because that costs as much as the rest of a start.
 fn load_settings(role: Role, conf: String) -> Result<Settings, String> {
     thread_local! {
-        static LOADED: RefCell<BTreeMap<String, Result<Settings, String>>> = RefCell::default();
+        static SETTINGS_CACHE: RefCell<BTreeMap<String, Result<Settings, String>>> = RefCell::default();
     }
     let load = |conf: &String| {
         let properties = Properties::parse(conf.as_bytes(), "broker.conf");
@@ -552,5 +552,5 @@ fn load_settings(role: Role, conf: String) -> Result<Settings, String> {
             .map(|(settings, _)| settings)
             .map_err(|error| format!("{error:?}"))
     };
-    LOADED.with_borrow_mut(|loaded| loaded.entry(conf).or_insert_with_key(load).clone())
+    SETTINGS_CACHE.with_borrow_mut(|loaded| loaded.entry(conf).or_insert_with_key(load).clone())
 }

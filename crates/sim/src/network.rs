@@ -17,15 +17,15 @@ use send_wrapper::SendWrapper;
 use skua_protocol::Millis;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::world::{OPERATOR, Sleep, World};
+use crate::world::{OPERATOR_TASK_OWNER, Sleep, World};
 
 /// The first and the longest pause before packets are repeated, and the time after which TCP gives
 /// up (Linux: `TCP_RTO_MIN`, `TCP_RTO_MAX`, `tcp_retries2`).
-const REPEAT_MIN_MS: i64 = 200;
-const REPEAT_MAX_MS: i64 = 120_000;
-const GIVE_UP_MS: i64 = 924_000;
+const RETRANSMIT_MS_MIN: i64 = 200;
+const RETRANSMIT_MS_MAX: i64 = 120_000;
+const TCP_TIMEOUT_MS: i64 = 924_000;
 /// The first pause before a request for a connection is repeated (Linux: `TCP_TIMEOUT_INIT`).
-const CONNECT_AGAIN_MS: i64 = 1000;
+const CONNECT_RETRY_DELAY_MS: i64 = 1000;
 
 /// All clones are the same network.
 #[derive(Clone)]
@@ -132,7 +132,7 @@ impl Network {
 
     /// Returns when a request for a connection is answered.
     pub(crate) async fn until_reached(&self, from: IpAddr, to: IpAddr) {
-        let mut pause = CONNECT_AGAIN_MS;
+        let mut pause = CONNECT_RETRY_DELAY_MS;
         while !self.reaches(from, to) {
             self.0.world.sleep(pause).await;
             pause *= 2;
@@ -286,10 +286,10 @@ impl<T: 'static> Pipe<T> {
         }
         *self.unsent.borrow_mut() = Some(Vec::new());
         let pipe = self.clone();
-        self.world().spawn(OPERATOR, async move {
+        self.world().spawn(OPERATOR_TASK_OWNER, async move {
             let world = pipe.world();
-            let give_up = world.now().plus(pipe.from.silence_limit_ms.unwrap_or(GIVE_UP_MS));
-            let mut pause = REPEAT_MIN_MS;
+            let give_up = world.now().plus(pipe.from.silence_limit_ms.unwrap_or(TCP_TIMEOUT_MS));
+            let mut pause = RETRANSMIT_MS_MIN;
             while pipe.has_power() {
                 world.sleep_until(world.now().plus(pause).min(give_up)).await;
                 if world.now() >= give_up {
@@ -298,7 +298,7 @@ impl<T: 'static> Pipe<T> {
                 if pipe.has_power() && pipe.network.reaches(pipe.from.host, pipe.to) {
                     return pipe.deliver(pipe.unsent.take().unwrap_or_default());
                 }
-                pause = (pause * 2).min(REPEAT_MAX_MS);
+                pause = (pause * 2).min(RETRANSMIT_MS_MAX);
             }
         });
     }

@@ -19,13 +19,13 @@ use crate::cluster::Cluster;
 use crate::history::{Kind, MessageId, What};
 use crate::machine::Machine;
 use crate::plan::{Brokers, ConsumeMode, Fault};
-use crate::servers::{MEMBER_PORT, Servers};
-use crate::world::{OPERATOR, START, World};
+use crate::servers::{RAFT_PORT, Servers};
+use crate::world::{OPERATOR_TASK_OWNER, START_TIME, World};
 
 /// Milliseconds between two looks of the operator at the brokers.
-const LOOK_MS: i64 = 3000;
+const POLL_INTERVAL_MS: i64 = 3000;
 /// The longest stall of a disk.
-const STALL_MS: i64 = 8000;
+const DISK_STALL_MS_MAX: i64 = 8000;
 const COMMIT_LOG: &str = "/store/commitlog";
 
 pub(crate) struct Operator {
@@ -63,7 +63,7 @@ impl Operator {
     /// Does what the errors of brokers tell an operator to do.
     pub(crate) async fn look_after_brokers(self: Rc<Self>) {
         loop {
-            self.world().sleep(LOOK_MS).await;
+            self.world().sleep(POLL_INTERVAL_MS).await;
             let brokers = &self.cluster.servers.brokers();
             for machine in brokers {
                 let link = machine.running().and_then(|running| running.broker.link_to_master());
@@ -143,11 +143,11 @@ impl Operator {
             Fault::DiskStalls => {
                 let below =
                     world.pick(&[COMMIT_LOG, "/", "/", "/store/consumequeue", "/store/config"]);
-                let ms = world.paced(world.between(500, STALL_MS));
+                let ms = world.paced(world.between(500, DISK_STALL_MS_MAX));
                 return self.stall_disk(&machine, below, ms, world.one_in(2)).await;
             }
             Fault::StallThenCut => {
-                let ms = world.paced(world.between(500, STALL_MS));
+                let ms = world.paced(world.between(500, DISK_STALL_MS_MAX));
                 self.stall_disk(&machine, COMMIT_LOG, ms, true).await;
                 world.sleep(world.between(1, ms)).await;
                 machine.crash(Crash::Power);
@@ -367,7 +367,7 @@ impl Operator {
     async fn settle(&self) -> bool {
         let (world, Cluster { tools, .. }) = (self.world(), &*self.cluster);
         self.cluster.heal();
-        world.sleep(STALL_MS).await;
+        world.sleep(DISK_STALL_MS_MAX).await;
         self.cluster.heal();
         let brokers = self.cluster.broker_addrs();
         let served = world.within(30_000, witness::until_served(tools, &brokers)).await;
@@ -411,7 +411,7 @@ impl Operator {
             return;
         }
         machine.stop().await;
-        let (copy, copied_at) = (machine.host.disk.copy(), world.now().since(START));
+        let (copy, copied_at) = (machine.host.disk.copy(), world.now().since(START_TIME));
         machine.start();
         world.sleep(world.between(1000, 10_000)).await;
         let Some(running) = machine.running() else { return };
@@ -434,7 +434,7 @@ impl Operator {
             return;
         }
         let operator = self.clone();
-        self.world().spawn(OPERATOR, async move {
+        self.world().spawn(OPERATOR_TASK_OWNER, async move {
             let (world, servers) = (operator.world(), &operator.cluster.servers);
             let new = servers.add_member();
             operator.note(What::LeadMoves {
@@ -442,7 +442,7 @@ impl Operator {
                 is_handover: true,
             });
             new.start();
-            let address = format!("{}:{MEMBER_PORT}", new.host.ip);
+            let address = format!("{}:{RAFT_PORT}", new.host.ip);
             let ask = async |action: &str, member: &Machine| {
                 let (id, address) = (Some(member_id(member)), Some(address.as_str().into()));
                 let request = Command::request(&RaftControl { action: action.into(), id, address });
@@ -478,7 +478,7 @@ impl Operator {
     /// Cuts the power of a master behind the proxy, and counts the sends that still wait for it.
     async fn go_dark(&self, machine: &Rc<Machine>) {
         /// The proxy has this long to notice it.
-        const NOTICED_MS: i64 = 4000;
+        const FAILURE_DETECTION_MS: i64 = 4000;
         let (world, Some(route)) = (self.world(), &self.cluster.to_proxy) else { return };
         let client = Client::new(route);
         let send = async || {
@@ -498,7 +498,7 @@ impl Operator {
         machine.crash(Crash::Power);
         let (began, mut count) = (world.now(), 0);
         while world.now() < began.plus(20_000) {
-            let is_counted = world.now() > began.plus(NOTICED_MS);
+            let is_counted = world.now() > began.plus(FAILURE_DETECTION_MS);
             count += u32::from(send().await && is_counted);
             world.sleep(300).await;
         }
@@ -604,7 +604,7 @@ impl Operator {
             world.pick(&[from, &to]).crash_in(world.below(40), crash, world.pick(&[10, 10, 2000]));
         }
         let operator = self.clone();
-        world.spawn(OPERATOR, async move {
+        world.spawn(OPERATOR_TASK_OWNER, async move {
             let cluster = &operator.cluster;
             // Sometimes the operator ends the command at once.
             let (tool, ms) =

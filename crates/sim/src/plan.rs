@@ -174,13 +174,13 @@ pub(crate) const DELAY_LEVELS: [i64; 6] = [1000, 5000, 10_000, 15_000, 20_000, 3
 const DELAY_LEVELS_KEY: &str = "messageDelayLevel=1s 5s 10s 15s 20s 30s\n";
 
 /// With these keys, brokers keep users and copy them from each other.
-const USER_KEYS: &str = r#"authenticationEnabled=true
+const AUTH_CONF: &str = r#"authenticationEnabled=true
 initAuthenticationUser={"username":"admin","password":"the first one"}
 innerClientAuthenticationCredentials={"accessKey":"brokers","secretKey":"their own"}
 "#;
 
 /// With these intervals, progress is saved more often than the commit log is flushed.
-const SHORT_INTERVALS: &str = "\
+const SHORT_INTERVALS_CONF: &str = "\
 messageDelayLevel=1s 1s 1s 1s 1s 1s
 flushConsumerOffsetInterval=400
 flushDelayOffsetInterval=400
@@ -327,7 +327,7 @@ impl Plan {
         let (seed, mut plan) = (self.seed, self);
         plan.faults.retain(|fault| !fault.is_long());
         plan.pace = 10;
-        plan.conf = SHORT_INTERVALS.to_owned();
+        plan.conf = SHORT_INTERVALS_CONF.to_owned();
         plan.faulty_ms /= 15;
         plan.fault_every_ms = plan.faulty_ms / 2;
         plan.pause_ms = 500 * i64::from(plan.producers);
@@ -407,7 +407,7 @@ impl Plan {
             Flush::Sync => "SYNC_FLUSH",
         };
         let acts = self.brokers == Brokers::ActingPair;
-        let users = if self.tables.contains(&Table::Users) { USER_KEYS } else { "" };
+        let users = if self.tables.contains(&Table::Users) { AUTH_CONF } else { "" };
         // The modelled clients ask for routes every 3 s.
         let refresh_ms = 3500 / self.pace;
         format!(

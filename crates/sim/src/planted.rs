@@ -54,7 +54,7 @@ pub enum Planted {
 
 impl Planted {
     /// The mistakes that histories of a single broker can show.
-    pub const OF_ONE_BROKER: [Self; 11] = [
+    pub const SINGLE_BROKER_BUGS: [Self; 11] = [
         Self::LogNotSynced,
         Self::QueuesNotSynced,
         Self::AnswersBeforeFlush,

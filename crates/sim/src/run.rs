@@ -10,16 +10,16 @@ use crate::network::Network;
 use crate::operator::Operator;
 use crate::plan::Plan;
 use crate::wire::Ports;
-use crate::world::{OPERATOR, START, World};
+use crate::world::{OPERATOR_TASK_OWNER, START_TIME, World};
 
 /// Milliseconds after the last fault within which all messages must reach all groups.
-const HEALED_WITHIN_MS: i64 = 240_000;
+const DELIVERY_TIMEOUT_MS: i64 = 240_000;
 /// Milliseconds after the last fault within which a send must be acknowledged.
-const SERVED_WITHIN_MS: i64 = 60_000;
+const RECOVERY_TIMEOUT_MS: i64 = 60_000;
 /// Milliseconds for which producers continue after the last fault.
-const SENDS_AFTER_MS: i64 = 5000;
+const TRAFFIC_AFTER_FAULTS_MS: i64 = 5000;
 /// Milliseconds between two checks whether everything is done.
-const LOOK_EVERY_MS: i64 = 2000;
+const POLL_INTERVAL_MS: i64 = 2000;
 
 /// The result of a run.
 pub struct Outcome {
@@ -47,9 +47,9 @@ pub(crate) fn run_with(
         Site { world: world.clone(), history: history.clone(), ports, planted: plan.planted };
     let cluster = Cluster::new(&site, plan);
     let operator = Operator::new(&cluster);
-    world.spawn(OPERATOR, cluster.clone().begin());
-    world.spawn(OPERATOR, operator.clone().look_after_brokers());
-    world.run_until(START.plus(20_000), || cluster.is_ready.get());
+    world.spawn(OPERATOR_TASK_OWNER, cluster.clone().begin());
+    world.spawn(OPERATOR_TASK_OWNER, operator.clone().look_after_brokers());
+    world.run_until(START_TIME.plus(20_000), || cluster.is_ready.get());
 
     begin(&cluster);
     let faults = world.new_owner();
@@ -58,7 +58,7 @@ pub(crate) fn run_with(
     }
     world.run_until(world.now().plus(plan.faulty_ms), || false);
     if operator.is_in_long_fault.get() {
-        world.run_until(world.now().plus(HEALED_WITHIN_MS), || !operator.is_in_long_fault.get());
+        world.run_until(world.now().plus(DELIVERY_TIMEOUT_MS), || !operator.is_in_long_fault.get());
     }
     let faults_end = world.now();
     world.kill(faults);
@@ -66,8 +66,8 @@ pub(crate) fn run_with(
     history.note(What::FaultsEnd);
     let mut checker = Checker::default();
     // Connections that a fault has silenced need some time to end.
-    while !checker.has_served_since_faults() && world.now() < faults_end.plus(SERVED_WITHIN_MS) {
-        world.run_until(world.now().plus(world.paced(SENDS_AFTER_MS)), || false);
+    while !checker.has_served_since_faults() && world.now() < faults_end.plus(RECOVERY_TIMEOUT_MS) {
+        world.run_until(world.now().plus(world.paced(TRAFFIC_AFTER_FAULTS_MS)), || false);
         // A store can still fail at the end of a stall.
         cluster.heal();
         checker.read(&history.events());
@@ -75,9 +75,9 @@ pub(crate) fn run_with(
     cluster.sending_ends.set(true);
 
     let promises = plan.promises();
-    let last = faults_end.plus(HEALED_WITHIN_MS);
+    let last = faults_end.plus(DELIVERY_TIMEOUT_MS);
     let is_done = loop {
-        world.run_until(world.now().plus(world.paced(LOOK_EVERY_MS)), || false);
+        world.run_until(world.now().plus(world.paced(POLL_INTERVAL_MS)), || false);
         checker.read(&history.events());
         let is_done = checker.missing(&promises).is_empty()
             && !operator.is_busy.get()

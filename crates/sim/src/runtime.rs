@@ -30,7 +30,7 @@ use crate::planted::{Planted, PlantedDisk};
 use crate::process::{Exit, Process};
 use crate::wire::{Connection, NoAnswer, Pool, Ports, StreamPort};
 use crate::world::channel::{Receiver, Woken, channel};
-use crate::world::{START, World};
+use crate::world::{START_TIME, World};
 
 /// A server's configuration file.
 pub(crate) struct ConfigFile {
@@ -149,11 +149,11 @@ impl Executor for Shared {
     }
 
     fn instant(&self) -> Instant {
-        Instant(Duration::from_millis(self.world().now().since(START) as u64))
+        Instant(Duration::from_millis(self.world().now().since(START_TIME) as u64))
     }
 
     fn sleep_until(&self, at: Instant) -> BoxFuture<()> {
-        let at = if self.is_blocked.get() { START } else { START.plus(millis(at.0)) };
+        let at = if self.is_blocked.get() { START_TIME } else { START_TIME.plus(millis(at.0)) };
         local(self.world().sleep_until(at))
     }
 

@@ -47,17 +47,17 @@ pub use requests::{Popped, body_of, message, pull, request};
 pub use server::{Files, Server};
 
 /// The number of seeds of each scenario.
-const SEEDS: u64 = 3;
+const SEED_COUNT: u64 = 3;
 /// The longest wait for a condition, and the pause between two looks at it.
-const LIMIT_MS: i64 = 60_000;
-const LOOK_MS: i64 = 50;
+const WAIT_TIMEOUT_MS: i64 = 60_000;
+const POLL_INTERVAL_MS: i64 = 50;
 /// Bytes of a file of the commit log.
-pub const LOG_FILE: u64 = 1 << 17;
+pub const LOG_FILE_BYTES: u64 = 1 << 17;
 /// The number of the clients' host.
-const CLIENTS: u8 = 200;
+const CLIENT_HOST_ID: u8 = 200;
 
 /// The keys of all brokers. Files are small, because the simulated disk keeps them in memory.
-const BROKER: &str = "\
+const BROKER_CONF: &str = "\
 brokerName=broker-a
 storePathRootDir=/store
 storePathCommitLog=/store/commitlog
@@ -70,11 +70,11 @@ cleanFileForciblyEnable=false
 ";
 
 /// The keys that make a broker the slave of a pair.
-pub const SLAVE: &str = "brokerRole=SLAVE brokerId=1";
+pub const SLAVE_CONF: &str = "brokerRole=SLAVE brokerId=1";
 
 /// Runs a scenario with a few seeds.
 pub fn scenario(steps: impl Fn(&Scenario) + Sync) {
-    skua_seeds::each(SEEDS, |seed| {
+    skua_seeds::each(SEED_COUNT, |seed| {
         let _logs = logs::record();
         let sim = Scenario::new(seed);
         steps(&sim);
@@ -99,7 +99,7 @@ impl Scenario {
         let world = World::new(seed, 1);
         let (history, ports) = (History::new(&world), Ports::new(Network::new(&world)));
         let site = Site { world, history, ports, planted: None };
-        let client = Process::new(&site.host(CLIENTS));
+        let client = Process::new(&site.host(CLIENT_HOST_ID));
         Self(Rc::new(Inner { site, machines: RefCell::default(), client }))
     }
 
@@ -122,7 +122,7 @@ impl Scenario {
     /// Waits until the condition holds. Panics with `what` after a minute.
     #[track_caller]
     pub fn until(&self, what: &str, holds: impl FnMut() -> bool) {
-        self.within(LIMIT_MS, what, holds);
+        self.within(WAIT_TIMEOUT_MS, what, holds);
     }
 
     /// Like [`until`](Self::until), if the time limit is part of the promise.
@@ -131,7 +131,7 @@ impl Scenario {
         let end = self.now().plus(ms);
         while !holds() {
             assert!(self.now() < end, "not within {ms} ms: {what}");
-            self.sleep(LOOK_MS);
+            self.sleep(POLL_INTERVAL_MS);
         }
     }
 
@@ -153,7 +153,7 @@ impl Scenario {
 
     /// Lets time pass until the future is ready.
     fn block_on<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> T {
-        self.world().finish(100 * LIMIT_MS, future).expect("each request has a time limit")
+        self.world().finish(100 * WAIT_TIMEOUT_MS, future).expect("each request has a time limit")
     }
 
     fn pool(&self, notices: impl Fn(Command) + 'static) -> Pool {
@@ -223,7 +223,7 @@ impl Scenario {
         self.first_name_server();
         let own = self.next_addr(0, port_of(Role::Broker)).ip();
         let conf = format!(
-            "{BROKER}mappedFileSizeCommitLog={LOG_FILE}\nbrokerIP1={own}\nbrokerIP2={own}\n\
+            "{BROKER_CONF}mappedFileSizeCommitLog={LOG_FILE_BYTES}\nbrokerIP1={own}\nbrokerIP2={own}\n\
              namesrvAddr={}\n",
             self.addrs(Role::NameServer)
         );
@@ -242,7 +242,7 @@ impl Scenario {
     #[track_caller]
     pub fn pair(&self, role: &str, keys: &str) -> [Server; 2] {
         let master = self.broker(&format!("{keys} brokerRole={role}"));
-        let slave = self.broker(&format!("{keys} {SLAVE}"));
+        let slave = self.broker(&format!("{keys} {SLAVE_CONF}"));
         master.wait_followed();
         [master, slave]
     }
@@ -260,8 +260,8 @@ impl Scenario {
     /// Drops all packets between two servers, until [`heal_network`](Self::heal_network).
     pub fn cut(&self, one: &Server, other: &Server) {
         let (network, ips) = (&self.0.site.ports.network, [one, other].map(|it| it.addr().ip()));
-        network.cut(ips[0], ips[1], 100 * LIMIT_MS);
-        network.cut(ips[1], ips[0], 100 * LIMIT_MS);
+        network.cut(ips[0], ips[1], 100 * WAIT_TIMEOUT_MS);
+        network.cut(ips[1], ips[0], 100 * WAIT_TIMEOUT_MS);
     }
 
     /// Drops all later requests of a server with this code, as a proxy does that has lost one connection.

@@ -10,7 +10,7 @@ use crate::machine::{Machine, Site, ip, port_of};
 use crate::plan::{Brokers, Plan};
 
 /// The smallest possible file sizes, so that a short history fills several files.
-const SMALL_FILES: &str = "\
+const SMALL_FILES_CONF: &str = "\
 storePathRootDir=/store
 storePathCommitLog=/store/commitlog
 mappedFileSizeCommitLog=131072
@@ -23,14 +23,14 @@ cleanFileForciblyEnable=false
 ";
 
 /// The number of the first host of each kind.
-const BROKERS: u8 = 1;
-pub(crate) const SUCCESSOR: u8 = 50;
-const CONTROLLERS: u8 = 51;
-const NAME_SERVERS: u8 = 101;
-const PROXY: u8 = 151;
+const FIRST_BROKER_HOST: u8 = 1;
+pub(crate) const SUCCESSOR_HOST: u8 = 50;
+const FIRST_CONTROLLER_HOST: u8 = 51;
+const FIRST_NAME_SERVER_HOST: u8 = 101;
+const PROXY_HOST: u8 = 151;
 
 /// The port on which the members of a Raft group talk to each other.
-pub(crate) const MEMBER_PORT: u16 = 40_911;
+pub(crate) const RAFT_PORT: u16 = 40_911;
 
 pub(crate) struct Servers {
     site: Site,
@@ -59,8 +59,10 @@ impl Servers {
         };
         let peers =
             |first, count, port| list(count, |nth| format!("n{nth}-{}:{port}", ip(first + nth)));
-        let namesrv =
-            format!("namesrvAddr={}\n", addrs(NAME_SERVERS, name_servers, Role::NameServer));
+        let namesrv = format!(
+            "namesrvAddr={}\n",
+            addrs(FIRST_NAME_SERVER_HOST, name_servers, Role::NameServer)
+        );
         let mode = |nth: u8| match (plan.brokers, nth) {
             (Brokers::Single, _) | (Brokers::Proxied, 0) => String::new(),
             (Brokers::Proxied, _) => "brokerName=broker-b".to_owned(),
@@ -71,27 +73,27 @@ impl Servers {
             (Brokers::Pair | Brokers::AsyncPair | Brokers::ActingPair, _) => {
                 "brokerRole=SLAVE\nbrokerId=1".to_owned()
             }
-            (Brokers::Group, _) => member_conf(nth, &peers(BROKERS, brokers, MEMBER_PORT)),
+            (Brokers::Group, _) => member_conf(nth, &peers(FIRST_BROKER_HOST, brokers, RAFT_PORT)),
             (Brokers::Controlled, _) => format!(
                 "enableControllerMode=true\nallAckInSyncStateSet=true\ncontrollerAddr={}",
-                addrs(CONTROLLERS, controllers, Role::Controller)
+                addrs(FIRST_CONTROLLER_HOST, controllers, Role::Controller)
             ),
         };
         let proxy = || {
             let conf = format!("{namesrv}enableTopicMessageTypeCheck=false\n");
-            Machine::new(site, Role::Proxy, "the proxy", PROXY, conf)
+            Machine::new(site, Role::Proxy, "the proxy", PROXY_HOST, conf)
         };
         let controller = |nth: u8| {
             let conf = format!(
                 "controllerDLegerGroup=controllers\ncontrollerStorePath=/controller\n\
                  controllerDLegerSelfId=n{nth}\ncontrollerDLegerPeers={}\n",
-                peers(CONTROLLERS, controllers, port_of(Role::Controller))
+                peers(FIRST_CONTROLLER_HOST, controllers, port_of(Role::Controller))
             );
             Machine::new(
                 site,
                 Role::Controller,
                 &format!("controller {nth}"),
-                CONTROLLERS + nth,
+                FIRST_CONTROLLER_HOST + nth,
                 conf,
             )
         };
@@ -99,11 +101,17 @@ impl Servers {
             let name = format!("name server {nth}");
             let conf =
                 if plan.brokers == Brokers::ActingPair { "supportActingMaster=true" } else { "" };
-            Machine::new(site, Role::NameServer, &name, NAME_SERVERS + nth, conf.to_owned())
+            Machine::new(
+                site,
+                Role::NameServer,
+                &name,
+                FIRST_NAME_SERVER_HOST + nth,
+                conf.to_owned(),
+            )
         };
         let servers = Self {
             site: site.clone(),
-            shared_conf: format!("{SMALL_FILES}{namesrv}{}", plan.broker_conf()),
+            shared_conf: format!("{SMALL_FILES_CONF}{namesrv}{}", plan.broker_conf()),
             brokers: RefCell::default(),
             removed: RefCell::default(),
             controllers: (0..controllers).map(controller).collect(),
@@ -115,27 +123,32 @@ impl Servers {
     }
 
     fn add_broker(&self, nth: u8, mode: &str) -> Rc<Machine> {
-        let own = ip(BROKERS + nth);
+        let own = ip(FIRST_BROKER_HOST + nth);
         let name = if mode.contains("brokerName") { "" } else { "brokerName=broker-a\n" };
         let conf = format!("{name}brokerIP1={own}\nbrokerIP2={own}\n{}{mode}\n", self.shared_conf);
-        let machine =
-            Machine::new(&self.site, Role::Broker, &format!("n{nth}"), BROKERS + nth, conf);
+        let machine = Machine::new(
+            &self.site,
+            Role::Broker,
+            &format!("n{nth}"),
+            FIRST_BROKER_HOST + nth,
+            conf,
+        );
         self.brokers.borrow_mut().push(machine.clone());
         machine
     }
 
     /// A second master that takes over from a drained one. It gets no faults.
     pub(crate) fn successor(&self) -> Rc<Machine> {
-        let (own, shared) = (ip(SUCCESSOR), &self.shared_conf);
+        let (own, shared) = (ip(SUCCESSOR_HOST), &self.shared_conf);
         let conf = format!("brokerName=broker-b\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
-        Machine::new(&self.site, Role::Broker, "the successor", SUCCESSOR, conf)
+        Machine::new(&self.site, Role::Broker, "the successor", SUCCESSOR_HOST, conf)
     }
 
     /// A machine for a restore of `broker-a`. It knows no other server.
     pub(crate) fn spare(&self) -> Rc<Machine> {
-        let (own, shared) = (ip(SUCCESSOR), &self.shared_conf);
+        let (own, shared) = (ip(SUCCESSOR_HOST), &self.shared_conf);
         let conf = format!("brokerName=broker-a\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
-        let machine = Machine::new(&self.site, Role::Broker, "the spare", SUCCESSOR, conf);
+        let machine = Machine::new(&self.site, Role::Broker, "the spare", SUCCESSOR_HOST, conf);
         machine.set_keys(&[("namesrvAddr", "")]);
         machine
     }
@@ -143,7 +156,7 @@ impl Servers {
     /// A new machine for a Raft group. Its file lists itself and the other members.
     pub(crate) fn add_member(&self) -> Rc<Machine> {
         let nth = (self.brokers.borrow().len() + self.removed.borrow().len()) as u8;
-        let peers = format!("{};n{nth}-{}:{MEMBER_PORT}", self.peers(), ip(BROKERS + nth));
+        let peers = format!("{};n{nth}-{}:{RAFT_PORT}", self.peers(), ip(FIRST_BROKER_HOST + nth));
         self.add_broker(nth, &member_conf(nth, &peers))
     }
 
@@ -158,7 +171,7 @@ impl Servers {
 
     fn peers(&self) -> String {
         let peer =
-            |machine: &Rc<Machine>| format!("{}-{}:{MEMBER_PORT}", machine.name, machine.host.ip);
+            |machine: &Rc<Machine>| format!("{}-{}:{RAFT_PORT}", machine.name, machine.host.ip);
         self.brokers().iter().map(peer).collect::<Vec<_>>().join(";")
     }
 

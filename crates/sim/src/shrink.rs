@@ -4,7 +4,7 @@ use crate::plan::Plan;
 use crate::run::{Outcome, run};
 
 /// The most histories that are tried.
-const TRIES: usize = 300;
+const SHRINK_ATTEMPTS_MAX: usize = 300;
 
 /// Returns the smallest failing plan that was found, and its history.
 pub fn shrink(plan: Plan, outcome: Outcome) -> (Plan, Outcome) {
@@ -14,7 +14,7 @@ pub fn shrink(plan: Plan, outcome: Outcome) -> (Plan, Outcome) {
         let mut candidates = smaller(&best.0).into_iter();
         let found = candidates.find_map(|plan| {
             tries += 1;
-            let outcome = (tries <= TRIES).then(|| run(&plan))?;
+            let outcome = (tries <= SHRINK_ATTEMPTS_MAX).then(|| run(&plan))?;
             (!outcome.violations.is_empty()).then_some((plan, outcome))
         });
         match found {

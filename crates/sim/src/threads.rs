@@ -23,7 +23,7 @@ thread_local! {
     /// Belongs to the poll that runs now; null if that has no stack of its own.
     static YIELDER: Cell<*const Yielder<(), ()>> = const { Cell::new(ptr::null()) };
     /// True if the poll that runs now was blocked before, or has started after the stall.
-    static IS_EXCUSED: Cell<bool> = const { Cell::new(false) };
+    static WAS_STALLED: Cell<bool> = const { Cell::new(false) };
     static FREE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn poll(mut task: Task, waker: Waker, is_stalled: bool) -> Polled {
     let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_LEN).expect("there is memory"));
     let poll = move |yielder: &Yielder<(), ()>, ()| {
         YIELDER.set(yielder);
-        IS_EXCUSED.set(!is_stalled);
+        WAS_STALLED.set(!is_stalled);
         let polled = task.as_mut().poll(&mut Context::from_waker(&waker));
         (task, polled)
     };
@@ -76,7 +76,7 @@ fn switch() {
     assert!(!yielder.is_null(), "the simulation itself waits for a server whose disk stalls");
     // A wait is judged if it begins during a stall. Its cause can end before the lock is free, because the tasks of a
     // chain of locks go on in any order.
-    if !IS_EXCUSED.get() {
+    if !WAS_STALLED.get() {
         assert_may_wait_for_lock();
     }
     // SAFETY: The pointer is set only while the coroutine that owns the yielder runs, so this
@@ -85,7 +85,7 @@ fn switch() {
     // Each real thread has its own notes. These calls keep them while other tasks run.
     as_deadline_thread(None, || note_appends(|| note_new_topics(suspend)));
     YIELDER.set(yielder);
-    IS_EXCUSED.set(true);
+    WAS_STALLED.set(true);
 }
 
 #[cfg(test)]

@@ -22,28 +22,29 @@ use crate::machine::{Machine, Running};
 use crate::plan::{Brokers, Fault, Plan};
 use crate::run::{Outcome, run_with};
 use crate::scenario::{message, pull, request};
-use crate::world::{OPERATOR, World};
+use crate::world::{OPERATOR_TASK_OWNER, World};
 
-const URL: &str = "s3://bucket";
+const BUCKET_URL: &str = "s3://bucket";
 /// The bucket as it was at the end of the history.
 const COPY_URL: &str = "s3://copy";
 /// The topic whose long messages fill the files of the log.
-const BULK: &str = "Bulk";
+const BULK_TOPIC: &str = "Bulk";
 const BULK_MESSAGES: i64 = 30;
 /// The moments of a history that are restored.
-const MOMENTS: usize = 2;
+const RESTORE_POINT_COUNT: usize = 2;
 /// The longest wait for the end of the copy, and for a tool.
-const LIMIT_MS: i64 = 120_000;
+const WAIT_TIMEOUT_MS: i64 = 120_000;
 
 /// The keys of a broker that deletes its files as soon as it may. The simulated hour is always 12.
-pub const DELETES_AT_ONCE: &str = "fileReservedTime=0 deleteWhen=12 cleanResourceInterval=500";
+pub const ZERO_RETENTION_CONF: &str = "fileReservedTime=0 deleteWhen=12 cleanResourceInterval=500";
 
 pub fn plan_of(brokers: Brokers, seed: u64, is_short: bool) -> Plan {
     let plan = Plan::of_brokers(brokers, seed);
     let mut plan = if is_short { plan.shortened() } else { plan };
     // The witness compares bytes, and the checker expects a damaged log to be healed from a file.
     plan.faults.retain(|fault| *fault != Fault::BitFlips);
-    let keys = format!("tieredStoreUrl={URL} tieredStoreCopyMillis=1000 {DELETES_AT_ONCE} ");
+    let keys =
+        format!("tieredStoreUrl={BUCKET_URL} tieredStoreCopyMillis=1000 {ZERO_RETENTION_CONF} ");
     plan.conf += &keys.replace(' ', "\n");
     plan
 }
@@ -53,10 +54,10 @@ pub fn run(plan: &Plan) -> (Outcome, bool) {
     let (moments, has_deleted) = (Rc::new(RefCell::new(Vec::new())), Cell::new(false));
     let begin = |cluster: &Rc<Cluster>| {
         let world = cluster.world();
-        world.spawn(OPERATOR, fail(cluster.clone()));
-        world.spawn(OPERATOR, fill(cluster.clone()));
-        for _ in 0..MOMENTS {
-            world.spawn(OPERATOR, witness(cluster.clone(), moments.clone()));
+        world.spawn(OPERATOR_TASK_OWNER, fail(cluster.clone()));
+        world.spawn(OPERATOR_TASK_OWNER, fill(cluster.clone()));
+        for _ in 0..RESTORE_POINT_COUNT {
+            world.spawn(OPERATOR_TASK_OWNER, witness(cluster.clone(), moments.clone()));
         }
     };
     let end = |cluster: &Rc<Cluster>| has_deleted.set(check(cluster, &moments.take()));
@@ -66,7 +67,7 @@ pub fn run(plan: &Plan) -> (Outcome, bool) {
 /// Changes the health of the object store while other faults happen.
 async fn fail(cluster: Rc<Cluster>) {
     use Health::{Down, Flaky, Good, Silent};
-    let (world, store) = (cluster.world(), cluster.route.site.ports.object_stores.at(URL));
+    let (world, store) = (cluster.world(), cluster.route.site.ports.object_stores.at(BUCKET_URL));
     // The first start of a store needs the object store.
     while cluster.servers.brokers().iter().any(|it| it.running().is_none()) {
         world.sleep(100).await;
@@ -115,7 +116,7 @@ async fn fill(cluster: Rc<Cluster>) {
             return;
         }
         let body = vec![nth as u8; world.between(1, 40_000) as usize];
-        let _ = client.link.call(message(BULK, 0, body, ""), 3000).await;
+        let _ = client.link.call(message(BULK_TOPIC, 0, body, ""), 3000).await;
         world.sleep(world.between(0, 2 * cluster.plan.faulty_ms / BULK_MESSAGES)).await;
     }
 }
@@ -142,7 +143,7 @@ impl Moment {
             }
         };
         store.walk(store.min_physical_offset(), &mut note).ok()?;
-        let bulk_end = store.end_of_queue(BULK, QueueId(0)).ok()?.0;
+        let bulk_end = store.end_of_queue(BULK_TOPIC, QueueId(0)).ok()?.0;
         let (last, bytes) = records.last_key_value()?;
         // With `SYNC_FLUSH`, the walk ends at the flushed offset.
         (last + bytes.len() as u64 == end).then_some(Self { time, end, records, bulk_end })
@@ -195,7 +196,7 @@ async fn witness(cluster: Rc<Cluster>, moments: Rc<RefCell<Vec<Moment>>>) {
 
 /// The records of the clients' topics that a broker gives from offset 0 on. None may be missing.
 async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> Vec<Vec<Bytes>> {
-    let (mut all, bulk) = (Vec::new(), [(BULK.to_owned(), 1)]);
+    let (mut all, bulk) = (Vec::new(), [(BULK_TOPIC.to_owned(), 1)]);
     for (topic, queues) in cluster.plan.topics.iter().chain(&bulk) {
         for queue in 0..*queues {
             let mut records = Vec::new();
@@ -237,17 +238,17 @@ async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> Vec<Vec<Bytes
 
 /// Lets time pass until the future is ready.
 fn finish<T: 'static>(world: &World, future: impl Future<Output = T> + 'static) -> T {
-    world.finish(LIMIT_MS, future).expect("nothing fails any more")
+    world.finish(WAIT_TIMEOUT_MS, future).expect("nothing fails any more")
 }
 
 /// Returns true if the master has deleted local files.
 fn check(cluster: &Rc<Cluster>, moments: &[Moment]) -> bool {
     let (world, stores) = (cluster.world(), &cluster.route.site.ports.object_stores);
-    world.run_until(world.now().plus(LIMIT_MS), || master(cluster).is_some());
+    world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || master(cluster).is_some());
     let master = master(cluster).expect("a history without broken promises ends with a master");
     let expected = finish(world, consume_all(cluster.clone(), master.clone()));
     let running = master.running().expect("it runs");
-    let (end, limit) = (running.store.dispatched().0, world.now().plus(LIMIT_MS));
+    let (end, limit) = (running.store.dispatched().0, world.now().plus(WAIT_TIMEOUT_MS));
     while copied(&running) < Some(end) && end > 0 {
         let state = running.broker.tiered_state();
         assert!(world.now() < limit, "the log is not copied up to {end}: {state:?}");
@@ -256,7 +257,7 @@ fn check(cluster: &Rc<Cluster>, moments: &[Moment]) -> bool {
     let has_deleted = running.store.min_physical_offset().0 > 0;
     drop(running);
     // A copy, because the restored broker writes, and the others must not replace tails meanwhile.
-    stores.at(COPY_URL).objects.replace(stores.at(URL).objects.borrow().clone());
+    stores.at(COPY_URL).objects.replace(stores.at(BUCKET_URL).objects.borrow().clone());
     cluster.servers.end();
     let spare = cluster.servers.spare();
     spare.set_keys(&[("tieredStoreUrl", COPY_URL)]);
@@ -290,7 +291,7 @@ fn check(cluster: &Rc<Cluster>, moments: &[Moment]) -> bool {
             return false;
         }
         spare.start();
-        world.run_until(world.now().plus(LIMIT_MS), || spare.running().is_some());
+        world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || spare.running().is_some());
         let found = finish(world, consume_all(cluster.clone(), spare.clone()));
         let has_all =
             found.iter().zip(&expected).all(|(found, expected)| found.starts_with(expected));

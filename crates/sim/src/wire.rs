@@ -191,7 +191,7 @@ impl Peer for SimPeer {
 }
 
 /// The longest wait of a server that stops for its running requests.
-const DRAIN_MS: i64 = 5000;
+const DRAIN_TIMEOUT_MS: i64 = 5000;
 
 impl Server {
     /// Closes the port, and the connections when their requests are answered.
@@ -199,7 +199,7 @@ impl Server {
         let (world, running) = (self.process.world().clone(), self.running.clone());
         let connections = self.connections.take();
         drop(self);
-        let end = world.now().plus(DRAIN_MS);
+        let end = world.now().plus(DRAIN_TIMEOUT_MS);
         while Rc::strong_count(&running) > 1 + connections.iter().filter_map(Weak::upgrade).count()
             && world.now() < end
         {
@@ -307,7 +307,7 @@ impl std::fmt::Display for NoAnswer {
 }
 
 /// The longest time for making a connection.
-const CONNECT_MS: i64 = 3000;
+const CONNECT_TIMEOUT_MS: i64 = 3000;
 
 /// The connections of one client, by address. They end when this is dropped.
 pub struct Pool {
@@ -390,7 +390,10 @@ impl Pool {
         match self.connection_now(to) {
             Err(NoAnswer::Unreachable) => {
                 let reached = self.ports.network.until_reached(self.endpoint.host, to.ip());
-                world.within(ms.min(CONNECT_MS), reached).await.ok_or(NoAnswer::Unreachable)?;
+                world
+                    .within(ms.min(CONNECT_TIMEOUT_MS), reached)
+                    .await
+                    .ok_or(NoAnswer::Unreachable)?;
                 self.connection_now(to)
             }
             Err(refused) => {

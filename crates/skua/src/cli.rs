@@ -143,8 +143,8 @@ pub(crate) enum Migrate {
 }
 
 /// The address of the console, and the variable by which the image changes it.
-pub(crate) const CONSOLE_LISTEN: &str = "127.0.0.1:8088";
-pub(crate) const CONSOLE_VARIABLE: &str = "SKUA_CONSOLE_LISTEN";
+pub(crate) const CONSOLE_LISTEN_ADDR: &str = "127.0.0.1:8088";
+pub(crate) const CONSOLE_LISTEN_ENV_VAR: &str = "SKUA_CONSOLE_LISTEN";
 
 #[derive(Args)]
 pub(crate) struct Console {
@@ -152,7 +152,7 @@ pub(crate) struct Console {
     pub namesrv: skua_admin::client::NameServers,
     /// Where to listen. On a network address, everybody who reaches it sees the console, unless the
     /// cluster checks users
-    #[arg(long, value_name = "IP:PORT", env = CONSOLE_VARIABLE, default_value = CONSOLE_LISTEN)]
+    #[arg(long, value_name = "IP:PORT", env = CONSOLE_LISTEN_ENV_VAR, default_value = CONSOLE_LISTEN_ADDR)]
     pub listen: std::net::SocketAddr,
     /// Name under which browsers reach the console, if it is neither an address nor localhost; can
     /// be repeated
@@ -300,7 +300,7 @@ impl Program {
         let (word, value) = word.split_once('=').map_or((&**word, None), |(k, v)| (k, Some(v)));
         let advice = match word {
             _ if value.is_some() => format!("Write keys into a file, and name it with {option}"),
-            "stop" | "shutdown" | "restart" | "kill" | "down" => STOP.to_owned(),
+            "stop" | "shutdown" | "restart" | "kill" | "down" => STOP_HELP.to_owned(),
             "start" | "run" | "up" => format!("To start the server, leave `{word}` out"),
             "help" | "version" => format!("`skua {name} --help` lists its options"),
             _ if [".conf", ".properties", ".json"].iter().any(|end| word.ends_with(end))
@@ -316,7 +316,7 @@ impl Program {
     }
 }
 
-const STOP: &str = "To stop a server, send it SIGTERM with `kill PID` or `systemctl stop`. The script \
+const STOP_HELP: &str = "To stop a server, send it SIGTERM with `kill PID` or `systemctl stop`. The script \
                     bin/mqshutdown of Skua's archive stops the servers that its other scripts started";
 
 /// The arguments for `skua`. If it is called through a link named `mqnamesrv`, `mqbroker`, `mqproxy`,
@@ -342,7 +342,9 @@ pub(crate) fn arguments(
         "mqproxy" => Some("proxy"),
         "mqadmin" => Some("mqadmin"),
         _ if name.starts_with("mqshutdown") => {
-            return Err(format!("nothing was stopped: a link named {name} cannot do it. {STOP}"));
+            return Err(format!(
+                "nothing was stopped: a link named {name} cannot do it. {STOP_HELP}"
+            ));
         }
         _ if name.to_ascii_lowercase().contains("skua") => None,
         _ if is_of_rocketmq || is_link && given.peek().is_some_and(is_server) => {

@@ -17,7 +17,7 @@ use skua_admin::verbs::read_password;
 use skua_admin::verbs::table::{joined, table};
 use skua_remoting::tls::{ClientTls, ClientTlsOptions, KeyFiles};
 
-const ADDRESSES: &str = "NAMESRV_ADDR";
+const NAMESRV_ENV_VAR: &str = "NAMESRV_ADDR";
 
 #[derive(Subcommand)]
 pub(crate) enum What {
@@ -226,7 +226,9 @@ pub(crate) fn run(what: What) -> anyhow::Result<()> {
     all.write()?;
     let used = all.current.map_or("no context".to_owned(), |name| format!("context {name}"));
     say(&format!("{done}Commands use {used}.\n"));
-    if let Some(set) = ["SKUA_CONTEXT", ADDRESSES].iter().find(|name| variable(name).is_some()) {
+    if let Some(set) =
+        ["SKUA_CONTEXT", NAMESRV_ENV_VAR].iter().find(|name| variable(name).is_some())
+    {
         eprintln!("{set} is set in this shell and takes precedence.");
     }
     Ok(())
@@ -236,16 +238,16 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-static ACTIVE: OnceLock<(String, Context)> = OnceLock::new();
+static ACTIVE_CONTEXT: OnceLock<(String, Context)> = OnceLock::new();
 
 /// The context of this process, with its name.
 pub(crate) fn active() -> Option<&'static (String, Context)> {
-    ACTIVE.get()
+    ACTIVE_CONTEXT.get()
 }
 
 /// The name servers for a command without `-n`.
 pub(crate) fn name_servers() -> Option<String> {
-    active().map(|(_, context)| context.namesrv.clone()).or(variable(ADDRESSES))
+    active().map(|(_, context)| context.namesrv.clone()).or(variable(NAMESRV_ENV_VAR))
 }
 
 /// Chooses the context of this process. `named` and `addrs` come from the command line.
@@ -254,14 +256,14 @@ pub(crate) fn activate(named: Option<String>, addrs: Option<String>) -> anyhow::
     let (name, addrs) = match (named, variable("SKUA_CONTEXT"), &all.current) {
         (Some(name), ..) => (name, None),
         (_, Some(name), _) => (name, addrs),
-        (.., Some(name)) => (name.clone(), addrs.or(variable(ADDRESSES))),
+        (.., Some(name)) => (name.clone(), addrs.or(variable(NAMESRV_ENV_VAR))),
         _ => return Ok(()),
     };
     let context = all.get(&name)?;
     // The account of one cluster must not sign requests to another one by accident.
     let own = split_addresses(&context.namesrv);
     if split_addresses(&addrs.unwrap_or_default()).iter().all(|addr| own.contains(addr)) {
-        let _ = ACTIVE.set((name, context.clone()));
+        let _ = ACTIVE_CONTEXT.set((name, context.clone()));
     }
     Ok(())
 }
@@ -283,7 +285,7 @@ pub(crate) fn take_option(words: &mut Vec<OsString>, names: &[&str]) -> Option<S
 
 /// An option for the name servers of a tool. Servers read the variable in another way.
 fn is_addresses(arg: &clap::Arg) -> bool {
-    arg.get_env().is_some_and(|name| name == ADDRESSES)
+    arg.get_env().is_some_and(|name| name == NAMESRV_ENV_VAR)
 }
 
 fn with_default(command: Command, addrs: &'static str) -> Command {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 /// Most addresses in the reason that were not chosen.
-const OTHERS_TOLD_MAX: usize = 3;
+const LISTED_ADDRESSES_MAX: usize = 3;
 
 /// The address for clients, and the reason for this choice.
 pub(crate) struct Advertised {
@@ -43,7 +43,8 @@ fn choose(cards: &[Card]) -> Advertised {
     let ranked = cards.iter().enumerate();
     let mut ranked: Vec<_> =
         ranked.filter_map(|(at, card)| Some((rank(card)?, at as i64, card))).collect();
-    ranked.sort_by_key(|(rank, at, _)| (*rank, if *rank == PUBLIC { -at } else { *at }));
+    ranked
+        .sort_by_key(|(rank, at, _)| (*rank, if *rank == PUBLIC_ADDRESS_RANK { -at } else { *at }));
     let (ip, reason) = match &ranked[..] {
         [] => {
             let why = "no other interface is up: only this machine can connect";
@@ -51,15 +52,15 @@ fn choose(cards: &[Card]) -> Advertised {
         }
         [(.., only)] => (only.ip, format!("address of {}", only.name)),
         [(rank, _, chosen), others @ ..] => {
-            let told = others.iter().take(OTHERS_TOLD_MAX);
+            let told = others.iter().take(LISTED_ADDRESSES_MAX);
             let mut told: Vec<_> =
                 told.map(|(.., card)| format!("{} ({})", card.ip, card.name)).collect();
             if others.len() > told.len() {
                 told.push(format!("{} more", others.len() - told.len()));
             }
             let kind = match *rank {
-                PUBLIC => "public address",
-                PRIVATE => "private address",
+                PUBLIC_ADDRESS_RANK => "public address",
+                PRIVATE_ADDRESS_RANK => "private address",
                 _ => "address",
             };
             let (name, told) = (&chosen.name, told.join(", "));
@@ -69,8 +70,8 @@ fn choose(cards: &[Card]) -> Advertised {
     Advertised { ip, reason, is_found: true }
 }
 
-const PUBLIC: u8 = 0;
-const PRIVATE: u8 = 1;
+const PUBLIC_ADDRESS_RANK: u8 = 0;
+const PRIVATE_ADDRESS_RANK: u8 = 1;
 
 /// Lower is better; `None` for addresses that only this machine can use.
 fn rank(card: &Card) -> Option<u8> {
@@ -81,8 +82,8 @@ fn rank(card: &Card) -> Option<u8> {
         _ if !card.is_up => return None,
         ip if ip.is_loopback() || ip.is_unspecified() => return None,
         IpAddr::V4(v4) if v4.is_link_local() => 6,
-        IpAddr::V4(v4) if v4.is_private() => PRIVATE,
-        IpAddr::V4(_) => PUBLIC,
+        IpAddr::V4(v4) if v4.is_private() => PRIVATE_ADDRESS_RANK,
+        IpAddr::V4(_) => PUBLIC_ADDRESS_RANK,
         IpAddr::V6(v6) if v6.is_unicast_link_local() => return None,
         IpAddr::V6(v6) if v6.is_unique_local() => 3,
         IpAddr::V6(_) => 2,

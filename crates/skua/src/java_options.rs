@@ -3,10 +3,10 @@
 use anyhow::Context;
 
 /// Later variables win.
-const VARIABLES: [&str; 3] = ["JAVA_TOOL_OPTIONS", "JAVA_OPT", "JAVA_OPT_EXT"];
+const JAVA_OPTION_ENV_VARS: [&str; 3] = ["JAVA_TOOL_OPTIONS", "JAVA_OPT", "JAVA_OPT_EXT"];
 
 /// Properties that replace an environment variable.
-const AS_VARIABLES: [(&str, &str); 4] = [
+const PROPERTY_TO_ENV_VAR: [(&str, &str); 4] = [
     ("rocketmq.namesrv.addr", "NAMESRV_ADDR"),
     ("rocketmq.home.dir", "ROCKETMQ_HOME"),
     ("user.home", "HOME"),
@@ -14,7 +14,7 @@ const AS_VARIABLES: [(&str, &str); 4] = [
 ];
 
 /// Properties that replace a key of a broker.
-const AS_KEYS: [(&str, &str); 4] = [
+const PROPERTY_TO_CONFIG_KEY: [(&str, &str); 4] = [
     ("rocketmq.namesrv.domain", "rmqAddressServerDomain"),
     ("rocketmq.namesrv.domain.subgroup", "rmqAddressServerSubGroup"),
     ("rocketmq.broker.diskSpaceWarningLevelRatio", "diskSpaceWarningLevelRatio"),
@@ -36,7 +36,7 @@ impl Property {
 
 pub fn properties() -> Vec<Property> {
     let mut found = Vec::new();
-    for variable in VARIABLES {
+    for variable in JAVA_OPTION_ENV_VARS {
         for option in std::env::var(variable).unwrap_or_default().split_whitespace() {
             if let Some((name, value)) =
                 option.strip_prefix("-D").and_then(|rest| rest.split_once('='))
@@ -51,7 +51,7 @@ pub fn properties() -> Vec<Property> {
 
 /// The environment variables that properties replace, with their new values.
 pub fn variables() -> Vec<(&'static str, String)> {
-    let variable = |property: Property| match property.target(&AS_VARIABLES)? {
+    let variable = |property: Property| match property.target(&PROPERTY_TO_ENV_VAR)? {
         "TZ" => Some(("TZ", posix_zone(&property.value))),
         name => Some((name, property.value)),
     };
@@ -71,7 +71,7 @@ fn posix_zone(zone: &str) -> String {
 pub(crate) fn broker_keys() -> anyhow::Result<Vec<(&'static str, String)>> {
     let mut keys = Vec::new();
     for property in properties() {
-        let Some(key) = property.target(&AS_KEYS) else { continue };
+        let Some(key) = property.target(&PROPERTY_TO_CONFIG_KEY) else { continue };
         let Property { variable, name, mut value } = property;
         // The property is a fraction, the key a percentage.
         if key.ends_with("Ratio") {
@@ -89,7 +89,10 @@ pub(crate) fn broker_keys() -> anyhow::Result<Vec<(&'static str, String)>> {
 /// Logs a warning for each property of RocketMQ that Skua does not read.
 pub(crate) fn warn_of_unread() {
     for property in properties() {
-        let is_read = property.target(&AS_VARIABLES).or(property.target(&AS_KEYS)).is_some();
+        let is_read = property
+            .target(&PROPERTY_TO_ENV_VAR)
+            .or(property.target(&PROPERTY_TO_CONFIG_KEY))
+            .is_some();
         if property.name.contains("rocketmq.") && !is_read {
             tracing::warn!("{}: -D{} has no effect in Skua", property.variable, property.name);
         }

@@ -7,7 +7,7 @@ use skua_config::ServerConfig;
 use skua_protocol::memory::MemoryBudget;
 use skua_remoting::pool::Pools;
 
-static MEMORY: OnceLock<Memory> = OnceLock::new();
+static MEMORY_LIMITS: OnceLock<Memory> = OnceLock::new();
 
 pub(crate) struct Memory {
     /// Bytes of the machine or of the cgroup. They include the page cache.
@@ -20,13 +20,13 @@ pub(crate) struct Memory {
 impl Memory {
     /// The memory of this process. A server calls [`start`](Self::start) first.
     pub(crate) fn get() -> &'static Self {
-        MEMORY.get_or_init(|| Self::find(0))
+        MEMORY_LIMITS.get_or_init(|| Self::find(0))
     }
 
     /// Sets the budget of a server, and logs it.
     pub(crate) fn start(config: &ServerConfig) {
         let Self { budget, source, .. } =
-            MEMORY.get_or_init(|| Self::find(config.memory_limit_mib));
+            MEMORY_LIMITS.get_or_init(|| Self::find(config.memory_limit_mib));
         if budget.is_small() {
             // Answers of the usual 256 KiB stay below this, so they need no system call.
             return_large_blocks(512 << 10, 128 << 10);

@@ -24,7 +24,7 @@ use url::{Host, Url};
 use crate::memory::Memory;
 
 /// The most characters of an error that are shown, because a proxy may answer with a whole page.
-const CAUSE_LEN_MAX: usize = 900;
+const ERROR_LEN_MAX: usize = 900;
 
 #[derive(Clone)]
 struct Remote {
@@ -153,7 +153,7 @@ fn endpoint_for(
 
 /// The calls have threads of their own, because signing a segment would stop a worker for too long.
 fn threads() -> anyhow::Result<&'static Runtime> {
-    static THREADS: OnceLock<std::io::Result<Runtime>> = OnceLock::new();
+    static IO_RUNTIME: OnceLock<std::io::Result<Runtime>> = OnceLock::new();
     let start = || {
         Builder::new_multi_thread()
             .worker_threads(2)
@@ -161,7 +161,7 @@ fn threads() -> anyhow::Result<&'static Runtime> {
             .enable_all()
             .build()
     };
-    THREADS.get_or_init(start).as_ref().map_err(|error| anyhow::anyhow!("no threads: {error}"))
+    IO_RUNTIME.get_or_init(start).as_ref().map_err(|error| anyhow::anyhow!("no threads: {error}"))
 }
 
 impl Remote {
@@ -206,7 +206,7 @@ fn bucket_error(error: Error) -> BucketError {
             cause = format!("{cause}: {text}");
         }
     }
-    let cause = cause.replace('\n', " ").chars().take(CAUSE_LEN_MAX).collect();
+    let cause = cause.replace('\n', " ").chars().take(ERROR_LEN_MAX).collect();
     match error {
         Error::NotFound { .. } => BucketError::NotFound(cause),
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {

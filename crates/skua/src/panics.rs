@@ -13,9 +13,9 @@ use std::time::Duration;
 use crate::logging;
 
 /// Rust's usual exit code after a panic.
-const EXIT_CODE: i32 = 101;
+const PANIC_EXIT_CODE: i32 = 101;
 /// The process ends after this time, also if its log is blocked.
-const LOG_WITHIN: Duration = Duration::from_secs(2);
+const PANIC_LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a server. Later panics do not change the exit code, because the server has saved its state,
 /// and tokio's timers panic in tasks that still run when their runtime is dropped.
@@ -45,8 +45,8 @@ fn end_process(info: &PanicHookInfo<'_>) {
     if thread::Builder::new().spawn(log.clone()).is_err() {
         log();
     }
-    let _ = logged.recv_timeout(LOG_WITHIN);
-    std::process::exit(EXIT_CODE);
+    let _ = logged.recv_timeout(PANIC_LOG_TIMEOUT);
+    std::process::exit(PANIC_EXIT_CODE);
 }
 
 #[cfg(test)]
@@ -120,7 +120,7 @@ mod tests {
         }
         let _ = child.kill();
         let code = child.wait().expect("a child").code();
-        assert_eq!((has_started, code), (true, Some(EXIT_CODE)), "{place}: {}", errors());
+        assert_eq!((has_started, code), (true, Some(PANIC_EXIT_CODE)), "{place}: {}", errors());
         errors()
     }
 

@@ -24,11 +24,11 @@ use crate::signals::Signals;
 /// three above its own. The HTTP port of a name server is this far above its own port.
 const PORT_STEP: u16 = 10;
 const LISTEN_PORT: u16 = 10911;
-const CONSOLE: &str = "127.0.0.1:8088";
+const CONSOLE_ADDR: &str = "127.0.0.1:8088";
 /// Longest wait for a server to start.
-const START: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest wait for a server to stop.
-const STOP: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The type of the cluster. The names are RocketMQ's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -58,7 +58,7 @@ pub(crate) struct Playground {
     #[arg(default_value = "2m-2s-sync")]
     pub mode: Mode,
     /// Also serve the web console
-    #[arg(long, value_name = "IP:PORT", num_args = 0..=1, default_missing_value = CONSOLE)]
+    #[arg(long, value_name = "IP:PORT", num_args = 0..=1, default_missing_value = CONSOLE_ADDR)]
     pub console: Option<SocketAddr>,
     /// Serve the console, and run a small shop that sends and consumes messages
     #[arg(long)]
@@ -162,7 +162,7 @@ impl Node {
         let child = command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
         self.child = Some(child.with_context(|| format!("cannot start {}", self.name))?);
         self.frozen = false;
-        let (deadline, mut said) = (Instant::now() + START, Vec::new());
+        let (deadline, mut said) = (Instant::now() + START_TIMEOUT, Vec::new());
         loop {
             let is_running = self.is_running();
             new_lines.read_to_end(&mut said)?;
@@ -202,7 +202,7 @@ impl Node {
             self.signal(Signal::CONT)?;
         }
         self.signal(signal)?;
-        let deadline = Instant::now() + STOP;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         while self.is_running() {
             if Instant::now() > deadline {
                 self.signal(Signal::KILL)?;
@@ -338,8 +338,8 @@ impl Cluster {
                 node.start()?;
             }
             Some("quit" | "exit") => return Ok(false),
-            Some("help") => tell!("{HELP}"),
-            Some(other) => bail!("`{other}` is not one of: {HELP}"),
+            Some("help") => tell!("{HELP_TEXT}"),
+            Some(other) => bail!("`{other}` is not one of: {HELP_TEXT}"),
         }
         Ok(true)
     }
@@ -355,7 +355,7 @@ impl Drop for Cluster {
     }
 }
 
-const HELP: &str =
+const HELP_TEXT: &str =
     "status | kill NAME | stop NAME | freeze NAME | thaw NAME | start NAME | restart NAME | quit";
 
 /// The server name, the broker name and the role of each broker.
@@ -452,7 +452,7 @@ fn node(
 
 /// Runs until the user quits, or until a signal comes.
 pub(crate) async fn run(args: Playground, mut signals: Signals) -> anyhow::Result<()> {
-    let console = args.console.or(args.demo.then(|| CONSOLE.parse()).transpose()?);
+    let console = args.console.or(args.demo.then(|| CONSOLE_ADDR.parse()).transpose()?);
     if let Some((addr, Err(cause))) = console.map(|addr| (addr, TcpListener::bind(addr))) {
         bail!("the console needs {addr}: {cause}. Choose another address with --console");
     }
@@ -482,7 +482,7 @@ pub(crate) async fn run(args: Playground, mut signals: Signals) -> anyhow::Resul
     if args.mode == Mode::Controller {
         tell!("try: skua mqadmin getSyncStateSet -a '{}' -b broker-a", cluster.controllers);
     }
-    tell!("{HELP}");
+    tell!("{HELP_TEXT}");
     let mut lines = typed();
     loop {
         let line = tokio::select! {

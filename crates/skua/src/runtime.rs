@@ -32,7 +32,7 @@ use crate::{clock, files};
 
 /// Longest answer that other servers may send. Slaves copy whole tables, which can be longer than the
 /// frames of clients.
-const TABLE_LEN_MAX: usize = 256 << 20;
+const RESPONSE_LEN_MAX: usize = 256 << 20;
 
 /// The runtime of a server. Changed keys are written to `config_file`.
 pub(crate) fn of_server(tls: &Tls, config_file: Option<PathBuf>) -> Runtime {
@@ -164,7 +164,7 @@ impl Network for Tcp {
         let connect_timeout_ms = connect_timeout_ms.unwrap_or(self.calls.connect_timeout_ms);
         let own = ClientOptions { check, connect_timeout_ms, ..self.calls.clone() };
         let Some(Proxied { holder, hook, handler }) = proxied else {
-            let limits = Limits { frame_len_max: TABLE_LEN_MAX, ..Limits::default() };
+            let limits = Limits { frame_len_max: RESPONSE_LEN_MAX, ..Limits::default() };
             return Arc::new(Remoting(Client::new(ClientOptions { limits, ..own })));
         };
         let proxied_for = Some(ProxiedFor { holder, pools: Memory::get().pools.clone() });

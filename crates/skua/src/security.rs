@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use crate::{clock, context};
 
 /// How often certificates are checked for changes.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Signs every request with these credentials, for the server that gets the request.
 pub(crate) fn signing(credentials: Option<Credentials>) -> Option<Hook> {
@@ -103,7 +103,7 @@ impl Tls {
         let tls = self.clone();
         tokio::spawn(async move {
             loop {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 tell("server", tls.server.refresh());
                 if let Some(client) = tls.client.as_ref().or(tls.replication.as_ref()) {
                     tell("client", client.refresh());
@@ -124,7 +124,7 @@ fn tell(side: &str, refreshed: Option<Result<(), TlsError>>) {
 }
 
 /// The values that ask for protection. A later place must not take them back.
-const PROTECTING: [(&str, &str); 6] = [
+const SECURE_TLS_VALUES: [(&str, &str); 6] = [
     ("tls.enable", "true"),
     ("tls.test.mode.enable", "false"),
     ("tls.server.mode", "enforcing"),
@@ -183,7 +183,8 @@ impl TlsSettings {
         self.config.take(key, value).map_err(|accepted| {
             anyhow::anyhow!("{place}: {key}={value} is wrong, accepted: {accepted}")
         })?;
-        let protects = |value: &str| PROTECTING.contains(&(key, &value.to_ascii_lowercase()));
+        let protects =
+            |value: &str| SECURE_TLS_VALUES.contains(&(key, &value.to_ascii_lowercase()));
         if let Some((old, old_place)) = self.set.insert(key.into(), (value.into(), place.into())) {
             ensure!(
                 old_place == place || !protects(&old) || protects(value),
@@ -217,10 +218,10 @@ impl TlsSettings {
     /// Fails if clients would get in without the certificate that the keys ask for. An operator can
     /// choose this, but a default must not.
     fn check_client_auth(&self, mode: Mode, client_auth: ClientAuth) -> anyhow::Result<()> {
-        const NEED: &str = "tls.server.need.client.auth";
+        const NEED_CLIENT_AUTH_KEY: &str = "tls.server.need.client.auth";
         ensure!(
             !self.config.server_auth_client || client_auth != ClientAuth::None,
-            "{} would have no effect, because no client is asked for a certificate: set {NEED}=require",
+            "{} would have no effect, because no client is asked for a certificate: set {NEED_CLIENT_AUTH_KEY}=require",
             self.named("tls.server.authClient")
         );
         if client_auth != ClientAuth::Require {
@@ -230,13 +231,13 @@ impl TlsSettings {
             self.is_set("tls.server.authClient"),
             "{} would accept every certificate: set tls.server.authClient=true and \
              tls.server.trustCertPath, or tls.server.authClient=false if you want this",
-            self.named(NEED)
+            self.named(NEED_CLIENT_AUTH_KEY)
         );
         ensure!(
             mode == Mode::Enforcing || mode == Mode::Permissive && self.is_set("tls.server.mode"),
             "{} would not stop clients without TLS: set tls.server.mode=enforcing, or \
              tls.server.mode=permissive if you want this",
-            self.named(NEED)
+            self.named(NEED_CLIENT_AUTH_KEY)
         );
         Ok(())
     }

@@ -15,8 +15,8 @@ use self::warnings::{
     check_local_proxy, check_options, check_words, warn_of_openness, warn_of_readers,
 };
 use crate::cli::{
-    Broker, CONSOLE_LISTEN, CONSOLE_VARIABLE, Common, Console, NameServer, Proxy, RaftRestore,
-    Standalone,
+    Broker, CONSOLE_LISTEN_ADDR, CONSOLE_LISTEN_ENV_VAR, Common, Console, NameServer, Proxy,
+    RaftRestore, Standalone,
 };
 use crate::environment::{self, Advertised};
 use crate::http::{self, Health, Http};
@@ -36,7 +36,7 @@ use crate::{files, java_options, logging, panics, runtime, signals};
 /// After this many tasks, a busy thread checks the sockets. Each task may serve two rounds of a
 /// connection's requests. With tokio's default of 61, a pull can wait for tens of milliseconds
 /// while other clients keep sending.
-const TASKS_PER_LOOK: u32 = 4;
+const TASKS_PER_IO_POLL: u32 = 4;
 
 pub(crate) fn namesrv(args: NameServer) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.common.log)?;
@@ -390,8 +390,9 @@ pub(crate) fn standalone(args: Standalone) -> anyhow::Result<()> {
 }
 
 fn default_console() -> anyhow::Result<std::net::SocketAddr> {
-    let text = std::env::var(CONSOLE_VARIABLE).unwrap_or_else(|_| CONSOLE_LISTEN.to_owned());
-    text.parse().with_context(|| format!("{CONSOLE_VARIABLE}={text}: accepted is IP:PORT"))
+    let text =
+        std::env::var(CONSOLE_LISTEN_ENV_VAR).unwrap_or_else(|_| CONSOLE_LISTEN_ADDR.to_owned());
+    text.parse().with_context(|| format!("{CONSOLE_LISTEN_ENV_VAR}={text}: accepted is IP:PORT"))
 }
 
 pub(crate) fn console(args: Console) -> anyhow::Result<()> {
@@ -587,7 +588,7 @@ fn run<T>(role: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     if workers_max < environment::cores() {
         runtime.worker_threads(workers_max);
     }
-    runtime.enable_all().event_interval(TASKS_PER_LOOK);
+    runtime.enable_all().event_interval(TASKS_PER_IO_POLL);
     let runtime = runtime.build().context("cannot start the runtime")?;
     panics::end_process_during(|| runtime.block_on(role))
 }

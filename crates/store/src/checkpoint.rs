@@ -71,12 +71,12 @@ impl IndexMark {
 
 impl Checkpoint {
     /// Java subtracts this from a time as a safety margin.
-    pub(crate) const MARGIN_MS: u64 = 3000;
+    pub(crate) const SAFETY_MARGIN_MS: u64 = 3000;
 
     /// Returns the time that decides where Java's recovery starts: at the newest file that begins
     /// before it (Java: `StoreCheckpoint.getMinTimestamp`).
     pub(crate) fn min_timestamp(&self) -> u64 {
-        self.physic_timestamp.min(self.logics_timestamp).saturating_sub(Self::MARGIN_MS)
+        self.physic_timestamp.min(self.logics_timestamp).saturating_sub(Self::SAFETY_MARGIN_MS)
     }
 
     /// Deletes the checksums of the log and the bounds of the queues if Java has used the store since,

@@ -52,7 +52,7 @@ pub(crate) use extent::LOG_EXTENT_FILE;
 pub(crate) use heal::FETCH_BYTES_MAX;
 pub use heal::{Healed, LogHealth};
 pub(crate) use properties::PropertyReader;
-pub(crate) use search::{MAGIC_AT, MAGIC_LEN, NextRecord};
+pub(crate) use search::{MAGIC_LEN, MAGIC_POSITION, NextRecord};
 pub(crate) use sums::{CHECKSUM_BLOCK_LEN, Sums, summed_files};
 
 pub(crate) use folders::Folders;

@@ -14,12 +14,12 @@ use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::checkpoint::Checkpoint;
 use crate::checkpoint::LastRun;
-use crate::commit_log::{CommitLog, MAGIC_AT, MAGIC_LEN, NextRecord};
+use crate::commit_log::{CommitLog, MAGIC_LEN, MAGIC_POSITION, NextRecord};
 use crate::disk::{DiskResult, Wait};
 use crate::error::{Damage, ReadError};
 
 /// A disk writes a sector as a whole or not at all.
-const SECTOR: u64 = 512;
+const SECTOR_SIZE: u64 = 512;
 /// This many zeros at the end of a sector count as a sign that the sector was lost. Fewer are
 /// enough if they are all bytes of the sector in the checked range.
 const LOST_SECTOR_ZEROS_MIN: u64 = 8;
@@ -82,7 +82,7 @@ pub(crate) fn judge(
     let Some(next) = next else { return Ok(Verdict::Tail { lost_sectors: false }) };
     // Java's checkpoint contains only times. Subtract Java's margin, because they may be slightly
     // too late.
-    let durable_time = checkpoint.physic_timestamp.saturating_sub(Checkpoint::MARGIN_MS);
+    let durable_time = checkpoint.physic_timestamp.saturating_sub(Checkpoint::SAFETY_MARGIN_MS);
     let was_durable = checkpoint.own.is_none() && next.timestamp.0 < durable_time as i64;
     if last_run == LastRun::Closed || was_durable {
         return Ok(damage(Some(&next)));
@@ -100,7 +100,7 @@ pub(crate) fn judge(
 /// last, so whole records may follow them.
 fn is_unfinished(log: &CommitLog, at: u64) -> DiskResult<bool> {
     let mut last_of_head = Vec::new();
-    match log.read_into(at + MAGIC_AT + MAGIC_LEN - 1, 1, Wait::ForDisk, &mut last_of_head) {
+    match log.read_into(at + MAGIC_POSITION + MAGIC_LEN - 1, 1, Wait::ForDisk, &mut last_of_head) {
         Ok(()) => Ok(last_of_head == [0]),
         Err(ReadError::Disk(cause)) => Err(cause),
         Err(_) => Ok(false),
@@ -112,8 +112,9 @@ fn is_unfinished(log: &CommitLog, at: u64) -> DiskResult<bool> {
 fn has_lost_sector(log: &CommitLog, range: Range<u64>) -> DiskResult<bool> {
     // Every file begins at the start of a sector.
     let file_start = log.file_of(range.end).unwrap_or(0);
-    let of_next = (range.end - file_start) % SECTOR;
-    let end = if of_next + LEADING_ZEROS_MAX >= SECTOR { range.end } else { range.end - of_next };
+    let of_next = (range.end - file_start) % SECTOR_SIZE;
+    let end =
+        if of_next + LEADING_ZEROS_MAX >= SECTOR_SIZE { range.end } else { range.end - of_next };
     let mut at = range.start;
     let mut bytes = Vec::new();
     while at < end
@@ -121,7 +122,7 @@ fn has_lost_sector(log: &CommitLog, range: Range<u64>) -> DiskResult<bool> {
     {
         let in_file = at - base;
         let to = (in_file + READ_CHUNK_BYTES)
-            .next_multiple_of(SECTOR)
+            .next_multiple_of(SECTOR_SIZE)
             .min(log.file_size())
             .min(end - base);
         bytes.clear();
@@ -133,7 +134,7 @@ fn has_lost_sector(log: &CommitLog, range: Range<u64>) -> DiskResult<bool> {
         let mut rest = &bytes[..];
         let mut position = in_file;
         while !rest.is_empty() {
-            let share = (SECTOR - position % SECTOR).min(rest.len() as u64);
+            let share = (SECTOR_SIZE - position % SECTOR_SIZE).min(rest.len() as u64);
             let (sector, later) = rest.split_at(share as usize);
             let zeros = sector.iter().rev().take_while(|byte| **byte == 0).count() as u64;
             if zeros >= LOST_SECTOR_ZEROS_MIN || (zeros == share && share > LEADING_ZEROS) {

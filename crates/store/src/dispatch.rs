@@ -24,7 +24,7 @@ use crate::record_check::{RECORD_LEN_MAX, Trust, check};
 /// for the last.
 const DISPATCH_BATCH_RECORDS: usize = 1024;
 /// Bytes of log read at a time.
-const ROUND_BYTES: usize = 1 << 20;
+const READ_CHUNK_BYTES: usize = 1 << 20;
 
 /// A message that can be read from its queue now.
 #[derive(Clone, Copy, Debug)]
@@ -161,8 +161,12 @@ impl Dispatcher {
             let Some(base) = log.file_of(position) else { break };
             let file_end = base + log.file_size();
             let mut buffer = std::mem::take(&mut self.buffer);
-            let walked =
-                log.with_bytes(position, least, ROUND_BYTES.max(least), &mut buffer, |bytes| {
+            let walked = log.with_bytes(
+                position,
+                least,
+                READ_CHUNK_BYTES.max(least),
+                &mut buffer,
+                |bytes| {
                     self.walk(
                         bytes,
                         position,
@@ -171,7 +175,8 @@ impl Dispatcher {
                         queues,
                         DISPATCH_BATCH_RECORDS - count,
                     )
-                });
+                },
+            );
             self.buffer = buffer;
             let walked = walked?;
             position = walked.position;
@@ -201,7 +206,7 @@ impl Dispatcher {
         if let Some(keys) = &mut self.keys {
             keys.end(position);
         }
-        if self.buffer.capacity() > 2 * ROUND_BYTES {
+        if self.buffer.capacity() > 2 * READ_CHUNK_BYTES {
             self.buffer = Vec::new();
         }
         Ok((count, stop))

@@ -15,7 +15,7 @@ use crate::record_check::RECORD_LEN_MAX;
 /// Bytes read at a time.
 pub(crate) const READ_CHUNK_BYTES: usize = 1 << 20;
 /// Size and magic.
-const HEAD_LEN: usize = 8;
+const HEADER_LEN: usize = 8;
 
 /// One piece of the commit log.
 #[derive(Debug)]
@@ -81,7 +81,7 @@ pub(crate) fn record_in<T>(
     at: u64,
     with: impl FnOnce(&Record<'_>) -> T,
 ) -> DiskResult<Option<T>> {
-    let size = match next(pieces.bytes(at, HEAD_LEN)?) {
+    let size = match next(pieces.bytes(at, HEADER_LEN)?) {
         Ok(Peek::Message { size }) | Err(RecordError::Truncated { size, .. })
             if size <= RECORD_LEN_MAX =>
         {
@@ -111,8 +111,8 @@ pub(crate) fn walk_file(
 ) -> DiskResult<ControlFlow<()>> {
     let len = pieces.len();
     let mut at = start;
-    while at + HEAD_LEN as u64 <= len {
-        let bytes = pieces.bytes(at, HEAD_LEN)?;
+    while at + HEADER_LEN as u64 <= len {
+        let bytes = pieces.bytes(at, HEADER_LEN)?;
         let reason = match next(bytes) {
             Ok(Peek::EndOfFile { .. }) => return Ok(visit(base + at, Piece::EndOfFile)),
             Err(RecordError::Truncated { .. })
@@ -156,12 +156,12 @@ pub(crate) fn walk_file(
 
 /// Returns the position of the next whole record after `at` in the file.
 fn next_whole(pieces: &mut Pieces, base: u64, at: u64) -> DiskResult<Option<u64>> {
-    const MAGIC_AT: u64 = 4;
+    const MAGIC_POSITION: u64 = 4;
     let magic = &MAGIC_V1.to_be_bytes()[..3];
     for stretch in pieces.file.data(at)? {
         let mut from = stretch.start.max(at);
         while from < stretch.end {
-            let bytes = pieces.bytes(from, HEAD_LEN)?;
+            let bytes = pieces.bytes(from, HEADER_LEN)?;
             let positions: Vec<_> = bytes
                 .windows(magic.len())
                 .enumerate()
@@ -170,7 +170,8 @@ fn next_whole(pieces: &mut Pieces, base: u64, at: u64) -> DiskResult<Option<u64>
                 .collect();
             let step = (bytes.len().saturating_sub(magic.len() - 1)).max(1) as u64;
             for position in positions {
-                let Some(start) = position.checked_sub(MAGIC_AT).filter(|start| *start > at) else {
+                let Some(start) = position.checked_sub(MAGIC_POSITION).filter(|start| *start > at)
+                else {
                     continue;
                 };
                 if record_in(pieces, base, start, |_| ())?.is_some() {

@@ -106,7 +106,7 @@ impl Default for FlushRules {
             queue_least_pages: 2,
             queue_thorough_ms: 60_000,
             checkpoint_bytes: 512 << 20,
-            checkpoint_entries: MemoryBudget::AMPLE.queue_entries(),
+            checkpoint_entries: MemoryBudget::UNLIMITED.queue_entries(),
             checkpoint_few_bytes: 64 << 20,
             few_queues: 256,
         }
@@ -327,7 +327,7 @@ impl StoreOptions {
             window_bytes: 8 << 20,
             write_by: WriteBy::Mapping,
             hot_windows: 2,
-            block_cache_bytes: MemoryBudget::AMPLE.block_cache(),
+            block_cache_bytes: MemoryBudget::UNLIMITED.block_cache(),
             open_files: 1024,
             queue_tail_entries: 2048,
             sync_at_once_from: 256,

@@ -55,7 +55,7 @@ use scrub::Scrub;
 use unchecked::UncheckedRecord;
 
 /// Longest sleep of a thread that waits to be woken.
-const LONG_SLEEP: Duration = Duration::from_secs(3600);
+const IDLE_SLEEP_MAX: Duration = Duration::from_secs(3600);
 /// Milliseconds between two rounds of the files thread if nobody wakes it.
 const FILE_MAINTENANCE_INTERVAL_MS: u64 = 1000;
 

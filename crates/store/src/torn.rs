@@ -7,7 +7,7 @@
 use skua_protocol::record::Record;
 
 /// A disk writes a sector as a whole or not at all.
-const SECTOR: u64 = 512;
+const SECTOR_SIZE: u64 = 512;
 /// Fewer zeros than this in a row are allowed in properties.
 const TORN_WRITE_ZEROS_MIN: usize = 8;
 
@@ -35,7 +35,7 @@ pub(crate) fn has_lost_sector(record: &Record<'_>, position: u64) -> bool {
     }
     let mut at = position + (record.size() - properties.len()) as u64;
     while !properties.is_empty() {
-        let here = properties.len().min((SECTOR - at % SECTOR) as usize);
+        let here = properties.len().min((SECTOR_SIZE - at % SECTOR_SIZE) as usize);
         let (part, rest) = properties.split_at(here);
         // The last sector may contain only a few bytes of the properties.
         if (part.len() >= TORN_WRITE_ZEROS_MIN || rest.is_empty())

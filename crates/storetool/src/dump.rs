@@ -11,7 +11,7 @@ use crate::select::{Selected, Selection};
 use crate::{Failure, Locate, Outcome, StoreLocation, open};
 
 /// The number of characters of a body that are printed.
-const BODY_CHARS: usize = 120;
+const BODY_PREVIEW_CHARS: usize = 120;
 /// The longest body, in bytes, that is decompressed.
 const BODY_LEN_MAX: usize = 4 << 20;
 
@@ -105,7 +105,7 @@ fn body(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => {
             let mut chars = text.chars();
-            let start: String = chars.by_ref().take(BODY_CHARS).collect();
+            let start: String = chars.by_ref().take(BODY_PREVIEW_CHARS).collect();
             let start = start.escape_debug();
             if chars.next().is_some() { format!("{start}…") } else { start.to_string() }
         }

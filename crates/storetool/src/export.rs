@@ -12,7 +12,7 @@ use crate::select::{Selected, Selection};
 use crate::{Failure, Locate, Outcome, StoreLocation, open, topics};
 
 /// The version of the file format.
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const FORMAT_VERSION: u32 = 1;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -47,10 +47,10 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<Outcome, Failure> {
     let directory = open(&args.location, locate)?;
-    let table = directory.table(topics::FILE)?.unwrap_or_default();
+    let table = directory.table(topics::TOPICS_FILE)?.unwrap_or_default();
     let head = Head {
         skua_export: "topic".to_owned(),
-        version: VERSION,
+        version: FORMAT_VERSION,
         topic: args.topic.clone(),
         topic_config: topics::entry(&table, &args.topic),
     };

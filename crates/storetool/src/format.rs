@@ -7,14 +7,14 @@ use skua_protocol::Millis;
 
 /// A size such as `12.3 MiB`.
 pub(crate) fn size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["bytes", "KiB", "MiB", "GiB", "TiB"];
+    const SIZE_UNITS: [&str; 5] = ["bytes", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;
     let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
+    while value >= 1024.0 && unit + 1 < SIZE_UNITS.len() {
         value /= 1024.0;
         unit += 1;
     }
-    if unit == 0 { format!("{bytes} bytes") } else { format!("{value:.1} {}", UNITS[unit]) }
+    if unit == 0 { format!("{bytes} bytes") } else { format!("{value:.1} {}", SIZE_UNITS[unit]) }
 }
 
 /// A time such as `2026-11-23 20:30:27.123`, in the local time zone. 0 is `never`.

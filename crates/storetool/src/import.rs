@@ -11,7 +11,7 @@ use skua_protocol::record::{FLAG_TRANSACTION_MASK, NewRecord};
 use skua_protocol::{Millis, QueueId};
 use skua_store::{RealDisk, Store, has_noted_loss};
 
-use crate::export::{Head, VERSION};
+use crate::export::{FORMAT_VERSION, Head};
 use crate::message_line::MessageLine;
 use crate::{Failure, Locate, Outcome, StoreLocation, topics};
 
@@ -43,10 +43,10 @@ pub(crate) fn run(
     input.read_line(&mut text)?;
     let head: Head = serde_json::from_str(&text)
         .map_err(|why| named(format!("line 1 is not the header of an export: {why}")))?;
-    if head.skua_export != "topic" || head.version != VERSION {
+    if head.skua_export != "topic" || head.version != FORMAT_VERSION {
         let found = format!("{} of version {}", head.skua_export, head.version);
         return Err(named(format!(
-            "line 1 describes a {found}, but only a topic of version {VERSION} can be imported"
+            "line 1 describes a {found}, but only a topic of version {FORMAT_VERSION} can be imported"
         )));
     }
     let topic = args.topic.clone().unwrap_or(head.topic);
@@ -77,7 +77,7 @@ pub(crate) fn run(
     let (count, added) = result?;
     writeln!(out, "{count} messages imported into {topic}")?;
     if added {
-        writeln!(out, "{topic} added to config/{}", topics::FILE)?;
+        writeln!(out, "{topic} added to config/{}", topics::TOPICS_FILE)?;
     }
     Ok(Outcome::Good)
 }

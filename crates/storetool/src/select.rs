@@ -14,7 +14,7 @@ use crate::Failure;
 use crate::format::parse_moment;
 
 /// The number of queue entries that are read at a time.
-const CHUNK: usize = 1024;
+const ENTRIES_PER_READ: usize = 1024;
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Selection {
@@ -187,7 +187,7 @@ impl QueueCursor {
                 if !entry.is_blank {
                     entries.push_back(entry);
                 }
-                if entries.len() >= CHUNK {
+                if entries.len() >= ENTRIES_PER_READ {
                     ControlFlow::Break(())
                 } else {
                     ControlFlow::Continue(())

@@ -7,18 +7,19 @@ use skua_store::ConfigFiles;
 
 use crate::Failure;
 
-pub(crate) const FILE: &str = "topics.json";
-const TABLE: &str = "topicConfigTable";
+pub(crate) const TOPICS_FILE: &str = "topics.json";
+const TOPIC_TABLE_KEY: &str = "topicConfigTable";
 
 /// The topic's entry, if the table has one.
 pub(crate) fn entry(table: &[u8], topic: &str) -> Option<Value> {
     let table: Value = from_trusted(table).ok()?;
-    table.get(TABLE)?.get(topic).cloned()
+    table.get(TOPIC_TABLE_KEY)?.get(topic).cloned()
 }
 
 /// True if the JSON is a table of topics.
 pub(crate) fn is_table(table: &[u8]) -> bool {
-    from_trusted::<Value>(table).is_ok_and(|table| table.get(TABLE).is_some_and(Value::is_object))
+    from_trusted::<Value>(table)
+        .is_ok_and(|table| table.get(TOPIC_TABLE_KEY).is_some_and(Value::is_object))
 }
 
 /// True if a topic's entry says that its queues are of the batch type.
@@ -34,15 +35,16 @@ pub(crate) fn add(
     like: Option<&Value>,
     queues: u32,
 ) -> Result<bool, Failure> {
-    let content = files.read(FILE)?.unwrap_or_default();
+    let content = files.read(TOPICS_FILE)?.unwrap_or_default();
     let mut table: Value = if content.is_empty() {
         json!({})
     } else {
-        from_trusted(&content).map_err(|why| Failure::Usage(format!("config/{FILE}: {why}")))?
+        from_trusted(&content)
+            .map_err(|why| Failure::Usage(format!("config/{TOPICS_FILE}: {why}")))?
     };
-    let broken = || Failure::Usage(format!("config/{FILE} is not a table of topics"));
+    let broken = || Failure::Usage(format!("config/{TOPICS_FILE} is not a table of topics"));
     let root = table.as_object_mut().ok_or_else(broken)?;
-    let topics = root.entry(TABLE).or_insert_with(|| Value::Object(Map::new()));
+    let topics = root.entry(TOPIC_TABLE_KEY).or_insert_with(|| Value::Object(Map::new()));
     let topics = topics.as_object_mut().ok_or_else(broken)?;
     if topics.contains_key(topic) {
         return Ok(false);
@@ -58,6 +60,6 @@ pub(crate) fn add(
     }
     topics.insert(topic.to_owned(), entry);
     let text = serde_json::to_vec_pretty(&table).map_err(std::io::Error::from)?;
-    files.write(FILE, &text)?;
+    files.write(TOPICS_FILE, &text)?;
     Ok(true)
 }

@@ -14,7 +14,7 @@ use crate::options::SnapshotPosition;
 use crate::segment::point_at;
 
 /// The time limit of a listing of all objects.
-const LIST_MS: i64 = 3_600_000;
+const LIST_TIMEOUT_MS: i64 = 3_600_000;
 /// The most objects that a tool fetches at a time.
 pub(crate) const CONCURRENT_FETCHES_MAX: usize = 3;
 
@@ -100,7 +100,7 @@ impl Backup {
         folder: &str,
         snapshot_position: SnapshotPosition,
     ) -> Result<Self> {
-        let objects = Objects::new(bucket, host, folder, LIST_MS);
+        let objects = Objects::new(bucket, host, folder, LIST_TIMEOUT_MS);
         // The indexes first, because their segments are older than they are.
         let (mut cut, all) = (Vec::new(), 0..u64::MAX);
         let mut indexes = objects.list_with_cut(Kind::Index, all.clone(), &mut cut).await?;

@@ -18,11 +18,11 @@ use crate::object::{Encoded, Head, Object, Page, PageKind};
 use crate::segment::point_at;
 
 /// The time limit of a call without content.
-const CALL_MS: i64 = 10_000;
+const RPC_TIMEOUT_MS: i64 = 10_000;
 /// A call gets one more millisecond for so many bytes.
 const SLOWEST_BYTES_PER_MS: u64 = 512;
 /// The time limit of a listing of a broker, which has a few pages.
-pub(crate) const LIST_MS: i64 = 60_000;
+pub(crate) const LIST_TIMEOUT_MS: i64 = 60_000;
 /// The most missing and damaged objects that are remembered.
 const DAMAGED_OBJECTS_MAX: usize = 16;
 
@@ -129,7 +129,7 @@ impl Objects {
 
     async fn delete_at(&self, path: &str) -> Result<()> {
         lock(&self.requests).deletes += 1;
-        match self.call(("delete", path), CALL_MS, self.bucket.delete(path)).await {
+        match self.call(("delete", path), RPC_TIMEOUT_MS, self.bucket.delete(path)).await {
             Err(TieredError::Missing(_)) => Ok(()),
             deleted => deleted,
         }
@@ -260,5 +260,5 @@ impl Objects {
 }
 
 fn limit_for(len: u64) -> i64 {
-    CALL_MS + (len / SLOWEST_BYTES_PER_MS) as i64
+    RPC_TIMEOUT_MS + (len / SLOWEST_BYTES_PER_MS) as i64
 }

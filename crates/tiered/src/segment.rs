@@ -24,11 +24,11 @@ use crate::options::Sizes;
 /// The bytes of an entry without its record.
 const ENTRY_LEN: usize = 26;
 /// Size and magic of a record, or of the filler that ends a file.
-const HEAD_LEN: usize = 8;
+const HEADER_LEN: usize = 8;
 /// A segment ends after so many keys and entries, because one message can have thousands.
 const SEGMENT_ENTRIES_MAX: usize = 1 << 19;
 /// The log is read in steps that fit into the processor's cache, because the store checks the bytes.
-const READ_LEN: u64 = 128 << 10;
+const READ_CHUNK_BYTES: u64 = 128 << 10;
 
 /// The hash of a key in the slots of segments and indexes.
 pub(crate) fn key_hash(topic: &str, kind: KeyKind, key: &str) -> u32 {
@@ -75,7 +75,7 @@ impl Piece {
         let (mut at, to) = (self.from.offset + self.bytes.len() as u64, to.min(self.end));
         self.bytes.reserve(to.saturating_sub(at) as usize);
         while at < to {
-            let next = to.min((at + 1).next_multiple_of(READ_LEN));
+            let next = to.min((at + 1).next_multiple_of(READ_CHUNK_BYTES));
             self.bytes.put_slice(&store.log_bytes(PhysicalOffset(at), (next - at) as usize)?);
             at = next;
         }
@@ -117,7 +117,7 @@ impl Piece {
                 Part::Unfinished => break,
                 Part::Filler => {
                     is_closed = true;
-                    (HEAD_LEN, None)
+                    (HEADER_LEN, None)
                 }
                 Part::Damage => {
                     let is_intact = |at: &usize| !matches!(self.part_at(*at), Part::Damage);

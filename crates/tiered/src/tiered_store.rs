@@ -20,7 +20,7 @@ use crate::cache::{Cache, yield_once};
 use crate::catalog::{Catalog, KeptQueue};
 use crate::error::{Result, TieredError};
 use crate::lookup::{Lookup, Message, Pins, Target, indexes_for};
-use crate::objects::{LIST_MS, Objects};
+use crate::objects::{LIST_TIMEOUT_MS, Objects};
 use crate::options::{Source, TieredOptions};
 use crate::ownership::Ownership;
 use crate::retention;
@@ -162,7 +162,8 @@ impl TieredStore {
         (disk, root): (&Arc<dyn Disk>, &Path),
     ) -> Result<Arc<Self>> {
         store.keep_uncopied(PhysicalOffset(0));
-        let objects = Arc::new(Objects::new(bucket, host.clone(), &options.folder, LIST_MS));
+        let objects =
+            Arc::new(Objects::new(bucket, host.clone(), &options.folder, LIST_TIMEOUT_MS));
         let (mark, probe) = (Mark::new(disk, root), objects.probe(&options.writer));
         let ownership = Ownership::open(&options, objects.clone(), store.clone(), (disk, root))?;
         let is_own = async {

@@ -48,7 +48,7 @@ fn kill_of_a_master_until_what_waits_comes_from_its_slave() {
 }
 
 /// The time from a look-up of the route to the kill. It is the same for both servers.
-const KILL_AFTER_LOOK: Duration = Duration::from_secs(20);
+const KILL_AFTER_POLL: Duration = Duration::from_secs(20);
 
 /// Returns two times. The first is from the kill until the consumer asks for the route again, which
 /// depends only on the consumer. The second is from then until it has received all waiting messages
@@ -92,7 +92,7 @@ fn takeover(kind: Kind, poll_ms: u64) -> (Duration, Duration) {
     let last = last_look().expect("it knows where to pull");
     producer.run("send p topic=taken mode=sync count=400 prefix=waiting");
     println!("{kind:?}: all was sent {:.2?} after the look before", last.elapsed());
-    let pause = KILL_AFTER_LOOK.checked_sub(last.elapsed()).expect("a machine that is not so busy");
+    let pause = KILL_AFTER_POLL.checked_sub(last.elapsed()).expect("a machine that is not so busy");
     thread::sleep(pause);
     master.process.kill();
     let killed = Instant::now();

@@ -43,10 +43,10 @@ pub struct Migrated {
 }
 
 /// The most nodes that anchors and aliases may add.
-const COPIES_MAX: usize = 100_000;
+const YAML_ALIAS_NODES_MAX: usize = 100_000;
 
 fn document(text: &str) -> Result<Node, String> {
-    yaml::parse(text, COPIES_MAX).map_err(|mistake| mistake.to_string())
+    yaml::parse(text, YAML_ALIAS_NODES_MAX).map_err(|mistake| mistake.to_string())
 }
 
 fn scalar(yaml: &Node, key: &str) -> Option<String> {

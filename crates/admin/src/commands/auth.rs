@@ -378,13 +378,13 @@ struct Users {
 
 impl fmt::Display for Users {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns =
+        const TABLE_COLUMNS: Columns =
             Columns("{#UserName:<16}  {#Password:<22}  {#UserType:<22}  {#UserStatus:<22}");
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         for user in &self.users {
             let UserInfo { username, password, user_type, user_status } = user;
             let cells = [username, password, user_type, user_status].map(text::or_null);
-            COLUMNS.row(f, &[&cells[0], &cells[1], &cells[2], &cells[3]])?;
+            TABLE_COLUMNS.row(f, &[&cells[0], &cells[1], &cells[2], &cells[3]])?;
         }
         match &self.from {
             Some(addr) => writeln!(f, "get user from {addr} success."),
@@ -459,14 +459,14 @@ struct Acls(Vec<AclInfo>);
 
 impl fmt::Display for Acls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Subject:<16}  {#PolicyType:<10}  {#Resource:<22}  {#Actions:<20}  {#SourceIp:<24}  {#Decision:<10}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         for acl in &self.0 {
             let subject = text::or_null(&acl.subject);
             if acl.policies.is_empty() {
-                COLUMNS.row(f, &[&subject])?;
+                TABLE_COLUMNS.row(f, &[&subject])?;
             }
             for policy in &acl.policies {
                 for entry in &policy.entries {
@@ -474,7 +474,7 @@ impl fmt::Display for Acls {
                         none if none.is_empty() => "null".to_owned(),
                         ips => text::java_list(ips),
                     };
-                    COLUMNS.row(
+                    TABLE_COLUMNS.row(
                         f,
                         &[
                             &subject,

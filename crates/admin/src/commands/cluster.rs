@@ -183,10 +183,10 @@ impl Load {
 
 impl fmt::Display for Loads {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Cluster Name:<22}  {#Broker Name:<22}  {#BID:<4}  {#Addr:<22} {#Version:<16}  {#InTPS(LOAD):>16}  {#OutTPS(LOAD):>30}  {#Timer(Progress):<22}  {#PCWait(ms):>11}  {#Hour:<12}  {#SPACE:<8}  {#ACTIVATED:>10}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         for load in &self.0 {
             let input = format!(
                 "{:9.2}({},{}ms)",
@@ -208,7 +208,7 @@ impl fmt::Display for Loads {
                 load.timer_enqueue_tps,
                 load.timer_dequeue_tps
             );
-            COLUMNS.row(
+            TABLE_COLUMNS.row(
                 f,
                 &[
                     &load.cluster,
@@ -261,14 +261,14 @@ impl Total {
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Cluster Name:<16}  {#Broker Name:<32} {#InTotalYest:>14} {#OutTotalYest:>14} {#InTotalToday:>14} {#OutTotalToday:>14}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         self.0.iter().try_for_each(|total| {
             let Total { cluster, broker_name, in_yesterday, out_yesterday, in_today, out_today } =
                 total;
-            COLUMNS
+            TABLE_COLUMNS
                 .row(f, &[cluster, broker_name, in_yesterday, out_yesterday, in_today, out_today])
         })
     }

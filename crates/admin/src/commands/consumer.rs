@@ -252,10 +252,10 @@ struct GroupProgress {
 
 impl fmt::Display for Groups {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Group:<64}  {#Count:<6}  {#Version:<24} {#Type:<5}  {#Model:<14}  {#TPS:<7}  {#Diff Total}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         self.0.iter().try_for_each(|group| {
             let kind = match group.consume_type {
                 None => "",
@@ -267,7 +267,7 @@ impl fmt::Display for Groups {
                 _ => "",
             };
             let (name, tps) = (text::front(&group.group, 64), group.consume_tps as i64);
-            COLUMNS.row(
+            TABLE_COLUMNS.row(
                 f,
                 &[&name, &group.clients, &group.version, &kind, &model, &tps, &group.diff_total],
             )
@@ -311,12 +311,12 @@ struct Consumers(ConsumerConnection);
 
 impl fmt::Display for Consumers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns =
+        const TABLE_COLUMNS: Columns =
             Columns("{#ClientId:<36} {#ClientAddr:<22} {#Language:<10} {#Version}");
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         for Connection { client_id, client_addr, language, version } in &self.0.connection_set {
             let version = text::version_name(*version);
-            COLUMNS.row(f, &[client_id, client_addr, language, &version])?;
+            TABLE_COLUMNS.row(f, &[client_id, client_addr, language, &version])?;
         }
         writeln!(f, "\nBelow is subscription:\n{:<20} #SubExpression", "#Topic")?;
         for data in self.0.subscription_table.values() {

@@ -165,12 +165,12 @@ struct Brokers {
 
 impl fmt::Display for Brokers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Broker:<30} {#Store Type:<17} {#Max LMQ:<10} {#Current LMQ:<14} {#SubscriptionCount:<20} {#OrderInfoCount:<17} {#CQTableSize:<15} {#OffsetTableSize:<18} {#eventMapSize:<15}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         for (addr, info) in &self.brokers {
-            COLUMNS.row(
+            TABLE_COLUMNS.row(
                 f,
                 &[
                     addr,
@@ -234,13 +234,13 @@ struct ParentInfo {
 impl fmt::Display for ByBroker<ParentInfo> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.heading)?;
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Broker Name:<50} {#TTL:<8} {#Lite Count:<14} {#LMQ NUM:<14} {#GROUPS:<100} ",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         self.brokers.iter().try_for_each(|(name, info)| {
             let groups = text::java_list(&info.groups);
-            COLUMNS.row(f, &[name, &info.ttl, &info.lite_topic_count, &info.lmq_num, &groups])
+            TABLE_COLUMNS.row(f, &[name, &info.ttl, &info.lite_topic_count, &info.lmq_num, &groups])
         })
     }
 }
@@ -272,15 +272,15 @@ struct Subscriber {
 impl fmt::Display for ByBroker<TopicInfo> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.heading)?;
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Broker Name:<50} {#MinOffset:<14} {#MaxOffset:<14} {#LastUpdate:<30} {#Sharding:<12} {#SubClientCount:<18} ",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         for (name, info) in &self.brokers {
             let TopicOffset { min_offset, max_offset, last_update_timestamp } = &info.topic_offset;
             let updated = time_or(*last_update_timestamp, "-");
             let (sharding, clients) = (&info.sharding_to_broker, info.subscriber.len());
-            COLUMNS.row(f, &[name, min_offset, max_offset, &updated, sharding, &clients])?;
+            TABLE_COLUMNS.row(f, &[name, min_offset, max_offset, &updated, sharding, &clients])?;
             if self.detailed {
                 let clients = info.subscriber.iter();
                 let clients = clients.map(|one| format!("{}@{}", one.client_id, one.group));
@@ -325,10 +325,10 @@ impl Default for ClientInfo {
 impl fmt::Display for ByBroker<ClientInfo> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.heading)?;
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Broker:<30} {#LiteTopicCount:<20} {#LastAccessTime:<30} {#LastConsumeTime:<30} ",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         for (name, info) in &self.brokers {
             let count = match info.lite_topic_count {
                 count if count > 0 => count.to_string(),
@@ -336,7 +336,7 @@ impl fmt::Display for ByBroker<ClientInfo> {
             };
             let [access, consume] =
                 [info.last_access_time, info.last_consume_time].map(|at| time_or(at, "N/A"));
-            COLUMNS.row(f, &[name, &count, &access, &consume])?;
+            TABLE_COLUMNS.row(f, &[name, &count, &access, &consume])?;
             if self.detailed {
                 writeln!(f, "Lite Topics: {}\n", text::java_list(&info.lite_topic_set))?;
             }
@@ -391,27 +391,27 @@ struct GroupReport {
 
 impl GroupReport {
     fn offsets(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Broker Name:<50} {#BrokerOffset:<16} {#ConsumeOffset:<16} {#LagCount:<16} {#LastUpdate:<30}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         self.brokers.iter().try_for_each(|(name, info)| match &info.lite_topic_offset_wrapper {
-            None => COLUMNS.row(f, &[name, &"-", &"-", &"-", &"-"]),
+            None => TABLE_COLUMNS.row(f, &[name, &"-", &"-", &"-", &"-"]),
             Some(offset) => {
                 let (broker, consumer) = (offset.broker_offset, offset.consumer_offset);
                 let updated = time_or(offset.last_timestamp, "-");
-                COLUMNS.row(f, &[name, &broker, &consumer, &(broker - consumer), &updated])
+                TABLE_COLUMNS.row(f, &[name, &broker, &consumer, &(broker - consumer), &updated])
             }
         })
     }
 
     fn lags(f: &mut fmt::Formatter<'_>, lags: &[Lag]) -> fmt::Result {
-        const COLUMNS: Columns =
+        const TABLE_COLUMNS: Columns =
             Columns("{NO:<6} {Lite Topic:<40} {Lag Count:<12} {UnconsumedTimestamp:<30}");
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         lags.iter().enumerate().try_for_each(|(index, lag)| {
             let earliest = time_or(lag.earliest_unconsumed_timestamp, "-");
-            COLUMNS.row(f, &[&(index + 1), &lag.lite_topic, &lag.lag_count, &earliest])
+            TABLE_COLUMNS.row(f, &[&(index + 1), &lag.lite_topic, &lag.lag_count, &earliest])
         })
     }
 }

@@ -299,11 +299,11 @@ struct Hit {
 
 impl fmt::Display for Hits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns =
+        const TABLE_COLUMNS: Columns =
             Columns("{#Message ID:<50} {#QID:>4} {#Offset:>40} {#IndexKey:<200}");
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         self.0.iter().try_for_each(|hit| {
-            COLUMNS.row(f, &[&hit.message_id, &hit.queue_id, &hit.offset, &hit.index_key])
+            TABLE_COLUMNS.row(f, &[&hit.message_id, &hit.queue_id, &hit.offset, &hit.index_key])
         })
     }
 }

@@ -82,10 +82,10 @@ struct Offset {
 
 impl fmt::Display for Offsets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns("{#brokerName:<40}  {#queueId:<40}  {#offset:<40}");
-        COLUMNS.head(f)?;
+        const TABLE_COLUMNS: Columns = Columns("{#brokerName:<40}  {#queueId:<40}  {#offset:<40}");
+        TABLE_COLUMNS.head(f)?;
         self.0.iter().try_for_each(|Offset { queue, offset }| {
-            COLUMNS.row(f, &[&text::front(&queue.broker_name, 32), &queue.queue_id, offset])
+            TABLE_COLUMNS.row(f, &[&text::front(&queue.broker_name, 32), &queue.queue_id, offset])
         })
     }
 }

@@ -97,15 +97,15 @@ impl fmt::Display for HaStatus {
         writeln!(f, "#MasterCommitLogMaxOffset\t{}", self.info.master_commit_log_max_offset)?;
         writeln!(f, "#SlaveNum\t{}", slaves.len())?;
         writeln!(f, "#InSyncSlaveNum\t{}", self.info.in_sync_slave_nums)?;
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#SlaveAddr:<32}  {#SlaveAckOffset:<16} {#Diff:>16} {#TransferSpeed(KB/s):>16} {#Status:>16} {#TransferFromWhere:>16}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         slaves.iter().try_for_each(|slave| {
             let speed = format!("{:.2}", speed(slave.transferred_byte_in_second));
             let status = if slave.in_sync { "OK" } else { "Fall Behind" };
             let (acknowledged, from) = (&slave.slave_ack_offset, &slave.transfer_from_where);
-            COLUMNS.row(f, &[&slave.addr, acknowledged, &slave.diff, &speed, &status, from])
+            TABLE_COLUMNS.row(f, &[&slave.addr, acknowledged, &slave.diff, &speed, &status, from])
         })
     }
 }

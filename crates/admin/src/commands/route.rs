@@ -67,10 +67,10 @@ impl fmt::Display for Route {
 
 impl Route {
     fn list(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#ClusterName:<45} {#BrokerName:<32} {#BrokerAddrs:<50} {#ReadQueue:<10} {#WriteQueue:<11} {#Perm:<5}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         let queues: BTreeMap<&str, _> =
             self.data.queue_datas.iter().map(|data| (&*data.broker_name, data)).collect();
         let mut brokers: Vec<_> = self.data.broker_datas.iter().collect();
@@ -80,7 +80,7 @@ impl Route {
             let Some(data) = queues.get(&*broker.broker_name) else { continue };
             read += data.read_queue_nums.get();
             write += data.write_queue_nums.get();
-            COLUMNS.row(
+            TABLE_COLUMNS.row(
                 f,
                 &[
                     &broker.cluster,
@@ -93,7 +93,7 @@ impl Route {
             )?;
         }
         writeln!(f, "{}", "-".repeat(158))?;
-        COLUMNS.row(f, &[&"Total:", &queues.len(), &"", &read, &write])
+        TABLE_COLUMNS.row(f, &[&"Total:", &queues.len(), &"", &read, &write])
     }
 }
 
@@ -116,10 +116,10 @@ struct QueueStatus {
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Broker Name:<32}  {#QID:<4}  {#Min Offset:<20}  {#Max Offset:<20}    {#Last Updated}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         for queue in &self.queues {
             let updated = match queue.last_update_timestamp {
                 none if none <= 0 => String::new(),
@@ -127,7 +127,7 @@ impl fmt::Display for Status {
             };
             let name = text::front(&queue.broker_name, 32);
             let QueueStatus { queue_id, min_offset, max_offset, .. } = queue;
-            COLUMNS.row(f, &[&name, queue_id, min_offset, max_offset, &updated])?;
+            TABLE_COLUMNS.row(f, &[&name, queue_id, min_offset, max_offset, &updated])?;
         }
         writeln!(f, "\nTopic Put TPS: {}", text::double(self.topic_put_tps))
     }

@@ -106,10 +106,10 @@ impl From<Sent> for SendResult {
 
 impl fmt::Display for SendResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns =
+        const TABLE_COLUMNS: Columns =
             Columns("{#Broker Name:<32}  {#QID:<4}  {#Send Result:<20}    {#MsgId}");
-        COLUMNS.head(f)?;
-        COLUMNS.row(f, &[&self.broker_name, &self.queue_id, &self.send_result, &self.msg_id])
+        TABLE_COLUMNS.head(f)?;
+        TABLE_COLUMNS.row(f, &[&self.broker_name, &self.queue_id, &self.send_result, &self.msg_id])
     }
 }
 
@@ -167,11 +167,11 @@ struct Time {
 
 impl fmt::Display for Times {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns =
+        const TABLE_COLUMNS: Columns =
             Columns("{#Broker Name:<32}  {#QID:<4}  {#Send Result:<20}    {#RT}");
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         for Time { broker_name, queue_id, sent, rt } in &self.sends {
-            COLUMNS.row(f, &[&text::front(broker_name, 32), queue_id, sent, rt])?;
+            TABLE_COLUMNS.row(f, &[&text::front(broker_name, 32), queue_id, sent, rt])?;
         }
         writeln!(f, "Avg RT: {:.2}", self.average_rt)
     }

@@ -73,12 +73,12 @@ struct Lag {
 
 impl fmt::Display for Lags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Topic:<64}  {#Group:<64}  {#Broker Name:<32}  {#QID:<4}  {#Broker Offset:<20}  {#Consumer Offset:<20}  {#Diff:<20}  {#LastTime}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         for lag in &self.queues {
-            COLUMNS.row(
+            TABLE_COLUMNS.row(
                 f,
                 &[
                     &text::front(&lag.queue.topic, 64),
@@ -142,10 +142,10 @@ struct Rate {
 
 impl fmt::Display for Rates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COLUMNS: Columns = Columns(
+        const TABLE_COLUMNS: Columns = Columns(
             "{#Topic:<64}  {#Consumer Group:<64} {#Accumulation:>12} {#InTPS:>11} {#OutTPS:>11} {#InMsg24Hour:>14} {#OutMsg24Hour:>14}",
         );
-        COLUMNS.head(f)?;
+        TABLE_COLUMNS.head(f)?;
         self.0.iter().try_for_each(|rate| {
             let (output, out_24) = match rate.group {
                 Some(_) => (format!("{:.2}", rate.out_tps), rate.out_24_hours.to_string()),
@@ -155,7 +155,7 @@ impl fmt::Display for Rates {
             let group = text::front(rate.group.as_deref().unwrap_or_default(), 64);
             let (lag, input, in_24) =
                 (rate.accumulation, format!("{:.2}", rate.in_tps), rate.in_24_hours);
-            COLUMNS.row(f, &[&topic, &group, &lag, &input, &output, &in_24, &out_24])
+            TABLE_COLUMNS.row(f, &[&topic, &group, &lag, &input, &output, &in_24, &out_24])
         })
     }
 }

@@ -35,7 +35,7 @@ const MONITOR_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 const USER_MONITORS_MAX: usize = 8;
 /// Longest wait of a page for the first measurement.
 const FIRST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(20);
-const TICK: Duration = Duration::from_millis(200);
+const TICK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The newest measurements.
 #[derive(Default)]
@@ -160,7 +160,7 @@ impl Watches {
             {
                 return Ok(seen.clone());
             }
-            tokio::time::sleep(TICK / 4).await;
+            tokio::time::sleep(TICK_INTERVAL / 4).await;
         }
         Err(Failure::other("the first measurement of the cluster is not finished yet"))
     }
@@ -252,7 +252,7 @@ impl Pace {
                 || (watched && state.changed > Some(started) && !state.refused)
         };
         loop {
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(TICK_INTERVAL).await;
             if self.with(is_due)? {
                 return Some(());
             }
@@ -289,7 +289,7 @@ impl Pace {
                 self.rest(started).await?
             } else {
                 // The cluster may be starting.
-                tokio::time::sleep(TICK * 5).await
+                tokio::time::sleep(TICK_INTERVAL * 5).await
             }
         }
     }

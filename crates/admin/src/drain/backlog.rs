@@ -28,7 +28,7 @@ use crate::table::{TIME_UNITS, counted};
 /// Entries of a revive queue in one request.
 const REVIVE_ENTRIES_PER_REQUEST: i32 = 1000;
 /// The attribute of a dead letter topic with the offset up to which an operator has handled it.
-const HANDLED_OFFSET: &str = "handled.offset";
+const HANDLED_OFFSET_ATTRIBUTE: &str = "handled.offset";
 
 /// The part of a broker that a reading covers.
 #[derive(Clone, Copy)]
@@ -172,7 +172,8 @@ impl Reading<'_> {
             waits.push(Wait::new(Kind::Unknown, text).in_topic(name));
         }
         let Some(config) = config else { return Ok(waits) };
-        let handled = config.attributes.get(HANDLED_OFFSET).and_then(|it| it.parse().ok());
+        let handled =
+            config.attributes.get(HANDLED_OFFSET_ATTRIBUTE).and_then(|it| it.parse().ok());
         let handled = handled.filter(|offset| *offset <= visible).map(|offset| (0, offset));
         let kept = messages_from(&Offsets::from_iter(handled), &queues);
         let messages = counted(kept, "message");

@@ -37,7 +37,7 @@ use record::Record;
 pub use record::Stage;
 pub use servers::Runtime;
 use servers::{
-    Broker, READ_WRITE, Registry, Servers, each, is_master, permission, queues_in, unless,
+    Broker, PERM_READ_WRITE, Registry, Servers, each, is_master, permission, queues_in, unless,
     with_perm,
 };
 pub use wait::{Kind, Leave, Wait};
@@ -370,7 +370,7 @@ impl<'a> Drain<'a> {
                 let text = format!("{addr} also works as master of {}", broker.name);
                 waits.push(Wait::new(Kind::Unknown, text));
             }
-            let former = record.permissions.get(&addr).copied().unwrap_or(READ_WRITE);
+            let former = record.permissions.get(&addr).copied().unwrap_or(PERM_READ_WRITE);
             let wanted = match record.stage {
                 Stage::Emptying | Stage::Undoing => former,
                 Stage::ReadOnly => former & !PERM_WRITE,
@@ -430,7 +430,7 @@ impl<'a> Drain<'a> {
                 (ordered.map(|topic| &*topic.topic_name).collect(), PERM_WRITE)
             }
             Stage::ReadOnly => (vec![SELF_TEST_TOPIC], PERM_WRITE),
-            Stage::Closed | Stage::Drained => (vec![SELF_TEST_TOPIC], READ_WRITE),
+            Stage::Closed | Stage::Drained => (vec![SELF_TEST_TOPIC], PERM_READ_WRITE),
         };
         let routes = each(topics.into_iter().map(|topic| self.servers.routes(topic))).await?;
         let is_closed = |route: &RouteData| {
@@ -533,9 +533,9 @@ impl<'a> Drain<'a> {
         mut waits: Vec<Wait>,
     ) -> Result<Status, Failure> {
         let Self { servers, .. } = *self;
-        let wanted = permission(&broker.config) & READ_WRITE;
+        let wanted = permission(&broker.config) & PERM_READ_WRITE;
         let is_open = |route: &RouteData| {
-            queues_in(route, &broker.name).is_some_and(|it| it.perm & READ_WRITE == wanted)
+            queues_in(route, &broker.name).is_some_and(|it| it.perm & PERM_READ_WRITE == wanted)
         };
         if !servers.routes(SELF_TEST_TOPIC).await?.iter().all(is_open) {
             waits.push(Wait::new(Kind::Unknown, "a name server still has the old routes"));

@@ -15,7 +15,7 @@ use super::Options;
 use super::readers::{Progress, Queues, Readers};
 use super::record::{HandOver, Record, Stage};
 use super::servers::{
-    BATCH_SIZE, Broker, READ_WRITE, Registry, Servers, each, queues_in, with_perm,
+    BATCH_SIZE, Broker, PERM_READ_WRITE, Registry, Servers, each, queues_in, with_perm,
 };
 use super::wait::{Kind, Wait};
 use crate::failure::Failure;
@@ -161,11 +161,11 @@ impl Transfer<'_> {
 
     /// Whether the producers are switched, and the new queues have this permission.
     fn has(&self, perm: i32) -> bool {
-        self.old.perm == self.old_perm() && self.new.perm & READ_WRITE == perm
+        self.old.perm == self.old_perm() && self.new.perm & PERM_READ_WRITE == perm
     }
 
     fn new_with(&self, perm: i32) -> TopicConfig {
-        with_perm(self.new, self.new.perm & !READ_WRITE | perm)
+        with_perm(self.new, self.new.perm & !PERM_READ_WRITE | perm)
     }
 }
 
@@ -247,10 +247,12 @@ impl HandOvers {
                     forward.push(Transfer { old: own, new: other, old_stays_open: false, list });
                 }
             }
-            let is_done =
-                |it: &Transfer<'_>| before.hand_overs[it.topic()].is_done || it.has(READ_WRITE);
+            let is_done = |it: &Transfer<'_>| {
+                before.hand_overs[it.topic()].is_done || it.has(PERM_READ_WRITE)
+            };
             let (arrived, forward): (Vec<_>, _) = forward.into_iter().partition(is_done);
-            let (returned, back): (Vec<_>, _) = back.into_iter().partition(|it| it.has(READ_WRITE));
+            let (returned, back): (Vec<_>, _) =
+                back.into_iter().partition(|it| it.has(PERM_READ_WRITE));
             for transfer in returned {
                 record.hand_overs.remove(transfer.topic());
                 record.order_lists.remove(transfer.topic());
@@ -327,7 +329,7 @@ impl HandOvers {
                 lag = lags(&progress, &queues, options).into_iter().next().filter(|_| !is_hurried);
                 self.ends.insert(topic.to_owned(), queues);
                 if lag.is_none() {
-                    free.push(transfer.new_with(READ_WRITE));
+                    free.push(transfer.new_with(PERM_READ_WRITE));
                 }
                 lag.as_ref().map_or("it is being opened".to_owned(), |lag| lag.text.clone())
             };

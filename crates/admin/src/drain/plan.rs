@@ -24,7 +24,9 @@ use super::backlog::static_queues;
 use super::order::{self, Layout};
 use super::readers::{self, OffsetTable, Progress, Readers, message_type};
 use super::record::{HandOver, Record, Stage};
-use super::servers::{Broker, READ_WRITE, Registry, Servers, each, permission, unless, with_perm};
+use super::servers::{
+    Broker, PERM_READ_WRITE, Registry, Servers, each, permission, unless, with_perm,
+};
 use super::users::Users;
 use super::wait::{Kind, Wait};
 use crate::failure::{Failure, Role};
@@ -410,7 +412,7 @@ impl<'a> Plan<'a> {
     /// Gives a topic to the targets that need it.
     fn copy(&mut self, topic: &TopicConfig, perm: i32) {
         let name = &*topic.topic_name;
-        let is_served = self.targets.iter().any(|it| it.serves(name, perm & READ_WRITE));
+        let is_served = self.targets.iter().any(|it| it.serves(name, perm & PERM_READ_WRITE));
         for (nth, target) in self.targets.iter_mut().enumerate() {
             let is_chosen = self.successor == Some(nth) || !is_served && self.successor.is_none();
             if is_chosen && perm != 0 && target.topic(name).is_none() {
@@ -473,7 +475,7 @@ impl<'a> Plan<'a> {
         if let Some(wait) = self.hold_copies(topic, readers, record) {
             return self.postponed.push(wait);
         }
-        let is_served = self.targets.iter().any(|it| it.serves(name, topic.perm & READ_WRITE));
+        let is_served = self.targets.iter().any(|it| it.serves(name, topic.perm & PERM_READ_WRITE));
         if is_served || topic.write_queue_nums.get() == 0 {
             self.closings.push(topic);
         } else {
@@ -767,7 +769,7 @@ async fn targets(
                 source.name
             )));
         }
-        let is_open = permission(&broker.config) & (PERM_READ | PERM_WRITE) == READ_WRITE;
+        let is_open = permission(&broker.config) & (PERM_READ | PERM_WRITE) == PERM_READ_WRITE;
         if broker.markers().next().is_some() || !is_open {
             if is_named {
                 return Err(Failure::other(format!("the successor {name} is drained or closed")));

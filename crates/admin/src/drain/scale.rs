@@ -24,7 +24,7 @@ use crate::failure::Failure;
 use crate::table::counted;
 
 /// A member of a Raft group counts as running if its leader has heard it within this time.
-const HEARD_MS: u64 = 3000;
+const LAST_CONTACT_MS_MAX: u64 = 3000;
 
 /// The hosts of the members of each broker name. The first host is that of the member `n0`.
 pub type Layout = BTreeMap<String, Vec<String>>;
@@ -312,8 +312,9 @@ impl<'a> Scale<'a> {
         let members = BTreeMap::from_iter(status.members.iter().filter_map(numbered));
         let mut leaving = Vec::from_iter(members.range(hosts.len()..).map(|(number, _)| *number));
         let voters = Vec::from_iter(members.range(..hosts.len()).filter(|(_, it)| it.votes));
-        let runs =
-            |it: &RaftMember| it.is_leader || it.heard_millis.is_some_and(|ms| ms < HEARD_MS);
+        let runs = |it: &RaftMember| {
+            it.is_leader || it.heard_millis.is_some_and(|ms| ms < LAST_CONTACT_MS_MAX)
+        };
         let running = Vec::from_iter(voters.iter().filter(|(_, it)| runs(it)));
         if !leaving.is_empty() && running.len() <= voters.len() / 2 {
             let text = format!("most members of {name} that should stay do not run");

@@ -23,7 +23,7 @@ use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 use crate::client::{Answer, CONCURRENT_REQUESTS_MAX, topic_request};
 use crate::failure::{Failure, Role};
 
-pub(crate) const READ_WRITE: i32 = PERM_READ | PERM_WRITE;
+pub(crate) const PERM_READ_WRITE: i32 = PERM_READ | PERM_WRITE;
 /// Most topics or groups in one request. A broker registers once for each request.
 pub(crate) const BATCH_SIZE: usize = 200;
 
@@ -140,7 +140,7 @@ impl Broker {
 
 /// The value of `brokerPermission`.
 pub(crate) fn permission(config: &Values) -> i32 {
-    config.get("brokerPermission").and_then(|it| it.parse().ok()).unwrap_or(READ_WRITE)
+    config.get("brokerPermission").and_then(|it| it.parse().ok()).unwrap_or(PERM_READ_WRITE)
 }
 
 /// Whether a broker says that it is a master. RocketMQ 4 tells that only in its configuration.
@@ -294,11 +294,11 @@ impl<'a> Servers<'a> {
     /// The name servers that run Skua, or RocketMQ from 5.1.4 on. Only they can
     /// [set a route](Self::set_route). RocketMQ 4 does not even answer a request that it lacks.
     pub(crate) async fn new_name_servers(self) -> Result<Vec<&'a str>, Failure> {
-        const V5_1_4: i32 = 441;
+        const VERSION_V5_1_4: i32 = 441;
         let mut new = Vec::new();
         for server in self.name_servers() {
             let version = self.ask(server, &GetBrokerClusterInfo {}).await?.command.version;
-            new.extend((version >= V5_1_4).then_some(&**server));
+            new.extend((version >= VERSION_V5_1_4).then_some(&**server));
         }
         Ok(new)
     }

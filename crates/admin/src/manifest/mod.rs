@@ -28,7 +28,7 @@ use crate::table::joined;
 /// The longest file. 100,000 topics with all settings take about a third of this.
 pub(crate) const FILE_LEN_MAX: u64 = 64 << 20;
 /// Enough for 100,000 entries that each take their settings from an anchor.
-const COPIES_MAX: usize = 4_000_000;
+const YAML_ALIAS_NODES_MAX: usize = 4_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
@@ -102,7 +102,7 @@ pub(crate) fn entry_for<'a, S>(
 
 impl Manifest {
     pub(crate) fn parse(text: &str) -> Result<Self, Mistake> {
-        let root = yaml::parse(text, COPIES_MAX)?;
+        let root = yaml::parse(text, YAML_ALIAS_NODES_MAX)?;
         let members = Members::of_file(&root, &["topics", "groups", "users"])?;
         let manifest = Self {
             topics: entries(&members, "topics")?,

@@ -31,7 +31,7 @@ const METRICS_PAGE_LEN_MAX: u64 = 8 * 1024 * 1024;
 /// The HTTP port is by default `listenPort` plus this.
 const HTTP_PORT_OFFSET: u16 = 3;
 /// The field of request 106 that asks a name server for [`Registry::displaced`], and of its answer.
-const DISPLACED: &str = "displacedBrokers";
+const DISPLACED_BROKERS_FIELD: &str = "displacedBrokers";
 /// The metrics that the rules read.
 const SCRAPED_METRICS: [&str; 3] = ["process_open_fds", "process_max_fds", "skua_raft_voters"];
 
@@ -42,7 +42,7 @@ pub(crate) async fn name_server(cluster: &Cluster, memory: &Memory, addr: &str) 
 
 async fn registry(cluster: &Cluster, memory: &Memory, addr: &str) -> Result<Registry, Failure> {
     let mut request = Command::request(&GetBrokerClusterInfo {});
-    request.fields.push(DISPLACED, "true");
+    request.fields.push(DISPLACED_BROKERS_FIELD, "true");
     let answer = cluster.call(addr, request).await?.accepted(Role::NameServer)?;
     let info: ClusterInfo = answer.json()?;
     let mut registry = Registry::default();
@@ -55,7 +55,7 @@ async fn registry(cluster: &Cluster, memory: &Memory, addr: &str) -> Result<Regi
             }
         }
     }
-    let listed = answer.command.fields.get(DISPLACED).unwrap_or_default();
+    let listed = answer.command.fields.get(DISPLACED_BROKERS_FIELD).unwrap_or_default();
     let listed: Vec<(String, String, i64, String)> =
         serde_json::from_str(listed).unwrap_or_default();
     for (cluster, name, id, addr) in listed {

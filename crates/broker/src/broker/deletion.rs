@@ -46,7 +46,7 @@ use crate::tables::Tables;
 /// The queue of [`METADATA_TOPIC`] that has the records.
 pub(crate) const DELETION_QUEUE_ID: QueueId = QueueId(1);
 /// The pause after a deletion has failed.
-const AGAIN_MS: i64 = 1_000;
+const RETRY_DELAY_MS: i64 = 1_000;
 
 /// The things that are deleted together.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -259,10 +259,10 @@ impl Deleter<'_> {
                     .filter(|end| end.0 > at)?;
             }
             self.check_may_delete().ok().filter(|()| self.role.is_master())?;
-            if !is_due(first.not_before, AGAIN_MS, now) {
+            if !is_due(first.not_before, RETRY_DELAY_MS, now) {
                 return Some(first.not_before);
             }
-            first.not_before = now.plus(AGAIN_MS);
+            first.not_before = now.plus(RETRY_DELAY_MS);
         }
         if let Err(error) = self.finish_oldest(now) {
             tracing::warn!(%error, "a deletion is not finished yet");

@@ -19,7 +19,7 @@ use crate::lite::{
     prefix_of,
 };
 use crate::outage::Outage;
-use crate::pop::polls::ANY_QUEUE;
+use crate::pop::polls::ANY_QUEUE_ID;
 use crate::role::RoleState;
 use crate::runtime::TimedWork;
 use crate::settings::LiveSettings;
@@ -140,7 +140,7 @@ impl LiteTopics<'_> {
     fn do_lite(&self, effect: Effect, now: Millis) {
         match effect {
             Effect::Wake { client, group } => {
-                for queue in [ANY_QUEUE, LITE_NOTIFICATION_QUEUE_ID] {
+                for queue in [ANY_QUEUE_ID, LITE_NOTIFICATION_QUEUE_ID] {
                     self.waiting.lite_pops.more(GroupQueue {
                         topic: &client,
                         group: &group,

@@ -42,13 +42,13 @@ use crate::topic_table::queue_id;
 use crate::waiting::Waiting;
 
 /// Entries in one read.
-const ENTRIES_AT_A_TIME: u32 = 64;
+const ENTRIES_PER_READ: u32 = 64;
 /// How long new entries wait before they are read, if nothing is due.
 const READ_DELAY_MS: i64 = 50;
 /// Pause before checking again whether the appended entries can be read.
 const DISPATCH_POLL_INTERVAL_MS: i64 = 5;
 /// Pause after a message could not be read or stored.
-const RETRY_AFTER_MS: i64 = 1000;
+const RETRY_DELAY_MS: i64 = 1000;
 /// After an outage, clients have this time to repeat the acknowledgements that were refused.
 const OUTAGE_GRACE_MS: i64 = 3000;
 /// Most check points of each revive queue in one round.
@@ -436,7 +436,7 @@ impl Pops<'_> {
         mut each: impl FnMut(&Option<Stored>),
     ) -> bool {
         let Some(queue_id) = self.pop.revive_queue(queue) else { return true };
-        let limits = ReadLimits { max_messages: ENTRIES_AT_A_TIME };
+        let limits = ReadLimits { max_messages: ENTRIES_PER_READ };
         for _ in 0..reads_max {
             let from = revival.next();
             let topic = &self.pop.revive_topic;
@@ -550,7 +550,7 @@ impl Pops<'_> {
                             cause,
                             "a popped message is not revived yet"
                         );
-                        lock(revival).postpone(due.revive_offset, now.plus(RETRY_AFTER_MS));
+                        lock(revival).postpone(due.revive_offset, now.plus(RETRY_DELAY_MS));
                         has_all = false;
                         break;
                     }

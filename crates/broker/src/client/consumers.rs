@@ -17,8 +17,8 @@ use crate::filter::Filter;
 use crate::swap_map::SwapMap;
 
 /// Bytes of a member, of a subscription, of a tag and of a tag's hash, each without its texts.
-const MEMBER_LEN: usize = 256;
-const SUBSCRIPTION_LEN: usize = 768;
+const MEMBER_OVERHEAD_BYTES: usize = 256;
+const SUBSCRIPTION_OVERHEAD_BYTES: usize = 768;
 const TAG_OVERHEAD_BYTES: usize = 80;
 const TAG_HASH_OVERHEAD_BYTES: usize = 16;
 
@@ -40,7 +40,8 @@ impl Subscription {
             + data.expression_type.len()
             + data.filter_class_source.as_ref().map_or(0, String::len);
         let tags: usize = data.tags_set.iter().map(|tag| TAG_OVERHEAD_BYTES + tag.len()).sum();
-        (SUBSCRIPTION_LEN + texts + tags + TAG_HASH_OVERHEAD_BYTES * data.code_set.len()) as u64
+        (SUBSCRIPTION_OVERHEAD_BYTES + texts + tags + TAG_HASH_OVERHEAD_BYTES * data.code_set.len())
+            as u64
     }
 }
 
@@ -170,7 +171,8 @@ impl Consumers {
         let before = self.get(beat.group);
         let (connection, holder) = (member.peer.id(), member.peer.holder());
         let known = before.as_ref().and_then(|group| group.members.get(connection));
-        let member_bytes = |member: &Member| (MEMBER_LEN + member.client_id.len()) as u64;
+        let member_bytes =
+            |member: &Member| (MEMBER_OVERHEAD_BYTES + member.client_id.len()) as u64;
         let needed = member_bytes(&member).saturating_sub(known.as_deref().map_or(0, member_bytes))
             + growth(before.as_deref(), beat, &holder);
         if !self.bytes.has_room(CONSUMER_BYTES_MAX, &holder, needed) {

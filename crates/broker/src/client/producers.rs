@@ -17,7 +17,7 @@ use crate::swap_map::SwapMap;
 
 /// Bytes for the members of all groups, and for one member without its names.
 const PRODUCER_BYTES_MAX: u64 = 256 << 20;
-const MEMBER_LEN: usize = 256;
+const MEMBER_OVERHEAD_BYTES: usize = 256;
 
 /// The clients by their ids and connections, each with the number of its groups.
 type Clients = BTreeMap<(Arc<str>, ConnectionId), (Arc<Member>, usize)>;
@@ -106,7 +106,8 @@ impl Producers {
         match known {
             Some(known) => known.see(now),
             None => {
-                let len = (MEMBER_LEN + 2 * (member.client_id.len() + group.len())) as u64;
+                let len =
+                    (MEMBER_OVERHEAD_BYTES + 2 * (member.client_id.len() + group.len())) as u64;
                 let holder = member.peer.holder();
                 if !writer.bytes.has_room(PRODUCER_BYTES_MAX, &holder, len) {
                     return false;

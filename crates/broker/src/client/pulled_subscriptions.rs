@@ -13,7 +13,7 @@ use crate::clock::is_due;
 
 /// The memory of all subscriptions, and of one subscription without its texts, in bytes.
 const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
-const SUBSCRIPTION_LEN: usize = 256;
+const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
 
 struct Subscribed {
     expression: Box<str>,
@@ -33,7 +33,11 @@ struct Groups {
 
 impl Subscribed {
     fn memory(&self, group: &str, topic: &str) -> usize {
-        SUBSCRIPTION_LEN + group.len() + topic.len() + self.expression.len() + self.kind.len()
+        SUBSCRIPTION_OVERHEAD_BYTES
+            + group.len()
+            + topic.len()
+            + self.expression.len()
+            + self.kind.len()
     }
 }
 

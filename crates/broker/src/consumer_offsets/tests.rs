@@ -95,7 +95,7 @@ fn an_unchanged_table_is_not_written_again() {
 }
 
 /// Number of seeds. `SEED=n` runs one seed, `SEEDS=n` runs that many.
-const SEEDS: u64 = 3000;
+const SEED_COUNT: u64 = 3000;
 
 /// The offsets that a table must have, by group, topic and queue.
 type Known = BTreeMap<(u64, u64, i32), i64>;
@@ -184,5 +184,5 @@ fn play(seed: u64) {
 
 #[test]
 fn offsets_are_kept_under_every_seed() {
-    skua_seeds::each(SEEDS, play);
+    skua_seeds::each(SEED_COUNT, play);
 }

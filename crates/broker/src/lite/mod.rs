@@ -18,7 +18,7 @@ use skua_protocol::sync::lock;
 use crate::pop::order::Orders;
 use crate::topic_table::Topic;
 use crate::topic_table::attributes::{
-    LITE_BIND_TOPIC, LITE_EXPIRATION_ATTRIBUTE, LITE_WILDCARD_ATTRIBUTE, MESSAGE_TYPE,
+    LITE_BIND_TOPIC_ATTRIBUTE, LITE_EXPIRATION_ATTRIBUTE, LITE_WILDCARD_ATTRIBUTE, MESSAGE_TYPE,
     MESSAGE_TYPE_LITE,
 };
 use clients::LiteClients;
@@ -80,7 +80,7 @@ pub(crate) fn expiration(topic: &Topic) -> i32 {
 }
 
 pub(crate) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
-    group.attributes.get(LITE_BIND_TOPIC).map(String::as_str)
+    group.attributes.get(LITE_BIND_TOPIC_ATTRIBUTE).map(String::as_str)
 }
 
 pub(crate) fn is_wildcard(group: &SubscriptionGroupConfig) -> bool {

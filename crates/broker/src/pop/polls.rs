@@ -20,7 +20,7 @@ use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, PollOwner, TicketsByConnection, Woken};
 
 /// The queue id of polls that wait for all queues.
-pub(crate) const ANY_QUEUE: i32 = -1;
+pub(crate) const ANY_QUEUE_ID: i32 = -1;
 
 /// Identifies a parked poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -236,7 +236,10 @@ impl<W: LongPoll> Polls<W> {
             for group in groups {
                 let wants = |parked: &Parked<W>| parked.wanted.wants(tags_code, record);
                 woken.extend(
-                    table.take_first(GroupQueue { topic, group: &group, queue: ANY_QUEUE }, wants),
+                    table.take_first(
+                        GroupQueue { topic, group: &group, queue: ANY_QUEUE_ID },
+                        wants,
+                    ),
                 );
                 woken.extend(table.take_first(GroupQueue { topic, group: &group, queue }, wants));
             }

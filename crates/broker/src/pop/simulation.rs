@@ -20,7 +20,7 @@ use crate::files::ConfigFile;
 use crate::files::tests::MemoryFiles;
 use crate::group_queue::GroupQueue;
 
-const SEEDS: u64 = 3000;
+const SEED_COUNT: u64 = 3000;
 const STEPS_PER_RUN: usize = 45;
 const TOPIC: &str = "T";
 const RETRY_TOPIC: &str = "%RETRY%g_T";
@@ -464,7 +464,7 @@ impl World {
 
 #[test]
 fn every_message_is_acknowledged_or_comes_again_and_none_too_early() {
-    skua_seeds::each(SEEDS, |seed| {
+    skua_seeds::each(SEED_COUNT, |seed| {
         let mut world = World::new(seed);
         for _ in 0..STEPS_PER_RUN {
             world.step();
@@ -476,7 +476,7 @@ fn every_message_is_acknowledged_or_comes_again_and_none_too_early() {
 /// One ordered queue with several consumers.
 #[test]
 fn ordered_pops_keep_their_order_over_restarts() {
-    skua_seeds::each(SEEDS, |seed| {
+    skua_seeds::each(SEED_COUNT, |seed| {
         let mut dice = Random(seed);
         let files = std::sync::Arc::new(MemoryFiles::default());
         let open = || {

@@ -8,9 +8,9 @@ use skua_protocol::Millis;
 use skua_protocol::body::MessageQueue;
 use skua_seeds::Random;
 
-use super::{LOCK_LIVE_MS, QueueLocks, name as lock_name};
+use super::{LOCK_TTL_MS, QueueLocks, name as lock_name};
 
-const SEEDS: u64 = 3000;
+const SEED_COUNT: u64 = 3000;
 const STEPS_PER_RUN: usize = 120;
 const QUEUE_COUNT: usize = 4;
 const CLIENT_COUNT: usize = 3;
@@ -18,7 +18,7 @@ const GROUPS: [&str; 2] = ["g", "h"];
 /// How often clients renew their locks.
 const RENEW_INTERVAL_MS: i64 = 20_000;
 /// How long clients rely on a lock (Java: `ProcessQueue.REBALANCE_LOCK_MAX_LIVE_TIME`).
-const BELIEVED_MS: i64 = 30_000;
+const CLIENT_LOCK_TTL_MS: i64 = 30_000;
 
 #[derive(Clone, Copy, Default)]
 struct Client {
@@ -80,14 +80,14 @@ impl World {
             );
             for id in wanted {
                 let free = self.granted[at][id].is_none_or(|(holder, renewed)| {
-                    holder == client || self.now - renewed > LOCK_LIVE_MS
+                    holder == client || self.now - renewed > LOCK_TTL_MS
                 });
                 let granted = got.contains(&queue(id));
                 assert_eq!(granted, free, "queue {id} of {group} for {client}");
                 self.clients[client].believes[at][id] = 0;
                 if granted {
                     self.granted[at][id] = Some((client, self.now));
-                    self.clients[client].believes[at][id] = self.now + BELIEVED_MS;
+                    self.clients[client].believes[at][id] = self.now + CLIENT_LOCK_TTL_MS;
                 }
             }
         }
@@ -175,11 +175,11 @@ impl World {
             for id in 0..QUEUE_COUNT {
                 let believe = |client: &&Client| client.believes[at][id] > self.now;
                 let believers = self.clients.iter().filter(believe).count();
-                let after_restart = self.now - self.restarted <= BELIEVED_MS;
+                let after_restart = self.now - self.restarted <= CLIENT_LOCK_TTL_MS;
                 assert!(believers <= 1 || after_restart, "{believers} consume {id} of {group}");
             }
             let live = self.granted[at].iter().flatten();
-            let live = live.into_iter().any(|(_, at)| self.now - at <= LOCK_LIVE_MS);
+            let live = live.into_iter().any(|(_, at)| self.now - at <= LOCK_TTL_MS);
             assert_eq!(self.locks.any_live(group, Millis(self.now)), live);
         }
     }
@@ -223,5 +223,5 @@ fn run(seed: u64) {
 
 #[test]
 fn only_one_client_at_a_time_consumes_an_ordered_queue() {
-    skua_seeds::each(SEEDS, run);
+    skua_seeds::each(SEED_COUNT, run);
 }

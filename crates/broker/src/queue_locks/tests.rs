@@ -17,8 +17,8 @@ fn a_lock_is_refused_to_others_until_it_expires() {
     let locks = QueueLocks::default();
     let start = Millis(1_000);
     assert_eq!(locks.take(&user(), "g", vec![queue(0)], "one", start), [queue(0)]);
-    assert!(locks.take(&user(), "g", vec![queue(0)], "two", start.plus(LOCK_LIVE_MS)).is_empty());
-    let expired = start.plus(LOCK_LIVE_MS + 1);
+    assert!(locks.take(&user(), "g", vec![queue(0)], "two", start.plus(LOCK_TTL_MS)).is_empty());
+    let expired = start.plus(LOCK_TTL_MS + 1);
     assert_eq!(locks.take(&user(), "g", vec![queue(0)], "two", expired), [queue(0)]);
     assert!(locks.take(&user(), "g", vec![queue(0)], "one", expired).is_empty());
 }
@@ -79,7 +79,7 @@ proptest! {
                     let granted =
                         !locks.take(&user(), "g", vec![queue(id)], &client.to_string(), now).is_empty();
                     let free = holders.get(&id).is_none_or(|(holder, renewed)| {
-                        *holder == client || now.since(*renewed) > LOCK_LIVE_MS
+                        *holder == client || now.since(*renewed) > LOCK_TTL_MS
                     });
                     prop_assert_eq!(granted, free);
                     if granted {
@@ -93,7 +93,7 @@ proptest! {
                     }
                 }
             }
-            let live = holders.values().any(|(_, renewed)| now.since(*renewed) <= LOCK_LIVE_MS);
+            let live = holders.values().any(|(_, renewed)| now.since(*renewed) <= LOCK_TTL_MS);
             prop_assert_eq!(locks.any_live("g", now), live);
         }
     }

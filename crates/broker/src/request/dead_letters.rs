@@ -18,7 +18,7 @@ use crate::group_queue::GroupQueue;
 use crate::pop::resume::Mark;
 use crate::stats::Traffic;
 use crate::topic_table::attributes::{
-    HANDLED_OFFSET, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE,
+    HANDLED_OFFSET_ATTRIBUTE, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE,
 };
 use crate::topic_table::dlq_topic_config;
 
@@ -151,7 +151,7 @@ pub(crate) fn mark(call: &Call<'_>, request: Command) -> Answer {
     // The mark never goes back, because another operator may have handled more meanwhile.
     let offset = offset.max(letters.end - letters.new);
     let numbers = [
-        (HANDLED_OFFSET, offset),
+        (HANDLED_OFFSET_ATTRIBUTE, offset),
         (HANDLED_TIME_ATTRIBUTE, now.0),
         (HANDLED_RESENT_ATTRIBUTE, resent),
     ];

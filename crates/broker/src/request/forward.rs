@@ -27,11 +27,11 @@ pub const NOT_ACCEPTED_FIELD: &str = "notTaken";
 /// How long the broker looks for a master. Clients wait for 3 seconds by default.
 const MASTER_LOOKUP_TIMEOUT_MS: i64 = 2_500;
 /// Pause before a broker is asked again that is not reachable, or not master yet.
-const AGAIN_MS: i64 = 50;
+const RETRY_DELAY_MS: i64 = 50;
 /// Pause between two looks at the records that this follower has read.
 const APPLY_POLL_INTERVAL_MS: i64 = 10;
 /// Longest wait for the answer, in addition to the poll time of the request.
-const ANSWER_MS: i64 = 10_000;
+const RESPONSE_TIMEOUT_MS: i64 = 10_000;
 
 /// Returns true if a slave of this broker, or a member of its Raft group, is connected from `host`.
 pub fn has_replica_at(broker: &Broker, host: IpAddr) -> bool {
@@ -107,9 +107,10 @@ async fn call_master(
     now: Millis,
 ) -> Option<Command> {
     let polls: i64 = request.fields.get("pollTime").and_then(|ms| ms.parse().ok()).unwrap_or(0);
-    let timeout_ms = ANSWER_MS.saturating_add(polls.clamp(0, 60_000));
+    let timeout_ms = RESPONSE_TIMEOUT_MS.saturating_add(polls.clamp(0, 60_000));
     // A takeover ends with a master, so a client with a long time limit gains by waiting.
-    let look_ms = if broker.role.takes_over() { ANSWER_MS } else { MASTER_LOOKUP_TIMEOUT_MS };
+    let look_ms =
+        if broker.role.takes_over() { RESPONSE_TIMEOUT_MS } else { MASTER_LOOKUP_TIMEOUT_MS };
     let give_up = broker.clock.monotonic(now).plus(look_ms);
     loop {
         let changed = broker.role_changed();
@@ -134,7 +135,7 @@ async fn call_master(
                     Ok(answer) if answer.fields.get(NOT_ACCEPTED_FIELD).is_none() => {
                         return Some(answer);
                     }
-                    Ok(_) | Err(CallFailed::NotSent(_)) => AGAIN_MS,
+                    Ok(_) | Err(CallFailed::NotSent(_)) => RETRY_DELAY_MS,
                     Err(CallFailed::NoAnswer(cause)) => {
                         return Some(RequestError::MasterUnreachable { master, cause }.answer());
                     }

@@ -82,9 +82,9 @@ pub(crate) fn vouch(_: &Call<'_>, _: Command) -> Answer {
 }
 
 /// A member counts as present if it was heard within this many milliseconds.
-const HEARD_MS: u64 = 3000;
+const LAST_CONTACT_MS_MAX: u64 = 3000;
 /// Java: `haMaxGapNotInSync`. A slave that lags more is not in sync.
-const NEAR: u64 = 256 << 20;
+const LAG_BYTES_MAX: u64 = 256 << 20;
 
 /// A field of request 907 and of its answer, with which a broker asks another one for its replica set
 /// id, or for the origin of its Raft group. The answer of a broker without either has the value `none`.
@@ -126,8 +126,8 @@ fn status_of_group(broker: &Broker, seen: &RaftStatus, now: Millis) -> HaRuntime
         info.master_commit_log_max_offset = end as i64;
         for member in seen.members.iter().filter(|member| member.id != seen.id) {
             let lag = member.lag_bytes.unwrap_or(end).min(end);
-            let is_there = member.heard_millis.is_some_and(|ms| ms < HEARD_MS);
-            let in_sync = member.votes && is_there && lag <= NEAR;
+            let is_there = member.heard_millis.is_some_and(|ms| ms < LAST_CONTACT_MS_MAX);
+            let in_sync = member.votes && is_there && lag <= LAG_BYTES_MAX;
             info.in_sync_slave_nums += i32::from(in_sync);
             info.ha_connection_info.push(HaConnectionInfo {
                 addr: member.address.clone(),

@@ -35,7 +35,7 @@ use crate::topic_table::Topic;
 use crate::waiting::LITE_NOTIFICATION_QUEUE_ID;
 
 /// A waiting notification is answered this long before its client gives up.
-const ANSWER_BEFORE_MS: i64 = 50;
+const POLL_TIMEOUT_MARGIN_MS: i64 = 50;
 
 fn check_broker(broker: &Broker) -> Result<(), RequestError> {
     if broker.settings().broker.broker_permission & PERM_READ == 0 {
@@ -69,7 +69,7 @@ fn start(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, header: Notification, now: 
     }
     let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
     let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
-    let deadline = deadline.plus(-ANSWER_BEFORE_MS);
+    let deadline = deadline.plus(-POLL_TIMEOUT_MARGIN_MS);
     let waiting = Waiting { broker: broker.clone(), peer: peer.clone(), header, deadline };
     if waiting.has_messages() {
         return Outcome::Reply(answer(true, false));

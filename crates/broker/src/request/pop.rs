@@ -21,7 +21,7 @@ use crate::filter::{Filter, SubscriptionLength};
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{PollOwner, Woken};
 use crate::oneshot::{Receiver, oneshot};
-use crate::pop::polls::{ANY_QUEUE, Limits, Polls, Ticket};
+use crate::pop::polls::{ANY_QUEUE_ID, Limits, Polls, Ticket};
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
 use crate::pop::{INVISIBLE_MS_MAX, PENDING_CHECK_POINTS_MAX};
@@ -35,9 +35,9 @@ pub(crate) use attempt::{first_offset, has_messages};
 /// A request is refused if it is older than its poll time plus this.
 const REQUEST_EXPIRY_GRACE_MS: i64 = 500;
 /// A waiting pop is answered this long before its client gives up.
-const ANSWER_BEFORE_MS: i64 = 50;
+const POLL_TIMEOUT_MARGIN_MS: i64 = 50;
 /// Pause before the next attempt when other pops use all queues.
-const BUSY_MS: i64 = 2;
+const BUSY_RETRY_DELAY_MS: i64 = 2;
 /// Attempts between two pauses.
 const ATTEMPTS_BEFORE_BACKOFF: u32 = 8;
 /// Attempts of a pop that does not wait.
@@ -72,7 +72,7 @@ impl Pop {
         GroupQueue {
             topic: self.topic_name(),
             group: self.group_name(),
-            queue: self.queue.unwrap_or(ANY_QUEUE),
+            queue: self.queue.unwrap_or(ANY_QUEUE_ID),
         }
     }
 }
@@ -234,7 +234,7 @@ fn check(
         attempt_id: header.attempt_id.clone().filter(|_| header.order == Some(true)),
         filter,
         deadline: (header.poll_time > 0 && header.max_msg_nums > 0 && !broker.is_stopping())
-            .then_some(deadline.plus(-ANSWER_BEFORE_MS)),
+            .then_some(deadline.plus(-POLL_TIMEOUT_MARGIN_MS)),
         group,
         topic,
     })
@@ -407,7 +407,7 @@ async fn wait(
                 why
             }
             (None, parked) => {
-                broker.clock.sleep(BUSY_MS).await;
+                broker.clock.sleep(BUSY_RETRY_DELAY_MS).await;
                 if let Some((ticket, _)) = parked {
                     // Remove the pop, because it must not use up a wake-up that another pop waits
                     // for.

@@ -51,7 +51,7 @@ const KEYWORDS: [(&str, Keyword); 12] = [
 const SYMBOLS: [&str; 11] = ["<>", "<=", ">=", "=", "<", ">", "(", ")", ",", "+", "-"];
 
 /// Most characters of a token in an error message.
-const SHOWN_MAX: usize = 40;
+const ERROR_EXCERPT_LEN_MAX: usize = 40;
 
 impl Token<'_> {
     /// The token in an error message.
@@ -71,7 +71,7 @@ impl Token<'_> {
 
 /// The first characters of a text that may be long.
 pub(super) fn cut(text: &str) -> String {
-    match text.char_indices().nth(SHOWN_MAX) {
+    match text.char_indices().nth(ERROR_EXCERPT_LEN_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }

@@ -22,7 +22,7 @@ use skua_seeds::each;
 
 use world::{Expected, Key, QUEUE_COUNT, World};
 
-const SEEDS: u64 = 200;
+const SEED_COUNT: u64 = 200;
 const STEPS_PER_RUN: usize = 120;
 
 pub(crate) const TOPICS: [&str; 2] = ["a", "b"];
@@ -211,7 +211,7 @@ impl World {
 
 #[test]
 fn answered_table_changes_survive_every_change_of_leader() {
-    let answers: Vec<u64> = each(SEEDS, |seed| {
+    let answers: Vec<u64> = each(SEED_COUNT, |seed| {
         let mut world = World::new(seed);
         for _ in 0..STEPS_PER_RUN {
             if world.is_near_the_files_end() {

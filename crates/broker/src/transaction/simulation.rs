@@ -19,7 +19,7 @@ use super::half_queue::{
 };
 use super::work::{self, Chunk, Committed, Copied, Queues, Round, Turn};
 
-const SEEDS: u64 = 3000;
+const SEED_COUNT: u64 = 3000;
 const STEPS_PER_RUN: u64 = 120;
 const OP_SIZE_MAX: usize = 12;
 const OP_INTERVAL_MS: i64 = 300;
@@ -488,5 +488,5 @@ fn run(seed: u64) {
 
 #[test]
 fn no_half_message_is_lost_delivered_early_or_delivered_twice() {
-    skua_seeds::each(SEEDS, run);
+    skua_seeds::each(SEED_COUNT, run);
 }

@@ -11,7 +11,7 @@ use super::half_queue::{
 };
 
 /// Half messages that are checked before other timed work gets its turn.
-const LOOKED_AT_MAX: usize = 512;
+const SCANNED_MESSAGES_MAX: usize = 512;
 
 /// Some messages of a queue.
 pub(crate) struct Chunk<T> {
@@ -158,7 +158,7 @@ pub(crate) fn check<Q: Queues>(
     let mut looked_at = 0;
     loop {
         let Some(offset) = lock(queue).next_immune(now) else { break };
-        if looked_at >= LOOKED_AT_MAX {
+        if looked_at >= SCANNED_MESSAGES_MAX {
             return Ok(Turn::GoOn);
         }
         looked_at += 1;
@@ -175,7 +175,7 @@ pub(crate) fn check<Q: Queues>(
             None => lock(queue).finish(offset),
         }
     }
-    while looked_at < LOOKED_AT_MAX {
+    while looked_at < SCANNED_MESSAGES_MAX {
         let from = {
             let mut queue = lock(queue);
             queue.pass_settled();

@@ -12,7 +12,7 @@ use crate::brokers::{Needs, To};
 use crate::client::{Caller, Client};
 use crate::endpoint::Endpoint;
 use crate::refusal::Refusal;
-use crate::route::ANY_QUEUE;
+use crate::route::ANY_QUEUE_ID;
 
 /// How long a broker is asked to wait for messages at a time. It goes on waiting if another broker has some.
 const BROKER_POLL_TIMEOUT_MS: i64 = 5_000;
@@ -85,7 +85,7 @@ impl Endpoint {
             let question = Command::request(&Notification {
                 consumer_group: header.consumer_group.clone(),
                 topic: header.topic.clone(),
-                queue_id: ANY_QUEUE,
+                queue_id: ANY_QUEUE_ID,
                 poll_time,
                 born_time: asked.0,
                 order: Some(false),

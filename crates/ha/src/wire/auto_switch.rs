@@ -10,7 +10,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::{EPOCH_ENTRY_LEN, FRAME_MAX, put_epochs, read_epochs};
+use super::{EPOCH_ENTRY_LEN, FRAME_LEN_MAX, put_epochs, read_epochs};
 use crate::epochs::EPOCHS_MAX;
 use crate::{EpochStart, Epochs, LinkError};
 
@@ -100,7 +100,8 @@ impl FromMaster {
         let (Ok(state), Ok(size)) = (rest.try_get_i32(), rest.try_get_i32()) else {
             return Ok(None);
         };
-        let most = if state == STATE_HANDSHAKE { EPOCHS_MAX * EPOCH_ENTRY_LEN } else { FRAME_MAX };
+        let most =
+            if state == STATE_HANDSHAKE { EPOCHS_MAX * EPOCH_ENTRY_LEN } else { FRAME_LEN_MAX };
         let checked = usize::try_from(size).ok().filter(|size| *size <= most);
         let size = checked.ok_or(LinkError::FrameSize(size))?;
         let frame = match state {

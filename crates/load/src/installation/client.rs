@@ -13,18 +13,18 @@ use skua_protocol::{Command, RequestCode, frame, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::TIMEOUT;
+use super::RPC_TIMEOUT;
 use super::shape::Shape;
 use crate::frames::{Answer, Input, OPAQUE_BASE};
 
 /// The default of `heartbeatBrokerInterval`.
-pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) const PRODUCER_GROUP: &str = "skua_bench";
 /// The slot of requests whose answer does not matter.
-pub(crate) const IGNORED: u32 = 1_000_000_000;
+pub(crate) const IGNORED_RESPONSE_SLOT: u32 = 1_000_000_000;
 /// The slot of [`Client::call`].
-const CALL: u32 = IGNORED + 1;
-const READ_LEN: usize = 4096;
+const SYNC_CALL_SLOT: u32 = IGNORED_RESPONSE_SLOT + 1;
+const READ_CHUNK_BYTES: usize = 4096;
 const RUNNING_INFO: &[u8] =
     br#"{"mqTable":{},"properties":{},"statusTable":{},"subscriptionSet":[]}"#;
 
@@ -41,7 +41,12 @@ impl Client {
     pub(crate) async fn open(addr: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(addr).await?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, input: Input::new(READ_LEN), output: Vec::new(), notices: Vec::new() })
+        Ok(Self {
+            stream,
+            input: Input::new(READ_CHUNK_BYTES),
+            output: Vec::new(),
+            notices: Vec::new(),
+        })
     }
 
     /// Adds a request to the output. Its answer has this [`Answer::slot`].
@@ -83,7 +88,7 @@ impl Client {
         request: Command,
         read: impl Fn(&Answer<'_>) -> T,
     ) -> io::Result<T> {
-        self.push(CALL, request);
+        self.push(SYNC_CALL_SLOT, request);
         let answer = async {
             let mut result = None;
             loop {
@@ -92,14 +97,14 @@ impl Client {
                     return Ok(result);
                 }
                 let take = |answer: &Answer<'_>| {
-                    if answer.slot() == CALL as usize {
+                    if answer.slot() == SYNC_CALL_SLOT as usize {
                         result = Some(read(answer));
                     }
                 };
                 self.receive(take).await?;
             }
         };
-        tokio::time::timeout(TIMEOUT, answer).await?
+        tokio::time::timeout(RPC_TIMEOUT, answer).await?
     }
 
     /// Like [`Client::call`], but a refusal is an error.

@@ -11,19 +11,19 @@ use skua_protocol::request::{PULL_COMMIT_OFFSET, PULL_SUSPEND, PullMessage};
 use skua_protocol::{Command, RequestCode, ResponseCode};
 use tokio::time::{Interval, sleep, timeout};
 
-use super::client::{Client, IGNORED, consumer_id, heartbeat, request};
+use super::client::{Client, IGNORED_RESPONSE_SLOT, consumer_id, heartbeat, request};
 use super::shape::Shape;
 use crate::frames::Answer;
 use crate::moment;
 
 /// The time for which official clients let a pull wait.
-const SUSPEND_MS: i64 = 15_000;
+const SUSPEND_TIMEOUT_MS: i64 = 15_000;
 /// The pause after a refused pull.
-const AFTER_REFUSAL: Duration = Duration::from_millis(100);
+const PULL_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The time between two consumers that join one group.
-const JOIN_EVERY: Duration = Duration::from_millis(5);
+const JOIN_INTERVAL: Duration = Duration::from_millis(5);
 /// The last notice has come when no further one comes for this long.
-const SILENCE: Duration = Duration::from_secs(5);
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
 
 pub(crate) struct Consumer {
     shape: Shape,
@@ -77,13 +77,13 @@ impl Consumer {
         arrived: impl Fn(i128),
     ) -> io::Result<Infallible> {
         // The first pulls end at different times, as those of clients that started independently.
-        let mut suspend_ms = 1 + i64::from(self.group) * 7919 % SUSPEND_MS;
+        let mut suspend_ms = 1 + i64::from(self.group) * 7919 % SUSPEND_TIMEOUT_MS;
         let mut idle: Vec<usize> = (0..self.queues.len()).collect();
         loop {
             for slot in idle.drain(..) {
                 client.push(slot as u32, self.pull(&self.queues[slot], suspend_ms));
             }
-            suspend_ms = SUSPEND_MS;
+            suspend_ms = SUSPEND_TIMEOUT_MS;
             client.flush().await?;
             let mut refused = false;
             let take = |answer: &Answer<'_>| {
@@ -99,12 +99,12 @@ impl Consumer {
             tokio::select! {
                 received = client.receive(take) => received?,
                 _ = heartbeats.tick() => {
-                    client.push(IGNORED, self.heartbeat());
-                    client.push(IGNORED, self.members());
+                    client.push(IGNORED_RESPONSE_SLOT, self.heartbeat());
+                    client.push(IGNORED_RESPONSE_SLOT, self.members());
                 }
             }
             if refused {
-                sleep(AFTER_REFUSAL).await;
+                sleep(PULL_RETRY_DELAY).await;
             }
         }
     }
@@ -154,12 +154,12 @@ pub(crate) struct Notices {
 
 /// Lets `consumers` consumers join the first group, one after the other.
 pub(crate) async fn join(addr: &str, shape: Shape, consumers: u32) -> io::Result<Notices> {
-    let last_joins = Instant::now() + JOIN_EVERY * consumers;
+    let last_joins = Instant::now() + JOIN_INTERVAL * consumers;
     let member = async |number: u32| {
-        sleep(JOIN_EVERY * number).await;
+        sleep(JOIN_INTERVAL * number).await;
         let mut client = Client::open(addr).await?;
         client.require(heartbeat(shape, format!("127.0.0.1@member-{number}"), Some(0))).await?;
-        let limit = || last_joins.saturating_duration_since(Instant::now()) + SILENCE;
+        let limit = || last_joins.saturating_duration_since(Instant::now()) + QUIET_PERIOD;
         while let Ok(received) = timeout(limit(), client.receive(|_| {})).await {
             received?;
         }

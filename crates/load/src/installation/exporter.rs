@@ -16,10 +16,10 @@ use super::client::{Client, request};
 use super::shape::Shape;
 
 /// The exporter begins each of its tasks once a minute.
-const ROUND: Duration = Duration::from_secs(60);
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(60);
 const TOOLS_GROUP: &str = skua_admin::client::consumer::TOOLS_GROUP;
 /// [`measure`] ends after this many requests, or after this time.
-const SAMPLES: u32 = 2000;
+const SAMPLES_MAX: u32 = 2000;
 const SAMPLE_TIME: Duration = Duration::from_secs(4);
 
 /// The tasks that visit every topic. They run at the same time, and each waits for every answer.
@@ -49,7 +49,7 @@ impl Exporter {
 
     /// The share of the visits that were due so far and were made.
     pub(crate) fn share_done(&self) -> f64 {
-        let rounds = self.started.elapsed().div_duration_f64(ROUND);
+        let rounds = self.started.elapsed().div_duration_f64(SCRAPE_INTERVAL);
         let due = 3.0 * (rounds * f64::from(self.topics())).floor().max(1.0);
         (self.visited.load(Ordering::Relaxed) as f64 / due).min(1.0)
     }
@@ -72,7 +72,7 @@ impl Exporter {
     async fn visit_all(&self, task: Task, addr: &str, visit: &mut u32) -> io::Result<()> {
         let mut client = Client::open(addr).await?;
         loop {
-            let due = self.started + ROUND * *visit / self.topics();
+            let due = self.started + SCRAPE_INTERVAL * *visit / self.topics();
             if due > Instant::now() {
                 sleep_until(due.into()).await;
             }
@@ -176,7 +176,7 @@ pub(crate) async fn measure(addr: &str, shape: Shape) -> io::Result<Times> {
     let mut client = Client::open(addr).await?;
     let mut mean_ms = async |of_group: fn(u32) -> Command| {
         let (started, mut count) = (Instant::now(), 0);
-        while count < SAMPLES && started.elapsed() < SAMPLE_TIME {
+        while count < SAMPLES_MAX && started.elapsed() < SAMPLE_TIME {
             client.require(of_group(count * 7919 % shape.readers())).await?;
             count += 1;
         }

@@ -20,7 +20,7 @@ use crate::{BenchError, print_json};
 pub use shape::Shape;
 
 /// Longest wait for an answer. It is long, because a slow answer is a result.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const RPC_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -57,7 +57,7 @@ enum Load {
 }
 
 pub(crate) async fn run(args: &Args) -> Result<ExitCode, BenchError> {
-    let (cluster, shape) = (Cluster::new(split_addresses(&args.namesrv), TIMEOUT), args.shape);
+    let (cluster, shape) = (Cluster::new(split_addresses(&args.namesrv), RPC_TIMEOUT), args.shape);
     let master = master(&cluster).await?;
     match &args.load {
         Load::Fill => print_json(&sends::fill(&master, shape).await?)?,

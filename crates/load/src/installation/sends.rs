@@ -5,25 +5,25 @@ use std::time::Duration;
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::{RequestCode, ResponseCode};
 
-use super::TIMEOUT;
+use super::RPC_TIMEOUT;
 use super::client::{PRODUCER_GROUP, request};
 use super::shape::Shape;
 use crate::connection::Connection;
 use crate::drive::{self, Jobs, Share, Step};
 use crate::frames::{Answer, Template, TemplateError, digits, hex};
-use crate::message::{BORN_MARK, payload};
+use crate::message::{BORN_TIME_PLACEHOLDER, payload};
 use crate::numbers::{parse_seconds, seconds};
 use crate::report::{Report, Tally};
 use crate::{BenchError, Pace, moment};
 
 const BODY_LEN: usize = 1024;
-const CONNECTIONS: u32 = 4;
-const IN_FLIGHT_ON_EACH: usize = 64;
+const CONNECTION_COUNT: u32 = 4;
+const IN_FLIGHT_PER_CONNECTION: usize = 64;
 /// Refused requests that one connection sends again. The limit ends a run with a former master.
-const RETRIES: u32 = 10_000;
+const RETRIES_MAX: u32 = 10_000;
 /// Placeholders of the numbers of a topic and of a group.
-const TOPIC_MARK: u32 = 999_998;
-const GROUP_MARK: u32 = 999_997;
+const TOPIC_PLACEHOLDER: u32 = 999_998;
+const GROUP_PLACEHOLDER: u32 = 999_997;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -44,14 +44,14 @@ pub(crate) struct Messages(Vec<Template>);
 
 impl Messages {
     pub(crate) fn new() -> Result<Self, TemplateError> {
-        let (born, unique) = (BORN_MARK, "FEDCBA9876543210");
+        let (born, unique) = (BORN_TIME_PLACEHOLDER, "FEDCBA9876543210");
         let properties = format!("UNIQ_KEY\u{1}7F00000100005B0A{unique}\u{2}WAIT\u{1}true\u{2}");
         let template = |queue| {
             let send = request(
                 RequestCode::SendMessageV2,
                 &[
                     ("a", &PRODUCER_GROUP),
-                    ("b", &Shape::topic(TOPIC_MARK)),
+                    ("b", &Shape::topic(TOPIC_PLACEHOLDER)),
                     ("c", &AUTO_CREATE_TOPIC),
                     ("d", &Shape::QUEUES),
                     ("e", &queue),
@@ -64,7 +64,8 @@ impl Messages {
                     ("m", &false),
                 ],
             );
-            let marks = [&TOPIC_MARK.to_string(), born, unique, moment::MARK];
+            let marks =
+                [&TOPIC_PLACEHOLDER.to_string(), born, unique, moment::TIMESTAMP_PLACEHOLDER];
             Template::new(send.with_body(payload(BODY_LEN)), &marks)
         };
         (0..Shape::QUEUES).map(template).collect::<Result<_, _>>().map(Self)
@@ -72,8 +73,8 @@ impl Messages {
 
     /// Appends a send to the queue with the id `turn` modulo the number of queues.
     pub(crate) fn write(&self, slot: u32, topic: u32, turn: u32, due: i128, out: &mut Vec<u8>) {
-        let (mut born, mut unique) = ([0; BORN_MARK.len()], [0; 16]);
-        let mut time = [0; moment::MARK.len()];
+        let (mut born, mut unique) = ([0; BORN_TIME_PLACEHOLDER.len()], [0; 16]);
+        let mut time = [0; moment::TIMESTAMP_PLACEHOLDER.len()];
         digits((due / 1_000_000) as u64, &mut born);
         hex((due as u64) << 8 | u64::from(turn % 256), &mut unique);
         moment::write(due, &mut time);
@@ -98,9 +99,9 @@ pub(crate) async fn send(addr: &str, shape: Shape, args: &Args) -> Result<Report
             shape.popular_topic(&mut state)
         };
         // Each connection has every fourth turn, and should still send to all queues.
-        messages.write(slot, topic, turn + turn / CONNECTIONS % Shape::QUEUES, due, out);
+        messages.write(slot, topic, turn + turn / CONNECTION_COUNT % Shape::QUEUES, due, out);
     };
-    run(addr, u32::MAX - CONNECTIONS, Some(seconds(args.duration)), args.rate, write).await
+    run(addr, u32::MAX - CONNECTION_COUNT, Some(seconds(args.duration)), args.rate, write).await
 }
 
 /// Returns the reports of the sends and of the commits.
@@ -112,7 +113,7 @@ pub(crate) async fn fill(addr: &str, shape: Shape) -> Result<[Report; 2], BenchE
     let sent = run(addr, shape.topics * Shape::QUEUES, None, None, send).await?;
 
     let template = |queue| {
-        let (group, topic) = (Shape::group(GROUP_MARK), Shape::topic(TOPIC_MARK));
+        let (group, topic) = (Shape::group(GROUP_PLACEHOLDER), Shape::topic(TOPIC_PLACEHOLDER));
         let commit = request(
             RequestCode::UpdateConsumerOffset,
             &[
@@ -122,7 +123,7 @@ pub(crate) async fn fill(addr: &str, shape: Shape) -> Result<[Report; 2], BenchE
                 ("commitOffset", &1),
             ],
         );
-        Template::new(commit, &[&GROUP_MARK.to_string(), &TOPIC_MARK.to_string()])
+        Template::new(commit, &[&GROUP_PLACEHOLDER.to_string(), &TOPIC_PLACEHOLDER.to_string()])
     };
     let templates = (0..Shape::QUEUES).map(template).collect::<Result<Vec<_>, _>>()?;
     let commit = move |slot, turn: u32, _, out: &mut Vec<u8>| {
@@ -142,17 +143,17 @@ async fn run(
     write: impl Fn(u32, u32, i128, &mut Vec<u8>) + Clone + 'static,
 ) -> Result<Report, BenchError> {
     let mut shares = Vec::new();
-    for turn in 0..CONNECTIONS {
-        let connection = Connection::open(addr, TIMEOUT).await?;
+    for turn in 0..CONNECTION_COUNT {
+        let connection = Connection::open(addr, RPC_TIMEOUT).await?;
         let jobs = Turns {
             turn,
             end,
             write: write.clone(),
             sent: [0; _],
             refused: Vec::new(),
-            retries: RETRIES,
+            retries: RETRIES_MAX,
         };
-        shares.push(Share { connection, jobs, slots: IN_FLIGHT_ON_EACH });
+        shares.push(Share { connection, jobs, slots: IN_FLIGHT_PER_CONNECTION });
     }
     let pace = Pace { warm_up: Duration::ZERO, duration, count: None, cpu_of: Vec::new() };
     Ok(drive::run(shares, &pace, rate, "produce", "installation".to_owned()).await?.0)
@@ -163,7 +164,7 @@ struct Turns<F> {
     end: u32,
     write: F,
     /// The turn of each slot.
-    sent: [u32; IN_FLIGHT_ON_EACH],
+    sent: [u32; IN_FLIGHT_PER_CONNECTION],
     /// Turns that are sent again, and how many more may be.
     refused: Vec<u32>,
     retries: u32,
@@ -180,8 +181,8 @@ impl<F: Fn(u32, u32, i128, &mut Vec<u8>)> Jobs for Turns<F> {
 
     fn begin(&mut self, slot: u32, due: i128, out: &mut Vec<u8>) {
         let turn = self.refused.pop().unwrap_or_else(|| {
-            self.turn += CONNECTIONS;
-            self.turn - CONNECTIONS
+            self.turn += CONNECTION_COUNT;
+            self.turn - CONNECTION_COUNT
         });
         self.sent[slot as usize] = turn;
         (self.write)(slot, turn, due, out);

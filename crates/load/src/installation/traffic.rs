@@ -18,8 +18,8 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::spawn_local;
 use tokio::time::{Interval, interval, interval_at, sleep, timeout};
 
-use super::TIMEOUT;
-use super::client::{Client, HEARTBEAT_EVERY, IGNORED, heartbeat};
+use super::RPC_TIMEOUT;
+use super::client::{Client, HEARTBEAT_INTERVAL, IGNORED_RESPONSE_SLOT, heartbeat};
 use super::consumer::Consumer;
 use super::exporter::Exporter;
 use super::sends::Messages;
@@ -34,13 +34,13 @@ use crate::usage::prefer_thread;
 use crate::{BenchError, moment};
 
 /// Clients that connect at the same time.
-const CONNECTING: usize = 64;
+const CONCURRENT_CONNECTS_MAX: usize = 64;
 /// The pause before a refused message is sent again, or a lost connection is opened again.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The longest wait for the last messages.
-const DRAIN: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// For each thousand connections, one further consumer comes in each second and stays this long.
-const VISIT: Duration = Duration::from_secs(10);
+const TRANSIENT_CONSUMER_LIFETIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -139,7 +139,7 @@ impl Clients {
             master: watch::Sender::new(master),
             messages: Messages::new()?,
             epoch: (Instant::now(), moment::now()),
-            connecting: Semaphore::new(CONNECTING),
+            connecting: Semaphore::new(CONCURRENT_CONNECTS_MAX),
             connected: Cell::new(0),
             last_error: RefCell::default(),
             at_consumers: Arrivals::new(),
@@ -160,8 +160,8 @@ impl Clients {
 
     /// The heartbeats of the clients are spread over their interval.
     fn heartbeats(&self, client: u32) -> Interval {
-        let first = Instant::now() + HEARTBEAT_EVERY * (client + 1) / self.shape.connections;
-        interval_at(first.into(), HEARTBEAT_EVERY)
+        let first = Instant::now() + HEARTBEAT_INTERVAL * (client + 1) / self.shape.connections;
+        interval_at(first.into(), HEARTBEAT_INTERVAL)
     }
 
     /// Runs `session` with the master, and again after each failure or change of the master.
@@ -174,7 +174,7 @@ impl Clients {
                 _ = master.changed() => {}
             }
             self.reconnections.update(|count| count + 1);
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -194,10 +194,10 @@ impl Clients {
     async fn all_connected(&self) -> io::Result<()> {
         let mut last = (0, Instant::now());
         while last.0 < self.shape.connections {
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
             if self.connected.get() > last.0 {
                 last = (self.connected.get(), Instant::now());
-            } else if last.1.elapsed() > TIMEOUT {
+            } else if last.1.elapsed() > RPC_TIMEOUT {
                 let cause = self.last_error.borrow();
                 return Err(io::Error::other(format!(
                     "only {} clients connected: {cause}",
@@ -225,7 +225,9 @@ impl Clients {
         let (mut consumer, addr) = (Consumer::new(self.shape, group), self.master.borrow().clone());
         let mut client = consumer.join(&addr, RequestCode::QueryConsumerOffset).await?;
         let heartbeats = &mut self.heartbeats(self.shape.connections);
-        if let Ok(Err(cause)) = timeout(VISIT, consumer.follow(&mut client, heartbeats, drop)).await
+        if let Ok(Err(cause)) =
+            timeout(TRANSIENT_CONSUMER_LIFETIME, consumer.follow(&mut client, heartbeats, drop))
+                .await
         {
             return Err(cause);
         }
@@ -277,7 +279,7 @@ impl Clients {
                         Some(message) = due.recv() => {
                             unanswered.insert(clients.write(message, &mut client), message);
                         }
-                        _ = heartbeats.tick() => client.push(IGNORED, heartbeat.clone()),
+                        _ = heartbeats.tick() => client.push(IGNORED_RESPONSE_SLOT, heartbeat.clone()),
                     }
                 }
             };
@@ -311,8 +313,8 @@ impl Clients {
 
     /// Returns the slot of the send.
     fn write(&self, Message { topic, turn, due }: Message, client: &mut Client) -> usize {
-        self.messages.write(turn % IGNORED, topic, turn, due, &mut client.output);
-        (turn % IGNORED) as usize
+        self.messages.write(turn % IGNORED_RESPONSE_SLOT, topic, turn, due, &mut client.output);
+        (turn % IGNORED_RESPONSE_SLOT) as usize
     }
 }
 
@@ -321,7 +323,7 @@ type Outbox = mpsc::UnboundedSender<Message>;
 fn send_later(outbox: &Outbox, message: Message) {
     let outbox = outbox.clone();
     spawn_local(async move {
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
         outbox.send(message).ok()
     });
 }
@@ -392,8 +394,8 @@ async fn measure(clients: &Rc<Clients>, args: &Args) -> Result<Report, BenchErro
     }
     let (exporter_done, generator_busy) = (exporter.share_done(), watch.busy());
     let missing = || clients.at_consumers.awaited.borrow().len();
-    while missing() + clients.at_floor.awaited.borrow().len() > 0 && end.elapsed() < DRAIN {
-        sleep(RETRY).await;
+    while missing() + clients.at_floor.awaited.borrow().len() > 0 && end.elapsed() < DRAIN_TIMEOUT {
+        sleep(RETRY_DELAY).await;
     }
     Ok(Report {
         messages,

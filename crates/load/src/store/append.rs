@@ -8,13 +8,13 @@ use std::thread;
 
 use super::floor::record_len;
 use super::report::Rate;
-use super::rig::{Folder, QUEUES, Rig, body, record, wait};
+use super::rig::{Folder, QUEUE_COUNT, Rig, body, record, wait};
 use super::{BenchError, Pace};
 use crate::meter::Meter;
 use crate::moment::now_ms as now;
 
 /// Most threads that append.
-const THREADS: usize = 2;
+const APPEND_THREADS_MAX: usize = 2;
 
 /// Measures appends with `writers` of them in flight. With `sync` an append is done when it is on
 /// the disk.
@@ -33,7 +33,7 @@ pub(crate) fn rate(
     // This creates the first file before the measurement starts.
     rig.store.append(&record(0, &body), now())?;
     let mut meter = Meter::start();
-    let threads = writers.clamp(1, THREADS);
+    let threads = writers.clamp(1, APPEND_THREADS_MAX);
     thread::scope(|scope| -> Result<(), BenchError> {
         let work = |nth: usize| {
             let (store, body, count, meter) = (&rig.store, &body, &count, &meter);
@@ -43,7 +43,7 @@ pub(crate) fn rate(
                 while meter.is_within(pace.duration) && count.load(Ordering::Relaxed) < most {
                     let free = share - in_flight.len();
                     for _ in 0..free {
-                        queue = (queue + 1) % QUEUES;
+                        queue = (queue + 1) % QUEUE_COUNT;
                         let receipt = store.append_only(&record(queue, body), now())?;
                         if sync {
                             in_flight.push_back((receipt.end, store.flushed(receipt.end)));

@@ -11,13 +11,13 @@ use skua_store::{FileSize, IndexOptions, RealDisk, Store, StoreOptions};
 
 use super::BenchError;
 use super::report::State;
-use super::rig::{Folder, QUEUES, body, record};
+use super::rig::{Folder, QUEUE_COUNT, body, record};
 use crate::moment::now_ms;
 use crate::usage::status_kib;
 
 const LOG_FILE_LEN: u64 = 1 << 30;
 /// Messages that are stored before the second crash.
-const NEWS: u32 = 1000;
+const MESSAGES_BEFORE_CRASH: u32 = 1000;
 
 /// Creates `queues` queues with one message each, after `history` GiB of old log, and measures
 /// after each step.
@@ -48,12 +48,12 @@ pub(crate) fn run(dir: &Path, queues: u32, history: u64) -> Result<Vec<State>, B
     drop(store);
     drop(open("start after a clean end")?);
     let store = open("start after a crash")?;
-    append(&store, queues.min(NEWS))?;
+    append(&store, queues.min(MESSAGES_BEFORE_CRASH))?;
     drop(store);
     let store = open("start after a crash with news")?;
     let begun = Instant::now();
     for number in 0..queues {
-        store.max_offset(&topic(number), QueueId(number % QUEUES));
+        store.max_offset(&topic(number), QueueId(number % QUEUE_COUNT));
     }
     let looked_up = state("offsets of all queues", begun, &store);
     states.splice(1..1, [appended, closed]);
@@ -76,14 +76,14 @@ fn create_history(store: &Path, gib: u64) -> std::io::Result<()> {
 }
 
 fn topic(queue: u32) -> String {
-    format!("Topic{:06}", queue / QUEUES)
+    format!("Topic{:06}", queue / QUEUE_COUNT)
 }
 
 fn append(store: &Store, queues: u32) -> Result<(), BenchError> {
     let body = body(100);
     for number in 0..queues {
         let topic = topic(number);
-        let record = NewRecord { topic: &topic, ..record(number % QUEUES, &body) };
+        let record = NewRecord { topic: &topic, ..record(number % QUEUE_COUNT, &body) };
         store.append(&record, now_ms())?;
         if number % 1000 == 999 {
             store.dispatch();

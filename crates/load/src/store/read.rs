@@ -10,22 +10,22 @@ use skua_store::{MoreFilters, Read, ReadLimits, ReadStatus, Store};
 
 use super::floor::record_len;
 use super::report::{ReadRate, SendTimes};
-use super::rig::{Folder, QUEUES, Rig, TOPIC, body, forget_cache, record};
+use super::rig::{Folder, QUEUE_COUNT, Rig, TOPIC, body, forget_cache, record};
 use super::{BenchError, Pace};
 use crate::meter::{Latency, Meter, histogram};
 use crate::moment::now_ms as now;
 
-const BODY: usize = 1024;
-const LIMITS: ReadLimits = ReadLimits { max_messages: 32 };
+const BODY_LEN: usize = 1024;
+const READ_LIMITS: ReadLimits = ReadLimits { max_messages: 32 };
 
 /// A store with messages of 1 KiB that was closed and opened again, and the number of messages in
 /// each queue.
 fn filled(folder: &Folder, pace: Pace) -> Result<(Rig, u64), BenchError> {
     let rig = Rig::open(folder, false)?;
-    let body = body(BODY);
-    let each = (pace.bytes / 2 / record_len(BODY) / u64::from(QUEUES)).max(64);
+    let body = body(BODY_LEN);
+    let each = (pace.bytes / 2 / record_len(BODY_LEN) / u64::from(QUEUE_COUNT)).max(64);
     for _ in 0..each {
-        for queue in 0..QUEUES {
+        for queue in 0..QUEUE_COUNT {
             rig.store.append_only(&record(queue, &body), now())?;
         }
         rig.store.dispatch_here();
@@ -63,13 +63,13 @@ fn pull(store: &Store, queue: QueueId, from: i64, limits: ReadLimits) -> Read {
 
 /// Reads all queues in turn from beginning to end, like consumers that are far behind.
 fn sequential(store: &Store, each: u64, cold: bool) -> Result<ReadRate, BenchError> {
-    let mut next = [0_i64; QUEUES as usize];
+    let mut next = [0_i64; QUEUE_COUNT as usize];
     let mut meter = Meter::start();
     let mut is_done = false;
     while !is_done {
         is_done = true;
         for (queue, from) in next.iter_mut().enumerate() {
-            let read = pull(store, QueueId(queue as u32), *from, LIMITS);
+            let read = pull(store, QueueId(queue as u32), *from, READ_LIMITS);
             if read.status == ReadStatus::Found {
                 is_done = false;
                 meter.add(u64::from(read.count), read.body.len() as u64);
@@ -77,7 +77,7 @@ fn sequential(store: &Store, each: u64, cold: bool) -> Result<ReadRate, BenchErr
             }
         }
     }
-    let wanted = each * u64::from(QUEUES);
+    let wanted = each * u64::from(QUEUE_COUNT);
     if meter.count != wanted {
         return Err(BenchError::Read(meter.count, wanted));
     }
@@ -90,7 +90,7 @@ fn random(store: &Store, each: u64, cold: bool, duration: Duration) -> ReadRate 
     let mut meter = Meter::start();
     while meter.is_within(duration) {
         let state = crate::numbers::random(&mut state);
-        let queue = QueueId((state >> 33) as u32 % QUEUES);
+        let queue = QueueId((state >> 33) as u32 % QUEUE_COUNT);
         let from = ((state >> 20) % each) as i64;
         let read = pull(store, queue, from, ReadLimits { max_messages: 1 });
         meter.add(u64::from(read.count), read.body.len() as u64);
@@ -112,10 +112,10 @@ pub(crate) fn sends_beside_reads(dir: &Path, pace: Pace) -> Result<[SendTimes; 2
                 if forget_cache(&folder.path().join("store/commitlog")).is_err() {
                     return;
                 }
-                for queue in 0..QUEUES {
+                for queue in 0..QUEUE_COUNT {
                     let mut from = 0;
                     while from < each as i64 && !over.load(Ordering::Relaxed) {
-                        let read = pull(&rig.store, QueueId(queue), from, LIMITS);
+                        let read = pull(&rig.store, QueueId(queue), from, READ_LIMITS);
                         read_bytes.fetch_add(read.body.len() as u64, Ordering::Relaxed);
                         from = read.next_offset;
                     }
@@ -135,8 +135,8 @@ pub(crate) fn sends_beside_reads(dir: &Path, pace: Pace) -> Result<[SendTimes; 2
 
 /// Appends a thousand messages a second and measures how long each takes.
 fn sends(store: &Store, duration: Duration) -> Result<SendTimes, BenchError> {
-    const EVERY: Duration = Duration::from_millis(1);
-    let body = body(BODY);
+    const SEND_INTERVAL: Duration = Duration::from_millis(1);
+    let body = body(BODY_LEN);
     let mut histogram = histogram();
     let started = Instant::now();
     let mut due = started;
@@ -149,7 +149,7 @@ fn sends(store: &Store, duration: Duration) -> Result<SendTimes, BenchError> {
             before.saturating_duration_since(due).saturating_sub(Duration::from_micros(500));
         histogram.saturating_record((before.elapsed() + waited).as_nanos() as u64);
         store.dispatch_here();
-        due += EVERY;
+        due += SEND_INTERVAL;
     }
     let Latency { p50, p99, p999, .. } = Latency::of(&histogram).unwrap_or_default();
     Ok(SendTimes {

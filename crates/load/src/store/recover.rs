@@ -8,22 +8,22 @@ use skua_store::{RealDisk, Store, StoreOptions};
 
 use super::floor::record_len;
 use super::report::Start;
-use super::rig::{Folder, QUEUES, body, record};
+use super::rig::{Folder, QUEUE_COUNT, body, record};
 use super::{BenchError, Pace};
 use crate::moment::now_ms as now;
 
 /// Most bytes that a start reads, because checkpoints are written that often (`checkpoint_bytes`).
-const BEHIND: u64 = 512 << 20;
+const RECOVERY_BYTES_MAX: u64 = 512 << 20;
 
 pub(crate) fn starts(dir: &Path, pace: Pace) -> Result<Vec<Start>, BenchError> {
     let folder = Folder::new(dir)?;
     let options = || StoreOptions::new(folder.path().join("store"));
     let open = || Store::open(options(), Arc::new(RealDisk), now());
     let body = body(1024);
-    let count = BEHIND.min(pace.bytes / 2) / record_len(1024);
+    let count = RECOVERY_BYTES_MAX.min(pace.bytes / 2) / record_len(1024);
     let store = open()?;
     for nth in 0..count {
-        store.append_only(&record(nth as u32 % QUEUES, &body), now())?;
+        store.append_only(&record(nth as u32 % QUEUE_COUNT, &body), now())?;
         store.dispatch_here();
     }
     // Without `close` this is like a crash: no checkpoint was written.

@@ -13,9 +13,9 @@ use super::BenchError;
 use crate::moment::{self, now_ms as now};
 
 pub(crate) const TOPIC: &str = "SkuaBenchStore";
-pub(crate) const QUEUES: u32 = 8;
+pub(crate) const QUEUE_COUNT: u32 = 8;
 /// Typical properties of a message.
-pub(crate) const PROPERTIES: &[u8] =
+pub(crate) const SAMPLE_PROPERTIES: &[u8] =
     b"UNIQ_KEY\x017F0000010000000000000000000000025000\x02WAIT\x01true\x02TAGS\x01TagA\x02";
 const FILE_SIZE: u64 = 1 << 30;
 
@@ -78,7 +78,11 @@ impl Rig {
 
 pub(crate) fn record(queue: u32, body: &[u8]) -> NewRecord<'_> {
     let host = ([127, 0, 0, 1], 10911).into();
-    NewRecord { body, properties: PROPERTIES, ..NewRecord::own(TOPIC, QueueId(queue), host, now()) }
+    NewRecord {
+        body,
+        properties: SAMPLE_PROPERTIES,
+        ..NewRecord::own(TOPIC, QueueId(queue), host, now())
+    }
 }
 
 /// A body that does not compress well.

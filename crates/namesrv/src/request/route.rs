@@ -19,7 +19,7 @@ use crate::route::{Network, Rules, ZoneFilter};
 const ZONE_MODE: &str = "__ZONE_MODE";
 const ZONE_NAME: &str = "__ZONE_NAME";
 /// `skua doctor` adds this field to request 106. The answer then lists the displaced brokers in it.
-const DISPLACED: &str = "displacedBrokers";
+const DISPLACED_BROKERS_FIELD: &str = "displacedBrokers";
 
 pub(crate) fn query(
     network: Network,
@@ -98,8 +98,8 @@ pub(crate) fn cluster_info(network: Network, namesrv: &Namesrv, request: &Comman
     for (name, data) in &mut info.broker_addr_table {
         state.routes.translate(network, name, &mut data.broker_addrs);
     }
-    if request.fields.get(DISPLACED).is_some() {
-        answer.fields.push(DISPLACED, json::to_string(&state.routes.displaced()));
+    if request.fields.get(DISPLACED_BROKERS_FIELD).is_some() {
+        answer.fields.push(DISPLACED_BROKERS_FIELD, json::to_string(&state.routes.displaced()));
     }
     drop(state);
     Ok(answer.with_body(json::to_vec(&info)))

@@ -204,7 +204,7 @@ fn a_broken_kv_file_stops_the_start_with_its_name_and_an_empty_one_does_not() {
         files.files.lock().unwrap().insert(KV_PATH.to_owned(), content.to_vec());
         Namesrv::new(NamesrvOptions {
             settings: settings(&[("kvConfigPath", KV_PATH)]),
-            budget: skua_protocol::memory::MemoryBudget::AMPLE,
+            budget: skua_protocol::memory::MemoryBudget::UNLIMITED,
             files: files.clone(),
             outbound: Arc::new(Sent::default()),
             now: START,

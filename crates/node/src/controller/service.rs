@@ -19,12 +19,12 @@ use crate::elector::raft::Control;
 use crate::runtime::{Client, Instant, Runtime};
 
 /// The time between two searches for silent masters.
-const TICK: Duration = Duration::from_millis(25);
+const TICK_INTERVAL: Duration = Duration::from_millis(25);
 /// The pause after the log could not be read or written.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The longest wait of an answer for the group. A Java broker closes its connection after 3 s, and
 /// would then count as dead.
-const CONFIRM: Duration = Duration::from_millis(2500);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(2500);
 
 pub struct ControllerService {
     runtime: Runtime,
@@ -126,7 +126,7 @@ impl ControllerService {
                 self.group.leave().await;
             }
             let _ = self.decide(Controller::run_due);
-            let _ = runtime.timeout(TICK, self.wake.notified()).await;
+            let _ = runtime.timeout(TICK_INTERVAL, self.wake.notified()).await;
         }
     }
 
@@ -247,7 +247,7 @@ impl ControllerService {
         let runtime = self.runtime.clone();
         Outcome::Later(Box::pin(async move {
             let confirmed = async { leads.await.is_ok() && written.await.is_ok() };
-            match runtime.timeout(CONFIRM, confirmed).await {
+            match runtime.timeout(CONFIRM_TIMEOUT, confirmed).await {
                 Ok(true) => answer,
                 _ if basis.has_changes => Refusal::Unconfirmed.answer(),
                 _ => Refusal::NotLeader.answer(),

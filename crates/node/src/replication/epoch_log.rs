@@ -19,7 +19,7 @@ use tokio::sync::{Notify, watch};
 use crate::runtime::{Instant, Runtime};
 
 /// How long an answer waits for the controller. Clients give up after 3 s.
-const CONFIRM: Duration = Duration::from_millis(2_500);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 pub(crate) struct EpochLog {
     runtime: Runtime,
@@ -136,7 +136,7 @@ impl EpochLog {
         async move {
             let Some(mut answered) = answered else { return false };
             let named = async { answered.wait_for(|answered| *answered >= question).await.is_ok() };
-            self.runtime.timeout(CONFIRM, named).await.unwrap_or(false)
+            self.runtime.timeout(CONFIRM_TIMEOUT, named).await.unwrap_or(false)
         }
     }
 

@@ -50,18 +50,18 @@ const SLAVE_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// no new client finds this broker anyway.
 const NAMESRV_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two attempts to find slaves.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time limit of one answer, in milliseconds.
-const CALL_MS: u64 = 1_000;
+const RPC_TIMEOUT_MS: u64 = 1_000;
 /// The time limit for the answer of a slave that may have missing records, in milliseconds. Two
 /// attempts fit into [`SLAVE_WAIT_TIMEOUT`].
 const LOG_QUERY_TIMEOUT_MS: u64 = 2_400;
 /// How long to wait for further name servers after one has answered.
 const NAMESRV_GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// How long a master that waits for copies waits for the slaves that it has asked, in milliseconds.
-const SLAVES_COME_MS: i64 = 5_000;
+const SLAVE_CONNECT_TIMEOUT_MS: i64 = 5_000;
 /// The pause after a failed promotion.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often a master that does not serve logs the reason.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -110,7 +110,7 @@ impl Slaves {
     }
 
     /// Finds out which part of the log this master may lack. Asks name servers only if the store is
-    /// empty or has had slaves. The name servers get [`CALL_MS`] to answer, and the slaves the same
+    /// empty or has had slaves. The name servers get [`RPC_TIMEOUT_MS`] to answer, and the slaves the same
     /// time again.
     pub(crate) async fn look(&self, store: &Store, root: &Path) -> Option<MissingLog> {
         let runtime = &self.runtime;
@@ -130,7 +130,8 @@ impl Slaves {
         }
         noted?;
         let addrs = self.addresses().await.unwrap_or_default();
-        let surveys = join_all(addrs.iter().map(|addr| survey(&self.client, addr, CALL_MS))).await;
+        let surveys =
+            join_all(addrs.iter().map(|addr| survey(&self.client, addr, RPC_TIMEOUT_MS))).await;
         let have_more = surveys.iter().flatten().filter(|slave| slave.end > store.appended().0);
         match have_more.count() {
             0 => {
@@ -161,7 +162,7 @@ impl Slaves {
     pub(crate) async fn other_brokers(&self) -> Option<Vec<(i64, String)>> {
         let ask = |namesrv: String| async move {
             let asked = Command::request(&GetBrokerClusterInfo {});
-            let answer = self.client.call(&namesrv, asked, CALL_MS).await.ok()?;
+            let answer = self.client.call(&namesrv, asked, RPC_TIMEOUT_MS).await.ok()?;
             // A name server that refuses the question will never name a slave.
             let is_busy = answer.code == ResponseCode::SystemBusy as i32;
             (!is_busy).then(|| json::from_trusted::<ClusterInfo>(&answer.body).unwrap_or_default())
@@ -209,7 +210,7 @@ pub(super) async fn run(
         epoch: 0,
         succession: shared.role.last_run.succession(),
         // The slaves that were asked will follow in a moment.
-        slaves_come_ms: (!completion.asked.is_empty()).then_some(SLAVES_COME_MS),
+        slaves_come_ms: (!completion.asked.is_empty()).then_some(SLAVE_CONNECT_TIMEOUT_MS),
     };
     let mut said = String::new();
     loop {
@@ -225,7 +226,7 @@ pub(super) async fn run(
         if std::mem::replace(&mut said, error.clone()) != error {
             tracing::error!(error, "this master cannot serve yet");
         }
-        runtime.sleep(AGAIN).await;
+        runtime.sleep(RETRY_DELAY).await;
     }
     broker.set_slave_view(SlaveView::default());
     serves.send_replace(true);
@@ -313,7 +314,7 @@ impl LogCompletion {
                 }
                 return;
             }
-            runtime.sleep(LOOK).await;
+            runtime.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -331,7 +332,7 @@ impl LogCompletion {
                      its messages. Start a name server, or correct namesrvAddr"
                 );
             }
-            runtime.sleep(LOOK).await;
+            runtime.sleep(POLL_INTERVAL).await;
             let lacks = self.slaves.look(store, &self.root).await;
             if lacks != Some(MissingLog::Unknown) {
                 // A name server that has lost its disk may not know a slave that has connected here.
@@ -449,7 +450,7 @@ impl LogCompletion {
             runtime.spawn_blocking(move |_| last_run.set(true)).await?;
             store.flushed(to).await?;
             while store.dispatched() < to {
-                runtime.sleep(LOOK).await;
+                runtime.sleep(POLL_INTERVAL).await;
             }
             tables::complete_from(&self.shared, addr, survey.is_skua).await?;
             block_in_place(|| runtime.disk().remove(&self.root.join(FILL_MARKER_FILE)))?;

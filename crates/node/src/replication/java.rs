@@ -14,7 +14,7 @@ use super::survey::survey;
 use crate::runtime::Runtime;
 
 /// The time limit of one answer, in milliseconds.
-const CALL_MS: u64 = 3000;
+const RPC_TIMEOUT_MS: u64 = 3000;
 
 /// Reads a range from the replication port at `addr`, as a slave would. Times out if the log does
 /// not have the range.
@@ -28,7 +28,8 @@ pub(crate) async fn read_log(
         // a record's size, which is 0 below 16 MiB.
         let mut bytes = vec![0; usize::from(range.start == 0)];
         let mut at = range.start.max(1);
-        let connected = runtime.network().connect(addr, Duration::from_millis(CALL_MS)).await;
+        let connected =
+            runtime.network().connect(addr, Duration::from_millis(RPC_TIMEOUT_MS)).await;
         let (mut stream, _) = connected.map_err(io::Error::other)?;
         stream.write_u64(at).await?;
         stream.flush().await?;
@@ -42,7 +43,7 @@ pub(crate) async fn read_log(
         }
         Ok(bytes)
     };
-    runtime.timeout(Duration::from_millis(CALL_MS), read).await?
+    runtime.timeout(Duration::from_millis(RPC_TIMEOUT_MS), read).await?
 }
 
 /// Fails unless the master at `ha` has the end of the log `own`. `address` is the master's address
@@ -59,7 +60,7 @@ pub(super) async fn compare(
     let client = runtime.client();
     // Equal bytes are enough to follow, so replication needs no answer from this port.
     if let Some(address) = address
-        && let Ok(log) = survey(&client, &address, CALL_MS).await
+        && let Ok(log) = survey(&client, &address, RPC_TIMEOUT_MS).await
     {
         if log.is_skua {
             return Err(LinkError::LateHello.into());

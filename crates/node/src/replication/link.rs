@@ -12,7 +12,7 @@ use super::Shared;
 use crate::runtime::Stream;
 
 /// The time limit for connecting.
-const CONNECT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +29,7 @@ pub(super) enum End {
     Own(#[from] skua_store::ReadError),
     #[error("not flushed: {0}")]
     Flush(#[from] skua_store::FlushError),
-    #[error("cannot connect within {} s", CONNECT.as_secs())]
+    #[error("cannot connect within {} s", CONNECT_TIMEOUT.as_secs())]
     Late,
     #[error("cannot find the address of {0}: {1}")]
     NoAddress(String, String),
@@ -46,7 +46,7 @@ pub(super) async fn connect(
     shared: &Shared,
     addr: &str,
 ) -> Result<(Box<dyn Stream>, SocketAddr), End> {
-    shared.runtime.network().connect(addr, CONNECT).await.map_err(|error| match error {
+    shared.runtime.network().connect(addr, CONNECT_TIMEOUT).await.map_err(|error| match error {
         DialError::Lookup(why) => End::NoAddress(addr.to_owned(), why.to_string()),
         DialError::Connect(error) => error.into(),
         DialError::Late => End::Late,

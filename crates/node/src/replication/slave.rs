@@ -38,7 +38,7 @@ const RECORD_LEN_MAX: u64 = 256 << 20;
 /// Before a slave replaces its log, this part of the log's length must be free in addition (1/8).
 const REFILL_HEADROOM_DIVISOR: u64 = 8;
 /// How long a slave whose log was not truncated waits before it checks again.
-const LOOK_AGAIN: Duration = Duration::from_secs(30);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) async fn follow(
     shared: Arc<Shared>,
@@ -166,7 +166,7 @@ impl Slave {
             return Cut::Refused(None);
         }
         if let Some((at, why)) = &self.refused_cut
-            && runtime.elapsed(*at) < LOOK_AGAIN
+            && runtime.elapsed(*at) < RECHECK_INTERVAL
         {
             return Cut::Refused(Some(why.clone()));
         }

@@ -16,7 +16,7 @@ use crate::known_master::KnownMaster;
 /// How often a Java master's tables are copied (Java: `BrokerController.initializeBrokerScheduledTasks`).
 const METADATA_SYNC_INTERVAL: Duration = Duration::from_secs(3);
 /// How often offsets that were committed at this slave are sent to a Skua master.
-const COMMITS: Duration = Duration::from_millis(500);
+const OFFSET_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// How long copied tables wait for their messages. Newer tables would have to wait even longer.
 const LOG_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a slave checks whether its log has the messages that an answer refers to.
@@ -52,7 +52,10 @@ pub(super) async fn keep_in_step(
                     }
                 }
                 let is_idle = told.is_java && addr.is_some() && was_well;
-                shared.runtime.sleep(if is_idle { METADATA_SYNC_INTERVAL } else { COMMITS }).await;
+                shared
+                    .runtime
+                    .sleep(if is_idle { METADATA_SYNC_INTERVAL } else { OFFSET_SYNC_INTERVAL })
+                    .await;
             }
         };
         tokio::select! {

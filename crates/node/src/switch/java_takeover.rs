@@ -29,7 +29,7 @@ use skua_protocol::{Command, PhysicalOffset, json};
 use skua_store::Store;
 use tokio::sync::watch;
 
-use super::{AGAIN, ANSWER_MS, NEAR, PairSteps, RETRY_TIMEOUT};
+use super::{LAG_BYTES_MAX, PairSteps, RESPONSE_TIMEOUT_MS, RETRY_DELAY, RETRY_TIMEOUT};
 use crate::elector::controller::Elections;
 use crate::name_servers::NameServers;
 use crate::role::{HandoverError, RoleChanger};
@@ -121,7 +121,7 @@ impl JavaTakeover<'_> {
         // A controller may have elected another broker, which must register too.
         let replaced = async {
             while !self.role.broker.is_master() && !has_left().await {
-                self.runtime.sleep(AGAIN).await;
+                self.runtime.sleep(RETRY_DELAY).await;
             }
         };
         let _ = self.runtime.timeout(JAVA_REGISTRATION_TIMEOUT, replaced).await;
@@ -146,7 +146,7 @@ impl JavaTakeover<'_> {
     /// Moves the clients here, lets their requests wait, and copies the tables.
     async fn prepare(&self, catch_up: Duration, refresh: Duration) -> Result<Prepared, String> {
         let (runtime, broker) = (self.runtime, &self.role.broker);
-        self.repeat(catch_up, AGAIN, || self.check_near()).await?;
+        self.repeat(catch_up, RETRY_DELAY, || self.check_near()).await?;
         broker.forward_to_master();
         broker.set_takeover(Some(Takeover::Forwarding)).await;
         self.slaves_in_routes().await?;
@@ -205,7 +205,7 @@ impl JavaTakeover<'_> {
         if !self.role.broker.is_connected_to_java_master() {
             return Err("this slave does not follow a master of RocketMQ".to_owned());
         }
-        if held.saturating_add(NEAR) < end {
+        if held.saturating_add(LAG_BYTES_MAX) < end {
             return Err(format!("the slave has the log up to {held}, not up to {end}"));
         }
         match self.elections {
@@ -219,7 +219,8 @@ impl JavaTakeover<'_> {
         let name = &self.role.broker.unregistration().broker_name;
         let members = |addr: String| async move {
             let asked = GetBrokerClusterInfo {};
-            let answer = self.client.request_with_body(&addr, &asked, "", ANSWER_MS).await;
+            let answer =
+                self.client.request_with_body(&addr, &asked, "", RESPONSE_TIMEOUT_MS).await;
             let info = answer.map_err(|error| error.to_string()).and_then(|((), body)| {
                 json::from_trusted::<ClusterInfo>(&body).map_err(|error| error.to_string())
             });
@@ -259,7 +260,7 @@ impl JavaTakeover<'_> {
     /// The master's `brokerRole`, and its `transientStorePoolEnable`.
     async fn masters_keys(&self) -> Result<(BrokerRole, bool), String> {
         let (master, asked) = (&self.master, GetBrokerConfig {});
-        let answer = self.client.call(master, Command::request(&asked), ANSWER_MS).await;
+        let answer = self.client.call(master, Command::request(&asked), RESPONSE_TIMEOUT_MS).await;
         let keys = Properties::parse(&answer.map_err(|error| error.to_string())?.body, master);
         let value = |key| keys.iter().find(|entry| entry.key == key).map(|entry| &*entry.value);
         let has_buffer = value("transientStorePoolEnable") == Some("true");
@@ -290,7 +291,7 @@ impl JavaTakeover<'_> {
         let progress = self.tables().copy().await.map_err(|error| error.to_string())?;
         let mut end = progress.log_end.0;
         if has_buffer {
-            end = self.repeat(FINAL_SYNC_TIMEOUT, AGAIN, || self.final_end()).await?;
+            end = self.repeat(FINAL_SYNC_TIMEOUT, RETRY_DELAY, || self.final_end()).await?;
         }
         self.role.wait_until(FINAL_SYNC_TIMEOUT, || self.store.appended().0 >= end).await;
         let applied = self.runtime.spawn_blocking(move |runtime| progress.apply(runtime.now()));
@@ -313,7 +314,7 @@ impl JavaTakeover<'_> {
             return leads.then_some(end).ok_or(HandoverError::NothingDone(cause));
         }
         self.demote_master().await?;
-        let end = self.repeat(RETRY_TIMEOUT, AGAIN, || self.final_end()).await;
+        let end = self.repeat(RETRY_TIMEOUT, RETRY_DELAY, || self.final_end()).await;
         let end = PhysicalOffset(end.map_err(HandoverError::Unknown)?);
         if !self.role.wait_until(RETRY_TIMEOUT, || self.store.appended() >= end).await {
             let (held, end) = (self.store.appended().0, end.0);
@@ -346,7 +347,7 @@ impl JavaTakeover<'_> {
         };
         let slaves = slaves.iter().filter(|_| self.elections.is_none());
         join_all(slaves.map(|slave| async {
-            if let Err(error) = self.client.request(slave, &invitation, ANSWER_MS).await {
+            if let Err(error) = self.client.request(slave, &invitation, RESPONSE_TIMEOUT_MS).await {
                 tracing::warn!(%error, "a slave follows only after its next registration");
             }
         }))

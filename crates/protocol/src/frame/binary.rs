@@ -21,7 +21,7 @@ const CODES_TRUNCATED: std::ops::RangeInclusive<i32> = 3442..=3543;
 /// write twice never have more fields.
 const LINEAR_DUPLICATE_CHECK_MAX: usize = 64;
 /// The first capacity for fields. A send has fourteen, and more than sixteen are rare.
-const FIELDS_EXPECTED: usize = 16;
+const FIELDS_INITIAL_CAPACITY: usize = 16;
 
 pub(crate) fn decode(mut header: &[u8]) -> Result<Command, HeaderError> {
     let all = header.len();
@@ -45,7 +45,7 @@ pub(crate) fn decode(mut header: &[u8]) -> Result<Command, HeaderError> {
         need(header, all, "fields", fields_len)?;
         let mut rest = &header[..fields_len];
         if fields_len > 0 {
-            fields = Fields::with_room(FIELDS_EXPECTED, fields_len);
+            fields = Fields::with_room(FIELDS_INITIAL_CAPACITY, fields_len);
         }
         let mut seen = Seen::default();
         while !rest.is_empty() {

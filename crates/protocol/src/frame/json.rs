@@ -17,10 +17,10 @@ use crate::header::{FIELDS_MAX, HeaderError};
 use crate::search::first_of;
 
 /// The deepest nesting of a value under an unknown key.
-const DEPTH_MAX: usize = 32;
+const NESTING_DEPTH_MAX: usize = 32;
 
 /// The first capacity for fields. A send has fourteen, and more than sixteen are rare.
-const FIELDS_EXPECTED: usize = 16;
+const FIELDS_INITIAL_CAPACITY: usize = 16;
 
 /// The content of a header. Texts are positions in the header or in `own`.
 struct Parsed {
@@ -97,7 +97,7 @@ fn read_any(text: &str) -> Result<Parsed, HeaderError> {
                         return Err(HeaderError::TooManyFields);
                     }
                     if spans.is_empty() {
-                        spans.reserve_exact(FIELDS_EXPECTED);
+                        spans.reserve_exact(FIELDS_INITIAL_CAPACITY);
                     }
                     spans.push((name, value));
                     Ok(())
@@ -347,8 +347,8 @@ impl<'a> Scanner<'a> {
 
     /// Skips one value of any kind.
     fn skip(&mut self, depth: usize) -> Result<(), HeaderError> {
-        if depth == DEPTH_MAX {
-            return Err(HeaderError::TooDeep { max: DEPTH_MAX });
+        if depth == NESTING_DEPTH_MAX {
+            return Err(HeaderError::TooDeep { max: NESTING_DEPTH_MAX });
         }
         match self.next() {
             Some(b'"') => self.string().map(drop),
@@ -504,7 +504,7 @@ mod tests {
             assert_eq!(read(text).unwrap_err().to_string(), message, "{text}");
         }
         let deep = format!("{{\"x\":{}", "[".repeat(100_000));
-        assert_eq!(read(&deep).unwrap_err(), HeaderError::TooDeep { max: DEPTH_MAX });
+        assert_eq!(read(&deep).unwrap_err(), HeaderError::TooDeep { max: NESTING_DEPTH_MAX });
         let many: Vec<_> = (0..=FIELDS_MAX).map(|n| format!("\"{n}\":\"\"")).collect();
         let many = format!("{{\"extFields\":{{{}}}}}", many.join(","));
         assert_eq!(read(&many).unwrap_err(), HeaderError::TooManyFields);

@@ -138,8 +138,8 @@ impl Value<'_> {
 
 /// Shortens long values, so that they cannot fill logs and remarks.
 fn shortened(value: &str) -> String {
-    const SHOWN_MAX: usize = 100;
-    match value.char_indices().nth(SHOWN_MAX) {
+    const ERROR_EXCERPT_LEN_MAX: usize = 100;
+    match value.char_indices().nth(ERROR_EXCERPT_LEN_MAX) {
         Some((end, _)) => format!("{}…", &value[..end]),
         None => value.to_owned(),
     }

@@ -9,8 +9,8 @@
 use super::RecordError;
 use crate::properties::{PROPERTIES_LEN_MAX, Properties};
 
-const HEAD_LEN: usize = 5 * 4;
-const ITEM_LEN_MIN: usize = HEAD_LEN + 2;
+const HEADER_LEN: usize = 5 * 4;
+const ITEM_LEN_MIN: usize = HEADER_LEN + 2;
 
 /// One message of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl<'a> BatchItems<'a> {
         let body_end = usize::try_from(body_len)
             .ok()
             .filter(|&body_len| body_len <= len - ITEM_LEN_MIN)
-            .map(|body_len| HEAD_LEN + body_len)
+            .map(|body_len| HEADER_LEN + body_len)
             .ok_or_else(|| bad("body", i64::from(body_len)))?;
         let properties_len = i16::from_be_bytes([self.0[body_end], self.0[body_end + 1]]);
         let properties = body_end + 2..len;
@@ -62,7 +62,7 @@ impl<'a> BatchItems<'a> {
         }
         let item = BatchItem {
             flag,
-            body: &self.0[HEAD_LEN..body_end],
+            body: &self.0[HEADER_LEN..body_end],
             properties: Properties::new(&self.0[properties]),
         };
         self.0 = &self.0[len..];

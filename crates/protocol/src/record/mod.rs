@@ -63,9 +63,9 @@ pub(crate) const FLAG_COMPRESSION_ZLIB: i32 = 0x300;
 /// The longest topic whose length fits into one signed byte.
 pub(crate) const TOPIC_LEN_V1_MAX: usize = i8::MAX as usize;
 
-const SIZE_AT: usize = 0;
-const MAGIC_AT: usize = SIZE_AT + 4;
-const BODY_CRC_POSITION: usize = MAGIC_AT + 4;
+const SIZE_POSITION: usize = 0;
+const MAGIC_POSITION: usize = SIZE_POSITION + 4;
+const BODY_CRC_POSITION: usize = MAGIC_POSITION + 4;
 const QUEUE_ID_POSITION: usize = BODY_CRC_POSITION + 4;
 const FLAG_POSITION: usize = QUEUE_ID_POSITION + 4;
 const QUEUE_OFFSET_POSITION: usize = FLAG_POSITION + 4;

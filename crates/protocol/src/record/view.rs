@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use super::{
     BODY_CRC_POSITION, BORN_HOST_POSITION, BORN_TIMESTAMP_POSITION, FLAG_BORN_HOST_V6,
-    FLAG_POSITION, FLAG_STORE_HOST_V6, MAGIC_AT, MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, Offsets,
-    PHYSICAL_OFFSET_POSITION, QUEUE_ID_POSITION, QUEUE_OFFSET_POSITION, RecordError, SIZE_AT,
-    SYS_FLAG_POSITION, body_crc, tags_code,
+    FLAG_POSITION, FLAG_STORE_HOST_V6, MAGIC_END_OF_FILE, MAGIC_POSITION, MAGIC_V1, MAGIC_V2,
+    Offsets, PHYSICAL_OFFSET_POSITION, QUEUE_ID_POSITION, QUEUE_OFFSET_POSITION, RecordError,
+    SIZE_POSITION, SYS_FLAG_POSITION, body_crc, tags_code,
 };
 use crate::properties::{Properties, TAGS};
 use crate::units::Millis;
@@ -30,8 +30,8 @@ pub enum Peek {
 #[inline]
 pub fn next(bytes: &[u8]) -> Result<Peek, RecordError> {
     let Some(head) = bytes.first_chunk::<8>() else { return Ok(Peek::Empty) };
-    let size = read_i32(head, SIZE_AT);
-    let magic = read_u32(head, MAGIC_AT);
+    let size = read_i32(head, SIZE_POSITION);
+    let magic = read_u32(head, MAGIC_POSITION);
     if size == 0 && magic == 0 {
         return Ok(Peek::Empty);
     }
@@ -94,7 +94,7 @@ impl<'a> Record<'a> {
         part("the fixed part", 0, offsets.body as i64)?;
         let body = part("body", offsets.body, i64::from(read_i32(bytes, offsets.body_len)))?;
 
-        let topic_start = if read_u32(bytes, MAGIC_AT) == MAGIC_V2 {
+        let topic_start = if read_u32(bytes, MAGIC_POSITION) == MAGIC_V2 {
             part("the topic's length", body.end, 2)?;
             let length = i16::from_be_bytes([bytes[body.end], bytes[body.end + 1]]);
             (body.end + 2, i64::from(length))

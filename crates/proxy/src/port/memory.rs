@@ -44,7 +44,7 @@ const LAST_CHUNK_LEN_MAX: usize = 64;
 const REQUEST_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const PROGRESS_BYTES_MIN: usize = 4096;
 /// How soon connections are looked through again after none gave way.
-const LOOK_AGAIN_MS: u64 = 100;
+const EVICTION_SCAN_INTERVAL_MS: u64 = 100;
 
 /// All connections of the port.
 pub(crate) struct Connections {
@@ -143,7 +143,7 @@ impl Connections {
             let parts = open.values().map(|one| one.part(1, one.id));
             let gone = give_way(parts, room(open.len() as u64));
             if gone.first().is_none_or(|first| first.holder == holder) {
-                *refused = Some((now + LOOK_AGAIN_MS, holder));
+                *refused = Some((now + EVICTION_SCAN_INTERVAL_MS, holder));
                 return None;
             }
             tracing::warn!(closed = gone.len(), holder = %gone[0].holder, "gRPC connections closed for others");

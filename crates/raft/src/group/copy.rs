@@ -16,9 +16,9 @@ use crate::frame::{Body, Chunk, Head, Offer};
 use crate::index::Base;
 
 /// Milliseconds without an answer before the member asks for a piece again.
-const ASK_MS: i64 = 500;
+const REQUEST_RETRY_INTERVAL_MS: i64 = 500;
 /// The most topics that one tick looks at in an [`EndedQueueScan`].
-const TOPICS_AT_ONCE: usize = 64;
+const TOPICS_PER_STEP: usize = 64;
 /// Milliseconds without a request before the leader makes the member a new offer.
 const SNAPSHOT_IDLE_TIMEOUT_MS: i64 = 3000;
 
@@ -313,7 +313,7 @@ impl Group {
         let mut done = Vec::new();
         for (id, outgoing) in &mut self.outgoing {
             let Some(scan) = &mut outgoing.scan else { continue };
-            for _ in 0..TOPICS_AT_ONCE {
+            for _ in 0..TOPICS_PER_STEP {
                 let Some(topic) = scan.left.pop() else { break };
                 let min = PhysicalOffset(scan.min);
                 scan.ended.extend(block_in_place(|| self.store.ended_queues(&topic, min))?);
@@ -336,7 +336,7 @@ impl Group {
         if !is_copying {
             self.copying = None;
         } else if let Some(copying) = &self.copying
-            && self.now.since(copying.asked) >= ASK_MS
+            && self.now.since(copying.asked) >= REQUEST_RETRY_INTERVAL_MS
         {
             self.request_next()?;
         }

@@ -11,7 +11,7 @@ use crate::cut;
 use crate::error::{ChangeError, GroupError};
 use crate::log::DataHeader;
 use crate::members::Change;
-use crate::options::{ADDRESS_MAX, PEERS_MAX, PeerId};
+use crate::options::{ADDRESS_LEN_MAX, PEERS_MAX, PeerId};
 
 /// The most bytes that a learner may lag when it gets the vote.
 const PROMOTE_LAG_BYTES_MAX: u64 = 4 << 20;
@@ -231,7 +231,7 @@ impl Group {
         match change {
             Change::AddLearner(peer) => {
                 let address = &peer.address;
-                if id == 0 || address.is_empty() || address.len() > ADDRESS_MAX {
+                if id == 0 || address.is_empty() || address.len() > ADDRESS_LEN_MAX {
                     return Err(ChangeError::Invalid(format!("invalid peer address {address:?}")));
                 }
                 if members.ids().count() >= PEERS_MAX {

@@ -28,7 +28,7 @@ use crate::error::GroupError;
 use crate::frame::{Body, Head, LastIncarnation};
 
 /// Milliseconds between two questions.
-const ASK_MS: i64 = 100;
+const REQUEST_RETRY_INTERVAL_MS: i64 = 100;
 /// The time for which a member asks if nothing seems to be lost.
 const INCARNATION_QUERY_TIMEOUT_MS: i64 = 10_000;
 /// The time for which a member that has lost its store waits for answers before it follows a
@@ -56,7 +56,7 @@ pub(super) struct LostStoreCheck {
 
 impl LostStoreCheck {
     pub(crate) fn after(previous: u64) -> Self {
-        Self { previous, asked: -ASK_MS, answers: BTreeMap::new() }
+        Self { previous, asked: -REQUEST_RETRY_INTERVAL_MS, answers: BTreeMap::new() }
     }
 
     pub(crate) fn forget(&mut self, peer: u64) {
@@ -119,7 +119,7 @@ impl Group {
     pub(super) fn ask_last_incarnations(&mut self) {
         let suspect = self.log.lock().state.suspect;
         let age = self.age();
-        if age - self.lost_store_check.asked < ASK_MS
+        if age - self.lost_store_check.asked < REQUEST_RETRY_INTERVAL_MS
             || (age >= INCARNATION_QUERY_TIMEOUT_MS && !suspect)
         {
             return;
@@ -196,7 +196,7 @@ impl Group {
             // The clock was set back.
             state.incarnation = known + 1;
             self.lost_store_check.answers.clear();
-            self.lost_store_check.asked = -ASK_MS;
+            self.lost_store_check.asked = -REQUEST_RETRY_INTERVAL_MS;
         }
         drop(log);
         self.distrust_store()

@@ -18,7 +18,7 @@ use crate::options::PeerId;
 const DISK_FULL_TTL_MS: i64 = 10_000;
 /// A successor must have been heard within this many milliseconds, and must lag by at most this
 /// many bytes.
-const HEARD_MS: i64 = 2000;
+const LAST_CONTACT_MS_MAX: i64 = 2000;
 const LAG_BYTES_MAX: u64 = 1 << 20;
 
 /// Priorities in an election.
@@ -89,8 +89,9 @@ impl Group {
             let end = log.index.end_of(matched).ok()??;
             (matched > 0).then(|| log.index.end().saturating_sub(end))
         };
-        let is_heard =
-            |id: u64| self.heard.get(&id).is_some_and(|heard| self.now.since(heard.at) < HEARD_MS);
+        let is_heard = |id: u64| {
+            self.heard.get(&id).is_some_and(|heard| self.now.since(heard.at) < LAST_CONTACT_MS_MAX)
+        };
         let others = log.state.members.voters.iter().filter(|id| **id != self.options.id.0);
         let can_lead =
             others.filter(|id| is_heard(**id) && !self.lacks_space(**id) && !self.is_leaving(**id));

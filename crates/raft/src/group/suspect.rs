@@ -15,7 +15,7 @@ use crate::frame::Body;
 use crate::status::Role;
 
 /// Milliseconds between two questions.
-const ASK_MS: i64 = 200;
+const REQUEST_RETRY_INTERVAL_MS: i64 = 200;
 
 /// The entry that the log must reach before the member has caught up, or votes again.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Group {
         let now = self.now;
         match &mut self.target {
             Some(target) if (target.leader, target.term) == (leader, term) => {
-                if target.last.is_some() || now.since(target.asked) < ASK_MS {
+                if target.last.is_some() || now.since(target.asked) < REQUEST_RETRY_INTERVAL_MS {
                     return;
                 }
                 target.asked = now;

@@ -147,11 +147,11 @@ impl Group {
 }
 
 /// The longest time from an answer to its arrival.
-const ANSWER_MS: i64 = 5;
+const RESPONSE_LATENCY_MS_MAX: i64 = 5;
 /// Progress is saved and copied within this time, and no fault lasts longer than twice that.
-const SETTLED_MS: i64 = 15_000;
+const SETTLE_TIME_MS: i64 = 15_000;
 /// The longest time until a request without an answer has its effect.
-const ON_THE_WAY_MS: i64 = 40_000;
+const IN_FLIGHT_MS_MAX: i64 = 40_000;
 
 /// Until when resets of offsets may have had their effect.
 #[derive(Default)]
@@ -325,7 +325,7 @@ impl Checker {
             What::LockShared { brokers } => {
                 self.found.push(Violation::TwoMasters { brokers: brokers.clone() });
             }
-            What::ServiceBack { ms } if *ms > promises::SERVICE_BACK_MS => {
+            What::ServiceBack { ms } if *ms > promises::RECOVERY_TIMEOUT_MS => {
                 self.found.push(Violation::SlowReturn { ms: *ms });
             }
             What::ClockSet { machine, error_ms } => {
@@ -339,7 +339,7 @@ impl Checker {
                 if *is_done {
                     (reset.done, reset.unanswered) = (reset.done.max(at), 0);
                 } else {
-                    (reset.done, reset.unanswered) = (reset.last_effect(), at + ON_THE_WAY_MS);
+                    (reset.done, reset.unanswered) = (reset.last_effect(), at + IN_FLIGHT_MS_MAX);
                 }
             }
             What::TopicDeletion { topic, is_done: false } => {
@@ -410,7 +410,7 @@ impl Checker {
             // A process flushes nothing while its disk stalls.
             let stalled = |&(from, to): &(i64, i64)| (to.min(end) - from.max(start)).max(0);
             if end - start - self.stalls.iter().map(stalled).sum::<i64>()
-                > promises::FLUSHED_WITHIN_MS
+                > promises::FLUSH_DELAY_MS_MAX
             {
                 break;
             }
@@ -507,7 +507,7 @@ impl Checker {
         let (Kind::Delayed(ms) | Kind::Timer(ms)) = message.kind else { return };
         // The first delivery was between its time and the consumer's pull.
         let due = (message.first_sent + ms).min(first_at);
-        let near = (due - 2 * SETTLED_MS).max(1)..first_at + SETTLED_MS;
+        let near = (due - 2 * SETTLE_TIME_MS).max(1)..first_at + SETTLE_TIME_MS;
         let is_near = |(_, disruption): &(String, i64)| near.contains(disruption);
         // A clock that is set back can make the timer rebuild its files (`wrong-clock.md`).
         let may_rebuild = matches!(message.kind, Kind::Timer(_))
@@ -523,7 +523,7 @@ impl Checker {
     fn is_kept_by(&self, other: &str, (machine, cut): (&str, i64), at: i64) -> bool {
         let mut starts = self.starts.iter().filter(|(name, start)| name == machine && *start > cut);
         let Some(&(_, start)) = starts.next() else { return false };
-        let until = start + promises::ASKS_FOR_MS;
+        let until = start + promises::SLAVE_QUERY_TIMEOUT_MS;
         let is_well = |name: &str, from: i64| {
             let mut disruptions = self.disruptions.iter().filter(|(of, _)| of == name);
             !disruptions.any(|&(_, disruption)| disruption > from && disruption <= until)
@@ -537,7 +537,7 @@ impl Checker {
             && self.power_cuts.is_empty()
             && self.emptied.is_empty();
         let removes = |&(from, to, is_promotion): &(i64, i64, bool)| {
-            (from..=to + ANSWER_MS).contains(&at) && !(is_promotion && slave_has_all)
+            (from..=to + RESPONSE_LATENCY_MS_MAX).contains(&at) && !(is_promotion && slave_has_all)
         };
         if self.removals.iter().any(removes) {
             return true;
@@ -562,7 +562,7 @@ impl Checker {
                     from = from.min(stalls - window);
                 }
             }
-            from <= at && at <= cut + ANSWER_MS
+            from <= at && at <= cut + RESPONSE_LATENCY_MS_MAX
         };
         let machines: BTreeSet<_> =
             self.power_cuts.iter().filter(takes).map(|(machine, ..)| machine).collect();

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 /// Milliseconds after a partition within which a send must be acknowledged.
-pub(crate) const SERVICE_BACK_MS: i64 = 5000;
+pub(crate) const RECOVERY_TIMEOUT_MS: i64 = 5000;
 
 /// Milliseconds for which a master that starts after a power cut asks its slave.
-pub(crate) const ASKS_FOR_MS: i64 = 5000;
+pub(crate) const SLAVE_QUERY_TIMEOUT_MS: i64 = 5000;
 
 /// The machines that have an acknowledged message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Promises {
     /// The promises of `flushDiskType=ASYNC_FLUSH`. Messages that were not flushed yet may be lost.
     pub(crate) fn async_flush() -> Self {
         Self {
-            lost_before_power_cut_ms: Some(FLUSHED_WITHIN_MS),
+            lost_before_power_cut_ms: Some(FLUSH_DELAY_MS_MAX),
             copies: Copies::One,
             shows_only_durable: false,
             ordered_groups: BTreeSet::new(),
@@ -55,4 +55,4 @@ impl Promises {
 }
 
 /// The value of `flushIntervalCommitLog`, and 50 ms because a thread may run a little late.
-pub(crate) const FLUSHED_WITHIN_MS: i64 = 550;
+pub(crate) const FLUSH_DELAY_MS_MAX: i64 = 550;

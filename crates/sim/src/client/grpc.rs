@@ -11,16 +11,16 @@ use skua_grpc::proto::{
     SystemProperties,
 };
 
-use super::push::FAILS_MAX;
+use super::push::CONSUME_FAILURES_MAX;
 use super::{Client, TIMEOUT_MS, body_of, pop, producer};
 use crate::grpc;
 use crate::history::{Kind, MessageId, What};
 
 /// The default of `maxAttempts` in the official producers.
-const ATTEMPTS: u32 = 3;
-const POLL_S: i64 = 5;
+const SEND_ATTEMPTS: u32 = 3;
+const LONG_POLL_SECONDS: i64 = 5;
 /// The proxy accepts no shorter invisible time.
-const INVISIBLE_S: i64 = 10;
+const INVISIBLE_SECONDS: i64 = 10;
 
 pub fn named(name: &str) -> Option<Resource> {
     Some(Resource { name: name.to_owned(), ..Resource::default() })
@@ -82,7 +82,7 @@ pub(crate) async fn produce(
     while !stops.get() {
         let (message, (topic, _)) = (numbers.next(), world.pick(&habits.topics));
         let kind = world.pick(&habits.kinds);
-        for _ in 0..ATTEMPTS {
+        for _ in 0..SEND_ATTEMPTS {
             // The proxy chooses the queue.
             history.note(What::Sends { message, topic: topic.clone(), queue: -1, kind });
             match send(&client, &topic, message, kind, TIMEOUT_MS).await {
@@ -121,7 +121,7 @@ pub(crate) async fn receive(
         batch_size: 1 + client.world.below(32) as i32,
         ..ReceiveMessageRequest::default()
     };
-    request.invisible_duration.get_or_insert_default().seconds = INVISIBLE_S;
+    request.invisible_duration.get_or_insert_default().seconds = INVISIBLE_SECONDS;
     request.long_polling_timeout.get_or_insert_default().seconds = poll_s;
     let timeout_ms = poll_s * 1000 + TIMEOUT_MS;
     let parts: Vec<ReceiveMessageResponse> =
@@ -155,7 +155,7 @@ pub(crate) async fn consume(
     // A new group starts at each broker with the first receive there.
     let mut served = 0;
     loop {
-        let poll_s = if served < brokers { 0 } else { POLL_S };
+        let poll_s = if served < brokers { 0 } else { LONG_POLL_SECONDS };
         let nth = if served < brokers { served } else { world.below(brokers as u64) as usize };
         let Some(messages) = receive(&client, group, &queues[nth], poll_s).await else {
             world.pause(1000).await;
@@ -173,7 +173,8 @@ pub(crate) async fn consume(
             let Some(id) = client.note_body(group, &message.body, position, is_retry) else {
                 continue;
             };
-            let may_fail = habits.forgets_one_in > 0 && system.delivery_attempt <= Some(FAILS_MAX);
+            let may_fail =
+                habits.forgets_one_in > 0 && system.delivery_attempt <= Some(CONSUME_FAILURES_MAX);
             if may_fail && world.one_in(habits.forgets_one_in) {
                 continue;
             }

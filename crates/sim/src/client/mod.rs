@@ -28,7 +28,7 @@ use link::{Link, Route};
 /// Milliseconds that the official clients wait for most answers.
 pub(crate) const TIMEOUT_MS: i64 = 3000;
 /// Milliseconds between two heartbeats.
-pub(crate) const HEARTBEAT_EVERY_MS: i64 = 30_000;
+pub(crate) const HEARTBEAT_INTERVAL_MS: i64 = 30_000;
 
 /// The parts that every client has.
 pub struct Client {

@@ -12,7 +12,7 @@ use super::{Client, TIMEOUT_MS};
 const TOPIC: &str = "Nasty";
 const GROUP: &str = "GNasty";
 
-const REQUESTS: [RequestCode; 16] = [
+const REQUEST_CODES: [RequestCode; 16] = [
     RequestCode::SendMessageV2,
     RequestCode::SendMessage,
     RequestCode::PullMessage,
@@ -32,7 +32,7 @@ const REQUESTS: [RequestCode; 16] = [
 ];
 
 /// The names of numeric fields in these requests, in both spellings.
-const NUMBERS: [&str; 26] = [
+const NUMERIC_FIELDS: [&str; 26] = [
     "queueId",
     "queueOffset",
     "maxMsgNums",
@@ -81,7 +81,7 @@ pub(crate) fn start(client: &Rc<Client>, stops: &Rc<Cell<bool>>) {
 fn request(client: &Client) -> Command {
     let world = &client.world;
     let mut fields = Fields::new();
-    for name in NUMBERS {
+    for name in NUMERIC_FIELDS {
         if !world.one_in(16) {
             let number = match world.below(8) {
                 0 => -1,
@@ -109,5 +109,5 @@ fn request(client: &Client) -> Command {
         fields.push(name, text);
     }
     let body = "?".repeat(world.below(200) as usize);
-    Command::raw_request(world.pick(&REQUESTS), fields).with_body(body)
+    Command::raw_request(world.pick(&REQUEST_CODES), fields).with_body(body)
 }

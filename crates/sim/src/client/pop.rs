@@ -13,12 +13,12 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, ResponseCode};
 
-use super::push::FAILS_MAX;
-use super::{Client, HEARTBEAT_EVERY_MS, TIMEOUT_MS};
+use super::push::CONSUME_FAILURES_MAX;
+use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS};
 use crate::history::{MessageId, What};
 use crate::planted::Planted;
 
-const POLL_MS: i64 = 15_000;
+const LONG_POLL_TIMEOUT_MS: i64 = 15_000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Habits {
@@ -59,7 +59,7 @@ pub(crate) fn start(client: &Rc<Client>, habits: &Habits) {
                     consumer.client.world.spawn(consumer.client.owner, popping);
                 }
             }
-            let pause = if has_begun { HEARTBEAT_EVERY_MS } else { 1000 };
+            let pause = if has_begun { HEARTBEAT_INTERVAL_MS } else { 1000 };
             consumer.client.world.pause(pause).await;
         }
     });
@@ -74,7 +74,7 @@ async fn pop(consumer: Rc<PopConsumer>, topic: String) {
             queue_id: -1,
             max_msg_nums: 1 + client.world.below(32) as i32,
             invisible_time: habits.invisible_ms,
-            poll_time: POLL_MS,
+            poll_time: LONG_POLL_TIMEOUT_MS,
             born_time: client.world.now().0,
             init_mode: 0,
             exp_type: Some("TAG".into()),
@@ -82,7 +82,7 @@ async fn pop(consumer: Rc<PopConsumer>, topic: String) {
             order: Some(false),
             attempt_id: None,
         });
-        match client.link.call(request, POLL_MS + 10_000).await {
+        match client.link.call(request, LONG_POLL_TIMEOUT_MS + 10_000).await {
             Ok(answer) if answer.code == ResponseCode::Success as i32 => {
                 let Ok(header) = answer.header::<PopMessageResponse>() else { continue };
                 let messages = Message::decode_all(&answer.body).unwrap_or_default();
@@ -122,7 +122,8 @@ impl PopConsumer {
                 client.history.note(What::Unknown { group: habits.group.clone(), text });
                 continue;
             };
-            let may_fail = habits.forgets_one_in > 0 && message.reconsume_times < FAILS_MAX;
+            let may_fail =
+                habits.forgets_one_in > 0 && message.reconsume_times < CONSUME_FAILURES_MAX;
             if may_fail && client.world.one_in(habits.forgets_one_in) {
                 if client.world.one_in(2) {
                     if client.link.route.site.planted == Some(Planted::PopsCountAsAcknowledged) {

@@ -14,11 +14,11 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, RequestCode};
 
-use super::{Client, HEARTBEAT_EVERY_MS, TIMEOUT_MS, body_of};
+use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS, body_of};
 use crate::history::{Kind, MessageId, What};
 
 /// The most attempts to send a message, as `retryTimesWhenSendFailed` says.
-const ATTEMPTS: u32 = 3;
+const SEND_ATTEMPTS: u32 = 3;
 
 /// The messages that a producer sends, and how fast.
 #[derive(Clone, Debug)]
@@ -72,7 +72,7 @@ pub(crate) fn start(
         let heartbeat = own.client.heartbeat_of_producer(&own.group);
         loop {
             own.client.beat(&heartbeat).await;
-            own.client.world.pause(HEARTBEAT_EVERY_MS).await;
+            own.client.world.pause(HEARTBEAT_INTERVAL_MS).await;
         }
     });
     let (own, stops) = (producer.clone(), stops.clone());
@@ -105,7 +105,7 @@ impl Producer {
         let (topic, queues) = world.pick(&self.habits.topics);
         let kind = world.pick(&self.habits.kinds);
         let mut queue = world.below(queues as u64) as i32;
-        for attempt in 1..=ATTEMPTS {
+        for attempt in 1..=SEND_ATTEMPTS {
             let sends = What::Sends { message, topic: topic.clone(), queue, kind };
             self.client.history.note(sends);
             let request = self.request(message, &topic, queue, kind);
@@ -130,7 +130,7 @@ impl Producer {
                 Err(no_answer) => no_answer.to_string(),
             };
             self.client.history.note(What::NotAcknowledged { message, why });
-            if attempt < ATTEMPTS {
+            if attempt < SEND_ATTEMPTS {
                 queue = (queue + 1) % queues;
             }
         }

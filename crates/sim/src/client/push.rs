@@ -17,23 +17,23 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
-use super::{Client, HEARTBEAT_EVERY_MS, TIMEOUT_MS};
+use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS};
 use crate::history::{MessageId, What};
 
-const REBALANCE_EVERY_MS: i64 = 20_000;
-const COMMIT_EVERY_MS: i64 = 5000;
+const REBALANCE_INTERVAL_MS: i64 = 20_000;
+const COMMIT_INTERVAL_MS: i64 = 5000;
 /// The most milliseconds for which the broker may delay its answer to a pull.
-const SUSPEND_MS: i64 = 15_000;
+const SUSPEND_TIMEOUT_MS: i64 = 15_000;
 const PULL_TIMEOUT_MS: i64 = 30_000;
 /// A message that has failed this many times counts as consumed.
-pub(crate) const FAILS_MAX: i32 = 3;
+pub(crate) const CONSUME_FAILURES_MAX: i32 = 3;
 /// The pause after a failed pull, in milliseconds.
-const AFTER_ERROR_MS: i64 = 3000;
+const PULL_RETRY_DELAY_MS: i64 = 3000;
 
 /// Response codes of the answers to pulls.
-const FOUND: i32 = ResponseCode::Success as i32;
-const NOTHING_NEW: i32 = ResponseCode::PullNotFound as i32;
-const NOTHING_WANTED: i32 = ResponseCode::PullRetryImmediately as i32;
+const PULL_FOUND: i32 = ResponseCode::Success as i32;
+const PULL_NO_NEW_MESSAGE: i32 = ResponseCode::PullNotFound as i32;
+const PULL_NO_MATCHED_MESSAGE: i32 = ResponseCode::PullRetryImmediately as i32;
 const OFFSET_MOVED: i32 = ResponseCode::PullOffsetMoved as i32;
 
 /// The behaviour of a consumer.
@@ -112,21 +112,21 @@ impl PushConsumer {
                     }
                 }
                 // A client that cannot start is started again.
-                let pause = if own.has_begun.get() { HEARTBEAT_EVERY_MS } else { 1000 };
+                let pause = if own.has_begun.get() { HEARTBEAT_INTERVAL_MS } else { 1000 };
                 own.client.world.pause(pause).await;
             }
         });
         let own = consumer.clone();
         world.spawn(owner, async move {
             loop {
-                own.client.world.pause(REBALANCE_EVERY_MS).await;
+                own.client.world.pause(REBALANCE_INTERVAL_MS).await;
                 own.rebalance().await;
             }
         });
         let own = consumer.clone();
         world.spawn(owner, async move {
             loop {
-                own.client.world.pause(COMMIT_EVERY_MS).await;
+                own.client.world.pause(COMMIT_INTERVAL_MS).await;
                 own.commit();
             }
         });
@@ -307,7 +307,7 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
             sys_flag: kind | PULL_SUSPEND | if commit.is_some() { PULL_COMMIT_OFFSET } else { 0 },
             subscription: is_pull.then(|| "*".into()),
             commit_offset: commit.unwrap_or(0),
-            suspend_timeout_millis: SUSPEND_MS,
+            suspend_timeout_millis: SUSPEND_TIMEOUT_MS,
             sub_version: consumer.since.0,
             ..PullMessage::default()
         });
@@ -316,11 +316,11 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
             return;
         }
         let Ok(answer) = answer else {
-            world.pause(AFTER_ERROR_MS).await;
+            world.pause(PULL_RETRY_DELAY_MS).await;
             continue;
         };
         let Ok(header) = answer.header::<PullMessageResponse>() else {
-            world.pause(AFTER_ERROR_MS).await;
+            world.pause(PULL_RETRY_DELAY_MS).await;
             continue;
         };
         let next = header.next_begin_offset;
@@ -329,7 +329,7 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
             consumer.client.history.note(What::OffsetMoved { group, queue, from, to: next });
         }
         match answer.code {
-            FOUND => {
+            PULL_FOUND => {
                 let messages = Message::decode_all(&answer.body).unwrap_or_default();
                 assigned.pulled_to.set(next);
                 let offsets = messages.iter().map(|message| message.queue_offset);
@@ -340,7 +340,7 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
                 let work = consume(consumer.clone(), queue.clone(), assigned.clone(), delivered);
                 world.spawn(consumer.client.owner, work);
             }
-            NOTHING_NEW | NOTHING_WANTED => {
+            PULL_NO_NEW_MESSAGE | PULL_NO_MATCHED_MESSAGE => {
                 assigned.pulled_to.set(next);
                 if assigned.in_work.borrow().is_empty() {
                     consumer.note_progress(&queue, &assigned);
@@ -360,7 +360,7 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
                 consumer.rebalance().await;
                 return;
             }
-            _ => world.pause(AFTER_ERROR_MS).await,
+            _ => world.pause(PULL_RETRY_DELAY_MS).await,
         }
     }
 }
@@ -379,7 +379,7 @@ async fn consume(
         client.world.sleep(client.world.between(0, habits.work_ms)).await;
         let fails = !habits.is_pull
             && habits.fails_one_in > 0
-            && message.reconsume_times < FAILS_MAX
+            && message.reconsume_times < CONSUME_FAILURES_MAX
             && client.world.one_in(habits.fails_one_in);
         if let Some(id) = *id {
             if fails {

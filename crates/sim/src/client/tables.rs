@@ -16,10 +16,10 @@ use skua_protocol::{Command, RequestCode, ResponseCode, json};
 use super::admin::topic_creation;
 use super::{Client, TIMEOUT_MS};
 use crate::history::{Table, What};
-use crate::world::START;
+use crate::world::START_TIME;
 
 /// The number of acknowledged changes that are watched.
-const WATCHED: usize = 4;
+const WATCHED_CHANGES_MAX: usize = 4;
 
 /// The last change of a name. Names are not used again, so a change without an answer does no harm.
 struct Change {
@@ -50,7 +50,7 @@ pub(crate) async fn change(
         {
             continue;
         }
-        let acknowledged = world.now().since(START);
+        let acknowledged = world.now().since(START_TIME);
         // A master that has acknowledged a change must know all earlier ones.
         for earlier in std::mem::take(&mut watched) {
             let found =
@@ -65,7 +65,7 @@ pub(crate) async fn change(
             client.history.note(What::ChangeUndone { table, change, acknowledged });
         }
         watched.push(Change { table, name, exists: old.is_none(), acknowledged });
-        if watched.len() > WATCHED {
+        if watched.len() > WATCHED_CHANGES_MAX {
             watched.remove(0);
         }
     }

@@ -21,7 +21,7 @@ use crate::world::channel::channel;
 /// The time limit of the official clients for a send.
 const TIMEOUT_MS: i64 = 3000;
 /// The number of queues of a producer's topic. Each has a sender of its own.
-const QUEUES: i32 = 4;
+const QUEUE_COUNT: i32 = 4;
 
 /// Sends all the time, and repeats no send.
 pub struct Producer {
@@ -52,7 +52,7 @@ impl Scenario {
         route_ms: i64,
         pause_ms: i64,
     ) -> Rc<Producer> {
-        master.create_topic(topic, QUEUES);
+        master.create_topic(topic, QUEUE_COUNT);
         let producer = Rc::new(Producer {
             sim: self.clone(),
             topic: topic.to_owned(),
@@ -60,10 +60,10 @@ impl Scenario {
             acknowledged: RefCell::default(),
             failures: RefCell::default(),
             is_halted: Cell::new(false),
-            senders: Cell::new(QUEUES),
+            senders: Cell::new(QUEUE_COUNT),
         });
         self.spawn(producer.clone().follow_master(self.first_name_server().addr(), route_ms));
-        (0..QUEUES).for_each(|queue| self.spawn(producer.clone().send_to(queue, pause_ms)));
+        (0..QUEUE_COUNT).for_each(|queue| self.spawn(producer.clone().send_to(queue, pause_ms)));
         producer.wait_sent(20);
         producer
     }
@@ -134,7 +134,7 @@ impl Producer {
     pub fn check(&self, broker: &Server) {
         self.halt();
         let acknowledged = self.acknowledged.borrow();
-        for queue in 0..QUEUES {
+        for queue in 0..QUEUE_COUNT {
             let own: Vec<_> = acknowledged.range((queue, 0)..(queue + 1, 0)).collect();
             let end = own.last().map_or(0, |((_, offset), _)| offset + 1);
             let stored = self.sim.wait_for("all acknowledged messages", || {
@@ -157,7 +157,7 @@ pub struct Transactor {
     halves: Cell<u32>,
 }
 
-const TRANSACTORS: &str = "transactors";
+const TRANSACTION_PRODUCER_GROUP: &str = "transactors";
 
 impl Scenario {
     pub fn transactor(&self) -> Rc<Transactor> {
@@ -174,7 +174,8 @@ impl Transactor {
     #[track_caller]
     pub fn prepare(&self, master: &Server, topic: &str, body: &str) {
         let id = self.halves.replace(self.halves.get() + 1);
-        let properties = format!("TRAN_MSG=true PGROUP={TRANSACTORS} UNIQ_KEY={id:032X}");
+        let properties =
+            format!("TRAN_MSG=true PGROUP={TRANSACTION_PRODUCER_GROUP} UNIQ_KEY={id:032X}");
         let mut half = message(topic, 0, body.to_owned(), &properties);
         // `f` is the short name of `sysFlag`.
         half.fields.set("f", FLAG_TRANSACTION_PREPARED.to_string());
@@ -191,7 +192,9 @@ impl Transactor {
         let pool = sim.pool(move |question| sender.send(question));
         let heartbeat = HeartbeatData {
             client_id: "transactor".to_owned(),
-            producer_data_set: vec![ProducerData { group_name: TRANSACTORS.to_owned() }],
+            producer_data_set: vec![ProducerData {
+                group_name: TRANSACTION_PRODUCER_GROUP.to_owned(),
+            }],
             ..HeartbeatData::default()
         };
         let heartbeat = request(RequestCode::HeartBeat, "").with_body(json::to_vec(&heartbeat));
@@ -207,7 +210,7 @@ impl Transactor {
                 if self.commits.get() { TRANSACTION_COMMIT } else { TRANSACTION_UNKNOWN };
             connection.tell(Command::request(&EndTransaction {
                 topic: asked.topic,
-                producer_group: TRANSACTORS.into(),
+                producer_group: TRANSACTION_PRODUCER_GROUP.into(),
                 tran_state_table_offset: asked.tran_state_table_offset,
                 commit_log_offset: asked.commit_log_offset,
                 commit_or_rollback: decision,

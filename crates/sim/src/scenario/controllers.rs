@@ -8,7 +8,7 @@ use super::{Scenario, Server, request};
 use crate::machine::port_of;
 
 /// The keys of all brokers. Times are shorter than by default.
-const BROKER: &str = "enableControllerMode=true allAckInSyncStateSet=true \
+const BROKER_CONF: &str = "enableControllerMode=true allAckInSyncStateSet=true \
     controllerHeartBeatTimeoutMills=5000 haSendHeartbeatInterval=500 syncBrokerMetadataPeriod=1000 \
     checkSyncStateSetPeriod=1000";
 
@@ -42,7 +42,7 @@ impl Scenario {
 impl Controlled {
     /// Starts another broker, and does not wait for it.
     pub fn add(&mut self, keys: &str) -> Server {
-        let keys = format!("{BROKER} controllerAddr={} {keys}", self.controller.addr());
+        let keys = format!("{BROKER_CONF} controllerAddr={} {keys}", self.controller.addr());
         let broker = self.sim.launch_broker(&keys);
         self.brokers.push(broker.clone());
         broker

@@ -20,7 +20,7 @@ type Line = (Option<IpAddr>, String);
 
 thread_local! {
     /// `Some` while this thread runs a scenario.
-    static LINES: RefCell<Option<Vec<Line>>> = const { RefCell::new(None) };
+    static CAPTURED_LINES: RefCell<Option<Vec<Line>>> = const { RefCell::new(None) };
 }
 
 /// Keeps the lines of this thread until it is dropped.
@@ -29,18 +29,18 @@ pub(crate) struct Recording;
 pub(crate) fn record() -> Recording {
     // One subscriber for all threads, because `tracing` remembers for the whole process whether a line
     // is wanted.
-    static INSTALL: Once = Once::new();
-    INSTALL.call_once(|| {
+    static INSTALL_SUBSCRIBER: Once = Once::new();
+    INSTALL_SUBSCRIBER.call_once(|| {
         tracing::subscriber::set_global_default(Recorder).expect("there is no other one");
         tracing::callsite::rebuild_interest_cache();
     });
-    LINES.set(Some(Vec::new()));
+    CAPTURED_LINES.set(Some(Vec::new()));
     Recording
 }
 
 /// The number of lines of this host that contain the text.
 pub(crate) fn count(host: IpAddr, text: &str) -> usize {
-    LINES.with_borrow(|lines| {
+    CAPTURED_LINES.with_borrow(|lines| {
         let lines = lines.iter().flatten();
         lines.filter(|(source, line)| *source == Some(host) && line.contains(text)).count()
     })
@@ -48,7 +48,7 @@ pub(crate) fn count(host: IpAddr, text: &str) -> usize {
 
 impl Drop for Recording {
     fn drop(&mut self) {
-        let lines = LINES.take().unwrap_or_default();
+        let lines = CAPTURED_LINES.take().unwrap_or_default();
         let count = match skua_seeds::number("SEED") {
             Some(_) => lines.len(),
             None if std::thread::panicking() => TAIL_LINES,
@@ -75,7 +75,7 @@ impl Subscriber for Recorder {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        is_wanted(metadata) && LINES.with_borrow(Option::is_some)
+        is_wanted(metadata) && CAPTURED_LINES.with_borrow(Option::is_some)
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -87,7 +87,8 @@ impl Subscriber for Recorder {
             };
         });
         let source = RUNNING_HOST.get().filter(|_| event.metadata().target() != "history");
-        LINES.with_borrow_mut(|lines| lines.as_mut().map(|lines| lines.push((source, line))));
+        CAPTURED_LINES
+            .with_borrow_mut(|lines| lines.as_mut().map(|lines| lines.push((source, line))));
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {

@@ -41,7 +41,7 @@ pub fn message(topic: &str, queue_id: i32, body: impl Into<Bytes>, properties: &
         default_topic: "TBW102".into(),
         default_topic_queue_nums: 4,
         queue_id,
-        born_timestamp: crate::world::START.0,
+        born_timestamp: crate::world::START_TIME.0,
         properties: Some(all.encode().into()),
         ..SendMessage::default()
     };

@@ -7,7 +7,7 @@ use skua_admin::drain::{Options, Runtime};
 use skua_admin::failure::Failure;
 use skua_protocol::{Command, Millis};
 
-use super::{LIMIT_MS, Scenario, Server};
+use super::{Scenario, Server, WAIT_TIMEOUT_MS};
 
 struct Tool {
     sim: Scenario,
@@ -66,8 +66,11 @@ impl Scenario {
         let layout = Layout::from_iter(named);
         let name_servers = [self.first_name_server().addr().to_string()];
         let tool = Tool { sim: self.clone(), name_servers };
-        let options =
-            Options { client_refresh_ms: 1000, limit_ms: Some(LIMIT_MS), ..Options::default() };
+        let options = Options {
+            client_refresh_ms: 1000,
+            limit_ms: Some(WAIT_TIMEOUT_MS),
+            ..Options::default()
+        };
         self.block_on(async move {
             let scale = Scale::new(&tool, ("DefaultCluster", &layout), &options, &|_| {});
             step(&scale).await.map_err(|failure| failure.plain())

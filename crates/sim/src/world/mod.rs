@@ -19,17 +19,17 @@ use skua_protocol::sync::lock;
 use skua_seeds::Random;
 
 /// The time at the start of every history.
-pub(crate) const START: Millis = Millis(1_795_465_219_000);
+pub(crate) const START_TIME: Millis = Millis(1_795_465_219_000);
 
 /// The most tasks that may run without progress of time. More mean an endless loop.
-const POLLS_MAX: u64 = 100_000;
+const POLLS_PER_INSTANT_MAX: u64 = 100_000;
 
 /// The owner of a task. All tasks of an owner end together, like the threads of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Owner(pub u64);
 
 /// The owner of everything that is not part of a process.
-pub const OPERATOR: Owner = Owner(0);
+pub const OPERATOR_TASK_OWNER: Owner = Owner(0);
 
 struct Task {
     owner: Owner,
@@ -76,7 +76,7 @@ impl World {
     /// Clients and operators act `pace` times as fast as real ones.
     pub fn new(seed: u64, pace: i64) -> Self {
         Self(Rc::new(Inner {
-            now: Cell::new(START.0),
+            now: Cell::new(START_TIME.0),
             pace,
             dice: RefCell::new(Random(seed)),
             tasks: RefCell::default(),
@@ -214,7 +214,7 @@ impl World {
     ) -> Option<T> {
         let result = Rc::new(RefCell::new(None));
         let own = result.clone();
-        self.spawn(OPERATOR, async move {
+        self.spawn(OPERATOR_TASK_OWNER, async move {
             let output = future.await;
             own.replace(Some(output));
         });
@@ -228,7 +228,10 @@ impl World {
             let began = self.polls();
             while let Some(id) = self.take_ready() {
                 self.poll(id);
-                assert!(self.polls() - began < POLLS_MAX, "time stands still for task {id}");
+                assert!(
+                    self.polls() - began < POLLS_PER_INSTANT_MAX,
+                    "time stands still for task {id}"
+                );
                 if is_over() {
                     return;
                 }

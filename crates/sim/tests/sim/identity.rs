@@ -13,7 +13,7 @@ use skua_sim::history::{History, What};
 use skua_sim::machine::{Machine, Site, ip};
 use skua_sim::network::Network;
 use skua_sim::wire::Ports;
-use skua_sim::world::{OPERATOR, World};
+use skua_sim::world::{OPERATOR_TASK_OWNER, World};
 use skua_store::disk::Crash;
 use skua_store::{Disk, StoreOptions, move_aside};
 
@@ -104,7 +104,9 @@ impl Lab {
     fn run<T: 'static>(&self, work: impl Future<Output = T> + 'static) -> T {
         let result = Rc::new(RefCell::new(None));
         let own = result.clone();
-        self.site.world.spawn(OPERATOR, async move { drop(own.replace(Some(work.await))) });
+        self.site
+            .world
+            .spawn(OPERATOR_TASK_OWNER, async move { drop(own.replace(Some(work.await))) });
         self.until("the operator's work ends", || result.borrow().is_some());
         result.take().expect("it has ended")
     }

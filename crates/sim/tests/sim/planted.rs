@@ -49,7 +49,7 @@ fn shows(plan: &Plan, planted: Planted) -> bool {
 /// Ends at the first mistake that `within` histories do not show, because such a search takes minutes.
 fn find_all(plan_of: fn(u64, Planted) -> Plan, within: u64) {
     let from = skua_seeds::number("FROM").unwrap_or(0);
-    for planted in Planted::OF_ONE_BROKER {
+    for planted in Planted::SINGLE_BROKER_BUGS {
         let seed = (from..from + within).find(|&seed| shows(&plan_of(seed, planted), planted));
         let seed = seed.unwrap_or_else(|| panic!("{within} histories do not show {planted:?}"));
         println!("{planted:?} is found after {} histories", seed - from + 1);

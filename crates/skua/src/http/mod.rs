@@ -41,18 +41,18 @@ pub use exposition::Family;
 /// most are closed, so that a probe always gets its answer.
 const CONNECTIONS_MAX: usize = 512;
 /// Most pages of metrics that are built at the same time. Others wait.
-const PAGES_MAX: usize = 4;
+const CONCURRENT_SCRAPES_MAX: usize = 4;
 /// Longest wait for the head of a request.
-const HEAD_TIME: Duration = Duration::from_secs(10);
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest head of a request.
-const HEAD_MAX: usize = 16 * 1024;
+const HEADER_LEN_MAX: usize = 16 * 1024;
 /// A connection accepts no more requests after this time, and is closed after twice this time. A
 /// client that reads or sends only a byte now and then must not block a connection forever.
-const KEPT: Duration = Duration::from_secs(60);
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(60);
 /// The value of `httpPort` for no port.
 const HTTP_PORT_NONE: i32 = -1;
 /// The default HTTP port is the listening port plus this.
-pub(crate) const PORT_STEP: u16 = 3;
+pub(crate) const HTTP_PORT_OFFSET: u16 = 3;
 
 /// The health and the metrics of a role, for the HTTP port.
 pub trait Watched: Send + Sync + 'static {
@@ -80,7 +80,7 @@ impl Default for Health {
         Self {
             roles: Mutex::default(),
             started: std::sync::atomic::AtomicBool::new(false),
-            pages: Semaphore::new(PAGES_MAX),
+            pages: Semaphore::new(CONCURRENT_SCRAPES_MAX),
         }
     }
 }
@@ -186,7 +186,7 @@ fn address(settings: &Settings) -> anyhow::Result<Option<(String, u16, bool)>> {
             (host, prom_port)
         }
         (0, _) => {
-            let port = server.listen_port.checked_add(PORT_STEP);
+            let port = server.listen_port.checked_add(HTTP_PORT_OFFSET);
             return Ok(port.map(|port| (server.bind_address.clone(), port, false)));
         }
         (port, MetricsExporterType::Prom) if !prom_host.is_empty() => (prom_host, port),
@@ -234,11 +234,11 @@ async fn accept(listener: TcpListener, routes: Router) {
         // The task cannot end before it is in the table, because the table is locked.
         let task = tokio::spawn(async move {
             let mut first = [0];
-            match timeout(HEAD_TIME, socket.peek(&mut first)).await {
+            match timeout(HEADER_READ_TIMEOUT, socket.peek(&mut first)).await {
                 Ok(Ok(1)) if Protocol::of(&first) == Some(Protocol::Remoting) => {
                     Protocol::Remoting.refuse(socket, addr).await;
                 }
-                Ok(Ok(1)) => connection(socket, routes, KEPT).await,
+                Ok(Ok(1)) => connection(socket, routes, CONNECTION_AGE_MAX).await,
                 _ => {}
             }
             lock(&places).remove(&number);
@@ -254,7 +254,9 @@ pub async fn connection(
     kept: Duration,
 ) {
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME).max_buf_size(HEAD_MAX);
+    http.timer(TokioTimer::new())
+        .header_read_timeout(HEADER_READ_TIMEOUT)
+        .max_buf_size(HEADER_LEN_MAX);
     let service = TowerToHyperService::new(routes);
     let mut served = pin!(http.serve_connection(TokioIo::new(socket), service));
     // A client's mistakes here do not matter to anybody else.

@@ -10,7 +10,7 @@ use crate::memory::Memory;
 /// Linux counts a process's time in ticks of this length, whatever the kernel's own clock is.
 const TICKS_PER_SECOND: f64 = 100.0;
 const PAGE_LEN: u64 = 4096;
-const OPEN_FILES: &str = "/proc/self/fd";
+const OPEN_FILES_DIR: &str = "/proc/self/fd";
 
 /// The metrics that the system provides.
 pub(crate) fn metrics() -> Vec<Family> {
@@ -55,8 +55,8 @@ pub(crate) fn metrics() -> Vec<Family> {
         families.push(pools.all().into_iter().fold(Family::of(metric), add));
     }
     // Since Linux 6.2 the folder's length is the number of its entries, and need not be counted.
-    let open = fs::metadata(OPEN_FILES).map(|folder| folder.len()).ok().filter(|len| *len > 0);
-    if let Some(open) = open.or_else(|| Some(fs::read_dir(OPEN_FILES).ok()?.count() as u64)) {
+    let open = fs::metadata(OPEN_FILES_DIR).map(|folder| folder.len()).ok().filter(|len| *len > 0);
+    if let Some(open) = open.or_else(|| Some(fs::read_dir(OPEN_FILES_DIR).ok()?.count() as u64)) {
         families.push(Family::of(metric::PROCESS_OPEN_FDS).with([], open));
     }
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);

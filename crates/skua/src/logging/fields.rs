@@ -10,8 +10,8 @@ use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::Writer;
 
 /// Longest message, and longest value of another field, in characters.
-const MESSAGE_MAX: usize = 2_000;
-const VALUE_MAX: usize = 500;
+const MESSAGE_CHARS_MAX: usize = 2_000;
+const VALUE_CHARS_MAX: usize = 500;
 /// Shorter lines of JSON cannot have texts that are much too long.
 const JSON_LEN_MAX: usize = 8 * 1024;
 
@@ -43,7 +43,7 @@ impl Line<'_> {
             (false, true) => write!(self.writer, "\x1b[3m{name}\x1b[0m\x1b[2m=\x1b[0m")?,
             (false, false) => write!(self.writer, "{name}=")?,
         }
-        let left = if is_message { MESSAGE_MAX } else { VALUE_MAX };
+        let left = if is_message { MESSAGE_CHARS_MAX } else { VALUE_CHARS_MAX };
         let mut shown = Shown { writer: &mut self.writer, left, is_cut: false };
         match write!(shown, "{value:?}") {
             Err(_) if shown.is_cut => self.writer.write_char('…'),
@@ -122,7 +122,7 @@ impl<W: Write> Write for ShortJson<W> {
 fn cut(value: &mut serde_json::Value) {
     match value {
         serde_json::Value::String(text) => {
-            if let Some((end, _)) = text.char_indices().nth(VALUE_MAX) {
+            if let Some((end, _)) = text.char_indices().nth(VALUE_CHARS_MAX) {
                 text.truncate(end);
                 text.push('…');
             }
@@ -181,7 +181,7 @@ mod tests {
         let long = "é".repeat(1 << 20);
         for is_json in [false, true] {
             let text = logged(is_json, || tracing::info!(topic = %long, ?long, end = 7, "made"));
-            assert!(text.len() < 4 * VALUE_MAX + 200, "{} bytes", text.len());
+            assert!(text.len() < 4 * VALUE_CHARS_MAX + 200, "{} bytes", text.len());
             assert!(text.contains('…') && text.contains('7') && text.ends_with('\n'), "{text}");
         }
     }

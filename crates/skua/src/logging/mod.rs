@@ -22,7 +22,7 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 use file::RotatedFile;
 
 const MIB: u64 = 1024 * 1024;
-const DEFAULT_LEVELS: &str = "info";
+const DEFAULT_LOG_LEVELS: &str = "info";
 
 /// The target and the format of the log.
 #[derive(Args, Clone, Debug, Default)]
@@ -61,7 +61,7 @@ struct Running {
     file: Option<Arc<RotatedFile>>,
 }
 
-static RUNNING: OnceLock<Running> = OnceLock::new();
+static LOGGER_HANDLES: OnceLock<Running> = OnceLock::new();
 
 /// The levels in `RUST_LOG`. If it is set, the configuration at the start is ignored.
 fn levels_of_environment() -> Option<String> {
@@ -70,7 +70,7 @@ fn levels_of_environment() -> Option<String> {
 
 /// Starts the log, before anything is logged.
 pub(crate) fn start(args: &LogArgs) -> anyhow::Result<()> {
-    let levels = levels_of_environment().unwrap_or_else(|| DEFAULT_LEVELS.to_owned());
+    let levels = levels_of_environment().unwrap_or_else(|| DEFAULT_LOG_LEVELS.to_owned());
     let filter = EnvFilter::try_new(&levels)
         .with_context(|| format!("RUST_LOG={levels} is not a list of log levels"))?;
     let (filter, handle) = reload::Layer::new(filter);
@@ -91,7 +91,7 @@ pub(crate) fn start(args: &LogArgs) -> anyhow::Result<()> {
     };
     // A tool may call this for each of its stores. The first log stays.
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
-        let _ = RUNNING.set(Running { filter: handle, levels: Mutex::new(levels), file });
+        let _ = LOGGER_HANDLES.set(Running { filter: handle, levels: Mutex::new(levels), file });
     }
     Ok(())
 }
@@ -105,7 +105,7 @@ pub(crate) fn configured(levels: &str) {
 
 /// Changes the levels. Logs the change.
 pub(crate) fn set_levels(levels: &str) {
-    let Some(running) = RUNNING.get() else { return };
+    let Some(running) = LOGGER_HANDLES.get() else { return };
     let mut held = lock(&running.levels);
     if *held == levels {
         return;
@@ -124,7 +124,7 @@ pub(crate) fn set_levels(levels: &str) {
 
 /// Logs why the process ends, whatever the levels are. Standard error gets the text in any case.
 pub(crate) fn last_error(text: &str) {
-    let running = RUNNING.get();
+    let running = LOGGER_HANDLES.get();
     if let Some(running) = running {
         let _ = running.filter.reload(EnvFilter::new("error"));
         tracing::error!("{text}");
@@ -136,7 +136,7 @@ pub(crate) fn last_error(text: &str) {
 
 /// Opens the log file again, because another program may have moved it.
 pub(crate) fn reopen() {
-    let Some(file) = RUNNING.get().and_then(|running| running.file.as_ref()) else { return };
+    let Some(file) = LOGGER_HANDLES.get().and_then(|running| running.file.as_ref()) else { return };
     if let Err(cause) = file.reopen() {
         tracing::error!(%cause, "cannot open the log file again, so the old one stays in use");
     }

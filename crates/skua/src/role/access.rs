@@ -12,10 +12,10 @@ use skua_config::Settings;
 use tokio::task::JoinHandle;
 
 /// How often the files are checked for changes.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Most files and folders that are read. No folder of access control lists has more.
-const FILES_MAX: usize = 1000;
-const NO_USER: &str = "authenticationEnabled=true, but there is no user: add \
+const ACL_FILES_MAX: usize = 1000;
+const NO_USER_TEXT: &str = "authenticationEnabled=true, but there is no user: add \
     initAuthenticationUser={\"username\":\"admin\",\"password\":\"…\"}, the first administrator";
 
 /// Fails if the broker cannot give the access control that its configuration asks for. This changes
@@ -31,7 +31,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     // The store decides about the users of RocketMQ.
     has_user |= ["auth.json", "users/CURRENT"].iter().any(|file| config.join(file).exists());
     if auth.authentication_enabled && !has_user {
-        bail!(NO_USER);
+        bail!(NO_USER_TEXT);
     }
     if settings.broker.acl_enable {
         let files = PlainFiles::of(settings, "aclEnable")?;
@@ -75,7 +75,7 @@ pub(crate) fn start_authorizer(
         migrate(broker, &PlainFiles::of(settings, "migrateAuthFromV1Enabled")?.read()?.0)?;
     }
     if auth.authentication_enabled && broker.acl_table().load().is_empty() {
-        bail!(NO_USER);
+        bail!(NO_USER_TEXT);
     }
     if !settings.broker.acl_enable {
         return Ok((authorizer, None));
@@ -133,7 +133,7 @@ impl PlainFiles {
         let (mut files, mut folders) = (Vec::new(), vec![self.folder.clone()]);
         while let Some(folder) = folders.pop() {
             let Ok(entries) = std::fs::read_dir(&folder) else { continue };
-            for entry in entries.flatten().take(FILES_MAX) {
+            for entry in entries.flatten().take(ACL_FILES_MAX) {
                 let path = entry.path();
                 let is_yaml = path
                     .extension()
@@ -144,7 +144,7 @@ impl PlainFiles {
                     _ => {}
                 }
             }
-            if files.len() + folders.len() >= FILES_MAX {
+            if files.len() + folders.len() >= ACL_FILES_MAX {
                 break;
             }
         }
@@ -179,7 +179,7 @@ impl PlainFiles {
 /// Applies changes of the files. If a file is wrong, the old rules stay.
 async fn follow(files: PlainFiles, mut seen: Vec<Seen>, authorizer: Arc<Authorizer>) {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if files.look() == seen {
             continue;
         }

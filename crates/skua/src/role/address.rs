@@ -15,7 +15,7 @@ use crate::http::Health;
 use crate::security::Tls;
 
 /// The pause between two look-ups of the broker's own name.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The address at which clients reach the broker.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ pub(crate) async fn wait_for_own_name(
     let server = Server::start(listener, Arc::new(Refusing(reason)), options)?;
     let waiting = async {
         while !is_known().await {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RECHECK_INTERVAL).await;
         }
         stop_servers(vec![server]).await;
     };

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use crate::clock;
 
 /// Limits how many requests that had to wait here use the disk at the same time.
-static BLOCKING: Semaphore = Semaphore::const_new(2);
+static BLOCKING_PERMITS: Semaphore = Semaphore::const_new(2);
 
 pub(crate) struct Guarded {
     broker: Arc<Broker>,
@@ -164,11 +164,11 @@ impl Service for Guarded {
 /// Copies a request that may have to wait, so that it does not keep its whole frame in memory.
 /// Returns the copy and the number of its bytes.
 pub(super) fn without_frame(mut request: Command) -> (Command, usize) {
-    const BYTES_OF_A_FIELD: usize = 24;
+    const FIELD_OVERHEAD_BYTES: usize = 24;
     let mut len = request.body.len() + request.remark.as_ref().map_or(0, |remark| remark.len());
     for (name, value) in std::mem::take(&mut request.fields).iter() {
         request.fields.push(name, value);
-        len += BYTES_OF_A_FIELD + name.len() + value.len();
+        len += FIELD_OVERHEAD_BYTES + name.len() + value.len();
     }
     request.remark = request.remark.map(|remark| String::from(&*remark).into());
     request.body = request.body.to_vec().into();
@@ -182,7 +182,7 @@ pub(super) async fn answer_of(mut outcome: Outcome) -> Command {
             Outcome::Reply(answer) => return answer,
             Outcome::Later(answer) => return answer.await,
             Outcome::Blocking(work) => {
-                let _place = BLOCKING.acquire().await;
+                let _place = BLOCKING_PERMITS.acquire().await;
                 match tokio::task::spawn_blocking(work).await {
                     Ok(outcome) => outcome,
                     Err(error) => {

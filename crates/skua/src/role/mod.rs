@@ -26,13 +26,13 @@ use crate::memory::Memory;
 use crate::security::Tls;
 
 /// How long a role that stops waits for running requests.
-pub(crate) const DRAIN: Duration = Duration::from_secs(5);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Stops servers at the same time, after their running requests are answered. Logs how many
 /// connections were closed before that.
 pub(crate) async fn stop_servers(servers: Vec<Server>) {
     let stopping: Vec<_> =
-        servers.into_iter().map(|server| tokio::spawn(server.stop(DRAIN))).collect();
+        servers.into_iter().map(|server| tokio::spawn(server.stop(DRAIN_TIMEOUT))).collect();
     for stopped in stopping {
         if let Ok(report) = stopped.await
             && report.cut_off > 0
@@ -52,7 +52,7 @@ fn listen(key: &str, host: &str, port: u16, options: &BindOptions) -> anyhow::Re
             ErrorKind::AddrInUse => format!(
                 "`ss -ltnp sport = {port}` shows who uses the port. If another Skua server has port \
                  {}, set httpPort there, because it uses this port for /health and /metrics",
-                port.saturating_sub(crate::http::PORT_STEP)
+                port.saturating_sub(crate::http::HTTP_PORT_OFFSET)
             ),
             ErrorKind::PermissionDenied => "Choose a port above 1023".to_owned(),
             _ => "Check bindAddress".to_owned(),

@@ -15,15 +15,15 @@ use skua_protocol::sync::lock;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Questions at the same time: for accounts that were right lately, and as many for all others.
-const ASKING_MAX: usize = 16;
+const CONCURRENT_CHECKS_MAX: usize = 16;
 /// Bytes of the changes that wait for a question or its answer, if the process has much memory.
 const WAITING_BYTES_MAX: u64 = 64 << 20;
 /// The memory that a change needs besides its frame.
-const CHANGE: u64 = 64 << 10;
+const REQUEST_OVERHEAD_BYTES: u64 = 64 << 10;
 /// How long an account counts as right. Brokers register at least once in a minute.
-const RIGHT_MS: i64 = 3_600_000;
+const VERIFIED_ACCOUNT_TTL_MS: i64 = 3_600_000;
 /// Accounts that are remembered.
-const RIGHT_MAX: usize = 10_000;
+const VERIFIED_ACCOUNTS_MAX: usize = 10_000;
 
 /// The account that a change names, and the address that the change came from.
 pub(crate) type Sender = (IpAddr, String);
@@ -45,7 +45,8 @@ struct State {
 impl Checks {
     pub(crate) fn new(budget: MemoryBudget) -> Self {
         let bytes_max = WAITING_BYTES_MAX.min(budget.long_requests() as u64);
-        let (of_known, of_others) = (Semaphore::new(ASKING_MAX), Semaphore::new(ASKING_MAX));
+        let (of_known, of_others) =
+            (Semaphore::new(CONCURRENT_CHECKS_MAX), Semaphore::new(CONCURRENT_CHECKS_MAX));
         Self { bytes_max, of_known, of_others, state: Mutex::default() }
     }
 }
@@ -82,7 +83,7 @@ impl Checks {
     }
 
     fn wait(&self, from: IpAddr, len: usize) -> Result<Waits<'_>, String> {
-        let (holder, bytes) = (Holder::at(from), len as u64 + CHANGE);
+        let (holder, bytes) = (Holder::at(from), len as u64 + REQUEST_OVERHEAD_BYTES);
         let mut state = self.state();
         let (all, own) = (state.waiting_bytes, state.waiting.get(&holder).copied().unwrap_or(0));
         if !may_take(self.bytes_max, all, own) {
@@ -110,7 +111,7 @@ impl Checks {
         let waits = self.wait(sender.0, len)?;
         let is_known = {
             let state = self.state();
-            state.right.get(sender).is_some_and(|at| now.since(*at).abs() < RIGHT_MS)
+            state.right.get(sender).is_some_and(|at| now.since(*at).abs() < VERIFIED_ACCOUNT_TTL_MS)
         };
         let places = if is_known { &self.of_known } else { &self.of_others };
         let asks = places.acquire().await.map_err(|error| error.to_string())?;
@@ -124,10 +125,10 @@ impl Checks {
             state.right.remove(&sender);
             return;
         }
-        if state.right.len() >= RIGHT_MAX {
-            state.right.retain(|_, at| now.since(*at).abs() < RIGHT_MS);
+        if state.right.len() >= VERIFIED_ACCOUNTS_MAX {
+            state.right.retain(|_, at| now.since(*at).abs() < VERIFIED_ACCOUNT_TTL_MS);
         }
-        if state.right.len() < RIGHT_MAX || state.right.contains_key(&sender) {
+        if state.right.len() < VERIFIED_ACCOUNTS_MAX || state.right.contains_key(&sender) {
             state.right.insert(sender, now);
         }
     }
@@ -147,11 +148,11 @@ mod tests {
 
     #[test]
     fn accounts_that_were_right_do_not_wait_for_strangers() {
-        let checks = Checks::new(MemoryBudget::AMPLE);
+        let checks = Checks::new(MemoryBudget::UNLIMITED);
         let turn = |sender| checks.turn(sender, 100, NOW).now_or_never();
         let (admin, stranger) = (sender(1, "admin"), sender(1, "other"));
         checks.answered(admin.clone(), true, NOW);
-        let turns: Vec<_> = (0..ASKING_MAX).map(|_| turn(&stranger)).collect();
+        let turns: Vec<_> = (0..CONCURRENT_CHECKS_MAX).map(|_| turn(&stranger)).collect();
         assert!(turns.iter().all(|turn| matches!(turn, Some(Ok(_)))));
         assert!(turn(&stranger).is_none(), "it waits");
         assert!(matches!(turn(&admin), Some(Ok(_))));
@@ -164,7 +165,7 @@ mod tests {
 
     #[test]
     fn an_address_leaves_room_for_changes_of_others() {
-        let checks = Checks::new(MemoryBudget::AMPLE);
+        let checks = Checks::new(MemoryBudget::UNLIMITED);
         let mut waiting = Vec::new();
         while let Ok(one) = checks.wait(sender(1, "").0, 1 << 20) {
             waiting.push(one);

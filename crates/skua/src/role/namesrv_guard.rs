@@ -42,17 +42,17 @@ use crate::memory::Memory;
 use crate::security::nonce;
 
 /// How long a broker may take to answer.
-const ASK_MS: u64 = 2_000;
+const RPC_TIMEOUT_MS: u64 = 2_000;
 /// Questions to a new broker that is late, before it is listed without an answer.
-const FIRST_ASKS: usize = 3;
+const NEW_BROKER_ATTEMPTS: usize = 3;
 /// Most brokers that are asked. Several are asked in turn, because each has its own users.
-const VOUCHERS_MAX: usize = 8;
+const ATTESTING_BROKERS_MAX: usize = 8;
 /// Most brokers whose registrations are remembered.
-const REGISTERED_MAX: usize = 10_000;
+const REGISTERED_BROKERS_MAX: usize = 10_000;
 /// Bytes of the longest host name with a port.
 const ADDRESS_LEN_MAX: usize = 260;
 /// The longest change that fits into a question to a broker.
-const CHANGE_LEN_MAX: usize = frame::FRAME_LEN_MAX - 4096;
+const REQUEST_LEN_MAX: usize = frame::FRAME_LEN_MAX - 4096;
 
 /// The accounts in the name server's configuration file.
 pub(crate) enum Accounts {
@@ -374,7 +374,7 @@ impl Guard {
     async fn ask_new_broker(&self, change: &Change, now: Millis) -> Result<bool, Refused> {
         let addr = change.possible_voucher().unwrap_or_default();
         let _turn = self.checks.turn(&change.sender, change.frame.len(), now).await?;
-        for _ in 0..FIRST_ASKS {
+        for _ in 0..NEW_BROKER_ATTEMPTS {
             match self.ask(addr, change).await {
                 Verdict::Allowed => {
                     self.trust(change);
@@ -385,7 +385,7 @@ impl Guard {
             }
         }
         let mut brokers = lock(&self.brokers);
-        if brokers.unconfirmed.len() >= REGISTERED_MAX {
+        if brokers.unconfirmed.len() >= REGISTERED_BROKERS_MAX {
             brokers.unconfirmed.clear();
         }
         if brokers.unconfirmed.insert(addr.to_owned()) && brokers.key.is_none() {
@@ -425,12 +425,12 @@ impl Guard {
             if addr.len() + identity.cluster.len() + identity.name.len() > 3 * ADDRESS_LEN_MAX {
                 return;
             }
-            if brokers.registered.len() >= REGISTERED_MAX {
+            if brokers.registered.len() >= REGISTERED_BROKERS_MAX {
                 brokers.registered.clear();
             }
             brokers.registered.insert((change.sender.0, addr), identity);
         } else if !brokers.vouchers.contains(&addr) {
-            if brokers.vouchers.len() >= VOUCHERS_MAX {
+            if brokers.vouchers.len() >= ATTESTING_BROKERS_MAX {
                 brokers.vouchers.remove(0);
             }
             tracing::info!(
@@ -446,7 +446,7 @@ impl Guard {
         let _turn = self.checks.turn(&change.sender, change.frame.len(), now).await?;
         // A broker that cannot read the question would look as if it were gone.
         let len = change.frame.len();
-        if len > CHANGE_LEN_MAX
+        if len > REQUEST_LEN_MAX
             || !matches!(frame::decode(&mut BytesMut::from(&change.frame[..])), Ok(Some(_)))
         {
             let why =
@@ -521,7 +521,8 @@ impl Guard {
             to: to.as_str().into(),
             key: key.map(|key| BASE64_STANDARD.encode(key).into()),
         };
-        let told = self.client.request_with_body(&to, &asked, change.frame.clone(), ASK_MS).await;
+        let told =
+            self.client.request_with_body(&to, &asked, change.frame.clone(), RPC_TIMEOUT_MS).await;
         let VouchResponse { signer, cause, key, proof } = match told {
             Ok((told, _)) => told,
             Err(CallError::Timeout { .. } | CallError::Full { .. } | CallError::Closed { .. }) => {

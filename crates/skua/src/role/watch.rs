@@ -24,9 +24,9 @@ use crate::clock;
 use crate::http::metric::{self, Metric};
 use crate::http::{Family, Watched};
 
-const REMOTING: (&str, &str) = ("protocol_type", "remoting");
+const REMOTING_LABEL: (&str, &str) = ("protocol_type", "remoting");
 /// The ranges of the timer's snapshot end so many seconds from now (Java: `TimerMetrics`).
-const TIMER_BOUNDS: [i64; 8] = [5, 60, 300, 900, 3600, 4 * 3600, 8 * 3600, 24 * 3600];
+const TIMER_BUCKETS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3600, 4 * 3600, 8 * 3600, 24 * 3600];
 
 /// The metrics of each server, with the name of its port.
 pub(crate) type Ports = Vec<(&'static str, Arc<Metrics>)>;
@@ -342,13 +342,24 @@ impl WatchedBroker {
         for ((consumes, language, version), count) in counts {
             let (language, version) = (("language", &*language), ("version", &*version));
             let Some((group, mode)) = consumes else {
-                producers.add([cluster, node_type, node_id, language, version, REMOTING], count);
+                producers
+                    .add([cluster, node_type, node_id, language, version, REMOTING_LABEL], count);
                 continue;
             };
             let system = ("is_system", flag(names::is_system_group(group)));
             let (group, mode) = (("consumer_group", &**group), ("consume_mode", *mode));
             consumers.add(
-                [cluster, node_type, node_id, group, language, version, mode, REMOTING, system],
+                [
+                    cluster,
+                    node_type,
+                    node_id,
+                    group,
+                    language,
+                    version,
+                    mode,
+                    REMOTING_LABEL,
+                    system,
+                ],
                 count,
             );
         }
@@ -386,7 +397,7 @@ impl WatchedBroker {
                 cluster,
                 node_type,
                 node_id,
-                REMOTING,
+                REMOTING_LABEL,
                 ("request_code", &request),
                 ("response_code", &response),
                 ("is_long_polling", flag(is_long_poll)),
@@ -475,7 +486,7 @@ impl WatchedBroker {
         let due = store.timer_waiting_between(Millis(0), now).ok()?;
         let mut snapshot = Family::of(metric::TIMER_MESSAGE_SNAPSHOT);
         let mut from = now;
-        for seconds in TIMER_BOUNDS {
+        for seconds in TIMER_BUCKETS_SECONDS {
             let (until, bound) = (now.plus(seconds * 1000), seconds.to_string());
             let labels = [cluster, node_type, node_id, kind, medium, ("timer_bound_s", &bound)];
             snapshot.add(labels, store.timer_waiting_between(from, until).ok()?);

@@ -75,7 +75,8 @@ pub(crate) fn warn_of_readers(settings: &Settings, file: Option<&Path>) {
 /// In the mode LOCAL, the broker's file sets up all but the port for gRPC clients. Warns of the proxy's
 /// other keys, and fails if clients would not get the protection that the proxy's file asks for.
 pub(crate) fn check_local_proxy(proxy: &Settings, broker: &Settings) -> anyhow::Result<()> {
-    const READ: [&str; 4] = ["proxyMode", "brokerConfigPath", "grpcServerPort", "namesrvAddr"];
+    const USED_PROXY_KEYS: [&str; 4] =
+        ["proxyMode", "brokerConfigPath", "grpcServerPort", "namesrvAddr"];
     let source = &proxy.source;
     let keys = match proxy.checks() {
         Checks::Authorization => "authenticationEnabled=true and authorizationEnabled=true",
@@ -98,7 +99,7 @@ pub(crate) fn check_local_proxy(proxy: &Settings, broker: &Settings) -> anyhow::
         }
     }
     let works = |row: &&Key| matches!(row.effect, Effect::Live | Effect::Restart);
-    let is_read = |key| READ.contains(&key) || skua_proxy::PORT_KEYS.contains(&key);
+    let is_read = |key| USED_PROXY_KEYS.contains(&key) || skua_proxy::PORT_KEYS.contains(&key);
     for row in proxy.keys().filter(works).filter(|row| !row.protects && !is_read(row.name)) {
         let (key, given) = (row.name, proxy.given(row.name));
         if given.is_some_and(|value| value != row.default_text()) && given != broker.given(key) {

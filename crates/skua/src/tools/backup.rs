@@ -203,16 +203,18 @@ async fn restore(
 
 /// Draws a bar on a terminal. Elsewhere it prints a line for each tenth.
 fn progress_bar(verb: &'static str) -> impl FnMut(u64, u64) {
-    const WIDTH: usize = 40;
+    const PROGRESS_BAR_WIDTH: usize = 40;
     let (is_terminal, mut shown) = (std::io::stderr().is_terminal(), 0);
     move |done, all| {
         let percent = (u128::from(done) * 100 / u128::from(all.max(1))) as usize;
         let text = format!("{percent:3} % {verb}, {} of {}", bytes(done as f64), bytes(all as f64));
         let mut out = std::io::stderr();
         if is_terminal {
-            let (bar, end) =
-                ("#".repeat(percent * WIDTH / 100), if done < all { "" } else { "\n" });
-            let _ = write!(out, "\r[{bar:WIDTH$}] {text}\x1b[K{end}");
+            let (bar, end) = (
+                "#".repeat(percent * PROGRESS_BAR_WIDTH / 100),
+                if done < all { "" } else { "\n" },
+            );
+            let _ = write!(out, "\r[{bar:PROGRESS_BAR_WIDTH$}] {text}\x1b[K{end}");
         } else if percent / 10 > std::mem::replace(&mut shown, percent / 10) {
             let _ = writeln!(out, "{text}");
         }

@@ -12,14 +12,14 @@ use skua_admin::verbs::{self, Kind};
 use crate::context::{self, Contexts, take_option};
 
 /// The script sets this variable to the name of its shell.
-const VARIABLE: &str = "SKUA_COMPLETE";
+const COMPLETION_ENV_VAR: &str = "SKUA_COMPLETE";
 
 /// The script that completes `skua`, and a link named `mqadmin`.
 pub(crate) fn script(shell: Shell) -> anyhow::Result<String> {
     let (shells, mut script) = (Shells::builtins(), Vec::new());
     let shell = shells.completer(&shell.to_string()).context("this shell is not supported")?;
     for program in ["skua", "mqadmin"] {
-        shell.write_registration(VARIABLE, program, program, "skua", &mut script)?;
+        shell.write_registration(COMPLETION_ENV_VAR, program, program, "skua", &mut script)?;
     }
     Ok(String::from_utf8(script)?)
 }
@@ -29,7 +29,9 @@ pub(crate) fn script(shell: Shell) -> anyhow::Result<String> {
 pub(crate) fn answer(cli: fn() -> Command) {
     let index = std::env::var("_CLAP_COMPLETE_INDEX").ok().and_then(|at| at.parse::<usize>().ok());
     // The library would take the port of `-n host:port` for a further argument.
-    if let Some(index) = index.filter(|_| std::env::var(VARIABLE).is_ok_and(|of| of == "bash")) {
+    if let Some(index) =
+        index.filter(|_| std::env::var(COMPLETION_ENV_VAR).is_ok_and(|of| of == "bash"))
+    {
         let (words, folder) = (typed(index.saturating_add(1)), std::env::current_dir().ok());
         let last = words.len() - 1;
         let found =
@@ -39,7 +41,7 @@ pub(crate) fn answer(cli: fn() -> Command) {
         skua_admin::say(&found.join(&std::env::var("_CLAP_IFS").unwrap_or("\n".to_owned())));
         std::process::exit(0);
     }
-    CompleteEnv::with_factory(|| command(cli)).var(VARIABLE).complete();
+    CompleteEnv::with_factory(|| command(cli)).var(COMPLETION_ENV_VAR).complete();
 }
 
 /// The first `count` words that were typed, and at least one. Bash splits words at `:` and `=`, and

@@ -13,22 +13,23 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The folder in which Kubernetes gives a pod its account.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const ANSWER: Duration = Duration::from_secs(10);
-const AGAIN: Duration = Duration::from_secs(1);
-const ANSWER_LEN_MAX: u64 = 1 << 20;
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const RESPONSE_LEN_MAX: u64 = 1 << 20;
 
 /// Waits without a time limit, and tells each new reason on the error output.
 pub(crate) fn print_host(service: &str) -> anyhow::Result<()> {
     let variable = |name| std::env::var(name).with_context(|| format!("{name}: this is not a pod"));
     let server =
         host_and_port(&variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
-    let trust = Some(Path::new(ACCOUNT).join("ca.crt"));
+    let trust = Some(Path::new(SERVICE_ACCOUNT_DIR).join("ca.crt"));
     let tls = ClientTls::new(ClientTlsOptions { check_servers: true, trust, ..<_>::default() })?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let mut told = String::new();
         loop {
-            let found = tokio::time::timeout(ANSWER, host_of(&tls, &server, service)).await;
+            let found =
+                tokio::time::timeout(RESPONSE_TIMEOUT, host_of(&tls, &server, service)).await;
             match found.context("the API server does not answer").flatten() {
                 Ok(host) => {
                     skua_admin::say(&format!("{host}\n"));
@@ -40,14 +41,17 @@ pub(crate) fn print_host(service: &str) -> anyhow::Result<()> {
                     eprintln!("skua: waiting for the Service {service}: {told}");
                 }
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     })
 }
 
 /// An IPv6 address has brackets, so that a port can follow.
 async fn host_of(tls: &ClientTls, server: &str, service: &str) -> anyhow::Result<String> {
-    let read = |name| std::fs::read_to_string(Path::new(ACCOUNT).join(name)).context(ACCOUNT);
+    let read = |name| {
+        std::fs::read_to_string(Path::new(SERVICE_ACCOUNT_DIR).join(name))
+            .context(SERVICE_ACCOUNT_DIR)
+    };
     let (namespace, token) = (read("namespace")?, read("token")?);
     let mut stream = tls.connect(TcpStream::connect(server).await?, server).await?;
     // With HTTP/1.0, the body is everything up to the end of the connection.
@@ -60,7 +64,7 @@ async fn host_of(tls: &ClientTls, server: &str, service: &str) -> anyhow::Result
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
     let mut answer = String::new();
-    stream.take(ANSWER_LEN_MAX).read_to_string(&mut answer).await?;
+    stream.take(RESPONSE_LEN_MAX).read_to_string(&mut answer).await?;
     let body: Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap_or_default().1)?;
     ensure!(body["kind"] == "Service", "the API server says {}", body["message"]);
     let ingress = &body["status"]["loadBalancer"]["ingress"][0];

@@ -36,12 +36,12 @@ use crate::role::access;
 use crate::{clock, runtime, security};
 
 /// Longest wait for one answer. Large tables and many open pops take long.
-const ANSWER: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The state is taken again for this long if the broker changes it meanwhile.
-const SETTLE: Duration = Duration::from_secs(30);
-const AGAIN: Duration = Duration::from_millis(300);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// Time for RocketMQ to write dispatched entries into its RocksDB. No request shows that.
-const QUEUE_WRITE: Duration = Duration::from_secs(1);
+const ROCKSDB_WRITE_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -107,7 +107,7 @@ impl Source {
         if options.hook.is_none() {
             options.hook = security::signing(account_in_file(settings)?);
         }
-        let cluster = Cluster::with(options, Vec::new(), ANSWER);
+        let cluster = Cluster::with(options, Vec::new(), RESPONSE_TIMEOUT);
         let config = cluster.broker_config(&addr).await.map_err(|failure| match failure {
             Failure::Call { cause, .. } => anyhow!(
                 "{cause}. The RocketMQ broker of {} must run on this machine",
@@ -228,9 +228,9 @@ impl Source {
         // The broker may have delivered the others again by itself.
         let (now, started) = (clock::now(), Instant::now());
         pops.retain(|pop| pop.visible_at() > now);
-        while !pops.is_empty() && started.elapsed() < SETTLE {
+        while !pops.is_empty() && started.elapsed() < SETTLE_TIMEOUT {
             // With transientStorePoolEnable, records reach the files later.
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             pops = OpenPop::missing_in(&RealDisk, options, from, pops)?;
         }
         let mut first = BTreeMap::new();
@@ -265,11 +265,14 @@ impl Source {
         loop {
             let (newest, behind) = self.log_end().await?;
             if newest.saturating_sub(behind) >= end {
-                tokio::time::sleep(QUEUE_WRITE).await;
+                tokio::time::sleep(ROCKSDB_WRITE_DELAY).await;
                 return Ok(());
             }
-            ensure!(started.elapsed() < SETTLE, "the queues are {behind} bytes behind the log");
-            tokio::time::sleep(AGAIN).await;
+            ensure!(
+                started.elapsed() < SETTLE_TIMEOUT,
+                "the queues are {behind} bytes behind the log"
+            );
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -301,10 +304,13 @@ impl Source {
             }
             let mut lines = self.fill(&mut prepared, options).await?;
             match prepared.find_change(&RealDisk, root)? {
-                Some(change) if started.elapsed() > SETTLE => {
-                    bail!("each try in {} s was out of date at once: {change}", SETTLE.as_secs())
+                Some(change) if started.elapsed() > SETTLE_TIMEOUT => {
+                    bail!(
+                        "each try in {} s was out of date at once: {change}",
+                        SETTLE_TIMEOUT.as_secs()
+                    )
                 }
-                Some(_) => tokio::time::sleep(AGAIN).await,
+                Some(_) => tokio::time::sleep(RETRY_DELAY).await,
                 None => {
                     write_for_broker(&path, &prepared.to_json(), &root.join("lock"))
                         .with_context(|| format!("cannot write {}", path.display()))?;

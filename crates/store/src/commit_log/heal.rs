@@ -26,7 +26,7 @@ use crate::record_check::{Checks, RECORD_LEN_MAX, Trust, check};
 /// Maximum bytes of one fetched piece, unless a single record is longer.
 pub(crate) const FETCH_BYTES_MAX: usize = 1 << 20;
 /// Size and magic of a record, or of the filler that ends a file.
-const HEAD_LEN: usize = 8;
+const HEADER_LEN: usize = 8;
 /// These first bytes identify a record. They have its CRC, its offsets and both of its times.
 const RECORD_IDENTITY_LEN: u64 = 76;
 
@@ -54,12 +54,12 @@ pub enum Healed {
 fn intact_len(bytes: &[u8], start: u64, file_size: u64, checks: Checks) -> usize {
     let file_end = (start / file_size + 1) * file_size;
     let mut at = 0;
-    while let Some(head) = bytes.get(at..at + HEAD_LEN) {
+    while let Some(head) = bytes.get(at..at + HEADER_LEN) {
         let offset = start + at as u64;
         if head[4..] == MAGIC_END_OF_FILE.to_be_bytes() {
             let size = u32::from_be_bytes([head[0], head[1], head[2], head[3]]);
             let is_end = offset + u64::from(size) == file_end;
-            return if is_end { at + HEAD_LEN } else { at };
+            return if is_end { at + HEADER_LEN } else { at };
         }
         match record::next(&bytes[at..]) {
             Ok(Peek::Message { size })
@@ -100,7 +100,7 @@ impl CommitLog {
     ) -> DiskResult<Option<Bytes>> {
         let Some(base) = self.file_of(at).filter(|_| at < end) else { return Ok(None) };
         let end = end.min(base + self.file_size);
-        let mut bytes = read(at..end.min(at + len.clamp(HEAD_LEN, FETCH_BYTES_MAX) as u64))?;
+        let mut bytes = read(at..end.min(at + len.clamp(HEADER_LEN, FETCH_BYTES_MAX) as u64))?;
         // The first record may be longer than the bytes that were read.
         if let Err(record::RecordError::Truncated { size, .. }) = record::next(&bytes)
             && size <= RECORD_LEN_MAX
@@ -241,7 +241,7 @@ impl CommitLog {
     fn has_same_history(&self, member: &str, first: u64, last: u64) -> DiskResult<bool> {
         let is_same = |Range { start, end }: Range<u64>| {
             // A damaged size or magic is often the reason for this comparison.
-            let range = (start + HEAD_LEN as u64).min(end)..end;
+            let range = (start + HEADER_LEN as u64).min(end)..end;
             let own = self.own(range.clone())?;
             let says_something = own.iter().any(|byte| *byte != 0);
             Ok::<_, DiskError>(says_something && own == self.theirs(member, range)?)

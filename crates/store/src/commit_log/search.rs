@@ -12,7 +12,7 @@ use crate::torn;
 /// Bytes searched at a time.
 const SCAN_CHUNK_BYTES: u64 = 1 << 20;
 /// Position of the magic in a record.
-pub(crate) const MAGIC_AT: u64 = 4;
+pub(crate) const MAGIC_POSITION: u64 = 4;
 pub(crate) const MAGIC_LEN: u64 = 4;
 
 /// A record after the invalid offset.
@@ -45,7 +45,7 @@ impl CommitLog {
                 MAGIC_LEN - 1,
                 &mut |start, bytes| {
                     for at in magics(bytes) {
-                        let Some(offset) = (base + start + at).checked_sub(MAGIC_AT) else {
+                        let Some(offset) = (base + start + at).checked_sub(MAGIC_POSITION) else {
                             continue;
                         };
                         if offset <= end {

@@ -14,7 +14,7 @@ use crate::disk::{DiskError, DiskResult, WriteBy};
 use crate::error::Failure;
 
 /// Size and magic of a record. While they are zero, readers see no record.
-const HEAD_LEN: usize = 8;
+const HEADER_LEN: usize = 8;
 /// Appends of this many bytes are not gathered, because the copy would cost more than it saves.
 const UNBUFFERED_WRITE_LEN_MIN: usize = 16 << 10;
 /// The most bytes that are gathered.
@@ -103,7 +103,7 @@ impl CommitLog {
 
 /// Writes the first size and magic last. If the process dies earlier, readers find no record there.
 fn put_head_last(tail: &mut Tail, at: u64, bytes: &[u8]) -> DiskResult<()> {
-    let (head, rest) = bytes.split_at(bytes.len().min(HEAD_LEN));
+    let (head, rest) = bytes.split_at(bytes.len().min(HEADER_LEN));
     put(tail, at + head.len() as u64, rest)?;
     compiler_fence(Ordering::Release);
     put(tail, at, head)

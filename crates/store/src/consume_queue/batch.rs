@@ -28,7 +28,7 @@ use crate::error::ReadError;
 pub(crate) const BATCH_ENTRY_LEN: usize = 46;
 const ENTRY_BYTES: u64 = BATCH_ENTRY_LEN as u64;
 /// If the last entry does not match its record, this many entries before it are checked one by one.
-const NEAR_END: u64 = 1024;
+const TAIL_CHECK_ENTRIES: u64 = 1024;
 /// Entries read at a time.
 const ENTRIES_PER_READ: u64 = 32;
 
@@ -390,7 +390,7 @@ impl Queues {
             let slot = self.batch(queue, index, Wait::ForDisk)?;
             Ok::<_, DiskError>(slot.is_written() && slot.physical_offset < trusted)
         })?;
-        let near = first.max(end.saturating_sub(NEAR_END));
+        let near = first.max(end.saturating_sub(TAIL_CHECK_ENTRIES));
         for index in (near..end).rev() {
             if self.batch_matches_record(queue, index)? {
                 return Ok(index + 1);

@@ -22,7 +22,7 @@ use crate::file_names::base_of;
 use crate::handles::FileKey;
 
 /// Bytes of a unit without a bit map.
-const HEAD_LEN: usize = 20;
+const HEADER_LEN: usize = 20;
 const UNIT_LEN_MAX: usize = i16::MAX as usize;
 /// Bytes that stay free at the end of a file for the end mark (Java: `END_BLANK_DATA_LENGTH`).
 const END_MARKER_LEN: u64 = 4;
@@ -44,7 +44,7 @@ pub(crate) struct ExtensionUnit {
 
 impl ExtensionUnit {
     fn len(&self) -> usize {
-        HEAD_LEN + self.bits.len()
+        HEADER_LEN + self.bits.len()
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -97,7 +97,7 @@ impl Queues {
         let file_size = self.extension_file_size;
         let base = position / file_size * file_size;
         let at = position - base;
-        if at + HEAD_LEN as u64 > file_size {
+        if at + HEADER_LEN as u64 > file_size {
             return Ok(None);
         }
         let file = match self.extension_file(queue, base) {
@@ -108,19 +108,19 @@ impl Queues {
         if file.len() < file_size {
             return Ok(None);
         }
-        let mut head = [0; HEAD_LEN];
+        let mut head = [0; HEADER_LEN];
         file.read(&mut head, at, wait)?;
         let [l0, l1, t0, t1, t2, t3, t4, t5, t6, t7, s0, s1, s2, s3, s4, s5, s6, s7, b0, b1] = head;
         let (len, bits) = (i16::from_be_bytes([l0, l1]), i16::from_be_bytes([b0, b1]));
         let (Ok(len), Ok(bits)) = (usize::try_from(len), usize::try_from(bits)) else {
             return Ok(None);
         };
-        if len != HEAD_LEN + bits || at + len as u64 > file_size {
+        if len != HEADER_LEN + bits || at + len as u64 > file_size {
             return Ok(None);
         }
         let mut map = vec![0; bits];
         if bits > 0 {
-            file.read(&mut map, at + HEAD_LEN as u64, wait)?;
+            file.read(&mut map, at + HEADER_LEN as u64, wait)?;
         }
         Ok(Some(ExtensionUnit {
             tags_code: i64::from_be_bytes([t0, t1, t2, t3, t4, t5, t6, t7]),

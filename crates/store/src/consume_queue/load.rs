@@ -24,10 +24,10 @@ use crate::file_names::base_of;
 use crate::multi_dispatch::is_lmq;
 
 /// Position of the size in an entry.
-const SIZE_AT: u64 = 8;
+const SIZE_POSITION: u64 = 8;
 const SIZE_FIELD_LEN: usize = 4;
 /// If the last entry does not match its record, this many entries before it are checked one by one.
-const NEAR_END: u64 = 1024;
+const TAIL_CHECK_ENTRIES: u64 = 1024;
 /// Entries at the end of the last file that are read in one call. They cover more than a page.
 const TAIL_READ_ENTRIES: u64 = 206;
 
@@ -139,7 +139,7 @@ impl Queues {
     /// normally the last ones. After damage this may not hold, so the last entries are checked one
     /// by one before a binary search.
     fn last_valid_end(&self, queue: &Queue, range: Range<u64>) -> DiskResult<u64> {
-        let near = range.start.max(range.end.saturating_sub(NEAR_END));
+        let near = range.start.max(range.end.saturating_sub(TAIL_CHECK_ENTRIES));
         for index in (near..range.end).rev() {
             if self.may_stay(queue, index)? {
                 return Ok(index + 1);
@@ -368,11 +368,11 @@ impl Queues {
             let base = self.base(queue, end_byte);
             let file = self.file(queue, base)?;
             let mut size = [0; SIZE_FIELD_LEN];
-            file.read_at(&mut size, end_byte - base + SIZE_AT)?;
+            file.read_at(&mut size, end_byte - base + SIZE_POSITION)?;
             if size != [0; SIZE_FIELD_LEN] {
                 // Clear the size first, because without it half an entry could look like the entry
                 // of an older record. Sync the size, because the rest may be zeros already.
-                let at = end_byte - base + SIZE_AT;
+                let at = end_byte - base + SIZE_POSITION;
                 self.log.cut_file(&*file, at..at + SIZE_FIELD_LEN as u64, Allocation::Sparse)?;
             }
         }

@@ -56,7 +56,7 @@ pub(crate) use load::bisect;
 pub(crate) use queue::Queue;
 pub(crate) use recent::RecentQueues;
 
-const SHARDS: usize = 64;
+const SHARD_COUNT: usize = 64;
 /// Owner number of a queue without files.
 const NO_OWNER: u64 = i64::MAX as u64;
 
@@ -96,7 +96,7 @@ pub(crate) struct Queues {
     extends: bool,
     tail_entries: usize,
     delay_levels: Vec<i64>,
-    shards: [RwLock<Topics>; SHARDS],
+    shards: [RwLock<Topics>; SHARD_COUNT],
     /// Owner number of the next queue. 0 is the commit log.
     next_owner: AtomicU64,
     /// When a queue is loaded, entries of records from this offset on are ignored, because these
@@ -226,7 +226,7 @@ impl Queues {
     }
 
     fn shard(&self, topic: &str) -> &RwLock<Topics> {
-        &self.shards[by_name::mix(0, topic) as usize % SHARDS]
+        &self.shards[by_name::mix(0, topic) as usize % SHARD_COUNT]
     }
 
     /// Returns the queue, which may not be loaded yet.

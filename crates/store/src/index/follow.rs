@@ -11,7 +11,7 @@ use crate::disk::DiskResult;
 use crate::error::ReadError;
 
 /// Bytes of log read at a time.
-const ROUND_BYTES: usize = 1 << 20;
+const READ_CHUNK_BYTES: usize = 1 << 20;
 
 /// How to continue after a piece of the log.
 enum Next {
@@ -61,12 +61,12 @@ impl Index {
         loop {
             let Some(base) = log.file_of(start) else { return Ok(0) };
             let file_end = base + log.file_size();
-            let most = ROUND_BYTES.max(least);
+            let most = READ_CHUNK_BYTES.max(least);
             let walked = log.with_bytes(start, least, most, buffer, |bytes| {
                 let mut state = lock(&self.state);
                 self.walk(&mut state, bytes, start, file_end.min(end), now)
             });
-            if buffer.capacity() > 2 * ROUND_BYTES {
+            if buffer.capacity() > 2 * READ_CHUNK_BYTES {
                 *buffer = Vec::new();
             }
             let mut state = lock(&self.state);

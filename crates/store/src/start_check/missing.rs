@@ -302,9 +302,9 @@ impl<'a> File<'a> {
 }
 
 /// The length of a record's first two fields: its size and its magic code.
-const HEAD_LEN: usize = 8;
+const HEADER_LEN: usize = 8;
 
-fn record_size(head: [u8; HEAD_LEN]) -> Option<u64> {
+fn record_size(head: [u8; HEADER_LEN]) -> Option<u64> {
     let head = u64::from_be_bytes(head);
     [MAGIC_V1, MAGIC_V2].contains(&(head as u32)).then_some(head >> 32)
 }
@@ -315,9 +315,9 @@ fn has_record_before(file: &dyn DiskFile, end: u64, newest: u64) -> DiskResult<b
     const READ_CHUNK_BYTES: u64 = 64 << 10;
     let mut bytes = Vec::new();
     for from in (0..end.div_ceil(READ_CHUNK_BYTES)).rev().map(|step| step * READ_CHUNK_BYTES) {
-        bytes.resize((end - from).min(READ_CHUNK_BYTES + HEAD_LEN as u64 - 1) as usize, 0);
+        bytes.resize((end - from).min(READ_CHUNK_BYTES + HEADER_LEN as u64 - 1) as usize, 0);
         file.read_at(&mut bytes, from)?;
-        for (at, head) in (from..).zip(bytes.windows(HEAD_LEN)) {
+        for (at, head) in (from..).zip(bytes.windows(HEADER_LEN)) {
             if head.first_chunk().and_then(|head| record_size(*head)) == Some(end - at)
                 && store_time_at(file, at)?.is_some_and(|time| time <= newest)
             {
@@ -330,8 +330,8 @@ fn has_record_before(file: &dyn DiskFile, end: u64, newest: u64) -> DiskResult<b
 
 /// The store time of the record at `at`; `None` if no record begins there.
 fn store_time_at(file: &dyn DiskFile, at: u64) -> DiskResult<Option<u64>> {
-    let (mut head, left) = ([0; HEAD_LEN], file.len().saturating_sub(at));
-    if left >= HEAD_LEN as u64 {
+    let (mut head, left) = ([0; HEADER_LEN], file.len().saturating_sub(at));
+    if left >= HEADER_LEN as u64 {
         file.read_at(&mut head, at)?;
     }
     let Some(size) = record_size(head).filter(|size| *size <= left) else { return Ok(None) };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use skua_protocol::Millis;
 use skua_protocol::sync::{lock, try_lock};
 
-use super::{LONG_SLEEP, Store};
+use super::{IDLE_SLEEP_MAX, Store};
 use crate::disk::{DiskError, DiskResult, Wait};
 use crate::dispatch::{Arrival, DispatchError, Dispatcher, Stop};
 use crate::error::ReadError;
@@ -17,7 +17,7 @@ use crate::record_check::Trust;
 use crate::timer::TIMER_TOPIC;
 
 /// Pause of the dispatch thread when the disk is full.
-const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Rounds of dispatch on a connection's thread before the dispatch thread takes over.
 const INLINE_DISPATCH_ROUNDS: usize = 4;
 
@@ -132,13 +132,13 @@ impl Store {
         let (wanted, is_closing) = (&self.end.dispatch_wanted, || self.is_closing());
         let ready = || self.is_closing() || self.dispatched().0 < self.end.visible();
         match self.dispatch_round(lock(&self.dispatcher), Wait::ForDisk) {
-            Ok(0) => wanted.sleep(context, LONG_SLEEP, ready),
+            Ok(0) => wanted.sleep(context, IDLE_SLEEP_MAX, ready),
             Ok(_) => Duration::ZERO,
             Err(cause) if cause.is_temporary() => {
                 tracing::warn!(%cause, "consume queues are written later");
-                wanted.sleep(context, FULL_DISK_PAUSE, is_closing)
+                wanted.sleep(context, DISK_FULL_RETRY_DELAY, is_closing)
             }
-            Err(_) => wanted.sleep(context, LONG_SLEEP, is_closing),
+            Err(_) => wanted.sleep(context, IDLE_SLEEP_MAX, is_closing),
         }
     }
 }

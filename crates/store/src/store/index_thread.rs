@@ -16,8 +16,8 @@ use crate::index::Snapshot;
 /// single ones.
 const INDEX_LINGER: Duration = Duration::from_millis(20);
 /// Pause when the disk is full.
-const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
-const LONG_SLEEP: Duration = Duration::from_secs(3600);
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
+const IDLE_SLEEP_MAX: Duration = Duration::from_secs(3600);
 /// When the store closes, it indexes at most this many bytes of log. The next start does the rest.
 const SHUTDOWN_INDEX_BYTES_MAX: u64 = 1 << 30;
 
@@ -69,14 +69,14 @@ impl Store {
                 self.is_index_idle.store(true, Ordering::Relaxed);
                 let is_behind = || index.position() < self.dispatched().0;
                 let ready = || self.is_closing() || (self.failure().is_none() && is_behind());
-                self.index_wanted.sleep(context, LONG_SLEEP, ready)
+                self.index_wanted.sleep(context, IDLE_SLEEP_MAX, ready)
             }
             Ok(_) => Duration::ZERO,
             Err(cause) if cause.is_temporary() => {
                 tracing::warn!(%cause, "index files are written later");
-                FULL_DISK_PAUSE
+                DISK_FULL_RETRY_DELAY
             }
-            Err(_) => self.index_wanted.sleep(context, LONG_SLEEP, || self.is_closing()),
+            Err(_) => self.index_wanted.sleep(context, IDLE_SLEEP_MAX, || self.is_closing()),
         })
     }
 

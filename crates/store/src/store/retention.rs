@@ -29,7 +29,7 @@ const WARN_INTERVAL_MS: i64 = 600_000;
 /// need a new log file.
 const QUEUES_PER_STEP: usize = 256;
 /// Topics whose files are checked in one call.
-const TOPICS_AT_ONCE: usize = 32;
+const TOPICS_PER_STEP: usize = 32;
 /// Pause of the copying of timer messages, if they fill most of the log.
 const RELOCATION_BACKOFF_MS: i64 = 3_600_000;
 
@@ -610,7 +610,7 @@ impl Store {
         if now < progress.next_queue_file {
             return Ok(Some(progress.next_queue_file));
         }
-        for _ in 0..TOPICS_AT_ONCE {
+        for _ in 0..TOPICS_PER_STEP {
             let Some(topic) = progress.topics.pop_last() else { return Ok(None) };
             if self.queues.delete_expired_file(&topic, self.checkpointed())? {
                 progress.topics.insert(topic);

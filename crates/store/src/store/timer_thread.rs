@@ -20,9 +20,9 @@ use crate::watermark::Epoch;
 /// Longest sleep while messages wait. If the clock is changed, delivery is late by this time at
 /// most.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-const LONG_SLEEP: Duration = Duration::from_secs(3600);
+const IDLE_SLEEP_MAX: Duration = Duration::from_secs(3600);
 /// Pause when the disk is full.
-const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) type ChooseQueue = Box<dyn Fn(&str, QueueId) -> QueueId + Send + Sync>;
 
@@ -35,7 +35,7 @@ impl Store {
         let timer = self.timer.as_ref()?;
         let sleep = |limit| timer.wanted.sleep(context, limit, || self.is_closing());
         if self.failure().is_some() {
-            return Some(sleep(LONG_SLEEP));
+            return Some(sleep(IDLE_SLEEP_MAX));
         }
         let until = |at| until(at, clock()).min(SLEEP_MAX);
         let step = timer.step(self, clock());
@@ -46,12 +46,12 @@ impl Store {
             Ok(Step::Again) => Duration::ZERO,
             Ok(Step::Idle(at)) => {
                 let ready = || self.is_closing() || timer.has_more(self);
-                timer.wanted.sleep(context, at.map_or(LONG_SLEEP, until), ready)
+                timer.wanted.sleep(context, at.map_or(IDLE_SLEEP_MAX, until), ready)
             }
             Ok(Step::Refused(at)) => sleep(until(at)),
             Err(cause) if cause.is_temporary() => {
                 tracing::warn!(%cause, "timer messages are delivered later");
-                sleep(FULL_DISK_PAUSE)
+                sleep(DISK_FULL_RETRY_DELAY)
             }
             Err(cause) => {
                 self.fail(cause);
@@ -67,18 +67,18 @@ impl Store {
     ) -> Option<Duration> {
         let timer = self.timer.as_ref()?;
         if self.failure().is_some() {
-            return Some(timer.flush_wanted.sleep(context, LONG_SLEEP, || self.is_closing()));
+            return Some(timer.flush_wanted.sleep(context, IDLE_SLEEP_MAX, || self.is_closing()));
         }
         match timer.flush_due(self, clock()) {
             Err(cause) if cause.is_temporary() => {
                 tracing::warn!(%cause, "the timer is saved later");
-                return Some(FULL_DISK_PAUSE);
+                return Some(DISK_FULL_RETRY_DELAY);
             }
             Err(cause) => self.fail(cause),
             Ok(()) => {}
         }
         let at = timer.flush_at();
-        let limit = at.map_or(LONG_SLEEP, |at| until(at, clock()).min(SLEEP_MAX));
+        let limit = at.map_or(IDLE_SLEEP_MAX, |at| until(at, clock()).min(SLEEP_MAX));
         let is_sooner = || self.is_closing() || timer.flush_at() != at;
         Some(timer.flush_wanted.sleep(context, limit, is_sooner))
     }

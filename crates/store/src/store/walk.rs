@@ -8,7 +8,7 @@ use crate::disk::DiskResult;
 use crate::error::ReadError;
 
 /// Bytes of log read at a time.
-const ROUND_BYTES: usize = 1 << 20;
+const READ_CHUNK_BYTES: usize = 1 << 20;
 
 impl Store {
     /// Passes every visible record from the one at `from` on to `each`. Reads the whole log from
@@ -25,7 +25,7 @@ impl Store {
         while at < end {
             let Some(base) = self.log.file_of(at) else { return Ok(()) };
             let file_end = base + self.log.file_size();
-            let most = ROUND_BYTES.max(least);
+            let most = READ_CHUNK_BYTES.max(least);
             let (walked, wanted) = self.log.with_bytes(at, least, most, &mut buffer, |bytes| {
                 let mut walked = 0;
                 loop {

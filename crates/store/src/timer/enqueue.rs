@@ -9,7 +9,7 @@ use super::dequeue::{CONFIRM_POLL_INTERVAL_MS, Sent, store_again};
 use super::layout::{MAGIC_DEFAULT, MAGIC_DELETE, MAGIC_ROLL, TimerUnit, WheelSlot};
 use super::messages::Stored;
 use super::relocate::relocated_until;
-use super::{Messages, RETRY_AFTER_MS, TIMER_TOPIC, Timer, Work};
+use super::{Messages, RETRY_DELAY_MS, TIMER_TOPIC, Timer, Work};
 use crate::consume_queue::Entry;
 use crate::disk::DiskResult;
 
@@ -282,6 +282,6 @@ impl Timer {
     }
 
     pub(super) fn retry_after(&self) -> i64 {
-        (RETRY_AFTER_MS * self.options.precision_ms / 1000).clamp(1, RETRY_AFTER_MS)
+        (RETRY_DELAY_MS * self.options.precision_ms / 1000).clamp(1, RETRY_DELAY_MS)
     }
 }

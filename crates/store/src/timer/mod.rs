@@ -75,7 +75,7 @@ const BLANK_SLOTS: u32 = 60;
 const SHUTDOWN_STEPS_MAX: u32 = 8 * 1024;
 /// Pause after the store refused a message, for a precision of one second. Shorter for smaller
 /// ones.
-const RETRY_AFTER_MS: i64 = 500;
+const RETRY_DELAY_MS: i64 = 500;
 
 impl TimerOptions {
     /// Returns `roll_window`, or the maximum if that value is invalid, as in Java.
@@ -236,7 +236,7 @@ impl Timer {
             block_in_place(|| self.rebuild(work, messages, now))?;
         }
         // Later times are from before the clock was set back.
-        work.retry_at = work.retry_at.filter(|at| *at > now && *at <= now.plus(RETRY_AFTER_MS));
+        work.retry_at = work.retry_at.filter(|at| *at > now && *at <= now.plus(RETRY_DELAY_MS));
         if let Some(at) = work.retry_at {
             return Ok(Step::Refused(at));
         }

@@ -23,7 +23,7 @@ use crate::error::{AppendError, Unconfirmed};
 use crate::options::FileSize;
 use crate::watermark::Epoch;
 
-const SEEDS: u64 = 3000;
+const SEED_COUNT: u64 = 3000;
 const NOW: i64 = 1_700_000_000_000;
 const PRECISION: i64 = 1000;
 const WINDOW: i64 = 9;
@@ -494,7 +494,7 @@ fn run(seed: u64) -> (usize, bool) {
 
 #[test]
 fn nothing_is_early_nothing_is_lost_and_twice_only_after_a_crash() {
-    let runs = skua_seeds::each(SEEDS, run);
+    let runs = skua_seeds::each(SEED_COUNT, run);
     let messages: u64 = runs.iter().map(|(sent, _)| *sent as u64).sum();
     let crashed = runs.iter().filter(|(_, crash)| *crash).count();
     println!("{messages} messages, {crashed} seeds with a crash");

@@ -19,9 +19,9 @@ use crate::import::now;
 use crate::{Failure, topics};
 
 /// Bytes that are given to the store at a time.
-const PIECE: usize = 1 << 20;
+const WRITE_CHUNK_BYTES: usize = 1 << 20;
 /// Bytes of log between two flushes. An import that was interrupted repeats at most this much.
-const FLUSH_EVERY: u64 = 512 << 20;
+const FLUSH_INTERVAL_BYTES: u64 = 512 << 20;
 /// No queue of a Java broker reaches this queue offset.
 const QUEUE_OFFSET_MAX: u64 = 1 << 56;
 /// Bytes of a queue entry.
@@ -171,7 +171,10 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn put(&mut self, at: u64, bytes: &[u8]) -> Result<(), ImportError> {
         let file = |at: u64| at / self.layout.file_size;
-        if self.piece.is_empty() || file(at) != file(self.at) || self.piece.len() >= PIECE {
+        if self.piece.is_empty()
+            || file(at) != file(self.at)
+            || self.piece.len() >= WRITE_CHUNK_BYTES
+        {
             self.write()?;
             self.at = at;
         }
@@ -197,7 +200,7 @@ impl Writer<'_> {
         let known = (self.known.saturating_sub(self.at) as usize).min(piece.len());
         let (old, new) = piece.split_at(known);
         let mut at = self.at;
-        for old in old.chunks(PIECE) {
+        for old in old.chunks(WRITE_CHUNK_BYTES) {
             let there = self.store.log_bytes(PhysicalOffset(at), old.len());
             at += old.len() as u64;
             if !there.is_ok_and(|there| there == old) {
@@ -216,9 +219,9 @@ impl Writer<'_> {
         }
         if self.at >= self.flush_at {
             self.store.flush()?;
-            self.flush_at = self.at + FLUSH_EVERY;
+            self.flush_at = self.at + FLUSH_INTERVAL_BYTES;
         }
-        if piece.capacity() <= 2 * PIECE {
+        if piece.capacity() <= 2 * WRITE_CHUNK_BYTES {
             self.piece = piece;
             self.piece.clear();
         }
@@ -242,7 +245,7 @@ fn copy_log(
     }
     let layout = Layout { file_size: summary.file_size, at: summary.start };
     let known = store.appended().0;
-    let (at, flush_at) = (summary.start, summary.start + FLUSH_EVERY);
+    let (at, flush_at) = (summary.start, summary.start + FLUSH_INTERVAL_BYTES);
     let mut writer = Writer { store, layout, at, piece: Vec::new(), known, flush_at };
     let mut record_bytes = Vec::new();
     source.walk(&mut |found| match found {
@@ -320,7 +323,7 @@ fn continue_queues(store: &Store, from: &Directory) -> Result<u64, ImportError> 
 /// Deletes the queues of deleted topics, because the log may still have their messages.
 fn delete_topics(store: &Store, from: &Directory) -> Result<Vec<String>, ImportError> {
     let kept = from.queues()?;
-    let table = from.table(topics::FILE)?.unwrap_or_default();
+    let table = from.table(topics::TOPICS_FILE)?.unwrap_or_default();
     // Without a readable table, nobody knows which topics were deleted.
     if kept.is_empty() || !topics::is_table(&table) {
         return Ok(Vec::new());
@@ -341,7 +344,7 @@ fn delete_topics(store: &Store, from: &Directory) -> Result<Vec<String>, ImportE
 /// Topics that have messages but are not in the table. A follower copies the table only every few
 /// seconds.
 fn unknown_topics(store: &Store, from: &Directory) -> Result<Vec<String>, ImportError> {
-    let table = from.table(topics::FILE)?.unwrap_or_default();
+    let table = from.table(topics::TOPICS_FILE)?.unwrap_or_default();
     let mut topics: Vec<String> =
         store.queue_list()?.into_iter().map(|queue| queue.topic).collect();
     topics.dedup();
@@ -351,7 +354,7 @@ fn unknown_topics(store: &Store, from: &Directory) -> Result<Vec<String>, Import
 
 /// The topics of the source that have batch queues.
 fn batch_topics(from: &Directory) -> Result<Vec<String>, ImportError> {
-    let table = from.table(topics::FILE)?.unwrap_or_default();
+    let table = from.table(topics::TOPICS_FILE)?.unwrap_or_default();
     let Ok(table) = skua_protocol::json::from_trusted::<Value>(&table) else {
         return Ok(Vec::new());
     };

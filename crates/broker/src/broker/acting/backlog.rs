@@ -21,12 +21,12 @@ use crate::transaction::WorkError;
 use crate::transaction::half_queue::Identity;
 
 /// Messages of one kind that one call looks at, so that requests get their turn.
-const LOOKED_AT_MAX: usize = 4096;
+const SCANNED_MESSAGES_MAX: usize = 4096;
 /// Most messages, and about the most bytes, that are on their way together.
 const IN_FLIGHT_MESSAGES_MAX: usize = 128;
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 /// Pause for a topic after no master took its messages.
-const RETRY_AFTER_MS: i64 = 1000;
+const RETRY_DELAY_MS: i64 = 1000;
 /// A message that was due this long before the master's last record is left to the master. The master
 /// has most likely delivered it, and this slave lacks the progress because it was still being filled.
 const OVERDUE_THRESHOLD_MS: i64 = 60_000;
@@ -144,7 +144,7 @@ impl Backlog {
         let mut lines: Vec<_> = self.due.iter_mut().collect();
         lines.sort_by_key(|(_, line)| line.next_turn);
         let (mut taken, mut len) = (Vec::new(), 0);
-        lines.retain(|(_, line)| is_due(line.next_turn, RETRY_AFTER_MS, now));
+        lines.retain(|(_, line)| is_due(line.next_turn, RETRY_DELAY_MS, now));
         for (topic, line) in lines {
             while taken.len() < IN_FLIGHT_MESSAGES_MAX
                 && len < IN_FLIGHT_BYTES_MAX
@@ -168,7 +168,7 @@ impl Backlog {
         for Escape { topic, mut item, failure, .. } in sent {
             let Some(cause) = failure else { continue };
             item.failures += 1;
-            let next_turn = now.plus(RETRY_AFTER_MS);
+            let next_turn = now.plus(RETRY_DELAY_MS);
             let line = self.due.entry(topic.clone()).or_default();
             if line.next_turn < next_turn && item.failures.is_power_of_two() {
                 tracing::warn!(
@@ -202,7 +202,7 @@ impl Backlog {
         let mut due = Vec::new();
         for (queue, next) in &mut self.levels {
             let end = acting.store.max_offset(SCHEDULE_TOPIC, *queue).map_or(0, |end| end.0 as i64);
-            let end = end.min(next.saturating_add(LOOKED_AT_MAX as i64));
+            let end = end.min(next.saturating_add(SCANNED_MESSAGES_MAX as i64));
             while *next < end {
                 let waiting = delay::waiting(acting.store, *queue, next);
                 let count = waiting.iter().take_while(|entry| entry.deliver_at <= now.0).count();
@@ -231,7 +231,7 @@ impl Backlog {
             return Ok(());
         }
         let over = now.0 - acting.store.timer_precision_ms();
-        for _ in 0..LOOKED_AT_MAX {
+        for _ in 0..SCANNED_MESSAGES_MAX {
             let Some(&(slot, at)) = self.timers.first().filter(|(slot, _)| *slot <= over) else {
                 break;
             };
@@ -259,7 +259,7 @@ impl Backlog {
         let first = store.min_offset(TIMER_TOPIC, QueueId(0)).map_or(0, |first| first.0);
         let end = store.max_offset(TIMER_TOPIC, QueueId(0)).map_or(0, |end| end.0);
         let mut looked_at = 0;
-        while looked_at < LOOKED_AT_MAX {
+        while looked_at < SCANNED_MESSAGES_MAX {
             looked_at += 1;
             if let Some(next) = self.timer_next.map(|next| next.max(first)).filter(|at| *at < end) {
                 if let Some(at) = store.physical_offset(TIMER_TOPIC, QueueId(0), QueueOffset(next))

@@ -21,7 +21,7 @@ use crate::broker::Broker;
 use crate::escaped::Cursor;
 
 /// Longest wait for one answer.
-const CALL_MS: u64 = 2_000;
+const RPC_TIMEOUT_MS: u64 = 2_000;
 /// Most answers of one broker in a round.
 const PAGES_PER_ROUND_MAX: usize = 50;
 /// A slave does not act for this many rounds after a broker with a lower id has asked.
@@ -98,7 +98,7 @@ async fn copy(broker: &Broker, addr: &str, cursor: &mut Cursor) -> Option<GetEsc
         let asked = GetEscaped { broker_id: broker.role().id(), version, next };
         let mut request = Command::request(&asked);
         request.fields.push("bname", broker.identity.name.as_str());
-        let answer = broker.runtime.call(addr, request, CALL_MS).await.ok()?;
+        let answer = broker.runtime.call(addr, request, RPC_TIMEOUT_MS).await.ok()?;
         let header: GetEscapedResponse = match ResponseCode::from_i32(answer.code)? {
             ResponseCode::Success => answer.header().ok()?,
             // A broker of RocketMQ has no list.

@@ -32,7 +32,7 @@ pub(crate) const RESERVED_PROPERTY_BYTES: usize = 256;
 /// and a start reads the log from there.
 const CHECK_IMMUNITY_MS_MAX: i64 = 3_600_000;
 /// Queue entries in one read.
-const ENTRIES_AT_A_TIME: u32 = 64;
+const ENTRIES_PER_READ: u32 = 64;
 
 /// The record of a half message.
 #[derive(Clone, Debug)]
@@ -120,7 +120,7 @@ impl StoredQueues<'_> {
 
     /// The records of a queue. Skips expired ones.
     fn records(&self, topic: &'static str, from: u64) -> Result<Chunk<Bytes>, WorkError> {
-        self.some_records(topic, from, ENTRIES_AT_A_TIME)
+        self.some_records(topic, from, ENTRIES_PER_READ)
     }
 
     fn some_records(

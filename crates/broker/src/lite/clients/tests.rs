@@ -11,7 +11,7 @@ use super::*;
 use crate::lite::queue_name;
 use crate::test_peer::TestPeer;
 
-const SEEDS: u64 = 3000;
+const SEED_COUNT: u64 = 3000;
 const STEPS: usize = 40;
 const LITES: usize = 5;
 /// A plain group, an exclusive group, and a wildcard group.
@@ -203,7 +203,7 @@ fn run(seed: u64) {
 
 #[test]
 fn subscribers_get_all_messages_of_their_lite_topics() {
-    skua_seeds::each(SEEDS, run);
+    skua_seeds::each(SEED_COUNT, run);
 }
 
 #[test]

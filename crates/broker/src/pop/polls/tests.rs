@@ -60,7 +60,7 @@ impl Scene {
 #[test]
 fn an_arrival_wakes_one_for_all_queues_and_one_for_its_own() {
     let scene = Scene::default();
-    for (name, queue) in [("any", ANY_QUEUE), ("later", ANY_QUEUE), ("zero", 0), ("one", 1)] {
+    for (name, queue) in [("any", ANY_QUEUE_ID), ("later", ANY_QUEUE_ID), ("zero", 0), ("one", 1)] {
         assert!(scene.park(name, ("T", "g", queue), 10).is_some());
     }
     scene.arrived("U", 1, 0);
@@ -75,7 +75,7 @@ fn an_arrival_wakes_one_for_all_queues_and_one_for_its_own() {
 fn retried_messages_wake_their_group_alone() {
     let scene = Scene::default();
     scene.park_for("mine", ("T", "g", 3), 10, Some(7));
-    scene.park("other", ("T", "h", ANY_QUEUE), 10);
+    scene.park("other", ("T", "h", ANY_QUEUE_ID), 10);
     scene.arrived("%RETRY%g_T", 0, 0);
     assert_eq!(scene.take_woken(), [("mine", Woken::Arrival)]);
     scene.arrived("%RETRY%h+T", 0, 0);
@@ -87,8 +87,8 @@ fn retried_messages_wake_their_group_alone() {
 #[test]
 fn a_poll_for_another_tag_is_not_woken() {
     let scene = Scene::default();
-    scene.park_for("seven", ("T", "g", ANY_QUEUE), 10, Some(7));
-    scene.park_for("eight", ("T", "g", ANY_QUEUE), 10, Some(8));
+    scene.park_for("seven", ("T", "g", ANY_QUEUE_ID), 10, Some(7));
+    scene.park_for("eight", ("T", "g", ANY_QUEUE_ID), 10, Some(8));
     scene.arrived("T", 0, 8);
     assert_eq!(scene.take_woken(), [("eight", Woken::Arrival)]);
 }

@@ -15,7 +15,7 @@ use skua_protocol::{Command, json};
 use super::Call;
 use crate::broker::Broker;
 use crate::group_queue::GroupQueue;
-use crate::topic_table::attributes::{HANDLED_OFFSET, HANDLED_RESENT_ATTRIBUTE};
+use crate::topic_table::attributes::{HANDLED_OFFSET_ATTRIBUTE, HANDLED_RESENT_ATTRIBUTE};
 
 /// The values of a target by name. Empty if the target does not exist.
 pub(crate) type Values = BTreeMap<String, String>;
@@ -159,7 +159,7 @@ impl Target {
             }
             Self::DeadLetters(group) => {
                 let topic = broker.tables.topics.get(&skua_protocol::names::dlq_topic(group));
-                for name in [HANDLED_OFFSET, HANDLED_RESENT_ATTRIBUTE] {
+                for name in [HANDLED_OFFSET_ATTRIBUTE, HANDLED_RESENT_ATTRIBUTE] {
                     add(&mut values, name, topic.as_ref().and_then(|it| it.number::<i64>(name)));
                 }
             }

@@ -27,7 +27,7 @@ use crate::lite::{self, LITE_QUEUE_ID, REVIVE_QUEUE_ID};
 use crate::long_poll::Woken;
 use crate::oneshot::Receiver;
 use crate::pop::order::{Acked, Counts, OrderedPop};
-use crate::pop::polls::{ANY_QUEUE, Ticket};
+use crate::pop::polls::{ANY_QUEUE_ID, Ticket};
 use crate::pop::receipt::Receipt;
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
 use crate::request::call::{Call, Served, check_kept};
@@ -40,12 +40,12 @@ use crate::topic_table::Topic;
 /// A request is refused if it is older than its poll time plus this.
 const REQUEST_EXPIRY_GRACE_MS: i64 = 500;
 /// A waiting pop is answered this long before its client gives up.
-const ANSWER_BEFORE_MS: i64 = 50;
+const POLL_TIMEOUT_MARGIN_MS: i64 = 50;
 /// Pause before the next attempt when another pop uses the same lite topic.
-const BUSY_MS: i64 = 2;
+const BUSY_RETRY_DELAY_MS: i64 = 2;
 /// A new group begins at the last message, unless the first message is still in memory (Java:
 /// `ConsumeInitMode.MAX`).
-const INIT_MAX: i32 = 1;
+const CONSUME_INIT_MODE_MAX: i32 = 1;
 
 /// A checked pop.
 struct Pop {
@@ -66,7 +66,7 @@ impl Pop {
     }
 
     fn group_queue(&self) -> GroupQueue<&str> {
-        GroupQueue { topic: &self.client, group: &self.group.group_name, queue: ANY_QUEUE }
+        GroupQueue { topic: &self.client, group: &self.group.group_name, queue: ANY_QUEUE_ID }
     }
 }
 
@@ -172,7 +172,7 @@ fn check(
         max_messages: usize::try_from(header.max_msg_num).unwrap_or(0),
         invisible_time: header.invisible_time,
         attempt_id: header.attempt_id.clone(),
-        deadline: waits.then(|| deadline.plus(-ANSWER_BEFORE_MS)),
+        deadline: waits.then(|| deadline.plus(-POLL_TIMEOUT_MARGIN_MS)),
     })
 }
 
@@ -216,7 +216,7 @@ async fn wait(
         let why = match parked.take() {
             Some((_, woken)) => woken.await,
             None => {
-                broker.clock.sleep(BUSY_MS).await;
+                broker.clock.sleep(BUSY_RETRY_DELAY_MS).await;
                 Woken::Arrival
             }
         };
@@ -310,7 +310,7 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
             broker.tables.offsets.commit(key, offset, now);
             offset
         }
-        None => first_offset(broker, key, INIT_MAX, now),
+        None => first_offset(broker, key, CONSUME_INIT_MODE_MAX, now),
     };
     broker.scheduler().wake_to_save_offsets(now);
     let most = pop.max_messages - attempt.messages;

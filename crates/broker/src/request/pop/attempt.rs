@@ -32,7 +32,7 @@ use crate::topic_table::attributes::{
 };
 
 /// Value of `initMode`: a new group starts at the first message of the queue.
-const INIT_MIN: i32 = 0;
+const CONSUME_INIT_MODE_MIN: i32 = 0;
 
 /// The outcome of an attempt.
 pub(crate) struct Attempt {
@@ -470,7 +470,7 @@ fn offset_of(broker: &Broker, key: GroupQueue<&str>, init_mode: i32) -> i64 {
         return committed;
     }
     let min = min_of(broker, topic, queue);
-    if init_mode == INIT_MIN || topic.starts_with(RETRY_PREFIX) {
+    if init_mode == CONSUME_INIT_MODE_MIN || topic.starts_with(RETRY_PREFIX) {
         return min;
     }
     let by_memory = broker.settings().broker.init_pop_offset_by_check_msg_in_mem;
@@ -498,7 +498,7 @@ pub(crate) fn has_messages(
         {
             return false;
         }
-        let offset = offset_of(broker, key, INIT_MIN);
+        let offset = offset_of(broker, key, CONSUME_INIT_MODE_MIN);
         max_of(broker, topic, queue) > offset && !is_full(broker, key)
     };
     let in_topic = |topic: &Topic| {

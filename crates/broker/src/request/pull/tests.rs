@@ -12,7 +12,7 @@ use crate::group_queue::GroupQueue;
 use crate::test_broker::{TestBroker, Waiting, poll, ready};
 use crate::test_peer::TestPeer;
 
-const SUSPEND_MS: i64 = 15_000;
+const SUSPEND_TIMEOUT_MS: i64 = 15_000;
 
 fn code(answer: &Command) -> ResponseCode {
     ResponseCode::from_i32(answer.code).expect("a code of the table")
@@ -44,7 +44,7 @@ fn pull_with(expression: &str, from: i64) -> PullMessage {
 fn waiting_pull(expression: &str, from: i64) -> PullMessage {
     PullMessage {
         sys_flag: PULL_SUBSCRIPTION | PULL_SUSPEND,
-        suspend_timeout_millis: SUSPEND_MS,
+        suspend_timeout_millis: SUSPEND_TIMEOUT_MS,
         ..pull_with(expression, from)
     }
 }
@@ -146,7 +146,7 @@ fn a_waiting_pull_is_not_woken_by_other_tags() {
     let mut waiting = parked(&test, &waiting_pull("TagA", 0));
     test.send("T", 0, "TAGS\u{1}TagB\u{2}", "other");
     assert!(poll(&mut waiting).is_pending());
-    test.run_after(SUSPEND_MS);
+    test.run_after(SUSPEND_TIMEOUT_MS);
     let answer = ready(waiting);
     assert_eq!(code(&answer), ResponseCode::PullRetryImmediately);
     assert_eq!(header(&answer).next_begin_offset, 1, "it has been looked at");
@@ -156,9 +156,9 @@ fn a_waiting_pull_is_not_woken_by_other_tags() {
 fn a_waiting_pull_ends_at_its_time_and_not_before() {
     let mut test = with_topic();
     let mut waiting = parked(&test, &waiting_pull("*", 0));
-    let deadline = test.now.plus(SUSPEND_MS);
+    let deadline = test.now.plus(SUSPEND_TIMEOUT_MS);
     assert_eq!(test.asked.wake.load(std::sync::atomic::Ordering::SeqCst), deadline.0);
-    assert_eq!(test.run_after(SUSPEND_MS - 1), Some(deadline));
+    assert_eq!(test.run_after(SUSPEND_TIMEOUT_MS - 1), Some(deadline));
     assert!(poll(&mut waiting).is_pending());
     test.run_after(1);
     assert_eq!(code(&ready(waiting)), ResponseCode::PullNotFound);
@@ -180,7 +180,8 @@ fn a_message_between_looking_and_parking_is_not_missed() {
     )
     .expect("all is well with it");
     let peer: Arc<dyn Peer> = test.peer.clone();
-    let Outcome::Later(waiting) = park(&test.broker, &peer, pull, test.now.plus(SUSPEND_MS), false)
+    let Outcome::Later(waiting) =
+        park(&test.broker, &peer, pull, test.now.plus(SUSPEND_TIMEOUT_MS), false)
     else {
         panic!("parking always answers later");
     };
@@ -426,7 +427,7 @@ fn a_waiting_pull_is_woken_by_messages_that_its_filter_takes() {
     test.beat(&test.peer, "g", vec![sql("a BETWEEN 2 AND 4", 3)]);
     let pull = PullMessage {
         sys_flag: PULL_SUSPEND,
-        suspend_timeout_millis: SUSPEND_MS,
+        suspend_timeout_millis: SUSPEND_TIMEOUT_MS,
         ..by_subscription(3)
     };
     let mut waiting = parked(&test, &pull);

@@ -25,9 +25,9 @@ const CLIENT_COUNT: usize = 3;
 const LOCK_COUNT: usize = 2;
 pub(crate) const LOCK: i32 = 0;
 /// How long a client relies on a lock, and how long it waits for the answer.
-const BELIEVED_MS: i64 = 30_000;
+const CLIENT_LOCK_TTL_MS: i64 = 30_000;
 const RESPONSE_TIMEOUT_MS: i64 = 3_000;
-const LOCK_LIVE_MS: i64 = 60_000;
+const LOCK_TTL_MS: i64 = 60_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Request {
@@ -290,7 +290,8 @@ impl World {
                 assert!(granted || !is_free, "{client} does not get {queue_id}, which is free");
                 let is_over = given_back != self.held.given_back[queue_id as usize][client];
                 let is_late = is_over || now.since(began) > RESPONSE_TIMEOUT_MS;
-                let until = if granted && !is_late { now.plus(BELIEVED_MS) } else { Millis(0) };
+                let until =
+                    if granted && !is_late { now.plus(CLIENT_LOCK_TTL_MS) } else { Millis(0) };
                 let believes = &mut self.held.believes[queue_id as usize];
                 believes[client] = until;
                 let believers = believes.iter().filter(|until| **until > now).count();
@@ -366,12 +367,12 @@ impl World {
         let name = format!("{GROUP}\n{TOPIC}\nbroker-a\n{LOCK}");
         let there = self.group.at(nth).broker.tables.locks.snapshot().remove(&name);
         there == known.map(|client| client_name(client as usize))
-            || there.is_none() && self.group.now.since(self.held.granted) > LOCK_LIVE_MS
+            || there.is_none() && self.group.now.since(self.held.granted) > LOCK_TTL_MS
     }
 
     /// All members work. A client gets each lock after its time, and pops reach every message.
     pub(crate) fn heal_held(&mut self, leader: usize) {
-        self.group.pass(LOCK_LIVE_MS + 1_000);
+        self.group.pass(LOCK_TTL_MS + 1_000);
         self.settle_all(leader);
         for queue_id in 0..LOCK_COUNT as i32 {
             let asked = Request::Lock {

@@ -132,7 +132,7 @@ impl World {
     }
 
     pub(crate) fn with_files(keys: &[(&str, &str)], files: Arc<MemoryFiles>) -> Self {
-        Self::with_budget(keys, files, MemoryBudget::AMPLE)
+        Self::with_budget(keys, files, MemoryBudget::UNLIMITED)
     }
 
     pub(crate) fn with_budget(

@@ -20,7 +20,7 @@ use crate::replica_set::ReplicaSet;
 use crate::runtime::{Client, Instant, Runtime, Task};
 
 /// The time limit for the answer of a controller or of another replica.
-pub(super) const CALL_MS: u64 = 2_000;
+pub(super) const RPC_TIMEOUT_MS: u64 = 2_000;
 /// How often the controllers' names are looked up.
 const DNS_REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -84,7 +84,7 @@ impl Controllers {
             return Ok(leader.clone());
         }
         let ask = |addr: String| async {
-            (self.client.request(&addr, &ControllerGetMetadataInfo {}, CALL_MS).await, addr)
+            (self.client.request(&addr, &ControllerGetMetadataInfo {}, RPC_TIMEOUT_MS).await, addr)
         };
         let mut asking: FuturesUnordered<_> = self.addrs().into_iter().map(ask).collect();
         let (mut leader, mut cause) = (None, "none is the leader".to_owned());
@@ -118,7 +118,7 @@ impl Controllers {
         heartbeat: BrokerHeartbeat,
     ) -> Result<(), CallError> {
         let sent = self.runtime.instant();
-        client.request(&addr, &heartbeat, CALL_MS).await?;
+        client.request(&addr, &heartbeat, RPC_TIMEOUT_MS).await?;
         lock(&self.heartbeats).entry(addr).and_modify(|at| *at = sent.max(*at)).or_insert(sent);
         Ok(())
     }
@@ -143,7 +143,7 @@ impl Controllers {
         if let Some(id) = self.replica_set.settled_id(&self.store) {
             request.fields.push(ReplicaSetId::FIELD, id.to_string());
         }
-        let answer = self.client.call(&leader, request, CALL_MS).await.and_then(|answer| {
+        let answer = self.client.call(&leader, request, RPC_TIMEOUT_MS).await.and_then(|answer| {
             let fields = answer.fields.clone();
             Ok((read_answer::<H>(&leader, answer)?, fields))
         });

@@ -13,7 +13,7 @@ use skua_protocol::body::{EpochCache, ReplicaIdentity};
 use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
 use skua_protocol::{Command, ReplicaSetId, json};
 
-use super::controllers::CALL_MS;
+use super::controllers::RPC_TIMEOUT_MS;
 use super::requests::View;
 use super::{Parts, Shared};
 use crate::replica_set::id_at;
@@ -21,11 +21,11 @@ use crate::role::Promotion;
 use crate::runtime::{Instant, Task};
 
 /// How often the lease and the lag of slaves are checked.
-const TICK: Duration = Duration::from_millis(50);
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often replicas outside the sync-state set are told where the master is.
 const MASTER_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long sends wait for slaves after an election, although `minInSyncReplicas` is not reached.
-const SLAVES_COME_MS: i64 = 2_000;
+const SLAVE_CONNECT_TIMEOUT_MS: i64 = 2_000;
 /// How long a broker waits for silent replicas if it has no sign of a loss.
 const REPLICA_WAIT_TIMEOUT_MS: u64 = 5_000;
 /// The offset of a handover by a master that has lost the end of its log.
@@ -104,7 +104,7 @@ struct OtherLog {
 
 async fn log_of(shared: &Shared, other: &ReplicaIdentity) -> anyhow::Result<OtherLog> {
     let (addr, ask) = (&other.broker_address, Command::request(&GetBrokerEpochCache {}));
-    let answer = shared.client.call(addr, ask, CALL_MS).await?;
+    let answer = shared.client.call(addr, ask, RPC_TIMEOUT_MS).await?;
     ensure!(other.alive == Some(true), "the controller does not hear {addr}");
     ensure!(answer.code == 0, "{addr} answers request 1007 with {}", answer.code);
     let cache: EpochCache = json::from_slice(&answer.body)?;
@@ -116,7 +116,7 @@ async fn log_of(shared: &Shared, other: &ReplicaIdentity) -> anyhow::Result<Othe
     // Java's controllers also list brokers of another replica set. These have none of our records.
     let own = shared.parts.replica_set.settled_id(&shared.parts.store);
     if own.is_some()
-        && ReplicaSetId::conflict(own, id_at(&shared.client, addr, CALL_MS).await?).is_some()
+        && ReplicaSetId::conflict(own, id_at(&shared.client, addr, RPC_TIMEOUT_MS).await?).is_some()
     {
         rank = (None, 0);
     }
@@ -149,8 +149,11 @@ pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::
     } else {
         role.last_run.succession()
     };
-    let promotion =
-        Promotion { epoch: epoch.into(), succession, slaves_come_ms: Some(SLAVES_COME_MS) };
+    let promotion = Promotion {
+        epoch: epoch.into(),
+        succession,
+        slaves_come_ms: Some(SLAVE_CONNECT_TIMEOUT_MS),
+    };
     let led = shared.parts.role.promote(promotion, move || begin_epoch(&leading, id, view)).await;
     drop(led.inspect_err(|_| shared.parts.log.stop_leading())?);
     Ok(vec![runtime.spawn(invite(shared.clone(), epoch)), runtime.spawn(watch(shared.clone()))])
@@ -177,7 +180,7 @@ fn begin_epoch(shared: &Shared, id: i64, view: View) -> anyhow::Result<()> {
 async fn watch(shared: Arc<Shared>) {
     let mut had_lease = true;
     loop {
-        shared.parts.runtime.sleep(TICK).await;
+        shared.parts.runtime.sleep(TICK_INTERVAL).await;
         publish_state(&shared);
         if std::mem::replace(&mut had_lease, shared.parts.log.has_lease()) && !had_lease {
             tracing::error!(
@@ -227,7 +230,8 @@ async fn invite(shared: Arc<Shared>, epoch: i32) {
                 others.retain(|other| !set.members().contains(&other.broker_id));
             });
             let addrs = others.iter().map(|other| &other.broker_address);
-            join_all(addrs.map(|addr| shared.client.request(addr, &invitation, CALL_MS))).await;
+            join_all(addrs.map(|addr| shared.client.request(addr, &invitation, RPC_TIMEOUT_MS)))
+                .await;
         }
         runtime.sleep(MASTER_ANNOUNCE_INTERVAL).await;
     }

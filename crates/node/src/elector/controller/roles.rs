@@ -13,7 +13,7 @@ use skua_protocol::body::ReplicaIdentity;
 use skua_protocol::request::{ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, TakeOver};
 use skua_protocol::{Command, ResponseCode};
 
-use super::controllers::{CALL_MS, Heartbeats, has_no_effect, refusal};
+use super::controllers::{Heartbeats, RPC_TIMEOUT_MS, has_no_effect, refusal};
 use super::requests::{Election, View};
 use super::{POLL_INTERVAL_MIN, Parts, Shared, master};
 use crate::role::{ClosedLog, HandoverError};
@@ -172,7 +172,7 @@ impl Roles {
             if set.sync_state_set.insert(better.broker_id) {
                 // Consumers may have seen records that only this broker had, so the other one must pause.
                 let notice = Command::request(&self.take_over(master::LOST_LOG_END_OFFSET));
-                shared.client.call(&better.broker_address, notice, CALL_MS).await?;
+                shared.client.call(&better.broker_address, notice, RPC_TIMEOUT_MS).await?;
             }
             let altered = shared.alter(id, view.epoch, set).await;
             if !altered.as_ref().is_err_and(has_no_effect) {
@@ -207,7 +207,7 @@ impl Roles {
         let ask = Command::request(&ExchangeBrokerHaInfo::default());
         let answer = tokio::select! {
             biased;
-            answer = self.shared.client.call(&address, ask, CALL_MS) => answer,
+            answer = self.shared.client.call(&address, ask, RPC_TIMEOUT_MS) => answer,
             // A frozen master must not delay the news of its successor.
             () = async { runtime.sleep(ROLE_CHANGE_STEP_TIMEOUT / 4).await; log.ask_controller.notified().await } => return Ok(false),
         };

@@ -13,7 +13,7 @@ use super::peers;
 use crate::role::{HandoverError, RoleChanger};
 use crate::runtime::Runtime;
 
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The time limit for a successor.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a leader checks whether a preferred member can lead.
@@ -23,12 +23,12 @@ const PREFERRED_LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const DISK_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A successor must have been heard within this many milliseconds, and must lag by fewer bytes than
 /// this.
-const HEARD_MS: u64 = 3000;
-const NEAR: u64 = 1 << 20;
+const LAST_CONTACT_MS_MAX: u64 = 3000;
+const LAG_BYTES_MAX: u64 = 1 << 20;
 /// How often a leader checks whether a new member has caught up.
 const LEARNER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The time limit for a new member to catch up. It gets its vote afterwards.
-const CATCH_UP: Duration = Duration::from_secs(600);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub struct Control {
     runtime: Runtime,
@@ -148,7 +148,7 @@ impl Control {
                 _ if runtime.elapsed(began) > LEADER_TRANSFER_TIMEOUT => {
                     return Err(format!("{} has not become the leader in time", name(to)));
                 }
-                _ => runtime.sleep(LOOK).await,
+                _ => runtime.sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -170,7 +170,7 @@ impl Control {
             match self.status().peers.iter().find(|peer| peer.id == id) {
                 None => return Err(format!("{id} was removed meanwhile")),
                 Some(peer) if peer.votes => return Ok(()),
-                Some(_) if self.runtime.elapsed(began) > CATCH_UP => {
+                Some(_) if self.runtime.elapsed(began) > CATCH_UP_TIMEOUT => {
                     return Err(format!("{id} has not caught up yet. It votes as soon as it has"));
                 }
                 Some(_) => self.runtime.sleep(LEARNER_CHECK_INTERVAL).await,
@@ -184,7 +184,8 @@ impl Control {
         loop {
             self.runtime.sleep(LEARNER_CHECK_INTERVAL).await;
             let status = self.status();
-            let is_heard = |peer: &&PeerStatus| peer.heard_ms.is_some_and(|ms| ms < HEARD_MS);
+            let is_heard =
+                |peer: &&PeerStatus| peer.heard_ms.is_some_and(|ms| ms < LAST_CONTACT_MS_MAX);
             let learners = status.peers.iter().filter(|peer| !peer.votes && peer.lag.is_some());
             for id in Vec::from_iter(learners.filter(is_heard).map(|peer| peer.id)) {
                 let _busy = self.busy.lock().await;
@@ -216,7 +217,7 @@ impl Control {
                     "the change was proposed, but a majority has not confirmed it yet".to_owned()
                 );
             }
-            runtime.sleep(LOOK).await;
+            runtime.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -297,8 +298,8 @@ impl Control {
 /// True if the member could lead now: it votes, was heard lately and hardly lags.
 fn can_lead(peer: &PeerStatus) -> bool {
     peer.votes
-        && peer.heard_ms.is_some_and(|ms| ms < HEARD_MS)
-        && peer.lag.is_some_and(|lag| lag < NEAR)
+        && peer.heard_ms.is_some_and(|ms| ms < LAST_CONTACT_MS_MAX)
+        && peer.lag.is_some_and(|lag| lag < LAG_BYTES_MAX)
 }
 
 pub(super) fn origin_text(status: &Status) -> String {

@@ -43,7 +43,7 @@ use crate::peer_connections::{PeerConnections, PeerPermit};
 use crate::runtime::{Accepted, Listener, Runtime, Task};
 
 const MAGIC: &[u8; 8] = b"SKUAPEER";
-const ADDRESS_MAX: usize = 255;
+const ADDRESS_LEN_MAX: usize = 255;
 /// The most bytes of a frame. The entries of one message have 4 MiB, or a single longer record.
 const FRAME_LEN_MAX: usize = 64 << 20;
 /// The most brokers that may be connected here.
@@ -203,7 +203,7 @@ impl PeerNetwork {
         let mut bytes = MAGIC.to_vec();
         bytes.extend(self.id.0.to_be_bytes());
         for address in [&*self.client_address, self.own_address()] {
-            let address = &address.as_bytes()[..address.len().min(ADDRESS_MAX)];
+            let address = &address.as_bytes()[..address.len().min(ADDRESS_LEN_MAX)];
             bytes.extend((address.len() as u16).to_be_bytes());
             bytes.extend(address);
         }
@@ -445,7 +445,7 @@ fn choose_address<'a>(
 
 async fn read_address(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<String> {
     let len = usize::from(stream.read_u16().await?);
-    if len > ADDRESS_MAX {
+    if len > ADDRESS_LEN_MAX {
         return Err(io::Error::other(format!("an address has {len} bytes, which is too long")));
     }
     let mut address = vec![0; len];

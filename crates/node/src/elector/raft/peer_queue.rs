@@ -26,9 +26,9 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 // With less, a member that lags would get no heartbeats.
 const _: () = assert!(QUEUED_BYTES_MAX >= 2 * skua_raft::IN_FLIGHT_BYTES_MAX);
 const QUEUED_FRAMES_MAX: usize = 4096;
-const CONNECT: Duration = Duration::from_secs(2);
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct PeerQueue {
@@ -173,7 +173,7 @@ pub(crate) async fn send_all(
     greeting: Vec<u8>,
     queue: Arc<PeerQueue>,
 ) {
-    let mut pause = PAUSE_MIN;
+    let mut pause = BACKOFF_MIN;
     let mut was_there = None;
     let mut seen_at = queue.seen_at.subscribe();
     seen_at.mark_changed();
@@ -191,7 +191,7 @@ pub(crate) async fn send_all(
             if source.is_none() {
                 runtime.sleep(wait).await;
             }
-            runtime.network().connect(source.as_ref().unwrap_or(&address), CONNECT).await
+            runtime.network().connect(source.as_ref().unwrap_or(&address), CONNECT_TIMEOUT).await
         };
         let connected = tokio::select! {
             biased;
@@ -206,8 +206,8 @@ pub(crate) async fn send_all(
                 let began = runtime.instant();
                 let sent = async {
                     let shown = entry::show(&mut stream, to, &auth, runtime.system().random()?);
-                    runtime.timeout(CONNECT, shown).await??;
-                    runtime.timeout(CONNECT, stream.write_all(&greeting)).await??;
+                    runtime.timeout(CONNECT_TIMEOUT, shown).await??;
+                    runtime.timeout(CONNECT_TIMEOUT, stream.write_all(&greeting)).await??;
                     let on_ack = || {
                         if was_there.replace(true) != Some(true) {
                             tracing::info!(member = %to.id, address, "connected to a member");
@@ -217,8 +217,8 @@ pub(crate) async fn send_all(
                 };
                 let Err(ended) = sent.await;
                 // A peer that closes each connection at once is not asked again at once.
-                if runtime.elapsed(began) > PAUSE_MAX {
-                    pause = PAUSE_MIN;
+                if runtime.elapsed(began) > BACKOFF_MAX {
+                    pause = BACKOFF_MIN;
                 }
                 ended
             }
@@ -230,6 +230,6 @@ pub(crate) async fn send_all(
         }
         // The waiting frames would be out of date on the next connection.
         *queue.out() = Out::default();
-        (wait, pause) = (pause, (pause * 2).min(PAUSE_MAX));
+        (wait, pause) = (pause, (pause * 2).min(BACKOFF_MAX));
     }
 }

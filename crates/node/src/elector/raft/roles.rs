@@ -13,9 +13,9 @@ use crate::role::{Promotion, RoleChanger};
 use crate::runtime::{Runtime, Task};
 
 /// How often a follower sends the commits that it has got to the leader.
-const COMMITS: Duration = Duration::from_millis(500);
+const OFFSET_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a leader's failed attempt to become master.
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 pub(crate) fn follow_group(
     runtime: &Runtime,
@@ -59,7 +59,7 @@ impl Applier {
                 biased;
                 changed = changes.changed() => if changed.is_err() { return },
                 // The leader may have named its address for clients in the meantime.
-                () = runtime.sleep(AGAIN), if !done => {}
+                () = runtime.sleep(RETRY_DELAY), if !done => {}
             }
         }
     }
@@ -108,7 +108,7 @@ impl Applier {
 async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: Handle) {
     let broker = &role.broker;
     loop {
-        runtime.sleep(COMMITS).await;
+        runtime.sleep(OFFSET_SYNC_INTERVAL).await;
         let Some(leader) = broker.master_address().filter(|_| !broker.is_master()) else {
             continue;
         };

@@ -3,7 +3,7 @@
 //! This reader is faster than the full one, because it has few cases and makes no errors. It gives
 //! up on every other header, and the full reader starts again.
 
-use super::{FIELDS_EXPECTED, Parsed, language_of, string_end};
+use super::{FIELDS_INITIAL_CAPACITY, Parsed, language_of, string_end};
 use crate::header::FIELDS_MAX;
 use crate::header::fields::TextSpan;
 
@@ -81,7 +81,7 @@ impl Cursor<'_> {
         if self.skip(b"}") {
             return Some(());
         }
-        parsed.spans.reserve(FIELDS_EXPECTED);
+        parsed.spans.reserve(FIELDS_INITIAL_CAPACITY);
         while parsed.spans.len() < FIELDS_MAX {
             let name = match self.rest {
                 // The names in a send have one letter.

@@ -177,7 +177,7 @@ fn a_former_master_with_a_longer_log_hides_a_deleted_topic() {
         old.stop();
         promote_by_hand(&new);
         create_again(sim, &new);
-        old.set(skua_sim::scenario::SLAVE);
+        old.set(skua_sim::scenario::SLAVE_CONF);
         old.start();
         assert_hides_only_the_old_topic(&old);
     });
@@ -237,7 +237,7 @@ fn a_former_master_gets_a_topic_back_whose_deletion_is_truncated() {
             promote_by_hand(&new);
             new.send_many(TOPIC, 3, 10);
             sim.heal_network();
-            old.set(skua_sim::scenario::SLAVE);
+            old.set(skua_sim::scenario::SLAVE_CONF);
             old.launch();
             sim.wait_same_logs([&old, &new]);
             sim.sleep(NOTICE_MS);

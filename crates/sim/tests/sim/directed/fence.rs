@@ -3,7 +3,7 @@
 use serde_json::json;
 use skua_protocol::RequestCode as Code;
 use skua_protocol::ResponseCode::{PullNotFound, PullOffsetMoved, ServiceNotAvailable, Success};
-use skua_sim::scenario::{SLAVE, Server, message, pull, request, scenario};
+use skua_sim::scenario::{SLAVE_CONF, Server, message, pull, request, scenario};
 
 use super::{ACCOUNTS, TOPIC, create_user, has_pop_mode, has_user, lock_request, locks, pop_mode};
 
@@ -202,7 +202,7 @@ fn a_slave_passes_the_changes_of_an_operator_to_its_master_or_refuses_them() {
         let master = sim.broker("");
         master.wait_send(TOPIC);
         master.kill();
-        let slave = sim.broker(SLAVE);
+        let slave = sim.broker(SLAVE_CONF);
         let deletion = || request(Code::DeleteTopicInBroker, &format!("topic={TOPIC}"));
         assert_ne!(slave.code(deletion()), Success, "it has not met its master yet");
         assert_ne!(slave.code(pop_mode()), Success);

@@ -1,6 +1,6 @@
 //! Masters and slaves whose logs are damaged. Nobody helps them.
 
-use skua_sim::scenario::{LOG_FILE, Scenario, Server, message, scenario};
+use skua_sim::scenario::{LOG_FILE_BYTES, Scenario, Server, message, scenario};
 
 use super::{TOPIC, log_file};
 
@@ -32,7 +32,7 @@ fn damage_files(broker: &Server) {
 /// Waits until the first three log files have their checksums, and another broker is known.
 #[track_caller]
 fn wait_summed(sim: &Scenario, broker: &Server) {
-    let fourth = format!("/store/checksums/{:020}-{:020}", 3 * LOG_FILE, 4 * LOG_FILE);
+    let fourth = format!("/store/checksums/{:020}-{:020}", 3 * LOG_FILE_BYTES, 4 * LOG_FILE_BYTES);
     let files = [&fourth, "/store/checksums/queues", "/store/members"];
     sim.until("the checksums", || files.iter().all(|file| broker.exists(file)));
 }
@@ -103,7 +103,7 @@ fn replicas_in_controller_mode_heal_each_other() {
         let master = cluster.wait_in_sync(2);
         master.wait_send(TOPIC);
         sim.wait_same_logs(&cluster.brokers);
-        assert!(first.inside().store.log_health().healed_bytes > LOG_FILE);
+        assert!(first.inside().store.log_health().healed_bytes > LOG_FILE_BYTES);
         assert!(records(&master).starts_with(&right));
     });
 }

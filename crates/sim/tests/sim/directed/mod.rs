@@ -21,14 +21,14 @@ mod waiting;
 
 use serde_json::{Value, json};
 use skua_protocol::{Command, RequestCode as Code};
-use skua_sim::scenario::{LOG_FILE, Scenario, Server, request};
+use skua_sim::scenario::{LOG_FILE_BYTES, Scenario, Server, request};
 
 /// The topic of tests that need only one.
 const TOPIC: &str = "orders";
 
 /// The path of a file of the commit log. 0 is the first.
 fn log_file(nth: u64) -> String {
-    format!("/store/commitlog/{:020}", nth * LOG_FILE)
+    format!("/store/commitlog/{:020}", nth * LOG_FILE_BYTES)
 }
 
 /// How often the files below a folder contain the text.

@@ -6,8 +6,10 @@ use skua_protocol::body::TieredState;
 use skua_protocol::record::{FLAG_INNER_BATCH, Message};
 use skua_protocol::{Command, Millis, RequestCode as Code, ResponseCode};
 use skua_sim::bucket::Health;
-use skua_sim::scenario::{LOG_FILE, SLAVE, Scenario, Server, message, pull, request, scenario};
-use skua_sim::tiered::DELETES_AT_ONCE;
+use skua_sim::scenario::{
+    LOG_FILE_BYTES, SLAVE_CONF, Scenario, Server, message, pull, request, scenario,
+};
+use skua_sim::tiered::ZERO_RETENTION_CONF;
 use skua_tiered::Sizes;
 
 use super::{TOPIC, promote_by_hand};
@@ -19,7 +21,7 @@ const HOUR: i64 = 3_600_000;
 const DAY: i64 = 24 * HOUR;
 
 fn keys(more: &str) -> String {
-    format!("{COPIES} {DELETES_AT_ONCE} {more}")
+    format!("{COPIES} {ZERO_RETENTION_CONF} {more}")
 }
 
 fn state(broker: &Server) -> TieredState {
@@ -41,7 +43,7 @@ fn wait_copied(sim: &Scenario, master: &Server) {
 #[track_caller]
 fn move_out(sim: &Scenario, master: &Server, others: &[&Server]) {
     let end = master.inside().store.appended().0.max(1);
-    master.send_many("filler", 14, LOG_FILE as usize / 4);
+    master.send_many("filler", 14, LOG_FILE_BYTES as usize / 4);
     sim.until("deleted files", || [master].iter().chain(others).all(|it| log_start(it) >= end));
 }
 
@@ -175,7 +177,7 @@ fn each_read_has_the_same_answer_with_and_without_the_object_store() {
         };
         let local = answers();
         broker.stop();
-        broker.set(DELETES_AT_ONCE);
+        broker.set(ZERO_RETENTION_CONF);
         broker.start();
         let compare = || {
             let remote = answers();
@@ -239,7 +241,10 @@ fn without_the_object_store_sends_go_on_and_consumers_skip_nothing() {
                 sim.sleep(65_000);
                 let state = state(&broker);
                 assert!(state.error.is_some() && state.behind_millis > Some(60_000), "{state:?}");
-                assert!(log_start(&broker) <= start + LOG_FILE, "a file without a copy is deleted");
+                assert!(
+                    log_start(&broker) <= start + LOG_FILE_BYTES,
+                    "a file without a copy is deleted"
+                );
                 if !has_restarted {
                     broker.crash();
                 }
@@ -383,8 +388,11 @@ fn a_missing_or_damaged_object_is_named_and_never_served() {
             }
             broker.start();
             // Without its index, nobody knows more of the object than where it ends.
-            let name =
-                if kind == ".index" && !is_damaged { LOG_FILE.to_string() } else { path.clone() };
+            let name = if kind == ".index" && !is_damaged {
+                LOG_FILE_BYTES.to_string()
+            } else {
+                path.clone()
+            };
             let answer = broker.call(pull(TOPIC, 0, 0));
             assert!(
                 answer.code == 1 && answer.remark.as_ref().is_some_and(|it| it.contains(&name)),
@@ -470,7 +478,7 @@ fn a_new_slave_copies_only_the_local_part_and_goes_on_as_master() {
         let master = sim.broker(&keys);
         master.send_many(TOPIC, 20, 500);
         move_out(sim, &master, &[]);
-        let slave = sim.broker(&format!("{keys} {SLAVE}"));
+        let slave = sim.broker(&format!("{keys} {SLAVE_CONF}"));
         master.wait_followed();
         assert!(log_start(&slave) > 0);
         sim.until("old messages at the slave", || slave.try_call(pull(TOPIC, 0, 0)).is_some());
@@ -494,7 +502,7 @@ fn a_new_replica_that_finds_no_index_skips_nothing_as_master() {
             sim.sleep(5000);
             let take = |path: String| bucket.objects.borrow_mut().remove_entry(&path);
             let indexes: Vec<_> = bucket.paths(".index").into_iter().filter_map(take).collect();
-            let slave = sim.broker(&keys(&format!("{SLAVE} tieredStoreUrl={url}")));
+            let slave = sim.broker(&keys(&format!("{SLAVE_CONF} tieredStoreUrl={url}")));
             master.wait_followed();
             master.stop();
             promote_by_hand(&slave);
@@ -515,7 +523,7 @@ fn a_running_slave_keeps_a_file_whose_index_is_lost() {
     scenario(|sim| {
         sim.object_stores().sizes.set(Some(Sizes::default()));
         let (master, bucket) = (sim.broker(COPIES), sim.object_stores().at(URL));
-        let slave = sim.broker(&format!("{COPIES} {SLAVE}"));
+        let slave = sim.broker(&format!("{COPIES} {SLAVE_CONF}"));
         master.wait_followed();
         master.send_many(TOPIC, 16, 30_000);
         sim.sleep(5000);
@@ -526,7 +534,7 @@ fn a_running_slave_keeps_a_file_whose_index_is_lost() {
         sim.sleep(5000);
         delete_at_once(&slave);
         sim.sleep(20_000);
-        assert!(log_start(&slave) <= 2 * LOG_FILE);
+        assert!(log_start(&slave) <= 2 * LOG_FILE_BYTES);
     });
 }
 
@@ -722,7 +730,7 @@ fn two_logs_that_have_begun_in_an_unused_folder_delete_only_their_own_objects() 
 /// of that time.
 fn with_late_object_store(sim: &Scenario) -> (Server, Millis) {
     sim.object_stores().sizes.set(Some(Sizes::default()));
-    let broker = sim.broker(DELETES_AT_ONCE);
+    let broker = sim.broker(ZERO_RETENTION_CONF);
     move_out(sim, &broker, &[]);
     broker.must(request(Code::UpdateBrokerConfig, "").with_body("fileReservedTime=72"));
     sim.sleep(1000);
@@ -760,7 +768,7 @@ fn under_steady_traffic_each_moment_is_restored_from_the_last_files() {
             broker.set("fileReservedTime=72");
             broker.start();
             let fetched = broker.inside().store.appended().0 - log_start(&broker);
-            assert!(fetched < 3 * LOG_FILE, "{fetched} bytes");
+            assert!(fetched < 3 * LOG_FILE_BYTES, "{fetched} bytes");
             assert!(count == 0 || broker.bodies(TOPIC).len() == count);
             broker.kill();
         }
@@ -782,7 +790,7 @@ fn a_moment_of_which_no_object_knows_the_needs_is_restored() {
 fn verify_names_a_backup_that_cannot_be_restored() {
     scenario(|sim| {
         sim.object_stores().sizes.set(Some(Sizes { segment: 500, ..Sizes::default() }));
-        let (broker, bucket) = (sim.broker(DELETES_AT_ONCE), sim.object_stores().at(URL));
+        let (broker, bucket) = (sim.broker(ZERO_RETENTION_CONF), sim.object_stores().at(URL));
         move_out(sim, &broker, &[]);
         sim.sleep(5000);
         broker.stop();
@@ -1097,8 +1105,9 @@ fn after_the_loss_of(sim: &Scenario, kind: &str, nth: usize) -> Server {
 }
 
 fn delete_at_once(broker: &Server) {
-    broker
-        .must(request(Code::UpdateBrokerConfig, "").with_body(DELETES_AT_ONCE.replace(' ', "\n")));
+    broker.must(
+        request(Code::UpdateBrokerConfig, "").with_body(ZERO_RETENTION_CONF.replace(' ', "\n")),
+    );
 }
 
 #[test]
@@ -1144,18 +1153,18 @@ fn a_file_whose_copy_is_lost_stays_after_many_other_losses() {
         sim.within(200_000, "16 findings", || state(&broker).damaged.len() == 16);
         broker.send_many(TOPIC, 24, 30_000);
         sim.sleep(5000);
-        let lost = start / LOG_FILE + 3;
+        let lost = start / LOG_FILE_BYTES + 3;
         lose(
             &bucket
                 .paths(".segment")
                 .into_iter()
-                .find(|it| it.contains(&format!("/{:020}", lost * LOG_FILE)))
+                .find(|it| it.contains(&format!("/{:020}", lost * LOG_FILE_BYTES)))
                 .expect("a segment"),
         );
         sim.sleep(5000);
         delete_at_once(&broker);
         sim.sleep(20_000);
-        assert_eq!(log_start(&broker), (lost - 1) * LOG_FILE);
+        assert_eq!(log_start(&broker), (lost - 1) * LOG_FILE_BYTES);
     });
 }
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use skua_protocol::RequestCode as Code;
 use skua_protocol::ResponseCode::{FlushSlaveTimeout, SlaveNotAvailable, Success};
-use skua_sim::scenario::{SLAVE, Server, message, pull, request, scenario};
+use skua_sim::scenario::{SLAVE_CONF, Server, message, pull, request, scenario};
 
 use super::{TOPIC, log_file, promote_by_hand};
 
@@ -38,7 +38,7 @@ fn double_write_says_what_it_could_not_do() {
     scenario(|sim| {
         let master = sim.broker("brokerRole=SYNC_MASTER slaveTimeout=4000");
         assert_eq!(master.send(TOPIC), SlaveNotAvailable);
-        let slave = sim.broker(SLAVE);
+        let slave = sim.broker(SLAVE_CONF);
         master.wait_followed();
         assert_eq!(master.send(TOPIC), Success);
         slave.freeze(5000, || {
@@ -99,7 +99,7 @@ fn an_empty_slave_gets_the_first_file_too() {
         let master = sim.broker("");
         master.send_many(TOPIC, 100, 3000);
         assert!(master.log().len() > 2);
-        let slave = sim.broker(SLAVE);
+        let slave = sim.broker(SLAVE_CONF);
         sim.wait_same_logs([&master, &slave]);
         assert!(slave.exists(&log_file(0)));
     });
@@ -126,7 +126,7 @@ fn a_name_server_that_was_frozen_while_the_pair_changed_catches_up() {
 fn clocks_are_apart(ahead_ms: i64) {
     scenario(|sim| {
         let master = sim.broker("brokerRole=SYNC_MASTER haSendHeartbeatInterval=500");
-        let slave = sim.launch_broker(&format!("{SLAVE} haSendHeartbeatInterval=500"));
+        let slave = sim.launch_broker(&format!("{SLAVE_CONF} haSendHeartbeatInterval=500"));
         slave.set_clock_error(ahead_ms);
         master.wait_followed();
         master.send_many(TOPIC, 100, 2000);
@@ -179,7 +179,7 @@ fn slow_master(ratio_of_slave: u8, suggested: [&str; 2]) {
     scenario(|sim| {
         let keys = "slaveReadEnable=true accessMessageInMemoryMaxRatio";
         let master = sim.broker(&format!("{keys}=0"));
-        let slave = sim.broker(&format!("{SLAVE} {keys}={ratio_of_slave}"));
+        let slave = sim.broker(&format!("{SLAVE_CONF} {keys}={ratio_of_slave}"));
         master.send_many(TOPIC, 100, 10);
         sim.until("all of it at the slave", || slave.bodies(TOPIC).len() == 100);
         assert_eq!(slave.bodies(TOPIC), master.bodies(TOPIC));

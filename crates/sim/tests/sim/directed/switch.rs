@@ -2,7 +2,7 @@
 
 use skua_protocol::RequestCode::{GetBrokerHaStatus, HandOver};
 use skua_protocol::ResponseCode::Success;
-use skua_sim::scenario::{SLAVE, message, request, scenario};
+use skua_sim::scenario::{SLAVE_CONF, message, request, scenario};
 
 use super::TOPIC;
 
@@ -100,7 +100,7 @@ fn a_slave_started_again_as_master_takes_its_place() {
         b.stop();
         b.set("brokerRole=SYNC_MASTER brokerId=0");
         b.start();
-        a.set(SLAVE);
+        a.set(SLAVE_CONF);
         a.start();
         b.wait_followed();
         assert_eq!(b.send(TOPIC), Success);

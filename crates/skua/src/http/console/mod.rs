@@ -38,18 +38,18 @@ use super::{Family, Health, Watched, metric};
 use crate::security::signing;
 use permits::CallPermits;
 
-const BODY_MAX: usize = 64 * 1024;
+const BODY_LEN_MAX: usize = 64 * 1024;
 /// Pause before a refusal, so that nobody can try many passwords.
-const REFUSAL_TIME: Duration = Duration::from_millis(500);
-const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; object-src 'none'; frame-ancestors 'none'";
+const AUTH_FAILURE_DELAY: Duration = Duration::from_millis(500);
+const CONTENT_SECURITY_POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; object-src 'none'; frame-ancestors 'none'";
 /// A header in every request of the page that changes something. Another site cannot send it.
-const OWN_HEADER: &str = "x-skua-console";
+const CSRF_HEADER: &str = "x-skua-console";
 
 // Vite builds these files from the folder `console` at the top of the repository.
-const PAGE: &str = include_str!("built/index.html");
-const SCRIPT: &str = include_str!("built/console.js");
-const STYLE: &str = include_str!("built/console.css");
-const ICON: &str = include_str!("built/icon.svg");
+const INDEX_HTML: &str = include_str!("built/index.html");
+const CONSOLE_JS: &str = include_str!("built/console.js");
+const CONSOLE_CSS: &str = include_str!("built/console.css");
+const ICON_SVG: &str = include_str!("built/icon.svg");
 
 struct Served {
     watches: Arc<Watches>,
@@ -125,12 +125,12 @@ fn watched_routes(names: Vec<String>, watches: Arc<Watches>, options: ClientOpti
     let permits = CallPermits::default();
     let served = Arc::new(Served { watches, options, permits });
     Router::new()
-        .route("/", get(|| file("text/html; charset=utf-8", PAGE)))
-        .route("/console.js", get(|| file("text/javascript; charset=utf-8", SCRIPT)))
-        .route("/console.css", get(|| file("text/css; charset=utf-8", STYLE)))
-        .route("/icon.svg", get(|| file("image/svg+xml", ICON)))
+        .route("/", get(|| file("text/html; charset=utf-8", INDEX_HTML)))
+        .route("/console.js", get(|| file("text/javascript; charset=utf-8", CONSOLE_JS)))
+        .route("/console.css", get(|| file("text/css; charset=utf-8", CONSOLE_CSS)))
+        .route("/icon.svg", get(|| file("image/svg+xml", ICON_SVG)))
         .route("/api/{name}", get(show).post(act))
-        .layer(DefaultBodyLimit::max(BODY_MAX))
+        .layer(DefaultBodyLimit::max(BODY_LEN_MAX))
         .layer(from_fn(move |request, next| guarded(names.clone(), request, next)))
         .with_state(served)
 }
@@ -159,14 +159,14 @@ async fn guarded(names: Arc<[String]>, request: Request, next: Next) -> Response
         let cause = "the console does not have this name: start it with --name HOST \
                      (skua standalone: --console-name HOST)";
         refusal(StatusCode::FORBIDDEN, cause.to_owned())
-    } else if changes && !request.headers().contains_key(OWN_HEADER) {
-        refusal(StatusCode::FORBIDDEN, format!("a change needs the header {OWN_HEADER}"))
+    } else if changes && !request.headers().contains_key(CSRF_HEADER) {
+        refusal(StatusCode::FORBIDDEN, format!("a change needs the header {CSRF_HEADER}"))
     } else {
         next.run(request).await
     };
     let headers = response.headers_mut();
     for (name, value) in [
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::CACHE_CONTROL, "no-store"),
@@ -235,7 +235,7 @@ async fn answer(
 
 /// Makes the browser ask for user and password.
 async fn unknown(cause: String) -> Response {
-    tokio::time::sleep(REFUSAL_TIME).await;
+    tokio::time::sleep(AUTH_FAILURE_DELAY).await;
     let mut response = refusal(StatusCode::UNAUTHORIZED, cause);
     let asks = HeaderValue::from_static("Basic realm=\"Skua\", charset=\"UTF-8\"");
     response.headers_mut().insert(header::WWW_AUTHENTICATE, asks);

@@ -10,9 +10,9 @@ use skua_protocol::sync::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Most requests that call the cluster at the same time, in all and of one visitor. Others wait.
-const CALLS_MAX: usize = 12;
-const OWN_CALLS_MAX: usize = 4;
-const KNOWN_MAX: usize = 256;
+const CONCURRENT_CALLS_MAX: usize = 12;
+const CALLS_PER_USER_MAX: usize = 4;
+const KNOWN_USERS_MAX: usize = 256;
 
 pub(crate) struct CallPermits {
     all: Arc<Semaphore>,
@@ -24,7 +24,7 @@ pub(crate) struct CallPermits {
 
 impl Default for CallPermits {
     fn default() -> Self {
-        let all = Arc::new(Semaphore::new(CALLS_MAX));
+        let all = Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX));
         Self { all, own: Mutex::default(), known: Mutex::default() }
     }
 }
@@ -49,7 +49,7 @@ impl CallPermits {
         let mut own = lock(&self.own);
         own.retain(|_, permits| permits.strong_count() > 0);
         let permits = own.get(&holder).and_then(Weak::upgrade);
-        let permits = permits.unwrap_or_else(|| Arc::new(Semaphore::new(OWN_CALLS_MAX)));
+        let permits = permits.unwrap_or_else(|| Arc::new(Semaphore::new(CALLS_PER_USER_MAX)));
         own.insert(holder, Arc::downgrade(&permits));
         permits
     }
@@ -60,7 +60,7 @@ impl CallPermits {
         known.retain(|other| other != account);
         if accepted {
             known.insert(0, account.clone());
-            known.truncate(KNOWN_MAX);
+            known.truncate(KNOWN_USERS_MAX);
         }
     }
 }

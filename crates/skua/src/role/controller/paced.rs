@@ -17,11 +17,11 @@ use crate::clock;
 use crate::role::guarded::{answer_of, without_frame};
 
 /// The pause before each request in a queue.
-const PAUSE: Duration = Duration::from_millis(2);
+const THROTTLE_DELAY: Duration = Duration::from_millis(2);
 /// The longest queue. A connection that sends another request is closed.
-const QUEUE_MAX: usize = 256;
+const QUEUED_REQUESTS_MAX: usize = 256;
 /// How long a heartbeat counts.
-const HEARD: Duration = Duration::from_secs(60);
+const HEARTBEAT_TTL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Paced {
     service: Arc<dyn Service>,
@@ -37,7 +37,7 @@ struct Sender {
 
 impl Sender {
     fn is_broker(&self) -> bool {
-        self.heard_at.is_some_and(|at| at.elapsed() < HEARD)
+        self.heard_at.is_some_and(|at| at.elapsed() < HEARTBEAT_TTL)
     }
 
     fn queued(&self) -> usize {
@@ -75,15 +75,15 @@ impl Service for Paced {
         if is_broker {
             return self.pass(peer, request, now);
         }
-        if queued >= QUEUE_MAX {
+        if queued >= QUEUED_REQUESTS_MAX {
             peer.close();
-            let remark = format!("{QUEUE_MAX} requests from this address wait already");
+            let remark = format!("{QUEUED_REQUESTS_MAX} requests from this address wait already");
             return Outcome::Reply(Command::error(ResponseCode::SystemBusy, remark));
         }
         let (peer, (request, _)) = (peer.clone(), without_frame(request));
         Outcome::Later(Box::pin(async move {
             let first = turn.lock().await;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(THROTTLE_DELAY).await;
             drop(first);
             answer_of(self.pass(&peer, request, clock::now())).await
         }))

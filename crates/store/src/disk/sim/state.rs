@@ -11,7 +11,7 @@ use skua_protocol::Millis;
 use super::{Crash, DiskWork, Faults, Stall};
 
 /// A disk writes a sector as a whole or not at all.
-const SECTOR: u64 = 512;
+const SECTOR_SIZE: u64 = 512;
 
 #[derive(Clone, Debug)]
 pub(super) struct State {
@@ -108,14 +108,14 @@ impl Inode {
 
     fn touch(&mut self, range: Range<u64>) {
         if !range.is_empty() {
-            self.unsynced.extend(range.start / SECTOR..=(range.end - 1) / SECTOR);
+            self.unsynced.extend(range.start / SECTOR_SIZE..=(range.end - 1) / SECTOR_SIZE);
         }
     }
 
     /// Writes the sector's present content to the disk.
     fn save(&mut self, sector: u64) {
-        let start = (sector * SECTOR) as usize;
-        let end = (start + SECTOR as usize).min(self.content.len());
+        let start = (sector * SECTOR_SIZE) as usize;
+        let end = (start + SECTOR_SIZE as usize).min(self.content.len());
         if start < end {
             if self.durable.len() < end {
                 self.durable.resize(end, 0);

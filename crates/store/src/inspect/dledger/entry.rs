@@ -9,7 +9,7 @@
 //! message. The rest of a file is filled with `| 4 magic, -1 | 4 size |`.
 
 /// Bytes before the body.
-pub(crate) const HEAD_LEN: usize = 48;
+pub(crate) const HEADER_LEN: usize = 48;
 const MAGIC: i32 = 1;
 const MAGIC_BLANK: i32 = -1;
 
@@ -47,15 +47,15 @@ pub(super) fn decode(bytes: &[u8], position: u64, room: u64) -> DecodedEntry {
         (MAGIC, _) => {}
         _ => return wrong(format!("no entry has the magic {magic}")),
     }
-    let Some(head) = bytes.first_chunk::<HEAD_LEN>() else {
+    let Some(head) = bytes.first_chunk::<HEADER_LEN>() else {
         return wrong(format!("an entry's head does not fit the {room} bytes left of the file"));
     };
     let body = int4(head, 44).unwrap_or_default();
-    let fits = |size: &usize| *size >= HEAD_LEN && *size as u64 <= room;
+    let fits = |size: &usize| *size >= HEADER_LEN && *size as u64 <= room;
     let Some(whole) = usize::try_from(size).ok().filter(fits) else {
         return wrong(format!("an entry of {size} bytes where {room} are left of the file"));
     };
-    if usize::try_from(body) != Ok(whole - HEAD_LEN) {
+    if usize::try_from(body) != Ok(whole - HEADER_LEN) {
         return wrong(format!("an entry of {size} bytes with a body of {body}"));
     }
     let (Ok(index), term, Ok(own)) =
@@ -73,6 +73,6 @@ fn int4(bytes: &[u8], at: usize) -> Option<i32> {
     Some(i32::from_be_bytes(*bytes.get(at..)?.first_chunk()?))
 }
 
-fn int8(head: &[u8; HEAD_LEN], at: usize) -> i64 {
+fn int8(head: &[u8; HEADER_LEN], at: usize) -> i64 {
     i64::from_be_bytes(head[at..at + 8].try_into().expect("the range has eight bytes"))
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use skua_protocol::record::{Peek, Record, next};
 
-pub(crate) use entry::HEAD_LEN;
+pub(crate) use entry::HEADER_LEN;
 pub use positions::Positions;
 
 use super::{Directory, Pieces};
@@ -205,7 +205,7 @@ impl DLedger {
             while at < self.file_size {
                 let room = self.file_size - at;
                 let position = data.base + at;
-                let found = decode(pieces.bytes(at, HEAD_LEN).map_err(disk)?, position, room);
+                let found = decode(pieces.bytes(at, HEADER_LEN).map_err(disk)?, position, room);
                 let reason = match found {
                     DecodedEntry::Blank => break,
                     DecodedEntry::Entry(head) => {
@@ -215,7 +215,7 @@ impl DLedger {
                             pieces.bytes(at, head.size).map_err(disk)?,
                         ) {
                             Ok(record) => {
-                                let physical_offset = position + HEAD_LEN as u64;
+                                let physical_offset = position + HEADER_LEN as u64;
                                 let (index, term) = (head.index, head.term);
                                 visit(&DLedgerEntry { index, term, physical_offset, record })?;
                                 end.last = Some((index, term));
@@ -245,7 +245,9 @@ impl DLedger {
 
     /// Returns the index of the entry whose record has this physical offset, if there is one.
     pub fn index_at(&mut self, physical_offset: u64) -> DiskResult<Option<u64>> {
-        let Some(position) = physical_offset.checked_sub(HEAD_LEN as u64) else { return Ok(None) };
+        let Some(position) = physical_offset.checked_sub(HEADER_LEN as u64) else {
+            return Ok(None);
+        };
         let Some(file) = self
             .files
             .iter()
@@ -258,7 +260,7 @@ impl DLedger {
             self.open_file = Some((file.base, Pieces::new(self.disk.open_read(&file.path)?)));
         }
         let Some((_, pieces)) = &mut self.open_file else { return Ok(None) };
-        let bytes = pieces.bytes(at, HEAD_LEN)?;
+        let bytes = pieces.bytes(at, HEADER_LEN)?;
         Ok(match decode(bytes, position, self.file_size - at) {
             DecodedEntry::Entry(head) => Some(head.index),
             _ => None,
@@ -323,7 +325,7 @@ impl DLedger {
         if head.index >= i64::MAX as u64 || head.size > ENTRY_LEN_MAX {
             return Err(format!("an entry of index {} and {} bytes", head.index, head.size));
         }
-        let body = bytes.get(HEAD_LEN..head.size).ok_or("the file ends inside the entry")?;
+        let body = bytes.get(HEADER_LEN..head.size).ok_or("the file ends inside the entry")?;
         if body.is_empty() {
             return Ok(None);
         }
@@ -382,7 +384,7 @@ impl DLedger {
         for stretch in pieces.file.data(at)? {
             let mut from = stretch.start.max(at + 1);
             while from < stretch.end {
-                let bytes = pieces.bytes(from, HEAD_LEN)?;
+                let bytes = pieces.bytes(from, HEADER_LEN)?;
                 let step = bytes.len().saturating_sub(MAGIC.len() - 1).max(1) as u64;
                 let places: Vec<_> = bytes
                     .windows(MAGIC.len())
@@ -392,7 +394,7 @@ impl DLedger {
                     .collect();
                 for place in places {
                     let room = self.file_size.saturating_sub(place);
-                    let bytes = pieces.bytes(place, HEAD_LEN)?;
+                    let bytes = pieces.bytes(place, HEADER_LEN)?;
                     let DecodedEntry::Entry(head) = decode(bytes, base + place, room) else {
                         continue;
                     };

@@ -1,6 +1,6 @@
 //! Maps the physical offsets of records in a DLedger log to those in the imported commit log.
 
-use super::HEAD_LEN;
+use super::HEADER_LEN;
 
 /// Maps an entry's index and its record's old offset to the new offset. Needs only a few numbers
 /// per file, because the distance shrinks by the length of one header with each entry.
@@ -19,7 +19,7 @@ struct Run {
 
 impl Run {
     fn new_of(&self, index: u64, old: u64) -> Option<u64> {
-        let heads = index.checked_sub(self.index)?.checked_mul(HEAD_LEN as u64)?;
+        let heads = index.checked_sub(self.index)?.checked_mul(HEADER_LEN as u64)?;
         self.new.checked_add(old.checked_sub(self.old)?)?.checked_sub(heads)
     }
 }
