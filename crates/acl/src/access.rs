@@ -25,7 +25,7 @@ use skua_protocol::names::{
 };
 use skua_protocol::properties::{ORIGIN_GROUP, REAL_TOPIC, RETRY_TOPIC};
 use skua_protocol::record::Record;
-use skua_protocol::right::{Body, Named, Right};
+use skua_protocol::right::{BodyResources, RequiredPermission, ResourceField};
 use skua_protocol::{Command, RequestCode, json};
 
 use crate::resource::{Action, ResourceType};
@@ -43,13 +43,13 @@ const TRACE_TOPICS: [&str; 2] = [TRACE_TOPIC, TRACE_DATA_PREFIX];
 
 /// A resource that a request needs a right on. The right to one of the actions is enough.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Access {
+pub struct ResourceAccess {
     pub kind: ResourceType,
     pub name: String,
     pub actions: &'static [Action],
 }
 
-impl Access {
+impl ResourceAccess {
     /// A topic. For a lite topic, its parent.
     fn topic(name: &str, actions: &'static [Action]) -> Self {
         let parent = name.strip_prefix(LITE_PREFIX).and_then(|rest| rest.split('$').next());
@@ -98,7 +98,7 @@ impl Access {
 
 /// The request does not say which resources it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
+pub enum UnparsableRequest {
     #[error("parse authorization context error.")]
     Body,
     #[error("the field {0} is missing, so the server cannot check the rights")]
@@ -114,17 +114,20 @@ fn is_retry(topic: &str) -> bool {
 ///
 /// # Errors
 /// If the body contains the names of resources and cannot be read.
-pub(crate) fn accesses(request: &Command, cluster: &str) -> Result<Vec<Access>, Unreadable> {
+pub(crate) fn accesses(
+    request: &Command,
+    cluster: &str,
+) -> Result<Vec<ResourceAccess>, UnparsableRequest> {
     let Some(code) = RequestCode::from_i32(request.code) else { return Ok(Vec::new()) };
     let field = |name: &str| request.fields.get(name);
     // Java uses this text for a missing name. The handler then refuses the request.
     let named = |name: &str| field(name).unwrap_or("null");
     Ok(match code.right() {
-        Right::Known => Vec::new(),
-        Right::Cluster(actions) | Right::Users(actions) => {
-            vec![Access { kind: ResourceType::Cluster, name: cluster.to_owned(), actions }]
+        RequiredPermission::Known => Vec::new(),
+        RequiredPermission::Cluster(actions) | RequiredPermission::Users(actions) => {
+            vec![ResourceAccess { kind: ResourceType::Cluster, name: cluster.to_owned(), actions }]
         }
-        Right::On(actions, names) => {
+        RequiredPermission::On(actions, names) => {
             let mut wanted = Vec::with_capacity(names.len());
             for name in names {
                 on(request, actions, *name, &mut wanted)?;
@@ -132,45 +135,51 @@ pub(crate) fn accesses(request: &Command, cluster: &str) -> Result<Vec<Access>, 
             wanted
         }
         // For retry topics, Java checks the producer group, which the sender can choose freely.
-        Right::Send(topic) => vec![send(named(topic))],
-        Right::Reply(topic) => match named(topic).strip_suffix(REPLY_SUFFIX) {
+        RequiredPermission::Send(topic) => vec![send(named(topic))],
+        RequiredPermission::Reply(topic) => match named(topic).strip_suffix(REPLY_SUFFIX) {
             Some(of) if of == cluster => Vec::new(),
             _ => vec![send(named(topic))],
         },
-        Right::Consume(actions) => consume(named("topic"), named("consumerGroup"), actions),
-        Right::Acknowledge => acknowledge(named("topic"), named("consumerGroup")),
-        Right::Route(topic) => vec![if is_retry(named(topic)) {
-            Access::group(named(topic), &[Sub, Get])
+        RequiredPermission::Consume(actions) => {
+            consume(named("topic"), named("consumerGroup"), actions)
+        }
+        RequiredPermission::Acknowledge => acknowledge(named("topic"), named("consumerGroup")),
+        RequiredPermission::Route(topic) => vec![if is_retry(named(topic)) {
+            ResourceAccess::group(named(topic), &[Sub, Get])
         } else {
-            Access::topic(named(topic), &[Pub, Sub, Get])
+            ResourceAccess::topic(named(topic), &[Pub, Sub, Get])
         }],
-        Right::Body(body) => return in_body(body, &request.body),
+        RequiredPermission::Body(body) => return in_body(body, &request.body),
     })
 }
 
 fn on(
     request: &Command,
     actions: &'static [Action],
-    named: Named,
-    wanted: &mut Vec<Access>,
-) -> Result<(), Unreadable> {
-    let value = |field| request.fields.get(field).ok_or(Unreadable::Missing(field));
+    named: ResourceField,
+    wanted: &mut Vec<ResourceAccess>,
+) -> Result<(), UnparsableRequest> {
+    let value = |field| request.fields.get(field).ok_or(UnparsableRequest::Missing(field));
     match named {
-        Named::Topic(field) => wanted.push(Access::topic_or_group(value(field)?, actions)),
-        Named::Group(field) => wanted.push(Access::own_group(value(field)?, actions)),
-        Named::TopicList(field, separator) => {
-            let names = value(field)?.split(separator).filter(|name| !name.is_empty());
-            wanted.extend(names.map(|name| Access::topic_or_group(name, actions)));
+        ResourceField::Topic(field) => {
+            wanted.push(ResourceAccess::topic_or_group(value(field)?, actions))
         }
-        Named::GroupList(field, separator) => {
-            let names = value(field)?.split(separator).filter(|name| !name.is_empty());
-            wanted.extend(names.map(|name| Access::own_group(name, actions)));
+        ResourceField::Group(field) => {
+            wanted.push(ResourceAccess::own_group(value(field)?, actions))
         }
-        Named::Maybe(named) => {
-            let (Named::Topic(field)
-            | Named::Group(field)
-            | Named::TopicList(field, _)
-            | Named::GroupList(field, _)) = *named
+        ResourceField::TopicList(field, separator) => {
+            let names = value(field)?.split(separator).filter(|name| !name.is_empty());
+            wanted.extend(names.map(|name| ResourceAccess::topic_or_group(name, actions)));
+        }
+        ResourceField::GroupList(field, separator) => {
+            let names = value(field)?.split(separator).filter(|name| !name.is_empty());
+            wanted.extend(names.map(|name| ResourceAccess::own_group(name, actions)));
+        }
+        ResourceField::Maybe(named) => {
+            let (ResourceField::Topic(field)
+            | ResourceField::Group(field)
+            | ResourceField::TopicList(field, _)
+            | ResourceField::GroupList(field, _)) = *named
             else {
                 return on(request, actions, *named, wanted);
             };
@@ -192,15 +201,15 @@ fn on(
 ///
 /// The real topic of a half message, a delayed message or a timer message is the topic that gets the
 /// message later. A message in a retry topic needs rights on its group and on its first topic.
-pub(crate) fn of_record(code: i32, record: &Record<'_>) -> Vec<Access> {
+pub(crate) fn of_record(code: i32, record: &Record<'_>) -> Vec<ResourceAccess> {
     let actions = match RequestCode::from_i32(code).map(RequestCode::right) {
-        Some(Right::On(actions, _)) => actions,
+        Some(RequiredPermission::On(actions, _)) => actions,
         // Other requests do not find records in this way.
         _ => &[Get],
     };
     let [real, origin, group] =
         record.properties().get_each([REAL_TOPIC, RETRY_TOPIC, ORIGIN_GROUP]);
-    let stored = Access::topic_or_group(record.topic(), actions);
+    let stored = ResourceAccess::topic_or_group(record.topic(), actions);
     // In other topics, the sender can set this property freely.
     let topic = real.filter(|_| stored.is_of_system()).unwrap_or(record.topic());
     if let Some(group) = group
@@ -208,13 +217,13 @@ pub(crate) fn of_record(code: i32, record: &Record<'_>) -> Vec<Access> {
     {
         // A shortened name does not tell its first topic.
         let first = (topic.len() < PREFIXED_TOPIC_LEN_MAX).then_some(first);
-        let first = first.map(|first| Access::topic_or_group(first, actions));
-        return first.into_iter().chain([Access::own_group(group, actions)]).collect();
+        let first = first.map(|first| ResourceAccess::topic_or_group(first, actions));
+        return first.into_iter().chain([ResourceAccess::own_group(group, actions)]).collect();
     }
-    let mut wanted = vec![Access::topic_or_group(topic, actions)];
+    let mut wanted = vec![ResourceAccess::topic_or_group(topic, actions)];
     if is_retry(topic) {
-        wanted.extend(group.map(|group| Access::own_group(group, actions)));
-        wanted.extend(origin.map(|origin| Access::topic_or_group(origin, actions)));
+        wanted.extend(group.map(|group| ResourceAccess::own_group(group, actions)));
+        wanted.extend(origin.map(|origin| ResourceAccess::topic_or_group(origin, actions)));
     }
     wanted
 }
@@ -225,125 +234,133 @@ fn popped_from<'a>(topic: &'a str, group: &str) -> Option<&'a str> {
     topic.strip_prefix(RETRY_PREFIX)?.strip_prefix(group)?.strip_prefix(['_', '+'])
 }
 
-fn acknowledge(topic: &str, group: &str) -> Vec<Access> {
-    let own = Access::own_group(group, &[Sub]);
+fn acknowledge(topic: &str, group: &str) -> Vec<ResourceAccess> {
+    let own = ResourceAccess::own_group(group, &[Sub]);
     // A group may always acknowledge its own messages.
     if topic.strip_prefix(RETRY_PREFIX) == Some(group) || popped_from(topic, group).is_some() {
         vec![own]
     } else {
-        vec![own, Access::topic_or_group(topic, &[Sub])]
+        vec![own, ResourceAccess::topic_or_group(topic, &[Sub])]
     }
 }
 
 /// Reads names from a body. This uses the same type as the handler, so that both see the same
 /// names.
-fn in_body(body: Body, bytes: &[u8]) -> Result<Vec<Access>, Unreadable> {
-    fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
-        json::from_slice(bytes).map_err(|_| Unreadable::Body)
+fn in_body(body: BodyResources, bytes: &[u8]) -> Result<Vec<ResourceAccess>, UnparsableRequest> {
+    fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, UnparsableRequest> {
+        json::from_slice(bytes).map_err(|_| UnparsableRequest::Body)
     }
     Ok(match body {
-        Body::Heartbeat => heartbeat(&HeartbeatData::decode(bytes).map_err(|_| Unreadable::Body)?),
-        Body::Assignment => {
+        BodyResources::Heartbeat => {
+            heartbeat(&HeartbeatData::decode(bytes).map_err(|_| UnparsableRequest::Body)?)
+        }
+        BodyResources::Assignment => {
             let asked: QueryAssignmentBody = read(bytes)?;
             consume(&asked.topic, &asked.consumer_group, &[Sub])
         }
-        Body::QueueLocks => lock(&read(bytes)?),
-        Body::Acknowledgements => batch_ack(&read(bytes)?),
-        Body::LiteSubscriptions => lite(read(bytes)?),
-        Body::Topics => topics(&read(bytes)?),
-        Body::OneGroup => group(&read(bytes)?).collect(),
-        Body::Groups => groups(&read(bytes)?),
-        Body::DeletedTopics => {
+        BodyResources::QueueLocks => lock(&read(bytes)?),
+        BodyResources::Acknowledgements => batch_ack(&read(bytes)?),
+        BodyResources::LiteSubscriptions => lite(read(bytes)?),
+        BodyResources::Topics => topics(&read(bytes)?),
+        BodyResources::OneGroup => group(&read(bytes)?).collect(),
+        BodyResources::Groups => groups(&read(bytes)?),
+        BodyResources::DeletedTopics => {
             let names = read::<TopicList>(bytes)?.topic_list;
-            names.iter().map(|name| Access::topic_or_group(name, &[Delete])).collect()
+            names.iter().map(|name| ResourceAccess::topic_or_group(name, &[Delete])).collect()
         }
-        Body::DeletedGroups => {
+        BodyResources::DeletedGroups => {
             let names = read::<GroupsToDelete>(bytes)?.group_name_list;
-            names.iter().map(|name| Access::own_group(name, &[Delete])).collect()
+            names.iter().map(|name| ResourceAccess::own_group(name, &[Delete])).collect()
         }
-        Body::RequestMode => mode(&read(bytes)?),
+        BodyResources::RequestMode => mode(&read(bytes)?),
     })
 }
 
-fn send(topic: &str) -> Access {
-    if is_retry(topic) { Access::group(topic, &[Sub]) } else { Access::topic(topic, &[Pub]) }
+fn send(topic: &str) -> ResourceAccess {
+    if is_retry(topic) {
+        ResourceAccess::group(topic, &[Sub])
+    } else {
+        ResourceAccess::topic(topic, &[Pub])
+    }
 }
 
-fn consume(topic: &str, group: &str, actions: &'static [Action]) -> Vec<Access> {
+fn consume(topic: &str, group: &str, actions: &'static [Action]) -> Vec<ResourceAccess> {
     let topic = if is_retry(topic) {
         // Java checks only the named group, but the topic may belong to another group.
-        Access::group(topic, actions)
+        ResourceAccess::group(topic, actions)
     } else {
-        Access::topic(topic, actions)
+        ResourceAccess::topic(topic, actions)
     };
-    let group = Access::own_group(group, actions);
+    let group = ResourceAccess::own_group(group, actions);
     if topic == group { vec![group] } else { vec![topic, group] }
 }
 
-fn heartbeat(heartbeat: &HeartbeatData) -> Vec<Access> {
+fn heartbeat(heartbeat: &HeartbeatData) -> Vec<ResourceAccess> {
     let mut wanted = Vec::new();
     for consumer in &heartbeat.consumer_data_set {
-        wanted.push(Access::own_group(&consumer.group_name, &[Sub]));
+        wanted.push(ResourceAccess::own_group(&consumer.group_name, &[Sub]));
         let topics = consumer.subscription_data_set.iter().map(|of| of.topic.as_str());
-        wanted.extend(topics.filter(|topic| !is_retry(topic)).map(|t| Access::topic(t, &[Sub])));
+        wanted.extend(
+            topics.filter(|topic| !is_retry(topic)).map(|t| ResourceAccess::topic(t, &[Sub])),
+        );
     }
     wanted
 }
 
-fn lock(lock: &LockBatch) -> Vec<Access> {
+fn lock(lock: &LockBatch) -> Vec<ResourceAccess> {
     // The queues are sorted by topic.
     let mut topics: Vec<&str> = lock.mq_set.iter().map(|queue| queue.topic.as_str()).collect();
     topics.dedup();
     let topics = topics.into_iter().filter(|topic| !is_retry(topic));
-    let group = Access::group(&lock.consumer_group, &[Sub]);
-    std::iter::once(group).chain(topics.map(|topic| Access::topic(topic, &[Sub]))).collect()
+    let group = ResourceAccess::group(&lock.consumer_group, &[Sub]);
+    std::iter::once(group).chain(topics.map(|topic| ResourceAccess::topic(topic, &[Sub]))).collect()
 }
 
-fn batch_ack(batch: &BatchAckBody) -> Vec<Access> {
+fn batch_ack(batch: &BatchAckBody) -> Vec<ResourceAccess> {
     let (mut groups, mut topics) = (HashSet::new(), HashSet::new());
     let mut wanted = Vec::new();
     for ack in &batch.acks {
         if groups.insert(&ack.consumer_group) {
-            wanted.push(Access::group(&ack.consumer_group, &[Sub]));
+            wanted.push(ResourceAccess::group(&ack.consumer_group, &[Sub]));
         }
         if topics.insert(&ack.topic) {
-            wanted.push(Access::topic(&ack.topic, &[Sub]));
+            wanted.push(ResourceAccess::topic(&ack.topic, &[Sub]));
         }
     }
     wanted
 }
 
-fn topics(list: &TopicConfigList) -> Vec<Access> {
+fn topics(list: &TopicConfigList) -> Vec<ResourceAccess> {
     let topics = list.topic_config_list.iter();
-    topics.map(|topic| Access::topic_or_group(&topic.topic_name, &[Create])).collect()
+    topics.map(|topic| ResourceAccess::topic_or_group(&topic.topic_name, &[Create])).collect()
 }
 
 /// A group that consumes lite topics gets notices about them, so binding it needs a right on their
 /// parent.
-fn group(config: &SubscriptionGroupConfig) -> impl Iterator<Item = Access> {
-    let own = Access::own_group(&config.group_name, &[Create, Update]);
+fn group(config: &SubscriptionGroupConfig) -> impl Iterator<Item = ResourceAccess> {
+    let own = ResourceAccess::own_group(&config.group_name, &[Create, Update]);
     let is_bound = |name: &str| name.trim_start_matches(['+', '-']) == LITE_BIND_TOPIC_ATTRIBUTE;
     let parent = config.attributes.iter().find(|(name, _)| is_bound(name));
     let parent = parent.filter(|(_, topic)| !topic.is_empty());
-    [own].into_iter().chain(parent.map(|(_, topic)| Access::topic(topic, &[Sub])))
+    [own].into_iter().chain(parent.map(|(_, topic)| ResourceAccess::topic(topic, &[Sub])))
 }
 
-fn groups(list: &SubscriptionGroupConfigList) -> Vec<Access> {
+fn groups(list: &SubscriptionGroupConfigList) -> Vec<ResourceAccess> {
     list.group_config_list.iter().flat_map(group).collect()
 }
 
-fn lite(body: LiteSubscriptions) -> Vec<Access> {
+fn lite(body: LiteSubscriptions) -> Vec<ResourceAccess> {
     let entries = body.subscription_set.into_iter().flatten();
     let of_one = |entry: LiteSubscription| {
-        let group = entry.group.map(|group| Access::group(&group, &[Sub]));
-        let topic = entry.topic.map(|topic| Access::topic(&topic, &[Sub]));
+        let group = entry.group.map(|group| ResourceAccess::group(&group, &[Sub]));
+        let topic = entry.topic.map(|topic| ResourceAccess::topic(&topic, &[Sub]));
         [group, topic].into_iter().flatten()
     };
     entries.flat_map(of_one).collect()
 }
 
-fn mode(body: &MessageRequestModeConfig) -> Vec<Access> {
-    vec![Access::group(&body.consumer_group, &[Update])]
+fn mode(body: &MessageRequestModeConfig) -> Vec<ResourceAccess> {
+    vec![ResourceAccess::group(&body.consumer_group, &[Update])]
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ mod json;
 use rpds::RedBlackTreeMapSync;
 use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 
-use crate::ip::{Network, NetworkError};
+use crate::ip::{IpNetwork, IpNetworkError};
 use crate::placeholder::is_placeholder;
 use crate::resource::{Action, Resource};
 use crate::sign::SigningKey;
@@ -101,18 +101,18 @@ impl User {
 
 /// A rule: allows or denies some actions on a resource for requests from some addresses.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
+pub struct PolicyEntry {
     pub resource: Resource,
     pub actions: Vec<Action>,
     /// Empty means all addresses.
-    pub sources: Vec<Network>,
+    pub sources: Vec<IpNetwork>,
     pub decision: Decision,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
     pub kind: PolicyType,
-    pub entries: Vec<Entry>,
+    pub entries: Vec<PolicyEntry>,
 }
 
 /// The reason why a change is refused.
@@ -157,7 +157,7 @@ pub enum AclTableError {
     #[error("The actions can not be Any.")]
     AnyAction,
     #[error(transparent)]
-    Network(#[from] NetworkError),
+    Network(#[from] IpNetworkError),
     #[error("The decision is null or illegal.")]
     NoDecision,
     #[error("there are {limit} {what} already, the most there may be")]
@@ -479,7 +479,7 @@ fn policies(infos: &[PolicyInfo]) -> Result<Vec<Policy>, AclTableError> {
         .collect()
 }
 
-fn entry(info: &PolicyEntryInfo) -> Result<Entry, AclTableError> {
+fn entry(info: &PolicyEntryInfo) -> Result<PolicyEntry, AclTableError> {
     let resource = info.resource.as_deref().and_then(Resource::parse);
     let resource = resource.ok_or(AclTableError::NoResource)?;
     let actions: Vec<_> = info.actions.iter().filter_map(|name| Action::from_name(name)).collect();
@@ -489,9 +489,10 @@ fn entry(info: &PolicyEntryInfo) -> Result<Entry, AclTableError> {
     if actions.contains(&Action::Any) {
         return Err(AclTableError::AnyAction);
     }
-    let sources: Result<Vec<_>, _> = info.source_ips.iter().map(|ip| Network::parse(ip)).collect();
+    let sources: Result<Vec<_>, _> =
+        info.source_ips.iter().map(|ip| IpNetwork::parse(ip)).collect();
     let decision = info.decision.as_deref().and_then(Decision::from_name);
-    Ok(Entry {
+    Ok(PolicyEntry {
         resource,
         actions,
         sources: sources?,
@@ -500,11 +501,11 @@ fn entry(info: &PolicyEntryInfo) -> Result<Entry, AclTableError> {
 }
 
 fn acl_info(name: &str, policies: &[Policy]) -> AclInfo {
-    let entry = |entry: &Entry| PolicyEntryInfo {
+    let entry = |entry: &PolicyEntry| PolicyEntryInfo {
         actions: entry.actions.iter().map(|action| action.name().to_owned()).collect(),
         decision: Some(entry.decision.name().to_owned()),
         resource: Some(entry.resource.to_string()),
-        source_ips: entry.sources.iter().map(Network::to_string).collect(),
+        source_ips: entry.sources.iter().map(IpNetwork::to_string).collect(),
     };
     let policy = |policy: &Policy| PolicyInfo {
         entries: policy.entries.iter().map(entry).collect(),

@@ -4,7 +4,7 @@
 mod caller;
 mod waiting;
 
-pub use waiting::LetIn;
+pub use waiting::AuthorizedRequest;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -17,13 +17,13 @@ use skua_protocol::record::Record;
 use skua_protocol::right::Action;
 use skua_protocol::{Command, Millis, RequestCode};
 
-use crate::access::{self, Access, Unreadable};
+use crate::access::{self, ResourceAccess, UnparsableRequest};
 use crate::acl_table::{AclTable, Unauthorized, UserStatus, UserType};
-use crate::binding::{BINDING_FIELD, Binding, Purpose, Unbound};
+use crate::binding::{BINDING_FIELD, BindingError, BindingPurpose, SignatureBinding};
 use crate::credentials::Credentials;
-use crate::sign::{ACCESS_KEY, Signed, SigningKey};
-use crate::trials::Trials;
-use crate::voucher::Voucher;
+use crate::sign::{ACCESS_KEY, SignatureCoverage, SigningKey};
+use crate::trials::AuthThrottle;
+use crate::voucher::AttestationSigner;
 use crate::{forwarded, plain};
 
 /// The most log lines about refusals per second. Further refusals are only counted.
@@ -42,7 +42,7 @@ impl WhiteList {
 
 /// The checks that a role makes.
 #[derive(Clone, Debug, Default)]
-pub struct AuthorizerRules {
+pub struct AuthorizerOptions {
     pub cluster: String,
     /// ACL 1.0.
     pub plain: bool,
@@ -63,7 +63,7 @@ pub struct AuthorizerRules {
 
 /// The time and the addresses of a request that has arrived.
 #[derive(Clone, Copy, Debug)]
-pub struct Arrival {
+pub struct RequestOrigin {
     /// The sender replicates with this broker. This counts only for forwarded requests, and only if
     /// brokers have no account to prove themselves.
     pub is_from_replica: bool,
@@ -87,19 +87,19 @@ pub enum Signer {
 
 /// The sender of an accepted request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Visitor {
+pub struct Principal {
     pub signer: Signer,
     /// The signature is [bound](crate::binding), which only Skua's programs do.
     pub is_bound: bool,
 }
 
-impl Visitor {
+impl Principal {
     const OTHER: Self = Self { signer: Signer::Other, is_bound: false };
 }
 
 /// The server that a binding must name as its receiver.
 #[derive(Clone, Copy)]
-enum Receiver {
+enum BindingAudience {
     /// This server, reached at this address.
     At(SocketAddr),
     /// Another server that asks about the request, or has forwarded it.
@@ -108,10 +108,10 @@ enum Receiver {
 
 /// The reason why a request is refused. The sender gets this text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum AuthError {
     // The name of the class is part of the text, because Java prints an exception.
     #[error("org.apache.rocketmq.acl.common.AclException: {0}")]
-    Plain(#[from] plain::Refused),
+    Plain(#[from] plain::PlainAclError),
     #[error("username cannot be null.")]
     Unnamed,
     /// Only senders with the correct password get this answer.
@@ -121,7 +121,7 @@ pub enum Refusal {
     #[error("check signature failed.")]
     Signature,
     #[error(transparent)]
-    Unbound(#[from] Unbound),
+    Unbound(#[from] BindingError),
     #[error(
         "User:{0} has to bind its signature to one request and server here, as Skua's brokers and \
          tools do (boundSignaturesOnly=true)"
@@ -137,7 +137,7 @@ pub enum Refusal {
     #[error("User:{user} is the brokers' own account, which may not send {request}")]
     NotOfBrokers { user: String, request: &'static str },
     #[error(transparent)]
-    Unreadable(#[from] Unreadable),
+    Unreadable(#[from] UnparsableRequest),
     #[error("Authorization failed. Please verify your access rights and try again.")]
     NoSubject,
     #[error(transparent)]
@@ -146,33 +146,33 @@ pub enum Refusal {
 
 /// The kinds of checks in metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Check {
+pub enum AuthCheckKind {
     Authentication,
     Authorization,
 }
 
-impl Refusal {
-    pub fn check(&self) -> Check {
+impl AuthError {
+    pub fn check(&self) -> AuthCheckKind {
         match self {
-            Self::Plain(plain::Refused::NoAccessKey | plain::Refused::Signature(_))
+            Self::Plain(plain::PlainAclError::NoAccessKey | plain::PlainAclError::Signature(_))
             | Self::Unnamed
             | Self::Disabled(_)
             | Self::Signature
             | Self::Unbound(_)
             | Self::CallTime(_)
             | Self::UnknownProxy
-            | Self::NotBound(_) => Check::Authentication,
+            | Self::NotBound(_) => AuthCheckKind::Authentication,
             Self::Plain(_)
             | Self::NotOfBrokers { .. }
             | Self::Unreadable(_)
             | Self::NoSubject
-            | Self::Unauthorized(_) => Check::Authorization,
+            | Self::Unauthorized(_) => AuthCheckKind::Authorization,
         }
     }
 
     /// Returns true if the sender may be trying passwords.
     pub fn is_wrong_password(&self) -> bool {
-        matches!(self, Self::Signature | Self::Plain(plain::Refused::Signature(_)))
+        matches!(self, Self::Signature | Self::Plain(plain::PlainAclError::Signature(_)))
     }
 
     /// Returns true for refusals by ACL 1.0. Java answers them with another response code.
@@ -183,7 +183,7 @@ impl Refusal {
 
 /// Refusals since the start, and how many of them were not logged.
 #[derive(Debug, Default)]
-pub struct Denials {
+pub struct DenialCounts {
     pub authentication: AtomicU64,
     pub authorization: AtomicU64,
     /// The refusals of both checks that were about sends.
@@ -193,13 +193,13 @@ pub struct Denials {
     unlogged: AtomicU64,
 }
 
-impl Denials {
+impl DenialCounts {
     /// Counts a refusal. Returns `None` if it must not be logged, otherwise the number of refusals
     /// since the last logged one.
-    pub fn count(&self, check: Check, now: Millis) -> Option<u64> {
+    pub fn count(&self, check: AuthCheckKind, now: Millis) -> Option<u64> {
         match check {
-            Check::Authentication => &self.authentication,
-            Check::Authorization => &self.authorization,
+            AuthCheckKind::Authentication => &self.authentication,
+            AuthCheckKind::Authorization => &self.authorization,
         }
         .fetch_add(1, Relaxed);
         let second = now.0.div_euclid(1000);
@@ -218,19 +218,19 @@ impl Denials {
 pub struct Authorizer {
     /// See [`set_registered_addresses`](Self::set_registered_addresses).
     registered: ArcSwap<Vec<SocketAddr>>,
-    rules: AuthorizerRules,
-    plain: ArcSwap<plain::Rules>,
+    rules: AuthorizerOptions,
+    plain: ArcSwap<plain::PlainAcl>,
     acl_table: Arc<ArcSwap<AclTable>>,
     /// Replaces the key of unknown users, so that checking them takes the same time.
     nobody: SigningKey,
-    voucher: OnceLock<Option<Voucher>>,
-    pub denials: Denials,
-    pub trials: Trials,
+    voucher: OnceLock<Option<AttestationSigner>>,
+    pub denials: DenialCounts,
+    pub trials: AuthThrottle,
 }
 
 impl Authorizer {
     /// `acl_table` is shared with the code that changes it.
-    pub fn new(rules: AuthorizerRules, acl_table: Arc<ArcSwap<AclTable>>) -> Self {
+    pub fn new(rules: AuthorizerOptions, acl_table: Arc<ArcSwap<AclTable>>) -> Self {
         let nobody = SigningKey::new("nobody");
         let (denials, trials) = <_>::default();
         let voucher = OnceLock::new();
@@ -244,29 +244,33 @@ impl Authorizer {
     }
 
     /// Sets the accounts of ACL 1.0. Until the first call, every request is refused.
-    pub fn set_plain(&self, rules: plain::Rules) {
+    pub fn set_plain(&self, rules: plain::PlainAcl) {
         self.plain.store(Arc::new(rules));
     }
 
     /// Accepts or refuses a request. If the request is forwarded, its remark keeps the client's address
     /// only if a broker has proved it.
-    pub fn admit(&self, request: &mut Command, mut arrival: Arrival) -> Result<Visitor, Refusal> {
+    pub fn admit(
+        &self,
+        request: &mut Command,
+        mut arrival: RequestOrigin,
+    ) -> Result<Principal, AuthError> {
         let rules = &self.rules;
-        let mut receiver = Receiver::At(arrival.to);
+        let mut receiver = BindingAudience::At(arrival.to);
         if forwarded::is_forwarded(request) {
             let client = self.client_of_broker(request, &arrival);
             forwarded::settle(request, client);
             if client.is_some() || rules.brokers.is_none() && arrival.is_from_replica {
-                receiver = Receiver::Another;
+                receiver = BindingAudience::Another;
             }
             arrival.from = client.unwrap_or(arrival.from);
             if let Some(text) = request.fields.remove(forwarded::SIGNED_TEXT_FIELD) {
-                let client = client.ok_or(Refusal::UnknownProxy)?;
+                let client = client.ok_or(AuthError::UnknownProxy)?;
                 return self.admit_proxied(request, &text, client.ip(), arrival.now);
             }
         }
         let from = arrival.from.ip();
-        let mut visitor = Visitor::OTHER;
+        let mut visitor = Principal::OTHER;
         if rules.plain {
             let lists = self.plain.load();
             let sender = lists.check(request, from, &rules.cluster)?;
@@ -298,7 +302,7 @@ impl Authorizer {
         request: &Command,
         from: IpAddr,
         record: &Record<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AuthError> {
         if !self.is_enabled() || self.rules.authorization_white.0.contains(&request.code) {
             return Ok(());
         }
@@ -312,11 +316,11 @@ impl Authorizer {
         user: Option<&str>,
         from: IpAddr,
         topic: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AuthError> {
         if !self.is_enabled() {
             return Ok(());
         }
-        self.allow(user, &[Access::topic_or_group(topic, &[Action::Pub])], from)
+        self.allow(user, &[ResourceAccess::topic_or_group(topic, &[Action::Pub])], from)
     }
 
     /// Checks that an authenticated user has the right to one of the `actions` on `group`.
@@ -326,8 +330,8 @@ impl Authorizer {
         from: IpAddr,
         group: &str,
         actions: &'static [Action],
-    ) -> Result<(), Refusal> {
-        self.allow(user, &[Access::own_group(group, actions)], from)
+    ) -> Result<(), AuthError> {
+        self.allow(user, &[ResourceAccess::own_group(group, actions)], from)
     }
 
     /// Returns true if `request` removes a topic from a name server, and its authenticated signer may
@@ -346,7 +350,7 @@ impl Authorizer {
         let is_system =
             |topic: &str| SystemTopics::new(&self.rules.cluster, "", None).contains(topic);
         topic.filter(|topic| !self.rules.plain && !is_system(topic)).is_some_and(|topic| {
-            let wanted = [Access::topic_or_group(topic, &[Action::Delete])];
+            let wanted = [ResourceAccess::topic_or_group(topic, &[Action::Delete])];
             self.allow(field(ACCESS_KEY), &wanted, from).is_ok()
         })
     }
@@ -361,14 +365,19 @@ impl Authorizer {
             || self.rules.plain && self.plain.load().is_admin(request)
     }
 
-    fn allow(&self, user: Option<&str>, wanted: &[Access], from: IpAddr) -> Result<(), Refusal> {
+    fn allow(
+        &self,
+        user: Option<&str>,
+        wanted: &[ResourceAccess],
+        from: IpAddr,
+    ) -> Result<(), AuthError> {
         if self.rules.plain {
             self.plain.load().allow(user, wanted, from)?;
         }
         if !self.rules.authorization || wanted.is_empty() {
             return Ok(());
         }
-        let name = user.ok_or(Refusal::NoSubject)?;
+        let name = user.ok_or(AuthError::NoSubject)?;
         let acl_table = self.acl_table.load();
         for access in wanted {
             acl_table.authorize(name, access, from)?;
@@ -382,16 +391,16 @@ impl Authorizer {
         request: &Command,
         from: IpAddr,
         now: Millis,
-    ) -> Result<Signer, Refusal> {
+    ) -> Result<Signer, AuthError> {
         if self.rules.authentication {
-            return Ok(self.authenticate(request, Receiver::Another, now)?.signer);
+            return Ok(self.authenticate(request, BindingAudience::Another, now)?.signer);
         }
         if !self.rules.plain {
-            return Err(Refusal::NoSubject);
+            return Err(AuthError::NoSubject);
         }
         let lists = self.plain.load();
-        let sender = lists.identify(request, from).map_err(Refusal::Plain)?;
-        Ok(self.known(&sender, request, Receiver::Another, now)?.signer)
+        let sender = lists.identify(request, from).map_err(AuthError::Plain)?;
+        Ok(self.known(&sender, request, BindingAudience::Another, now)?.signer)
     }
 
     /// Whether the lists of ACL 1.0 allow everything from this address, without a signature.
@@ -410,8 +419,8 @@ impl Authorizer {
     }
 
     /// The key pair of the brokers' account. The first call takes about 20 ms.
-    pub fn voucher(&self) -> Option<&Voucher> {
-        let make = || self.rules.brokers.as_ref().and_then(Voucher::of);
+    pub fn voucher(&self) -> Option<&AttestationSigner> {
+        let make = || self.rules.brokers.as_ref().and_then(AttestationSigner::of);
         self.voucher.get_or_init(make).as_ref()
     }
 
@@ -422,11 +431,11 @@ impl Authorizer {
 
     /// Returns the client for which a broker has forwarded the request; `None` if the broker has
     /// not proved its account.
-    fn client_of_broker(&self, request: &Command, arrival: &Arrival) -> Option<SocketAddr> {
+    fn client_of_broker(&self, request: &Command, arrival: &RequestOrigin) -> Option<SocketAddr> {
         let key = self.rules.brokers.as_ref()?.key();
         let client = forwarded::client(request)?;
-        let binding = Binding::parse(forwarded::binding(request)?)?;
-        let holds = binding.check(key, Purpose::Forwarded { client }, request, arrival.now);
+        let binding = SignatureBinding::parse(forwarded::binding(request)?)?;
+        let holds = binding.check(key, BindingPurpose::Forwarded { client }, request, arrival.now);
         (holds.is_ok() && self.is_here(binding.to, arrival.to)).then_some(client)
     }
 
@@ -444,16 +453,16 @@ impl Authorizer {
 
     fn known(
         &self,
-        sender: &plain::Sender<'_>,
+        sender: &plain::RequestSender<'_>,
         request: &Command,
-        receiver: Receiver,
+        receiver: BindingAudience,
         now: Millis,
-    ) -> Result<Visitor, Refusal> {
+    ) -> Result<Principal, AuthError> {
         let (account, signed) = match sender {
-            plain::Sender::White => {
-                return Ok(Visitor { signer: Signer::Administrator, is_bound: false });
+            plain::RequestSender::White => {
+                return Ok(Principal { signer: Signer::Administrator, is_bound: false });
             }
-            plain::Sender::Account(account, signed) => (account, *signed),
+            plain::RequestSender::Account(account, signed) => (account, *signed),
         };
         let name = &account.access_key;
         let signer = match account.admin {
@@ -462,27 +471,27 @@ impl Authorizer {
             false => Signer::Other,
         };
         // Requests from this address need no signature.
-        let Some(signed) = signed else { return Ok(Visitor { signer, is_bound: false }) };
+        let Some(signed) = signed else { return Ok(Principal { signer, is_bound: false }) };
         self.bound(name, account.key(), signer, signed, request, receiver, now)
     }
 
     fn authenticate(
         &self,
         request: &Command,
-        receiver: Receiver,
+        receiver: BindingAudience,
         now: Millis,
-    ) -> Result<Visitor, Refusal> {
+    ) -> Result<Principal, AuthError> {
         let name = request.fields.get(ACCESS_KEY).filter(|name| !name.is_empty());
-        let name = name.ok_or(Refusal::Unnamed)?;
+        let name = name.ok_or(AuthError::Unnamed)?;
         let acl_table = self.acl_table.load();
         let Some(user) = acl_table.user(name).filter(|user| !user.has_placeholder()) else {
             // This takes as long as the check of a known user.
             self.nobody.verify(request);
-            return Err(Refusal::Signature);
+            return Err(AuthError::Signature);
         };
-        let signed = user.key().verify(request).ok_or(Refusal::Signature)?;
+        let signed = user.key().verify(request).ok_or(AuthError::Signature)?;
         if user.status == UserStatus::Disable {
-            return Err(Refusal::Disabled(name.to_owned()));
+            return Err(AuthError::Disabled(name.to_owned()));
         }
         let signer = match user.kind {
             _ if self.is_of_brokers_alone(name) => Signer::Brokers,
@@ -499,30 +508,30 @@ impl Authorizer {
         name: &str,
         key: &SigningKey,
         signer: Signer,
-        signed: Signed,
+        signed: SignatureCoverage,
         request: &Command,
-        receiver: Receiver,
+        receiver: BindingAudience,
         now: Millis,
-    ) -> Result<Visitor, Refusal> {
-        if signed == Signed::Values {
+    ) -> Result<Principal, AuthError> {
+        if signed == SignatureCoverage::Values {
             // Such a signature does not cover the request code, so a stolen one would open the log
             // or the list of users.
             let reads_all =
                 RequestCode::from_i32(request.code).is_some_and(RequestCode::needs_bound_signature);
             if reads_all || self.rules.bound_only && signer != Signer::Other {
-                return Err(Refusal::NotBound(name.to_owned()));
+                return Err(AuthError::NotBound(name.to_owned()));
             }
-            return Ok(Visitor { signer, is_bound: false });
+            return Ok(Principal { signer, is_bound: false });
         }
-        let text = request.fields.get(BINDING_FIELD).ok_or(Unbound::OtherRequest)?;
-        let binding = Binding::parse(text).ok_or(Unbound::Unreadable)?;
-        binding.check(key, Purpose::Request, request, now)?;
-        if let Receiver::At(arrived) = receiver
+        let text = request.fields.get(BINDING_FIELD).ok_or(BindingError::OtherRequest)?;
+        let binding = SignatureBinding::parse(text).ok_or(BindingError::Unreadable)?;
+        binding.check(key, BindingPurpose::Request, request, now)?;
+        if let BindingAudience::At(arrived) = receiver
             && !self.is_here(binding.to, arrived)
         {
-            return Err(Unbound::Elsewhere(binding.to).into());
+            return Err(BindingError::Elsewhere(binding.to).into());
         }
-        Ok(Visitor { signer, is_bound: true })
+        Ok(Principal { signer, is_bound: true })
     }
 
     fn is_of_brokers_alone(&self, name: &str) -> bool {
@@ -537,25 +546,25 @@ impl Authorizer {
 
     /// Limits the brokers' account to requests that brokers send, even if rules allow more. Brokers sign
     /// requests to any address that a name server gives them, so their signatures can be stolen.
-    fn check_brokers_account(&self, request: &Command) -> Result<(), Refusal> {
+    fn check_brokers_account(&self, request: &Command) -> Result<(), AuthError> {
         let Some(name) = request.fields.get(ACCESS_KEY) else { return Ok(()) };
         if !self.is_of_brokers_alone(name) {
             return Ok(());
         }
         match RequestCode::from_i32(request.code) {
             Some(code) if !code.is_from_brokers() => {
-                Err(Refusal::NotOfBrokers { user: name.to_owned(), request: code.name() })
+                Err(AuthError::NotOfBrokers { user: name.to_owned(), request: code.name() })
             }
             _ => Ok(()),
         }
     }
 
-    fn authorize(&self, request: &Command, from: IpAddr) -> Result<(), Refusal> {
+    fn authorize(&self, request: &Command, from: IpAddr) -> Result<(), AuthError> {
         let wanted = access::accesses(request, &self.rules.cluster)?;
         if wanted.is_empty() {
             return Ok(());
         }
-        let name = request.fields.get(ACCESS_KEY).ok_or(Refusal::NoSubject)?;
+        let name = request.fields.get(ACCESS_KEY).ok_or(AuthError::NoSubject)?;
         let acl_table = self.acl_table.load();
         for access in &wanted {
             acl_table.authorize(name, access, from)?;

@@ -31,7 +31,7 @@ const SIGNATURE_AGE_MS_MAX: i64 = 120_000;
 
 /// The use of a binding.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Purpose {
+pub(crate) enum BindingPurpose {
     /// A request that the signer sends itself.
     Request,
     /// A client's request that a broker forwards. It keeps the client's own signature.
@@ -40,7 +40,7 @@ pub(crate) enum Purpose {
 
 /// The reason why a binding is not valid for a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unbound {
+pub enum BindingError {
     #[error("the binding of the signature is not readable")]
     Unreadable,
     #[error("the signature is that of another request")]
@@ -57,13 +57,13 @@ pub enum Unbound {
 }
 
 /// A binding, read from its text.
-pub(crate) struct Binding<'a> {
+pub(crate) struct SignatureBinding<'a> {
     at: Millis,
     pub to: SocketAddr,
     mac: &'a str,
 }
 
-impl<'a> Binding<'a> {
+impl<'a> SignatureBinding<'a> {
     pub(crate) fn parse(text: &'a str) -> Option<Self> {
         let mut words = text.strip_prefix(BINDING_PREFIX)?.split(' ');
         let at = Millis(words.next()?.parse().ok()?);
@@ -75,7 +75,7 @@ impl<'a> Binding<'a> {
     /// Returns the binding for a request in its current form.
     pub(crate) fn make(
         key: &SigningKey,
-        purpose: Purpose,
+        purpose: BindingPurpose,
         request: &Command,
         to: SocketAddr,
         now: Millis,
@@ -87,17 +87,17 @@ impl<'a> Binding<'a> {
     pub(crate) fn check(
         &self,
         key: &SigningKey,
-        purpose: Purpose,
+        purpose: BindingPurpose,
         request: &Command,
         now: Millis,
-    ) -> Result<(), Unbound> {
+    ) -> Result<(), BindingError> {
         let expected = mac(key, purpose, request, self.to, self.at);
         if !bool::from(expected.as_bytes().ct_eq(self.mac.as_bytes())) {
-            return Err(Unbound::OtherRequest);
+            return Err(BindingError::OtherRequest);
         }
         let ago = now.since(self.at);
         if ago.unsigned_abs() > SIGNATURE_AGE_MS_MAX as u64 {
-            return Err(Unbound::OtherTime(ago));
+            return Err(BindingError::OtherTime(ago));
         }
         Ok(())
     }
@@ -105,14 +105,14 @@ impl<'a> Binding<'a> {
 
 fn mac(
     key: &SigningKey,
-    purpose: Purpose,
+    purpose: BindingPurpose,
     request: &Command,
     to: SocketAddr,
     at: Millis,
 ) -> String {
     let (purpose, client, skipped): (_, _, &[&str]) = match purpose {
-        Purpose::Request => ("request", String::new(), &[SIGNATURE_FIELD, BINDING_FIELD]),
-        Purpose::Forwarded { client } => ("forwarded", client.to_string(), &[]),
+        BindingPurpose::Request => ("request", String::new(), &[SIGNATURE_FIELD, BINDING_FIELD]),
+        BindingPurpose::Forwarded { client } => ("forwarded", client.to_string(), &[]),
     };
     let mut fields: Vec<_> =
         request.fields.iter().filter(|(name, _)| !skipped.contains(name)).collect();
@@ -134,14 +134,14 @@ fn mac(
 #[cfg(test)]
 mod tests {
     use skua_protocol::RequestCode;
-    use skua_protocol::header::Fields;
+    use skua_protocol::header::ExtFields;
 
     use super::*;
 
     const NOW: Millis = Millis(1_700_000_000_000);
 
     fn request(fields: &[(&'static str, &'static str)]) -> Command {
-        let fields = Fields::from_iter(fields.iter().copied());
+        let fields = ExtFields::from_iter(fields.iter().copied());
         Command::raw_request(RequestCode::GetMinOffset, fields).with_body(&b"body"[..])
     }
 
@@ -150,9 +150,10 @@ mod tests {
         let key = SigningKey::new("secretkey1");
         let to = "192.0.2.1:10911".parse().expect("an address");
         let bound = request(&[("topic", "t"), ("queueId", "0")]);
-        let text = Binding::make(&key, Purpose::Request, &bound, to, NOW);
-        let binding = Binding::parse(&text).expect("as it was written");
-        let check = |request: &Command, now| binding.check(&key, Purpose::Request, request, now);
+        let text = SignatureBinding::make(&key, BindingPurpose::Request, &bound, to, NOW);
+        let binding = SignatureBinding::parse(&text).expect("as it was written");
+        let check =
+            |request: &Command, now| binding.check(&key, BindingPurpose::Request, request, now);
         assert_eq!(check(&bound, NOW.plus(1000)), Ok(()));
         assert_eq!(check(&request(&[("queueId", "0"), ("topic", "t")]), NOW), Ok(()), "any order");
         let others = [
@@ -163,17 +164,23 @@ mod tests {
             Command { code: RequestCode::GetMaxOffset as i32, ..bound.clone() },
         ];
         for other in others {
-            assert_eq!(check(&other, NOW), Err(Unbound::OtherRequest), "{other:?}");
+            assert_eq!(check(&other, NOW), Err(BindingError::OtherRequest), "{other:?}");
         }
         for late in [-SIGNATURE_AGE_MS_MAX - 1, SIGNATURE_AGE_MS_MAX + 1] {
-            assert_eq!(check(&bound, NOW.plus(late)), Err(Unbound::OtherTime(late)));
+            assert_eq!(check(&bound, NOW.plus(late)), Err(BindingError::OtherTime(late)));
         }
         let moved = text.replace("192.0.2.1", "192.0.2.2");
-        let moved = Binding::parse(&moved).expect("readable");
-        assert_eq!(moved.check(&key, Purpose::Request, &bound, NOW), Err(Unbound::OtherRequest));
+        let moved = SignatureBinding::parse(&moved).expect("readable");
+        assert_eq!(
+            moved.check(&key, BindingPurpose::Request, &bound, NOW),
+            Err(BindingError::OtherRequest)
+        );
         let client = "192.0.2.9:1".parse().expect("an address");
-        let forwarded = binding.check(&key, Purpose::Forwarded { client }, &bound, NOW);
-        assert_eq!(forwarded, Err(Unbound::OtherRequest), "made for something else");
-        assert!(Binding::parse("skua1 1 2").is_none() && Binding::parse("x").is_none());
+        let forwarded = binding.check(&key, BindingPurpose::Forwarded { client }, &bound, NOW);
+        assert_eq!(forwarded, Err(BindingError::OtherRequest), "made for something else");
+        assert!(
+            SignatureBinding::parse("skua1 1 2").is_none()
+                && SignatureBinding::parse("x").is_none()
+        );
     }
 }

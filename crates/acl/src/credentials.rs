@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use serde::Deserialize;
 use skua_protocol::{Command, Millis};
 
-use crate::binding::{BINDING_FIELD, Binding, Purpose};
+use crate::binding::{BINDING_FIELD, BindingPurpose, SignatureBinding};
 use crate::forwarded;
 use crate::sign::{ACCESS_KEY, Mac, SIGNATURE_FIELD, SigningKey};
 
@@ -40,7 +40,7 @@ pub enum CredentialsError {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Given {
+struct RawCredentials {
     access_key: Option<String>,
     secret_key: Option<String>,
     security_token: Option<String>,
@@ -58,7 +58,7 @@ impl Credentials {
 
     /// Reads `{"accessKey":"…","secretKey":"…"}`.
     pub fn from_json(text: &str) -> Result<Self, CredentialsError> {
-        let given: Given =
+        let given: RawCredentials =
             serde_json::from_str(text).map_err(|error| CredentialsError::Json(error.column()))?;
         match (given.access_key, given.secret_key) {
             (_, Some(secret)) if crate::is_placeholder(&secret) => {
@@ -109,8 +109,8 @@ impl Credentials {
     /// signature, and its remark proves that a broker forwards it.
     pub fn sign_for(&self, request: &mut Command, to: SocketAddr, now: Millis) {
         if let Some(client) = forwarded::client(request) {
-            let purpose = Purpose::Forwarded { client };
-            let binding = Binding::make(&self.key, purpose, request, to, now);
+            let purpose = BindingPurpose::Forwarded { client };
+            let binding = SignatureBinding::make(&self.key, purpose, request, to, now);
             request.remark = Some(forwarded::remark(client, &binding).into());
             return;
         }
@@ -119,7 +119,7 @@ impl Credentials {
         if let Some(token) = &self.token {
             request.fields.set(SECURITY_TOKEN, token.as_str());
         }
-        let binding = Binding::make(&self.key, Purpose::Request, request, to, now);
+        let binding = SignatureBinding::make(&self.key, BindingPurpose::Request, request, to, now);
         request.fields.push(BINDING_FIELD, binding);
         self.sign(request);
     }
@@ -146,7 +146,7 @@ impl fmt::Debug for Credentials {
 #[cfg(test)]
 mod tests {
     use skua_protocol::RequestCode;
-    use skua_protocol::header::Fields;
+    use skua_protocol::header::ExtFields;
 
     use super::*;
 
@@ -154,7 +154,7 @@ mod tests {
     fn a_request_signed_twice_is_signed_once() {
         let credentials =
             Credentials::from_json(r#"{"accessKey":"me","secretKey":"12345678"}"#).expect("valid");
-        let mut request = Command::raw_request(RequestCode::HeartBeat, Fields::new());
+        let mut request = Command::raw_request(RequestCode::HeartBeat, ExtFields::new());
         credentials.sign(&mut request);
         let once = request.fields.clone();
         credentials.sign(&mut request);

@@ -27,39 +27,39 @@ const ACCESS_DENIED_FIELD: &str = "accessDenied";
 
 /// The code of a wrapped request. It must not get a row in the table of requests.
 const WRAPPED_REQUEST_CODE: i32 = 779_000;
-/// The fields of a wrapped request with its own code, and with the [`Demand`].
+/// The fields of a wrapped request with its own code, and with the [`RequiredAuth`].
 const WRAPPED_CODE_FIELD: &str = "AccessWrappedCode";
 const REQUIRED_AUTH_FIELD: &str = "AccessDemand";
 
 /// The checks that a proxy demands of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Demand {
+pub enum RequiredAuth {
     Authentication,
     /// Authentication and authorization.
     Authorization,
 }
 
 /// Changes a request so that only a broker that makes these checks can serve it.
-pub fn wrap(mut request: Command, demand: Demand) -> Command {
+pub fn wrap(mut request: Command, demand: RequiredAuth) -> Command {
     request.fields.set(WRAPPED_CODE_FIELD, request.code.to_string());
     let name = match demand {
-        Demand::Authentication => "authentication",
-        Demand::Authorization => "authorization",
+        RequiredAuth::Authentication => "authentication",
+        RequiredAuth::Authorization => "authorization",
     };
     request.fields.set(REQUIRED_AUTH_FIELD, name);
     Command { code: WRAPPED_REQUEST_CODE, ..request }
 }
 
 /// The demand of a wrapped request.
-pub fn demand(request: &Command) -> Option<Demand> {
+pub fn demand(request: &Command) -> Option<RequiredAuth> {
     (request.code == WRAPPED_REQUEST_CODE).then(|| match request.fields.get(REQUIRED_AUTH_FIELD) {
-        Some("authentication") => Demand::Authentication,
-        _ => Demand::Authorization,
+        Some("authentication") => RequiredAuth::Authentication,
+        _ => RequiredAuth::Authorization,
     })
 }
 
 /// Gives a wrapped request its own code again, and returns its demand.
-pub(crate) fn unwrap(request: &mut Command) -> Option<Demand> {
+pub(crate) fn unwrap(request: &mut Command) -> Option<RequiredAuth> {
     let demand = demand(request)?;
     request.fields.remove(REQUIRED_AUTH_FIELD);
     request.code = request.fields.remove(WRAPPED_CODE_FIELD)?.parse().ok()?;
@@ -83,7 +83,7 @@ pub fn is_unmet(answer: &Command) -> bool {
 
 /// The user of a gRPC client, with its signature over a text.
 #[derive(Clone, Copy, Debug)]
-pub struct Caller<'a> {
+pub struct GrpcCaller<'a> {
     pub user: &'a str,
     pub text: &'a str,
     pub signature: &'a str,
@@ -95,10 +95,10 @@ pub fn mark(request: Command, client: SocketAddr) -> Command {
 }
 
 /// Writes a gRPC client into a request that a proxy makes for it.
-pub fn mark_call(request: Command, client: SocketAddr, caller: Option<Caller<'_>>) -> Command {
+pub fn mark_call(request: Command, client: SocketAddr, caller: Option<GrpcCaller<'_>>) -> Command {
     let mut request = mark(request, client);
     request.fields.set(SIGNED_TEXT_FIELD, caller.map_or("", |caller| caller.text));
-    if let Some(Caller { user, signature, .. }) = caller {
+    if let Some(GrpcCaller { user, signature, .. }) = caller {
         request.fields.set(ACCESS_KEY, user);
         request.fields.set(SIGNATURE_FIELD, signature);
     }

@@ -5,37 +5,37 @@ use std::net::IpAddr;
 
 /// `192.0.2.1`, `192.0.2.0/24`, `2001:db8::/32`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Network {
+pub struct IpNetwork {
     ip: IpAddr,
     prefix: u8,
     text: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NetworkError {
+pub enum IpNetworkError {
     #[error("The source ip is empty.")]
     Empty,
     #[error("The source ip is invalid.")]
     Invalid,
 }
 
-impl Network {
-    pub fn parse(text: &str) -> Result<Self, NetworkError> {
+impl IpNetwork {
+    pub fn parse(text: &str) -> Result<Self, IpNetworkError> {
         if text.trim().is_empty() {
-            return Err(NetworkError::Empty);
+            return Err(IpNetworkError::Empty);
         }
         let (ip, prefix) = match text.split_once('/') {
             Some((ip, prefix)) => (ip, Some(prefix)),
             None => (text, None),
         };
-        let ip: IpAddr = ip.parse().map_err(|_| NetworkError::Invalid)?;
+        let ip: IpAddr = ip.parse().map_err(|_| IpNetworkError::Invalid)?;
         let widest = if ip.is_ipv4() { 32 } else { 128 };
         let prefix = match prefix {
-            Some(prefix) => prefix.parse().map_err(|_| NetworkError::Invalid)?,
+            Some(prefix) => prefix.parse().map_err(|_| IpNetworkError::Invalid)?,
             None => widest,
         };
         if prefix > widest {
-            return Err(NetworkError::Invalid);
+            return Err(IpNetworkError::Invalid);
         }
         Ok(Self { ip, prefix, text: text.to_owned() })
     }
@@ -56,7 +56,7 @@ impl Network {
 }
 
 /// Prints the text that was parsed.
-impl fmt::Display for Network {
+impl fmt::Display for IpNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn networks_contain_their_addresses_only() {
         let within = |network: &str, ip: &str| {
-            let network = Network::parse(network).expect("a network");
+            let network = IpNetwork::parse(network).expect("a network");
             network.contains(ip.parse().expect("an address"))
         };
         assert!(within("192.0.2.1", "192.0.2.1") && !within("192.0.2.1", "192.0.2.2"));
@@ -85,8 +85,8 @@ mod tests {
     #[test]
     fn what_is_no_network_is_refused() {
         for text in ["192.0.2", "192.0.2.1/33", "::/129", "a", "192.0.2.1/", "1.2.3.4/-1", "*"] {
-            assert_eq!(Network::parse(text), Err(NetworkError::Invalid), "{text}");
+            assert_eq!(IpNetwork::parse(text), Err(IpNetworkError::Invalid), "{text}");
         }
-        assert_eq!(Network::parse("  "), Err(NetworkError::Empty));
+        assert_eq!(IpNetwork::parse("  "), Err(IpNetworkError::Empty));
     }
 }

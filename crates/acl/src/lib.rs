@@ -3,7 +3,7 @@
 //!
 //! This crate opens no sockets or files and reads no clock. [`Authorizer`] decides about the requests of
 //! one role. [`AclTable`] contains the rules that administrators change with requests, and
-//! [`plain::Rules`] the rules from `plain_acl.yml`. [`access`] finds the rights that a request
+//! [`plain::PlainAcl`] the rules from `plain_acl.yml`. [`access`] finds the rights that a request
 //! needs.
 
 pub mod access;
@@ -22,16 +22,16 @@ mod voucher;
 pub mod yaml;
 
 pub use acl_table::{
-    AclTable, AclTableError, Decision, Entry, Policy, PolicyType, User, UserStatus, UserType,
+    AclTable, AclTableError, Decision, Policy, PolicyEntry, PolicyType, User, UserStatus, UserType,
 };
 pub use authorizer::{
-    Arrival, Authorizer, AuthorizerRules, Check, Denials, LetIn, Refusal, Signer, Visitor,
-    WhiteList,
+    AuthCheckKind, AuthError, AuthorizedRequest, Authorizer, AuthorizerOptions, DenialCounts,
+    Principal, RequestOrigin, Signer, WhiteList,
 };
 pub use credentials::{Credentials, CredentialsError};
-pub use ip::{Network, NetworkError};
+pub use ip::{IpNetwork, IpNetworkError};
 pub use placeholder::is_placeholder;
-pub use resource::{Action, Pattern, Resource, ResourceType};
+pub use resource::{Action, Resource, ResourcePattern, ResourceType};
 pub use sign::{ACCESS_KEY, PASSWORD_PROOF_FIELD, SIGNATURE_FIELD, SigningKey};
-pub use trials::{Trials, Turn, Wait};
-pub use voucher::{Statement, Voucher};
+pub use trials::{AuthThrottle, ThrottleDecision, ThrottleTicket};
+pub use voucher::{AttestationSigner, SignerAttestation};

@@ -18,7 +18,7 @@ skua_protocol::named! {
 
 /// Java: `ResourcePattern`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pattern {
+pub enum ResourcePattern {
     Any,
     Literal,
     Prefixed,
@@ -28,9 +28,9 @@ pub enum Pattern {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resource {
     pub kind: ResourceType,
-    /// `None` with [`Pattern::Any`].
+    /// `None` with [`ResourcePattern::Any`].
     pub name: Option<String>,
-    pub pattern: Pattern,
+    pub pattern: ResourcePattern,
 }
 
 impl Resource {
@@ -40,25 +40,31 @@ impl Resource {
             return None;
         }
         if key == "*" {
-            return Some(Self { kind: ResourceType::Any, name: None, pattern: Pattern::Any });
+            return Some(Self {
+                kind: ResourceType::Any,
+                name: None,
+                pattern: ResourcePattern::Any,
+            });
         }
         let (kind, name) = key.split_once(':').unwrap_or((key, ""));
         let kind = ResourceType::from_name(kind)?;
         let (name, pattern) = match name {
-            "*" => (None, Pattern::Any),
+            "*" => (None, ResourcePattern::Any),
             // Java: the prefix is the text before the first asterisk, even if more text follows.
-            prefix if prefix.ends_with('*') => (prefix.split('*').next(), Pattern::Prefixed),
-            name => (Some(name), Pattern::Literal),
+            prefix if prefix.ends_with('*') => {
+                (prefix.split('*').next(), ResourcePattern::Prefixed)
+            }
+            name => (Some(name), ResourcePattern::Literal),
         };
         Some(Self { kind, name: name.map(str::to_owned), pattern })
     }
 
     pub(crate) fn literal(kind: ResourceType, name: &str) -> Self {
-        Self { kind, name: Some(name.to_owned()), pattern: Pattern::Literal }
+        Self { kind, name: Some(name.to_owned()), pattern: ResourcePattern::Literal }
     }
 
     pub fn any(kind: ResourceType) -> Self {
-        Self { kind, name: None, pattern: Pattern::Any }
+        Self { kind, name: None, pattern: ResourcePattern::Any }
     }
 
     /// Returns true if this resource of a rule includes the resource of a request.
@@ -69,9 +75,9 @@ impl Resource {
         let own = self.name.as_deref().unwrap_or_default();
         self.kind == kind
             && match self.pattern {
-                Pattern::Any => true,
-                Pattern::Literal => name == own,
-                Pattern::Prefixed => name.starts_with(own),
+                ResourcePattern::Any => true,
+                ResourcePattern::Literal => name == own,
+                ResourcePattern::Prefixed => name.starts_with(own),
             }
     }
 }
@@ -84,9 +90,9 @@ impl fmt::Display for Resource {
         let name = self.name.as_deref().unwrap_or_default();
         write!(f, "{}:", self.kind.name())?;
         match self.pattern {
-            Pattern::Any => f.write_str("*"),
-            Pattern::Literal => f.write_str(name),
-            Pattern::Prefixed => write!(f, "{name}*"),
+            ResourcePattern::Any => f.write_str("*"),
+            ResourcePattern::Literal => f.write_str(name),
+            ResourcePattern::Prefixed => write!(f, "{name}*"),
         }
     }
 }

@@ -37,7 +37,7 @@ pub struct SigningKey {
 
 /// The parts of a request that a correct signature covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Signed {
+pub enum SignatureCoverage {
     /// The signer sends these values and this body.
     Values,
     /// The signer has added a [binding](crate::binding), which must be valid, too.
@@ -67,9 +67,9 @@ impl Mac {
 }
 
 /// The correct signature of a request.
-struct Expected {
+struct ExpectedSignature {
     signature: String,
-    signed: Signed,
+    signed: SignatureCoverage,
 }
 
 impl SigningKey {
@@ -95,7 +95,7 @@ impl SigningKey {
     }
 
     /// Checks the signature with this secret. A wrong signature takes as long as a correct one.
-    pub fn verify(&self, request: &Command) -> Option<Signed> {
+    pub fn verify(&self, request: &Command) -> Option<SignatureCoverage> {
         given(request, self.over(request, request.version > VERSION_V4_9_3))
     }
 
@@ -108,14 +108,14 @@ impl SigningKey {
 
     /// Like [`verify`](Self::verify), but accepts requests whose `_UNIQUE_KEY_QUERY` was added
     /// before or after signing, because clients of ACL 1.0 do both.
-    pub(crate) fn verify_either(&self, request: &Command) -> Option<Signed> {
+    pub(crate) fn verify_either(&self, request: &Command) -> Option<SignatureCoverage> {
         given(request, self.over(request, true)).or_else(|| {
             request.fields.get(UNIQUE_KEY_QUERY_FIELD)?;
             given(request, self.over(request, false))
         })
     }
 
-    fn over(&self, request: &Command, with_unique_key_query: bool) -> Expected {
+    fn over(&self, request: &Command, with_unique_key_query: bool) -> ExpectedSignature {
         let mut fields: Vec<(Cow<'_, str>, &str)> = request
             .fields
             .iter()
@@ -142,8 +142,9 @@ impl SigningKey {
         }
         content.update(&request.body);
         mark = mark.and_then(|mark| rest_of(mark, &request.body));
-        let signed = if mark == Some(&[]) { Signed::Bound } else { Signed::Values };
-        Expected { signature: BASE64_STANDARD.encode(content.sign()), signed }
+        let signed =
+            if mark == Some(&[]) { SignatureCoverage::Bound } else { SignatureCoverage::Values };
+        ExpectedSignature { signature: BASE64_STANDARD.encode(content.sign()), signed }
     }
 }
 
@@ -153,7 +154,7 @@ fn rest_of<'a>(mark: &'a [u8], text: &[u8]) -> Option<&'a [u8]> {
     text.starts_with(common).then_some(rest)
 }
 
-fn given(request: &Command, expected: Expected) -> Option<Signed> {
+fn given(request: &Command, expected: ExpectedSignature) -> Option<SignatureCoverage> {
     let given = request.fields.get(SIGNATURE_FIELD).unwrap_or_default();
     let is_same: bool = expected.signature.as_bytes().ct_eq(given.as_bytes()).into();
     is_same.then_some(expected.signed)
@@ -162,12 +163,12 @@ fn given(request: &Command, expected: Expected) -> Option<Signed> {
 #[cfg(test)]
 mod tests {
     use skua_protocol::RequestCode;
-    use skua_protocol::header::Fields;
+    use skua_protocol::header::ExtFields;
 
     use super::*;
 
     fn request() -> Command {
-        let fields = Fields::from_iter([("b", "b"), ("AccessKey", "a"), ("Signature", "old")]);
+        let fields = ExtFields::from_iter([("b", "b"), ("AccessKey", "a"), ("Signature", "old")]);
         Command::raw_request(RequestCode::SendMessageV2, fields).with_body(&b"c"[..])
     }
 
@@ -184,7 +185,7 @@ mod tests {
         let key = SigningKey::new("secretkey1");
         let mut signed = request();
         signed.fields.set(SIGNATURE_FIELD, key.sign(&signed));
-        assert_eq!(key.verify(&signed), Some(Signed::Values));
+        assert_eq!(key.verify(&signed), Some(SignatureCoverage::Values));
         assert_eq!(SigningKey::new("secretkey2").verify(&signed), None);
         let mut changed = signed.clone().with_body(&b"d"[..]);
         assert_eq!(key.verify(&changed), None, "another body");
@@ -217,15 +218,24 @@ mod tests {
     fn the_mark_of_a_binding_is_found_under_whatever_names_it_is_sent() {
         let key = SigningKey::new("secretkey1");
         let signed = |fields: &[(&'static str, &'static str)]| {
-            let fields = Fields::from_iter(fields.iter().copied());
+            let fields = ExtFields::from_iter(fields.iter().copied());
             let mut request = Command::raw_request(RequestCode::AuthListUser, fields);
             request.fields.set(SIGNATURE_FIELD, key.sign(&request));
             key.verify(&request).expect("signed")
         };
-        assert_eq!(signed(&[("AccessBinding", "skua1 1 2 3"), ("AccessKey", "me")]), Signed::Bound);
-        assert_eq!(signed(&[("A", "sku"), ("B", "a1 "), ("a", "1 2 3me")]), Signed::Bound);
-        assert_eq!(signed(&[("A", "sku"), ("B", "b1 "), ("a", "1 2 3me")]), Signed::Values);
-        assert_eq!(signed(&[("AccessKey", "me"), ("a", "skua1 ")]), Signed::Values);
-        assert_eq!(signed(&[("a", "skua")]), Signed::Values);
+        assert_eq!(
+            signed(&[("AccessBinding", "skua1 1 2 3"), ("AccessKey", "me")]),
+            SignatureCoverage::Bound
+        );
+        assert_eq!(
+            signed(&[("A", "sku"), ("B", "a1 "), ("a", "1 2 3me")]),
+            SignatureCoverage::Bound
+        );
+        assert_eq!(
+            signed(&[("A", "sku"), ("B", "b1 "), ("a", "1 2 3me")]),
+            SignatureCoverage::Values
+        );
+        assert_eq!(signed(&[("AccessKey", "me"), ("a", "skua1 ")]), SignatureCoverage::Values);
+        assert_eq!(signed(&[("a", "skua")]), SignatureCoverage::Values);
     }
 }

@@ -40,28 +40,28 @@ const USERS_PER_CONNECTION_MAX: usize = 64;
 
 /// The time when the signature of a request may be checked.
 #[derive(Debug)]
-pub enum Turn {
+pub enum ThrottleDecision {
     Now,
-    After(Wait),
+    After(ThrottleTicket),
     /// Too many requests wait already.
     Never,
 }
 
 /// A place in a queue. The request counts as waiting until this is dropped.
 #[derive(Debug)]
-pub struct Wait {
+pub struct ThrottleTicket {
     ms: u64,
     len: usize,
-    all: Arc<Waiting>,
+    all: Arc<ThrottledCounts>,
 }
 
-impl Wait {
+impl ThrottleTicket {
     pub fn time(&self) -> Duration {
         Duration::from_millis(self.ms)
     }
 }
 
-impl Drop for Wait {
+impl Drop for ThrottleTicket {
     fn drop(&mut self) {
         self.all.requests.fetch_sub(1, Relaxed);
         self.all.bytes.fetch_sub(self.len, Relaxed);
@@ -69,14 +69,14 @@ impl Drop for Wait {
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct ThrottledCounts {
     requests: AtomicUsize,
     bytes: AtomicUsize,
 }
 
 /// A suspect connection.
 #[derive(Debug, Default)]
-struct Suspect {
+struct SuspectConnection {
     has_failed: bool,
     requests: u8,
     /// Users with a right signature since the last wrong one.
@@ -84,7 +84,7 @@ struct Suspect {
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct AddressQueue {
     next_us: i64,
     /// The next turn for the first requests of new connections.
     next_first_us: i64,
@@ -96,18 +96,18 @@ struct Line {
 }
 
 #[derive(Debug, Default)]
-struct State {
-    connections: HashMap<ConnectionId, Suspect>,
-    lines: HashMap<IpAddr, Line>,
+struct ThrottleState {
+    connections: HashMap<ConnectionId, SuspectConnection>,
+    lines: HashMap<IpAddr, AddressQueue>,
     swept: Millis,
 }
 
 #[derive(Debug, Default)]
-pub struct Trials {
-    state: RwLock<State>,
+pub struct AuthThrottle {
+    state: RwLock<ThrottleState>,
     /// The number of suspect connections and addresses. If it is 0, nobody needs the lock.
     suspects: AtomicUsize,
-    waiting: Arc<Waiting>,
+    waiting: Arc<ThrottledCounts>,
 }
 
 /// Returns the network of an IPv6 address, because one customer has all its addresses.
@@ -118,7 +118,7 @@ fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-impl State {
+impl ThrottleState {
     fn is_suspect<'a>(
         &self,
         connection: ConnectionId,
@@ -132,7 +132,7 @@ impl State {
         after.is_some_and(|after| connection > after)
     }
 
-    fn line(&mut self, address: IpAddr, now: Millis) -> &mut Line {
+    fn line(&mut self, address: IpAddr, now: Millis) -> &mut AddressQueue {
         // If the clock was set back, all addresses are forgotten, too.
         if !(0..ADDRESS_TTL_MS).contains(&now.since(self.swept)) {
             self.swept = now;
@@ -148,12 +148,12 @@ impl State {
     }
 }
 
-impl Trials {
-    fn change(&self) -> RwLockWriteGuard<'_, State> {
+impl AuthThrottle {
+    fn change(&self) -> RwLockWriteGuard<'_, ThrottleState> {
         write_lock(&self.state)
     }
 
-    fn count(&self, state: &State) {
+    fn count(&self, state: &ThrottleState) {
         self.suspects.store(state.connections.len() + state.lines.len(), Relaxed);
     }
 
@@ -170,9 +170,15 @@ impl Trials {
     }
 
     /// Returns when the request may be checked. The caller keeps its `len` bytes until then.
-    pub fn turn(&self, connection: ConnectionId, from: IpAddr, len: usize, now: Millis) -> Turn {
+    pub fn turn(
+        &self,
+        connection: ConnectionId,
+        from: IpAddr,
+        len: usize,
+        now: Millis,
+    ) -> ThrottleDecision {
         if !self.is_suspect(connection, from, || None) {
-            return Turn::Now;
+            return ThrottleDecision::Now;
         }
         let mut state = self.change();
         let suspect = state.connections.entry(connection).or_default();
@@ -183,16 +189,16 @@ impl Trials {
         let line = state.line(from, now);
         let at = if is_first { line.next_first_us } else { line.next_us }.max(now_us);
         let ms = u64::try_from((at - now_us) / 1000).unwrap_or(0);
-        let mut turn = Turn::Now;
+        let mut turn = ThrottleDecision::Now;
         if ms > 0 {
             let requests = self.waiting.requests.fetch_add(1, Relaxed);
             let bytes = self.waiting.bytes.fetch_add(len, Relaxed).saturating_add(len);
-            turn = Turn::After(Wait { ms, len, all: self.waiting.clone() });
+            turn = ThrottleDecision::After(ThrottleTicket { ms, len, all: self.waiting.clone() });
             if requests >= WAITING_REQUESTS_MAX && !is_first
                 || bytes > WAITING_BYTES_MAX
                 || ms > WAIT_MS_MAX
             {
-                return Turn::Never;
+                return ThrottleDecision::Never;
             }
         }
         if is_first {
@@ -205,7 +211,8 @@ impl Trials {
 
     /// Records that a suspect connection has sent a right signature of `user`.
     pub fn passed(&self, connection: ConnectionId, user: &str) {
-        if let Some(Suspect { proved, .. }) = self.change().connections.get_mut(&connection)
+        if let Some(SuspectConnection { proved, .. }) =
+            self.change().connections.get_mut(&connection)
             && proved.len() < USERS_PER_CONNECTION_MAX
             && proved.iter().all(|proved| **proved != *user)
         {
@@ -250,30 +257,30 @@ mod tests {
 
     #[test]
     fn who_tries_passwords_waits_and_others_of_the_address_do_not() {
-        let trials = Trials::default();
+        let trials = AuthThrottle::default();
         let turn = |id| trials.turn(connection(id), HERE, 10, NOW);
-        assert!(matches!(turn(1), Turn::Now));
+        assert!(matches!(turn(1), ThrottleDecision::Now));
         trials.failed(connection(1), HERE, NOW);
         let waits = (0..1000).map(|_| match turn(1) {
-            Turn::After(wait) => wait.ms,
+            ThrottleDecision::After(wait) => wait.ms,
             other => panic!("{other:?}"),
         });
         let first = trials.turn(connection(1), HERE, 10, NOW);
         assert!(
-            matches!(first, Turn::Now),
+            matches!(first, ThrottleDecision::Now),
             "a client that is wrong now and then is not slowed down"
         );
         let last = waits.reduce(|_, next| next).expect("a thousand");
         assert!((1500..1700).contains(&last), "{last} ms for a thousand");
-        assert!(matches!(turn(2), Turn::Now), "another client of the same address");
+        assert!(matches!(turn(2), ThrottleDecision::Now), "another client of the same address");
         assert_eq!(trials.waiting.bytes.load(Relaxed), 0, "cancelled requests count no longer");
         trials.closed(connection(1));
-        assert!(matches!(turn(1), Turn::Now));
+        assert!(matches!(turn(1), ThrottleDecision::Now));
     }
 
     #[test]
     fn one_connection_for_each_password_does_not_help() {
-        let trials = Trials::default();
+        let trials = AuthThrottle::default();
         for id in 10..200 {
             trials.failed(connection(id), HERE, NOW);
             trials.closed(connection(id));
@@ -281,21 +288,24 @@ mod tests {
         let turn = |id, now| trials.turn(connection(id), HERE, 0, now);
         turn(300, NOW);
         turn(301, NOW);
-        assert!(matches!(turn(302, NOW), Turn::After(_)), "a new connection of this address");
-        assert!(matches!(turn(5, NOW), Turn::Now), "one that was there before");
+        assert!(
+            matches!(turn(302, NOW), ThrottleDecision::After(_)),
+            "a new connection of this address"
+        );
+        assert!(matches!(turn(5, NOW), ThrottleDecision::Now), "one that was there before");
         let later = NOW.plus(2 * ADDRESS_TTL_MS);
         trials.failed(connection(400), HERE, later);
-        assert!(matches!(turn(401, later), Turn::Now), "it is over");
+        assert!(matches!(turn(401, later), ThrottleDecision::Now), "it is over");
     }
 
     #[test]
     fn what_waits_and_what_is_remembered_is_bounded() {
-        let trials = Trials::default();
+        let trials = AuthThrottle::default();
         trials.failed(connection(1), HERE, NOW);
         let turns =
             (0..WAITING_REQUESTS_MAX + 10).map(|_| trials.turn(connection(1), HERE, 0, NOW));
         let turns: Vec<_> = turns.collect();
-        assert!(matches!(turns.last(), Some(Turn::Never)));
+        assert!(matches!(turns.last(), Some(ThrottleDecision::Never)));
         for id in 0..TRACKED_ADDRESSES_MAX as u32 + 100 {
             trials.failed(connection(u64::from(id) + 2), IpAddr::V4(id.into()), NOW);
         }
@@ -305,17 +315,17 @@ mod tests {
 
     #[test]
     fn a_new_client_at_a_suspect_address_waits_only_until_it_shows_its_password() {
-        let trials = Trials::default();
+        let trials = AuthThrottle::default();
         (1..100).for_each(|id| trials.failed(connection(id), HERE, NOW));
         let turn = |id| trials.turn(connection(id), HERE, 0, NOW);
         let _queue: Vec<_> = (0..WAITING_REQUESTS_MAX + 10).map(|_| turn(1)).collect();
-        assert!(matches!(turn(200), Turn::Now));
-        assert!(matches!(turn(201), Turn::After(wait) if wait.ms < 5));
+        assert!(matches!(turn(200), ThrottleDecision::Now));
+        assert!(matches!(turn(201), ThrottleDecision::After(wait) if wait.ms < 5));
         let is_suspect = |user| trials.is_suspect(connection(200), HERE, || Some(user));
         trials.passed(connection(200), "ann");
         assert!(!is_suspect("ann"));
         assert!(is_suspect("admin"), "an account does not help to guess another one");
         trials.failed(connection(200), HERE, NOW);
-        assert!(is_suspect("ann") && matches!(turn(200), Turn::Never));
+        assert!(is_suspect("ann") && matches!(turn(200), ThrottleDecision::Never));
     }
 }

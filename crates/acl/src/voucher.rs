@@ -16,7 +16,7 @@ const PBKDF2_ITERATIONS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
 
 /// A broker's answer to the question who signed a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Statement<'a> {
+pub struct SignerAttestation<'a> {
     /// Random text from the name server that asks.
     pub challenge: &'a str,
     /// The address at which the name server asks. A broker speaks only for its own addresses, so that
@@ -28,7 +28,7 @@ pub struct Statement<'a> {
     pub signer: &'a str,
 }
 
-impl Statement<'_> {
+impl SignerAttestation<'_> {
     fn bytes(&self) -> Vec<u8> {
         let parts = [
             b"skua voucher",
@@ -48,9 +48,9 @@ impl Statement<'_> {
 }
 
 /// Signs statements.
-pub struct Voucher(Ed25519KeyPair);
+pub struct AttestationSigner(Ed25519KeyPair);
 
-impl Voucher {
+impl AttestationSigner {
     /// Takes about 20 ms. Never returns `None`, because every seed of 32 bytes is valid.
     pub fn of(account: &Credentials) -> Option<Self> {
         let salt = [b"skua voucher ", account.access_key().as_bytes()].concat();
@@ -64,7 +64,7 @@ impl Voucher {
         self.0.public_key().as_ref()
     }
 
-    pub fn sign(&self, statement: &Statement<'_>) -> Vec<u8> {
+    pub fn sign(&self, statement: &SignerAttestation<'_>) -> Vec<u8> {
         self.0.sign(&statement.bytes()).as_ref().to_vec()
     }
 }
@@ -75,19 +75,24 @@ mod tests {
 
     #[test]
     fn a_word_counts_for_one_question_at_one_address() {
-        let voucher = |secret| Voucher::of(&Credentials::new("inner", secret)).expect("valid");
+        let voucher =
+            |secret| AttestationSigner::of(&Credentials::new("inner", secret)).expect("valid");
         let (one, other) = (voucher("one"), voucher("two"));
         assert_eq!(voucher("one").public_key(), one.public_key());
-        let said =
-            Statement { challenge: "7", to: "192.0.2.1:10911", frame: b"frame", signer: "brokers" };
+        let said = SignerAttestation {
+            challenge: "7",
+            to: "192.0.2.1:10911",
+            frame: b"frame",
+            signer: "brokers",
+        };
         let proof = one.sign(&said);
         assert!(said.holds(one.public_key(), &proof));
         assert!(!said.holds(other.public_key(), &proof));
         let others = [
-            Statement { challenge: "8", ..said },
-            Statement { to: "192.0.2.9:10911", ..said },
-            Statement { frame: b"other", ..said },
-            Statement { signer: "administrator", ..said },
+            SignerAttestation { challenge: "8", ..said },
+            SignerAttestation { to: "192.0.2.9:10911", ..said },
+            SignerAttestation { frame: b"other", ..said },
+            SignerAttestation { signer: "administrator", ..said },
         ];
         assert!(!others.iter().any(|other| other.holds(one.public_key(), &proof)));
     }

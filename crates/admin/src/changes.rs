@@ -1,7 +1,7 @@
 //! Reads the audit log of brokers: who changed what, and when.
 
 use skua_protocol::ResponseCode;
-pub(crate) use skua_protocol::body::Change;
+pub(crate) use skua_protocol::body::AuditEntry;
 use skua_protocol::request::GetChanges;
 
 use crate::client::Cluster;
@@ -15,7 +15,7 @@ pub(crate) async fn newest(
     cluster: &Cluster,
     addr: &str,
     count: usize,
-) -> Result<Vec<Change>, Failure> {
+) -> Result<Vec<AuditEntry>, Failure> {
     let count = i32::try_from(count).unwrap_or(i32::MAX);
     match cluster.broker(addr, &GetChanges { count }).await {
         Err(failure) if failure.is_code(ResponseCode::RequestCodeNotSupported) => {

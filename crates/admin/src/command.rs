@@ -120,7 +120,7 @@ impl<'a> Context<'a> {
     }
 
     /// Prints a warning if a change of `key` does not count at once in a server of Skua.
-    pub(crate) fn warn_of_update(&self, role: skua_config::Role, key: &str) {
+    pub(crate) fn warn_of_update(&self, role: skua_config::ServerRole, key: &str) {
         let settings = skua_config::Settings::defaults(role, &skua_config::Environment::default());
         if let Some(warning) = settings.warning_of_update(key) {
             self.warn(&warning);

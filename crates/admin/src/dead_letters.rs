@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use skua_protocol::ResponseCode;
-use skua_protocol::body::{BrokerData, GroupSums};
+use skua_protocol::body::{BrokerData, GroupSummary};
 use skua_protocol::names::dlq_topic;
 use skua_protocol::request::{GetSumsOfGroup, MarkDeadLetters};
 
@@ -37,7 +37,9 @@ impl Letters {
         let mark = match cluster.broker(addr, &GetSumsOfGroup { group: group.into() }).await {
             Err(java) if java.is_code(ResponseCode::RequestCodeNotSupported) => None,
             Err(none) if none.is_code(ResponseCode::SubscriptionGroupNotExist) => None,
-            sums => sums?.json::<GroupSums>()?.dead_letters.map(|it| it.end.saturating_sub(it.new)),
+            sums => {
+                sums?.json::<GroupSummary>()?.dead_letters.map(|it| it.end.saturating_sub(it.new))
+            }
         };
         let letters = queues.into_iter().filter(|(_, it)| it.min_offset < it.max_offset);
         let letters = letters.map(|(at, it)| Self {

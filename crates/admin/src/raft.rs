@@ -211,7 +211,7 @@ mod tests {
     use std::sync::Arc;
 
     use serde_json::json;
-    use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+    use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
     use skua_protocol::{Millis, RequestCode};
     use skua_remoting::{BindOptions, Listener, Server, ServerOptions};
 
@@ -221,9 +221,14 @@ mod tests {
     struct Member(Value);
 
     impl Service for Member {
-        fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+        fn serve(
+            self: Arc<Self>,
+            _: &Arc<dyn Peer>,
+            request: Command,
+            _: Millis,
+        ) -> ServiceOutcome {
             assert_eq!(request.code, RequestCode::RaftControl as i32);
-            Outcome::Reply(Command::success().with_body(self.0.to_string()))
+            ServiceOutcome::Reply(Command::success().with_body(self.0.to_string()))
         }
 
         fn closed(&self, _: ConnectionId, _: Millis) {}

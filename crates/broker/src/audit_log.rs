@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::{Condvar, Mutex};
 
-use skua_protocol::body::Change;
+use skua_protocol::body::AuditEntry;
 use skua_protocol::json;
 use skua_protocol::sync::{lock, lock_when};
 use skua_store::ConfigFiles;
@@ -24,7 +24,7 @@ const ENTRIES_PER_WRITE_MAX: usize = 64;
 pub(crate) struct AuditLog {
     files: ConfigFiles,
     /// Each entry with whether it belongs into [`CLUSTER_AUDIT_LOG_FILE`].
-    unsaved: Mutex<Vec<(Change, bool)>>,
+    unsaved: Mutex<Vec<(AuditEntry, bool)>>,
     /// Held while the files are written or read.
     saving: Mutex<()>,
     /// Hashes of the targets that are being changed.
@@ -57,11 +57,11 @@ impl AuditLog {
     }
 
     /// Adds an entry for the next [`save`](Self::save). Does not wait for the disk.
-    pub(crate) fn add(&self, mut change: Change, is_of_cluster: bool) {
+    pub(crate) fn add(&self, mut change: AuditEntry, is_of_cluster: bool) {
         for text in [&mut change.user, &mut change.target, &mut change.old, &mut change.new] {
             *text = escaped(text);
         }
-        let Change { user, address, action, target: name, old, new, .. } = &change;
+        let AuditEntry { user, address, action, target: name, old, new, .. } = &change;
         tracing::info!(action, name, user, address, old, new, "changed by request");
         lock(&self.unsaved).push((change, is_of_cluster));
     }
@@ -92,7 +92,7 @@ impl AuditLog {
     }
 
     /// The newest entries, the newest first. Leaves out lines that a crash has damaged.
-    pub(crate) fn newest(&self, count: usize) -> DiskResult<Vec<Change>> {
+    pub(crate) fn newest(&self, count: usize) -> DiskResult<Vec<AuditEntry>> {
         self.save();
         let _saving = lock(&self.saving);
         let (all, of_cluster) = (

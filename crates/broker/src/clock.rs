@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use skua_protocol::Millis;
-use skua_protocol::sync::{Wait, Wakers, lock};
+use skua_protocol::sync::{WakerKey, Wakers, lock};
 
 use crate::runtime::{BrokerRuntime, TimedWork};
 
@@ -164,12 +164,12 @@ pub(crate) struct Deadlines(Mutex<Wakers<Millis>>);
 /// A future that is ready when [`Deadlines::run_due`] was called at or after its deadline.
 pub(crate) struct Sleep {
     deadlines: Arc<Deadlines>,
-    wait: Wait<Millis>,
+    wait: WakerKey<Millis>,
 }
 
 impl Deadlines {
     fn sleep_until(self: &Arc<Self>, at: Millis) -> Sleep {
-        let mut wait = Wait::until(at);
+        let mut wait = WakerKey::until(at);
         lock(&self.0).register(&mut wait, Waker::noop());
         Sleep { deadlines: self.clone(), wait }
     }

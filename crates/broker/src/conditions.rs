@@ -2,7 +2,7 @@
 //! Answers, `/ready` and the metrics all take them from here.
 
 use skua_protocol::body::{
-    ConsumeType, DeadLetters, GroupSums, MessageModel, MessageQueue, TieredState,
+    ConsumeType, DeadLetters, GroupSummary, MessageModel, MessageQueue, TieredState,
 };
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, names};
@@ -87,9 +87,10 @@ impl Broker {
     }
 
     /// Gives `visit` the facts of each connected group, without its dead letters.
-    pub fn visit_connected_groups(&self, now: Millis, mut visit: impl FnMut(&GroupSums)) {
+    pub fn visit_connected_groups(&self, now: Millis, mut visit: impl FnMut(&GroupSummary)) {
         for group in self.consumers.all() {
-            let mut sums = GroupSums { group: group.name.to_string(), ..GroupSums::default() };
+            let mut sums =
+                GroupSummary { group: group.name.to_string(), ..GroupSummary::default() };
             self.add_consumer_conditions(&group, &mut sums, now);
             visit(&sums);
         }
@@ -104,7 +105,7 @@ impl Broker {
     }
 
     /// Adds the facts about the consumers and the dead letters of a group.
-    pub(crate) fn add_group_conditions(&self, sums: &mut GroupSums, now: Millis) {
+    pub(crate) fn add_group_conditions(&self, sums: &mut GroupSummary, now: Millis) {
         if let Some(group) = self.consumers.get(&sums.group) {
             self.add_consumer_conditions(&group, sums, now);
         }
@@ -114,7 +115,7 @@ impl Broker {
         }
     }
 
-    fn add_consumer_conditions(&self, group: &ConsumerGroup, sums: &mut GroupSums, now: Millis) {
+    fn add_consumer_conditions(&self, group: &ConsumerGroup, sums: &mut GroupSummary, now: Millis) {
         let name = &*group.name;
         (sums.mixed, sums.pops) = (group.members.is_mixed(), group.members.has_popping());
         sums.connected_millis = group.members.first().map(|first| now.since(first.joined));

@@ -2,7 +2,7 @@
 
 use skua_ha::{COMPARED_TAIL_LEN, Divergence, DivergenceSearch, ProbeResult, Span};
 use skua_protocol::PhysicalOffset;
-use skua_protocol::record::{MAGIC_END_OF_FILE, Peek, Record, RecordError, next};
+use skua_protocol::record::{MAGIC_END_OF_FILE, PeekedRecord, Record, RecordError, next};
 use skua_store::{ReadError, Store};
 
 const NO_COMMON_RECORD_ERROR: &str = "the logs have no record in common";
@@ -79,12 +79,14 @@ pub fn walk_log<E: From<ReadError>>(
         loop {
             let is_filler = rest.get(4..8) == Some(&MAGIC_END_OF_FILE.to_be_bytes());
             match next(rest) {
-                Ok(Peek::EndOfFile { .. }) | Err(RecordError::Truncated { .. }) if is_filler => {
+                Ok(PeekedRecord::EndOfFile { .. }) | Err(RecordError::Truncated { .. })
+                    if is_filler =>
+                {
                     each(at, &rest[..8])?;
                     (at, least) = (file_end, 8);
                     break;
                 }
-                Ok(Peek::Message { size }) => {
+                Ok(PeekedRecord::Message { size }) => {
                     each(at, &rest[..size])?;
                     at += size as u64;
                     rest = &rest[size..];
@@ -97,7 +99,11 @@ pub fn walk_log<E: From<ReadError>>(
                     break;
                 }
                 // The record begins in these bytes, and the next read has all of it.
-                Err(RecordError::Truncated { .. }) | Ok(Peek::Empty) if rest.len() < len => break,
+                Err(RecordError::Truncated { .. }) | Ok(PeekedRecord::Empty)
+                    if rest.len() < len =>
+                {
+                    break;
+                }
                 Ok(_) => return Err(no_record(at, RecordError::BadSize(0)).into()),
                 Err(cause) => return Err(no_record(at, cause).into()),
             }

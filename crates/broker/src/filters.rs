@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use skua_protocol::body::SubscriptionData;
 use skua_protocol::properties::{Properties, RETRY_TOPIC};
-use skua_protocol::share::Holder;
+use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, json};
 
@@ -61,7 +61,7 @@ impl Filters {
     /// the user of the client that sends the heartbeat. `exists` tells whether there is a topic.
     pub(crate) fn register(
         &self,
-        of: (&str, &Holder),
+        of: (&str, &QuotaOwner),
         subscriptions: &[SubscriptionData],
         exists: impl Fn(&str) -> bool,
         now: Millis,
@@ -78,7 +78,7 @@ impl Filters {
     /// Adds the filter of one subscription, for example if its topic is new.
     pub(crate) fn register_one(
         &self,
-        of: (&str, &Holder),
+        of: (&str, &QuotaOwner),
         subscription: &SubscriptionData,
         now: Millis,
     ) -> Result<(), NotKept> {

@@ -4,18 +4,18 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 
-use skua_protocol::share::{Holder, room};
+use skua_protocol::share::{QuotaOwner, room};
 use skua_protocol::sync::lock;
 
 /// A user with this many groups counts as the holder of everything.
 const GROUPS_PER_USER_MAX: usize = 1024;
 
 #[derive(Default)]
-pub(crate) struct GroupUsers(Mutex<HashMap<Holder, HashSet<Box<str>>>>);
+pub(crate) struct GroupUsers(Mutex<HashMap<QuotaOwner, HashSet<Box<str>>>>);
 
 impl GroupUsers {
     /// Notes that `holder` asks for a part for `group`. Nobody is noted while little is taken.
-    pub(crate) fn note(&self, holder: &Holder, group: &str, whole: u64, taken: u64) {
+    pub(crate) fn note(&self, holder: &QuotaOwner, group: &str, whole: u64, taken: u64) {
         let mut users = lock(&self.0);
         if taken < room(whole) {
             return users.clear();
@@ -29,7 +29,7 @@ impl GroupUsers {
     /// The number of parts that the groups of `holder` have, out of the `taken` ones.
     pub(crate) fn used_by(
         &self,
-        holder: &Holder,
+        holder: &QuotaOwner,
         taken: u64,
         of_group: impl Fn(&str) -> usize,
     ) -> u64 {
@@ -53,7 +53,8 @@ mod tests {
         let (users, whole) = (GroupUsers::default(), 10_000);
         let mut parts = HashMap::<String, usize>::new();
         let mut take = |user: &str, group: String| {
-            let (holder, taken) = (Holder::User(user.into()), parts.values().sum::<usize>() as u64);
+            let (holder, taken) =
+                (QuotaOwner::User(user.into()), parts.values().sum::<usize>() as u64);
             users.note(&holder, &group, whole, taken);
             let own = users.used_by(&holder, taken, |group| parts.get(group).copied().unwrap_or(0));
             may_take(whole, taken, own).then(|| parts.insert(group, 100)).is_some()

@@ -14,7 +14,7 @@ use skua_protocol::body::{
     ConsumerOffsets, DataVersion, EpochCache, HaRuntimeInfo, KvTable, MessageRequestModes,
     SubscriptionGroupTable, TimerMetrics, TopicConfigSerializeWrapper,
 };
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::request::{GetAllSubscriptionGroupConfig, GetAllTopicConfig};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode, ResponseCode, json};
@@ -127,7 +127,10 @@ impl JavaTables {
 
     /// The body of an answer to a request without fields.
     async fn body(&self, code: RequestCode) -> Result<Bytes, CopyError> {
-        self.master.call(Command::raw_request(code, Fields::new())).await.map(|answer| answer.body)
+        self.master
+            .call(Command::raw_request(code, ExtFields::new()))
+            .await
+            .map(|answer| answer.body)
     }
 
     async fn topics(&self) -> Result<TopicConfigSerializeWrapper, CopyError> {

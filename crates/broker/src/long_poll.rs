@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use skua_protocol::service::{ConnectionId, Peer};
-use skua_protocol::share::{Holder, Part, give_way, room};
+use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way, room};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, TopicQueue};
 
@@ -41,7 +41,7 @@ pub(crate) enum Woken {
 #[derive(Clone, Debug)]
 pub(crate) struct PollOwner {
     pub connection: ConnectionId,
-    pub holder: Holder,
+    pub holder: QuotaOwner,
 }
 
 impl PollOwner {
@@ -226,7 +226,7 @@ impl<W: LongPoll> LongPolls<W> {
         for shard in &self.shards {
             let shard = lock(shard);
             let parked = shard.topics.values().flat_map(HashMap::values).flatten();
-            parts.extend(parked.map(|parked| Part {
+            parts.extend(parked.map(|parked| QuotaUsage {
                 holder: parked.by.holder.clone(),
                 amount: 1,
                 // All pulls wait about equally long, so the first to leave was parked first.

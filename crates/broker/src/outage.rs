@@ -64,7 +64,7 @@ impl Outage {
 mod tests {
     use skua_protocol::RequestCode;
     use skua_protocol::body::TopicConfig;
-    use skua_protocol::header::Fields;
+    use skua_protocol::header::ExtFields;
 
     use crate::test_broker::{Refusal, TestBroker};
 
@@ -73,7 +73,7 @@ mod tests {
         let gets_lock = |test: &TestBroker, client: &str| {
             let queues = r#""mqSet":[{"topic":"T","brokerName":"broker-a","queueId":0}]"#;
             let body = format!(r#"{{"consumerGroup":"g","clientId":"{client}",{queues}}}"#);
-            let answer = test.raw(RequestCode::LockBatchMq as i32, Fields::new(), body);
+            let answer = test.raw(RequestCode::LockBatchMq as i32, ExtFields::new(), body);
             String::from_utf8_lossy(&answer.body).contains("queueId")
         };
         let mut test = TestBroker::new();

@@ -12,7 +12,7 @@ use std::sync::Mutex;
 
 use skua_protocol::Millis;
 use skua_protocol::body::{DataVersion, MessageQueue};
-use skua_protocol::share::{Holder, may_take};
+use skua_protocol::share::{QuotaOwner, may_take};
 use skua_protocol::sync::lock;
 
 use crate::group_users::GroupUsers;
@@ -150,7 +150,7 @@ impl QueueLocks {
     /// Takes or renews the locks that are free or held by `client`. Returns their queues.
     pub(crate) fn take(
         &self,
-        user: &Holder,
+        user: &QuotaOwner,
         group: &str,
         queues: Vec<MessageQueue>,
         client: &str,

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use arc_swap::ArcSwap;
 use skua_config::{BrokerRole, Settings};
 use skua_protocol::names::MASTER_ID;
-use skua_protocol::sync::{Wait, Wakers, lock};
+use skua_protocol::sync::{WakerKey, Wakers, lock};
 use skua_store::{DiskError, Store};
 
 use crate::files::SaveError;
@@ -276,7 +276,7 @@ impl RoleState {
 
     /// A future that ends with the next change.
     pub(crate) fn changed(self: &Arc<Self>) -> Changed {
-        Changed { state: self.clone(), wait: Wait::until(lock(&self.changes).number + 1) }
+        Changed { state: self.clone(), wait: WakerKey::until(lock(&self.changes).number + 1) }
     }
 }
 
@@ -316,7 +316,7 @@ impl Drop for OwnedMasterRequest {
 #[must_use = "futures do nothing unless polled"]
 pub struct Changed {
     state: Arc<RoleState>,
-    wait: Wait<u64>,
+    wait: WakerKey<u64>,
 }
 
 impl Future for Changed {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
-use skua_config::{Editor, Properties, Settings};
+use skua_config::{ConfigRequester, Properties, Settings};
 use skua_protocol::Millis;
 use skua_protocol::body::{DataVersion, PERM_READ, PERM_WRITE};
 use skua_protocol::sync::lock;
@@ -42,7 +42,7 @@ impl LiveSettings {
     pub(crate) fn update(
         &self,
         changes: &Properties,
-        by: Editor,
+        by: ConfigRequester,
         store: &Store,
         save: impl FnOnce(&Settings) -> std::io::Result<()>,
         now: Millis,

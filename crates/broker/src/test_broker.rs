@@ -9,17 +9,17 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use skua_config::{BrokerRole, Environment, FlushDiskType, Properties, Role, Settings};
+use skua_config::{BrokerRole, Environment, FlushDiskType, Properties, ServerRole, Settings};
 use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::body::{
     ConsumerData, HeartbeatData, ProducerData, RouteData, SubscriptionData, TopicConfig,
 };
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::request::{
     HandOver, HandOverResponse, RaftControl, Request, SendMessage, TakeOver, TakeOverResponse,
 };
-use skua_protocol::service::{BoxFuture, Outcome, Peer, Service};
+use skua_protocol::service::{BoxFuture, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 use skua_store::disk::{Crash, SimDisk};
@@ -146,9 +146,9 @@ impl BrokerRuntime for TestRuntime {
         Box::pin(async move {
             loop {
                 match outcome {
-                    Outcome::Reply(answer) => return Ok(answer),
-                    Outcome::Blocking(work) => outcome = work(),
-                    Outcome::Later(answer) => return Ok(answer.await),
+                    ServiceOutcome::Reply(answer) => return Ok(answer),
+                    ServiceOutcome::Blocking(work) => outcome = work(),
+                    ServiceOutcome::Later(answer) => return Ok(answer.await),
                 }
             }
         })
@@ -204,7 +204,7 @@ impl TestBroker {
         let text = format!("brokerName=broker-a\nbrokerIP1=127.0.0.1\n{conf}");
         let properties = Properties::parse(text.as_bytes(), "broker.conf");
         let environment = Environment::default();
-        let (settings, _) = Settings::load(Role::Broker, &properties, &[], &environment)
+        let (settings, _) = Settings::load(ServerRole::Broker, &properties, &[], &environment)
             .expect("tests give what is accepted");
         let mut options = StoreOptions::new("/store");
         options.deleted_topics = found_deletions(&disk, "/store").unwrap_or_default();
@@ -369,7 +369,7 @@ impl TestBroker {
     }
 
     /// Sends a request with any code and fields.
-    pub(crate) fn raw(&self, code: i32, fields: Fields, body: impl Into<Bytes>) -> Command {
+    pub(crate) fn raw(&self, code: i32, fields: ExtFields, body: impl Into<Bytes>) -> Command {
         let request = Command::raw_request(RequestCode::HeartBeat, fields).with_body(body);
         self.call(Command { code, ..request })
     }
@@ -381,9 +381,9 @@ impl TestBroker {
         let mut outcome = as_deadline_thread(Some("worker"), serve);
         loop {
             match outcome {
-                Outcome::Reply(answer) => return Ok(answer),
-                Outcome::Blocking(work) => outcome = work(),
-                Outcome::Later(mut future) => {
+                ServiceOutcome::Reply(answer) => return Ok(answer),
+                ServiceOutcome::Blocking(work) => outcome = work(),
+                ServiceOutcome::Later(mut future) => {
                     return match poll(&mut future) {
                         Poll::Ready(answer) => Ok(answer),
                         Poll::Pending => Err(future),
@@ -464,7 +464,7 @@ impl TestBroker {
             producer_data_set: vec![ProducerData { group_name: "PG".to_owned() }],
             ..HeartbeatData::default()
         };
-        let request = Command::raw_request(RequestCode::HeartBeat, Fields::new());
+        let request = Command::raw_request(RequestCode::HeartBeat, ExtFields::new());
         let answer = self.start(peer, request.with_body(json::to_vec(&heartbeat)));
         let answer = answer.unwrap_or_else(|_| panic!("heartbeats are answered at once"));
         assert_eq!(answer.code, ResponseCode::Success as i32);

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 use skua_store::disk::SimDisk;
@@ -361,7 +361,7 @@ impl TestGroup {
     }
 
     /// Starts a request at a member. The caller completes the outcome.
-    pub(crate) fn start_request(&self, nth: usize, request: Command) -> Outcome {
+    pub(crate) fn start_request(&self, nth: usize, request: Command) -> ServiceOutcome {
         let test = self.at(nth);
         let peer: Arc<dyn skua_protocol::service::Peer> = test.peer.clone();
         skua_protocol::service::Service::serve(test.broker.clone(), &peer, request, self.now)

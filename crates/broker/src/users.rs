@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use serde::Deserialize;
 use skua_acl::{
-    AclTable, AclTableError, AuthorizerRules, Credentials, CredentialsError, User, UserType,
+    AclTable, AclTableError, AuthorizerOptions, Credentials, CredentialsError, User, UserType,
     WhiteList,
 };
 use skua_config::{AuthConfig, Settings};
@@ -275,10 +275,10 @@ pub(crate) fn authorizer_rules(
     settings: &Settings,
     acl_table: &AclTable,
     address: SocketAddr,
-) -> Result<AuthorizerRules, UsersError> {
+) -> Result<AuthorizerOptions, UsersError> {
     let auth = &settings.auth;
     let white = |text: &Option<String>| WhiteList::parse(text.as_deref().unwrap_or_default());
-    Ok(AuthorizerRules {
+    Ok(AuthorizerOptions {
         cluster: settings.broker.broker_cluster_name.clone(),
         plain: settings.broker.acl_enable,
         authentication: auth.authentication_enabled,

@@ -1,6 +1,6 @@
 //! Makes `docs/reference/configuration.md` from the table of keys.
 
-use crate::table::{ByRequest, Effect, Key, NoEffect, classes};
+use crate::table::{ConfigKey, KeyEffect, NoEffectReason, UpdatePermission, classes};
 
 const INTRODUCTION: &str = "# Configuration keys
 
@@ -59,7 +59,7 @@ pub fn page() -> String {
     out
 }
 
-fn row(out: &mut String, key: &Key) {
+fn row(out: &mut String, key: &ConfigKey) {
     let name =
         if key.important { format!("**`{}`**", key.name) } else { format!("`{}`", key.name) };
     let default = match key.default_text().as_str() {
@@ -68,19 +68,19 @@ fn row(out: &mut String, key: &Key) {
         text => format!("`{text}`"),
     };
     let effect = match key.effect {
-        Effect::Live => "at once",
-        Effect::Restart => "at start",
-        Effect::Inert(NoEffect::NotBuilt) => "no effect",
-        Effect::Inert(NoEffect::NotNeeded) => "not needed",
-        Effect::Inert(NoEffect::AsInRocketMq) => "ignored",
-        Effect::Inert(NoEffect::RocksDb) => "no RocksDB",
-        Effect::NotServed => "default only",
-        Effect::Unset => "not settable",
+        KeyEffect::Live => "at once",
+        KeyEffect::Restart => "at start",
+        KeyEffect::Inert(NoEffectReason::NotBuilt) => "no effect",
+        KeyEffect::Inert(NoEffectReason::NotNeeded) => "not needed",
+        KeyEffect::Inert(NoEffectReason::AsInRocketMq) => "ignored",
+        KeyEffect::Inert(NoEffectReason::RocksDb) => "no RocksDB",
+        KeyEffect::NotServed => "default only",
+        KeyEffect::Unset => "not settable",
     };
     let by_request = match key.by_request {
-        ByRequest::Open => "operator",
-        ByRequest::Guarded => "Super",
-        ByRequest::Never => "file",
+        UpdatePermission::Open => "operator",
+        UpdatePermission::Guarded => "Super",
+        UpdatePermission::Never => "file",
     };
     let type_name = key.type_name;
     let doc = key.doc;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// Returns the value of a variable if it is set.
-pub(crate) type Lookup = dyn Fn(&str) -> Option<String> + Send + Sync;
+pub(crate) type EnvLookup = dyn Fn(&str) -> Option<String> + Send + Sync;
 
 #[derive(Clone)]
 pub struct Environment {
@@ -21,7 +21,7 @@ pub struct Environment {
     /// The variable `NAMESRV_ADDR`; empty if it is not set.
     pub namesrv_addr: String,
     /// Finds the values for `${NAME}` and `$HOME`.
-    pub lookup: Arc<Lookup>,
+    pub lookup: Arc<EnvLookup>,
 }
 
 impl Environment {
@@ -40,7 +40,11 @@ impl Environment {
     }
 
     /// Like [`expand`](Self::expand), but also calls `note` for each variable without a usable value.
-    pub(crate) fn expand_noting(&self, text: &str, mut note: impl FnMut(BadVariable)) -> String {
+    pub(crate) fn expand_noting(
+        &self,
+        text: &str,
+        mut note: impl FnMut(EnvVariableError),
+    ) -> String {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(at) = rest.find('$') {
@@ -57,10 +61,12 @@ impl Environment {
                 name => (self.lookup)(name),
             };
             match value {
-                Some(value) if value.trim().is_empty() => note(BadVariable::Empty(name.into())),
+                Some(value) if value.trim().is_empty() => {
+                    note(EnvVariableError::Empty(name.into()))
+                }
                 Some(value) if out.starts_with('{') && ends_in_json_string(&out) => {
                     if value.contains(char::is_control) {
-                        note(BadVariable::LineBreak(name.into()));
+                        note(EnvVariableError::LineBreak(name.into()));
                     }
                     out.push_str(&value.replace('\\', "\\\\").replace('"', "\\\""));
                 }
@@ -69,8 +75,8 @@ impl Environment {
                     // The text after a name may be a password, as in `${NAME:-password}`.
                     match leading_name(name) {
                         _ if name.is_empty() => {}
-                        start if start == name => note(BadVariable::Unset(name.into())),
-                        start => note(BadVariable::Syntax(format!("${{{start}…}}"))),
+                        start if start == name => note(EnvVariableError::Unset(name.into())),
+                        start => note(EnvVariableError::Syntax(format!("${{{start}…}}"))),
                     }
                     out.push_str(&tail[..len]);
                 }
@@ -82,7 +88,7 @@ impl Environment {
         for after in out.split("$(").skip(1) {
             let name = leading_name(after);
             if !name.is_empty() && after[name.len()..].starts_with(')') {
-                note(BadVariable::Syntax(format!("$({name})")));
+                note(EnvVariableError::Syntax(format!("$({name})")));
             }
         }
         out.trim().to_owned()
@@ -91,7 +97,7 @@ impl Environment {
 
 /// Why a variable in a value cannot be used. No text shows the variable's value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BadVariable {
+pub enum EnvVariableError {
     #[error("${{{0}}}, which is not set. Set the variable {0}, or write the value itself")]
     Unset(String),
     #[error("${{{0}}}, which is empty. Give the variable {0} a value, or remove it from the line")]

@@ -18,22 +18,24 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-pub use environment::{BadVariable, Environment};
+pub use environment::{EnvVariableError, Environment};
 pub use nearest::nearest;
 pub use properties::Properties;
 pub use settings::{
-    Checks, ConfigError, Editor, REDACTED_TEXT, Role, Settings, Warning, is_secret,
+    AuthChecks, ConfigError, ConfigRequester, ConfigWarning, REDACTED_TEXT, ServerRole, Settings,
+    is_secret,
 };
 pub use table::{
-    AuthConfig, BrokerConfig, ByRequest, ClientConfig, ClientLibraryConfig, ControllerConfig,
-    Effect, Key, NamesrvConfig, NoEffect, ProxyConfig, ServerConfig, StoreConfig, TlsConfig,
+    AuthConfig, BrokerConfig, ClientConfig, ClientLibraryConfig, ConfigKey, ControllerConfig,
+    KeyEffect, NamesrvConfig, NoEffectReason, ProxyConfig, ServerConfig, StoreConfig, TlsConfig,
+    UpdatePermission,
 };
-pub use value::{BrokerRole, FlushDiskType, MetricsExporterType, SlaveRefill, Value};
+pub use value::{BrokerRole, ConfigValue, FlushDiskType, MetricsExporterType, SlaveRefill};
 
 /// A value that can be replaced as a whole while others read it without a lock.
-pub struct Live<T>(ArcSwap<T>);
+pub struct Reloadable<T>(ArcSwap<T>);
 
-impl<T> Live<T> {
+impl<T> Reloadable<T> {
     pub fn new(value: T) -> Self {
         Self(ArcSwap::from_pointee(value))
     }

@@ -3,7 +3,7 @@
 use crate::addresses;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
+pub struct RaftPeer {
     /// 1 for `n1`.
     pub number: u64,
     pub address: String,
@@ -17,8 +17,8 @@ pub fn number(id: &str) -> Result<u64, String> {
 }
 
 /// Reads `n0-host:port;n1-host:port`.
-pub fn parse(list: &str) -> Result<Vec<Member>, String> {
-    let mut members = Vec::<Member>::new();
+pub fn parse(list: &str) -> Result<Vec<RaftPeer>, String> {
+    let mut members = Vec::<RaftPeer>::new();
     for part in addresses::split(list) {
         let split = part.split_once('-').filter(|(_, address)| addresses::is_valid(address));
         let (id, address) = split.ok_or_else(|| format!("`{part}` is not id-host:port"))?;
@@ -29,7 +29,7 @@ pub fn parse(list: &str) -> Result<Vec<Member>, String> {
         if members.iter().any(|other| other.address == address) {
             return Err(format!("two members are at {address}"));
         }
-        members.push(Member { number, address: address.to_owned() });
+        members.push(RaftPeer { number, address: address.to_owned() });
     }
     Ok(members)
 }
@@ -37,25 +37,25 @@ pub fn parse(list: &str) -> Result<Vec<Member>, String> {
 /// A difference between `dLegerPeers` and the real members. After the first start, the key sets
 /// only their addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
+pub struct MembershipDiff {
     pub problem: String,
     pub advice: String,
 }
 
 /// Compares the `listed` members with the `real` ones. `options` are the options with which
 /// `skua raft` finds the group.
-pub fn differences(listed: &[Member], real: &[Member], options: &str) -> Vec<Difference> {
+pub fn differences(listed: &[RaftPeer], real: &[RaftPeer], options: &str) -> Vec<MembershipDiff> {
     let mut found = Vec::new();
-    for Member { number, address } in listed {
+    for RaftPeer { number, address } in listed {
         let add = format!("`skua raft add {options} n{number} {address}`");
         match real.iter().find(|member| member.number == *number) {
-            None => found.push(Difference {
+            None => found.push(MembershipDiff {
                 problem: format!(
                     "n{number} is in dLegerPeers but not in the group, so it has no copy"
                 ),
                 advice: format!("run {add}, or take n{number} out of dLegerPeers"),
             }),
-            Some(Member { address: used, .. }) if used != address => found.push(Difference {
+            Some(RaftPeer { address: used, .. }) if used != address => found.push(MembershipDiff {
                 problem: format!(
                     "dLegerPeers has {address} for n{number}, but the group uses {used}"
                 ),
@@ -67,9 +67,9 @@ pub fn differences(listed: &[Member], real: &[Member], options: &str) -> Vec<Dif
             Some(_) => {}
         }
     }
-    for Member { number, address } in real {
+    for RaftPeer { number, address } in real {
         if listed.iter().all(|member| member.number != *number) {
-            found.push(Difference {
+            found.push(MembershipDiff {
                 problem: format!("n{number} is in the group but not in dLegerPeers"),
                 advice: format!(
                     "add n{number}-{address} to dLegerPeers, or run `skua raft remove {options} n{number}`"

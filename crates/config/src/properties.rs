@@ -36,7 +36,7 @@ impl Properties {
     pub fn parse(bytes: &[u8], source: &str) -> Self {
         let text = decode(bytes);
         let mut entries = Vec::new();
-        let mut lines = Lines::of(&text);
+        let mut lines = LogicalLines::of(&text);
         while let Some(line) = lines.next_logical() {
             let (key, value) = split(&line.text);
             entries.push(Property {
@@ -113,7 +113,7 @@ pub fn edit<'a>(file: &[u8], changes: impl IntoIterator<Item = (&'a str, &'a str
     let text = decode(file);
     let mut last_lines = BTreeMap::new();
     let mut dangling = false;
-    let mut lines = Lines::of(&text);
+    let mut lines = LogicalLines::of(&text);
     while let Some(line) = lines.next_logical() {
         dangling = line.dangling;
         last_lines.insert(unescape(split(&line.text).0), line.span);
@@ -157,7 +157,7 @@ fn decode(bytes: &[u8]) -> String {
 }
 
 /// A line with content. Continued lines are joined.
-struct Line {
+struct LogicalLine {
     text: String,
     /// The number of its first line in the file, starting with 1.
     number: usize,
@@ -167,13 +167,13 @@ struct Line {
     dangling: bool,
 }
 
-struct Lines<'a> {
+struct LogicalLines<'a> {
     text: &'a str,
     at: usize,
     number: usize,
 }
 
-impl<'a> Lines<'a> {
+impl<'a> LogicalLines<'a> {
     fn of(text: &'a str) -> Self {
         Self { text, at: 0, number: 0 }
     }
@@ -191,7 +191,7 @@ impl<'a> Lines<'a> {
         Some((&rest[..len], span))
     }
 
-    fn next_logical(&mut self) -> Option<Line> {
+    fn next_logical(&mut self) -> Option<LogicalLine> {
         let (first, mut span) = loop {
             let (line, span) = self.next_natural()?;
             let line = line.trim_start_matches(is_blank);
@@ -210,7 +210,7 @@ impl<'a> Lines<'a> {
             text.push_str(next.trim_start_matches(is_blank));
             span.end = next_span.end;
         }
-        Some(Line { text, number, span, dangling })
+        Some(LogicalLine { text, number, span, dangling })
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 /// The type of a key's value.
 ///
 /// `Err` says what is accepted. The text follows the word "accepted: ".
-pub trait Value: Sized {
+pub trait ConfigValue: Sized {
     /// RocketMQ's name of the type.
     const TYPE: &'static str;
 
@@ -17,7 +17,7 @@ pub trait Value: Sized {
     fn show(&self) -> Option<String>;
 }
 
-impl Value for bool {
+impl ConfigValue for bool {
     const TYPE: &'static str = "boolean";
 
     /// Java silently reads everything except `true` as false, for example `yes` and `1`.
@@ -39,7 +39,7 @@ impl Value for bool {
 macro_rules! whole_number {
     ($($type:ty: $java:literal, $min:expr, $max:expr;)*) => {
         $(
-            impl Value for $type {
+            impl ConfigValue for $type {
                 const TYPE: &'static str = $java;
 
                 fn parse(text: &str, range: Option<RangeInclusive<i64>>) -> Result<Self, String> {
@@ -69,7 +69,7 @@ whole_number! {
     i64: "long", i64::MIN, i64::MAX;
 }
 
-impl Value for f64 {
+impl ConfigValue for f64 {
     const TYPE: &'static str = "double";
 
     fn parse(text: &str, _: Option<RangeInclusive<i64>>) -> Result<Self, String> {
@@ -82,7 +82,7 @@ impl Value for f64 {
     }
 }
 
-impl Value for String {
+impl ConfigValue for String {
     const TYPE: &'static str = "String";
 
     fn parse(text: &str, range: Option<RangeInclusive<i64>>) -> Result<Self, String> {
@@ -100,7 +100,7 @@ impl Value for String {
 }
 
 /// A text whose default is Java's `null`.
-impl Value for Option<String> {
+impl ConfigValue for Option<String> {
     const TYPE: &'static str = "String";
 
     fn parse(text: &str, range: Option<RangeInclusive<i64>>) -> Result<Self, String> {
@@ -134,7 +134,7 @@ macro_rules! choice {
                 }
             }
 
-            impl Value for $name {
+            impl ConfigValue for $name {
                 const TYPE: &'static str = "enum";
 
                 fn parse(text: &str, _: Option<RangeInclusive<i64>>) -> Result<Self, String> {

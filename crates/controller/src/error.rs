@@ -7,7 +7,7 @@ use skua_protocol::{Command, ReplicaSetId, ResponseCode};
 /// The reason why a request is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
-    #[error("{}", skua_protocol::request_code::Server::Controller.refusal_of(*.0))]
+    #[error("{}", skua_protocol::request_code::ServerKind::Controller.refusal_of(*.0))]
     NotSupported(i32),
     #[error(transparent)]
     Header(#[from] DecodeFieldsError),

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
-use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, PeerError, Service};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode, json};
 
 use crate::runtime::{GrpcRuntime, finish};
@@ -89,11 +89,17 @@ impl FoundTopic {
 
 pub trait Brokers: Send + Sync + 'static {
     /// Sends a client's request.
-    fn serve(&self, to: To<'_>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome;
+    fn serve(
+        &self,
+        to: To<'_>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome;
 
     /// Sends a request that the endpoint makes for a client, who may be gone. The request names the client,
     /// whose rights count.
-    fn ask(&self, to: To<'_>, request: Command, now: Millis) -> Outcome;
+    fn ask(&self, to: To<'_>, request: Command, now: Millis) -> ServiceOutcome;
 
     /// Finds a topic. `question` asks a broker about it for a client. With `of_any_type` it may have message
     /// groups, whatever its type is. `Ok(None)` means that no broker has it and that messages do not create
@@ -191,14 +197,20 @@ impl Peer for OwnPeer {
 }
 
 impl Brokers for OneBroker {
-    fn serve(&self, _: To<'_>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+    fn serve(
+        &self,
+        _: To<'_>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
         let outcome = self.service.clone().serve(peer, request, now);
         // The broker hands on what was stored: to queues, slaves and members.
         self.service.round_ended();
         outcome
     }
 
-    fn ask(&self, to: To<'_>, request: Command, now: Millis) -> Outcome {
+    fn ask(&self, to: To<'_>, request: Command, now: Millis) -> ServiceOutcome {
         self.serve(to, &self.own, request, now)
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use skua_protocol::sync::lock;
-use skua_protocol::times::Times;
+use skua_protocol::times::LatencyHistogram;
 
 use crate::proto::Code;
 
@@ -14,7 +14,7 @@ const SEND_FAILURE_REASONS: [&str; 6] =
 
 #[derive(Default)]
 pub struct Calls {
-    answered: Mutex<BTreeMap<(&'static str, i32), Times>>,
+    answered: Mutex<BTreeMap<(&'static str, i32), LatencyHistogram>>,
     /// By the index in [`SEND_FAILURE_REASONS`].
     unsent: Mutex<[u64; SEND_FAILURE_REASONS.len()]>,
 }
@@ -45,7 +45,7 @@ impl Calls {
     }
 
     /// Each method with a code and the times of these calls.
-    pub fn all(&self) -> Vec<(&'static str, &'static str, Times)> {
+    pub fn all(&self) -> Vec<(&'static str, &'static str, LatencyHistogram)> {
         let calls = lock(&self.answered);
         let name = |code| Code::try_from(code).unwrap_or(Code::Unspecified).as_str_name();
         calls.iter().map(|((method, code), times)| (*method, name(*code), *times)).collect()
@@ -62,8 +62,8 @@ mod tests {
         for (code, took_ms) in [(Code::Ok, 1), (Code::Ok, 4), (Code::TopicNotFound, 9_000)] {
             calls.count("SendMessage", code as i32, took_ms);
         }
-        let sent = Times { ranges: [1, 0, 1, 0, 0, 0, 0, 0, 0, 0], sum_ms: 5 };
-        let refused = Times { ranges: [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], sum_ms: 9_000 };
+        let sent = LatencyHistogram { ranges: [1, 0, 1, 0, 0, 0, 0, 0, 0, 0], sum_ms: 5 };
+        let refused = LatencyHistogram { ranges: [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], sum_ms: 9_000 };
         let expected =
             vec![("SendMessage", "OK", sent), ("SendMessage", "TOPIC_NOT_FOUND", refused)];
         assert_eq!(calls.all(), expected);

@@ -22,7 +22,7 @@ use skua_protocol::request::{
     CheckTransactionState, GetConsumerRunningInfo, NotifyUnsubscribeLite,
 };
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
-use skua_protocol::share::{Holder, Part, Share, Shares};
+use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, json, properties};
 use tokio::sync::oneshot;
@@ -53,14 +53,18 @@ const TOPIC_OVERHEAD_BYTES: usize = 192;
 /// The memory of all clients. Each user gets a share of each half.
 #[derive(Clone)]
 pub(crate) struct ClientMemory {
-    settings: Shares,
-    in_flight: Shares,
+    settings: FairQuota,
+    in_flight: FairQuota,
     half: u64,
 }
 
 impl ClientMemory {
     pub(crate) fn new(bytes_max: u64) -> Self {
-        Self { settings: Shares::default(), in_flight: Shares::default(), half: bytes_max / 2 }
+        Self {
+            settings: FairQuota::default(),
+            in_flight: FairQuota::default(),
+            half: bytes_max / 2,
+        }
     }
 }
 
@@ -161,8 +165,8 @@ struct State {
     in_flight: HashMap<Box<str>, InFlight>,
     unconfirmed: UnconfirmedAnswers,
     /// Its shares of the [`ClientMemory`]. The first one has the bytes of its settings.
-    settings_share: Option<(Share, u64)>,
-    in_flight_share: Option<Share>,
+    settings_share: Option<(QuotaPermit, u64)>,
+    in_flight_share: Option<QuotaPermit>,
     was_out_of_memory: bool,
     /// A receive of the client may still wait, but it must not take messages.
     has_ended: bool,
@@ -231,9 +235,9 @@ impl Client {
         OpenReceive(self.clone())
     }
 
-    fn holder_of(&self, state: &State) -> Holder {
+    fn holder_of(&self, state: &State) -> QuotaOwner {
         let user = state.signed.as_ref().map(|signed| signed.user.clone());
-        user.map_or_else(|| Holder::at(self.addr.ip()), Holder::User)
+        user.map_or_else(|| QuotaOwner::at(self.addr.ip()), QuotaOwner::User)
     }
 
     /// Counts `settings` instead of the earlier ones, if the client's user has room for them.
@@ -308,9 +312,9 @@ impl Client {
     }
 
     /// The client as a part of the table of clients, by who uses it.
-    pub(crate) fn part(self: &Arc<Self>) -> Part<Holder, Arc<Self>> {
+    pub(crate) fn part(self: &Arc<Self>) -> QuotaUsage<QuotaOwner, Arc<Self>> {
         let since = self.seen.load(Relaxed).unsigned_abs();
-        Part { holder: self.holder(), amount: 1, since, id: self.clone() }
+        QuotaUsage { holder: self.holder(), amount: 1, since, id: self.clone() }
     }
 
     pub(crate) fn has_stream(&self) -> bool {
@@ -584,7 +588,7 @@ impl Peer for Client {
         self.addr
     }
 
-    fn holder(&self) -> Holder {
+    fn holder(&self) -> QuotaOwner {
         self.holder_of(&self.state())
     }
 

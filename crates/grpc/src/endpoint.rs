@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, RwLock, Weak};
 
 use futures_util::future::join_all;
 use skua_protocol::names::{self, SystemTopics};
-use skua_protocol::pushes::Pushes;
+use skua_protocol::pushes::PushBudget;
 use skua_protocol::request::{
     ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, GetSubscriptionGroupConfig,
     GetTopicConfig, PopMessage,
 };
-use skua_protocol::service::{BoxFuture, Outcome, Peer};
+use skua_protocol::service::{BoxFuture, Peer, ServiceOutcome};
 use skua_protocol::share::keeping;
 use skua_protocol::{Command, Millis, json};
 use smallvec::SmallVec;
@@ -77,7 +77,7 @@ pub struct Options {
     pub endpoints: Option<Endpoints>,
     pub message: MessageLimits,
     /// Bounds what clients are sent by themselves. Ports of the same server share it.
-    pub pushes: Arc<Pushes>,
+    pub pushes: Arc<PushBudget>,
     /// Bytes for the settings and the messages in flight of all clients.
     pub client_bytes_max: u64,
 }
@@ -193,7 +193,7 @@ impl Endpoint {
         client: &Arc<Client>,
         to: To<'_>,
         request: Command,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<ServiceOutcome, Refusal> {
         self.check_right(caller, &request)?;
         let mut request = Command { language: client.language, ..request };
         if self.brokers.is_remote() {
@@ -211,20 +211,20 @@ impl Endpoint {
         self.brokers.is_remote()
     }
 
-    fn serve(&self, to: To<'_>, client: &Arc<Client>, request: Command) -> Outcome {
+    fn serve(&self, to: To<'_>, client: &Arc<Client>, request: Command) -> ServiceOutcome {
         let request = self.identify(client, request);
         let peer: Arc<dyn Peer> = client.clone();
         self.brokers.serve(to, &peer, request, self.runtime.now())
     }
 
-    pub(crate) fn finish(&self, outcome: Outcome) -> impl Future<Output = Command> {
+    pub(crate) fn finish(&self, outcome: ServiceOutcome) -> impl Future<Output = Command> {
         finish(&*self.runtime, outcome)
     }
 
     /// Waits for all answers at the same time.
-    pub(crate) async fn finish_all(&self, outcomes: Few<Outcome>) -> Few<Command> {
+    pub(crate) async fn finish_all(&self, outcomes: Few<ServiceOutcome>) -> Few<Command> {
         match outcomes.into_inner() {
-            Ok([Outcome::Reply(answer)]) => SmallVec::from_buf([answer]),
+            Ok([ServiceOutcome::Reply(answer)]) => SmallVec::from_buf([answer]),
             Ok([only]) => SmallVec::from_buf([self.finish(only).await]),
             Err(all) => join_all(all.into_iter().map(|outcome| self.finish(outcome))).await.into(),
         }
@@ -478,8 +478,8 @@ pub(crate) mod tests {
 
         fn blocking(
             &self,
-            work: Box<dyn FnOnce() -> Outcome + Send>,
-        ) -> BoxFuture<Option<Outcome>> {
+            work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
+        ) -> BoxFuture<Option<ServiceOutcome>> {
             Box::pin(std::future::ready(Some(work())))
         }
     }
@@ -522,10 +522,15 @@ pub(crate) mod tests {
     }
 
     impl Service for Asked {
-        fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+        fn serve(
+            self: Arc<Self>,
+            _: &Arc<dyn Peer>,
+            request: Command,
+            _: Millis,
+        ) -> ServiceOutcome {
             let is_ann = request.fields.get("user") == Some("ann");
             if is_ann { &self.of_ann } else { &self.others }.fetch_add(1, Relaxed);
-            Outcome::Reply(Command::success().with_body("{}"))
+            ServiceOutcome::Reply(Command::success().with_body("{}"))
         }
 
         fn closed(&self, _: ConnectionId, _: Millis) {}

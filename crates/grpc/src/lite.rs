@@ -4,7 +4,7 @@ use skua_protocol::body::{
     LiteSubscription, LiteSubscriptionAction as Action, LiteSubscriptions, OffsetOption,
     OffsetOptionType,
 };
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode, json};
 
 use crate::client::Caller;
@@ -56,7 +56,7 @@ impl Endpoint {
             version: request.version.unwrap_or(0),
         };
         let body = LiteSubscriptions { subscription_set: Some(vec![subscription]) };
-        let request = Command::raw_request(RequestCode::LiteSubscriptionCtl, Fields::new());
+        let request = Command::raw_request(RequestCode::LiteSubscriptionCtl, ExtFields::new());
         let request = request.with_body(json::to_vec(&body));
         for answer in self.call_each(caller, &client, &brokers, request).await? {
             Refusal::check(&answer)?;

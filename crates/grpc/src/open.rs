@@ -7,7 +7,7 @@ use std::task::Poll;
 use futures_util::{Stream, StreamExt, stream};
 use skua_protocol::Command;
 use skua_protocol::record::{FLAG_COMPRESSED, Message as Stored};
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use tokio::sync::oneshot;
 use tonic::Status;
 
@@ -68,7 +68,7 @@ impl Endpoint {
             // The call may have ended.
             let _ = send.send(deliver(&stored, topic, handle.as_ref(), body_max));
             drop(permit);
-            Outcome::Reply(Command::success())
+            ServiceOutcome::Reply(Command::success())
         };
         self.runtime.blocking(Box::new(work)).await;
         opened.await.map_err(|_| Status::resource_exhausted("too many requests wait for the disk"))

@@ -17,7 +17,7 @@ use skua_protocol::record::Message as Stored;
 use skua_protocol::request::{
     PopLiteMessage, PopLiteMessageResponse, PopMessage, PopMessageResponse,
 };
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, ResponseCode};
 use tokio::sync::oneshot;
 
@@ -202,10 +202,10 @@ impl Endpoint {
         self: &Arc<Self>,
         client: &Arc<Client>,
         pop: &Arc<Pop>,
-        outcome: Outcome,
+        outcome: ServiceOutcome,
     ) -> Command {
         let is_elsewhere = self.brokers.is_remote();
-        if !is_elsewhere && !matches!(outcome, Outcome::Blocking(_)) {
+        if !is_elsewhere && !matches!(outcome, ServiceOutcome::Blocking(_)) {
             return self.finish(outcome).await;
         }
         let place = if is_elsewhere { None } else { Some(self.runtime.place_for_messages().await) };
@@ -217,15 +217,17 @@ impl Endpoint {
             let mut outcome = outcome;
             let outcome = loop {
                 outcome = match outcome {
-                    Outcome::Blocking(work) => match endpoint.runtime.blocking(work).await {
+                    ServiceOutcome::Blocking(work) => match endpoint.runtime.blocking(work).await {
                         Some(outcome) => outcome,
-                        None => break Outcome::Reply(too_busy()),
+                        None => break ServiceOutcome::Reply(too_busy()),
                     },
-                    Outcome::Later(answer) if is_elsewhere => Outcome::Reply(answer.await),
+                    ServiceOutcome::Later(answer) if is_elsewhere => {
+                        ServiceOutcome::Reply(answer.await)
+                    }
                     done => break done,
                 };
             };
-            if let Err(Outcome::Reply(answer)) = send.send(outcome)
+            if let Err(ServiceOutcome::Reply(answer)) = send.send(outcome)
                 && let Ok(messages) = endpoint.messages(&pop, &answer)
             {
                 endpoint.give_back_unseen(&client, &pop, messages);
@@ -499,8 +501,13 @@ mod tests {
     struct Empty(Mutex<Vec<Command>>);
 
     impl Service for Empty {
-        fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
-            Outcome::Reply(match RequestCode::from_i32(request.code) {
+        fn serve(
+            self: Arc<Self>,
+            _: &Arc<dyn Peer>,
+            request: Command,
+            _: Millis,
+        ) -> ServiceOutcome {
+            ServiceOutcome::Reply(match RequestCode::from_i32(request.code) {
                 Some(RequestCode::PopMessage) => {
                     self.0.lock().expect("no test thread panicked").push(request);
                     Command::error(ResponseCode::PollingTimeout, "")

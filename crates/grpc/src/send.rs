@@ -10,7 +10,7 @@ use skua_protocol::record::{FLAG_COMPRESSED, FLAG_TRANSACTION_PREPARED};
 use skua_protocol::request::{
     RecallMessage, RecallMessageResponse, SendMessageResponse, SendMessageV2,
 };
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
 use crate::brokers::{BROKER_NAME_FIELD, Needs, Queues, To};
@@ -77,7 +77,7 @@ impl Endpoint {
             };
             let is_ordered = matches!(to, To::Named(_));
             started.push(if is_ordered && may_overtake {
-                Outcome::Reply(self.finish(outcome).await)
+                ServiceOutcome::Reply(self.finish(outcome).await)
             } else {
                 outcome
             });

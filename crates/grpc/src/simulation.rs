@@ -17,7 +17,7 @@ use skua_protocol::request::{
     AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, CheckReceipt,
     PopMessage, PopMessageResponse,
 };
-use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, Service};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{
     Command, Millis, PhysicalOffset, QueueId, QueueOffset, RequestCode, ResponseCode, json,
 };
@@ -75,7 +75,10 @@ impl GrpcRuntime for World {
         self.tasks.lock().expect("no panic under it").push_back(task);
     }
 
-    fn blocking(&self, work: Box<dyn FnOnce() -> Outcome + Send>) -> BoxFuture<Option<Outcome>> {
+    fn blocking(
+        &self,
+        work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
+    ) -> BoxFuture<Option<ServiceOutcome>> {
         Box::pin(std::future::ready(Some(work())))
     }
 }
@@ -163,12 +166,14 @@ impl Model {
 }
 
 impl Service for Model {
-    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, now: Millis) -> ServiceOutcome {
         let answer = match RequestCode::from_i32(request.code) {
             Some(RequestCode::PopMessage) => {
                 let header: PopMessage = request.header().expect("well-formed");
                 // A pop that reads the disk goes on although its client has given up.
-                return Outcome::Blocking(Box::new(move || Outcome::Reply(self.pop(&header, now))));
+                return ServiceOutcome::Blocking(Box::new(move || {
+                    ServiceOutcome::Reply(self.pop(&header, now))
+                }));
             }
             Some(RequestCode::AckMessage) => {
                 let header: AckMessage = request.header().expect("well-formed");
@@ -195,7 +200,7 @@ impl Service for Model {
                     }
                     message.popped_at = pop_time;
                 } else if header.only_in_flight == Some(true) {
-                    return Outcome::Reply(Command::response(ResponseCode::NoMessage));
+                    return ServiceOutcome::Reply(Command::response(ResponseCode::NoMessage));
                 } else {
                     let handle = Handle::parse(&header.extra_info).expect("a receipt of the model");
                     let is_acknowledged =
@@ -227,7 +232,7 @@ impl Service for Model {
             }
             _ => Command::success(),
         };
-        Outcome::Reply(answer)
+        ServiceOutcome::Reply(answer)
     }
 
     fn closed(&self, _: ConnectionId, _: Millis) {}

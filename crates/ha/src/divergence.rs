@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use skua_protocol::Millis;
-use skua_protocol::record::{Peek, RecordError, next};
+use skua_protocol::record::{PeekedRecord, RecordError, next};
 
 use crate::{COMPARED_TAIL_LEN, LinkError, Piece, SlaveAct, SlaveLink, SlaveRules, Span};
 
@@ -78,10 +78,10 @@ impl DivergenceSearch {
         let mut own = own;
         while !rest.is_empty() && self.same_to < self.own.end {
             let size = match next(rest) {
-                Ok(Peek::Message { size } | Peek::EndOfFile { size })
+                Ok(PeekedRecord::Message { size } | PeekedRecord::EndOfFile { size })
                 | Err(RecordError::Truncated { size, .. }) => size.min(rest.len()),
                 // Pieces hold only messages and fillers.
-                Ok(Peek::Empty) | Err(_) => return Some(Divergence::At(self.same_to)),
+                Ok(PeekedRecord::Empty) | Err(_) => return Some(Divergence::At(self.same_to)),
             };
             let (record, later) = rest.split_at(size);
             if own.get(..size) != Some(record) {
@@ -177,7 +177,8 @@ impl Probe {
             // The born time, the born host and the store time of a record.
             let start = (at - piece.offset) as usize;
             let times = start + 40..start + 64;
-            let is_message = matches!(next(&own[start.min(own.len())..]), Ok(Peek::Message { .. }));
+            let is_message =
+                matches!(next(&own[start.min(own.len())..]), Ok(PeekedRecord::Message { .. }));
             is_message && own.get(times.clone()) == piece.bytes.get(times)
         };
         self.result = divergence.map(|divergence| match divergence {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use skua_protocol::Millis;
-use skua_protocol::sync::{Wait, Wakers, lock};
+use skua_protocol::sync::{WakerKey, Wakers, lock};
 
 /// The most hosts whose progress is remembered after a disconnect.
 const TRACKED_HOSTS_MAX: usize = 64;
@@ -150,7 +150,7 @@ impl Replicas {
 
     /// A future that is ready when `copies` slaves have everything before `end`.
     pub fn wait(self: &Arc<Self>, end: u64, copies: Copies) -> Acked {
-        Acked { replicas: Arc::clone(self), copies, wait: Wait::until(end) }
+        Acked { replicas: Arc::clone(self), copies, wait: WakerKey::until(end) }
     }
 
     pub fn views(&self, end: u64) -> Vec<ReplicaView> {
@@ -316,7 +316,7 @@ impl Drop for Replica {
 pub struct Acked {
     replicas: Arc<Replicas>,
     copies: Copies,
-    wait: Wait<u64>,
+    wait: WakerKey<u64>,
 }
 
 impl Future for Acked {

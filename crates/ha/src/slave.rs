@@ -5,7 +5,7 @@ mod with_epochs;
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
-use skua_protocol::record::{Peek, Record, RecordError, next};
+use skua_protocol::record::{PeekedRecord, Record, RecordError, next};
 use skua_protocol::{Millis, ReplicaSetId};
 
 use crate::entry::Key;
@@ -336,12 +336,12 @@ impl SlaveLink {
             let file_end = (offset / self.rules.file_size + 1) * self.rules.file_size;
             let max = self.rules.record_max;
             let size = match next(rest) {
-                Ok(Peek::Message { size }) => {
+                Ok(PeekedRecord::Message { size }) => {
                     self.check_record(&rest[..size], offset)?;
                     size
                 }
                 // The zeros after a filler's head are not checked. They are the same in both logs.
-                Ok(Peek::EndOfFile { size }) | Err(RecordError::Truncated { size, .. })
+                Ok(PeekedRecord::EndOfFile { size }) | Err(RecordError::Truncated { size, .. })
                     if rest[4..8] == skua_protocol::record::MAGIC_END_OF_FILE.to_be_bytes() =>
                 {
                     let end = offset + size as u64;
@@ -350,9 +350,9 @@ impl SlaveLink {
                     }
                     size
                 }
-                Ok(Peek::EndOfFile { size }) => size,
+                Ok(PeekedRecord::EndOfFile { size }) => size,
                 Err(RecordError::Truncated { size, .. }) => size,
-                Ok(Peek::Empty) => {
+                Ok(PeekedRecord::Empty) => {
                     let cause = RecordError::BadSize(0);
                     return Err(LinkError::NoRecord { offset, cause });
                 }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use skua_protocol::body::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode, ResponseCode, frame, json};
 use tokio::net::TcpStream;
 
@@ -55,5 +55,5 @@ fn heartbeat(args: &Connect, number: u32) -> Command {
             .collect(),
         ..Default::default()
     };
-    Command::raw_request(RequestCode::HeartBeat, Fields::new()).with_body(json::to_vec(&data))
+    Command::raw_request(RequestCode::HeartBeat, ExtFields::new()).with_body(json::to_vec(&data))
 }

@@ -7,7 +7,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use skua_admin::client::consumer::{Consumer, From, TOOLS_GROUP};
 use skua_admin::client::route::Queue;
 use skua_protocol::header::ToFields;
-use skua_protocol::record::{Peek, Record, next};
+use skua_protocol::record::{PeekedRecord, Record, next};
 use skua_protocol::request::{PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage};
 use skua_protocol::{Command, RequestCode, ResponseCode};
 
@@ -158,7 +158,7 @@ impl Jobs for Pulls {
 fn count(mut body: &[u8], mut tally: Option<&mut Tally>) -> (u64, u64) {
     let now = if tally.is_some() { moment::now() } else { 0 };
     let (mut messages, mut bytes) = (0, 0);
-    while let Ok(Peek::Message { size }) = next(body) {
+    while let Ok(PeekedRecord::Message { size }) = next(body) {
         let Some((message, rest)) = body.split_at_checked(size) else { break };
         if let Some(tally) = &mut tally
             && let Ok(record) = Record::parse(message)

@@ -12,8 +12,8 @@ use futures_util::FutureExt;
 use prost::Message as _;
 use skua_grpc::proto;
 use skua_protocol::command::{FLAG_RESPONSE, HeaderCodec};
-use skua_protocol::header::Fields;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::header::ExtFields;
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 use skua_remoting::{BindOptions, Listener, Server, ServerOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -52,8 +52,8 @@ pub(crate) fn run(args: &Echo) -> io::Result<Infallible> {
 }
 
 /// The fields of a broker's answer to a send.
-fn fields() -> Fields {
-    let mut fields = Fields::new();
+fn fields() -> ExtFields {
+    let mut fields = ExtFields::new();
     fields.push("msgId", "7F00000100002A9F0000000000000000");
     fields.push("queueId", "0");
     fields.push("queueOffset", "1000000");
@@ -163,8 +163,8 @@ async fn answer_grpc(
 struct Remoting;
 
 impl Service for Remoting {
-    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> Outcome {
-        Outcome::Reply(Command { fields: fields(), ..Command::success() })
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> ServiceOutcome {
+        ServiceOutcome::Reply(Command { fields: fields(), ..Command::success() })
     }
 
     fn closed(&self, _: ConnectionId, _: Millis) {}

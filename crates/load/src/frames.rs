@@ -305,10 +305,10 @@ impl Input {
 mod tests {
     use super::*;
     use skua_protocol::RequestCode;
-    use skua_protocol::header::Fields;
+    use skua_protocol::header::ExtFields;
 
     fn request(codec: HeaderCodec) -> Command {
-        let mut fields = Fields::new();
+        let mut fields = ExtFields::new();
         fields.push("topic", "T");
         fields.push("queueOffset", "7777777777777777777");
         let mut request = Command::raw_request(RequestCode::PullMessage, fields);
@@ -336,7 +336,7 @@ mod tests {
     #[test]
     fn the_numbers_of_an_answer_are_found_in_both_encodings() {
         for codec in [HeaderCodec::Json, HeaderCodec::Binary] {
-            let mut fields = Fields::new();
+            let mut fields = ExtFields::new();
             fields.push("nextBeginOffset", "12");
             fields.push("startOffsetInfo", "0 3 17");
             let mut answer = Command::success();

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use skua_protocol::command::HeaderCodec;
 use skua_protocol::header::ToFields;
 use skua_protocol::names::RETRY_PREFIX;
-use skua_protocol::record::{Peek, Record, next};
+use skua_protocol::record::{PeekedRecord, Record, next};
 use skua_protocol::request::{AckMessage, PopMessage};
 use skua_protocol::{Command, RequestCode, ResponseCode, frame};
 
@@ -99,7 +99,7 @@ impl Pops {
         let handles = Handles::of(answer)?;
         let mut popped = Popped::default();
         let mut body = answer.body;
-        while let Ok(Peek::Message { size }) = next(body) {
+        while let Ok(PeekedRecord::Message { size }) = next(body) {
             let Some((message, rest)) = body.split_at_checked(size) else { break };
             body = rest;
             let Ok(record) = Record::parse(message) else { continue };

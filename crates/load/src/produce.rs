@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skua_admin::client::route::Queue;
-use skua_protocol::header::{Fields, ToFields};
+use skua_protocol::header::{ExtFields, ToFields};
 use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::record::encode_batch_item;
@@ -97,7 +97,7 @@ fn send(
     let is_batch = args.batch > 1;
     let queue_id = queue.id.to_string();
     let outer = if is_batch { String::new() } else { properties(UNIQUE_ID_PLACEHOLDER) };
-    let fields: Fields = [
+    let fields: ExtFields = [
         ("a", PRODUCER_GROUP),
         ("b", topic),
         ("c", AUTO_CREATE_TOPIC),

@@ -13,7 +13,7 @@ use crate::memory::{AnswerTooLong, Full};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
-    #[error("{}", skua_protocol::request_code::Server::NameServer.refusal_of(*.0))]
+    #[error("{}", skua_protocol::request_code::ServerKind::NameServer.refusal_of(*.0))]
     NotSupported(i32),
     #[error(transparent)]
     Header(#[from] DecodeFieldsError),

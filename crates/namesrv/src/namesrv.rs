@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use skua_config::{Editor, Live, Properties, Settings, properties};
+use skua_config::{ConfigRequester, Properties, Reloadable, Settings, properties};
 use skua_protocol::body::{KnownBrokers, LossCause, LostBroker};
 use skua_protocol::json::JsonError;
 use skua_protocol::memory::MemoryBudget;
@@ -44,7 +44,7 @@ pub enum OpenError {
 }
 
 pub struct Namesrv {
-    settings: Live<Settings>,
+    settings: Reloadable<Settings>,
     files: Arc<dyn Files>,
     outbound: Arc<dyn Outbound>,
     started: Millis,
@@ -105,7 +105,7 @@ impl Namesrv {
         };
         Ok(Self {
             external_port: Some(settings.namesrv.external_listen_port).filter(|port| *port != 0),
-            settings: Live::new(settings),
+            settings: Reloadable::new(settings),
             files,
             outbound,
             started: now,
@@ -298,7 +298,7 @@ impl Namesrv {
         // The keys are fixed, so a bound on each change also bounds what is kept.
         self.state().config.admit(text.len().saturating_mul(SETTINGS_MEMORY_FACTOR), now)?;
         let changes = &Properties::parse(text, "the request");
-        let changed = self.settings().updated(changes, Editor::Operator)?;
+        let changed = self.settings().updated(changes, ConfigRequester::Operator)?;
         let path = changed.namesrv.config_store_path.clone();
         let file = match self.files.read(&path) {
             Ok(file) => file.unwrap_or_default(),

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard};
 
-use skua_acl::{Signer, Visitor};
+use skua_acl::{Principal, Signer};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, RequestCode};
 
@@ -26,7 +26,7 @@ pub struct JavaSlaves(Mutex<HashMap<IpAddr, Millis>>);
 
 impl JavaSlaves {
     /// Looks at a request of the brokers' account that was let in.
-    pub fn note(&self, code: i32, visitor: Visitor, from: IpAddr, now: Millis) {
+    pub fn note(&self, code: i32, visitor: Principal, from: IpAddr, now: Millis) {
         let is_slaves = SLAVE_REQUEST_CODES.iter().any(|of_slaves| *of_slaves as i32 == code);
         // Skua's slaves show their account themselves.
         if !is_slaves || visitor.is_bound || visitor.signer == Signer::Other {
@@ -56,11 +56,11 @@ mod tests {
     #[test]
     fn only_slaves_that_sign_as_rocketmqs_do_are_known_by_address() {
         let (addr, now) = (IpAddr::from([192, 0, 2, 7]), Millis(1_000_000));
-        let brokers = Visitor { signer: Signer::Brokers, is_bound: false };
+        let brokers = Principal { signer: Signer::Brokers, is_bound: false };
         for code in SLAVE_REQUEST_CODES.map(|code| code as i32) {
             let slaves = JavaSlaves::default();
-            slaves.note(code, Visitor { signer: Signer::Other, ..brokers }, addr, now);
-            slaves.note(code, Visitor { is_bound: true, ..brokers }, addr, now);
+            slaves.note(code, Principal { signer: Signer::Other, ..brokers }, addr, now);
+            slaves.note(code, Principal { is_bound: true, ..brokers }, addr, now);
             slaves.note(RequestCode::GetMaxOffset as i32, brokers, addr, now);
             assert!(!slaves.contain(addr, now));
             slaves.note(code, brokers, addr, now);

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
-use skua_protocol::share::{Holder, Part, give_way};
+use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way};
 use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 
@@ -23,7 +23,7 @@ pub(crate) struct PeerConnections {
 }
 
 struct Connection {
-    holder: Holder,
+    holder: QuotaOwner,
     /// It comes from an address where one of the servers is.
     is_known: bool,
     is_proved: AtomicBool,
@@ -41,7 +41,7 @@ impl PeerConnections {
                 let unproved = open
                     .iter()
                     .filter(|(_, one)| one.is_known == is_known && !one.is_proved.load(Relaxed));
-                let parts = unproved.map(|(&number, one)| Part {
+                let parts = unproved.map(|(&number, one)| QuotaUsage {
                     holder: one.holder.clone(),
                     amount: 1,
                     since: number,
@@ -56,7 +56,7 @@ impl PeerConnections {
         }
         let number = open.last_key_value().map_or(0, |(last, _)| last + 1);
         let connection = Arc::new(Connection {
-            holder: Holder::at(from),
+            holder: QuotaOwner::at(from),
             is_known,
             is_proved: AtomicBool::new(false),
             gives_way: Notify::new(),

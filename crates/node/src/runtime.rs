@@ -102,7 +102,7 @@ pub struct CallerOptions {
 #[derive(Clone)]
 pub struct Proxied {
     /// Whom long answers count for, while they are in memory.
-    pub holder: skua_protocol::share::Holder,
+    pub holder: skua_protocol::share::QuotaOwner,
     /// Changes every request, instead of the signature with the server's own account.
     pub hook: Option<Hook>,
     /// Serves the requests that the other server sends.

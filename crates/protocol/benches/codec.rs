@@ -7,7 +7,7 @@ use skua_protocol::frame;
 use skua_protocol::properties::{Properties, TAGS};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::request::{
-    PullMessage, PullMessageResponse, SendAnswer, SendHeader, SendMessageV2,
+    PullMessage, PullMessageResponse, SendHeader, SendMessageV2, SendResponseHeader,
 };
 use skua_protocol::{Millis, QueueId, RequestCode};
 
@@ -22,8 +22,8 @@ const SEND_JSON: &[u8] = include_bytes!("../tests/fixtures/wire/send_v2_json_req
 const SEND_BINARY: &[u8] = include_bytes!("../tests/fixtures/wire/send_v2_rmq_req.bin");
 const PULL_JSON: &[u8] = include_bytes!("../tests/fixtures/wire/pull_no_new_json_req.bin");
 
-fn send_response() -> SendAnswer<'static> {
-    SendAnswer {
+fn send_response() -> SendResponseHeader<'static> {
+    SendResponseHeader {
         msg_id: "7F0000010000326F0000000000000113",
         queue_id: 3,
         queue_offset: 123_456_789,

@@ -34,7 +34,7 @@ pub enum AttributeError {
     Value { name: String, value: String, accepted: String },
 }
 
-enum Values {
+enum AllowedValues {
     OneOf(&'static [&'static str]),
     Number(i64, i64),
     Text,
@@ -44,24 +44,24 @@ enum Values {
 pub struct Attribute {
     pub name: &'static str,
     changeable: bool,
-    values: Values,
+    values: AllowedValues,
 }
 
 pub const TOPIC_ATTRIBUTES: [Attribute; 9] = [
     Attribute {
         name: QUEUE_TYPE,
         changeable: false,
-        values: Values::OneOf(&[QUEUE_TYPE_BATCH, "SimpleCQ"]),
+        values: AllowedValues::OneOf(&[QUEUE_TYPE_BATCH, "SimpleCQ"]),
     },
     Attribute {
         name: CLEANUP_POLICY,
         changeable: false,
-        values: Values::OneOf(&["DELETE", CLEANUP_POLICY_COMPACTION]),
+        values: AllowedValues::OneOf(&["DELETE", CLEANUP_POLICY_COMPACTION]),
     },
     Attribute {
         name: MESSAGE_TYPE,
         changeable: true,
-        values: Values::OneOf(&[
+        values: AllowedValues::OneOf(&[
             "UNSPECIFIED",
             "NORMAL",
             "FIFO",
@@ -75,59 +75,63 @@ pub const TOPIC_ATTRIBUTES: [Attribute; 9] = [
     Attribute {
         name: RESERVE_TIME_ATTRIBUTE,
         changeable: true,
-        values: Values::Number(-1, i64::MAX),
+        values: AllowedValues::Number(-1, i64::MAX),
     },
     Attribute {
         name: LITE_EXPIRATION_ATTRIBUTE,
         changeable: true,
-        values: Values::Number(-1, LITE_EXPIRATION_MAX_MINUTES),
+        values: AllowedValues::Number(-1, LITE_EXPIRATION_MAX_MINUTES),
     },
     // RocketMQ does not have the attributes below.
     Attribute {
         name: SEND_LIMIT_ATTRIBUTE,
         changeable: true,
-        values: Values::Number(0, i32::MAX as i64),
+        values: AllowedValues::Number(0, i32::MAX as i64),
     },
     Attribute {
         name: HANDLED_OFFSET_ATTRIBUTE,
         changeable: true,
-        values: Values::Number(0, i64::MAX),
+        values: AllowedValues::Number(0, i64::MAX),
     },
     Attribute {
         name: HANDLED_TIME_ATTRIBUTE,
         changeable: true,
-        values: Values::Number(0, i64::MAX),
+        values: AllowedValues::Number(0, i64::MAX),
     },
     Attribute {
         name: HANDLED_RESENT_ATTRIBUTE,
         changeable: true,
-        values: Values::Number(0, i64::MAX),
+        values: AllowedValues::Number(0, i64::MAX),
     },
 ];
 
-const BOOLEAN_VALUES: Values = Values::OneOf(&["true", "false"]);
+const BOOLEAN_VALUES: AllowedValues = AllowedValues::OneOf(&["true", "false"]);
 
 pub const GROUP_ATTRIBUTES: [Attribute; 8] = [
-    Attribute { name: PRIORITY_FACTOR_ATTRIBUTE, changeable: true, values: Values::Number(0, 100) },
-    Attribute { name: LITE_BIND_TOPIC_ATTRIBUTE, changeable: true, values: Values::Text },
+    Attribute {
+        name: PRIORITY_FACTOR_ATTRIBUTE,
+        changeable: true,
+        values: AllowedValues::Number(0, 100),
+    },
+    Attribute { name: LITE_BIND_TOPIC_ATTRIBUTE, changeable: true, values: AllowedValues::Text },
     Attribute {
         name: LITE_SUB_MODEL_ATTRIBUTE,
         changeable: true,
-        values: Values::OneOf(&["Shared", LITE_SUB_EXCLUSIVE]),
+        values: AllowedValues::OneOf(&["Shared", LITE_SUB_EXCLUSIVE]),
     },
     Attribute { name: LITE_RESET_EXCLUSIVE_ATTRIBUTE, changeable: true, values: BOOLEAN_VALUES },
     Attribute { name: LITE_RESET_UNSUBSCRIBE_ATTRIBUTE, changeable: true, values: BOOLEAN_VALUES },
     Attribute {
         name: "lite.sub.client.quota",
         changeable: true,
-        values: Values::Number(-1, i64::MAX),
+        values: AllowedValues::Number(-1, i64::MAX),
     },
     Attribute {
         name: LITE_EVENT_LIMIT_ATTRIBUTE,
         changeable: true,
-        values: Values::Number(10, i64::MAX),
+        values: AllowedValues::Number(10, i64::MAX),
     },
-    Attribute { name: LITE_WILDCARD_ATTRIBUTE, changeable: true, values: Values::Text },
+    Attribute { name: LITE_WILDCARD_ATTRIBUTE, changeable: true, values: AllowedValues::Text },
 ];
 
 /// Hours for which a topic keeps its messages. With -1 or 0, the broker's keys decide.
@@ -230,16 +234,16 @@ pub fn alter(
 
 fn check_value(known: &Attribute, value: &str) -> Result<(), AttributeError> {
     let accepted = match known.values {
-        Values::OneOf(values) if values.contains(&value) => return Ok(()),
-        Values::OneOf(values) => values.join(", "),
-        Values::Number(min, max)
+        AllowedValues::OneOf(values) if values.contains(&value) => return Ok(()),
+        AllowedValues::OneOf(values) => values.join(", "),
+        AllowedValues::Number(min, max)
             if value.parse().is_ok_and(|number| (min..=max).contains(&number)) =>
         {
             return Ok(());
         }
-        Values::Number(min, i64::MAX) => format!("a number from {min}"),
-        Values::Number(min, max) => format!("a number from {min} to {max}"),
-        Values::Text => return Ok(()),
+        AllowedValues::Number(min, i64::MAX) => format!("a number from {min}"),
+        AllowedValues::Number(min, max) => format!("a number from {min} to {max}"),
+        AllowedValues::Text => return Ok(()),
     };
     Err(AttributeError::Value { name: known.name.to_owned(), value: value.to_owned(), accepted })
 }

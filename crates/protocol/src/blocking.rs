@@ -13,12 +13,12 @@ thread_local! {
 }
 
 /// Calls its argument once, and gives the other tasks of the thread to another thread meanwhile.
-type HandOverTasks = fn(&mut dyn FnMut());
+type BlockInPlaceHook = fn(&mut dyn FnMut());
 
-static BLOCK_IN_PLACE_HOOK: OnceLock<HandOverTasks> = OnceLock::new();
+static BLOCK_IN_PLACE_HOOK: OnceLock<BlockInPlaceHook> = OnceLock::new();
 
 /// Sets the function of the process's runtime for [`block_in_place`]. Only the first call counts.
-pub fn set_block_in_place(hand_over_tasks: HandOverTasks) {
+pub fn set_block_in_place(hand_over_tasks: BlockInPlaceHook) {
     let _ = BLOCK_IN_PLACE_HOOK.set(hand_over_tasks);
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use crate::header::{DecodeFieldsError, Fields, FromFields, ToFields, from_fields};
+use crate::header::{DecodeFieldsError, ExtFields, FromFields, ToFields, from_fields};
 use crate::{RequestCode, ResponseCode};
 
 /// The encoding of a frame's header. Each frame says which one it uses.
@@ -36,7 +36,7 @@ pub struct Command {
     pub opaque: i32,
     pub flag: i32,
     pub remark: Option<ByteString>,
-    pub fields: Fields,
+    pub fields: ExtFields,
     pub body: Bytes,
     pub codec: HeaderCodec,
 }
@@ -47,7 +47,7 @@ impl Command {
         Self::raw_request(H::CODE, header.to_fields())
     }
 
-    pub fn raw_request(code: RequestCode, fields: Fields) -> Self {
+    pub fn raw_request(code: RequestCode, fields: ExtFields) -> Self {
         Self {
             code: code as i32,
             language: LANGUAGE,
@@ -70,7 +70,7 @@ impl Command {
             opaque: 0,
             flag: FLAG_RESPONSE,
             remark: None,
-            fields: Fields::new(),
+            fields: ExtFields::new(),
             body: Bytes::new(),
             codec: HeaderCodec::Json,
         }

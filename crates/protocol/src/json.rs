@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde::{Deserialize, Serialize};
 
-pub use self::room::Room;
+pub use self::room::DecodeBudget;
 use crate::message_queue::MessageQueue;
 
 mod room;
@@ -48,13 +48,13 @@ pub fn from_slice_within<T: DeserializeOwned>(text: &[u8], memory: usize) -> Res
     if text.len() > TEXT_LEN_MAX {
         return Err(JsonError::TooLong { len: text.len() });
     }
-    Room::for_text(text).within(memory, text)?.read(text)
+    DecodeBudget::for_text(text).within(memory, text)?.read(text)
 }
 
 /// Like [`from_slice`], but without a bound on length and memory. This is for tables from the master, and
 /// for files of this server: it must be able to read whatever it has written.
 pub fn from_trusted<T: DeserializeOwned>(text: &[u8]) -> Result<T, JsonError> {
-    Room::new(usize::MAX).read(text)
+    DecodeBudget::new(usize::MAX).read(text)
 }
 
 /// Writes a body without blanks. Members are in the order of the type's fields.
@@ -156,7 +156,8 @@ pub(crate) fn array_text(items: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
 /// Rewrites fastjson's text as standard JSON. Does only the necessary checks, because `serde_json`
 /// reads the result.
 fn standardise(text: &[u8]) -> Result<Vec<u8>, JsonError> {
-    let mut pass = Pass { text, at: 0, out: Vec::with_capacity(text.len() + text.len() / 8) };
+    let mut pass =
+        FastjsonNormalizer { text, at: 0, out: Vec::with_capacity(text.len() + text.len() / 8) };
     pass.value(0)?;
     pass.blanks();
     if pass.at < text.len() {
@@ -165,13 +166,13 @@ fn standardise(text: &[u8]) -> Result<Vec<u8>, JsonError> {
     Ok(pass.out)
 }
 
-struct Pass<'a> {
+struct FastjsonNormalizer<'a> {
     text: &'a [u8],
     at: usize,
     out: Vec<u8>,
 }
 
-impl Pass<'_> {
+impl FastjsonNormalizer<'_> {
     fn expected(&self, expected: &'static str) -> JsonError {
         JsonError::Broken { at: self.at, expected }
     }
@@ -302,7 +303,7 @@ impl Pass<'_> {
     }
 }
 
-impl<'a> Pass<'a> {
+impl<'a> FastjsonNormalizer<'a> {
     /// A string with its quotes.
     fn string(&mut self) -> Result<&'a [u8], JsonError> {
         let start = self.at;

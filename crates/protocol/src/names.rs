@@ -23,7 +23,7 @@ pub const NEW_TOPIC_TYPE: &str = "newTopicType";
 pub const AUTHORIZATION_ENABLED_FIELD: &str = "authorizationEnabled";
 /// A key of a broker's runtime information: [`RetentionState`](crate::body::RetentionState).
 pub const RETENTION_STATE_KEY: &str = "retentionState";
-/// A key of a broker's runtime information: [`GivenUp`](crate::body::GivenUp).
+/// A key of a broker's runtime information: [`AbandonedTransactions`](crate::body::AbandonedTransactions).
 pub const ABANDONED_TRANSACTIONS_KEY: &str = "transactionsGivenUp";
 /// A key of a broker's runtime information: [`TieredState`](crate::body::TieredState).
 pub const TIERED_STATE_KEY: &str = "tieredState";
@@ -197,13 +197,13 @@ pub fn is_closed_to_senders(topic: &str) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     #[error("The specified {0} is blank.")]
-    Blank(Kind),
+    Blank(NameKind),
     #[error(
         "The specified {0}: {1}, contains illegal characters, allowing only ^[%|a-zA-Z0-9_-]+$"
     )]
-    IllegalCharacters(Kind, String),
+    IllegalCharacters(NameKind, String),
     #[error("The specified {0}: {1}, is longer than {0} max length: {2}")]
-    TooLong(Kind, String, usize),
+    TooLong(NameKind, String, usize),
     #[error(
         "The specified topic is DLQ or Retry topic: {0}, and it's longer than topic max length: {1}"
     )]
@@ -211,12 +211,12 @@ pub enum NameError {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum NameKind {
     Topic,
     Group,
 }
 
-impl std::fmt::Display for Kind {
+impl std::fmt::Display for NameKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Topic => "topic",
@@ -225,7 +225,7 @@ impl std::fmt::Display for Kind {
     }
 }
 
-fn check_characters(kind: Kind, name: &str) -> Result<(), NameError> {
+fn check_characters(kind: NameKind, name: &str) -> Result<(), NameError> {
     if name.chars().all(char::is_whitespace) {
         return Err(NameError::Blank(kind));
     }
@@ -237,21 +237,21 @@ fn check_characters(kind: Kind, name: &str) -> Result<(), NameError> {
 }
 
 pub fn check_topic(topic: &str) -> Result<(), NameError> {
-    check_characters(Kind::Topic, topic)?;
+    check_characters(NameKind::Topic, topic)?;
     if is_of_group(topic) {
         if topic.len() > PREFIXED_TOPIC_LEN_MAX {
             return Err(NameError::PrefixedTooLong(shown(topic), PREFIXED_TOPIC_LEN_MAX));
         }
     } else if topic.len() > TOPIC_LEN_MAX {
-        return Err(NameError::TooLong(Kind::Topic, shown(topic), TOPIC_LEN_MAX));
+        return Err(NameError::TooLong(NameKind::Topic, shown(topic), TOPIC_LEN_MAX));
     }
     Ok(())
 }
 
 pub fn check_group(group: &str) -> Result<(), NameError> {
-    check_characters(Kind::Group, group)?;
+    check_characters(NameKind::Group, group)?;
     if group.len() > GROUP_LEN_MAX {
-        return Err(NameError::TooLong(Kind::Group, shown(group), GROUP_LEN_MAX));
+        return Err(NameError::TooLong(NameKind::Group, shown(group), GROUP_LEN_MAX));
     }
     Ok(())
 }

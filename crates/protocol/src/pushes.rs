@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use crate::memory::MemoryBudget;
 use crate::service::{ConnectionId, PeerError};
-use crate::share::{Holder, Part, give_way, room};
+use crate::share::{QuotaOwner, QuotaUsage, give_way, room};
 use crate::sync::lock;
 use crate::units::Millis;
 
@@ -20,67 +20,67 @@ const STALL_THRESHOLD_MS: i64 = 1_000;
 const EVICTION_SCAN_INTERVAL_MS: i64 = 100;
 
 /// A connection or a stream on which bytes wait for a client.
-pub trait Recipient: Send + Sync {
-    fn owner(&self) -> Holder;
+pub trait PushRecipient: Send + Sync {
+    fn owner(&self) -> QuotaOwner;
     /// Ends the connection or stream. Its bytes must be freed at once, because they count no longer.
     fn give_way(&self);
 }
 
 /// The bytes that wait for all clients of a server, whatever protocol they use.
-pub struct Pushes {
+pub struct PushBudget {
     max: u64,
-    table: Mutex<Table>,
+    table: Mutex<PushTable>,
 }
 
 #[derive(Default)]
-struct Table {
+struct PushTable {
     bytes: u64,
     /// Clients for which something waits.
-    clients: HashMap<ConnectionId, Waiting>,
+    clients: HashMap<ConnectionId, PendingPushes>,
     /// The holder of the most bytes when there was no room, and when that was.
-    refused: Option<(Millis, Holder)>,
+    refused: Option<(Millis, QuotaOwner)>,
 }
 
-struct Waiting {
-    peer: Weak<dyn Recipient>,
-    holder: Holder,
+struct PendingPushes {
+    peer: Weak<dyn PushRecipient>,
+    holder: QuotaOwner,
     bytes: u64,
     /// When the client last took some of them.
     moved: Millis,
 }
 
-impl Default for Pushes {
+impl Default for PushBudget {
     fn default() -> Self {
         Self::new(MemoryBudget::UNLIMITED.pushes() as u64)
     }
 }
 
-impl fmt::Debug for Pushes {
+impl fmt::Debug for PushBudget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pushes").field("max", &self.max).finish_non_exhaustive()
     }
 }
 
-impl Pushes {
+impl PushBudget {
     pub fn new(max: u64) -> Self {
         Self { max, table: Mutex::default() }
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, PushTable> {
         lock(&self.table)
     }
 }
 
-impl Table {
+impl PushTable {
     fn parts(
         &self,
         still_ms: i64,
         now: Millis,
-    ) -> impl Iterator<Item = Part<Holder, ConnectionId>> {
+    ) -> impl Iterator<Item = QuotaUsage<QuotaOwner, ConnectionId>> {
         // A clock that was set back makes nobody move.
-        let is_still = move |one: &Waiting| now.since(one.moved).abs() >= still_ms;
+        let is_still = move |one: &PendingPushes| now.since(one.moved).abs() >= still_ms;
         let clients = self.clients.iter().filter(move |(_, one)| is_still(one));
-        clients.map(|(id, one)| Part {
+        clients.map(|(id, one)| QuotaUsage {
             holder: one.holder.clone(),
             amount: one.bytes,
             since: one.moved.0.unsigned_abs(),
@@ -94,9 +94,9 @@ impl Table {
         &mut self,
         len: u64,
         max: u64,
-        by: &Holder,
+        by: &QuotaOwner,
         now: Millis,
-    ) -> Result<Vec<Arc<dyn Recipient>>, PeerError> {
+    ) -> Result<Vec<Arc<dyn PushRecipient>>, PeerError> {
         let full = PeerError::Full { what: "bytes for all clients", limit: max };
         let is_recent = |at: &Millis| (0..EVICTION_SCAN_INTERVAL_MS).contains(&now.since(*at));
         if self.refused.as_ref().is_some_and(|(at, most)| is_recent(at) && most == by) {
@@ -123,34 +123,34 @@ impl Table {
 
 /// The bytes that wait for one client.
 pub struct Outbox {
-    all: Arc<Pushes>,
+    all: Arc<PushBudget>,
     id: ConnectionId,
-    peer: Weak<dyn Recipient>,
+    peer: Weak<dyn PushRecipient>,
 }
 
 impl Outbox {
-    pub fn new(all: &Arc<Pushes>, peer: Weak<dyn Recipient>) -> Self {
+    pub fn new(all: &Arc<PushBudget>, peer: Weak<dyn PushRecipient>) -> Self {
         Self { all: all.clone(), id: ConnectionId::next(), peer }
     }
 
     /// Counts `len` more bytes for this client of `holder`. Returns the clients that had to give way. The
-    /// caller calls [`Recipient::give_way`], and must not hold a lock of a client when it does.
+    /// caller calls [`PushRecipient::give_way`], and must not hold a lock of a client when it does.
     ///
     /// # Errors
     /// If there is no room, and no other holder has more bytes.
     pub fn add(
         &self,
-        holder: Holder,
+        holder: QuotaOwner,
         len: u64,
         now: Millis,
-    ) -> Result<Vec<Arc<dyn Recipient>>, PeerError> {
+    ) -> Result<Vec<Arc<dyn PushRecipient>>, PeerError> {
         let mut table = self.all.table();
         let mut gone = Vec::new();
         if table.bytes + len > self.all.max {
             gone = table.make_room(len, self.all.max, &holder, now)?;
         }
         table.bytes += len;
-        let waiting = table.clients.entry(self.id).or_insert_with(|| Waiting {
+        let waiting = table.clients.entry(self.id).or_insert_with(|| PendingPushes {
             peer: self.peer.clone(),
             holder,
             bytes: 0,
@@ -162,7 +162,7 @@ impl Outbox {
 
     /// The client takes `len` of its bytes.
     pub fn sent(&self, len: u64, now: Millis) {
-        let Table { bytes, clients, .. } = &mut *self.all.table();
+        let PushTable { bytes, clients, .. } = &mut *self.all.table();
         let Some(waiting) = clients.get_mut(&self.id) else { return };
         let len = len.min(waiting.bytes);
         waiting.bytes -= len;
@@ -194,28 +194,28 @@ mod tests {
 
     struct Client(&'static str);
 
-    impl Recipient for Client {
-        fn owner(&self) -> Holder {
+    impl PushRecipient for Client {
+        fn owner(&self) -> QuotaOwner {
             user(self.0)
         }
 
         fn give_way(&self) {}
     }
 
-    fn user(name: &str) -> Holder {
-        Holder::User(name.into())
+    fn user(name: &str) -> QuotaOwner {
+        QuotaOwner::User(name.into())
     }
 
     #[test]
     fn clients_that_do_not_read_give_way_and_the_largest_user_is_refused() {
-        let all = Arc::new(Pushes::new(1600));
+        let all = Arc::new(PushBudget::new(1600));
         let clients = ["1", "2", "3", "4"].map(|name| Arc::new(Client(name)));
         let outboxes = clients.each_ref().map(|client| {
-            let peer: Weak<dyn Recipient> = Arc::<Client>::downgrade(client);
+            let peer: Weak<dyn PushRecipient> = Arc::<Client>::downgrade(client);
             Outbox::new(&all, peer)
         });
         let [deaf, deaf_too, alive, other] = &outboxes;
-        let ids = |gone: Vec<Arc<dyn Recipient>>| {
+        let ids = |gone: Vec<Arc<dyn PushRecipient>>| {
             gone.iter().map(|gone| gone.owner()).collect::<Vec<_>>()
         };
         let now = Millis(1_000_000);

@@ -26,7 +26,7 @@
 
 /// The program that serves a request in RocketMQ. The servers of Skua serve all of their requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Server {
+pub enum ServerKind {
     Broker,
     NameServer,
     /// A client, which gets the request from a broker.
@@ -38,7 +38,7 @@ pub enum Server {
     Nobody,
 }
 
-impl Server {
+impl ServerKind {
     /// The remark with which this server refuses a request that it does not serve. It begins like
     /// Java's, and names the mistake if the request is for another kind of server.
     pub fn refusal_of(self, code: i32) -> String {
@@ -63,14 +63,14 @@ impl Server {
 
 /// Whether a request changes the state of its server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum RequestEffect {
     Reads,
     Changes,
 }
 
 /// The mark at the end of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sender {
+pub enum SenderKind {
     /// Brokers send the request to each other or to name servers, with their own account. Proxies use it,
     /// too.
     FromBrokers = 1,
@@ -96,17 +96,17 @@ macro_rules! requests {
         }
 
         impl $name {
-            pub const fn server(self) -> $crate::request_code::Server {
-                use $crate::request_code::Server;
+            pub const fn server(self) -> $crate::request_code::ServerKind {
+                use $crate::request_code::ServerKind;
                 match self {
-                    $(Self::$variant => Server::$server,)+
+                    $(Self::$variant => ServerKind::$server,)+
                 }
             }
 
-            pub const fn effect(self) -> $crate::request_code::Effect {
-                use $crate::request_code::Effect;
+            pub const fn effect(self) -> $crate::request_code::RequestEffect {
+                use $crate::request_code::RequestEffect;
                 match self {
-                    $(Self::$variant => Effect::$effect,)+
+                    $(Self::$variant => RequestEffect::$effect,)+
                 }
             }
 
@@ -115,15 +115,15 @@ macro_rules! requests {
             pub const fn is_from_brokers(self) -> bool {
                 match self {
                     $(Self::$variant => {
-                        0 $(+ $crate::request_code::Sender::$sender as u8)? == 1
+                        0 $(+ $crate::request_code::SenderKind::$sender as u8)? == 1
                     })+
                 }
             }
 
             /// The right that the sender needs.
             #[allow(unused_imports, reason = "small tables need few of them")]
-            pub const fn right(self) -> $crate::right::Right {
-                use $crate::right::{Action::*, Body::*, Named::*, Right::*};
+            pub const fn right(self) -> $crate::right::RequiredPermission {
+                use $crate::right::{Action::*, BodyResources::*, ResourceField::*, RequiredPermission::*};
                 match self {
                     $(Self::$variant => $right,)+
                 }
@@ -155,7 +155,7 @@ macro_rules! served {
             let mut at = 0;
             while at < $crate::RequestCode::ALL.len() {
                 let code = $crate::RequestCode::ALL[at];
-                let is_ours = matches!(code.server(), $crate::request_code::Server::$server);
+                let is_ours = matches!(code.server(), $crate::request_code::ServerKind::$server);
                 assert!(is_ours == $name(code).is_some(), "a row is missing, or belongs to another server's request");
                 at += 1;
             }
@@ -604,9 +604,9 @@ impl RequestCode {
     /// True if the request only reads but needs the right to change users. Its answer holds secrets
     /// or all messages, so its signature must be bound to the request and to the server.
     pub fn needs_bound_signature(self) -> bool {
-        use crate::right::{Action, Right};
-        self.effect() == Effect::Reads
-            && matches!(self.right(), Right::Users(actions) if actions.contains(&Action::Update))
+        use crate::right::{Action, RequiredPermission};
+        self.effect() == RequestEffect::Reads
+            && matches!(self.right(), RequiredPermission::Users(actions) if actions.contains(&Action::Update))
     }
 }
 

@@ -19,7 +19,7 @@ crate::named! {
 
 /// The right that a request needs. Where several actions are listed, any of them is enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Right {
+pub enum RequiredPermission {
     /// Every known user may send the request.
     Known,
     /// The actions on the broker's cluster.
@@ -31,7 +31,7 @@ pub enum Right {
     /// The actions on every topic and group that these fields name. A request that lacks a field is
     /// refused. If the handler finds a record by its offset or id, the sender also needs the
     /// actions on the topic of that record.
-    On(&'static [Action], &'static [Named]),
+    On(&'static [Action], &'static [ResourceField]),
     /// `Pub` on the topic in this field; `Sub` on the group if the topic is a group's retry topic.
     Send(&'static str),
     /// `Pub` on the topic in this field, unless it is the cluster's topic for replies.
@@ -43,24 +43,24 @@ pub enum Right {
     /// Any right on the topic in this field.
     Route(&'static str),
     /// The right depends on topics and groups in the body.
-    Body(Body),
+    Body(BodyResources),
 }
 
 /// A field that names topics or groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Named {
+pub enum ResourceField {
     Topic(&'static str),
     Group(&'static str),
     /// Several names, separated by this character.
     TopicList(&'static str, char),
     GroupList(&'static str, char),
     /// A field that may be missing or blank. Then no right is needed for it.
-    Maybe(&'static Named),
+    Maybe(&'static ResourceField),
 }
 
 /// The content of a request's body, for requests whose fields name no topic or group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Body {
+pub enum BodyResources {
     /// `Sub` on the groups and topics of all consumers.
     Heartbeat,
     /// `Sub` on the group and the topic whose queues are assigned.

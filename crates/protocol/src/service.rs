@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::command::Command;
-use crate::share::Holder;
+use crate::share::QuotaOwner;
 use crate::units::Millis;
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -33,8 +33,8 @@ pub trait Peer: Send + Sync + 'static {
     /// The client's address. Behind a proxy, this is the address in the PROXY header.
     fn remote_addr(&self) -> SocketAddr;
     /// Whom the connection counts for where something is scarce.
-    fn holder(&self) -> Holder {
-        Holder::at(self.remote_addr().ip())
+    fn holder(&self) -> QuotaOwner {
+        QuotaOwner::at(self.remote_addr().ip())
     }
     /// The user who signs the connection's requests, once the signature of one was right.
     fn signed_by(&self, _user: &str) {}
@@ -62,7 +62,7 @@ pub enum PeerError {
 }
 
 /// How a handler answers a request. For one-way requests the caller drops the answer.
-pub enum Outcome {
+pub enum ServiceOutcome {
     /// The answer is ready.
     Reply(Command),
     /// The answer comes later, for example after a long poll, a flush or a slave's acknowledgement.
@@ -71,10 +71,10 @@ pub enum Outcome {
     /// Work that may wait for the disk, such as reads of old messages. The caller runs it on a
     /// limited pool of blocking threads. The result is an outcome again, because a read may end in
     /// a long poll.
-    Blocking(Box<dyn FnOnce() -> Outcome + Send>),
+    Blocking(Box<dyn FnOnce() -> ServiceOutcome + Send>),
 }
 
-impl Outcome {
+impl ServiceOutcome {
     /// Calls `look` with the answer when there is one.
     pub fn inspect(self, look: impl FnOnce(&Command) + Send + 'static) -> Self {
         self.map(move |answer| {
@@ -97,7 +97,12 @@ impl Outcome {
 pub trait Service: Send + Sync + 'static {
     /// Handles one request. Runs on the connection's task, so it must not block. `now` is the time
     /// of the wall clock. The caller sets the answer's `opaque` and codec.
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome;
+    fn serve(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome;
 
     /// Called on a connection's task after each round of requests. The answers of the round are
     /// already written to the socket, except those that come later. This is the place for work that

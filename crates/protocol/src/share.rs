@@ -18,12 +18,12 @@ use crate::sync::lock;
 
 /// The client that uses a resource: its user if it signs its requests, otherwise its address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Holder {
+pub enum QuotaOwner {
     User(Arc<str>),
     Address(IpAddr),
 }
 
-impl Holder {
+impl QuotaOwner {
     /// All addresses of an IPv6 network of 64 bits are one holder, because networks of that size are
     /// given to single customers.
     pub fn at(ip: IpAddr) -> Self {
@@ -34,7 +34,7 @@ impl Holder {
     }
 }
 
-impl fmt::Display for Holder {
+impl fmt::Display for QuotaOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::User(name) => write!(f, "User:{name}"),
@@ -45,7 +45,7 @@ impl fmt::Display for Holder {
 
 /// A part of the resource that a holder uses.
 #[derive(Clone, Debug)]
-pub struct Part<K, I> {
+pub struct QuotaUsage<K, I> {
     pub holder: K,
     pub amount: u64,
     /// Any clock: the smallest goes first.
@@ -60,10 +60,10 @@ pub fn room(whole: u64) -> u64 {
 
 /// Returns the parts to free so that `wanted` becomes free. The largest holder loses parts first.
 pub fn give_way<K: Clone + Eq + Hash, I>(
-    parts: impl IntoIterator<Item = Part<K, I>>,
+    parts: impl IntoIterator<Item = QuotaUsage<K, I>>,
     wanted: u64,
-) -> Vec<Part<K, I>> {
-    let mut holders: HashMap<K, (u64, Vec<Part<K, I>>)> = HashMap::new();
+) -> Vec<QuotaUsage<K, I>> {
+    let mut holders: HashMap<K, (u64, Vec<QuotaUsage<K, I>>)> = HashMap::new();
     for part in parts {
         let (amount, held) = holders.entry(part.holder.clone()).or_default();
         *amount += part.amount;
@@ -101,44 +101,44 @@ pub fn may_take(whole: u64, taken: u64, own: u64) -> bool {
 
 /// Counts how much of a resource each holder has, for [`may_take`].
 #[derive(Clone, Default)]
-pub struct Shares(Arc<Mutex<Counts>>);
+pub struct FairQuota(Arc<Mutex<QuotaCounts>>);
 
 #[derive(Default)]
-struct Counts {
+struct QuotaCounts {
     taken: u64,
-    by_holder: HashMap<Holder, u64>,
+    by_holder: HashMap<QuotaOwner, u64>,
 }
 
-impl Shares {
+impl FairQuota {
     /// Returns true if `holder` may take `more` parts of `whole`.
-    pub fn has_room(&self, whole: u64, holder: &Holder, more: u64) -> bool {
+    pub fn has_room(&self, whole: u64, holder: &QuotaOwner, more: u64) -> bool {
         let (taken, own) = self.taken_and_own(holder);
         more.checked_sub(1).is_none_or(|rest| may_take(whole, taken + rest, own + rest))
     }
 
     /// The parts of all holders, and those of `holder`.
-    pub fn taken_and_own(&self, holder: &Holder) -> (u64, u64) {
+    pub fn taken_and_own(&self, holder: &QuotaOwner) -> (u64, u64) {
         let counts = lock(&self.0);
         (counts.taken, counts.by_holder.get(holder).copied().unwrap_or(0))
     }
 
     /// Counts `amount` for `holder` until the result is dropped.
-    pub fn take(&self, holder: Holder, amount: u64) -> Share {
-        let mut share = Share { of: self.clone(), holder, amount: 0 };
+    pub fn take(&self, holder: QuotaOwner, amount: u64) -> QuotaPermit {
+        let mut share = QuotaPermit { of: self.clone(), holder, amount: 0 };
         share.set(amount);
         share
     }
 }
 
-/// An amount that is counted in [`Shares`].
-pub struct Share {
-    of: Shares,
-    holder: Holder,
+/// An amount that is counted in [`FairQuota`].
+pub struct QuotaPermit {
+    of: FairQuota,
+    holder: QuotaOwner,
     amount: u64,
 }
 
-impl Share {
-    pub fn holder(&self) -> &Holder {
+impl QuotaPermit {
+    pub fn holder(&self) -> &QuotaOwner {
         &self.holder
     }
 
@@ -154,7 +154,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for QuotaPermit {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -162,24 +162,24 @@ impl Drop for Share {
 
 /// The same bytes, which keep `reservation` until their last part is dropped.
 pub fn keeping(bytes: Bytes, reservation: impl Send + 'static) -> Bytes {
-    struct Owner<R> {
+    struct ReservedBytes<R> {
         bytes: Bytes,
         _reservation: R,
     }
-    impl<R> AsRef<[u8]> for Owner<R> {
+    impl<R> AsRef<[u8]> for ReservedBytes<R> {
         fn as_ref(&self) -> &[u8] {
             &self.bytes
         }
     }
-    Bytes::from_owner(Owner { bytes, _reservation: reservation })
+    Bytes::from_owner(ReservedBytes { bytes, _reservation: reservation })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parts(held: &[(&'static str, u64)]) -> Vec<Part<&'static str, usize>> {
-        let part = |(id, &(holder, amount)): (usize, &(&'static str, u64))| Part {
+    fn parts(held: &[(&'static str, u64)]) -> Vec<QuotaUsage<&'static str, usize>> {
+        let part = |(id, &(holder, amount)): (usize, &(&'static str, u64))| QuotaUsage {
             holder,
             amount,
             since: id as u64,
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_network_of_a_customer_is_one_holder() {
-        let at = |text: &str| Holder::at(text.parse().expect("an address"));
+        let at = |text: &str| QuotaOwner::at(text.parse().expect("an address"));
         assert_eq!(at("2001:db8::1"), at("2001:db8::ffff:0:1"));
         assert_ne!(at("2001:db8::1"), at("2001:db8:0:1::1"));
         assert_eq!(at("::ffff:10.0.0.1"), at("10.0.0.1"));
@@ -230,8 +230,8 @@ mod tests {
 
     #[test]
     fn a_share_counts_until_it_is_dropped() {
-        let shares = Shares::default();
-        let [ann, eve] = ["ann", "eve"].map(|name| Holder::User(name.into()));
+        let shares = FairQuota::default();
+        let [ann, eve] = ["ann", "eve"].map(|name| QuotaOwner::User(name.into()));
         assert!(shares.has_room(1600, &eve, 1400) && !shares.has_room(1600, &eve, 1401));
         let share = shares.take(eve.clone(), 1400);
         assert!(!shares.has_room(1600, &eve, 1) && shares.has_room(1600, &ann, 100));

@@ -94,13 +94,13 @@ pub struct Wakers<M> {
 
 /// One future's key in [`Wakers`].
 #[derive(Debug)]
-pub struct Wait<M> {
+pub struct WakerKey<M> {
     pub mark: M,
     /// 0 until the future is registered.
     number: u64,
 }
 
-impl<M> Wait<M> {
+impl<M> WakerKey<M> {
     pub fn until(mark: M) -> Self {
         Self { mark, number: 0 }
     }
@@ -112,7 +112,7 @@ impl<M> Wait<M> {
 
 impl<M: Copy + Ord> Wakers<M> {
     /// Adds the future, or replaces its waker.
-    pub fn register(&mut self, wait: &mut Wait<M>, waker: &Waker) {
+    pub fn register(&mut self, wait: &mut WakerKey<M>, waker: &Waker) {
         if !wait.was_registered() {
             self.last_number += 1;
             wait.number = self.last_number;
@@ -120,12 +120,12 @@ impl<M: Copy + Ord> Wakers<M> {
         self.waiting.insert((wait.mark, wait.number), waker.clone());
     }
 
-    pub fn remove(&mut self, wait: &Wait<M>) {
+    pub fn remove(&mut self, wait: &WakerKey<M>) {
         self.waiting.remove(&(wait.mark, wait.number));
     }
 
     /// Whether the future was registered and its waker was taken since.
-    pub fn has_taken(&self, wait: &Wait<M>) -> bool {
+    pub fn has_taken(&self, wait: &WakerKey<M>) -> bool {
         wait.was_registered() && !self.waiting.contains_key(&(wait.mark, wait.number))
     }
 

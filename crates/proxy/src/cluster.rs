@@ -17,10 +17,10 @@ use skua_grpc::{BROKER_NAME_FIELD, Brokers, DENIED_FIELD, FoundTopic, Needs, Que
 use skua_node::runtime::{CallerOptions, Client, Proxied};
 use skua_node::{NameServers, Runtime};
 use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::names::AUTO_CREATE_TOPIC;
-use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, Service};
-use skua_protocol::share::{Holder, Share, Shares};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutcome};
+use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 use skua_remoting::{CallError, Hook, ServerCheck, descriptors};
@@ -55,16 +55,16 @@ type Clients = HashMap<ConnectionId, (Weak<dyn Peer>, Arc<Connections>)>;
 /// The connections of one client. They close when the client is gone and its last request has ended.
 struct Connections {
     client: Client,
-    holder: Holder,
+    holder: QuotaOwner,
     /// By the address of the broker: a place among all connections, and among those to this broker.
-    connection_shares: Mutex<Vec<(String, [Share; 2])>>,
+    connection_shares: Mutex<Vec<(String, [QuotaPermit; 2])>>,
 }
 
 /// Counts the connections of all clients.
 #[derive(Default)]
 struct ConnectionCounts {
-    all: Shares,
-    by_broker: HashMap<String, Shares>,
+    all: FairQuota,
+    by_broker: HashMap<String, FairQuota>,
 }
 
 struct Shared {
@@ -161,7 +161,7 @@ impl Cluster {
         let Shared { directory, demanded: Some(demanded), own, .. } = &*self.0 else { return };
         let ask = |name: Arc<str>| async move {
             let Some(addr) = directory.masters(&name).into_iter().next() else { return };
-            let question = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
+            let question = Command::raw_request(RequestCode::CheckClientConfig, ExtFields::new());
             if let Ok(answer) = own.call(&addr, demanded.wrap(question), CONNECT_TIMEOUT_MS).await {
                 demanded.refusal(&name, &answer);
             }
@@ -421,18 +421,24 @@ fn queues_of(route: RouteData) -> Vec<Queues> {
 }
 
 impl Brokers for Cluster {
-    fn serve(&self, to: To<'_>, peer: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+    fn serve(
+        &self,
+        to: To<'_>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        _: Millis,
+    ) -> ServiceOutcome {
         let (shared, client) = (self.0.clone(), self.0.connections(peer));
         let receivers = shared.receivers(to);
-        Outcome::Later(Box::pin(
-            async move { shared.call(Some(&client), receivers, request).await },
-        ))
+        ServiceOutcome::Later(Box::pin(async move {
+            shared.call(Some(&client), receivers, request).await
+        }))
     }
 
-    fn ask(&self, to: To<'_>, request: Command, _: Millis) -> Outcome {
+    fn ask(&self, to: To<'_>, request: Command, _: Millis) -> ServiceOutcome {
         let shared = self.0.clone();
         let receivers = shared.receivers(to);
-        Outcome::Later(Box::pin(async move { shared.call(None, receivers, request).await }))
+        ServiceOutcome::Later(Box::pin(async move { shared.call(None, receivers, request).await }))
     }
 
     fn topic(
@@ -463,16 +469,16 @@ impl Brokers for Cluster {
 struct Questions(Weak<dyn Peer>);
 
 impl Service for Questions {
-    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
         let gone = || Command::error(ResponseCode::SystemError, "the client is gone");
-        let Some(client) = self.0.upgrade() else { return Outcome::Reply(gone()) };
+        let Some(client) = self.0.upgrade() else { return ServiceOutcome::Reply(gone()) };
         if request.is_one_way() {
             // The broker asks again if the client does not read its stream.
             client.notify(request);
-            return Outcome::Reply(Command::success());
+            return ServiceOutcome::Reply(Command::success());
         }
         let answer = client.call(request, CLIENT_RESPONSE_TIMEOUT_MS);
-        Outcome::Later(Box::pin(async move {
+        ServiceOutcome::Later(Box::pin(async move {
             answer.await.unwrap_or_else(|error| {
                 Command::error(ResponseCode::SystemError, error.to_string())
             })

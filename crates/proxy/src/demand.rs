@@ -6,22 +6,22 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use skua_acl::forwarded::{self, Demand};
-use skua_config::Checks;
+use skua_acl::forwarded::{self, RequiredAuth};
+use skua_config::AuthChecks;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode};
 
 pub(crate) struct Demanded {
-    demand: Demand,
+    demand: RequiredAuth,
     unmet: Mutex<BTreeSet<Arc<str>>>,
 }
 
 impl Demanded {
-    pub(crate) fn of(checks: Checks) -> Option<Self> {
+    pub(crate) fn of(checks: AuthChecks) -> Option<Self> {
         let demand = match checks {
-            Checks::None => return None,
-            Checks::Authentication => Demand::Authentication,
-            Checks::Authorization => Demand::Authorization,
+            AuthChecks::None => return None,
+            AuthChecks::Authentication => RequiredAuth::Authentication,
+            AuthChecks::Authorization => RequiredAuth::Authorization,
         };
         Some(Self { demand, unmet: Mutex::default() })
     }
@@ -55,8 +55,8 @@ impl Demanded {
 
     fn why(&self, broker: &str) -> String {
         let (what, keys) = match self.demand {
-            Demand::Authentication => ("users", "authenticationEnabled=true"),
-            Demand::Authorization => {
+            RequiredAuth::Authentication => ("users", "authenticationEnabled=true"),
+            RequiredAuth::Authorization => {
                 ("users and their rights", "authenticationEnabled=true, authorizationEnabled=true")
             }
         };

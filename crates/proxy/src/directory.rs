@@ -9,7 +9,7 @@ use skua_broker::Broker;
 use skua_node::runtime::{Client, Instant};
 use skua_node::{NameServers, Runtime};
 use skua_protocol::body::{ClusterInfo, RouteData};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::names::{ANY_TOPIC_TYPE, MESSAGE_GROUP_QUEUES_FIELD};
 use skua_protocol::request::{GetBrokerClusterInfo, GetRouteInfoByTopic};
 use skua_protocol::sync::lock;
@@ -112,7 +112,7 @@ impl Directory {
         name_servers: Option<NameServers>,
         cluster: String,
     ) -> Self {
-        let to_brokers = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
+        let to_brokers = Command::raw_request(RequestCode::CheckClientConfig, ExtFields::new());
         let to_name_servers = Command::request(&GetBrokerClusterInfo {});
         Self {
             silent_brokers: SilenceDetector::new(runtime, client.clone(), to_brokers),

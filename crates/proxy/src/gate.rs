@@ -8,11 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use skua_acl::forwarded::{Caller, mark_call};
+use skua_acl::forwarded::{GrpcCaller, mark_call};
 use skua_grpc::{Brokers, Gate, Refusal, Signed, To};
 use skua_node::runtime::Instant;
-use skua_protocol::header::Fields;
-use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::header::ExtFields;
+use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, RequestCode};
 
@@ -50,12 +50,12 @@ impl Gate for AtBrokers {
             return Box::pin(std::future::ready(Ok(())));
         }
         // Every user may send this request, if the signature is right.
-        let question = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
+        let question = Command::raw_request(RequestCode::CheckClientConfig, ExtFields::new());
         let question = self.identify(signed.as_deref(), from, question);
         let outcome = self.cluster.ask(To::Any, question, runtime.now());
         let checked = self.checked.clone();
         Box::pin(async move {
-            if let Outcome::Later(answer) = outcome {
+            if let ServiceOutcome::Later(answer) = outcome {
                 Refusal::check(&answer.await)?;
             }
             let mut checked = lock(&checked);
@@ -78,7 +78,7 @@ impl Gate for AtBrokers {
 
 /// Writes the client and its signature into a request, so that another broker can check them.
 pub(crate) fn identify(signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
-    let caller = signed.map(|signed| Caller {
+    let caller = signed.map(|signed| GrpcCaller {
         user: &signed.user,
         text: &signed.text,
         signature: &signed.signature,

@@ -4,14 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::Context;
-use skua_acl::{Authorizer, Refusal as Denied};
+use skua_acl::{AuthError as Denied, Authorizer};
 use skua_broker::Broker;
 use skua_config::Settings;
 use skua_grpc::proto::Code;
 use skua_grpc::{Endpoint, Gate, OneBroker, Refusal, Signed};
 use skua_node::Runtime;
 use skua_protocol::Command;
-use skua_protocol::pushes::Pushes;
+use skua_protocol::pushes::PushBudget;
 use skua_protocol::service::BoxFuture;
 use skua_remoting::{BindOptions, Listener, ServerCheck};
 
@@ -31,7 +31,7 @@ impl Port {
         broker: Arc<Broker>,
         authorizer: &Arc<Authorizer>,
         transport: &Transport,
-        pushes: Arc<Pushes>,
+        pushes: Arc<PushBudget>,
         master_check: Option<Arc<dyn ServerCheck>>,
     ) -> anyhow::Result<Option<Self>> {
         let Ok(port) = u16::try_from(settings.broker.grpc_server_port) else { return Ok(None) };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use skua_config::{ProxyConfig, Settings};
 use skua_grpc::{MessageLimits, Options};
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::pushes::Pushes;
+use skua_protocol::pushes::PushBudget;
 
 use crate::port::endpoints;
 
@@ -52,7 +52,7 @@ pub(crate) fn idle_ms_max(config: &ProxyConfig) -> u64 {
 
 pub(crate) fn of_endpoint(
     config: &ProxyConfig,
-    pushes: Arc<Pushes>,
+    pushes: Arc<PushBudget>,
     budget: MemoryBudget,
 ) -> anyhow::Result<Options> {
     let given = config.grpc_endpoints.trim();

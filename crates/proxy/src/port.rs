@@ -15,7 +15,7 @@ use skua_grpc::{
     Calls, Endpoint, Ends, Reply, Services, delivers_messages, is_long_lived, request_max,
 };
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::share::Holder;
+use skua_protocol::share::QuotaOwner;
 use skua_remoting::pool::Pools;
 use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, Preamble};
 use skua_remoting::tls::{Mode, ServerTls, Stream, TLS_HANDSHAKE_BYTE};
@@ -120,7 +120,7 @@ impl Shared {
             Err(late) => return short(late.into()),
         };
         if let Some(user) = admitted.user() {
-            connection.is_of(Holder::User(user.clone()));
+            connection.is_of(QuotaOwner::User(user.clone()));
         }
         let path = head.uri.path();
         let (message_max, is_long_lived) = (request_max(path), is_long_lived(path));
@@ -193,7 +193,8 @@ impl Port {
         OtherProtocol::http2(Arc::new(move |client: OtherClient| {
             let OtherClient { stream, read, remote_addr, local_addr } = client;
             let ends = Ends { remote: canonical(remote_addr), local: canonical(local_addr) };
-            let Some(place) = shared.connections.enter(Holder::at(ends.remote.ip()), false) else {
+            let Some(place) = shared.connections.enter(QuotaOwner::at(ends.remote.ip()), false)
+            else {
                 tracing::debug!(%remote_addr, "gRPC connection refused: limit reached");
                 return;
             };
@@ -300,7 +301,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
                 continue;
             }
         };
-        let holder = Holder::at(remote.ip());
+        let holder = QuotaOwner::at(remote.ip());
         let Some(place) = shared.connections.enter(holder, descriptors::is_short(&socket)) else {
             tracing::debug!(%remote, "gRPC connection refused: limit reached");
             continue;
@@ -341,7 +342,7 @@ async fn connection(
     let remote = canonical(remote);
     let proxied = proxied.filter(|_| shared.proxies.include(remote.ip()));
     let ends = Ends { remote: proxied.map_or(remote, canonical), local };
-    held.is_of(Holder::at(ends.remote.ip()));
+    held.is_of(QuotaOwner::at(ends.remote.ip()));
     serve(stream, ends, shared, held).await
 }
 

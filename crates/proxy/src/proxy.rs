@@ -8,7 +8,7 @@ use skua_config::Settings;
 use skua_grpc::{Endpoint, Gate};
 use skua_node::runtime::Task;
 use skua_node::{NameServers, Runtime};
-use skua_protocol::pushes::Pushes;
+use skua_protocol::pushes::PushBudget;
 use skua_remoting::{BindOptions, Listener};
 
 use crate::cluster::Cluster;
@@ -42,7 +42,7 @@ impl ProxyNode {
         let gate = is_guarded.then(|| Arc::new(AtBrokers::new(cluster.clone())) as Arc<dyn Gate>);
         let brokers = Arc::new(cluster.clone());
         let budget = runtime.system().memory();
-        let pushes = Arc::new(Pushes::new(budget.pushes() as u64));
+        let pushes = Arc::new(PushBudget::new(budget.pushes() as u64));
         let options = options::of_endpoint(config, pushes, budget)?;
         let endpoint = Endpoint::new(brokers, EndpointRuntime::new(runtime), gate, options);
         let _following = runtime.spawn(cluster.clone().follow());

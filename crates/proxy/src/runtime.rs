@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use skua_grpc::GrpcRuntime;
 use skua_node::Runtime;
 use skua_protocol::Millis;
-use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use tokio::sync::Semaphore;
 
 /// Calls that wait for a thread that may wait for the disk.
@@ -47,7 +47,10 @@ impl GrpcRuntime for EndpointRuntime {
         Box::pin(async move { Box::new(places.acquire_owned().await) as _ })
     }
 
-    fn blocking(&self, work: Box<dyn FnOnce() -> Outcome + Send>) -> BoxFuture<Option<Outcome>> {
+    fn blocking(
+        &self,
+        work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
+    ) -> BoxFuture<Option<ServiceOutcome>> {
         let (threads, place) = (self.threads.clone(), Open::new(&self.waiting));
         let runtime = self.runtime.clone();
         Box::pin(async move {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use skua_grpc::proto::{QueryRouteRequest, Resource, SERVICE_NAME};
 use skua_grpc::{Endpoint, GrpcRuntime, MessageLimits, OneBroker, Options};
-use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, Service};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_remoting::tls::{Mode, ServerTls, ServerTlsOptions};
 use skua_remoting::{BindOptions, Listener, Proxies};
@@ -19,8 +19,8 @@ use crate::port::{Port, Transport};
 struct Silent;
 
 impl Service for Silent {
-    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> Outcome {
-        Outcome::Later(Box::pin(std::future::pending()))
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> ServiceOutcome {
+        ServiceOutcome::Later(Box::pin(std::future::pending()))
     }
 
     fn closed(&self, _: ConnectionId, _: Millis) {}
@@ -35,7 +35,10 @@ impl GrpcRuntime for Silent {
         tokio::spawn(task);
     }
 
-    fn blocking(&self, work: Box<dyn FnOnce() -> Outcome + Send>) -> BoxFuture<Option<Outcome>> {
+    fn blocking(
+        &self,
+        work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
+    ) -> BoxFuture<Option<ServiceOutcome>> {
         Box::pin(std::future::ready(Some(work())))
     }
 }

@@ -11,7 +11,7 @@ use skua_config::Settings;
 use skua_grpc::{Brokers, To};
 use skua_node::Runtime;
 use skua_node::runtime::Task;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_remoting::ServerCheck;
 
@@ -50,7 +50,12 @@ impl ToMaster {
 }
 
 impl Service for ToMaster {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+    fn serve(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
         // With access control, the remark of each request names its client already.
         if !self.forwards() {
             return self.broker.clone().serve(peer, Command { remark: None, ..request }, now);

@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{Holder, Part, give_way, may_take, room};
+use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way, may_take, room};
 use skua_protocol::sync::lock;
 
 /// Called exactly once, whether the job runs or is refused.
@@ -40,10 +40,10 @@ pub(crate) struct BlockingPool {
 #[derive(Default)]
 struct State {
     /// Clients with waiting jobs. The first client is served next.
-    turns: VecDeque<Holder>,
-    clients: HashMap<Holder, Lanes>,
+    turns: VecDeque<QuotaOwner>,
+    clients: HashMap<QuotaOwner, Lanes>,
     waiting: usize,
-    running: HashMap<Holder, u64>,
+    running: HashMap<QuotaOwner, u64>,
     threads: u64,
     /// Counts the clients and jobs that were looked at.
     #[cfg(test)]
@@ -83,7 +83,7 @@ impl Lanes {
 }
 
 impl State {
-    fn push(&mut self, connection: ConnectionId, holder: Holder, job: Job) {
+    fn push(&mut self, connection: ConnectionId, holder: QuotaOwner, job: Job) {
         let lanes = self.clients.entry(holder.clone()).or_default();
         if lanes.waiting == 0 {
             self.turns.push_back(holder);
@@ -93,7 +93,7 @@ impl State {
     }
 
     /// Removes a job of this client, and the client with its last job.
-    fn pop(&mut self, holder: &Holder) -> Option<Job> {
+    fn pop(&mut self, holder: &QuotaOwner) -> Option<Job> {
         let lanes = self.clients.get_mut(holder)?;
         let job = lanes.pop()?;
         if lanes.waiting == 0 {
@@ -104,7 +104,7 @@ impl State {
     }
 
     /// Removes and returns the next job that may start.
-    fn next(&mut self, threads_max: usize) -> Option<(Holder, Job)> {
+    fn next(&mut self, threads_max: usize) -> Option<(QuotaOwner, Job)> {
         if self.threads >= threads_max as u64 {
             return None;
         }
@@ -127,7 +127,7 @@ impl State {
         Some((holder, job))
     }
 
-    fn ended(&mut self, holder: &Holder) {
+    fn ended(&mut self, holder: &QuotaOwner) {
         self.threads -= 1;
         if let Some(running) = self.running.get_mut(holder) {
             *running -= 1;
@@ -139,7 +139,7 @@ impl State {
 
     /// Removes waiting jobs of the clients that have most. Returns none if `holder` has at least the
     /// average, so that each search frees many places.
-    fn make_room(&mut self, holder: &Holder, waiting_max: usize) -> Vec<Job> {
+    fn make_room(&mut self, holder: &QuotaOwner, waiting_max: usize) -> Vec<Job> {
         let own = self.clients.get(holder).map_or(0, |lanes| lanes.waiting);
         if own * self.clients.len() >= self.waiting {
             return Vec::new();
@@ -149,7 +149,7 @@ impl State {
             self.visits += self.waiting;
         }
         let parts = self.turns.iter().flat_map(|holder| {
-            let part = Part { holder: holder.clone(), amount: 1, since: 0, id: () };
+            let part = QuotaUsage { holder: holder.clone(), amount: 1, since: 0, id: () };
             std::iter::repeat_n(part, self.clients[holder].waiting)
         });
         let gone = give_way(parts, room(waiting_max as u64));
@@ -166,7 +166,7 @@ impl BlockingPool {
 
     /// Runs `job` on a pool thread as soon as one is free. If too many jobs wait, refuses `job`, or
     /// jobs of the client that has most.
-    pub(crate) fn submit(self: &Arc<Self>, connection: ConnectionId, holder: Holder, job: Job) {
+    pub(crate) fn submit(self: &Arc<Self>, connection: ConnectionId, holder: QuotaOwner, job: Job) {
         let mut refused = Vec::new();
         let mut state = self.lock();
         let (waiting, limit) = (state.waiting, self.waiting_max);
@@ -190,7 +190,7 @@ impl BlockingPool {
         }
     }
 
-    fn work(&self, mut holder: Holder, mut job: Job) {
+    fn work(&self, mut holder: QuotaOwner, mut job: Job) {
         loop {
             job(Turn::Runs);
             let mut state = self.lock();
@@ -213,8 +213,8 @@ mod tests {
 
     use super::*;
 
-    fn holder(last: u8) -> Holder {
-        Holder::at([10, 0, 0, last].into())
+    fn holder(last: u8) -> QuotaOwner {
+        QuotaOwner::at([10, 0, 0, last].into())
     }
 
     /// A job that reports its start, and ends when the returned sender is dropped.

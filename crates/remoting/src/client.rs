@@ -13,8 +13,8 @@ use skua_protocol::ResponseCode;
 use skua_protocol::command::Command;
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::request::Request;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, PeerError, Service};
-use skua_protocol::share::Holder;
+use skua_protocol::service::{ConnectionId, Peer, PeerError, Service, ServiceOutcome};
+use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use skua_protocol::units::Millis;
 use tokio::time::{Instant, timeout_at};
@@ -52,7 +52,7 @@ pub struct ClientOptions {
 /// read a long answer before `holder` has got room for it. The answer counts until its body is dropped.
 #[derive(Clone, Debug)]
 pub struct ProxiedFor {
-    pub holder: Holder,
+    pub holder: QuotaOwner,
     pub pools: Pools,
 }
 
@@ -410,9 +410,9 @@ fn closed(addr: &str, link: &Link) -> CallError {
 struct NoRequests;
 
 impl Service for NoRequests {
-    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
         let remark = format!(" request type {} not supported", request.code);
-        Outcome::Reply(Command::error(ResponseCode::RequestCodeNotSupported, remark))
+        ServiceOutcome::Reply(Command::error(ResponseCode::RequestCodeNotSupported, remark))
     }
 
     fn closed(&self, _: ConnectionId, _: Millis) {}

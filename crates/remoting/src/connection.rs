@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Buf;
 use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::pushes::Outbox;
-use skua_protocol::service::{ConnectionId, Outcome, Peer};
+use skua_protocol::service::{ConnectionId, Peer, ServiceOutcome};
 use skua_protocol::{Millis, ResponseCode, frame};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::oneshot;
@@ -501,11 +501,11 @@ impl Connection {
         self.settle(ticket, outcome);
     }
 
-    fn settle(&mut self, ticket: Ticket, outcome: Outcome) {
+    fn settle(&mut self, ticket: Ticket, outcome: ServiceOutcome) {
         match outcome {
-            Outcome::Reply(answer) => self.answer(&ticket, answer),
-            Outcome::Later(future) => self.put_under_way(ticket, Work::Later(future)),
-            Outcome::Blocking(job) => {
+            ServiceOutcome::Reply(answer) => self.answer(&ticket, answer),
+            ServiceOutcome::Later(future) => self.put_under_way(ticket, Work::Later(future)),
+            ServiceOutcome::Blocking(job) => {
                 self.memory.hold(&ticket);
                 self.blocking_waiting.push_back((ticket, job));
             }
@@ -535,17 +535,17 @@ impl Connection {
                 let outcome = match turn {
                     // The pool has filled while the job waited. The job goes back for another turn.
                     Turn::Runs if answers.as_ref().is_some_and(|all| all.held() > all.limit()) => {
-                        Outcome::Blocking(job)
+                        ServiceOutcome::Blocking(job)
                     }
                     Turn::Runs => job(),
                     Turn::Refused(overloaded) => {
                         Metrics::add(&metrics.overloads, 1);
                         let busy = ResponseCode::SystemBusy;
-                        Outcome::Reply(Command::error(busy, overloaded.to_string()))
+                        ServiceOutcome::Reply(Command::error(busy, overloaded.to_string()))
                     }
                 };
                 let mut lease = answers.map(|all| all.lease());
-                if let (Some(lease), Outcome::Reply(answer)) = (&mut lease, &outcome) {
+                if let (Some(lease), ServiceOutcome::Reply(answer)) = (&mut lease, &outcome) {
                     lease.set(answer.body.len() as u64);
                 }
                 // The receiver is gone if the connection has ended meanwhile.

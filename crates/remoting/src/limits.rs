@@ -29,7 +29,7 @@ pub struct Limits {
     pub answer_bytes_queued_max: usize,
     /// Bytes of requests that this side wants to send on one connection. At the limit, `notify`
     /// returns false and `call` fails with `PeerError::Full`.
-    /// [`Pushes`](skua_protocol::pushes::Pushes) has the limit for all clients of a server.
+    /// [`PushBudget`](skua_protocol::pushes::PushBudget) has the limit for all clients of a server.
     pub outgoing_bytes_queued_max: usize,
     /// Calls on one connection that wait for an answer from the other side. At the limit, `call`
     /// fails.

@@ -15,9 +15,9 @@ use std::time::SystemTime;
 use futures_util::task::AtomicWaker;
 use skua_protocol::Millis;
 use skua_protocol::command::Command;
-use skua_protocol::pushes::{Outbox, Recipient};
+use skua_protocol::pushes::{Outbox, PushRecipient};
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
-use skua_protocol::share::Holder;
+use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -340,8 +340,8 @@ fn len_of(request: &Command) -> usize {
     FRAME_OVERHEAD + texts.sum::<usize>() + request.body.len()
 }
 
-impl Recipient for Link {
-    fn owner(&self) -> Holder {
+impl PushRecipient for Link {
+    fn owner(&self) -> QuotaOwner {
         self.holder()
     }
 
@@ -359,10 +359,10 @@ impl Peer for Link {
         self.proxied_addr.get().map_or(self.remote_addr, |addr| **addr)
     }
 
-    fn holder(&self) -> Holder {
+    fn holder(&self) -> QuotaOwner {
         match self.user.get() {
-            Some(user) => Holder::User(Arc::clone(user)),
-            None => Holder::at(self.remote_addr().ip()),
+            Some(user) => QuotaOwner::User(Arc::clone(user)),
+            None => QuotaOwner::at(self.remote_addr().ip()),
         }
     }
 

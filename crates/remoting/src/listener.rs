@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::pushes::Pushes;
+use skua_protocol::pushes::PushBudget;
 use skua_protocol::service::Service;
-use skua_protocol::share::Holder;
+use skua_protocol::share::QuotaOwner;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -128,7 +128,7 @@ pub struct ServerOptions {
     pub tls: Option<Arc<ServerTls>>,
     pub proxies: Proxies,
     /// Bounds what is sent to clients by itself. Several ports of a server can share it.
-    pub pushes: Arc<Pushes>,
+    pub pushes: Arc<PushBudget>,
     /// Without it connections that speak another protocol are closed.
     pub other_protocol: Option<OtherProtocol>,
 }
@@ -223,7 +223,8 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, local_addr: SocketAd
         let limit = shared.limits.connections_max;
         let open = shared.metrics.connections_now.load(Relaxed);
         let is_short = is_reserved(&socket, Use::Clients);
-        if (open >= limit as u64 || is_short) && !shared.has_capacity(&Holder::at(remote_addr.ip()))
+        if (open >= limit as u64 || is_short)
+            && !shared.has_capacity(&QuotaOwner::at(remote_addr.ip()))
         {
             Metrics::add(&shared.metrics.connections_refused, 1);
             if refusing.is_first() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use skua_protocol::times::Times;
+use skua_protocol::times::LatencyHistogram;
 
 /// Requests of one kind that ended in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +32,7 @@ pub struct Metrics {
     /// Requests that wait for a thread of the blocking pool.
     pub requests_queued_now: AtomicU64,
     /// The times from reading requests to answering them. Unknown request codes are left out.
-    pub times: Mutex<BTreeMap<Exchange, Times>>,
+    pub times: Mutex<BTreeMap<Exchange, LatencyHistogram>>,
     pub one_way_requests: AtomicU64,
     /// Answers to requests of the other side.
     pub answers: AtomicU64,

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::share::{Holder, room};
+use skua_protocol::share::{QuotaOwner, room};
 use skua_protocol::sync::lock;
 use tokio::time::Instant;
 
@@ -80,7 +80,7 @@ type Place = (u64, u64);
 struct Queue {
     waiters: BTreeMap<Place, Waiter>,
     /// For each client that waits: the number of its waiters, and the position of its last one.
-    clients: HashMap<Holder, (usize, u64)>,
+    clients: HashMap<QuotaOwner, (usize, u64)>,
     /// The position of the last waiter that got its bytes.
     position: u64,
     serial: u64,
@@ -90,7 +90,7 @@ struct Queue {
 #[derive(Debug)]
 struct Waiter {
     bytes: u64,
-    holder: Holder,
+    holder: QuotaOwner,
     waker: Waker,
 }
 
@@ -258,7 +258,7 @@ impl Lease {
         &mut self,
         cx: &Context<'_>,
         bytes: u64,
-        holder: impl FnOnce() -> Holder,
+        holder: impl FnOnce() -> QuotaOwner,
     ) -> Poll<()> {
         if self.bytes == 0 {
             self.bytes = bytes;
@@ -280,7 +280,7 @@ impl Lease {
 
     /// Ready if the caller may make an answer of unknown length. The caller counts that answer with
     /// another lease, and then empties this one.
-    pub fn poll_turn(&mut self, cx: &Context<'_>, holder: impl FnOnce() -> Holder) -> Poll<()> {
+    pub fn poll_turn(&mut self, cx: &Context<'_>, holder: impl FnOnce() -> QuotaOwner) -> Poll<()> {
         if self.bytes == 0 && !self.pool.is_full() {
             return Poll::Ready(());
         }
@@ -364,7 +364,7 @@ mod tests {
     use super::*;
 
     fn reserve(lease: &mut Lease, bytes: u64, client: u8) -> bool {
-        let holder = || Holder::at([10, 0, 0, client].into());
+        let holder = || QuotaOwner::at([10, 0, 0, client].into());
         lease.poll_reserve(&Context::from_waker(Waker::noop()), bytes, holder).is_ready()
     }
 
@@ -399,7 +399,7 @@ mod tests {
             let waker = Waker::from(wakes.clone());
             let mut leases: Vec<_> = (0..count).map(|_| pool.lease()).collect();
             for lease in &mut leases {
-                let holder = || Holder::User("ann".into());
+                let holder = || QuotaOwner::User("ann".into());
                 let _ = lease.poll_reserve(&Context::from_waker(&waker), 100, holder);
             }
             leases[0].set(0);

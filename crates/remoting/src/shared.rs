@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use skua_protocol::pushes::Pushes;
+use skua_protocol::pushes::PushBudget;
 use skua_protocol::service::{ConnectionId, Peer, Service};
-use skua_protocol::share::{Holder, Part, give_way, room};
+use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way, room};
 use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -28,11 +28,11 @@ pub(crate) struct Shared {
     /// True if connections come from clients. They may begin with a PROXY preamble and with TLS.
     pub is_server: bool,
     /// The client of a proxy for whom long answers [count](crate::ProxiedFor).
-    pub proxied_for: Option<Holder>,
+    pub proxied_for: Option<QuotaOwner>,
     pub tls: Option<Arc<ServerTls>>,
     pub proxies: Proxies,
     /// Counts what a server sends to its clients without a request.
-    pub pushes: Option<Arc<Pushes>>,
+    pub pushes: Option<Arc<PushBudget>>,
     pub other_protocol: Option<OtherProtocol>,
     /// True after the first warning about an ignored preamble. There is only one.
     pub preamble_warned: AtomicBool,
@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     started: Instant,
     /// The client that had most connections when the port was full, and the time until which it is
     /// refused without a new search.
-    refused: Mutex<Option<(u64, Holder)>>,
+    refused: Mutex<Option<(u64, QuotaOwner)>>,
 }
 
 /// Time between two searches for connections to close, if the first found none.
@@ -64,7 +64,7 @@ pub(crate) enum Stage {
 pub(crate) enum Side {
     Server(Accepts),
     /// With [`Shared::proxied_for`].
-    Client(Option<Holder>),
+    Client(Option<QuotaOwner>),
 }
 
 /// Options that only servers have.
@@ -72,7 +72,7 @@ pub(crate) enum Side {
 pub(crate) struct Accepts {
     pub tls: Option<Arc<ServerTls>>,
     pub proxies: Proxies,
-    pub pushes: Option<Arc<Pushes>>,
+    pub pushes: Option<Arc<PushBudget>>,
     pub other_protocol: Option<OtherProtocol>,
 }
 
@@ -121,7 +121,7 @@ impl Shared {
         let links = self.links();
         let parts = links.values().filter_map(|link| {
             let (amount, since) = held(link)?;
-            Some(Part { holder: link.holder(), amount, since, id: Arc::clone(link) })
+            Some(QuotaUsage { holder: link.holder(), amount, since, id: Arc::clone(link) })
         });
         give_way(parts, wanted).into_iter().map(|part| part.id).collect()
     }
@@ -162,7 +162,7 @@ impl Shared {
     /// Returns true if `holder` may have one more connection although the port is full. For that,
     /// closes the oldest connections of the client that has most. Returns false if that client is
     /// `holder`.
-    pub(crate) fn has_capacity(&self, holder: &Holder) -> bool {
+    pub(crate) fn has_capacity(&self, holder: &QuotaOwner) -> bool {
         let now = self.clock();
         let mut refused = lock(&self.refused);
         if refused.as_ref().is_some_and(|(until, most)| now < *until && most == holder) {
@@ -242,7 +242,7 @@ impl Registration {
     }
 
     /// Whom the memory of the connection counts for.
-    pub(crate) fn holder(&self) -> Holder {
+    pub(crate) fn holder(&self) -> QuotaOwner {
         self.shared.proxied_for.clone().unwrap_or_else(|| self.link.holder())
     }
 }

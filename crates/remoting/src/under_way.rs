@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use skua_protocol::command::{Command, HeaderCodec};
-use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::{RequestCode, ResponseCode};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -94,7 +94,7 @@ impl Ticket {
 }
 
 /// The result of a blocking job. The lease counts its answer until the connection has queued it.
-pub(crate) type Done = (Outcome, Option<Lease>);
+pub(crate) type Done = (ServiceOutcome, Option<Lease>);
 
 pub(crate) enum Work {
     Later(BoxFuture<Command>),
@@ -110,7 +110,7 @@ pub(crate) struct UnderWay {
 pub(crate) struct Finished {
     pub ticket: Ticket,
     pub was_blocking: bool,
-    pub outcome: Outcome,
+    pub outcome: ServiceOutcome,
     pub lease: Option<Lease>,
 }
 
@@ -120,7 +120,7 @@ impl Future for UnderWay {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Finished> {
         let mut lease = None;
         let (was_blocking, outcome) = match &mut self.work {
-            Work::Later(future) => (false, Outcome::Reply(ready!(future.as_mut().poll(cx)))),
+            Work::Later(future) => (false, ServiceOutcome::Reply(ready!(future.as_mut().poll(cx)))),
             Work::Blocking(result) => match ready!(Pin::new(result).poll(cx)) {
                 Ok((outcome, of_answer)) => {
                     lease = of_answer;
@@ -128,7 +128,7 @@ impl Future for UnderWay {
                 }
                 Err(_) => {
                     let why = "the server is stopping";
-                    (true, Outcome::Reply(Command::error(ResponseCode::SystemError, why)))
+                    (true, ServiceOutcome::Reply(Command::error(ResponseCode::SystemError, why)))
                 }
             },
         };
@@ -137,4 +137,4 @@ impl Future for UnderWay {
     }
 }
 
-pub(crate) type BlockingJob = Box<dyn FnOnce() -> Outcome + Send>;
+pub(crate) type BlockingJob = Box<dyn FnOnce() -> ServiceOutcome + Send>;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use skua_admin::drain::{Drain, Leave, Options, Runtime, Status};
 use skua_admin::failure::Failure;
-use skua_protocol::body::{KvTable, PERM_WRITE, Page, RouteData, TopicSums};
+use skua_protocol::body::{KvTable, PERM_WRITE, RouteData, SummaryPage, TopicSummary};
 use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skua_protocol::request::GetRouteInfoByTopic;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
@@ -109,7 +109,8 @@ fn hide(topic: &str, request: &Command, answer: &mut Command) {
         }
         Some(RequestCode::GetMaxOffset) if is_asked => answer.fields.set("offset", "0"),
         Some(RequestCode::GetTopicSums) => {
-            answer.body = json::to_vec(&Page::<TopicSums> { next: None, rows: Vec::new() }).into();
+            answer.body =
+                json::to_vec(&SummaryPage::<TopicSummary> { next: None, rows: Vec::new() }).into();
         }
         Some(RequestCode::GetBrokerRuntimeInfo) => {
             let Ok(mut info) = json::from_slice::<KvTable>(&answer.body) else { return };

@@ -11,8 +11,8 @@ use http_body::{Body, Frame};
 use prost::Message;
 use skua_grpc::proto::SERVICE_NAME;
 use skua_grpc::{Endpoint, Ends, Reply};
-use skua_protocol::header::Fields;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::header::ExtFields;
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
 /// The field with the name of the method. All other fields are headers.
@@ -25,7 +25,7 @@ pub(crate) fn call(
     client_id: &str,
     timeout_ms: i64,
 ) -> Command {
-    let mut fields = Fields::new();
+    let mut fields = ExtFields::new();
     fields.push(METHOD_FIELD, method);
     fields.push("x-mq-client-id", client_id);
     fields.push("grpc-timeout", format!("{timeout_ms}m"));
@@ -48,7 +48,7 @@ pub(crate) fn messages<M: Message + Default>(answer: &Command) -> Vec<M> {
 pub(crate) struct GrpcPort(pub Arc<Endpoint>);
 
 impl Service for GrpcPort {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, call: Command, _: Millis) -> Outcome {
+    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, call: Command, _: Millis) -> ServiceOutcome {
         let field = |name| call.fields.get(name).unwrap_or_default();
         let mut request = http::Request::post(format!("/{SERVICE_NAME}/{}", field(METHOD_FIELD)));
         for name in ["x-mq-client-id", "grpc-timeout"] {
@@ -57,7 +57,7 @@ impl Service for GrpcPort {
         let request = request.body(Whole(Some(call.body.clone()))).expect("it is well-formed");
         let (mut head, body) = request.into_parts();
         let ends = Ends { remote: peer.remote_addr(), local: peer.local_addr() };
-        Outcome::Later(Box::pin(async move {
+        ServiceOutcome::Later(Box::pin(async move {
             let admitted = self.0.admit(&head, ends).await.expect("there is no access control");
             let mut answer = match self.0.answer(&mut head, body, admitted).await {
                 Ok(Reply::One(message)) => return Command::success().with_body(message),

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use skua_broker::Broker;
-use skua_config::{Environment, Properties, Role, Settings};
+use skua_config::{Environment, Properties, ServerRole, Settings};
 use skua_namesrv::{Files, Namesrv, NamesrvOptions, Outbound};
 use skua_node::{
     ControllerNode, MustRestart, Node, NodeOptions, PeerAuth, Readiness, Runtime, Serving,
@@ -62,12 +62,12 @@ pub fn ip(number: u8) -> IpAddr {
     [10, 0, 0, number].into()
 }
 
-pub(crate) fn port_of(role: Role) -> u16 {
+pub(crate) fn port_of(role: ServerRole) -> u16 {
     match role {
-        Role::NameServer => 9876,
-        Role::Controller => 9878,
-        Role::Proxy => 8081,
-        Role::Broker => 10_911,
+        ServerRole::NameServer => 9876,
+        ServerRole::Controller => 9878,
+        ServerRole::Proxy => 8081,
+        ServerRole::Broker => 10_911,
     }
 }
 
@@ -97,7 +97,7 @@ pub struct Machine {
     site: Site,
     pub name: String,
     pub host: Rc<Host>,
-    role: Role,
+    role: ServerRole,
     file: Rc<ConfigFile>,
     process: RefCell<Option<Rc<Process>>>,
     running: RefCell<Option<Running>>,
@@ -117,7 +117,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub fn new(site: &Site, role: Role, name: &str, number: u8, conf: String) -> Rc<Self> {
+    pub fn new(site: &Site, role: ServerRole, name: &str, number: u8, conf: String) -> Rc<Self> {
         let (history, machine) = (site.history.clone(), name.to_owned());
         let on_change = Box::new(move |text: &str| {
             if let Some(role) = Properties::parse(text.as_bytes(), "").get("brokerRole") {
@@ -169,7 +169,7 @@ impl Machine {
     /// The checker reads only the events of brokers, because no promise depends on the other servers.
     fn note(&self, what: What) {
         match self.role {
-            Role::Broker => self.site.history.note(what),
+            ServerRole::Broker => self.site.history.note(what),
             _ => self.site.history.note(What::OfOtherServer(Box::new(what))),
         }
     }
@@ -200,12 +200,14 @@ impl Machine {
         let settings = load_settings(self.role, self.file.text.borrow().clone());
         let served = match (settings, self.role) {
             (Err(why), _) => return Exit::CannotStart(why),
-            (Ok(settings), Role::Broker) => self.run_broker(process, &runtime, settings).await,
-            (Ok(settings), Role::Controller) => {
+            (Ok(settings), ServerRole::Broker) => {
+                self.run_broker(process, &runtime, settings).await
+            }
+            (Ok(settings), ServerRole::Controller) => {
                 self.run_controller(process, &runtime, settings).await
             }
-            (Ok(settings), Role::Proxy) => self.run_proxy(process, &runtime, settings).await,
-            (Ok(settings), Role::NameServer) => {
+            (Ok(settings), ServerRole::Proxy) => self.run_proxy(process, &runtime, settings).await,
+            (Ok(settings), ServerRole::NameServer) => {
                 self.run_name_server(process, &runtime, settings).await
             }
         };
@@ -542,7 +544,7 @@ impl Outbound for NameServerRuntime {
 }
 
 /// Reads each configuration only once, because that costs as much as the rest of a start.
-fn load_settings(role: Role, conf: String) -> Result<Settings, String> {
+fn load_settings(role: ServerRole, conf: String) -> Result<Settings, String> {
     thread_local! {
         static SETTINGS_CACHE: RefCell<BTreeMap<String, Result<Settings, String>>> = RefCell::default();
     }

@@ -29,7 +29,7 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use skua_config::Role;
+use skua_config::ServerRole;
 use skua_protocol::{Command, Millis};
 
 use crate::bucket::ObjectStores;
@@ -89,7 +89,7 @@ pub struct Scenario(Rc<Inner>);
 
 struct Inner {
     site: Site,
-    machines: RefCell<Vec<(Role, Rc<Machine>)>>,
+    machines: RefCell<Vec<(ServerRole, Rc<Machine>)>>,
     /// The process that sends all requests.
     client: Rc<Process>,
 }
@@ -184,19 +184,19 @@ impl Scenario {
         peers.collect::<Vec<_>>().join(";")
     }
 
-    fn servers(&self, role: Role) -> Vec<Server> {
+    fn servers(&self, role: ServerRole) -> Vec<Server> {
         let machines = self.0.machines.borrow();
         let of_role = machines.iter().filter(|(own, _)| *own == role);
         of_role.map(|(_, machine)| Server::new(self, machine)).collect()
     }
 
-    fn addrs(&self, role: Role) -> String {
+    fn addrs(&self, role: ServerRole) -> String {
         let addrs = self.servers(role).into_iter().map(|server| server.addr().to_string());
         addrs.collect::<Vec<_>>().join(";")
     }
 
     /// Starts a server on a new machine, and does not wait for it.
-    fn launch(&self, role: Role, conf: String, keys: &str) -> Server {
+    fn launch(&self, role: ServerRole, conf: String, keys: &str) -> Server {
         let number = 1 + self.0.machines.borrow().len() as u8;
         let machine = Machine::new(&self.0.site, role, &ip(number).to_string(), number, conf);
         self.0.machines.borrow_mut().push((role, machine.clone()));
@@ -208,26 +208,29 @@ impl Scenario {
 
     /// Starts a name server. Brokers that start later register there.
     pub fn name_server(&self) -> Server {
-        let server = self.launch(Role::NameServer, String::new(), "");
+        let server = self.launch(ServerRole::NameServer, String::new(), "");
         self.until("the name server", || server.routes().is_some());
         server
     }
 
     /// The first name server. It is started if there is none.
     pub fn first_name_server(&self) -> Server {
-        self.servers(Role::NameServer).into_iter().next().unwrap_or_else(|| self.name_server())
+        self.servers(ServerRole::NameServer)
+            .into_iter()
+            .next()
+            .unwrap_or_else(|| self.name_server())
     }
 
     /// Starts a broker with these keys (see [`Server::set`]), and does not wait for it.
     pub fn launch_broker(&self, keys: &str) -> Server {
         self.first_name_server();
-        let own = self.next_addr(0, port_of(Role::Broker)).ip();
+        let own = self.next_addr(0, port_of(ServerRole::Broker)).ip();
         let conf = format!(
             "{BROKER_CONF}mappedFileSizeCommitLog={LOG_FILE_BYTES}\nbrokerIP1={own}\nbrokerIP2={own}\n\
              namesrvAddr={}\n",
-            self.addrs(Role::NameServer)
+            self.addrs(ServerRole::NameServer)
         );
-        self.launch(Role::Broker, conf, keys)
+        self.launch(ServerRole::Broker, conf, keys)
     }
 
     /// Starts a broker, and waits until the name server knows it.

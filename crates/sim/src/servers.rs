@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use skua_config::Role;
+use skua_config::ServerRole;
 use skua_store::disk::Crash;
 
 use crate::machine::{Machine, Site, ip, port_of};
@@ -61,7 +61,7 @@ impl Servers {
             |first, count, port| list(count, |nth| format!("n{nth}-{}:{port}", ip(first + nth)));
         let namesrv = format!(
             "namesrvAddr={}\n",
-            addrs(FIRST_NAME_SERVER_HOST, name_servers, Role::NameServer)
+            addrs(FIRST_NAME_SERVER_HOST, name_servers, ServerRole::NameServer)
         );
         let mode = |nth: u8| match (plan.brokers, nth) {
             (Brokers::Single, _) | (Brokers::Proxied, 0) => String::new(),
@@ -76,22 +76,22 @@ impl Servers {
             (Brokers::Group, _) => member_conf(nth, &peers(FIRST_BROKER_HOST, brokers, RAFT_PORT)),
             (Brokers::Controlled, _) => format!(
                 "enableControllerMode=true\nallAckInSyncStateSet=true\ncontrollerAddr={}",
-                addrs(FIRST_CONTROLLER_HOST, controllers, Role::Controller)
+                addrs(FIRST_CONTROLLER_HOST, controllers, ServerRole::Controller)
             ),
         };
         let proxy = || {
             let conf = format!("{namesrv}enableTopicMessageTypeCheck=false\n");
-            Machine::new(site, Role::Proxy, "the proxy", PROXY_HOST, conf)
+            Machine::new(site, ServerRole::Proxy, "the proxy", PROXY_HOST, conf)
         };
         let controller = |nth: u8| {
             let conf = format!(
                 "controllerDLegerGroup=controllers\ncontrollerStorePath=/controller\n\
                  controllerDLegerSelfId=n{nth}\ncontrollerDLegerPeers={}\n",
-                peers(FIRST_CONTROLLER_HOST, controllers, port_of(Role::Controller))
+                peers(FIRST_CONTROLLER_HOST, controllers, port_of(ServerRole::Controller))
             );
             Machine::new(
                 site,
-                Role::Controller,
+                ServerRole::Controller,
                 &format!("controller {nth}"),
                 FIRST_CONTROLLER_HOST + nth,
                 conf,
@@ -103,7 +103,7 @@ impl Servers {
                 if plan.brokers == Brokers::ActingPair { "supportActingMaster=true" } else { "" };
             Machine::new(
                 site,
-                Role::NameServer,
+                ServerRole::NameServer,
                 &name,
                 FIRST_NAME_SERVER_HOST + nth,
                 conf.to_owned(),
@@ -128,7 +128,7 @@ impl Servers {
         let conf = format!("{name}brokerIP1={own}\nbrokerIP2={own}\n{}{mode}\n", self.shared_conf);
         let machine = Machine::new(
             &self.site,
-            Role::Broker,
+            ServerRole::Broker,
             &format!("n{nth}"),
             FIRST_BROKER_HOST + nth,
             conf,
@@ -141,14 +141,15 @@ impl Servers {
     pub(crate) fn successor(&self) -> Rc<Machine> {
         let (own, shared) = (ip(SUCCESSOR_HOST), &self.shared_conf);
         let conf = format!("brokerName=broker-b\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
-        Machine::new(&self.site, Role::Broker, "the successor", SUCCESSOR_HOST, conf)
+        Machine::new(&self.site, ServerRole::Broker, "the successor", SUCCESSOR_HOST, conf)
     }
 
     /// A machine for a restore of `broker-a`. It knows no other server.
     pub(crate) fn spare(&self) -> Rc<Machine> {
         let (own, shared) = (ip(SUCCESSOR_HOST), &self.shared_conf);
         let conf = format!("brokerName=broker-a\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
-        let machine = Machine::new(&self.site, Role::Broker, "the spare", SUCCESSOR_HOST, conf);
+        let machine =
+            Machine::new(&self.site, ServerRole::Broker, "the spare", SUCCESSOR_HOST, conf);
         machine.set_keys(&[("namesrvAddr", "")]);
         machine
     }

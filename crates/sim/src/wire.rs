@@ -15,7 +15,7 @@ use bytes::Bytes;
 use send_wrapper::SendWrapper;
 use skua_protocol::Command;
 use skua_protocol::blocking::as_deadline_thread;
-use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, PeerError, Service};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
 use tokio::sync::watch;
 
 use crate::bucket::ObjectStores;
@@ -136,9 +136,9 @@ impl Ports {
         let mut outcome = service.clone().serve(&peer, request, process.host.now());
         let answer = loop {
             match outcome {
-                Outcome::Reply(answer) => break Some(answer),
-                Outcome::Blocking(work) => outcome = as_deadline_thread(None, work),
-                Outcome::Later(mut later) => {
+                ServiceOutcome::Reply(answer) => break Some(answer),
+                ServiceOutcome::Blocking(work) => outcome = as_deadline_thread(None, work),
+                ServiceOutcome::Later(mut later) => {
                     match later.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                         Poll::Ready(answer) => break Some(answer),
                         Poll::Pending => break None,
@@ -232,7 +232,7 @@ impl Server {
                 let code = request.code;
                 tracing::trace!(from = %socket.remote, to = %socket.local, code, fields = ?request.fields);
                 let outcome = match planted.and_then(|planted| planted.receive(&mut request)) {
-                    Some(answer) => Outcome::Reply(answer),
+                    Some(answer) => ServiceOutcome::Reply(answer),
                     None => service.clone().serve(&peer, request, host.now()),
                 };
                 let (own, socket, running) =
@@ -258,21 +258,21 @@ impl Server {
 /// As in `remoting`, an answer that comes later is dropped when its connection has `ended`.
 async fn finish(
     process: &Process,
-    mut outcome: Outcome,
+    mut outcome: ServiceOutcome,
     mut ended: watch::Receiver<()>,
 ) -> Option<Command> {
     let world = process.world();
     loop {
         match outcome {
-            Outcome::Reply(answer) => return Some(answer),
-            Outcome::Later(later) => {
+            ServiceOutcome::Reply(answer) => return Some(answer),
+            ServiceOutcome::Later(later) => {
                 return tokio::select! {
                     biased;
                     answer = later => Some(answer),
                     _ = ended.changed() => None,
                 };
             }
-            Outcome::Blocking(work) => {
+            ServiceOutcome::Blocking(work) => {
                 if world.one_in(4) {
                     world.sleep(world.between(1, 5)).await;
                 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
-use skua_config::{Environment, Properties, Role, Settings, Warning};
+use skua_config::{ConfigWarning, Environment, Properties, ServerRole, Settings};
 use skua_node::{Copies, MustRestart, group_options, host_and_port};
 use skua_remoting::ClientOptions;
 use skua_store::StoreOptions;
@@ -41,7 +41,7 @@ const TASKS_PER_IO_POLL: u32 = 4;
 pub(crate) fn namesrv(args: NameServer) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.common.log)?;
     let config = args.common.config.clone();
-    let settings = load(Role::NameServer, args.common.config.as_deref(), &[], &env)?;
+    let settings = load(ServerRole::NameServer, args.common.config.as_deref(), &[], &env)?;
     check_options(&args.common, &settings)?;
     if args.common.print_all {
         skua_admin::say(&settings.listing(false).to_string());
@@ -76,7 +76,7 @@ pub(crate) fn namesrv(args: NameServer) -> anyhow::Result<()> {
 
 pub(crate) fn controller(args: Common) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.log)?;
-    let settings = load(Role::Controller, args.config.as_deref(), &[], &env)?;
+    let settings = load(ServerRole::Controller, args.config.as_deref(), &[], &env)?;
     check_options(&args, &settings)?;
     if args.print_all {
         skua_admin::say(&settings.listing(false));
@@ -123,7 +123,7 @@ pub(crate) fn broker(args: Broker) -> anyhow::Result<()> {
     let (env, advertised) = surroundings(None, &log)?;
     let overrides: Vec<_> =
         namesrv_addr.iter().map(|addrs| ("namesrvAddr", addrs.as_str())).collect();
-    let settings = load(Role::Broker, config.as_deref(), &overrides, &env)?;
+    let settings = load(ServerRole::Broker, config.as_deref(), &overrides, &env)?;
     check_words(&words, &settings)?;
     if args.enable_proxy {
         check_usual_broker_file(config.as_deref(), &settings)?;
@@ -205,7 +205,7 @@ pub(crate) fn proxy(args: Proxy) -> anyhow::Result<()> {
     ];
     let given: Vec<_> = given.iter().filter_map(|(key, value)| Some((*key, (*value)?))).collect();
     let config = args.config.or_else(|| in_conf("rmq-proxy.json"));
-    let settings = load(Role::Proxy, config.as_deref(), &given, &env)?;
+    let settings = load(ServerRole::Proxy, config.as_deref(), &given, &env)?;
     if args.print_all {
         skua_admin::say(&settings.listing(false).to_string());
         return Ok(());
@@ -217,7 +217,7 @@ pub(crate) fn proxy(args: Proxy) -> anyhow::Result<()> {
             given.push(("namesrvAddr", &settings.proxy.namesrv_addr));
         }
         let config = settings.proxy.broker_config_path.as_ref().map(PathBuf::from);
-        let mut broker = load(Role::Broker, config.as_deref(), &given, &env)?;
+        let mut broker = load(ServerRole::Broker, config.as_deref(), &given, &env)?;
         check_words(&args.words, &broker)?;
         check_local_proxy(&settings, &broker)?;
         check_usual_broker_file(config.as_deref(), &broker)?;
@@ -299,7 +299,7 @@ pub(crate) fn standalone(args: Standalone) -> anyhow::Result<()> {
     overrides.extend(grpc.iter().map(|port| ("grpcServerPort", port.as_str())));
     overrides.extend(advertise.iter().map(|ip| ("brokerIP1", ip.as_str())));
     overrides.extend(args.external_addr.iter().map(|addr| ("externalAddr", addr.as_str())));
-    let mut settings = load(Role::Broker, args.config.as_deref(), &overrides, &env)?;
+    let mut settings = load(ServerRole::Broker, args.config.as_deref(), &overrides, &env)?;
     // A server that listens on one address can be reached only there.
     let bound = settings.server.bind_address.clone();
     if !bound.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
@@ -322,7 +322,7 @@ pub(crate) fn standalone(args: Standalone) -> anyhow::Result<()> {
     ];
     let shared = ["configBlackList", "proxyProtocolFrom"].into_iter();
     name_server.extend(shared.filter_map(|key| Some((key, settings.given(key)?))));
-    let name_server = load(Role::NameServer, None, &name_server, &env)?;
+    let name_server = load(ServerRole::NameServer, None, &name_server, &env)?;
     access::check(&settings).with_context(|| settings.source.clone())?;
     Memory::start(&settings.server);
     run(async {
@@ -431,7 +431,7 @@ pub(crate) fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Re
     let root = dir.map(|dir| dir.to_string_lossy().into_owned());
     let root = root.iter().map(|root| ("storePathRootDir", root.as_str()));
     let overrides: Vec<_> = root.collect();
-    let settings = load(Role::Broker, place.config.as_deref(), &overrides, &env)?;
+    let settings = load(ServerRole::Broker, place.config.as_deref(), &overrides, &env)?;
     let mut options = runtime::of_tool(ClientOptions::default()).store_options(&settings)?;
     if let Some(peer) = place.peer.as_deref() {
         let copies = Copies::at(&runtime::of_tool(tool_options()?), [peer]);
@@ -444,7 +444,7 @@ pub(crate) fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Re
 /// The settings of a broker's file for a tool.
 pub(crate) fn broker_settings(file: &Path) -> anyhow::Result<Settings> {
     let (env, _) = surroundings(None, &LogArgs::default())?;
-    load(Role::Broker, Some(file), &[], &env)
+    load(ServerRole::Broker, Some(file), &[], &env)
 }
 
 /// Makes the member of a stopped broker its whole group.
@@ -520,7 +520,7 @@ fn reason(settings: &Settings, key: &str, ip: &str, advertised: &Advertised) -> 
 }
 
 fn load(
-    role: Role,
+    role: ServerRole,
     file: Option<&Path>,
     overrides: &[(&str, &str)],
     env: &Environment,
@@ -531,16 +531,17 @@ fn load(
                 .with_context(|| format!("cannot read the configuration {}", path.display()))?;
             let source = path.to_string_lossy();
             match role {
-                Role::Proxy => Properties::parse_json(&bytes, &source)
+                ServerRole::Proxy => Properties::parse_json(&bytes, &source)
                     .with_context(|| format!("{source}: accepted is a JSON object"))?,
-                Role::Broker | Role::NameServer | Role::Controller => {
+                ServerRole::Broker | ServerRole::NameServer | ServerRole::Controller => {
                     Properties::parse(&bytes, &source)
                 }
             }
         }
         None => Properties::default(),
     };
-    let of_java = if role == Role::Broker { java_options::broker_keys()? } else { Vec::new() };
+    let of_java =
+        if role == ServerRole::Broker { java_options::broker_keys()? } else { Vec::new() };
     let of_java = of_java.iter().map(|(key, value)| (*key, value.as_str()));
     let overrides: Vec<_> = of_java.chain(overrides.iter().copied()).collect();
     let (settings, warnings) = Settings::load(role, &properties, &overrides, env)?;
@@ -553,7 +554,7 @@ fn load(
             );
         }
     }
-    let needless: Vec<_> = warnings.iter().filter_map(Warning::needless_key).collect();
+    let needless: Vec<_> = warnings.iter().filter_map(ConfigWarning::needless_key).collect();
     if !needless.is_empty() {
         tracing::info!("{}: not needed in Skua: {}", properties.source, needless.join(", "));
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use skua_protocol::names::SCHEDULE_TOPIC;
 use skua_protocol::properties::{INNER_NUM, Properties};
-use skua_protocol::record::{self, Peek, Record, RecordError};
+use skua_protocol::record::{self, PeekedRecord, Record, RecordError};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
 
 use crate::commit_log::CommitLog;
@@ -236,12 +236,12 @@ impl Dispatcher {
                 break;
             }
             let size = match record::next(rest) {
-                Ok(Peek::Message { size }) => size,
-                Ok(Peek::EndOfFile { .. }) => {
+                Ok(PeekedRecord::Message { size }) => size,
+                Ok(PeekedRecord::EndOfFile { .. }) => {
                     walked.next = Next::File;
                     break;
                 }
-                Ok(Peek::Empty) => {
+                Ok(PeekedRecord::Empty) => {
                     walked.next = Next::Stop(None);
                     break;
                 }

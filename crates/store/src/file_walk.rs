@@ -4,7 +4,7 @@ use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, Peek, Record, RecordError, next};
+use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, PeekedRecord, Record, RecordError, next};
 
 use crate::commit_log::{Folders, dirty_bytes};
 use crate::disk::{Disk, DiskFile, DiskResult};
@@ -82,7 +82,7 @@ pub(crate) fn record_in<T>(
     with: impl FnOnce(&Record<'_>) -> T,
 ) -> DiskResult<Option<T>> {
     let size = match next(pieces.bytes(at, HEADER_LEN)?) {
-        Ok(Peek::Message { size }) | Err(RecordError::Truncated { size, .. })
+        Ok(PeekedRecord::Message { size }) | Err(RecordError::Truncated { size, .. })
             if size <= RECORD_LEN_MAX =>
         {
             size
@@ -114,14 +114,14 @@ pub(crate) fn walk_file(
     while at + HEADER_LEN as u64 <= len {
         let bytes = pieces.bytes(at, HEADER_LEN)?;
         let reason = match next(bytes) {
-            Ok(Peek::EndOfFile { .. }) => return Ok(visit(base + at, Piece::EndOfFile)),
+            Ok(PeekedRecord::EndOfFile { .. }) => return Ok(visit(base + at, Piece::EndOfFile)),
             Err(RecordError::Truncated { .. })
                 if bytes[4..8] == MAGIC_END_OF_FILE.to_be_bytes() =>
             {
                 return Ok(visit(base + at, Piece::EndOfFile));
             }
-            Ok(Peek::Empty) => "no record begins there".to_owned(),
-            Ok(Peek::Message { size }) | Err(RecordError::Truncated { size, .. })
+            Ok(PeekedRecord::Empty) => "no record begins there".to_owned(),
+            Ok(PeekedRecord::Message { size }) | Err(RecordError::Truncated { size, .. })
                 if size <= RECORD_LEN_MAX && at + size as u64 <= len =>
             {
                 let bytes = pieces.bytes(at, size)?;
@@ -136,7 +136,9 @@ pub(crate) fn walk_file(
                     Err(reason) => reason,
                 }
             }
-            Ok(Peek::Message { size }) => format!("a record of {size} bytes does not fit the file"),
+            Ok(PeekedRecord::Message { size }) => {
+                format!("a record of {size} bytes does not fit the file")
+            }
             Err(why) => why.to_string(),
         };
         let found = next_whole(pieces, base, at)?;

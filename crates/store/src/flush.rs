@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use skua_protocol::sync::{Wait, Wakers, lock};
+use skua_protocol::sync::{WakerKey, Wakers, lock};
 use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::error::FlushError;
@@ -73,7 +73,7 @@ impl FlushMark {
     }
 
     pub(crate) fn wait(mark: &Arc<Self>, end: PhysicalOffset) -> Flushed {
-        Flushed { mark: Arc::clone(mark), wait: Wait::until(end.0) }
+        Flushed { mark: Arc::clone(mark), wait: WakerKey::until(end.0) }
     }
 }
 
@@ -83,7 +83,7 @@ impl FlushMark {
 #[must_use = "futures do nothing unless polled"]
 pub struct Flushed {
     mark: Arc<FlushMark>,
-    wait: Wait<u64>,
+    wait: WakerKey<u64>,
 }
 
 impl Future for Flushed {

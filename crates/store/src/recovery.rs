@@ -11,8 +11,8 @@
 //! Recovery loads only a few queues (`consume_queue/deferred.rs`).
 
 use skua_protocol::record::{
-    FLAG_TRANSACTION_ROLLBACK, MAGIC_END_OF_FILE, NewRecord, Peek, Record, next, reserve_seal,
-    seal, stamp,
+    FLAG_TRANSACTION_ROLLBACK, MAGIC_END_OF_FILE, NewRecord, PeekedRecord, Record, next,
+    reserve_seal, seal, stamp,
 };
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
@@ -389,7 +389,7 @@ fn first_timestamp(log: &CommitLog, base: u64, check_crc: bool) -> Result<Option
         Err(ReadError::Disk(cause)) => return Err(cause.into()),
         Err(_) => return Ok(None),
     }
-    let Ok(Peek::Message { .. }) = next(&bytes) else { return Ok(None) };
+    let Ok(PeekedRecord::Message { .. }) = next(&bytes) else { return Ok(None) };
     let record = Record::parse_with(&bytes, check_crc);
     Ok(record.ok().and_then(|record| u64::try_from(record.store_timestamp().0).ok()))
 }

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use skua_protocol::sync::{Wait, Wakers, lock};
+use skua_protocol::sync::{WakerKey, Wakers, lock};
 
 use crate::error::Unconfirmed;
 use crate::options::StoreOptions;
@@ -144,7 +144,7 @@ impl Watermark {
     }
 
     pub(crate) fn confirmed_when(self: &Arc<Self>, end: u64, epoch: Epoch) -> Confirmed {
-        Confirmed { watermark: Arc::clone(self), epoch, wait: Wait::until(end) }
+        Confirmed { watermark: Arc::clone(self), epoch, wait: WakerKey::until(end) }
     }
 
     pub(crate) fn is_confirmed(
@@ -216,7 +216,7 @@ impl Watermark {
 pub struct Confirmed {
     watermark: Arc<Watermark>,
     epoch: Epoch,
-    wait: Wait<u64>,
+    wait: WakerKey<u64>,
 }
 
 impl Future for Confirmed {

@@ -7,7 +7,7 @@ use std::{str, thread};
 use bytes::{BufMut, BytesMut};
 use serde_json::{Value, json};
 use skua_protocol::command::{FLAG_ONE_WAY, FLAG_RESPONSE, HeaderCodec, Language};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode, frame};
 
 use super::Answers;
@@ -144,7 +144,7 @@ impl Player {
 
     fn encode(&self, request: &Request, opaque: i32, flag: i32) -> BytesMut {
         let fill = |text: &str| text::substitute(text, |name| self.variable(name));
-        let fields: Fields = request.fields.iter().map(|(k, v)| (k.clone(), fill(v))).collect();
+        let fields: ExtFields = request.fields.iter().map(|(k, v)| (k.clone(), fill(v))).collect();
         let mut command = Command {
             code: request.code,
             language: Language::JAVA,

@@ -1,14 +1,14 @@
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::record::NewRecord;
 use skua_protocol::{Millis, QueueId};
 
 use super::*;
 
 fn wants(code: RequestCode, fields: &[(&'static str, &'static str)], body: &str) -> Vec<String> {
-    let fields = fields.iter().copied().collect::<Fields>();
+    let fields = fields.iter().copied().collect::<ExtFields>();
     let request = Command::raw_request(code, fields).with_body(body.to_owned());
     let wanted = accesses(&request, "C").expect("readable");
-    let show = |access: &Access| {
+    let show = |access: &ResourceAccess| {
         let actions: Vec<_> = access.actions.iter().map(|action| action.name()).collect();
         format!("{} {}", access.resource(), actions.join(","))
     };
@@ -79,22 +79,22 @@ fn what_stands_in_bodies_is_looked_at() {
     let code = RequestCode::UpdateAndCreateSubscriptionGroup;
     assert_eq!(wants(code, &[], group), ["Group:g Create,Update"]);
     for code in [RequestCode::HeartBeat, RequestCode::LockBatchMq, code] {
-        let request = Command::raw_request(code, Fields::new()).with_body(&b"{"[..]);
-        assert_eq!(accesses(&request, "C"), Err(Unreadable::Body));
+        let request = Command::raw_request(code, ExtFields::new()).with_body(&b"{"[..]);
+        assert_eq!(accesses(&request, "C"), Err(UnparsableRequest::Body));
     }
 }
 
 #[test]
 fn a_request_that_does_not_name_what_it_is_about_is_refused() {
     let ask = |code, fields: &[(&'static str, &'static str)]| {
-        let fields = fields.iter().copied().collect::<Fields>();
+        let fields = fields.iter().copied().collect::<ExtFields>();
         accesses(&Command::raw_request(code, fields), "C")
     };
     use RequestCode::{ConsumerSendMsgBack, DeleteTopicInBroker, EndTransaction, QueryMessage};
     for (code, field) in
         [(QueryMessage, "topic"), (DeleteTopicInBroker, "topic"), (ConsumerSendMsgBack, "group")]
     {
-        assert_eq!(ask(code, &[("key", "k")]), Err(Unreadable::Missing(field)));
+        assert_eq!(ask(code, &[("key", "k")]), Err(UnparsableRequest::Missing(field)));
     }
     // The half message contains the topic.
     assert_eq!(ask(EndTransaction, &[("topic", " ")]), Ok(vec![]));
@@ -154,7 +154,7 @@ fn deleting_a_list_needs_the_right_for_every_name() {
     ] {
         let request = Command::raw_request(code, Default::default()).with_body(body);
         let wanted = accesses(&request, "C").expect("readable");
-        assert_eq!(wanted.iter().map(Access::resource).collect::<Vec<_>>(), resources);
+        assert_eq!(wanted.iter().map(ResourceAccess::resource).collect::<Vec<_>>(), resources);
         assert!(wanted.iter().all(|access| access.actions == [Action::Delete]));
     }
 }
@@ -168,7 +168,7 @@ fn a_retry_of_a_pop_needs_its_group_and_its_first_topic() {
         NewRecord { properties: properties.as_bytes(), ..own }.encode(&mut bytes).expect("small");
         let record = Record::parse(&bytes).expect("a whole record");
         let wanted = of_record(RequestCode::ConsumerSendMsgBack as i32, &record);
-        wanted.iter().map(Access::resource).collect::<Vec<_>>()
+        wanted.iter().map(ResourceAccess::resource).collect::<Vec<_>>()
     };
     for topic in ["%RETRY%G_T", "%RETRY%G+T"] {
         assert_eq!(wanted(topic, "G"), ["Topic:T", "Group:G"]);

@@ -4,9 +4,9 @@
 use std::cmp::Ordering;
 use std::net::IpAddr;
 
-use super::{AclTable, Decision, Entry, PolicyType, UserStatus, UserType};
-use crate::access::Access;
-use crate::resource::{Action, Pattern, ResourceType};
+use super::{AclTable, Decision, PolicyEntry, PolicyType, UserStatus, UserType};
+use crate::access::ResourceAccess;
+use crate::resource::{Action, ResourcePattern, ResourceType};
 
 /// The reason for a refusal. The texts are those of Java.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,8 +19,8 @@ pub enum Unauthorized {
     Denied { user: String, resource: String, from: IpAddr },
 }
 
-impl Entry {
-    fn is_about(&self, access: &Access, from: IpAddr) -> bool {
+impl PolicyEntry {
+    fn is_about(&self, access: &ResourceAccess, from: IpAddr) -> bool {
         let acts = access.actions.contains(&Action::Any)
             || self.actions.contains(&Action::All)
             || access.actions.iter().any(|action| self.actions.contains(action));
@@ -30,16 +30,16 @@ impl Entry {
 
     /// Returns true if the rule may decide about this resource. A rule for all topics does not
     /// allow access to system topics.
-    fn is_meant(&self, access: &Access) -> bool {
+    fn is_meant(&self, access: &ResourceAccess) -> bool {
         /// `rmq_sys_*` means system topics. Shorter prefixes such as `r*` mean topics of users.
         const SYSTEM_PREFIX_LEN_MIN: usize = skua_protocol::names::SYSTEM_TOPIC_PREFIX.len();
         let name_len = self.resource.name.as_ref().map_or(0, String::len);
         self.decision == Decision::Deny
             || !access.is_of_system()
             || match self.resource.pattern {
-                Pattern::Literal => true,
-                Pattern::Prefixed => name_len >= SYSTEM_PREFIX_LEN_MIN,
-                Pattern::Any => false,
+                ResourcePattern::Literal => true,
+                ResourcePattern::Prefixed => name_len >= SYSTEM_PREFIX_LEN_MIN,
+                ResourcePattern::Any => false,
             }
     }
 
@@ -48,9 +48,9 @@ impl Entry {
     fn before(&self, other: &Self) -> Ordering {
         let rank = |entry: &Self| {
             let pattern = match entry.resource.pattern {
-                Pattern::Literal => 0,
-                Pattern::Prefixed => 1,
-                Pattern::Any => 2,
+                ResourcePattern::Literal => 0,
+                ResourcePattern::Prefixed => 1,
+                ResourcePattern::Any => 2,
             };
             (entry.resource.kind == ResourceType::Any, pattern)
         };
@@ -68,7 +68,7 @@ impl AclTable {
     pub(crate) fn authorize(
         &self,
         user: &str,
-        access: &Access,
+        access: &ResourceAccess,
         from: IpAddr,
     ) -> Result<(), Unauthorized> {
         let found = self.users.get(user).filter(|found| found.status == UserStatus::Enable);
@@ -88,12 +88,13 @@ impl AclTable {
         }
     }
 
-    fn nearest(&self, user: &str, access: &Access, from: IpAddr) -> Option<&Entry> {
+    fn nearest(&self, user: &str, access: &ResourceAccess, from: IpAddr) -> Option<&PolicyEntry> {
         let policies = self.policies.get(user)?;
         [PolicyType::Custom, PolicyType::Default].into_iter().find_map(|kind| {
             let of_kind = policies.iter().filter(|policy| policy.kind == kind);
             let entries = of_kind.flat_map(|policy| &policy.entries);
-            let about = |entry: &&Entry| entry.is_about(access, from) && entry.is_meant(access);
+            let about =
+                |entry: &&PolicyEntry| entry.is_about(access, from) && entry.is_meant(access);
             entries.filter(about).min_by(|a, b| a.before(b))
         })
     }

@@ -8,7 +8,7 @@ use super::{AclTable, User, UserStatus, UserType, acl_info, policies, subject_na
 
 #[derive(Serialize, Deserialize, Default)]
 #[serde(default)]
-struct Stored {
+struct StoredAclTable {
     version: i64,
     origin: i64,
     users: Vec<UserInfo>,
@@ -17,7 +17,7 @@ struct Stored {
 
 impl AclTable {
     pub fn to_json(&self) -> Vec<u8> {
-        json::to_vec(&Stored {
+        json::to_vec(&StoredAclTable {
             version: self.version,
             origin: self.origin,
             users: self.users.values().map(User::info_with_password).collect(),
@@ -36,7 +36,7 @@ impl AclTable {
     /// If the JSON is invalid, or if a user or rule is. Loading only the valid part could
     /// allow or deny access against the administrator's intention.
     pub fn from_json(content: &[u8]) -> Result<Self, JsonError> {
-        let stored: Stored = json::from_trusted(content)?;
+        let stored: StoredAclTable = json::from_trusted(content)?;
         let mut acl_table =
             Self { version: stored.version, origin: stored.origin, ..Self::default() };
         let broken =

@@ -3,7 +3,7 @@ use std::net::IpAddr;
 use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 
 use super::*;
-use crate::access::Access;
+use crate::access::ResourceAccess;
 use crate::resource::ResourceType;
 
 fn info(password: &str, kind: Option<&str>) -> UserInfo {
@@ -39,8 +39,11 @@ fn with(acl_table: &AclTable, entries: Vec<PolicyEntryInfo>) -> AclTable {
 }
 
 fn may(acl_table: &AclTable, topic: &str, from: &str) -> Result<(), String> {
-    let access =
-        Access { kind: ResourceType::Topic, name: topic.to_owned(), actions: &[Action::Pub] };
+    let access = ResourceAccess {
+        kind: ResourceType::Topic,
+        name: topic.to_owned(),
+        actions: &[Action::Pub],
+    };
     let from: IpAddr = from.parse().expect("an address");
     acl_table.authorize("ann", &access, from).map_err(|error| error.to_string())
 }
@@ -50,7 +53,8 @@ const HERE: &str = "192.0.2.7";
 #[test]
 fn super_users_may_everything_and_others_what_rules_say() {
     let acl_table = acl_table();
-    let access = Access { kind: ResourceType::Topic, name: "t".into(), actions: &[Action::Pub] };
+    let access =
+        ResourceAccess { kind: ResourceType::Topic, name: "t".into(), actions: &[Action::Pub] };
     let from = HERE.parse().expect("an address");
     assert_eq!(acl_table.authorize("root", &access, from), Ok(()));
     let unknown = acl_table.authorize("eve", &access, from).expect_err("unknown").to_string();
@@ -95,7 +99,7 @@ fn a_rule_for_all_topics_is_none_for_those_of_the_system() {
     let ask = |rules: &[(&str, &str)], topic: &str, actions: &'static [Action]| {
         let rules =
             rules.iter().map(|(resource, decision)| rule(resource, &["All"], decision, &[]));
-        let access = Access { kind: ResourceType::Topic, name: topic.to_owned(), actions };
+        let access = ResourceAccess { kind: ResourceType::Topic, name: topic.to_owned(), actions };
         let from = HERE.parse().expect("an address");
         with(&acl_table(), rules.collect()).authorize("ann", &access, from).is_ok()
     };

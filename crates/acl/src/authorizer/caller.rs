@@ -8,9 +8,9 @@ use std::net::IpAddr;
 
 use skua_protocol::{Command, Millis};
 
-use super::{Authorizer, Refusal, Visitor};
+use super::{AuthError, Authorizer, Principal};
 use crate::acl_table::{UserStatus, UserType};
-use crate::forwarded::{self, Demand};
+use crate::forwarded::{self, RequiredAuth};
 use crate::plain;
 use crate::sign::{ACCESS_KEY, SIGNATURE_FIELD};
 use jiff::Timestamp;
@@ -51,19 +51,19 @@ impl Authorizer {
         signature: &str,
         from: IpAddr,
         now: Millis,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AuthError> {
         let Some(name) = name else {
             let is_known = || self.plain.load().white.iter().any(|white| white.contain(from));
             if self.rules.plain && !is_known() {
-                return Err(plain::Refused::NoAccessKey.into());
+                return Err(plain::PlainAclError::NoAccessKey.into());
             }
             let needs_name =
                 self.rules.authentication && self.rules.authentication_white.0.is_empty();
-            return if needs_name { Err(Refusal::Unnamed) } else { Ok(()) };
+            return if needs_name { Err(AuthError::Unnamed) } else { Ok(()) };
         };
         // The same key signs requests of the remoting protocol, which must not count here.
         if !is_time_of_call(text, now) {
-            return Err(Refusal::CallTime(text.chars().take(32).collect()));
+            return Err(AuthError::CallTime(text.chars().take(32).collect()));
         }
         // Unknown names get the same answer as known ones, after the same time.
         if self.rules.plain {
@@ -71,11 +71,11 @@ impl Authorizer {
             let account = lists.accounts.get(name);
             let key = account.map_or(&self.nobody, |account| account.key());
             if !key.verify_text(text, signature) || account.is_none() {
-                return Err(plain::Refused::Signature(name.to_owned()).into());
+                return Err(plain::PlainAclError::Signature(name.to_owned()).into());
             }
             let is_admin = account.is_some_and(|account| account.admin);
             if self.rules.bound_only && is_admin {
-                return Err(Refusal::NotBound(name.to_owned()));
+                return Err(AuthError::NotBound(name.to_owned()));
             }
         }
         if !self.rules.authentication {
@@ -85,13 +85,13 @@ impl Authorizer {
         let user = acl_table.user(name).filter(|user| !user.has_placeholder());
         let key = user.map_or(&self.nobody, |user| user.key());
         let is_right = key.verify_text(text, signature);
-        let user = user.filter(|_| is_right).ok_or(Refusal::Signature)?;
+        let user = user.filter(|_| is_right).ok_or(AuthError::Signature)?;
         if user.status == UserStatus::Disable {
-            return Err(Refusal::Disabled(name.to_owned()));
+            return Err(AuthError::Disabled(name.to_owned()));
         }
         // The signature covers only the time, not the request or the server.
         if self.rules.bound_only && user.kind == UserType::Super {
-            return Err(Refusal::NotBound(name.to_owned()));
+            return Err(AuthError::NotBound(name.to_owned()));
         }
         Ok(())
     }
@@ -104,7 +104,7 @@ impl Authorizer {
         text: &str,
         from: IpAddr,
         now: Millis,
-    ) -> Result<Visitor, Refusal> {
+    ) -> Result<Principal, AuthError> {
         let demand = forwarded::unwrap(request);
         let signature = request.fields.remove(SIGNATURE_FIELD).unwrap_or_default();
         let name = request.fields.get(ACCESS_KEY);
@@ -113,20 +113,21 @@ impl Authorizer {
         // The white lists of this broker make no exception from a proxy's demand.
         let rules = &self.rules;
         if demand.is_some() && rules.authentication && name.is_none() {
-            return Err(Refusal::Unnamed);
+            return Err(AuthError::Unnamed);
         }
         let is_white = rules.authorization && rules.authorization_white.0.contains(&request.code);
-        if demand == Some(Demand::Authorization) && is_white {
+        if demand == Some(RequiredAuth::Authorization) && is_white {
             self.authorize(request, from)?;
         }
-        Ok(Visitor::OTHER)
+        Ok(Principal::OTHER)
     }
 
     /// Returns true if this broker makes the checks that a proxy demands.
-    pub fn meets(&self, demand: Demand) -> bool {
+    pub fn meets(&self, demand: RequiredAuth) -> bool {
         let rules = &self.rules;
         rules.plain
-            || rules.authentication && (rules.authorization || demand == Demand::Authentication)
+            || rules.authentication
+                && (rules.authorization || demand == RequiredAuth::Authentication)
     }
 
     /// Checks that an authenticated gRPC client may send `request`.
@@ -135,7 +136,7 @@ impl Authorizer {
         name: Option<&str>,
         request: &Command,
         from: IpAddr,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AuthError> {
         let rules = &self.rules;
         let mut request = request.clone();
         request.fields.remove(ACCESS_KEY);
@@ -152,7 +153,7 @@ impl Authorizer {
         }
         let asks_who = !rules.authentication_white.0.contains(&request.code);
         if rules.authentication && asks_who && name.is_none() {
-            return Err(Refusal::Unnamed);
+            return Err(AuthError::Unnamed);
         }
         self.check_brokers_account(&request)?;
         if rules.authorization && !rules.authorization_white.0.contains(&request.code) {

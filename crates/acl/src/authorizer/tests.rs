@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use ring::hmac;
 use skua_protocol::RequestCode;
 use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 
 use super::*;
 use crate::acl_table::{User, UserType};
@@ -14,9 +14,10 @@ const HERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
 const NOW: Millis = Millis(1_700_000_000_000);
 
 /// The decision of `authorizer` about a new request from `from`.
-fn check(authorizer: &Authorizer, request: &Command, from: IpAddr) -> Result<(), Refusal> {
+fn check(authorizer: &Authorizer, request: &Command, from: IpAddr) -> Result<(), AuthError> {
     let to = (Ipv4Addr::LOCALHOST, 10911).into();
-    let arrival = Arrival { from: (from, 40_000).into(), to, now: NOW, is_from_replica: false };
+    let arrival =
+        RequestOrigin { from: (from, 40_000).into(), to, now: NOW, is_from_replica: false };
     authorizer.admit(&mut request.clone(), arrival).map(drop)
 }
 
@@ -39,44 +40,44 @@ fn acl_table() -> AclTable {
 #[test]
 fn white_lists_make_no_exception_from_the_demand_of_a_proxy() {
     let proxy = Credentials::new("root", "rootpass");
-    let authorizer = authorizer(AuthorizerRules {
+    let authorizer = authorizer(AuthorizerOptions {
         authentication: true,
         authentication_white: WhiteList::parse("46"),
         brokers: Some(proxy.clone()),
-        ..AuthorizerRules::default()
+        ..AuthorizerOptions::default()
     });
-    assert!(authorizer.meets(forwarded::Demand::Authentication));
-    assert!(!authorizer.meets(forwarded::Demand::Authorization));
+    assert!(authorizer.meets(forwarded::RequiredAuth::Authentication));
+    assert!(!authorizer.meets(forwarded::RequiredAuth::Authorization));
     let decide = |mut request: Command| {
         proxy.sign_for(&mut request, (Ipv4Addr::LOCALHOST, 10911).into(), NOW);
         check(&authorizer, &request, HERE)
     };
-    let request = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
+    let request = Command::raw_request(RequestCode::CheckClientConfig, ExtFields::new());
     let request = forwarded::mark_call(request, (HERE, 1).into(), None);
     assert_eq!(decide(request.clone()), Ok(()));
-    let wrapped = forwarded::wrap(request, forwarded::Demand::Authentication);
+    let wrapped = forwarded::wrap(request, forwarded::RequiredAuth::Authentication);
     assert_eq!(RequestCode::from_i32(wrapped.code), None, "no handler may know the code");
-    assert_eq!(decide(wrapped), Err(Refusal::Unnamed));
+    assert_eq!(decide(wrapped), Err(AuthError::Unnamed));
 }
 
-fn authorizer(rules: AuthorizerRules) -> Authorizer {
+fn authorizer(rules: AuthorizerOptions) -> Authorizer {
     Authorizer::new(rules, Arc::new(ArcSwap::from_pointee(acl_table())))
 }
 
 fn shut() -> Authorizer {
-    let rules = AuthorizerRules {
+    let rules = AuthorizerOptions {
         cluster: "C".into(),
         authentication: true,
         authorization: true,
         authorization_white: WhiteList::parse("30"),
         authentication_white: WhiteList::parse("31, 34"),
-        ..AuthorizerRules::default()
+        ..AuthorizerOptions::default()
     };
     authorizer(rules)
 }
 
 fn signed(code: RequestCode, field: (&'static str, &'static str), user: &str) -> Command {
-    let mut request = Command::raw_request(code, Fields::from_iter([field]));
+    let mut request = Command::raw_request(code, ExtFields::from_iter([field]));
     Credentials::new(user, &format!("{user}pass{}", if user == "ann" { "1" } else { "" }))
         .sign(&mut request);
     request
@@ -88,9 +89,9 @@ fn refusal(request: &Command) -> String {
 
 #[test]
 fn a_disabled_authorizer_lets_everything_through() {
-    let open = authorizer(AuthorizerRules::default());
+    let open = authorizer(AuthorizerOptions::default());
     assert!(!open.is_enabled());
-    let anonymous = Command::raw_request(RequestCode::UpdateBrokerConfig, Fields::new());
+    let anonymous = Command::raw_request(RequestCode::UpdateBrokerConfig, ExtFields::new());
     assert_eq!(check(&open, &anonymous, HERE), Ok(()));
 }
 
@@ -98,7 +99,7 @@ fn a_disabled_authorizer_lets_everything_through() {
 fn who_sends_is_checked_first() {
     let send = RequestCode::SendMessageV2;
     assert_eq!(check(&shut(), &signed(send, ("b", "mine"), "ann"), HERE), Ok(()));
-    let anonymous = Command::raw_request(send, Fields::from_iter([("b", "mine")]));
+    let anonymous = Command::raw_request(send, ExtFields::from_iter([("b", "mine")]));
     assert_eq!(refusal(&anonymous), "username cannot be null.");
     assert_eq!(refusal(&signed(send, ("b", "mine"), "eve")), "check signature failed.");
     let replayed = signed(send, ("b", "mine"), "ann").with_body(&b"another"[..]);
@@ -131,7 +132,7 @@ fn white_lists_let_codes_through() {
     let max_offset = signed(RequestCode::GetMaxOffset, ("topic", "others"), "ann");
     assert_eq!(check(&shut(), &max_offset, HERE), Ok(()), "no right is asked for");
     let anonymous =
-        Command::raw_request(RequestCode::GetMinOffset, Fields::from_iter([("topic", "t")]));
+        Command::raw_request(RequestCode::GetMinOffset, ExtFields::from_iter([("topic", "t")]));
     assert_eq!(
         refusal(&anonymous),
         "Authorization failed. Please verify your access rights and try again.",
@@ -142,7 +143,7 @@ fn white_lists_let_codes_through() {
 #[test]
 fn a_disabled_user_is_out_at_once() {
     let shared = Arc::new(ArcSwap::from_pointee(acl_table()));
-    let rules = AuthorizerRules { authentication: true, ..AuthorizerRules::default() };
+    let rules = AuthorizerOptions { authentication: true, ..AuthorizerOptions::default() };
     let authorizer = Authorizer::new(rules, shared.clone());
     let request = signed(RequestCode::GetMaxOffset, ("topic", "t"), "ann");
     assert_eq!(check(&authorizer, &request, HERE), Ok(()));
@@ -156,8 +157,11 @@ fn a_disabled_user_is_out_at_once() {
 #[test]
 fn who_waits_needs_the_right_when_the_answer_comes() {
     let shared = Arc::new(ArcSwap::from_pointee(acl_table()));
-    let rules =
-        AuthorizerRules { authentication: true, authorization: true, ..AuthorizerRules::default() };
+    let rules = AuthorizerOptions {
+        authentication: true,
+        authorization: true,
+        ..AuthorizerOptions::default()
+    };
     let authorizer = Authorizer::new(rules, shared.clone());
     let request = signed(RequestCode::QueryMessage, ("topic", "mine"), "root");
     assert!(
@@ -174,22 +178,25 @@ fn who_waits_needs_the_right_when_the_answer_comes() {
     change("ann", off());
     assert_eq!(authorizer.check_again(&before), Ok(()), "somebody else is disabled");
     change("root", off());
-    assert_eq!(authorizer.check_again(&before), Err(Refusal::Disabled("root".into())));
+    assert_eq!(authorizer.check_again(&before), Err(AuthError::Disabled("root".into())));
 
     shared.store(Arc::new(acl_table()));
     let before = let_in();
     let normal = Some("Normal".into());
     change("root", skua_protocol::body::UserInfo { user_type: normal, ..<_>::default() });
     assert!(
-        matches!(authorizer.check_again(&before), Err(Refusal::Unauthorized(_))),
+        matches!(authorizer.check_again(&before), Err(AuthError::Unauthorized(_))),
         "no rule for it"
     );
 }
 
 #[test]
 fn disabled_users_have_no_rights_on_records() {
-    let rules =
-        AuthorizerRules { authentication: true, authorization: true, ..AuthorizerRules::default() };
+    let rules = AuthorizerOptions {
+        authentication: true,
+        authorization: true,
+        ..AuthorizerOptions::default()
+    };
     let shared = Arc::new(ArcSwap::from_pointee(acl_table()));
     let authorizer = Authorizer::new(rules, shared.clone());
     assert_eq!(authorizer.check_publish(Some("ann"), HERE, "mine"), Ok(()));
@@ -201,7 +208,7 @@ fn disabled_users_have_no_rights_on_records() {
 
 #[test]
 fn acl_1_is_shut_until_its_files_are_read() {
-    let authorizer = authorizer(AuthorizerRules { plain: true, ..AuthorizerRules::default() });
+    let authorizer = authorizer(AuthorizerOptions { plain: true, ..AuthorizerOptions::default() });
     let request = signed(RequestCode::GetMaxOffset, ("topic", "t"), "ann");
     let refused = check(&authorizer, &request, HERE).expect_err("no file yet");
     assert!(refused.is_plain());
@@ -209,8 +216,8 @@ fn acl_1_is_shut_until_its_files_are_read() {
         refused.to_string(),
         "org.apache.rocketmq.acl.common.AclException: Check signature failed for accessKey=ann"
     );
-    let mut rules = plain::Rules::default();
-    rules.white.push(plain::Addresses::parse("192.0.2.*").expect("a range"));
+    let mut rules = plain::PlainAcl::default();
+    rules.white.push(plain::AddressPattern::parse("192.0.2.*").expect("a range"));
     authorizer.set_plain(rules);
     assert_eq!(check(&authorizer, &request, HERE), Ok(()));
 }
@@ -219,20 +226,21 @@ fn acl_1_is_shut_until_its_files_are_read() {
 fn a_proxy_has_the_rights_of_its_client_alone() {
     let account = Credentials::new("broker", "between1");
     let (authentication, authorization, brokers) = (true, true, Some(account.clone()));
-    let authorizer = authorizer(AuthorizerRules {
+    let authorizer = authorizer(AuthorizerOptions {
         authentication,
         authorization,
         brokers,
-        ..AuthorizerRules::default()
+        ..AuthorizerOptions::default()
     });
     let call = |topic: &'static str, user: &str, password: &str| {
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
         let signature = hmac::sign(&key, b"20231114T221320Z");
         let signature: String =
             signature.as_ref().iter().map(|byte| format!("{byte:02X}")).collect();
-        let fields = Fields::from_iter([("b", topic)]);
+        let fields = ExtFields::from_iter([("b", topic)]);
         let request = Command::raw_request(RequestCode::SendMessageV2, fields);
-        let caller = forwarded::Caller { user, text: "20231114T221320Z", signature: &signature };
+        let caller =
+            forwarded::GrpcCaller { user, text: "20231114T221320Z", signature: &signature };
         forwarded::mark_call(request, (HERE, 1).into(), Some(caller))
     };
     let sent_by = |account: &Credentials, mut request: Command| {
@@ -241,22 +249,23 @@ fn a_proxy_has_the_rights_of_its_client_alone() {
     };
     assert_eq!(sent_by(&account, call("mine", "ann", "annpass1")), Ok(()));
     let others = sent_by(&account, call("others", "ann", "annpass1"));
-    assert!(matches!(others, Err(Refusal::Unauthorized(_))), "{others:?}");
-    assert_eq!(sent_by(&account, call("mine", "ann", "guessed")), Err(Refusal::Signature));
+    assert!(matches!(others, Err(AuthError::Unauthorized(_))), "{others:?}");
+    assert_eq!(sent_by(&account, call("mine", "ann", "guessed")), Err(AuthError::Signature));
     let stranger = Credentials::new("broker", "guessed");
     let root = call("mine", "root", "rootpass");
-    assert_eq!(sent_by(&stranger, root.clone()), Err(Refusal::UnknownProxy));
-    assert_eq!(check(&authorizer, &root, HERE), Err(Refusal::UnknownProxy));
+    assert_eq!(sent_by(&stranger, root.clone()), Err(AuthError::UnknownProxy));
+    assert_eq!(check(&authorizer, &root, HERE), Err(AuthError::UnknownProxy));
 }
 
 #[test]
 fn refusals_are_counted_and_few_are_told() {
-    let denials = Denials::default();
-    let told =
-        |ms| (0..20).filter_map(|_| denials.count(Check::Authentication, Millis(ms))).count();
+    let denials = DenialCounts::default();
+    let told = |ms| {
+        (0..20).filter_map(|_| denials.count(AuthCheckKind::Authentication, Millis(ms))).count()
+    };
     assert_eq!(told(1000), 5);
     assert_eq!(told(1999), 0);
-    assert_eq!(denials.count(Check::Authorization, Millis(2000)), Some(35));
+    assert_eq!(denials.count(AuthCheckKind::Authorization, Millis(2000)), Some(35));
     assert_eq!(denials.authentication.load(Relaxed), 40);
     assert_eq!(denials.authorization.load(Relaxed), 1);
 }
@@ -286,7 +295,7 @@ fn hostile() -> impl Strategy<Value = Command> {
         .prop_map(|(code, mut fields, body, version)| {
             fields.sort();
             fields.dedup_by(|a, b| a.0 == b.0);
-            let fields = fields.into_iter().collect::<Fields>();
+            let fields = fields.into_iter().collect::<ExtFields>();
             let mut request = Command::raw_request(RequestCode::HeartBeat, fields).with_body(body);
             (request.code, request.version) = (code, version);
             request

@@ -3,23 +3,23 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use skua_protocol::right::Right;
+use skua_protocol::right::RequiredPermission;
 use skua_protocol::{Command, RequestCode};
 
-use super::{Authorizer, Refusal};
+use super::{AuthError, Authorizer};
 use crate::acl_table::{AclTable, UserStatus};
 use crate::sign::ACCESS_KEY;
 use crate::{access, plain};
 
 /// An accepted request, with the users and rules at that time.
-pub struct LetIn {
+pub struct AuthorizedRequest {
     request: Command,
     from: IpAddr,
     acl_table: Arc<AclTable>,
-    plain: Arc<plain::Rules>,
+    plain: Arc<plain::PlainAcl>,
 }
 
-impl LetIn {
+impl AuthorizedRequest {
     pub fn request(&self) -> &Command {
         &self.request
     }
@@ -28,17 +28,17 @@ impl LetIn {
 impl Authorizer {
     /// Keeps a request for [`check_again`](Self::check_again). `None` for sends, because they wait only for
     /// disks and slaves.
-    pub fn let_in(&self, request: &Command, from: IpAddr) -> Option<LetIn> {
+    pub fn let_in(&self, request: &Command, from: IpAddr) -> Option<AuthorizedRequest> {
         let right = RequestCode::from_i32(request.code).map(RequestCode::right);
-        if matches!(right, Some(Right::Send(_))) {
+        if matches!(right, Some(RequiredPermission::Send(_))) {
             return None;
         }
         let (acl_table, plain) = (self.acl_table.load_full(), self.plain.load_full());
-        Some(LetIn { request: request.clone(), from, acl_table, plain })
+        Some(AuthorizedRequest { request: request.clone(), from, acl_table, plain })
     }
 
     /// Returns an error if the sender has lost the right to the answer.
-    pub fn check_again(&self, before: &LetIn) -> Result<(), Refusal> {
+    pub fn check_again(&self, before: &AuthorizedRequest) -> Result<(), AuthError> {
         let (acl_table, plain) = (self.acl_table.load(), self.plain.load());
         if Arc::ptr_eq(&acl_table, &before.acl_table) && Arc::ptr_eq(&plain, &before.plain) {
             return Ok(());
@@ -50,7 +50,7 @@ impl Authorizer {
                 && acl_table.user(name).is_none_or(|user| user.status == UserStatus::Disable)
         };
         if let Some(name) = user.filter(is_gone) {
-            return Err(Refusal::Disabled(name.to_owned()));
+            return Err(AuthError::Disabled(name.to_owned()));
         }
         if self.rules.authorization_white.0.contains(&before.request.code) {
             return Ok(());

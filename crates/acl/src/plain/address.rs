@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Addresses {
+pub enum AddressPattern {
     Nobody,
     Everybody,
     Some(Vec<IpAddr>),
@@ -22,7 +22,7 @@ pub enum Addresses {
 #[error("`{0}` is no address, list or range of addresses")]
 pub struct AddressError(pub String);
 
-impl Addresses {
+impl AddressPattern {
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         let text = text.trim();
         let wrong = || AddressError(text.to_owned());
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     fn within(list: &str, ip: &str) -> bool {
-        let list = Addresses::parse(list).expect("a list");
+        let list = AddressPattern::parse(list).expect("a list");
         list.contain(ip.parse().expect("an address"))
     }
 
@@ -181,21 +181,21 @@ mod tests {
             "1.2.3.+4-5",
             "2001:db8::-1",
         ] {
-            assert!(Addresses::parse(text).is_err(), "{text}");
+            assert!(AddressPattern::parse(text).is_err(), "{text}");
         }
     }
 
     proptest! {
         #[test]
         fn no_text_panics(text in "[0-9a-f.:*{},-]{0,40}") {
-            let _ = Addresses::parse(&text);
+            let _ = AddressPattern::parse(&text);
         }
 
         #[test]
         fn ranges_agree_with_numbers(ip: u32, first: u8, last: u8) {
             let ip = std::net::Ipv4Addr::from_bits(ip);
             let [a, b, c, d] = ip.octets();
-            let list = Addresses::parse(&format!("{a}.{b}.{c}.{first}-{last}"));
+            let list = AddressPattern::parse(&format!("{a}.{b}.{c}.{first}-{last}"));
             if first > last {
                 prop_assert!(list.is_err());
             } else {

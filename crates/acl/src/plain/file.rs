@@ -2,19 +2,19 @@
 
 use skua_protocol::names::RETRY_PREFIX;
 
-use super::{Account, AddressError, Addresses, Permission, Rules};
+use super::{Account, AddressError, AddressPattern, Permission, PlainAcl};
 use crate::acl_table::{
-    AclTable, AclTableError, Decision, Entry, Policy, PolicyType, User, UserType,
+    AclTable, AclTableError, Decision, Policy, PolicyEntry, PolicyType, User, UserType,
 };
 use crate::resource::{Action, Resource, ResourceType};
-use crate::yaml::{self, Node, Value};
+use crate::yaml::{self, YamlNode, YamlValue};
 
 /// The longest accepted file. An account takes a few hundred bytes.
 pub const FILE_LEN_MAX: usize = 16 << 20;
 
 /// The reason why a file is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FileError {
+pub enum AclFileError {
     #[error("broken YAML: {0}")]
     Yaml(String),
     #[error("{len} bytes, the most is {FILE_LEN_MAX}")]
@@ -37,7 +37,7 @@ pub enum FileError {
 }
 
 /// The result of copying the accounts of ACL 1.0 into an ACL table.
-pub struct Migrated {
+pub struct AclMigration {
     pub acl_table: AclTable,
     pub users: usize,
 }
@@ -45,19 +45,19 @@ pub struct Migrated {
 /// The most nodes that anchors and aliases may add.
 const YAML_ALIAS_NODES_MAX: usize = 100_000;
 
-fn document(text: &str) -> Result<Node, String> {
+fn document(text: &str) -> Result<YamlNode, String> {
     yaml::parse(text, YAML_ALIAS_NODES_MAX).map_err(|mistake| mistake.to_string())
 }
 
-fn scalar(yaml: &Node, key: &str) -> Option<String> {
+fn scalar(yaml: &YamlNode, key: &str) -> Option<String> {
     yaml.get(key)?.text().map(str::to_owned)
 }
 
-fn list<'a>(yaml: &'a Node, key: &'static str) -> Result<&'a [Node], FileError> {
+fn list<'a>(yaml: &'a YamlNode, key: &'static str) -> Result<&'a [YamlNode], AclFileError> {
     match yaml.get(key).map(|node| &node.value) {
-        Some(Value::List(items)) => Ok(items),
-        Some(Value::Null) | None => Ok(&[]),
-        _ => Err(FileError::NotAList(key)),
+        Some(YamlValue::List(items)) => Ok(items),
+        Some(YamlValue::Null) | None => Ok(&[]),
+        _ => Err(AclFileError::NotAList(key)),
     }
 }
 
@@ -67,18 +67,18 @@ pub fn account(text: &str) -> Result<(Option<String>, Option<String>), String> {
     Ok((scalar(&yaml, "accessKey"), scalar(&yaml, "secretKey")))
 }
 
-impl Rules {
+impl PlainAcl {
     /// Adds the accounts of a file. Returns the access keys that an earlier file has already
     /// defined; their accounts do not change.
-    pub fn add(&mut self, text: &str) -> Result<Vec<String>, FileError> {
+    pub fn add(&mut self, text: &str) -> Result<Vec<String>, AclFileError> {
         if text.len() > FILE_LEN_MAX {
-            return Err(FileError::TooLong { len: text.len() });
+            return Err(AclFileError::TooLong { len: text.len() });
         }
-        let yaml = document(text).map_err(FileError::Yaml)?;
+        let yaml = document(text).map_err(AclFileError::Yaml)?;
         let mut white = Vec::new();
         for addresses in list(&yaml, "globalWhiteRemoteAddresses")? {
             let text = addresses.text().unwrap_or_default();
-            white.push(Addresses::parse(text).map_err(FileError::GlobalWhite)?);
+            white.push(AddressPattern::parse(text).map_err(AclFileError::GlobalWhite)?);
         }
         let accounts = list(&yaml, "accounts")?.iter().enumerate();
         let accounts: Result<Vec<_>, _> =
@@ -97,8 +97,8 @@ impl Rules {
 
     /// Copies the accounts into users with rules (Java: `AuthMigrator`). Accounts whose name a user
     /// already has are skipped.
-    pub fn migrate(&self, acl_table: &AclTable) -> Result<Migrated, AclTableError> {
-        let mut migrated = Migrated { acl_table: acl_table.clone(), users: 0 };
+    pub fn migrate(&self, acl_table: &AclTable) -> Result<AclMigration, AclTableError> {
+        let mut migrated = AclMigration { acl_table: acl_table.clone(), users: 0 };
         let mut accounts: Vec<_> = self.accounts.values().collect();
         accounts.sort_by(|a, b| a.access_key.cmp(&b.access_key));
         for account in accounts {
@@ -125,9 +125,9 @@ fn policies(account: &Account) -> Vec<Policy> {
             (false, true) => (vec![Action::Sub], Decision::Allow),
             (false, false) => (vec![Action::All], Decision::Deny),
         };
-        Entry { resource, actions, sources: Vec::new(), decision }
+        PolicyEntry { resource, actions, sources: Vec::new(), decision }
     };
-    let mut custom: Vec<Entry> = Vec::new();
+    let mut custom: Vec<PolicyEntry> = Vec::new();
     for (kind, named) in
         [(ResourceType::Topic, &account.topics), (ResourceType::Group, &account.groups)]
     {
@@ -140,28 +140,28 @@ fn policies(account: &Account) -> Vec<Policy> {
         entry(Resource::any(ResourceType::Group), account.default_group),
     ];
     let policy =
-        |kind, entries: Vec<Entry>| (!entries.is_empty()).then_some(Policy { kind, entries });
+        |kind, entries: Vec<PolicyEntry>| (!entries.is_empty()).then_some(Policy { kind, entries });
     [policy(PolicyType::Custom, custom), policy(PolicyType::Default, default)]
         .into_iter()
         .flatten()
         .collect()
 }
 
-fn read_account(number: usize, yaml: &Node) -> Result<Account, FileError> {
+fn read_account(number: usize, yaml: &YamlNode) -> Result<Account, AclFileError> {
     let text = |key: &str| scalar(yaml, key);
     let long_enough = |text: &String| text.chars().count() > 6;
     let (Some(access_key), Some(secret)) =
         (text("accessKey").filter(long_enough), text("secretKey").filter(long_enough))
     else {
-        return Err(FileError::Keys { number });
+        return Err(AclFileError::Keys { number });
     };
     if crate::is_placeholder(&secret) {
-        return Err(FileError::Placeholder { number });
+        return Err(AclFileError::Placeholder { number });
     }
     let mut account = Account::new(&access_key, &secret);
     let key = || access_key.clone();
-    account.white = Addresses::parse(&text("whiteRemoteAddress").unwrap_or_default())
-        .map_err(|source| FileError::White { access_key: key(), source })?;
+    account.white = AddressPattern::parse(&text("whiteRemoteAddress").unwrap_or_default())
+        .map_err(|source| AclFileError::White { access_key: key(), source })?;
     // Java reads YAML 1.1, and then converts the value to a boolean.
     let is_true =
         |text: String| ["true", "yes", "on", "y", "t", "1"].contains(&&*text.to_lowercase());
@@ -176,7 +176,7 @@ fn read_account(number: usize, yaml: &Node) -> Result<Account, FileError> {
             let parts: Vec<_> = value.split('=').filter(|part| !part.is_empty()).collect();
             let [resource, permission] = parts[..] else {
                 let value = value.to_owned();
-                return Err(FileError::Permission { access_key: key(), key: name, value });
+                return Err(AclFileError::Permission { access_key: key(), key: name, value });
             };
             let (table, resource) = match resource.trim().strip_prefix(RETRY_PREFIX) {
                 _ if are_groups => (&mut account.groups, resource.trim()),

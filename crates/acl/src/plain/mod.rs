@@ -10,15 +10,15 @@ use std::net::IpAddr;
 
 use skua_protocol::body::HeartbeatData;
 use skua_protocol::names::{RETRY_PREFIX, TRACE_TOPIC};
-use skua_protocol::right::{Body, Right};
+use skua_protocol::right::{BodyResources, RequiredPermission};
 use skua_protocol::{Command, RequestCode};
 
-use crate::access::{self, Access, Unreadable};
+use crate::access::{self, ResourceAccess, UnparsableRequest};
 use crate::resource::{Action, ResourceType};
-use crate::sign::{ACCESS_KEY, Signed, SigningKey};
+use crate::sign::{ACCESS_KEY, SignatureCoverage, SigningKey};
 
-pub use address::{AddressError, Addresses};
-pub use file::{FileError, Migrated};
+pub use address::{AddressError, AddressPattern};
+pub use file::{AclFileError, AclMigration};
 
 /// The rights of an account on a topic or group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct Account {
     secret: String,
     key: SigningKey,
     /// Requests from these addresses need no signature.
-    pub white: Addresses,
+    pub white: AddressPattern,
     pub admin: bool,
     pub default_topic: Permission,
     pub default_group: Permission,
@@ -61,24 +61,24 @@ pub struct Account {
 }
 
 /// The sender of a request.
-pub enum Sender<'a> {
+pub enum RequestSender<'a> {
     /// Anyone at an address that has all rights.
     White,
     /// An account and what its signature covers. `None` if its address needs no signature.
-    Account(&'a Account, Option<Signed>),
+    Account(&'a Account, Option<SignatureCoverage>),
 }
 
 /// All accounts of all files.
 #[derive(Clone, Default)]
-pub struct Rules {
+pub struct PlainAcl {
     pub accounts: HashMap<String, Account>,
     /// These addresses have all rights.
-    pub white: Vec<Addresses>,
+    pub white: Vec<AddressPattern>,
 }
 
 /// The reason why a request is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum PlainAclError {
     #[error("No accessKey is configured")]
     NoAccessKey,
     /// Unknown accounts get the same answer, so that nobody can find out their names.
@@ -89,49 +89,56 @@ pub enum Refused {
     #[error("No default permission for {kind}:{name}")]
     NoPermission { kind: &'static str, name: String },
     #[error(transparent)]
-    Unreadable(#[from] Unreadable),
+    Unreadable(#[from] UnparsableRequest),
 }
 
 /// The right that a request needs. Java lists five requests for administrators, and does not know
 /// pops.
 #[derive(PartialEq, Eq)]
-enum Needs {
+enum PlainAclRequirement {
     Administrator,
     /// Rights on the topics and groups of the request.
     Permission,
     Nothing,
 }
 
-fn needs(right: Right) -> Needs {
+fn needs(right: RequiredPermission) -> PlainAclRequirement {
     use Action::{Create, Delete, Pub, Sub, Update};
     let of_actions = |actions: &[Action]| match actions {
-        _ if actions.iter().any(|action| matches!(action, Pub | Sub)) => Needs::Permission,
-        _ if actions.iter().any(|action| matches!(action, Create | Update | Delete)) => {
-            Needs::Administrator
+        _ if actions.iter().any(|action| matches!(action, Pub | Sub)) => {
+            PlainAclRequirement::Permission
         }
-        _ => Needs::Nothing,
+        _ if actions.iter().any(|action| matches!(action, Create | Update | Delete)) => {
+            PlainAclRequirement::Administrator
+        }
+        _ => PlainAclRequirement::Nothing,
     };
     match right {
-        Right::Known | Right::Route(_) => Needs::Nothing,
-        Right::Users(_) => Needs::Administrator,
-        Right::Cluster(actions) | Right::On(actions, _) => of_actions(actions),
-        // Java: every known account may query offsets.
-        Right::Consume(actions) if actions.contains(&Action::Get) => Needs::Nothing,
-        Right::Send(_) | Right::Reply(_) | Right::Consume(_) | Right::Acknowledge => {
-            Needs::Permission
+        RequiredPermission::Known | RequiredPermission::Route(_) => PlainAclRequirement::Nothing,
+        RequiredPermission::Users(_) => PlainAclRequirement::Administrator,
+        RequiredPermission::Cluster(actions) | RequiredPermission::On(actions, _) => {
+            of_actions(actions)
         }
-        Right::Body(body) => match body {
-            Body::Heartbeat
-            | Body::Assignment
-            | Body::QueueLocks
-            | Body::Acknowledgements
-            | Body::LiteSubscriptions => Needs::Permission,
-            Body::Topics
-            | Body::OneGroup
-            | Body::Groups
-            | Body::DeletedTopics
-            | Body::DeletedGroups
-            | Body::RequestMode => Needs::Administrator,
+        // Java: every known account may query offsets.
+        RequiredPermission::Consume(actions) if actions.contains(&Action::Get) => {
+            PlainAclRequirement::Nothing
+        }
+        RequiredPermission::Send(_)
+        | RequiredPermission::Reply(_)
+        | RequiredPermission::Consume(_)
+        | RequiredPermission::Acknowledge => PlainAclRequirement::Permission,
+        RequiredPermission::Body(body) => match body {
+            BodyResources::Heartbeat
+            | BodyResources::Assignment
+            | BodyResources::QueueLocks
+            | BodyResources::Acknowledgements
+            | BodyResources::LiteSubscriptions => PlainAclRequirement::Permission,
+            BodyResources::Topics
+            | BodyResources::OneGroup
+            | BodyResources::Groups
+            | BodyResources::DeletedTopics
+            | BodyResources::DeletedGroups
+            | BodyResources::RequestMode => PlainAclRequirement::Administrator,
         },
     }
 }
@@ -142,7 +149,7 @@ impl Account {
             access_key: access_key.to_owned(),
             secret: secret.to_owned(),
             key: SigningKey::new(secret),
-            white: Addresses::Nobody,
+            white: AddressPattern::Nobody,
             admin: false,
             default_topic: Permission::DENY,
             default_group: Permission::DENY,
@@ -155,7 +162,7 @@ impl Account {
         &self.key
     }
 
-    fn permits(&self, access: &Access) -> bool {
+    fn permits(&self, access: &ResourceAccess) -> bool {
         let is_group = access.kind == ResourceType::Group;
         let publish = access.actions.contains(&Action::Pub);
         let (own, default) = if is_group {
@@ -175,7 +182,7 @@ impl Account {
     }
 }
 
-impl Rules {
+impl PlainAcl {
     /// Returns true if another account is an administrator.
     pub(crate) fn has_other_administrator(&self, name: &str) -> bool {
         self.accounts.values().any(|account| account.admin && account.access_key != name)
@@ -186,20 +193,24 @@ impl Rules {
         self.white.iter().any(|addresses| addresses.contain(from))
     }
 
-    pub fn identify(&self, request: &Command, from: IpAddr) -> Result<Sender<'_>, Refused> {
+    pub fn identify(
+        &self,
+        request: &Command,
+        from: IpAddr,
+    ) -> Result<RequestSender<'_>, PlainAclError> {
         if self.is_white(from) {
-            return Ok(Sender::White);
+            return Ok(RequestSender::White);
         }
-        let access_key = request.fields.get(ACCESS_KEY).ok_or(Refused::NoAccessKey)?;
+        let access_key = request.fields.get(ACCESS_KEY).ok_or(PlainAclError::NoAccessKey)?;
         let Some(account) = self.accounts.get(access_key) else {
-            return Err(Refused::Signature(access_key.to_owned()));
+            return Err(PlainAclError::Signature(access_key.to_owned()));
         };
         if account.white.contain(from) {
-            return Ok(Sender::Account(account, None));
+            return Ok(RequestSender::Account(account, None));
         }
         match account.key.verify_either(request) {
-            Some(signed) => Ok(Sender::Account(account, Some(signed))),
-            None => Err(Refused::Signature(access_key.to_owned())),
+            Some(signed) => Ok(RequestSender::Account(account, Some(signed))),
+            None => Err(PlainAclError::Signature(access_key.to_owned())),
         }
     }
 
@@ -207,14 +218,14 @@ impl Rules {
     pub(crate) fn allow(
         &self,
         access_key: Option<&str>,
-        wanted: &[Access],
+        wanted: &[ResourceAccess],
         from: IpAddr,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), PlainAclError> {
         if self.is_white(from) {
             return Ok(());
         }
         let account = access_key.and_then(|access_key| self.accounts.get(access_key));
-        let account = account.ok_or(Refused::NoAccessKey)?;
+        let account = account.ok_or(PlainAclError::NoAccessKey)?;
         if account.white.contain(from) { Ok(()) } else { account.allow(wanted) }
     }
 
@@ -231,9 +242,9 @@ impl Rules {
         request: &Command,
         from: IpAddr,
         cluster: &str,
-    ) -> Result<Sender<'_>, Refused> {
+    ) -> Result<RequestSender<'_>, PlainAclError> {
         let sender = self.identify(request, from)?;
-        if let Sender::Account(account, Some(_)) = &sender {
+        if let RequestSender::Account(account, Some(_)) = &sender {
             account.may(request, cluster)?;
         }
         Ok(sender)
@@ -242,21 +253,21 @@ impl Rules {
 
 impl Account {
     /// Checks the account's rights for a request that it has signed.
-    fn may(&self, request: &Command, cluster: &str) -> Result<(), Refused> {
+    fn may(&self, request: &Command, cluster: &str) -> Result<(), PlainAclError> {
         let Some(code) = RequestCode::from_i32(request.code) else { return Ok(()) };
         match needs(code.right()) {
-            Needs::Nothing => return Ok(()),
-            Needs::Administrator if self.admin => return Ok(()),
-            Needs::Administrator => {
+            PlainAclRequirement::Nothing => return Ok(()),
+            PlainAclRequirement::Administrator if self.admin => return Ok(()),
+            PlainAclRequirement::Administrator => {
                 let access_key = self.access_key.clone();
-                return Err(Refused::NotAdmin { code: request.code, access_key });
+                return Err(PlainAclError::NotAdmin { code: request.code, access_key });
             }
-            Needs::Permission => {}
+            PlainAclRequirement::Permission => {}
         }
         self.allow(&wanted(code, request, cluster)?)
     }
 
-    fn allow(&self, wanted: &[Access]) -> Result<(), Refused> {
+    fn allow(&self, wanted: &[ResourceAccess]) -> Result<(), PlainAclError> {
         if self.admin && self.topics.is_empty() && self.groups.is_empty() {
             return Ok(());
         }
@@ -267,7 +278,7 @@ impl Account {
             }
             if !self.permits(access) {
                 let kind = if is_group { "group" } else { "topic" };
-                return Err(Refused::NoPermission { kind, name: access.name.clone() });
+                return Err(PlainAclError::NoPermission { kind, name: access.name.clone() });
             }
         }
         Ok(())
@@ -275,22 +286,27 @@ impl Account {
 }
 
 /// The rights that users and rules ask for, and two more that RocketMQ 4 asks for.
-fn wanted(code: RequestCode, request: &Command, cluster: &str) -> Result<Vec<Access>, Unreadable> {
+fn wanted(
+    code: RequestCode,
+    request: &Command,
+    cluster: &str,
+) -> Result<Vec<ResourceAccess>, UnparsableRequest> {
     let mut wanted = access::accesses(request, cluster)?;
     let is_retry = |topic: &str| topic.starts_with(RETRY_PREFIX);
     match code {
         // Java: a sender to a retry topic needs the right to consume as its producer group.
         RequestCode::SendMessageV2 if request.fields.get("b").is_some_and(is_retry) => {
             let group = request.fields.get("a");
-            wanted.extend(group.map(|group| Access::own_group(group, &[Action::Sub])));
+            wanted.extend(group.map(|group| ResourceAccess::own_group(group, &[Action::Sub])));
         }
         // Java: a subscription to a retry topic needs the right on the group of that topic.
         RequestCode::HeartBeat => {
-            let heartbeat = HeartbeatData::decode(&request.body).map_err(|_| Unreadable::Body)?;
+            let heartbeat =
+                HeartbeatData::decode(&request.body).map_err(|_| UnparsableRequest::Body)?;
             for consumer in &heartbeat.consumer_data_set {
                 let topics = consumer.subscription_data_set.iter().map(|of| of.topic.as_str());
                 let groups = topics.filter_map(|topic| topic.strip_prefix(RETRY_PREFIX));
-                wanted.extend(groups.map(|group| Access::own_group(group, &[Action::Sub])));
+                wanted.extend(groups.map(|group| ResourceAccess::own_group(group, &[Action::Sub])));
             }
         }
         _ => {}

@@ -1,4 +1,4 @@
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 
 use super::*;
 use crate::acl_table::AclTable;
@@ -38,14 +38,14 @@ accounts:
     admin: true
 "#;
 
-fn rules() -> Rules {
-    let mut rules = Rules::default();
+fn rules() -> PlainAcl {
+    let mut rules = PlainAcl::default();
     assert_eq!(rules.add(FILE).expect("4.9's own file"), Vec::<String>::new());
     rules
 }
 
 fn request(code: RequestCode, fields: &[(&'static str, &'static str)], key: &str) -> Command {
-    let mut request = Command::raw_request(code, fields.iter().copied().collect::<Fields>());
+    let mut request = Command::raw_request(code, fields.iter().copied().collect::<ExtFields>());
     Credentials::new(key, "12345678").sign(&mut request);
     request
 }
@@ -87,7 +87,7 @@ fn accounts_may_what_their_lists_say() {
 #[test]
 fn lite_topics_and_replies_are_looked_up_too() {
     let ask = |code, fields: &[(&'static str, &'static str)], body: &'static str| {
-        let mut request = Command::raw_request(code, fields.iter().copied().collect::<Fields>());
+        let mut request = Command::raw_request(code, fields.iter().copied().collect::<ExtFields>());
         request = request.with_body(body);
         Credentials::new("RocketMQ", "12345678").sign(&mut request);
         check(&request, ABROAD)
@@ -105,12 +105,12 @@ fn lite_topics_and_replies_are_looked_up_too() {
 #[test]
 fn who_is_not_known_or_signs_wrongly_is_refused() {
     let mut unsigned = request(RequestCode::HeartBeat, &[], "RocketMQ");
-    unsigned.fields = Fields::new();
+    unsigned.fields = ExtFields::new();
     assert_eq!(check(&unsigned, ABROAD).expect_err("nobody"), "No accessKey is configured");
     let unknown = request(RequestCode::HeartBeat, &[], "unknown1");
     let told = check(&unknown, ABROAD).expect_err("unknown");
     assert_eq!(told, "Check signature failed for accessKey=unknown1");
-    let mut forged = Command::raw_request(RequestCode::GetMaxOffset, Fields::new());
+    let mut forged = Command::raw_request(RequestCode::GetMaxOffset, ExtFields::new());
     Credentials::new("rocketmq2", "87654321").sign(&mut forged);
     assert_eq!(
         check(&forged, ABROAD).expect_err("another secret"),
@@ -174,7 +174,7 @@ fn accounts_become_users_with_the_same_rights() {
     let acl_table = migrated.acl_table;
     assert_eq!(acl_table.user("rocketmq2").expect("an admin").kind, UserTypeOf::Super);
     let may = |kind, name: &str, actions: &'static [Action]| {
-        let access = Access { kind, name: name.to_owned(), actions };
+        let access = ResourceAccess { kind, name: name.to_owned(), actions };
         acl_table.authorize("RocketMQ", &access, ABROAD.parse().expect("an address")).is_ok()
     };
     assert!(may(ResourceType::Topic, "topicB", &[Action::Pub]));

@@ -7,7 +7,7 @@ use crate::counting::{Counting, peak_of};
 use bytes::BytesMut;
 use skua_acl::{ACCESS_KEY, Credentials, SIGNATURE_FIELD};
 use skua_protocol::command::HeaderCodec;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode, frame};
 use skua_seeds::Random;
 use targets::{HERE, USERS, check};
@@ -97,8 +97,9 @@ const TOKENS: &[&str] = &[
 
 fn send(user: &str, secret: &str, topic: &'static str, codec: HeaderCodec) -> Command {
     let fields = [("a", "g"), ("b", topic), ("c", "TBW102"), ("d", "4"), ("e", "0"), ("i", "k1v")];
-    let mut request = Command::raw_request(RequestCode::SendMessageV2, Fields::from_iter(fields))
-        .with_body(&b"hello"[..]);
+    let mut request =
+        Command::raw_request(RequestCode::SendMessageV2, ExtFields::from_iter(fields))
+            .with_body(&b"hello"[..]);
     request.codec = codec;
     Credentials::new(user, secret).sign(&mut request);
     request
@@ -175,7 +176,7 @@ fn files_that_grow_by_themselves_are_refused() {
     let nested = "&a [".repeat(30) + &"x, ".repeat(50_000) + &"]".repeat(30);
     for text in [deep, tables, lists, laughs, nested] {
         let refused = || {
-            let mut rules = skua_acl::plain::Rules::default();
+            let mut rules = skua_acl::plain::PlainAcl::default();
             let error = rules.add(&text).expect_err("refused").to_string();
             assert!(error.contains("broken YAML") && error.len() < 300, "{error}");
         };

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use skua_acl::binding::{BINDING_FIELD, Unbound};
+use skua_acl::binding::{BINDING_FIELD, BindingError};
 use skua_acl::{
-    ACCESS_KEY, AclTable, Arrival, Authorizer, AuthorizerRules, Credentials, Refusal,
+    ACCESS_KEY, AclTable, AuthError, Authorizer, AuthorizerOptions, Credentials, RequestOrigin,
     SIGNATURE_FIELD, Signer, User, UserType, forwarded,
 };
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, Millis, RequestCode};
 
 const NOW: Millis = Millis(1_700_000_000_000);
@@ -30,17 +30,17 @@ fn inner() -> Credentials {
     Credentials::new("inner", "inner-pw")
 }
 
-fn rules() -> AuthorizerRules {
-    AuthorizerRules {
+fn rules() -> AuthorizerOptions {
+    AuthorizerOptions {
         cluster: "C".into(),
         authentication: true,
         authorization: true,
         brokers: Some(inner()),
-        ..AuthorizerRules::default()
+        ..AuthorizerOptions::default()
     }
 }
 
-fn authorizer(rules: AuthorizerRules) -> Authorizer {
+fn authorizer(rules: AuthorizerOptions) -> Authorizer {
     let acl_table = AclTable::default()
         .with_user(User::new("admin", "admin-pw", UserType::Super))
         .with_user(User::new("inner", "inner-pw", UserType::Super))
@@ -49,7 +49,7 @@ fn authorizer(rules: AuthorizerRules) -> Authorizer {
 }
 
 fn request(code: RequestCode) -> Command {
-    Command::raw_request(code, Fields::from_iter([("topic", "t"), ("queueId", "0")]))
+    Command::raw_request(code, ExtFields::from_iter([("topic", "t"), ("queueId", "0")]))
 }
 
 fn signed_for(code: RequestCode, who: &Credentials, to: SocketAddr) -> Command {
@@ -59,8 +59,9 @@ fn signed_for(code: RequestCode, who: &Credentials, to: SocketAddr) -> Command {
 }
 
 /// The decision of the server at [`here`] at the time `now`.
-fn say(authorizer: &Authorizer, request: &Command, now: Millis) -> Result<Signer, Refusal> {
-    let arrival = Arrival { from: addr("192.0.2.9:4000"), to: here(), now, is_from_replica: false };
+fn say(authorizer: &Authorizer, request: &Command, now: Millis) -> Result<Signer, AuthError> {
+    let arrival =
+        RequestOrigin { from: addr("192.0.2.9:4000"), to: here(), now, is_from_replica: false };
     authorizer.admit(&mut request.clone(), arrival).map(|visitor| visitor.signer)
 }
 
@@ -71,12 +72,12 @@ fn a_bound_signature_counts_once_at_one_place() {
     assert_eq!(say(&authorizer, &good, NOW), Ok(Signer::Administrator));
 
     let elsewhere = signed_for(RequestCode::GetMinOffset, &admin(), addr("198.51.100.7:10911"));
-    let refused = Refusal::Unbound(Unbound::Elsewhere(addr("198.51.100.7:10911")));
+    let refused = AuthError::Unbound(BindingError::Elsewhere(addr("198.51.100.7:10911")));
     assert_eq!(say(&authorizer, &elsewhere, NOW), Err(refused));
-    let later = Refusal::Unbound(Unbound::OtherTime(600_000));
+    let later = AuthError::Unbound(BindingError::OtherTime(600_000));
     assert_eq!(say(&authorizer, &good, NOW.plus(600_000)), Err(later));
     let other = Command { code: RequestCode::AuthListUser as i32, ..good };
-    assert_eq!(say(&authorizer, &other, NOW), Err(Refusal::Unbound(Unbound::OtherRequest)));
+    assert_eq!(say(&authorizer, &other, NOW), Err(AuthError::Unbound(BindingError::OtherRequest)));
 }
 
 #[test]
@@ -97,11 +98,11 @@ fn nobody_takes_the_binding_away() {
             rest = after;
         }
         let refused = say(&authorizer, &moved, NOW);
-        assert_eq!(refused, Err(Refusal::Unbound(Unbound::OtherRequest)), "{names:?}");
+        assert_eq!(refused, Err(AuthError::Unbound(BindingError::OtherRequest)), "{names:?}");
     }
     let mut without = good;
     while without.fields.remove(BINDING_FIELD).is_some() {}
-    assert_eq!(say(&authorizer, &without, NOW), Err(Refusal::Signature));
+    assert_eq!(say(&authorizer, &without, NOW), Err(AuthError::Signature));
 }
 
 #[test]
@@ -109,7 +110,7 @@ fn a_server_may_be_reached_at_other_addresses() {
     let outside = addr("203.0.113.5:30911");
     let request = signed_for(RequestCode::GetMinOffset, &admin(), outside);
     assert!(say(&authorizer(rules()), &request, NOW).is_err());
-    let known = AuthorizerRules { addresses: vec![outside], ..rules() };
+    let known = AuthorizerOptions { addresses: vec![outside], ..rules() };
     assert!(say(&authorizer(known), &request, NOW).is_ok());
     // Port forwarding can lead from the operator's machine into this container.
     for (to, is_here) in [("127.0.0.1:10911", true), ("127.0.0.1:10912", false)] {
@@ -128,10 +129,10 @@ fn the_brokers_account_may_do_what_brokers_do() {
         inner().sign(&mut request);
         match say(&authorizer, &request, NOW) {
             Ok(_) => allowed.push(code),
-            Err(Refusal::NotOfBrokers { user, .. }) => assert_eq!(user, "inner"),
+            Err(AuthError::NotOfBrokers { user, .. }) => assert_eq!(user, "inner"),
             // The test cannot read the names in this body.
-            Err(Refusal::Unreadable(_)) => {}
-            Err(Refusal::NotBound(_)) if code == RequestCode::ReadLog => {}
+            Err(AuthError::Unreadable(_)) => {}
+            Err(AuthError::NotBound(_)) if code == RequestCode::ReadLog => {}
             Err(other) => panic!("{}: {other}", code.name()),
         }
     }
@@ -143,7 +144,7 @@ fn the_brokers_account_may_do_what_brokers_do() {
         assert!(administers.iter().all(|word| !name.contains(word)), "{name}");
     }
     // If this account is the only administrator, it keeps all rights.
-    let shared = AuthorizerRules { brokers_administer: true, ..rules() };
+    let shared = AuthorizerOptions { brokers_administer: true, ..rules() };
     let mut request = request(RequestCode::AuthListUser);
     inner().sign(&mut request);
     assert_eq!(say(&self::authorizer(shared), &request, NOW), Ok(Signer::Administrator));
@@ -152,7 +153,7 @@ fn the_brokers_account_may_do_what_brokers_do() {
 #[test]
 fn a_server_may_insist_on_bindings_of_those_who_may_much() {
     let authorizer =
-        authorizer(AuthorizerRules { bound_only: true, authorization: false, ..rules() });
+        authorizer(AuthorizerOptions { bound_only: true, authorization: false, ..rules() });
     for (who, is_let_in) in
         [(admin(), false), (inner(), false), (Credentials::new("ann", "ann-pw"), true)]
     {
@@ -172,7 +173,7 @@ fn only_brokers_say_for_whom_they_send() {
     let arrive = |request: &Command, to| {
         let mut request = request.clone();
         let arrival =
-            Arrival { from: addr("192.0.2.9:4000"), to, now: NOW, is_from_replica: false };
+            RequestOrigin { from: addr("192.0.2.9:4000"), to, now: NOW, is_from_replica: false };
         authorizer.admit(&mut request, arrival).expect("the client's own rights");
         assert!(forwarded::is_forwarded(&request), "it is not sent on again");
         forwarded::client(&request)
@@ -196,12 +197,12 @@ fn only_brokers_say_for_whom_they_send() {
 
 #[test]
 fn without_an_account_of_brokers_only_a_replica_brings_a_request_for_another_broker() {
-    let authorizer = authorizer(AuthorizerRules { brokers: None, ..rules() });
+    let authorizer = authorizer(AuthorizerOptions { brokers: None, ..rules() });
     let for_other = signed_for(RequestCode::GetMinOffset, &admin(), addr("192.0.2.2:10911"));
     let claimed = forwarded::mark(for_other, addr("10.1.2.3:5555"));
     for is_from_replica in [false, true] {
         let arrival =
-            Arrival { from: addr("192.0.2.9:4000"), to: here(), now: NOW, is_from_replica };
+            RequestOrigin { from: addr("192.0.2.9:4000"), to: here(), now: NOW, is_from_replica };
         assert_eq!(authorizer.admit(&mut claimed.clone(), arrival).is_ok(), is_from_replica);
     }
 }
@@ -216,5 +217,5 @@ fn only_brokers_and_administrators_read_the_log_and_only_with_a_bound_signature(
     let mut stolen = request(RequestCode::GetMinOffset);
     inner().sign(&mut stolen);
     stolen.code = RequestCode::ReadLog as i32;
-    assert_eq!(say(&authorizer, &stolen, NOW), Err(Refusal::NotBound("inner".into())));
+    assert_eq!(say(&authorizer, &stolen, NOW), Err(AuthError::NotBound("inner".into())));
 }

@@ -27,7 +27,7 @@ use skua_protocol::request::{
     GetBrokerClusterInfo, GetBrokerConfig, GetBrokerRuntimeInfo, GetKnownBrokers, GetKvConfig,
     GetRouteInfoByTopic, Request,
 };
-use skua_protocol::request_code::Server;
+use skua_protocol::request_code::ServerKind;
 use skua_protocol::{Command, RequestCode, json};
 use skua_remoting::{Client, ClientOptions};
 
@@ -79,7 +79,7 @@ pub(crate) const ROCKETMQ_4_VERSIONS: std::ops::Range<i32> = 212..412;
 /// so that callers need not wait, and do not take the server for dead.
 fn is_new_to_name_servers(code: RequestCode) -> bool {
     const LAST_OF_VERSION_4: i32 = RequestCode::AddWritePermOfBroker as i32;
-    code.server() == Server::NameServer
+    code.server() == ServerKind::NameServer
         && (code == RequestCode::RegisterTopicInNamesrv || code as i32 > LAST_OF_VERSION_4)
 }
 
@@ -241,7 +241,7 @@ impl Cluster {
             return Ok(Answer { addr: addr.to_owned(), request: code, command });
         }
         let command = if is_new_to_name_servers(code) && self.is_version_4(addr, timeout).await? {
-            let remark = Server::NameServer.refusal_of(request.code);
+            let remark = ServerKind::NameServer.refusal_of(request.code);
             Command::error(ResponseCode::RequestCodeNotSupported, remark)
         } else {
             self.send(addr, request, timeout).await?
@@ -277,7 +277,7 @@ impl Cluster {
             };
             Failure::Call { addr: addr.to_owned(), cause }
         })?;
-        if server == Some(Server::NameServer) {
+        if server == Some(ServerKind::NameServer) {
             self.versions.borrow_mut().insert(addr.to_owned(), command.version);
         }
         Ok(command)

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use serde::Serialize;
 use serde_json::{Map, Value};
-use skua_protocol::request_code::Effect;
+use skua_protocol::request_code::RequestEffect;
 use skua_protocol::{Command, RequestCode};
 
 /// The requests that were recorded, in their order.
@@ -39,7 +39,7 @@ impl Rehearsal {
     /// Records `request` and returns true, or returns false if the request only reads.
     pub(crate) fn records(&self, addr: &str, request: &Command) -> bool {
         let Some(code) = RequestCode::from_i32(request.code) else { return false };
-        if code.effect() == Effect::Reads {
+        if code.effect() == RequestEffect::Reads {
             return false;
         }
         let fields = request

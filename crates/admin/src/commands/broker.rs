@@ -6,7 +6,7 @@ use std::fmt;
 use serde::Serialize;
 use serde_json::json;
 use skua_config::properties;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::request::{AddBroker, RemoveBroker, SwitchTimerEngine, UpdateBrokerConfig};
 use skua_protocol::{Command, RequestCode};
 
@@ -216,7 +216,7 @@ async fn update_config(context: &Context<'_>) -> Result<(), Failure> {
     let sentence = |addr: &str| format!("update broker config success, {addr}");
     context.change(addrs, OnRefusal::GoOn, &UpdateBrokerConfig {}, body, sentence).await?;
     context.finish()?;
-    context.warn_of_update(skua_config::Role::Broker, context.required("k")?);
+    context.warn_of_update(skua_config::ServerRole::Broker, context.required("k")?);
     Ok(())
 }
 
@@ -230,7 +230,7 @@ async fn clean(context: &Context<'_>, code: RequestCode) -> Result<(), Failure> 
         brokers.flat_map(|broker| broker.broker_addrs.values().cloned()).collect()
     };
     for addr in addrs {
-        let request = Command::raw_request(code, Fields::new());
+        let request = Command::raw_request(code, ExtFields::new());
         context.cluster.call(&addr, request).await?.accepted(Role::Broker)?;
     }
     context.print(&Done::new("success"))
@@ -239,7 +239,7 @@ async fn clean(context: &Context<'_>, code: RequestCode) -> Result<(), Failure> 
 async fn reset_master_flush_offset(context: &Context<'_>) -> Result<(), Failure> {
     let addr = context.required("b")?;
     let offset = context.number::<i64>("o")?.unwrap_or_default();
-    let mut fields = Fields::new();
+    let mut fields = ExtFields::new();
     fields.push("masterFlushOffset", offset.to_string());
     let request = Command::raw_request(RequestCode::ResetMasterFlushOffset, fields);
     context.cluster.call(addr, request).await?.accepted(Role::Broker)?;

@@ -100,7 +100,7 @@ async fn update_config(context: &Context<'_>) -> Result<(), Failure> {
     for addr in servers {
         context.cluster.namesrv_at(addr, &UpdateNamesrvConfig {}, body.clone()).await?;
     }
-    context.warn_of_update(skua_config::Role::NameServer, key);
+    context.warn_of_update(skua_config::ServerRole::NameServer, key);
     let servers = servers.join(", ");
     let sentence = format!("update name server config success![{servers}]\n{key} : {value}");
     context.print(&Done::new(sentence).with("key", key).with("value", value))

@@ -11,7 +11,7 @@ use skua_protocol::request::{HandOver, HandOverResponse, RaftControl};
 
 use super::lists::{paged, search};
 use super::{Asked, changed_meanwhile};
-use crate::changes::{self, Change};
+use crate::changes::{self, AuditEntry};
 use crate::client::{self, Cluster, route};
 use crate::failure::{Failure, Role};
 use crate::raft;
@@ -112,10 +112,10 @@ pub(crate) async fn changes(cluster: &Cluster, asked: &Asked) -> Result<Value, F
     }
     all.sort_by_key(|(_, change)| std::cmp::Reverse(change.time));
     let fits = search(&asked.search);
-    let mut rows: Vec<(Change, Vec<&String>)> = Vec::new();
+    let mut rows: Vec<(AuditEntry, Vec<&String>)> = Vec::new();
     let mut row_of = HashMap::<String, usize>::new();
     for (addr, change) in all {
-        let Change { user, action, target, old, new, .. } = &change;
+        let AuditEntry { user, action, target, old, new, .. } = &change;
         let text = format!("{user}\n{action}\n{target}\n{old}\n{new}");
         match row_of.get(&text).map(|at| &mut rows[*at]) {
             Some((same, at))

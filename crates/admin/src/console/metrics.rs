@@ -65,7 +65,7 @@ pub(crate) struct Group {
     #[serde(skip)]
     pub finding: Option<(Level, &'static Kind)>,
     #[serde(skip)]
-    pub recent: Option<skua_protocol::body::Recent>,
+    pub recent: Option<skua_protocol::body::LastMinuteCounts>,
     #[serde(skip)]
     pub unread: Vec<crate::survey::Unread>,
     /// Each stuck queue with the name of its broker.

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skua_protocol::Millis;
 use skua_protocol::body::{
-    ConsumeQueueEntries, Page, ParentTopicInfo, TopicConfig, TopicOffset, TopicSums,
+    ConsumeQueueEntries, ParentTopicInfo, SummaryPage, TopicConfig, TopicOffset, TopicSummary,
 };
 use skua_protocol::names::{
     self, CHECK_MAX_TIME_TOPIC, DLQ_PREFIX, HALF_TOPIC, LMQ_PREFIX, SCHEDULE_TOPIC,
@@ -138,10 +138,11 @@ impl Reading<'_> {
     }
 
     /// The sums of all topics. Only Skua has them.
-    async fn sums(&self) -> Result<BTreeMap<String, TopicSums>, Failure> {
+    async fn sums(&self) -> Result<BTreeMap<String, TopicSummary>, Failure> {
         let (mut sums, mut header) = (BTreeMap::new(), GetTopicSums::default());
         while self.broker.is_skua() {
-            let page: Page<TopicSums> = self.servers.json(&self.broker.addr, &header).await?;
+            let page: SummaryPage<TopicSummary> =
+                self.servers.json(&self.broker.addr, &header).await?;
             sums.extend(page.rows.into_iter().map(|row| (row.topic.clone(), row)));
             let Some(next) = page.next else { break };
             header.after = Some(next.into());
@@ -153,7 +154,7 @@ impl Reading<'_> {
         &self,
         name: &str,
         config: Option<&TopicConfig>,
-        sums: Option<&TopicSums>,
+        sums: Option<&TopicSummary>,
     ) -> Result<Vec<Wait>, Failure> {
         let Self { servers, broker, progress } = *self;
         let (is_system, has_readers) =

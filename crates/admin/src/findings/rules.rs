@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use skua_config::members::{self, Member};
+use skua_config::members::{self, RaftPeer};
 use skua_config::{
-    BadVariable, ConfigError, Effect, Environment, Properties, Role, Settings, addresses, table,
+    ConfigError, EnvVariableError, Environment, KeyEffect, Properties, ServerRole, Settings,
+    addresses, table,
 };
 use skua_protocol::body::{
-    HaRuntimeInfo, KeptFor, LossCause, LostBroker, PERM_READ, PERM_WRITE, RaftStatus, Recent,
-    ReplicasInfo, RetentionState,
+    HaRuntimeInfo, LastMinuteCounts, LossCause, LostBroker, PERM_READ, PERM_WRITE, RaftStatus,
+    ReplicasInfo, RetentionReason, RetentionState,
 };
 use skua_protocol::names::{self, MASTER_ID};
 
@@ -352,13 +353,13 @@ impl<'a> Rules<'a> {
         view: &RaftStatus,
     ) {
         let real = view.members.iter().filter_map(|member| {
-            Some(Member {
+            Some(RaftPeer {
                 number: members::number(&member.id).ok()?,
                 address: member.address.clone(),
             })
         });
         let (real, mut told): (Vec<_>, _) = (real.collect(), BTreeSet::new());
-        let lacks = |all: &[Member], one: &Member| all.iter().all(|it| it.number != one.number);
+        let lacks = |all: &[RaftPeer], one: &RaftPeer| all.iter().all(|it| it.number != one.number);
         for listed in lists.filter_map(|list| members::parse(list).ok()) {
             let problems =
                 members::differences(&listed, &real, "").into_iter().map(|it| it.problem);
@@ -367,7 +368,7 @@ impl<'a> Rules<'a> {
                 continue;
             }
             let finding = self.add(&RAFT_LIST_DIFFERS, name).detail(Some(problems));
-            let id = |member: &Member| Value::Plain(format!("n{}", member.number));
+            let id = |member: &RaftPeer| Value::Plain(format!("n{}", member.number));
             match listed.iter().find(|member| lacks(&real, member)) {
                 Some(new) => {
                     finding.with("added", id(new)).with("address", Value::plain(&new.address))
@@ -779,8 +780,8 @@ impl<'a> Rules<'a> {
             if same().next().is_none() {
                 let detail = format!("{name}: a broker has no such key");
                 self.add_for(&CONFIG_KEY, broker).detail(Some(detail));
-            } else if same().all(|row| matches!(row.effect, Effect::Inert(_)))
-                && let Some(Effect::Inert(reason)) = same().next().map(|row| row.effect)
+            } else if same().all(|row| matches!(row.effect, KeyEffect::Inert(_)))
+                && let Some(KeyEffect::Inert(reason)) = same().next().map(|row| row.effect)
                 && same().all(|row| {
                     // Skip defaults that depend on the machine, because the broker runs on another one.
                     let default = row.default(&env);
@@ -805,7 +806,7 @@ impl<'a> Rules<'a> {
         };
         let lookup = Arc::new(|name: &str| std::env::var(name).ok());
         let env = Environment { lookup, ..Environment::default() };
-        match Settings::load(Role::Broker, &properties, &[], &env) {
+        match Settings::load(ServerRole::Broker, &properties, &[], &env) {
             Ok((_, warnings)) => {
                 for warning in warnings {
                     let kind =
@@ -814,7 +815,7 @@ impl<'a> Rules<'a> {
                 }
             }
             // The broker may have variables that the doctor does not have.
-            Err(cause @ ConfigError::Variable { variable: BadVariable::Unset(_), .. }) => {
+            Err(cause @ ConfigError::Variable { variable: EnvVariableError::Unset(_), .. }) => {
                 add(&CONFIG_VARIABLE, cause.to_string());
             }
             Err(cause) => add(&CONFIG_REFUSED, cause.to_string()),
@@ -1007,7 +1008,7 @@ impl<'a> Rules<'a> {
                     Value::names(all.iter().map(|it| &it.topic).collect::<BTreeSet<_>>()),
                 );
         }
-        let recent = group.sums().fold(Recent::default(), |sum, it| sum.plus(it.recent));
+        let recent = group.sums().fold(LastMinuteCounts::default(), |sum, it| sum.plus(it.recent));
         let is_connected = group.sums().any(|sums| sums.connected_millis.is_some());
         if is_connected
             && recent.retries >= RETRIES_PER_MINUTE_MIN
@@ -1100,7 +1101,7 @@ fn expires_in_time(answer: &Answer, state: &RetentionState, seconds: u64) -> boo
 
 /// True if the oldest file is due for deletion, but the object store has no copy of it.
 fn waits_for_copy(state: &RetentionState) -> bool {
-    state.kept_for == Some(KeptFor::TieredStore)
+    state.kept_for == Some(RetentionReason::TieredStore)
 }
 
 /// False if a slave says that it does not follow, or knows no master.
@@ -1124,13 +1125,13 @@ fn words(check: Check) -> Text {
     }
 }
 
-fn kept_for(reason: KeptFor) -> Text {
+fn kept_for(reason: RetentionReason) -> Text {
     let chinese = match reason {
-        KeptFor::Timers => "定时消息",
-        KeptFor::DelayedMessages => "延时消息或重试消息",
-        KeptFor::PoppedMessages => "尚未确认的消息",
-        KeptFor::OpenTransactions => "未完成的事务",
-        KeptFor::TieredStore => "尚未复制到对象存储的消息",
+        RetentionReason::Timers => "定时消息",
+        RetentionReason::DelayedMessages => "延时消息或重试消息",
+        RetentionReason::PoppedMessages => "尚未确认的消息",
+        RetentionReason::OpenTransactions => "未完成的事务",
+        RetentionReason::TieredStore => "尚未复制到对象存储的消息",
         _ => "仍在等待的消息",
     };
     [reason.text(), chinese]

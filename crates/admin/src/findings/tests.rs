@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use skua_protocol::Millis;
 use skua_protocol::body::{
-    DeadLetters, ExpiredUnread, FilterMiss, FirstLoss, GivenUp, GroupSums, HaConnectionInfo,
-    HaRuntimeInfo, KeptFor, LossCause, LostBroker, RaftMember, RaftStatus, Recent, ReplicasInfo,
-    RetentionState, Stranded, StuckQueue, SubscriptionSet, TieredState, TopicFilter, TopicProgress,
-    TopicSums,
+    AbandonedTransactions, DeadLetters, ExpiredUnread, FilterMiss, GroupSummary, HaConnectionInfo,
+    HaRuntimeInfo, LastMinuteCounts, LossCause, LostBroker, NextUnreadExpiry, RaftMember,
+    RaftStatus, ReplicasInfo, RetentionReason, RetentionState, StrandedMessages, StuckQueue,
+    SubscriptionSet, TieredState, TopicFilter, TopicProgress, TopicSummary,
 };
 use skua_protocol::names;
 
@@ -101,9 +101,12 @@ fn healthy() -> Snapshot {
         brokers,
         time: Millis(NOW),
         namesrv: "n1:1;n2:2".into(),
-        topics: [("Orders".into(), parts(TopicSums { topic: "Orders".into(), ..<_>::default() }))]
-            .into(),
-        groups: [("G".into(), parts(GroupSums::default()))].into(),
+        topics: [(
+            "Orders".into(),
+            parts(TopicSummary { topic: "Orders".into(), ..<_>::default() }),
+        )]
+        .into(),
+        groups: [("G".into(), parts(GroupSummary::default()))].into(),
         ..Snapshot::default()
     }
 }
@@ -136,10 +139,10 @@ fn at(snapshot: &mut Snapshot, nth: usize) -> &mut Answer {
 }
 
 /// A cluster in which the group `G` has this lag and so many consumers.
-fn with_group(lag: i64, consumers: usize, change: impl FnOnce(&mut GroupSums)) -> Snapshot {
+fn with_group(lag: i64, consumers: usize, change: impl FnOnce(&mut GroupSummary)) -> Snapshot {
     let clients = Some(vec![Default::default(); consumers]);
     let topics = vec![TopicProgress { topic: "Orders".into(), lag, committed: 0 }];
-    let mut sums = GroupSums { group: "G".into(), clients, topics, ..GroupSums::default() };
+    let mut sums = GroupSummary { group: "G".into(), clients, topics, ..GroupSummary::default() };
     change(&mut sums);
     Snapshot { groups: [("G".into(), parts(sums))].into(), ..healthy() }
 }
@@ -260,7 +263,7 @@ fn a_closed_broker_is_critical_if_no_other_one_does_its_work() {
 fn a_drained_broker_is_a_note() {
     let mut snapshot = healthy();
     let marker = format!("{}1", names::DRAIN_GROUP_PREFIX);
-    snapshot.groups.insert(marker, Parts { is_system: true, ..parts(GroupSums::default()) });
+    snapshot.groups.insert(marker, Parts { is_system: true, ..parts(GroupSummary::default()) });
     set(at(&mut snapshot, 0), "brokerPermission", "0");
     snapshot.name_servers[0].registry.as_mut().expect("healthy").closed.push("a".into());
     assert_eq!(told(&snapshot), [(Level::Note, "drain")]);
@@ -456,8 +459,12 @@ fn a_filling_disk_names_the_first_loss_and_the_topic_that_fills_it() {
 
     let sums = &mut snapshot.topics.get_mut("Orders").expect("a topic").parts[0].sums;
     (sums.per_second, sums.bytes_per_second) = (5760.0, 2e6);
-    let loss =
-        FirstLoss { group: "G".into(), topic: "Orders".into(), in_seconds: 300, is_early: true };
+    let loss = NextUnreadExpiry {
+        group: "G".into(),
+        topic: "Orders".into(),
+        in_seconds: 300,
+        is_early: true,
+    };
     retention(&mut snapshot, |it| {
         (it.early_in_seconds, it.first_loss) = (Some(300), Some(loss.clone()))
     });
@@ -474,7 +481,7 @@ fn a_filling_disk_names_the_first_loss_and_the_topic_that_fills_it() {
     let of_one_group = Snapshot { name_servers: Vec::new(), ..snapshot.clone() };
     assert!(one(&of_one_group).concerns(About::Group, "G"));
 
-    let storm = TopicSums {
+    let storm = TopicSummary {
         topic: "%RETRY%G".into(),
         per_second: 1.0,
         bytes_per_second: 9e6,
@@ -494,19 +501,21 @@ fn a_filling_disk_names_the_first_loss_and_the_topic_that_fills_it() {
     assert_eq!(told(&snapshot), [(Level::Critical, "disk-full")]);
 
     assert_eq!(one(&snapshot).cure(), None);
-    retention(&mut snapshot, |it| (it.refuses_sends, it.kept_for) = (true, Some(KeptFor::Timers)));
+    retention(&mut snapshot, |it| {
+        (it.refuses_sends, it.kept_for) = (true, Some(RetentionReason::Timers))
+    });
     let text = one(&snapshot).to_string();
     assert!(text.contains("run    only if") && text.contains("protectWaitingMessages -v false"));
 
     // The group reads other topics, so only the age of the message shows that it is behind.
     let mut busy = with_group(5, 1, |it| it.per_second = 100.0);
-    let by_age = Some(FirstLoss { is_early: false, ..loss.clone() });
+    let by_age = Some(NextUnreadExpiry { is_early: false, ..loss.clone() });
     retention(&mut busy, |it| (it.used_percent, it.first_loss) = (Some(10), by_age));
     set(at(&mut busy, 0), "fileReservedTime", "72");
     assert_eq!(told(&busy), [(Level::Critical, "unread-expires")]);
 
     let mut snapshot = with_group(5, 0, |_| {});
-    let loss = Some(FirstLoss { is_early: false, ..loss });
+    let loss = Some(NextUnreadExpiry { is_early: false, ..loss });
     retention(&mut snapshot, |it| (it.used_percent, it.first_loss) = (Some(10), loss));
     assert_eq!(told(&snapshot), [(Level::Critical, "unread-expires")]);
 }
@@ -554,7 +563,7 @@ fn an_object_store_that_fails_for_long_is_one_finding() {
     assert!(finding.of() == "a:0" && finding.what().ends_with("(no route)"), "{finding}");
 
     retention(&mut snapshot, |it| {
-        (it.used_percent, it.kept_for) = (Some(10), Some(KeptFor::TieredStore));
+        (it.used_percent, it.kept_for) = (Some(10), Some(RetentionReason::TieredStore));
     });
     assert_eq!(told(&snapshot), [(Level::Critical, "object-store-fails")]);
 }
@@ -594,7 +603,7 @@ fn with_an_object_store_a_full_disk_loses_nothing_but_can_refuse_sends() {
     retention(&mut snapshot, |it| (it.deletes_early, it.refused_in_seconds) = (true, Some(300)));
     assert_eq!(told(&snapshot), [(Level::Warning, "disk-full")]);
 
-    let kept_for = Some(KeptFor::TieredStore);
+    let kept_for = Some(RetentionReason::TieredStore);
     retention(&mut snapshot, |it| (it.kept_for, it.refused_in_seconds) = (kept_for, Some(300)));
     assert_eq!(one(&snapshot).kind.name, catalogue::DISK_WILL_REFUSE.name);
     retention(&mut snapshot, |it| (it.kept_for, it.refuses_sends) = (kept_for, true));
@@ -606,7 +615,8 @@ fn with_an_object_store_a_full_disk_loses_nothing_but_can_refuse_sends() {
 fn one_acknowledgement_covers_all_losses_and_all_members() {
     let loss = ExpiredUnread { at: 50, messages: 1, topic: "clicks".into() };
     let mut snapshot = with_group(0, 1, |it| it.expired_unread = vec![loss]);
-    let given_up = GivenUp { at: 100, messages: 2, ..GivenUp::default() };
+    let given_up =
+        AbandonedTransactions { at: 100, messages: 2, ..AbandonedTransactions::default() };
     run(
         at(&mut snapshot, 0),
         names::ABANDONED_TRANSACTIONS_KEY,
@@ -689,7 +699,7 @@ fn groups_that_lag_or_have_no_consumer_are_told() {
 
 #[test]
 fn each_fault_of_a_group_is_one_finding() {
-    let code = |lag, change: fn(&mut GroupSums)| one(&with_group(lag, 2, change)).code();
+    let code = |lag, change: fn(&mut GroupSummary)| one(&with_group(lag, 2, change)).code();
     assert_eq!(code(50_000, |it| it.mixed = true), "group-mixed");
     assert_eq!(code(0, |it| it.unordered_topics.push("Orders".into())), "group-not-ordered");
     assert_eq!(
@@ -700,13 +710,13 @@ fn each_fault_of_a_group_is_one_finding() {
         code(0, |it| it.dead_letters = Some(DeadLetters { new: 1, ..<_>::default() })),
         "dead-letters"
     );
-    let ordered = |it: &mut GroupSums| {
+    let ordered = |it: &mut GroupSummary| {
         it.dead_letters = Some(DeadLetters { new: 1, ..<_>::default() });
         (it.pops, it.config.get_or_insert_default().consume_message_orderly) = (true, true);
     };
     let cure = one(&with_group(0, 2, ordered)).cure().expect("a command");
     assert!(cure.contains("--to topic"), "such a group reads no retries: {cure}");
-    let paused = |it: &mut GroupSums| it.config.get_or_insert_default().consume_enable = false;
+    let paused = |it: &mut GroupSummary| it.config.get_or_insert_default().consume_enable = false;
     assert_eq!(code(50_000, paused), "group-paused");
     assert_eq!(code(0, paused), "group-paused");
     let differs = |stuck_in: &str| {
@@ -739,7 +749,8 @@ fn a_filter_without_messages_is_a_note_and_a_similar_tag_a_warning() {
 fn retries_are_told_if_they_are_many_and_most_deliveries() {
     let with = |deliveries, retries, new| {
         told(&with_group(0, 1, |it| {
-            (it.recent, it.connected_millis) = (Recent { acks: 0, deliveries, retries }, Some(1));
+            (it.recent, it.connected_millis) =
+                (LastMinuteCounts { acks: 0, deliveries, retries }, Some(1));
             it.dead_letters = Some(DeadLetters { new, ..<_>::default() });
         }))
     };
@@ -750,13 +761,13 @@ fn retries_are_told_if_they_are_many_and_most_deliveries() {
 
 #[test]
 fn a_broker_at_which_nobody_reads_is_told_and_counts_as_lag() {
-    let with = |kept, at_a: fn(&mut GroupSums), at_b: Option<GroupSums>| {
+    let with = |kept, at_a: fn(&mut GroupSummary), at_b: Option<GroupSummary>| {
         let mut snapshot = with_group(0, 1, |it| {
             it.connected_millis = Some(60_000);
             at_a(it);
         });
         let source = Arc::new(Source { key: key("b", 0), addr: "b:1".into() });
-        let sums = TopicSums { topic: "Orders".into(), kept, perm: 6, ..<_>::default() };
+        let sums = TopicSummary { topic: "Orders".into(), kept, perm: 6, ..<_>::default() };
         let part = Part { source: source.clone(), ..parts(sums).parts.remove(0) };
         snapshot.topics.get_mut("Orders").expect("there").parts.push(part);
         let part = at_b.map(|sums| Part { source, ..parts(sums).parts.remove(0) });
@@ -771,7 +782,11 @@ fn a_broker_at_which_nobody_reads_is_told_and_counts_as_lag() {
     assert_eq!(with(0, |_| {}, None), (0, vec![]));
     let old = |clients| {
         let topics = vec![TopicProgress { topic: "Orders".into(), lag: 4, committed: 5 }];
-        Some(GroupSums { clients: Some(vec![<_>::default(); clients]), topics, ..<_>::default() })
+        Some(GroupSummary {
+            clients: Some(vec![<_>::default(); clients]),
+            topics,
+            ..<_>::default()
+        })
     };
     assert_eq!(with(9, |_| {}, old(0)), (4, found(Level::Warning)));
     assert_eq!(with(9, |_| {}, old(1)), (4, vec![]));
@@ -814,14 +829,18 @@ fn losses_are_named_with_their_numbers() {
         cure.ends_with(&format!("-b 10.0.0.1:10911 -k {} -v 7", names::LOSSES_ACKNOWLEDGED_KEY))
     );
 
-    let given_up = skua_protocol::json::to_string(&GivenUp { messages: 2, ..GivenUp::default() });
+    let given_up = skua_protocol::json::to_string(&AbandonedTransactions {
+        messages: 2,
+        ..AbandonedTransactions::default()
+    });
     let found = told_of(|answer| run(answer, names::ABANDONED_TRANSACTIONS_KEY, &given_up));
     assert_eq!(found, [(Level::Critical, "transactions-given-up")]);
 
     let mut snapshot = healthy();
-    let stranded = Stranded { messages: 3, read_queues_needed: 8, is_unreadable: false };
+    let stranded = StrandedMessages { messages: 3, read_queues_needed: 8, is_unreadable: false };
     let sums = &mut snapshot.topics.get_mut("Orders").expect("a topic").parts[0].sums;
-    (sums.stranded, sums.write_queues) = (Some(Stranded { is_unreadable: true, ..stranded }), 4);
+    (sums.stranded, sums.write_queues) =
+        (Some(StrandedMessages { is_unreadable: true, ..stranded }), 4);
     assert_eq!(
         one(&snapshot).cure().expect("a cure"),
         "skua topic alter Orders --queues 8 --write-queues 4 --access read -n 'n1:1;n2:2'"

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use serde_json::Value;
-use skua_acl::yaml::{self, Mistake, Node};
+use skua_acl::yaml::{self, YamlError, YamlNode};
 use skua_protocol::body::BrokerData;
 
 use members::Members;
@@ -78,7 +78,7 @@ impl Placement {
         }
     }
 
-    fn read(members: &Members<'_>) -> Result<Self, Mistake> {
+    fn read(members: &Members<'_>) -> Result<Self, YamlError> {
         let brokers = members.list("brokers", |node| members::text("brokers", node))?;
         match (brokers, members.text("cluster")?) {
             (None, None) => Ok(Self::Everywhere),
@@ -101,7 +101,7 @@ pub(crate) fn entry_for<'a, S>(
 }
 
 impl Manifest {
-    pub(crate) fn parse(text: &str) -> Result<Self, Mistake> {
+    pub(crate) fn parse(text: &str) -> Result<Self, YamlError> {
         let root = yaml::parse(text, YAML_ALIAS_NODES_MAX)?;
         let members = Members::of_file(&root, &["topics", "groups", "users"])?;
         let manifest = Self {
@@ -110,7 +110,7 @@ impl Manifest {
             users: entries(&members, "users")?,
         };
         if manifest.kinds().is_empty() {
-            return Err(Mistake::new(1, "the file has no `topics`, `groups` or `users`"));
+            return Err(YamlError::new(1, "the file has no `topics`, `groups` or `users`"));
         }
         Ok(manifest)
     }
@@ -145,11 +145,11 @@ impl Manifest {
     }
 }
 
-fn entries<S: Spec>(file: &Members<'_>, key: &str) -> Result<Option<Entries<S>>, Mistake> {
+fn entries<S: Spec>(file: &Members<'_>, key: &str) -> Result<Option<Entries<S>>, YamlError> {
     let mut keys = vec!["name", "brokers", "cluster"];
     keys.extend(S::default().settings().into_iter().map(|(key, _)| key));
     let mut all = Entries::<S>::new();
-    let read = |node: &Node| {
+    let read = |node: &YamlNode| {
         let members = Members::of(node, &keys)?;
         let name = members.required("name")?;
         S::check_name(&name).map_err(|cause| members.mistake("name", cause))?;
@@ -157,7 +157,7 @@ fn entries<S: Spec>(file: &Members<'_>, key: &str) -> Result<Option<Entries<S>>,
         let own = all.entry(name.clone()).or_default();
         if let Some(first) = own.iter().find(|entry| entry.placement.overlaps(&placement)) {
             let cause = format!("{} {name} is in line {} already", S::NOUN, first.line);
-            return Err(Mistake::new(line, cause + ", for the same brokers"));
+            return Err(YamlError::new(line, cause + ", for the same brokers"));
         }
         own.push(Entry { line, placement, spec: S::read(&members)? });
         Ok(())

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;
 use serde_json::{Value, json};
-use skua_acl::yaml::{Mistake, Node};
-use skua_acl::{Network, Resource};
+use skua_acl::yaml::{YamlError, YamlNode};
+use skua_acl::{IpNetwork, Resource};
 use skua_protocol::QueueCount;
 use skua_protocol::attributes::{self, Attribute, Attributes, GROUP_ATTRIBUTES, TOPIC_ATTRIBUTES};
 use skua_protocol::body::{
@@ -36,7 +36,7 @@ pub(crate) trait Spec: Clone + Default + PartialEq {
 
     fn check_name(name: &str) -> Result<(), String>;
 
-    fn read(members: &Members<'_>) -> Result<Self, Mistake>;
+    fn read(members: &Members<'_>) -> Result<Self, YamlError>;
 
     /// All keys with their values. A value is null if it is not set.
     fn settings(&self) -> Vec<(&'static str, Value)>;
@@ -73,17 +73,17 @@ fn check_attribute(
     name: &str,
     value: &str,
     line: usize,
-) -> Result<(), Mistake> {
+) -> Result<(), YamlError> {
     let names = Vec::from_iter(known.iter().map(|it| it.name));
     if !names.contains(&name) {
         return Err(members::unknown(line, "attribute", name, &names));
     }
     let asked = Attributes::from([(format!("+{name}"), shown(value))]);
     let checked = attributes::alter(known, None, &asked);
-    checked.map(drop).map_err(|cause| Mistake::new(line, cause.to_string()))
+    checked.map(drop).map_err(|cause| YamlError::new(line, cause.to_string()))
 }
 
-fn read_attributes(members: &Members<'_>, known: &[Attribute]) -> Result<Attributes, Mistake> {
+fn read_attributes(members: &Members<'_>, known: &[Attribute]) -> Result<Attributes, YamlError> {
     let mut all = Attributes::new();
     let Some(table) = members.get("attributes") else { return Ok(all) };
     for (name, node) in members::pairs(table)? {
@@ -144,7 +144,7 @@ impl Spec for Topic {
         Ok(())
     }
 
-    fn read(members: &Members<'_>) -> Result<Self, Mistake> {
+    fn read(members: &Members<'_>) -> Result<Self, YamlError> {
         let queues = members.number("queues", DEFAULT_QUEUE_COUNT, QUEUE_COUNT_RANGE)?;
         let access = members.word("access", &["read-write", "read", "write", "none"])?;
         let access = access.and_then(|word| Access::from_str(word, true).ok());
@@ -254,7 +254,7 @@ impl Group {
     }
 }
 
-fn read_retry_policy(node: &Node) -> Result<GroupRetryPolicy, Mistake> {
+fn read_retry_policy(node: &YamlNode) -> Result<GroupRetryPolicy, YamlError> {
     let keys = ["delaysMillis", "initialMillis", "maxMillis", "multiplier"];
     let (members, mut policy) = (Members::of(node, &keys)?, GroupRetryPolicy::default());
     let delays = members.list(keys[0], |node| members::number(keys[0], node, 0..=i64::MAX))?;
@@ -278,7 +278,7 @@ fn read_retry_policy(node: &Node) -> Result<GroupRetryPolicy, Mistake> {
     Ok(policy)
 }
 
-fn read_subscription(node: &Node) -> Result<SimpleSubscriptionData, Mistake> {
+fn read_subscription(node: &YamlNode) -> Result<SimpleSubscriptionData, YamlError> {
     let members = Members::of(node, &["topic", "expression", "expressionType", "version"])?;
     Ok(SimpleSubscriptionData {
         topic: members.required("topic")?,
@@ -288,9 +288,9 @@ fn read_subscription(node: &Node) -> Result<SimpleSubscriptionData, Mistake> {
     })
 }
 
-fn read_topic_name(key: &str, node: &Node) -> Result<String, Mistake> {
+fn read_topic_name(key: &str, node: &YamlNode) -> Result<String, YamlError> {
     let name = members::text(key, node)?;
-    names::check_topic(&name).map_err(|cause| Mistake::new(node.line, cause.to_string()))?;
+    names::check_topic(&name).map_err(|cause| YamlError::new(node.line, cause.to_string()))?;
     Ok(name)
 }
 
@@ -305,7 +305,7 @@ impl Spec for Group {
         Ok(())
     }
 
-    fn read(members: &Members<'_>) -> Result<Self, Mistake> {
+    fn read(members: &Members<'_>) -> Result<Self, YamlError> {
         let usual = SubscriptionGroupConfig::default();
         let policy = members.get("retryPolicy").map(read_retry_policy).transpose()?;
         let subscriptions = members.list("subscriptions", read_subscription)?;
@@ -471,7 +471,7 @@ impl RuleSpec {
         value
     }
 
-    fn read(node: &Node) -> Result<(RuleKey, Self), Mistake> {
+    fn read(node: &YamlNode) -> Result<(RuleKey, Self), YamlError> {
         const ACL_ACTIONS: [&str; 8] =
             ["pub", "sub", "create", "update", "delete", "get", "list", "all"];
         let members = Members::of(node, &["resource", "allow", "deny", "from", "default"])?;
@@ -496,7 +496,7 @@ impl RuleSpec {
             let text = members::text("from", node)?;
             let cause =
                 format!("`{}` is not an address, or a network such as 10.0.0.0/8", shown(&text));
-            Network::parse(&text).map(|_| text).map_err(|_| Mistake::new(node.line, cause))
+            IpNetwork::parse(&text).map(|_| text).map_err(|_| YamlError::new(node.line, cause))
         })?;
         if from.as_ref().is_some_and(Vec::is_empty) {
             let cause = "`from` is empty. Name an address, or remove the key to mean all addresses";
@@ -516,12 +516,12 @@ impl Spec for User {
         if name.trim().is_empty() { Err("the name is blank".to_owned()) } else { Ok(()) }
     }
 
-    fn read(members: &Members<'_>) -> Result<Self, Mistake> {
+    fn read(members: &Members<'_>) -> Result<Self, YamlError> {
         let mut rules = BTreeMap::new();
         let has_rules = members.list("rules", |node| {
             let (key, rule) = RuleSpec::read(node)?;
             let cause = format!("the user has a rule for {} already", shown(&key.resource));
-            rules.insert(key, rule).map_or(Ok(()), |_| Err(Mistake::new(node.line, cause)))
+            rules.insert(key, rule).map_or(Ok(()), |_| Err(YamlError::new(node.line, cause)))
         })?;
         let (password_env, password_file) =
             (members.text("passwordEnv")?, members.text("passwordFile")?);

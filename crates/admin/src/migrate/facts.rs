@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use skua_config::Role as Program;
+use skua_config::ServerRole as Program;
 use skua_protocol::body::{PERM_WRITE, ProducerTable, ReplicasInfo, TopicConfig};
 use skua_protocol::names::{self, MASTER_ID, SystemTopics};
 use skua_protocol::request::{

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use skua_config::Role;
+use skua_config::ServerRole;
 
 use super::facts::{self, Facts, Member, ReplicaSet, Server};
 use super::keys::Judgement;
@@ -104,7 +104,7 @@ impl Findings {
             return self.add(Verdict::Moves, subject, "runs Skua already");
         }
         self.add(Verdict::Moves, subject, "Skua reads the same file and key-value configuration");
-        self.keys(subject, &server.judge(Role::NameServer));
+        self.keys(subject, &server.judge(ServerRole::NameServer));
     }
 
     fn controller(&mut self, server: &Server) {
@@ -115,7 +115,7 @@ impl Findings {
         let text = "all controllers move at once, because Skua does not read their data. The \
                     brokers keep their ids";
         self.add(Verdict::NeedsStep, subject, text);
-        self.keys(subject, &server.judge(Role::Controller));
+        self.keys(subject, &server.judge(ServerRole::Controller));
     }
 
     fn keys(&mut self, subject: &str, judged: &Judgement) {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use skua_config::table::classes;
 use skua_config::{
-    ByRequest, ConfigError, Effect, Environment, Key, NoEffect, Properties, Role, Settings,
-    Warning, is_secret,
+    ConfigError, ConfigKey, ConfigWarning, Environment, KeyEffect, NoEffectReason, Properties,
+    ServerRole, Settings, UpdatePermission, is_secret,
 };
 
 use super::state::Config;
@@ -53,18 +53,22 @@ pub(crate) struct Judgement {
     pub inherited: BTreeMap<String, String>,
 }
 
-fn rows(key: &str) -> impl Iterator<Item = &'static Key> {
+fn rows(key: &str) -> impl Iterator<Item = &'static ConfigKey> {
     classes().into_iter().flat_map(|(_, keys)| keys).filter(move |row| row.name == key)
 }
 
 /// `ignored` are keys that a step removes, or that another finding names.
-pub(crate) fn judge(role: Role, config: Config<'_>, ignored: impl Fn(&str) -> bool) -> Judgement {
+pub(crate) fn judge(
+    role: ServerRole,
+    config: Config<'_>,
+    ignored: impl Fn(&str) -> bool,
+) -> Judgement {
     let env = Environment::default();
     let is_default = |key: &str, value: &str| {
         JAVA_DEFAULTS.contains(&(key, value))
             || rows(key).any(|row| row.default(&env).unwrap_or_default() == value)
             // Java prints the address of an object.
-            || rows(key).any(|row| row.effect == Effect::Unset)
+            || rows(key).any(|row| row.effect == KeyEffect::Unset)
     };
     let mut keys = config.0.clone();
     keys.retain(|key, value| !is_default(key, value.trim()) && !ignored(key));
@@ -95,20 +99,23 @@ pub(crate) fn judge(role: Role, config: Config<'_>, ignored: impl Fn(&str) -> bo
     };
     for warning in warnings {
         match warning {
-            Warning::NoEffect { key, reason: NoEffect::NotBuilt, .. } => {
+            ConfigWarning::NoEffect { key, reason: NoEffectReason::NotBuilt, .. } => {
                 judged.without_effect.push(key);
             }
-            Warning::NoEffect { key, reason: NoEffect::RocksDb, .. } => judged.rocksdb.push(key),
-            Warning::Unknown { key, .. } => judged.unknown.push(key),
-            Warning::Misspelt { key, right, .. } => {
+            ConfigWarning::NoEffect { key, reason: NoEffectReason::RocksDb, .. } => {
+                judged.rocksdb.push(key)
+            }
+            ConfigWarning::Unknown { key, .. } => judged.unknown.push(key),
+            ConfigWarning::Misspelt { key, right, .. } => {
                 judged.overruled.push(format!("{key} is read as {right}"));
             }
-            Warning::Overruled { .. } => judged.overruled.push(warning.to_string()),
+            ConfigWarning::Overruled { .. } => judged.overruled.push(warning.to_string()),
             _ => {}
         }
     }
-    let is_shared = |row: &Key| {
-        row.by_request == ByRequest::Open && matches!(row.effect, Effect::Live | Effect::Restart)
+    let is_shared = |row: &ConfigKey| {
+        row.by_request == UpdatePermission::Open
+            && matches!(row.effect, KeyEffect::Live | KeyEffect::Restart)
     };
     keys.retain(|key, _| {
         rows(key).next().is_some_and(is_shared)

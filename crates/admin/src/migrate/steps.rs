@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::Serialize;
-use skua_config::Role;
+use skua_config::ServerRole;
 use skua_protocol::names::MASTER_ID;
 
 use super::facts::{ControllerGroup, Facts, Member, ReplicaSet, Server};
@@ -82,7 +82,7 @@ pub(crate) fn of(facts: &Facts, refresh: ClientRefresh) -> Vec<Step> {
     // A name server with a controller moves together with the other controllers.
     let is_later = |server: &Server| server.has_java_controller() && !facts.controllers.is_empty();
     for server in facts.name_servers.iter().filter(|it| !it.is_skua && !is_later(it)) {
-        if server.judge(Role::NameServer).refusals.is_empty() {
+        if server.judge(ServerRole::NameServer).refusals.is_empty() {
             steps.name_server(server);
         }
     }
@@ -269,7 +269,7 @@ impl Steps<'_> {
     fn controllers(&mut self, group: &ControllerGroup) {
         let facts = self.facts;
         let java = Vec::from_iter(group.members.iter().filter(|it| !it.is_skua));
-        if java.iter().any(|it| !it.judge(Role::Controller).refusals.is_empty()) {
+        if java.iter().any(|it| !it.judge(ServerRole::Controller).refusals.is_empty()) {
             return;
         }
         let hosts = facts.name_servers.iter().filter(|server| {

@@ -128,7 +128,7 @@ fn said(facts: &Facts, verdict: Verdict) -> String {
 fn a_file_with_all_defaults_of_rocketmq_starts_skua_and_gives_no_finding() {
     for version in [V4, V5] {
         let file = Properties::parse(rewritten(version).as_bytes(), "broker.conf");
-        let role = skua_config::Role::Broker;
+        let role = skua_config::ServerRole::Broker;
         skua_config::Settings::load(role, &file, &[], &Default::default()).expect("accepted");
         let judged = set("a", &[(version, "")]).members[0].judge();
         assert_eq!(format!("{judged:?}"), format!("{:?}", keys::Judgement::default()));

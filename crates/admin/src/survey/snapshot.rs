@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use skua_protocol::Millis;
 use skua_protocol::body::{
-    Connection, ConsumeStats, ConsumerConnection, FilterMiss, GivenUp, GroupSums, HaRuntimeInfo,
-    LostBroker, PERM_READ, PERM_WRITE, RaftStatus, Recent, ReplicasInfo, RetentionState,
-    StuckQueue, SubscriptionGroupConfig, SubscriptionSet, TieredState, TopicConfig, TopicStats,
-    TopicSums,
+    AbandonedTransactions, Connection, ConsumeStats, ConsumerConnection, FilterMiss, GroupSummary,
+    HaRuntimeInfo, LastMinuteCounts, LostBroker, PERM_READ, PERM_WRITE, RaftStatus, ReplicasInfo,
+    RetentionState, StuckQueue, SubscriptionGroupConfig, SubscriptionSet, TieredState, TopicConfig,
+    TopicStats, TopicSummary,
 };
 use skua_protocol::names::{self, MASTER_ID};
 
@@ -309,7 +309,7 @@ impl Answer {
         told.and_then(|told| serde_json::from_str(told).ok()).unwrap_or_default()
     }
 
-    pub(crate) fn given_up(&self) -> Option<GivenUp> {
+    pub(crate) fn given_up(&self) -> Option<AbandonedTransactions> {
         serde_json::from_str(self.runtime.get(names::ABANDONED_TRANSACTIONS_KEY)?).ok()
     }
 
@@ -386,8 +386,8 @@ pub(crate) struct Part<Sums, Detail> {
     pub detail: Option<Box<Detail>>,
 }
 
-pub(crate) type TopicPart = Part<TopicSums, (TopicConfig, TopicStats)>;
-pub(crate) type GroupPart = Part<GroupSums, (ConsumeStats, ConsumerConnection)>;
+pub(crate) type TopicPart = Part<TopicSummary, (TopicConfig, TopicStats)>;
+pub(crate) type GroupPart = Part<GroupSummary, (ConsumeStats, ConsumerConnection)>;
 
 /// A topic or a group at all broker names.
 #[derive(Clone, Debug, Default)]
@@ -397,8 +397,8 @@ pub(crate) struct Parts<Sums, Detail> {
     pub parts: Vec<Part<Sums, Detail>>,
 }
 
-pub(crate) type Topic = Parts<TopicSums, (TopicConfig, TopicStats)>;
-pub(crate) type Group = Parts<GroupSums, (ConsumeStats, ConsumerConnection)>;
+pub(crate) type Topic = Parts<TopicSummary, (TopicConfig, TopicStats)>;
+pub(crate) type Group = Parts<GroupSummary, (ConsumeStats, ConsumerConnection)>;
 
 impl<Sums, Detail> Parts<Sums, Detail> {
     /// The sums whose offsets are known.
@@ -462,7 +462,7 @@ impl Topic {
 
 impl Group {
     pub(crate) fn lag(&self) -> Option<i64> {
-        sum(self.sums().map(GroupSums::lag))
+        sum(self.sums().map(GroupSummary::lag))
     }
 
     pub(crate) fn per_second(&self) -> Option<f64> {
@@ -470,9 +470,11 @@ impl Group {
     }
 
     /// The counts of the last minute; `None` unless every broker tells them.
-    pub(crate) fn recent(&self) -> Option<Recent> {
-        let add = |sum: Recent, part: &GroupPart| part.is_full.then(|| sum.plus(part.sums.recent));
-        self.parts.iter().try_fold(Recent::default(), add)
+    pub(crate) fn recent(&self) -> Option<LastMinuteCounts> {
+        let add = |sum: LastMinuteCounts, part: &GroupPart| {
+            part.is_full.then(|| sum.plus(part.sums.recent))
+        };
+        self.parts.iter().try_fold(LastMinuteCounts::default(), add)
     }
 
     /// One for each topic, with the examined messages of all brokers that report it.

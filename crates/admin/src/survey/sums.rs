@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use skua_protocol::body::{
-    BrokerConsumeStats, ConsumeStats, ConsumerConnection, GroupList, GroupSums, Page,
-    SubscriptionGroupTable, TopicConfig, TopicConfigSerializeWrapper, TopicProgress, TopicStats,
-    TopicSums,
+    BrokerConsumeStats, ConsumeStats, ConsumerConnection, GroupList, GroupSummary,
+    SubscriptionGroupTable, SummaryPage, TopicConfig, TopicConfigSerializeWrapper, TopicProgress,
+    TopicStats, TopicSummary,
 };
 use skua_protocol::names::{self, SystemTopics};
 use skua_protocol::request::{
@@ -91,7 +91,7 @@ async fn pages<H: Request, Sums: DeserializeOwned, Detail>(
 ) -> Option<Vec<Part<Sums, Detail>>> {
     let (mut parts, mut after) = (Vec::new(), None);
     loop {
-        let page = visit.json::<Page<Sums>>("", &header(after.as_deref())).await;
+        let page = visit.json::<SummaryPage<Sums>>("", &header(after.as_deref())).await;
         if page.as_ref().is_err_and(is_not_served) {
             return None;
         }
@@ -125,7 +125,7 @@ async fn topics(
     let table = visit.or_gap(Check::Topics, table).unwrap_or_default().topic_config_table;
     let shown = table.into_values().filter(|config| shows(&config.topic_name));
     if !with_offsets {
-        return shown.map(|config| part(visit, TopicSums::new(&config), false)).collect();
+        return shown.map(|config| part(visit, TopicSummary::new(&config), false)).collect();
     }
     several(shown.map(async |config| Part { detail: None, ..topic_of(visit, config).await })).await
 }
@@ -135,7 +135,7 @@ pub(crate) async fn topic_of(visit: &Visit<'_>, config: TopicConfig) -> TopicPar
     let name = &config.topic_name;
     let stats =
         visit.json::<TopicStats>(name, &GetTopicStatsInfo { topic: name.as_str().into() }).await;
-    let mut sums = TopicSums::new(&config);
+    let mut sums = TopicSummary::new(&config);
     // The topic was deleted a moment ago, or this broker has no part of it.
     if stats.as_ref().is_err_and(|failure| failure.is_code(ResponseCode::TopicNotExist)) {
         return part(visit, sums, true);
@@ -158,7 +158,7 @@ async fn topic(visit: &Visit<'_>, name: &str) -> Option<TopicPart> {
     };
     let mut part = topic_of(visit, visit.or_gap(Check::Topics, config)?).await;
     let header = GetTopicSums { after: None, only: Some(name.into()) };
-    let rows = visit.json::<Page<TopicSums>>("", &header).await.map(|page| page.rows);
+    let rows = visit.json::<SummaryPage<TopicSummary>>("", &header).await.map(|page| page.rows);
     if let Some(sums) = rows.into_iter().flatten().find(|sums| sums.topic == name) {
         (part.sums, part.is_full) = (sums, true);
     }
@@ -190,7 +190,7 @@ async fn named_groups(
     let ask = async |name: &String| {
         visit.json(name, &GetSumsOfGroup { group: name.as_str().into() }).await
     };
-    let told: Vec<Result<GroupSums, _>> = several(names.iter().map(ask)).await;
+    let told: Vec<Result<GroupSummary, _>> = several(names.iter().map(ask)).await;
     let (mut parts, mut rest) = (Vec::new(), Vec::new());
     for (name, told) in names.into_iter().zip(told) {
         match told {
@@ -268,8 +268,8 @@ async fn clients(visit: &Visit<'_>, group: &str) -> Option<ConsumerConnection> {
 }
 
 /// The sums of a group's offsets. They have neither its clients nor its settings.
-fn of_group<'a>(group: &str, all: impl IntoIterator<Item = &'a ConsumeStats>) -> GroupSums {
-    let mut sums = GroupSums { group: group.to_owned(), ..GroupSums::default() };
+fn of_group<'a>(group: &str, all: impl IntoIterator<Item = &'a ConsumeStats>) -> GroupSummary {
+    let mut sums = GroupSummary { group: group.to_owned(), ..GroupSummary::default() };
     let mut topics = BTreeMap::<&str, TopicProgress>::new();
     for stats in all {
         sums.per_second += stats.consume_tps;
@@ -279,5 +279,5 @@ fn of_group<'a>(group: &str, all: impl IntoIterator<Item = &'a ConsumeStats>) ->
     }
     let named =
         |(topic, progress): (&str, _)| TopicProgress { topic: topic.to_owned(), ..progress };
-    GroupSums { topics: topics.into_iter().map(named).collect(), ..sums }
+    GroupSummary { topics: topics.into_iter().map(named).collect(), ..sums }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skua_protocol::body::{GroupSums, PERM_READ, TopicConfig, TopicProgress};
+use skua_protocol::body::{GroupSummary, PERM_READ, TopicConfig, TopicProgress};
 use skua_protocol::names::{self, MASTER_ID};
 
 use super::snapshot::{Check, Group, Part, Snapshot, TopicPart, Unread};
@@ -99,7 +99,7 @@ pub(crate) fn fill(snapshot: &mut Snapshot) {
             let (topic, broker) = (sums.topic.clone(), source.key.name.clone());
             if !has_offsets && !is_chosen {
                 let own = own.unwrap_or_else(|| {
-                    let sums = GroupSums {
+                    let sums = GroupSummary {
                         group: name.clone(),
                         clients: Some(Vec::new()),
                         ..<_>::default()

@@ -10,7 +10,7 @@ use clap::Subcommand;
 use serde::Serialize;
 use serde_json::{Value, json};
 use skua_protocol::Millis;
-use skua_protocol::body::{MessageQueue, Recent};
+use skua_protocol::body::{LastMinuteCounts, MessageQueue};
 use skua_protocol::names::is_of_group;
 
 use super::Tool;
@@ -112,7 +112,7 @@ fn dead_letters(letters: DeadLetters) -> String {
 }
 
 /// `36 delivered, 28 to be retried, 8 acknowledged`
-fn last_minute(recent: Recent, pops: bool) -> String {
+fn last_minute(recent: LastMinuteCounts, pops: bool) -> String {
     let [deliveries, retries, acks] = [recent.deliveries, recent.retries, recent.acks]
         .map(|count| number(i64::try_from(count).unwrap_or(i64::MAX)));
     let acks =
@@ -259,12 +259,12 @@ fn described(snapshot: &Snapshot, name: &str, group: &Group) -> (Value, String) 
 
 #[cfg(test)]
 mod tests {
-    use skua_protocol::body::{GroupSums, SubscriptionSet, TopicFilter};
+    use skua_protocol::body::{GroupSummary, SubscriptionSet, TopicFilter};
 
     use super::*;
     use crate::survey::Part;
 
-    fn text(sums: GroupSums, at: Option<Millis>) -> String {
+    fn text(sums: GroupSummary, at: Option<Millis>) -> String {
         let group = Group { is_system: false, parts: vec![Part { sums, at, ..Part::default() }] };
         let snapshot = Snapshot { groups: [("g".to_owned(), group)].into(), ..Snapshot::default() };
         let text = described(&snapshot, "g", &snapshot.groups["g"]).1;
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn a_group_that_the_user_may_not_see_has_no_figures() {
-        let text = text(GroupSums::default(), None);
+        let text = text(GroupSummary::default(), None);
         assert!(text.contains("State - Lag - Out per second -"), "{text}");
     }
 
@@ -284,7 +284,8 @@ mod tests {
             clients: vec![format!("of-{tag}")],
             filters: vec![TopicFilter { topic: "orders".into(), expression: tag.into() }],
         };
-        let sums = GroupSums { subscriptions: vec![set("eu"), set("us")], ..GroupSums::default() };
+        let sums =
+            GroupSummary { subscriptions: vec![set("eu"), set("us")], ..GroupSummary::default() };
         let text = text(sums, Some(Millis(1)));
         assert!(
             text.contains("orders eu of-eu orders us of-us WARNING subscriptions-differ"),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use skua_acl::{ACCESS_KEY, Authorizer, Refusal, forwarded};
+use skua_acl::{ACCESS_KEY, AuthError, Authorizer, forwarded};
 use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::service::Peer;
 use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode};
@@ -34,7 +34,7 @@ pub fn deny(
     authorizer: &Authorizer,
     request: &Command,
     from: SocketAddr,
-    refusal: &Refusal,
+    refusal: &AuthError,
     now: Millis,
 ) -> Command {
     if is_send(request) {

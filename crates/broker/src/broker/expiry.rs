@@ -7,7 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use skua_protocol::body::{FirstLoss, GivenUp, KeptFor, RetentionState};
+use skua_protocol::body::{
+    AbandonedTransactions, NextUnreadExpiry, RetentionReason, RetentionState,
+};
 use skua_protocol::names::{
     self, CHECK_MAX_TIME_TOPIC, HALF_TOPIC, RETRY_PREFIX, SCHEDULE_TOPIC, TIMER_TOPIC,
     TRANSACTION_GROUP,
@@ -92,7 +94,7 @@ impl Expiry<'_> {
         end: PhysicalOffset,
         is_urgent: bool,
         now: Millis,
-    ) -> Option<KeptFor> {
+    ) -> Option<RetentionReason> {
         let is_before = |topic: &str, queue: QueueId, next: i64| {
             let next = QueueOffset(u64::try_from(next).unwrap_or(0));
             self.store.physical_offset(topic, queue, next).is_some_and(|at| at < end)
@@ -103,19 +105,19 @@ impl Expiry<'_> {
                 // The delivery task commits the offset of the half queue again, because an
                 // operator may have deleted it.
                 self.clock.wake_at(TimedWork::Deliveries, now);
-                return Some(KeptFor::OpenTransactions);
+                return Some(RetentionReason::OpenTransactions);
             }
-            Some(_) => return Some(KeptFor::DelayedMessages),
+            Some(_) => return Some(RetentionReason::DelayedMessages),
             None => {}
         }
         if self.messages.is_tiered() {
             // A pause finds the ends of its queues only among local records.
             if self.tables.pause.log_end().is_some_and(|paused| paused < end) {
-                return Some(KeptFor::Other);
+                return Some(RetentionReason::Other);
             }
             // The popped messages stay readable, so only their check points must stay.
             let is_needed = self.pops.first_unsettled().is_some_and(|first| first < end);
-            return is_needed.then_some(KeptFor::PoppedMessages);
+            return is_needed.then_some(RetentionReason::PoppedMessages);
         }
         // A check point comes after its messages in the log, so it stays with them.
         let mut popped = self.pops.first_in_flight();
@@ -129,7 +131,7 @@ impl Expiry<'_> {
         // is left.
         let is_free = popped.is_empty()
             || is_urgent && (!self.role.is_master() || self.pops.revive_before(&popped, end, now));
-        (!is_free).then_some(KeptFor::PoppedMessages)
+        (!is_free).then_some(RetentionReason::PoppedMessages)
     }
 
     /// The first delayed message, half message or check point that still waits, or the first message that
@@ -294,13 +296,18 @@ impl Expiry<'_> {
         }
     }
 
-    fn first_loss(&self, now: Millis) -> Option<FirstLoss> {
+    fn first_loss(&self, now: Millis) -> Option<NextUnreadExpiry> {
         let monotonic = self.clock.monotonic(now);
         let known = lock(&self.oldest_unread.0).clone().filter(|it| monotonic < it.valid_until);
         let (position, group, topic) = known.unwrap_or_else(|| self.search(now)).found?;
         let position = position.max(self.store.min_physical_offset());
         let (in_seconds, is_early) = self.store.seconds_until_deleted(position, now)?;
-        Some(FirstLoss { group: group.to_string(), in_seconds, is_early, topic: topic.to_string() })
+        Some(NextUnreadExpiry {
+            group: group.to_string(),
+            in_seconds,
+            is_early,
+            topic: topic.to_string(),
+        })
     }
 
     fn search(&self, now: Millis) -> Search {
@@ -322,7 +329,7 @@ impl Expiry<'_> {
     }
 
     /// The transactions that were given up, are still kept, and are not acknowledged. Reads the disk.
-    pub(crate) fn given_up(&self) -> Option<GivenUp> {
+    pub(crate) fn given_up(&self) -> Option<AbandonedTransactions> {
         let (store, topic, queue) = (self.store, CHECK_MAX_TIME_TOPIC, QueueId(0));
         let acknowledged = Millis(self.settings.load().broker.losses_acknowledged_until);
         let end = self.tables.topics.get(topic).and_then(|_| store.max_offset(topic, queue))?.0;
@@ -339,7 +346,7 @@ impl Expiry<'_> {
             groups.extend(group.map(names::shown));
             topics.extend(topic.map(names::shown));
         }
-        Some(GivenUp {
+        Some(AbandonedTransactions {
             at: at.0,
             messages: end.saturating_sub(first),
             producer_groups: groups.into_iter().collect(),

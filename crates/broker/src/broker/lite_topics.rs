@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use skua_protocol::request::NotifyUnsubscribeLite;
-use skua_protocol::share::Holder;
+use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId};
 use skua_store::Store;
@@ -180,7 +180,7 @@ impl LiteTopics<'_> {
     }
 
     /// Returns false if there is no room for the group's offset.
-    fn make_room(&self, group: &str, queue: &str, by: Holder) -> bool {
+    fn make_room(&self, group: &str, queue: &str, by: QuotaOwner) -> bool {
         let offsets = &self.tables.offsets;
         let room = offsets.make_room(group, queue, LITE_QUEUE_ID..=LITE_QUEUE_ID, || by);
         room.inspect_err(|full| offsets.note_dropped(group, queue, full)).is_ok()

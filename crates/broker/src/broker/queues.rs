@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use skua_protocol::body::{PERM_READ, Stranded, TopicConfig};
+use skua_protocol::body::{PERM_READ, StrandedMessages, TopicConfig};
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 use skua_store::Store;
 
@@ -69,7 +69,7 @@ impl TopicQueues<'_> {
 
     /// The messages in the topic's unreadable queues that a group has not read. If no group has an
     /// offset in such a queue, all its messages count.
-    pub(crate) fn stranded(&self, config: &TopicConfig) -> Option<Stranded> {
+    pub(crate) fn stranded(&self, config: &TopicConfig) -> Option<StrandedMessages> {
         let (topic, is_unreadable) = (config.topic_name.as_str(), config.perm & PERM_READ == 0);
         let read = config.read_queue_nums.get();
         let mut ids = self.store.queue_ids(topic);
@@ -79,7 +79,8 @@ impl TopicQueues<'_> {
         }
         let mut groups = self.tables.offsets.groups_of(topic);
         groups.retain(|group| self.tables.groups.contains(group));
-        let mut stranded = Stranded { is_unreadable, messages: 0, read_queues_needed: read };
+        let mut stranded =
+            StrandedMessages { is_unreadable, messages: 0, read_queues_needed: read };
         for (&id, end) in ids.iter().zip(self.store.ends_for_sums(topic, ids.iter().copied())) {
             let queue = id.0 as i32;
             let committed =

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use bytes::BytesMut;
 use skua_protocol::body::{RegisterBrokerBody, SubscriptionData, TopicConfig};
 use skua_protocol::command::VERSION;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode, ResponseCode, frame, json};
 
 use super::*;
@@ -42,7 +42,7 @@ fn as_probed() -> TestBroker {
     test
 }
 
-fn sorted(fields: &Fields) -> Vec<(String, String)> {
+fn sorted(fields: &ExtFields) -> Vec<(String, String)> {
     let mut all: Vec<_> =
         fields.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     all.sort();
@@ -279,7 +279,7 @@ fn an_idle_broker_has_no_timed_work() {
 #[test]
 fn a_deleted_topic_is_gone_with_its_offsets_and_messages() {
     let test = as_probed();
-    let fields: Fields = [("topic", "WireTJ")].into_iter().collect();
+    let fields: ExtFields = [("topic", "WireTJ")].into_iter().collect();
     let delete = RequestCode::DeleteTopicInBroker as i32;
     assert_eq!(test.raw(delete, fields, "").code, ResponseCode::Success as i32);
     assert!(!test.broker.tables.topics.contains("WireTJ"));
@@ -294,7 +294,7 @@ fn a_deleted_topic_is_gone_with_its_offsets_and_messages() {
     test.create_topic(TopicConfig::new("WireTJ", 4, 6));
     test.send("WireTJ", 0, "", "new");
     assert_eq!(test.stored("WireTJ", 0).len(), 1);
-    let fields: Fields = [("topic", "TBW102")].into_iter().collect();
+    let fields: ExtFields = [("topic", "TBW102")].into_iter().collect();
     assert_eq!(test.raw(delete, fields, "").code, ResponseCode::InvalidParameter as i32);
 }
 
@@ -302,7 +302,7 @@ fn a_deleted_topic_is_gone_with_its_offsets_and_messages() {
 fn configuration_changes_while_running_and_refuses_what_it_must() {
     let test = TestBroker::new();
     let update = RequestCode::UpdateBrokerConfig as i32;
-    let none = Fields::new;
+    let none = ExtFields::new;
     let answer = test.raw(update, none(), "autoCreateTopicEnable=false\n");
     assert_eq!(answer.code, ResponseCode::Success as i32);
     assert_eq!(test.send("T", 0, "", "x").code, ResponseCode::TopicNotExist as i32);
@@ -323,8 +323,8 @@ fn hostile_requests_are_answered_and_cost_nothing() {
     let test = TestBroker::new();
     for &code in RequestCode::ALL {
         for (fields, body) in [
-            (Fields::new(), &b""[..]),
-            (Fields::new(), b"\xff\x00rubbish{[["),
+            (ExtFields::new(), &b""[..]),
+            (ExtFields::new(), b"\xff\x00rubbish{[["),
             (
                 ["a", "b", "topic", "queueId", "offset", "consumerGroup", "group"]
                     .into_iter()

@@ -4,7 +4,7 @@ use std::cell::{Cell, OnceCell};
 use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Weak};
 
-use skua_protocol::body::KeptFor;
+use skua_protocol::body::RetentionReason;
 use skua_protocol::names::{METADATA_TOPIC, SCHEDULE_TOPIC};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
@@ -23,9 +23,14 @@ const FILTERS_PER_ARRIVAL_MAX: u32 = 64;
 struct Watcher(Weak<Broker>);
 
 impl ExpiryWatcher for Watcher {
-    fn kept_for(&self, end: PhysicalOffset, is_urgent: bool, now: Millis) -> Option<KeptFor> {
+    fn kept_for(
+        &self,
+        end: PhysicalOffset,
+        is_urgent: bool,
+        now: Millis,
+    ) -> Option<RetentionReason> {
         // Without the broker, nobody knows which messages wait.
-        let Some(broker) = self.0.upgrade() else { return Some(KeptFor::Other) };
+        let Some(broker) = self.0.upgrade() else { return Some(RetentionReason::Other) };
         Expiry::from(&*broker).kept_for(end, is_urgent, now)
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use skua_protocol::body::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
 use skua_protocol::request::NotifyConsumerIdsChanged;
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{Holder, Share, Shares};
+use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
@@ -29,7 +29,7 @@ pub(crate) struct Subscription {
     /// The end of the log when the group subscribed, if the group starts there.
     pub since: Option<PhysicalOffset>,
     /// Its memory counts for the client that has sent it, also after that client has left.
-    share: Share,
+    share: QuotaPermit,
 }
 
 impl Subscription {
@@ -86,7 +86,7 @@ pub(crate) struct ConsumerBeat<'a> {
 
 #[derive(Default)]
 struct Writer {
-    memberships: Memberships<Share>,
+    memberships: Memberships<QuotaPermit>,
     /// The last fingerprint of each group.
     fingerprints: HashMap<Arc<str>, i32>,
     /// The groups that subscribe to each topic.
@@ -123,7 +123,7 @@ pub(crate) struct Consumers {
     groups: SwapMap<ConsumerGroup>,
     writer: Mutex<Writer>,
     /// Each user, else each address, gets a share of [`CONSUMER_BYTES_MAX`].
-    bytes: Shares,
+    bytes: FairQuota,
     /// A client that is silent for this long is removed (`channelExpiredTimeout`).
     expire_after_ms: i64,
 }
@@ -334,7 +334,7 @@ fn join(group: &ConsumerGroup, member: Member, now: Millis) -> bool {
 }
 
 /// The most bytes that the subscriptions of a heartbeat add to the share of its `holder`.
-fn growth(group: Option<&ConsumerGroup>, beat: &ConsumerBeat<'_>, holder: &Holder) -> u64 {
+fn growth(group: Option<&ConsumerGroup>, beat: &ConsumerBeat<'_>, holder: &QuotaOwner) -> u64 {
     // Another kind of consumer may replace all subscriptions.
     let group = group.filter(|group| group.consume_type == beat.consume_type);
     let of_one = |data: &SubscriptionData| {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use skua_protocol::properties::{Properties, REPLY_TO_CLIENT};
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{Share, Shares};
+use skua_protocol::share::{FairQuota, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
@@ -24,8 +24,8 @@ type Clients = BTreeMap<(Arc<str>, ConnectionId), (Arc<Member>, usize)>;
 
 #[derive(Default)]
 struct Writer {
-    memberships: Memberships<Share>,
-    bytes: Shares,
+    memberships: Memberships<QuotaPermit>,
+    bytes: FairQuota,
     next_scan: Option<Millis>,
 }
 

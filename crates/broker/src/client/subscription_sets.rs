@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use skua_protocol::body::{SUBSCRIBE_ALL, SubscriptionData, SubscriptionSet, TopicFilter};
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{Share, Shares};
+use skua_protocol::share::{FairQuota, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, by_name, names};
 
@@ -27,7 +27,7 @@ const FILTER_OVERHEAD_BYTES: usize = 96;
 /// The subscriptions of one or more consumers, sorted by topic.
 pub(super) struct TopicFilters {
     list: Arc<[TopicFilter]>,
-    _share: Share,
+    _share: QuotaPermit,
 }
 
 /// The filter as a text that does not depend on the order of tags or on spaces between them.
@@ -51,7 +51,7 @@ impl Members {
         &self,
         connection: ConnectionId,
         all: &[SubscriptionData],
-        bytes: &Shares,
+        bytes: &FairQuota,
     ) {
         let Some(member) = self.get(connection) else { return };
         // Clients subscribe to their retry topic by themselves, and only some kinds of them do.

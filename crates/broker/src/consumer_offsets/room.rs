@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::frame::FRAME_LEN_MAX;
-use skua_protocol::share::{Holder, may_take};
+use skua_protocol::share::{QuotaOwner, may_take};
 use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets};
@@ -39,14 +39,14 @@ pub(crate) struct OffsetsFull {
 /// Who has added an entry, and how long it is.
 #[derive(Debug)]
 pub(super) struct Charge {
-    holder: Holder,
+    holder: QuotaOwner,
     len: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Room {
     taken: AtomicU64,
-    holders: Mutex<HashMap<Holder, u64>>,
+    holders: Mutex<HashMap<QuotaOwner, u64>>,
     /// Refused commits whose clients were not told.
     dropped: AtomicU64,
 }
@@ -90,7 +90,7 @@ impl Room {
         }
     }
 
-    fn check(&self, len: u64, queues: usize, holder: &Holder) -> Result<(), OffsetsFull> {
+    fn check(&self, len: u64, queues: usize, holder: &QuotaOwner) -> Result<(), OffsetsFull> {
         let taken = self.taken.load(Ordering::Relaxed);
         // Nobody has more than all together, so usually there is no need to look.
         if may_take(OFFSET_TABLE_LEN_MAX, taken + len, taken + len) {
@@ -140,7 +140,7 @@ impl ConsumerOffsets {
         group: &str,
         topic: &str,
         queues: impl Iterator<Item = i32> + Clone,
-        holder: impl FnOnce() -> Holder,
+        holder: impl FnOnce() -> QuotaOwner,
     ) -> Result<(), OffsetsFull> {
         let missing = self.with(group, topic, |progress| {
             queues.clone().filter(|queue| !progress.has(*queue)).count()
@@ -171,8 +171,8 @@ mod tests {
     use super::*;
     use crate::group_queue::GroupQueue;
 
-    fn holder(last: u8) -> Holder {
-        Holder::at(Ipv4Addr::new(10, 0, 0, last).into())
+    fn holder(last: u8) -> QuotaOwner {
+        QuotaOwner::at(Ipv4Addr::new(10, 0, 0, last).into())
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The response code of each error.
 
-use skua_acl::{AclTableError, Refusal};
+use skua_acl::{AclTableError, AuthError};
 use skua_protocol::ResponseCode;
 use skua_store::AppendError;
 
@@ -211,6 +211,6 @@ pub(crate) fn append_code(error: &AppendError) -> ResponseCode {
 }
 
 /// Java: ACL 1.0 ends a request by an exception.
-pub(crate) fn refusal_code(refusal: &Refusal) -> ResponseCode {
+pub(crate) fn refusal_code(refusal: &AuthError) -> ResponseCode {
     if refusal.is_plain() { ResponseCode::SystemError } else { ResponseCode::NoPermission }
 }

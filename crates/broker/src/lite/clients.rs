@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use skua_protocol::Millis;
 use skua_protocol::service::Peer;
-use skua_protocol::share::{Holder, Share, Shares};
+use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
 
 use events::{Events, Round};
 
@@ -76,9 +76,9 @@ pub(crate) enum Effect {
     /// A waiting pop of the client must try again.
     Wake { client: Name, group: Name },
     /// The lite topic is empty, so a group without an offset begins with its first message.
-    Begin { group: Name, queue: Name, by: Holder },
+    Begin { group: Name, queue: Name, by: QuotaOwner },
     /// The group goes on at another offset.
-    Reset { group: Name, queue: Name, offset: i64, by: Holder },
+    Reset { group: Name, queue: Name, offset: i64, by: QuotaOwner },
     /// The client has lost the lite topic to another client.
     NotifyExcluded { peer: Arc<dyn Peer>, client: Name, group: Name, queue: Name },
 }
@@ -109,15 +109,15 @@ pub(crate) struct Subscriber<'a> {
     pub client: &'a str,
     pub group: &'a str,
     pub parent: &'a str,
-    pub holder: &'a Holder,
+    pub holder: &'a QuotaOwner,
 }
 
 pub(crate) struct Subscription {
     queues: BTreeSet<Name>,
     updated: Millis,
     /// Counts `queues` for the user who has made the subscription.
-    slots: Share,
-    _client: Share,
+    slots: QuotaPermit,
+    _client: QuotaPermit,
 }
 
 impl Subscription {
@@ -145,8 +145,8 @@ pub(crate) struct LiteClients {
     /// The number of pairs of client and lite topic.
     pairs: usize,
     /// The pairs and the clients of each user, or else of each address.
-    slots: Shares,
-    clients: Shares,
+    slots: FairQuota,
+    clients: FairQuota,
     events: BTreeMap<Member, Events>,
     unresponsive: HashMap<Member, Millis>,
     /// Planned checks of all lite topics of a client or of a wildcard group.
@@ -223,7 +223,12 @@ impl LiteClients {
         }
     }
 
-    fn subscription(&mut self, of: &Member, holder: &Holder, at: &Change<'_>) -> &mut Subscription {
+    fn subscription(
+        &mut self,
+        of: &Member,
+        holder: &QuotaOwner,
+        at: &Change<'_>,
+    ) -> &mut Subscription {
         let every = at.rules.subscriptions_checked_every_ms.max(1);
         self.check_at.get_or_insert_with(|| at.now.plus(every));
         let new = || Subscription {
@@ -335,7 +340,7 @@ impl LiteClients {
         }
     }
 
-    fn join(&mut self, member: Member, queue: &Name, by: &Holder, at: &mut Change<'_>) {
+    fn join(&mut self, member: Member, queue: &Name, by: &QuotaOwner, at: &mut Change<'_>) {
         let group = member.1.clone();
         if !self.members.entry(queue.clone()).or_default().insert(member) {
             return;

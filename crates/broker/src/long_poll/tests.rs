@@ -24,7 +24,7 @@ impl LongPoll for Waiting {
 
 /// Groups of a thousand connections share an address.
 fn waits(connection: u64) -> PollOwner {
-    let holder = Holder::at([10, 0, 0, (connection / 1000) as u8].into());
+    let holder = QuotaOwner::at([10, 0, 0, (connection / 1000) as u8].into());
     PollOwner { connection: ConnectionId(connection), holder }
 }
 

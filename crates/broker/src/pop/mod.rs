@@ -21,7 +21,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use skua_protocol::share::{Holder, may_take};
+use skua_protocol::share::{QuotaOwner, may_take};
 use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_store::{Epoch, Receipt};
@@ -115,7 +115,7 @@ impl PopState {
     }
 
     /// Whether a user may have one more check point for a group.
-    pub(crate) fn has_room(&self, holder: &Holder, group: &str) -> bool {
+    pub(crate) fn has_room(&self, holder: &QuotaOwner, group: &str) -> bool {
         let (whole, taken) = (PENDING_CHECK_POINTS_MAX as u64, self.pending() as u64);
         self.users.note(holder, group, whole, taken);
         // No user has more than all together, so usually there is no need to count.

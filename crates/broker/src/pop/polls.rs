@@ -12,7 +12,7 @@ use bytes::Bytes;
 use skua_protocol::Millis;
 use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{Part, give_way, room};
+use skua_protocol::share::{QuotaUsage, give_way, room};
 use skua_protocol::sync::lock;
 
 use super::receipt::{retry_topic_v1, retry_topic_v2};
@@ -186,7 +186,7 @@ impl<W: LongPoll> Polls<W> {
             let table = lock(&self.table);
             let queues = table.topics.values().flat_map(HashMap::values);
             let parked = queues.flat_map(BTreeMap::values).flatten();
-            let part = |parked: &Parked<W>| Part {
+            let part = |parked: &Parked<W>| QuotaUsage {
                 holder: parked.by.holder.clone(),
                 amount: 1,
                 since: parked.ticket.id,

@@ -72,7 +72,7 @@ impl World {
                 (0..QUEUE_COUNT).filter(|&id| self.assigned[at][id] == client).collect();
             let asked = wanted.iter().map(|&id| queue(id)).collect();
             let got = self.locks.take(
-                &super::Holder::User("ann".into()),
+                &super::QuotaOwner::User("ann".into()),
                 group,
                 asked,
                 &name(client),

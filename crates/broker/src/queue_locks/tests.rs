@@ -8,8 +8,8 @@ fn queue(id: i32) -> MessageQueue {
     MessageQueue { topic: "T".into(), broker_name: "b".into(), queue_id: id }
 }
 
-fn user() -> super::Holder {
-    super::Holder::User("ann".into())
+fn user() -> super::QuotaOwner {
+    super::QuotaOwner::User("ann".into())
 }
 
 #[test]

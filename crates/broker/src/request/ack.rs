@@ -8,7 +8,7 @@ use skua_protocol::body::{BatchAck, BatchAckBody};
 use skua_protocol::request::{
     AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, CheckReceipt,
 };
-use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode, json, names};
 
 use super::bounds::{max_of, min_of};
@@ -184,11 +184,11 @@ fn ack_ordered(
 pub(crate) fn batch_ack(call: &Call<'_>, request: Command) -> Served {
     let Call { peer, now, .. } = *call;
     if request.body.is_empty() {
-        return Ok(Outcome::Reply(Command::response(ResponseCode::NoMessage)));
+        return Ok(ServiceOutcome::Reply(Command::response(ResponseCode::NoMessage)));
     }
     let batch: BatchAckBody = json::from_slice(&request.body)?;
     if batch.acks.is_empty() {
-        return Ok(Outcome::Reply(Command::response(ResponseCode::NoMessage)));
+        return Ok(ServiceOutcome::Reply(Command::response(ResponseCode::NoMessage)));
     }
     let peer = peer.clone();
     Ok(call.blocking(move |broker| {
@@ -293,9 +293,9 @@ pub(crate) fn check_receipt(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::response(if holds { ResponseCode::Success } else { ResponseCode::NoMessage }))
 }
 
-pub(crate) fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn change_invisible_time(call: &Call<'_>, request: Command) -> ServiceOutcome {
     let Call { broker, peer, now, .. } = *call;
-    let refuse = |error: RequestError| Outcome::Reply(unchanged(error.answer()));
+    let refuse = |error: RequestError| ServiceOutcome::Reply(unchanged(error.answer()));
     let mut header: ChangeMessageInvisibleTime = match request.header() {
         Ok(header) => header,
         Err(error) => return reply(Err(error.into())),
@@ -313,7 +313,7 @@ pub(crate) fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcom
     }
     let (min, max) = bounds(broker, &header.topic, header.queue_id);
     if header.offset < min || header.offset >= max {
-        return Outcome::Reply(unchanged(Command::response(ResponseCode::NoMessage)));
+        return ServiceOutcome::Reply(unchanged(Command::response(ResponseCode::NoMessage)));
     }
     let receipt = match Receipt::parse(&header.extra_info) {
         Ok(receipt) => receipt,
@@ -332,7 +332,7 @@ pub(crate) fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcom
         return refuse(error);
     }
     if !is_checked {
-        return Outcome::Reply(replace_check_point(broker, &header, &receipt, true, now));
+        return ServiceOutcome::Reply(replace_check_point(broker, &header, &receipt, true, now));
     }
     call.blocking(move |broker| {
         Ok(match broker.pops().awaiting_ack(queue_of(&header), header.offset, &receipt, now) {

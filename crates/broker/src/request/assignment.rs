@@ -8,7 +8,7 @@ use skua_protocol::body::{
     MessageRequestModeConfig, PERM_READ, QueryAssignmentBody, RouteData,
 };
 use skua_protocol::names::RETRY_PREFIX;
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, json};
 
 use super::call::{Answer, Call, Served};
@@ -20,7 +20,7 @@ pub(crate) fn query(call: &Call<'_>, request: Command) -> Served {
     let asked: QueryAssignmentBody = json::from_slice(&request.body)?;
     let route = broker.runtime.route(&asked.topic);
     let broker = broker.clone();
-    Ok(Outcome::Later(Box::pin(async move {
+    Ok(ServiceOutcome::Later(Box::pin(async move {
         // If no name server knows the topic, use only this broker's queues.
         let queues = match route.await {
             Some(route) => queues_of(&asked.topic, &route),

@@ -8,10 +8,10 @@ mod target;
 
 use std::sync::Arc;
 
-use skua_protocol::body::{Change, RaftStatus};
+use skua_protocol::body::{AuditEntry, RaftStatus};
 use skua_protocol::request::GetChanges;
-use skua_protocol::right::Right;
-use skua_protocol::service::Outcome;
+use skua_protocol::right::RequiredPermission;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode, json};
 
 use super::call::{Answer, Call, Served};
@@ -46,11 +46,11 @@ pub(crate) fn record(
     request: Command,
 ) -> Served {
     let broker = call.broker;
-    let entry = Change {
+    let entry = AuditEntry {
         time: call.now.0,
         user: broker.authorizer.user_of(&request).unwrap_or_default().to_owned(),
         address: sender(&**call.peer, &request).to_string(),
-        ..Change::default()
+        ..AuditEntry::default()
     };
     let action = match (subject, request.fields.get("action")) {
         (Subject::Role(action), _) => Some(action),
@@ -61,20 +61,26 @@ pub(crate) fn record(
         _ => None,
     };
     if let Some(action) = action {
-        return record_roles(Change { action: action.to_owned(), ..entry }, handler, call, request);
+        return record_roles(
+            AuditEntry { action: action.to_owned(), ..entry },
+            handler,
+            call,
+            request,
+        );
     }
     let targets = subject.targets(call, &request);
-    let is_of_cluster = matches!(call.code.right(), Right::Cluster(_) | Right::Users(_));
+    let is_of_cluster =
+        matches!(call.code.right(), RequiredPermission::Cluster(_) | RequiredPermission::Users(_));
     let locks = broker.audit_log.lock_targets(&targets);
     let before: Vec<Values> = targets.iter().map(|target| target.values(broker)).collect();
     let outcome = handler(call, request);
-    let is_done = matches!(&outcome, Ok(Outcome::Reply(answer)) if answer.code == ResponseCode::Success as i32);
+    let is_done = matches!(&outcome, Ok(ServiceOutcome::Reply(answer)) if answer.code == ResponseCode::Success as i32);
     for (target, old) in targets.iter().zip(before) {
         let new = target.values(broker);
         let is_recorded = match target {
             // Consumers move offsets too, and a clean-up has no values.
             Target::Offsets(..) | Target::Skipped(..) | Target::DeadLetters(_) => is_done,
-            Target::Files(_) => is_done || matches!(outcome, Ok(Outcome::Later(_))),
+            Target::Files(_) => is_done || matches!(outcome, Ok(ServiceOutcome::Later(_))),
             // A request that fails may have done a part of its work.
             _ => old != new,
         };
@@ -84,7 +90,7 @@ pub(crate) fn record(
             let (old, new) = (differing(&old, &new, is_secret), differing(&new, &old, is_secret));
             broker
                 .audit_log
-                .add(Change { action, target: name, old, new, ..entry.clone() }, is_of_cluster);
+                .add(AuditEntry { action, target: name, old, new, ..entry.clone() }, is_of_cluster);
         }
     }
     drop(locks);
@@ -106,20 +112,20 @@ fn differing(values: &Values, other: &Values, is_secret: impl Fn(&str) -> bool) 
 }
 
 /// Changes of roles and members take long, and their handlers do all work in a future.
-fn record_roles(entry: Change, handler: Handler, call: &Call<'_>, request: Command) -> Served {
+fn record_roles(entry: AuditEntry, handler: Handler, call: &Call<'_>, request: Command) -> Served {
     let work = match handler(call, request) {
-        Ok(Outcome::Later(work)) => work,
+        Ok(ServiceOutcome::Later(work)) => work,
         refused => return refused,
     };
     let broker = call.broker.clone();
-    let entry = Change { target: broker.identity.name.clone(), ..entry };
-    Ok(Outcome::Later(Box::pin(async move {
+    let entry = AuditEntry { target: broker.identity.name.clone(), ..entry };
+    Ok(ServiceOutcome::Later(Box::pin(async move {
         let old = roles(&broker).await;
         let new = "unknown, because the sender did not wait for the answer".to_owned();
-        let mut begun = Begun { broker, entry: Some(Change { new, ..entry.clone() }) };
+        let mut begun = Begun { broker, entry: Some(AuditEntry { new, ..entry.clone() }) };
         let answer = work.await;
         let new = roles(&begun.broker).await;
-        begun.entry = (old != new).then(|| Change {
+        begun.entry = (old != new).then(|| AuditEntry {
             old: differing(&old, &new, |_| false),
             new: differing(&new, &old, |_| false),
             ..entry
@@ -131,7 +137,7 @@ fn record_roles(entry: Change, handler: Handler, call: &Call<'_>, request: Comma
 /// Adds its entry when it is dropped, so that a sender cannot avoid the log by hanging up.
 struct Begun {
     broker: Arc<Broker>,
-    entry: Option<Change>,
+    entry: Option<AuditEntry>,
 }
 
 impl Drop for Begun {

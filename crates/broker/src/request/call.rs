@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 
 use crate::broker::Broker;
@@ -12,7 +12,7 @@ use crate::error::RequestError;
 pub(crate) type Answer = Result<Command, RequestError>;
 
 /// The result of a handler whose answer may come later.
-pub(crate) type Served = Result<Outcome, RequestError>;
+pub(crate) type Served = Result<ServiceOutcome, RequestError>;
 
 /// The sender, the broker and the time, which each handler gets with the request.
 pub(crate) struct Call<'a> {
@@ -30,14 +30,14 @@ impl Call<'_> {
     pub(crate) fn blocking(
         &self,
         rest: impl FnOnce(&Arc<Broker>) -> Answer + Send + 'static,
-    ) -> Outcome {
+    ) -> ServiceOutcome {
         let broker = self.broker.clone();
-        Outcome::Blocking(Box::new(move || reply(rest(&broker))))
+        ServiceOutcome::Blocking(Box::new(move || reply(rest(&broker))))
     }
 }
 
-pub(crate) fn reply(answer: Answer) -> Outcome {
-    Outcome::Reply(answer.unwrap_or_else(|error| error.answer()))
+pub(crate) fn reply(answer: Answer) -> ServiceOutcome {
+    ServiceOutcome::Reply(answer.unwrap_or_else(|error| error.answer()))
 }
 
 /// Refuses a long id or name that the broker would keep, perhaps once for each queue or group.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::names::LMQ_PREFIX;
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, PhysicalOffset};
 
 use super::call::{Answer, Call, Served};
@@ -52,5 +52,5 @@ pub(crate) fn unused_topics(call: &Call<'_>, _: Command) -> Served {
         tracing::info!(topic, "queues of an unused topic are deleted by request");
         broker.store.delete_topic(&topic)?;
     }
-    Ok(Outcome::Reply(Command::success()))
+    Ok(ServiceOutcome::Reply(Command::success()))
 }

@@ -11,7 +11,7 @@ use skua_protocol::request::{
     GetConsumerConnectionList, GetConsumerListByGroup, GetProducerConnectionList,
     HeartBeatResponse, UnregisterClient,
 };
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, json, names};
 
 use super::call::{Answer, Call, Served, check_kept, reply};
@@ -54,7 +54,7 @@ pub(crate) fn heartbeat(call: &Call<'_>, request: Command) -> Served {
     });
     Ok(if needs_disk {
         let broker = broker.clone();
-        Outcome::Blocking(Box::new(move || beat.serve(&broker, now)))
+        ServiceOutcome::Blocking(Box::new(move || beat.serve(&broker, now)))
     } else {
         beat.serve(broker, now)
     })
@@ -116,15 +116,15 @@ impl Beat {
             .filter(move |consumer| !(reject && consumer.consume_type == ConsumeType::Actively))
     }
 
-    fn serve(self, broker: &Arc<Broker>, now: Millis) -> Outcome {
+    fn serve(self, broker: &Arc<Broker>, now: Millis) -> ServiceOutcome {
         let (made, uses_new_topics) = note_new_topics(|| self.make_groups(broker, now));
         let known = uses_new_topics.then(|| super::durability::topics_registered(broker));
         if let Err(error) = made {
             return reply(Err(error));
         }
-        let Some(known) = known else { return Outcome::Reply(self.register(broker, now)) };
+        let Some(known) = known else { return ServiceOutcome::Reply(self.register(broker, now)) };
         let broker = broker.clone();
-        Outcome::Later(Box::pin(async move {
+        ServiceOutcome::Later(Box::pin(async move {
             known.await;
             self.register(&broker, broker.clock.now())
         }))

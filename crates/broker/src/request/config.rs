@@ -1,6 +1,6 @@
 //! Reads and changes the configuration of the running broker (25 and 26).
 
-use skua_config::{Editor, Properties};
+use skua_config::{ConfigRequester, Properties};
 use skua_protocol::request::GetBrokerConfigResponse;
 use skua_protocol::{Command, json, names};
 
@@ -11,8 +11,11 @@ pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let changes = Properties::parse(&request.body, "the request");
     let settings = broker.settings();
-    let by =
-        if broker.authorizer.is_super(&request) { Editor::SuperUser } else { Editor::Operator };
+    let by = if broker.authorizer.is_super(&request) {
+        ConfigRequester::SuperUser
+    } else {
+        ConfigRequester::Operator
+    };
     // A drain must also close a broker whose file is read-only, as it is in a container.
     let may_stay_unsaved = request.fields.get(names::MAY_STAY_UNSAVED_FIELD) == Some("true");
     let save = |settings: &_| match broker.runtime.save_settings(settings) {

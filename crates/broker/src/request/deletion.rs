@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::{Either, select};
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis};
 
 use crate::broker::Broker;
@@ -16,12 +16,12 @@ pub(super) fn serve(
     broker: &Arc<Broker>,
     deletion: Deletion,
     now: Millis,
-) -> Result<Outcome, RequestError> {
+) -> Result<ServiceOutcome, RequestError> {
     let Some((receipt, done)) = broker.deleter().delete(deletion, now)? else {
-        return Ok(Outcome::Reply(Command::success()));
+        return Ok(ServiceOutcome::Reply(Command::success()));
     };
     let broker = broker.clone();
-    Ok(Outcome::Later(Box::pin(async move {
+    Ok(ServiceOutcome::Later(Box::pin(async move {
         let limit = broker.clock.sleep(COMMIT_TIMEOUT_MS);
         let done = Box::pin(async {
             broker.store.confirmed_when(receipt.end, receipt.epoch).await.ok()?;

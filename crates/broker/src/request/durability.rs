@@ -13,8 +13,8 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use futures_util::future::{join, select};
-use skua_protocol::right::Right;
-use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::right::RequiredPermission;
+use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 use skua_store::{Epoch, note_appends};
 
@@ -82,12 +82,12 @@ enum Replication {
 }
 
 /// Runs the handler of a request. Its answer comes when it is true.
-pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
+pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
     if row.runs == Runs::Reads {
         return handle(call, row, request);
     }
     let late = match call.code.right() {
-        Right::Send(_) | Right::Reply(_) => UnsafeAnswer::Status,
+        RequiredPermission::Send(_) | RequiredPermission::Reply(_) => UnsafeAnswer::Status,
         _ if matches!(row.agrees, Agrees::Tables) && row.runs != Runs::Polls => {
             UnsafeAnswer::Change { awaits_slave: row.share != Share::Vital }
         }
@@ -120,14 +120,14 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
 }
 
 /// Runs the handler on the thread that its row names.
-fn handle(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
+fn handle(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
     match row.runs {
         Runs::Here | Runs::Polls | Runs::Reads => (row.handler)(call, request),
         Runs::Blocking => {
             let (broker, peer) = (call.broker.clone(), call.peer.clone());
             let Call { code, now, is_in_flight, .. } = *call;
             let handler = row.handler;
-            Outcome::Blocking(Box::new(move || {
+            ServiceOutcome::Blocking(Box::new(move || {
                 let call = &Call { broker: &broker, peer: &peer, code, now, is_in_flight };
                 handler(call, request)
             }))
@@ -139,16 +139,16 @@ fn run(
     broker: &Arc<Broker>,
     asked: RequestKind,
     mut done: Done,
-    work: impl FnOnce() -> Outcome,
-) -> Outcome {
+    work: impl FnOnce() -> ServiceOutcome,
+) -> ServiceOutcome {
     match done.note(work) {
-        Outcome::Reply(answer) => match when_true(broker, asked, done, answer) {
-            Ok(answer) => Outcome::Reply(answer),
-            Err(later) => Outcome::Later(later),
+        ServiceOutcome::Reply(answer) => match when_true(broker, asked, done, answer) {
+            Ok(answer) => ServiceOutcome::Reply(answer),
+            Err(later) => ServiceOutcome::Later(later),
         },
-        Outcome::Later(mut later) => {
+        ServiceOutcome::Later(mut later) => {
             let broker = broker.clone();
-            Outcome::Later(Box::pin(async move {
+            ServiceOutcome::Later(Box::pin(async move {
                 let answer = poll_fn(|context| done.note(|| later.as_mut().poll(context))).await;
                 match when_true(&broker, RequestKind { may_block: false, ..asked }, done, answer) {
                     Ok(answer) => answer,
@@ -156,10 +156,10 @@ fn run(
                 }
             }))
         }
-        Outcome::Blocking(work) => {
+        ServiceOutcome::Blocking(work) => {
             let broker = broker.clone();
             let asked = RequestKind { may_block: true, ..asked };
-            Outcome::Blocking(Box::new(move || run(&broker, asked, done, work)))
+            ServiceOutcome::Blocking(Box::new(move || run(&broker, asked, done, work)))
         }
     }
 }

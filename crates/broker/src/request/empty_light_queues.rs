@@ -1,7 +1,7 @@
 //! A consumer that has reached an empty light queue gets every later message.
 
 use skua_protocol::body::TopicConfig;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::record::Message;
 use skua_protocol::{Command, QueueId, RequestCode as Code};
 
@@ -18,7 +18,7 @@ const PULL_FIELDS: &str = "queueOffset=0 maxMsgNums=32 commitOffset=0 suspendTim
 const POP_FIELDS: &str = "maxMsgNums=32 invisibleTime=60000 pollTime=0 bornTime=0 initMode=1";
 
 fn ask(test: &TestBroker, code: Code, pairs: &str, body: &str) -> Command {
-    let mut fields = Fields::new();
+    let mut fields = ExtFields::new();
     for (name, value) in pairs.split(' ').filter_map(|pair| pair.split_once('=')) {
         fields.push(name, value);
     }

@@ -2,7 +2,7 @@
 //! does not exist.
 
 use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{RequestCode, ResponseCode};
 
 use crate::test_broker::TestBroker;
@@ -73,7 +73,7 @@ fn no_request_of_an_operator_fails_without_messages() {
     for (code, fields) in REQUESTS {
         // Each request is the broker's first.
         let test = broker();
-        let mut given = Fields::new();
+        let mut given = ExtFields::new();
         for (name, value) in *fields {
             given.push(*name, *value);
         }

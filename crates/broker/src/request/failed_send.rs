@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use skua_protocol::properties::MSG_REGION;
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode};
 use skua_store::AppendError;
 
@@ -37,7 +37,11 @@ pub(super) fn note_reason(answer: &mut Command, error: &RequestError) {
 /// Counts the answer to a send when there is one. A broker that `forwards` leaves the answers of
 /// its master to that master.
 #[inline]
-pub(super) fn counted(broker: Arc<Broker>, forwards: bool, outcome: Outcome) -> Outcome {
+pub(super) fn counted(
+    broker: Arc<Broker>,
+    forwards: bool,
+    outcome: ServiceOutcome,
+) -> ServiceOutcome {
     outcome.map(move |mut answer| {
         if answer.code != ResponseCode::Success as i32 {
             count(&broker, forwards, &mut answer);

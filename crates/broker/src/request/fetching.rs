@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use futures_util::future::{Either, join_all, select};
 use skua_protocol::blocking::block_in_place;
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis};
 use skua_tiered::{Pending, Pins, TieredError};
 
@@ -30,7 +30,7 @@ pub(super) fn serve(
     request: Command,
     runs: Runs,
     handler: fn(&Call<'_>, Command) -> Served,
-) -> Outcome {
+) -> ServiceOutcome {
     let kept = (runs == Runs::Blocking && call.broker.tiered.is_some()).then(|| request.clone());
     match (handler(call, request), kept) {
         (Ok(outcome), _) => outcome,
@@ -46,10 +46,10 @@ fn again(
     request: Command,
     pending: Pending,
     handler: fn(&Call<'_>, Command) -> Served,
-) -> Outcome {
+) -> ServiceOutcome {
     let (broker, peer) = (call.broker.clone(), call.peer.clone());
     let Call { code, is_in_flight, .. } = *call;
-    Outcome::Later(Box::pin(async move {
+    ServiceOutcome::Later(Box::pin(async move {
         let attempt = || {
             let call = Call {
                 broker: &broker,
@@ -107,12 +107,12 @@ fn late(ms: i64) -> RequestError {
 }
 
 /// The answer of a handler that ran in a future.
-pub(super) async fn answer_of(mut outcome: Outcome) -> Command {
+pub(super) async fn answer_of(mut outcome: ServiceOutcome) -> Command {
     loop {
         outcome = match outcome {
-            Outcome::Reply(answer) => return answer,
-            Outcome::Later(answer) => return answer.await,
-            Outcome::Blocking(work) => block_in_place(work),
+            ServiceOutcome::Reply(answer) => return answer,
+            ServiceOutcome::Later(answer) => return answer.await,
+            ServiceOutcome::Blocking(work) => block_in_place(work),
         };
     }
 }
@@ -139,11 +139,11 @@ pub(super) fn with_optional(
     let mut optional = Optional::default();
     let answer = handler(call, &request, &mut optional)?;
     if optional.0.is_empty() {
-        return Ok(Outcome::Reply(answer));
+        return Ok(ServiceOutcome::Reply(answer));
     }
     let (broker, peer) = (call.broker.clone(), call.peer.clone());
     let Call { code, now, is_in_flight, .. } = *call;
-    Ok(Outcome::Later(Box::pin(async move {
+    Ok(ServiceOutcome::Later(Box::pin(async move {
         let fetches = pin!(join_all(optional.0.into_iter().map(Pending::wait)));
         let _pins = select(fetches, broker.clock.sleep(OPTIONAL_FETCH_TIMEOUT_MS)).await;
         let call = Call { broker: &broker, peer: &peer, code, now, is_in_flight };

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use futures_util::future::{Either, select};
 use skua_acl::forwarded;
 use skua_protocol::command::FLAG_ONE_WAY;
-use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 
 use super::call::Call;
@@ -51,13 +51,13 @@ pub(super) fn check_remark(broker: &Broker, peer: &dyn Peer, request: &mut Comma
 }
 
 /// Forwards a request to the master.
-pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
+pub(super) fn serve(call: &Call<'_>, request: Command) -> ServiceOutcome {
     // A RocketMQ master forwards nothing, so a takeover makes no circle.
     let takes_over = call.broker.role.takes_over();
     if forwarded::is_forwarded(&request) && !takes_over {
         let mut answer = RequestError::NoMaster.answer();
         answer.fields.push(NOT_ACCEPTED_FIELD, "true");
-        return Outcome::Reply(answer);
+        return ServiceOutcome::Reply(answer);
     }
     // A request without a client's address would get this broker's signature.
     let mut request = match forwarded::client(&request) {
@@ -70,7 +70,7 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
     let (broker, code, now) = (call.broker.clone(), call.code, call.now);
     let is_lock = matches!(code, RequestCode::LockBatchMq | RequestCode::UnlockBatchMq);
     let lock = (takes_over && is_lock).then(|| (call.peer.holder(), request.clone()));
-    Outcome::Later(Box::pin(async move {
+    ServiceOutcome::Later(Box::pin(async move {
         let own = (code == RequestCode::QueryConsumerOffset).then(|| request.clone());
         match (call_master(&broker, request, is_one_way, now).await, own) {
             (Some(mut answer), _) => {

@@ -8,7 +8,7 @@ use skua_protocol::request::{
     ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, HandOver, RaftControl, ReadLog,
     ResetMasterFlushOffset, TakeOver,
 };
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::Fetched;
 
@@ -90,7 +90,7 @@ const LAG_BYTES_MAX: u64 = 256 << 20;
 /// id, or for the origin of its Raft group. The answer of a broker without either has the value `none`.
 pub const GROUP_ORIGIN_FIELD: &str = "groupOrigin";
 
-pub(crate) fn status(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn status(call: &Call<'_>, request: Command) -> ServiceOutcome {
     let Call { broker, now, .. } = *call;
     let is_asked = request.fields.get(GROUP_ORIGIN_FIELD).is_some();
     let with_origin = move |mut answer: Command, origin: Option<String>| {
@@ -104,7 +104,7 @@ pub(crate) fn status(call: &Call<'_>, request: Command) -> Outcome {
         return reply(status_of_pair(broker).map(|answer| with_origin(answer, id)));
     };
     let broker = broker.clone();
-    Outcome::Later(Box::pin(async move {
+    ServiceOutcome::Later(Box::pin(async move {
         let seen = done.await.and_then(|body| {
             json::from_slice::<RaftStatus>(&body).map_err(|error| error.to_string())
         });
@@ -241,7 +241,7 @@ pub(crate) fn raft_control(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: RaftControl = request.header()?;
     let done = broker.runtime.raft_control(header);
-    Ok(Outcome::Later(Box::pin(async move {
+    Ok(ServiceOutcome::Later(Box::pin(async move {
         match done.await {
             Ok(body) => Command::success().with_body(body),
             Err(cause) => RequestError::Raft(cause).answer(),
@@ -254,7 +254,7 @@ pub(crate) fn hand_over(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: HandOver = request.header()?;
     let done = broker.runtime.hand_over(header);
-    Ok(Outcome::Later(Box::pin(async move {
+    Ok(ServiceOutcome::Later(Box::pin(async move {
         match done.await {
             Ok(done) => Command::success().with_header(&done),
             Err(cause) => RequestError::NotHandedOver(cause).answer(),
@@ -267,7 +267,7 @@ pub(crate) fn take_over(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: TakeOver = request.header()?;
     let done = broker.runtime.take_over(header);
-    Ok(Outcome::Later(Box::pin(async move {
+    Ok(ServiceOutcome::Later(Box::pin(async move {
         match done.await {
             Ok(done) => Command::success().with_header(&done),
             Err(cause) => RequestError::NotTakenOver(cause).answer(),

@@ -1,7 +1,7 @@
 //! Locks on ordered queues (41 and 42).
 
 use skua_protocol::body::{LockBatch, LockBatchResponse};
-use skua_protocol::share::Holder;
+use skua_protocol::share::QuotaOwner;
 use skua_protocol::{Command, RequestCode, json};
 
 use super::call::{Answer, Call};
@@ -34,7 +34,7 @@ pub(crate) fn take(call: &Call<'_>, request: Command) -> Answer {
 /// that takes over knows the holders, because they renew their locks meanwhile.
 pub(super) fn copy_from_master(
     broker: &Broker,
-    holder: &Holder,
+    holder: &QuotaOwner,
     request: &Command,
     answer: &Command,
 ) {

@@ -1,7 +1,7 @@
 //! Operators' requests about reading, and requests that only matter for RocksDB (354, 355, 905 and
 //! 2001 to 2004).
 
-use skua_config::{Editor, Properties};
+use skua_config::{ConfigRequester, Properties};
 use skua_protocol::request::{
     CheckRocksDbCqWriteProgress, ExportRocksDbConfigToJson, NotifyMinBrokerIdChange,
     SetCommitLogReadMode,
@@ -67,7 +67,7 @@ pub(crate) fn set_read_mode(call: &Call<'_>, request: Command) -> Answer {
     let change = format!("dataReadAheadEnable={enabled}");
     let changes = Properties::parse(change.as_bytes(), "the request");
     let save = |settings: &_| broker.runtime.save_settings(settings);
-    broker.settings.update(&changes, Editor::Operator, &broker.store, save, now)?;
+    broker.settings.update(&changes, ConfigRequester::Operator, &broker.store, save, now)?;
     let mode = mode.unwrap_or_default();
     Ok(Command::success()
         .with_remark(format!("set commitlog readahead mode success, mode: {mode}")))

@@ -53,9 +53,9 @@ mod transaction;
 use std::sync::Arc;
 
 use skua_acl::forwarded;
-use skua_protocol::request_code::Server;
-use skua_protocol::right::Right;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::request_code::ServerKind;
+use skua_protocol::right::RequiredPermission;
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, sync};
 
 use crate::broker::Broker;
@@ -75,14 +75,20 @@ pub(crate) use pop::tests as pop_tests;
 pub use table::{is_consuming, is_long_poll};
 
 impl Service for Broker {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, mut request: Command, now: Millis) -> Outcome {
+    fn serve(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        mut request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
         self.clock.set(now);
         forward::check_remark(&self, &**peer, &mut request);
         if !is_send(&request) {
             return serve(&self, peer, request, now);
         }
         let outcome = serve(&self, peer, request, now);
-        let forwards = matches!(outcome, Outcome::Later(_)) && self.role.forwards_to_master();
+        let forwards =
+            matches!(outcome, ServiceOutcome::Later(_)) && self.role.forwards_to_master();
         failed_send::counted(self, forwards, outcome)
     }
 
@@ -105,7 +111,7 @@ fn not_served(broker: &Broker, code: i32) -> Command {
     let (refusal, settings) = (RequestError::NotSupported(code), broker.settings());
     let name_servers = &settings.broker.namesrv_addr;
     let meant = RequestCode::from_i32(code).map(RequestCode::server);
-    if meant != Some(Server::NameServer) || name_servers.is_empty() {
+    if meant != Some(ServerKind::NameServer) || name_servers.is_empty() {
         return refusal.answer();
     }
     refusal
@@ -114,11 +120,16 @@ fn not_served(broker: &Broker, code: i32) -> Command {
 }
 
 /// Serves one request as its row in [`table`] says.
-fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+fn serve(
+    broker: &Arc<Broker>,
+    peer: &Arc<dyn Peer>,
+    request: Command,
+    now: Millis,
+) -> ServiceOutcome {
     let found =
         RequestCode::from_i32(request.code).and_then(|code| Some((code, table::row(code)?)));
     let Some((code, row)) = found else {
-        return Outcome::Reply(not_served(broker, request.code));
+        return ServiceOutcome::Reply(not_served(broker, request.code));
     };
     // A replica that forwards a request learns of a new master without a route.
     let is_of_client = row.share == Share::Consumes || code == RequestCode::HeartBeat;
@@ -137,7 +148,7 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
         note_outage(broker, now);
     }
     if is_fenced && broker.lacks_lease() {
-        return Outcome::Reply(durability::no_lease(broker));
+        return ServiceOutcome::Reply(durability::no_lease(broker));
     }
     let call = &Call { broker, peer, code, now, is_in_flight: false };
     if row.is_admin_change() && matches!(broker.role(), Role::Slave(_)) {
@@ -162,7 +173,7 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
 
 /// Whether this slave makes a change itself, because it will not get it from its master's log.
 fn has_own_copy(broker: &Broker, code: RequestCode) -> bool {
-    let is_users = matches!(code.right(), Right::Users(_));
+    let is_users = matches!(code.right(), RequiredPermission::Users(_));
     let is_java = if broker.replica_set.has_elections {
         is_users && broker.slave().follows_java()
     } else if is_users {
@@ -194,7 +205,7 @@ fn asks_old_queue(broker: &Broker, row: &Row) -> bool {
 
 /// Serves a request that only a master can serve. A master that hands over its role waits until the
 /// request is done.
-fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
+fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
     let broker = call.broker;
     let leads = || {
         let agreement = broker.agreement();
@@ -216,9 +227,9 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
                 outcome = with_position(broker.clone(), row, outcome);
             }
             match outcome {
-                Outcome::Blocking(work) => {
+                ServiceOutcome::Blocking(work) => {
                     let kept = in_flight.keep(&broker.role);
-                    Outcome::Blocking(Box::new(move || {
+                    ServiceOutcome::Blocking(Box::new(move || {
                         let _kept = kept;
                         work()
                     }))
@@ -236,7 +247,7 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
 }
 
 /// Tells the replica that has forwarded a request how many records it needs for this answer.
-fn with_position(broker: Arc<Broker>, row: &Row, outcome: Outcome) -> Outcome {
+fn with_position(broker: Arc<Broker>, row: &Row, outcome: ServiceOutcome) -> ServiceOutcome {
     let is_change = row.is_admin_change();
     if !is_change && !matches!(row.agrees, Agrees::TableEntries) {
         return outcome;
@@ -254,7 +265,7 @@ fn with_position(broker: Arc<Broker>, row: &Row, outcome: Outcome) -> Outcome {
 }
 
 /// Serves a request here or, if its topic is static, on the broker that has the queue.
-fn run(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
+fn run(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
     match &row.queue {
         Some(queue) if !call.broker.tables.static_topics.is_empty() => {
             static_topic::serve(call, row, queue, request)

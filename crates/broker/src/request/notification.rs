@@ -13,7 +13,7 @@ use skua_protocol::request::{
     Notification, NotificationResponse, PeekMessage, PollingInfo, PollingInfoResponse,
     PopMessageResponse,
 };
-use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{MoreFilters, ReadLimits, ReadStatus};
 use skua_tiered::Pending;
@@ -53,10 +53,15 @@ pub(crate) fn notification(call: &Call<'_>, request: Command) -> Served {
     }
     let (broker, peer) = (broker.clone(), peer.clone());
     // The request may create a group, which writes to the disk.
-    Ok(Outcome::Blocking(Box::new(move || start(&broker, &peer, header, now))))
+    Ok(ServiceOutcome::Blocking(Box::new(move || start(&broker, &peer, header, now))))
 }
 
-fn start(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, header: Notification, now: Millis) -> Outcome {
+fn start(
+    broker: &Arc<Broker>,
+    peer: &Arc<dyn Peer>,
+    header: Notification,
+    now: Millis,
+) -> ServiceOutcome {
     let key = GroupQueue {
         topic: &*header.topic,
         group: &*header.consumer_group,
@@ -65,20 +70,20 @@ fn start(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, header: Notification, now: 
     let checked = check_broker(broker).and_then(|()| check_topic_and_group(broker, peer, key, now));
     if let Err(error) = checked {
         let nothing = NotificationResponse { has_msg: false, polling_full: Some(false) };
-        return Outcome::Reply(error.answer().with_header(&nothing));
+        return ServiceOutcome::Reply(error.answer().with_header(&nothing));
     }
     let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
     let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
     let deadline = deadline.plus(-POLL_TIMEOUT_MARGIN_MS);
     let waiting = Waiting { broker: broker.clone(), peer: peer.clone(), header, deadline };
     if waiting.has_messages() {
-        return Outcome::Reply(answer(true, false));
+        return ServiceOutcome::Reply(answer(true, false));
     }
     if waiting.header.poll_time <= 0
         || deadline < broker.clock.monotonic(now)
         || broker.is_stopping()
     {
-        return Outcome::Reply(answer(false, false));
+        return ServiceOutcome::Reply(answer(false, false));
     }
     waiting.park()
 }
@@ -123,7 +128,7 @@ impl Waiting {
         has_messages(&self.broker, self.group_queue(), ordered)
     }
 
-    fn park(self) -> Outcome {
+    fn park(self) -> ServiceOutcome {
         let (waiting, group) = (&self.broker.waiting, &*self.header.consumer_group);
         let (polls, key) = match self.lite_client() {
             Some(client) => (
@@ -135,8 +140,8 @@ impl Waiting {
         let wanted = (self.deadline, Filter::All);
         let has_more = || self.has_messages();
         let parked = park_in(&self.broker, polls, &self.peer, key, wanted, has_more);
-        let Some((_, woken)) = parked else { return Outcome::Reply(answer(false, true)) };
-        Outcome::Later(Box::pin(async move {
+        let Some((_, woken)) = parked else { return ServiceOutcome::Reply(answer(false, true)) };
+        ServiceOutcome::Later(Box::pin(async move {
             let why = woken.await;
             let found = self.has_messages();
             let now = self.broker.clock.monotonic(self.broker.clock.now());
@@ -144,9 +149,9 @@ impl Waiting {
                 return answer(found, !found && why == Woken::Crowded);
             }
             match self.park() {
-                Outcome::Later(later) => later.await,
-                Outcome::Reply(answer) => answer,
-                Outcome::Blocking(_) => answer(false, false),
+                ServiceOutcome::Later(later) => later.await,
+                ServiceOutcome::Reply(answer) => answer,
+                ServiceOutcome::Blocking(_) => answer(false, false),
             }
         }))
     }

@@ -9,7 +9,7 @@ use skua_protocol::body::{
     EXPRESSION_TAG, PERM_READ, SUBSCRIBE_ALL, SubscriptionData, SubscriptionGroupConfig,
 };
 use skua_protocol::request::{PopMessage, PopMessageResponse};
-use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, names};
 
 use super::call::{Answer, Call, Served, check_kept};
@@ -91,7 +91,9 @@ pub(crate) fn pop(call: &Call<'_>, request: Command) -> Served {
         .would_create(&header.consumer_group, broker.settings.auto_create_groups())
     {
         let (broker, peer) = (broker.clone(), peer.clone());
-        return Ok(Outcome::Blocking(Box::new(move || start(&broker, &peer, &header, now, true))));
+        return Ok(ServiceOutcome::Blocking(Box::new(move || {
+            start(&broker, &peer, &header, now, true)
+        })));
     }
     Ok(start(broker, peer, &header, now, false))
 }
@@ -102,7 +104,7 @@ fn start(
     header: &PopMessage,
     now: Millis,
     may_block: bool,
-) -> Outcome {
+) -> ServiceOutcome {
     let pop = match check(broker, peer, header, now) {
         Ok(pop) => pop,
         Err(error) => return refuse(&error),
@@ -118,7 +120,7 @@ fn start(
         return first_attempt(broker, peer, pop, attempt, now);
     }
     let (broker, peer) = (broker.clone(), peer.clone());
-    Outcome::Blocking(Box::new(move || {
+    ServiceOutcome::Blocking(Box::new(move || {
         let now = broker.clock.catch_up().max(now);
         let attempt = self::attempt(&broker, &pop, true, now);
         first_attempt(&broker, &peer, pop, attempt, now)
@@ -126,8 +128,8 @@ fn start(
 }
 
 /// Java: refusals carry the header, too.
-fn refuse(error: &RequestError) -> Outcome {
-    Outcome::Reply(error.answer().with_header(&PopMessageResponse::default()))
+fn refuse(error: &RequestError) -> ServiceOutcome {
+    ServiceOutcome::Reply(error.answer().with_header(&PopMessageResponse::default()))
 }
 
 /// Refuses a request for a new check point if its sender has its share of them.
@@ -288,16 +290,22 @@ fn first_attempt(
     pop: Pop,
     attempt: Attempt,
     now: Millis,
-) -> Outcome {
+) -> ServiceOutcome {
     if !attempt.is_final() && attempt.fetch.is_some() {
-        return Outcome::Later(Box::pin(wait(broker.clone(), peer.clone(), pop, attempt, None)));
+        return ServiceOutcome::Later(Box::pin(wait(
+            broker.clone(),
+            peer.clone(),
+            pop,
+            attempt,
+            None,
+        )));
     }
     if attempt.is_final() || (pop.deadline.is_none() && !attempt.busy) {
-        return Outcome::Reply(attempt.answer());
+        return ServiceOutcome::Reply(attempt.answer());
     }
     match pop.deadline {
         Some(deadline) if deadline < broker.clock.monotonic(now) => {
-            Outcome::Reply(attempt.answer())
+            ServiceOutcome::Reply(attempt.answer())
         }
         deadline => {
             let peer = peer.clone();
@@ -305,8 +313,10 @@ fn first_attempt(
             // Park before this function returns, so that the pop does not miss a message.
             let parked = deadline.map(|_| park(&broker, &peer, &pop)).transpose();
             match parked {
-                Ok(parked) => Outcome::Later(Box::pin(wait(broker, peer, pop, attempt, parked))),
-                Err(Full) => Outcome::Reply(attempt.full()),
+                Ok(parked) => {
+                    ServiceOutcome::Later(Box::pin(wait(broker, peer, pop, attempt, parked)))
+                }
+                Err(Full) => ServiceOutcome::Reply(attempt.full()),
             }
         }
     }

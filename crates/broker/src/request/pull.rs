@@ -15,7 +15,7 @@ use skua_protocol::record::Record;
 use skua_protocol::request::{
     PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage, PullMessageResponse,
 };
-use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId, RequestCode, ResponseCode};
 use skua_store::{Entry, MoreFilters, Read, ReadLimits, ReadStatus, is_lmq};
@@ -72,7 +72,7 @@ impl Pull {
     }
 }
 
-pub(crate) fn pull(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn pull(call: &Call<'_>, request: Command) -> ServiceOutcome {
     let Call { broker, peer, now, code, .. } = *call;
     let header: PullMessage = match request.header() {
         Ok(header) => header,
@@ -85,7 +85,7 @@ pub(crate) fn pull(call: &Call<'_>, request: Command) -> Outcome {
         .would_create(&header.consumer_group, broker.settings.auto_create_groups())
     {
         let (broker, peer) = (broker.clone(), peer.clone());
-        return Outcome::Blocking(Box::new(move || {
+        return ServiceOutcome::Blocking(Box::new(move || {
             start(&broker, &peer, code, &header, user, now, true)
         }));
     }
@@ -100,7 +100,7 @@ fn start(
     retry_user: Option<RetryUser>,
     now: Millis,
     may_block: bool,
-) -> Outcome {
+) -> ServiceOutcome {
     let pull = match check(broker, peer, code, header, now) {
         Ok(pull) => Pull { retry_user: retry_user.map(Box::new), ..pull },
         Err(error) => return refuse(&error),
@@ -121,7 +121,7 @@ fn start(
         return first_attempt(broker, peer, pull, found, now);
     }
     let (broker, peer) = (broker.clone(), peer.clone());
-    Outcome::Blocking(Box::new(move || {
+    ServiceOutcome::Blocking(Box::new(move || {
         match is_long.then(|| read_cached(&broker, &pull)).flatten() {
             Some(found) => first_attempt(&broker, &peer, pull, found, now),
             None => read_from_disk(&broker, &peer, pull, now),
@@ -148,7 +148,7 @@ fn read_from_disk(
     peer: &Arc<dyn Peer>,
     mut pull: Pull,
     now: Millis,
-) -> Outcome {
+) -> ServiceOutcome {
     let rules = broker.settings.cold_rules();
     let group = pull.group.group_name.clone();
     if !rules.enabled || names::is_system_group(&group) {
@@ -169,9 +169,9 @@ fn read_from_disk(
     let ends = lock(&broker.cold_data).add(&group, len, now);
     broker.clock.wake_at(TimedWork::Upkeep, ends);
     match after_fetch(broker, peer, pull, found, now) {
-        Outcome::Reply(answer) if is_throttled => {
+        ServiceOutcome::Reply(answer) if is_throttled => {
             let sleep = broker.clock.sleep(COLD_READ_DELAY_MS);
-            Outcome::Later(Box::pin(async move {
+            ServiceOutcome::Later(Box::pin(async move {
                 sleep.await;
                 answer
             }))
@@ -183,12 +183,12 @@ fn read_from_disk(
 /// Delay of the answer to a pull consumer whose group has read too much cold data.
 const COLD_READ_DELAY_MS: i64 = 3_000;
 
-fn refuse(error: &RequestError) -> Outcome {
+fn refuse(error: &RequestError) -> ServiceOutcome {
     let mut answer = error.answer();
     if let Some(by) = error.forbidden_by() {
         answer.fields.push("forbiddenType", (by as i32).to_string());
     }
-    Outcome::Reply(answer)
+    ServiceOutcome::Reply(answer)
 }
 
 fn check(
@@ -303,17 +303,17 @@ fn after_fetch(
     pull: Pull,
     found: Result<Read, Pending>,
     now: Millis,
-) -> Outcome {
+) -> ServiceOutcome {
     let pending = match found {
         Ok(found) => return first_attempt(broker, peer, pull, found, now),
         Err(pending) => pending,
     };
     // A reset is the way past an object that is lost.
     if let Some(answer) = sent_elsewhere(broker, &pull, now) {
-        return Outcome::Reply(answer);
+        return ServiceOutcome::Reply(answer);
     }
     let (broker, peer) = (broker.clone(), peer.clone());
-    Outcome::Later(Box::pin(async move {
+    ServiceOutcome::Later(Box::pin(async move {
         match fetching::until_fetched(&broker, pending, || read(&broker, &pull)).await {
             Ok(found) => {
                 fetching::answer_of(first_attempt(&broker, &peer, pull, found, broker.clock.now()))
@@ -339,9 +339,9 @@ fn first_attempt(
     mut pull: Pull,
     read: Read,
     now: Millis,
-) -> Outcome {
+) -> ServiceOutcome {
     if let Some(answer) = sent_elsewhere(broker, &pull, now) {
-        return Outcome::Reply(answer);
+        return ServiceOutcome::Reply(answer);
     }
     let topic = &pull.topic.config.topic_name;
     let group = &pull.group.group_name;
@@ -382,23 +382,28 @@ fn first_attempt(
         _ if is_ahead && answer.code == ResponseCode::PullOffsetMoved as i32 => {
             if_still_master(broker, pull, answer, now)
         }
-        _ => Outcome::Reply(answer),
+        _ => ServiceOutcome::Reply(answer),
     }
 }
 
 /// Sends a consumer back only if no newer master exists, because the consumer may have read there.
-fn if_still_master(broker: &Arc<Broker>, pull: Pull, moved: Command, now: Millis) -> Outcome {
+fn if_still_master(
+    broker: &Arc<Broker>,
+    pull: Pull,
+    moved: Command,
+    now: Millis,
+) -> ServiceOutcome {
     if broker.lacks_lease() || broker.agreement().has_lost_leadership() {
         return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now);
     }
     if broker.replica_set.quorum != Quorum::Majority {
-        return Outcome::Reply(moved);
+        return ServiceOutcome::Reply(moved);
     }
     let Some(epoch) = broker.store.epoch() else {
         return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now);
     };
     let (leads, broker) = (broker.store.confirm_leadership(epoch), broker.clone());
-    Outcome::Later(Box::pin(async move {
+    ServiceOutcome::Later(Box::pin(async move {
         match select(leads, broker.clock.sleep(COMMIT_TIMEOUT_MS)).await {
             Either::Left((Ok(()), _)) => moved,
             _ => nothing(&broker, &pull, broker.clock.now()),
@@ -466,7 +471,7 @@ fn park(
     pull: Pull,
     deadline: Millis,
     is_ahead: bool,
-) -> Outcome {
+) -> ServiceOutcome {
     let most = broker.settings().broker.max_waiting_pulls_of_group;
     let slot_of_group = match broker.limits.wait(&pull.group.group_name, most) {
         Ok(slot) => slot,
@@ -488,7 +493,7 @@ fn park(
     }
     broker.clock.wake_for_timeout(deadline);
     let broker = broker.clone();
-    Outcome::Later(Box::pin(async move {
+    ServiceOutcome::Later(Box::pin(async move {
         let why = woken.await;
         drop(slot_of_group);
         match why {
@@ -537,13 +542,13 @@ fn nothing(broker: &Broker, pull: &Pull, now: Millis) -> Command {
 }
 
 /// Like [`nothing`], after a pause.
-fn nothing_yet(broker: &Broker, pull: &Pull, pause_ms: i64, now: Millis) -> Outcome {
+fn nothing_yet(broker: &Broker, pull: &Pull, pause_ms: i64, now: Millis) -> ServiceOutcome {
     let answer = nothing(broker, pull, now);
     if answer.code != ResponseCode::PullNotFound as i32 || pull.suspend_ms.is_none() {
-        return Outcome::Reply(answer);
+        return ServiceOutcome::Reply(answer);
     }
     let sleep = broker.clock.sleep(pause_ms.min(pull.suspend_ms.unwrap_or(0)));
-    Outcome::Later(Box::pin(async move {
+    ServiceOutcome::Later(Box::pin(async move {
         sleep.await;
         answer
     }))

@@ -6,7 +6,7 @@ use skua_protocol::record::Record;
 use skua_protocol::request::{
     QueryConsumeQueue, QueryMessage, QueryMessageResponse, ViewMessageById,
 };
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::{Found, KeyKind, KeyQuery, ReadLimits};
 
@@ -39,10 +39,10 @@ pub(crate) fn by_key(call: &Call<'_>, request: Command) -> Served {
     let before = broker.store.min_physical_offset().min(first.unwrap_or(PhysicalOffset(u64::MAX)));
     let Some(tiered) = broker.tiered.clone().filter(|it| !has_all && it.may_have(&query, before))
     else {
-        return Ok(Outcome::Reply(found_answer(broker, user, found)));
+        return Ok(ServiceOutcome::Reply(found_answer(broker, user, found)));
     };
     let broker = broker.clone();
-    Ok(Outcome::Later(Box::pin(async move {
+    Ok(ServiceOutcome::Later(Box::pin(async move {
         let query = query_of(&broker, &header);
         let query = KeyQuery { count: query.count - found.messages.len(), ..query };
         match tiered.find_by_key(query, before).await {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::{Either, select};
 use skua_protocol::body::LockBatch;
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode};
 use skua_store::Epoch;
 
@@ -48,7 +48,7 @@ impl Promised {
     }
 }
 
-pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
+pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
     let broker = call.broker;
     if request.is_one_way() {
         return run(call, row, request);
@@ -61,7 +61,7 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         return if broker.role.forwards_to_master() {
             forward::serve(call, request)
         } else {
-            Outcome::Reply(RequestError::NoMaster.answer())
+            ServiceOutcome::Reply(RequestError::NoMaster.answer())
         };
     };
     let promised = Promised::of(broker, row.agrees, &request);
@@ -72,24 +72,28 @@ fn when_agreed(
     broker: &Arc<Broker>,
     epoch: Epoch,
     promised: Promised,
-    outcome: Outcome,
-) -> Outcome {
+    outcome: ServiceOutcome,
+) -> ServiceOutcome {
     match outcome {
-        Outcome::Reply(answer) if !is_promise(&promised, &answer) => Outcome::Reply(answer),
-        Outcome::Reply(answer) => {
+        ServiceOutcome::Reply(answer) if !is_promise(&promised, &answer) => {
+            ServiceOutcome::Reply(answer)
+        }
+        ServiceOutcome::Reply(answer) => {
             // Read the end of the log before the epoch. If the epoch is unchanged, the end belongs
             // to it.
             let end = broker.store.appended();
             let is_log = promised == Promised::Records && !broker.tables.has_config_changes();
             if is_log && broker.store.epoch() == Some(epoch) && broker.store.confirmed() >= end {
-                return Outcome::Reply(answer);
+                return ServiceOutcome::Reply(answer);
             }
             let broker = broker.clone();
-            Outcome::Later(Box::pin(async move { agreed(&broker, epoch, promised, answer).await }))
+            ServiceOutcome::Later(Box::pin(async move {
+                agreed(&broker, epoch, promised, answer).await
+            }))
         }
-        Outcome::Later(later) => {
+        ServiceOutcome::Later(later) => {
             let broker = broker.clone();
-            Outcome::Later(Box::pin(async move {
+            ServiceOutcome::Later(Box::pin(async move {
                 let answer = later.await;
                 if is_promise(&promised, &answer) {
                     agreed(&broker, epoch, promised, answer).await
@@ -98,9 +102,11 @@ fn when_agreed(
                 }
             }))
         }
-        Outcome::Blocking(work) => {
+        ServiceOutcome::Blocking(work) => {
             let broker = broker.clone();
-            Outcome::Blocking(Box::new(move || when_agreed(&broker, epoch, promised, work())))
+            ServiceOutcome::Blocking(Box::new(move || {
+                when_agreed(&broker, epoch, promised, work())
+            }))
         }
     }
 }

@@ -9,7 +9,7 @@ use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{self, Properties, append};
 use skua_protocol::record::NewRecord;
 use skua_protocol::request::{RecallMessage, RecallMessageResponse};
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 
 use super::call::{Answer, Call};
 use crate::broker::Broker;
@@ -69,11 +69,11 @@ fn parse(text: &str) -> Option<Handle<'_>> {
     (!handle.unique_id.is_empty()).then_some(handle)
 }
 
-pub(crate) fn recall(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn recall(call: &Call<'_>, request: Command) -> ServiceOutcome {
     let broker = call.broker;
     let mut answer = store(call, &request).unwrap_or_else(|error| error.answer());
     answer.fields.push(properties::MSG_REGION, broker.identity.region.as_str());
-    Outcome::Reply(answer)
+    ServiceOutcome::Reply(answer)
 }
 
 fn check(call: &Call<'_>, settings: &Settings) -> Result<(), RequestError> {

@@ -1,7 +1,7 @@
 //! The columns of the [`table`](super::table) of requests.
 
 use skua_protocol::Command;
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 
 use super::call::Call;
 use crate::broker::Broker;
@@ -9,7 +9,7 @@ use crate::broker::Broker;
 /// One request's row.
 #[derive(Clone, Copy)]
 pub(crate) struct Row {
-    pub handler: fn(&Call<'_>, Command) -> Outcome,
+    pub handler: fn(&Call<'_>, Command) -> ServiceOutcome,
     pub runs: Runs,
     pub served_by: ServedBy,
     pub agrees: Agrees,

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use skua_protocol::body::{SubscriptionData, TopicConfig};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::request::SendMessageResponse;
 use skua_protocol::service::{Peer, Service};
 use skua_protocol::{Command, RequestCode as Code};
@@ -36,7 +36,7 @@ type Operation = fn(&mut Installation, usize);
 
 fn request(code: Code, fields: &str, body: &str, nth: usize) -> Command {
     let [fields, body] = [fields, body].map(|text| text.replace('#', &nth.to_string()));
-    let fields: Fields = fields.split(' ').filter_map(|field| field.split_once('=')).collect();
+    let fields: ExtFields = fields.split(' ').filter_map(|field| field.split_once('=')).collect();
     Command::raw_request(code, fields).with_body(body.into_bytes())
 }
 

@@ -16,8 +16,8 @@ use skua_protocol::properties::{self, PROPERTIES_LEN_MAX, Properties, SENT_PROPE
 use skua_protocol::record::{
     FLAG_INNER_BATCH, FLAG_MULTI_TAGS, FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord,
 };
-use skua_protocol::request::{SendAnswer, SendHeader};
-use skua_protocol::service::Outcome;
+use skua_protocol::request::{SendHeader, SendResponseHeader};
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 use skua_store::{AppendError, Receipt};
 
@@ -61,17 +61,17 @@ impl<E: Into<RequestError>> From<E> for Stop {
 /// The types that a message can give its new topic. A topic without a type takes normal messages.
 const NEW_TOPIC_TYPES: [&str; 5] = ["FIFO", "DELAY", "TRANSACTION", "LITE", "PRIORITY"];
 
-pub(crate) fn send(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn send(call: &Call<'_>, request: Command) -> ServiceOutcome {
     let Call { broker, peer, now, code, is_in_flight } = *call;
     let from = sender(&**peer, &request);
     match (Send { broker, from, code, request: &request, now, is_in_flight, on_connection: true })
         .run()
     {
         Ok(outcome) => outcome,
-        Err(Stop::Error(error)) => Outcome::Reply(refuse(broker, &error)),
+        Err(Stop::Error(error)) => ServiceOutcome::Reply(refuse(broker, &error)),
         Err(Stop::NeedsDisk) => {
             let broker = broker.clone();
-            Outcome::Blocking(Box::new(move || {
+            ServiceOutcome::Blocking(Box::new(move || {
                 let send = Send {
                     broker: &broker,
                     from,
@@ -83,10 +83,10 @@ pub(crate) fn send(call: &Call<'_>, request: Command) -> Outcome {
                 };
                 match send.run() {
                     Ok(outcome) => outcome,
-                    Err(Stop::Error(error)) => Outcome::Reply(refuse(&broker, &error)),
+                    Err(Stop::Error(error)) => ServiceOutcome::Reply(refuse(&broker, &error)),
                     // Only sends on a connection's thread return this.
                     Err(Stop::NeedsDisk) => {
-                        Outcome::Reply(Command::response(ResponseCode::SystemError))
+                        ServiceOutcome::Reply(Command::response(ResponseCode::SystemError))
                     }
                 }
             }))
@@ -128,7 +128,7 @@ struct Target<'a> {
 }
 
 impl Send<'_> {
-    fn run(&self) -> Result<Outcome, Stop> {
+    fn run(&self) -> Result<ServiceOutcome, Stop> {
         let broker = self.broker;
         let settings = broker.settings();
         let header = SendHeader::read(self.code, &self.request.fields)?;
@@ -287,7 +287,7 @@ impl Send<'_> {
         header: &SendHeader<'_>,
         topic: &Topic,
         queue: i32,
-    ) -> Result<Outcome, Stop> {
+    ) -> Result<ServiceOutcome, Stop> {
         let given = header.properties.unwrap_or_default();
         let mut target =
             Target { topic: header.topic, queue, filter_type: topic.config.topic_filter_type };
@@ -416,7 +416,7 @@ impl Send<'_> {
         {
             self.broker.stats().count_dead_letter(header.topic, group);
         }
-        let answer = SendAnswer {
+        let answer = SendResponseHeader {
             msg_id: &offset_id(self.broker.identity.store_host, receipt.physical_offset),
             queue_id: answered_queue,
             queue_offset: receipt.queue_offset.0 as i64,
@@ -424,7 +424,7 @@ impl Send<'_> {
             recall_handle: recall_handle.as_deref(),
             ..self.answer(settings)
         };
-        Ok(Outcome::Reply(Command::success().with_header(&answer)))
+        Ok(ServiceOutcome::Reply(Command::success().with_header(&answer)))
     }
 
     /// Stores a message. The answer waits until the message is safe, unless the message has the
@@ -548,11 +548,11 @@ impl Send<'_> {
         }
     }
 
-    pub(super) fn answer(&self, settings: &Settings) -> SendAnswer<'_> {
-        SendAnswer {
+    pub(super) fn answer(&self, settings: &Settings) -> SendResponseHeader<'_> {
+        SendResponseHeader {
             msg_region: Some(self.broker.identity.region.as_str()),
             trace_on: Some(settings.broker.trace_on),
-            ..SendAnswer::default()
+            ..SendResponseHeader::default()
         }
     }
 

@@ -9,7 +9,7 @@ use skua_protocol::request::{
     QueryConsumerOffsetResponse, SearchOffsetByTimestamp, SearchOffsetByTimestampResponse,
     UpdateAndCreateStaticTopic, UpdateConsumerOffset,
 };
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json, names};
 use skua_store::Boundary;
 
@@ -55,7 +55,7 @@ pub(super) fn serve(
     row: &Row,
     fields: &LogicalQueue,
     request: Command,
-) -> Outcome {
+) -> ServiceOutcome {
     let name = request.fields.get(fields.topic);
     let Some(mapping) = name.and_then(|name| call.broker.tables.static_topics.get(name)) else {
         return durability::serve(call, row, request);
@@ -138,16 +138,16 @@ impl LogicalRequest<'_> {
         item: &Item,
         mut request: Command,
         back: impl FnOnce(Command) -> Command + Send + 'static,
-    ) -> Outcome {
+    ) -> ServiceOutcome {
         request.fields.set(self.queue_field, item.queue_id.to_string());
         if item.bname == self.mapping.bname {
             return map(durability::serve(self.call, self.row, request), back);
         }
         let (broker, item) = (self.call.broker.clone(), item.clone());
-        Outcome::Later(Box::pin(async move { back(forward(&broker, &item, request).await) }))
+        ServiceOutcome::Later(Box::pin(async move { back(forward(&broker, &item, request).await) }))
     }
 
-    fn send(&self, request: Command) -> Outcome {
+    fn send(&self, request: Command) -> ServiceOutcome {
         let Some(leader) = self.items.last().cloned() else {
             return reply(Err(RequestError::UndecidedQueue(self.logical)));
         };
@@ -163,7 +163,7 @@ impl LogicalRequest<'_> {
         })
     }
 
-    fn pull(&self, item: &Item, from: i64, mut request: Command) -> Outcome {
+    fn pull(&self, item: &Item, from: i64, mut request: Command) -> ServiceOutcome {
         let physical = item.physical(from);
         let number = |request: &Command, field: &str| {
             request.fields.get(field).and_then(|text| text.parse::<i64>().ok())
@@ -196,7 +196,7 @@ impl LogicalRequest<'_> {
     }
 
     /// Java: the offset in the newest item that has one.
-    fn query_offset(&self, mut request: Command) -> Outcome {
+    fn query_offset(&self, mut request: Command) -> ServiceOutcome {
         if let [item] = self.items {
             let of = item.clone();
             return self.send_to_item(item, request, move |answer| {
@@ -209,7 +209,7 @@ impl LogicalRequest<'_> {
         let items = self.items.to_vec();
         let own = self.mapping.bname.clone();
         let topic = self.mapping.topic.clone();
-        Outcome::Later(Box::pin(async move {
+        ServiceOutcome::Later(Box::pin(async move {
             for item in items.iter().rev() {
                 let committed = if item.bname == own {
                     broker.tables.offsets.committed(GroupQueue {
@@ -255,7 +255,7 @@ impl LogicalRequest<'_> {
     }
 
     /// Searches the oldest item that has a message of that time or later.
-    fn search(&self, timestamp: i64, request: Command) -> Outcome {
+    fn search(&self, timestamp: i64, request: Command) -> ServiceOutcome {
         let broker = self.call.broker.clone();
         let items: Vec<Item> = self.items.iter().filter(|i| i.is_decided()).cloned().collect();
         let own = self.mapping.bname.clone();
@@ -263,13 +263,13 @@ impl LogicalRequest<'_> {
         let upper = request.fields.get("boundaryType");
         let upper = upper.is_some_and(|name| name.eq_ignore_ascii_case("UPPER"));
         let boundary = if upper { Boundary::Upper } else { Boundary::Lower };
-        Outcome::Blocking(Box::new(move || {
+        ServiceOutcome::Blocking(Box::new(move || {
             let here = move |broker: &Broker, item: &Item| {
                 offset_at(broker, &topic, item.queue_id, Millis(timestamp), boundary)
             };
             let local: Vec<_> =
                 items.iter().map(|item| (item.bname == own).then(|| here(&broker, item))).collect();
-            Outcome::Later(Box::pin(async move {
+            ServiceOutcome::Later(Box::pin(async move {
                 let mut found = -1;
                 for (item, local) in items.iter().zip(local) {
                     let physical = match local {
@@ -344,11 +344,18 @@ async fn forward(broker: &Broker, item: &Item, request: Command) -> Command {
 }
 
 /// Changes an answer when it arrives.
-fn map(outcome: Outcome, change: impl FnOnce(Command) -> Command + Send + 'static) -> Outcome {
+fn map(
+    outcome: ServiceOutcome,
+    change: impl FnOnce(Command) -> Command + Send + 'static,
+) -> ServiceOutcome {
     match outcome {
-        Outcome::Reply(answer) => Outcome::Reply(change(answer)),
-        Outcome::Later(answer) => Outcome::Later(Box::pin(async move { change(answer.await) })),
-        Outcome::Blocking(work) => Outcome::Blocking(Box::new(move || map(work(), change))),
+        ServiceOutcome::Reply(answer) => ServiceOutcome::Reply(change(answer)),
+        ServiceOutcome::Later(answer) => {
+            ServiceOutcome::Later(Box::pin(async move { change(answer.await) }))
+        }
+        ServiceOutcome::Blocking(work) => {
+            ServiceOutcome::Blocking(Box::new(move || map(work(), change)))
+        }
     }
 }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use skua_protocol::body::{
-    GroupSums, Page, Recent, SubscriptionGroupConfig, TopicProgress, TopicSums,
+    GroupSummary, LastMinuteCounts, SubscriptionGroupConfig, SummaryPage, TopicProgress,
+    TopicSummary,
 };
 use skua_protocol::request::{GetGroupSums, GetSumsOfGroup, GetTopicSums};
 use skua_protocol::{Command, Millis, json};
@@ -52,7 +53,7 @@ fn page<T, R: Serialize>(
     name: impl Fn(&T) -> &str,
     row: impl Fn(&T) -> (R, usize),
 ) -> Command {
-    let (mut page, mut items) = (Page { next: None, rows: Vec::new() }, 0);
+    let (mut page, mut items) = (SummaryPage { next: None, rows: Vec::new() }, 0);
     for one in rest {
         let (row, more) = row(&one);
         page.rows.push(row);
@@ -71,11 +72,15 @@ fn ends_of(broker: &Broker, topic: &str, queues: i32) -> impl Iterator<Item = (i
     (0..).zip(ends.map(|end| end as i64))
 }
 
-fn of_group(broker: &Broker, config: &SubscriptionGroupConfig, now: Millis) -> (GroupSums, usize) {
+fn of_group(
+    broker: &Broker,
+    config: &SubscriptionGroupConfig,
+    now: Millis,
+) -> (GroupSummary, usize) {
     let group = &*config.group_name;
     let members = broker.consumers.get(group).map(|it| it.members.all()).unwrap_or_default();
     let clients = Some(members.iter().map(|member| member.connection()).collect());
-    let mut sums = GroupSums { clients, group: group.to_owned(), ..GroupSums::default() };
+    let mut sums = GroupSummary { clients, group: group.to_owned(), ..GroupSummary::default() };
     sums.set_config(config);
     let reported = Expiry::from(broker).reported_after(now);
     sums.expired_unread = broker.expired_unread.of_group(group, reported);
@@ -94,7 +99,7 @@ fn of_group(broker: &Broker, config: &SubscriptionGroupConfig, now: Millis) -> (
     {
         let [acks, deliveries, retries] = [&stats.acks, &stats.get_nums, &stats.retries]
             .map(|item| item.in_last_minute(broker.counters.tick()));
-        sums.recent = sums.recent.plus(Recent { acks, deliveries, retries });
+        sums.recent = sums.recent.plus(LastMinuteCounts { acks, deliveries, retries });
     }
     keep_subscribed(broker, group, &mut names, now);
     for name in names {
@@ -120,8 +125,8 @@ fn of_group(broker: &Broker, config: &SubscriptionGroupConfig, now: Millis) -> (
     (sums, items)
 }
 
-fn of_topic(broker: &Broker, topic: &Topic) -> (TopicSums, usize) {
-    let (config, mut sums) = (&topic.config, TopicSums::new(&topic.config));
+fn of_topic(broker: &Broker, topic: &Topic) -> (TopicSummary, usize) {
+    let (config, mut sums) = (&topic.config, TopicSummary::new(&topic.config));
     let (name, queues) = (&config.topic_name, sums.read_queues.max(config.write_queue_nums.get()));
     for (queue, end) in ends_of(broker, name, queues) {
         let min = Messages::from(broker).start_for_sums(name, queue_id(queue));
@@ -158,7 +163,7 @@ mod tests {
     fn all<T: DeserializeOwned>(ask: impl Fn(Option<String>) -> Command) -> (Vec<T>, usize) {
         let (mut rows, mut pages, mut after) = (Vec::new(), 0, None);
         while pages == 0 || after.is_some() {
-            let page: Page<T> = json::from_slice(&ask(after).body).expect("a page");
+            let page: SummaryPage<T> = json::from_slice(&ask(after).body).expect("a page");
             rows.extend(page.rows);
             (pages, after) = (pages + 1, page.next);
         }
@@ -176,7 +181,7 @@ mod tests {
         let miss = |group: &str, filter: &str| {
             test.beat(&test.peer, group, vec![SubscriptionData::by_tags("T", filter, Millis(1))]);
             let answer = test.request(&GetSumsOfGroup { group: group.to_owned().into() });
-            json::from_slice::<GroupSums>(&answer.body).expect("sums").filter_misses.pop()
+            json::from_slice::<GroupSummary>(&answer.body).expect("sums").filter_misses.pop()
         };
         let rare = miss("a", "refund").expect("told");
         assert_eq!((rare.messages, rare.newest_tag, rare.similar), (4, Some("sent".into()), None));
@@ -205,8 +210,8 @@ mod tests {
             stats.count_acks(&topic, "g", 2);
         }
         let answer = test.request(&GetSumsOfGroup { group: "g".into() });
-        let sums: GroupSums = json::from_slice(&answer.body).expect("sums");
-        assert_eq!(sums.recent, Recent { acks: 4, deliveries: 6, retries: 2 });
+        let sums: GroupSummary = json::from_slice(&answer.body).expect("sums");
+        assert_eq!(sums.recent, LastMinuteCounts { acks: 4, deliveries: 6, retries: 2 });
         assert_eq!(sums.connected_millis, Some(0));
     }
 
@@ -226,7 +231,7 @@ mod tests {
 
         let ask =
             |after: Option<String>| test.request(&GetGroupSums { after: after.map(Into::into) });
-        let (groups, pages) = all::<GroupSums>(ask);
+        let (groups, pages) = all::<GroupSummary>(ask);
         let names: Vec<Arc<str>> = groups.iter().map(|of| of.group.as_str().into()).collect();
         assert!(pages > 3 && names == test.broker.tables.groups.names(), "{pages}: {names:?}");
         let group = groups.iter().find(|of| of.group == "g7").expect("listed");
@@ -238,7 +243,7 @@ mod tests {
         let ask = |after: Option<String>| {
             test.request(&GetTopicSums { after: after.map(Into::into), only: None })
         };
-        let (topics, pages) = all::<TopicSums>(ask);
+        let (topics, pages) = all::<TopicSummary>(ask);
         assert!(pages > 3 && topics.is_sorted_by(|a, b| a.topic < b.topic));
         assert_eq!(topics.len(), test.broker.tables.topics.count());
         let topic = topics.iter().find(|of| of.topic == "T7").expect("listed");

@@ -1,7 +1,7 @@
 //! How a broker serves each request, one row each. The facts that do not depend on the broker, such
 //! as the right that the sender needs, are in [`RequestCode`](skua_protocol::RequestCode).
 
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, RequestCode, served};
 
 use super::audit::{self, Subject};
@@ -21,12 +21,12 @@ const fn queue(topic: &'static str, queue: &'static str, about: About) -> Logica
     LogicalQueue { topic, queue, about }
 }
 
-/// Handlers return an answer that is ready, or whatever an [`Outcome`] can be.
+/// Handlers return an answer that is ready, or whatever an [`ServiceOutcome`] can be.
 trait IntoServed {
     fn into_served(self) -> Served;
 }
 
-impl IntoServed for Outcome {
+impl IntoServed for ServiceOutcome {
     fn into_served(self) -> Served {
         Ok(self)
     }
@@ -34,7 +34,7 @@ impl IntoServed for Outcome {
 
 impl IntoServed for Answer {
     fn into_served(self) -> Served {
-        self.map(Outcome::Reply)
+        self.map(ServiceOutcome::Reply)
     }
 }
 
@@ -252,7 +252,7 @@ fn may_be_of_ordered_pop(broker: &Broker, _: &Command) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use skua_protocol::request_code::Effect;
+    use skua_protocol::request_code::RequestEffect;
 
     use super::*;
 
@@ -266,7 +266,8 @@ mod tests {
 
     #[test]
     fn every_change_of_shared_state_is_behind_the_fence() {
-        for &code in RequestCode::ALL.iter().filter(|code| code.effect() == Effect::Changes) {
+        for &code in RequestCode::ALL.iter().filter(|code| code.effect() == RequestEffect::Changes)
+        {
             let is_local = LOCAL.split(' ').any(|name| name == format!("{code:?}"));
             let is_fenced = row(code).map(|row| row.is_fenced(&Command::success()));
             assert_ne!(is_fenced, Some(is_local), "{code:?}");

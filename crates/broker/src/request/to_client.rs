@@ -10,7 +10,7 @@ use skua_protocol::request::{
     ConsumeMessageDirectly, GetConsumerRunningInfo, GetConsumerStatusFromClient,
     InvokeBrokerToGetConsumerStatus, InvokeBrokerToResetOffset, ResetConsumerClientOffset,
 };
-use skua_protocol::service::{Outcome, PeerError};
+use skua_protocol::service::{PeerError, ServiceOutcome};
 use skua_protocol::{Command, Millis, json};
 use skua_store::Boundary;
 
@@ -69,7 +69,7 @@ pub(crate) fn consume_directly(call: &Call<'_>, request: Command) -> Served {
 
 /// Sends a request to one client of a group, and returns its answer. `onward` must be a new
 /// request, because the client must not get the sender's signature, which it could use itself.
-fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> Outcome {
+fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> ServiceOutcome {
     let found = broker.consumers.get(group).and_then(|group| group.member(client));
     let (group, client) = (group.to_owned(), client.to_owned());
     let Some(member) = found else {
@@ -80,7 +80,7 @@ fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> O
         return reply(Err(RequestError::ClientTooOld { client, version }));
     }
     let answer = member.peer.call(onward, CALL_TIMEOUT_MS);
-    Outcome::Later(Box::pin(async move {
+    ServiceOutcome::Later(Box::pin(async move {
         answer.await.unwrap_or_else(|cause| {
             let (group, client) = (group.clone(), client.clone());
             let error = match cause {
@@ -195,7 +195,7 @@ pub(crate) fn status(call: &Call<'_>, request: Command) -> Served {
             (member.client_id.to_string(), answer)
         })
         .collect();
-    Ok(Outcome::Later(Box::pin(async move {
+    Ok(ServiceOutcome::Later(Box::pin(async move {
         let mut status = ConsumerStatus::default();
         for (client, answer) in calls {
             // Java: a client that does not answer is left out.

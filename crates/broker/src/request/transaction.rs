@@ -8,7 +8,7 @@ use skua_protocol::request::{
     EndTransaction, ResumeCheckHalfMessage, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
     TRANSACTION_UNKNOWN,
 };
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, properties};
 
 use super::call::{Answer, Call, reply};
@@ -29,11 +29,11 @@ struct EndRequest {
 
 /// Ends a transaction, by the producer's own decision or after the broker has asked. This does not
 /// read the disk if the half message is new.
-pub(crate) fn end(call: &Call<'_>, request: Command) -> Outcome {
+pub(crate) fn end(call: &Call<'_>, request: Command) -> ServiceOutcome {
     settle(call, request).unwrap_or_else(|error| reply(Err(error)))
 }
 
-fn settle(call: &Call<'_>, request: Command) -> Result<Outcome, RequestError> {
+fn settle(call: &Call<'_>, request: Command) -> Result<ServiceOutcome, RequestError> {
     let Call { broker, peer, now, .. } = *call;
     let Some(asked) = checked(call, &request)? else {
         // Java gives no answer at all. The producer is asked again later.

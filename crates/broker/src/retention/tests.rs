@@ -1,5 +1,5 @@
 use skua_protocol::body::TopicConfig;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{QueueId, QueueOffset, RequestCode, ResponseCode};
 use skua_store::disk::Faults;
 
@@ -23,7 +23,7 @@ fn filled() -> TestBroker {
 }
 
 fn code(test: &TestBroker, code: RequestCode) -> i32 {
-    test.raw(code as i32, Fields::new(), "").code
+    test.raw(code as i32, ExtFields::new(), "").code
 }
 
 /// The work of the `files` thread in the next minute.
@@ -41,11 +41,11 @@ fn rules_changed_by_request_are_obeyed_at_once() {
     assert_eq!(test.store.min_physical_offset().0, 0);
     let hours: Vec<String> = (0..24).map(|hour: u8| hour.to_string()).collect();
     let change = format!("deleteWhen={}\nfileReservedTime=1", hours.join(";"));
-    let answer = test.raw(RequestCode::UpdateBrokerConfig as i32, Fields::new(), change);
+    let answer = test.raw(RequestCode::UpdateBrokerConfig as i32, ExtFields::new(), change);
     assert_eq!(answer.code, ResponseCode::Success as i32, "{answer:?}");
     tend(&test);
     assert!(test.store.min_physical_offset().0 > 0);
-    let wrong = test.raw(RequestCode::UpdateBrokerConfig as i32, Fields::new(), "deleteWhen=24");
+    let wrong = test.raw(RequestCode::UpdateBrokerConfig as i32, ExtFields::new(), "deleteWhen=24");
     assert!(wrong.remark.is_some_and(|remark| remark.contains("from 0 to 23")));
 }
 

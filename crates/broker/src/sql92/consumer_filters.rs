@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use skua_protocol::Millis;
 use skua_protocol::body::{EXPRESSION_SQL92, SubscriptionData};
 use skua_protocol::properties::Properties;
-use skua_protocol::share::{Holder, Share, Shares};
+use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
 
 use super::CompiledFilter;
 use super::bloom::{Bloom, BloomBits, GroupBits};
@@ -100,12 +100,12 @@ pub enum NotKept {
 /// The filters of each group by their topics, with the memory that counts for their user.
 #[derive(Default)]
 struct GroupIndex {
-    groups: HashMap<String, BTreeMap<String, Share>>,
-    memory: Shares,
+    groups: HashMap<String, BTreeMap<String, QuotaPermit>>,
+    memory: FairQuota,
 }
 
 impl GroupIndex {
-    fn insert(&mut self, (topic, group): (&str, &str), by: &Holder, bytes: u64) {
+    fn insert(&mut self, (topic, group): (&str, &str), by: &QuotaOwner, bytes: u64) {
         let share = self.memory.take(by.clone(), bytes);
         self.groups.entry(group.to_owned()).or_default().insert(topic.to_owned(), share);
     }
@@ -147,7 +147,7 @@ impl ConsumerFilters {
     /// pull.
     pub fn register<'s>(
         &mut self,
-        (group, by): (&str, &Holder),
+        (group, by): (&str, &QuotaOwner),
         subscriptions: impl Iterator<Item = &'s SubscriptionData> + Clone,
         exists: impl Fn(&str) -> bool,
         now: Millis,
@@ -166,7 +166,7 @@ impl ConsumerFilters {
     /// Adds the filter of one subscription, if it is not by tags.
     pub(crate) fn register_one(
         &mut self,
-        (group, by): (&str, &Holder),
+        (group, by): (&str, &QuotaOwner),
         subscription: &SubscriptionData,
         now: Millis,
     ) -> Result<(), NotKept> {
@@ -316,7 +316,7 @@ impl ConsumerFilters {
         }
         self.topics = file.filter_data_by_topic;
         // The file does not say who has registered a filter.
-        let nobody = Holder::User("".into());
+        let nobody = QuotaOwner::User("".into());
         for (topic, filters) in &self.topics {
             for (group, data) in &filters.group_filter_data {
                 self.index.insert((topic, group), &nobody, data.memory());

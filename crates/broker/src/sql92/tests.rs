@@ -1,7 +1,7 @@
 use serde_json::Value;
 use skua_protocol::body::{EXPRESSION_SQL92, SubscriptionData};
 use skua_protocol::properties::Properties;
-use skua_protocol::share::Holder;
+use skua_protocol::share::QuotaOwner;
 use skua_protocol::{Millis, json};
 
 use super::bloom::Bloom;
@@ -185,7 +185,7 @@ fn registered(subscriptions: &[SubscriptionData], now: i64) -> ConsumerFilters {
 }
 
 fn register(filters: &mut ConsumerFilters, group: &str, new: &[SubscriptionData], now: i64) {
-    let user = Holder::User("ann".into());
+    let user = QuotaOwner::User("ann".into());
     filters.register((group, &user), new.iter(), |_| true, Millis(now));
 }
 
@@ -277,10 +277,10 @@ fn a_user_with_too_many_filters_leaves_room_for_others() {
     register(&mut filters, "g", &many, 10);
     let kept = many.iter().filter(|one| filters.get(&one.topic, "g").is_some()).count();
     assert!((10..many.len()).contains(&kept), "{kept}");
-    let same = Holder::User("ann".into());
+    let same = QuotaOwner::User("ann".into());
     let refused = filters.register_one(("g", &same), &many[199], Millis(11));
     assert!(matches!(refused, Err(NotKept::Full { .. })), "{refused:?}");
-    let other = Holder::User("bob".into());
+    let other = QuotaOwner::User("bob".into());
     assert_eq!(filters.register_one(("h", &other), &many[199], Millis(11)), Ok(()));
 }
 

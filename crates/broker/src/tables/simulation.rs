@@ -67,7 +67,7 @@ pub(crate) fn make_group(name: &str, retries: i32) -> Command {
     config.retry_max_times = retries;
     let request = Command::raw_request(
         RequestCode::UpdateAndCreateSubscriptionGroup,
-        skua_protocol::header::Fields::new(),
+        skua_protocol::header::ExtFields::new(),
     );
     request.with_body(json::to_vec(&config))
 }

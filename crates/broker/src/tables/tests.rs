@@ -7,7 +7,7 @@ use std::task::Poll;
 use skua_protocol::body::{
     LockBatch, LockBatchResponse, MessageQueue, SubscriptionGroupConfig, TopicConfig,
 };
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::request::{
     AckMessage, DeleteTopicInBroker, PopMessage, QueryConsumerOffset, UpdateConsumerOffset,
@@ -355,7 +355,7 @@ fn lock_body(client: &str, queue_id: i32) -> Vec<u8> {
 }
 
 fn lock_request(code: RequestCode, client: &str) -> Command {
-    Command::raw_request(code, Fields::new()).with_body(lock_body(client, 0))
+    Command::raw_request(code, ExtFields::new()).with_body(lock_body(client, 0))
 }
 
 /// The answer to a request. Lets the group agree if the answer waits for that.
@@ -446,7 +446,7 @@ fn on_a_full_disk_locks_are_renewed_but_not_granted() {
         renewed.code == 0 && locked().locked.len() == 1
     };
     assert!(renews());
-    let other = Command::raw_request(RequestCode::LockBatchMq, Fields::new());
+    let other = Command::raw_request(RequestCode::LockBatchMq, ExtFields::new());
     assert_ne!(ask(other.with_body(lock_body("two", 1))).code, 0, "no record could say so");
     assert!(renews(), "whatever others ask for");
     assert_ne!(ask(lock_request(RequestCode::UnlockBatchMq, "one")).code, 0);

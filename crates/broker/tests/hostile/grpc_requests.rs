@@ -17,7 +17,7 @@ use prost::Message;
 use skua_grpc::proto::{self, MessageType, SERVICE_NAME, telemetry_command};
 use skua_grpc::{Endpoint, Ends, GrpcRuntime, OneBroker, Options, Reply};
 use skua_protocol::Millis;
-use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::sync::lock;
 
 use super::grpc_calls::{Calls, Handles, SUBJECTS};
@@ -64,7 +64,10 @@ impl GrpcRuntime for Runtime {
         self.is_woken.store(true, Relaxed);
     }
 
-    fn blocking(&self, work: Box<dyn FnOnce() -> Outcome + Send>) -> BoxFuture<Option<Outcome>> {
+    fn blocking(
+        &self,
+        work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
+    ) -> BoxFuture<Option<ServiceOutcome>> {
         ready(Some(work()))
     }
 }

@@ -1,7 +1,7 @@
 //! Whole brokers in memory that get requests with extreme values: numbers and names at the ends of
 //! their ranges.
 
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode};
 
 use super::server::{START, Server};
@@ -120,7 +120,7 @@ fn filled(template: &str, bytes: &mut impl Iterator<Item = u8>) -> String {
 
 /// A request with fields in the form `name=value&name=value`.
 pub fn request(code: i32, fields: &str, body: String) -> Command {
-    let fields: Fields = fields.split('&').filter_map(|field| field.split_once('=')).collect();
+    let fields: ExtFields = fields.split('&').filter_map(|field| field.split_once('=')).collect();
     Command { code, ..Command::raw_request(RequestCode::HeartBeat, fields).with_body(body) }
 }
 

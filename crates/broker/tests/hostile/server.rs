@@ -6,10 +6,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Waker};
 
 use skua_broker::{Broker, BrokerOptions, BrokerRuntime, CallFailed, TimedWork};
-use skua_config::{Environment, Properties, Role, Settings};
+use skua_config::{Environment, Properties, ServerRole, Settings};
 use skua_protocol::body::RouteData;
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
-use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, PeerError, Service};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_store::disk::SimDisk;
 use skua_store::{FileSize, IndexOptions, Store, StoreOptions, TimerOptions};
@@ -40,9 +40,9 @@ impl Server {
         let mut outcome = self.broker.clone().serve(&self.peer, request, now);
         let answer = loop {
             outcome = match outcome {
-                Outcome::Reply(answer) => break Some(answer),
-                Outcome::Blocking(work) => work(),
-                Outcome::Later(mut answer) => {
+                ServiceOutcome::Reply(answer) => break Some(answer),
+                ServiceOutcome::Blocking(work) => work(),
+                ServiceOutcome::Later(mut answer) => {
                     match answer.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                         Poll::Ready(answer) => break Some(answer),
                         // A waiting caller leaves when its connection closes.
@@ -165,7 +165,8 @@ fn open(disk: &SimDisk, keys: &str, now: Millis) -> (Arc<Broker>, Arc<Store>) {
     let file = format!("brokerName={NAME}\nbrokerIP1=10.0.0.2\n{keys}");
     let properties = Properties::parse(file.as_bytes(), "broker.conf");
     let (settings, _) =
-        Settings::load(Role::Broker, &properties, &[], &Environment::default()).expect("accepted");
+        Settings::load(ServerRole::Broker, &properties, &[], &Environment::default())
+            .expect("accepted");
     let mut options = StoreOptions::new("/store");
     options.window_bytes = 1 << 17;
     options.shows_unflushed = true;

@@ -1,18 +1,18 @@
 //! The values of a controller that follow from other keys.
 
-use super::{ConfigError, Role, Settings};
+use super::{ConfigError, ServerRole, Settings};
 use crate::{ControllerConfig, addresses, members};
 
 impl Settings {
     /// True for a controller, and for a name server that runs one.
     pub fn has_controller(&self) -> bool {
-        self.role == Role::Controller || self.namesrv.enable_controller
+        self.role == ServerRole::Controller || self.namesrv.enable_controller
     }
 
     /// Makes these the settings of the controller alone. As in Java, its entry among the peers
     /// replaces `listenPort`.
     pub fn become_controller(&mut self) {
-        self.role = Role::Controller;
+        self.role = ServerRole::Controller;
         self.server.listen_port = own_port(&self.controller).unwrap_or_default();
     }
 
@@ -30,7 +30,7 @@ impl Settings {
         }
         number_ids(config);
         own_port(config).map_err(wrong)?;
-        if self.role == Role::Controller {
+        if self.role == ServerRole::Controller {
             self.become_controller();
         }
         Ok(())

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ConfigError, Role, Settings, Warning, bad_value};
+use super::{ConfigError, ConfigWarning, ServerRole, Settings, bad_value};
 use crate::nearest::nearest;
 use crate::properties::{Properties, Property};
 use crate::table::{
-    AuthConfig, BrokerConfig, ClientConfig, ControllerConfig, Effect, Key, NamesrvConfig,
+    AuthConfig, BrokerConfig, ClientConfig, ConfigKey, ControllerConfig, KeyEffect, NamesrvConfig,
     ProxyConfig, ServerConfig, StoreConfig, TlsConfig,
 };
-use crate::value::{BrokerRole, MetricsExporterType, Value};
-use crate::{BadVariable, ByRequest, Environment};
+use crate::value::{BrokerRole, ConfigValue, MetricsExporterType};
+use crate::{EnvVariableError, Environment, UpdatePermission};
 
 const COMMAND_LINE: &str = "command line";
 /// Without one of these keys, a slave or a member of a group could start as a second master.
@@ -28,11 +28,11 @@ impl Settings {
     /// Loads the configuration of `role` from a file. Values in `overrides` replace those of the
     /// file.
     pub fn load(
-        role: Role,
+        role: ServerRole,
         file: &Properties,
         overrides: &[(&str, &str)],
         env: &Environment,
-    ) -> Result<(Self, Vec<Warning>), ConfigError> {
+    ) -> Result<(Self, Vec<ConfigWarning>), ConfigError> {
         let mut settings = Self::defaults(role, env);
         if !file.source.is_empty() {
             settings.source.clone_from(&file.source);
@@ -41,7 +41,7 @@ impl Settings {
         for (index, entry) in file.iter().enumerate() {
             if file.iter().skip(index + 1).any(|later| later.key == entry.key) {
                 let (place, key) = (file.position(entry), entry.key.clone());
-                warnings.push(Warning::Repeated { place, key });
+                warnings.push(ConfigWarning::Repeated { place, key });
             } else {
                 settings.take(file, entry, &mut warnings)?;
             }
@@ -51,13 +51,13 @@ impl Settings {
             settings.give(key, value, COMMAND_LINE)?;
         }
         match role {
-            Role::Broker => settings.derive_broker(&file.source, &mut warnings)?,
+            ServerRole::Broker => settings.derive_broker(&file.source, &mut warnings)?,
             // As in Java, changes are written to the file that was read.
-            Role::NameServer if !file.source.is_empty() => {
+            ServerRole::NameServer if !file.source.is_empty() => {
                 settings.namesrv.config_store_path = file.source.clone();
             }
-            Role::NameServer | Role::Controller => {}
-            Role::Proxy => settings.derive_proxy(&file.source)?,
+            ServerRole::NameServer | ServerRole::Controller => {}
+            ServerRole::Proxy => settings.derive_proxy(&file.source)?,
         }
         if settings.has_controller() {
             settings.derive_controller(&file.source)?;
@@ -65,14 +65,21 @@ impl Settings {
         settings.check_protection(file)?;
         let mut overrule = |key, taken: String, reason| {
             if let Some(given) = settings.given(key).filter(|given| *given != taken) {
-                warnings.push(Warning::Overruled { key, given: given.to_owned(), taken, reason });
+                warnings.push(ConfigWarning::Overruled {
+                    key,
+                    given: given.to_owned(),
+                    taken,
+                    reason,
+                });
             }
         };
-        if matches!(role, Role::NameServer | Role::Controller) && !file.source.is_empty() {
+        if matches!(role, ServerRole::NameServer | ServerRole::Controller)
+            && !file.source.is_empty()
+        {
             let reason = "changes are written to the file of -c, as in RocketMQ";
             overrule("configStorePath", file.source.clone(), reason);
         }
-        if role == Role::Controller {
+        if role == ServerRole::Controller {
             let reason = "a controller has the port of its entry among the peers, as in RocketMQ";
             overrule("listenPort", settings.server.listen_port.to_string(), reason);
         }
@@ -82,7 +89,7 @@ impl Settings {
             settings.controller.metrics_exporter_type,
         ] {
             if matches!(exporter, MetricsExporterType::OtlpGrpc | MetricsExporterType::Log) {
-                warnings.push(Warning::Overruled {
+                warnings.push(ConfigWarning::Overruled {
                     key: "metricsExporterType",
                     given: exporter.show().unwrap_or_default(),
                     taken: "DISABLE".into(),
@@ -94,17 +101,17 @@ impl Settings {
     }
 
     /// The configuration of `role` before any key is read.
-    pub fn defaults(role: Role, env: &Environment) -> Self {
+    pub fn defaults(role: ServerRole, env: &Environment) -> Self {
         let mut broker = BrokerConfig::new(env);
         let mut server = ServerConfig::new(env);
         let mut store = StoreConfig::new(env);
         match role {
-            Role::Broker => {
+            ServerRole::Broker => {
                 (broker.listen_port, server.listen_port) = (10911, 10911);
                 store.ha_listen_port = 0;
             }
-            Role::NameServer => server.listen_port = 9876,
-            Role::Proxy | Role::Controller => {}
+            ServerRole::NameServer => server.listen_port = 9876,
+            ServerRole::Proxy | ServerRole::Controller => {}
         }
         Self {
             role,
@@ -131,29 +138,29 @@ impl Settings {
         &mut self,
         file: &Properties,
         entry: &Property,
-        warnings: &mut Vec<Warning>,
+        warnings: &mut Vec<ConfigWarning>,
     ) -> Result<(), ConfigError> {
         let (place, key) = (file.position(entry), entry.key.clone());
         let mut name = entry.key.as_str();
         let is_tiered = name.starts_with("tiered") && self.rows(name).next().is_none()
             || entry.value.contains(".TieredMessageStore");
-        if self.role == Role::Broker && is_tiered {
+        if self.role == ServerRole::Broker && is_tiered {
             return Err(ConfigError::TieredStore { place, key });
         }
         if name.starts_with('{') {
-            warnings.push(Warning::Json { place });
+            warnings.push(ConfigWarning::Json { place });
             return Ok(());
         }
         let alias = self.right_spelling(name);
         if let Some(right) = alias {
             let (place, key, right_key) = (place.clone(), key.clone(), right.to_owned());
             if file.get(right).is_some() {
-                warnings.push(Warning::Shadowed { place, key, right: right_key });
+                warnings.push(ConfigWarning::Shadowed { place, key, right: right_key });
                 return Ok(());
             }
-            if self.rows(right).any(|row| !matches!(row.effect, Effect::Inert(_))) {
+            if self.rows(right).any(|row| !matches!(row.effect, KeyEffect::Inert(_))) {
                 let value = entry.value.clone();
-                warnings.push(Warning::Misspelt { place, key, right: right_key, value });
+                warnings.push(ConfigWarning::Misspelt { place, key, right: right_key, value });
             }
             name = right;
         }
@@ -162,48 +169,62 @@ impl Settings {
         let effects = || self.rows(name).map(|row| row.effect);
         if effects().next().is_none() {
             warnings.push(match self.class_elsewhere(name) {
-                Some(class) => Warning::Elsewhere { place, key, class },
+                Some(class) => ConfigWarning::Elsewhere { place, key, class },
                 None => self.unknown(file, entry, &value)?,
             });
             self.given.insert(name.to_owned(), value);
             return Ok(());
         }
         if is_of_brokers(self.role, name) && !self.is_default(name, &value) {
-            warnings.push(Warning::Elsewhere { place, key, class: "broker configuration" });
+            warnings.push(ConfigWarning::Elsewhere { place, key, class: "broker configuration" });
             return Ok(());
         }
-        if effects().all(|effect| effect == Effect::Unset) {
+        if effects().all(|effect| effect == KeyEffect::Unset) {
             if !self.is_default(name, &value) {
-                warnings.push(Warning::NotSettable { place, key });
+                warnings.push(ConfigWarning::NotSettable { place, key });
             }
             return Ok(());
         }
         // An empty text is harmless in a key that tunes, but not in a path, a name or an account.
-        let may_be_empty = self.rows(name).all(|row| row.by_request == ByRequest::Open);
-        variables.retain(|variable| !(may_be_empty && matches!(variable, BadVariable::Empty(_))));
-        if effects().any(|effect| matches!(effect, Effect::Live | Effect::Restart))
+        let may_be_empty = self.rows(name).all(|row| row.by_request == UpdatePermission::Open);
+        variables
+            .retain(|variable| !(may_be_empty && matches!(variable, EnvVariableError::Empty(_))));
+        if effects().any(|effect| matches!(effect, KeyEffect::Live | KeyEffect::Restart))
             && let Some(variable) = variables.into_iter().next()
         {
             return Err(ConfigError::Variable { place, key, variable });
         }
         self.check(name, &value, &place)?;
-        if effects().all(|effect| matches!(effect, Effect::Inert(_) | Effect::Unset))
-            && let Some(Effect::Inert(reason)) = effects().find(|effect| *effect != Effect::Unset)
+        if effects().all(|effect| matches!(effect, KeyEffect::Inert(_) | KeyEffect::Unset))
+            && let Some(KeyEffect::Inert(reason)) =
+                effects().find(|effect| *effect != KeyEffect::Unset)
             && !self.is_default(name, &value)
         {
-            warnings.push(Warning::NoEffect { place: place.clone(), key: key.clone(), reason });
+            warnings.push(ConfigWarning::NoEffect {
+                place: place.clone(),
+                key: key.clone(),
+                reason,
+            });
         }
         let is_of_controllers = self.rows(name).all(|row| row.class == "ControllerConfig");
-        let has_controller = self.role == Role::Controller
+        let has_controller = self.role == ServerRole::Controller
             || file.iter().any(|of| {
                 of.key == "enableControllerInNamesrv" && !self.is_default(&of.key, &of.value)
             });
         if is_of_controllers && !has_controller && !self.is_default(name, &value) {
             let class = "controller, which needs enableControllerInNamesrv=true";
-            warnings.push(Warning::Elsewhere { place: place.clone(), key: key.clone(), class });
+            warnings.push(ConfigWarning::Elsewhere {
+                place: place.clone(),
+                key: key.clone(),
+                class,
+            });
         }
         if let Some(rest) = self.run_on(&value) {
-            warnings.push(Warning::RunOn { place: place.clone(), key, rest: rest.to_owned() });
+            warnings.push(ConfigWarning::RunOn {
+                place: place.clone(),
+                key,
+                rest: rest.to_owned(),
+            });
         }
         self.give(name, &value, &place)?;
         if alias.is_some() {
@@ -212,7 +233,7 @@ impl Settings {
         Ok(())
     }
 
-    pub(super) fn rows(&self, key: &str) -> impl Iterator<Item = &'static Key> {
+    pub(super) fn rows(&self, key: &str) -> impl Iterator<Item = &'static ConfigKey> {
         self.keys().filter(move |row| row.name == key)
     }
 
@@ -227,7 +248,7 @@ impl Settings {
         file: &Properties,
         entry: &Property,
         value: &str,
-    ) -> Result<Warning, ConfigError> {
+    ) -> Result<ConfigWarning, ConfigError> {
         let (place, key) = (file.position(entry), entry.key.clone());
         let sets_role = |meant: &str| {
             ROLE_KEYS.contains(&meant)
@@ -239,7 +260,7 @@ impl Settings {
             Some(meant) if sets_role(&meant) => {
                 Err(ConfigError::MisspeltRole { place, key, meant })
             }
-            nearest => Ok(Warning::Unknown { place, key, nearest }),
+            nearest => Ok(ConfigWarning::Unknown { place, key, nearest }),
         }
     }
 
@@ -300,7 +321,7 @@ impl Settings {
     fn derive_broker(
         &mut self,
         file: &str,
-        warnings: &mut Vec<Warning>,
+        warnings: &mut Vec<ConfigWarning>,
     ) -> Result<(), ConfigError> {
         let file = if file.is_empty() { "configuration" } else { file };
         let wrong = |text: String| Err(ConfigError::Inconsistent(format!("{file}: {text}")));
@@ -331,7 +352,7 @@ impl Settings {
             (BrokerRole::Slave, _) | (_, 0) => {}
             (BrokerRole::AsyncMaster | BrokerRole::SyncMaster, given) => {
                 self.broker.broker_id = 0;
-                warnings.push(Warning::Overruled {
+                warnings.push(ConfigWarning::Overruled {
                     key: "brokerId",
                     given: given.to_string(),
                     taken: "0".into(),
@@ -357,12 +378,12 @@ impl Settings {
     }
 
     /// Checks the keys of `enableSlaveActingMaster`.
-    fn derive_acting(&mut self, warnings: &mut Vec<Warning>) -> Result<(), String> {
+    fn derive_acting(&mut self, warnings: &mut Vec<ConfigWarning>) -> Result<(), String> {
         let keys = &mut self.broker;
         let mut switch_off = |key, value: &mut bool, reason| {
             if std::mem::take(value) {
                 let (given, taken) = ("true".into(), "false".into());
-                warnings.push(Warning::Overruled { key, given, taken, reason });
+                warnings.push(ConfigWarning::Overruled { key, given, taken, reason });
             }
         };
         if self.store.enable_dleger_commit_log || keys.enable_controller_mode {
@@ -390,13 +411,13 @@ impl Settings {
 }
 
 /// Returns true if the key is about users and rights, and `role` leaves it to the brokers.
-fn is_of_brokers(role: Role, key: &str) -> bool {
+fn is_of_brokers(role: ServerRole, key: &str) -> bool {
     let is_own = match key {
         "authenticationEnabled" | "innerClientAuthenticationCredentials" => true,
-        "authorizationEnabled" => role == Role::Proxy,
-        "initAuthenticationUser" => role != Role::Proxy,
+        "authorizationEnabled" => role == ServerRole::Proxy,
+        "initAuthenticationUser" => role != ServerRole::Proxy,
         _ => false,
     };
-    let mut rows = AuthConfig::KEYS.iter().filter(|row| row.effect == Effect::Restart);
-    role != Role::Broker && !is_own && rows.any(|row| row.name == key)
+    let mut rows = AuthConfig::KEYS.iter().filter(|row| row.effect == KeyEffect::Restart);
+    role != ServerRole::Broker && !is_own && rows.any(|row| row.name == key)
 }

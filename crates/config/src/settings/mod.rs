@@ -7,22 +7,22 @@ mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use protection::Checks;
-pub use report::{ConfigError, Warning};
+pub use protection::AuthChecks;
+pub use report::{ConfigError, ConfigWarning};
 
 use crate::nearest::nearest;
 use crate::properties::{self, Properties};
 use crate::table::{
-    AuthConfig, BrokerConfig, ByRequest, ClientConfig, ControllerConfig, Effect, Key,
-    NamesrvConfig, Part, ProxyConfig, ServerConfig, StoreConfig, TlsConfig,
+    AuthConfig, BrokerConfig, ClientConfig, ConfigKey, ConfigSection, ControllerConfig, KeyEffect,
+    NamesrvConfig, ProxyConfig, ServerConfig, StoreConfig, TlsConfig, UpdatePermission,
 };
-use crate::value::{BrokerRole, Value};
+use crate::value::{BrokerRole, ConfigValue};
 use crate::{Environment, table};
 
 /// The role that a configuration is for. It decides which classes a file sets, and the default
 /// port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum ServerRole {
     Broker,
     NameServer,
     Controller,
@@ -32,7 +32,7 @@ pub enum Role {
 
 /// The user who requests a change of the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Editor {
+pub enum ConfigRequester {
     /// A user who may change the configuration. Without access control, everybody.
     Operator,
     SuperUser,
@@ -43,7 +43,7 @@ pub enum Editor {
 /// them.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    pub role: Role,
+    pub role: ServerRole,
     /// The file that was read, for messages.
     pub source: String,
     pub broker: BrokerConfig,
@@ -108,7 +108,7 @@ impl Settings {
 
     /// The rows of the role's classes. A key of several classes occurs several times, because each
     /// class reads it, as in Java.
-    pub fn keys(&self) -> impl Iterator<Item = &'static Key> {
+    pub fn keys(&self) -> impl Iterator<Item = &'static ConfigKey> {
         self.parts().into_iter().flat_map(|part| part.keys())
     }
 
@@ -118,11 +118,11 @@ impl Settings {
     /// outgoing connections.
     pub fn pairs(&self) -> BTreeMap<String, String> {
         let mut pairs = self.given.clone();
-        let listed: Vec<&dyn Part> = match self.role {
-            Role::Broker => vec![&self.broker, &self.server, &self.client, &self.store],
-            Role::NameServer => vec![&self.namesrv, &self.server],
-            Role::Controller => vec![&self.controller, &self.server],
-            Role::Proxy => vec![&self.proxy, &self.server],
+        let listed: Vec<&dyn ConfigSection> = match self.role {
+            ServerRole::Broker => vec![&self.broker, &self.server, &self.client, &self.store],
+            ServerRole::NameServer => vec![&self.namesrv, &self.server],
+            ServerRole::Controller => vec![&self.controller, &self.server],
+            ServerRole::Proxy => vec![&self.proxy, &self.server],
         };
         for part in listed {
             // Skua answers as RocketMQ 5.5.0, so newer keys are listed only if they were given.
@@ -166,7 +166,7 @@ impl Settings {
     /// Returns the configuration with some keys changed, as `updateBrokerConfig` and
     /// `updateNamesrvConfig` request it. If one key is unknown or one value is wrong, nothing
     /// changes.
-    pub fn updated(&self, changes: &Properties, by: Editor) -> Result<Self, ConfigError> {
+    pub fn updated(&self, changes: &Properties, by: ConfigRequester) -> Result<Self, ConfigError> {
         let mut settings = self.clone();
         for entry in changes.iter() {
             if self.is_black_listed(&entry.key) {
@@ -180,9 +180,13 @@ impl Settings {
     /// True if `configBlackList` has the key in any spelling, or if Java always adds the key to it.
     fn is_black_listed(&self, key: &str) -> bool {
         let (listed, paths) = match self.role {
-            Role::Broker | Role::Proxy => (&self.broker.config_black_list, "brokerConfigPath"),
-            Role::NameServer => (&self.namesrv.config_black_list, "configStorePath;kvConfigPath"),
-            Role::Controller => (&self.controller.config_black_list, "configStorePath"),
+            ServerRole::Broker | ServerRole::Proxy => {
+                (&self.broker.config_black_list, "brokerConfigPath")
+            }
+            ServerRole::NameServer => {
+                (&self.namesrv.config_black_list, "configStorePath;kvConfigPath")
+            }
+            ServerRole::Controller => (&self.controller.config_black_list, "configStorePath"),
         };
         let key = self.right_spelling(key).unwrap_or(key);
         let lists = [listed.as_str(), paths, "configBlackList;rocketmqHome"];
@@ -194,7 +198,12 @@ impl Settings {
 
     /// Changes one key, and its field if the key is live. For a key of several classes, the first
     /// class decides the effect.
-    pub fn update(&mut self, key: &str, value: &str, by: Editor) -> Result<Effect, ConfigError> {
+    pub fn update(
+        &mut self,
+        key: &str,
+        value: &str,
+        by: ConfigRequester,
+    ) -> Result<KeyEffect, ConfigError> {
         let key = self.right_spelling(key).unwrap_or(key);
         let Some(effect) = self.keys().find(|row| row.name == key).map(|row| row.effect) else {
             let nearest = nearest(key, self.keys().map(|row| row.name)).map(str::to_owned);
@@ -208,7 +217,7 @@ impl Settings {
             let accepted = "a value without variables and other keys".into();
             return Err(bad_value("the request", key, value, accepted));
         }
-        if effect == Effect::Live {
+        if effect == KeyEffect::Live {
             self.assign(key, value, "the request")?;
         }
         self.changed.insert(key.to_owned(), value.to_owned());
@@ -219,22 +228,24 @@ impl Settings {
     pub fn warning_of_update(&self, key: &str) -> Option<String> {
         let key = self.right_spelling(key).unwrap_or(key);
         match self.keys().find(|row| row.name == key)?.effect {
-            Effect::Restart => Some(format!("Skua uses the new {key} only after a restart")),
-            Effect::Inert(reason) => Some(format!("Skua ignores {key}: {reason}")),
-            Effect::Unset => Some(format!("{key} cannot be set, as in RocketMQ")),
-            Effect::Live | Effect::NotServed => None,
+            KeyEffect::Restart => Some(format!("Skua uses the new {key} only after a restart")),
+            KeyEffect::Inert(reason) => Some(format!("Skua ignores {key}: {reason}")),
+            KeyEffect::Unset => Some(format!("{key} cannot be set, as in RocketMQ")),
+            KeyEffect::Live | KeyEffect::NotServed => None,
         }
     }
 
     /// Checks that `by` may change the key. For a key of several classes, the strictest class counts.
-    fn check_editor(&self, key: &str, by: Editor) -> Result<(), ConfigError> {
-        let is_allowed = |row: &Key| match row.by_request {
-            ByRequest::Open => true,
-            ByRequest::Guarded => by == Editor::SuperUser || self.server.guarded_keys_by_request,
-            ByRequest::Never => false,
+    fn check_editor(&self, key: &str, by: ConfigRequester) -> Result<(), ConfigError> {
+        let is_allowed = |row: &ConfigKey| match row.by_request {
+            UpdatePermission::Open => true,
+            UpdatePermission::Guarded => {
+                by == ConfigRequester::SuperUser || self.server.guarded_keys_by_request
+            }
+            UpdatePermission::Never => false,
         };
         match self.keys().find(|row| row.name == key && !is_allowed(row)) {
-            Some(row) if row.by_request == ByRequest::Never => {
+            Some(row) if row.by_request == UpdatePermission::Never => {
                 Err(ConfigError::FileOnly { key: key.to_owned() })
             }
             Some(_) => Err(ConfigError::Guarded { key: key.to_owned() }),
@@ -259,12 +270,12 @@ impl Settings {
         self.changed.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    fn parts(&self) -> Vec<&dyn Part> {
+    fn parts(&self) -> Vec<&dyn ConfigSection> {
         match self.role {
-            Role::Broker => {
+            ServerRole::Broker => {
                 vec![&self.broker, &self.server, &self.client, &self.store, &self.auth, &self.tls]
             }
-            Role::NameServer => {
+            ServerRole::NameServer => {
                 vec![
                     &self.namesrv,
                     &self.server,
@@ -274,18 +285,18 @@ impl Settings {
                     &self.auth,
                 ]
             }
-            Role::Controller => {
+            ServerRole::Controller => {
                 vec![&self.controller, &self.server, &self.client, &self.auth, &self.tls]
             }
-            Role::Proxy => {
+            ServerRole::Proxy => {
                 vec![&self.proxy, &self.server, &self.client, &self.auth, &self.tls]
             }
         }
     }
 
-    fn parts_mut(&mut self) -> Vec<&mut dyn Part> {
+    fn parts_mut(&mut self) -> Vec<&mut dyn ConfigSection> {
         match self.role {
-            Role::Broker => vec![
+            ServerRole::Broker => vec![
                 &mut self.broker,
                 &mut self.server,
                 &mut self.client,
@@ -293,7 +304,7 @@ impl Settings {
                 &mut self.auth,
                 &mut self.tls,
             ],
-            Role::NameServer => {
+            ServerRole::NameServer => {
                 vec![
                     &mut self.namesrv,
                     &mut self.server,
@@ -303,14 +314,14 @@ impl Settings {
                     &mut self.auth,
                 ]
             }
-            Role::Controller => vec![
+            ServerRole::Controller => vec![
                 &mut self.controller,
                 &mut self.server,
                 &mut self.client,
                 &mut self.auth,
                 &mut self.tls,
             ],
-            Role::Proxy => vec![
+            ServerRole::Proxy => vec![
                 &mut self.proxy,
                 &mut self.server,
                 &mut self.client,
@@ -321,7 +332,7 @@ impl Settings {
     }
 
     /// The value of a row: from its field, or as it was given, or the default.
-    fn value(&self, part: &dyn Part, row: &Key) -> Option<String> {
+    fn value(&self, part: &dyn ConfigSection, row: &ConfigKey) -> Option<String> {
         match part.get(row.name) {
             Some(value) => value,
             None => self.given.get(row.name).cloned().or_else(|| row.default(&self.env)),

@@ -3,16 +3,16 @@
 //! The rows of these keys have the mark `@protects`. A key also counts if it is misspelt, belongs to
 //! another role, or stands in a place that no server reads.
 
-use super::{ConfigError, Role, Settings};
+use super::{ConfigError, ServerRole, Settings};
 use crate::nearest::nearest;
-use crate::table::{Key, classes};
+use crate::table::{ConfigKey, classes};
 use crate::{Properties, addresses};
 
 const CREDENTIALS_KEY: &str = "innerClientAuthenticationCredentials";
 
 /// The checks of a server's access control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Checks {
+pub enum AuthChecks {
     None,
     Authentication,
     /// Authorization includes authentication, because rights belong to a user.
@@ -21,23 +21,23 @@ pub enum Checks {
 
 impl Settings {
     /// The checks that this server makes. For a proxy, the checks that it demands of brokers.
-    pub fn checks(&self) -> Checks {
+    pub fn checks(&self) -> AuthChecks {
         let (auth, proxy) = (&self.auth, &self.proxy);
         let (users, rights) = (auth.authentication_enabled, auth.authorization_enabled);
         let authorizes = match self.role {
-            Role::Broker => self.broker.acl_enable || users && rights,
-            Role::Proxy => rights || proxy.enable_acl || proxy.acl_enable,
+            ServerRole::Broker => self.broker.acl_enable || users && rights,
+            ServerRole::Proxy => rights || proxy.enable_acl || proxy.acl_enable,
             // With the account, only brokers and super users can change something there.
-            Role::NameServer | Role::Controller => {
+            ServerRole::NameServer | ServerRole::Controller => {
                 let is_on =
                     self.has_account() && (users || !self.is_given("authenticationEnabled"));
-                return if is_on { Checks::Authorization } else { Checks::None };
+                return if is_on { AuthChecks::Authorization } else { AuthChecks::None };
             }
         };
         match (authorizes, users) {
-            (true, _) => Checks::Authorization,
-            (false, true) => Checks::Authentication,
-            (false, false) => Checks::None,
+            (true, _) => AuthChecks::Authorization,
+            (false, true) => AuthChecks::Authentication,
+            (false, false) => AuthChecks::None,
         }
     }
 
@@ -50,9 +50,9 @@ impl Settings {
         self.check_file(file)?;
         let is_local = self.proxy.proxy_mode.eq_ignore_ascii_case("LOCAL");
         let wrong = |text| Err(ConfigError::Inconsistent(format!("{}: {text}", self.source)));
-        if self.role == Role::Proxy
+        if self.role == ServerRole::Proxy
             && !is_local
-            && self.checks() > Checks::None
+            && self.checks() > AuthChecks::None
             && !self.has_account()
         {
             return wrong(format!(
@@ -104,8 +104,9 @@ impl Settings {
             }
             return Ok(());
         };
-        let is_default =
-            |row: &Key| row.default(&self.env).unwrap_or_default().eq_ignore_ascii_case(value);
+        let is_default = |row: &ConfigKey| {
+            row.default(&self.env).unwrap_or_default().eq_ignore_ascii_case(value)
+        };
         if protecting().any(|row| row.name == name && is_default(row)) || self.gives(name, value) {
             return Ok(());
         }
@@ -119,16 +120,16 @@ impl Settings {
 
     fn gives(&self, key: &str, value: &str) -> bool {
         match key {
-            "authenticationEnabled" => self.checks() > Checks::None,
+            "authenticationEnabled" => self.checks() > AuthChecks::None,
             "authorizationEnabled" | "aclEnable" | "enableACL" => {
-                self.checks() == Checks::Authorization
+                self.checks() == AuthChecks::Authorization
             }
             "boundSignaturesOnly" => {
-                self.auth.bound_signatures_only && self.checks() > Checks::None
+                self.auth.bound_signatures_only && self.checks() > AuthChecks::None
             }
             // These roles have nothing that the key could protect.
-            "configBlackList" if self.role == Role::Proxy => true,
-            "haTlsEnable" if self.role != Role::Broker => true,
+            "configBlackList" if self.role == ServerRole::Proxy => true,
+            "haTlsEnable" if self.role != ServerRole::Broker => true,
             _ => {
                 self.rows(key).next().is_some()
                     && self.given(key).is_some_and(|given| given.eq_ignore_ascii_case(value))
@@ -140,14 +141,14 @@ impl Settings {
         let is_switch = ["authenticationEnabled", "authorizationEnabled", "aclEnable", "enableACL"]
             .contains(&key);
         match self.role {
-            Role::Broker if is_switch => "Set authenticationEnabled=true and \
+            ServerRole::Broker if is_switch => "Set authenticationEnabled=true and \
                 authorizationEnabled=true in the broker's file, and name the file with -c"
                 .into(),
-            Role::NameServer | Role::Controller if is_switch => format!(
+            ServerRole::NameServer | ServerRole::Controller if is_switch => format!(
                 "Access control here needs {CREDENTIALS_KEY}, the account of the brokers, in the file for \
                  -c, and no authenticationEnabled=false"
             ),
-            Role::Broker if key == "boundSignaturesOnly" => {
+            ServerRole::Broker if key == "boundSignaturesOnly" => {
                 format!("Set {key}=true and authenticationEnabled=true in the broker's file")
             }
             _ if key == "boundSignaturesOnly" => {
@@ -156,17 +157,17 @@ impl Settings {
             _ if self.rows(key).next().is_none() => "Only the file of a proxy has this key: use \
                 tls.test.mode.enable, tls.server.certPath and tls.server.keyPath (docs/run/tls.md)"
                 .into(),
-            Role::Proxy => format!("Set {key} in the file for -pc"),
+            ServerRole::Proxy => format!("Set {key} in the file for -pc"),
             _ => format!("Set {key} in the server's file, and name the file with -c"),
         }
     }
 }
 
-fn all_rows() -> impl Iterator<Item = &'static Key> {
+fn all_rows() -> impl Iterator<Item = &'static ConfigKey> {
     classes().into_iter().flat_map(|(_, keys)| keys)
 }
 
-fn protecting() -> impl Iterator<Item = &'static Key> {
+fn protecting() -> impl Iterator<Item = &'static ConfigKey> {
     all_rows().filter(|row| row.protects)
 }
 

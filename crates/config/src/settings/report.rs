@@ -1,6 +1,6 @@
 //! Errors and warnings about a configuration.
 
-use crate::{BadVariable, NoEffect};
+use crate::{EnvVariableError, NoEffectReason};
 
 /// Why a role does not start, or why a change is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,7 +36,7 @@ pub enum ConfigError {
     )]
     TieredStore { place: String, key: String },
     #[error("{place}: {key} names {variable}")]
-    Variable { place: String, key: String, variable: BadVariable },
+    Variable { place: String, key: String, variable: EnvVariableError },
     #[error("{place}: {key} asks for protection that this server would not give. {advice}")]
     Unprotected { place: String, key: String, advice: String },
     /// Values that are valid alone but not together.
@@ -53,7 +53,7 @@ impl ConfigError {
 
 /// A warning for the author of a file. `place` is `file:line`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Warning {
+pub enum ConfigWarning {
     #[error("{place}: {key} is not a configuration key{}", suggestion(.nearest.as_deref()))]
     Unknown { place: String, key: String, nearest: Option<String> },
     #[error("{place}: {key} has no effect here: it belongs to RocketMQ's {class}")]
@@ -67,7 +67,7 @@ pub enum Warning {
     #[error("{place}: {key} is ignored, because it is given again further down")]
     Repeated { place: String, key: String },
     #[error("{place}: {key} has no effect: {reason}")]
-    NoEffect { place: String, key: String, reason: NoEffect },
+    NoEffect { place: String, key: String, reason: NoEffectReason },
     #[error(
         "{place}: the value of {key} includes `{rest}` and the rest of the line; each key and each comment needs a line of its own"
     )]
@@ -80,11 +80,11 @@ pub enum Warning {
     Overruled { key: &'static str, given: String, taken: String, reason: &'static str },
 }
 
-impl Warning {
+impl ConfigWarning {
     /// The key, if the warning only says that Skua does not need it. Nothing is wrong then.
     pub fn needless_key(&self) -> Option<&str> {
         match self {
-            Self::NoEffect { key, reason: NoEffect::NotNeeded, .. } => Some(key),
+            Self::NoEffect { key, reason: NoEffectReason::NotNeeded, .. } => Some(key),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-//! `config_table!` turns rows into a struct and its [`Key`](super::Key)s.
+//! `config_table!` turns rows into a struct and its [`ConfigKey`](super::ConfigKey)s.
 
 macro_rules! config_table {
     (
@@ -19,7 +19,7 @@ macro_rules! config_table {
         }
 
         impl $name {
-            pub const KEYS: &'static [$crate::table::Key] = &[$($crate::table::Key {
+            pub const KEYS: &'static [$crate::table::ConfigKey] = &[$($crate::table::ConfigKey {
                 class: $class,
                 name: $key,
                 aliases: &[$($alias),*],
@@ -27,18 +27,18 @@ macro_rules! config_table {
                 by_request: $crate::table::macros::by_request!($by_request),
                 important: false $(|| $crate::table::macros::mark!(important, $mark))*,
                 protects: false $(|| $crate::table::macros::mark!(protects, $mark))*,
-                type_name: <$type as $crate::value::Value>::TYPE,
+                type_name: <$type as $crate::value::ConfigValue>::TYPE,
                 doc: $doc.trim_ascii(),
                 shown: $crate::table::macros::option!($($shown)?),
                 default: |$env| {
                     let _ = $env;
                     let default: $type = $default;
-                    $crate::value::Value::show(&default)
+                    $crate::value::ConfigValue::show(&default)
                 },
                 check: |value| {
                     $(($check)(value)?;)?
                     let range = $crate::table::macros::option!($($range)?);
-                    <$type as $crate::value::Value>::parse(value, range).map(drop)
+                    <$type as $crate::value::ConfigValue>::parse(value, range).map(drop)
                 },
             },)*];
 
@@ -55,14 +55,14 @@ macro_rules! config_table {
             }
         }
 
-        impl $crate::table::Part for $name {
-            fn keys(&self) -> &'static [$crate::table::Key] {
+        impl $crate::table::ConfigSection for $name {
+            fn keys(&self) -> &'static [$crate::table::ConfigKey] {
                 Self::KEYS
             }
 
             fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
                 match (key, value) {
-                    $($(($key, value) => self.$field = $crate::value::Value::parse(value, None)?,)?)*
+                    $($(($key, value) => self.$field = $crate::value::ConfigValue::parse(value, None)?,)?)*
                     _ => {}
                 }
                 Ok(())
@@ -70,7 +70,7 @@ macro_rules! config_table {
 
             fn get(&self, key: &str) -> Option<Option<String>> {
                 match key {
-                    $($($key => Some($crate::value::Value::show(&self.$field)),)?)*
+                    $($($key => Some($crate::value::ConfigValue::show(&self.$field)),)?)*
                     _ => None,
                 }
             }
@@ -80,40 +80,40 @@ macro_rules! config_table {
 
 macro_rules! effect {
     (live) => {
-        $crate::table::Effect::Live
+        $crate::table::KeyEffect::Live
     };
     (restart) => {
-        $crate::table::Effect::Restart
+        $crate::table::KeyEffect::Restart
     };
     (inert) => {
-        $crate::table::Effect::Inert($crate::table::NoEffect::NotBuilt)
+        $crate::table::KeyEffect::Inert($crate::table::NoEffectReason::NotBuilt)
     };
     (needless) => {
-        $crate::table::Effect::Inert($crate::table::NoEffect::NotNeeded)
+        $crate::table::KeyEffect::Inert($crate::table::NoEffectReason::NotNeeded)
     };
     (ignored) => {
-        $crate::table::Effect::Inert($crate::table::NoEffect::AsInRocketMq)
+        $crate::table::KeyEffect::Inert($crate::table::NoEffectReason::AsInRocketMq)
     };
     (rocksdb) => {
-        $crate::table::Effect::Inert($crate::table::NoEffect::RocksDb)
+        $crate::table::KeyEffect::Inert($crate::table::NoEffectReason::RocksDb)
     };
     (unserved) => {
-        $crate::table::Effect::NotServed
+        $crate::table::KeyEffect::NotServed
     };
     (unset) => {
-        $crate::table::Effect::Unset
+        $crate::table::KeyEffect::Unset
     };
 }
 
 macro_rules! by_request {
     (open) => {
-        $crate::table::ByRequest::Open
+        $crate::table::UpdatePermission::Open
     };
     (guarded) => {
-        $crate::table::ByRequest::Guarded
+        $crate::table::UpdatePermission::Guarded
     };
     (file) => {
-        $crate::table::ByRequest::Never
+        $crate::table::UpdatePermission::Never
     };
 }
 

@@ -7,8 +7,8 @@
 //! inert open "otherKey": bool = true;
 //! ```
 //!
-//! The first word of a row is its [`Effect`]. The second word says who can change the key by
-//! request ([`ByRequest`]): `open`, `guarded` or `file`. If a row has a field, code reads that
+//! The first word of a row is its [`KeyEffect`]. The second word says who can change the key by
+//! request ([`UpdatePermission`]): `open`, `guarded` or `file`. If a row has a field, code reads that
 //! field. A row without a field is known, checked and listed, but has no effect. To give such a key
 //! an effect, add a field and change the first word. The structs, the reading of files, listings, changes at
 //! run time, warnings and `docs/reference/configuration.md` are made from these rows.
@@ -45,13 +45,13 @@ const UNSUPPORTED_KEY_REASON: &str =
 
 /// The effect of setting a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum KeyEffect {
     /// The key has an effect. A change at run time counts at once.
     Live,
     /// The key has an effect. A change at run time counts from the next start.
     Restart,
     /// The key is known and listed, but has no effect.
-    Inert(NoEffect),
+    Inert(NoEffectReason),
     /// Only the default is accepted yet. Other values prevent the start, because ignoring them
     /// would be dangerous: it could open what its author wanted closed, or make several masters of
     /// one group.
@@ -62,7 +62,7 @@ pub enum Effect {
 
 /// The reason why a key has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoEffect {
+pub enum NoEffectReason {
     /// The key changes what RocketMQ does. Its row begins with `inert`.
     #[error("not built yet")]
     NotBuilt,
@@ -82,7 +82,7 @@ pub enum NoEffect {
 
 /// The users who may change a key with `updateBrokerConfig` or `updateNamesrvConfig`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ByRequest {
+pub enum UpdatePermission {
     /// Every user who may change the configuration. Without access control, everybody.
     Open,
     /// Only a Super user, because the key changes the addresses, ports or names of the server.
@@ -93,14 +93,14 @@ pub enum ByRequest {
 
 /// A row of the table.
 #[derive(Debug)]
-pub struct Key {
+pub struct ConfigKey {
     /// RocketMQ's configuration class.
     pub class: &'static str,
     pub name: &'static str,
     /// Misspelled and former names. They are read as this key, with a warning.
     pub aliases: &'static [&'static str],
-    pub effect: Effect,
-    pub by_request: ByRequest,
+    pub effect: KeyEffect,
+    pub by_request: UpdatePermission,
     /// True if the option `-m` lists the key.
     pub important: bool,
     /// True if the key asks for protection (`@protects`). A server that would not give it does not start.
@@ -114,7 +114,7 @@ pub struct Key {
     check: fn(&str) -> Result<(), String>,
 }
 
-impl Key {
+impl ConfigKey {
     /// The default on a machine. `None` is Java's `null`.
     pub fn default(&self, env: &Environment) -> Option<String> {
         (self.default)(env)
@@ -137,7 +137,7 @@ impl Key {
     pub fn check(&self, value: &str) -> Result<(), String> {
         (self.check)(value)?;
         let default = self.default_text();
-        if self.effect != Effect::NotServed || value.eq_ignore_ascii_case(&default) {
+        if self.effect != KeyEffect::NotServed || value.eq_ignore_ascii_case(&default) {
             return Ok(());
         }
         let default = if default.is_empty() { "an empty value" } else { &default };
@@ -146,8 +146,8 @@ impl Key {
 }
 
 /// One class of the table with the values of its fields.
-pub(crate) trait Part {
-    fn keys(&self) -> &'static [Key];
+pub(crate) trait ConfigSection {
+    fn keys(&self) -> &'static [ConfigKey];
 
     /// Sets the field of `key`. The row has accepted the value already. Nothing happens if the key
     /// has no field in this class.
@@ -159,7 +159,7 @@ pub(crate) trait Part {
 }
 
 /// All classes, in the order of the documentation.
-pub fn classes() -> [(&'static str, &'static [Key]); 10] {
+pub fn classes() -> [(&'static str, &'static [ConfigKey]); 10] {
     [
         ("Broker", BrokerConfig::KEYS),
         ("Store", StoreConfig::KEYS),

@@ -46,7 +46,7 @@ impl TlsConfig {
     /// # Errors
     /// Says what is accepted.
     pub fn take(&mut self, key: &str, value: &str) -> Result<(), String> {
-        use super::Part;
+        use super::ConfigSection;
         let value = value.trim();
         if let Some(row) = Self::KEYS.iter().find(|row| row.name == key) {
             row.check(value)?;

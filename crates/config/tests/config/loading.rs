@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use skua_config::{
-    BrokerRole, ConfigError, Editor, Effect, Environment, FlushDiskType, Properties, Role,
-    Settings, Warning, properties,
+    BrokerRole, ConfigError, ConfigRequester, ConfigWarning, Environment, FlushDiskType, KeyEffect,
+    Properties, ServerRole, Settings, properties,
 };
 
-fn load(text: &str) -> Result<(Settings, Vec<Warning>), ConfigError> {
+fn load(text: &str) -> Result<(Settings, Vec<ConfigWarning>), ConfigError> {
     let file = Properties::parse(text.as_bytes(), "broker.conf");
-    Settings::load(Role::Broker, &file, &[], &Environment::default())
+    Settings::load(ServerRole::Broker, &file, &[], &Environment::default())
 }
 
 fn loaded(text: &str) -> Settings {
@@ -71,7 +71,7 @@ fn a_bad_value_of_a_key_without_effect_stops_too() {
 fn a_bad_name_server_in_the_environment_stops_unless_the_file_names_others() {
     let env = Environment { namesrv_addr: "nowhere".into(), ..Environment::default() };
     let load = |text: &str| {
-        Settings::load(Role::Broker, &Properties::parse(text.as_bytes(), "f"), &[], &env)
+        Settings::load(ServerRole::Broker, &Properties::parse(text.as_bytes(), "f"), &[], &env)
     };
     let error = load("").expect_err("no port").to_string();
     assert!(error.contains("NAMESRV_ADDR"), "{error}");
@@ -83,7 +83,8 @@ fn a_bad_name_server_in_the_environment_stops_unless_the_file_names_others() {
 fn the_command_line_wins_over_the_file() {
     let file = Properties::parse(b"namesrvAddr=a:1", "f");
     let env = Environment::default();
-    let load = |value: &str| Settings::load(Role::Broker, &file, &[("namesrvAddr", value)], &env);
+    let load =
+        |value: &str| Settings::load(ServerRole::Broker, &file, &[("namesrvAddr", value)], &env);
     let (settings, _) = load("b:2").expect("an address");
     assert_eq!(settings.broker.namesrv_addr, "b:2");
     let error = load("b").expect_err("no port").to_string();
@@ -100,7 +101,9 @@ fn enum_values_are_read_in_any_case() {
 #[test]
 fn an_unknown_key_warns_with_the_nearest_known_one() {
     let (settings, warnings) = load("brokerNmae=a").expect("unknown keys do not stop");
-    let [Warning::Unknown { key, nearest, .. }] = &warnings[..] else { panic!("{warnings:?}") };
+    let [ConfigWarning::Unknown { key, nearest, .. }] = &warnings[..] else {
+        panic!("{warnings:?}")
+    };
     assert_eq!((key.as_str(), nearest.as_deref()), ("brokerNmae", Some("brokerName")));
     assert_eq!(settings.pairs()["brokerNmae"], "a", "kept, as getBrokerConfig shows it");
 }
@@ -108,7 +111,7 @@ fn an_unknown_key_warns_with_the_nearest_known_one() {
 #[test]
 fn a_key_without_effect_warns() {
     let (settings, warnings) = load("warmMapedFileEnable=true").expect("a known key");
-    assert!(matches!(&warnings[..], [Warning::NoEffect { .. }]), "{warnings:?}");
+    assert!(matches!(&warnings[..], [ConfigWarning::NoEffect { .. }]), "{warnings:?}");
     assert_eq!(settings.pairs()["warmMapedFileEnable"], "true", "listed as given");
 }
 
@@ -200,7 +203,7 @@ fn a_key_of_another_program_warns_whose_it_is() {
 #[test]
 fn a_key_that_no_file_sets_warns_and_is_not_taken() {
     let (settings, warnings) = load("timerWarmEnable=true").expect("a known key");
-    assert!(matches!(&warnings[..], [Warning::NotSettable { .. }]), "{warnings:?}");
+    assert!(matches!(&warnings[..], [ConfigWarning::NotSettable { .. }]), "{warnings:?}");
     assert_eq!(settings.pairs()["timerWarmEnable"], "false");
 }
 
@@ -210,7 +213,7 @@ fn of_a_key_given_twice_the_last_line_counts_and_the_first_warns() {
     assert_eq!(settings.store.max_message_size, 9);
     assert_eq!(
         warnings,
-        [Warning::Repeated { place: "broker.conf:1".into(), key: "maxMessageSize".into() }]
+        [ConfigWarning::Repeated { place: "broker.conf:1".into(), key: "maxMessageSize".into() }]
     );
 }
 
@@ -223,7 +226,7 @@ fn a_variable_without_a_usable_value_stops_the_start() {
         let values = [("EMPTY", " "), ("ECHOED", "hush\n"), ("ODD", r#"a"b\c"#), ("POD", "$(KEY)")];
         let lookup = move |name: &str| Some(values.iter().find(|of| of.0 == name)?.1.to_owned());
         let env = Environment { lookup: Arc::new(lookup), ..Environment::default() };
-        Settings::load(Role::Broker, &Properties::parse(text.as_bytes(), "f"), &[], &env)
+        Settings::load(ServerRole::Broker, &Properties::parse(text.as_bytes(), "f"), &[], &env)
     };
     for (file, part) in [
         (user("${NOT_SET}"), "${NOT_SET}, which is not set"),
@@ -253,7 +256,7 @@ fn a_variable_without_a_usable_value_stops_the_start() {
     let first = settings.auth.init_authentication_user.as_deref();
     assert_eq!(first, Some(r#"{"username":"admin","password":"a\"b\\c"}"#));
     assert!(settings.listing(false).contains("initAuthenticationUser=(hidden)\n"));
-    assert!(settings.update("brokerName", "${ODD}", Editor::SuperUser).is_err());
+    assert!(settings.update("brokerName", "${ODD}", ConfigRequester::SuperUser).is_err());
     assert!(load("metricsLabel=${NOT_SET}").is_ok(), "the key has no effect");
 }
 
@@ -261,56 +264,59 @@ fn a_variable_without_a_usable_value_stops_the_start() {
 fn a_key_that_asks_for_protection_is_obeyed_or_stops_the_start() {
     let load = |role, text: &str| {
         let file = match role {
-            Role::Proxy => Properties::parse_json(text.as_bytes(), "f").expect("JSON"),
+            ServerRole::Proxy => Properties::parse_json(text.as_bytes(), "f").expect("JSON"),
             _ => Properties::parse(text.as_bytes(), "f"),
         };
         Settings::load(role, &file, &[], &Environment::default())
     };
     let account = "innerClientAuthenticationCredentials";
     for (role, file, part) in [
-        (Role::Broker, "authenticationEnabled=ture", "true or false"),
-        (Role::Broker, "authenticationEnable=true", "did you mean authenticationEnabled?"),
-        (Role::Broker, "AUTHORIZATION_ENABLED=true", "did you mean authorizationEnabled?"),
-        (Role::Broker, "enableAuthentication=true", "did you mean authenticationEnabled?"),
-        (Role::Broker, "aclEnable＝true", "did you mean aclEnable?"),
-        (Role::Broker, "bindAdress=127.0.0.1", "did you mean bindAddress?"),
-        (Role::Broker, "tls.server.mod=enforcing", "did you mean tls.server.mode?"),
-        (Role::Broker, "tls.protocols=TLSv1.3", "does not have this key"),
-        (Role::Broker, "enableACL=true", "Set authenticationEnabled=true"),
-        (Role::Broker, "authorizationEnabled=true", "Set authenticationEnabled=true"),
-        (Role::Broker, "boundSignaturesOnly=true", "authenticationEnabled=true"),
-        (Role::Broker, "tlsTestModeEnable=false", "tls.test.mode.enable"),
-        (Role::Broker, "brokerName=a aclEnable=true", "a key of its own"),
-        (Role::Broker, r#"{"authenticationEnabled": true}"#, "did you mean"),
-        (Role::Broker, "configBlackList=brokerPermision", "did you mean brokerPermission?"),
+        (ServerRole::Broker, "authenticationEnabled=ture", "true or false"),
+        (ServerRole::Broker, "authenticationEnable=true", "did you mean authenticationEnabled?"),
+        (ServerRole::Broker, "AUTHORIZATION_ENABLED=true", "did you mean authorizationEnabled?"),
+        (ServerRole::Broker, "enableAuthentication=true", "did you mean authenticationEnabled?"),
+        (ServerRole::Broker, "aclEnable＝true", "did you mean aclEnable?"),
+        (ServerRole::Broker, "bindAdress=127.0.0.1", "did you mean bindAddress?"),
+        (ServerRole::Broker, "tls.server.mod=enforcing", "did you mean tls.server.mode?"),
+        (ServerRole::Broker, "tls.protocols=TLSv1.3", "does not have this key"),
+        (ServerRole::Broker, "enableACL=true", "Set authenticationEnabled=true"),
+        (ServerRole::Broker, "authorizationEnabled=true", "Set authenticationEnabled=true"),
+        (ServerRole::Broker, "boundSignaturesOnly=true", "authenticationEnabled=true"),
+        (ServerRole::Broker, "tlsTestModeEnable=false", "tls.test.mode.enable"),
+        (ServerRole::Broker, "brokerName=a aclEnable=true", "a key of its own"),
+        (ServerRole::Broker, r#"{"authenticationEnabled": true}"#, "did you mean"),
+        (ServerRole::Broker, "configBlackList=brokerPermision", "did you mean brokerPermission?"),
         (
-            Role::Broker,
+            ServerRole::Broker,
             "authenticationProvider=org.apache.rocketmq.auth.authentication.Own",
             "Java",
         ),
-        (Role::NameServer, "authenticationEnabled=true", account),
-        (Role::NameServer, "authorizationEnabled=true", account),
-        (Role::NameServer, "aclEnable=true", account),
-        (Role::Proxy, r#"{"enableACL": true}"#, account),
-        (Role::Proxy, r#"{"auth": {"authenticationEnabled": true}}"#, "a key of its own"),
-        (Role::Proxy, r#"{"tlsCertPath": "/a.pem"}"#, "set tlsTestModeEnable to false"),
-        (Role::Proxy, r#"{"tlsTestModeEnable": false}"#, "needs tlsCertPath"),
+        (ServerRole::NameServer, "authenticationEnabled=true", account),
+        (ServerRole::NameServer, "authorizationEnabled=true", account),
+        (ServerRole::NameServer, "aclEnable=true", account),
+        (ServerRole::Proxy, r#"{"enableACL": true}"#, account),
+        (ServerRole::Proxy, r#"{"auth": {"authenticationEnabled": true}}"#, "a key of its own"),
+        (ServerRole::Proxy, r#"{"tlsCertPath": "/a.pem"}"#, "set tlsTestModeEnable to false"),
+        (ServerRole::Proxy, r#"{"tlsTestModeEnable": false}"#, "needs tlsCertPath"),
     ] {
         let text = load(role, file).expect_err(file).to_string();
         assert!(text.starts_with("f:") && text.contains(part), "{file}: {text}");
     }
     for (role, file) in [
-        (Role::Broker, "enableACL=true\nauthenticationEnabled=true \nauthorizationEnabled=true"),
-        (Role::Broker, "enableAcl=false\ntls.protocols=TLSv1.2,TLSv1.3"),
-        (Role::NameServer, "aclEnable=false\nhaTlsEnable=true"),
-        (Role::NameServer, &format!("authorizationEnabled=true\n{account}={{}}")),
-        (Role::Proxy, r#"{"proxyMode": "local", "authenticationEnabled": true}"#),
+        (
+            ServerRole::Broker,
+            "enableACL=true\nauthenticationEnabled=true \nauthorizationEnabled=true",
+        ),
+        (ServerRole::Broker, "enableAcl=false\ntls.protocols=TLSv1.2,TLSv1.3"),
+        (ServerRole::NameServer, "aclEnable=false\nhaTlsEnable=true"),
+        (ServerRole::NameServer, &format!("authorizationEnabled=true\n{account}={{}}")),
+        (ServerRole::Proxy, r#"{"proxyMode": "local", "authenticationEnabled": true}"#),
     ] {
         load(role, file).expect(file);
     }
     let rows = skua_config::table::classes().into_iter().flat_map(|(_, keys)| keys);
     for row in rows.filter(|row| row.protects) {
-        assert_eq!(row.by_request, skua_config::ByRequest::Never, "{}", row.name);
+        assert_eq!(row.by_request, skua_config::UpdatePermission::Never, "{}", row.name);
     }
 }
 
@@ -320,7 +326,7 @@ fn misspelt_keys_of_the_documentation_are_read() {
         load("mapedFileSizeCommitLog=65536\nfileReserverdTime=48").expect("a good file");
     assert_eq!(settings.store.mapped_file_size_commit_log, 65536);
     assert_eq!(settings.pairs()["fileReservedTime"], "48");
-    assert!(warnings.iter().any(|w| matches!(w, Warning::Misspelt { .. })), "{warnings:?}");
+    assert!(warnings.iter().any(|w| matches!(w, ConfigWarning::Misspelt { .. })), "{warnings:?}");
     assert!(!settings.is_given("mappedFileSizeCommitLog"), "existing files win over it");
     let settings = loaded("mappedFileSizeCommitLog=8192\nmapedFileSizeCommitLog=65536");
     assert_eq!(settings.store.mapped_file_size_commit_log, 8192, "the right spelling wins");
@@ -338,7 +344,10 @@ fn derived_keys_follow_javas_rules() {
     assert_eq!(settings.broker.broker_id, 0, "a master's id is 0");
     assert_eq!(settings.pairs()["brokerId"], "0");
     let (_, warnings) = load("brokerId=5").expect("overruled");
-    assert!(matches!(&warnings[..], [Warning::Overruled { key: "brokerId", .. }]), "{warnings:?}");
+    assert!(
+        matches!(&warnings[..], [ConfigWarning::Overruled { key: "brokerId", .. }]),
+        "{warnings:?}"
+    );
     let settings = loaded("brokerRole=SLAVE\nbrokerId=2");
     assert_eq!((settings.store.broker_role, settings.broker.broker_id), (BrokerRole::Slave, 2));
 }
@@ -385,7 +394,7 @@ fn javas_syntax_is_read() {
 fn an_update_changes_what_it_may_and_nothing_when_a_key_is_wrong() {
     let settings = loaded("");
     let change = Properties::parse(b"autoCreateTopicEnable=false\nmaxMessageSize=1024", "request");
-    let updated = settings.updated(&change, Editor::Operator).expect("known keys");
+    let updated = settings.updated(&change, ConfigRequester::Operator).expect("known keys");
     assert!(!updated.broker.auto_create_topic_enable);
     assert_eq!(updated.store.max_message_size, 1024);
     for (change, part) in [
@@ -394,7 +403,8 @@ fn an_update_changes_what_it_may_and_nothing_when_a_key_is_wrong() {
         ("messageStorePlugIn=a.Class", "an empty value only"),
     ] {
         let change = Properties::parse(change.as_bytes(), "request");
-        let error = settings.updated(&change, Editor::Operator).expect_err("wrong").to_string();
+        let error =
+            settings.updated(&change, ConfigRequester::Operator).expect_err("wrong").to_string();
         assert!(error.contains(part), "{error}");
     }
 }
@@ -402,8 +412,14 @@ fn an_update_changes_what_it_may_and_nothing_when_a_key_is_wrong() {
 #[test]
 fn an_update_of_a_key_that_waits_for_the_next_start_is_listed_but_not_obeyed_yet() {
     let mut settings = loaded("brokerName=a");
-    assert_eq!(settings.update("brokerName", "b", Editor::SuperUser), Ok(Effect::Restart));
-    assert_eq!(settings.update("fileReserverdTime", "9", Editor::Operator), Ok(Effect::Live));
+    assert_eq!(
+        settings.update("brokerName", "b", ConfigRequester::SuperUser),
+        Ok(KeyEffect::Restart)
+    );
+    assert_eq!(
+        settings.update("fileReserverdTime", "9", ConfigRequester::Operator),
+        Ok(KeyEffect::Live)
+    );
     assert_eq!(settings.broker.broker_name, "a");
     assert_eq!(settings.pairs()["brokerName"], "b");
     assert_eq!(settings.pairs()["fileReservedTime"], "9");
@@ -417,7 +433,8 @@ fn an_update_of_a_key_that_waits_for_the_next_start_is_listed_but_not_obeyed_yet
 #[test]
 fn a_name_server_writes_changes_to_the_file_it_was_started_with() {
     let env = Environment::default();
-    let load = |file: &Properties| Settings::load(Role::NameServer, file, &[], &env).unwrap().0;
+    let load =
+        |file: &Properties| Settings::load(ServerRole::NameServer, file, &[], &env).unwrap().0;
     let with_file = load(&Properties::parse(b"configStorePath=/x", "/etc/namesrv.conf"));
     assert_eq!(with_file.namesrv.config_store_path, "/etc/namesrv.conf");
     assert_eq!(with_file.server.listen_port, 9876);
@@ -497,27 +514,28 @@ fn addresses_paths_and_accounts_are_not_changed_by_request() {
     };
     for key in ["storePathRootDir", "bindAddress", "tls.enable", "initAuthenticationUser"] {
         for file in ["", "guardedKeysByRequest=true"] {
-            let told = refused(file, key, Editor::SuperUser).expect("only the file changes it");
+            let told =
+                refused(file, key, ConfigRequester::SuperUser).expect("only the file changes it");
             assert!(told.starts_with(key) && told.contains("configuration file"), "{told}");
         }
     }
-    let told = refused("", "listenPort", Editor::Operator).expect("guarded");
+    let told = refused("", "listenPort", ConfigRequester::Operator).expect("guarded");
     assert!(told.contains("Super user") && told.contains("guardedKeysByRequest=true"), "{told}");
-    assert_eq!(refused("", "listenPort", Editor::SuperUser), None);
-    assert_eq!(refused("guardedKeysByRequest=true", "listenPort", Editor::Operator), None);
-    assert!(refused("", "guardedKeysByRequest", Editor::SuperUser).is_some());
+    assert_eq!(refused("", "listenPort", ConfigRequester::SuperUser), None);
+    assert_eq!(refused("guardedKeysByRequest=true", "listenPort", ConfigRequester::Operator), None);
+    assert!(refused("", "guardedKeysByRequest", ConfigRequester::SuperUser).is_some());
 }
 
 #[test]
 fn the_file_of_a_proxy_is_a_json_object() {
     let load = |text: &str| {
         let file = Properties::parse_json(text.as_bytes(), "rmq-proxy.json").expect("JSON");
-        Settings::load(Role::Proxy, &file, &[], &Environment::default())
+        Settings::load(ServerRole::Proxy, &file, &[], &Environment::default())
     };
     let text = "{\n\"grpcServerPort\": 18081,\n\"enableBatchAck\": true,\n\"showPasswords\": true}";
     let (settings, warnings) = load(text).expect("a good file");
     assert_eq!((settings.proxy.grpc_server_port, settings.server.listen_port), (18081, 18081));
-    let warnings: Vec<_> = warnings.iter().map(Warning::to_string).collect();
+    let warnings: Vec<_> = warnings.iter().map(ConfigWarning::to_string).collect();
     assert!(
         warnings[0].starts_with("rmq-proxy.json:3: enableBatchAck has no effect"),
         "{warnings:?}"
@@ -538,6 +556,7 @@ fn the_file_of_a_proxy_is_a_json_object() {
 #[test]
 fn the_black_list_covers_every_spelling_of_a_key() {
     let change = Properties::parse(b"fileReserverdTime=1", "request");
-    let refused = loaded("configBlackList=fileReservedTime").updated(&change, Editor::SuperUser);
+    let refused =
+        loaded("configBlackList=fileReservedTime").updated(&change, ConfigRequester::SuperUser);
     assert!(refused.expect_err("listed").to_string().contains("black list"));
 }

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use skua_config::{BrokerRole, Environment, Properties, Role, Settings};
+use skua_config::{BrokerRole, Environment, Properties, ServerRole, Settings};
 
 fn samples(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("a folder") {
@@ -25,9 +25,9 @@ fn every_key_of_the_samples_is_known_and_obeyed() {
     for path in files {
         let name = path.file_name().expect("a file").to_string_lossy().into_owned();
         let role = match name.split(['-', '.']).next() {
-            Some("namesrv") => Role::NameServer,
-            Some("controller") => Role::Controller,
-            _ => Role::Broker,
+            Some("namesrv") => ServerRole::NameServer,
+            Some("controller") => ServerRole::Controller,
+            _ => ServerRole::Broker,
         };
         let text = std::fs::read(&path).expect("readable");
         let properties = Properties::parse(&text, &name);
@@ -51,7 +51,7 @@ fn every_key_of_the_samples_is_known_and_obeyed() {
 fn a_controller_finds_its_port_in_the_files_of_dledger_and_of_jraft() {
     let load = |text: &str| {
         let file = Properties::parse(text.as_bytes(), "controller.conf");
-        match Settings::load(Role::Controller, &file, &[], &Environment::default()) {
+        match Settings::load(ServerRole::Controller, &file, &[], &Environment::default()) {
             Ok((own, _)) => {
                 format!("{} of {}", own.server.listen_port, own.controller.peers.expect("peers"))
             }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skua_config::table::classes;
-use skua_config::{Effect, Environment, Key, Properties, Role, Settings, docs};
+use skua_config::{ConfigKey, Environment, KeyEffect, Properties, ServerRole, Settings, docs};
 
 /// Keys of the table that are in no class of RocketMQ: two that its start script reads, five from
 /// its examples, and Skua's own keys.
@@ -51,7 +51,7 @@ const IN_NO_CLASS: [&str; 41] = [
     "tieredStoreUrl",
 ];
 
-fn rows() -> impl Iterator<Item = &'static Key> {
+fn rows() -> impl Iterator<Item = &'static ConfigKey> {
     classes().into_iter().flat_map(|(_, keys)| keys)
 }
 
@@ -66,7 +66,7 @@ fn rocketmq_rows() -> Vec<[&'static str; 5]> {
     listing.lines().skip(1).map(row).collect()
 }
 
-fn settings(role: Role, overrides: &[(&str, &str)]) -> Settings {
+fn settings(role: ServerRole, overrides: &[(&str, &str)]) -> Settings {
     let env = Environment { rocketmq_home: "/opt/rocketmq".into(), ..Environment::default() };
     let loaded = Settings::load(role, &Properties::default(), overrides, &env);
     loaded.expect("an empty file is a configuration").0
@@ -85,10 +85,10 @@ fn every_key_of_rocketmq_is_in_the_table_with_its_type_and_default() {
             }
             "enum(String setter)" => assert_eq!(row.type_name, "enum", "{class}.{key}"),
             // No file can set these keys, and they have types of Java.
-            _ => assert_eq!(row.effect, Effect::Unset, "{class}.{key}"),
+            _ => assert_eq!(row.effect, KeyEffect::Unset, "{class}.{key}"),
         }
         assert_eq!(row.default_text(), default, "{class}.{key}");
-        assert_eq!(row.effect == Effect::Unset, settable == "no", "{class}.{key}");
+        assert_eq!(row.effect == KeyEffect::Unset, settable == "no", "{class}.{key}");
     }
 }
 
@@ -97,10 +97,11 @@ fn no_other_key_is_in_the_table_but_those_with_a_reason() {
     let rocketmq: BTreeSet<_> = rocketmq_rows().iter().map(|row| (row[0], row[1])).collect();
     // In Java the keys of TLS are system properties and not fields of a class. The list has no keys of
     // rmq-proxy.json.
-    let is_listed =
-        |row: &&Key| !["TlsSystemConfig", "ProxyConfig"].contains(&row.class) && !row.is_newer();
+    let is_listed = |row: &&ConfigKey| {
+        !["TlsSystemConfig", "ProxyConfig"].contains(&row.class) && !row.is_newer()
+    };
     // The list has the keys of jRaft only as one object.
-    let is_listed = |row: &&Key| is_listed(row) && !row.name.starts_with("jRaft");
+    let is_listed = |row: &&ConfigKey| is_listed(row) && !row.name.starts_with("jRaft");
     let others = rows().filter(is_listed).filter(|row| !rocketmq.contains(&(row.class, row.name)));
     let others: BTreeSet<_> = others.map(|row| row.name).collect();
     assert_eq!(others, BTreeSet::from(IN_NO_CLASS));
@@ -143,7 +144,7 @@ fn listings_have_the_keys_that_javas_have() {
     ];
     let listing = include_str!("../fixtures/broker-listing-keys.txt");
     assert_eq!(
-        extra(Role::Broker, &given, listing),
+        extra(ServerRole::Broker, &given, listing),
         [
             "advertisedPort",
             "clientRefreshMillis",
@@ -179,7 +180,7 @@ fn listings_have_the_keys_that_javas_have() {
     );
     let listing = include_str!("../fixtures/namesrv-listing-keys.txt");
     assert_eq!(
-        extra(Role::NameServer, &[], listing),
+        extra(ServerRole::NameServer, &[], listing),
         ["externalListenPort", "guardedKeysByRequest", "httpPort", "logLevel", "memoryLimitMiB"]
     );
 }
@@ -217,8 +218,10 @@ fn every_key_changes_a_field_or_is_refused_or_is_warned_of() {
                   org.apache.rocketmq.proxy.auth.ProxyAuthenticationMetadataProvider";
     let group =
         "controllerDLegerGroup=g\ncontrollerDLegerPeers=n0-b:2\ncontrollerDLegerSelfId=n0\n";
-    for role in [Role::Broker, Role::NameServer, Role::Proxy, Role::Controller] {
-        let base = if role == Role::Controller { group } else { "" };
+    for role in
+        [ServerRole::Broker, ServerRole::NameServer, ServerRole::Proxy, ServerRole::Controller]
+    {
+        let base = if role == ServerRole::Controller { group } else { "" };
         let load = |line: &str| {
             Settings::load(
                 role,
@@ -237,7 +240,7 @@ fn every_key_changes_a_field_or_is_refused_or_is_warned_of() {
             else {
                 let has_one_value =
                     row.name == "formatVersion" && skua_config::FORMAT_VERSION_MAX == 1;
-                let is_fixed = row.effect == Effect::NotServed || has_one_value;
+                let is_fixed = row.effect == KeyEffect::NotServed || has_one_value;
                 assert!(is_fixed || same().count() > 1, "add a value for {}", row.name);
                 continue;
             };

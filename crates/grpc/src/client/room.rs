@@ -7,9 +7,9 @@ use std::task::{Context, Poll};
 
 use futures_util::task::AtomicWaker;
 use prost::Message as _;
-use skua_protocol::pushes::{Outbox, Pushes, Recipient};
+use skua_protocol::pushes::{Outbox, PushBudget, PushRecipient};
 use skua_protocol::service::{Peer, PeerError};
-use skua_protocol::share::Holder;
+use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 
@@ -19,7 +19,7 @@ use crate::proto::TelemetryCommand;
 /// Commands that may wait for a client that does not read its stream; more are dropped, and the
 /// broker asks again.
 const QUEUED_COMMANDS_MAX: usize = 256;
-/// Bytes of such commands; the first may have more. [`Pushes`] has the limit for all clients.
+/// Bytes of such commands; the first may have more. [`PushBudget`] has the limit for all clients.
 const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 /// An item that the server sends on a telemetry stream. An error ends the stream.
@@ -40,7 +40,7 @@ pub(crate) struct Room {
     reader: AtomicWaker,
     emptied: Notify,
     closing: Notify,
-    holder: Holder,
+    holder: QuotaOwner,
     bytes: AtomicUsize,
     outbox: Outbox,
 }
@@ -51,8 +51,8 @@ struct Queue {
     has_ended: bool,
 }
 
-impl Recipient for Room {
-    fn owner(&self) -> Holder {
+impl PushRecipient for Room {
+    fn owner(&self) -> QuotaOwner {
         self.holder.clone()
     }
 
@@ -62,7 +62,7 @@ impl Recipient for Room {
 }
 
 impl Room {
-    pub(crate) fn new(all: &Arc<Pushes>, client: &Client) -> Arc<Self> {
+    pub(crate) fn new(all: &Arc<PushBudget>, client: &Client) -> Arc<Self> {
         Arc::new_cyclic(|room: &Weak<Self>| Self {
             queue: Mutex::default(),
             reader: AtomicWaker::new(),

@@ -1,6 +1,6 @@
 use std::task::{Context, Poll, Waker};
 
-use skua_protocol::pushes::Pushes;
+use skua_protocol::pushes::PushBudget;
 
 use super::*;
 use crate::endpoint::tests::{self, Still};
@@ -18,7 +18,7 @@ fn brokers_get_the_signature_of_the_latest_call() {
 
 #[test]
 fn a_client_that_gives_way_loses_its_commands_at_once() {
-    let all = Arc::new(Pushes::new(1000));
+    let all = Arc::new(PushBudget::new(1000));
     let [deaf, other] = ["eve", "ann"].map(|user| {
         let client =
             Client::new(&tests::caller(Some(user)), 0, Arc::new(Still), ClientMemory::new(0));

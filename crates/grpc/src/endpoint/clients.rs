@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use skua_protocol::body::ConsumerListResponse;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::request::{
     ChangeMessageInvisibleTime, GetConsumerListByGroup, UnregisterClient,
 };
@@ -112,7 +112,8 @@ impl Endpoint {
         let _names = caller.memory.reserve(client.settings_len())?;
         let brokers = self.brokers_with(client, &names_of(&settings)).await?;
         let body = json::to_vec(&heartbeat(&client.client_id, &settings, since));
-        let request = Command::raw_request(RequestCode::HeartBeat, Fields::new()).with_body(body);
+        let request =
+            Command::raw_request(RequestCode::HeartBeat, ExtFields::new()).with_body(body);
         let request = Command { version: client.version, ..request };
         let answers = self.call_each(caller, client, &brokers, request).await?;
         // One broker that is away must not keep a client from its work at the others.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use skua_protocol::body::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use skua_protocol::command::FLAG_RESPONSE;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode, frame, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -127,7 +127,7 @@ fn encode(command: Command, output: &mut Vec<u8>) {
 }
 
 pub(crate) fn request(code: RequestCode, fields: &[(&str, &dyn Display)]) -> Command {
-    let mut all = Fields::new();
+    let mut all = ExtFields::new();
     for (name, value) in fields {
         all.push(name, value.to_string());
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use serde::Serialize;
-use skua_protocol::record::{Peek, Record, next};
+use skua_protocol::record::{PeekedRecord, Record, next};
 use skua_protocol::request::{PULL_COMMIT_OFFSET, PULL_SUSPEND, PullMessage};
 use skua_protocol::{Command, RequestCode, ResponseCode};
 use tokio::time::{Interval, sleep, timeout};
@@ -136,7 +136,7 @@ impl Consumer {
 
 fn due_times(mut body: &[u8]) -> impl Iterator<Item = i128> {
     let records = std::iter::from_fn(move || {
-        let Ok(Peek::Message { size }) = next(body) else { return None };
+        let Ok(PeekedRecord::Message { size }) = next(body) else { return None };
         let (record, rest) = body.split_at_checked(size)?;
         body = rest;
         Record::parse(record).ok()

@@ -10,7 +10,7 @@ use skua_protocol::request::{
     BrokerHeartbeat, ForgetBroker, GetBrokerMemberGroup, QueryDataVersion,
     QueryDataVersionResponse, RegisterBroker, RegisterBrokerResponse, UnregisterBroker,
 };
-use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, json};
 
 use super::{Answer, INLINE_BODY_LEN_MAX, one_at_a_time, reply};
@@ -28,7 +28,7 @@ pub(crate) fn register(
     peer: Arc<dyn Peer>,
     request: Command,
     now: Millis,
-) -> Outcome {
+) -> ServiceOutcome {
     // A short compressed body can hold a long table.
     let body = &request.body;
     if body.len() <= INLINE_BODY_LEN_MAX && !RegisterBrokerBody::is_compressed(body) {

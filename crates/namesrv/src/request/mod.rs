@@ -9,7 +9,7 @@ mod topic;
 use std::sync::Arc;
 
 use skua_protocol::body::LossCause;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, served};
 
 use crate::Namesrv;
@@ -43,7 +43,7 @@ impl Call {
 
 served! {
     /// The handler of each request that a name server serves.
-    NameServer: fn handler -> fn(Call) -> Outcome;
+    NameServer: fn handler -> fn(Call) -> ServiceOutcome;
 
     GetRouteInfoByTopic => |call| route::query(call.network(), call.namesrv, &call.request, call.now),
     GetBrokerClusterInfo => |call| reply(route::cluster_info(call.network(), &call.namesrv, &call.request)),
@@ -92,7 +92,12 @@ served! {
 }
 
 impl Service for Namesrv {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+    fn serve(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
         match RequestCode::from_i32(request.code).and_then(handler) {
             Some(handler) => handler(Call { namesrv: self, peer: peer.clone(), request, now }),
             None => reply(Err(RequestError::NotSupported(request.code))),
@@ -116,8 +121,8 @@ impl Service for Namesrv {
     }
 }
 
-fn reply(answer: Answer) -> Outcome {
-    Outcome::Reply(command(answer))
+fn reply(answer: Answer) -> ServiceOutcome {
+    ServiceOutcome::Reply(command(answer))
 }
 
 fn command(answer: Answer) -> Command {
@@ -131,15 +136,15 @@ fn command(answer: Answer) -> Command {
 fn one_at_a_time(
     namesrv: Arc<Namesrv>,
     work: impl FnOnce(&Namesrv) -> Answer + Send + 'static,
-) -> Outcome {
-    Outcome::Blocking(Box::new(move || {
+) -> ServiceOutcome {
+    ServiceOutcome::Blocking(Box::new(move || {
         let _decoding = namesrv.decoding();
         reply(work(&namesrv))
     }))
 }
 
 /// For requests that may have changed the queues of message groups, or that show them.
-fn when_saved(namesrv: Arc<Namesrv>, answer: Answer) -> Outcome {
+fn when_saved(namesrv: Arc<Namesrv>, answer: Answer) -> ServiceOutcome {
     let state = namesrv.state();
     let must_save = state.message_groups.must_save();
     drop(state);
@@ -153,6 +158,6 @@ fn when_saved(namesrv: Arc<Namesrv>, answer: Answer) -> Outcome {
 }
 
 /// For requests that write a file.
-fn on_disk(work: impl FnOnce() -> Answer + Send + 'static) -> Outcome {
-    Outcome::Blocking(Box::new(move || reply(work())))
+fn on_disk(work: impl FnOnce() -> Answer + Send + 'static) -> ServiceOutcome {
+    ServiceOutcome::Blocking(Box::new(move || reply(work())))
 }

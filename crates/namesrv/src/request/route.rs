@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use skua_protocol::names::{ANY_TOPIC_TYPE, MESSAGE_GROUP_QUEUES_FIELD};
 use skua_protocol::request::GetRouteInfoByTopic;
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, json};
 
 use super::{Answer, command, when_saved};
@@ -26,10 +26,10 @@ pub(crate) fn query(
     namesrv: Arc<Namesrv>,
     request: &Command,
     now: Millis,
-) -> Outcome {
+) -> ServiceOutcome {
     let mut answer = command(route(network, &namesrv, request, now));
     let Some(wanted) = request.fields.get(MESSAGE_GROUP_QUEUES_FIELD) else {
-        return Outcome::Reply(answer);
+        return ServiceOutcome::Reply(answer);
     };
     let topic = request.fields.get("topic").unwrap_or_default();
     let mut state = namesrv.state();

@@ -7,7 +7,7 @@ use skua_protocol::request::{
     AddWritePermOfBroker, AddWritePermOfBrokerResponse, DeleteTopicInNamesrv, GetTopicsByCluster,
     RegisterTopicInNamesrv, WipeWritePermOfBroker, WipeWritePermOfBrokerResponse,
 };
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, json};
 
 use super::{Answer, INLINE_BODY_LEN_MAX, one_at_a_time, reply};
@@ -54,7 +54,7 @@ fn list(topics: TopicList) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&topics)))
 }
 
-pub(crate) fn register(namesrv: Arc<Namesrv>, request: Command, now: Millis) -> Outcome {
+pub(crate) fn register(namesrv: Arc<Namesrv>, request: Command, now: Millis) -> ServiceOutcome {
     if request.body.len() <= INLINE_BODY_LEN_MAX {
         return reply(register_now(&namesrv, &request, now));
     }

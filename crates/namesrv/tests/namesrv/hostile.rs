@@ -2,7 +2,7 @@
 
 use crate::common::*;
 use proptest::prelude::*;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::request::{RegisterBroker, Request};
 use skua_protocol::{Command, RequestCode, ResponseCode};
 
@@ -93,7 +93,7 @@ fn code() -> impl Strategy<Value = i32> {
     prop_oneof![9 => proptest::sample::select(served.to_vec()).prop_map(|code| code as i32), 1 => any::<i32>()]
 }
 
-fn fields() -> impl Strategy<Value = Fields> {
+fn fields() -> impl Strategy<Value = ExtFields> {
     let names = [
         "topic",
         "cluster",
@@ -115,7 +115,7 @@ fn fields() -> impl Strategy<Value = Fields> {
     let value = prop_oneof!["[a-c]", "-?[0-9]{1,20}", "true|false", ".{0,12}"];
     proptest::collection::vec((proptest::sample::select(names.to_vec()), value), 0..14).prop_map(
         |pairs| {
-            let mut fields = Fields::new();
+            let mut fields = ExtFields::new();
             for (name, value) in pairs {
                 fields.set(name, value);
             }

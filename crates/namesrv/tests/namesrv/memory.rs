@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use skua_protocol::body::{QueueData, RouteData, TopicQueueMappingInfo};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::request::{DeleteKvConfig, DeleteTopicInNamesrv, PutKvConfig};
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
 use crate::common::*;
@@ -43,7 +43,7 @@ fn mapping(topic: &str, broker: &str, scope: String) -> TopicQueueMappingInfo {
 fn register_topic(world: &World, name: &str, broker: &str) -> Command {
     let queue = QueueData { broker_name: broker.into(), ..QueueData::default() };
     let route = RouteData { queue_datas: vec![queue], ..RouteData::default() };
-    let mut request = Command::raw_request(RequestCode::RegisterTopicInNamesrv, Fields::new());
+    let mut request = Command::raw_request(RequestCode::RegisterTopicInNamesrv, ExtFields::new());
     request.fields.push("topic", name);
     world.send(request.with_body(json::to_vec(&route)))
 }
@@ -157,7 +157,7 @@ fn a_body_that_expands_waits_for_its_turn_and_has_a_limit() {
 
     request.body = TestBroker::new("b", 0, "b").body.encode_compressed(request.version).into();
     let outcome = world.start_over(&broker.peer, request);
-    assert!(matches!(outcome, Outcome::Blocking(_)), "its length says nothing");
+    assert!(matches!(outcome, ServiceOutcome::Blocking(_)), "its length says nothing");
     assert_success(&finish(outcome));
 }
 
@@ -189,7 +189,7 @@ fn an_answer_that_needs_too_much_memory_is_not_made() {
         RequestCode::GetSystemTopicListFromNs,
         RequestCode::GetAllTopicListFromNameServer,
     ] {
-        let mut request = Command::raw_request(code, Fields::new());
+        let mut request = Command::raw_request(code, ExtFields::new());
         request.fields.push("topic", "T");
         assert_names_the_way_out(&world.send(request));
     }
@@ -211,7 +211,7 @@ fn the_configuration_has_a_limit_and_deletions_make_room() {
     assert_success(&world.ask(&DeleteKvConfig { namespace: namespace(0), key: "k".into() }));
     assert_success(&put(2));
 
-    let update = Command::raw_request(RequestCode::UpdateNamesrvConfig, Fields::new());
+    let update = Command::raw_request(RequestCode::UpdateNamesrvConfig, ExtFields::new());
     assert_names_the_way_out(&world.send(update.with_body("a\n".repeat(100_000))));
 }
 

@@ -3,7 +3,7 @@
 use crate::common::*;
 use skua_protocol::body::{DataVersion, KvTable, QueueData, RouteData, TopicQueueMappingInfo};
 use skua_protocol::request::{PutKvConfig, RegisterBrokerResponse};
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
 #[test]
@@ -340,7 +340,7 @@ fn a_long_body_is_read_off_the_connection_and_dropped_if_the_connection_ended_me
     let many: Vec<_> = (0..1000).map(|i| topic(&format!("Topic{i:04}"), 4)).collect();
     broker.set_topics(version(1), &many);
 
-    let Outcome::Blocking(work) = world.start_over(&broker.peer, broker.request()) else {
+    let ServiceOutcome::Blocking(work) = world.start_over(&broker.peer, broker.request()) else {
         panic!("a long body is not read at once");
     };
     assert!(world.topics().is_empty());
@@ -349,7 +349,7 @@ fn a_long_body_is_read_off_the_connection_and_dropped_if_the_connection_ended_me
 
     world.close(&broker.peer);
     assert!(world.topics().is_empty());
-    let Outcome::Blocking(work) = world.start_over(&broker.peer, broker.request()) else {
+    let ServiceOutcome::Blocking(work) = world.start_over(&broker.peer, broker.request()) else {
         panic!("a long body is not read at once");
     };
     world.close(&broker.peer);

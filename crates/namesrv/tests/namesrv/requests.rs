@@ -7,7 +7,7 @@ use crate::common::*;
 use skua_namesrv::{Namesrv, NamesrvOptions, OpenError};
 use skua_protocol::body::{BrokerMemberGroupResponse, KvTable, RouteData, TopicConfig, TopicList};
 use skua_protocol::request::*;
-use skua_protocol::request_code::Server;
+use skua_protocol::request_code::ServerKind;
 use skua_protocol::{Command, RequestCode, ResponseCode};
 
 fn with_flag(name: &str, flag: i32) -> TopicConfig {
@@ -309,10 +309,10 @@ fn codes_of_other_servers_and_numbers_of_none_are_not_supported() {
         assert_eq!(refused, !served.contains(&number), "{number}");
         if refused {
             let advice = match RequestCode::from_i32(number).map(RequestCode::server) {
-                Some(Server::Broker) => {
+                Some(ServerKind::Broker) => {
                     ": this is a name server, but the request is for a broker (usually port 10911)"
                 }
-                Some(Server::Controller) => {
+                Some(ServerKind::Controller) => {
                     ": this is a name server, but the request is for a controller (usually port 9878)"
                 }
                 _ => "",

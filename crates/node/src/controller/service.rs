@@ -4,11 +4,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use skua_config::{Editor, Properties, Settings};
+use skua_config::{ConfigRequester, Properties, Settings};
 use skua_controller::request::{self, Answer, Handler};
 use skua_controller::{Change, Controller, Log, LogError, Refusal};
 use skua_protocol::blocking::block_in_place;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode};
 use skua_store::{Epoch, Store};
@@ -240,12 +240,12 @@ impl ControllerService {
     }
 
     /// Refusals and reads wait too, because masters take any answer of a leader as the truth.
-    fn when_confirmed(&self, answer: Command, basis: Basis) -> Outcome {
+    fn when_confirmed(&self, answer: Command, basis: Basis) -> ServiceOutcome {
         let written = self.store.confirmed_when(basis.end, basis.epoch);
         let leads = self.store.confirm_leadership(basis.epoch);
         self.store.dispatch_here();
         let runtime = self.runtime.clone();
-        Outcome::Later(Box::pin(async move {
+        ServiceOutcome::Later(Box::pin(async move {
             let confirmed = async { leads.await.is_ok() && written.await.is_ok() };
             match runtime.timeout(CONFIRM_TIMEOUT, confirmed).await {
                 Ok(true) => answer,
@@ -260,7 +260,7 @@ impl ControllerService {
         handler: Handler,
         on: ConnectionId,
         request: Command,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<ServiceOutcome, Refusal> {
         Ok(match handler {
             Handler::Leader(serve) => {
                 let (answer, basis) =
@@ -269,7 +269,7 @@ impl ControllerService {
             }
             Handler::Heartbeat => {
                 lock(&self.state).controller.heartbeat(on, &request.header()?, self.now())?;
-                Outcome::Reply(Command::success().with_remark("Heart beat success"))
+                ServiceOutcome::Reply(Command::success().with_remark("Heart beat success"))
             }
             Handler::Metadata => {
                 let status = self.group.status();
@@ -279,7 +279,12 @@ impl ControllerService {
                 // A leader names itself only when it can answer.
                 let can = |id: &String| *id != own || lock(&self.state).log.is_some();
                 let leader = status.leader.map(|id| id.to_string()).filter(can);
-                Outcome::Reply(request::metadata(&status.group, &peers, &own, leader.as_deref()))
+                ServiceOutcome::Reply(request::metadata(
+                    &status.group,
+                    &peers,
+                    &own,
+                    leader.as_deref(),
+                ))
             }
             Handler::GetConfig => self.blocking(|service| {
                 Ok(Command::success().with_body(lock(&service.settings).to_text()))
@@ -287,7 +292,7 @@ impl ControllerService {
             Handler::UpdateConfig => self.blocking(move |service| service.update_config(&request)),
             Handler::Group => {
                 let (group, asked) = (self.group.clone(), request.header()?);
-                Outcome::Later(Box::pin(async move {
+                ServiceOutcome::Later(Box::pin(async move {
                     let status = group.handle(asked).await.map_err(Refusal::Failed);
                     or_refusal(status.map(|status| Command::success().with_body(status)))
                 }))
@@ -295,16 +300,21 @@ impl ControllerService {
         })
     }
 
-    fn blocking(self: &Arc<Self>, work: impl FnOnce(&Self) -> Answer + Send + 'static) -> Outcome {
+    fn blocking(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Answer + Send + 'static,
+    ) -> ServiceOutcome {
         let service = self.clone();
-        Outcome::Blocking(Box::new(move || Outcome::Reply(or_refusal(work(&service)))))
+        ServiceOutcome::Blocking(Box::new(move || {
+            ServiceOutcome::Reply(or_refusal(work(&service)))
+        }))
     }
 
     /// Changes keys and writes them into the file. If one key is refused, none changes.
     fn update_config(&self, request: &Command) -> Answer {
         let changes = Properties::parse(&request.body, "the request");
         let mut settings = lock(&self.settings);
-        let changed = settings.updated(&changes, Editor::Operator).map_err(|error| {
+        let changed = settings.updated(&changes, ConfigRequester::Operator).map_err(|error| {
             if error.is_forbidden() {
                 Refusal::Forbidden(error.to_string())
             } else {
@@ -326,16 +336,18 @@ fn or_refusal(answer: Answer) -> Command {
 }
 
 impl Service for ControllerService {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
         let code = RequestCode::from_i32(request.code);
         let Some((code, handler)) = code.zip(code.and_then(request::handler)) else {
-            return Outcome::Reply(Refusal::NotSupported(request.code).answer());
+            return ServiceOutcome::Reply(Refusal::NotSupported(request.code).answer());
         };
         let began = self.runtime.instant();
         let outcome = self.handle(handler, peer.id(), request);
-        outcome.unwrap_or_else(|refusal| Outcome::Reply(refusal.answer())).inspect(move |answer| {
-            lock(&self.counters).answered(code, answer.code == 0, self.runtime.elapsed(began));
-        })
+        outcome.unwrap_or_else(|refusal| ServiceOutcome::Reply(refusal.answer())).inspect(
+            move |answer| {
+                lock(&self.counters).answered(code, answer.code == 0, self.runtime.elapsed(began));
+            },
+        )
     }
 
     fn closed(&self, peer: ConnectionId, _: Millis) {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// One administrative change. The texts have no control characters and no passwords.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
+pub struct AuditEntry {
     /// Milliseconds since 1970.
     pub time: i64,
     /// Empty if the broker does not check users.

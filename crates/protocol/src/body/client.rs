@@ -73,7 +73,7 @@ const HEARTBEAT_DECODE_BUDGET: usize = 16 << 20;
 
 impl HeartbeatData {
     pub fn decode(body: &[u8]) -> Result<Self, JsonError> {
-        let heartbeat: Self = json::Room::new(HEARTBEAT_DECODE_BUDGET).read(body)?;
+        let heartbeat: Self = json::DecodeBudget::new(HEARTBEAT_DECODE_BUDGET).read(body)?;
         let consumers = heartbeat.consumer_data_set.iter();
         let count = heartbeat.producer_data_set.len()
             + consumers.map(|group| 1 + group.subscription_data_set.len()).sum::<usize>();
@@ -142,12 +142,12 @@ where
 /// both forms.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Quotable<T> {
+enum NumberOrString<T> {
     Number(T),
     Text(String),
 }
 
-impl<T: std::str::FromStr<Err: std::fmt::Display>> Quotable<T> {
+impl<T: std::str::FromStr<Err: std::fmt::Display>> NumberOrString<T> {
     fn number<E: serde::de::Error>(self) -> Result<T, E> {
         match self {
             Self::Number(number) => Ok(number),
@@ -159,12 +159,12 @@ impl<T: std::str::FromStr<Err: std::fmt::Display>> Quotable<T> {
 }
 
 fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
-    Quotable::deserialize(deserializer)?.number()
+    NumberOrString::deserialize(deserializer)?.number()
 }
 
 fn codes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeSet<i32>, D::Error> {
-    let codes = Vec::<Quotable<i32>>::deserialize(deserializer)?;
-    codes.into_iter().map(Quotable::number).collect()
+    let codes = Vec::<NumberOrString<i32>>::deserialize(deserializer)?;
+    codes.into_iter().map(NumberOrString::number).collect()
 }
 
 impl Default for SubscriptionData {

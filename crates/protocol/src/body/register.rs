@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{TopicConfig, TopicConfigSerializeWrapper, TopicFilterType, TopicQueueMappingInfo};
 use crate::QueueCount;
-use crate::json::{self, JsonError, Room};
+use crate::json::{self, DecodeBudget, JsonError};
 use crate::record::{BodyError, inflate};
 
 /// The most bytes of a decompressed body.
@@ -95,11 +95,12 @@ impl RegisterBrokerBody {
         }
         let open_max =
             DECOMPRESS_ALLOWANCE_BYTES + body.len().saturating_mul(COMPRESSION_RATIO_MAX);
-        let open_max = open_max.min(REGISTER_BODY_LEN_MAX).min(Room::text_len_max(memory));
+        let open_max = open_max.min(REGISTER_BODY_LEN_MAX).min(DecodeBudget::text_len_max(memory));
         let open = inflate(body, open_max)?;
-        let mut parts = Parts(&open);
+        let mut parts = BodyReader(&open);
         let [least, most] = DECODE_BUDGET_RANGE;
-        let room = Room::new(open.len().saturating_mul(DECODE_BUDGET_FACTOR).clamp(least, most));
+        let room =
+            DecodeBudget::new(open.len().saturating_mul(DECODE_BUDGET_FACTOR).clamp(least, most));
         let room = room.within(memory, &open)?;
         let mut read = Self::default();
         let wrapper = &mut read.topic_config_serialize_wrapper;
@@ -178,7 +179,7 @@ fn or_default<T: Default>(read: Result<T, JsonError>) -> Result<T, JsonError> {
     }
 }
 
-fn topic_from_text(text: &[u8], room: &Room) -> Result<TopicConfig, RegisterBodyError> {
+fn topic_from_text(text: &[u8], room: &DecodeBudget) -> Result<TopicConfig, RegisterBodyError> {
     // With its name as the key, in a table that may be half empty.
     room.take(2 * (size_of::<TopicConfig>() + size_of::<String>()))?;
     let shown = &text[..text.len().min(ERROR_EXCERPT_LEN_MAX)];
@@ -204,9 +205,9 @@ fn topic_from_text(text: &[u8], room: &Room) -> Result<TopicConfig, RegisterBody
     })
 }
 
-struct Parts<'a>(&'a [u8]);
+struct BodyReader<'a>(&'a [u8]);
 
-impl<'a> Parts<'a> {
+impl<'a> BodyReader<'a> {
     fn count(&mut self, part: &'static str) -> Result<usize, RegisterBodyError> {
         let (length, rest) =
             self.0.split_first_chunk::<4>().ok_or(RegisterBodyError::Short(part))?;

@@ -6,7 +6,7 @@ use super::{Connection, SubscriptionGroupConfig, TopicConfig};
 
 /// Rows in the order of their names.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Page<T> {
+pub struct SummaryPage<T> {
     /// The name after which the next page begins; `None` on the last page.
     pub next: Option<String>,
     pub rows: Vec<T>,
@@ -15,7 +15,7 @@ pub struct Page<T> {
 /// A group at one broker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct GroupSums {
+pub struct GroupSummary {
     /// `None` if they are not known. Skua's brokers always know them.
     pub clients: Option<Vec<Connection>>,
     /// `None` if all settings have their defaults.
@@ -29,8 +29,8 @@ pub struct GroupSums {
     pub per_second: f64,
     /// The topics in which the group has offsets.
     pub topics: Vec<TopicProgress>,
-    #[serde(skip_serializing_if = "Recent::is_empty")]
-    pub recent: Recent,
+    #[serde(skip_serializing_if = "LastMinuteCounts::is_empty")]
+    pub recent: LastMinuteCounts,
     /// The time since the oldest client has connected; `None` without a client.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connected_millis: Option<i64>,
@@ -74,7 +74,7 @@ fn is_zero(count: &usize) -> bool {
 /// The counts of a group in the last minute, in all its topics and retry topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Recent {
+pub struct LastMinuteCounts {
     /// Only consumers that pop acknowledge messages.
     pub acks: u64,
     pub deliveries: u64,
@@ -82,7 +82,7 @@ pub struct Recent {
     pub retries: u64,
 }
 
-impl Recent {
+impl LastMinuteCounts {
     fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -187,7 +187,7 @@ pub struct TopicProgress {
 /// A topic at one broker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct TopicSums {
+pub struct TopicSummary {
     /// Bytes of the messages that the topic gets.
     pub bytes_per_second: f64,
     /// The sum of the end offsets.
@@ -209,7 +209,7 @@ pub struct TopicSums {
     pub read_queues: i32,
     /// Unread messages that no route leads to.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub stranded: Option<Stranded>,
+    pub stranded: Option<StrandedMessages>,
     pub topic: String,
     pub write_queues: i32,
 }
@@ -217,7 +217,7 @@ pub struct TopicSums {
 /// Unread messages in queues that consumers cannot read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Stranded {
+pub struct StrandedMessages {
     /// The topic lacks the permission to read.
     pub is_unreadable: bool,
     pub messages: u64,
@@ -244,9 +244,9 @@ pub struct RetentionState {
     /// The sum of all [`ExpiredUnread`] of this broker, and the time of the last one.
     pub expired_unread: u64,
     pub expired_unread_at: i64,
-    pub first_loss: Option<FirstLoss>,
+    pub first_loss: Option<NextUnreadExpiry>,
     /// The oldest file is due for deletion, but it is kept for this reason.
-    pub kept_for: Option<KeptFor>,
+    pub kept_for: Option<RetentionReason>,
     pub refused_above_percent: u8,
     pub refused_in_seconds: Option<u64>,
     pub refuses_sends: bool,
@@ -256,7 +256,7 @@ pub struct RetentionState {
 /// The next deletion of unread messages, if the group reads no further and the load stays the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct FirstLoss {
+pub struct NextUnreadExpiry {
     pub group: String,
     pub in_seconds: u64,
     /// The disk fills up before the file expires.
@@ -267,7 +267,7 @@ pub struct FirstLoss {
 /// Why a broker keeps a file of the commit log that is due for deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum KeptFor {
+pub enum RetentionReason {
     Timers,
     DelayedMessages,
     PoppedMessages,
@@ -279,7 +279,7 @@ pub enum KeptFor {
     Other,
 }
 
-impl KeptFor {
+impl RetentionReason {
     /// The messages that wait, as words for a sentence.
     pub fn text(self) -> &'static str {
         match self {
@@ -335,7 +335,7 @@ pub struct TieredRequests {
 /// [`ABANDONED_TRANSACTIONS_KEY`](crate::names::ABANDONED_TRANSACTIONS_KEY), if there are any.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct GivenUp {
+pub struct AbandonedTransactions {
     /// When the last one was given up.
     pub at: i64,
     pub messages: u64,
@@ -344,7 +344,7 @@ pub struct GivenUp {
     pub topics: Vec<String>,
 }
 
-impl GroupSums {
+impl GroupSummary {
     /// Keeps the settings unless they are the defaults.
     pub fn set_config(&mut self, config: &SubscriptionGroupConfig) {
         self.config = None;
@@ -369,7 +369,7 @@ impl TopicProgress {
     }
 }
 
-impl TopicSums {
+impl TopicSummary {
     /// The sums before any queue is added.
     pub fn new(config: &TopicConfig) -> Self {
         Self {

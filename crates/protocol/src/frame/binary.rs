@@ -10,7 +10,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::RequestCode;
 use crate::command::{Command, FLAG_RESPONSE, HeaderCodec, Language};
-use crate::header::{FIELDS_MAX, Fields, HeaderError};
+use crate::header::{ExtFields, FIELDS_MAX, HeaderError};
 
 /// Request codes above 65535 lose this much, because the header has only 16 bits for the code (pop:
 /// 200050 becomes 3442).
@@ -39,15 +39,15 @@ pub(crate) fn decode(mut header: &[u8]) -> Result<Command, HeaderError> {
     };
 
     // As in Java, a header may end here and then has no fields.
-    let mut fields = Fields::new();
+    let mut fields = ExtFields::new();
     if !header.is_empty() {
         let fields_len = length(&mut header, all, "fields length")?;
         need(header, all, "fields", fields_len)?;
         let mut rest = &header[..fields_len];
         if fields_len > 0 {
-            fields = Fields::with_room(FIELDS_INITIAL_CAPACITY, fields_len);
+            fields = ExtFields::with_room(FIELDS_INITIAL_CAPACITY, fields_len);
         }
-        let mut seen = Seen::default();
+        let mut seen = DuplicateNameFilter::default();
         while !rest.is_empty() {
             need(rest, all, "name length", 2)?;
             let name_len = rest.get_i16();
@@ -90,9 +90,9 @@ pub(crate) fn decode(mut header: &[u8]) -> Result<Command, HeaderError> {
 /// A small filter that says whether a name may have occurred before. Usually no name has, so no
 /// search is needed.
 #[derive(Default)]
-struct Seen(u64);
+struct DuplicateNameFilter(u64);
 
-impl Seen {
+impl DuplicateNameFilter {
     fn before(&mut self, name: &str) -> bool {
         let (first, last) = (name.as_bytes()[0], name.as_bytes()[name.len() - 1]);
         let mark = usize::from(first) + 6 * usize::from(last) + 29 * name.len();

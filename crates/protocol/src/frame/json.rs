@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 
 use crate::command::{Command, HeaderCodec, Language};
-use crate::header::fields::{Fields, TextSpan};
+use crate::header::fields::{ExtFields, TextSpan};
 use crate::header::{FIELDS_MAX, HeaderError};
 use crate::search::first_of;
 
@@ -23,7 +23,7 @@ const NESTING_DEPTH_MAX: usize = 32;
 const FIELDS_INITIAL_CAPACITY: usize = 16;
 
 /// The content of a header. Texts are positions in the header or in `own`.
-struct Parsed {
+struct ParsedHeader {
     code: i32,
     language: Language,
     version: i32,
@@ -35,7 +35,7 @@ struct Parsed {
     own: String,
 }
 
-impl Parsed {
+impl ParsedHeader {
     fn new() -> Self {
         Self {
             code: 0,
@@ -54,7 +54,7 @@ impl Parsed {
 pub(crate) fn decode(header: Bytes) -> Result<Command, HeaderError> {
     let text = ByteString::try_from(header)
         .map_err(|error| HeaderError::NotUtf8 { at: error.valid_up_to() })?;
-    let mut parsed = Parsed::new();
+    let mut parsed = ParsedHeader::new();
     if compact::read(&text, &mut parsed).is_none() {
         parsed = read_any(&text)?;
     }
@@ -62,18 +62,19 @@ pub(crate) fn decode(header: Bytes) -> Result<Command, HeaderError> {
 }
 
 #[inline]
-fn to_command(text: ByteString, parsed: Parsed) -> Command {
-    let Parsed { code, language, version, opaque, flag, remark, spans, own } = parsed;
+fn to_command(text: ByteString, parsed: ParsedHeader) -> Command {
+    let ParsedHeader { code, language, version, opaque, flag, remark, spans, own } = parsed;
     let remark = remark.map(|remark| remark.text(&text, &own).into());
-    let fields = if spans.is_empty() { Fields::new() } else { Fields { read: text, own, spans } };
+    let fields =
+        if spans.is_empty() { ExtFields::new() } else { ExtFields { read: text, own, spans } };
     let (body, codec) = (Bytes::new(), HeaderCodec::Json);
     Command { code, language, version, opaque, flag, remark, fields, body, codec }
 }
 
 /// The full reader. It reads every valid header, and says what is wrong with the others.
-fn read_any(text: &str) -> Result<Parsed, HeaderError> {
-    let mut scan = Scanner { text, bytes: text.as_bytes(), at: 0, own: String::new() };
-    let mut parsed = Parsed::new();
+fn read_any(text: &str) -> Result<ParsedHeader, HeaderError> {
+    let mut scan = JsonScanner { text, bytes: text.as_bytes(), at: 0, own: String::new() };
+    let mut parsed = ParsedHeader::new();
     scan.object(|scan, key| {
         match scan.text_of(key) {
             "code" => scan.integer_into("code", &mut parsed.code)?,
@@ -111,7 +112,7 @@ fn read_any(text: &str) -> Result<Parsed, HeaderError> {
     if scan.at < scan.bytes.len() {
         return Err(scan.expected("the end"));
     }
-    Ok(Parsed { own: scan.own, ..parsed })
+    Ok(ParsedHeader { own: scan.own, ..parsed })
 }
 
 fn language_of(text: &str) -> Language {
@@ -152,7 +153,7 @@ fn unescape(
                 end + 6
             }
             _ => {
-                let mut scan = Scanner { text, bytes, at: end + 1, own: String::new() };
+                let mut scan = JsonScanner { text, bytes, at: end + 1, own: String::new() };
                 own.push(scan.escape()?);
                 scan.at
             }
@@ -164,7 +165,7 @@ fn unescape(
     }
 }
 
-struct Scanner<'a> {
+struct JsonScanner<'a> {
     text: &'a str,
     bytes: &'a [u8],
     at: usize,
@@ -172,7 +173,7 @@ struct Scanner<'a> {
     own: String,
 }
 
-impl<'a> Scanner<'a> {
+impl<'a> JsonScanner<'a> {
     #[cold]
     fn expected(&self, expected: &'static str) -> HeaderError {
         HeaderError::Json { at: self.at, expected }
@@ -385,7 +386,7 @@ impl<'a> Scanner<'a> {
 }
 
 pub(crate) fn encode(command: &Command, out: &mut BytesMut) {
-    let Fields { read, own, spans } = &command.fields;
+    let ExtFields { read, own, spans } = &command.fields;
     out.reserve(160 + own.len() + 6 * spans.len());
 
     out.extend_from_slice(b"{\"code\":");

@@ -7,7 +7,7 @@ use bytestring::ByteString;
 /// Names and values are borrowed from the header that was read, or are stored together in one
 /// string.
 #[derive(Clone, Default)]
-pub struct Fields {
+pub struct ExtFields {
     /// The header that the fields were read from, if they share its memory.
     pub(crate) read: ByteString,
     /// Fields that were added later, and texts whose escapes were decoded.
@@ -52,7 +52,7 @@ fn to_u32(at: usize) -> u32 {
     u32::try_from(at).expect("fields are shorter than four gigabytes")
 }
 
-impl Fields {
+impl ExtFields {
     pub const fn new() -> Self {
         Self { read: ByteString::new(), own: String::new(), spans: Vec::new() }
     }
@@ -118,21 +118,21 @@ impl Fields {
     }
 }
 
-impl PartialEq for Fields {
+impl PartialEq for ExtFields {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
     }
 }
 
-impl Eq for Fields {}
+impl Eq for ExtFields {}
 
-impl std::fmt::Debug for Fields {
+impl std::fmt::Debug for ExtFields {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
 }
 
-impl<K: AsRef<str>, V: AsRef<str>> FromIterator<(K, V)> for Fields {
+impl<K: AsRef<str>, V: AsRef<str>> FromIterator<(K, V)> for ExtFields {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(fields: I) -> Self {
         let mut all = Self::new();
         fields.into_iter().for_each(|(name, value)| all.push(name, value));
@@ -148,14 +148,14 @@ mod tests {
     fn fields_read_and_fields_written_are_alike() {
         let header = br#"{"extFields":{"a":"1","b":"x\ny","a":"2"}}"#;
         let mut read = crate::frame::json::decode(header.as_slice().into()).unwrap().fields;
-        let written = Fields::from_iter([("a", "1"), ("b", "x\ny"), ("a", "2")]);
+        let written = ExtFields::from_iter([("a", "1"), ("b", "x\ny"), ("a", "2")]);
         assert_eq!(read, written);
         assert_eq!(read.get("a"), Some("1"), "the first of a name");
         read.set("a", "three");
         read.set("c", "4");
         assert_eq!(read.remove("b").as_deref(), Some("x\ny"));
         assert_eq!(read.remove("b"), None);
-        let expected = Fields::from_iter([("a", "three"), ("a", "2"), ("c", "4")]);
+        let expected = ExtFields::from_iter([("a", "three"), ("a", "2"), ("c", "4")]);
         assert_eq!(read, expected);
         assert_ne!(read, written);
         assert_eq!(format!("{expected:?}"), r#"{"a": "three", "a": "2", "c": "4"}"#);

@@ -1,4 +1,4 @@
-//! Reads typed headers from [`Fields`], through a serde deserialiser.
+//! Reads typed headers from [`ExtFields`], through a serde deserialiser.
 //!
 //! Numbers are decimal text. Booleans are `true` or any other text for false (Java:
 //! `Boolean.parseBoolean`). An `Option` is `None` if the field is missing. Fields that the header
@@ -8,7 +8,7 @@ use serde::de::{
     self, Deserialize, DeserializeOwned, DeserializeSeed, IntoDeserializer, MapAccess, Visitor,
 };
 
-use super::Fields;
+use super::ExtFields;
 
 /// Which field of a header is missing or invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,21 +33,23 @@ impl de::Error for DecodeFieldsError {
 
 /// A header that can be read from a frame's fields.
 pub trait FromFields: Sized {
-    fn from_fields(fields: &Fields) -> Result<Self, DecodeFieldsError>;
+    fn from_fields(fields: &ExtFields) -> Result<Self, DecodeFieldsError>;
 }
 
 impl<T: DeserializeOwned> FromFields for T {
-    fn from_fields(fields: &Fields) -> Result<Self, DecodeFieldsError> {
+    fn from_fields(fields: &ExtFields) -> Result<Self, DecodeFieldsError> {
         T::deserialize(FieldsReader(fields))
     }
 }
 
 /// Reads a header that borrows its texts from the fields.
-pub(crate) fn in_place<'a, T: Deserialize<'a>>(fields: &'a Fields) -> Result<T, DecodeFieldsError> {
+pub(crate) fn in_place<'a, T: Deserialize<'a>>(
+    fields: &'a ExtFields,
+) -> Result<T, DecodeFieldsError> {
     T::deserialize(FieldsReader(fields))
 }
 
-struct FieldsReader<'a>(&'a Fields);
+struct FieldsReader<'a>(&'a ExtFields);
 
 impl<'a> de::Deserializer<'a> for FieldsReader<'a> {
     type Error = DecodeFieldsError;
@@ -111,7 +113,7 @@ impl<'a, I: ExactSizeIterator<Item = (&'a str, &'a str)>> MapAccess<'a> for Fiel
         let Some((name, value)) = self.current else {
             return Err(DecodeFieldsError::Other("value asked for before its name".into()));
         };
-        seed.deserialize(Value { name, value })
+        seed.deserialize(FieldDeserializer { name, value })
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -120,12 +122,12 @@ impl<'a, I: ExactSizeIterator<Item = (&'a str, &'a str)>> MapAccess<'a> for Fiel
 }
 
 #[derive(Clone, Copy)]
-struct Value<'a> {
+struct FieldDeserializer<'a> {
     name: &'a str,
     value: &'a str,
 }
 
-impl Value<'_> {
+impl FieldDeserializer<'_> {
     #[cold]
     fn is_not(self, expected: &str) -> DecodeFieldsError {
         DecodeFieldsError::Invalid {
@@ -156,7 +158,7 @@ macro_rules! parsed {
     };
 }
 
-impl<'a> de::Deserializer<'a> for Value<'a> {
+impl<'a> de::Deserializer<'a> for FieldDeserializer<'a> {
     type Error = DecodeFieldsError;
 
     fn deserialize_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Self::Error> {
@@ -231,7 +233,7 @@ mod tests {
         order: Option<bool>,
     }
 
-    fn fields(pairs: &[(&'static str, &'static str)]) -> Fields {
+    fn fields(pairs: &[(&'static str, &'static str)]) -> ExtFields {
         pairs.iter().copied().collect()
     }
 

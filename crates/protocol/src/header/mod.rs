@@ -1,13 +1,13 @@
 //! The named fields of a frame's header.
 //!
-//! [`from_fields`] and [`to_fields`] convert between [`Fields`] and the typed headers of
+//! [`from_fields`] and [`to_fields`] convert between [`ExtFields`] and the typed headers of
 //! [`crate::request`]. [`crate::frame`] has their two encodings.
 
 pub mod fields;
 pub mod from_fields;
 pub mod to_fields;
 
-pub use fields::Fields;
+pub use fields::ExtFields;
 pub use from_fields::{DecodeFieldsError, FromFields};
 pub use to_fields::ToFields;
 

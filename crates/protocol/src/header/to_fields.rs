@@ -1,20 +1,20 @@
-//! Writes typed headers into [`Fields`], through a serde serialiser.
+//! Writes typed headers into [`ExtFields`], through a serde serialiser.
 //!
 //! `None` writes no field. Header types have no nested values. A nested type is refused with an
 //! error, which the first test of that type shows.
 
 use serde::ser::{self, Impossible, Serialize, SerializeMap, SerializeStruct};
 
-use super::fields::{Fields, TextSpan};
+use super::fields::{ExtFields, TextSpan};
 
 /// A header that can be written as a frame's fields.
 pub trait ToFields {
-    fn to_fields(&self) -> Fields;
+    fn to_fields(&self) -> ExtFields;
 }
 
 impl<T: Serialize> ToFields for T {
-    fn to_fields(&self) -> Fields {
-        let mut fields = Fields::new();
+    fn to_fields(&self) -> ExtFields {
+        let mut fields = ExtFields::new();
         let written = self.serialize(FieldsWriter(&mut fields));
         debug_assert!(written.is_ok(), "header types are flat: {written:?}");
         fields
@@ -24,33 +24,37 @@ impl<T: Serialize> ToFields for T {
 /// The header type has nested values.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct NotFlat(String);
+struct NestedValueError(String);
 
-impl ser::Error for NotFlat {
+impl ser::Error for NestedValueError {
     fn custom<T: std::fmt::Display>(text: T) -> Self {
         Self(text.to_string())
     }
 }
 
-fn not_flat<T>(kind: &str) -> Result<T, NotFlat> {
-    Err(NotFlat(format!("a header cannot hold a {kind}")))
+fn not_flat<T>(kind: &str) -> Result<T, NestedValueError> {
+    Err(NestedValueError(format!("a header cannot hold a {kind}")))
 }
 
-struct FieldsWriter<'a>(&'a mut Fields);
+struct FieldsWriter<'a>(&'a mut ExtFields);
 
 struct MapWriter<'a> {
-    fields: &'a mut Fields,
+    fields: &'a mut ExtFields,
     /// The position where the name starts.
     name: usize,
 }
 
-impl Fields {
+impl ExtFields {
     /// Writes the value of a field. Its name is already at the end of `own` and starts at `name`.
     /// If there is no value, the name is removed again.
     #[inline(always)]
-    fn finish<T: ?Sized + Serialize>(&mut self, name: usize, value: &T) -> Result<(), NotFlat> {
+    fn finish<T: ?Sized + Serialize>(
+        &mut self,
+        name: usize,
+        value: &T,
+    ) -> Result<(), NestedValueError> {
         let end = self.own.len();
-        if value.serialize(Text(&mut self.own))? {
+        if value.serialize(FieldSerializer(&mut self.own))? {
             let name = TextSpan::own_from(name, &self.own[..end]);
             self.spans.push((name, TextSpan::own_from(end, &self.own)));
         } else {
@@ -62,17 +66,17 @@ impl Fields {
 
 macro_rules! refuse {
     ($($method:ident($($type:ty),*);)+) => {
-        $(fn $method(self, $(_: $type),*) -> Result<Self::Ok, NotFlat> { not_flat(stringify!($method)) })+
+        $(fn $method(self, $(_: $type),*) -> Result<Self::Ok, NestedValueError> { not_flat(stringify!($method)) })+
     };
 }
 
 macro_rules! refuse_compound {
     () => {
-        type SerializeSeq = Impossible<Self::Ok, NotFlat>;
-        type SerializeTuple = Impossible<Self::Ok, NotFlat>;
-        type SerializeTupleStruct = Impossible<Self::Ok, NotFlat>;
-        type SerializeTupleVariant = Impossible<Self::Ok, NotFlat>;
-        type SerializeStructVariant = Impossible<Self::Ok, NotFlat>;
+        type SerializeSeq = Impossible<Self::Ok, NestedValueError>;
+        type SerializeTuple = Impossible<Self::Ok, NestedValueError>;
+        type SerializeTupleStruct = Impossible<Self::Ok, NestedValueError>;
+        type SerializeTupleVariant = Impossible<Self::Ok, NestedValueError>;
+        type SerializeStructVariant = Impossible<Self::Ok, NestedValueError>;
 
         fn serialize_newtype_variant<T: ?Sized + Serialize>(
             self,
@@ -80,15 +84,15 @@ macro_rules! refuse_compound {
             _: u32,
             _: &'static str,
             _: &T,
-        ) -> Result<Self::Ok, NotFlat> {
+        ) -> Result<Self::Ok, NestedValueError> {
             not_flat("variant with a value")
         }
 
-        fn serialize_seq(self, _: Option<usize>) -> Result<Self::SerializeSeq, NotFlat> {
+        fn serialize_seq(self, _: Option<usize>) -> Result<Self::SerializeSeq, NestedValueError> {
             not_flat("sequence")
         }
 
-        fn serialize_tuple(self, _: usize) -> Result<Self::SerializeTuple, NotFlat> {
+        fn serialize_tuple(self, _: usize) -> Result<Self::SerializeTuple, NestedValueError> {
             not_flat("tuple")
         }
 
@@ -96,7 +100,7 @@ macro_rules! refuse_compound {
             self,
             _: &'static str,
             _: usize,
-        ) -> Result<Self::SerializeTupleStruct, NotFlat> {
+        ) -> Result<Self::SerializeTupleStruct, NestedValueError> {
             not_flat("tuple")
         }
 
@@ -106,7 +110,7 @@ macro_rules! refuse_compound {
             _: u32,
             _: &'static str,
             _: usize,
-        ) -> Result<Self::SerializeTupleVariant, NotFlat> {
+        ) -> Result<Self::SerializeTupleVariant, NestedValueError> {
             not_flat("variant with values")
         }
 
@@ -116,7 +120,7 @@ macro_rules! refuse_compound {
             _: u32,
             _: &'static str,
             _: usize,
-        ) -> Result<Self::SerializeStructVariant, NotFlat> {
+        ) -> Result<Self::SerializeStructVariant, NestedValueError> {
             not_flat("variant with fields")
         }
     };
@@ -124,7 +128,7 @@ macro_rules! refuse_compound {
 
 impl<'a> ser::Serializer for FieldsWriter<'a> {
     type Ok = ();
-    type Error = NotFlat;
+    type Error = NestedValueError;
     type SerializeMap = MapWriter<'a>;
     type SerializeStruct = Self;
 
@@ -137,19 +141,19 @@ impl<'a> ser::Serializer for FieldsWriter<'a> {
         serialize_unit_variant(&'static str, u32, &'static str);
     }
 
-    fn serialize_none(self) -> Result<(), NotFlat> {
+    fn serialize_none(self) -> Result<(), NestedValueError> {
         Ok(())
     }
 
-    fn serialize_some<T: ?Sized + Serialize>(self, value: &T) -> Result<(), NotFlat> {
+    fn serialize_some<T: ?Sized + Serialize>(self, value: &T) -> Result<(), NestedValueError> {
         value.serialize(self)
     }
 
-    fn serialize_unit(self) -> Result<(), NotFlat> {
+    fn serialize_unit(self) -> Result<(), NestedValueError> {
         Ok(())
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Result<(), NotFlat> {
+    fn serialize_unit_struct(self, _: &'static str) -> Result<(), NestedValueError> {
         Ok(())
     }
 
@@ -157,16 +161,16 @@ impl<'a> ser::Serializer for FieldsWriter<'a> {
         self,
         _: &'static str,
         value: &T,
-    ) -> Result<(), NotFlat> {
+    ) -> Result<(), NestedValueError> {
         value.serialize(self)
     }
 
-    fn serialize_map(self, len: Option<usize>) -> Result<MapWriter<'a>, NotFlat> {
+    fn serialize_map(self, len: Option<usize>) -> Result<MapWriter<'a>, NestedValueError> {
         self.0.spans.reserve(len.unwrap_or(0));
         Ok(MapWriter { fields: self.0, name: 0 })
     }
 
-    fn serialize_struct(self, _: &'static str, len: usize) -> Result<Self, NotFlat> {
+    fn serialize_struct(self, _: &'static str, len: usize) -> Result<Self, NestedValueError> {
         // Every answer to a send gets two more fields.
         self.0.spans.reserve(len + 2);
         self.0.own.reserve(len * FIELD_CAPACITY_BYTES);
@@ -176,7 +180,7 @@ impl<'a> ser::Serializer for FieldsWriter<'a> {
 
 impl SerializeStruct for FieldsWriter<'_> {
     type Ok = ();
-    type Error = NotFlat;
+    type Error = NestedValueError;
 
     // Inlined, so that the name is copied as a constant.
     #[inline(always)]
@@ -184,31 +188,34 @@ impl SerializeStruct for FieldsWriter<'_> {
         &mut self,
         name: &'static str,
         value: &T,
-    ) -> Result<(), NotFlat> {
+    ) -> Result<(), NestedValueError> {
         let at = self.0.own.len();
         self.0.own.push_str(name);
         self.0.finish(at, value)
     }
 
-    fn end(self) -> Result<(), NotFlat> {
+    fn end(self) -> Result<(), NestedValueError> {
         Ok(())
     }
 }
 
 impl SerializeMap for MapWriter<'_> {
     type Ok = ();
-    type Error = NotFlat;
+    type Error = NestedValueError;
 
-    fn serialize_key<T: ?Sized + Serialize>(&mut self, key: &T) -> Result<(), NotFlat> {
+    fn serialize_key<T: ?Sized + Serialize>(&mut self, key: &T) -> Result<(), NestedValueError> {
         self.name = self.fields.own.len();
-        key.serialize(Text(&mut self.fields.own)).map(drop)
+        key.serialize(FieldSerializer(&mut self.fields.own)).map(drop)
     }
 
-    fn serialize_value<T: ?Sized + Serialize>(&mut self, value: &T) -> Result<(), NotFlat> {
+    fn serialize_value<T: ?Sized + Serialize>(
+        &mut self,
+        value: &T,
+    ) -> Result<(), NestedValueError> {
         self.fields.finish(self.name, value)
     }
 
-    fn end(self) -> Result<(), NotFlat> {
+    fn end(self) -> Result<(), NestedValueError> {
         Ok(())
     }
 }
@@ -217,29 +224,29 @@ impl SerializeMap for MapWriter<'_> {
 const FIELD_CAPACITY_BYTES: usize = 24;
 
 /// Writes one value as text at the end of the string. Returns false for an absent value.
-struct Text<'a>(&'a mut String);
+struct FieldSerializer<'a>(&'a mut String);
 
 macro_rules! integers {
     ($($method:ident $type:ty),+) => {
-        $(fn $method(self, value: $type) -> Result<bool, NotFlat> {
+        $(fn $method(self, value: $type) -> Result<bool, NestedValueError> {
             self.write(itoa::Buffer::new().format(value))
         })+
     };
 }
 
-impl Text<'_> {
+impl FieldSerializer<'_> {
     #[inline]
-    fn write(self, text: &str) -> Result<bool, NotFlat> {
+    fn write(self, text: &str) -> Result<bool, NestedValueError> {
         self.0.push_str(text);
         Ok(true)
     }
 }
 
-impl ser::Serializer for Text<'_> {
+impl ser::Serializer for FieldSerializer<'_> {
     type Ok = bool;
-    type Error = NotFlat;
-    type SerializeMap = Impossible<Self::Ok, NotFlat>;
-    type SerializeStruct = Impossible<Self::Ok, NotFlat>;
+    type Error = NestedValueError;
+    type SerializeMap = Impossible<Self::Ok, NestedValueError>;
+    type SerializeStruct = Impossible<Self::Ok, NestedValueError>;
 
     refuse_compound!();
     refuse! { serialize_bytes(&[u8]); }
@@ -250,41 +257,44 @@ impl ser::Serializer for Text<'_> {
     }
 
     #[inline]
-    fn serialize_bool(self, value: bool) -> Result<Self::Ok, NotFlat> {
+    fn serialize_bool(self, value: bool) -> Result<Self::Ok, NestedValueError> {
         self.write(if value { "true" } else { "false" })
     }
 
-    fn serialize_f32(self, value: f32) -> Result<Self::Ok, NotFlat> {
+    fn serialize_f32(self, value: f32) -> Result<Self::Ok, NestedValueError> {
         self.write(&value.to_string())
     }
 
-    fn serialize_f64(self, value: f64) -> Result<Self::Ok, NotFlat> {
+    fn serialize_f64(self, value: f64) -> Result<Self::Ok, NestedValueError> {
         self.write(&value.to_string())
     }
 
-    fn serialize_char(self, value: char) -> Result<Self::Ok, NotFlat> {
+    fn serialize_char(self, value: char) -> Result<Self::Ok, NestedValueError> {
         self.write(&value.to_string())
     }
 
     #[inline]
-    fn serialize_str(self, value: &str) -> Result<Self::Ok, NotFlat> {
+    fn serialize_str(self, value: &str) -> Result<Self::Ok, NestedValueError> {
         self.write(value)
     }
 
     #[inline]
-    fn serialize_none(self) -> Result<Self::Ok, NotFlat> {
+    fn serialize_none(self) -> Result<Self::Ok, NestedValueError> {
         Ok(false)
     }
 
-    fn serialize_some<T: ?Sized + Serialize>(self, value: &T) -> Result<Self::Ok, NotFlat> {
+    fn serialize_some<T: ?Sized + Serialize>(
+        self,
+        value: &T,
+    ) -> Result<Self::Ok, NestedValueError> {
         value.serialize(self)
     }
 
-    fn serialize_unit(self) -> Result<Self::Ok, NotFlat> {
+    fn serialize_unit(self) -> Result<Self::Ok, NestedValueError> {
         Ok(false)
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Result<Self::Ok, NotFlat> {
+    fn serialize_unit_struct(self, _: &'static str) -> Result<Self::Ok, NestedValueError> {
         Ok(false)
     }
 
@@ -293,7 +303,7 @@ impl ser::Serializer for Text<'_> {
         _: &'static str,
         _: u32,
         variant: &'static str,
-    ) -> Result<Self::Ok, NotFlat> {
+    ) -> Result<Self::Ok, NestedValueError> {
         self.write(variant)
     }
 
@@ -301,15 +311,19 @@ impl ser::Serializer for Text<'_> {
         self,
         _: &'static str,
         value: &T,
-    ) -> Result<Self::Ok, NotFlat> {
+    ) -> Result<Self::Ok, NestedValueError> {
         value.serialize(self)
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Self::SerializeMap, NotFlat> {
+    fn serialize_map(self, _: Option<usize>) -> Result<Self::SerializeMap, NestedValueError> {
         not_flat("map")
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Self::SerializeStruct, NotFlat> {
+    fn serialize_struct(
+        self,
+        _: &'static str,
+        _: usize,
+    ) -> Result<Self::SerializeStruct, NestedValueError> {
         not_flat("struct")
     }
 }

@@ -1,7 +1,7 @@
 //! Bounds the memory of what is read.
 //!
 //! An empty object or list has two bytes of text, but may take hundreds in memory. So each element of a
-//! list or a map takes its size from a [`Room`] before it is read, whatever its type is.
+//! list or a map takes its size from a [`DecodeBudget`] before it is read, whatever its type is.
 
 use std::cell::Cell;
 use std::fmt;
@@ -26,13 +26,13 @@ const GROWTH_FACTOR: usize = 2;
 
 /// Memory for the lists and maps of one or more texts.
 #[derive(Debug)]
-pub struct Room {
+pub struct DecodeBudget {
     size: usize,
     left: Cell<usize>,
     is_short: Cell<bool>,
 }
 
-impl Room {
+impl DecodeBudget {
     pub fn new(size: usize) -> Self {
         Self { size, left: Cell::new(size), is_short: Cell::new(false) }
     }
@@ -88,7 +88,8 @@ impl Room {
 
     fn read_standard<T: DeserializeOwned>(&self, text: &[u8]) -> serde_json::Result<T> {
         let mut text = serde_json::Deserializer::from_slice(text);
-        let value = T::deserialize(Counted { inner: &mut text, room: self, slots: 0 })?;
+        let value =
+            T::deserialize(BudgetedDeserializer { inner: &mut text, room: self, slots: 0 })?;
         text.end()?;
         Ok(value)
     }
@@ -99,9 +100,9 @@ impl Room {
 }
 
 /// A part of serde's machinery that takes the size of each element from the room.
-struct Counted<'r, T> {
+struct BudgetedDeserializer<'r, T> {
     inner: T,
-    room: &'r Room,
+    room: &'r DecodeBudget,
     /// How many times its size the next element takes. Members of a struct take nothing, because they
     /// are parts of it.
     slots: usize,
@@ -114,13 +115,13 @@ macro_rules! deserialize {
             $($name: $type,)*
             visitor: V,
         ) -> Result<V::Value, Self::Error> {
-            let visitor = Counted { inner: visitor, room: self.room, slots: $slots };
+            let visitor = BudgetedDeserializer { inner: visitor, room: self.room, slots: $slots };
             self.inner.$method($($name,)* visitor)
         }
     )+};
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for BudgetedDeserializer<'_, D> {
     type Error = D::Error;
 
     deserialize! {
@@ -170,7 +171,7 @@ macro_rules! visit {
     )+};
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for BudgetedDeserializer<'_, V> {
     type Value = V::Value;
 
     visit! {
@@ -209,34 +210,34 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<Self::Value, D::Error> {
-        self.inner.visit_some(Counted { inner, room: self.room, slots: 0 })
+        self.inner.visit_some(BudgetedDeserializer { inner, room: self.room, slots: 0 })
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, inner: D) -> Result<Self::Value, D::Error> {
-        self.inner.visit_newtype_struct(Counted { inner, room: self.room, slots: 0 })
+        self.inner.visit_newtype_struct(BudgetedDeserializer { inner, room: self.room, slots: 0 })
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, inner: A) -> Result<Self::Value, A::Error> {
-        self.inner.visit_seq(Counted { inner, room: self.room, slots: self.slots })
+        self.inner.visit_seq(BudgetedDeserializer { inner, room: self.room, slots: self.slots })
     }
 
     fn visit_map<A: MapAccess<'de>>(self, inner: A) -> Result<Self::Value, A::Error> {
-        self.inner.visit_map(Counted { inner, room: self.room, slots: self.slots })
+        self.inner.visit_map(BudgetedDeserializer { inner, room: self.room, slots: self.slots })
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, inner: A) -> Result<Self::Value, A::Error> {
-        self.inner.visit_enum(Counted { inner, room: self.room, slots: 0 })
+        self.inner.visit_enum(BudgetedDeserializer { inner, room: self.room, slots: 0 })
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Counted<'_, A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for BudgetedDeserializer<'_, A> {
     type Error = A::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(
         &mut self,
         inner: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        let seed = Counted { inner, room: self.room, slots: self.slots };
+        let seed = BudgetedDeserializer { inner, room: self.room, slots: self.slots };
         self.slots = self.slots.min(GROWTH_FACTOR);
         self.inner.next_element_seed(seed)
     }
@@ -246,18 +247,18 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Counted<'_, A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Counted<'_, A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for BudgetedDeserializer<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(
         &mut self,
         inner: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        self.inner.next_key_seed(Counted { inner, room: self.room, slots: self.slots })
+        self.inner.next_key_seed(BudgetedDeserializer { inner, room: self.room, slots: self.slots })
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, inner: S) -> Result<S::Value, A::Error> {
-        let seed = Counted { inner, room: self.room, slots: self.slots };
+        let seed = BudgetedDeserializer { inner, room: self.room, slots: self.slots };
         self.slots = self.slots.min(GROWTH_FACTOR);
         self.inner.next_value_seed(seed)
     }
@@ -267,29 +268,29 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Counted<'_, A> {
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Counted<'_, S> {
+impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for BudgetedDeserializer<'_, S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, inner: D) -> Result<S::Value, D::Error> {
         self.room.take(self.slots * size_of::<S::Value>()).map_err(D::Error::custom)?;
-        self.inner.deserialize(Counted { inner, room: self.room, slots: 0 })
+        self.inner.deserialize(BudgetedDeserializer { inner, room: self.room, slots: 0 })
     }
 }
 
-impl<'de, 'r, A: EnumAccess<'de>> EnumAccess<'de> for Counted<'r, A> {
+impl<'de, 'r, A: EnumAccess<'de>> EnumAccess<'de> for BudgetedDeserializer<'r, A> {
     type Error = A::Error;
-    type Variant = Counted<'r, A::Variant>;
+    type Variant = BudgetedDeserializer<'r, A::Variant>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(
         self,
         seed: S,
     ) -> Result<(S::Value, Self::Variant), A::Error> {
         let (value, inner) = self.inner.variant_seed(seed)?;
-        Ok((value, Counted { inner, room: self.room, slots: 0 }))
+        Ok((value, BudgetedDeserializer { inner, room: self.room, slots: 0 }))
     }
 }
 
-impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Counted<'_, A> {
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for BudgetedDeserializer<'_, A> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {
@@ -297,11 +298,11 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Counted<'_, A> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, inner: S) -> Result<S::Value, A::Error> {
-        self.inner.newtype_variant_seed(Counted { inner, room: self.room, slots: 0 })
+        self.inner.newtype_variant_seed(BudgetedDeserializer { inner, room: self.room, slots: 0 })
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, inner: V) -> Result<V::Value, A::Error> {
-        self.inner.tuple_variant(len, Counted { inner, room: self.room, slots: 0 })
+        self.inner.tuple_variant(len, BudgetedDeserializer { inner, room: self.room, slots: 0 })
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -309,7 +310,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Counted<'_, A> {
         fields: &'static [&'static str],
         inner: V,
     ) -> Result<V::Value, A::Error> {
-        self.inner.struct_variant(fields, Counted { inner, room: self.room, slots: 0 })
+        self.inner.struct_variant(fields, BudgetedDeserializer { inner, room: self.room, slots: 0 })
     }
 }
 

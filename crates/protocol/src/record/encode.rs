@@ -4,9 +4,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::{
-    FLAG_BORN_HOST_V6, FLAG_STORE_HOST_V6, MAGIC_V1, MAGIC_V2, Offsets, PHYSICAL_OFFSET_POSITION,
-    QUEUE_OFFSET_POSITION, Record, RecordError, SYS_FLAG_POSITION, TOPIC_LEN_V1_MAX, body_crc,
-    check_seal, seal,
+    FLAG_BORN_HOST_V6, FLAG_STORE_HOST_V6, FieldPositions, MAGIC_V1, MAGIC_V2,
+    PHYSICAL_OFFSET_POSITION, QUEUE_OFFSET_POSITION, Record, RecordError, SYS_FLAG_POSITION,
+    TOPIC_LEN_V1_MAX, body_crc, check_seal, seal,
 };
 use crate::properties::PROPERTIES_LEN_MAX;
 use crate::units::{Millis, PhysicalOffset, QueueId, QueueOffset};
@@ -82,7 +82,7 @@ impl<'a> NewRecord<'a> {
     /// The number of bytes that [`encode`](Self::encode) appends.
     pub fn encoded_len(&self) -> usize {
         let topic_len_len = if self.topic.len() > TOPIC_LEN_V1_MAX { 2 } else { 1 };
-        Offsets::of(self.stored_sys_flag()).body
+        FieldPositions::of(self.stored_sys_flag()).body
             + self.body.len()
             + topic_len_len
             + self.topic.len()
@@ -156,7 +156,7 @@ pub fn stamp(
     let sys_flag: [u8; 4] = record[SYS_FLAG_POSITION..SYS_FLAG_POSITION + 4]
         .try_into()
         .expect("the range has four bytes");
-    let store_timestamp_at = Offsets::of(i32::from_be_bytes(sys_flag)).store_timestamp;
+    let store_timestamp_at = FieldPositions::of(i32::from_be_bytes(sys_flag)).store_timestamp;
     record[QUEUE_OFFSET_POSITION..QUEUE_OFFSET_POSITION + 8]
         .copy_from_slice(&queue_offset.0.to_be_bytes());
     record[PHYSICAL_OFFSET_POSITION..PHYSICAL_OFFSET_POSITION + 8]
@@ -179,7 +179,7 @@ pub fn move_to(
     let sys_flag: [u8; 4] = record[SYS_FLAG_POSITION..SYS_FLAG_POSITION + 4]
         .try_into()
         .expect("the range has four bytes");
-    let prepared_at = Offsets::of(i32::from_be_bytes(sys_flag)).prepared_transaction_offset;
+    let prepared_at = FieldPositions::of(i32::from_be_bytes(sys_flag)).prepared_transaction_offset;
     record[PHYSICAL_OFFSET_POSITION..PHYSICAL_OFFSET_POSITION + 8]
         .copy_from_slice(&physical_offset.0.to_be_bytes());
     record[prepared_at..prepared_at + 8]

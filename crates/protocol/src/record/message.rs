@@ -10,8 +10,8 @@ use flate2::{Compression, Decompress, FlushDecompress, Status};
 
 use super::{
     BatchItems, FLAG_COMPRESSED, FLAG_COMPRESSION_LZ4, FLAG_COMPRESSION_MASK,
-    FLAG_COMPRESSION_ZLIB, FLAG_COMPRESSION_ZSTD, FLAG_INNER_BATCH, FLAG_NEED_UNWRAP, Peek, Record,
-    RecordError, next,
+    FLAG_COMPRESSION_ZLIB, FLAG_COMPRESSION_ZSTD, FLAG_INNER_BATCH, FLAG_NEED_UNWRAP, PeekedRecord,
+    Record, RecordError, next,
 };
 use crate::properties::{INNER_BASE, KEYS, Properties, TAGS, UNIQ_KEY};
 use crate::units::Millis;
@@ -58,7 +58,7 @@ impl Message {
     pub fn decode_all(body: &Bytes) -> Result<Vec<Self>, RecordError> {
         let mut messages = Vec::new();
         let mut at = 0;
-        while let Peek::Message { size } = next(&body[at..])? {
+        while let PeekedRecord::Message { size } = next(&body[at..])? {
             let record = Record::parse(&body[at..at + size])?;
             at += size;
             let message = Self::of(&record, body);

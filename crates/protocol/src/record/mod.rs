@@ -25,7 +25,7 @@ pub use hash::{java_hash, tags_code};
 pub(crate) use message::inflate;
 pub use message::{BodyError, Message};
 pub use seal::{check_seal, reserve_seal, seal};
-pub use view::{Peek, Record, next};
+pub use view::{PeekedRecord, Record, next};
 
 /// Magic number of a record whose topic length has one byte.
 pub const MAGIC_V1: u32 = 0xDAA3_20A7;
@@ -76,7 +76,7 @@ const BORN_HOST_POSITION: usize = BORN_TIMESTAMP_POSITION + 8;
 
 /// The positions of the parts after the born host. They depend on the lengths of the two hosts.
 #[derive(Clone, Copy, Debug)]
-struct Offsets {
+struct FieldPositions {
     store_timestamp: usize,
     store_host: usize,
     reconsume_times: usize,
@@ -85,7 +85,7 @@ struct Offsets {
     body: usize,
 }
 
-impl Offsets {
+impl FieldPositions {
     fn of(sys_flag: i32) -> Self {
         let store_timestamp = BORN_HOST_POSITION + host_len(sys_flag & FLAG_BORN_HOST_V6 != 0);
         let store_host = store_timestamp + 8;

@@ -63,12 +63,12 @@ fn what_does_not_fit_is_not_encoded() {
 
 #[test]
 fn places_without_a_record_are_told_apart() {
-    assert_eq!(next(&[0; 7]), Ok(Peek::Empty));
-    assert_eq!(next(&[0; 100]), Ok(Peek::Empty));
+    assert_eq!(next(&[0; 7]), Ok(PeekedRecord::Empty));
+    assert_eq!(next(&[0; 100]), Ok(PeekedRecord::Empty));
     let mut filler = [0; 20];
     filler[..4].copy_from_slice(&20i32.to_be_bytes());
     filler[4..8].copy_from_slice(&MAGIC_END_OF_FILE.to_be_bytes());
-    assert_eq!(next(&filler), Ok(Peek::EndOfFile { size: 20 }));
+    assert_eq!(next(&filler), Ok(PeekedRecord::EndOfFile { size: 20 }));
     filler[3] = 21;
     assert_eq!(next(&filler), Err(RecordError::Truncated { size: 21, have: 20 }));
     filler[0] = 0xff;

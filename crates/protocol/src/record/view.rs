@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use super::{
     BODY_CRC_POSITION, BORN_HOST_POSITION, BORN_TIMESTAMP_POSITION, FLAG_BORN_HOST_V6,
-    FLAG_POSITION, FLAG_STORE_HOST_V6, MAGIC_END_OF_FILE, MAGIC_POSITION, MAGIC_V1, MAGIC_V2,
-    Offsets, PHYSICAL_OFFSET_POSITION, QUEUE_ID_POSITION, QUEUE_OFFSET_POSITION, RecordError,
+    FLAG_POSITION, FLAG_STORE_HOST_V6, FieldPositions, MAGIC_END_OF_FILE, MAGIC_POSITION, MAGIC_V1,
+    MAGIC_V2, PHYSICAL_OFFSET_POSITION, QUEUE_ID_POSITION, QUEUE_OFFSET_POSITION, RecordError,
     SIZE_POSITION, SYS_FLAG_POSITION, body_crc, tags_code,
 };
 use crate::properties::{Properties, TAGS};
@@ -14,7 +14,7 @@ use crate::units::Millis;
 
 /// The kind of data at an offset of the commit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Peek {
+pub enum PeekedRecord {
     Message {
         size: usize,
     },
@@ -28,22 +28,22 @@ pub enum Peek {
 
 /// Reads the size and the magic at the start of `bytes`.
 #[inline]
-pub fn next(bytes: &[u8]) -> Result<Peek, RecordError> {
-    let Some(head) = bytes.first_chunk::<8>() else { return Ok(Peek::Empty) };
+pub fn next(bytes: &[u8]) -> Result<PeekedRecord, RecordError> {
+    let Some(head) = bytes.first_chunk::<8>() else { return Ok(PeekedRecord::Empty) };
     let size = read_i32(head, SIZE_POSITION);
     let magic = read_u32(head, MAGIC_POSITION);
     if size == 0 && magic == 0 {
-        return Ok(Peek::Empty);
+        return Ok(PeekedRecord::Empty);
     }
     let len = usize::try_from(size).map_err(|_| RecordError::BadSize(size))?;
     match magic {
-        MAGIC_V1 | MAGIC_V2 if len < Offsets::of(0).body => Err(RecordError::BadSize(size)),
+        MAGIC_V1 | MAGIC_V2 if len < FieldPositions::of(0).body => Err(RecordError::BadSize(size)),
         MAGIC_END_OF_FILE if len < 8 => Err(RecordError::BadSize(size)),
         MAGIC_V1 | MAGIC_V2 | MAGIC_END_OF_FILE if len > bytes.len() => {
             Err(RecordError::Truncated { size: len, have: bytes.len() })
         }
-        MAGIC_V1 | MAGIC_V2 => Ok(Peek::Message { size: len }),
-        MAGIC_END_OF_FILE => Ok(Peek::EndOfFile { size: len }),
+        MAGIC_V1 | MAGIC_V2 => Ok(PeekedRecord::Message { size: len }),
+        MAGIC_END_OF_FILE => Ok(PeekedRecord::EndOfFile { size: len }),
         _ => Err(RecordError::BadMagic(magic)),
     }
 }
@@ -52,7 +52,7 @@ pub fn next(bytes: &[u8]) -> Result<Peek, RecordError> {
 #[derive(Clone, Debug)]
 pub struct Record<'a> {
     bytes: &'a [u8],
-    offsets: Offsets,
+    offsets: FieldPositions,
     body: Range<usize>,
     topic: &'a str,
     properties: Range<usize>,
@@ -77,12 +77,12 @@ impl<'a> Record<'a> {
     #[inline(always)]
     fn without_topic(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), RecordError> {
         let size = match next(bytes)? {
-            Peek::Message { size } => size,
-            Peek::EndOfFile { .. } => return Err(RecordError::BadMagic(MAGIC_END_OF_FILE)),
-            Peek::Empty => return Err(RecordError::BadSize(0)),
+            PeekedRecord::Message { size } => size,
+            PeekedRecord::EndOfFile { .. } => return Err(RecordError::BadMagic(MAGIC_END_OF_FILE)),
+            PeekedRecord::Empty => return Err(RecordError::BadSize(0)),
         };
         let bytes = &bytes[..size];
-        let offsets = Offsets::of(read_i32(bytes, SYS_FLAG_POSITION));
+        let offsets = FieldPositions::of(read_i32(bytes, SYS_FLAG_POSITION));
         let part = |part, start: usize, length: i64| {
             let end = usize::try_from(length).ok().and_then(|length| start.checked_add(length));
             match end {

@@ -5,7 +5,7 @@ use bytestring::ByteString;
 use super::headers;
 
 headers! {
-    /// The answer's body is a list of [`Change`](crate::body::Change), the newest first.
+    /// The answer's body is a list of [`AuditEntry`](crate::body::AuditEntry), the newest first.
     request GetChanges => () {
         count: i32,
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Request, headers};
 use crate::RequestCode;
 use crate::header::from_fields::in_place;
-use crate::header::{DecodeFieldsError, Fields};
+use crate::header::{DecodeFieldsError, ExtFields};
 
 /// The default of Java's clients. Java brokers do not need the field if the topic exists.
 fn default_topic_queue_nums() -> i32 {
@@ -136,7 +136,7 @@ pub type SendHeader<'a> = SendMessage<&'a str>;
 
 impl<'a> SendHeader<'a> {
     /// Reads the header of a send request.
-    pub fn read(code: RequestCode, fields: &'a Fields) -> Result<Self, DecodeFieldsError> {
+    pub fn read(code: RequestCode, fields: &'a ExtFields) -> Result<Self, DecodeFieldsError> {
         match code {
             RequestCode::SendMessage | RequestCode::SendReplyMessage => in_place(fields),
             _ => in_place(fields).map(SendMessageV2::into),
@@ -145,7 +145,7 @@ impl<'a> SendHeader<'a> {
 }
 
 /// The header of an answer as a broker writes it. The texts are borrowed.
-pub type SendAnswer<'a> = SendMessageResponse<&'a str>;
+pub type SendResponseHeader<'a> = SendMessageResponse<&'a str>;
 
 macro_rules! same_header {
     ($($(#[$meta:meta])* $name:ident($header:ty);)+) => {

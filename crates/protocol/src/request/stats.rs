@@ -29,18 +29,18 @@ headers! {
         is_order: bool,
     }
 
-    /// Skua only. The answer's body is a [`crate::body::Page`] of [`crate::body::GroupSums`].
+    /// Skua only. The answer's body is a [`crate::body::SummaryPage`] of [`crate::body::GroupSummary`].
     request GetGroupSums => () {
         /// The page begins after this name.
         after: Option<ByteString>,
     }
 
-    /// Skua only. The answer's body is [`crate::body::GroupSums`].
+    /// Skua only. The answer's body is [`crate::body::GroupSummary`].
     request GetSumsOfGroup => () {
         group: ByteString,
     }
 
-    /// Skua only. The answer's body is a [`crate::body::Page`] of [`crate::body::TopicSums`].
+    /// Skua only. The answer's body is a [`crate::body::SummaryPage`] of [`crate::body::TopicSummary`].
     request GetTopicSums => () {
         /// The page begins after this name.
         after: Option<ByteString>,

@@ -6,7 +6,7 @@ use std::path::Path;
 use bytes::Bytes;
 use serde_json::Value;
 use skua_protocol::properties::CRC32;
-use skua_protocol::record::{self, Message, NewRecord, Peek, Record, RecordError};
+use skua_protocol::record::{self, Message, NewRecord, PeekedRecord, Record, RecordError};
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 
 fn log(name: &str) -> (Vec<u8>, Vec<Value>) {
@@ -22,12 +22,12 @@ fn walk(log: &[u8]) -> Vec<(usize, Record<'_>)> {
     let mut at = 0;
     loop {
         match record::next(&log[at..]).unwrap() {
-            Peek::Message { size } => {
+            PeekedRecord::Message { size } => {
                 records.push((at, Record::parse_with(&log[at..], true).unwrap()));
                 at += size;
             }
-            Peek::EndOfFile { size } => at += size,
-            Peek::Empty => return records,
+            PeekedRecord::EndOfFile { size } => at += size,
+            PeekedRecord::Empty => return records,
         }
     }
 }

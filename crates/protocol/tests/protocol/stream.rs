@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use skua_protocol::RequestCode;
 use skua_protocol::command::{Command, HeaderCodec, Language};
 use skua_protocol::frame::{self, FRAME_LEN_MAX, FrameError};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 
 prop_compose! {
     fn commands()(
@@ -28,7 +28,7 @@ prop_compose! {
             opaque,
             flag,
             remark: remark.map(ByteString::from),
-            fields: fields.into_iter().collect::<Fields>(),
+            fields: fields.into_iter().collect::<ExtFields>(),
             body: Bytes::from(body),
             codec: if binary { HeaderCodec::Binary } else { HeaderCodec::Json },
         }
@@ -140,7 +140,7 @@ fn pop_codes_survive_the_binary_header_but_answers_keep_their_code() {
 
 #[test]
 fn of_a_binary_field_that_comes_twice_the_last_one_counts() {
-    let mut twice = Fields::new();
+    let mut twice = ExtFields::new();
     for (name, value) in [("a", "first"), ("b", "b"), ("a", "last")] {
         twice.push(name, value);
     }

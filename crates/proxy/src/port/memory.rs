@@ -14,11 +14,11 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, Response};
 use http_body::{Body, Frame};
-use skua_acl::Trials;
+use skua_acl::AuthThrottle;
 use skua_grpc::{CallMemory, Kept, Reply, Reservation};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{Holder, Part, Share, Shares, give_way, room};
+use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage, give_way, room};
 use skua_protocol::sync::lock;
 use skua_remoting::descriptors;
 use skua_remoting::pool::{Lease, Pace, Pool, Pools, SMALL_REQUEST_LEN_MAX, Stalled, WaitsFor};
@@ -56,15 +56,15 @@ pub(crate) struct Connections {
     pools: Pools,
     started: Instant,
     /// The holder of the most connections when there was no place, and until when this counts.
-    refused: Mutex<Option<(u64, Holder)>>,
-    trials: Trials,
+    refused: Mutex<Option<(u64, QuotaOwner)>>,
+    trials: AuthThrottle,
     /// The bytes of [`Work`]. They count by user, because they may stay after their connection is closed.
-    work: Shares,
+    work: FairQuota,
 }
 
 pub(crate) struct Connection {
     id: u64,
-    holder: Mutex<Holder>,
+    holder: Mutex<QuotaOwner>,
     /// Bytes of its calls and their buffers.
     calls: Mutex<Lease>,
     /// Bytes that are reserved for long requests.
@@ -102,8 +102,8 @@ impl Connections {
             pools,
             started: Instant::now(),
             refused: Mutex::default(),
-            trials: Trials::default(),
-            work: Shares::default(),
+            trials: AuthThrottle::default(),
+            work: FairQuota::default(),
         })
     }
 
@@ -125,7 +125,7 @@ impl Connections {
     /// `is_short` means that the process has few descriptors left.
     pub(crate) fn enter(
         self: &Arc<Self>,
-        holder: Holder,
+        holder: QuotaOwner,
         is_short: bool,
     ) -> Option<OpenConnection> {
         let now = self.clock();
@@ -240,21 +240,21 @@ impl Drop for Connection {
 
 impl Connection {
     /// The wrong signatures at this port, and the id that this connection has there.
-    pub(crate) fn trials(&self) -> (&Trials, ConnectionId) {
+    pub(crate) fn trials(&self) -> (&AuthThrottle, ConnectionId) {
         (&self.all.trials, ConnectionId(self.id))
     }
 
-    fn holder(&self) -> Holder {
+    fn holder(&self) -> QuotaOwner {
         lock(&self.holder).clone()
     }
 
     /// The client is known better than by the other end of the socket.
-    pub(crate) fn is_of(&self, holder: Holder) {
+    pub(crate) fn is_of(&self, holder: QuotaOwner) {
         *lock(&self.holder) = holder;
     }
 
-    fn part(self: &Arc<Self>, amount: u64, since: u64) -> Part<Holder, Arc<Self>> {
-        Part { holder: self.holder(), amount, since, id: self.clone() }
+    fn part(self: &Arc<Self>, amount: u64, since: u64) -> QuotaUsage<QuotaOwner, Arc<Self>> {
+        QuotaUsage { holder: self.holder(), amount, since, id: self.clone() }
     }
 
     fn call_bytes(&self) -> u64 {
@@ -433,7 +433,7 @@ impl Drop for LongRequest {
 struct Work {
     of: Arc<Connection>,
     len: u64,
-    _share: Share,
+    _share: QuotaPermit,
 }
 
 impl Drop for Work {

@@ -1,6 +1,6 @@
 //! Slows down gRPC clients that try passwords.
 
-use skua_acl::Turn;
+use skua_acl::ThrottleDecision;
 use skua_grpc::proto::Code;
 use skua_grpc::{Admitted, Endpoint, Ends, Refusal};
 use tokio::time::sleep;
@@ -20,9 +20,9 @@ pub(crate) async fn admit(
         trials.is_suspect(id, from, || endpoint.user_of(call)) && endpoint.user_of(call).is_some();
     if is_suspect {
         match trials.turn(id, from, 0, clock::now()) {
-            Turn::Now => {}
-            Turn::After(wait) => sleep(wait.time()).await,
-            Turn::Never => {
+            ThrottleDecision::Now => {}
+            ThrottleDecision::After(wait) => sleep(wait.time()).await,
+            ThrottleDecision::Never => {
                 let text = "too many wrong signatures from this address";
                 return Err(Refusal::new(Code::TooManyRequests, text));
             }

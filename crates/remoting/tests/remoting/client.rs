@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::common::*;
 use skua_protocol::command::Command;
 use skua_protocol::request::GetMaxOffset;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Millis, ResponseCode};
 use skua_remoting::{CallError, Client, ClientOptions, Limits, Listener, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -144,8 +144,8 @@ async fn a_connection_without_answers_is_replaced() {
 async fn go_away_is_an_error_and_the_next_call_takes_a_new_connection() {
     struct GoesAway;
     impl Service for GoesAway {
-        fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> Outcome {
-            Outcome::Reply(Command::response(ResponseCode::GoAway))
+        fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> ServiceOutcome {
+            ServiceOutcome::Reply(Command::response(ResponseCode::GoAway))
         }
 
         fn closed(&self, _: ConnectionId, _: Millis) {}
@@ -186,9 +186,11 @@ async fn dropping_the_client_ends_its_connections() {
 struct Handler;
 
 impl Service for Handler {
-    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
         assert_eq!(request.code, CALL_BACK);
-        Outcome::Reply(Command::success().with_body([&request.body[..], b", handled"].concat()))
+        ServiceOutcome::Reply(
+            Command::success().with_body([&request.body[..], b", handled"].concat()),
+        )
     }
 
     fn closed(&self, _: ConnectionId, _: Millis) {}
@@ -218,8 +220,8 @@ async fn several_connections_take_turns() {
 struct Offsets;
 
 impl Service for Offsets {
-    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
-        Outcome::Reply(match request.header::<GetMaxOffset>() {
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
+        ServiceOutcome::Reply(match request.header::<GetMaxOffset>() {
             Ok(asked) if asked.topic == "known" => {
                 let mut answer = Command::success().with_body(request.body);
                 answer.fields.push("offset", "77");

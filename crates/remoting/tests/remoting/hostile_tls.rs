@@ -8,7 +8,7 @@ use std::net::TcpListener;
 
 use crate::counting::{Counting, peak_of};
 use bytes::BytesMut;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode, frame};
 use skua_remoting::tls::{ClientTls, ClientTlsOptions};
 use skua_seeds::Random;
@@ -41,7 +41,7 @@ fn client_hello() -> Vec<u8> {
 
 fn plain_frame() -> Vec<u8> {
     let mut bytes = BytesMut::new();
-    let request = Command::raw_request(RequestCode::SendMessage, Fields::new());
+    let request = Command::raw_request(RequestCode::SendMessage, ExtFields::new());
     frame::encode(&request.with_body(&b"plain"[..]), &mut bytes);
     bytes.to_vec()
 }

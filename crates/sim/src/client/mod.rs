@@ -15,7 +15,7 @@ use std::rc::Rc;
 use skua_protocol::body::{
     ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, ProducerData, SubscriptionData,
 };
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::record::Message;
 use skua_protocol::{Command, Millis, RequestCode, json};
 
@@ -58,7 +58,7 @@ impl Client {
 
     /// Sends a heartbeat. Returns true if the broker has accepted it.
     pub(crate) async fn beat(&self, heartbeat: &HeartbeatData) -> bool {
-        let request = Command::raw_request(RequestCode::HeartBeat, Fields::new());
+        let request = Command::raw_request(RequestCode::HeartBeat, ExtFields::new());
         let answer = self.link.call(request.with_body(json::to_vec(heartbeat)), TIMEOUT_MS).await;
         answer.is_ok_and(|answer| answer.code == 0)
     }

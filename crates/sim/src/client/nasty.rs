@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode};
 
 use super::{Client, TIMEOUT_MS};
@@ -80,7 +80,7 @@ pub(crate) fn start(client: &Rc<Client>, stops: &Rc<Cell<bool>>) {
 
 fn request(client: &Client) -> Command {
     let world = &client.world;
-    let mut fields = Fields::new();
+    let mut fields = ExtFields::new();
     for name in NUMERIC_FIELDS {
         if !world.one_in(16) {
             let number = match world.below(8) {

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use skua_protocol::body::SubscriptionGroupConfig;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::request::{
     AuthCreateUser, AuthDeleteUser, AuthGetUser, DeleteSubscriptionGroup, DeleteTopicInBroker,
     GetTopicConfig, UpdateAndCreateSubscriptionGroup,
@@ -104,7 +104,7 @@ async fn exists(
         Table::Topics => Command::request(&GetTopicConfig { topic: name.as_str().into() }),
         // The question for one group would create it.
         Table::Groups => {
-            Command::raw_request(RequestCode::GetAllSubscriptionGroupConfig, Fields::new())
+            Command::raw_request(RequestCode::GetAllSubscriptionGroupConfig, ExtFields::new())
         }
         Table::Users => Command::request(&AuthGetUser { username: Some(name.as_str().into()) }),
     };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use skua_config::Role;
+use skua_config::ServerRole;
 use skua_protocol::body::{HeartbeatData, ProducerData};
 use skua_protocol::record::FLAG_TRANSACTION_PREPARED;
 use skua_protocol::request::{
@@ -162,7 +162,7 @@ const TRANSACTION_PRODUCER_GROUP: &str = "transactors";
 impl Scenario {
     pub fn transactor(&self) -> Rc<Transactor> {
         let transactor = Rc::new(Transactor { commits: Cell::new(false), halves: Cell::new(0) });
-        for broker in self.servers(Role::Broker) {
+        for broker in self.servers(ServerRole::Broker) {
             self.spawn(transactor.clone().answer(self.clone(), broker.addr()));
         }
         transactor

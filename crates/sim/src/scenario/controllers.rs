@@ -1,7 +1,7 @@
 //! A controller and its brokers.
 
 use serde_json::Value;
-use skua_config::Role;
+use skua_config::ServerRole;
 use skua_protocol::{RequestCode as Code, json};
 
 use super::{Scenario, Server, request};
@@ -27,9 +27,9 @@ impl Scenario {
         let conf = format!(
             "controllerDLegerGroup=controllers\ncontrollerStorePath=/controller\n\
              controllerDLegerSelfId=n0\ncontrollerDLegerPeers={}\nscanNotActiveBrokerInterval=500\n",
-            self.next_peers(1, port_of(Role::Controller))
+            self.next_peers(1, port_of(ServerRole::Controller))
         );
-        let controller = self.launch(Role::Controller, conf, "");
+        let controller = self.launch(ServerRole::Controller, conf, "");
         let mut cluster = Controlled { sim: self.clone(), controller, brokers: Vec::new() };
         for count in 1..=brokers {
             cluster.add(keys);

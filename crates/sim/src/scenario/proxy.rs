@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use skua_config::Role;
+use skua_config::ServerRole;
 use skua_grpc::proto::{Message, MessageQueue};
 
 use super::Scenario;
@@ -22,8 +22,8 @@ impl Scenario {
     /// Starts a proxy, and waits until it has a route for `topic`.
     #[track_caller]
     pub fn proxy(&self, topic: &str) -> Proxy {
-        let conf = format!("namesrvAddr={}\n", self.addrs(Role::NameServer));
-        let proxy = Proxy::at(self, self.launch(Role::Proxy, conf, "").addr());
+        let conf = format!("namesrvAddr={}\n", self.addrs(ServerRole::NameServer));
+        let proxy = Proxy::at(self, self.launch(ServerRole::Proxy, conf, "").addr());
         self.until("the route at the proxy", || !proxy.route(topic).is_empty());
         proxy
     }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::properties::{POP_CK, PropertiesEditor};
 use skua_protocol::record::Message;
 use skua_protocol::request::{SendMessage, SendMessageV2};
@@ -19,7 +19,7 @@ const TIMEOUT_MS: i64 = 10_000;
 
 /// A request with fields that are written as `one=1 other=2`.
 pub fn request(code: Code, fields: &str) -> Command {
-    let mut all = Fields::new();
+    let mut all = ExtFields::new();
     for field in fields.split_whitespace() {
         let (name, value) = field.split_once('=').expect("name=value");
         all.push(name, value);

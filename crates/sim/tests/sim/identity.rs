@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 
-use skua_config::Role;
+use skua_config::ServerRole;
 use skua_protocol::Command;
 use skua_protocol::request::{ControllerElectMaster, HandOver, SendMessage, SendMessageV2};
 use skua_sim::client::Client;
@@ -43,14 +43,14 @@ impl Lab {
         Self { site, client, machines: RefCell::default() }
     }
 
-    fn machine(&self, role: Role, number: u8, conf: String) -> Rc<Machine> {
+    fn machine(&self, role: ServerRole, number: u8, conf: String) -> Rc<Machine> {
         let machine = Machine::new(&self.site, role, &format!("host {number}"), number, conf);
         self.machines.borrow_mut().push(machine.clone());
         machine
     }
 
     fn name_server(&self, at: u8) -> Rc<Machine> {
-        self.machine(Role::NameServer, at, String::new())
+        self.machine(ServerRole::NameServer, at, String::new())
     }
 
     fn broker(&self, at: u8, nth: u8, keys: &[(&str, &str)]) -> Rc<Machine> {
@@ -62,7 +62,7 @@ impl Lab {
              brokerIP1={own}\nbrokerIP2={own}\nnamesrvAddr={}:9876\n",
             ip(at)
         );
-        let broker = self.machine(Role::Broker, at + nth, conf);
+        let broker = self.machine(ServerRole::Broker, at + nth, conf);
         broker.set_keys(keys);
         broker
     }
@@ -88,7 +88,7 @@ impl Lab {
                 "controllerDLegerGroup=controllers\ncontrollerStorePath=/controller\n\
                  controllerDLegerSelfId=n{nth}\ncontrollerDLegerPeers={peers}\n"
             );
-            self.machine(Role::Controller, at + 5 + nth, conf)
+            self.machine(ServerRole::Controller, at + 5 + nth, conf)
         }));
         all
     }

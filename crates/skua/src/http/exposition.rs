@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 pub(crate) use skua_broker::Distribution;
-use skua_protocol::times::{LATENCY_BUCKETS_MS, Times};
+use skua_protocol::times::{LATENCY_BUCKETS_MS, LatencyHistogram};
 use smol_str::SmolStr;
 
 use super::metric::{self, Metric};
@@ -85,7 +85,7 @@ impl Family {
     pub(crate) fn add_times<const N: usize>(
         &mut self,
         labels: [(&'static str, &str); N],
-        times: &Times,
+        times: &LatencyHistogram,
     ) {
         let bounds = LATENCY_BUCKETS_MS.iter().map(|bound| *bound as f64).chain([f64::INFINITY]);
         let ranges = bounds.zip(times.ranges).collect();

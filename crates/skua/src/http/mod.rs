@@ -23,8 +23,8 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use serde_json::json;
-use skua_config::{MetricsExporterType, Role, Settings};
-use skua_protocol::share::{Holder, Part, give_way, room};
+use skua_config::{MetricsExporterType, ServerRole, Settings};
+use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way, room};
 use skua_protocol::sync::lock;
 use skua_remoting::wrong_port::Protocol;
 use skua_remoting::{BindOptions, Listener, descriptors};
@@ -163,7 +163,7 @@ impl Http {
 fn address(settings: &Settings) -> anyhow::Result<Option<(String, u16, bool)>> {
     let (server, broker, proxy) = (&settings.server, &settings.broker, &settings.proxy);
     let (exporter, prom_host, prom_port) = match settings.role {
-        Role::Proxy => (
+        ServerRole::Proxy => (
             proxy.metrics_exporter_type,
             &proxy.metrics_prom_exporter_host,
             proxy.metrics_prom_exporter_port,
@@ -173,7 +173,7 @@ fn address(settings: &Settings) -> anyhow::Result<Option<(String, u16, bool)>> {
             &settings.controller.metrics_prom_exporter_host,
             settings.controller.metrics_prom_exporter_port,
         ),
-        Role::Broker | Role::NameServer | Role::Controller => (
+        ServerRole::Broker | ServerRole::NameServer | ServerRole::Controller => (
             broker.metrics_exporter_type,
             &broker.metrics_prom_exporter_host,
             broker.metrics_prom_exporter_port,
@@ -206,7 +206,7 @@ pub fn routes(health: Arc<Health>) -> Router {
 }
 
 async fn accept(listener: TcpListener, routes: Router) {
-    let open = Arc::new(Mutex::new(BTreeMap::<u64, (Holder, AbortHandle)>::new()));
+    let open = Arc::new(Mutex::new(BTreeMap::<u64, (QuotaOwner, AbortHandle)>::new()));
     for number in 0.. {
         let (socket, addr) = match descriptors::accept(&listener).await {
             Ok(accepted) => accepted,
@@ -219,7 +219,7 @@ async fn accept(listener: TcpListener, routes: Router) {
         let (routes, places) = (routes.clone().layer(Extension(addr.ip())), open.clone());
         let mut open = lock(&open);
         if open.len() >= CONNECTIONS_MAX {
-            let part = |(&id, (holder, _)): (&u64, &(Holder, AbortHandle))| Part {
+            let part = |(&id, (holder, _)): (&u64, &(QuotaOwner, AbortHandle))| QuotaUsage {
                 holder: holder.clone(),
                 amount: 1,
                 since: id,
@@ -243,7 +243,7 @@ async fn accept(listener: TcpListener, routes: Router) {
             }
             lock(&places).remove(&number);
         });
-        open.insert(number, (Holder::at(addr.ip()), task.abort_handle()));
+        open.insert(number, (QuotaOwner::at(addr.ip()), task.abort_handle()));
     }
 }
 

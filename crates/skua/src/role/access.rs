@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
-use skua_acl::plain::{Rules, file::FILE_LEN_MAX};
+use skua_acl::plain::{PlainAcl, file::FILE_LEN_MAX};
 use skua_acl::{AclTable, Authorizer};
 use skua_broker::{Broker, brokers_administer, configured_users};
 use skua_config::Settings;
@@ -88,11 +88,11 @@ pub(crate) fn start_authorizer(
     Ok((authorizer, Some(task)))
 }
 
-fn tell(rules: &Rules) {
+fn tell(rules: &PlainAcl) {
     tracing::info!(accounts = rules.accounts.len(), "access control lists are active");
 }
 
-fn migrate(broker: &Broker, rules: &Rules) -> anyhow::Result<()> {
+fn migrate(broker: &Broker, rules: &PlainAcl) -> anyhow::Result<()> {
     let mut users = 0;
     broker.change_acl_table(|acl_table: &AclTable| {
         let migrated = rules.migrate(acl_table)?;
@@ -157,9 +157,9 @@ impl PlainFiles {
         files.into_iter().filter_map(seen).collect()
     }
 
-    fn read(&self) -> anyhow::Result<(Rules, Vec<Seen>)> {
+    fn read(&self) -> anyhow::Result<(PlainAcl, Vec<Seen>)> {
         let seen = self.look();
-        let mut rules = Rules::default();
+        let mut rules = PlainAcl::default();
         for file in &seen {
             let path = file.path.display();
             if file.len > FILE_LEN_MAX as u64 {

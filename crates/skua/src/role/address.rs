@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use skua_config::{BrokerConfig, BrokerRole, Settings};
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode};
 use skua_remoting::Server;
 
@@ -88,8 +88,8 @@ pub(crate) async fn wait_for_own_name(
 struct Refusing(String);
 
 impl Service for Refusing {
-    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> Outcome {
-        Outcome::Reply(Command::error(ResponseCode::ServiceNotAvailable, self.0.clone()))
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> ServiceOutcome {
+        ServiceOutcome::Reply(Command::error(ResponseCode::ServiceNotAvailable, self.0.clone()))
     }
 
     fn closed(&self, _: ConnectionId, _: Millis) {}
@@ -110,7 +110,7 @@ mod tests {
         let env = skua_config::Environment::default();
         let nothing = skua_config::Properties::default();
         let (settings, _) =
-            skua_config::Settings::load(skua_config::Role::Broker, &nothing, &[], &env)
+            skua_config::Settings::load(skua_config::ServerRole::Broker, &nothing, &[], &env)
                 .expect("the defaults hold");
         settings.broker.clone()
     }

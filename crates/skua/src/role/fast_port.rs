@@ -4,16 +4,24 @@
 use std::sync::Arc;
 
 use skua_broker::{Broker, is_consuming};
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode};
 
 pub(crate) struct FastPort(pub Arc<Broker>);
 
 impl Service for FastPort {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+    fn serve(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
         if is_consuming(request.code) {
             let remark = format!(" request type {} not supported", request.code);
-            return Outcome::Reply(Command::error(ResponseCode::RequestCodeNotSupported, remark));
+            return ServiceOutcome::Reply(Command::error(
+                ResponseCode::RequestCodeNotSupported,
+                remark,
+            ));
         }
         self.0.clone().serve(peer, request, now)
     }

@@ -6,11 +6,14 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::BytesMut;
-use skua_acl::{Arrival, Authorizer, LetIn, Signer, Statement, Turn, forwarded};
+use skua_acl::{
+    AuthorizedRequest, Authorizer, RequestOrigin, Signer, SignerAttestation, ThrottleDecision,
+    forwarded,
+};
 use skua_broker::{Broker, deny, has_replica_at};
 use skua_node::JavaSlaves;
 use skua_protocol::request::{Vouch, VouchResponse};
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
 use tokio::sync::Semaphore;
 
@@ -52,27 +55,27 @@ impl Guarded {
         mut request: Command,
         is_suspect: bool,
         now: Millis,
-    ) -> Outcome {
+    ) -> ServiceOutcome {
         let from = peer.remote_addr();
         // Name servers have no account. The signature to check is in the body.
         if request.code == RequestCode::Vouch as i32 {
             let (authorizer, peer) = (self.authorizer.clone(), peer.clone());
-            let answer = move || Outcome::Reply(vouch(&authorizer, &request, &*peer, now));
-            return Outcome::Blocking(Box::new(answer));
+            let answer = move || ServiceOutcome::Reply(vouch(&authorizer, &request, &*peer, now));
+            return ServiceOutcome::Blocking(Box::new(answer));
         }
         match forwarded::demand(&request) {
             Some(demand) if !self.authorizer.meets(demand) => {
-                return Outcome::Reply(forwarded::unmet());
+                return ServiceOutcome::Reply(forwarded::unmet());
             }
             // A proxy only asks whether this broker makes the checks.
             Some(_) if !forwarded::is_forwarded(&request) => {
-                return Outcome::Reply(Command::success());
+                return ServiceOutcome::Reply(Command::success());
             }
             _ => {}
         }
         let is_from_replica =
             forwarded::is_forwarded(&request) && has_replica_at(&self.broker, from.ip());
-        let arrival = Arrival { from, to: peer.local_addr(), now, is_from_replica };
+        let arrival = RequestOrigin { from, to: peer.local_addr(), now, is_from_replica };
         match self.authorizer.admit(&mut request, arrival) {
             Ok(visitor) => {
                 if let Some(user) = self.authorizer.user_of(&request) {
@@ -98,7 +101,7 @@ impl Guarded {
                 if refusal.is_wrong_password() && forwarded::client(&request).is_none() {
                     self.authorizer.trials.failed(peer.id(), from.ip(), now);
                 }
-                Outcome::Reply(deny(&self.authorizer, &request, from, &refusal, now))
+                ServiceOutcome::Reply(deny(&self.authorizer, &request, from, &refusal, now))
             }
         }
     }
@@ -108,7 +111,7 @@ impl Guarded {
     /// Refuses the answer if the sender has lost the right to it while the request waited.
     fn still_allowed(
         &self,
-        let_in: LetIn,
+        let_in: AuthorizedRequest,
         client: SocketAddr,
     ) -> impl FnOnce(Command) -> Command + Send + 'static {
         let authorizer = self.authorizer.clone();
@@ -120,7 +123,12 @@ impl Guarded {
 }
 
 impl Service for Guarded {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+    fn serve(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
         let from = peer.remote_addr().ip();
         // The question of a name server is about the password of another user.
         let user = || {
@@ -131,10 +139,10 @@ impl Service for Guarded {
         }
         let (request, len) = without_frame(request);
         match self.authorizer.trials.turn(peer.id(), from, len, now) {
-            Turn::Now => self.decide(peer, request, true, now),
-            Turn::After(wait) => {
+            ThrottleDecision::Now => self.decide(peer, request, true, now),
+            ThrottleDecision::After(wait) => {
                 let peer = peer.clone();
-                Outcome::Later(Box::pin(async move {
+                ServiceOutcome::Later(Box::pin(async move {
                     tokio::time::sleep(wait.time()).await;
                     drop(wait);
                     let outcome = self.decide(&peer, request, true, clock::now());
@@ -143,10 +151,10 @@ impl Service for Guarded {
                     answer_of(outcome).await
                 }))
             }
-            Turn::Never => {
+            ThrottleDecision::Never => {
                 peer.close();
                 let remark = "too many wrong signatures from this address";
-                Outcome::Reply(Command::error(ResponseCode::SystemBusy, remark))
+                ServiceOutcome::Reply(Command::error(ResponseCode::SystemBusy, remark))
             }
         }
     }
@@ -176,12 +184,12 @@ pub(super) fn without_frame(mut request: Command) -> (Command, usize) {
 }
 
 /// Finishes a request that is not served on its connection's turn.
-pub(super) async fn answer_of(mut outcome: Outcome) -> Command {
+pub(super) async fn answer_of(mut outcome: ServiceOutcome) -> Command {
     loop {
         outcome = match outcome {
-            Outcome::Reply(answer) => return answer,
-            Outcome::Later(answer) => return answer.await,
-            Outcome::Blocking(work) => {
+            ServiceOutcome::Reply(answer) => return answer,
+            ServiceOutcome::Later(answer) => return answer.await,
+            ServiceOutcome::Blocking(work) => {
                 let _place = BLOCKING_PERMITS.acquire().await;
                 match tokio::task::spawn_blocking(work).await {
                     Ok(outcome) => outcome,
@@ -232,7 +240,7 @@ fn vouch(authorizer: &Authorizer, request: &Command, peer: &dyn Peer, now: Milli
         return refuse("this broker answers only name servers at which it has registered");
     }
     let (challenge, to) = (&*asked.challenge, &*asked.to);
-    let proof = voucher.sign(&Statement { challenge, to, frame: &request.body, signer });
+    let proof = voucher.sign(&SignerAttestation { challenge, to, frame: &request.body, signer });
     Command::success().with_header(&VouchResponse {
         signer: signer.into(),
         cause,

@@ -17,8 +17,8 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skua_acl::Network;
-use skua_protocol::pushes::Pushes;
+use skua_acl::IpNetwork;
+use skua_protocol::pushes::PushBudget;
 use skua_proxy::Transport;
 use skua_remoting::{BindOptions, Limits, Listener, Proxies, Server, ServerOptions};
 
@@ -83,7 +83,7 @@ pub(crate) fn server_options(
     };
     let proxies = proxies(config, tls.brokers.guarded);
     let tls = Some(tls.server.clone());
-    let pushes = Arc::new(Pushes::new(budget.pushes() as u64));
+    let pushes = Arc::new(PushBudget::new(budget.pushes() as u64));
     (bind, ServerOptions { limits, tls, proxies, pushes, ..ServerOptions::default() })
 }
 
@@ -103,6 +103,6 @@ fn proxies(config: &skua_config::ServerConfig, guarded: bool) -> Proxies {
     }
     let parts = given.unwrap_or_default().split(',').map(str::trim);
     // The table of keys has checked the networks.
-    let networks: Vec<_> = parts.filter_map(|part| Network::parse(part).ok()).collect();
+    let networks: Vec<_> = parts.filter_map(|part| IpNetwork::parse(part).ok()).collect();
     Proxies::Only(Arc::new(move |addr| networks.iter().any(|network| network.contains(addr))))
 }

@@ -56,7 +56,7 @@ impl NameServer {
             outbound: Arc::new(ToBrokers(to_brokers.clone())),
             now: clock::now(),
         })?);
-        let serves = |code: RequestCode| code.server() == request_code::Server::NameServer;
+        let serves = |code: RequestCode| code.server() == request_code::ServerKind::NameServer;
         let service = guarded(namesrv.clone(), serves, accounts, to_brokers)?;
         // Both ports have the same guard, because it learns the brokers' account from registrations.
         let servers =

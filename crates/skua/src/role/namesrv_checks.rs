@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use skua_protocol::Millis;
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::share::{Holder, may_take};
+use skua_protocol::share::{QuotaOwner, may_take};
 use skua_protocol::sync::lock;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -37,7 +37,7 @@ pub(crate) struct Checks {
 
 #[derive(Default)]
 struct State {
-    waiting: HashMap<Holder, u64>,
+    waiting: HashMap<QuotaOwner, u64>,
     waiting_bytes: u64,
     right: HashMap<Sender, Millis>,
 }
@@ -60,7 +60,7 @@ pub(crate) struct Turn<'a> {
 /// The bytes of a change that waits.
 struct Waits<'a> {
     checks: &'a Checks,
-    holder: Holder,
+    holder: QuotaOwner,
     bytes: u64,
 }
 
@@ -83,7 +83,7 @@ impl Checks {
     }
 
     fn wait(&self, from: IpAddr, len: usize) -> Result<Waits<'_>, String> {
-        let (holder, bytes) = (Holder::at(from), len as u64 + REQUEST_OVERHEAD_BYTES);
+        let (holder, bytes) = (QuotaOwner::at(from), len as u64 + REQUEST_OVERHEAD_BYTES);
         let mut state = self.state();
         let (all, own) = (state.waiting_bytes, state.waiting.get(&holder).copied().unwrap_or(0));
         if !may_take(self.bytes_max, all, own) {

@@ -5,11 +5,11 @@
 //! Without it, the name server accepts everything until it lists a broker with access control. From
 //! then on it asks that broker about the signature of each change.
 //!
-//! A broker signs its answer with the key pair of the brokers' account ([`skua_acl::Voucher`]). The name
+//! A broker signs its answer with the key pair of the brokers' account ([`skua_acl::AttestationSigner`]). The name
 //! server accepts only this key: the key of its own account, or else the first that it has seen.
 //!
 //! Everybody can send changes. So whoever brings wrong signatures waits for the next check, as at a broker
-//! ([`Trials`]), and [`Checks`] shares the questions to brokers.
+//! ([`AuthThrottle`]), and [`Checks`] shares the questions to brokers.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -21,15 +21,16 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::{Bytes, BytesMut};
 use skua_acl::binding::BINDING_FIELD;
 use skua_acl::{
-    ACCESS_KEY, Authorizer, AuthorizerRules, Check, Denials, Signer, Statement, Trials, Turn,
+    ACCESS_KEY, AuthCheckKind, AuthThrottle, Authorizer, AuthorizerOptions, DenialCounts, Signer,
+    SignerAttestation, ThrottleDecision,
 };
 use skua_broker::{brokers_administer, configured_users, inner_credentials};
 use skua_config::Settings;
 use skua_namesrv::PendingRegistrations;
 use skua_protocol::request::{RegisterBroker, Vouch, VouchResponse};
-use skua_protocol::request_code::Effect;
-use skua_protocol::right::Right;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::request_code::RequestEffect;
+use skua_protocol::right::RequiredPermission;
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
 use skua_remoting::{CallError, Client};
@@ -72,13 +73,13 @@ impl Accounts {
         }
         let Some(brokers) = inner_credentials(auth)? else { return Ok(Self::NotConfigured) };
         let acl_table = configured_users(auth)?;
-        let rules = AuthorizerRules {
+        let rules = AuthorizerOptions {
             authentication: true,
             brokers: Some(brokers),
             // Without a first user, brokers check the signatures of administrators.
             brokers_administer: auth.init_authentication_user.is_some()
                 && brokers_administer(auth, &acl_table)?,
-            ..AuthorizerRules::default()
+            ..AuthorizerOptions::default()
         };
         Ok(Self::Known(Box::new(Authorizer::new(
             rules,
@@ -107,8 +108,8 @@ pub(crate) fn guarded(
         client,
         brokers: Mutex::default(),
         checks: Checks::new(Memory::get().budget),
-        trials: Trials::default(),
-        denials: Denials::default(),
+        trials: AuthThrottle::default(),
+        denials: DenialCounts::default(),
         waiting: Mutex::default(),
     }))
 }
@@ -120,8 +121,8 @@ struct Guard {
     client: Client,
     brokers: Mutex<Brokers>,
     checks: Checks,
-    trials: Trials,
-    denials: Denials,
+    trials: AuthThrottle,
+    denials: DenialCounts,
     /// Requests that wait for a broker's answer, by connection. If the connection has ended
     /// meanwhile, its broker is not registered.
     waiting: Mutex<PendingRegistrations>,
@@ -232,30 +233,36 @@ impl Change {
 }
 
 impl Service for Guard {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+    fn serve(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
         let code = RequestCode::from_i32(request.code);
         let is_guarded = |code: &RequestCode| {
             (self.serves)(*code)
-                && (code.effect() == Effect::Changes || matches!(code.right(), Right::Cluster(_)))
+                && (code.effect() == RequestEffect::Changes
+                    || matches!(code.right(), RequiredPermission::Cluster(_)))
         };
         let Some(code) = code.filter(is_guarded) else {
             return self.service.clone().serve(peer, request, now);
         };
         let (request, len) = super::guarded::without_frame(request);
         match self.trials.turn(peer.id(), peer.remote_addr().ip(), len, now) {
-            Turn::Now => self.change(peer, code, request, now),
-            Turn::After(wait) => {
+            ThrottleDecision::Now => self.change(peer, code, request, now),
+            ThrottleDecision::After(wait) => {
                 let peer = peer.clone();
-                Outcome::Later(Box::pin(async move {
+                ServiceOutcome::Later(Box::pin(async move {
                     tokio::time::sleep(wait.time()).await;
                     drop(wait);
                     answer_of(self.change(&peer, code, request, clock::now())).await
                 }))
             }
-            Turn::Never => {
+            ThrottleDecision::Never => {
                 peer.close();
                 let remark = "too many wrong signatures from this address";
-                Outcome::Reply(Command::error(ResponseCode::SystemBusy, remark))
+                ServiceOutcome::Reply(Command::error(ResponseCode::SystemBusy, remark))
             }
         }
     }
@@ -279,7 +286,7 @@ impl Guard {
         code: RequestCode,
         request: Command,
         now: Millis,
-    ) -> Outcome {
+    ) -> ServiceOutcome {
         let from = peer.remote_addr().ip();
         let own = self.accounts.as_ref().map(|authorizer| authorizer.identify(&request, from, now));
         let is_known =
@@ -301,12 +308,12 @@ impl Guard {
         };
         // Brokers can know more administrators than this server, but only one account of brokers.
         if !is_guarded || self.accounts.is_some() && code.is_from_brokers() {
-            return Outcome::Reply(self.refuse(code, &**peer, &refused, now));
+            return ServiceOutcome::Reply(self.refuse(code, &**peer, &refused, now));
         }
         let change = Change::of(code, &request, from);
         lock(&self.waiting).begin(peer.id());
         let peer = peer.clone();
-        Outcome::Later(Box::pin(async move {
+        ServiceOutcome::Later(Box::pin(async move {
             let decided = self.decide(&change, refused, now).await;
             let is_there = lock(&self.waiting).end(peer.id());
             match decided {
@@ -334,7 +341,7 @@ impl Guard {
             why += " (brokers need the innerClientAuthenticationCredentials of the cluster, or \
                     authenticationEnabled=false in this server's file)";
         }
-        if let Some(unlogged) = self.denials.count(Check::Authentication, now) {
+        if let Some(unlogged) = self.denials.count(AuthCheckKind::Authentication, now) {
             tracing::warn!(what = code.name(), %from, %why, unlogged_before = unlogged, "change refused");
         }
         let remark =
@@ -354,9 +361,9 @@ impl Guard {
         change: Change,
         request: Command,
         now: Millis,
-    ) -> Outcome {
+    ) -> ServiceOutcome {
         lock(&self.waiting).begin(peer.id());
-        Outcome::Later(Box::pin(async move {
+        ServiceOutcome::Later(Box::pin(async move {
             let is_confirmed = self.ask_new_broker(&change, now).await;
             let is_there = lock(&self.waiting).end(peer.id());
             let outcome = match is_confirmed {
@@ -537,8 +544,12 @@ impl Guard {
                 return Verdict::NoAnswer;
             }
         };
-        let said =
-            Statement { challenge: &challenge, to: &to, frame: &change.frame, signer: &signer };
+        let said = SignerAttestation {
+            challenge: &challenge,
+            to: &to,
+            frame: &change.frame,
+            signer: &signer,
+        };
         let decode = |text: &str| BASE64_STANDARD.decode(text).unwrap_or_default();
         let key = decode(&key);
         if !said.holds(&key, &decode(&proof)) || !self.is_of_brokers(key) {

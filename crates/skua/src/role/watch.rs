@@ -12,7 +12,7 @@ use skua_broker::{Broker, BrokerMetrics, HandedOut, Lag, Sent, TopicMetric};
 use skua_namesrv::Namesrv;
 use skua_node::{Control, Readiness, RegisteredAt};
 use skua_protocol::sync::lock;
-use skua_protocol::times::Times;
+use skua_protocol::times::LatencyHistogram;
 use skua_protocol::{Millis, QueueId, QueueOffset, RequestCode, ResponseCode, names};
 use skua_raft::{Role, Status};
 use skua_remoting::Metrics;
@@ -370,8 +370,9 @@ impl WatchedBroker {
     fn of_requests(&self) -> [Family; 4] {
         use RequestCode as Code;
         let [cluster, node_type, node_id] = self.node();
-        let mut all = BTreeMap::<_, Times>::new();
-        let (mut topics, mut groups) = ([Times::default(); 2], [Times::default(); 2]);
+        let mut all = BTreeMap::<_, LatencyHistogram>::new();
+        let (mut topics, mut groups) =
+            ([LatencyHistogram::default(); 2], [LatencyHistogram::default(); 2]);
         for (of, times) in self.ports.iter().flat_map(|(_, port)| lock(&port.times).clone()) {
             let Some(code) = Code::from_i32(of.request_code) else { continue };
             let failed = usize::from(of.response_code != ResponseCode::Success as i32);

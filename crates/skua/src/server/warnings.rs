@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Context;
-use skua_config::{Checks, Effect, Key, Role, Settings};
+use skua_config::{AuthChecks, ConfigKey, KeyEffect, ServerRole, Settings};
 
 use crate::cli::Common;
 
@@ -38,17 +38,17 @@ pub(crate) fn warn_of_openness(settings: &Settings, file: &str) {
         || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback());
     let auth = &settings.auth;
     let (is_checked, remedy) = match settings.role {
-        Role::Broker => (
+        ServerRole::Broker => (
             auth.authentication_enabled || settings.broker.acl_enable,
             "set authenticationEnabled=true and authorizationEnabled=true",
         ),
         // A name server without accounts in its file asks its brokers who may change something.
-        Role::NameServer | Role::Controller => (
+        ServerRole::NameServer | ServerRole::Controller => (
             auth.inner_client_authentication_credentials.is_some(),
             "set innerClientAuthenticationCredentials as on your brokers",
         ),
         // The brokers check its clients.
-        Role::Proxy => return,
+        ServerRole::Proxy => return,
     };
     if is_local || is_checked {
         return;
@@ -79,7 +79,7 @@ pub(crate) fn check_local_proxy(proxy: &Settings, broker: &Settings) -> anyhow::
         ["proxyMode", "brokerConfigPath", "grpcServerPort", "namesrvAddr"];
     let source = &proxy.source;
     let keys = match proxy.checks() {
-        Checks::Authorization => "authenticationEnabled=true and authorizationEnabled=true",
+        AuthChecks::Authorization => "authenticationEnabled=true and authorizationEnabled=true",
         _ => "authenticationEnabled=true",
     };
     anyhow::ensure!(
@@ -88,7 +88,7 @@ pub(crate) fn check_local_proxy(proxy: &Settings, broker: &Settings) -> anyhow::
          broker checks the clients"
     );
     // The proxy's own keys of TLS have become keys of every server. Its account protects nothing here.
-    let is_shared = |row: &&Key| {
+    let is_shared = |row: &&ConfigKey| {
         row.class != "ProxyConfig" && row.name != "innerClientAuthenticationCredentials"
     };
     for row in proxy.keys().filter(|row| row.protects).filter(is_shared) {
@@ -98,7 +98,7 @@ pub(crate) fn check_local_proxy(proxy: &Settings, broker: &Settings) -> anyhow::
             )?;
         }
     }
-    let works = |row: &&Key| matches!(row.effect, Effect::Live | Effect::Restart);
+    let works = |row: &&ConfigKey| matches!(row.effect, KeyEffect::Live | KeyEffect::Restart);
     let is_read = |key| USED_PROXY_KEYS.contains(&key) || skua_proxy::PORT_KEYS.contains(&key);
     for row in proxy.keys().filter(works).filter(|row| !row.protects && !is_read(row.name)) {
         let (key, given) = (row.name, proxy.given(row.name));

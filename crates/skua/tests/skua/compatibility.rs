@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use skua_protocol::RequestCode;
-use skua_protocol::request_code::Server;
+use skua_protocol::request_code::ServerKind;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/compatibility.md");
 const HEAD: &str = "| code | name | served by | notes |\n|---|---|---|---|\n";
@@ -27,10 +27,10 @@ fn the_table_of_request_codes_says_what_is_served() {
     for code in RequestCode::ALL {
         let number = (*code as i32).to_string();
         let by = match code.server() {
-            Server::Broker => "broker",
-            Server::NameServer => "name server",
-            Server::Controller => "controller",
-            Server::Client | Server::Container | Server::Nobody => "–",
+            ServerKind::Broker => "broker",
+            ServerKind::NameServer => "name server",
+            ServerKind::Controller => "controller",
+            ServerKind::Client | ServerKind::Container | ServerKind::Nobody => "–",
         };
         let note = notes.get(number.as_str()).unwrap_or(&"");
         table.push_str(&format!("| {number} | {} | {by} | {note} |\n", code.name()));

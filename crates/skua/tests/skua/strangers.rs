@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use crate::common::{Server, ports, skua};
 use bytes::BytesMut;
 use skua_acl::Credentials;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode, ResponseCode, frame};
 
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -44,7 +44,7 @@ fn call(port: u16, request: &Command) -> Option<Command> {
 
 fn request(code: RequestCode, fields: &[(&'static str, &str)], body: &str) -> Command {
     let fields = fields.iter().map(|(name, value)| (*name, value.to_string()));
-    Command::raw_request(code, Fields::from_iter(fields)).with_body(body.to_owned())
+    Command::raw_request(code, ExtFields::from_iter(fields)).with_body(body.to_owned())
 }
 
 /// Signs a request as the clients of RocketMQ do.

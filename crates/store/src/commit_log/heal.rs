@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use skua_protocol::PhysicalOffset;
-use skua_protocol::record::{self, MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, Peek, Record};
+use skua_protocol::record::{self, MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, PeekedRecord, Record};
 use skua_protocol::sync::lock;
 
 use super::CommitLog;
@@ -62,7 +62,7 @@ fn intact_len(bytes: &[u8], start: u64, file_size: u64, checks: Checks) -> usize
             return if is_end { at + HEADER_LEN } else { at };
         }
         match record::next(&bytes[at..]) {
-            Ok(Peek::Message { size })
+            Ok(PeekedRecord::Message { size })
                 if offset + size as u64 <= file_end
                     && check(&bytes[at..at + size], offset, Trust::Check(checks)).is_ok() =>
             {
@@ -208,7 +208,8 @@ impl CommitLog {
             return Ok(None);
         };
         let (mut last, mut end) = (at, at);
-        while let Ok(Peek::Message { size }) = record::next(&records[(end - at) as usize..]) {
+        while let Ok(PeekedRecord::Message { size }) = record::next(&records[(end - at) as usize..])
+        {
             (last, end) = (end, end + size as u64);
         }
         let fetched = at..at + records.len() as u64;

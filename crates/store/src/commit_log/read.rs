@@ -151,7 +151,7 @@ impl CommitLog {
                     if announced <= RECORD_LEN_MAX
                         && buffer[4..8] != record::MAGIC_END_OF_FILE.to_be_bytes() =>
                 {
-                    Ok(record::Peek::Message { size: announced })
+                    Ok(record::PeekedRecord::Message { size: announced })
                 }
                 cause => Err(ReadError::NoRecord { offset: at, cause }),
             })?;

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use skua_protocol::QueueId;
 use skua_protocol::names::SCHEDULE_TOPIC;
-use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, Peek, Record, RecordError, next};
+use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, PeekedRecord, Record, RecordError, next};
 use skua_protocol::sync::lock;
 
 use super::entry::tags_code;
@@ -209,16 +209,18 @@ impl Queues {
                 loop {
                     let rest = &bytes[done..];
                     let record = match next(rest) {
-                        Ok(Peek::Message { size }) => whole(&rest[..size], at + done as u64),
+                        Ok(PeekedRecord::Message { size }) => {
+                            whole(&rest[..size], at + done as u64)
+                        }
                         Err(RecordError::Truncated { size, .. })
                             if size > rest.len() && at + (done + size) as u64 <= file_end =>
                         {
                             return Ok(Walked::More(at + done as u64, size));
                         }
-                        Ok(Peek::Empty) if rest.len() < 8 => {
+                        Ok(PeekedRecord::Empty) if rest.len() < 8 => {
                             return Ok(Walked::More(at + done as u64, 8));
                         }
-                        Ok(Peek::Empty | Peek::EndOfFile { .. }) => {
+                        Ok(PeekedRecord::Empty | PeekedRecord::EndOfFile { .. }) => {
                             return Ok(Walked::More(file_end, 8));
                         }
                         Err(_) if rest[4..8] == MAGIC_END_OF_FILE.to_be_bytes() => {

@@ -1,7 +1,7 @@
 //! Reads the keys of new messages and adds them to the index.
 
 use skua_protocol::Millis;
-use skua_protocol::record::{self, Peek, Record, RecordError};
+use skua_protocol::record::{self, PeekedRecord, Record, RecordError};
 use skua_protocol::sync::lock;
 
 use super::hashes::{KeyProperties, hashes_to_index};
@@ -100,7 +100,7 @@ impl Index {
                 return Ok(Next::More { least: 8 });
             }
             match record::next(rest) {
-                Ok(Peek::Message { size }) => {
+                Ok(PeekedRecord::Message { size }) => {
                     if let Ok(record) = Record::parse(&rest[..size]) {
                         self.take(state, &record, now)?;
                     }
@@ -114,7 +114,9 @@ impl Index {
                     return Ok(Next::More { least: size });
                 }
                 // A filler, or damage in an old file. Reads report damage; the index skips it.
-                Ok(Peek::EndOfFile { .. } | Peek::Empty) | Err(_) => return Ok(Next::File),
+                Ok(PeekedRecord::EndOfFile { .. } | PeekedRecord::Empty) | Err(_) => {
+                    return Ok(Next::File);
+                }
             }
         }
         // Either the file has no room for another record, or all dispatched records are indexed.

@@ -2,7 +2,7 @@
 //! appends records of another broker at the same offsets.
 
 use bytes::Bytes;
-use skua_protocol::record::{MAGIC_END_OF_FILE, Peek, Record, RecordError, next};
+use skua_protocol::record::{MAGIC_END_OF_FILE, PeekedRecord, Record, RecordError, next};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
@@ -223,7 +223,7 @@ impl Store {
             let rest = &bytes[at..];
             let wrong = |cause| ReplicateError::NoRecord { offset, cause };
             match next(rest).map_err(wrong)? {
-                Peek::Message { size } => {
+                PeekedRecord::Message { size } => {
                     let record = Record::parse(&rest[..size]).map_err(wrong)?;
                     let in_place = u64::try_from(record.physical_offset()) == Ok(offset);
                     if !in_place || !is_storable_topic(record.topic()) {
@@ -232,11 +232,11 @@ impl Store {
                     newest = newest.max(Some(record.store_timestamp()));
                     at += size;
                 }
-                Peek::EndOfFile { size } if offset + size as u64 == file_end => at += size,
-                Peek::EndOfFile { .. } => {
+                PeekedRecord::EndOfFile { size } if offset + size as u64 == file_end => at += size,
+                PeekedRecord::EndOfFile { .. } => {
                     return Err(wrong(RecordError::BadMagic(MAGIC_END_OF_FILE)));
                 }
-                Peek::Empty => return Err(wrong(RecordError::BadSize(0))),
+                PeekedRecord::Empty => return Err(wrong(RecordError::BadSize(0))),
             }
         }
         Ok(newest)

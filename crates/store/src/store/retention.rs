@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwap;
-use skua_protocol::body::{KeptFor, RetentionState};
+use skua_protocol::body::{RetentionReason, RetentionState};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 
@@ -37,7 +37,12 @@ const RELOCATION_BACKOFF_MS: i64 = 3_600_000;
 pub trait ExpiryWatcher: Send + Sync {
     /// Returns the kind of message that still waits before `end`, if there is one. `is_urgent`
     /// means that the disk needs the space now and still accepts copies.
-    fn kept_for(&self, end: PhysicalOffset, is_urgent: bool, now: Millis) -> Option<KeptFor>;
+    fn kept_for(
+        &self,
+        end: PhysicalOffset,
+        is_urgent: bool,
+        now: Millis,
+    ) -> Option<RetentionReason>;
     /// The log before `end` is about to be deleted, with so many waiting `timers`. The result is
     /// called if that has succeeded.
     fn before_deletion(&self, end: PhysicalOffset, timers: u64, now: Millis) -> Box<dyn FnOnce()>;
@@ -75,7 +80,7 @@ pub(crate) struct Retention {
     needed_from: OnceLock<NeededFrom>,
     watcher: OnceLock<Box<dyn ExpiryWatcher>>,
     /// Why the oldest file was kept in the last round, although it was due.
-    kept_for: Mutex<Option<KeptFor>>,
+    kept_for: Mutex<Option<RetentionReason>>,
     /// `kept_for` is set. Appends read this.
     is_kept: AtomicBool,
     /// See [`Store::keep_from`].
@@ -142,7 +147,7 @@ impl Retention {
         self.copied_until.load(Ordering::Relaxed) != u64::MAX
     }
 
-    fn set_kept_for(&self, kept_for: Option<KeptFor>) {
+    fn set_kept_for(&self, kept_for: Option<RetentionReason>) {
         *lock(&self.kept_for) = kept_for;
         self.is_kept.store(kept_for.is_some(), Ordering::Relaxed);
     }
@@ -433,7 +438,7 @@ impl Store {
         let is_copied = file.end <= self.retention.copied_until.load(Ordering::SeqCst);
         let kept_for = match (is_due, is_copied) {
             (false, _) => None,
-            (true, false) => Some(KeptFor::TieredStore),
+            (true, false) => Some(RetentionReason::TieredStore),
             (true, true) => self.kept_for(progress, file.end, verdict, now)?,
         };
         let mut timers = 0;
@@ -444,7 +449,7 @@ impl Store {
         }
         let kept_for = kept_for.filter(|_| !is_forced);
         self.retention.set_kept_for(kept_for);
-        if kept_for == Some(KeptFor::Timers) {
+        if kept_for == Some(RetentionReason::Timers) {
             // The copies take only a moment, and the next files may have timer messages, too.
             progress.next_round = progress.next_round.min(now.plus(DISK_CHECK_INTERVAL_MS));
         }
@@ -485,7 +490,7 @@ impl Store {
         end: u64,
         verdict: Verdict,
         now: Millis,
-    ) -> DiskResult<Option<KeptFor>> {
+    ) -> DiskResult<Option<RetentionReason>> {
         let Some(timer) = &self.timer else { return Ok(self.kept_by_broker(end, verdict, now)) };
         if !timer.waits_before(end, self)? {
             return Ok(self.kept_by_broker(end, verdict, now));
@@ -496,18 +501,18 @@ impl Store {
             // If timer messages fill most of the log, another pass would only wear out the disk.
             let is_useless = bytes - pass.bytes_before > pass.len / 2;
             if is_useless && (0..RELOCATION_BACKOFF_MS).contains(&now.since(pass.began)) {
-                return Ok(Some(KeptFor::Timers));
+                return Ok(Some(RetentionReason::Timers));
             }
             let len = appended.saturating_sub(self.log.min());
             *pass = Relocation { end: appended, len, bytes_before: bytes, began: now };
         }
         // A full disk must accept the copies.
-        self.retention.set_kept_for(Some(KeptFor::Timers));
+        self.retention.set_kept_for(Some(RetentionReason::Timers));
         timer.relocate_before(end);
-        Ok(Some(KeptFor::Timers))
+        Ok(Some(RetentionReason::Timers))
     }
 
-    fn kept_by_broker(&self, end: u64, verdict: Verdict, now: Millis) -> Option<KeptFor> {
+    fn kept_by_broker(&self, end: u64, verdict: Verdict, now: Millis) -> Option<RetentionReason> {
         let accepts = verdict.full.is_none() || self.retention.is_kept();
         let is_urgent = accepts && (verdict.any_age || self.lacks_space());
         self.retention.watcher.get()?.kept_for(PhysicalOffset(end), is_urgent, now)
@@ -552,7 +557,7 @@ impl Store {
         progress: &mut Progress,
         rules: &RetentionRules,
         verdict: Verdict,
-        kept_for: Option<KeptFor>,
+        kept_for: Option<RetentionReason>,
         now: Millis,
     ) {
         let disk_use = self.disk_use();
@@ -574,7 +579,7 @@ impl Store {
             used_percent = used,
             deleted_early_from = rules.early_percent(),
             refused_from = rules.refuse_percent,
-            oldest_file_kept_for = kept_for.map(KeptFor::text),
+            oldest_file_kept_for = kept_for.map(RetentionReason::text),
             forecast,
             "the disk is filling up, and no commit log file may be deleted yet"
         );

@@ -1,7 +1,7 @@
 //! Reading the log record by record.
 
 use skua_protocol::PhysicalOffset;
-use skua_protocol::record::{self, Peek, Record, RecordError};
+use skua_protocol::record::{self, PeekedRecord, Record, RecordError};
 
 use super::Store;
 use crate::disk::DiskResult;
@@ -31,19 +31,21 @@ impl Store {
                 loop {
                     let rest = &bytes[walked..];
                     match record::next(rest) {
-                        Ok(Peek::Message { size }) => {
+                        Ok(PeekedRecord::Message { size }) => {
                             if let Ok(record) = Record::parse(&rest[..size]) {
                                 each(&record);
                             }
                             walked += size;
                         }
-                        Ok(Peek::Empty) if rest.len() < 8 => return (walked, Some(8)),
+                        Ok(PeekedRecord::Empty) if rest.len() < 8 => return (walked, Some(8)),
                         Err(RecordError::Truncated { size, .. })
                             if rest[4..8] != record::MAGIC_END_OF_FILE.to_be_bytes() =>
                         {
                             return (walked, Some(size));
                         }
-                        Ok(Peek::EndOfFile { .. } | Peek::Empty) | Err(_) => return (walked, None),
+                        Ok(PeekedRecord::EndOfFile { .. } | PeekedRecord::Empty) | Err(_) => {
+                            return (walked, None);
+                        }
                     }
                 }
             })?;

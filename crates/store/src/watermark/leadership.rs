@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use skua_protocol::sync::{Wait, Wakers, lock};
+use skua_protocol::sync::{WakerKey, Wakers, lock};
 
 use super::{Epoch, Watermark};
 use crate::error::Unconfirmed;
@@ -35,7 +35,7 @@ impl LeadershipChecks {
 pub struct LeadershipCheck {
     watermark: Arc<Watermark>,
     epoch: Epoch,
-    wait: Wait<u64>,
+    wait: WakerKey<u64>,
 }
 
 impl Future for LeadershipCheck {
@@ -75,7 +75,7 @@ impl Watermark {
         LeadershipCheck {
             watermark: Arc::clone(self),
             epoch,
-            wait: Wait::until(state.checks.asked),
+            wait: WakerKey::until(state.checks.asked),
         }
     }
 

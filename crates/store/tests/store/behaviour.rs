@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::common::{NOW, dispatch_all, entries, message, messages, open, small_options};
 use skua_protocol::properties::Properties;
-use skua_protocol::record::{NewRecord, Peek, Record, next};
+use skua_protocol::record::{NewRecord, PeekedRecord, Record, next};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::Worker;
 use skua_store::disk::{Crash, Faults, SimDisk};
@@ -568,7 +568,7 @@ fn of_many_records_those_come_that_are_wanted() {
             let limits = ReadLimits { max_messages: 32 };
             let read = store.read_filtered(topic, QUEUE, from, limits, &mut |_| true, more);
             let mut rest = &read.body[..];
-            while let Ok(Peek::Message { size }) = next(rest) {
+            while let Ok(PeekedRecord::Message { size }) = next(rest) {
                 let record = Record::parse(&rest[..size]).expect("whole");
                 seen.push(String::from_utf8_lossy(record.body()).into_owned());
                 rest = &rest[size..];

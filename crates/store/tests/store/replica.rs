@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::common::{NOW, dispatch_all, entries, message, messages, open, small_options};
-use skua_protocol::record::{Peek, next};
+use skua_protocol::record::{PeekedRecord, next};
 use skua_protocol::{PhysicalOffset, QueueId};
 use skua_store::disk::{Crash, SimDisk};
 use skua_store::{AppendError, ReplicateError, Store};
@@ -17,8 +17,8 @@ fn pieces(from: &Store, mut at: u64) -> Vec<(PhysicalOffset, bytes::Bytes)> {
         let room = ((at / file + 1) * file).min(end) - at;
         let rest = from.log_bytes(PhysicalOffset(at), room as usize).expect("in the log");
         let size = match next(&rest).expect("a record") {
-            Peek::Message { size } | Peek::EndOfFile { size } => size,
-            Peek::Empty => panic!("nothing at {at}"),
+            PeekedRecord::Message { size } | PeekedRecord::EndOfFile { size } => size,
+            PeekedRecord::Empty => panic!("nothing at {at}"),
         };
         pieces.push((PhysicalOffset(at), rest.slice(..size)));
         at += size as u64;

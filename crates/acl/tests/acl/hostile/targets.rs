@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::BytesMut;
-use skua_acl::plain::{Addresses, Rules};
+use skua_acl::plain::{AddressPattern, PlainAcl};
 use skua_acl::{
-    ACCESS_KEY, AclTable, Arrival, Authorizer, AuthorizerRules, Credentials, Network, Refusal,
-    Resource, ResourceType, SIGNATURE_FIELD, User, UserType,
+    ACCESS_KEY, AclTable, AuthError, Authorizer, AuthorizerOptions, Credentials, IpNetwork,
+    RequestOrigin, Resource, ResourceType, SIGNATURE_FIELD, User, UserType,
 };
 use skua_protocol::body::AclInfo;
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, Millis, RequestCode, frame, json};
 
 /// A name and its target.
@@ -31,9 +31,10 @@ pub const HERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
 pub const NOW: Millis = Millis(1_700_000_000_000);
 
 /// The decision of `authorizer` about a new request from `from`.
-pub fn check(authorizer: &Authorizer, request: &Command, from: IpAddr) -> Result<(), Refusal> {
+pub fn check(authorizer: &Authorizer, request: &Command, from: IpAddr) -> Result<(), AuthError> {
     let to = (Ipv4Addr::LOCALHOST, 10911).into();
-    let arrival = Arrival { from: (from, 40_000).into(), to, now: NOW, is_from_replica: false };
+    let arrival =
+        RequestOrigin { from: (from, 40_000).into(), to, now: NOW, is_from_replica: false };
     authorizer.admit(&mut request.clone(), arrival).map(drop)
 }
 /// The accounts of all authorizers in these tests, with their secrets.
@@ -56,13 +57,13 @@ const RULES: &str = r#"{"policies":[{"policyType":"Custom","entries":[
 /// Reads `plain_acl.yml`.
 pub fn file(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    let mut rules = Rules::default();
+    let mut rules = PlainAcl::default();
     let Ok(repeated) = rules.add(&text) else { return };
     assert!(repeated.iter().all(|key| rules.accounts.contains_key(key)));
     // An access key without a signature must be refused, unless the file allows its address.
     for (key, account) in &rules.accounts {
         assert!(key.chars().count() > 6, "{key}");
-        let fields = Fields::from_iter([(ACCESS_KEY, key.as_str()), (SIGNATURE_FIELD, "")]);
+        let fields = ExtFields::from_iter([(ACCESS_KEY, key.as_str()), (SIGNATURE_FIELD, "")]);
         let unsigned = Command::raw_request(RequestCode::UpdateBrokerConfig, fields);
         let by_address =
             account.white.contain(HERE) || rules.white.iter().any(|of| of.contain(HERE));
@@ -110,12 +111,12 @@ pub fn pattern(data: &[u8]) {
             assert!(any || text.contains('*') || text.contains("\u{1}elsewhere"), "{text}");
         }
     }
-    if let Ok(network) = Network::parse(&text) {
-        assert_eq!(Network::parse(&network.to_string()).expect("as it was given"), network);
+    if let Ok(network) = IpNetwork::parse(&text) {
+        assert_eq!(IpNetwork::parse(&network.to_string()).expect("as it was given"), network);
         let both = network.contains(HERE) && network.contains(Ipv4Addr::LOCALHOST.into());
         assert!(!both || text.contains('/'), "{text}");
     }
-    if let Ok(addresses) = Addresses::parse(&text)
+    if let Ok(addresses) = AddressPattern::parse(&text)
         && addresses.contain(HERE)
         && addresses.contain(Ipv4Addr::LOCALHOST.into())
     {
@@ -126,10 +127,10 @@ pub fn pattern(data: &[u8]) {
 /// One authorizer for ACL 1.0 and one for ACL 2.0.
 pub fn authorizers() -> [Authorizer; 2] {
     let plain = Authorizer::new(
-        AuthorizerRules { plain: true, ..AuthorizerRules::default() },
+        AuthorizerOptions { plain: true, ..AuthorizerOptions::default() },
         Arc::new(ArcSwap::default()),
     );
-    let mut rules = Rules::default();
+    let mut rules = PlainAcl::default();
     rules.add(PLAIN).expect("a good file");
     plain.set_plain(rules);
     let acl_table =
@@ -145,8 +146,11 @@ pub fn authorizers() -> [Authorizer; 2] {
             acl_table.put_acl(Some(&format!("User:{name}")), &info).expect("good rules")
         },
     );
-    let rules =
-        AuthorizerRules { authentication: true, authorization: true, ..AuthorizerRules::default() };
+    let rules = AuthorizerOptions {
+        authentication: true,
+        authorization: true,
+        ..AuthorizerOptions::default()
+    };
     [plain, Authorizer::new(rules, Arc::new(ArcSwap::from_pointee(acl_table)))]
 }
 

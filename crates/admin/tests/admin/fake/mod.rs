@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use skua_admin::mqadmin::{self, Surroundings};
-use skua_protocol::header::Fields;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::header::ExtFields;
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_protocol::{RequestCode, ResponseCode};
 use skua_remoting::{BindOptions, Listener, Server, ServerOptions};
@@ -108,10 +108,15 @@ struct World {
 }
 
 impl Service for World {
-    fn serve(self: Arc<Self>, _peer: &Arc<dyn Peer>, request: Command, _now: Millis) -> Outcome {
+    fn serve(
+        self: Arc<Self>,
+        _peer: &Arc<dyn Peer>,
+        request: Command,
+        _now: Millis,
+    ) -> ServiceOutcome {
         let answer = self.answer(&request);
         self.requests.lock().expect("not poisoned").push(request);
-        Outcome::Reply(answer)
+        ServiceOutcome::Reply(answer)
     }
 
     fn closed(&self, _peer: ConnectionId, _now: Millis) {}
@@ -124,7 +129,7 @@ fn body(text: impl Into<String>) -> Command {
 fn fields(pairs: &[(&'static str, &str)]) -> Command {
     let mut answer = Command::success();
     answer.fields =
-        pairs.iter().map(|(name, value)| (*name, (*value).to_owned())).collect::<Fields>();
+        pairs.iter().map(|(name, value)| (*name, (*value).to_owned())).collect::<ExtFields>();
     answer
 }
 

@@ -1,5 +1,5 @@
 use skua_protocol::body::{TimerMetrics, TopicConfig};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::record::NewRecord;
 use skua_protocol::request::{
     RecallMessage, RecallMessageResponse, SendMessageResponse, SwitchTimerEngine,
@@ -149,10 +149,10 @@ fn what_waits_is_kept_over_a_restart_and_told() {
         test.pass(1000);
         test.restart()
     };
-    let metrics = test.raw(61, Fields::new(), Vec::new());
+    let metrics = test.raw(61, ExtFields::new(), Vec::new());
     let metrics: TimerMetrics = json::from_slice(&metrics.body).expect("JSON");
     assert_eq!(metrics.timing_count["T"].count, 2);
-    let checkpoint = test.raw(60, Fields::new(), Vec::new());
+    let checkpoint = test.raw(60, ExtFields::new(), Vec::new());
     assert_eq!(checkpoint.body.len(), 56);
     test.pass(4000);
     assert_eq!(delivered(&test), ["a"]);
@@ -161,7 +161,7 @@ fn what_waits_is_kept_over_a_restart_and_told() {
     let rolled = test.stored("T", 0).remove(1);
     assert_eq!(rolled.property("TIMER_ROLL_TIMES"), Some("1"));
     let metrics: TimerMetrics =
-        json::from_slice(&test.raw(61, Fields::new(), Vec::new()).body).expect("JSON");
+        json::from_slice(&test.raw(61, ExtFields::new(), Vec::new()).body).expect("JSON");
     assert_eq!(metrics.timing_count["T"].count, 0);
 }
 

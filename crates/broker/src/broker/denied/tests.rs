@@ -4,7 +4,7 @@ use skua_acl::{User, UserType};
 use skua_protocol::body::{
     AclInfo, HeartbeatData, PolicyEntryInfo, PolicyInfo, ProducerData, TopicConfig,
 };
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::properties::Properties;
 use skua_protocol::record::NewRecord;
@@ -148,7 +148,7 @@ fn join(test: &TestBroker, peer: &Arc<TestPeer>, user: &str, client: &str) {
         producer_data_set: vec![ProducerData { group_name: "PG".to_owned() }],
         ..HeartbeatData::default()
     };
-    let fields = Fields::from_iter([(ACCESS_KEY, user)]);
+    let fields = ExtFields::from_iter([(ACCESS_KEY, user)]);
     let request = Command::raw_request(RequestCode::HeartBeat, fields);
     let answer = test.start(peer, request.with_body(json::to_vec(&heartbeat)));
     assert_eq!(answer.unwrap_or_else(|_| panic!("it waits")).code, 0);

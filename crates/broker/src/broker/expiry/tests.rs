@@ -1,7 +1,8 @@
 use skua_protocol::body::{
-    ConsumeType, ExpiredUnread, GroupSums, KvTable, Page, Stranded, TopicConfig, TopicSums,
+    ConsumeType, ExpiredUnread, GroupSummary, KvTable, StrandedMessages, SummaryPage, TopicConfig,
+    TopicSummary,
 };
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::request::{GetBrokerRuntimeInfo, GetGroupSums, GetTopicSums, PopMessage};
 use skua_protocol::{RequestCode, ResponseCode, json};
 use skua_store::disk::Faults;
@@ -59,14 +60,14 @@ fn commit(test: &TestBroker, queue: i32, offset: i64) {
     );
 }
 
-fn group_sums(test: &TestBroker) -> GroupSums {
+fn group_sums(test: &TestBroker) -> GroupSummary {
     let body = test.request(&GetGroupSums { after: Some("f".into()) }).body;
-    json::from_slice::<Page<GroupSums>>(&body).expect("a page").rows.remove(0)
+    json::from_slice::<SummaryPage<GroupSummary>>(&body).expect("a page").rows.remove(0)
 }
 
-fn topic_sums(test: &TestBroker) -> TopicSums {
+fn topic_sums(test: &TestBroker) -> TopicSummary {
     let body = test.request(&GetTopicSums { after: Some("SZ".into()), only: None }).body;
-    json::from_slice::<Page<TopicSums>>(&body).expect("a page").rows.remove(0)
+    json::from_slice::<SummaryPage<TopicSummary>>(&body).expect("a page").rows.remove(0)
 }
 
 fn acknowledge(test: &TestBroker, at: i64) {
@@ -74,7 +75,8 @@ fn acknowledge(test: &TestBroker, at: i64) {
 }
 
 fn configure(test: &TestBroker, change: &str) {
-    let answer = test.raw(RequestCode::UpdateBrokerConfig as i32, Fields::new(), change.to_owned());
+    let answer =
+        test.raw(RequestCode::UpdateBrokerConfig as i32, ExtFields::new(), change.to_owned());
     assert_eq!(answer.code, ResponseCode::Success as i32, "{answer:?}");
 }
 
@@ -126,7 +128,7 @@ fn timers_leave_a_full_disk_and_come_once_also_at_a_slave() {
     let mut slave = slave;
     use_disk(&slave, 95);
     work(&mut slave, 12);
-    assert_eq!(state(&slave).kept_for, Some(KeptFor::Timers));
+    assert_eq!(state(&slave).kept_for, Some(RetentionReason::Timers));
     assert_eq!(slave.store.min_physical_offset().0, 0);
 
     // Both records of each message are in the log, and only the copies count.
@@ -163,9 +165,9 @@ fn a_file_stays_until_its_waiting_message_is_delivered_on_a_full_disk() {
     let half = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}PG\u{2}";
     let immune = half.to_owned() + "CHECK_IMMUNITY_TIME_IN_SECONDS\u{1}86400\u{2}";
     for (kind, properties, delivered_to) in [
-        (KeptFor::DelayedMessages, "DELAY\u{1}4\u{2}", "T"),
-        (KeptFor::OpenTransactions, half, HALF_TOPIC),
-        (KeptFor::OpenTransactions, &immune, HALF_TOPIC),
+        (RetentionReason::DelayedMessages, "DELAY\u{1}4\u{2}", "T"),
+        (RetentionReason::OpenTransactions, half, HALF_TOPIC),
+        (RetentionReason::OpenTransactions, &immune, HALF_TOPIC),
     ] {
         let mut test = broker("");
         test.send("T", 0, properties, "waits");
@@ -193,7 +195,7 @@ fn a_popped_message_keeps_its_file_only_until_the_disk_needs_the_space() {
         fill(&test, "Filler");
         use_disk(&test, 80);
         work(&mut test, 12);
-        assert_eq!(state(&test).kept_for, Some(KeptFor::PoppedMessages));
+        assert_eq!(state(&test).kept_for, Some(RetentionReason::PoppedMessages));
         use_disk(&test, percent);
         work(&mut test, 12);
         assert!(test.store.min_physical_offset().0 > 0);
@@ -258,7 +260,7 @@ fn fewer_queues_and_levels_strand_no_waiting_message() {
     work(&mut test, 7);
     assert_eq!(test.stored("T", 3).len(), 2);
     let sums = topic_sums(&test);
-    let stranded = Stranded { is_unreadable: false, messages: 1, read_queues_needed: 8 };
+    let stranded = StrandedMessages { is_unreadable: false, messages: 1, read_queues_needed: 8 };
     assert_eq!(sums.stranded, Some(stranded));
     assert!(sums.kept_bytes_estimate > Some(200), "{sums:?}");
     test.create_topic(TopicConfig::new("T", 8, 6));
@@ -275,7 +277,10 @@ fn given_up_transactions_are_reported_until_they_are_acknowledged() {
         work(&mut test, 70);
         let found = given_up(&test).expect("given up");
         let (producer_groups, topics) = (vec!["PG".to_owned()], vec!["T".to_owned()]);
-        assert_eq!(found, GivenUp { at: found.at, messages: 1, producer_groups, topics });
+        assert_eq!(
+            found,
+            AbandonedTransactions { at: found.at, messages: 1, producer_groups, topics }
+        );
         acknowledge(&test, found.at);
     }
     assert_eq!(test.broker.metrics(test.now, drop).transactions_given_up, 2);

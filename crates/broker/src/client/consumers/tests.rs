@@ -185,7 +185,7 @@ fn the_subscriptions_of_one_client_leave_memory_for_others() {
     assert_eq!(["second", "third"].map(joins), [true, false]);
     assert!(consumers.get("third").is_none());
     assert!(joins("first"), "a heartbeat that adds nothing needs no room");
-    assert!(consumers.bytes.has_room(CONSUMER_BYTES_MAX, &Holder::User("ann".into()), counted));
+    assert!(consumers.bytes.has_room(CONSUMER_BYTES_MAX, &QuotaOwner::User("ann".into()), counted));
     consumers.closed(eve.id(), true);
     assert!(joins("third"));
 }

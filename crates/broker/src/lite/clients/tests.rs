@@ -17,7 +17,8 @@ const LITES: usize = 5;
 /// A plain group, an exclusive group, and a wildcard group.
 const GROUPS: [&str; 3] = ["plain", "exclusive", "wild"];
 const PARENT: &str = "P";
-static HOLDER: Holder = Holder::Address(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
+static HOLDER: QuotaOwner =
+    QuotaOwner::Address(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
 
 #[derive(Default)]
 struct Store {

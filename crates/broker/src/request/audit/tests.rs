@@ -1,6 +1,6 @@
 use skua_protocol::RequestCode as Code;
-use skua_protocol::request_code::Effect;
-use skua_protocol::right::{Action, Body, Right};
+use skua_protocol::request_code::RequestEffect;
+use skua_protocol::right::{Action, BodyResources, RequiredPermission};
 
 use super::super::row::Runs;
 use super::super::table::row;
@@ -22,12 +22,12 @@ fn topic(test: &TestBroker, name: &str, queues: i32) -> bool {
     ask(test, Code::UpdateAndCreateTopic, &fields, "")
 }
 
-fn changes(test: &TestBroker) -> Vec<Change> {
+fn changes(test: &TestBroker) -> Vec<AuditEntry> {
     json::from_trusted(&test.request(&GetChanges { count: i32::MAX }).body).expect("a list")
 }
 
 fn last(test: &TestBroker) -> String {
-    let Change { action, target, old, new, .. } = changes(test).remove(0);
+    let AuditEntry { action, target, old, new, .. } = changes(test).remove(0);
     format!("{action} {target}: {old} -> {new}")
 }
 
@@ -46,14 +46,24 @@ fn every_administrative_request_has_a_subject() {
     for &code in Code::ALL {
         let Some(row) = row(code) else { continue };
         let administers = match code.right() {
-            Right::Cluster(actions) | Right::Users(actions) | Right::On(actions, _) => {
+            RequiredPermission::Cluster(actions)
+            | RequiredPermission::Users(actions)
+            | RequiredPermission::On(actions, _) => {
                 matches!(actions, [Action::Create | Action::Update | Action::Delete])
             }
-            Right::Body(Body::Topics | Body::OneGroup | Body::Groups | Body::RequestMode) => true,
-            Right::Body(Body::DeletedTopics | Body::DeletedGroups) => true,
+            RequiredPermission::Body(
+                BodyResources::Topics
+                | BodyResources::OneGroup
+                | BodyResources::Groups
+                | BodyResources::RequestMode,
+            ) => true,
+            RequiredPermission::Body(
+                BodyResources::DeletedTopics | BodyResources::DeletedGroups,
+            ) => true,
             _ => false,
         };
-        let needs = administers && code.effect() == Effect::Changes && !exceptions.contains(&code);
+        let needs =
+            administers && code.effect() == RequestEffect::Changes && !exceptions.contains(&code);
         assert_eq!(row.audit.is_some(), needs, "{code}");
         if row.audit.is_some_and(|subject| !matches!(subject, Subject::Role(_) | Subject::Members))
         {
@@ -136,7 +146,7 @@ fn the_log_is_limited_and_goes_on_after_half_a_line() {
     let test = TestBroker::new();
     let (log, files) = (&test.broker.audit_log, test.broker.store.config_files());
     for time in 0..2500 {
-        log.add(Change { time, new: "x".repeat(3000), ..Change::default() }, time == 0);
+        log.add(AuditEntry { time, new: "x".repeat(3000), ..AuditEntry::default() }, time == 0);
     }
     log.save();
     files.append_lines(AUDIT_LOG_FILE, b"{\"time\":", FILE_LEN_MAX).expect("written");

@@ -1,5 +1,5 @@
 use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteUser, AuthGetAcl, AuthGetUser, AuthListUser,
 };
@@ -86,7 +86,7 @@ fn bodies_that_are_none_are_refused() {
     let test = TestBroker::new();
     for code in [3001, 3002, 3006, 3007] {
         for body in [&b"{"[..], b"7", b"\xff\xfe", b"{\"policies\":7,\"password\":[]}"] {
-            let fields = Fields::from_iter([("username", "x"), ("subject", "User:x")]);
+            let fields = ExtFields::from_iter([("username", "x"), ("subject", "User:x")]);
             let answer = test.raw(code, fields, body.to_vec());
             assert_ne!(answer.code, ResponseCode::Success as i32, "{code} {body:?}");
         }
@@ -97,7 +97,7 @@ fn bodies_that_are_none_are_refused() {
 fn passwords_are_shown_only_where_the_configuration_says_so_and_to_super_users() {
     let shown = |test: &TestBroker, by: &'static str| {
         [3004, 3005].map(|code| {
-            let fields = Fields::from_iter([("username", "ann"), ("AccessKey", by)]);
+            let fields = ExtFields::from_iter([("username", "ann"), ("AccessKey", by)]);
             let answer = test.raw(code, fields, "");
             assert_eq!(answer.code, ResponseCode::Success as i32);
             String::from_utf8_lossy(&answer.body).contains("secret")

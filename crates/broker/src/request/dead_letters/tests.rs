@@ -1,7 +1,7 @@
 //! A group's faults as the tools see them, and their cures.
 
 use skua_protocol::body::{
-    Change, DeadLetters, GroupSums, LockBatch, SubscriptionData, TopicConfig,
+    AuditEntry, DeadLetters, GroupSummary, LockBatch, SubscriptionData, TopicConfig,
 };
 use skua_protocol::request::{GetChanges, GetSumsOfGroup, LockBatchMq, PopMessage};
 use skua_protocol::{RequestCode, ResponseCode, json};
@@ -26,7 +26,7 @@ fn with_consumer(expression: &str) -> TestBroker {
     test
 }
 
-fn sums(test: &TestBroker) -> GroupSums {
+fn sums(test: &TestBroker) -> GroupSummary {
     json::from_slice(&test.request(&GetSumsOfGroup { group: "g".into() }).body).expect("sums")
 }
 
@@ -55,7 +55,7 @@ fn pop(test: &TestBroker, order: bool) -> Option<i64> {
 
 fn last_action(test: &TestBroker) -> String {
     let answer = test.request(&GetChanges { count: 1 });
-    json::from_slice::<Vec<Change>>(&answer.body).expect("changes").remove(0).action
+    json::from_slice::<Vec<AuditEntry>>(&answer.body).expect("changes").remove(0).action
 }
 
 #[test]

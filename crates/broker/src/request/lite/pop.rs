@@ -11,8 +11,8 @@ use skua_protocol::request::{
     AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, PopLiteMessage,
     PopLiteMessageResponse,
 };
-use skua_protocol::service::{Outcome, Peer};
-use skua_protocol::share::Holder;
+use skua_protocol::service::{Peer, ServiceOutcome};
+use skua_protocol::share::QuotaOwner;
 use skua_protocol::{Command, Millis, QueueId, ResponseCode, names};
 use skua_store::{MoreFilters, Read, ReadLimits, ReadStatus};
 use skua_tiered::Pending;
@@ -50,7 +50,7 @@ const CONSUME_INIT_MODE_MAX: i32 = 1;
 /// A checked pop.
 struct Pop {
     /// The client that new offsets count for.
-    holder: Holder,
+    holder: QuotaOwner,
     client: ByteString,
     group: Arc<SubscriptionGroupConfig>,
     topic: Arc<Topic>,
@@ -111,17 +111,19 @@ pub(crate) fn pop(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let header: PopLiteMessage = request.header()?;
     let (broker, peer) = (broker.clone(), peer.clone());
-    Ok(Outcome::Blocking(Box::new(move || match check(&broker, peer.holder(), &header, now) {
-        Ok(pop) => start(broker, peer, pop, now),
-        Err(error) => {
-            Outcome::Reply(error.answer().with_header(&PopLiteMessageResponse::default()))
+    Ok(ServiceOutcome::Blocking(Box::new(move || {
+        match check(&broker, peer.holder(), &header, now) {
+            Ok(pop) => start(broker, peer, pop, now),
+            Err(error) => ServiceOutcome::Reply(
+                error.answer().with_header(&PopLiteMessageResponse::default()),
+            ),
         }
     })))
 }
 
 fn check(
     broker: &Broker,
-    holder: Holder,
+    holder: QuotaOwner,
     header: &PopLiteMessage,
     now: Millis,
 ) -> Result<Pop, RequestError> {
@@ -176,9 +178,9 @@ fn check(
     })
 }
 
-fn start(broker: Arc<Broker>, peer: Arc<dyn Peer>, pop: Pop, now: Millis) -> Outcome {
+fn start(broker: Arc<Broker>, peer: Arc<dyn Peer>, pop: Pop, now: Millis) -> ServiceOutcome {
     let first = attempt(&broker, &pop, now);
-    let answer = |attempt: Attempt, empty| Outcome::Reply(attempt.answer(&pop, empty, now));
+    let answer = |attempt: Attempt, empty| ServiceOutcome::Reply(attempt.answer(&pop, empty, now));
     let Some(deadline) = pop.deadline.filter(|_| first.messages == 0) else {
         return answer(first, ResponseCode::PollingTimeout);
     };
@@ -186,10 +188,12 @@ fn start(broker: Arc<Broker>, peer: Arc<dyn Peer>, pop: Pop, now: Millis) -> Out
         return answer(first, ResponseCode::PollingTimeout);
     }
     if first.fetch.is_some() {
-        return Outcome::Later(Box::pin(wait(broker, peer, pop, (deadline, None))));
+        return ServiceOutcome::Later(Box::pin(wait(broker, peer, pop, (deadline, None))));
     }
     match park(&broker, &peer, &pop, deadline) {
-        Some(parked) => Outcome::Later(Box::pin(wait(broker, peer, pop, (deadline, Some(parked))))),
+        Some(parked) => {
+            ServiceOutcome::Later(Box::pin(wait(broker, peer, pop, (deadline, Some(parked)))))
+        }
         None => answer(first, ResponseCode::PollingFull),
     }
 }
@@ -415,7 +419,7 @@ fn add_counts(text: &mut String, counts: &Counts, messages: usize) {
 /// Acknowledges a message of a lite topic.
 pub(crate) fn ack(
     broker: &Broker,
-    holder: Holder,
+    holder: QuotaOwner,
     header: &AckMessage,
     lite: &str,
     now: Millis,

@@ -1,5 +1,5 @@
 use skua_protocol::body::{SubscriptionData, TopicConfig};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::request::{
     GetBrokerConfig, GetColdDataFlowCtrInfo, RemoveColdDataFlowCtrConfig,
     UpdateColdDataFlowCtrConfig,
@@ -28,7 +28,7 @@ fn thresholds_for_cold_data_are_set_shown_and_removed() {
 fn read_mode_is_a_key_of_the_configuration() {
     let test = TestBroker::new();
     let set = |mode: &str| {
-        let mut fields = Fields::new();
+        let mut fields = ExtFields::new();
         fields.push("READ_AHEAD_MODE", mode);
         test.raw(2004, fields, "")
     };
@@ -37,7 +37,7 @@ fn read_mode_is_a_key_of_the_configuration() {
     assert!(String::from_utf8_lossy(&config).contains("dataReadAheadEnable=false"));
     assert_eq!(set("2").code, ResponseCode::InvalidParameter as i32);
     assert_eq!(set("x").code, ResponseCode::SystemError as i32);
-    assert_eq!(test.raw(2004, Fields::new(), "").code, ResponseCode::SystemError as i32);
+    assert_eq!(test.raw(2004, ExtFields::new(), "").code, ResponseCode::SystemError as i32);
 }
 
 #[test]

@@ -357,7 +357,7 @@ fn an_ordered_ack_that_waits_for_a_thread_leaves_no_offset_in_a_deleted_topic() 
     test.send("T", 0, "", "a");
     let ack = Command::request(&ack(&popped(&test.request(&ordered(1, "one")))[0]));
     let peer: Arc<dyn Peer> = test.peer.clone();
-    let Outcome::Blocking(work) = test.broker.clone().serve(&peer, ack, test.now) else {
+    let ServiceOutcome::Blocking(work) = test.broker.clone().serve(&peer, ack, test.now) else {
         panic!("an ordered ack waits for the lock of its queue");
     };
     ok(&test.request(&DeleteTopicInBroker { topic: "T".into() }));

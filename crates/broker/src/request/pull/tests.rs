@@ -1,7 +1,7 @@
 use skua_protocol::body::{
     ConsumerData, HeartbeatData, MessageModel, SubscriptionData, TopicConfig,
 };
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::json;
 use skua_protocol::record::Message;
 use skua_protocol::request::UpdateConsumerOffset;
@@ -180,7 +180,7 @@ fn a_message_between_looking_and_parking_is_not_missed() {
     )
     .expect("all is well with it");
     let peer: Arc<dyn Peer> = test.peer.clone();
-    let Outcome::Later(waiting) =
+    let ServiceOutcome::Later(waiting) =
         park(&test.broker, &peer, pull, test.now.plus(SUSPEND_TIMEOUT_MS), false)
     else {
         panic!("parking always answers later");
@@ -288,7 +288,7 @@ fn who_forbids_a_pull_is_named() {
         }],
         ..HeartbeatData::default()
     };
-    test.raw(RequestCode::HeartBeat as i32, Fields::new(), json::to_vec(&heartbeat));
+    test.raw(RequestCode::HeartBeat as i32, ExtFields::new(), json::to_vec(&heartbeat));
     let pull = PullMessage { consumer_group: "b".into(), sys_flag: 0, ..pull_with("", 0) };
     assert_eq!(forbidden(&test.request(&pull)).as_deref(), Some("4"));
 }

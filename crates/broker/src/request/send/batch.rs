@@ -10,8 +10,8 @@ use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::{
     BatchItem, BatchItems, FLAG_INNER_BATCH, FLAG_MULTI_TAGS, FLAG_NEED_UNWRAP, NewRecord,
 };
-use skua_protocol::request::{SendAnswer, SendHeader};
-use skua_protocol::service::Outcome;
+use skua_protocol::request::{SendHeader, SendResponseHeader};
+use skua_protocol::service::ServiceOutcome;
 
 use super::{Send, Stop, trace_text, waits};
 use crate::error::RequestError;
@@ -29,7 +29,7 @@ impl Send<'_> {
         header: &SendHeader<'_>,
         topic: &Topic,
         queue: i32,
-    ) -> Result<Outcome, Stop> {
+    ) -> Result<ServiceOutcome, Stop> {
         if header.topic.len() > i8::MAX as usize {
             return Err(RequestError::BatchTopicLength(header.topic.len()).into());
         }
@@ -102,14 +102,14 @@ impl Send<'_> {
             }
             ids.push_str(&offset_id(host, receipt.physical_offset));
         }
-        let answer = SendAnswer {
+        let answer = SendResponseHeader {
             msg_id: &ids,
             queue_id: queue,
             queue_offset: first.queue_offset.0 as i64,
             transaction_id: unique_id,
             ..self.answer(settings)
         };
-        Ok(Outcome::Reply(Command::success().with_header(&answer)))
+        Ok(ServiceOutcome::Reply(Command::success().with_header(&answer)))
     }
 
     /// Stores the messages as one record. The consumer's client splits the record.
@@ -120,7 +120,7 @@ impl Send<'_> {
         topic: &Topic,
         (queue, sys_flag): (i32, i32),
         unique_id: &str,
-    ) -> Result<Outcome, Stop> {
+    ) -> Result<ServiceOutcome, Stop> {
         let mut messages = 0;
         for item in BatchItems::new(&self.request.body) {
             item.map_err(RequestError::Batch)?;
@@ -145,7 +145,7 @@ impl Send<'_> {
         let bytes = u64::from(receipt.size);
         let put = Traffic { queue, messages: messages as u64, bytes };
         self.count(topic, &topic.config.topic_name, put);
-        let answer = SendAnswer {
+        let answer = SendResponseHeader {
             msg_id: &offset_id(self.broker.identity.store_host, receipt.physical_offset),
             queue_id: queue,
             queue_offset: receipt.queue_offset.0 as i64,
@@ -153,6 +153,6 @@ impl Send<'_> {
             batch_uniq_id: Some(unique_id),
             ..self.answer(settings)
         };
-        Ok(Outcome::Reply(Command::success().with_header(&answer)))
+        Ok(ServiceOutcome::Reply(Command::success().with_header(&answer)))
     }
 }

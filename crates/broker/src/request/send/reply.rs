@@ -6,7 +6,7 @@ use skua_protocol::message_id::offset_id;
 use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::NewRecord;
 use skua_protocol::request::{PushReplyMessageToClient, SendHeader, SendMessageResponse};
-use skua_protocol::service::Outcome;
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode};
 
 use super::{Send, Stop, trace_text};
@@ -31,7 +31,7 @@ impl Send<'_> {
         header: &SendHeader<'_>,
         topic: &Topic,
         queue: i32,
-    ) -> Result<Outcome, Stop> {
+    ) -> Result<ServiceOutcome, Stop> {
         let broker = self.broker;
         let given = Properties::new(header.properties.unwrap_or_default());
         let mut marked = PropertiesEditor::from(given);
@@ -74,16 +74,16 @@ impl Send<'_> {
         };
         let Some(client_id) = given.get(properties::REPLY_TO_CLIENT) else {
             let remark = "reply message properties[REPLY_TO_CLIENT] is null";
-            return Ok(Outcome::Reply(failed(&response, remark.to_owned())));
+            return Ok(ServiceOutcome::Reply(failed(&response, remark.to_owned())));
         };
         let Some(client) = broker.producers.receiver_of(given) else {
             let remark = format!("push reply message fail, channel of <{client_id}> not found.");
-            return Ok(Outcome::Reply(failed(&response, remark)));
+            return Ok(ServiceOutcome::Reply(failed(&response, remark)));
         };
         let push = Command::request(&self.push(header, given)).with_body(body.clone());
         let answered = client.peer.call(push, PUSH_TIMEOUT_MS);
         let remark = format!("push reply message to {client_id}fail.");
-        Ok(Outcome::Later(Box::pin(async move {
+        Ok(ServiceOutcome::Later(Box::pin(async move {
             match answered.await {
                 Ok(answer) if answer.code == ResponseCode::Success as i32 => {
                     Command::success().with_header(&response)

@@ -1,7 +1,7 @@
 use skua_protocol::body::{
     ConsumerData, HeartbeatData, PERM_READ, PERM_WRITE, SubscriptionData, TopicConfig,
 };
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::record::Message;
 use skua_protocol::request::{DeleteTopicInBroker, GetMaxOffset, PopMessage, QueryConsumerOffset};
 use skua_protocol::service::Peer;
@@ -60,7 +60,7 @@ fn beat_as(test: &TestBroker, change: impl FnOnce(&mut ConsumerData)) {
         consumer_data_set: vec![consumer],
         ..HeartbeatData::default()
     };
-    let request = Command::raw_request(RequestCode::HeartBeat, Fields::new());
+    let request = Command::raw_request(RequestCode::HeartBeat, ExtFields::new());
     let answer = test.call(request.with_body(json::to_vec(&heartbeat)));
     assert_eq!(answer.code, ResponseCode::Success as i32);
 }

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skua_config::{Editor, Properties};
+use skua_config::{ConfigRequester, Properties};
 use skua_protocol::body::{LockBatch, LockBatchResponse, MessageQueue};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::record::Message;
 use skua_protocol::request::{AckMessage, ChangeMessageInvisibleTime, PopMessage};
 use skua_protocol::{Command, Millis, RequestCode, json};
@@ -115,7 +115,7 @@ fn lock(code: RequestCode, client: usize, queue_id: i32) -> Command {
         mq_set: [queue(queue_id)].into(),
         only_this_broker: false,
     };
-    Command::raw_request(code, Fields::new()).with_body(json::to_vec(&body))
+    Command::raw_request(code, ExtFields::new()).with_body(json::to_vec(&body))
 }
 
 fn pop(invisible_time: i64) -> Command {
@@ -148,7 +148,7 @@ impl World {
             .settings
             .update(
                 &changes,
-                Editor::Operator,
+                ConfigRequester::Operator,
                 &broker.store,
                 |it| broker.runtime.save_settings(it),
                 self.group.now,

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::Message;
-use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_seeds::Random;
@@ -74,7 +74,7 @@ pub(crate) struct Call {
 }
 
 enum State {
-    Work(Box<dyn FnOnce() -> Outcome + Send>),
+    Work(Box<dyn FnOnce() -> ServiceOutcome + Send>),
     Waits(BoxFuture<Command>),
     Answered(Command),
 }
@@ -435,12 +435,12 @@ impl World {
     }
 }
 
-impl From<Outcome> for State {
-    fn from(outcome: Outcome) -> Self {
+impl From<ServiceOutcome> for State {
+    fn from(outcome: ServiceOutcome) -> Self {
         match outcome {
-            Outcome::Reply(answer) => Self::Answered(answer),
-            Outcome::Blocking(work) => Self::Work(work),
-            Outcome::Later(waiting) => Self::Waits(waiting),
+            ServiceOutcome::Reply(answer) => Self::Answered(answer),
+            ServiceOutcome::Blocking(work) => Self::Work(work),
+            ServiceOutcome::Later(waiting) => Self::Waits(waiting),
         }
     }
 }

@@ -226,7 +226,7 @@ fn a_follower_does_not_take_a_new_topic_for_unused() {
         ok(&a, message(&a, "New", 0, ""));
         b.copy_log(&a);
         agree(&b.store);
-        assert_eq!(b.raw(RequestCode::CleanUnusedTopic as i32, Fields::new(), "").code, 0);
+        assert_eq!(b.raw(RequestCode::CleanUnusedTopic as i32, ExtFields::new(), "").code, 0);
         assert_eq!(b.stored("New", 0).len(), 1);
     }
 }

@@ -60,7 +60,8 @@ fn a_name_that_no_topic_can_have_is_refused_before_it_is_logged() {
     let long = ["x".repeat(256), "ü".repeat(128), format!("%LMQ%{}", "x".repeat(251))];
     for name in long.iter().map(String::as_str).chain(["", ".", "..", "a/b", "a\0b"]) {
         let list = json::to_vec(&serde_json::json!({"topicList": ["T", name]}));
-        let list = test.raw(RequestCode::DeleteTopicInBrokerList as i32, Fields::default(), list);
+        let list =
+            test.raw(RequestCode::DeleteTopicInBrokerList as i32, ExtFields::default(), list);
         assert!(list.code != 0 && test.call(delete(name)).code != 0, "{name}");
     }
     assert_eq!(deletion_records(&test), 0);
@@ -137,7 +138,8 @@ fn a_long_list_of_long_group_names_does_not_block_the_tables() {
     let mut test = TestBroker::new();
     let names = Vec::from_iter((0..245).map(|nth| format!("{nth:01000}")));
     let list = json::to_vec(&serde_json::json!({"groupNameList": names, "cleanOffset": true}));
-    let answer = test.raw(RequestCode::DeleteSubscriptionGroupList as i32, Fields::default(), list);
+    let answer =
+        test.raw(RequestCode::DeleteSubscriptionGroupList as i32, ExtFields::default(), list);
     assert_eq!(answer.code, 0, "{:?}", answer.remark);
     assert_eq!(code(&mut test, delete("T")), Some(0));
 }

@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use serde::de::DeserializeOwned;
-use skua_config::{Environment, Properties, Role, Settings};
+use skua_config::{Environment, Properties, ServerRole, Settings};
 use skua_namesrv::{Files, Namesrv, NamesrvOptions, Outbound};
 use skua_protocol::body::{
     ClusterInfo, DataVersion, RegisterBrokerBody, RouteData, TopicConfig,
     TopicConfigSerializeWrapper, TopicList,
 };
-use skua_protocol::header::{Fields, FromFields};
+use skua_protocol::header::{ExtFields, FromFields};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::request::{RegisterBroker, Request, UnregisterBroker};
-use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, PeerError, Service};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
 pub(crate) const CLUSTER: &str = "DefaultCluster";
@@ -167,7 +167,7 @@ impl World {
     }
 
     /// Starts a request like a connection does. The caller runs work for the blocking pool.
-    pub(crate) fn start_over(&self, peer: &Arc<TestPeer>, request: Command) -> Outcome {
+    pub(crate) fn start_over(&self, peer: &Arc<TestPeer>, request: Command) -> ServiceOutcome {
         let peer: Arc<dyn Peer> = peer.clone();
         self.namesrv.clone().serve(&peer, request, self.now)
     }
@@ -185,12 +185,12 @@ impl World {
     }
 
     pub(crate) fn ask_code(&self, code: RequestCode) -> Command {
-        self.send(Command::raw_request(code, Fields::new()))
+        self.send(Command::raw_request(code, ExtFields::new()))
     }
 
     /// Returns the route of a topic, as a client reads it.
     pub(crate) fn route(&self, topic: &str) -> Option<RouteData> {
-        let mut request = Command::raw_request(RequestCode::GetRouteInfoByTopic, Fields::new());
+        let mut request = Command::raw_request(RequestCode::GetRouteInfoByTopic, ExtFields::new());
         request.fields.push("topic", topic);
         let answer = self.send(request);
         if answer.code == ResponseCode::TopicNotExist as i32 {
@@ -222,16 +222,16 @@ impl World {
 
 pub(crate) fn settings(keys: &[(&str, &str)]) -> Settings {
     let file = Properties::default();
-    let loaded = Settings::load(Role::NameServer, &file, keys, &Environment::default());
+    let loaded = Settings::load(ServerRole::NameServer, &file, keys, &Environment::default());
     loaded.unwrap().0
 }
 
 /// Runs the work that a server runs on another thread, and returns the answer.
-pub(crate) fn finish(outcome: Outcome) -> Command {
+pub(crate) fn finish(outcome: ServiceOutcome) -> Command {
     match outcome {
-        Outcome::Reply(answer) => answer,
-        Outcome::Blocking(work) => finish(work()),
-        Outcome::Later(_) => panic!("the name server answers at once"),
+        ServiceOutcome::Reply(answer) => answer,
+        ServiceOutcome::Blocking(work) => finish(work()),
+        ServiceOutcome::Later(_) => panic!("the name server answers at once"),
     }
 }
 

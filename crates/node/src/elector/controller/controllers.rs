@@ -137,7 +137,7 @@ impl Controllers {
         &self,
         header: &H,
         body: Vec<u8>,
-    ) -> anyhow::Result<((H::Response, Bytes), skua_protocol::header::Fields)> {
+    ) -> anyhow::Result<((H::Response, Bytes), skua_protocol::header::ExtFields)> {
         let leader = self.leader().await?;
         let mut request = Command::request(header).with_body(body);
         if let Some(id) = self.replica_set.settled_id(&self.store) {

@@ -1,8 +1,8 @@
 //! Makes a group's options from configuration keys.
 
 use anyhow::{Context, ensure};
-use skua_config::members::{self, Member};
-use skua_config::{FlushDiskType, Role, Settings};
+use skua_config::members::{self, RaftPeer};
+use skua_config::{FlushDiskType, ServerRole, Settings};
 use skua_raft::{GroupOptions, Peer, PeerId, Status};
 
 use crate::runtime::System;
@@ -20,7 +20,7 @@ fn id_of(text: &str) -> anyhow::Result<PeerId> {
 /// Reads `n0-host:port;n1-host:port`.
 fn peers_of(text: &str) -> anyhow::Result<Vec<Peer>> {
     let listed = members::parse(text).map_err(anyhow::Error::msg)?;
-    let peer = |Member { number, address }| Peer { id: PeerId(number + 1), address };
+    let peer = |RaftPeer { number, address }| Peer { id: PeerId(number + 1), address };
     Ok(listed.into_iter().map(peer).collect())
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn for_machine(
 /// Logs a warning if the group is too small, and one for each difference from `dLegerPeers`.
 pub(crate) fn warn_of_members(settings: &Settings, status: &Status) {
     let voters = status.peers.iter().filter(|peer| peer.votes).count();
-    let is_controller = settings.role == Role::Controller;
+    let is_controller = settings.role == ServerRole::Controller;
     if let Some(warning) = too_few(voters).filter(|_| !is_controller) {
         tracing::warn!(members = voters, "{warning}; use three or five");
     }
@@ -92,10 +92,10 @@ pub(crate) fn warn_of_members(settings: &Settings, status: &Status) {
     let Some(Ok(listed)) = listed.as_deref().map(members::parse) else {
         return;
     };
-    let real = status
-        .peers
-        .iter()
-        .map(|peer| Member { number: peer.id.0.saturating_sub(1), address: peer.address.clone() });
+    let real = status.peers.iter().map(|peer| RaftPeer {
+        number: peer.id.0.saturating_sub(1),
+        address: peer.address.clone(),
+    });
     let options = match (settings.broker.namesrv_addr.as_str(), &settings.broker.broker_name) {
         _ if is_controller => "-a LEADER".to_owned(),
         ("", name) => format!("-b {name}"),

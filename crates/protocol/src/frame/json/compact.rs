@@ -3,12 +3,12 @@
 //! This reader is faster than the full one, because it has few cases and makes no errors. It gives
 //! up on every other header, and the full reader starts again.
 
-use super::{FIELDS_INITIAL_CAPACITY, Parsed, language_of, string_end};
+use super::{FIELDS_INITIAL_CAPACITY, ParsedHeader, language_of, string_end};
 use crate::header::FIELDS_MAX;
 use crate::header::fields::TextSpan;
 
 /// Reads `text` into `parsed`. After `None`, the content of `parsed` has no meaning.
-pub(super) fn read(text: &str, parsed: &mut Parsed) -> Option<()> {
+pub(super) fn read(text: &str, parsed: &mut ParsedHeader) -> Option<()> {
     let mut cursor = Cursor { text, rest: text.as_bytes().strip_prefix(b"{")? };
     loop {
         if cursor.skip(b"\"code\":") {
@@ -77,7 +77,7 @@ impl Cursor<'_> {
 
     /// Reads the members of `extFields` and the `}` after them.
     #[inline(always)]
-    fn fields(&mut self, parsed: &mut Parsed) -> Option<()> {
+    fn fields(&mut self, parsed: &mut ParsedHeader) -> Option<()> {
         if self.skip(b"}") {
             return Some(());
         }
@@ -148,7 +148,7 @@ mod tests {
 
     /// Returns true if the compact reader accepts `text`. The full reader must then agree.
     fn compare(text: &str) -> bool {
-        let mut parsed = Parsed::new();
+        let mut parsed = ParsedHeader::new();
         if read(text, &mut parsed).is_none() {
             return false;
         }

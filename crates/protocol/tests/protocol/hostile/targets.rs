@@ -7,9 +7,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use skua_protocol::body::*;
 use skua_protocol::command::{Command, HeaderCodec};
-use skua_protocol::header::{FIELDS_MAX, Fields, ToFields};
+use skua_protocol::header::{ExtFields, FIELDS_MAX, ToFields};
 use skua_protocol::properties::{Properties, PropertiesEditor, append};
-use skua_protocol::record::{self, BatchItems, Message, NewRecord, Peek, Record};
+use skua_protocol::record::{self, BatchItems, Message, NewRecord, PeekedRecord, Record};
 use skua_protocol::request::{PullMessage, SendHeader, SendMessage, SendMessageV2};
 use skua_protocol::{QueueId, RequestCode, frame, json};
 
@@ -89,7 +89,7 @@ fn decoded(command: &Command) {
         !name.is_empty() && !value.is_empty() && name.len() <= i16::MAX as usize
     });
     // If a name occurs several times among the first 64 fields, the last one counts.
-    let mut once = Fields::new();
+    let mut once = ExtFields::new();
     for (name, value) in kept {
         if once.len() < 64 { once.set(name, value) } else { once.push(name, value) }
     }
@@ -147,7 +147,9 @@ fn through(command: &Command) -> Command {
 /// Reads bytes as a commit log, and as a pull's answer.
 pub fn stored_record(data: &[u8]) {
     let mut at = 0;
-    while let Ok(Peek::Message { size } | Peek::EndOfFile { size }) = record::next(&data[at..]) {
+    while let Ok(PeekedRecord::Message { size } | PeekedRecord::EndOfFile { size }) =
+        record::next(&data[at..])
+    {
         assert!(size >= 8 && at + size <= data.len());
         let _ = Record::parse_with(&data[at..], true);
         if let Ok(read) = Record::parse(&data[at..]) {

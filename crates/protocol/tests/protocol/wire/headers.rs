@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skua_protocol::RequestCode;
-use skua_protocol::header::{DecodeFieldsError, Fields, FromFields, ToFields};
+use skua_protocol::header::{DecodeFieldsError, ExtFields, FromFields, ToFields};
 use skua_protocol::request::*;
 
 use super::exchange::exchanges;
@@ -11,12 +11,12 @@ use super::exchange::exchanges;
 /// The header types of one request code, as functions.
 struct Headers {
     code: RequestCode,
-    request: fn(&Fields) -> Result<Fields, DecodeFieldsError>,
-    response: fn(&Fields) -> Result<Fields, DecodeFieldsError>,
+    request: fn(&ExtFields) -> Result<ExtFields, DecodeFieldsError>,
+    response: fn(&ExtFields) -> Result<ExtFields, DecodeFieldsError>,
 }
 
 /// Reads a typed header and writes it again.
-fn through<H: FromFields + ToFields>(fields: &Fields) -> Result<Fields, DecodeFieldsError> {
+fn through<H: FromFields + ToFields>(fields: &ExtFields) -> Result<ExtFields, DecodeFieldsError> {
     H::from_fields(fields).map(|header| header.to_fields())
 }
 
@@ -118,7 +118,7 @@ fn every_request_code_with_a_handler_has_exactly_one_header_type() {
 const COMMON: &[&str] = &["bname", "ns", "nsd", "lo", "oway", "ReqT"];
 
 #[track_caller]
-fn assert_kept(name: &str, before: &Fields, after: &Fields) {
+fn assert_kept(name: &str, before: &ExtFields, after: &ExtFields) {
     for (field, value) in after.iter() {
         assert_eq!(before.get(field), Some(value), "{name}: `{field}`");
     }

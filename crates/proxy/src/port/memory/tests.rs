@@ -4,8 +4,8 @@ use futures_util::FutureExt;
 
 use super::*;
 
-fn at(last: u8) -> Holder {
-    Holder::at([10, 0, 0, last].into())
+fn at(last: u8) -> QuotaOwner {
+    QuotaOwner::at([10, 0, 0, last].into())
 }
 
 /// The pools have 8 MiB each, and three calls of a connection may wait.

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use skua_protocol::command::Command;
 use skua_protocol::frame;
-use skua_protocol::header::Fields;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::header::ExtFields;
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Millis, RequestCode, ResponseCode};
 use skua_remoting::{BindOptions, Limits, Listener, Metrics, Server, ServerOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -93,7 +93,7 @@ impl TestService {
 }
 
 impl Service for TestService {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
         self.in_round.fetch_add(1, SeqCst);
         if request.is_one_way() {
             self.one_way.fetch_add(1, SeqCst);
@@ -101,35 +101,37 @@ impl Service for TestService {
         let body = request.body.clone();
         let number = || std::str::from_utf8(&body).expect("text").parse().expect("a number");
         match request.code {
-            ECHO => Outcome::Reply(Command::success().with_body(body)),
+            ECHO => ServiceOutcome::Reply(Command::success().with_body(body)),
             PARK | PARK_SEND => {
                 let released = self.park(request.opaque);
-                Outcome::Later(Box::pin(async move {
+                ServiceOutcome::Later(Box::pin(async move {
                     let _ = released.await;
                     Command::success().with_body(body)
                 }))
             }
-            BIG => Outcome::Reply(Command::success().with_body(vec![7; number()])),
+            BIG => ServiceOutcome::Reply(Command::success().with_body(vec![7; number()])),
             BIG_BLOCKING => {
                 let len = number();
-                Outcome::Blocking(Box::new(move || {
-                    Outcome::Reply(Command::success().with_body(vec![7; len]))
+                ServiceOutcome::Blocking(Box::new(move || {
+                    ServiceOutcome::Reply(Command::success().with_body(vec![7; len]))
                 }))
             }
             HOLD => {
                 self.hold();
-                Outcome::Reply(Command::success())
+                ServiceOutcome::Reply(Command::success())
             }
             BLOCK => {
                 let released = self.park(request.opaque);
-                Outcome::Blocking(Box::new(move || {
+                ServiceOutcome::Blocking(Box::new(move || {
                     let _ = released.blocking_recv();
-                    Outcome::Later(Box::pin(async move { Command::success().with_body(body) }))
+                    ServiceOutcome::Later(Box::pin(
+                        async move { Command::success().with_body(body) },
+                    ))
                 }))
             }
             CALL_ME => {
                 let answer = peer.call(raw(CALL_BACK, "from the server"), number() as u64);
-                Outcome::Later(Box::pin(async move {
+                ServiceOutcome::Later(Box::pin(async move {
                     match answer.await {
                         Ok(answer) => Command::success().with_body(answer.body),
                         Err(error) => Command::error(ResponseCode::SystemError, error.to_string()),
@@ -138,17 +140,17 @@ impl Service for TestService {
             }
             NOTIFY_ME => {
                 let taken = peer.notify(raw(CALL_BACK, "notice"));
-                Outcome::Reply(Command::success().with_body(taken.to_string()))
+                ServiceOutcome::Reply(Command::success().with_body(taken.to_string()))
             }
             WHO => {
                 self.peers.lock().expect("no test panics with it").push(Arc::clone(peer));
-                Outcome::Reply(Command::success().with_body(peer.remote_addr().to_string()))
+                ServiceOutcome::Reply(Command::success().with_body(peer.remote_addr().to_string()))
             }
             CLOSE_ME => {
                 peer.close();
-                Outcome::Reply(Command::success())
+                ServiceOutcome::Reply(Command::success())
             }
-            code => Outcome::Reply(Command::error(
+            code => ServiceOutcome::Reply(Command::error(
                 ResponseCode::RequestCodeNotSupported,
                 format!(" request type {code} not supported"),
             )),
@@ -166,7 +168,8 @@ impl Service for TestService {
 
 /// A request with any code.
 pub(crate) fn raw(code: i32, body: impl Into<Bytes>) -> Command {
-    let mut request = Command::raw_request(RequestCode::SendMessage, Fields::new()).with_body(body);
+    let mut request =
+        Command::raw_request(RequestCode::SendMessage, ExtFields::new()).with_body(body);
     request.code = code;
     request
 }

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use skua_protocol::header::Fields;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::header::ExtFields;
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 use skua_remoting::tls::{
     ClientTls, ClientTlsOptions, Mode, ServerTls, ServerTlsOptions, TLS_HANDSHAKE_BYTE,
@@ -30,9 +30,9 @@ const WORDS: &[u8] = b"said by the client";
 struct Echo(Mutex<Vec<Bytes>>);
 
 impl Service for Echo {
-    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
         self.0.lock().expect("nothing panics with it").push(request.body.clone());
-        Outcome::Reply(Command::success().with_body(request.body))
+        ServiceOutcome::Reply(Command::success().with_body(request.body))
     }
 
     fn closed(&self, _: ConnectionId, _: Millis) {}
@@ -112,7 +112,7 @@ pub fn tampered(data: &[u8]) {
             let options = ClientTlsOptions { test: true, ..Default::default() };
             let tls = Some(ClientTls::new(options).expect("nothing to read"));
             let client = Client::new(ClientOptions { tls, ..Default::default() });
-            let request = Command::raw_request(RequestCode::SendMessage, Fields::new());
+            let request = Command::raw_request(RequestCode::SendMessage, ExtFields::new());
             let answer = client.call(&addr, request.with_body(WORDS), 1000).await;
             assert!(answer.as_ref().map_or(true, |answer| answer.body == WORDS), "{answer:?}");
             assert!(answer.is_ok() || !changes.is_empty(), "{answer:?}");

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Weak};
 
 use skua_admin::console::Account;
-use skua_protocol::share::Holder;
+use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -16,7 +16,7 @@ const KNOWN_USERS_MAX: usize = 256;
 
 pub(crate) struct CallPermits {
     all: Arc<Semaphore>,
-    own: Mutex<HashMap<Holder, Weak<Semaphore>>>,
+    own: Mutex<HashMap<QuotaOwner, Weak<Semaphore>>>,
     /// The accounts that a broker accepted last. All other visitors count by their address,
     /// because anybody can claim a name.
     known: Mutex<Vec<Account>>,
@@ -43,8 +43,8 @@ impl CallPermits {
 
     fn of(&self, account: Option<&Account>, ip: IpAddr) -> Arc<Semaphore> {
         let holder = match account {
-            Some(of) if lock(&self.known).contains(of) => Holder::User(of.user.as_str().into()),
-            _ => Holder::at(ip),
+            Some(of) if lock(&self.known).contains(of) => QuotaOwner::User(of.user.as_str().into()),
+            _ => QuotaOwner::at(ip),
         };
         let mut own = lock(&self.own);
         own.retain(|_, permits| permits.strong_count() > 0);

@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
-use skua_protocol::share::Holder;
+use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
+use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
@@ -25,7 +25,7 @@ const HEARTBEAT_TTL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Paced {
     service: Arc<dyn Service>,
-    senders: Mutex<HashMap<Holder, Sender>>,
+    senders: Mutex<HashMap<QuotaOwner, Sender>>,
 }
 
 #[derive(Default)]
@@ -50,8 +50,13 @@ impl Paced {
         Arc::new(Self { service, senders: Mutex::default() })
     }
 
-    fn pass(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
-        let (code, holder) = (request.code, Holder::at(peer.remote_addr().ip()));
+    fn pass(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
+        let (code, holder) = (request.code, QuotaOwner::at(peer.remote_addr().ip()));
         self.service.clone().serve(peer, request, now).inspect(move |answer| {
             if code == RequestCode::BrokerHeartbeat as i32 && answer.code == 0 {
                 lock(&self.senders).entry(holder).or_default().heard_at = Some(Instant::now());
@@ -61,7 +66,12 @@ impl Paced {
 }
 
 impl Service for Paced {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+    fn serve(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
         let mut senders = lock(&self.senders);
         if senders.len() == senders.capacity() {
             senders.retain(|_, sender| sender.is_broker() || sender.queued() > 0);
@@ -69,7 +79,7 @@ impl Service for Paced {
             let kept = senders.len();
             senders.reserve(kept);
         }
-        let sender = senders.entry(Holder::at(peer.remote_addr().ip())).or_default();
+        let sender = senders.entry(QuotaOwner::at(peer.remote_addr().ip())).or_default();
         let (is_broker, queued, turn) = (sender.is_broker(), sender.queued(), sender.turn.clone());
         drop(senders);
         if is_broker {
@@ -78,10 +88,10 @@ impl Service for Paced {
         if queued >= QUEUED_REQUESTS_MAX {
             peer.close();
             let remark = format!("{QUEUED_REQUESTS_MAX} requests from this address wait already");
-            return Outcome::Reply(Command::error(ResponseCode::SystemBusy, remark));
+            return ServiceOutcome::Reply(Command::error(ResponseCode::SystemBusy, remark));
         }
         let (peer, (request, _)) = (peer.clone(), without_frame(request));
-        Outcome::Later(Box::pin(async move {
+        ServiceOutcome::Later(Box::pin(async move {
             let first = turn.lock().await;
             tokio::time::sleep(THROTTLE_DELAY).await;
             drop(first);

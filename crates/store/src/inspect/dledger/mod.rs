@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use skua_protocol::record::{Peek, Record, next};
+use skua_protocol::record::{PeekedRecord, Record, next};
 
 pub(crate) use entry::HEADER_LEN;
 pub use positions::Positions;
@@ -330,7 +330,7 @@ impl DLedger {
             return Ok(None);
         }
         match next(body) {
-            Ok(Peek::Message { size }) if size == body.len() => {}
+            Ok(PeekedRecord::Message { size }) if size == body.len() => {}
             Ok(_) => return Err(format!("entry {} does not hold a record", head.index)),
             Err(why) => return Err(format!("entry {}: {why}", head.index)),
         }

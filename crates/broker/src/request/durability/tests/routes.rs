@@ -2,7 +2,7 @@
 
 use skua_protocol::RequestCode;
 use skua_protocol::body::{ConsumerData, HeartbeatData};
-use skua_protocol::header::Fields;
+use skua_protocol::header::ExtFields;
 use skua_protocol::request::{SendMessage, UpdateAndCreateTopic};
 
 use super::*;
@@ -34,7 +34,7 @@ fn heartbeat(client: &str) -> Command {
         consumer_data_set: vec![consumer],
         ..HeartbeatData::default()
     };
-    let request = Command::raw_request(RequestCode::HeartBeat, Fields::new());
+    let request = Command::raw_request(RequestCode::HeartBeat, ExtFields::new());
     request.with_body(json::to_vec(&heartbeat))
 }
 

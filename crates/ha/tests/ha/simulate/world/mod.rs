@@ -10,7 +10,7 @@ use skua_ha::{
     Admits, Copies, Divergence, DivergenceSearch, LinkError, MasterAct, MasterLink, MasterRules,
     Progress, RefillRule, Replica, Replicas, SlaveAct, SlaveLink, SlaveRules, Span, checksum,
 };
-use skua_protocol::record::{MAGIC_END_OF_FILE, NewRecord, Peek, next, stamp};
+use skua_protocol::record::{MAGIC_END_OF_FILE, NewRecord, PeekedRecord, next, stamp};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_seeds::Random;
 
@@ -57,7 +57,7 @@ impl Log {
     /// The end of the last whole record at or before `limit`, as recovery finds it.
     fn whole_until(&self, limit: u64) -> u64 {
         let mut at = self.min;
-        while let Ok(Peek::Message { size } | Peek::EndOfFile { size }) =
+        while let Ok(PeekedRecord::Message { size } | PeekedRecord::EndOfFile { size }) =
             next(self.read(at, limit.max(at)))
         {
             at += size as u64;
@@ -69,7 +69,7 @@ impl Log {
     fn places(&self) -> Vec<u64> {
         let mut places = Vec::new();
         let mut at = self.min;
-        while let Ok(Peek::Message { size } | Peek::EndOfFile { size }) =
+        while let Ok(PeekedRecord::Message { size } | PeekedRecord::EndOfFile { size }) =
             next(self.read(at, self.end()))
         {
             at += size as u64;
