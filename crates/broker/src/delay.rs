@@ -18,8 +18,8 @@ use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{
-    AppendError, DiskError, DueAction, Entry, Epoch, ReadError, ReadLimits, ReadStatus, Store,
-    UncheckedRecord,
+    AppendError, ConsumeQueueEntry, DiskError, DueAction, Epoch, ReadError, ReadLimits, ReadStatus,
+    Store, UncheckedRecord,
 };
 
 use crate::clock::is_due;
@@ -473,7 +473,7 @@ pub(crate) struct Waiting {
     pub physical_offset: PhysicalOffset,
     pub deliver_at: i64,
     queue: QueueId,
-    entry: Entry,
+    entry: ConsumeQueueEntry,
 }
 
 impl Waiting {

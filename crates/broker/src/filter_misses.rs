@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use skua_protocol::body::{FilterMiss, SubscriptionData};
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, names, properties};
-use skua_store::{Entry, MoreFilters, ReadLimits};
+use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits};
 
 use crate::broker::Broker;
 use crate::broker::stuck::{Head, Heads};
@@ -121,14 +121,14 @@ impl<'a> Sample<'a> {
     fn similar(&mut self, expression: &str) -> Option<(String, String)> {
         let mut codes = BTreeMap::new();
         for &(queue, from, _) in &self.ranges {
-            let note = &mut |entry: &Entry| {
+            let note = &mut |entry: &ConsumeQueueEntry| {
                 if let Ok(code) = i32::try_from(entry.tags_code) {
                     codes.insert(code, (queue, from));
                 }
                 false
             };
             let (limits, more) =
-                (ReadLimits { max_messages: 1 }, MoreFilters { record: None, bits: None });
+                (ReadLimits { max_messages: 1 }, ExtraFilters { record: None, bits: None });
             let _ = self.heads.store.read_filtered(self.topic, queue, from, limits, note, more);
             *self.work += 1;
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use skua_protocol::body::TopicStats;
 use skua_protocol::request::{GetEndedQueues, GetTopicStatsInfo, UpdateConsumerOffset};
 use skua_protocol::{Command, PhysicalOffset, QueueId, QueueOffset, ResponseCode, json};
-use skua_store::EndedQueue;
+use skua_store::ExpiredQueue;
 
 use crate::broker::Broker;
 use crate::consumer_offsets::LocalCommit;
@@ -84,7 +84,7 @@ impl MasterCalls {
     }
 
     /// The queues whose messages have all expired at the master.
-    pub async fn ended_queues(&self) -> Result<Vec<EndedQueue>, CopyError> {
+    pub async fn ended_queues(&self) -> Result<Vec<ExpiredQueue>, CopyError> {
         let request = Command::request(&GetEndedQueues {});
         let (code, answer) = (request.code, self.ask(request).await?);
         if answer.code == ResponseCode::RequestCodeNotSupported as i32 {
@@ -92,7 +92,7 @@ impl MasterCalls {
         }
         let ended: Vec<(String, u32, u64)> =
             json::from_trusted(&accepted(code, answer)?.body).map_err(with("ended queues"))?;
-        let queue = |(topic, id, next)| EndedQueue {
+        let queue = |(topic, id, next)| ExpiredQueue {
             topic,
             queue_id: QueueId(id),
             next: QueueOffset(next),
@@ -100,7 +100,7 @@ impl MasterCalls {
         Ok(ended.into_iter().map(queue).collect())
     }
 
-    async fn ended_queues_of_java(&self) -> Result<Vec<EndedQueue>, CopyError> {
+    async fn ended_queues_of_java(&self) -> Result<Vec<ExpiredQueue>, CopyError> {
         let mut ended = Vec::new();
         for topic in self.broker.topic_names() {
             let asked = GetTopicStatsInfo { topic: topic.as_str().into() };
@@ -115,7 +115,7 @@ impl MasterCalls {
                 let numbers = u32::try_from(queue.queue_id).ok().zip(u64::try_from(max).ok());
                 if let Some((id, next)) = numbers.filter(|_| min == max && max > 0) {
                     let (topic, queue_id, next) = (topic.clone(), QueueId(id), QueueOffset(next));
-                    ended.push(EndedQueue { topic, queue_id, next });
+                    ended.push(ExpiredQueue { topic, queue_id, next });
                 }
             }
         }
@@ -123,8 +123,8 @@ impl MasterCalls {
     }
 
     /// Makes queues of this slave continue at the master's next offset, or later. Writes to the disk.
-    pub fn continue_queues(&self, queues: &[EndedQueue]) -> Result<(), CopyError> {
-        let go_on = |queue: &EndedQueue| {
+    pub fn continue_queues(&self, queues: &[ExpiredQueue]) -> Result<(), CopyError> {
+        let go_on = |queue: &ExpiredQueue| {
             self.broker.store.continue_queue_at(&queue.topic, queue.queue_id, queue.next)
         };
         queues.iter().try_for_each(go_on).map_err(with("ended queues"))

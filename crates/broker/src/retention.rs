@@ -1,15 +1,15 @@
 //! The rules of the configuration for deleting old files.
 
 use skua_config::StoreConfig;
-use skua_store::RetentionRules;
+use skua_store::RetentionPolicy;
 
 /// The rules of the configuration. The limits of the percentages are Java's
 /// (`CleanCommitLogService`, `MessageStoreConfig.getDiskMaxUsedSpaceRatio`).
-pub(crate) fn retention_rules(store: &StoreConfig) -> RetentionRules {
+pub(crate) fn retention_rules(store: &StoreConfig) -> RetentionPolicy {
     // The ranges in the table of keys exclude negative values.
     let ms = |value: i32| u64::try_from(value).unwrap_or(0);
     let percent = |value: i32, least: i32, most: i32| value.clamp(least, most) as u8;
-    RetentionRules {
+    RetentionPolicy {
         delete_hours: store.delete_when.split(';').filter_map(|h| h.trim().parse().ok()).collect(),
         reserved_ms: i64::from(store.file_reserved_time) * 3_600_000,
         max_used_percent: percent(store.disk_max_used_space_ratio, 10, 95),

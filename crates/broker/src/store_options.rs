@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use skua_config::{BrokerRole, FlushDiskType, Settings};
 use skua_protocol::Millis;
 use skua_store::{
-    Disk, FileSize, FlushRules, IndexOptions, MultiDispatch, StoreOptions, TimerOptions,
-    TransferRules, WriteBy,
+    Disk, FileSize, FlushOptions, IndexOptions, MultiDispatch, StoreOptions, TimerOptions,
+    TransferLimits, WriteMethod,
 };
 
 use crate::delay::{DelayLevelError, parse_levels};
@@ -103,7 +103,7 @@ pub fn store_options(
         is_copy: store.broker_role == BrokerRole::Slave,
         index: store.message_index_enable.then_some(index),
         timer: store.timer_wheel_enable.then_some(timer),
-        flush: FlushRules {
+        flush: FlushOptions {
             log_interval_ms: positive(store.flush_interval_commit_log),
             // Java: messages that do not wait for the disk are also flushed at once.
             log_least_pages: match store.flush_disk_type {
@@ -128,10 +128,10 @@ pub fn store_options(
         shows_unflushed: store.flush_disk_type == FlushDiskType::AsyncFlush
             || store.read_un_committed,
         write_by: match store.flush_disk_type {
-            FlushDiskType::SyncFlush => WriteBy::Call,
-            FlushDiskType::AsyncFlush => WriteBy::Mapping,
+            FlushDiskType::SyncFlush => WriteMethod::Call,
+            FlushDiskType::AsyncFlush => WriteMethod::Mapping,
         },
-        transfer: TransferRules {
+        transfer: TransferLimits {
             count_in_memory: positive(store.max_transfer_count_on_message_in_memory) as u32,
             bytes_in_memory: positive(store.max_transfer_bytes_on_message_in_memory),
             count_on_disk: positive(store.max_transfer_count_on_message_in_disk) as u32,

@@ -22,7 +22,7 @@ use skua_protocol::request::{
 use skua_protocol::service::{BoxFuture, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
-use skua_store::disk::{Crash, SimDisk};
+use skua_store::disk::{CrashKind, SimDisk};
 use skua_store::{Store, StoreOptions};
 
 use crate::broker::{Broker, BrokerOptions};
@@ -218,7 +218,7 @@ impl TestBroker {
         options.shows_unflushed = settings.store.flush_disk_type == FlushDiskType::AsyncFlush
             || settings.store.read_un_committed;
         if settings.store.flush_disk_type == FlushDiskType::SyncFlush {
-            options.write_by = skua_store::WriteBy::Call;
+            options.write_by = skua_store::WriteMethod::Call;
         }
         options.is_copy = settings.store.broker_role == BrokerRole::Slave;
         options.commit_log_file_size = skua_store::FileSize::Exactly(1 << 18);
@@ -298,15 +298,15 @@ impl TestBroker {
 
     /// Ends the broker like `kill -9` does, and starts it again. The content of the files stays.
     pub(crate) fn crash(self) -> Self {
-        self.end_by(Crash::Process)
+        self.end_by(CrashKind::Process)
     }
 
     /// Ends the broker by a power cut, and starts it again. Only synced content is sure to stay.
     pub(crate) fn cut_power(self) -> Self {
-        self.end_by(Crash::Power)
+        self.end_by(CrashKind::Power)
     }
 
-    fn end_by(self, crash: Crash) -> Self {
+    fn end_by(self, crash: CrashKind) -> Self {
         let Self { broker, store, disk, now, conf, .. } = self;
         drop((broker, store));
         disk.reboot(crash);
@@ -319,7 +319,8 @@ impl TestBroker {
             Refusal::NoLease => self.asked.lacks_lease.store(is_on, Ordering::SeqCst),
             Refusal::FullDisk => {
                 let available = is_on.then_some(1 << 30);
-                self.disk.set_faults(skua_store::disk::Faults { available, ..Default::default() });
+                self.disk
+                    .set_faults(skua_store::disk::DiskFaults { available, ..Default::default() });
                 self.pass(10_000);
                 self.store.files_due(self.now);
                 assert_eq!(self.store.check_space().is_err(), is_on);

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use skua_protocol::Millis;
 use skua_protocol::service::ConnectionId;
-use skua_store::Arrival;
+use skua_store::MessageArrival;
 
 use crate::clock::{Clock, earlier};
 use crate::filter::Filter;
@@ -50,8 +50,8 @@ impl Waiting {
     }
 
     /// Wakes the requests that may want a new message. `record` reads the message.
-    pub(crate) fn arrived(&self, arrival: &Arrival<'_>, record: &dyn Fn() -> Option<Bytes>) {
-        let Arrival { topic, queue_id, queue_offset, tags_code, .. } = *arrival;
+    pub(crate) fn arrived(&self, arrival: &MessageArrival<'_>, record: &dyn Fn() -> Option<Bytes>) {
+        let MessageArrival { topic, queue_id, queue_offset, tags_code, .. } = *arrival;
         self.pulls.arrived(topic, queue_id, queue_offset.0 as i64, tags_code, record);
         let queue = i32::try_from(queue_id.0).unwrap_or(i32::MAX);
         self.pops.arrived(topic, queue, tags_code, record);

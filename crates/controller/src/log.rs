@@ -13,7 +13,7 @@ use skua_protocol::names::CONTROLLER_TOPIC;
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{
-    AppendError, DiskError, FileSize, ReadLimits, RetentionRules, Store, StoreOptions,
+    AppendError, DiskError, FileSize, ReadLimits, RetentionPolicy, Store, StoreOptions,
 };
 
 use crate::{BrokerSet, Change, Table};
@@ -60,7 +60,7 @@ impl Log {
             window_bytes: LOG_FILE_BYTES,
             open_files: 32,
             // No file expires before `delete_old_files`, and a full disk deletes no needed file.
-            retention: RetentionRules { delete_hours: Vec::new(), ..retention() },
+            retention: RetentionPolicy { delete_hours: Vec::new(), ..retention() },
             ..StoreOptions::new(root)
         }
     }
@@ -131,8 +131,8 @@ impl Log {
     }
 }
 
-fn retention() -> RetentionRules {
-    RetentionRules {
+fn retention() -> RetentionPolicy {
+    RetentionPolicy {
         delete_hours: (0..24).collect(),
         reserved_ms: 0,
         max_used_percent: 100,
@@ -140,7 +140,7 @@ fn retention() -> RetentionRules {
         refuse_percent: 100,
         forcible: false,
         protect_unconsumed: true,
-        ..RetentionRules::default()
+        ..RetentionPolicy::default()
     }
 }
 

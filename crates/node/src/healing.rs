@@ -17,7 +17,7 @@ use skua_protocol::request::ReadLog;
 use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, ReplicaSetId, ResponseCode};
 use skua_remoting::CallError;
-use skua_store::{Fetched, OtherCopies, Store, StoreOptions};
+use skua_store::{RepairSource, ReplicaFetchResult, Store, StoreOptions};
 
 use crate::name_servers::NameServers;
 use crate::replica_set::{ReplicaSet, id_at, origin_at};
@@ -282,7 +282,7 @@ impl Copies {
     }
 }
 
-impl OtherCopies for Copies {
+impl RepairSource for Copies {
     fn members(&self) -> Vec<String> {
         self.look();
         let members = lock(&self.members);
@@ -292,12 +292,12 @@ impl OtherCopies for Copies {
         addresses
     }
 
-    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched {
+    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
         let runtime = &self.runtime;
         let failed = lock(&self.members).get(member).and_then(|member| member.failed);
         if failed.is_some_and(|at| runtime.elapsed(at) < SCRUB_INTERVAL) {
             let _ = runtime.block_on(runtime.sleep(RETRY_DELAY));
-            return Fetched::NotNow;
+            return ReplicaFetchResult::NotNow;
         }
         let note = |failed: bool| {
             if let Some(member) = lock(&self.members).get_mut(member) {
@@ -309,13 +309,13 @@ impl OtherCopies for Copies {
         let answer = self.ask(member, at.0, len);
         note(answer.is_err());
         match answer {
-            Ok(bytes) if bytes.is_empty() => Fetched::Missing,
-            Ok(bytes) => Fetched::Bytes(bytes),
+            Ok(bytes) if bytes.is_empty() => ReplicaFetchResult::Missing,
+            Ok(bytes) => ReplicaFetchResult::Bytes(bytes),
             Err(error) => {
                 if failed.is_none() {
                     tracing::warn!(member, %error, "a broker does not send its copy of damaged bytes");
                 }
-                Fetched::NotNow
+                ReplicaFetchResult::NotNow
             }
         }
     }

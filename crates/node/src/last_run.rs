@@ -15,7 +15,7 @@ use skua_broker::Succession;
 use skua_config::{FlushDiskType, Settings};
 use skua_protocol::sync::lock;
 use skua_store::LAST_RUN_FILE;
-use skua_store::disk::{Allocation, DiskResult};
+use skua_store::disk::{DiskResult, FileAllocation};
 
 use crate::runtime::Runtime;
 
@@ -140,7 +140,7 @@ impl LastRun {
     fn write(&self, may_lack_records: bool) -> DiskResult<()> {
         let (disk, new) = (self.runtime.disk(), self.path.with_extension("tmp"));
         disk.remove(&new)?;
-        disk.create(&new, 0, Allocation::Sparse)?;
+        disk.create(&new, 0, FileAllocation::Sparse)?;
         let (boot, identity) = (self.boot(), self.identity(&new));
         let shown = VISIBILITY_LABELS[usize::from(self.shows_unflushed)];
         let log = LOG_COMPLETENESS_LABELS[usize::from(may_lack_records)];

@@ -13,7 +13,7 @@ use skua_ha::Replicas;
 use skua_protocol::Millis;
 use skua_raft::GroupOptions;
 use skua_remoting::ServerCheck;
-use skua_store::{Step, Store, check_start, check_tables};
+use skua_store::{Store, WorkerStep, check_start, check_tables};
 use tokio::sync::watch;
 
 use crate::acting::Acting;
@@ -512,7 +512,7 @@ fn timed_work(
     broker: Arc<Broker>,
     outbound: Arc<OutboundCalls>,
     ends: Arc<AtomicBool>,
-) -> Step {
+) -> WorkerStep {
     let runtime = outbound.runtime.clone();
     let mut offset_ms = clock_offset_ms(&runtime);
     Box::new(move |context| {

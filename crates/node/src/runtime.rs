@@ -17,7 +17,7 @@ use skua_protocol::service::{BoxFuture, Service};
 use skua_protocol::{Command, Millis};
 use skua_raft::GroupOptions;
 use skua_remoting::{CallError, DialError, Hook, ServerCheck, read_answer};
-use skua_store::{Disk, Step, Store, StoreOptions, Worker};
+use skua_store::{Disk, Store, StoreOptions, WorkerKind, WorkerStep};
 use skua_tiered::{Bucket, Sizes};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
@@ -49,7 +49,7 @@ pub trait Executor: Send + Sync {
     /// Runs work that may wait for the disk, without delaying any task.
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
     /// Calls `step` on a thread of its own until it has ended, and then drops it.
-    fn spawn_thread(&self, name: &'static str, step: Step) -> io::Result<()>;
+    fn spawn_thread(&self, name: &'static str, step: WorkerStep) -> io::Result<()>;
     /// Runs a future to its end while the caller waits. The future must not need other tasks.
     fn block_on(&self, future: Borrowing<'_, ()>) -> io::Result<()>;
 }
@@ -288,10 +288,10 @@ impl Runtime {
     }
 
     /// Starts a thread that calls `step` until it has ended.
-    pub fn spawn_thread(&self, name: &'static str, mut step: Step) -> io::Result<Thread> {
+    pub fn spawn_thread(&self, name: &'static str, mut step: WorkerStep) -> io::Result<Thread> {
         let (done, ended) = oneshot::channel();
         let mut done = Some(done);
-        let step: Step = Box::new(move |context| {
+        let step: WorkerStep = Box::new(move |context| {
             step(context).or_else(|| {
                 let _ = done.take()?.send(());
                 None
@@ -303,13 +303,13 @@ impl Runtime {
     /// Starts the threads of a store. They end when it is closed.
     pub(crate) fn spawn_workers(&self, store: &Arc<Store>) -> io::Result<Vec<Thread>> {
         store.expect_workers();
-        let spawn = |worker: Worker| {
+        let spawn = |worker: WorkerKind| {
             let (store, runtime) = (store.clone(), self.clone());
-            let step: Step =
+            let step: WorkerStep =
                 Box::new(move |context| store.step(worker, context, &|| runtime.now()));
             self.spawn_thread(worker.name(), step)
         };
-        Worker::ALL.into_iter().map(spawn).collect()
+        WorkerKind::ALL.into_iter().map(spawn).collect()
     }
 
     /// See [`Executor::block_on`].

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use skua_store::Disk;
-use skua_store::disk::{Allocation, DiskFile, DiskResult};
+use skua_store::disk::{DiskFile, DiskResult, FileAllocation};
 
 use crate::members::Change;
 
@@ -91,7 +91,7 @@ impl Changes {
         let (path, new) = (self.path(), self.dir.join("conf.new"));
         self.disk.remove(&new)?;
         let file =
-            self.disk.create(&new, FILE_LEN.max(content.len() as u64), Allocation::Reserved)?;
+            self.disk.create(&new, FILE_LEN.max(content.len() as u64), FileAllocation::Reserved)?;
         file.write_at(&content, 0)?;
         file.sync()?;
         self.disk.rename(&new, &path)?;

@@ -11,7 +11,7 @@
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use skua_protocol::{QueueId, QueueOffset};
-use skua_store::EndedQueue;
+use skua_store::ExpiredQueue;
 
 use crate::error::{FRAME_LEN_MAX, FrameError};
 use crate::log::{DataHeader, kind_of};
@@ -67,7 +67,7 @@ pub(crate) enum Body {
     /// `min`. `ended` lists the queues whose messages are all before that offset.
     StartAt {
         min: u64,
-        ended: Vec<EndedQueue>,
+        ended: Vec<ExpiredQueue>,
     },
     /// The receiver is not a member since the committed entry `at`.
     Removed {
@@ -210,7 +210,7 @@ pub(crate) fn encode(head: &Head, body: &Body) -> Vec<u8> {
         }
         Body::StartAt { min, ended } => {
             out.extend(min.to_be_bytes());
-            for EndedQueue { topic, queue_id, next } in ended {
+            for ExpiredQueue { topic, queue_id, next } in ended {
                 put_short(&mut out, topic.as_bytes());
                 out.extend(queue_id.0.to_be_bytes());
                 out.extend(next.0.to_be_bytes());
@@ -309,7 +309,7 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(Head, Body), FrameError> {
                 if next.0 > u64::MAX / 64 {
                     return Err(FrameError::Malformed("queue offset"));
                 }
-                ended.push(EndedQueue { topic, queue_id, next });
+                ended.push(ExpiredQueue { topic, queue_id, next });
             }
             Body::StartAt { min, ended }
         }

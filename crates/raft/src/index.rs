@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use skua_protocol::blocking::block_in_place;
 use skua_store::Disk;
-use skua_store::disk::{Allocation, DiskError, DiskFile, DiskResult};
+use skua_store::disk::{DiskError, DiskFile, DiskResult, FileAllocation};
 
 use crate::dirty::DirtyFiles;
 use crate::slot::{SLOT_LEN, Slot};
@@ -167,7 +167,7 @@ impl Index {
             let from = slot_offset(*first, next);
             // Also if only zeros follow, because the last run may have ended before their sync.
             if from < file.len() {
-                file.zero(from..file.len(), Allocation::Reserved)?;
+                file.zero(from..file.len(), FileAllocation::Reserved)?;
                 file.sync()?;
             }
         }
@@ -316,7 +316,7 @@ impl Index {
         // An earlier run may have left the file without using it.
         self.disk.remove(&path)?;
         let len = HEADER_LEN as u64 + self.file_slots * SLOT_LEN as u64;
-        let file = self.disk.create(&path, len, Allocation::Reserved)?;
+        let file = self.disk.create(&path, len, FileAllocation::Reserved)?;
         if let Err(cause) = file.write_at(&self.head(first), 0) {
             let _ = self.disk.remove(&path);
             return Err(cause);

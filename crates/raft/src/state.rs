@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use skua_protocol::blocking::block_in_place;
 use skua_store::Disk;
-use skua_store::disk::{Allocation, DiskFile, DiskResult};
+use skua_store::disk::{DiskFile, DiskResult, FileAllocation};
 
 use crate::error::{FrameError, OpenError};
 use crate::index::Base;
@@ -249,7 +249,7 @@ impl StateFile {
     pub(crate) fn create(disk: &Arc<dyn Disk>, root: &Path, state: &State) -> DiskResult<Self> {
         let (path, new) = (Self::path(root), root.join("raft").join("state.new"));
         disk.remove(&new)?;
-        let file = disk.create(&new, SLOT_LEN * SLOT_COUNT, Allocation::Reserved)?;
+        let file = disk.create(&new, SLOT_LEN * SLOT_COUNT, FileAllocation::Reserved)?;
         let mut made = Self {
             file,
             number: 0,

@@ -20,7 +20,7 @@ use skua_node::{
 };
 use skua_protocol::{Command, Millis, QueueId};
 use skua_proxy::ProxyNode;
-use skua_store::disk::{Crash, Faults, SimDisk, Stall};
+use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 use skua_store::{Disk, Store};
 
 use crate::grpc::GrpcPort;
@@ -107,7 +107,7 @@ pub struct Machine {
     is_wanted: Cell<bool>,
     /// The crash that happens when the disk's countdown ends, and how many milliseconds the machine
     /// is off.
-    countdown: Cell<(Crash, i64)>,
+    countdown: Cell<(CrashKind, i64)>,
     /// The disk has had a fault since the process started.
     has_bad_disk: Cell<bool>,
     /// A file, an offset in it, and the byte there before and after a bit has flipped.
@@ -136,7 +136,7 @@ impl Machine {
             running: RefCell::default(),
             terminate: RefCell::default(),
             is_wanted: Cell::new(false),
-            countdown: Cell::new((Crash::Process, 0)),
+            countdown: Cell::new((CrashKind::Process, 0)),
             has_bad_disk: Cell::new(false),
             flipped: RefCell::default(),
             refusal: RefCell::default(),
@@ -308,27 +308,27 @@ impl Machine {
                 self.start_after(off_ms);
             }
             Exit::CannotStart(why) if !has_bad_disk && self.flipped.borrow().is_some() => {
-                self.end(Crash::Process, Down::Killed);
+                self.end(CrashKind::Process, Down::Killed);
                 self.note(What::Note(format!("{} refuses to start: {why}", self.name)));
                 self.repair_flipped_bit();
                 self.start_after(1000);
             }
             // The first start of a store needs its object store.
             Exit::CannotStart(why) if why.contains("the object store fails to") => {
-                self.end(Crash::Process, Down::Killed);
+                self.end(CrashKind::Process, Down::Killed);
                 self.start_after(1000);
             }
             Exit::CannotStart(why) if !has_bad_disk => {
-                self.end(Crash::Process, Down::Killed);
+                self.end(CrashKind::Process, Down::Killed);
                 self.refusal.replace(Some(why.clone()));
                 self.site.history.note(What::CannotStart { machine: self.name.clone(), why });
             }
             Exit::CannotStart(_) | Exit::Error => {
-                self.end(Crash::Process, Down::Killed);
+                self.end(CrashKind::Process, Down::Killed);
                 self.start_after(1000);
             }
             Exit::Stopped { is_clean, starts_again } => {
-                self.end(Crash::Process, if is_clean { Down::Stopped } else { Down::Killed });
+                self.end(CrashKind::Process, if is_clean { Down::Stopped } else { Down::Killed });
                 if starts_again || self.is_wanted.get() {
                     self.start();
                 }
@@ -361,12 +361,12 @@ impl Machine {
     }
 
     /// Kills the process or cuts the power.
-    pub fn crash(&self, crash: Crash) {
-        self.end(crash, if crash == Crash::Power { Down::PowerCut } else { Down::Killed });
+    pub fn crash(&self, crash: CrashKind) {
+        self.end(crash, if crash == CrashKind::Power { Down::PowerCut } else { Down::Killed });
     }
 
-    fn end(&self, crash: Crash, how: Down) {
-        if crash == Crash::Power {
+    fn end(&self, crash: CrashKind, how: Down) {
+        if crash == CrashKind::Power {
             self.site.ports.network.power_off(self.host.ip);
         }
         self.process.take().inspect(|process| process.kill());
@@ -379,7 +379,7 @@ impl Machine {
 
     /// Kills the process and empties the disk.
     pub fn lose_store(&self) {
-        self.crash(Crash::Process);
+        self.crash(CrashKind::Process);
         let (disk, root) = (&self.host.disk, "/store".as_ref());
         let emptied = disk.remove_dir(root).and_then(|()| disk.file_system(root));
         let synced = emptied.and_then(|files| files.map_or(Ok(()), |files| files.sync()));
@@ -424,19 +424,19 @@ impl Machine {
 
     /// Crashes the machine during one of the next calls to its disk, after `calls` other calls. The
     /// machine starts again after `off_ms`.
-    pub fn crash_in(&self, calls: u64, crash: Crash, off_ms: i64) {
+    pub fn crash_in(&self, calls: u64, crash: CrashKind, off_ms: i64) {
         self.countdown.set((crash, off_ms));
-        self.host.disk.set_faults(Faults { crash_in: Some(calls), ..Faults::default() });
+        self.host.disk.set_faults(DiskFaults { crash_in: Some(calls), ..DiskFaults::default() });
     }
 
     /// Makes the disk fail until the next call of this method.
-    pub(crate) fn fail_disk(&self, faults: Option<Faults>) {
+    pub(crate) fn fail_disk(&self, faults: Option<DiskFaults>) {
         self.has_bad_disk.set(self.has_bad_disk.get() || faults.is_some());
         self.host.disk.set_faults(faults.unwrap_or_default());
     }
 
     /// Makes syncs wait inside their calls for `ms` milliseconds, unless the disk stalls already.
-    pub fn stall_disk(&self, stall: Stall, ms: i64) {
+    pub fn stall_disk(&self, stall: SyncStall, ms: i64) {
         let (host, ends) = (self.host.clone(), self.site.world.now().plus(ms));
         if host.stall_ends.get().is_some() {
             return;

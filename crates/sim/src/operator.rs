@@ -10,8 +10,8 @@ use skua_broker::Role;
 use skua_protocol::Command;
 use skua_protocol::names::{MASTER_ID, SCHEDULE_TOPIC};
 use skua_protocol::request::{ControllerElectMaster, HandOver, RaftControl};
-use skua_store::disk::{Crash, Faults, SimDisk, Stall};
-use skua_store::{Disk, Worker};
+use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
+use skua_store::{Disk, WorkerKind};
 
 use crate::client::admin::Admin;
 use crate::client::{Client, TIMEOUT_MS, grpc, witness};
@@ -120,10 +120,10 @@ impl Operator {
         let off_ms = world.paced(world.between(10, 3000));
         match fault {
             Fault::Restart => machine.stop().await,
-            Fault::KillProcess => machine.crash(Crash::Process),
-            Fault::PowerCut => machine.crash(Crash::Power),
+            Fault::KillProcess => machine.crash(CrashKind::Process),
+            Fault::PowerCut => machine.crash(CrashKind::Power),
             Fault::LongOutage => {
-                machine.crash(Crash::Process);
+                machine.crash(CrashKind::Process);
                 world.sleep(world.paced(world.between(0, 30_000))).await;
             }
             Fault::OffsetFlips => return self.flip_offsets(&machine).await,
@@ -133,7 +133,7 @@ impl Operator {
             Fault::MemberReplaced => return self.replace_member(machine),
             Fault::MasterGoesDark => return self.go_dark(&machine).await,
             Fault::CutInCall => {
-                let crash = world.pick(&[Crash::Process, Crash::Power]);
+                let crash = world.pick(&[CrashKind::Process, CrashKind::Power]);
                 return machine.crash_in(
                     world.below(world.paced(200).max(60) as u64),
                     crash,
@@ -150,10 +150,10 @@ impl Operator {
                 let ms = world.paced(world.between(500, DISK_STALL_MS_MAX));
                 self.stall_disk(&machine, COMMIT_LOG, ms, true).await;
                 world.sleep(world.between(1, ms)).await;
-                machine.crash(Crash::Power);
+                machine.crash(CrashKind::Power);
             }
             Fault::WorkHangs => {
-                let threads: Vec<_> = Worker::ALL
+                let threads: Vec<_> = WorkerKind::ALL
                     .iter()
                     .map(|worker| worker.name())
                     .chain(skua_broker::TimedWork::ALL.map(|work| work.thread_name()))
@@ -164,14 +164,14 @@ impl Operator {
             Fault::DiskFull => {
                 let ms = world.paced(world.between(100, 5000));
                 self.note(What::DiskFull { machine: machine.name.clone(), ms });
-                machine.fail_disk(Some(Faults { no_space: true, ..Faults::default() }));
+                machine.fail_disk(Some(DiskFaults { no_space: true, ..DiskFaults::default() }));
                 world.sleep(ms).await;
                 return machine.fail_disk(None);
             }
             Fault::SyncFails => {
                 let sync_fails_in = Some(world.below(5));
                 self.note(What::SyncFails { machine: machine.name.clone() });
-                machine.fail_disk(Some(Faults { sync_fails_in, ..Faults::default() }));
+                machine.fail_disk(Some(DiskFaults { sync_fails_in, ..DiskFaults::default() }));
                 world.sleep(off_ms).await;
                 machine.fail_disk(None);
                 if !machine.has_failed() {
@@ -206,14 +206,14 @@ impl Operator {
             }
             Fault::NameServerRestarts => {
                 let server = world.pick(&self.cluster.servers.name_servers);
-                server.crash(Crash::Process);
+                server.crash(CrashKind::Process);
                 world.sleep(off_ms).await;
                 return server.start();
             }
             Fault::ControllerRestarts | Fault::ProxyRestarts => {
                 let Servers { proxy, controllers, .. } = &self.cluster.servers;
                 let server = proxy.clone().unwrap_or_else(|| world.pick(controllers));
-                match world.pick(&[None, Some(Crash::Process), Some(Crash::Power)]) {
+                match world.pick(&[None, Some(CrashKind::Process), Some(CrashKind::Power)]) {
                     Some(crash) => server.crash(crash),
                     None => server.stop().await,
                 }
@@ -251,7 +251,7 @@ impl Operator {
                     .servers
                     .brokers()
                     .iter()
-                    .for_each(|machine| machine.crash(Crash::Power));
+                    .for_each(|machine| machine.crash(CrashKind::Power));
                 world.sleep(off_ms).await;
                 return self.cluster.servers.brokers().iter().for_each(|machine| machine.start());
             }
@@ -296,7 +296,7 @@ impl Operator {
         let (name, ends) = (machine.name.clone(), world.now().plus(ms));
         self.note(What::Hangs { machine: name, work: "the disk", ms, keeps_from_flushing });
         self.note(What::Note(format!("only syncs below {below}")));
-        let stall = || Stall { below: below.into(), saves_first: world.one_in(2) };
+        let stall = || SyncStall { below: below.into(), saves_first: world.one_in(2) };
         if is_one {
             return machine.stall_disk(stall(), ms);
         }
@@ -344,7 +344,7 @@ impl Operator {
             || !matches!(&*kind, "config" | "timerwheel" | "timerlog") && !is_delivery_time;
         self.note(What::BitFlips { machine: machine.name.clone(), file, offset, can_heal });
         self.has_flipped_bit.set(true);
-        match world.pick(&[None, None, Some(Crash::Process)]) {
+        match world.pick(&[None, None, Some(CrashKind::Process)]) {
             Some(crash) => {
                 machine.crash(crash);
                 machine.flip_bit(path, offset, content[offset]);
@@ -386,7 +386,7 @@ impl Operator {
         if !old.broker.is_master() || new.store.appended().0 == 0 {
             return;
         }
-        master.crash(Crash::Process);
+        master.crash(CrashKind::Process);
         slave.stop().await;
         let lacks_since = (new.store.flushed_offset() != old.store.appended()).then_some(0);
         let action = format!("{} is made master by hand", slave.name);
@@ -495,7 +495,7 @@ impl Operator {
             Admin::new(&Client::new(&route.to(broker))).create_topic(witness::PROBE_TOPIC, 1).await;
         }
         world.sleep(15_000).await;
-        machine.crash(Crash::Power);
+        machine.crash(CrashKind::Power);
         let (began, mut count) = (world.now(), 0);
         while world.now() < began.plus(20_000) {
             let is_counted = world.now() > began.plus(FAILURE_DETECTION_MS);
@@ -548,7 +548,7 @@ impl Operator {
         self.cut_off(leader, ms);
         world.sleep(ms + 2000).await;
         let Some(successor) = others.into_iter().find(leads) else { return };
-        successor.crash(Crash::Process);
+        successor.crash(CrashKind::Process);
         world.sleep(2000).await;
         successor.start();
     }
@@ -600,7 +600,7 @@ impl Operator {
         self.note(What::LeadMoves { to: to.name.clone(), is_handover });
         self.old_master.set(Some(from.addr()));
         if crashes {
-            let crash = world.pick(&[Crash::Process, Crash::Process, Crash::Power]);
+            let crash = world.pick(&[CrashKind::Process, CrashKind::Process, CrashKind::Power]);
             world.pick(&[from, &to]).crash_in(world.below(40), crash, world.pick(&[10, 10, 2000]));
         }
         let operator = self.clone();

@@ -11,9 +11,10 @@ use std::sync::Arc;
 use skua_protocol::body::{LockBatchResponse, MessageQueue};
 use skua_protocol::{Command, RequestCode, json};
 use skua_store::disk::{
-    Allocation, DiskFile, DiskLock, DiskResult, FileSystem, Listed, SimDisk, Space, WindowWriter,
+    DirectoryEntry, DiskFile, DiskLock, DiskResult, DiskSpace, FileAllocation, FileSystem, SimDisk,
+    WindowWriter,
 };
-use skua_store::{Disk, WriteBy};
+use skua_store::{Disk, WriteMethod};
 
 /// One mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +138,7 @@ impl Disk for PlantedDisk {
         Ok(self.wrap(self.disk.open(path)?))
     }
 
-    fn create(&self, path: &Path, len: u64, how: Allocation) -> DiskResult<Arc<dyn DiskFile>> {
+    fn create(&self, path: &Path, len: u64, how: FileAllocation) -> DiskResult<Arc<dyn DiskFile>> {
         Ok(self.wrap(self.disk.create(path, len, how)?))
     }
 
@@ -165,7 +166,7 @@ impl Disk for PlantedDisk {
         self.disk.create_dir(dir)
     }
 
-    fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>> {
+    fn list(&self, dir: &Path) -> DiskResult<Vec<DirectoryEntry>> {
         self.disk.list(dir)
     }
 
@@ -185,7 +186,7 @@ impl Disk for PlantedDisk {
         self.disk.sync_dir(dir)
     }
 
-    fn space(&self, path: &Path) -> DiskResult<Space> {
+    fn space(&self, path: &Path) -> DiskResult<DiskSpace> {
         self.disk.space(path)
     }
 
@@ -235,11 +236,16 @@ impl DiskFile for UnsyncedFile {
         self.0.data(from)
     }
 
-    fn zero(&self, range: Range<u64>, how: Allocation) -> DiskResult<()> {
+    fn zero(&self, range: Range<u64>, how: FileAllocation) -> DiskResult<()> {
         self.0.zero(range, how)
     }
 
-    fn window(&self, range: Range<u64>, published: usize, by: WriteBy) -> DiskResult<WindowWriter> {
+    fn window(
+        &self,
+        range: Range<u64>,
+        published: usize,
+        by: WriteMethod,
+    ) -> DiskResult<WindowWriter> {
         self.0.window(range, published, by)
     }
 

@@ -21,7 +21,7 @@ use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, RequestCode};
 use skua_raft::GroupOptions;
 use skua_remoting::{CallError, DEAD_PEER_TIMEOUT, DialError};
-use skua_store::{Step, StoreOptions, TimerOptions, Worker};
+use skua_store::{StoreOptions, TimerOptions, WorkerKind, WorkerStep};
 use skua_tiered::{Bucket, Sizes};
 
 use crate::bucket::SimBucket;
@@ -105,11 +105,11 @@ impl Simulated {
         world.sleep_until(self.process.hangs_until(thread).max(world.now().plus(lag))).await;
     }
 
-    async fn run_thread(&self, name: &'static str, mut step: Step) {
+    async fn run_thread(&self, name: &'static str, mut step: WorkerStep) {
         let world = self.world();
         let (signal, waker) = Woken::new();
         let planted = self.planted.filter(|_| name == TimedWork::Deliveries.thread_name());
-        let has_deadlines = ["raft", Worker::Timer.name()].contains(&name)
+        let has_deadlines = ["raft", WorkerKind::Timer.name()].contains(&name)
             || TimedWork::ALL.iter().any(|work| work.thread_name() == name && work.has_deadlines());
         loop {
             self.wait_for_turn(name).await;
@@ -173,7 +173,7 @@ impl Executor for Shared {
         });
     }
 
-    fn spawn_thread(&self, name: &'static str, step: Step) -> io::Result<()> {
+    fn spawn_thread(&self, name: &'static str, step: WorkerStep) -> io::Result<()> {
         let own = self.clone();
         self.process.spawn_thread(async move { own.run_thread(name, step).await });
         Ok(())

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use skua_config::ServerRole;
-use skua_store::disk::Crash;
+use skua_store::disk::CrashKind;
 
 use crate::machine::{Machine, Site, ip, port_of};
 use crate::plan::{Brokers, Plan};
@@ -165,7 +165,7 @@ impl Servers {
     pub(crate) fn remove_member(&self, old: &Rc<Machine>) {
         self.brokers.borrow_mut().retain(|machine| !Rc::ptr_eq(machine, old));
         self.removed.borrow_mut().push(old.clone());
-        old.crash(Crash::Process);
+        old.crash(CrashKind::Process);
         let peers = self.peers();
         self.brokers().iter().for_each(|machine| machine.set_keys(&[("dLegerPeers", &peers)]));
     }

@@ -21,7 +21,7 @@ use skua_remoting::tls::{ClientTls, ServerTls};
 use skua_remoting::{
     BindOptions, CallError, Client, ClientOptions, DialError, Limits, ProxiedFor, descriptors, dial,
 };
-use skua_store::{RealDisk, Step, StoreOptions, run_steps};
+use skua_store::{RealDisk, StoreOptions, WorkerStep, run_steps};
 use skua_tiered::{Bucket, Sizes};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -103,7 +103,7 @@ impl Executor for Tokio {
         self.handle().spawn_blocking(work);
     }
 
-    fn spawn_thread(&self, name: &'static str, step: Step) -> io::Result<()> {
+    fn spawn_thread(&self, name: &'static str, step: WorkerStep) -> io::Result<()> {
         thread::Builder::new().name(name.into()).spawn(move || run_steps(step)).map(drop)
     }
 

@@ -13,7 +13,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
+use crate::disk::{Disk, DiskFile, DiskResult, FileAllocation};
 
 const CHECKPOINT_FILE_LEN: usize = 4096;
 const SKUA_SECTION_POSITION: usize = 128;
@@ -25,7 +25,7 @@ const WATERMARK_POSITION: usize = 512;
 
 /// How the last run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LastRun {
+pub(crate) enum LastShutdown {
     Closed,
     Killed,
     /// A sync failed in the last run. The kernel treats such pages as clean although they are not
@@ -42,29 +42,29 @@ pub(crate) struct Checkpoint {
     pub index_timestamp: u64,
     pub master_flushed_offset: u64,
     pub confirm_offset: u64,
-    pub own: Option<Marks>,
+    pub own: Option<DurableOffsets>,
 }
 
 /// Skua's own part: offsets of the log before which data is durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Marks {
+pub(crate) struct DurableOffsets {
     /// The queue entries of all records before this offset are durable.
     pub dispatched: u64,
     /// The log before this offset is durable.
     pub flushed: u64,
-    pub index: IndexMark,
+    pub index: IndexCheckpoint,
 }
 
 /// The durable state of the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct IndexMark {
+pub(crate) struct IndexCheckpoint {
     /// The index entries of all records before this offset are durable.
     pub position: u64,
     /// Fingerprint of the newest index file's header.
     pub header: u64,
 }
 
-impl IndexMark {
+impl IndexCheckpoint {
     /// The fingerprint if there is no index file.
     pub(crate) const NO_FILE: u64 = 0;
 }
@@ -154,7 +154,7 @@ impl Checkpoint {
     }
 }
 
-fn decode_own(bytes: &[u8], checkpoint: &Checkpoint) -> Option<Marks> {
+fn decode_own(bytes: &[u8], checkpoint: &Checkpoint) -> Option<DurableOffsets> {
     let part = bytes.get(SKUA_SECTION_POSITION..SKUA_SECTION_POSITION + SKUA_SECTION_LEN)?;
     let (content, crc) = part.split_at(SKUA_SECTION_LEN - 4);
     if content[..4] != SKUA_SECTION_MAGIC
@@ -167,8 +167,8 @@ fn decode_own(bytes: &[u8], checkpoint: &Checkpoint) -> Option<Marks> {
         get(&content[8..]);
     let unchanged = physic_timestamp == checkpoint.physic_timestamp
         && logics_timestamp == checkpoint.logics_timestamp;
-    let index = IndexMark { position, header };
-    unchanged.then_some(Marks { dispatched, flushed, index })
+    let index = IndexCheckpoint { position, header };
+    unchanged.then_some(DurableOffsets { dispatched, flushed, index })
 }
 
 fn put(into: &mut [u8], fields: &[u64]) {
@@ -245,7 +245,7 @@ impl CheckpointFile {
             Ok(file) => file,
             Err(error) if error.is_not_found() => {
                 let file =
-                    disk.create(&self.path, CHECKPOINT_FILE_LEN as u64, Allocation::Reserved)?;
+                    disk.create(&self.path, CHECKPOINT_FILE_LEN as u64, FileAllocation::Reserved)?;
                 if let Some(dir) = self.path.parent() {
                     disk.sync_dir(dir)?;
                 }
@@ -273,7 +273,11 @@ mod tests {
         index_timestamp: 3,
         master_flushed_offset: 4,
         confirm_offset: 5,
-        own: Some(Marks { dispatched: 6, flushed: 7, index: IndexMark { position: 8, header: 9 } }),
+        own: Some(DurableOffsets {
+            dispatched: 6,
+            flushed: 7,
+            index: IndexCheckpoint { position: 8, header: 9 },
+        }),
     };
 
     #[test]

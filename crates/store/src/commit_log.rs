@@ -34,32 +34,34 @@ use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{Millis, PhysicalOffset};
 
 pub(crate) use self::abort_file::AbortFile;
-use self::abort_file::CutError;
-use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult, Listed, WriteBy};
-use crate::error::{Failure, OpenError};
+use self::abort_file::TruncateError;
+use crate::disk::{
+    DirectoryEntry, Disk, DiskError, DiskFile, DiskResult, FileAllocation, WriteMethod,
+};
+use crate::error::{FatalStoreError, OpenError};
 use crate::file_names::base_of;
-use crate::handles::{FileKey, Handles};
+use crate::handles::{FileHandleCache, FileKey};
 use crate::options::StoreOptions;
-use crate::other_copies::OtherCopies;
-use crate::signal::Signal;
+use crate::other_copies::RepairSource;
+use crate::signal::WakeSignal;
 use crate::watermark::Epoch;
-use window::{ActiveWindow, HotWindow, Prepared};
+use window::{ActiveWindow, PreallocatedWindow, ReadableWindow};
 
-pub(crate) use append::{AppendPart, Appended, ExpectedOffset, QueueOffsets};
-pub(crate) use blocks::{Block, worth_blocks};
-pub(crate) use extent::Extent;
+pub(crate) use append::{AppendPart, AppendResult, ExpectedOffset, QueueOffsetAssigner};
+pub(crate) use blocks::{CachedBlock, worth_blocks};
 pub(crate) use extent::LOG_EXTENT_FILE;
+pub(crate) use extent::LogExtent;
 pub(crate) use heal::FETCH_BYTES_MAX;
-pub use heal::{Healed, LogHealth};
+pub use heal::{LogHealth, RepairResult};
 pub(crate) use properties::PropertyReader;
 pub(crate) use search::{MAGIC_LEN, MAGIC_POSITION, NextRecord};
-pub(crate) use sums::{CHECKSUM_BLOCK_LEN, Sums, summed_files};
+pub(crate) use sums::{CHECKSUM_BLOCK_LEN, ChecksumFiles, summed_files};
 
-pub(crate) use folders::Folders;
+pub(crate) use folders::CommitLogFolders;
 
 /// Length of the filler that ends every file: size and magic. No record uses these last bytes.
 pub(crate) const END_OF_FILE_LEN: u64 = 8;
-/// The log's owner number in [`Handles`].
+/// The log's owner number in [`FileHandleCache`].
 const LOG_OWNER_ID: u64 = 0;
 
 /// The commit log. `tail` is the append lock; all other fields are read without it.
@@ -67,22 +69,22 @@ const LOG_OWNER_ID: u64 = 0;
 pub(crate) struct CommitLog {
     disk: Arc<dyn Disk>,
     root: PathBuf,
-    folders: Folders,
+    folders: CommitLogFolders,
     /// The content of [`LOG_EXTENT_FILE`]. Held while that file is written.
     saved_extent: Mutex<Option<Vec<u8>>>,
     file_size: u64,
     window_size: u64,
-    write_by: WriteBy,
+    write_by: WriteMethod,
     hot_windows: usize,
     /// Each record gets a checksum as its last property (`enabledAppendPropCRC`).
     seals: bool,
-    handles: Arc<Handles>,
-    other_copies: Option<Arc<dyn OtherCopies>>,
-    sums: Sums,
+    handles: Arc<FileHandleCache>,
+    other_copies: Option<Arc<dyn RepairSource>>,
+    sums: ChecksumFiles,
     /// Held while checksums change, or bytes that may have checksums. Taken before `tail`.
     rewriting: Mutex<()>,
     /// First offsets of damaged blocks, with the result of the attempts to heal them.
-    damaged: Mutex<BTreeMap<u64, Healed>>,
+    damaged: Mutex<BTreeMap<u64, RepairResult>>,
     healed_bytes: AtomicU64,
     /// First offsets of the files, ascending, one file length apart. The last file may still be
     /// empty.
@@ -90,31 +92,31 @@ pub(crate) struct CommitLog {
     /// Held while a file is created, so that readers of `files` do not wait for the disk.
     making: Mutex<()>,
     /// Mapped windows at the end of the log, ascending. The last may still be empty.
-    hot: ArcSwap<Vec<HotWindow>>,
-    blocks: blocks::Blocks,
-    tail: Mutex<Tail>,
+    hot: ArcSwap<Vec<ReadableWindow>>,
+    blocks: blocks::BlockCache,
+    tail: Mutex<AppendState>,
     /// The next window, prepared by the files thread.
-    prepared: Mutex<Option<Prepared>>,
+    prepared: Mutex<Option<PreallocatedWindow>>,
     /// End of the log: everything before it can be read.
     appended: AtomicU64,
-    /// The offset of the first byte in `Tail::gathered`; `u64::MAX` if it is empty.
+    /// The offset of the first byte in `AppendState::gathered`; `u64::MAX` if it is empty.
     gathered_from: AtomicU64,
     /// Store time of the last record, or a later time if that record was copied or recovered.
     last_timestamp: AtomicU64,
     clock: OnceLock<append::Clock>,
     refusing: AtomicBool,
-    failure: OnceLock<Failure>,
+    failure: OnceLock<FatalStoreError>,
     pub(crate) abort_file: AbortFile,
     window_wanted: AtomicBool,
     /// Whether readers of cold data read ahead (`dataReadAheadEnable`).
     pub(crate) read_ahead: AtomicBool,
     /// Wakes the files thread when the active window is half full.
-    pub(crate) files_wanted: Signal,
+    pub(crate) files_wanted: WakeSignal,
 }
 
 /// State that the append lock guards.
 #[derive(Debug)]
-struct Tail {
+struct AppendState {
     /// The offset of the next record.
     end: u64,
     /// Windows that contain `end` or come after it, ascending.
@@ -134,15 +136,20 @@ impl CommitLog {
     pub(crate) fn open(
         options: &StoreOptions,
         disk: Arc<dyn Disk>,
-        handles: Arc<Handles>,
+        handles: Arc<FileHandleCache>,
     ) -> Result<Self, OpenError> {
-        let folders = Folders::new(options);
+        let folders = CommitLogFolders::new(options);
         if folders.is_empty() {
             return Err(OpenError::NoWritableFolder);
         }
         let file_size = log_file_size(options, &*disk, &folders.list(&*disk, base_of)?)?;
         let log = Self {
-            sums: Sums::open(Arc::clone(&disk), Arc::clone(&handles), &options.root, file_size)?,
+            sums: ChecksumFiles::open(
+                Arc::clone(&disk),
+                Arc::clone(&handles),
+                &options.root,
+                file_size,
+            )?,
             abort_file: AbortFile::new(Arc::clone(&disk), &options.root),
             rewriting: Mutex::default(),
             damaged: Mutex::default(),
@@ -161,8 +168,8 @@ impl CommitLog {
             files: RwLock::default(),
             making: Mutex::default(),
             hot: ArcSwap::default(),
-            blocks: blocks::Blocks::new(options.block_cache_bytes),
-            tail: Mutex::new(Tail {
+            blocks: blocks::BlockCache::new(options.block_cache_bytes),
+            tail: Mutex::new(AppendState {
                 end: 0,
                 windows: VecDeque::new(),
                 gathered: Vec::new(),
@@ -179,7 +186,7 @@ impl CommitLog {
             failure: OnceLock::new(),
             window_wanted: AtomicBool::new(false),
             read_ahead: AtomicBool::new(true),
-            files_wanted: Signal::default(),
+            files_wanted: WakeSignal::default(),
         };
         log.restore_files()?;
         let files = log.find_files()?;
@@ -249,7 +256,7 @@ impl CommitLog {
             let dirty = dirty_bytes(&*file, from)?;
             if dirty > 0 {
                 cut += dirty;
-                self.cut_file(&*file, from..self.file_size, Allocation::Reserved)?;
+                self.cut_file(&*file, from..self.file_size, FileAllocation::Reserved)?;
             }
         }
         Ok(cut)
@@ -260,11 +267,11 @@ impl CommitLog {
         &self,
         file: &dyn DiskFile,
         range: std::ops::Range<u64>,
-        how: Allocation,
+        how: FileAllocation,
     ) -> DiskResult<()> {
         self.abort_file.cut(file, range, how).map_err(|error| match error {
-            CutError::Temporary(cause) => cause,
-            CutError::Failed(cause) => {
+            TruncateError::Temporary(cause) => cause,
+            TruncateError::Failed(cause) => {
                 self.fail(cause.clone());
                 cause
             }
@@ -320,7 +327,7 @@ impl CommitLog {
         self.folders.first()
     }
 
-    pub(crate) fn folders(&self) -> &Folders {
+    pub(crate) fn folders(&self) -> &CommitLogFolders {
         &self.folders
     }
 
@@ -372,7 +379,7 @@ impl CommitLog {
         }
         let dir = self.folders.choose(base, self.file_size);
         let path = dir.join(format!("{base:020}"));
-        let file = self.disk.create(&path, self.file_size, Allocation::Reserved)?;
+        let file = self.disk.create(&path, self.file_size, FileAllocation::Reserved)?;
         self.disk.sync_dir(dir)?;
         self.handles.insert(FileKey { owner: LOG_OWNER_ID, base }, file);
         write_lock(&self.files).push(base);
@@ -380,10 +387,10 @@ impl CommitLog {
     }
 
     /// Stops all writes. Only the first cause is kept.
-    pub(crate) fn fail(&self, cause: DiskError) -> Failure {
+    pub(crate) fn fail(&self, cause: DiskError) -> FatalStoreError {
         let failure = self.failure.get_or_init(|| {
             tracing::error!(%cause, "no more writes; restart the broker when the disk works again");
-            Failure(Arc::new(cause))
+            FatalStoreError(Arc::new(cause))
         });
         self.refusing.store(true, Ordering::SeqCst);
         failure.clone()
@@ -394,7 +401,7 @@ impl CommitLog {
         self.window_wanted.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn failure(&self) -> Option<Failure> {
+    pub(crate) fn failure(&self) -> Option<FatalStoreError> {
         self.failure.get().cloned()
     }
 
@@ -479,7 +486,7 @@ fn last_not_zero(bytes: &[u8]) -> Option<usize> {
 pub(crate) fn log_file_size(
     options: &StoreOptions,
     disk: &dyn Disk,
-    listed: &[(PathBuf, Listed)],
+    listed: &[(PathBuf, DirectoryEntry)],
 ) -> Result<u64, OpenError> {
     let found = listed.iter().map(|(_, entry)| entry.len).find(|len| *len > 0);
     // The names of the checksum files are right even if a log file was shortened.
@@ -499,7 +506,7 @@ pub(crate) fn log_file_size(
 /// Returns the first offsets of the listed files, without an empty last one. Fails if a file is
 /// missing or has a wrong length.
 pub(crate) fn check_log_files(
-    listed: &[(PathBuf, Listed)],
+    listed: &[(PathBuf, DirectoryEntry)],
     file_size: u64,
 ) -> Result<Vec<u64>, OpenError> {
     let mut files = Vec::with_capacity(listed.len());

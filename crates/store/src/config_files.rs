@@ -12,7 +12,7 @@ use skua_protocol::sync::lock;
 use crate::disk::{Disk, DiskResult};
 
 /// Makes the whole log durable.
-pub(crate) type FlushLog = Arc<dyn Fn() -> DiskResult<()> + Send + Sync>;
+pub(crate) type FlushLogFn = Arc<dyn Fn() -> DiskResult<()> + Send + Sync>;
 
 /// Reads and writes the files of `config/`. After a crash, a file has either the old content or the
 /// new.
@@ -20,7 +20,7 @@ pub(crate) type FlushLog = Arc<dyn Fn() -> DiskResult<()> + Send + Sync>;
 pub struct ConfigFiles {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    flush_log: FlushLog,
+    flush_log: FlushLogFn,
     /// Held during a write, because two writes would use the same temporary file.
     writing: Arc<Mutex<()>>,
 }
@@ -32,7 +32,7 @@ impl std::fmt::Debug for ConfigFiles {
 }
 
 impl ConfigFiles {
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, flush_log: FlushLog) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, flush_log: FlushLogFn) -> Self {
         Self { disk, dir, flush_log, writing: Arc::default() }
     }
 
@@ -118,7 +118,7 @@ impl ConfigFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::{Crash, Faults, SimDisk};
+    use crate::disk::{CrashKind, DiskFaults, SimDisk};
 
     fn files(disk: &SimDisk) -> ConfigFiles {
         ConfigFiles::new(
@@ -157,9 +157,9 @@ mod tests {
             let disk = SimDisk::new(seed);
             files(&disk).write("a.json", b"zero").expect("nothing fails");
             files(&disk).write("a.json", b"old").expect("nothing fails");
-            disk.set_faults(Faults { crash_in: Some(seed % 8), ..Faults::default() });
+            disk.set_faults(DiskFaults { crash_in: Some(seed % 8), ..DiskFaults::default() });
             let written = files(&disk).write("a.json", b"new").is_ok() && !disk.is_down();
-            disk.reboot(if seed % 3 == 0 { Crash::Process } else { Crash::Power });
+            disk.reboot(if seed % 3 == 0 { CrashKind::Process } else { CrashKind::Power });
             let read = files(&disk).read("a.json").expect("nothing fails").expect("it is there");
             if written {
                 assert_eq!(read, b"new", "seed {seed}");

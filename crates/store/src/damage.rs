@@ -13,10 +13,10 @@ use std::ops::Range;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::checkpoint::Checkpoint;
-use crate::checkpoint::LastRun;
+use crate::checkpoint::LastShutdown;
 use crate::commit_log::{CommitLog, MAGIC_LEN, MAGIC_POSITION, NextRecord};
-use crate::disk::{DiskResult, Wait};
-use crate::error::{Damage, ReadError};
+use crate::disk::{BlockingMode, DiskResult};
+use crate::error::{LogCorruption, ReadError};
 
 /// A disk writes a sector as a whole or not at all.
 const SECTOR_SIZE: u64 = 512;
@@ -34,7 +34,7 @@ const READ_CHUNK_BYTES: u64 = 1 << 20;
 
 /// An offset of the log where no valid record begins.
 #[derive(Debug)]
-pub(crate) struct Break<'a> {
+pub(crate) struct InvalidOffset<'a> {
     pub end: u64,
     /// Store time of the last record before it.
     pub last_timestamp: Millis,
@@ -44,23 +44,23 @@ pub(crate) struct Break<'a> {
 
 /// The decision about an invalid offset.
 #[derive(Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum DamageVerdict {
     /// The log ends there. `lost_sectors` is true if whole records follow after sectors that a
     /// power cut has lost.
     Tail {
         lost_sectors: bool,
     },
-    Damage(Damage),
+    Damage(LogCorruption),
 }
 
 /// Decides whether the log ends at `at` or is damaged there. The log must be readable up to the end
 /// of its files.
 pub(crate) fn judge(
     log: &CommitLog,
-    at: &Break<'_>,
+    at: &InvalidOffset<'_>,
     checkpoint: &Checkpoint,
-    last_run: LastRun,
-) -> DiskResult<Verdict> {
+    last_run: LastShutdown,
+) -> DiskResult<DamageVerdict> {
     let was_flushed = checkpoint.own.is_some_and(|marks| at.end < marks.flushed);
     // Skua's log has no remains. An older record in it is from a clock that was set back.
     let since = if was_flushed { Millis(0) } else { at.last_timestamp };
@@ -68,7 +68,7 @@ pub(crate) fn judge(
     let damage = |next: Option<&NextRecord>| {
         let base = log.file_of(at.end).unwrap_or(at.end);
         let reason = if at.reason.is_empty() { "no record begins there" } else { at.reason };
-        Verdict::Damage(Damage {
+        DamageVerdict::Damage(LogCorruption {
             path: log.path(base),
             offset: PhysicalOffset(at.end),
             position: at.end - base,
@@ -79,19 +79,19 @@ pub(crate) fn judge(
     if was_flushed {
         return Ok(damage(next.as_ref()));
     }
-    let Some(next) = next else { return Ok(Verdict::Tail { lost_sectors: false }) };
+    let Some(next) = next else { return Ok(DamageVerdict::Tail { lost_sectors: false }) };
     // Java's checkpoint contains only times. Subtract Java's margin, because they may be slightly
     // too late.
     let durable_time = checkpoint.physic_timestamp.saturating_sub(Checkpoint::SAFETY_MARGIN_MS);
     let was_durable = checkpoint.own.is_none() && next.timestamp.0 < durable_time as i64;
-    if last_run == LastRun::Closed || was_durable {
+    if last_run == LastShutdown::Closed || was_durable {
         return Ok(damage(Some(&next)));
     }
     if is_unfinished(log, at.end)? {
-        return Ok(Verdict::Tail { lost_sectors: false });
+        return Ok(DamageVerdict::Tail { lost_sectors: false });
     }
     if has_lost_sector(log, at.end..next.offset)? {
-        return Ok(Verdict::Tail { lost_sectors: true });
+        return Ok(DamageVerdict::Tail { lost_sectors: true });
     }
     Ok(damage(Some(&next)))
 }
@@ -100,7 +100,12 @@ pub(crate) fn judge(
 /// last, so whole records may follow them.
 fn is_unfinished(log: &CommitLog, at: u64) -> DiskResult<bool> {
     let mut last_of_head = Vec::new();
-    match log.read_into(at + MAGIC_POSITION + MAGIC_LEN - 1, 1, Wait::ForDisk, &mut last_of_head) {
+    match log.read_into(
+        at + MAGIC_POSITION + MAGIC_LEN - 1,
+        1,
+        BlockingMode::ForDisk,
+        &mut last_of_head,
+    ) {
         Ok(()) => Ok(last_of_head == [0]),
         Err(ReadError::Disk(cause)) => Err(cause),
         Err(_) => Ok(false),
@@ -126,7 +131,7 @@ fn has_lost_sector(log: &CommitLog, range: Range<u64>) -> DiskResult<bool> {
             .min(log.file_size())
             .min(end - base);
         bytes.clear();
-        match log.read_into(at, (to - in_file) as usize, Wait::ForDisk, &mut bytes) {
+        match log.read_into(at, (to - in_file) as usize, BlockingMode::ForDisk, &mut bytes) {
             Ok(()) => {}
             Err(ReadError::Disk(cause)) => return Err(cause),
             Err(_) => break,

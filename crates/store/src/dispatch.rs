@@ -10,15 +10,15 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
 
 use crate::commit_log::CommitLog;
 use crate::consume_queue::{
-    BatchSlot, ExtensionUnit, Queues, RecentQueues, Slot, gets_queue_entry, inner_messages,
-    tags_code,
+    BatchQueueEntry, ConsumeQueues, ExtensionUnit, RawQueueEntry, RecentQueues, gets_queue_entry,
+    inner_messages, tags_code,
 };
-use crate::disk::{DiskError, Wait};
+use crate::disk::{BlockingMode, DiskError};
 use crate::error::ReadError;
 use crate::file_names::is_storable_topic;
-use crate::index::{KeyProperties, Keys};
+use crate::index::{KeyProperties, PendingIndexKeys};
 use crate::multi_dispatch::MultiDispatch;
-use crate::record_check::{RECORD_LEN_MAX, Trust, check};
+use crate::record_check::{RECORD_LEN_MAX, ValidationLevel, check};
 
 /// Maximum number of records in one round. Limits the memory, and how long the first record waits
 /// for the last.
@@ -28,7 +28,7 @@ const READ_CHUNK_BYTES: usize = 1 << 20;
 
 /// A message that can be read from its queue now.
 #[derive(Clone, Copy, Debug)]
-pub struct Arrival<'a> {
+pub struct MessageArrival<'a> {
     pub topic: &'a str,
     pub queue_id: QueueId,
     /// Queue offset of the last message in the record.
@@ -42,7 +42,7 @@ pub struct Arrival<'a> {
 
 /// Why a round of dispatch ended.
 #[derive(Debug)]
-pub(crate) enum Stop {
+pub(crate) enum DispatchStopReason {
     /// The round has handled its maximum number of records, or all there are.
     Done,
     /// No valid record follows. `None` if the bytes are zero.
@@ -71,13 +71,13 @@ pub(crate) struct Dispatcher {
     delay_levels: Vec<i64>,
     multi_dispatch: MultiDispatch,
     /// Filter bit maps, if they are stored beside queue entries.
-    bits: Option<Arc<OnceLock<BitMap>>>,
+    bits: Option<Arc<OnceLock<FilterBitMapFn>>>,
     buffer: Vec<u8>,
     batch: Vec<PendingEntry>,
     recent: RecentQueues,
-    slots: Vec<Slot>,
+    slots: Vec<RawQueueEntry>,
     /// Index keys of the last round's records, if there is an index.
-    pub keys: Option<Keys>,
+    pub keys: Option<PendingIndexKeys>,
 }
 
 #[derive(Debug)]
@@ -85,7 +85,7 @@ struct PendingEntry {
     /// The index of the queue in `Dispatcher::recent`.
     queue: usize,
     queue_offset: u64,
-    slot: Slot,
+    slot: RawQueueEntry,
     store_timestamp: Millis,
     /// Number of messages in the record.
     messages: u16,
@@ -95,7 +95,7 @@ struct PendingEntry {
 
 /// Returns a bit map of the consumer groups whose filters accept a message with these properties of
 /// the given topic; `None` if the topic has no filters.
-pub type BitMap = Box<dyn Fn(&str, Properties<'_>) -> Option<Vec<u8>> + Send + Sync>;
+pub type FilterBitMapFn = Box<dyn Fn(&str, Properties<'_>) -> Option<Vec<u8>> + Send + Sync>;
 
 impl PendingEntry {
     fn unit(&self) -> ExtensionUnit {
@@ -103,8 +103,8 @@ impl PendingEntry {
         ExtensionUnit { tags_code, store_time, bits: self.bits.clone() }
     }
 
-    fn batch(&self) -> BatchSlot {
-        BatchSlot {
+    fn batch(&self) -> BatchQueueEntry {
+        BatchQueueEntry {
             physical_offset: self.slot.physical_offset,
             size: self.slot.size,
             tags_code: self.slot.tags_code,
@@ -119,7 +119,7 @@ impl Dispatcher {
     pub(crate) fn new(
         delay_levels: Vec<i64>,
         multi_dispatch: MultiDispatch,
-        bits: Option<Arc<OnceLock<BitMap>>>,
+        bits: Option<Arc<OnceLock<FilterBitMapFn>>>,
     ) -> Self {
         Self {
             position: 0,
@@ -142,14 +142,14 @@ impl Dispatcher {
     pub(crate) fn round(
         &mut self,
         log: &CommitLog,
-        queues: &Queues,
+        queues: &ConsumeQueues,
         end: u64,
-        trust: Trust,
-        wait: Wait,
-        arrived: &dyn Fn(&[Arrival<'_>]),
-    ) -> Result<(usize, Stop), DispatchError> {
+        trust: ValidationLevel,
+        wait: BlockingMode,
+        arrived: &dyn Fn(&[MessageArrival<'_>]),
+    ) -> Result<(usize, DispatchStopReason), DispatchError> {
         let (mut position, mut timestamp) = (self.position, self.timestamp);
-        let mut stop = Stop::Done;
+        let mut stop = DispatchStopReason::Done;
         let mut count = 0;
         let mut least = 8;
         self.batch.clear();
@@ -186,10 +186,10 @@ impl Dispatcher {
             }
             least = 8;
             match walked.next {
-                Next::More { least: wanted } => least = wanted,
-                Next::File => position = file_end,
-                Next::Stop(reason) => {
-                    stop = Stop::NoRecord(reason);
+                ScanStep::More { least: wanted } => least = wanted,
+                ScanStep::File => position = file_end,
+                ScanStep::Stop(reason) => {
+                    stop = DispatchStopReason::NoRecord(reason);
                     break;
                 }
             }
@@ -198,8 +198,8 @@ impl Dispatcher {
         let needs_disk = |row: &[PendingEntry]| {
             queues.put_needs_disk(&self.recent[row[0].queue], row[0].queue_offset, row.len())
         };
-        if wait == Wait::Never && rows(&self.batch, &self.recent).any(needs_disk) {
-            return Ok((0, Stop::NeedsDisk));
+        if wait == BlockingMode::Never && rows(&self.batch, &self.recent).any(needs_disk) {
+            return Ok((0, DispatchStopReason::NeedsDisk));
         }
         self.deliver(queues, arrived).map_err(DispatchError::Queue)?;
         (self.position, self.timestamp) = (position, timestamp);
@@ -218,18 +218,25 @@ impl Dispatcher {
         bytes: &[u8],
         start: u64,
         end: u64,
-        trust: Trust,
-        queues: &Queues,
+        trust: ValidationLevel,
+        queues: &ConsumeQueues,
         limit: usize,
-    ) -> Walked {
-        let mut walked =
-            Walked { position: start, count: 0, timestamp: None, next: Next::More { least: 8 } };
+    ) -> ScanProgress {
+        let mut walked = ScanProgress {
+            position: start,
+            count: 0,
+            timestamp: None,
+            next: ScanStep::More { least: 8 },
+        };
         while walked.count < limit {
             let rest = &bytes[(walked.position - start) as usize..];
             if walked.position + 8 > end {
                 // There is no room for a record. Java always leaves room for a filler.
-                walked.next =
-                    if walked.position == end { Next::More { least: 8 } } else { Next::Stop(None) };
+                walked.next = if walked.position == end {
+                    ScanStep::More { least: 8 }
+                } else {
+                    ScanStep::Stop(None)
+                };
                 break;
             }
             if rest.len() < 8 {
@@ -238,11 +245,11 @@ impl Dispatcher {
             let size = match record::next(rest) {
                 Ok(PeekedRecord::Message { size }) => size,
                 Ok(PeekedRecord::EndOfFile { .. }) => {
-                    walked.next = Next::File;
+                    walked.next = ScanStep::File;
                     break;
                 }
                 Ok(PeekedRecord::Empty) => {
-                    walked.next = Next::Stop(None);
+                    walked.next = ScanStep::Stop(None);
                     break;
                 }
                 // Either `bytes` ends before the record does, or this is a filler, or the record is
@@ -250,16 +257,16 @@ impl Dispatcher {
                 Err(RecordError::Truncated { size, have }) => {
                     let filler = rest[4..8] == record::MAGIC_END_OF_FILE.to_be_bytes();
                     walked.next = if filler {
-                        Next::File
+                        ScanStep::File
                     } else if size <= RECORD_LEN_MAX && walked.position + size as u64 <= end {
-                        Next::More { least: size }
+                        ScanStep::More { least: size }
                     } else {
-                        Next::Stop(Some(RecordError::Truncated { size, have }))
+                        ScanStep::Stop(Some(RecordError::Truncated { size, have }))
                     };
                     break;
                 }
                 Err(reason) => {
-                    walked.next = Next::Stop(Some(reason));
+                    walked.next = ScanStep::Stop(Some(reason));
                     break;
                 }
             };
@@ -278,7 +285,7 @@ impl Dispatcher {
                     walked.count += 1;
                 }
                 Err(reason) => {
-                    walked.next = Next::Stop(Some(reason));
+                    walked.next = ScanStep::Stop(Some(reason));
                     break;
                 }
             }
@@ -287,7 +294,13 @@ impl Dispatcher {
     }
 
     /// Prepares the record's queue entry, if it gets one.
-    fn take(&mut self, record: &Record<'_>, tag: Option<&str>, position: u64, queues: &Queues) {
+    fn take(
+        &mut self,
+        record: &Record<'_>,
+        tag: Option<&str>,
+        position: u64,
+        queues: &ConsumeQueues,
+    ) {
         if !gets_queue_entry(record.sys_flag()) {
             return;
         }
@@ -320,7 +333,11 @@ impl Dispatcher {
             self.batch.push(PendingEntry {
                 queue: self.recent.get(queues, topic, queue),
                 queue_offset,
-                slot: Slot { physical_offset: position, size: record.size() as i32, tags_code },
+                slot: RawQueueEntry {
+                    physical_offset: position,
+                    size: record.size() as i32,
+                    tags_code,
+                },
                 store_timestamp: record.store_timestamp(),
                 messages: 1,
                 bits: bits.clone(),
@@ -330,7 +347,11 @@ impl Dispatcher {
         self.batch.push(PendingEntry {
             queue,
             queue_offset,
-            slot: Slot { physical_offset: position, size: record.size() as i32, tags_code },
+            slot: RawQueueEntry {
+                physical_offset: position,
+                size: record.size() as i32,
+                tags_code,
+            },
             store_timestamp: record.store_timestamp(),
             messages,
             bits,
@@ -340,8 +361,8 @@ impl Dispatcher {
     /// Writes all prepared entries, grouped by queue, and reports the messages to `arrived`.
     fn deliver(
         &mut self,
-        queues: &Queues,
-        arrived: &dyn Fn(&[Arrival<'_>]),
+        queues: &ConsumeQueues,
+        arrived: &dyn Fn(&[MessageArrival<'_>]),
     ) -> Result<(), DiskError> {
         let recent = &self.recent;
         let mut arrivals = Vec::new();
@@ -370,7 +391,7 @@ impl Dispatcher {
                 queue.note_store_time(last.slot.end(), last.store_timestamp);
             }
             arrivals.clear();
-            arrivals.extend(row.iter().map(|pending| Arrival {
+            arrivals.extend(row.iter().map(|pending| MessageArrival {
                 topic: queue.topic(),
                 queue_id: queue.id(),
                 queue_offset: QueueOffset(pending.queue_offset + u64::from(pending.messages) - 1),
@@ -399,15 +420,15 @@ fn rows<'a>(
 }
 
 #[derive(Debug)]
-struct Walked {
+struct ScanProgress {
     position: u64,
     count: usize,
     timestamp: Option<Millis>,
-    next: Next,
+    next: ScanStep,
 }
 
 #[derive(Debug)]
-enum Next {
+enum ScanStep {
     /// Continue at the position. At least this many contiguous bytes are needed.
     More {
         least: usize,

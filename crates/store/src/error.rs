@@ -19,13 +19,13 @@ pub struct DiskFull {
 
 /// A file or folder that prevents the start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Obstacle {
+pub struct StartupBlocker {
     pub path: PathBuf,
     /// The text for the operator: the cause, and how to solve it.
     pub what: String,
 }
 
-impl fmt::Display for Obstacle {
+impl fmt::Display for StartupBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.path.display(), self.what)
     }
@@ -52,17 +52,17 @@ pub enum OpenError {
     #[error("{} has no file for offset {missing}, but one for {next}", dir.display())]
     MissingFile { dir: PathBuf, missing: PhysicalOffset, next: PhysicalOffset },
     #[error("nothing was changed. {}", lines(.0))]
-    Refused(Vec<Obstacle>),
+    Refused(Vec<StartupBlocker>),
     #[error("{key} is {value}; it must be {must}")]
     Option { key: &'static str, value: u64, must: &'static str },
     #[error(transparent)]
-    Damaged(#[from] Damage),
+    Damaged(#[from] LogCorruption),
     #[error(transparent)]
     Disk(#[from] DiskError),
 }
 
-fn lines(obstacles: &[Obstacle]) -> String {
-    obstacles.iter().map(Obstacle::to_string).collect::<Vec<_>>().join("\n")
+fn lines(obstacles: &[StartupBlocker]) -> String {
+    obstacles.iter().map(StartupBlocker::to_string).collect::<Vec<_>>().join("\n")
 }
 
 impl OpenError {
@@ -72,14 +72,14 @@ impl OpenError {
     }
 }
 
-/// The commit log is damaged before its end. See [`OnDamage`](crate::OnDamage).
+/// The commit log is damaged before its end. See [`CorruptionPolicy`](crate::CorruptionPolicy).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{} is damaged at byte {position} (physical offset {offset}): {reason}; {}. \
      Nothing was cut; see `skua store repair`",
     path.display(), followed(*next)
 )]
-pub struct Damage {
+pub struct LogCorruption {
     pub path: PathBuf,
     pub offset: PhysicalOffset,
     /// The position of `offset` in the file.
@@ -99,14 +99,14 @@ fn followed(next: Option<PhysicalOffset>) -> String {
 /// The error after which the store accepts no writes until it is opened again.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("the store accepts no writes after an error: {0}")]
-pub struct Failure(pub Arc<DiskError>);
+pub struct FatalStoreError(pub Arc<DiskError>);
 
 /// Why a message was not stored.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
     /// The store accepts no writes until it is restarted.
     #[error(transparent)]
-    Failed(#[from] Failure),
+    Failed(#[from] FatalStoreError),
     /// There is no space for the next file. This is temporary.
     #[error("no space for the next file: {0}")]
     NoSpace(DiskError),
@@ -133,7 +133,7 @@ pub enum AppendError {
 pub enum ReplicateError {
     /// The store accepts no writes until it is restarted.
     #[error(transparent)]
-    Failed(#[from] Failure),
+    Failed(#[from] FatalStoreError),
     #[error("no space for the next file: {0}")]
     NoSpace(DiskError),
     #[error("the log ends at {end}, but the bytes belong at {at}")]
@@ -169,7 +169,7 @@ impl AppendError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum FlushError {
     #[error(transparent)]
-    Failed(#[from] Failure),
+    Failed(#[from] FatalStoreError),
     #[error("the store was closed first")]
     Closed,
 }
@@ -177,7 +177,7 @@ pub enum FlushError {
 /// This broker stopped being leader before the group agreed on the records that were waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this broker is no longer the leader of its group; the message may be kept or lost")]
-pub struct Unconfirmed;
+pub struct LeadershipLost;
 
 /// Why bytes or a record could not be read from the log.
 #[derive(Clone, Debug, thiserror::Error)]

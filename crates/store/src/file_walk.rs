@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, PeekedRecord, Record, RecordError, next};
 
-use crate::commit_log::{Folders, dirty_bytes};
+use crate::commit_log::{CommitLogFolders, dirty_bytes};
 use crate::disk::{Disk, DiskFile, DiskResult};
 use crate::file_names::base_of;
 use crate::options::StoreOptions;
@@ -19,7 +19,7 @@ const HEADER_LEN: usize = 8;
 
 /// One piece of the commit log.
 #[derive(Debug)]
-pub enum Piece<'a> {
+pub enum LogChunk<'a> {
     /// A valid record at its own offset.
     Message(Record<'a>),
     /// The file has no more records.
@@ -33,13 +33,13 @@ pub enum Piece<'a> {
 
 /// Reads a file in large pieces, from its start to its end.
 #[derive(Debug)]
-pub(crate) struct Pieces {
+pub(crate) struct LogChunkReader {
     pub file: Arc<dyn DiskFile>,
     buffer: Vec<u8>,
     buffered: Range<u64>,
 }
 
-impl Pieces {
+impl LogChunkReader {
     pub(crate) fn new(file: Arc<dyn DiskFile>) -> Self {
         Self { file, buffer: Vec::new(), buffered: 0..0 }
     }
@@ -69,14 +69,14 @@ impl Pieces {
 pub(crate) fn walk_one_file(
     file: Arc<dyn DiskFile>,
     base: u64,
-    visit: &mut dyn FnMut(u64, Piece<'_>) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(u64, LogChunk<'_>) -> ControlFlow<()>,
 ) -> DiskResult<()> {
-    walk_file(&mut Pieces::new(file), base, 0, &|| Ok(false), visit).map(drop)
+    walk_file(&mut LogChunkReader::new(file), base, 0, &|| Ok(false), visit).map(drop)
 }
 
 /// Passes the record at position `at` of a file to `with`. The file begins at offset `base`.
 pub(crate) fn record_in<T>(
-    pieces: &mut Pieces,
+    pieces: &mut LogChunkReader,
     base: u64,
     at: u64,
     with: impl FnOnce(&Record<'_>) -> T,
@@ -103,22 +103,22 @@ fn whole(bytes: &[u8], offset: u64) -> Result<Record<'_>, String> {
 }
 
 pub(crate) fn walk_file(
-    pieces: &mut Pieces,
+    pieces: &mut LogChunkReader,
     base: u64,
     start: u64,
     more: &dyn Fn() -> DiskResult<bool>,
-    visit: &mut dyn FnMut(u64, Piece<'_>) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(u64, LogChunk<'_>) -> ControlFlow<()>,
 ) -> DiskResult<ControlFlow<()>> {
     let len = pieces.len();
     let mut at = start;
     while at + HEADER_LEN as u64 <= len {
         let bytes = pieces.bytes(at, HEADER_LEN)?;
         let reason = match next(bytes) {
-            Ok(PeekedRecord::EndOfFile { .. }) => return Ok(visit(base + at, Piece::EndOfFile)),
+            Ok(PeekedRecord::EndOfFile { .. }) => return Ok(visit(base + at, LogChunk::EndOfFile)),
             Err(RecordError::Truncated { .. })
                 if bytes[4..8] == MAGIC_END_OF_FILE.to_be_bytes() =>
             {
-                return Ok(visit(base + at, Piece::EndOfFile));
+                return Ok(visit(base + at, LogChunk::EndOfFile));
             }
             Ok(PeekedRecord::Empty) => "no record begins there".to_owned(),
             Ok(PeekedRecord::Message { size }) | Err(RecordError::Truncated { size, .. })
@@ -127,7 +127,7 @@ pub(crate) fn walk_file(
                 let bytes = pieces.bytes(at, size)?;
                 match whole(bytes, base + at) {
                     Ok(record) => {
-                        if visit(base + at, Piece::Message(record)).is_break() {
+                        if visit(base + at, LogChunk::Message(record)).is_break() {
                             return Ok(ControlFlow::Break(()));
                         }
                         at += size as u64;
@@ -144,11 +144,11 @@ pub(crate) fn walk_file(
         let found = next_whole(pieces, base, at)?;
         if found.is_none() && !more()? {
             let bytes = dirty_bytes(&*pieces.file, at)?;
-            let _ = visit(base + at, Piece::End { bytes, reason });
+            let _ = visit(base + at, LogChunk::End { bytes, reason });
             return Ok(ControlFlow::Break(()));
         }
         let next = found.unwrap_or(len);
-        if visit(base + at, Piece::Damage { reason, next: base + next }).is_break() {
+        if visit(base + at, LogChunk::Damage { reason, next: base + next }).is_break() {
             return Ok(ControlFlow::Break(()));
         }
         at = next;
@@ -157,7 +157,7 @@ pub(crate) fn walk_file(
 }
 
 /// Returns the position of the next whole record after `at` in the file.
-fn next_whole(pieces: &mut Pieces, base: u64, at: u64) -> DiskResult<Option<u64>> {
+fn next_whole(pieces: &mut LogChunkReader, base: u64, at: u64) -> DiskResult<Option<u64>> {
     const MAGIC_POSITION: u64 = 4;
     let magic = &MAGIC_V1.to_be_bytes()[..3];
     for stretch in pieces.file.data(at)? {
@@ -197,7 +197,7 @@ pub struct LogFile {
 
 /// Lists the files of the log, sorted by their first offset.
 pub(crate) fn log_files(disk: &dyn Disk, options: &StoreOptions) -> DiskResult<Vec<LogFile>> {
-    let listed = Folders::new(options).list(disk, base_of)?;
+    let listed = CommitLogFolders::new(options).list(disk, base_of)?;
     let mut files: Vec<_> = listed
         .into_iter()
         .map(|(path, entry)| LogFile { path, base: base_of(&entry.name), len: entry.len })
@@ -211,14 +211,14 @@ pub(crate) fn walk_log(
     disk: &dyn Disk,
     files: &[LogFile],
     from: u64,
-    visit: &mut dyn FnMut(u64, Piece<'_>) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(u64, LogChunk<'_>) -> ControlFlow<()>,
 ) -> DiskResult<()> {
     let files: Vec<_> = files.iter().filter_map(|file| Some((file.base?, file))).collect();
     for (nth, (base, file)) in files.iter().enumerate() {
         if base + file.len <= from {
             continue;
         }
-        let mut pieces = Pieces::new(disk.open_read(&file.path)?);
+        let mut pieces = LogChunkReader::new(disk.open_read(&file.path)?);
         // The file of a running broker may be longer than listed, but not shorter.
         let start = from.saturating_sub(*base);
         let more = || has_records(disk, files.get(nth + 1..).unwrap_or_default());

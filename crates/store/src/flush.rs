@@ -14,8 +14,8 @@ use skua_protocol::sync::{WakerKey, Wakers, lock};
 use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::error::FlushError;
-use crate::options::FlushRules;
-use crate::signal::Signal;
+use crate::options::FlushOptions;
+use crate::signal::WakeSignal;
 
 /// Page size for the flush rules.
 const PAGE_SIZE: u64 = 4096;
@@ -25,21 +25,21 @@ const LOG_BYTES_PER_QUEUE: u64 = 16 * PAGE_SIZE;
 
 /// The flushed offset, and who waits for it.
 #[derive(Debug, Default)]
-pub(crate) struct FlushMark {
+pub(crate) struct FlushWatermark {
     flushed: AtomicU64,
-    waiters: Mutex<Waiters>,
+    waiters: Mutex<FlushWaiters>,
     /// Wakes the flush thread when somebody waits.
-    pub(crate) wanted: Signal,
+    pub(crate) wanted: WakeSignal,
 }
 
 #[derive(Debug, Default)]
-struct Waiters {
+struct FlushWaiters {
     waiting: Wakers<u64>,
     /// Set when nothing will be flushed any more.
     over: Option<FlushError>,
 }
 
-impl FlushMark {
+impl FlushWatermark {
     pub(crate) fn get(&self) -> u64 {
         self.flushed.load(Ordering::SeqCst)
     }
@@ -72,8 +72,8 @@ impl FlushMark {
         lock(&self.waiters).waiting.first_mark().is_some()
     }
 
-    pub(crate) fn wait(mark: &Arc<Self>, end: PhysicalOffset) -> Flushed {
-        Flushed { mark: Arc::clone(mark), wait: WakerKey::until(end.0) }
+    pub(crate) fn wait(mark: &Arc<Self>, end: PhysicalOffset) -> FlushFuture {
+        FlushFuture { mark: Arc::clone(mark), wait: WakerKey::until(end.0) }
     }
 }
 
@@ -81,12 +81,12 @@ impl FlushMark {
 /// [`Store::flushed`](crate::Store::flushed).
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
-pub struct Flushed {
-    mark: Arc<FlushMark>,
+pub struct FlushFuture {
+    mark: Arc<FlushWatermark>,
     wait: WakerKey<u64>,
 }
 
-impl Future for Flushed {
+impl Future for FlushFuture {
     type Output = Result<(), FlushError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -110,7 +110,7 @@ impl Future for Flushed {
     }
 }
 
-impl Drop for Flushed {
+impl Drop for FlushFuture {
     fn drop(&mut self) {
         if self.wait.was_registered() {
             lock(&self.mark.waiters).waiting.remove(&self.wait);
@@ -120,14 +120,14 @@ impl Drop for Flushed {
 
 /// Decides when to flush the commit log (Java: `FlushRealTimeService`, `GroupCommitService`).
 #[derive(Debug)]
-pub(crate) struct FlushClock {
-    rules: FlushRules,
+pub(crate) struct FlushScheduler {
+    rules: FlushOptions,
     looked: Millis,
     thorough: Millis,
 }
 
-impl FlushClock {
-    pub(crate) fn new(rules: FlushRules, now: Millis) -> Self {
+impl FlushScheduler {
+    pub(crate) fn new(rules: FlushOptions, now: Millis) -> Self {
         Self { rules, looked: now, thorough: now }
     }
 
@@ -163,22 +163,22 @@ pub(crate) enum CheckpointWork {
 
 /// The queues with entries that are not durable, and the number of their entries since the last flush.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Dirty {
+pub(crate) struct DirtyQueues {
     pub queues: usize,
     pub entries: usize,
 }
 
 /// Decides when to flush the queues and to write the checkpoint (Java: `FlushConsumeQueueService`).
 #[derive(Debug)]
-pub(crate) struct CheckpointClock {
-    rules: FlushRules,
+pub(crate) struct CheckpointScheduler {
+    rules: FlushOptions,
     looked: Millis,
     thorough: Millis,
     checkpointed: u64,
 }
 
-impl CheckpointClock {
-    pub(crate) fn new(rules: FlushRules, now: Millis, checkpointed: u64) -> Self {
+impl CheckpointScheduler {
+    pub(crate) fn new(rules: FlushOptions, now: Millis, checkpointed: u64) -> Self {
         Self { rules, looked: now, thorough: now, checkpointed }
     }
 
@@ -187,7 +187,7 @@ impl CheckpointClock {
         &mut self,
         now: Millis,
         dispatched: u64,
-        dirty: Dirty,
+        dirty: DirtyQueues,
     ) -> Option<CheckpointWork> {
         if !is_over(self.looked, self.rules.queue_interval_ms, now) {
             return None;
@@ -219,7 +219,7 @@ impl CheckpointClock {
     }
 }
 
-impl FlushRules {
+impl FlushOptions {
     /// Returns true if the log has enough dirty pages for a flush.
     pub(crate) fn log_is_due(&self, appended: u64, flushed: u64) -> bool {
         appended > flushed && appended / PAGE_SIZE - flushed / PAGE_SIZE >= self.log_least_pages
@@ -253,16 +253,16 @@ mod tests {
         }
     }
 
-    fn poll(flushed: &mut Flushed, count: &Arc<Count>) -> Poll<Result<(), FlushError>> {
+    fn poll(flushed: &mut FlushFuture, count: &Arc<Count>) -> Poll<Result<(), FlushError>> {
         let waker = Waker::from(Arc::clone(count));
         Pin::new(flushed).poll(&mut Context::from_waker(&waker))
     }
 
     #[test]
     fn one_flush_answers_everyone_before_it_and_nobody_behind() {
-        let (mark, count) = (Arc::new(FlushMark::default()), Arc::new(Count::default()));
+        let (mark, count) = (Arc::new(FlushWatermark::default()), Arc::new(Count::default()));
         let mut waiting: Vec<_> =
-            [10, 20, 30].map(|end| FlushMark::wait(&mark, PhysicalOffset(end))).into();
+            [10, 20, 30].map(|end| FlushWatermark::wait(&mark, PhysicalOffset(end))).into();
         for flushed in &mut waiting {
             assert!(poll(flushed, &count).is_pending());
         }
@@ -277,20 +277,20 @@ mod tests {
 
     #[test]
     fn when_flushing_is_over_waiters_hear_why_but_what_is_durable_stays_so() {
-        let (mark, count) = (Arc::new(FlushMark::default()), Arc::new(Count::default()));
+        let (mark, count) = (Arc::new(FlushWatermark::default()), Arc::new(Count::default()));
         mark.advance(10);
-        let mut waiting = FlushMark::wait(&mark, PhysicalOffset(11));
+        let mut waiting = FlushWatermark::wait(&mark, PhysicalOffset(11));
         assert!(poll(&mut waiting, &count).is_pending());
         mark.end(FlushError::Closed);
         assert_eq!(count.0.load(Ordering::SeqCst), 1);
         assert!(matches!(poll(&mut waiting, &count), Poll::Ready(Err(FlushError::Closed))));
-        let mut before = FlushMark::wait(&mark, PhysicalOffset(10));
+        let mut before = FlushWatermark::wait(&mark, PhysicalOffset(10));
         assert!(matches!(poll(&mut before, &count), Poll::Ready(Ok(()))));
     }
 
     #[test]
     fn the_log_waits_for_enough_pages_until_the_thorough_interval() {
-        let mut clock = FlushClock::new(FlushRules::default(), Millis(0));
+        let mut clock = FlushScheduler::new(FlushOptions::default(), Millis(0));
         assert!(!clock.due(Millis(499), 0..1 << 20, false));
         assert!(!clock.due(Millis(500), 0..4 * 4096 - 1, false));
         assert!(clock.due(Millis(1000), 0..4 * 4096, false));
@@ -301,17 +301,18 @@ mod tests {
 
     #[test]
     fn whoever_waits_is_flushed_for_at_once() {
-        let mut clock = FlushClock::new(FlushRules::default(), Millis(0));
+        let mut clock = FlushScheduler::new(FlushOptions::default(), Millis(0));
         assert!(clock.due(Millis(1), 99..100, true));
     }
 
     #[test]
     fn if_appends_wake_the_flush_it_does_not_wait_for_its_interval() {
-        let rules = FlushRules { log_on_append: true, ..FlushRules::default() };
-        let mut clock = FlushClock::new(rules, Millis(0));
+        let rules = FlushOptions { log_on_append: true, ..FlushOptions::default() };
+        let mut clock = FlushScheduler::new(rules, Millis(0));
         assert!(!clock.due(Millis(1), 0..3 * 4096, false), "too few pages");
         assert!(clock.due(Millis(2), 0..4 * 4096, false));
-        let mut clock = FlushClock::new(FlushRules { log_least_pages: 0, ..rules }, Millis(0));
+        let mut clock =
+            FlushScheduler::new(FlushOptions { log_least_pages: 0, ..rules }, Millis(0));
         assert!(clock.due(Millis(3), 99..100, false));
         assert!(!clock.due(Millis(4), 100..100, false), "nothing is dirty");
     }
@@ -319,22 +320,22 @@ mod tests {
     const CHECKPOINT: Option<CheckpointWork> = Some(CheckpointWork::Checkpoint);
     const QUEUES: Option<CheckpointWork> = Some(CheckpointWork::Queues { least_pages: 2 });
 
-    fn dirty(queues: usize) -> Dirty {
-        Dirty { queues, entries: queues }
+    fn dirty(queues: usize) -> DirtyQueues {
+        DirtyQueues { queues, entries: queues }
     }
 
     #[test]
     fn with_very_many_queues_the_checkpoint_waits_for_more_bytes_or_entries() {
-        let mut clock = CheckpointClock::new(FlushRules::default(), Millis(0), 0);
+        let mut clock = CheckpointScheduler::new(FlushOptions::default(), Millis(0), 0);
         assert_eq!(clock.due(Millis(1000), 6 << 30, dirty(100_000)), None);
         assert_eq!(clock.due(Millis(2000), 7 << 30, dirty(100_000)), CHECKPOINT);
-        let small_messages = Dirty { queues: 100_000, entries: 9 << 20 };
+        let small_messages = DirtyQueues { queues: 100_000, entries: 9 << 20 };
         assert_eq!(clock.due(Millis(3000), 8 << 30, small_messages), CHECKPOINT);
     }
 
     #[test]
     fn the_checkpoint_follows_time_or_bytes() {
-        let mut clock = CheckpointClock::new(FlushRules::default(), Millis(0), 0);
+        let mut clock = CheckpointScheduler::new(FlushOptions::default(), Millis(0), 0);
         assert_eq!(clock.due(Millis(1000), 100, dirty(8)), QUEUES);
         assert_eq!(clock.due(Millis(2000), 1 << 30, dirty(1000)), CHECKPOINT);
         assert_eq!(clock.due(Millis(61_000), 1 << 30, dirty(8)), QUEUES, "nothing is new");
@@ -343,7 +344,7 @@ mod tests {
 
     #[test]
     fn with_few_queues_to_flush_the_checkpoint_comes_sooner() {
-        let mut clock = CheckpointClock::new(FlushRules::default(), Millis(0), 0);
+        let mut clock = CheckpointScheduler::new(FlushOptions::default(), Millis(0), 0);
         assert_eq!(
             clock.due(Millis(1000), 100 << 20, dirty(1000)),
             None,

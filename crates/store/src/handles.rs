@@ -20,27 +20,27 @@ pub(crate) struct FileKey {
 /// Closes files by the clock algorithm: the hand closes a file that was not used since its last
 /// round.
 #[derive(Debug)]
-pub(crate) struct Handles {
+pub(crate) struct FileHandleCache {
     disk: Arc<dyn Disk>,
     capacity: usize,
-    open: Mutex<Open>,
+    open: Mutex<OpenFiles>,
 }
 
 #[derive(Debug, Default)]
-struct Open {
-    slots: Vec<Slot>,
+struct OpenFiles {
+    slots: Vec<CacheSlot>,
     index: HashMap<FileKey, usize>,
     hand: usize,
 }
 
 #[derive(Debug)]
-struct Slot {
+struct CacheSlot {
     key: FileKey,
     file: Arc<dyn DiskFile>,
     used: bool,
 }
 
-impl Handles {
+impl FileHandleCache {
     pub(crate) fn new(disk: Arc<dyn Disk>, capacity: usize) -> Self {
         Self { disk, capacity: capacity.max(1), open: Mutex::default() }
     }
@@ -77,7 +77,7 @@ impl Handles {
     /// Adds an open file.
     pub(crate) fn insert(&self, key: FileKey, file: Arc<dyn DiskFile>) {
         let mut open = lock(&self.open);
-        let slot = Slot { key, file, used: true };
+        let slot = CacheSlot { key, file, used: true };
         if let Some(at) = open.index.get(&key).copied() {
             open.slots[at] = slot;
         } else if open.slots.len() < self.capacity {
@@ -123,7 +123,7 @@ impl Handles {
     }
 }
 
-impl Open {
+impl OpenFiles {
     fn next_unused(&mut self) -> usize {
         loop {
             let at = self.hand % self.slots.len();
@@ -158,16 +158,16 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::disk::{Allocation, SimDisk};
+    use crate::disk::{FileAllocation, SimDisk};
 
     #[test]
     fn no_more_than_the_capacity_is_open_and_every_file_is_found() {
         let disk = SimDisk::new(1);
         let path = |base: u64| PathBuf::from(format!("/q/{base}"));
         for base in 0..20 {
-            disk.create(&path(base), base, Allocation::Sparse).expect("nothing fails");
+            disk.create(&path(base), base, FileAllocation::Sparse).expect("nothing fails");
         }
-        let handles = Handles::new(Arc::new(disk), 4);
+        let handles = FileHandleCache::new(Arc::new(disk), 4);
         for round in 0..3 {
             for base in 0..20 {
                 let key = FileKey { owner: 1 + round % 2, base };

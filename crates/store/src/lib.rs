@@ -2,7 +2,7 @@
 //!
 //! [`Store`] is the entry point: append, read, wait until bytes are durable, find messages by
 //! offset or time. The store starts no threads. The process gives it one for each
-//! [`Worker`].
+//! [`WorkerKind`].
 //!
 //! `store/` has the methods of [`Store`]. The other modules are its parts, and do not know it.
 //!
@@ -42,40 +42,45 @@ mod timer;
 mod torn;
 mod watermark;
 
-pub use commit_log::{Healed, LogHealth};
+pub use commit_log::{LogHealth, RepairResult};
 pub use config_files::ConfigFiles;
-pub use consume_queue::{Entry, OnLoad};
-pub use disk::{Disk, DiskError, RealDisk, WriteBy};
-pub use dispatch::{Arrival, BitMap};
+pub use consume_queue::{ConsumeQueueEntry, QueueLoadCallback};
+pub use disk::{Disk, DiskError, RealDisk, WriteMethod};
+pub use dispatch::{FilterBitMapFn, MessageArrival};
 pub use error::{
-    AppendError, Damage, DiskFull, Failure, FlushError, Obstacle, OpenError, ReadError,
-    ReplicateError, Unconfirmed,
+    AppendError, DiskFull, FatalStoreError, FlushError, LeadershipLost, LogCorruption, OpenError,
+    ReadError, ReplicateError, StartupBlocker,
 };
 pub(crate) use file_names::is_storable_topic;
 pub use file_names::{IMPORT_MARKER_FILE, can_have_queues};
-pub use flush::Flushed;
-pub use index::{Found, KeyKind, KeyQuery};
-pub use log_end::{OnFlush, OnRound};
+pub use flush::FlushFuture;
+pub use index::{KeyKind, KeyQuery, KeyQueryResult};
+pub use log_end::{FlushCallback, LogProgressCallback};
 pub use multi_dispatch::{MultiDispatch, is_lmq};
 pub use next_start::{LAST_RUN_FILE, USE_FILES_MARKER, has_noted_loss, note_possible_loss};
 pub use options::{
-    FileSize, FlushRules, IndexOptions, OnDamage, StoreOptions, TimerOptions, TransferRules,
+    CorruptionPolicy, FileSize, FlushOptions, IndexOptions, StoreOptions, TimerOptions,
+    TransferLimits,
 };
-pub use other_copies::{Fetched, OtherCopies};
-pub use preparation::{InRocksDb, OpenPop, PREPARED_FILE, Preparation, TableLayout, TableVersions};
-pub use recovery::Recovered;
-pub use retention::RetentionRules;
+pub use other_copies::{RepairSource, ReplicaFetchResult};
+pub use preparation::{
+    MigrationSnapshot, PREPARED_FILE, RocksDbContents, TableLayout, TableVersions, UnackedPop,
+};
+pub use recovery::RecoveryResult;
+pub use retention::RetentionPolicy;
 pub use set_aside::{REFILL_MARKER_FILE, SetAsideError, aside_name, is_of_member, move_aside};
-pub use signal::{Step, run_steps};
+pub use signal::{WorkerStep, run_steps};
 pub use skua_protocol::names::SCHEDULE_TOPIC;
 pub use start_check::{check_start, check_tables};
-pub use store::append::{Receipt, note_appends};
-pub use store::read::{BitMapFilter, MoreFilters, Read, ReadLimits, ReadStatus, RecordFilter};
-pub use store::retention::{DiskUse, ExpiryWatcher, NeededFrom};
+pub use store::append::{AppendReceipt, note_appends};
+pub use store::read::{
+    BitMapFilter, ExtraFilters, ReadLimits, ReadResult, ReadStatus, RecordFilter,
+};
+pub use store::retention::{DiskUsage, ExpiryWatcher, MinNeededOffsetFn};
 pub use store::scrub::heal_log;
-pub use store::time::Boundary;
+pub use store::time::BoundaryType;
 pub use store::unchecked::UncheckedRecord;
-pub use store::watermark::EndedQueue;
-pub use store::{OnArrival, OnTimerDelivery, QueueEntries, Store, Worker};
+pub use store::watermark::ExpiredQueue;
+pub use store::{ArrivalListener, QueueEntries, Store, TimerDeliveryListener, WorkerKind};
 pub use timer::{DueAction, TIMER_TOPIC, TimerCheckpoint, TimerState, copy_timer};
-pub use watermark::{Confirmed, Epoch, LeadershipCheck};
+pub use watermark::{ConfirmFuture, Epoch, LeadershipCheck};

@@ -11,22 +11,22 @@ use skua_protocol::sync::lock;
 
 use crate::commit_log::CommitLog;
 use crate::disk::{Disk, DiskError, DiskResult};
-use crate::error::{Failure, FlushError};
-use crate::flush::FlushMark;
-use crate::signal::Signal;
-use crate::watermark::Watermark;
+use crate::error::{FatalStoreError, FlushError};
+use crate::flush::FlushWatermark;
+use crate::signal::WakeSignal;
+use crate::watermark::HighWatermark;
 
 /// Called in every flush, to make durable what belongs to the log but is not in its files.
-pub type OnFlush = Box<dyn Fn() -> DiskResult<()> + Send + Sync>;
+pub type FlushCallback = Box<dyn Fn() -> DiskResult<()> + Send + Sync>;
 /// Called when the log has grown, or when a request needs to know whether this broker is still the
 /// leader. Runs on the thread that appends or asks, so it must not wait.
-pub type OnRound = Box<dyn Fn() + Send + Sync>;
+pub type LogProgressCallback = Box<dyn Fn() + Send + Sync>;
 
 pub(crate) struct LogEnd {
     pub disk: Arc<dyn Disk>,
     pub log: Arc<CommitLog>,
-    pub watermark: Arc<Watermark>,
-    pub mark: Arc<FlushMark>,
+    pub watermark: Arc<HighWatermark>,
+    pub mark: Arc<FlushWatermark>,
     /// Readers see records before they are durable (`StoreOptions::shows_unflushed`).
     pub shows_unflushed: bool,
     /// Path of the file that exists from a disk error until everything is durable again.
@@ -35,9 +35,9 @@ pub(crate) struct LogEnd {
     /// Held during a flush of the log.
     flushing: Mutex<()>,
     /// Wakes the dispatch thread when readers may see more.
-    pub dispatch_wanted: Signal,
-    pub on_round: OnceLock<OnRound>,
-    pub on_flush: OnceLock<OnFlush>,
+    pub dispatch_wanted: WakeSignal,
+    pub on_round: OnceLock<LogProgressCallback>,
+    pub on_flush: OnceLock<FlushCallback>,
     /// End of the log when `on_round` was last called.
     round_told: AtomicU64,
 }
@@ -46,7 +46,7 @@ impl LogEnd {
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         log: Arc<CommitLog>,
-        watermark: Arc<Watermark>,
+        watermark: Arc<HighWatermark>,
         shows_unflushed: bool,
         failed_path: PathBuf,
     ) -> Self {
@@ -60,7 +60,7 @@ impl LogEnd {
             failed_path,
             failure_noted: Mutex::default(),
             flushing: Mutex::default(),
-            dispatch_wanted: Signal::default(),
+            dispatch_wanted: WakeSignal::default(),
             on_round: OnceLock::new(),
             on_flush: OnceLock::new(),
             round_told: AtomicU64::new(0),
@@ -115,7 +115,7 @@ impl LogEnd {
         sync: impl FnOnce() -> DiskResult<()>,
     ) -> DiskResult<()> {
         let result = match self.log.failure() {
-            Some(Failure(cause)) => Err(DiskError::clone(&cause)),
+            Some(FatalStoreError(cause)) => Err(DiskError::clone(&cause)),
             None => sync(),
         };
         // A file that could not be opened has lost nothing.
@@ -127,7 +127,7 @@ impl LogEnd {
     }
 
     /// Writes the records that the log has gathered. They then survive a crash of the process.
-    pub(crate) fn write(&self) -> Result<(), Failure> {
+    pub(crate) fn write(&self) -> Result<(), FatalStoreError> {
         self.log.write_before(self.log.appended()).map_err(|cause| self.fail(cause))
     }
 
@@ -145,7 +145,7 @@ impl LogEnd {
     }
 
     /// Stops all writes after a disk error. Everyone who waits for a flush gets the error.
-    pub(crate) fn fail(&self, cause: DiskError) -> Failure {
+    pub(crate) fn fail(&self, cause: DiskError) -> FatalStoreError {
         // Not a `Once`, because the simulation can wait only for locks.
         let mut is_noted = lock(&self.failure_noted);
         if !std::mem::replace(&mut *is_noted, true) {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use skua_protocol::Millis;
 use skua_protocol::memory::MemoryBudget;
 
-use crate::disk::{WINDOW_ALIGNMENT, WriteBy};
+use crate::disk::{WINDOW_ALIGNMENT, WriteMethod};
 use crate::error::OpenError;
 use crate::multi_dispatch::MultiDispatch;
-use crate::other_copies::OtherCopies;
-use crate::record_check::Checks;
-use crate::retention::RetentionRules;
+use crate::other_copies::RepairSource;
+use crate::record_check::CrcChecks;
+use crate::retention::RetentionPolicy;
 
 /// Number of slots of half a turn: the seconds of a week (Java: `TIMER_WHEEL_TTL_DAY`).
 const WEEK_SLOTS: u32 = 7 * 24 * 3600;
@@ -66,7 +66,7 @@ impl Default for TimerOptions {
 
 /// When written bytes are flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FlushRules {
+pub struct FlushOptions {
     /// Milliseconds between two checks of the commit log (`flushIntervalCommitLog`).
     pub log_interval_ms: u64,
     /// Dirty pages of 4 KiB that cause a flush (`flushCommitLogLeastPages`).
@@ -95,7 +95,7 @@ pub struct FlushRules {
     pub few_queues: usize,
 }
 
-impl Default for FlushRules {
+impl Default for FlushOptions {
     fn default() -> Self {
         Self {
             log_interval_ms: 500,
@@ -115,7 +115,7 @@ impl Default for FlushRules {
 
 /// Limits of one read. The defaults are those of RocketMQ's `MessageStoreConfig`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TransferRules {
+pub struct TransferLimits {
     pub count_in_memory: u32,
     pub bytes_in_memory: u64,
     pub count_on_disk: u32,
@@ -129,7 +129,7 @@ pub struct TransferRules {
     pub scan_bytes: u64,
 }
 
-impl Default for TransferRules {
+impl Default for TransferLimits {
     fn default() -> Self {
         Self {
             count_in_memory: 32,
@@ -174,7 +174,7 @@ impl IndexOptions {
 
 /// The reaction of a start to damage inside the commit log. A torn end is always cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum OnDamage {
+pub enum CorruptionPolicy {
     /// The store does not open, and no file is changed.
     #[default]
     Stop,
@@ -226,14 +226,14 @@ pub struct StoreOptions {
     pub is_copy: bool,
     /// Options of the timer; `None` for a store without timer messages (`timerWheelEnable`).
     pub timer: Option<TimerOptions>,
-    pub flush: FlushRules,
+    pub flush: FlushOptions,
     /// Readers see messages as soon as they are written, although a power cut may remove them
     /// (`readUnCommitted`, and always with `ASYNC_FLUSH`).
     pub shows_unflushed: bool,
-    pub retention: RetentionRules,
+    pub retention: RetentionPolicy,
     /// Returns the hour of the day, 0 to 23, in the operator's time zone.
     pub local_hour: fn(Millis) -> u8,
-    pub transfer: TransferRules,
+    pub transfer: TransferLimits,
     /// Delay of each level from 1 on, in milliseconds (`messageDelayLevel`).
     pub delay_levels: Vec<i64>,
     /// Check the body's checksum of every record that recovery reads (`checkCRCOnRecover`).
@@ -244,10 +244,10 @@ pub struct StoreOptions {
     /// Recovery accepts only records with such a checksum (`forceVerifyPropCRC`).
     pub force_verify_prop_crc: bool,
     pub multi_dispatch: MultiDispatch,
-    pub on_damage: OnDamage,
+    pub on_damage: CorruptionPolicy,
     /// Fetches intact records from other brokers if the log is damaged. Tried before `on_damage`
     /// applies.
-    pub other_copies: Option<Arc<dyn OtherCopies>>,
+    pub other_copies: Option<Arc<dyn RepairSource>>,
     /// Open the directory although an import into it is not finished. Otherwise this is refused.
     pub continues_import: bool,
     /// For a member of a group that elects its master: the members have agreed on the log at least
@@ -269,7 +269,7 @@ pub struct StoreOptions {
     /// Bytes of a mapped window at the end of the log.
     pub window_bytes: u64,
     /// How records are written to the log's files.
-    pub write_by: WriteBy,
+    pub write_by: WriteMethod,
     /// Number of windows that stay mapped before the active one, for consumers that keep up.
     pub hot_windows: usize,
     /// Bytes of the cache for the log before these windows. 256 queues that are read in parallel, 32
@@ -305,17 +305,17 @@ impl StoreOptions {
             index: None,
             is_copy: false,
             timer: None,
-            flush: FlushRules::default(),
+            flush: FlushOptions::default(),
             shows_unflushed: true,
-            retention: RetentionRules::default(),
+            retention: RetentionPolicy::default(),
             local_hour: utc_hour,
-            transfer: TransferRules::default(),
+            transfer: TransferLimits::default(),
             delay_levels: default_delay_levels(),
             check_crc_on_recover: true,
             append_prop_crc: false,
             force_verify_prop_crc: false,
             multi_dispatch: MultiDispatch::default(),
-            on_damage: OnDamage::Stop,
+            on_damage: CorruptionPolicy::Stop,
             other_copies: None,
             continues_import: false,
             confirmed: None,
@@ -325,7 +325,7 @@ impl StoreOptions {
             ends_at: None,
             read_whole_log: false,
             window_bytes: 8 << 20,
-            write_by: WriteBy::Mapping,
+            write_by: WriteMethod::Mapping,
             hot_windows: 2,
             block_cache_bytes: MemoryBudget::UNLIMITED.block_cache(),
             open_files: 1024,
@@ -334,8 +334,8 @@ impl StoreOptions {
         }
     }
 
-    pub(crate) fn checks(&self) -> Checks {
-        Checks {
+    pub(crate) fn checks(&self) -> CrcChecks {
+        CrcChecks {
             crc: self.check_crc_on_recover,
             seal: self.append_prop_crc || self.force_verify_prop_crc,
             seal_is_there: self.force_verify_prop_crc,

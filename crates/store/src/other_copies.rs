@@ -7,7 +7,7 @@ use skua_protocol::PhysicalOffset;
 
 /// The answer of another broker for a range of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fetched {
+pub enum ReplicaFetchResult {
     /// The whole range, or its first bytes.
     Bytes(Bytes),
     /// The broker does not have the first byte, or its copy is damaged there.
@@ -17,10 +17,10 @@ pub enum Fetched {
 }
 
 /// The other brokers that have a copy of the log. Calls may wait for some seconds.
-pub trait OtherCopies: fmt::Debug + Send + Sync {
+pub trait RepairSource: fmt::Debug + Send + Sync {
     /// Returns the addresses of these brokers, also of those that are away.
     fn members(&self) -> Vec<String>;
 
     /// Returns the result of [`Store::bytes_for_copy`](crate::Store::bytes_for_copy) at a member.
-    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched;
+    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult;
 }

@@ -25,8 +25,8 @@ use skua_protocol::properties::{REAL_TOPIC, UNIQ_KEY};
 use skua_protocol::{Millis, QueueId, json};
 
 use crate::disk::{Disk, DiskResult};
-use crate::error::{Obstacle, OpenError};
-use crate::file_walk::{Piece, log_files, walk_log};
+use crate::error::{OpenError, StartupBlocker};
+use crate::file_walk::{LogChunk, log_files, walk_log};
 use crate::options::StoreOptions;
 use crate::rocksdb::{
     ACL_DB_PATHS, CONFIG_V2_DB_PATH, CONSUME_QUEUE_DB_PATHS, DB_FOLDERS, DEFAULT_COLUMN_FAMILY,
@@ -65,7 +65,7 @@ pub struct TableVersions {
 
 /// The kinds of state that a running broker keeps in RocksDB, by its keys.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct InRocksDb {
+pub struct RocksDbContents {
     pub tables: Option<TableLayout>,
     pub pops: bool,
     pub users: bool,
@@ -74,9 +74,9 @@ pub struct InRocksDb {
     pub shared: bool,
 }
 
-impl InRocksDb {
+impl RocksDbContents {
     /// Finds rows that the broker cannot hand over, because it was started without their keys.
-    pub fn find_unread(self, disk: &dyn Disk, root: &Path) -> DiskResult<Option<Obstacle>> {
+    pub fn find_unread(self, disk: &dyn Disk, root: &Path) -> DiskResult<Option<StartupBlocker>> {
         for (folder, content) in DB_FOLDERS {
             let is_read = match folder {
                 POP_DB_PATH => self.pops,
@@ -99,7 +99,7 @@ impl InRocksDb {
                      Start RocketMQ with its old keys. If nobody needs this state, stop RocketMQ, \
                      move the folder out of the store, and start it again"
                 );
-                return Ok(Some(Obstacle { path: db.path, what }));
+                return Ok(Some(StartupBlocker { path: db.path, what }));
             }
         }
         Ok(None)
@@ -109,7 +109,7 @@ impl InRocksDb {
 /// A popped message without an acknowledgement, as the RocksDB of pops has it.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct OpenPop {
+pub struct UnackedPop {
     pub group_id: String,
     pub topic_id: String,
     pub queue_id: i32,
@@ -118,7 +118,7 @@ pub struct OpenPop {
     invisible_time: i64,
 }
 
-impl OpenPop {
+impl UnackedPop {
     pub fn all(disk: &dyn Disk, root: &Path) -> DiskResult<Vec<Self>> {
         let Some(db) = RocksDb::find(disk, root, POP_DB_PATH)? else { return Ok(Vec::new()) };
         let rows = db.rows("popState", |_| true)?.into_values();
@@ -139,7 +139,7 @@ impl OpenPop {
     ) -> DiskResult<Vec<Self>> {
         let mut missing = BTreeMap::from_iter(pops.into_iter().map(|pop| (pop.id(), pop)));
         walk_log(disk, &log_files(disk, options)?, from, &mut |_, piece| {
-            if let Piece::Message(record) = piece
+            if let LogChunk::Message(record) = piece
                 && let Some(id) = record.properties().get(UNIQ_KEY)
                 && let Some((id, _broker)) =
                     id.strip_suffix("@ck").and_then(|it| it.rsplit_once('@'))
@@ -159,7 +159,7 @@ impl OpenPop {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Database {
+struct RocksDbFingerprint {
     identity: String,
     manifest: String,
     /// Only for users, rules and pops, where each write is a change that matters.
@@ -168,11 +168,11 @@ struct Database {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Preparation {
+pub struct MigrationSnapshot {
     made_at: i64,
     is_taken: bool,
     /// By folder.
-    databases: BTreeMap<String, Database>,
+    databases: BTreeMap<String, RocksDbFingerprint>,
     pub versions: Option<TableVersions>,
     /// The content of files in `config/`, by name.
     pub files: BTreeMap<String, String>,
@@ -185,7 +185,7 @@ pub struct Preparation {
     pub has_all_topics: bool,
 }
 
-impl Preparation {
+impl MigrationSnapshot {
     /// Notes each RocksDB of a store as it is now. Ask the broker for its state after this call.
     pub fn begin(disk: &dyn Disk, root: &Path, now: Millis) -> DiskResult<Self> {
         let mut databases = BTreeMap::new();
@@ -193,8 +193,11 @@ impl Preparation {
             if let Some(db) = RocksDb::find(disk, root, folder)? {
                 let is_watched = folder == POP_DB_PATH || ACL_DB_PATHS.contains(&folder);
                 let sequence = is_watched.then(|| db.last_sequence()).transpose()?;
-                let database =
-                    Database { identity: db.identity()?, manifest: db.manifest, sequence };
+                let database = RocksDbFingerprint {
+                    identity: db.identity()?,
+                    manifest: db.manifest,
+                    sequence,
+                };
                 databases.insert(folder.to_owned(), database);
             }
         }
@@ -231,7 +234,7 @@ impl Preparation {
         let what =
             format!("this file is damaged, or is of another release. Delete it. {PREPARE_ADVICE}");
         serde_json::from_slice(&content)
-            .map_err(|_| OpenError::Refused(vec![Obstacle { path, what }]))
+            .map_err(|_| OpenError::Refused(vec![StartupBlocker { path, what }]))
     }
 
     pub(crate) fn is_taken(&self) -> bool {
@@ -336,7 +339,7 @@ impl Preparation {
             }
         };
         walk_log(disk, &log_files(disk, options)?, from, &mut |_, piece| {
-            if let Piece::Message(record) = piece {
+            if let LogChunk::Message(record) = piece {
                 note(record.topic(), record.queue_id());
                 // A retry waits in another topic first.
                 let real = record.properties().get(REAL_TOPIC);
@@ -357,9 +360,9 @@ impl Preparation {
         &self,
         disk: &dyn Disk,
         root: &Path,
-    ) -> DiskResult<Option<Obstacle>> {
+    ) -> DiskResult<Option<StartupBlocker>> {
         let Some(change) = self.find_change(disk, root)? else { return Ok(None) };
-        Ok(Some(self.find_renamed(disk, root).unwrap_or_else(|| Obstacle {
+        Ok(Some(self.find_renamed(disk, root).unwrap_or_else(|| StartupBlocker {
             path: root.join(PREPARED_FILE),
             what: format!("the preparation is out of date, because {change}. {PREPARE_ADVICE}"),
         })))
@@ -367,12 +370,15 @@ impl Preparation {
 
     /// Finds a start that has failed after step 2. A RocketMQ that runs on such a store lacks the
     /// state in the renamed folders, so a new preparation would lose that state.
-    pub fn find_unfinished(disk: &dyn Disk, root: &Path) -> Result<Option<Obstacle>, OpenError> {
+    pub fn find_unfinished(
+        disk: &dyn Disk,
+        root: &Path,
+    ) -> Result<Option<StartupBlocker>, OpenError> {
         let prepared = Self::read(disk, root)?.filter(|it| !it.is_taken);
         Ok(prepared.and_then(|it| it.find_renamed(disk, root)))
     }
 
-    fn find_renamed(&self, disk: &dyn Disk, root: &Path) -> Option<Obstacle> {
+    fn find_renamed(&self, disk: &dyn Disk, root: &Path) -> Option<StartupBlocker> {
         let renamed = self.databases.keys().map(|folder| self.aside(folder));
         let renamed = Vec::from_iter(renamed.filter(|it| disk.exists(&root.join(it))));
         let what = format!(
@@ -382,7 +388,7 @@ impl Preparation {
             renamed.join(", "),
             self.aside("")
         );
-        (!renamed.is_empty()).then(|| Obstacle { path: root.join(PREPARED_FILE), what })
+        (!renamed.is_empty()).then(|| StartupBlocker { path: root.join(PREPARED_FILE), what })
     }
 
     fn aside(&self, folder: &str) -> String {
@@ -443,7 +449,7 @@ impl Preparation {
 }
 
 /// The rows of topics or of groups in a RocksDB.
-struct Table {
+struct RocksDbTable {
     folder: &'static str,
     family: &'static str,
     version_family: &'static str,
@@ -454,25 +460,25 @@ struct Table {
 }
 
 impl TableLayout {
-    fn topics(self) -> Table {
+    fn topics(self) -> RocksDbTable {
         self.table(TOPICS_DB_PATH, ["topic", "topicVersion"], 3)
     }
 
-    fn groups(self) -> Table {
+    fn groups(self) -> RocksDbTable {
         self.table(GROUPS_DB_PATH, ["subscriptionGroup", "subscriptionGroupVersion"], 4)
     }
 
-    fn table(self, own_folder: &'static str, families: [&'static str; 2], id: u8) -> Table {
+    fn table(self, own_folder: &'static str, families: [&'static str; 2], id: u8) -> RocksDbTable {
         let (folder, [family, version_family], prefix, steps) = match self {
             Self::Separate => (own_folder, [DEFAULT_COLUMN_FAMILY, "kvDataVersion"], None, 1),
             Self::Single => (METADATA_DB_PATH, families, None, 1),
             Self::V2 => (CONFIG_V2_DB_PATH, [DEFAULT_COLUMN_FAMILY; 2], Some([1, 0, id]), 2),
         };
-        Table { folder, family, version_family, prefix, steps }
+        RocksDbTable { folder, family, version_family, prefix, steps }
     }
 }
 
-impl Table {
+impl RocksDbTable {
     /// The name of the topic or group that a key stands for.
     fn name_in<'a>(&self, key: &'a [u8]) -> Option<&'a str> {
         let name = match self.prefix {

@@ -10,16 +10,16 @@ pub(crate) const RECORD_LEN_MAX: usize = 256 << 20;
 
 /// How much a record must be checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trust {
+pub(crate) enum ValidationLevel {
     /// The store wrote the record since it was opened, so its checksums need no check.
     Own,
     /// The bytes may be a torn record, or no record.
-    Check(Checks),
+    Check(CrcChecks),
 }
 
 /// Which checksums must be right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Checks {
+pub(crate) struct CrcChecks {
     /// Check the checksum of the body (`checkCRCOnRecover`).
     pub crc: bool,
     /// Check the checksum of the whole record, if it has one.
@@ -28,7 +28,7 @@ pub(crate) struct Checks {
     pub seal_is_there: bool,
 }
 
-impl Checks {
+impl CrcChecks {
     pub(crate) fn check(self, record: &Record<'_>) -> Result<(), RecordError> {
         if !self.crc {
             return Ok(());
@@ -43,9 +43,13 @@ impl Checks {
 }
 
 /// Parses the record that was stored at `position`, and checks it as `trust` demands.
-pub(crate) fn check(bytes: &[u8], position: u64, trust: Trust) -> Result<Record<'_>, RecordError> {
+pub(crate) fn check(
+    bytes: &[u8],
+    position: u64,
+    trust: ValidationLevel,
+) -> Result<Record<'_>, RecordError> {
     let record = Record::parse(bytes)?;
-    let Trust::Check(checks) = trust else { return Ok(record) };
+    let ValidationLevel::Check(checks) = trust else { return Ok(record) };
     checks.check(&record)?;
     // The CRC may cover only the body. These checks detect most torn records.
     let in_place = u64::try_from(record.physical_offset()) == Ok(position);

@@ -16,20 +16,20 @@ use skua_protocol::record::{
 };
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
-use crate::checkpoint::LastRun;
+use crate::checkpoint::LastShutdown;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
-use crate::commit_log::{CommitLog, END_OF_FILE_LEN, Healed};
-use crate::consume_queue::Queues;
-use crate::damage::{self, Break, Verdict};
-use crate::disk::{Disk, DiskError, Wait};
-use crate::dispatch::{DispatchError, Dispatcher, Stop};
-use crate::error::{Damage, OpenError, ReadError};
-use crate::options::OnDamage;
-use crate::record_check::{Checks, Trust};
+use crate::commit_log::{CommitLog, END_OF_FILE_LEN, RepairResult};
+use crate::consume_queue::ConsumeQueues;
+use crate::damage::{self, DamageVerdict, InvalidOffset};
+use crate::disk::{BlockingMode, Disk, DiskError};
+use crate::dispatch::{DispatchError, DispatchStopReason, Dispatcher};
+use crate::error::{LogCorruption, OpenError, ReadError};
+use crate::options::CorruptionPolicy;
+use crate::record_check::{CrcChecks, ValidationLevel};
 
 /// Result of recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveryResult {
     /// True if the last run did not end cleanly.
     pub was_killed: bool,
     /// The offset from which the log was read.
@@ -48,18 +48,18 @@ pub struct Recovered {
 /// The parts of the store that recovery works on, and its options.
 pub(crate) struct Recovery<'a> {
     pub log: &'a CommitLog,
-    pub queues: &'a Queues,
+    pub queues: &'a ConsumeQueues,
     pub dispatcher: &'a mut Dispatcher,
     pub checkpoint: &'a mut Checkpoint,
     pub checkpoint_file: &'a CheckpointFile,
     pub disk: &'a dyn Disk,
-    pub last_run: LastRun,
+    pub last_run: LastShutdown,
     /// Read the whole log, whatever the checkpoint says.
     pub whole: bool,
     /// The number of queues that are loaded. The entries of further queues wait in memory.
     pub loads: usize,
-    pub checks: Checks,
-    pub on_damage: OnDamage,
+    pub checks: CrcChecks,
+    pub on_damage: CorruptionPolicy,
     /// In a group, the offset up to which the members have agreed: records after it are not
     /// dispatched. `None` outside of a group.
     pub confirmed: Option<u64>,
@@ -71,10 +71,10 @@ pub(crate) struct Recovery<'a> {
 
 impl Recovery<'_> {
     /// Makes log and queues consistent. The dispatcher is then at the end of what was dispatched.
-    pub(crate) fn run(mut self) -> Result<Recovered, OpenError> {
+    pub(crate) fn run(mut self) -> Result<RecoveryResult, OpenError> {
         let Self { log, queues, last_run, .. } = self;
-        let was_killed = last_run != LastRun::Closed;
-        if last_run == LastRun::DiskFailed {
+        let was_killed = last_run != LastShutdown::Closed;
+        if last_run == LastShutdown::DiskFailed {
             tracing::warn!(
                 "the disk failed in the last run; data that was not durable is written again"
             );
@@ -96,7 +96,14 @@ impl Recovery<'_> {
                 self.checkpoint_file.write(self.disk, self.checkpoint)?;
             }
             let dispatched = 0;
-            return Ok(Recovered { was_killed, from: 0, end: 0, dispatched, records: 0, cut: 0 });
+            return Ok(RecoveryResult {
+                was_killed,
+                from: 0,
+                end: 0,
+                dispatched,
+                records: 0,
+                cut: 0,
+            });
         };
         let files_end = last + log.file_size();
         let files_end = match self.ends_at {
@@ -120,7 +127,9 @@ impl Recovery<'_> {
         let limit = self.confirmed.map_or(u64::MAX, |confirmed| confirmed.max(from));
         self.dispatcher.limit = limit;
         queues.note_gaps(from > first);
-        queues.defer_after((!self.whole && last_run != LastRun::DiskFailed).then_some(self.loads));
+        queues.defer_after(
+            (!self.whole && last_run != LastShutdown::DiskFailed).then_some(self.loads),
+        );
         let mut scan = self.scan(from, files_end)?;
         // A deletion has destroyed queues. If its record is cut, their messages count again.
         while queues.has_gap() || queues.forget_deleted_after(self.dispatcher.position) {
@@ -152,7 +161,7 @@ impl Recovery<'_> {
         log.start_at(end, timestamp.0.max(0) as u64);
         log.forget_sums(end..u64::MAX)?;
         let cut = if scan.is_clean { 0 } else { log.cut(end)? };
-        if last_run == LastRun::DiskFailed {
+        if last_run == LastShutdown::DiskFailed {
             log.rewrite(scan.from, end)?;
         }
         queues.recovered()?;
@@ -162,8 +171,8 @@ impl Recovery<'_> {
             let (reason, what) = (&scan.reason, scan.what);
             tracing::warn!(offset = end, bytes = cut, reason, "{what} is cut");
         }
-        let Scan { from, records, .. } = scan;
-        Ok(Recovered { was_killed, from, end, dispatched, records, cut })
+        let RecoveryScan { from, records, .. } = scan;
+        Ok(RecoveryResult { was_killed, from, end, dispatched, records, cut })
     }
 
     /// Lowers the offsets in the checkpoint to `end`, where the log is about to be cut. Otherwise
@@ -189,11 +198,12 @@ impl Recovery<'_> {
     }
 
     /// Reads the log from `from` on, and finds its end.
-    fn scan(&mut self, from: u64, files_end: u64) -> Result<Scan, OpenError> {
+    fn scan(&mut self, from: u64, files_end: u64) -> Result<RecoveryScan, OpenError> {
         self.queues.trust_before(from);
         self.dispatcher.position = from;
         self.dispatcher.timestamp = Millis(0);
-        let mut scan = Scan { from, records: 0, reason: String::new(), is_clean: false, what: "" };
+        let mut scan =
+            RecoveryScan { from, records: 0, reason: String::new(), is_clean: false, what: "" };
         loop {
             self.scan_to_break(&mut scan, files_end)?;
             if self.queues.has_gap() {
@@ -202,7 +212,7 @@ impl Recovery<'_> {
             let end = self.dispatcher.position;
             // After a clean end at our own offset, nothing follows.
             let own = self.checkpoint.own;
-            scan.is_clean = self.last_run == LastRun::Closed
+            scan.is_clean = self.last_run == LastShutdown::Closed
                 && self.ends_at.is_none()
                 && scan.records == 0
                 && own.is_some_and(|marks| marks.dispatched == end && marks.flushed == end);
@@ -213,40 +223,51 @@ impl Recovery<'_> {
     }
 
     /// Reads up to the first offset without a valid record.
-    fn scan_to_break(&mut self, scan: &mut Scan, files_end: u64) -> Result<(), OpenError> {
+    fn scan_to_break(&mut self, scan: &mut RecoveryScan, files_end: u64) -> Result<(), OpenError> {
         loop {
-            let trust = Trust::Check(self.checks);
+            let trust = ValidationLevel::Check(self.checks);
             let (log, queues) = (self.log, self.queues);
-            let round =
-                self.dispatcher.round(log, queues, files_end, trust, Wait::ForDisk, &|_| {});
+            let round = self.dispatcher.round(
+                log,
+                queues,
+                files_end,
+                trust,
+                BlockingMode::ForDisk,
+                &|_| {},
+            );
             let (count, stop) = round.map_err(disk_error)?;
             scan.records += count as u64;
             match stop {
-                Stop::NoRecord(why) => {
+                DispatchStopReason::NoRecord(why) => {
                     scan.reason = why.map_or_else(String::new, |why| why.to_string());
                     return Ok(());
                 }
-                Stop::Done if count == 0 || self.queues.has_gap() => return Ok(()),
-                Stop::Done | Stop::NeedsDisk => {}
+                DispatchStopReason::Done if count == 0 || self.queues.has_gap() => return Ok(()),
+                DispatchStopReason::Done | DispatchStopReason::NeedsDisk => {}
             }
         }
     }
 
     /// Replaces the damaged bytes from another copy of the log. Returns false if no copy has them.
-    fn take_from_copy(&self, damage: &Damage) -> Result<bool, OpenError> {
+    fn take_from_copy(&self, damage: &LogCorruption) -> Result<bool, OpenError> {
         let at = damage.offset.0;
         let flushed = self.checkpoint.own.map_or(0, |marks| marks.flushed);
         let end = damage.next.map_or(flushed, |next| next.0).max(at + 1);
         let before = self.log.health(0).healed_bytes;
         match self.log.refetch(at, end - at)? {
-            Healed::NotYet => Err(self.log.no_copy_now(at).into()),
-            Healed::Yes | Healed::Lost => Ok(self.log.health(0).healed_bytes > before),
+            RepairResult::NotYet => Err(self.log.no_copy_now(at).into()),
+            RepairResult::Yes | RepairResult::Lost => Ok(self.log.health(0).healed_bytes > before),
         }
     }
 
     /// Decides about the offset `end`, where no valid record begins. Returns true if the scan must
     /// continue there.
-    fn continues_after(&mut self, scan: &mut Scan, end: u64, from: u64) -> Result<bool, OpenError> {
+    fn continues_after(
+        &mut self,
+        scan: &mut RecoveryScan,
+        end: u64,
+        from: u64,
+    ) -> Result<bool, OpenError> {
         if self.ends_at.is_some_and(|at| end >= at) {
             scan.what = "everything after the requested end of the commit log";
             return Ok(false);
@@ -259,9 +280,9 @@ impl Recovery<'_> {
             scan.what = "everything after the last entry of the group in the commit log";
             return Ok(false);
         }
-        let at = Break { end, last_timestamp, reason: &scan.reason };
+        let at = InvalidOffset { end, last_timestamp, reason: &scan.reason };
         let damage = match damage::judge(self.log, &at, self.checkpoint, self.last_run)? {
-            Verdict::Tail { lost_sectors } => {
+            DamageVerdict::Tail { lost_sectors } => {
                 scan.what = if lost_sectors {
                     "tail of the commit log, torn by lost sectors between whole records,"
                 } else {
@@ -269,14 +290,14 @@ impl Recovery<'_> {
                 };
                 return Ok(false);
             }
-            Verdict::Damage(damage) => damage,
+            DamageVerdict::Damage(damage) => damage,
         };
         if self.take_from_copy(&damage)? {
             return Ok(true);
         }
         match (self.on_damage, damage.next) {
-            (OnDamage::Stop, _) => Err(damage.into()),
-            (OnDamage::Bridge, Some(next)) => {
+            (CorruptionPolicy::Stop, _) => Err(damage.into()),
+            (CorruptionPolicy::Bridge, Some(next)) => {
                 let bytes = next.0 - end;
                 tracing::warn!(
                     offset = end,
@@ -286,7 +307,7 @@ impl Recovery<'_> {
                 bridge(self.log, end, next.0, last_timestamp, self.checks.seal)?;
                 Ok(true)
             }
-            (OnDamage::Cut | OnDamage::Bridge, _) => {
+            (CorruptionPolicy::Cut | CorruptionPolicy::Bridge, _) => {
                 scan.what = "the commit log from the damage on";
                 Ok(false)
             }
@@ -294,7 +315,7 @@ impl Recovery<'_> {
     }
 }
 
-struct Scan {
+struct RecoveryScan {
     from: u64,
     records: u64,
     /// Why the record at the end of the log is invalid.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Buf;
 
-use crate::disk::{Disk, DiskError, DiskResult, Listed};
+use crate::disk::{DirectoryEntry, Disk, DiskError, DiskResult};
 
 pub(crate) const TOPICS_DB_PATH: &str = "config/topics";
 pub(crate) const GROUPS_DB_PATH: &str = "config/subscriptionGroups";
@@ -96,7 +96,7 @@ impl<'a> RocksDb<'a> {
 
     /// After a kill, the rows may be in the write-ahead log only.
     pub(crate) fn has_rows(&self) -> DiskResult<bool> {
-        let has_rows = |file: &Listed| {
+        let has_rows = |file: &DirectoryEntry| {
             file.name.ends_with(".sst")
                 || (file.name.ends_with(".log") && file.len > EMPTY_WAL_LEN_MAX)
         };
@@ -254,10 +254,10 @@ fn batch_head(mut batch: &[u8]) -> Option<(u64, u64, &[u8])> {
 }
 
 /// Gets a key, the number of its write, and its value unless it was deleted.
-type Found<'a> = dyn FnMut(&[u8], u64, Option<&[u8]>) + 'a;
+type EntryVisitor<'a> = dyn FnMut(&[u8], u64, Option<&[u8]>) + 'a;
 
 /// Calls `found` for each write of a batch into this column family.
-fn each_write(batch: &[u8], family: Option<u64>, found: &mut Found<'_>) -> Option<()> {
+fn each_write(batch: &[u8], family: Option<u64>, found: &mut EntryVisitor<'_>) -> Option<()> {
     const WRITE_TYPE_COLUMN_FAMILY_PUT: u8 = 5;
     let (sequence, _, mut rest) = batch_head(batch)?;
     while let Ok(kind) = rest.try_get_u8() {
@@ -282,7 +282,7 @@ fn each_write(batch: &[u8], family: Option<u64>, found: &mut Found<'_>) -> Optio
 }
 
 /// Calls `found` for each row of an uncompressed table file of format 4 or 5.
-fn each_in_table(file: &[u8], family: &str, found: &mut Found<'_>) -> Option<()> {
+fn each_in_table(file: &[u8], family: &str, found: &mut EntryVisitor<'_>) -> Option<()> {
     let footer = file.last_chunk::<FOOTER_LEN>();
     let Some(footer) = footer.filter(|footer| footer.ends_with(&TABLE_MAGIC.to_le_bytes())) else {
         // RocksDB has not finished this file, so its rows are still in other files.

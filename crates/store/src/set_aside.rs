@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use skua_protocol::Millis;
 
 use crate::commit_log::LOG_EXTENT_FILE;
-use crate::disk::{Disk, DiskError, DiskResult, Listed};
+use crate::disk::{DirectoryEntry, Disk, DiskError, DiskResult};
 use crate::error::OpenError;
 use crate::options::StoreOptions;
 
@@ -41,7 +41,7 @@ pub fn is_of_member(disk: &dyn Disk, root: &Path, name: &str) -> bool {
     disk.exists(&root.join("raft")) || disk.exists(&root.join(name).join("raft"))
 }
 
-struct Move {
+struct FileMove {
     from: PathBuf,
     to: PathBuf,
     /// False for a link to a directory.
@@ -94,12 +94,12 @@ pub fn move_aside(
             moves.retain(|one| one.from != *folder || !one.is_dir);
         } else if !is_moved {
             let to = PathBuf::from(format!("{}.{name}", folder.display()));
-            moves.push(Move { from: folder.clone(), to, is_dir: true });
+            moves.push(FileMove { from: folder.clone(), to, is_dir: true });
         }
     }
     disk.create_dir(&kept_config)?;
     let settle = || [root, &config, &aside].into_iter().try_for_each(|dir| disk.sync_dir(dir));
-    for Move { from, to, .. } in &moves {
+    for FileMove { from, to, .. } in &moves {
         disk.rename(from, to)?;
         moved(from, to);
     }
@@ -117,10 +117,10 @@ pub fn move_aside(
 /// path without links.
 fn add_moves(
     disk: &dyn Disk,
-    entry: &Listed,
+    entry: &DirectoryEntry,
     (from, to): (&Path, &Path),
     kept: Option<&Path>,
-    moves: &mut Vec<Move>,
+    moves: &mut Vec<FileMove>,
 ) -> DiskResult<()> {
     let (from, to) = (from.join(&entry.name), to.join(&entry.name));
     match kept.zip(disk.resolve(&from)) {
@@ -131,7 +131,7 @@ fn add_moves(
                 add_moves(disk, &entry, (&from, &to), Some(kept), moves)?;
             }
         }
-        _ => moves.push(Move { from, to, is_dir: entry.is_dir }),
+        _ => moves.push(FileMove { from, to, is_dir: entry.is_dir }),
     }
     Ok(())
 }

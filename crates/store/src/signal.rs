@@ -1,6 +1,6 @@
 //! Lets background work sleep until it has something to do.
 //!
-//! Such work is a [`Step`], not a loop. So a thread can run it, and a simulation can, too.
+//! Such work is a [`WorkerStep`], not a loop. So a thread can run it, and a simulation can, too.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -11,9 +11,9 @@ use skua_protocol::sync::lock;
 
 /// Does the next piece of some background work, and may wait for the disk. Returns the longest
 /// pause until the next call, or `None` if the work has ended. The context's waker ends the pause.
-pub type Step = Box<dyn FnMut(&mut Context<'_>) -> Option<Duration> + Send>;
+pub type WorkerStep = Box<dyn FnMut(&mut Context<'_>) -> Option<Duration> + Send>;
 
-/// Calls a [`Step`] on this thread until it has ended.
+/// Calls a [`WorkerStep`] on this thread until it has ended.
 pub fn run_steps(mut step: impl FnMut(&mut Context<'_>) -> Option<Duration>) {
     let parker = Arc::<Parker>::default();
     let waker = Waker::from(parker.clone());
@@ -51,13 +51,13 @@ impl Wake for Parker {
 
 /// One step may sleep on this; any thread may wake it.
 #[derive(Debug, Default)]
-pub(crate) struct Signal {
+pub(crate) struct WakeSignal {
     asleep: AtomicBool,
     is_woken: AtomicBool,
     waker: Mutex<Option<Waker>>,
 }
 
-impl Signal {
+impl WakeSignal {
     /// Makes the step run once more, also if it is just about to sleep.
     pub(crate) fn wake(&self) {
         self.is_woken.store(true, Ordering::SeqCst);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn no_wake_up_is_lost_between_the_check_and_the_sleep() {
-        let (signal, count) = (Signal::default(), AtomicU64::new(0));
+        let (signal, count) = (WakeSignal::default(), AtomicU64::new(0));
         let step = |context: &mut Context<'_>| {
             let seen = count.load(Ordering::SeqCst);
             let has_grown = || count.load(Ordering::SeqCst) > seen;

@@ -7,10 +7,10 @@
 mod foreign;
 mod missing;
 
-use crate::commit_log::{Folders, check_log_files, log_file_size};
+use crate::commit_log::{CommitLogFolders, check_log_files, log_file_size};
 use crate::consume_queue::{FileSizes, found_file_size};
 use crate::disk::Disk;
-use crate::error::{Obstacle, OpenError};
+use crate::error::{OpenError, StartupBlocker};
 use crate::file_names::{IMPORT_MARKER_FILE, base_of};
 use crate::options::StoreOptions;
 
@@ -27,7 +27,7 @@ pub fn check_start(options: &StoreOptions, disk: &dyn Disk) -> Result<(), OpenEr
     if disk.read_whole(&unfinished)?.is_some() {
         return Err(OpenError::Unfinished(unfinished));
     }
-    let folders = Folders::new(options);
+    let folders = CommitLogFolders::new(options);
     if folders.is_empty() {
         return Err(OpenError::NoWritableFolder);
     }
@@ -35,7 +35,7 @@ pub fn check_start(options: &StoreOptions, disk: &dyn Disk) -> Result<(), OpenEr
     if !foreign.is_empty() {
         return Err(OpenError::Refused(foreign));
     }
-    let log = missing::Log::look(options, disk, &folders)?;
+    let log = missing::CommitLogListing::look(options, disk, &folders)?;
     if let Some(missing) = log.find_missing()? {
         return Err(OpenError::Refused(vec![missing]));
     }
@@ -66,7 +66,7 @@ pub fn check_tables(options: &StoreOptions, disk: &dyn Disk) -> Result<(), OpenE
         queues.display(),
         path.join("topics.json").display()
     );
-    Err(OpenError::Refused(vec![Obstacle { path, what }]))
+    Err(OpenError::Refused(vec![StartupBlocker { path, what }]))
 }
 
 fn check_timer_log(options: &StoreOptions, disk: &dyn Disk) -> Result<(), OpenError> {

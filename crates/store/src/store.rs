@@ -29,29 +29,29 @@ use skua_protocol::record::{FLAG_INNER_BATCH, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
 
-use crate::checkpoint::LastRun;
+use crate::checkpoint::LastShutdown;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::commit_log::{AbortFile, CommitLog};
 use crate::config_files::ConfigFiles;
-use crate::consume_queue::{Queues, gets_queue_entry, inner_messages};
-use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space, Wait};
-use crate::dispatch::{Arrival, BitMap, Dispatcher};
-use crate::error::{Failure, FlushError, OpenError, ReadError};
-use crate::flush::{CheckpointClock, FlushClock, FlushMark, Flushed};
-use crate::handles::Handles;
-use crate::index::{Index, Keys};
+use crate::consume_queue::{ConsumeQueues, gets_queue_entry, inner_messages};
+use crate::disk::{BlockingMode, Disk, DiskError, DiskLock, DiskResult, DiskSpace};
+use crate::dispatch::{Dispatcher, FilterBitMapFn, MessageArrival};
+use crate::error::{FatalStoreError, FlushError, OpenError, ReadError};
+use crate::flush::{CheckpointScheduler, FlushFuture, FlushScheduler, FlushWatermark};
+use crate::handles::FileHandleCache;
+use crate::index::{KeyIndex, PendingIndexKeys};
 use crate::log_end::LogEnd;
 use crate::options::StoreOptions;
-use crate::preparation::Preparation;
-use crate::recovery::{Recovered, Recovery};
-use crate::signal::{Signal, run_steps};
+use crate::preparation::MigrationSnapshot;
+use crate::recovery::{Recovery, RecoveryResult};
+use crate::signal::{WakeSignal, run_steps};
 use crate::start_check::check_start;
 use crate::timer::Timer;
-use crate::watermark::Watermark;
+use crate::watermark::HighWatermark;
 use compaction::Compaction;
 use retention::Retention;
 use saved_watermark::SavedWatermark;
-use scrub::Scrub;
+use scrub::ScrubProgress;
 use unchecked::UncheckedRecord;
 
 /// Longest sleep of a thread that waits to be woken.
@@ -60,9 +60,9 @@ const IDLE_SLEEP_MAX: Duration = Duration::from_secs(3600);
 const FILE_MAINTENANCE_INTERVAL_MS: u64 = 1000;
 
 /// Called with messages of one queue that have become readable.
-pub type OnArrival = Box<dyn Fn(&[Arrival<'_>]) + Send + Sync>;
+pub type ArrivalListener = Box<dyn Fn(&[MessageArrival<'_>]) + Send + Sync>;
 /// Called for every delivered timer message with its topic, queue and record size in bytes.
-pub type OnTimerDelivery = Box<dyn Fn(&str, QueueId, u32) + Send + Sync>;
+pub type TimerDeliveryListener = Box<dyn Fn(&str, QueueId, u32) + Send + Sync>;
 
 /// The queue entries of one record.
 pub struct QueueEntries<'a> {
@@ -74,7 +74,7 @@ pub struct QueueEntries<'a> {
 
 /// The kinds of background work of a store. Each needs its own thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Worker {
+pub enum WorkerKind {
     Dispatch,
     Index,
     Flush,
@@ -84,7 +84,7 @@ pub enum Worker {
     TimerFlush,
 }
 
-impl Worker {
+impl WorkerKind {
     pub const ALL: [Self; 7] = [
         Self::Dispatch,
         Self::Index,
@@ -117,37 +117,37 @@ pub struct Store {
     pub(crate) options: StoreOptions,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) log: Arc<CommitLog>,
-    pub(crate) queues: Queues,
-    handles: Arc<Handles>,
+    pub(crate) queues: ConsumeQueues,
+    handles: Arc<FileHandleCache>,
     config_files: ConfigFiles,
-    recovered: Recovered,
-    pub(crate) watermark: Arc<Watermark>,
+    recovered: RecoveryResult,
+    pub(crate) watermark: Arc<HighWatermark>,
     saved_watermark: SavedWatermark,
-    on_arrival: OnceLock<OnArrival>,
-    bit_map: Arc<OnceLock<BitMap>>,
-    pub(crate) on_timer_delivery: OnceLock<OnTimerDelivery>,
-    pub(crate) decide_due: OnceLock<crate::timer::DecideDue>,
-    choose_queue: OnceLock<timer_thread::ChooseQueue>,
+    on_arrival: OnceLock<ArrivalListener>,
+    bit_map: Arc<OnceLock<FilterBitMapFn>>,
+    pub(crate) on_timer_delivery: OnceLock<TimerDeliveryListener>,
+    pub(crate) decide_due: OnceLock<crate::timer::DueActionFn>,
+    choose_queue: OnceLock<timer_thread::QueueSelector>,
     /// Held by an append whose record must contain its queue offsets: messages for several queues,
     /// and messages of batch topics.
     pub(crate) assigning_offsets: Mutex<()>,
     /// Held during a round of dispatch.
     pub(crate) dispatcher: Mutex<Dispatcher>,
-    /// A thread runs [`Worker::Dispatch`], so others can leave work to it.
+    /// A thread runs [`WorkerKind::Dispatch`], so others can leave work to it.
     has_dispatch_thread: AtomicBool,
     /// Dispatch has handled the log up to this offset; and the store time of the last record before
     /// it.
     pub(crate) dispatched: Mutex<(u64, Millis)>,
-    pub(crate) index: Option<Index>,
+    pub(crate) index: Option<KeyIndex>,
     /// Wakes the index thread after records were dispatched.
-    pub(crate) index_wanted: Signal,
+    pub(crate) index_wanted: WakeSignal,
     /// The last round of indexing found nothing to do.
     pub(crate) is_index_idle: AtomicBool,
     pub(crate) end: Arc<LogEnd>,
-    flush_clock: Mutex<FlushClock>,
-    checkpoint_clock: Mutex<CheckpointClock>,
+    flush_clock: Mutex<FlushScheduler>,
+    checkpoint_clock: Mutex<CheckpointScheduler>,
     /// Wakes the checkpoint thread when the store closes.
-    close_wanted: Signal,
+    close_wanted: WakeSignal,
     /// Held while queues are flushed, and during a whole checkpoint. Locked before `dispatcher`.
     flushing_queues: Mutex<()>,
     /// The checkpoint as it is in its file. Locked after `dispatcher`.
@@ -158,7 +158,7 @@ pub struct Store {
     pub(crate) retention: Retention,
     pub(crate) compaction: Compaction,
     /// Held during a round of the scrub.
-    pub(crate) scrub: Mutex<Scrub>,
+    pub(crate) scrub: Mutex<ScrubProgress>,
     /// Damaged records that the scrub could not heal.
     pub(crate) damaged_records: AtomicUsize,
     /// `None` only until [`open`](Self::open) has created the timer, which reads the store.
@@ -186,19 +186,19 @@ impl Store {
         check_start(&options, &*disk)?;
         let lock_path = options.root.join("lock");
         let lock_file = disk.lock(&lock_path)?.ok_or(OpenError::Locked(lock_path))?;
-        let prepared = Preparation::take(&*disk, &options)?;
+        let prepared = MigrationSnapshot::take(&*disk, &options)?;
 
         let abort = AbortFile::new(Arc::clone(&disk), &options.root);
         let has_failed = disk.read_whole(&disk_failed_path(&options))?.is_some();
         let last_run = match (abort.create()?, has_failed) {
-            (_, true) => LastRun::DiskFailed,
-            (true, false) => LastRun::Killed,
-            (false, false) => LastRun::Closed,
+            (_, true) => LastShutdown::DiskFailed,
+            (true, false) => LastShutdown::Killed,
+            (false, false) => LastShutdown::Closed,
         };
 
         let checkpoint_file = CheckpointFile::new(&options.root);
         let mut checkpoint = checkpoint_file.read(&*disk)?;
-        if last_run != LastRun::Closed {
+        if last_run != LastShutdown::Closed {
             // The checkpoint that was just read may be in the page cache only. Save it, so that a
             // power cut does not bring back an older one with offsets beyond the end of the log.
             checkpoint_file.save_again(&*disk, &checkpoint)?;
@@ -208,11 +208,15 @@ impl Store {
             _ => {}
         }
         checkpoint.remove_stale_sums(&*disk, &options.root)?;
-        let handles = Arc::new(Handles::new(Arc::clone(&disk), options.open_files));
+        let handles = Arc::new(FileHandleCache::new(Arc::clone(&disk), options.open_files));
         let log = Arc::new(CommitLog::open(&options, Arc::clone(&disk), Arc::clone(&handles))?);
         log.save_extent()?;
-        let queues =
-            Queues::open(&options, Arc::clone(&disk), Arc::clone(&log), Arc::clone(&handles))?;
+        let queues = ConsumeQueues::open(
+            &options,
+            Arc::clone(&disk),
+            Arc::clone(&log),
+            Arc::clone(&handles),
+        )?;
         let bit_map = Arc::new(OnceLock::new());
         let bits = options.consume_queue_ext.then(|| bit_map.clone());
         let mut dispatcher =
@@ -229,7 +233,7 @@ impl Store {
             disk: &*disk,
             last_run: match last_run {
                 // When the whole log is checked, no damage is excused as the result of a crash.
-                LastRun::Killed if options.read_whole_log => LastRun::Closed,
+                LastShutdown::Killed if options.read_whole_log => LastShutdown::Closed,
                 other => other,
             },
             whole: options.read_whole_log,
@@ -242,21 +246,21 @@ impl Store {
         };
         let recovered = recovery.run().inspect_err(|error| {
             let is_damage = matches!(error, OpenError::Damaged(_)) || error.waits_for_copy();
-            if last_run == LastRun::Closed && is_damage {
+            if last_run == LastShutdown::Closed && is_damage {
                 // The next start must also see that the last run ended cleanly.
                 let _ = abort.remove();
             }
         })?;
         let (dispatched, end) = (dispatcher.position, log.appended());
         assert!(dispatched <= end, "recovery dispatched up to {dispatched}, after the end {end}");
-        let watermark = Arc::new(Watermark::new(&options, recovered.dispatched));
+        let watermark = Arc::new(HighWatermark::new(&options, recovered.dispatched));
         let open_index = |index| {
             let (disk, handles) = (Arc::clone(&disk), Arc::clone(&handles));
             let log_range = log.min()..recovered.end;
-            Index::open(&options, index, disk, handles, &checkpoint, last_run, log_range)
+            KeyIndex::open(&options, index, disk, handles, &checkpoint, last_run, log_range)
         };
         let index = options.index.map(open_index).transpose()?;
-        dispatcher.keys = index.is_some().then(Keys::default);
+        dispatcher.keys = index.is_some().then(PendingIndexKeys::default);
 
         let failed_path = disk_failed_path(&options);
         let shows_unflushed = options.shows_unflushed;
@@ -266,7 +270,7 @@ impl Store {
         // The records that recovery read may be in the page cache only.
         end.mark.advance(recovered.from);
         end.flush()?;
-        let checkpoint_clock = CheckpointClock::new(options.flush, now, recovered.from);
+        let checkpoint_clock = CheckpointScheduler::new(options.flush, now, recovered.from);
         let mut store = Self {
             watermark,
             config_files: {
@@ -284,17 +288,17 @@ impl Store {
             assigning_offsets: Mutex::default(),
             dispatcher: Mutex::new(dispatcher),
             index,
-            index_wanted: Signal::default(),
+            index_wanted: WakeSignal::default(),
             is_index_idle: AtomicBool::new(false),
             end,
-            flush_clock: Mutex::new(FlushClock::new(options.flush, now)),
+            flush_clock: Mutex::new(FlushScheduler::new(options.flush, now)),
             checkpoint_clock: Mutex::new(checkpoint_clock),
-            close_wanted: Signal::default(),
+            close_wanted: WakeSignal::default(),
             has_dispatch_thread: AtomicBool::new(false),
             flushing_queues: Mutex::default(),
             checkpoint: Mutex::new(checkpoint),
             checkpoint_file,
-            disk_failed: AtomicBool::new(last_run == LastRun::DiskFailed),
+            disk_failed: AtomicBool::new(last_run == LastShutdown::DiskFailed),
             compaction: Compaction::new(now.plus(options.compaction_interval_ms)),
             retention: Retention::new(options.retention.clone(), now),
             scrub: Mutex::default(),
@@ -322,7 +326,7 @@ impl Store {
     }
 
     /// Empties the queues that recovery has built from the records of deleted topics.
-    fn empty_deleted_queues(&self, prepared: &Preparation) -> DiskResult<()> {
+    fn empty_deleted_queues(&self, prepared: &MigrationSnapshot) -> DiskResult<()> {
         let Some(end) = prepared.log_end.filter(|_| prepared.rebuilds_queues()) else {
             return Ok(());
         };
@@ -333,7 +337,7 @@ impl Store {
     }
 
     /// Gives their ends to the queues of which the log has no message any more.
-    fn continue_expired_queues(&self, prepared: &Preparation) -> DiskResult<()> {
+    fn continue_expired_queues(&self, prepared: &MigrationSnapshot) -> DiskResult<()> {
         if prepared.queue_ends.is_empty() || self.log.min() == 0 {
             return Ok(());
         }
@@ -351,7 +355,7 @@ impl Store {
     }
 
     /// Returns what recovery found at the start.
-    pub fn recovered(&self) -> Recovered {
+    pub fn recovered(&self) -> RecoveryResult {
         self.recovered
     }
 
@@ -366,7 +370,7 @@ impl Store {
     }
 
     /// Returns the error after which the store accepts no more writes, if there was one.
-    pub fn failure(&self) -> Option<Failure> {
+    pub fn failure(&self) -> Option<FatalStoreError> {
         self.log.failure()
     }
 
@@ -378,25 +382,25 @@ impl Store {
     /// Gives `tell` every message that becomes readable in its queue from now on. `tell` runs
     /// on the thread that dispatches; it must not wait or delete topics. Only the first call has an
     /// effect.
-    pub fn on_arrival(&self, tell: OnArrival) {
+    pub fn on_arrival(&self, tell: ArrivalListener) {
         let _ = self.on_arrival.set(tell);
     }
 
     /// Tells `tell` of every queue that is loaded from now on. `tell` must not wait or use the store.
     /// Only the first call has an effect.
-    pub fn on_load(&self, tell: crate::OnLoad) {
+    pub fn on_load(&self, tell: crate::QueueLoadCallback) {
         self.queues.on_load(tell);
     }
 
     /// Calls `bits` for the filter bit map that is stored beside each new queue entry, if the
     /// option `consume_queue_ext` is on. `bits` must not wait. Only the first call has an effect.
-    pub fn calculate_bit_maps(&self, bits: BitMap) {
+    pub fn calculate_bit_maps(&self, bits: FilterBitMapFn) {
         let _ = self.bit_map.set(bits);
     }
 
     /// Calls `tell` on the timer thread for every timer message that is delivered from now on. Only
     /// the first call has an effect.
-    pub fn on_timer_delivery(&self, tell: OnTimerDelivery) {
+    pub fn on_timer_delivery(&self, tell: TimerDeliveryListener) {
         let _ = self.on_timer_delivery.set(tell);
     }
 
@@ -429,8 +433,8 @@ impl Store {
 
     /// Waits until everything before `end` is durable. Wakes the flush thread. The future needs no
     /// async runtime.
-    pub fn flushed(&self, end: PhysicalOffset) -> Flushed {
-        FlushMark::wait(&self.end.mark, end)
+    pub fn flushed(&self, end: PhysicalOffset) -> FlushFuture {
+        FlushWatermark::wait(&self.end.mark, end)
     }
 
     /// Returns true if a send to the queue reads no file.
@@ -442,7 +446,7 @@ impl Store {
     /// cannot be read.
     pub fn min_offset(&self, topic: &str, queue_id: QueueId) -> Option<QueueOffset> {
         let queue = self.queues.find(topic, queue_id).ok()?;
-        self.follow_deletions(&queue, Wait::ForDisk);
+        self.follow_deletions(&queue, BlockingMode::ForDisk);
         (queue.max() > 0).then(|| QueueOffset(self.first_offset(&queue)))
     }
 
@@ -611,7 +615,7 @@ impl Store {
     /// the disk. Returns `None` if the record is not among the newest, which are mapped.
     pub fn hot_record(&self, offset: PhysicalOffset) -> Option<UncheckedRecord> {
         let found = UncheckedRecord::new(self.log.hot_record(offset.0)?);
-        self.is_in_place(&found, Wait::Never).ok()?.then_some(found)
+        self.is_in_place(&found, BlockingMode::Never).ok()?.then_some(found)
     }
 
     /// Turns read-ahead on or off for records that are not in the page cache
@@ -631,7 +635,7 @@ impl Store {
     }
 
     /// Returns the space on the file system of the commit log.
-    pub fn space(&self) -> DiskResult<Space> {
+    pub fn space(&self) -> DiskResult<DiskSpace> {
         self.disk.space(self.log.dir()).or_else(|_| self.disk.space(&self.options.root))
     }
 
@@ -707,11 +711,11 @@ impl Store {
         self.log.files_wanted.sleep(context, until(next, clock()), asked)
     }
 
-    /// Does the next piece of a worker's work. This is a [`Step`](crate::Step), which ends with
+    /// Does the next piece of a worker's work. This is a [`WorkerStep`](crate::WorkerStep), which ends with
     /// [`close`](Self::close). `clock` returns the current time.
     pub fn step(
         &self,
-        worker: Worker,
+        worker: WorkerKind,
         context: &Context<'_>,
         clock: &dyn Fn() -> Millis,
     ) -> Option<Duration> {
@@ -719,18 +723,18 @@ impl Store {
             return None;
         }
         match worker {
-            Worker::Dispatch => Some(self.dispatch_step(context)),
-            Worker::Index => self.index_step(context, clock()),
-            Worker::Flush => Some(self.flush_step(context, clock)),
-            Worker::Checkpoint => Some(self.checkpoint_step(context, clock)),
-            Worker::Files => Some(self.files_step(context, clock)),
-            Worker::Timer => self.timer_step(context, clock),
-            Worker::TimerFlush => self.timer_flush_step(context, clock),
+            WorkerKind::Dispatch => Some(self.dispatch_step(context)),
+            WorkerKind::Index => self.index_step(context, clock()),
+            WorkerKind::Flush => Some(self.flush_step(context, clock)),
+            WorkerKind::Checkpoint => Some(self.checkpoint_step(context, clock)),
+            WorkerKind::Files => Some(self.files_step(context, clock)),
+            WorkerKind::Timer => self.timer_step(context, clock),
+            WorkerKind::TimerFlush => self.timer_flush_step(context, clock),
         }
     }
 
     /// Runs a worker on this thread until [`close`](Self::close).
-    pub fn run(&self, worker: Worker, clock: impl Fn() -> Millis) {
+    pub fn run(&self, worker: WorkerKind, clock: impl Fn() -> Millis) {
         run_steps(|context| self.step(worker, context, &clock));
     }
 
@@ -760,7 +764,7 @@ impl Store {
         }
         let result = match self.failure() {
             // Do not write again after a write error. The next start recovers from the log.
-            Some(Failure(cause)) => Err(DiskError::clone(&cause)),
+            Some(FatalStoreError(cause)) => Err(DiskError::clone(&cause)),
             None => self
                 .dispatch_all()
                 .and_then(|()| self.finish_index())

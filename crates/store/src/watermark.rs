@@ -8,7 +8,7 @@
 //! A broker in controller mode has a watermark, too. Its sync-state set confirms the records.
 //!
 //! A `SYNC_MASTER` has no epochs and rolls nothing back. But it holds readers at the offset that its
-//! slaves have ([`Watermark::hold`]).
+//! slaves have ([`HighWatermark::hold`]).
 
 mod leadership;
 
@@ -21,7 +21,7 @@ use std::task::{Context, Poll, Waker};
 
 use skua_protocol::sync::{WakerKey, Wakers, lock};
 
-use crate::error::Unconfirmed;
+use crate::error::LeadershipLost;
 use crate::options::StoreOptions;
 use leadership::LeadershipChecks;
 
@@ -36,7 +36,7 @@ const UNCONFIRMED_OFFSETS_MAX: usize = 4096;
 pub struct Epoch(pub u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ConfirmedBy {
+enum ConfirmMode {
     /// Readers see records at once.
     Nobody,
     Group,
@@ -45,15 +45,15 @@ enum ConfirmedBy {
 
 /// Holds readers back at the confirmed offset, and knows who waits for it.
 #[derive(Debug)]
-pub(crate) struct Watermark {
-    by: ConfirmedBy,
+pub(crate) struct HighWatermark {
+    by: ConfirmMode,
     /// The group has agreed on everything before this offset. `u64::MAX` without a watermark.
     confirmed: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<WatermarkState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct WatermarkState {
     /// The current epoch, or the last one if appends are closed.
     epoch: Epoch,
     /// The confirmed offset when that epoch ended; `None` while it lasts.
@@ -64,40 +64,45 @@ struct State {
     ends: VecDeque<u64>,
 }
 
-impl State {
+impl WatermarkState {
     /// Returns whether the group has agreed on records that were appended in `epoch` before `end`.
     /// `None` if this is not decided yet.
-    fn outcome(&self, epoch: Epoch, end: u64, confirmed: u64) -> Option<Result<(), Unconfirmed>> {
+    fn outcome(
+        &self,
+        epoch: Epoch,
+        end: u64,
+        confirmed: u64,
+    ) -> Option<Result<(), LeadershipLost>> {
         if self.epoch != epoch {
-            return Some(Err(Unconfirmed));
+            return Some(Err(LeadershipLost));
         }
         match self.ended_at {
             _ if self.ended_at.unwrap_or(confirmed) >= end => Some(Ok(())),
-            Some(_) => Some(Err(Unconfirmed)),
+            Some(_) => Some(Err(LeadershipLost)),
             None => None,
         }
     }
 }
 
-impl Watermark {
+impl HighWatermark {
     /// A watermark for a store that has dispatched its log up to `dispatched`.
     pub(crate) fn new(options: &StoreOptions, dispatched: u64) -> Self {
         let by = match options.confirmed {
-            None => ConfirmedBy::Nobody,
-            Some(_) if options.is_controlled => ConfirmedBy::SyncStateSet,
-            Some(_) => ConfirmedBy::Group,
+            None => ConfirmMode::Nobody,
+            Some(_) if options.is_controlled => ConfirmMode::SyncStateSet,
+            Some(_) => ConfirmMode::Group,
         };
         let ended_at = options.confirmed.map(|_| dispatched);
-        let state = Mutex::new(State { ended_at, ..State::default() });
+        let state = Mutex::new(WatermarkState { ended_at, ..WatermarkState::default() });
         Self { by, confirmed: AtomicU64::new(ended_at.unwrap_or(u64::MAX)), state }
     }
 
     pub(crate) fn is_on(&self) -> bool {
-        self.by != ConfirmedBy::Nobody
+        self.by != ConfirmMode::Nobody
     }
 
     pub(crate) fn is_raft(&self) -> bool {
-        self.by == ConfirmedBy::Group
+        self.by == ConfirmMode::Group
     }
 
     pub(crate) fn confirmed(&self) -> u64 {
@@ -126,7 +131,7 @@ impl Watermark {
     }
 
     pub(crate) fn is_controlled(&self) -> bool {
-        self.by == ConfirmedBy::SyncStateSet
+        self.by == ConfirmMode::SyncStateSet
     }
 
     /// `log_end` is called under the lock, so that the remembered ends only grow.
@@ -143,19 +148,19 @@ impl Watermark {
         end.inspect(|end| self.confirm(*end)).is_some()
     }
 
-    pub(crate) fn confirmed_when(self: &Arc<Self>, end: u64, epoch: Epoch) -> Confirmed {
-        Confirmed { watermark: Arc::clone(self), epoch, wait: WakerKey::until(end) }
+    pub(crate) fn confirmed_when(self: &Arc<Self>, end: u64, epoch: Epoch) -> ConfirmFuture {
+        ConfirmFuture { watermark: Arc::clone(self), epoch, wait: WakerKey::until(end) }
     }
 
     pub(crate) fn is_confirmed(
         &self,
         end: u64,
         epoch: Option<Epoch>,
-    ) -> Option<Result<(), Unconfirmed>> {
+    ) -> Option<Result<(), LeadershipLost>> {
         if !self.is_on() {
             return Some(Ok(()));
         }
-        let Some(epoch) = epoch else { return Some(Err(Unconfirmed)) };
+        let Some(epoch) = epoch else { return Some(Err(LeadershipLost)) };
         let state = lock(&self.state);
         state.outcome(epoch, end, self.confirmed())
     }
@@ -195,7 +200,7 @@ impl Watermark {
         epoch
     }
 
-    /// Ends the epoch. Everyone who still waits gets the error [`Unconfirmed`].
+    /// Ends the epoch. Everyone who still waits gets the error [`LeadershipLost`].
     pub(crate) fn end(&self) {
         let mut state = lock(&self.state);
         if state.ended_at.is_some() {
@@ -213,14 +218,14 @@ impl Watermark {
 /// know whether they will be. See [`Store::confirmed_when`](crate::Store::confirmed_when).
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
-pub struct Confirmed {
-    watermark: Arc<Watermark>,
+pub struct ConfirmFuture {
+    watermark: Arc<HighWatermark>,
     epoch: Epoch,
     wait: WakerKey<u64>,
 }
 
-impl Future for Confirmed {
-    type Output = Result<(), Unconfirmed>;
+impl Future for ConfirmFuture {
+    type Output = Result<(), LeadershipLost>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
@@ -237,7 +242,7 @@ impl Future for Confirmed {
     }
 }
 
-impl Drop for Confirmed {
+impl Drop for ConfirmFuture {
     fn drop(&mut self) {
         if self.wait.was_registered() {
             lock(&self.watermark.state).waiting.remove(&self.wait);

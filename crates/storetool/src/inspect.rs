@@ -4,7 +4,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 
 use serde::Serialize;
-use skua_store::inspect::{Directory, LogReader, Piece};
+use skua_store::inspect::{LogChunk, LogReader, StoreDirectory};
 
 use crate::format::{moment, size};
 use crate::{Failure, Locate, Outcome, StoreLocation, open};
@@ -99,7 +99,7 @@ pub(crate) fn run(
     Ok(Outcome::Good)
 }
 
-fn overview(directory: &Directory, topic: Option<&str>) -> Result<Overview, Failure> {
+fn overview(directory: &StoreDirectory, topic: Option<&str>) -> Result<Overview, Failure> {
     let checkpoint = directory.checkpoint()?;
     let index = directory.index_files()?.into_iter().filter_map(|file| {
         let header = file.header?;
@@ -126,7 +126,7 @@ fn overview(directory: &Directory, topic: Option<&str>) -> Result<Overview, Fail
     })
 }
 
-fn log(directory: &Directory) -> Result<Log, Failure> {
+fn log(directory: &StoreDirectory) -> Result<Log, Failure> {
     let files = directory.log_files();
     let start = directory.log_start();
     let mut log = Log {
@@ -143,11 +143,11 @@ fn log(directory: &Directory) -> Result<Log, Failure> {
     for base in files.iter().rev().filter_map(|file| file.base) {
         directory.walk_log(base, &mut |offset, piece| {
             match piece {
-                Piece::Message(record) => {
+                LogChunk::Message(record) => {
                     log.max_offset = offset + record.size() as u64;
                     log.last_store_time = record.store_timestamp().0;
                 }
-                Piece::EndOfFile | Piece::Damage { .. } | Piece::End { .. } => {}
+                LogChunk::EndOfFile | LogChunk::Damage { .. } | LogChunk::End { .. } => {}
             }
             ControlFlow::Continue(())
         })?;
@@ -158,7 +158,7 @@ fn log(directory: &Directory) -> Result<Log, Failure> {
     Ok(log)
 }
 
-fn queues(directory: &Directory, topic: Option<&str>) -> Result<Vec<Queue>, Failure> {
+fn queues(directory: &StoreDirectory, topic: Option<&str>) -> Result<Vec<Queue>, Failure> {
     let mut reader = LogReader::new(directory);
     let mut queues = Vec::new();
     for files in directory.queues()? {

@@ -23,7 +23,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::{Parser, Subcommand};
-use skua_store::inspect::Directory;
+use skua_store::inspect::StoreDirectory;
 use skua_store::{DiskError, OpenError, RealDisk, StoreOptions};
 
 /// Show, check, repair and copy the directory of a store.
@@ -126,9 +126,9 @@ pub fn run_on(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> u8 {
 }
 
 /// Opens the directory. Returns an error if there is no store.
-fn open(location: &StoreLocation, locate: Locate<'_>) -> Result<Directory, Failure> {
+fn open(location: &StoreLocation, locate: Locate<'_>) -> Result<StoreDirectory, Failure> {
     let options = locate(location).map_err(Failure::Usage)?;
-    let directory = Directory::open(options, Arc::new(RealDisk))?;
+    let directory = StoreDirectory::open(options, Arc::new(RealDisk))?;
     if !directory.exists()? {
         let root = directory.root().display();
         return Err(Failure::Usage(format!("there is no store in {root}")));

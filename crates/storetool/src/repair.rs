@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use skua_protocol::TopicQueue;
-use skua_store::inspect::{Directory, Piece};
-use skua_store::{Disk, OnDamage, OpenError, RealDisk, Store, check_start};
+use skua_store::inspect::{LogChunk, StoreDirectory};
+use skua_store::{CorruptionPolicy, Disk, OpenError, RealDisk, Store, check_start};
 
 use crate::format::size;
 use crate::import::now;
@@ -66,9 +66,9 @@ pub(crate) fn run(
     let mut options = locate(&args.location).map_err(Failure::Usage)?;
     options.read_whole_log = damage || args.rebuild_queues;
     options.on_damage = match (args.cut, args.bridge) {
-        (true, _) => OnDamage::Cut,
-        (_, true) => OnDamage::Bridge,
-        _ => OnDamage::Stop,
+        (true, _) => CorruptionPolicy::Cut,
+        (_, true) => CorruptionPolicy::Bridge,
+        _ => CorruptionPolicy::Stop,
     };
     if args.rebuild_index {
         check_start(&options, &RealDisk)?;
@@ -95,13 +95,13 @@ pub(crate) fn run(
 }
 
 /// Prints the damage. Returns true if there is any.
-fn show(directory: &Directory, out: &mut dyn Write) -> Result<bool, Failure> {
+fn show(directory: &StoreDirectory, out: &mut dyn Write) -> Result<bool, Failure> {
     let mut stretches: Vec<DamagedPart> = Vec::new();
     let mut messages = 0_u64;
     directory.walk_log(directory.log_start(), &mut |offset, piece| {
         match piece {
-            Piece::Message(_) => messages += 1,
-            Piece::Damage { reason, next } => {
+            LogChunk::Message(_) => messages += 1,
+            LogChunk::Damage { reason, next } => {
                 stretches.push(DamagedPart {
                     offset,
                     bytes: next - offset,
@@ -109,7 +109,7 @@ fn show(directory: &Directory, out: &mut dyn Write) -> Result<bool, Failure> {
                     messages_after: messages,
                 });
             }
-            Piece::EndOfFile | Piece::End { .. } => {}
+            LogChunk::EndOfFile | LogChunk::End { .. } => {}
         }
         ControlFlow::Continue(())
     })?;

@@ -8,7 +8,7 @@ use skua_protocol::properties::UNIQ_KEY;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId};
 use skua_store::DiskError;
-use skua_store::inspect::{Directory, LogReader, Piece, QueueEntry, QueueFiles};
+use skua_store::inspect::{LogChunk, LogReader, QueueEntry, QueueFiles, StoreDirectory};
 
 use crate::Failure;
 use crate::format::parse_moment;
@@ -58,7 +58,7 @@ impl Selection {
     /// Passes all selected messages to `visit`, from `topic` or from the whole log.
     pub(crate) fn walk(
         &self,
-        directory: &Directory,
+        directory: &StoreDirectory,
         topic: Option<&str>,
         visit: Visit<'_>,
     ) -> Result<(), Failure> {
@@ -102,7 +102,7 @@ impl Selection {
 
     fn walk_log(
         &self,
-        directory: &Directory,
+        directory: &StoreDirectory,
         show: &mut dyn FnMut(Selected<'_>) -> ControlFlow<()>,
     ) -> Result<(), Failure> {
         if self.queue.is_some() {
@@ -114,20 +114,20 @@ impl Selection {
             (None, None) => directory.log_start(),
         };
         Ok(directory.walk_log(start, &mut |offset, piece| match piece {
-            Piece::Message(record) => {
+            LogChunk::Message(record) => {
                 if self.end.is_some_and(|end| record.store_timestamp() > end) {
                     return ControlFlow::Break(());
                 }
                 show(Selected::Message(&record))
             }
-            Piece::Damage { reason, .. } => show(Selected::Damage { offset, reason }),
-            Piece::EndOfFile | Piece::End { .. } => ControlFlow::Continue(()),
+            LogChunk::Damage { reason, .. } => show(Selected::Damage { offset, reason }),
+            LogChunk::EndOfFile | LogChunk::End { .. } => ControlFlow::Continue(()),
         })?)
     }
 
     fn walk_topic(
         &self,
-        directory: &Directory,
+        directory: &StoreDirectory,
         topic: &str,
         show: &mut dyn FnMut(Selected<'_>) -> ControlFlow<()>,
     ) -> Result<(), Failure> {
@@ -179,7 +179,7 @@ struct QueueCursor {
 }
 
 impl QueueCursor {
-    fn peek(&mut self, directory: &Directory) -> Result<Option<QueueEntry>, DiskError> {
+    fn peek(&mut self, directory: &StoreDirectory) -> Result<Option<QueueEntry>, DiskError> {
         if self.entries.is_empty() && !self.is_done {
             let (next, entries) = (&mut self.next, &mut self.entries);
             directory.walk_queue(&self.files, *next, &mut |entry| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::json;
 use skua_protocol::PhysicalOffset;
 use skua_store::inspect::{Finding, Severity};
-use skua_store::{Disk, Fetched, OtherCopies, RealDisk, heal_log};
+use skua_store::{Disk, RealDisk, RepairSource, ReplicaFetchResult, heal_log};
 
 use crate::{Failure, Locate, Outcome, StoreLocation, open};
 
@@ -98,19 +98,19 @@ fn print(out: &mut dyn Write, finding: &Finding, as_json: bool) -> std::io::Resu
 #[derive(Debug)]
 struct LogFolder(String);
 
-impl OtherCopies for LogFolder {
+impl RepairSource for LogFolder {
     fn members(&self) -> Vec<String> {
         vec![self.0.clone()]
     }
 
-    fn read(&self, folder: &str, at: PhysicalOffset, len: usize) -> Fetched {
+    fn read(&self, folder: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
         let folder = Path::new(folder);
         let found = RealDisk.list(folder).unwrap_or_default().into_iter().find_map(|file| {
             let position = at.0.checked_sub(file.name.parse().ok()?).filter(|at| *at < file.len)?;
             let mut bytes = vec![0; (file.len - position).min(len as u64) as usize];
             RealDisk.open_read(&folder.join(file.name)).ok()?.read_at(&mut bytes, position).ok()?;
-            Some(Fetched::Bytes(bytes.into()))
+            Some(ReplicaFetchResult::Bytes(bytes.into()))
         });
-        found.unwrap_or(Fetched::Missing)
+        found.unwrap_or(ReplicaFetchResult::Missing)
     }
 }

@@ -17,7 +17,7 @@ use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
-use skua_store::{AppendError, Epoch, ReadLimits, ReadStatus, Store, Unconfirmed};
+use skua_store::{AppendError, Epoch, LeadershipLost, ReadLimits, ReadStatus, Store};
 
 use super::queues::TopicQueues;
 use super::scheduler::{LINGER_MS, Scheduler};
@@ -87,8 +87,8 @@ impl NotLogged {
     }
 }
 
-impl From<Unconfirmed> for NotLogged {
-    fn from(_: Unconfirmed) -> Self {
+impl From<LeadershipLost> for NotLogged {
+    fn from(_: LeadershipLost) -> Self {
         Self::Lost
     }
 }

@@ -17,7 +17,7 @@ use skua_protocol::names::{METADATA_TOPIC, RETRY_PREFIX};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
-use skua_store::{ReadLimits, Receipt, Store};
+use skua_store::{AppendReceipt, ReadLimits, Store};
 
 use super::agreement::Agreement;
 use super::lite_topics::{LiteDeleter, LiteTopics};
@@ -186,7 +186,7 @@ impl Deleter<'_> {
         &self,
         deletion: Deletion,
         now: Millis,
-    ) -> Result<Option<(Receipt, Receiver<()>)>, RequestError> {
+    ) -> Result<Option<(AppendReceipt, Receiver<()>)>, RequestError> {
         if self.replica_set.has_elections {
             return self.start(deletion, now).map(Some);
         }
@@ -205,7 +205,7 @@ impl Deleter<'_> {
         &self,
         deletion: Deletion,
         now: Millis,
-    ) -> Result<(Receipt, Receiver<()>), RequestError> {
+    ) -> Result<(AppendReceipt, Receiver<()>), RequestError> {
         let logged = self.first_record(&deletion);
         let mut all = lock(&self.deletions.all);
         self.deletions.has_any.store(true, Ordering::SeqCst);
@@ -223,7 +223,7 @@ impl Deleter<'_> {
         Logged { started: Some(deletion.clone()), epoch, ..Logged::default() }
     }
 
-    fn log_deletion(&self, logged: Logged, now: Millis) -> Result<Receipt, RequestError> {
+    fn log_deletion(&self, logged: Logged, now: Millis) -> Result<AppendReceipt, RequestError> {
         let logged = &Logged { format: self.tables.format(&self.settings.load()), ..logged };
         self.check_may_delete()?;
         let record =

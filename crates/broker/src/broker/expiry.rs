@@ -18,7 +18,7 @@ use skua_protocol::properties::{PGROUP, REAL_TOPIC};
 use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use skua_store::{Boundary, ReadLimits, Store};
+use skua_store::{BoundaryType, ReadLimits, Store};
 use smol_str::SmolStr;
 
 use super::clients::Clients;
@@ -335,7 +335,8 @@ impl Expiry<'_> {
         let end = self.tables.topics.get(topic).and_then(|_| store.max_offset(topic, queue))?.0;
         let at = store.store_time(topic, queue, QueueOffset(end - 1));
         let at = at.filter(|at| *at > acknowledged)?;
-        let first = store.offset_by_time(topic, queue, acknowledged.plus(1), Boundary::Lower)?.0;
+        let first =
+            store.offset_by_time(topic, queue, acknowledged.plus(1), BoundaryType::Lower)?.0;
         let from = first.max(end.saturating_sub(ABANDONED_TRANSACTION_READS_MAX.into()));
         let limits = ReadLimits { max_messages: ABANDONED_TRANSACTION_READS_MAX };
         let read = store.read(topic, queue, from as i64, limits, &mut |_| true);

@@ -10,7 +10,8 @@ use skua_protocol::attributes::RESERVE_TIME_ATTRIBUTE;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{
-    Boundary, Entry, MoreFilters, Read, ReadLimits, ReadStatus, Store, UncheckedRecord,
+    BoundaryType, ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadStatus, Store,
+    UncheckedRecord,
 };
 use skua_tiered::{KeptQueue, Message, Pending, TieredStore};
 
@@ -113,7 +114,7 @@ impl Messages<'_> {
     fn first_since(self, topic: &str, queue: QueueId, time: Millis) -> Result<u64, Pending> {
         // In this order, because a file may be deleted in between.
         let found =
-            self.store.offset_by_time(topic, queue, time, Boundary::Lower).map_or(0, |it| it.0);
+            self.store.offset_by_time(topic, queue, time, BoundaryType::Lower).map_or(0, |it| it.0);
         let local = self.local_min(topic, queue);
         if found > local {
             return Ok(found);
@@ -128,7 +129,7 @@ impl Messages<'_> {
         topic: &str,
         queue: QueueId,
         time: Millis,
-        boundary: Boundary,
+        boundary: BoundaryType,
     ) -> Result<u64, Pending> {
         let cutoff = self.cutoff(self.topics.get(topic).as_deref());
         if self.tiered.is_none() && cutoff.is_none() {
@@ -138,8 +139,8 @@ impl Messages<'_> {
                 .map_or(0, |it| it.0));
         }
         let found = match boundary {
-            Boundary::Lower => self.first_since(topic, queue, time)?,
-            Boundary::Upper => self.first_since(topic, queue, time.plus(1))?.saturating_sub(1),
+            BoundaryType::Lower => self.first_since(topic, queue, time)?,
+            BoundaryType::Upper => self.first_since(topic, queue, time.plus(1))?.saturating_sub(1),
         };
         // A search among the local messages must not depend on the object store.
         if found >= self.local_min(topic, queue) && !matches!(cutoff, Some(Cutoff::All(_))) {
@@ -187,9 +188,9 @@ impl Messages<'_> {
         (topic, queue): (&Topic, QueueId),
         from: i64,
         limits: ReadLimits,
-        keep: &mut dyn FnMut(&Entry) -> bool,
-        more: MoreFilters<'_>,
-    ) -> Option<Read> {
+        keep: &mut dyn FnMut(&ConsumeQueueEntry) -> bool,
+        more: ExtraFilters<'_>,
+    ) -> Option<ReadResult> {
         let mut read = self.store.read_cached(&topic.name, queue, from, limits, keep, more)?;
         if self.tiered.is_some() {
             if read.status == ReadStatus::OffsetTooSmall {
@@ -206,9 +207,9 @@ impl Messages<'_> {
         (topic, queue): (&str, QueueId),
         from: i64,
         limits: ReadLimits,
-        keep: &mut dyn FnMut(&Entry) -> bool,
-        mut more: MoreFilters<'_>,
-    ) -> Result<Read, Pending> {
+        keep: &mut dyn FnMut(&ConsumeQueueEntry) -> bool,
+        mut more: ExtraFilters<'_>,
+    ) -> Result<ReadResult, Pending> {
         let mut read = self.store.read_filtered(topic, queue, from, limits, keep, more.by_ref());
         let local = read.min_offset as u64;
         let mut is_remote = false;
@@ -232,12 +233,12 @@ impl Messages<'_> {
             if first > from {
                 let (status, max_offset) = (ReadStatus::OffsetTooSmall, read.max_offset);
                 let next_offset = first.min(max_offset);
-                return Ok(Read {
+                return Ok(ReadResult {
                     status,
                     next_offset,
                     min_offset: first,
                     max_offset,
-                    ..Read::default()
+                    ..ReadResult::default()
                 });
             }
         }
@@ -249,10 +250,10 @@ impl Messages<'_> {
         self,
         messages: &[Message],
         local: u64,
-        read: &mut Read,
+        read: &mut ReadResult,
         limits: ReadLimits,
-        keep: &mut dyn FnMut(&Entry) -> bool,
-        mut more: MoreFilters<'_>,
+        keep: &mut dyn FnMut(&ConsumeQueueEntry) -> bool,
+        mut more: ExtraFilters<'_>,
     ) {
         let (rules, mut body) = (self.store.transfer_rules(), BytesMut::new());
         read.status = ReadStatus::NoMatchedMessage;
@@ -275,7 +276,7 @@ impl Messages<'_> {
                 continue;
             };
             let (size, tags_code) = (record.size() as u32, record.tags_code());
-            if keep(&Entry { queue_offset, physical_offset, size, tags_code, messages })
+            if keep(&ConsumeQueueEntry { queue_offset, physical_offset, size, tags_code, messages })
                 && more.record.as_mut().is_none_or(|keep| keep(record.properties()))
             {
                 body.extend_from_slice(&message.bytes);
@@ -286,7 +287,7 @@ impl Messages<'_> {
     }
 
     #[inline]
-    fn begins_hidden(self, topic: Option<&Topic>, read: &Read, is_remote: bool) -> bool {
+    fn begins_hidden(self, topic: Option<&Topic>, read: &ReadResult, is_remote: bool) -> bool {
         self.cutoff(topic).is_some_and(|cutoff| {
             Record::parse(&read.body)
                 .is_ok_and(|first| cutoff.hides(first.store_timestamp(), is_remote))

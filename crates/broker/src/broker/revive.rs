@@ -12,7 +12,7 @@ use skua_protocol::names::{
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use skua_store::{AppendError, MoreFilters, ReadLimits, ReadStatus, Store};
+use skua_store::{AppendError, ExtraFilters, ReadLimits, ReadStatus, Store};
 
 use super::agreement::Agreement;
 use super::messages::Messages;
@@ -573,7 +573,7 @@ impl Pops<'_> {
         let limits = ReadLimits { max_messages: 1 };
         let mut read = self.store.read(&due.topic, source, offset, limits, &mut |_| true);
         if read.status == ReadStatus::OffsetTooSmall {
-            let (queue, all) = ((&*due.topic, source), MoreFilters::default());
+            let (queue, all) = ((&*due.topic, source), ExtraFilters::default());
             read = self.messages.read(queue, offset, limits, &mut |_| true, all).map_err(
                 |pending| {
                     pending.start();

@@ -12,7 +12,7 @@ use skua_protocol::properties::Properties;
 use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId};
-use skua_store::{Entry, MoreFilters, ReadLimits, RecordFilter, Store};
+use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits, RecordFilter, Store};
 use skua_tiered::Pending;
 
 use super::messages::Messages;
@@ -243,11 +243,11 @@ impl Heads<'_> {
     ) -> Result<Head, Pending> {
         while *reads > 0 {
             *reads -= 1;
-            let keep = &mut |entry: &Entry| filter.takes(entry.tags_code);
+            let keep = &mut |entry: &ConsumeQueueEntry| filter.takes(entry.tags_code);
             let mut record = |properties: Properties<'_>| filter.takes_record(properties);
             let record: Option<RecordFilter<'_>> = filter.looks_at_records().then_some(&mut record);
             let (limits, more) =
-                (ReadLimits { max_messages: 1 }, MoreFilters { record, bits: None });
+                (ReadLimits { max_messages: 1 }, ExtraFilters { record, bits: None });
             let read = self.messages.read((topic, queue), from, limits, keep, more)?;
             if let Ok(record) = Record::parse(&read.body) {
                 return Ok(Head::Found(record.queue_offset(), read.body.clone()));

@@ -8,7 +8,7 @@ use skua_protocol::body::RetentionReason;
 use skua_protocol::names::{METADATA_TOPIC, SCHEDULE_TOPIC};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::{Arrival, ExpiryWatcher, UncheckedRecord};
+use skua_store::{ExpiryWatcher, MessageArrival, UncheckedRecord};
 
 use super::expiry::Expiry;
 use super::{Broker, deletion};
@@ -88,7 +88,7 @@ impl Broker {
     }
 
     /// Handles messages that can be read now. The store's dispatch calls this.
-    pub fn on_arrival(&self, arrivals: &[Arrival<'_>]) {
+    pub fn on_arrival(&self, arrivals: &[MessageArrival<'_>]) {
         // The timer, a flush or other members can end a wait. A pop counts its invisible time from then.
         self.clock.catch_up();
         // A request that starts to wait has a fence, too. So it finds these messages, or it is
@@ -101,7 +101,7 @@ impl Broker {
         }
     }
 
-    fn message_arrived(&self, arrival: &Arrival<'_>) {
+    fn message_arrived(&self, arrival: &MessageArrival<'_>) {
         let read = OnceCell::new();
         let looks = Cell::new(0);
         let record = || {

@@ -16,7 +16,7 @@ use skua_protocol::properties::{self, REAL_QID, REAL_TOPIC};
 use skua_protocol::record::{FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::{AppendError, Epoch, Receipt, Store};
+use skua_store::{AppendError, AppendReceipt, Epoch, Store};
 
 use super::agreement::Agreement;
 use super::delay::Delays;
@@ -542,7 +542,7 @@ fn write_ops(
     Ok(())
 }
 
-type Append = fn(&Store, &NewRecord<'_>, Millis) -> Result<Receipt, AppendError>;
+type Append = fn(&Store, &NewRecord<'_>, Millis) -> Result<AppendReceipt, AppendError>;
 
 /// Holds the queue while the message is stored, so that no other thread settles it meanwhile.
 fn settle(

@@ -24,7 +24,7 @@ use std::sync::{Mutex, MutexGuard};
 use skua_protocol::share::{QuotaOwner, may_take};
 use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
-use skua_store::{Epoch, Receipt};
+use skua_store::{AppendReceipt, Epoch};
 
 use crate::group_queue::GroupQueue;
 use crate::group_users::GroupUsers;
@@ -101,7 +101,7 @@ impl PopState {
     }
 
     /// Call this before `revivals` counts the records of these receipts as written.
-    pub(crate) fn note_unconfirmed(&self, receipts: &[Receipt]) {
+    pub(crate) fn note_unconfirmed(&self, receipts: &[AppendReceipt]) {
         let Some(last) = receipts.last() else { return };
         lock(&self.unconfirmed).get_or_insert((last.epoch, last.end)).1 = last.end;
     }

@@ -1,7 +1,7 @@
 //! Offsets of a queue, as answers give them.
 
 use skua_protocol::Millis;
-use skua_store::Boundary;
+use skua_store::BoundaryType;
 use skua_tiered::Pending;
 
 use crate::broker::Broker;
@@ -46,7 +46,7 @@ pub(crate) fn offset_at(
     topic: &str,
     queue: i32,
     time: Millis,
-    boundary: Boundary,
+    boundary: BoundaryType,
 ) -> Result<i64, Pending> {
     let Some(id) = broker.queues().find(topic, queue) else { return Ok(0) };
     let offset = Messages::from(broker).offset_by_time(topic, id, time, boundary)?;

@@ -10,7 +10,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
-use skua_store::Fetched;
+use skua_store::ReplicaFetchResult;
 
 use super::call::{Answer, Call, Served, reply};
 use crate::broker::Broker;
@@ -218,9 +218,9 @@ pub(crate) fn read_log(call: &Call<'_>, request: Command) -> Answer {
         return Ok(Command::error(ResponseCode::SystemError, why));
     };
     Ok(match call.broker.store.bytes_for_copy(PhysicalOffset(at), len) {
-        Fetched::Bytes(bytes) => Command::success().with_body(bytes),
-        Fetched::Missing => Command::success(),
-        Fetched::NotNow => {
+        ReplicaFetchResult::Bytes(bytes) => Command::success().with_body(bytes),
+        ReplicaFetchResult::Missing => Command::success(),
+        ReplicaFetchResult::NotNow => {
             Command::error(ResponseCode::SystemBusy, format!("offset {at} cannot be read yet"))
         }
     })

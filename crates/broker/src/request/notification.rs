@@ -15,7 +15,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode};
-use skua_store::{MoreFilters, ReadLimits, ReadStatus};
+use skua_store::{ExtraFilters, ReadLimits, ReadStatus};
 use skua_tiered::Pending;
 
 use super::bounds::{max_of, min_of};
@@ -258,7 +258,7 @@ impl Peeked<'_> {
                     is_retried_for(self.group, properties)
                 }
             };
-            let more = MoreFilters { record: Some(&mut is_own), bits: None };
+            let more = ExtraFilters { record: Some(&mut is_own), bits: None };
             Messages::from(broker).read((name, queue_id), offset, limits, &mut |_| true, more)
         };
         let mut read = read_at(offset)?;

@@ -10,7 +10,7 @@ use skua_protocol::request::{
     SearchOffsetByTimestamp, SearchOffsetByTimestampResponse, UpdateConsumerOffset,
 };
 use skua_protocol::{Command, Millis, ResponseCode, json};
-use skua_store::Boundary;
+use skua_store::BoundaryType;
 use skua_tiered::Pending;
 
 use super::bounds::{exact_min_of, max_of, min_of, offset_at, readable, readable_max_of};
@@ -140,7 +140,7 @@ pub(crate) fn by_time(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: SearchOffsetByTimestamp = request.header()?;
     let upper = header.boundary_type.is_some_and(|name| name.eq_ignore_ascii_case("UPPER"));
-    let boundary = if upper { Boundary::Upper } else { Boundary::Lower };
+    let boundary = if upper { BoundaryType::Upper } else { BoundaryType::Lower };
     let time = Millis(header.timestamp);
     let lite = header.lite_topic.as_deref().filter(|name| !name.trim().is_empty());
     let lite = lite.and_then(|name| lite::queue_name(&header.topic, name));
@@ -201,7 +201,7 @@ pub(crate) fn reset(call: &Call<'_>, request: Command) -> Answer {
         return Err(RequestError::CommitQueue { queue, topic: topic.to_owned() });
     }
     let by_time = |queue: i32| match header.timestamp {
-        time @ 0.. => offset_at(broker, topic, queue, Millis(time), Boundary::Lower),
+        time @ 0.. => offset_at(broker, topic, queue, Millis(time), BoundaryType::Lower),
         _ => Ok(readable_max_of(broker, topic, queue)),
     };
     let targets: Vec<(i32, i64)> = match (header.queue_id, header.offset) {

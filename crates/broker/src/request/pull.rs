@@ -18,7 +18,7 @@ use skua_protocol::request::{
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId, RequestCode, ResponseCode};
-use skua_store::{Entry, MoreFilters, Read, ReadLimits, ReadStatus, is_lmq};
+use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadStatus, is_lmq};
 use skua_tiered::Pending;
 
 use super::bounds::{max_of, min_of, readable_max_of};
@@ -301,7 +301,7 @@ fn after_fetch(
     broker: &Arc<Broker>,
     peer: &Arc<dyn Peer>,
     pull: Pull,
-    found: Result<Read, Pending>,
+    found: Result<ReadResult, Pending>,
     now: Millis,
 ) -> ServiceOutcome {
     let pending = match found {
@@ -337,7 +337,7 @@ fn first_attempt(
     broker: &Arc<Broker>,
     peer: &Arc<dyn Peer>,
     mut pull: Pull,
-    read: Read,
+    read: ReadResult,
     now: Millis,
 ) -> ServiceOutcome {
     if let Some(answer) = sent_elsewhere(broker, &pull, now) {
@@ -442,7 +442,7 @@ fn way_back(broker: &Broker, pull: &Pull) -> Option<(i64, ReadStatus)> {
 }
 
 /// Removes the messages that consumers must not pull yet. `None` if the pull begins with those.
-fn without_held(broker: &Broker, pull: &Pull, mut read: Read) -> Option<Read> {
+fn without_held(broker: &Broker, pull: &Pull, mut read: ReadResult) -> Option<ReadResult> {
     let guard = broker.loss_guard();
     let Some(held_from) = guard.held_from() else { return Some(read) };
     let end = guard.end_at(&pull.topic.config.topic_name, pull.queue, held_from)?.0 as i64;
@@ -461,7 +461,7 @@ fn without_held(broker: &Broker, pull: &Pull, mut read: Read) -> Option<Read> {
     }
     read.body.truncate(len);
     let status = if count > 0 { ReadStatus::Found } else { ReadStatus::NoMatchedMessage };
-    Some(Read { status, next_offset: end, max_offset: end, count, ..read })
+    Some(ReadResult { status, next_offset: end, max_offset: end, count, ..read })
 }
 
 /// `is_ahead`: the pull starts after the end of this broker's queue.
@@ -571,14 +571,14 @@ fn sent_to(broker: &Broker, pull: &Pull, (offset, how): (i64, ReadStatus), now: 
     answer(broker, pull, &moved, now)
 }
 
-fn read(broker: &Broker, pull: &Pull) -> Result<Read, Pending> {
+fn read(broker: &Broker, pull: &Pull) -> Result<ReadResult, Pending> {
     read_by(pull, |topic, limits, keep, more| {
         Messages::from(broker).read((&topic.name, pull.queue), pull.from, limits, keep, more)
     })
 }
 
 /// Like [`read`], but returns `None` if that would wait for the disk.
-fn read_cached(broker: &Broker, pull: &Pull) -> Option<Read> {
+fn read_cached(broker: &Broker, pull: &Pull) -> Option<ReadResult> {
     read_by(pull, |topic, limits, keep, more| {
         Messages::from(broker).read_cached((topic, pull.queue), pull.from, limits, keep, more)
     })
@@ -587,24 +587,29 @@ fn read_cached(broker: &Broker, pull: &Pull) -> Option<Read> {
 /// Calls `read` with the topic, limits and filters of the pull.
 fn read_by<T>(
     pull: &Pull,
-    read: impl FnOnce(&Topic, ReadLimits, &mut dyn FnMut(&Entry) -> bool, MoreFilters<'_>) -> T,
+    read: impl FnOnce(
+        &Topic,
+        ReadLimits,
+        &mut dyn FnMut(&ConsumeQueueEntry) -> bool,
+        ExtraFilters<'_>,
+    ) -> T,
 ) -> T {
     let limits = ReadLimits { max_messages: pull.max_messages };
     let filter = &pull.filter;
-    let keep = &mut |entry: &Entry| filter.takes(entry.tags_code);
+    let keep = &mut |entry: &ConsumeQueueEntry| filter.takes(entry.tags_code);
     let mut record = |properties: Properties<'_>| {
         pull.retry_user.as_ref().is_none_or(|user| user.may_read(properties))
             && filter.takes_record(properties)
     };
     let mut bits = |time: Millis, map: &[u8]| filter.takes_bits(time, map);
-    let more = MoreFilters {
+    let more = ExtraFilters {
         bits: if filter.looks_at_bits() { Some(&mut bits) } else { None },
         record: if pull.looks_at_records() { Some(&mut record) } else { None },
     };
     read(&pull.topic, limits, keep, more)
 }
 
-fn answer_of(broker: &Broker, pull: &Pull, read: Read, now: Millis) -> Command {
+fn answer_of(broker: &Broker, pull: &Pull, read: ReadResult, now: Millis) -> Command {
     // The consumer may have read messages at another broker that are not in this queue yet. Only a
     // master may correct such an offset, and only if its log lacks these messages, too.
     let is_beyond = matches!(

@@ -8,7 +8,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
-use skua_store::{Found, KeyKind, KeyQuery, ReadLimits};
+use skua_store::{KeyKind, KeyQuery, KeyQueryResult, ReadLimits};
 
 use super::call::{Answer, Call, Served};
 use super::retries::RetryUser;
@@ -80,7 +80,7 @@ fn query_of<'a>(broker: &Broker, header: &'a QueryMessage) -> KeyQuery<'a> {
     }
 }
 
-fn found_answer(broker: &Broker, user: Option<RetryUser>, mut found: Found) -> Command {
+fn found_answer(broker: &Broker, user: Option<RetryUser>, mut found: KeyQueryResult) -> Command {
     found.messages.retain(|bytes| !Messages::from(broker).is_hidden(bytes));
     if let Some(user) = user {
         found.messages.retain(|bytes| {

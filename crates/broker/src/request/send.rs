@@ -19,7 +19,7 @@ use skua_protocol::record::{
 use skua_protocol::request::{SendHeader, SendResponseHeader};
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
-use skua_store::{AppendError, Receipt};
+use skua_store::{AppendError, AppendReceipt};
 
 use super::call::Call;
 use super::retries::RetryUser;
@@ -429,7 +429,7 @@ impl Send<'_> {
 
     /// Stores a message. The answer waits until the message is safe, unless the message has the
     /// property `WAIT=false`.
-    fn append(&self, record: &NewRecord<'_>, waits: bool) -> Result<Receipt, AppendError> {
+    fn append(&self, record: &NewRecord<'_>, waits: bool) -> Result<AppendReceipt, AppendError> {
         let store = &self.broker.store;
         let append = || {
             if self.on_connection {

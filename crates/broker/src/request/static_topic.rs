@@ -11,7 +11,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json, names};
-use skua_store::Boundary;
+use skua_store::BoundaryType;
 
 use super::bounds::offset_at;
 use super::call::{Answer, Call, reply};
@@ -262,7 +262,7 @@ impl LogicalRequest<'_> {
         let topic = self.mapping.topic.clone();
         let upper = request.fields.get("boundaryType");
         let upper = upper.is_some_and(|name| name.eq_ignore_ascii_case("UPPER"));
-        let boundary = if upper { Boundary::Upper } else { Boundary::Lower };
+        let boundary = if upper { BoundaryType::Upper } else { BoundaryType::Lower };
         ServiceOutcome::Blocking(Box::new(move || {
             let here = move |broker: &Broker, item: &Item| {
                 offset_at(broker, &topic, item.queue_id, Millis(timestamp), boundary)

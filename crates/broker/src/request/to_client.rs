@@ -12,7 +12,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::{PeerError, ServiceOutcome};
 use skua_protocol::{Command, Millis, json};
-use skua_store::Boundary;
+use skua_store::BoundaryType;
 
 use super::bounds::{offset_at, readable_max_of};
 use super::call::{Answer, Call, Served, reply};
@@ -111,7 +111,7 @@ pub(crate) fn reset_offsets(broker: &Broker, language: Language, request: &Comma
         };
         let target = match header.timestamp {
             -1 => readable_max_of(broker, topic, queue_id),
-            time => offset_at(broker, topic, queue_id, Millis(time), Boundary::Lower)?,
+            time => offset_at(broker, topic, queue_id, Millis(time), BoundaryType::Lower)?,
         };
         let broker_name = broker.identity.name.clone();
         let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };

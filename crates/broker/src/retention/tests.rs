@@ -1,7 +1,7 @@
 use skua_protocol::body::TopicConfig;
 use skua_protocol::header::ExtFields;
 use skua_protocol::{QueueId, QueueOffset, RequestCode, ResponseCode};
-use skua_store::disk::Faults;
+use skua_store::disk::DiskFaults;
 
 use super::*;
 use crate::group_queue::GroupQueue;
@@ -62,7 +62,7 @@ fn percents_keep_to_javas_bounds() {
     let percents = (rules.max_used_percent, rules.forcible_percent, rules.refuse_percent);
     assert_eq!(percents, (95, 85, 90));
     assert_eq!(rules.delete_hours, [4, 16]);
-    assert_eq!(retention_rules(&StoreConfig::default()), RetentionRules::default());
+    assert_eq!(retention_rules(&StoreConfig::default()), RetentionPolicy::default());
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn queues_of_topics_in_no_table_go_when_asked_for() {
 #[test]
 fn a_full_disk_is_named_to_senders() {
     let test = filled();
-    let faults = Faults { available: Some((1 << 40) / 20), ..Faults::default() };
+    let faults = DiskFaults { available: Some((1 << 40) / 20), ..DiskFaults::default() };
     test.disk.set_faults(faults);
     test.store.files_due(test.now);
     let answer = test.send("TopicA", 0, "", "x");
@@ -113,7 +113,7 @@ fn a_full_disk_is_named_to_senders() {
     assert!(remark.starts_with("service not available now."), "{remark}");
     assert!(remark.contains("96 % full, diskSpaceWarningLevelRatio is 90"), "{remark}");
     assert_eq!(test.stored("TopicA", 0).len(), 10);
-    test.disk.set_faults(Faults::default());
+    test.disk.set_faults(DiskFaults::default());
     test.store.files_due(test.now);
     assert_eq!(test.send("TopicA", 0, "", "x").code, ResponseCode::Success as i32);
 }

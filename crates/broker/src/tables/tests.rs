@@ -266,7 +266,7 @@ fn a_master_that_has_lost_leadership_does_not_answer() {
 
 /// Appends messages until the file is full and the disk has no room for the next file.
 fn fill_disk(leader: &TestBroker) {
-    let faults = skua_store::disk::Faults { no_space: true, ..Default::default() };
+    let faults = skua_store::disk::DiskFaults { no_space: true, ..Default::default() };
     leader.disk.set_faults(faults);
     let host = ([127, 0, 0, 1], 1).into();
     let record = NewRecord {
@@ -452,7 +452,7 @@ fn on_a_full_disk_locks_are_renewed_but_not_granted() {
     assert_ne!(ask(lock_request(RequestCode::UnlockBatchMq, "one")).code, 0);
     assert_ne!(ask(lock_request(RequestCode::LockBatchMq, "two")).code, 0);
     assert_eq!(leader.store.appended(), end);
-    leader.disk.set_faults(skua_store::disk::Faults::default());
+    leader.disk.set_faults(skua_store::disk::DiskFaults::default());
     assert!(takes_lock(&leader, "two"), "as soon as there is room");
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use skua_store::disk::Allocation;
+use skua_store::disk::FileAllocation;
 use skua_store::{Disk, RealDisk};
 
 use super::report::Rate;
@@ -41,7 +41,7 @@ fn run(
     let folder = Folder::new(dir)?;
     let len = record_len(size);
     let file_len = pace.bytes.max(len * writers as u64);
-    let file = RealDisk.create(&folder.path().join("bare"), file_len, Allocation::Reserved)?;
+    let file = RealDisk.create(&folder.path().join("bare"), file_len, FileAllocation::Reserved)?;
     file.sync()?;
     let bytes = body(len as usize);
     let mut meter = Meter::start();

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use skua_protocol::QueueId;
-use skua_store::{MoreFilters, Read, ReadLimits, ReadStatus, Store};
+use skua_store::{ExtraFilters, ReadLimits, ReadResult, ReadStatus, Store};
 
 use super::floor::record_len;
 use super::report::{ReadRate, SendTimes};
@@ -55,9 +55,9 @@ pub(crate) fn rates(dir: &Path, pace: Pace) -> Result<Vec<ReadRate>, BenchError>
 }
 
 /// Reads as a broker does for a pull: first what is in memory, else from the disk.
-fn pull(store: &Store, queue: QueueId, from: i64, limits: ReadLimits) -> Read {
+fn pull(store: &Store, queue: QueueId, from: i64, limits: ReadLimits) -> ReadResult {
     store
-        .read_cached(TOPIC, queue, from, limits, &mut |_| true, MoreFilters::default())
+        .read_cached(TOPIC, queue, from, limits, &mut |_| true, ExtraFilters::default())
         .unwrap_or_else(|| store.read(TOPIC, queue, from, limits, &mut |_| true))
 }
 

@@ -7,7 +7,9 @@ use std::thread::{self, JoinHandle, Thread};
 
 use skua_protocol::QueueId;
 use skua_protocol::record::NewRecord;
-use skua_store::{FileSize, Flushed, IndexOptions, RealDisk, Store, StoreOptions, Worker, WriteBy};
+use skua_store::{
+    FileSize, FlushFuture, IndexOptions, RealDisk, Store, StoreOptions, WorkerKind, WriteMethod,
+};
 
 use super::BenchError;
 use crate::moment::{self, now_ms as now};
@@ -53,7 +55,7 @@ impl Rig {
         let options = StoreOptions {
             commit_log_file_size: FileSize::AsFound { otherwise: FILE_SIZE },
             index: Some(IndexOptions::default()),
-            write_by: if sync { WriteBy::Call } else { WriteBy::Mapping },
+            write_by: if sync { WriteMethod::Call } else { WriteMethod::Mapping },
             ..StoreOptions::new(folder.path().join("store"))
         };
         let store = Arc::new(Store::open(options, Arc::new(RealDisk), now())?);
@@ -62,7 +64,7 @@ impl Rig {
             let store = Arc::clone(&store);
             thread::spawn(move || store.run(worker, now))
         };
-        let threads = Worker::ALL.map(run).into();
+        let threads = WorkerKind::ALL.map(run).into();
         Ok(Self { store, threads })
     }
 
@@ -99,7 +101,7 @@ impl Wake for Unpark {
 }
 
 /// Blocks this thread until the append is on the disk.
-pub(crate) fn wait(mut flushed: Flushed) -> Result<(), BenchError> {
+pub(crate) fn wait(mut flushed: FlushFuture) -> Result<(), BenchError> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
     loop {

@@ -13,7 +13,7 @@ use skua_config::{FlushDiskType, SlaveRefill};
 use skua_ha::{LinkError, ReconnectPause, RefillRule, SlaveAct, SlaveLink, SlaveRules, Span};
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::Flushed;
+use skua_store::FlushFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
@@ -311,7 +311,7 @@ impl Slave {
         let mut rate = Rate::default();
         let mut viewed = Millis(-STATUS_INTERVAL_MS);
         let mut is_empty = own.end == 0;
-        let mut flushing: Option<Flushed> = None;
+        let mut flushing: Option<FlushFuture> = None;
         let mut said = false;
         let mut must_compare = own.min < own.end && shared.epoch_log.is_none();
         let mut trusts_log = false;

@@ -16,7 +16,7 @@ use skua_config::SlaveRefill;
 use skua_ha::{DivergenceSearch, Probe, ProbeAct, ProbeResult, SlaveRules, Span};
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::disk::{Allocation, DiskFile, DiskResult};
+use skua_store::disk::{DiskFile, DiskResult, FileAllocation};
 use skua_store::{Disk, Store, aside_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -264,7 +264,7 @@ struct KeptFile {
 
 impl KeptFile {
     fn create(disk: &dyn Disk, dir: &Path, start: u64) -> DiskResult<Self> {
-        let file = disk.create(&dir.join(format!("{start:020}")), 0, Allocation::Sparse)?;
+        let file = disk.create(&dir.join(format!("{start:020}")), 0, FileAllocation::Sparse)?;
         Ok(Self { file, start, written: 0, buffer: Vec::new() })
     }
 

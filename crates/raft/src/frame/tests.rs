@@ -51,7 +51,7 @@ fn bodies() -> Vec<Body> {
     vote.set_msg_type(MessageType::MsgRequestVote);
     vote.context = b"CampaignTransfer".to_vec().into();
     vote.priority = -1;
-    let ended = EndedQueue { topic: "T".to_owned(), queue_id: QueueId(1), next: QueueOffset(9) };
+    let ended = ExpiredQueue { topic: "T".to_owned(), queue_id: QueueId(1), next: QueueOffset(9) };
     vec![
         Body::Removed { at: 7 },
         Body::AskLastIncarnation,

@@ -6,7 +6,7 @@ use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, SnapshotStatus, StateRole};
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::{EndedQueue, ReplicateError};
+use skua_store::{ExpiredQueue, ReplicateError};
 
 use super::Group;
 use crate::cold::Purpose;
@@ -50,7 +50,7 @@ struct EndedQueueScan {
     min: u64,
     /// The topics that were not looked at yet.
     left: Vec<std::sync::Arc<str>>,
-    ended: Vec<EndedQueue>,
+    ended: Vec<ExpiredQueue>,
 }
 
 impl Group {
@@ -158,7 +158,7 @@ impl Group {
         &mut self,
         from: u64,
         min: u64,
-        ended: &[EndedQueue],
+        ended: &[ExpiredQueue],
     ) -> Result<(), GroupError> {
         let Some(copying) = self.copying_from(from) else { return Ok(()) };
         let at = self.store.appended().0;

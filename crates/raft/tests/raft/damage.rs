@@ -5,7 +5,7 @@ use std::path::Path;
 use skua_protocol::PhysicalOffset;
 use skua_protocol::record::{MAGIC_END_OF_FILE, Record};
 use skua_store::Store;
-use skua_store::disk::Crash;
+use skua_store::disk::CrashKind;
 
 use crate::cluster::{Cluster, FILE};
 use crate::elected;
@@ -83,7 +83,7 @@ fn a_member_whose_log_is_damaged_starts_after_a_kill() {
         let (mut cluster, leader) = filled(seed);
         let id = if seed % 3 == 0 { leader } else { leader % 3 + 1 };
         let records = records(&store(&cluster, id));
-        cluster.crash(id, Crash::Process);
+        cluster.crash(id, CrashKind::Process);
         for record in records.iter().skip(seed as usize % 7).step_by(9) {
             let at = match record.at % 3 {
                 0 => record.at,
@@ -112,7 +112,7 @@ fn a_start_finds_damaged_properties_in_what_it_reads_again() {
         let records = records(&store(&cluster, id));
         let last = records.last().expect("there are some");
         let sound = store(&cluster, leader).log_bytes(PhysicalOffset(last.at), 60).expect("reads");
-        cluster.crash(id, Crash::Process);
+        cluster.crash(id, CrashKind::Process);
         damage(&cluster, id, last.properties + 2);
         cluster.start(id);
         let store = store(&cluster, id);
@@ -136,7 +136,7 @@ fn a_leader_heals_its_log_before_it_sends_it() {
         let behind = leader % 3 + 1;
         let end = store(&cluster, behind).confirmed();
         cluster.nodes.get_mut(&behind).expect("there").up_at = i64::MAX;
-        cluster.crash(behind, Crash::Process);
+        cluster.crash(behind, CrashKind::Process);
         for _ in 0..150 {
             cluster.send(leader);
             cluster.run(10);
@@ -176,7 +176,7 @@ fn any_damaged_bytes_of_one_member_are_healed() {
         (0..5).for_each(|_| damage(&cluster, id, random.below(damaged.confirmed().0 - 2) & !1));
         drop(damaged);
         if random.one_in(2) {
-            cluster.crash(id, Crash::Process);
+            cluster.crash(id, CrashKind::Process);
             cluster.start(id);
         } else if id == leader {
             cluster.lose_store(id % 3 + 1, false);

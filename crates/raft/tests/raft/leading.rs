@@ -1,6 +1,6 @@
 //! Elections, and what the elected leader acknowledges and keeps.
 
-use skua_store::disk::Crash;
+use skua_store::disk::CrashKind;
 
 use crate::cluster::Cluster;
 use crate::elected;
@@ -26,7 +26,7 @@ fn one_two_and_three_members_elect_and_agree() {
 
 #[test]
 fn when_the_leader_dies_another_goes_on_with_everything() {
-    for crash in [Crash::Process, Crash::Power] {
+    for crash in [CrashKind::Process, CrashKind::Power] {
         let mut cluster = Cluster::new(11, 3, true);
         cluster.start_all();
         for _ in 0..5 {
@@ -57,7 +57,7 @@ fn a_leader_whose_process_dies_is_followed_at_once() {
         cluster.run(2000);
         assert_eq!(cluster.leader(), Some(leader));
         cluster.nodes.get_mut(&leader).expect("there").up_at = cluster.now + 1000;
-        cluster.crash(leader, Crash::Process);
+        cluster.crash(leader, CrashKind::Process);
         let at = cluster.now;
         elected(&mut cluster);
         let took = cluster.now - at;
@@ -261,7 +261,7 @@ fn a_member_that_lags_is_not_elected() {
     cluster.cut.clear();
     // The leader stops for good. The lagging member has waited long and tries first.
     cluster.nodes.get_mut(&leader).expect("there").is_wanted = false;
-    cluster.crash(leader, Crash::Power);
+    cluster.crash(leader, CrashKind::Power);
     let new = elected(&mut cluster);
     assert_ne!(new, behind, "or it is so only after it has everything");
     let all: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -281,7 +281,7 @@ fn everything_acknowledged_outlives_a_power_cut_of_all() {
         }
         assert!(cluster.truth.acknowledged() > 0);
         for id in 1..=3 {
-            cluster.crash(id, Crash::Power);
+            cluster.crash(id, CrashKind::Power);
         }
         cluster.heal_and_check(&[1, 2, 3]);
     }
@@ -315,9 +315,9 @@ fn a_member_that_forgot_its_tail_does_not_vote_it_away() {
         // One of the two loses its memory, and the other one is away. The remaining two members
         // would be enough for an election, but they lack the messages.
         cluster.cut.clear();
-        cluster.crash(forgets, Crash::Power);
+        cluster.crash(forgets, CrashKind::Power);
         cluster.nodes.get_mut(&leader).expect("there").up_at = cluster.now + 4000;
-        cluster.crash(leader, Crash::Process);
+        cluster.crash(leader, CrashKind::Process);
         cluster.run(3500);
         cluster.heal_and_check(&[1, 2, 3]);
         assert!(cluster.truth.acknowledged() > before);
@@ -355,7 +355,7 @@ fn elect_and_crash_twice(seed: u64) {
         node.work(cluster.now, 17);
     }
     cluster.nodes.get_mut(&first).expect("there").up_at = cluster.now + 400;
-    cluster.crash(first, Crash::Process);
+    cluster.crash(first, CrashKind::Process);
     cluster.run_until(5000, "another leader", |cluster| {
         cluster.leader().is_some_and(|leader| leader != first)
     });
@@ -364,7 +364,7 @@ fn elect_and_crash_twice(seed: u64) {
         cluster.send(second);
         cluster.run(10);
     }
-    cluster.crash(second, Crash::Process);
+    cluster.crash(second, CrashKind::Process);
     cluster.run(50);
     let leader = elected(&mut cluster);
     // A later entry must be committed and recorded in the checkpoint, too.
@@ -373,7 +373,7 @@ fn elect_and_crash_twice(seed: u64) {
     let node = cluster.nodes.get_mut(&second).expect("there");
     while node.incarnation.as_ref().is_some_and(|incarnation| incarnation.store.dispatch() > 0) {}
     node.work(cluster.now, 17);
-    cluster.crash(second, Crash::Power);
+    cluster.crash(second, CrashKind::Power);
     cluster.run(500);
     cluster.heal_and_check(&[1, 2, 3]);
 }

@@ -1,7 +1,7 @@
 //! Members whose store was lost, emptied, or replaced by an old copy.
 
 use skua_raft::{Change, PeerId};
-use skua_store::disk::Crash;
+use skua_store::disk::CrashKind;
 
 use crate::cluster::{self, Cluster};
 use crate::elected;
@@ -32,7 +32,7 @@ fn follower(cluster: &Cluster) -> u64 {
 /// Stops the member until a test starts it again.
 fn stop(cluster: &mut Cluster, id: u64) {
     cluster.nodes.get_mut(&id).expect("there").up_at = i64::MAX;
-    cluster.crash(id, Crash::Process);
+    cluster.crash(id, CrashKind::Process);
 }
 
 fn restart(cluster: &mut Cluster, id: u64) {
@@ -153,7 +153,7 @@ fn a_member_that_lost_its_store_does_not_elect_one_that_lacks_messages() {
         send(&mut cluster, 20);
         let before = cluster.truth.acknowledged();
         cluster.nodes.get_mut(&leader).expect("there").up_at = cluster.now + 200_000;
-        cluster.crash(leader, Crash::Process);
+        cluster.crash(leader, CrashKind::Process);
         stop(&mut cluster, loses);
         cluster.lose_store(loses, copy);
         cluster.cut.clear();

@@ -1,7 +1,7 @@
 //! Adding, removing and filling members, and the start of a group.
 
 use skua_raft::{Change, PeerId};
-use skua_store::disk::Crash;
+use skua_store::disk::CrashKind;
 
 use crate::cluster::{self, Cluster};
 use crate::{elected, elected_within};
@@ -113,7 +113,7 @@ fn members_whose_lists_differ_begin_no_group() {
         cluster.lists.clear();
         for id in 2..=3 {
             cluster.nodes.get_mut(&id).expect("there").up_at = cluster.now + 50;
-            cluster.crash(id, Crash::Process);
+            cluster.crash(id, CrashKind::Process);
         }
         cluster.run(100);
         cluster.heal_and_check(&[1, 2, 3]);
@@ -156,7 +156,7 @@ fn a_list_that_is_changed_later_changes_no_member() {
     let others = vec![cluster::peer(1), cluster::peer(3), cluster::peer(4)];
     cluster.lists.insert(3, others);
     cluster.nodes.get_mut(&3).expect("there").up_at = cluster.now + 50;
-    cluster.crash(3, Crash::Process);
+    cluster.crash(3, CrashKind::Process);
     cluster.run(3000);
     assert_eq!(cluster.members(), [1, 2, 3]);
     cluster.heal_and_check(&[1, 2, 3]);
@@ -210,7 +210,7 @@ fn one_that_is_left_becomes_the_group_and_grows_again() {
     for id in 1..=3 {
         let node = cluster.nodes.get_mut(&id).expect("there");
         (node.is_wanted, node.up_at) = (id == 1, i64::MAX);
-        cluster.crash(id, Crash::Power);
+        cluster.crash(id, CrashKind::Power);
     }
     let disk: std::sync::Arc<dyn skua_store::Disk> =
         std::sync::Arc::new(cluster.nodes[&1].disk.clone());
@@ -252,7 +252,7 @@ fn a_member_that_was_removed_while_it_was_away_learns_it_and_stands_for_no_elect
     assert!(cluster.send(leader));
     cluster.run(2000);
     let gone = (1..=3).find(|id| *id != leader).expect("there are three");
-    cluster.crash(gone, Crash::Process);
+    cluster.crash(gone, CrashKind::Process);
     if let Some(node) = cluster.nodes.get_mut(&gone) {
         node.up_at = i64::MAX;
     }
@@ -286,7 +286,7 @@ fn a_follower_far_behind_is_sent_what_is_on_the_disk_alone() {
     cluster.start_all();
     let leader = elected(&mut cluster);
     let behind = (1..=3).find(|id| *id != leader).expect("there are three");
-    cluster.crash(behind, Crash::Process);
+    cluster.crash(behind, CrashKind::Process);
     if let Some(node) = cluster.nodes.get_mut(&behind) {
         node.up_at = i64::MAX;
     }

@@ -1,7 +1,7 @@
 //! Two installations have the same names, and frames of one reach the other for a while.
 
 use skua_raft::{Peer, Status};
-use skua_store::disk::Crash;
+use skua_store::disk::CrashKind;
 
 use crate::cluster::{Cluster, peer};
 use crate::elected;
@@ -13,7 +13,7 @@ fn status(cluster: &Cluster, id: u64) -> Status {
 }
 
 fn stop(cluster: &mut Cluster, id: u64) {
-    cluster.crash(id, Crash::Process);
+    cluster.crash(id, CrashKind::Process);
     cluster.nodes.get_mut(&id).expect("a member").up_at = i64::MAX;
 }
 

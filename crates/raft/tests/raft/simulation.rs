@@ -5,7 +5,7 @@
 use crate::cluster;
 use crate::cluster::{Cluster, Wire};
 use skua_raft::{Change, ChangeError, PeerId};
-use skua_store::disk::{Crash, Faults};
+use skua_store::disk::{CrashKind, DiskFaults};
 
 const SEEDS: u64 = 700;
 
@@ -71,7 +71,7 @@ impl Run {
             return;
         };
         node.up_at = now + down;
-        self.cluster.crash(id, if power { Crash::Power } else { Crash::Process });
+        self.cluster.crash(id, if power { CrashKind::Power } else { CrashKind::Process });
         // The next start may be interrupted, too.
         if power && self.cluster.sync && self.below(2) == 0 {
             let calls = self.below(40);
@@ -235,8 +235,8 @@ impl Run {
         self.cluster.cut.clear();
         let now = self.cluster.now;
         for node in self.cluster.nodes.values_mut() {
-            node.faults = Faults::default();
-            node.disk.set_faults(Faults::default());
+            node.faults = DiskFaults::default();
+            node.disk.set_faults(DiskFaults::default());
             node.up_at = node.up_at.min(now);
         }
     }

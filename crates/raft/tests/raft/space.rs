@@ -1,13 +1,13 @@
 //! Members whose disks are full.
 
-use skua_store::disk::{Crash, Faults};
+use skua_store::disk::{CrashKind, DiskFaults};
 
 use crate::cluster::Cluster;
 use crate::elected;
 
 fn fill_disk(cluster: &mut Cluster, id: u64, is_full: bool) {
     let node = cluster.nodes.get_mut(&id).expect("a member");
-    node.faults = Faults { no_space: is_full, ..Faults::default() };
+    node.faults = DiskFaults { no_space: is_full, ..DiskFaults::default() };
     node.disk.set_faults(node.faults.clone());
 }
 
@@ -66,7 +66,7 @@ fn a_member_without_space_is_not_elected_while_another_can_lead() {
         fill_disk(&mut cluster, full, true);
         cluster.run(1500);
         cluster.nodes.get_mut(&leader).expect("there").up_at = cluster.now + 4000;
-        cluster.crash(leader, Crash::Process);
+        cluster.crash(leader, CrashKind::Process);
         assert_ne!(elected(&mut cluster), full, "seed {seed}");
         cluster.heal_and_check(&[1, 2, 3]);
     }

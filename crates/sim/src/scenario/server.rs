@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use skua_protocol::Millis;
 use skua_store::Disk;
-use skua_store::disk::{Crash, Faults, SimDisk, Stall};
+use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 
 use super::{Scenario, logs};
 use crate::machine::{Machine, Running};
@@ -99,11 +99,11 @@ impl Server {
     }
 
     pub fn kill(&self) {
-        self.machine.crash(Crash::Process);
+        self.machine.crash(CrashKind::Process);
     }
 
     pub fn cut_power(&self) {
-        self.machine.crash(Crash::Power);
+        self.machine.crash(CrashKind::Power);
     }
 
     /// Waits until a start is refused, and returns the reason.
@@ -142,7 +142,7 @@ impl Server {
 
     /// Cuts the power after this many calls of the disk, for `off_ms` milliseconds.
     pub fn cut_power_in(&self, calls: u64, off_ms: i64) {
-        self.machine.crash_in(calls, Crash::Power, off_ms);
+        self.machine.crash_in(calls, CrashKind::Power, off_ms);
     }
 
     /// Kills a broker and starts it again.
@@ -185,11 +185,11 @@ impl Server {
 
     /// Makes syncs below a path wait for `ms` milliseconds.
     pub fn stall_disk(&self, below: &str, ms: i64) {
-        self.machine.stall_disk(Stall { below: below.into(), saves_first: false }, ms);
+        self.machine.stall_disk(SyncStall { below: below.into(), saves_first: false }, ms);
     }
 
     pub fn fill_disk(&self) {
-        self.machine.fail_disk(Some(Faults { no_space: true, ..Faults::default() }));
+        self.machine.fail_disk(Some(DiskFaults { no_space: true, ..DiskFaults::default() }));
     }
 
     pub fn free_disk(&self) {

@@ -14,7 +14,7 @@ use skua_sim::machine::{Machine, Site, ip};
 use skua_sim::network::Network;
 use skua_sim::wire::Ports;
 use skua_sim::world::{OPERATOR_TASK_OWNER, World};
-use skua_store::disk::Crash;
+use skua_store::disk::CrashKind;
 use skua_store::{Disk, StoreOptions, move_aside};
 
 const ID_FILE: &str = "/store/replicaSetId";
@@ -312,7 +312,7 @@ fn a_master_that_has_lost_its_store_takes_the_id_of_its_slave() {
             master.host.disk.write_whole("/store/filling".as_ref(), b"").expect("written");
             master.host.disk.sync_dir("/store".as_ref()).expect("synced");
         }
-        master.crash_in(calls, Crash::Power, 10);
+        master.crash_in(calls, CrashKind::Power, 10);
         lab.store_twice(&ours, "Ours");
         assert_eq!(id(master), before);
     }
@@ -324,7 +324,7 @@ fn a_power_cut_at_the_first_start_leaves_one_id() {
         for calls in (0..200).step_by(step) {
             let lab = Lab::new(calls);
             let ours = make(&lab, OURS);
-            ours[calls as usize % 2].crash_in(calls, Crash::Power, 10);
+            ours[calls as usize % 2].crash_in(calls, CrashKind::Power, 10);
             lab.start(ours, "Ours", 2);
         }
     }
@@ -408,7 +408,7 @@ fn controllers_do_not_elect_a_broker_of_another_installation() {
     lab.pass(5000);
     // The stranger has the broker id of a member of the sync-state set.
     let stranger = &theirs[0];
-    ours[..2].iter().chain(&theirs[..2]).for_each(|broker| broker.crash(Crash::Process));
+    ours[..2].iter().chain(&theirs[..2]).for_each(|broker| broker.crash(CrashKind::Process));
     let (controllers, name_server) = (controller_addrs(OURS), ours[2].addr().to_string());
     stranger.set_keys(&[("controllerAddr", &controllers), ("namesrvAddr", &name_server)]);
     stranger.start();
@@ -448,7 +448,7 @@ fn an_installation_goes_on_when_all_its_machines_get_new_addresses() {
                 if is_orderly {
                     lab.stop(old)
                 } else {
-                    old.crash(Crash::Process)
+                    old.crash(CrashKind::Process)
                 }
                 ["/store", "/controller"].iter().for_each(|dir| copy(old, new, dir.as_ref()));
             }

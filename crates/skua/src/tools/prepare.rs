@@ -1,5 +1,5 @@
 //! `skua migrate prepare`: takes the state that a running RocketMQ broker keeps in RocksDB, and
-//! writes it into the store for Skua's start ([`Preparation`]).
+//! writes it into the store for Skua's start ([`MigrationSnapshot`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
@@ -28,8 +28,8 @@ use skua_protocol::request::{
 use skua_protocol::{ResponseCode, json};
 use skua_remoting::ClientOptions;
 use skua_store::{
-    Disk, InRocksDb, OpenPop, PREPARED_FILE, Preparation, RealDisk, StoreOptions, TableLayout,
-    TableVersions, check_start, is_lmq,
+    Disk, MigrationSnapshot, PREPARED_FILE, RealDisk, RocksDbContents, StoreOptions, TableLayout,
+    TableVersions, UnackedPop, check_start, is_lmq,
 };
 
 use crate::role::access;
@@ -175,7 +175,7 @@ impl Source {
              its user or as root, and in its working directory",
             lock.display()
         );
-        if let Some(unfinished) = Preparation::find_unfinished(&RealDisk, root)? {
+        if let Some(unfinished) = MigrationSnapshot::find_unfinished(&RealDisk, root)? {
             bail!("{unfinished}");
         }
         let lost = config.out_of_reach(&self.cluster, addr).await.map_err(explain)?;
@@ -186,7 +186,7 @@ impl Source {
             lost.join(", and "),
             config.get("brokerName").unwrap_or("BROKER")
         );
-        let in_rocksdb = InRocksDb {
+        let in_rocksdb = RocksDbContents {
             tables: self.layout(),
             pops: config.has_rocksdb_pops(),
             users: config.has_users(),
@@ -203,8 +203,8 @@ impl Source {
     }
 
     /// The open pops in RocksDB. `None` if there are none, and the broker could not store any.
-    async fn movable_pops(&self, root: &Path) -> anyhow::Result<Option<Vec<OpenPop>>> {
-        let pops = OpenPop::all(&RealDisk, root)?;
+    async fn movable_pops(&self, root: &Path) -> anyhow::Result<Option<Vec<UnackedPop>>> {
+        let pops = UnackedPop::all(&RealDisk, root)?;
         // The role may have changed since the first answer.
         let config = self.cluster.broker_config(&self.addr).await.map_err(explain)?;
         let runtime = self.cluster.runtime(&self.addr).await.map_err(explain)?;
@@ -231,7 +231,7 @@ impl Source {
         while !pops.is_empty() && started.elapsed() < SETTLE_TIMEOUT {
             // With transientStorePoolEnable, records reach the files later.
             tokio::time::sleep(RETRY_DELAY).await;
-            pops = OpenPop::missing_in(&RealDisk, options, from, pops)?;
+            pops = UnackedPop::missing_in(&RealDisk, options, from, pops)?;
         }
         let mut first = BTreeMap::new();
         for pop in &pops {
@@ -297,7 +297,7 @@ impl Source {
         }
         let (path, started) = (root.join(PREPARED_FILE), Instant::now());
         loop {
-            let mut prepared = Preparation::begin(&RealDisk, root, clock::now())?;
+            let mut prepared = MigrationSnapshot::begin(&RealDisk, root, clock::now())?;
             if !prepared.is_needed(&RealDisk, root)? && !config.uses_shared_rocksdb() {
                 RealDisk.remove(&path)?;
                 return Ok(vec!["Skua reads all state of this broker from its store.".to_owned()]);
@@ -331,7 +331,7 @@ impl Source {
 
     async fn fill(
         &self,
-        prepared: &mut Preparation,
+        prepared: &mut MigrationSnapshot,
         options: &StoreOptions,
     ) -> anyhow::Result<Vec<String>> {
         let (config, root, mut lines) = (self.config(), &options.root, Vec::new());

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use skua_protocol::sync::lock;
 
 use super::dirty_bytes_in;
-use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult};
+use crate::disk::{Disk, DiskError, DiskFile, DiskResult, FileAllocation};
 
 const ABORT_FILE: &str = "abort";
 
@@ -24,7 +24,7 @@ pub(crate) struct AbortFile {
 }
 
 /// Why a cut is not durable.
-pub(crate) enum CutError {
+pub(crate) enum TruncateError {
     /// It may be tried again.
     Temporary(DiskError),
     /// Only the next start can finish it, so the store must stop.
@@ -64,11 +64,11 @@ impl AbortFile {
         &self,
         file: &dyn DiskFile,
         range: Range<u64>,
-        how: Allocation,
-    ) -> Result<(), CutError> {
+        how: FileAllocation,
+    ) -> Result<(), TruncateError> {
         let mut failed = lock(&self.failed_cut);
         if let Some(cause) = &*failed {
-            return Err(CutError::Failed(cause.clone()));
+            return Err(TruncateError::Failed(cause.clone()));
         }
         let noted = match self.note(&self.encode(file.path(), &range, how)) {
             // A tool has no such file, and a cut must also work on a full disk.
@@ -76,10 +76,10 @@ impl AbortFile {
             noted => noted,
         };
         let cut = match noted.and_then(|()| file.zero(range, how)) {
-            Err(cause) if cause.is_temporary() => return Err(CutError::Temporary(cause)),
+            Err(cause) if cause.is_temporary() => return Err(TruncateError::Temporary(cause)),
             zeroed => zeroed.and_then(|()| file.sync()),
         };
-        cut.map_err(|cause| CutError::Failed(failed.insert(cause).clone()))?;
+        cut.map_err(|cause| TruncateError::Failed(failed.insert(cause).clone()))?;
         // A line that stays does no harm, because saving zeros changes no byte.
         let _ = self.note("");
         Ok(())
@@ -92,25 +92,29 @@ impl AbortFile {
         if line.is_empty() { Ok(()) } else { file.write_at(line.as_bytes(), at as u64) }
     }
 
-    fn encode(&self, path: &Path, range: &Range<u64>, how: Allocation) -> String {
+    fn encode(&self, path: &Path, range: &Range<u64>, how: FileAllocation) -> String {
         let cut = format!("{} {} {how:?} {}", range.start, range.end, path.display());
         // With the root in the checksum, a copy of the store never touches the original's files.
         let sum = crc32fast::hash(format!("{} {cut}", self.root.display()).as_bytes());
         format!("\n{sum:08x} {cut}")
     }
 
-    fn decode<'a>(&self, text: &'a str) -> Option<(&'a Path, Range<u64>, Allocation)> {
+    fn decode<'a>(&self, text: &'a str) -> Option<(&'a Path, Range<u64>, FileAllocation)> {
         let line = &text[text.find('\n')?..];
         let mut words = line.splitn(5, ' ').skip(1);
         let range = words.next()?.parse().ok()?..words.next()?.parse().ok()?;
-        let how = if words.next()? == "Sparse" { Allocation::Sparse } else { Allocation::Reserved };
+        let how = if words.next()? == "Sparse" {
+            FileAllocation::Sparse
+        } else {
+            FileAllocation::Reserved
+        };
         let path = Path::new(words.next()?);
         (self.encode(path, &range, how) == line).then_some((path, range, how))
     }
 }
 
 /// Writes the zeros at the end of `range` again, because a failed sync may have lost them.
-fn save_zeros(file: &dyn DiskFile, range: Range<u64>, how: Allocation) -> DiskResult<()> {
+fn save_zeros(file: &dyn DiskFile, range: Range<u64>, how: FileAllocation) -> DiskResult<()> {
     let end = range.end.min(file.len());
     if range.start < end {
         file.zero(range.start + dirty_bytes_in(file, range.start..end)?..end, how)?;

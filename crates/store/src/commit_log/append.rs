@@ -10,7 +10,7 @@ use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
 
 use super::window::ActiveWindow;
 use super::write::put;
-use super::{CommitLog, END_OF_FILE_LEN, Tail};
+use super::{AppendState, CommitLog, END_OF_FILE_LEN};
 use crate::disk::DiskError;
 use crate::error::AppendError;
 use crate::watermark::Epoch;
@@ -30,7 +30,7 @@ impl std::fmt::Debug for Clock {
 
 /// Gives queue offsets to appends. The log calls this under its append lock, so that queue offsets
 /// grow in the order of the log.
-pub(crate) trait QueueOffsets {
+pub(crate) trait QueueOffsetAssigner {
     /// The queue offset that the next record gets.
     fn next(&self) -> u64;
     /// Takes `count` queue offsets, and returns the first.
@@ -61,7 +61,7 @@ pub(crate) struct ExpectedOffset<Q> {
 
 /// The outcome of an append.
 #[derive(Debug)]
-pub(crate) enum Appended {
+pub(crate) enum AppendResult {
     /// All records are in the log.
     At { store_timestamp: Millis, epoch: Epoch },
     /// A queue was deleted in the meantime: look it up again. Nothing was appended.
@@ -77,13 +77,13 @@ impl CommitLog {
 
     /// Appends all parts of `buffer` as one contiguous piece of one file. Assigns a queue offset to
     /// each record, and calls `assigned` with both offsets of each.
-    pub(crate) fn append<Q: QueueOffsets>(
+    pub(crate) fn append<Q: QueueOffsetAssigner>(
         &self,
         buffer: &mut [u8],
         parts: &[AppendPart<'_, Q>],
         now: Millis,
         mut assigned: impl FnMut(PhysicalOffset, QueueOffset),
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendResult, AppendError> {
         let covered =
             parts.iter().try_fold(0, |at, part| (part.bytes.start == at).then_some(part.bytes.end));
         assert!(covered == Some(buffer.len()), "the records of an append leave a gap or overlap");
@@ -103,18 +103,18 @@ impl CommitLog {
             }
             epoch = tail.epoch.ok_or(AppendError::Copy)?;
             if parts.iter().any(|part| part.queue.is_some_and(Q::is_deleted)) {
-                return Ok(Appended::QueueGone);
+                return Ok(AppendResult::QueueGone);
             }
             let mut others = parts.iter().flat_map(|part| part.more);
             if others.any(|other| other.queue.is_deleted() || other.queue.next() != other.offset) {
-                return Ok(Appended::QueueMoved);
+                return Ok(AppendResult::QueueMoved);
             }
             let is_at = |part: &AppendPart<'_, Q>| {
                 let next = part.queue.map(Q::next);
                 part.expected.is_none_or(|expected| next.is_none_or(|next| next == expected))
             };
             if !parts.iter().all(is_at) {
-                return Ok(Appended::QueueMoved);
+                return Ok(AppendResult::QueueMoved);
             }
             let first = self.make_room(tail, len).map_err(|cause| self.no_room(cause))?;
 
@@ -139,7 +139,7 @@ impl CommitLog {
         if wake {
             self.files_wanted.wake_if_asleep();
         }
-        Ok(Appended::At { store_timestamp, epoch })
+        Ok(AppendResult::At { store_timestamp, epoch })
     }
 
     /// Returns the store time of the next record. Call this under the append lock.
@@ -161,7 +161,7 @@ impl CommitLog {
 
     /// Returns the offset for the next `len` bytes and maps windows for them. Ends the active file
     /// if the bytes do not fit. On an error nothing has changed.
-    fn make_room(&self, tail: &mut Tail, len: u64) -> Result<u64, DiskError> {
+    fn make_room(&self, tail: &mut AppendState, len: u64) -> Result<u64, DiskError> {
         // A window lies within one file, so most appends need not look for the file.
         if let Some(ActiveWindow { range, .. }) = tail.windows.front()
             && range.start <= tail.end

@@ -17,7 +17,7 @@ use skua_protocol::sync::lock;
 
 use super::CommitLog;
 use super::properties::PropertyCache;
-use crate::disk::{DiskResult, Wait};
+use crate::disk::{BlockingMode, DiskResult};
 use crate::error::ReadError;
 
 /// Bytes of a block. Each begins at a multiple of this in its file.
@@ -42,16 +42,16 @@ pub(crate) fn worth_blocks(first: u64, last: u64, runs: usize) -> bool {
 
 /// A block of the log and its first offset.
 #[derive(Clone, Debug)]
-pub(crate) struct Block {
+pub(crate) struct CachedBlock {
     start: u64,
     bytes: Arc<Vec<u8>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Blocks {
+pub(super) struct BlockCache {
     /// The most cached blocks.
     capacity: usize,
-    kept: Mutex<Kept>,
+    kept: Mutex<BlockCacheState>,
     /// Counts how often the cache was cleared. A block whose read began before that is not cached.
     cuts: AtomicU64,
     /// Read counters: the block number and, in the low byte, its reads. If two blocks share a
@@ -60,7 +60,7 @@ pub(super) struct Blocks {
     pub(super) properties: PropertyCache,
 }
 
-impl Blocks {
+impl BlockCache {
     /// A cache of at most this many bytes, and half as many for properties.
     pub(super) fn new(bytes: usize) -> Self {
         let capacity = (bytes / BLOCK_LEN as usize).max(1);
@@ -73,8 +73,8 @@ impl Blocks {
 /// Evicts blocks by the clock algorithm: the hand evicts a block that was not used since its last
 /// round.
 #[derive(Debug, Default)]
-struct Kept {
-    slots: Vec<Slot>,
+struct BlockCacheState {
+    slots: Vec<CacheSlot>,
     /// Maps the first offset of a block to its index in `slots`.
     slot_of: HashMap<u64, usize>,
     hand: usize,
@@ -84,12 +84,12 @@ struct Kept {
 }
 
 #[derive(Debug)]
-struct Slot {
-    block: Block,
+struct CacheSlot {
+    block: CachedBlock,
     used: bool,
 }
 
-impl Blocks {
+impl BlockCache {
     /// Empties the cache after the log was cut, repaired or restarted.
     pub(super) fn clear(&self) {
         self.properties.clear();
@@ -99,7 +99,7 @@ impl Blocks {
         kept.slot_of.clear();
     }
 
-    fn get(&self, start: u64) -> Option<Block> {
+    fn get(&self, start: u64) -> Option<CachedBlock> {
         let mut kept = lock(&self.kept);
         let at = *kept.slot_of.get(&start)?;
         let slot = kept.slots.get_mut(at)?;
@@ -116,7 +116,7 @@ impl Blocks {
 
     /// Caches a block, unless the cache was cleared since its read began, when the counter was
     /// `cuts`.
-    fn keep(&self, block: Block, cuts: u64) {
+    fn keep(&self, block: CachedBlock, cuts: u64) {
         let mut kept = lock(&self.kept);
         if self.cuts.load(Ordering::Relaxed) != cuts {
             return;
@@ -125,7 +125,7 @@ impl Blocks {
         if kept.slot_of.contains_key(&block.start) {
             return;
         }
-        let slot = Slot { block, used: true };
+        let slot = CacheSlot { block, used: true };
         if kept.slots.len() < self.capacity {
             let at = kept.slots.len();
             kept.slot_of.insert(slot.block.start, at);
@@ -168,8 +168,8 @@ impl CommitLog {
         &self,
         from: u64,
         len: usize,
-        wait: Wait,
-        last: &mut Option<Block>,
+        wait: BlockingMode,
+        last: &mut Option<CachedBlock>,
         out: &mut Vec<u8>,
     ) -> Result<(), ReadError> {
         let to = from + len as u64;
@@ -218,7 +218,7 @@ impl CommitLog {
         &self,
         from: u64,
         len: usize,
-        wait: Wait,
+        wait: BlockingMode,
         out: &mut Vec<u8>,
     ) -> Result<(), ReadError> {
         match self.block_worth_reading(from, len, wait) {
@@ -235,8 +235,8 @@ impl CommitLog {
         &self,
         from: u64,
         len: usize,
-        wait: Wait,
-    ) -> Option<(Block, Range<usize>)> {
+        wait: BlockingMode,
+    ) -> Option<(CachedBlock, Range<usize>)> {
         let (base, Range { start, end }) = self.block_range(from)?;
         let in_block = (from - start) as usize..(from - start) as usize + len;
         if len > CACHED_RECORD_LEN_MAX || from + len as u64 > end || end > self.cold_end() {
@@ -269,18 +269,30 @@ impl CommitLog {
         }
     }
 
-    fn block(&self, base: u64, start: u64, end: u64, wait: Wait) -> DiskResult<Block> {
+    fn block(
+        &self,
+        base: u64,
+        start: u64,
+        end: u64,
+        wait: BlockingMode,
+    ) -> DiskResult<CachedBlock> {
         match self.blocks.get(start) {
             Some(block) => Ok(block),
             None => self.read_block(base, start, end, wait),
         }
     }
 
-    fn read_block(&self, base: u64, start: u64, end: u64, wait: Wait) -> DiskResult<Block> {
+    fn read_block(
+        &self,
+        base: u64,
+        start: u64,
+        end: u64,
+        wait: BlockingMode,
+    ) -> DiskResult<CachedBlock> {
         let cuts = self.blocks.cuts.load(Ordering::Relaxed);
         let mut bytes = self.blocks.memory((end - start) as usize);
         self.read_file(base, start, &mut bytes, wait)?;
-        let block = Block { start, bytes: Arc::new(bytes) };
+        let block = CachedBlock { start, bytes: Arc::new(bytes) };
         self.blocks.keep(block.clone(), cuts);
         Ok(block)
     }
@@ -292,13 +304,13 @@ mod tests {
 
     const BLOCKS: usize = 256;
 
-    fn block(start: u64) -> Block {
-        Block { start, bytes: Arc::new(vec![start as u8]) }
+    fn block(start: u64) -> CachedBlock {
+        CachedBlock { start, bytes: Arc::new(vec![start as u8]) }
     }
 
     #[test]
     fn what_was_read_before_a_cut_is_not_kept_after_it() {
-        let blocks = Blocks::new(BLOCKS * BLOCK_LEN as usize);
+        let blocks = BlockCache::new(BLOCKS * BLOCK_LEN as usize);
         let cuts = blocks.cuts.load(Ordering::Relaxed);
         blocks.keep(block(0), cuts);
         assert!(blocks.get(0).is_some());
@@ -310,7 +322,7 @@ mod tests {
 
     #[test]
     fn the_least_used_go_first_and_no_more_than_the_bound_are_kept() {
-        let blocks = Blocks::new(BLOCKS * BLOCK_LEN as usize);
+        let blocks = BlockCache::new(BLOCKS * BLOCK_LEN as usize);
         for start in 0..BLOCKS as u64 {
             blocks.keep(block(start), 0);
         }
@@ -326,7 +338,7 @@ mod tests {
 
     #[test]
     fn a_block_is_worth_reading_once_others_have_been_there() {
-        let blocks = Blocks::new(BLOCKS * BLOCK_LEN as usize);
+        let blocks = BlockCache::new(BLOCKS * BLOCK_LEN as usize);
         let visits =
             |start| (0..READS_BEFORE_CACHING).map(|_| blocks.visit(start)).collect::<Vec<_>>();
         assert_eq!(visits(BLOCK_LEN), [false, false, true]);
@@ -338,7 +350,7 @@ mod tests {
 
     #[test]
     fn a_block_that_two_have_read_is_kept_once() {
-        let blocks = Blocks::new(BLOCKS * BLOCK_LEN as usize);
+        let blocks = BlockCache::new(BLOCKS * BLOCK_LEN as usize);
         blocks.keep(block(7), 0);
         blocks.keep(block(7), 0);
         assert_eq!(lock(&blocks.kept).slots.len(), 1);

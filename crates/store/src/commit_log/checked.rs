@@ -9,11 +9,11 @@ use std::ops::Range;
 use skua_protocol::sync::lock;
 
 use super::heal::FETCH_BYTES_MAX;
-use super::sums::{CHECKSUM_BLOCK_LEN, Sum};
-use super::{CommitLog, Healed, LOG_OWNER_ID};
-use crate::disk::{Allocation, DiskError, DiskResult, Wait};
+use super::sums::{BlockChecksum, CHECKSUM_BLOCK_LEN};
+use super::{CommitLog, LOG_OWNER_ID, RepairResult};
+use crate::disk::{BlockingMode, DiskError, DiskResult, FileAllocation};
 use crate::handles::FileKey;
-use crate::other_copies::Fetched;
+use crate::other_copies::ReplicaFetchResult;
 
 /// The most damaged blocks that are remembered.
 const DAMAGED_BLOCKS_MAX: usize = 1 << 20;
@@ -23,7 +23,7 @@ struct ReadBlocks {
     start: u64,
     bytes: Vec<u8>,
     /// First offsets and checksums of the blocks that are unreadable or do not match.
-    damaged: Vec<(u64, Sum)>,
+    damaged: Vec<(u64, BlockChecksum)>,
 }
 
 impl CommitLog {
@@ -39,7 +39,7 @@ impl CommitLog {
         base: u64,
         at: u64,
         into: &mut [u8],
-        wait: Wait,
+        wait: BlockingMode,
     ) -> DiskResult<()> {
         self.write_before(at + into.len() as u64)?;
         let mut was_healed = false;
@@ -49,22 +49,27 @@ impl CommitLog {
                 into.copy_from_slice(&read.bytes[(at - read.start) as usize..][..into.len()]);
                 return Ok(());
             }
-            read.damaged.retain(|(at, _)| lock(&self.damaged).get(at) != Some(&Healed::Lost));
+            read.damaged.retain(|(at, _)| lock(&self.damaged).get(at) != Some(&RepairResult::Lost));
             let Some((first, _)) = read.damaged.first().copied() else { break };
-            if wait != Wait::ForDisk {
+            if wait != BlockingMode::ForDisk {
                 return Err(DiskError::new("read", &self.path(base), io::ErrorKind::WouldBlock));
             }
             match self.heal_blocks(base, read)? {
-                Healed::Lost => break,
+                RepairResult::Lost => break,
                 // Healed blocks are checked again, because a failing disk may return other bytes each time.
-                Healed::Yes if !was_healed => was_healed = true,
-                Healed::Yes | Healed::NotYet => return Err(self.no_copy_now(first)),
+                RepairResult::Yes if !was_healed => was_healed = true,
+                RepairResult::Yes | RepairResult::NotYet => return Err(self.no_copy_now(first)),
             }
         }
         self.file(base)?.read(into, at - base, wait)
     }
 
-    fn read_blocks(&self, base: u64, range: Range<u64>, wait: Wait) -> DiskResult<ReadBlocks> {
+    fn read_blocks(
+        &self,
+        base: u64,
+        range: Range<u64>,
+        wait: BlockingMode,
+    ) -> DiskResult<ReadBlocks> {
         self.write_before(range.end)?;
         let sums = self.sums.get(base, range.clone(), wait)?;
         let start = sums.first().map_or(range.start, |(at, _)| *at);
@@ -92,25 +97,25 @@ impl CommitLog {
 
     /// Returns the bytes of `range` before the first damaged block, and from one file only. Heals
     /// nothing, so that two brokers never wait for each other.
-    pub(crate) fn undamaged(&self, range: Range<u64>) -> Fetched {
-        let Some(base) = self.file_of(range.start) else { return Fetched::Missing };
+    pub(crate) fn undamaged(&self, range: Range<u64>) -> ReplicaFetchResult {
+        let Some(base) = self.file_of(range.start) else { return ReplicaFetchResult::Missing };
         let end = range.end.min(base + self.file_size).min(range.start + FETCH_BYTES_MAX as u64);
-        let read = match self.read_blocks(base, range.start..end, Wait::ForDisk) {
+        let read = match self.read_blocks(base, range.start..end, BlockingMode::ForDisk) {
             Ok(read) => read,
-            Err(cause) if cause.is_temporary() => return Fetched::NotNow,
-            Err(_) => return Fetched::Missing,
+            Err(cause) if cause.is_temporary() => return ReplicaFetchResult::NotNow,
+            Err(_) => return ReplicaFetchResult::Missing,
         };
         let end = read.damaged.first().map_or(end, |(at, _)| *at);
         if end <= range.start {
-            return Fetched::Missing;
+            return ReplicaFetchResult::Missing;
         }
         let part = (range.start - read.start) as usize..(end - read.start) as usize;
-        Fetched::Bytes(bytes::Bytes::from(read.bytes).slice(part))
+        ReplicaFetchResult::Bytes(bytes::Bytes::from(read.bytes).slice(part))
     }
 
     /// Replaces the damaged blocks with bytes from other brokers that match their checksums.
-    fn heal_blocks(&self, base: u64, mut read: ReadBlocks) -> DiskResult<Healed> {
-        let mut otherwise = Healed::Lost;
+    fn heal_blocks(&self, base: u64, mut read: ReadBlocks) -> DiskResult<RepairResult> {
+        let mut otherwise = RepairResult::Lost;
         for member in self.members() {
             let Some(end) = read.damaged.last().map(|(at, sum)| at + sum.len as u64) else { break };
             let (mut piece_at, mut piece) = (0, bytes::Bytes::new());
@@ -118,10 +123,10 @@ impl CommitLog {
             for (at, sum) in read.damaged.iter().copied() {
                 if at >= piece_at + piece.len() as u64 {
                     (piece_at, piece) = match self.fetch(&member, at..end) {
-                        Fetched::Bytes(bytes) => (at, bytes),
-                        Fetched::Missing => continue,
-                        Fetched::NotNow => {
-                            otherwise = Healed::NotYet;
+                        ReplicaFetchResult::Bytes(bytes) => (at, bytes),
+                        ReplicaFetchResult::Missing => continue,
+                        ReplicaFetchResult::NotNow => {
+                            otherwise = RepairResult::NotYet;
                             break;
                         }
                     };
@@ -146,30 +151,31 @@ impl CommitLog {
     fn note_damaged(
         &self,
         base: u64,
-        blocks: &[(u64, Sum)],
-        otherwise: Healed,
-    ) -> DiskResult<Healed> {
+        blocks: &[(u64, BlockChecksum)],
+        otherwise: RepairResult,
+    ) -> DiskResult<RepairResult> {
         let Some(((first, _), (last, _))) = blocks.first().zip(blocks.last()) else {
-            return Ok(Healed::Yes);
+            return Ok(RepairResult::Yes);
         };
         let _rewriting = lock(&self.rewriting);
         if self.file_of(base).is_none() {
-            return Ok(Healed::Yes);
+            return Ok(RepairResult::Yes);
         }
-        let mut read = self.read_blocks(base, *first..last + 1, Wait::ForDisk)?;
+        let mut read = self.read_blocks(base, *first..last + 1, BlockingMode::ForDisk)?;
         read.damaged.retain(|(at, _)| blocks.binary_search_by_key(at, |(at, _)| *at).is_ok());
-        let Some((offset, _)) = read.damaged.first().copied() else { return Ok(Healed::Yes) };
+        let Some((offset, _)) = read.damaged.first().copied() else { return Ok(RepairResult::Yes) };
         let mut noted = lock(&self.damaged);
-        if noted.get(&offset).is_none_or(|before| ![otherwise, Healed::Lost].contains(before)) {
+        if noted.get(&offset).is_none_or(|before| ![otherwise, RepairResult::Lost].contains(before))
+        {
             let why = match otherwise {
-                Healed::Lost => "no other broker has these bytes; see `skua store verify`",
+                RepairResult::Lost => "no other broker has these bytes; see `skua store verify`",
                 _ => "readers wait until another broker that has these bytes can be reached",
             };
             let (file, blocks) = (self.path(base), read.damaged.len());
             tracing::error!(file = %file.display(), offset, blocks, "the commit log is damaged: {why}");
         }
         for (at, _) in read.damaged {
-            if noted.len() < DAMAGED_BLOCKS_MAX && noted.get(&at) != Some(&Healed::Lost) {
+            if noted.len() < DAMAGED_BLOCKS_MAX && noted.get(&at) != Some(&RepairResult::Lost) {
                 noted.insert(at, otherwise);
             }
         }
@@ -206,19 +212,20 @@ impl CommitLog {
         Ok(())
     }
 
-    fn sum_at(&self, base: u64, at: u64) -> DiskResult<Option<Sum>> {
-        Ok(self.sums.get(base, at..at + 1, Wait::ForDisk)?.pop().and_then(|(_, sum)| sum))
+    fn sum_at(&self, base: u64, at: u64) -> DiskResult<Option<BlockChecksum>> {
+        Ok(self.sums.get(base, at..at + 1, BlockingMode::ForDisk)?.pop().and_then(|(_, sum)| sum))
     }
 
     /// Tries again to heal the first blocks from `from` on that are known to be damaged. Returns
     /// the result and the offset for the next call; `None` if there are no such blocks.
-    pub(crate) fn heal_known(&self, from: u64) -> DiskResult<Option<(Healed, u64)>> {
+    pub(crate) fn heal_known(&self, from: u64) -> DiskResult<Option<(RepairResult, u64)>> {
         let first = lock(&self.damaged).range(from..).next().map(|(at, _)| *at);
         let Some((at, base)) = first.and_then(|at| Some((at, self.file_of(at)?))) else {
             return Ok(None);
         };
         let end = (at + FETCH_BYTES_MAX as u64).min(base + self.file_size);
-        let read = self.read_blocks(base, at..self.summed().clamp(at, end), Wait::ForDisk)?;
+        let read =
+            self.read_blocks(base, at..self.summed().clamp(at, end), BlockingMode::ForDisk)?;
         let is_damaged = |block: &u64| read.damaged.iter().any(|(at, _)| at == block);
         lock(&self.damaged).retain(|block, _| !(at..end).contains(block) || is_damaged(block));
         Ok(Some((self.heal_blocks(base, read)?, end)))
@@ -234,10 +241,11 @@ impl CommitLog {
             let end = range.end.min(settled());
             let Some(base) = self.file_of(from).filter(|_| from < end) else { return Ok(()) };
             let to = end.min(base + self.file_size).min(from + FETCH_BYTES_MAX as u64);
-            let old = self.sums.get(base, from..to, Wait::ForDisk)?;
+            let old = self.sums.get(base, from..to, BlockingMode::ForDisk)?;
             let old = old.into_iter().map(|(at, sum)| (at, sum.unwrap_or_default()));
-            let is_whole =
-                |(at, sum): &(u64, Sum)| sum.len as u64 >= CHECKSUM_BLOCK_LEN.min(to - at);
+            let is_whole = |(at, sum): &(u64, BlockChecksum)| {
+                sum.len as u64 >= CHECKSUM_BLOCK_LEN.min(to - at)
+            };
             let mut sums: Vec<_> = old.skip_while(is_whole).collect();
             if let Some((start, _)) = sums.first().copied() {
                 bytes.resize((to - start) as usize, 0);
@@ -260,7 +268,7 @@ impl CommitLog {
         let blocks = range.start - (range.start - base) % CHECKSUM_BLOCK_LEN..range.end;
         lock(&self.damaged).retain(|at, _| !blocks.contains(at));
         self.sums.forget(range, |file, range| {
-            self.cut_file(file, range, crate::disk::Allocation::Reserved)
+            self.cut_file(file, range, crate::disk::FileAllocation::Reserved)
         })
     }
 
@@ -272,7 +280,7 @@ impl CommitLog {
     }
 
     fn create_again(&self, base: u64) -> DiskResult<()> {
-        self.disk.create(&self.path(base), self.file_size, Allocation::Reserved)?;
+        self.disk.create(&self.path(base), self.file_size, FileAllocation::Reserved)?;
         self.disk.sync_dir(self.folders.of(base))
     }
 
@@ -298,11 +306,11 @@ impl CommitLog {
             }
             // An operator may have deleted the oldest files to gain space.
             let is_oldest = found.first().is_none_or(|first| base < *first);
-            match if is_oldest { self.can_restore(base)? } else { Healed::Yes } {
-                Healed::Yes => {}
+            match if is_oldest { self.can_restore(base)? } else { RepairResult::Yes } {
+                RepairResult::Yes => {}
                 // The newest file never expires, so the whole log is missing by accident.
-                Healed::NotYet if found.is_empty() => return Err(self.no_copy_now(base)),
-                Healed::NotYet | Healed::Lost => {
+                RepairResult::NotYet if found.is_empty() => return Err(self.no_copy_now(base)),
+                RepairResult::NotYet | RepairResult::Lost => {
                     let before = base + self.file_size;
                     tracing::error!(
                         before,
@@ -319,17 +327,19 @@ impl CommitLog {
     }
 
     /// Says if the disk has much space, and another broker has the file at `base`.
-    fn can_restore(&self, base: u64) -> DiskResult<Healed> {
+    fn can_restore(&self, base: u64) -> DiskResult<RepairResult> {
         const DISK_USED_PERCENT_MAX: u8 = 75;
         let space = self.disk.space(self.dir());
         let is_full = space.is_ok_and(|space| space.available_until(DISK_USED_PERCENT_MAX) == 0);
-        let mut otherwise = Healed::Lost;
+        let mut otherwise = RepairResult::Lost;
         let Some(sum) = self.sum_at(base, base)?.filter(|_| !is_full) else { return Ok(otherwise) };
         for member in self.members() {
             match self.fetch(&member, base..base + sum.len as u64) {
-                Fetched::Bytes(bytes) if sum.matches(&bytes) => return Ok(Healed::Yes),
-                Fetched::Bytes(_) | Fetched::Missing => {}
-                Fetched::NotNow => otherwise = Healed::NotYet,
+                ReplicaFetchResult::Bytes(bytes) if sum.matches(&bytes) => {
+                    return Ok(RepairResult::Yes);
+                }
+                ReplicaFetchResult::Bytes(_) | ReplicaFetchResult::Missing => {}
+                ReplicaFetchResult::NotNow => otherwise = RepairResult::NotYet,
             }
         }
         Ok(otherwise)
@@ -339,6 +349,7 @@ impl CommitLog {
     fn suspect(&self, base: u64, from: u64) {
         let rest =
             base + from - from % CHECKSUM_BLOCK_LEN..self.summed().min(base + self.file_size);
-        lock(&self.damaged).extend(rest.step_by(FETCH_BYTES_MAX).map(|at| (at, Healed::NotYet)));
+        lock(&self.damaged)
+            .extend(rest.step_by(FETCH_BYTES_MAX).map(|at| (at, RepairResult::NotYet)));
     }
 }

@@ -16,13 +16,13 @@ use crate::disk::{Disk, DiskResult};
 pub(crate) const LOG_EXTENT_FILE: &str = "commitlog-extent";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Extent {
+pub(crate) struct LogExtent {
     pub start: u64,
     pub end: u64,
     pub folders: u64,
 }
 
-impl Extent {
+impl LogExtent {
     /// Returns `None` if the file is missing or damaged.
     pub(crate) fn read(disk: &dyn Disk, root: &Path) -> DiskResult<Option<Self>> {
         let Some(content) = disk.read_whole(&root.join(LOG_EXTENT_FILE))? else { return Ok(None) };

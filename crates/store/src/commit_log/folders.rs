@@ -10,12 +10,12 @@ use std::sync::RwLock;
 
 use skua_protocol::sync::{read_lock, write_lock};
 
-use crate::disk::{Disk, DiskResult, Listed};
+use crate::disk::{DirectoryEntry, Disk, DiskResult};
 use crate::options::StoreOptions;
 
 /// All folders of the commit log, and which file is in which.
 #[derive(Debug)]
-pub(crate) struct Folders {
+pub(crate) struct CommitLogFolders {
     /// The writable folders by name, then the read-only ones.
     all: Vec<PathBuf>,
     writable: usize,
@@ -25,7 +25,7 @@ pub(crate) struct Folders {
     full: RwLock<Vec<usize>>,
 }
 
-impl Folders {
+impl CommitLogFolders {
     pub(crate) fn new(options: &StoreOptions) -> Self {
         let is_read_only = |dir: &PathBuf| options.commit_log_read_only.contains(dir);
         let given = std::iter::once(&options.commit_log).chain(&options.commit_log_more);
@@ -62,7 +62,7 @@ impl Folders {
         &self,
         disk: &dyn Disk,
         base_of: impl Fn(&str) -> Option<u64>,
-    ) -> DiskResult<Vec<(PathBuf, Listed)>> {
+    ) -> DiskResult<Vec<(PathBuf, DirectoryEntry)>> {
         let mut listed = Vec::new();
         for (nth, dir) in self.all.iter().enumerate() {
             for entry in disk.list(dir)?.into_iter().filter(|entry| !entry.is_dir) {

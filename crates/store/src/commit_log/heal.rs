@@ -17,11 +17,11 @@ use skua_protocol::record::{self, MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, PeekedR
 use skua_protocol::sync::lock;
 
 use super::CommitLog;
-use super::window::HotWindow;
-use crate::disk::{DiskError, DiskResult, Wait};
+use super::window::ReadableWindow;
+use crate::disk::{BlockingMode, DiskError, DiskResult};
 use crate::error::ReadError;
-use crate::other_copies::Fetched;
-use crate::record_check::{Checks, RECORD_LEN_MAX, Trust, check};
+use crate::other_copies::ReplicaFetchResult;
+use crate::record_check::{CrcChecks, RECORD_LEN_MAX, ValidationLevel, check};
 
 /// Maximum bytes of one fetched piece, unless a single record is longer.
 pub(crate) const FETCH_BYTES_MAX: usize = 1 << 20;
@@ -41,7 +41,7 @@ pub struct LogHealth {
 
 /// Result of a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Healed {
+pub enum RepairResult {
     Yes,
     /// No copy has the records, so they are lost.
     Lost,
@@ -51,7 +51,7 @@ pub enum Healed {
 
 /// Returns the length of the intact records at the beginning of `bytes`, which belong at offset
 /// `start`.
-fn intact_len(bytes: &[u8], start: u64, file_size: u64, checks: Checks) -> usize {
+fn intact_len(bytes: &[u8], start: u64, file_size: u64, checks: CrcChecks) -> usize {
     let file_end = (start / file_size + 1) * file_size;
     let mut at = 0;
     while let Some(head) = bytes.get(at..at + HEADER_LEN) {
@@ -64,7 +64,8 @@ fn intact_len(bytes: &[u8], start: u64, file_size: u64, checks: Checks) -> usize
         match record::next(&bytes[at..]) {
             Ok(PeekedRecord::Message { size })
                 if offset + size as u64 <= file_end
-                    && check(&bytes[at..at + size], offset, Trust::Check(checks)).is_ok() =>
+                    && check(&bytes[at..at + size], offset, ValidationLevel::Check(checks))
+                        .is_ok() =>
             {
                 at += size;
             }
@@ -76,8 +77,8 @@ fn intact_len(bytes: &[u8], start: u64, file_size: u64, checks: Checks) -> usize
 
 impl CommitLog {
     /// The checks for records that are sent to or taken from another broker.
-    fn strict_checks(&self) -> Checks {
-        Checks { crc: true, seal: self.seals, seal_is_there: false }
+    fn strict_checks(&self) -> CrcChecks {
+        CrcChecks { crc: true, seal: self.seals, seal_is_there: false }
     }
 
     pub(crate) fn is_intact(&self, at: u64, bytes: &[u8]) -> bool {
@@ -114,7 +115,7 @@ impl CommitLog {
 
     /// Returns the bytes of `range`; none if they are not in the log.
     fn own(&self, range: Range<u64>) -> DiskResult<Bytes> {
-        match self.bytes(range.start, (range.end - range.start) as usize, Wait::ForDisk) {
+        match self.bytes(range.start, (range.end - range.start) as usize, BlockingMode::ForDisk) {
             Err(ReadError::Disk(cause)) => Err(cause),
             read => Ok(read.unwrap_or_default()),
         }
@@ -125,9 +126,11 @@ impl CommitLog {
         let mut all = Vec::new();
         while range.start + (all.len() as u64) < range.end {
             match self.fetch(member, range.start + all.len() as u64..range.end) {
-                Fetched::Bytes(bytes) => all.extend_from_slice(&bytes),
-                Fetched::NotNow if all.is_empty() => return Err(self.no_copy_now(range.start)),
-                Fetched::Missing | Fetched::NotNow => break,
+                ReplicaFetchResult::Bytes(bytes) => all.extend_from_slice(&bytes),
+                ReplicaFetchResult::NotNow if all.is_empty() => {
+                    return Err(self.no_copy_now(range.start));
+                }
+                ReplicaFetchResult::Missing | ReplicaFetchResult::NotNow => break,
             }
         }
         Ok(all.into())
@@ -138,11 +141,13 @@ impl CommitLog {
     }
 
     /// Asks a member once. The answer has at least one byte, and none after `range`.
-    pub(super) fn fetch(&self, member: &str, range: Range<u64>) -> Fetched {
-        let Some(others) = &self.other_copies else { return Fetched::Missing };
+    pub(super) fn fetch(&self, member: &str, range: Range<u64>) -> ReplicaFetchResult {
+        let Some(others) = &self.other_copies else { return ReplicaFetchResult::Missing };
         let len = (range.end - range.start).min(FETCH_BYTES_MAX as u64) as usize;
         match others.read(member, PhysicalOffset(range.start), len) {
-            Fetched::Bytes(bytes) if !(1..=len).contains(&bytes.len()) => Fetched::Missing,
+            ReplicaFetchResult::Bytes(bytes) if !(1..=len).contains(&bytes.len()) => {
+                ReplicaFetchResult::Missing
+            }
             fetched => fetched,
         }
     }
@@ -168,8 +173,9 @@ impl CommitLog {
     fn forget_read(&self, range: Range<u64>) {
         // The append lock keeps others from adding a window in the meantime.
         let _tail = lock(&self.tail);
-        let is_apart =
-            |window: &HotWindow| window.range.end <= range.start || range.end <= window.range.start;
+        let is_apart = |window: &ReadableWindow| {
+            window.range.end <= range.start || range.end <= window.range.start
+        };
         let hot = self.hot.load_full();
         if !hot.iter().all(is_apart) {
             let kept = hot.iter().filter(|window| is_apart(window)).cloned().collect();
@@ -179,17 +185,17 @@ impl CommitLog {
     }
 
     /// Replaces the bytes `at..at + len` with those of another copy. A record must begin at `at`.
-    pub(crate) fn refetch(&self, at: u64, len: u64) -> DiskResult<Healed> {
+    pub(crate) fn refetch(&self, at: u64, len: u64) -> DiskResult<RepairResult> {
         let (mut from, to) = (at, at + len);
-        let mut otherwise = Healed::Lost;
+        let mut otherwise = RepairResult::Lost;
         for member in self.members() {
             loop {
                 match self.replace_records(&member, from..to) {
-                    Ok(Some(next)) if next >= to => return Ok(Healed::Yes),
+                    Ok(Some(next)) if next >= to => return Ok(RepairResult::Yes),
                     Ok(Some(next)) => from = next,
                     Ok(None) => break,
                     Err(cause) if cause.waits_for_copy() => {
-                        otherwise = Healed::NotYet;
+                        otherwise = RepairResult::NotYet;
                         break;
                     }
                     Err(cause) => return Err(cause),
@@ -274,9 +280,9 @@ impl CommitLog {
             return Err(cause);
         }
         match self.refetch(offset, 1)? {
-            Healed::Yes => self.checked_record_at(offset, size, buffer),
-            Healed::Lost => Err(cause),
-            Healed::NotYet => Err(self.no_copy_now(offset).into()),
+            RepairResult::Yes => self.checked_record_at(offset, size, buffer),
+            RepairResult::Lost => Err(cause),
+            RepairResult::NotYet => Err(self.no_copy_now(offset).into()),
         }
     }
 
@@ -297,7 +303,10 @@ impl CommitLog {
     fn looks_like_record(&self, offset: u64) -> bool {
         const PHYSICAL_OFFSET_POSITION: usize = 28;
         let mut head = Vec::new();
-        if self.read_into(offset, PHYSICAL_OFFSET_POSITION + 8, Wait::ForDisk, &mut head).is_err() {
+        if self
+            .read_into(offset, PHYSICAL_OFFSET_POSITION + 8, BlockingMode::ForDisk, &mut head)
+            .is_err()
+        {
             return false;
         }
         let magic = &head[4..8];

@@ -19,7 +19,7 @@ use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 
 use super::CommitLog;
-use crate::disk::Wait;
+use crate::disk::BlockingMode;
 
 /// Most bytes of log that one call reads.
 const READ_CHUNK_BYTES: u64 = 256 * 1024;
@@ -63,20 +63,20 @@ impl PropertyRun {
 
     fn memory(&self) -> usize {
         let ends = self.ends.capacity() * size_of::<(u32, u32)>();
-        size_of::<Self>() + size_of::<Slot>() + ends + self.bytes.len()
+        size_of::<Self>() + size_of::<CacheSlot>() + ends + self.bytes.len()
     }
 }
 
 #[derive(Debug)]
 pub(super) struct PropertyCache {
     capacity: usize,
-    kept: Mutex<Kept>,
+    kept: Mutex<PropertyCacheState>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct PropertyCacheState {
     /// By their first offset. They do not overlap.
-    slots: BTreeMap<u64, Slot>,
+    slots: BTreeMap<u64, CacheSlot>,
     /// The first offsets of the runs, in the order in which they were read.
     order: VecDeque<u64>,
     memory: usize,
@@ -85,7 +85,7 @@ struct Kept {
 }
 
 #[derive(Debug)]
-struct Slot {
+struct CacheSlot {
     range: Range<u64>,
     /// The range ends at the end of a record, so the next run can begin there.
     ends_with_record: bool,
@@ -95,13 +95,13 @@ struct Slot {
 
 /// A part of the log that a reader will read as one run. It ends with [`PropertyCache::keep`].
 #[derive(Debug)]
-struct Claim {
+struct ClaimedRange {
     range: Range<u64>,
     cuts: u64,
 }
 
-impl Kept {
-    fn slot_of(&self, at: u64) -> Option<&Slot> {
+impl PropertyCacheState {
+    fn slot_of(&self, at: u64) -> Option<&CacheSlot> {
         let (_, slot) = self.slots.range(..=at).next_back()?;
         slot.range.contains(&at).then_some(slot)
     }
@@ -115,7 +115,7 @@ impl Kept {
         &mut self,
         records: impl Iterator<Item = Range<u64>>,
         bounds: &Range<u64>,
-    ) -> Option<Claim> {
+    ) -> Option<ClaimedRange> {
         let mut slot = 0..0;
         let mut records = records.skip_while(|record| {
             if !slot.contains(&record.start) {
@@ -136,8 +136,8 @@ impl Kept {
         // If the reader's records end early, its next pull will need the rest of the run.
         let ends_with_record = ends.peek().is_some() && limit < next && last > start;
         let end = if ends_with_record { last } else { limit };
-        self.slots.insert(start, Slot { range: start..end, ends_with_record, run: None });
-        Some(Claim { range: start..end, cuts: self.cuts })
+        self.slots.insert(start, CacheSlot { range: start..end, ends_with_record, run: None });
+        Some(ClaimedRange { range: start..end, cuts: self.cuts })
     }
 }
 
@@ -149,7 +149,7 @@ impl PropertyCache {
 
     pub(super) fn clear(&self) {
         let mut kept = lock(&self.kept);
-        *kept = Kept { cuts: kept.cuts + 1, ..Kept::default() };
+        *kept = PropertyCacheState { cuts: kept.cuts + 1, ..PropertyCacheState::default() };
     }
 
     /// Returns a run that probably has the first of `records`. `read` reads a range in `bounds`.
@@ -186,8 +186,10 @@ impl PropertyCache {
         let claim = {
             let kept = lock(&self.kept);
             match kept.slot_of(at)? {
-                Slot { run: Some(run), .. } => return Some(Arc::clone(run)),
-                Slot { range, run: None, .. } => Claim { range: range.clone(), cuts: kept.cuts },
+                CacheSlot { run: Some(run), .. } => return Some(Arc::clone(run)),
+                CacheSlot { range, run: None, .. } => {
+                    ClaimedRange { range: range.clone(), cuts: kept.cuts }
+                }
             }
         };
         // A failure must not end the claim, because its owner may be allowed to wait for the disk.
@@ -195,11 +197,11 @@ impl PropertyCache {
     }
 
     /// Ends a claim and returns its run, which is `None` if it could not be read.
-    fn keep(&self, claim: &Claim, run: Option<PropertyRun>) -> Option<Arc<PropertyRun>> {
+    fn keep(&self, claim: &ClaimedRange, run: Option<PropertyRun>) -> Option<Arc<PropertyRun>> {
         let (run, start) = (run.map(Arc::new), claim.range.start);
         let mut kept = lock(&self.kept);
         // A second reader may have ended the claim.
-        let is_claimed = |slot: &Slot| slot.range == claim.range && slot.run.is_none();
+        let is_claimed = |slot: &CacheSlot| slot.range == claim.range && slot.run.is_none();
         if kept.cuts != claim.cuts || !kept.slots.get(&start).is_some_and(is_claimed) {
             return run;
         }
@@ -209,8 +211,10 @@ impl PropertyCache {
         };
         assert!(run.range.start == start && run.range.end <= claim.range.end);
         let range = run.range.clone();
-        kept.slots
-            .insert(start, Slot { range, ends_with_record: true, run: Some(Arc::clone(&run)) });
+        kept.slots.insert(
+            start,
+            CacheSlot { range, ends_with_record: true, run: Some(Arc::clone(&run)) },
+        );
         kept.order.push_back(start);
         kept.memory += run.memory();
         while kept.memory > self.capacity
@@ -227,7 +231,7 @@ impl CommitLog {
     fn property_run(
         &self,
         records: impl Iterator<Item = Range<u64>> + Clone,
-        wait: Wait,
+        wait: BlockingMode,
     ) -> Option<Arc<PropertyRun>> {
         let base = self.file_of(records.clone().next()?.start)?;
         let bounds = base..self.cold_end().clamp(base, base + self.file_size);
@@ -262,7 +266,7 @@ impl PropertyReader {
         &mut self,
         log: &CommitLog,
         records: impl Iterator<Item = Range<u64>> + Clone,
-        wait: Wait,
+        wait: BlockingMode,
     ) {
         self.loaded.clear();
         self.run = log.property_run(records.clone(), wait);

@@ -7,8 +7,8 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::record::{self, Record};
 
 use super::CommitLog;
-use super::window::HotWindow;
-use crate::disk::{Wait, WindowSlice};
+use super::window::ReadableWindow;
+use crate::disk::{BlockingMode, WindowSlice};
 use crate::error::ReadError;
 use crate::record_check::RECORD_LEN_MAX;
 
@@ -60,7 +60,7 @@ impl CommitLog {
         &self,
         from: u64,
         len: usize,
-        wait: Wait,
+        wait: BlockingMode,
         out: &mut Vec<u8>,
     ) -> Result<(), ReadError> {
         let to = from + len as u64;
@@ -125,7 +125,7 @@ impl CommitLog {
             }
         }
         buffer.clear();
-        self.read_into(from, together, Wait::ForDisk, buffer)?;
+        self.read_into(from, together, BlockingMode::ForDisk, buffer)?;
         Ok(with(buffer))
     }
 
@@ -141,7 +141,7 @@ impl CommitLog {
         let at = PhysicalOffset(offset);
         buffer.clear();
         let room = self.appended().saturating_sub(offset);
-        self.read_into(offset, size.unwrap_or(HEADER_LEN), Wait::ForDisk, buffer)?;
+        self.read_into(offset, size.unwrap_or(HEADER_LEN), BlockingMode::ForDisk, buffer)?;
         if size.is_none() {
             let announced = i32::from_be_bytes([buffer[0], buffer[1], buffer[2], buffer[3]]);
             let announced = usize::try_from(announced).unwrap_or(0);
@@ -160,7 +160,7 @@ impl CommitLog {
                 return Err(ReadError::NoRecord { offset: at, cause });
             }
             buffer.clear();
-            self.read_into(offset, announced, Wait::ForDisk, buffer)?;
+            self.read_into(offset, announced, BlockingMode::ForDisk, buffer)?;
         }
         let record =
             Record::parse(buffer).map_err(|cause| ReadError::NoRecord { offset: at, cause })?;
@@ -190,7 +190,11 @@ impl CommitLog {
 
     /// Returns the window that has `offset`, if the bytes are too new for a checksum. Older bytes
     /// must be checked, because the kernel may have read them from the disk again.
-    fn unsummed_window<'a>(&self, hot: &'a [HotWindow], offset: u64) -> Option<&'a HotWindow> {
+    fn unsummed_window<'a>(
+        &self,
+        hot: &'a [ReadableWindow],
+        offset: u64,
+    ) -> Option<&'a ReadableWindow> {
         let window = hot[..hot.partition_point(|window| window.range.start <= offset)].last()?;
         (self.summed()..window.range.end).contains(&offset).then_some(window)
     }

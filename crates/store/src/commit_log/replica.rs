@@ -8,7 +8,7 @@ use skua_protocol::Millis;
 use skua_protocol::sync::{lock, write_lock};
 
 use super::{CommitLog, LOG_OWNER_ID};
-use crate::disk::{DiskResult, Wait};
+use crate::disk::{BlockingMode, DiskResult};
 use crate::error::{ReadError, ReplicateError};
 use crate::handles::FileKey;
 
@@ -86,7 +86,12 @@ impl CommitLog {
     }
 
     /// Returns the bytes `from..from + len`, without a copy if one window contains them.
-    pub(crate) fn bytes(&self, from: u64, len: usize, wait: Wait) -> Result<Bytes, ReadError> {
+    pub(crate) fn bytes(
+        &self,
+        from: u64,
+        len: usize,
+        wait: BlockingMode,
+    ) -> Result<Bytes, ReadError> {
         if let Some(bytes) = self.hot_bytes(from, len) {
             return Ok(bytes);
         }

@@ -19,25 +19,25 @@ use std::sync::{Arc, RwLock};
 
 use skua_protocol::sync::{read_lock, write_lock};
 
-use crate::disk::{Allocation, Disk, DiskFile, DiskResult, Wait};
+use crate::disk::{BlockingMode, Disk, DiskFile, DiskResult, FileAllocation};
 use crate::file_names::CHECKSUMS_FOLDER;
 use crate::file_names::base_of;
-use crate::handles::{FileKey, Handles};
+use crate::handles::{FileHandleCache, FileKey};
 
 /// Bytes of a block. Blocks count from the start of their file.
 pub(crate) const CHECKSUM_BLOCK_LEN: u64 = 4096;
 const ENTRY_LEN: usize = 8;
-/// The owner number of these files in [`Handles`]. No queue gets so high a number.
+/// The owner number of these files in [`FileHandleCache`]. No queue gets so high a number.
 const CHECKSUM_OWNER_ID: u64 = 1 << 61;
 
 /// The checksum of the first `len` bytes of a block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sum {
+pub(crate) struct BlockChecksum {
     pub len: usize,
     crc: u32,
 }
 
-impl Sum {
+impl BlockChecksum {
     pub(crate) fn matches(self, block: &[u8]) -> bool {
         block.get(..self.len).is_some_and(|bytes| crc32fast::hash(bytes) == self.crc)
     }
@@ -66,9 +66,9 @@ impl Sum {
 
 /// The files with checksums. Callers that change them hold the log's `rewriting` lock.
 #[derive(Debug)]
-pub(crate) struct Sums {
+pub(crate) struct ChecksumFiles {
     disk: Arc<dyn Disk>,
-    handles: Arc<Handles>,
+    handles: Arc<FileHandleCache>,
     dir: PathBuf,
     /// First offsets of the log files that have checksums.
     files: RwLock<BTreeSet<u64>>,
@@ -88,11 +88,11 @@ pub(crate) fn summed_files(disk: &dyn Disk, root: &Path) -> DiskResult<Vec<Range
     Ok(listed.iter().filter_map(|file| range(&file.name)).collect())
 }
 
-impl Sums {
+impl ChecksumFiles {
     /// Finds the checksums of log files that have `file_size` bytes. Changes nothing.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
-        handles: Arc<Handles>,
+        handles: Arc<FileHandleCache>,
         root: &Path,
         file_size: u64,
     ) -> DiskResult<Self> {
@@ -101,7 +101,7 @@ impl Sums {
         let (dir, files) = (root.join(CHECKSUMS_FOLDER), RwLock::new(files.collect()));
         let sums = Self { disk, handles, dir, files, file_size, end: AtomicU64::new(0) };
         for base in sums.files().into_iter().rev() {
-            let blocks = sums.get(base, base..base + file_size, Wait::ForDisk)?;
+            let blocks = sums.get(base, base..base + file_size, BlockingMode::ForDisk)?;
             let mut ends = blocks.iter().filter_map(|(at, sum)| Some(at + (*sum)?.len as u64));
             if let Some(end) = ends.next_back() {
                 sums.end.store(end, Ordering::SeqCst);
@@ -133,8 +133,8 @@ impl Sums {
         &self,
         base: u64,
         range: Range<u64>,
-        wait: Wait,
-    ) -> DiskResult<Vec<(u64, Option<Sum>)>> {
+        wait: BlockingMode,
+    ) -> DiskResult<Vec<(u64, Option<BlockChecksum>)>> {
         let blocks = (range.start - base) / CHECKSUM_BLOCK_LEN
             ..(range.end - base).div_ceil(CHECKSUM_BLOCK_LEN);
         let mut entries = vec![[0; ENTRY_LEN]; (blocks.end - blocks.start) as usize];
@@ -154,7 +154,7 @@ impl Sums {
             }
         }
         let offsets = blocks.map(|block| base + block * CHECKSUM_BLOCK_LEN);
-        Ok(offsets.zip(entries).map(|(at, entry)| (at, Sum::decode(entry, at))).collect())
+        Ok(offsets.zip(entries).map(|(at, entry)| (at, BlockChecksum::decode(entry, at))).collect())
     }
 
     /// Opens the file for writing. Creates it if it is missing.
@@ -162,7 +162,7 @@ impl Sums {
         let len = self.file_size.div_ceil(CHECKSUM_BLOCK_LEN) * ENTRY_LEN as u64;
         let file = match self.file(base) {
             Err(cause) if cause.is_not_found() => {
-                self.disk.create(&self.path(base), len, Allocation::Reserved)?
+                self.disk.create(&self.path(base), len, FileAllocation::Reserved)?
             }
             opened => opened?,
         };
@@ -174,7 +174,7 @@ impl Sums {
     }
 
     /// Writes the checksums of consecutive blocks, each with the block's first offset.
-    pub(super) fn put(&self, base: u64, sums: &[(u64, Sum)]) -> DiskResult<()> {
+    pub(super) fn put(&self, base: u64, sums: &[(u64, BlockChecksum)]) -> DiskResult<()> {
         let Some(((first, _), (last, sum))) = sums.first().zip(sums.last()) else { return Ok(()) };
         let entries: Vec<u8> = sums.iter().flat_map(|(at, sum)| sum.encode(*at)).collect();
         let file = self.writable(base)?;

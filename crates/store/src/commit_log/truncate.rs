@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use skua_protocol::sync::{lock, write_lock};
 
 use super::{CommitLog, LOG_OWNER_ID};
-use crate::disk::{Allocation, DiskResult};
+use crate::disk::{DiskResult, FileAllocation};
 use crate::error::ReplicateError;
 use crate::handles::FileKey;
 use crate::watermark::Epoch;
@@ -110,7 +110,7 @@ impl CommitLog {
         if let Some(base) = self.file_of(to) {
             let file = self.file(base)?;
             let end = end.min(base + self.file_size);
-            self.cut_file(&*file, to - base..end - base, Allocation::Reserved)?;
+            self.cut_file(&*file, to - base..end - base, FileAllocation::Reserved)?;
         }
         // Clear the cache last, because a read that started earlier may have cached removed bytes.
         self.blocks.clear();

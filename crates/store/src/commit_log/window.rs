@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 
-use super::{CommitLog, Tail};
-use crate::disk::{DiskResult, WindowReader, WindowWriter, WriteBy};
+use super::{AppendState, CommitLog};
+use crate::disk::{DiskResult, WindowReader, WindowWriter, WriteMethod};
 
 /// The writing side of the active window or of the prepared one.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(super) struct ActiveWindow {
 
 /// The next window, after the active one.
 #[derive(Debug)]
-pub(super) enum Prepared {
+pub(super) enum PreallocatedWindow {
     /// Zeros are being written to the window that begins at this offset.
     Begun(u64),
     Made(ActiveWindow),
@@ -28,7 +28,7 @@ pub(super) enum Prepared {
 
 /// The reading side of a window.
 #[derive(Clone, Debug)]
-pub(super) struct HotWindow {
+pub(super) struct ReadableWindow {
     pub range: Range<u64>,
     pub reader: WindowReader,
 }
@@ -41,7 +41,7 @@ const ZERO_FILL_CHUNK_BYTES: usize = 128 << 10;
 const ZERO_SYNC_CHUNK_BYTES: u64 = 256 << 10;
 
 /// Makes a range of the log durable.
-type SyncZeros<'a> = &'a dyn Fn(Range<u64>) -> DiskResult<()>;
+type SyncRangeFn<'a> = &'a dyn Fn(Range<u64>) -> DiskResult<()>;
 
 impl CommitLog {
     /// Returns the first offset of the file and the range of the window that contain `offset`.
@@ -70,7 +70,7 @@ impl CommitLog {
 
     /// Maps windows for `from..to`, which must be within one file. Creates the file if it begins at
     /// `from`.
-    pub(super) fn cover(&self, tail: &mut Tail, from: u64, to: u64) -> DiskResult<()> {
+    pub(super) fn cover(&self, tail: &mut AppendState, from: u64, to: u64) -> DiskResult<()> {
         let mut at = from;
         while at < to {
             if let Some(window) = tail.windows.iter().find(|window| window.range.contains(&at)) {
@@ -80,10 +80,9 @@ impl CommitLog {
             // Hold the lock while mapping, so that the files thread does not prepare the same
             // window.
             let mut prepared = lock(&self.prepared);
-            let here =
-                |made: &mut Prepared| matches!(made, Prepared::Made(w) if w.range.start == at);
+            let here = |made: &mut PreallocatedWindow| matches!(made, PreallocatedWindow::Made(w) if w.range.start == at);
             let window = match prepared.take_if(here) {
-                Some(Prepared::Made(window)) => window,
+                Some(PreallocatedWindow::Made(window)) => window,
                 _ => self.map_window(at)?,
             };
             at = window.range.end;
@@ -104,7 +103,7 @@ impl CommitLog {
         if hot.len() > keep {
             hot.drain(..hot.len() - keep);
         }
-        hot.push(HotWindow {
+        hot.push(ReadableWindow {
             range: window.range.clone(),
             reader: Arc::clone(window.writer.reader()),
         });
@@ -130,7 +129,7 @@ impl CommitLog {
 
     /// Prepares the next window if the active one is half full, and the next file if the active one
     /// is half full.
-    pub(crate) fn prepare(&self, sync: SyncZeros<'_>) -> DiskResult<()> {
+    pub(crate) fn prepare(&self, sync: SyncRangeFn<'_>) -> DiskResult<()> {
         self.window_wanted.store(false, Ordering::SeqCst);
         let end = self.appended();
         let Some((base, active)) = self.window_range(end) else {
@@ -154,9 +153,9 @@ impl CommitLog {
         *prepared = None;
         let window = self.map_window(next)?;
         let reader = Arc::clone(window.writer.reader());
-        *prepared = Some(Prepared::Made(window));
+        *prepared = Some(PreallocatedWindow::Made(window));
         drop(prepared);
-        if self.write_by == WriteBy::Mapping {
+        if self.write_by == WriteMethod::Mapping {
             // This also needs no append lock.
             reader.populate();
         }
@@ -172,16 +171,15 @@ impl CommitLog {
     ///
     /// With `SYNC_FLUSH` the zeros are also synced. The flush of a record then takes half the time,
     /// because the file system has no metadata to change.
-    fn make_pages(&self, next: u64, sync: SyncZeros<'_>) -> DiskResult<bool> {
+    fn make_pages(&self, next: u64, sync: SyncRangeFn<'_>) -> DiskResult<bool> {
         let Some((base, range)) = self.window_range(next) else { return Ok(false) };
         {
             let mut prepared = lock(&self.prepared);
-            let made =
-                matches!(&*prepared, Some(Prepared::Made(window)) if window.range.start == next);
+            let made = matches!(&*prepared, Some(PreallocatedWindow::Made(window)) if window.range.start == next);
             if made || !self.is_untouched(next) {
                 return Ok(false);
             }
-            *prepared = Some(Prepared::Begun(next));
+            *prepared = Some(PreallocatedWindow::Begun(next));
         }
         let zeros = vec![0; ZERO_FILL_CHUNK_BYTES];
         let (mut at, mut synced) = (next, next);
@@ -201,7 +199,7 @@ impl CommitLog {
             }
             drop(prepared);
             at += len;
-            if self.write_by == WriteBy::Call
+            if self.write_by == WriteMethod::Call
                 && (at - synced >= ZERO_SYNC_CHUNK_BYTES || at == range.end)
             {
                 sync(std::mem::replace(&mut synced, at)..at)?;
@@ -210,8 +208,8 @@ impl CommitLog {
         Ok(true)
     }
 
-    fn is_being_made(&self, prepared: &Option<Prepared>, next: u64) -> bool {
-        matches!(*prepared, Some(Prepared::Begun(begun)) if begun == next)
+    fn is_being_made(&self, prepared: &Option<PreallocatedWindow>, next: u64) -> bool {
+        matches!(*prepared, Some(PreallocatedWindow::Begun(begun)) if begun == next)
             && self.is_untouched(next)
     }
 

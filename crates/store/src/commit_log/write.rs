@@ -9,9 +9,9 @@ use std::sync::atomic::{Ordering, compiler_fence};
 
 use skua_protocol::sync::{lock, try_lock};
 
-use super::{CommitLog, Tail};
-use crate::disk::{DiskError, DiskResult, WriteBy};
-use crate::error::Failure;
+use super::{AppendState, CommitLog};
+use crate::disk::{DiskError, DiskResult, WriteMethod};
+use crate::error::FatalStoreError;
 
 /// Size and magic of a record. While they are zero, readers see no record.
 const HEADER_LEN: usize = 8;
@@ -23,10 +23,10 @@ const WRITE_BUFFER_LEN_MAX: usize = 256 << 10;
 impl CommitLog {
     /// Adds `bytes` to the log at `at`. Windows must cover them. Returns true if the caller must
     /// wake the files thread, after it has released the lock.
-    pub(super) fn add(&self, tail: &mut Tail, at: u64, bytes: &[u8]) -> DiskResult<bool> {
+    pub(super) fn add(&self, tail: &mut AppendState, at: u64, bytes: &[u8]) -> DiskResult<bool> {
         assert!(at >= tail.end, "an append at {at} overwrites the log, which ends at {}", tail.end);
         let end = at + bytes.len() as u64;
-        let gathers = self.write_by == WriteBy::Call
+        let gathers = self.write_by == WriteMethod::Call
             && tail.epoch.is_some()
             && at == tail.end
             && bytes.len() < UNBUFFERED_WRITE_LEN_MIN
@@ -69,18 +69,18 @@ impl CommitLog {
     }
 
     /// Takes the append lock. The files then have all appended bytes.
-    pub(super) fn written_tail(&self) -> DiskResult<MutexGuard<'_, Tail>> {
+    pub(super) fn written_tail(&self) -> DiskResult<MutexGuard<'_, AppendState>> {
         let mut tail = lock(&self.tail);
         self.write_tail(&mut tail)?;
         Ok(tail)
     }
 
     /// Writes the gathered records. An error stops all writes.
-    pub(super) fn write_tail(&self, tail: &mut Tail) -> DiskResult<()> {
+    pub(super) fn write_tail(&self, tail: &mut AppendState) -> DiskResult<()> {
         if tail.gathered.is_empty() {
             return Ok(());
         }
-        if let Some(Failure(cause)) = self.failure() {
+        if let Some(FatalStoreError(cause)) = self.failure() {
             return Err(DiskError::clone(&cause));
         }
         let from = self.gathered_from.load(Ordering::SeqCst);
@@ -102,7 +102,7 @@ impl CommitLog {
 }
 
 /// Writes the first size and magic last. If the process dies earlier, readers find no record there.
-fn put_head_last(tail: &mut Tail, at: u64, bytes: &[u8]) -> DiskResult<()> {
+fn put_head_last(tail: &mut AppendState, at: u64, bytes: &[u8]) -> DiskResult<()> {
     let (head, rest) = bytes.split_at(bytes.len().min(HEADER_LEN));
     put(tail, at + head.len() as u64, rest)?;
     compiler_fence(Ordering::Release);
@@ -110,7 +110,7 @@ fn put_head_last(tail: &mut Tail, at: u64, bytes: &[u8]) -> DiskResult<()> {
 }
 
 /// Writes `bytes` at offset `at` through the windows.
-pub(super) fn put(tail: &mut Tail, mut at: u64, mut bytes: &[u8]) -> DiskResult<()> {
+pub(super) fn put(tail: &mut AppendState, mut at: u64, mut bytes: &[u8]) -> DiskResult<()> {
     for window in &mut tail.windows {
         if bytes.is_empty() {
             break;
@@ -127,7 +127,7 @@ pub(super) fn put(tail: &mut Tail, mut at: u64, mut bytes: &[u8]) -> DiskResult<
 }
 
 /// Makes everything before `end` visible to readers, and drops the writers of full windows.
-fn publish(tail: &mut Tail, end: u64) {
+fn publish(tail: &mut AppendState, end: u64) {
     while let Some(window) = tail.windows.front_mut() {
         if end < window.range.end {
             window.writer.publish((end.saturating_sub(window.range.start)) as usize);

@@ -18,10 +18,10 @@ use skua_protocol::properties::{INNER_BASE, INNER_NUM};
 use skua_protocol::record::{FLAG_INNER_BATCH, Record};
 
 use super::entry::tags_code;
-use super::queue::{Queue, QueueState};
-use super::{Entry, Queues, bisect};
+use super::queue::{ConsumeQueue, QueueState};
+use super::{ConsumeQueueEntry, ConsumeQueues, bisect};
 use crate::commit_log::dirty_bytes;
-use crate::disk::{DiskError, DiskResult, Wait};
+use crate::disk::{BlockingMode, DiskError, DiskResult};
 use crate::error::ReadError;
 
 /// Bytes of an entry on disk.
@@ -34,7 +34,7 @@ const ENTRIES_PER_READ: u64 = 32;
 
 /// An entry of a batch queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BatchSlot {
+pub(crate) struct BatchQueueEntry {
     pub physical_offset: u64,
     pub size: i32,
     pub tags_code: i64,
@@ -44,7 +44,7 @@ pub(crate) struct BatchSlot {
     pub messages: u16,
 }
 
-impl BatchSlot {
+impl BatchQueueEntry {
     pub(crate) fn encode(&self) -> [u8; BATCH_ENTRY_LEN] {
         let mut bytes = [0; BATCH_ENTRY_LEN];
         bytes[..8].copy_from_slice(&self.physical_offset.to_be_bytes());
@@ -89,8 +89,8 @@ impl BatchSlot {
         self.first.saturating_add(u64::from(self.messages))
     }
 
-    fn entry(&self) -> Entry {
-        Entry {
+    fn entry(&self) -> ConsumeQueueEntry {
+        ConsumeQueueEntry {
             queue_offset: skua_protocol::QueueOffset(self.first),
             physical_offset: skua_protocol::PhysicalOffset(self.physical_offset),
             size: self.size.max(0) as u32,
@@ -109,23 +109,28 @@ pub(crate) fn inner_messages(sys_flag: i32, inner_num: Option<&str>) -> u16 {
     told.and_then(|number| u16::try_from(number).ok()).map_or(1, |number| number.max(1))
 }
 
-impl Queues {
+impl ConsumeQueues {
     /// Returns the entry at `index`, counted from the first entry that the queue ever had.
-    fn batch(&self, queue: &Queue, index: u64, wait: Wait) -> DiskResult<BatchSlot> {
+    fn batch(
+        &self,
+        queue: &ConsumeQueue,
+        index: u64,
+        wait: BlockingMode,
+    ) -> DiskResult<BatchQueueEntry> {
         let mut bytes = [0; BATCH_ENTRY_LEN];
         self.read(queue, index * ENTRY_BYTES, &mut bytes, wait)?;
-        Ok(BatchSlot::decode(&bytes))
+        Ok(BatchQueueEntry::decode(&bytes))
     }
 
     /// Appends the entries of the next `count` messages from queue offset `from` on to `out`. The
     /// record of the first entry contains `from`.
     pub(super) fn batches(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         from: u64,
         count: usize,
-        wait: Wait,
-        out: &mut Vec<Entry>,
+        wait: BlockingMode,
+        out: &mut Vec<ConsumeQueueEntry>,
     ) -> DiskResult<()> {
         let Range { start, end } = queue.state().batches.clone();
         let after = bisect(start..end, |index| {
@@ -151,7 +156,7 @@ impl Queues {
             let to = end.min(file_end).min(index + ENTRIES_PER_READ);
             bytes.resize(((to - index) * ENTRY_BYTES) as usize, 0);
             self.read(queue, at, &mut bytes, wait)?;
-            for slot in bytes.as_chunks::<BATCH_ENTRY_LEN>().0.iter().map(BatchSlot::decode) {
+            for slot in bytes.as_chunks::<BATCH_ENTRY_LEN>().0.iter().map(BatchQueueEntry::decode) {
                 let is_wanted = match expected {
                     Some(expected) => slot.first == expected,
                     None if slot.next() <= from => continue,
@@ -173,14 +178,20 @@ impl Queues {
         Ok(())
     }
 
-    fn holds(&self, queue: &Queue, index: u64, offset: u64, wait: Wait) -> DiskResult<bool> {
+    fn holds(
+        &self,
+        queue: &ConsumeQueue,
+        index: u64,
+        offset: u64,
+        wait: BlockingMode,
+    ) -> DiskResult<bool> {
         let slot = self.batch(queue, index, wait)?;
         Ok(slot.is_written() && (slot.first..slot.next()).contains(&offset))
     }
 
     /// Rebuilds the entries that do not match the records in the log. Returns true if any was
     /// changed.
-    pub(super) fn heal_batches(&self, queue: &Arc<Queue>) -> DiskResult<bool> {
+    pub(super) fn heal_batches(&self, queue: &Arc<ConsumeQueue>) -> DiskResult<bool> {
         let mut state = queue.state();
         let mut all = Vec::new();
         let until = self.log.appended().min(state.physical_end);
@@ -198,7 +209,7 @@ impl Queues {
         let (mut next_index, mut next_record) = (start, 0);
         for index in start..=end {
             let at = if index < end {
-                let slot = self.batch(queue, index, Wait::ForDisk)?;
+                let slot = self.batch(queue, index, BlockingMode::ForDisk)?;
                 let found = all.binary_search_by_key(&slot.physical_offset, |(record, _)| {
                     record.physical_offset
                 });
@@ -237,21 +248,35 @@ impl Queues {
 
     /// Like [`continue_queue_at`](Self::continue_queue_at). A batch queue has no blank entries, so it gets
     /// the entry of a record that has just expired.
-    pub(super) fn continue_batches_at(&self, queue: &Arc<Queue>, next: u64) -> DiskResult<()> {
+    pub(super) fn continue_batches_at(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        next: u64,
+    ) -> DiskResult<()> {
         let Some(physical_offset) = self.log.min().checked_sub(1).filter(|_| queue.max() < next)
         else {
             return Ok(());
         };
         let (first, messages) = (next - 1, 1);
-        let expired =
-            BatchSlot { physical_offset, size: 1, tags_code: 0, store_time: 0, first, messages };
+        let expired = BatchQueueEntry {
+            physical_offset,
+            size: 1,
+            tags_code: 0,
+            store_time: 0,
+            first,
+            messages,
+        };
         self.put_batches(queue, &[expired])?;
         self.correct_min(queue).map(drop)
     }
 
     /// Adds the entries of successive records of a batch queue. Skips those that the queue already
     /// has.
-    pub(crate) fn put_batches(&self, queue: &Arc<Queue>, slots: &[BatchSlot]) -> DiskResult<()> {
+    pub(crate) fn put_batches(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        slots: &[BatchQueueEntry],
+    ) -> DiskResult<()> {
         let mut state = queue.state();
         for slot in slots {
             let max = queue.max();
@@ -297,20 +322,20 @@ impl Queues {
     /// queue.
     fn corrects_last(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &mut QueueState,
-        slot: &BatchSlot,
+        slot: &BatchQueueEntry,
     ) -> DiskResult<bool> {
         let Range { start, end } = state.batches.clone();
         if !self.recovering.load(Ordering::Relaxed) || end == start {
             return Ok(false);
         }
-        let last = self.batch(queue, end - 1, Wait::ForDisk)?;
+        let last = self.batch(queue, end - 1, BlockingMode::ForDisk)?;
         if last.first < slot.first {
             return Ok(true);
         }
-        let follows_before =
-            end - start > 1 && self.batch(queue, end - 2, Wait::ForDisk)?.next() == slot.first;
+        let follows_before = end - start > 1
+            && self.batch(queue, end - 2, BlockingMode::ForDisk)?.next() == slot.first;
         if follows_before {
             state.batches.end = end - 1;
         }
@@ -319,7 +344,7 @@ impl Queues {
 
     /// Finds the bounds of a batch queue on its first use. If the queue is damaged, rebuilds the
     /// entries of all records that recovery does not read.
-    pub(super) fn load_batches(&self, queue: &Arc<Queue>) -> DiskResult<()> {
+    pub(super) fn load_batches(&self, queue: &Arc<ConsumeQueue>) -> DiskResult<()> {
         let trusted = self.trusted.load(Ordering::SeqCst);
         let is_damaged = {
             let mut state = queue.state();
@@ -329,19 +354,19 @@ impl Queues {
             let end = self.last_valid_batch_end(queue, first..last, trusted)?;
             let log_min = self.log.min();
             let start = bisect(first..end, |index| {
-                let slot = self.batch(queue, index, Wait::ForDisk)?;
+                let slot = self.batch(queue, index, BlockingMode::ForDisk)?;
                 Ok::<_, DiskError>(slot.physical_offset < log_min)
             })?;
             state.batches = start..end;
             let (mut min, mut max) = (0, 0);
             if end > first {
-                let last = self.batch(queue, end - 1, Wait::ForDisk)?;
+                let last = self.batch(queue, end - 1, BlockingMode::ForDisk)?;
                 state.physical_end = last.end();
                 max = last.next();
                 min = max;
             }
             if end > start {
-                min = self.batch(queue, start, Wait::ForDisk)?.first;
+                min = self.batch(queue, start, BlockingMode::ForDisk)?.first;
             }
             queue.set_bounds(min, max);
             has_bad_files
@@ -364,12 +389,12 @@ impl Queues {
     }
 
     /// Returns true if each file continues where the one before it ends.
-    fn files_follow(&self, queue: &Queue, state: &QueueState) -> DiskResult<bool> {
+    fn files_follow(&self, queue: &ConsumeQueue, state: &QueueState) -> DiskResult<bool> {
         let per_file = self.file_size(queue) / ENTRY_BYTES;
         let mut index = state.files.start / ENTRY_BYTES + per_file;
         while index < state.batches.end {
-            let before = self.batch(queue, index - 1, Wait::ForDisk)?;
-            let after = self.batch(queue, index, Wait::ForDisk)?;
+            let before = self.batch(queue, index - 1, BlockingMode::ForDisk)?;
+            let after = self.batch(queue, index, BlockingMode::ForDisk)?;
             if before.end() > after.physical_offset || before.next() > after.first {
                 return Ok(false);
             }
@@ -381,13 +406,13 @@ impl Queues {
     /// Returns the end of the entries in `range` whose records are in the log before `trusted`.
     fn last_valid_batch_end(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         range: Range<u64>,
         trusted: u64,
     ) -> DiskResult<u64> {
         let first = range.start;
         let end = bisect(range, |index| {
-            let slot = self.batch(queue, index, Wait::ForDisk)?;
+            let slot = self.batch(queue, index, BlockingMode::ForDisk)?;
             Ok::<_, DiskError>(slot.is_written() && slot.physical_offset < trusted)
         })?;
         let near = first.max(end.saturating_sub(TAIL_CHECK_ENTRIES));
@@ -401,8 +426,8 @@ impl Queues {
 
     /// Returns true if the entry at `index` matches its record in the log. If the record was
     /// deleted, only the order of the entries is checked.
-    fn batch_matches_record(&self, queue: &Queue, index: u64) -> DiskResult<bool> {
-        let slot = self.batch(queue, index, Wait::ForDisk)?;
+    fn batch_matches_record(&self, queue: &ConsumeQueue, index: u64) -> DiskResult<bool> {
+        let slot = self.batch(queue, index, BlockingMode::ForDisk)?;
         if !slot.is_written() {
             return Ok(false);
         }
@@ -410,7 +435,7 @@ impl Queues {
             // The record was deleted, or this is a partly written entry. The order of the entries
             // tells.
             let Some(before) = index.checked_sub(1) else { return Ok(true) };
-            return match self.batch(queue, before, Wait::ForDisk) {
+            return match self.batch(queue, before, BlockingMode::ForDisk) {
                 Ok(before) => {
                     Ok(before.end() <= slot.physical_offset && before.next() <= slot.first)
                 }
@@ -435,7 +460,7 @@ impl Queues {
     /// before.
     fn has_valid_batch_after_end(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &QueueState,
         trusted: u64,
     ) -> DiskResult<bool> {
@@ -450,7 +475,7 @@ impl Queues {
             }
             let last = (base + from + bytes - 1) / ENTRY_BYTES;
             for index in last.saturating_sub(1).max(state.batches.end)..=last {
-                let slot = self.batch(queue, index, Wait::ForDisk)?;
+                let slot = self.batch(queue, index, BlockingMode::ForDisk)?;
                 let is_known = (self.log.min()..trusted).contains(&slot.physical_offset);
                 if is_known && self.batch_matches_record(queue, index)? {
                     return Ok(true);
@@ -462,8 +487,8 @@ impl Queues {
     }
 
     /// Returns the queue entry for a record of a batch topic.
-    pub(crate) fn batch_of(&self, record: &Record<'_>, offset: u64) -> BatchSlot {
-        BatchSlot {
+    pub(crate) fn batch_of(&self, record: &Record<'_>, offset: u64) -> BatchQueueEntry {
+        BatchQueueEntry {
             physical_offset: offset,
             size: record.size() as i32,
             tags_code: tags_code(record, &self.delay_levels),
@@ -475,29 +500,42 @@ impl Queues {
 
     /// Returns true if the queue may begin with the file at `base`. Only the entries contain the
     /// queue offsets, so the first entry of that file must be durable.
-    pub(super) fn may_begin_at(&self, queue: &Queue, base: u64, durable: u64) -> DiskResult<bool> {
+    pub(super) fn may_begin_at(
+        &self,
+        queue: &ConsumeQueue,
+        base: u64,
+        durable: u64,
+    ) -> DiskResult<bool> {
         if !queue.is_batch() {
             return Ok(true);
         }
-        let first = self.batch(queue, base / ENTRY_BYTES, Wait::ForDisk)?;
+        let first = self.batch(queue, base / ENTRY_BYTES, BlockingMode::ForDisk)?;
         Ok(first.is_written() && first.physical_offset < durable)
     }
 
     /// Deletes everything after the end of the queue.
-    pub(super) fn trim_batches(&self, queue: &Queue, state: &mut QueueState) -> DiskResult<()> {
+    pub(super) fn trim_batches(
+        &self,
+        queue: &ConsumeQueue,
+        state: &mut QueueState,
+    ) -> DiskResult<()> {
         self.cut_after_byte(queue, state, state.batches.end * ENTRY_BYTES)
     }
 
     /// Moves the start of the queue to its first record that is still in the log. The caller holds
     /// the queue's lock. Returns the position of that record's entry in bytes.
-    pub(super) fn raise_batch_min(&self, queue: &Queue, state: &mut QueueState) -> DiskResult<u64> {
+    pub(super) fn raise_batch_min(
+        &self,
+        queue: &ConsumeQueue,
+        state: &mut QueueState,
+    ) -> DiskResult<u64> {
         let log_min = self.log.min();
         let start = bisect(state.batches.clone(), |index| {
-            let slot = self.batch(queue, index, Wait::ForDisk)?;
+            let slot = self.batch(queue, index, BlockingMode::ForDisk)?;
             Ok::<_, DiskError>(slot.physical_offset < log_min)
         })?;
         let min = if start < state.batches.end {
-            let first = self.batch(queue, start, Wait::ForDisk)?;
+            let first = self.batch(queue, start, BlockingMode::ForDisk)?;
             queue.set_physical_start(first.physical_offset);
             first.first
         } else {
@@ -509,7 +547,7 @@ impl Queues {
     }
 }
 
-fn is_of(queue: &Queue, record: &Record<'_>) -> bool {
+fn is_of(queue: &ConsumeQueue, record: &Record<'_>) -> bool {
     record.topic() == &*queue.topic && record.queue_id() as u32 == queue.id.0
 }
 
@@ -524,7 +562,7 @@ mod tests {
 
     #[test]
     fn an_entry_is_read_as_it_was_written() {
-        let slot = BatchSlot {
+        let slot = BatchQueueEntry {
             physical_offset: 92_080,
             size: 258,
             tags_code: -1,
@@ -534,7 +572,7 @@ mod tests {
         };
         let bytes = slot.encode();
         assert_eq!(bytes[36..], [0, 3, 255, 255, 255, 255, 0, 0, 0, 0]);
-        assert_eq!(BatchSlot::decode(&bytes), slot);
-        assert!(slot.is_written() && !BatchSlot::decode(&[0; BATCH_ENTRY_LEN]).is_written());
+        assert_eq!(BatchQueueEntry::decode(&bytes), slot);
+        assert!(slot.is_written() && !BatchQueueEntry::decode(&[0; BATCH_ENTRY_LEN]).is_written());
     }
 }

@@ -22,7 +22,7 @@ use skua_protocol::sync::{lock, read_lock};
 use skua_protocol::{QueueId, by_name};
 use smol_str::SmolStr;
 
-use super::{Queue, Queues};
+use super::{ConsumeQueue, ConsumeQueues};
 use crate::disk::{Disk, DiskResult};
 use crate::file_names::CHECKSUMS_FOLDER;
 
@@ -32,7 +32,7 @@ const ROWS_PER_QUEUE_MAX: usize = 3;
 const ROW_LEN: usize = 36;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Bounds {
+pub(crate) struct QueueBounds {
     id: u32,
     /// The first queue offset, and the one after the last.
     pub min: u64,
@@ -45,21 +45,21 @@ pub(crate) struct Bounds {
 
 /// Bounds by topic, sorted by queue id.
 #[derive(Debug, Default)]
-struct Table {
-    topics: HashMap<SmolStr, Vec<Bounds>>,
+struct BoundsByTopic {
+    topics: HashMap<SmolStr, Vec<QueueBounds>>,
     queues: usize,
 }
 
 /// One part of the file.
-type Part = Vec<(SmolStr, Vec<Bounds>)>;
+type BoundsFileSection = Vec<(SmolStr, Vec<QueueBounds>)>;
 
-impl Table {
-    fn get(&self, topic: &str, id: u32) -> Option<Bounds> {
+impl BoundsByTopic {
+    fn get(&self, topic: &str, id: u32) -> Option<QueueBounds> {
         let queues = self.topics.get(topic)?;
         Some(queues[queues.binary_search_by_key(&id, |it| it.id).ok()?])
     }
 
-    fn apply(&mut self, part: Part) {
+    fn apply(&mut self, part: BoundsFileSection) {
         for (topic, changed) in part {
             if changed.is_empty() {
                 self.queues -= self.topics.remove(&topic).map_or(0, |queues| queues.len());
@@ -91,13 +91,13 @@ impl Table {
     }
 }
 
-fn encode<'a>(part: impl IntoIterator<Item = (&'a SmolStr, &'a Vec<Bounds>)>) -> Vec<u8> {
+fn encode<'a>(part: impl IntoIterator<Item = (&'a SmolStr, &'a Vec<QueueBounds>)>) -> Vec<u8> {
     let mut topics = Vec::new();
     for (topic, queues) in part {
         topics.put_u32(topic.len() as u32);
         topics.put_slice(topic.as_bytes());
         topics.put_u32(queues.len() as u32);
-        for Bounds { id, min, max, start, end } in queues {
+        for QueueBounds { id, min, max, start, end } in queues {
             topics.put_u32(*id);
             [min, max, start, end].into_iter().for_each(|number| topics.put_u64(*number));
         }
@@ -120,28 +120,28 @@ fn take_items<'a>(bytes: &mut &'a [u8], item_len: usize) -> Option<&'a [u8]> {
 }
 
 /// Returns the first part and the bytes after it; `None` if the part is damaged.
-fn decode(mut bytes: &[u8]) -> Option<(Part, &[u8])> {
+fn decode(mut bytes: &[u8]) -> Option<(BoundsFileSection, &[u8])> {
     let crc = bytes.try_get_u32().ok()?;
     let mut topics = take_items(&mut bytes, 1).filter(|topics| crc == checksum(topics))?;
-    let mut part = Part::new();
+    let mut part = BoundsFileSection::new();
     while !topics.is_empty() {
         let topic = std::str::from_utf8(take_items(&mut topics, 1)?).ok()?;
         let queues = take_items(&mut topics, ROW_LEN)?.chunks_exact(ROW_LEN).map(|mut row| {
             let id = row.get_u32();
             let [min, max, start, end] = std::array::from_fn(|_| row.get_u64());
-            Bounds { id, min, max, start, end }
+            QueueBounds { id, min, max, start, end }
         });
         part.push((topic.into(), queues.collect()));
     }
     Some((part, bytes))
 }
 
-fn rows(part: &Part) -> usize {
+fn rows(part: &BoundsFileSection) -> usize {
     part.iter().map(|(_, queues)| queues.len().max(1)).sum()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum File {
+enum BoundsFileState {
     Missing,
     /// The file may differ from the table, so nothing may be appended.
     Unknown,
@@ -152,40 +152,40 @@ enum File {
 }
 
 #[derive(Debug)]
-pub(super) struct KnownBounds {
+pub(super) struct QueueBoundsCache {
     dir: PathBuf,
     /// Locked while the file is written, and before `table`.
-    file: Mutex<File>,
-    table: Mutex<Table>,
+    file: Mutex<BoundsFileState>,
+    table: Mutex<BoundsByTopic>,
 }
 
-impl KnownBounds {
+impl QueueBoundsCache {
     /// Reads the file. A damaged file counts as empty, because the lost parts may have deletions.
     pub(crate) fn read(disk: &dyn Disk, root: &Path) -> DiskResult<Self> {
         let dir = root.join(CHECKSUMS_FOLDER);
-        let (mut file, mut table) = (File::Missing, Table::default());
+        let (mut file, mut table) = (BoundsFileState::Missing, BoundsByTopic::default());
         if let Some(content) = disk.read_whole(&dir.join(QUEUE_BOUNDS_FILE))? {
             let (mut rest, mut count) = (&content[..], 0);
             while let Some((part, after)) = decode(rest) {
                 (rest, count) = (after, count + rows(&part));
                 table.apply(part);
             }
-            file = File::Intact { len: content.len() as u64, rows: count };
+            file = BoundsFileState::Intact { len: content.len() as u64, rows: count };
             if !rest.is_empty() {
-                (file, table) = (File::Unknown, Table::default());
+                (file, table) = (BoundsFileState::Unknown, BoundsByTopic::default());
             }
         }
         let (file, table) = (Mutex::new(file), Mutex::new(table));
         Ok(Self { dir, file, table })
     }
 
-    pub(crate) fn of(&self, queue: &Queue) -> Option<Bounds> {
+    pub(crate) fn of(&self, queue: &ConsumeQueue) -> Option<QueueBounds> {
         lock(&self.table).get(&queue.topic, queue.id.0)
     }
 
     /// Adds a part to the table, and durably to the file. Returns false if the file does not have
     /// it, because the file is missing, damaged or too long.
-    fn append(&self, disk: &dyn Disk, file: &mut File, part: Part) -> bool {
+    fn append(&self, disk: &dyn Disk, file: &mut BoundsFileState, part: BoundsFileSection) -> bool {
         let (bytes, new_rows) =
             (encode(part.iter().map(|(topic, queues)| (topic, queues))), rows(&part));
         let rows_max = {
@@ -193,7 +193,9 @@ impl KnownBounds {
             table.apply(part);
             ROWS_PER_QUEUE_MAX * table.queues
         };
-        let File::Intact { len, rows } = std::mem::replace(file, File::Unknown) else {
+        let BoundsFileState::Intact { len, rows } =
+            std::mem::replace(file, BoundsFileState::Unknown)
+        else {
             return false;
         };
         let write = || {
@@ -202,36 +204,37 @@ impl KnownBounds {
         };
         let is_written = rows + new_rows <= rows_max && write().is_ok();
         if is_written {
-            *file = File::Intact { len: len + bytes.len() as u64, rows: rows + new_rows };
+            *file =
+                BoundsFileState::Intact { len: len + bytes.len() as u64, rows: rows + new_rows };
         }
         is_written
     }
 
     /// Writes the whole table, without the queues that end before `log_min`.
-    fn write(&self, disk: &dyn Disk, file: &mut File, log_min: u64) -> DiskResult<()> {
+    fn write(&self, disk: &dyn Disk, file: &mut BoundsFileState, log_min: u64) -> DiskResult<()> {
         let (bytes, rows) = {
             let mut table = lock(&self.table);
             (table.encode_from(log_min), table.queues)
         };
         disk.write_whole(&self.dir.join(QUEUE_BOUNDS_FILE), &bytes)?;
-        *file = File::Intact { len: bytes.len() as u64, rows };
+        *file = BoundsFileState::Intact { len: bytes.len() as u64, rows };
         Ok(())
     }
 
-    fn remove(&self, disk: &dyn Disk, file: &mut File) -> DiskResult<()> {
-        if *file != File::Missing {
-            *file = File::Unknown;
+    fn remove(&self, disk: &dyn Disk, file: &mut BoundsFileState) -> DiskResult<()> {
+        if *file != BoundsFileState::Missing {
+            *file = BoundsFileState::Unknown;
             disk.remove(&self.dir.join(QUEUE_BOUNDS_FILE))?;
             disk.sync_deletions(&self.dir)?;
-            *file = File::Missing;
+            *file = BoundsFileState::Missing;
         }
         Ok(())
     }
 }
 
-impl Queues {
+impl ConsumeQueues {
     /// The saved bounds of a queue that nothing has used since the start, not even recovery.
-    pub(crate) fn unused_bounds(&self, topic: &str, id: QueueId) -> Option<Bounds> {
+    pub(crate) fn unused_bounds(&self, topic: &str, id: QueueId) -> Option<QueueBounds> {
         if self.is_known(topic, id) {
             return None;
         }
@@ -253,12 +256,12 @@ impl Queues {
     }
 
     /// Saves the bounds of the `changed` queues.
-    pub(super) fn save_bounds(&self, changed: Vec<Arc<Queue>>) -> DiskResult<()> {
+    pub(super) fn save_bounds(&self, changed: Vec<Arc<ConsumeQueue>>) -> DiskResult<()> {
         let known = &self.bounds;
-        let bounds = |queue: &Queue| {
+        let bounds = |queue: &ConsumeQueue| {
             let state = queue.state();
             let (id, start, end) = (queue.id.0, queue.physical_start(), state.physical_end);
-            Bounds { id, min: queue.min(), max: queue.max(), start, end }
+            QueueBounds { id, min: queue.min(), max: queue.max(), start, end }
         };
         let queues = changed.iter().filter(|queue| self.can_heal(queue) && !queue.is_batch());
         let new: Vec<_> = queues.map(|queue| (bounds(queue), queue)).collect();
@@ -269,7 +272,7 @@ impl Queues {
                 part.entry(queue.topic.clone()).or_default().push(bounds);
             }
         }
-        let is_saved = part.is_empty() && *file != File::Unknown;
+        let is_saved = part.is_empty() && *file != BoundsFileState::Unknown;
         if is_saved || known.append(&*self.disk, &mut file, part.into_iter().collect()) {
             return Ok(());
         }
@@ -287,9 +290,9 @@ impl Queues {
             // Delete it first, because that also works on a full disk.
             known.remove(disk, &mut file)?;
             if known.write(disk, &mut file, self.log.min()).is_err() {
-                *file = File::Unknown;
+                *file = BoundsFileState::Unknown;
             }
-        } else if *file == File::Unknown {
+        } else if *file == BoundsFileState::Unknown {
             known.remove(disk, &mut file)?;
         }
         Ok(())
@@ -298,7 +301,7 @@ impl Queues {
     /// Like [`forget_bounds`](Self::forget_bounds), for all topics.
     pub(super) fn forget_all_bounds(&self) -> DiskResult<()> {
         let mut file = lock(&self.bounds.file);
-        *lock(&self.bounds.table) = Table::default();
+        *lock(&self.bounds.table) = BoundsByTopic::default();
         self.bounds.remove(&*self.disk, &mut file)
     }
 }
@@ -309,8 +312,9 @@ mod tests {
 
     #[test]
     fn a_part_is_read_only_if_it_is_whole() {
-        let bounds = Bounds { id: 1, min: 2, max: 3, start: 4, end: 5 };
-        let part: Part = vec![("T".into(), vec![bounds]), ("deleted".into(), Vec::new())];
+        let bounds = QueueBounds { id: 1, min: 2, max: 3, start: 4, end: 5 };
+        let part: BoundsFileSection =
+            vec![("T".into(), vec![bounds]), ("deleted".into(), Vec::new())];
         let bytes = encode(part.iter().map(|(topic, queues)| (topic, queues)));
         assert_eq!(decode(&bytes), Some((part, &[][..])));
         assert!((0..bytes.len()).all(|len| decode(&bytes[..len]).is_none()));

@@ -12,13 +12,13 @@ use std::sync::atomic::Ordering;
 use skua_protocol::sync::lock;
 use smol_str::SmolStr;
 
-use super::queue::Deferred;
-use super::{Queue, Queues, Slot};
+use super::queue::DeferredEntries;
+use super::{ConsumeQueue, ConsumeQueues, RawQueueEntry};
 use crate::disk::DiskResult;
 
 /// The queues whose entries wait.
 #[derive(Debug, Default)]
-pub(super) struct Deferral {
+pub(super) struct DeferredQueues {
     /// The number of queues that recovery still loads at once.
     loads: usize,
     /// The number of further entries that may wait. Recovery loads the queues of later ones.
@@ -26,10 +26,10 @@ pub(super) struct Deferral {
     /// Whether a topic had a folder when recovery met it first.
     has_folder: HashMap<SmolStr, bool>,
     /// Some of these may be loaded by now.
-    pub queues: Vec<Arc<Queue>>,
+    pub queues: Vec<Arc<ConsumeQueue>>,
 }
 
-impl Queues {
+impl ConsumeQueues {
     /// Makes recovery load only `loads` queues, or all queues with `None`.
     pub(crate) fn defer_after(&self, loads: Option<usize>) {
         let mut deferral = lock(&self.deferral);
@@ -43,9 +43,9 @@ impl Queues {
     /// Keeps new entries of a queue for its load, and returns true. Otherwise loads the queue.
     pub(crate) fn defer_or_load(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Arc<ConsumeQueue>,
         first: u64,
-        slots: &[Slot],
+        slots: &[RawQueueEntry],
     ) -> DiskResult<bool> {
         if queue.is_loaded() {
             return Ok(false);
@@ -56,7 +56,7 @@ impl Queues {
         self.load(queue).map(|()| false)
     }
 
-    fn defer(&self, queue: &Arc<Queue>, first: u64, slots: &[Slot]) -> bool {
+    fn defer(&self, queue: &Arc<ConsumeQueue>, first: u64, slots: &[RawQueueEntry]) -> bool {
         let mut deferred = queue.loading();
         let mut deferral = lock(&self.deferral);
         if deferral.loads > 0 {
@@ -77,14 +77,14 @@ impl Queues {
             deferral.queues.push(Arc::clone(queue));
             self.names.insert(&queue.topic);
             let from = self.trusted.load(Ordering::SeqCst);
-            Box::new(Deferred { from, first, slots: Vec::new() })
+            Box::new(DeferredEntries { from, first, slots: Vec::new() })
         });
         deferred.slots.extend_from_slice(slots);
-        queue.state().physical_end = slots.last().map_or(0, Slot::end);
+        queue.state().physical_end = slots.last().map_or(0, RawQueueEntry::end);
         true
     }
 
-    fn has_folder(&self, topic: &SmolStr, deferral: &mut Deferral) -> bool {
+    fn has_folder(&self, topic: &SmolStr, deferral: &mut DeferredQueues) -> bool {
         let look = || self.disk.exists(&self.topic_dir(topic, false));
         *deferral.has_folder.entry(topic.clone()).or_insert_with(look)
     }

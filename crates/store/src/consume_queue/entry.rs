@@ -21,7 +21,7 @@ const BLANK_SIZE: i32 = i32::MAX;
 
 /// One entry of a queue, with its queue offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct ConsumeQueueEntry {
     pub queue_offset: QueueOffset,
     pub physical_offset: PhysicalOffset,
     /// Bytes of the record.
@@ -35,13 +35,13 @@ pub struct Entry {
 
 /// One entry as it is on disk, which does not contain its queue offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Slot {
+pub(crate) struct RawQueueEntry {
     pub physical_offset: u64,
     pub size: i32,
     pub tags_code: i64,
 }
 
-impl Slot {
+impl RawQueueEntry {
     pub(crate) const BLANK: Self = Self { physical_offset: 0, size: BLANK_SIZE, tags_code: 0 };
 
     pub(crate) fn encode(&self) -> [u8; ENTRY_LEN] {
@@ -75,8 +75,8 @@ impl Slot {
         self.physical_offset + self.size.max(0) as u64
     }
 
-    pub(crate) fn at(&self, queue_offset: u64) -> Entry {
-        Entry {
+    pub(crate) fn at(&self, queue_offset: u64) -> ConsumeQueueEntry {
+        ConsumeQueueEntry {
             queue_offset: QueueOffset(queue_offset),
             physical_offset: PhysicalOffset(self.physical_offset),
             size: self.size.max(0) as u32,
@@ -86,7 +86,7 @@ impl Slot {
     }
 }
 
-impl Entry {
+impl ConsumeQueueEntry {
     /// Returns true if the tags code is an address in an extension file. The hash of the tags is
     /// then only there and in the record (Java: `ConsumeQueueExt.isExtAddr`).
     pub(crate) fn has_extension(&self) -> bool {
@@ -113,17 +113,17 @@ mod tests {
 
     #[test]
     fn an_entry_has_the_bytes_of_a_java_broker() {
-        let slot = Slot { physical_offset: 92080, size: 258, tags_code: -1 };
+        let slot = RawQueueEntry { physical_offset: 92080, size: 258, tags_code: -1 };
         let bytes =
             [0, 0, 0, 0, 0, 1, 0x67, 0xb0, 0, 0, 1, 2, 255, 255, 255, 255, 255, 255, 255, 255];
         assert_eq!(slot.encode(), bytes);
-        assert_eq!(Slot::decode(&bytes), slot);
+        assert_eq!(RawQueueEntry::decode(&bytes), slot);
     }
 
     #[test]
     fn zeros_and_negative_offsets_are_not_written_entries() {
-        assert!(!Slot::decode(&[0; ENTRY_LEN]).is_written());
-        assert!(!Slot::decode(&[255; ENTRY_LEN]).is_written());
-        assert!(Slot::BLANK.is_written() && Slot::BLANK.is_blank());
+        assert!(!RawQueueEntry::decode(&[0; ENTRY_LEN]).is_written());
+        assert!(!RawQueueEntry::decode(&[255; ENTRY_LEN]).is_written());
+        assert!(RawQueueEntry::BLANK.is_written() && RawQueueEntry::BLANK.is_blank());
     }
 }

@@ -7,12 +7,12 @@ use skua_protocol::sync::read_lock;
 
 use super::entry::ENTRY_LEN;
 use super::queue::QueueState;
-use super::{Queue, Queues, bisect};
+use super::{ConsumeQueue, ConsumeQueues, bisect};
 use crate::disk::DiskResult;
 
-impl Queues {
+impl ConsumeQueues {
     /// Returns every queue in memory, loaded or not.
-    pub(crate) fn known_queues(&self) -> Vec<Arc<Queue>> {
+    pub(crate) fn known_queues(&self) -> Vec<Arc<ConsumeQueue>> {
         let mut known = Vec::new();
         for shard in &self.shards {
             let topics = read_lock(shard);
@@ -22,7 +22,7 @@ impl Queues {
     }
 
     /// Returns the queues in memory that may have records before the start of the log.
-    pub(crate) fn expired_queues(&self) -> Vec<Arc<Queue>> {
+    pub(crate) fn expired_queues(&self) -> Vec<Arc<ConsumeQueue>> {
         let (mut expired, log_min) = (Vec::new(), self.log.min());
         for shard in &self.shards {
             let topics = read_lock(shard);
@@ -34,7 +34,7 @@ impl Queues {
 
     /// Moves the start of the queue to its first record that is still in the log. A queue that is
     /// not loaded yet does this when it is loaded. Returns true if it may have files to delete.
-    pub(crate) fn correct_min(&self, queue: &Arc<Queue>) -> DiskResult<bool> {
+    pub(crate) fn correct_min(&self, queue: &Arc<ConsumeQueue>) -> DiskResult<bool> {
         // The lock waits for a load that is running, which may have seen the old start of the log.
         let mut state = queue.state();
         let before = queue.min();
@@ -49,7 +49,7 @@ impl Queues {
 
     /// Like [`correct_min`](Self::correct_min), but the caller holds the queue's lock. Returns the
     /// position of the first entry in bytes.
-    fn raise_min(&self, queue: &Queue, state: &mut QueueState) -> DiskResult<u64> {
+    fn raise_min(&self, queue: &ConsumeQueue, state: &mut QueueState) -> DiskResult<u64> {
         if !queue.is_loaded() || queue.is_deleted() {
             return Ok(state.files.start);
         }
@@ -59,7 +59,7 @@ impl Queues {
         Ok(self.raise_entry_min(queue, state)? * ENTRY_LEN as u64)
     }
 
-    fn raise_entry_min(&self, queue: &Queue, state: &QueueState) -> DiskResult<u64> {
+    fn raise_entry_min(&self, queue: &ConsumeQueue, state: &QueueState) -> DiskResult<u64> {
         let (min, max) = (queue.min(), queue.max());
         let log_min = self.log.min();
         let is_gone = |index| -> DiskResult<_> {

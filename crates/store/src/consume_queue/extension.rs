@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::entry::{ENTRY_LEN, Slot};
-use super::queue::{Extension, Queue, QueueState};
-use super::{Queues, merge};
-use crate::disk::{Allocation, DiskFile, DiskResult, Wait};
+use super::entry::{ENTRY_LEN, RawQueueEntry};
+use super::queue::{ConsumeQueue, ConsumeQueueExt, QueueState};
+use super::{ConsumeQueues, merge};
+use crate::disk::{BlockingMode, DiskFile, DiskResult, FileAllocation};
 use crate::file_names::base_of;
 use crate::handles::FileKey;
 
@@ -67,20 +67,20 @@ fn position_of(tags_code: i64) -> Option<u64> {
     (tags_code < i64::from(i32::MIN)).then(|| tags_code.wrapping_sub(i64::MIN) as u64)
 }
 
-impl Queues {
+impl ConsumeQueues {
     pub(super) fn extension_dir(&self, topic: &str) -> PathBuf {
         super::topic_folder(&self.extension_dir, topic)
     }
 
-    fn extension_path(&self, queue: &Queue, base: u64) -> PathBuf {
+    fn extension_path(&self, queue: &ConsumeQueue, base: u64) -> PathBuf {
         self.extension_dir(&queue.topic).join(queue.id.to_string()).join(format!("{base:020}"))
     }
 
-    pub(super) fn extension_owner(queue: &Queue) -> u64 {
+    pub(super) fn extension_owner(queue: &ConsumeQueue) -> u64 {
         queue.owner | EXTENSION_OWNER_BIT
     }
 
-    fn extension_file(&self, queue: &Queue, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
+    fn extension_file(&self, queue: &ConsumeQueue, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
         let key = FileKey { owner: Self::extension_owner(queue), base };
         self.handles.get(key, || self.extension_path(queue, base))
     }
@@ -89,9 +89,9 @@ impl Queues {
     /// none.
     pub(crate) fn unit(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         tags_code: i64,
-        wait: Wait,
+        wait: BlockingMode,
     ) -> DiskResult<Option<ExtensionUnit>> {
         let Some(position) = position_of(tags_code) else { return Ok(None) };
         let file_size = self.extension_file_size;
@@ -133,10 +133,10 @@ impl Queues {
     /// During recovery, units on disk that are equal except for the bit map are kept.
     pub(super) fn extend(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &mut QueueState,
         first: u64,
-        slots: &mut [Slot],
+        slots: &mut [RawQueueEntry],
         units: &[ExtensionUnit],
     ) -> DiskResult<()> {
         if state.extension.is_none() {
@@ -150,7 +150,7 @@ impl Queues {
             if keeps && state.files.contains(&at) {
                 let old = self.slot(queue, index)?;
                 let is_same = old.physical_offset == slot.physical_offset && old.size == slot.size;
-                let found = match self.unit(queue, old.tags_code, Wait::ForDisk)? {
+                let found = match self.unit(queue, old.tags_code, BlockingMode::ForDisk)? {
                     Some(found) if is_same => found,
                     _ => ExtensionUnit { tags_code: 0, store_time: 0, bits: Box::default() },
                 };
@@ -180,8 +180,8 @@ impl Queues {
     /// the tags code.
     fn put_unit(
         &self,
-        queue: &Queue,
-        extension: &mut Extension,
+        queue: &ConsumeQueue,
+        extension: &mut ConsumeQueueExt,
         unit: &ExtensionUnit,
     ) -> DiskResult<Option<u64>> {
         let file_size = self.extension_file_size;
@@ -204,7 +204,7 @@ impl Queues {
         }
         if !extension.files.contains(&base) {
             let path = self.extension_path(queue, base);
-            let file = self.disk.create(&path, file_size, Allocation::Sparse)?;
+            let file = self.disk.create(&path, file_size, FileAllocation::Sparse)?;
             self.handles.insert(FileKey { owner: Self::extension_owner(queue), base }, file);
             if extension.files.is_empty() {
                 extension.files.start = base;
@@ -222,10 +222,10 @@ impl Queues {
     /// `index`. If that cannot be determined, a new file is started.
     fn find_extension(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &QueueState,
         index: u64,
-    ) -> DiskResult<Extension> {
+    ) -> DiskResult<ConsumeQueueExt> {
         let file_size = self.extension_file_size;
         let bases = self.extension_bases(queue)?;
         let files = match bases.first().zip(bases.last()) {
@@ -237,17 +237,17 @@ impl Queues {
         for index in (start.max(index.saturating_sub(LOOKBACK_ENTRIES_MAX))..index).rev() {
             let tags_code = self.slot(queue, index)?.tags_code;
             let Some(position) = position_of(tags_code) else { continue };
-            end = match self.unit(queue, tags_code, Wait::ForDisk)? {
+            end = match self.unit(queue, tags_code, BlockingMode::ForDisk)? {
                 Some(unit) => position + unit.len() as u64,
                 // No other unit may get its address.
                 None => end.max((position / file_size + 1) * file_size),
             };
             break;
         }
-        Ok(Extension { files, end, ..Extension::default() })
+        Ok(ConsumeQueueExt { files, end, ..ConsumeQueueExt::default() })
     }
 
-    fn extension_bases(&self, queue: &Queue) -> DiskResult<Vec<u64>> {
+    fn extension_bases(&self, queue: &ConsumeQueue) -> DiskResult<Vec<u64>> {
         let dir = self.extension_dir(&queue.topic).join(queue.id.to_string());
         let listed = self.disk.list(&dir)?.into_iter().filter(|file| !file.is_dir);
         let bases = listed.filter_map(|file| base_of(&file.name));
@@ -255,7 +255,7 @@ impl Queues {
     }
 
     /// Makes new units of the queue durable.
-    pub(super) fn sync_extension(&self, queue: &Queue) -> DiskResult<()> {
+    pub(super) fn sync_extension(&self, queue: &ConsumeQueue) -> DiskResult<()> {
         let mut state = queue.state();
         let Some(range) = state.extension.as_mut().and_then(|found| found.dirty.take()) else {
             return Ok(());
@@ -294,7 +294,7 @@ impl Queues {
     /// except the last file (Java: `truncateByMinAddress`).
     pub(super) fn delete_expired_extension(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &mut QueueState,
     ) -> DiskResult<()> {
         if self.disk.some_dirs(&self.extension_dir(&queue.topic), 1)?.is_empty() {

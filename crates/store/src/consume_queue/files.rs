@@ -10,23 +10,25 @@ use std::sync::atomic::Ordering;
 use skua_protocol::sync::lock;
 use smol_str::SmolStr;
 
-use super::entry::{ENTRY_LEN, Slot};
-use super::queue::{Queue, QueueState};
-use super::{Entry, Queues, merge};
-use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult, FileSystem, Wait};
+use super::entry::{ENTRY_LEN, RawQueueEntry};
+use super::queue::{ConsumeQueue, QueueState};
+use super::{ConsumeQueueEntry, ConsumeQueues, merge};
+use crate::disk::{
+    BlockingMode, Disk, DiskError, DiskFile, DiskResult, FileAllocation, FileSystem,
+};
 use crate::file_names::base_of;
-use crate::flush::Dirty;
+use crate::flush::DirtyQueues;
 use crate::handles::FileKey;
 
 /// Page size for the flush rules.
 const PAGE_SIZE: u64 = 4096;
 
-impl Queues {
-    pub(super) fn queue_dir(&self, queue: &Queue) -> PathBuf {
+impl ConsumeQueues {
+    pub(super) fn queue_dir(&self, queue: &ConsumeQueue) -> PathBuf {
         self.topic_dir(&queue.topic, queue.is_batch()).join(queue.id.to_string())
     }
 
-    fn path(&self, queue: &Queue, base: u64) -> PathBuf {
+    fn path(&self, queue: &ConsumeQueue, base: u64) -> PathBuf {
         self.queue_dir(queue).join(format!("{base:020}"))
     }
 
@@ -35,37 +37,37 @@ impl Queues {
     }
 
     /// Returns the length of each of the queue's files in bytes.
-    pub(super) fn file_size(&self, queue: &Queue) -> u64 {
+    pub(super) fn file_size(&self, queue: &ConsumeQueue) -> u64 {
         if queue.is_batch() { self.batch_file_size } else { self.file_size }
     }
 
     /// Returns the first byte of the file that contains the queue's byte `at`.
-    pub(super) fn base(&self, queue: &Queue, at: u64) -> u64 {
+    pub(super) fn base(&self, queue: &ConsumeQueue, at: u64) -> u64 {
         let file_size = self.file_size(queue);
         at / file_size * file_size
     }
 
-    pub(super) fn file(&self, queue: &Queue, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
+    pub(super) fn file(&self, queue: &ConsumeQueue, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
         self.handles.get(FileKey { owner: queue.owner, base }, || self.path(queue, base))
     }
 
     /// Returns the file if it is open.
-    pub(super) fn open_file(&self, queue: &Queue, base: u64) -> Option<Arc<dyn DiskFile>> {
+    pub(super) fn open_file(&self, queue: &ConsumeQueue, base: u64) -> Option<Arc<dyn DiskFile>> {
         self.handles.find(FileKey { owner: queue.owner, base })
     }
 
     /// Reads from the queue's byte `at` on, inside one file. Opening a file waits for the disk.
     pub(super) fn read(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         at: u64,
         into: &mut [u8],
-        wait: Wait,
+        wait: BlockingMode,
     ) -> DiskResult<()> {
         let base = self.base(queue, at);
         let file = match self.open_file(queue, base) {
             Some(file) => file,
-            None if wait == Wait::Never => {
+            None if wait == BlockingMode::Never => {
                 return Err(DiskError::new("open", &self.dir, io::ErrorKind::WouldBlock));
             }
             None => self.file(queue, base)?,
@@ -75,10 +77,14 @@ impl Queues {
 
     /// Like [`file`](Self::file), but replaces a file that has vanished by an empty one. Reads then
     /// rebuild its entries.
-    pub(super) fn file_or_new(&self, queue: &Queue, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
+    pub(super) fn file_or_new(
+        &self,
+        queue: &ConsumeQueue,
+        base: u64,
+    ) -> DiskResult<Arc<dyn DiskFile>> {
         match self.file(queue, base) {
             Err(cause) if cause.is_not_found() && self.can_heal(queue) && !queue.is_deleted() => {
-                self.disk.create(&cause.path, self.file_size(queue), Allocation::Sparse)
+                self.disk.create(&cause.path, self.file_size(queue), FileAllocation::Sparse)
             }
             file => file,
         }
@@ -87,7 +93,7 @@ impl Queues {
     /// Creates the file at `base` and adds it to the queue's files.
     pub(super) fn add_file(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &mut QueueState,
         base: u64,
     ) -> DiskResult<Arc<dyn DiskFile>> {
@@ -97,7 +103,7 @@ impl Queues {
             return Err(DiskError::new("create", &path, io::ErrorKind::NotFound));
         }
         let file_size = self.file_size(queue);
-        let file = self.disk.create(&path, file_size, Allocation::Sparse)?;
+        let file = self.disk.create(&path, file_size, FileAllocation::Sparse)?;
         self.handles.insert(FileKey { owner: queue.owner, base }, Arc::clone(&file));
         if state.files.is_empty() {
             state.files = base..base + file_size;
@@ -109,7 +115,7 @@ impl Queues {
 
     pub(super) fn remove_file(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &mut QueueState,
         base: u64,
     ) -> DiskResult<()> {
@@ -130,23 +136,23 @@ impl Queues {
 
     /// Reads the entry at `index` from its file. The entry must not be one of those that are only
     /// in memory.
-    pub(super) fn slot(&self, queue: &Queue, index: u64) -> DiskResult<Slot> {
+    pub(super) fn slot(&self, queue: &ConsumeQueue, index: u64) -> DiskResult<RawQueueEntry> {
         let at = index * ENTRY_LEN as u64;
         let base = self.base(queue, at);
         let mut bytes = [0; ENTRY_LEN];
         self.file(queue, base)?.read_at(&mut bytes, at - base)?;
-        Ok(Slot::decode(&bytes))
+        Ok(RawQueueEntry::decode(&bytes))
     }
 
     /// Appends up to `count` entries from queue offset `from` on to `out`, fewer at the end of the
     /// queue. For a batch queue, appends the entries of the next `count` messages.
     pub(crate) fn entries(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         from: u64,
         count: usize,
-        wait: Wait,
-        out: &mut Vec<Entry>,
+        wait: BlockingMode,
+        out: &mut Vec<ConsumeQueueEntry>,
     ) -> DiskResult<()> {
         let max = queue.max();
         if from >= max {
@@ -157,7 +163,7 @@ impl Queues {
         }
         let to = max.min(from + count as u64);
         // The requested entries that are only in memory, if the first ones are in files.
-        let newest: Vec<Entry>;
+        let newest: Vec<ConsumeQueueEntry>;
         let to = {
             let state = queue.state();
             // New entries may have been added since; the tail ends at the present maximum.
@@ -184,7 +190,12 @@ impl Queues {
             bytes.resize((end - at) as usize, 0);
             self.read(queue, at, &mut bytes, wait)?;
             let (slots, _) = bytes.as_chunks::<ENTRY_LEN>();
-            out.extend(slots.iter().zip(index..).map(|(slot, index)| Slot::decode(slot).at(index)));
+            out.extend(
+                slots
+                    .iter()
+                    .zip(index..)
+                    .map(|(slot, index)| RawQueueEntry::decode(slot).at(index)),
+            );
             index = end / ENTRY_LEN as u64;
         }
         out.extend(newest);
@@ -193,7 +204,7 @@ impl Queues {
 
     /// Returns the first queue offset of the file after the one that contains `index`. For a batch
     /// queue, returns the next index.
-    pub(crate) fn next_file(&self, queue: &Queue, index: u64) -> u64 {
+    pub(crate) fn next_file(&self, queue: &ConsumeQueue, index: u64) -> u64 {
         if queue.is_batch() {
             return index + 1;
         }
@@ -202,7 +213,7 @@ impl Queues {
 
     pub(super) fn note_dirty(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Arc<ConsumeQueue>,
         state: &mut QueueState,
         written: Range<u64>,
     ) {
@@ -212,18 +223,18 @@ impl Queues {
         state.mark_dirty(written);
     }
 
-    pub(crate) fn dirty(&self) -> Dirty {
+    pub(crate) fn dirty(&self) -> DirtyQueues {
         let deferred = lock(&self.deferral).queues.len();
         let queues = deferred + lock(&self.dirty).len();
-        Dirty { queues, entries: self.new_entries.load(Ordering::Relaxed) }
+        DirtyQueues { queues, entries: self.new_entries.load(Ordering::Relaxed) }
     }
 
-    fn take_dirty(&self) -> Vec<Arc<Queue>> {
+    fn take_dirty(&self) -> Vec<Arc<ConsumeQueue>> {
         self.new_entries.store(0, Ordering::Relaxed);
         std::mem::take(&mut *lock(&self.dirty))
     }
 
-    pub(super) fn note_changed(&self, queue: &Arc<Queue>) {
+    pub(super) fn note_changed(&self, queue: &Arc<ConsumeQueue>) {
         lock(&self.changed).push(Arc::clone(queue));
     }
 
@@ -342,7 +353,7 @@ impl Queues {
     /// have new entries, because many queues share that folder.
     fn sync_range(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         range: Range<u64>,
         new_in: &mut HashSet<SmolStr>,
     ) -> DiskResult<()> {

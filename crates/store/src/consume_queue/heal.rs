@@ -14,9 +14,9 @@ use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, PeekedRecord, Record, R
 use skua_protocol::sync::lock;
 
 use super::entry::tags_code;
-use super::entry::{ENTRY_LEN, Slot};
-use super::queue::Queue;
-use super::{Entry, Queues, gets_queue_entry};
+use super::entry::{ENTRY_LEN, RawQueueEntry};
+use super::queue::ConsumeQueue;
+use super::{ConsumeQueueEntry, ConsumeQueues, gets_queue_entry};
 use crate::disk::{DiskError, DiskResult};
 use crate::error::ReadError;
 use crate::multi_dispatch::is_lmq;
@@ -31,18 +31,22 @@ const READ_CHUNK_BYTES: usize = 1 << 20;
 /// as well.
 const UNREPAIRABLE_ENTRIES_MAX: usize = 10_000;
 
-impl Queues {
+impl ConsumeQueues {
     /// Returns true if the queue's entries can be rebuilt from the log.
-    pub(super) fn can_heal(&self, queue: &Queue) -> bool {
+    pub(super) fn can_heal(&self, queue: &ConsumeQueue) -> bool {
         !is_lmq(&queue.topic)
     }
 
     /// Adds the missing entries at the end of the queue, for the records in a part of the log.
-    pub(super) fn heal_end(&self, queue: &Arc<Queue>, stretch: Range<u64>) -> DiskResult<()> {
+    pub(super) fn heal_end(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        stretch: Range<u64>,
+    ) -> DiskResult<()> {
         let end = queue.max();
         tracing::warn!(topic = %queue.topic, queue = queue.id.0, end,
             "consume queue is damaged; its entries from there on are rebuilt from the log");
-        let mut row: Vec<Slot> = Vec::new();
+        let mut row: Vec<RawQueueEntry> = Vec::new();
         let mut first = 0;
         self.records_of(queue, stretch, &mut |record, offset| {
             let Some((index, slot)) = self.entry_of(record, offset) else { return Ok(true) };
@@ -58,14 +62,18 @@ impl Queues {
     }
 
     /// Like [`heal_end`](Self::heal_end), after the last entry.
-    pub(crate) fn heal_after_last(&self, queue: &Arc<Queue>) -> DiskResult<()> {
+    pub(crate) fn heal_after_last(&self, queue: &Arc<ConsumeQueue>) -> DiskResult<()> {
         let from = queue.state().physical_end.max(self.log.min());
         self.heal_end(queue, from..self.trusted.load(Ordering::SeqCst))
     }
 
     /// Rebuilds the entries in `wrong` whose records are in the log. Returns true if any was
     /// changed.
-    pub(crate) fn heal_entries(&self, queue: &Arc<Queue>, wrong: &[Entry]) -> DiskResult<bool> {
+    pub(crate) fn heal_entries(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        wrong: &[ConsumeQueueEntry],
+    ) -> DiskResult<bool> {
         let Some((first, last)) = wrong.first().zip(wrong.last()) else { return Ok(false) };
         let wanted = first.queue_offset.0..last.queue_offset.0 + 1;
         let is_unrepairable = |index| lock(&self.unrepairable).contains(&(queue.owner, index));
@@ -124,7 +132,11 @@ impl Queues {
     }
 
     /// Gives the files with these entries their length again, after they were deleted or shortened.
-    pub(crate) fn restore_files(&self, queue: &Queue, entries: Range<u64>) -> DiskResult<()> {
+    pub(crate) fn restore_files(
+        &self,
+        queue: &ConsumeQueue,
+        entries: Range<u64>,
+    ) -> DiskResult<()> {
         let (state, len) = (queue.state(), self.file_size(queue));
         let bytes = entries.start * ENTRY_LEN as u64..entries.end * ENTRY_LEN as u64;
         let bases = (self.base(queue, bytes.start)..bytes.end).step_by(len as usize);
@@ -134,7 +146,11 @@ impl Queues {
         Ok(())
     }
 
-    fn heal_between_neighbours(&self, queue: &Arc<Queue>, wanted: &Range<u64>) -> DiskResult<bool> {
+    fn heal_between_neighbours(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        wanted: &Range<u64>,
+    ) -> DiskResult<bool> {
         self.write_out(queue, &mut queue.state())?;
         let (from, until) = self.neighbours(queue, wanted)?;
         let mut found = Vec::new();
@@ -154,7 +170,7 @@ impl Queues {
 
     /// Returns the part of the log that must contain the records of `wanted`: between the nearest
     /// valid entries.
-    fn neighbours(&self, queue: &Queue, wanted: &Range<u64>) -> DiskResult<(u64, u64)> {
+    fn neighbours(&self, queue: &ConsumeQueue, wanted: &Range<u64>) -> DiskResult<(u64, u64)> {
         let mut from = self.log.min();
         for index in (queue.min().max(wanted.start.saturating_sub(NEIGHBOUR_ENTRIES_MAX))
             ..wanted.start)
@@ -176,7 +192,12 @@ impl Queues {
     }
 
     /// Overwrites the entry at `index`. Returns false if it was already correct.
-    fn replace(&self, queue: &Arc<Queue>, index: u64, slot: Slot) -> DiskResult<bool> {
+    fn replace(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        index: u64,
+        slot: RawQueueEntry,
+    ) -> DiskResult<bool> {
         let mut state = queue.state();
         let at = index * ENTRY_LEN as u64;
         if index >= queue.max() || !state.files.contains(&at) || self.slot(queue, index)? == slot {
@@ -193,7 +214,7 @@ impl Queues {
     /// until it returns false.
     pub(super) fn records_of(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         stretch: Range<u64>,
         visit: &mut dyn FnMut(&Record<'_>, u64) -> DiskResult<bool>,
     ) -> DiskResult<()> {
@@ -215,45 +236,45 @@ impl Queues {
                         Err(RecordError::Truncated { size, .. })
                             if size > rest.len() && at + (done + size) as u64 <= file_end =>
                         {
-                            return Ok(Walked::More(at + done as u64, size));
+                            return Ok(ScanStep::More(at + done as u64, size));
                         }
                         Ok(PeekedRecord::Empty) if rest.len() < 8 => {
-                            return Ok(Walked::More(at + done as u64, 8));
+                            return Ok(ScanStep::More(at + done as u64, 8));
                         }
                         Ok(PeekedRecord::Empty | PeekedRecord::EndOfFile { .. }) => {
-                            return Ok(Walked::More(file_end, 8));
+                            return Ok(ScanStep::More(file_end, 8));
                         }
                         Err(_) if rest[4..8] == MAGIC_END_OF_FILE.to_be_bytes() => {
-                            return Ok(Walked::More(file_end, 8));
+                            return Ok(ScanStep::More(file_end, 8));
                         }
                         Err(_) => None,
                     };
                     let offset = at + done as u64;
                     if offset >= stretch.end {
-                        return Ok(Walked::Over);
+                        return Ok(ScanStep::Over);
                     }
                     let Some(record) = record else {
                         let Some(step) = next_magic(rest) else {
                             let step = rest.len().saturating_sub(MAGIC_END).max(1);
-                            return Ok(Walked::More(offset + step as u64, 8));
+                            return Ok(ScanStep::More(offset + step as u64, 8));
                         };
                         done += step;
                         continue;
                     };
                     done += record.size();
                     if self.is_own(queue, &record, offset) && !visit(&record, offset)? {
-                        return Ok(Walked::Over);
+                        return Ok(ScanStep::Over);
                     }
                 }
             });
             match walked {
-                Ok(Ok(Walked::More(next, wanted))) => {
+                Ok(Ok(ScanStep::More(next, wanted))) => {
                     if next == at && wanted <= least {
                         return Ok(());
                     }
                     (at, least) = (next, wanted);
                 }
-                Ok(Ok(Walked::Over)) | Err(ReadError::NotThere { .. }) => return Ok(()),
+                Ok(Ok(ScanStep::Over)) | Err(ReadError::NotThere { .. }) => return Ok(()),
                 Ok(Err(cause)) | Err(ReadError::Disk(cause)) => return Err(cause),
                 Err(cause) => {
                     let path = self.log.path(base);
@@ -265,7 +286,7 @@ impl Queues {
     }
 
     /// Returns true if the record has an entry in the queue.
-    fn is_own(&self, queue: &Queue, record: &Record<'_>, offset: u64) -> bool {
+    fn is_own(&self, queue: &ConsumeQueue, record: &Record<'_>, offset: u64) -> bool {
         record.topic() == &*queue.topic
             && record.queue_id() as u32 == queue.id.0
             && gets_queue_entry(record.sys_flag())
@@ -273,10 +294,13 @@ impl Queues {
     }
 
     /// Returns queue offset and entry of a record.
-    fn entry_of(&self, record: &Record<'_>, offset: u64) -> Option<(u64, Slot)> {
+    fn entry_of(&self, record: &Record<'_>, offset: u64) -> Option<(u64, RawQueueEntry)> {
         let index = u64::try_from(record.queue_offset()).ok()?;
         let tags_code = tags_code(record, &self.delay_levels);
-        Some((index, Slot { physical_offset: offset, size: record.size() as i32, tags_code }))
+        Some((
+            index,
+            RawQueueEntry { physical_offset: offset, size: record.size() as i32, tags_code },
+        ))
     }
 }
 
@@ -299,7 +323,7 @@ fn whole(bytes: &[u8], offset: u64) -> Option<Record<'_>> {
 }
 
 /// How to continue after a piece of the log.
-enum Walked {
+enum ScanStep {
     /// Continue at this offset; at least this many contiguous bytes are needed.
     More(u64, usize),
     Over,

@@ -14,11 +14,11 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::record::Record;
 use skua_protocol::{QueueId, QueueOffset};
 
-use super::Queues;
-use super::entry::{ENTRY_LEN, Slot};
-use super::queue::{Deferred, Queue, QueueState};
+use super::ConsumeQueues;
+use super::entry::{ENTRY_LEN, RawQueueEntry};
+use super::queue::{ConsumeQueue, DeferredEntries, QueueState};
 use crate::commit_log::dirty_bytes;
-use crate::disk::{Allocation, DiskError, DiskResult};
+use crate::disk::{DiskError, DiskResult, FileAllocation};
 use crate::error::ReadError;
 use crate::file_names::base_of;
 use crate::multi_dispatch::is_lmq;
@@ -48,7 +48,7 @@ impl LastEntries {
 }
 
 /// The repairs that a queue needs after its bounds are found.
-struct Findings {
+struct NeededRepairs {
     /// Later entries are damaged. They must be rebuilt from this offset of the log on.
     damaged_from: Option<u64>,
     /// The files may have bytes after the end of the queue.
@@ -56,9 +56,9 @@ struct Findings {
 }
 
 /// Gets the topic, the id and the end of a queue that was loaded.
-pub type OnLoad = Box<dyn Fn(&str, QueueId, QueueOffset) + Send + Sync>;
+pub type QueueLoadCallback = Box<dyn Fn(&str, QueueId, QueueOffset) + Send + Sync>;
 
-pub(super) struct LoadListener(OnLoad);
+pub(super) struct LoadListener(QueueLoadCallback);
 
 impl std::fmt::Debug for LoadListener {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -66,18 +66,18 @@ impl std::fmt::Debug for LoadListener {
     }
 }
 
-impl Queues {
-    pub(crate) fn on_load(&self, tell: OnLoad) {
+impl ConsumeQueues {
+    pub(crate) fn on_load(&self, tell: QueueLoadCallback) {
         let _ = self.on_load.set(LoadListener(tell));
     }
 
     /// Finds where the queue begins and ends, unless this is known.
-    pub(super) fn load(&self, queue: &Arc<Queue>) -> DiskResult<()> {
+    pub(super) fn load(&self, queue: &Arc<ConsumeQueue>) -> DiskResult<()> {
         // Only the caller's connection waits, and its requests stay in order.
         block_in_place(|| self.load_here(queue))
     }
 
-    fn load_here(&self, queue: &Arc<Queue>) -> DiskResult<()> {
+    fn load_here(&self, queue: &Arc<ConsumeQueue>) -> DiskResult<()> {
         let mut deferred = queue.loading();
         if queue.is_loaded() {
             return Ok(());
@@ -96,7 +96,11 @@ impl Queues {
         Ok(())
     }
 
-    fn load_entries(&self, queue: &Arc<Queue>, deferred: Option<&Deferred>) -> DiskResult<()> {
+    fn load_entries(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        deferred: Option<&DeferredEntries>,
+    ) -> DiskResult<()> {
         let trusted = deferred.map_or(self.trusted.load(Ordering::SeqCst), |it| it.from);
         let found = self.find_bounds(queue, trusted)?;
         let has_gap = deferred.is_some_and(|it| it.first > queue.max())
@@ -105,7 +109,7 @@ impl Queues {
         if let Some(from) = found.damaged_from.or(has_gap.then(|| queue.physical_end())) {
             self.heal_end(queue, from..trusted)?;
         }
-        if let Some(Deferred { first, slots, .. }) = deferred {
+        if let Some(DeferredEntries { first, slots, .. }) = deferred {
             self.put(queue, *first, slots)?;
             queue.set_next(queue.max());
         }
@@ -118,7 +122,7 @@ impl Queues {
 
     /// Reads the end of the data in the last file, because a search in its holes would fill the
     /// page cache with zeros.
-    fn last_entries(&self, queue: &Queue, files: &Range<u64>) -> DiskResult<LastEntries> {
+    fn last_entries(&self, queue: &ConsumeQueue, files: &Range<u64>) -> DiskResult<LastEntries> {
         const ENTRY_BYTES: u64 = ENTRY_LEN as u64;
         if files.is_empty() {
             return Ok(LastEntries::default());
@@ -138,7 +142,7 @@ impl Queues {
     /// Returns the end of the entries in `range` whose records are in the log. Invalid entries are
     /// normally the last ones. After damage this may not hold, so the last entries are checked one
     /// by one before a binary search.
-    fn last_valid_end(&self, queue: &Queue, range: Range<u64>) -> DiskResult<u64> {
+    fn last_valid_end(&self, queue: &ConsumeQueue, range: Range<u64>) -> DiskResult<u64> {
         let near = range.start.max(range.end.saturating_sub(TAIL_CHECK_ENTRIES));
         for index in (near..range.end).rev() {
             if self.may_stay(queue, index)? {
@@ -149,7 +153,7 @@ impl Queues {
     }
 
     /// Finds where the queue begins, and where the entries of the records before `trusted` end.
-    fn find_bounds(&self, queue: &Queue, trusted: u64) -> DiskResult<Findings> {
+    fn find_bounds(&self, queue: &ConsumeQueue, trusted: u64) -> DiskResult<NeededRepairs> {
         let mut state = queue.state();
         let (files, has_bad_files) = self.find_files(queue)?;
         *state = QueueState { files, ..QueueState::default() };
@@ -158,7 +162,9 @@ impl Queues {
 
         let last_entries = self.last_entries(queue, &state.files)?;
         let slot = |index| match last_entries.from(index) {
-            Some(bytes) => Ok(Slot::decode(bytes.first_chunk().unwrap_or(&[0; ENTRY_LEN]))),
+            Some(bytes) => {
+                Ok(RawQueueEntry::decode(bytes.first_chunk().unwrap_or(&[0; ENTRY_LEN])))
+            }
             None => self.slot(queue, index),
         };
         let mut end = bisect(first..last, |index| {
@@ -193,7 +199,7 @@ impl Queues {
         let known = self.bounds.of(queue).filter(|known| known.end > log_min);
         if known.is_some_and(|known| known.start >= log_min && min > known.min) {
             self.restart(queue, &mut state, 0)?;
-            return Ok(Findings { damaged_from: Some(log_min), has_remains: false });
+            return Ok(NeededRepairs { damaged_from: Some(log_min), has_remains: false });
         }
         // If later records of the queue follow, recovery notices the gap before them.
         let is_short = known.is_some_and(|known| known.end <= trusted && end < known.max);
@@ -212,14 +218,14 @@ impl Queues {
         queue.set_bounds(min, end);
         queue.set_physical_start(start);
         let damaged_from = is_damaged.then_some(state.physical_end);
-        Ok(Findings { damaged_from, has_remains: has_remains && !is_damaged })
+        Ok(NeededRepairs { damaged_from, has_remains: has_remains && !is_damaged })
     }
 
     /// Returns true if an entry after the end of the queue belongs to a record that was dispatched
     /// before.
     fn has_valid_entry_after_end(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &QueueState,
         end: u64,
         trusted: u64,
@@ -250,7 +256,7 @@ impl Queues {
     /// Returns the bytes of the queue that its files cover without a gap, from the first file on.
     /// Deletes other files, because their entries can be rebuilt; the second value is true if there
     /// were any.
-    pub(super) fn find_files(&self, queue: &Queue) -> DiskResult<(Range<u64>, bool)> {
+    pub(super) fn find_files(&self, queue: &ConsumeQueue) -> DiskResult<(Range<u64>, bool)> {
         let dir = self.queue_dir(queue);
         let mut files = 0..0;
         let mut has_bad = false;
@@ -292,7 +298,7 @@ impl Queues {
 
     /// Like [`matches_record`](Self::matches_record), but an entry stays while its damaged record
     /// waits for another broker.
-    fn may_stay(&self, queue: &Queue, index: u64) -> DiskResult<bool> {
+    fn may_stay(&self, queue: &ConsumeQueue, index: u64) -> DiskResult<bool> {
         match self.matches_record(queue, index) {
             Err(cause) if cause.waits_for_copy() => Ok(true),
             matches => matches,
@@ -301,7 +307,7 @@ impl Queues {
 
     /// Returns true if the entry at `index` matches its record in the log. If the record was
     /// deleted, only the order of the entries is checked.
-    pub(super) fn matches_record(&self, queue: &Queue, index: u64) -> DiskResult<bool> {
+    pub(super) fn matches_record(&self, queue: &ConsumeQueue, index: u64) -> DiskResult<bool> {
         let slot = self.slot(queue, index)?;
         if slot.is_blank() {
             return Ok(true);
@@ -329,7 +335,7 @@ impl Queues {
     /// Returns true if the record at physical offset `at` is the queue's message `index`.
     fn has_record(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         index: u64,
         at: u64,
         size: Option<usize>,
@@ -348,7 +354,7 @@ impl Queues {
     }
 
     /// Deletes everything after the end of the queue.
-    pub(super) fn trim(&self, queue: &Queue) -> DiskResult<()> {
+    pub(super) fn trim(&self, queue: &ConsumeQueue) -> DiskResult<()> {
         let mut state = queue.state();
         if queue.is_batch() {
             return self.trim_batches(queue, &mut state);
@@ -359,7 +365,7 @@ impl Queues {
     /// Overwrites everything from entry `end` on with zeros, and deletes later files.
     pub(super) fn cut_after(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &mut QueueState,
         end: u64,
     ) -> DiskResult<()> {
@@ -373,7 +379,11 @@ impl Queues {
                 // Clear the size first, because without it half an entry could look like the entry
                 // of an older record. Sync the size, because the rest may be zeros already.
                 let at = end_byte - base + SIZE_POSITION;
-                self.log.cut_file(&*file, at..at + SIZE_FIELD_LEN as u64, Allocation::Sparse)?;
+                self.log.cut_file(
+                    &*file,
+                    at..at + SIZE_FIELD_LEN as u64,
+                    FileAllocation::Sparse,
+                )?;
             }
         }
         self.cut_after_byte(queue, state, end_byte)
@@ -381,7 +391,7 @@ impl Queues {
 
     pub(super) fn cut_after_byte(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &mut QueueState,
         end_byte: u64,
     ) -> DiskResult<()> {
@@ -404,7 +414,7 @@ impl Queues {
             let file = self.file(queue, last)?;
             let from = end_byte.saturating_sub(last);
             if dirty_bytes(&*file, from)? > 0 {
-                self.log.cut_file(&*file, from..file_size, Allocation::Sparse)?;
+                self.log.cut_file(&*file, from..file_size, FileAllocation::Sparse)?;
             }
         }
         Ok(())

@@ -40,20 +40,20 @@ use crate::commit_log::CommitLog;
 use crate::disk::{Disk, DiskError, DiskResult, FileSystem};
 use crate::error::OpenError;
 use crate::file_names::{can_have_queues, is_storable_topic};
-use crate::handles::Handles;
+use crate::handles::FileHandleCache;
 use crate::multi_dispatch::is_lmq;
 use crate::options::{FileSize, StoreOptions};
 use queue::merge;
 
-pub(crate) use batch::{BATCH_ENTRY_LEN, BatchSlot, inner_messages};
-pub use entry::Entry;
+pub(crate) use batch::{BATCH_ENTRY_LEN, BatchQueueEntry, inner_messages};
+pub use entry::ConsumeQueueEntry;
 pub(crate) use entry::tags_code;
-pub(crate) use entry::{ENTRY_LEN, Slot};
+pub(crate) use entry::{ENTRY_LEN, RawQueueEntry};
 pub(crate) use extension::ExtensionUnit;
 pub(crate) use files::found_file_size;
-pub use load::OnLoad;
+pub use load::QueueLoadCallback;
 pub(crate) use load::bisect;
-pub(crate) use queue::Queue;
+pub(crate) use queue::ConsumeQueue;
 pub(crate) use recent::RecentQueues;
 
 const SHARD_COUNT: usize = 64;
@@ -62,11 +62,11 @@ const NO_OWNER: u64 = i64::MAX as u64;
 
 /// Queues by topic, sorted by id. Short names and lists are in the table itself, because with many
 /// topics each pointer misses the CPU's cache.
-type Topics = HashMap<SmolStr, SmallVec<[Arc<Queue>; 4]>>;
+type QueuesByTopic = HashMap<SmolStr, SmallVec<[Arc<ConsumeQueue>; 4]>>;
 
 /// The index of a queue among the sorted queues of its topic, like a binary search.
 #[inline]
-fn position(queues: &[Arc<Queue>], id: QueueId) -> Result<usize, usize> {
+fn position(queues: &[Arc<ConsumeQueue>], id: QueueId) -> Result<usize, usize> {
     // Most topics use all their ids, and each other queue that is looked at may miss the CPU's cache.
     match queues.get(id.0 as usize) {
         Some(queue) if queue.id == id => Ok(id.0 as usize),
@@ -76,10 +76,10 @@ fn position(queues: &[Arc<Queue>], id: QueueId) -> Result<usize, usize> {
 
 /// All queues of the store.
 #[derive(Debug)]
-pub(crate) struct Queues {
+pub(crate) struct ConsumeQueues {
     disk: Arc<dyn Disk>,
     log: Arc<CommitLog>,
-    handles: Arc<Handles>,
+    handles: Arc<FileHandleCache>,
     dir: PathBuf,
     file_size: u64,
     batch_dir: PathBuf,
@@ -96,7 +96,7 @@ pub(crate) struct Queues {
     extends: bool,
     tail_entries: usize,
     delay_levels: Vec<i64>,
-    shards: [RwLock<Topics>; SHARD_COUNT],
+    shards: [RwLock<QueuesByTopic>; SHARD_COUNT],
     /// Owner number of the next queue. 0 is the commit log.
     next_owner: AtomicU64,
     /// When a queue is loaded, entries of records from this offset on are ignored, because these
@@ -118,12 +118,12 @@ pub(crate) struct Queues {
     /// Owner number and queue offset of entries that cannot be rebuilt, because their records are
     /// damaged as well.
     unrepairable: Mutex<HashSet<(u64, u64)>>,
-    bounds: bounds::KnownBounds,
+    bounds: bounds::QueueBoundsCache,
     names: names::TopicNames,
-    deferral: Mutex<deferred::Deferral>,
+    deferral: Mutex<deferred::DeferredQueues>,
     on_load: std::sync::OnceLock<load::LoadListener>,
     /// Queues with entries that are not durable.
-    dirty: Mutex<Vec<Arc<Queue>>>,
+    dirty: Mutex<Vec<Arc<ConsumeQueue>>>,
     /// The number of entries since the last flush. Most of them may be only in memory.
     new_entries: AtomicUsize,
     checkpoint_entries: usize,
@@ -132,15 +132,15 @@ pub(crate) struct Queues {
     file_system: Option<Arc<dyn FileSystem>>,
     sync_at_once_from: usize,
     /// Queues that were loaded, flushed or shortened since the last checkpoint.
-    changed: Mutex<Vec<Arc<Queue>>>,
+    changed: Mutex<Vec<Arc<ConsumeQueue>>>,
 }
 
-impl Queues {
+impl ConsumeQueues {
     pub(crate) fn open(
         options: &StoreOptions,
         disk: Arc<dyn Disk>,
         log: Arc<CommitLog>,
-        handles: Arc<Handles>,
+        handles: Arc<FileHandleCache>,
     ) -> Result<Self, OpenError> {
         let dir = options.root.join("consumequeue");
         let batch_dir = options.root.join("batchconsumequeue");
@@ -155,7 +155,7 @@ impl Queues {
         let file_system = disk.file_system(&options.root)?;
         let deleted = options.deleted_topics.iter();
         Ok(Self {
-            bounds: bounds::KnownBounds::read(&*disk, &options.root)?,
+            bounds: bounds::QueueBoundsCache::read(&*disk, &options.root)?,
             disk,
             log,
             handles,
@@ -225,12 +225,12 @@ impl Queues {
         Ok(())
     }
 
-    fn shard(&self, topic: &str) -> &RwLock<Topics> {
+    fn shard(&self, topic: &str) -> &RwLock<QueuesByTopic> {
         &self.shards[by_name::mix(0, topic) as usize % SHARD_COUNT]
     }
 
     /// Returns the queue, which may not be loaded yet.
-    pub(super) fn known(&self, topic: &str, id: QueueId) -> Arc<Queue> {
+    pub(super) fn known(&self, topic: &str, id: QueueId) -> Arc<ConsumeQueue> {
         let shard = self.shard(topic);
         if let Some(queues) = by_name::find(&read_lock(shard), topic)
             && let Ok(at) = position(queues, id)
@@ -246,7 +246,7 @@ impl Queues {
             Ok(at) => Arc::clone(&queues[at]),
             Err(at) => {
                 let owner = self.next_owner.fetch_add(1, Ordering::Relaxed);
-                let queue = Arc::new(Queue::new(name, id, owner, is_batch));
+                let queue = Arc::new(ConsumeQueue::new(name, id, owner, is_batch));
                 queues.insert(at, Arc::clone(&queue));
                 queue
             }
@@ -275,13 +275,13 @@ impl Queues {
         // A disk makes folders only for files.
         let file = self.topic_dir(topic, true).join("new");
         block_in_place(|| {
-            self.disk.create(&file, 1, crate::disk::Allocation::Sparse)?;
+            self.disk.create(&file, 1, crate::disk::FileAllocation::Sparse)?;
             self.disk.remove(&file)
         })
     }
 
     /// Removes the topic's queues from memory.
-    fn forget(&self, topic: &str) -> Vec<Arc<Queue>> {
+    fn forget(&self, topic: &str) -> Vec<Arc<ConsumeQueue>> {
         let gone = write_lock(self.shard(topic)).remove(topic).unwrap_or_default();
         for queue in &gone {
             queue.mark_deleted();
@@ -289,13 +289,13 @@ impl Queues {
         gone.into_vec()
     }
 
-    fn forget_files(&self, queue: &Queue) {
+    fn forget_files(&self, queue: &ConsumeQueue) {
         self.handles.forget_owner(queue.owner);
         self.handles.forget_owner(Self::extension_owner(queue));
     }
 
     /// Returns true if extra data is stored for the queue's entries.
-    pub(crate) fn extends(&self, queue: &Queue) -> bool {
+    pub(crate) fn extends(&self, queue: &ConsumeQueue) -> bool {
         self.extends && !queue.is_batch()
     }
 
@@ -311,7 +311,7 @@ impl Queues {
     }
 
     /// Returns the queue, loaded.
-    pub(crate) fn get(&self, topic: &str, id: QueueId) -> DiskResult<Arc<Queue>> {
+    pub(crate) fn get(&self, topic: &str, id: QueueId) -> DiskResult<Arc<ConsumeQueue>> {
         let queue = self.known(topic, id);
         if !queue.is_loaded() {
             self.load(&queue)?;
@@ -321,14 +321,14 @@ impl Queues {
 
     /// Returns the queue for a reader. A light queue that does not exist is not kept in memory,
     /// because clients can ask for any name.
-    pub(crate) fn find(&self, topic: &str, id: QueueId) -> DiskResult<Arc<Queue>> {
+    pub(crate) fn find(&self, topic: &str, id: QueueId) -> DiskResult<Arc<ConsumeQueue>> {
         if let Some(queue) = self.get_loaded(topic, id) {
             return Ok(queue);
         }
         if !can_have_queues(topic)
             || is_lmq(topic) && !self.exists(topic, id, &self.topic_dir(topic, false))?
         {
-            let queue = Queue::new(topic.into(), id, NO_OWNER, false);
+            let queue = ConsumeQueue::new(topic.into(), id, NO_OWNER, false);
             queue.set_loaded(true);
             return Ok(Arc::new(queue));
         }
@@ -336,7 +336,11 @@ impl Queues {
     }
 
     /// Returns the queue, loaded, if it is in memory or has files.
-    pub(crate) fn existing(&self, topic: &str, id: QueueId) -> DiskResult<Option<Arc<Queue>>> {
+    pub(crate) fn existing(
+        &self,
+        topic: &str,
+        id: QueueId,
+    ) -> DiskResult<Option<Arc<ConsumeQueue>>> {
         let dir = || self.topic_dir(topic, self.is_batch(topic)).join(id.to_string());
         match self.get_loaded(topic, id) {
             None if is_storable_topic(topic) && self.exists(topic, id, &dir())? => {
@@ -358,7 +362,7 @@ impl Queues {
     }
 
     /// Returns the queue if it is loaded.
-    pub(crate) fn get_loaded(&self, topic: &str, id: QueueId) -> Option<Arc<Queue>> {
+    pub(crate) fn get_loaded(&self, topic: &str, id: QueueId) -> Option<Arc<ConsumeQueue>> {
         let topics = read_lock(self.shard(topic));
         let queues = by_name::find(&topics, topic)?;
         let at = position(queues, id).ok()?;
@@ -378,7 +382,7 @@ impl Queues {
     }
 
     /// Returns every loaded queue.
-    pub(crate) fn loaded(&self) -> Vec<Arc<Queue>> {
+    pub(crate) fn loaded(&self) -> Vec<Arc<ConsumeQueue>> {
         let mut loaded = Vec::new();
         for shard in &self.shards {
             for queues in read_lock(shard).values() {
@@ -401,7 +405,7 @@ impl Queues {
         }
         lock(&self.dirty).clear();
         lock(&self.changed).clear();
-        *lock(&self.deferral) = deferred::Deferral::default();
+        *lock(&self.deferral) = deferred::DeferredQueues::default();
         self.names.clear();
     }
 
@@ -426,7 +430,7 @@ impl Queues {
     }
 
     /// Returns the topic's queues that have files or are in memory, loaded.
-    pub(crate) fn of_topic(&self, topic: &str) -> DiskResult<Vec<Arc<Queue>>> {
+    pub(crate) fn of_topic(&self, topic: &str) -> DiskResult<Vec<Arc<ConsumeQueue>>> {
         let folders = self.disk.list(&self.topic_dir(topic, self.is_batch(topic)))?;
         let mut ids: BTreeSet<_> =
             folders.iter().filter_map(|it| it.name.parse().ok().map(QueueId)).collect();
@@ -442,7 +446,7 @@ impl Queues {
 
     /// Removes a deleted topic from memory. Records from `end` on belong to a new topic of the same
     /// name. The caller holds the append lock.
-    pub(crate) fn detach(&self, topic: &str, end: u64) -> Vec<Arc<Queue>> {
+    pub(crate) fn detach(&self, topic: &str, end: u64) -> Vec<Arc<ConsumeQueue>> {
         self.note_deleted(topic, end);
         self.forget(topic)
     }
@@ -488,11 +492,16 @@ impl Queues {
     }
 
     /// Deletes the topic's files, after [`detach`](Self::detach) has returned its queues.
-    pub(crate) fn delete_files(&self, topic: &str, detached: &[Arc<Queue>]) -> DiskResult<()> {
+    pub(crate) fn delete_files(
+        &self,
+        topic: &str,
+        detached: &[Arc<ConsumeQueue>],
+    ) -> DiskResult<()> {
         for queue in detached {
             // The locks also wait for a load or a flush that is creating a file.
             let deferred = queue.loading();
-            let end = deferred.as_ref().and_then(|it| it.slots.last()).map_or(0, Slot::end);
+            let end =
+                deferred.as_ref().and_then(|it| it.slots.last()).map_or(0, RawQueueEntry::end);
             self.deleted_until.fetch_max(end.max(queue.physical_end()), Ordering::SeqCst);
             self.forget_files(queue);
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use skua_protocol::sync::lock;
 
-use super::Queues;
+use super::ConsumeQueues;
 use crate::disk::DiskResult;
 
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl TopicNames {
     }
 }
 
-impl Queues {
+impl ConsumeQueues {
     /// Returns the topics that begin with `prefix` and have a folder or messages, sorted. Only the
     /// first call reads the disk.
     pub(crate) fn topics(&self, prefix: &str) -> DiskResult<Vec<Arc<str>>> {

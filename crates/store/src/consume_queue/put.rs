@@ -6,25 +6,30 @@ use std::sync::atomic::Ordering;
 
 use skua_protocol::QueueId;
 
-use super::entry::{ENTRY_LEN, Slot};
+use super::entry::{ENTRY_LEN, RawQueueEntry};
 use super::extension::ExtensionUnit;
-use super::queue::{Queue, QueueState};
-use super::{BATCH_ENTRY_LEN, Queues};
-use crate::disk::{DiskFile, DiskResult, Wait};
+use super::queue::{ConsumeQueue, QueueState};
+use super::{BATCH_ENTRY_LEN, ConsumeQueues};
+use crate::disk::{BlockingMode, DiskFile, DiskResult};
 
-impl Queues {
+impl ConsumeQueues {
     /// Adds the entries of successive records of a queue, from queue offset `first` on. Skips those
     /// that the queue already has, so adding them twice does no harm.
-    pub(crate) fn put(&self, queue: &Arc<Queue>, first: u64, slots: &[Slot]) -> DiskResult<()> {
+    pub(crate) fn put(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        first: u64,
+        slots: &[RawQueueEntry],
+    ) -> DiskResult<()> {
         self.put_with(queue, first, slots, &[])
     }
 
     /// Like [`put`](Self::put), with extra data for each entry. `units` is empty if there is none.
     pub(crate) fn put_with(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Arc<ConsumeQueue>,
         first: u64,
-        slots: &[Slot],
+        slots: &[RawQueueEntry],
         units: &[ExtensionUnit],
     ) -> DiskResult<()> {
         let Some(first_slot) = slots.first() else { return Ok(()) };
@@ -105,7 +110,7 @@ impl Queues {
 
     /// Returns true if adding `count` entries from queue offset `first` on would load the queue, or
     /// would create, open or delete one of its files.
-    pub(crate) fn put_needs_disk(&self, queue: &Queue, first: u64, count: usize) -> bool {
+    pub(crate) fn put_needs_disk(&self, queue: &ConsumeQueue, first: u64, count: usize) -> bool {
         if !queue.is_loaded() {
             return true;
         }
@@ -125,12 +130,16 @@ impl Queues {
     }
 
     /// Writes the entries that are only in memory.
-    pub(super) fn write_out(&self, queue: &Arc<Queue>, state: &mut QueueState) -> DiskResult<()> {
+    pub(super) fn write_out(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        state: &mut QueueState,
+    ) -> DiskResult<()> {
         if state.unwritten == 0 {
             return Ok(());
         }
         let kept = state.tail.len() - state.unwritten;
-        let slots: Vec<Slot> = state.tail.range(kept..).copied().collect();
+        let slots: Vec<RawQueueEntry> = state.tail.range(kept..).copied().collect();
         self.write(queue, state, queue.max() - slots.len() as u64, &slots, false)?;
         state.unwritten = 0;
         Ok(())
@@ -138,7 +147,7 @@ impl Queues {
 
     /// Continues the queue at queue offset `next`, as if all messages before had expired, unless it
     /// is already there or further.
-    pub(crate) fn continue_queue_at(&self, queue: &Arc<Queue>, next: u64) -> DiskResult<()> {
+    pub(crate) fn continue_queue_at(&self, queue: &Arc<ConsumeQueue>, next: u64) -> DiskResult<()> {
         if queue.is_batch() {
             return self.continue_batches_at(queue, next);
         }
@@ -161,7 +170,7 @@ impl Queues {
     /// begins with the file of the entry `kept`. Returns the new end.
     fn bridge(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Arc<ConsumeQueue>,
         state: &mut QueueState,
         Range { start: max, end: first }: Range<u64>,
         kept: u64,
@@ -180,7 +189,7 @@ impl Queues {
                 "consume queue has a gap; it is filled with blanks");
             max
         };
-        let blanks = vec![Slot::BLANK; (first - from) as usize];
+        let blanks = vec![RawQueueEntry::BLANK; (first - from) as usize];
         self.write(queue, state, from, &blanks, false)?;
         let min = if from == max && from > 0 { queue.min() } else { first };
         state.clear_tail();
@@ -224,7 +233,7 @@ impl Queues {
     /// Deletes all entries. The next one has queue offset `first`.
     pub(super) fn restart(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         state: &mut QueueState,
         first: u64,
     ) -> DiskResult<()> {
@@ -252,10 +261,10 @@ impl Queues {
     /// Writes entries into their files and creates missing files.
     fn write(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Arc<ConsumeQueue>,
         state: &mut QueueState,
         first: u64,
-        slots: &[Slot],
+        slots: &[RawQueueEntry],
         is_extended: bool,
     ) -> DiskResult<()> {
         let per_file = self.file_size / ENTRY_LEN as u64;
@@ -294,7 +303,7 @@ impl Queues {
     /// write.
     fn keep_same(
         &self,
-        queue: &Queue,
+        queue: &ConsumeQueue,
         file: &dyn DiskFile,
         at: u64,
         new: &mut [u8],
@@ -315,11 +324,11 @@ impl Queues {
             }
             // A power cut may have torn the entry.
             let unit = if old[..TAGS_CODE_POSITION] == new[..TAGS_CODE_POSITION] {
-                self.unit(queue, Slot::decode(old).tags_code, Wait::ForDisk)?
+                self.unit(queue, RawQueueEntry::decode(old).tags_code, BlockingMode::ForDisk)?
             } else {
                 None
             };
-            if unit.is_some_and(|unit| unit.tags_code == Slot::decode(new).tags_code) {
+            if unit.is_some_and(|unit| unit.tags_code == RawQueueEntry::decode(new).tags_code) {
                 *new = *old;
             } else {
                 same = false;

@@ -9,14 +9,14 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, QueueOffset};
 use smol_str::SmolStr;
 
-use super::entry::Slot;
-use crate::commit_log::QueueOffsets;
+use super::entry::RawQueueEntry;
+use crate::commit_log::QueueOffsetAssigner;
 
-/// One queue. [`super::Queues`] finds, loads and fills it.
+/// One queue. [`super::ConsumeQueues`] finds, loads and fills it.
 // The fields of an append come first, so that they share a line of the CPU's cache.
 #[derive(Debug)]
 #[repr(C)]
-pub(crate) struct Queue {
+pub(crate) struct ConsumeQueue {
     pub(super) id: QueueId,
     /// The queue has the entries of `batch.rs`.
     is_batch: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Queue {
     /// queue that it does not change.
     physical_start: AtomicU64,
     /// Held while the queue is loaded. Has the entries that wait for that.
-    loading: Mutex<Option<Box<Deferred>>>,
+    loading: Mutex<Option<Box<DeferredEntries>>>,
 }
 
 /// State that the queue's own lock guards.
@@ -49,7 +49,7 @@ pub(super) struct QueueState {
     /// The end and the store time of a record. They count while that end is `physical_end`.
     pub newest: (u64, Millis),
     /// The newest entries, up to `max`.
-    pub tail: VecDeque<Slot>,
+    pub tail: VecDeque<RawQueueEntry>,
     /// How many of the newest entries are only in memory. They count as dirty. Their files may not
     /// exist yet.
     pub unwritten: usize,
@@ -61,10 +61,10 @@ pub(super) struct QueueState {
     /// first entry that the queue ever had.
     pub batches: Range<u64>,
     /// `None` until extra data is written for the queue's entries.
-    pub extension: Option<Box<Extension>>,
+    pub extension: Option<Box<ConsumeQueueExt>>,
 }
 
-impl QueueOffsets for Queue {
+impl QueueOffsetAssigner for ConsumeQueue {
     fn next(&self) -> u64 {
         Self::next(self)
     }
@@ -78,7 +78,7 @@ impl QueueOffsets for Queue {
     }
 }
 
-impl Queue {
+impl ConsumeQueue {
     pub(super) fn new(topic: SmolStr, id: QueueId, owner: u64, is_batch: bool) -> Self {
         Self {
             topic,
@@ -203,7 +203,7 @@ impl Queue {
         self.next.store(next, Ordering::Relaxed);
     }
 
-    pub(super) fn loading(&self) -> MutexGuard<'_, Option<Box<Deferred>>> {
+    pub(super) fn loading(&self) -> MutexGuard<'_, Option<Box<DeferredEntries>>> {
         lock(&self.loading)
     }
 
@@ -214,17 +214,17 @@ impl Queue {
 
 /// The entries that recovery has found for a queue that is not loaded yet.
 #[derive(Debug)]
-pub(super) struct Deferred {
+pub(super) struct DeferredEntries {
     /// Recovery has read the log from this offset on.
     pub from: u64,
     /// The queue offset of the first entry.
     pub first: u64,
-    pub slots: Vec<Slot>,
+    pub slots: Vec<RawQueueEntry>,
 }
 
 /// The extension files of a queue.
 #[derive(Debug, Default)]
-pub(super) struct Extension {
+pub(super) struct ConsumeQueueExt {
     /// The bytes that the files cover.
     pub files: Range<u64>,
     /// Position of the next unit.
@@ -237,7 +237,7 @@ pub(super) struct Extension {
 
 impl QueueState {
     /// Adds a new entry to those in memory, which are at most `keep`.
-    pub(super) fn push(&mut self, slot: Slot, keep: usize) {
+    pub(super) fn push(&mut self, slot: RawQueueEntry, keep: usize) {
         if self.tail.len() >= keep {
             self.tail.pop_front();
         }
@@ -247,7 +247,7 @@ impl QueueState {
     }
 
     /// Returns the entry at `index` of a queue that ends at `max`, if it is only in memory.
-    pub(super) fn in_memory_alone(&self, index: u64, max: u64) -> Option<Slot> {
+    pub(super) fn in_memory_alone(&self, index: u64, max: u64) -> Option<RawQueueEntry> {
         let from_end = usize::try_from(max.checked_sub(index)?).ok()?;
         if from_end > self.unwritten {
             return None;

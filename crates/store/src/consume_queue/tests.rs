@@ -3,44 +3,45 @@ use std::sync::Arc;
 
 use skua_protocol::QueueId;
 
-use super::{Entry, Queues, Slot};
+use super::{ConsumeQueueEntry, ConsumeQueues, RawQueueEntry};
 use crate::StoreOptions;
 use crate::commit_log::CommitLog;
-use crate::disk::{Crash, Disk, Faults, SimDisk, Wait};
-use crate::handles::Handles;
+use crate::disk::{BlockingMode, CrashKind, Disk, DiskFaults, SimDisk};
+use crate::handles::FileHandleCache;
 use crate::options::FileSize;
 
 const QUEUE: QueueId = QueueId(0);
 /// Five entries.
 const FILE_SIZE: u64 = 100;
 
-fn queues(disk: &SimDisk) -> Queues {
+fn queues(disk: &SimDisk) -> ConsumeQueues {
     queues_of_log(disk, 0)
 }
 
 /// The queues of a log that begins at `min`.
-fn queues_of_log(disk: &SimDisk, min: u64) -> Queues {
+fn queues_of_log(disk: &SimDisk, min: u64) -> ConsumeQueues {
     let mut options = StoreOptions::new("/store");
     options.consume_queue_file_size = FileSize::Exactly(FILE_SIZE);
     options.queue_tail_entries = 3;
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let handles = Arc::new(Handles::new(Arc::clone(&disk), 4));
+    let handles = Arc::new(FileHandleCache::new(Arc::clone(&disk), 4));
     let log = CommitLog::open(&options, Arc::clone(&disk), Arc::clone(&handles));
     let log = Arc::new(log.expect("there is nothing to fail"));
     log.start_at(min, 0);
-    let queues = Queues::open(&options, disk, log, handles).expect("there is nothing to fail");
+    let queues =
+        ConsumeQueues::open(&options, disk, log, handles).expect("there is nothing to fail");
     queues.recovered().expect("there is nothing to fail");
     queues
 }
 
-fn slot(physical_offset: u64) -> Slot {
-    Slot { physical_offset, size: 10, tags_code: 7 }
+fn slot(physical_offset: u64) -> RawQueueEntry {
+    RawQueueEntry { physical_offset, size: 10, tags_code: 7 }
 }
 
-fn entries(queues: &Queues, from: u64, count: usize) -> Vec<Entry> {
+fn entries(queues: &ConsumeQueues, from: u64, count: usize) -> Vec<ConsumeQueueEntry> {
     let queue = queues.get("TopicA", QUEUE).expect("readable");
     let mut entries = Vec::new();
-    queues.entries(&queue, from, count, Wait::ForDisk, &mut entries).expect("readable");
+    queues.entries(&queue, from, count, BlockingMode::ForDisk, &mut entries).expect("readable");
     entries
 }
 
@@ -69,11 +70,11 @@ fn a_cut_entry_that_had_only_a_size_stays_cut_after_a_power_cut() {
         let disk = SimDisk::new(seed);
         let before = queues(&disk);
         let queue = before.get("TopicA", QUEUE).expect("readable");
-        before.put(&queue, 0, &[Slot { tags_code: 0, ..slot(0) }]).expect("nothing fails");
+        before.put(&queue, 0, &[RawQueueEntry { tags_code: 0, ..slot(0) }]).expect("nothing fails");
         before.flush(0).expect("nothing fails");
         // The log lacks the record, so loading the queue cuts the entry.
         assert_eq!(queues(&disk).get("TopicA", QUEUE).expect("readable").max(), 0);
-        disk.reboot(Crash::Power);
+        disk.reboot(CrashKind::Power);
         let expired = queues_of_log(&disk, 100);
         expired.trust_before(100);
         assert_eq!(expired.get("TopicA", QUEUE).expect("readable").max(), 0, "seed {seed}");
@@ -207,7 +208,7 @@ fn the_first_offset_follows_the_log_into_what_is_in_memory_alone() {
     queues.flush(0).expect("nothing fails");
     queues.put(&queue, 1, &[slot(10), slot(20)]).expect("nothing fails");
     queues.log.start_at(20, 0);
-    disk.set_faults(Faults { no_space: true, ..Faults::default() });
+    disk.set_faults(DiskFaults { no_space: true, ..DiskFaults::default() });
     queues.correct_min(&queue).expect("nothing is written");
     assert_eq!((queue.min(), queue.max()), (2, 3));
 }

@@ -17,9 +17,9 @@ use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
 pub use real::RealDisk;
-pub use sim::{Crash, DiskWork, Faults, SimDisk, Stall};
+pub use sim::{CrashKind, DiskCallCounts, DiskFaults, SimDisk, SyncStall};
 pub(crate) use window::WindowSlice;
-pub use window::{Window, WindowReader, WindowWriter};
+pub use window::{MappedWindow, WindowReader, WindowWriter};
 
 /// Error of a call to the disk.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -34,7 +34,7 @@ pub struct DiskError {
 
 #[derive(Debug, thiserror::Error)]
 #[error("physical offset {0} is damaged, and a broker that may have a copy cannot be reached")]
-struct NoCopy(u64);
+struct NoIntactReplica(u64);
 
 impl DiskError {
     pub fn new(call: &'static str, path: &Path, cause: impl Into<io::Error>) -> Self {
@@ -43,12 +43,12 @@ impl DiskError {
 
     /// The error of a read that finds damage at physical offset `at` and waits for another broker.
     pub(crate) fn no_copy(path: &Path, at: u64) -> Self {
-        Self::new("read", path, io::Error::other(NoCopy(at)))
+        Self::new("read", path, io::Error::other(NoIntactReplica(at)))
     }
 
     /// Returns true if bytes are damaged, and a broker that may have them cannot be reached now.
     pub fn waits_for_copy(&self) -> bool {
-        self.cause.get_ref().is_some_and(|cause| cause.is::<NoCopy>())
+        self.cause.get_ref().is_some_and(|cause| cause.is::<NoIntactReplica>())
     }
 
     /// Returns true if something is missing that comes back: space on the disk, room in a quota,
@@ -82,7 +82,7 @@ pub type DiskResult<T> = Result<T, DiskError>;
 
 /// Whether a read may wait for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wait {
+pub(crate) enum BlockingMode {
     /// The read waits for the disk, and for other brokers if it finds damage in the log.
     ForDisk,
     /// The read waits for the disk. Damage in the log makes it fail with `WouldBlock`.
@@ -94,17 +94,17 @@ pub(crate) enum Wait {
 
 impl dyn DiskFile {
     /// Reads into `into` from `offset` on.
-    pub(crate) fn read(&self, into: &mut [u8], offset: u64, wait: Wait) -> DiskResult<()> {
+    pub(crate) fn read(&self, into: &mut [u8], offset: u64, wait: BlockingMode) -> DiskResult<()> {
         match wait {
-            Wait::ForDisk | Wait::OnlyForDisk => self.read_at(into, offset),
-            Wait::Never => self.read_cached(into, offset),
+            BlockingMode::ForDisk | BlockingMode::OnlyForDisk => self.read_at(into, offset),
+            BlockingMode::Never => self.read_cached(into, offset),
         }
     }
 }
 
 /// How a new file gets its length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Allocation {
+pub enum FileAllocation {
     /// All blocks are reserved now, so that later writes cannot fail because the disk is full.
     Reserved,
     /// Blocks are allocated when they are written.
@@ -113,7 +113,7 @@ pub enum Allocation {
 
 /// One entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct DirectoryEntry {
     pub name: String,
     /// Bytes; 0 for a directory.
     pub len: u64,
@@ -124,7 +124,7 @@ pub struct Listed {
 
 /// Space of a file system in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
+pub struct DiskSpace {
     pub total: u64,
     /// Free space that this process may use.
     pub available: u64,
@@ -132,7 +132,7 @@ pub struct Space {
     pub free: u64,
 }
 
-impl Space {
+impl DiskSpace {
     /// Returns the used percentage of the usable space, rounded up like `df` and Java (Java:
     /// `UtilAll.getDiskPartitionSpaceUsedPercent`).
     pub fn used_percent(&self) -> u8 {
@@ -186,7 +186,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
 
     /// Creates a file of `len` zeros, and missing directories above it. Leaves no file after an
     /// error. The new file name is durable only after [`sync_dir`](Self::sync_dir).
-    fn create(&self, path: &Path, len: u64, how: Allocation) -> DiskResult<Arc<dyn DiskFile>>;
+    fn create(&self, path: &Path, len: u64, how: FileAllocation) -> DiskResult<Arc<dyn DiskFile>>;
 
     /// Writes `content` to a file, replaces an existing one, and syncs it.
     fn write_whole(&self, path: &Path, content: &[u8]) -> DiskResult<()>;
@@ -231,7 +231,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     fn create_dir(&self, dir: &Path) -> DiskResult<()>;
 
     /// Lists a directory, sorted by name. The list is empty if the directory does not exist.
-    fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>>;
+    fn list(&self, dir: &Path) -> DiskResult<Vec<DirectoryEntry>>;
 
     /// Returns the names of up to `most` directories in `dir`, sorted. Reads no further entries.
     fn some_dirs(&self, dir: &Path, most: usize) -> DiskResult<Vec<String>> {
@@ -260,7 +260,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
         }
     }
 
-    fn space(&self, path: &Path) -> DiskResult<Space>;
+    fn space(&self, path: &Path) -> DiskResult<DiskSpace>;
 
     /// Opens the file system of `dir`, whose `sync` makes everything on it durable in one call.
     /// Returns `None` if that call would not report every write that failed since this open.
@@ -301,12 +301,17 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     fn data(&self, from: u64) -> DiskResult<Vec<Range<u64>>>;
 
     /// Fills `range` with zeros. `how` says whether its blocks stay reserved.
-    fn zero(&self, range: Range<u64>, how: Allocation) -> DiskResult<()>;
+    fn zero(&self, range: Range<u64>, how: FileAllocation) -> DiskResult<()>;
 
     /// Maps `range` as a writable window. Its first `published` bytes count as written. `range`
     /// must begin at a multiple of `WINDOW_ALIGNMENT`. Returns an error if it overlaps a window
     /// that is still in use.
-    fn window(&self, range: Range<u64>, published: usize, by: WriteBy) -> DiskResult<WindowWriter>;
+    fn window(
+        &self,
+        range: Range<u64>,
+        published: usize,
+        by: WriteMethod,
+    ) -> DiskResult<WindowWriter>;
 
     /// Makes all written content durable, including writes through windows.
     fn sync(&self) -> DiskResult<()>;
@@ -314,7 +319,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
 
 /// How writes through a window reach the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteBy {
+pub enum WriteMethod {
     /// Through mapped pages. This is the cheapest way to write. A flush, however, makes each mapped
     /// page read-only again and interrupts all processors for that.
     Mapping,
@@ -328,7 +333,7 @@ pub(crate) const WINDOW_ALIGNMENT: u64 = 64 * 1024;
 
 /// The windows in use on one open file.
 #[derive(Debug, Default)]
-struct WindowsInUse(std::sync::Mutex<Vec<(Range<u64>, std::sync::Weak<Window>)>>);
+struct WindowsInUse(std::sync::Mutex<Vec<(Range<u64>, std::sync::Weak<MappedWindow>)>>);
 
 impl WindowsInUse {
     /// Calls `make` and adds the new window. Returns an error if `range` overlaps a window in use.

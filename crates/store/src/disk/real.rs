@@ -17,8 +17,8 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 
 use super::{
-    Allocation, Disk, DiskError, DiskFile, DiskLock, DiskResult, FileSystem, Listed, Space,
-    WINDOW_ALIGNMENT, WindowWriter, WindowsInUse, WriteBy,
+    DirectoryEntry, Disk, DiskError, DiskFile, DiskLock, DiskResult, DiskSpace, FileAllocation,
+    FileSystem, WINDOW_ALIGNMENT, WindowWriter, WindowsInUse, WriteMethod,
 };
 
 /// Zeros for file systems that cannot zero or reserve blocks themselves.
@@ -65,19 +65,19 @@ impl Disk for RealDisk {
         open().map(|file| Arc::new(file) as _).map_err(|e| DiskError::new("open", path, e))
     }
 
-    fn create(&self, path: &Path, len: u64, how: Allocation) -> DiskResult<Arc<dyn DiskFile>> {
+    fn create(&self, path: &Path, len: u64, how: FileAllocation) -> DiskResult<Arc<dyn DiskFile>> {
         let create = || -> io::Result<RealFile> {
             if let Some(dir) = path.parent() {
                 match how {
-                    Allocation::Reserved => make_dirs(dir)?,
+                    FileAllocation::Reserved => make_dirs(dir)?,
                     // There are thousands of queues. The flush syncs their directories.
-                    Allocation::Sparse => std::fs::create_dir_all(dir)?,
+                    FileAllocation::Sparse => std::fs::create_dir_all(dir)?,
                 }
             }
             let file = OpenOptions::new().read(true).write(true).create_new(true).open(path)?;
             let sized = match how {
-                Allocation::Reserved => reserve(&file, len),
-                Allocation::Sparse => file.set_len(len),
+                FileAllocation::Reserved => reserve(&file, len),
+                FileAllocation::Sparse => file.set_len(len),
             };
             if let Err(cause) = sized {
                 // The next start would fail because of a file with a wrong length.
@@ -117,8 +117,8 @@ impl Disk for RealDisk {
         make_dirs(dir).map_err(|e| DiskError::new("create", dir, e))
     }
 
-    fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>> {
-        let list = || -> io::Result<Vec<Listed>> {
+    fn list(&self, dir: &Path) -> DiskResult<Vec<DirectoryEntry>> {
+        let list = || -> io::Result<Vec<DirectoryEntry>> {
             let mut listed = Vec::new();
             for entry in std::fs::read_dir(dir)? {
                 let entry = entry?;
@@ -127,13 +127,13 @@ impl Disk for RealDisk {
                 // There may be tens of thousands of topic directories, so avoid a system call for
                 // each.
                 if entry.file_type()?.is_dir() {
-                    listed.push(Listed { name, len: 0, is_dir: true, modified: Millis(0) });
+                    listed.push(DirectoryEntry { name, len: 0, is_dir: true, modified: Millis(0) });
                     continue;
                 }
                 let metadata = entry.metadata()?;
                 let since_epoch = metadata.modified()?.duration_since(UNIX_EPOCH);
                 let modified = Millis(since_epoch.map_or(0, |since| since.as_millis() as i64));
-                listed.push(Listed { name, len: metadata.len(), is_dir: false, modified });
+                listed.push(DirectoryEntry { name, len: metadata.len(), is_dir: false, modified });
             }
             listed.sort_by(|a, b| a.name.cmp(&b.name));
             Ok(listed)
@@ -182,10 +182,10 @@ impl Disk for RealDisk {
             .map_err(|e| DiskError::new("sync directory", dir, e))
     }
 
-    fn space(&self, path: &Path) -> DiskResult<Space> {
+    fn space(&self, path: &Path) -> DiskResult<DiskSpace> {
         let stat =
             rustix::fs::statvfs(path).map_err(|e| DiskError::new("ask the space of", path, e))?;
-        Ok(Space {
+        Ok(DiskSpace {
             total: stat.f_blocks * stat.f_frsize,
             available: stat.f_bavail * stat.f_frsize,
             free: stat.f_bfree * stat.f_frsize,
@@ -465,13 +465,13 @@ impl DiskFile for RealFile {
         Ok((!rest.is_empty()).then_some(rest).into_iter().collect())
     }
 
-    fn zero(&self, range: Range<u64>, how: Allocation) -> DiskResult<()> {
+    fn zero(&self, range: Range<u64>, how: FileAllocation) -> DiskResult<()> {
         if range.is_empty() {
             return Ok(());
         }
         let mode = match how {
-            Allocation::Reserved => FallocateFlags::ZERO_RANGE,
-            Allocation::Sparse => FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+            FileAllocation::Reserved => FallocateFlags::ZERO_RANGE,
+            FileAllocation::Sparse => FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
         };
         let len = range.end - range.start;
         if rustix::fs::fallocate(&self.file, mode, range.start, len).is_ok() {
@@ -480,7 +480,12 @@ impl DiskFile for RealFile {
         write_zeros(&self.file, range).map_err(|e| self.error("zero", e))
     }
 
-    fn window(&self, range: Range<u64>, published: usize, by: WriteBy) -> DiskResult<WindowWriter> {
+    fn window(
+        &self,
+        range: Range<u64>,
+        published: usize,
+        by: WriteMethod,
+    ) -> DiskResult<WindowWriter> {
         assert_eq!(range.start % WINDOW_ALIGNMENT, 0, "windows begin at a page");
         self.windows.add(&self.path, range.clone(), || {
             if range.end > self.len() {
@@ -492,14 +497,14 @@ impl DiskFile for RealFile {
             let mut mapping = MmapOptions::new();
             mapping.offset(range.start).len(len);
             let map = match by {
-                WriteBy::Mapping => mapping.map_raw(&self.file),
-                WriteBy::Call => mapping.map_raw_read_only(&self.file),
+                WriteMethod::Mapping => mapping.map_raw(&self.file),
+                WriteMethod::Call => mapping.map_raw_read_only(&self.file),
             };
             let map = map.map_err(|e| self.error("map a window of", e))?;
             // A page fault then loads one page instead of megabytes of zeros. This is only a hint.
             #[cfg(unix)]
             let _ = map.advise(memmap2::Advice::Random);
-            if by == WriteBy::Mapping {
+            if by == WriteMethod::Mapping {
                 return Ok(WindowWriter::mapped(map, published));
             }
             let file = self.file.try_clone().map_err(|e| self.error("open", e))?;

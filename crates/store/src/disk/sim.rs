@@ -18,15 +18,15 @@ use skua_protocol::blocking::assert_may_wait;
 use skua_protocol::sync::{lock, yield_thread};
 
 use super::{
-    Allocation, Disk, DiskError, DiskFile, DiskLock, DiskResult, FileSystem, Listed, Space,
-    WindowsInUse,
+    DirectoryEntry, Disk, DiskError, DiskFile, DiskLock, DiskResult, DiskSpace, FileAllocation,
+    FileSystem, WindowsInUse,
 };
 use file::SimFile;
-use state::{Inode, NameChange, State, names_below};
+use state::{DirectoryChange, Inode, SimDiskState, names_below};
 
 /// How the machine went down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Crash {
+pub enum CrashKind {
     /// The process ends; the page cache survives.
     Process,
     /// Power cut: only synced data is sure to survive.
@@ -35,7 +35,7 @@ pub enum Crash {
 
 /// Faults to inject.
 #[derive(Clone, Debug, Default)]
-pub struct Faults {
+pub struct DiskFaults {
     /// The machine crashes after this many modifying calls, in the middle of the next one.
     pub crash_in: Option<u64>,
     /// After this many writes, all further writes fail.
@@ -55,7 +55,7 @@ pub struct Faults {
 
 /// Syncs that do not return until the stall is taken away.
 #[derive(Clone, Debug)]
-pub struct Stall {
+pub struct SyncStall {
     /// Only files and directories below this path stall.
     pub below: PathBuf,
     /// True if a sync saves its data first. It then lacks what is written while it waits.
@@ -64,7 +64,7 @@ pub struct Stall {
 
 /// Counts the calls of a disk. Tests compare this at two sizes of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskWork {
+pub struct DiskCallCounts {
     /// All calls, also those that sync.
     pub calls: u64,
     pub syncs: u64,
@@ -76,7 +76,7 @@ pub struct DiskWork {
 /// The simulated disk. Clones share their content.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<SimDiskState>>,
 }
 
 #[derive(Debug)]
@@ -102,15 +102,15 @@ impl FileSystem for SimFileSystem {
 
 impl SimDisk {
     pub fn new(seed: u64) -> Self {
-        Self { state: Arc::new(Mutex::new(State::new(seed))) }
+        Self { state: Arc::new(Mutex::new(SimDiskState::new(seed))) }
     }
 
-    pub fn set_faults(&self, faults: Faults) {
+    pub fn set_faults(&self, faults: DiskFaults) {
         lock(&self.state).faults = faults;
     }
 
     /// Begins or ends a stall. A reboot also ends it.
-    pub fn set_stall(&self, stall: Option<Stall>) {
+    pub fn set_stall(&self, stall: Option<SyncStall>) {
         lock(&self.state).stall = stall;
     }
 
@@ -131,7 +131,7 @@ impl SimDisk {
     }
 
     /// Returns the work of this disk since the last call.
-    pub fn take_work(&self) -> DiskWork {
+    pub fn take_work(&self) -> DiskCallCounts {
         std::mem::take(&mut lock(&self.state).work)
     }
 
@@ -141,7 +141,7 @@ impl SimDisk {
 
     /// Restarts the machine or the process after a crash. Files opened before can no longer be
     /// used, locks are released, and faults are removed.
-    pub fn reboot(&self, crash: Crash) {
+    pub fn reboot(&self, crash: CrashKind) {
         lock(&self.state).reboot(crash);
     }
 
@@ -150,7 +150,7 @@ impl SimDisk {
         let mut state = lock(&self.state).clone();
         state.copies += 1;
         state.settle();
-        state.reboot(Crash::Process);
+        state.reboot(CrashKind::Process);
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -174,7 +174,7 @@ impl SimDisk {
         &self,
         call: &'static str,
         path: &Path,
-        run: impl FnOnce(&mut State) -> io::Result<T>,
+        run: impl FnOnce(&mut SimDiskState) -> io::Result<T>,
     ) -> DiskResult<T> {
         // The kernel has the names of recent files in memory, but a folder may need the disk.
         if !matches!(call, "open" | "ask the space of") {
@@ -191,7 +191,7 @@ impl SimDisk {
         state.alive(boot).and_then(|()| run(&mut state)).map_err(|e| DiskError::new(call, path, e))
     }
 
-    /// Runs a sync of `path`, and waits before or after it while there is a [`Stall`].
+    /// Runs a sync of `path`, and waits before or after it while there is a [`SyncStall`].
     fn stalling<T>(&self, path: &Path, sync: impl FnOnce() -> T) -> T {
         lock(&self.state).work.syncs += 1;
         assert_may_wait(format_args!("a sync of {}", path.display()));
@@ -214,12 +214,12 @@ impl SimDisk {
         &self,
         call: &'static str,
         path: &Path,
-        sync: impl FnOnce(&mut State) -> io::Result<()>,
+        sync: impl FnOnce(&mut SimDiskState) -> io::Result<()>,
     ) -> DiskResult<()> {
         self.stalling(path, || self.run(call, path, sync))
     }
 
-    fn file(&self, state: &State, path: &Path, inode: usize) -> Arc<dyn DiskFile> {
+    fn file(&self, state: &SimDiskState, path: &Path, inode: usize) -> Arc<dyn DiskFile> {
         Arc::new(SimFile {
             disk: self.clone(),
             boot: state.boot,
@@ -238,7 +238,7 @@ impl Disk for SimDisk {
         })
     }
 
-    fn create(&self, path: &Path, len: u64, how: Allocation) -> DiskResult<Arc<dyn DiskFile>> {
+    fn create(&self, path: &Path, len: u64, how: FileAllocation) -> DiskResult<Arc<dyn DiskFile>> {
         self.run("create", path, |state| {
             if state.names.contains_key(path) {
                 return Err(io::ErrorKind::AlreadyExists.into());
@@ -247,9 +247,9 @@ impl Disk for SimDisk {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             let inode = state.inodes.len();
-            let sparse = how == Allocation::Sparse;
+            let sparse = how == FileAllocation::Sparse;
             state.inodes.push(Inode { modified: state.now, sparse, ..Inode::default() });
-            state.change_names(NameChange::Create(path.to_owned(), inode));
+            state.change_names(DirectoryChange::Create(path.to_owned(), inode));
             // A crash can happen between the creation of the file and setting its length.
             if state.crashes_now() {
                 return Err(io::Error::other("machine is down"));
@@ -272,7 +272,7 @@ impl Disk for SimDisk {
                 None => {
                     let inode = state.inodes.len();
                     state.inodes.push(Inode { modified: state.now, ..Inode::default() });
-                    state.change_names(NameChange::Create(path.to_owned(), inode));
+                    state.change_names(DirectoryChange::Create(path.to_owned(), inode));
                     inode
                 }
             };
@@ -303,7 +303,7 @@ impl Disk for SimDisk {
         })
     }
 
-    fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>> {
+    fn list(&self, dir: &Path) -> DiskResult<Vec<DirectoryEntry>> {
         self.run("list", dir, |state| {
             let mut listed = BTreeMap::new();
             for (path, inode) in names_below(&state.names, dir) {
@@ -314,7 +314,7 @@ impl Disk for SimDisk {
                 let is_dir = parts.next().is_some();
                 let len = if is_dir { 0 } else { state.inodes[*inode].content.len() as u64 };
                 let modified = if is_dir { Millis(0) } else { state.inodes[*inode].modified };
-                let entry = Listed { name: name.to_owned(), len, is_dir, modified };
+                let entry = DirectoryEntry { name: name.to_owned(), len, is_dir, modified };
                 listed.insert(name.to_owned(), entry);
             }
             state.work.listed += listed.len() as u64;
@@ -349,7 +349,7 @@ impl Disk for SimDisk {
                 return Err(io::Error::other("machine is down"));
             }
             if state.names.contains_key(path) {
-                state.change_names(NameChange::Remove(path.to_owned()));
+                state.change_names(DirectoryChange::Remove(path.to_owned()));
             }
             Ok(())
         })
@@ -363,7 +363,7 @@ impl Disk for SimDisk {
                 if state.crashes_now() {
                     return Err(io::Error::other("machine is down"));
                 }
-                state.change_names(NameChange::Remove(path));
+                state.change_names(DirectoryChange::Remove(path));
             }
             state.dirs.retain(|other| !other.starts_with(dir));
             Ok(())
@@ -381,7 +381,7 @@ impl Disk for SimDisk {
             if !state.names.contains_key(from) {
                 state.rename_dirs(from, to);
             }
-            state.change_names(NameChange::Rename(from.to_owned(), to.to_owned()));
+            state.change_names(DirectoryChange::Rename(from.to_owned(), to.to_owned()));
             Ok(())
         })
     }
@@ -398,7 +398,7 @@ impl Disk for SimDisk {
             for change in journal {
                 let went_with_its_dir = || {
                     matches!(&change,
-                        NameChange::Create(path, _) | NameChange::Remove(path)
+                        DirectoryChange::Create(path, _) | DirectoryChange::Remove(path)
                         if is_gone_below(dir, path, &state.names))
                 };
                 if change.is_under(dir) || went_with_its_dir() {
@@ -411,13 +411,13 @@ impl Disk for SimDisk {
         })
     }
 
-    fn space(&self, path: &Path) -> DiskResult<Space> {
+    fn space(&self, path: &Path) -> DiskResult<DiskSpace> {
         self.run("ask the space of", path, |state| {
             let total = 1 << 40;
             let used = state.names.values().map(|inode| state.inodes[*inode].content.len() as u64);
             let available = if state.faults.no_space { 0 } else { total - used.sum::<u64>() };
             let available = state.faults.available.unwrap_or(available).min(total);
-            Ok(Space { total, available, free: available })
+            Ok(DiskSpace { total, available, free: available })
         })
     }
 

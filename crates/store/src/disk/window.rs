@@ -11,14 +11,14 @@ use memmap2::MmapRaw;
 use crate::disk::DiskResult;
 
 /// The memory of a window.
-enum Memory {
+enum WindowMemory {
     /// Mapped pages of the file.
     Mapped(MmapRaw),
     /// A buffer of the simulated disk, which this pointer owns.
     Heap { start: *mut u8, len: usize },
 }
 
-impl Drop for Memory {
+impl Drop for WindowMemory {
     fn drop(&mut self) {
         if let Self::Heap { start, len } = *self {
             // SAFETY: `start` and `len` came from `Box::into_raw` of a slice of this length in
@@ -29,8 +29,8 @@ impl Drop for Memory {
 }
 
 /// The shared part of a window, used by readers.
-pub struct Window {
-    memory: Memory,
+pub struct MappedWindow {
+    memory: WindowMemory,
     start: *mut u8,
     len: usize,
     /// Bytes before this position are written and never change again.
@@ -40,14 +40,14 @@ pub struct Window {
 }
 
 // SAFETY: the memory behind `start` is valid for `len` bytes as long as `memory` lives, which is
-// as long as the `Window`. Bytes below `published` are never written again, bytes above are
+// as long as the `MappedWindow`. Bytes below `published` are never written again, bytes above are
 // touched only by the one `WindowWriter`; `published` is stored with release after the bytes and
 // loaded with acquire before them, so that no two threads race on a byte.
-unsafe impl Send for Window {}
+unsafe impl Send for MappedWindow {}
 // SAFETY: as for `Send`.
-unsafe impl Sync for Window {}
+unsafe impl Sync for MappedWindow {}
 
-impl fmt::Debug for Window {
+impl fmt::Debug for MappedWindow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Window")
             .field("len", &self.len)
@@ -57,9 +57,9 @@ impl fmt::Debug for Window {
 }
 
 /// Access to the published bytes.
-pub type WindowReader = Arc<Window>;
+pub type WindowReader = Arc<MappedWindow>;
 
-impl Window {
+impl MappedWindow {
     /// Returns the number of published bytes.
     pub fn published(&self) -> usize {
         self.published.load(Ordering::Acquire)
@@ -97,7 +97,7 @@ impl Window {
     /// Loads all pages for writing now, so that later writes cause no page faults. Best effort.
     pub(crate) fn populate(&self) {
         #[cfg(target_os = "linux")]
-        if let Memory::Mapped(map) = &self.memory {
+        if let WindowMemory::Mapped(map) = &self.memory {
             // Kernels before 5.14 do not support this. Then the writes cause page faults.
             let _ = map.advise(memmap2::Advice::PopulateWrite);
         }
@@ -150,7 +150,7 @@ impl WindowWriter {
     /// write to the mapped bytes in another way, because readers would see them change.
     pub(crate) fn mapped(map: MmapRaw, published: usize) -> Self {
         let (start, len) = (map.as_mut_ptr(), map.len());
-        Self::new(Memory::Mapped(map), start, len, published, None)
+        Self::new(WindowMemory::Mapped(map), start, len, published, None)
     }
 
     /// Creates a window that reads through mapped pages of a file and writes to the file with
@@ -160,7 +160,7 @@ impl WindowWriter {
     /// the file.
     pub(crate) fn beside_map(map: MmapRaw, published: usize, write: WriteHook) -> Self {
         let (start, len) = (map.as_mut_ptr(), map.len());
-        let writer = Self::new(Memory::Mapped(map), start, len, published, Some(write));
+        let writer = Self::new(WindowMemory::Mapped(map), start, len, published, Some(write));
         Self { beside: true, ..writer }
     }
 
@@ -168,11 +168,11 @@ impl WindowWriter {
     pub(crate) fn on_heap(content: Box<[u8]>, published: usize, hook: WriteHook) -> Self {
         let len = content.len();
         let start = Box::into_raw(content).cast::<u8>();
-        Self::new(Memory::Heap { start, len }, start, len, published, Some(hook))
+        Self::new(WindowMemory::Heap { start, len }, start, len, published, Some(hook))
     }
 
     fn new(
-        memory: Memory,
+        memory: WindowMemory,
         start: *mut u8,
         len: usize,
         published: usize,
@@ -181,7 +181,7 @@ impl WindowWriter {
         assert!(published <= len, "{published} bytes published of a window of {len}");
         let published = AtomicUsize::new(published);
         let retired = AtomicBool::new(false);
-        let window = Arc::new(Window { memory, start, len, published, retired });
+        let window = Arc::new(MappedWindow { memory, start, len, published, retired });
         Self { window, hook, beside: false }
     }
 

@@ -3,7 +3,7 @@
 //! New entries change random slots of a table of 20 MB. Sorted by position, tens of thousands of
 //! changes need only a few large reads and writes.
 
-use super::layout::{ENTRY_LEN, HEADER_LEN, Header, IndexEntry, Layout, SLOT_LEN};
+use super::layout::{ENTRY_LEN, HEADER_LEN, IndexEntry, IndexFileHeader, IndexLayout, SLOT_LEN};
 use crate::disk::{DiskFile, DiskResult};
 
 /// Slots that are less than this many bytes apart are read and written together.
@@ -15,7 +15,7 @@ const ENTRIES_PER_READ: u32 = 64 * 1024;
 
 /// The newest entries, which are not in their file yet.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(super) struct IndexBatch {
     pub entries: Vec<IndexEntry>,
     /// Slot and position in `entries` of each entry, sorted. Filled when each entry knows its older
     /// one. From then on the slots in the file may be overwritten, so they must not be read again
@@ -23,7 +23,7 @@ pub(super) struct Batch {
     order: Vec<(u32, u32)>,
 }
 
-impl Batch {
+impl IndexBatch {
     /// Returns true if the slots in the file may already point to entries of this batch.
     pub(super) fn is_linked(&self) -> bool {
         !self.order.is_empty()
@@ -34,8 +34,8 @@ impl Batch {
     pub(super) fn write(
         &mut self,
         file: &dyn DiskFile,
-        layout: Layout,
-        header: &mut Header,
+        layout: IndexLayout,
+        header: &mut IndexFileHeader,
     ) -> DiskResult<()> {
         if self.entries.is_empty() {
             return Ok(());
@@ -75,8 +75,8 @@ impl Batch {
     fn link(
         &mut self,
         file: &dyn DiskFile,
-        layout: Layout,
-        header: &mut Header,
+        layout: IndexLayout,
+        header: &mut IndexFileHeader,
         first: u32,
     ) -> DiskResult<()> {
         let slots = self.entries.iter().map(|entry| layout.slot_of(entry.hash));
@@ -137,8 +137,8 @@ fn runs<T>(items: &[T], slot: impl Fn(&T) -> u32 + Copy) -> impl Iterator<Item =
 /// durable before it.
 pub(super) fn rebuild_slots(
     file: &dyn DiskFile,
-    layout: Layout,
-    header: &mut Header,
+    layout: IndexLayout,
+    header: &mut IndexFileHeader,
 ) -> DiskResult<()> {
     let mut table = vec![0_u32; layout.slots as usize];
     let mut bytes = Vec::new();

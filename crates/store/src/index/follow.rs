@@ -5,7 +5,7 @@ use skua_protocol::record::{self, PeekedRecord, Record, RecordError};
 use skua_protocol::sync::lock;
 
 use super::hashes::{KeyProperties, hashes_to_index};
-use super::{Following, Index, Keys, State};
+use super::{IndexState, IndexingBuffers, KeyIndex, PendingIndexKeys};
 use crate::commit_log::CommitLog;
 use crate::disk::DiskResult;
 use crate::error::ReadError;
@@ -14,19 +14,19 @@ use crate::error::ReadError;
 const READ_CHUNK_BYTES: usize = 1 << 20;
 
 /// How to continue after a piece of the log.
-enum Next {
+enum ScanStep {
     /// Continue; at least this many contiguous bytes are needed.
     More { least: usize },
     /// Continue in the next file of the log.
     File,
 }
 
-impl Index {
+impl KeyIndex {
     /// Indexes the next records before `end`. Returns how many bytes of log were indexed; 0 if
     /// there are none.
     pub(crate) fn round(&self, log: &CommitLog, end: u64, now: Millis) -> Result<u64, ReadError> {
         let mut following = lock(&self.following);
-        let Following { buffer, keys } = &mut *following;
+        let IndexingBuffers { buffer, keys } = &mut *following;
         let start = {
             let mut state = lock(&self.state);
             self.make_ready(&mut state)?;
@@ -71,12 +71,12 @@ impl Index {
             }
             let mut state = lock(&self.state);
             match walked?? {
-                Next::More { least: wanted } if state.position == start && wanted > least => {
+                ScanStep::More { least: wanted } if state.position == start && wanted > least => {
                     least = wanted;
                     continue;
                 }
-                Next::More { .. } => {}
-                Next::File => {
+                ScanStep::More { .. } => {}
+                ScanStep::File => {
                     (state.position, state.keys_done, state.skips_first) = (file_end, 0, false);
                 }
             }
@@ -88,16 +88,16 @@ impl Index {
     /// follow up to `end`.
     fn walk(
         &self,
-        state: &mut State,
+        state: &mut IndexState,
         bytes: &[u8],
         start: u64,
         end: u64,
         now: Millis,
-    ) -> DiskResult<Next> {
+    ) -> DiskResult<ScanStep> {
         while state.position + 8 <= end {
             let rest = &bytes[(state.position - start) as usize..];
             if rest.len() < 8 {
-                return Ok(Next::More { least: 8 });
+                return Ok(ScanStep::More { least: 8 });
             }
             match record::next(rest) {
                 Ok(PeekedRecord::Message { size }) => {
@@ -111,20 +111,20 @@ impl Index {
                     if rest[4..8] != record::MAGIC_END_OF_FILE.to_be_bytes()
                         && state.position + size as u64 <= end =>
                 {
-                    return Ok(Next::More { least: size });
+                    return Ok(ScanStep::More { least: size });
                 }
                 // A filler, or damage in an old file. Reads report damage; the index skips it.
                 Ok(PeekedRecord::EndOfFile { .. } | PeekedRecord::Empty) | Err(_) => {
-                    return Ok(Next::File);
+                    return Ok(ScanStep::File);
                 }
             }
         }
         // Either the file has no room for another record, or all dispatched records are indexed.
-        Ok(if state.position < end { Next::File } else { Next::More { least: 8 } })
+        Ok(if state.position < end { ScanStep::File } else { ScanStep::More { least: 8 } })
     }
 
     /// Adds all keys of the record at the current position.
-    fn take(&self, state: &mut State, record: &Record<'_>, now: Millis) -> DiskResult<()> {
+    fn take(&self, state: &mut IndexState, record: &Record<'_>, now: Millis) -> DiskResult<()> {
         if state.skips_first {
             return Ok(());
         }
@@ -138,7 +138,12 @@ impl Index {
 
     /// Adds the keys that dispatch has passed on. After an error, the remaining ones are read from
     /// the log.
-    fn take_handed(&self, state: &mut State, keys: &Keys, now: Millis) -> DiskResult<()> {
+    fn take_handed(
+        &self,
+        state: &mut IndexState,
+        keys: &PendingIndexKeys,
+        now: Millis,
+    ) -> DiskResult<()> {
         for record in keys.records() {
             let offset = record[0].offset;
             if offset > state.position {
@@ -157,7 +162,7 @@ impl Index {
     }
 
     /// Receives the keys of dispatched records.
-    pub(crate) fn hand_over(&self, keys: &Keys) {
+    pub(crate) fn hand_over(&self, keys: &PendingIndexKeys) {
         lock(&self.handed).add(keys);
     }
 }

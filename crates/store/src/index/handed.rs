@@ -15,7 +15,7 @@ const PENDING_KEYS_MAX: usize = 32 * 1024;
 
 /// One key of a record.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Key {
+pub(super) struct IndexKey {
     /// Offset of the record. `time` is its store time.
     pub offset: u64,
     pub time: u64,
@@ -24,12 +24,12 @@ pub(super) struct Key {
 
 /// The keys of a part of the log, in order.
 #[derive(Debug, Default)]
-pub(crate) struct Keys {
+pub(crate) struct PendingIndexKeys {
     stretch: Range<u64>,
-    keys: Vec<Key>,
+    keys: Vec<IndexKey>,
 }
 
-impl Keys {
+impl PendingIndexKeys {
     /// Clears the keys and starts again at offset `start`.
     pub(crate) fn begin(&mut self, start: u64) {
         self.keys.clear();
@@ -40,7 +40,7 @@ impl Keys {
     pub(crate) fn note(&mut self, record: &Record<'_>, properties: KeyProperties<'_>, offset: u64) {
         let time = u64::try_from(record.store_timestamp().0).unwrap_or(0);
         hashes_to_index(record, properties)
-            .for_each(|hash| self.keys.push(Key { offset, time, hash }));
+            .for_each(|hash| self.keys.push(IndexKey { offset, time, hash }));
     }
 
     /// Marks all records before `end` as included.
@@ -71,7 +71,7 @@ impl Keys {
     }
 
     /// Returns the keys, grouped by record.
-    pub(super) fn records(&self) -> impl Iterator<Item = &[Key]> {
+    pub(super) fn records(&self) -> impl Iterator<Item = &[IndexKey]> {
         self.keys.chunk_by(|a, b| a.offset == b.offset)
     }
 }

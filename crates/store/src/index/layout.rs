@@ -16,12 +16,12 @@ pub(crate) const ENTRY_LEN: usize = 4 + 8 + 4 + 4;
 
 /// The size of the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Layout {
+pub(crate) struct IndexLayout {
     pub slots: u32,
     pub entries: u32,
 }
 
-impl Layout {
+impl IndexLayout {
     pub(crate) fn file_size(self) -> u64 {
         self.entry_at(self.entries)
     }
@@ -40,7 +40,7 @@ impl Layout {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct IndexFileHeader {
     pub first_time: u64,
     pub last_time: u64,
     pub first_offset: u64,
@@ -49,7 +49,7 @@ pub(crate) struct Header {
     pub count: u32,
 }
 
-impl Header {
+impl IndexFileHeader {
     /// Returns the header of a new file. Like Java, it starts with the last time and offset of the
     /// file before.
     pub(crate) fn after(last: Option<&Self>) -> Self {

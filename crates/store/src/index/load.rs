@@ -1,15 +1,15 @@
 //! Decides at a start which index files are valid, and from where to continue indexing.
 
-use super::layout::{HEADER_LEN, Header, Layout, name_of};
-use super::{File, path_of};
-use crate::checkpoint::LastRun;
-use crate::checkpoint::{Checkpoint, IndexMark};
+use super::layout::{HEADER_LEN, IndexFileHeader, IndexLayout, name_of};
+use super::{KeyIndexFile, path_of};
+use crate::checkpoint::LastShutdown;
+use crate::checkpoint::{Checkpoint, IndexCheckpoint};
 use crate::disk::{Disk, DiskResult};
 use std::path::Path;
 
-pub(super) struct Loaded {
+pub(super) struct LoadedIndex {
     /// From the oldest to the newest.
-    pub files: Vec<File>,
+    pub files: Vec<KeyIndexFile>,
     /// All records before this offset are indexed.
     pub position: u64,
     /// The record at `position` is indexed too.
@@ -26,11 +26,11 @@ pub(super) struct Loaded {
 pub(super) fn load(
     disk: &dyn Disk,
     dir: &Path,
-    layout: Layout,
+    layout: IndexLayout,
     checkpoint: &Checkpoint,
-    last_run: LastRun,
+    last_run: LastShutdown,
     log: std::ops::Range<u64>,
-) -> DiskResult<Loaded> {
+) -> DiskResult<LoadedIndex> {
     let mark = checkpoint.own.map(|own| own.index).unwrap_or_default();
     let mut files = Vec::new();
     let mut last_name = 0;
@@ -49,8 +49,8 @@ pub(super) fn load(
         }
         let mut bytes = [0; HEADER_LEN];
         disk.open(&path_of(dir, name))?.read_at(&mut bytes, 0)?;
-        let header = Header::decode(&bytes);
-        files.push(File { name, header, saved: header, needs_slots: false });
+        let header = IndexFileHeader::decode(&bytes);
+        files.push(KeyIndexFile { name, header, saved: header, needs_slots: false });
     }
     files.sort_by_key(|file| file.name);
 
@@ -62,9 +62,9 @@ pub(super) fn load(
         let is_noted = header.fingerprint() == mark.header;
         let was_durable = is_full && header.last_time <= checkpoint.index_timestamp;
         let trusted = match last_run {
-            LastRun::Closed => true,
-            LastRun::Killed => was_durable || is_noted,
-            LastRun::DiskFailed => was_durable,
+            LastShutdown::Closed => true,
+            LastShutdown::Killed => was_durable || is_noted,
+            LastShutdown::DiskFailed => was_durable,
         };
         if trusted
             && !header.is_empty()
@@ -72,7 +72,7 @@ pub(super) fn load(
             && header.last_offset < log.end
         {
             // Its slots may point to entries that were written after the checkpoint.
-            last.needs_slots = last_run != LastRun::Closed && !was_durable;
+            last.needs_slots = last_run != LastShutdown::Closed && !was_durable;
             break;
         }
         // A header that was never written contains no offset.
@@ -84,13 +84,13 @@ pub(super) fn load(
         Some(last) if last.header.fingerprint() == mark.header => (mark.position, false),
         // If a Java broker was killed, other keys of the last message may have been in a deleted
         // file.
-        Some(last) => (last.header.last_offset, last_run == LastRun::Closed),
-        None if mark.header == IndexMark::NO_FILE => (mark.position, false),
+        Some(last) => (last.header.last_offset, last_run == LastShutdown::Closed),
+        None if mark.header == IndexCheckpoint::NO_FILE => (mark.position, false),
         // If all files were deleted by hand, the whole log is indexed again.
         None => (again, false),
     };
     let is_in_log = log.contains(&position) || position == log.end;
     let skips_first = skips_first && is_in_log;
     let position = if is_in_log { position } else { log.start };
-    Ok(Loaded { files, position, skips_first, last_name })
+    Ok(LoadedIndex { files, position, skips_first, last_name })
 }

@@ -25,18 +25,18 @@ use std::sync::{Arc, Mutex};
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
-use crate::checkpoint::LastRun;
-use crate::checkpoint::{Checkpoint, IndexMark};
-use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
+use crate::checkpoint::LastShutdown;
+use crate::checkpoint::{Checkpoint, IndexCheckpoint};
+use crate::disk::{Disk, DiskFile, DiskResult, FileAllocation};
 use crate::error::OpenError;
-use crate::handles::{FileKey, Handles};
+use crate::handles::{FileHandleCache, FileKey};
 use crate::options::{IndexOptions, StoreOptions};
-use batch::Batch;
-use layout::{Header, IndexEntry, Layout, entry_hash, hash_on, name_at};
+use batch::IndexBatch;
+use layout::{IndexEntry, IndexFileHeader, IndexLayout, entry_hash, hash_on, name_at};
 
-pub(crate) use handed::Keys;
+pub(crate) use handed::PendingIndexKeys;
 pub(crate) use hashes::{KeyProperties, key_hashes};
-pub use query::{Found, KeyKind, KeyQuery};
+pub use query::{KeyKind, KeyQuery, KeyQueryResult};
 
 /// Owner number of the index files among the open files. No queue has it.
 const INDEX_OWNER_ID: u64 = u64::MAX;
@@ -46,33 +46,33 @@ const BATCH_ENTRIES: usize = 64 * 1024;
 
 /// All index files of a store.
 #[derive(Debug)]
-pub(crate) struct Index {
+pub(crate) struct KeyIndex {
     disk: Arc<dyn Disk>,
-    handles: Arc<Handles>,
+    handles: Arc<FileHandleCache>,
     dir: PathBuf,
-    layout: Layout,
+    layout: IndexLayout,
     /// Held during a round of indexing. Locked before `state`.
-    following: Mutex<Following>,
-    state: Mutex<State>,
+    following: Mutex<IndexingBuffers>,
+    state: Mutex<IndexState>,
     /// Keys from dispatch. The lock is held only briefly.
-    handed: Mutex<Keys>,
+    handed: Mutex<PendingIndexKeys>,
 }
 
 /// Buffers for a round of indexing.
 #[derive(Debug, Default)]
-struct Following {
+struct IndexingBuffers {
     /// Bytes read from the log.
     buffer: Vec<u8>,
     /// Keys from dispatch that are being added.
-    keys: Keys,
+    keys: PendingIndexKeys,
 }
 
 #[derive(Debug)]
-struct State {
+struct IndexState {
     /// From the oldest to the newest. Only the newest gets new entries.
-    files: Vec<File>,
+    files: Vec<KeyIndexFile>,
     /// Entries of the newest file that are not written yet.
-    batch: Batch,
+    batch: IndexBatch,
     /// All records before this offset are indexed.
     position: u64,
     /// Number of keys of the record at `position` that are already indexed, because the next file
@@ -88,46 +88,46 @@ struct State {
 
 /// One index file.
 #[derive(Clone, Debug)]
-struct File {
+struct KeyIndexFile {
     name: u64,
     /// The header, including entries that are not written yet.
-    header: Header,
+    header: IndexFileHeader,
     /// The header as it is in the file.
-    saved: Header,
+    saved: IndexFileHeader,
     /// The slots must be rebuilt from the entries before they are used.
     needs_slots: bool,
 }
 
 /// The state of the index that a checkpoint makes durable.
 #[derive(Debug)]
-pub(crate) struct Snapshot {
+pub(crate) struct IndexSnapshot {
     /// Names and headers of changed files, from the oldest to the newest.
-    changed: Vec<(u64, Header)>,
+    changed: Vec<(u64, IndexFileHeader)>,
     has_new_file: bool,
-    mark: IndexMark,
+    mark: IndexCheckpoint,
     /// Store time of the last message in the last full file.
     full_until: Option<u64>,
 }
 
-impl Index {
+impl KeyIndex {
     /// Opens the index files and reads their headers. `log` is the range of offsets that the log
     /// contains.
     pub(crate) fn open(
         options: &StoreOptions,
         index: IndexOptions,
         disk: Arc<dyn Disk>,
-        handles: Arc<Handles>,
+        handles: Arc<FileHandleCache>,
         checkpoint: &Checkpoint,
-        last_run: LastRun,
+        last_run: LastShutdown,
         log: Range<u64>,
     ) -> Result<Self, OpenError> {
         index.check()?;
         let dir = options.root.join("index");
-        let layout = Layout { slots: index.hash_slots, entries: index.entries };
+        let layout = IndexLayout { slots: index.hash_slots, entries: index.entries };
         let loaded = load::load(&*disk, &dir, layout, checkpoint, last_run, log)?;
-        let state = State {
+        let state = IndexState {
             files: loaded.files,
-            batch: Batch::default(),
+            batch: IndexBatch::default(),
             position: loaded.position,
             keys_done: 0,
             skips_first: loaded.skips_first,
@@ -148,7 +148,7 @@ impl Index {
     }
 
     /// Rebuilds the slots of the newest file after a crash, which reads all its entries.
-    fn make_ready(&self, state: &mut State) -> DiskResult<()> {
+    fn make_ready(&self, state: &mut IndexState) -> DiskResult<()> {
         if let Some(newest) = state.files.last_mut()
             && newest.needs_slots
         {
@@ -161,7 +161,7 @@ impl Index {
     /// Adds one entry. After an error, nothing has changed.
     fn put(
         &self,
-        state: &mut State,
+        state: &mut IndexState,
         hash: u32,
         offset: u64,
         time: u64,
@@ -182,22 +182,27 @@ impl Index {
         Ok(())
     }
 
-    fn add_file(&self, state: &mut State, now: Millis) -> DiskResult<()> {
+    fn add_file(&self, state: &mut IndexState, now: Millis) -> DiskResult<()> {
         self.write_batch(state)?;
         let newest = state.files.last();
         let name = name_at(now).max(state.last_name + 1);
-        let header = Header::after(newest.map(|newest| &newest.header));
+        let header = IndexFileHeader::after(newest.map(|newest| &newest.header));
         let size = self.layout.file_size();
-        let file = self.disk.create(&path_of(&self.dir, name), size, Allocation::Sparse)?;
+        let file = self.disk.create(&path_of(&self.dir, name), size, FileAllocation::Sparse)?;
         self.handles.insert(FileKey { owner: INDEX_OWNER_ID, base: name }, file);
         state.last_name = name;
         state.has_new_file = true;
-        state.files.push(File { name, header, saved: Header::default(), needs_slots: false });
+        state.files.push(KeyIndexFile {
+            name,
+            header,
+            saved: IndexFileHeader::default(),
+            needs_slots: false,
+        });
         Ok(())
     }
 
     /// Writes the collected entries to their file.
-    fn write_batch(&self, state: &mut State) -> DiskResult<()> {
+    fn write_batch(&self, state: &mut IndexState) -> DiskResult<()> {
         match state.files.last_mut() {
             Some(newest) if !state.batch.entries.is_empty() => {
                 let file = self.file(newest.name)?;
@@ -209,7 +214,7 @@ impl Index {
 
     /// Deletes files whose messages are all before `min`, except the newest (Java:
     /// `IndexService.deleteExpiredFile`).
-    fn delete_expired(&self, state: &mut State, min: u64) -> DiskResult<()> {
+    fn delete_expired(&self, state: &mut IndexState, min: u64) -> DiskResult<()> {
         while state.files.len() > 1 && state.files[0].header.last_offset < min {
             let name = state.files[0].name;
             self.handles.forget(FileKey { owner: INDEX_OWNER_ID, base: name });
@@ -221,21 +226,21 @@ impl Index {
 
     /// First step of a checkpoint: writes all entries to the files. The log must be made durable
     /// after this and before [`save`](Self::save).
-    pub(crate) fn prepare(&self) -> DiskResult<Snapshot> {
+    pub(crate) fn prepare(&self) -> DiskResult<IndexSnapshot> {
         let mut state = lock(&self.state);
         self.make_ready(&mut state)?;
         self.write_batch(&mut state)?;
         let changed = state.files.iter().filter(|file| file.header != file.saved);
         let full = state.files.iter().rfind(|file| file.header.count >= self.layout.entries);
-        Ok(Snapshot {
+        Ok(IndexSnapshot {
             changed: changed.map(|file| (file.name, file.header)).collect(),
             has_new_file: state.has_new_file,
-            mark: IndexMark {
+            mark: IndexCheckpoint {
                 position: state.position,
                 header: state
                     .files
                     .last()
-                    .map_or(IndexMark::NO_FILE, |newest| newest.header.fingerprint()),
+                    .map_or(IndexCheckpoint::NO_FILE, |newest| newest.header.fingerprint()),
             },
             full_until: full.map(|file| file.header.last_time),
         })
@@ -244,7 +249,10 @@ impl Index {
     /// Second step of a checkpoint: syncs the entries, then writes the headers, the newest file
     /// first. So a valid header of a full file never exists without the files after it. Returns the
     /// values for the checkpoint.
-    pub(crate) fn save(&self, snapshot: Snapshot) -> DiskResult<(IndexMark, Option<u64>)> {
+    pub(crate) fn save(
+        &self,
+        snapshot: IndexSnapshot,
+    ) -> DiskResult<(IndexCheckpoint, Option<u64>)> {
         if snapshot.has_new_file {
             self.disk.sync_dir(&self.dir)?;
             if let Some(root) = self.dir.parent() {

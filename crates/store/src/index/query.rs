@@ -8,8 +8,8 @@ use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
-use super::Index;
-use super::layout::{ENTRY_LEN, Header, IndexEntry, Layout, SLOT_LEN};
+use super::KeyIndex;
+use super::layout::{ENTRY_LEN, IndexEntry, IndexFileHeader, IndexLayout, SLOT_LEN};
 use crate::disk::{DiskFile, DiskResult};
 
 /// Maximum number of entries read for one search. Java has no limit, so a tag with millions of
@@ -60,7 +60,7 @@ impl KeyQuery<'_> {
 
 /// The messages found, from the oldest to the newest.
 #[derive(Clone, Debug, Default)]
-pub struct Found {
+pub struct KeyQueryResult {
     pub messages: Vec<Bytes>,
     /// Store time of the newest message in the index. `last_offset` is its offset.
     pub last_time: Millis,
@@ -68,14 +68,14 @@ pub struct Found {
 }
 
 /// One file in its state at the beginning of the search.
-struct View {
-    header: Header,
+struct IndexFileView {
+    header: IndexFileHeader,
     file: Arc<dyn DiskFile>,
     /// Entries from this number on are not in the file, or were added later.
     written: u32,
 }
 
-impl Index {
+impl KeyIndex {
     /// Calls `hit` with the offsets of messages that may have a key with this hash, newest first,
     /// until it returns false.
     pub(crate) fn search(
@@ -98,7 +98,7 @@ impl Index {
                         return Ok(());
                     }
                 }
-                let mut chain = Chain::new(view, self.layout, hash)?;
+                let mut chain = HashChain::new(view, self.layout, hash)?;
                 while let Some(entry) = chain.next()? {
                     looked_at += 1;
                     let is_hit = entry.hash == hash && is_within(header, &entry, begin, end);
@@ -116,7 +116,7 @@ impl Index {
 
     /// Returns the files from the oldest to the newest, and the entries with this hash that are not
     /// written yet.
-    fn views(&self, hash: u32) -> DiskResult<(Vec<View>, Vec<IndexEntry>)> {
+    fn views(&self, hash: u32) -> DiskResult<(Vec<IndexFileView>, Vec<IndexEntry>)> {
         let mut state = lock(&self.state);
         self.make_ready(&mut state)?;
         let in_batch = state.batch.entries.len() as u32;
@@ -127,7 +127,7 @@ impl Index {
         for (nth, file) in state.files.iter().enumerate() {
             let header = file.header;
             let written = if nth == newest { header.count - in_batch } else { header.count };
-            views.push(View { header, file: self.file(file.name)?, written });
+            views.push(IndexFileView { header, file: self.file(file.name)?, written });
         }
         Ok((views, waiting))
     }
@@ -140,23 +140,23 @@ impl Index {
     }
 }
 
-fn is_within(header: &Header, entry: &IndexEntry, begin: u64, end: u64) -> bool {
+fn is_within(header: &IndexFileHeader, entry: &IndexEntry, begin: u64, end: u64) -> bool {
     // Entries contain only seconds, and 0 for all times before the first one of the file.
     let time = header.first_time + u64::from(entry.seconds) * 1000;
     time + 999 >= begin && (time <= end || entry.seconds == 0)
 }
 
 /// The entries of one slot in one file, from the newest to the oldest.
-struct Chain<'a> {
-    view: &'a View,
-    layout: Layout,
+struct HashChain<'a> {
+    view: &'a IndexFileView,
+    layout: IndexLayout,
     next: u32,
     block: Vec<u8>,
     block_start: u32,
 }
 
-impl<'a> Chain<'a> {
-    fn new(view: &'a View, layout: Layout, hash: u32) -> DiskResult<Self> {
+impl<'a> HashChain<'a> {
+    fn new(view: &'a IndexFileView, layout: IndexLayout, hash: u32) -> DiskResult<Self> {
         let mut slot = [0; SLOT_LEN as usize];
         view.file.read_at(&mut slot, layout.slot_at(layout.slot_of(hash)))?;
         let next = u32::from_be_bytes(slot);

@@ -28,7 +28,7 @@ fn hashes_are_those_of_java() {
 
 #[test]
 fn what_is_encoded_is_decoded() {
-    let header = Header {
+    let header = IndexFileHeader {
         first_time: 1,
         last_time: 2,
         first_offset: 3,
@@ -36,25 +36,25 @@ fn what_is_encoded_is_decoded() {
         used_slots: 5,
         count: 6,
     };
-    assert_eq!(Header::decode(&header.encode()), header);
-    assert_ne!(header.fingerprint(), Header { count: 7, ..header }.fingerprint());
+    assert_eq!(IndexFileHeader::decode(&header.encode()), header);
+    assert_ne!(header.fingerprint(), IndexFileHeader { count: 7, ..header }.fingerprint());
     let entry = IndexEntry { hash: 7, offset: 1 << 41, seconds: 9, older: 10 };
     assert_eq!(IndexEntry::decode(&entry.encode()), entry);
-    let broken = Header::decode(&[0xff; HEADER_LEN]);
-    assert_eq!(broken, Header { count: 1, ..Header::default() });
+    let broken = IndexFileHeader::decode(&[0xff; HEADER_LEN]);
+    assert_eq!(broken, IndexFileHeader { count: 1, ..IndexFileHeader::default() });
 }
 
 #[test]
 fn a_batch_gives_the_same_file_however_it_is_cut() {
     use crate::disk::{SimDisk, *};
-    let layout = Layout { slots: 5000, entries: 3000 };
+    let layout = IndexLayout { slots: 5000, entries: 3000 };
     let write = |sizes: &[usize]| {
         let disk = SimDisk::new(1);
         let path = Path::new("/index");
         let file =
-            disk.create(path, layout.file_size(), Allocation::Sparse).expect("there is room");
-        let mut header = Header::after(None);
-        let mut batch = Batch::default();
+            disk.create(path, layout.file_size(), FileAllocation::Sparse).expect("there is room");
+        let mut header = IndexFileHeader::after(None);
+        let mut batch = IndexBatch::default();
         let mut sizes = sizes.iter().cycle();
         let mut left = *sizes.next().expect("one at least");
         for number in 1..layout.entries {
@@ -78,7 +78,7 @@ fn a_batch_gives_the_same_file_however_it_is_cut() {
         let mut bytes = vec![0; file.len() as usize];
         file.read_at(&mut bytes, 0).expect("readable");
         // The slots rebuilt from the entries alone are the same.
-        file.zero(HEADER_LEN as u64..layout.entry_at(0), Allocation::Sparse).expect("writable");
+        file.zero(HEADER_LEN as u64..layout.entry_at(0), FileAllocation::Sparse).expect("writable");
         batch::rebuild_slots(&*file, layout, &mut header).expect("nothing fails");
         assert_eq!(header.used_slots, written);
         let mut again = vec![0; bytes.len()];

@@ -3,9 +3,11 @@
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
-use super::{Directory, Pieces};
+use super::{LogChunkReader, StoreDirectory};
 use crate::disk::DiskResult;
-use crate::index::layout::{ENTRY_LEN, HEADER_LEN, Header, IndexEntry, Layout, name_of};
+use crate::index::layout::{
+    ENTRY_LEN, HEADER_LEN, IndexEntry, IndexFileHeader, IndexLayout, name_of,
+};
 
 /// One index file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,17 +32,18 @@ pub struct IndexHeader {
     pub count: u32,
 }
 
-impl From<Header> for IndexHeader {
-    fn from(header: Header) -> Self {
-        let Header { first_time, last_time, first_offset, last_offset, used_slots, count } = header;
+impl From<IndexFileHeader> for IndexHeader {
+    fn from(header: IndexFileHeader) -> Self {
+        let IndexFileHeader { first_time, last_time, first_offset, last_offset, used_slots, count } =
+            header;
         Self { first_time, last_time, first_offset, last_offset, used_slots, count }
     }
 }
 
-impl Directory {
-    fn index_layout(&self) -> Layout {
+impl StoreDirectory {
+    fn index_layout(&self) -> IndexLayout {
         let options = self.options.index.unwrap_or_default();
-        Layout { slots: options.hash_slots, entries: options.entries }
+        IndexLayout { slots: options.hash_slots, entries: options.entries }
     }
 
     /// Returns the index files from the oldest to the newest.
@@ -56,7 +59,7 @@ impl Directory {
             let mut bytes = [0; HEADER_LEN];
             let header = if entry.len >= HEADER_LEN as u64 {
                 self.disk.open_read(&path)?.read_at(&mut bytes, 0)?;
-                Some(Header::decode(&bytes).into())
+                Some(IndexFileHeader::decode(&bytes).into())
             } else {
                 None
             };
@@ -74,7 +77,7 @@ impl Directory {
     ) -> DiskResult<()> {
         let layout = self.index_layout();
         let count = file.header.map_or(0, |header| header.count).min(layout.entries);
-        let mut pieces = Pieces::new(self.disk.open_read(&file.path)?);
+        let mut pieces = LogChunkReader::new(self.disk.open_read(&file.path)?);
         for number in 1..count {
             let at = layout.entry_at(number);
             let Some(bytes) = pieces.bytes(at, ENTRY_LEN)?.first_chunk() else { return Ok(()) };

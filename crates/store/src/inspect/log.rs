@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 use skua_protocol::Millis;
 use skua_protocol::record::Record;
 
-use super::Directory;
+use super::StoreDirectory;
 use crate::disk::DiskResult;
-use crate::file_walk::{LogFile, Piece, Pieces, record_in, walk_log};
+use crate::file_walk::{LogChunk, LogChunkReader, LogFile, record_in, walk_log};
 
-impl Directory {
+impl StoreDirectory {
     /// Returns the files of the log, sorted by their first offset.
     pub fn log_files(&self) -> &[LogFile] {
         &self.log
@@ -31,7 +31,7 @@ impl Directory {
     pub fn walk_log(
         &self,
         from: u64,
-        visit: &mut dyn FnMut(u64, Piece<'_>) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(u64, LogChunk<'_>) -> ControlFlow<()>,
     ) -> DiskResult<()> {
         walk_log(&*self.disk, &self.log, from, visit)
     }
@@ -62,12 +62,12 @@ impl Directory {
 
 /// Reads single records. This is fast if their offsets increase.
 pub struct LogReader<'a> {
-    directory: &'a Directory,
-    open_file: Option<(u64, Pieces)>,
+    directory: &'a StoreDirectory,
+    open_file: Option<(u64, LogChunkReader)>,
 }
 
 impl<'a> LogReader<'a> {
-    pub fn new(directory: &'a Directory) -> Self {
+    pub fn new(directory: &'a StoreDirectory) -> Self {
         Self { directory, open_file: None }
     }
 
@@ -80,7 +80,8 @@ impl<'a> LogReader<'a> {
         let Some(file) = self.directory.log_file_of(offset) else { return Ok(None) };
         let base = file.base.unwrap_or(0);
         if self.open_file.as_ref().is_none_or(|(open_file, _)| *open_file != base) {
-            self.open_file = Some((base, Pieces::new(self.directory.disk.open_read(&file.path)?)));
+            self.open_file =
+                Some((base, LogChunkReader::new(self.directory.disk.open_read(&file.path)?)));
         }
         match &mut self.open_file {
             Some((_, pieces)) => record_in(pieces, base, offset - base, with),

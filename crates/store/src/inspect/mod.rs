@@ -1,7 +1,7 @@
 //! Reads the files of a store without opening it. Takes no lock and writes nothing, so it also
 //! works on the directory of a running broker.
 //!
-//! [`Directory`] lists and reads the files. [`verify`](Directory::verify) checks every record,
+//! [`StoreDirectory`] lists and reads the files. [`verify`](StoreDirectory::verify) checks every record,
 //! queue entry and index entry against the others. The file formats are those of the store's own
 //! modules.
 
@@ -15,22 +15,22 @@ mod verify;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use crate::file_walk::{LogFile, Piece};
-pub use dledger::{DLedger, DLedgerEnd, DLedgerEntry, DLedgerError, Positions};
+pub use crate::file_walk::{LogChunk, LogFile};
+pub use dledger::{DLedger, DLedgerEnd, DLedgerEntry, DLedgerError, OffsetTranslation};
 pub use index::{IndexFile, IndexHeader};
 pub use log::LogReader;
 pub use queue::{QueueEntry, QueueFiles};
-pub use verify::{Finding, Severity, Verified};
+pub use verify::{Finding, Severity, VerifySummary};
 
 use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::disk::{Disk, DiskResult};
-use crate::file_walk::{Pieces, log_files};
+use crate::file_walk::{LogChunkReader, log_files};
 use crate::options::StoreOptions;
-use read_only::ReadOnly;
+use read_only::ReadOnlyDisk;
 
 /// The directory of a store, opened for reading only.
 #[derive(Debug)]
-pub struct Directory {
+pub struct StoreDirectory {
     disk: Arc<dyn Disk>,
     options: StoreOptions,
     log: Vec<LogFile>,
@@ -55,10 +55,10 @@ pub struct TableFile {
     pub len: u64,
 }
 
-impl Directory {
+impl StoreDirectory {
     /// Opens the directory and lists the files of the log. Only reads from `disk`.
     pub fn open(options: StoreOptions, disk: Arc<dyn Disk>) -> DiskResult<Self> {
-        let disk: Arc<dyn Disk> = Arc::new(ReadOnly(disk));
+        let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk(disk));
         let log = log_files(&*disk, &options)?;
         Ok(Self { disk, options, log })
     }

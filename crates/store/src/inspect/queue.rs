@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use skua_protocol::QueueId;
 
-use super::{Directory, Pieces};
-use crate::consume_queue::{BATCH_ENTRY_LEN, BatchSlot, ENTRY_LEN, Slot, bisect};
+use super::{LogChunkReader, StoreDirectory};
+use crate::consume_queue::{BATCH_ENTRY_LEN, BatchQueueEntry, ENTRY_LEN, RawQueueEntry, bisect};
 use crate::disk::{DiskError, DiskResult};
 use crate::file_names::base_of;
 
@@ -49,7 +49,7 @@ impl QueueEntry {
     /// Decodes the entry at the beginning of `bytes`; `None` if no entry was written there.
     pub(super) fn decode(bytes: &[u8], index: u64, is_batch: bool) -> Option<Self> {
         if is_batch {
-            let slot = BatchSlot::decode(bytes.first_chunk()?);
+            let slot = BatchQueueEntry::decode(bytes.first_chunk()?);
             return slot.is_written().then_some(Self {
                 index,
                 queue_offset: slot.first,
@@ -61,7 +61,7 @@ impl QueueEntry {
                 is_blank: false,
             });
         }
-        let slot = Slot::decode(bytes.first_chunk()?);
+        let slot = RawQueueEntry::decode(bytes.first_chunk()?);
         slot.is_written().then_some(Self {
             index,
             queue_offset: index,
@@ -98,7 +98,7 @@ impl QueueFiles {
     }
 }
 
-impl Directory {
+impl StoreDirectory {
     fn queue_roots(&self) -> [(PathBuf, bool); 2] {
         let root = &self.options.root;
         [(root.join("consumequeue"), false), (root.join("batchconsumequeue"), true)]
@@ -208,7 +208,7 @@ impl Directory {
             if first + count <= from {
                 continue;
             }
-            let mut pieces = Pieces::new(self.disk.open_read(&queue.path(*base))?);
+            let mut pieces = LogChunkReader::new(self.disk.open_read(&queue.path(*base))?);
             for index in from.max(first)..first + count {
                 let bytes = pieces.bytes((index - first) * len, len as usize)?;
                 let Some(entry) = QueueEntry::decode(bytes, index, queue.is_batch) else {

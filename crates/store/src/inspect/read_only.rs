@@ -6,18 +6,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk::{
-    Allocation, Disk, DiskError, DiskFile, DiskLock, DiskResult, FileSystem, Listed, Space,
-    WindowWriter, WriteBy,
+    DirectoryEntry, Disk, DiskError, DiskFile, DiskLock, DiskResult, DiskSpace, FileAllocation,
+    FileSystem, WindowWriter, WriteMethod,
 };
 
 #[derive(Debug)]
-pub(super) struct ReadOnly(pub Arc<dyn Disk>);
+pub(super) struct ReadOnlyDisk(pub Arc<dyn Disk>);
 
 fn refused<T>(call: &'static str, path: &Path) -> DiskResult<T> {
     Err(DiskError::new(call, path, io::Error::from(io::ErrorKind::ReadOnlyFilesystem)))
 }
 
-impl Disk for ReadOnly {
+impl Disk for ReadOnlyDisk {
     fn open(&self, path: &Path) -> DiskResult<Arc<dyn DiskFile>> {
         Ok(Arc::new(ReadOnlyFile(self.0.open_read(path)?)))
     }
@@ -26,7 +26,7 @@ impl Disk for ReadOnly {
         self.open(path)
     }
 
-    fn create(&self, path: &Path, _: u64, _: Allocation) -> DiskResult<Arc<dyn DiskFile>> {
+    fn create(&self, path: &Path, _: u64, _: FileAllocation) -> DiskResult<Arc<dyn DiskFile>> {
         refused("create", path)
     }
 
@@ -46,7 +46,7 @@ impl Disk for ReadOnly {
         refused("create", dir)
     }
 
-    fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>> {
+    fn list(&self, dir: &Path) -> DiskResult<Vec<DirectoryEntry>> {
         self.0.list(dir)
     }
 
@@ -70,7 +70,7 @@ impl Disk for ReadOnly {
         refused("sync", dir)
     }
 
-    fn space(&self, path: &Path) -> DiskResult<Space> {
+    fn space(&self, path: &Path) -> DiskResult<DiskSpace> {
         self.0.space(path)
     }
 
@@ -115,11 +115,11 @@ impl DiskFile for ReadOnlyFile {
         self.0.data(from)
     }
 
-    fn zero(&self, _: Range<u64>, _: Allocation) -> DiskResult<()> {
+    fn zero(&self, _: Range<u64>, _: FileAllocation) -> DiskResult<()> {
         refused("zero", self.path())
     }
 
-    fn window(&self, _: Range<u64>, _: usize, _: WriteBy) -> DiskResult<WindowWriter> {
+    fn window(&self, _: Range<u64>, _: usize, _: WriteMethod) -> DiskResult<WindowWriter> {
         refused("map a window of", self.path())
     }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 use skua_protocol::TopicQueue;
 use skua_protocol::body::TopicConfigSerializeWrapper;
 
-use super::{Directory, IndexFile, LogReader, QueueFiles};
+use super::{IndexFile, LogReader, QueueFiles, StoreDirectory};
 use crate::checkpoint::Checkpoint;
 use crate::disk::DiskResult;
 use crate::error::OpenError;
@@ -38,7 +38,7 @@ pub struct Finding {
 
 /// The numbers of checked things and of findings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerifySummary {
     pub records: u64,
     pub queue_entries: u64,
     pub index_entries: u64,
@@ -47,16 +47,16 @@ pub struct Verified {
     pub notes: u64,
 }
 
-struct Verify<'a> {
-    directory: &'a Directory,
+struct StoreVerifier<'a> {
+    directory: &'a StoreDirectory,
     /// Topics in `topics.json`.
     topics: HashSet<String>,
     /// Queues that have no entries for existing records, with the queue offset and the physical
     /// offset of the first such record.
     lacking: BTreeMap<TopicQueue<String>, (u64, u64)>,
     tell: &'a mut dyn FnMut(Finding),
-    done: Verified,
-    queues: BTreeMap<TopicQueue<String>, Seen>,
+    done: VerifySummary,
+    queues: BTreeMap<TopicQueue<String>, QueueScanState>,
     blocks: HashMap<(PathBuf, u64), Vec<u8>>,
     checkpoint: Checkpoint,
     was_closed: bool,
@@ -65,7 +65,7 @@ struct Verify<'a> {
 }
 
 /// State of a queue while the log is read.
-struct Seen {
+struct QueueScanState {
     files: QueueFiles,
     /// Number of records that have a correct entry.
     matched: u64,
@@ -73,7 +73,7 @@ struct Seen {
     next: u64,
 }
 
-impl Directory {
+impl StoreDirectory {
     fn known_topics(&self) -> DiskResult<HashSet<String>> {
         let table = self.table("topics.json")?.unwrap_or_default();
         let table = skua_protocol::json::from_trusted::<TopicConfigSerializeWrapper>(&table);
@@ -81,18 +81,18 @@ impl Directory {
     }
 
     /// Checks everything, and passes each finding to `tell` at once.
-    pub fn verify(&self, tell: &mut dyn FnMut(Finding)) -> DiskResult<Verified> {
+    pub fn verify(&self, tell: &mut dyn FnMut(Finding)) -> DiskResult<VerifySummary> {
         let mut queues = BTreeMap::new();
         for files in self.queues()? {
             let key = TopicQueue { topic: files.topic.clone(), queue: files.queue_id };
-            queues.insert(key, Seen { next: files.first(), files, matched: 0 });
+            queues.insert(key, QueueScanState { next: files.first(), files, matched: 0 });
         }
-        let mut verify = Verify {
+        let mut verify = StoreVerifier {
             directory: self,
             topics: self.known_topics()?,
             lacking: BTreeMap::new(),
             tell,
-            done: Verified::default(),
+            done: VerifySummary::default(),
             queues,
             blocks: HashMap::new(),
             checkpoint: self.read_checkpoint()?,
@@ -114,7 +114,7 @@ impl Directory {
     }
 }
 
-impl Verify<'_> {
+impl StoreVerifier<'_> {
     fn find(&mut self, severity: Severity, path: PathBuf, position: u64, what: String) {
         match severity {
             Severity::Damage => self.done.damage += 1,
@@ -133,7 +133,7 @@ impl Verify<'_> {
 
     /// Reports what would prevent a start.
     fn start(&mut self) -> DiskResult<()> {
-        let Directory { options, disk, .. } = self.directory;
+        let StoreDirectory { options, disk, .. } = self.directory;
         match check_start(options, &**disk) {
             Err(OpenError::Disk(cause)) => return Err(cause),
             Err(OpenError::Refused(obstacles)) => {

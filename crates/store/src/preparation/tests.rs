@@ -11,7 +11,7 @@ use std::sync::Arc;
 use skua_protocol::record::NewRecord;
 
 use super::*;
-use crate::disk::{Crash, Faults, SimDisk};
+use crate::disk::{CrashKind, DiskFaults, SimDisk};
 use crate::{FileSize, Store, StoreOptions, check_start};
 
 const NOW: Millis = Millis(1_700_000_000_000);
@@ -45,8 +45,8 @@ fn text(disk: &SimDisk, name: &str) -> String {
     disk.read_text(&root().join(name)).expect("read").unwrap_or_default()
 }
 
-fn edit(disk: &SimDisk, change: impl FnOnce(&mut Preparation)) {
-    let mut prepared = Preparation::read(disk, root()).expect("read").expect("a preparation");
+fn edit(disk: &SimDisk, change: impl FnOnce(&mut MigrationSnapshot)) {
+    let mut prepared = MigrationSnapshot::read(disk, root()).expect("read").expect("a preparation");
     change(&mut prepared);
     put(disk, PREPARED_FILE, &prepared.to_json());
 }
@@ -172,11 +172,12 @@ fn a_restart_another_store_or_a_damaged_file_is_refused_and_nothing_changes() {
 fn a_broker_that_runs_without_its_keys_cannot_hand_the_rows_over() {
     let disk = Fixtures::unpack().disk("separate/stopped");
     let tables = Some(TableLayout::Separate);
-    let all = InRocksDb { tables, pops: true, users: true, rules: true, shared: false };
-    let unread = |keys: InRocksDb| keys.find_unread(&disk, root()).expect("read").map(|it| it.path);
+    let all = RocksDbContents { tables, pops: true, users: true, rules: true, shared: false };
+    let unread =
+        |keys: RocksDbContents| keys.find_unread(&disk, root()).expect("read").map(|it| it.path);
     assert_eq!(unread(all), None);
-    assert_eq!(unread(InRocksDb { tables: None, ..all }), Some(root().join(TOPICS_DB_PATH)));
-    assert_eq!(unread(InRocksDb { pops: false, ..all }), Some(root().join(POP_DB_PATH)));
+    assert_eq!(unread(RocksDbContents { tables: None, ..all }), Some(root().join(TOPICS_DB_PATH)));
+    assert_eq!(unread(RocksDbContents { pops: false, ..all }), Some(root().join(POP_DB_PATH)));
     // The key for another layout does not read these rows.
     for (layout, folder) in [("v2", CONFIG_V2_DB_PATH), ("single", METADATA_DB_PATH)] {
         let disk = Fixtures::unpack().disk(&format!("{layout}/stopped"));
@@ -210,9 +211,9 @@ fn a_start_that_crashes_anywhere_is_finished_by_the_next_one() {
     let prepared = fixtures.with_log(1);
     for calls in 0.. {
         let mut is_done = true;
-        for crash in [Crash::Process, Crash::Power] {
+        for crash in [CrashKind::Process, CrashKind::Power] {
             let disk = prepared.copy();
-            disk.set_faults(Faults { crash_in: Some(calls), ..Faults::default() });
+            disk.set_faults(DiskFaults { crash_in: Some(calls), ..DiskFaults::default() });
             is_done &= open(&disk).is_ok() && !disk.is_down();
             disk.reboot(crash);
             let store = open(&disk).unwrap_or_else(|error| panic!("after {calls} calls: {error}"));
@@ -309,9 +310,9 @@ fn topics_that_v2_does_not_save_are_taken_from_the_log() {
 fn rocketmq_after_a_failed_start_is_not_prepared_again() {
     let fixtures = Fixtures::unpack();
     let disk = fixtures.with_log(1);
-    let unfinished = || Preparation::find_unfinished(&disk, root()).expect("read");
+    let unfinished = || MigrationSnapshot::find_unfinished(&disk, root()).expect("read");
     assert!(unfinished().is_none());
-    Preparation::take(&disk, &options()).expect("renamed");
+    MigrationSnapshot::take(&disk, &options()).expect("renamed");
     assert!(unfinished().is_some());
     check_start(&options(), &disk).expect("Skua can start again");
     // RocketMQ creates the folder again.
@@ -327,7 +328,7 @@ fn open_pops_are_read_and_searched_in_the_log() {
     // The preparation has moved the pops, so RocksDB has only deleted rows.
     for state in ["running", "stopped"] {
         let disk = fixtures.disk(&format!("separate/{state}"));
-        assert!(OpenPop::all(&disk, root()).expect(state).is_empty(), "{state}");
+        assert!(UnackedPop::all(&disk, root()).expect(state).is_empty(), "{state}");
     }
     // The beginning of the write-ahead log has the rows before their deletion.
     let disk = fixtures.disk("separate/running");
@@ -337,14 +338,15 @@ fn open_pops_are_read_and_searched_in_the_log() {
     let whole = disk.read_whole(&root().join(&name)).expect("read").expect("listed");
     let pops = (0..whole.len()).step_by(50).find_map(|len| {
         put(&disk, &name, &whole[..len]);
-        Some(OpenPop::all(&disk, root()).expect("read")).filter(|it| !it.is_empty())
+        Some(UnackedPop::all(&disk, root()).expect("read")).filter(|it| !it.is_empty())
     });
     let moved = pops.expect("a pop").remove(0);
-    let lost = OpenPop { offset: 77, ..moved.clone() };
+    let lost = UnackedPop { offset: 77, ..moved.clone() };
 
     let disk = SimDisk::new(1);
-    let id = |pop: &OpenPop| format!("UNIQ_KEY\u{1}{}@broker-a@ck\u{2}", pop.id());
+    let id = |pop: &UnackedPop| format!("UNIQ_KEY\u{1}{}@broker-a@ck\u{2}", pop.id());
     let ends = write_log(&disk, &[("A", 0, &id(&lost)), ("A", 0, &id(&moved))]);
-    let missing = OpenPop::missing_in(&disk, &options(), ends[0], vec![moved, lost]).expect("read");
+    let missing =
+        UnackedPop::missing_in(&disk, &options(), ends[0], vec![moved, lost]).expect("read");
     assert_eq!(Vec::from_iter(missing.iter().map(|it| it.offset)), [77]);
 }

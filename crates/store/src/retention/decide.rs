@@ -9,7 +9,7 @@ use crate::error::DiskFull;
 /// How long files are kept. Percentages are the used part of the disk, and a rule applies when
 /// usage is above its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RetentionRules {
+pub struct RetentionPolicy {
     /// Hours of the day, local time, at which expired files are deleted (`deleteWhen`).
     pub delete_hours: Vec<u8>,
     /// A file expires this many milliseconds after its last change (`fileReservedTime`).
@@ -38,7 +38,7 @@ pub struct RetentionRules {
     pub protect_waiting: bool,
 }
 
-impl Default for RetentionRules {
+impl Default for RetentionPolicy {
     /// Returns RocketMQ's defaults.
     fn default() -> Self {
         Self {
@@ -58,7 +58,7 @@ impl Default for RetentionRules {
     }
 }
 
-impl RetentionRules {
+impl RetentionPolicy {
     /// Above this usage, files are deleted before they expire; `None` if that is off.
     pub(crate) fn early_percent(&self) -> Option<u8> {
         self.forcible.then(|| self.forcible_percent.min(self.refuse_percent))
@@ -72,13 +72,13 @@ impl RetentionRules {
 
 /// Why a round deletes files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum DeletionReason {
     Asked,
     Hour,
     Space,
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for DeletionReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Asked => "asked for",
@@ -90,7 +90,7 @@ impl fmt::Display for Reason {
 
 /// The facts on which the decision depends.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Situation {
+pub(crate) struct RetentionInputs {
     /// Hour of the day, local time.
     pub hour: u8,
     /// `None` if the disk usage is unknown.
@@ -101,9 +101,9 @@ pub(crate) struct Situation {
 
 /// The decision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub(crate) struct RetentionDecision {
     pub full: Option<DiskFull>,
-    pub reason: Option<Reason>,
+    pub reason: Option<DeletionReason>,
     /// Files may be deleted before they expire.
     pub any_age: bool,
     /// Files that a consumer group still needs are kept.
@@ -122,22 +122,22 @@ pub(crate) struct OldestFile {
     pub needed_from: Option<u64>,
 }
 
-pub(crate) fn judge(rules: &RetentionRules, situation: Situation) -> Verdict {
+pub(crate) fn judge(rules: &RetentionPolicy, situation: RetentionInputs) -> RetentionDecision {
     let used = situation.used_percent.unwrap_or(0);
     let is_over = |limit: u8| used > limit;
     // The lower of the two limits applies.
     let is_tight = is_over(rules.forcible_percent) || is_over(rules.refuse_percent);
     let reason = if situation.asked {
-        Some(Reason::Asked)
+        Some(DeletionReason::Asked)
     } else if is_tight || is_over(rules.max_used_percent) {
-        Some(Reason::Space)
+        Some(DeletionReason::Space)
     } else if rules.delete_hours.contains(&situation.hour) {
-        Some(Reason::Hour)
+        Some(DeletionReason::Hour)
     } else {
         None
     };
     let limit_percent = rules.refuse_percent;
-    Verdict {
+    RetentionDecision {
         full: is_over(limit_percent).then_some(DiskFull { used_percent: used, limit_percent }),
         reason,
         any_age: is_tight && rules.forcible,
@@ -147,8 +147,8 @@ pub(crate) fn judge(rules: &RetentionRules, situation: Situation) -> Verdict {
 
 /// Returns true if the oldest file must be deleted now.
 pub(crate) fn deletes(
-    rules: &RetentionRules,
-    verdict: Verdict,
+    rules: &RetentionPolicy,
+    verdict: RetentionDecision,
     file: OldestFile,
     now: Millis,
 ) -> bool {

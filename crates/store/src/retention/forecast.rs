@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use skua_protocol::Millis;
 
-use super::RetentionRules;
+use super::RetentionPolicy;
 
 /// The rate is that of this many milliseconds. So it is right one minute after the load has changed.
 const RATE_WINDOW_MS: i64 = 55_000;
@@ -15,12 +15,12 @@ const QUARTER_HOUR_MS: i64 = 15 * 60_000;
 
 /// The growth rate of the log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Forecast {
+pub(crate) struct GrowthForecast {
     /// The ends of the log, the oldest first.
     samples: VecDeque<(Millis, u64)>,
 }
 
-impl Forecast {
+impl GrowthForecast {
     /// Records the end of the log at `now`.
     pub(crate) fn note(&mut self, now: Millis, end: u64) {
         match self.samples.back().map(|(then, _)| now.since(*then)) {
@@ -51,7 +51,7 @@ impl Forecast {
 
 /// Returns the first time from `from` on that is in one of the hours of `deleteWhen`.
 pub(crate) fn next_delete_hour(
-    rules: &RetentionRules,
+    rules: &RetentionPolicy,
     from: Millis,
     local_hour: impl Fn(Millis) -> u8,
 ) -> Option<Millis> {

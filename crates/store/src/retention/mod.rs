@@ -13,7 +13,7 @@
 pub(crate) mod decide;
 pub(crate) mod forecast;
 
-pub use decide::RetentionRules;
+pub use decide::RetentionPolicy;
 
 #[cfg(test)]
 mod tests;

@@ -1,14 +1,14 @@
 use skua_protocol::Millis;
 
-use super::decide::{OldestFile, Reason, RetentionRules, Situation, deletes, judge};
-use super::forecast::Forecast;
+use super::decide::{DeletionReason, OldestFile, RetentionInputs, RetentionPolicy, deletes, judge};
+use super::forecast::GrowthForecast;
 use crate::error::DiskFull;
 
 const HOUR: i64 = 3_600_000;
 const NOW: Millis = Millis(1_700_000_000_000);
 
-fn rules() -> RetentionRules {
-    RetentionRules { delete_hours: vec![4, 16], ..RetentionRules::default() }
+fn rules() -> RetentionPolicy {
+    RetentionPolicy { delete_hours: vec![4, 16], ..RetentionPolicy::default() }
 }
 
 fn file(age_hours: i64) -> OldestFile {
@@ -21,7 +21,10 @@ fn file(age_hours: i64) -> OldestFile {
 }
 
 /// Returns the reason to delete, and whether files of 10 and of 80 hours are deleted.
-fn verdict(rules: &RetentionRules, situation: Situation) -> (Option<Reason>, bool, bool) {
+fn verdict(
+    rules: &RetentionPolicy,
+    situation: RetentionInputs,
+) -> (Option<DeletionReason>, bool, bool) {
     let verdict = judge(rules, situation);
     let goes = |age| deletes(rules, verdict, file(age), NOW);
     (verdict.reason, goes(10), goes(80))
@@ -29,35 +32,47 @@ fn verdict(rules: &RetentionRules, situation: Situation) -> (Option<Reason>, boo
 
 #[test]
 fn hours_and_ratios_decide_what_goes() {
-    let quiet = Situation { hour: 12, used_percent: Some(50), asked: false };
-    let unforced = RetentionRules { forcible: false, ..rules() };
+    let quiet = RetentionInputs { hour: 12, used_percent: Some(50), asked: false };
+    let unforced = RetentionPolicy { forcible: false, ..rules() };
     let cases = [
         ("nothing is due", quiet, (None, false, false)),
-        ("its hour", Situation { hour: 4, ..quiet }, (Some(Reason::Hour), false, true)),
-        ("its other hour", Situation { hour: 16, ..quiet }, (Some(Reason::Hour), false, true)),
-        ("asked", Situation { asked: true, ..quiet }, (Some(Reason::Asked), false, true)),
-        ("at 75", Situation { used_percent: Some(75), ..quiet }, (None, false, false)),
+        (
+            "its hour",
+            RetentionInputs { hour: 4, ..quiet },
+            (Some(DeletionReason::Hour), false, true),
+        ),
+        (
+            "its other hour",
+            RetentionInputs { hour: 16, ..quiet },
+            (Some(DeletionReason::Hour), false, true),
+        ),
+        (
+            "asked",
+            RetentionInputs { asked: true, ..quiet },
+            (Some(DeletionReason::Asked), false, true),
+        ),
+        ("at 75", RetentionInputs { used_percent: Some(75), ..quiet }, (None, false, false)),
         (
             "over 75",
-            Situation { used_percent: Some(76), ..quiet },
-            (Some(Reason::Space), false, true),
+            RetentionInputs { used_percent: Some(76), ..quiet },
+            (Some(DeletionReason::Space), false, true),
         ),
         (
             "at 85",
-            Situation { used_percent: Some(85), ..quiet },
-            (Some(Reason::Space), false, true),
+            RetentionInputs { used_percent: Some(85), ..quiet },
+            (Some(DeletionReason::Space), false, true),
         ),
         (
             "over 85",
-            Situation { used_percent: Some(86), ..quiet },
-            (Some(Reason::Space), true, true),
+            RetentionInputs { used_percent: Some(86), ..quiet },
+            (Some(DeletionReason::Space), true, true),
         ),
         (
             "over 90",
-            Situation { used_percent: Some(91), ..quiet },
-            (Some(Reason::Space), true, true),
+            RetentionInputs { used_percent: Some(91), ..quiet },
+            (Some(DeletionReason::Space), true, true),
         ),
-        ("unknown use", Situation { used_percent: None, ..quiet }, (None, false, false)),
+        ("unknown use", RetentionInputs { used_percent: None, ..quiet }, (None, false, false)),
     ];
     for (what, situation, expected) in cases {
         assert_eq!(verdict(&rules(), situation), expected, "{what}");
@@ -68,8 +83,9 @@ fn hours_and_ratios_decide_what_goes() {
 
 #[test]
 fn appends_are_refused_over_their_limit_only() {
-    let full =
-        |used| judge(&rules(), Situation { hour: 0, used_percent: Some(used), asked: false }).full;
+    let full = |used| {
+        judge(&rules(), RetentionInputs { hour: 0, used_percent: Some(used), asked: false }).full
+    };
     assert_eq!(full(90), None);
     assert_eq!(full(91), Some(DiskFull { used_percent: 91, limit_percent: 90 }));
     assert_eq!(
@@ -81,7 +97,7 @@ fn appends_are_refused_over_their_limit_only() {
 #[test]
 fn a_file_stays_until_its_time_to_the_millisecond_and_while_the_log_needs_it() {
     let rules = rules();
-    let verdict = judge(&rules, Situation { hour: 4, used_percent: Some(10), asked: false });
+    let verdict = judge(&rules, RetentionInputs { hour: 4, used_percent: Some(10), asked: false });
     let aged = |ms: i64| OldestFile { modified: NOW.plus(-ms), ..file(0) };
     assert!(deletes(&rules, verdict, aged(72 * HOUR), NOW));
     assert!(!deletes(&rules, verdict, aged(72 * HOUR - 1), NOW));
@@ -92,16 +108,17 @@ fn a_file_stays_until_its_time_to_the_millisecond_and_while_the_log_needs_it() {
         let file = OldestFile { deletable_below: below, ..file(100) };
         assert!(!deletes(&rules, verdict, file, NOW), "{below}");
     }
-    let full = judge(&rules, Situation { hour: 4, used_percent: Some(99), asked: false });
+    let full = judge(&rules, RetentionInputs { hour: 4, used_percent: Some(99), asked: false });
     let active = OldestFile { deletable_below: 1000, ..file(100) };
     assert!(!deletes(&rules, full, active, NOW));
 }
 
 #[test]
 fn what_a_group_needs_stays_up_to_the_hard_limit() {
-    let rules = RetentionRules { protect_unconsumed: true, ..rules() };
+    let rules = RetentionPolicy { protect_unconsumed: true, ..rules() };
     let goes = |used, needed_from| {
-        let verdict = judge(&rules, Situation { hour: 4, used_percent: Some(used), asked: false });
+        let verdict =
+            judge(&rules, RetentionInputs { hour: 4, used_percent: Some(used), asked: false });
         deletes(&rules, verdict, OldestFile { needed_from, ..file(100) }, NOW)
     };
     for used in [10, 80, 85] {
@@ -111,14 +128,15 @@ fn what_a_group_needs_stays_up_to_the_hard_limit() {
         assert!(goes(used, None));
     }
     assert!(goes(86, Some(0)));
-    let unprotected = RetentionRules { protect_unconsumed: false, ..rules };
-    let verdict = judge(&unprotected, Situation { hour: 4, used_percent: None, asked: false });
+    let unprotected = RetentionPolicy { protect_unconsumed: false, ..rules };
+    let verdict =
+        judge(&unprotected, RetentionInputs { hour: 4, used_percent: None, asked: false });
     assert!(deletes(&unprotected, verdict, OldestFile { needed_from: Some(0), ..file(100) }, NOW));
 }
 
 #[test]
 fn the_forecast_is_right_one_minute_after_a_load_began() {
-    let mut forecast = Forecast::default();
+    let mut forecast = GrowthForecast::default();
     for second in 0..=662 {
         forecast.note(NOW.plus(second * 1000), 2000 * (second - 602).max(0) as u64);
     }
@@ -127,7 +145,7 @@ fn the_forecast_is_right_one_minute_after_a_load_began() {
 
 #[test]
 fn the_forecast_follows_the_rate() {
-    let mut forecast = Forecast::default();
+    let mut forecast = GrowthForecast::default();
     assert_eq!(forecast.seconds_for(1000), None);
     for second in 0..60 {
         forecast.note(NOW.plus(second * 1000), 2000 * second as u64);

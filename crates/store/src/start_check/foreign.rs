@@ -5,19 +5,22 @@ use std::path::Path;
 
 use skua_protocol::names::ROCKSDB_HALF_TOPIC;
 
-use crate::disk::{Disk, DiskResult, Listed};
-use crate::error::{Obstacle, OpenError};
+use crate::disk::{DirectoryEntry, Disk, DiskResult};
+use crate::error::{OpenError, StartupBlocker};
 use crate::file_names::base_of;
 use crate::options::StoreOptions;
-use crate::preparation::{PREPARE_ADVICE, Preparation};
+use crate::preparation::{MigrationSnapshot, PREPARE_ADVICE};
 use crate::rocksdb::{ACL_DB_PATHS, DB_FOLDERS, RocksDb, SHARED_DB_PATH};
 
 /// Users and rules in Skua's format.
 const USERS_FILE: &str = "config/auth.json";
 
-pub(super) fn find(options: &StoreOptions, disk: &dyn Disk) -> Result<Vec<Obstacle>, OpenError> {
+pub(super) fn find(
+    options: &StoreOptions,
+    disk: &dyn Disk,
+) -> Result<Vec<StartupBlocker>, OpenError> {
     let (root, mut found) = (&options.root, dledgers(options, disk)?);
-    match Preparation::read(disk, root)? {
+    match MigrationSnapshot::read(disk, root)? {
         Some(new) if !new.is_taken() => found.extend(new.find_obstacle(disk, root)?),
         taken => found.extend(rocksdbs(root, disk, taken.as_ref())?),
     }
@@ -26,7 +29,7 @@ pub(super) fn find(options: &StoreOptions, disk: &dyn Disk) -> Result<Vec<Obstac
 }
 
 /// A member always has its folder in the root, also if its data files are elsewhere.
-fn dledgers(options: &StoreOptions, disk: &dyn Disk) -> DiskResult<Vec<Obstacle>> {
+fn dledgers(options: &StoreOptions, disk: &dyn Disk) -> DiskResult<Vec<StartupBlocker>> {
     let (root, mut found) = (&options.root, Vec::new());
     for entry in disk.list(root)? {
         let Some(id) = entry.name.strip_prefix("dledger-") else { continue };
@@ -56,7 +59,7 @@ fn dledgers(options: &StoreOptions, disk: &dyn Disk) -> DiskResult<Vec<Obstacle>
              docs/run/change-members.md",
             root.display()
         );
-        found.push(Obstacle { path, what });
+        found.push(StartupBlocker { path, what });
     }
     Ok(found)
 }
@@ -79,8 +82,8 @@ pub(super) fn has_entries(dir: &Path, disk: &dyn Disk) -> DiskResult<bool> {
 fn rocksdbs(
     root: &Path,
     disk: &dyn Disk,
-    taken: Option<&Preparation>,
-) -> DiskResult<Vec<Obstacle>> {
+    taken: Option<&MigrationSnapshot>,
+) -> DiskResult<Vec<StartupBlocker>> {
     let halves = root.join("consumequeue").join(ROCKSDB_HALF_TOPIC);
     let mut found = Vec::new();
     for (folder, content) in DB_FOLDERS {
@@ -97,13 +100,13 @@ fn rocksdbs(
             let what = format!(
                 "RocketMQ keeps {content} in this RocksDB, which Skua does not read. {PREPARE_ADVICE}"
             );
-            found.push(Obstacle { path: db.path, what });
+            found.push(StartupBlocker { path: db.path, what });
         }
     }
     Ok(found)
 }
 
-fn tiered_store(root: &Path, disk: &dyn Disk) -> DiskResult<Option<Obstacle>> {
+fn tiered_store(root: &Path, disk: &dyn Disk) -> DiskResult<Option<StartupBlocker>> {
     const TIERED_SEGMENT_JSON_KEY: &str = "\"baseOffset\"";
     let path = root.join("config/tieredStoreMetadata.json");
     let content = disk.read_whole(&path)?.unwrap_or_default();
@@ -111,11 +114,11 @@ fn tiered_store(root: &Path, disk: &dyn Disk) -> DiskResult<Option<Obstacle>> {
                 read. Consume them with RocketMQ: `skua migrate check` prints the steps. When nobody \
                 needs them, move this file out of the store";
     let has_segments = String::from_utf8_lossy(&content).contains(TIERED_SEGMENT_JSON_KEY);
-    Ok(has_segments.then(|| Obstacle { path, what: what.to_owned() }))
+    Ok(has_segments.then(|| StartupBlocker { path, what: what.to_owned() }))
 }
 
 /// Like [`Disk::list`], but a file counts as an empty folder, for example `dledger-n0.tar`.
-fn list_folder(dir: &Path, disk: &dyn Disk) -> DiskResult<Vec<Listed>> {
+fn list_folder(dir: &Path, disk: &dyn Disk) -> DiskResult<Vec<DirectoryEntry>> {
     match disk.list(dir) {
         Err(error) if error.cause.kind() == std::io::ErrorKind::NotADirectory => Ok(Vec::new()),
         listed => listed,

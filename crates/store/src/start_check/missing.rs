@@ -9,12 +9,12 @@ use skua_protocol::record::{MAGIC_V1, MAGIC_V2, Record};
 
 use super::foreign::has_entries;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
-use crate::commit_log::{Extent, Folders, LOG_EXTENT_FILE, dirty_bytes, summed_files};
+use crate::commit_log::{CommitLogFolders, LOG_EXTENT_FILE, LogExtent, dirty_bytes, summed_files};
 use crate::consume_queue::found_file_size;
-use crate::disk::{Disk, DiskFile, DiskResult, Listed};
-use crate::error::Obstacle;
+use crate::disk::{DirectoryEntry, Disk, DiskFile, DiskResult};
+use crate::error::StartupBlocker;
 use crate::file_names::base_of;
-use crate::file_walk::{Piece, walk_one_file};
+use crate::file_walk::{LogChunk, walk_one_file};
 use crate::options::StoreOptions;
 use crate::timer::TimerCheckpoint;
 
@@ -26,35 +26,35 @@ const OFFSET_TABLES: [&str; 3] =
     ["consumerOffset.json", "lmqConsumerOffset.json", "delayOffset.json"];
 
 /// The files of the commit log, and what the root folder knows about them.
-pub(super) struct Log<'a> {
+pub(super) struct CommitLogListing<'a> {
     options: &'a StoreOptions,
     disk: &'a dyn Disk,
-    folders: &'a Folders,
+    folders: &'a CommitLogFolders,
     checkpoint: Checkpoint,
-    extent: Option<Extent>,
-    pub listed: Vec<(PathBuf, Listed)>,
+    extent: Option<LogExtent>,
+    pub listed: Vec<(PathBuf, DirectoryEntry)>,
     /// The log has checksums, so other brokers can replace single files.
     pub can_heal: bool,
     pub is_of_member: bool,
 }
 
 /// A file of the log that is not empty.
-struct File<'a> {
+struct ListedLogFile<'a> {
     path: &'a Path,
     base: u64,
     end: u64,
 }
 
-impl<'a> Log<'a> {
+impl<'a> CommitLogListing<'a> {
     pub(crate) fn look(
         options: &'a StoreOptions,
         disk: &'a dyn Disk,
-        folders: &'a Folders,
+        folders: &'a CommitLogFolders,
     ) -> DiskResult<Self> {
         // Read these before the list, because the log of a running broker grows.
         let checkpoint = CheckpointFile::new(&options.root).read(disk)?;
         let is_javas = checkpoint.own.is_none() && checkpoint.physic_timestamp > 0;
-        let extent = Extent::read(disk, &options.root)?.filter(|_| !is_javas);
+        let extent = LogExtent::read(disk, &options.root)?.filter(|_| !is_javas);
         let has_size = |len: u64| options.commit_log_file_size.resolve(Some(len)) == len;
         let summed = summed_files(disk, &options.root)?.pop();
         Ok(Self {
@@ -69,11 +69,11 @@ impl<'a> Log<'a> {
         })
     }
 
-    pub(crate) fn find_missing(&self) -> DiskResult<Option<Obstacle>> {
+    pub(crate) fn find_missing(&self) -> DiskResult<Option<StartupBlocker>> {
         if let Some(link) = self.broken_link()? {
             return Ok(Some(link));
         }
-        let files: Vec<_> = self.listed.iter().filter_map(File::of).collect();
+        let files: Vec<_> = self.listed.iter().filter_map(ListedLogFile::of).collect();
         if files.is_empty() || self.is_blank(&files)? {
             return self.whole_log();
         }
@@ -87,7 +87,7 @@ impl<'a> Log<'a> {
     }
 
     /// Operators put the queues or the tables on another disk with a symbolic link.
-    fn broken_link(&self) -> DiskResult<Option<Obstacle>> {
+    fn broken_link(&self) -> DiskResult<Option<StartupBlocker>> {
         const STORE_FOLDERS: [&str; 5] =
             ["config", "consumequeue", "batchconsumequeue", "timerlog", "raft"];
         let root = &self.options.root;
@@ -97,7 +97,7 @@ impl<'a> Log<'a> {
         let what = "this link leads nowhere. Mount the disk, or correct the link. If the files are \
                     lost, remove the link";
         let path = links.map(|link| root.join(link.name)).find(leads_nowhere);
-        Ok(path.map(|path| Obstacle { path, what: what.to_owned() }))
+        Ok(path.map(|path| StartupBlocker { path, what: what.to_owned() }))
     }
 
     fn flushed(&self) -> u64 {
@@ -106,8 +106,8 @@ impl<'a> Log<'a> {
 
     /// Returns true if the only file never got a message, although the log had some. A start on an
     /// empty mount point leaves such a file there.
-    fn is_blank(&self, files: &[File<'_>]) -> DiskResult<bool> {
-        let [File { path, base: 0, .. }] = files else { return Ok(false) };
+    fn is_blank(&self, files: &[ListedLogFile<'_>]) -> DiskResult<bool> {
+        let [ListedLogFile { path, base: 0, .. }] = files else { return Ok(false) };
         let had_messages = self.flushed() > 0 || self.is_javas();
         if !had_messages || self.can_heal || self.is_of_member {
             return Ok(false);
@@ -116,8 +116,8 @@ impl<'a> Log<'a> {
             && dirty_bytes(&*self.disk.open_read(path)?, 0)? == 0)
     }
 
-    fn whole_log(&self) -> DiskResult<Option<Obstacle>> {
-        if self.extent.is_some_and(Extent::is_empty) {
+    fn whole_log(&self) -> DiskResult<Option<StartupBlocker>> {
+        if self.extent.is_some_and(LogExtent::is_empty) {
             return Ok(None);
         }
         let Some(witness) = self.witness()? else { return Ok(None) };
@@ -128,7 +128,7 @@ impl<'a> Log<'a> {
              messages. {MOUNT_ADVICE}. {SET_ASIDE_ADVICE}",
             witness.display()
         );
-        Ok(Some(Obstacle { path: self.folders.first().to_owned(), what }))
+        Ok(Some(StartupBlocker { path: self.folders.first().to_owned(), what }))
     }
 
     /// Returns a file or folder that exists only if the log had a message.
@@ -169,7 +169,7 @@ impl<'a> Log<'a> {
     }
 
     /// Finds a log with messages whose root folder is away.
-    fn root(&self) -> DiskResult<Option<Obstacle>> {
+    fn root(&self) -> DiskResult<Option<StartupBlocker>> {
         const STORE_FILE_NAMES: [&str; 4] = ["config", "checkpoint", "consumequeue", "abort"];
         let root = &self.options.root;
         if self.disk.list(root)?.iter().any(|entry| STORE_FILE_NAMES.contains(&&*entry.name)) {
@@ -185,14 +185,14 @@ impl<'a> Log<'a> {
                     folder.display(),
                     root.join("config").display()
                 );
-                return Ok(Some(Obstacle { path: root.clone(), what }));
+                return Ok(Some(StartupBlocker { path: root.clone(), what }));
             }
         }
         Ok(None)
     }
 
     /// Finds a log that lacks its oldest, its newest or other files.
-    fn some_files(&self, files: &[File<'_>]) -> DiskResult<Option<Obstacle>> {
+    fn some_files(&self, files: &[ListedLogFile<'_>]) -> DiskResult<Option<StartupBlocker>> {
         let (Some(first), Some(last)) = (files.first(), files.last()) else { return Ok(None) };
         let (root, all) = (&self.options.root, self.folders.all());
         let is_empty = |dir: &&PathBuf| !files.iter().any(|file| file.path.parent() == Some(dir));
@@ -232,7 +232,7 @@ impl<'a> Log<'a> {
              {otherwise}"
         );
         let path = empty.map_or(self.folders.first(), |dir| dir).to_owned();
-        Ok(Some(Obstacle { path, what }))
+        Ok(Some(StartupBlocker { path, what }))
     }
 
     /// Returns true if the start may complete or cut a log that does not fit the checkpoint.
@@ -240,12 +240,12 @@ impl<'a> Log<'a> {
         self.can_heal
             || self.is_of_member
             || self.options.ends_at.is_some()
-            || self.options.on_damage != crate::OnDamage::Stop
+            || self.options.on_damage != crate::CorruptionPolicy::Stop
     }
 
     /// Finds the log of another store, for example one that lies under the mount point. The own log
     /// has a record that ends where the checkpoint says, and is not newer than the checkpoint.
-    fn other_log(&self, files: &[File<'_>]) -> DiskResult<Option<Obstacle>> {
+    fn other_log(&self, files: &[ListedLogFile<'_>]) -> DiskResult<Option<StartupBlocker>> {
         let flushed = self.flushed();
         let file = files.iter().find(|file| file.base < flushed && flushed < file.end);
         let Some(file) = file.filter(|_| !self.is_repaired() && !self.options.is_copy) else {
@@ -272,10 +272,10 @@ impl<'a> Log<'a> {
              older copy: delete {0} to go on with it. {SET_ASIDE_ADVICE}",
             checkpoint.display()
         );
-        Ok(Some(Obstacle { path: file.path.to_owned(), what }))
+        Ok(Some(StartupBlocker { path: file.path.to_owned(), what }))
     }
 
-    fn has_size(&self, file: &File<'_>, len: u64) -> bool {
+    fn has_size(&self, file: &ListedLogFile<'_>, len: u64) -> bool {
         file.end - file.base == self.options.commit_log_file_size.resolve(Some(len))
     }
 
@@ -284,18 +284,18 @@ impl<'a> Log<'a> {
     }
 
     /// Java's checkpoint has no offsets. But Java ends a file only to write into the next one.
-    fn is_full(&self, file: &File<'_>) -> DiskResult<bool> {
+    fn is_full(&self, file: &ListedLogFile<'_>) -> DiskResult<bool> {
         let mut is_full = false;
         walk_one_file(self.disk.open_read(file.path)?, file.base, &mut |_, piece| {
-            is_full = matches!(piece, Piece::EndOfFile);
+            is_full = matches!(piece, LogChunk::EndOfFile);
             ControlFlow::Continue(())
         })?;
         Ok(is_full)
     }
 }
 
-impl<'a> File<'a> {
-    fn of((path, listed): &'a (PathBuf, Listed)) -> Option<Self> {
+impl<'a> ListedLogFile<'a> {
+    fn of((path, listed): &'a (PathBuf, DirectoryEntry)) -> Option<Self> {
         let base = base_of(&listed.name).filter(|_| listed.len > 0)?;
         Some(Self { path, base, end: base.saturating_add(listed.len) })
     }

@@ -13,8 +13,8 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
 
 use super::Store;
-use crate::commit_log::{AppendPart, Appended, ExpectedOffset};
-use crate::consume_queue::{Queue, check_storable, gets_queue_entry, inner_messages};
+use crate::commit_log::{AppendPart, AppendResult, ExpectedOffset};
+use crate::consume_queue::{ConsumeQueue, check_storable, gets_queue_entry, inner_messages};
 use crate::error::AppendError;
 use crate::file_names::is_storable_topic;
 use crate::multi_dispatch::{self, LMQ_QUEUE_ID, is_lmq};
@@ -43,7 +43,7 @@ pub fn note_appends<T>(work: impl FnOnce() -> T) -> (T, Option<PhysicalOffset>) 
 
 /// Where and when a message was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Receipt {
+pub struct AppendReceipt {
     pub physical_offset: PhysicalOffset,
     /// 0 for half messages and rolled back messages, which have no queue entry.
     pub queue_offset: QueueOffset,
@@ -77,7 +77,11 @@ impl Store {
 
     /// Stores a message. It is then in the page cache, so it survives a crash of the process.
     /// [`flushed`](Self::flushed) returns when it also survives a power cut.
-    pub fn append(&self, record: &NewRecord<'_>, now: Millis) -> Result<Receipt, AppendError> {
+    pub fn append(
+        &self,
+        record: &NewRecord<'_>,
+        now: Millis,
+    ) -> Result<AppendReceipt, AppendError> {
         let receipt = self.append_only(record, now)?;
         self.end.write()?;
         self.wake_for_append();
@@ -87,10 +91,14 @@ impl Store {
     /// Like [`append`](Self::append), but wakes no other thread. The caller must call
     /// [`dispatch_here`](Self::dispatch_here) soon, after it has sent its answers.
     ///
-    /// With [`WriteBy::Call`](crate::WriteBy::Call), the message may not be in the page cache before
+    /// With [`WriteMethod::Call`](crate::WriteMethod::Call), the message may not be in the page cache before
     /// that call. So an answer must wait for the flush, or the caller uses
     /// [`unawaited`](Self::unawaited).
-    pub fn append_only(&self, record: &NewRecord<'_>, now: Millis) -> Result<Receipt, AppendError> {
+    pub fn append_only(
+        &self,
+        record: &NewRecord<'_>,
+        now: Millis,
+    ) -> Result<AppendReceipt, AppendError> {
         let mut receipt = None;
         let mut stored = |stored| receipt = Some(stored);
         if record.sys_flag & FLAG_INNER_BATCH != 0 && self.queues.is_batch(record.topic) {
@@ -108,7 +116,7 @@ impl Store {
         &self,
         records: &[NewRecord<'_>],
         now: Millis,
-    ) -> Result<Vec<Receipt>, AppendError> {
+    ) -> Result<Vec<AppendReceipt>, AppendError> {
         let receipts = self.append_batch_only(records, now)?;
         self.end.write()?;
         self.wake_for_append();
@@ -121,7 +129,7 @@ impl Store {
         &self,
         records: &[NewRecord<'_>],
         now: Millis,
-    ) -> Result<Vec<Receipt>, AppendError> {
+    ) -> Result<Vec<AppendReceipt>, AppendError> {
         let mut receipts = Vec::with_capacity(records.len());
         self.append_all(records, now, &mut |stored| receipts.push(stored))?;
         Ok(receipts)
@@ -131,7 +139,7 @@ impl Store {
         &self,
         records: &[NewRecord<'_>],
         now: Millis,
-        stored: &mut dyn FnMut(Receipt),
+        stored: &mut dyn FnMut(AppendReceipt),
     ) -> Result<(), AppendError> {
         // A nearly full disk needs these records: deletions, and a snapshot that lets files expire.
         if records.iter().any(|it| it.topic != METADATA_TOPIC) {
@@ -174,13 +182,13 @@ impl Store {
         records: &[NewRecord<'_>],
         now: Millis,
         buffer: &mut Vec<u8>,
-        stored: &mut dyn FnMut(Receipt),
+        stored: &mut dyn FnMut(AppendReceipt),
     ) -> Result<(), AppendError> {
         if let [record] = records {
             // One record needs no lists.
             self.check(record)?;
             self.encode_sent(record, buffer)?;
-            let own_offsets = OwnOffsets { messages: 1, expected: None };
+            let own_offsets = AssignedQueueOffsets { messages: 1, expected: None };
             return self.append_one(record, own_offsets, &[], now, buffer, stored).map(drop);
         }
         let mut ends = Vec::with_capacity(records.len());
@@ -210,8 +218,8 @@ impl Store {
             let mut offsets = Vec::with_capacity(parts.len());
             let assigned = |physical, queue| offsets.push((physical, queue));
             match self.log.append(buffer, &parts, now, assigned)? {
-                Appended::QueueGone | Appended::QueueMoved => {}
-                Appended::At { store_timestamp, epoch } => {
+                AppendResult::QueueGone | AppendResult::QueueMoved => {}
+                AppendResult::At { store_timestamp, epoch } => {
                     let stamp = (store_timestamp, epoch);
                     for ((physical_offset, queue_offset), part) in offsets.into_iter().zip(&parts) {
                         stored(receipt(physical_offset, queue_offset, part, stamp));
@@ -269,23 +277,23 @@ impl Store {
     fn append_one(
         &self,
         record: &NewRecord<'_>,
-        own: OwnOffsets,
-        more: &[ExpectedOffset<Queue>],
+        own: AssignedQueueOffsets,
+        more: &[ExpectedOffset<ConsumeQueue>],
         now: Millis,
         buffer: &mut [u8],
-        stored: &mut dyn FnMut(Receipt),
+        stored: &mut dyn FnMut(AppendReceipt),
     ) -> Result<bool, AppendError> {
         loop {
             let queue = self.queue_for(record)?;
-            let OwnOffsets { messages, expected } = own;
+            let AssignedQueueOffsets { messages, expected } = own;
             let bytes = 0..buffer.len();
             let part = AppendPart { bytes, queue: queue.as_deref(), messages, expected, more };
             let mut offsets = (PhysicalOffset(0), QueueOffset(0));
             let assigned = |physical, queue| offsets = (physical, queue);
             match self.log.append(buffer, std::slice::from_ref(&part), now, assigned)? {
-                Appended::QueueGone if more.is_empty() && expected.is_none() => {}
-                Appended::QueueGone | Appended::QueueMoved => return Ok(true),
-                Appended::At { store_timestamp, epoch } => {
+                AppendResult::QueueGone if more.is_empty() && expected.is_none() => {}
+                AppendResult::QueueGone | AppendResult::QueueMoved => return Ok(true),
+                AppendResult::At { store_timestamp, epoch } => {
                     stored(receipt(offsets.0, offsets.1, &part, (store_timestamp, epoch)));
                     return Ok(false);
                 }
@@ -299,12 +307,12 @@ impl Store {
         &self,
         record: &NewRecord<'_>,
         now: Millis,
-        stored: &mut dyn FnMut(Receipt),
+        stored: &mut dyn FnMut(AppendReceipt),
     ) -> Result<(), AppendError> {
         let given = Properties::new(record.properties);
         let names = given.get(INNER_MULTI_DISPATCH).unwrap_or_default();
         self.append_with_offsets(record, INNER_MULTI_QUEUE_OFFSET, now, stored, &|| {
-            let mut more: Vec<ExpectedOffset<Queue>> = Vec::new();
+            let mut more: Vec<ExpectedOffset<ConsumeQueue>> = Vec::new();
             let mut offsets = Vec::new();
             for name in multi_dispatch::names(names) {
                 if !is_lmq(name) || !is_storable_topic(name) {
@@ -318,7 +326,7 @@ impl Store {
                     more.push(ExpectedOffset { queue, offset });
                 }
             }
-            let own = OwnOffsets { messages: 1, expected: None };
+            let own = AssignedQueueOffsets { messages: 1, expected: None };
             Ok(PropertyOffsets { value: offsets.join(","), own, more })
         })
     }
@@ -329,14 +337,14 @@ impl Store {
         &self,
         record: &NewRecord<'_>,
         now: Millis,
-        stored: &mut dyn FnMut(Receipt),
+        stored: &mut dyn FnMut(AppendReceipt),
     ) -> Result<(), AppendError> {
         let given = Properties::new(record.properties);
         let messages = u64::from(inner_messages(record.sys_flag, given.get(INNER_NUM)));
         self.append_with_offsets(record, INNER_BASE, now, stored, &|| {
             let queue = self.queues.get(record.topic, record.queue_id);
             let first = queue.map_err(AppendError::Queue)?.next();
-            let own = OwnOffsets { messages, expected: Some(first) };
+            let own = AssignedQueueOffsets { messages, expected: Some(first) };
             Ok(PropertyOffsets { value: first.to_string(), own, more: Vec::new() })
         })
     }
@@ -348,7 +356,7 @@ impl Store {
         record: &NewRecord<'_>,
         name: &str,
         now: Millis,
-        stored: &mut dyn FnMut(Receipt),
+        stored: &mut dyn FnMut(AppendReceipt),
         next_offsets: &dyn Fn() -> Result<PropertyOffsets, AppendError>,
     ) -> Result<(), AppendError> {
         // Only one such append at a time, so that they do not take each other's offsets.
@@ -377,7 +385,7 @@ impl Store {
 
     /// Returns the queue that gets an entry for the record; `None` for half messages and rolled
     /// back ones.
-    fn queue_for(&self, record: &NewRecord<'_>) -> Result<Option<Arc<Queue>>, AppendError> {
+    fn queue_for(&self, record: &NewRecord<'_>) -> Result<Option<Arc<ConsumeQueue>>, AppendError> {
         if !gets_queue_entry(record.sys_flag) {
             return Ok(None);
         }
@@ -387,7 +395,7 @@ impl Store {
 
 /// The queue offsets that a record uses in the queue of its topic.
 #[derive(Clone, Copy)]
-struct OwnOffsets {
+struct AssignedQueueOffsets {
     messages: u64,
     /// The first queue offset, if the record already contains it.
     expected: Option<u64>,
@@ -396,8 +404,8 @@ struct OwnOffsets {
 /// The queue offsets that a property of a record contains.
 struct PropertyOffsets {
     value: String,
-    own: OwnOffsets,
-    more: Vec<ExpectedOffset<Queue>>,
+    own: AssignedQueueOffsets,
+    more: Vec<ExpectedOffset<ConsumeQueue>>,
 }
 
 /// Makes the receipt of an appended record and notes it for [`note_appends`]. Every append ends
@@ -405,11 +413,11 @@ struct PropertyOffsets {
 fn receipt(
     physical_offset: PhysicalOffset,
     queue_offset: QueueOffset,
-    part: &AppendPart<'_, Queue>,
+    part: &AppendPart<'_, ConsumeQueue>,
     (store_timestamp, epoch): (Millis, Epoch),
-) -> Receipt {
+) -> AppendReceipt {
     let size = part.bytes.len();
     let end = physical_offset.plus(size as u64);
     LAST_APPEND_END.set(end.0);
-    Receipt { physical_offset, queue_offset, size: size as u32, end, store_timestamp, epoch }
+    AppendReceipt { physical_offset, queue_offset, size: size as u32, end, store_timestamp, epoch }
 }

@@ -10,10 +10,10 @@ use skua_protocol::Millis;
 use skua_protocol::sync::{lock, try_lock};
 
 use super::{IDLE_SLEEP_MAX, Store};
-use crate::disk::{DiskError, DiskResult, Wait};
-use crate::dispatch::{Arrival, DispatchError, Dispatcher, Stop};
+use crate::disk::{BlockingMode, DiskError, DiskResult};
+use crate::dispatch::{DispatchError, DispatchStopReason, Dispatcher, MessageArrival};
 use crate::error::ReadError;
-use crate::record_check::Trust;
+use crate::record_check::ValidationLevel;
 use crate::timer::TIMER_TOPIC;
 
 /// Pause of the dispatch thread when the disk is full.
@@ -25,10 +25,10 @@ impl Store {
     /// Dispatches some of the new records; returns how many. Returns 0 if there are none or the
     /// disk fails. A disk error stops all writes of the store, unless the disk is only full.
     pub fn dispatch(&self) -> usize {
-        self.dispatch_round(lock(&self.dispatcher), Wait::ForDisk).unwrap_or(0)
+        self.dispatch_round(lock(&self.dispatcher), BlockingMode::ForDisk).unwrap_or(0)
     }
 
-    /// Call this before the threads of the [`Worker`](crate::Worker)s start. Otherwise
+    /// Call this before the threads of the [`WorkerKind`](crate::WorkerKind)s start. Otherwise
     /// [`dispatch_here`](Self::dispatch_here) does all the work itself, and may wait for the disk.
     pub fn expect_workers(&self) {
         self.has_dispatch_thread.store(true, Ordering::Relaxed);
@@ -39,7 +39,7 @@ impl Store {
     /// are many records, or if a queue must be loaded or one of its files opened.
     pub fn dispatch_here(&self) {
         let has_thread = self.has_dispatch_thread.load(Ordering::Relaxed);
-        let wait = if has_thread { Wait::Never } else { Wait::ForDisk };
+        let wait = if has_thread { BlockingMode::Never } else { BlockingMode::ForDisk };
         self.end.try_write();
         self.end.tell_round();
         self.wake_flush_for_append();
@@ -61,13 +61,13 @@ impl Store {
     fn dispatch_round(
         &self,
         mut dispatcher: MutexGuard<'_, Dispatcher>,
-        wait: Wait,
+        wait: BlockingMode,
     ) -> DiskResult<usize> {
         let end = self.end.visible();
         if dispatcher.position >= end {
             return Ok(0);
         }
-        let tell = |arrivals: &[Arrival<'_>]| {
+        let tell = |arrivals: &[MessageArrival<'_>]| {
             if arrivals.first().is_some_and(|first| first.topic == TIMER_TOPIC)
                 && let Some(timer) = &self.timer
             {
@@ -77,9 +77,10 @@ impl Store {
                 tell(arrivals);
             }
         };
-        let round = dispatcher.round(&self.log, &self.queues, end, Trust::Own, wait, &tell);
+        let round =
+            dispatcher.round(&self.log, &self.queues, end, ValidationLevel::Own, wait, &tell);
         let cause = match round {
-            Ok((count, Stop::Done)) => {
+            Ok((count, DispatchStopReason::Done)) => {
                 let (to, time) = (dispatcher.position, dispatcher.timestamp);
                 let (from, _) = std::mem::replace(&mut *lock(&self.dispatched), (to, time));
                 assert!(from <= to, "the dispatched offset goes back from {from} to {to}");
@@ -90,11 +91,11 @@ impl Store {
                 self.index_wanted.wake_if_asleep();
                 return Ok(count);
             }
-            Ok((_, Stop::NeedsDisk)) => {
+            Ok((_, DispatchStopReason::NeedsDisk)) => {
                 let cause = std::io::ErrorKind::WouldBlock;
                 return Err(DiskError::new("follow", self.log.dir(), cause));
             }
-            Ok((_, Stop::NoRecord(reason))) => {
+            Ok((_, DispatchStopReason::NoRecord(reason))) => {
                 let reason = reason.map_or_else(|| "nothing".to_owned(), |why| why.to_string());
                 let cause = format!("{reason} at {}, before the log's end", dispatcher.position);
                 DiskError::new("follow", self.log.dir(), std::io::Error::other(cause))
@@ -123,7 +124,7 @@ impl Store {
         }
         let end = self.end.visible();
         while self.dispatched().0 < end {
-            self.dispatch_round(lock(&self.dispatcher), Wait::ForDisk)?;
+            self.dispatch_round(lock(&self.dispatcher), BlockingMode::ForDisk)?;
         }
         Ok(())
     }
@@ -131,7 +132,7 @@ impl Store {
     pub(super) fn dispatch_step(&self, context: &Context<'_>) -> Duration {
         let (wanted, is_closing) = (&self.end.dispatch_wanted, || self.is_closing());
         let ready = || self.is_closing() || self.dispatched().0 < self.end.visible();
-        match self.dispatch_round(lock(&self.dispatcher), Wait::ForDisk) {
+        match self.dispatch_round(lock(&self.dispatcher), BlockingMode::ForDisk) {
             Ok(0) => wanted.sleep(context, IDLE_SLEEP_MAX, ready),
             Ok(_) => Duration::ZERO,
             Err(cause) if cause.is_temporary() => {

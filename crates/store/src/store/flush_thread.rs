@@ -11,9 +11,9 @@ use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
 use super::{Store, until};
-use crate::checkpoint::{Checkpoint, Marks};
+use crate::checkpoint::{Checkpoint, DurableOffsets};
 use crate::disk::{DiskError, DiskResult};
-use crate::error::Failure;
+use crate::error::FatalStoreError;
 use crate::flush::CheckpointWork;
 
 impl Store {
@@ -25,7 +25,7 @@ impl Store {
             let mut clock = lock(&self.flush_clock);
             (clock.due(now, unflushed, self.end.mark.is_waited_for()), clock.next())
         };
-        if let Some(Failure(cause)) = self.failure() {
+        if let Some(FatalStoreError(cause)) = self.failure() {
             // Another thread may have found the error. Waiters and the next start must know it too.
             self.fail(DiskError::clone(&cause));
         } else if is_due && let Err(cause) = self.end.flush() {
@@ -123,7 +123,7 @@ impl Store {
         self.end.flush()?;
         let before = checkpoint.own.map(|own| own.index).unwrap_or_default();
         let (index, full_until) = self.save_index(index, before)?;
-        let marks = Marks { dispatched, flushed: end, index };
+        let marks = DurableOffsets { dispatched, flushed: end, index };
         let next = Checkpoint {
             physic_timestamp: physic_timestamp.0.max(0) as u64,
             logics_timestamp: logics_timestamp.0.max(0) as u64,
@@ -167,7 +167,7 @@ mod tests {
 
     use super::*;
     use crate::disk::SimDisk;
-    use crate::{StoreOptions, Worker};
+    use crate::{StoreOptions, WorkerKind};
 
     #[test]
     fn the_log_is_flushed_while_the_flush_of_the_queues_takes_for_ever() {
@@ -192,8 +192,8 @@ mod tests {
         };
         let all_are_flushed = std::thread::scope(|scope| {
             let flushing_queues = lock(&store.flushing_queues);
-            scope.spawn(|| store.run(Worker::Flush, clock));
-            scope.spawn(|| store.run(Worker::Checkpoint, clock));
+            scope.spawn(|| store.run(WorkerKind::Flush, clock));
+            scope.spawn(|| store.run(WorkerKind::Checkpoint, clock));
             let all_are_flushed = (0..10).all(is_flushed);
             drop(flushing_queues);
             store.close().expect("nothing fails");

@@ -7,10 +7,10 @@ use std::time::Duration;
 use skua_protocol::Millis;
 
 use super::Store;
-use crate::checkpoint::IndexMark;
+use crate::checkpoint::IndexCheckpoint;
 use crate::disk::{DiskError, DiskResult};
 use crate::error::ReadError;
-use crate::index::Snapshot;
+use crate::index::IndexSnapshot;
 
 /// Pause before indexing continues after it was idle, because many records at once cost less than
 /// single ones.
@@ -82,7 +82,7 @@ impl Store {
 
     /// First step of a checkpoint. If the disk is full, the checkpoint keeps the old state of the
     /// index.
-    pub(crate) fn prepare_index(&self) -> DiskResult<Option<Snapshot>> {
+    pub(crate) fn prepare_index(&self) -> DiskResult<Option<IndexSnapshot>> {
         let Some(index) = &self.index else { return Ok(None) };
         if_space(index.prepare())
     }
@@ -91,9 +91,9 @@ impl Store {
     /// checkpoint. `before` is the state in the last checkpoint.
     pub(crate) fn save_index(
         &self,
-        snapshot: Option<Snapshot>,
-        before: IndexMark,
-    ) -> DiskResult<(IndexMark, Option<u64>)> {
+        snapshot: Option<IndexSnapshot>,
+        before: IndexCheckpoint,
+    ) -> DiskResult<(IndexCheckpoint, Option<u64>)> {
         let Some(index) = &self.index else { return Ok(Default::default()) };
         let Some(snapshot) = snapshot else { return Ok((before, None)) };
         Ok(if_space(index.save(snapshot))?.unwrap_or((before, None)))

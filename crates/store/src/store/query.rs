@@ -8,7 +8,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Store;
 use crate::error::ReadError;
-use crate::index::{Found, KeyQuery, key_hash};
+use crate::index::{KeyQuery, KeyQueryResult, key_hash};
 
 /// Maximum bytes of messages in an answer, because clients refuse frames of 16 MiB.
 const RESULT_BYTES_MAX: usize = 12 << 20;
@@ -21,8 +21,12 @@ const CATCH_UP_ROUNDS: usize = 64;
 impl Store {
     /// Searches the index, newest files first, and compares every hit with its message. Reads the
     /// disk. Finds nothing in a store without an index.
-    pub fn find_by_key(&self, query: &KeyQuery<'_>, now: Millis) -> Result<Found, ReadError> {
-        let Some(index) = &self.index else { return Ok(Found::default()) };
+    pub fn find_by_key(
+        &self,
+        query: &KeyQuery<'_>,
+        now: Millis,
+    ) -> Result<KeyQueryResult, ReadError> {
+        let Some(index) = &self.index else { return Ok(KeyQueryResult::default()) };
         // Index the newest messages first, so that the search finds them, unless indexing is far
         // behind.
         for _ in 0..CATCH_UP_ROUNDS {
@@ -62,10 +66,10 @@ impl Store {
             return Err(cause);
         }
         if found.is_empty() {
-            return Ok(Found::default());
+            return Ok(KeyQueryResult::default());
         }
         let (last_time, last_offset) = index.last();
-        Ok(Found { messages: found.into_values().collect(), last_time, last_offset })
+        Ok(KeyQueryResult { messages: found.into_values().collect(), last_time, last_offset })
     }
 
     /// Returns the message at `offset` if it matches the search.

@@ -13,12 +13,12 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
-use crate::commit_log::{Block, PropertyReader, worth_blocks};
+use crate::commit_log::{CachedBlock, PropertyReader, worth_blocks};
 use crate::consume_queue::tags_code;
-use crate::consume_queue::{Entry, Queue};
-use crate::disk::{DiskError, DiskResult, Wait};
+use crate::consume_queue::{ConsumeQueue, ConsumeQueueEntry};
+use crate::disk::{BlockingMode, DiskError, DiskResult};
 use crate::error::ReadError;
-use crate::options::TransferRules;
+use crate::options::TransferLimits;
 use check::{are_records, keep_records};
 
 /// Queue entries read at first, and later at a time. Only a filter needs the later ones.
@@ -77,7 +77,7 @@ pub struct ReadLimits {
 
 /// The answer to a read. Offsets have the types of the client protocol.
 #[derive(Clone, Debug, Default)]
-pub struct Read {
+pub struct ReadResult {
     pub status: ReadStatus,
     /// The offset for the next read.
     pub next_offset: i64,
@@ -106,13 +106,14 @@ impl Store {
         queue_id: QueueId,
         from: i64,
         limits: ReadLimits,
-        keep: &mut dyn FnMut(&Entry) -> bool,
-    ) -> Read {
-        let keep = ReadFilters { entry: keep, more: MoreFilters::default() };
-        let queue = self.queues.find(topic, queue_id).map_err(|_| DiskWait);
-        let read =
-            queue.and_then(|it| self.read_queue(&it, from, it.max(), limits, Wait::ForDisk, keep));
-        read.unwrap_or_else(|DiskWait| unreadable(from))
+        keep: &mut dyn FnMut(&ConsumeQueueEntry) -> bool,
+    ) -> ReadResult {
+        let keep = ReadFilters { entry: keep, more: ExtraFilters::default() };
+        let queue = self.queues.find(topic, queue_id).map_err(|_| WouldBlock);
+        let read = queue.and_then(|it| {
+            self.read_queue(&it, from, it.max(), limits, BlockingMode::ForDisk, keep)
+        });
+        read.unwrap_or_else(|WouldBlock| unreadable(from))
     }
 
     /// Like [`read`](Self::read), for consumers: the queue ends at [`consumable_end`](Self::consumable_end).
@@ -123,9 +124,9 @@ impl Store {
         queue_id: QueueId,
         from: i64,
         limits: ReadLimits,
-        keep: &mut dyn FnMut(&Entry) -> bool,
-        more: MoreFilters<'_>,
-    ) -> Read {
+        keep: &mut dyn FnMut(&ConsumeQueueEntry) -> bool,
+        more: ExtraFilters<'_>,
+    ) -> ReadResult {
         let keep = ReadFilters { entry: keep, more };
         let Ok(queue) = self.queues.find(topic, queue_id) else { return unreadable(from) };
         let mut max = queue.max();
@@ -136,8 +137,8 @@ impl Store {
             // A consumer that has got later messages from a slave keeps its offset.
             max = end.0.max(max.min(from.max(0) as u64));
         }
-        let read = self.read_queue(&queue, from, max, limits, Wait::ForDisk, keep);
-        read.unwrap_or_else(|DiskWait| unreadable(from))
+        let read = self.read_queue(&queue, from, max, limits, BlockingMode::ForDisk, keep);
+        read.unwrap_or_else(|WouldBlock| unreadable(from))
     }
 
     /// Like [`read_filtered`](Self::read_filtered), but returns `None` if it would have to wait for the
@@ -148,27 +149,27 @@ impl Store {
         queue_id: QueueId,
         from: i64,
         limits: ReadLimits,
-        keep: &mut dyn FnMut(&Entry) -> bool,
-        more: MoreFilters<'_>,
-    ) -> Option<Read> {
+        keep: &mut dyn FnMut(&ConsumeQueueEntry) -> bool,
+        more: ExtraFilters<'_>,
+    ) -> Option<ReadResult> {
         let queue = self.queues.get_loaded(topic, queue_id)?;
         if self.withheld_from(&queue).is_some() {
             return None;
         }
         let keep = ReadFilters { entry: keep, more };
-        self.read_queue(&queue, from, queue.max(), limits, Wait::Never, keep).ok()
+        self.read_queue(&queue, from, queue.max(), limits, BlockingMode::Never, keep).ok()
     }
 
     /// Reads as if the queue ended at `max`.
     fn read_queue(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Arc<ConsumeQueue>,
         from: i64,
         max: u64,
         limits: ReadLimits,
-        wait: Wait,
+        wait: BlockingMode,
         mut keep: ReadFilters<'_, '_>,
-    ) -> Result<Read, DiskWait> {
+    ) -> Result<ReadResult, WouldBlock> {
         if !self.retention.is_tiered() {
             return self.read_once(queue, from, max, limits, wait, &mut keep);
         }
@@ -176,7 +177,7 @@ impl Store {
         loop {
             let log_start = self.log.min();
             if !self.follow_deletions(queue, wait) {
-                return Err(DiskWait);
+                return Err(WouldBlock);
             }
             let read = self.read_once(queue, from, max, limits, wait, &mut keep)?;
             if self.log.min() == log_start {
@@ -187,14 +188,14 @@ impl Store {
 
     fn read_once(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Arc<ConsumeQueue>,
         from: i64,
         max: u64,
         limits: ReadLimits,
-        wait: Wait,
+        wait: BlockingMode,
         keep: &mut ReadFilters<'_, '_>,
-    ) -> Result<Read, DiskWait> {
-        let compacted = self.compacted(queue, wait).map_err(|_| DiskWait)?;
+    ) -> Result<ReadResult, WouldBlock> {
+        let compacted = self.compacted(queue, wait).map_err(|_| WouldBlock)?;
         let kept_from = compacted.as_ref().map(|file| file.first.unwrap_or(file.until));
         let min = kept_from.unwrap_or(queue.min());
         let bounds = |status, next| empty(status, next, min, max);
@@ -209,7 +210,7 @@ impl Store {
         if let Some(file) = compacted.filter(|file| from < file.until) {
             let read = self.read_compacted(queue, &file, from, limits, wait, keep);
             return read.or_else(|cause| match wait {
-                Wait::Never if cause.would_block() => Err(DiskWait),
+                BlockingMode::Never if cause.would_block() => Err(WouldBlock),
                 _ => {
                     tracing::warn!(%cause, "the compacted file of a queue cannot be read");
                     Ok(bounds(ReadStatus::OffsetFoundNull, file.until))
@@ -225,7 +226,7 @@ impl Store {
                 return Ok(read);
             }
             // Repair the records first; otherwise damaged records would lose their entries.
-            let waits = wait == Wait::ForDisk && !self.heal_records(&wrong).is_empty();
+            let waits = wait == BlockingMode::ForDisk && !self.heal_records(&wrong).is_empty();
             if !waits && self.heal_batches(queue, &wrong, wait)? {
                 // The repaired entries may have other queue offsets.
                 selected = self.select(queue, from, max, limits, wait, keep);
@@ -233,7 +234,7 @@ impl Store {
         }
         match selected {
             Ok(selected) => self.collect_whole(queue, selected, min, max, wait),
-            Err(cause) if wait == Wait::Never && cause.would_block() => Err(DiskWait),
+            Err(cause) if wait == BlockingMode::Never && cause.would_block() => Err(WouldBlock),
             Err(cause) if cause.is_temporary() => Ok(bounds(ReadStatus::OffsetFoundNull, from)),
             Err(cause) => {
                 let (topic, id) = (queue.topic(), queue.id().0);
@@ -252,7 +253,7 @@ impl Store {
             if offset.0 < queue.min() {
                 return Ok(());
             }
-            self.queues.entries(&queue, offset.0, 1, Wait::ForDisk, &mut entries)
+            self.queues.entries(&queue, offset.0, 1, BlockingMode::ForDisk, &mut entries)
         });
         let end = self.log.appended();
         found.is_ok()
@@ -264,19 +265,19 @@ impl Store {
     /// Selects entries until a limit is reached.
     fn select(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Arc<ConsumeQueue>,
         from: u64,
         max: u64,
         limits: ReadLimits,
-        wait: Wait,
+        wait: BlockingMode,
         keep: &mut ReadFilters<'_, '_>,
-    ) -> DiskResult<Selected> {
+    ) -> DiskResult<SelectedEntries> {
         let rules = &self.options.transfer;
         let log_end = self.log.appended();
         let scan_max = (rules.scan_bytes / 20).max(u64::from(limits.max_messages)).max(1);
         let end = max.min(from.saturating_add(scan_max));
         let mut wanted = limits.max_messages.clamp(1, FIRST_READ_ENTRIES as u32) as usize;
-        let mut selected = Selected {
+        let mut selected = SelectedEntries {
             entries: Vec::new(),
             messages: 0,
             bytes: 0,
@@ -284,7 +285,12 @@ impl Store {
             last_looked_at: None,
         };
         let mut chunk = Vec::with_capacity(wanted);
-        let mut look = Look { is_dense: false, reader: <_>::default(), wait, buffer: Vec::new() };
+        let mut look = PropertyFilterState {
+            is_dense: false,
+            reader: <_>::default(),
+            wait,
+            buffer: Vec::new(),
+        };
         let memory_bytes = self.memory_bytes();
         'chunks: while selected.next < end {
             let count = wanted.min((end - selected.next) as usize);
@@ -323,7 +329,7 @@ impl Store {
                         may_be_taken = keep_bits(Millis(unit.store_time), &unit.bits);
                     }
                 } else if entry.has_extension() {
-                    if wait == Wait::Never {
+                    if wait == BlockingMode::Never {
                         let path = self.log.path(physical_offset);
                         return Err(DiskError::new("read", &path, io::ErrorKind::WouldBlock));
                     }
@@ -350,21 +356,22 @@ impl Store {
     /// their records.
     fn collect(
         &self,
-        queue: &Queue,
-        selected: &Selected,
+        queue: &ConsumeQueue,
+        selected: &SelectedEntries,
         min: u64,
         max: u64,
-        wait: Wait,
-    ) -> Result<(Read, Vec<Entry>), DiskWait> {
+        wait: BlockingMode,
+    ) -> Result<(ReadResult, Vec<ConsumeQueueEntry>), WouldBlock> {
         let last = selected.last_looked_at.map(PhysicalOffset);
         let (behind, suggest_slave) = last.map_or((0, false), |at| self.distance_to_end(at));
-        let mut read = Read {
+        let mut read = ReadResult {
             behind,
             suggest_slave,
             ..empty(ReadStatus::NoMatchedMessage, selected.next, min, max)
         };
-        let together =
-            |a: &Entry, b: &Entry| a.physical_offset.plus(u64::from(a.size)) == b.physical_offset;
+        let together = |a: &ConsumeQueueEntry, b: &ConsumeQueueEntry| {
+            a.physical_offset.plus(u64::from(a.size)) == b.physical_offset
+        };
         let mut runs = selected.entries.chunk_by(together).peekable();
         let mut wrong = Vec::new();
         let Some(first) = runs.peek() else { return Ok((read, wrong)) };
@@ -379,13 +386,14 @@ impl Store {
             (read.status, read.count, read.body) = (ReadStatus::Found, selected.messages, body);
             return Ok((read, wrong));
         }
-        if wait == Wait::ForDisk {
+        if wait == BlockingMode::ForDisk {
             self.log.will_need(first);
         }
         let mut body = Vec::with_capacity((selected.bytes as usize).min(PREALLOCATED_BYTES_MAX));
         let last = selected.entries.last().map_or(first, |entry| entry.physical_offset.0);
         let count = selected.entries.chunk_by(together).count();
-        let mut fetch = Fetch { by_blocks: worth_blocks(first, last, count), last: None, wait };
+        let mut fetch =
+            FetchStrategy { by_blocks: worth_blocks(first, last, count), last: None, wait };
         for run in selected.entries.chunk_by(together) {
             if self.fetch(run, &mut fetch, &mut body)? {
                 read.count += keep_records(queue, run, &mut body, &mut wrong);
@@ -408,7 +416,12 @@ impl Store {
     }
 
     /// Appends the records of adjacent entries to `body`. Returns false if they cannot be read.
-    fn fetch(&self, run: &[Entry], how: &mut Fetch, body: &mut Vec<u8>) -> Result<bool, DiskWait> {
+    fn fetch(
+        &self,
+        run: &[ConsumeQueueEntry],
+        how: &mut FetchStrategy,
+        body: &mut Vec<u8>,
+    ) -> Result<bool, WouldBlock> {
         let start = body.len();
         let (at, len, wait) = (run[0].physical_offset.0, len_of(run), how.wait);
         let read = if how.by_blocks {
@@ -419,8 +432,8 @@ impl Store {
         match read {
             Ok(()) => return Ok(true),
             Err(ReadError::NotThere { .. }) => {}
-            Err(ReadError::Disk(cause)) if wait == Wait::Never && cause.would_block() => {
-                return Err(DiskWait);
+            Err(ReadError::Disk(cause)) if wait == BlockingMode::Never && cause.would_block() => {
+                return Err(WouldBlock);
             }
             Err(ReadError::Disk(cause)) if cause.waits_for_copy() => {}
             Err(cause) => tracing::warn!(%cause, "records cannot be read"),
@@ -434,8 +447,8 @@ impl Store {
     fn keeps_record(
         &self,
         keep: &mut ReadFilters<'_, '_>,
-        entries: &[Entry],
-        look: &mut Look,
+        entries: &[ConsumeQueueEntry],
+        look: &mut PropertyFilterState,
     ) -> DiskResult<bool> {
         let Some(keep_record) = &mut keep.more.record else { return Ok(true) };
         let records = entries.iter().map(|entry| {
@@ -471,7 +484,7 @@ impl Store {
         Ok(Record::parse(bytes).map_or(true, |record| keep_record(record.properties())))
     }
 
-    fn tags_code_of_record(&self, entry: &Entry) -> Option<i64> {
+    fn tags_code_of_record(&self, entry: &ConsumeQueueEntry) -> Option<i64> {
         let mut bytes = Vec::new();
         let size = Some(entry.size as usize);
         self.log.record_at(entry.physical_offset.0, size, &mut bytes).ok()?;
@@ -479,13 +492,13 @@ impl Store {
         Some(tags_code(&record, &self.options.delay_levels))
     }
 
-    /// The values of [`Read::behind`] and [`Read::suggest_slave`] for a reader at this offset.
+    /// The values of [`ReadResult::behind`] and [`ReadResult::suggest_slave`] for a reader at this offset.
     pub fn distance_to_end(&self, at: PhysicalOffset) -> (u64, bool) {
         let behind = self.log.appended().saturating_sub(at.0);
         (behind, behind > self.memory_bytes())
     }
 
-    pub fn transfer_rules(&self) -> &TransferRules {
+    pub fn transfer_rules(&self) -> &TransferLimits {
         &self.options.transfer
     }
 
@@ -497,21 +510,21 @@ impl Store {
 }
 
 /// Error of a read that must not wait for the disk but would have to.
-struct DiskWait;
+struct WouldBlock;
 
 /// How the records of one read are read from the log.
-struct Fetch {
+struct FetchStrategy {
     by_blocks: bool,
-    last: Option<Block>,
-    wait: Wait,
+    last: Option<CachedBlock>,
+    wait: BlockingMode,
 }
 
 /// State for filters that need the properties of records.
-struct Look {
+struct PropertyFilterState {
     /// The records are so near to each other that whole runs are read.
     is_dense: bool,
     reader: PropertyReader,
-    wait: Wait,
+    wait: BlockingMode,
     buffer: Vec<u8>,
 }
 
@@ -524,15 +537,15 @@ pub type BitMapFilter<'a> = &'a mut dyn FnMut(Millis, &[u8]) -> bool;
 
 /// Filters beyond the one on queue entries.
 #[derive(Default)]
-pub struct MoreFilters<'a> {
+pub struct ExtraFilters<'a> {
     pub bits: Option<BitMapFilter<'a>>,
     pub record: Option<RecordFilter<'a>>,
 }
 
-impl MoreFilters<'_> {
+impl ExtraFilters<'_> {
     /// Lends the filters to one read.
-    pub fn by_ref(&mut self) -> MoreFilters<'_> {
-        MoreFilters {
+    pub fn by_ref(&mut self) -> ExtraFilters<'_> {
+        ExtraFilters {
             bits: self.bits.as_mut().map(|it| &mut **it as BitMapFilter<'_>),
             record: self.record.as_mut().map(|it| &mut **it as RecordFilter<'_>),
         }
@@ -541,32 +554,32 @@ impl MoreFilters<'_> {
 
 /// All filters of one read.
 pub(crate) struct ReadFilters<'e, 'm> {
-    pub entry: &'e mut dyn FnMut(&Entry) -> bool,
-    pub more: MoreFilters<'m>,
+    pub entry: &'e mut dyn FnMut(&ConsumeQueueEntry) -> bool,
+    pub more: ExtraFilters<'m>,
 }
 
-struct Selected {
-    entries: Vec<Entry>,
+struct SelectedEntries {
+    entries: Vec<ConsumeQueueEntry>,
     messages: u32,
     bytes: u64,
     next: u64,
     last_looked_at: Option<u64>,
 }
 
-fn unreadable(from: i64) -> Read {
+fn unreadable(from: i64) -> ReadResult {
     empty(ReadStatus::OffsetFoundNull, from.max(0) as u64, 0, 0)
 }
 
-fn empty(status: ReadStatus, next: u64, min: u64, max: u64) -> Read {
-    Read {
+fn empty(status: ReadStatus, next: u64, min: u64, max: u64) -> ReadResult {
+    ReadResult {
         status,
         next_offset: next as i64,
         min_offset: min as i64,
         max_offset: max as i64,
-        ..Read::default()
+        ..ReadResult::default()
     }
 }
 
-fn len_of(run: &[Entry]) -> usize {
+fn len_of(run: &[ConsumeQueueEntry]) -> usize {
     run.iter().map(|entry| entry.size as usize).sum()
 }

@@ -7,24 +7,24 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
-use crate::commit_log::Healed;
-use crate::disk::{DiskResult, Wait};
+use crate::commit_log::RepairResult;
+use crate::disk::{BlockingMode, DiskResult};
 use crate::error::{ReadError, ReplicateError};
 use crate::file_names::is_storable_topic;
-use crate::log_end::{OnFlush, OnRound};
-use crate::other_copies::Fetched;
+use crate::log_end::{FlushCallback, LogProgressCallback};
+use crate::other_copies::ReplicaFetchResult;
 
 impl Store {
     /// Calls `tell` once after each round of requests of a connection that appended records
     /// ([`dispatch_here`](Self::dispatch_here) ends the round), and after each append outside of
     /// such a round. Only the first call has an effect.
-    pub fn on_round(&self, tell: OnRound) {
+    pub fn on_round(&self, tell: LogProgressCallback) {
         let _ = self.end.on_round.set(tell);
     }
 
     /// Calls `also` in every flush, after the log's files are synced and before anybody learns that
     /// the log is durable. Only the first call has an effect.
-    pub fn on_flush(&self, also: OnFlush) {
+    pub fn on_flush(&self, also: FlushCallback) {
         let _ = self.end.on_flush.set(also);
     }
 
@@ -99,7 +99,7 @@ impl Store {
 
     /// Returns the bytes `from..from + len` of the log.
     pub fn log_bytes(&self, from: PhysicalOffset, len: usize) -> Result<Bytes, ReadError> {
-        self.log.bytes(from.0, len, Wait::ForDisk)
+        self.log.bytes(from.0, len, BlockingMode::ForDisk)
     }
 
     /// Like [`log_bytes`](Self::log_bytes), but returns `None` if it would have to wait for the
@@ -109,7 +109,7 @@ impl Store {
         from: PhysicalOffset,
         len: usize,
     ) -> Result<Option<Bytes>, ReadError> {
-        match self.log.bytes(from.0, len, Wait::Never) {
+        match self.log.bytes(from.0, len, BlockingMode::Never) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(ReadError::Disk(cause)) if cause.would_block() => {
                 self.log.will_need(from.0);
@@ -126,7 +126,7 @@ impl Store {
         from: PhysicalOffset,
         len: usize,
     ) -> Result<Option<Bytes>, ReadError> {
-        match self.log.bytes(from.0, len, Wait::OnlyForDisk) {
+        match self.log.bytes(from.0, len, BlockingMode::OnlyForDisk) {
             Err(ReadError::Disk(cause)) if cause.would_block() => Ok(None),
             read => read.map(Some),
         }
@@ -135,17 +135,17 @@ impl Store {
     /// Returns up to `len` bytes from `at` on, and at most 1 MiB, for another broker whose copy is
     /// damaged there. Returns only bytes that consumers may see, because later ones could be rolled
     /// back.
-    pub fn bytes_for_copy(&self, at: PhysicalOffset, len: usize) -> Fetched {
+    pub fn bytes_for_copy(&self, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
         let visible = self.end.visible();
         if at.0 < visible {
             return self.log.undamaged(at.0..visible.min(at.0.saturating_add(len as u64)));
         }
-        if at < self.appended() { Fetched::NotNow } else { Fetched::Missing }
+        if at < self.appended() { ReplicaFetchResult::NotNow } else { ReplicaFetchResult::Missing }
     }
 
     /// Replaces the bytes `at..at + len` of the log with those of another copy
     /// ([`StoreOptions::other_copies`](crate::StoreOptions)). A record must begin at `at`.
-    pub fn refetch(&self, at: PhysicalOffset, len: u64) -> Result<Healed, ReadError> {
+    pub fn refetch(&self, at: PhysicalOffset, len: u64) -> Result<RepairResult, ReadError> {
         Ok(self.log.refetch(at.0, len)?)
     }
 

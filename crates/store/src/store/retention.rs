@@ -11,11 +11,13 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 
 use super::Store;
-use crate::consume_queue::Queue;
-use crate::disk::{DiskResult, Space, Wait};
+use crate::consume_queue::ConsumeQueue;
+use crate::disk::{BlockingMode, DiskResult, DiskSpace};
 use crate::error::DiskFull;
-use crate::retention::decide::{OldestFile, RetentionRules, Situation, Verdict, deletes, judge};
-use crate::retention::forecast::{Forecast, next_delete_hour};
+use crate::retention::decide::{
+    OldestFile, RetentionDecision, RetentionInputs, RetentionPolicy, deletes, judge,
+};
+use crate::retention::forecast::{GrowthForecast, next_delete_hour};
 use crate::timer::{TIMER_TOPIC, Timer};
 
 /// Milliseconds between two checks of the disk usage.
@@ -50,11 +52,11 @@ pub trait ExpiryWatcher: Send + Sync {
 
 /// Returns the smallest physical offset that a consumer group still needs; `None` if no group needs
 /// any.
-pub type NeededFrom = Box<dyn Fn() -> Option<PhysicalOffset> + Send + Sync>;
+pub type MinNeededOffsetFn = Box<dyn Fn() -> Option<PhysicalOffset> + Send + Sync>;
 
 /// Disk usage, and how long the space will last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskUse {
+pub struct DiskUsage {
     /// If log and queues are on different file systems, the higher usage. `None` if unknown.
     pub used_percent: Option<u8>,
     /// Set while appends are refused.
@@ -73,11 +75,11 @@ pub struct DiskUse {
 
 /// State of retention in the store.
 pub(crate) struct Retention {
-    rules: ArcSwap<RetentionRules>,
+    rules: ArcSwap<RetentionPolicy>,
     /// [`DiskFull`] encoded in two bytes; 0 while appends are accepted.
     full: AtomicU32,
     lacks_space: AtomicBool,
-    needed_from: OnceLock<NeededFrom>,
+    needed_from: OnceLock<MinNeededOffsetFn>,
     watcher: OnceLock<Box<dyn ExpiryWatcher>>,
     /// Why the oldest file was kept in the last round, although it was due.
     kept_for: Mutex<Option<RetentionReason>>,
@@ -87,13 +89,13 @@ pub(crate) struct Retention {
     kept_from: AtomicU64,
     /// See [`Store::keep_uncopied`]. `u64::MAX` without an object store.
     copied_until: AtomicU64,
-    disk_use: Mutex<DiskUse>,
+    disk_use: Mutex<DiskUsage>,
     /// An operator has asked to delete log files.
     is_log_asked: AtomicBool,
     /// An operator has asked to search all queues for expired files.
     is_search_asked: AtomicBool,
     /// Locked while files are deleted, so only the files thread uses it.
-    progress: Mutex<Progress>,
+    progress: Mutex<RetentionProgress>,
 }
 
 impl fmt::Debug for Retention {
@@ -104,7 +106,7 @@ impl fmt::Debug for Retention {
 
 /// Progress of the files thread.
 #[derive(Debug)]
-struct Progress {
+struct RetentionProgress {
     next_round: Millis,
     /// Number of log files that this round may still delete.
     left: u32,
@@ -114,22 +116,22 @@ struct Progress {
     /// The start of the log moved, so the queues must be checked.
     queues_wanted: bool,
     /// Queues whose first offset must still be updated.
-    queues: Vec<Arc<Queue>>,
+    queues: Vec<Arc<ConsumeQueue>>,
     /// Topics that may have expired files.
     topics: BTreeSet<Arc<str>>,
     /// All folders were searched for expired files. Once in a run is enough, because the search
     /// loads each queue that has several files.
     has_searched: bool,
     next_queue_file: Millis,
-    forecast: Forecast,
-    relocation: Relocation,
+    forecast: GrowthForecast,
+    relocation: TimerRelocation,
     next_space_warning: Millis,
     next_failure_warning: Millis,
 }
 
 /// One pass of copying timer messages through the whole log.
 #[derive(Clone, Copy, Debug, Default)]
-struct Relocation {
+struct TimerRelocation {
     /// The end of the log, its length and the timer's copied bytes when the pass began.
     end: u64,
     len: u64,
@@ -152,8 +154,8 @@ impl Retention {
         self.is_kept.store(kept_for.is_some(), Ordering::Relaxed);
     }
 
-    pub(crate) fn new(rules: RetentionRules, now: Millis) -> Self {
-        let progress = Progress {
+    pub(crate) fn new(rules: RetentionPolicy, now: Millis) -> Self {
+        let progress = RetentionProgress {
             next_round: now.plus(rules.round_ms as i64),
             left: 0,
             next_log_file: now,
@@ -163,8 +165,8 @@ impl Retention {
             topics: BTreeSet::new(),
             has_searched: false,
             next_queue_file: now,
-            forecast: Forecast::default(),
-            relocation: Relocation::default(),
+            forecast: GrowthForecast::default(),
+            relocation: TimerRelocation::default(),
             next_space_warning: now,
             next_failure_warning: now,
         };
@@ -202,7 +204,7 @@ impl Retention {
     }
 }
 
-impl DiskUse {
+impl DiskUsage {
     fn seconds_for(&self, bytes: u64) -> Option<u64> {
         if bytes == 0 { Some(0) } else { bytes.checked_div(self.bytes_per_second) }
     }
@@ -214,13 +216,13 @@ fn after_seconds(now: Millis, seconds: u64) -> Millis {
 
 impl Store {
     /// Replaces the retention rules.
-    pub fn set_retention(&self, rules: RetentionRules) {
+    pub fn set_retention(&self, rules: RetentionPolicy) {
         self.retention.rules.store(Arc::new(rules));
     }
 
     /// Calls `needed` on the files thread before it deletes a file, if the rules protect messages
     /// that were not consumed. Only the first call has an effect.
-    pub fn keep_needed(&self, needed: NeededFrom) {
+    pub fn keep_needed(&self, needed: MinNeededOffsetFn) {
         let _ = self.retention.needed_from.set(needed);
     }
 
@@ -303,14 +305,14 @@ impl Store {
     /// Moves the start of a queue to its first record in the log, if an object store has the others. A
     /// reader would skip them until the files thread gets to this queue. Returns false if that needs
     /// the disk, or has failed.
-    pub(super) fn follow_deletions(&self, queue: &Arc<Queue>, wait: Wait) -> bool {
+    pub(super) fn follow_deletions(&self, queue: &Arc<ConsumeQueue>, wait: BlockingMode) -> bool {
         let is_behind = || queue.physical_start() < self.log.min() && queue.min() < queue.max();
         !(self.retention.is_tiered() && is_behind())
-            || wait != Wait::Never && self.queues.correct_min(queue).is_ok()
+            || wait != BlockingMode::Never && self.queues.correct_min(queue).is_ok()
     }
 
     /// Returns the disk usage at the last check, about a second ago.
-    pub fn disk_use(&self) -> DiskUse {
+    pub fn disk_use(&self) -> DiskUsage {
         *lock(&self.retention.disk_use)
     }
 
@@ -350,7 +352,7 @@ impl Store {
         let used_percent = space.map(|space| space.used_percent());
         let asked = progress.asked > 0;
         let hour = (self.options.local_hour)(now);
-        let verdict = judge(&rules, Situation { hour, used_percent, asked });
+        let verdict = judge(&rules, RetentionInputs { hour, used_percent, asked });
         self.retention.set_full(verdict.full);
         let has_room = self.log.has_next_file()
             || space.is_none_or(|space| space.available >= self.log.file_size());
@@ -358,7 +360,7 @@ impl Store {
         self.retention.lacks_space.store(lacks_space, Ordering::Relaxed);
         progress.forecast.note(now, self.log.appended());
         let until_refused = space.map_or(0, |space| space.available_until(rules.refuse_percent));
-        *lock(&self.retention.disk_use) = DiskUse {
+        *lock(&self.retention.disk_use) = DiskUsage {
             used_percent,
             full: verdict.full,
             bytes_per_second: progress.forecast.bytes_per_second(),
@@ -407,9 +409,9 @@ impl Store {
     /// Deletes the oldest log file if it is due.
     fn delete_log_file(
         &self,
-        progress: &mut Progress,
-        rules: &RetentionRules,
-        verdict: Verdict,
+        progress: &mut RetentionProgress,
+        rules: &RetentionPolicy,
+        verdict: RetentionDecision,
         now: Millis,
     ) -> DiskResult<()> {
         // While appends are refused, do not wait for a long interval.
@@ -486,9 +488,9 @@ impl Store {
     /// Returns the kind of message that still waits before `end`. Lets the timer copy its messages.
     fn kept_for(
         &self,
-        progress: &mut Progress,
+        progress: &mut RetentionProgress,
         end: u64,
-        verdict: Verdict,
+        verdict: RetentionDecision,
         now: Millis,
     ) -> DiskResult<Option<RetentionReason>> {
         let Some(timer) = &self.timer else { return Ok(self.kept_by_broker(end, verdict, now)) };
@@ -504,7 +506,7 @@ impl Store {
                 return Ok(Some(RetentionReason::Timers));
             }
             let len = appended.saturating_sub(self.log.min());
-            *pass = Relocation { end: appended, len, bytes_before: bytes, began: now };
+            *pass = TimerRelocation { end: appended, len, bytes_before: bytes, began: now };
         }
         // A full disk must accept the copies.
         self.retention.set_kept_for(Some(RetentionReason::Timers));
@@ -512,7 +514,12 @@ impl Store {
         Ok(Some(RetentionReason::Timers))
     }
 
-    fn kept_by_broker(&self, end: u64, verdict: Verdict, now: Millis) -> Option<RetentionReason> {
+    fn kept_by_broker(
+        &self,
+        end: u64,
+        verdict: RetentionDecision,
+        now: Millis,
+    ) -> Option<RetentionReason> {
         let accepts = verdict.full.is_none() || self.retention.is_kept();
         let is_urgent = accepts && (verdict.any_age || self.lacks_space());
         self.retention.watcher.get()?.kept_for(PhysicalOffset(end), is_urgent, now)
@@ -534,7 +541,7 @@ impl Store {
     }
 
     /// Returns the oldest log file and its first offset; `None` if it is the only one.
-    fn oldest_file(&self, verdict: Verdict) -> DiskResult<Option<(u64, OldestFile)>> {
+    fn oldest_file(&self, verdict: RetentionDecision) -> DiskResult<Option<(u64, OldestFile)>> {
         let files = self.log.files();
         let [base, _, ..] = files[..] else { return Ok(None) };
         let Some(modified) = self.modified(base)? else { return Ok(None) };
@@ -554,9 +561,9 @@ impl Store {
     /// Logs a warning: the disk is filling up, and no file may be deleted yet.
     fn warn_of_space(
         &self,
-        progress: &mut Progress,
-        rules: &RetentionRules,
-        verdict: Verdict,
+        progress: &mut RetentionProgress,
+        rules: &RetentionPolicy,
+        verdict: RetentionDecision,
         kept_for: Option<RetentionReason>,
         now: Millis,
     ) {
@@ -589,8 +596,8 @@ impl Store {
     /// one queue file. Returns when to continue; `None` if all is done.
     fn update_queues(
         &self,
-        progress: &mut Progress,
-        rules: &RetentionRules,
+        progress: &mut RetentionProgress,
+        rules: &RetentionPolicy,
         now: Millis,
     ) -> DiskResult<Option<Millis>> {
         if progress.queues_wanted && progress.queues.is_empty() {
@@ -629,9 +636,9 @@ impl Store {
     /// Returns the space of the log's or the queues' file system, whichever is fuller. With several
     /// log folders, uses the emptiest. Folders above `full_percent` get no new files (Java:
     /// `isSpaceToDelete`).
-    fn fuller_space(&self, full_percent: u8) -> Option<Space> {
+    fn fuller_space(&self, full_percent: u8) -> Option<DiskSpace> {
         let mut full = Vec::new();
-        let mut log: Option<Space> = None;
+        let mut log: Option<DiskSpace> = None;
         let folders = self.log.folders();
         for (nth, dir) in folders.writable().iter().enumerate() {
             let Ok(space) = self.disk.space(dir) else { continue };
@@ -646,6 +653,6 @@ impl Store {
             folders.set_full(full);
         }
         let root = self.disk.space(&self.options.root).ok();
-        log.into_iter().chain(root).max_by_key(Space::used_percent)
+        log.into_iter().chain(root).max_by_key(DiskSpace::used_percent)
     }
 }

@@ -15,7 +15,7 @@ use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
 use crate::checkpoint;
-use crate::consume_queue::Queue;
+use crate::consume_queue::ConsumeQueue;
 use crate::disk::{DiskFile, DiskResult};
 
 const NO_LIMIT: u64 = u64::MAX;
@@ -25,11 +25,11 @@ pub(super) struct SavedWatermark {
     withheld_from: AtomicU64,
     /// The watermark in the file, or [`NO_LIMIT`]. It changes only under the lock of `state`.
     written: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<WatermarkFileState>,
 }
 
 #[derive(Default)]
-struct State {
+struct WatermarkFileState {
     file: Option<Arc<dyn DiskFile>>,
     has_warned: bool,
 }
@@ -88,7 +88,7 @@ impl Store {
     }
 
     /// A failure harms no message, so the store goes on.
-    fn write_watermark(&self, state: &mut State, watermark: u64) {
+    fn write_watermark(&self, state: &mut WatermarkFileState, watermark: u64) {
         let written = &self.saved_watermark.written;
         if written.load(Ordering::SeqCst) == watermark {
             return;
@@ -109,7 +109,7 @@ impl Store {
 
     /// From where consumers get no records of this queue, if it has such records.
     #[inline]
-    pub(super) fn withheld_from(&self, queue: &Queue) -> Option<PhysicalOffset> {
+    pub(super) fn withheld_from(&self, queue: &ConsumeQueue) -> Option<PhysicalOffset> {
         let from = self.saved_watermark.withheld_from.load(Ordering::SeqCst);
         (from != NO_LIMIT && queue.physical_end() > from).then_some(PhysicalOffset(from))
     }

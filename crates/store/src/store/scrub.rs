@@ -10,10 +10,10 @@ use skua_protocol::sync::lock;
 
 use super::Store;
 use crate::checkpoint::CheckpointFile;
-use crate::commit_log::{CommitLog, FETCH_BYTES_MAX, Healed, LogHealth};
-use crate::disk::{Disk, DiskResult, Wait};
+use crate::commit_log::{CommitLog, FETCH_BYTES_MAX, LogHealth, RepairResult};
+use crate::disk::{BlockingMode, Disk, DiskResult};
 use crate::error::OpenError;
-use crate::handles::Handles;
+use crate::handles::FileHandleCache;
 use crate::options::StoreOptions;
 
 /// Only this many bytes at the end of the log get their checksums at once. A pass does the rest.
@@ -29,7 +29,7 @@ const DAMAGED_RECORDS_MAX: usize = 10_000;
 
 /// The progress of the scrub.
 #[derive(Debug, Default)]
-pub(crate) struct Scrub {
+pub(crate) struct ScrubProgress {
     /// The next record of this pass.
     at: u64,
     /// The end of the log when this pass began.
@@ -46,7 +46,7 @@ pub(crate) struct Scrub {
     records: BTreeSet<u64>,
 }
 
-impl Scrub {
+impl ScrubProgress {
     /// Checks and heals the next piece of the log, and passes its intact records to `each`.
     fn step(
         &mut self,
@@ -90,7 +90,7 @@ impl Scrub {
         // A filler ends the file. Its bytes are read, too, because slaves compare them.
         while !rest.is_empty() && next < base + log.file_size() {
             let len = (base + log.file_size() - next).min(FETCH_BYTES_MAX as u64);
-            let _ = log.bytes(next, len as usize, Wait::ForDisk);
+            let _ = log.bytes(next, len as usize, BlockingMode::ForDisk);
             next += len;
         }
         self.records.retain(|offset| *offset >= log.min() && !(at..next).contains(offset));
@@ -128,7 +128,7 @@ impl Store {
             let tried = self.log.heal_known(std::mem::take(&mut scrub.retry_at))?;
             let Some((healed, next)) = tried else { break };
             scrub.retry_at = next;
-            if healed != Healed::Yes {
+            if healed != RepairResult::Yes {
                 break;
             }
         }
@@ -193,12 +193,12 @@ pub fn heal_log(options: &StoreOptions, disk: Arc<dyn Disk>) -> Result<LogHealth
     let _lock = disk.lock(&lock_path)?.ok_or(OpenError::Locked(lock_path))?;
     let checkpoint = CheckpointFile::new(&options.root).read(&*disk)?;
     checkpoint.remove_stale_sums(&*disk, &options.root)?;
-    let handles = Arc::new(Handles::new(Arc::clone(&disk), options.open_files));
+    let handles = Arc::new(FileHandleCache::new(Arc::clone(&disk), options.open_files));
     let log = CommitLog::open(options, disk, handles)?;
     let files_end = log.files().last().map_or(0, |last| last + log.file_size());
     log.show_until(files_end);
     let durable = checkpoint.own.map_or(0, |marks| marks.flushed).max(log.summed());
-    let mut scrub = Scrub { at: log.min(), end: files_end, ..Scrub::default() };
+    let mut scrub = ScrubProgress { at: log.min(), end: files_end, ..ScrubProgress::default() };
     // After the durable part, invalid bytes are the end of the log unless a record follows.
     while scrub.at < durable.min(files_end) || log.next_record_offset(scrub.at)?.is_some() {
         scrub.step(&log, &mut |_| Ok(()))?;

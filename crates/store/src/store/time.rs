@@ -4,13 +4,13 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
-use crate::consume_queue::{Queue, bisect};
-use crate::disk::{DiskResult, Wait};
+use crate::consume_queue::{ConsumeQueue, bisect};
+use crate::disk::{BlockingMode, DiskResult};
 use crate::error::ReadError;
 
 /// Which message near a time is searched for (Java: `BoundaryType`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Boundary {
+pub enum BoundaryType {
     /// The first message stored at that time or later; the end of the queue if there is none.
     #[default]
     Lower,
@@ -33,7 +33,7 @@ impl Store {
         topic: &str,
         queue_id: QueueId,
         time: Millis,
-        boundary: Boundary,
+        boundary: BoundaryType,
     ) -> Option<QueueOffset> {
         told(self.search(topic, queue_id, time, boundary))
     }
@@ -43,7 +43,7 @@ impl Store {
         topic: &str,
         queue_id: QueueId,
         time: Millis,
-        boundary: Boundary,
+        boundary: BoundaryType,
     ) -> DiskResult<QueueOffset> {
         let queue = self.queues.find(topic, queue_id)?;
         let (min, max) = (queue.min(), queue.max());
@@ -51,13 +51,13 @@ impl Store {
             let stored = self.stored(&queue, index)?;
             // Deleted records are older than all that exist.
             Ok(stored.is_none_or(|stored| match boundary {
-                Boundary::Lower => stored < time,
-                Boundary::Upper => stored <= time,
+                BoundaryType::Lower => stored < time,
+                BoundaryType::Upper => stored <= time,
             }))
         })?;
         Ok(QueueOffset(match boundary {
-            Boundary::Lower => first_after,
-            Boundary::Upper => first_after.saturating_sub(1).max(min),
+            BoundaryType::Lower => first_after,
+            BoundaryType::Upper => first_after.saturating_sub(1).max(min),
         }))
     }
 
@@ -93,7 +93,7 @@ impl Store {
     pub fn newest_size(&self, topic: &str, queues: u32) -> Option<u32> {
         let (id, last) = self.newest(topic, queues)?;
         let (queue, mut entries) = (told(self.queues.find(topic, id))?, Vec::with_capacity(1));
-        told(self.queues.entries(&queue, last, 1, Wait::ForDisk, &mut entries))?;
+        told(self.queues.entries(&queue, last, 1, BlockingMode::ForDisk, &mut entries))?;
         entries.first().map(|entry| entry.size)
     }
 
@@ -118,7 +118,7 @@ impl Store {
         let mut entries = Vec::with_capacity(1);
         let first_after = bisect(queue.min()..queue.max(), |index| {
             entries.clear();
-            self.queues.entries(&queue, index, 1, Wait::ForDisk, &mut entries)?;
+            self.queues.entries(&queue, index, 1, BlockingMode::ForDisk, &mut entries)?;
             Ok(entries.first().is_none_or(|entry| entry.physical_offset < at))
         })?;
         Ok(QueueOffset(first_after))
@@ -134,13 +134,19 @@ impl Store {
     ) -> Option<PhysicalOffset> {
         let queue = told(self.queues.find(topic, queue_id))?;
         let mut entries = Vec::with_capacity(1);
-        told(self.queues.entries(&queue, from.0.max(queue.min()), 1, Wait::ForDisk, &mut entries))?;
+        told(self.queues.entries(
+            &queue,
+            from.0.max(queue.min()),
+            1,
+            BlockingMode::ForDisk,
+            &mut entries,
+        ))?;
         entries.first().map(|entry| entry.physical_offset)
     }
 
-    fn stored(&self, queue: &Queue, index: u64) -> DiskResult<Option<Millis>> {
+    fn stored(&self, queue: &ConsumeQueue, index: u64) -> DiskResult<Option<Millis>> {
         let mut entries = Vec::with_capacity(1);
-        self.queues.entries(queue, index, 1, Wait::ForDisk, &mut entries)?;
+        self.queues.entries(queue, index, 1, BlockingMode::ForDisk, &mut entries)?;
         let Some(entry) = entries.first() else { return Ok(None) };
         let mut bytes = Vec::new();
         let size = Some(entry.size as usize);

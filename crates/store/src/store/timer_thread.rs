@@ -8,12 +8,12 @@ use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 
 use super::{Store, until};
-use crate::consume_queue::Entry;
-use crate::disk::{DiskResult, Wait};
-use crate::error::{AppendError, Unconfirmed};
+use crate::consume_queue::ConsumeQueueEntry;
+use crate::disk::{BlockingMode, DiskResult};
+use crate::error::{AppendError, LeadershipLost};
 use crate::timer::{
-    DecideDue, DueAction, Messages, Step, TIMER_QUEUE, TIMER_TOPIC, Timer, TimerCheckpoint,
-    TimerState, found,
+    DueAction, DueActionFn, NextWakeup, TIMER_QUEUE, TIMER_TOPIC, Timer, TimerCheckpoint,
+    TimerMessageStore, TimerState, found,
 };
 use crate::watermark::Epoch;
 
@@ -24,7 +24,7 @@ const IDLE_SLEEP_MAX: Duration = Duration::from_secs(3600);
 /// Pause when the disk is full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-pub(crate) type ChooseQueue = Box<dyn Fn(&str, QueueId) -> QueueId + Send + Sync>;
+pub(crate) type QueueSelector = Box<dyn Fn(&str, QueueId) -> QueueId + Send + Sync>;
 
 impl Store {
     pub(crate) fn timer_step(
@@ -42,13 +42,13 @@ impl Store {
         self.dispatch_here();
         Some(match step {
             // The lock of a step is not fair, so a busy timer would never let the flush begin.
-            Ok(Step::Again) if timer.is_flush_waiting(clock()) => Duration::from_millis(1),
-            Ok(Step::Again) => Duration::ZERO,
-            Ok(Step::Idle(at)) => {
+            Ok(NextWakeup::Again) if timer.is_flush_waiting(clock()) => Duration::from_millis(1),
+            Ok(NextWakeup::Again) => Duration::ZERO,
+            Ok(NextWakeup::Idle(at)) => {
                 let ready = || self.is_closing() || timer.has_more(self);
                 timer.wanted.sleep(context, at.map_or(IDLE_SLEEP_MAX, until), ready)
             }
-            Ok(Step::Refused(at)) => sleep(until(at)),
+            Ok(NextWakeup::Refused(at)) => sleep(until(at)),
             Err(cause) if cause.is_temporary() => {
                 tracing::warn!(%cause, "timer messages are delivered later");
                 sleep(DISK_FULL_RETRY_DELAY)
@@ -94,9 +94,9 @@ impl Store {
             let step = timer.flush_and_step(self, now);
             self.dispatch_here();
             match step {
-                Ok(Step::Again) => {}
-                Ok(Step::Idle(at)) => return at,
-                Ok(Step::Refused(at)) => return Some(at),
+                Ok(NextWakeup::Again) => {}
+                Ok(NextWakeup::Idle(at)) => return at,
+                Ok(NextWakeup::Refused(at)) => return Some(at),
                 Err(cause) => {
                     if !cause.is_temporary() {
                         self.fail(cause);
@@ -201,7 +201,7 @@ impl Store {
     }
 
     /// Lets `decide` answer [`due_action`](Self::due_action). Only the first call has an effect.
-    pub fn decide_due(&self, decide: DecideDue) {
+    pub fn decide_due(&self, decide: DueActionFn) {
         let _ = self.decide_due.set(decide);
     }
 
@@ -212,7 +212,7 @@ impl Store {
 
     /// Lets `choose` answer [`queue_for_delivery`](Self::queue_for_delivery). Only the first call has
     /// an effect.
-    pub fn choose_queues(&self, choose: ChooseQueue) {
+    pub fn choose_queues(&self, choose: QueueSelector) {
         let _ = self.choose_queue.set(choose);
     }
 
@@ -257,22 +257,22 @@ impl Store {
     }
 }
 
-impl Messages for Store {
+impl TimerMessageStore for Store {
     fn queue(&self) -> DiskResult<(u64, u64)> {
         let queue = self.queues.get(TIMER_TOPIC, TIMER_QUEUE)?;
         Ok((queue.min(), queue.max()))
     }
 
-    fn entries(&self, from: u64, count: usize, out: &mut Vec<Entry>) -> DiskResult<()> {
+    fn entries(&self, from: u64, count: usize, out: &mut Vec<ConsumeQueueEntry>) -> DiskResult<()> {
         let queue = self.queues.get(TIMER_TOPIC, TIMER_QUEUE)?;
-        self.queues.entries(&queue, from, count, Wait::ForDisk, out)
+        self.queues.entries(&queue, from, count, BlockingMode::ForDisk, out)
     }
 
     fn record(&self, offset: u64, size: u32, buffer: &mut Vec<u8>) -> DiskResult<bool> {
         found(self.log.repaired_record_at(offset, Some(size as usize), buffer))
     }
 
-    fn record_of(&self, entry: &mut Entry, buffer: &mut Vec<u8>) -> DiskResult<bool> {
+    fn record_of(&self, entry: &mut ConsumeQueueEntry, buffer: &mut Vec<u8>) -> DiskResult<bool> {
         self.read_record_of(&self.queues.get(TIMER_TOPIC, TIMER_QUEUE)?, entry, buffer)
     }
 
@@ -301,7 +301,7 @@ impl Messages for Store {
         Self::epoch(self)
     }
 
-    fn is_confirmed(&self, end: u64, epoch: Option<Epoch>) -> Option<Result<(), Unconfirmed>> {
+    fn is_confirmed(&self, end: u64, epoch: Option<Epoch>) -> Option<Result<(), LeadershipLost>> {
         Self::is_confirmed(self, PhysicalOffset(end), epoch)
     }
 

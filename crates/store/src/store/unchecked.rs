@@ -5,7 +5,7 @@ use skua_protocol::QueueId;
 use skua_protocol::record::Record;
 
 use super::Store;
-use crate::disk::Wait;
+use crate::disk::BlockingMode;
 use crate::error::ReadError;
 
 /// A record whose topic access control has not checked yet.
@@ -41,14 +41,14 @@ impl Store {
     /// Returns true if the store itself wrote this record, and its topic was not deleted since.
     /// A client can send a body that looks like a record, and then name its offset.
     pub fn has_written(&self, found: &UncheckedRecord) -> Result<bool, ReadError> {
-        self.is_in_place(found, Wait::ForDisk)
+        self.is_in_place(found, BlockingMode::ForDisk)
     }
 
-    /// With [`Wait::Never`], false may also mean that the answer needs the disk.
+    /// With [`BlockingMode::Never`], false may also mean that the answer needs the disk.
     pub(crate) fn is_in_place(
         &self,
         found: &UncheckedRecord,
-        wait: Wait,
+        wait: BlockingMode,
     ) -> Result<bool, ReadError> {
         let Ok(record) = Record::parse(&found.0) else { return Ok(false) };
         let (offset, dispatched) = (record.physical_offset() as u64, self.dispatched().0);
@@ -67,7 +67,7 @@ impl Store {
             return Ok(at == offset);
         }
         let (id, index) = (QueueId(record.queue_id() as u32), record.queue_offset() as u64);
-        let queue = if wait == Wait::Never {
+        let queue = if wait == BlockingMode::Never {
             self.queues.get_loaded(record.topic(), id)
         } else {
             self.queues.existing(record.topic(), id)?

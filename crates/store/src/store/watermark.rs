@@ -5,14 +5,14 @@ use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
-use crate::disk::{DiskError, DiskResult, Wait};
-use crate::error::{Failure, ReplicateError, Unconfirmed};
+use crate::disk::{BlockingMode, DiskError, DiskResult};
+use crate::error::{FatalStoreError, LeadershipLost, ReplicateError};
 use crate::file_names::is_storable_topic;
-use crate::watermark::{Confirmed, Epoch, LeadershipCheck};
+use crate::watermark::{ConfirmFuture, Epoch, LeadershipCheck};
 
 /// A queue whose messages have all expired, and the queue offset of its next message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EndedQueue {
+pub struct ExpiredQueue {
     pub topic: String,
     pub queue_id: QueueId,
     pub next: QueueOffset,
@@ -20,17 +20,19 @@ pub struct EndedQueue {
 
 /// Turns a disk error into a temporary one if the disk is full. Any other disk error stops all
 /// writes.
-fn no_space_or(failed: &dyn Fn(DiskError) -> Failure) -> impl Fn(DiskError) -> ReplicateError {
+fn no_space_or(
+    failed: &dyn Fn(DiskError) -> FatalStoreError,
+) -> impl Fn(DiskError) -> ReplicateError {
     |cause| if cause.is_temporary() { ReplicateError::NoSpace(cause) } else { failed(cause).into() }
 }
 
 impl Store {
     /// Returns the queues of a topic that have had messages, if all of these are before `min`.
-    pub fn ended_queues(&self, topic: &str, min: PhysicalOffset) -> DiskResult<Vec<EndedQueue>> {
+    pub fn ended_queues(&self, topic: &str, min: PhysicalOffset) -> DiskResult<Vec<ExpiredQueue>> {
         let queues = self.queues.of_topic(topic)?.into_iter();
         let ended = queues.filter(|queue| queue.max() > 0 && queue.physical_end() <= min.0);
         Ok(ended
-            .map(|queue| EndedQueue {
+            .map(|queue| ExpiredQueue {
                 topic: topic.to_owned(),
                 queue_id: queue.id(),
                 next: QueueOffset(queue.max()),
@@ -87,7 +89,7 @@ impl Store {
         while from < limit {
             let len =
                 (limit - from).min(file_size - from % file_size).min(READ_CHUNK_BYTES) as usize;
-            let Ok(bytes) = self.log.bytes(from, len, Wait::OnlyForDisk) else { break };
+            let Ok(bytes) = self.log.bytes(from, len, BlockingMode::OnlyForDisk) else { break };
             let mut at = 0;
             while let Some(size) = bytes.get(at..).and_then(<[u8]>::first_chunk::<SIZE_FIELD_LEN>) {
                 let size = u32::from_be_bytes(*size) as usize;
@@ -115,10 +117,10 @@ impl Store {
     }
 
     /// Waits until the group has agreed on the records before `end` that were appended in `epoch`
-    /// ([`Receipt::epoch`](crate::Receipt::epoch)). Without a watermark the future is ready at once.
+    /// ([`AppendReceipt::epoch`](crate::AppendReceipt::epoch)). Without a watermark the future is ready at once.
     /// Returns an error if this broker stops being leader first; the messages may then be kept or
     /// lost.
-    pub fn confirmed_when(&self, end: PhysicalOffset, epoch: Epoch) -> Confirmed {
+    pub fn confirmed_when(&self, end: PhysicalOffset, epoch: Epoch) -> ConfirmFuture {
         self.watermark.confirmed_when(end.0, epoch)
     }
 
@@ -132,7 +134,7 @@ impl Store {
         &self,
         end: PhysicalOffset,
         epoch: Option<Epoch>,
-    ) -> Option<Result<(), Unconfirmed>> {
+    ) -> Option<Result<(), LeadershipLost>> {
         self.watermark.is_confirmed(end.0, epoch)
     }
 
@@ -202,7 +204,7 @@ impl Store {
     pub fn restart_log(
         &self,
         at: PhysicalOffset,
-        ended: &[EndedQueue],
+        ended: &[ExpiredQueue],
     ) -> Result<(), ReplicateError> {
         if !at.0.is_multiple_of(self.log.file_size()) {
             return Err(ReplicateError::NoFileStart(at.0));
@@ -240,7 +242,7 @@ impl Store {
         self.log.make_first(at.0)?;
         // Do this last. If it fails, the log is still empty, and the code that fills it asks for
         // the ended queues again.
-        for EndedQueue { topic, queue_id, next } in ended {
+        for ExpiredQueue { topic, queue_id, next } in ended {
             if !is_storable_topic(topic) {
                 continue;
             }
@@ -252,7 +254,7 @@ impl Store {
     }
 
     /// Stops all writes after a disk error, and notes the error for the next start.
-    fn failed(&self, cause: DiskError) -> Failure {
+    fn failed(&self, cause: DiskError) -> FatalStoreError {
         self.fail(cause.clone());
         self.log.fail(cause)
     }

@@ -26,9 +26,9 @@ use skua_protocol::{Millis, QueueId};
 
 use super::layout::{NO_PREVIOUS_UNIT, TimerUnit};
 use super::log::TimerLog;
-use super::messages::Stored;
+use super::messages::AppendedMessages;
 use super::moved::INVALID_PHYSICAL_OFFSET;
-use super::{DueAction, Messages, TIMER_TOPIC, Timer, TimerOptions, Work};
+use super::{DueAction, TIMER_TOPIC, Timer, TimerMessageStore, TimerOptions, TimerWorkerState};
 use crate::disk::DiskResult;
 
 /// Units of a piece.
@@ -49,9 +49,9 @@ const KEY_SUFFIX_BYTES: usize = 8;
 
 /// A slot that is being delivered.
 #[derive(Debug)]
-pub(super) struct SlotWork {
+pub(super) struct SlotDelivery {
     tick: i64,
-    phase: Phase,
+    phase: DequeuePhase,
     /// Position of the newest unit of each piece, from the newest piece to the oldest.
     pieces: Vec<i64>,
     units: u64,
@@ -64,18 +64,18 @@ pub(super) struct SlotWork {
     /// The part of the keys that is in `keys`, and the number of parts.
     part: u64,
     parts: u64,
-    keys: Keys,
+    keys: KeyHashSet,
     /// Remaining units of the current piece, from the newest to the oldest.
     piece: Vec<TimerUnit>,
     /// Number of pieces that are not started.
     left: usize,
     /// Delivered messages by topic.
     counts: HashMap<String, i64>,
-    stored: Stored,
+    stored: AppendedMessages,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum DequeuePhase {
     /// Reading the chain to its end. The value is the position of the next unit.
     Count(i64),
     CollectKeys,
@@ -88,12 +88,12 @@ enum Phase {
 /// A set of keys, stored as two 64-bit hashes with secrets of this process, so that nobody can
 /// construct two keys with equal hashes.
 #[derive(Debug, Default)]
-struct Keys {
+struct KeyHashSet {
     hashers: (RandomState, RandomState),
     set: HashSet<(u64, u64)>,
 }
 
-impl Keys {
+impl KeyHashSet {
     fn hash(&self, key: &[u8]) -> (u64, u64) {
         (self.hashers.0.hash_one(key), self.hashers.1.hash_one(key))
     }
@@ -118,16 +118,16 @@ impl Keys {
     }
 }
 
-impl SlotWork {
+impl SlotDelivery {
     pub(super) fn tick(&self) -> i64 {
         self.tick
     }
 
-    fn new(tick: i64, last: i64, stored: Stored) -> Self {
+    fn new(tick: i64, last: i64, stored: AppendedMessages) -> Self {
         Self {
             stored,
             tick,
-            phase: Phase::Count(last),
+            phase: DequeuePhase::Count(last),
             pieces: Vec::new(),
             units: 0,
             deletes: 0,
@@ -135,7 +135,7 @@ impl SlotWork {
             class: 0,
             part: 0,
             parts: 1,
-            keys: Keys::default(),
+            keys: KeyHashSet::default(),
             piece: Vec::new(),
             left: 0,
             counts: HashMap::new(),
@@ -153,7 +153,12 @@ impl SlotWork {
         Ok(unit.filter(|unit| options.tick(unit.time()) == self.tick))
     }
 
-    fn count(&mut self, work: &mut Work, from: i64, options: &TimerOptions) -> DiskResult<()> {
+    fn count(
+        &mut self,
+        work: &mut TimerWorkerState,
+        from: i64,
+        options: &TimerOptions,
+    ) -> DiskResult<()> {
         let log = &mut work.log;
         let mut at = from;
         for _ in 0..UNITS_SCANNED_PER_STEP {
@@ -162,7 +167,7 @@ impl SlotWork {
                 if at >= log.start() as i64 || (at < 0 && self.units == 0) {
                     let time = self.tick * options.precision_ms;
                     tracing::error!(time, position = at, "the chain of a timer slot is broken");
-                    self.phase = Phase::Damaged;
+                    self.phase = DequeuePhase::Damaged;
                     return Ok(());
                 }
                 self.follow_sizes(&work.slots);
@@ -178,12 +183,12 @@ impl SlotWork {
             self.deletes += u64::from(unit.deletes());
             at = unit.before;
         }
-        self.phase = Phase::Count(at);
+        self.phase = DequeuePhase::Count(at);
         Ok(())
     }
 
     fn follow_sizes(&mut self, earlier: &VecDeque<Self>) {
-        for slot in earlier.iter().filter(|slot| slot.phase != Phase::Done) {
+        for slot in earlier.iter().filter(|slot| slot.phase != DequeuePhase::Done) {
             for (topic, size) in &mut self.sizes {
                 *size = slot.sizes.get(topic).map_or(*size, |earlier| *earlier.max(size));
             }
@@ -210,11 +215,11 @@ impl SlotWork {
         self.class = self.class_from(0).unwrap_or(0);
         self.left = self.pieces.len();
         self.phase = if self.part == self.parts {
-            Phase::Done
+            DequeuePhase::Done
         } else if self.deletes > 0 {
-            Phase::CollectKeys
+            DequeuePhase::CollectKeys
         } else {
-            Phase::Deliver
+            DequeuePhase::Deliver
         };
     }
 
@@ -233,7 +238,7 @@ impl SlotWork {
         }
         if (self.piece.len() as u64) < UNITS_PER_CHUNK && position >= log.start() as i64 {
             self.piece.clear();
-            self.phase = Phase::Damaged;
+            self.phase = DequeuePhase::Damaged;
         }
         Ok(true)
     }
@@ -250,13 +255,13 @@ fn size_class(units: u64) -> u32 {
 }
 
 /// The index of the slot that has the smallest topics left; of several, the earliest.
-fn most_urgent(slots: &VecDeque<SlotWork>) -> Option<usize> {
-    let left = slots.iter().enumerate().filter(|(_, slot)| slot.phase != Phase::Done);
+fn most_urgent(slots: &VecDeque<SlotDelivery>) -> Option<usize> {
+    let left = slots.iter().enumerate().filter(|(_, slot)| slot.phase != DequeuePhase::Done);
     left.min_by_key(|(_, slot)| slot.class).map(|(at, _)| at)
 }
 
 /// Pauses until stored messages may be confirmed, unless a slot has work meanwhile.
-fn wait_for_group(work: &mut Work, now: Millis) {
+fn wait_for_group(work: &mut TimerWorkerState, now: Millis) {
     if most_urgent(&work.slots).is_none() {
         work.retry_at = Some(now.plus(CONFIRM_POLL_INTERVAL_MS));
     }
@@ -266,8 +271,8 @@ impl Timer {
     /// Continues the delivery of the slots in progress. Returns false if there is nothing to do now.
     pub(super) fn deliver(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<bool> {
         if !lock(&self.shared).delivers {
@@ -278,12 +283,12 @@ impl Timer {
             && let Some(mut slot) = work.slots.remove(at)
         {
             let done = self.go_on(&mut slot, work, messages, now);
-            if slot.phase == Phase::Damaged {
+            if slot.phase == DequeuePhase::Damaged {
                 work.is_damaged = true;
                 work.slots.truncate(at);
                 return done.map(|()| !work.slots.is_empty());
             }
-            if slot.phase == Phase::Done {
+            if slot.phase == DequeuePhase::Done {
                 slot.stored.end_here(messages);
             }
             work.slots.insert(at, slot);
@@ -294,9 +299,16 @@ impl Timer {
     }
 
     /// Marks the first slots as delivered if they are done and confirmed. Returns true if any has ended.
-    fn end_slots(&self, work: &mut Work, messages: &dyn Messages, now: Millis) -> DiskResult<bool> {
+    fn end_slots(
+        &self,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
+        now: Millis,
+    ) -> DiskResult<bool> {
         let in_progress = work.slots.len();
-        while let Some(slot) = work.slots.front_mut().filter(|slot| slot.phase == Phase::Done) {
+        while let Some(slot) =
+            work.slots.front_mut().filter(|slot| slot.phase == DequeuePhase::Done)
+        {
             match slot.stored.is_confirmed(messages) {
                 Some(Ok(())) => {}
                 Some(Err(_)) => {
@@ -327,8 +339,8 @@ impl Timer {
     /// the earlier slots, only bursts may be left.
     pub(super) fn begin_slot(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<()> {
         let is_burst = || most_urgent(&work.slots).is_some_and(|at| work.slots[at].class > 0);
@@ -363,43 +375,43 @@ impl Timer {
             shared.read = shared.read.max(tick);
         }
         let last = shared.wheel.get(tick)?.last;
-        work.slots.push_back(SlotWork::new(tick, last, Stored::from_now(messages)));
+        work.slots.push_back(SlotDelivery::new(tick, last, AppendedMessages::from_now(messages)));
         Ok(())
     }
 
     fn go_on(
         &self,
-        slot: &mut SlotWork,
-        work: &mut Work,
-        messages: &dyn Messages,
+        slot: &mut SlotDelivery,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<()> {
         match slot.phase {
-            Phase::Count(from) => slot.count(work, from, &self.options),
-            Phase::CollectKeys => {
+            DequeuePhase::Count(from) => slot.count(work, from, &self.options),
+            DequeuePhase::CollectKeys => {
                 if !slot.load(&mut work.log, &self.options)? {
                     slot.left = slot.pieces.len();
-                    slot.phase = Phase::Deliver;
+                    slot.phase = DequeuePhase::Deliver;
                     return Ok(());
                 }
                 collect_keys(slot, work, messages)
             }
-            Phase::Deliver => self.deliver_messages(slot, work, messages, now),
-            Phase::Done | Phase::Damaged => Ok(()),
+            DequeuePhase::Deliver => self.deliver_messages(slot, work, messages, now),
+            DequeuePhase::Done | DequeuePhase::Damaged => Ok(()),
         }
     }
 
     fn deliver_messages(
         &self,
-        slot: &mut SlotWork,
-        work: &mut Work,
-        messages: &dyn Messages,
+        slot: &mut SlotDelivery,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<()> {
         if slot.piece.is_empty() {
             // An error may leave a part of the piece, so it is filtered in any case.
             let loaded = slot.load(&mut work.log, &self.options);
-            let SlotWork { piece, sizes, class, .. } = slot;
+            let SlotDelivery { piece, sizes, class, .. } = slot;
             // A unit that was damaged after it was counted goes with the first class.
             let size =
                 |unit: &TimerUnit| sizes.get(&unit.topic_hash).or_else(|| sizes.values().min());
@@ -424,9 +436,9 @@ impl Timer {
     fn deliver_unit(
         &self,
         unit: &TimerUnit,
-        slot: &mut SlotWork,
-        work: &mut Work,
-        messages: &dyn Messages,
+        slot: &mut SlotDelivery,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<bool> {
         if unit.deletes() || unit.physical_offset < work.relocated_until {
@@ -440,7 +452,7 @@ impl Timer {
                     .contains(&unit.physical_offset) =>
             {
                 tracing::error!(offset = unit.physical_offset, "a timer unit refers to no record");
-                slot.phase = Phase::Damaged;
+                slot.phase = DequeuePhase::Damaged;
                 Ok(false)
             }
             Ok(false) => {
@@ -458,9 +470,9 @@ impl Timer {
         &self,
         unit: &TimerUnit,
         bytes: &[u8],
-        slot: &mut SlotWork,
-        work: &mut Work,
-        messages: &dyn Messages,
+        slot: &mut SlotDelivery,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> bool {
         let offset = unit.physical_offset;
@@ -494,7 +506,7 @@ impl Timer {
             }
         }
         match store_again(messages, &record, Some(unit.write_time), rolls, work, now) {
-            Sent::Yes => {
+            DeliveryResult::Yes => {
                 lock(&self.shared).metrics.dequeued.add(1, now);
                 if let Some(topic) = topic {
                     match slot.counts.get_mut(topic) {
@@ -504,14 +516,18 @@ impl Timer {
                 }
                 true
             }
-            Sent::Never => true,
-            Sent::NotNow => false,
+            DeliveryResult::Never => true,
+            DeliveryResult::NotNow => false,
         }
     }
 }
 
 /// Collects the keys of the current piece's delete requests.
-fn collect_keys(slot: &mut SlotWork, work: &mut Work, messages: &dyn Messages) -> DiskResult<()> {
+fn collect_keys(
+    slot: &mut SlotDelivery,
+    work: &mut TimerWorkerState,
+    messages: &dyn TimerMessageStore,
+) -> DiskResult<()> {
     let units = std::mem::take(&mut slot.piece);
     for unit in units.iter().filter(|unit| unit.deletes()) {
         if !messages.record(unit.physical_offset, unit.size, &mut work.record)? {
@@ -530,7 +546,7 @@ fn collect_keys(slot: &mut SlotWork, work: &mut Work, messages: &dyn Messages) -
 }
 
 /// Result of storing a message again.
-pub(super) enum Sent {
+pub(super) enum DeliveryResult {
     Yes,
     /// The message can never be stored. This was logged.
     Never,
@@ -541,22 +557,22 @@ pub(super) enum Sent {
 /// Stores a message again: under its real topic or, if it `rolls`, under the timer topic. The
 /// message keeps all its properties, also those of the timer, as in Java.
 pub(super) fn store_again(
-    messages: &dyn Messages,
+    messages: &dyn TimerMessageStore,
     record: &Record<'_>,
     enqueued: Option<i64>,
     rolls: bool,
-    work: &mut Work,
+    work: &mut TimerWorkerState,
     now: Millis,
-) -> Sent {
+) -> DeliveryResult {
     match messages.due_action(record, now) {
         DueAction::Deliver => {}
-        DueAction::Skip => return Sent::Yes,
-        DueAction::Wait => return Sent::NotNow,
+        DueAction::Skip => return DeliveryResult::Yes,
+        DueAction::Wait => return DeliveryResult::NotNow,
     }
     let offset = record.physical_offset();
     let passed_over = |cause: &dyn std::fmt::Display| {
         tracing::error!(offset, %cause, "a timer message cannot be delivered and is skipped");
-        Sent::Never
+        DeliveryResult::Never
     };
     let given = record.properties();
     let (topic, queue) = if rolls {
@@ -581,12 +597,12 @@ pub(super) fn store_again(
             if rolls {
                 work.rolled_until = messages.appended();
             }
-            Sent::Yes
+            DeliveryResult::Yes
         }
         Err(cause) if cause.is_of_the_message() => passed_over(&cause),
         Err(cause) => {
             tracing::warn!(%cause, "a timer message cannot be delivered now");
-            Sent::NotNow
+            DeliveryResult::NotNow
         }
     }
 }
@@ -641,11 +657,11 @@ fn set_properties(
 
 #[cfg(test)]
 mod tests {
-    use super::Keys;
+    use super::KeyHashSet;
 
     #[test]
     fn a_request_to_delete_is_about_its_own_topic() {
-        let mut keys = Keys::default();
+        let mut keys = KeyHashSet::default();
         keys.insert("Mine", "id");
         keys.insert("Mine", "Mine+other");
         keys.insert("Mine", "Victim+third");

@@ -5,12 +5,12 @@ use skua_protocol::properties::{REAL_TOPIC, TIMER_DEL_UNIQKEY, TIMER_OUT_MS};
 use skua_protocol::record::{Record, java_hash};
 use skua_protocol::sync::lock;
 
-use super::dequeue::{CONFIRM_POLL_INTERVAL_MS, Sent, store_again};
+use super::dequeue::{CONFIRM_POLL_INTERVAL_MS, DeliveryResult, store_again};
 use super::layout::{MAGIC_DEFAULT, MAGIC_DELETE, MAGIC_ROLL, TimerUnit, WheelSlot};
-use super::messages::Stored;
+use super::messages::AppendedMessages;
 use super::relocate::relocated_until;
-use super::{Messages, RETRY_DELAY_MS, TIMER_TOPIC, Timer, Work};
-use crate::consume_queue::Entry;
+use super::{RETRY_DELAY_MS, TIMER_TOPIC, Timer, TimerMessageStore, TimerWorkerState};
+use crate::consume_queue::ConsumeQueueEntry;
 use crate::disk::DiskResult;
 
 /// Queue entries handled in one step.
@@ -20,14 +20,14 @@ const NO_ENQUEUE_TIME: i64 = i64::MAX;
 
 /// Messages that were already due and were delivered without the wheel.
 #[derive(Debug)]
-pub(super) struct Late {
-    stored: Stored,
+pub(super) struct OverdueMessages {
+    stored: AppendedMessages,
     /// The timer's next queue offset once these messages are confirmed.
     pub next: u64,
 }
 
 /// Result for one queue entry.
-enum Taken {
+enum EnqueueResult {
     Done,
     /// Try the entry again later.
     Not,
@@ -37,8 +37,8 @@ impl Timer {
     /// Moves some messages to the wheel. Returns false if there are none.
     pub(super) fn enqueue(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<bool> {
         if !self.settle_late(work, messages, now) {
@@ -68,8 +68,8 @@ impl Timer {
         let (mut result, mut relocated) = (Ok(()), 0);
         for entry in &entries {
             match self.take(work, messages, entry, &mut relocated, now) {
-                Ok(Taken::Done) => taken += 1,
-                Ok(Taken::Not) => break,
+                Ok(EnqueueResult::Done) => taken += 1,
+                Ok(EnqueueResult::Not) => break,
                 Err(cause) => {
                     result = Err(cause);
                     break;
@@ -92,8 +92,8 @@ impl Timer {
     /// lost. Returns false if this is not decided yet.
     pub(super) fn settle_late(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> bool {
         let Some(late) = &mut work.late else { return true };
@@ -110,12 +110,12 @@ impl Timer {
 
     fn take(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
-        entry: &Entry,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
+        entry: &ConsumeQueueEntry,
         relocated: &mut u64,
         now: Millis,
-    ) -> DiskResult<Taken> {
+    ) -> DiskResult<EnqueueResult> {
         let mut entry = *entry;
         let is_found = messages.record_of(&mut entry, &mut work.record)?;
         let offset = entry.physical_offset.0;
@@ -126,11 +126,11 @@ impl Timer {
         }
         if work.recovered.front().is_some_and(|(known, _)| *known == offset) {
             work.recovered.pop_front();
-            return Ok(Taken::Done);
+            return Ok(EnqueueResult::Done);
         }
         if !is_found {
             tracing::warn!(offset, "a timer message is not in the log and is skipped");
-            return Ok(Taken::Done);
+            return Ok(EnqueueResult::Done);
         }
         let bytes = std::mem::take(&mut work.record);
         let taken = self.take_record(work, messages, &bytes, &entry, now);
@@ -140,16 +140,16 @@ impl Timer {
 
     fn take_record(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         bytes: &[u8],
-        entry: &Entry,
+        entry: &ConsumeQueueEntry,
         now: Millis,
-    ) -> DiskResult<Taken> {
+    ) -> DiskResult<EnqueueResult> {
         let offset = entry.physical_offset.0;
         let passed_over = |cause: &dyn std::fmt::Display| {
             tracing::error!(offset, %cause, "a timer message is skipped");
-            Ok(Taken::Done)
+            Ok(EnqueueResult::Done)
         };
         let record = match Record::parse(bytes) {
             Ok(record) if record.topic() == TIMER_TOPIC => record,
@@ -170,7 +170,7 @@ impl Timer {
         // A master has counted such a message, and has delivered it if its slot was over.
         let handled_by = master.filter(|master| entry.queue_offset.0 < master.queue_offset);
         if handled_by.is_some_and(|master| options.tick(out) < master.read) {
-            return Ok(Taken::Done);
+            return Ok(EnqueueResult::Done);
         }
         // A slave's clock may be behind that of its master.
         let write_tick = now_tick.max(read);
@@ -179,22 +179,22 @@ impl Timer {
         let open = work.slots.back().map_or(read, |slot| slot.tick() + 1);
         if delivers && out_tick < now_tick.min(open) {
             if deletes {
-                return Ok(Taken::Done);
+                return Ok(EnqueueResult::Done);
             }
-            let stored = Stored::from_now(messages);
+            let stored = AppendedMessages::from_now(messages);
             return Ok(
                 match store_again(messages, &record, Some(NO_ENQUEUE_TIME), false, work, now) {
-                    Sent::Yes => {
-                        work.late.get_or_insert(Late { stored, next: 0 });
+                    DeliveryResult::Yes => {
+                        work.late.get_or_insert(OverdueMessages { stored, next: 0 });
                         let mut shared = lock(&self.shared);
                         shared.metrics.enqueued.add(1, now);
                         shared.metrics.dequeued.add(1, now);
-                        Taken::Done
+                        EnqueueResult::Done
                     }
-                    Sent::Never => Taken::Done,
-                    Sent::NotNow => {
+                    DeliveryResult::Never => EnqueueResult::Done,
+                    DeliveryResult::NotNow => {
                         work.retry_at = Some(now.plus(self.retry_after()));
-                        Taken::Not
+                        EnqueueResult::Not
                     }
                 },
             );
@@ -210,11 +210,11 @@ impl Timer {
         }
         if tick < read {
             // On a slave: the master has already delivered this message.
-            return Ok(Taken::Done);
+            return Ok(EnqueueResult::Done);
         }
         let write_time = write_tick * options.precision_ms;
         let Some(slot) = self.slot_for(work, tick, out_tick.min(now_tick), now)? else {
-            return Ok(Taken::Not);
+            return Ok(EnqueueResult::Not);
         };
         // In the message's own slot, the unit has the exact time of the message.
         let time = if tick == out_tick { out } else { tick * options.precision_ms };
@@ -240,14 +240,14 @@ impl Timer {
         if let Some(topic) = real_topic.filter(|_| is_new) {
             shared.metrics.add(topic, i64::from(counts), now);
         }
-        Ok(Taken::Done)
+        Ok(EnqueueResult::Done)
     }
 
     /// Returns the slot of `tick`; `None` if its position on the wheel is still in use. This
     /// happens only after an outage of nearly two weeks.
     fn slot_for(
         &self,
-        work: &mut Work,
+        work: &mut TimerWorkerState,
         tick: i64,
         read_until: i64,
         now: Millis,

@@ -10,9 +10,9 @@ use skua_protocol::body::TimerMetrics;
 use skua_protocol::sync::{lock, try_lock};
 
 use super::layout::{TimerCheckpoint, write_relocated};
-use super::log::Unsynced;
-use super::wheel::Snapshot;
-use super::{Messages, Timer, Work, metrics};
+use super::log::PendingSync;
+use super::wheel::WheelSnapshot;
+use super::{Timer, TimerMessageStore, TimerWorkerState, metrics};
 use crate::disk::{DiskFile, DiskResult};
 
 /// With this many changed slots in memory, the timer flushes early.
@@ -23,18 +23,18 @@ const UNFLUSHED_UNITS_MAX: u64 = if cfg!(test) { 9 } else { 256 * 1024 };
 
 /// The files that only a flush uses.
 #[derive(Debug)]
-pub(super) struct Flusher {
+pub(super) struct TimerFlusher {
     pub checkpoint_file: Arc<dyn DiskFile>,
-    pub log: Unsynced,
-    /// `Work::relocated_until` as it is in the file.
+    pub log: PendingSync,
+    /// `TimerWorkerState::relocated_until` as it is in the file.
     pub relocated_until: u64,
     /// Counts that must be written. They stay here after an error.
     pub metrics: Option<TimerMetrics>,
 }
 
 /// The state that one flush saves.
-struct Flush {
-    changed: Option<Snapshot>,
+struct FlushSnapshot {
+    changed: Option<WheelSnapshot>,
     checkpoint: TimerCheckpoint,
     /// The number of slots that are not delivered. `None` if the checkpoint keeps its old position
     /// in the timer log.
@@ -44,7 +44,7 @@ struct Flush {
 
 impl Timer {
     /// Plans a flush at `at` or earlier.
-    pub(super) fn flush_by(&self, work: &mut Work, at: Millis) {
+    pub(super) fn flush_by(&self, work: &mut TimerWorkerState, at: Millis) {
         if work.flush_at.is_none_or(|planned| at < planned) {
             work.flush_at = Some(at);
             self.flush_wanted.wake_if_asleep();
@@ -52,7 +52,7 @@ impl Timer {
     }
 
     /// Plans the flush of a change.
-    pub(super) fn plan_flush(&self, work: &mut Work, now: Millis) {
+    pub(super) fn plan_flush(&self, work: &mut TimerWorkerState, now: Millis) {
         let is_much = work.unflushed_units >= UNFLUSHED_UNITS_MAX
             || lock(&self.shared).wheel.changed() >= CHANGED_SLOTS_MAX;
         self.flush_by(work, if is_much { now } else { now.plus(self.options.flush_interval_ms) });
@@ -69,7 +69,11 @@ impl Timer {
     }
 
     /// Flushes if that is due at `now`.
-    pub(crate) fn flush_due(&self, messages: &dyn Messages, now: Millis) -> DiskResult<()> {
+    pub(crate) fn flush_due(
+        &self,
+        messages: &dyn TimerMessageStore,
+        now: Millis,
+    ) -> DiskResult<()> {
         let again_at = now.plus(self.options.flush_interval_ms.max(1000));
         let mut work = lock(&self.work);
         // Later times are from before the clock was set back.
@@ -91,9 +95,9 @@ impl Timer {
     /// Flushes at once. No step runs meanwhile.
     pub(super) fn flush(
         &self,
-        work: &mut Work,
-        flusher: &mut Flusher,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        flusher: &mut TimerFlusher,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<()> {
         let flush = self.begin_flush(work, flusher, messages, now);
@@ -103,11 +107,11 @@ impl Timer {
 
     fn begin_flush(
         &self,
-        work: &mut Work,
-        flusher: &mut Flusher,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        flusher: &mut TimerFlusher,
+        messages: &dyn TimerMessageStore,
         now: Millis,
-    ) -> DiskResult<Flush> {
+    ) -> DiskResult<FlushSnapshot> {
         work.log.hand_over(&mut flusher.log, messages.min_physical_offset())?;
         let mut shared = lock(&self.shared);
         self.skip_empty_slots(work, &mut shared, messages, now)?;
@@ -121,14 +125,14 @@ impl Timer {
         (work.unflushed_units, work.flush_at) = (0, None);
         flusher.metrics = shared.metrics.take_unsaved().or(flusher.metrics.take());
         let relocated_until = work.relocated_until;
-        Ok(Flush { changed: shared.wheel.snapshot(), checkpoint, slots, relocated_until })
+        Ok(FlushSnapshot { changed: shared.wheel.snapshot(), checkpoint, slots, relocated_until })
     }
 
     fn save(
         &self,
-        Flush { changed, mut checkpoint, slots, relocated_until }: Flush,
-        flusher: &mut Flusher,
-        messages: &dyn Messages,
+        FlushSnapshot { changed, mut checkpoint, slots, relocated_until }: FlushSnapshot,
+        flusher: &mut TimerFlusher,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<()> {
         messages.make_durable()?;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use skua_protocol::blocking::block_in_place;
 
 use super::layout::{BLANK_LEN, BLANK_MAGIC, DecodedUnit, TIMER_UNIT_LEN, TimerUnit};
-use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
+use crate::disk::{Disk, DiskFile, DiskResult, FileAllocation};
 use crate::error::OpenError;
 use crate::file_names::base_of;
 use crate::options::FileSize;
@@ -204,7 +204,7 @@ impl TimerLog {
     }
 
     /// Deletes all files. The next unit has position 0.
-    pub(crate) fn clear(&mut self, unsynced: &mut Unsynced) -> DiskResult<()> {
+    pub(crate) fn clear(&mut self, unsynced: &mut PendingSync) -> DiskResult<()> {
         unsynced.delete_expired()?;
         unsynced.files.clear();
         self.unwritten.clear();
@@ -230,7 +230,7 @@ impl TimerLog {
         if self.files.contains(&end) {
             let base = self.base(end);
             let range = end - base..self.file_size;
-            self.file(base)?.zero(range, Allocation::Sparse)?;
+            self.file(base)?.zero(range, FileAllocation::Sparse)?;
         }
         self.end = end;
         // The next sync must also save the zeros.
@@ -283,7 +283,7 @@ impl TimerLog {
             self.write()?;
             let path = Self::path(&self.dir, self.end);
             let file =
-                block_in_place(|| self.disk.create(&path, self.file_size, Allocation::Sparse))?;
+                block_in_place(|| self.disk.create(&path, self.file_size, FileAllocation::Sparse))?;
             self.files.end = self.end + self.file_size;
             self.has_new_file = true;
             self.open = Some((self.end, file));
@@ -331,9 +331,9 @@ impl TimerLog {
         })
     }
 
-    pub(crate) fn nothing_unsynced(&self) -> Unsynced {
+    pub(crate) fn nothing_unsynced(&self) -> PendingSync {
         let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
-        Unsynced {
+        PendingSync {
             disk,
             dir,
             files: BTreeMap::new(),
@@ -345,7 +345,7 @@ impl TimerLog {
     /// Leaves all that is not durable to a flush. Also gives up the files whose messages are all before
     /// offset `min` of the commit log, except the last file (Java:
     /// `deleteExpiredFileByOffsetForTimerLog`).
-    pub(crate) fn hand_over(&mut self, to: &mut Unsynced, min: u64) -> DiskResult<()> {
+    pub(crate) fn hand_over(&mut self, to: &mut PendingSync, min: u64) -> DiskResult<()> {
         self.write()?;
         to.has_new_file |= std::mem::take(&mut self.has_new_file);
         let mut base = self.base(self.synced).max(self.files.start);
@@ -373,7 +373,7 @@ impl TimerLog {
 
 /// The work on the timer log that waits for the disk. After an error, the rest stays for the next flush.
 #[derive(Debug)]
-pub(super) struct Unsynced {
+pub(super) struct PendingSync {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     /// By their first position.
@@ -383,7 +383,7 @@ pub(super) struct Unsynced {
     expired: VecDeque<u64>,
 }
 
-impl Unsynced {
+impl PendingSync {
     pub(crate) fn sync(&mut self) -> DiskResult<()> {
         if self.has_new_file {
             self.disk.sync_dir(&self.dir)?;

@@ -5,9 +5,9 @@ use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, QueueId};
 
 use super::DueAction;
-use crate::consume_queue::Entry;
+use crate::consume_queue::ConsumeQueueEntry;
 use crate::disk::{DiskError, DiskResult};
-use crate::error::{AppendError, ReadError, Unconfirmed};
+use crate::error::{AppendError, LeadershipLost, ReadError};
 use crate::watermark::Epoch;
 
 pub use skua_protocol::names::TIMER_TOPIC;
@@ -16,14 +16,14 @@ pub(crate) const TIMER_QUEUE: QueueId = QueueId(0);
 /// Messages that the timer has stored for one task. In a group, the task is done only when they are
 /// confirmed, because a leader that loses its leadership may lose them.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stored {
+pub(super) struct AppendedMessages {
     epoch: Option<Epoch>,
     /// Offset after the last of these messages; 0 while more will be stored.
     end: u64,
 }
 
-impl Stored {
-    pub(crate) fn from_now(messages: &dyn Messages) -> Self {
+impl AppendedMessages {
+    pub(crate) fn from_now(messages: &dyn TimerMessageStore) -> Self {
         Self { epoch: messages.epoch(), end: 0 }
     }
 
@@ -31,32 +31,32 @@ impl Stored {
     /// only after all of them are stored.
     pub(crate) fn is_confirmed(
         &mut self,
-        messages: &dyn Messages,
-    ) -> Option<Result<(), Unconfirmed>> {
+        messages: &dyn TimerMessageStore,
+    ) -> Option<Result<(), LeadershipLost>> {
         self.end_here(messages);
         messages.is_confirmed(self.end, self.epoch)
     }
 
     /// Later messages do not count. Only the first call has an effect.
-    pub(crate) fn end_here(&mut self, messages: &dyn Messages) {
+    pub(crate) fn end_here(&mut self, messages: &dyn TimerMessageStore) {
         if self.end == 0 {
             self.end = messages.appended();
         }
     }
 }
 
-pub(crate) trait Messages {
+pub(crate) trait TimerMessageStore {
     /// Returns the first queue offset of the timer topic and the next one.
     fn queue(&self) -> DiskResult<(u64, u64)>;
 
     /// Appends entries of the timer topic's queue from `from` on to `out`, at most `count`.
-    fn entries(&self, from: u64, count: usize, out: &mut Vec<Entry>) -> DiskResult<()>;
+    fn entries(&self, from: u64, count: usize, out: &mut Vec<ConsumeQueueEntry>) -> DiskResult<()>;
 
     /// Reads the record of `size` bytes at `offset` into `buffer`. Returns false if there is none.
     fn record(&self, offset: u64, size: u32, buffer: &mut Vec<u8>) -> DiskResult<bool>;
 
     /// Like `record`, for an entry of the timer topic's queue. Corrects the entry if it is damaged.
-    fn record_of(&self, entry: &mut Entry, buffer: &mut Vec<u8>) -> DiskResult<bool> {
+    fn record_of(&self, entry: &mut ConsumeQueueEntry, buffer: &mut Vec<u8>) -> DiskResult<bool> {
         self.record(entry.physical_offset.0, entry.size, buffer)
     }
 
@@ -70,7 +70,7 @@ pub(crate) trait Messages {
 
     /// Like `Store::epoch`, for `is_confirmed`.
     fn epoch(&self) -> Option<Epoch>;
-    fn is_confirmed(&self, end: u64, epoch: Option<Epoch>) -> Option<Result<(), Unconfirmed>>;
+    fn is_confirmed(&self, end: u64, epoch: Option<Epoch>) -> Option<Result<(), LeadershipLost>>;
 
     /// Returns the offset up to which the log is dispatched.
     fn dispatched(&self) -> u64;

@@ -14,18 +14,18 @@ const TIMER_METRICS_FILE: &str = "timermetrics";
 const EAGER_SAVE_TOPICS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub(super) struct Metrics {
+pub(super) struct TimerTopicMetrics {
     topics: HashMap<String, TimerMetric>,
     version: DataVersion,
     /// The number of changes that the file does not have.
     unsaved: usize,
     /// Topics whose counts the broker has not taken yet.
     changed: HashSet<String>,
-    pub enqueued: Rate,
-    pub dequeued: Rate,
+    pub enqueued: RateCounter,
+    pub dequeued: RateCounter,
 }
 
-impl Metrics {
+impl TimerTopicMetrics {
     /// Loads the counts. They start at zero if the file cannot be parsed, because they are only
     /// informative.
     pub(crate) fn load(files: &ConfigFiles) -> DiskResult<Self> {
@@ -122,13 +122,13 @@ pub(super) fn save(files: &ConfigFiles, table: &TimerMetrics) -> DiskResult<()> 
 
 /// Number of events in the last full second.
 #[derive(Debug, Default)]
-pub(super) struct Rate {
+pub(super) struct RateCounter {
     second: i64,
     count: u64,
     before: u64,
 }
 
-impl Rate {
+impl RateCounter {
     pub(crate) fn add(&mut self, count: u64, now: Millis) {
         self.turn(now);
         self.count += count;

@@ -50,24 +50,24 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::{lock, try_lock};
 
 use crate::config_files::ConfigFiles;
-use crate::consume_queue::Entry;
+use crate::consume_queue::ConsumeQueueEntry;
 use crate::disk::{Disk, DiskFile, DiskResult};
 use crate::options::TimerOptions;
-use crate::signal::Signal;
-use dequeue::SlotWork;
-use enqueue::Late;
-use flush::Flusher;
+use crate::signal::WakeSignal;
+use dequeue::SlotDelivery;
+use enqueue::OverdueMessages;
+use flush::TimerFlusher;
 use log::TimerLog;
-use metrics::Metrics;
-use rewind::MasterState;
-use wheel::Wheel;
+use metrics::TimerTopicMetrics;
+use rewind::MasterTimerProgress;
+use wheel::TimerWheel;
 
 pub use layout::TimerCheckpoint;
 pub use messages::TIMER_TOPIC;
-pub(crate) use messages::{Messages, TIMER_QUEUE, found};
+pub(crate) use messages::{TIMER_QUEUE, TimerMessageStore, found};
 pub use moved::copy_timer;
-pub(crate) use waiting::DecideDue;
 pub use waiting::DueAction;
+pub(crate) use waiting::DueActionFn;
 
 /// Slots of half a turn that no message is put into (Java: `TIMER_BLANK_SLOTS`).
 const BLANK_SLOTS: u32 = 60;
@@ -109,7 +109,7 @@ impl TimerOptions {
 
 /// When the timer must continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum NextWakeup {
     /// There is more to do now.
     Again,
     /// Nothing to do until this time, or until a new message comes.
@@ -135,22 +135,22 @@ pub(crate) struct Timer {
     options: TimerOptions,
     config_files: ConfigFiles,
     /// Held during a step. Locked before `flusher`.
-    work: Mutex<Work>,
+    work: Mutex<TimerWorkerState>,
     /// Held during a flush. Locked before `shared`.
-    flusher: Mutex<Flusher>,
+    flusher: Mutex<TimerFlusher>,
     /// State that requests read. Never locked during a sync.
-    shared: Mutex<Shared>,
+    shared: Mutex<SharedTimerState>,
     /// Wakes the timer's thread.
-    pub(crate) wanted: Signal,
+    pub(crate) wanted: WakeSignal,
     /// Wakes the thread that flushes.
-    pub(crate) flush_wanted: Signal,
+    pub(crate) flush_wanted: WakeSignal,
 }
 
 #[derive(Debug)]
-struct Work {
+struct TimerWorkerState {
     log: TimerLog,
     /// The slots in progress, oldest first. There are several only while a burst is delivered.
-    slots: VecDeque<SlotWork>,
+    slots: VecDeque<SlotDelivery>,
     /// A slot whose time is over, and the queue offset that must be handled before its delivery, so
     /// that delete requests that came in time are respected.
     barrier: Option<(i64, u64)>,
@@ -159,7 +159,7 @@ struct Work {
     /// Units or slots are lost. The timer does not advance until they are rebuilt.
     is_damaged: bool,
     /// Messages delivered without the wheel that are not confirmed yet.
-    late: Option<Late>,
+    late: Option<OverdueMessages>,
     /// Offset after the last message that was stored again under the timer topic.
     rolled_until: u64,
     /// Units before this physical offset do not count, because their messages were stored again.
@@ -173,35 +173,35 @@ struct Work {
     /// their physical offsets, ascending, and their slots.
     recovered: VecDeque<(u64, i64)>,
     /// On a slave, a state of the master that applies when the wheel is turned back.
-    rewind_to: Option<MasterState>,
+    rewind_to: Option<MasterTimerProgress>,
     flush_at: Option<Millis>,
     retry_at: Option<Millis>,
     unflushed_units: u64,
-    entries: Vec<Entry>,
+    entries: Vec<ConsumeQueueEntry>,
     record: Vec<u8>,
     properties: Vec<u8>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    wheel: Wheel,
+struct SharedTimerState {
+    wheel: TimerWheel,
     /// The first slot that was not delivered.
     read: i64,
     /// Queue offset of the next message of the timer topic.
     queue_offset: u64,
     /// The checkpoint as it is in its file.
     saved: TimerCheckpoint,
-    metrics: Metrics,
+    metrics: TimerTopicMetrics,
     delivers: bool,
     /// No further delivery begins, because the master is about to close its log.
     is_paused: bool,
     /// On a slave, the queue offset up to which the master has handled messages.
     master_queue_offset: u64,
     /// The last state of a master. It stays after a promotion, because the wheel may lag.
-    master: Option<MasterState>,
+    master: Option<MasterTimerProgress>,
 }
 
-impl Shared {
+impl SharedTimerState {
     /// The end of the messages that may be moved to the wheel now. Their queue ends at `max`.
     fn enqueues_until(&self, max: u64) -> u64 {
         if self.is_paused {
@@ -228,7 +228,11 @@ impl Shared {
 
 impl Timer {
     /// Does a limited amount of the work that is due at `now`.
-    pub(crate) fn step(&self, messages: &dyn Messages, now: Millis) -> DiskResult<Step> {
+    pub(crate) fn step(
+        &self,
+        messages: &dyn TimerMessageStore,
+        now: Millis,
+    ) -> DiskResult<NextWakeup> {
         let mut work = lock(&self.work);
         let work = &mut *work;
         // Intact slots are finished first, because the rebuild would repeat their deliveries.
@@ -238,7 +242,7 @@ impl Timer {
         // Later times are from before the clock was set back.
         work.retry_at = work.retry_at.filter(|at| *at > now && *at <= now.plus(RETRY_DELAY_MS));
         if let Some(at) = work.retry_at {
-            return Ok(Step::Refused(at));
+            return Ok(NextWakeup::Refused(at));
         }
         work.log.write()?;
         // A master that lost its role may have lost its last records.
@@ -251,35 +255,41 @@ impl Timer {
         work.log.write()?;
         if work.is_damaged && work.slots.is_empty() {
             // The pause keeps a disk that loses every write from causing a busy loop.
-            return Ok(Step::Refused(now.plus(self.retry_after())));
+            return Ok(NextWakeup::Refused(now.plus(self.retry_after())));
         }
         if delivered || enqueued {
             self.plan_flush(work, now);
         }
         if let Some(at) = work.retry_at {
-            return Ok(Step::Refused(at));
+            return Ok(NextWakeup::Refused(at));
         }
         if delivered || enqueued {
-            return Ok(Step::Again);
+            return Ok(NextWakeup::Again);
         }
         let shared = lock(&self.shared);
         let next =
             shared.wheel.next_unread(shared.read).filter(|_| shared.delivers && !shared.is_paused);
-        Ok(Step::Idle(next.map(|tick| self.options.due(tick))))
+        Ok(NextWakeup::Idle(next.map(|tick| self.options.due(tick))))
     }
 
     /// A flush if one is due, and a step. For callers that have no thread for flushes.
-    pub(crate) fn flush_and_step(&self, messages: &dyn Messages, now: Millis) -> DiskResult<Step> {
+    pub(crate) fn flush_and_step(
+        &self,
+        messages: &dyn TimerMessageStore,
+        now: Millis,
+    ) -> DiskResult<NextWakeup> {
         self.flush_due(messages, now)?;
         Ok(match (self.step(messages, now)?, self.flush_at()) {
-            (Step::Idle(at), flush_at) => Step::Idle(at.into_iter().chain(flush_at).min()),
-            (Step::Refused(at), Some(flush_at)) => Step::Refused(at.min(flush_at)),
+            (NextWakeup::Idle(at), flush_at) => {
+                NextWakeup::Idle(at.into_iter().chain(flush_at).min())
+            }
+            (NextWakeup::Refused(at), Some(flush_at)) => NextWakeup::Refused(at.min(flush_at)),
             (step, _) => step,
         })
     }
 
     /// Returns true if messages wait to be moved to the wheel.
-    pub(crate) fn has_more(&self, messages: &dyn Messages) -> bool {
+    pub(crate) fn has_more(&self, messages: &dyn TimerMessageStore) -> bool {
         let Ok((_, max)) = messages.queue() else { return false };
         let shared = lock(&self.shared);
         shared.queue_offset < shared.enqueues_until(max)
@@ -288,9 +298,9 @@ impl Timer {
     /// Advances over empty slots whose time is over, if no message for them is on its way.
     fn skip_empty_slots(
         &self,
-        work: &Work,
-        shared: &mut Shared,
-        messages: &dyn Messages,
+        work: &TimerWorkerState,
+        shared: &mut SharedTimerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<()> {
         let (_, max) = messages.queue()?;
@@ -309,12 +319,16 @@ impl Timer {
 
     /// Finishes the slots in progress, so that the next start does not deliver their messages
     /// again. Starts no other slot. Returns false if this is not possible.
-    pub(crate) fn finish_slot(&self, messages: &dyn Messages, now: Millis) -> DiskResult<bool> {
+    pub(crate) fn finish_slot(
+        &self,
+        messages: &dyn TimerMessageStore,
+        now: Millis,
+    ) -> DiskResult<bool> {
         let mut work = lock(&self.work);
         let work = &mut *work;
         work.log.write()?;
         for _ in 0..SHUTDOWN_STEPS_MAX {
-            let Some(tick) = work.slots.back().map(SlotWork::tick) else {
+            let Some(tick) = work.slots.back().map(SlotDelivery::tick) else {
                 return Ok(self.settle_late(work, messages, now));
             };
             let now = now.max(self.options.due(tick));
@@ -327,7 +341,7 @@ impl Timer {
     }
 
     /// Flushes when the store closes.
-    pub(crate) fn close(&self, messages: &dyn Messages, now: Millis) -> DiskResult<()> {
+    pub(crate) fn close(&self, messages: &dyn TimerMessageStore, now: Millis) -> DiskResult<()> {
         let mut work = lock(&self.work);
         lock(&self.shared).metrics.save_soon();
         self.flush(&mut work, &mut lock(&self.flusher), messages, now)
@@ -336,7 +350,7 @@ impl Timer {
     /// Returns the state for slaves.
     pub(crate) fn checkpoint(
         &self,
-        messages: &dyn Messages,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<TimerCheckpoint> {
         let work = lock(&self.work);
@@ -353,7 +367,11 @@ impl Timer {
         (!lags).then(|| (shared.checkpoint(self.options.precision_ms), in_wheel()))
     }
 
-    pub(crate) fn state(&self, messages: &dyn Messages, now: Millis) -> DiskResult<TimerState> {
+    pub(crate) fn state(
+        &self,
+        messages: &dyn TimerMessageStore,
+        now: Millis,
+    ) -> DiskResult<TimerState> {
         let (_, max) = messages.queue()?;
         let work = lock(&self.work);
         let mut shared = lock(&self.shared);
@@ -442,7 +460,7 @@ impl Timer {
             let mut shared = lock(&self.shared);
             let read = self.options.tick(master.last_read_time);
             let queue_offset = u64::try_from(master.master_queue_offset).unwrap_or(0);
-            let master = MasterState { read, queue_offset };
+            let master = MasterTimerProgress { read, queue_offset };
             shared.master = Some(master);
             work.rewind_to = None;
             if queue_offset < work.late.as_ref().map_or(shared.queue_offset, |late| late.next) {
@@ -474,13 +492,13 @@ impl Timer {
 }
 
 /// Paths of the timer's files.
-struct Paths {
+struct TimerPaths {
     wheel: PathBuf,
     log: PathBuf,
     checkpoint: PathBuf,
 }
 
-impl Paths {
+impl TimerPaths {
     fn new(root: &std::path::Path) -> Self {
         Self {
             wheel: root.join("timerwheel"),

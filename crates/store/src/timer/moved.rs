@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::layout::{DecodedUnit, TIMER_UNIT_LEN};
-use crate::disk::{Allocation, Disk, DiskResult};
+use crate::disk::{Disk, DiskResult, FileAllocation};
 use crate::file_names::base_of;
 
 const READ_CHUNK_BYTES: usize = 4096 * TIMER_UNIT_LEN;
@@ -66,7 +66,7 @@ fn copy(
 ) -> DiskResult<()> {
     let source = disk.open_read(from)?;
     disk.remove(to)?;
-    let target = disk.create(to, source.len(), Allocation::Sparse)?;
+    let target = disk.create(to, source.len(), FileAllocation::Sparse)?;
     let mut at = 0;
     let mut bytes = Vec::new();
     while at < source.len() {

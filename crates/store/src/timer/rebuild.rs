@@ -13,16 +13,16 @@ use skua_protocol::properties::{
 use skua_protocol::record::{Record, java_hash};
 use skua_protocol::sync::lock;
 
-use super::flush::Flusher;
+use super::flush::TimerFlusher;
 use super::layout::{MAGIC_DEFAULT, MAGIC_DELETE, MAGIC_ROLL, TimerUnit, mark_damaged};
-use super::{Messages, TIMER_TOPIC, Timer, Work};
+use super::{TIMER_TOPIC, Timer, TimerMessageStore, TimerWorkerState};
 use crate::disk::DiskResult;
 
 /// Queue entries read at a time.
 const ENTRIES_PER_READ: u64 = if cfg!(test) { 3 } else { 1024 };
 
 /// The messages of the timer topic that are not delivered.
-pub(super) struct NotDelivered {
+pub(super) struct UndeliveredMessages {
     /// All messages that are due in this slot or later.
     pub from: i64,
     /// The physical offsets of further messages.
@@ -30,7 +30,7 @@ pub(super) struct NotDelivered {
 }
 
 /// A message of the timer topic whose slot is not delivered.
-struct Undelivered<'a> {
+struct UndeliveredMessage<'a> {
     record: Record<'a>,
     offset: u64,
     out: i64,
@@ -38,7 +38,7 @@ struct Undelivered<'a> {
     rolls: i64,
 }
 
-impl Undelivered<'_> {
+impl UndeliveredMessage<'_> {
     /// Returns a hash of the parts that stay the same when the message is stored again.
     fn identity(&self, hasher: &RandomState) -> u64 {
         let names = [UNIQ_KEY, REAL_TOPIC, REAL_QID, TIMER_DEL_UNIQKEY];
@@ -51,8 +51,8 @@ impl Timer {
     /// Replaces damaged units and slots.
     pub(super) fn rebuild(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<()> {
         tracing::error!("the timer's files are damaged and are rebuilt from the commit log");
@@ -62,7 +62,7 @@ impl Timer {
         };
         // The clock may have been set back. A second delivery is better than none.
         let from = read.min(self.options.tick(now.0));
-        let waiting = NotDelivered { from, others: HashSet::new() };
+        let waiting = UndeliveredMessages { from, others: HashSet::new() };
         let read = if delivers { from } else { read };
         self.refill(work, &mut lock(&self.flusher), messages, &waiting, read, now)
     }
@@ -71,10 +71,10 @@ impl Timer {
     /// the whole timer topic twice.
     pub(super) fn refill(
         &self,
-        work: &mut Work,
-        flusher: &mut Flusher,
-        messages: &dyn Messages,
-        waiting: &NotDelivered,
+        work: &mut TimerWorkerState,
+        flusher: &mut TimerFlusher,
+        messages: &dyn TimerMessageStore,
+        waiting: &UndeliveredMessages,
         read: i64,
         now: Millis,
     ) -> DiskResult<()> {
@@ -118,10 +118,10 @@ impl Timer {
     /// Passes the `waiting` messages before queue offset `until` to `show`, the oldest first.
     fn each_undelivered(
         &self,
-        messages: &dyn Messages,
-        waiting: &NotDelivered,
+        messages: &dyn TimerMessageStore,
+        waiting: &UndeliveredMessages,
         until: u64,
-        show: &mut dyn FnMut(&Undelivered<'_>) -> DiskResult<()>,
+        show: &mut dyn FnMut(&UndeliveredMessage<'_>) -> DiskResult<()>,
     ) -> DiskResult<()> {
         let (mut next, mut entries, mut bytes) = (0, Vec::new(), Vec::new());
         loop {
@@ -148,15 +148,20 @@ impl Timer {
                 if let Some(out) = out
                     && (self.options.tick(out) >= waiting.from || waiting.others.contains(&offset))
                 {
-                    show(&Undelivered { record, offset, out, rolls: rolls.unwrap_or(0) })?;
+                    show(&UndeliveredMessage { record, offset, out, rolls: rolls.unwrap_or(0) })?;
                 }
             }
         }
     }
 
     /// Gives a message a unit again.
-    fn restore(&self, work: &mut Work, message: &Undelivered<'_>, now: Millis) -> DiskResult<()> {
-        let Undelivered { record, offset, out, .. } = message;
+    fn restore(
+        &self,
+        work: &mut TimerWorkerState,
+        message: &UndeliveredMessage<'_>,
+        now: Millis,
+    ) -> DiskResult<()> {
+        let UndeliveredMessage { record, offset, out, .. } = message;
         let options = &self.options;
         let shared = lock(&self.shared);
         // The range counts from the time of the record, because it must roll before it expires.

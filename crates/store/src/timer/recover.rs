@@ -12,22 +12,23 @@ use skua_protocol::Millis;
 use skua_protocol::properties::REAL_TOPIC;
 use skua_protocol::record::Record;
 
-use super::flush::Flusher;
+use super::flush::TimerFlusher;
 use super::layout::{
     NO_PREVIOUS_UNIT, TimerCheckpoint, TimerUnit, WheelSlot, is_marked_damaged, mark_damaged,
     read_relocated,
 };
 use super::log::TimerLog;
-use super::metrics::Metrics;
-use super::wheel::Wheel;
+use super::metrics::TimerTopicMetrics;
+use super::wheel::TimerWheel;
 use super::{
-    BLANK_SLOTS, Messages, Paths, Shared, TIMER_TOPIC, Timer, TimerOptions, Work, checkpoint_file,
+    BLANK_SLOTS, SharedTimerState, TIMER_TOPIC, Timer, TimerMessageStore, TimerOptions, TimerPaths,
+    TimerWorkerState, checkpoint_file,
 };
-use crate::checkpoint::LastRun;
+use crate::checkpoint::LastShutdown;
 use crate::config_files::ConfigFiles;
 use crate::disk::{Disk, DiskError, DiskResult};
 use crate::error::OpenError;
-use crate::signal::Signal;
+use crate::signal::WakeSignal;
 
 impl Timer {
     /// Opens the files under `root`, or creates them.
@@ -36,21 +37,21 @@ impl Timer {
         root: &Path,
         disk: &Arc<dyn Disk>,
         config_files: ConfigFiles,
-        last_run: LastRun,
-        messages: &dyn Messages,
+        last_run: LastShutdown,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> Result<Self, OpenError> {
         if options.precision_ms < 1 {
             let value = options.precision_ms as u64;
             return Err(OpenError::Option { key: "timerPrecisionMs", value, must: "at least 1" });
         }
-        let paths = Paths::new(root);
+        let paths = TimerPaths::new(root);
         let checkpoint_file = checkpoint_file(&**disk, &paths.checkpoint)?;
         let checkpoint = TimerCheckpoint::read(&*checkpoint_file)?;
         let mut saved = checkpoint;
         let mut log = TimerLog::open(Arc::clone(disk), paths.log.clone(), options.log_file_size)?;
         let (mut wheel, is_new) =
-            Wheel::open(&**disk, &paths.wheel, u64::from(options.slots.max(1)) * 2)?;
+            TimerWheel::open(&**disk, &paths.wheel, u64::from(options.slots.max(1)) * 2)?;
         let snapshots = snapshots(&**disk, root)?;
         let had_units = !log.is_empty();
 
@@ -128,7 +129,7 @@ impl Timer {
             wheel.clear()?;
             add_from = log.start();
         }
-        let mut metrics = Metrics::load(&config_files)?;
+        let mut metrics = TimerTopicMetrics::load(&config_files)?;
         let mut added = 0;
         let mut touched: BTreeMap<i64, Vec<(u64, i32)>> = BTreeMap::new();
         log.walk(add_from, &mut |position, unit| {
@@ -148,7 +149,7 @@ impl Timer {
         for (tick, units) in touched {
             update_slot(&mut wheel, tick, &units)?;
         }
-        if last_run == LastRun::DiskFailed {
+        if last_run == LastShutdown::DiskFailed {
             log.rewrite(from)?;
             wheel.rewrite()?;
         }
@@ -171,8 +172,9 @@ impl Timer {
         tracing::info!(units = added, waiting = wheel.waiting(), queue_offset, "timer recovered");
         let relocated_until = read_relocated(&*checkpoint_file)?;
         let unsynced = log.nothing_unsynced();
-        let flusher = Flusher { checkpoint_file, log: unsynced, relocated_until, metrics: None };
-        let work = Work {
+        let flusher =
+            TimerFlusher { checkpoint_file, log: unsynced, relocated_until, metrics: None };
+        let work = TimerWorkerState {
             log,
             slots: VecDeque::new(),
             barrier: None,
@@ -196,7 +198,7 @@ impl Timer {
             properties: Vec::new(),
         };
         let master_queue_offset = u64::try_from(checkpoint.master_queue_offset).unwrap_or(0);
-        let shared = Shared {
+        let shared = SharedTimerState {
             wheel,
             read,
             queue_offset,
@@ -214,15 +216,15 @@ impl Timer {
             work: Mutex::new(work),
             flusher: Mutex::new(flusher),
             shared: Mutex::new(shared),
-            wanted: Signal::default(),
-            flush_wanted: Signal::default(),
+            wanted: WakeSignal::default(),
+            flush_wanted: WakeSignal::default(),
         })
     }
 }
 
 /// Updates a slot with its units after the checkpoint, in their order. A crash may have interrupted
 /// the last write of the slot.
-fn update_slot(wheel: &mut Wheel, tick: i64, units: &[(u64, i32)]) -> DiskResult<()> {
+fn update_slot(wheel: &mut TimerWheel, tick: i64, units: &[(u64, i32)]) -> DiskResult<()> {
     let slot = wheel.get(tick)?;
     let Some((last, _)) = units.last().filter(|(last, _)| slot.last != *last as i64) else {
         return Ok(());
@@ -241,7 +243,11 @@ fn counts(unit: &TimerUnit) -> i32 {
 }
 
 /// Returns true if the unit refers to a message of the timer topic, or to a deleted record.
-fn is_message(messages: &dyn Messages, unit: &TimerUnit, buffer: &mut Vec<u8>) -> DiskResult<bool> {
+fn is_message(
+    messages: &dyn TimerMessageStore,
+    unit: &TimerUnit,
+    buffer: &mut Vec<u8>,
+) -> DiskResult<bool> {
     if unit.physical_offset < messages.min_physical_offset() {
         return Ok(true);
     }
@@ -253,9 +259,9 @@ fn is_message(messages: &dyn Messages, unit: &TimerUnit, buffer: &mut Vec<u8>) -
 
 /// Counts a message whose unit was written after the counts were saved.
 fn count(
-    messages: &dyn Messages,
+    messages: &dyn TimerMessageStore,
     unit: &TimerUnit,
-    metrics: &mut Metrics,
+    metrics: &mut TimerTopicMetrics,
     buffer: &mut Vec<u8>,
     now: Millis,
 ) -> DiskResult<()> {
@@ -288,7 +294,8 @@ mod tests {
     fn a_recovered_slot_begins_with_its_oldest_unit() {
         let disk = SimDisk::new(0);
         disk.create_dir("/store".as_ref()).expect("a folder");
-        let (mut wheel, _) = Wheel::open(&disk, "/store/timerwheel".as_ref(), 8).expect("a wheel");
+        let (mut wheel, _) =
+            TimerWheel::open(&disk, "/store/timerwheel".as_ref(), 8).expect("a wheel");
         for (units, expected) in
             [(&[(52, 1), (104, 1)][..], (52, 104, 2)), (&[(104, 1), (156, 1)], (52, 156, 3))]
         {

@@ -1,7 +1,7 @@
 //! Stores waiting timer messages again, so that their file of the commit log can be deleted.
 //!
 //! A master copies them in the order of the log. Each copy names the physical offset of its
-//! original. So one number says which units no longer count (`Work::relocated_until`), and every
+//! original. So one number says which units no longer count (`TimerWorkerState::relocated_until`), and every
 //! replica learns it when it moves the copy to its wheel. A copy that the group loses has no effect.
 
 use skua_protocol::Millis;
@@ -11,7 +11,7 @@ use skua_protocol::sync::lock;
 
 use super::layout::{MAGIC_DELETE, TimerUnit};
 use super::moved::INVALID_PHYSICAL_OFFSET;
-use super::{Messages, TIMER_TOPIC, Timer, Work};
+use super::{TIMER_TOPIC, Timer, TimerMessageStore, TimerWorkerState};
 use crate::disk::DiskResult;
 
 /// Units that are read while the timer is locked.
@@ -29,7 +29,11 @@ pub(super) fn relocated_until(record: &Record<'_>) -> Option<u64> {
 
 impl Timer {
     /// Returns true if a message before the physical offset `end` still waits.
-    pub(crate) fn waits_before(&self, end: u64, messages: &dyn Messages) -> DiskResult<bool> {
+    pub(crate) fn waits_before(
+        &self,
+        end: u64,
+        messages: &dyn TimerMessageStore,
+    ) -> DiskResult<bool> {
         loop {
             let work = &mut *lock(&self.work);
             if work.is_damaged {
@@ -57,7 +61,11 @@ impl Timer {
     }
 
     /// Counts the messages in the wheel that wait before the physical offset `end`.
-    pub(crate) fn count_before(&self, end: u64, messages: &dyn Messages) -> DiskResult<u64> {
+    pub(crate) fn count_before(
+        &self,
+        end: u64,
+        messages: &dyn TimerMessageStore,
+    ) -> DiskResult<u64> {
         let work = &mut *lock(&self.work);
         work.log.write()?;
         let counting = messages.min_physical_offset().max(work.relocated_until)..end;
@@ -81,8 +89,8 @@ impl Timer {
     /// must go on in another call.
     fn first_waiting(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         end: u64,
         most: usize,
     ) -> DiskResult<Option<Vec<TimerUnit>>> {
@@ -117,8 +125,8 @@ impl Timer {
     /// Copies some messages if that was asked for. Returns false if there is nothing to do now.
     pub(super) fn relocate(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<bool> {
         if work.relocate_before == 0 || !self.may_relocate(work, messages, now)? {
@@ -173,7 +181,12 @@ impl Timer {
     }
 
     /// Due messages are delivered first, and all earlier copies must be in the wheel.
-    fn may_relocate(&self, work: &Work, messages: &dyn Messages, now: Millis) -> DiskResult<bool> {
+    fn may_relocate(
+        &self,
+        work: &TimerWorkerState,
+        messages: &dyn TimerMessageStore,
+        now: Millis,
+    ) -> DiskResult<bool> {
         let is_dispatched = messages.dispatched() >= work.rolled_until;
         let (_, max) = messages.queue()?;
         let shared = lock(&self.shared);
@@ -188,7 +201,7 @@ impl Timer {
     }
 
     /// From now on, the units before the physical offset `until` do not count.
-    pub(super) fn void_until(&self, work: &mut Work, until: u64) -> DiskResult<()> {
+    pub(super) fn void_until(&self, work: &mut TimerWorkerState, until: u64) -> DiskResult<()> {
         let before = work.relocated_until;
         if until <= before {
             return Ok(());

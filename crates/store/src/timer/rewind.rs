@@ -10,13 +10,13 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 
 use super::layout::NO_PREVIOUS_UNIT;
-use super::rebuild::NotDelivered;
-use super::{Messages, Timer, Work};
+use super::rebuild::UndeliveredMessages;
+use super::{Timer, TimerMessageStore, TimerWorkerState};
 use crate::disk::DiskResult;
 
 /// How far the master's timer is.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct MasterState {
+pub(super) struct MasterTimerProgress {
     /// The first slot that was not delivered.
     pub read: i64,
     pub queue_offset: u64,
@@ -27,8 +27,8 @@ impl Timer {
     /// messages must wait then, too.
     pub(super) fn rewind(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<bool> {
         let (read, delivers) = {
@@ -62,8 +62,8 @@ impl Timer {
 
     fn turn_back(
         &self,
-        work: &mut Work,
-        messages: &dyn Messages,
+        work: &mut TimerWorkerState,
+        messages: &dyn TimerMessageStore,
         to: i64,
         now: Millis,
     ) -> DiskResult<()> {
@@ -105,6 +105,6 @@ impl Timer {
             position = unit.before;
         }
         tracing::warn!("the timer goes back to an earlier time, so its files are rebuilt");
-        self.refill(work, flusher, messages, &NotDelivered { from: read, others }, to, now)
+        self.refill(work, flusher, messages, &UndeliveredMessages { from: read, others }, to, now)
     }
 }

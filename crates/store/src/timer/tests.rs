@@ -17,9 +17,9 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_seeds::Random;
 
 use super::*;
-use crate::checkpoint::LastRun;
-use crate::disk::{Crash, DiskError, Faults, SimDisk};
-use crate::error::{AppendError, Unconfirmed};
+use crate::checkpoint::LastShutdown;
+use crate::disk::{CrashKind, DiskError, DiskFaults, SimDisk};
+use crate::error::{AppendError, LeadershipLost};
 use crate::options::FileSize;
 use crate::watermark::Epoch;
 
@@ -109,17 +109,17 @@ impl Fake {
     }
 }
 
-impl Messages for Fake {
+impl TimerMessageStore for Fake {
     fn queue(&self) -> DiskResult<(u64, u64)> {
         let log = self.log.borrow();
         let end = log.agreed_end();
         Ok((0, log.queue.partition_point(|(offset, _)| *offset < end) as u64))
     }
 
-    fn entries(&self, from: u64, count: usize, out: &mut Vec<Entry>) -> DiskResult<()> {
+    fn entries(&self, from: u64, count: usize, out: &mut Vec<ConsumeQueueEntry>) -> DiskResult<()> {
         let log = self.log.borrow();
         let entries = log.queue.iter().zip(0..).skip(from as usize).take(count);
-        out.extend(entries.map(|((offset, size), at)| Entry {
+        out.extend(entries.map(|((offset, size), at)| ConsumeQueueEntry {
             queue_offset: QueueOffset(at),
             physical_offset: PhysicalOffset(*offset),
             size: *size,
@@ -176,9 +176,9 @@ impl Messages for Fake {
         Some(Epoch(self.log.borrow().epoch))
     }
 
-    fn is_confirmed(&self, end: u64, epoch: Option<Epoch>) -> Option<Result<(), Unconfirmed>> {
+    fn is_confirmed(&self, end: u64, epoch: Option<Epoch>) -> Option<Result<(), LeadershipLost>> {
         if epoch != self.epoch() {
-            return Some(Err(Unconfirmed));
+            return Some(Err(LeadershipLost));
         }
         (end <= self.dispatched()).then_some(Ok(()))
     }
@@ -255,7 +255,8 @@ impl World {
         let files = ConfigFiles::new(Arc::clone(&disk), root.join("config"), Arc::new(|| Ok(())));
         let options = options();
         let now = Millis(self.now);
-        let timer = Timer::open(options, root, &disk, files, LastRun::Killed, &self.fake, now)?;
+        let timer =
+            Timer::open(options, root, &disk, files, LastShutdown::Killed, &self.fake, now)?;
         assert!(self.damaged || !lock(&timer.work).is_damaged, "a false alarm");
         Ok(timer)
     }
@@ -323,9 +324,9 @@ impl World {
             let step = timer.flush_and_step(&self.fake, Millis(self.now));
             assert!(self.damaged || !lock(&timer.work).is_damaged, "a false alarm");
             match step {
-                Ok(Step::Again) => {}
-                Ok(Step::Idle(at)) => return at,
-                Ok(Step::Refused(at)) => return Some(at),
+                Ok(NextWakeup::Again) => {}
+                Ok(NextWakeup::Idle(at)) => return at,
+                Ok(NextWakeup::Refused(at)) => return Some(at),
                 Err(_) => {
                     assert!(self.fake.is_down(), "nothing fails but in a crash");
                     return None;
@@ -439,7 +440,7 @@ fn run(seed: u64) -> (usize, bool) {
         let closes = world.random.below(3) == 0;
         if !closes {
             let crash_in = Some(world.random.below(60));
-            world.fake.disk.set_faults(Faults { crash_in, ..Faults::default() });
+            world.fake.disk.set_faults(DiskFaults { crash_in, ..DiskFaults::default() });
             let dies_in = world.random.below(2) == 0;
             let dies_in = dies_in.then(|| 1 + world.random.below(12));
             world.fake.log.borrow_mut().dies_in = dies_in;
@@ -457,7 +458,7 @@ fn run(seed: u64) -> (usize, bool) {
         world.crashed |= !is_clean;
         let power = world.random.below(2) == 0;
         world.fake.crash(power, &mut world.random);
-        world.fake.disk.reboot(if power { Crash::Power } else { Crash::Process });
+        world.fake.disk.reboot(if power { CrashKind::Power } else { CrashKind::Process });
         world.forget_lost();
         // Sometimes the outage is longer than a turn of the wheel.
         if world.random.below(3) == 0 {
@@ -467,10 +468,10 @@ fn run(seed: u64) -> (usize, bool) {
         }
         while world.random.below(4) == 0 {
             let crash_in = Some(world.random.below(10));
-            world.fake.disk.set_faults(Faults { crash_in, ..Faults::default() });
+            world.fake.disk.set_faults(DiskFaults { crash_in, ..DiskFaults::default() });
             drop(world.open());
             world.crashed = true;
-            world.fake.disk.reboot(if power { Crash::Power } else { Crash::Process });
+            world.fake.disk.reboot(if power { CrashKind::Power } else { CrashKind::Process });
         }
     }
     let timer = world.open().expect("nothing fails");
@@ -478,9 +479,9 @@ fn run(seed: u64) -> (usize, bool) {
     loop {
         world.fake.log.get_mut().agree_all();
         match timer.flush_and_step(&world.fake, Millis(world.now)).expect("nothing fails") {
-            Step::Again => {}
-            Step::Idle(None) => break,
-            Step::Idle(Some(at)) | Step::Refused(at) => world.now = world.now.max(at.0),
+            NextWakeup::Again => {}
+            NextWakeup::Idle(None) => break,
+            NextWakeup::Idle(Some(at)) | NextWakeup::Refused(at) => world.now = world.now.max(at.0),
         }
         assert!(world.damaged || !lock(&timer.work).is_damaged, "a false alarm");
         rounds += 1;
@@ -508,18 +509,18 @@ fn a_timer_that_is_promoted_just_before_its_sleep_does_not_sleep() {
     world.fake.log.get_mut().agree_all();
     let rest = || loop {
         match timer.step(&world.fake, Millis(NOW)).expect("nothing fails") {
-            Step::Again => {}
+            NextWakeup::Again => {}
             rest => break rest,
         }
     };
-    assert!(matches!(rest(), Step::Idle(Some(_))));
+    assert!(matches!(rest(), NextWakeup::Idle(Some(_))));
     let context = std::task::Context::from_waker(std::task::Waker::noop());
     let sleep = || timer.wanted.sleep(&context, std::time::Duration::MAX, || false);
     timer.set_delivers(false);
     // A step follows each wake-up. The last one finds that a slave has nothing to deliver.
     sleep();
     timer.wanted.wake_if_asleep();
-    assert_eq!(rest(), Step::Idle(None));
+    assert_eq!(rest(), NextWakeup::Idle(None));
     timer.set_delivers(true);
     assert!(sleep().is_zero());
 }

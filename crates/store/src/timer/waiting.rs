@@ -18,7 +18,7 @@ pub enum DueAction {
     Wait,
 }
 
-pub(crate) type DecideDue = Box<dyn Fn(&Record<'_>, Millis) -> DueAction + Send + Sync>;
+pub(crate) type DueActionFn = Box<dyn Fn(&Record<'_>, Millis) -> DueAction + Send + Sync>;
 
 impl Timer {
     pub(crate) fn queue_offset(&self) -> u64 {

@@ -1,7 +1,7 @@
 //! The timer wheel (file `timerwheel`): for each slot of two weeks, the chain of units that are due
 //! then.
 //!
-//! Changed slots stay in memory until [`Snapshot::save`], which is called when their units are
+//! Changed slots stay in memory until [`WheelSnapshot::save`], which is called when their units are
 //! durable. One bit per slot shows which slots are not delivered yet, so the next one is found
 //! without reading the disk.
 
@@ -11,14 +11,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::layout::{NO_PREVIOUS_UNIT, SLOT_LEN, WheelSlot};
-use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
+use crate::disk::{Disk, DiskFile, DiskResult, FileAllocation};
 use crate::error::OpenError;
 
 /// Bytes read at a time when the whole wheel is read.
 const READ_CHUNK_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Wheel {
+pub(super) struct TimerWheel {
     file: Arc<dyn DiskFile>,
     slots: u64,
     /// Changed slots that are not in the file yet, by index.
@@ -31,7 +31,7 @@ pub(super) struct Wheel {
     is_unsure: bool,
 }
 
-impl Wheel {
+impl TimerWheel {
     /// Opens the file, or creates it; the second value is true if it is new. No slot counts as
     /// waiting until [`load`](Self::load).
     pub(crate) fn open(
@@ -48,7 +48,7 @@ impl Wheel {
             }
             Ok(file) => (file, false),
             Err(cause) if cause.is_not_found() => {
-                (disk.create(path, expected, Allocation::Sparse)?, true)
+                (disk.create(path, expected, FileAllocation::Sparse)?, true)
             }
             Err(cause) => return Err(cause.into()),
         };
@@ -123,7 +123,7 @@ impl Wheel {
         self.unread.fill(0);
         self.waiting = 0;
         self.is_unsure = true;
-        self.file.zero(0..self.file.len(), Allocation::Sparse)
+        self.file.zero(0..self.file.len(), FileAllocation::Sparse)
     }
 
     /// Empties the saved slots of these times, which are delivered, so that they can be used again.
@@ -256,16 +256,16 @@ impl Wheel {
     }
 
     /// Returns the changed slots in their present state; `None` if there is nothing to save.
-    pub(crate) fn snapshot(&self) -> Option<Snapshot> {
+    pub(crate) fn snapshot(&self) -> Option<WheelSnapshot> {
         if self.changed.is_empty() && !self.is_unsure {
             return None;
         }
         let changed = self.changed.iter().map(|(index, slot)| (*index, *slot)).collect();
-        Some(Snapshot { file: Arc::clone(&self.file), changed })
+        Some(WheelSnapshot { file: Arc::clone(&self.file), changed })
     }
 
     /// Forgets changed slots that are now in the file.
-    pub(crate) fn saved(&mut self, snapshot: &Snapshot) {
+    pub(crate) fn saved(&mut self, snapshot: &WheelSnapshot) {
         self.is_unsure = false;
         for (index, slot) in &snapshot.changed {
             if self.changed.get(index) == Some(slot) {
@@ -277,13 +277,13 @@ impl Wheel {
 
 /// Changed slots to save.
 #[derive(Debug)]
-pub(super) struct Snapshot {
+pub(super) struct WheelSnapshot {
     file: Arc<dyn DiskFile>,
     /// Sorted by index.
     changed: Vec<(u64, WheelSlot)>,
 }
 
-impl Snapshot {
+impl WheelSnapshot {
     /// Writes the slots, adjacent ones together, and makes them durable.
     pub(crate) fn save(&self) -> DiskResult<()> {
         let mut bytes = Vec::new();

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, Waker};
 
 use skua_protocol::sync::{WakerKey, Wakers, lock};
 
-use super::{Epoch, Watermark};
-use crate::error::Unconfirmed;
+use super::{Epoch, HighWatermark};
+use crate::error::LeadershipLost;
 
 /// All checks that were requested. Their numbers continue over all epochs.
 #[derive(Debug, Default)]
@@ -33,13 +33,13 @@ impl LeadershipChecks {
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
 pub struct LeadershipCheck {
-    watermark: Arc<Watermark>,
+    watermark: Arc<HighWatermark>,
     epoch: Epoch,
     wait: WakerKey<u64>,
 }
 
 impl Future for LeadershipCheck {
-    type Output = Result<(), Unconfirmed>;
+    type Output = Result<(), LeadershipLost>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
@@ -49,13 +49,13 @@ impl Future for LeadershipCheck {
         let mut state = lock(&this.watermark.state);
         // Check this first, because `answered` belongs to the current epoch only.
         if state.epoch != this.epoch {
-            return Poll::Ready(Err(Unconfirmed));
+            return Poll::Ready(Err(LeadershipLost));
         }
         if state.checks.answered >= this.wait.mark {
             return Poll::Ready(Ok(()));
         }
         if state.ended_at.is_some() {
-            return Poll::Ready(Err(Unconfirmed));
+            return Poll::Ready(Err(LeadershipLost));
         }
         state.checks.waiting.register(&mut this.wait, context.waker());
         Poll::Pending
@@ -68,7 +68,7 @@ impl Drop for LeadershipCheck {
     }
 }
 
-impl Watermark {
+impl HighWatermark {
     pub(crate) fn request_check(self: &Arc<Self>, epoch: Epoch) -> LeadershipCheck {
         let mut state = lock(&self.state);
         state.checks.asked += 1;

@@ -10,11 +10,11 @@ use crate::common::{NOW, dispatch_all, entries, message, messages, open, small_o
 use skua_protocol::properties::Properties;
 use skua_protocol::record::{NewRecord, PeekedRecord, Record, next};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use skua_store::Worker;
-use skua_store::disk::{Crash, Faults, SimDisk};
-use skua_store::inspect::Directory;
+use skua_store::WorkerKind;
+use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
+use skua_store::inspect::StoreDirectory;
 use skua_store::{
-    AppendError, Boundary, Disk, FileSize, MoreFilters, ReadLimits, ReadStatus, RealDisk,
+    AppendError, BoundaryType, Disk, ExtraFilters, FileSize, ReadLimits, ReadStatus, RealDisk,
     SCHEDULE_TOPIC, Store, StoreOptions,
 };
 
@@ -93,7 +93,7 @@ fn a_read_that_may_not_wait_gives_what_a_waiting_one_gives_or_nothing() {
                 from,
                 limits,
                 &mut |_| true,
-                MoreFilters::default(),
+                ExtraFilters::default(),
             ) {
                 Some(read) => {
                     cached += 1;
@@ -137,7 +137,10 @@ fn delayed_messages_have_their_deliver_time_in_the_queue() {
 #[test]
 fn offsets_by_time_are_the_first_not_before_and_the_last_not_after() {
     let store = open(&SimDisk::new(1));
-    assert_eq!(store.offset_by_time("TopicA", QUEUE, NOW, Boundary::Lower), Some(QueueOffset(0)));
+    assert_eq!(
+        store.offset_by_time("TopicA", QUEUE, NOW, BoundaryType::Lower),
+        Some(QueueOffset(0))
+    );
     for time in [10, 20, 20, 20, 30, 30, 50] {
         store.append(&message("TopicA", 0, b"x"), NOW.plus(time)).expect("stored");
         store.append(&message("TopicB", 0, b"x"), NOW.plus(time)).expect("stored");
@@ -147,11 +150,11 @@ fn offsets_by_time_are_the_first_not_before_and_the_last_not_after() {
         store.offset_by_time("TopicA", QUEUE, NOW.plus(time), boundary).expect("readable").0
     };
     for (time, lower, upper) in [(0, 0, 0), (10, 0, 0), (20, 1, 3), (25, 4, 3), (30, 4, 5)] {
-        assert_eq!(by_time(time, Boundary::Lower), lower, "lower {time}");
-        assert_eq!(by_time(time, Boundary::Upper), upper, "upper {time}");
+        assert_eq!(by_time(time, BoundaryType::Lower), lower, "lower {time}");
+        assert_eq!(by_time(time, BoundaryType::Upper), upper, "upper {time}");
     }
-    assert_eq!((by_time(40, Boundary::Lower), by_time(40, Boundary::Upper)), (6, 5));
-    assert_eq!((by_time(60, Boundary::Lower), by_time(60, Boundary::Upper)), (7, 6));
+    assert_eq!((by_time(40, BoundaryType::Lower), by_time(40, BoundaryType::Upper)), (6, 5));
+    assert_eq!((by_time(60, BoundaryType::Lower), by_time(60, BoundaryType::Upper)), (7, 6));
     assert_eq!(store.earliest_time("TopicA", QUEUE), Some(NOW.plus(10)));
     assert_eq!(store.earliest_time("TopicZ", QUEUE), None);
 }
@@ -166,7 +169,7 @@ fn store_times_never_go_back_along_the_log() {
 
 #[test]
 fn a_deleted_topic_begins_anew_and_stays_so_after_a_crash() {
-    for crash in [Crash::Process, Crash::Power] {
+    for crash in [CrashKind::Process, CrashKind::Power] {
         let disk = SimDisk::new(5);
         let store = open(&disk);
         for _ in 0..30 {
@@ -220,7 +223,7 @@ fn a_full_disk_refuses_and_goes_on_when_there_is_space() {
     let disk = SimDisk::new(1);
     let store = open(&disk);
     store.append(&message("TopicA", 0, b"x"), NOW).expect("stored");
-    disk.set_faults(Faults { no_space: true, ..Faults::default() });
+    disk.set_faults(DiskFaults { no_space: true, ..DiskFaults::default() });
     let refused = loop {
         match store.append(&message("TopicA", 0, &[b'x'; 900]), NOW) {
             Ok(_) => {}
@@ -229,7 +232,7 @@ fn a_full_disk_refuses_and_goes_on_when_there_is_space() {
     };
     assert!(matches!(refused, AppendError::NoSpace(_)), "{refused}");
     assert!(store.failure().is_none());
-    disk.set_faults(Faults::default());
+    disk.set_faults(DiskFaults::default());
     store.append(&message("TopicA", 0, &[b'x'; 900]), NOW).expect("there is space again");
     dispatch_all(&store);
     let offsets: Vec<_> =
@@ -243,7 +246,7 @@ fn a_failed_sync_ends_writing_with_its_cause_and_reading_goes_on() {
     let store = open(&disk);
     store.append(&message("TopicA", 0, b"x"), NOW).expect("stored");
     dispatch_all(&store);
-    disk.set_faults(Faults { sync_fails_in: Some(0), ..Faults::default() });
+    disk.set_faults(DiskFaults { sync_fails_in: Some(0), ..DiskFaults::default() });
     store.flush_due(NOW.plus(100_000));
     store.checkpoint_due(NOW.plus(100_000));
     let refused = store.append(&message("TopicA", 0, b"y"), NOW).expect_err("the disk failed");
@@ -306,7 +309,7 @@ fn a_queue_that_is_read_where_it_is_in_memory_does_not_block() {
     let waits = |from| {
         let limits = ReadLimits { max_messages: 1 };
         store
-            .read_cached("TopicA", QUEUE, from, limits, &mut |_| true, MoreFilters::default())
+            .read_cached("TopicA", QUEUE, from, limits, &mut |_| true, ExtraFilters::default())
             .is_none()
     };
     assert!(waits(0), "nothing is known of the queue yet");
@@ -355,7 +358,7 @@ fn what_senders_dispatch_themselves_needs_no_dispatch_thread_to_notice() {
     }));
     store.expect_workers();
     std::thread::scope(|threads| {
-        let dispatch = threads.spawn(|| store.run(Worker::Dispatch, || NOW));
+        let dispatch = threads.spawn(|| store.run(WorkerKind::Dispatch, || NOW));
         let senders: Vec<_> = (0..SENDERS)
             .map(|sender| {
                 let store = &store;
@@ -405,10 +408,10 @@ fn many_senders_on_a_real_disk_with_all_threads_running() {
     store.expect_workers();
     std::thread::scope(|threads| {
         let loops = [
-            threads.spawn(|| store.run(Worker::Dispatch, || NOW)),
-            threads.spawn(|| store.run(Worker::Flush, clock)),
-            threads.spawn(|| store.run(Worker::Checkpoint, clock)),
-            threads.spawn(|| store.run(Worker::Files, clock)),
+            threads.spawn(|| store.run(WorkerKind::Dispatch, || NOW)),
+            threads.spawn(|| store.run(WorkerKind::Flush, clock)),
+            threads.spawn(|| store.run(WorkerKind::Checkpoint, clock)),
+            threads.spawn(|| store.run(WorkerKind::Files, clock)),
         ];
         let senders: Vec<_> = (0..SENDERS)
             .map(|sender| {
@@ -498,7 +501,7 @@ fn verify_tells_of_queues_that_lack_their_first_file_or_their_folder() {
     store.close().expect("nothing fails");
     let verify = || {
         let disk = Arc::new(disk.clone());
-        let directory = Directory::open(common::small_options(), disk).expect("readable");
+        let directory = StoreDirectory::open(common::small_options(), disk).expect("readable");
         let mut found = Vec::new();
         directory.verify(&mut |finding| found.push(finding.what)).expect("readable");
         found
@@ -564,7 +567,7 @@ fn of_many_records_those_come_that_are_wanted() {
         let (mut seen, mut from) = (Vec::new(), 0);
         while from < count {
             let mut wanted = |it: Properties<'_>| it.get("n").is_some_and(|n| n.ends_with('7'));
-            let more = MoreFilters { bits: None, record: Some(&mut wanted) };
+            let more = ExtraFilters { bits: None, record: Some(&mut wanted) };
             let limits = ReadLimits { max_messages: 32 };
             let read = store.read_filtered(topic, QUEUE, from, limits, &mut |_| true, more);
             let mut rest = &read.body[..];

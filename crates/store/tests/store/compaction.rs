@@ -8,18 +8,18 @@ use crate::common::{NOW, dispatch_all, message, messages, small_options};
 use skua_protocol::record::NewRecord;
 use skua_protocol::{Millis, QueueId};
 use skua_seeds::Random;
-use skua_store::disk::{Crash, Faults, SimDisk};
-use skua_store::{ReadLimits, RetentionRules, Store, StoreOptions};
+use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
+use skua_store::{ReadLimits, RetentionPolicy, Store, StoreOptions};
 
 const TOPIC: &str = "Compacted";
 const SEEDS: u64 = 1000;
 
 fn open(disk: &SimDisk, now: i64) -> Store {
-    let retention = RetentionRules {
+    let retention = RetentionPolicy {
         delete_hours: (0..24).collect(),
         reserved_ms: 90_000,
         round_files: 3,
-        ..RetentionRules::default()
+        ..RetentionPolicy::default()
     };
     let options = StoreOptions { retention, compaction_interval_ms: 30_000, ..small_options() };
     let store = Store::open(options, Arc::new(disk.clone()), Millis(now));
@@ -161,7 +161,7 @@ fn only_the_latest_of_each_key_is_served_and_stays_when_the_log_expires() {
     assert!(served.len() <= 13, "{served:?}");
     store.close().expect("nothing fails");
     drop(store);
-    disk.reboot(Crash::Power);
+    disk.reboot(CrashKind::Power);
     let store = open(&disk, NOW.0);
     assert_eq!(offsets(&store), served);
     // A topic that was deleted and created again has none of its old messages.
@@ -188,23 +188,23 @@ fn run(seed: u64) -> bool {
     for _life in 0..4 {
         let store = open(&disk, model.now);
         let crash_in = (random.below(4) > 0).then(|| random.below(200));
-        disk.set_faults(Faults { crash_in, ..Faults::default() });
+        disk.set_faults(DiskFaults { crash_in, ..DiskFaults::default() });
         for _ in 0..random.below(150) {
             model.work(&store, &disk, &mut random);
             if disk.is_down() {
                 break;
             }
         }
-        let crash = if random.below(2) == 0 { Crash::Process } else { Crash::Power };
+        let crash = if random.below(2) == 0 { CrashKind::Process } else { CrashKind::Power };
         drop(store);
         disk.reboot(crash);
         let store = open(&disk, model.now);
         dispatch_all(&store);
-        let must = if crash == Crash::Power { model.flushed } else { model.answered };
+        let must = if crash == CrashKind::Power { model.flushed } else { model.answered };
         model.check(&store, must);
         deleted |= store.min_physical_offset().0 > 0;
         drop(store);
-        disk.reboot(Crash::Process);
+        disk.reboot(CrashKind::Process);
     }
     deleted
 }

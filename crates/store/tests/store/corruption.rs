@@ -13,7 +13,7 @@ use crate::common::{NOW, dispatch_all, message, small_options};
 use skua_protocol::record::{FLAG_INNER_BATCH, FLAG_NEED_UNWRAP, Record, encode_batch_item};
 use skua_protocol::{Millis, QueueId, TopicQueue};
 use skua_seeds::Random;
-use skua_store::disk::{Crash, SimDisk};
+use skua_store::disk::{CrashKind, SimDisk};
 use skua_store::{
     Disk, FileSize, IndexOptions, KeyKind, KeyQuery, ReadLimits, ReadStatus, SCHEDULE_TOPIC, Store,
     StoreOptions, TIMER_TOPIC, TimerOptions,
@@ -124,7 +124,7 @@ fn image(closed: bool, flushed: bool) -> Image {
         store.close().expect("nothing fails");
     }
     drop(store);
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     let mut files = BTreeMap::new();
     let mut dirs = vec![PathBuf::from("/store")];
     while let Some(dir) = dirs.pop() {
@@ -266,7 +266,7 @@ fn run(seed: u64) -> bool {
     for (path, content) in &files {
         disk.write_whole(path, content).expect("nothing fails");
     }
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     let store = match open(&disk) {
         Ok(store) => store,
         Err(error) => {

@@ -13,9 +13,9 @@ use crate::common::{NOW, dispatch_all, entries, message, messages, small_options
 use skua_protocol::record::{FLAG_INNER_BATCH, FLAG_NEED_UNWRAP, NewRecord, encode_batch_item};
 use skua_protocol::{Millis, QueueId};
 use skua_seeds::Random;
-use skua_store::disk::{Crash, Faults, SimDisk};
+use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
 use skua_store::{
-    AppendError, Disk, FileSize, Receipt, RetentionRules, Store, StoreOptions, WriteBy,
+    AppendError, AppendReceipt, Disk, FileSize, RetentionPolicy, Store, StoreOptions, WriteMethod,
 };
 
 const SEEDS: u64 = 3000;
@@ -102,7 +102,7 @@ impl Model {
         };
         let now = Millis(self.now);
         let was_down = disk.is_down();
-        let receipts: Result<Vec<Receipt>, AppendError> = match &records[..] {
+        let receipts: Result<Vec<AppendReceipt>, AppendError> = match &records[..] {
             [one] if in_round => store.append_only(one, now).map(|receipt| vec![receipt]),
             all if in_round => store.append_batch_only(all, now),
             [one] => store.append(one, now).map(|receipt| vec![receipt]),
@@ -190,10 +190,10 @@ impl Model {
 
     /// Checks that the store contains a prefix of the stored messages after a crash, including all
     /// that it must contain.
-    fn check(&mut self, store: &Store, crash: Option<Crash>) {
+    fn check(&mut self, store: &Store, crash: Option<CrashKind>) {
         let must = match crash {
-            Some(Crash::Power) => self.flushed,
-            Some(Crash::Process) | None => self.answered.max(self.flushed),
+            Some(CrashKind::Power) => self.flushed,
+            Some(CrashKind::Process) | None => self.answered.max(self.flushed),
         };
         let end = store.appended().0;
         assert!(end >= must, "the log ends at {end}, {must} was promised");
@@ -237,11 +237,11 @@ impl Model {
 
 /// Files expire soon, at any hour. Every second seed has extension files.
 fn options(seed: u64) -> StoreOptions {
-    let retention = RetentionRules {
+    let retention = RetentionPolicy {
         delete_hours: (0..24).collect(),
         reserved_ms: 90_000,
         round_files: 3,
-        ..RetentionRules::default()
+        ..RetentionPolicy::default()
     };
     let batch_topics = vec![BATCH_TOPIC.to_owned()];
     let consume_queue_ext = seed % 2 == 1;
@@ -264,7 +264,7 @@ fn options(seed: u64) -> StoreOptions {
         batch_topics,
         consume_queue_ext,
         sync_at_once_from,
-        write_by: if seed.is_multiple_of(4) { WriteBy::Call } else { WriteBy::Mapping },
+        write_by: if seed.is_multiple_of(4) { WriteMethod::Call } else { WriteMethod::Mapping },
         ..small
     }
 }
@@ -295,7 +295,7 @@ fn run(seed: u64) -> u64 {
     for _life in 0..4 {
         let mut store = Some(open(&disk, seed, model.now));
         let live = store.as_ref().expect("just opened");
-        let mut faults = Faults { crash_in: Some(random.below(120)), ..Faults::default() };
+        let mut faults = DiskFaults { crash_in: Some(random.below(120)), ..DiskFaults::default() };
         match random.below(8) {
             0 => faults.sync_fails_in = Some(random.below(12)),
             1 => faults.write_fails_in = Some(random.below(30)),
@@ -325,14 +325,14 @@ fn run(seed: u64) -> u64 {
         let crash = if closes && live.close().is_ok() {
             None
         } else if random.below(2) == 0 {
-            Some(Crash::Process)
+            Some(CrashKind::Process)
         } else {
-            Some(Crash::Power)
+            Some(CrashKind::Power)
         };
         store.take();
         // After a clean end, everything is durable, so a power cut changes nothing.
         let durable = crash.is_none() && random.below(2) == 0;
-        disk.reboot(if durable { Crash::Power } else { crash.unwrap_or(Crash::Process) });
+        disk.reboot(if durable { CrashKind::Power } else { crash.unwrap_or(CrashKind::Process) });
 
         // An operator may delete files that can be rebuilt: queues, if the log still has all their
         // messages.
@@ -351,10 +351,13 @@ fn run(seed: u64) -> u64 {
 
         // Recovery may crash as well, several times.
         while random.below(3) == 0 {
-            disk.set_faults(Faults { crash_in: Some(random.below(15)), ..Faults::default() });
+            disk.set_faults(DiskFaults {
+                crash_in: Some(random.below(15)),
+                ..DiskFaults::default()
+            });
             let opened = Store::open(options(seed), Arc::new(disk.clone()), Millis(model.now));
             drop(opened);
-            disk.reboot(crash.unwrap_or(Crash::Process));
+            disk.reboot(crash.unwrap_or(CrashKind::Process));
         }
         let store = open(&disk, seed, model.now);
         if random.one_in(4) {
@@ -365,7 +368,7 @@ fn run(seed: u64) -> u64 {
         model.check(&store, crash);
         deleted = store.min_physical_offset().0;
         drop(store);
-        disk.reboot(Crash::Process);
+        disk.reboot(CrashKind::Process);
     }
     deleted
 }

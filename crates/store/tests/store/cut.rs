@@ -7,7 +7,7 @@ use crate::common::{NOW, dispatch_all, message, messages, small_options};
 use skua_protocol::properties::{REAL_QID, REAL_TOPIC, TIMER_OUT_MS, UNIQ_KEY, append};
 use skua_protocol::record::NewRecord;
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
-use skua_store::disk::{Crash, Disk, Faults, SimDisk};
+use skua_store::disk::{CrashKind, Disk, DiskFaults, SimDisk};
 use skua_store::{
     FileSize, IndexOptions, KeyKind, KeyQuery, Store, StoreOptions, TIMER_TOPIC, TimerOptions,
 };
@@ -84,13 +84,13 @@ fn queues_index_and_timer_fit_a_log_that_was_cut() {
                 store.close().expect("closes");
             }
             drop(store);
-            disk.reboot(Crash::Power);
+            disk.reboot(CrashKind::Power);
 
             let end = ends[kept - 1];
             let store = open(&disk, Some(end));
             assert_eq!(store.appended(), end);
             drop(store);
-            disk.reboot(Crash::Power);
+            disk.reboot(CrashKind::Power);
             // The next start finds no damage.
             let store = open(&disk, None);
             assert_eq!(store.appended(), end, "{kept} of {MESSAGES}");
@@ -131,8 +131,9 @@ fn queues_index_and_timer_fit_a_log_that_was_cut() {
 /// The next start sees the zeros of an unfinished cut in the page cache, and finds nothing to cut.
 #[test]
 fn a_cut_that_was_killed_or_whose_sync_failed_outlives_a_power_cut() {
-    let kills = (0..40).map(|call| Faults { crash_in: Some(call), ..Faults::default() });
-    let failures = (0..12).map(|sync| Faults { sync_fails_in: Some(sync), ..Faults::default() });
+    let kills = (0..40).map(|call| DiskFaults { crash_in: Some(call), ..DiskFaults::default() });
+    let failures =
+        (0..12).map(|sync| DiskFaults { sync_fails_in: Some(sync), ..DiskFaults::default() });
     for (faults, seed) in kills.chain(failures).flat_map(|it| (0..4).map(move |n| (it.clone(), n)))
     {
         let disk = SimDisk::new(seed);
@@ -147,12 +148,12 @@ fn a_cut_that_was_killed_or_whose_sync_failed_outlives_a_power_cut() {
 
         disk.set_faults(faults.clone());
         drop(start(Some(end.0)).map(|store| store.max_offset("T", QueueId(0))));
-        disk.reboot(Crash::Process);
+        disk.reboot(CrashKind::Process);
         let store = start(Some(end.0)).expect("the store opens");
         assert_eq!(numbers(&store, "T").len(), 3);
         drop(store);
 
-        disk.reboot(Crash::Power);
+        disk.reboot(CrashKind::Power);
         for (path, from) in [("commitlog", end.0 as usize), ("consumequeue/T/0", 3 * 20)] {
             let path = small_options().root.join(path).join(format!("{:020}", 0));
             let bytes = disk.read_whole(&path).expect("readable").expect("it is there");

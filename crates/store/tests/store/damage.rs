@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use crate::common::{NOW, dispatch_all, message, messages, small_options};
 use skua_protocol::{PhysicalOffset, QueueId};
-use skua_store::disk::{Crash, SimDisk};
-use skua_store::{Damage, OnDamage, OpenError, Receipt, Store, StoreOptions};
+use skua_store::disk::{CrashKind, SimDisk};
+use skua_store::{AppendReceipt, CorruptionPolicy, LogCorruption, OpenError, Store, StoreOptions};
 
 const LOG: &str = "/store/commitlog/00000000000000000000";
 
-fn try_open(disk: &SimDisk, on_damage: OnDamage) -> Result<Store, OpenError> {
+fn try_open(disk: &SimDisk, on_damage: CorruptionPolicy) -> Result<Store, OpenError> {
     // All records of these tests fit into one file.
     let commit_log_file_size = skua_store::FileSize::Exactly(16 * 4096);
     let options = StoreOptions { on_damage, commit_log_file_size, ..small_options() };
     Store::open(options, Arc::new(disk.clone()), NOW)
 }
 
-fn damage(disk: &SimDisk) -> Damage {
-    match try_open(disk, OnDamage::Stop) {
+fn damage(disk: &SimDisk) -> LogCorruption {
+    match try_open(disk, CorruptionPolicy::Stop) {
         Err(OpenError::Damaged(damage)) => damage,
         Ok(store) => panic!("{:?}", store.recovered()),
         Err(other) => panic!("{other:?}"),
@@ -26,7 +26,7 @@ fn damage(disk: &SimDisk) -> Damage {
 }
 
 /// Appends messages of about 700 bytes without zeros. The body contains the message's number.
-fn append(store: &Store, count: usize) -> Vec<Receipt> {
+fn append(store: &Store, count: usize) -> Vec<AppendReceipt> {
     (0..count)
         .map(|nth| {
             let body = [b"0123456789"[nth % 10]; 600];
@@ -40,7 +40,7 @@ fn numbers(store: &Store) -> String {
     found.iter().map(|message| message.body[0] as char).collect()
 }
 
-fn end(disk: &SimDisk, store: Store, crash: Crash) {
+fn end(disk: &SimDisk, store: Store, crash: CrashKind) {
     drop(store);
     disk.reboot(crash);
 }
@@ -48,14 +48,14 @@ fn end(disk: &SimDisk, store: Store, crash: Crash) {
 #[test]
 fn damage_below_the_flushed_mark_stops_the_start_whatever_it_looks_like() {
     let disk = SimDisk::new(1);
-    let store = try_open(&disk, OnDamage::Stop).expect("an empty store opens");
+    let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
     let receipts = append(&store, 3);
     store.close().expect("nothing fails");
-    end(&disk, store, Crash::Process);
+    end(&disk, store, CrashKind::Process);
     // This looks like a lost sector, but the bytes were already durable.
     disk.damage(Path::new(LOG), receipts[2].physical_offset.0 + 4, &[0; 512]);
     // Without queues, the whole log is read.
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     skua_store::Disk::remove_dir(&disk, Path::new("/store/consumequeue")).expect("nothing fails");
     for _ in 0..2 {
         let damage = damage(&disk);
@@ -63,7 +63,7 @@ fn damage_below_the_flushed_mark_stops_the_start_whatever_it_looks_like() {
         assert_eq!(damage.offset, receipts[2].physical_offset);
         assert_eq!(damage.next, None);
     }
-    let store = try_open(&disk, OnDamage::Cut).expect("it may be cut");
+    let store = try_open(&disk, CorruptionPolicy::Cut).expect("it may be cut");
     dispatch_all(&store);
     assert_eq!(numbers(&store), "01");
 }
@@ -71,12 +71,12 @@ fn damage_below_the_flushed_mark_stops_the_start_whatever_it_looks_like() {
 #[test]
 fn damage_behind_what_a_group_knows_of_ends_the_log() {
     let disk = SimDisk::new(1);
-    let store = try_open(&disk, OnDamage::Stop).expect("an empty store opens");
+    let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
     let receipts = append(&store, 4);
     dispatch_all(&store);
-    end(&disk, store, Crash::Process);
+    end(&disk, store, CrashKind::Process);
     disk.damage(Path::new(LOG), receipts[2].physical_offset.0 + 200, b"damage");
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     let known = |from: u64| {
         let commit_log_file_size = skua_store::FileSize::Exactly(16 * 4096);
         let (confirmed, void_from) = (Some(0), Some(from));
@@ -94,12 +94,12 @@ fn damage_behind_what_a_group_knows_of_ends_the_log() {
 fn damage_with_whole_records_behind_stops_the_start() {
     for clean in [true, false] {
         let disk = SimDisk::new(1);
-        let store = try_open(&disk, OnDamage::Stop).expect("an empty store opens");
+        let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
         let receipts = append(&store, 6);
         if clean {
             store.close().expect("nothing fails");
         }
-        end(&disk, store, Crash::Process);
+        end(&disk, store, CrashKind::Process);
         skua_store::Disk::remove_dir(&disk, Path::new("/store/consumequeue"))
             .expect("nothing fails");
         skua_store::Disk::remove(&disk, Path::new("/store/checkpoint")).expect("nothing fails");
@@ -116,12 +116,12 @@ fn damage_with_whole_records_behind_stops_the_start() {
 #[test]
 fn bridged_damage_costs_its_own_messages_only_and_stays_readable() {
     let disk = SimDisk::new(1);
-    let store = try_open(&disk, OnDamage::Stop).expect("an empty store opens");
+    let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
     let receipts = append(&store, 6);
-    end(&disk, store, Crash::Process);
+    end(&disk, store, CrashKind::Process);
     disk.damage(Path::new(LOG), receipts[2].physical_offset.0, &[255; 8]);
     disk.damage(Path::new(LOG), receipts[4].physical_offset.0 + 300, b"x");
-    let store = try_open(&disk, OnDamage::Bridge).expect("whole records follow");
+    let store = try_open(&disk, CorruptionPolicy::Bridge).expect("whole records follow");
     dispatch_all(&store);
     let offset = |nth: usize| receipts[nth].physical_offset;
     let record = store.record_at(offset(2), Some(receipts[2].size)).expect("it can be read");
@@ -138,19 +138,19 @@ fn bridged_damage_costs_its_own_messages_only_and_stays_readable() {
     );
     assert_eq!(read.count, 1);
     append(&store, 1);
-    end(&disk, store, Crash::Process);
-    try_open(&disk, OnDamage::Stop).expect("nothing is damaged any more");
+    end(&disk, store, CrashKind::Process);
+    try_open(&disk, CorruptionPolicy::Stop).expect("nothing is damaged any more");
 }
 
 #[test]
 fn a_torn_tail_is_cut() {
     for garbage in [&b"garbage"[..], &[0, 0, 2, 0, 0xDA, 0xA3, 0x20, 0xA7, 1, 2, 3]] {
         let disk = SimDisk::new(1);
-        let store = try_open(&disk, OnDamage::Stop).expect("an empty store opens");
+        let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
         let receipts = append(&store, 3);
-        end(&disk, store, Crash::Process);
+        end(&disk, store, CrashKind::Process);
         disk.damage(Path::new(LOG), receipts[2].end.0, garbage);
-        let store = try_open(&disk, OnDamage::Stop).expect("a torn tail is no damage");
+        let store = try_open(&disk, CorruptionPolicy::Stop).expect("a torn tail is no damage");
         assert_eq!(store.recovered().cut, garbage.len() as u64);
         dispatch_all(&store);
         assert_eq!(numbers(&store), "012");
@@ -160,13 +160,13 @@ fn a_torn_tail_is_cut() {
 #[test]
 fn sectors_lost_after_the_last_flush_end_the_log_even_if_whole_records_follow() {
     let disk = SimDisk::new(1);
-    let store = try_open(&disk, OnDamage::Stop).expect("an empty store opens");
+    let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
     let receipts = append(&store, 8);
-    end(&disk, store, Crash::Process);
+    end(&disk, store, CrashKind::Process);
     let lost = receipts[4].physical_offset.0.next_multiple_of(512);
     assert!(lost < receipts[4].end.0);
     disk.damage(Path::new(LOG), lost, &[0; 512]);
-    let store = try_open(&disk, OnDamage::Stop).expect("that may be a power cut's");
+    let store = try_open(&disk, CorruptionPolicy::Stop).expect("that may be a power cut's");
     dispatch_all(&store);
     assert_eq!(numbers(&store), "0123");
     assert_eq!(store.appended(), receipts[4].physical_offset);
@@ -178,19 +178,19 @@ fn what_java_left_behind_its_end_is_no_reason_to_stop() {
     // Java does not clear what it cuts, so a whole record that is older than the last one may
     // follow the end.
     let disk = SimDisk::new(1);
-    let store = try_open(&disk, OnDamage::Stop).expect("an empty store opens");
+    let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
     let body = [b'a'; 600];
     for nth in [5, 6, 2] {
         let now = skua_protocol::Millis(NOW.0 + nth);
         store.append(&message("TopicA", 0, &body), now).expect("nothing fails");
     }
     let end_of_first = store.appended().0 / 3;
-    end(&disk, store, Crash::Process);
+    end(&disk, store, CrashKind::Process);
     // Store times never decrease, so change the last one by hand.
     let timestamp_at = 2 * end_of_first + 56;
     disk.damage(Path::new(LOG), timestamp_at, &NOW.0.to_be_bytes());
     disk.damage(Path::new(LOG), end_of_first + 300, b"x");
-    let store = try_open(&disk, OnDamage::Stop).expect("it is a tail");
+    let store = try_open(&disk, CorruptionPolicy::Stop).expect("it is a tail");
     assert_eq!(store.appended(), PhysicalOffset(end_of_first));
 }
 
@@ -199,19 +199,19 @@ fn flipped_bits_anywhere_stop_the_start_or_change_nothing_that_is_served() {
     let mut stopped = 0;
     for seed in 0..400_u64 {
         let disk = SimDisk::new(seed);
-        let store = try_open(&disk, OnDamage::Stop).expect("an empty store opens");
+        let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
         let receipts = append(&store, 10);
         dispatch_all(&store);
         if seed.is_multiple_of(2) {
             store.close().expect("nothing fails");
         }
-        end(&disk, store, Crash::Process);
+        end(&disk, store, CrashKind::Process);
         let place = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33;
         let place = place % receipts[9].physical_offset.0;
         disk.damage(Path::new(LOG), place, &[0xAA ^ seed as u8]);
         skua_store::Disk::remove_dir(&disk, Path::new("/store/consumequeue"))
             .expect("nothing fails");
-        match try_open(&disk, OnDamage::Stop) {
+        match try_open(&disk, CorruptionPolicy::Stop) {
             Err(OpenError::Damaged(damage)) => {
                 let hit = receipts.iter().rfind(|receipt| receipt.physical_offset.0 <= place);
                 assert_eq!(Some(damage.offset), hit.map(|hit| hit.physical_offset), "seed {seed}");

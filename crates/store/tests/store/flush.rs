@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::common::{NOW, message, small_options};
 use skua_store::Store;
-use skua_store::Worker;
+use skua_store::WorkerKind;
 use skua_store::disk::SimDisk;
 
 #[test]
@@ -16,7 +16,7 @@ fn an_append_that_nobody_waits_for_is_flushed_at_once_if_appends_wake_the_flush(
     let disk = SimDisk::new(1);
     let store = Store::open(options, Arc::new(disk), NOW).expect("the store opens");
     std::thread::scope(|scope| {
-        scope.spawn(|| store.run(Worker::Flush, || NOW));
+        scope.spawn(|| store.run(WorkerKind::Flush, || NOW));
         for _ in 0..20 {
             let receipt = store.append(&message("TopicA", 0, b"x"), NOW).expect("nothing fails");
             while store.flushed_offset() < receipt.end {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::common::{NOW, dispatch_all, message, messages, small_options};
 use skua_protocol::Millis;
-use skua_store::disk::{Crash, SimDisk};
+use skua_store::disk::{CrashKind, SimDisk};
 use skua_store::{Disk, OpenError, Store, StoreOptions};
 
 fn options() -> StoreOptions {
@@ -37,7 +37,7 @@ fn files_go_round_the_folders_by_their_names_as_javas_do() {
     let store = open(&disk, options());
     append(&store, 13);
     drop(store);
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     assert_eq!(files(&disk, "/a/log"), [0, 3, 6]);
     assert_eq!(files(&disk, "/b/log"), [1, 4]);
     assert_eq!(files(&disk, "/c/log"), [2, 5]);
@@ -69,7 +69,7 @@ fn read_only_folders_are_read_and_expire_but_get_no_files() {
     assert!(store.min_physical_offset().0 > 4096, "{:?}", store.min_physical_offset());
     options.commit_log_read_only.extend(["/b/log".into(), "/c/log".into()]);
     drop(store);
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     let refused = Store::open(options, Arc::new(disk.clone()), NOW);
     assert!(matches!(refused, Err(OpenError::NoWritableFolder)));
 }
@@ -102,7 +102,7 @@ fn a_folder_that_is_away_stops_the_start_whichever_files_it_has() {
             store.close().expect("nothing fails");
         }
         drop(store);
-        disk.reboot(Crash::Process);
+        disk.reboot(CrashKind::Process);
         move_files(&disk, dir, "/away");
         let text = refusal(&disk, options());
         assert!(text.contains(dir) && text.contains("storePathCommitLog"), "{text}");
@@ -154,7 +154,7 @@ fn a_new_folder_and_expired_files_do_not_stop_the_start() {
     }
     assert!(store.min_physical_offset().0 > 0);
     drop(store);
-    disk.reboot(Crash::Power);
+    disk.reboot(CrashKind::Power);
     options.commit_log_more.push("/d/log".into());
     open(&disk, options);
 }

@@ -14,8 +14,8 @@ use serde_json::Value;
 use skua_protocol::Millis;
 use skua_protocol::record::{FLAG_TRANSACTION_ROLLBACK, NewRecord, Record};
 use skua_seeds::Random;
-use skua_store::disk::{Crash, Disk, Faults, SimDisk};
-use skua_store::{IndexOptions, KeyKind, KeyQuery, RealDisk, RetentionRules, Store, StoreOptions};
+use skua_store::disk::{CrashKind, Disk, DiskFaults, SimDisk};
+use skua_store::{IndexOptions, KeyKind, KeyQuery, RealDisk, RetentionPolicy, Store, StoreOptions};
 use tempfile::TempDir;
 
 /// Size of the index files in the fixtures.
@@ -215,7 +215,8 @@ fn check_log(store: &Store, numbers: u64, time: Millis) {
 fn index_files_go_with_the_last_of_their_messages() {
     let disk = SimDisk::new(1);
     disk.set_time(NOW);
-    let retention = RetentionRules { delete_hours: (0..24).collect(), ..RetentionRules::default() };
+    let retention =
+        RetentionPolicy { delete_hours: (0..24).collect(), ..RetentionPolicy::default() };
     let options = StoreOptions { retention, ..sim_options() };
     let store = Store::open(options, Arc::new(disk.clone()), NOW).expect("it opens");
     let listed = || disk.list(Path::new("/store/index")).expect("it can be listed").len();
@@ -260,7 +261,7 @@ fn keys_handed_over_and_keys_read_from_the_log_make_the_same_files() {
         }
         if !handed {
             drop(store);
-            disk.reboot(Crash::Process);
+            disk.reboot(CrashKind::Process);
             store = open();
         }
         while store.dispatch() > 0 {}
@@ -295,7 +296,7 @@ fn run(seed: u64) {
     let mut now = NOW;
     for _life in 0..4 {
         let store = Store::open(sim_options(), Arc::new(disk.clone()), now).expect("it opens");
-        let mut faults = Faults { crash_in: Some(random.below(150)), ..Faults::default() };
+        let mut faults = DiskFaults { crash_in: Some(random.below(150)), ..DiskFaults::default() };
         match random.below(8) {
             0 => {
                 faults.sync_fails_in = Some(random.below(12));
@@ -338,21 +339,24 @@ fn run(seed: u64) {
         let closed = closes && store.close().is_ok();
         drop(store);
         let power = random.below(2) == 0;
-        disk.reboot(if power { Crash::Power } else { Crash::Process });
+        disk.reboot(if power { CrashKind::Power } else { CrashKind::Process });
         // Opening the store may crash as well.
         if !closed && random.below(3) == 0 {
-            disk.set_faults(Faults { crash_in: Some(random.below(20)), ..Faults::default() });
+            disk.set_faults(DiskFaults {
+                crash_in: Some(random.below(20)),
+                ..DiskFaults::default()
+            });
             if let Ok(store) = Store::open(sim_options(), Arc::new(disk.clone()), now) {
                 while store.index(now) > 0 {}
                 store.flush_due(now.plus(60_000));
                 store.checkpoint_due(now.plus(60_000));
             }
-            disk.reboot(if power { Crash::Power } else { Crash::Process });
+            disk.reboot(if power { CrashKind::Power } else { CrashKind::Process });
         }
         let store = Store::open(sim_options(), Arc::new(disk.clone()), now).expect("it opens");
         check_log(&store, numbers, now);
         drop(store);
-        disk.reboot(Crash::Process);
+        disk.reboot(CrashKind::Process);
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::common::{NOW, dispatch_all, entries, message, messages, small_options};
 use skua_protocol::QueueId;
 use skua_protocol::record::{NewRecord, check_seal};
-use skua_store::disk::{Crash, SimDisk};
+use skua_store::disk::{CrashKind, SimDisk};
 use skua_store::{Disk, MultiDispatch, OpenError, Store, StoreOptions};
 
 fn open(disk: &SimDisk, options: StoreOptions) -> Result<Store, OpenError> {
@@ -51,12 +51,12 @@ fn a_message_is_in_every_queue_that_it_names_also_when_they_are_made_anew() {
     };
     check(&store);
     drop(store);
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     disk.remove_dir(Path::new("/store/consumequeue")).expect("nothing fails");
     let store = open(&disk, with_lmq()).expect("the store opens");
     check(&store);
     drop(store);
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     check(&open(&disk, with_lmq()).expect("the store opens"));
 }
 
@@ -116,7 +116,7 @@ fn a_sealed_record_shows_damage_anywhere_in_it() {
     }
     assert_eq!(messages(&store, "TopicA", 0)[1].property("TAGS"), Some("a"));
     drop(store);
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     // This is the flag set by the user, which no other checksum covers.
     let log = Path::new("/store/commitlog/00000000000000000000");
     disk.damage(log, 16, &[1]);
@@ -129,6 +129,6 @@ fn a_sealed_record_shows_damage_anywhere_in_it() {
     store.append(&message("TopicA", 0, b"plain"), NOW).expect("nothing fails");
     let end = store.appended();
     drop(store);
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     assert!(open(&disk, must).expect("it is a tail").appended() < end);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::common::{NOW, dispatch_all, entries, message, messages, open, small_options};
 use skua_protocol::record::{PeekedRecord, next};
 use skua_protocol::{PhysicalOffset, QueueId};
-use skua_store::disk::{Crash, SimDisk};
+use skua_store::disk::{CrashKind, SimDisk};
 use skua_store::{AppendError, ReplicateError, Store};
 
 /// Returns the records and file ends of the log of `from` from `at` on, each with its offset.
@@ -94,7 +94,7 @@ fn an_empty_store_begins_where_the_masters_log_does_and_stays_so_after_a_crash()
     assert_eq!(newest(&master), newest(&slave));
     assert!(!slave.begin_at(PhysicalOffset(0)).expect("a file's start"), "it has begun");
     drop(slave);
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     let slave = open(&disk);
     assert_eq!(slave.appended(), master.appended());
     assert_same(&master, &slave, start);

@@ -8,19 +8,19 @@ use std::sync::Arc;
 
 use crate::common::{NOW, dispatch_all, message, messages, small_options};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
-use skua_store::disk::{Disk, Faults, SimDisk};
+use skua_store::disk::{Disk, DiskFaults, SimDisk};
 use skua_store::{
-    AppendError, FileSize, ReadLimits, ReadStatus, RealDisk, RetentionRules, Store, StoreOptions,
+    AppendError, FileSize, ReadLimits, ReadStatus, RealDisk, RetentionPolicy, Store, StoreOptions,
 };
 
 const HOUR: i64 = 3_600_000;
 const FILE: u64 = 4096;
 
-fn rules() -> RetentionRules {
-    RetentionRules { delete_hours: (0..24).collect(), ..RetentionRules::default() }
+fn rules() -> RetentionPolicy {
+    RetentionPolicy { delete_hours: (0..24).collect(), ..RetentionPolicy::default() }
 }
 
-fn open(disk: &SimDisk, rules: RetentionRules, now: Millis) -> Store {
+fn open(disk: &SimDisk, rules: RetentionPolicy, now: Millis) -> Store {
     let options = StoreOptions { retention: rules, ..small_options() };
     Store::open(options, Arc::new(disk.clone()), now).expect("the store opens")
 }
@@ -129,7 +129,7 @@ fn queues_nobody_has_looked_at_lose_their_files_too() {
 fn a_round_takes_so_many_files_with_a_pause_between_them() {
     let disk = SimDisk::new(3);
     disk.set_time(NOW);
-    let few = RetentionRules { round_files: 3, log_pause_ms: 250, ..rules() };
+    let few = RetentionPolicy { round_files: 3, log_pause_ms: 250, ..rules() };
     let store = open(&disk, few, NOW);
     fill(&store, "TopicA", 0, 100, NOW);
     let start = NOW.plus(100 * HOUR);
@@ -150,7 +150,7 @@ fn a_round_takes_so_many_files_with_a_pause_between_them() {
 fn nothing_goes_at_other_hours_unless_asked() {
     let disk = SimDisk::new(4);
     disk.set_time(NOW);
-    let never = RetentionRules { delete_hours: Vec::new(), ..rules() };
+    let never = RetentionPolicy { delete_hours: Vec::new(), ..rules() };
     let store = open(&disk, never.clone(), NOW);
     fill(&store, "TopicA", 0, 60, NOW);
     let now = NOW.plus(100 * HOUR);
@@ -174,12 +174,15 @@ fn nothing_goes_at_other_hours_unless_asked() {
 fn a_nearly_full_disk_refuses_with_the_ratio_and_takes_messages_when_there_is_space() {
     let disk = SimDisk::new(5);
     disk.set_time(NOW);
-    let kept = RetentionRules { forcible: false, ..rules() };
+    let kept = RetentionPolicy { forcible: false, ..rules() };
     let store = open(&disk, kept, NOW);
     fill(&store, "TopicA", 0, 60, NOW);
     let hundredth = (1u64 << 40) / 100;
     let available = |percent: u64| {
-        disk.set_faults(Faults { available: Some(percent * hundredth), ..Faults::default() });
+        disk.set_faults(DiskFaults {
+            available: Some(percent * hundredth),
+            ..DiskFaults::default()
+        });
     };
     available(7);
     store.files_due(NOW.plus(1000));
@@ -207,7 +210,7 @@ fn a_store_that_was_just_made_deletes_its_oldest_files_on_a_full_disk() {
     disk.set_time(NOW);
     let store = open(&disk, rules(), NOW);
     fill(&store, "TopicA", 0, 60, NOW);
-    disk.set_faults(Faults { no_space: true, available: Some(0), ..Faults::default() });
+    disk.set_faults(DiskFaults { no_space: true, available: Some(0), ..DiskFaults::default() });
     tend(&store, NOW.plus(30_000));
     assert!(store.min_physical_offset().0 > 0);
 }
@@ -216,14 +219,14 @@ fn a_store_that_was_just_made_deletes_its_oldest_files_on_a_full_disk() {
 fn what_is_needed_stays_until_the_hard_limit() {
     let disk = SimDisk::new(6);
     disk.set_time(NOW);
-    let protecting = RetentionRules { protect_unconsumed: true, ..rules() };
+    let protecting = RetentionPolicy { protect_unconsumed: true, ..rules() };
     let store = open(&disk, protecting, NOW);
     fill(&store, "TopicA", 0, 80, NOW);
     store.keep_needed(Box::new(|| Some(PhysicalOffset(3 * FILE + 17))));
     let now = tend(&store, NOW.plus(100 * HOUR));
     assert_eq!(store.min_physical_offset().0, 3 * FILE);
     let available = Some((1u64 << 40) / 100 * 14);
-    disk.set_faults(Faults { available, ..Faults::default() });
+    disk.set_faults(DiskFaults { available, ..DiskFaults::default() });
     tend(&store, now.plus(20_000));
     assert!(store.min_physical_offset().0 > 3 * FILE);
 }
@@ -237,11 +240,11 @@ fn a_file_that_cannot_be_deleted_is_kept_and_tried_again() {
     store.flush_due(NOW.plus(100_000));
     store.checkpoint_due(NOW.plus(100_000));
     let now = NOW.plus(100 * HOUR);
-    disk.set_faults(Faults { remove_fails: true, ..Faults::default() });
+    disk.set_faults(DiskFaults { remove_fails: true, ..DiskFaults::default() });
     tend(&store, now);
     assert_eq!(store.min_physical_offset().0, 0);
     assert_eq!(messages(&store, "TopicA", 0).len(), 60);
-    disk.set_faults(Faults::default());
+    disk.set_faults(DiskFaults::default());
     tend(&store, now.plus(60_000));
     assert!(store.min_physical_offset().0 > 0);
 }
@@ -279,7 +282,7 @@ fn a_real_disk_fills_refuses_serves_reads_and_recovers() {
     options.commit_log_file_size = FileSize::Exactly(1 << 20);
     options.consume_queue_file_size = FileSize::Exactly(20 * 1000);
     options.window_bytes = 1 << 18;
-    options.retention = RetentionRules { forcible: false, ..rules() };
+    options.retention = RetentionPolicy { forcible: false, ..rules() };
     // The test advances the time by hand, starting when the files are created.
     let since_epoch = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_millis();
     let mut now = Millis(since_epoch as i64);

@@ -9,40 +9,40 @@ use crate::common::{NOW, dispatch_all, message, messages, small_options};
 use proptest::prelude::*;
 use skua_protocol::PhysicalOffset;
 use skua_protocol::record::MAGIC_END_OF_FILE;
-use skua_store::disk::{Crash, Disk, Faults, SimDisk};
-use skua_store::{AppendError, FileSize, Receipt, Store, StoreOptions, WriteBy};
+use skua_store::disk::{CrashKind, Disk, DiskFaults, SimDisk};
+use skua_store::{AppendError, AppendReceipt, FileSize, Store, StoreOptions, WriteMethod};
 
 /// Opens a store with files of 1 MiB, whose windows have 64 KiB.
-fn open_with(disk: &SimDisk, write_by: WriteBy) -> Store {
+fn open_with(disk: &SimDisk, write_by: WriteMethod) -> Store {
     let commit_log_file_size = FileSize::Exactly(1 << 20);
     let options = StoreOptions { commit_log_file_size, write_by, ..small_options() };
     Store::open(options, Arc::new(disk.clone()), NOW).expect("the store opens")
 }
 
 /// Returns the end of the log that a start would find after this crash.
-fn end_after(disk: &SimDisk, crash: Crash) -> PhysicalOffset {
+fn end_after(disk: &SimDisk, crash: CrashKind) -> PhysicalOffset {
     let disk = disk.copy();
     disk.reboot(crash);
-    open_with(&disk, WriteBy::Call).appended()
+    open_with(&disk, WriteMethod::Call).appended()
 }
 
 #[test]
 fn one_call_writes_the_records_of_a_round() {
     let disk = SimDisk::new(1);
-    let store = open_with(&disk, WriteBy::Call);
+    let store = open_with(&disk, WriteMethod::Call);
     store.append(&message("TopicA", 0, b"first"), NOW).expect("stored");
-    disk.set_faults(Faults { write_fails_in: Some(1), ..Faults::default() });
+    disk.set_faults(DiskFaults { write_fails_in: Some(1), ..DiskFaults::default() });
     for _ in 0..20 {
         store.append_only(&message("TopicA", 0, b"body"), NOW).expect("stored");
     }
     store.flush_now().expect("one write is enough");
-    assert_eq!(end_after(&disk, Crash::Power), store.appended());
+    assert_eq!(end_after(&disk, CrashKind::Power), store.appended());
 }
 
 #[test]
 fn gathered_records_are_written_for_whoever_needs_them() {
     let record = message("TopicA", 0, b"body");
-    type Need<'a> = &'a dyn Fn(&Store, Receipt);
+    type Need<'a> = &'a dyn Fn(&Store, AppendReceipt);
     let needs: [Need<'_>; 4] = [
         &|store, _| store.dispatch_here(),
         &|store, _| assert!(store.append(&record, NOW).is_ok()),
@@ -54,20 +54,20 @@ fn gathered_records_are_written_for_whoever_needs_them() {
     ];
     for need in needs {
         let disk = SimDisk::new(1);
-        let store = open_with(&disk, WriteBy::Call);
+        let store = open_with(&disk, WriteMethod::Call);
         let receipt = store.append_only(&record, NOW).expect("stored");
-        assert_eq!(end_after(&disk, Crash::Process).0, 0);
+        assert_eq!(end_after(&disk, CrashKind::Process).0, 0);
         need(&store, receipt);
-        assert_eq!(end_after(&disk, Crash::Process), store.appended());
+        assert_eq!(end_after(&disk, CrashKind::Process), store.appended());
     }
 }
 
 #[test]
 fn senders_hear_that_the_write_of_their_round_has_failed() {
     let disk = SimDisk::new(1);
-    let store = open_with(&disk, WriteBy::Call);
+    let store = open_with(&disk, WriteMethod::Call);
     let receipt = store.append_only(&message("TopicA", 0, b"body"), NOW).expect("stored");
-    disk.set_faults(Faults { write_fails_in: Some(0), ..Faults::default() });
+    disk.set_faults(DiskFaults { write_fails_in: Some(0), ..DiskFaults::default() });
     store.dispatch_here();
     let flushed = pin!(store.flushed(receipt.end)).poll(&mut Context::from_waker(Waker::noop()));
     assert!(matches!(flushed, Poll::Ready(Err(_))), "{flushed:?}");
@@ -77,9 +77,9 @@ fn senders_hear_that_the_write_of_their_round_has_failed() {
 #[test]
 fn a_failed_sync_of_zeros_stops_all_writes() {
     let disk = SimDisk::new(1);
-    let store = open_with(&disk, WriteBy::Call);
+    let store = open_with(&disk, WriteMethod::Call);
     let receipt = store.append(&message("TopicA", 0, &[7; 40_000]), NOW).expect("stored");
-    disk.set_faults(Faults { sync_fails_in: Some(0), ..Faults::default() });
+    disk.set_faults(DiskFaults { sync_fails_in: Some(0), ..DiskFaults::default() });
     store.files_due(NOW);
     assert!(store.flush_now().is_err(), "that sync has also lost the record");
     assert!(store.flushed_offset() < receipt.end);

@@ -10,10 +10,10 @@ use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::properties::{REAL_QID, REAL_TOPIC, TIMER_OUT_MS, append};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, QueueId, QueueOffset};
-use skua_store::disk::{Crash, DiskWork, SimDisk};
+use skua_store::disk::{CrashKind, DiskCallCounts, SimDisk};
 use skua_store::{
-    Disk, FileSize, MoreFilters, ReadLimits, RetentionRules, Store, StoreOptions, TIMER_TOPIC,
-    TimerOptions, Worker,
+    Disk, ExtraFilters, FileSize, ReadLimits, RetentionPolicy, Store, StoreOptions, TIMER_TOPIC,
+    TimerOptions, WorkerKind,
 };
 
 /// Both sizes count as many queues, and have more topics than a start looks at.
@@ -34,7 +34,7 @@ fn options() -> StoreOptions {
     options.consume_queue_file_size = FileSize::Exactly(2000);
     options.flush.few_queues = FEW;
     options.sync_at_once_from = FEW;
-    options.retention = RetentionRules { reserved_ms: 0, ..RetentionRules::default() };
+    options.retention = RetentionPolicy { reserved_ms: 0, ..RetentionPolicy::default() };
     options
 }
 
@@ -71,7 +71,7 @@ impl Large {
         self.store.checkpoint_due(self.now);
     }
 
-    fn restart(self, crash: Crash) -> Self {
+    fn restart(self, crash: CrashKind) -> Self {
         drop(self.store);
         self.disk.reboot(crash);
         self.disk.take_work();
@@ -93,9 +93,9 @@ impl Large {
 
 /// Returns the work at the smaller size.
 #[track_caller]
-fn assert_same_work(work: impl Fn(usize) -> DiskWork) -> DiskWork {
+fn assert_same_work(work: impl Fn(usize) -> DiskCallCounts) -> DiskCallCounts {
     let [small, large] = SIZES.map(work);
-    let counts = |work: DiskWork| (work.calls, work.syncs, work.listed);
+    let counts = |work: DiskCallCounts| (work.calls, work.syncs, work.listed);
     assert_eq!(counts(small), counts(large));
     // Larger offsets have more digits.
     assert!(large.written_bytes <= small.written_bytes + 32, "{small:?}, {large:?}");
@@ -110,7 +110,7 @@ fn sends_to_many_queues_use_no_queue_file_between_checkpoints() {
             it.send_to_all();
             it.disk.take_work();
             it.store.checkpoint_due(it.now.plus(second * 1000));
-            assert_eq!(it.disk.take_work(), DiskWork::default());
+            assert_eq!(it.disk.take_work(), DiskCallCounts::default());
         }
     }
 }
@@ -153,7 +153,7 @@ fn the_saved_bounds_stay_small_and_still_show_a_lost_queue() {
     }
     it.store.delete_topic("T0051").expect("nothing fails");
     it.disk.remove_dir(Path::new("/store/consumequeue/T0050")).expect("nothing fails");
-    let it = it.restart(Crash::Process);
+    let it = it.restart(CrashKind::Process);
     assert_eq!(messages(&it.store, "T0050", 0).len(), 8);
     assert_eq!(it.store.max_offset("T0051", QueueId(0)), None);
 }
@@ -167,7 +167,7 @@ fn a_start_does_the_same_for_any_number_of_queues() {
             if !is_killed {
                 it.store.close().expect("nothing fails");
             }
-            let it = it.restart(Crash::Process);
+            let it = it.restart(CrashKind::Process);
             assert_eq!(it.send("T0050", 1), QueueOffset(2));
             let work = it.disk.take_work();
             assert_eq!(it.store.topics("").expect("readable").len(), size);
@@ -187,7 +187,7 @@ fn a_lost_queue_that_recovery_has_not_loaded_is_rebuilt_at_its_first_use() {
         it.checkpoint();
         it.send_to_all();
         it.disk.remove_dir(&Path::new("/store/consumequeue").join(lost)).expect("nothing fails");
-        let it = it.restart(Crash::Process);
+        let it = it.restart(CrashKind::Process);
         assert_eq!(it.store.is_queue_loaded("T0050", QueueId(0)), is_loaded);
         assert_eq!(messages(&it.store, "T0050", 0).len(), 2);
     }
@@ -200,7 +200,7 @@ fn a_new_light_queue_that_recovery_has_not_loaded_has_its_messages() {
     it.checkpoint();
     it.send_to_all();
     it.send("%LMQ%new", 1);
-    let it = it.restart(Crash::Process);
+    let it = it.restart(CrashKind::Process);
     assert!(!it.store.is_queue_loaded("%LMQ%new", QueueId(0)));
     assert_eq!(it.store.max_offset("%LMQ%new", QueueId(0)), Some(QueueOffset(1)));
 }
@@ -213,7 +213,7 @@ fn the_time_of_the_newest_message_is_read_at_most_once() {
         it.disk.take_work().calls
     };
     assert_eq!(calls(&it), 0);
-    let it = it.restart(Crash::Process);
+    let it = it.restart(CrashKind::Process);
     assert!(calls(&it) > 0);
     assert_eq!(calls(&it), 0);
 }
@@ -222,13 +222,13 @@ fn the_time_of_the_newest_message_is_read_at_most_once() {
 fn a_damaged_last_entry_is_rebuilt_although_the_log_has_no_copy() {
     let it = Large::new(SIZES[0]);
     it.disk.damage(Path::new("/store/consumequeue/T0001/0/00000000000000000000"), 4, &[1]);
-    let it = it.restart(Crash::Process);
+    let it = it.restart(CrashKind::Process);
     assert_eq!(messages(&it.store, "T0001", 0).len(), 1);
 }
 
 #[test]
 fn loading_a_queue_takes_few_calls() {
-    let it = Large::new(SIZES[0]).restart(Crash::Power);
+    let it = Large::new(SIZES[0]).restart(CrashKind::Power);
     it.disk.take_work();
     assert_eq!(it.store.max_offset("T0050", QueueId(0)), Some(QueueOffset(1)));
     let work = it.disk.take_work();
@@ -277,27 +277,27 @@ fn deleting_many_busy_topics_writes_one_checkpoint_and_they_stay_deleted() {
     for topic in &it.topics[1..20] {
         it.store.delete_topic(topic).expect("nothing fails");
     }
-    let it = it.restart(Crash::Process);
+    let it = it.restart(CrashKind::Process);
     assert_eq!(it.store.recovered().records, 1, "the later deletions wrote no checkpoint");
     assert_eq!(it.store.topics("T").expect("readable").len(), SIZES[0] - 20);
 }
 
 #[test]
 fn only_the_first_search_for_topics_lists_a_folder() {
-    let it = Large::new(SIZES[0]).restart(Crash::Power);
+    let it = Large::new(SIZES[0]).restart(CrashKind::Power);
     assert_eq!(it.store.topics("T001").expect("readable").len(), 10);
     it.send("T001new", 1);
     it.store.delete_topic("T0010").expect("nothing fails");
     it.disk.take_work();
     let found = it.store.topics("T001").expect("readable");
     assert_eq!((found.len(), &*found[0], &*found[9]), (10, "T0011", "T001new"));
-    assert_eq!(it.disk.take_work(), DiskWork::default());
+    assert_eq!(it.disk.take_work(), DiskCallCounts::default());
 }
 
 #[test]
 fn a_connection_leaves_the_files_of_a_queue_to_the_dispatch_thread() {
     let it = Large::new(SIZES[0]);
-    let step = || it.store.step(Worker::Dispatch, &Context::from_waker(Waker::noop()), &|| NOW);
+    let step = || it.store.step(WorkerKind::Dispatch, &Context::from_waker(Waker::noop()), &|| NOW);
     // The thread has not run yet, as just after a start.
     it.store.expect_workers();
     let mut left = 0;
@@ -324,7 +324,7 @@ fn filters_of_several_queues_read_old_records_in_few_calls() {
     }
     it.send("Last", LOG_FILE as usize - 300);
     it.store.close().expect("nothing fails");
-    let it = it.restart(Crash::Power);
+    let it = it.restart(CrashKind::Power);
     it.disk.take_work();
     for queue in (0..8).rev() {
         let mut seen = Vec::new();
@@ -332,7 +332,7 @@ fn filters_of_several_queues_read_old_records_in_few_calls() {
             seen.push(it.get("n").and_then(|nth| nth.parse().ok()));
             false
         };
-        let more = MoreFilters { bits: None, record: Some(&mut record) };
+        let more = ExtraFilters { bits: None, record: Some(&mut record) };
         let limits = ReadLimits { max_messages: 32 };
         it.store.read_filtered("T", QueueId(queue), 0, limits, &mut |_| true, more);
         assert_eq!(seen, (queue..800).step_by(8).map(Some).collect::<Vec<_>>());
@@ -392,7 +392,7 @@ fn a_timer_waits_neither_for_a_burst_of_its_second_nor_for_a_sync() {
     store.timer_due(NOW.plus(1000));
     disk.take_work();
     while store.max_offset("Small", QueueId(0)) != Some(QueueOffset(2)) {
-        store.step(Worker::Timer, &Context::from_waker(Waker::noop()), &|| due);
+        store.step(WorkerKind::Timer, &Context::from_waker(Waker::noop()), &|| due);
     }
     assert_eq!((store.max_offset("Burst", QueueId(0)), disk.take_work().syncs), (None, 0));
     store.timer_due(due);
@@ -411,7 +411,8 @@ fn later_slots_pass_a_burst_and_each_topic_keeps_its_order() {
     let end = |topic| store.max_offset(topic, QueueId(0)).map_or(0, |end| end.0);
     let step_until = |topic, now: Millis| {
         while end(topic) == 0 {
-            let step = || store.step(Worker::Timer, &Context::from_waker(Waker::noop()), &|| now);
+            let step =
+                || store.step(WorkerKind::Timer, &Context::from_waker(Waker::noop()), &|| now);
             as_deadline_thread(Some("timer"), step);
         }
     };

@@ -13,8 +13,8 @@ use skua_protocol::properties::{REAL_QID, REAL_TOPIC, TIMER_OUT_MS, UNIQ_KEY, ap
 use skua_protocol::record::NewRecord;
 use skua_protocol::{Millis, QueueId};
 use skua_seeds::Random;
-use skua_store::disk::{Crash, Faults, SimDisk};
-use skua_store::{FileSize, RetentionRules, Store, StoreOptions, TIMER_TOPIC, TimerOptions};
+use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
+use skua_store::{FileSize, RetentionPolicy, Store, StoreOptions, TIMER_TOPIC, TimerOptions};
 
 const SEEDS: u64 = 3000;
 const PRECISION: i64 = 1000;
@@ -51,8 +51,11 @@ fn options() -> StoreOptions {
         delivers: true,
     };
     // A full disk must not cause the deletion of waiting messages.
-    let retention =
-        RetentionRules { forcible: false, reserved_ms: i64::MAX / 2, ..RetentionRules::default() };
+    let retention = RetentionPolicy {
+        forcible: false,
+        reserved_ms: i64::MAX / 2,
+        ..RetentionPolicy::default()
+    };
     StoreOptions { timer: Some(timer), retention, ..small_options() }
 }
 
@@ -139,11 +142,15 @@ impl World {
 
     fn life(&mut self) {
         let store = self.open();
-        let mut faults = Faults { crash_in: Some(self.random.below(160)), ..Faults::default() };
+        let mut faults =
+            DiskFaults { crash_in: Some(self.random.below(160)), ..DiskFaults::default() };
         let closes = match self.random.below(8) {
             0 => {
                 // A second fault before the store could record the first one is not tested.
-                faults = Faults { sync_fails_in: Some(self.random.below(20)), ..Faults::default() };
+                faults = DiskFaults {
+                    sync_fails_in: Some(self.random.below(20)),
+                    ..DiskFaults::default()
+                };
                 false
             }
             1 => {
@@ -175,16 +182,16 @@ impl World {
         let is_clean = closes && store.close().is_ok();
         self.disturbed |= !is_clean;
         drop(store);
-        let crash = if self.random.one_in(2) { Crash::Process } else { Crash::Power };
+        let crash = if self.random.one_in(2) { CrashKind::Process } else { CrashKind::Power };
         self.disk.reboot(crash);
         let must = match crash {
             _ if is_clean => self.answered,
-            Crash::Power => self.flushed,
-            Crash::Process => self.answered,
+            CrashKind::Power => self.flushed,
+            CrashKind::Process => self.answered,
         };
         while self.random.one_in(4) {
             let crash_in = Some(self.random.below(25));
-            self.disk.set_faults(Faults { crash_in, ..Faults::default() });
+            self.disk.set_faults(DiskFaults { crash_in, ..DiskFaults::default() });
             drop(Store::open(options(), Arc::new(self.disk.clone()), Millis(self.now)));
             self.disturbed = true;
             self.disk.reboot(crash);
@@ -200,7 +207,7 @@ impl World {
         self.answered = end;
         self.disturbed = self.disturbed || store.close().is_err();
         drop(store);
-        self.disk.reboot(Crash::Process);
+        self.disk.reboot(CrashKind::Process);
     }
 
     /// Advances the time until everything is delivered, then checks all messages.

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use crate::common::{NOW, message, messages, small_options};
 use skua_protocol::{PhysicalOffset, QueueId};
-use skua_store::disk::{Crash, SimDisk};
+use skua_store::disk::{CrashKind, SimDisk};
 use skua_store::{AppendError, Store, StoreOptions};
 
 fn open(disk: &SimDisk, confirmed: u64) -> Store {
@@ -70,7 +70,7 @@ fn readers_see_what_is_confirmed_and_waiters_hear() {
 
 #[test]
 fn a_truncated_log_is_the_same_log_after_any_crash() {
-    for crash in [Crash::Process, Crash::Power] {
+    for crash in [CrashKind::Process, CrashKind::Power] {
         for kept in [1, 7, 30] {
             let disk = SimDisk::new(kept);
             let store = open(&disk, 0);
@@ -125,7 +125,7 @@ fn a_start_dispatches_no_further_than_it_is_told() {
     store.confirm(ends[29]);
     dispatch(&store);
     drop(store);
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     // The broker restarts with an older confirmed offset.
     let store = open(&disk, ends[9].0);
     assert_eq!(store.appended(), ends[39]);
@@ -140,7 +140,7 @@ fn a_start_dispatches_no_further_than_it_is_told() {
     assert_eq!(next.queue_offset.0, 35);
     // With no limit, the whole log is confirmed.
     drop(store);
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     let store = open(&disk, u64::MAX);
     assert_eq!(store.confirmed(), next.end);
     assert_eq!(store.max_offset("TopicA", QueueId(0)).map(|max| max.0), Some(36));

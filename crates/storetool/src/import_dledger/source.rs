@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use skua_protocol::record::Record;
 use skua_store::disk::{DiskLock, DiskResult};
-use skua_store::inspect::{DLedger, DLedgerEntry, DLedgerError, Directory, Piece, Positions};
+use skua_store::inspect::{
+    DLedger, DLedgerEntry, DLedgerError, LogChunk, OffsetTranslation, StoreDirectory,
+};
 use skua_store::{Disk, DiskError, RealDisk, ReplicateError, StoreOptions};
 
 use super::Args;
@@ -65,7 +67,7 @@ pub(crate) enum SourceItem<'a> {
 }
 
 pub(crate) struct Source {
-    pub directory: Directory,
+    pub directory: StoreDirectory,
     pub dledger: DLedger,
     committed_only: bool,
     _lock: Option<Box<dyn DiskLock>>,
@@ -103,7 +105,7 @@ impl Source {
             options.commit_log.clone_from(first);
             options.commit_log_more = folders.cloned().collect();
         }
-        let directory = Directory::open(options, Arc::new(RealDisk))?;
+        let directory = StoreDirectory::open(options, Arc::new(RealDisk))?;
         let dledger = directory.dledger(args.member.as_deref(), &args.data)?;
         let lock = lock(root)?;
         Ok(Self { directory, dledger, committed_only: args.committed_only, _lock: lock })
@@ -241,15 +243,15 @@ impl Source {
         let mut result = Ok(());
         directory.walk_log(directory.log_start(), &mut |offset, piece| {
             result = match piece {
-                Piece::Message(record) => each(SourceItem::Plain(record)),
-                Piece::EndOfFile => each(SourceItem::EndOfFile(offset)),
-                Piece::Damage { reason, .. } => {
+                LogChunk::Message(record) => each(SourceItem::Plain(record)),
+                LogChunk::EndOfFile => each(SourceItem::EndOfFile(offset)),
+                LogChunk::Damage { reason, .. } => {
                     let file = directory.log_file_of(offset);
                     let path = file.map(|file| file.path.clone()).unwrap_or_default();
                     let base = file.and_then(|file| file.base).unwrap_or_default();
                     Err(DLedgerError::Damaged { path, position: offset - base, reason }.into())
                 }
-                Piece::End { .. } => Ok(()),
+                LogChunk::End { .. } => Ok(()),
             };
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
@@ -273,7 +275,7 @@ fn lock(root: &Path) -> Result<Option<Box<dyn DiskLock>>, ImportError> {
 
 /// Finds the new offset of a record from its offset in the source.
 pub(crate) struct OffsetMap {
-    pub positions: Positions,
+    pub positions: OffsetTranslation,
     lookup: DLedger,
     divided: u64,
 }
@@ -281,11 +283,11 @@ pub(crate) struct OffsetMap {
 impl OffsetMap {
     pub(crate) fn new(
         args: &Args,
-        directory: &Directory,
+        directory: &StoreDirectory,
         divided: u64,
     ) -> Result<Self, ImportError> {
         let lookup = directory.dledger(args.member.as_deref(), &args.data)?;
-        Ok(Self { positions: Positions::default(), lookup, divided })
+        Ok(Self { positions: OffsetTranslation::default(), lookup, divided })
     }
 
     /// Records before DLedger's log keep their offsets. `None` if the record has expired.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use skua_protocol::record::{FLAG_TRANSACTION_MASK, move_to};
 use skua_protocol::{PhysicalOffset, QueueOffset};
-use skua_store::inspect::Directory;
+use skua_store::inspect::StoreDirectory;
 use skua_store::{
     Disk, FileSize, IMPORT_MARKER_FILE, RealDisk, Store, StoreOptions, copy_timer, is_lmq,
 };
@@ -103,7 +103,7 @@ impl Target {
         for entry in RealDisk.list(&source.directory.root().join("timerlog"))? {
             timer += entry.len;
         }
-        let there = Directory::open(self.options.clone(), Arc::new(RealDisk))?;
+        let there = StoreDirectory::open(self.options.clone(), Arc::new(RealDisk))?;
         let there: u64 = there.log_files().iter().map(|file| file.len).sum();
         let needed = (log + entries + timer).saturating_sub(there);
         let mut place: &Path = &self.options.commit_log;
@@ -302,7 +302,7 @@ fn copy_log(
 }
 
 /// Makes queues whose messages have expired continue at their old offsets. Returns their number.
-fn continue_queues(store: &Store, from: &Directory) -> Result<u64, ImportError> {
+fn continue_queues(store: &Store, from: &StoreDirectory) -> Result<u64, ImportError> {
     let mut count = 0;
     for queue in from.queues()? {
         let is_right =
@@ -321,7 +321,7 @@ fn continue_queues(store: &Store, from: &Directory) -> Result<u64, ImportError> 
 }
 
 /// Deletes the queues of deleted topics, because the log may still have their messages.
-fn delete_topics(store: &Store, from: &Directory) -> Result<Vec<String>, ImportError> {
+fn delete_topics(store: &Store, from: &StoreDirectory) -> Result<Vec<String>, ImportError> {
     let kept = from.queues()?;
     let table = from.table(topics::TOPICS_FILE)?.unwrap_or_default();
     // Without a readable table, nobody knows which topics were deleted.
@@ -343,7 +343,7 @@ fn delete_topics(store: &Store, from: &Directory) -> Result<Vec<String>, ImportE
 
 /// Topics that have messages but are not in the table. A follower copies the table only every few
 /// seconds.
-fn unknown_topics(store: &Store, from: &Directory) -> Result<Vec<String>, ImportError> {
+fn unknown_topics(store: &Store, from: &StoreDirectory) -> Result<Vec<String>, ImportError> {
     let table = from.table(topics::TOPICS_FILE)?.unwrap_or_default();
     let mut topics: Vec<String> =
         store.queue_list()?.into_iter().map(|queue| queue.topic).collect();
@@ -353,7 +353,7 @@ fn unknown_topics(store: &Store, from: &Directory) -> Result<Vec<String>, Import
 }
 
 /// The topics of the source that have batch queues.
-fn batch_topics(from: &Directory) -> Result<Vec<String>, ImportError> {
+fn batch_topics(from: &StoreDirectory) -> Result<Vec<String>, ImportError> {
     let table = from.table(topics::TOPICS_FILE)?.unwrap_or_default();
     let Ok(table) = skua_protocol::json::from_trusted::<Value>(&table) else {
         return Ok(Vec::new());

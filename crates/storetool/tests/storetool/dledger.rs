@@ -13,7 +13,7 @@ use skua_protocol::record::{
 };
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, properties};
 use skua_seeds::Random;
-use skua_store::inspect::Directory;
+use skua_store::inspect::StoreDirectory;
 use skua_store::{FileSize, IMPORT_MARKER_FILE, OpenError, RealDisk, Store, StoreOptions};
 use skua_storetool::{Args, StoreLocation, run_on};
 use tempfile::TempDir;
@@ -290,7 +290,7 @@ fn transactions_and_checksums_follow_their_records() {
     assert_eq!(now_at, half - 2 * HEAD);
     assert_eq!(of("TopicB")["preparedTransactionOffset"], now_at);
     let at = of("TopicB")["physicalOffset"].as_u64().expect("a number");
-    let log = Directory::open(StoreOptions::new(source.target()), Arc::new(RealDisk));
+    let log = StoreDirectory::open(StoreOptions::new(source.target()), Arc::new(RealDisk));
     let checked = log
         .expect("it opens")
         .record_at(at, |record: &Record<'_>| check_seal(record.bytes()).expect("it has one"));

@@ -5,7 +5,7 @@ use skua_protocol::body::{
 use skua_protocol::header::ExtFields;
 use skua_protocol::request::{GetBrokerRuntimeInfo, GetGroupSums, GetTopicSums, PopMessage};
 use skua_protocol::{RequestCode, ResponseCode, json};
-use skua_store::disk::Faults;
+use skua_store::disk::DiskFaults;
 
 use super::*;
 use crate::request::pop_tests;
@@ -35,7 +35,7 @@ fn fill(test: &TestBroker, topic: &str) {
 
 fn use_disk(test: &TestBroker, percent: u64) {
     let available = Some(DISK / 100 * (100 - percent) + DISK / 200);
-    test.disk.set_faults(Faults { available, ..Faults::default() });
+    test.disk.set_faults(DiskFaults { available, ..DiskFaults::default() });
 }
 
 /// All timed work of so many seconds.

@@ -12,7 +12,9 @@ use skua_protocol::record::{
 };
 use skua_protocol::request::CheckTransactionState;
 use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, QueueOffset};
-use skua_store::{Entry, ReadLimits, ReadStatus, Receipt, Store, UncheckedRecord};
+use skua_store::{
+    AppendReceipt, ConsumeQueueEntry, ReadLimits, ReadStatus, Store, UncheckedRecord,
+};
 
 use super::TransactionContext;
 use crate::client::Member;
@@ -99,7 +101,7 @@ impl StoredQueues<'_> {
         topic: &'static str,
         from: u64,
         max_messages: u32,
-    ) -> Result<(Vec<Entry>, u64), WorkError> {
+    ) -> Result<(Vec<ConsumeQueueEntry>, u64), WorkError> {
         let mut entries = Vec::new();
         let limits = ReadLimits { max_messages };
         let at = i64::try_from(from).unwrap_or(i64::MAX);
@@ -152,7 +154,7 @@ impl StoredQueues<'_> {
         topic: &str,
         properties: &PropertiesEditor,
         now: Millis,
-    ) -> Result<Receipt, WorkError> {
+    ) -> Result<AppendReceipt, WorkError> {
         let properties = properties.encode();
         let message = NewRecord {
             topic,
@@ -290,7 +292,7 @@ impl Queues for StoredQueues<'_> {
                 properties.set(properties::WAIT, "false");
             }
         }
-        let Receipt { queue_offset, physical_offset, .. } =
+        let AppendReceipt { queue_offset, physical_offset, .. } =
             self.store_as(&record, HALF_TOPIC, &properties, now)?;
         Ok(Copied { queue_offset: queue_offset.0, physical_offset })
     }

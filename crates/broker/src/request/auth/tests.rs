@@ -4,7 +4,7 @@ use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteUser, AuthGetAcl, AuthGetUser, AuthListUser,
 };
 use skua_protocol::{Command, ResponseCode, json};
-use skua_store::disk::Faults;
+use skua_store::disk::DiskFaults;
 
 use crate::test_broker::TestBroker;
 
@@ -73,9 +73,9 @@ fn refusals_are_javas() {
 fn a_full_disk_leaves_the_users_as_they_were() {
     let test = TestBroker::new();
     create(&test, "ann");
-    test.disk.set_faults(Faults { write_fails_in: Some(0), ..Faults::default() });
+    test.disk.set_faults(DiskFaults { write_fails_in: Some(0), ..DiskFaults::default() });
     assert_eq!(code(&create(&test, "bob")), ResponseCode::SystemError);
-    test.disk.set_faults(Faults::default());
+    test.disk.set_faults(DiskFaults::default());
     let users = test.request(&AuthListUser { filter: None });
     let users: Vec<UserInfo> = json::from_slice(&users.body).expect("users");
     assert_eq!(users.len(), 1);

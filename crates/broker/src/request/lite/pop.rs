@@ -14,7 +14,7 @@ use skua_protocol::request::{
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::share::QuotaOwner;
 use skua_protocol::{Command, Millis, QueueId, ResponseCode, names};
-use skua_store::{MoreFilters, Read, ReadLimits, ReadStatus};
+use skua_store::{ExtraFilters, ReadLimits, ReadResult, ReadStatus};
 use skua_tiered::Pending;
 
 use crate::broker::Broker;
@@ -363,10 +363,10 @@ fn read(
     queue: &str,
     (offset, most): (i64, usize),
     now: Millis,
-) -> Result<Read, Pending> {
+) -> Result<ReadResult, Pending> {
     let limits = ReadLimits { max_messages: most as u32 };
     let at = |offset| {
-        let more = MoreFilters::default();
+        let more = ExtraFilters::default();
         Messages::from(broker).read((queue, QueueId(0)), offset, limits, &mut |_| true, more)
     };
     let read = at(offset)?;

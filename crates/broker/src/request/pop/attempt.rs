@@ -11,7 +11,9 @@ use skua_protocol::request::PopMessageResponse;
 use skua_protocol::{
     Command, Millis, PhysicalOffset, QueueId, QueueOffset, ResponseCode, TopicQueue,
 };
-use skua_store::{AppendError, Entry, MoreFilters, Read, ReadLimits, ReadStatus, RecordFilter};
+use skua_store::{
+    AppendError, ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadStatus, RecordFilter,
+};
 use skua_tiered::Pending;
 
 use super::{Pop, retry_topics};
@@ -61,7 +63,7 @@ impl Attempt {
     }
 
     /// Notes what a read would have to wait for: the object store, or with `None` the disk.
-    fn note_wait(&mut self, read: Result<Read, Option<Pending>>) -> Option<Read> {
+    fn note_wait(&mut self, read: Result<ReadResult, Option<Pending>>) -> Option<ReadResult> {
         match read {
             Ok(read) => return Some(read),
             Err(Some(pending)) => self.fetch = self.fetch.take().or(Some(pending)),
@@ -264,7 +266,7 @@ fn from_queue(
     let limits = ReadLimits { max_messages: (pop.max_messages - attempt.messages) as u32 };
     let read_at = |offset| {
         let filter = &pop.filter;
-        let keep = &mut |entry: &Entry| filter.takes(entry.tags_code);
+        let keep = &mut |entry: &ConsumeQueueEntry| filter.takes(entry.tags_code);
         let mut record = |properties: Properties<'_>| {
             (!is_retry || is_retried_for(group, properties))
                 && !(is_shared && is_retried_for_other(group, name, properties))
@@ -272,7 +274,7 @@ fn from_queue(
         };
         let looks = is_retry || is_shared || filter.looks_at_records();
         let record: Option<RecordFilter<'_>> = looks.then_some(&mut record);
-        let more = MoreFilters { record, bits: None };
+        let more = ExtraFilters { record, bits: None };
         let messages = Messages::from(broker);
         if may_block {
             messages.read((name, queue_id), offset, limits, keep, more).map_err(Some)
@@ -338,7 +340,7 @@ fn take(
     broker: &Broker,
     pop: &Pop,
     TopicQueue { topic, queue }: TopicQueue<&str, i32>,
-    (start, read): (i64, &Read),
+    (start, read): (i64, &ReadResult),
     attempt: &mut Attempt,
     now: Millis,
 ) -> Result<(), AppendError> {

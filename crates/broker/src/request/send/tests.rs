@@ -240,7 +240,8 @@ fn a_send_that_waits_for_a_failing_disk_gets_the_cause() {
     test.create_topic(TopicConfig::new("T", 1, 6));
     let send = Command::request(&test.message("T", 0, "")).with_body("x");
     let waiting = test.start(&test.peer, send).expect_err("not flushed yet");
-    test.disk.set_faults(skua_store::disk::Faults { sync_fails_in: Some(0), ..Default::default() });
+    test.disk
+        .set_faults(skua_store::disk::DiskFaults { sync_fails_in: Some(0), ..Default::default() });
     test.store.flush_due(test.now);
     let answer = crate::test_broker::ready(waiting);
     assert_eq!(code(&answer), ResponseCode::FlushDiskTimeout);
@@ -264,8 +265,8 @@ fn a_full_disk_answers_that_the_service_is_not_available() {
     assert!(remark(last).starts_with("service not available now."));
 }
 
-fn full_disk() -> skua_store::disk::Faults {
-    skua_store::disk::Faults { no_space: true, ..Default::default() }
+fn full_disk() -> skua_store::disk::DiskFaults {
+    skua_store::disk::DiskFaults { no_space: true, ..Default::default() }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use skua_protocol::request::{
     DeleteSubscriptionGroup, GetMaxOffset, PULL_SUBSCRIPTION, PullMessage,
 };
-use skua_store::disk::Faults;
+use skua_store::disk::DiskFaults;
 
 use super::*;
 
@@ -87,12 +87,12 @@ fn old_messages_stay_away_from_a_follower_whose_disk_was_full() {
     let bytes = leader.store.log_bytes(at, (leader.store.confirmed().0 - at.0) as usize);
     follower.store.append_copy(at, &bytes.expect("its log")).expect("the disk has space");
     // The topic's queue needs a file, because it has too many entries to keep them in memory.
-    follower.disk.set_faults(Faults { no_space: true, ..Faults::default() });
+    follower.disk.set_faults(DiskFaults { no_space: true, ..DiskFaults::default() });
     agree(&follower.store);
     follower.run_after(1);
     assert!(follower.broker.tables.records_read() > 1 && follower.store.dispatched() == at);
 
-    follower.disk.set_faults(Faults::default());
+    follower.disk.set_faults(DiskFaults::default());
     replicate(&leader, &mut follower);
     assert_eq!(follower.store.dispatched(), leader.store.confirmed());
     assert_eq!(pulled(&follower), [""; 0]);
@@ -107,9 +107,9 @@ fn a_deletion_is_saved_later_if_the_disk_fails_at_first() {
     let bytes = leader.store.log_bytes(at, (leader.store.confirmed().0 - at.0) as usize);
     follower.store.append_copy(at, &bytes.expect("its log")).expect("the disk has space");
     agree(&follower.store);
-    follower.disk.set_faults(Faults { write_fails_in: Some(0), ..Faults::default() });
+    follower.disk.set_faults(DiskFaults { write_fails_in: Some(0), ..DiskFaults::default() });
     follower.run_after(1);
-    follower.disk.set_faults(Faults::default());
+    follower.disk.set_faults(DiskFaults::default());
     let saved = |member: &TestBroker| {
         member
             .store

@@ -280,7 +280,7 @@ fn a_master_with_a_nearly_full_disk_deletes() {
         let (a, _) = pair(conf);
         a.store.set_retention(crate::retention::retention_rules(&a.broker.settings().store));
         let available = Some((1 << 40) / 20);
-        a.disk.set_faults(skua_store::disk::Faults { available, ..Default::default() });
+        a.disk.set_faults(skua_store::disk::DiskFaults { available, ..Default::default() });
         a.store.files_due(a.now);
         assert_ne!(agreed(&a, message(&a, "T", 0, "")).code, 0);
         let group = DeleteSubscriptionGroup { group_name: GROUP.into(), clean_offset: Some(true) };

@@ -2,7 +2,7 @@
 
 use skua_protocol::request::DeleteSubscriptionGroup;
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::disk::Faults;
+use skua_store::disk::DiskFaults;
 
 use super::*;
 use crate::broker::deletion;
@@ -12,7 +12,7 @@ fn delete(topic: &str) -> Command {
 }
 
 fn refuse_name(at: &TestBroker, name: &str) {
-    at.disk.set_faults(Faults { refused_name: Some(name.to_owned()), ..Faults::default() });
+    at.disk.set_faults(DiskFaults { refused_name: Some(name.to_owned()), ..DiskFaults::default() });
 }
 
 /// Does the timed work of some seconds.
@@ -126,7 +126,7 @@ fn a_deletion_that_the_disk_refuses_lets_later_ones_pass_and_is_not_forgotten() 
         let mut test = start_again(test, is_elected);
         assert_eq!(test.stored("Good", 0).len(), 1);
         assert_ne!(code(&mut test, make_topic("Bad", 1)), Some(0));
-        test.disk.set_faults(Faults::default());
+        test.disk.set_faults(DiskFaults::default());
         work(&mut test);
         assert_eq!(code(&mut test, make_topic("Bad", 1)), Some(0));
     }

@@ -17,7 +17,7 @@ use skua_raft::{
     Change, ChangeError, ColdReader, Effect, Group, GroupError, LogRead, PeerId, Role, Status,
     is_append_or_heartbeat,
 };
-use skua_store::{Epoch, Step, Store};
+use skua_store::{Epoch, Store, WorkerStep};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{oneshot, watch};
 
@@ -72,7 +72,7 @@ pub struct Handle(Arc<Inner>);
 
 impl Handle {
     /// Tells the group after each round of appends. The store must not keep the member alive.
-    pub(crate) fn on_round(&self) -> skua_store::OnRound {
+    pub(crate) fn on_round(&self) -> skua_store::LogProgressCallback {
         let member = Arc::downgrade(&self.0);
         Box::new(move || {
             if let Some(member) = member.upgrade() {
@@ -373,7 +373,7 @@ fn sync_all(
     store: Arc<Store>,
     mut numbers: UnboundedReceiver<u64>,
     events: UnboundedSender<Event>,
-) -> Step {
+) -> WorkerStep {
     Box::new(move |context| {
         let Poll::Ready(number) = numbers.poll_recv(context) else { return Some(IDLE_SLEEP) };
         let number = std::iter::from_fn(|| numbers.try_recv().ok()).last().or(number)?;
@@ -389,7 +389,7 @@ fn read_all(
     reader: ColdReader,
     mut wanted: UnboundedReceiver<(u64, LogRead)>,
     events: UnboundedSender<Event>,
-) -> Step {
+) -> WorkerStep {
     Box::new(move |context| {
         let Poll::Ready(next) = wanted.poll_recv(context) else { return Some(IDLE_SLEEP) };
         let (number, read) = next?;

@@ -1,6 +1,6 @@
 //! Adds machines to a simulated group, and asks for its members.
 
-use skua_store::disk::Crash;
+use skua_store::disk::CrashKind;
 
 use super::{Cluster, Node, Wire};
 
@@ -18,7 +18,7 @@ impl Cluster {
         }
         drop((store, sent));
         if let Some(node) = self.nodes.get_mut(&id) {
-            node.crash(Crash::Process);
+            node.crash(CrashKind::Process);
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use skua_raft::{Effect, GroupOptions, Peer, PeerId, Role};
 use skua_seeds::Random;
-use skua_store::disk::Crash;
+use skua_store::disk::CrashKind;
 
 pub(crate) use check::Truth;
 use node::Copies;
@@ -161,14 +161,14 @@ impl Cluster {
     }
 
     /// Ends a member's process, or cuts its machine's power.
-    pub(crate) fn crash(&mut self, id: u64, how: Crash) {
+    pub(crate) fn crash(&mut self, id: u64, how: CrashKind) {
         self.note(format!("{} {id} {how:?}", self.now).as_bytes());
         if let Some(node) = self.nodes.get_mut(&id) {
             node.crash(how);
         }
         self.sent.retain(|sent| sent.node != id);
         self.questions.retain(|asked| asked.node != id);
-        if how == Crash::Process {
+        if how == CrashKind::Process {
             // The kernel closes the connections of the process.
             let others: Vec<u64> =
                 self.nodes.keys().copied().filter(|other| *other != id).collect();
@@ -183,7 +183,7 @@ impl Cluster {
         let durable = durable.map_or(0, |(_, end)| *end);
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         for id in ids {
-            self.crash(id, Crash::Power);
+            self.crash(id, CrashKind::Power);
         }
         // All connections are gone.
         self.frames.clear();
@@ -196,7 +196,7 @@ impl Cluster {
 
     /// Removes the store of a stopped member, or puts an old copy in its place.
     pub(crate) fn lose_store(&mut self, id: u64, keeps_copy: bool) {
-        self.crash(id, Crash::Process);
+        self.crash(id, CrashKind::Process);
         let node = self.nodes.get_mut(&id).expect("a member");
         if keeps_copy {
             node.put_back();

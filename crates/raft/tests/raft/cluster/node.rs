@@ -13,10 +13,10 @@ use skua_protocol::record::NewRecord;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_raft::{Group, GroupError, GroupOptions, LogHint, LogRead, PeerId, Role, log_hint};
-use skua_store::disk::{Crash, Faults, SimDisk};
+use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
 use skua_store::{
-    Confirmed, Fetched, FileSize, LeadershipCheck, OtherCopies, Receipt, RetentionRules, Store,
-    StoreOptions,
+    AppendReceipt, ConfirmFuture, FileSize, LeadershipCheck, RepairSource, ReplicaFetchResult,
+    RetentionPolicy, Store, StoreOptions,
 };
 
 pub(crate) const TOPICS: [&str; 2] = ["TopicA", "TopicB"];
@@ -49,7 +49,7 @@ pub(crate) struct Node {
     pub paused_until: i64,
     /// Frames that came while the member was frozen.
     pub waiting: Vec<(u64, Vec<u8>)>,
-    pub faults: Faults,
+    pub faults: DiskFaults,
     /// Why the last start failed.
     pub refusal: Option<String>,
     /// The error or panic of a call.
@@ -62,9 +62,9 @@ pub(crate) struct Sent {
     pub topic: usize,
     pub queue: u32,
     pub body: Vec<u8>,
-    pub receipt: Receipt,
+    pub receipt: AppendReceipt,
     pub term: u64,
-    safe: Pin<Box<Confirmed>>,
+    safe: Pin<Box<ConfirmFuture>>,
 }
 
 impl Sent {
@@ -105,14 +105,14 @@ pub(crate) type Copies = Arc<Mutex<BTreeMap<u64, Weak<Store>>>>;
 #[derive(Debug)]
 struct Others(u64, Copies);
 
-impl OtherCopies for Others {
+impl RepairSource for Others {
     fn members(&self) -> Vec<String> {
         lock(&self.1).keys().filter(|id| **id != self.0).map(u64::to_string).collect()
     }
 
-    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched {
+    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
         let store = lock(&self.1)[&member.parse().expect("an id")].upgrade();
-        store.map_or(Fetched::NotNow, |store| store.bytes_for_copy(at, len))
+        store.map_or(ReplicaFetchResult::NotNow, |store| store.bytes_for_copy(at, len))
     }
 }
 
@@ -124,12 +124,12 @@ pub(crate) fn store_options(expires: bool) -> StoreOptions {
     options.queue_tail_entries = 7;
     options.open_files = 3;
     if expires {
-        options.retention = RetentionRules {
+        options.retention = RetentionPolicy {
             delete_hours: (0..24).collect(),
             reserved_ms: 2500,
             round_files: 3,
             round_ms: 400,
-            ..RetentionRules::default()
+            ..RetentionPolicy::default()
         };
     }
     options
@@ -152,7 +152,7 @@ impl Node {
             backup: None,
             paused_until: 0,
             waiting: Vec::new(),
-            faults: Faults::default(),
+            faults: DiskFaults::default(),
             refusal: None,
             failed: None,
         }
@@ -214,15 +214,15 @@ impl Node {
     }
 
     /// The crash of the disk in the last call, if there was one.
-    pub(crate) fn died(&mut self) -> Option<Crash> {
+    pub(crate) fn died(&mut self) -> Option<CrashKind> {
         let failed = self.failed.take();
         if self.disk.is_down() {
-            return Some(Crash::Power);
+            return Some(CrashKind::Power);
         }
-        failed.map(|_| Crash::Process)
+        failed.map(|_| CrashKind::Process)
     }
 
-    pub(crate) fn crash(&mut self, how: Crash) {
+    pub(crate) fn crash(&mut self, how: CrashKind) {
         self.incarnation = None;
         self.waiting.clear();
         self.paused_until = 0;
@@ -230,7 +230,7 @@ impl Node {
         self.faults.crash_in = None;
         self.faults.sync_fails_in = None;
         self.faults.write_fails_in = None;
-        if how == Crash::Power {
+        if how == CrashKind::Power {
             self.boots += 1;
         }
         self.disk.set_faults(self.faults.clone());
@@ -238,27 +238,27 @@ impl Node {
 
     /// Removes everything from the disk.
     pub(crate) fn wipe(&mut self) {
-        self.crash(Crash::Process);
-        self.disk.set_faults(Faults::default());
+        self.crash(CrashKind::Process);
+        self.disk.set_faults(DiskFaults::default());
         self.disk.remove_dir_all();
         self.is_whole = false;
     }
 
     /// Puts the earlier copy of the disk back.
     pub(crate) fn put_back(&mut self) {
-        self.crash(Crash::Process);
+        self.crash(CrashKind::Process);
         self.disk = self.backup.as_ref().expect("a copy was made").copy();
         self.is_whole = false;
     }
 
     pub(crate) fn heal(&mut self, is_wanted: bool, now: i64) {
-        self.faults = Faults::default();
-        self.disk.set_faults(Faults::default());
+        self.faults = DiskFaults::default();
+        self.disk.set_faults(DiskFaults::default());
         self.is_wanted = is_wanted;
         self.up_at = self.up_at.min(now);
         self.paused_until = 0;
         if !is_wanted {
-            self.crash(Crash::Process);
+            self.crash(CrashKind::Process);
         }
     }
 
@@ -299,7 +299,7 @@ impl Node {
     }
 
     fn has_faults(&self) -> bool {
-        let Faults { write_fails_in, sync_fails_in, .. } = self.faults;
+        let DiskFaults { write_fails_in, sync_fails_in, .. } = self.faults;
         write_fails_in.is_some() || sync_fails_in.is_some()
     }
 
@@ -419,6 +419,6 @@ impl RemoveAll for SimDisk {
         self.remove_dir(Path::new("/store")).expect("nothing fails");
         self.sync_dir(Path::new("/")).expect("nothing fails");
         // Without this, a later power cut would bring the removed files back.
-        self.reboot(Crash::Process);
+        self.reboot(CrashKind::Process);
     }
 }

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use skua_protocol::sync::lock;
 
-use super::{SimDisk, State};
+use super::{SimDisk, SimDiskState};
 use crate::disk::{
-    Allocation, DiskError, DiskFile, DiskResult, WindowWriter, WindowsInUse, WriteBy,
+    DiskError, DiskFile, DiskResult, FileAllocation, WindowWriter, WindowsInUse, WriteMethod,
 };
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl SimFile {
     fn run<T>(
         &self,
         call: &'static str,
-        run: impl FnOnce(&mut State) -> io::Result<T>,
+        run: impl FnOnce(&mut SimDiskState) -> io::Result<T>,
     ) -> DiskResult<T> {
         let mut state = lock(&self.disk.state);
         state.work.calls += 1;
@@ -93,12 +93,17 @@ impl DiskFile for SimFile {
         })
     }
 
-    fn zero(&self, range: Range<u64>, _: Allocation) -> DiskResult<()> {
+    fn zero(&self, range: Range<u64>, _: FileAllocation) -> DiskResult<()> {
         let zeros = vec![0; (range.end.saturating_sub(range.start)) as usize];
         self.run("zero", |state| state.write(self.inode, &zeros, range.start))
     }
 
-    fn window(&self, range: Range<u64>, published: usize, by: WriteBy) -> DiskResult<WindowWriter> {
+    fn window(
+        &self,
+        range: Range<u64>,
+        published: usize,
+        by: WriteMethod,
+    ) -> DiskResult<WindowWriter> {
         self.windows.add(&self.path, range.clone(), || {
             let content = self.run("map a window of", |state| {
                 let content = &state.inodes[self.inode].content;
@@ -111,7 +116,7 @@ impl DiskFile for SimFile {
                 let mut state = lock(&disk.state);
                 let (alive, at) = (state.alive(boot), range.start + at as u64);
                 match by {
-                    WriteBy::Mapping => {
+                    WriteMethod::Mapping => {
                         // Writes through a mapping cannot return errors. After a crash, nobody is
                         // left to see one.
                         if alive.is_ok() {
@@ -119,7 +124,7 @@ impl DiskFile for SimFile {
                         }
                         Ok(())
                     }
-                    WriteBy::Call => {
+                    WriteMethod::Call => {
                         let written = alive.and_then(|()| state.write(inode, bytes, at));
                         written.map_err(|e| DiskError::new("write", &path, e))
                     }

@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 
 use skua_protocol::Millis;
 
-use super::{Crash, DiskWork, Faults, Stall};
+use super::{CrashKind, DiskCallCounts, DiskFaults, SyncStall};
 
 /// A disk writes a sector as a whole or not at all.
 const SECTOR_SIZE: u64 = 512;
 
 #[derive(Clone, Debug)]
-pub(super) struct State {
+pub(super) struct SimDiskState {
     random: u64,
-    pub faults: Faults,
-    pub stall: Option<Stall>,
+    pub faults: DiskFaults,
+    pub stall: Option<SyncStall>,
     /// The machine has crashed: every call fails until the next boot.
     pub down: bool,
     /// Counts boots. Files that were opened before the last one cannot be used.
@@ -28,23 +28,23 @@ pub(super) struct State {
     pub durable_names: BTreeMap<PathBuf, usize>,
     /// Directories exist from the first file in them until they are deleted.
     pub dirs: BTreeSet<PathBuf>,
-    pub journal: Vec<NameChange>,
+    pub journal: Vec<DirectoryChange>,
     pub inodes: Vec<Inode>,
     pub now: Millis,
     pub locks: HashSet<PathBuf>,
     /// No data counts as cached for reads that must not wait.
     pub cold: bool,
-    pub work: DiskWork,
+    pub work: DiskCallCounts,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum NameChange {
+pub(super) enum DirectoryChange {
     Create(PathBuf, usize),
     Remove(PathBuf),
     Rename(PathBuf, PathBuf),
 }
 
-impl NameChange {
+impl DirectoryChange {
     pub(super) fn is_under(&self, dir: &Path) -> bool {
         match self {
             Self::Create(path, _) | Self::Remove(path) => path.parent() == Some(dir),
@@ -125,11 +125,11 @@ impl Inode {
     }
 }
 
-impl State {
+impl SimDiskState {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             random: seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1,
-            faults: Faults::default(),
+            faults: DiskFaults::default(),
             stall: None,
             down: false,
             boot: 0,
@@ -142,7 +142,7 @@ impl State {
             now: Millis(0),
             locks: HashSet::new(),
             cold: false,
-            work: DiskWork::default(),
+            work: DiskCallCounts::default(),
         }
     }
 
@@ -217,8 +217,8 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn change_names(&mut self, change: NameChange) {
-        if let NameChange::Create(path, _) | NameChange::Rename(_, path) = &change
+    pub(super) fn change_names(&mut self, change: DirectoryChange) {
+        if let DirectoryChange::Create(path, _) | DirectoryChange::Rename(_, path) = &change
             && path.parent().is_some_and(|dir| !self.dirs.contains(dir))
         {
             self.dirs.extend(path.ancestors().skip(1).map(Path::to_owned));
@@ -321,13 +321,13 @@ impl State {
         self.journal.clear();
     }
 
-    pub(super) fn reboot(&mut self, crash: Crash) {
+    pub(super) fn reboot(&mut self, crash: CrashKind) {
         self.boot += 1;
         self.down = false;
-        self.faults = Faults::default();
+        self.faults = DiskFaults::default();
         self.stall = None;
         self.locks.clear();
-        if crash == Crash::Process {
+        if crash == CrashKind::Process {
             return;
         }
         let kept = self.below(self.journal.len() as u64 + 1) as usize;

@@ -1,13 +1,13 @@
 use std::path::Path;
 
-use super::{Crash, Faults, SimDisk};
-use crate::disk::{Allocation, Disk, WriteBy};
+use super::{CrashKind, DiskFaults, SimDisk};
+use crate::disk::{Disk, FileAllocation, WriteMethod};
 
 const FILE: &str = "/data/file";
 
 fn disk_with_file(seed: u64) -> SimDisk {
     let disk = SimDisk::new(seed);
-    disk.create(Path::new(FILE), 4096, Allocation::Reserved).expect("nothing fails");
+    disk.create(Path::new(FILE), 4096, FileAllocation::Reserved).expect("nothing fails");
     disk.sync_dir(Path::new("/data")).expect("nothing fails");
     disk
 }
@@ -21,7 +21,7 @@ fn a_process_crash_keeps_unsynced_writes() {
     let disk = disk_with_file(1);
     let file = disk.open(Path::new(FILE)).expect("nothing fails");
     file.write_at(b"abc", 1000).expect("nothing fails");
-    disk.reboot(Crash::Process);
+    disk.reboot(CrashKind::Process);
     assert_eq!(content(&disk)[1000..1003], *b"abc");
     assert!(file.write_at(b"x", 0).is_err(), "files of the dead process are dead");
 }
@@ -35,7 +35,7 @@ fn a_power_cut_keeps_synced_writes_and_may_lose_others() {
         file.write_at(b"synced", 0).expect("nothing fails");
         file.sync().expect("nothing fails");
         file.write_at(b"loose", 2048).expect("nothing fails");
-        disk.reboot(Crash::Power);
+        disk.reboot(CrashKind::Power);
         let content = content(&disk);
         assert_eq!(content[..6], *b"synced");
         match &content[2048..2053] {
@@ -51,13 +51,13 @@ fn a_power_cut_keeps_synced_writes_and_may_lose_others() {
 fn writes_through_a_window_reach_the_file() {
     let disk = disk_with_file(1);
     let file = disk.open(Path::new(FILE)).expect("nothing fails");
-    let mut window = file.window(0..4096, 0, WriteBy::Mapping).expect("nothing fails");
+    let mut window = file.window(0..4096, 0, WriteMethod::Mapping).expect("nothing fails");
     window.write(10, b"abc").expect("nothing fails");
     let mut read = [0; 3];
     file.read_at(&mut read, 10).expect("nothing fails");
     assert_eq!(read, *b"abc");
     assert!(
-        file.window(0..4096, 0, WriteBy::Mapping).is_err(),
+        file.window(0..4096, 0, WriteMethod::Mapping).is_err(),
         "two windows would write the same bytes"
     );
 }
@@ -68,7 +68,7 @@ fn an_unsynced_rename_leaves_the_old_name_or_the_new() {
     for seed in 0..50 {
         let disk = disk_with_file(seed);
         disk.rename(Path::new(FILE), Path::new("/data/other")).expect("nothing fails");
-        disk.reboot(Crash::Power);
+        disk.reboot(CrashKind::Power);
         let names: Vec<_> = disk.list(Path::new("/data")).expect("nothing fails");
         assert_eq!(names.len(), 1);
         seen[usize::from(names[0].name == "other")] = true;
@@ -81,10 +81,10 @@ fn a_failed_sync_saves_nothing_even_when_tried_again() {
     let disk = disk_with_file(3);
     let file = disk.open(Path::new(FILE)).expect("nothing fails");
     file.write_at(b"abc", 0).expect("nothing fails");
-    disk.set_faults(Faults { sync_fails_in: Some(0), ..Faults::default() });
+    disk.set_faults(DiskFaults { sync_fails_in: Some(0), ..DiskFaults::default() });
     assert!(file.sync().is_err());
     assert!(file.sync().is_ok());
-    disk.reboot(Crash::Power);
+    disk.reboot(CrashKind::Power);
     assert_eq!(content(&disk)[..3], [0, 0, 0]);
 }
 
@@ -93,10 +93,10 @@ fn a_crash_in_a_write_keeps_a_prefix_of_it() {
     for seed in 0..20 {
         let disk = disk_with_file(seed);
         let file = disk.open(Path::new(FILE)).expect("nothing fails");
-        disk.set_faults(Faults { crash_in: Some(0), ..Faults::default() });
+        disk.set_faults(DiskFaults { crash_in: Some(0), ..DiskFaults::default() });
         assert!(file.write_at(&[7; 100], 0).is_err());
         assert!(disk.is_down());
-        disk.reboot(Crash::Process);
+        disk.reboot(CrashKind::Process);
         let content = content(&disk);
         let written = content.iter().take_while(|byte| **byte == 7).count();
         assert!(written <= 100 && content[written..].iter().all(|byte| *byte == 0));

@@ -15,7 +15,7 @@ const MAGIC_BLANK: i32 = -1;
 
 /// The header of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct EntryHeader {
     /// Bytes of the whole entry.
     pub size: usize,
     pub index: u64,
@@ -26,7 +26,7 @@ pub(super) struct Head {
 /// The content at a position of a data file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum DecodedEntry {
-    Entry(Head),
+    Entry(EntryHeader),
     /// The file has no more entries.
     Blank,
     /// Zeros.
@@ -66,7 +66,7 @@ pub(super) fn decode(bytes: &[u8], position: u64, room: u64) -> DecodedEntry {
     if own != position {
         return wrong(format!("the entry at {position} has position {own}"));
     }
-    DecodedEntry::Entry(Head { size: whole, index, term, position })
+    DecodedEntry::Entry(EntryHeader { size: whole, index, term, position })
 }
 
 fn int4(bytes: &[u8], at: usize) -> Option<i32> {

@@ -13,13 +13,13 @@ use std::sync::Arc;
 use skua_protocol::record::{PeekedRecord, Record, next};
 
 pub(crate) use entry::HEADER_LEN;
-pub use positions::Positions;
+pub use positions::OffsetTranslation;
 
-use super::{Directory, Pieces};
+use super::{LogChunkReader, StoreDirectory};
 use crate::commit_log::dirty_bytes;
 use crate::disk::{Disk, DiskError, DiskFile, DiskResult};
 use crate::file_names::{base_of, is_storable_topic};
-use entry::{DecodedEntry, Head, decode};
+use entry::{DecodedEntry, EntryHeader, decode};
 
 const DLEDGER_FOLDER_PREFIX: &str = "dledger-";
 /// A size above this is damage.
@@ -55,7 +55,7 @@ pub struct DLedger {
     files: Vec<DataFile>,
     file_size: u64,
     committed: Option<u64>,
-    open_file: Option<(u64, Pieces)>,
+    open_file: Option<(u64, LogChunkReader)>,
 }
 
 /// An entry and its record.
@@ -80,7 +80,7 @@ pub struct DLedgerEnd {
     pub torn: u64,
 }
 
-impl Directory {
+impl StoreDirectory {
     /// Opens the log of the member `id`, or of the only member. Its files are in the folders
     /// `data`, or in the default folder if `data` is empty.
     pub fn dledger(&self, id: Option<&str>, data: &[PathBuf]) -> Result<DLedger, DLedgerError> {
@@ -199,7 +199,7 @@ impl DLedger {
     ) -> Result<DLedgerEnd, E> {
         let mut end = DLedgerEnd::default();
         for (nth, data) in self.files.iter().enumerate() {
-            let mut pieces = Pieces::new(self.open(data)?);
+            let mut pieces = LogChunkReader::new(self.open(data)?);
             let mut at = if nth == 0 { self.first_in(&*pieces.file)? } else { 0 };
             end.position = data.base + at;
             while at < self.file_size {
@@ -257,7 +257,8 @@ impl DLedger {
         };
         let at = position - file.base;
         if self.open_file.as_ref().is_none_or(|(base, _)| *base != file.base) {
-            self.open_file = Some((file.base, Pieces::new(self.disk.open_read(&file.path)?)));
+            self.open_file =
+                Some((file.base, LogChunkReader::new(self.disk.open_read(&file.path)?)));
         }
         let Some((_, pieces)) = &mut self.open_file else { return Ok(None) };
         let bytes = pieces.bytes(at, HEADER_LEN)?;
@@ -310,7 +311,7 @@ impl DLedger {
     /// Returns the record of an entry, after checks that the entry may follow `last`.
     fn check<'a>(
         &self,
-        head: &Head,
+        head: &EntryHeader,
         last: Option<(u64, i64)>,
         bytes: &'a [u8],
     ) -> Result<Option<Record<'a>>, String> {
@@ -346,7 +347,7 @@ impl DLedger {
     /// a file. Returns an error if the log cannot end there.
     fn torn(
         &self,
-        pieces: &mut Pieces,
+        pieces: &mut LogChunkReader,
         nth: usize,
         at: u64,
         last: Option<(u64, i64)>,
@@ -376,7 +377,7 @@ impl DLedger {
     /// Returns the position of the next whole entry in the file.
     fn next_whole(
         &self,
-        pieces: &mut Pieces,
+        pieces: &mut LogChunkReader,
         base: u64,
         at: u64,
     ) -> Result<Option<u64>, DLedgerError> {

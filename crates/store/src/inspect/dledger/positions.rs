@@ -5,31 +5,31 @@ use super::HEADER_LEN;
 /// Maps an entry's index and its record's old offset to the new offset. Needs only a few numbers
 /// per file, because the distance shrinks by the length of one header with each entry.
 #[derive(Clone, Debug, Default)]
-pub struct Positions {
-    runs: Vec<Run>,
+pub struct OffsetTranslation {
+    runs: Vec<ContiguousEntries>,
     end: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Run {
+struct ContiguousEntries {
     index: u64,
     old: u64,
     new: u64,
 }
 
-impl Run {
+impl ContiguousEntries {
     fn new_of(&self, index: u64, old: u64) -> Option<u64> {
         let heads = index.checked_sub(self.index)?.checked_mul(HEADER_LEN as u64)?;
         self.new.checked_add(old.checked_sub(self.old)?)?.checked_sub(heads)
     }
 }
 
-impl Positions {
+impl OffsetTranslation {
     /// Adds the record of entry `index`, which moved from offset `old` to `new`. Indexes must
     /// increase.
     pub fn add(&mut self, index: u64, old: u64, new: u64) {
         if self.runs.last().is_none_or(|run| run.new_of(index, old) != Some(new)) {
-            self.runs.push(Run { index, old, new });
+            self.runs.push(ContiguousEntries { index, old, new });
         }
         self.end = index + 1;
     }
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn records_are_found_again_over_ends_of_files() {
-        let mut positions = Positions::default();
+        let mut positions = OffsetTranslation::default();
         let (mut old, mut new) = (48, 0);
         let mut all = Vec::new();
         for index in 5..500_u64 {

@@ -1,4 +1,4 @@
-use super::entry::{DecodedEntry, HEADER_LEN, Head, decode};
+use super::entry::{DecodedEntry, EntryHeader, HEADER_LEN, decode};
 
 fn head(magic: i32, size: i32, index: i64, position: i64, body: i32) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -15,7 +15,7 @@ fn head(magic: i32, size: i32, index: i64, position: i64, body: i32) -> Vec<u8> 
 #[test]
 fn heads_are_taken_only_if_all_of_them_is_right() {
     let right = head(1, 148, 5, 1000, 100);
-    let expected = Head { size: 148, index: 5, term: 7, position: 1000 };
+    let expected = EntryHeader { size: 148, index: 5, term: 7, position: 1000 };
     assert_eq!(decode(&right, 1000, 148), DecodedEntry::Entry(expected));
     assert_eq!(decode(&head(-1, 90, 0, 0, 0), 1000, 90), DecodedEntry::Blank);
     assert_eq!(decode(&[0; HEADER_LEN], 1000, 90), DecodedEntry::Nothing);

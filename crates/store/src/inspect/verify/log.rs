@@ -7,18 +7,18 @@ use skua_protocol::properties::INNER_BASE;
 use skua_protocol::record::Record;
 use skua_protocol::{QueueId, TopicQueue};
 
-use super::Verify;
+use super::StoreVerifier;
 use crate::consume_queue::tags_code;
 use crate::consume_queue::{BATCH_ENTRY_LEN, ENTRY_LEN, gets_queue_entry};
 use crate::disk::DiskResult;
-use crate::inspect::{Piece, QueueEntry};
+use crate::inspect::{LogChunk, QueueEntry};
 
 /// Maximum number of cached blocks of queue files while the log is read: 16 MiB.
 const CACHED_BLOCKS_MAX: usize = 4096;
 /// Approximate length of a block in bytes. A block contains whole entries.
 const BLOCK_LEN: u64 = 4096;
 
-impl Verify<'_> {
+impl StoreVerifier<'_> {
     /// Checks names and lengths of the files. A file of wrong length is still read.
     pub(super) fn log_files(&mut self) {
         let files = self.directory.log.clone();
@@ -50,7 +50,7 @@ impl Verify<'_> {
             let file = directory.log_file_of(offset);
             let path = || file.map_or_else(PathBuf::new, |file| file.path.clone());
             match piece {
-                Piece::Message(record) => {
+                LogChunk::Message(record) => {
                     self.done.records += 1;
                     self.log_end = offset + record.size() as u64;
                     let time = record.store_timestamp().0;
@@ -64,15 +64,15 @@ impl Verify<'_> {
                         return ControlFlow::Break(());
                     }
                 }
-                Piece::EndOfFile => {}
-                Piece::Damage { reason, next } => {
+                LogChunk::EndOfFile => {}
+                LogChunk::Damage { reason, next } => {
                     let what = format!(
                         "{reason}; {} bytes from physical offset {offset} hold no whole record",
                         next - offset
                     );
                     self.damage(path(), offset - base, what);
                 }
-                Piece::End { bytes, reason } => {
+                LogChunk::End { bytes, reason } => {
                     let durable = self.checkpoint.own.map_or(0, |own| own.flushed);
                     if offset < durable {
                         let what = format!("{reason}, but the log was durable up to {durable}");

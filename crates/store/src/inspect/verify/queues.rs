@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use skua_protocol::properties::INNER_NUM;
 
-use super::{Seen, Verify};
+use super::{QueueScanState, StoreVerifier};
 use crate::consume_queue::inner_messages;
 use crate::consume_queue::tags_code;
 use crate::disk::DiskResult;
@@ -12,7 +12,7 @@ use crate::file_names::base_of;
 use crate::inspect::{QueueEntry, QueueFiles};
 use crate::multi_dispatch::is_lmq;
 
-impl Verify<'_> {
+impl StoreVerifier<'_> {
     /// Reports queues that begin after the first of their records, because files or whole folders
     /// are missing.
     pub(super) fn lacking(&mut self) {
@@ -73,7 +73,7 @@ impl Verify<'_> {
 
     /// Checks that each entry matches a record. If the numbers of entries and of matched records
     /// are equal, all entries match.
-    fn queue(&mut self, seen: &Seen) -> DiskResult<()> {
+    fn queue(&mut self, seen: &QueueScanState) -> DiskResult<()> {
         let (start, end) = (self.directory.log_start(), self.log_end);
         let mut counted = 0;
         let mut last = None;

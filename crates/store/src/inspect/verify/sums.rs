@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::Verify;
-use crate::commit_log::{CHECKSUM_BLOCK_LEN, Sums};
-use crate::disk::{DiskResult, Wait};
-use crate::handles::Handles;
+use super::StoreVerifier;
+use crate::commit_log::{CHECKSUM_BLOCK_LEN, ChecksumFiles};
+use crate::disk::{BlockingMode, DiskResult};
+use crate::handles::FileHandleCache;
 
-impl Verify<'_> {
+impl StoreVerifier<'_> {
     pub(super) fn sums(&mut self) -> DiskResult<()> {
         let directory = self.directory;
         let file_size = directory.log.iter().map(|file| file.len).max();
@@ -15,14 +15,15 @@ impl Verify<'_> {
         let Some(file_size) = file_size.filter(|_| self.checkpoint.own.is_some()) else {
             return Ok(());
         };
-        let handles = Arc::new(Handles::new(Arc::clone(&directory.disk), 1));
-        let sums = Sums::open(Arc::clone(&directory.disk), handles, directory.root(), file_size)?;
+        let handles = Arc::new(FileHandleCache::new(Arc::clone(&directory.disk), 1));
+        let sums =
+            ChecksumFiles::open(Arc::clone(&directory.disk), handles, directory.root(), file_size)?;
         let mut block = [0; CHECKSUM_BLOCK_LEN as usize];
         for log in &directory.log {
             let Some(base) = log.base.filter(|base| *base < sums.end()) else { continue };
             let file = directory.disk.open_read(&log.path)?;
             let mut damaged = Vec::new();
-            for (at, sum) in sums.get(base, base..base + file_size, Wait::ForDisk)? {
+            for (at, sum) in sums.get(base, base..base + file_size, BlockingMode::ForDisk)? {
                 let Some(sum) = sum else { continue };
                 if file.read_at(&mut block[..sum.len], at - base).is_err() || !sum.matches(&block) {
                     damaged.push(at - base);

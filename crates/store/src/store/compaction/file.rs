@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::consume_queue::bisect;
-use crate::disk::{Allocation, Disk, DiskFile, DiskResult, Wait};
+use crate::disk::{BlockingMode, Disk, DiskFile, DiskResult, FileAllocation};
 
 const MAGIC: [u8; 8] = *b"SKUAKEPT";
 const INDEX_ENTRY_LEN: u64 = 16;
@@ -23,7 +23,7 @@ const IO_CHUNK_BYTES: u64 = 1 << 16;
 
 /// A complete file.
 #[derive(Debug)]
-pub(crate) struct Compacted {
+pub(crate) struct CompactedFile {
     file: Arc<dyn DiskFile>,
     /// Messages from this queue offset on are read from the log.
     pub until: u64,
@@ -40,7 +40,7 @@ fn number(bytes: &[u8], at: usize) -> u64 {
     u64::from_be_bytes(bytes[at..at + 8].try_into().expect("the range has eight bytes"))
 }
 
-impl Compacted {
+impl CompactedFile {
     /// Returns the newest complete file of a folder, and deletes the others.
     pub(crate) fn newest(disk: &dyn Disk, dir: &Path) -> DiskResult<Option<Self>> {
         let mut names: Vec<_> = disk.list(dir)?.into_iter().map(|file| file.name).collect();
@@ -93,7 +93,7 @@ impl Compacted {
     }
 
     /// Returns queue offset and position of record number `nth`.
-    fn table_entry(&self, nth: u64, wait: Wait) -> DiskResult<(u64, u64)> {
+    fn table_entry(&self, nth: u64, wait: BlockingMode) -> DiskResult<(u64, u64)> {
         if nth >= self.count {
             return Ok((self.until, self.list_at));
         }
@@ -102,17 +102,22 @@ impl Compacted {
         Ok((number(&bytes, 0), number(&bytes, 8)))
     }
 
-    pub(crate) fn offset(&self, nth: u64, wait: Wait) -> DiskResult<u64> {
+    pub(crate) fn offset(&self, nth: u64, wait: BlockingMode) -> DiskResult<u64> {
         Ok(self.table_entry(nth, wait)?.0)
     }
 
     /// Returns the number of the first record with queue offset `from` or later.
-    pub(crate) fn find(&self, from: u64, wait: Wait) -> DiskResult<u64> {
+    pub(crate) fn find(&self, from: u64, wait: BlockingMode) -> DiskResult<u64> {
         bisect(0..self.count, |nth| Ok(self.table_entry(nth, wait)?.0 < from))
     }
 
     /// Reads record number `nth` into `into`. Returns its queue offset.
-    pub(crate) fn record(&self, nth: u64, wait: Wait, into: &mut Vec<u8>) -> DiskResult<u64> {
+    pub(crate) fn record(
+        &self,
+        nth: u64,
+        wait: BlockingMode,
+        into: &mut Vec<u8>,
+    ) -> DiskResult<u64> {
         let (offset, from) = self.table_entry(nth, wait)?;
         let (_, to) = self.table_entry(nth + 1, wait)?;
         // The list is protected by the checksum, so the length is right.
@@ -133,7 +138,7 @@ fn sync_dirs(disk: &dyn Disk, dir: &Path) -> DiskResult<()> {
 }
 
 /// Writes a new file.
-pub(crate) struct Writer {
+pub(crate) struct CompactedFileWriter {
     dir: PathBuf,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
@@ -146,7 +151,7 @@ pub(crate) struct Writer {
     places_at: u64,
 }
 
-impl Writer {
+impl CompactedFileWriter {
     /// Creates a file with space for `count` records of `bytes` bytes in total.
     pub(crate) fn new(
         disk: &dyn Disk,
@@ -158,7 +163,7 @@ impl Writer {
         let path = dir.join(format!("{until:020}"));
         disk.remove(&path)?;
         let len = bytes + count * INDEX_ENTRY_LEN + FOOTER_LEN as u64;
-        let file = disk.create(&path, len, Allocation::Sparse)?;
+        let file = disk.create(&path, len, FileAllocation::Sparse)?;
         Ok(Self {
             dir: dir.to_path_buf(),
             path,
@@ -196,7 +201,7 @@ impl Writer {
         disk: &dyn Disk,
         until: u64,
         log_end: u64,
-    ) -> DiskResult<Option<Compacted>> {
+    ) -> DiskResult<Option<CompactedFile>> {
         self.file.write_at(&self.pending, self.at)?;
         self.at += self.pending.len() as u64;
         self.file.write_at(&self.places, self.places_at)?;
@@ -223,6 +228,6 @@ impl Writer {
         self.file.set_len(list_at + len + FOOTER_LEN as u64)?;
         self.file.sync()?;
         sync_dirs(disk, &self.dir)?;
-        Compacted::open(disk, &self.path)
+        CompactedFile::open(disk, &self.path)
     }
 }

@@ -22,11 +22,11 @@ use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
 
 use crate::Store;
 use crate::consume_queue::tags_code;
-use crate::consume_queue::{Entry, Queue};
-use crate::disk::{DiskError, DiskResult, Wait};
-use crate::store::read::{Read, ReadFilters, ReadLimits, ReadStatus};
+use crate::consume_queue::{ConsumeQueue, ConsumeQueueEntry};
+use crate::disk::{BlockingMode, DiskError, DiskResult};
+use crate::store::read::{ReadFilters, ReadLimits, ReadResult, ReadStatus};
 
-pub(crate) use file::Compacted;
+pub(crate) use file::CompactedFile;
 
 /// State of compaction in the store.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Compaction {
     /// False while there is no compacted topic, so that reads need no lock.
     any: AtomicBool,
     /// The file of each queue, by the queue's owner number. `None` if the queue has no file yet.
-    files: Mutex<HashMap<u64, Option<Arc<Compacted>>>>,
+    files: Mutex<HashMap<u64, Option<Arc<CompactedFile>>>>,
     next_round: Mutex<Millis>,
 }
 
@@ -84,9 +84,9 @@ impl Store {
     /// yet.
     pub(crate) fn compacted(
         &self,
-        queue: &Queue,
-        wait: Wait,
-    ) -> DiskResult<Option<Arc<Compacted>>> {
+        queue: &ConsumeQueue,
+        wait: BlockingMode,
+    ) -> DiskResult<Option<Arc<CompactedFile>>> {
         if !self.compaction.has(queue.topic()) || queue.is_batch() {
             return Ok(None);
         }
@@ -94,13 +94,13 @@ impl Store {
         let mut files = lock(&self.compaction.files);
         let found = match files.get(&queue.owner()) {
             Some(known) => known.clone(),
-            None if wait == Wait::Never => {
+            None if wait == BlockingMode::Never => {
                 let dir = self.compaction_dir(queue.topic());
                 return Err(DiskError::new("look into", &dir, std::io::ErrorKind::WouldBlock));
             }
             None => {
                 let dir = self.compaction_dir(queue.topic()).join(queue.id().to_string());
-                let found = Compacted::newest(&*self.disk, &dir)?.map(Arc::new);
+                let found = CompactedFile::newest(&*self.disk, &dir)?.map(Arc::new);
                 files.insert(queue.owner(), found.clone());
                 found
             }
@@ -110,29 +110,29 @@ impl Store {
     }
 
     /// Returns the first queue offset that can be read.
-    pub(crate) fn first_offset(&self, queue: &Queue) -> u64 {
-        let file = self.compacted(queue, Wait::ForDisk).ok().flatten();
+    pub(crate) fn first_offset(&self, queue: &ConsumeQueue) -> u64 {
+        let file = self.compacted(queue, BlockingMode::ForDisk).ok().flatten();
         file.map_or(queue.min(), |file| file.first.unwrap_or(file.until))
     }
 
     /// Reads messages from the compacted file, from queue offset `from` on.
     pub(crate) fn read_compacted(
         &self,
-        queue: &Queue,
-        file: &Compacted,
+        queue: &ConsumeQueue,
+        file: &CompactedFile,
         from: u64,
         limits: ReadLimits,
-        wait: Wait,
+        wait: BlockingMode,
         keep: &mut ReadFilters<'_, '_>,
-    ) -> DiskResult<Read> {
+    ) -> DiskResult<ReadResult> {
         let rules = &self.options.transfer;
         let most = limits.max_messages.clamp(1, rules.count_in_memory.max(1));
-        let mut read = Read {
+        let mut read = ReadResult {
             status: ReadStatus::NoMatchedMessage,
             min_offset: file.first.unwrap_or(file.until) as i64,
             max_offset: queue.max() as i64,
             next_offset: file.until as i64,
-            ..Read::default()
+            ..ReadResult::default()
         };
         let mut body = Vec::new();
         let mut bytes = Vec::new();
@@ -153,7 +153,7 @@ impl Store {
                 read.next_offset = offset as i64;
                 break;
             }
-            let entry = Entry {
+            let entry = ConsumeQueueEntry {
                 queue_offset: QueueOffset(offset),
                 physical_offset: PhysicalOffset(record.physical_offset() as u64),
                 size: record.size() as u32,

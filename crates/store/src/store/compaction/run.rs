@@ -8,10 +8,10 @@ use skua_protocol::record::Record;
 use skua_protocol::sync::{lock, read_lock};
 use skua_protocol::{Millis, QueueId};
 
-use super::file::Writer;
+use super::file::CompactedFileWriter;
 use crate::Store;
-use crate::consume_queue::{Entry, Queue};
-use crate::disk::{DiskError, DiskResult, Wait};
+use crate::consume_queue::{ConsumeQueue, ConsumeQueueEntry};
+use crate::disk::{BlockingMode, DiskError, DiskResult};
 
 /// Maximum number of new messages in one round. Limits the memory for their keys, about 48 bytes
 /// each.
@@ -20,9 +20,9 @@ const MESSAGES_PER_ROUND_MAX: u64 = 1 << 20;
 const ENTRIES_PER_READ: usize = 512;
 
 /// A hash with 128 bits, so that different keys practically never have the same one.
-struct Keys(RandomState, RandomState);
+struct KeyHasher(RandomState, RandomState);
 
-impl Keys {
+impl KeyHasher {
     fn of(&self, key: &str) -> u128 {
         u128::from(self.0.hash_one(key)) << 64 | u128::from(self.1.hash_one(key))
     }
@@ -74,13 +74,13 @@ impl Store {
     }
 
     /// Compacts one queue. Returns true if there may be more to do.
-    fn compact(&self, queue: &Arc<Queue>, log_end: Option<u64>) -> DiskResult<bool> {
-        let old = self.compacted(queue, Wait::ForDisk)?;
+    fn compact(&self, queue: &Arc<ConsumeQueue>, log_end: Option<u64>) -> DiskResult<bool> {
+        let old = self.compacted(queue, BlockingMode::ForDisk)?;
         let from = old.as_ref().map_or(0, |file| file.until).max(queue.min());
         // Read only durable records, which no power cut can remove.
         let durable = lock(&self.checkpoint).own.map_or(0, |marks| marks.dispatched);
         let durable = durable.min(self.flushed_offset().0);
-        let keys = Keys(RandomState::new(), RandomState::new());
+        let keys = KeyHasher(RandomState::new(), RandomState::new());
         let mut latest: HashMap<u128, u64> = HashMap::new();
         let mut bytes = 0;
         let (mut until, mut end) = (from, old.as_ref().map_or(0, |file| file.log_end));
@@ -105,11 +105,11 @@ impl Store {
         }
         let dir = self.compaction_dir(queue.topic()).join(queue.id().to_string());
         let bytes = bytes + old.as_ref().map_or(0, |file| file.bytes());
-        let mut writer = Writer::new(&*self.disk, &dir, until, bytes, kept + new)?;
+        let mut writer = CompactedFileWriter::new(&*self.disk, &dir, until, bytes, kept + new)?;
         let mut buffer = Vec::new();
         for nth in 0..kept {
             let Some(old) = &old else { break };
-            let offset = old.record(nth, Wait::ForDisk, &mut buffer)?;
+            let offset = old.record(nth, BlockingMode::ForDisk, &mut buffer)?;
             let record = Record::parse(&buffer).ok();
             let is_latest = |key| !latest.contains_key(&keys.of(key));
             if record.as_ref().and_then(key_of).is_some_and(is_latest) {
@@ -146,9 +146,9 @@ impl Store {
     /// it is damaged or deleted.
     fn each_entry(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Arc<ConsumeQueue>,
         range: std::ops::Range<u64>,
-        visit: &mut dyn FnMut(&Entry, Option<Record<'_>>) -> DiskResult<bool>,
+        visit: &mut dyn FnMut(&ConsumeQueueEntry, Option<Record<'_>>) -> DiskResult<bool>,
     ) -> DiskResult<()> {
         let mut next = range.start;
         let mut entries = Vec::with_capacity(ENTRIES_PER_READ);
@@ -156,7 +156,7 @@ impl Store {
         while next < range.end {
             entries.clear();
             let count = ENTRIES_PER_READ.min((range.end - next) as usize);
-            self.queues.entries(queue, next, count, Wait::ForDisk, &mut entries)?;
+            self.queues.entries(queue, next, count, BlockingMode::ForDisk, &mut entries)?;
             let Some(last) = entries.last() else { return Ok(()) };
             next = last.queue_offset.0 + 1;
             for entry in &mut entries {

@@ -4,11 +4,15 @@ use skua_protocol::properties::INNER_NUM;
 use skua_protocol::record::Record;
 
 use super::len_of;
-use crate::consume_queue::{Entry, Queue, inner_messages};
+use crate::consume_queue::{ConsumeQueue, ConsumeQueueEntry, inner_messages};
 use crate::multi_dispatch::is_lmq;
 
 /// Returns true if `bytes` are exactly the records of the entries.
-pub(super) fn are_records(queue: &Queue, run: &[Entry], mut bytes: &[u8]) -> bool {
+pub(super) fn are_records(
+    queue: &ConsumeQueue,
+    run: &[ConsumeQueueEntry],
+    mut bytes: &[u8],
+) -> bool {
     run.iter().all(|entry| {
         let Some((record, rest)) = bytes.split_at_checked(entry.size as usize) else {
             return false;
@@ -21,10 +25,10 @@ pub(super) fn are_records(queue: &Queue, run: &[Entry], mut bytes: &[u8]) -> boo
 /// Checks the records of `run`, which are at the end of `body`, and removes those that do not match
 /// their entries, because damaged messages are never served. Returns how many messages remain.
 pub(super) fn keep_records(
-    queue: &Queue,
-    run: &[Entry],
+    queue: &ConsumeQueue,
+    run: &[ConsumeQueueEntry],
     body: &mut Vec<u8>,
-    wrong: &mut Vec<Entry>,
+    wrong: &mut Vec<ConsumeQueueEntry>,
 ) -> u32 {
     let mut from = body.len() - len_of(run);
     let (mut to, mut count) = (from, 0);
@@ -49,7 +53,12 @@ fn messages_of(record: &Record<'_>) -> u16 {
 
 /// Returns true if `bytes` are the record of this queue entry. With `crc`, the body's checksum is
 /// checked as well.
-pub(super) fn is_record(queue: &Queue, entry: &Entry, bytes: &[u8], crc: bool) -> bool {
+pub(super) fn is_record(
+    queue: &ConsumeQueue,
+    entry: &ConsumeQueueEntry,
+    bytes: &[u8],
+    crc: bool,
+) -> bool {
     Record::parse_with(bytes, crc).is_ok_and(|record| {
         record.size() == entry.size as usize
             && record.physical_offset() as u64 == entry.physical_offset.0

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use skua_protocol::QueueId;
 
 use super::check::is_record;
-use super::{DiskWait, Read, ReadStatus, Selected, empty};
-use crate::commit_log::Healed;
-use crate::consume_queue::{Entry, Queue};
-use crate::disk::{DiskError, DiskResult, Wait};
+use super::{ReadResult, ReadStatus, SelectedEntries, WouldBlock, empty};
+use crate::commit_log::RepairResult;
+use crate::consume_queue::{ConsumeQueue, ConsumeQueueEntry};
+use crate::disk::{BlockingMode, DiskError, DiskResult};
 use crate::error::ReadError;
 use crate::{Store, UncheckedRecord};
 
@@ -20,7 +20,7 @@ impl Store {
         &self,
         topic: &str,
         queue_id: QueueId,
-        entry: &Entry,
+        entry: &ConsumeQueueEntry,
     ) -> Result<Option<UncheckedRecord>, ReadError> {
         let (queue, mut bytes) = (self.queues.find(topic, queue_id)?, Vec::new());
         let is_found = self.read_record_of(&queue, &mut entry.clone(), &mut bytes)?;
@@ -30,11 +30,11 @@ impl Store {
     /// Like [`record_of`](Self::record_of), into `buffer`. Corrects `entry`, too.
     pub(crate) fn read_record_of(
         &self,
-        queue: &Arc<Queue>,
-        entry: &mut Entry,
+        queue: &Arc<ConsumeQueue>,
+        entry: &mut ConsumeQueueEntry,
         buffer: &mut Vec<u8>,
     ) -> DiskResult<bool> {
-        let mut read = |entry: &Entry| {
+        let mut read = |entry: &ConsumeQueueEntry| {
             let (at, size) = (entry.physical_offset.0, entry.size as usize);
             match self.log.repaired_record_at(at, Some(size), buffer) {
                 Ok(()) => Ok(is_record(queue, entry, buffer, false)),
@@ -50,7 +50,7 @@ impl Store {
             return Ok(false);
         }
         let mut rebuilt = Vec::with_capacity(1);
-        self.queues.entries(queue, entry.queue_offset.0, 1, Wait::ForDisk, &mut rebuilt)?;
+        self.queues.entries(queue, entry.queue_offset.0, 1, BlockingMode::ForDisk, &mut rebuilt)?;
         *entry = rebuilt.pop().unwrap_or(*entry);
         read(entry)
     }
@@ -59,13 +59,13 @@ impl Store {
     /// filter would skip their messages.
     pub(super) fn whole_entries(
         &self,
-        queue: &Arc<Queue>,
+        queue: &Arc<ConsumeQueue>,
         from: u64,
         count: usize,
-        wait: Wait,
-        out: &mut Vec<Entry>,
+        wait: BlockingMode,
+        out: &mut Vec<ConsumeQueueEntry>,
     ) -> DiskResult<()> {
-        let read = |out: &mut Vec<Entry>| {
+        let read = |out: &mut Vec<ConsumeQueueEntry>| {
             out.clear();
             self.queues.entries(queue, from, count, wait, out)
         };
@@ -79,7 +79,7 @@ impl Store {
         if !is_gone || queue.is_batch() {
             return first;
         }
-        if wait == Wait::Never {
+        if wait == BlockingMode::Never {
             return Err(DiskError::new("read", self.log.dir(), io::ErrorKind::WouldBlock));
         }
         if first.is_err() {
@@ -94,12 +94,12 @@ impl Store {
     /// Rebuilds wrong entries of a batch queue. Returns true if any entry was changed.
     pub(super) fn heal_batches(
         &self,
-        queue: &Arc<Queue>,
-        wrong: &[Entry],
-        wait: Wait,
-    ) -> Result<bool, DiskWait> {
-        if wait == Wait::Never {
-            return Err(DiskWait);
+        queue: &Arc<ConsumeQueue>,
+        wrong: &[ConsumeQueueEntry],
+        wait: BlockingMode,
+    ) -> Result<bool, WouldBlock> {
+        if wait == BlockingMode::Never {
+            return Err(WouldBlock);
         }
         Ok(self.queues.heal_entries(queue, wrong).unwrap_or_else(|cause| {
             tracing::warn!(%cause, "damaged queue entries cannot be rebuilt");
@@ -111,18 +111,18 @@ impl Store {
     /// Entries that do not match their records are rebuilt from the log.
     pub(super) fn collect_whole(
         &self,
-        queue: &Arc<Queue>,
-        mut selected: Selected,
+        queue: &Arc<ConsumeQueue>,
+        mut selected: SelectedEntries,
         min: u64,
         max: u64,
-        wait: Wait,
-    ) -> Result<Read, DiskWait> {
+        wait: BlockingMode,
+    ) -> Result<ReadResult, WouldBlock> {
         let (mut read, mut wrong) = self.collect(queue, &selected, min, max, wait)?;
         if wrong.is_empty() {
             return Ok(read);
         }
-        if wait == Wait::Never {
-            return Err(DiskWait);
+        if wait == BlockingMode::Never {
+            return Err(WouldBlock);
         }
         let mut blocked = self.heal_records(&wrong);
         (read, wrong) = self.collect(queue, &selected, min, max, wait)?;
@@ -174,36 +174,36 @@ impl Store {
     /// Reads the selected records before queue offset `end`.
     fn collect_before(
         &self,
-        queue: &Arc<Queue>,
-        mut selected: Selected,
+        queue: &Arc<ConsumeQueue>,
+        mut selected: SelectedEntries,
         end: u64,
         min: u64,
         max: u64,
-    ) -> Result<Read, DiskWait> {
+    ) -> Result<ReadResult, WouldBlock> {
         selected.entries.retain(|entry| entry.queue_offset.0 < end);
         selected.messages = selected.entries.iter().map(|entry| u32::from(entry.messages)).sum();
         selected.next = end;
         if selected.entries.is_empty() {
             return Ok(empty(ReadStatus::OffsetFoundNull, end, min, max));
         }
-        Ok(self.collect(queue, &selected, min, max, Wait::ForDisk)?.0)
+        Ok(self.collect(queue, &selected, min, max, BlockingMode::ForDisk)?.0)
     }
 
     /// Replaces damaged records from another copy of the log. Returns the queue offsets of those
     /// that a copy may have which cannot be reached at the moment.
-    pub(super) fn heal_records(&self, wrong: &[Entry]) -> Vec<u64> {
+    pub(super) fn heal_records(&self, wrong: &[ConsumeQueueEntry]) -> Vec<u64> {
         let mut blocked = Vec::new();
         for entry in wrong {
             let at = entry.physical_offset.0;
             let intact = self.log.intact(at, 1, self.log.appended());
             // If the record is intact, the queue entry is wrong.
             let healed = intact.and_then(|intact| match intact {
-                Some(_) => Ok(Healed::Yes),
+                Some(_) => Ok(RepairResult::Yes),
                 None => self.log.refetch(at, 1),
             });
             match healed {
-                Ok(Healed::Yes | Healed::Lost) => {}
-                Ok(Healed::NotYet) => blocked.push(entry.queue_offset.0),
+                Ok(RepairResult::Yes | RepairResult::Lost) => {}
+                Ok(RepairResult::NotYet) => blocked.push(entry.queue_offset.0),
                 Err(cause) if cause.is_temporary() => blocked.push(entry.queue_offset.0),
                 Err(cause) => {
                     tracing::warn!(%cause, "damaged bytes cannot be replaced from another copy")

@@ -105,7 +105,7 @@ fn a_slave_that_has_copied_a_wrong_time_keeps_new_messages() {
         };
         let work = |world: &World, slave: &Timer| {
             while slave.flush_and_step(&world.fake, Millis(NOW)).expect("nothing fails")
-                == Step::Again
+                == NextWakeup::Again
             {}
         };
         let mut slave = open(&world);
@@ -154,7 +154,7 @@ fn an_old_state_with_a_wrong_time_takes_no_message_from_a_former_master() {
         for seconds in [1, error.min(WINDOW - 2) + 1].into_iter().take(new) {
             world.send_in(seconds);
         }
-        while timer.step(&world.fake, now).expect("nothing fails") == Step::Again {}
+        while timer.step(&world.fake, now).expect("nothing fails") == NextWakeup::Again {}
         if then == Then::Restarts {
             timer.close(&world.fake, now).expect("nothing fails");
         }
@@ -177,7 +177,7 @@ impl World {
         let root = Path::new("/store");
         let files = ConfigFiles::new(disk.clone(), root.join("config"), Arc::new(|| Ok(())));
         let options = TimerOptions { delivers: false, ..options() };
-        Timer::open(options, root, disk, files, LastRun::Killed, &self.fake, now)
+        Timer::open(options, root, disk, files, LastShutdown::Killed, &self.fake, now)
             .expect("nothing fails")
     }
 
@@ -192,7 +192,7 @@ impl World {
         let (last_read_time, now) = (self.now + seconds_ahead * PRECISION, Millis(self.now));
         let state = TimerCheckpoint { last_read_time, master_queue_offset, ..<_>::default() };
         slave.follow(state, now).expect("nothing fails");
-        while slave.step(&self.fake, now).expect("nothing fails") == Step::Again {}
+        while slave.step(&self.fake, now).expect("nothing fails") == NextWakeup::Again {}
     }
 }
 
@@ -209,7 +209,7 @@ fn a_former_master_that_restarts_between_two_states_keeps_each_message_once() {
         for seconds in [1, 1, 5] {
             world.send_in(seconds);
         }
-        while timer.step(&world.fake, now).expect("nothing fails") == Step::Again {}
+        while timer.step(&world.fake, now).expect("nothing fails") == NextWakeup::Again {}
         if is_closed {
             timer.close(&world.fake, now).expect("nothing fails");
         }
@@ -236,7 +236,7 @@ fn the_old_state_of_a_former_master_says_nothing_about_messages_that_replace_its
     world.now = NOW;
     let slave = world.restart_as_slave();
     world.send_in(1);
-    while slave.step(&world.fake, Millis(NOW)).expect("nothing fails") == Step::Again {}
+    while slave.step(&world.fake, Millis(NOW)).expect("nothing fails") == NextWakeup::Again {}
     slave.set_delivers(true);
     world.finish(&slave, 3);
 }
@@ -249,10 +249,17 @@ fn a_crash_while_the_wheel_is_turned_back_loses_nothing() {
         world.jump_ahead_and_back(&timer, error, |_| {});
         let key = world.send_in(2);
         world.fake.make_durable().expect("nothing fails");
-        world.fake.disk.set_faults(Faults { crash_in: Some(crash_in), ..Faults::default() });
+        world
+            .fake
+            .disk
+            .set_faults(DiskFaults { crash_in: Some(crash_in), ..DiskFaults::default() });
         pass(&mut world, &timer, PRECISION);
         drop(timer);
-        world.fake.disk.reboot(if crash_in % 2 == 0 { Crash::Power } else { Crash::Process });
+        world.fake.disk.reboot(if crash_in % 2 == 0 {
+            CrashKind::Power
+        } else {
+            CrashKind::Process
+        });
         (world.crashed, world.damaged) = (true, true);
         let timer = world.open().expect("nothing fails");
         world.wait(&timer, 2);

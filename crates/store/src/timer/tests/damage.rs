@@ -7,8 +7,8 @@ pub(super) fn pass(world: &mut World, timer: &Timer, ms: i64) {
     let end = world.now + ms;
     for _ in 0..100_000 {
         match timer.flush_and_step(&world.fake, Millis(world.now)) {
-            Ok(Step::Again) => {}
-            Ok(Step::Idle(Some(at)) | Step::Refused(at)) if at.0 <= end => {
+            Ok(NextWakeup::Again) => {}
+            Ok(NextWakeup::Idle(Some(at)) | NextWakeup::Refused(at)) if at.0 <= end => {
                 world.now = world.now.max(at.0);
             }
             _ => return,
@@ -65,10 +65,10 @@ fn run(seed: u64) {
         timer = world.open().expect("nothing fails");
         if world.random.one_in(2) {
             let crash_in = Some(world.random.below(60));
-            world.fake.disk.set_faults(Faults { crash_in, ..Faults::default() });
+            world.fake.disk.set_faults(DiskFaults { crash_in, ..DiskFaults::default() });
             pass(&mut world, &timer, 5 * PRECISION);
             world.fake.crash(true, &mut world.random);
-            world.fake.disk.reboot(Crash::Power);
+            world.fake.disk.reboot(CrashKind::Power);
             world.crashed = true;
             timer = world.open().expect("nothing fails");
         }
@@ -86,7 +86,7 @@ fn an_outage_of_a_month_is_no_damage() {
     world.now += 30 * 24 * 3600 * 1000;
     let timer = world.open().expect("nothing fails");
     while timer.flush_and_step(&world.fake, Millis(world.now)).expect("nothing fails")
-        == Step::Again
+        == NextWakeup::Again
     {}
     assert!(!lock(&timer.work).is_damaged);
     world.check();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::{Millis, QueueId};
 use skua_store::disk::SimDisk;
-use skua_store::{Entry, FileSize, ReadLimits, ReadStatus, Store, StoreOptions};
+use skua_store::{ConsumeQueueEntry, FileSize, ReadLimits, ReadStatus, Store, StoreOptions};
 
 pub(crate) const NOW: Millis = Millis(1_700_000_000_000);
 
@@ -54,7 +54,7 @@ pub(crate) fn dispatch_all(store: &Store) {
 }
 
 /// Returns all entries of a queue, as a filter sees them.
-pub(crate) fn entries(store: &Store, topic: &str, queue: u32) -> Vec<Entry> {
+pub(crate) fn entries(store: &Store, topic: &str, queue: u32) -> Vec<ConsumeQueueEntry> {
     let mut all = Vec::new();
     let mut from = store.min_offset(topic, QueueId(queue)).map_or(0, |min| min.0 as i64);
     loop {

@@ -13,10 +13,10 @@ use skua_protocol::record::{Record, tags_code};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_seeds::Random;
-use skua_store::disk::{Crash, SimDisk};
+use skua_store::disk::{CrashKind, SimDisk};
 use skua_store::{
-    Disk, Entry, Fetched, FileSize, IndexOptions, OpenError, OtherCopies, ReadLimits, Store,
-    StoreOptions, heal_log,
+    ConsumeQueueEntry, Disk, FileSize, IndexOptions, OpenError, ReadLimits, RepairSource,
+    ReplicaFetchResult, Store, StoreOptions, heal_log,
 };
 
 use crate::common::{NOW, message, small_options};
@@ -39,7 +39,7 @@ struct Network {
     stores: Mutex<[Weak<Store>; 3]>,
     is_down: AtomicBool,
     /// Each runs during one fetch, the last one first, and returns the answer to it.
-    during_fetch: Mutex<Vec<Box<dyn FnOnce() -> Fetched + Send>>>,
+    during_fetch: Mutex<Vec<Box<dyn FnOnce() -> ReplicaFetchResult + Send>>>,
 }
 
 struct Others(Vec<usize>, Arc<Network>);
@@ -50,19 +50,19 @@ impl fmt::Debug for Others {
     }
 }
 
-impl OtherCopies for Others {
+impl RepairSource for Others {
     fn members(&self) -> Vec<String> {
         self.0.iter().map(usize::to_string).collect()
     }
 
-    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched {
+    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
         let during_fetch = lock(&self.1.during_fetch).pop();
         if let Some(answer) = during_fetch {
             return answer();
         }
         let store = lock(&self.1.stores)[member.parse::<usize>().expect("a number")].upgrade();
         let store = store.filter(|_| !self.1.is_down.load(Ordering::Relaxed));
-        store.map_or(Fetched::NotNow, |store| store.bytes_for_copy(at, len))
+        store.map_or(ReplicaFetchResult::NotNow, |store| store.bytes_for_copy(at, len))
     }
 }
 
@@ -124,7 +124,7 @@ fn replicate(from: &Store, to: &Store, commits: bool) {
 /// Returns the records that a consumer gets until it has to wait.
 fn consume(store: &Store, queue: u32, filters: bool) -> Vec<u8> {
     let (mut all, mut from) = (Vec::new(), 0);
-    let keep = &mut |entry: &Entry| !filters || entry.tags_code == tags_code("TagA");
+    let keep = &mut |entry: &ConsumeQueueEntry| !filters || entry.tags_code == tags_code("TagA");
     loop {
         let read = store.read("Topic", QueueId(queue), from, ReadLimits { max_messages: 8 }, keep);
         assert_eq!(read.next_offset, from + i64::from(read.count), "{:?} skips", read.status);
@@ -211,7 +211,7 @@ fn run(seed: u64) -> u64 {
     }
     let disk = &brokers.disks[0];
     if when != "running" {
-        disk.reboot(Crash::Process);
+        disk.reboot(CrashKind::Process);
     }
     let mut damage_in = |folder: &str| {
         let mut files = files_in(disk, Path::new("/store"));
@@ -348,7 +348,7 @@ fn damage_in_one_copy_heals_and_is_never_served() {
 
 /// Damages the first record in the second file of a store, and calls `read`. Its first fetches get the
 /// `answers`, and `change` runs during the last of them. Returns how much counts as damaged afterwards.
-fn damaged_after(read: fn(&Store), answers: &[Fetched], change: fn(&Store)) -> usize {
+fn damaged_after(read: fn(&Store), answers: &[ReplicaFetchResult], change: fn(&Store)) -> usize {
     let disks = vec![SimDisk::new(0), SimDisk::new(1)];
     disks[0].set_time(NOW);
     let brokers = Brokers { mode: Mode::Pair, disks, network: Arc::default() };
@@ -387,7 +387,7 @@ fn expire(store: &Store) {
 fn a_block_that_is_healed_or_expires_during_a_fetch_does_not_count_as_damaged() {
     let read = |store: &Store| drop(store.log_bytes(PhysicalOffset(FILE), 200));
     let changes: [fn(&Store); 3] = [|_| {}, read, expire];
-    let damaged = [[Fetched::NotNow], [Fetched::Missing]]
+    let damaged = [[ReplicaFetchResult::NotNow], [ReplicaFetchResult::Missing]]
         .map(|answers| changes.map(|change| damaged_after(read, &answers, change)));
     assert_eq!(damaged, [[1, 0, 0]; 2]);
 }
@@ -401,7 +401,7 @@ fn a_record_that_expires_while_the_scrub_fetches_it_does_not_count_as_damaged() 
         (0..1_000_000).take_while(is_before).for_each(|_| store.scrub(1).expect("checked"));
     };
     // The first fetch is for the block, and the second one for the record.
-    let answers = [Fetched::Missing, Fetched::Missing];
+    let answers = [ReplicaFetchResult::Missing, ReplicaFetchResult::Missing];
     let changes: [fn(&Store); 2] = [|_| {}, expire];
     assert_eq!(changes.map(|change| damaged_after(scrub, &answers, change)), [1, 0]);
 }
