@@ -1,6 +1,6 @@
 //! Finds the point where the log of a slave starts to differ from its master's.
 
-use skua_ha::{COMPARED_TAIL_LEN, Divergence, DivergenceSearch, ProbeResult, Span};
+use skua_ha::{COMPARED_TAIL_LEN, Divergence, DivergenceSearch, LogRange, ProbeResult};
 use skua_protocol::PhysicalOffset;
 use skua_protocol::record::{MAGIC_END_OF_FILE, PeekedRecord, Record, RecordError, next};
 use skua_store::{ReadError, Store};
@@ -17,7 +17,7 @@ pub struct TruncationSearch {
 
 /// The next step of a search.
 pub enum SearchStep {
-    /// Ask the master again, with a [`Probe`](skua_ha::Probe).
+    /// Ask the master again, with a [`DivergenceProbe`](skua_ha::DivergenceProbe).
     Ask(TruncationSearch),
     /// Truncate the slave's log to `at`. It ends at `end` now.
     Cut { at: u64, end: u64 },
@@ -29,9 +29,9 @@ pub enum SearchStep {
 
 impl TruncationSearch {
     /// `master` is the range of the master's log. Reads the disk.
-    pub fn begin(store: &Store, master: Span) -> Result<SearchStep, ReadError> {
+    pub fn begin(store: &Store, master: LogRange) -> Result<SearchStep, ReadError> {
         let min = store.min_physical_offset().0.max(master.min);
-        let own = Span { min, end: store.appended().0 };
+        let own = LogRange { min, end: store.appended().0 };
         let record_starts = starts(store, own.min, own.end.min(master.end))?;
         Ok(match DivergenceSearch::new(own, record_starts) {
             Some(divergence) => SearchStep::Ask(Self { divergence, end: own.end }),

@@ -7,17 +7,19 @@ use skua_protocol::request::BrokerHeartbeat;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::{Millis, ReplicaSetId};
 
-use crate::election::{Ballot, Election};
-use crate::error::Refusal;
-use crate::liveness::Liveness;
-use crate::table::{BROKER_NAMES_MAX, BrokerId, BrokerSet, REPLICAS_MAX, Table, check_text};
+use crate::election::{Election, ElectionTrigger};
+use crate::error::ControllerError;
+use crate::liveness::BrokerLiveness;
+use crate::table::{
+    BROKER_NAMES_MAX, BrokerId, BrokerSet, BrokerSetTable, REPLICAS_MAX, check_text,
+};
 
 /// A longer time between two calls of [`Controller::run_due`] means that the process stood still.
 const STALL_THRESHOLD_MS: i64 = 1000;
 
 /// A new row of the table. The owner must write it into the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub struct BrokerSetChange {
     pub name: String,
     /// `None` if the broker name was removed.
     pub set: Option<BrokerSet>,
@@ -33,15 +35,15 @@ pub struct Controller {
     /// `enableElectUncleanMaster`.
     pub allows_unclean: bool,
     /// `None` unless this controller leads. Includes changes that are not confirmed yet.
-    table: Option<Table>,
-    liveness: Liveness,
-    changes: Vec<Change>,
+    table: Option<BrokerSetTable>,
+    liveness: BrokerLiveness,
+    changes: Vec<BrokerSetChange>,
     ran_at: Millis,
 }
 
 impl Controller {
     /// Starts to decide, with the table from the whole log.
-    pub fn lead(&mut self, table: Table, now: Millis) {
+    pub fn lead(&mut self, table: BrokerSetTable, now: Millis) {
         for (name, set) in &table {
             self.liveness.forget_strangers(name, set.replica_set_id);
         }
@@ -56,16 +58,16 @@ impl Controller {
     }
 
     /// Takes the changes since the last call, oldest first.
-    pub fn changes(&mut self) -> Vec<Change> {
+    pub fn changes(&mut self) -> Vec<BrokerSetChange> {
         std::mem::take(&mut self.changes)
     }
 
-    pub fn table(&self) -> Result<&Table, Refusal> {
-        self.table.as_ref().ok_or(Refusal::NotLeader)
+    pub fn table(&self) -> Result<&BrokerSetTable, ControllerError> {
+        self.table.as_ref().ok_or(ControllerError::NotLeader)
     }
 
-    pub fn get(&self, name: &str) -> Result<&BrokerSet, Refusal> {
-        self.table()?.get(name).ok_or(Refusal::UnknownName)
+    pub fn get(&self, name: &str) -> Result<&BrokerSet, ControllerError> {
+        self.table()?.get(name).ok_or(ControllerError::UnknownName)
     }
 
     pub fn is_alive(&self, name: &str, id: BrokerId, now: Millis) -> bool {
@@ -74,10 +76,14 @@ impl Controller {
 
     /// Refuses a broker that names another replica set than the table. `id` is the text from its
     /// request. Brokers of RocketMQ, new brokers and tools name none.
-    pub(crate) fn check_replica_set(&self, name: &str, id: Option<&str>) -> Result<(), Refusal> {
+    pub(crate) fn check_replica_set(
+        &self,
+        name: &str,
+        id: Option<&str>,
+    ) -> Result<(), ControllerError> {
         let recorded = self.get(name).ok().and_then(|set| set.replica_set_id);
         match ReplicaSetId::conflict(id.and_then(|id| id.parse().ok()), recorded) {
-            Some((broker, recorded)) => Err(Refusal::OtherReplicaSet { broker, recorded }),
+            Some((broker, recorded)) => Err(ControllerError::OtherReplicaSet { broker, recorded }),
             None => Ok(()),
         }
     }
@@ -87,18 +93,18 @@ impl Controller {
         on: ConnectionId,
         beat: &BrokerHeartbeat,
         now: Millis,
-    ) -> Result<(), Refusal> {
-        let id = beat.broker_id.ok_or(Refusal::Missing("brokerId"))?;
+    ) -> Result<(), ControllerError> {
+        let id = beat.broker_id.ok_or(ControllerError::Missing("brokerId"))?;
         check_text("brokerName", &beat.broker_name)?;
         check_text("brokerAddr", &beat.broker_addr)?;
         let set = self.get(&beat.broker_name).ok();
         if let Some(set) = set.filter(|set| *set.cluster != *beat.cluster_name) {
-            return Err(Refusal::OtherCluster(set.cluster.clone()));
+            return Err(ControllerError::OtherCluster(set.cluster.clone()));
         }
         self.check_replica_set(&beat.broker_name, beat.replica_set_id.as_deref())?;
         match set.and_then(|set| set.replicas.get(&id)) {
             Some(known) if *known.address == *beat.broker_addr => {}
-            Some(known) => return Err(Refusal::IdInUse(known.address.clone())),
+            Some(known) => return Err(ControllerError::IdInUse(known.address.clone())),
             None => self.liveness.check_room(&beat.broker_name, id)?,
         }
         self.liveness.hear(on, id, beat, now);
@@ -119,7 +125,7 @@ impl Controller {
         let mut changed = Vec::new();
         for (name, set) in self.table.iter().flatten() {
             let election = self.election(name, now);
-            let master = election.choose(set, Ballot::Automatic).ok();
+            let master = election.choose(set, ElectionTrigger::Automatic).ok();
             if election.is_outdated(set) {
                 let BrokerSet { cluster, replicas, last_id, replica_set_id, .. } = set.clone();
                 let adopted = BrokerSet {
@@ -173,7 +179,7 @@ impl Controller {
         set.add(id, &contact.address, "").ok().map(|()| set)
     }
 
-    pub fn next_id(&self, name: &str) -> Result<BrokerId, Refusal> {
+    pub fn next_id(&self, name: &str) -> Result<BrokerId, ControllerError> {
         Ok(self.table()?.get(name).map_or(1, |set| set.last_id + 1))
     }
 
@@ -185,7 +191,7 @@ impl Controller {
         id: BrokerId,
         check_code: &str,
         now: Millis,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ControllerError> {
         let mut set = self.existing_or_new(cluster, name)?;
         check_text("registerCheckCode", check_code)?;
         if set.replicas.get(&id).is_some_and(|replica| replica.check_code == check_code) {
@@ -195,10 +201,10 @@ impl Controller {
         // An empty broker must not become the first master of brokers that have messages.
         let has_others = is_new && self.liveness.all_alive(name, now).next().is_some();
         if has_others || set.is_adopted && set.master_epoch == 0 {
-            return Err(Refusal::IdsUnknown);
+            return Err(ControllerError::IdsUnknown);
         }
         if id <= set.last_id || is_new && id != 1 {
-            return Err(Refusal::IdNotFree(id));
+            return Err(ControllerError::IdNotFree(id));
         }
         set.add(id, check_code.split(';').next().unwrap_or_default(), check_code)?;
         self.put(name, set, now);
@@ -216,7 +222,7 @@ impl Controller {
         id: BrokerId,
         address: &str,
         now: Millis,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ControllerError> {
         self.notice_pause(now);
         let mut set = self.existing_or_new(cluster, name)?;
         check_text("brokerAddress", address)?;
@@ -225,11 +231,11 @@ impl Controller {
             Some(replica)
                 if replica.address != address && !self.liveness.is_lost(name, id, now) =>
             {
-                return Err(Refusal::IdInUse(replica.address.clone()));
+                return Err(ControllerError::IdInUse(replica.address.clone()));
             }
             Some(replica) => address.clone_into(&mut replica.address),
             None if set.is_adopted => set.add(id, address, "")?,
-            None => return Err(Refusal::NotRegistered),
+            None => return Err(ControllerError::NotRegistered),
         }
         self.liveness.expect(name, id, now);
         if set.in_sync.contains(&id) {
@@ -238,16 +244,21 @@ impl Controller {
         let is_gone = |master| master == id || self.liveness.is_lost(name, master, now);
         if set.master.is_some_and(is_gone) {
             set.master = None;
-            set.set_master(self.election(name, now).choose(&set, Ballot::Automatic).ok());
+            set.set_master(self.election(name, now).choose(&set, ElectionTrigger::Automatic).ok());
         }
         self.put(name, set, now);
         Ok(())
     }
 
     /// Holds an election. Returns false if the present master stays.
-    pub fn elect(&mut self, name: &str, ballot: Ballot, now: Millis) -> Result<bool, Refusal> {
+    pub fn elect(
+        &mut self,
+        name: &str,
+        ballot: ElectionTrigger,
+        now: Millis,
+    ) -> Result<bool, ControllerError> {
         self.notice_pause(now);
-        let set = self.table()?.get(name).ok_or(Refusal::NotRegistered)?;
+        let set = self.table()?.get(name).ok_or(ControllerError::NotRegistered)?;
         let election = self.election(name, now);
         let master = Some(election.choose(set, ballot)?);
         if master == set.master {
@@ -271,32 +282,35 @@ impl Controller {
         master_epoch: i32,
         wanted: SyncStateSet,
         now: Millis,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ControllerError> {
         let SyncStateSet { sync_state_set: members, sync_state_set_epoch: given } = wanted;
         let set = self.table()?.get(name);
-        let set = set.ok_or(Refusal::NotAltered("the broker name is unknown"))?;
+        let set = set.ok_or(ControllerError::NotAltered("the broker name is unknown"))?;
         if members == set.in_sync {
-            return Err(Refusal::NotAltered("it has these members already"));
+            return Err(ControllerError::NotAltered("it has these members already"));
         }
         if set.master != Some(master) {
-            return Err(Refusal::NotMaster(master));
+            return Err(ControllerError::NotMaster(master));
         }
         if set.master_epoch != master_epoch {
-            return Err(Refusal::MasterEpoch { current: set.master_epoch, given: master_epoch });
+            return Err(ControllerError::MasterEpoch {
+                current: set.master_epoch,
+                given: master_epoch,
+            });
         }
         if set.in_sync_epoch != given {
-            return Err(Refusal::InSyncEpoch { current: set.in_sync_epoch, given });
+            return Err(ControllerError::InSyncEpoch { current: set.in_sync_epoch, given });
         }
         for &id in &members {
             if !set.replicas.contains_key(&id) {
-                return Err(Refusal::UnknownReplica(id));
+                return Err(ControllerError::UnknownReplica(id));
             }
             if self.liveness.is_lost(name, id, now) {
-                return Err(Refusal::DeadReplica(id));
+                return Err(ControllerError::DeadReplica(id));
             }
         }
         if !members.contains(&master) {
-            return Err(Refusal::NotAltered("the master must be a member"));
+            return Err(ControllerError::NotAltered("the master must be a member"));
         }
         let mut set = set.clone();
         set.set_in_sync(members);
@@ -311,13 +325,13 @@ impl Controller {
         ids: &BTreeSet<BrokerId>,
         also_living: bool,
         now: Millis,
-    ) -> Result<(), Refusal> {
-        let unknown = || Refusal::NotCleaned("the broker name is unknown".into());
+    ) -> Result<(), ControllerError> {
+        let unknown = || ControllerError::NotCleaned("the broker name is unknown".into());
         let mut set = self.table()?.get(name).ok_or_else(unknown)?.clone();
         let goes = |id: &BrokerId| ids.is_empty() || ids.contains(id);
         let lives = |id: &&BrokerId| goes(id) && !self.liveness.is_lost(name, **id, now);
         if let Some(id) = set.replicas.keys().find(lives).filter(|_| !also_living) {
-            return Err(Refusal::NotCleaned(format!("broker {id} is still alive")));
+            return Err(ControllerError::NotCleaned(format!("broker {id} is still alive")));
         }
         set.replicas.retain(|id, _| !goes(id));
         if set.in_sync.iter().any(goes) {
@@ -334,15 +348,15 @@ impl Controller {
         Election { name, liveness: &self.liveness, allows_unclean: self.allows_unclean, now }
     }
 
-    fn existing_or_new(&self, cluster: &str, name: &str) -> Result<BrokerSet, Refusal> {
+    fn existing_or_new(&self, cluster: &str, name: &str) -> Result<BrokerSet, ControllerError> {
         let table = self.table()?;
         check_text("clusterName", cluster)?;
         check_text("brokerName", name)?;
         match table.get(name) {
             Some(set) if set.cluster == cluster => Ok(set.clone()),
-            Some(set) => Err(Refusal::OtherCluster(set.cluster.clone())),
+            Some(set) => Err(ControllerError::OtherCluster(set.cluster.clone())),
             None if table.len() >= BROKER_NAMES_MAX => {
-                Err(Refusal::Full { what: "broker names", max: BROKER_NAMES_MAX })
+                Err(ControllerError::Full { what: "broker names", max: BROKER_NAMES_MAX })
             }
             None => Ok(BrokerSet { cluster: cluster.to_owned(), ..BrokerSet::default() }),
         }
@@ -354,7 +368,12 @@ impl Controller {
         let name = name.to_owned();
         if set.replicas.is_empty() {
             table.remove(&name);
-            self.changes.push(Change { name, set: None, is_election: false, notify: Vec::new() });
+            self.changes.push(BrokerSetChange {
+                name,
+                set: None,
+                is_election: false,
+                notify: Vec::new(),
+            });
             return;
         }
         let old = table.insert(name.clone(), set.clone()).unwrap_or_default();
@@ -370,6 +389,6 @@ impl Controller {
             };
             notify.extend(set.replicas.keys().filter(listens));
         }
-        self.changes.push(Change { name, set: Some(set), is_election, notify });
+        self.changes.push(BrokerSetChange { name, set: Some(set), is_election, notify });
     }
 }

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use skua_protocol::Millis;
 
-use crate::error::Refusal;
-use crate::liveness::Liveness;
+use crate::error::ControllerError;
+use crate::liveness::BrokerLiveness;
 use crate::table::{BrokerId, BrokerSet};
 
 /// The master epochs that are skipped for adopted brokers, because a running broker may know of
@@ -19,7 +19,7 @@ const HEARTBEAT_EPOCH_MAX: i32 = 1_000_000;
 
 /// The cause of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ballot {
+pub enum ElectionTrigger {
     /// The controller looks for a master by itself.
     Automatic,
     /// This broker knows no master.
@@ -31,7 +31,7 @@ pub enum Ballot {
 /// The facts of an election, apart from the table.
 pub(crate) struct Election<'a> {
     pub name: &'a str,
-    pub liveness: &'a Liveness,
+    pub liveness: &'a BrokerLiveness,
     /// `enableElectUncleanMaster`.
     pub allows_unclean: bool,
     pub now: Millis,
@@ -39,34 +39,43 @@ pub(crate) struct Election<'a> {
 
 impl Election<'_> {
     /// Returns the broker that should be master. This may be the present master.
-    pub(crate) fn choose(&self, set: &BrokerSet, ballot: Ballot) -> Result<BrokerId, Refusal> {
+    pub(crate) fn choose(
+        &self,
+        set: &BrokerSet,
+        ballot: ElectionTrigger,
+    ) -> Result<BrokerId, ControllerError> {
         let Self { name, liveness, now, .. } = *self;
         let is_lost = |id: &BrokerId| liveness.is_lost(name, *id, now);
         if self.is_outdated(set) {
-            return Err(Refusal::NotElected("the brokers have later epochs than the controller"));
+            return Err(ControllerError::NotElected(
+                "the brokers have later epochs than the controller",
+            ));
         }
-        if let Ballot::Designated(id) = ballot {
+        if let ElectionTrigger::Designated(id) = ballot {
             if !set.replicas.contains_key(&id) || liveness.alive(name, id, now).is_none() {
-                return Err(Refusal::NotElected("that broker sends no heartbeats"));
+                return Err(ControllerError::NotElected("that broker sends no heartbeats"));
             }
             let may = set.in_sync.contains(&id) || set.in_sync.is_empty() || self.allows_unclean;
             return may
                 .then_some(id)
-                .ok_or(Refusal::NotElected("that broker is not in the sync-state set"));
+                .ok_or(ControllerError::NotElected("that broker is not in the sync-state set"));
         }
         if let Some(master) = set.master.filter(|master| !is_lost(master)) {
             return Ok(master);
         }
         // The request of a Java broker can overtake its first heartbeat.
         let asker = match ballot {
-            Ballot::AskedBy(id) if set.replicas.contains_key(&id) && !is_lost(&id) => Some(id),
+            ElectionTrigger::AskedBy(id) if set.replicas.contains_key(&id) && !is_lost(&id) => {
+                Some(id)
+            }
             _ => None,
         };
         if set.master_epoch == 0 && !set.is_adopted {
-            return asker.ok_or(Refusal::NotElected("the first master must ask for itself"));
+            return asker
+                .ok_or(ControllerError::NotElected("the first master must ask for itself"));
         }
         if set.in_sync.is_empty() {
-            return Err(Refusal::NotElected(
+            return Err(ControllerError::NotElected(
                 "no replica is known to have all messages; choose one with `mqadmin electMaster`",
             ));
         }
@@ -76,7 +85,8 @@ impl Election<'_> {
             self.best(set, |id| is_allowed && set.replicas.contains_key(&id))
         };
         let chosen = clean.or(asker.filter(|id| set.in_sync.contains(id))).or_else(unclean);
-        chosen.ok_or(Refusal::NotElected("no member of the sync-state set sends heartbeats"))
+        chosen
+            .ok_or(ControllerError::NotElected("no member of the sync-state set sends heartbeats"))
     }
 
     /// True if a broker has an epoch that the table has not reached, as after the restore of a backup.

@@ -6,7 +6,7 @@ use skua_protocol::{Command, ReplicaSetId, ResponseCode};
 
 /// The reason why a request is refused.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum ControllerError {
     #[error("{}", skua_protocol::request_code::ServerKind::Controller.refusal_of(*.0))]
     NotSupported(i32),
     #[error(transparent)]
@@ -68,7 +68,7 @@ pub enum Refusal {
     Failed(String),
 }
 
-impl Refusal {
+impl ControllerError {
     pub fn code(&self) -> ResponseCode {
         match self {
             Self::NotSupported(_) => ResponseCode::RequestCodeNotSupported,

@@ -10,7 +10,7 @@ use skua_protocol::request::BrokerHeartbeat;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::{Millis, ReplicaSetId};
 
-use crate::error::Refusal;
+use crate::error::ControllerError;
 use crate::table::{BROKER_NAMES_MAX, BrokerId, REPLICAS_MAX};
 
 /// The timeout of a broker that has named none (Java: `controllerHeartBeatTimeoutMills`).
@@ -19,10 +19,10 @@ const HEARTBEAT_TIMEOUT_MS_MAX: i64 = 600_000;
 
 /// The last sign of life of a broker.
 #[derive(Clone, Debug)]
-pub(crate) struct Contact {
+pub(crate) struct LastHeartbeat {
     at: Millis,
     timeout_ms: i64,
-    link: Link,
+    link: ConnectionState,
     pub address: String,
     /// The last epoch in the broker's log, or -1.
     pub epoch: i32,
@@ -32,19 +32,19 @@ pub(crate) struct Contact {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Link {
+enum ConnectionState {
     /// The broker has registered, and has sent no heartbeat since.
     Expected,
     Open(ConnectionId),
     Closed,
 }
 
-impl Contact {
+impl LastHeartbeat {
     fn expected(at: Millis) -> Self {
         Self {
             at,
             timeout_ms: HEARTBEAT_TIMEOUT_MS,
-            link: Link::Expected,
+            link: ConnectionState::Expected,
             address: String::new(),
             epoch: -1,
             max_offset: -1,
@@ -59,26 +59,26 @@ impl Contact {
     }
 
     fn is_alive(&self, now: Millis) -> bool {
-        matches!(self.link, Link::Open(_)) && now.since(self.at) < self.timeout_ms
+        matches!(self.link, ConnectionState::Open(_)) && now.since(self.at) < self.timeout_ms
     }
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Liveness {
-    contacts: BTreeMap<String, BTreeMap<BrokerId, Contact>>,
+pub(crate) struct BrokerLiveness {
+    contacts: BTreeMap<String, BTreeMap<BrokerId, LastHeartbeat>>,
     /// Silence before this time does not count, because this controller may have been cut off.
     pub listens_since: Millis,
 }
 
-impl Liveness {
+impl BrokerLiveness {
     /// Returns an error if a broker that is not in the table would need room that is used up.
-    pub(crate) fn check_room(&self, name: &str, id: BrokerId) -> Result<(), Refusal> {
+    pub(crate) fn check_room(&self, name: &str, id: BrokerId) -> Result<(), ControllerError> {
         match self.contacts.get(name) {
             None if self.contacts.len() >= BROKER_NAMES_MAX => {
-                Err(Refusal::Full { what: "broker names", max: BROKER_NAMES_MAX })
+                Err(ControllerError::Full { what: "broker names", max: BROKER_NAMES_MAX })
             }
             Some(ids) if ids.len() >= REPLICAS_MAX && !ids.contains_key(&id) => {
-                Err(Refusal::Full { what: "replicas of a broker name", max: REPLICAS_MAX })
+                Err(ControllerError::Full { what: "replicas of a broker name", max: REPLICAS_MAX })
             }
             _ => Ok(()),
         }
@@ -96,14 +96,14 @@ impl Liveness {
         let is_same = *contact.address == *beat.broker_addr;
         if is_same
             && contact.is_alive(now)
-            && matches!(contact.link, Link::Open(newer) if newer > on)
+            && matches!(contact.link, ConnectionState::Open(newer) if newer > on)
         {
             return;
         }
         let timeout_ms = beat.heartbeat_timeout_millis.filter(|ms| *ms > 0);
         contact.timeout_ms =
             timeout_ms.unwrap_or(HEARTBEAT_TIMEOUT_MS).min(HEARTBEAT_TIMEOUT_MS_MAX);
-        (contact.at, contact.link) = (now, Link::Open(on));
+        (contact.at, contact.link) = (now, ConnectionState::Open(on));
         (*beat.broker_addr).clone_into(&mut contact.address);
         contact.priority = beat.election_priority.unwrap_or(i32::MAX);
         contact.epoch = beat.epoch.unwrap_or(-1);
@@ -120,20 +120,20 @@ impl Liveness {
 
     /// Forgets the heartbeats from before a broker's start, and waits for new ones.
     pub(crate) fn expect(&mut self, name: &str, id: BrokerId, now: Millis) {
-        *self.entry(name, id, now) = Contact::expected(now);
+        *self.entry(name, id, now) = LastHeartbeat::expected(now);
     }
 
-    fn entry(&mut self, name: &str, id: BrokerId, now: Millis) -> &mut Contact {
+    fn entry(&mut self, name: &str, id: BrokerId, now: Millis) -> &mut LastHeartbeat {
         let ids = self.contacts.entry(name.to_owned()).or_default();
-        ids.entry(id).or_insert_with(|| Contact::expected(now))
+        ids.entry(id).or_insert_with(|| LastHeartbeat::expected(now))
     }
 
     /// Returns true if a broker has sent its heartbeats on this connection.
     pub(crate) fn close(&mut self, connection: ConnectionId) -> bool {
         let mut was_used = false;
         for contact in self.contacts.values_mut().flat_map(BTreeMap::values_mut) {
-            if contact.link == Link::Open(connection) {
-                (contact.link, was_used) = (Link::Closed, true);
+            if contact.link == ConnectionState::Open(connection) {
+                (contact.link, was_used) = (ConnectionState::Closed, true);
             }
         }
         was_used
@@ -150,7 +150,7 @@ impl Liveness {
         });
     }
 
-    pub(crate) fn alive(&self, name: &str, id: BrokerId, now: Millis) -> Option<&Contact> {
+    pub(crate) fn alive(&self, name: &str, id: BrokerId, now: Millis) -> Option<&LastHeartbeat> {
         self.contacts.get(name)?.get(&id).filter(|contact| contact.is_alive(now))
     }
 
@@ -158,7 +158,7 @@ impl Liveness {
         &self,
         name: &str,
         now: Millis,
-    ) -> impl Iterator<Item = (BrokerId, &Contact)> {
+    ) -> impl Iterator<Item = (BrokerId, &LastHeartbeat)> {
         let all = self.contacts.get(name).into_iter().flatten();
         all.filter(move |(_, contact)| contact.is_alive(now)).map(|(id, contact)| (*id, contact))
     }
@@ -171,7 +171,7 @@ impl Liveness {
         // An end shortly before the leadership counts, because one machine often runs both the
         // master and the old leader.
         let has_closed =
-            contact.link == Link::Closed && since.since(contact.at) < contact.timeout_ms;
+            contact.link == ConnectionState::Closed && since.since(contact.at) < contact.timeout_ms;
         has_closed || now.since(contact.at.max(since)) >= contact.timeout_ms
     }
 }

@@ -16,7 +16,7 @@ use skua_store::{
     AppendError, DiskError, FileSize, ReadLimits, RetentionPolicy, Store, StoreOptions,
 };
 
-use crate::{BrokerSet, Change, Table};
+use crate::{BrokerSet, BrokerSetChange, BrokerSetTable};
 
 const QUEUE_ID: QueueId = QueueId(0);
 /// Bytes of a file. The longest row has less than a tenth of that.
@@ -34,7 +34,7 @@ pub enum LogError {
 
 /// The body of a record.
 #[derive(Serialize, Deserialize)]
-struct Row {
+struct BrokerSetRecord {
     /// The records from this queue offset on contain the whole table.
     start: u64,
     name: String,
@@ -42,7 +42,7 @@ struct Row {
 }
 
 /// The leader's access to the log.
-pub struct Log {
+pub struct ControllerLog {
     store: Arc<Store>,
     start: u64,
     /// The queue offset of the next record.
@@ -51,7 +51,7 @@ pub struct Log {
     start_at: PhysicalOffset,
 }
 
-impl Log {
+impl ControllerLog {
     /// The options of a controller's store in the folder `root`.
     pub fn store_options(root: &Path) -> StoreOptions {
         StoreOptions {
@@ -76,13 +76,13 @@ impl Log {
     }
 
     /// Reads the table. All records must be confirmed and dispatched. May wait for the disk.
-    pub fn open(store: Arc<Store>) -> Result<(Self, Table), LogError> {
+    pub fn open(store: Arc<Store>) -> Result<(Self, BrokerSetTable), LogError> {
         let log = Self::at_end(store)?;
-        let mut table = Table::new();
+        let mut table = BrokerSetTable::new();
         for offset in log.start..log.next {
             match read(&log.store, offset)?.0 {
-                Row { name, set: Some(set), .. } => table.insert(name, set),
-                Row { name, set: None, .. } => table.remove(&name),
+                BrokerSetRecord { name, set: Some(set), .. } => table.insert(name, set),
+                BrokerSetRecord { name, set: None, .. } => table.remove(&name),
             };
         }
         Ok((log, table))
@@ -102,8 +102,8 @@ impl Log {
     /// the log may lack some of them, so the table must be read again.
     pub fn append(
         &mut self,
-        changes: &[Change],
-        table: &Table,
+        changes: &[BrokerSetChange],
+        table: &BrokerSetTable,
         now: Millis,
     ) -> Result<(), LogError> {
         for change in changes {
@@ -123,7 +123,11 @@ impl Log {
     }
 
     fn write(&mut self, name: &str, set: Option<&BrokerSet>, now: Millis) -> Result<(), LogError> {
-        let body = json::to_vec(&Row { start: self.start, name: name.into(), set: set.cloned() });
+        let body = json::to_vec(&BrokerSetRecord {
+            start: self.start,
+            name: name.into(),
+            set: set.cloned(),
+        });
         let empty = NewRecord::own(CONTROLLER_TOPIC, QUEUE_ID, SocketAddr::from(([0; 4], 0)), now);
         let receipt = self.store.append_only(&NewRecord { body: &body, ..empty }, now)?;
         self.next = receipt.queue_offset.0 + 1;
@@ -144,7 +148,7 @@ fn retention() -> RetentionPolicy {
     }
 }
 
-fn read(store: &Store, offset: u64) -> Result<(Row, PhysicalOffset), LogError> {
+fn read(store: &Store, offset: u64) -> Result<(BrokerSetRecord, PhysicalOffset), LogError> {
     let one = ReadLimits { max_messages: 1 };
     let read = store.read(CONTROLLER_TOPIC, QUEUE_ID, offset as i64, one, &mut |_| true);
     // The store skips damaged records, but a table without one of them would be wrong.

@@ -14,18 +14,18 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis, ReplicaSetId, RequestCode, ResponseCode, json};
 
-use crate::{Ballot, BrokerSet, Controller, Refusal};
+use crate::{BrokerSet, Controller, ControllerError, ElectionTrigger};
 
 /// The most broker names in one question, because strangers may ask and the table is locked meanwhile.
 const NAMES_PER_REQUEST_MAX: usize = 1000;
 
-pub type Answer = Result<Command, Refusal>;
+pub type HandlerResult = Result<Command, ControllerError>;
 
 /// The way in which a request is served.
 #[derive(Clone, Copy)]
 pub enum Handler {
     /// Only the leader answers, and only after the other controllers have confirmed.
-    Leader(fn(&mut Controller, &Command, Millis) -> Answer),
+    Leader(fn(&mut Controller, &Command, Millis) -> HandlerResult),
     Heartbeat,
     Metadata,
     GetConfig,
@@ -91,24 +91,24 @@ fn members_of(set: &BrokerSet) -> Vec<u8> {
     json::to_vec(&set.sync_state_set())
 }
 
-fn required<T>(field: &'static str, value: Option<T>) -> Result<T, Refusal> {
-    value.ok_or(Refusal::Missing(field))
+fn required<T>(field: &'static str, value: Option<T>) -> Result<T, ControllerError> {
+    value.ok_or(ControllerError::Missing(field))
 }
 
 /// Refuses a request from a broker of another replica set.
-fn check_sender(controller: &Controller, request: &Command) -> Result<(), Refusal> {
+fn check_sender(controller: &Controller, request: &Command) -> Result<(), ControllerError> {
     let name = request.fields.get("brokerName").unwrap_or_default();
     controller.check_replica_set(name, request.fields.get(ReplicaSetId::FIELD))
 }
 
-fn next_id(controller: &mut Controller, request: &Command, _: Millis) -> Answer {
+fn next_id(controller: &mut Controller, request: &Command, _: Millis) -> HandlerResult {
     let ControllerGetNextBrokerId { cluster_name, broker_name } = request.header()?;
     let next_broker_id = Some(controller.next_id(required("brokerName", broker_name.as_deref())?)?);
     let header = ControllerGetNextBrokerIdResponse { cluster_name, broker_name, next_broker_id };
     Ok(Command::success().with_header(&header))
 }
 
-fn apply_id(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+fn apply_id(controller: &mut Controller, request: &Command, now: Millis) -> HandlerResult {
     check_sender(controller, request)?;
     let asked: ControllerApplyBrokerId = request.header()?;
     controller.apply_id(
@@ -123,7 +123,7 @@ fn apply_id(controller: &mut Controller, request: &Command, now: Millis) -> Answ
         .with_header(&ControllerApplyBrokerIdResponse { cluster_name, broker_name }))
 }
 
-fn register(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+fn register(controller: &mut Controller, request: &Command, now: Millis) -> HandlerResult {
     check_sender(controller, request)?;
     let asked: ControllerRegisterBroker = request.header()?;
     let name = required("brokerName", asked.broker_name.as_deref())?;
@@ -146,13 +146,13 @@ fn register(controller: &mut Controller, request: &Command, now: Millis) -> Answ
     Ok(Command::success().with_header(&header).with_body(members_of(set)))
 }
 
-fn elect(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+fn elect(controller: &mut Controller, request: &Command, now: Millis) -> HandlerResult {
     check_sender(controller, request)?;
     let asked: ControllerElectMaster = request.header()?;
     let ballot = if asked.designate_elect {
-        Ballot::Designated(asked.broker_id)
+        ElectionTrigger::Designated(asked.broker_id)
     } else {
-        Ballot::AskedBy(asked.broker_id)
+        ElectionTrigger::AskedBy(asked.broker_id)
     };
     let is_new = controller.elect(&asked.broker_name, ballot, now)?;
     let set = controller.get(&asked.broker_name)?;
@@ -177,7 +177,7 @@ fn elect(controller: &mut Controller, request: &Command, now: Millis) -> Answer 
     Ok(answer.with_header(&header).with_body(json::to_vec(&body)))
 }
 
-fn replica_info(controller: &mut Controller, request: &Command, _: Millis) -> Answer {
+fn replica_info(controller: &mut Controller, request: &Command, _: Millis) -> HandlerResult {
     check_sender(controller, request)?;
     let ControllerGetReplicaInfo { broker_name } = request.header()?;
     let set = controller.get(&required("brokerName", broker_name)?)?;
@@ -196,7 +196,7 @@ fn replica_info(controller: &mut Controller, request: &Command, _: Millis) -> An
     Ok(answer)
 }
 
-fn alter(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+fn alter(controller: &mut Controller, request: &Command, now: Millis) -> HandlerResult {
     check_sender(controller, request)?;
     let asked: ControllerAlterSyncStateSet = request.header()?;
     let name = required("brokerName", asked.broker_name)?;
@@ -212,10 +212,10 @@ fn alter(controller: &mut Controller, request: &Command, now: Millis) -> Answer 
     Ok(Command::success().with_header(&header(set.in_sync_epoch)).with_body(members_of(set)))
 }
 
-fn sync_state_data(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+fn sync_state_data(controller: &mut Controller, request: &Command, now: Millis) -> HandlerResult {
     let table = controller.table()?;
     if request.body.split(|byte| *byte == b',').nth(NAMES_PER_REQUEST_MAX).is_some() {
-        return Err(Refusal::Failed(format!(
+        return Err(ControllerError::Failed(format!(
             "ask for at most {NAMES_PER_REQUEST_MAX} broker names at once"
         )));
     }
@@ -243,13 +243,13 @@ fn sync_state_data(controller: &mut Controller, request: &Command, now: Millis) 
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-fn clean(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+fn clean(controller: &mut Controller, request: &Command, now: Millis) -> HandlerResult {
     let asked: CleanBrokerData = request.header()?;
     let list = asked.broker_controller_ids_to_clean.unwrap_or_default();
     let ids: Result<_, _> =
         list.trim().split_terminator(';').map(|id| id.trim().parse::<i64>()).collect();
     let ids: BTreeSet<_> = ids.map_err(|_| {
-        Refusal::NotCleaned(format!("`{:.64}` is not a list of ids such as 1;2", &*list))
+        ControllerError::NotCleaned(format!("`{:.64}` is not a list of ids such as 1;2", &*list))
     })?;
     controller.clean(&asked.broker_name, &ids, asked.is_clean_living_broker == Some(true), now)?;
     Ok(Command::success())

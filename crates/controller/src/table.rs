@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use skua_protocol::ReplicaSetId;
 use skua_protocol::body::SyncStateSet;
 
-use crate::error::Refusal;
+use crate::error::ControllerError;
 
 /// The most broker names. Further names are refused.
 pub const BROKER_NAMES_MAX: usize = 4096;
@@ -19,7 +19,7 @@ const TEXT_LEN_MAX: usize = 300;
 pub type BrokerId = i64;
 
 /// The broker sets by broker name.
-pub type Table = BTreeMap<String, BrokerSet>;
+pub type BrokerSetTable = BTreeMap<String, BrokerSet>;
 
 /// The brokers of one broker name. The log stores this type as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,12 +68,20 @@ impl BrokerSet {
         }
     }
 
-    pub(crate) fn add(&mut self, id: BrokerId, address: &str, code: &str) -> Result<(), Refusal> {
+    pub(crate) fn add(
+        &mut self,
+        id: BrokerId,
+        address: &str,
+        code: &str,
+    ) -> Result<(), ControllerError> {
         if !(1..i64::from(i32::MAX)).contains(&id) {
-            return Err(Refusal::IdNotFree(id));
+            return Err(ControllerError::IdNotFree(id));
         }
         if self.replicas.len() >= REPLICAS_MAX {
-            return Err(Refusal::Full { what: "replicas of a broker name", max: REPLICAS_MAX });
+            return Err(ControllerError::Full {
+                what: "replicas of a broker name",
+                max: REPLICAS_MAX,
+            });
         }
         self.replicas.insert(id, Replica { address: address.into(), check_code: code.into() });
         self.last_id = self.last_id.max(id);
@@ -101,9 +109,9 @@ impl BrokerSet {
 }
 
 /// Checks a text from the network before it enters a table or a line of the log.
-pub(crate) fn check_text(field: &'static str, text: &str) -> Result<(), Refusal> {
+pub(crate) fn check_text(field: &'static str, text: &str) -> Result<(), ControllerError> {
     if text.is_empty() || text.len() > TEXT_LEN_MAX || text.contains(char::is_control) {
-        return Err(Refusal::BadText { field, len: text.len(), max: TEXT_LEN_MAX });
+        return Err(ControllerError::BadText { field, len: text.len(), max: TEXT_LEN_MAX });
     }
     Ok(())
 }

@@ -5,7 +5,9 @@ use bytes::Bytes;
 use skua_protocol::Millis;
 use skua_protocol::record::{PeekedRecord, RecordError, next};
 
-use crate::{COMPARED_TAIL_LEN, LinkError, Piece, SlaveAct, SlaveLink, SlaveRules, Span};
+use crate::{
+    COMPARED_TAIL_LEN, LinkError, LogChunk, LogRange, SlaveAction, SlaveLink, SlaveLinkOptions,
+};
 
 /// The search for the first record that the slave has and its master does not have.
 ///
@@ -15,7 +17,7 @@ use crate::{COMPARED_TAIL_LEN, LinkError, Piece, SlaveAct, SlaveLink, SlaveRules
 /// [compares](Self::compare) them with its own.
 #[derive(Clone, Debug)]
 pub struct DivergenceSearch {
-    own: Span,
+    own: LogRange,
     /// Starts of records in the slave's log that were not tried yet, in ascending order.
     record_starts: Vec<u64>,
     claimed_end: u64,
@@ -38,7 +40,7 @@ impl DivergenceSearch {
     /// `record_starts` are starts of records in the slave's log `own`, or its end, in ascending
     /// order. Returns `None` if no start is after the first record, because a log that has nothing
     /// in common with the master's is never truncated.
-    pub fn new(own: Span, mut record_starts: Vec<u64>) -> Option<Self> {
+    pub fn new(own: LogRange, mut record_starts: Vec<u64>) -> Option<Self> {
         record_starts.retain(|claimed_end| *claimed_end > own.min && *claimed_end <= own.end);
         let claimed_end = record_starts.pop()?;
         Some(Self {
@@ -73,7 +75,7 @@ impl DivergenceSearch {
 
     /// Compares whole records from the master with `own`, the slave's bytes from the same offset
     /// on. `None` if all records were equal and more can follow.
-    pub fn compare(&mut self, master: &Piece, own: &[u8]) -> Option<Divergence> {
+    pub fn compare(&mut self, master: &LogChunk, own: &[u8]) -> Option<Divergence> {
         let mut rest = &master.bytes[..];
         let mut own = own;
         while !rest.is_empty() && self.same_to < self.own.end {
@@ -117,17 +119,17 @@ pub enum ProbeResult {
     Damaged(u64),
 }
 
-/// The next step of a [`Probe`].
+/// The next step of a [`DivergenceProbe`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ProbeAct {
+pub enum ProbeAction {
     Write(Bytes),
     /// Compute the [`checksum`](crate::checksum) of this range of the slave's log, and pass it to
-    /// [`Probe::tail`].
+    /// [`DivergenceProbe::tail`].
     Tail {
         from: u64,
         to: u64,
     },
-    /// Read `len` bytes of the slave's log at `offset`, and pass them to [`Probe::own`].
+    /// Read `len` bytes of the slave's log at `offset`, and pass them to [`DivergenceProbe::own`].
     Own {
         offset: u64,
         len: usize,
@@ -142,19 +144,24 @@ pub enum ProbeAct {
 /// One connection of the search. The slave connects as if its log ended at the claimed end, and
 /// compares what the master sends.
 #[derive(Debug)]
-pub struct Probe {
+pub struct DivergenceProbe {
     search: DivergenceSearch,
     link: SlaveLink,
-    master: Span,
+    master: LogRange,
     /// The master's records that wait to be compared with the slave's own bytes.
-    piece: Option<Piece>,
+    piece: Option<LogChunk>,
     result: Option<ProbeResult>,
 }
 
-impl Probe {
+impl DivergenceProbe {
     /// `master` is the range of the master's log, because a Java master does not send it.
-    pub fn new(rules: SlaveRules, search: DivergenceSearch, master: Span, now: Millis) -> Self {
-        let own = Span { min: search.own.min, end: search.claimed_end };
+    pub fn new(
+        rules: SlaveLinkOptions,
+        search: DivergenceSearch,
+        master: LogRange,
+        now: Millis,
+    ) -> Self {
+        let own = LogRange { min: search.own.min, end: search.claimed_end };
         let link = SlaveLink::new(rules, own, now);
         Self { search, link, master, piece: None, result: None }
     }
@@ -164,12 +171,12 @@ impl Probe {
         self.link.received(bytes, now);
     }
 
-    /// Takes the checksum that [`ProbeAct::Tail`] asked for.
+    /// Takes the checksum that [`ProbeAction::Tail`] asked for.
     pub fn tail(&mut self, from: u64, crc: u32) {
         self.link.tail(from, crc);
     }
 
-    /// Takes the bytes that [`ProbeAct::Own`] asked for.
+    /// Takes the bytes that [`ProbeAction::Own`] asked for.
     pub fn own(&mut self, own: &[u8]) {
         let Some(piece) = self.piece.take() else { return };
         let divergence = self.search.compare(&piece, own);
@@ -192,9 +199,9 @@ impl Probe {
     }
 
     /// Returns the next step.
-    pub fn act(&mut self, now: Millis) -> ProbeAct {
+    pub fn act(&mut self, now: Millis) -> ProbeAction {
         if let Some(result) = self.result {
-            return ProbeAct::Done(result);
+            return ProbeAction::Done(result);
         }
         if self.piece.is_none() {
             self.piece = self.link.take();
@@ -202,32 +209,32 @@ impl Probe {
         if let Some(piece) = &self.piece {
             let end = self.search.own.end.min(piece.offset + piece.bytes.len() as u64);
             let len = end.saturating_sub(piece.offset) as usize;
-            return ProbeAct::Own { offset: piece.offset, len };
+            return ProbeAction::Own { offset: piece.offset, len };
         }
         if self.link.is_accepted()
             && let Some(divergence) =
                 self.link.master_log().and_then(|log| self.search.ended(log.end))
         {
-            return ProbeAct::Done(ProbeResult::Found(divergence));
+            return ProbeAction::Done(ProbeResult::Found(divergence));
         }
         let act = self.link.act(self.search.claimed_end, now);
         if self.link.is_java()
             && let Some(divergence) = self.search.ended(self.master.end)
         {
-            return ProbeAct::Done(if self.search.has_common() {
+            return ProbeAction::Done(if self.search.has_common() {
                 ProbeResult::Found(divergence)
             } else {
                 ProbeResult::DiffersBefore
             });
         }
         match act {
-            SlaveAct::Write(bytes) => ProbeAct::Write(bytes),
-            SlaveAct::Tail { from } => ProbeAct::Tail { from, to: self.search.claimed_end },
-            SlaveAct::Wait(until) => ProbeAct::Wait(until),
-            SlaveAct::Close(error) if error.is_divergence() => {
-                ProbeAct::Done(ProbeResult::DiffersBefore)
+            SlaveAction::Write(bytes) => ProbeAction::Write(bytes),
+            SlaveAction::Tail { from } => ProbeAction::Tail { from, to: self.search.claimed_end },
+            SlaveAction::Wait(until) => ProbeAction::Wait(until),
+            SlaveAction::Close(error) if error.is_divergence() => {
+                ProbeAction::Done(ProbeResult::DiffersBefore)
             }
-            SlaveAct::Close(error) => ProbeAct::Close(error),
+            SlaveAction::Close(error) => ProbeAction::Close(error),
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! RocketMQ's slaves cannot prove their account here. The owner of a
 //! [`MasterLink`](crate::MasterLink) may recognize them by their address, and then uses
-//! [`Admits::Anyone`].
+//! [`AdmissionPolicy::Anyone`].
 
 use std::fmt;
 
@@ -13,15 +13,15 @@ pub type Nonce = [u64; 4];
 
 /// A secret that a master and its slaves share.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Key(pub [u8; 32]);
+pub struct ReplicationKey(pub [u8; 32]);
 
-impl fmt::Debug for Key {
+impl fmt::Debug for ReplicationKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Key")
     }
 }
 
-impl Key {
+impl ReplicationKey {
     fn mac(self, nonce: &Nonce, group: u64) -> hmac::Tag {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
         let words = nonce.iter().chain([&group]);
@@ -38,14 +38,14 @@ impl Key {
 
 /// The brokers that may get the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Admits {
+pub enum AdmissionPolicy {
     Anyone,
     /// Slaves that prove with their answer to this nonce that they have one of the keys.
-    Proven(Vec<Key>, Nonce),
+    Proven(Vec<ReplicationKey>, Nonce),
     Nobody,
 }
 
-impl Admits {
+impl AdmissionPolicy {
     pub(crate) fn nonce(&self) -> Option<Nonce> {
         match self {
             Self::Proven(_, nonce) => Some(*nonce),
@@ -56,7 +56,7 @@ impl Admits {
     /// True if the answer is correct. The time that this takes does not depend on the answer.
     pub(crate) fn accepts(&self, answer: &[u64; 4], group: u64) -> bool {
         let Self::Proven(keys, nonce) = self else { return false };
-        let is_right = |key: &Key| {
+        let is_right = |key: &ReplicationKey| {
             let right = key.answer(nonce, group);
             right.iter().zip(answer).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
         };

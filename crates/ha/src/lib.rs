@@ -10,7 +10,7 @@
 //! log. So the slave's log is always a prefix of the master's log; if it cannot be, the connection
 //! ends with a reason.
 //!
-//! In controller mode the links also carry [`Epochs`], and the master keeps a [`SyncSet`].
+//! In controller mode the links also carry [`Epochs`], and the master keeps a [`SyncStateTracker`].
 //!
 //! The links take all times from a monotonic clock.
 
@@ -26,26 +26,29 @@ mod slave;
 mod sync_set;
 pub mod wire;
 
-pub use divergence::{Divergence, DivergenceSearch, Probe, ProbeAct, ProbeResult};
-pub use entry::{Admits, Key, Nonce};
+pub use divergence::{Divergence, DivergenceProbe, DivergenceSearch, ProbeAction, ProbeResult};
+pub use entry::{AdmissionPolicy, Nonce, ReplicationKey};
 pub use epochs::{EpochStart, Epochs};
 pub use link_error::LinkError;
-pub use master::{MasterAct, MasterLink, MasterRules};
-pub use reconnect::ReconnectPause;
-pub use refill::RefillRule;
-pub use replicas::{Acked, Copies, DuplicateId, Progress, Replica, ReplicaView, Replicas};
-pub use slave::{EpochRules, Piece, SlaveAct, SlaveLink, SlaveRules};
-pub use sync_set::{SyncRules, SyncSet};
+pub use master::{MasterAction, MasterLink, MasterLinkOptions};
+pub use reconnect::ReconnectBackoff;
+pub use refill::SlaveRefillPolicy;
+pub use replicas::{
+    DuplicateBrokerId, Replica, ReplicaAckFuture, ReplicaProgress, ReplicaStatus, Replicas,
+    RequiredSlaveAcks,
+};
+pub use slave::{EpochLinkOptions, LogChunk, SlaveAction, SlaveLink, SlaveLinkOptions};
+pub use sync_set::{SyncStateOptions, SyncStateTracker};
 
 /// The part of the commit log that a broker has: its first offset, and the offset after its last
 /// byte.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Span {
+pub struct LogRange {
     pub min: u64,
     pub end: u64,
 }
 
-impl Span {
+impl LogRange {
     /// The offset at which the last file starts.
     fn last_file(self, file_size: u64) -> u64 {
         (self.end - self.end % file_size).max(self.min)

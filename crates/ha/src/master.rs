@@ -7,16 +7,16 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use skua_protocol::{Millis, ReplicaSetId};
 
-use crate::entry::Admits;
+use crate::entry::AdmissionPolicy;
 use crate::wire::{
-    self, AUTH_PROOF_MAGIC, EPOCH_REQUEST_MAGIC, HANDSHAKE_MAGIC, HANDSHAKE_WORDS, Hello,
-    Introduction, LEARNER_EPOCH_REQUEST_MAGIC, PREAMBLE_WORDS, REPLICA_SET_MAGIC,
+    self, AUTH_PROOF_MAGIC, EPOCH_REQUEST_MAGIC, HANDSHAKE_MAGIC, HANDSHAKE_WORDS,
+    LEARNER_EPOCH_REQUEST_MAGIC, MasterHello, PREAMBLE_WORDS, REPLICA_SET_MAGIC, SlaveHandshake,
 };
-use crate::{COMPARED_TAIL_LEN, LinkError, Span};
-use with_epochs::WithEpochs;
+use crate::{COMPARED_TAIL_LEN, LinkError, LogRange};
+use with_epochs::EpochLinkState;
 
 #[derive(Clone, Debug)]
-pub struct MasterRules {
+pub struct MasterLinkOptions {
     /// The most bytes of log in one frame (`haTransferBatchSize`).
     pub batch: u64,
     /// Milliseconds without a frame before an empty one is sent as a heartbeat
@@ -31,12 +31,12 @@ pub struct MasterRules {
     pub group: u64,
     /// Bytes of one commit log file.
     pub file_size: u64,
-    pub admits: Admits,
+    pub admits: AdmissionPolicy,
 }
 
 /// The next step of a [`MasterLink`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MasterAct {
+pub enum MasterAction {
     Write(Bytes),
     /// Write this header, then `len` bytes of the log from `offset` on.
     Transfer {
@@ -57,7 +57,7 @@ pub enum MasterAct {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum MasterLinkStage {
     /// The slave has asked for nothing yet. `knocks` words of a knock have come.
     Silent {
         knocks: usize,
@@ -65,7 +65,7 @@ enum Stage {
     /// A Skua slave has knocked and must introduce itself, or a Java slave has got the epochs.
     Greeted,
     /// The slave has introduced itself, and the end of its log is being compared.
-    Compared(Introduction),
+    Compared(SlaveHandshake),
     Running,
 }
 
@@ -82,8 +82,8 @@ enum SlaveId {
 /// The master's end of a connection to a slave.
 #[derive(Debug)]
 pub struct MasterLink {
-    rules: MasterRules,
-    stage: Stage,
+    rules: MasterLinkOptions,
+    stage: MasterLinkStage,
     input: BytesMut,
     out: VecDeque<Bytes>,
     /// The words of an introduction that have come so far.
@@ -115,7 +115,7 @@ pub struct MasterLink {
     lag_ms: i64,
     error: Option<LinkError>,
     /// `None` outside of controller mode.
-    with_epochs: Option<WithEpochs>,
+    with_epochs: Option<EpochLinkState>,
 }
 
 /// Milliseconds in which a slave has to prove its account, if it needs one.
@@ -125,11 +125,11 @@ const TRACKED_FRAMES_MAX: usize = 1024;
 
 impl MasterLink {
     /// `trusted`: the offset up to which earlier connections have sent the log to the same host.
-    pub fn new(rules: MasterRules, trusted: u64, now: Millis) -> Self {
+    pub fn new(rules: MasterLinkOptions, trusted: u64, now: Millis) -> Self {
         Self {
-            is_admitted: rules.admits == Admits::Anyone,
+            is_admitted: rules.admits == AdmissionPolicy::Anyone,
             rules,
-            stage: Stage::Silent { knocks: 0 },
+            stage: MasterLinkStage::Silent { knocks: 0 },
             input: BytesMut::new(),
             out: VecDeque::new(),
             introduction: None,
@@ -217,14 +217,15 @@ impl MasterLink {
 
     /// Tells a Skua slave once that it may follow, because an idle log has no bytes that say so.
     pub fn accept(&mut self) {
-        let listens = self.is_skua && self.broker_id.is_some() && self.stage == Stage::Running;
+        let listens =
+            self.is_skua && self.broker_id.is_some() && self.stage == MasterLinkStage::Running;
         if listens && !std::mem::replace(&mut self.is_accepted, true) {
             self.out.push_back(wire::accepted());
         }
     }
 
     /// Takes bytes from the slave. After an error they are ignored.
-    pub fn received(&mut self, bytes: &[u8], log: Span, now: Millis) {
+    pub fn received(&mut self, bytes: &[u8], log: LogRange, now: Millis) {
         self.read_at = now;
         if self.error.is_some() {
             return;
@@ -244,7 +245,7 @@ impl MasterLink {
         }
     }
 
-    fn word(&mut self, word: i64, log: Span, now: Millis) -> Result<(), LinkError> {
+    fn word(&mut self, word: i64, log: LogRange, now: Millis) -> Result<(), LinkError> {
         if let Some(words) = &mut self.introduction {
             words.push(word);
             let Ok(words) = <&[i64; HANDSHAKE_WORDS]>::try_from(&words[..]) else {
@@ -267,50 +268,57 @@ impl MasterLink {
         }
         match (self.stage, word) {
             (
-                Stage::Silent { .. } | Stage::Greeted,
+                MasterLinkStage::Silent { .. } | MasterLinkStage::Greeted,
                 0..
                 | HANDSHAKE_MAGIC
                 | REPLICA_SET_MAGIC
                 | EPOCH_REQUEST_MAGIC
                 | LEARNER_EPOCH_REQUEST_MAGIC,
             ) if !self.is_admitted => Err(LinkError::Stranger),
-            (Stage::Greeted, AUTH_PROOF_MAGIC) => {
+            (MasterLinkStage::Greeted, AUTH_PROOF_MAGIC) => {
                 self.proof = Some(Vec::with_capacity(4));
                 Ok(())
             }
-            (Stage::Greeted, REPLICA_SET_MAGIC) => {
+            (MasterLinkStage::Greeted, REPLICA_SET_MAGIC) => {
                 self.slave_id = SlaveId::Announced;
                 Ok(())
             }
-            (Stage::Silent { knocks }, -1) => {
-                self.stage = Stage::Silent { knocks: knocks + 1 };
+            (MasterLinkStage::Silent { knocks }, -1) => {
+                self.stage = MasterLinkStage::Silent { knocks: knocks + 1 };
                 if knocks + 1 >= PREAMBLE_WORDS {
                     self.is_skua = true;
-                    self.stage = Stage::Greeted;
-                    let MasterRules { group, file_size, ref admits, .. } = self.rules;
+                    self.stage = MasterLinkStage::Greeted;
+                    let MasterLinkOptions { group, file_size, ref admits, .. } = self.rules;
                     let (nonce, replica_set_id) = (admits.nonce(), self.replica_set_id);
-                    let hello = Hello { group, file_size, log, nonce, replica_set_id };
+                    let hello = MasterHello { group, file_size, log, nonce, replica_set_id };
                     self.out.push_back(wire::hello(&hello));
                 }
                 Ok(())
             }
-            (Stage::Greeted, EPOCH_REQUEST_MAGIC) => self.send_epochs(false),
-            (Stage::Greeted, LEARNER_EPOCH_REQUEST_MAGIC) => self.send_epochs(true),
-            (Stage::Greeted, HANDSHAKE_MAGIC) => {
+            (MasterLinkStage::Greeted, EPOCH_REQUEST_MAGIC) => self.send_epochs(false),
+            (MasterLinkStage::Greeted, LEARNER_EPOCH_REQUEST_MAGIC) => self.send_epochs(true),
+            (MasterLinkStage::Greeted, HANDSHAKE_MAGIC) => {
                 self.introduction = Some(Vec::with_capacity(HANDSHAKE_WORDS));
                 Ok(())
             }
             // Java: an empty slave gets only the last file.
-            (Stage::Silent { .. } | Stage::Greeted, 0..) => self.request(word as u64, log, true),
-            (Stage::Running, 0..) => self.report(word as u64, now),
+            (MasterLinkStage::Silent { .. } | MasterLinkStage::Greeted, 0..) => {
+                self.request(word as u64, log, true)
+            }
+            (MasterLinkStage::Running, 0..) => self.report(word as u64, now),
             // An offset says nothing new before anything was sent. As in Java, -1 is not a request.
-            (Stage::Compared(_), 0..) | (_, -1) => Ok(()),
+            (MasterLinkStage::Compared(_), 0..) | (_, -1) => Ok(()),
             (_, other) => Err(LinkError::BadReport(other)),
         }
     }
 
     /// Takes a request in the form that Java's slaves use.
-    fn request(&mut self, offset: u64, log: Span, from_last_file: bool) -> Result<(), LinkError> {
+    fn request(
+        &mut self,
+        offset: u64,
+        log: LogRange,
+        from_last_file: bool,
+    ) -> Result<(), LinkError> {
         if offset > log.end {
             return Err(LinkError::Longer { slave: offset, master: log.end });
         }
@@ -324,11 +332,11 @@ impl MasterLink {
             self.acked = Some(offset);
         }
         self.requested = Some(self.next);
-        self.stage = Stage::Running;
+        self.stage = MasterLinkStage::Running;
         Ok(())
     }
 
-    fn introduced(&mut self, introduction: Introduction, log: Span) -> Result<(), LinkError> {
+    fn introduced(&mut self, introduction: SlaveHandshake, log: LogRange) -> Result<(), LinkError> {
         if introduction.group != self.rules.group {
             return Err(LinkError::OtherGroup);
         }
@@ -357,7 +365,7 @@ impl MasterLink {
             return Err(LinkError::TooFarBehind { end: introduction.begin, min: log.min });
         }
         self.broker_id = Some(introduction.broker_id);
-        self.stage = Stage::Compared(introduction);
+        self.stage = MasterLinkStage::Compared(introduction);
         if introduction.tail_from >= introduction.log.end {
             // The slave's log is empty, so there is nothing to compare.
             self.tail(Some(introduction.tail_crc));
@@ -365,9 +373,9 @@ impl MasterLink {
         Ok(())
     }
 
-    /// Takes the checksum that [`MasterAct::Tail`] asked for; `None` if the range cannot be read.
+    /// Takes the checksum that [`MasterAction::Tail`] asked for; `None` if the range cannot be read.
     pub fn tail(&mut self, crc: Option<u32>) {
-        let Stage::Compared(introduction) = self.stage else { return };
+        let MasterLinkStage::Compared(introduction) = self.stage else { return };
         let Some(crc) = crc else {
             self.error = Some(LinkError::TailGone { from: introduction.tail_from });
             return;
@@ -384,7 +392,7 @@ impl MasterLink {
         self.requested = Some(introduction.begin);
         self.acked = Some(introduction.log.end);
         self.reported = self.acked;
-        self.stage = Stage::Running;
+        self.stage = MasterLinkStage::Running;
     }
 
     fn report(&mut self, offset: u64, now: Millis) -> Result<(), LinkError> {
@@ -407,27 +415,27 @@ impl MasterLink {
     }
 
     /// Returns the next step. `log` is the part of the commit log that the master has now.
-    pub fn act(&mut self, log: Span, now: Millis) -> MasterAct {
+    pub fn act(&mut self, log: LogRange, now: Millis) -> MasterAction {
         if let Some(error) = &self.error {
             let error = error.clone().between(self.conflict());
             let farewell = match error {
                 LinkError::MustAdopt(id) => Some(wire::adopt(id)),
                 _ => self.is_skua.then(|| wire::refusal(&error.to_string())),
             };
-            return MasterAct::Close(error, farewell);
+            return MasterAction::Close(error, farewell);
         }
         if let Some(bytes) = self.out.pop_front() {
             self.written_at = now;
-            return MasterAct::Write(bytes);
+            return MasterAction::Write(bytes);
         }
         let silent = now.since(self.read_at);
         if silent > self.rules.housekeeping_ms {
-            return MasterAct::Close(LinkError::Silent(silent), None);
+            return MasterAction::Close(LinkError::Silent(silent), None);
         }
         let give_up = self.read_at.plus(self.rules.housekeeping_ms + 1);
         match self.stage {
             // A connection that asks for nothing is closed, even if it sends heartbeats.
-            Stage::Silent { .. } | Stage::Greeted => {
+            MasterLinkStage::Silent { .. } | MasterLinkStage::Greeted => {
                 let waited = now.since(self.began_at);
                 let housekeeping_ms = self.rules.housekeeping_ms;
                 let most = if self.is_admitted {
@@ -436,15 +444,18 @@ impl MasterLink {
                     AUTH_TIMEOUT_MS.min(housekeeping_ms)
                 };
                 if waited > most {
-                    return MasterAct::Close(LinkError::AsksNothing(waited), None);
+                    return MasterAction::Close(LinkError::AsksNothing(waited), None);
                 }
                 let until = self.began_at.plus(most + 1);
-                return MasterAct::Wait(give_up.min(until));
+                return MasterAction::Wait(give_up.min(until));
             }
-            Stage::Compared(introduction) => {
-                return MasterAct::Tail { from: introduction.tail_from, to: introduction.log.end };
+            MasterLinkStage::Compared(introduction) => {
+                return MasterAction::Tail {
+                    from: introduction.tail_from,
+                    to: introduction.log.end,
+                };
             }
-            Stage::Running => {}
+            MasterLinkStage::Running => {}
         }
         if self.next < log.min {
             let error = LinkError::TooFarBehind { end: self.next, min: log.min };
@@ -453,7 +464,7 @@ impl MasterLink {
         }
         if let Some(frame) = self.confirmation() {
             self.written_at = now;
-            return MasterAct::Write(frame);
+            return MasterAction::Write(frame);
         }
         let mut again = give_up;
         if self.next < log.end {
@@ -469,12 +480,12 @@ impl MasterLink {
         let beat = self.written_at.plus(self.rules.heartbeat_ms);
         if now >= beat {
             self.written_at = now;
-            return MasterAct::Write(self.header(0));
+            return MasterAction::Write(self.header(0));
         }
-        MasterAct::Wait(again.min(beat))
+        MasterAction::Wait(again.min(beat))
     }
 
-    fn transfer(&mut self, len: u64, now: Millis) -> MasterAct {
+    fn transfer(&mut self, len: u64, now: Millis) -> MasterAction {
         // The length fits into an `i32`, because `batch` does.
         let (offset, header) = (self.next, self.header(len as usize));
         self.next += len;
@@ -483,7 +494,7 @@ impl MasterLink {
         if self.under_way.len() < TRACKED_FRAMES_MAX {
             self.under_way.push_back((self.next, now));
         }
-        MasterAct::Transfer { header, offset, len: len as usize }
+        MasterAction::Transfer { header, offset, len: len as usize }
     }
 
     /// The bytes that may still be sent in this second, and the start of the next second.

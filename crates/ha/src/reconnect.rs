@@ -8,17 +8,17 @@ const BACKOFF_MS_MAX: u64 = 1000;
 /// The longest is short because a master that has come back may acknowledge nothing before its
 /// slave follows it (Java waits 5 s each time).
 #[derive(Clone, Copy, Debug)]
-pub struct ReconnectPause {
+pub struct ReconnectBackoff {
     next_ms: u64,
 }
 
-impl Default for ReconnectPause {
+impl Default for ReconnectBackoff {
     fn default() -> Self {
         Self { next_ms: INITIAL_BACKOFF_MS }
     }
 }
 
-impl ReconnectPause {
+impl ReconnectBackoff {
     /// The pause before the next attempt, in milliseconds.
     pub fn next_ms(&mut self) -> u64 {
         let pause = self.next_ms;
@@ -34,7 +34,7 @@ mod tests {
     /// A synchronous master refuses sends until its slave is back.
     #[test]
     fn a_slave_tries_every_second_however_long_its_master_was_away() {
-        let mut pause = ReconnectPause::default();
+        let mut pause = ReconnectBackoff::default();
         assert!((0..100).all(|_| pause.next_ms() <= 1000));
     }
 }

@@ -1,10 +1,10 @@
 //! Decides when a slave that cannot continue from its own log may replace it.
 
-use crate::{LinkError, Span};
+use crate::{LinkError, LogRange};
 
 /// The rule from the configuration (`slaveRefill`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RefillRule {
+pub enum SlaveRefillPolicy {
     Never,
     /// Only if the slave's log ends before the master's first file.
     Behind,
@@ -12,11 +12,11 @@ pub enum RefillRule {
     Diverged,
 }
 
-impl RefillRule {
+impl SlaveRefillPolicy {
     /// True if the slave may search for the offset where the logs start to differ, and truncate its
     /// own log there. `master` is the log of a master of the same group. An empty master has
     /// no such offset.
-    pub fn cuts(self, error: &LinkError, master: Option<Span>) -> bool {
+    pub fn cuts(self, error: &LinkError, master: Option<LogRange>) -> bool {
         let has_log = master.is_some_and(|log| log.end > log.min);
         let is_parted = matches!(error, LinkError::Longer { .. } | LinkError::Different { .. });
         self != Self::Never && has_log && is_parted
@@ -25,7 +25,7 @@ impl RefillRule {
     /// Returns how many bytes the slave must copy if it replaces its log, or `None` if it must not
     /// do so. `master` is the log of a Skua master of the same group. If that log is empty, the
     /// slave keeps its own, which may be the only copy.
-    pub fn allows(self, error: &LinkError, master: Option<Span>) -> Option<u64> {
+    pub fn allows(self, error: &LinkError, master: Option<LogRange>) -> Option<u64> {
         let is_allowed = match error {
             LinkError::TooFarBehind { .. } => self != Self::Never,
             LinkError::Longer { .. } | LinkError::Different { .. } => self == Self::Diverged,

@@ -18,7 +18,7 @@ const TRACKED_HOSTS_MAX: usize = 64;
 
 /// The number of slaves that must have a message. The master's own copy does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Copies {
+pub enum RequiredSlaveAcks {
     AtLeast(usize),
     /// Every slave that is in sync, and at least this many.
     EverySynced(usize),
@@ -26,7 +26,7 @@ pub enum Copies {
 
 /// The progress of one slave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct ReplicaProgress {
     /// The slave surely has everything before this offset. `None` if nothing is sure yet.
     pub acked: Option<u64>,
     /// The offset that the slave reports. The master waits for a slave with a high offset, but does
@@ -43,49 +43,49 @@ pub struct Progress {
 
 /// A slave as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicaView {
+pub struct ReplicaStatus {
     pub addr: SocketAddr,
     pub since: Millis,
-    pub progress: Progress,
+    pub progress: ReplicaProgress,
     pub in_sync: bool,
 }
 
 #[derive(Debug)]
-struct Row {
+struct ReplicaEntry {
     addr: SocketAddr,
     since: Millis,
-    progress: Progress,
+    progress: ReplicaProgress,
     /// The offset that the slave had reported when a later connection with the same broker id
     /// started to report.
     succeeded_at: Option<u64>,
     is_reported: bool,
 }
 
-impl Row {
+impl ReplicaEntry {
     fn new(addr: SocketAddr, since: Millis) -> Self {
-        let progress = Progress::default();
+        let progress = ReplicaProgress::default();
         Self { addr, since, progress, succeeded_at: None, is_reported: false }
     }
 }
 
 /// Two running slaves that have the same broker id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DuplicateId {
+pub struct DuplicateBrokerId {
     pub broker_id: i64,
     pub one: SocketAddr,
     pub other: SocketAddr,
 }
 
 #[derive(Debug, Default)]
-struct Table {
-    rows: BTreeMap<u64, Row>,
+struct ReplicaTable {
+    rows: BTreeMap<u64, ReplicaEntry>,
     next_row: u64,
     /// The offset up to which each slave surely has the log, the highest first. Each send reads
     /// this and `reported`, so they are computed when a row changes.
     acked: Vec<u64>,
     /// The offset that each slave reports, the highest first.
     reported: Vec<u64>,
-    waiting: BTreeMap<Copies, Wakers<u64>>,
+    waiting: BTreeMap<RequiredSlaveAcks, Wakers<u64>>,
     /// By host, the offset up to which it was sent the log.
     hosts: BTreeMap<IpAddr, u64>,
     /// Hosts that were refused because their log differs, and why.
@@ -97,7 +97,7 @@ struct Table {
 pub struct Replicas {
     /// A slave that lags by at most this many bytes counts as in sync (`haMaxGapNotInSync`).
     gap_max: u64,
-    table: Mutex<Table>,
+    table: Mutex<ReplicaTable>,
 }
 
 impl Replicas {
@@ -105,7 +105,7 @@ impl Replicas {
         Arc::new(Self { gap_max, table: Mutex::default() })
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, ReplicaTable> {
         lock(&self.table)
     }
 
@@ -114,13 +114,13 @@ impl Replicas {
         let mut table = self.table();
         let row = table.next_row;
         table.next_row += 1;
-        table.rows.insert(row, Row::new(addr, now));
+        table.rows.insert(row, ReplicaEntry::new(addr, now));
         Replica { replicas: Arc::clone(self), row, host: addr.ip() }
     }
 
     /// Returns true if a slave at this host is connected and copies the log.
     pub fn has_slave_at(&self, host: IpAddr) -> bool {
-        let is_there = |row: &Row| row.addr.ip().to_canonical() == host.to_canonical();
+        let is_there = |row: &ReplicaEntry| row.addr.ip().to_canonical() == host.to_canonical();
         self.table().rows.values().any(|row| is_there(row) && row.progress.requested.is_some())
     }
 
@@ -140,22 +140,22 @@ impl Replicas {
 
     /// The offset up to which `copies` slaves have the log.
     pub fn held_by(&self, copies: usize) -> u64 {
-        self.held(Copies::AtLeast(copies))
+        self.held(RequiredSlaveAcks::AtLeast(copies))
     }
 
     /// The offset up to which the copies exist.
-    pub fn held(&self, copies: Copies) -> u64 {
+    pub fn held(&self, copies: RequiredSlaveAcks) -> u64 {
         self.table().held(copies, self.gap_max)
     }
 
     /// A future that is ready when `copies` slaves have everything before `end`.
-    pub fn wait(self: &Arc<Self>, end: u64, copies: Copies) -> Acked {
-        Acked { replicas: Arc::clone(self), copies, wait: WakerKey::until(end) }
+    pub fn wait(self: &Arc<Self>, end: u64, copies: RequiredSlaveAcks) -> ReplicaAckFuture {
+        ReplicaAckFuture { replicas: Arc::clone(self), copies, wait: WakerKey::until(end) }
     }
 
-    pub fn views(&self, end: u64) -> Vec<ReplicaView> {
+    pub fn views(&self, end: u64) -> Vec<ReplicaStatus> {
         let table = self.table();
-        let view = |row: &Row| ReplicaView {
+        let view = |row: &ReplicaEntry| ReplicaStatus {
             addr: row.addr,
             since: row.since,
             progress: row.progress,
@@ -182,7 +182,7 @@ impl Replicas {
     }
 }
 
-impl Table {
+impl ReplicaTable {
     /// Computes `acked` and `reported` again. Call this after a row has changed.
     fn count_rows(&mut self) {
         self.acked = self.each(|progress| progress.acked);
@@ -191,7 +191,7 @@ impl Table {
 
     /// The offsets of all slaves, the highest first. Two connections with the same broker id count
     /// as one slave.
-    fn each(&self, offset: fn(&Progress) -> Option<u64>) -> Vec<u64> {
+    fn each(&self, offset: fn(&ReplicaProgress) -> Option<u64>) -> Vec<u64> {
         let mut known = BTreeMap::<i64, u64>::new();
         let mut offsets = Vec::new();
         for row in self.rows.values() {
@@ -210,11 +210,12 @@ impl Table {
 
     /// Returns the two slaves if this row's slave still reports although a later connection has the
     /// same broker id. A slave that has only reconnected no longer uses its earlier connection.
-    fn duplicate_id(&mut self, number: u64) -> Option<DuplicateId> {
+    fn duplicate_id(&mut self, number: u64) -> Option<DuplicateBrokerId> {
         let row = self.rows.get(&number)?;
         let (id, one) = (row.progress.broker_id?, row.addr);
-        let is_later =
-            |(later, row): &(&u64, &Row)| **later > number && row.progress.broker_id == Some(id);
+        let is_later = |(later, row): &(&u64, &ReplicaEntry)| {
+            **later > number && row.progress.broker_id == Some(id)
+        };
         let other = self.rows.iter().find(is_later).map(|(_, row)| row.addr)?;
         let row = self.rows.get_mut(&number)?;
         let reported = row.progress.reported?;
@@ -223,18 +224,18 @@ impl Table {
             return None;
         }
         row.is_reported = true;
-        Some(DuplicateId { broker_id: id, one, other })
+        Some(DuplicateBrokerId { broker_id: id, one, other })
     }
 
     /// The offset up to which the copies exist.
-    fn held(&self, copies: Copies, gap_max: u64) -> u64 {
+    fn held(&self, copies: RequiredSlaveAcks, gap_max: u64) -> u64 {
         let nth = |count: usize| match count.checked_sub(1) {
             None => u64::MAX,
             Some(nth) => self.acked.get(nth).copied().unwrap_or(0),
         };
         match copies {
-            Copies::AtLeast(count) => nth(count),
-            Copies::EverySynced(least) => {
+            RequiredSlaveAcks::AtLeast(count) => nth(count),
+            RequiredSlaveAcks::EverySynced(least) => {
                 let furthest = self.reported.first().copied().unwrap_or(0);
                 let synced = self.reported.partition_point(|offset| furthest - offset <= gap_max);
                 nth(synced.max(least))
@@ -246,7 +247,7 @@ impl Table {
     fn served(&mut self, gap_max: u64) -> Vec<Waker> {
         let mut served = Vec::new();
         let waited_for = self.waiting.iter().filter(|(_, waiting)| waiting.first_mark().is_some());
-        let kinds: Vec<Copies> = waited_for.map(|(copies, _)| *copies).collect();
+        let kinds: Vec<RequiredSlaveAcks> = waited_for.map(|(copies, _)| *copies).collect();
         for copies in kinds {
             let held = self.held(copies, gap_max);
             let Some(waiting) = self.waiting.get_mut(&copies) else { continue };
@@ -266,7 +267,7 @@ pub struct Replica {
 
 impl Replica {
     /// Updates the row. Returns the other slave with the same broker id, but only once.
-    pub fn update(&self, progress: Progress) -> Option<DuplicateId> {
+    pub fn update(&self, progress: ReplicaProgress) -> Option<DuplicateBrokerId> {
         let gap_max = self.replicas.gap_max;
         let (served, duplicate) = {
             let mut table = self.replicas.table();
@@ -313,13 +314,13 @@ impl Drop for Replica {
 /// The future that [`Replicas::wait`] returns.
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
-pub struct Acked {
+pub struct ReplicaAckFuture {
     replicas: Arc<Replicas>,
-    copies: Copies,
+    copies: RequiredSlaveAcks,
     wait: WakerKey<u64>,
 }
 
-impl Future for Acked {
+impl Future for ReplicaAckFuture {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -340,7 +341,7 @@ impl Future for Acked {
     }
 }
 
-impl Drop for Acked {
+impl Drop for ReplicaAckFuture {
     fn drop(&mut self) {
         if self.wait.was_registered() {
             let mut table = self.replicas.table();
@@ -355,7 +356,7 @@ impl Drop for Acked {
 mod tests {
     use super::*;
 
-    fn poll(acked: &mut Acked) -> Poll<()> {
+    fn poll(acked: &mut ReplicaAckFuture) -> Poll<()> {
         Pin::new(acked).poll(&mut Context::from_waker(Waker::noop()))
     }
 
@@ -363,22 +364,24 @@ mod tests {
         ([10, 0, 0, last], 4000).into()
     }
 
-    fn holds(acked: u64, broker_id: Option<i64>) -> Progress {
+    fn holds(acked: u64, broker_id: Option<i64>) -> ReplicaProgress {
         let reported = Some(acked);
-        Progress {
+        ReplicaProgress {
             acked: Some(acked),
             reported,
             requested: Some(0),
             broker_id,
-            ..Progress::default()
+            ..ReplicaProgress::default()
         }
     }
 
     #[test]
     fn a_send_is_answered_by_the_slave_that_completes_its_copies() {
         let replicas = Replicas::new(1000);
-        let (mut one, mut two) =
-            (replicas.wait(100, Copies::AtLeast(1)), replicas.wait(100, Copies::AtLeast(2)));
+        let (mut one, mut two) = (
+            replicas.wait(100, RequiredSlaveAcks::AtLeast(1)),
+            replicas.wait(100, RequiredSlaveAcks::AtLeast(2)),
+        );
         assert!(poll(&mut one).is_pending() && poll(&mut two).is_pending());
         let a = replicas.connected(host(1), Millis(0));
         a.update(holds(99, None));
@@ -386,7 +389,7 @@ mod tests {
         a.update(holds(100, None));
         assert!(poll(&mut one).is_ready() && poll(&mut two).is_pending());
         let b = replicas.connected(host(2), Millis(0));
-        b.update(Progress { requested: Some(0), sent: 500, ..Progress::default() });
+        b.update(ReplicaProgress { requested: Some(0), sent: 500, ..ReplicaProgress::default() });
         assert!(poll(&mut two).is_pending(), "what was only sent does not count");
         b.update(holds(200, None));
         assert!(poll(&mut two).is_ready());
@@ -401,7 +404,7 @@ mod tests {
         }
         let counted = allocation_counter::measure(|| {
             assert_eq!([0, 5000, 6000, 6001].map(|end| replicas.in_sync(end)), [3, 2, 1, 0]);
-            assert!(poll(&mut replicas.wait(4500, Copies::EverySynced(1))).is_ready());
+            assert!(poll(&mut replicas.wait(4500, RequiredSlaveAcks::EverySynced(1))).is_ready());
             assert_eq!([1, 2, 3, 4].map(|copies| replicas.held_by(copies)), [5000, 4500, 100, 0]);
         });
         assert_eq!(counted.count_total, 0);
@@ -410,13 +413,13 @@ mod tests {
     #[test]
     fn who_was_answered_by_a_slave_that_left_since_is_answered() {
         let replicas = Replicas::new(1000);
-        let mut one = replicas.wait(100, Copies::AtLeast(1));
+        let mut one = replicas.wait(100, RequiredSlaveAcks::AtLeast(1));
         assert!(poll(&mut one).is_pending());
         let slave = replicas.connected(host(1), Millis(0));
         slave.update(holds(100, None));
         drop(slave);
         assert!(poll(&mut one).is_ready());
-        assert!(poll(&mut replicas.wait(100, Copies::AtLeast(1))).is_pending());
+        assert!(poll(&mut replicas.wait(100, RequiredSlaveAcks::AtLeast(1))).is_pending());
     }
 
     #[test]
@@ -425,7 +428,7 @@ mod tests {
         let rows = [1, 2].map(|last| replicas.connected(host(last), Millis(0)));
         rows.iter().for_each(|row| assert_eq!(row.update(holds(100, Some(1))), None));
         assert_eq!(replicas.in_sync(100), 1);
-        assert!(poll(&mut replicas.wait(100, Copies::AtLeast(2))).is_pending());
+        assert!(poll(&mut replicas.wait(100, RequiredSlaveAcks::AtLeast(2))).is_pending());
     }
 
     #[test]
@@ -440,7 +443,7 @@ mod tests {
         assert_eq!(second.update(holds(150, Some(1))), None);
         assert_eq!(
             first.update(holds(120, Some(1))),
-            Some(DuplicateId { broker_id: 1, one, other })
+            Some(DuplicateBrokerId { broker_id: 1, one, other })
         );
         assert_eq!(first.update(holds(150, Some(1))), None, "said once");
     }
@@ -451,7 +454,7 @@ mod tests {
         let rows = [1, 2].map(|last| replicas.connected(host(last), Millis(0)));
         rows[0].update(holds(100, None));
         rows[1].update(holds(90, None));
-        let mut all = replicas.wait(100, Copies::EverySynced(1));
+        let mut all = replicas.wait(100, RequiredSlaveAcks::EverySynced(1));
         assert!(poll(&mut all).is_pending());
         let [_kept, gone] = rows;
         drop(gone);

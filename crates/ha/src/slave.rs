@@ -8,18 +8,18 @@ use bytes::{Buf, Bytes, BytesMut};
 use skua_protocol::record::{PeekedRecord, Record, RecordError, next};
 use skua_protocol::{Millis, ReplicaSetId};
 
-use crate::entry::Key;
-use crate::wire::auto_switch::FromSlave;
+use crate::entry::ReplicationKey;
+use crate::wire::auto_switch::SlaveFrame;
 use crate::wire::{
-    self, CONTROL_FRAME_LEN_MAX, CONTROL_FRAME_OFFSET, Control, EPOCH_REQUEST_MAGIC, FRAME_LEN_MAX,
-    HEADER_LEN, Hello, Introduction, LEARNER_EPOCH_REQUEST_MAGIC,
+    self, CONTROL_FRAME_LEN_MAX, CONTROL_FRAME_OFFSET, ControlFrame, EPOCH_REQUEST_MAGIC,
+    FRAME_LEN_MAX, HEADER_LEN, LEARNER_EPOCH_REQUEST_MAGIC, MasterHello, SlaveHandshake,
 };
-use crate::{COMPARED_TAIL_LEN, Epochs, LinkError, Span};
+use crate::{COMPARED_TAIL_LEN, Epochs, LinkError, LogRange};
 
-pub use with_epochs::EpochRules;
+pub use with_epochs::EpochLinkOptions;
 
 #[derive(Clone, Copy, Debug)]
-pub struct SlaveRules {
+pub struct SlaveLinkOptions {
     /// Milliseconds without a report to the master before one is sent as a heartbeat
     /// (`haSendHeartbeatInterval`).
     pub heartbeat_ms: i64,
@@ -37,12 +37,12 @@ pub struct SlaveRules {
     /// The most bytes of a record. This limits the memory for an incomplete record.
     pub record_max: usize,
     /// Proves the account to masters that require it.
-    pub key: Option<Key>,
+    pub key: Option<ReplicationKey>,
 }
 
 /// The next step of a [`SlaveLink`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SlaveAct {
+pub enum SlaveAction {
     Write(Bytes),
     /// Compute the [`checksum`](crate::checksum) of the slave's log from `from` to its end, and
     /// pass it to [`SlaveLink::tail`].
@@ -56,30 +56,30 @@ pub enum SlaveAct {
 
 /// Whole records of the master's log, or the filler at the end of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct LogChunk {
     pub offset: u64,
     pub bytes: Bytes,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum SlaveLinkStage {
     /// The slave waits for the hello of a Skua master. A Java master sends none.
     Knocked {
         until: Millis,
     },
     /// The slave waits for the master's epochs. Only a Skua master has sent a hello before.
-    AskedForEpochs(Option<Hello>),
+    AskedForEpochs(Option<MasterHello>),
     /// The hello has come. The end of the slave's own log is being read.
-    Greeted(Hello),
+    Greeted(MasterHello),
     Running,
 }
 
 /// The slave's end of a connection to its master.
 #[derive(Debug)]
 pub struct SlaveLink {
-    rules: SlaveRules,
-    own: Span,
-    stage: Stage,
+    rules: SlaveLinkOptions,
+    own: LogRange,
+    stage: SlaveLinkStage,
     out: VecDeque<Bytes>,
     input: BytesMut,
     /// The bytes of the current frame's content that have not come yet.
@@ -99,7 +99,7 @@ pub struct SlaveLink {
     /// sent bytes of the log.
     accepted: bool,
     /// The part of the log that a Skua master of this group has.
-    master: Option<Span>,
+    master: Option<LogRange>,
     error: Option<LinkError>,
     /// True if this link tells the master `replica_set_id`.
     names_replica_set: bool,
@@ -107,16 +107,16 @@ pub struct SlaveLink {
     /// The ids of slave and master, if they differ.
     conflict: Option<(ReplicaSetId, ReplicaSetId)>,
     /// `None` outside of controller mode.
-    epoch_rules: Option<EpochRules>,
+    epoch_rules: Option<EpochLinkOptions>,
     master_epochs: Option<Epochs>,
     confirmed: Option<u64>,
 }
 
 impl SlaveLink {
     /// `own` is the part of the log that the slave has.
-    pub fn new(rules: SlaveRules, own: Span, now: Millis) -> Self {
+    pub fn new(rules: SlaveLinkOptions, own: LogRange, now: Millis) -> Self {
         Self {
-            stage: Stage::Knocked { until: now.plus(rules.knock_ms) },
+            stage: SlaveLinkStage::Knocked { until: now.plus(rules.knock_ms) },
             out: VecDeque::from([wire::knock()]),
             input: BytesMut::new(),
             content_left: 0,
@@ -156,7 +156,7 @@ impl SlaveLink {
 
     /// True if no hello has come in time. Such a master does not compare the logs.
     pub fn is_java(&self) -> bool {
-        !self.is_skua && self.stage == Stage::Running
+        !self.is_skua && self.stage == SlaveLinkStage::Running
     }
 
     /// True if the master continues at the end of the slave's log. A Skua master has compared the
@@ -166,7 +166,7 @@ impl SlaveLink {
     }
 
     /// The part of the log that a Skua master of this group has.
-    pub fn master_log(&self) -> Option<Span> {
+    pub fn master_log(&self) -> Option<LogRange> {
         self.master
     }
 
@@ -252,9 +252,9 @@ impl SlaveLink {
         }
     }
 
-    fn take_control(&mut self, control_frame: Control) -> Result<(), LinkError> {
+    fn take_control(&mut self, control_frame: ControlFrame) -> Result<(), LinkError> {
         match (control_frame, self.stage) {
-            (Control::Hello(hello), Stage::Knocked { .. }) => {
+            (ControlFrame::Hello(hello), SlaveLinkStage::Knocked { .. }) => {
                 self.is_skua = true;
                 if let Some(nonce) = &hello.nonce {
                     let key = self.rules.key.ok_or(LinkError::Stranger)?;
@@ -280,37 +280,39 @@ impl SlaveLink {
                     EPOCH_REQUEST_MAGIC
                 };
                 self.out.push_back(Bytes::copy_from_slice(&word.to_be_bytes()));
-                self.stage = Stage::AskedForEpochs(Some(hello));
+                self.stage = SlaveLinkStage::AskedForEpochs(Some(hello));
                 Ok(())
             }
-            (Control::Epochs(epochs), Stage::AskedForEpochs(Some(hello))) => {
+            (ControlFrame::Epochs(epochs), SlaveLinkStage::AskedForEpochs(Some(hello))) => {
                 self.compare_epochs(epochs, hello.log.end)?;
                 self.compare_ends(hello)
             }
-            (Control::Confirmed(offset), Stage::Running) => {
+            (ControlFrame::Confirmed(offset), SlaveLinkStage::Running) => {
                 (self.accepted, self.confirmed) = (true, Some(offset));
                 Ok(())
             }
-            (Control::Adopt(id), Stage::Running) => Err(LinkError::MustAdopt(id)),
-            (Control::Refusal(why), _) => {
+            (ControlFrame::Adopt(id), SlaveLinkStage::Running) => Err(LinkError::MustAdopt(id)),
+            (ControlFrame::Refusal(why), _) => {
                 // A refusal comes as text, so the text is compared.
                 let different = LinkError::Different { end: self.own.end };
                 let is_that = why == different.to_string();
                 Err(if is_that { different } else { LinkError::Refused(why) })
             }
-            (Control::Accepted, _) => {
+            (ControlFrame::Accepted, _) => {
                 self.accepted = true;
                 Ok(())
             }
             // The slave has already asked in the way of Java's slaves, so the logs were not
             // compared.
-            (Control::Hello(_), Stage::Running) if !self.is_skua => Err(LinkError::LateHello),
+            (ControlFrame::Hello(_), SlaveLinkStage::Running) if !self.is_skua => {
+                Err(LinkError::LateHello)
+            }
             _ => Ok(()),
         }
     }
 
     /// Checks that the slave's log ends inside the log of a Skua master.
-    fn compare_ends(&mut self, hello: Hello) -> Result<(), LinkError> {
+    fn compare_ends(&mut self, hello: MasterHello) -> Result<(), LinkError> {
         if self.own.end > hello.log.end {
             self.introduce(self.own.end, self.own.end, 0);
             let (slave, master) = (self.own.end, hello.log.end);
@@ -321,7 +323,7 @@ impl SlaveLink {
             let (end, min) = (self.own.end, hello.log.min);
             return Err(LinkError::TooFarBehind { end, min });
         }
-        self.stage = Stage::Greeted(hello);
+        self.stage = SlaveLinkStage::Greeted(hello);
         Ok(())
     }
 
@@ -382,21 +384,21 @@ impl SlaveLink {
     }
 
     /// Takes the next records to append. They never cross the end of a file.
-    pub fn take(&mut self) -> Option<Piece> {
+    pub fn take(&mut self) -> Option<LogChunk> {
         if self.whole == 0 {
             return None;
         }
         let file_end = (self.log_at / self.rules.file_size + 1) * self.rules.file_size;
         let len = self.whole.min((file_end - self.log_at) as usize);
-        let piece = Piece { offset: self.log_at, bytes: self.log.split_to(len).freeze() };
+        let piece = LogChunk { offset: self.log_at, bytes: self.log.split_to(len).freeze() };
         self.whole -= len;
         self.log_at += len as u64;
         Some(piece)
     }
 
-    /// Takes the checksum that [`SlaveAct::Tail`] asked for.
+    /// Takes the checksum that [`SlaveAction::Tail`] asked for.
     pub fn tail(&mut self, from: u64, crc: u32) {
-        let Stage::Greeted(hello) = self.stage else { return };
+        let SlaveLinkStage::Greeted(hello) = self.stage else { return };
         // An empty slave is filled from the master's first file. A Java master would send only its
         // last file.
         let from_last_file = self.epoch_rules.as_ref().is_some_and(|rules| rules.from_last_file);
@@ -410,14 +412,14 @@ impl SlaveLink {
             self.log_at = begin;
             self.wanted = Some(begin);
         }
-        self.stage = Stage::Running;
+        self.stage = SlaveLinkStage::Running;
         self.reported = Some(self.own.end);
     }
 
     /// Sends the introduction. A slave that cannot follow sends it, too, so that the master can
     /// name this slave.
     fn introduce(&mut self, begin: u64, tail_from: u64, tail_crc: u32) {
-        self.out.push_back(wire::introduction(&Introduction {
+        self.out.push_back(wire::introduction(&SlaveHandshake {
             broker_id: self.rules.broker_id,
             group: self.rules.group,
             file_size: self.rules.file_size,
@@ -430,33 +432,37 @@ impl SlaveLink {
 
     /// Returns the next step. `held` is the offset up to which the slave has the log as safely as
     /// it promises.
-    pub fn act(&mut self, held: u64, now: Millis) -> SlaveAct {
+    pub fn act(&mut self, held: u64, now: Millis) -> SlaveAction {
         if let Some(bytes) = self.out.pop_front() {
             self.written_at = now;
-            return SlaveAct::Write(bytes);
+            return SlaveAction::Write(bytes);
         }
         if let Some(error) = &self.error {
-            return SlaveAct::Close(error.clone());
+            return SlaveAction::Close(error.clone());
         }
         let silent = now.since(self.read_at);
         if silent > self.rules.housekeeping_ms {
-            return SlaveAct::Close(LinkError::Silent(silent));
+            return SlaveAction::Close(LinkError::Silent(silent));
         }
         let give_up = self.read_at.plus(self.rules.housekeeping_ms + 1);
         match self.stage {
-            Stage::AskedForEpochs(_) => return SlaveAct::Wait(give_up),
-            Stage::Knocked { .. } if self.epoch_rules.is_some() => return SlaveAct::Wait(give_up),
-            Stage::Knocked { until } if now < until => return SlaveAct::Wait(until.min(give_up)),
-            Stage::Knocked { .. } => {
-                self.stage = Stage::Running;
+            SlaveLinkStage::AskedForEpochs(_) => return SlaveAction::Wait(give_up),
+            SlaveLinkStage::Knocked { .. } if self.epoch_rules.is_some() => {
+                return SlaveAction::Wait(give_up);
+            }
+            SlaveLinkStage::Knocked { until } if now < until => {
+                return SlaveAction::Wait(until.min(give_up));
+            }
+            SlaveLinkStage::Knocked { .. } => {
+                self.stage = SlaveLinkStage::Running;
                 self.reported = None;
             }
-            Stage::Greeted(hello) => {
+            SlaveLinkStage::Greeted(hello) => {
                 let from = self.own.end.saturating_sub(COMPARED_TAIL_LEN);
                 let from = from.max(self.own.min).max(hello.log.min.min(self.own.end));
-                return SlaveAct::Tail { from };
+                return SlaveAction::Tail { from };
             }
-            Stage::Running => {}
+            SlaveLinkStage::Running => {}
         }
         let beat = self.written_at.plus(self.rules.heartbeat_ms);
         // Before the slave's log has started, only the request for it is sent.
@@ -467,12 +473,12 @@ impl SlaveLink {
         if is_due {
             self.reported = Some(held);
             self.written_at = now;
-            return SlaveAct::Write(if self.speaks_auto_switch() {
-                FromSlave::Report(held as i64).encode()
+            return SlaveAction::Write(if self.speaks_auto_switch() {
+                SlaveFrame::Report(held as i64).encode()
             } else {
                 Bytes::copy_from_slice(&wire::report(held))
             });
         }
-        SlaveAct::Wait(beat.min(give_up))
+        SlaveAction::Wait(beat.min(give_up))
     }
 }

@@ -17,7 +17,7 @@ const PROPOSAL_RETRY_DELAY_MS: i64 = 1_000;
 const SLAVE_WAIT_TIMEOUT_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug)]
-pub struct SyncRules {
+pub struct SyncStateOptions {
     /// Records are confirmed only when all members have them (`allAckInSyncStateSet`).
     pub all_ack: bool,
     /// Milliseconds that a member may lag (`haMaxTimeSlaveNotCatchup`).
@@ -39,8 +39,8 @@ struct Slave {
 
 /// The state of a master in one epoch. All times come from a clock that never goes back.
 #[derive(Clone, Debug)]
-pub struct SyncSet {
-    pub rules: SyncRules,
+pub struct SyncStateTracker {
+    pub rules: SyncStateOptions,
     own_id: i64,
     epoch_start: u64,
     /// The newest set that the controller has named.
@@ -57,10 +57,10 @@ pub struct SyncSet {
     heard_at: Millis,
 }
 
-impl SyncSet {
+impl SyncStateTracker {
     /// For a master that was just elected, and whose log ends at `epoch_start`.
     pub fn new(
-        rules: SyncRules,
+        rules: SyncStateOptions,
         own_id: i64,
         agreed: SyncStateSet,
         epoch_start: u64,

@@ -43,7 +43,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use skua_protocol::ReplicaSetId;
 
 use crate::entry::Nonce;
-use crate::{EpochStart, Epochs, Span};
+use crate::{EpochStart, Epochs, LogRange};
 
 /// Bytes of one report from a slave.
 pub(crate) const OFFSET_REPORT_LEN: usize = 8;
@@ -86,21 +86,21 @@ const FRAME_KIND_HELLO: u8 = 7;
 
 /// The first frame of a master to a Skua slave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hello {
+pub(crate) struct MasterHello {
     pub group: u64,
     pub file_size: u64,
-    pub log: Span,
+    pub log: LogRange,
     pub nonce: Option<Nonce>,
     pub replica_set_id: Option<ReplicaSetId>,
 }
 
 /// The introduction of a Skua slave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Introduction {
+pub(crate) struct SlaveHandshake {
     pub broker_id: i64,
     pub group: u64,
     pub file_size: u64,
-    pub log: Span,
+    pub log: LogRange,
     pub tail_from: u64,
     pub tail_crc: u32,
     pub begin: u64,
@@ -108,8 +108,8 @@ pub(crate) struct Introduction {
 
 /// The content of a frame at [`CONTROL_FRAME_OFFSET`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Control {
-    Hello(Hello),
+pub(crate) enum ControlFrame {
+    Hello(MasterHello),
     Refusal(String),
     /// The master has compared the logs, and goes on at the end of the slave's.
     Accepted,
@@ -149,7 +149,7 @@ fn numbers(kind: u8, numbers: &[u64]) -> Bytes {
     control_frame(&content)
 }
 
-pub(crate) fn hello(hello: &Hello) -> Bytes {
+pub(crate) fn hello(hello: &MasterHello) -> Bytes {
     let own = [PROTOCOL_VERSION, hello.group, hello.file_size, hello.log.min, hello.log.end];
     let nonce = hello.nonce.iter().flatten().copied();
     let id = hello.replica_set_id.map(|id| ReplicaSetId::to_word(Some(id)));
@@ -199,30 +199,33 @@ pub(crate) fn refusal(text: &str) -> Bytes {
     control_frame(&content)
 }
 
-pub(crate) fn read_control(content: &[u8]) -> Control {
-    let Some((kind, rest)) = content.split_first() else { return Control::Unknown };
+pub(crate) fn read_control(content: &[u8]) -> ControlFrame {
+    let Some((kind, rest)) = content.split_first() else { return ControlFrame::Unknown };
     let (words, _) = rest.as_chunks::<8>();
     let word = |nth: usize| words.get(nth).map(|word| u64::from_be_bytes(*word));
     let hello = || {
         let words = words.get(1..)?;
         let word = |nth: usize| word(nth + 1);
-        let (group, file_size, log) = (word(0)?, word(1)?, Span { min: word(2)?, end: word(3)? });
+        let (group, file_size, log) =
+            (word(0)?, word(1)?, LogRange { min: word(2)?, end: word(3)? });
         let nonce = words.get(4..8).map(|_| [4, 5, 6, 7].map(|nth| word(nth).unwrap_or(0)));
         let replica_set_id =
             word(if nonce.is_some() { 8 } else { 4 }).and_then(ReplicaSetId::from_word);
-        Some(Control::Hello(Hello { group, file_size, log, nonce, replica_set_id }))
+        Some(ControlFrame::Hello(MasterHello { group, file_size, log, nonce, replica_set_id }))
     };
     match *kind {
-        FRAME_KIND_HELLO => hello().unwrap_or(Control::Unknown),
-        FRAME_KIND_OLD_HELLO => Control::Refusal("it runs Skua 0.2.0; upgrade it, too".to_owned()),
-        FRAME_KIND_ACCEPTED => Control::Accepted,
-        FRAME_KIND_EPOCHS => Control::Epochs(read_epochs(rest)),
-        FRAME_KIND_CONFIRMED => word(0).map_or(Control::Unknown, Control::Confirmed),
-        FRAME_KIND_ADOPT => {
-            word(0).and_then(ReplicaSetId::from_word).map_or(Control::Unknown, Control::Adopt)
+        FRAME_KIND_HELLO => hello().unwrap_or(ControlFrame::Unknown),
+        FRAME_KIND_OLD_HELLO => {
+            ControlFrame::Refusal("it runs Skua 0.2.0; upgrade it, too".to_owned())
         }
-        FRAME_KIND_REFUSAL => Control::Refusal(String::from_utf8_lossy(rest).into_owned()),
-        _ => Control::Unknown,
+        FRAME_KIND_ACCEPTED => ControlFrame::Accepted,
+        FRAME_KIND_EPOCHS => ControlFrame::Epochs(read_epochs(rest)),
+        FRAME_KIND_CONFIRMED => word(0).map_or(ControlFrame::Unknown, ControlFrame::Confirmed),
+        FRAME_KIND_ADOPT => word(0)
+            .and_then(ReplicaSetId::from_word)
+            .map_or(ControlFrame::Unknown, ControlFrame::Adopt),
+        FRAME_KIND_REFUSAL => ControlFrame::Refusal(String::from_utf8_lossy(rest).into_owned()),
+        _ => ControlFrame::Unknown,
     }
 }
 
@@ -231,7 +234,7 @@ pub(crate) fn proof(answer: &[u64; 4]) -> Bytes {
     words.flat_map(u64::to_be_bytes).collect()
 }
 
-pub(crate) fn introduction(introduction: &Introduction) -> Bytes {
+pub(crate) fn introduction(introduction: &SlaveHandshake) -> Bytes {
     let mut bytes = BytesMut::with_capacity((1 + HANDSHAKE_WORDS) * OFFSET_REPORT_LEN);
     bytes.put_i64(HANDSHAKE_MAGIC);
     bytes.put_i64(introduction.broker_id);
@@ -249,13 +252,13 @@ pub(crate) fn introduction(introduction: &Introduction) -> Bytes {
     bytes.freeze()
 }
 
-pub(crate) fn read_introduction(words: &[i64; HANDSHAKE_WORDS]) -> Introduction {
+pub(crate) fn read_introduction(words: &[i64; HANDSHAKE_WORDS]) -> SlaveHandshake {
     let [broker_id, group, file_size, min, end, tail_from, tail_crc, begin] = *words;
-    Introduction {
+    SlaveHandshake {
         broker_id,
         group: group as u64,
         file_size: file_size as u64,
-        log: Span { min: min as u64, end: end as u64 },
+        log: LogRange { min: min as u64, end: end as u64 },
         tail_from: tail_from as u64,
         tail_crc: tail_crc as u32,
         begin: begin as u64,

@@ -9,7 +9,7 @@ use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::json::JsonError;
 use skua_protocol::{Command, ResponseCode};
 
-use crate::memory::{AnswerTooLong, Full};
+use crate::memory::{QuotaExceeded, ResponseTooLong};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
@@ -27,9 +27,9 @@ pub(crate) enum RequestError {
     )]
     BodyTooLarge { cause: String, limit: usize },
     #[error(transparent)]
-    Full(#[from] Full),
+    Full(#[from] QuotaExceeded),
     #[error(transparent)]
-    AnswerTooLong(#[from] AnswerTooLong),
+    AnswerTooLong(#[from] ResponseTooLong),
     #[error("crc32 not match")]
     BodyChecksum,
     #[error("register broker failed")]

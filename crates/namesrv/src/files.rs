@@ -4,7 +4,7 @@
 use std::io;
 
 /// Files by path. The binary uses a file system, tests use memory.
-pub trait Files: Send + Sync + 'static {
+pub trait FileStorage: Send + Sync + 'static {
     /// Reads the whole file; `None` if there is no file.
     fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>>;
     /// Replaces the whole file and creates its folder if necessary. After a crash, the file has the

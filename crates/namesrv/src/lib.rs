@@ -2,7 +2,7 @@
 //!
 //! This crate opens no socket, reads no clock and starts no thread. Requests arrive through
 //! [`Service::serve`], the time through [`Namesrv::run_due`]. Files and outgoing requests go
-//! through [`Files`] and [`Outbound`]. One lock protects all state.
+//! through [`FileStorage`] and [`BrokerNotifier`]. One lock protects all state.
 //!
 //! Start reading at `request/mod.rs` for the requests and at `route.rs` for the table of topics and
 //! brokers. `memory.rs` limits what peers can make it keep. Name servers do not know each other.
@@ -21,8 +21,8 @@ mod pending_registrations;
 mod request;
 mod route;
 
-pub use files::Files;
-pub use memory::Account;
+pub use files::FileStorage;
+pub use memory::MemoryQuota;
 pub use namesrv::{Namesrv, NamesrvOptions, OpenError};
-pub use outbound::Outbound;
+pub use outbound::BrokerNotifier;
 pub use pending_registrations::PendingRegistrations;

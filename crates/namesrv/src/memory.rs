@@ -1,6 +1,6 @@
 //! Counts the memory that peers make a name server keep.
 //!
-//! Each change estimates its growth first, and [`Account::admit`] accepts or refuses it. Each part of
+//! Each change estimates its growth first, and [`MemoryQuota::admit`] accepts or refuses it. Each part of
 //! the name server has its own account, so that no part can take the memory of another.
 
 use skua_protocol::Millis;
@@ -10,7 +10,7 @@ const WARN_INTERVAL_MS: i64 = 60_000;
 
 /// The estimated bytes of one part of the name server, and their limit.
 #[derive(Clone, Copy, Debug)]
-pub struct Account {
+pub struct MemoryQuota {
     name: &'static str,
     used: usize,
     limit: usize,
@@ -24,7 +24,7 @@ pub struct Account {
     "the name server's memory for {name} is full: {used} bytes are used, {wanted} more are needed, \
      and the limit is {limit}; remove entries, or give the name server more memory (memoryLimitMiB)"
 )]
-pub(crate) struct Full {
+pub(crate) struct QuotaExceeded {
     name: &'static str,
     used: usize,
     wanted: usize,
@@ -37,22 +37,22 @@ pub(crate) struct Full {
     "this answer needs about {bytes} bytes, and the limit is {limit}; remove brokers or topics, or \
      give the name server more memory (memoryLimitMiB)"
 )]
-pub(crate) struct AnswerTooLong {
+pub(crate) struct ResponseTooLong {
     bytes: usize,
     limit: usize,
 }
 
 /// The most bytes that one answer may need.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct AnswerLimit(pub usize);
+pub(crate) struct ResponseSizeLimit(pub usize);
 
-impl AnswerLimit {
-    pub(crate) fn admit(self, bytes: usize) -> Result<(), AnswerTooLong> {
-        if bytes <= self.0 { Ok(()) } else { Err(AnswerTooLong { bytes, limit: self.0 }) }
+impl ResponseSizeLimit {
+    pub(crate) fn admit(self, bytes: usize) -> Result<(), ResponseTooLong> {
+        if bytes <= self.0 { Ok(()) } else { Err(ResponseTooLong { bytes, limit: self.0 }) }
     }
 }
 
-impl Account {
+impl MemoryQuota {
     pub(crate) fn new(name: &'static str, limit: usize) -> Self {
         Self { name, used: 0, limit, refusals: 0, warned: None }
     }
@@ -80,11 +80,12 @@ impl Account {
     }
 
     /// Decides whether a change may add `growth` bytes. The change itself then calls [`Self::replace`].
-    pub(crate) fn admit(&mut self, growth: usize, now: Millis) -> Result<(), Full> {
+    pub(crate) fn admit(&mut self, growth: usize, now: Millis) -> Result<(), QuotaExceeded> {
         if self.fits(growth) {
             return Ok(());
         }
-        let full = Full { name: self.name, used: self.used, wanted: growth, limit: self.limit };
+        let full =
+            QuotaExceeded { name: self.name, used: self.used, wanted: growth, limit: self.limit };
         self.refusals += 1;
         if self.warned.is_none_or(|at| now.since(at).abs() >= WARN_INTERVAL_MS) {
             self.warned = Some(now);

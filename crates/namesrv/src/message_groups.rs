@@ -15,7 +15,7 @@ use skua_protocol::body::TopicConfig;
 use skua_protocol::json::{self, JsonError};
 use skua_protocol::names::MESSAGE_TYPE;
 
-use crate::memory::{Account, text_bytes};
+use crate::memory::{MemoryQuota, text_bytes};
 use crate::route::RouteTable;
 
 /// The memory of a topic and of one of its brokers, without their names.
@@ -23,12 +23,12 @@ const TOPIC_OVERHEAD_BYTES: usize = 512;
 const BROKER_OVERHEAD_BYTES: usize = 64;
 
 /// The number of queues that producers can write, by broker name.
-type Queues = BTreeMap<String, i32>;
+type WriteQueueCounts = BTreeMap<String, i32>;
 
 pub(crate) struct MessageGroupQueues {
     /// By topic.
-    topics: BTreeMap<String, Queues>,
-    pub account: Account,
+    topics: BTreeMap<String, WriteQueueCounts>,
+    pub account: MemoryQuota,
     /// The number of changes, and of those that are in the file.
     pub changes: u64,
     pub saved: u64,
@@ -41,7 +41,7 @@ pub(crate) fn path(kv_config_path: &str) -> String {
     Path::new(kv_config_path).with_file_name("messageGroupQueues.json").display().to_string()
 }
 
-fn bytes_of(topic: &str, queues: &Queues) -> usize {
+fn bytes_of(topic: &str, queues: &WriteQueueCounts) -> usize {
     let brokers: usize =
         queues.keys().map(|broker| BROKER_OVERHEAD_BYTES + text_bytes(broker)).sum();
     if queues.is_empty() { 0 } else { TOPIC_OVERHEAD_BYTES + text_bytes(topic) + brokers }
@@ -50,9 +50,9 @@ fn bytes_of(topic: &str, queues: &Queues) -> usize {
 impl MessageGroupQueues {
     /// `file` is the content of the file, if there is one.
     pub(crate) fn new(file: Option<&[u8]>, limit: usize) -> Result<Self, JsonError> {
-        let topics: BTreeMap<String, Queues> =
+        let topics: BTreeMap<String, WriteQueueCounts> =
             file.map(json::from_trusted).transpose()?.unwrap_or_default();
-        let mut account = Account::new("message_group_queues", limit);
+        let mut account = MemoryQuota::new("message_group_queues", limit);
         account.replace(0, topics.iter().map(|(topic, queues)| bytes_of(topic, queues)).sum());
         Ok(Self { topics, account, changes: 0, saved: 0, is_in_use: file.is_some() })
     }
@@ -66,7 +66,7 @@ impl MessageGroupQueues {
         json::to_vec(&self.topics)
     }
 
-    pub(crate) fn get(&self, topic: &str) -> Option<&Queues> {
+    pub(crate) fn get(&self, topic: &str) -> Option<&WriteQueueCounts> {
         self.topics.get(topic)
     }
 
@@ -117,7 +117,7 @@ impl MessageGroupQueues {
     /// The number of topics of each broker name.
     pub(crate) fn topic_counts(&self) -> BTreeMap<&str, usize> {
         let mut counts = BTreeMap::new();
-        for broker in self.topics.values().flat_map(Queues::keys) {
+        for broker in self.topics.values().flat_map(WriteQueueCounts::keys) {
             *counts.entry(broker.as_str()).or_default() += 1;
         }
         counts
@@ -134,12 +134,12 @@ impl MessageGroupQueues {
     /// An operator has deleted the topic. It may remain in the routes for another cluster.
     pub(crate) fn remove_topic(&mut self, topic: &str, routes: &RouteTable, now: Millis) {
         if self.topics.contains_key(topic) {
-            self.change(topic, Queues::clear);
+            self.change(topic, WriteQueueCounts::clear);
             self.update(topic, routes, now);
         }
     }
 
-    fn change(&mut self, topic: &str, change: impl FnOnce(&mut Queues)) {
+    fn change(&mut self, topic: &str, change: impl FnOnce(&mut WriteQueueCounts)) {
         let mut queues = self.topics.remove(topic).unwrap_or_default();
         let before = bytes_of(topic, &queues);
         change(&mut queues);

@@ -14,11 +14,11 @@ use skua_protocol::{Command, Millis};
 use crate::error::RequestError;
 use crate::kv::KvConfig;
 use crate::lost_brokers::LostBrokers;
-use crate::memory::Account;
+use crate::memory::MemoryQuota;
 use crate::message_groups::{self, MessageGroupQueues};
 use crate::pending_registrations::PendingRegistrations;
-use crate::route::{MinBrokerIdChange, RouteTable, Rules};
-use crate::{Files, Outbound};
+use crate::route::{MinBrokerIdChange, RouteOptions, RouteTable};
+use crate::{BrokerNotifier, FileStorage};
 
 /// The memory that a text of settings may need for each of its bytes, if its lines are short.
 const SETTINGS_MEMORY_FACTOR: usize = 64;
@@ -26,8 +26,8 @@ const SETTINGS_MEMORY_FACTOR: usize = 64;
 pub struct NamesrvOptions {
     pub settings: Settings,
     pub budget: MemoryBudget,
-    pub files: Arc<dyn Files>,
-    pub outbound: Arc<dyn Outbound>,
+    pub files: Arc<dyn FileStorage>,
+    pub outbound: Arc<dyn BrokerNotifier>,
     /// The time when the name server starts. `needWaitForService` counts from this time.
     pub now: Millis,
 }
@@ -45,12 +45,12 @@ pub enum OpenError {
 
 pub struct Namesrv {
     settings: Reloadable<Settings>,
-    files: Arc<dyn Files>,
-    outbound: Arc<dyn Outbound>,
+    files: Arc<dyn FileStorage>,
+    outbound: Arc<dyn BrokerNotifier>,
     started: Millis,
     /// `externalListenPort` at the start.
     external_port: Option<u16>,
-    state: Mutex<State>,
+    state: Mutex<NamesrvState>,
     /// Held while a file is changed and written. Taken before `state`, and never by the task of a
     /// connection.
     writing: Mutex<()>,
@@ -60,14 +60,14 @@ pub struct Namesrv {
     body_memory: usize,
 }
 
-pub(crate) struct State {
+pub(crate) struct NamesrvState {
     pub routes: RouteTable,
     pub message_groups: MessageGroupQueues,
     pub lost: LostBrokers,
     certificate_end: Option<Millis>,
     pub kv: KvConfig,
     /// Counts `kv`.
-    config: Account,
+    config: MemoryQuota,
     pub pending_registrations: PendingRegistrations,
     next_scan: Millis,
 }
@@ -85,7 +85,7 @@ impl Namesrv {
                 KvConfig::decode(&text).map_err(|error| OpenError::Kv { path, error })?
             }
         };
-        let mut config = Account::new("configuration", budget.name_server_config());
+        let mut config = MemoryQuota::new("configuration", budget.name_server_config());
         config.replace(0, kv.bytes());
         let path = message_groups::path(&settings.namesrv.kv_config_path);
         let message_groups = match files.read(&path) {
@@ -93,7 +93,7 @@ impl Namesrv {
             Ok(file) => MessageGroupQueues::new(file.as_deref(), budget.route_cache())
                 .map_err(|error| OpenError::MessageGroups { path, error })?,
         };
-        let state = State {
+        let state = NamesrvState {
             message_groups,
             lost: LostBrokers::default(),
             certificate_end: None,
@@ -154,7 +154,7 @@ impl Namesrv {
     }
 
     /// Returns the memory that each part uses, and its limit.
-    pub fn accounts(&self) -> [Account; 4] {
+    pub fn accounts(&self) -> [MemoryQuota; 4] {
         let state = self.state();
         let [routes, cache] = state.routes.accounts();
         [routes, cache, state.config, state.message_groups.account]
@@ -217,15 +217,15 @@ impl Namesrv {
         lock(&self.decoding)
     }
 
-    pub(crate) fn rules(&self) -> Rules {
-        Rules::of(&self.settings())
+    pub(crate) fn rules(&self) -> RouteOptions {
+        RouteOptions::of(&self.settings())
     }
 
     pub(crate) fn started(&self) -> Millis {
         self.started
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, NamesrvState> {
         lock(&self.state)
     }
 

@@ -4,7 +4,7 @@ use skua_protocol::Command;
 
 /// Sends requests to the address where a broker listens. The connection that the broker has
 /// registered with cannot be used, because Java brokers serve no requests that arrive there.
-pub trait Outbound: Send + Sync + 'static {
+pub trait BrokerNotifier: Send + Sync + 'static {
     /// Sends a request without waiting for an answer. Must not block.
     fn one_way(&self, addr: &str, request: Command);
 }

@@ -22,13 +22,13 @@ use skua_protocol::names::MASTER_ID;
 use skua_protocol::service::Peer;
 use skua_protocol::{Millis, QueueCount};
 
-use crate::memory::{Account, AnswerLimit};
+use crate::memory::{MemoryQuota, ResponseSizeLimit};
 use cache::RouteCache;
 
-pub(crate) use register::Refused;
-pub(crate) use register::{Registered, Registration};
+pub(crate) use register::RegisterError;
+pub(crate) use register::{RegisterResult, Registration};
 pub(crate) use remove::RemovedMember;
-pub(crate) use view::Network;
+pub(crate) use view::ClientNetwork;
 pub(crate) use view::{UnitTopics, ZoneFilter};
 
 /// Milliseconds after which a silent broker is removed, if it has not set another time.
@@ -39,7 +39,7 @@ const DISPLACED_BROKERS_MAX: usize = 8;
 
 /// Settings that affect the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Rules {
+pub(crate) struct RouteOptions {
     /// Routes show the smallest slave as master while a broker has no master.
     pub support_acting_master: bool,
     /// Members are told when the smallest broker id of their broker changes.
@@ -48,7 +48,7 @@ pub(crate) struct Rules {
     pub delete_topic_with_broker_registration: bool,
 }
 
-impl Rules {
+impl RouteOptions {
     pub(crate) fn of(settings: &Settings) -> Self {
         let config = &settings.namesrv;
         Self {
@@ -78,12 +78,12 @@ pub(crate) struct MinBrokerIdChange {
 /// Topics, their routes, and brokers. The lock of the name server protects the table.
 pub(crate) struct RouteTable {
     /// A hash map, because every route query searches it. Lists are sorted when they are requested.
-    topics: HashMap<Arc<str>, Topic>,
+    topics: HashMap<Arc<str>, TopicRoute>,
     brokers: BTreeMap<Arc<str>, Broker>,
     /// Counts `topics` and `brokers`, by the estimates in [`estimate`].
-    account: Account,
+    account: MemoryQuota,
     cache: RouteCache,
-    answer_limit: AnswerLimit,
+    answer_limit: ResponseSizeLimit,
 }
 
 struct Broker {
@@ -91,15 +91,15 @@ struct Broker {
     zone_name: Option<String>,
     enable_acting_master: bool,
     /// By broker id; never empty.
-    members: BTreeMap<i64, Member>,
+    members: BTreeMap<i64, BrokerReplica>,
     /// Brokers that are still connected, but whose broker id another address holds. Routes do not
     /// show them. They are kept so that `skua doctor` can find two brokers with one id.
-    displaced: Vec<(i64, Member)>,
+    displaced: Vec<(i64, BrokerReplica)>,
     /// Topics that have a row for this broker. Only they are searched when the broker leaves.
     topics: HashSet<Arc<str>>,
 }
 
-struct Member {
+struct BrokerReplica {
     addr: String,
     external_addr: Option<String>,
     ha_server_addr: String,
@@ -113,12 +113,12 @@ struct Member {
     bytes: usize,
 }
 
-struct Topic {
+struct TopicRoute {
     /// Sorted by broker name; never empty.
-    rows: Vec<Row>,
+    rows: Vec<QueueDataRow>,
 }
 
-struct Row {
+struct QueueDataRow {
     broker: Arc<str>,
     read_queue_nums: QueueCount,
     write_queue_nums: QueueCount,
@@ -133,7 +133,7 @@ impl Broker {
         self.members.keys().next().copied()
     }
 
-    fn displace(&mut self, id: i64, member: Member) {
+    fn displace(&mut self, id: i64, member: BrokerReplica) {
         if self.displaced.len() == DISPLACED_BROKERS_MAX {
             self.displaced.remove(0);
         }
@@ -146,18 +146,18 @@ impl Broker {
     }
 }
 
-impl Member {
+impl BrokerReplica {
     fn expires_at(&self) -> Millis {
         self.last_seen.plus(self.timeout_ms)
     }
 }
 
-impl Topic {
+impl TopicRoute {
     fn find(&self, broker: &str) -> Result<usize, usize> {
         self.rows.binary_search_by(|row| row.broker.as_ref().cmp(broker))
     }
 
-    fn row_mut(&mut self, broker: &str) -> Option<&mut Row> {
+    fn row_mut(&mut self, broker: &str) -> Option<&mut QueueDataRow> {
         let at = self.find(broker).ok()?;
         Some(&mut self.rows[at])
     }
@@ -176,14 +176,14 @@ impl RouteTable {
         Self {
             topics: HashMap::new(),
             brokers: BTreeMap::new(),
-            account: Account::new("routes", budget.routes()),
+            account: MemoryQuota::new("routes", budget.routes()),
             cache: RouteCache::new(budget.route_cache()),
-            answer_limit: AnswerLimit(budget.name_server_answer()),
+            answer_limit: ResponseSizeLimit(budget.name_server_answer()),
         }
     }
 
     /// The memory of the table and of its cache.
-    pub(crate) fn accounts(&self) -> [Account; 2] {
+    pub(crate) fn accounts(&self) -> [MemoryQuota; 2] {
         [self.account, self.cache.account]
     }
 

@@ -11,7 +11,7 @@ use skua_broker::{Broker, BrokerOptions, ReplicaSetRules, TimedWork};
 use skua_config::{BrokerRole, Settings};
 use skua_ha::Replicas;
 use skua_protocol::Millis;
-use skua_raft::GroupOptions;
+use skua_raft::RaftOptions;
 use skua_remoting::ServerCheck;
 use skua_store::{Store, WorkerStep, check_start, check_tables};
 use tokio::sync::watch;
@@ -465,7 +465,7 @@ struct OpenedStore {
 async fn open_store(
     runtime: &Runtime,
     settings: &Arc<Settings>,
-    group: Option<&GroupOptions>,
+    group: Option<&RaftOptions>,
     address: &str,
 ) -> anyhow::Result<OpenedStore> {
     let (mut options, disk) = (runtime.store_options(settings)?, &**runtime.disk());

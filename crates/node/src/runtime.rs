@@ -15,7 +15,7 @@ use skua_protocol::memory::MemoryBudget;
 use skua_protocol::request::Request;
 use skua_protocol::service::{BoxFuture, Service};
 use skua_protocol::{Command, Millis};
-use skua_raft::GroupOptions;
+use skua_raft::RaftOptions;
 use skua_remoting::{CallError, DialError, Hook, ServerCheck, read_answer};
 use skua_store::{Disk, Store, StoreOptions, WorkerKind, WorkerStep};
 use skua_tiered::{Bucket, Sizes};
@@ -158,7 +158,7 @@ pub trait System: Send + Sync {
     /// Fits the sizes of a store to this machine.
     fn size_store(&self, options: &mut StoreOptions);
     /// Fits the sizes of a Raft member to this machine.
-    fn size_group(&self, _options: &mut GroupOptions) {}
+    fn size_group(&self, _options: &mut RaftOptions) {}
     /// Fits the sizes of the objects in an object store to this machine.
     fn size_objects(&self, sizes: Sizes) -> Sizes;
 }

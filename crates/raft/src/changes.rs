@@ -10,7 +10,7 @@ use std::sync::Arc;
 use skua_store::Disk;
 use skua_store::disk::{DiskFile, DiskResult, FileAllocation};
 
-use crate::members::Change;
+use crate::members::MembershipChange;
 
 const FILE_LEN: u64 = 64 << 10;
 const HEADER_LEN: usize = 16;
@@ -19,7 +19,7 @@ const FIXED_FIELDS_LEN: usize = 11;
 
 /// The content of `raft/conf`, in memory and on disk.
 #[derive(Debug)]
-pub(crate) struct Changes {
+pub(crate) struct ConfChangeLog {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     file: Option<Arc<dyn DiskFile>>,
@@ -27,7 +27,7 @@ pub(crate) struct Changes {
     by_index: BTreeMap<u64, (u64, Vec<u8>)>,
 }
 
-impl Changes {
+impl ConfChangeLog {
     pub(crate) fn open(disk: Arc<dyn Disk>, root: &Path) -> DiskResult<Self> {
         let dir = root.join("raft");
         let mut changes = Self { disk, dir, file: None, end: 0, by_index: BTreeMap::new() };
@@ -59,7 +59,7 @@ impl Changes {
         &mut self,
         index: u64,
         term: u64,
-        change: &Change,
+        change: &MembershipChange,
         first: u64,
     ) -> DiskResult<()> {
         let bytes = change.encode();
@@ -125,6 +125,6 @@ fn record(bytes: &[u8], at: usize) -> Option<(u64, u64, &[u8], usize)> {
     }
     let index = u64::from_be_bytes(content[..8].try_into().ok()?);
     let term = u64::from_be_bytes(content[8..16].try_into().ok()?);
-    Change::decode(&content[HEADER_LEN..]).ok()?;
+    MembershipChange::decode(&content[HEADER_LEN..]).ok()?;
     Some((index, term, &content[HEADER_LEN..], at + end + 4))
 }

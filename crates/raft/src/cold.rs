@@ -20,7 +20,7 @@ const READ_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The user of the bytes of a read.
 #[derive(Debug)]
-pub(crate) enum Purpose {
+pub(crate) enum ReadPurpose {
     /// The library, which wants to send entries to a peer.
     Entries(GetEntriesContext),
     /// A peer that copies the log.
@@ -37,11 +37,11 @@ pub struct LogRead {
 }
 
 #[derive(Debug)]
-struct Reading {
+struct PendingRead {
     number: u64,
     range: Range<u64>,
     is_damaged: bool,
-    purpose: Purpose,
+    purpose: ReadPurpose,
     is_handed_out: bool,
 }
 
@@ -49,7 +49,7 @@ struct Reading {
 #[derive(Debug, Default)]
 pub(crate) struct ColdReads {
     next_number: u64,
-    under_way: VecDeque<Reading>,
+    under_way: VecDeque<PendingRead>,
     warm: VecDeque<Range<u64>>,
     /// Ranges that were repaired, or where the repair failed.
     repaired: VecDeque<Range<u64>>,
@@ -67,16 +67,16 @@ impl ColdReads {
     }
 
     /// Asks for a read of `range`, whose first bytes are only on the disk.
-    pub(crate) fn request(&mut self, range: Range<u64>, purpose: Purpose) {
+    pub(crate) fn request(&mut self, range: Range<u64>, purpose: ReadPurpose) {
         self.add(range, false, purpose);
     }
 
     /// Asks for a repair of `range`, which starts with a record.
-    pub(crate) fn request_repair(&mut self, range: Range<u64>, purpose: Purpose) {
+    pub(crate) fn request_repair(&mut self, range: Range<u64>, purpose: ReadPurpose) {
         self.add(range, true, purpose);
     }
 
-    fn add(&mut self, range: Range<u64>, is_damaged: bool, purpose: Purpose) {
+    fn add(&mut self, range: Range<u64>, is_damaged: bool, purpose: ReadPurpose) {
         let range = range.start..range.end.min(range.start.saturating_add(READ_BYTES_MAX));
         let is_known = self.under_way.iter().any(|reading| reading.range == range);
         if is_known || self.under_way.len() >= CONCURRENT_READS_MAX {
@@ -84,7 +84,7 @@ impl ColdReads {
         }
         self.next_number += 1;
         let number = self.next_number;
-        self.under_way.push_back(Reading {
+        self.under_way.push_back(PendingRead {
             number,
             range,
             is_damaged,
@@ -102,7 +102,7 @@ impl ColdReads {
     }
 
     /// Marks a read as finished. Returns who needs the bytes.
-    pub(crate) fn done(&mut self, number: u64) -> Option<Purpose> {
+    pub(crate) fn done(&mut self, number: u64) -> Option<ReadPurpose> {
         let nth = self.under_way.iter().position(|reading| reading.number == number)?;
         let reading = self.under_way.remove(nth)?;
         let done = if reading.is_damaged { &mut self.repaired } else { &mut self.warm };
@@ -114,7 +114,7 @@ impl ColdReads {
     }
 }
 
-/// Carries out [`Effect::Read`](crate::Effect::Read), on a thread of its own.
+/// Carries out [`RaftEffect::Read`](crate::RaftEffect::Read), on a thread of its own.
 #[derive(Clone, Debug)]
 pub struct ColdReader {
     pub(crate) store: std::sync::Arc<Store>,

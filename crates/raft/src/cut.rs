@@ -11,7 +11,7 @@ use crate::slot::{FILLER_HEADER_LEN, FLAG_FILE_END};
 
 /// Consecutive records, or the filler at the end of a file.
 #[derive(Debug)]
-pub(crate) struct Piece {
+pub(crate) struct LogChunk {
     pub header: DataHeader,
     /// The bytes that are sent. For a filler they are only its head.
     pub data: Bytes,
@@ -24,7 +24,7 @@ pub(crate) fn next_piece(
     from: u64,
     until: u64,
     most: usize,
-) -> Result<Option<Piece>, GroupError> {
+) -> Result<Option<LogChunk>, GroupError> {
     let file = store.commit_log_file_size();
     let file_end = (from / file + 1) * file;
     let until = until.min(file_end);
@@ -48,7 +48,7 @@ pub(crate) fn next_piece(
                 let data = bytes.slice(..FILLER_HEADER_LEN);
                 let (len, crc) = ((file_end - from) as u32, crc32fast::hash(&data));
                 let header = DataHeader { at: from, len, flags: FLAG_FILE_END, messages: 0, crc };
-                return Ok(Some(Piece { header, data }));
+                return Ok(Some(LogChunk { header, data }));
             }
             let len = usize::try_from(size).ok().filter(|len| *len > FILLER_HEADER_LEN);
             let len = len.ok_or_else(|| broken(at, size))?;
@@ -70,7 +70,7 @@ pub(crate) fn next_piece(
         let data = bytes.slice(..at);
         let crc = crc32fast::hash(&data);
         let header = DataHeader { at: from, len: at as u32, flags: 0, messages, crc };
-        return Ok(Some(Piece { header, data }));
+        return Ok(Some(LogChunk { header, data }));
     }
 }
 

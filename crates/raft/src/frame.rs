@@ -15,9 +15,9 @@ use skua_store::ExpiredQueue;
 
 use crate::error::{FRAME_LEN_MAX, FrameError};
 use crate::log::{DataHeader, kind_of};
-use crate::members::{Change, Members};
+use crate::members::{Membership, MembershipChange};
 use crate::slot::{EntryKind, FILLER_HEADER_LEN, FLAG_FILE_END};
-use crate::wire::{Reader, put_short};
+use crate::wire::{WireReader, put_short};
 
 pub const FRAME_HEADER_LEN: usize = 56;
 const MAGIC: &[u8; 4] = b"SKRF";
@@ -30,7 +30,7 @@ pub(crate) const NO_ORIGIN: u64 = u64::MAX;
 
 /// The sender, the receiver, and the log that the sender has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct FrameHeader {
     pub group: u64,
     pub origin: u64,
     pub incarnation: u64,
@@ -39,12 +39,12 @@ pub(crate) struct Head {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Body {
-    Hello(Hello),
+pub(crate) enum FrameBody {
+    Hello(PeerHello),
     Raft(Message),
     /// The leader's last committed entry and the members. The receiver is to copy the log up to
     /// there.
-    Offer(Offer),
+    Offer(SnapshotOffer),
     /// The sender's log ends at `last`. Later entries that the sender acknowledged are lost.
     EntriesLost {
         term: u64,
@@ -62,7 +62,7 @@ pub(crate) enum Body {
         at: u64,
         until: u64,
     },
-    Chunk(Chunk),
+    Chunk(SnapshotChunk),
     /// The sender no longer has the bytes that were asked for. The receiver's log must start at
     /// `min`. `ended` lists the queues whose messages are all before that offset.
     StartAt {
@@ -82,7 +82,7 @@ pub(crate) enum Body {
     Leaves,
 }
 
-/// The answer to [`Body::AskLastIncarnation`], with the end of the answering member's log.
+/// The answer to [`FrameBody::AskLastIncarnation`], with the end of the answering member's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastIncarnation {
     /// The life of the member that asked.
@@ -99,29 +99,29 @@ pub(crate) struct LastIncarnation {
 
 /// The greeting that every member sends to all others every second.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hello {
+pub(crate) struct PeerHello {
     /// A hash of the list of peers that the sender was started with.
     pub peers: u64,
     pub term: u64,
     /// The first and the last entry of the sender's log.
     pub first: u64,
     pub last: u64,
-    pub first_members: Members,
+    pub first_members: Membership,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Offer {
+pub(crate) struct SnapshotOffer {
     /// The library's message, without the addresses of the members.
     pub message: Message,
-    pub members: Members,
-    pub first_members: Members,
+    pub members: Membership,
+    pub first_members: Membership,
     /// The offset in the commit log at which the last committed entry ends.
     pub end: u64,
 }
 
 /// Whole records of the commit log, or the filler at the end of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Chunk {
+pub(crate) struct SnapshotChunk {
     pub at: u64,
     pub len: u32,
     pub flags: u8,
@@ -130,7 +130,7 @@ pub(crate) struct Chunk {
 
 /// The length of the frame that starts with `head`, which has [`FRAME_HEADER_LEN`] bytes.
 pub fn frame_len(head: &[u8]) -> Result<usize, FrameError> {
-    let mut reader = Reader(head);
+    let mut reader = WireReader(head);
     if reader.take(4)? != MAGIC {
         return Err(FrameError::Malformed("not a frame"));
     }
@@ -160,7 +160,7 @@ pub fn is_append_or_heartbeat(frame: &[u8], term: u64) -> bool {
     })
 }
 
-pub(crate) fn encode(head: &Head, body: &Body) -> Vec<u8> {
+pub(crate) fn encode(head: &FrameHeader, body: &FrameBody) -> Vec<u8> {
     let mut out = Vec::with_capacity(FRAME_HEADER_LEN + 128);
     out.extend(MAGIC);
     out.extend([FORMAT_VERSION, kind(body), 0, 0]);
@@ -169,14 +169,14 @@ pub(crate) fn encode(head: &Head, body: &Body) -> Vec<u8> {
     }
     out.extend([0; 8]);
     match body {
-        Body::Hello(hello) => {
+        FrameBody::Hello(hello) => {
             for field in [hello.peers, hello.term, hello.first, hello.last] {
                 out.extend(field.to_be_bytes());
             }
             hello.first_members.encode(&mut out);
         }
-        Body::Raft(message) => encode_message(message, &mut out),
-        Body::Offer(offer) => {
+        FrameBody::Raft(message) => encode_message(message, &mut out),
+        FrameBody::Offer(offer) => {
             encode_message(&offer.message, &mut out);
             let metadata = offer.message.get_snapshot().get_metadata();
             for field in [metadata.index, metadata.term, offer.end] {
@@ -185,30 +185,33 @@ pub(crate) fn encode(head: &Head, body: &Body) -> Vec<u8> {
             offer.members.encode(&mut out);
             offer.first_members.encode(&mut out);
         }
-        Body::EntriesLost { term, last } | Body::LastEntry { term, last } => {
+        FrameBody::EntriesLost { term, last } | FrameBody::LastEntry { term, last } => {
             out.extend(term.to_be_bytes());
             out.extend(last.to_be_bytes());
         }
-        Body::AskLastEntry | Body::AskLastIncarnation | Body::LacksSpace | Body::Leaves => {}
-        Body::LastIncarnation(answer) => {
+        FrameBody::AskLastEntry
+        | FrameBody::AskLastIncarnation
+        | FrameBody::LacksSpace
+        | FrameBody::Leaves => {}
+        FrameBody::LastIncarnation(answer) => {
             let LastIncarnation { asked, known, term, log_end, is_new } = *answer;
             for field in [asked, known, term, log_end.0, log_end.1] {
                 out.extend(field.to_be_bytes());
             }
             out.push(u8::from(is_new));
         }
-        Body::Removed { at } => out.extend(at.to_be_bytes()),
-        Body::WantBytes { at, until } => {
+        FrameBody::Removed { at } => out.extend(at.to_be_bytes()),
+        FrameBody::WantBytes { at, until } => {
             out.extend(at.to_be_bytes());
             out.extend(until.to_be_bytes());
         }
-        Body::Chunk(chunk) => {
+        FrameBody::Chunk(chunk) => {
             out.extend(chunk.at.to_be_bytes());
             out.extend(chunk.len.to_be_bytes());
             out.push(chunk.flags);
             out.extend(&chunk.data);
         }
-        Body::StartAt { min, ended } => {
+        FrameBody::StartAt { min, ended } => {
             out.extend(min.to_be_bytes());
             for ExpiredQueue { topic, queue_id, next } in ended {
                 put_short(&mut out, topic.as_bytes());
@@ -233,37 +236,37 @@ fn checksum(frame: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-fn kind(body: &Body) -> u8 {
+fn kind(body: &FrameBody) -> u8 {
     match body {
-        Body::Hello(_) => 1,
-        Body::Raft(_) => KIND_RAFT,
-        Body::Offer(_) => 3,
-        Body::EntriesLost { .. } => 4,
-        Body::AskLastEntry => 5,
-        Body::LastEntry { .. } => 6,
-        Body::WantBytes { .. } => 7,
-        Body::Chunk(_) => 8,
-        Body::StartAt { .. } => 9,
-        Body::Removed { .. } => 10,
-        Body::AskLastIncarnation => 11,
-        Body::LastIncarnation(_) => 12,
-        Body::LacksSpace => 13,
-        Body::Leaves => 14,
+        FrameBody::Hello(_) => 1,
+        FrameBody::Raft(_) => KIND_RAFT,
+        FrameBody::Offer(_) => 3,
+        FrameBody::EntriesLost { .. } => 4,
+        FrameBody::AskLastEntry => 5,
+        FrameBody::LastEntry { .. } => 6,
+        FrameBody::WantBytes { .. } => 7,
+        FrameBody::Chunk(_) => 8,
+        FrameBody::StartAt { .. } => 9,
+        FrameBody::Removed { .. } => 10,
+        FrameBody::AskLastIncarnation => 11,
+        FrameBody::LastIncarnation(_) => 12,
+        FrameBody::LacksSpace => 13,
+        FrameBody::Leaves => 14,
     }
 }
 
-pub(crate) fn decode(frame: &[u8]) -> Result<(Head, Body), FrameError> {
+pub(crate) fn decode(frame: &[u8]) -> Result<(FrameHeader, FrameBody), FrameError> {
     if frame.len() > FRAME_LEN_MAX {
         return Err(FrameError::TooLong(frame.len()));
     }
     if frame_len(frame)? != frame.len() {
         return Err(FrameError::Malformed("length"));
     }
-    let mut reader = Reader(frame);
+    let mut reader = WireReader(frame);
     reader.take(5)?;
     let kind = reader.u8()?;
     reader.take(2)?;
-    let head = Head {
+    let head = FrameHeader {
         group: reader.u64()?,
         origin: reader.u64()?,
         incarnation: reader.u64()?,
@@ -276,28 +279,28 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(Head, Body), FrameError> {
         return Err(FrameError::Checksum);
     }
     let body = match kind {
-        1 => Body::Hello(Hello {
+        1 => FrameBody::Hello(PeerHello {
             peers: reader.u64()?,
             term: reader.u64()?,
             first: reader.u64()?,
             last: reader.u64()?,
-            first_members: Members::decode(&mut reader)?,
+            first_members: Membership::decode(&mut reader)?,
         }),
-        KIND_RAFT => Body::Raft(decode_message(&mut reader, &head)?),
-        3 => Body::Offer(decode_offer(&mut reader, &head)?),
-        4 => Body::EntriesLost { term: reader.u64()?, last: reader.u64()? },
-        5 => Body::AskLastEntry,
-        6 => Body::LastEntry { term: reader.u64()?, last: reader.u64()? },
-        7 => Body::WantBytes { at: reader.u64()?, until: reader.u64()? },
+        KIND_RAFT => FrameBody::Raft(decode_message(&mut reader, &head)?),
+        3 => FrameBody::Offer(decode_offer(&mut reader, &head)?),
+        4 => FrameBody::EntriesLost { term: reader.u64()?, last: reader.u64()? },
+        5 => FrameBody::AskLastEntry,
+        6 => FrameBody::LastEntry { term: reader.u64()?, last: reader.u64()? },
+        7 => FrameBody::WantBytes { at: reader.u64()?, until: reader.u64()? },
         8 => {
-            let chunk = Chunk {
+            let chunk = SnapshotChunk {
                 at: reader.u64()?,
                 len: reader.u32()?,
                 flags: reader.u8()?,
                 data: std::mem::take(&mut reader.0).to_vec(),
             };
             check_length(chunk.at, chunk.len, chunk.flags, chunk.data.len())?;
-            Body::Chunk(chunk)
+            FrameBody::Chunk(chunk)
         }
         9 => {
             let min = reader.u64()?;
@@ -311,19 +314,19 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(Head, Body), FrameError> {
                 }
                 ended.push(ExpiredQueue { topic, queue_id, next });
             }
-            Body::StartAt { min, ended }
+            FrameBody::StartAt { min, ended }
         }
-        10 => Body::Removed { at: reader.u64()? },
-        11 => Body::AskLastIncarnation,
-        12 => Body::LastIncarnation(LastIncarnation {
+        10 => FrameBody::Removed { at: reader.u64()? },
+        11 => FrameBody::AskLastIncarnation,
+        12 => FrameBody::LastIncarnation(LastIncarnation {
             asked: reader.u64()?,
             known: reader.u64()?,
             term: reader.u64()?,
             log_end: (reader.u64()?, reader.u64()?),
             is_new: reader.bool()?,
         }),
-        13 => Body::LacksSpace,
-        14 => Body::Leaves,
+        13 => FrameBody::LacksSpace,
+        14 => FrameBody::Leaves,
         kind => return Err(FrameError::UnknownKind(kind)),
     };
     reader.end()?;
@@ -379,7 +382,7 @@ fn message_type(code: u8) -> Option<MessageType> {
     allowed.into_iter().find(|allowed| *allowed as u8 == code)
 }
 
-fn decode_message(reader: &mut Reader<'_>, head: &Head) -> Result<Message, FrameError> {
+fn decode_message(reader: &mut WireReader<'_>, head: &FrameHeader) -> Result<Message, FrameError> {
     let kind = message_type(reader.u8()?).ok_or(FrameError::Malformed("kind of message"))?;
     let mut message = Message { from: head.from, to: head.to, ..Message::default() };
     message.set_msg_type(kind);
@@ -416,20 +419,20 @@ fn decode_message(reader: &mut Reader<'_>, head: &Head) -> Result<Message, Frame
 }
 
 fn decode_entry(
-    reader: &mut Reader<'_>,
+    reader: &mut WireReader<'_>,
     index: u64,
     end: &mut Option<u64>,
 ) -> Result<Entry, FrameError> {
     let wrong = |cause| Err(FrameError::Malformed(cause));
     let Some(kind) = EntryKind::of(reader.u8()?) else { return wrong("kind of entry") };
     let mut entry = Entry { index, term: reader.u64()?, ..Entry::default() };
-    let context = reader.short(Change::decode_max())?;
+    let context = reader.short(MembershipChange::decode_max())?;
     let len = reader.u32()? as usize;
     let data = reader.take(len)?;
     match kind {
         EntryKind::Empty if context.is_empty() && data.is_empty() => {}
         EntryKind::Change if data.is_empty() => {
-            Change::decode(context)?;
+            MembershipChange::decode(context)?;
             entry.set_entry_type(EntryType::EntryConfChange);
         }
         EntryKind::Data => {
@@ -462,14 +465,17 @@ fn check_length(at: u64, len: u32, flags: u8, data: usize) -> Result<(), FrameEr
     if fits && at <= u64::MAX / 2 { Ok(()) } else { Err(FrameError::Malformed("length of bytes")) }
 }
 
-fn decode_offer(reader: &mut Reader<'_>, head: &Head) -> Result<Offer, FrameError> {
+fn decode_offer(
+    reader: &mut WireReader<'_>,
+    head: &FrameHeader,
+) -> Result<SnapshotOffer, FrameError> {
     let mut message = decode_message(reader, head)?;
     if message.get_msg_type() != MessageType::MsgSnapshot {
         return Err(FrameError::Malformed("an offer with another kind of message"));
     }
     let (index, term, end) = (reader.u64()?, reader.u64()?, reader.u64()?);
-    let members = Members::decode(reader)?;
-    let first_members = Members::decode(reader)?;
+    let members = Membership::decode(reader)?;
+    let first_members = Membership::decode(reader)?;
     let metadata = message.mut_snapshot().mut_metadata();
     metadata.index = index;
     metadata.term = term;
@@ -477,7 +483,7 @@ fn decode_offer(reader: &mut Reader<'_>, head: &Head) -> Result<Offer, FrameErro
     if index == 0 || term == 0 || members.is_empty() || end > u64::MAX / 2 {
         return Err(FrameError::Malformed("an offer without an entry or members"));
     }
-    Ok(Offer { message, members, first_members, end })
+    Ok(SnapshotOffer { message, members, first_members, end })
 }
 
 #[cfg(test)]

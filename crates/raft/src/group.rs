@@ -23,23 +23,23 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Store;
 
-use crate::cold::{ColdReader, LogRead, Purpose};
+use crate::cold::{ColdReader, LogRead, ReadPurpose};
 use crate::error::GroupError;
-use crate::frame::{self, Body, Head, Hello};
+use crate::frame::{self, FrameBody, FrameHeader, PeerHello};
 use crate::log::SharedLog;
-use crate::options::{GroupOptions, PeerId, hash};
-use crate::status::{PeerStatus, Role, Status};
-use copy::{IncomingCopy, OutgoingCopy};
-use lead::Leading;
+use crate::options::{PeerId, RaftOptions, hash};
+use crate::status::{PeerStatus, RaftNodeStatus, RaftRole};
+use copy::{IncomingSnapshot, OutgoingSnapshot};
+use lead::LeaderState;
 use lost_leader::LostLeader;
 use lost_store::LostStoreCheck;
 use ready::PendingReady;
 use receive::PeerContact;
-use suspect::Target;
+use suspect::CatchUpTarget;
 
 pub(crate) use open::check_owner;
 pub use open::{LogHint, log_hint};
-pub use receive::Sender;
+pub use receive::SenderKind;
 
 /// Milliseconds between two greetings to all members, and between two checks for expired entries.
 const HELLO_INTERVAL_MS: u64 = 1000;
@@ -47,30 +47,30 @@ const HELLO_INTERVAL_MS: u64 = 1000;
 /// The context of a vote from a member in doubt. The library gives votes no context.
 const IN_DOUBT_VOTE_CONTEXT: &[u8] = b"?";
 
-/// A task for the owner of a [`Group`].
+/// A task for the owner of a [`RaftNode`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum RaftEffect {
     Send {
         to: PeerId,
         frame: Vec<u8>,
     },
-    /// Sync everything with `Store::flush_now`, then call [`Group::synced`].
+    /// Sync everything with `Store::flush_now`, then call [`RaftNode::synced`].
     Sync {
         number: u64,
     },
-    /// Read or repair a range of the log, then call [`Group::read_done`].
+    /// Read or repair a range of the log, then call [`RaftNode::read_done`].
     Read {
         number: u64,
         read: LogRead,
     },
-    Role(Role),
+    Role(RaftRole),
     /// The log is committed up to this offset. Call `Store::dispatch_here`.
     Committed(PhysicalOffset),
 }
 
 /// Messages that are sent after a sync.
 #[derive(Debug)]
-struct AwaitedSync {
+struct MessagesAfterSync {
     number: u64,
     /// The number of the library's `Ready`.
     ready: u64,
@@ -78,16 +78,16 @@ struct AwaitedSync {
 }
 
 /// One member of the group. The documentation of the crate shows how to use it.
-pub struct Group {
-    options: GroupOptions,
+pub struct RaftNode {
+    options: RaftOptions,
     store: Arc<Store>,
     log: SharedLog,
     node: RawNode<SharedLog>,
-    effects: VecDeque<Effect>,
+    effects: VecDeque<RaftEffect>,
     /// The role that the owner was told last.
-    role: Role,
-    leading: Option<Leading>,
-    awaited_syncs: VecDeque<AwaitedSync>,
+    role: RaftRole,
+    leading: Option<LeaderState>,
+    awaited_syncs: VecDeque<MessagesAfterSync>,
     next_sync: u64,
     /// This sync, and all before it, have finished.
     done_sync: u64,
@@ -96,16 +96,16 @@ pub struct Group {
     /// A `Ready` of the library whose entries wait for space on the disk.
     pending: Option<PendingReady>,
     heard: BTreeMap<u64, PeerContact>,
-    advances: advances::Advances,
+    advances: advances::PeerProgressTable,
     peer_errors: BTreeMap<u64, String>,
-    copying: Option<IncomingCopy>,
-    outgoing: BTreeMap<u64, OutgoingCopy>,
-    target: Option<Target>,
-    /// See [`Status::has_caught_up`].
+    copying: Option<IncomingSnapshot>,
+    outgoing: BTreeMap<u64, OutgoingSnapshot>,
+    target: Option<CatchUpTarget>,
+    /// See [`RaftNodeStatus::has_caught_up`].
     has_caught_up: bool,
     is_leaving: bool,
     lost_store_check: LostStoreCheck,
-    /// See [`Group::set_doubt`].
+    /// See [`RaftNode::set_doubt`].
     is_in_doubt: bool,
     /// The last term in which this member got the vote of a member in doubt.
     doubtful_term: u64,
@@ -132,19 +132,19 @@ pub struct Group {
     failed: Option<GroupError>,
 }
 
-impl std::fmt::Debug for Group {
+impl std::fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Group").field("status", &self.status()).finish_non_exhaustive()
     }
 }
 
-impl Group {
+impl RaftNode {
     /// Takes the effects that came up since the last call.
-    pub fn effects(&mut self) -> Vec<Effect> {
+    pub fn effects(&mut self) -> Vec<RaftEffect> {
         self.effects.drain(..).collect()
     }
 
-    /// The reader that carries out [`Effect::Read`].
+    /// The reader that carries out [`RaftEffect::Read`].
     pub fn reader(&self) -> ColdReader {
         ColdReader { store: Arc::clone(&self.store) }
     }
@@ -155,8 +155,8 @@ impl Group {
         // While a `Ready` waits for space, nothing is sent. The peer's next answer starts the read
         // again.
         match purpose.filter(|_| self.pending.is_none()) {
-            Some(Purpose::Entries(context)) => self.node.on_entries_fetched(context),
-            Some(Purpose::Copy { to, at, until }) => self.send_chunk(to, at, until)?,
+            Some(ReadPurpose::Entries(context)) => self.node.on_entries_fetched(context),
+            Some(ReadPurpose::Copy { to, at, until }) => self.send_chunk(to, at, until)?,
             None => return Ok(()),
         }
         self.advance()
@@ -217,7 +217,7 @@ impl Group {
         let is_idle = self.done_sync + 1 == self.next_sync;
         if !self.options.sync && is_due && is_idle {
             self.flush_asked = self.now;
-            self.effects.push_back(Effect::Sync { number: self.next_sync });
+            self.effects.push_back(RaftEffect::Sync { number: self.next_sync });
             self.next_sync += 1;
         }
     }
@@ -283,13 +283,13 @@ impl Group {
     }
 
     /// The state of this member and what it knows of the others.
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> RaftNodeStatus {
         let successor = self.successor();
         let log = self.log.lock();
         let leads = self.node.raft.state == StateRole::Leader;
         let own = self.options.id;
         let listed = if log.state.members.is_empty() {
-            crate::members::Members::of(&self.options.peers)
+            crate::members::Membership::of(&self.options.peers)
         } else {
             log.state.members.clone()
         };
@@ -321,7 +321,7 @@ impl Group {
                 },
             }
         });
-        Status {
+        RaftNodeStatus {
             group: self.options.group.clone(),
             origin: log.state.origin,
             id: own,
@@ -339,7 +339,7 @@ impl Group {
             whole: !log.state.members.is_empty() && log.is_whole(),
             has_caught_up: self.has_caught_up,
             copying: log.state.copying.then(|| {
-                let wanted = self.copying.as_ref().map_or(0, IncomingCopy::end);
+                let wanted = self.copying.as_ref().map_or(0, IncomingSnapshot::end);
                 (self.store.appended().0, wanted)
             }),
             doubtful_term: self.doubtful_term,
@@ -384,7 +384,7 @@ impl Group {
             }
         }
         while let Some((number, read)) = self.log.lock().cold.next() {
-            self.effects.push_back(Effect::Read { number, read });
+            self.effects.push_back(RaftEffect::Read { number, read });
         }
         self.tell_role();
         Ok(())
@@ -410,18 +410,18 @@ impl Group {
         let raft = &self.node.raft;
         let role = match raft.state {
             StateRole::Leader => match &self.leading {
-                Some(leading) if leading.takes_appends() => Role::Leader { term: leading.term },
-                _ => Role::Candidate,
+                Some(leading) if leading.takes_appends() => RaftRole::Leader { term: leading.term },
+                _ => RaftRole::Candidate,
             },
-            StateRole::Candidate | StateRole::PreCandidate => Role::Candidate,
+            StateRole::Candidate | StateRole::PreCandidate => RaftRole::Candidate,
             StateRole::Follower => {
-                Role::Follower { leader: Some(PeerId(raft.leader_id)).filter(|id| id.0 != 0) }
+                RaftRole::Follower { leader: Some(PeerId(raft.leader_id)).filter(|id| id.0 != 0) }
             }
         };
         if role != self.role {
             tracing::info!(term = raft.term, %role, "role in the group");
             self.role = role;
-            self.effects.push_back(Effect::Role(role));
+            self.effects.push_back(RaftEffect::Role(role));
         }
     }
 
@@ -439,11 +439,12 @@ impl Group {
         Ok(())
     }
 
-    fn send(&mut self, to: u64, body: &Body) {
+    fn send(&mut self, to: u64, body: &FrameBody) {
         let incarnation = self.log.lock().state.incarnation;
         let (group, from) = (self.options.group_hash(), self.options.id.0);
-        let head = Head { group, origin: self.origin_for(body), incarnation, from, to };
-        self.effects.push_back(Effect::Send { to: PeerId(to), frame: frame::encode(&head, body) });
+        let head = FrameHeader { group, origin: self.origin_for(body), incarnation, from, to };
+        self.effects
+            .push_back(RaftEffect::Send { to: PeerId(to), frame: frame::encode(&head, body) });
     }
 
     fn send_all(&mut self, messages: Vec<Message>) {
@@ -462,7 +463,7 @@ impl Group {
     fn greet(&mut self) {
         let (hello, others) = {
             let log = self.log.lock();
-            let hello = Hello {
+            let hello = PeerHello {
                 peers: self.options.peers_hash(),
                 term: self.node.raft.term,
                 first: log.index.first(),
@@ -477,7 +478,7 @@ impl Group {
         };
         for to in others {
             if to != self.options.id.0 {
-                self.send(to, &Body::Hello(hello.clone()));
+                self.send(to, &FrameBody::Hello(hello.clone()));
             }
         }
     }
@@ -494,7 +495,8 @@ impl Group {
             return Ok(());
         }
         let (term, end) = (log.index.term(index)?, log.index.end_of(index)?);
-        let base = crate::index::Base { index, term: term.unwrap_or(0), end: end.unwrap_or(0) };
+        let base =
+            crate::index::CompactedEntry { index, term: term.unwrap_or(0), end: end.unwrap_or(0) };
         log.state.base = base;
         // An older base is right as long as the index has its files.
         let deletes = log.index.has_file_before(base);

@@ -16,7 +16,7 @@ use skua_store::Disk;
 use skua_store::disk::{DiskError, DiskFile, DiskResult, FileAllocation};
 
 use crate::dirty::DirtyFiles;
-use crate::slot::{SLOT_LEN, Slot};
+use crate::slot::{IndexSlot, SLOT_LEN};
 
 const HEADER_LEN: usize = 64;
 const MAGIC: &[u8; 8] = b"SKUARAFT";
@@ -28,7 +28,7 @@ const SLOTS_PER_READ: u64 = 4096;
 
 /// The last entry that was removed from the start of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Base {
+pub(crate) struct CompactedEntry {
     pub index: u64,
     pub term: u64,
     /// The offset in the commit log at which the entry after the base starts.
@@ -43,19 +43,19 @@ struct IndexFile {
 
 /// The index files, and the newest slots in memory.
 #[derive(Debug)]
-pub(crate) struct Index {
+pub(crate) struct RaftIndex {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     dirty: Arc<DirtyFiles>,
     file_slots: u64,
-    base: Base,
+    base: CompactedEntry,
     last: u64,
     files: VecDeque<IndexFile>,
     /// The newest slots, up to `last`.
-    recent: VecDeque<Slot>,
+    recent: VecDeque<IndexSlot>,
 }
 
-impl Index {
+impl RaftIndex {
     pub(crate) fn dir(root: &Path) -> PathBuf {
         root.join("raft").join("index")
     }
@@ -67,7 +67,7 @@ impl Index {
         root: &Path,
         dirty: Arc<DirtyFiles>,
         file_slots: u64,
-        base: Base,
+        base: CompactedEntry,
     ) -> DiskResult<Self> {
         let dir = Self::dir(root);
         let mut index = Self {
@@ -126,7 +126,7 @@ impl Index {
 
     fn find_last(&mut self) -> DiskResult<()> {
         let mut buffer = Vec::new();
-        let mut before = Slot { term: self.base.term, ..empty_at(self.base.end) };
+        let mut before = IndexSlot { term: self.base.term, ..empty_at(self.base.end) };
         'files: for nth in 0..self.files.len() {
             let IndexFile { first, file } = &self.files[nth];
             let mut at = (*first).max(self.base.index + 1);
@@ -137,7 +137,7 @@ impl Index {
                 file.read_at(&mut buffer, slot_offset(*first, at))?;
                 for bytes in buffer.chunks_exact(SLOT_LEN) {
                     let bytes = bytes.try_into().unwrap_or(&[0; SLOT_LEN]);
-                    match Slot::decode(at, bytes) {
+                    match IndexSlot::decode(at, bytes) {
                         Some(slot) if slot.at == before.end() && slot.term >= before.term => {
                             before = slot;
                             if self.recent.len() >= CACHED_SLOTS_MAX {
@@ -189,7 +189,7 @@ impl Index {
         self.dir.join(format!("{first:020}"))
     }
 
-    pub(crate) fn base(&self) -> Base {
+    pub(crate) fn base(&self) -> CompactedEntry {
         self.base
     }
 
@@ -203,11 +203,11 @@ impl Index {
 
     /// The offset in the commit log at which the next entry starts.
     pub(crate) fn end(&self) -> u64 {
-        self.recent.back().map_or(self.base.end, Slot::end)
+        self.recent.back().map_or(self.base.end, IndexSlot::end)
     }
 
     /// The slot of an entry. `None` if the index does not have the entry.
-    pub(crate) fn slot(&self, index: u64) -> DiskResult<Option<Slot>> {
+    pub(crate) fn slot(&self, index: u64) -> DiskResult<Option<IndexSlot>> {
         if index <= self.base.index || index > self.last {
             return Ok(None);
         }
@@ -218,7 +218,7 @@ impl Index {
         self.read(index).map(Some)
     }
 
-    fn read(&self, index: u64) -> DiskResult<Slot> {
+    fn read(&self, index: u64) -> DiskResult<IndexSlot> {
         let nth = self.files.partition_point(|file| file.first <= index);
         let found = nth.checked_sub(1).map(|nth| &self.files[nth]);
         let path = self.path(index);
@@ -226,7 +226,7 @@ impl Index {
         let IndexFile { first, file } = found.ok_or_else(broken)?;
         let mut bytes = [0; SLOT_LEN];
         file.read_at(&mut bytes, slot_offset(*first, index))?;
-        Slot::decode(index, &bytes).ok_or_else(broken)
+        IndexSlot::decode(index, &bytes).ok_or_else(broken)
     }
 
     /// The term of an entry or of the base.
@@ -296,7 +296,7 @@ impl Index {
     }
 
     /// Writes the slot of the next entry. The next sync makes it durable.
-    pub(crate) fn push(&mut self, slot: Slot) -> DiskResult<()> {
+    pub(crate) fn push(&mut self, slot: IndexSlot) -> DiskResult<()> {
         let index = self.last + 1;
         self.make_room()?;
         if let Some(IndexFile { first, file }) = self.files.back() {
@@ -361,13 +361,13 @@ impl Index {
     }
 
     /// Whether [`purge`](Self::purge) would delete a file.
-    pub(crate) fn has_file_before(&self, base: Base) -> bool {
+    pub(crate) fn has_file_before(&self, base: CompactedEntry) -> bool {
         self.files.len() > 1 && self.files[0].first + self.file_slots <= base.index + 1
     }
 
     /// Deletes the files whose entries are all at or before `base`. If there are any, the base must
     /// already be durable in `raft/state`.
-    pub(crate) fn purge(&mut self, base: Base) -> DiskResult<()> {
+    pub(crate) fn purge(&mut self, base: CompactedEntry) -> DiskResult<()> {
         self.base = base;
         while self.has_file_before(base)
             && let Some(file) = self.files.front()
@@ -387,7 +387,7 @@ impl Index {
 
     /// Empties the index. The next entry follows `base`, which the caller saves in `raft/state`
     /// afterwards.
-    pub(crate) fn clear(&mut self, base: Base) -> DiskResult<()> {
+    pub(crate) fn clear(&mut self, base: CompactedEntry) -> DiskResult<()> {
         while let Some(file) = self.files.pop_back() {
             self.dirty.forget(&file.file);
             self.disk.remove(&self.path(file.first))?;
@@ -405,7 +405,7 @@ fn slot_offset(first: u64, index: u64) -> u64 {
 }
 
 /// An empty slot that stands before the first one.
-fn empty_at(at: u64) -> Slot {
+fn empty_at(at: u64) -> IndexSlot {
     let kind = crate::slot::EntryKind::Empty;
-    Slot { term: 0, at, len: 0, kind, flags: 0, messages: 0, crc: 0 }
+    IndexSlot { term: 0, at, len: 0, kind, flags: 0, messages: 0, crc: 0 }
 }

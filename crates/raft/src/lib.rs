@@ -1,7 +1,7 @@
 //! A group of brokers that elects its master and loses no acknowledged message. The library `raft`
 //! makes the decisions. The commit log is the Raft log.
 //!
-//! This crate has no socket, no thread and no clock. [`Group`] is one member as a value. Its owner
+//! This crate has no socket, no thread and no clock. [`RaftNode`] is one member as a value. Its owner
 //! calls the group from one thread at a time and carries out the effects that the group returns:
 //!
 //! ```text
@@ -70,9 +70,9 @@ mod wire;
 pub use cold::{ColdReader, LogRead};
 pub use error::{ChangeError, FRAME_LEN_MAX, FrameError, GroupError, OpenError};
 pub use frame::{FRAME_HEADER_LEN, frame_len, is_append_or_heartbeat};
-pub use group::{Effect, Group, LogHint, Sender, log_hint};
-pub use members::Change;
-pub use options::{GroupOptions, IN_FLIGHT_BYTES_MAX, Peer, PeerId};
+pub use group::{LogHint, RaftEffect, RaftNode, SenderKind, log_hint};
+pub use members::MembershipChange;
+pub use options::{IN_FLIGHT_BYTES_MAX, Peer, PeerId, RaftOptions};
 pub use restore::{RestoredMember, restore_single_member};
 pub use state::saved_origin;
-pub use status::{PeerStatus, Role, Status};
+pub use status::{PeerStatus, RaftNodeStatus, RaftRole};

@@ -9,14 +9,14 @@ use skua_protocol::sync::lock;
 use skua_store::Store;
 use skua_store::disk::DiskResult;
 
-use crate::changes::Changes;
-use crate::cold::{ColdReads, Purpose};
+use crate::changes::ConfChangeLog;
+use crate::cold::{ColdReads, ReadPurpose};
 use crate::error::{FrameError, GroupError};
-use crate::index::Index;
-use crate::members::Change;
-use crate::slot::{EntryKind, Slot};
-use crate::state::{State, StateFile};
-use crate::wire::Reader;
+use crate::index::RaftIndex;
+use crate::members::MembershipChange;
+use crate::slot::{EntryKind, IndexSlot};
+use crate::state::{PersistentState, StateFile};
+use crate::wire::WireReader;
 
 /// The header that is sent with the bytes of a data entry: their offset in the commit log, and
 /// their checksum.
@@ -43,7 +43,7 @@ impl DataHeader {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
-        let mut reader = Reader(bytes);
+        let mut reader = WireReader(bytes);
         let header = Self {
             at: reader.u64()?,
             len: reader.u32()?,
@@ -67,18 +67,18 @@ pub(crate) fn kind_of(entry: &Entry) -> EntryKind {
 
 /// All files of the group, and the store.
 #[derive(Debug)]
-pub(crate) struct GroupLog {
+pub(crate) struct RaftLogStorage {
     pub store: Arc<Store>,
-    pub index: Index,
-    pub changes: Changes,
-    pub state: State,
+    pub index: RaftIndex,
+    pub changes: ConfChangeLog,
+    pub state: PersistentState,
     pub state_file: StateFile,
     /// The newest entry that was applied. The members in `state` include its change.
     pub applied: u64,
     pub cold: ColdReads,
 }
 
-impl GroupLog {
+impl RaftLogStorage {
     /// Writes the state. `durably` syncs it, which is needed for votes and everything else that
     /// others rely on.
     pub(crate) fn save(&mut self, durably: bool) -> DiskResult<()> {
@@ -97,7 +97,7 @@ impl GroupLog {
     }
 
     /// Makes the slot for the entry that follows the last one.
-    pub(crate) fn slot_for(&self, entry: &Entry) -> Result<Slot, GroupError> {
+    pub(crate) fn slot_for(&self, entry: &Entry) -> Result<IndexSlot, GroupError> {
         let (term, end) = (entry.term, self.index.end());
         let kind = kind_of(entry);
         let (mut len, mut flags, mut messages, mut crc) = (0, 0, 0, crc32fast::hash(&[]));
@@ -116,17 +116,22 @@ impl GroupLog {
             EntryKind::Change => crc = crc32fast::hash(&entry.context),
             EntryKind::Empty => {}
         }
-        Ok(Slot { term, at: end, len, kind, flags, messages, crc })
+        Ok(IndexSlot { term, at: end, len, kind, flags, messages, crc })
     }
 
     /// The entry at `index`, with its bytes if `with_data`. `None` if the bytes must first be read
     /// from the disk, or repaired from another member.
-    fn entry(&self, index: u64, slot: &Slot, with_data: bool) -> Result<Option<Entry>, GroupError> {
+    fn entry(
+        &self,
+        index: u64,
+        slot: &IndexSlot,
+        with_data: bool,
+    ) -> Result<Option<Entry>, GroupError> {
         let mut entry = Entry { index, term: slot.term, ..Entry::default() };
         match slot.kind {
             EntryKind::Empty => {}
             EntryKind::Data => {
-                let Slot { at, len, flags, messages, crc, .. } = *slot;
+                let IndexSlot { at, len, flags, messages, crc, .. } = *slot;
                 entry.context = DataHeader { at, len, flags, messages, crc }.encode().into();
                 if with_data {
                     let Some(bytes) = self.bytes_now(at, slot.data_len())? else {
@@ -207,9 +212,11 @@ impl GroupLog {
                     // If the bytes are in memory and still no entry came, they are damaged.
                     match self.bytes_now(slot.at, slot.data_len()) {
                         Ok(Some(_)) => {
-                            self.cold.request_repair(slot.at..least, Purpose::Entries(context));
+                            self.cold.request_repair(slot.at..least, ReadPurpose::Entries(context));
                         }
-                        _ => self.cold.request(slot.at..most.max(least), Purpose::Entries(context)),
+                        _ => self
+                            .cold
+                            .request(slot.at..most.max(least), ReadPurpose::Entries(context)),
                     }
                     return Err(StorageError::LogTemporarilyUnavailable.into());
                 }
@@ -226,8 +233,8 @@ impl GroupLog {
     }
 
     /// The change of the members in an entry.
-    pub(crate) fn change(&self, entry: &Entry) -> Result<Change, GroupError> {
-        Change::decode(&entry.context).map_err(broken)
+    pub(crate) fn change(&self, entry: &Entry) -> Result<MembershipChange, GroupError> {
+        MembershipChange::decode(&entry.context).map_err(broken)
     }
 }
 
@@ -241,10 +248,10 @@ fn other(cause: impl std::error::Error + Send + Sync + 'static) -> raft::Error {
 
 /// The library's handle to the log.
 #[derive(Clone, Debug)]
-pub(crate) struct SharedLog(pub Arc<Mutex<GroupLog>>);
+pub(crate) struct SharedLog(pub Arc<Mutex<RaftLogStorage>>);
 
 impl SharedLog {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, GroupLog> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, RaftLogStorage> {
         lock(&self.0)
     }
 }

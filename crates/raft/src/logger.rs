@@ -2,9 +2,9 @@
 
 use slog::{Drain, Level, Logger, Never, OwnedKVList, Record, o};
 
-struct ToTracing;
+struct TracingDrain;
 
-impl Drain for ToTracing {
+impl Drain for TracingDrain {
     type Ok = ();
     type Err = Never;
 
@@ -24,5 +24,5 @@ impl Drain for ToTracing {
 }
 
 pub(crate) fn logger() -> Logger {
-    Logger::root(ToTracing, o!())
+    Logger::root(TracingDrain, o!())
 }

@@ -6,17 +6,17 @@ use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 
 use crate::error::FrameError;
 use crate::options::{ADDRESS_LEN_MAX, PEERS_MAX, Peer, PeerId};
-use crate::wire::{Reader, put_short};
+use crate::wire::{WireReader, put_short};
 
 /// The members as of one entry of the log. Empty before the group has started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Members {
+pub(crate) struct Membership {
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
     pub addresses: BTreeMap<u64, String>,
 }
 
-impl Members {
+impl Membership {
     pub(crate) fn of(peers: &[Peer]) -> Self {
         let mut voters: Vec<_> = peers.iter().map(|peer| peer.id.0).collect();
         voters.sort_unstable();
@@ -37,12 +37,12 @@ impl Members {
     }
 
     /// Takes over the members after a change was applied.
-    pub(crate) fn set(&mut self, state: &ConfState, change: &Change) {
+    pub(crate) fn set(&mut self, state: &ConfState, change: &MembershipChange) {
         self.voters = state.voters.clone();
         self.learners = state.learners.clone();
         self.voters.sort_unstable();
         self.learners.sort_unstable();
-        if let Change::AddLearner(peer) = change {
+        if let MembershipChange::AddLearner(peer) = change {
             self.addresses.insert(peer.id.0, peer.address.clone());
         }
         let known: Vec<u64> = self.ids().collect();
@@ -59,7 +59,7 @@ impl Members {
         }
     }
 
-    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, FrameError> {
+    pub(crate) fn decode(reader: &mut WireReader<'_>) -> Result<Self, FrameError> {
         let (voters, learners) = (usize::from(reader.u8()?), usize::from(reader.u8()?));
         if voters + learners > 2 * PEERS_MAX {
             return Err(FrameError::Malformed("too many members"));
@@ -80,7 +80,7 @@ impl Members {
 
 /// A change of the members. Only one change at a time can be in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum MembershipChange {
     /// Adds a member that gets the log but does not vote.
     AddLearner(Peer),
     /// Gives the vote to a learner that has caught up.
@@ -88,7 +88,7 @@ pub enum Change {
     Remove(PeerId),
 }
 
-impl std::fmt::Display for Change {
+impl std::fmt::Display for MembershipChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::AddLearner(peer) => write!(f, "{} at {} is added", peer.id, peer.address),
@@ -98,7 +98,7 @@ impl std::fmt::Display for Change {
     }
 }
 
-impl Change {
+impl MembershipChange {
     pub(crate) fn id(&self) -> PeerId {
         match self {
             Self::AddLearner(peer) => peer.id,
@@ -136,7 +136,7 @@ impl Change {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
-        let mut reader = Reader(bytes);
+        let mut reader = WireReader(bytes);
         let (kind, id) = (reader.u8()?, PeerId(reader.u64()?));
         let address = reader.string(ADDRESS_LEN_MAX)?;
         reader.end()?;

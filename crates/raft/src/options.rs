@@ -42,7 +42,7 @@ pub const IN_FLIGHT_BYTES_MAX: usize = IN_FLIGHT_MESSAGES_MAX * MESSAGE_BYTES_MA
 
 /// Options of a member. All times are in milliseconds.
 #[derive(Clone, Debug)]
-pub struct GroupOptions {
+pub struct RaftOptions {
     /// The store's root directory. The group's files are in `raft/` below it.
     pub root: PathBuf,
     /// `dLegerGroup`.
@@ -60,7 +60,7 @@ pub struct GroupOptions {
     pub boot: [u8; 16],
     /// A random number: the seed of the election timeouts, and of the origin of a new group.
     pub seed: u64,
-    /// The time between two calls of [`Group::tick`](crate::Group::tick).
+    /// The time between two calls of [`RaftNode::tick`](crate::RaftNode::tick).
     pub tick_ms: u64,
     pub heartbeat_ticks: usize,
     /// The fewest ticks without a leader before an election. The most is twice this number.
@@ -85,7 +85,7 @@ pub struct GroupOptions {
     pub index_file_slots: u64,
 }
 
-impl GroupOptions {
+impl RaftOptions {
     pub fn new(root: impl Into<PathBuf>, group: &str, id: PeerId, peers: Vec<Peer>) -> Self {
         Self {
             root: root.into(),

@@ -7,9 +7,9 @@ use skua_store::Disk;
 use crate::dirty::DirtyFiles;
 use crate::error::OpenError;
 use crate::frame::NO_ORIGIN;
-use crate::index::Index;
-use crate::members::Members;
-use crate::options::{GroupOptions, hash};
+use crate::index::RaftIndex;
+use crate::members::Membership;
+use crate::options::{RaftOptions, hash};
 use crate::state::StateFile;
 
 /// The log of the member that is now the whole group.
@@ -30,7 +30,7 @@ pub struct RestoredMember {
 /// count them. This member ignores the other old members from now on. Before they start again,
 /// empty their directories and add them as new members.
 pub fn restore_single_member(
-    options: &GroupOptions,
+    options: &RaftOptions,
     disk: &Arc<dyn Disk>,
 ) -> Result<RestoredMember, OpenError> {
     options.check()?;
@@ -52,14 +52,14 @@ pub fn restore_single_member(
     }
     let dirty = Arc::new(DirtyFiles::default());
     let slots = options.index_file_slots;
-    let index = Index::open(Arc::clone(disk), root, dirty, slots, state.base)?;
+    let index = RaftIndex::open(Arc::clone(disk), root, dirty, slots, state.base)?;
     let sole = RestoredMember {
         last: index.last(),
         known: state.committed.min(index.last()),
         was_suspect: state.suspect,
     };
     let own: Vec<_> = options.peers.iter().filter(|peer| peer.id == options.id).cloned().collect();
-    state.members = Members::of(&own);
+    state.members = Membership::of(&own);
     state.first_members = state.members.clone();
     // Changes in the log are about members that are gone.
     state.members_at = index.last();

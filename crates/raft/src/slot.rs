@@ -45,7 +45,7 @@ pub(crate) const FILLER_HEADER_LEN: usize = 8;
 
 /// The index's data about one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Slot {
+pub(crate) struct IndexSlot {
     pub term: u64,
     pub at: u64,
     /// Bytes in the commit log; 0 unless the entry is of the kind `Data`.
@@ -57,7 +57,7 @@ pub(crate) struct Slot {
     pub crc: u32,
 }
 
-impl Slot {
+impl IndexSlot {
     pub(crate) fn end(&self) -> u64 {
         self.at + u64::from(self.len)
     }

@@ -22,9 +22,9 @@ use skua_store::Disk;
 use skua_store::disk::{DiskFile, DiskResult, FileAllocation};
 
 use crate::error::{FrameError, OpenError};
-use crate::index::Base;
-use crate::members::Members;
-use crate::wire::Reader;
+use crate::index::CompactedEntry;
+use crate::members::Membership;
+use crate::wire::WireReader;
 
 const MAGIC: &[u8; 4] = b"SKRS";
 const FORMAT_VERSION: u32 = 1;
@@ -33,7 +33,7 @@ const SLOT_COUNT: u64 = 2;
 
 /// The content of `raft/state`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct State {
+pub(crate) struct PersistentState {
     pub group: u64,
     pub id: u64,
     /// Identifies one run of the process ("life"): the time of its start, or the life before plus a
@@ -54,7 +54,7 @@ pub(crate) struct State {
     /// A committed entry, and where it ends in the commit log.
     pub committed: u64,
     pub committed_end: u64,
-    pub base: Base,
+    pub base: CompactedEntry,
     /// Index and term of a committed entry that this member does not have yet. Set when the member
     /// removes entries for a copy of the log, because it may have acknowledged some of them. A
     /// candidate whose log ends before the floor gets no vote.
@@ -64,9 +64,9 @@ pub(crate) struct State {
     pub origin: u64,
     /// The entry that `members` is as of.
     pub members_at: u64,
-    pub members: Members,
+    pub members: Membership,
     /// The members when the group started.
-    pub first_members: Members,
+    pub first_members: Membership,
     /// The lives in which other members were heard.
     pub incarnations: BTreeMap<u64, Incarnations>,
 }
@@ -81,7 +81,7 @@ pub(crate) struct Incarnations {
 /// The most members whose lives are kept.
 pub(crate) const INCARNATIONS_MAX: usize = 64;
 
-impl State {
+impl PersistentState {
     fn encode(&self, number: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(512);
         out.extend(MAGIC);
@@ -93,7 +93,7 @@ impl State {
         out.extend(self.boot);
         let flags = [self.clean, self.copying, self.suspect, self.store_is_lost];
         out.push(flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag)));
-        let Base { index, term, end } = self.base;
+        let CompactedEntry { index, term, end } = self.base;
         let fields = [
             self.term,
             self.vote,
@@ -123,7 +123,7 @@ impl State {
     }
 
     fn decode(bytes: &[u8]) -> Result<(u64, Self), FrameError> {
-        let mut reader = Reader(bytes);
+        let mut reader = WireReader(bytes);
         if reader.take(4)? != MAGIC || reader.u32()? != FORMAT_VERSION {
             return Err(FrameError::Malformed("not a state"));
         }
@@ -134,7 +134,7 @@ impl State {
         if crc != crc32fast::hash(checked).to_be_bytes() {
             return Err(FrameError::Checksum);
         }
-        let mut reader = Reader(&checked[12..]);
+        let mut reader = WireReader(&checked[12..]);
         let number = reader.u64()?;
         let (group, id, incarnation) = (reader.u64()?, reader.u64()?, reader.u64()?);
         let mut boot = [0; 16];
@@ -142,11 +142,11 @@ impl State {
         let flags = reader.u8()?;
         let (term, vote) = (reader.u64()?, reader.u64()?);
         let (committed, committed_end) = (reader.u64()?, reader.u64()?);
-        let base = Base { index: reader.u64()?, term: reader.u64()?, end: reader.u64()? };
+        let base = CompactedEntry { index: reader.u64()?, term: reader.u64()?, end: reader.u64()? };
         let floor = (reader.u64()?, reader.u64()?);
         let (origin, members_at) = (reader.u64()?, reader.u64()?);
-        let members = Members::decode(&mut reader)?;
-        let first_members = Members::decode(&mut reader)?;
+        let members = Membership::decode(&mut reader)?;
+        let first_members = Membership::decode(&mut reader)?;
         let mut incarnations = BTreeMap::new();
         while !reader.0.is_empty() && incarnations.len() < INCARNATIONS_MAX {
             let id = reader.u64()?;
@@ -179,9 +179,9 @@ impl State {
 }
 
 /// The number, the place and the content of the newest valid slot.
-fn newest_slot(bytes: &[u8]) -> Option<(u64, u64, State)> {
+fn newest_slot(bytes: &[u8]) -> Option<(u64, u64, PersistentState)> {
     let slots = bytes.chunks(SLOT_LEN as usize).zip(0..).filter_map(|(slot, nth)| {
-        let (number, state) = State::decode(slot).ok()?;
+        let (number, state) = PersistentState::decode(slot).ok()?;
         Some((number, nth, state))
     });
     slots.max_by_key(|(number, _, _)| *number)
@@ -204,7 +204,7 @@ fn encode_origin(origin: u64) -> Vec<u8> {
 
 fn copied_origin(disk: &dyn Disk, root: &Path) -> Option<u64> {
     let bytes = disk.read_whole(&origin_path(root)).ok()??;
-    Reader(&bytes).u64().ok().filter(|origin| encode_origin(*origin) == bytes)
+    WireReader(&bytes).u64().ok().filter(|origin| encode_origin(*origin) == bytes)
 }
 
 /// The open file `raft/state`.
@@ -229,7 +229,7 @@ impl StateFile {
     pub(crate) fn read(
         disk: &Arc<dyn Disk>,
         root: &Path,
-    ) -> Result<Option<(Self, State)>, OpenError> {
+    ) -> Result<Option<(Self, PersistentState)>, OpenError> {
         let path = Self::path(root);
         let Some(bytes) = disk.read_whole(&path)? else { return Ok(None) };
         let Some((number, durable, state)) = newest_slot(&bytes) else {
@@ -246,7 +246,11 @@ impl StateFile {
     }
 
     /// Creates the file with `state` in it, and syncs it.
-    pub(crate) fn create(disk: &Arc<dyn Disk>, root: &Path, state: &State) -> DiskResult<Self> {
+    pub(crate) fn create(
+        disk: &Arc<dyn Disk>,
+        root: &Path,
+        state: &PersistentState,
+    ) -> DiskResult<Self> {
         let (path, new) = (Self::path(root), root.join("raft").join("state.new"));
         disk.remove(&new)?;
         let file = disk.create(&new, SLOT_LEN * SLOT_COUNT, FileAllocation::Reserved)?;
@@ -269,7 +273,7 @@ impl StateFile {
 
     /// Writes the state. `durably` syncs it, which is needed for votes and everything else that
     /// others rely on.
-    pub(crate) fn write(&mut self, state: &State, durably: bool) -> DiskResult<()> {
+    pub(crate) fn write(&mut self, state: &PersistentState, durably: bool) -> DiskResult<()> {
         let slot = 1 - self.durable;
         self.file.write_at(&state.encode(self.number + 1), slot * SLOT_LEN)?;
         self.number += 1;

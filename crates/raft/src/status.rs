@@ -32,12 +32,12 @@ pub struct PeerStatus {
 
 /// The state of this member and what it knows of the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Status {
+pub struct RaftNodeStatus {
     pub group: String,
     /// Tells this group from others with the same name.
     pub origin: u64,
     pub id: PeerId,
-    pub role: Role,
+    pub role: RaftRole,
     pub term: u64,
     pub leader: Option<PeerId>,
     /// The member that got this member's vote in the current term.
@@ -59,7 +59,7 @@ pub struct Status {
     pub has_caught_up: bool,
     /// While the member is being filled: the bytes that it has, and the bytes that it needs.
     pub copying: Option<(u64, u64)>,
-    /// The last term in which this member got the vote of a member [in doubt](crate::Group::set_doubt).
+    /// The last term in which this member got the vote of a member [in doubt](crate::RaftNode::set_doubt).
     /// The group may have lost committed entries before that term.
     pub doubtful_term: u64,
     /// The disk is full, and entries wait for space.
@@ -81,7 +81,7 @@ pub struct Status {
 
 /// The role of this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum RaftRole {
     /// This member takes appends. All earlier entries are committed and dispatched.
     Leader {
         term: u64,
@@ -93,7 +93,7 @@ pub enum Role {
     Candidate,
 }
 
-impl std::fmt::Display for Role {
+impl std::fmt::Display for RaftRole {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Leader { .. } => f.write_str("leader"),

@@ -3,9 +3,9 @@
 use crate::error::FrameError;
 
 #[derive(Debug)]
-pub(crate) struct Reader<'a>(pub &'a [u8]);
+pub(crate) struct WireReader<'a>(pub &'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> WireReader<'a> {
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], FrameError> {
         if self.0.len() < len {
             return Err(FrameError::Malformed("too short"));

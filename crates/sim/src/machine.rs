@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use skua_broker::Broker;
 use skua_config::{Environment, Properties, ServerRole, Settings};
-use skua_namesrv::{Files, Namesrv, NamesrvOptions, Outbound};
+use skua_namesrv::{BrokerNotifier, FileStorage, Namesrv, NamesrvOptions};
 use skua_node::{
     ControllerNode, MustRestart, Node, NodeOptions, PeerAuth, Readiness, Runtime, Serving,
     open_backup, restore_target,
@@ -526,7 +526,7 @@ fn name_server_file(path: &str) -> std::path::PathBuf {
     std::path::Path::new("/namesrv").join(name)
 }
 
-impl Files for NameServerRuntime {
+impl FileStorage for NameServerRuntime {
     fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
         self.runtime.disk().read_whole(&name_server_file(path)).map_err(io::Error::other)
     }
@@ -536,7 +536,7 @@ impl Files for NameServerRuntime {
     }
 }
 
-impl Outbound for NameServerRuntime {
+impl BrokerNotifier for NameServerRuntime {
     fn one_way(&self, addr: &str, request: Command) {
         let (client, addr) = (self.client.clone(), addr.to_owned());
         self.runtime.detach(async move { drop(client.one_way(&addr, request).await) });

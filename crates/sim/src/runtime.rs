@@ -19,7 +19,7 @@ use skua_node::runtime::{
 use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, RequestCode};
-use skua_raft::GroupOptions;
+use skua_raft::RaftOptions;
 use skua_remoting::{CallError, DEAD_PEER_TIMEOUT, DialError};
 use skua_store::{StoreOptions, TimerOptions, WorkerKind, WorkerStep};
 use skua_tiered::{Bucket, Sizes};
@@ -418,7 +418,7 @@ impl System for Shared {
         self.ports.object_stores.sizes_of_start(self.world())
     }
 
-    fn size_group(&self, options: &mut GroupOptions) {
+    fn size_group(&self, options: &mut RaftOptions) {
         options.index_file_slots = 1000;
     }
 }

@@ -6,12 +6,12 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use skua_config::{Settings, properties};
-use skua_namesrv::Files;
+use skua_namesrv::FileStorage;
 
 /// The name server's files on the machine's file system.
 pub(crate) struct Disk;
 
-impl Files for Disk {
+impl FileStorage for Disk {
     fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
         match fs::read(path) {
             Ok(content) => Ok(Some(content)),

@@ -16,7 +16,7 @@ use skua_node::runtime::{
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis};
-use skua_raft::GroupOptions;
+use skua_raft::RaftOptions;
 use skua_remoting::tls::{ClientTls, ServerTls};
 use skua_remoting::{
     BindOptions, CallError, Client, ClientOptions, DialError, Limits, ProxiedFor, descriptors, dial,
@@ -304,7 +304,7 @@ impl System for Linux {
         Sizes { segment: sizes.segment.min(share), cache, ..sizes }
     }
 
-    fn size_group(&self, options: &mut GroupOptions) {
+    fn size_group(&self, options: &mut RaftOptions) {
         options.window = options.window.min(self.memory().raft_in_flight() / options.message_bytes);
     }
 }

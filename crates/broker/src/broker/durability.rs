@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::{Either, join, select};
 use skua_config::{BrokerRole, FlushDiskType, Settings};
-use skua_ha::{Copies, Replicas};
+use skua_ha::{Replicas, RequiredSlaveAcks};
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 use skua_store::{Epoch, FlushError, Store};
@@ -33,7 +33,7 @@ const DEFAULT_SYNC_REPLICAS: usize = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CopiesWanted {
     Nothing,
-    Slaves(Copies),
+    Slaves(RequiredSlaveAcks),
     /// There are fewer slaves than the configuration asks for.
     NotAvailable,
 }
@@ -119,9 +119,9 @@ impl Durability<'_> {
             Quorum::SyncStateSet => slaves_wanted(&settings, UnsafeAnswer::Status),
             Quorum::Slaves => match self.wanted(&settings, self.store.appended()) {
                 CopiesWanted::Nothing => 0,
-                CopiesWanted::Slaves(Copies::AtLeast(slaves) | Copies::EverySynced(slaves)) => {
-                    slaves
-                }
+                CopiesWanted::Slaves(
+                    RequiredSlaveAcks::AtLeast(slaves) | RequiredSlaveAcks::EverySynced(slaves),
+                ) => slaves,
                 CopiesWanted::NotAvailable => DEFAULT_SYNC_REPLICAS - 1,
             },
         }
@@ -146,7 +146,7 @@ impl Durability<'_> {
         }
         let slaves = copies.saturating_sub(1);
         if store.all_ack_in_sync_state_set {
-            return CopiesWanted::Slaves(Copies::EverySynced(slaves));
+            return CopiesWanted::Slaves(RequiredSlaveAcks::EverySynced(slaves));
         }
         match slaves {
             0 => CopiesWanted::Nothing,
@@ -154,7 +154,7 @@ impl Durability<'_> {
             // configured. After a change of roles the old master is about to connect as a slave, so
             // wait for it.
             _ if !given && in_sync < slaves && !self.awaits_slaves() => CopiesWanted::NotAvailable,
-            _ => CopiesWanted::Slaves(Copies::AtLeast(slaves)),
+            _ => CopiesWanted::Slaves(RequiredSlaveAcks::AtLeast(slaves)),
         }
     }
 
@@ -199,7 +199,7 @@ impl Durability<'_> {
         let copies = match (self.wanted(&settings, end), late) {
             // Operators make changes just after they have started both brokers.
             (CopiesWanted::NotAvailable, UnsafeAnswer::Change { awaits_slave: true }) => {
-                CopiesWanted::Slaves(Copies::AtLeast(DEFAULT_SYNC_REPLICAS - 1))
+                CopiesWanted::Slaves(RequiredSlaveAcks::AtLeast(DEFAULT_SYNC_REPLICAS - 1))
             }
             (wanted, _) => wanted,
         };
@@ -221,7 +221,7 @@ impl Durability<'_> {
         };
         let copies = match slaves_wanted(&settings, late) {
             0 => CopiesWanted::Nothing,
-            slaves => CopiesWanted::Slaves(Copies::AtLeast(slaves)),
+            slaves => CopiesWanted::Slaves(RequiredSlaveAcks::AtLeast(slaves)),
         };
         let limit = Some(self.limit(settings.store.slave_timeout));
         Safety { disk, epoch: Some(epoch), copies, limit, late }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use skua_config::Settings;
-use skua_ha::ReplicaView;
+use skua_ha::ReplicaStatus;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Broker;
@@ -49,7 +49,7 @@ impl Broker {
     }
 
     /// The slaves of this master, and the slaves that were refused because their log differs.
-    pub fn slaves(&self) -> (Vec<ReplicaView>, Vec<(IpAddr, String)>) {
+    pub fn slaves(&self) -> (Vec<ReplicaStatus>, Vec<(IpAddr, String)>) {
         (self.replicas.views(self.store.appended().0), self.replicas.diverged())
     }
 

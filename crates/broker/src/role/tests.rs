@@ -102,7 +102,7 @@ fn only_a_connected_slave_can_name_the_client_of_a_request() {
         test.dispatch();
         test.stored("T", 0).last().expect("it is stored").born_host
     };
-    let copies = skua_ha::Progress { requested: Some(0), ..Default::default() };
+    let copies = skua_ha::ReplicaProgress { requested: Some(0), ..Default::default() };
     let elsewhere = test.broker.replicas.connected(([10, 0, 0, 2], 4000).into(), test.now);
     elsewhere.update(copies);
     assert_eq!(born_host(), own, "anybody can write a remark");
@@ -149,11 +149,11 @@ fn a_send_that_waits_for_a_slave_is_not_safe_when_the_master_loses_its_role() {
     let Err(waiting) = test.start(&test.peer, message(&test, "")) else { panic!("no copy yet") };
     test.broker.demote(1);
     let held = Some(test.store.appended().0);
-    replica.update(skua_ha::Progress {
+    replica.update(skua_ha::ReplicaProgress {
         acked: held,
         reported: held,
         requested: Some(0),
-        ..skua_ha::Progress::default()
+        ..skua_ha::ReplicaProgress::default()
     });
     assert_eq!(ready(waiting).code, ResponseCode::FlushSlaveTimeout as i32);
 }

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use serde_json::Value;
 use skua_controller::request::{self, Handler};
-use skua_controller::{Controller, Table};
+use skua_controller::{BrokerSetTable, Controller};
 use skua_protocol::body::SyncStateSet;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::{Command, Millis, RequestCode, frame, json};
@@ -56,7 +56,7 @@ fn replay(controller: &mut Controller, scenes: &[&str]) {
 
 fn after_the_recording() -> Controller {
     let mut controller = Controller::default();
-    controller.lead(Table::new(), NOW);
+    controller.lead(BrokerSetTable::new(), NOW);
     replay(&mut controller, &["1012-next-id", "1013-apply-id", "1003-register-first"]);
     serve(&mut controller, &recorded("904-heartbeat.req"));
     replay(&mut controller, &["1002-elect-self", "1004-replica-info"]);

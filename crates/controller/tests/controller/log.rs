@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use skua_controller::{BrokerSet, Change, Log, Table};
+use skua_controller::{BrokerSet, BrokerSetChange, BrokerSetTable, ControllerLog};
 use skua_protocol::Millis;
 use skua_store::{RealDisk, Store};
 
@@ -11,12 +11,13 @@ fn the_log_stays_small_and_keeps_rows_that_never_change() {
     let folder = tempfile::tempdir().expect("a folder");
     // A time after that of the files.
     let mut now = Millis(1 << 43);
-    let mut table = Table::new();
+    let mut table = BrokerSetTable::new();
     for start in 0..4 {
-        let store = Store::open(Log::store_options(folder.path()), Arc::new(RealDisk), now);
+        let store =
+            Store::open(ControllerLog::store_options(folder.path()), Arc::new(RealDisk), now);
         let store = Arc::new(store.expect("a store"));
-        Log::delete_old_files(&store);
-        let (mut log, found) = Log::open(store.clone()).expect("a whole log");
+        ControllerLog::delete_old_files(&store);
+        let (mut log, found) = ControllerLog::open(store.clone()).expect("a whole log");
         assert!(found == table, "at start {start}");
         for nth in 0..100 {
             let name =
@@ -29,7 +30,7 @@ fn the_log_stays_small_and_keeps_rows_that_never_change() {
             let set = Some(set).filter(|_| nth % 7 != 1);
             table.remove(&name);
             table.extend(set.clone().map(|set| (name.clone(), set)));
-            let change = Change { name, set, is_election: false, notify: Vec::new() };
+            let change = BrokerSetChange { name, set, is_election: false, notify: Vec::new() };
             log.append(&[change], &table, now).expect("space");
             store.dispatch_here();
             now = now.plus(20_000);

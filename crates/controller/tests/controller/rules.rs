@@ -1,7 +1,8 @@
 //! The rules for ids, elections and sync-state sets, case by case.
 
 use skua_controller::{
-    BROKER_NAMES_MAX, Ballot, BrokerSet, Controller, REPLICAS_MAX, Refusal, Table,
+    BROKER_NAMES_MAX, BrokerSet, BrokerSetTable, Controller, ControllerError, ElectionTrigger,
+    REPLICAS_MAX,
 };
 use skua_protocol::Millis;
 use skua_protocol::body::SyncStateSet;
@@ -16,14 +17,14 @@ struct Lab {
     now: Millis,
 }
 
-fn code<T>(result: Result<T, Refusal>) -> i32 {
+fn code<T>(result: Result<T, ControllerError>) -> i32 {
     result.map_or_else(|refusal| refusal.code() as i32, |_| 0)
 }
 
 impl Lab {
     fn empty() -> Self {
         let mut lab = Self::default();
-        lab.controller.lead(Table::new(), lab.now);
+        lab.controller.lead(BrokerSetTable::new(), lab.now);
         lab
     }
 
@@ -34,7 +35,10 @@ impl Lab {
             assert_eq!(lab.apply(id, &address(id)), 0);
             lab.hear(heartbeat(id));
         }
-        assert_eq!((lab.elect(Ballot::AskedBy(1)), lab.alter(1, 1, &[1, 2, 3], 1)), (0, 0));
+        assert_eq!(
+            (lab.elect(ElectionTrigger::AskedBy(1)), lab.alter(1, 1, &[1, 2, 3], 1)),
+            (0, 0)
+        );
         lab
     }
 
@@ -54,7 +58,7 @@ impl Lab {
         code(self.controller.register(CLUSTER, NAME, id, &address(id), self.now))
     }
 
-    fn elect(&mut self, ballot: Ballot) -> i32 {
+    fn elect(&mut self, ballot: ElectionTrigger) -> i32 {
         code(self.controller.elect(NAME, ballot, self.now))
     }
 
@@ -115,7 +119,7 @@ fn a_new_leader_listens_for_a_whole_timeout_before_it_replaces_a_silent_master()
     let mut lab = Lab::new();
     lab.lead_after(|lab| lab.pass(60, &[]));
     lab.pass(9, &[2]);
-    assert_eq!((lab.elect(Ballot::AskedBy(2)), lab.master()), (0, (Some(1), 1)));
+    assert_eq!((lab.elect(ElectionTrigger::AskedBy(2)), lab.master()), (0, (Some(1), 1)));
     lab.pass(1, &[2]);
     assert_eq!(lab.master(), (Some(2), 2));
 }
@@ -141,7 +145,10 @@ fn a_replica_that_lags_is_elected_only_if_that_is_allowed() {
     let mut lab = Lab::new();
     lab.kill(&[3, 2, 1]);
     lab.pass(30, &[4]);
-    assert_eq!([lab.elect(Ballot::AskedBy(4)), lab.elect(Ballot::Designated(4))], [2012; 2]);
+    assert_eq!(
+        [lab.elect(ElectionTrigger::AskedBy(4)), lab.elect(ElectionTrigger::Designated(4))],
+        [2012; 2]
+    );
     assert_eq!(lab.master(), (None, 2));
     lab.pass(1, &[3, 4]);
     assert_eq!(lab.master(), (Some(3), 3));
@@ -158,7 +165,7 @@ fn brokers_that_have_restarted_unnoticed_give_way_to_those_that_have_kept_their_
     lab.register(1);
     assert_eq!(lab.master(), (Some(3), 2));
     lab.register(3);
-    assert_eq!((lab.elect(Ballot::AskedBy(3)), lab.master()), (0, (Some(3), 4)));
+    assert_eq!((lab.elect(ElectionTrigger::AskedBy(3)), lab.master()), (0, (Some(3), 4)));
 }
 
 #[test]
@@ -193,8 +200,8 @@ fn an_id_is_never_given_twice() {
 fn an_operator_chooses_the_master_when_all_members_are_cleaned() {
     let mut lab = Lab::new();
     lab.kill(&[3, 2, 1]);
-    assert_eq!([lab.clean(&[1, 2, 3], false), lab.elect(Ballot::AskedBy(4))], [0, 2012]);
-    assert_eq!((lab.elect(Ballot::Designated(4)), lab.master()), (0, (Some(4), 3)));
+    assert_eq!([lab.clean(&[1, 2, 3], false), lab.elect(ElectionTrigger::AskedBy(4))], [0, 2012]);
+    assert_eq!((lab.elect(ElectionTrigger::Designated(4)), lab.master()), (0, (Some(4), 3)));
     assert_eq!([lab.clean(&[], true), code(lab.controller.get(NAME))], [0, 2008]);
 }
 
@@ -207,7 +214,10 @@ fn brokers_of_other_controllers_keep_their_ids_and_wait_for_an_operator() {
         [2014, 0, 2014]
     );
     lab.pass(1, &[2]);
-    assert_eq!([lab.elect(Ballot::AskedBy(2)), lab.elect(Ballot::Designated(3))], [2012, 0]);
+    assert_eq!(
+        [lab.elect(ElectionTrigger::AskedBy(2)), lab.elect(ElectionTrigger::Designated(3))],
+        [2012, 0]
+    );
     assert_eq!(lab.master(), (Some(3), 108));
 }
 
@@ -247,7 +257,10 @@ fn a_table_from_a_backup_elects_nobody() {
         lab.pass(1, &[1]);
         assert_eq!(lab.master(), master);
     }
-    assert_eq!([lab.elect(Ballot::AskedBy(1)), lab.elect(Ballot::Designated(2))], [2012, 0]);
+    assert_eq!(
+        [lab.elect(ElectionTrigger::AskedBy(1)), lab.elect(ElectionTrigger::Designated(2))],
+        [2012, 0]
+    );
     assert_eq!(lab.master(), (Some(2), 108));
 }
 
@@ -266,8 +279,11 @@ fn a_broker_of_another_replica_set_is_never_elected() {
     assert_eq!([lab.hear(of("b", 2)), lab.hear(of("a", 1))], [0, 0]);
     lab.controller.run_due(lab.now);
     assert_eq!(lab.set().replica_set_id, "a".parse().ok(), "only the master's id is recorded");
-    assert_eq!([lab.hear(of("b", 2)), lab.elect(Ballot::Designated(2))], [2005, 2012]);
+    assert_eq!([lab.hear(of("b", 2)), lab.elect(ElectionTrigger::Designated(2))], [2005, 2012]);
     // A follower has no table, so it hears everybody.
     lab.lead_after(|lab| assert_eq!(lab.hear(of("b", 2)), 0));
-    assert_eq!([lab.elect(Ballot::Designated(2)), lab.elect(Ballot::Designated(3))], [2012, 0]);
+    assert_eq!(
+        [lab.elect(ElectionTrigger::Designated(2)), lab.elect(ElectionTrigger::Designated(3))],
+        [2012, 0]
+    );
 }

@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use skua_protocol::Millis;
 
-use super::{MasterLink, Stage};
-use crate::wire::auto_switch::{FromMaster, FromSlave};
-use crate::{EpochStart, Epochs, LinkError, Span, wire};
+use super::{MasterLink, MasterLinkStage};
+use crate::wire::auto_switch::{MasterFrame, SlaveFrame};
+use crate::{EpochStart, Epochs, LinkError, LogRange, wire};
 
 #[derive(Debug)]
-pub(super) struct WithEpochs {
+pub(super) struct EpochLinkState {
     epochs: Epochs,
     /// True if the slave has got the epochs, so that it can cut its log by them.
     is_asked: bool,
@@ -22,7 +22,7 @@ pub(super) struct WithEpochs {
 impl MasterLink {
     /// Makes this the link of a master in controller mode. The link must end with the last epoch.
     pub fn with_epochs(mut self, epochs: Epochs) -> Self {
-        self.with_epochs = Some(WithEpochs {
+        self.with_epochs = Some(EpochLinkState {
             epochs,
             is_asked: false,
             is_learner: false,
@@ -49,42 +49,42 @@ impl MasterLink {
     /// knock.
     pub(super) fn reads_auto_switch(&self) -> bool {
         let knocks = match self.stage {
-            Stage::Silent { knocks } => knocks > 0 || self.input.first() == Some(&0xff),
+            MasterLinkStage::Silent { knocks } => knocks > 0 || self.input.first() == Some(&0xff),
             _ => self.is_skua,
         };
         self.with_epochs.is_some() && !knocks
     }
 
-    pub(super) fn read_auto_switch(&mut self, log: Span, now: Millis) -> Result<(), LinkError> {
-        while let Some(frame) = FromSlave::take(&mut self.input)? {
+    pub(super) fn read_auto_switch(&mut self, log: LogRange, now: Millis) -> Result<(), LinkError> {
+        while let Some(frame) = SlaveFrame::take(&mut self.input)? {
             let mode = self.with_epochs.as_mut().ok_or(LinkError::OtherMode)?;
             match (frame, self.stage) {
                 _ if !self.is_admitted => return Err(LinkError::Stranger),
-                (FromSlave::Handshake { broker_id: id @ ..=0, .. }, _) => {
+                (SlaveFrame::Handshake { broker_id: id @ ..=0, .. }, _) => {
                     return Err(LinkError::BrokerId(id));
                 }
                 (
-                    FromSlave::Handshake { from_last_file, is_learner, broker_id },
-                    Stage::Silent { .. },
+                    SlaveFrame::Handshake { from_last_file, is_learner, broker_id },
+                    MasterLinkStage::Silent { .. },
                 ) => {
                     (mode.is_asked, mode.is_learner) = (true, is_learner);
                     mode.from_last_file = from_last_file;
-                    (self.broker_id, self.stage) = (Some(broker_id), Stage::Greeted);
+                    (self.broker_id, self.stage) = (Some(broker_id), MasterLinkStage::Greeted);
                     let epochs = mode.epochs.clone();
-                    self.out.push_back(FromMaster::Handshake { end: log.end, epochs }.encode());
+                    self.out.push_back(MasterFrame::Handshake { end: log.end, epochs }.encode());
                 }
                 // Java's slave repeats its handshake if the answer is late.
-                (FromSlave::Handshake { .. }, _) => {}
-                (FromSlave::Report(offset @ 0..), Stage::Greeted) => {
+                (SlaveFrame::Handshake { .. }, _) => {}
+                (SlaveFrame::Report(offset @ 0..), MasterLinkStage::Greeted) => {
                     let from_last_file = mode.from_last_file;
                     self.request(offset as u64, log, from_last_file)?;
                     // The slave has cut its log to the part that both have.
                     self.acked = self.reported;
                 }
-                (FromSlave::Report(offset @ 0..), Stage::Running) => {
+                (SlaveFrame::Report(offset @ 0..), MasterLinkStage::Running) => {
                     self.report(offset as u64, now)?;
                 }
-                (FromSlave::Report(offset), _) => return Err(LinkError::BadReport(offset)),
+                (SlaveFrame::Report(offset), _) => return Err(LinkError::BadReport(offset)),
             }
         }
         Ok(())
@@ -121,6 +121,6 @@ impl MasterLink {
         let epoch = mode.epochs.until(self.next).last().or(mode.epochs.entries().first());
         let epoch = epoch.copied().unwrap_or(EpochStart { epoch: -1, start: 0 });
         let (offset, confirmed) = (self.next as i64, mode.confirmed);
-        FromMaster::Transfer { size, offset, epoch, confirmed }.encode()
+        MasterFrame::Transfer { size, offset, epoch, confirmed }.encode()
     }
 }

@@ -1,13 +1,13 @@
 //! The additions of controller mode to the slave's end: epochs, the confirm offset, and the frames
 //! of Java's masters.
 
-use super::{SlaveLink, Stage};
-use crate::wire::auto_switch::{FromMaster, FromSlave};
+use super::{SlaveLink, SlaveLinkStage};
+use crate::wire::auto_switch::{MasterFrame, SlaveFrame};
 use crate::{Epochs, LinkError};
 
 /// The settings of a slave's link in controller mode.
 #[derive(Clone, Debug)]
-pub struct EpochRules {
+pub struct EpochLinkOptions {
     /// The epochs of the slave's log.
     pub own: Epochs,
     /// The newest master epoch that the controller has named.
@@ -23,12 +23,13 @@ pub struct EpochRules {
 impl SlaveLink {
     /// Makes this the link of a slave in controller mode. If the slave has records that the master
     /// does not have, the link ends with [`LinkError::Parted`].
-    pub fn with_epochs(mut self, rules: EpochRules) -> Self {
+    pub fn with_epochs(mut self, rules: EpochLinkOptions) -> Self {
         if rules.master_is_java {
-            let EpochRules { from_last_file, is_learner, .. } = rules;
+            let EpochLinkOptions { from_last_file, is_learner, .. } = rules;
             let broker_id = self.rules.broker_id;
-            let handshake = FromSlave::Handshake { from_last_file, is_learner, broker_id };
-            (self.out, self.stage) = ([handshake.encode()].into(), Stage::AskedForEpochs(None));
+            let handshake = SlaveFrame::Handshake { from_last_file, is_learner, broker_id };
+            (self.out, self.stage) =
+                ([handshake.encode()].into(), SlaveLinkStage::AskedForEpochs(None));
         }
         self.epoch_rules = Some(rules);
         self
@@ -51,16 +52,16 @@ impl SlaveLink {
 
     /// Reads a handshake or a header of a Java master. Returns false if more bytes are needed.
     pub(super) fn read_auto_switch(&mut self) -> Result<bool, LinkError> {
-        let Some(frame) = FromMaster::take(&mut self.input)? else { return Ok(false) };
+        let Some(frame) = MasterFrame::take(&mut self.input)? else { return Ok(false) };
         match (frame, &mut self.master_epochs) {
-            (FromMaster::Handshake { end, epochs }, None) => {
+            (MasterFrame::Handshake { end, epochs }, None) => {
                 self.compare_epochs(epochs, end)?;
                 if self.own.end > end {
                     return Err(LinkError::Longer { slave: self.own.end, master: end });
                 }
-                (self.stage, self.accepted) = (Stage::Running, true);
+                (self.stage, self.accepted) = (SlaveLinkStage::Running, true);
             }
-            (FromMaster::Transfer { size, offset, epoch, confirmed }, Some(epochs)) => {
+            (MasterFrame::Transfer { size, offset, epoch, confirmed }, Some(epochs)) => {
                 // A Java master that is elected again keeps its connections.
                 if Some(epoch.epoch) > epochs.last() {
                     epochs.begin(epoch.epoch, epoch.start);

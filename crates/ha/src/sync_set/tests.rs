@@ -1,6 +1,7 @@
 use super::*;
 
-const RULES: SyncRules = SyncRules { all_ack: true, lag_max_ms: 15_000, lease_ms: 10_000 };
+const RULES: SyncStateOptions =
+    SyncStateOptions { all_ack: true, lag_max_ms: 15_000, lease_ms: 10_000 };
 const NOW: Millis = Millis(2_000);
 
 fn set(ids: &[i64], epoch: i32) -> SyncStateSet {
@@ -8,8 +9,8 @@ fn set(ids: &[i64], epoch: i32) -> SyncStateSet {
 }
 
 /// Master 1 with these members, which all have the log up to 100.
-fn master(ids: &[i64]) -> SyncSet {
-    let mut master = SyncSet::new(RULES, 1, set(ids, 1), 100, Millis(0));
+fn master(ids: &[i64]) -> SyncStateTracker {
+    let mut master = SyncStateTracker::new(RULES, 1, set(ids, 1), 100, Millis(0));
     ids.iter().for_each(|id| master.acked(*id, 100, 100, Millis(0)));
     master.confirm(100, Millis(0));
     master

@@ -17,12 +17,12 @@ use crate::{EpochStart, Epochs, LinkError};
 const STATE_HANDSHAKE: i32 = 1;
 const STATE_TRANSFER: i32 = 2;
 
-pub(crate) enum FromSlave {
+pub(crate) enum SlaveFrame {
     Handshake { from_last_file: bool, is_learner: bool, broker_id: i64 },
     Report(i64),
 }
 
-pub(crate) enum FromMaster {
+pub(crate) enum MasterFrame {
     Handshake {
         end: u64,
         epochs: Epochs,
@@ -36,7 +36,7 @@ pub(crate) enum FromMaster {
     },
 }
 
-impl FromSlave {
+impl SlaveFrame {
     pub(crate) fn encode(&self) -> Bytes {
         let mut frame = BytesMut::with_capacity(16);
         match *self {
@@ -72,7 +72,7 @@ impl FromSlave {
     }
 }
 
-impl FromMaster {
+impl MasterFrame {
     pub(crate) fn encode(&self) -> Bytes {
         let mut frame = Vec::with_capacity(36);
         match self {

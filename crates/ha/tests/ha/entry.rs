@@ -1,18 +1,18 @@
 //! A master with access control gives its log only to brokers that show their account.
 
 use skua_ha::{
-    Admits, Key, LinkError, MasterAct, MasterLink, MasterRules, SlaveAct, SlaveLink, SlaveRules,
-    Span,
+    AdmissionPolicy, LinkError, LogRange, MasterAction, MasterLink, MasterLinkOptions,
+    ReplicationKey, SlaveAction, SlaveLink, SlaveLinkOptions,
 };
 use skua_protocol::{Millis, ReplicaSetId};
 
 const NOW: Millis = Millis(1_000_000);
 const FILE: u64 = 1 << 20;
-const LOG: Span = Span { min: 0, end: 5000 };
-const KEY: Key = Key([7; 32]);
+const LOG: LogRange = LogRange { min: 0, end: 5000 };
+const KEY: ReplicationKey = ReplicationKey([7; 32]);
 
-fn master(admits: Admits) -> MasterLink {
-    let rules = MasterRules {
+fn master(admits: AdmissionPolicy) -> MasterLink {
+    let rules = MasterLinkOptions {
         batch: 32 << 10,
         heartbeat_ms: 5000,
         housekeeping_ms: 20_000,
@@ -24,8 +24,8 @@ fn master(admits: Admits) -> MasterLink {
     MasterLink::new(rules, 0, NOW)
 }
 
-fn slave(key: Option<Key>) -> SlaveLink {
-    let rules = SlaveRules {
+fn slave(key: Option<ReplicationKey>) -> SlaveLink {
+    let rules = SlaveLinkOptions {
         heartbeat_ms: 5000,
         housekeeping_ms: 20_000,
         knock_ms: 500,
@@ -36,24 +36,24 @@ fn slave(key: Option<Key>) -> SlaveLink {
         record_max: FILE as usize,
         key,
     };
-    SlaveLink::new(rules, Span::default(), NOW)
+    SlaveLink::new(rules, LogRange::default(), NOW)
 }
 
 /// Passes messages between the two until the master sends its log, or one of them closes.
 fn meet(mut master: MasterLink, mut slave: SlaveLink) -> Result<(), LinkError> {
     for _ in 0..20 {
         match slave.act(0, NOW) {
-            SlaveAct::Write(bytes) => master.received(&bytes, LOG, NOW),
-            SlaveAct::Tail { from } => slave.tail(from, 0),
-            SlaveAct::Wait(_) => {}
-            SlaveAct::Close(error) => return Err(error),
+            SlaveAction::Write(bytes) => master.received(&bytes, LOG, NOW),
+            SlaveAction::Tail { from } => slave.tail(from, 0),
+            SlaveAction::Wait(_) => {}
+            SlaveAction::Close(error) => return Err(error),
         }
         match master.act(LOG, NOW) {
-            MasterAct::Write(bytes) => slave.received(&bytes, NOW),
-            MasterAct::Transfer { .. } => return Ok(()),
-            MasterAct::Tail { .. } => master.tail(Some(0)),
-            MasterAct::Wait(_) => {}
-            MasterAct::Close(error, _) => return Err(error),
+            MasterAction::Write(bytes) => slave.received(&bytes, NOW),
+            MasterAction::Transfer { .. } => return Ok(()),
+            MasterAction::Tail { .. } => master.tail(Some(0)),
+            MasterAction::Wait(_) => {}
+            MasterAction::Close(error, _) => return Err(error),
         }
     }
     panic!("they have nothing to say to each other");
@@ -61,40 +61,40 @@ fn meet(mut master: MasterLink, mut slave: SlaveLink) -> Result<(), LinkError> {
 
 #[test]
 fn a_slave_gets_the_log_if_it_has_the_masters_account() {
-    let proven = || master(Admits::Proven(vec![KEY], [1, 2, 3, 4]));
+    let proven = || master(AdmissionPolicy::Proven(vec![KEY], [1, 2, 3, 4]));
     assert_eq!(meet(proven(), slave(Some(KEY))), Ok(()));
-    for key in [None, Some(Key([8; 32]))] {
+    for key in [None, Some(ReplicationKey([8; 32]))] {
         assert_eq!(meet(proven(), slave(key)), Err(LinkError::Stranger));
     }
-    assert_eq!(meet(master(Admits::Nobody), slave(Some(KEY))), Err(LinkError::Stranger));
-    assert_eq!(meet(master(Admits::Anyone), slave(None)), Ok(()));
+    assert_eq!(meet(master(AdmissionPolicy::Nobody), slave(Some(KEY))), Err(LinkError::Stranger));
+    assert_eq!(meet(master(AdmissionPolicy::Anyone), slave(None)), Ok(()));
 }
 
 #[test]
 fn an_answer_counts_for_its_own_nonce() {
     let listen = |nonce| {
-        let mut master = master(Admits::Proven(vec![KEY], nonce));
+        let mut master = master(AdmissionPolicy::Proven(vec![KEY], nonce));
         let mut slave = slave(Some(KEY));
-        let SlaveAct::Write(knock) = slave.act(0, NOW) else { panic!("no knock") };
+        let SlaveAction::Write(knock) = slave.act(0, NOW) else { panic!("no knock") };
         master.received(&knock, LOG, NOW);
-        let MasterAct::Write(hello) = master.act(LOG, NOW) else { panic!("no hello") };
+        let MasterAction::Write(hello) = master.act(LOG, NOW) else { panic!("no hello") };
         slave.received(&hello, NOW);
-        let SlaveAct::Write(answer) = slave.act(0, NOW) else { panic!("no answer") };
+        let SlaveAction::Write(answer) = slave.act(0, NOW) else { panic!("no answer") };
         (master, answer)
     };
     let (_, old) = listen([1, 2, 3, 4]);
     let (mut master, _) = listen([1, 2, 3, 5]);
     master.received(&old, LOG, NOW);
-    assert!(matches!(master.act(LOG, NOW), MasterAct::Close(LinkError::Stranger, _)));
+    assert!(matches!(master.act(LOG, NOW), MasterAction::Close(LinkError::Stranger, _)));
 }
 
 #[test]
 fn who_asks_as_a_slave_of_rocketmq_gets_nothing() {
     for request in [0_i64, 1, 5000] {
-        for admits in [Admits::Nobody, Admits::Proven(vec![KEY], [1, 2, 3, 4])] {
+        for admits in [AdmissionPolicy::Nobody, AdmissionPolicy::Proven(vec![KEY], [1, 2, 3, 4])] {
             let mut master = master(admits);
             master.received(&request.to_be_bytes(), LOG, NOW);
-            assert!(matches!(master.act(LOG, NOW), MasterAct::Close(LinkError::Stranger, _)));
+            assert!(matches!(master.act(LOG, NOW), MasterAction::Close(LinkError::Stranger, _)));
         }
     }
 }
@@ -102,7 +102,7 @@ fn who_asks_as_a_slave_of_rocketmq_gets_nothing() {
 #[test]
 fn the_replica_set_id_is_checked_with_and_without_an_account() {
     let [ours, theirs] = [1, 2].map(|byte| ReplicaSetId::from_random([byte; 32]));
-    for admits in [Admits::Anyone, Admits::Proven(vec![KEY], [1, 2, 3, 4])] {
+    for admits in [AdmissionPolicy::Anyone, AdmissionPolicy::Proven(vec![KEY], [1, 2, 3, 4])] {
         let master = |id| master(admits.clone()).in_replica_set(id);
         let with = |id| slave(Some(KEY)).in_replica_set(id);
         let refusal = LinkError::OtherReplicaSet { slave: theirs, master: ours };

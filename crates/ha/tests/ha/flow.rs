@@ -1,22 +1,22 @@
 //! Flow control (`haFlowControlEnable`, `maxHaTransferByteInSecond`): the master sends the
 //! configured bytes per second, not more and not less, even if the clock changes.
 
-use skua_ha::{Admits, MasterAct, MasterLink, MasterRules, Span};
+use skua_ha::{AdmissionPolicy, LogRange, MasterAction, MasterLink, MasterLinkOptions};
 use skua_protocol::Millis;
 
 const LIMIT: u64 = 10_000;
-const LOG: Span = Span { min: 0, end: 100_001 };
+const LOG: LogRange = LogRange { min: 0, end: 100_001 };
 const START: Millis = Millis(1_700_000_000_000);
 
 fn link() -> MasterLink {
-    let rules = MasterRules {
+    let rules = MasterLinkOptions {
         batch: 700,
         heartbeat_ms: 500,
         housekeeping_ms: 1 << 40,
         bytes_per_second: Some(LIMIT),
         group: 1,
         file_size: 1 << 20,
-        admits: Admits::Anyone,
+        admits: AdmissionPolicy::Anyone,
     };
     let mut link = MasterLink::new(rules, 0, START);
     link.received(&1_i64.to_be_bytes(), LOG, START);
@@ -28,9 +28,9 @@ fn sent(link: &mut MasterLink, now: Millis) -> (u64, Millis) {
     let mut bytes = 0;
     loop {
         match link.act(LOG, now) {
-            MasterAct::Transfer { len, .. } => bytes += len as u64,
-            MasterAct::Write(_) => {}
-            MasterAct::Wait(until) => return (bytes, until),
+            MasterAction::Transfer { len, .. } => bytes += len as u64,
+            MasterAction::Write(_) => {}
+            MasterAction::Wait(until) => return (bytes, until),
             other => panic!("{other:?}"),
         }
     }

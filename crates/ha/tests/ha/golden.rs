@@ -3,12 +3,15 @@
 
 mod controller_mode;
 
-use skua_ha::{Admits, MasterAct, MasterLink, MasterRules, SlaveAct, SlaveLink, SlaveRules, Span};
+use skua_ha::{
+    AdmissionPolicy, LogRange, MasterAction, MasterLink, MasterLinkOptions, SlaveAction, SlaveLink,
+    SlaveLinkOptions,
+};
 use skua_protocol::Millis;
 
 const FILE: u64 = 1 << 20;
 const NOW: Millis = Millis(1_700_000_000_000);
-const SLAVE: SlaveRules = SlaveRules {
+const SLAVE: SlaveLinkOptions = SlaveLinkOptions {
     heartbeat_ms: 5000,
     housekeeping_ms: 20_000,
     knock_ms: 0,
@@ -19,14 +22,14 @@ const SLAVE: SlaveRules = SlaveRules {
     record_max: FILE as usize,
     key: None,
 };
-const MASTER: MasterRules = MasterRules {
+const MASTER: MasterLinkOptions = MasterLinkOptions {
     batch: 32 << 10,
     heartbeat_ms: 5000,
     housekeeping_ms: 20_000,
     bytes_per_second: None,
     group: 1,
     file_size: FILE,
-    admits: Admits::Anyone,
+    admits: AdmissionPolicy::Anyone,
 };
 
 fn fixture(name: &str) -> Vec<u8> {
@@ -69,7 +72,7 @@ fn log() -> Vec<u8> {
 
 /// Plays a recording to a slave that has `own` bytes. Returns what it appends and what it reports.
 fn slave(own: u64, name: &str) -> (Vec<u8>, Vec<u64>) {
-    let mut link = SlaveLink::new(SLAVE, Span { min: 0, end: own }, NOW);
+    let mut link = SlaveLink::new(SLAVE, LogRange { min: 0, end: own }, NOW);
     let (mut appended, mut said) = (Vec::new(), Vec::new());
     let mut held = own;
     let mut run = |link: &mut SlaveLink, bytes: &[u8]| {
@@ -82,8 +85,8 @@ fn slave(own: u64, name: &str) -> (Vec<u8>, Vec<u64>) {
         }
         loop {
             match link.act(held, NOW) {
-                SlaveAct::Write(bytes) => said.extend(bytes),
-                SlaveAct::Wait(_) => break,
+                SlaveAction::Write(bytes) => said.extend(bytes),
+                SlaveAction::Wait(_) => break,
                 other => panic!("{other:?}"),
             }
         }
@@ -120,17 +123,17 @@ fn a_master_sends_a_java_slave_the_same_frames() {
     let log = log();
     for (name, end) in [("1-empty-slave", 3263), ("5-behind", 6897), ("7-behind", 56_017)] {
         let mut link = MasterLink::new(MASTER, 0, NOW);
-        let span = Span { min: 0, end };
+        let span = LogRange { min: 0, end };
         let mut sent = Vec::new();
         for word in fixture(&format!("{name}.s2m")).chunks(8) {
             link.received(word, span, NOW);
             loop {
                 match link.act(span, NOW) {
-                    MasterAct::Transfer { header, offset, len } => {
+                    MasterAction::Transfer { header, offset, len } => {
                         sent.extend(header);
                         sent.extend(&log[offset as usize..offset as usize + len]);
                     }
-                    MasterAct::Wait(_) => break,
+                    MasterAction::Wait(_) => break,
                     other => panic!("{other:?}"),
                 }
             }
@@ -146,7 +149,7 @@ fn a_master_sends_a_java_slave_the_same_frames() {
 fn an_empty_java_slave_gets_the_last_file() {
     let end = FILE + 20_454;
     let mut link = MasterLink::new(MASTER, 0, NOW);
-    link.received(&0u64.to_be_bytes(), Span { min: 0, end }, NOW);
-    let act = link.act(Span { min: 0, end }, NOW);
-    assert!(matches!(act, MasterAct::Transfer { offset: FILE, len: 20_454, .. }), "{act:?}");
+    link.received(&0u64.to_be_bytes(), LogRange { min: 0, end }, NOW);
+    let act = link.act(LogRange { min: 0, end }, NOW);
+    assert!(matches!(act, MasterAction::Transfer { offset: FILE, len: 20_454, .. }), "{act:?}");
 }

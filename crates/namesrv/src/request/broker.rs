@@ -13,12 +13,12 @@ use skua_protocol::request::{
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, json};
 
-use super::{Answer, INLINE_BODY_LEN_MAX, one_at_a_time, reply};
+use super::{HandlerResult, INLINE_BODY_LEN_MAX, one_at_a_time, reply};
 use crate::Namesrv;
 use crate::error::RequestError;
 use crate::kv::ORDER_TOPIC_CONFIG;
-use crate::namesrv::State;
-use crate::route::{Network, Refused, Registered, Registration};
+use crate::namesrv::NamesrvState;
+use crate::route::{ClientNetwork, RegisterError, RegisterResult, Registration};
 
 /// Java's ordinal of `V3_0_11`.
 const VERSION_WITH_REGISTER_BODY: i32 = 39;
@@ -104,21 +104,21 @@ fn crc32(body: &[u8]) -> u32 {
 
 fn take(
     namesrv: &Namesrv,
-    mut state: MutexGuard<'_, State>,
+    mut state: MutexGuard<'_, NamesrvState>,
     registration: Registration,
     now: Millis,
-) -> Answer {
+) -> HandlerResult {
     let rules = namesrv.rules();
     let returns_order_conf = namesrv.settings().namesrv.return_order_topic_config_to_broker;
     let (name, id) = (registration.broker_name.clone(), registration.broker_id);
     let addr = registration.broker_addr.clone();
     let lacks_external = namesrv.external_port().is_some() && registration.external_addr.is_none();
 
-    let State { routes, message_groups, lost, .. } = &mut *state;
+    let NamesrvState { routes, message_groups, lost, .. } = &mut *state;
     let with_groups = registration.topics.values().filter(|config| message_groups.is_for(config));
     let with_groups: Vec<_> = with_groups.map(|config| config.topic_name.clone()).collect();
     let registered = routes.register(registration, &rules, now);
-    if matches!(registered, Ok(Registered::Accepted { new: true, .. })) {
+    if matches!(registered, Ok(RegisterResult::Accepted { new: true, .. })) {
         lost.came(&name, id, &addr, routes.has_master(&name));
     }
     with_groups.iter().for_each(|topic| message_groups.update_broker(topic, &name, routes, now));
@@ -127,7 +127,7 @@ fn take(
 
     let mut header = RegisterBrokerResponse::default();
     match registered {
-        Ok(Registered::Accepted { new, duplicate, master, notice }) => {
+        Ok(RegisterResult::Accepted { new, duplicate, master, notice }) => {
             if new {
                 tracing::info!(broker = %name, id, %addr, "broker registered");
             }
@@ -150,10 +150,10 @@ fn take(
             }
             namesrv.notify(notice);
         }
-        Ok(Registered::Outdated { holder }) => {
+        Ok(RegisterResult::Outdated { holder }) => {
             tracing::warn!(broker = %name, id, %addr, other = %holder, "registration ignored: two connected brokers have the same name and id, and the other one has a newer state version");
         }
-        Err(Refused::Full(full)) => return Err(full.into()),
+        Err(RegisterError::Full(full)) => return Err(full.into()),
         Err(error) => {
             tracing::warn!(%error, %addr, "registration refused");
             return Err(RequestError::Unregistrable);
@@ -166,7 +166,7 @@ fn take(
     })
 }
 
-pub(crate) fn unregister(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn unregister(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerResult {
     let UnregisterBroker { broker_name, broker_addr, .. } = request.header()?;
     let rules = namesrv.rules();
     let mut state = namesrv.state();
@@ -180,12 +180,12 @@ pub(crate) fn unregister(namesrv: &Namesrv, request: &Command, now: Millis) -> A
     Ok(Command::success())
 }
 
-pub(crate) fn known(namesrv: &Namesrv, now: Millis) -> Answer {
+pub(crate) fn known(namesrv: &Namesrv, now: Millis) -> HandlerResult {
     Ok(Command::success().with_body(json::to_vec(&namesrv.known_brokers(now))))
 }
 
 /// Forgets lost brokers. If no broker of their name is left, its message groups go to other brokers.
-pub(crate) fn forget(namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn forget(namesrv: &Namesrv, request: &Command) -> HandlerResult {
     let ForgetBroker { broker_name, address } = request.header()?;
     let mut state = namesrv.state();
     let was_lost = state.lost.forget(&broker_name, address.as_deref());
@@ -198,7 +198,11 @@ pub(crate) fn forget(namesrv: &Namesrv, request: &Command) -> Answer {
     Ok(Command::success())
 }
 
-pub(crate) fn query_data_version(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn query_data_version(
+    namesrv: &Namesrv,
+    request: &Command,
+    now: Millis,
+) -> HandlerResult {
     let QueryDataVersion { cluster_name, broker_name, broker_addr, .. } = request.header()?;
     let asked: Option<DataVersion> = if request.body.is_empty() {
         None
@@ -219,7 +223,7 @@ pub(crate) fn query_data_version(namesrv: &Namesrv, request: &Command, now: Mill
     })
 }
 
-pub(crate) fn heartbeat(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn heartbeat(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerResult {
     let BrokerHeartbeat { cluster_name, broker_name, broker_addr, .. } = request.header()?;
     if !namesrv.state().routes.refresh(&cluster_name, &broker_name, &broker_addr, now) {
         tracing::debug!(%broker_name, %broker_addr, "heartbeat of a broker that is not registered");
@@ -227,7 +231,11 @@ pub(crate) fn heartbeat(namesrv: &Namesrv, request: &Command, now: Millis) -> An
     Ok(Command::success())
 }
 
-pub(crate) fn member_group(network: Network, namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn member_group(
+    network: ClientNetwork,
+    namesrv: &Namesrv,
+    request: &Command,
+) -> HandlerResult {
     let GetBrokerMemberGroup { cluster_name, broker_name } = request.header()?;
     let state = namesrv.state();
     let mut broker_member_group = state.routes.member_group(&cluster_name, &broker_name)?;

@@ -5,11 +5,11 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis, json};
 
-use super::Answer;
+use super::HandlerResult;
 use crate::Namesrv;
 use crate::error::RequestError;
 
-pub(crate) fn get(namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn get(namesrv: &Namesrv, request: &Command) -> HandlerResult {
     let GetKvConfig { namespace, key } = request.header()?;
     let value = namesrv.state().kv.get(&namespace, &key).map(str::to_owned);
     match value {
@@ -22,7 +22,7 @@ pub(crate) fn get(namesrv: &Namesrv, request: &Command) -> Answer {
     }
 }
 
-pub(crate) fn list(namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn list(namesrv: &Namesrv, request: &Command) -> HandlerResult {
     let GetKvListByNamespace { namespace } = request.header()?;
     let table = namesrv.state().kv.namespace(&namespace);
     match table {
@@ -31,7 +31,7 @@ pub(crate) fn list(namesrv: &Namesrv, request: &Command) -> Answer {
     }
 }
 
-pub(crate) fn put(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn put(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerResult {
     let PutKvConfig { namespace, key, value } = request.header()?;
     namesrv
         .change_kv(now, |kv| kv.put(namespace.to_string(), key.to_string(), value.to_string()))?;
@@ -39,7 +39,7 @@ pub(crate) fn put(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     Ok(Command::success())
 }
 
-pub(crate) fn delete(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn delete(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerResult {
     let DeleteKvConfig { namespace, key } = request.header()?;
     tracing::info!(%namespace, %key, "configuration value deleted");
     namesrv.change_kv(now, |kv| kv.delete(&namespace, &key))?;

@@ -14,36 +14,36 @@ use skua_protocol::{Command, Millis, RequestCode, served};
 
 use crate::Namesrv;
 use crate::error::RequestError;
-use crate::route::{Network, UnitTopics};
+use crate::route::{ClientNetwork, UnitTopics};
 
 /// Longer bodies are read on another thread, so that other connections do not wait. This length is
 /// about 400 topics and takes a millisecond.
 const INLINE_BODY_LEN_MAX: usize = 64 * 1024;
 
-type Answer = Result<Command, RequestError>;
+type HandlerResult = Result<Command, RequestError>;
 
 /// A request with everything that its handler needs.
-struct Call {
+struct RequestContext {
     namesrv: Arc<Namesrv>,
     peer: Arc<dyn Peer>,
     request: Command,
     now: Millis,
 }
 
-impl Call {
-    fn network(&self) -> Network {
+impl RequestContext {
+    fn network(&self) -> ClientNetwork {
         let external = self.namesrv.external_port();
         if external == Some(self.peer.local_addr().port()) {
-            Network::External
+            ClientNetwork::External
         } else {
-            Network::Internal
+            ClientNetwork::Internal
         }
     }
 }
 
 served! {
     /// The handler of each request that a name server serves.
-    NameServer: fn handler -> fn(Call) -> ServiceOutcome;
+    NameServer: fn handler -> fn(RequestContext) -> ServiceOutcome;
 
     GetRouteInfoByTopic => |call| route::query(call.network(), call.namesrv, &call.request, call.now),
     GetBrokerClusterInfo => |call| reply(route::cluster_info(call.network(), &call.namesrv, &call.request)),
@@ -99,7 +99,9 @@ impl Service for Namesrv {
         now: Millis,
     ) -> ServiceOutcome {
         match RequestCode::from_i32(request.code).and_then(handler) {
-            Some(handler) => handler(Call { namesrv: self, peer: peer.clone(), request, now }),
+            Some(handler) => {
+                handler(RequestContext { namesrv: self, peer: peer.clone(), request, now })
+            }
             None => reply(Err(RequestError::NotSupported(request.code))),
         }
     }
@@ -121,11 +123,11 @@ impl Service for Namesrv {
     }
 }
 
-fn reply(answer: Answer) -> ServiceOutcome {
+fn reply(answer: HandlerResult) -> ServiceOutcome {
     ServiceOutcome::Reply(command(answer))
 }
 
-fn command(answer: Answer) -> Command {
+fn command(answer: HandlerResult) -> Command {
     answer.unwrap_or_else(|error| {
         tracing::debug!(%error, "request refused");
         error.answer()
@@ -135,7 +137,7 @@ fn command(answer: Answer) -> Command {
 /// For requests whose body may need much memory. They wait for each other instead of being refused.
 fn one_at_a_time(
     namesrv: Arc<Namesrv>,
-    work: impl FnOnce(&Namesrv) -> Answer + Send + 'static,
+    work: impl FnOnce(&Namesrv) -> HandlerResult + Send + 'static,
 ) -> ServiceOutcome {
     ServiceOutcome::Blocking(Box::new(move || {
         let _decoding = namesrv.decoding();
@@ -144,7 +146,7 @@ fn one_at_a_time(
 }
 
 /// For requests that may have changed the queues of message groups, or that show them.
-fn when_saved(namesrv: Arc<Namesrv>, answer: Answer) -> ServiceOutcome {
+fn when_saved(namesrv: Arc<Namesrv>, answer: HandlerResult) -> ServiceOutcome {
     let state = namesrv.state();
     let must_save = state.message_groups.must_save();
     drop(state);
@@ -158,6 +160,6 @@ fn when_saved(namesrv: Arc<Namesrv>, answer: Answer) -> ServiceOutcome {
 }
 
 /// For requests that write a file.
-fn on_disk(work: impl FnOnce() -> Answer + Send + 'static) -> ServiceOutcome {
+fn on_disk(work: impl FnOnce() -> HandlerResult + Send + 'static) -> ServiceOutcome {
     ServiceOutcome::Blocking(Box::new(move || reply(work())))
 }

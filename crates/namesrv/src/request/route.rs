@@ -8,12 +8,12 @@ use skua_protocol::request::GetRouteInfoByTopic;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, json};
 
-use super::{Answer, command, when_saved};
+use super::{HandlerResult, command, when_saved};
 use crate::Namesrv;
 use crate::error::RequestError;
 use crate::kv::ORDER_TOPIC_CONFIG;
-use crate::namesrv::State;
-use crate::route::{Network, Rules, ZoneFilter};
+use crate::namesrv::NamesrvState;
+use crate::route::{ClientNetwork, RouteOptions, ZoneFilter};
 
 /// Fields that a client in zone mode adds (Java: `MixAll.ZONE_MODE`, `MixAll.ZONE_NAME`).
 const ZONE_MODE: &str = "__ZONE_MODE";
@@ -22,7 +22,7 @@ const ZONE_NAME: &str = "__ZONE_NAME";
 const DISPLACED_BROKERS_FIELD: &str = "displacedBrokers";
 
 pub(crate) fn query(
-    network: Network,
+    network: ClientNetwork,
     namesrv: Arc<Namesrv>,
     request: &Command,
     now: Millis,
@@ -33,7 +33,7 @@ pub(crate) fn query(
     };
     let topic = request.fields.get("topic").unwrap_or_default();
     let mut state = namesrv.state();
-    let State { routes, message_groups, .. } = &mut *state;
+    let NamesrvState { routes, message_groups, .. } = &mut *state;
     message_groups.is_in_use = true;
     let is_added = wanted == ANY_TOPIC_TYPE && message_groups.has_room_for_any_type();
     if is_added || message_groups.get(topic).is_some() {
@@ -48,14 +48,19 @@ pub(crate) fn query(
 
 /// Java answers with unquoted numeric keys unless the client is 4.9.4 or later, or asks for
 /// standard JSON. All clients can read quoted keys, so Skua always sends them.
-fn route(network: Network, namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+fn route(
+    network: ClientNetwork,
+    namesrv: &Namesrv,
+    request: &Command,
+    now: Millis,
+) -> HandlerResult {
     let GetRouteInfoByTopic { topic, .. } = request.header()?;
     let mut state = namesrv.state();
     let state = &mut *state;
     // The settings are read under the lock, so that a cached route from before a change is not used
     // after it.
     let settings = namesrv.settings();
-    let rules = Rules::of(&settings);
+    let rules = RouteOptions::of(&settings);
     let config = &settings.namesrv;
     if config.need_wait_for_service
         && now.since(namesrv.started()) < i64::from(config.wait_seconds_for_service) * 1000
@@ -67,7 +72,7 @@ fn route(network: Network, namesrv: &Namesrv, request: &Command, now: Millis) ->
         wanted.then(|| state.kv.get(ORDER_TOPIC_CONFIG, topic)).flatten().map(str::to_owned)
     };
     let body = match (zone_filter(request), network) {
-        (None, Network::Internal) => {
+        (None, ClientNetwork::Internal) => {
             state.routes.encoded_route(&topic, &rules, || order_conf(&topic))?
         }
         (zone, _) => state.routes.route(&topic, &rules)?.map(|mut route| {
@@ -91,7 +96,11 @@ fn zone_filter(request: &Command) -> Option<ZoneFilter> {
     Some(ZoneFilter(zone.to_owned()))
 }
 
-pub(crate) fn cluster_info(network: Network, namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn cluster_info(
+    network: ClientNetwork,
+    namesrv: &Namesrv,
+    request: &Command,
+) -> HandlerResult {
     let mut answer = Command::success();
     let state = namesrv.state();
     let mut info = state.routes.cluster_info()?;

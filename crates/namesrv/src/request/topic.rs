@@ -10,13 +10,13 @@ use skua_protocol::request::{
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, json};
 
-use super::{Answer, INLINE_BODY_LEN_MAX, one_at_a_time, reply};
+use super::{HandlerResult, INLINE_BODY_LEN_MAX, one_at_a_time, reply};
 use crate::Namesrv;
 use crate::error::RequestError;
-use crate::namesrv::State;
-use crate::route::{Network, Refused, UnitTopics, WritePerm};
+use crate::namesrv::NamesrvState;
+use crate::route::{ClientNetwork, RegisterError, UnitTopics, WritePerm};
 
-pub(crate) fn all(namesrv: &Namesrv) -> Answer {
+pub(crate) fn all(namesrv: &Namesrv) -> HandlerResult {
     if !namesrv.settings().namesrv.enable_all_topic_list {
         return Err(RequestError::ListDisabled);
     }
@@ -24,19 +24,19 @@ pub(crate) fn all(namesrv: &Namesrv) -> Answer {
     list(names.sorted()?)
 }
 
-pub(crate) fn by_cluster(namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn by_cluster(namesrv: &Namesrv, request: &Command) -> HandlerResult {
     require_lists(namesrv)?;
     let GetTopicsByCluster { cluster } = request.header()?;
     let names = namesrv.state().routes.topics_by_cluster(&cluster);
     list(names.sorted()?)
 }
 
-pub(crate) fn system(network: Network, namesrv: &Namesrv) -> Answer {
+pub(crate) fn system(network: ClientNetwork, namesrv: &Namesrv) -> HandlerResult {
     let topics = namesrv.state().routes.system_topics(network)?;
     list(topics)
 }
 
-pub(crate) fn unit(namesrv: &Namesrv, which: UnitTopics) -> Answer {
+pub(crate) fn unit(namesrv: &Namesrv, which: UnitTopics) -> HandlerResult {
     require_lists(namesrv)?;
     let names = namesrv.state().routes.unit_topics(which);
     list(names.sorted()?)
@@ -50,7 +50,7 @@ fn require_lists(namesrv: &Namesrv) -> Result<(), RequestError> {
     }
 }
 
-fn list(topics: TopicList) -> Answer {
+fn list(topics: TopicList) -> HandlerResult {
     Ok(Command::success().with_body(json::to_vec(&topics)))
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn register(namesrv: Arc<Namesrv>, request: Command, now: Millis) -> 
 }
 
 /// Java answers with success even if the topic names an unknown broker, and then changes nothing.
-fn register_now(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+fn register_now(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerResult {
     let RegisterTopicInNamesrv { topic, .. } = request.header()?;
     if request.body.is_empty() {
         return Ok(Command::success());
@@ -73,17 +73,17 @@ fn register_now(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     let registered = namesrv.state().routes.register_topic(&topic, &route.queue_datas, now);
     match registered {
         Ok(()) => {}
-        Err(Refused::Full(full)) => return Err(full.into()),
+        Err(RegisterError::Full(full)) => return Err(full.into()),
         Err(error) => tracing::warn!(%error, "topic not registered"),
     }
     Ok(Command::success())
 }
 
-pub(crate) fn delete(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+pub(crate) fn delete(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerResult {
     let DeleteTopicInNamesrv { topic, cluster_name } = request.header()?;
     let cluster = cluster_name.as_deref().filter(|cluster| !cluster.is_empty());
     let mut state = namesrv.state();
-    let State { routes, message_groups, .. } = &mut *state;
+    let NamesrvState { routes, message_groups, .. } = &mut *state;
     routes.delete_topic(&topic, cluster);
     message_groups.remove_topic(&topic, routes, now);
     drop(state);
@@ -91,7 +91,7 @@ pub(crate) fn delete(namesrv: &Namesrv, request: &Command, now: Millis) -> Answe
     Ok(Command::success())
 }
 
-pub(crate) fn wipe_write_perm(namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn wipe_write_perm(namesrv: &Namesrv, request: &Command) -> HandlerResult {
     let WipeWritePermOfBroker { broker_name } = request.header()?;
     let mut state = namesrv.state();
     let in_routes = state.routes.set_write_perm(&broker_name, WritePerm::Wipe);
@@ -103,7 +103,7 @@ pub(crate) fn wipe_write_perm(namesrv: &Namesrv, request: &Command) -> Answer {
         .with_header(&WipeWritePermOfBrokerResponse { wipe_topic_count: saturate(count) }))
 }
 
-pub(crate) fn add_write_perm(namesrv: &Namesrv, request: &Command) -> Answer {
+pub(crate) fn add_write_perm(namesrv: &Namesrv, request: &Command) -> HandlerResult {
     let AddWritePermOfBroker { broker_name } = request.header()?;
     let count = namesrv.state().routes.set_write_perm(&broker_name, WritePerm::Add);
     tracing::info!(%broker_name, count, "write permission added");

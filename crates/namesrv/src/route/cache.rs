@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use bytes::Bytes;
 
 use super::estimate::CACHE_ENTRY_OVERHEAD_BYTES;
-use crate::memory::Account;
+use crate::memory::MemoryQuota;
 
 pub(crate) struct RouteCache {
     routes: HashMap<Box<str>, Bytes>,
-    pub account: Account,
+    pub account: MemoryQuota,
 }
 
 fn bytes_of(topic: &str, route: &Bytes) -> usize {
@@ -18,7 +18,7 @@ fn bytes_of(topic: &str, route: &Bytes) -> usize {
 
 impl RouteCache {
     pub(crate) fn new(limit: usize) -> Self {
-        Self { routes: HashMap::new(), account: Account::new("route_cache", limit) }
+        Self { routes: HashMap::new(), account: MemoryQuota::new("route_cache", limit) }
     }
 
     pub(crate) fn get(&self, topic: &str) -> Option<Bytes> {

@@ -2,7 +2,7 @@
 
 use skua_protocol::body::TopicQueueMappingInfo;
 
-use super::{Broker, Member, Row};
+use super::{Broker, BrokerReplica, QueueDataRow};
 use crate::memory::text_bytes;
 
 /// A row, and its entry in the broker's list of topics.
@@ -46,7 +46,7 @@ pub(crate) fn is_sparse(len: usize, capacity: usize) -> bool {
     capacity > 3 * len
 }
 
-impl Row {
+impl QueueDataRow {
     pub(super) fn bytes(&self) -> usize {
         ROW_OVERHEAD_BYTES + self.mapping.as_deref().map_or(0, of_mapping)
     }
@@ -54,7 +54,7 @@ impl Row {
 
 impl Broker {
     /// Its members, and the displaced ones.
-    pub(super) fn all_members(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn all_members(&self) -> impl Iterator<Item = &BrokerReplica> {
         self.members.values().chain(self.displaced.iter().map(|(_, member)| member))
     }
 

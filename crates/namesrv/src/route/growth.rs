@@ -3,23 +3,30 @@
 
 use std::collections::HashSet;
 
-use super::{Broker, Member, Registration, RouteTable, Row, Rules, estimate};
+use super::{
+    Broker, BrokerReplica, QueueDataRow, Registration, RouteOptions, RouteTable, estimate,
+};
 
 /// Bytes that a change takes and frees.
 #[derive(Default)]
-struct Growth {
+struct MemoryDelta {
     taken: usize,
     freed: usize,
 }
 
 impl RouteTable {
     /// The most bytes that a registration adds. An outdated registration adds only a displaced member.
-    pub(super) fn growth(&self, new: &Registration, is_outdated: bool, rules: &Rules) -> usize {
+    pub(super) fn growth(
+        &self,
+        new: &Registration,
+        is_outdated: bool,
+        rules: &RouteOptions,
+    ) -> usize {
         let name = new.broker_name.as_str();
         let broker = self.brokers.get(name);
-        let mut growth = Growth { taken: new.member_bytes(), freed: 0 };
+        let mut growth = MemoryDelta { taken: new.member_bytes(), freed: 0 };
         if let Some(broker) = broker {
-            let is_same = |member: &&Member| member.addr == new.broker_addr;
+            let is_same = |member: &&BrokerReplica| member.addr == new.broker_addr;
             growth.freed += broker.all_members().filter(is_same).map(|it| it.bytes).sum::<usize>();
         }
         if !is_outdated {
@@ -27,8 +34,9 @@ impl RouteTable {
             if let Some(broker) = broker {
                 growth.freed +=
                     estimate::of_broker(name, &broker.cluster, broker.zone_name.as_deref());
-                let has_moved =
-                    |old: &&Member| old.addr != new.broker_addr && old.peer.id() == new.peer.id();
+                let has_moved = |old: &&BrokerReplica| {
+                    old.addr != new.broker_addr && old.peer.id() == new.peer.id()
+                };
                 let moved = broker.members.get(&new.broker_id).filter(has_moved);
                 growth.freed += moved.map_or(0, |old| old.bytes);
             }
@@ -41,17 +49,17 @@ impl RouteTable {
 
     fn add_topics(
         &self,
-        growth: &mut Growth,
+        growth: &mut MemoryDelta,
         new: &Registration,
         broker: Option<&Broker>,
-        rules: &Rules,
+        rules: &RouteOptions,
     ) {
         let name = new.broker_name.as_str();
         let deletes = rules.deletes_unlisted(&new.mappings);
         let is_deleted = |topic: &str| deletes && !new.topics.contains_key(topic);
         if let Some(broker) = broker.filter(|_| deletes) {
             for topic in broker.topics.iter().filter(|topic| is_deleted(topic)) {
-                let row = self.row(topic, name).map_or(0, Row::bytes);
+                let row = self.row(topic, name).map_or(0, QueueDataRow::bytes);
                 growth.freed += row + self.bytes_of_own_topic(topic, name);
             }
         }
@@ -75,7 +83,7 @@ impl RouteTable {
     }
 
     /// The bytes that new rows of one topic add.
-    pub(super) fn growth_by_rows(&self, topic: &str, rows: &[Row]) -> usize {
+    pub(super) fn growth_by_rows(&self, topic: &str, rows: &[QueueDataRow]) -> usize {
         let brokers = rows.iter().map(|row| &*row.broker);
         let added: HashSet<&str> = brokers.filter(|it| self.row(topic, it).is_none()).collect();
         let is_new = !rows.is_empty() && !self.topics.contains_key(topic);
@@ -83,7 +91,7 @@ impl RouteTable {
             + if is_new { estimate::of_topic(topic) } else { 0 }
     }
 
-    pub(super) fn row(&self, topic: &str, broker: &str) -> Option<&Row> {
+    pub(super) fn row(&self, topic: &str, broker: &str) -> Option<&QueueDataRow> {
         let topic = self.topics.get(topic)?;
         Some(&topic.rows[topic.find(broker).ok()?])
     }

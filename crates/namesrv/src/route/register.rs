@@ -8,10 +8,10 @@ use skua_protocol::body::{DataVersion, PERM_WRITE, QueueData, TopicConfig, Topic
 use skua_protocol::service::Peer;
 
 use super::{
-    BROKER_TIMEOUT_MS, Broker, MASTER_ID, Member, MinBrokerIdChange, RouteTable, Row, Rules, Topic,
-    estimate,
+    BROKER_TIMEOUT_MS, Broker, BrokerReplica, MASTER_ID, MinBrokerIdChange, QueueDataRow,
+    RouteOptions, RouteTable, TopicRoute, estimate,
 };
-use crate::memory::{Full, text_bytes};
+use crate::memory::{QuotaExceeded, text_bytes};
 
 /// A broker's registration (request code 103): its header and body.
 pub(crate) struct Registration {
@@ -35,8 +35,8 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    fn member(&self, now: Millis) -> Member {
-        Member {
+    fn member(&self, now: Millis) -> BrokerReplica {
+        BrokerReplica {
             addr: self.broker_addr.clone(),
             external_addr: self.external_addr.clone(),
             ha_server_addr: self.ha_server_addr.clone(),
@@ -73,7 +73,7 @@ pub(crate) struct Master {
 
 /// The result of an accepted or ignored registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Registered {
+pub(crate) enum RegisterResult {
     Accepted {
         /// True if the address was unknown before.
         new: bool,
@@ -89,7 +89,7 @@ pub(crate) enum Registered {
 
 /// Why a registration of a broker or a topic has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refused {
+pub(crate) enum RegisterError {
     /// The broker must register again with all its topics.
     #[error(
         "broker {broker_name} id {broker_id} is not registered, so it cannot register the one topic {topic}"
@@ -98,22 +98,22 @@ pub(crate) enum Refused {
     #[error("topic {topic} names the unknown broker {broker_name}")]
     UnknownBroker { topic: String, broker_name: String },
     #[error(transparent)]
-    Full(#[from] Full),
+    Full(#[from] QuotaExceeded),
 }
 
 impl RouteTable {
     pub(crate) fn register(
         &mut self,
         registration: Registration,
-        rules: &Rules,
+        rules: &RouteOptions,
         now: Millis,
-    ) -> Result<Registered, Refused> {
+    ) -> Result<RegisterResult, RegisterError> {
         let broker = self.brokers.get(registration.broker_name.as_str());
         let holder = match broker.and_then(|broker| broker.members.get(&registration.broker_id)) {
             // A broker sends a single topic when only that topic has changed. For an unknown
             // broker, that would become its whole list.
             None if registration.topics.len() == 1 => {
-                return Err(Refused::OneTopic {
+                return Err(RegisterError::OneTopic {
                     broker_name: registration.broker_name,
                     broker_id: registration.broker_id,
                     topic: registration.topics.into_keys().next().unwrap_or_default(),
@@ -139,7 +139,7 @@ impl RouteTable {
         let registered = match holder {
             Some(holder) => {
                 self.displace_outdated(&registration, now);
-                Registered::Outdated { holder }
+                RegisterResult::Outdated { holder }
             }
             None => self.accept(registration, rules, now),
         };
@@ -160,7 +160,12 @@ impl RouteTable {
         }
     }
 
-    fn accept(&mut self, registration: Registration, rules: &Rules, now: Millis) -> Registered {
+    fn accept(
+        &mut self,
+        registration: Registration,
+        rules: &RouteOptions,
+        now: Millis,
+    ) -> RegisterResult {
         let Registration { broker_id, enable_acting_master, data_version, .. } = registration;
         let member = registration.member(now);
         let acting = enable_acting_master.unwrap_or(false);
@@ -211,7 +216,7 @@ impl RouteTable {
         let had_other_id = known.is_some() || was_displaced.is_some_and(|(id, _)| id != broker_id);
         let mut duplicate = None;
         // A broker that changes its address while it runs keeps its connection.
-        let is_other = |old: &Member| {
+        let is_other = |old: &BrokerReplica| {
             old.addr != registration.broker_addr && old.peer.id() != registration.peer.id()
         };
         if let Some(old) = replaced.filter(is_other) {
@@ -239,7 +244,7 @@ impl RouteTable {
         if has_say {
             self.take_topics(
                 &name,
-                Topics {
+                RegisteredTopics {
                     configs: registration.topics,
                     mappings: registration.mappings,
                     all_changed,
@@ -248,10 +253,10 @@ impl RouteTable {
                 rules,
             );
         }
-        Registered::Accepted { new: known.is_none(), duplicate, master, notice }
+        RegisterResult::Accepted { new: known.is_none(), duplicate, master, notice }
     }
 
-    fn take_topics(&mut self, broker: &Arc<str>, topics: Topics, rules: &Rules) {
+    fn take_topics(&mut self, broker: &Arc<str>, topics: RegisteredTopics, rules: &RouteOptions) {
         if rules.deletes_unlisted(&topics.mappings)
             && let Some(entry) = self.brokers.get_mut(broker)
         {
@@ -269,7 +274,7 @@ impl RouteTable {
             let perm = if topics.wipe_write { config.perm & !PERM_WRITE } else { config.perm };
             self.put_row(
                 &name,
-                Row {
+                QueueDataRow {
                     broker: broker.clone(),
                     read_queue_nums: config.read_queue_nums,
                     write_queue_nums: config.write_queue_nums,
@@ -299,7 +304,7 @@ impl RouteTable {
     }
 
     /// Creates or changes the topic's row for one broker. An existing mapping is kept.
-    fn put_row(&mut self, topic: &str, mut row: Row) {
+    fn put_row(&mut self, topic: &str, mut row: QueueDataRow) {
         let name = match self.topics.get_key_value(topic) {
             Some((name, _)) => name.clone(),
             None => {
@@ -310,7 +315,7 @@ impl RouteTable {
         if let Some(broker) = self.brokers.get_mut(&row.broker) {
             broker.topics.insert(name.clone());
         }
-        let empty = || Topic { rows: Vec::new() };
+        let empty = || TopicRoute { rows: Vec::new() };
         let entry = self.topics.entry(name).or_insert_with(empty);
         match entry.find(&row.broker) {
             Ok(at) => {
@@ -332,16 +337,16 @@ impl RouteTable {
         topic: &str,
         queues: &[QueueData],
         now: Millis,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), RegisterError> {
         let mut rows = Vec::with_capacity(queues.len());
         for queue in queues {
             let Some((broker, _)) = self.brokers.get_key_value(queue.broker_name.as_str()) else {
-                return Err(Refused::UnknownBroker {
+                return Err(RegisterError::UnknownBroker {
                     topic: topic.to_owned(),
                     broker_name: queue.broker_name.clone(),
                 });
             };
-            rows.push(Row {
+            rows.push(QueueDataRow {
                 broker: broker.clone(),
                 read_queue_nums: queue.read_queue_nums,
                 write_queue_nums: queue.write_queue_nums,
@@ -360,7 +365,7 @@ impl RouteTable {
 }
 
 /// The topics of a registration.
-struct Topics {
+struct RegisteredTopics {
     configs: BTreeMap<String, TopicConfig>,
     mappings: BTreeMap<String, TopicQueueMappingInfo>,
     /// True if existing rows are replaced, too.

@@ -7,11 +7,11 @@ use skua_protocol::Millis;
 use skua_protocol::body::{PERM_READ, PERM_WRITE};
 use skua_protocol::service::{ConnectionId, Peer};
 
-use super::{Broker, Member, MinBrokerIdChange, RouteTable, Rules, estimate};
+use super::{Broker, BrokerReplica, MinBrokerIdChange, RouteOptions, RouteTable, estimate};
 
 /// The removed members, and the notices to send about them.
 #[derive(Default)]
-pub(crate) struct Removed {
+pub(crate) struct RemovalResult {
     pub members: Vec<RemovedMember>,
     pub notices: Vec<MinBrokerIdChange>,
 }
@@ -33,23 +33,27 @@ impl RouteTable {
         &mut self,
         broker_name: &str,
         broker_addr: &str,
-        rules: &Rules,
-    ) -> Removed {
+        rules: &RouteOptions,
+    ) -> RemovalResult {
         self.remove_members(rules, |name, member| name == broker_name && member.addr == broker_addr)
     }
 
     /// Removes the members whose last registration came through a connection that has ended.
-    pub(crate) fn closed(&mut self, peer: ConnectionId, rules: &Rules) -> Removed {
+    pub(crate) fn closed(&mut self, peer: ConnectionId, rules: &RouteOptions) -> RemovalResult {
         self.remove_members(rules, |_, member| member.peer.id() == peer)
     }
 
     /// Removes members that were silent for too long.
-    pub(crate) fn expire(&mut self, rules: &Rules, now: Millis) -> Removed {
+    pub(crate) fn expire(&mut self, rules: &RouteOptions, now: Millis) -> RemovalResult {
         self.remove_members(rules, |_, member| member.expires_at() < now)
     }
 
-    fn remove_members(&mut self, rules: &Rules, leaves: impl Fn(&str, &Member) -> bool) -> Removed {
-        let mut removed = Removed::default();
+    fn remove_members(
+        &mut self,
+        rules: &RouteOptions,
+        leaves: impl Fn(&str, &BrokerReplica) -> bool,
+    ) -> RemovalResult {
+        let mut removed = RemovalResult::default();
         // Broker names without members, and broker names that have lost their master.
         let mut gone: BTreeSet<Arc<str>> = BTreeSet::new();
         let mut masterless: BTreeSet<Arc<str>> = BTreeSet::new();

@@ -10,8 +10,10 @@ use skua_protocol::body::{
 use skua_protocol::json;
 use skua_protocol::names::SYNC_BROKER_MEMBER_PREFIX;
 
-use super::{Broker, MASTER_ID, Member, RouteTable, Row, Rules, Topic, estimate};
-use crate::memory::{AnswerLimit, AnswerTooLong, text_bytes};
+use super::{
+    Broker, BrokerReplica, MASTER_ID, QueueDataRow, RouteOptions, RouteTable, TopicRoute, estimate,
+};
+use crate::memory::{ResponseSizeLimit, ResponseTooLong, text_bytes};
 
 /// Topic system flag bits (Java: `TopicSysFlag`).
 const FLAG_UNIT: i32 = 1;
@@ -32,7 +34,7 @@ pub(crate) struct ZoneFilter(pub String);
 /// The network through which a client asks. The client gets the addresses of that network, as in Kafka
 /// (KIP-103).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Network {
+pub(crate) enum ClientNetwork {
     Internal,
     /// The client has connected to `externalListenPort`.
     External,
@@ -43,11 +45,12 @@ impl RouteTable {
     /// external address keeps its only one.
     pub(crate) fn translate(
         &self,
-        network: Network,
+        network: ClientNetwork,
         name: &str,
         addrs: &mut BTreeMap<i64, String>,
     ) {
-        if let Some(broker) = self.brokers.get(name).filter(|_| network == Network::External) {
+        if let Some(broker) = self.brokers.get(name).filter(|_| network == ClientNetwork::External)
+        {
             for (id, addr) in addrs {
                 // Only a slave that acts as the master is listed under another id.
                 let mut members = broker.members.get(id).into_iter().chain(broker.members.values());
@@ -63,9 +66,9 @@ impl RouteTable {
     pub(crate) fn encoded_route(
         &mut self,
         name: &str,
-        rules: &Rules,
+        rules: &RouteOptions,
         order_conf: impl FnOnce() -> Option<String>,
-    ) -> Result<Option<Bytes>, AnswerTooLong> {
+    ) -> Result<Option<Bytes>, ResponseTooLong> {
         if let Some(encoded) = self.cache.get(name) {
             return Ok(Some(encoded));
         }
@@ -79,10 +82,10 @@ impl RouteTable {
     pub(crate) fn route(
         &self,
         name: &str,
-        rules: &Rules,
-    ) -> Result<Option<RouteData>, AnswerTooLong> {
+        rules: &RouteOptions,
+    ) -> Result<Option<RouteData>, ResponseTooLong> {
         let Some(topic) = self.topics.get(name) else { return Ok(None) };
-        let of_row = |row: &Row| row.bytes() + self.bytes_of_broker(&row.broker);
+        let of_row = |row: &QueueDataRow| row.bytes() + self.bytes_of_broker(&row.broker);
         self.answer_limit.admit(topic.rows.iter().map(of_row).sum())?;
         Ok(Some(build(name, topic, &self.brokers, rules)))
     }
@@ -106,11 +109,11 @@ impl RouteTable {
     }
 
     /// Checks that an answer has room for all brokers.
-    fn admit_all_brokers(&self) -> Result<(), AnswerTooLong> {
+    fn admit_all_brokers(&self) -> Result<(), ResponseTooLong> {
         self.answer_limit.admit(self.brokers.iter().map(|(name, broker)| broker.bytes(name)).sum())
     }
 
-    pub(crate) fn cluster_info(&self) -> Result<ClusterInfo, AnswerTooLong> {
+    pub(crate) fn cluster_info(&self) -> Result<ClusterInfo, ResponseTooLong> {
         self.admit_all_brokers()?;
         let mut clusters: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (name, broker) in &self.brokers {
@@ -163,7 +166,7 @@ impl RouteTable {
         &self,
         cluster: &str,
         broker_name: &str,
-    ) -> Result<BrokerMemberGroup, AnswerTooLong> {
+    ) -> Result<BrokerMemberGroup, ResponseTooLong> {
         self.answer_limit.admit(self.bytes_of_broker(broker_name))?;
         Ok(BrokerMemberGroup {
             broker_addrs: self.brokers.get(broker_name).map(addrs).unwrap_or_default(),
@@ -177,7 +180,7 @@ impl RouteTable {
     }
 
     pub(crate) fn topics_by_cluster(&self, cluster: &str) -> TopicNames {
-        let in_cluster = |row: &Row| {
+        let in_cluster = |row: &QueueDataRow| {
             self.brokers.get(&row.broker).is_some_and(|broker| broker.cluster == cluster)
         };
         self.topics_where(|topic| topic.rows.iter().any(in_cluster))
@@ -197,7 +200,10 @@ impl RouteTable {
 
     /// Returns the names of clusters and brokers, which are also names of topics, and the address
     /// of a broker that has more system topics.
-    pub(crate) fn system_topics(&self, network: Network) -> Result<TopicList, AnswerTooLong> {
+    pub(crate) fn system_topics(
+        &self,
+        network: ClientNetwork,
+    ) -> Result<TopicList, ResponseTooLong> {
         self.admit_all_brokers()?;
         let mut names: BTreeSet<&str> = self.brokers.keys().map(AsRef::as_ref).collect();
         names.extend(self.brokers.values().map(|broker| broker.cluster.as_str()));
@@ -208,23 +214,26 @@ impl RouteTable {
         })
     }
 
-    fn topics_where(&self, keep: impl Fn(&Topic) -> bool) -> TopicNames {
+    fn topics_where(&self, keep: impl Fn(&TopicRoute) -> bool) -> TopicNames {
         let kept = self.topics.iter().filter(|(_, topic)| keep(topic));
         TopicNames(kept.map(|(name, _)| name.clone()).collect(), self.answer_limit)
     }
 }
 
-impl Member {
-    fn addr_in(&self, network: Network) -> &str {
-        self.external_addr.as_ref().filter(|_| network == Network::External).unwrap_or(&self.addr)
+impl BrokerReplica {
+    fn addr_in(&self, network: ClientNetwork) -> &str {
+        self.external_addr
+            .as_ref()
+            .filter(|_| network == ClientNetwork::External)
+            .unwrap_or(&self.addr)
     }
 }
 
 /// Topic names in any order. They are sorted after the lock of the table is free.
-pub(crate) struct TopicNames(Vec<Arc<str>>, AnswerLimit);
+pub(crate) struct TopicNames(Vec<Arc<str>>, ResponseSizeLimit);
 
 impl TopicNames {
-    pub(crate) fn sorted(mut self) -> Result<TopicList, AnswerTooLong> {
+    pub(crate) fn sorted(mut self) -> Result<TopicList, ResponseTooLong> {
         self.1.admit(
             self.0.iter().map(|name| estimate::STRING_OVERHEAD_BYTES + text_bytes(name)).sum(),
         )?;
@@ -238,9 +247,9 @@ impl TopicNames {
 
 fn build(
     name: &str,
-    topic: &Topic,
+    topic: &TopicRoute,
     brokers: &BTreeMap<Arc<str>, Broker>,
-    rules: &Rules,
+    rules: &RouteOptions,
 ) -> RouteData {
     let mut route = RouteData::default();
     for row in &topic.rows {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skua_controller::Change;
+use skua_controller::BrokerSetChange;
 use skua_protocol::RequestCode;
 
 /// The upper bounds of the histograms, in microseconds.
@@ -50,7 +50,12 @@ impl Counters {
         self.requests.entry(code.name()).or_default().add(is_success, time);
     }
 
-    pub(super) fn appended(&mut self, changes: &[Change], is_confirmed: bool, time: Duration) {
+    pub(super) fn appended(
+        &mut self,
+        changes: &[BrokerSetChange],
+        is_confirmed: bool,
+        time: Duration,
+    ) {
         self.appends.add(is_confirmed, time);
         for change in changes.iter().filter(|_| is_confirmed) {
             match &change.set {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use skua_config::Settings;
-use skua_controller::Log;
+use skua_controller::ControllerLog;
 use skua_store::{Store, check_start};
 
 use crate::elector::raft::{self, Raft, peers};
@@ -35,7 +35,7 @@ impl ControllerNode {
         auth: &PeerAuth,
     ) -> anyhow::Result<Self> {
         let group = peers::for_machine(peers::controller_options(&settings)?, runtime.system())?;
-        let mut options = Log::store_options(&group.root);
+        let mut options = ControllerLog::store_options(&group.root);
         runtime.system().size_store(&mut options);
         let cannot_open = || {
             format!(
@@ -47,7 +47,7 @@ impl ControllerNode {
         raft::prepare_store(runtime, &group, &mut options)?;
         let open = |runtime: &Runtime| Store::open(options, runtime.disk().clone(), runtime.now());
         let store = Arc::new(runtime.spawn_blocking(open).await?.with_context(cannot_open)?);
-        Log::delete_old_files(&store);
+        ControllerLog::delete_old_files(&store);
         let raft = Raft::of_controller(runtime, group, &store, &settings, auth).await?;
         let threads = runtime.spawn_workers(&store)?;
         let service = ControllerService::new(runtime, settings, store, raft.control());

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skua_config::{ConfigRequester, Properties, Settings};
-use skua_controller::request::{self, Answer, Handler};
-use skua_controller::{Change, Controller, Log, LogError, Refusal};
+use skua_controller::request::{self, Handler, HandlerResult};
+use skua_controller::{BrokerSetChange, Controller, ControllerError, ControllerLog, LogError};
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
@@ -44,7 +44,7 @@ pub struct ControllerService {
 struct State {
     controller: Controller,
     /// Set while the controller leads, with the store's epoch in which the table was read.
-    log: Option<(Log, Epoch)>,
+    log: Option<(ControllerLog, Epoch)>,
     /// `notifyBrokerRoleChanged`.
     notifies: bool,
     /// When and why the log could not be used.
@@ -142,7 +142,7 @@ impl ControllerService {
         if !is_due || self.store.dispatched() != self.store.appended() {
             return true;
         }
-        let opened = block_in_place(|| Log::open(self.store.clone()));
+        let opened = block_in_place(|| ControllerLog::open(self.store.clone()));
         let mut state = lock(&self.state);
         match opened {
             Ok((log, table)) => {
@@ -159,7 +159,7 @@ impl ControllerService {
     fn decide<T>(
         self: &Arc<Self>,
         work: impl FnOnce(&mut Controller, Millis) -> T,
-    ) -> Result<(T, Basis), Refusal> {
+    ) -> Result<(T, Basis), ControllerError> {
         let runtime = &self.runtime;
         let mut guard = lock(&self.state);
         let state = &mut *guard;
@@ -167,7 +167,7 @@ impl ControllerService {
             state.follow();
         }
         let result = work(&mut state.controller, self.now());
-        let (log, epoch) = state.log.as_mut().ok_or(Refusal::NotLeader)?;
+        let (log, epoch) = state.log.as_mut().ok_or(ControllerError::NotLeader)?;
         let (epoch, changes) = (*epoch, state.controller.changes());
         if changes.is_empty() {
             return Ok((result, Basis { end: self.store.appended(), epoch, has_changes: false }));
@@ -178,11 +178,11 @@ impl ControllerService {
             Some(Ok(())) => {}
             Some(Err(error)) => {
                 state.fail(&error, runtime.instant());
-                return Err(Refusal::Unconfirmed);
+                return Err(ControllerError::Unconfirmed);
             }
             None => {
                 state.follow();
-                return Err(Refusal::NotLeader);
+                return Err(ControllerError::NotLeader);
             }
         }
         let basis = Basis { end: self.store.appended(), epoch, has_changes: true };
@@ -191,12 +191,17 @@ impl ControllerService {
     }
 
     /// Logs the changes and tells the brokers, when the group has confirmed them.
-    async fn announce(self: Arc<Self>, changes: Vec<Change>, basis: Basis, notifies: bool) {
+    async fn announce(
+        self: Arc<Self>,
+        changes: Vec<BrokerSetChange>,
+        basis: Basis,
+        notifies: bool,
+    ) {
         let runtime = &self.runtime;
         let began = runtime.instant();
         let is_confirmed = self.store.confirmed_when(basis.end, basis.epoch).await.is_ok();
         lock(&self.counters).appended(&changes, is_confirmed, runtime.elapsed(began));
-        for Change { name, set, is_election, notify } in
+        for BrokerSetChange { name, set, is_election, notify } in
             changes.into_iter().filter(|_| is_confirmed)
         {
             let Some(set) = set else {
@@ -249,8 +254,8 @@ impl ControllerService {
             let confirmed = async { leads.await.is_ok() && written.await.is_ok() };
             match runtime.timeout(CONFIRM_TIMEOUT, confirmed).await {
                 Ok(true) => answer,
-                _ if basis.has_changes => Refusal::Unconfirmed.answer(),
-                _ => Refusal::NotLeader.answer(),
+                _ if basis.has_changes => ControllerError::Unconfirmed.answer(),
+                _ => ControllerError::NotLeader.answer(),
             }
         }))
     }
@@ -260,7 +265,7 @@ impl ControllerService {
         handler: Handler,
         on: ConnectionId,
         request: Command,
-    ) -> Result<ServiceOutcome, Refusal> {
+    ) -> Result<ServiceOutcome, ControllerError> {
         Ok(match handler {
             Handler::Leader(serve) => {
                 let (answer, basis) =
@@ -293,7 +298,7 @@ impl ControllerService {
             Handler::Group => {
                 let (group, asked) = (self.group.clone(), request.header()?);
                 ServiceOutcome::Later(Box::pin(async move {
-                    let status = group.handle(asked).await.map_err(Refusal::Failed);
+                    let status = group.handle(asked).await.map_err(ControllerError::Failed);
                     or_refusal(status.map(|status| Command::success().with_body(status)))
                 }))
             }
@@ -302,7 +307,7 @@ impl ControllerService {
 
     fn blocking(
         self: &Arc<Self>,
-        work: impl FnOnce(&Self) -> Answer + Send + 'static,
+        work: impl FnOnce(&Self) -> HandlerResult + Send + 'static,
     ) -> ServiceOutcome {
         let service = self.clone();
         ServiceOutcome::Blocking(Box::new(move || {
@@ -311,19 +316,19 @@ impl ControllerService {
     }
 
     /// Changes keys and writes them into the file. If one key is refused, none changes.
-    fn update_config(&self, request: &Command) -> Answer {
+    fn update_config(&self, request: &Command) -> HandlerResult {
         let changes = Properties::parse(&request.body, "the request");
         let mut settings = lock(&self.settings);
         let changed = settings.updated(&changes, ConfigRequester::Operator).map_err(|error| {
             if error.is_forbidden() {
-                Refusal::Forbidden(error.to_string())
+                ControllerError::Forbidden(error.to_string())
             } else {
-                Refusal::Failed(error.to_string())
+                ControllerError::Failed(error.to_string())
             }
         })?;
         self.runtime.system().save_settings(&changed).map_err(|error| {
             let path = &changed.controller.config_store_path;
-            Refusal::Failed(format!("cannot write {path}: {error}"))
+            ControllerError::Failed(format!("cannot write {path}: {error}"))
         })?;
         lock(&self.state).configure(&changed);
         *settings = changed;
@@ -331,7 +336,7 @@ impl ControllerService {
     }
 }
 
-fn or_refusal(answer: Answer) -> Command {
+fn or_refusal(answer: HandlerResult) -> Command {
     answer.unwrap_or_else(|refusal| refusal.answer())
 }
 
@@ -339,7 +344,7 @@ impl Service for ControllerService {
     fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
         let code = RequestCode::from_i32(request.code);
         let Some((code, handler)) = code.zip(code.and_then(request::handler)) else {
-            return ServiceOutcome::Reply(Refusal::NotSupported(request.code).answer());
+            return ServiceOutcome::Reply(ControllerError::NotSupported(request.code).answer());
         };
         let began = self.runtime.instant();
         let outcome = self.handle(handler, peer.id(), request);

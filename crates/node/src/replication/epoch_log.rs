@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use skua_config::Settings;
-use skua_ha::{EpochRules, Epochs, MasterLink, SlaveLink, SyncSet};
+use skua_ha::{EpochLinkOptions, Epochs, MasterLink, SlaveLink, SyncStateTracker};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Store;
@@ -48,7 +48,7 @@ pub(crate) struct EpochLog {
 /// The state of a master.
 struct Leading {
     epoch: i32,
-    set: SyncSet,
+    set: SyncStateTracker,
     /// The number of the newest link, by broker id.
     links: BTreeMap<i64, u64>,
     /// The controller has named this master after so many questions.
@@ -92,7 +92,7 @@ impl EpochLog {
         Ok(Arc::new(log))
     }
 
-    /// The time for [`SyncSet`], from a clock that never goes back.
+    /// The time for [`SyncStateTracker`], from a clock that never goes back.
     pub(crate) fn now(&self) -> Millis {
         self.time_of(self.runtime.instant())
     }
@@ -156,7 +156,7 @@ impl EpochLog {
     }
 
     /// From now on, `set` decides which records are confirmed.
-    pub(crate) fn lead(&self, epoch: i32, set: SyncSet) {
+    pub(crate) fn lead(&self, epoch: i32, set: SyncStateTracker) {
         self.is_complete.store(true, Ordering::Relaxed);
         *lock(&self.leading) =
             Some(Leading { epoch, set, links: BTreeMap::new(), answered: watch::Sender::new(0) });
@@ -170,7 +170,10 @@ impl EpochLog {
 
     /// Reads or changes the sync-state set, and shows readers the records that are confirmed by
     /// that. `None` if this broker is not the master.
-    pub(crate) fn with_set<T>(&self, work: impl FnOnce(&mut SyncSet, Millis) -> T) -> Option<T> {
+    pub(crate) fn with_set<T>(
+        &self,
+        work: impl FnOnce(&mut SyncStateTracker, Millis) -> T,
+    ) -> Option<T> {
         let result = self.confirm_after(|leading, now| work(&mut leading.set, now))?;
         self.store.dispatch_here();
         Some(result)
@@ -208,11 +211,11 @@ impl EpochLog {
         self.master_is_java.store(is_java, Ordering::SeqCst);
     }
 
-    pub(super) fn slave_rules(&self, settings: &Settings, master_epoch: i64) -> EpochRules {
+    pub(super) fn slave_rules(&self, settings: &Settings, master_epoch: i64) -> EpochLinkOptions {
         let master_epoch = i32::try_from(master_epoch).unwrap_or(i32::MAX);
         let master_is_java = self.master_is_java.load(Ordering::SeqCst);
         let own = self.epochs();
-        EpochRules {
+        EpochLinkOptions {
             master_epoch: own.last().map_or(master_epoch, |last| last.max(master_epoch)),
             own,
             master_is_java,

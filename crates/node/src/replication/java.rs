@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
-use skua_ha::{COMPARED_TAIL_LEN, LinkError, Span, checksum};
+use skua_ha::{COMPARED_TAIL_LEN, LinkError, LogRange, checksum};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Shared;
@@ -52,8 +52,8 @@ pub(super) async fn compare(
     shared: &Shared,
     ha: &str,
     address: Option<String>,
-    own: Span,
-    master: &mut Option<Span>,
+    own: LogRange,
+    master: &mut Option<LogRange>,
 ) -> Result<(), End> {
     let runtime = &shared.runtime;
     let mut from = own.end.saturating_sub(COMPARED_TAIL_LEN).max(own.min);
@@ -68,7 +68,7 @@ pub(super) async fn compare(
         if own.end < log.min {
             return Err(LinkError::TooFarBehind { end: own.end, min: log.min }.into());
         }
-        *master = Some(Span { min: log.min, end: log.end });
+        *master = Some(LogRange { min: log.min, end: log.end });
         if own.end > log.end {
             return Err(LinkError::Longer { slave: own.end, master: log.end }.into());
         }

@@ -11,8 +11,8 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::OptionFuture;
 use skua_broker::Role;
 use skua_ha::{
-    Admits, DuplicateId, Key, LinkError, MasterAct, MasterLink, MasterRules, Progress, Span,
-    checksum,
+    AdmissionPolicy, DuplicateBrokerId, LinkError, LogRange, MasterAction, MasterLink,
+    MasterLinkOptions, ReplicaProgress, ReplicationKey, checksum,
 };
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_remoting::canonical;
@@ -89,34 +89,39 @@ enum Recipient {
 
 /// Decides if the slave at `addr` must prove that it has the brokers' account. `local` is the address
 /// of this broker that the connection came in at.
-async fn admits(shared: &Shared, addr: SocketAddr, local: SocketAddr) -> anyhow::Result<Admits> {
+async fn admits(
+    shared: &Shared,
+    addr: SocketAddr,
+    local: SocketAddr,
+) -> anyhow::Result<AdmissionPolicy> {
     let runtime = &shared.runtime;
     let is_known = || {
         let from = addr.ip();
         shared.java_slaves.contain(from, runtime.now()) || shared.broker.authorizer().is_white(from)
     };
     if !shared.auth.guarded || is_known() {
-        return Ok(Admits::Anyone);
+        return Ok(AdmissionPolicy::Anyone);
     }
     // Behind port forwarding, slaves connect to the address that name servers give them.
     let named = runtime.network().lookup(&shared.broker.ha_address()).await.into_iter().flatten();
     let further = shared.broker.authorizer().own_addresses().iter().map(|own| own.ip());
     let further = further.map(|ip| SocketAddr::new(ip, local.port()));
     let own: BTreeSet<SocketAddr> = named.chain(further).chain([local]).map(canonical).collect();
-    let keys: Vec<Key> = own.into_iter().filter_map(|to| entry_key(shared, to)).collect();
+    let keys: Vec<ReplicationKey> =
+        own.into_iter().filter_map(|to| entry_key(shared, to)).collect();
     if keys.is_empty() {
-        return Ok(Admits::Nobody);
+        return Ok(AdmissionPolicy::Nobody);
     }
     let nonce = runtime.system().random()?;
     let (words, _) = nonce.as_chunks::<8>();
-    Ok(Admits::Proven(keys, [0, 1, 2, 3].map(|nth| u64::from_be_bytes(words[nth]))))
+    Ok(AdmissionPolicy::Proven(keys, [0, 1, 2, 3].map(|nth| u64::from_be_bytes(words[nth]))))
 }
 
-fn rules(shared: &Shared, to: Recipient, admits: Admits) -> MasterRules {
+fn rules(shared: &Shared, to: Recipient, admits: AdmissionPolicy) -> MasterLinkOptions {
     let settings = shared.broker.current_settings();
     let store = &settings.store;
     let flow = store.ha_flow_control_enable.then_some(store.max_ha_transfer_byte_in_second);
-    MasterRules {
+    MasterLinkOptions {
         batch: u64::try_from(store.ha_transfer_batch_size).unwrap_or(32 << 10),
         heartbeat_ms: i64::from(store.ha_send_heartbeat_interval),
         housekeeping_ms: i64::from(store.ha_housekeeping_interval),
@@ -222,8 +227,8 @@ async fn run(
             let now = runtime.monotonic();
             link.accept();
             match link.act(span(shared), now) {
-                MasterAct::Write(bytes) => pending.extend_from_slice(&bytes),
-                MasterAct::Transfer { header, offset, len } => {
+                MasterAction::Write(bytes) => pending.extend_from_slice(&bytes),
+                MasterAction::Transfer { header, offset, len } => {
                     if replica.is_some() && epoch_log.is_none() && holder.is_none() {
                         let noted = Holder::note(shared, addr.ip()).await?;
                         holder = Some((
@@ -236,12 +241,12 @@ async fn run(
                     pending.extend_from_slice(&bytes);
                     rate.add(len as u64, now);
                 }
-                MasterAct::Tail { from, to } => {
+                MasterAction::Tail { from, to } => {
                     let len = (to - from) as usize;
                     link.tail(log_bytes(shared, from, len).await.ok().map(|tail| checksum(&tail)));
                 }
-                MasterAct::Wait(until) => wait = Some(until),
-                MasterAct::Close(link_error, farewell) => {
+                MasterAction::Wait(until) => wait = Some(until),
+                MasterAction::Close(link_error, farewell) => {
                     if let Some(farewell) = farewell {
                         writer.write_all(&farewell).await?;
                         writer.flush().await?;
@@ -251,7 +256,7 @@ async fn run(
             }
         }
         let now = runtime.monotonic();
-        let progress = Progress {
+        let progress = ReplicaProgress {
             acked: link.acked().filter(|_| link.counts_as_copy()),
             reported: link.reported(),
             sent: link.sent(),
@@ -262,7 +267,7 @@ async fn run(
         };
         let twins = replica.as_ref().and_then(|replica| replica.update(progress));
         shared.broker.slaves_changed();
-        if let Some(DuplicateId { broker_id, one, other }) = twins {
+        if let Some(DuplicateBrokerId { broker_id, one, other }) = twins {
             tracing::error!(
                 broker_id,
                 %one,
@@ -318,8 +323,8 @@ impl Drop for Asleep<'_> {
 }
 
 /// The part of the log that slaves may have. With `SYNC_FLUSH` that is only what is on the disk.
-fn span(shared: &Shared) -> Span {
-    Span { min: shared.store.min_physical_offset().0, end: shared.store.copyable().0 }
+fn span(shared: &Shared) -> LogRange {
+    LogRange { min: shared.store.min_physical_offset().0, end: shared.store.copyable().0 }
 }
 
 async fn log_bytes(shared: &Shared, offset: u64, len: usize) -> std::io::Result<Bytes> {

@@ -23,7 +23,7 @@ use anyhow::Context;
 use bytes::BytesMut;
 use skua_broker::{Broker, Role, SlaveView};
 use skua_config::Settings;
-use skua_ha::{Key, Replicas, wire};
+use skua_ha::{Replicas, ReplicationKey, wire};
 use skua_remoting::canonical;
 use skua_store::Store;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -82,9 +82,9 @@ struct Shared {
 
 /// The key by which a slave proves to the master at `to` that it has the brokers' account. `None` if
 /// this broker has no account. A server at another address cannot use the proof at the master.
-fn entry_key(shared: &Shared, to: SocketAddr) -> Option<Key> {
+fn entry_key(shared: &Shared, to: SocketAddr) -> Option<ReplicationKey> {
     let account = shared.auth.account.as_ref()?;
-    Some(Key(account.prove("replication", &[canonical(to).to_string().as_bytes()])))
+    Some(ReplicationKey(account.prove("replication", &[canonical(to).to_string().as_bytes()])))
 }
 
 /// The group number that a slave and its master use when the master fetches lost records from the

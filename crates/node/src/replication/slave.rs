@@ -10,7 +10,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use skua_broker::{MasterCalls, SlaveView};
 use skua_config::{FlushDiskType, SlaveRefill};
-use skua_ha::{LinkError, ReconnectPause, RefillRule, SlaveAct, SlaveLink, SlaveRules, Span};
+use skua_ha::{
+    LinkError, LogRange, ReconnectBackoff, SlaveAction, SlaveLink, SlaveLinkOptions,
+    SlaveRefillPolicy,
+};
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::FlushFuture;
@@ -47,7 +50,7 @@ pub(super) async fn follow(
 ) {
     let runtime = &shared.runtime.clone();
     let mut slave = Slave::new(shared, news);
-    let mut pause = ReconnectPause::default();
+    let mut pause = ReconnectBackoff::default();
     let mut said = String::new();
     loop {
         let Some(addr) = addresses.refresh().ha.clone() else {
@@ -86,7 +89,7 @@ pub(super) async fn follow(
         }
         slave.ended(&end);
         if lasted || matches!(end, End::Moved) {
-            pause = ReconnectPause::default();
+            pause = ReconnectBackoff::default();
         }
         // Logged once, not at each attempt.
         let text = end.to_string();
@@ -103,7 +106,7 @@ pub(super) async fn follow(
             biased;
             () = runtime.sleep(Duration::from_millis(pause.next_ms())) => {}
             // The master that has asked will serve soon.
-            () = slave.shared.master_asked.notified() => pause = ReconnectPause::default(),
+            () = slave.shared.master_asked.notified() => pause = ReconnectBackoff::default(),
             () = addresses.changed() => {}
         }
     }
@@ -115,7 +118,7 @@ pub(super) struct Slave {
     knock_ms: i64,
     view: SlaveView,
     /// The part of the log that the master of the last connection has.
-    master: Option<Span>,
+    master: Option<LogRange>,
     /// When the offset where the logs start to differ was last looked for, and why the log was not
     /// truncated.
     refused_cut: Option<(Instant, String)>,
@@ -141,11 +144,11 @@ impl Slave {
         Self { is_master: true, ..Self::new(shared, Arc::default()) }
     }
 
-    fn refill_rule(&self) -> RefillRule {
+    fn refill_rule(&self) -> SlaveRefillPolicy {
         match self.shared.settings.store.slave_refill {
-            SlaveRefill::Never => RefillRule::Never,
-            SlaveRefill::Behind => RefillRule::Behind,
-            SlaveRefill::Diverged => RefillRule::Diverged,
+            SlaveRefill::Never => SlaveRefillPolicy::Never,
+            SlaveRefill::Behind => SlaveRefillPolicy::Behind,
+            SlaveRefill::Diverged => SlaveRefillPolicy::Diverged,
         }
     }
 
@@ -182,10 +185,10 @@ impl Slave {
     }
 
     /// The rules for a connection to the master at `to`.
-    fn rules(&self, to: SocketAddr) -> SlaveRules {
+    fn rules(&self, to: SocketAddr) -> SlaveLinkOptions {
         let store = &self.shared.settings.store;
         let file_size = self.shared.store.commit_log_file_size();
-        SlaveRules {
+        SlaveLinkOptions {
             heartbeat_ms: i64::from(store.ha_send_heartbeat_interval),
             housekeeping_ms: i64::from(store.ha_housekeeping_interval),
             knock_ms: self.knock_ms,
@@ -294,7 +297,7 @@ impl Slave {
             store.flushed(store.appended()).await?;
         }
         let (stream, to) = connect(&shared, addr).await?;
-        let own = Span { min: store.min_physical_offset().0, end: store.appended().0 };
+        let own = LogRange { min: store.min_physical_offset().0, end: store.appended().0 };
         let mut link = SlaveLink::new(self.rules(to), own, runtime.monotonic())
             .in_replica_set(shared.replica_set.settled_id(store));
         if let Some(log) = &shared.epoch_log {
@@ -353,13 +356,13 @@ impl Slave {
             let now = runtime.monotonic();
             let until = loop {
                 match link.act(held.0, now) {
-                    SlaveAct::Write(bytes) => pending.extend_from_slice(&bytes),
-                    SlaveAct::Tail { from } => {
+                    SlaveAction::Write(bytes) => pending.extend_from_slice(&bytes),
+                    SlaveAction::Tail { from } => {
                         let tail = tail(&shared, from, own.end).await?;
                         link.tail(from, tail);
                     }
-                    SlaveAct::Wait(until) => break until,
-                    SlaveAct::Close(link_error) => {
+                    SlaveAction::Wait(until) => break until,
+                    SlaveAction::Close(link_error) => {
                         self.master = link.master_log();
                         // The last bytes tell the master which slave cannot follow, and why.
                         let last = async {

@@ -13,7 +13,9 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use skua_broker::{SearchStep, TruncationSearch, walk_log};
 use skua_config::SlaveRefill;
-use skua_ha::{DivergenceSearch, Probe, ProbeAct, ProbeResult, SlaveRules, Span};
+use skua_ha::{
+    DivergenceProbe, DivergenceSearch, LogRange, ProbeAction, ProbeResult, SlaveLinkOptions,
+};
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::disk::{DiskFile, DiskResult, FileAllocation};
@@ -48,8 +50,8 @@ pub(super) enum Cut {
 pub(super) async fn cut_back(
     shared: &Arc<Shared>,
     addr: &str,
-    rules: impl Fn(SocketAddr) -> SlaveRules,
-    master: Span,
+    rules: impl Fn(SocketAddr) -> SlaveLinkOptions,
+    master: LogRange,
 ) -> Result<Cut, End> {
     let begin = move |store: &Store| Ok(TruncationSearch::begin(store, master)?);
     let mut step = blocking(shared, begin).await?;
@@ -150,34 +152,34 @@ fn copied_span_ms(store: &Store, at: u64, own: SocketAddr) -> Result<i64, End> {
 async fn probe(
     shared: &Arc<Shared>,
     addr: &str,
-    rules: &impl Fn(SocketAddr) -> SlaveRules,
+    rules: &impl Fn(SocketAddr) -> SlaveLinkOptions,
     search: DivergenceSearch,
-    master: Span,
+    master: LogRange,
 ) -> Result<ProbeResult, End> {
     let runtime = &shared.runtime;
     let (stream, to) = connect(shared, addr).await?;
-    let mut probe = Probe::new(rules(to), search, master, runtime.monotonic());
+    let mut probe = DivergenceProbe::new(rules(to), search, master, runtime.monotonic());
     let (mut reader, mut writer) = tokio::io::split(stream);
     let mut input = BytesMut::with_capacity(256 << 10);
     loop {
         let until = match probe.act(runtime.monotonic()) {
-            ProbeAct::Write(bytes) => {
+            ProbeAction::Write(bytes) => {
                 writer.write_all(&bytes).await?;
                 writer.flush().await?;
                 continue;
             }
-            ProbeAct::Tail { from, to } => {
+            ProbeAction::Tail { from, to } => {
                 probe.tail(from, tail(shared, from, to).await?);
                 continue;
             }
-            ProbeAct::Own { offset, len } => {
+            ProbeAction::Own { offset, len } => {
                 let read = move |store: &Store| Ok(store.log_bytes(PhysicalOffset(offset), len)?);
                 probe.own(&blocking(shared, read).await?);
                 continue;
             }
-            ProbeAct::Done(result) => return Ok(result),
-            ProbeAct::Close(error) => return Err(error.into()),
-            ProbeAct::Wait(until) => until,
+            ProbeAction::Done(result) => return Ok(result),
+            ProbeAction::Close(error) => return Err(error.into()),
+            ProbeAction::Wait(until) => until,
         };
         input.clear();
         let Ok(read) = runtime.timeout(runtime.until(until), reader.read_buf(&mut input)).await

@@ -5,11 +5,11 @@ use skua_seeds::{Random, number};
 use super::*;
 use crate::options::{Peer, PeerId};
 
-const HEAD: Head = Head { group: 5, origin: 0, incarnation: 3, from: 2, to: 1 };
+const HEAD: FrameHeader = FrameHeader { group: 5, origin: 0, incarnation: 3, from: 2, to: 1 };
 
-fn members() -> Members {
+fn members() -> Membership {
     let peer = |id| Peer { id: PeerId(id), address: format!("host{id}:40911") };
-    Members::of(&[peer(1), peer(2), peer(3)])
+    Membership::of(&[peer(1), peer(2), peer(3)])
 }
 
 fn data(index: u64, at: u64, bytes: &[u8]) -> Entry {
@@ -25,7 +25,8 @@ fn data(index: u64, at: u64, bytes: &[u8]) -> Entry {
 }
 
 fn change(index: u64) -> Entry {
-    let change = Change::AddLearner(Peer { id: PeerId(4), address: "[::1]:40914".to_owned() });
+    let change =
+        MembershipChange::AddLearner(Peer { id: PeerId(4), address: "[::1]:40914".to_owned() });
     let mut entry = Entry { index, term: 4, context: change.encode().into(), ..Entry::default() };
     entry.set_entry_type(EntryType::EntryConfChange);
     entry
@@ -41,7 +42,7 @@ fn append() -> Message {
     message
 }
 
-fn bodies() -> Vec<Body> {
+fn bodies() -> Vec<FrameBody> {
     let mut snapshot = Message { from: 2, to: 1, term: 4, ..Message::default() };
     snapshot.set_msg_type(MessageType::MsgSnapshot);
     let metadata = snapshot.mut_snapshot().mut_metadata();
@@ -53,38 +54,44 @@ fn bodies() -> Vec<Body> {
     vote.priority = -1;
     let ended = ExpiredQueue { topic: "T".to_owned(), queue_id: QueueId(1), next: QueueOffset(9) };
     vec![
-        Body::Removed { at: 7 },
-        Body::AskLastIncarnation,
-        Body::LacksSpace,
-        Body::Leaves,
-        Body::LastIncarnation(LastIncarnation {
+        FrameBody::Removed { at: 7 },
+        FrameBody::AskLastIncarnation,
+        FrameBody::LacksSpace,
+        FrameBody::Leaves,
+        FrameBody::LastIncarnation(LastIncarnation {
             asked: 5,
             known: 4,
             term: 3,
             log_end: (2, 9),
             is_new: true,
         }),
-        Body::Hello(Hello { peers: 1, term: 2, first: 1, last: 3, first_members: members() }),
-        Body::Raft(append()),
-        Body::Raft(vote),
-        Body::Offer(Offer {
+        FrameBody::Hello(PeerHello {
+            peers: 1,
+            term: 2,
+            first: 1,
+            last: 3,
+            first_members: members(),
+        }),
+        FrameBody::Raft(append()),
+        FrameBody::Raft(vote),
+        FrameBody::Offer(SnapshotOffer {
             message: snapshot,
             members: members(),
             first_members: members(),
             end: 77,
         }),
-        Body::EntriesLost { term: 4, last: 5 },
-        Body::AskLastEntry,
-        Body::LastEntry { term: 4, last: 5 },
-        Body::WantBytes { at: 4096, until: 8192 },
-        Body::Chunk(Chunk { at: 4096, len: 3, flags: 0, data: b"abc".to_vec() }),
-        Body::Chunk(Chunk {
+        FrameBody::EntriesLost { term: 4, last: 5 },
+        FrameBody::AskLastEntry,
+        FrameBody::LastEntry { term: 4, last: 5 },
+        FrameBody::WantBytes { at: 4096, until: 8192 },
+        FrameBody::Chunk(SnapshotChunk { at: 4096, len: 3, flags: 0, data: b"abc".to_vec() }),
+        FrameBody::Chunk(SnapshotChunk {
             at: 4096,
             len: 300,
             flags: FLAG_FILE_END,
             data: vec![1; FILLER_HEADER_LEN],
         }),
-        Body::StartAt { min: 4096, ended: vec![ended] },
+        FrameBody::StartAt { min: 4096, ended: vec![ended] },
     ]
 }
 
@@ -99,12 +106,15 @@ fn every_frame_comes_back_as_it_was() {
 
 #[test]
 fn what_is_append_or_heartbeat_is_told_from_the_first_bytes() {
-    let is_one = |body: &Body, term| is_append_or_heartbeat(&encode(&HEAD, body), term);
-    assert!(is_one(&Body::Raft(append()), 4));
-    assert!(!is_one(&Body::Raft(append()), 3), "another term may have to be noted on the disk");
+    let is_one = |body: &FrameBody, term| is_append_or_heartbeat(&encode(&HEAD, body), term);
+    assert!(is_one(&FrameBody::Raft(append()), 4));
+    assert!(
+        !is_one(&FrameBody::Raft(append()), 3),
+        "another term may have to be noted on the disk"
+    );
     let found: Vec<_> = bodies().into_iter().filter(|body| is_one(body, 4)).collect();
-    assert_eq!(found, [Body::Raft(append())]);
-    let frame = encode(&HEAD, &Body::Raft(append()));
+    assert_eq!(found, [FrameBody::Raft(append())]);
+    let frame = encode(&HEAD, &FrameBody::Raft(append()));
     assert!((0..FRAME_HEADER_LEN + 10).all(|len| !is_append_or_heartbeat(&frame[..len], 4)));
 }
 
@@ -143,7 +153,7 @@ fn bytes_that_are_no_frame_are_refused_whatever_they_are() {
 
 #[test]
 fn entries_must_follow_each_other_and_be_what_they_say() {
-    let refused = |message: Message| decode(&encode(&HEAD, &Body::Raft(message))).is_err();
+    let refused = |message: Message| decode(&encode(&HEAD, &FrameBody::Raft(message))).is_err();
     let with = |entries: Vec<Entry>| {
         let mut message = append();
         message.set_entries(entries.into());

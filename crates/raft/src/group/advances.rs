@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use skua_protocol::Millis;
 
 #[derive(Clone, Copy)]
-pub(super) struct Advance {
+pub(super) struct PeerProgress {
     /// The last entry of the member.
     index: u64,
     pub grew_at: Millis,
@@ -15,23 +15,23 @@ pub(super) struct Advance {
 }
 
 #[derive(Default)]
-pub(super) struct Advances(BTreeMap<u64, Advance>);
+pub(super) struct PeerProgressTable(BTreeMap<u64, PeerProgress>);
 
-impl Advances {
+impl PeerProgressTable {
     /// Notes the id and the last entry of each member whose log is known, and forgets the others.
     pub(crate) fn note(&mut self, known: impl Iterator<Item = (u64, u64)>, last: u64, now: Millis) {
         let advance = |(id, index)| {
             let advance = match self.0.get(&id) {
                 Some(old) if old.index == index && index < last => *old,
-                Some(old) if old.index == index => Advance { kept_up_at: now, ..*old },
-                _ => Advance { index, grew_at: now, kept_up_at: now },
+                Some(old) if old.index == index => PeerProgress { kept_up_at: now, ..*old },
+                _ => PeerProgress { index, grew_at: now, kept_up_at: now },
             };
             (id, advance)
         };
         self.0 = known.map(advance).collect();
     }
 
-    pub(crate) fn get(&self, id: u64) -> Option<Advance> {
+    pub(crate) fn get(&self, id: u64) -> Option<PeerProgress> {
         self.0.get(&id).copied()
     }
 }
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn a_member_stalls_only_while_it_lacks_entries() {
-        let mut advances = Advances::default();
+        let mut advances = PeerProgressTable::default();
         let mut note = |index, last, now| {
             advances.note([(2, index)].into_iter(), last, Millis(now));
             advances.get(2).map(|it| (it.grew_at.0, it.kept_up_at.0))

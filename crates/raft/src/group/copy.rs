@@ -8,30 +8,30 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{ExpiredQueue, ReplicateError};
 
-use super::Group;
-use crate::cold::Purpose;
+use super::RaftNode;
+use crate::cold::ReadPurpose;
 use crate::cut;
 use crate::error::GroupError;
-use crate::frame::{Body, Chunk, Head, Offer};
-use crate::index::Base;
+use crate::frame::{FrameBody, FrameHeader, SnapshotChunk, SnapshotOffer};
+use crate::index::CompactedEntry;
 
 /// Milliseconds without an answer before the member asks for a piece again.
 const REQUEST_RETRY_INTERVAL_MS: i64 = 500;
-/// The most topics that one tick looks at in an [`EndedQueueScan`].
+/// The most topics that one tick looks at in an [`ExpiredQueueScan`].
 const TOPICS_PER_STEP: usize = 64;
 /// Milliseconds without a request before the leader makes the member a new offer.
 const SNAPSHOT_IDLE_TIMEOUT_MS: i64 = 3000;
 
 /// The copy that this member receives.
 #[derive(Debug)]
-pub(super) struct IncomingCopy {
-    pub offer: Offer,
+pub(super) struct IncomingSnapshot {
+    pub offer: SnapshotOffer,
     asked: Millis,
     /// The leader has said in this run where the log starts and which queues ended before that.
     knows_start: bool,
 }
 
-impl IncomingCopy {
+impl IncomingSnapshot {
     pub(crate) fn end(&self) -> u64 {
         self.offer.end
     }
@@ -39,26 +39,26 @@ impl IncomingCopy {
 
 /// The copy that this leader sends to a member.
 #[derive(Debug)]
-pub(super) struct OutgoingCopy {
+pub(super) struct OutgoingSnapshot {
     heard: Millis,
-    scan: Option<EndedQueueScan>,
+    scan: Option<ExpiredQueueScan>,
 }
 
 /// The search for queues whose messages are all before `min`, for a member whose log starts there.
 #[derive(Debug)]
-struct EndedQueueScan {
+struct ExpiredQueueScan {
     min: u64,
     /// The topics that were not looked at yet.
     left: Vec<std::sync::Arc<str>>,
     ended: Vec<ExpiredQueue>,
 }
 
-impl Group {
+impl RaftNode {
     /// The frame's body for a message of the library. A snapshot becomes an offer, which has no
     /// bytes of the log.
-    pub(super) fn offer(&mut self, message: Message) -> Option<Body> {
+    pub(super) fn offer(&mut self, message: Message) -> Option<FrameBody> {
         if message.get_msg_type() != MessageType::MsgSnapshot {
-            return Some(Body::Raft(message));
+            return Some(FrameBody::Raft(message));
         }
         let index = message.get_snapshot().get_metadata().index;
         let (end, members, first_members) = {
@@ -69,11 +69,15 @@ impl Group {
         // If the entry has expired, no offer is sent. The member stays silent, and the leader then
         // makes a new offer.
         let end = end?;
-        self.outgoing.insert(message.to, OutgoingCopy { heard: self.now, scan: None });
-        Some(Body::Offer(Offer { message, members, first_members, end }))
+        self.outgoing.insert(message.to, OutgoingSnapshot { heard: self.now, scan: None });
+        Some(FrameBody::Offer(SnapshotOffer { message, members, first_members, end }))
     }
 
-    pub(super) fn take_offer(&mut self, head: &Head, offer: Offer) -> Result<(), GroupError> {
+    pub(super) fn take_offer(
+        &mut self,
+        head: &FrameHeader,
+        offer: SnapshotOffer,
+    ) -> Result<(), GroupError> {
         if self.contradicts_committed(&offer.message)? {
             return Ok(());
         }
@@ -116,7 +120,7 @@ impl Group {
             self.rebuild()?;
         }
         let knows_start = self.copying.as_ref().is_some_and(|copying| copying.knows_start);
-        self.copying = Some(IncomingCopy { offer, asked: self.now, knows_start });
+        self.copying = Some(IncomingSnapshot { offer, asked: self.now, knows_start });
         self.request_next()
     }
 
@@ -149,7 +153,7 @@ impl Group {
             return self.advance();
         }
         let (leader, until) = (copying.offer.message.from, copying.offer.end);
-        self.send(leader, &Body::WantBytes { at, until });
+        self.send(leader, &FrameBody::WantBytes { at, until });
         Ok(())
     }
 
@@ -188,13 +192,17 @@ impl Group {
         }
     }
 
-    fn copying_from(&self, leader: u64) -> Option<&IncomingCopy> {
+    fn copying_from(&self, leader: u64) -> Option<&IncomingSnapshot> {
         let copying = self.copying.as_ref()?;
         let is_copying = self.log.lock().state.copying;
         (is_copying && copying.offer.message.from == leader).then_some(copying)
     }
 
-    pub(super) fn take_chunk(&mut self, from: u64, chunk: &Chunk) -> Result<(), GroupError> {
+    pub(super) fn take_chunk(
+        &mut self,
+        from: u64,
+        chunk: &SnapshotChunk,
+    ) -> Result<(), GroupError> {
         let mut at = self.store.appended().0;
         let Some(copying) = self.copying_from(from) else { return Ok(()) };
         let (end, knows_start) = (copying.offer.end, copying.knows_start);
@@ -223,16 +231,16 @@ impl Group {
         }
     }
 
-    /// Removes all entries before the log's bytes are removed. `State::floor` makes sure that the
+    /// Removes all entries before the log's bytes are removed. `PersistentState::floor` makes sure that the
     /// member then gives no vote that contradicts the removed entries.
     fn clear_log(&mut self) -> Result<(), GroupError> {
         {
             let mut log = self.log.lock();
-            log.state.base = Base::default();
+            log.state.base = CompactedEntry::default();
             (log.state.committed, log.state.committed_end) = (0, 0);
             log.applied = 0;
             log.save(true)?;
-            block_in_place(|| log.index.clear(Base::default()))?;
+            block_in_place(|| log.index.clear(CompactedEntry::default()))?;
         }
         self.rebuild()
     }
@@ -253,7 +261,7 @@ impl Group {
         if at < min {
             if outgoing.scan.as_ref().is_none_or(|scan| scan.min != min) {
                 let left = block_in_place(|| self.store.topics(""))?;
-                outgoing.scan = Some(EndedQueueScan { min, left, ended: Vec::new() });
+                outgoing.scan = Some(ExpiredQueueScan { min, left, ended: Vec::new() });
             }
             return Ok(());
         }
@@ -265,7 +273,7 @@ impl Group {
             match log.bytes_now(at, (end - at) as usize) {
                 Ok(Some(_)) => {}
                 Ok(None) => {
-                    log.cold.request(at..end, Purpose::Copy { to, at, until });
+                    log.cold.request(at..end, ReadPurpose::Copy { to, at, until });
                     return Ok(());
                 }
                 Err(GroupError::Read(cause)) => {
@@ -285,7 +293,7 @@ impl Group {
             // A damaged piece is repaired from another member before it is sent.
             let mut log = self.log.lock();
             if !log.cold.repair_was_tried(at) {
-                log.cold.request_repair(at..end.max(at + 1), Purpose::Copy { to, at, until });
+                log.cold.request_repair(at..end.max(at + 1), ReadPurpose::Copy { to, at, until });
                 return Ok(());
             }
         }
@@ -304,8 +312,8 @@ impl Group {
             Err(cause) => return Err(cause),
         };
         let (len, flags) = (piece.header.len, piece.header.flags);
-        let chunk = Chunk { at, len, flags, data: piece.data.to_vec() };
-        self.send(to, &Body::Chunk(chunk));
+        let chunk = SnapshotChunk { at, len, flags, data: piece.data.to_vec() };
+        self.send(to, &FrameBody::Chunk(chunk));
         Ok(())
     }
 
@@ -319,13 +327,13 @@ impl Group {
                 scan.ended.extend(block_in_place(|| self.store.ended_queues(&topic, min))?);
             }
             if scan.left.is_empty()
-                && let Some(EndedQueueScan { min, ended, .. }) = outgoing.scan.take()
+                && let Some(ExpiredQueueScan { min, ended, .. }) = outgoing.scan.take()
             {
                 done.push((*id, min, ended));
             }
         }
         for (to, min, ended) in done {
-            self.send(to, &Body::StartAt { min, ended });
+            self.send(to, &FrameBody::StartAt { min, ended });
         }
         Ok(())
     }

@@ -6,10 +6,10 @@
 
 use raft::eraftpb::{Message, MessageType};
 
-use super::Group;
+use super::RaftNode;
 use crate::error::GroupError;
 
-impl Group {
+impl RaftNode {
     /// True if a leader's message contradicts a committed entry. The library must not see such a
     /// message, because it would answer that this member has the leader's entries.
     pub(super) fn contradicts_committed(&mut self, message: &Message) -> Result<bool, GroupError> {

@@ -5,12 +5,12 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::blocking::block_in_place;
 use skua_store::Epoch;
 
-use super::Group;
-use super::questions::Questions;
+use super::RaftNode;
+use super::questions::ReadIndexRequests;
 use crate::cut;
 use crate::error::{ChangeError, GroupError};
 use crate::log::DataHeader;
-use crate::members::Change;
+use crate::members::MembershipChange;
 use crate::options::{ADDRESS_LEN_MAX, PEERS_MAX, PeerId};
 
 /// The most bytes that a learner may lag when it gets the vote.
@@ -20,32 +20,32 @@ const LEADER_TRANSFER_TIMEOUT_MS: i64 = 3000;
 
 /// The state of an elected leader.
 #[derive(Debug)]
-pub(super) struct Leading {
+pub(super) struct LeaderState {
     pub term: u64,
     /// `None` until this leader takes appends.
     epoch: Option<Epoch>,
     /// The offset up to which the log was proposed.
     proposed: u64,
-    transfer: Option<Transfer>,
+    transfer: Option<LeaderTransfer>,
     /// The last committed entry that the followers were told about.
     told_committed: u64,
-    pub questions: Questions,
+    pub questions: ReadIndexRequests,
 }
 
 #[derive(Debug)]
-struct Transfer {
+struct LeaderTransfer {
     to: u64,
     until: i64,
     is_sent: bool,
 }
 
-impl Leading {
+impl LeaderState {
     pub(crate) fn takes_appends(&self) -> bool {
         self.epoch.is_some()
     }
 }
 
-impl Group {
+impl RaftNode {
     /// Notices that this member was elected or has lost the leadership.
     pub(super) fn check_leading(&mut self) -> Result<(), GroupError> {
         let leads = self.node.raft.state == StateRole::Leader;
@@ -63,13 +63,13 @@ impl Group {
         }
         if leads && self.leading.is_none() {
             self.draw_origin()?;
-            self.leading = Some(Leading {
+            self.leading = Some(LeaderState {
                 term,
                 epoch: None,
                 proposed: self.store.appended().0,
                 transfer: None,
                 told_committed: 0,
-                questions: Questions::after(self.store.leadership_checks()),
+                questions: ReadIndexRequests::after(self.store.leadership_checks()),
             });
         }
         Ok(())
@@ -137,7 +137,7 @@ impl Group {
     }
 
     /// Hands the leadership to another voter. Until then the store refuses new sends, and the sends
-    /// in progress are answered. [`Status::transferring`](crate::Status::transferring) shows the
+    /// in progress are answered. [`RaftNodeStatus::transferring`](crate::RaftNodeStatus::transferring) shows the
     /// progress.
     pub fn transfer(&mut self, to: PeerId) -> Result<(), ChangeError> {
         let is_voter = self.log.lock().state.members.voters.contains(&to.0);
@@ -157,7 +157,7 @@ impl Group {
         }
         self.store.pause_appends();
         let until = self.now.0 + LEADER_TRANSFER_TIMEOUT_MS;
-        leading.transfer = Some(Transfer { to: to.0, until, is_sent: false });
+        leading.transfer = Some(LeaderTransfer { to: to.0, until, is_sent: false });
         Ok(())
     }
 
@@ -196,7 +196,7 @@ impl Group {
     }
 
     /// Proposes a change of the members. The status shows when it is done.
-    pub fn propose_change(&mut self, change: &Change) -> Result<(), ChangeError> {
+    pub fn propose_change(&mut self, change: &MembershipChange) -> Result<(), ChangeError> {
         if self.leading.as_ref().is_none_or(|leading| !leading.takes_appends()) {
             return Err(ChangeError::NotLeader);
         }
@@ -223,13 +223,13 @@ impl Group {
         Ok(())
     }
 
-    fn check_change(&self, change: &Change) -> Result<(), ChangeError> {
+    fn check_change(&self, change: &MembershipChange) -> Result<(), ChangeError> {
         let id = change.id().0;
         let log = self.log.lock();
         let members = &log.state.members;
         let (votes, learns) = (members.voters.contains(&id), members.learners.contains(&id));
         match change {
-            Change::AddLearner(peer) => {
+            MembershipChange::AddLearner(peer) => {
                 let address = &peer.address;
                 if id == 0 || address.is_empty() || address.len() > ADDRESS_LEN_MAX {
                     return Err(ChangeError::Invalid(format!("invalid peer address {address:?}")));
@@ -241,8 +241,8 @@ impl Group {
                 }
                 if votes || learns { Err(ChangeError::Known(id)) } else { Ok(()) }
             }
-            Change::Promote(_) if !learns => Err(ChangeError::Unknown(id)),
-            Change::Promote(_) => {
+            MembershipChange::Promote(_) if !learns => Err(ChangeError::Unknown(id)),
+            MembershipChange::Promote(_) => {
                 let matched = self.node.raft.prs().get(id).map_or(0, |peer| peer.matched);
                 let at = log.index.end_of(matched).ok().flatten().unwrap_or(0);
                 let lag = log.index.end().saturating_sub(at);
@@ -251,9 +251,9 @@ impl Group {
                 }
                 Ok(())
             }
-            Change::Remove(_) if !votes && !learns => Err(ChangeError::Unknown(id)),
-            Change::Remove(id) if *id == self.options.id => Err(ChangeError::Leads),
-            Change::Remove(_) => Ok(()),
+            MembershipChange::Remove(_) if !votes && !learns => Err(ChangeError::Unknown(id)),
+            MembershipChange::Remove(id) if *id == self.options.id => Err(ChangeError::Leads),
+            MembershipChange::Remove(_) => Ok(()),
         }
     }
 }

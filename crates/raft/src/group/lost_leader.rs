@@ -7,7 +7,7 @@
 
 use raft::StateRole;
 
-use super::Group;
+use super::RaftNode;
 use crate::error::GroupError;
 use crate::options::PeerId;
 
@@ -24,7 +24,7 @@ pub(super) struct LostLeader {
     tries: u32,
 }
 
-impl Group {
+impl RaftNode {
     /// Tells the group that the connection that brought a peer's frames has ended, and that there
     /// is no newer one. Call this at once. A wrong call costs only a few frames.
     pub fn peer_disconnected(&mut self, peer: PeerId) {

@@ -23,9 +23,9 @@ use std::collections::BTreeMap;
 
 use raft::{INVALID_ID, StateRole};
 
-use super::Group;
+use super::RaftNode;
 use crate::error::GroupError;
-use crate::frame::{Body, Head, LastIncarnation};
+use crate::frame::{FrameBody, FrameHeader, LastIncarnation};
 
 /// Milliseconds between two questions.
 const REQUEST_RETRY_INTERVAL_MS: i64 = 100;
@@ -64,7 +64,7 @@ impl LostStoreCheck {
     }
 }
 
-impl Group {
+impl RaftNode {
     /// Milliseconds since the start.
     fn age(&self) -> i64 {
         self.now.since(self.opened)
@@ -127,13 +127,13 @@ impl Group {
         self.lost_store_check.asked = age;
         for id in self.other_voters() {
             if !self.lost_store_check.answers.contains_key(&id) {
-                self.send(id, &Body::AskLastIncarnation);
+                self.send(id, &FrameBody::AskLastIncarnation);
             }
         }
     }
 
     /// Answers which earlier life of the asking member is known, and where this log ends.
-    pub(super) fn tell_last_incarnation(&mut self, head: &Head) {
+    pub(super) fn tell_last_incarnation(&mut self, head: &FrameHeader) {
         let Some(heard) = self.heard.get(&head.from) else { return };
         let known = if heard.incarnation == head.incarnation {
             heard.previous_incarnation
@@ -148,12 +148,12 @@ impl Group {
             let term = self.node.raft.term;
             LastIncarnation { asked: head.incarnation, known, term, log_end, is_new: log.is_new() }
         };
-        self.send(head.from, &Body::LastIncarnation(answer));
+        self.send(head.from, &FrameBody::LastIncarnation(answer));
     }
 
     pub(super) fn take_last_incarnation(
         &mut self,
-        head: &Head,
+        head: &FrameHeader,
         answer: LastIncarnation,
     ) -> Result<(), GroupError> {
         let (from, known, incarnation) =

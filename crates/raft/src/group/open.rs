@@ -9,19 +9,19 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{Disk, Store};
 
 use super::lost_store::LostStoreCheck;
-use super::{Group, Role};
-use crate::changes::Changes;
+use super::{RaftNode, RaftRole};
+use crate::changes::ConfChangeLog;
 use crate::cold::ColdReads;
 use crate::dirty::DirtyFiles;
 use crate::error::OpenError;
 use crate::frame::NO_ORIGIN;
-use crate::index::{Base, Index};
-use crate::log::{GroupLog, SharedLog};
+use crate::index::{CompactedEntry, RaftIndex};
+use crate::log::{RaftLogStorage, SharedLog};
 use crate::logger::logger;
-use crate::members::Members;
-use crate::options::{GroupOptions, hash};
+use crate::members::Membership;
+use crate::options::{RaftOptions, hash};
 use crate::slot::EntryKind;
-use crate::state::{State, StateFile};
+use crate::state::{PersistentState, StateFile};
 
 /// The number of bytes at the start of the log that its origin is made of.
 const LOG_FINGERPRINT_BYTES: usize = 1 << 16;
@@ -38,7 +38,7 @@ pub struct LogHint {
 }
 
 /// Reads what the store must know before it is opened.
-pub fn log_hint(disk: Arc<dyn Disk>, options: &GroupOptions) -> Result<LogHint, OpenError> {
+pub fn log_hint(disk: Arc<dyn Disk>, options: &RaftOptions) -> Result<LogHint, OpenError> {
     let root = &options.root;
     let Some((_, state)) = StateFile::read(&disk, root)? else {
         return Ok(LogHint { confirmed: u64::MAX, ..LogHint::default() });
@@ -50,18 +50,18 @@ pub fn log_hint(disk: Arc<dyn Disk>, options: &GroupOptions) -> Result<LogHint, 
         // was compared with the log.
         0
     };
-    let index = Index::open(disk, root, Arc::default(), options.index_file_slots, state.base)?;
+    let index = RaftIndex::open(disk, root, Arc::default(), options.index_file_slots, state.base)?;
     let void_from = Some(index.end().max(state.committed_end));
     Ok(LogHint { confirmed, void_from })
 }
 
-impl Group {
+impl RaftNode {
     /// Opens the member's files next to an opened store, or creates them. If there is no group yet
     /// and the store has messages, the group's log starts with them.
     ///
     /// The store must have been opened with the result of [`log_hint`] for the same disk.
     pub fn open(
-        options: GroupOptions,
+        options: RaftOptions,
         disk: Arc<dyn Disk>,
         store: Arc<Store>,
         now: Millis,
@@ -86,8 +86,9 @@ impl Group {
         };
         let dirty = Arc::new(DirtyFiles::default());
         let slots = options.index_file_slots;
-        let index = Index::open(Arc::clone(&disk), &root, Arc::clone(&dirty), slots, state.base)?;
-        let changes = Changes::open(Arc::clone(&disk), &root)?;
+        let index =
+            RaftIndex::open(Arc::clone(&disk), &root, Arc::clone(&dirty), slots, state.base)?;
+        let changes = ConfChangeLog::open(Arc::clone(&disk), &root)?;
         let boot_is_same = state.boot == options.boot;
         let was_clean = state.clean;
         let lost_cache = !is_new && !boot_is_same && !was_clean;
@@ -97,7 +98,7 @@ impl Group {
         state.boot = options.boot;
         state.clean = false;
         let hint = state.committed;
-        let mut log = GroupLog {
+        let mut log = RaftLogStorage {
             store: Arc::clone(&store),
             index,
             changes,
@@ -162,7 +163,7 @@ impl Group {
             log,
             node,
             effects: VecDeque::new(),
-            role: Role::Follower { leader: None },
+            role: RaftRole::Follower { leader: None },
             leading: None,
             awaited_syncs: VecDeque::new(),
             next_sync: 1,
@@ -214,7 +215,7 @@ fn next_incarnation(previous: u64, now: Millis, seed: u64) -> u64 {
     (previous + 1 + dice).max(u64::try_from(now.0).unwrap_or(0))
 }
 
-fn new_node(options: &GroupOptions, log: &SharedLog) -> Result<RawNode<SharedLog>, raft::Error> {
+fn new_node(options: &RaftOptions, log: &SharedLog) -> Result<RawNode<SharedLog>, raft::Error> {
     let applied = log.lock().applied;
     let config = Config {
         id: options.id.0,
@@ -237,7 +238,7 @@ fn new_node(options: &GroupOptions, log: &SharedLog) -> Result<RawNode<SharedLog
     RawNode::new(&config, log.clone(), &logger())
 }
 
-pub(crate) fn check_owner(options: &GroupOptions, state: &State) -> Result<(), OpenError> {
+pub(crate) fn check_owner(options: &RaftOptions, state: &PersistentState) -> Result<(), OpenError> {
     let other = |found: String, expected: String| Err(OpenError::OtherOwner { found, expected });
     if state.group != options.group_hash() {
         return other("another group".to_owned(), format!("dLegerGroup {}", options.group));
@@ -250,14 +251,18 @@ pub(crate) fn check_owner(options: &GroupOptions, state: &State) -> Result<(), O
 }
 
 /// The first state of a member that has no file yet.
-fn first_state(options: &GroupOptions, disk: &dyn Disk, store: &Store) -> Result<State, OpenError> {
-    let dir = Index::dir(&options.root);
+fn first_state(
+    options: &RaftOptions,
+    disk: &dyn Disk,
+    store: &Store,
+) -> Result<PersistentState, OpenError> {
+    let dir = RaftIndex::dir(&options.root);
     if !disk.list(&dir)?.is_empty() {
         let cause = "there is an index but no raft/state".to_owned();
         return Err(OpenError::Broken { path: dir, cause });
     }
     let (group, id) = (options.group_hash(), options.id.0);
-    let mut state = State { group, id, boot: options.boot, ..State::default() };
+    let mut state = PersistentState { group, id, boot: options.boot, ..PersistentState::default() };
     let (min, end) = (store.min_physical_offset(), store.appended());
     if min < end {
         // The broker's log becomes the start of the group's log.
@@ -266,9 +271,9 @@ fn first_state(options: &GroupOptions, disk: &dyn Disk, store: &Store) -> Result
         let bytes = store.log_bytes(min, len)?;
         let ends = [min.0, end.0, id].map(u64::to_be_bytes).concat();
         state.origin = hash(&[&bytes, &ends]).clamp(1, NO_ORIGIN - 1);
-        state.base = Base { index: 1, term: 1, end: end.0 };
+        state.base = CompactedEntry { index: 1, term: 1, end: end.0 };
         (state.term, state.committed, state.committed_end) = (1, 1, end.0);
-        state.members = Members::of(&options.peers);
+        state.members = Membership::of(&options.peers);
         state.first_members = state.members.clone();
         state.members_at = 1;
         tracing::info!(end = end.0, "the group starts with this broker's log");
@@ -279,7 +284,7 @@ fn first_state(options: &GroupOptions, disk: &dyn Disk, store: &Store) -> Result
     Ok(state)
 }
 
-impl GroupLog {
+impl RaftLogStorage {
     /// Makes the commit log and the index end at the same entry, the last one that is complete in
     /// both.
     fn align_with_store(&mut self, root: &Path) -> Result<(), OpenError> {
@@ -319,7 +324,7 @@ impl GroupLog {
         let confirmed = self.store.confirmed().0;
         if end < confirmed {
             return Err(OpenError::Broken {
-                path: Index::dir(root),
+                path: RaftIndex::dir(root),
                 cause: format!(
                     "the commit log is committed up to {confirmed}, but the index ends at {end}"
                 ),
@@ -334,7 +339,7 @@ impl GroupLog {
 
     /// Fetches the bytes of a committed entry from another member. An uncommitted entry may be
     /// torn, and no other member has to have it.
-    fn heal(&self, index: u64, slot: &crate::slot::Slot) -> Result<bool, OpenError> {
+    fn heal(&self, index: u64, slot: &crate::slot::IndexSlot) -> Result<bool, OpenError> {
         if index > self.state.committed {
             return Ok(false);
         }
@@ -342,7 +347,7 @@ impl GroupLog {
         self.has_bytes(slot)
     }
 
-    fn has_bytes(&self, slot: &crate::slot::Slot) -> Result<bool, OpenError> {
+    fn has_bytes(&self, slot: &crate::slot::IndexSlot) -> Result<bool, OpenError> {
         let bytes = self.store.log_bytes(PhysicalOffset(slot.at), slot.data_len())?;
         Ok(crc32fast::hash(&bytes) == slot.crc)
     }

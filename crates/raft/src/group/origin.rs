@@ -11,21 +11,21 @@
 
 use raft::eraftpb::MessageType::{MsgAppend, MsgHeartbeat};
 
-use super::Group;
+use super::RaftNode;
 use crate::error::{FrameError, GroupError};
-use crate::frame::{Body, Head, NO_ORIGIN};
+use crate::frame::{FrameBody, FrameHeader, NO_ORIGIN};
 use crate::options::hash;
 
-impl Group {
+impl RaftNode {
     pub(super) fn settled_origin(&self) -> Option<u64> {
         let log = self.log.lock();
         (log.applied > 0).then_some(log.state.origin)
     }
 
     /// The origin for the head of a frame with this body.
-    pub(super) fn origin_for(&self, body: &Body) -> u64 {
+    pub(super) fn origin_for(&self, body: &FrameBody) -> u64 {
         let is_of_leader = match body {
-            Body::Raft(message) => matches!(message.get_msg_type(), MsgAppend | MsgHeartbeat),
+            FrameBody::Raft(message) => matches!(message.get_msg_type(), MsgAppend | MsgHeartbeat),
             _ => self.leading.is_some(),
         };
         if is_of_leader {
@@ -49,7 +49,7 @@ impl Group {
     }
 
     /// Returns an error for a frame of another group with the same name.
-    pub(super) fn check_origin(&self, head: &Head) -> Result<(), FrameError> {
+    pub(super) fn check_origin(&self, head: &FrameHeader) -> Result<(), FrameError> {
         match self.settled_origin() {
             Some(own) if head.origin != NO_ORIGIN && head.origin != own => {
                 Err(FrameError::OtherOrigin)
@@ -60,7 +60,7 @@ impl Group {
 
     /// True if this member may take a term, entries or addresses from a frame that has passed
     /// [`check_origin`](Self::check_origin). Otherwise asks the sender, so that a later frame may.
-    pub(super) fn trusts_origin(&mut self, head: &Head) -> bool {
+    pub(super) fn trusts_origin(&mut self, head: &FrameHeader) -> bool {
         if head.origin == NO_ORIGIN || self.settled_origin().is_some() {
             return true;
         }
@@ -73,13 +73,13 @@ impl Group {
             None => answer_of(head.from) == Some(&head.origin),
         };
         if !is_trusted {
-            self.send(head.from, &Body::AskLastIncarnation);
+            self.send(head.from, &FrameBody::AskLastIncarnation);
         }
         is_trusted
     }
 
     /// Takes over the origin of a leader.
-    pub(super) fn adopt_origin(&mut self, head: &Head) -> Result<(), GroupError> {
+    pub(super) fn adopt_origin(&mut self, head: &FrameHeader) -> Result<(), GroupError> {
         let mut log = self.log.lock();
         if log.applied > 0 || head.origin == NO_ORIGIN || head.origin == log.state.origin {
             return Ok(());

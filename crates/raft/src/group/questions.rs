@@ -8,11 +8,11 @@
 
 use raft::ReadState;
 
-use super::Group;
+use super::RaftNode;
 
 /// The questions of one term.
 #[derive(Debug)]
-pub(super) struct Questions {
+pub(super) struct ReadIndexRequests {
     /// The newest question that a round was started for.
     asked: u64,
     /// True while that round is in progress.
@@ -22,7 +22,7 @@ pub(super) struct Questions {
     waits_for: Option<u64>,
 }
 
-impl Questions {
+impl ReadIndexRequests {
     /// Earlier questions belong to earlier terms.
     pub(crate) fn after(asked: u64) -> Self {
         Self { asked, is_asking: false, waits_for: None }
@@ -34,7 +34,7 @@ impl Questions {
     }
 }
 
-impl Group {
+impl RaftNode {
     pub(super) fn ask_members(&mut self) {
         // The library may drop the question before appends are taken, and nobody asks before then.
         let Some(leading) = self.leading.as_mut().filter(|leading| leading.takes_appends()) else {

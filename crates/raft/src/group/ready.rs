@@ -10,10 +10,10 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::blocking::block_in_place;
 use skua_store::ReplicateError;
 
-use super::{AwaitedSync, Effect, Group};
+use super::{MessagesAfterSync, RaftEffect, RaftNode};
 use crate::cut;
 use crate::error::GroupError;
-use crate::index::Base;
+use crate::index::CompactedEntry;
 use crate::log::kind_of;
 use crate::slot::EntryKind;
 
@@ -29,7 +29,7 @@ pub(super) struct PendingReady {
     has_warned: bool,
 }
 
-impl Group {
+impl RaftNode {
     /// Takes the library's next `Ready`. Returns false if its entries wait for space.
     pub(super) fn handle_ready(&mut self) -> Result<bool, GroupError> {
         let mut ready = self.node.ready();
@@ -90,8 +90,9 @@ impl Group {
         self.take_answers(&answers);
         // An acknowledgement or vote must not overtake a sync in progress.
         if (wrote && must_sync) || !self.awaited_syncs.is_empty() {
-            let write = AwaitedSync { number: self.next_sync, ready: number, messages: persisted };
-            self.effects.push_back(Effect::Sync { number: self.next_sync });
+            let write =
+                MessagesAfterSync { number: self.next_sync, ready: number, messages: persisted };
+            self.effects.push_back(RaftEffect::Sync { number: self.next_sync });
             self.next_sync += 1;
             self.awaited_syncs.push_back(write);
         } else {
@@ -205,7 +206,7 @@ impl Group {
     fn confirm(&mut self, end: u64) {
         if end > self.store.confirmed().0 {
             self.store.confirm(PhysicalOffset(end));
-            self.effects.push_back(Effect::Committed(PhysicalOffset(end)));
+            self.effects.push_back(RaftEffect::Committed(PhysicalOffset(end)));
         }
     }
 
@@ -214,7 +215,7 @@ impl Group {
         let metadata = snapshot.get_metadata();
         let copying = self.copying.take();
         let offer = copying.map(|copying| copying.offer);
-        let fits = |offer: &crate::frame::Offer| {
+        let fits = |offer: &crate::frame::SnapshotOffer| {
             offer.message.get_snapshot().get_metadata() == metadata
                 && offer.end == self.store.appended().0
         };
@@ -223,7 +224,7 @@ impl Group {
             return Err(GroupError::Broken(cause));
         };
         block_in_place(|| self.store.flush_now())?;
-        let base = Base { index: metadata.index, term: metadata.term, end: offer.end };
+        let base = CompactedEntry { index: metadata.index, term: metadata.term, end: offer.end };
         {
             let mut log = self.log.lock();
             block_in_place(|| log.index.clear(base))?;

@@ -3,10 +3,10 @@
 use raft::eraftpb::{Message, MessageType};
 use skua_protocol::Millis;
 
-use super::{Group, IN_DOUBT_VOTE_CONTEXT};
+use super::{IN_DOUBT_VOTE_CONTEXT, RaftNode};
 use crate::error::{FrameError, GroupError};
-use crate::frame::{self, Body, Head, Hello, NO_ORIGIN};
-use crate::members::Members;
+use crate::frame::{self, FrameBody, FrameHeader, NO_ORIGIN, PeerHello};
+use crate::members::Membership;
 use crate::options::PeerId;
 use crate::state::{INCARNATIONS_MAX, Incarnations};
 
@@ -38,7 +38,7 @@ pub(super) struct PeerContact {
 
 /// The sender of a frame, as this member judges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sender {
+pub enum SenderKind {
     /// The frame is not of this group. The owner must not use anything that the sender has said.
     Stranger,
     /// The sender has not shown the group's origin, for example because its store is empty.
@@ -49,10 +49,10 @@ pub enum Sender {
     Leader,
 }
 
-impl Group {
+impl RaftNode {
     /// Takes a frame from `from`. A frame that is not valid for this group is dropped and listed in
     /// `Status::troubles`.
-    pub fn receive(&mut self, from: PeerId, frame: &[u8]) -> Result<Sender, GroupError> {
+    pub fn receive(&mut self, from: PeerId, frame: &[u8]) -> Result<SenderKind, GroupError> {
         let checked = frame::decode(frame).and_then(|(head, body)| {
             self.check_head(from, &head)?;
             Ok((head, body))
@@ -63,20 +63,20 @@ impl Group {
                 self.error(from.0, cause.to_string());
                 // The connection to a later release must go on.
                 let is_later = matches!(cause, FrameError::UnknownKind(_));
-                return Ok(if is_later { Sender::Peer } else { Sender::Stranger });
+                return Ok(if is_later { SenderKind::Peer } else { SenderKind::Stranger });
             }
         };
         let has_origin = self.settled_origin() == Some(head.origin);
-        let sender = if has_origin { Sender::Member } else { Sender::Peer };
-        let is_hello = matches!(body, Body::Hello(_));
-        let is_harmless =
-            is_hello || matches!(body, Body::AskLastIncarnation | Body::LastIncarnation(_));
+        let sender = if has_origin { SenderKind::Member } else { SenderKind::Peer };
+        let is_hello = matches!(body, FrameBody::Hello(_));
+        let is_harmless = is_hello
+            || matches!(body, FrameBody::AskLastIncarnation | FrameBody::LastIncarnation(_));
         if !is_harmless && !self.trusts_origin(&head) {
             return Ok(sender);
         }
         let is_heard = self.note_contact(&head, &body)?;
         // A stranger with an empty store may have used the sender's id and a later life.
-        if body == Body::AskLastIncarnation || (is_hello && !is_heard) {
+        if body == FrameBody::AskLastIncarnation || (is_hello && !is_heard) {
             self.tell_last_incarnation(&head);
             return Ok(sender);
         }
@@ -84,25 +84,27 @@ impl Group {
             return Ok(sender);
         }
         match body {
-            Body::Hello(hello) => self.take_hello(&head, &hello)?,
-            Body::Raft(message) => self.take_message(&head, message)?,
-            Body::Offer(offer) => self.take_offer(&head, offer)?,
-            Body::EntriesLost { term, last } => self.take_entries_lost(head.from, term, last)?,
-            Body::AskLastEntry => self.tell_last_entry(head.from),
-            Body::LastEntry { term, last } => self.take_target(head.from, term, last)?,
-            Body::WantBytes { at, until } => self.send_chunk(head.from, at, until)?,
-            Body::Chunk(chunk) => self.take_chunk(head.from, &chunk)?,
-            Body::StartAt { min, ended } => self.take_start(head.from, min, &ended)?,
-            Body::Removed { at } => self.take_removed(head.from, at),
-            Body::AskLastIncarnation => {}
-            Body::LacksSpace => self.take_lacks_space(head.from),
-            Body::Leaves => {}
-            Body::LastIncarnation(answer) => self.take_last_incarnation(&head, answer)?,
+            FrameBody::Hello(hello) => self.take_hello(&head, &hello)?,
+            FrameBody::Raft(message) => self.take_message(&head, message)?,
+            FrameBody::Offer(offer) => self.take_offer(&head, offer)?,
+            FrameBody::EntriesLost { term, last } => {
+                self.take_entries_lost(head.from, term, last)?
+            }
+            FrameBody::AskLastEntry => self.tell_last_entry(head.from),
+            FrameBody::LastEntry { term, last } => self.take_target(head.from, term, last)?,
+            FrameBody::WantBytes { at, until } => self.send_chunk(head.from, at, until)?,
+            FrameBody::Chunk(chunk) => self.take_chunk(head.from, &chunk)?,
+            FrameBody::StartAt { min, ended } => self.take_start(head.from, min, &ended)?,
+            FrameBody::Removed { at } => self.take_removed(head.from, at),
+            FrameBody::AskLastIncarnation => {}
+            FrameBody::LacksSpace => self.take_lacks_space(head.from),
+            FrameBody::Leaves => {}
+            FrameBody::LastIncarnation(answer) => self.take_last_incarnation(&head, answer)?,
         }
         self.advance()?;
         let leads =
             self.node.raft.leader_id == from.0 && head.origin == self.log.lock().state.origin;
-        Ok(if leads { Sender::Leader } else { sender })
+        Ok(if leads { SenderKind::Leader } else { sender })
     }
 
     pub(super) fn error(&mut self, of: u64, what: String) {
@@ -115,7 +117,7 @@ impl Group {
         }
     }
 
-    fn check_head(&self, from: PeerId, head: &Head) -> Result<(), FrameError> {
+    fn check_head(&self, from: PeerId, head: &FrameHeader) -> Result<(), FrameError> {
         if head.group != self.options.group_hash() {
             return Err(FrameError::OtherGroup);
         }
@@ -130,7 +132,7 @@ impl Group {
 
     /// Records the contact with a peer. Returns false if the frame is from an earlier life of that
     /// peer.
-    fn note_contact(&mut self, head: &Head, body: &Body) -> Result<bool, GroupError> {
+    fn note_contact(&mut self, head: &FrameHeader, body: &FrameBody) -> Result<bool, GroupError> {
         if !self.heard.contains_key(&head.from) && self.heard.len() >= INCARNATIONS_MAX {
             return Ok(false);
         }
@@ -171,9 +173,9 @@ impl Group {
             log.save(true)?;
         }
         heard.at = self.now;
-        heard.is_leaving |= *body == Body::Leaves;
+        heard.is_leaving |= *body == FrameBody::Leaves;
         heard.is_blank = head.origin == NO_ORIGIN;
-        if let Body::Hello(hello) = body {
+        if let FrameBody::Hello(hello) = body {
             heard.has_begun = !hello.first_members.is_empty();
             heard.peers = hello.peers;
             let disagrees = self.disagrees(hello);
@@ -197,7 +199,7 @@ impl Group {
             log.state.members_at
         };
         self.error(to, "it asks for votes, but it is not a member of the group".to_owned());
-        self.send(to, &Body::Removed { at });
+        self.send(to, &FrameBody::Removed { at });
     }
 
     /// Stops this member from taking part if the members changed after the last change that it
@@ -217,12 +219,12 @@ impl Group {
     }
 
     /// True if the sender's list of peers prevents the start of the group.
-    fn disagrees(&self, hello: &Hello) -> bool {
+    fn disagrees(&self, hello: &PeerHello) -> bool {
         self.log.lock().state.members.is_empty() && hello.peers != self.options.peers_hash()
     }
 
     /// Learns the group's members if this member does not know them yet.
-    fn take_hello(&mut self, head: &Head, hello: &Hello) -> Result<(), GroupError> {
+    fn take_hello(&mut self, head: &FrameHeader, hello: &PeerHello) -> Result<(), GroupError> {
         let has_begun = !self.log.lock().state.members.is_empty();
         if !has_begun && !hello.first_members.is_empty() {
             // If the group started with a broker's log, the members come with a copy of that log.
@@ -255,12 +257,12 @@ impl Group {
         let is_late = !self.options.waits_for_all && self.is_long_ago(self.opened);
         let enough = heard.len() + 1 == count || (is_late && heard.len() + 1 > count / 2);
         if all_new && enough {
-            self.begin(Members::of(&self.options.peers))?;
+            self.begin(Membership::of(&self.options.peers))?;
         }
         Ok(())
     }
 
-    fn begin(&mut self, members: Members) -> Result<(), GroupError> {
+    fn begin(&mut self, members: Membership) -> Result<(), GroupError> {
         {
             let mut log = self.log.lock();
             log.state.first_members = members.clone();
@@ -288,7 +290,7 @@ impl Group {
         before >= HEARTBEAT_RESPONSES_MAX
     }
 
-    fn take_message(&mut self, head: &Head, mut message: Message) -> Result<(), GroupError> {
+    fn take_message(&mut self, head: &FrameHeader, mut message: Message) -> Result<(), GroupError> {
         use MessageType::*;
         let (has_begun, is_whole, suspect, floor) = {
             let log = self.log.lock();
@@ -339,7 +341,7 @@ impl Group {
                 // The leader relies on entries that this member has lost.
                 message.commit = last;
                 let term = message.term;
-                self.send(message.from, &Body::EntriesLost { term, last });
+                self.send(message.from, &FrameBody::EntriesLost { term, last });
                 if !suspect && self.options.sync {
                     // A power cut cannot remove synced entries, so the store is an old copy.
                     self.distrust_store()?;

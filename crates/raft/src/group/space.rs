@@ -2,14 +2,14 @@
 //!
 //! A member tells the others while it lacks space, and then has a lower priority in elections.
 //! Members that could lead themselves and whose log is as long do not vote for it. If a leader
-//! lacks space, it names a successor ([`Status::successor`](crate::Status::successor)), and its
+//! lacks space, it names a successor ([`RaftNodeStatus::successor`](crate::RaftNodeStatus::successor)), and its
 //! owner hands the leadership over. If all members lack space, the leader stays.
 
 use raft::StateRole;
 use skua_protocol::Millis;
 
-use super::Group;
-use crate::frame::Body;
+use super::RaftNode;
+use crate::frame::FrameBody;
 use crate::options::PeerId;
 
 /// Milliseconds for which a member counts as lacking space after it has said so. This is longer
@@ -27,7 +27,7 @@ const PRIORITY_CANNOT_LEAD: i64 = -2;
 const PRIORITY_SHOULD_NOT_LEAD: i64 = -1;
 const PRIORITY_CAN_LEAD: i64 = 0;
 
-impl Group {
+impl RaftNode {
     pub(super) fn set_priority(&mut self) {
         let priority = match (self.may_campaign(), self.store.lacks_space() || self.is_leaving) {
             // In term 0 the library cannot send a refusal, so nobody may have a lower priority.
@@ -48,8 +48,10 @@ impl Group {
     /// Tells all members if this one lacks space or is about to stop.
     pub(super) fn tell_limits(&mut self) {
         let lacks_space = self.store.lacks_space() || self.pending.is_some();
-        let limits =
-            [lacks_space.then_some(Body::LacksSpace), self.is_leaving.then_some(Body::Leaves)];
+        let limits = [
+            lacks_space.then_some(FrameBody::LacksSpace),
+            self.is_leaving.then_some(FrameBody::Leaves),
+        ];
         for body in limits.iter().flatten() {
             let own = self.options.id.0;
             let members: Vec<u64> = self.log.lock().state.members.ids().collect();

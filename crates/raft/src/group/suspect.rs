@@ -9,24 +9,24 @@
 use raft::{INVALID_ID, ProgressState, StateRole};
 use skua_protocol::Millis;
 
-use super::Group;
+use super::RaftNode;
 use crate::error::GroupError;
-use crate::frame::Body;
-use crate::status::Role;
+use crate::frame::FrameBody;
+use crate::status::RaftRole;
 
 /// Milliseconds between two questions.
 const REQUEST_RETRY_INTERVAL_MS: i64 = 200;
 
 /// The entry that the log must reach before the member has caught up, or votes again.
 #[derive(Debug)]
-pub(super) struct Target {
+pub(super) struct CatchUpTarget {
     leader: u64,
     term: u64,
     asked: Millis,
     last: Option<u64>,
 }
 
-impl Group {
+impl RaftNode {
     /// Says whether this member may have lost committed entries, and no leader has made up for that
     /// yet. Its votes then tell the candidate, whose own log may never have had these entries.
     pub fn set_doubt(&mut self, is_in_doubt: bool) {
@@ -46,15 +46,15 @@ impl Group {
                 }
                 target.asked = now;
             }
-            other => *other = Some(Target { leader, term, asked: now, last: None }),
+            other => *other = Some(CatchUpTarget { leader, term, asked: now, last: None }),
         }
-        self.send(leader, &Body::AskLastEntry);
+        self.send(leader, &FrameBody::AskLastEntry);
     }
 
     pub(super) fn tell_last_entry(&mut self, to: u64) {
         if self.node.raft.state == StateRole::Leader {
             let (term, last) = (self.node.raft.term, self.node.raft.raft_log.last_index());
-            self.send(to, &Body::LastEntry { term, last });
+            self.send(to, &FrameBody::LastEntry { term, last });
         }
     }
 
@@ -92,7 +92,7 @@ impl Group {
 
     /// Notes the first time in this run that this member leads, or has what its leader had.
     pub(super) fn note_caught_up(&mut self) {
-        let is_current = matches!(self.role, Role::Leader { .. }) || self.is_filled();
+        let is_current = matches!(self.role, RaftRole::Leader { .. }) || self.is_filled();
         if !self.has_caught_up && is_current && self.log.lock().is_whole() {
             self.has_caught_up = true;
             // A later suspicion needs a later answer.

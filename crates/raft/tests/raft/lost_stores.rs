@@ -1,6 +1,6 @@
 //! Members whose store was lost, emptied, or replaced by an old copy.
 
-use skua_raft::{Change, PeerId};
+use skua_raft::{MembershipChange, PeerId};
 use skua_store::disk::CrashKind;
 
 use crate::cluster::{self, Cluster};
@@ -192,18 +192,18 @@ fn a_member_that_was_removed_and_emptied_can_be_added_again() {
     let (mut cluster, leader) = begun(860);
     send(&mut cluster, 20);
     let id = follower(&cluster);
-    let change = |cluster: &mut Cluster, change: Change| {
+    let change = |cluster: &mut Cluster, change: MembershipChange| {
         let incarnation = cluster.nodes.get_mut(&leader).and_then(|node| node.incarnation.as_mut());
         incarnation.expect("it lives").group.propose_change(&change).expect("begins");
         cluster.run(1000);
     };
     for _ in 0..3 {
-        change(&mut cluster, Change::Remove(PeerId(id)));
+        change(&mut cluster, MembershipChange::Remove(PeerId(id)));
         cluster.lose_store(id, false);
         cluster.start(id);
         cluster.run(500);
-        change(&mut cluster, Change::AddLearner(cluster::peer(id)));
-        change(&mut cluster, Change::Promote(PeerId(id)));
+        change(&mut cluster, MembershipChange::AddLearner(cluster::peer(id)));
+        change(&mut cluster, MembershipChange::Promote(PeerId(id)));
         filled(&mut cluster, id);
         send(&mut cluster, 5);
     }

@@ -1,6 +1,6 @@
 //! Adding, removing and filling members, and the start of a group.
 
-use skua_raft::{Change, PeerId};
+use skua_raft::{MembershipChange, PeerId};
 use skua_store::disk::CrashKind;
 
 use crate::cluster::{self, Cluster};
@@ -22,7 +22,7 @@ fn a_new_member_is_filled_while_sends_go_on_and_takes_over() {
             .as_ref()
             .map(|incarnation| incarnation.store.min_physical_offset());
         assert!(min.is_some_and(|min| min.0 > 0), "the log's head has expired");
-        change(&mut cluster, Change::AddLearner(cluster::peer(4)));
+        change(&mut cluster, MembershipChange::AddLearner(cluster::peer(4)));
         cluster.add(4);
         let caught_up = |cluster: &Cluster| {
             let status = cluster.nodes[&leader]
@@ -40,7 +40,7 @@ fn a_new_member_is_filled_while_sends_go_on_and_takes_over() {
             }
         }
         assert!(caught_up(&cluster), "{}", cluster.describe());
-        change(&mut cluster, Change::Promote(PeerId(4)));
+        change(&mut cluster, MembershipChange::Promote(PeerId(4)));
         cluster.run(500);
         let incarnation = cluster.nodes.get_mut(&leader).and_then(|node| node.incarnation.as_mut());
         incarnation.expect("it lives").group.transfer(PeerId(4)).expect("begins");
@@ -48,7 +48,7 @@ fn a_new_member_is_filled_while_sends_go_on_and_takes_over() {
         cluster.run_until(3000, "the new one leads", |cluster| cluster.leader() == Some(4));
         assert_eq!(cluster.unknown, before, "a transfer leaves no send without an answer");
         let gone = if leader == 1 { 2 } else { 1 };
-        change_at(&mut cluster, 4, Change::Remove(PeerId(gone)));
+        change_at(&mut cluster, 4, MembershipChange::Remove(PeerId(gone)));
         cluster.run(500);
         let all: Vec<u64> = (1..=4).filter(|id| *id != gone).collect();
         assert_eq!(cluster.members(), all);
@@ -56,12 +56,12 @@ fn a_new_member_is_filled_while_sends_go_on_and_takes_over() {
     }
 }
 
-fn change(cluster: &mut Cluster, change: Change) {
+fn change(cluster: &mut Cluster, change: MembershipChange) {
     let leader = cluster.leader().expect("somebody leads");
     change_at(cluster, leader, change);
 }
 
-fn change_at(cluster: &mut Cluster, id: u64, change: Change) {
+fn change_at(cluster: &mut Cluster, id: u64, change: MembershipChange) {
     let incarnation = cluster.nodes.get_mut(&id).and_then(|node| node.incarnation.as_mut());
     incarnation.expect("it lives").group.propose_change(&change).expect("begins");
     cluster.run(500);
@@ -235,10 +235,10 @@ fn one_that_is_left_becomes_the_group_and_grows_again() {
     for id in [2, 3] {
         cluster.nodes.get_mut(&id).expect("there").wipe();
         cluster.truth.forget(id);
-        change(&mut cluster, Change::AddLearner(cluster::peer(id)));
+        change(&mut cluster, MembershipChange::AddLearner(cluster::peer(id)));
         cluster.start(id);
         cluster.run(3000);
-        change(&mut cluster, Change::Promote(PeerId(id)));
+        change(&mut cluster, MembershipChange::Promote(PeerId(id)));
     }
     cluster.heal_and_check(&[1, 2, 3]);
     assert!(cluster.truth.acknowledged() > 50);
@@ -256,7 +256,7 @@ fn a_member_that_was_removed_while_it_was_away_learns_it_and_stands_for_no_elect
     if let Some(node) = cluster.nodes.get_mut(&gone) {
         node.up_at = i64::MAX;
     }
-    change_at(&mut cluster, leader, Change::Remove(PeerId(gone)));
+    change_at(&mut cluster, leader, MembershipChange::Remove(PeerId(gone)));
     cluster.run_until(5000, "it is removed", |cluster| cluster.members().len() == 2);
     if let Some(node) = cluster.nodes.get_mut(&gone) {
         node.up_at = 0;
@@ -273,9 +273,9 @@ fn a_member_that_was_removed_while_it_was_away_learns_it_and_stands_for_no_elect
     cluster.run(20_000);
     assert_eq!((term(&cluster, leader), term(&cluster, gone)), before);
     // The removed member takes part again after it was added again.
-    change_at(&mut cluster, leader, Change::AddLearner(cluster::peer(gone)));
+    change_at(&mut cluster, leader, MembershipChange::AddLearner(cluster::peer(gone)));
     cluster.run_until(20_000, "it is taken back", |cluster| !told(cluster));
-    change_at(&mut cluster, leader, Change::Promote(PeerId(gone)));
+    change_at(&mut cluster, leader, MembershipChange::Promote(PeerId(gone)));
     cluster.run(3000);
     cluster.heal_and_check(&[1, 2, 3]);
 }

@@ -1,6 +1,6 @@
 //! Two installations have the same names, and frames of one reach the other for a while.
 
-use skua_raft::{Peer, Status};
+use skua_raft::{Peer, RaftNodeStatus};
 use skua_store::disk::CrashKind;
 
 use crate::cluster::{Cluster, peer};
@@ -8,7 +8,7 @@ use crate::elected;
 
 const THEIRS: &str = "theirs";
 
-fn status(cluster: &Cluster, id: u64) -> Status {
+fn status(cluster: &Cluster, id: u64) -> RaftNodeStatus {
     cluster.nodes[&id].incarnation.as_ref().expect("it lives").group.status()
 }
 

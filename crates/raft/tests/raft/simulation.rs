@@ -4,7 +4,7 @@
 
 use crate::cluster;
 use crate::cluster::{Cluster, Wire};
-use skua_raft::{Change, ChangeError, PeerId};
+use skua_raft::{ChangeError, MembershipChange, PeerId};
 use skua_store::disk::{CrashKind, DiskFaults};
 
 const SEEDS: u64 = 700;
@@ -252,17 +252,17 @@ impl Run {
         let learner = status.peers.iter().find(|peer| !peer.votes).map(|peer| peer.id);
         let next = self.cluster.nodes.len() as u64 + 1;
         let change = match learner {
-            Some(id) => Change::Promote(id),
+            Some(id) => MembershipChange::Promote(id),
             None if status.peers.len() > 3 => {
                 let others: Vec<_> =
                     status.peers.iter().filter(|peer| peer.id.0 != leader).collect();
                 let nth = self.below(others.len() as u64) as usize;
-                Change::Remove(others[nth].id)
+                MembershipChange::Remove(others[nth].id)
             }
-            None if next <= 6 => Change::AddLearner(cluster::peer(next)),
+            None if next <= 6 => MembershipChange::AddLearner(cluster::peer(next)),
             None => return,
         };
-        let is_new = matches!(change, Change::AddLearner(_));
+        let is_new = matches!(change, MembershipChange::AddLearner(_));
         let Some(incarnation) =
             self.cluster.nodes.get_mut(&leader).and_then(|node| node.incarnation.as_mut())
         else {
@@ -290,7 +290,7 @@ impl Run {
                 let leads = |id: &u64| {
                     let incarnation = self.cluster.nodes[id].incarnation.as_ref();
                     incarnation.is_some_and(|incarnation| {
-                        matches!(incarnation.role, skua_raft::Role::Leader { .. })
+                        matches!(incarnation.role, skua_raft::RaftRole::Leader { .. })
                     })
                 };
                 let leaders: Vec<u64> = self.cluster.nodes.keys().copied().filter(leads).collect();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use skua_config::Settings;
-use skua_namesrv::{Namesrv, NamesrvOptions, Outbound};
+use skua_namesrv::{BrokerNotifier, Namesrv, NamesrvOptions};
 use skua_protocol::{Command, RequestCode, request_code};
 use skua_remoting::tls::ServerTls;
 use skua_remoting::{Client, ClientOptions, Server};
@@ -107,7 +107,7 @@ impl NameServer {
 /// Sends one-way notices to brokers, without waiting for them.
 struct ToBrokers(Client);
 
-impl Outbound for ToBrokers {
+impl BrokerNotifier for ToBrokers {
     fn one_way(&self, addr: &str, request: Command) {
         let (client, addr) = (self.0.clone(), addr.to_owned());
         tokio::spawn(async move {

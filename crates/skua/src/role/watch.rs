@@ -14,7 +14,7 @@ use skua_node::{Control, Readiness, RegisteredAt};
 use skua_protocol::sync::lock;
 use skua_protocol::times::LatencyHistogram;
 use skua_protocol::{Millis, QueueId, QueueOffset, RequestCode, ResponseCode, names};
-use skua_raft::{Role, Status};
+use skua_raft::{RaftNodeStatus, RaftRole};
 use skua_remoting::Metrics;
 use skua_remoting::tls::ServerTls;
 use skua_store::Store;
@@ -502,10 +502,10 @@ impl WatchedBroker {
         ])
     }
 
-    fn of_group(&self, status: &Status) -> Vec<Family> {
+    fn of_group(&self, status: &RaftNodeStatus) -> Vec<Family> {
         let node = self.node();
         let [cluster, node_type, node_id] = node;
-        let leads = matches!(status.role, Role::Leader { .. });
+        let leads = matches!(status.role, RaftRole::Leader { .. });
         let voters = status.peers.iter().filter(|peer| peer.votes).count();
         let mut lag = Family::of(metric::RAFT_LAG_BYTES);
         let mut silent = Family::of(metric::RAFT_MEMBER_SILENT_SECONDS);

@@ -1,4 +1,4 @@
-use skua_ha::{Progress, Replica};
+use skua_ha::{Replica, ReplicaProgress};
 use skua_protocol::ResponseCode;
 use skua_protocol::body::ConsumerOffsets;
 use skua_protocol::request::{
@@ -20,8 +20,12 @@ fn slave(test: &TestBroker, held: u64) -> Replica {
 
 fn holds(replica: &Replica, held: u64) {
     let held = Some(held);
-    let progress =
-        Progress { acked: held, reported: held, requested: Some(0), ..Progress::default() };
+    let progress = ReplicaProgress {
+        acked: held,
+        reported: held,
+        requested: Some(0),
+        ..ReplicaProgress::default()
+    };
     replica.update(progress);
 }
 

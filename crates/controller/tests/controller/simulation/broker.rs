@@ -1,6 +1,6 @@
 //! A broker in controller mode, reduced to its log and its role.
 
-use skua_ha::{Epochs, SyncRules, SyncSet};
+use skua_ha::{Epochs, SyncStateOptions, SyncStateTracker};
 use skua_protocol::Millis;
 use skua_protocol::body::SyncStateSet;
 use skua_protocol::request::BrokerHeartbeat;
@@ -30,7 +30,7 @@ pub(crate) struct Memory {
     /// The highest master epoch that the broker knows, and its master.
     pub epoch: i32,
     pub master: Option<i64>,
-    pub leads: Option<SyncSet>,
+    pub leads: Option<SyncStateTracker>,
     /// The log before this offset needs no more acknowledgements.
     pub answered: usize,
     /// The epoch of the master that the log was compared with.
@@ -73,10 +73,13 @@ impl Broker {
             (memory.leads, memory.linked, memory.asked_at) = (None, None, None);
             if view.master == Some(self.id) {
                 // The lease outlasts the timeout here, because safety must not depend on clocks.
-                let rules =
-                    SyncRules { all_ack, lag_max_ms: 1500, lease_ms: 2 * HEARTBEAT_TIMEOUT_MS };
+                let rules = SyncStateOptions {
+                    all_ack,
+                    lag_max_ms: 1500,
+                    lease_ms: 2 * HEARTBEAT_TIMEOUT_MS,
+                };
                 self.epochs.begin(view.epoch, end);
-                memory.leads = Some(SyncSet::new(rules, self.id, view.set, end, at));
+                memory.leads = Some(SyncStateTracker::new(rules, self.id, view.set, end, at));
                 memory.answered = self.log.len();
             }
         } else if let Some(set) = memory.leads.as_mut().filter(|_| view.epoch == memory.epoch) {

@@ -1,6 +1,6 @@
 //! Three brokers and two controllers on a network that delays, loses and doubles messages.
 //!
-//! The controllers and the brokers' `SyncSet` and `Epochs` are the real ones. Logs, replication and
+//! The controllers and the brokers' `SyncStateTracker` and `Epochs` are the real ones. Logs, replication and
 //! the agreement of the controllers are models. Brokers are killed, frozen and cut off. The leader
 //! changes, also between a decision and its answer. `SEEDS=1000000` makes a long run.
 

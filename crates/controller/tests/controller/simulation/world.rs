@@ -1,6 +1,6 @@
 //! The network, the faults and the checks.
 
-use skua_controller::{Ballot, BrokerSet, Controller, Table};
+use skua_controller::{BrokerSet, BrokerSetTable, Controller, ElectionTrigger};
 use skua_protocol::Millis;
 use skua_protocol::body::SyncStateSet;
 use skua_protocol::service::ConnectionId;
@@ -80,7 +80,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64, flaw: Option<Flaw>) -> Self {
         let (mut controllers, now) = (<[Controller; 2]>::default(), Millis(0));
-        controllers[0].lead(Table::new(), now);
+        controllers[0].lead(BrokerSetTable::new(), now);
         for id in 1..=3 {
             controllers[0].apply_id(CLUSTER, NAME, id, &address(id), now).expect("a free id");
         }
@@ -158,7 +158,7 @@ impl World {
             }
             6 => self.reconnect(nth),
             7 => {
-                let ballot = Ballot::Designated(nth as i64 + 1);
+                let ballot = ElectionTrigger::Designated(nth as i64 + 1);
                 let _ = self.controllers[self.leader].elect(NAME, ballot, self.now);
             }
             _ => {
@@ -347,7 +347,7 @@ impl World {
         let leader = &mut self.controllers[self.leader];
         let done = match request {
             Request::Register => leader.register(CLUSTER, NAME, *id, &heartbeat.broker_addr, now),
-            Request::Elect => leader.elect(NAME, Ballot::AskedBy(*id), now).map(drop),
+            Request::Elect => leader.elect(NAME, ElectionTrigger::AskedBy(*id), now).map(drop),
             Request::Look => Ok(()),
             Request::Alter(epoch, mut wanted) => {
                 if self.flaw == Some(Flaw::AcceptsOldProposals) {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use serde::de::DeserializeOwned;
 use skua_config::{Environment, Properties, ServerRole, Settings};
-use skua_namesrv::{Files, Namesrv, NamesrvOptions, Outbound};
+use skua_namesrv::{BrokerNotifier, FileStorage, Namesrv, NamesrvOptions};
 use skua_protocol::body::{
     ClusterInfo, DataVersion, RegisterBrokerBody, RouteData, TopicConfig,
     TopicConfigSerializeWrapper, TopicList,
@@ -88,7 +88,7 @@ impl MemoryFiles {
     }
 }
 
-impl Files for MemoryFiles {
+impl FileStorage for MemoryFiles {
     fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
         Ok(self.files.lock().unwrap().get(path).cloned())
     }
@@ -112,7 +112,7 @@ impl Sent {
     }
 }
 
-impl Outbound for Sent {
+impl BrokerNotifier for Sent {
     fn one_way(&self, addr: &str, request: Command) {
         self.0.lock().unwrap().push((addr.to_owned(), request));
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use futures_util::future::join_all;
 use skua_broker::{IS_LEARNER_FIELD, LACKS_SPACE_FIELD, Succession, Takeover};
-use skua_ha::{EpochStart, Epochs, SyncRules, SyncSet};
+use skua_ha::{EpochStart, Epochs, SyncStateOptions, SyncStateTracker};
 use skua_protocol::body::{EpochCache, ReplicaIdentity};
 use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
 use skua_protocol::{Command, ReplicaSetId, json};
@@ -170,7 +170,7 @@ fn begin_epoch(shared: &Shared, id: i64, view: View) -> anyhow::Result<()> {
     epochs.expire(store.min_physical_offset().0);
     epochs.begin(view.epoch, end);
     log.save(epochs).context("the epoch file")?;
-    let set = SyncSet::new(rules(shared), id, view.set, end, log.now());
+    let set = SyncStateTracker::new(rules(shared), id, view.set, end, log.now());
     log.lead(view.epoch, set.with_lease_from(view.lease_from));
     publish_state(shared);
     Ok(())
@@ -190,12 +190,12 @@ async fn watch(shared: Arc<Shared>) {
     }
 }
 
-fn rules(shared: &Shared) -> SyncRules {
+fn rules(shared: &Shared) -> SyncStateOptions {
     let settings = shared.parts.broker.current_settings();
     let keys = &settings.broker;
     // The lease ends a little before the controller's time limit, because clocks differ in speed.
     let lease_ms = keys.controller_timeout_ms - keys.controller_timeout_ms / 10;
-    SyncRules {
+    SyncStateOptions {
         all_ack: settings.store.all_ack_in_sync_state_set,
         lag_max_ms: settings.store.ha_max_time_slave_not_catchup,
         lease_ms: if keys.enable_master_lease { lease_ms } else { i64::MAX },

@@ -2,7 +2,7 @@
 //!
 //! One task asks the controller who the master is, and gives the broker its role (`roles.rs`). The
 //! controller's own notice, request 1008, only makes the task ask at once. So a forged or late notice
-//! changes nothing. The rules of the sync-state set are in [`skua_ha::SyncSet`].
+//! changes nothing. The rules of the sync-state set are in [`skua_ha::SyncStateTracker`].
 
 mod controllers;
 mod identity;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skua_protocol::body::{RaftMember, RaftStatus};
 use skua_protocol::request::RaftControl;
-use skua_raft::{Change, Peer, PeerId, PeerStatus, Role, Status};
+use skua_raft::{MembershipChange, Peer, PeerId, PeerStatus, RaftNodeStatus, RaftRole};
 use skua_store::Epoch;
 
 use super::member::Handle;
@@ -59,7 +59,7 @@ impl Control {
         }
     }
 
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> RaftNodeStatus {
         self.handle.status()
     }
 
@@ -93,7 +93,7 @@ impl Control {
             }
             "remove" => {
                 let _busy = self.busy.lock().await;
-                self.handle.change(Change::Remove(id()?)).await?;
+                self.handle.change(MembershipChange::Remove(id()?)).await?;
                 self.wait_member(id()?, |member| member.is_none()).await?;
             }
             other => {
@@ -128,7 +128,7 @@ impl Control {
         let Some(role) = role else { return transfer.await };
         let appoint = async {
             transfer.await.map_err(|cause| match self.status().role {
-                Role::Leader { .. } => HandoverError::NothingDone(cause),
+                RaftRole::Leader { .. } => HandoverError::NothingDone(cause),
                 _ => HandoverError::Unknown(cause),
             })
         };
@@ -141,10 +141,10 @@ impl Control {
         loop {
             let status = self.status();
             match status.role {
-                Role::Leader { .. } if status.transferring.is_none() => {
+                RaftRole::Leader { .. } if status.transferring.is_none() => {
                     return Err(format!("{} did not take the leadership over", name(to)));
                 }
-                Role::Follower { leader: Some(leader) } if leader == to => return Ok(()),
+                RaftRole::Follower { leader: Some(leader) } if leader == to => return Ok(()),
                 _ if runtime.elapsed(began) > LEADER_TRANSFER_TIMEOUT => {
                     return Err(format!("{} has not become the leader in time", name(to)));
                 }
@@ -159,7 +159,7 @@ impl Control {
         let id = peer.id;
         let learns = self.status().peers.iter().any(|known| known.id == id && !known.votes);
         if !learns {
-            self.handle.change(Change::AddLearner(peer)).await?;
+            self.handle.change(MembershipChange::AddLearner(peer)).await?;
         }
         self.wait_member(id, |member| member.is_some()).await
     }
@@ -190,7 +190,7 @@ impl Control {
             for id in Vec::from_iter(learners.filter(is_heard).map(|peer| peer.id)) {
                 let _busy = self.busy.lock().await;
                 // The group refuses this while the member lags.
-                if self.handle.change(Change::Promote(id)).await.is_ok() {
+                if self.handle.change(MembershipChange::Promote(id)).await.is_ok() {
                     let _ = self.wait_member(id, |member| member != Some(false)).await;
                 }
             }
@@ -222,7 +222,7 @@ impl Control {
     }
 
     /// The member that could take the leadership over now.
-    fn successor(status: &Status) -> Option<PeerId> {
+    fn successor(status: &RaftNodeStatus) -> Option<PeerId> {
         let others = status.peers.iter().filter(|peer| peer.id != status.id && can_lead(peer));
         // A member that stops or has no disk space is still better than none.
         others.min_by_key(|peer| (peer.lacks_space, peer.is_leaving, peer.lag)).map(|peer| peer.id)
@@ -258,7 +258,7 @@ impl Control {
     pub(crate) async fn leave(&self) {
         self.handle.leave();
         let status = self.status();
-        if let (Role::Leader { .. }, Some(to)) = (status.role, Self::successor(&status))
+        if let (RaftRole::Leader { .. }, Some(to)) = (status.role, Self::successor(&status))
             && let Err(cause) = self.transfer(to).await
         {
             tracing::warn!(cause, "the leadership could not be handed over");
@@ -274,7 +274,7 @@ impl Control {
         loop {
             runtime.sleep(PREFERRED_LEADER_CHECK_INTERVAL).await;
             let status = self.status();
-            if !matches!(status.role, Role::Leader { .. }) {
+            if !matches!(status.role, RaftRole::Leader { .. }) {
                 continue;
             }
             let better = self.preferred.iter().take_while(|id| **id != status.id);
@@ -302,11 +302,11 @@ fn can_lead(peer: &PeerStatus) -> bool {
         && peer.lag.is_some_and(|lag| lag < LAG_BYTES_MAX)
 }
 
-pub(super) fn origin_text(status: &Status) -> String {
+pub(super) fn origin_text(status: &RaftNodeStatus) -> String {
     format!("{:016x}", status.origin)
 }
 
-fn show(status: &Status) -> RaftStatus {
+fn show(status: &RaftNodeStatus) -> RaftStatus {
     let voters = status.peers.iter().filter(|peer| peer.votes).count();
     let members = status.peers.iter().map(|peer| RaftMember {
         id: name(peer.id),
@@ -331,9 +331,9 @@ fn show(status: &Status) -> RaftStatus {
         origin: Some(origin_text(status)),
         id: name(status.id),
         role: match status.role {
-            Role::Leader { .. } => "leader",
-            Role::Follower { .. } => "follower",
-            Role::Candidate => "candidate",
+            RaftRole::Leader { .. } => "leader",
+            RaftRole::Follower { .. } => "follower",
+            RaftRole::Candidate => "candidate",
         }
         .to_owned(),
         term: status.term,

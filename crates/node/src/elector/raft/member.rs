@@ -14,8 +14,8 @@ use futures_util::task::AtomicWaker;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 use skua_raft::{
-    Change, ChangeError, ColdReader, Effect, Group, GroupError, LogRead, PeerId, Role, Status,
-    is_append_or_heartbeat,
+    ChangeError, ColdReader, GroupError, LogRead, MembershipChange, PeerId, RaftEffect, RaftNode,
+    RaftNodeStatus, RaftRole, is_append_or_heartbeat,
 };
 use skua_store::{Epoch, Store, WorkerStep};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -35,7 +35,7 @@ enum Event {
     Synced(u64),
     Read(u64),
     Transfer(PeerId, oneshot::Sender<Result<(), ChangeError>>),
-    Change(Change, oneshot::Sender<Result<(), ChangeError>>),
+    Change(MembershipChange, oneshot::Sender<Result<(), ChangeError>>),
     EndDoubt,
     Leave,
     Stop,
@@ -43,10 +43,10 @@ enum Event {
 
 /// The parts that only one thread may use at a time.
 struct Core {
-    group: Group,
+    group: RaftNode,
     syncs: UnboundedSender<u64>,
     reads: UnboundedSender<(u64, LogRead)>,
-    roles: watch::Sender<Role>,
+    roles: watch::Sender<RaftRole>,
     is_closed: bool,
 }
 
@@ -63,7 +63,7 @@ struct Inner {
     is_dispatch_due: AtomicBool,
     /// The term after the last turn.
     term: AtomicU64,
-    status: Mutex<Status>,
+    status: Mutex<RaftNodeStatus>,
 }
 
 /// A handle through which other tasks use the member.
@@ -111,7 +111,7 @@ impl Handle {
     }
 
     /// The member's status, which may be some milliseconds old.
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> RaftNodeStatus {
         lock(&self.0.status).clone()
     }
 
@@ -119,12 +119,12 @@ impl Handle {
         self.0.net.has_guest_at(host)
     }
 
-    /// See [`Group::set_doubt`].
+    /// See [`RaftNode::set_doubt`].
     pub(crate) fn end_doubt(&self) {
         let _ = self.0.events.send(Event::EndDoubt);
     }
 
-    /// See [`Group::leave`].
+    /// See [`RaftNode::leave`].
     pub(crate) fn leave(&self) {
         let _ = self.0.events.send(Event::Leave);
     }
@@ -133,7 +133,7 @@ impl Handle {
         self.ask(|done| Event::Transfer(to, done)).await
     }
 
-    pub async fn change(&self, change: Change) -> Result<(), String> {
+    pub async fn change(&self, change: MembershipChange) -> Result<(), String> {
         self.ask(|done| Event::Change(change, done)).await
     }
 
@@ -197,10 +197,10 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn new(
         runtime: &Runtime,
-        group: Group,
+        group: RaftNode,
         store: Arc<Store>,
         net: Arc<PeerNetwork>,
-        roles: watch::Sender<Role>,
+        roles: watch::Sender<RaftRole>,
         tick: Duration,
     ) -> std::io::Result<Self> {
         let (sender, events) = unbounded_channel();
@@ -342,18 +342,18 @@ impl Inner {
         }
         for effect in core.group.effects() {
             match effect {
-                Effect::Send { to, frame } => self.net.send(to, frame),
-                Effect::Sync { number } => {
+                RaftEffect::Send { to, frame } => self.net.send(to, frame),
+                RaftEffect::Sync { number } => {
                     let _ = core.syncs.send(number);
                 }
-                Effect::Read { number, read } => {
+                RaftEffect::Read { number, read } => {
                     let _ = core.reads.send((number, read));
                 }
-                Effect::Role(role) => {
+                RaftEffect::Role(role) => {
                     self.look(core);
                     core.roles.send_replace(role);
                 }
-                Effect::Committed(_) => self.is_dispatch_due.store(true, Ordering::SeqCst),
+                RaftEffect::Committed(_) => self.is_dispatch_due.store(true, Ordering::SeqCst),
             }
         }
         self.term.store(core.group.term(), Ordering::Relaxed);

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use skua_config::Settings;
-use skua_raft::{Group, GroupOptions, Role};
+use skua_raft::{RaftNode, RaftOptions, RaftRole};
 use skua_remoting::ServerCheck;
 use skua_store::{Store, StoreOptions};
 use tokio::sync::{Notify, watch};
@@ -36,7 +36,7 @@ use same_group::SameGroup;
 /// Sets the options that a member's store needs.
 pub(crate) fn prepare_store(
     runtime: &Runtime,
-    group: &GroupOptions,
+    group: &RaftOptions,
     options: &mut StoreOptions,
 ) -> anyhow::Result<()> {
     let hint = skua_raft::log_hint(runtime.disk().clone(), group).context("the group's files")?;
@@ -48,13 +48,13 @@ pub(crate) fn prepare_store(
 /// Opens the group's files and connects to the members. `address` is the address for clients.
 async fn open_member(
     runtime: &Runtime,
-    options: GroupOptions,
+    options: RaftOptions,
     store: &Arc<Store>,
     settings: &Settings,
     address: String,
     auth: &PeerAuth,
     is_in_doubt: bool,
-) -> anyhow::Result<(Member, Arc<PeerNetwork>, watch::Receiver<Role>)> {
+) -> anyhow::Result<(Member, Arc<PeerNetwork>, watch::Receiver<RaftRole>)> {
     let configured = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
     let net = PeerNetwork::new(
         runtime.clone(),
@@ -68,10 +68,10 @@ async fn open_member(
     let disk = runtime.disk().clone();
     let opened = store.clone();
     let group =
-        runtime.spawn_blocking(move |runtime| Group::open(options, disk, opened, runtime.now()));
+        runtime.spawn_blocking(move |runtime| RaftNode::open(options, disk, opened, runtime.now()));
     let mut group = group.await?.context("the group's files")?;
     group.set_doubt(is_in_doubt);
-    let roles = watch::Sender::new(Role::Candidate);
+    let roles = watch::Sender::new(RaftRole::Candidate);
     let changes = roles.subscribe();
     let member = Member::new(runtime, group, store.clone(), net.clone(), roles, tick)?;
     peers::warn_of_members(settings, &member.handle().status());
@@ -94,7 +94,7 @@ impl Raft {
     /// run yet.
     pub(crate) async fn start(
         runtime: &Runtime,
-        options: GroupOptions,
+        options: RaftOptions,
         role: &Arc<RoleChanger>,
         store: &Arc<Store>,
         settings: &Settings,
@@ -135,7 +135,7 @@ impl Raft {
     /// members to [`acceptor`](Self::acceptor).
     pub(crate) async fn of_controller(
         runtime: &Runtime,
-        options: GroupOptions,
+        options: RaftOptions,
         store: &Arc<Store>,
         settings: &Settings,
         auth: &PeerAuth,

@@ -31,7 +31,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skua_protocol::sync::lock;
-use skua_raft::{FRAME_HEADER_LEN, PeerId, Sender, Status, frame_len};
+use skua_raft::{FRAME_HEADER_LEN, PeerId, RaftNodeStatus, SenderKind, frame_len};
 use skua_remoting::canonical;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 
@@ -154,7 +154,7 @@ impl PeerNetwork {
 
     /// Connects to the members in `status`, and returns it with the addresses that are used.
     /// Connections to other brokers end, unless those brokers are connected here.
-    pub(crate) fn connect_members(self: &Arc<Self>, mut status: Status) -> Status {
+    pub(crate) fn connect_members(self: &Arc<Self>, mut status: RaftNodeStatus) -> RaftNodeStatus {
         let guests = lock(&self.guests);
         for peer in &mut status.peers {
             let configured = self.configured.get(&peer.id).map(String::as_str);
@@ -275,9 +275,9 @@ impl PeerNetwork {
     }
 
     /// Uses what a connection has said, as far as the group trusts the sender of its last frame.
-    pub(crate) fn note_sender(self: &Arc<Self>, connection: &Arc<Connection>, sender: Sender) {
+    pub(crate) fn note_sender(self: &Arc<Self>, connection: &Arc<Connection>, sender: SenderKind) {
         let from = connection.from;
-        if sender == Sender::Leader {
+        if sender == SenderKind::Leader {
             let mut clients = lock(&self.clients);
             if clients.get(&from) != Some(&connection.client_address) {
                 clients.insert(from, connection.client_address.clone());
@@ -289,7 +289,7 @@ impl PeerNetwork {
             None => guests.len() < INBOUND_PEERS_MAX,
         };
         let has_ended = connection.has_ended.load(Ordering::SeqCst);
-        let enters = is_new && !has_ended && sender != Sender::Stranger;
+        let enters = is_new && !has_ended && sender != SenderKind::Stranger;
         if enters {
             guests.insert(from, connection.clone());
         }
@@ -298,9 +298,9 @@ impl PeerNetwork {
             self.connect_all();
         }
         match sender {
-            Sender::Stranger => connection.is_stranger.store(true, Ordering::Relaxed),
-            Sender::Peer => {}
-            Sender::Member | Sender::Leader => {
+            SenderKind::Stranger => connection.is_stranger.store(true, Ordering::Relaxed),
+            SenderKind::Peer => {}
+            SenderKind::Member | SenderKind::Leader => {
                 if !connection.is_member.swap(true, Ordering::Relaxed)
                     && let Some(peer) = lock(&self.peers).get(&from)
                 {

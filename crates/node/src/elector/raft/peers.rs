@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use skua_config::members::{self, RaftPeer};
 use skua_config::{FlushDiskType, ServerRole, Settings};
-use skua_raft::{GroupOptions, Peer, PeerId, Status};
+use skua_raft::{Peer, PeerId, RaftNodeStatus, RaftOptions};
 
 use crate::runtime::System;
 
@@ -25,7 +25,7 @@ fn peers_of(text: &str) -> anyhow::Result<Vec<Peer>> {
 }
 
 /// The group's options; `None` if the broker is not in a group. Returns an error for wrong values.
-pub fn group_options(settings: &Settings) -> anyhow::Result<Option<GroupOptions>> {
+pub fn group_options(settings: &Settings) -> anyhow::Result<Option<RaftOptions>> {
     let store = &settings.store;
     if !store.enable_dleger_commit_log {
         return Ok(None);
@@ -45,7 +45,7 @@ pub fn group_options(settings: &Settings) -> anyhow::Result<Option<GroupOptions>
         "dLegerSelfId={id} is not among the members of dLegerPeers: {}",
         known.join(", ")
     );
-    let mut options = GroupOptions::new(&store.store_path_root_dir, &group, id, peers);
+    let mut options = RaftOptions::new(&store.store_path_root_dir, &group, id, peers);
     options.sync = store.flush_disk_type == FlushDiskType::SyncFlush;
     options.waits_for_all = store.dleger_wait_for_all;
     options.flush_ms = u64::try_from(store.flush_interval_commit_log).unwrap_or(0);
@@ -53,21 +53,21 @@ pub fn group_options(settings: &Settings) -> anyhow::Result<Option<GroupOptions>
 }
 
 /// The options of a controller's group. The settings have been checked when they were loaded.
-pub fn controller_options(settings: &Settings) -> anyhow::Result<GroupOptions> {
+pub fn controller_options(settings: &Settings) -> anyhow::Result<RaftOptions> {
     let config = &settings.controller;
     let id = id_of(config.self_id.as_deref().unwrap_or_default())?;
     let peers = peers_of(config.peers.as_deref().unwrap_or_default())?;
     // Java: the sample files give several controllers of one machine the same controllerStorePath.
     let root = format!("{}/skua-{id}", config.store_path);
-    let options = GroupOptions::new(root, config.group.as_deref().unwrap_or_default(), id, peers);
-    Ok(GroupOptions { sync: true, index_file_slots: 1 << 14, ..options })
+    let options = RaftOptions::new(root, config.group.as_deref().unwrap_or_default(), id, peers);
+    Ok(RaftOptions { sync: true, index_file_slots: 1 << 14, ..options })
 }
 
 /// Sets the options that depend on the machine.
 pub(crate) fn for_machine(
-    mut options: GroupOptions,
+    mut options: RaftOptions,
     system: &dyn System,
-) -> anyhow::Result<GroupOptions> {
+) -> anyhow::Result<RaftOptions> {
     if options.sync || system.cores() < 4 {
         options.election_ticks = SLOW_ELECTION_TICKS;
     }
@@ -78,7 +78,7 @@ pub(crate) fn for_machine(
 }
 
 /// Logs a warning if the group is too small, and one for each difference from `dLegerPeers`.
-pub(crate) fn warn_of_members(settings: &Settings, status: &Status) {
+pub(crate) fn warn_of_members(settings: &Settings, status: &RaftNodeStatus) {
     let voters = status.peers.iter().filter(|peer| peer.votes).count();
     let is_controller = settings.role == ServerRole::Controller;
     if let Some(warning) = too_few(voters).filter(|_| !is_controller) {
@@ -124,7 +124,7 @@ pub(crate) fn preferred(settings: &Settings) -> anyhow::Result<Vec<PeerId>> {
 }
 
 /// The port in this member's own entry, where the member listens.
-pub(crate) fn own_port(options: &GroupOptions) -> anyhow::Result<u16> {
+pub(crate) fn own_port(options: &RaftOptions) -> anyhow::Result<u16> {
     let own = options.peers.iter().find(|peer| peer.id == options.id);
     let own = own.context("a member of its own group")?;
     let (_, port) = own.address.rsplit_once(':').context("host:port")?;
@@ -149,7 +149,7 @@ mod tests {
     fn a_member_listens_where_its_own_entry_says_that_it_is() {
         let peers = peers_of("n0-10.0.0.1:40911;n1-broker-b:40912;n2-[::1]:40913").expect("well");
         for (id, port) in [(1, 40911), (2, 40912), (3, 40913)] {
-            let options = GroupOptions::new("/store", "g", PeerId(id), peers.clone());
+            let options = RaftOptions::new("/store", "g", PeerId(id), peers.clone());
             assert_eq!(own_port(&options).expect("a port"), port);
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skua_broker::{MasterAddresses, MasterCalls, SlaveView, Succession};
-use skua_raft::{PeerId, Role};
+use skua_raft::{PeerId, RaftRole};
 use tokio::sync::watch;
 
 use super::member::Handle;
@@ -23,7 +23,7 @@ pub(crate) fn follow_group(
     role: &Arc<RoleChanger>,
     net: &Arc<PeerNetwork>,
     member: Handle,
-    changes: watch::Receiver<Role>,
+    changes: watch::Receiver<RaftRole>,
 ) -> Vec<Task> {
     let applier = Applier {
         id,
@@ -50,7 +50,7 @@ struct Applier {
 }
 
 impl Applier {
-    async fn run(mut self, mut changes: watch::Receiver<Role>) {
+    async fn run(mut self, mut changes: watch::Receiver<RaftRole>) {
         let runtime = self.runtime.clone();
         loop {
             let role = *changes.borrow_and_update();
@@ -65,12 +65,12 @@ impl Applier {
     }
 
     /// Returns false if the change must be tried again.
-    async fn apply(&mut self, elected: Role) -> bool {
+    async fn apply(&mut self, elected: RaftRole) -> bool {
         let (role, id) = (&self.role, self.id.0 as i64);
         let (epoch, leader) = match elected {
-            Role::Leader { term } => (Some(i64::try_from(term).unwrap_or(i64::MAX)), None),
-            Role::Follower { leader } => (None, leader),
-            Role::Candidate => (None, None),
+            RaftRole::Leader { term } => (Some(i64::try_from(term).unwrap_or(i64::MAX)), None),
+            RaftRole::Follower { leader } => (None, leader),
+            RaftRole::Candidate => (None, None),
         };
         // A later term counts as well, because another member may have led in between.
         if role.led_epoch().is_some_and(|led| Some(led) != epoch) {
@@ -81,7 +81,7 @@ impl Applier {
         let (connected, heard) = (address.is_some(), self.runtime.now());
         role.broker.set_slave_view(SlaveView { connected, heard, ..SlaveView::default() });
         role.set_master(None, MasterAddresses { ha: None, address });
-        if let Role::Follower { .. } = elected {
+        if let RaftRole::Follower { .. } = elected {
             role.follow(id).await;
         }
         if let Some(epoch) = epoch.filter(|_| role.led_epoch().is_none()) {

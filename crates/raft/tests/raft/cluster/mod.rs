@@ -8,7 +8,7 @@ mod node;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use skua_raft::{Effect, GroupOptions, Peer, PeerId, Role};
+use skua_raft::{Peer, PeerId, RaftEffect, RaftOptions, RaftRole};
 use skua_seeds::Random;
 use skua_store::disk::CrashKind;
 
@@ -112,13 +112,13 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn options(&self, id: u64) -> GroupOptions {
+    pub(crate) fn options(&self, id: u64) -> RaftOptions {
         let all = || (1..=3.min(self.nodes.len() as u64)).map(peer).collect();
         let mut peers: Vec<_> = self.lists.get(&id).cloned().unwrap_or_else(all);
         if !peers.iter().any(|peer| peer.id.0 == id) {
             peers.push(peer(id));
         }
-        let mut options = GroupOptions::new("/store", "group", PeerId(id), peers);
+        let mut options = RaftOptions::new("/store", "group", PeerId(id), peers);
         options.sync = self.sync;
         options.boot = [self.nodes[&id].boots; 16];
         options.tick_ms = TICK_MS as u64;
@@ -235,8 +235,8 @@ impl Cluster {
         node.says_whole(status.whole, self.now);
         for effect in effects {
             match effect {
-                Effect::Send { to, frame } => self.post(id, to.0, frame),
-                Effect::Sync { number } => {
+                RaftEffect::Send { to, frame } => self.post(id, to.0, frame),
+                RaftEffect::Sync { number } => {
                     let slow = self.random.one_in(200);
                     let takes = 1 + self.random.below(if slow { 400 } else { 6 }) as i64;
                     if let Some(incarnation) =
@@ -246,7 +246,7 @@ impl Cluster {
                         incarnation.syncs.push_back((number, after.max(self.now + takes)));
                     }
                 }
-                Effect::Read { number, read } => {
+                RaftEffect::Read { number, read } => {
                     let takes = 1 + self.random.below(40) as i64;
                     if let Some(incarnation) =
                         self.nodes.get_mut(&id).and_then(|n| n.incarnation.as_mut())
@@ -255,8 +255,8 @@ impl Cluster {
                         incarnation.reads.push_back((number, read, after.max(self.now + takes)));
                     }
                 }
-                Effect::Role(role) => self.role(id, role),
-                Effect::Committed(end) => {
+                RaftEffect::Role(role) => self.role(id, role),
+                RaftEffect::Committed(end) => {
                     self.note(format!("{} {id} {}", self.now, end.0).as_bytes());
                     if let Some(incarnation) =
                         self.nodes.get(&id).and_then(|n| n.incarnation.as_ref())
@@ -268,13 +268,13 @@ impl Cluster {
         }
     }
 
-    fn role(&mut self, id: u64, role: Role) {
+    fn role(&mut self, id: u64, role: RaftRole) {
         self.note(format!("{} {id} {role:?}", self.now).as_bytes());
         let Some(incarnation) = self.nodes.get_mut(&id).and_then(|n| n.incarnation.as_mut()) else {
             return;
         };
         incarnation.role = role;
-        if let Role::Leader { term } = role {
+        if let RaftRole::Leader { term } = role {
             self.elections += 1;
             self.truth.leads(id, term);
             self.truth.check_acknowledged(id, term, &incarnation.store);
@@ -416,7 +416,7 @@ impl Cluster {
     /// The member that takes appends in the newest term.
     pub(crate) fn leader(&self) -> Option<u64> {
         let leads = |(id, node): (&u64, &Node)| match node.incarnation.as_ref()?.role {
-            Role::Leader { term } => Some((term, *id)),
+            RaftRole::Leader { term } => Some((term, *id)),
             _ => None,
         };
         self.nodes.iter().filter_map(leads).max().map(|(_, id)| id)

@@ -12,7 +12,7 @@ use super::FILE;
 use skua_protocol::record::NewRecord;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
-use skua_raft::{Group, GroupError, GroupOptions, LogHint, LogRead, PeerId, Role, log_hint};
+use skua_raft::{GroupError, LogHint, LogRead, PeerId, RaftNode, RaftOptions, RaftRole, log_hint};
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
 use skua_store::{
     AppendReceipt, ConfirmFuture, FileSize, LeadershipCheck, RepairSource, ReplicaFetchResult,
@@ -23,8 +23,8 @@ pub(crate) const TOPICS: [&str; 2] = ["TopicA", "TopicB"];
 
 pub(crate) struct Incarnation {
     pub store: Arc<Store>,
-    pub group: Group,
-    pub role: Role,
+    pub group: RaftNode,
+    pub role: RaftRole,
     /// The number of each requested sync, and when it will be done.
     pub syncs: VecDeque<(u64, i64)>,
     /// The number of each requested read, and when it will be done.
@@ -158,13 +158,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn start(
-        &mut self,
-        options: GroupOptions,
-        now: i64,
-        expires: bool,
-        copies: &Copies,
-    ) {
+    pub(crate) fn start(&mut self, options: RaftOptions, now: i64, expires: bool, copies: &Copies) {
         let other_copies = Some(Arc::new(Others(self.id, Arc::clone(copies))) as _);
         self.started = now;
         self.disk.set_faults(self.faults.clone());
@@ -179,13 +173,13 @@ impl Node {
                 StoreOptions { confirmed, void_from, other_copies, ..store_options(expires) };
             let store = Store::open(store, disk.clone(), Millis(now)).map_err(|e| e.to_string())?;
             let store = Arc::new(store);
-            let group = Group::open(options, disk.clone(), Arc::clone(&store), clock);
+            let group = RaftNode::open(options, disk.clone(), Arc::clone(&store), clock);
             Ok::<_, String>((store, group.map_err(|e| e.to_string())?))
         }));
         self.refusal = None;
         match opened {
             Ok(Ok((store, group))) => {
-                let role = Role::Follower { leader: None };
+                let role = RaftRole::Follower { leader: None };
                 self.incarnation = Some(Incarnation {
                     store,
                     group,

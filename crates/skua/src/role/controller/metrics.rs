@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skua_node::{Calls, ControllerService, Counters};
 use skua_protocol::names;
 use skua_protocol::sync::lock;
-use skua_raft::Role;
+use skua_raft::RaftRole;
 use skua_remoting::tls::ServerTls;
 
 use crate::http::{Distribution, Family, Watched, metric};
@@ -54,9 +54,9 @@ impl Watched for WatchedController {
         let (address, id) = (own.map_or("", |own| &own.address), status.id.to_string());
         let labels = [("address", address), ("group", &status.group), ("peer_id", &id)];
         let role: u32 = match status.role {
-            Role::Candidate => 1,
-            Role::Follower { .. } => 2,
-            Role::Leader { .. } => 3,
+            RaftRole::Candidate => 1,
+            RaftRole::Follower { .. } => 2,
+            RaftRole::Leader { .. } => 3,
         };
         let bytes = store.appended().0.saturating_sub(store.min_physical_offset().0);
         let mut all = vec![

@@ -1,7 +1,7 @@
 //! Controller mode. In the recordings `c1` to `c4` an empty slave joins and follows. In `c5` it
 //! comes back to a master that has started epoch 5.
 
-use skua_ha::{EpochRules, Epochs, LinkError, checksum};
+use skua_ha::{EpochLinkOptions, Epochs, LinkError, checksum};
 
 use super::*;
 
@@ -19,17 +19,23 @@ fn epochs_until(end: u64) -> Epochs {
     epochs
 }
 
-fn epoch_rules(own: Epochs, master_is_java: bool) -> EpochRules {
-    EpochRules { own, master_epoch: 1, master_is_java, is_learner: false, from_last_file: false }
+fn epoch_rules(own: Epochs, master_is_java: bool) -> EpochLinkOptions {
+    EpochLinkOptions {
+        own,
+        master_epoch: 1,
+        master_is_java,
+        is_learner: false,
+        from_last_file: false,
+    }
 }
 
-fn slave_link(log: &[u8], rules: EpochRules) -> SlaveLink {
-    let own = Span { min: 0, end: log.len() as u64 };
-    SlaveLink::new(SlaveRules { broker_id: 2, ..SLAVE }, own, NOW).with_epochs(rules)
+fn slave_link(log: &[u8], rules: EpochLinkOptions) -> SlaveLink {
+    let own = LogRange { min: 0, end: log.len() as u64 };
+    SlaveLink::new(SlaveLinkOptions { broker_id: 2, ..SLAVE }, own, NOW).with_epochs(rules)
 }
 
-fn master_link(log: &[u8], admits: Admits) -> MasterLink {
-    let link = MasterLink::new(MasterRules { admits, ..MASTER }, 0, NOW);
+fn master_link(log: &[u8], admits: AdmissionPolicy) -> MasterLink {
+    let link = MasterLink::new(MasterLinkOptions { admits, ..MASTER }, 0, NOW);
     let mut link = link.with_epochs(epochs_until(log.len() as u64));
     link.confirm(log.len() as u64);
     link
@@ -42,30 +48,30 @@ fn to_slave(link: &mut SlaveLink, log: &mut Vec<u8>, bytes: &[u8]) -> Result<Vec
     let mut said = Vec::new();
     loop {
         match link.act(log.len() as u64, NOW) {
-            SlaveAct::Write(bytes) => said.extend(bytes),
-            SlaveAct::Tail { from } => link.tail(from, checksum(&log[from as usize..])),
-            SlaveAct::Wait(_) => return Ok(said),
-            SlaveAct::Close(error) => return Err(error),
+            SlaveAction::Write(bytes) => said.extend(bytes),
+            SlaveAction::Tail { from } => link.tail(from, checksum(&log[from as usize..])),
+            SlaveAction::Wait(_) => return Ok(said),
+            SlaveAction::Close(error) => return Err(error),
         }
     }
 }
 
 /// Gives bytes to a master one by one, and returns its answer.
 fn to_master(link: &mut MasterLink, log: &[u8], bytes: &[u8]) -> Result<Vec<u8>, LinkError> {
-    let span = Span { min: 0, end: log.len() as u64 };
+    let span = LogRange { min: 0, end: log.len() as u64 };
     bytes.iter().for_each(|byte| link.received(&[*byte], span, NOW));
     let mut sent = Vec::new();
     loop {
         match link.act(span, NOW) {
-            MasterAct::Write(bytes) => sent.extend(bytes),
-            MasterAct::Transfer { header, offset, len } => {
+            MasterAction::Write(bytes) => sent.extend(bytes),
+            MasterAction::Transfer { header, offset, len } => {
                 sent.extend(header.iter().chain(&log[offset as usize..][..len]));
             }
-            MasterAct::Tail { from, to } => {
+            MasterAction::Tail { from, to } => {
                 link.tail(Some(checksum(&log[from as usize..to as usize])));
             }
-            MasterAct::Wait(_) => return Ok(sent),
-            MasterAct::Close(error, _) => return Err(error),
+            MasterAction::Wait(_) => return Ok(sent),
+            MasterAction::Close(error, _) => return Err(error),
         }
     }
 }
@@ -101,11 +107,11 @@ fn a_master_sends_a_java_slave_the_same_frames() {
             // Java names the next epoch in the last frame of an epoch. Skua names the frame's own.
             java.copy_within(60..72, 96);
         }
-        let mut link = master_link(&log[..end], Admits::Anyone);
+        let mut link = master_link(&log[..end], AdmissionPolicy::Anyone);
         assert_eq!(to_master(&mut link, &log[..end], &asks[..28]).unwrap(), java[..len]);
         to_master(&mut link, &log[..end], &asks[28..]).unwrap();
         assert_eq!((link.broker_id(), link.acked()), (Some(2), Some(end as u64)));
-        let mut guarded = master_link(&log, Admits::Nobody);
+        let mut guarded = master_link(&log, AdmissionPolicy::Nobody);
         assert_eq!(to_master(&mut guarded, &log, &asks), Err(LinkError::Stranger));
     }
 }
@@ -115,7 +121,8 @@ fn both_dialects_copy_the_log_and_find_where_logs_part() {
     let log = recorded_log();
     let run = |own: usize, rules| {
         let mut own = log[..own].to_vec();
-        let (mut slave, mut master) = (slave_link(&own, rules), master_link(&log, Admits::Anyone));
+        let (mut slave, mut master) =
+            (slave_link(&own, rules), master_link(&log, AdmissionPolicy::Anyone));
         let mut frames = Vec::new();
         for _ in 0..5 {
             frames = to_master(&mut master, &log, &to_slave(&mut slave, &mut own, &frames)?)?;
@@ -127,9 +134,9 @@ fn both_dialects_copy_the_log_and_find_where_logs_part() {
     for is_java in [false, true] {
         let rules = || epoch_rules(epochs_until(0), is_java);
         assert_eq!(run(1371, rules()), Ok(true));
-        assert_eq!(run(0, EpochRules { is_learner: true, ..rules() }), Ok(false));
+        assert_eq!(run(0, EpochLinkOptions { is_learner: true, ..rules() }), Ok(false));
         assert_eq!(run(2290, rules()), Err(LinkError::Parted { at: 1829, has_followed: !is_java }));
     }
-    let newer = EpochRules { master_epoch: 6, ..epoch_rules(epochs_until(0), false) };
+    let newer = EpochLinkOptions { master_epoch: 6, ..epoch_rules(epochs_until(0), false) };
     assert_eq!(run(2290, newer), Err(LinkError::OldMaster { master: 5, known: 6 }));
 }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use java::{JavaMaster, JavaSlave};
 use skua_ha::{
-    Admits, Copies, Divergence, DivergenceSearch, LinkError, MasterAct, MasterLink, MasterRules,
-    Progress, RefillRule, Replica, Replicas, SlaveAct, SlaveLink, SlaveRules, Span, checksum,
+    AdmissionPolicy, Divergence, DivergenceSearch, LinkError, LogRange, MasterAction, MasterLink,
+    MasterLinkOptions, Replica, ReplicaProgress, Replicas, RequiredSlaveAcks, SlaveAction,
+    SlaveLink, SlaveLinkOptions, SlaveRefillPolicy, checksum,
 };
 use skua_protocol::record::{MAGIC_END_OF_FILE, NewRecord, PeekedRecord, next, stamp};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
@@ -35,8 +36,8 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    pub(crate) fn span(&self) -> Span {
-        Span { min: self.min, end: self.end() }
+    pub(crate) fn span(&self) -> LogRange {
+        LogRange { min: self.min, end: self.end() }
     }
 
     pub(crate) fn end(&self) -> u64 {
@@ -171,7 +172,7 @@ pub(crate) struct World {
     refused: Option<LinkError>,
     knock_ms: i64,
     /// The rule for what the slave does by itself after a refusal.
-    refill: RefillRule,
+    refill: SlaveRefillPolicy,
     /// The running search for the offset where the logs start to differ.
     parting: Option<DivergenceSearch>,
 }
@@ -195,7 +196,7 @@ impl World {
             connection: None,
             refused: None,
             knock_ms: 300,
-            refill: RefillRule::Never,
+            refill: SlaveRefillPolicy::Never,
             parting: None,
         };
         for _ in 0..random.below(30) {
@@ -205,9 +206,9 @@ impl World {
             world.master.expire();
         }
         world.refill = match random.below(3) {
-            0 => RefillRule::Never,
-            1 => RefillRule::Behind,
-            _ => RefillRule::Diverged,
+            0 => SlaveRefillPolicy::Never,
+            1 => SlaveRefillPolicy::Behind,
+            _ => SlaveRefillPolicy::Diverged,
         };
         world
     }
@@ -240,7 +241,7 @@ impl World {
         if self.sync_flush {
             self.flushed = self.slave.end();
         }
-        let rules = SlaveRules {
+        let rules = SlaveLinkOptions {
             heartbeat_ms: 5000,
             housekeeping_ms: 20_000,
             knock_ms: self.knock_ms,
@@ -255,14 +256,14 @@ impl World {
         let master = if self.kind.java_master {
             MasterEnd::Java(JavaMaster::default())
         } else {
-            let rules = MasterRules {
+            let rules = MasterLinkOptions {
                 batch: 700,
                 heartbeat_ms: 5000,
                 housekeeping_ms: 20_000,
                 bytes_per_second: None,
                 group: GROUP,
                 file_size: FILE,
-                admits: Admits::Anyone,
+                admits: AdmissionPolicy::Anyone,
             };
             let trusted = self.replicas.trusted(([10, 0, 0, 2]).into());
             let link = MasterLink::new(rules, trusted, self.now);
@@ -354,8 +355,8 @@ impl World {
                     let held = if self.sync_flush { self.flushed } else { self.slave.end() };
                     let held = self.parting.as_ref().map_or(held, DivergenceSearch::claimed_end);
                     match link.act(held, now) {
-                        SlaveAct::Write(bytes) => connection.up.0.extend(bytes),
-                        SlaveAct::Tail { from } => {
+                        SlaveAction::Write(bytes) => connection.up.0.extend(bytes),
+                        SlaveAction::Tail { from } => {
                             let end = self
                                 .parting
                                 .as_ref()
@@ -363,8 +364,8 @@ impl World {
                             let crc = checksum(self.slave.read(from.max(self.slave.min), end));
                             link.tail(from, crc);
                         }
-                        SlaveAct::Wait(_) => return true,
-                        SlaveAct::Close(error) => {
+                        SlaveAction::Wait(_) => return true,
+                        SlaveAction::Close(error) => {
                             let master = link.master_log();
                             if !self.looks_for_parting(&error, master) {
                                 match self.refill.allows(&error, master) {
@@ -396,24 +397,24 @@ impl World {
                 let mut closed = None;
                 while alive {
                     match link.act(log.span(), self.now) {
-                        MasterAct::Write(bytes) => connection.down.0.extend(bytes),
-                        MasterAct::Transfer { header, offset, len } => {
+                        MasterAction::Write(bytes) => connection.down.0.extend(bytes),
+                        MasterAction::Transfer { header, offset, len } => {
                             connection.down.0.extend(header);
                             connection.down.0.extend(log.read(offset, offset + len as u64));
                         }
-                        MasterAct::Tail { from, to } => {
+                        MasterAction::Tail { from, to } => {
                             let there = from >= log.min && to <= log.end() && from <= to;
                             link.tail(there.then(|| checksum(log.read(from, to))));
                         }
-                        MasterAct::Wait(_) => break,
-                        MasterAct::Close(error, farewell) => {
+                        MasterAction::Wait(_) => break,
+                        MasterAction::Close(error, farewell) => {
                             connection.down.0.extend(farewell.into_iter().flatten());
                             closed = Some(error);
                             alive = false;
                         }
                     }
                 }
-                replica.update(Progress {
+                replica.update(ReplicaProgress {
                     acked: link.acked(),
                     reported: link.reported(),
                     sent: link.sent(),
@@ -430,7 +431,7 @@ impl World {
 
     /// Starts or continues the search for the offset where the logs start to differ. Returns true
     /// if there is an offset to try.
-    fn looks_for_parting(&mut self, error: &LinkError, master: Option<Span>) -> bool {
+    fn looks_for_parting(&mut self, error: &LinkError, master: Option<LogRange>) -> bool {
         if matches!(error, LinkError::TooFarBehind { .. }) && self.parting.take().is_some() {
             // The offset that was tried has expired at the master.
             return true;
@@ -449,7 +450,7 @@ impl World {
         self.parting.is_some()
     }
 
-    fn parted(&mut self, parted: Divergence, told: Span) {
+    fn parted(&mut self, parted: Divergence, told: LogRange) {
         self.parting = None;
         let common = self.slave.parts_from(&self.master).unwrap_or(0);
         match parted {
@@ -468,7 +469,7 @@ impl World {
         let behind = matches!(error, LinkError::TooFarBehind { .. });
         assert!(behind || self.diverges, "nothing is given up that the master has: {error}");
         assert!(!behind || self.slave.end() < self.master.min, "{error}");
-        assert!(behind || self.refill == RefillRule::Diverged, "{error}");
+        assert!(behind || self.refill == SlaveRefillPolicy::Diverged, "{error}");
         self.slave = Log::default();
         self.flushed = 0;
         self.refused = None;
@@ -550,9 +551,9 @@ impl World {
             && (self.slave.end() > self.master.end() || behind || little || nothing)
             || self.kind.java_slave;
         let by_itself = match self.refill {
-            RefillRule::Never => false,
-            RefillRule::Behind => behind || self.slave.parts_from(&self.master).is_some(),
-            RefillRule::Diverged => true,
+            SlaveRefillPolicy::Never => false,
+            SlaveRefillPolicy::Behind => behind || self.slave.parts_from(&self.master).is_some(),
+            SlaveRefillPolicy::Diverged => true,
         };
         if by_itself && !self.kind.java_master && !self.kind.java_slave {
             let is_empty = self.master.bytes.is_empty();
@@ -574,7 +575,7 @@ impl World {
                 self.now = self.now.plus(100);
             }
             let end = self.master.end();
-            let sends_wait = self.replicas.wait(end, Copies::AtLeast(1));
+            let sends_wait = self.replicas.wait(end, RequiredSlaveAcks::AtLeast(1));
             drop(sends_wait);
         }
     }
