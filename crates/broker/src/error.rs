@@ -17,7 +17,7 @@ use skua_protocol::record::RecordError;
 use skua_protocol::service::PeerError;
 use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{AppendError, DiskError, ReadError};
-use skua_tiered::{Pending, TieredError};
+use skua_tiered::{PendingRead, TieredError};
 
 use crate::consumer_offsets::OffsetsFull;
 use crate::files::SaveError;
@@ -386,7 +386,7 @@ pub(crate) enum RequestError {
     Tiered(#[from] TieredError),
     /// The request is served again after this fetch.
     #[error("old messages are not fetched from the object store yet")]
-    NotFetched(Pending),
+    NotFetched(PendingRead),
     #[error(
         "reserve.time={hours} is longer than fileReservedTime={limit}, and this broker has no object \
          store. Set tieredStoreUrl, or raise fileReservedTime"
@@ -477,8 +477,8 @@ impl From<AclTableError> for RequestError {
     }
 }
 
-impl From<Pending> for RequestError {
-    fn from(pending: Pending) -> Self {
+impl From<PendingRead> for RequestError {
+    fn from(pending: PendingRead) -> Self {
         Self::NotFetched(pending)
     }
 }

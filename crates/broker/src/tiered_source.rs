@@ -5,7 +5,7 @@ use std::sync::Arc;
 use skua_protocol::body::TopicConfig;
 use skua_protocol::json;
 use skua_protocol::record::Record;
-use skua_tiered::{Source, TopicChange};
+use skua_tiered::{TopicChange, UploadSource};
 
 use crate::broker::Broker;
 use crate::broker::expiry::Expiry;
@@ -15,7 +15,7 @@ use crate::tables::METADATA_QUEUE_ID;
 
 pub struct TieredSource(pub Arc<Broker>);
 
-impl Source for TieredSource {
+impl UploadSource for TieredSource {
     fn is_master(&self) -> bool {
         self.0.is_master()
     }

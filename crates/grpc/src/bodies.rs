@@ -19,19 +19,19 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstEncoder;
 
-use crate::codec::{Asked, Counting, Decoded, buffers, decode};
-use crate::memory::Memory;
+use crate::codec::{BudgetedDecoder, DecodedRequest, GrpcRequest, buffers, decode};
+use crate::memory::CallMemoryHandle;
 
 const MESSAGE_PREFIX_LEN: usize = 5;
 
 /// The body of a call. It must fail when a message begins that is longer than
 /// [`request_max`](crate::request_max).
-pub trait Incoming:
+pub trait RequestBody:
     http_body::Body<Data = Bytes, Error = StdError> + Send + Unpin + 'static
 {
 }
 
-impl<B> Incoming for B where
+impl<B> RequestBody for B where
     B: http_body::Body<Data = Bytes, Error = StdError> + Send + Unpin + 'static
 {
 }
@@ -43,10 +43,10 @@ fn framed_len(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Reads a body that has exactly one message.
-pub(crate) async fn read_one<T: Asked>(
-    mut body: impl Incoming,
-    memory: &Memory,
-) -> Result<Decoded<T>, Status> {
+pub(crate) async fn read_one<T: GrpcRequest>(
+    mut body: impl RequestBody,
+    memory: &CallMemoryHandle,
+) -> Result<DecodedRequest<T>, Status> {
     let mut joined = Vec::new();
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
         let Ok(data) = frame.map_err(Status::from_error)?.into_data() else { continue };
@@ -62,7 +62,10 @@ pub(crate) async fn read_one<T: Asked>(
     unframe(joined.into(), memory)
 }
 
-fn unframe<T: Asked>(mut body: Bytes, memory: &Memory) -> Result<Decoded<T>, Status> {
+fn unframe<T: GrpcRequest>(
+    mut body: Bytes,
+    memory: &CallMemoryHandle,
+) -> Result<DecodedRequest<T>, Status> {
     if framed_len(&body) != Some(body.len()) {
         let (len, name) = (body.len(), T::NAME);
         return Err(Status::internal(format!("a body of {len} bytes is not exactly one {name}")));
@@ -75,8 +78,11 @@ fn unframe<T: Asked>(mut body: Bytes, memory: &Memory) -> Result<Decoded<T>, Sta
 }
 
 /// Reads a body that has any number of messages.
-pub(crate) fn read_many<T: Asked>(body: impl Incoming, memory: Memory) -> Streaming<Decoded<T>> {
-    Streaming::new_request(Counting(memory, PhantomData), body, None, None)
+pub(crate) fn read_many<T: GrpcRequest>(
+    body: impl RequestBody,
+    memory: CallMemoryHandle,
+) -> Streaming<DecodedRequest<T>> {
+    Streaming::new_request(BudgetedDecoder(memory, PhantomData), body, None, None)
 }
 
 /// The answer to a call.
@@ -165,7 +171,8 @@ mod tests {
         ] {
             for len in 1..=body.len().max(1) {
                 let parts = Parts(body.chunks(len).map(Bytes::copy_from_slice).collect());
-                let read = read_one::<HeartbeatRequest>(parts, &Memory::default()).now_or_never();
+                let read = read_one::<HeartbeatRequest>(parts, &CallMemoryHandle::default())
+                    .now_or_never();
                 let read = read
                     .expect("at once")
                     .map(|(beat, _)| beat.client_type)

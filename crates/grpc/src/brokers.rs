@@ -11,7 +11,7 @@ use skua_protocol::{Command, Millis, ResponseCode, json};
 use crate::runtime::{GrpcRuntime, finish};
 
 /// The field of an answer that names the broker that has stored a message. Only answers to requests for
-/// [`To::WriterOf`] have it.
+/// [`Destination::WriterOf`] have it.
 pub const BROKER_NAME_FIELD: &str = "bname";
 
 /// The field of an answer that says that access control has refused the request.
@@ -19,19 +19,19 @@ pub const DENIED_FIELD: &str = "denied";
 
 /// The receiver of a request.
 #[derive(Clone, Copy, Debug)]
-pub enum To<'a> {
+pub enum Destination<'a> {
     /// The broker with this name. In a group of several brokers this is the master.
     Named(&'a str),
     /// One of the brokers that store messages of a topic, each in turn. If a broker cannot be reached,
     /// the next one gets the request.
-    WriterOf(&'a [Queues]),
+    WriterOf(&'a [BrokerQueues]),
     /// Any broker.
     Any,
 }
 
 /// The queues of a topic at one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Queues {
+pub struct BrokerQueues {
     pub broker: Arc<str>,
     pub read: i32,
     pub write: i32,
@@ -39,7 +39,7 @@ pub struct Queues {
     pub may_write: bool,
 }
 
-impl Queues {
+impl BrokerQueues {
     /// `perm` has the bits `PERM_READ` and `PERM_WRITE`.
     pub fn new(broker: Arc<str>, (read, write): (i32, i32), perm: i32) -> Self {
         let (may_read, may_write) = (perm & PERM_READ != 0, perm & PERM_WRITE != 0);
@@ -59,7 +59,7 @@ impl Queues {
 
 /// The facts about a topic that a call cannot do without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Needs {
+pub enum RequiredTopicInfo {
     /// The name servers know them, so the call does not wait for brokers that are silent.
     Queues,
     /// Only the topic's brokers know it.
@@ -68,30 +68,30 @@ pub enum Needs {
 
 /// A topic as the brokers have it.
 #[derive(Clone, Debug)]
-pub struct FoundTopic {
+pub struct TopicRoute {
     /// Sorted by the name of the broker.
-    pub queues: Vec<Queues>,
+    pub queues: Vec<BrokerQueues>,
     /// `None` if the topic does not exist yet and its first message creates it. With
-    /// [`Needs::Queues`], also if all its brokers are silent.
+    /// [`RequiredTopicInfo::Queues`], also if all its brokers are silent.
     pub attributes: Option<BTreeMap<String, String>>,
     /// The number of queues that its message groups are spread over, by broker name. This includes brokers
     /// that are down.
     pub group_queues: BTreeMap<Arc<str>, i32>,
 }
 
-impl FoundTopic {
+impl TopicRoute {
     /// A topic whose message groups are spread over its writable queues.
-    pub fn new(queues: Vec<Queues>, attributes: Option<BTreeMap<String, String>>) -> Self {
+    pub fn new(queues: Vec<BrokerQueues>, attributes: Option<BTreeMap<String, String>>) -> Self {
         let writable = queues.iter().map(|queues| (queues.broker.clone(), queues.writable()));
         Self { group_queues: writable.collect(), queues, attributes }
     }
 }
 
-pub trait Brokers: Send + Sync + 'static {
+pub trait BrokerBackend: Send + Sync + 'static {
     /// Sends a client's request.
     fn serve(
         &self,
-        to: To<'_>,
+        to: Destination<'_>,
         peer: &Arc<dyn Peer>,
         request: Command,
         now: Millis,
@@ -99,7 +99,7 @@ pub trait Brokers: Send + Sync + 'static {
 
     /// Sends a request that the endpoint makes for a client, who may be gone. The request names the client,
     /// whose rights count.
-    fn ask(&self, to: To<'_>, request: Command, now: Millis) -> ServiceOutcome;
+    fn ask(&self, to: Destination<'_>, request: Command, now: Millis) -> ServiceOutcome;
 
     /// Finds a topic. `question` asks a broker about it for a client. With `of_any_type` it may have message
     /// groups, whatever its type is. `Ok(None)` means that no broker has it and that messages do not create
@@ -108,9 +108,9 @@ pub trait Brokers: Send + Sync + 'static {
         &self,
         name: &str,
         question: Command,
-        needs: Needs,
+        needs: RequiredTopicInfo,
         of_any_type: bool,
-    ) -> BoxFuture<Result<Option<FoundTopic>, Command>>;
+    ) -> BoxFuture<Result<Option<TopicRoute>, Command>>;
 
     /// The name of the broker if there is only one.
     fn only(&self) -> Option<&Arc<str>>;
@@ -133,7 +133,7 @@ pub trait Brokers: Send + Sync + 'static {
 }
 
 /// The broker of this process.
-pub struct OneBroker {
+pub struct LocalBroker {
     name: Arc<str>,
     service: Arc<dyn Service>,
     runtime: Arc<dyn GrpcRuntime>,
@@ -143,7 +143,7 @@ pub struct OneBroker {
     is_remote: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-impl OneBroker {
+impl LocalBroker {
     /// `service` is the broker itself, without its access control, because the endpoint checks every
     /// call.
     pub fn new(
@@ -152,7 +152,7 @@ impl OneBroker {
         runtime: Arc<dyn GrpcRuntime>,
         queues_of_new_topics: Option<i32>,
     ) -> Self {
-        let own = Arc::new(OwnPeer(ConnectionId::next()));
+        let own = Arc::new(InternalPeer(ConnectionId::next()));
         Self {
             name: name.into(),
             service,
@@ -170,9 +170,9 @@ impl OneBroker {
 }
 
 /// The endpoint, as the sender of its own requests.
-struct OwnPeer(ConnectionId);
+struct InternalPeer(ConnectionId);
 
-impl Peer for OwnPeer {
+impl Peer for InternalPeer {
     fn id(&self) -> ConnectionId {
         self.0
     }
@@ -196,10 +196,10 @@ impl Peer for OwnPeer {
     fn close(&self) {}
 }
 
-impl Brokers for OneBroker {
+impl BrokerBackend for LocalBroker {
     fn serve(
         &self,
-        _: To<'_>,
+        _: Destination<'_>,
         peer: &Arc<dyn Peer>,
         request: Command,
         now: Millis,
@@ -210,7 +210,7 @@ impl Brokers for OneBroker {
         outcome
     }
 
-    fn ask(&self, to: To<'_>, request: Command, now: Millis) -> ServiceOutcome {
+    fn ask(&self, to: Destination<'_>, request: Command, now: Millis) -> ServiceOutcome {
         self.serve(to, &self.own, request, now)
     }
 
@@ -218,17 +218,18 @@ impl Brokers for OneBroker {
         &self,
         _: &str,
         question: Command,
-        _: Needs,
+        _: RequiredTopicInfo,
         _: bool,
-    ) -> BoxFuture<Result<Option<FoundTopic>, Command>> {
-        let outcome = self.ask(To::Any, question, self.runtime.now());
+    ) -> BoxFuture<Result<Option<TopicRoute>, Command>> {
+        let outcome = self.ask(Destination::Any, question, self.runtime.now());
         let (runtime, broker) = (self.runtime.clone(), self.name.clone());
         let new = self.queues_of_new_topics;
         Box::pin(async move {
             let answer = finish(&*runtime, outcome).await;
             if answer.code == ResponseCode::TopicNotExist as i32 {
-                let queues = |count| Queues::new(broker, (count, count), PERM_READ | PERM_WRITE);
-                return Ok(new.map(queues).map(|queues| FoundTopic::new(vec![queues], None)));
+                let queues =
+                    |count| BrokerQueues::new(broker, (count, count), PERM_READ | PERM_WRITE);
+                return Ok(new.map(queues).map(|queues| TopicRoute::new(vec![queues], None)));
             }
             if answer.code != ResponseCode::Success as i32 {
                 return Err(answer);
@@ -236,8 +237,8 @@ impl Brokers for OneBroker {
             let config: TopicConfig = json::from_slice(&answer.body)
                 .map_err(|error| Command::error(ResponseCode::SystemError, error.to_string()))?;
             let queues = (config.read_queue_nums.get(), config.write_queue_nums.get());
-            let queues = vec![Queues::new(broker, queues, config.perm)];
-            Ok(Some(FoundTopic::new(queues, Some(config.attributes))))
+            let queues = vec![BrokerQueues::new(broker, queues, config.perm)];
+            Ok(Some(TopicRoute::new(queues, Some(config.attributes))))
         })
     }
 

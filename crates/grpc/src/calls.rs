@@ -13,13 +13,13 @@ const SEND_FAILURE_REASONS: [&str; 6] =
     ["no_topic", "no_permission", "access_denied", "rate_limit", "illegal_message", "other"];
 
 #[derive(Default)]
-pub struct Calls {
+pub struct CallMetrics {
     answered: Mutex<BTreeMap<(&'static str, i32), LatencyHistogram>>,
     /// By the index in [`SEND_FAILURE_REASONS`].
     unsent: Mutex<[u64; SEND_FAILURE_REASONS.len()]>,
 }
 
-impl Calls {
+impl CallMetrics {
     pub(crate) fn count(&self, method: &'static str, code: i32, took_ms: i64) {
         lock(&self.answered).entry((method, code)).or_default().add(1, took_ms);
     }
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn calls_are_counted_by_method_code_and_time() {
-        let calls = Calls::default();
+        let calls = CallMetrics::default();
         for (code, took_ms) in [(Code::Ok, 1), (Code::Ok, 4), (Code::TopicNotFound, 9_000)] {
             calls.count("SendMessage", code as i32, took_ms);
         }
@@ -81,7 +81,7 @@ mod tests {
             InternalError,
         ];
         for (code, reason) in codes.into_iter().zip(SEND_FAILURE_REASONS) {
-            let calls = Calls::default();
+            let calls = CallMetrics::default();
             calls.count_unsent(code);
             assert_eq!(calls.unsent().find(|(_, count)| *count > 0), Some((reason, 1)));
         }

@@ -27,11 +27,11 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, json, properties};
 use tokio::sync::oneshot;
 
-use self::answers::UnconfirmedAnswers;
-pub(crate) use self::answers::{Answer, AskedQueue};
-pub(crate) use self::room::{Room, Said, Stream};
-use crate::handle::{Handle, TransactionId};
-use crate::memory::Memory;
+use self::answers::UnconfirmedResponses;
+pub(crate) use self::answers::{ReceiveResponse, RequestedQueue};
+pub(crate) use self::room::{TelemetryBuffer, TelemetryItem, TelemetrySender};
+use crate::handle::{ReceiptHandle, TransactionId};
+use crate::memory::CallMemoryHandle;
 use crate::message;
 use crate::proto::telemetry_command::Command as Told;
 use crate::proto::{
@@ -39,13 +39,13 @@ use crate::proto::{
     RecoverOrphanedTransactionCommand, Resource, Settings, Status, TelemetryCommand,
     VerifyMessageCommand, settings,
 };
-use crate::refusal::Refusal;
+use crate::refusal::GrpcError;
 use crate::runtime::GrpcRuntime;
 use crate::subscriptions::subscriptions;
 
 /// Calls to one client that wait for its answer.
 const PENDING_CALLS_MAX: usize = 64;
-/// Bytes of an [`InFlight`] with names of usual lengths.
+/// Bytes of an [`InFlightMessage`] with names of usual lengths.
 const IN_FLIGHT_ENTRY_BYTES: u64 = 640;
 /// Bytes that each topic needs in decoded settings, besides its encoded length.
 const TOPIC_OVERHEAD_BYTES: usize = 192;
@@ -84,8 +84,8 @@ pub struct Caller {
     /// When the client gives the call up.
     pub deadline: Option<Millis>,
     /// Who signed the call, if that counts.
-    pub signed: Option<Arc<Signed>>,
-    pub memory: Memory,
+    pub signed: Option<Arc<SignedUser>>,
+    pub memory: CallMemoryHandle,
 }
 
 impl Caller {
@@ -96,7 +96,7 @@ impl Caller {
 
 /// A user with its signature. Clients sign the time of a call, so a signature counts only for some hours.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Signed {
+pub struct SignedUser {
     pub user: Arc<str>,
     pub text: Box<str>,
     pub signature: Box<str>,
@@ -104,19 +104,19 @@ pub struct Signed {
 
 /// A popped message that a push consumer works on.
 #[derive(Clone, Debug)]
-pub(crate) struct InFlight {
+pub(crate) struct InFlightMessage {
     pub group: String,
     pub topic: String,
     /// The newest receipt; the client goes on using the first.
-    pub handle: Handle,
+    pub handle: ReceiptHandle,
     pub lite_topic: Option<String>,
     /// After this moment its invisible time is not prolonged any more.
     pub until: Millis,
     /// The answer that has brought it to a push consumer.
-    pub answer: Option<Arc<Answer>>,
+    pub answer: Option<Arc<ReceiveResponse>>,
 }
 
-impl InFlight {
+impl InFlightMessage {
     fn may_be_lost(&self) -> bool {
         self.answer.as_ref().is_some_and(|answer| answer.may_be_lost())
     }
@@ -136,34 +136,34 @@ pub(crate) struct Client {
     seen: AtomicI64,
     /// The number of its receives that wait for messages.
     receives: AtomicUsize,
-    state: Mutex<State>,
+    state: Mutex<ClientState>,
 }
 
 /// Counts a receive until it is dropped.
-pub(crate) struct OpenReceive(Arc<Client>);
+pub(crate) struct ReceiveGuard(Arc<Client>);
 
-impl Drop for OpenReceive {
+impl Drop for ReceiveGuard {
     fn drop(&mut self) {
         self.0.receives.fetch_sub(1, Relaxed);
     }
 }
 
 #[derive(Default)]
-struct State {
-    signed: Option<Arc<Signed>>,
+struct ClientState {
+    signed: Option<Arc<SignedUser>>,
     settings: Option<Arc<Settings>>,
     /// When the settings last changed: the version of the client's subscriptions.
     settings_at: Millis,
     /// Stands in for missing settings. After a restart of the server, some clients send theirs late or never.
     assumed: Option<Arc<Settings>>,
     streams: u64,
-    stream: Option<(u64, Stream)>,
+    stream: Option<(u64, TelemetrySender)>,
     /// Set if the stream has ended, and the client has made no call since.
     stream_gone: Option<Millis>,
-    calls: HashMap<u64, Call>,
+    calls: HashMap<u64, PendingCall>,
     next_call: u64,
-    in_flight: HashMap<Box<str>, InFlight>,
-    unconfirmed: UnconfirmedAnswers,
+    in_flight: HashMap<Box<str>, InFlightMessage>,
+    unconfirmed: UnconfirmedResponses,
     /// Its shares of the [`ClientMemory`]. The first one has the bytes of its settings.
     settings_share: Option<(QuotaPermit, u64)>,
     in_flight_share: Option<QuotaPermit>,
@@ -172,7 +172,7 @@ struct State {
     has_ended: bool,
 }
 
-impl State {
+impl ClientState {
     /// Brings the share for messages up to date.
     fn count_in_flight(&mut self) {
         if let Some(share) = &mut self.in_flight_share {
@@ -182,7 +182,7 @@ impl State {
 }
 
 /// A call that waits for the client's answer.
-struct Call {
+struct PendingCall {
     answer: oneshot::Sender<Result<TelemetryCommand, PeerError>>,
     timeout_ms: u64,
     /// Counted from the first look at it, because whoever calls does not tell the time.
@@ -208,7 +208,10 @@ impl Client {
             receives: AtomicUsize::new(0),
             runtime,
             memory,
-            state: Mutex::new(State { signed: caller.signed.clone(), ..State::default() }),
+            state: Mutex::new(ClientState {
+                signed: caller.signed.clone(),
+                ..ClientState::default()
+            }),
         }
     }
 
@@ -217,7 +220,7 @@ impl Client {
     }
 
     /// The signature of the client's latest call. Older ones may not count any more.
-    pub(crate) fn signed(&self) -> Option<Arc<Signed>> {
+    pub(crate) fn signed(&self) -> Option<Arc<SignedUser>> {
         self.state().signed.clone()
     }
 
@@ -230,18 +233,22 @@ impl Client {
         state.stream_gone = None;
     }
 
-    pub(crate) fn open_receive(self: &Arc<Self>) -> OpenReceive {
+    pub(crate) fn open_receive(self: &Arc<Self>) -> ReceiveGuard {
         self.receives.fetch_add(1, Relaxed);
-        OpenReceive(self.clone())
+        ReceiveGuard(self.clone())
     }
 
-    fn holder_of(&self, state: &State) -> QuotaOwner {
+    fn holder_of(&self, state: &ClientState) -> QuotaOwner {
         let user = state.signed.as_ref().map(|signed| signed.user.clone());
         user.map_or_else(|| QuotaOwner::at(self.addr.ip()), QuotaOwner::User)
     }
 
     /// Counts `settings` instead of the earlier ones, if the client's user has room for them.
-    fn reserve_settings(&self, state: &mut State, settings: &Settings) -> Result<(), Refusal> {
+    fn reserve_settings(
+        &self,
+        state: &mut ClientState,
+        settings: &Settings,
+    ) -> Result<(), GrpcError> {
         let len = (settings.encoded_len()
             + TOPIC_OVERHEAD_BYTES * message::topics_of(settings).len()) as u64;
         let (holder, limit) = (self.holder_of(state), self.memory.half);
@@ -251,13 +258,13 @@ impl Client {
                 "the clients of {holder} use their share of the {limit} bytes for settings; use \
                  fewer clients or topics, or more servers"
             );
-            return Err(Refusal::new(Code::TooManyRequests, text));
+            return Err(GrpcError::new(Code::TooManyRequests, text));
         }
         state.settings_share = Some((self.memory.settings.take(holder, len), len));
         Ok(())
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ClientState> {
         lock(&self.state)
     }
 
@@ -301,7 +308,7 @@ impl Client {
     }
 
     /// Keeps the client's settings. Fails if its user has no memory left for them.
-    pub(crate) fn set(&self, settings: Arc<Settings>, now: Millis) -> Result<(), Refusal> {
+    pub(crate) fn set(&self, settings: Arc<Settings>, now: Millis) -> Result<(), GrpcError> {
         let mut state = self.state();
         if state.settings.as_ref() != Some(&settings) {
             self.reserve_settings(&mut state, &settings)?;
@@ -322,7 +329,7 @@ impl Client {
     }
 
     /// The client has opened a telemetry stream on `connection`; returns the stream's number.
-    pub(crate) fn opened(&self, stream: Stream, connection: SocketAddr) -> u64 {
+    pub(crate) fn opened(&self, stream: TelemetrySender, connection: SocketAddr) -> u64 {
         let mut state = self.state();
         state.unconfirmed.stream_changed(Some(connection));
         state.streams += 1;
@@ -357,7 +364,7 @@ impl Client {
 
     /// A push consumer starts a receive. Returns the messages of an earlier call with the same
     /// `attempt_id`, because a client repeats an attempt only if it did not get the answer.
-    pub(crate) fn asks(&self, next: &Answer, now: Millis) -> Vec<InFlight> {
+    pub(crate) fn asks(&self, next: &ReceiveResponse, now: Millis) -> Vec<InFlightMessage> {
         let mut state = self.state();
         state.unconfirmed.asked(next, now);
         if next.attempt.is_none() {
@@ -373,7 +380,7 @@ impl Client {
 
     /// The client has the messages of `answer` until it acknowledges them. If there is no memory for
     /// them, they come back when their first invisible time is over. Returns false if the client has ended.
-    pub(crate) fn hold(&self, answer: &Arc<Answer>, messages: &[InFlight]) -> bool {
+    pub(crate) fn hold(&self, answer: &Arc<ReceiveResponse>, messages: &[InFlightMessage]) -> bool {
         let mut state = self.state();
         if state.has_ended {
             return false;
@@ -399,7 +406,7 @@ impl Client {
     }
 
     /// A message with its newest receipt, by the receipt that the client knows.
-    pub(crate) fn in_flight(&self, first: &str) -> Option<InFlight> {
+    pub(crate) fn in_flight(&self, first: &str) -> Option<InFlightMessage> {
         self.state().in_flight.get(first).cloned()
     }
 
@@ -410,7 +417,7 @@ impl Client {
         }
     }
 
-    pub(crate) fn release(&self, first: &str) -> Option<InFlight> {
+    pub(crate) fn release(&self, first: &str) -> Option<InFlightMessage> {
         let mut state = self.state();
         let in_flight = state.in_flight.remove(first)?;
         state.count_in_flight();
@@ -419,7 +426,7 @@ impl Client {
 
     /// Returns the client's messages. Their memory counts until the client is dropped, because it takes
     /// time to give them back.
-    pub(crate) fn end(&self) -> Vec<InFlight> {
+    pub(crate) fn end(&self) -> Vec<InFlightMessage> {
         let mut state = self.state();
         state.has_ended = true;
         std::mem::take(&mut state.in_flight).into_values().collect()
@@ -438,12 +445,13 @@ impl Client {
         // A burst must not leave a large table behind, because only its entries are counted.
         state.in_flight.shrink_to(4 * len);
         state.unconfirmed.clean();
-        let ends = |it: &InFlight| !it.may_be_lost() && it.handle.visible_at() - now.0 < ahead_ms;
+        let ends =
+            |it: &InFlightMessage| !it.may_be_lost() && it.handle.visible_at() - now.0 < ahead_ms;
         let ending = state.in_flight.iter().filter(|(_, in_flight)| ends(in_flight));
         ending.map(|(first, in_flight)| (first.clone(), in_flight.handle.broker.clone())).collect()
     }
 
-    pub(crate) fn prolonged(&self, first: &str, handle: Handle) {
+    pub(crate) fn prolonged(&self, first: &str, handle: ReceiptHandle) {
         if let Some(in_flight) = self.state().in_flight.get_mut(first) {
             in_flight.handle = handle;
         }
@@ -567,7 +575,7 @@ impl Client {
             }
             state.next_call += 1;
             let nonce = state.next_call;
-            state.calls.insert(nonce, Call { answer, timeout_ms, due: None });
+            state.calls.insert(nonce, PendingCall { answer, timeout_ms, due: None });
             nonce
         };
         let question = self.ask(request, nonce).ok_or(PeerError::Closed);

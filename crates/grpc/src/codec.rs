@@ -14,7 +14,7 @@ use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 use tonic::Status;
 use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
 
-use crate::memory::{Memory, Reservation};
+use crate::memory::{CallMemoryHandle, MemoryReservation};
 use crate::proto;
 
 /// Memory for the lists of one request: 1,024 messages with as many properties as they may have.
@@ -30,7 +30,7 @@ const NUMBER_OVERHEAD_BYTES: usize = 16;
 const LIST_OVERHEAD_BYTES: usize = 48;
 
 /// A request of the protocol.
-pub(crate) trait Asked: Message + Default + Send + 'static {
+pub(crate) trait GrpcRequest: Message + Default + Send + 'static {
     /// Its name in `service.proto`.
     const NAME: &'static str;
 
@@ -55,7 +55,7 @@ pub(crate) fn method_at(path: &str) -> Option<&'static str> {
 
 macro_rules! asked {
     ($($name:ident $({ $list:ident })?)+) => {
-        $(impl Asked for proto::$name {
+        $(impl GrpcRequest for proto::$name {
             const NAME: &'static str = stringify!($name);
 
             fn shape() -> usize {
@@ -90,14 +90,17 @@ pub(crate) fn buffers() -> BufferSettings {
 }
 
 /// A request, and the reservation for its lists.
-pub(crate) type Decoded<U> = (U, Option<Reservation>);
+pub(crate) type DecodedRequest<U> = (U, Option<MemoryReservation>);
 
 /// Decodes a request, which must be in one piece.
-pub(crate) fn decode<U: Asked>(encoded: impl Buf, memory: &Memory) -> Result<Decoded<U>, Status> {
+pub(crate) fn decode<U: GrpcRequest>(
+    encoded: impl Buf,
+    memory: &CallMemoryHandle,
+) -> Result<DecodedRequest<U>, Status> {
     let needed =
         MESSAGE_SCHEMAS.needed(U::shape(), encoded.chunk()).map_err(|unfit| match unfit {
-            Unfit::Broken => Status::internal("failed to decode Protobuf message"),
-            Unfit::TooLarge => Status::resource_exhausted(format!(
+            RequestDecodeError::Broken => Status::internal("failed to decode Protobuf message"),
+            RequestDecodeError::TooLarge => Status::resource_exhausted(format!(
                 "the lists of this {} need more than {DECODE_BUDGET_BYTES} bytes of memory",
                 U::NAME
             )),
@@ -110,13 +113,13 @@ pub(crate) fn decode<U: Asked>(encoded: impl Buf, memory: &Memory) -> Result<Dec
 }
 
 /// [`decode`] for the gRPC library.
-pub(crate) struct Counting<U>(pub Memory, pub PhantomData<U>);
+pub(crate) struct BudgetedDecoder<U>(pub CallMemoryHandle, pub PhantomData<U>);
 
-impl<U: Asked> Decoder for Counting<U> {
-    type Item = Decoded<U>;
+impl<U: GrpcRequest> Decoder for BudgetedDecoder<U> {
+    type Item = DecodedRequest<U>;
     type Error = Status;
 
-    fn decode(&mut self, encoded: &mut DecodeBuf<'_>) -> Result<Option<Decoded<U>>, Status> {
+    fn decode(&mut self, encoded: &mut DecodeBuf<'_>) -> Result<Option<DecodedRequest<U>>, Status> {
         decode(encoded, &self.0).map(Some)
     }
 
@@ -126,14 +129,14 @@ impl<U: Asked> Decoder for Counting<U> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Unfit {
+enum RequestDecodeError {
     Broken,
     TooLarge,
 }
 
 /// Memory that a field needs, and the type of its message.
 #[derive(Clone, Copy, Default)]
-struct Field {
+struct FieldSchema {
     each: usize,
     /// For lists of numbers, which may come in one piece.
     each_byte: usize,
@@ -141,14 +144,14 @@ struct Field {
 }
 
 /// The fields of every message type, by their numbers.
-struct Shapes {
-    fields: Vec<Vec<Field>>,
+struct MessageSchemas {
+    fields: Vec<Vec<FieldSchema>>,
     by_name: HashMap<String, usize>,
 }
 
-static MESSAGE_SCHEMAS: LazyLock<Shapes> = LazyLock::new(|| {
+static MESSAGE_SCHEMAS: LazyLock<MessageSchemas> = LazyLock::new(|| {
     let files = FileDescriptorSet::decode(proto::DESCRIPTORS).expect("generated with the code");
-    let mut types = Types::default();
+    let mut types = DescriptorIndex::default();
     for file in &files.file {
         types.add(&format!(".{}", file.package()), &file.message_type);
     }
@@ -156,22 +159,22 @@ static MESSAGE_SCHEMAS: LazyLock<Shapes> = LazyLock::new(|| {
         let mut fields = Vec::new();
         for field in &of.field {
             let number = field.number() as usize;
-            fields.resize(fields.len().max(number + 1), Field::default());
+            fields.resize(fields.len().max(number + 1), FieldSchema::default());
             fields[number] = types.field(field);
         }
         fields
     };
-    Shapes { fields: types.all.iter().map(fields).collect(), by_name: types.by_name }
+    MessageSchemas { fields: types.all.iter().map(fields).collect(), by_name: types.by_name }
 });
 
 #[derive(Default)]
-struct Types<'a> {
+struct DescriptorIndex<'a> {
     all: Vec<&'a DescriptorProto>,
     /// With the package: `.apache.rocketmq.v2.Message`.
     by_name: HashMap<String, usize>,
 }
 
-impl<'a> Types<'a> {
+impl<'a> DescriptorIndex<'a> {
     fn add(&mut self, within: &str, messages: &'a [DescriptorProto]) {
         for message in messages {
             let name = format!("{within}.{}", message.name());
@@ -181,7 +184,7 @@ impl<'a> Types<'a> {
         }
     }
 
-    fn field(&self, field: &FieldDescriptorProto) -> Field {
+    fn field(&self, field: &FieldDescriptorProto) -> FieldSchema {
         let message = self.by_name.get(field.type_name()).copied();
         let is_number = !matches!(field.r#type(), Type::Message | Type::String | Type::Bytes);
         let (each, each_byte) = match field.label() {
@@ -192,7 +195,7 @@ impl<'a> Types<'a> {
             // It is a part of its message.
             _ => (0, 0),
         };
-        Field { each, each_byte, message }
+        FieldSchema { each, each_byte, message }
     }
 
     fn element(&self, field: &FieldDescriptorProto) -> usize {
@@ -215,15 +218,20 @@ impl<'a> Types<'a> {
     }
 }
 
-impl Shapes {
+impl MessageSchemas {
     /// The bytes that the lists of a message need.
-    fn needed(&self, shape: usize, encoded: &[u8]) -> Result<usize, Unfit> {
+    fn needed(&self, shape: usize, encoded: &[u8]) -> Result<usize, RequestDecodeError> {
         let mut left = DECODE_BUDGET_BYTES;
         self.take(shape, encoded, &mut left)?;
         Ok(DECODE_BUDGET_BYTES - left)
     }
 
-    fn take(&self, shape: usize, mut encoded: &[u8], left: &mut usize) -> Result<(), Unfit> {
+    fn take(
+        &self,
+        shape: usize,
+        mut encoded: &[u8],
+        left: &mut usize,
+    ) -> Result<(), RequestDecodeError> {
         let fields = &self.fields[shape];
         while !encoded.is_empty() {
             let key = number(&mut encoded)?;
@@ -239,13 +247,13 @@ impl Shapes {
                 }
                 5 => cut(&mut encoded, 4)?,
                 // Groups, which the protocol does not have.
-                _ => return Err(Unfit::Broken),
+                _ => return Err(RequestDecodeError::Broken),
             };
             let Some(field) = usize::try_from(key >> 3).ok().and_then(|at| fields.get(at)) else {
                 continue;
             };
             let needed = field.each + field.each_byte * part.len();
-            *left = left.checked_sub(needed).ok_or(Unfit::TooLarge)?;
+            *left = left.checked_sub(needed).ok_or(RequestDecodeError::TooLarge)?;
             if let Some(message) = field.message {
                 self.take(message, part, left)?;
             }
@@ -254,16 +262,16 @@ impl Shapes {
     }
 }
 
-fn cut<'a>(encoded: &mut &'a [u8], len: u64) -> Result<&'a [u8], Unfit> {
-    let len = usize::try_from(len).map_err(|_| Unfit::Broken)?;
-    let (part, rest) = encoded.split_at_checked(len).ok_or(Unfit::Broken)?;
+fn cut<'a>(encoded: &mut &'a [u8], len: u64) -> Result<&'a [u8], RequestDecodeError> {
+    let len = usize::try_from(len).map_err(|_| RequestDecodeError::Broken)?;
+    let (part, rest) = encoded.split_at_checked(len).ok_or(RequestDecodeError::Broken)?;
     *encoded = rest;
     Ok(part)
 }
 
 /// A number of variable length: seven bits in each byte.
 #[inline]
-fn number(encoded: &mut &[u8]) -> Result<u64, Unfit> {
+fn number(encoded: &mut &[u8]) -> Result<u64, RequestDecodeError> {
     // Most keys and lengths have one byte.
     if let [byte @ ..0x80, rest @ ..] = *encoded {
         *encoded = rest;
@@ -271,14 +279,14 @@ fn number(encoded: &mut &[u8]) -> Result<u64, Unfit> {
     }
     let mut value = 0;
     for shift in (0..64).step_by(7) {
-        let (&byte, rest) = encoded.split_first().ok_or(Unfit::Broken)?;
+        let (&byte, rest) = encoded.split_first().ok_or(RequestDecodeError::Broken)?;
         *encoded = rest;
         value |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             return Ok(value);
         }
     }
-    Err(Unfit::Broken)
+    Err(RequestDecodeError::Broken)
 }
 
 #[cfg(test)]
@@ -289,7 +297,7 @@ mod tests {
         TelemetryCommand, settings, telemetry_command,
     };
 
-    fn check<T: Asked>(request: &T) -> Result<(), Unfit> {
+    fn check<T: GrpcRequest>(request: &T) -> Result<(), RequestDecodeError> {
         MESSAGE_SCHEMAS.needed(T::shape(), &request.encode_to_vec()).map(drop)
     }
 
@@ -314,18 +322,21 @@ mod tests {
     #[test]
     fn lists_of_empty_elements_are_refused_before_they_are_decoded() {
         let messages = vec![Sent::default(); 100_000];
-        assert_eq!(check(&SendMessageRequest { messages }), Err(Unfit::TooLarge));
+        assert_eq!(check(&SendMessageRequest { messages }), Err(RequestDecodeError::TooLarge));
         let system =
             SystemProperties { keys: vec![String::new(); 1_000_000], ..Default::default() };
         let message = Sent { system_properties: Some(system), ..Sent::default() };
-        assert_eq!(check(&SendMessageRequest { messages: vec![message] }), Err(Unfit::TooLarge));
+        assert_eq!(
+            check(&SendMessageRequest { messages: vec![message] }),
+            Err(RequestDecodeError::TooLarge)
+        );
         let publishing =
             Publishing { topics: vec![Resource::default(); 1_000_000], ..Publishing::default() };
         let pub_sub = Some(settings::PubSub::Publishing(publishing));
         let settings = Settings { pub_sub, ..Settings::default() };
         let command = Some(telemetry_command::Command::Settings(settings));
         let told = TelemetryCommand { command, ..TelemetryCommand::default() };
-        assert_eq!(check(&told), Err(Unfit::TooLarge));
+        assert_eq!(check(&told), Err(RequestDecodeError::TooLarge));
     }
 
     #[test]
@@ -362,7 +373,7 @@ mod tests {
         for broken in [&[0x0a][..], &[0x0a, 5, 1], &[0x0b, 0x0c], &[0xff; 11]] {
             assert_eq!(
                 MESSAGE_SCHEMAS.needed(SendMessageRequest::shape(), broken),
-                Err(Unfit::Broken)
+                Err(RequestDecodeError::Broken)
             );
         }
     }

@@ -19,14 +19,14 @@ use skua_protocol::{Command, Millis, json};
 use smallvec::SmallVec;
 use tokio::sync::Semaphore;
 
-use crate::brokers::{Brokers, Needs, To};
-use crate::calls::Calls;
-use crate::client::{Caller, Client, ClientMemory, InFlight, Signed};
-use crate::facts::{Facts, Group, Topic};
-use crate::handle::Handle;
+use crate::brokers::{BrokerBackend, Destination, RequiredTopicInfo};
+use crate::calls::CallMetrics;
+use crate::client::{Caller, Client, ClientMemory, InFlightMessage, SignedUser};
+use crate::facts::{GroupMetadata, MetadataCache, TopicMetadata};
+use crate::handle::ReceiptHandle;
 use crate::message::{MessageLimits, full_name};
 use crate::proto::{Code, Endpoints, MessageQueue, Resource};
-use crate::refusal::Refusal;
+use crate::refusal::GrpcError;
 use crate::runtime::{GrpcRuntime, finish};
 
 /// Long bodies that are opened at a time. The threads for this also read the disk.
@@ -40,38 +40,47 @@ const FORWARD_OVERHEAD_BYTES: usize = 8 << 10;
 const BROKER_NAME_LEN_MAX: usize = 1024;
 
 /// One item for each message of a call. Most calls have one message, and then this needs no allocation.
-pub(crate) type Few<T> = SmallVec<[T; 1]>;
+pub(crate) type InlineVec<T> = SmallVec<[T; 1]>;
 
 /// Access control: who calls, and what they may do.
-pub trait Gate: Send + Sync + 'static {
+pub trait GrpcAuthorizer: Send + Sync + 'static {
     /// Checks the signature of a caller at the address `from`. Refuses callers without one, if they need it.
     fn authenticate(
         &self,
-        signed: Option<&Arc<Signed>>,
+        signed: Option<&Arc<SignedUser>>,
         from: SocketAddr,
-    ) -> BoxFuture<Result<(), Refusal>>;
+    ) -> BoxFuture<Result<(), GrpcError>>;
 
     /// Checks a signature that was right earlier, because its user may be gone. A proxy leaves this to the
     /// brokers.
-    fn check_signature(&self, _signed: Option<&Signed>, _from: IpAddr) -> Result<(), Refusal> {
+    fn check_signature(
+        &self,
+        _signed: Option<&SignedUser>,
+        _from: IpAddr,
+    ) -> Result<(), GrpcError> {
         Ok(())
     }
 
     /// Whether the user may send this request to a broker.
     fn authorize(
         &self,
-        signed: Option<&Signed>,
+        signed: Option<&SignedUser>,
         request: &Command,
         from: IpAddr,
-    ) -> Result<(), Refusal>;
+    ) -> Result<(), GrpcError>;
 
     /// Writes the client into a request, so that the broker knows whose rights count.
-    fn identify(&self, signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command;
+    fn identify(
+        &self,
+        signed: Option<&SignedUser>,
+        client: SocketAddr,
+        request: Command,
+    ) -> Command;
 }
 
 /// Settings from the configuration.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct EndpointOptions {
     pub cluster: String,
     /// Endpoints that every route names. Without them a route names those that the client dialled.
     pub endpoints: Option<Endpoints>,
@@ -83,37 +92,37 @@ pub struct Options {
 }
 
 pub struct Endpoint {
-    pub(crate) brokers: Arc<dyn Brokers>,
+    pub(crate) brokers: Arc<dyn BrokerBackend>,
     pub(crate) runtime: Arc<dyn GrpcRuntime>,
-    pub(crate) gate: Option<Arc<dyn Gate>>,
-    pub(crate) options: Options,
+    pub(crate) gate: Option<Arc<dyn GrpcAuthorizer>>,
+    pub(crate) options: EndpointOptions,
     system_topics: SystemTopics,
-    facts: Facts,
-    clients: RwLock<HashMap<Key, Arc<Client>>>,
+    facts: MetadataCache,
+    clients: RwLock<HashMap<ClientKey, Arc<Client>>>,
     client_memory: ClientMemory,
     /// Clients that made room for others, and have to be ended.
     forgotten: Mutex<Vec<Arc<Client>>>,
     /// The renewals at each broker. An entry is dead when its task has ended.
-    renewals: Mutex<HashMap<String, Weak<Renewals>>>,
+    renewals: Mutex<HashMap<String, Weak<ReceiptRenewals>>>,
     /// Places for long bodies that are opened.
     pub(crate) opening: Arc<Semaphore>,
     /// Calls that were answered.
-    pub calls: Calls,
+    pub calls: CallMetrics,
 }
 
 /// A client id counts within its user only: nobody takes another's client over by its id.
-type Key = (Option<Arc<str>>, Arc<str>);
+type ClientKey = (Option<Arc<str>>, Arc<str>);
 
 /// Messages whose invisible time ends soon, each by its client and the receipt that the client knows.
-type Renewals = Vec<(Arc<Client>, Box<str>)>;
+type ReceiptRenewals = Vec<(Arc<Client>, Box<str>)>;
 
 impl Endpoint {
     /// `gate` decides about every call.
     pub fn new(
-        brokers: Arc<dyn Brokers>,
+        brokers: Arc<dyn BrokerBackend>,
         runtime: Arc<dyn GrpcRuntime>,
-        gate: Option<Arc<dyn Gate>>,
-        options: Options,
+        gate: Option<Arc<dyn GrpcAuthorizer>>,
+        options: EndpointOptions,
     ) -> Arc<Self> {
         let broker_name = brokers.only().map_or("", |name| &**name);
         Arc::new(Self {
@@ -123,12 +132,12 @@ impl Endpoint {
             runtime,
             gate,
             options,
-            facts: Facts::default(),
+            facts: MetadataCache::default(),
             clients: RwLock::default(),
             forgotten: Mutex::default(),
             renewals: Mutex::default(),
             opening: Arc::new(Semaphore::new(CONCURRENT_DECOMPRESSIONS_MAX)),
-            calls: Calls::default(),
+            calls: CallMetrics::default(),
         })
     }
 
@@ -138,7 +147,7 @@ impl Endpoint {
     }
 
     /// Whether the caller may send this request to the broker.
-    pub(crate) fn check_right(&self, caller: &Caller, request: &Command) -> Result<(), Refusal> {
+    pub(crate) fn check_right(&self, caller: &Caller, request: &Command) -> Result<(), GrpcError> {
         let Some(gate) = &self.gate else { return Ok(()) };
         gate.authorize(caller.signed.as_deref(), request, caller.addr.ip())
     }
@@ -149,7 +158,7 @@ impl Endpoint {
         caller: &Caller,
         topic: &str,
         group: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GrpcError> {
         if self.gate.is_none() {
             return Ok(());
         }
@@ -167,14 +176,14 @@ impl Endpoint {
         caller: &Caller,
         topic: &str,
         group: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GrpcError> {
         let Some(gate) = &self.gate else { return Ok(()) };
         gate.check_signature(caller.signed.as_deref(), caller.addr.ip())?;
         self.check_consumer(caller, topic, group)
     }
 
     /// Whether the client has the right to a request that the endpoint makes for it.
-    pub(crate) fn check_client(&self, client: &Client, request: &Command) -> Result<(), Refusal> {
+    pub(crate) fn check_client(&self, client: &Client, request: &Command) -> Result<(), GrpcError> {
         let Some(gate) = &self.gate else { return Ok(()) };
         gate.authorize(client.signed().as_deref(), request, client.remote_addr().ip())
     }
@@ -191,9 +200,9 @@ impl Endpoint {
         &self,
         caller: &Caller,
         client: &Arc<Client>,
-        to: To<'_>,
+        to: Destination<'_>,
         request: Command,
-    ) -> Result<ServiceOutcome, Refusal> {
+    ) -> Result<ServiceOutcome, GrpcError> {
         self.check_right(caller, &request)?;
         let mut request = Command { language: client.language, ..request };
         if self.brokers.is_remote() {
@@ -211,7 +220,7 @@ impl Endpoint {
         self.brokers.is_remote()
     }
 
-    fn serve(&self, to: To<'_>, client: &Arc<Client>, request: Command) -> ServiceOutcome {
+    fn serve(&self, to: Destination<'_>, client: &Arc<Client>, request: Command) -> ServiceOutcome {
         let request = self.identify(client, request);
         let peer: Arc<dyn Peer> = client.clone();
         self.brokers.serve(to, &peer, request, self.runtime.now())
@@ -222,7 +231,10 @@ impl Endpoint {
     }
 
     /// Waits for all answers at the same time.
-    pub(crate) async fn finish_all(&self, outcomes: Few<ServiceOutcome>) -> Few<Command> {
+    pub(crate) async fn finish_all(
+        &self,
+        outcomes: InlineVec<ServiceOutcome>,
+    ) -> InlineVec<Command> {
         match outcomes.into_inner() {
             Ok([ServiceOutcome::Reply(answer)]) => SmallVec::from_buf([answer]),
             Ok([only]) => SmallVec::from_buf([self.finish(only).await]),
@@ -234,9 +246,9 @@ impl Endpoint {
         &self,
         caller: &Caller,
         client: &Arc<Client>,
-        to: To<'_>,
+        to: Destination<'_>,
         request: Command,
-    ) -> Result<Command, Refusal> {
+    ) -> Result<Command, GrpcError> {
         let outcome = self.start(caller, client, to, request)?;
         Ok(self.finish(outcome).await)
     }
@@ -248,17 +260,23 @@ impl Endpoint {
         client: &Arc<Client>,
         brokers: &[Arc<str>],
         mut request: Command,
-    ) -> Result<Few<Command>, Refusal> {
+    ) -> Result<InlineVec<Command>, GrpcError> {
         let reservation = caller.memory.reserve(request.body.len())?;
         request.body = keeping(request.body, reservation);
-        let start = |name: &Arc<str>| self.start(caller, client, To::Named(name), request.clone());
+        let start =
+            |name: &Arc<str>| self.start(caller, client, Destination::Named(name), request.clone());
         let started = brokers.iter().map(start).collect::<Result<_, _>>()?;
         Ok(self.finish_all(started).await)
     }
 
     /// A request that the client has not sent, but that the endpoint needs to serve it. It may come after
     /// the client's end. There are no requests for which the rights of the endpoint count.
-    pub(crate) async fn ask_for(&self, client: &Client, to: To<'_>, request: Command) -> Command {
+    pub(crate) async fn ask_for(
+        &self,
+        client: &Client,
+        to: Destination<'_>,
+        request: Command,
+    ) -> Command {
         let request = self.identify(client, request);
         self.finish(self.brokers.ask(to, request, self.runtime.now())).await
     }
@@ -267,7 +285,7 @@ impl Endpoint {
     pub(crate) fn broker_of<'a>(
         &'a self,
         queue: Option<&'a MessageQueue>,
-    ) -> Result<&'a str, Refusal> {
+    ) -> Result<&'a str, GrpcError> {
         if let Some(only) = self.brokers.only() {
             return Ok(only);
         }
@@ -275,7 +293,7 @@ impl Endpoint {
         named.filter(|name| (1..=BROKER_NAME_LEN_MAX).contains(&name.len())).ok_or_else(|| {
             let text = "the message queue does not name its broker; accepted: a queue of \
                         QueryRoute or QueryAssignment";
-            Refusal::new(Code::BadRequest, text)
+            GrpcError::new(Code::BadRequest, text)
         })
     }
 
@@ -285,13 +303,13 @@ impl Endpoint {
         &self,
         client: &Client,
         topics: &[String],
-    ) -> Result<Vec<Arc<str>>, Refusal> {
+    ) -> Result<Vec<Arc<str>>, GrpcError> {
         if let Some(only) = self.brokers.only() {
             return Ok(vec![only.clone()]);
         }
         let mut names = BTreeSet::new();
         for topic in topics {
-            match self.topic(client, topic, Needs::Queues, self.runtime.now()).await {
+            match self.topic(client, topic, RequiredTopicInfo::Queues, self.runtime.now()).await {
                 Ok(topic) => names.extend(topic.queues.iter().map(|queues| queues.broker.clone())),
                 Err(refusal) if refusal.code == Code::Unauthorized => return Err(refusal),
                 // A client may subscribe to a topic before the topic exists.
@@ -310,20 +328,20 @@ impl Endpoint {
     }
 
     /// The name of a topic that clients may use.
-    pub(crate) fn topic_name(&self, resource: Option<&Resource>) -> Result<String, Refusal> {
+    pub(crate) fn topic_name(&self, resource: Option<&Resource>) -> Result<String, GrpcError> {
         let name = full_name(resource);
         names::check_topic(&name)
-            .map_err(|error| Refusal::new(Code::IllegalTopic, error.to_string()))?;
+            .map_err(|error| GrpcError::new(Code::IllegalTopic, error.to_string()))?;
         if self.system_topics.contains(&name) {
             let message = format!("cannot access system topic {name}");
-            return Err(Refusal::new(Code::IllegalTopic, message));
+            return Err(GrpcError::new(Code::IllegalTopic, message));
         }
         Ok(name)
     }
 
-    pub(crate) fn group_name(&self, resource: Option<&Resource>) -> Result<String, Refusal> {
+    pub(crate) fn group_name(&self, resource: Option<&Resource>) -> Result<String, GrpcError> {
         let name = full_name(resource);
-        let refuse = |message| Refusal::new(Code::IllegalConsumerGroup, message);
+        let refuse = |message| GrpcError::new(Code::IllegalConsumerGroup, message);
         names::check_group(&name).map_err(|error| refuse(error.to_string()))?;
         if names::is_system_group(&name) {
             Err(refuse(format!("cannot use system consumer group {name}")))
@@ -337,9 +355,9 @@ impl Endpoint {
         &self,
         client: &Client,
         name: &str,
-        needs: Needs,
+        needs: RequiredTopicInfo,
         now: Millis,
-    ) -> Result<Arc<Topic>, Refusal> {
+    ) -> Result<Arc<TopicMetadata>, GrpcError> {
         match self.facts.topic(&client.user(), name, now) {
             Some((topic, false)) => Ok(topic),
             // The box keeps the state of a usual call small.
@@ -352,18 +370,19 @@ impl Endpoint {
         &self,
         client: &Client,
         name: &str,
-        needs: Needs,
-        known: Option<Arc<Topic>>,
-    ) -> Result<Arc<Topic>, Refusal> {
+        needs: RequiredTopicInfo,
+        known: Option<Arc<TopicMetadata>>,
+    ) -> Result<Arc<TopicMetadata>, GrpcError> {
         let (now, user) = (self.runtime.now(), client.user());
         let question = Command::request(&GetTopicConfig { topic: name.into() });
         let of_any_type = self.options.message.allows_any_type;
         match self.brokers.topic(name, self.identify(client, question), needs, of_any_type).await {
-            Ok(Some(found)) if found.attributes.is_none() => Ok(Arc::new(Topic::of(found))),
-            Ok(Some(found)) => Ok(self.facts.keep_topic(user, name, Topic::of(found), now)),
+            Ok(Some(found)) if found.attributes.is_none() => Ok(Arc::new(TopicMetadata::of(found))),
+            Ok(Some(found)) => Ok(self.facts.keep_topic(user, name, TopicMetadata::of(found), now)),
             Ok(None) => Err(self.no_topic(name)),
             Err(answer) => {
-                let refusal = Refusal::check(&answer).err().unwrap_or_else(|| self.no_topic(name));
+                let refusal =
+                    GrpcError::check(&answer).err().unwrap_or_else(|| self.no_topic(name));
                 match known {
                     // The server that knows more is away.
                     Some(topic) if refusal.code != Code::Unauthorized => Ok(topic),
@@ -373,7 +392,7 @@ impl Endpoint {
         }
     }
 
-    pub(crate) fn no_topic(&self, name: &str) -> Refusal {
+    pub(crate) fn no_topic(&self, name: &str) -> GrpcError {
         let who = match self.brokers.only() {
             Some(broker) => format!("Broker {broker} does not have it"),
             None => format!("No broker of cluster {} has it", self.options.cluster),
@@ -383,11 +402,15 @@ impl Endpoint {
             "CODE: 17  DESC: No topic route info in name server for the topic: {name}\n{who}: make it \
              with `mqadmin updateTopic -n ADDRESS -c CLUSTER -t {name}`"
         );
-        Refusal::new(Code::TopicNotFound, message)
+        GrpcError::new(Code::TopicNotFound, message)
     }
 
     /// The group. This can create it, so the client's right is checked first.
-    pub(crate) async fn group(&self, client: &Client, name: &str) -> Result<Arc<Group>, Refusal> {
+    pub(crate) async fn group(
+        &self,
+        client: &Client,
+        name: &str,
+    ) -> Result<Arc<GroupMetadata>, GrpcError> {
         let (now, user) = (self.runtime.now(), client.user());
         let known = match self.facts.group(&user, name, now) {
             Some((group, false)) => return Ok(group),
@@ -395,26 +418,26 @@ impl Endpoint {
         };
         let request = Command::request(&GetSubscriptionGroupConfig { group: name.into() });
         self.check_client(client, &request)?;
-        let answer = self.ask_for(client, To::Any, request).await;
-        if let Err(refusal) = Refusal::check(&answer) {
+        let answer = self.ask_for(client, Destination::Any, request).await;
+        if let Err(refusal) = GrpcError::check(&answer) {
             return match known {
                 Some((group, _)) if refusal.code == Code::InternalServerError => Ok(group),
                 _ => Err(refusal),
             };
         }
         let config = json::from_slice(&answer.body)
-            .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
-        Ok(self.facts.keep_group(user, name, Group::of(&config), now))
+            .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))?;
+        Ok(self.facts.keep_group(user, name, GroupMetadata::of(&config), now))
     }
 }
 
 /// The request that changes when a message is visible again.
 pub(crate) fn change(
-    in_flight: &InFlight,
+    in_flight: &InFlightMessage,
     invisible_time: i64,
     is_uncounted: bool,
 ) -> ChangeMessageInvisibleTime {
-    let InFlight { group, topic, handle, lite_topic, .. } = in_flight;
+    let InFlightMessage { group, topic, handle, lite_topic, .. } = in_flight;
     ChangeMessageInvisibleTime {
         consumer_group: group.as_str().into(),
         topic: handle.stored_topic(topic, group).into(),
@@ -431,7 +454,7 @@ pub(crate) fn change(
 
 /// A change that the client has not asked for. It may have acknowledged the message through another proxy.
 fn own_change(
-    in_flight: &InFlight,
+    in_flight: &InFlightMessage,
     invisible_time: i64,
     is_uncounted: bool,
 ) -> ChangeMessageInvisibleTime {
@@ -440,12 +463,15 @@ fn own_change(
 }
 
 /// The receipt after such a change.
-pub(crate) fn changed_handle(before: &Handle, answer: &Command) -> Result<Handle, Refusal> {
-    Refusal::check(answer)?;
+pub(crate) fn changed_handle(
+    before: &ReceiptHandle,
+    answer: &Command,
+) -> Result<ReceiptHandle, GrpcError> {
+    GrpcError::check(answer)?;
     let header: ChangeMessageInvisibleTimeResponse = answer
         .header()
-        .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
-    Ok(Handle {
+        .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))?;
+    Ok(ReceiptHandle {
         start: before.offset,
         pop_time: header.pop_time,
         invisible_ms: header.invisible_time,
@@ -464,7 +490,7 @@ pub(crate) mod tests {
     use skua_protocol::service::{ConnectionId, Service};
 
     use super::*;
-    use crate::brokers::OneBroker;
+    use crate::brokers::LocalBroker;
 
     /// A runtime whose clock stands still.
     pub(crate) struct Still;
@@ -484,9 +510,9 @@ pub(crate) mod tests {
         }
     }
 
-    pub(crate) fn options() -> Options {
+    pub(crate) fn options() -> EndpointOptions {
         let (message, pushes) = <_>::default();
-        Options {
+        EndpointOptions {
             cluster: "C".into(),
             endpoints: None,
             message,
@@ -498,7 +524,7 @@ pub(crate) mod tests {
     pub(crate) fn caller(user: Option<&str>) -> Caller {
         let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
         let signed = |user: &str| {
-            Arc::new(Signed { user: user.into(), text: "now".into(), signature: "s".into() })
+            Arc::new(SignedUser { user: user.into(), text: "now".into(), signature: "s".into() })
         };
         Caller {
             client_id: "client".into(),
@@ -539,20 +565,30 @@ pub(crate) mod tests {
     /// The gate of a proxy, which leaves all decisions to the brokers.
     struct AtBrokers;
 
-    impl Gate for AtBrokers {
+    impl GrpcAuthorizer for AtBrokers {
         fn authenticate(
             &self,
-            _: Option<&Arc<Signed>>,
+            _: Option<&Arc<SignedUser>>,
             _: SocketAddr,
-        ) -> BoxFuture<Result<(), Refusal>> {
+        ) -> BoxFuture<Result<(), GrpcError>> {
             Box::pin(std::future::ready(Ok(())))
         }
 
-        fn authorize(&self, _: Option<&Signed>, _: &Command, _: IpAddr) -> Result<(), Refusal> {
+        fn authorize(
+            &self,
+            _: Option<&SignedUser>,
+            _: &Command,
+            _: IpAddr,
+        ) -> Result<(), GrpcError> {
             Ok(())
         }
 
-        fn identify(&self, signed: Option<&Signed>, _: SocketAddr, request: Command) -> Command {
+        fn identify(
+            &self,
+            signed: Option<&SignedUser>,
+            _: SocketAddr,
+            request: Command,
+        ) -> Command {
             let mut request = request;
             request.fields.set("user", signed.map_or("", |signed| &signed.user));
             request
@@ -562,12 +598,12 @@ pub(crate) mod tests {
     #[test]
     fn the_endpoint_asks_about_topics_and_groups_as_the_client() {
         let brokers = Arc::new(Asked::default());
-        let one = OneBroker::new("broker-a", brokers.clone(), Arc::new(Still), None);
-        let gate = Some(Arc::new(AtBrokers) as Arc<dyn Gate>);
+        let one = LocalBroker::new("broker-a", brokers.clone(), Arc::new(Still), None);
+        let gate = Some(Arc::new(AtBrokers) as Arc<dyn GrpcAuthorizer>);
         let endpoint = Endpoint::new(Arc::new(one), Arc::new(Still), gate, options());
         let client = |user| endpoint.client(&caller(Some(user))).expect("there is room");
         let look = |client: &Arc<Client>| {
-            let topic = endpoint.topic(client, "T", Needs::Type, Still.now());
+            let topic = endpoint.topic(client, "T", RequiredTopicInfo::Type, Still.now());
             let topic = topic.now_or_never().expect("at once");
             let group = endpoint.group(client, "G").now_or_never().expect("at once");
             assert!(topic.is_ok() && group.is_ok());

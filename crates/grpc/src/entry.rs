@@ -8,12 +8,12 @@ use tonic::codegen::http::HeaderMap;
 use tonic::codegen::http::request::Parts;
 
 use crate::bodies::{Reply, write_one};
-use crate::client::Signed;
+use crate::client::SignedUser;
 use crate::codec::method_at;
-use crate::endpoint::{Endpoint, Gate};
-use crate::memory::{CallMemory, Memory};
+use crate::endpoint::{Endpoint, GrpcAuthorizer};
+use crate::memory::{CallMemory, CallMemoryHandle};
 use crate::proto::{Code, HeartbeatResponse, SERVICE_NAME};
-use crate::refusal::Refusal;
+use crate::refusal::GrpcError;
 
 /// The service that balancers ask without an account.
 const HEALTH_SERVICE_NAME: &str = "grpc.health.v1.Health";
@@ -22,7 +22,7 @@ const CREDENTIALS_LEN_MAX: usize = 512;
 
 /// The two ends of the connection that a call came by.
 #[derive(Clone, Copy, Debug)]
-pub struct Ends {
+pub struct ConnectionAddrs {
     /// The client's address; behind a proxy the one that the PROXY preamble named.
     pub remote: SocketAddr,
     pub local: SocketAddr,
@@ -30,13 +30,13 @@ pub struct Ends {
 
 /// The proof that [`Endpoint::admit`] has checked a call. No call is served without it.
 #[derive(Debug)]
-pub struct Admitted {
-    pub(crate) ends: Ends,
-    pub(crate) signed: Option<Arc<Signed>>,
-    pub(crate) memory: Memory,
+pub struct AdmittedCall {
+    pub(crate) ends: ConnectionAddrs,
+    pub(crate) signed: Option<Arc<SignedUser>>,
+    pub(crate) memory: CallMemoryHandle,
 }
 
-impl Admitted {
+impl AdmittedCall {
     /// The user whose signature was checked.
     pub fn user(&self) -> Option<&Arc<str>> {
         self.signed.as_ref().map(|signed| &signed.user)
@@ -44,7 +44,7 @@ impl Admitted {
 
     /// Lets `call` count the memory that the call causes.
     pub fn counted_by(self, call: Arc<dyn CallMemory>) -> Self {
-        Self { memory: Memory(Some(call)), ..self }
+        Self { memory: CallMemoryHandle(Some(call)), ..self }
     }
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn service_of(call: &Parts) -> &str {
 
 impl Endpoint {
     /// The gate that checks this call.
-    fn gate_of(&self, call: &Parts) -> Option<&Arc<dyn Gate>> {
+    fn gate_of(&self, call: &Parts) -> Option<&Arc<dyn GrpcAuthorizer>> {
         self.gate.as_ref().filter(|_| service_of(call) != HEALTH_SERVICE_NAME)
     }
 
@@ -67,17 +67,21 @@ impl Endpoint {
     }
 
     /// Checks the signature of a call.
-    pub async fn admit(&self, call: &Parts, ends: Ends) -> Result<Admitted, Refusal> {
+    pub async fn admit(
+        &self,
+        call: &Parts,
+        ends: ConnectionAddrs,
+    ) -> Result<AdmittedCall, GrpcError> {
         let mut admitted = None;
         if let Some(gate) = self.gate_of(call) {
             admitted = signed(&call.headers)?.map(Arc::new);
             gate.authenticate(admitted.as_ref(), ends.remote).await?;
         }
-        Ok(Admitted { ends, signed: admitted, memory: Memory::default() })
+        Ok(AdmittedCall { ends, signed: admitted, memory: CallMemoryHandle::default() })
     }
 
     /// The answer to a call that is not admitted.
-    pub fn refuse(&self, call: &Parts, refusal: Refusal) -> Reply {
+    pub fn refuse(&self, call: &Parts, refusal: GrpcError) -> Reply {
         if service_of(call) != SERVICE_NAME {
             return tonic::Status::unauthenticated(refusal.message).into();
         }
@@ -89,16 +93,17 @@ impl Endpoint {
     }
 }
 
-fn signed(headers: &HeaderMap) -> Result<Option<Signed>, Refusal> {
+fn signed(headers: &HeaderMap) -> Result<Option<SignedUser>, GrpcError> {
     let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let ((user, signature), text) = (signer(header("authorization")), header("x-mq-date-time"));
     let len = user.len() + text.len() + signature.len();
     if len > CREDENTIALS_LEN_MAX {
         let text =
             format!("user, time and signature of {len} bytes: accepted are {CREDENTIALS_LEN_MAX}");
-        return Err(Refusal::new(Code::Unauthorized, text));
+        return Err(GrpcError::new(Code::Unauthorized, text));
     }
-    let signed = || Signed { user: user.into(), text: text.into(), signature: signature.into() };
+    let signed =
+        || SignedUser { user: user.into(), text: text.into(), signature: signature.into() };
     Ok((!user.is_empty()).then(signed))
 }
 

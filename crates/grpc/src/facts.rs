@@ -9,7 +9,7 @@ use skua_protocol::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
 use skua_protocol::names::MESSAGE_TYPE;
 use skua_protocol::sync::lock;
 
-use crate::brokers::{FoundTopic, Queues};
+use crate::brokers::{BrokerQueues, TopicRoute};
 use crate::message::duration;
 use crate::proto::retry_policy::Strategy;
 use crate::proto::{CustomizedBackoff, ExponentialBackoff, MessageType};
@@ -39,10 +39,10 @@ const RETRY_DELAYS_MS: [i64; 18] = [
 ];
 
 #[derive(Clone, Debug)]
-pub(crate) struct Topic {
+pub(crate) struct TopicMetadata {
     /// Sorted by the name of the broker.
-    pub queues: Vec<Queues>,
-    /// See [`FoundTopic::group_queues`].
+    pub queues: Vec<BrokerQueues>,
+    /// See [`TopicRoute::group_queues`].
     pub group_queues: BTreeMap<Arc<str>, i32>,
     /// Kinds of messages that may be sent.
     pub kinds: Vec<MessageType>,
@@ -50,9 +50,9 @@ pub(crate) struct Topic {
     pub is_to_come: bool,
 }
 
-impl Topic {
-    pub(crate) fn of(found: FoundTopic) -> Self {
-        let FoundTopic { queues, attributes, group_queues } = found;
+impl TopicMetadata {
+    pub(crate) fn of(found: TopicRoute) -> Self {
+        let TopicRoute { queues, attributes, group_queues } = found;
         let Some(attributes) = attributes else {
             return Self {
                 queues,
@@ -75,12 +75,12 @@ impl Topic {
 
     /// The number of queues that consumers can read, over all brokers.
     pub(crate) fn readable(&self) -> i32 {
-        self.queues.iter().map(Queues::readable).sum()
+        self.queues.iter().map(BrokerQueues::readable).sum()
     }
 
     /// The number of queues that producers can write, over all brokers.
     pub(crate) fn writable(&self) -> i32 {
-        self.queues.iter().map(Queues::writable).sum()
+        self.queues.iter().map(BrokerQueues::writable).sum()
     }
 }
 
@@ -93,7 +93,7 @@ const ALL_MESSAGE_TYPES: [MessageType; 5] = [
 ];
 
 #[derive(Clone, Debug)]
-pub(crate) struct Group {
+pub(crate) struct GroupMetadata {
     pub fifo: bool,
     pub max_attempts: i32,
     /// How long a push consumer may work on a message.
@@ -105,7 +105,7 @@ pub(crate) struct Group {
     pub lite_quota: i32,
 }
 
-impl Group {
+impl GroupMetadata {
     pub(crate) fn of(config: &SubscriptionGroupConfig) -> Self {
         let policy = &config.group_retry_policy;
         let backoff = match (policy.kind, &policy.exponential_retry_policy) {
@@ -150,20 +150,20 @@ fn is_to_renew(at: &mut Millis, age_ms: i64, now: Millis) -> bool {
 }
 
 #[derive(Default)]
-pub(crate) struct Facts {
-    kept: Mutex<Kept>,
+pub(crate) struct MetadataCache {
+    kept: Mutex<CachedMetadata>,
 }
 
 /// By user and name.
-struct ByUser<T>(BTreeMap<User, HashMap<String, (Millis, Arc<T>)>>);
+struct PerUserCache<T>(BTreeMap<User, HashMap<String, (Millis, Arc<T>)>>);
 
-impl<T> Default for ByUser<T> {
+impl<T> Default for PerUserCache<T> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<T> ByUser<T> {
+impl<T> PerUserCache<T> {
     fn get(&mut self, user: &User, name: &str, age_ms: i64, now: Millis) -> Option<(Arc<T>, bool)> {
         let (at, kept) = self.0.get_mut(user)?.get_mut(name)?;
         Some((kept.clone(), is_to_renew(at, age_ms, now)))
@@ -178,18 +178,23 @@ impl<T> ByUser<T> {
 }
 
 #[derive(Default)]
-struct Kept {
-    topics: ByUser<Topic>,
-    groups: ByUser<Group>,
+struct CachedMetadata {
+    topics: PerUserCache<TopicMetadata>,
+    groups: PerUserCache<GroupMetadata>,
 }
 
-impl Facts {
-    fn kept(&self) -> MutexGuard<'_, Kept> {
+impl MetadataCache {
+    fn kept(&self) -> MutexGuard<'_, CachedMetadata> {
         lock(&self.kept)
     }
 
     /// The topic, and true if the caller has to look whether it has changed.
-    pub(crate) fn topic(&self, user: &User, name: &str, now: Millis) -> Option<(Arc<Topic>, bool)> {
+    pub(crate) fn topic(
+        &self,
+        user: &User,
+        name: &str,
+        now: Millis,
+    ) -> Option<(Arc<TopicMetadata>, bool)> {
         self.kept().topics.get(user, name, TOPIC_CACHE_TTL_MS, now)
     }
 
@@ -197,16 +202,21 @@ impl Facts {
         &self,
         user: User,
         name: &str,
-        topic: Topic,
+        topic: TopicMetadata,
         now: Millis,
-    ) -> Arc<Topic> {
+    ) -> Arc<TopicMetadata> {
         let topic = Arc::new(topic);
         self.kept().topics.keep(user, name, topic.clone(), now);
         topic
     }
 
     /// The group, and true if the caller has to look whether it has changed.
-    pub(crate) fn group(&self, user: &User, name: &str, now: Millis) -> Option<(Arc<Group>, bool)> {
+    pub(crate) fn group(
+        &self,
+        user: &User,
+        name: &str,
+        now: Millis,
+    ) -> Option<(Arc<GroupMetadata>, bool)> {
         self.kept().groups.get(user, name, GROUP_CACHE_TTL_MS, now)
     }
 
@@ -214,9 +224,9 @@ impl Facts {
         &self,
         user: User,
         name: &str,
-        group: Group,
+        group: GroupMetadata,
         now: Millis,
-    ) -> Arc<Group> {
+    ) -> Arc<GroupMetadata> {
         let group = Arc::new(group);
         self.kept().groups.keep(user, name, group.clone(), now);
         group
@@ -230,8 +240,8 @@ mod tests {
     #[test]
     fn an_attribute_sets_the_quota_of_lite_topics() {
         let mut config = SubscriptionGroupConfig::new("g");
-        assert_eq!(Group::of(&config).lite_quota, 2000);
+        assert_eq!(GroupMetadata::of(&config).lite_quota, 2000);
         config.attributes.insert("lite.sub.client.quota".into(), "7".into());
-        assert_eq!(Group::of(&config).lite_quota, 7);
+        assert_eq!(GroupMetadata::of(&config).lite_quota, 7);
     }
 }

@@ -10,7 +10,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use skua_protocol::names::RETRY_PREFIX;
 
 use crate::proto::Code;
-use crate::refusal::Refusal;
+use crate::refusal::GrpcError;
 
 /// The receipt of a popped message, in the format of Java's proxy:
 /// `start popTime invisibleTime reviveQueue kind broker queue offset commitLogOffset`.
@@ -18,7 +18,7 @@ use crate::refusal::Refusal;
 /// The first eight parts are the receipt that the broker knows. Handles of Java's and of this proxy
 /// are interchangeable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Handle {
+pub(crate) struct ReceiptHandle {
     /// First offset of the check point.
     pub start: i64,
     pub pop_time: i64,
@@ -33,13 +33,13 @@ pub(crate) struct Handle {
     pub physical_offset: Option<i64>,
 }
 
-impl Handle {
-    pub(crate) fn parse(text: &str) -> Result<Self, Refusal> {
+impl ReceiptHandle {
+    pub(crate) fn parse(text: &str) -> Result<Self, GrpcError> {
         let refused = || {
             let shown: String = text.chars().take(200).collect();
             let accepted = "a receipt_handle of ReceiveMessage or ChangeInvisibleDuration";
             let message = format!("receipt handle `{shown}` cannot be read; accepted: {accepted}");
-            Refusal::new(Code::InvalidReceiptHandle, message)
+            GrpcError::new(Code::InvalidReceiptHandle, message)
         };
         let mut rest = text.split(' ');
         let parts = [(); 8].map(|()| rest.next().unwrap_or_default());
@@ -109,7 +109,7 @@ fn push_number(text: &mut String, number: i64) {
     text.push_str(itoa::Buffer::new().format(number));
 }
 
-impl fmt::Display for Handle {
+impl fmt::Display for ReceiptHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text())
     }
@@ -133,7 +133,7 @@ pub(crate) struct TransactionId {
 }
 
 impl TransactionId {
-    pub(crate) fn parse(text: &str) -> Result<Self, Refusal> {
+    pub(crate) fn parse(text: &str) -> Result<Self, GrpcError> {
         // A message id may contain anything.
         let mut parts = text.rsplitn(4, ':');
         let mut found = || {
@@ -153,7 +153,7 @@ impl TransactionId {
                      answer to SendMessage"
                 )
             };
-            Refusal::new(Code::InvalidTransactionId, message)
+            GrpcError::new(Code::InvalidTransactionId, message)
         })
     }
 }
@@ -172,14 +172,15 @@ mod tests {
     #[test]
     fn handles_are_javas() {
         let text = "0 1797609063821 60000 6 1 broker-a 0 0 14213";
-        let handle = Handle::parse(text).expect("of Java's proxy");
+        let handle = ReceiptHandle::parse(text).expect("of Java's proxy");
         assert_eq!(handle.to_string(), text);
         assert_eq!(handle.stored_topic("T", "G"), "%RETRY%G_T");
         assert_eq!(handle.receipt(), "0 1797609063821 60000 6 1 broker-a 0 0");
-        let changed = Handle::parse("0 1797609060728 1000 4 0 broker-a 0 0 0 3024").expect("too");
+        let changed =
+            ReceiptHandle::parse("0 1797609060728 1000 4 0 broker-a 0 0 0 3024").expect("too");
         assert_eq!(changed.physical_offset, Some(3024));
         for wrong in ["abc", "", "0 x 1 2 0 b 0 0", "0 1 1 2 9 b 0 0"] {
-            assert_eq!(Handle::parse(wrong).unwrap_err().code, Code::InvalidReceiptHandle);
+            assert_eq!(ReceiptHandle::parse(wrong).unwrap_err().code, Code::InvalidReceiptHandle);
         }
     }
 

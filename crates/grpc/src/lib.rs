@@ -1,7 +1,7 @@
 //! The gRPC protocol of RocketMQ 5.
 //!
-//! Each call is translated into the requests that a remoting client would send. [`Brokers`] serves these
-//! requests: the broker of the same process ([`OneBroker`]), or all brokers of a cluster. This crate has no
+//! Each call is translated into the requests that a remoting client would send. [`BrokerBackend`] serves these
+//! requests: the broker of the same process ([`LocalBroker`]), or all brokers of a cluster. This crate has no
 //! sockets, clock or runtime. It gets them through [`GrpcRuntime`].
 //!
 //! Start at `service` for the methods, at `endpoint` for what they
@@ -37,16 +37,17 @@ mod subscriptions;
 mod telemetry;
 mod transaction;
 
-pub use bodies::{Incoming, Reply};
+pub use bodies::{Reply, RequestBody};
 pub use brokers::{
-    BROKER_NAME_FIELD, Brokers, DENIED_FIELD, FoundTopic, Needs, OneBroker, Queues, To,
+    BROKER_NAME_FIELD, BrokerBackend, BrokerQueues, DENIED_FIELD, Destination, LocalBroker,
+    RequiredTopicInfo, TopicRoute,
 };
-pub use calls::Calls;
-pub use client::Signed;
-pub use endpoint::{Endpoint, Gate, Options};
-pub use entry::{Admitted, Ends};
-pub use memory::{CallMemory, Reservation};
+pub use calls::CallMetrics;
+pub use client::SignedUser;
+pub use endpoint::{Endpoint, EndpointOptions, GrpcAuthorizer};
+pub use entry::{AdmittedCall, ConnectionAddrs};
+pub use memory::{CallMemory, MemoryReservation};
 pub use message::MessageLimits;
-pub use refusal::Refusal;
+pub use refusal::GrpcError;
 pub use runtime::GrpcRuntime;
-pub use services::{Kept, Services, delivers_messages, is_long_lived, request_max};
+pub use services::{RetainedBytes, ServiceRouter, delivers_messages, is_long_lived, request_max};

@@ -14,14 +14,14 @@ use crate::proto::offset_option::OffsetType;
 use crate::proto::{
     Code, LiteSubscriptionAction, SyncLiteSubscriptionRequest, SyncLiteSubscriptionResponse,
 };
-use crate::refusal::{Refusal, ok};
+use crate::refusal::{GrpcError, ok};
 
 impl Endpoint {
     pub async fn sync_lite(
         &self,
         caller: &Caller,
         request: SyncLiteSubscriptionRequest,
-    ) -> Result<SyncLiteSubscriptionResponse, Refusal> {
+    ) -> Result<SyncLiteSubscriptionResponse, GrpcError> {
         let client = self.client(caller)?;
         for name in &request.lite_topic_set {
             check_lite_topic(name, &self.options.message)?;
@@ -33,7 +33,7 @@ impl Endpoint {
             Ok(LiteSubscriptionAction::CompleteRemove) => Action::CompleteRemove,
             Err(_) => {
                 let text = format!("action {} of a lite subscription is unknown", request.action);
-                return Err(Refusal::new(Code::BadRequest, text));
+                return Err(GrpcError::new(Code::BadRequest, text));
             }
         };
         let option = |kind, value| OffsetOption { kind, value };
@@ -59,7 +59,7 @@ impl Endpoint {
         let request = Command::raw_request(RequestCode::LiteSubscriptionCtl, ExtFields::new());
         let request = request.with_body(json::to_vec(&body));
         for answer in self.call_each(caller, &client, &brokers, request).await? {
-            Refusal::check(&answer)?;
+            GrpcError::check(&answer)?;
         }
         Ok(SyncLiteSubscriptionResponse { status: Some(ok()) })
     }

@@ -5,35 +5,35 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::proto::Code;
-use crate::refusal::Refusal;
+use crate::refusal::GrpcError;
 
 /// Counted bytes. They are free again when this is dropped, which may be after the end of their call.
-pub type Reservation = Box<dyn Send + Sync>;
+pub type MemoryReservation = Box<dyn Send + Sync>;
 
 /// The port's count of one call.
 pub trait CallMemory: Send + Sync + 'static {
     /// An error tells the client which limit it has reached.
-    fn reserve(&self, bytes: usize) -> Result<Reservation, String>;
+    fn reserve(&self, bytes: usize) -> Result<MemoryReservation, String>;
     /// Lets the bytes of the call's request count for longer than the call.
-    fn of_request(&self) -> Reservation;
+    fn of_request(&self) -> MemoryReservation;
 }
 
 /// The [`CallMemory`] of a call. The default counts nothing, for calls that come through no port.
 #[derive(Clone, Default)]
-pub struct Memory(pub(crate) Option<Arc<dyn CallMemory>>);
+pub struct CallMemoryHandle(pub(crate) Option<Arc<dyn CallMemory>>);
 
-impl Memory {
-    pub fn reserve(&self, bytes: usize) -> Result<Reservation, Refusal> {
+impl CallMemoryHandle {
+    pub fn reserve(&self, bytes: usize) -> Result<MemoryReservation, GrpcError> {
         let Some(call) = &self.0 else { return Ok(Box::new(())) };
-        call.reserve(bytes).map_err(|why| Refusal::new(Code::TooManyRequests, why))
+        call.reserve(bytes).map_err(|why| GrpcError::new(Code::TooManyRequests, why))
     }
 
-    pub fn of_request(&self) -> Option<Reservation> {
+    pub fn of_request(&self) -> Option<MemoryReservation> {
         self.0.as_ref().map(|call| call.of_request())
     }
 }
 
-impl fmt::Debug for Memory {
+impl fmt::Debug for CallMemoryHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Memory")
     }

@@ -12,12 +12,12 @@ use skua_protocol::names::{DLQ_PREFIX, RETRY_PREFIX};
 use skua_protocol::properties::{self as names, Properties};
 use skua_protocol::record::{FLAG_TRANSACTION_MASK, FLAG_TRANSACTION_PREPARED, Message as Stored};
 
-use crate::handle::Handle;
+use crate::handle::ReceiptHandle;
 use crate::proto::{
     Code, DeadLetterQueue, Digest, DigestType, Encoding, Message, MessageType, Resource, Settings,
     SystemProperties, settings,
 };
-use crate::refusal::Refusal;
+use crate::refusal::GrpcError;
 
 /// Longest time that a broker may wait before it asks about a transaction.
 const TRANSACTION_RECOVERY_SECONDS_MAX: i64 = 3600;
@@ -201,11 +201,11 @@ fn is_broken(text: &str) -> bool {
     text.trim().is_empty() || text.chars().any(char::is_control)
 }
 
-fn refuse_unless<T>(fits: bool, code: Code, text: impl FnOnce() -> T) -> Result<(), Refusal>
+fn refuse_unless<T>(fits: bool, code: Code, text: impl FnOnce() -> T) -> Result<(), GrpcError>
 where
     T: Into<String>,
 {
-    if fits { Ok(()) } else { Err(Refusal::new(code, text())) }
+    if fits { Ok(()) } else { Err(GrpcError::new(code, text())) }
 }
 
 /// Checks a message to be sent, and encodes its properties for the broker.
@@ -214,7 +214,7 @@ pub(crate) fn encode(
     topic: &str,
     limits: &MessageLimits,
     now: Millis,
-) -> Result<String, Refusal> {
+) -> Result<String, GrpcError> {
     let system = system(message);
     check_body(&message.body, limits)?;
     refuse_unless(
@@ -307,7 +307,7 @@ pub(crate) fn encode(
     Ok(String::from_utf8(encoded).expect("names and values are UTF-8"))
 }
 
-fn check_body(body: &Bytes, limits: &MessageLimits) -> Result<(), Refusal> {
+fn check_body(body: &Bytes, limits: &MessageLimits) -> Result<(), GrpcError> {
     let is_empty = body.is_empty() && !limits.allows_empty_bodies;
     refuse_unless(!is_empty, Code::MessageBodyEmpty, || "message body cannot be empty")?;
     refuse_unless(body.len() <= limits.body_max, Code::MessageBodyTooLarge, || {
@@ -317,7 +317,7 @@ fn check_body(body: &Bytes, limits: &MessageLimits) -> Result<(), Refusal> {
 }
 
 /// Returns how many bytes the properties have.
-fn check_user_properties(message: &Message, limits: &MessageLimits) -> Result<usize, Refusal> {
+fn check_user_properties(message: &Message, limits: &MessageLimits) -> Result<usize, GrpcError> {
     let most = limits.user_properties_max;
     let given = message.user_properties.len();
     refuse_unless(given <= most, Code::MessagePropertiesTooLarge, || {
@@ -326,7 +326,10 @@ fn check_user_properties(message: &Message, limits: &MessageLimits) -> Result<us
     for (name, value) in &message.user_properties {
         let illegal = |why: &str| {
             let shown = name.escape_debug();
-            Err(Refusal::new(Code::IllegalMessagePropertyKey, format!("property `{shown}` {why}")))
+            Err(GrpcError::new(
+                Code::IllegalMessagePropertyKey,
+                format!("property `{shown}` {why}"),
+            ))
         };
         if is_reserved(name) {
             return illegal("is used by the system: choose another name");
@@ -338,7 +341,7 @@ fn check_user_properties(message: &Message, limits: &MessageLimits) -> Result<us
     Ok(message.user_properties.iter().map(|(name, value)| name.len() + value.len()).sum())
 }
 
-pub(crate) fn check_lite_topic(name: &str, limits: &MessageLimits) -> Result<(), Refusal> {
+pub(crate) fn check_lite_topic(name: &str, limits: &MessageLimits) -> Result<(), GrpcError> {
     let most = limits.lite_topic_bytes_max;
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     let fits = !name.is_empty() && name.len() <= most && name.bytes().all(legal);
@@ -350,7 +353,7 @@ pub(crate) fn check_lite_topic(name: &str, limits: &MessageLimits) -> Result<(),
 
 /// The properties of a stored message, read in one pass.
 #[derive(Default)]
-struct Delivered<'a> {
+struct DeliveryProperties<'a> {
     user: HashMap<String, String>,
     tag: Option<&'a str>,
     keys: Option<&'a str>,
@@ -367,7 +370,7 @@ struct Delivered<'a> {
     delay: Option<&'a str>,
 }
 
-impl<'a> Delivered<'a> {
+impl<'a> DeliveryProperties<'a> {
     fn of(properties: Properties<'a>) -> Self {
         let mut read = Self::default();
         let add = |(name, value): (&str, &'a str)| {
@@ -460,11 +463,11 @@ fn delivered_body(stored: &Stored, body_max: usize) -> (Bytes, Encoding) {
 pub(crate) fn deliver(
     stored: &Stored,
     topic: Resource,
-    handle: Option<&Handle>,
+    handle: Option<&ReceiptHandle>,
     body_max: usize,
 ) -> Message {
-    let read = Delivered::of(stored.properties());
-    let Delivered { tag, keys, id, born_host, group, trace, lite, priority, .. } = read;
+    let read = DeliveryProperties::of(stored.properties());
+    let DeliveryProperties { tag, keys, id, born_host, group, trace, lite, priority, .. } = read;
     let (body, body_encoding) = delivered_body(stored, body_max);
     let is_half = stored.sys_flag & FLAG_TRANSACTION_MASK == FLAG_TRANSACTION_PREPARED;
     let dead_letter_queue = read.dead_topic.map(|topic| DeadLetterQueue {
@@ -486,7 +489,7 @@ pub(crate) fn deliver(
             .deliver_at
             .and_then(|at| at.parse().ok())
             .map(|at| timestamp(Millis(at))),
-        receipt_handle: handle.map(Handle::text),
+        receipt_handle: handle.map(ReceiptHandle::text),
         queue_id: stored.queue_id,
         queue_offset: Some(stored.queue_offset),
         invisible_duration: handle.map(|handle| duration(handle.invisible_ms)),
@@ -528,7 +531,7 @@ mod tests {
 
     #[test]
     fn a_property_that_is_no_text_hides_no_other() {
-        let read = Delivered::of(Properties::new(b"a\x01\xff\x02TAGS\x01eu\x02b\x01c"));
+        let read = DeliveryProperties::of(Properties::new(b"a\x01\xff\x02TAGS\x01eu\x02b\x01c"));
         assert_eq!((read.tag, read.user.len()), (Some("eu"), 1));
     }
 

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 use crate::endpoint::Endpoint;
-use crate::handle::Handle;
+use crate::handle::ReceiptHandle;
 use crate::message::deliver;
 use crate::proto::{Message, Resource};
 
@@ -20,7 +20,7 @@ use crate::proto::{Message, Resource};
 const INLINE_DECOMPRESS_LEN_MAX: usize = 64 << 10;
 
 /// The contents of a long answer.
-pub(crate) type Contents<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(crate) type MessageStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl Endpoint {
     /// An answer with messages. Each is opened when the connection takes it, so that an answer that
@@ -28,10 +28,10 @@ impl Endpoint {
     pub(crate) fn open_each<T: Send + 'static>(
         self: &Arc<Self>,
         [first, last]: [T; 2],
-        messages: Vec<(Stored, Option<Handle>)>,
+        messages: Vec<(Stored, Option<ReceiptHandle>)>,
         topic: Resource,
         content: fn(Message) -> T,
-    ) -> Contents<T> {
+    ) -> MessageStream<T> {
         // The port may refuse a part with decompressed bodies. The pause ends that part before the answer
         // ends, so that its messages still count as unseen.
         let mut pauses = messages.iter().any(|(stored, _)| stored.sys_flag & FLAG_COMPRESSED != 0);
@@ -55,7 +55,7 @@ impl Endpoint {
         &self,
         stored: Stored,
         topic: Resource,
-        handle: Option<Handle>,
+        handle: Option<ReceiptHandle>,
     ) -> Result<Message, Status> {
         let body_max = self.options.message.body_max;
         if stored.sys_flag & FLAG_COMPRESSED == 0 && stored.body.len() <= INLINE_DECOMPRESS_LEN_MAX

@@ -12,18 +12,18 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, ResponseCode, TopicQueue};
 
-use crate::brokers::To;
+use crate::brokers::Destination;
 use crate::client::{Caller, Client};
 use crate::endpoint::Endpoint;
 use crate::message::{duration_ms, millis};
-use crate::open::Contents;
+use crate::open::MessageStream;
 use crate::proto::pull_message_response::Content;
 use crate::proto::{
     Code, GetOffsetRequest, GetOffsetResponse, MessageQueue, PullMessageRequest,
     PullMessageResponse as Pulled, QueryOffsetPolicy, QueryOffsetRequest, QueryOffsetResponse,
     UpdateOffsetRequest, UpdateOffsetResponse,
 };
-use crate::refusal::{Refusal, ok};
+use crate::refusal::{GrpcError, ok};
 use crate::subscriptions::filter;
 
 const LONG_POLL_TIMEOUT_MS: i64 = 20_000;
@@ -34,14 +34,16 @@ impl Endpoint {
     fn queue<'a>(
         &'a self,
         queue: Option<&'a MessageQueue>,
-    ) -> Result<(TopicQueue<String, i32>, To<'a>), Refusal> {
+    ) -> Result<(TopicQueue<String, i32>, Destination<'a>), GrpcError> {
         let id = queue.map_or(-1, |queue| queue.id);
         let topic = self.topic_name(queue.and_then(|queue| queue.topic.as_ref()))?;
         match id {
-            0.. => Ok((TopicQueue { topic, queue: id }, To::Named(self.broker_of(queue)?))),
+            0.. => {
+                Ok((TopicQueue { topic, queue: id }, Destination::Named(self.broker_of(queue)?)))
+            }
             _ => {
                 let text = format!("queue id {id} of topic {topic}: accepted is a number from 0");
-                Err(Refusal::new(Code::BadRequest, text))
+                Err(GrpcError::new(Code::BadRequest, text))
             }
         }
     }
@@ -50,12 +52,14 @@ impl Endpoint {
         &self,
         caller: &Caller,
         client: &Arc<Client>,
-        to: To<'_>,
+        to: Destination<'_>,
         request: &R,
-    ) -> Result<R::Response, Refusal> {
+    ) -> Result<R::Response, GrpcError> {
         let answer = self.call(caller, client, to, Command::request(request)).await?;
-        Refusal::check(&answer)?;
-        answer.header().map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))
+        GrpcError::check(&answer)?;
+        answer
+            .header()
+            .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))
     }
 
     /// Messages from an offset on: status, messages, and the offset to go on from. Also returns how many
@@ -64,7 +68,7 @@ impl Endpoint {
         self: &Arc<Self>,
         caller: &Caller,
         request: PullMessageRequest,
-    ) -> Result<(Contents<Pulled>, usize, i32), Refusal> {
+    ) -> Result<(MessageStream<Pulled>, usize, i32), GrpcError> {
         let client = self.client(caller)?;
         let (TopicQueue { topic, queue: queue_id }, to) =
             self.queue(request.message_queue.as_ref())?;
@@ -95,13 +99,13 @@ impl Endpoint {
                 ResponseCode::PullNotFound
                 | ResponseCode::PullRetryImmediately
                 | ResponseCode::PullOffsetMoved,
-            ) => Refusal::check(&answer).err().map_or_else(ok, Into::into),
+            ) => GrpcError::check(&answer).err().map_or_else(ok, Into::into),
             _ => {
-                Refusal::check(&answer)?;
+                GrpcError::check(&answer)?;
                 ok()
             }
         };
-        let broken = |cause: String| Refusal::new(Code::InternalServerError, cause);
+        let broken = |cause: String| GrpcError::new(Code::InternalServerError, cause);
         let header: PullMessageResponse = answer.header().map_err(|e| broken(e.to_string()))?;
         let resource = request.message_queue.and_then(|queue| queue.topic).unwrap_or_default();
         let stored = Stored::decode_all(&answer.body).map_err(|e| broken(e.to_string()))?;
@@ -120,13 +124,13 @@ impl Endpoint {
         &self,
         caller: &Caller,
         request: UpdateOffsetRequest,
-    ) -> Result<UpdateOffsetResponse, Refusal> {
+    ) -> Result<UpdateOffsetResponse, GrpcError> {
         let client = self.client(caller)?;
         let (TopicQueue { topic, queue: queue_id }, to) =
             self.queue(request.message_queue.as_ref())?;
         if request.offset < 0 {
             let text = format!("offset {}: accepted is a number from 0", request.offset);
-            return Err(Refusal::new(Code::IllegalOffset, text));
+            return Err(GrpcError::new(Code::IllegalOffset, text));
         }
         let update = UpdateConsumerOffset {
             consumer_group: self.group_name(request.group.as_ref())?.into(),
@@ -135,7 +139,7 @@ impl Endpoint {
             commit_offset: request.offset,
         };
         let answer = self.call(caller, &client, to, Command::request(&update)).await?;
-        Refusal::check(&answer)?;
+        GrpcError::check(&answer)?;
         Ok(UpdateOffsetResponse { status: Some(ok()) })
     }
 
@@ -143,7 +147,7 @@ impl Endpoint {
         &self,
         caller: &Caller,
         request: GetOffsetRequest,
-    ) -> Result<GetOffsetResponse, Refusal> {
+    ) -> Result<GetOffsetResponse, GrpcError> {
         let client = self.client(caller)?;
         let (TopicQueue { topic, queue: queue_id }, to) =
             self.queue(request.message_queue.as_ref())?;
@@ -162,7 +166,7 @@ impl Endpoint {
         &self,
         caller: &Caller,
         request: QueryOffsetRequest,
-    ) -> Result<QueryOffsetResponse, Refusal> {
+    ) -> Result<QueryOffsetResponse, GrpcError> {
         let client = self.client(caller)?;
         let (TopicQueue { topic, queue: queue_id }, to) =
             self.queue(request.message_queue.as_ref())?;
@@ -181,7 +185,7 @@ impl Endpoint {
             }
             Ok(QueryOffsetPolicy::Timestamp) => {
                 let at = request.timestamp.as_ref().ok_or_else(|| {
-                    Refusal::new(Code::BadRequest, "the policy TIMESTAMP needs a timestamp")
+                    GrpcError::new(Code::BadRequest, "the policy TIMESTAMP needs a timestamp")
                 })?;
                 let search = SearchOffsetByTimestamp {
                     topic,
@@ -196,7 +200,7 @@ impl Endpoint {
             Err(_) => {
                 let given = request.query_offset_policy;
                 let text = format!("policy {given}: accepted are BEGINNING, END, TIMESTAMP");
-                return Err(Refusal::new(Code::BadRequest, text));
+                return Err(GrpcError::new(Code::BadRequest, text));
             }
         };
         Ok(QueryOffsetResponse { status: Some(ok()), offset })

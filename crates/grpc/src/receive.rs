@@ -21,15 +21,15 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, ResponseCode};
 use tokio::sync::oneshot;
 
-use crate::brokers::To;
-use crate::client::{Answer, AskedQueue, Caller, Client, InFlight};
+use crate::brokers::Destination;
+use crate::client::{Caller, Client, InFlightMessage, ReceiveResponse, RequestedQueue};
 use crate::endpoint::Endpoint;
-use crate::handle::Handle;
+use crate::handle::ReceiptHandle;
 use crate::message::{duration_ms, timestamp};
-use crate::open::Contents;
+use crate::open::MessageStream;
 use crate::proto::receive_message_response::Content;
 use crate::proto::{Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Status};
-use crate::refusal::{Refusal, ok};
+use crate::refusal::{GrpcError, ok};
 use crate::route::ANY_QUEUE_ID;
 use crate::runtime::too_busy;
 use crate::subscriptions::{assumed, filter};
@@ -57,7 +57,7 @@ static RECEIPT_PROPERTY_FINDER: LazyLock<PropertyFinder> =
 
 /// A checked call.
 #[derive(Clone)]
-struct Pop {
+struct PopRequest {
     resource: Resource,
     topic: String,
     group: String,
@@ -65,7 +65,7 @@ struct Pop {
     broker: String,
     is_lite: bool,
     /// Set for a push consumer, which keeps the messages until it acknowledges them.
-    answer: Option<Arc<Answer>>,
+    answer: Option<Arc<ReceiveResponse>>,
     max_attempts: i32,
     /// Accepted tags as `A || B`; `None`: all messages. The broker compares their hashes only.
     tags: Option<Arc<str>>,
@@ -76,7 +76,7 @@ impl Endpoint {
         self: &Arc<Self>,
         caller: &Caller,
         request: ReceiveMessageRequest,
-    ) -> Result<Delivery, Refusal> {
+    ) -> Result<ReceiveStream, GrpcError> {
         let client = self.client(caller)?;
         let _open = client.open_receive();
         let broker = self.broker_of(request.message_queue.as_ref())?.to_owned();
@@ -108,13 +108,14 @@ impl Endpoint {
         let attempt = request.attempt_id.as_deref().filter(is_kept);
         let is_push = request.auto_renew;
         let answer = is_push.then(|| {
-            let queue = AskedQueue { topic: topic.clone(), broker: broker.clone(), id: queue.id };
-            Arc::new(Answer::new(caller, queue, attempt))
+            let queue =
+                RequestedQueue { topic: topic.clone(), broker: broker.clone(), id: queue.id };
+            Arc::new(ReceiveResponse::new(caller, queue, attempt))
         });
         if let Some(answer) = &answer {
             self.give_back_soon(&client, client.asks(answer, now), true);
         }
-        let pop = Pop {
+        let pop = PopRequest {
             answer,
             resource: queue.topic.unwrap_or_default(),
             broker,
@@ -171,10 +172,10 @@ impl Endpoint {
         self: &Arc<Self>,
         caller: &Caller,
         client: Arc<Client>,
-        pop: Pop,
+        pop: PopRequest,
         request: Command,
-    ) -> Result<Delivery, Refusal> {
-        let outcome = self.start(caller, &client, To::Named(&pop.broker), request)?;
+    ) -> Result<ReceiveStream, GrpcError> {
+        let outcome = self.start(caller, &client, Destination::Named(&pop.broker), request)?;
         let pop = Arc::new(pop);
         let answer = self.popped(&client, &pop, outcome).await;
         let messages = self.messages(&pop, &answer)?;
@@ -190,8 +191,8 @@ impl Endpoint {
     fn give_back_unseen(
         self: &Arc<Self>,
         client: &Arc<Client>,
-        pop: &Pop,
-        messages: Vec<(Stored, Handle)>,
+        pop: &PopRequest,
+        messages: Vec<(Stored, ReceiptHandle)>,
     ) {
         let unseen = messages.into_iter().map(|(it, handle)| pop.in_flight(&it, handle, Millis(0)));
         self.give_back_soon(client, unseen.collect(), true);
@@ -201,7 +202,7 @@ impl Endpoint {
     async fn popped(
         self: &Arc<Self>,
         client: &Arc<Client>,
-        pop: &Arc<Pop>,
+        pop: &Arc<PopRequest>,
         outcome: ServiceOutcome,
     ) -> Command {
         let is_elsewhere = self.brokers.is_remote();
@@ -242,21 +243,25 @@ impl Endpoint {
     }
 
     /// The messages of an answer with their receipts; none if there were none.
-    fn messages(&self, pop: &Pop, answer: &Command) -> Result<Vec<(Stored, Handle)>, Refusal> {
+    fn messages(
+        &self,
+        pop: &PopRequest,
+        answer: &Command,
+    ) -> Result<Vec<(Stored, ReceiptHandle)>, GrpcError> {
         if answer.code == ResponseCode::PollingTimeout as i32 {
             return Ok(Vec::new());
         }
-        Refusal::check(answer)?;
-        let broken = |cause: String| Refusal::new(Code::InternalServerError, cause);
+        GrpcError::check(answer)?;
+        let broken = |cause: String| GrpcError::new(Code::InternalServerError, cause);
         let header = pop.header(answer).map_err(|e| broken(e.to_string()))?;
         let stored = Stored::decode_all(&answer.body).map_err(|e| broken(e.to_string()))?;
         let starts = starts(header.start_offset_info.as_deref().unwrap_or_default());
-        let counts = Counts::of(header.order_count_info.as_deref().unwrap_or_default());
+        let counts = DeliveryCounts::of(header.order_count_info.as_deref().unwrap_or_default());
         let mut messages = Vec::with_capacity(stored.len());
         for (nth, mut message) in stored.into_iter().enumerate() {
             let given = RECEIPT_PROPERTY_FINDER
                 .get(message.properties())
-                .and_then(|text| Handle::parse(text).ok());
+                .and_then(|text| ReceiptHandle::parse(text).ok());
             let mut handle =
                 given.filter(|it| it.pop_time == header.pop_time).unwrap_or_else(|| {
                     let (queue, offset) = if pop.is_lite {
@@ -267,7 +272,7 @@ impl Endpoint {
                     // A topic and its retry topic both have a queue 0.
                     let kind = pop_topic_kind(&message.topic);
                     let start = starts.get(&(kind, queue)).copied().unwrap_or(offset);
-                    Handle {
+                    ReceiptHandle {
                         start,
                         pop_time: header.pop_time,
                         invisible_ms: header.invisible_time,
@@ -293,13 +298,13 @@ impl Endpoint {
     async fn delivery(
         self: &Arc<Self>,
         client: Arc<Client>,
-        pop: &Arc<Pop>,
-        messages: Vec<(Stored, Handle)>,
+        pop: &Arc<PopRequest>,
+        messages: Vec<(Stored, ReceiptHandle)>,
         len: usize,
-    ) -> Delivery {
+    ) -> ReceiveStream {
         let now = self.runtime.now();
         let mut wanted = Vec::with_capacity(messages.len());
-        let mut delivery = Delivery {
+        let mut delivery = ReceiveStream {
             endpoint: self.clone(),
             client,
             answers: Box::pin(stream::empty()),
@@ -353,7 +358,7 @@ impl Endpoint {
     }
 }
 
-impl Pop {
+impl PopRequest {
     /// The header of an answer. Pops of lite topics have one of their own, with the same fields.
     fn header(&self, answer: &Command) -> Result<PopMessageResponse, DecodeFieldsError> {
         if !self.is_lite {
@@ -371,10 +376,10 @@ impl Pop {
         })
     }
 
-    fn in_flight(&self, stored: &Stored, handle: Handle, until: Millis) -> InFlight {
+    fn in_flight(&self, stored: &Stored, handle: ReceiptHandle, until: Millis) -> InFlightMessage {
         let lite_topic =
             self.is_lite.then(|| stored.property(LITE_TOPIC).map(str::to_owned)).flatten();
-        InFlight {
+        InFlightMessage {
             group: self.group.clone(),
             topic: self.topic.clone(),
             handle,
@@ -387,18 +392,18 @@ impl Pop {
 
 /// The answer to ReceiveMessage. Its messages come back at once if the call ends before the
 /// connection has taken them. The connection takes up to 32 KiB before it writes anything.
-pub struct Delivery {
+pub struct ReceiveStream {
     endpoint: Arc<Endpoint>,
     client: Arc<Client>,
-    answers: Contents<ReceiveMessageResponse>,
-    unseen: Vec<InFlight>,
+    answers: MessageStream<ReceiveMessageResponse>,
+    unseen: Vec<InFlightMessage>,
     /// Bytes of the stored messages.
     pub len: usize,
     /// The code of its status.
     pub code: Code,
 }
 
-impl Stream for Delivery {
+impl Stream for ReceiveStream {
     type Item = Result<ReceiveMessageResponse, tonic::Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -410,7 +415,7 @@ impl Stream for Delivery {
     }
 }
 
-impl Drop for Delivery {
+impl Drop for ReceiveStream {
     fn drop(&mut self) {
         let unseen = std::mem::take(&mut self.unseen);
         for in_flight in unseen.iter().filter(|in_flight| in_flight.answer.is_some()) {
@@ -420,8 +425,8 @@ impl Drop for Delivery {
     }
 }
 
-fn invisible(ms: i64) -> Result<i64, Refusal> {
-    let refuse = |text| Err(Refusal::new(Code::IllegalInvisibleTime, text));
+fn invisible(ms: i64) -> Result<i64, GrpcError> {
+    let refuse = |text| Err(GrpcError::new(Code::IllegalInvisibleTime, text));
     if ms < INVISIBLE_MS_MIN {
         return refuse(format!(
             "the invisibleTime is too small. min is {INVISIBLE_MS_MIN}, it is {ms}"
@@ -446,9 +451,9 @@ fn starts(text: &str) -> BTreeMap<(char, i32), i64> {
 }
 
 /// How often messages of ordered queues were delivered before.
-struct Counts<'a>(Vec<&'a str>);
+struct DeliveryCounts<'a>(Vec<&'a str>);
 
-impl<'a> Counts<'a> {
+impl<'a> DeliveryCounts<'a> {
     fn of(text: &'a str) -> Self {
         Self(text.split(';').filter(|item| !item.is_empty()).collect())
     }
@@ -488,7 +493,7 @@ mod tests {
     use skua_protocol::{RequestCode, json};
 
     use super::*;
-    use crate::brokers::OneBroker;
+    use crate::brokers::LocalBroker;
     use crate::endpoint::tests::{Still, caller, options};
     use crate::message::duration;
     use crate::proto::telemetry_command::Command as Told;
@@ -524,7 +529,7 @@ mod tests {
     #[test]
     fn a_receive_waits_as_long_as_the_call_or_else_the_settings_say() {
         let broker = Arc::new(Empty::default());
-        let one = OneBroker::new("broker-a", broker.clone(), Arc::new(Still), None);
+        let one = LocalBroker::new("broker-a", broker.clone(), Arc::new(Still), None);
         let endpoint = Endpoint::new(Arc::new(one), Arc::new(Still), None, options());
         let caller = caller(None);
         let named = |name: &str| {
@@ -565,11 +570,11 @@ mod tests {
     #[test]
     fn the_texts_of_a_pops_answer_are_read() {
         assert_eq!(starts("0 0 4;2 0 7"), [(('0', 0), 4), (('2', 0), 7)].into());
-        let counts = Counts::of("0 qo1%4 2;0 1 0");
+        let counts = DeliveryCounts::of("0 qo1%4 2;0 1 0");
         assert_eq!(
             [counts.get(0, 1, 4), counts.get(1, 1, 5), counts.get(2, 3, 5)],
             [Some(2), Some(0), None]
         );
-        assert_eq!(Counts::of("3;4").get(1, 0, 9), Some(4));
+        assert_eq!(DeliveryCounts::of("3;4").get(1, 0, 9), Some(4));
     }
 }

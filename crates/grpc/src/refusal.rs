@@ -9,12 +9,12 @@ use crate::proto::{Code, Status};
 /// The reason why a call was not served, for the `Status` of its answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Refusal {
+pub struct GrpcError {
     pub code: Code,
     pub message: String,
 }
 
-impl Refusal {
+impl GrpcError {
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
@@ -67,8 +67,8 @@ pub(crate) fn code_of(code: i32) -> Code {
     }
 }
 
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Self {
+impl From<GrpcError> for Status {
+    fn from(refusal: GrpcError) -> Self {
         Self { code: refusal.code as i32, message: refusal.message }
     }
 }

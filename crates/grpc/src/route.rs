@@ -7,16 +7,16 @@ use prost::Message as _;
 use skua_protocol::Command;
 use skua_protocol::request::GetRouteInfoByTopic;
 
-use crate::brokers::{Needs, Queues};
+use crate::brokers::{BrokerQueues, RequiredTopicInfo};
 use crate::client::Caller;
 use crate::endpoint::Endpoint;
-use crate::facts::Topic;
+use crate::facts::TopicMetadata;
 use crate::proto::{
     Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, MessageType,
     Permission, QueryAssignmentRequest, QueryAssignmentResponse, QueryRouteRequest,
     QueryRouteResponse, Resource,
 };
-use crate::refusal::{Refusal, ok};
+use crate::refusal::{GrpcError, ok};
 
 /// The most bytes of the endpoints that a client names, and the bytes of an address without its host.
 const ENDPOINTS_LEN_MAX: usize = 1024;
@@ -29,12 +29,12 @@ impl Endpoint {
         &self,
         caller: &Caller,
         request: QueryRouteRequest,
-    ) -> Result<QueryRouteResponse, Refusal> {
+    ) -> Result<QueryRouteResponse, GrpcError> {
         let client = self.client(caller)?;
         let name = self.topic_name(request.topic.as_ref())?;
         let route = GetRouteInfoByTopic { topic: name.as_str().into(), ..Default::default() };
         self.check_right(caller, &Command::request(&route))?;
-        let topic = self.topic(&client, &name, Needs::Queues, caller.called_at).await?;
+        let topic = self.topic(&client, &name, RequiredTopicInfo::Queues, caller.called_at).await?;
         let endpoints = self.endpoints(caller, request.endpoints)?;
         let resource = request.topic.unwrap_or_default();
         let _answer = caller.memory.reserve(answer_len(&topic, &resource, &endpoints))?;
@@ -59,15 +59,15 @@ impl Endpoint {
         &self,
         caller: &Caller,
         request: QueryAssignmentRequest,
-    ) -> Result<QueryAssignmentResponse, Refusal> {
+    ) -> Result<QueryAssignmentResponse, GrpcError> {
         let client = self.client(caller)?;
         let name = self.topic_name(request.topic.as_ref())?;
         let group = self.group_name(request.group.as_ref())?;
         self.check_consumer(caller, &name, &group)?;
-        let topic = self.topic(&client, &name, Needs::Queues, caller.called_at).await?;
+        let topic = self.topic(&client, &name, RequiredTopicInfo::Queues, caller.called_at).await?;
         if topic.readable() == 0 {
             let text = format!("no readable queue: topic {name} is closed to consumers");
-            return Err(Refusal::new(Code::Forbidden, text));
+            return Err(GrpcError::new(Code::Forbidden, text));
         }
         let endpoints = self.endpoints(caller, request.endpoints)?;
         let fifo = self.group(&client, &group).await.is_ok_and(|group| group.fifo);
@@ -92,13 +92,17 @@ impl Endpoint {
     }
 
     /// The endpoints that the client dialled, unless the configuration names others.
-    fn endpoints(&self, caller: &Caller, dialled: Option<Endpoints>) -> Result<Endpoints, Refusal> {
+    fn endpoints(
+        &self,
+        caller: &Caller,
+        dialled: Option<Endpoints>,
+    ) -> Result<Endpoints, GrpcError> {
         // The answer has them once for each queue.
         let addresses = dialled.iter().flat_map(|endpoints| &endpoints.addresses);
         let len: usize = addresses.map(|address| address.host.len() + ADDRESS_OVERHEAD_BYTES).sum();
         if len > ENDPOINTS_LEN_MAX {
             let text = format!("endpoints of {len} bytes: accepted are {ENDPOINTS_LEN_MAX}");
-            return Err(Refusal::new(Code::IllegalAccessPoint, text));
+            return Err(GrpcError::new(Code::IllegalAccessPoint, text));
         }
         let dialled = dialled.filter(|endpoints| !endpoints.addresses.is_empty());
         let endpoints = self.options.endpoints.clone().or(dialled);
@@ -114,22 +118,22 @@ impl Endpoint {
 }
 
 /// The most bytes that an answer with all queues of a topic needs while it is built and encoded.
-fn answer_len(topic: &Topic, resource: &Resource, endpoints: &Endpoints) -> usize {
+fn answer_len(topic: &TopicMetadata, resource: &Resource, endpoints: &Endpoints) -> usize {
     let shared = resource.encoded_len() + endpoints.encoded_len();
     let addresses = endpoints.addresses.len() * 2 * size_of::<Address>();
-    let of_broker = |queues: &Queues| {
+    let of_broker = |queues: &BrokerQueues| {
         let each = size_of::<MessageQueue>() + addresses + 2 * (shared + queues.broker.len());
         each * queues.read.max(queues.write).unsigned_abs() as usize
     };
     topic.queues.iter().map(of_broker).sum()
 }
 
-fn broker(queues: &Queues, endpoints: &Endpoints) -> Broker {
+fn broker(queues: &BrokerQueues, endpoints: &Endpoints) -> Broker {
     // Clients send to id 0 alone. A broker that is not the master forwards what it gets.
     Broker { name: queues.broker.to_string(), id: 0, endpoints: Some(endpoints.clone()) }
 }
 
-fn permission(queues: &Queues, queue: i32) -> Permission {
+fn permission(queues: &BrokerQueues, queue: i32) -> Permission {
     let reads = queue < queues.readable();
     let writes = queue < queues.writable();
     match (reads, writes) {

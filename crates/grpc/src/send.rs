@@ -13,17 +13,17 @@ use skua_protocol::request::{
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
-use crate::brokers::{BROKER_NAME_FIELD, Needs, Queues, To};
+use crate::brokers::{BROKER_NAME_FIELD, BrokerQueues, Destination, RequiredTopicInfo};
 use crate::client::{Caller, Client};
-use crate::endpoint::{Endpoint, Few};
-use crate::facts::Topic;
+use crate::endpoint::{Endpoint, InlineVec};
+use crate::facts::TopicMetadata;
 use crate::handle::{TransactionId, broker_of_recall};
 use crate::message::{encode, kind_of, millis, system};
 use crate::proto::{
     Code, Encoding, Message, MessageType, RecallMessageRequest, RecallMessageResponse as Recalled,
     SendMessageRequest, SendMessageResponse as Sent, SendResultEntry,
 };
-use crate::refusal::{Refusal, of_all, ok};
+use crate::refusal::{GrpcError, of_all, ok};
 
 /// Messages in one request.
 const MESSAGES_MAX: usize = 1024;
@@ -33,36 +33,40 @@ impl Endpoint {
         &self,
         caller: &Caller,
         request: SendMessageRequest,
-    ) -> Result<Sent, Refusal> {
+    ) -> Result<Sent, GrpcError> {
         let sent = self.send_all(caller, request.messages).await;
         sent.inspect_err(|refusal| self.calls.count_unsent(refusal.code))
     }
 
     /// An error means that no broker has got a message.
-    async fn send_all(&self, caller: &Caller, mut messages: Vec<Message>) -> Result<Sent, Refusal> {
-        let corrupted = |text| Err(Refusal::new(Code::MessageCorrupted, text));
+    async fn send_all(
+        &self,
+        caller: &Caller,
+        mut messages: Vec<Message>,
+    ) -> Result<Sent, GrpcError> {
+        let corrupted = |text| Err(GrpcError::new(Code::MessageCorrupted, text));
         let Some(first) = messages.first() else { return corrupted("no message to send") };
         if messages.len() > MESSAGES_MAX {
             let text = format!("{} messages in one request, max is {MESSAGES_MAX}", messages.len());
-            return Err(Refusal::new(Code::PayloadTooLarge, text));
+            return Err(GrpcError::new(Code::PayloadTooLarge, text));
         }
         if messages.iter().any(|message| message.topic != first.topic) {
             return corrupted("topic in message is not same");
         }
         let client = self.client(caller)?;
         let name = self.topic_name(first.topic.as_ref())?;
-        let topic = self.topic(&client, &name, Needs::Type, caller.called_at).await?;
+        let topic = self.topic(&client, &name, RequiredTopicInfo::Type, caller.called_at).await?;
         if topic.writable() == 0 {
             let text = format!("no writable queue: topic {name} is closed to producers");
-            return Err(Refusal::new(Code::Forbidden, text));
+            return Err(GrpcError::new(Code::Forbidden, text));
         }
         // All are checked before the first is stored.
-        let mut requests = Few::with_capacity(messages.len());
+        let mut requests = InlineVec::with_capacity(messages.len());
         for message in &mut messages {
             requests.push(self.request(message, &name, &topic, caller.called_at)?);
         }
         // All are stored, in order, before any answer is waited for: one flush does for them.
-        let mut started = Few::with_capacity(requests.len());
+        let mut started = InlineVec::with_capacity(requests.len());
         // Requests that create the topic or go to another server could overtake each other.
         let may_overtake = topic.is_to_come || self.brokers.is_remote();
         let mut unsent = None;
@@ -75,7 +79,7 @@ impl Endpoint {
                     break;
                 }
             };
-            let is_ordered = matches!(to, To::Named(_));
+            let is_ordered = matches!(to, Destination::Named(_));
             started.push(if is_ordered && may_overtake {
                 ServiceOutcome::Reply(self.finish(outcome).await)
             } else {
@@ -106,9 +110,9 @@ impl Endpoint {
         &self,
         message: &mut Message,
         name: &str,
-        topic: &'a Topic,
+        topic: &'a TopicMetadata,
         now: Millis,
-    ) -> Result<(To<'a>, Command), Refusal> {
+    ) -> Result<(Destination<'a>, Command), GrpcError> {
         let system = system(message);
         let properties = encode(message, name, &self.options.message, now)?;
         let kind = kind_of(system);
@@ -120,16 +124,16 @@ impl Endpoint {
                 expected.join(" or "),
                 kind.as_str_name()
             );
-            return Err(Refusal::new(Code::MessagePropertyConflictWithType, text));
+            return Err(GrpcError::new(Code::MessagePropertyConflictWithType, text));
         }
         let group = system.message_group.as_deref().or(system.lite_topic.as_deref());
         let chosen = group.and_then(|group| queue_in_topic(group, name, topic));
         let (to, queue_id) = match chosen {
-            Some((broker, queue_id)) => (To::Named(broker), queue_id),
+            Some((broker, queue_id)) => (Destination::Named(broker), queue_id),
             // Java: the queue that the client names counts for nothing.
-            None => (To::WriterOf(&topic.queues), -1),
+            None => (Destination::WriterOf(&topic.queues), -1),
         };
-        let most_queues = topic.queues.iter().map(Queues::writable).max();
+        let most_queues = topic.queues.iter().map(BrokerQueues::writable).max();
         let born = system.born_timestamp.as_ref().map_or(now, millis);
         let mut sys_flag = 0;
         if kind == MessageType::Transaction {
@@ -165,12 +169,12 @@ impl Endpoint {
         message: &Message,
         answer: &Command,
         topic: &str,
-    ) -> Result<SendResultEntry, Refusal> {
+    ) -> Result<SendResultEntry, GrpcError> {
         let system = system(message);
         if answer.code == ResponseCode::TopicNotExist as i32 {
             return Err(self.no_topic(topic));
         }
-        if let Err(mut refusal) = Refusal::check(answer) {
+        if let Err(mut refusal) = GrpcError::check(answer) {
             if refusal.code == Code::BadRequest && system.delivery_timestamp.is_some() {
                 refusal.code = Code::IllegalDeliveryTime;
             }
@@ -178,7 +182,7 @@ impl Endpoint {
         }
         let header: SendMessageResponse<&str> = answer
             .header_in_place()
-            .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
+            .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))?;
         let is_half = kind_of(system) == MessageType::Transaction;
         let transaction_id = match is_half.then(|| parse_offset_id(header.msg_id)) {
             Some(Ok((_, at))) => TransactionId {
@@ -209,21 +213,21 @@ impl Endpoint {
         &self,
         caller: &Caller,
         request: RecallMessageRequest,
-    ) -> Result<Recalled, Refusal> {
+    ) -> Result<Recalled, GrpcError> {
         let client: Arc<Client> = self.client(caller)?;
         let topic = self.topic_name(request.topic.as_ref())?;
         let broker = broker_of_recall(&request.recall_handle);
-        let to = broker.as_deref().map_or(To::Any, To::Named);
+        let to = broker.as_deref().map_or(Destination::Any, Destination::Named);
         let recall = RecallMessage {
             producer_group: Some(topic.as_str().into()),
             topic: topic.into(),
             recall_handle: request.recall_handle.into(),
         };
         let answer = self.call(caller, &client, to, Command::request(&recall)).await?;
-        Refusal::check(&answer)?;
+        GrpcError::check(&answer)?;
         let header: RecallMessageResponse = answer
             .header()
-            .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
+            .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))?;
         Ok(Recalled { status: Some(ok()), message_id: header.msg_id.into() })
     }
 }
@@ -232,7 +236,7 @@ impl Endpoint {
 ///
 /// A message creates its topic only on its own broker, and more brokers would move the groups. So all
 /// groups of a new topic go to one broker, which every proxy chooses by the topic's name.
-fn queue_in_topic<'a>(group: &str, name: &str, topic: &'a Topic) -> Option<(&'a str, i32)> {
+fn queue_in_topic<'a>(group: &str, name: &str, topic: &'a TopicMetadata) -> Option<(&'a str, i32)> {
     if !topic.is_to_come {
         let queues = topic.group_queues.iter().map(|(broker, count)| (&**broker, *count));
         return place_of_group(group, queues);
@@ -250,8 +254,8 @@ mod tests {
     fn a_message_group_keeps_the_queue_of_the_message_that_creates_its_topic() {
         let topic = |brokers: &[&str], attributes| {
             let queues =
-                brokers.iter().map(|name| Queues::new((*name).into(), (4, 4), 6)).collect();
-            Topic::of(crate::FoundTopic::new(queues, attributes))
+                brokers.iter().map(|name| BrokerQueues::new((*name).into(), (4, 4), 6)).collect();
+            TopicMetadata::of(crate::TopicRoute::new(queues, attributes))
         };
         let new = topic(&["a", "b", "c"], None);
         for name in ["T", "Orders", "Payments", "Stock"] {

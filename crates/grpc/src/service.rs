@@ -16,11 +16,11 @@ use tonic::body::Body;
 use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{HeaderMap, Response};
 
-use crate::bodies::{Incoming, Reply, read_many, read_one, write_many, write_one};
-use crate::client::{Caller, Client, Room, Said, Stream as ToClient};
-use crate::codec::Decoded;
+use crate::bodies::{Reply, RequestBody, read_many, read_one, write_many, write_one};
+use crate::client::{Caller, Client, TelemetryBuffer, TelemetryItem, TelemetrySender as ToClient};
+use crate::codec::DecodedRequest;
 use crate::endpoint::Endpoint;
-use crate::entry::Admitted;
+use crate::entry::AdmittedCall;
 use crate::message::timestamp;
 use crate::namespace::Namespaced;
 use crate::proto::telemetry_command::Command as Told;
@@ -28,22 +28,22 @@ use crate::proto::{
     self, Code, PullMessageResponse, ReceiveMessageResponse, SERVICE_NAME, TelemetryCommand,
     pull_message_response, receive_message_response,
 };
-use crate::refusal::Refusal;
-use crate::services::{Answered, Kept, not_served};
+use crate::refusal::GrpcError;
+use crate::services::{CallResult, RetainedBytes, not_served};
 
 const TIMEOUT_HEADER: &str = "grpc-timeout";
 
 /// The caller, or what is wrong with its headers.
-type Known = Result<Caller, Refusal>;
+type CallerResult = Result<Caller, GrpcError>;
 
 impl Endpoint {
     /// Serves a call of `MessagingService`.
     pub async fn answer(
         self: &Arc<Self>,
         head: &mut Parts,
-        body: impl Incoming,
-        admitted: Admitted,
-    ) -> Answered {
+        body: impl RequestBody,
+        admitted: AdmittedCall,
+    ) -> CallResult {
         let Parts { uri, headers, .. } = head;
         let method = uri.path().get(SERVICE_NAME.len() + 2..).unwrap_or_default();
 
@@ -120,8 +120,8 @@ impl Endpoint {
         &self,
         request: &mut impl Namespaced,
         headers: &mut HeaderMap,
-        admitted: Admitted,
-    ) -> (Known, Millis) {
+        admitted: AdmittedCall,
+    ) -> (CallerResult, Millis) {
         let now = self.runtime.now();
         let caller = self.caller(headers, admitted, now);
         *headers = HeaderMap::new();
@@ -132,8 +132,8 @@ impl Endpoint {
     }
 
     /// Reads the caller from the headers.
-    fn caller(&self, headers: &HeaderMap, admitted: Admitted, now: Millis) -> Known {
-        let Admitted { ends, signed, memory } = admitted;
+    fn caller(&self, headers: &HeaderMap, admitted: AdmittedCall, now: Millis) -> CallerResult {
+        let AdmittedCall { ends, signed, memory } = admitted;
         let [client_id, namespace, timeout, language, client_version] = texts(
             headers,
             [
@@ -146,14 +146,14 @@ impl Endpoint {
         );
         if client_id.trim().is_empty() {
             let message = "client id cannot be empty: the header x-mq-client-id is needed";
-            return Err(Refusal::new(Code::ClientIdRequired, message));
+            return Err(GrpcError::new(Code::ClientIdRequired, message));
         }
         // The namespace is copied into each topic of the request.
         if !namespace.is_empty() {
             names::check_topic(namespace).map_err(|error| {
                 let message =
                     format!("the header x-mq-namespace cannot be part of a name: {error}");
-                Refusal::new(Code::BadRequest, message)
+                GrpcError::new(Code::BadRequest, message)
             })?;
         }
         Ok(Caller {
@@ -212,9 +212,9 @@ impl Endpoint {
     async fn receive_message(
         self: &Arc<Self>,
         headers: &mut HeaderMap,
-        body: impl Incoming,
-        admitted: Admitted,
-    ) -> Answered {
+        body: impl RequestBody,
+        admitted: AdmittedCall,
+    ) -> CallResult {
         let (mut request, _lists) = read_one(body, &admitted.memory).await?;
         let (caller, started) = self.begin(&mut request, headers, admitted);
         let received = match caller {
@@ -224,7 +224,7 @@ impl Endpoint {
         let code = received.as_ref().map_or_else(|refusal| refusal.code, |answer| answer.code);
         self.count("ReceiveMessage", code as i32, started);
         Ok(match received {
-            Ok(delivery) => keeping(Kept(delivery.len), write_many(delivery)),
+            Ok(delivery) => keeping(RetainedBytes(delivery.len), write_many(delivery)),
             Err(refusal) => {
                 use receive_message_response::Content;
                 let now = Content::DeliveryTimestamp(timestamp(self.runtime.now()));
@@ -237,9 +237,9 @@ impl Endpoint {
     async fn pull_message(
         self: &Arc<Self>,
         headers: &mut HeaderMap,
-        body: impl Incoming,
-        admitted: Admitted,
-    ) -> Answered {
+        body: impl RequestBody,
+        admitted: AdmittedCall,
+    ) -> CallResult {
         let (mut request, _lists) = read_one(body, &admitted.memory).await?;
         let (caller, started) = self.begin(&mut request, headers, admitted);
         let pulled = match caller {
@@ -249,7 +249,7 @@ impl Endpoint {
         let code = pulled.as_ref().map_or_else(|refusal| refusal.code as i32, |(.., code)| *code);
         self.count("PullMessage", code, started);
         Ok(match pulled {
-            Ok((contents, len, _)) => keeping(Kept(len), write_many(contents)),
+            Ok((contents, len, _)) => keeping(RetainedBytes(len), write_many(contents)),
             Err(refusal) => {
                 let content = Some(pull_message_response::Content::Status(refusal.into()));
                 write_one(&PullMessageResponse { content })
@@ -257,7 +257,7 @@ impl Endpoint {
         })
     }
 
-    fn telemetry(self: &Arc<Self>, caller: Known, body: impl Incoming) -> Reply {
+    fn telemetry(self: &Arc<Self>, caller: CallerResult, body: impl RequestBody) -> Reply {
         let (client, caller) = match caller.and_then(|caller| Ok((self.client(&caller)?, caller))) {
             Ok(known) => known,
             Err(refusal) => {
@@ -267,10 +267,10 @@ impl Endpoint {
                 });
             }
         };
-        let room = Room::new(&self.options.pushes, &client);
+        let room = TelemetryBuffer::new(&self.options.pushes, &client);
         let number = client.opened(ToClient(room.clone()), caller.addr);
         let told =
-            Conversation { endpoint: self.clone(), client, number, caller, room: room.clone() };
+            TelemetrySession { endpoint: self.clone(), client, number, caller, room: room.clone() };
         // The answer's headers go out at once: some clients say nothing before they come.
         let mut incoming = read_many(body, told.caller.memory.clone());
         self.runtime.spawn(Box::pin(async move {
@@ -278,21 +278,21 @@ impl Endpoint {
             select(pin!(told.listen(&mut incoming)), pin!(told.room.closed())).await;
             told.client.stream_ended(told.number, told.endpoint.runtime.now());
         }));
-        write_many(Commands(room)).into()
+        write_many(CommandStream(room)).into()
     }
 }
 
 /// One telemetry stream.
-struct Conversation {
+struct TelemetrySession {
     endpoint: Arc<Endpoint>,
     client: Arc<Client>,
     number: u64,
     caller: Caller,
-    room: Arc<Room>,
+    room: Arc<TelemetryBuffer>,
 }
 
-impl Conversation {
-    async fn listen(&self, incoming: &mut Streaming<Decoded<TelemetryCommand>>) {
+impl TelemetrySession {
+    async fn listen(&self, incoming: &mut Streaming<DecodedRequest<TelemetryCommand>>) {
         // An error is the end of the connection.
         loop {
             // The work is boxed, so that an idle client does not keep its memory.
@@ -315,7 +315,7 @@ impl Conversation {
         }
     }
 
-    async fn say(&self, said: Said) -> Result<(), tonic::Status> {
+    async fn say(&self, said: TelemetryItem) -> Result<(), tonic::Status> {
         self.room.has_capacity().await;
         let full = |error: PeerError| tonic::Status::resource_exhausted(error.to_string());
         self.room.push(&self.client, said).map_err(full)
@@ -323,7 +323,7 @@ impl Conversation {
 
     async fn take(
         &self,
-        (mut told, _lists): Decoded<TelemetryCommand>,
+        (mut told, _lists): DecodedRequest<TelemetryCommand>,
     ) -> Result<(), tonic::Status> {
         told.default_to(&self.caller.namespace);
         let has_settings = matches!(told.command, Some(Told::Settings(_)));
@@ -352,7 +352,7 @@ impl Conversation {
 }
 
 /// On the telemetry stream what is wrong with the settings ends the stream, as with Java's proxy.
-fn status_of(refusal: Refusal) -> tonic::Status {
+fn status_of(refusal: GrpcError) -> tonic::Status {
     match refusal.code {
         Code::InternalServerError => tonic::Status::internal(refusal.message),
         Code::TooManyRequests => tonic::Status::resource_exhausted(refusal.message),
@@ -361,21 +361,21 @@ fn status_of(refusal: Refusal) -> tonic::Status {
 }
 
 /// An answer that keeps more memory than its first part until the client reads it.
-fn keeping(kept: Kept, mut answer: Response<Body>) -> Reply {
+fn keeping(kept: RetainedBytes, mut answer: Response<Body>) -> Reply {
     answer.extensions_mut().insert(kept);
     answer.into()
 }
 
 /// A stream of commands for a client.
-struct Commands(Arc<Room>);
+struct CommandStream(Arc<TelemetryBuffer>);
 
-impl Drop for Commands {
+impl Drop for CommandStream {
     fn drop(&mut self) {
         self.0.close();
     }
 }
 
-impl Stream for Commands {
+impl Stream for CommandStream {
     type Item = Result<TelemetryCommand, tonic::Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -13,9 +13,9 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic_health::ServingStatus;
 
-use crate::bodies::{Incoming, Reply};
+use crate::bodies::{Reply, RequestBody};
 use crate::endpoint::Endpoint;
-use crate::entry::{Admitted, service_of};
+use crate::entry::{AdmittedCall, service_of};
 use crate::proto::{DESCRIPTORS, SERVICE_NAME};
 
 /// Longest request: 32 messages with the longest body, and their properties.
@@ -43,19 +43,19 @@ pub fn delivers_messages(path: &str) -> bool {
 /// Bytes that an answer keeps until the client reads it, besides its next part. Answers with more than one
 /// part have it as an extension.
 #[derive(Clone, Copy, Debug)]
-pub struct Kept(pub usize);
+pub struct RetainedBytes(pub usize);
 
 /// An error ends the call with a gRPC status.
-pub(crate) type Answered = Result<Reply, tonic::Status>;
-type Other = Box<dyn Fn(http::Request<Body>) -> BoxFuture<Answered> + Send + Sync>;
+pub(crate) type CallResult = Result<Reply, tonic::Status>;
+type ExtraService = Box<dyn Fn(http::Request<Body>) -> BoxFuture<CallResult> + Send + Sync>;
 
-pub struct Services {
+pub struct ServiceRouter {
     endpoint: Arc<Endpoint>,
     /// By the name of the service.
-    others: Vec<(&'static str, Other)>,
+    others: Vec<(&'static str, ExtraService)>,
 }
 
-impl Services {
+impl ServiceRouter {
     pub async fn new(endpoint: Arc<Endpoint>) -> Self {
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status(SERVICE_NAME, ServingStatus::Serving).await;
@@ -75,9 +75,9 @@ impl Services {
     pub async fn call(
         &self,
         head: &mut Parts,
-        body: impl Incoming,
-        admitted: Admitted,
-    ) -> Answered {
+        body: impl RequestBody,
+        admitted: AdmittedCall,
+    ) -> CallResult {
         let service = service_of(head);
         if service == SERVICE_NAME {
             return self.endpoint.answer(head, body, admitted).await;
@@ -92,7 +92,7 @@ pub(crate) fn not_served(what: &str, name: &str) -> tonic::Status {
     tonic::Status::unimplemented(format!("{what} `{}` is not served here", shown(name)))
 }
 
-fn other<S>(service: S) -> (&'static str, Other)
+fn other<S>(service: S) -> (&'static str, ExtraService)
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
     S: NamedService + Clone + Send + Sync + 'static,
@@ -102,10 +102,10 @@ where
         let answer = service.clone().call(request);
         let keeping = async move {
             let Ok(mut answer) = answer.await;
-            answer.extensions_mut().insert(Kept(REFLECTION_RESPONSE_BYTES));
+            answer.extensions_mut().insert(RetainedBytes(REFLECTION_RESPONSE_BYTES));
             Ok(answer.into())
         };
-        Box::pin(keeping) as BoxFuture<Answered>
+        Box::pin(keeping) as BoxFuture<CallResult>
     };
     (S::NAME, Box::new(call))
 }

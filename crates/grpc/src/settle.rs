@@ -4,17 +4,17 @@
 use skua_protocol::request::{AckMessage, CheckReceipt, ConsumerSendMsgBack};
 use skua_protocol::{Command, ResponseCode};
 
-use crate::brokers::To;
-use crate::client::{Caller, Client, InFlight};
-use crate::endpoint::{Endpoint, Few, change, changed_handle};
-use crate::handle::Handle;
+use crate::brokers::Destination;
+use crate::client::{Caller, Client, InFlightMessage};
+use crate::endpoint::{Endpoint, InlineVec, change, changed_handle};
+use crate::handle::ReceiptHandle;
 use crate::message::duration_ms;
 use crate::proto::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry,
     ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse, Code,
     ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse, Resource,
 };
-use crate::refusal::{Refusal, of_all, ok};
+use crate::refusal::{GrpcError, of_all, ok};
 
 const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
 /// Entries in one AckMessage, because each becomes a request to a broker. Clients send one.
@@ -30,13 +30,13 @@ impl Endpoint {
         (topic, group): (&str, &str),
         first: &str,
         lite_topic: Option<String>,
-    ) -> Result<InFlight, Refusal> {
+    ) -> Result<InFlightMessage, GrpcError> {
         let in_flight = client.in_flight(first);
         // The Java client does not name the lite topic when it changes the invisible time.
         let lite_topic = lite_topic.or_else(|| in_flight.as_ref()?.lite_topic.clone());
-        let handle =
-            in_flight.map_or_else(|| Handle::parse(first), |in_flight| Ok(in_flight.handle))?;
-        let refuse = |text| Err(Refusal::new(Code::InvalidReceiptHandle, text));
+        let handle = in_flight
+            .map_or_else(|| ReceiptHandle::parse(first), |in_flight| Ok(in_flight.handle))?;
+        let refuse = |text| Err(GrpcError::new(Code::InvalidReceiptHandle, text));
         if let Some(own) = self.brokers.only()
             && handle.broker != **own
         {
@@ -47,7 +47,8 @@ impl Endpoint {
         }
         let now = self.runtime.now();
         let (group, topic) = (group.to_owned(), topic.to_owned());
-        let in_flight = InFlight { group, topic, handle, lite_topic, until: now, answer: None };
+        let in_flight =
+            InFlightMessage { group, topic, handle, lite_topic, until: now, answer: None };
         let since = now.0.saturating_sub(in_flight.handle.visible_at());
         if since >= 0 && !Box::pin(self.is_renewed(client, &in_flight)).await? {
             return refuse(format!("receipt handle is expired since {since} ms: `{first}`"));
@@ -56,14 +57,18 @@ impl Endpoint {
     }
 
     /// Whether a receipt outlasts its own time, because another endpoint has renewed it.
-    async fn is_renewed(&self, client: &Client, in_flight: &InFlight) -> Result<bool, Refusal> {
+    async fn is_renewed(
+        &self,
+        client: &Client,
+        in_flight: &InFlightMessage,
+    ) -> Result<bool, GrpcError> {
         let AckMessage { consumer_group, topic, queue_id, extra_info, offset, lite_topic } =
             ack(in_flight);
         let check =
             CheckReceipt { consumer_group, topic, queue_id, extra_info, offset, lite_topic };
         let request = Command::request(&check);
         self.check_client(client, &request)?;
-        match Refusal::check(&self.ask_for(client, at(in_flight), request).await) {
+        match GrpcError::check(&self.ask_for(client, at(in_flight), request).await) {
             // Brokers that do not know the request give a new receipt for each renewal.
             Err(no) if matches!(no.code, Code::MessageNotFound | Code::NotImplemented) => Ok(false),
             checked => checked.map(|()| true),
@@ -74,7 +79,7 @@ impl Endpoint {
         &self,
         topic: Option<&Resource>,
         group: Option<&Resource>,
-    ) -> Result<(String, String), Refusal> {
+    ) -> Result<(String, String), GrpcError> {
         Ok((self.topic_name(topic)?, self.group_name(group)?))
     }
 
@@ -82,20 +87,20 @@ impl Endpoint {
         &self,
         caller: &Caller,
         request: AckMessageRequest,
-    ) -> Result<AckMessageResponse, Refusal> {
+    ) -> Result<AckMessageResponse, GrpcError> {
         let client = self.client(caller)?;
         let (topic, group) =
             self.topic_and_group(request.topic.as_ref(), request.group.as_ref())?;
         if request.entries.is_empty() {
-            return Err(Refusal::new(Code::BadRequest, "there is no entry to acknowledge"));
+            return Err(GrpcError::new(Code::BadRequest, "there is no entry to acknowledge"));
         }
         if request.entries.len() > ACK_ENTRIES_MAX {
             let len = request.entries.len();
             let text = format!("{len} entries in one AckMessage: accepted are {ACK_ENTRIES_MAX}");
-            return Err(Refusal::new(Code::PayloadTooLarge, text));
+            return Err(GrpcError::new(Code::PayloadTooLarge, text));
         }
         // All answers are waited for together, because the entries may be of several brokers.
-        let (mut started, mut checked) = (Few::new(), Few::new());
+        let (mut started, mut checked) = (InlineVec::new(), InlineVec::new());
         for AckMessageEntry { receipt_handle, lite_topic, .. } in &request.entries {
             let of = (&*topic, &*group);
             let in_flight = self.received(&client, of, receipt_handle, lite_topic.clone()).await;
@@ -120,9 +125,9 @@ impl Endpoint {
     }
 
     /// Acknowledges a message that its consumer does not want.
-    pub(crate) async fn acknowledge_unasked(&self, client: &Client, in_flight: &InFlight) {
+    pub(crate) async fn acknowledge_unasked(&self, client: &Client, in_flight: &InFlightMessage) {
         let answer = self.ask_for(client, at(in_flight), Command::request(&ack(in_flight))).await;
-        if let Err(cause) = Refusal::check(&answer) {
+        if let Err(cause) = GrpcError::check(&answer) {
             tracing::warn!(%cause, handle = %in_flight.handle, "a filtered message comes again");
         }
     }
@@ -131,7 +136,7 @@ impl Endpoint {
         &self,
         caller: &Caller,
         request: ChangeInvisibleDurationRequest,
-    ) -> Result<ChangeInvisibleDurationResponse, Refusal> {
+    ) -> Result<ChangeInvisibleDurationResponse, GrpcError> {
         let client = self.client(caller)?;
         let (topic, group) =
             self.topic_and_group(request.topic.as_ref(), request.group.as_ref())?;
@@ -139,7 +144,7 @@ impl Endpoint {
         if !(0..=INVISIBLE_MS_MAX).contains(&ms) {
             let text =
                 format!("invisible duration of {ms} ms: accepted are 0 to {INVISIBLE_MS_MAX} ms");
-            return Err(Refusal::new(Code::IllegalInvisibleTime, text));
+            return Err(GrpcError::new(Code::IllegalInvisibleTime, text));
         }
         let first = &request.receipt_handle;
         let in_flight = self.received(&client, (&topic, &group), first, request.lite_topic).await?;
@@ -158,7 +163,7 @@ impl Endpoint {
         &self,
         caller: &Caller,
         request: ForwardMessageToDeadLetterQueueRequest,
-    ) -> Result<ForwardMessageToDeadLetterQueueResponse, Refusal> {
+    ) -> Result<ForwardMessageToDeadLetterQueueResponse, GrpcError> {
         let client = self.client(caller)?;
         let (topic, group) =
             self.topic_and_group(request.topic.as_ref(), request.group.as_ref())?;
@@ -166,7 +171,7 @@ impl Endpoint {
         let in_flight = self.received(&client, (&topic, &group), first, request.lite_topic).await?;
         let back = send_back(&in_flight, request.message_id)?;
         let answer = self.call(caller, &client, at(&in_flight), Command::request(&back)).await?;
-        Refusal::check(&answer)?;
+        GrpcError::check(&answer)?;
         let answer =
             self.call(caller, &client, at(&in_flight), Command::request(&ack(&in_flight))).await?;
         check_ack(&answer)?;
@@ -178,34 +183,34 @@ impl Endpoint {
     pub(crate) async fn move_to_dead_letters(
         &self,
         client: &Client,
-        in_flight: &InFlight,
+        in_flight: &InFlightMessage,
         message_id: String,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GrpcError> {
         let back = send_back(in_flight, message_id)?;
-        Refusal::check(&self.ask_for(client, at(in_flight), Command::request(&back)).await)?;
-        Refusal::check(
+        GrpcError::check(&self.ask_for(client, at(in_flight), Command::request(&back)).await)?;
+        GrpcError::check(
             &self.ask_for(client, at(in_flight), Command::request(&ack(in_flight))).await,
         )
     }
 }
 
 /// Clients repeat an acknowledgement without end unless they are told that its handle is invalid.
-fn check_ack(answer: &Command) -> Result<(), Refusal> {
+fn check_ack(answer: &Command) -> Result<(), GrpcError> {
     let is_wrong = [ResponseCode::NoMessage, ResponseCode::MessageIllegal]
         .iter()
         .any(|code| answer.code == *code as i32);
-    Refusal::check(answer).map_err(|refusal| {
-        if is_wrong { Refusal { code: Code::InvalidReceiptHandle, ..refusal } } else { refusal }
+    GrpcError::check(answer).map_err(|refusal| {
+        if is_wrong { GrpcError { code: Code::InvalidReceiptHandle, ..refusal } } else { refusal }
     })
 }
 
 /// The broker that has the message.
-fn at(in_flight: &InFlight) -> To<'_> {
-    To::Named(&in_flight.handle.broker)
+fn at(in_flight: &InFlightMessage) -> Destination<'_> {
+    Destination::Named(&in_flight.handle.broker)
 }
 
-fn ack(in_flight: &InFlight) -> AckMessage {
-    let InFlight { group, topic, handle, lite_topic, .. } = in_flight;
+fn ack(in_flight: &InFlightMessage) -> AckMessage {
+    let InFlightMessage { group, topic, handle, lite_topic, .. } = in_flight;
     AckMessage {
         consumer_group: group.as_str().into(),
         topic: handle.stored_topic(topic, group).into(),
@@ -216,11 +221,14 @@ fn ack(in_flight: &InFlight) -> AckMessage {
     }
 }
 
-fn send_back(in_flight: &InFlight, message_id: String) -> Result<ConsumerSendMsgBack, Refusal> {
+fn send_back(
+    in_flight: &InFlightMessage,
+    message_id: String,
+) -> Result<ConsumerSendMsgBack, GrpcError> {
     let offset = in_flight.handle.physical_offset.ok_or_else(|| {
         let text =
             format!("receipt handle `{}` does not say where the message lies", in_flight.handle);
-        Refusal::new(Code::InvalidReceiptHandle, text)
+        GrpcError::new(Code::InvalidReceiptHandle, text)
     })?;
     Ok(ConsumerSendMsgBack {
         offset,

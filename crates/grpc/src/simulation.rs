@@ -23,11 +23,11 @@ use skua_protocol::{
 };
 use skua_seeds::Random;
 
-use crate::brokers::OneBroker;
-use crate::client::{Caller, Client, Room, Stream};
+use crate::brokers::LocalBroker;
+use crate::client::{Caller, Client, TelemetryBuffer, TelemetrySender};
 use crate::endpoint::Endpoint;
 use crate::endpoint::tests::options;
-use crate::handle::Handle;
+use crate::handle::ReceiptHandle;
 use crate::message::duration;
 use crate::proto::receive_message_response::Content;
 use crate::proto::telemetry_command::Command as Told;
@@ -50,12 +50,12 @@ const CLIENT_SCAN_DELAY_MS_MAX: u64 = 20_000;
 
 /// The clock and the tasks of the simulated process.
 #[derive(Default)]
-struct World {
+struct SimRuntime {
     now: AtomicI64,
     tasks: Mutex<VecDeque<BoxFuture<()>>>,
 }
 
-impl World {
+impl SimRuntime {
     /// Runs all tasks. None of them waits for another.
     fn run_tasks(&self) {
         loop {
@@ -66,7 +66,7 @@ impl World {
     }
 }
 
-impl GrpcRuntime for World {
+impl GrpcRuntime for SimRuntime {
     fn now(&self) -> Millis {
         Millis(self.now.load(Relaxed))
     }
@@ -85,7 +85,7 @@ impl GrpcRuntime for World {
 
 /// A message in the model of the broker.
 #[derive(Clone, Copy, Debug, Default)]
-struct Stored {
+struct StoredMessage {
     /// Time of the latest pop or change, which the valid receipt names.
     popped_at: i64,
     visible_at: i64,
@@ -94,16 +94,16 @@ struct Stored {
     is_in_lost_answer: bool,
 }
 
-struct Model {
-    messages: Mutex<[Stored; MESSAGE_COUNT]>,
+struct BrokerModel {
+    messages: Mutex<[StoredMessage; MESSAGE_COUNT]>,
     /// Every pop has a time of its own.
     last_pop: AtomicI64,
     /// `consumeTimeoutMinute` of the group.
     minutes: i32,
 }
 
-impl Model {
-    fn messages(&self) -> MutexGuard<'_, [Stored; MESSAGE_COUNT]> {
+impl BrokerModel {
+    fn messages(&self) -> MutexGuard<'_, [StoredMessage; MESSAGE_COUNT]> {
         self.messages.lock().expect("no panic under it")
     }
 
@@ -156,16 +156,16 @@ impl Model {
 
     /// The message of a receipt, if the receipt is the newest.
     fn of_receipt<'a>(
-        messages: &'a mut [Stored; MESSAGE_COUNT],
+        messages: &'a mut [StoredMessage; MESSAGE_COUNT],
         receipt: &str,
-    ) -> Option<&'a mut Stored> {
-        let handle = Handle::parse(receipt).expect("the front sends what it got");
+    ) -> Option<&'a mut StoredMessage> {
+        let handle = ReceiptHandle::parse(receipt).expect("the front sends what it got");
         let message = &mut messages[handle.offset as usize];
         (message.popped_at == handle.pop_time && !message.is_done).then_some(message)
     }
 }
 
-impl Service for Model {
+impl Service for BrokerModel {
     fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, now: Millis) -> ServiceOutcome {
         let answer = match RequestCode::from_i32(request.code) {
             Some(RequestCode::PopMessage) => {
@@ -202,7 +202,8 @@ impl Service for Model {
                 } else if header.only_in_flight == Some(true) {
                     return ServiceOutcome::Reply(Command::response(ResponseCode::NoMessage));
                 } else {
-                    let handle = Handle::parse(&header.extra_info).expect("a receipt of the model");
+                    let handle =
+                        ReceiptHandle::parse(&header.extra_info).expect("a receipt of the model");
                     let is_acknowledged =
                         messages[handle.offset as usize].popped_at == handle.pop_time;
                     assert!(!is_acknowledged, "the broker would deliver {handle} again");
@@ -240,7 +241,7 @@ impl Service for Model {
 
 /// A message that a consumer works on.
 #[derive(Default)]
-struct Work {
+struct MessageInProgress {
     message: usize,
     receipt: String,
     since: i64,
@@ -255,8 +256,8 @@ struct Work {
 struct Consumer {
     caller: Caller,
     /// Its telemetry stream at the endpoint that runs now: what the server sends there, and its number.
-    stream: Option<(Arc<Client>, u64, Arc<Room>)>,
-    work: Vec<Work>,
+    stream: Option<(Arc<Client>, u64, Arc<TelemetryBuffer>)>,
+    work: Vec<MessageInProgress>,
     /// When its stream ended.
     stream_gone: Option<i64>,
 }
@@ -267,10 +268,10 @@ impl Consumer {
     }
 }
 
-struct Run {
+struct SimulationRun {
     dice: Random,
-    world: Arc<World>,
-    broker: Arc<Model>,
+    world: Arc<SimRuntime>,
+    broker: Arc<BrokerModel>,
     endpoint: Arc<Endpoint>,
     restarted_at: i64,
     consumers: Vec<Consumer>,
@@ -281,17 +282,17 @@ fn named(name: &str) -> Option<Resource> {
     Some(Resource { resource_namespace: String::new(), name: name.to_owned() })
 }
 
-fn endpoint(world: &Arc<World>, broker: &Arc<Model>) -> Arc<Endpoint> {
-    let one = OneBroker::new("broker-a", broker.clone(), world.clone(), None);
+fn endpoint(world: &Arc<SimRuntime>, broker: &Arc<BrokerModel>) -> Arc<Endpoint> {
+    let one = LocalBroker::new("broker-a", broker.clone(), world.clone(), None);
     Endpoint::new(Arc::new(one), world.clone(), None, options())
 }
 
-impl Run {
+impl SimulationRun {
     fn new(seed: u64) -> Self {
         let mut dice = Random(seed);
-        let world = Arc::<World>::default();
+        let world = Arc::<SimRuntime>::default();
         world.now.store(START_TIME_MS, Relaxed);
-        let broker = Arc::new(Model {
+        let broker = Arc::new(BrokerModel {
             messages: Mutex::default(),
             last_pop: AtomicI64::new(0),
             minutes: 1 + dice.below(4) as i32,
@@ -346,8 +347,8 @@ impl Run {
         self.consumers[at].stream_ends();
         let caller = &self.consumers[at].caller;
         let client = self.endpoint.client(caller).expect("there is room");
-        let room = Room::new(&self.endpoint.options.pushes, &client);
-        let number = client.opened(Stream(room.clone()), caller.addr);
+        let room = TelemetryBuffer::new(&self.endpoint.options.pushes, &client);
+        let number = client.opened(TelemetrySender(room.clone()), caller.addr);
         let subscription = Subscription { group: named("G"), ..Subscription::default() };
         let settings = Settings {
             client_type: Some(ClientType::PushConsumer as i32),
@@ -406,7 +407,7 @@ impl Run {
     }
 
     /// Whether others may get a message that a consumer has.
-    fn may_lose(&self, at: usize, work: &Work) -> bool {
+    fn may_lose(&self, at: usize, work: &MessageInProgress) -> bool {
         let (consumer, now) = (&self.consumers[at], self.now());
         let is_gone = consumer.stream_gone.is_some_and(|gone| now - gone > 10_000)
             || now - consumer.caller.called_at.0 > 120_000;
@@ -483,7 +484,7 @@ impl Run {
             if is_reset {
                 self.broker.messages()[message].is_in_lost_answer = true;
             } else {
-                self.consumers[at].work.push(Work {
+                self.consumers[at].work.push(MessageInProgress {
                     message,
                     receipt,
                     since: now,
@@ -504,7 +505,7 @@ impl Run {
         let picked = self.dice.below(self.consumers[at].work.len() as u64) as usize;
         let work = self.consumers[at].work.swap_remove(picked);
         let may_fail = self.may_lose(at, &work);
-        let Work { message, receipt, .. } = work;
+        let MessageInProgress { message, receipt, .. } = work;
         let (caller, now) = (self.consumers[at].caller.clone(), self.now());
         let (topic, group) = (named("T"), named("G"));
         let code = if self.dice.one_in(3) {
@@ -537,10 +538,10 @@ impl Run {
 
     /// A balancer leads an acknowledgement to another proxy.
     fn acknowledge_elsewhere(&mut self, at: usize) {
-        let is_valid = |work: &Work| !self.may_lose(at, work);
+        let is_valid = |work: &MessageInProgress| !self.may_lose(at, work);
         let Some(picked) = self.consumers[at].work.iter().position(is_valid) else { return };
         let consumer = &mut self.consumers[at];
-        let Work { message, receipt, .. } = consumer.work.swap_remove(picked);
+        let MessageInProgress { message, receipt, .. } = consumer.work.swap_remove(picked);
         let entries = vec![AckMessageEntry { receipt_handle: receipt, ..<_>::default() }];
         let ack = AckMessageRequest { group: named("G"), topic: named("T"), entries };
         let other = endpoint(&self.world, &self.broker);
@@ -614,7 +615,7 @@ impl Run {
 #[test]
 fn no_message_is_lost_or_taken_from_a_living_consumer() {
     skua_seeds::each(SEED_COUNT, |seed| {
-        let mut run = Run::new(seed);
+        let mut run = SimulationRun::new(seed);
         (0..STEPS_PER_RUN).for_each(|_| run.step());
         run.finish();
     });
@@ -622,7 +623,7 @@ fn no_message_is_lost_or_taken_from_a_living_consumer() {
 
 #[test]
 fn a_repeated_attempt_frees_the_messages_of_its_lost_answer() {
-    let run = Run::new(1);
+    let run = SimulationRun::new(1);
     let receive = |attempt: &str| {
         let request = ReceiveMessageRequest {
             group: named("G"),
@@ -646,7 +647,7 @@ fn a_repeated_attempt_frees_the_messages_of_its_lost_answer() {
 
 #[test]
 fn one_call_acknowledges_a_limited_number_of_messages() {
-    let run = Run::new(1);
+    let run = SimulationRun::new(1);
     let refusal = |len| {
         let entries = vec![AckMessageEntry::default(); len];
         let ack = AckMessageRequest { group: named("G"), topic: named("T"), entries };

@@ -16,7 +16,7 @@ use crate::proto::{
     NotifyClientTerminationRequest, NotifyClientTerminationResponse, Publishing, RetryPolicy,
     Settings, Subscription, TelemetryCommand, settings,
 };
-use crate::refusal::{Refusal, ok};
+use crate::refusal::{GrpcError, ok};
 
 /// How often a producer tries to send a message.
 const PRODUCER_ATTEMPTS: i32 = 3;
@@ -26,14 +26,14 @@ const LONG_POLL_TIMEOUT_MS: i64 = 20_000;
 const SETTINGS_BYTES_MAX: usize = 1 << 20;
 
 /// Settings are kept for as long as their client lives.
-fn check_size(settings: &Settings) -> Result<(), Refusal> {
+fn check_size(settings: &Settings) -> Result<(), GrpcError> {
     let (topics, bytes) = (topics_of(settings).len(), settings.encoded_len());
     if topics > HEARTBEAT_NAMES_MAX || bytes > SETTINGS_BYTES_MAX {
         let text = format!(
             "settings with {topics} topics and {bytes} bytes: accepted are {HEARTBEAT_NAMES_MAX} topics \
              and {SETTINGS_BYTES_MAX} bytes"
         );
-        return Err(Refusal::new(Code::BadRequest, text));
+        return Err(GrpcError::new(Code::BadRequest, text));
     }
     Ok(())
 }
@@ -44,7 +44,7 @@ impl Endpoint {
         &self,
         client: &Arc<Client>,
         told: &TelemetryCommand,
-    ) -> Result<Option<TelemetryCommand>, Refusal> {
+    ) -> Result<Option<TelemetryCommand>, GrpcError> {
         let nonce = match &told.command {
             Some(Told::Settings(settings)) => {
                 check_size(settings)?;
@@ -69,8 +69,12 @@ impl Endpoint {
     }
 
     /// The settings that a client is to use, by those that it has sent.
-    async fn settings(&self, client: &Client, mut settings: Settings) -> Result<Settings, Refusal> {
-        let bad = |text: &str| Refusal::new(Code::BadRequest, text);
+    async fn settings(
+        &self,
+        client: &Client,
+        mut settings: Settings,
+    ) -> Result<Settings, GrpcError> {
+        let bad = |text: &str| GrpcError::new(Code::BadRequest, text);
         let limits = &self.options.message;
         match &mut settings.pub_sub {
             None => return Err(bad("there is no publishing or subscription data in settings")),
@@ -126,7 +130,7 @@ impl Endpoint {
         &self,
         caller: &Caller,
         _: HeartbeatRequest,
-    ) -> Result<HeartbeatResponse, Refusal> {
+    ) -> Result<HeartbeatResponse, GrpcError> {
         let client = self.client(caller)?;
         client.use_assumed(self.runtime.now());
         self.register(caller, &client).await?;
@@ -137,11 +141,11 @@ impl Endpoint {
         self: &Arc<Self>,
         caller: &Caller,
         request: NotifyClientTerminationRequest,
-    ) -> Result<NotifyClientTerminationResponse, Refusal> {
+    ) -> Result<NotifyClientTerminationResponse, GrpcError> {
         let client = self.client(caller)?;
         if client.settings().is_none() {
             let message = "cannot find client settings for this client: it has no telemetry stream";
-            return Err(Refusal::new(Code::UnrecognizedClientType, message));
+            return Err(GrpcError::new(Code::UnrecognizedClientType, message));
         }
         let group = request.group.as_ref().map(|group| full_name(Some(group)));
         let _names = caller.memory.reserve(client.settings_len())?;

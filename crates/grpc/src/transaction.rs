@@ -5,21 +5,21 @@ use skua_protocol::request::{
     EndTransaction, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, TRANSACTION_UNKNOWN,
 };
 
-use crate::brokers::To;
+use crate::brokers::Destination;
 use crate::client::Caller;
 use crate::endpoint::Endpoint;
 use crate::handle::TransactionId;
 use crate::proto::{
     Code, EndTransactionRequest, EndTransactionResponse, TransactionResolution, TransactionSource,
 };
-use crate::refusal::{Refusal, ok};
+use crate::refusal::{GrpcError, ok};
 
 impl Endpoint {
     pub async fn end_transaction(
         &self,
         caller: &Caller,
         request: EndTransactionRequest,
-    ) -> Result<EndTransactionResponse, Refusal> {
+    ) -> Result<EndTransactionResponse, GrpcError> {
         let client = self.client(caller)?;
         let topic = self.topic_name(request.topic.as_ref())?;
         let id = TransactionId::parse(&request.transaction_id)?;
@@ -30,7 +30,7 @@ impl Endpoint {
             Err(_) => {
                 let text =
                     format!("resolution {}: accepted are COMMIT, ROLLBACK", request.resolution);
-                return Err(Refusal::new(Code::BadRequest, text));
+                return Err(GrpcError::new(Code::BadRequest, text));
             }
         };
         let end = EndTransaction {
@@ -45,9 +45,10 @@ impl Endpoint {
             msg_id: Some(request.message_id.into()),
             transaction_id: Some(id.message_id.as_str().into()),
         };
-        let answer =
-            self.call(caller, &client, To::Named(&id.broker), Command::request(&end)).await?;
-        Refusal::check(&answer)?;
+        let answer = self
+            .call(caller, &client, Destination::Named(&id.broker), Command::request(&end))
+            .await?;
+        GrpcError::check(&answer)?;
         Ok(EndTransactionResponse { status: Some(ok()) })
     }
 }

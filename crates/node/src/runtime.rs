@@ -18,7 +18,7 @@ use skua_protocol::{Command, Millis};
 use skua_raft::RaftOptions;
 use skua_remoting::{CallError, DialError, Hook, ServerCheck, read_answer};
 use skua_store::{Disk, Store, StoreOptions, WorkerKind, WorkerStep};
-use skua_tiered::{Bucket, Sizes};
+use skua_tiered::{Bucket, ObjectSizes};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 
@@ -160,7 +160,7 @@ pub trait System: Send + Sync {
     /// Fits the sizes of a Raft member to this machine.
     fn size_group(&self, _options: &mut RaftOptions) {}
     /// Fits the sizes of the objects in an object store to this machine.
-    fn size_objects(&self, sizes: Sizes) -> Sizes;
+    fn size_objects(&self, sizes: ObjectSizes) -> ObjectSizes;
 }
 
 /// All that a node uses of its machine. Clones are cheap.

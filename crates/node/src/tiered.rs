@@ -12,7 +12,8 @@ use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
 use skua_store::Store;
 use skua_tiered::{
-    Backup, Copier, Host, RestoreTarget, Sizes, TieredOptions, TieredStore, check_switched_off,
+    Backup, ObjectSizes, RestoreTarget, TieredOptions, TieredRuntime, TieredStore, UploadWorker,
+    check_switched_off,
 };
 use tokio::sync::oneshot;
 
@@ -23,7 +24,7 @@ const FINAL_UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct OnRuntime(Runtime);
 
-impl Host for OnRuntime {
+impl TieredRuntime for OnRuntime {
     fn now(&self) -> Millis {
         self.0.now()
     }
@@ -124,7 +125,7 @@ pub(crate) async fn open(
         writer: address.to_owned(),
         copy_ms: keys.tiered_store_copy_millis.into(),
         keep_ms: (hours > 0).then_some(hours * 3_600_000),
-        sizes: runtime.system().size_objects(Sizes { cache, ..Sizes::default() }),
+        sizes: runtime.system().size_objects(ObjectSizes { cache, ..ObjectSizes::default() }),
         topic_changes,
     };
     let bucket =
@@ -145,7 +146,7 @@ pub(crate) fn check_folder(tiered: &TieredStore, settings: &Settings) -> anyhow:
     checked.with_context(|| cannot_use(settings))
 }
 
-/// The running [`Copier`].
+/// The running [`UploadWorker`].
 pub(crate) struct Copying {
     tiered: Arc<TieredStore>,
     task: Task,
@@ -155,7 +156,7 @@ pub(crate) struct Copying {
 impl Copying {
     pub(crate) fn start(runtime: &Runtime, tiered: Arc<TieredStore>, broker: &Arc<Broker>) -> Self {
         let (stop, stopped) = oneshot::channel();
-        let copier = Copier::new(tiered.clone(), Arc::new(TieredSource(broker.clone())));
+        let copier = UploadWorker::new(tiered.clone(), Arc::new(TieredSource(broker.clone())));
         let task = runtime.spawn(copier.run(stopped.map(|end| end.unwrap_or(0))));
         Self { tiered, task, stop }
     }

@@ -13,7 +13,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use skua_acl::{Credentials, forwarded};
 use skua_broker::NOT_ACCEPTED_FIELD;
-use skua_grpc::{BROKER_NAME_FIELD, Brokers, DENIED_FIELD, FoundTopic, Needs, Queues, To};
+use skua_grpc::{
+    BROKER_NAME_FIELD, BrokerBackend, BrokerQueues, DENIED_FIELD, Destination, RequiredTopicInfo,
+    TopicRoute,
+};
 use skua_node::runtime::{CallerOptions, Client, Proxied};
 use skua_node::{NameServers, Runtime};
 use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
@@ -224,17 +227,17 @@ impl Shared {
     }
 
     /// The brokers that may get a request, in the order in which they are tried.
-    fn receivers(&self, to: To<'_>) -> Receivers {
+    fn receivers(&self, to: Destination<'_>) -> Receivers {
         match to {
-            To::Named(name) => Receivers::These(vec![name.into()]),
-            To::WriterOf(queues) => {
+            Destination::Named(name) => Receivers::These(vec![name.into()]),
+            Destination::WriterOf(queues) => {
                 let writers = queues.iter().filter(|queues| queues.writable() > 0);
                 let mut names: Vec<_> = writers.map(|queues| queues.broker.clone()).collect();
                 let first = self.turn.fetch_add(1, Relaxed) % names.len().max(1);
                 names.rotate_left(first);
                 Receivers::These(self.directory.reachable_first(names))
             }
-            To::Any => Receivers::Members,
+            Destination::Any => Receivers::Members,
         }
     }
 
@@ -318,9 +321,9 @@ impl Shared {
         &self,
         name: &str,
         question: Command,
-        needs: Needs,
+        needs: RequiredTopicInfo,
         of_any_type: bool,
-    ) -> Result<Option<FoundTopic>, Command> {
+    ) -> Result<Option<TopicRoute>, Command> {
         let Route { data, group_queues } = self.directory.route(name, of_any_type).await?;
         let Some(route) = data else {
             // A message would create the topic on another broker, and so move its group.
@@ -341,15 +344,17 @@ impl Shared {
                 (at.may_read, at.may_write) = (true, true);
             }
             queues.retain(|queues| queues.writable() > 0);
-            return Ok((!queues.is_empty()).then(|| FoundTopic::new(queues, None)));
+            return Ok((!queues.is_empty()).then(|| TopicRoute::new(queues, None)));
         };
         let queues = queues_of(route);
-        if needs == Needs::Queues && queues.iter().all(|at| self.directory.is_silent(&at.broker)) {
+        if needs == RequiredTopicInfo::Queues
+            && queues.iter().all(|at| self.directory.is_silent(&at.broker))
+        {
             // Each broker checks the client's right, also if it does not have the topic.
             let answer = self.call(None, Receivers::Members, question).await;
             let codes = [ResponseCode::Success, ResponseCode::TopicNotExist];
             let has_right = codes.iter().any(|code| answer.code == *code as i32);
-            return if has_right { Ok(Some(FoundTopic::new(queues, None))) } else { Err(answer) };
+            return if has_right { Ok(Some(TopicRoute::new(queues, None))) } else { Err(answer) };
         }
         let brokers = queues.iter().map(|queues| queues.broker.clone()).collect();
         let receivers = Receivers::These(self.directory.reachable_first(brokers));
@@ -362,7 +367,7 @@ impl Shared {
         }
         let config: TopicConfig = json::from_slice(&answer.body)
             .map_err(|error| Command::error(ResponseCode::SystemError, error.to_string()))?;
-        let mut found = FoundTopic::new(queues, Some(config.attributes));
+        let mut found = TopicRoute::new(queues, Some(config.attributes));
         let kept =
             group_queues.into_iter().map(|(broker, count)| (broker.into(), count.get().max(0)));
         found.group_queues.extend(kept);
@@ -410,20 +415,20 @@ fn told_by(mut answer: Command, broker: &str) -> Command {
     answer
 }
 
-fn queues_of(route: RouteData) -> Vec<Queues> {
+fn queues_of(route: RouteData) -> Vec<BrokerQueues> {
     let queues = route.queue_datas.into_iter().map(|at| {
         let counts = (at.read_queue_nums.get(), at.write_queue_nums.get());
-        Queues::new(at.broker_name.into(), counts, at.perm & (PERM_READ | PERM_WRITE))
+        BrokerQueues::new(at.broker_name.into(), counts, at.perm & (PERM_READ | PERM_WRITE))
     });
     let mut queues: Vec<_> = queues.collect();
     queues.sort_by(|a, b| a.broker.cmp(&b.broker));
     queues
 }
 
-impl Brokers for Cluster {
+impl BrokerBackend for Cluster {
     fn serve(
         &self,
-        to: To<'_>,
+        to: Destination<'_>,
         peer: &Arc<dyn Peer>,
         request: Command,
         _: Millis,
@@ -435,7 +440,7 @@ impl Brokers for Cluster {
         }))
     }
 
-    fn ask(&self, to: To<'_>, request: Command, _: Millis) -> ServiceOutcome {
+    fn ask(&self, to: Destination<'_>, request: Command, _: Millis) -> ServiceOutcome {
         let shared = self.0.clone();
         let receivers = shared.receivers(to);
         ServiceOutcome::Later(Box::pin(async move { shared.call(None, receivers, request).await }))
@@ -445,9 +450,9 @@ impl Brokers for Cluster {
         &self,
         name: &str,
         question: Command,
-        needs: Needs,
+        needs: RequiredTopicInfo,
         of_any_type: bool,
-    ) -> BoxFuture<Result<Option<FoundTopic>, Command>> {
+    ) -> BoxFuture<Result<Option<TopicRoute>, Command>> {
         let (shared, name) = (self.0.clone(), name.to_owned());
         Box::pin(async move { shared.topic(&name, question, needs, of_any_type).await })
     }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skua_acl::forwarded::{GrpcCaller, mark_call};
-use skua_grpc::{Brokers, Gate, Refusal, Signed, To};
+use skua_grpc::{BrokerBackend, Destination, GrpcAuthorizer, GrpcError, SignedUser};
 use skua_node::runtime::Instant;
 use skua_protocol::header::ExtFields;
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
@@ -23,7 +23,7 @@ const SIGNATURE_CACHE_TTL: Duration = Duration::from_secs(60);
 /// Signatures that are kept; then all are forgotten.
 const CACHED_SIGNATURES_MAX: usize = 10_000;
 
-type Checked = HashMap<Option<Arc<Signed>>, Instant>;
+type Checked = HashMap<Option<Arc<SignedUser>>, Instant>;
 
 pub(crate) struct AtBrokers {
     cluster: Cluster,
@@ -36,12 +36,12 @@ impl AtBrokers {
     }
 }
 
-impl Gate for AtBrokers {
+impl GrpcAuthorizer for AtBrokers {
     fn authenticate(
         &self,
-        signed: Option<&Arc<Signed>>,
+        signed: Option<&Arc<SignedUser>>,
         from: SocketAddr,
-    ) -> BoxFuture<Result<(), Refusal>> {
+    ) -> BoxFuture<Result<(), GrpcError>> {
         let (signed, runtime) = (signed.cloned(), self.cluster.runtime().clone());
         let is_checked = lock(&self.checked)
             .get(&signed)
@@ -52,11 +52,11 @@ impl Gate for AtBrokers {
         // Every user may send this request, if the signature is right.
         let question = Command::raw_request(RequestCode::CheckClientConfig, ExtFields::new());
         let question = self.identify(signed.as_deref(), from, question);
-        let outcome = self.cluster.ask(To::Any, question, runtime.now());
+        let outcome = self.cluster.ask(Destination::Any, question, runtime.now());
         let checked = self.checked.clone();
         Box::pin(async move {
             if let ServiceOutcome::Later(answer) = outcome {
-                Refusal::check(&answer.await)?;
+                GrpcError::check(&answer.await)?;
             }
             let mut checked = lock(&checked);
             if checked.len() >= CACHED_SIGNATURES_MAX {
@@ -67,17 +67,26 @@ impl Gate for AtBrokers {
         })
     }
 
-    fn authorize(&self, _: Option<&Signed>, _: &Command, _: IpAddr) -> Result<(), Refusal> {
+    fn authorize(&self, _: Option<&SignedUser>, _: &Command, _: IpAddr) -> Result<(), GrpcError> {
         Ok(())
     }
 
-    fn identify(&self, signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
+    fn identify(
+        &self,
+        signed: Option<&SignedUser>,
+        client: SocketAddr,
+        request: Command,
+    ) -> Command {
         identify(signed, client, request)
     }
 }
 
 /// Writes the client and its signature into a request, so that another broker can check them.
-pub(crate) fn identify(signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
+pub(crate) fn identify(
+    signed: Option<&SignedUser>,
+    client: SocketAddr,
+    request: Command,
+) -> Command {
     let caller = signed.map(|signed| GrpcCaller {
         user: &signed.user,
         text: &signed.text,

@@ -8,7 +8,7 @@ use skua_acl::{AuthError as Denied, Authorizer};
 use skua_broker::Broker;
 use skua_config::Settings;
 use skua_grpc::proto::Code;
-use skua_grpc::{Endpoint, Gate, OneBroker, Refusal, Signed};
+use skua_grpc::{Endpoint, GrpcAuthorizer, GrpcError, LocalBroker, SignedUser};
 use skua_node::Runtime;
 use skua_protocol::Command;
 use skua_protocol::pushes::PushBudget;
@@ -49,15 +49,16 @@ impl Port {
         let config = options::of_broker(settings);
         let options = options::of_endpoint(&config, pushes, transport.budget)?;
         let guard = Guard { authorizer: authorizer.clone(), runtime: runtime.clone() };
-        let gate = authorizer.is_enabled().then(|| Arc::new(guard) as Arc<dyn Gate>);
+        let gate = authorizer.is_enabled().then(|| Arc::new(guard) as Arc<dyn GrpcAuthorizer>);
         let own = &settings.broker;
         // As many as Java's proxy gives to a topic that it learns of by its first message.
         let new_queues = own.default_topic_queue_nums.clamp(1, 4);
         let new_queues = own.auto_create_topic_enable.then_some(new_queues);
         let service = ToMaster::new(runtime, broker, settings, master_check)?;
         let runtime = EndpointRuntime::new(runtime);
-        let broker = OneBroker::new(&own.broker_name, service.clone(), runtime.clone(), new_queues)
-            .remote_while(move || service.forwards());
+        let broker =
+            LocalBroker::new(&own.broker_name, service.clone(), runtime.clone(), new_queues)
+                .remote_while(move || service.forwards());
         let endpoint = Endpoint::new(Arc::new(broker), runtime, gate, options);
         Self::serve(listener, endpoint, transport, options::idle_ms_max(&config)).await.map(Some)
     }
@@ -70,27 +71,27 @@ struct Guard {
 }
 
 impl Guard {
-    fn refused(&self, user: Option<&str>, refusal: &Denied) -> Refusal {
+    fn refused(&self, user: Option<&str>, refusal: &Denied) -> GrpcError {
         if let Some(unlogged) = self.authorizer.denials.count(refusal.check(), self.runtime.now()) {
             let who: String = user.unwrap_or("nobody").chars().take(64).collect();
             tracing::warn!(who = %who.escape_debug(), why = %refusal, unlogged_before = unlogged, "gRPC call denied");
         }
-        Refusal::new(Code::Unauthorized, refusal.to_string())
+        GrpcError::new(Code::Unauthorized, refusal.to_string())
     }
 }
 
-impl Gate for Guard {
+impl GrpcAuthorizer for Guard {
     fn authenticate(
         &self,
-        signed: Option<&Arc<Signed>>,
+        signed: Option<&Arc<SignedUser>>,
         from: SocketAddr,
-    ) -> BoxFuture<Result<(), Refusal>> {
+    ) -> BoxFuture<Result<(), GrpcError>> {
         Box::pin(std::future::ready(
             self.check_signature(signed.map(|signed| &**signed), from.ip()),
         ))
     }
 
-    fn check_signature(&self, signed: Option<&Signed>, from: IpAddr) -> Result<(), Refusal> {
+    fn check_signature(&self, signed: Option<&SignedUser>, from: IpAddr) -> Result<(), GrpcError> {
         let user = signed.map(|signed| &*signed.user);
         let (text, signature) =
             signed.map_or(("", ""), |signed| (&*signed.text, &*signed.signature));
@@ -100,16 +101,21 @@ impl Gate for Guard {
 
     fn authorize(
         &self,
-        signed: Option<&Signed>,
+        signed: Option<&SignedUser>,
         request: &Command,
         from: IpAddr,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GrpcError> {
         let user = signed.map(|signed| &*signed.user);
         let admitted = self.authorizer.admit_caller(user, request, from);
         admitted.map_err(|refusal| self.refused(user, &refusal))
     }
 
-    fn identify(&self, signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
+    fn identify(
+        &self,
+        signed: Option<&SignedUser>,
+        client: SocketAddr,
+        request: Command,
+    ) -> Command {
         identify(signed, client, request)
     }
 }

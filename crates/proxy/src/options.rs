@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use skua_config::{ProxyConfig, Settings};
-use skua_grpc::{MessageLimits, Options};
+use skua_grpc::{EndpointOptions, MessageLimits};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::pushes::PushBudget;
 
@@ -54,12 +54,12 @@ pub(crate) fn of_endpoint(
     config: &ProxyConfig,
     pushes: Arc<PushBudget>,
     budget: MemoryBudget,
-) -> anyhow::Result<Options> {
+) -> anyhow::Result<EndpointOptions> {
     let given = config.grpc_endpoints.trim();
     // Java: 0 and less mean no limit.
     let limit = |given: i32| usize::try_from(given).ok().filter(|given| *given > 0);
     let limit = |given| limit(given).unwrap_or(usize::MAX);
-    Ok(Options {
+    Ok(EndpointOptions {
         cluster: config.cluster_name.clone(),
         endpoints: if given.is_empty() { None } else { Some(endpoints(given)?) },
         message: MessageLimits {

@@ -12,7 +12,8 @@ use anyhow::{Context, ensure};
 use http::request::Parts;
 use skua_grpc::proto::{Address, AddressScheme, Endpoints};
 use skua_grpc::{
-    Calls, Endpoint, Ends, Reply, Services, delivers_messages, is_long_lived, request_max,
+    CallMetrics, ConnectionAddrs, Endpoint, Reply, ServiceRouter, delivers_messages, is_long_lived,
+    request_max,
 };
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::share::QuotaOwner;
@@ -71,7 +72,7 @@ pub struct Port {
 /// State that all connections share.
 struct Shared {
     endpoint: Arc<Endpoint>,
-    services: Services,
+    services: ServiceRouter,
     tls: Arc<ServerTls>,
     /// Proxies whose PROXY preamble counts.
     proxies: Proxies,
@@ -83,7 +84,11 @@ struct Shared {
 impl Shared {
     /// Works on one call, until it has an answer or its client gives it up.
     #[expect(clippy::async_yields_async, reason = "a stream must not keep the state of its call")]
-    fn serve(self: Arc<Self>, ends: Ends, accepted: Accepted) -> impl Future<Output = Sending> {
+    fn serve(
+        self: Arc<Self>,
+        ends: ConnectionAddrs,
+        accepted: Accepted,
+    ) -> impl Future<Output = Sending> {
         // An `async fn` would keep a second copy of these parts.
         let Accepted { mut head, body, mut respond, call } = accepted;
         async move {
@@ -99,7 +104,7 @@ impl Shared {
 
     async fn answer(
         &self,
-        ends: Ends,
+        ends: ConnectionAddrs,
         head: &mut Parts,
         body: Received,
         call: &Arc<Call>,
@@ -166,7 +171,7 @@ impl Port {
         let connections = Connections::new(transport.budget, transport.pools.clone());
         let shared = Arc::new(Shared {
             endpoint: endpoint.clone(),
-            services: Services::new(endpoint.clone()).await,
+            services: ServiceRouter::new(endpoint.clone()).await,
             tls: transport.server_tls.clone(),
             proxies: transport.proxies.clone(),
             budget: transport.budget,
@@ -192,7 +197,8 @@ impl Port {
         let shared = self.shared.clone();
         OtherProtocol::http2(Arc::new(move |client: OtherClient| {
             let OtherClient { stream, read, remote_addr, local_addr } = client;
-            let ends = Ends { remote: canonical(remote_addr), local: canonical(local_addr) };
+            let ends =
+                ConnectionAddrs { remote: canonical(remote_addr), local: canonical(local_addr) };
             let Some(place) = shared.connections.enter(QuotaOwner::at(ends.remote.ip()), false)
             else {
                 tracing::debug!(%remote_addr, "gRPC connection refused: limit reached");
@@ -244,7 +250,7 @@ pub struct PortMetrics {
 
 impl PortMetrics {
     /// The calls that were answered.
-    pub fn calls(&self) -> &Calls {
+    pub fn calls(&self) -> &CallMetrics {
         &self.endpoint.calls
     }
 
@@ -341,7 +347,7 @@ async fn connection(
     let (stream, proxied) = opened.context("nothing came")??;
     let remote = canonical(remote);
     let proxied = proxied.filter(|_| shared.proxies.include(remote.ip()));
-    let ends = Ends { remote: proxied.map_or(remote, canonical), local };
+    let ends = ConnectionAddrs { remote: proxied.map_or(remote, canonical), local };
     held.is_of(QuotaOwner::at(ends.remote.ip()));
     serve(stream, ends, shared, held).await
 }
@@ -349,7 +355,7 @@ async fn connection(
 /// Serves the calls of a connection.
 async fn serve<S>(
     stream: S,
-    ends: Ends,
+    ends: ConnectionAddrs,
     shared: &Arc<Shared>,
     held: &Arc<Connection>,
 ) -> anyhow::Result<()>

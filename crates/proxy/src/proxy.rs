@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use skua_acl::Credentials;
 use skua_config::Settings;
-use skua_grpc::{Endpoint, Gate};
+use skua_grpc::{Endpoint, GrpcAuthorizer};
 use skua_node::runtime::Task;
 use skua_node::{NameServers, Runtime};
 use skua_protocol::pushes::PushBudget;
@@ -39,7 +39,8 @@ impl ProxyNode {
         let name = config.cluster_name.clone();
         let demanded = Demanded::of(settings.checks());
         let cluster = Cluster::new(runtime, Some(name_servers), name, account, demanded, None);
-        let gate = is_guarded.then(|| Arc::new(AtBrokers::new(cluster.clone())) as Arc<dyn Gate>);
+        let gate = is_guarded
+            .then(|| Arc::new(AtBrokers::new(cluster.clone())) as Arc<dyn GrpcAuthorizer>);
         let brokers = Arc::new(cluster.clone());
         let budget = runtime.system().memory();
         let pushes = Arc::new(PushBudget::new(budget.pushes() as u64));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use skua_grpc::proto::{QueryRouteRequest, Resource, SERVICE_NAME};
-use skua_grpc::{Endpoint, GrpcRuntime, MessageLimits, OneBroker, Options};
+use skua_grpc::{Endpoint, EndpointOptions, GrpcRuntime, LocalBroker, MessageLimits};
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_remoting::tls::{Mode, ServerTls, ServerTlsOptions};
@@ -47,8 +47,8 @@ impl GrpcRuntime for Silent {
 async fn a_call_ends_when_its_time_is_over() {
     const DEADLINE_EXCEEDED: &str = "4";
     let silent = Arc::new(Silent);
-    let broker = OneBroker::new("a", silent.clone(), silent.clone(), None).remote_while(|| true);
-    let options = Options {
+    let broker = LocalBroker::new("a", silent.clone(), silent.clone(), None).remote_while(|| true);
+    let options = EndpointOptions {
         cluster: "C".into(),
         endpoints: None,
         message: MessageLimits::default(),

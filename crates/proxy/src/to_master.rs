@@ -8,7 +8,7 @@ use std::sync::Arc;
 use skua_acl::forwarded;
 use skua_broker::{Broker, Role, inner_credentials};
 use skua_config::Settings;
-use skua_grpc::{Brokers, To};
+use skua_grpc::{BrokerBackend, Destination};
 use skua_node::Runtime;
 use skua_node::runtime::Task;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
@@ -65,7 +65,7 @@ impl Service for ToMaster {
         } else {
             forwarded::mark(request, peer.remote_addr())
         };
-        self.cluster.serve(To::Named(&self.name), peer, request, now)
+        self.cluster.serve(Destination::Named(&self.name), peer, request, now)
     }
 
     fn round_ended(&self) {

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use send_wrapper::SendWrapper;
 use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
-use skua_tiered::{Bucket, BucketError, Listed, Sizes};
+use skua_tiered::{Bucket, BucketError, ListedObject, ObjectSizes};
 use tokio::sync::oneshot;
 
 use crate::world::{OPERATOR_TASK_OWNER, World};
@@ -36,7 +36,7 @@ pub enum Health {
 pub struct ObjectStores {
     by_url: RefCell<BTreeMap<String, Rc<ObjectStore>>>,
     /// The sizes of all brokers. Without them, each start draws its own.
-    pub sizes: Cell<Option<Sizes>>,
+    pub sizes: Cell<Option<ObjectSizes>>,
 }
 
 impl ObjectStores {
@@ -49,8 +49,8 @@ impl ObjectStores {
     }
 
     /// Small sizes, so that a short history has many borders.
-    pub(crate) fn sizes_of_start(&self, world: &World) -> Sizes {
-        self.sizes.get().unwrap_or_else(|| Sizes {
+    pub(crate) fn sizes_of_start(&self, world: &World) -> ObjectSizes {
+        self.sizes.get().unwrap_or_else(|| ObjectSizes {
             segment: world.pick(&[20_000, 50_000, 1 << 20]),
             page: world.pick(&[512, 4096]),
             cache: world.pick(&[200_000, 4 << 20]),
@@ -140,13 +140,13 @@ impl Bucket for SimBucket {
         })
     }
 
-    fn list(&self, folder: &str, names: Range<String>) -> Called<Vec<Listed>> {
+    fn list(&self, folder: &str, names: Range<String>) -> Called<Vec<ListedObject>> {
         let folder = format!("{folder}/");
         self.call(move |store, _| {
             let objects = store.objects.borrow();
             let range =
                 objects.range(format!("{folder}{}", names.start)..format!("{folder}{}", names.end));
-            let listed = range.map(|(path, (content, modified))| Listed {
+            let listed = range.map(|(path, (content, modified))| ListedObject {
                 name: path[folder.len()..].to_owned(),
                 len: content.len() as u64,
                 modified: *modified,

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use http_body::{Body, Frame};
 use prost::Message;
 use skua_grpc::proto::SERVICE_NAME;
-use skua_grpc::{Endpoint, Ends, Reply};
+use skua_grpc::{ConnectionAddrs, Endpoint, Reply};
 use skua_protocol::header::ExtFields;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
@@ -56,7 +56,7 @@ impl Service for GrpcPort {
         }
         let request = request.body(Whole(Some(call.body.clone()))).expect("it is well-formed");
         let (mut head, body) = request.into_parts();
-        let ends = Ends { remote: peer.remote_addr(), local: peer.local_addr() };
+        let ends = ConnectionAddrs { remote: peer.remote_addr(), local: peer.local_addr() };
         ServiceOutcome::Later(Box::pin(async move {
             let admitted = self.0.admit(&head, ends).await.expect("there is no access control");
             let mut answer = match self.0.answer(&mut head, body, admitted).await {

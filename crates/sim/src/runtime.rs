@@ -22,7 +22,7 @@ use skua_protocol::{Command, Millis, RequestCode};
 use skua_raft::RaftOptions;
 use skua_remoting::{CallError, DEAD_PEER_TIMEOUT, DialError};
 use skua_store::{StoreOptions, TimerOptions, WorkerKind, WorkerStep};
-use skua_tiered::{Bucket, Sizes};
+use skua_tiered::{Bucket, ObjectSizes};
 
 use crate::bucket::SimBucket;
 use crate::network::{ByteStream, Endpoint, Socket};
@@ -414,7 +414,7 @@ impl System for Shared {
         }
     }
 
-    fn size_objects(&self, _: Sizes) -> Sizes {
+    fn size_objects(&self, _: ObjectSizes) -> ObjectSizes {
         self.ports.object_stores.sizes_of_start(self.world())
     }
 

@@ -16,7 +16,7 @@ use object_store::path::Path;
 use object_store::{Error, GetOptions, GetResultPayload, ObjectStore, ObjectStoreExt, RetryConfig};
 use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
-use skua_tiered::{Bucket, BucketError, Listed};
+use skua_tiered::{Bucket, BucketError, ListedObject};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use url::{Host, Url};
@@ -245,7 +245,7 @@ impl Bucket for Remote {
         &self,
         folder: &str,
         names: Range<String>,
-    ) -> BoxFuture<Result<Vec<Listed>, BucketError>> {
+    ) -> BoxFuture<Result<Vec<ListedObject>, BucketError>> {
         self.call(folder, |own, folder| async move {
             let after = folder.clone().join(names.start.as_str());
             let (mut objects, mut listed) =
@@ -254,7 +254,7 @@ impl Bucket for Remote {
                 let name = object.location.filename().unwrap_or_default().to_owned();
                 if name < names.end {
                     let modified = Millis(object.last_modified.timestamp_millis());
-                    listed.push(Listed { name, len: object.size, modified });
+                    listed.push(ListedObject { name, len: object.size, modified });
                 } else if own.folder.is_none() {
                     // Only a folder is listed without order.
                     break;

@@ -22,7 +22,7 @@ use skua_remoting::{
     BindOptions, CallError, Client, ClientOptions, DialError, Limits, ProxiedFor, descriptors, dial,
 };
 use skua_store::{RealDisk, StoreOptions, WorkerStep, run_steps};
-use skua_tiered::{Bucket, Sizes};
+use skua_tiered::{Bucket, ObjectSizes};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
@@ -297,11 +297,11 @@ impl System for Linux {
         options.flush.checkpoint_entries = self.memory().queue_entries();
     }
 
-    fn size_objects(&self, sizes: Sizes) -> Sizes {
+    fn size_objects(&self, sizes: ObjectSizes) -> ObjectSizes {
         // A master has three segments in memory: one as log, one to put, and one that it reads back.
         let share = Memory::get().available / 32;
         let cache = sizes.cache.min(2 * share as usize);
-        Sizes { segment: sizes.segment.min(share), cache, ..sizes }
+        ObjectSizes { segment: sizes.segment.min(share), cache, ..sizes }
     }
 
     fn size_group(&self, options: &mut RaftOptions) {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use skua_protocol::{Millis, PhysicalOffset};
 
-use crate::bucket::{Bucket, Host};
+use crate::bucket::{Bucket, TieredRuntime};
 use crate::error::{Result, TieredError};
-use crate::name::{Kind, Links, ObjectName, Point, leading_to};
-use crate::objects::{Listing, Objects};
+use crate::name::{LogPosition, ObjectKind, ObjectName, ObjectsByEnd, leading_to};
+use crate::objects::{ObjectClient, ObjectListing};
 use crate::options::SnapshotPosition;
 use crate::segment::point_at;
 
@@ -21,7 +21,7 @@ pub(crate) const CONCURRENT_FETCHES_MAX: usize = 3;
 /// One log in the object store. A new generation begins when a master goes on from an earlier point: after
 /// a restore, after a loss, or beside another master. Generations share the objects before that point.
 #[derive(Clone, Debug)]
-pub struct Generation {
+pub struct BackupGeneration {
     /// The address of the broker that wrote the last object.
     pub writer: String,
     /// A chain of segments and tails, which is never empty.
@@ -37,12 +37,12 @@ pub struct Generation {
     pub(crate) start: Option<(ObjectName, Millis)>,
 }
 
-impl Generation {
-    pub(crate) fn first(&self) -> Point {
+impl BackupGeneration {
+    pub(crate) fn first(&self) -> LogPosition {
         self.log[0].from
     }
 
-    pub(crate) fn last(&self) -> Point {
+    pub(crate) fn last(&self) -> LogPosition {
         self.log[self.log.len() - 1].to
     }
 
@@ -85,9 +85,9 @@ impl Generation {
 
 /// A listing of all objects of a broker name.
 pub struct Backup {
-    pub(crate) objects: Objects,
+    pub(crate) objects: ObjectClient,
     pub(crate) snapshot_position: SnapshotPosition,
-    generations: Vec<Generation>,
+    generations: Vec<BackupGeneration>,
     /// The objects of the wrong length. They belong to no generation.
     pub(crate) cut: Vec<ObjectName>,
 }
@@ -96,16 +96,16 @@ impl Backup {
     /// `folder` is `CLUSTER/BROKER`. This only reads, so a broker may be running.
     pub async fn open(
         bucket: Arc<dyn Bucket>,
-        host: Arc<dyn Host>,
+        host: Arc<dyn TieredRuntime>,
         folder: &str,
         snapshot_position: SnapshotPosition,
     ) -> Result<Self> {
-        let objects = Objects::new(bucket, host, folder, LIST_TIMEOUT_MS);
+        let objects = ObjectClient::new(bucket, host, folder, LIST_TIMEOUT_MS);
         // The indexes first, because their segments are older than they are.
         let (mut cut, all) = (Vec::new(), 0..u64::MAX);
-        let mut indexes = objects.list_with_cut(Kind::Index, all.clone(), &mut cut).await?;
-        let log = objects.list_with_cut(Kind::Segment, all.clone(), &mut cut).await?;
-        indexes.append(&mut objects.list(Kind::Start, all).await?);
+        let mut indexes = objects.list_with_cut(ObjectKind::Index, all.clone(), &mut cut).await?;
+        let log = objects.list_with_cut(ObjectKind::Segment, all.clone(), &mut cut).await?;
+        indexes.append(&mut objects.list(ObjectKind::Start, all).await?);
         let mut backup = Self { objects, snapshot_position, generations: Vec::new(), cut };
         let mut all = backup.find_generations(&indexes, &log).await?;
         all.sort_by_key(|it| it.to());
@@ -121,17 +121,22 @@ impl Backup {
     }
 
     /// The generations, sorted by the time of their last record.
-    pub fn generations(&self) -> &[Generation] {
+    pub fn generations(&self) -> &[BackupGeneration] {
         &self.generations
     }
 
     /// Makes a generation of each end of a chain.
-    async fn find_generations(&self, indexes: &Listing, log: &Listing) -> Result<Vec<Generation>> {
-        let starts = indexes.iter().filter(|(it, _)| it.kind == Kind::Start);
+    async fn find_generations(
+        &self,
+        indexes: &ObjectListing,
+        log: &ObjectListing,
+    ) -> Result<Vec<BackupGeneration>> {
+        let starts = indexes.iter().filter(|(it, _)| it.kind == ObjectKind::Start);
         let starts: Vec<_> = starts.map(|(name, modified)| (*name, *modified)).collect();
-        let mut links = Links::of(log.keys().copied().chain(starts.iter().map(|it| it.0)));
-        let mut continued: BTreeSet<Point> = log.keys().map(|it| it.from).collect();
-        let indexes: Vec<_> = indexes.keys().copied().filter(|it| it.kind == Kind::Index).collect();
+        let mut links = ObjectsByEnd::of(log.keys().copied().chain(starts.iter().map(|it| it.0)));
+        let mut continued: BTreeSet<LogPosition> = log.keys().map(|it| it.from).collect();
+        let indexes: Vec<_> =
+            indexes.keys().copied().filter(|it| it.kind == ObjectKind::Index).collect();
         // An index knows the names of its missing segments, so these do not divide a generation.
         for &index in &indexes {
             let back = std::iter::successors(links.before(index.to), |it| links.before(it.from));
@@ -151,7 +156,7 @@ impl Backup {
             // Two masters may have divided the same records differently, so the chain can lack the end of an index.
             let mut own = leading_to(chain.iter().map(|it| it.to), indexes.clone());
             own.sort_by_key(|index| index.to);
-            generations.push(Generation {
+            generations.push(BackupGeneration {
                 writer: String::new(),
                 indexes: own,
                 modified: log.get(last).copied().unwrap_or_default(),
@@ -166,9 +171,9 @@ impl Backup {
 
     /// Whether a known generation has the whole log of `other`. Masters leave such ends behind when
     /// they stop between two steps.
-    async fn has_all_of(&self, other: &Generation) -> Result<bool> {
+    async fn has_all_of(&self, other: &BackupGeneration) -> Result<bool> {
         let end = other.last();
-        for Generation { log, .. } in &self.generations {
+        for BackupGeneration { log, .. } in &self.generations {
             let covering = log.get(log.partition_point(|it| it.to.offset < end.offset));
             if let Some(&name) = covering.filter(|it| it.from.offset < end.offset)
                 && let Some(segment) = intact(self.objects.whole(name).await)?
@@ -221,7 +226,7 @@ impl Backup {
                         );
                     }
                     // A running master has replaced it since the listing.
-                    Err(TieredError::Missing(_)) if name.kind == Kind::Tail => {}
+                    Err(TieredError::Missing(_)) if name.kind == ObjectKind::Tail => {}
                     Err(_) if self.cut.contains(&name) => {}
                     Err(error) if error.is_of_object() => faults.push(error),
                     Err(error) => return Err(error),

@@ -15,19 +15,19 @@ use crate::error::{Result, TieredError};
 /// refuse or ignore conditions. A call may never end, so the caller limits its time.
 pub trait Bucket: Send + Sync {
     /// Stores the concatenated `content`. Readers see the whole object or none.
-    fn put(&self, path: &str, content: Vec<Bytes>) -> Called<()>;
+    fn put(&self, path: &str, content: Vec<Bytes>) -> BucketFuture<()>;
     /// Returns fewer bytes if the object ends within the range. `room` is empty memory for the result.
-    fn get(&self, path: &str, range: Range<u64>, room: BytesMut) -> Called<Bytes>;
+    fn get(&self, path: &str, range: Range<u64>, room: BytesMut) -> BucketFuture<Bytes>;
     /// The objects in a folder whose names are in the range, in any order.
-    fn list(&self, folder: &str, names: Range<String>) -> Called<Vec<Listed>>;
-    fn delete(&self, path: &str) -> Called<()>;
+    fn list(&self, folder: &str, names: Range<String>) -> BucketFuture<Vec<ListedObject>>;
+    fn delete(&self, path: &str) -> BucketFuture<()>;
 }
 
-type Called<T> = BoxFuture<std::result::Result<T, BucketError>>;
+type BucketFuture<T> = BoxFuture<std::result::Result<T, BucketError>>;
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedObject {
     /// The last part of the path.
     pub name: String,
     pub len: u64,
@@ -46,7 +46,7 @@ pub enum BucketError {
 }
 
 /// The clock and the tasks of the process.
-pub trait Host: Send + Sync {
+pub trait TieredRuntime: Send + Sync {
     /// The wall clock, which may be wrong.
     fn now(&self) -> Millis;
     fn monotonic(&self) -> Millis;
@@ -57,9 +57,9 @@ pub trait Host: Send + Sync {
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
 }
 
-/// Runs `work` by [`Host::spawn_blocking`].
+/// Runs `work` by [`TieredRuntime::spawn_blocking`].
 pub(crate) async fn blocking<T: Send + 'static>(
-    host: &dyn Host,
+    host: &dyn TieredRuntime,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let (done, result) = oneshot::channel();
@@ -68,7 +68,11 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 /// Returns `None` if `work` takes more than `ms` milliseconds.
-pub(crate) async fn within<F: Future>(host: &dyn Host, ms: i64, work: F) -> Option<F::Output> {
+pub(crate) async fn within<F: Future>(
+    host: &dyn TieredRuntime,
+    ms: i64,
+    work: F,
+) -> Option<F::Output> {
     match select(pin!(work), host.sleep(ms)).await {
         Either::Left((output, _)) => Some(output),
         Either::Right(_) => None,

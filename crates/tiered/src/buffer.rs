@@ -4,9 +4,9 @@ use bytes::BytesMut;
 
 /// New memory costs a page fault for each 4 KiB, and that is more than all other work on these bytes.
 #[derive(Default)]
-pub(crate) struct Buffer(BytesMut);
+pub(crate) struct ReusableBuffer(BytesMut);
 
-impl Buffer {
+impl ReusableBuffer {
     /// Returns empty room for `len` bytes. This is the same memory as last time, if nothing refers to that
     /// any more.
     pub(crate) fn take(&mut self, len: u64) -> BytesMut {
@@ -21,7 +21,7 @@ mod tests {
 
     #[test]
     fn memory_is_used_again_only_when_it_is_free() {
-        let mut buffer = Buffer::default();
+        let mut buffer = ReusableBuffer::default();
         let mut fill = || {
             let mut room = buffer.take(1 << 20);
             room.extend_from_slice(b"records");

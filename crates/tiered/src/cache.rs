@@ -14,8 +14,8 @@ use tokio::sync::Semaphore;
 
 use crate::error::{Result, TieredError};
 use crate::name::ObjectName;
-use crate::object::{Head, Page};
-use crate::objects::Objects;
+use crate::object::{ObjectHeader, ObjectPage};
+use crate::objects::ObjectClient;
 
 /// The most calls of readers at a time, and the most that wait for their turn.
 const CONCURRENT_FETCHES_MAX: usize = 16;
@@ -23,12 +23,12 @@ const QUEUED_FETCHES_MAX: usize = 1024;
 /// The memory that an entry needs beside its content.
 const ENTRY_OVERHEAD_BYTES: usize = 400;
 
-pub(crate) enum Cached {
-    Head(Arc<Head>),
+pub(crate) enum CacheEntry {
+    Head(Arc<ObjectHeader>),
     Page(Bytes),
 }
 
-impl Cached {
+impl CacheEntry {
     fn memory(&self) -> usize {
         ENTRY_OVERHEAD_BYTES
             + match self {
@@ -39,29 +39,29 @@ impl Cached {
 }
 
 /// An object, and the position of a page in it. The head is at 0.
-type Key = (ObjectName, u64);
+type CacheKey = (ObjectName, u64);
 /// Weak, because the call refers to the cache.
-type Fetch = WeakShared<BoxFuture<Result<Arc<Cached>>>>;
+type PendingFetch = WeakShared<BoxFuture<Result<Arc<CacheEntry>>>>;
 
-pub(crate) struct Cache {
-    pub objects: Arc<Objects>,
+pub(crate) struct ObjectCache {
+    pub objects: Arc<ObjectClient>,
     len_max: usize,
     calls: Semaphore,
-    state: Mutex<State>,
+    state: Mutex<CacheState>,
 }
 
 #[derive(Default)]
-struct State {
+struct CacheState {
     /// Each entry with the number of its last use.
-    entries: BTreeMap<Key, (Arc<Cached>, u64)>,
-    by_use: BTreeMap<u64, Key>,
+    entries: BTreeMap<CacheKey, (Arc<CacheEntry>, u64)>,
+    by_use: BTreeMap<u64, CacheKey>,
     uses: u64,
     len: usize,
-    fetches: BTreeMap<Key, Fetch>,
+    fetches: BTreeMap<CacheKey, PendingFetch>,
 }
 
-impl State {
-    fn get(&mut self, key: Key) -> Option<Arc<Cached>> {
+impl CacheState {
+    fn get(&mut self, key: CacheKey) -> Option<Arc<CacheEntry>> {
         let (cached, used) = self.entries.get_mut(&key)?;
         self.by_use.remove(used);
         self.uses += 1;
@@ -72,7 +72,7 @@ impl State {
 
     /// Removes the least recently used entries, but none that a reader holds. Otherwise a reader could
     /// lose its page again before it has used it.
-    fn insert(&mut self, key: Key, cached: Arc<Cached>, len_max: usize) {
+    fn insert(&mut self, key: CacheKey, cached: Arc<CacheEntry>, len_max: usize) {
         self.len += cached.memory();
         self.uses += 1;
         self.by_use.insert(self.uses, key);
@@ -93,8 +93,8 @@ impl State {
     }
 }
 
-impl Cache {
-    pub(crate) fn new(objects: Arc<Objects>, len_max: usize) -> Self {
+impl ObjectCache {
+    pub(crate) fn new(objects: Arc<ObjectClient>, len_max: usize) -> Self {
         Self {
             objects,
             len_max,
@@ -107,8 +107,8 @@ impl Cache {
     pub(crate) async fn get(
         self: &Arc<Self>,
         name: ObjectName,
-        page: Option<&Page>,
-    ) -> Result<Arc<Cached>> {
+        page: Option<&ObjectPage>,
+    ) -> Result<Arc<CacheEntry>> {
         let key = (name, page.map_or(0, |page| page.range_in(name).start));
         let cached = lock(&self.state).get(key);
         if let Some(cached) = cached {
@@ -120,7 +120,7 @@ impl Cache {
             if let Some(cached) = state.get(key) {
                 return Ok(cached);
             }
-            let running = state.fetches.get(&key).and_then(Fetch::upgrade);
+            let running = state.fetches.get(&key).and_then(PendingFetch::upgrade);
             let is_new = running.is_none();
             if is_new && state.fetches.len() >= QUEUED_FETCHES_MAX {
                 let text = format!("{QUEUED_FETCHES_MAX} reads already wait for the object store");
@@ -138,13 +138,19 @@ impl Cache {
         fetch.await
     }
 
-    async fn fetch(self: Arc<Self>, key: Key, page: Option<Page>) -> Result<Arc<Cached>> {
+    async fn fetch(
+        self: Arc<Self>,
+        key: CacheKey,
+        page: Option<ObjectPage>,
+    ) -> Result<Arc<CacheEntry>> {
         let _turn = self.calls.acquire().await;
         let fetched = match page {
-            None => self.objects.head(key.0).await.map(|head| Cached::Head(Arc::new(head))),
-            Some(page) => {
-                self.objects.pages(key.0, &[page]).await.map(|mut it| Cached::Page(it.remove(0)))
-            }
+            None => self.objects.head(key.0).await.map(|head| CacheEntry::Head(Arc::new(head))),
+            Some(page) => self
+                .objects
+                .pages(key.0, &[page])
+                .await
+                .map(|mut it| CacheEntry::Page(it.remove(0))),
         };
         let (fetched, mut state) = (fetched.map(Arc::new), lock(&self.state));
         state.fetches.remove(&key);

@@ -7,12 +7,12 @@ use smol_str::SmolStr;
 
 use crate::error::Result;
 use crate::index::{QueueState, rows};
-use crate::name::{ObjectName, Point};
-use crate::objects::Objects;
+use crate::name::{LogPosition, ObjectName};
+use crate::objects::ObjectClient;
 
 /// A queue that has had messages in the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptQueue {
+pub struct TieredQueue {
     pub(crate) topic: SmolStr,
     pub(crate) queue: u32,
     pub(crate) state: QueueState,
@@ -20,7 +20,7 @@ pub struct KeptQueue {
     kept_from: u64,
 }
 
-impl KeptQueue {
+impl TieredQueue {
     /// The queue offsets of the messages that are there.
     pub fn offsets(&self) -> Range<u64> {
         self.kept_from..self.state.end
@@ -33,18 +33,18 @@ impl KeptQueue {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Catalog {
+pub(crate) struct ObjectCatalog {
     /// A chain, oldest first.
     pub indexes: Vec<ObjectName>,
     /// Indexes are missing before the first one, and they have not expired.
     pub has_gap: bool,
     /// The rows of the last index.
-    pub queues: Vec<KeptQueue>,
+    pub queues: Vec<TieredQueue>,
     /// The catalog has all that a log lacks which begins here or earlier.
     pub valid_until: u64,
 }
 
-impl Catalog {
+impl ObjectCatalog {
     /// The catalog of a log of which nothing is in an index yet.
     pub(crate) fn empty(log_start: u64) -> Self {
         Self { valid_until: log_start, ..Self::default() }
@@ -52,7 +52,7 @@ impl Catalog {
 
     /// Fetches the rows of the first and the last index. Only an error of the last one counts.
     pub(crate) async fn load(
-        objects: &Objects,
+        objects: &ObjectClient,
         indexes: Vec<ObjectName>,
         has_gap: bool,
     ) -> Result<Self> {
@@ -61,7 +61,7 @@ impl Catalog {
         };
         let mut queues = Vec::new();
         for page in objects.rows(newest).await? {
-            queues.extend(rows(&page).map(|row| KeptQueue {
+            queues.extend(rows(&page).map(|row| TieredQueue {
                 topic: row.topic.into(),
                 queue: row.queue,
                 state: row.state,
@@ -90,15 +90,15 @@ impl Catalog {
         self.queues.binary_search_by(|it| (it.topic.as_str(), it.queue).cmp(&(topic, queue))).ok()
     }
 
-    pub(crate) fn queue(&self, topic: &str, QueueId(queue): QueueId) -> Option<&KeptQueue> {
+    pub(crate) fn queue(&self, topic: &str, QueueId(queue): QueueId) -> Option<&TieredQueue> {
         self.position(topic, queue).map(|at| &self.queues[at])
     }
 
-    pub(crate) fn start(&self) -> Option<Point> {
+    pub(crate) fn start(&self) -> Option<LogPosition> {
         self.indexes.first().map(|first| first.from)
     }
 
-    pub(crate) fn end(&self) -> Option<Point> {
+    pub(crate) fn end(&self) -> Option<LogPosition> {
         self.indexes.last().map(|last| last.to)
     }
 }

@@ -16,27 +16,27 @@ use skua_protocol::sync::lock;
 
 use crate::backup::intact;
 use crate::bucket::blocking;
-use crate::buffer::Buffer;
-use crate::catalog::Catalog;
+use crate::buffer::ReusableBuffer;
+use crate::catalog::ObjectCatalog;
 use crate::deletion_guard::DeletionGuard;
 use crate::error::{Result, TieredError};
 use crate::index::IndexBuilder;
-use crate::janitor::Janitor;
-use crate::name::{Kind, Links, ObjectName, Point};
-use crate::object::{Encoded, Head, Needs};
-use crate::objects::Listing;
-use crate::options::Source;
-use crate::segment::Piece;
+use crate::janitor::ObjectCleaner;
+use crate::name::{LogPosition, ObjectKind, ObjectName, ObjectsByEnd};
+use crate::object::{EncodedObject, ObjectHeader, RestoreRequirement};
+use crate::objects::ObjectListing;
+use crate::options::UploadSource;
+use crate::segment::LogChunk;
 use crate::tiered_store::TieredStore;
 
 /// The longest pause between two rounds.
 const POLL_INTERVAL_MS: i64 = 1000;
 
 /// The work in the background of a broker with an object store.
-pub struct Copier {
-    log: Log,
+pub struct UploadWorker {
+    log: LocalLog,
     /// `Some` at a master that knows where the copy ends.
-    open: Option<OpenEnd>,
+    open: Option<UnindexedTail>,
     /// Indexes of other logs.
     rejected: BTreeSet<ObjectName>,
     /// When the bucket is listed next, on the monotonic clock.
@@ -47,16 +47,16 @@ pub struct Copier {
 
 /// The local log and its broker.
 #[derive(Clone)]
-struct Log {
+struct LocalLog {
     tiered: Arc<TieredStore>,
-    source: Arc<dyn Source>,
+    source: Arc<dyn UploadSource>,
 }
 
 /// The part of a master's copy after the last index.
-struct OpenEnd {
+struct UnindexedTail {
     uploader: Uploader,
     indexer: Indexer,
-    buffers: Buffers,
+    buffers: UploadBuffers,
     /// The next listing begins here. That is one index back, because tails may be left there.
     list_from: u64,
     /// For each object of the last listing, whether its content is in this log. `None` if that was not
@@ -66,26 +66,26 @@ struct OpenEnd {
 
 /// The memory of a master that has something to copy.
 #[derive(Default)]
-struct Buffers {
+struct UploadBuffers {
     /// For the part of the log that is encoded, and then for the segment that is read back.
-    input: Buffer,
+    input: ReusableBuffer,
     /// For the object that is put.
-    output: Buffer,
+    output: ReusableBuffer,
 }
 
 struct Uploader {
     /// The end of the last index.
-    start: Point,
+    start: LogPosition,
     /// The chain from there on: first segments, then tails.
     segments: Vec<ObjectName>,
     tails: Vec<ObjectName>,
     /// The next object. A failed put is repeated unchanged, because it may have worked.
-    unsent: Option<Encoded>,
-    /// The newest result of [`Source::needed_from`] that the chain has reached. Each later object repeats
+    unsent: Option<EncodedObject>,
+    /// The newest result of [`UploadSource::needed_from`] that the chain has reached. Each later object repeats
     /// it, because the tail that had it first is deleted.
-    reached: Option<Needs>,
+    reached: Option<RestoreRequirement>,
     /// A newer result, for the first object that reaches its end of the log.
-    asked: Option<Needs>,
+    asked: Option<RestoreRequirement>,
     /// When the open end is copied next, on the monotonic clock.
     next_tail: Millis,
     /// The objects that this run has stored or found since the last listing.
@@ -96,11 +96,11 @@ struct Uploader {
 struct Indexer {
     builder: Option<IndexBuilder>,
     /// A complete index, and its segments.
-    unsent: Option<(Encoded, Vec<ObjectName>)>,
+    unsent: Option<(EncodedObject, Vec<ObjectName>)>,
 }
 
 /// The result of one step of the [`Indexer`].
-enum Indexed {
+enum IndexStepResult {
     Nothing,
     Segment,
     /// This segment must be stored again.
@@ -109,9 +109,9 @@ enum Indexed {
     Index(ObjectName, usize),
 }
 
-impl Copier {
-    pub fn new(tiered: Arc<TieredStore>, source: Arc<dyn Source>) -> Self {
-        let log = Log { tiered, source };
+impl UploadWorker {
+    pub fn new(tiered: Arc<TieredStore>, source: Arc<dyn UploadSource>) -> Self {
+        let log = LocalLog { tiered, source };
         Self {
             log,
             open: None,
@@ -124,8 +124,8 @@ impl Copier {
     /// Runs until `stop` gives a physical offset, and then until the log is copied up to there. The broker
     /// need not be master any more for that.
     pub async fn run(mut self, stop: impl Future<Output = u64>) {
-        let Log { tiered, source } = self.log.clone();
-        let janitor = pin!(Janitor::new(tiered.clone(), source.clone()).run());
+        let LocalLog { tiered, source } = self.log.clone();
+        let janitor = pin!(ObjectCleaner::new(tiered.clone(), source.clone()).run());
         let pause_ms = POLL_INTERVAL_MS.min(tiered.options.copy_ms / 4);
         let guard = pin!(DeletionGuard::new(tiered.clone()).run(pause_ms));
         let copier = pin!(async move {
@@ -204,19 +204,19 @@ impl Copier {
             (status.copied_at, status.needed_from) = (now, status.needed_from.max(log_start));
         }
         match indexed? {
-            Indexed::Nothing => {
+            IndexStepResult::Nothing => {
                 if is_complete {
-                    open.buffers = Buffers::default();
+                    open.buffers = UploadBuffers::default();
                 }
                 return uploaded;
             }
-            Indexed::Segment => {}
-            Indexed::Damaged(name, error) => {
+            IndexStepResult::Segment => {}
+            IndexStepResult::Damaged(name, error) => {
                 open.uploader.store_again(&log, name).await?;
                 // The round fails, so that a store which damages every object is reported.
                 return Err(error);
             }
-            Indexed::Index(name, count) => {
+            IndexStepResult::Index(name, count) => {
                 let indexes = catalog.indexes.iter().copied().chain([name]).collect();
                 log.adopt(indexes, catalog.has_gap).await?;
                 // An index without records has the name of the one that could not be proven.
@@ -257,10 +257,10 @@ impl Copier {
         let listed = tiered.objects.list_indexes(from..u64::MAX).await?;
         self.rejected.retain(|name| listed.contains_key(name));
         let is_candidate =
-            |it: &ObjectName| it.kind == Kind::Index && (start..=end).contains(&it.to.offset);
+            |it: &ObjectName| it.kind == ObjectKind::Index && (start..=end).contains(&it.to.offset);
         let mut candidates: Vec<_> = listed.keys().copied().filter(is_candidate).collect();
         // At a master, an index after a lost one comes last, so that the lost one is made again.
-        let starts = listed.keys().filter(|it| it.kind == Kind::Start);
+        let starts = listed.keys().filter(|it| it.kind == ObjectKind::Start);
         let mut reached: BTreeSet<_> = starts.map(|it| it.to).collect();
         for ObjectName { from, to, .. } in &candidates {
             if from.offset <= start || from.is_root() || reached.contains(from) {
@@ -301,7 +301,7 @@ impl Copier {
                 tiered.mark.path.display()
             )));
         }
-        tiered.set_catalog(Some(Catalog::empty(start)));
+        tiered.set_catalog(Some(ObjectCatalog::empty(start)));
         Ok(())
     }
 
@@ -310,7 +310,8 @@ impl Copier {
     async fn find_open_end(&mut self) -> Result<()> {
         let (log, tiered) = (self.log.clone(), self.log.tiered.clone());
         let Some(catalog) = tiered.catalog() else { return Ok(()) };
-        let start = catalog.end().unwrap_or(Point::root(tiered.store.min_physical_offset().0));
+        let start =
+            catalog.end().unwrap_or(LogPosition::root(tiered.store.min_physical_offset().0));
         // Another broker has been master, and has written an index.
         self.open.take_if(|open| open.uploader.start != start);
         let before_last = catalog.indexes.last().map_or(start.offset, |last| last.from.offset);
@@ -320,13 +321,15 @@ impl Copier {
         let known = self
             .open
             .as_ref()
-            .and_then(|open| open.listed.keys().rfind(|it| it.kind == Kind::Segment));
+            .and_then(|open| open.listed.keys().rfind(|it| it.kind == ObjectKind::Segment));
         let skipped = tiered.store.dispatched().0 + 1..known.map_or(0, |last| last.from.offset);
         let listed = if skipped.is_empty() {
-            tiered.objects.list(Kind::Segment, from..u64::MAX).await?
+            tiered.objects.list(ObjectKind::Segment, from..u64::MAX).await?
         } else {
-            let mut near = tiered.objects.list(Kind::Segment, from..skipped.start).await?;
-            near.append(&mut tiered.objects.list(Kind::Segment, skipped.end..u64::MAX).await?);
+            let mut near = tiered.objects.list(ObjectKind::Segment, from..skipped.start).await?;
+            near.append(
+                &mut tiered.objects.list(ObjectKind::Segment, skipped.end..u64::MAX).await?,
+            );
             near
         };
         let open = match &mut self.open {
@@ -334,7 +337,7 @@ impl Copier {
             none => {
                 // Before the first object, so that the next run cannot shorten its time at once.
                 tiered.agree_on_retention(&log.source).await?;
-                none.insert(OpenEnd::find(&log, start, &listed).await?)
+                none.insert(UnindexedTail::find(&log, start, &listed).await?)
             }
         };
         open.judge(&log, &listed, skipped).await?;
@@ -350,10 +353,10 @@ impl Copier {
     }
 }
 
-impl Log {
+impl LocalLog {
     async fn has_segment(&self, name: ObjectName) -> Result<bool> {
         let store = self.tiered.store.clone();
-        blocking(&*self.tiered.objects.host, move || Piece::is_in_log(&store, name)).await
+        blocking(&*self.tiered.objects.host, move || LogChunk::is_in_log(&store, name)).await
     }
 
     /// Compares the end of an index with the log, or else an object that follows the index. Any log can
@@ -361,7 +364,7 @@ impl Log {
     async fn has_index(&self, index: ObjectName) -> Result<bool> {
         let (objects, end) = (&self.tiered.objects, index.to.offset);
         if end <= self.tiered.store.min_physical_offset().0 {
-            for next in objects.list(Kind::Segment, end..end + 1).await?.into_keys() {
+            for next in objects.list(ObjectKind::Segment, end..end + 1).await?.into_keys() {
                 if next.from == index.to && next.has_records() && self.has_segment(next).await? {
                     return Ok(true);
                 }
@@ -382,14 +385,14 @@ impl Log {
     async fn try_index(
         &self,
         index: ObjectName,
-        listed: &Listing,
-        known: &Catalog,
+        listed: &ObjectListing,
+        known: &ObjectCatalog,
     ) -> Result<bool> {
         if !known.indexes.iter().rev().any(|own| *own == index) && !self.has_index(index).await? {
             return Ok(false);
         }
         // An index that is known stays in the chain if it is missing, so that reads can name it.
-        let links = Links::of(listed.keys().chain(&known.indexes).copied());
+        let links = ObjectsByEnd::of(listed.keys().chain(&known.indexes).copied());
         let mut indexes = links.chain_to(index.from);
         indexes.push(index);
         let has_gap = links.is_gap(indexes[0]);
@@ -401,7 +404,7 @@ impl Log {
 
     async fn adopt(&self, indexes: Vec<ObjectName>, has_gap: bool) -> Result<()> {
         let (objects, mark) = (&self.tiered.objects, self.tiered.mark.clone());
-        let catalog = Catalog::load(objects, indexes, has_gap).await?;
+        let catalog = ObjectCatalog::load(objects, indexes, has_gap).await?;
         // A full disk needs the deletions that the catalog allows. The next index tries again.
         if let Err(error) = blocking(&*objects.host, move || mark.note_copied()).await {
             tracing::warn!(%error, "a start without the object store would not be refused");
@@ -410,49 +413,50 @@ impl Log {
         Ok(())
     }
 
-    fn head(&self, needs: Option<Needs>) -> Head {
+    fn head(&self, needs: Option<RestoreRequirement>) -> ObjectHeader {
         let (writer, file_size) =
             (self.tiered.options.writer.clone(), self.tiered.store.commit_log_file_size());
-        Head { writer, file_size, needs, ..Head::default() }
+        ObjectHeader { writer, file_size, needs, ..ObjectHeader::default() }
     }
 
     /// Makes an object of the log from `from` up to `limit`. It has the first of `needs` whose end it
     /// reaches.
     async fn encode(
         &self,
-        kind: Kind,
-        from: Point,
+        kind: ObjectKind,
+        from: LogPosition,
         limit: u64,
-        needs: [Option<Needs>; 2],
+        needs: [Option<RestoreRequirement>; 2],
         (input, output): (BytesMut, BytesMut),
-    ) -> Result<Encoded> {
+    ) -> Result<EncodedObject> {
         let log = self.clone();
         let encode = move || {
             let (store, sizes) = (&log.tiered.store, log.tiered.options.sizes);
             let head = |end| log.head(needs.into_iter().flatten().find(|it| it.as_of <= end));
-            Piece::read(store, from, limit, input)?.encode(store, kind, sizes, output, head)
+            LogChunk::read(store, from, limit, input)?.encode(store, kind, sizes, output, head)
         };
         blocking(&*self.tiered.objects.host, encode).await
     }
 
-    async fn needs(&self) -> Result<Needs> {
+    async fn needs(&self) -> Result<RestoreRequirement> {
         let log = self.clone();
         let ask = move || {
             // In this order, because the log must have the records that made older ones needless.
             let from = log.source.needed_from().max(log.tiered.store.min_physical_offset().0);
-            Ok(Needs { from, as_of: log.tiered.store.appended().0 })
+            Ok(RestoreRequirement { from, as_of: log.tiered.store.appended().0 })
         };
         blocking(&*self.tiered.objects.host, ask).await
     }
 }
 
-impl OpenEnd {
+impl UnindexedTail {
     /// Finds the longest chain from `start` on whose content is in the log.
-    async fn find(log: &Log, start: Point, listed: &Listing) -> Result<Self> {
+    async fn find(log: &LocalLog, start: LogPosition, listed: &ObjectListing) -> Result<Self> {
         let is_later = |it: &ObjectName| it.from.offset >= start.offset;
         let last_indexed = listed.keys().copied().find(|it| it.to == start);
         let all: Vec<_> = listed.keys().copied().filter(is_later).collect();
-        let links = Links::of(all.iter().copied().filter(|it| it.kind == Kind::Segment));
+        let links =
+            ObjectsByEnd::of(all.iter().copied().filter(|it| it.kind == ObjectKind::Segment));
         let (end, mut segments) = (log.tiered.store.dispatched().0, Vec::new());
         let ends: Vec<_> = links.ends().filter(|it| it.offset <= end).collect();
         for end in ends.into_iter().rev() {
@@ -476,7 +480,7 @@ impl OpenEnd {
         };
         let mut checked: BTreeMap<_, _> = listed.keys().map(|name| (*name, None)).collect();
         for &tail in listed.keys() {
-            if tail.kind == Kind::Tail {
+            if tail.kind == ObjectKind::Tail {
                 let is_own = log.has_segment(tail).await?;
                 checked.insert(tail, Some(is_own));
                 if is_own && tail.from == uploader.end() {
@@ -501,7 +505,12 @@ impl OpenEnd {
 
     /// Compares new objects with the log. A former master may have stored one late, but only a second
     /// master stores other records.
-    async fn judge(&mut self, log: &Log, listed: &Listing, skipped: Range<u64>) -> Result<()> {
+    async fn judge(
+        &mut self,
+        log: &LocalLog,
+        listed: &ObjectListing,
+        skipped: Range<u64>,
+    ) -> Result<()> {
         let own =
             self.uploader.own.drain(..).chain(self.uploader.unsent.as_ref().map(|it| it.name));
         self.listed.extend(own.map(|name| (name, Some(true))));
@@ -526,14 +535,16 @@ impl OpenEnd {
     }
 
     /// Deletes the tails that a segment has replaced, unless another chain needs them.
-    fn delete_replaced_tails(&self, log: &Log) {
+    fn delete_replaced_tails(&self, log: &LocalLog) {
         let sealed = self.uploader.sealed().offset;
         let near = || self.listed.keys().copied().take_while(|it| it.from.offset <= sealed);
         let is_replaced = |name: &ObjectName| {
-            name.kind == Kind::Tail && name.to.offset <= sealed && self.listed[name] == Some(true)
+            name.kind == ObjectKind::Tail
+                && name.to.offset <= sealed
+                && self.listed[name] == Some(true)
         };
         let (mut replaced, others): (BTreeSet<_>, BTreeSet<_>) = near().partition(is_replaced);
-        let links = Links::of(near());
+        let links = ObjectsByEnd::of(near());
         for other in others {
             let mut before = links.before(other.from);
             while let Some(needed) = before.filter(|it| replaced.remove(it)) {
@@ -554,16 +565,21 @@ impl OpenEnd {
 
 impl Uploader {
     /// The end of the last segment.
-    fn sealed(&self) -> Point {
+    fn sealed(&self) -> LogPosition {
         self.segments.last().map_or(self.start, |last| last.to)
     }
 
-    fn end(&self) -> Point {
+    fn end(&self) -> LogPosition {
         self.tails.last().map_or(self.sealed(), |last| last.to)
     }
 
     /// Makes the next object, if one is due for a log that ends at `dispatched`.
-    async fn prepare(&mut self, log: &Log, dispatched: u64, buffers: &mut Buffers) -> Result<()> {
+    async fn prepare(
+        &mut self,
+        log: &LocalLog,
+        dispatched: u64,
+        buffers: &mut UploadBuffers,
+    ) -> Result<()> {
         let TieredStore { objects, store, options, .. } = &*log.tiered;
         let (now, sealed, file_size) =
             (objects.host.monotonic(), self.sealed(), store.commit_log_file_size());
@@ -571,10 +587,10 @@ impl Uploader {
         let limit = file_end.min(sealed.offset + options.sizes.segment);
         let (kind, from) = match self.tails.len() {
             _ if self.unsent.is_some() => return Ok(()),
-            _ if dispatched >= limit => (Kind::Segment, sealed),
+            _ if dispatched >= limit => (ObjectKind::Segment, sealed),
             _ if dispatched <= self.end().offset || now < self.next_tail => return Ok(()),
-            tails if tails >= options.sizes.tails => (Kind::Segment, sealed),
-            _ => (Kind::Tail, self.end()),
+            tails if tails >= options.sizes.tails => (ObjectKind::Segment, sealed),
+            _ => (ObjectKind::Tail, self.end()),
         };
         if dispatched < limit {
             self.next_tail = now.plus(options.copy_ms / 2);
@@ -592,13 +608,13 @@ impl Uploader {
     }
 
     /// Stores the next object. Returns false if there is none.
-    async fn put(&mut self, log: &Log) -> Result<bool> {
+    async fn put(&mut self, log: &LocalLog) -> Result<bool> {
         let Some(object) = self.unsent.clone() else { return Ok(false) };
         let name = object.name;
         log.tiered.objects.put(object).await?;
         self.unsent = None;
         self.own.push(name);
-        if name.kind == Kind::Segment {
+        if name.kind == ObjectKind::Segment {
             self.tails.clear();
             self.segments.push(name);
         } else {
@@ -616,7 +632,7 @@ impl Uploader {
     }
 
     /// Replaces an object that is missing or damaged, and that no index has yet.
-    async fn store_again(&mut self, log: &Log, old: ObjectName) -> Result<()> {
+    async fn store_again(&mut self, log: &LocalLog, old: ObjectName) -> Result<()> {
         let objects = &log.tiered.objects;
         let needs = [self.asked, self.reached];
         let object = log.encode(old.kind, old.from, old.to.offset, needs, <_>::default()).await?;
@@ -645,12 +661,12 @@ impl Indexer {
     /// `start`.
     async fn step(
         &mut self,
-        log: &Log,
-        catalog: &Catalog,
-        start: Point,
+        log: &LocalLog,
+        catalog: &ObjectCatalog,
+        start: LogPosition,
         segments: &[ObjectName],
-        buffer: &mut Buffer,
-    ) -> Result<Indexed> {
+        buffer: &mut ReusableBuffer,
+    ) -> Result<IndexStepResult> {
         let TieredStore { objects, store, options, .. } = &*log.tiered;
         // A segment that was stored again has a new name.
         self.unsent.take_if(|(_, own)| !segments.starts_with(own));
@@ -659,12 +675,12 @@ impl Indexer {
             let name = index.name;
             objects.put(index).await?;
             objects.whole_in(name, buffer.take(name.len)).await?;
-            return Ok(Indexed::Index(name, own.len()));
+            return Ok(IndexStepResult::Index(name, own.len()));
         }
         let done = self.builder.as_ref().map_or(0, |builder| builder.segments().len());
-        let Some(&next) = segments.get(done) else { return Ok(Indexed::Nothing) };
+        let Some(&next) = segments.get(done) else { return Ok(IndexStepResult::Nothing) };
         let segment = match objects.whole_in(next, buffer.take(next.len)).await {
-            Err(error) if error.is_of_object() => return Ok(Indexed::Damaged(next, error)),
+            Err(error) if error.is_of_object() => return Ok(IndexStepResult::Damaged(next, error)),
             segment => segment?,
         };
         let mut builder = self.builder.take().unwrap_or_else(|| {
@@ -678,13 +694,14 @@ impl Indexer {
             drop(segment);
             Ok(if builder.is_full(file_size, sizes) {
                 let own = builder.segments().to_vec();
-                let head = Head { reserve_ms: log.source.longest_reserve_ms(), ..log.head(None) };
+                let head =
+                    ObjectHeader { reserve_ms: log.source.longest_reserve_ms(), ..log.head(None) };
                 Self { builder: None, unsent: Some((builder.finish(head, sizes), own)) }
             } else {
                 Self { builder: Some(builder), unsent: None }
             })
         };
         *self = blocking(&*objects.host, add).await?;
-        Ok(Indexed::Segment)
+        Ok(IndexStepResult::Segment)
     }
 }

@@ -8,7 +8,7 @@ use skua_protocol::sync::lock;
 
 use crate::backup::intact;
 use crate::error::Result;
-use crate::name::{Kind, ObjectName};
+use crate::name::{ObjectKind, ObjectName};
 use crate::tiered_store::TieredStore;
 
 /// The indexes of one check. Their segments fill about one page of a listing.
@@ -62,7 +62,7 @@ impl DeletionGuard {
     async fn first_incomplete(&self, indexes: &[ObjectName]) -> Result<Option<ObjectName>> {
         let objects = &self.tiered.objects;
         let offsets = indexes[0].from.offset..indexes[indexes.len() - 1].to.offset;
-        let listed = objects.list(Kind::Segment, offsets).await?;
+        let listed = objects.list(ObjectKind::Segment, offsets).await?;
         for &index in indexes {
             let Some(head) = intact(objects.head(index).await)? else { return Ok(Some(index)) };
             if let Some(&missing) = head.segments.iter().find(|it| !listed.contains_key(it)) {

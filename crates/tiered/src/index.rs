@@ -16,12 +16,13 @@ use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::Record;
 use smol_str::SmolStr;
 
-use crate::name::{Kind, ObjectName, Point};
+use crate::name::{LogPosition, ObjectKind, ObjectName};
 use crate::object::{
-    Encoded, Head, Input, Object, PageKey, PageKind, PageWriter, Slot, put_text, slot, slots,
+    ByteReader, EncodedObject, KeySlot, ObjectHeader, PageKey, PageKind, PageWriter,
+    VerifiedObject, put_text, slot, slots,
 };
-use crate::options::{Sizes, TopicChange, TopicChanges};
-use crate::segment::{Stored, all_entries};
+use crate::options::{ObjectSizes, TopicChange, TopicChanges};
+use crate::segment::{StoredEntry, all_entries};
 
 const QUEUE_RANGE_ENTRY_LEN: usize = 18;
 /// An index ends when its keys and runs need so much memory.
@@ -42,7 +43,7 @@ pub(crate) struct QueueState {
 
 /// The messages of a queue in one segment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Run {
+pub(crate) struct SegmentQueueRange {
     pub segment: u16,
     /// The queue offset after the last one, and its store time.
     pub end: u64,
@@ -50,7 +51,7 @@ pub(crate) struct Run {
 }
 
 /// A row in a page of an index.
-pub(crate) struct Row<'a> {
+pub(crate) struct IndexRow<'a> {
     pub topic: &'a str,
     pub queue: u32,
     pub state: QueueState,
@@ -59,24 +60,28 @@ pub(crate) struct Row<'a> {
     runs: &'a [u8],
 }
 
-impl Row<'_> {
-    pub(crate) fn runs(&self) -> impl Iterator<Item = Run> {
-        let mut input = Input(self.runs);
+impl IndexRow<'_> {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = SegmentQueueRange> {
+        let mut input = ByteReader(self.runs);
         std::iter::from_fn(move || {
-            Some(Run { segment: input.u16()?, end: input.u64()?, time: input.time()? })
+            Some(SegmentQueueRange {
+                segment: input.u16()?,
+                end: input.u64()?,
+                time: input.time()?,
+            })
         })
     }
 }
 
 /// The rows in a page of an index.
-pub(crate) fn rows(page: &[u8]) -> impl Iterator<Item = Row<'_>> {
-    let mut input = Input(page);
+pub(crate) fn rows(page: &[u8]) -> impl Iterator<Item = IndexRow<'_>> {
+    let mut input = ByteReader(page);
     std::iter::from_fn(move || {
         let (topic, queue) = (input.text()?, input.u32()?);
         let (start, first, end) = (input.u64()?, input.u64()?, input.u64()?);
         let state = QueueState { start, first, end, last: input.u64()?, time: input.time()? };
         let (before, runs) = (input.u64()?, input.u16()?);
-        Some(Row {
+        Some(IndexRow {
             topic,
             queue,
             state,
@@ -86,15 +91,15 @@ pub(crate) fn rows(page: &[u8]) -> impl Iterator<Item = Row<'_>> {
     })
 }
 
-struct OpenRow {
+struct PendingIndexRow {
     state: QueueState,
     before: u64,
-    runs: Vec<Run>,
+    runs: Vec<SegmentQueueRange>,
 }
 
-impl OpenRow {
-    fn beginning_with(first: &Stored<'_>) -> Self {
-        let Stored { position, offset, time, .. } = *first;
+impl PendingIndexRow {
+    fn beginning_with(first: &StoredEntry<'_>) -> Self {
+        let StoredEntry { position, offset, time, .. } = *first;
         let state =
             QueueState { start: position, first: offset, end: offset, last: position, time };
         Self { state, before: offset, runs: Vec::new() }
@@ -103,20 +108,21 @@ impl OpenRow {
 
 /// Makes an index, one segment after the other.
 pub(crate) struct IndexBuilder {
-    from: Point,
-    rows: BTreeMap<(SmolStr, u32), OpenRow>,
+    from: LogPosition,
+    rows: BTreeMap<(SmolStr, u32), PendingIndexRow>,
     segments: Vec<ObjectName>,
-    keys: Vec<Slot>,
+    keys: Vec<KeySlot>,
     runs: usize,
 }
 
 impl IndexBuilder {
     /// `queues` are the rows of the index before this one.
     pub(crate) fn new(
-        from: Point,
+        from: LogPosition,
         queues: impl Iterator<Item = ((SmolStr, u32), QueueState)>,
     ) -> Self {
-        let row = |state: QueueState| OpenRow { state, before: state.end, runs: Vec::new() };
+        let row =
+            |state: QueueState| PendingIndexRow { state, before: state.end, runs: Vec::new() };
         let rows = queues.map(|(key, state)| (key, row(state))).collect();
         Self { from, rows, segments: Vec::new(), keys: Vec::new(), runs: 0 }
     }
@@ -127,18 +133,19 @@ impl IndexBuilder {
     }
 
     /// The end of the last segment.
-    fn end(&self) -> Point {
+    fn end(&self) -> LogPosition {
         self.segments.last().map_or(self.from, |last| last.to)
     }
 
     /// Whether the index takes no further segment.
-    pub(crate) fn is_full(&self, file_size: u64, sizes: Sizes) -> bool {
+    pub(crate) fn is_full(&self, file_size: u64, sizes: ObjectSizes) -> bool {
         !self.segments.is_empty() && self.end().offset.is_multiple_of(file_size)
             || self.segments.len() >= sizes.segments
-            || size_of_val(&self.keys[..]) + self.runs * size_of::<Run>() >= INDEX_BUILDER_BYTES_MAX
+            || size_of_val(&self.keys[..]) + self.runs * size_of::<SegmentQueueRange>()
+                >= INDEX_BUILDER_BYTES_MAX
     }
 
-    pub(crate) fn add(&mut self, object: &Object, topic_changes: TopicChanges) {
+    pub(crate) fn add(&mut self, object: &VerifiedObject, topic_changes: TopicChanges) {
         assert_eq!(object.name.from, self.end(), "the segments of an index follow each other");
         let segment = self.segments.len() as u16;
         self.segments.push(object.name);
@@ -146,14 +153,14 @@ impl IndexBuilder {
         for run in entries.chunk_by(|a, b| (a.queue, a.topic) == (b.queue, b.topic)) {
             let (first, last) = (&run[0], &run[run.len() - 1]);
             let row = self.rows.entry((first.topic.into(), first.queue));
-            let row = row.or_insert_with(|| OpenRow::beginning_with(first));
+            let row = row.or_insert_with(|| PendingIndexRow::beginning_with(first));
             // The topic was deleted and created again.
             if let Some(first) = run.iter().rfind(|entry| entry.offset == 0) {
-                *row = OpenRow::beginning_with(first);
+                *row = PendingIndexRow::beginning_with(first);
             }
             let (end, time) = (last.end(), last.time);
             row.state = QueueState { end, last: last.position, time, ..row.state };
-            row.runs.push(Run { segment, end, time });
+            row.runs.push(SegmentQueueRange { segment, end, time });
             self.runs += 1;
         }
         for entry in entries.iter().filter(|entry| entry.topic == METADATA_TOPIC) {
@@ -177,12 +184,12 @@ impl IndexBuilder {
         }
     }
 
-    pub(crate) fn finish(self, head: Head, sizes: Sizes) -> Encoded {
+    pub(crate) fn finish(self, head: ObjectHeader, sizes: ObjectSizes) -> EncodedObject {
         let last = self.segments.iter().rfind(|segment| segment.has_records());
         let time = last.map_or(Millis(0), |last| last.time);
-        let name = ObjectName::new(Kind::Index, self.from, self.end(), time);
+        let name = ObjectName::new(ObjectKind::Index, self.from, self.end(), time);
         let mut pages = PageWriter::new(BytesMut::new());
-        for ((topic, queue), OpenRow { state, before, runs }) in self.rows {
+        for ((topic, queue), PendingIndexRow { state, before, runs }) in self.rows {
             let out = &mut pages.open;
             put_text(out, &topic);
             out.put_u32(queue);
@@ -204,6 +211,6 @@ impl IndexBuilder {
         }
         pages.close(PageKind::Queues);
         pages.add_slots(PageKind::Keys, self.keys, sizes.small_page());
-        pages.finish(name, Head { segments: self.segments, ..head })
+        pages.finish(name, ObjectHeader { segments: self.segments, ..head })
     }
 }

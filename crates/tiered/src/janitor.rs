@@ -9,20 +9,20 @@ use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
 use crate::backup::intact;
-use crate::catalog::Catalog;
+use crate::catalog::ObjectCatalog;
 use crate::error::Result;
-use crate::name::{Kind, Links, ObjectName, Point, leading_to};
-use crate::object::Encoded;
-use crate::options::Source;
+use crate::name::{LogPosition, ObjectKind, ObjectName, ObjectsByEnd, leading_to};
+use crate::object::EncodedObject;
+use crate::options::UploadSource;
 use crate::retention::UNLIMITED_RETENTION_MS;
 use crate::tiered_store::TieredStore;
 
 /// The most deletions at a time.
 const CONCURRENT_DELETIONS_MAX: usize = 8;
 
-pub(crate) struct Janitor {
+pub(crate) struct ObjectCleaner {
     tiered: Arc<TieredStore>,
-    source: Arc<dyn Source>,
+    source: Arc<dyn UploadSource>,
     /// The segments before this physical offset were looked for in this pass.
     checked_until: u64,
     /// The expired objects before this physical offset are deleted.
@@ -33,8 +33,8 @@ pub(crate) struct Janitor {
     rounds: usize,
 }
 
-impl Janitor {
-    pub(crate) fn new(tiered: Arc<TieredStore>, source: Arc<dyn Source>) -> Self {
+impl ObjectCleaner {
+    pub(crate) fn new(tiered: Arc<TieredStore>, source: Arc<dyn UploadSource>) -> Self {
         Self {
             tiered,
             source,
@@ -59,7 +59,7 @@ impl Janitor {
         }
     }
 
-    async fn round(&mut self, catalog: &Catalog) -> Result<()> {
+    async fn round(&mut self, catalog: &ObjectCatalog) -> Result<()> {
         self.rounds += 1;
         self.check_damaged(catalog).await;
         if !self.source.is_master() {
@@ -78,13 +78,13 @@ impl Janitor {
     }
 
     /// Looks at one damaged object again, because an operator may have put it back.
-    async fn check_damaged(&self, catalog: &Catalog) {
+    async fn check_damaged(&self, catalog: &ObjectCatalog) {
         let objects = &self.tiered.objects;
         let damaged: Vec<_> = objects.damaged().into_keys().collect();
         let Some(&name) = damaged.get(self.rounds % damaged.len().max(1)) else { return };
         let covers = |it: &&ObjectName| (it.from.offset..it.to.offset).contains(&name.from.offset);
         let is_used = match catalog.indexes.iter().find(covers) {
-            Some(&index) if name.kind == Kind::Index => index == name,
+            Some(&index) if name.kind == ObjectKind::Index => index == name,
             Some(&index) => {
                 objects.head(index).await.ok().is_none_or(|it| it.segments.contains(&name))
             }
@@ -99,13 +99,13 @@ impl Janitor {
     }
 
     /// Looks for the segments of one index.
-    async fn check_next_index(&mut self, catalog: &Catalog) -> Result<()> {
+    async fn check_next_index(&mut self, catalog: &ObjectCatalog) -> Result<()> {
         let next = catalog.indexes.iter().find(|index| index.from.offset >= self.checked_until);
         let Some(&index) = next.or(catalog.indexes.first()) else { return Ok(()) };
         self.checked_until = index.to.offset;
         let objects = &self.tiered.objects;
         let head = objects.head(index).await?;
-        let listed = objects.list(Kind::Segment, index.from.offset..index.to.offset).await?;
+        let listed = objects.list(ObjectKind::Segment, index.from.offset..index.to.offset).await?;
         for segment in head.segments.into_iter().filter(|it| !listed.contains_key(it)) {
             objects.note_missing(segment);
         }
@@ -114,7 +114,7 @@ impl Janitor {
 
     /// First an object says where the chain starts now. A later round deletes the objects before it,
     /// when this broker and its replicas have seen that start.
-    async fn expire(&mut self, catalog: &Catalog, keep_ms: i64) -> Result<()> {
+    async fn expire(&mut self, catalog: &ObjectCatalog, keep_ms: i64) -> Result<()> {
         let tiered = self.tiered.clone();
         let Some(start) = catalog.start() else { return Ok(()) };
         let (objects, log_start) = (&tiered.objects, tiered.store.min_physical_offset().0);
@@ -148,8 +148,8 @@ impl Janitor {
         let now = objects.probe(&tiered.options.writer).await?.min(objects.host.now());
         let keep_ms = keep_at(now);
         if let Some(ObjectName { to, time, .. }) = last_expired(now, keep_ms) {
-            let name = ObjectName::new(Kind::Start, to, to, time);
-            objects.put(Encoded { name, content: Vec::new() }).await?;
+            let name = ObjectName::new(ObjectKind::Start, to, to, time);
+            objects.put(EncodedObject { name, content: Vec::new() }).await?;
             tracing::info!(before = to.offset, "messages in the object store have expired");
         }
         if must_sweep {
@@ -159,9 +159,9 @@ impl Janitor {
         Ok(())
     }
 
-    async fn find_other_generations(&self, catalog: &Catalog) -> Result<Vec<(Millis, i64)>> {
+    async fn find_other_generations(&self, catalog: &ObjectCatalog) -> Result<Vec<(Millis, i64)>> {
         let objects = &self.tiered.objects;
-        let listed = objects.list(Kind::Index, 0..u64::MAX).await?;
+        let listed = objects.list(ObjectKind::Index, 0..u64::MAX).await?;
         let continued: BTreeSet<_> = listed.keys().map(|it| it.from).chain(catalog.end()).collect();
         let mut others = Vec::new();
         for (&last, &modified) in listed.iter().filter(|(it, _)| !continued.contains(&it.to)) {
@@ -173,17 +173,18 @@ impl Janitor {
 
     /// Deletes the objects of this log that end before `start` and before `time`. The checksums in the
     /// names lead from `start` only to them, so other generations and other logs stay.
-    async fn sweep(&self, start: Point, time: Millis) -> Result<()> {
+    async fn sweep(&self, start: LogPosition, time: Millis) -> Result<()> {
         let objects = &self.tiered.objects;
         let listed = objects.list_indexes(0..start.offset).await?;
-        if !Links::of(listed.keys().copied()).has_expired_before(start) {
+        if !ObjectsByEnd::of(listed.keys().copied()).has_expired_before(start) {
             return Ok(());
         }
         let (starts, indexes): (Vec<_>, Vec<_>) =
-            listed.into_keys().partition(|it| it.kind == Kind::Start);
+            listed.into_keys().partition(|it| it.kind == ObjectKind::Start);
         for index in leading_to([start], indexes).into_iter().take_while(|it| it.time < time) {
             // One index at a time, because a listing of all segments could take minutes.
-            let listed = objects.list(Kind::Segment, index.from.offset..index.to.offset).await?;
+            let listed =
+                objects.list(ObjectKind::Segment, index.from.offset..index.to.offset).await?;
             let named = intact(objects.head(index).await)?.unwrap_or_default().segments;
             let ends = named.iter().map(|it| it.to).chain([index.to]);
             let mut old = leading_to(ends, listed.into_keys().collect());

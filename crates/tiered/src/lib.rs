@@ -4,8 +4,8 @@
 //! So a broker finds its own objects by comparing them with its log, and two different logs never
 //! write the same name. `docs/inside/object-store.md` has the design and the formats.
 //!
-//! [`TieredStore`] serves a broker's reads, [`Copier`] keeps the bucket up to date, and [`Backup`] is
-//! for tools. They reach the world only through [`Bucket`] and [`Host`].
+//! [`TieredStore`] serves a broker's reads, [`UploadWorker`] keeps the bucket up to date, and [`Backup`] is
+//! for tools. They reach the world only through [`Bucket`] and [`TieredRuntime`].
 
 mod backup;
 mod bucket;
@@ -28,12 +28,14 @@ mod retention;
 mod segment;
 mod tiered_store;
 
-pub use backup::{Backup, Generation};
-pub use bucket::{Bucket, BucketError, Host, Listed};
-pub use catalog::KeptQueue;
-pub use copier::Copier;
+pub use backup::{Backup, BackupGeneration};
+pub use bucket::{Bucket, BucketError, ListedObject, TieredRuntime};
+pub use catalog::TieredQueue;
+pub use copier::UploadWorker;
 pub use error::TieredError;
-pub use lookup::{Message, Pins};
-pub use options::{Sizes, SnapshotPosition, Source, TieredOptions, TopicChange, TopicChanges};
+pub use lookup::{Message, PinnedPages};
+pub use options::{
+    ObjectSizes, SnapshotPosition, TieredOptions, TopicChange, TopicChanges, UploadSource,
+};
 pub use restore::{RestorePlan, RestoreTarget};
-pub use tiered_store::{Pending, TieredStore, check_switched_off};
+pub use tiered_store::{PendingRead, TieredStore, check_switched_off};

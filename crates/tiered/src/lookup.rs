@@ -10,13 +10,13 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::KeyQuery;
 
-use crate::cache::{Cache, Cached};
-use crate::catalog::{Catalog, KeptQueue};
+use crate::cache::{CacheEntry, ObjectCache};
+use crate::catalog::{ObjectCatalog, TieredQueue};
 use crate::error::{Result, TieredError};
 use crate::index::rows;
 use crate::name::ObjectName;
-use crate::object::{Head, Page, PageKind, slots};
-use crate::segment::{Stored, entries, key_hash};
+use crate::object::{ObjectHeader, ObjectPage, PageKind, slots};
+use crate::segment::{StoredEntry, entries, key_hash};
 
 /// The most messages of one read.
 const MESSAGES_PER_READ_MAX: usize = 256;
@@ -39,7 +39,7 @@ pub struct Message {
 }
 
 impl Message {
-    fn new(page: &Bytes, entry: &Stored<'_>) -> Self {
+    fn new(page: &Bytes, entry: &StoredEntry<'_>) -> Self {
         Self {
             queue_offset: QueueOffset(entry.offset),
             messages: entry.messages,
@@ -52,16 +52,16 @@ impl Message {
 
 /// Keeps pages in the cache until it is dropped.
 #[derive(Clone, Default)]
-pub struct Pins(Arc<Mutex<Vec<Arc<Cached>>>>);
+pub struct PinnedPages(Arc<Mutex<Vec<Arc<CacheEntry>>>>);
 
 /// The first message that has this queue offset or a later one, and that was not stored before `time`.
 #[derive(Clone, Copy)]
-pub(crate) struct Target {
+pub(crate) struct SeekTarget {
     pub offset: u64,
     pub time: Millis,
 }
 
-impl Target {
+impl SeekTarget {
     pub(crate) fn at(offset: u64) -> Self {
         Self { offset, time: Millis(i64::MIN) }
     }
@@ -74,7 +74,7 @@ impl Target {
 
 /// The messages of a queue in one page, from a target on.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct LookupResult {
     /// Links have no bytes yet.
     pub messages: Vec<Message>,
     /// The queue offset after the queue's last message in the page.
@@ -83,35 +83,40 @@ pub(crate) struct Found {
 
 /// One search.
 #[derive(Clone)]
-pub(crate) struct Lookup {
-    pub cache: Arc<Cache>,
-    pub catalog: Arc<Catalog>,
-    pub pins: Pins,
+pub(crate) struct MessageLookup {
+    pub cache: Arc<ObjectCache>,
+    pub catalog: Arc<ObjectCatalog>,
+    pub pins: PinnedPages,
 }
 
-impl Lookup {
+impl MessageLookup {
     fn damaged(&self, name: ObjectName) -> TieredError {
         self.cache.objects.note_damaged(name)
     }
 
-    async fn get(&self, name: ObjectName, page: Option<&Page>) -> Result<Arc<Cached>> {
+    async fn get(&self, name: ObjectName, page: Option<&ObjectPage>) -> Result<Arc<CacheEntry>> {
         let cached = self.cache.get(name, page).await?;
         lock(&self.pins.0).push(cached.clone());
         Ok(cached)
     }
 
-    async fn head(&self, name: ObjectName) -> Result<Arc<Head>> {
+    async fn head(&self, name: ObjectName) -> Result<Arc<ObjectHeader>> {
         match &*self.get(name, None).await? {
-            Cached::Head(head) => Ok(head.clone()),
-            Cached::Page(_) => Err(self.damaged(name)),
+            CacheEntry::Head(head) => Ok(head.clone()),
+            CacheEntry::Page(_) => Err(self.damaged(name)),
         }
     }
 
-    async fn page(&self, name: ObjectName, head: &Head, number: Option<usize>) -> Result<Bytes> {
+    async fn page(
+        &self,
+        name: ObjectName,
+        head: &ObjectHeader,
+        number: Option<usize>,
+    ) -> Result<Bytes> {
         let page = number.and_then(|it| head.pages.get(it)).ok_or_else(|| self.damaged(name))?;
         match &*self.get(name, Some(page)).await? {
-            Cached::Page(bytes) => Ok(bytes.clone()),
-            Cached::Head(_) => Err(self.damaged(name)),
+            CacheEntry::Page(bytes) => Ok(bytes.clone()),
+            CacheEntry::Head(_) => Err(self.damaged(name)),
         }
     }
 
@@ -130,7 +135,11 @@ impl Lookup {
     }
 
     /// The segment that has the target; `None` if the target is after the last message.
-    async fn segment_of(&self, queue: &KeptQueue, target: Target) -> Result<Option<ObjectName>> {
+    async fn segment_of(
+        &self,
+        queue: &TieredQueue,
+        target: SeekTarget,
+    ) -> Result<Option<ObjectName>> {
         let (indexes, key) = (&self.catalog.indexes, (queue.topic.as_str(), queue.queue));
         let mut low = indexes.partition_point(|it| it.to.offset <= queue.state.start);
         let mut high = indexes.partition_point(|it| it.from.offset <= queue.state.last);
@@ -160,13 +169,17 @@ impl Lookup {
         found
     }
 
-    pub(crate) async fn find(&self, queue: &KeptQueue, mut target: Target) -> Result<Found> {
+    pub(crate) async fn find(
+        &self,
+        queue: &TieredQueue,
+        mut target: SeekTarget,
+    ) -> Result<LookupResult> {
         target.offset = target.offset.max(queue.offsets().start);
         if !target.is_reached(queue.state.end, queue.state.time) {
-            return Ok(Found::default());
+            return Ok(LookupResult::default());
         }
         let Some(segment) = self.segment_of(queue, target).await? else {
-            return Ok(Found::default());
+            return Ok(LookupResult::default());
         };
         let (head, key) = (self.head(segment).await?, (queue.topic.as_str(), queue.queue));
         // A segment can also have the messages of a deleted topic with the same name.
@@ -181,7 +194,7 @@ impl Lookup {
         let own = entries(segment, &page)
             .skip_while(|it| is_before((it.topic, it.queue), it.position, it.end(), it.time))
             .take_while(|it| (it.topic, it.queue) == key);
-        let mut found = Found::default();
+        let mut found = LookupResult::default();
         for entry in own {
             found.page_end = entry.end();
             if found.messages.len() < MESSAGES_PER_READ_MAX {
@@ -212,7 +225,7 @@ impl Lookup {
         self.entry_at(position, |entry| self.is_of_queue(entry)).await
     }
 
-    fn is_of_queue(&self, entry: &Stored<'_>) -> bool {
+    fn is_of_queue(&self, entry: &StoredEntry<'_>) -> bool {
         let queue = self.catalog.queue(entry.topic, QueueId(entry.queue));
         queue.is_some_and(|queue| entry.position >= queue.state.start)
     }
@@ -220,7 +233,7 @@ impl Lookup {
     async fn entry_at(
         &self,
         position: u64,
-        is_wanted: impl Fn(&Stored<'_>) -> bool,
+        is_wanted: impl Fn(&StoredEntry<'_>) -> bool,
     ) -> Result<Option<Bytes>> {
         let containing = |names: &[ObjectName]| {
             let name = names.get(names.partition_point(|it| it.to.offset <= position));
@@ -268,7 +281,7 @@ impl Lookup {
                 let numbers = self.unpinned().numbers(segment, PageKind::Keys, hash).await?;
                 for number in numbers.into_iter().rev() {
                     let page = self.unpinned().page(segment, &head, Some(number)).await?;
-                    let matches = |it: &Stored<'_>| {
+                    let matches = |it: &StoredEntry<'_>| {
                         it.topic == query.topic
                             && it.position < before
                             && self.is_of_queue(it)
@@ -290,7 +303,7 @@ impl Lookup {
 
     /// For a search that reads more than the cache can hold.
     fn unpinned(&self) -> Self {
-        Self { pins: Pins::default(), ..self.clone() }
+        Self { pins: PinnedPages::default(), ..self.clone() }
     }
 
     /// The segments of an index that have the hash of a key, newest first.

@@ -10,14 +10,14 @@ const OBJECT_LEN_MAX: u64 = 512 << 20;
 
 /// A position in one log. Logs that differ before it have different checksums there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Point {
+pub(crate) struct LogPosition {
     /// A physical offset.
     pub offset: u64,
     /// CRC-32 of the log from the root of the chain up to here.
     pub checksum: u32,
 }
 
-impl Point {
+impl LogPosition {
     /// The start of a chain.
     pub(crate) fn root(offset: u64) -> Self {
         Self { offset, checksum: 0 }
@@ -29,7 +29,7 @@ impl Point {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub(crate) enum ObjectKind {
     /// A part of the log, sorted by queue.
     Segment,
     /// A short segment at the open end of the log. A segment replaces it later.
@@ -40,7 +40,7 @@ pub(crate) enum Kind {
     Start,
 }
 
-impl Kind {
+impl ObjectKind {
     const ALL: [Self; 4] = [Self::Segment, Self::Tail, Self::Index, Self::Start];
 
     fn extension(self) -> &'static str {
@@ -65,9 +65,9 @@ impl Kind {
 /// name have the same content, and a put never destroys anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ObjectName {
-    pub from: Point,
-    pub to: Point,
-    pub kind: Kind,
+    pub from: LogPosition,
+    pub to: LogPosition,
+    pub kind: ObjectKind,
     /// The store time of the last record; 0 if there is none.
     pub time: Millis,
     /// The bytes of the whole object.
@@ -78,7 +78,7 @@ pub(crate) struct ObjectName {
 
 impl ObjectName {
     /// The name of an object without content.
-    pub(crate) fn new(kind: Kind, from: Point, to: Point, time: Millis) -> Self {
+    pub(crate) fn new(kind: ObjectKind, from: LogPosition, to: LogPosition, time: Millis) -> Self {
         Self { from, to, kind, time: time.max(Millis(0)), len: 0, head_len: 0, head_crc: 0 }
     }
 
@@ -91,16 +91,16 @@ impl ObjectName {
         };
         let hex = |text| u32::from_str_radix(text, 16).ok();
         let name = Self {
-            from: Point { offset: from.parse().ok()?, checksum: hex(before)? },
-            to: Point { offset: to.parse().ok()?, checksum: hex(after)? },
-            kind: Kind::ALL.into_iter().find(|kind| kind.extension() == extension)?,
+            from: LogPosition { offset: from.parse().ok()?, checksum: hex(before)? },
+            to: LogPosition { offset: to.parse().ok()?, checksum: hex(after)? },
+            kind: ObjectKind::ALL.into_iter().find(|kind| kind.extension() == extension)?,
             time: Millis(time.parse().ok()?),
             len: len.parse().ok()?,
             head_len: head_len.parse().ok()?,
             head_crc: hex(head_crc)?,
         };
         let covered = name.to.offset.checked_sub(name.from.offset)?;
-        let is_valid = (covered > 0) != (name.kind == Kind::Start)
+        let is_valid = (covered > 0) != (name.kind == ObjectKind::Start)
             && covered <= i32::MAX as u64
             && name.to.offset <= i64::MAX as u64
             && (u64::from(name.head_len)..=OBJECT_LEN_MAX).contains(&name.len);
@@ -129,7 +129,7 @@ impl fmt::Display for ObjectName {
 
 /// The objects on all chains that lead to one of `ends`, oldest first. `names` must be sorted.
 pub(crate) fn leading_to(
-    ends: impl IntoIterator<Item = Point>,
+    ends: impl IntoIterator<Item = LogPosition>,
     mut names: Vec<ObjectName>,
 ) -> Vec<ObjectName> {
     let mut points = BTreeSet::from_iter(ends);
@@ -145,13 +145,13 @@ pub(crate) fn leading_to(
 
 /// Objects by the point at which they end.
 #[derive(Default)]
-pub(crate) struct Links {
-    by_end: BTreeMap<Point, ObjectName>,
+pub(crate) struct ObjectsByEnd {
+    by_end: BTreeMap<LogPosition, ObjectName>,
     /// A chain has expired before each of these.
     starts: Vec<ObjectName>,
 }
 
-impl Links {
+impl ObjectsByEnd {
     pub(crate) fn of(names: impl IntoIterator<Item = ObjectName>) -> Self {
         let mut links = Self::default();
         names.into_iter().for_each(|name| links.add(name));
@@ -160,7 +160,7 @@ impl Links {
 
     /// If two objects have the same end, a segment counts, or else the first one.
     pub(crate) fn add(&mut self, name: ObjectName) {
-        if name.kind == Kind::Start {
+        if name.kind == ObjectKind::Start {
             return self.starts.push(name);
         }
         let known = self.by_end.entry(name.to).or_insert(name);
@@ -169,24 +169,24 @@ impl Links {
         }
     }
 
-    pub(crate) fn ends(&self) -> impl Iterator<Item = Point> {
+    pub(crate) fn ends(&self) -> impl Iterator<Item = LogPosition> {
         self.by_end.keys().copied()
     }
 
     /// The object before a point; `None` at the start of a chain.
-    pub(crate) fn before(&self, point: Point) -> Option<ObjectName> {
+    pub(crate) fn before(&self, point: LogPosition) -> Option<ObjectName> {
         self.by_end.get(&point).copied().filter(|_| !self.has_expired_before(point))
     }
 
     /// The longest chain that ends at a point, oldest first.
-    pub(crate) fn chain_to(&self, end: Point) -> Vec<ObjectName> {
+    pub(crate) fn chain_to(&self, end: LogPosition) -> Vec<ObjectName> {
         let back = std::iter::successors(self.before(end), |name| self.before(name.from));
         let mut chain: Vec<_> = back.collect();
         chain.reverse();
         chain
     }
 
-    pub(crate) fn has_expired_before(&self, point: Point) -> bool {
+    pub(crate) fn has_expired_before(&self, point: LogPosition) -> bool {
         self.starts.iter().any(|start| start.to == point)
     }
 
@@ -213,8 +213,8 @@ mod tests {
 
     #[test]
     fn only_the_exact_text_of_a_valid_name_is_read() {
-        let to = Point { offset: 300, checksum: 0xabc };
-        let name = ObjectName::new(Kind::Tail, Point::root(100), to, Millis(7));
+        let to = LogPosition { offset: 300, checksum: 0xabc };
+        let name = ObjectName::new(ObjectKind::Tail, LogPosition::root(100), to, Millis(7));
         let text = name.to_string();
         assert_eq!(text, "00000000000000000100-300-00000000-00000abc-7-0-0-00000000.tail");
         assert_eq!(ObjectName::parse(&text), Some(name));

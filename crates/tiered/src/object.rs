@@ -19,9 +19,9 @@ pub(crate) enum PageKind {
     Records,
     /// The rows of an index, sorted by queue.
     Queues,
-    /// [`Slot`]s that lead from a position in a segment to its page.
+    /// [`KeySlot`]s that lead from a position in a segment to its page.
     Positions,
-    /// [`Slot`]s that lead from the hash of a key to a page or a segment.
+    /// [`KeySlot`]s that lead from the hash of a key to a page or a segment.
     Keys,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct PageKey {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Page {
+pub(crate) struct ObjectPage {
     pub kind: PageKind,
     pub last: PageKey,
     /// Counted from the end of the head.
@@ -45,7 +45,7 @@ pub(crate) struct Page {
     crc: u32,
 }
 
-impl Page {
+impl ObjectPage {
     pub(crate) fn has_content(&self, bytes: &[u8]) -> bool {
         bytes.len() as u64 == self.range.end - self.range.start
             && crc32fast::hash(bytes) == self.crc
@@ -60,26 +60,26 @@ impl Page {
 
 /// A log that ends at `as_of` or later makes a working broker from `from` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Needs {
+pub(crate) struct RestoreRequirement {
     pub as_of: u64,
     pub from: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct ObjectHeader {
     /// The address of the broker that wrote the object.
     pub writer: String,
     /// The writer's `mappedFileSizeCommitLog`.
     pub file_size: u64,
-    pub needs: Option<Needs>,
+    pub needs: Option<RestoreRequirement>,
     /// The longest `reserve.time` of the writer's topics in milliseconds. Only an index has this.
     pub reserve_ms: i64,
     /// The segments of an index.
     pub segments: Vec<ObjectName>,
-    pub pages: Vec<Page>,
+    pub pages: Vec<ObjectPage>,
 }
 
-impl Head {
+impl ObjectHeader {
     /// The numbers of the pages of one kind.
     pub(crate) fn pages_of(&self, kind: PageKind) -> Range<usize> {
         let pages = &self.pages;
@@ -100,13 +100,14 @@ impl Head {
         let mut out = vec![FORMAT_VERSION];
         put_text(&mut out, &self.writer);
         out.put_u64(self.file_size);
-        let Needs { as_of, from } = self.needs.unwrap_or(Needs { as_of: u64::MAX, from: 0 });
+        let RestoreRequirement { as_of, from } =
+            self.needs.unwrap_or(RestoreRequirement { as_of: u64::MAX, from: 0 });
         out.put_u64(as_of);
         out.put_u64(from);
         out.put_i64(self.reserve_ms);
         out.put_u32(self.segments.len() as u32);
         self.segments.iter().for_each(|name| put_text(&mut out, &name.to_string()));
-        for Page { kind, last, range, crc } in &self.pages {
+        for ObjectPage { kind, last, range, crc } in &self.pages {
             out.put_u8(*kind as u8);
             out.put_u32((range.end - range.start) as u32);
             out.put_u32(*crc);
@@ -122,12 +123,12 @@ impl Head {
     /// Returns `None` if the bytes are not the head of this object.
     pub(crate) fn decode(name: ObjectName, bytes: &[u8]) -> Option<Self> {
         use PageKind::{Keys, Positions, Queues, Records};
-        let mut input = Input(bytes);
+        let mut input = ByteReader(bytes);
         if crc32fast::hash(bytes) != name.head_crc || input.array()? != [FORMAT_VERSION] {
             return None;
         }
         let (writer, file_size) = (input.text()?.to_owned(), input.u64()?);
-        let needs = Needs { as_of: input.u64()?, from: input.u64()? };
+        let needs = RestoreRequirement { as_of: input.u64()?, from: input.u64()? };
         let needs = (needs.as_of != u64::MAX).then_some(needs);
         let reserve_ms = i64::from_be_bytes(input.array()?);
         let mut head = Self { writer, file_size, needs, reserve_ms, ..Self::default() };
@@ -142,7 +143,7 @@ impl Head {
             let (position, last_end, time) = (input.u64()?, input.u64()?, input.time()?);
             let last = PageKey { topic, queue, position, end: last_end, time };
             end = range.end;
-            head.pages.push(Page { kind, last, range, crc });
+            head.pages.push(ObjectPage { kind, last, range, crc });
         }
         let is_whole = u64::from(name.head_len) + end == name.len && file_size > 0;
         (is_whole && head.pages.is_sorted_by_key(|page| page.kind)).then_some(head)
@@ -150,21 +151,21 @@ impl Head {
 }
 
 /// A whole object whose checksums are right.
-pub(crate) struct Object {
+pub(crate) struct VerifiedObject {
     pub name: ObjectName,
-    pub head: Head,
+    pub head: ObjectHeader,
     bytes: Bytes,
 }
 
-impl Object {
+impl VerifiedObject {
     pub(crate) fn decode(name: ObjectName, bytes: Bytes) -> Option<Self> {
-        let head = Head::decode(name, bytes.get(..name.head_len as usize)?)?;
+        let head = ObjectHeader::decode(name, bytes.get(..name.head_len as usize)?)?;
         let object = (bytes.len() as u64 == name.len).then_some(Self { name, head, bytes })?;
         let is_intact = object.head.pages.iter().all(|page| page.has_content(object.content(page)));
         is_intact.then_some(object)
     }
 
-    fn content(&self, page: &Page) -> &[u8] {
+    fn content(&self, page: &ObjectPage) -> &[u8] {
         let Range { start, end } = page.range_in(self.name);
         &self.bytes[start as usize..end as usize]
     }
@@ -176,7 +177,7 @@ impl Object {
 
 /// An object that is ready for a put. Clones are cheap.
 #[derive(Clone)]
-pub(crate) struct Encoded {
+pub(crate) struct EncodedObject {
     pub name: ObjectName,
     pub content: Vec<Bytes>,
 }
@@ -186,7 +187,7 @@ pub(crate) struct PageWriter {
     /// The page that is being written, and its last entry.
     pub open: BytesMut,
     pub last: PageKey,
-    pages: Vec<Page>,
+    pages: Vec<ObjectPage>,
     content: Vec<Bytes>,
 }
 
@@ -211,12 +212,12 @@ impl PageWriter {
     fn push(&mut self, kind: PageKind, last: PageKey, bytes: Bytes) {
         let start = self.pages.last().map_or(0, |page| page.range.end);
         let range = start..start + bytes.len() as u64;
-        self.pages.push(Page { kind, last, range, crc: crc32fast::hash(&bytes) });
+        self.pages.push(ObjectPage { kind, last, range, crc: crc32fast::hash(&bytes) });
         self.content.push(bytes);
     }
 
     /// Sorts the slots, and adds them as pages of about `page_len` bytes.
-    pub(crate) fn add_slots(&mut self, kind: PageKind, mut slots: Vec<Slot>, page_len: usize) {
+    pub(crate) fn add_slots(&mut self, kind: PageKind, mut slots: Vec<KeySlot>, page_len: usize) {
         slots.sort_unstable_by_key(|it| read_slot(*it));
         slots.dedup();
         let mut rest = Bytes::from(slots.into_flattened());
@@ -228,27 +229,27 @@ impl PageWriter {
     }
 
     /// Adds the pages to `head`, and the lengths and the checksum to `name`.
-    pub(crate) fn finish(self, name: ObjectName, head: Head) -> Encoded {
+    pub(crate) fn finish(self, name: ObjectName, head: ObjectHeader) -> EncodedObject {
         assert!(self.open.is_empty(), "the last page is not closed");
         let pages_len = self.pages.last().map_or(0, |page| page.range.end);
-        let head = Head { pages: self.pages, ..head }.encode();
+        let head = ObjectHeader { pages: self.pages, ..head }.encode();
         let (head_len, head_crc) = (head.len() as u32, crc32fast::hash(&head));
         let name = ObjectName { len: u64::from(head_len) + pages_len, head_len, head_crc, ..name };
-        Encoded { name, content: std::iter::once(head.into()).chain(self.content).collect() }
+        EncodedObject { name, content: std::iter::once(head.into()).chain(self.content).collect() }
     }
 }
 
 const SLOT_LEN: usize = 6;
 
 /// `| 4 key | 2 number of a page or a segment |`
-pub(crate) type Slot = [u8; SLOT_LEN];
+pub(crate) type KeySlot = [u8; SLOT_LEN];
 
-pub(crate) fn slot(key: u32, number: u16) -> Slot {
+pub(crate) fn slot(key: u32, number: u16) -> KeySlot {
     let ([a, b, c, d], [e, f]) = (key.to_be_bytes(), number.to_be_bytes());
     [a, b, c, d, e, f]
 }
 
-fn read_slot([a, b, c, d, e, f]: Slot) -> (u32, u16) {
+fn read_slot([a, b, c, d, e, f]: KeySlot) -> (u32, u16) {
     (u32::from_be_bytes([a, b, c, d]), u16::from_be_bytes([e, f]))
 }
 
@@ -266,9 +267,9 @@ pub(crate) fn put_text(out: &mut impl BufMut, text: &str) {
 }
 
 /// Bytes that are being read. Each method returns `None` if too few are left.
-pub(crate) struct Input<'a>(pub &'a [u8]);
+pub(crate) struct ByteReader<'a>(pub &'a [u8]);
 
-impl<'a> Input<'a> {
+impl<'a> ByteReader<'a> {
     pub(crate) fn take(&mut self, len: usize) -> Option<&'a [u8]> {
         self.0.split_off(..len)
     }
@@ -302,7 +303,7 @@ impl<'a> Input<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::name::{Kind, Point};
+    use crate::name::{LogPosition, ObjectKind};
 
     #[test]
     fn every_flipped_bit_and_every_cut_is_noticed() {
@@ -310,17 +311,22 @@ mod tests {
         pages.open.put_slice(b"some records");
         pages.close(PageKind::Records);
         pages.add_slots(PageKind::Keys, (0..9).map(|key| slot(key, 1)).collect(), 12);
-        let name = ObjectName::new(Kind::Segment, Point::root(0), Point::root(9), Millis(1));
-        let Encoded { name, content } =
-            pages.finish(name, Head { file_size: 9, ..Head::default() });
+        let name = ObjectName::new(
+            ObjectKind::Segment,
+            LogPosition::root(0),
+            LogPosition::root(9),
+            Millis(1),
+        );
+        let EncodedObject { name, content } =
+            pages.finish(name, ObjectHeader { file_size: 9, ..ObjectHeader::default() });
         let right = content.concat();
-        let object = Object::decode(name, right.clone().into()).expect("intact");
+        let object = VerifiedObject::decode(name, right.clone().into()).expect("intact");
         assert_eq!(object.pages(PageKind::Keys).flat_map(|page| slots(page, 4)).count(), 5);
         for bit in 0..right.len() * 8 {
             let mut bytes = right.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(Object::decode(name, bytes.into()).is_none(), "bit {bit}");
-            assert!(Object::decode(name, right[..bit / 8].to_vec().into()).is_none());
+            assert!(VerifiedObject::decode(name, bytes.into()).is_none(), "bit {bit}");
+            assert!(VerifiedObject::decode(name, right[..bit / 8].to_vec().into()).is_none());
         }
     }
 }

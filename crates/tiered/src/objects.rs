@@ -11,10 +11,10 @@ use skua_protocol::body::TieredRequests;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
 
-use crate::bucket::{Bucket, BucketError, Host, Listed, blocking, within};
+use crate::bucket::{Bucket, BucketError, ListedObject, TieredRuntime, blocking, within};
 use crate::error::{Result, TieredError};
-use crate::name::{Kind, ObjectName};
-use crate::object::{Encoded, Head, Object, Page, PageKind};
+use crate::name::{ObjectKind, ObjectName};
+use crate::object::{EncodedObject, ObjectHeader, ObjectPage, PageKind, VerifiedObject};
 use crate::segment::point_at;
 
 /// The time limit of a call without content.
@@ -27,21 +27,21 @@ pub(crate) const LIST_TIMEOUT_MS: i64 = 60_000;
 const DAMAGED_OBJECTS_MAX: usize = 16;
 
 /// The listed objects with the times at which they were stored.
-pub(crate) type Listing = BTreeMap<ObjectName, Millis>;
+pub(crate) type ObjectListing = BTreeMap<ObjectName, Millis>;
 
-pub(crate) struct Objects {
+pub(crate) struct ObjectClient {
     bucket: Arc<dyn Bucket>,
-    pub host: Arc<dyn Host>,
+    pub host: Arc<dyn TieredRuntime>,
     folder: String,
     list_ms: i64,
     requests: Mutex<TieredRequests>,
     damaged: Mutex<BTreeMap<ObjectName, TieredError>>,
 }
 
-impl Objects {
+impl ObjectClient {
     pub(crate) fn new(
         bucket: Arc<dyn Bucket>,
-        host: Arc<dyn Host>,
+        host: Arc<dyn TieredRuntime>,
         folder: &str,
         list_ms: i64,
     ) -> Self {
@@ -121,7 +121,7 @@ impl Objects {
         Ok(bytes)
     }
 
-    async fn list_at(&self, folder: &str, names: Range<String>) -> Result<Vec<Listed>> {
+    async fn list_at(&self, folder: &str, names: Range<String>) -> Result<Vec<ListedObject>> {
         let folder = format!("{}/{folder}", self.folder);
         lock(&self.requests).lists += 1;
         self.call(("list", &folder), self.list_ms, self.bucket.list(&folder, names)).await
@@ -136,7 +136,7 @@ impl Objects {
     }
 
     /// Lists a folder that has only a few objects.
-    pub(crate) async fn list_folder(&self, folder: &str) -> Result<Vec<Listed>> {
+    pub(crate) async fn list_folder(&self, folder: &str) -> Result<Vec<ListedObject>> {
         self.list_at(folder, "!".to_owned().."~".to_owned()).await
     }
 
@@ -148,7 +148,7 @@ impl Objects {
         self.delete_at(&format!("{}/{folder}/{name}", self.folder)).await
     }
 
-    pub(crate) async fn put(&self, object: Encoded) -> Result<()> {
+    pub(crate) async fn put(&self, object: EncodedObject) -> Result<()> {
         self.put_at(&self.path(object.name), object.content).await?;
         self.forget_damage(object.name);
         Ok(())
@@ -162,20 +162,24 @@ impl Objects {
 
     /// The objects in the folder of `kind` that begin in a range of physical offsets. An object of the
     /// wrong length counts as missing.
-    pub(crate) async fn list(&self, kind: Kind, offsets: Range<u64>) -> Result<Listing> {
+    pub(crate) async fn list(
+        &self,
+        kind: ObjectKind,
+        offsets: Range<u64>,
+    ) -> Result<ObjectListing> {
         self.list_with_cut(kind, offsets, &mut Vec::new()).await
     }
 
     /// Like [`list`](Self::list). Adds the objects of the wrong length to `cut`.
     pub(crate) async fn list_with_cut(
         &self,
-        kind: Kind,
+        kind: ObjectKind,
         offsets: Range<u64>,
         cut: &mut Vec<ObjectName>,
-    ) -> Result<Listing> {
+    ) -> Result<ObjectListing> {
         let names = format!("{:020}", offsets.start)..format!("{:020}", offsets.end);
-        let mut listing = Listing::new();
-        for Listed { name, len, modified } in self.list_at(kind.folder(), names).await? {
+        let mut listing = ObjectListing::new();
+        for ListedObject { name, len, modified } in self.list_at(kind.folder(), names).await? {
             match ObjectName::parse(&name).filter(|it| it.kind.folder() == kind.folder()) {
                 Some(name) if name.len == len => drop(listing.insert(name, modified)),
                 name => cut.extend(name),
@@ -186,9 +190,9 @@ impl Objects {
 
     /// The indexes that begin in a range of physical offsets, and all starts. The starts are listed last,
     /// because a start is stored before the indexes that it replaces are deleted.
-    pub(crate) async fn list_indexes(&self, offsets: Range<u64>) -> Result<Listing> {
-        let mut listed = self.list(Kind::Index, offsets).await?;
-        listed.append(&mut self.list(Kind::Start, 0..u64::MAX).await?);
+    pub(crate) async fn list_indexes(&self, offsets: Range<u64>) -> Result<ObjectListing> {
+        let mut listed = self.list(ObjectKind::Index, offsets).await?;
+        listed.append(&mut self.list(ObjectKind::Start, 0..u64::MAX).await?);
         Ok(listed)
     }
 
@@ -199,19 +203,19 @@ impl Objects {
         }
     }
 
-    pub(crate) async fn head(&self, name: ObjectName) -> Result<Head> {
+    pub(crate) async fn head(&self, name: ObjectName) -> Result<ObjectHeader> {
         let bytes = self.get(name, 0..name.head_len.into(), BytesMut::new()).await?;
-        Head::decode(name, &bytes).ok_or_else(|| self.note_damaged(name))
+        ObjectHeader::decode(name, &bytes).ok_or_else(|| self.note_damaged(name))
     }
 
     /// Fetches pages that follow each other, with one call.
-    pub(crate) async fn pages(&self, name: ObjectName, pages: &[Page]) -> Result<Vec<Bytes>> {
+    pub(crate) async fn pages(&self, name: ObjectName, pages: &[ObjectPage]) -> Result<Vec<Bytes>> {
         let (Some(first), Some(last)) = (pages.first(), pages.last()) else {
             return Ok(Vec::new());
         };
         let range = first.range_in(name).start..last.range_in(name).end;
         let mut rest = self.get(name, range, BytesMut::new()).await?;
-        let split = |page: &Page| {
+        let split = |page: &ObjectPage| {
             let Range { start, end } = page.range_in(name);
             let bytes = rest.split_to(rest.len().min((end - start) as usize));
             if page.has_content(&bytes) { Ok(bytes) } else { Err(self.note_damaged(name)) }
@@ -226,17 +230,21 @@ impl Objects {
     }
 
     /// Fetches an object and checks all of it. A segment must give the log that its name promises.
-    pub(crate) async fn whole(&self, name: ObjectName) -> Result<Object> {
+    pub(crate) async fn whole(&self, name: ObjectName) -> Result<VerifiedObject> {
         self.whole_in(name, BytesMut::new()).await
     }
 
     /// Like [`whole`](Self::whole), in the given memory.
-    pub(crate) async fn whole_in(&self, name: ObjectName, room: BytesMut) -> Result<Object> {
+    pub(crate) async fn whole_in(
+        &self,
+        name: ObjectName,
+        room: BytesMut,
+    ) -> Result<VerifiedObject> {
         let bytes = self.get(name, 0..name.len, room).await?;
-        let is_whole = move |object: &Object| {
-            name.kind == Kind::Index || point_at(object, name.to.offset) == Some(name.to)
+        let is_whole = move |object: &VerifiedObject| {
+            name.kind == ObjectKind::Index || point_at(object, name.to.offset) == Some(name.to)
         };
-        let check = move || Ok(Object::decode(name, bytes).filter(is_whole));
+        let check = move || Ok(VerifiedObject::decode(name, bytes).filter(is_whole));
         let object = blocking(&*self.host, check).await?.ok_or_else(|| self.note_damaged(name))?;
         self.forget_damage(name);
         Ok(object)

@@ -26,13 +26,13 @@ pub struct TieredOptions {
     pub copy_ms: i64,
     /// Objects expire after this many milliseconds, unless a topic needs them longer. `None`: never.
     pub keep_ms: Option<i64>,
-    pub sizes: Sizes,
+    pub sizes: ObjectSizes,
     pub topic_changes: TopicChanges,
 }
 
 /// Sizes in bytes, and counts. Readers need not know the values of the writer.
 #[derive(Clone, Copy, Debug)]
-pub struct Sizes {
+pub struct ObjectSizes {
     /// The bytes of the log in a segment.
     pub segment: u64,
     /// A page of records, which is the unit of a read.
@@ -45,21 +45,21 @@ pub struct Sizes {
     pub segments: usize,
 }
 
-impl Sizes {
+impl ObjectSizes {
     /// A page that several queues share, or a page of a table.
     pub(crate) fn small_page(self) -> usize {
         self.page / 8
     }
 }
 
-impl Default for Sizes {
+impl Default for ObjectSizes {
     fn default() -> Self {
         Self { segment: 16 << 20, page: 256 << 10, cache: 32 << 20, tails: 64, segments: 256 }
     }
 }
 
 /// The broker whose log is copied.
-pub trait Source: Send + Sync {
+pub trait UploadSource: Send + Sync {
     fn is_master(&self) -> bool;
     /// The broker's state needs no record before this physical offset: the tables, and all messages
     /// that wait. Reads the disk.

@@ -12,10 +12,10 @@ use skua_store::{Disk, Store};
 use crate::backup::intact;
 use crate::bucket::blocking;
 use crate::error::{Result, TieredError};
-use crate::name::Kind;
-use crate::objects::Objects;
+use crate::name::ObjectKind;
+use crate::objects::ObjectClient;
 use crate::options::TieredOptions;
-use crate::segment::{Piece, in_log_order};
+use crate::segment::{LogChunk, in_log_order};
 
 /// This file in a store's root names the folder for which the proof has succeeded. A log that loses all
 /// its records in a power cut could not repeat the proof.
@@ -23,8 +23,8 @@ const OWNERSHIP_FILE: &str = "tieredStoreFolder";
 /// The most objects that are compared with the log.
 const COMPARED_OBJECTS_MAX: usize = 8;
 
-pub(crate) struct Ownership {
-    objects: Arc<Objects>,
+pub(crate) struct FolderOwnership {
+    objects: Arc<ObjectClient>,
     store: Arc<Store>,
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -38,10 +38,10 @@ fn is_empty(store: &Store) -> bool {
     store.appended() == store.min_physical_offset()
 }
 
-impl Ownership {
+impl FolderOwnership {
     pub(crate) fn open(
         options: &TieredOptions,
-        objects: Arc<Objects>,
+        objects: Arc<ObjectClient>,
         store: Arc<Store>,
         (disk, root): (&Arc<dyn Disk>, &Path),
     ) -> Result<Self> {
@@ -104,7 +104,7 @@ impl Ownership {
 
     async fn is_used(&self) -> Result<bool> {
         // The segments last, because only a folder without an index has few.
-        for kind in [Kind::Start, Kind::Index, Kind::Segment] {
+        for kind in [ObjectKind::Start, ObjectKind::Index, ObjectKind::Segment] {
             if !self.objects.list(kind, 0..u64::MAX).await?.is_empty() {
                 return Ok(true);
             }
@@ -118,14 +118,14 @@ impl Ownership {
         if start == end {
             return Ok(false);
         }
-        let mut listed = objects.list(Kind::Segment, start..start + 1).await?;
+        let mut listed = objects.list(ObjectKind::Segment, start..start + 1).await?;
         // The first master may have had fewer files than this broker.
         if listed.is_empty() {
-            listed = objects.list(Kind::Segment, start..end).await?;
+            listed = objects.list(ObjectKind::Segment, start..end).await?;
         }
         for name in listed.into_keys().filter(|it| it.has_records()).take(COMPARED_OBJECTS_MAX) {
             let store = self.store.clone();
-            if blocking(host, move || Piece::is_in_log(&store, name)).await? {
+            if blocking(host, move || LogChunk::is_in_log(&store, name)).await? {
                 return Ok(true);
             }
             // After a restore or a loss, the log has only a part of the object.

@@ -12,15 +12,15 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{Disk, FileSize, IMPORT_MARKER_FILE, Store, StoreOptions, note_possible_loss};
 
-use crate::backup::{Backup, CONCURRENT_FETCHES_MAX, Generation, intact};
+use crate::backup::{Backup, BackupGeneration, CONCURRENT_FETCHES_MAX, intact};
 use crate::bucket::blocking;
 use crate::error::{Result, TieredError};
 use crate::index::rows;
-use crate::name::{Kind, ObjectName};
-use crate::object::{Object, PageKind};
+use crate::name::{ObjectKind, ObjectName};
+use crate::object::{PageKind, VerifiedObject};
 use crate::options::{TopicChange, TopicChanges};
 use crate::segment::{entries, in_log_order};
-use crate::tiered_store::Mark;
+use crate::tiered_store::MarkerFile;
 
 /// Bytes that are given to the store at a time.
 const WRITE_CHUNK_BYTES: usize = 1 << 20;
@@ -59,7 +59,7 @@ pub struct RestoreTarget {
 
 /// The end of a generation at some time.
 #[derive(Clone, Copy)]
-struct Cut {
+struct RestorePoint {
     offset: u64,
     last_stored: Millis,
 }
@@ -126,18 +126,20 @@ impl Backup {
     /// newest moment can.
     pub async fn oldest_moment(&self, nth: usize) -> Result<Result<Millis>> {
         let generation = &self.generations()[nth];
-        let newest = Cut { offset: generation.to().0, last_stored: generation.last_stored() };
+        let newest =
+            RestorePoint { offset: generation.to().0, last_stored: generation.last_stored() };
         if let Some(error) = self.refusal(nth, newest).await? {
             return Ok(refuse(format!("generation {} cannot be restored: {error}", nth + 1)));
         }
         let log: Vec<_> = generation.log.iter().copied().filter(|it| it.has_records()).collect();
-        let end_of = |name: &ObjectName| Cut { offset: name.to.offset, last_stored: name.time };
+        let end_of =
+            |name: &ObjectName| RestorePoint { offset: name.to.offset, last_stored: name.time };
         let first = self.first_restorable(nth, &Vec::from_iter(log.iter().map(end_of))).await?;
         let Some(&name) = log.get(first) else { return Ok(Ok(newest.last_stored)) };
         let mut cuts = Vec::new();
         if let Some(segment) = intact(self.objects.whole(name).await)? {
             cuts.extend(in_log_order(&segment).into_iter().filter(|it| it.time.0 > 0).map(|it| {
-                Cut { offset: it.position + it.bytes.len() as u64, last_stored: it.time }
+                RestorePoint { offset: it.position + it.bytes.len() as u64, last_stored: it.time }
             }));
         }
         let first = self.first_restorable(nth, &cuts).await?;
@@ -145,7 +147,7 @@ impl Backup {
     }
 
     /// Bisects ascending cuts. Returns their number if none can be restored.
-    async fn first_restorable(&self, nth: usize, cuts: &[Cut]) -> Result<usize> {
+    async fn first_restorable(&self, nth: usize, cuts: &[RestorePoint]) -> Result<usize> {
         let (mut low, mut high) = (0, cuts.len());
         while low < high {
             let middle = low + (high - low) / 2;
@@ -158,7 +160,7 @@ impl Backup {
     }
 
     /// Why a cut cannot be restored. A failure of the object store is an error instead.
-    async fn refusal(&self, nth: usize, cut: Cut) -> Result<Option<TieredError>> {
+    async fn refusal(&self, nth: usize, cut: RestorePoint) -> Result<Option<TieredError>> {
         match self.plan_cut(nth, cut).await {
             Err(error @ (TieredError::Failed(_) | TieredError::Refused(_))) => Err(error),
             plan => Ok(plan.err()),
@@ -168,8 +170,8 @@ impl Backup {
     /// The messages that a broker had at `cut`, and that a restored one cannot read.
     async fn losses(
         &self,
-        generation: &Generation,
-        cut: Cut,
+        generation: &BackupGeneration,
+        cut: RestorePoint,
         time: Option<Millis>,
     ) -> Result<Vec<TieredError>> {
         let path = |name: &ObjectName| self.objects.path(*name);
@@ -204,7 +206,11 @@ impl Backup {
 
     /// The physical offset and the store time of the first record of `one` that `other` lacks. `None` if
     /// they share nothing, or if that cannot be found out.
-    async fn fork(&self, one: &Generation, other: &Generation) -> Result<Option<(u64, Millis)>> {
+    async fn fork(
+        &self,
+        one: &BackupGeneration,
+        other: &BackupGeneration,
+    ) -> Result<Option<(u64, Millis)>> {
         let is_shared =
             |it: &&ObjectName| other.log.binary_search_by_key(&it.to, |it| it.to).is_ok();
         let from = one.log.iter().rfind(is_shared).map_or(one.first(), |shared| shared.to);
@@ -232,8 +238,13 @@ impl Backup {
     }
 
     /// Returns `None` if the generation has no record up to `time`.
-    async fn cut(&self, generation: &Generation, time: Option<Millis>) -> Result<Option<Cut>> {
-        let whole = Cut { offset: generation.to().0, last_stored: generation.last_stored() };
+    async fn cut(
+        &self,
+        generation: &BackupGeneration,
+        time: Option<Millis>,
+    ) -> Result<Option<RestorePoint>> {
+        let whole =
+            RestorePoint { offset: generation.to().0, last_stored: generation.last_stored() };
         let (Some(time), log) = (time, &generation.log) else { return Ok(Some(whole)) };
         let last = log.iter().rposition(|it| it.has_records() && it.time <= time);
         let mut last_stored = last.map(|last| log[last].time);
@@ -250,10 +261,10 @@ impl Backup {
             }
             last_stored = Some(entry.time).filter(|it| it.0 > 0).or(last_stored);
         }
-        Ok(last_stored.map(|last_stored| Cut { offset, last_stored }))
+        Ok(last_stored.map(|last_stored| RestorePoint { offset, last_stored }))
     }
 
-    async fn plan_cut(&self, nth: usize, cut: Cut) -> Result<RestorePlan> {
+    async fn plan_cut(&self, nth: usize, cut: RestorePoint) -> Result<RestorePlan> {
         let generation = &self.generations()[nth];
         let (first, log) = (generation.first(), &generation.log);
         let log = &log[..log.partition_point(|it| it.from.offset < cut.offset)];
@@ -261,7 +272,7 @@ impl Backup {
         for &name in log.iter().rev().take(HEADER_READS_MAX) {
             let head = match self.objects.head(name).await {
                 // A running master has replaced it since the listing.
-                Err(TieredError::Missing(_)) if name.kind == Kind::Tail => continue,
+                Err(TieredError::Missing(_)) if name.kind == ObjectKind::Tail => continue,
                 head => head?,
             };
             file_size = Some(head.file_size);
@@ -354,13 +365,14 @@ impl Backup {
         let (host, objects, own_plan) = (&*self.objects.host, &self.objects, plan.clone());
         // The tails first, because a running master soon replaces them.
         let (tails, segments): (Vec<_>, Vec<_>) =
-            plan.segments.iter().copied().partition(|it| it.kind == Kind::Tail);
+            plan.segments.iter().copied().partition(|it| it.kind == ObjectKind::Tail);
         let mut fetched_tails = BTreeMap::new();
         for tail in tails {
             fetched_tails.insert(tail, objects.whole(tail).await?);
         }
         let now = host.now();
-        let mut writer = blocking(host, move || Writer::create(target, &own_plan, now)).await?;
+        let mut writer =
+            blocking(host, move || RestoreWriter::create(target, &own_plan, now)).await?;
         let mut fetched =
             stream::iter(segments).map(|it| objects.whole(it)).buffered(CONCURRENT_FETCHES_MAX);
         for name in &plan.segments {
@@ -378,7 +390,7 @@ impl Backup {
 }
 
 /// A store that is being restored.
-struct Writer {
+struct RestoreWriter {
     store: Store,
     disk: Arc<dyn Disk>,
     root: PathBuf,
@@ -388,7 +400,7 @@ struct Writer {
     batch_topics: BTreeSet<String>,
 }
 
-impl Writer {
+impl RestoreWriter {
     fn create(target: RestoreTarget, plan: &RestorePlan, now: Millis) -> Result<Self> {
         let RestoreTarget { mut options, disk, topic_changes } = target;
         let root = options.root.clone();
@@ -416,7 +428,7 @@ impl Writer {
     }
 
     /// Appends the records of a segment that are before the physical offset `to`.
-    fn append(&mut self, segment: &Object, to: u64) -> Result<()> {
+    fn append(&mut self, segment: &VerifiedObject, to: u64) -> Result<()> {
         let (mut at, mut piece) = (segment.name.from.offset, Vec::new());
         for entry in in_log_order(segment).into_iter().take_while(|entry| entry.position < to) {
             if piece.len() >= WRITE_CHUNK_BYTES {
@@ -470,7 +482,7 @@ impl Writer {
         store.sign()?;
         store.close()?;
         if plan.rows.is_some() {
-            Mark::new(&disk, &root).note_copied()?;
+            MarkerFile::new(&disk, &root).note_copied()?;
         }
         // Consumers may have read further, so the broker must begin with a pause.
         note_possible_loss(&*disk, &root)?;

@@ -10,9 +10,9 @@
 
 use skua_protocol::Millis;
 
-use crate::bucket::Listed;
+use crate::bucket::ListedObject;
 use crate::error::Result;
-use crate::objects::Objects;
+use crate::objects::ObjectClient;
 
 const RETENTION_FOLDER: &str = "retention";
 /// The retention time of a broker without `tieredStoreFileReservedTime`.
@@ -21,15 +21,15 @@ pub(crate) const UNLIMITED_RETENTION_MS: i64 = i64::MAX;
 /// can still be undone on Monday.
 const RETENTION_GRACE_MS: i64 = 4 * 24 * 3_600_000;
 
-struct Entry {
+struct RetentionEntry {
     name: String,
     keep_ms: i64,
     /// When the grace period began, by the later one of two clocks. `None` for a `.keep` object.
     ending_since: Option<Millis>,
 }
 
-impl Entry {
-    fn parse(Listed { name, modified, .. }: Listed) -> Option<Self> {
+impl RetentionEntry {
+    fn parse(ListedObject { name, modified, .. }: ListedObject) -> Option<Self> {
         let (keep_ms, ending_since) = match name.strip_suffix(".keep") {
             Some(keep_ms) => (keep_ms, None),
             None => {
@@ -44,19 +44,21 @@ impl Entry {
 /// Records that this master wants objects to stay for `wanted_ms`. Returns the time that counts now, which
 /// is the longest one in the folder. `has_indexes`: the folder has objects that could expire.
 pub(crate) async fn agree(
-    objects: &Objects,
+    objects: &ObjectClient,
     writer: &str,
     wanted_ms: i64,
     has_indexes: bool,
 ) -> Result<i64> {
     let listed = objects.list_folder(RETENTION_FOLDER).await?;
-    let (endings, mut keeps): (Vec<_>, Vec<_>) =
-        listed.into_iter().filter_map(Entry::parse).partition(|it| it.ending_since.is_some());
+    let (endings, mut keeps): (Vec<_>, Vec<_>) = listed
+        .into_iter()
+        .filter_map(RetentionEntry::parse)
+        .partition(|it| it.ending_since.is_some());
     // Skua 0.3.0 has recorded no time, so its master may have wanted any.
     if keeps.is_empty() && has_indexes {
         let name = format!("{UNLIMITED_RETENTION_MS}.keep");
         objects.put_empty(RETENTION_FOLDER, &name).await?;
-        keeps.push(Entry { name, keep_ms: UNLIMITED_RETENTION_MS, ending_since: None });
+        keeps.push(RetentionEntry { name, keep_ms: UNLIMITED_RETENTION_MS, ending_since: None });
     }
     let is_longer = |ms: i64| ms > wanted_ms && keeps.iter().any(|it| it.keep_ms == ms);
     for ending in endings.iter().filter(|it| !is_longer(it.keep_ms)) {
@@ -66,7 +68,7 @@ pub(crate) async fn agree(
         objects.put_empty(RETENTION_FOLDER, &format!("{wanted_ms}.keep")).await?;
     }
     let (mut longest_ms, now) = (wanted_ms, objects.host.now());
-    for Entry { name, keep_ms, .. } in keeps.iter().filter(|it| it.keep_ms != wanted_ms) {
+    for RetentionEntry { name, keep_ms, .. } in keeps.iter().filter(|it| it.keep_ms != wanted_ms) {
         let own = endings.iter().filter(|it| it.keep_ms == *keep_ms);
         let has_ended = match own.filter_map(|it| it.ending_since).max() {
             _ if *keep_ms < wanted_ms => true,

@@ -17,9 +17,12 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{KeyKind, Store};
 
 use crate::error::{Result, TieredError};
-use crate::name::{Kind, ObjectName, Point};
-use crate::object::{Encoded, Head, Input, Object, PageKey, PageKind, PageWriter, put_text, slot};
-use crate::options::Sizes;
+use crate::name::{LogPosition, ObjectKind, ObjectName};
+use crate::object::{
+    ByteReader, EncodedObject, ObjectHeader, PageKey, PageKind, PageWriter, VerifiedObject,
+    put_text, slot,
+};
+use crate::options::ObjectSizes;
 
 /// The bytes of an entry without its record.
 const ENTRY_LEN: usize = 26;
@@ -40,16 +43,16 @@ pub(crate) fn key_hash(topic: &str, kind: KeyKind, key: &str) -> u32 {
 }
 
 /// Bytes of the local log, within one file.
-pub(crate) struct Piece {
-    from: Point,
+pub(crate) struct LogChunk {
+    from: LogPosition,
     bytes: BytesMut,
     /// A record ends here, and the log is final up to here.
     end: u64,
     file_end: u64,
 }
 
-/// The content of a [`Piece`] at one position.
-enum Part<'a> {
+/// The content of a [`LogChunk`] at one position.
+enum ChunkItem<'a> {
     Record(Record<'a>),
     Filler,
     /// A record that ends after the piece.
@@ -57,15 +60,22 @@ enum Part<'a> {
     Damage,
 }
 
-impl Piece {
+impl LogChunk {
     /// Reads the dispatched log up to `limit` into `room`, but at least one record. Waits for the disk.
-    pub(crate) fn read(store: &Store, from: Point, limit: u64, room: BytesMut) -> Result<Self> {
+    pub(crate) fn read(
+        store: &Store,
+        from: LogPosition,
+        limit: u64,
+        room: BytesMut,
+    ) -> Result<Self> {
         let file_size = store.commit_log_file_size();
         let file_end = (from.offset / file_size + 1) * file_size;
         let end = store.dispatched().0.min(file_end);
         let mut piece = Self { from, bytes: room, end, file_end };
         piece.extend(store, limit)?;
-        if let (Part::Unfinished, Some(size)) = (piece.part_at(0), Input(&piece.bytes).u32()) {
+        if let (ChunkItem::Unfinished, Some(size)) =
+            (piece.part_at(0), ByteReader(&piece.bytes).u32())
+        {
             piece.extend(store, from.offset + u64::from(size))?;
         }
         Ok(piece)
@@ -82,24 +92,26 @@ impl Piece {
         Ok(())
     }
 
-    fn part_at(&self, at: usize) -> Part<'_> {
+    fn part_at(&self, at: usize) -> ChunkItem<'_> {
         let (rest, position) = (&self.bytes[at..], self.from.offset + at as u64);
-        let mut input = Input(rest);
+        let mut input = ByteReader(rest);
         let (Some(size), Some(magic)) = (input.u32(), input.u32()) else {
             let has_more = position + (rest.len() as u64) < self.end;
-            return if has_more { Part::Unfinished } else { Part::Damage };
+            return if has_more { ChunkItem::Unfinished } else { ChunkItem::Damage };
         };
         let ends = position + u64::from(size);
         match magic {
-            MAGIC_END_OF_FILE if ends == self.file_end => Part::Filler,
+            MAGIC_END_OF_FILE if ends == self.file_end => ChunkItem::Filler,
             MAGIC_V1 | MAGIC_V2 if size as usize > rest.len() && ends <= self.end => {
-                Part::Unfinished
+                ChunkItem::Unfinished
             }
             MAGIC_V1 | MAGIC_V2 => match Record::parse(rest) {
-                Ok(record) if record.physical_offset() as u64 == position => Part::Record(record),
-                _ => Part::Damage,
+                Ok(record) if record.physical_offset() as u64 == position => {
+                    ChunkItem::Record(record)
+                }
+                _ => ChunkItem::Damage,
             },
-            _ => Part::Damage,
+            _ => ChunkItem::Damage,
         }
     }
 
@@ -108,19 +120,19 @@ impl Piece {
     fn walk<'a>(
         &'a self,
         mut visit: impl FnMut(Range<usize>, Option<Record<'a>>) -> bool,
-    ) -> Point {
+    ) -> LogPosition {
         let (mut at, mut is_closed, mut goes_on) = (0, false, true);
         let mut checksum = crc32fast::Hasher::new_with_initial(self.from.checksum);
         while goes_on && !is_closed && at < self.bytes.len() {
             let (len, record) = match self.part_at(at) {
-                Part::Record(record) => (record.size(), Some(record)),
-                Part::Unfinished => break,
-                Part::Filler => {
+                ChunkItem::Record(record) => (record.size(), Some(record)),
+                ChunkItem::Unfinished => break,
+                ChunkItem::Filler => {
                     is_closed = true;
                     (HEADER_LEN, None)
                 }
-                Part::Damage => {
-                    let is_intact = |at: &usize| !matches!(self.part_at(*at), Part::Damage);
+                ChunkItem::Damage => {
+                    let is_intact = |at: &usize| !matches!(self.part_at(*at), ChunkItem::Damage);
                     (
                         (at + 1..self.bytes.len()).find(is_intact).unwrap_or(self.bytes.len()) - at,
                         None,
@@ -133,7 +145,7 @@ impl Piece {
             at += len;
         }
         // Replicas may have different bytes after a filler, so those do not count.
-        Point {
+        LogPosition {
             offset: if is_closed { self.file_end } else { self.from.offset + at as u64 },
             checksum: checksum.finalize(),
         }
@@ -153,16 +165,16 @@ impl Piece {
     pub(crate) fn encode(
         &self,
         store: &Store,
-        kind: Kind,
-        sizes: Sizes,
+        kind: ObjectKind,
+        sizes: ObjectSizes,
         mut room: BytesMut,
-        head: impl FnOnce(u64) -> Head,
-    ) -> Result<Encoded> {
-        let mut queues = BTreeMap::<(&str, u32), Vec<Item>>::new();
+        head: impl FnOnce(u64) -> ObjectHeader,
+    ) -> Result<EncodedObject> {
+        let mut queues = BTreeMap::<(&str, u32), Vec<PendingEntry>>::new();
         let (mut hashes, mut count, mut last_time) = (Vec::new(), 0, Millis(0));
         let to = self.walk(|range, record| {
             let (at, len) = (range.start as u32, range.len() as u32);
-            let mut item = Item { at, len, ..Item::default() };
+            let mut item = PendingEntry { at, len, ..PendingEntry::default() };
             let mut own = ("", 0);
             if let Some(record) = &record {
                 last_time = record.store_timestamp();
@@ -177,7 +189,13 @@ impl Piece {
                 add_hashes(&record, &mut hashes);
                 item.hashes = first..hashes.len() as u32;
                 for (queue, offset) in entries.further {
-                    let link = Item { at, offset, messages: 1, time: item.time, ..Item::default() };
+                    let link = PendingEntry {
+                        at,
+                        offset,
+                        messages: 1,
+                        time: item.time,
+                        ..PendingEntry::default()
+                    };
                     queues.entry((queue.topic, queue.queue.0)).or_default().push(link);
                     count += 1;
                 }
@@ -199,7 +217,8 @@ impl Piece {
             (Vec::with_capacity(count), Vec::with_capacity(hashes.len()));
         for (&(topic, queue), items) in &queues {
             // Only small queues share a page, so a reader fetches little that it does not want.
-            let is_large = items.iter().map(Item::encoded_len).sum::<usize>() >= sizes.small_page();
+            let is_large =
+                items.iter().map(PendingEntry::encoded_len).sum::<usize>() >= sizes.small_page();
             let mut rest = &items[..];
             while !rest.is_empty() {
                 if is_large || pages.open.len() >= sizes.small_page() {
@@ -225,7 +244,7 @@ impl Piece {
         Ok(pages.finish(ObjectName::new(kind, self.from, to, last_time), head(to.offset)))
     }
 
-    fn write_run(&self, pages: &mut PageWriter, (topic, queue): (&str, u32), run: &[Item]) {
+    fn write_run(&self, pages: &mut PageWriter, (topic, queue): (&str, u32), run: &[PendingEntry]) {
         let out = &mut pages.open;
         put_text(out, topic);
         out.put_u32(queue);
@@ -248,7 +267,7 @@ impl Piece {
 
 /// An entry before it is written.
 #[derive(Default)]
-struct Item {
+struct PendingEntry {
     at: u32,
     len: u32,
     offset: u64,
@@ -258,16 +277,16 @@ struct Item {
     hashes: Range<u32>,
 }
 
-impl Item {
+impl PendingEntry {
     fn encoded_len(&self) -> usize {
         ENTRY_LEN + self.len as usize
     }
 }
 
 /// The number of items that fill a page. It is at least 1.
-fn fitting(items: &[Item], page_len: usize) -> usize {
+fn fitting(items: &[PendingEntry], page_len: usize) -> usize {
     let mut len = 0;
-    let fills = |item: &Item| {
+    let fills = |item: &PendingEntry| {
         len += item.encoded_len();
         len >= page_len
     };
@@ -283,7 +302,7 @@ fn add_hashes(record: &Record<'_>, hashes: &mut Vec<u32>) {
 
 /// An entry in a page of records.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stored<'a> {
+pub(crate) struct StoredEntry<'a> {
     pub topic: &'a str,
     pub queue: u32,
     /// The physical offset.
@@ -294,7 +313,7 @@ pub(crate) struct Stored<'a> {
     pub bytes: &'a [u8],
 }
 
-impl Stored<'_> {
+impl StoredEntry<'_> {
     /// The queue offset after this entry.
     pub(crate) fn end(&self) -> u64 {
         self.offset.saturating_add(self.messages.into())
@@ -302,8 +321,8 @@ impl Stored<'_> {
 }
 
 /// The entries in a page of a segment.
-pub(crate) fn entries(segment: ObjectName, page: &[u8]) -> impl Iterator<Item = Stored<'_>> {
-    let (mut input, mut topic, mut queue, mut left) = (Input(page), "", 0, 0);
+pub(crate) fn entries(segment: ObjectName, page: &[u8]) -> impl Iterator<Item = StoredEntry<'_>> {
+    let (mut input, mut topic, mut queue, mut left) = (ByteReader(page), "", 0, 0);
     std::iter::from_fn(move || {
         while left == 0 {
             (topic, queue, left) = (input.text()?, input.u32()?, input.u32()?);
@@ -313,32 +332,32 @@ pub(crate) fn entries(segment: ObjectName, page: &[u8]) -> impl Iterator<Item = 
         let (offset, messages, time, len) =
             (input.u64()?, input.u16()?, input.time()?, input.u32()?);
         let bytes = input.take(len as usize)?;
-        Some(Stored { topic, queue, position, offset, messages, time, bytes })
+        Some(StoredEntry { topic, queue, position, offset, messages, time, bytes })
     })
 }
 
 /// All entries of a segment, sorted by queue.
-pub(crate) fn all_entries(segment: &Object) -> impl Iterator<Item = Stored<'_>> {
+pub(crate) fn all_entries(segment: &VerifiedObject) -> impl Iterator<Item = StoredEntry<'_>> {
     segment.pages(PageKind::Records).flat_map(|page| entries(segment.name, page))
 }
 
 /// The entries of a segment in the order of the log, without links.
-pub(crate) fn in_log_order(segment: &Object) -> Vec<Stored<'_>> {
+pub(crate) fn in_log_order(segment: &VerifiedObject) -> Vec<StoredEntry<'_>> {
     let mut log: Vec<_> = all_entries(segment).filter(|entry| !entry.bytes.is_empty()).collect();
     log.sort_by_key(|entry| entry.position);
     log
 }
 
 /// The point in a segment at `offset`. `None` if its entries do not form a log that has this point.
-pub(crate) fn point_at(segment: &Object, offset: u64) -> Option<Point> {
-    let Point { offset: mut end, checksum } = segment.name.from;
+pub(crate) fn point_at(segment: &VerifiedObject, offset: u64) -> Option<LogPosition> {
+    let LogPosition { offset: mut end, checksum } = segment.name.from;
     let mut checksum = crc32fast::Hasher::new_with_initial(checksum);
-    for Stored { position, bytes, .. } in in_log_order(segment) {
+    for StoredEntry { position, bytes, .. } in in_log_order(segment) {
         if position != end || position >= offset {
             break;
         }
         checksum.update(bytes);
-        let mut head = Input(bytes);
+        let mut head = ByteReader(bytes);
         end += match (head.u32(), head.u32()) {
             (Some(size), Some(MAGIC_END_OF_FILE))
                 if position + u64::from(size) == segment.name.to.offset =>
@@ -348,5 +367,5 @@ pub(crate) fn point_at(segment: &Object, offset: u64) -> Option<Point> {
             _ => bytes.len() as u64,
         };
     }
-    (end == offset).then(|| Point { offset, checksum: checksum.finalize() })
+    (end == offset).then(|| LogPosition { offset, checksum: checksum.finalize() })
 }

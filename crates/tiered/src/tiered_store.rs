@@ -15,14 +15,14 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{Disk, KeyQuery, Store};
 use smol_str::SmolStr;
 
-use crate::bucket::{Bucket, Host, blocking, within};
-use crate::cache::{Cache, yield_once};
-use crate::catalog::{Catalog, KeptQueue};
+use crate::bucket::{Bucket, TieredRuntime, blocking, within};
+use crate::cache::{ObjectCache, yield_once};
+use crate::catalog::{ObjectCatalog, TieredQueue};
 use crate::error::{Result, TieredError};
-use crate::lookup::{Lookup, Message, Pins, Target, indexes_for};
-use crate::objects::{LIST_TIMEOUT_MS, Objects};
-use crate::options::{Source, TieredOptions};
-use crate::ownership::Ownership;
+use crate::lookup::{Message, MessageLookup, PinnedPages, SeekTarget, indexes_for};
+use crate::objects::{LIST_TIMEOUT_MS, ObjectClient};
+use crate::options::{TieredOptions, UploadSource};
+use crate::ownership::FolderOwnership;
 use crate::retention;
 
 /// This file in a store's root says that the object store has worked. It has the text [`COPIED_MARKER_TEXT`] if
@@ -41,16 +41,16 @@ const CATALOG_POLL_INTERVAL_MS: i64 = 20;
 const CACHED_SEARCHES_MAX: usize = 16_384;
 
 /// The physical offset at which a queue begins, its id and topic, and the offset and time of a search.
-type Search = (u64, u32, SmolStr, u64, Millis);
+type SearchKey = (u64, u32, SmolStr, u64, Millis);
 
 /// The file [`MARKER_FILE`].
 #[derive(Clone)]
-pub(crate) struct Mark {
+pub(crate) struct MarkerFile {
     disk: Arc<dyn Disk>,
     pub path: PathBuf,
 }
 
-impl Mark {
+impl MarkerFile {
     pub(crate) fn new(disk: &Arc<dyn Disk>, root: &Path) -> Self {
         Self { disk: disk.clone(), path: root.join(MARKER_FILE) }
     }
@@ -69,7 +69,7 @@ impl Mark {
 
 /// For a start without `tieredStoreUrl`. Fails if consumers would skip the messages in the object store.
 pub fn check_switched_off(disk: &Arc<dyn Disk>, root: &Path, store: &Store) -> Result<()> {
-    let (mark, start) = (Mark::new(disk, root), store.min_physical_offset().0);
+    let (mark, start) = (MarkerFile::new(disk, root), store.min_physical_offset().0);
     if mark.says_copied()? && start > 0 {
         return Err(TieredError::Other(format!(
             "tieredStoreUrl is not set, but the messages before physical offset {start} are only in an \
@@ -85,7 +85,7 @@ pub fn check_switched_off(disk: &Arc<dyn Disk>, root: &Path, store: &Store) -> R
 
 /// The state of the copier. Times are monotonic, unless their comment says otherwise.
 #[derive(Default)]
-pub(crate) struct Status {
+pub(crate) struct UploadStatus {
     pub is_master: bool,
     /// The end of the copy; `None` while a master does not know it.
     pub copied: Option<u64>,
@@ -107,22 +107,22 @@ pub(crate) struct Status {
 }
 
 /// A read that needs the object store. Nothing is fetched until it is awaited or started.
-pub struct Pending {
+pub struct PendingRead {
     tiered: Arc<TieredStore>,
-    pins: Pins,
+    pins: PinnedPages,
     /// The lock only makes errors with a pending read `Sync`.
     search: Mutex<BoxFuture<Result<()>>>,
 }
 
-impl fmt::Debug for Pending {
+impl fmt::Debug for PendingRead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Pending")
     }
 }
 
-impl Pending {
+impl PendingRead {
     /// Fetches what the read needs. The read then succeeds at once, as long as the result is kept.
-    pub async fn wait(self) -> Result<Pins> {
+    pub async fn wait(self) -> Result<PinnedPages> {
         let search = self.search.into_inner().unwrap_or_else(PoisonError::into_inner);
         self.tiered.in_time(search).await?;
         Ok(self.pins)
@@ -136,20 +136,20 @@ impl Pending {
 }
 
 /// A broker's messages in the object store. No method waits. A read whose pages are not in memory
-/// returns a [`Pending`], and the caller repeats the read after that.
+/// returns a [`PendingRead`], and the caller repeats the read after that.
 pub struct TieredStore {
     pub(crate) options: TieredOptions,
-    pub(crate) objects: Arc<Objects>,
+    pub(crate) objects: Arc<ObjectClient>,
     pub(crate) store: Arc<Store>,
-    pub(crate) mark: Mark,
-    pub(crate) ownership: Ownership,
-    cache: Arc<Cache>,
+    pub(crate) mark: MarkerFile,
+    pub(crate) ownership: FolderOwnership,
+    cache: Arc<ObjectCache>,
     /// `None` until the copier has found this log's objects.
-    catalog: Mutex<Option<Arc<Catalog>>>,
-    pub(crate) status: Mutex<Status>,
+    catalog: Mutex<Option<Arc<ObjectCatalog>>>,
+    pub(crate) status: Mutex<UploadStatus>,
     /// Results of [`first_message`](Self::first_message). A request for all queues of a topic needs more
     /// pages than the cache holds.
-    firsts: Mutex<BTreeMap<Search, (QueueOffset, Millis)>>,
+    firsts: Mutex<BTreeMap<SearchKey, (QueueOffset, Millis)>>,
 }
 
 impl TieredStore {
@@ -157,15 +157,16 @@ impl TieredStore {
     /// A server that fails or is silent is an error only if it has never worked for this store.
     pub async fn open(
         options: TieredOptions,
-        (bucket, host): (Arc<dyn Bucket>, Arc<dyn Host>),
+        (bucket, host): (Arc<dyn Bucket>, Arc<dyn TieredRuntime>),
         store: Arc<Store>,
         (disk, root): (&Arc<dyn Disk>, &Path),
     ) -> Result<Arc<Self>> {
         store.keep_uncopied(PhysicalOffset(0));
         let objects =
-            Arc::new(Objects::new(bucket, host.clone(), &options.folder, LIST_TIMEOUT_MS));
-        let (mark, probe) = (Mark::new(disk, root), objects.probe(&options.writer));
-        let ownership = Ownership::open(&options, objects.clone(), store.clone(), (disk, root))?;
+            Arc::new(ObjectClient::new(bucket, host.clone(), &options.folder, LIST_TIMEOUT_MS));
+        let (mark, probe) = (MarkerFile::new(disk, root), objects.probe(&options.writer));
+        let ownership =
+            FolderOwnership::open(&options, objects.clone(), store.clone(), (disk, root))?;
         let is_own = async {
             probe.await?;
             ownership.prove().await
@@ -190,8 +191,12 @@ impl TieredStore {
         if store.min_physical_offset().0 == 0 {
             mark.note_copied()?;
         }
-        let status = Mutex::new(Status { copied_at: host.now(), is_foreign, ..Status::default() });
-        let cache = Arc::new(Cache::new(objects.clone(), options.sizes.cache));
+        let status = Mutex::new(UploadStatus {
+            copied_at: host.now(),
+            is_foreign,
+            ..UploadStatus::default()
+        });
+        let cache = Arc::new(ObjectCache::new(objects.clone(), options.sizes.cache));
         Ok(Arc::new(Self {
             options,
             objects,
@@ -222,7 +227,7 @@ impl TieredStore {
         Err(refusal)
     }
 
-    fn refusal_of_promotion(&self, status: &Status) -> Option<TieredError> {
+    fn refusal_of_promotion(&self, status: &UploadStatus) -> Option<TieredError> {
         let unknown =
             || TieredError::Failed("say whether it has a backup of this empty store".into());
         (!self.ownership.is_proven() && self.ownership.is_log_empty())
@@ -230,12 +235,12 @@ impl TieredStore {
     }
 
     /// The catalog, if it has all messages that the local log lacks.
-    pub(crate) fn catalog(&self) -> Option<Arc<Catalog>> {
+    pub(crate) fn catalog(&self) -> Option<Arc<ObjectCatalog>> {
         let catalog = lock(&self.catalog).clone();
         catalog.filter(|it| self.store.min_physical_offset().0 <= it.valid_until)
     }
 
-    pub(crate) fn set_catalog(&self, catalog: Option<Catalog>) {
+    pub(crate) fn set_catalog(&self, catalog: Option<ObjectCatalog>) {
         *lock(&self.catalog) = catalog.map(Arc::new);
         self.allow_deletions();
     }
@@ -275,7 +280,7 @@ impl TieredStore {
     }
 
     /// Records how long this master wants objects to stay. Returns the time that counts now.
-    pub(crate) async fn agree_on_retention(&self, source: &Arc<dyn Source>) -> Result<i64> {
+    pub(crate) async fn agree_on_retention(&self, source: &Arc<dyn UploadSource>) -> Result<i64> {
         let (source, TieredOptions { keep_ms, writer, .. }) = (source.clone(), &self.options);
         let wanted_ms = match *keep_ms {
             Some(keep_ms) => {
@@ -323,10 +328,10 @@ impl TieredStore {
         })
     }
 
-    async fn lookup(&self, pins: Pins) -> Lookup {
+    async fn lookup(&self, pins: PinnedPages) -> MessageLookup {
         loop {
             if let Some(catalog) = self.catalog() {
-                return Lookup { cache: self.cache.clone(), catalog, pins };
+                return MessageLookup { cache: self.cache.clone(), catalog, pins };
             }
             yield_once().await;
             self.objects.host.sleep(CATALOG_POLL_INTERVAL_MS).await;
@@ -336,9 +341,9 @@ impl TieredStore {
     /// Runs a search as far as the cache takes it.
     fn attempt<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
         self: &Arc<Self>,
-        search: impl FnOnce(Lookup) -> F + Send + 'static,
-    ) -> std::result::Result<T, Pending> {
-        let (tiered, pins) = (self.clone(), Pins::default());
+        search: impl FnOnce(MessageLookup) -> F + Send + 'static,
+    ) -> std::result::Result<T, PendingRead> {
+        let (tiered, pins) = (self.clone(), PinnedPages::default());
         let own = pins.clone();
         let mut search = Box::pin(async move { search(tiered.lookup(own).await).await });
         let rest: BoxFuture<Result<()>> = match search.as_mut().now_or_never() {
@@ -346,7 +351,7 @@ impl TieredStore {
             Some(Err(error)) => Box::pin(ready(Err(error))),
             None => Box::pin(search.map(|found| found.map(drop))),
         };
-        Err(Pending { tiered: self.clone(), pins, search: Mutex::new(rest) })
+        Err(PendingRead { tiered: self.clone(), pins, search: Mutex::new(rest) })
     }
 
     /// A queue; `None` if the object store has no message of it. This is pending only shortly after a
@@ -355,7 +360,7 @@ impl TieredStore {
         self: &Arc<Self>,
         topic: &str,
         queue: QueueId,
-    ) -> std::result::Result<Option<KeptQueue>, Pending> {
+    ) -> std::result::Result<Option<TieredQueue>, PendingRead> {
         let catalog = match self.catalog() {
             Some(catalog) => catalog,
             None => self.attempt(|lookup| ready(Ok(lookup.catalog)))?,
@@ -367,13 +372,13 @@ impl TieredStore {
     /// next page, because a consumer will want it soon.
     pub fn messages(
         self: &Arc<Self>,
-        queue: &KeptQueue,
+        queue: &TieredQueue,
         QueueOffset(from): QueueOffset,
-    ) -> std::result::Result<Vec<Message>, Pending> {
+    ) -> std::result::Result<Vec<Message>, PendingRead> {
         let read = |offset| {
             let queue = queue.clone();
             self.attempt(move |lookup| async move {
-                let mut found = lookup.find(&queue, Target::at(offset)).await?;
+                let mut found = lookup.find(&queue, SeekTarget::at(offset)).await?;
                 lookup.follow_links(&mut found.messages).await?;
                 Ok(found)
             })
@@ -391,10 +396,10 @@ impl TieredStore {
     /// or later.
     pub fn first_message(
         self: &Arc<Self>,
-        queue: &KeptQueue,
+        queue: &TieredQueue,
         QueueOffset(offset): QueueOffset,
         time: Millis,
-    ) -> std::result::Result<Option<(QueueOffset, Millis)>, Pending> {
+    ) -> std::result::Result<Option<(QueueOffset, Millis)>, PendingRead> {
         let (queue, tiered) = (queue.clone(), self.clone());
         let key = (
             queue.state.start,
@@ -407,7 +412,7 @@ impl TieredStore {
             return Ok(Some(*first));
         }
         self.attempt(move |lookup| async move {
-            let found = lookup.find(&queue, Target { offset, time }).await?;
+            let found = lookup.find(&queue, SeekTarget { offset, time }).await?;
             let first = found.messages.first().map(|first| (first.queue_offset, first.store_time));
             let mut firsts = lock(&tiered.firsts);
             if firsts.len() >= CACHED_SEARCHES_MAX {
@@ -422,7 +427,7 @@ impl TieredStore {
     pub fn record_at(
         self: &Arc<Self>,
         PhysicalOffset(position): PhysicalOffset,
-    ) -> std::result::Result<Option<Bytes>, Pending> {
+    ) -> std::result::Result<Option<Bytes>, PendingRead> {
         self.attempt(move |lookup| async move { lookup.record_at(position).await })
     }
 
@@ -439,7 +444,7 @@ impl TieredStore {
         before: PhysicalOffset,
     ) -> Result<Vec<Bytes>> {
         let search =
-            async { self.lookup(Pins::default()).await.find_by_key(query, before.0).await };
+            async { self.lookup(PinnedPages::default()).await.find_by_key(query, before.0).await };
         Ok(self.in_time(search).await?.into_values().collect())
     }
 }

@@ -1,7 +1,7 @@
 //! The messages of a queue, as consumers and tools see them: the local log, before it the object store,
 //! and none that is older than its topic's time to keep.
 //!
-//! No method waits for the object store. It returns a [`Pending`] instead, and is called again after that.
+//! No method waits for the object store. It returns a [`PendingRead`] instead, and is called again after that.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use skua_store::{
     BoundaryType, ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadStatus, Store,
     UncheckedRecord,
 };
-use skua_tiered::{KeptQueue, Message, Pending, TieredStore};
+use skua_tiered::{Message, PendingRead, TieredQueue, TieredStore};
 
 use crate::clock::Clock;
 use crate::error::RequestError;
@@ -57,7 +57,12 @@ impl Messages<'_> {
 
     /// The part of a queue in the object store, if that has messages before the queue offset `local`.
     #[inline]
-    fn remote(self, topic: &str, queue: QueueId, local: u64) -> Result<Option<KeptQueue>, Pending> {
+    fn remote(
+        self,
+        topic: &str,
+        queue: QueueId,
+        local: u64,
+    ) -> Result<Option<TieredQueue>, PendingRead> {
         let Some(tiered) = self.tiered.filter(|_| local > 0) else { return Ok(None) };
         Ok(tiered.queue(topic, queue)?.filter(|kept| kept.offsets().start < local))
     }
@@ -85,7 +90,7 @@ impl Messages<'_> {
     }
 
     /// The offset of the first message that consumers can get. Reads the disk.
-    pub(crate) fn min_offset(self, topic: &str, queue: QueueId) -> Result<u64, Pending> {
+    pub(crate) fn min_offset(self, topic: &str, queue: QueueId) -> Result<u64, PendingRead> {
         let local = self.local_min(topic, queue);
         match self.cutoff(self.topics.get(topic).as_deref()) {
             Some(Cutoff::All(time)) => self.first_since(topic, queue, time),
@@ -101,17 +106,17 @@ impl Messages<'_> {
 
     fn first_remote(
         self,
-        kept: &KeptQueue,
+        kept: &TieredQueue,
         from: u64,
         time: Millis,
-    ) -> Result<Option<(u64, Millis)>, Pending> {
+    ) -> Result<Option<(u64, Millis)>, PendingRead> {
         let Some(tiered) = self.tiered else { return Ok(None) };
         let first = tiered.first_message(kept, QueueOffset(from), time)?;
         Ok(first.map(|(offset, time)| (offset.0, time)))
     }
 
     /// The first stored message from `time` on, or the end of the queue.
-    fn first_since(self, topic: &str, queue: QueueId, time: Millis) -> Result<u64, Pending> {
+    fn first_since(self, topic: &str, queue: QueueId, time: Millis) -> Result<u64, PendingRead> {
         // In this order, because a file may be deleted in between.
         let found =
             self.store.offset_by_time(topic, queue, time, BoundaryType::Lower).map_or(0, |it| it.0);
@@ -130,7 +135,7 @@ impl Messages<'_> {
         queue: QueueId,
         time: Millis,
         boundary: BoundaryType,
-    ) -> Result<u64, Pending> {
+    ) -> Result<u64, PendingRead> {
         let cutoff = self.cutoff(self.topics.get(topic).as_deref());
         if self.tiered.is_none() && cutoff.is_none() {
             return Ok(self
@@ -155,7 +160,7 @@ impl Messages<'_> {
         topic: &str,
         queue: QueueId,
         offset: u64,
-    ) -> Result<Option<Millis>, Pending> {
+    ) -> Result<Option<Millis>, PendingRead> {
         if let Some(time) = self.store.store_time(topic, queue, QueueOffset(offset)) {
             return Ok(Some(time));
         }
@@ -177,7 +182,7 @@ impl Messages<'_> {
         self,
         topic: &str,
         queue: QueueId,
-    ) -> Result<Option<Millis>, Pending> {
+    ) -> Result<Option<Millis>, PendingRead> {
         self.store_time(topic, queue, self.min_offset(topic, queue)?)
     }
 
@@ -209,7 +214,7 @@ impl Messages<'_> {
         limits: ReadLimits,
         keep: &mut dyn FnMut(&ConsumeQueueEntry) -> bool,
         mut more: ExtraFilters<'_>,
-    ) -> Result<ReadResult, Pending> {
+    ) -> Result<ReadResult, PendingRead> {
         let mut read = self.store.read_filtered(topic, queue, from, limits, keep, more.by_ref());
         let local = read.min_offset as u64;
         let mut is_remote = false;

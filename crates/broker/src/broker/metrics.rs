@@ -10,7 +10,7 @@ use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId};
 use skua_store::Store;
-use skua_tiered::Pending;
+use skua_tiered::PendingRead;
 use smol_str::{SmolStr, StrExt};
 
 use super::Broker;
@@ -174,7 +174,7 @@ impl Broker {
                 let (queue, offset) = position?;
                 let stored = Messages::from(self).store_time(&lag.topic, QueueId(queue), offset);
                 // The next scrape has the time of a message in the object store.
-                let stored = stored.map_err(Pending::start).ok()??;
+                let stored = stored.map_err(PendingRead::start).ok()??;
                 Some(now.since(stored).max(0))
             });
         }

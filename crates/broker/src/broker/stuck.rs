@@ -13,7 +13,7 @@ use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId};
 use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits, RecordFilter, Store};
-use skua_tiered::Pending;
+use skua_tiered::PendingRead;
 
 use super::messages::Messages;
 use crate::client::{ConsumerGroup, Consumers};
@@ -240,7 +240,7 @@ impl Heads<'_> {
         mut from: i64,
         filter: &Filter,
         reads: &mut usize,
-    ) -> Result<Head, Pending> {
+    ) -> Result<Head, PendingRead> {
         while *reads > 0 {
             *reads -= 1;
             let keep = &mut |entry: &ConsumeQueueEntry| filter.takes(entry.tags_code);

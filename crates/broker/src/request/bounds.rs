@@ -2,7 +2,7 @@
 
 use skua_protocol::Millis;
 use skua_store::BoundaryType;
-use skua_tiered::Pending;
+use skua_tiered::PendingRead;
 
 use crate::broker::Broker;
 use crate::broker::messages::Messages;
@@ -14,7 +14,7 @@ pub(crate) fn min_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
 }
 
 /// Like [`min_of`], but exact. Reads the disk.
-pub(crate) fn exact_min_of(broker: &Broker, topic: &str, queue: i32) -> Result<i64, Pending> {
+pub(crate) fn exact_min_of(broker: &Broker, topic: &str, queue: i32) -> Result<i64, PendingRead> {
     let Some(queue) = broker.queues().find(topic, queue) else { return Ok(0) };
     Ok(Messages::from(broker).min_offset(topic, queue)? as i64)
 }
@@ -47,7 +47,7 @@ pub(crate) fn offset_at(
     queue: i32,
     time: Millis,
     boundary: BoundaryType,
-) -> Result<i64, Pending> {
+) -> Result<i64, PendingRead> {
     let Some(id) = broker.queues().find(topic, queue) else { return Ok(0) };
     let offset = Messages::from(broker).offset_by_time(topic, id, time, boundary)?;
     Ok(readable(broker, topic, queue, offset as i64))

@@ -7,7 +7,7 @@ use futures_util::future::{Either, join_all, select};
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis};
-use skua_tiered::{Pending, Pins, TieredError};
+use skua_tiered::{PendingRead, PinnedPages, TieredError};
 
 use super::call::{Answer, Call, Served, reply};
 use super::row::Runs;
@@ -44,7 +44,7 @@ pub(super) fn serve(
 fn again(
     call: &Call<'_>,
     request: Command,
-    pending: Pending,
+    pending: PendingRead,
     handler: fn(&Call<'_>, Command) -> Served,
 ) -> ServiceOutcome {
     let (broker, peer) = (call.broker.clone(), call.peer.clone());
@@ -73,8 +73,8 @@ fn again(
 /// Waits for `pending`, and repeats `attempt` until it needs no further fetch.
 pub(super) async fn until_fetched<T>(
     broker: &Broker,
-    mut pending: Pending,
-    mut attempt: impl FnMut() -> Result<T, Pending>,
+    mut pending: PendingRead,
+    mut attempt: impl FnMut() -> Result<T, PendingRead>,
 ) -> Result<T, RequestError> {
     let now = || broker.clock.monotonic(broker.clock.catch_up());
     let ends = now().plus(TOTAL_FETCH_TIMEOUT_MS);
@@ -91,9 +91,9 @@ pub(super) async fn until_fetched<T>(
 /// Waits for `pending` until the monotonic `deadline` of a long poll, but at least for a moment.
 pub(super) async fn for_poll(
     broker: &Broker,
-    pending: Pending,
+    pending: PendingRead,
     deadline: Option<Millis>,
-) -> Result<Pins, RequestError> {
+) -> Result<PinnedPages, RequestError> {
     let now = broker.clock.monotonic(broker.clock.now());
     let ms = deadline.map_or(0, |deadline| deadline.since(now)).max(POLL_MS_MIN);
     match select(pin!(pending.wait()), broker.clock.sleep(ms)).await {
@@ -119,10 +119,10 @@ pub(super) async fn answer_of(mut outcome: ServiceOutcome) -> Command {
 
 /// The fetches for values that an answer can do without, such as the times in a list of queues.
 #[derive(Default)]
-pub(super) struct Optional(Vec<Pending>);
+pub(super) struct Optional(Vec<PendingRead>);
 
 impl Optional {
-    pub(crate) fn take<T>(&mut self, result: Result<T, Pending>) -> Option<T> {
+    pub(crate) fn take<T>(&mut self, result: Result<T, PendingRead>) -> Option<T> {
         let keep =
             |pending| self.0.extend((self.0.len() < OPTIONAL_FETCHES_MAX).then_some(pending));
         result.map_err(keep).ok()
@@ -144,7 +144,7 @@ pub(super) fn with_optional(
     let (broker, peer) = (call.broker.clone(), call.peer.clone());
     let Call { code, now, is_in_flight, .. } = *call;
     Ok(ServiceOutcome::Later(Box::pin(async move {
-        let fetches = pin!(join_all(optional.0.into_iter().map(Pending::wait)));
+        let fetches = pin!(join_all(optional.0.into_iter().map(PendingRead::wait)));
         let _pins = select(fetches, broker.clock.sleep(OPTIONAL_FETCH_TIMEOUT_MS)).await;
         let call = Call { broker: &broker, peer: &peer, code, now, is_in_flight };
         let answer = block_in_place(|| handler(&call, &request, &mut Optional::default()));

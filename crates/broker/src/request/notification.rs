@@ -16,7 +16,7 @@ use skua_protocol::request::{
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{ExtraFilters, ReadLimits, ReadStatus};
-use skua_tiered::Pending;
+use skua_tiered::PendingRead;
 
 use super::bounds::{max_of, min_of};
 use super::call::{Answer, Call, Served, check_kept};
@@ -233,13 +233,13 @@ struct Peeked<'a> {
 }
 
 impl Peeked<'_> {
-    fn topic(&mut self, topic: &Topic) -> Result<(), Pending> {
+    fn topic(&mut self, topic: &Topic) -> Result<(), PendingRead> {
         let queues = topic.config.read_queue_nums.get();
         let turn = self.broker.round_robin.next_queue(queues);
         (0..queues).try_for_each(|queue| self.queue(topic, (turn + queue) % queues))
     }
 
-    fn queue(&mut self, topic: &Topic, queue: i32) -> Result<(), Pending> {
+    fn queue(&mut self, topic: &Topic, queue: i32) -> Result<(), PendingRead> {
         let (broker, name) = (self.broker, &*topic.config.topic_name);
         let Some(queue_id) = broker.queues().find(name, queue) else { return Ok(()) };
         let committed =

@@ -11,7 +11,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_store::BoundaryType;
-use skua_tiered::Pending;
+use skua_tiered::PendingRead;
 
 use super::bounds::{exact_min_of, max_of, min_of, offset_at, readable, readable_max_of};
 use super::call::{Answer, Call, Served, reply};
@@ -222,7 +222,7 @@ pub(crate) fn reset(call: &Call<'_>, request: Command) -> Answer {
                     Ok(offset) => targets.push((queue, offset)),
                     // The searches of all queues run at the same time.
                     Err(pending) => {
-                        last_pending.replace(pending).into_iter().for_each(Pending::start)
+                        last_pending.replace(pending).into_iter().for_each(PendingRead::start)
                     }
                 }
             }

@@ -19,7 +19,7 @@ use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId, RequestCode, ResponseCode};
 use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadStatus, is_lmq};
-use skua_tiered::Pending;
+use skua_tiered::PendingRead;
 
 use super::bounds::{max_of, min_of, readable_max_of};
 use super::call::Call;
@@ -301,7 +301,7 @@ fn after_fetch(
     broker: &Arc<Broker>,
     peer: &Arc<dyn Peer>,
     pull: Pull,
-    found: Result<ReadResult, Pending>,
+    found: Result<ReadResult, PendingRead>,
     now: Millis,
 ) -> ServiceOutcome {
     let pending = match found {
@@ -571,7 +571,7 @@ fn sent_to(broker: &Broker, pull: &Pull, (offset, how): (i64, ReadStatus), now: 
     answer(broker, pull, &moved, now)
 }
 
-fn read(broker: &Broker, pull: &Pull) -> Result<ReadResult, Pending> {
+fn read(broker: &Broker, pull: &Pull) -> Result<ReadResult, PendingRead> {
     read_by(pull, |topic, limits, keep, more| {
         Messages::from(broker).read((&topic.name, pull.queue), pull.from, limits, keep, more)
     })

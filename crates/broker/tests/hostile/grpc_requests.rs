@@ -15,7 +15,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use http_body::{Body, Frame};
 use prost::Message;
 use skua_grpc::proto::{self, MessageType, SERVICE_NAME, telemetry_command};
-use skua_grpc::{Endpoint, Ends, GrpcRuntime, OneBroker, Options, Reply};
+use skua_grpc::{ConnectionAddrs, Endpoint, EndpointOptions, GrpcRuntime, LocalBroker, Reply};
 use skua_protocol::Millis;
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::sync::lock;
@@ -111,8 +111,8 @@ impl Port {
             }
         }
         let runtime = Arc::new(Runtime::default());
-        let broker = OneBroker::new(NAME, server.broker.clone(), runtime.clone(), Some(2));
-        let options = Options {
+        let broker = LocalBroker::new(NAME, server.broker.clone(), runtime.clone(), Some(2));
+        let options = EndpointOptions {
             cluster: "DefaultCluster".to_owned(),
             endpoints: None,
             message: <_>::default(),
@@ -183,8 +183,10 @@ impl Port {
         let is_read = !calls.is_extreme();
         let (endpoint, seen) = (self.endpoint.clone(), self.seen.clone());
         self.calls.push(Box::pin(async move {
-            let ends =
-                Ends { remote: ([10, 0, 0, 1], 1).into(), local: ([10, 0, 0, 2], 8081).into() };
+            let ends = ConnectionAddrs {
+                remote: ([10, 0, 0, 1], 1).into(),
+                local: ([10, 0, 0, 2], 8081).into(),
+            };
             let admitted = endpoint.admit(&head, ends).await.expect("there is no access control");
             let read = |unread: &mut BytesMut| {
                 while let Some(message) = next_message(unread) {

@@ -17,7 +17,7 @@ use super::Caller;
 
 /// The queue that a receive names.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct AskedQueue {
+pub(crate) struct RequestedQueue {
     pub topic: String,
     pub broker: String,
     pub id: i32,
@@ -25,8 +25,8 @@ pub(crate) struct AskedQueue {
 
 /// A receive of a push consumer. The messages of its answer share it.
 #[derive(Debug)]
-pub(crate) struct Answer {
-    queue: AskedQueue,
+pub(crate) struct ReceiveResponse {
+    queue: RequestedQueue,
     /// The `attempt_id` of the call, unless the broker repeats attempts itself.
     pub attempt: Option<Box<str>>,
     connection: SocketAddr,
@@ -34,8 +34,8 @@ pub(crate) struct Answer {
     may_be_lost: AtomicBool,
 }
 
-impl Answer {
-    pub(crate) fn new(caller: &Caller, queue: AskedQueue, attempt: Option<&str>) -> Self {
+impl ReceiveResponse {
+    pub(crate) fn new(caller: &Caller, queue: RequestedQueue, attempt: Option<&str>) -> Self {
         Self {
             queue,
             attempt: attempt.map(Into::into),
@@ -53,23 +53,24 @@ impl Answer {
 
 /// The answers that one client has not confirmed yet: at most one for each queue.
 #[derive(Default)]
-pub(crate) struct UnconfirmedAnswers {
-    by_queue: HashMap<AskedQueue, Unconfirmed>,
+pub(crate) struct UnconfirmedResponses {
+    by_queue: HashMap<RequestedQueue, UnconfirmedResponse>,
     /// The connection of the open telemetry stream.
     stream_connection: Option<SocketAddr>,
     /// False behind a balancer of calls, because there each call may have a new connection.
     has_one_connection: bool,
 }
 
-struct Unconfirmed {
-    answer: Weak<Answer>,
+struct UnconfirmedResponse {
+    answer: Weak<ReceiveResponse>,
     /// A full cache explains a late receive only if the client has finished a message since.
     has_finished_another: bool,
 }
 
-impl UnconfirmedAnswers {
-    pub(crate) fn sent(&mut self, answer: &Arc<Answer>) {
-        let new = Unconfirmed { answer: Arc::downgrade(answer), has_finished_another: false };
+impl UnconfirmedResponses {
+    pub(crate) fn sent(&mut self, answer: &Arc<ReceiveResponse>) {
+        let new =
+            UnconfirmedResponse { answer: Arc::downgrade(answer), has_finished_another: false };
         // A receive on a broken connection can be open beside the client's next one.
         let replaced = self.by_queue.insert(answer.queue.clone(), new);
         if let Some(last) = replaced.and_then(|last| last.answer.upgrade()) {
@@ -77,12 +78,12 @@ impl UnconfirmedAnswers {
         }
     }
 
-    fn has_reconnected(&self, last: &Answer, next: &Answer) -> bool {
+    fn has_reconnected(&self, last: &ReceiveResponse, next: &ReceiveResponse) -> bool {
         self.has_one_connection && last.connection != next.connection
     }
 
     /// The client has started the receive `next`.
-    pub(crate) fn asked(&mut self, next: &Answer, now: Millis) {
+    pub(crate) fn asked(&mut self, next: &ReceiveResponse, now: Millis) {
         self.has_one_connection |= self.stream_connection == Some(next.connection);
         let Some(last) = self.by_queue.remove(&next.queue) else { return };
         let Some(answer) = last.answer.upgrade() else { return };
@@ -92,7 +93,7 @@ impl UnconfirmedAnswers {
     }
 
     /// The client has finished a message of `answer`, so it has got that answer.
-    pub(crate) fn finished(&mut self, answer: &Arc<Answer>) {
+    pub(crate) fn finished(&mut self, answer: &Arc<ReceiveResponse>) {
         answer.may_be_lost.store(false, Relaxed);
         match self.by_queue.get_mut(&answer.queue) {
             Some(last) if std::ptr::eq(last.answer.as_ptr(), Arc::as_ptr(answer)) => {
@@ -129,15 +130,18 @@ mod tests {
         ([127, 0, 0, 1], port).into()
     }
 
-    fn receive(port: u16) -> Arc<Answer> {
+    fn receive(port: u16) -> Arc<ReceiveResponse> {
         let caller = Caller { addr: connection(port), deadline: Some(DEADLINE), ..caller(None) };
-        let queue = AskedQueue { topic: "T".into(), broker: "a".into(), id: 0 };
-        Arc::new(Answer::new(&caller, queue, None))
+        let queue = RequestedQueue { topic: "T".into(), broker: "a".into(), id: 0 };
+        Arc::new(ReceiveResponse::new(&caller, queue, None))
     }
 
     /// The client has its stream on the connection 1, and gets an answer on the connection `port`.
-    fn may_be_lost(port: u16, then: impl FnOnce(&mut UnconfirmedAnswers, &Arc<Answer>)) -> bool {
-        let (mut answers, answer) = (UnconfirmedAnswers::default(), receive(port));
+    fn may_be_lost(
+        port: u16,
+        then: impl FnOnce(&mut UnconfirmedResponses, &Arc<ReceiveResponse>),
+    ) -> bool {
+        let (mut answers, answer) = (UnconfirmedResponses::default(), receive(port));
         answers.stream_changed(Some(connection(1)));
         answers.asked(&answer, Millis(0));
         answers.sent(&answer);

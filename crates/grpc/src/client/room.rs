@@ -23,20 +23,20 @@ const QUEUED_COMMANDS_MAX: usize = 256;
 const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 /// An item that the server sends on a telemetry stream. An error ends the stream.
-pub(crate) type Said = Result<TelemetryCommand, tonic::Status>;
+pub(crate) type TelemetryItem = Result<TelemetryCommand, tonic::Status>;
 
 /// The way to a client. If it is dropped, the stream ends after the commands that wait.
-pub(crate) struct Stream(pub Arc<Room>);
+pub(crate) struct TelemetrySender(pub Arc<TelemetryBuffer>);
 
-impl Drop for Stream {
+impl Drop for TelemetrySender {
     fn drop(&mut self) {
         self.0.end();
     }
 }
 
 /// The commands that wait, and their bytes. A channel would take 1 KiB for each idle client.
-pub(crate) struct Room {
-    queue: Mutex<Queue>,
+pub(crate) struct TelemetryBuffer {
+    queue: Mutex<CommandQueue>,
     reader: AtomicWaker,
     emptied: Notify,
     closing: Notify,
@@ -46,12 +46,12 @@ pub(crate) struct Room {
 }
 
 #[derive(Default)]
-struct Queue {
-    commands: VecDeque<Box<Said>>,
+struct CommandQueue {
+    commands: VecDeque<Box<TelemetryItem>>,
     has_ended: bool,
 }
 
-impl PushRecipient for Room {
+impl PushRecipient for TelemetryBuffer {
     fn owner(&self) -> QuotaOwner {
         self.holder.clone()
     }
@@ -61,7 +61,7 @@ impl PushRecipient for Room {
     }
 }
 
-impl Room {
+impl TelemetryBuffer {
     pub(crate) fn new(all: &Arc<PushBudget>, client: &Client) -> Arc<Self> {
         Arc::new_cyclic(|room: &Weak<Self>| Self {
             queue: Mutex::default(),
@@ -75,7 +75,7 @@ impl Room {
     }
 
     /// The next command for the client.
-    pub(crate) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<Said>> {
+    pub(crate) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<TelemetryItem>> {
         self.reader.register(context.waker());
         let mut queue = lock(&self.queue);
         if queue.has_ended || !queue.commands.is_empty() {
@@ -114,7 +114,7 @@ impl Room {
 
     /// Adds a command for `client`. The caller holds no lock of a client, because others may have to give
     /// way.
-    pub(crate) fn push(&self, client: &Client, said: Said) -> Result<(), PeerError> {
+    pub(crate) fn push(&self, client: &Client, said: TelemetryItem) -> Result<(), PeerError> {
         lock(&self.queue).check_capacity()?;
         if let Ok(command) = &said {
             self.count(client, command)?;
@@ -151,7 +151,7 @@ impl Room {
     }
 }
 
-impl Queue {
+impl CommandQueue {
     fn check_capacity(&self) -> Result<(), PeerError> {
         if self.has_ended {
             return Err(PeerError::Closed);

@@ -8,7 +8,7 @@ use crate::endpoint::tests::{self, Still};
 #[test]
 fn brokers_get_the_signature_of_the_latest_call() {
     let signed =
-        |text: &str| Signed { user: "ann".into(), text: text.into(), signature: "s".into() };
+        |text: &str| SignedUser { user: "ann".into(), text: text.into(), signature: "s".into() };
     let caller =
         |text: &str| Caller { signed: Some(Arc::new(signed(text))), ..tests::caller(None) };
     let client = Client::new(&caller("in the morning"), 0, Arc::new(Still), ClientMemory::new(0));
@@ -22,8 +22,8 @@ fn a_client_that_gives_way_loses_its_commands_at_once() {
     let [deaf, other] = ["eve", "ann"].map(|user| {
         let client =
             Client::new(&tests::caller(Some(user)), 0, Arc::new(Still), ClientMemory::new(0));
-        let room = Room::new(&all, &client);
-        client.opened(Stream(room.clone()), client.addr);
+        let room = TelemetryBuffer::new(&all, &client);
+        client.opened(TelemetrySender(room.clone()), client.addr);
         let long = PrintThreadStackTraceCommand { nonce: "7".repeat(900) };
         assert_eq!(client.tell(Told::PrintThreadStackTraceCommand(long)), Ok(()));
         room
@@ -47,12 +47,12 @@ fn the_settings_of_one_user_leave_memory_for_others() {
     let of_eve: Vec<_> = (0..1000).map_while(|_| start("eve")).collect();
     assert!((20..40).contains(&of_eve.len()), "{} clients of 30 KB", of_eve.len());
     let ann = start("ann").expect("a part is left");
-    let queue = AskedQueue { topic: "T".into(), broker: "a".into(), id: 0 };
-    let answer = Arc::new(Answer::new(&tests::caller(Some("ann")), queue, None));
-    let in_flight = |offset| InFlight {
+    let queue = RequestedQueue { topic: "T".into(), broker: "a".into(), id: 0 };
+    let answer = Arc::new(ReceiveResponse::new(&tests::caller(Some("ann")), queue, None));
+    let in_flight = |offset| InFlightMessage {
         group: "G".into(),
         topic: "T".into(),
-        handle: Handle::parse(&format!("0 1 60000 0 0 a 0 {offset}")).expect("well-formed"),
+        handle: ReceiptHandle::parse(&format!("0 1 60000 0 0 a 0 {offset}")).expect("well-formed"),
         lite_topic: None,
         until: Millis(0),
         answer: Some(answer.clone()),
@@ -71,7 +71,8 @@ fn a_client_without_a_stream_lives_while_it_calls_or_waits_for_messages() {
     let client = Arc::new(Client::new(&caller, 0, Arc::new(Still), ClientMemory::new(0)));
     let at = |seconds: i64| Still.now().plus(1000 * seconds);
     let end_stream = |seconds| {
-        let number = client.opened(Stream(Room::new(&Arc::default(), &client)), caller.addr);
+        let number = client
+            .opened(TelemetrySender(TelemetryBuffer::new(&Arc::default(), &client)), caller.addr);
         client.stream_ended(number, at(seconds));
     };
     let is_gone = |seconds| client.is_gone(at(seconds), 10_000, 120_000);

@@ -17,13 +17,13 @@ use skua_protocol::share::{give_way, room};
 use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
-use super::{Endpoint, Key, Renewals, changed_handle, own_change};
-use crate::brokers::To;
-use crate::client::{Caller, Client, InFlight};
-use crate::handle::Handle;
+use super::{ClientKey, Endpoint, ReceiptRenewals, changed_handle, own_change};
+use crate::brokers::Destination;
+use crate::client::{Caller, Client, InFlightMessage};
+use crate::handle::ReceiptHandle;
 use crate::message::{full_name, topics_of};
 use crate::proto::{Code, Settings};
-use crate::refusal::Refusal;
+use crate::refusal::GrpcError;
 use crate::subscriptions::heartbeat;
 
 /// Clients at a time. For one more, those of the user with the most are forgotten.
@@ -43,13 +43,13 @@ const USER_CHECK_INTERVAL_SECONDS: u64 = 4;
 
 impl Endpoint {
     /// The client that calls; known from its first call on.
-    pub(crate) fn client(&self, caller: &Caller) -> Result<Arc<Client>, Refusal> {
+    pub(crate) fn client(&self, caller: &Caller) -> Result<Arc<Client>, GrpcError> {
         if caller.client_id.len() > CLIENT_ID_LEN_MAX {
             let text = format!(
                 "client id of {} bytes: accepted are {CLIENT_ID_LEN_MAX}",
                 caller.client_id.len()
             );
-            return Err(Refusal::new(Code::BadRequest, text));
+            return Err(GrpcError::new(Code::BadRequest, text));
         }
         let key = (caller.user(), caller.client_id.clone());
         let found = read_lock(&self.clients).get(&key).cloned();
@@ -73,7 +73,7 @@ impl Endpoint {
 
     /// Forgets clients of the user with the most. Clients without a telemetry stream go first,
     /// because they only made calls.
-    fn make_room(&self, clients: &mut HashMap<Key, Arc<Client>>) {
+    fn make_room(&self, clients: &mut HashMap<ClientKey, Arc<Client>>) {
         let wanted = room(clients.len() as u64);
         let parts = |with_stream| {
             let clients = clients.values().filter(move |one| one.has_stream() == with_stream);
@@ -104,10 +104,10 @@ impl Endpoint {
         &self,
         caller: &Caller,
         client: &Arc<Client>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GrpcError> {
         let Some((settings, since)) = client.settings() else {
             let message = "cannot find client settings for this client: it has no telemetry stream";
-            return Err(Refusal::new(Code::UnrecognizedClientType, message));
+            return Err(GrpcError::new(Code::UnrecognizedClientType, message));
         };
         let _names = caller.memory.reserve(client.settings_len())?;
         let brokers = self.brokers_with(client, &names_of(&settings)).await?;
@@ -117,10 +117,10 @@ impl Endpoint {
         let request = Command { version: client.version, ..request };
         let answers = self.call_each(caller, client, &brokers, request).await?;
         // One broker that is away must not keep a client from its work at the others.
-        if answers.iter().any(|answer| Refusal::check(answer).is_ok()) {
+        if answers.iter().any(|answer| GrpcError::check(answer).is_ok()) {
             Ok(())
         } else {
-            answers.first().map_or(Ok(()), Refusal::check)
+            answers.first().map_or(Ok(()), GrpcError::check)
         }
     }
 
@@ -157,8 +157,8 @@ impl Endpoint {
 
     /// Returns true if the client is connected through another proxy, where it can go on with the messages
     /// that it got here. The broker of such a message knows this.
-    async fn has_moved(&self, client: &Arc<Client>, in_flight: &InFlight) -> bool {
-        let to = To::Named(&in_flight.handle.broker);
+    async fn has_moved(&self, client: &Arc<Client>, in_flight: &InFlightMessage) -> bool {
+        let to = Destination::Named(&in_flight.handle.broker);
         self.finish(self.serve(to, client, unregistration(client, Some(&in_flight.group)))).await;
         let list = GetConsumerListByGroup {
             consumer_group: in_flight.group.as_str().into(),
@@ -173,7 +173,7 @@ impl Endpoint {
     pub(crate) fn give_back_soon(
         self: &Arc<Self>,
         client: &Arc<Client>,
-        in_flight: Vec<InFlight>,
+        in_flight: Vec<InFlightMessage>,
         is_unseen: bool,
     ) {
         for messages in by_broker(in_flight) {
@@ -185,11 +185,12 @@ impl Endpoint {
 
     /// Makes popped messages of one broker visible at once. With `is_unseen` the attempt does not count,
     /// because the consumer did not get them. If the broker is away, they come after their invisible time.
-    async fn give_back(&self, client: &Client, messages: Vec<InFlight>, is_unseen: bool) {
+    async fn give_back(&self, client: &Client, messages: Vec<InFlightMessage>, is_unseen: bool) {
         for in_flight in messages {
             let request = Command::request(&own_change(&in_flight, 0, is_unseen));
-            let answer = self.ask_for(client, To::Named(&in_flight.handle.broker), request).await;
-            if let Err(cause) = Refusal::check(&answer) {
+            let answer =
+                self.ask_for(client, Destination::Named(&in_flight.handle.broker), request).await;
+            if let Err(cause) = GrpcError::check(&answer) {
                 tracing::debug!(%cause, handle = %in_flight.handle, "a message comes back later");
             }
             if is_away(&answer) {
@@ -210,7 +211,7 @@ impl Endpoint {
         let now = self.runtime.now();
         let mut gone = std::mem::take(&mut *lock(&self.forgotten));
         let clients: Vec<_> = read_lock(&self.clients).values().cloned().collect();
-        let mut due = BTreeMap::<String, Renewals>::new();
+        let mut due = BTreeMap::<String, ReceiptRenewals>::new();
         for client in clients {
             client.expire_calls(now);
             if client.is_gone(now, STREAM_CLOSED_GRACE_MS, CLIENT_IDLE_TIMEOUT_MS)
@@ -240,11 +241,11 @@ impl Endpoint {
     }
 
     /// Extends the invisible times of messages of one broker.
-    async fn renew(&self, broker: &str, renewals: &Renewals) {
+    async fn renew(&self, broker: &str, renewals: &ReceiptRenewals) {
         let mut failure = None;
         for (client, first) in renewals {
             let Some(in_flight) = client.in_flight(first) else { continue };
-            let first_ms = Handle::parse(first).map_or(0, |first| first.invisible_ms);
+            let first_ms = ReceiptHandle::parse(first).map_or(0, |first| first.invisible_ms);
             let change = own_change(&in_flight, first_ms.max(2 * RENEW_AHEAD_MS), true);
             let change = ChangeMessageInvisibleTime { keep_receipt: Some(true), ..change };
             let request = Command::request(&change);
@@ -252,11 +253,11 @@ impl Endpoint {
                 client.release(first);
                 continue;
             }
-            let answer = self.ask_for(client, To::Named(broker), request).await;
+            let answer = self.ask_for(client, Destination::Named(broker), request).await;
             let before = &in_flight.handle;
             match changed_handle(before, &answer) {
                 Ok(handle) if handle.pop_time == before.pop_time => {
-                    client.prolonged(first, Handle { start: before.start, ..handle });
+                    client.prolonged(first, ReceiptHandle { start: before.start, ..handle });
                 }
                 // RocketMQ's brokers give a new receipt.
                 Ok(handle) => client.prolonged(first, handle),
@@ -282,7 +283,8 @@ impl Endpoint {
         let request = unregistration(client, group);
         let topics = client.settings().map_or_else(Vec::new, |(settings, _)| names_of(&settings));
         let brokers = self.brokers_with(client, &topics).await.unwrap_or_default();
-        let start = |broker: &Arc<str>| self.serve(To::Named(broker), client, request.clone());
+        let start =
+            |broker: &Arc<str>| self.serve(Destination::Named(broker), client, request.clone());
         let started = brokers.iter().map(start).collect();
         self.finish_all(started).await;
     }
@@ -297,8 +299,8 @@ fn unregistration(client: &Client, group: Option<&str>) -> Command {
 }
 
 /// The messages of each broker. No list is empty.
-fn by_broker(in_flight: Vec<InFlight>) -> impl Iterator<Item = Vec<InFlight>> {
-    let mut lists = BTreeMap::<String, Vec<InFlight>>::new();
+fn by_broker(in_flight: Vec<InFlightMessage>) -> impl Iterator<Item = Vec<InFlightMessage>> {
+    let mut lists = BTreeMap::<String, Vec<InFlightMessage>>::new();
     for message in in_flight {
         lists.entry(message.handle.broker.clone()).or_default().push(message);
     }

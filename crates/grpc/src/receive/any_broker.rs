@@ -7,11 +7,11 @@ use futures_util::future::select_ok;
 use skua_protocol::request::{Notification, NotificationResponse, PopMessage};
 use skua_protocol::{Command, Millis};
 
-use super::Pop;
-use crate::brokers::{Needs, To};
+use super::PopRequest;
+use crate::brokers::{Destination, RequiredTopicInfo};
 use crate::client::{Caller, Client};
 use crate::endpoint::Endpoint;
-use crate::refusal::Refusal;
+use crate::refusal::GrpcError;
 use crate::route::ANY_QUEUE_ID;
 
 /// How long a broker is asked to wait for messages at a time. It goes on waiting if another broker has some.
@@ -22,9 +22,10 @@ impl Endpoint {
     pub(super) async fn readers(
         &self,
         client: &Client,
-        pop: &Pop,
-    ) -> Result<Vec<Arc<str>>, Refusal> {
-        let topic = self.topic(client, &pop.topic, Needs::Queues, self.runtime.now()).await?;
+        pop: &PopRequest,
+    ) -> Result<Vec<Arc<str>>, GrpcError> {
+        let topic =
+            self.topic(client, &pop.topic, RequiredTopicInfo::Queues, self.runtime.now()).await?;
         let readable = topic.queues.iter().filter(|queues| queues.readable() > 0);
         let mut names: Vec<_> = readable.map(|queues| queues.broker.clone()).collect();
         names.sort_by_key(|name| **name != *pop.broker);
@@ -36,35 +37,38 @@ impl Endpoint {
         self: &Arc<Self>,
         caller: &Caller,
         client: &Arc<Client>,
-        pop: Pop,
+        pop: PopRequest,
         brokers: &[Arc<str>],
         (header, until): (&PopMessage, Millis),
-    ) -> Result<(Arc<Pop>, Command), Refusal> {
+    ) -> Result<(Arc<PopRequest>, Command), GrpcError> {
         let brokers = &self.without_silent(brokers.to_vec());
         let mut pop = Arc::new(match brokers.first() {
             Some(other) if self.brokers.is_silent(&pop.broker) => {
-                Pop { broker: other.to_string(), ..pop }
+                PopRequest { broker: other.to_string(), ..pop }
             }
             _ => pop,
         });
         // A broker may say that it has messages, which another consumer gets then.
         for _ in 0..=brokers.len() {
             let request = Command::request(&PopMessage { poll_time: 0, ..header.clone() });
-            let outcome = self.start(caller, client, To::Named(&pop.broker), request)?;
+            let outcome = self.start(caller, client, Destination::Named(&pop.broker), request)?;
             let answer = self.popped(client, &pop, outcome).await;
             if !self.messages(&pop, &answer)?.is_empty() {
                 return Ok((pop, answer));
             }
             match self.broker_with_messages(caller, client, header, brokers, until).await {
                 Some(broker) => {
-                    pop = Arc::new(Pop { broker: broker.to_string(), ..Pop::clone(&pop) })
+                    pop = Arc::new(PopRequest {
+                        broker: broker.to_string(),
+                        ..PopRequest::clone(&pop)
+                    })
                 }
                 None => break,
             }
         }
         let poll_time = until.since(self.runtime.now()).max(0);
         let request = Command::request(&PopMessage { poll_time, ..header.clone() });
-        let outcome = self.start(caller, client, To::Named(&pop.broker), request)?;
+        let outcome = self.start(caller, client, Destination::Named(&pop.broker), request)?;
         let answer = self.popped(client, &pop, outcome).await;
         Ok((pop, answer))
     }
@@ -97,7 +101,8 @@ impl Endpoint {
             let questions = brokers.iter().map(|broker| {
                 let question = question.clone();
                 Box::pin(async move {
-                    let answer = self.call(caller, client, To::Named(broker), question).await;
+                    let answer =
+                        self.call(caller, client, Destination::Named(broker), question).await;
                     let told = answer.ok().and_then(|answer| answer.header().ok());
                     let found = told.is_some_and(|told: NotificationResponse| told.has_msg);
                     if found { Ok(broker.clone()) } else { Err(()) }

@@ -15,7 +15,7 @@ use bytes::{Buf, Bytes};
 use http::{HeaderMap, Response};
 use http_body::{Body, Frame};
 use skua_acl::AuthThrottle;
-use skua_grpc::{CallMemory, Kept, Reply, Reservation};
+use skua_grpc::{CallMemory, MemoryReservation, Reply, RetainedBytes};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage, give_way, room};
@@ -401,7 +401,7 @@ impl Drop for Call {
 }
 
 impl CallMemory for Call {
-    fn reserve(&self, bytes: usize) -> Result<Reservation, String> {
+    fn reserve(&self, bytes: usize) -> Result<MemoryReservation, String> {
         let Connections { work, pools, .. } = &*self.of.all;
         let (len, holder) = (bytes as u64, self.of.holder());
         if !work.has_room(pools.short_requests.limit(), &holder, len) {
@@ -411,7 +411,7 @@ impl CallMemory for Call {
         Ok(Box::new(Work { of: self.of.clone(), len, _share: work.take(holder, len) }))
     }
 
-    fn of_request(&self) -> Reservation {
+    fn of_request(&self) -> MemoryReservation {
         Box::new(lock(&self.request).clone())
     }
 }
@@ -749,7 +749,7 @@ impl Counted {
                 Chunk::new(data, call, is_new).map_or_else(refused, Self::One)
             }
             Reply::Stream(answer) => {
-                let kept = answer.extensions().get().map_or(0, |Kept(bytes)| *bytes);
+                let kept = answer.extensions().get().map_or(0, |RetainedBytes(bytes)| *bytes);
                 let count =
                     |body| Answer::new(body, call.clone(), kept).with_messages(has_messages);
                 Self::Stream(Box::new(answer.map(count)))

@@ -2,7 +2,7 @@
 
 use skua_acl::ThrottleDecision;
 use skua_grpc::proto::Code;
-use skua_grpc::{Admitted, Endpoint, Ends, Refusal};
+use skua_grpc::{AdmittedCall, ConnectionAddrs, Endpoint, GrpcError};
 use tokio::time::sleep;
 
 use super::memory::Connection;
@@ -12,9 +12,9 @@ use crate::clock;
 pub(crate) async fn admit(
     endpoint: &Endpoint,
     connection: &Connection,
-    ends: Ends,
+    ends: ConnectionAddrs,
     call: &http::request::Parts,
-) -> Result<Admitted, Refusal> {
+) -> Result<AdmittedCall, GrpcError> {
     let ((trials, id), from) = (connection.trials(), ends.remote.ip());
     let is_suspect =
         trials.is_suspect(id, from, || endpoint.user_of(call)) && endpoint.user_of(call).is_some();
@@ -24,7 +24,7 @@ pub(crate) async fn admit(
             ThrottleDecision::After(wait) => sleep(wait.time()).await,
             ThrottleDecision::Never => {
                 let text = "too many wrong signatures from this address";
-                return Err(Refusal::new(Code::TooManyRequests, text));
+                return Err(GrpcError::new(Code::TooManyRequests, text));
             }
         }
     }

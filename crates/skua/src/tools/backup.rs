@@ -12,7 +12,7 @@ use skua_config::Settings;
 use skua_node::{Runtime, missing_in_backup, open_backup, restore_target, with_causes};
 use skua_protocol::Millis;
 use skua_remoting::ClientOptions;
-use skua_tiered::{Backup, Generation, TieredError};
+use skua_tiered::{Backup, BackupGeneration, TieredError};
 
 use crate::{clock, runtime};
 
@@ -114,7 +114,7 @@ async fn list(backup: &Backup, as_json: bool) -> anyhow::Result<ExitCode> {
 
 struct ListRow<'a> {
     number: usize,
-    generation: &'a Generation,
+    generation: &'a BackupGeneration,
     /// The oldest moment that can be restored, or why none can.
     oldest: Result<Millis, TieredError>,
 }

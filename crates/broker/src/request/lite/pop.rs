@@ -15,7 +15,7 @@ use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::share::QuotaOwner;
 use skua_protocol::{Command, Millis, QueueId, ResponseCode, names};
 use skua_store::{ExtraFilters, ReadLimits, ReadResult, ReadStatus};
-use skua_tiered::Pending;
+use skua_tiered::PendingRead;
 
 use crate::broker::Broker;
 use crate::broker::messages::Messages;
@@ -78,7 +78,7 @@ struct Attempt {
     messages: usize,
     busy: bool,
     /// The first lite topic whose next messages are in the object store, and not in memory.
-    fetch: Option<Pending>,
+    fetch: Option<PendingRead>,
 }
 
 impl Attempt {
@@ -88,7 +88,7 @@ impl Attempt {
     }
 
     fn answer(self, pop: &Pop, empty: ResponseCode, now: Millis) -> Command {
-        self.fetch.into_iter().for_each(Pending::start);
+        self.fetch.into_iter().for_each(PendingRead::start);
         let header = PopLiteMessageResponse {
             pop_time: now.0,
             invisible_time: pop.invisible_time,
@@ -363,7 +363,7 @@ fn read(
     queue: &str,
     (offset, most): (i64, usize),
     now: Millis,
-) -> Result<ReadResult, Pending> {
+) -> Result<ReadResult, PendingRead> {
     let limits = ReadLimits { max_messages: most as u32 };
     let at = |offset| {
         let more = ExtraFilters::default();

@@ -14,7 +14,7 @@ use skua_protocol::{
 use skua_store::{
     AppendError, ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadStatus, RecordFilter,
 };
-use skua_tiered::Pending;
+use skua_tiered::PendingRead;
 
 use super::{Pop, retry_topics};
 use crate::broker::Broker;
@@ -48,7 +48,7 @@ pub(crate) struct Attempt {
     /// A queue could not be read without waiting for the disk.
     pub needs_disk: bool,
     /// The first queue whose next messages are in the object store, and not in memory.
-    pub fetch: Option<Pending>,
+    pub fetch: Option<PendingRead>,
     /// Whether the attempt may wait for the disk. If not, it runs on a connection's thread, and the
     /// broker dispatches its records after the answers.
     may_block: bool,
@@ -63,7 +63,7 @@ impl Attempt {
     }
 
     /// Notes what a read would have to wait for: the object store, or with `None` the disk.
-    fn note_wait(&mut self, read: Result<ReadResult, Option<Pending>>) -> Option<ReadResult> {
+    fn note_wait(&mut self, read: Result<ReadResult, Option<PendingRead>>) -> Option<ReadResult> {
         match read {
             Ok(read) => return Some(read),
             Err(Some(pending)) => self.fetch = self.fetch.take().or(Some(pending)),
@@ -78,7 +78,7 @@ impl Attempt {
 
     pub(crate) fn answer(self) -> Command {
         // The next pop then finds these messages, even if other queues always have some.
-        self.fetch.into_iter().for_each(Pending::start);
+        self.fetch.into_iter().for_each(PendingRead::start);
         let found = self.messages > 0;
         if let (false, Some(error)) = (found, self.failed) {
             let answer = RequestError::Append(error).answer();

@@ -10,7 +10,7 @@ use skua_sim::scenario::{
     LOG_FILE_BYTES, SLAVE_CONF, Scenario, Server, message, pull, request, scenario,
 };
 use skua_sim::tiered::ZERO_RETENTION_CONF;
-use skua_tiered::Sizes;
+use skua_tiered::ObjectSizes;
 
 use super::{TOPIC, promote_by_hand};
 
@@ -205,7 +205,7 @@ fn each_read_has_the_same_answer_with_and_without_the_object_store() {
 #[test]
 fn a_rare_topic_is_read_without_the_others() {
     scenario(|sim| {
-        sim.object_stores().sizes.set(Some(Sizes { page: 8192, ..Sizes::default() }));
+        sim.object_stores().sizes.set(Some(ObjectSizes { page: 8192, ..ObjectSizes::default() }));
         let broker = sim.broker(&keys(""));
         for _ in 0..8 {
             broker.send_many("busy", 99, 1000);
@@ -264,7 +264,7 @@ fn without_the_object_store_sends_go_on_and_consumers_skip_nothing() {
 #[test]
 fn a_quiet_broker_is_copied_in_time_with_few_objects() {
     scenario(|sim| {
-        sim.object_stores().sizes.set(Some(Sizes { tails: 4, ..Sizes::default() }));
+        sim.object_stores().sizes.set(Some(ObjectSizes { tails: 4, ..ObjectSizes::default() }));
         let (broker, bucket) =
             (sim.broker(&keys("tieredStoreCopyMillis=60000")), sim.object_stores().at(URL));
         for _ in 0..12 {
@@ -373,7 +373,7 @@ fn a_missing_or_damaged_object_is_named_and_never_served() {
         [(".segment", false), (".segment", true), (".index", false), (".index", true)]
     {
         scenario(|sim| {
-            sim.object_stores().sizes.set(Some(Sizes::default()));
+            sim.object_stores().sizes.set(Some(ObjectSizes::default()));
             let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
             broker.send_many(TOPIC, 20, 500);
             move_out(sim, &broker, &[]);
@@ -410,7 +410,9 @@ fn a_missing_or_damaged_object_is_named_and_never_served() {
 #[test]
 fn a_local_file_stays_until_its_copy_is_intact() {
     scenario(|sim| {
-        sim.object_stores().sizes.set(Some(Sizes { segment: 20_000, ..Sizes::default() }));
+        sim.object_stores()
+            .sizes
+            .set(Some(ObjectSizes { segment: 20_000, ..ObjectSizes::default() }));
         let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
         broker.send_many(TOPIC, 50, 1000);
         wait_copied(sim, &broker);
@@ -521,7 +523,7 @@ fn a_new_replica_that_finds_no_index_skips_nothing_as_master() {
 #[test]
 fn a_running_slave_keeps_a_file_whose_index_is_lost() {
     scenario(|sim| {
-        sim.object_stores().sizes.set(Some(Sizes::default()));
+        sim.object_stores().sizes.set(Some(ObjectSizes::default()));
         let (master, bucket) = (sim.broker(COPIES), sim.object_stores().at(URL));
         let slave = sim.broker(&format!("{COPIES} {SLAVE_CONF}"));
         master.wait_followed();
@@ -729,7 +731,7 @@ fn two_logs_that_have_begun_in_an_unused_folder_delete_only_their_own_objects() 
 /// Starts a broker whose first files have expired before it got an object store. Returns it with a moment
 /// of that time.
 fn with_late_object_store(sim: &Scenario) -> (Server, Millis) {
-    sim.object_stores().sizes.set(Some(Sizes::default()));
+    sim.object_stores().sizes.set(Some(ObjectSizes::default()));
     let broker = sim.broker(ZERO_RETENTION_CONF);
     move_out(sim, &broker, &[]);
     broker.must(request(Code::UpdateBrokerConfig, "").with_body("fileReservedTime=72"));
@@ -789,7 +791,7 @@ fn a_moment_of_which_no_object_knows_the_needs_is_restored() {
 #[test]
 fn verify_names_a_backup_that_cannot_be_restored() {
     scenario(|sim| {
-        sim.object_stores().sizes.set(Some(Sizes { segment: 500, ..Sizes::default() }));
+        sim.object_stores().sizes.set(Some(ObjectSizes { segment: 500, ..ObjectSizes::default() }));
         let (broker, bucket) = (sim.broker(ZERO_RETENTION_CONF), sim.object_stores().at(URL));
         move_out(sim, &broker, &[]);
         sim.sleep(5000);
@@ -1093,7 +1095,7 @@ fn batch_queues_and_compacted_topics_are_restored() {
 
 /// Starts a broker that has four files, and whose object store has lost the `nth` object of a kind.
 fn after_the_loss_of(sim: &Scenario, kind: &str, nth: usize) -> Server {
-    sim.object_stores().sizes.set(Some(Sizes::default()));
+    sim.object_stores().sizes.set(Some(ObjectSizes::default()));
     let (broker, bucket) = (sim.broker(COPIES), sim.object_stores().at(URL));
     broker.send_many(TOPIC, 16, 30_000);
     sim.until("three indexes", || bucket.paths(".index").len() >= 3);
@@ -1142,7 +1144,7 @@ fn a_lost_index_of_a_local_file_is_made_again() {
 #[test]
 fn a_file_whose_copy_is_lost_stays_after_many_other_losses() {
     scenario(|sim| {
-        sim.object_stores().sizes.set(Some(Sizes::default()));
+        sim.object_stores().sizes.set(Some(ObjectSizes::default()));
         let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
         (0..7).for_each(|_| move_out(sim, &broker, &[]));
         broker.must(request(Code::UpdateBrokerConfig, "").with_body("fileReservedTime=72"));
@@ -1171,7 +1173,7 @@ fn a_file_whose_copy_is_lost_stays_after_many_other_losses() {
 #[test]
 fn the_expiry_of_another_log_does_not_hide_a_lost_index() {
     scenario(|sim| {
-        sim.object_stores().sizes.set(Some(Sizes::default()));
+        sim.object_stores().sizes.set(Some(ObjectSizes::default()));
         let broker = sim.broker(&keys("tieredStoreFileReservedTime=1"));
         let second = sim.broker(&keys("tieredStoreFileReservedTime=1"));
         let bucket = sim.object_stores().at(URL);
@@ -1330,10 +1332,10 @@ fn no_empty_replica_becomes_master_beside_its_backup() {
 #[test]
 fn a_reset_of_many_queues_ends_with_a_small_cache_and_is_audited() {
     scenario(|sim| {
-        sim.object_stores().sizes.set(Some(Sizes {
+        sim.object_stores().sizes.set(Some(ObjectSizes {
             page: 4096,
             cache: 30_000,
-            ..Sizes::default()
+            ..ObjectSizes::default()
         }));
         let broker = sim.broker(&keys(""));
         broker.create_topic(TOPIC, 64);
