@@ -33,9 +33,9 @@ pub(crate) struct AuditLog {
 }
 
 /// Frees its targets when it is dropped.
-pub(crate) struct LockedTargets<'a>(&'a AuditLog, HashSet<u64>);
+pub(crate) struct AuditTargetGuard<'a>(&'a AuditLog, HashSet<u64>);
 
-impl Drop for LockedTargets<'_> {
+impl Drop for AuditTargetGuard<'_> {
     fn drop(&mut self) {
         lock(&self.0.targets).retain(|target| !self.1.contains(target));
         self.0.freed.notify_all();
@@ -49,11 +49,11 @@ impl AuditLog {
     }
 
     /// Makes other changes of these targets wait, so that no user is named for another's change.
-    pub(crate) fn lock_targets(&self, targets: &[impl Hash]) -> LockedTargets<'_> {
+    pub(crate) fn lock_targets(&self, targets: &[impl Hash]) -> AuditTargetGuard<'_> {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let wanted: HashSet<u64> = targets.iter().map(|target| hasher.hash_one(target)).collect();
         lock_when(&self.targets, &self.freed, |busy| busy.is_disjoint(&wanted)).extend(&wanted);
-        LockedTargets(self, wanted)
+        AuditTargetGuard(self, wanted)
     }
 
     /// Adds an entry for the next [`save`](Self::save). Does not wait for the disk.

@@ -44,31 +44,31 @@ use skua_tiered::TieredStore;
 
 use crate::address_warnings::AddressWarnings;
 use crate::audit_log::AuditLog;
-use crate::client::{Consumers, Producers, PulledSubscriptions};
-use crate::clock::Clock;
-use crate::cold_data::ColdData;
-use crate::delay::{self as delay_levels, DelayLevels, SaveRules};
-use crate::escaped::Escaped;
+use crate::client::{ConsumerRegistry, ProducerRegistry, PulledSubscriptions};
+use crate::clock::BrokerClock;
+use crate::cold_data::ColdDataFlowControl;
+use crate::delay::{self as delay_levels, DelayLevels, PersistOptions};
+use crate::escaped::EscapedMessages;
 use crate::expired_unread::{self, ExpiredUnreadTable};
-use crate::filters::Filters;
-use crate::identity::Identity;
-use crate::limits::Limits;
-use crate::lite::Lite;
-use crate::outage::Outage;
+use crate::filters::FilterRegistry;
+use crate::identity::BrokerIdentity;
+use crate::limits::RateLimits;
+use crate::lite::LiteTopicState;
+use crate::outage::OutageState;
 use crate::pop::PopState;
-use crate::registration::WholeBody;
-use crate::replica_set::ReplicaSetRules;
+use crate::registration::RegisterBodyCache;
+use crate::replica_set::ReplicaSetOptions;
 use crate::role::{Role, RoleState, role_at_start};
 use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;
-use crate::sql92::bloom::Bloom;
+use crate::sql92::bloom::BloomFilter;
 use crate::sql92::consumer_filters;
-use crate::stats::Counters;
-use crate::tables::Tables;
-use crate::users::seal::Seal;
-use crate::users::{self, ChangeError, Users};
-use crate::waiting::Waiting;
-use controlled::ControlledState;
+use crate::stats::BrokerCounters;
+use crate::tables::MetadataTables;
+use crate::users::seal::UserCipher;
+use crate::users::{self, UserChangeError, UserTable};
+use crate::waiting::SuspendedRequests;
+use controlled::ControllerModeState;
 use queues::RoundRobin;
 use slave::SlaveState;
 use transactions::Transactions;
@@ -79,10 +79,10 @@ pub use options::BrokerOptions;
 pub(crate) use options::OpenError;
 
 pub struct Broker {
-    pub(crate) identity: Identity,
-    pub(crate) tables: Tables,
-    pub(crate) waiting: Waiting,
-    pub(crate) clock: Clock,
+    pub(crate) identity: BrokerIdentity,
+    pub(crate) tables: MetadataTables,
+    pub(crate) waiting: SuspendedRequests,
+    pub(crate) clock: BrokerClock,
 
     pub(crate) settings: LiveSettings,
     pub(crate) round_robin: RoundRobin,
@@ -92,35 +92,35 @@ pub struct Broker {
     pub(crate) store: Arc<Store>,
     pub(crate) tiered: Option<Arc<TieredStore>>,
     pub(crate) role: Arc<RoleState>,
-    pub(crate) replica_set: ReplicaSetRules,
+    pub(crate) replica_set: ReplicaSetOptions,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) slave_state: SlaveState,
-    pub(crate) controlled: ControlledState,
-    outage: Outage,
-    acting: acting::Acting,
-    pub(crate) escaped: Arc<Escaped>,
+    pub(crate) controlled: ControllerModeState,
+    outage: OutageState,
+    acting: acting::ActingMasterState,
+    pub(crate) escaped: Arc<EscapedMessages>,
     pub(crate) system_topics: SystemTopics,
-    pub(crate) deletions: deletion::StartedDeletions,
-    pub(crate) filters: Arc<Filters>,
-    pub(crate) cold_data: Mutex<ColdData>,
-    pub(crate) limits: Limits,
-    pub(crate) consumers: Consumers,
+    pub(crate) deletions: deletion::PendingDeletions,
+    pub(crate) filters: Arc<FilterRegistry>,
+    pub(crate) cold_data: Mutex<ColdDataFlowControl>,
+    pub(crate) limits: RateLimits,
+    pub(crate) consumers: ConsumerRegistry,
     pub(crate) stuck_queues: stuck::StuckQueues,
     pub(crate) pulled_subscriptions: PulledSubscriptions,
-    pub(crate) producers: Producers,
+    pub(crate) producers: ProducerRegistry,
     pub(crate) delay: DelayLevels,
     pub(crate) pop: PopState,
-    pub(crate) lite: Lite,
+    pub(crate) lite: LiteTopicState,
     pub(crate) transactions: Transactions,
     pub(crate) expired_unread: ExpiredUnreadTable,
-    oldest_unread: expiry::OldestUnread,
-    pub(crate) counters: Counters,
+    oldest_unread: expiry::OldestUnreadCache,
+    pub(crate) counters: BrokerCounters,
     pub(crate) audit_log: AuditLog,
     /// Access control. The caller asks it before each request. Handlers ask it about records that
     /// they find.
     pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) address_warnings: AddressWarnings,
-    whole_registration: WholeBody,
+    whole_registration: RegisterBodyCache,
 }
 
 impl Broker {
@@ -142,7 +142,7 @@ impl Broker {
             process_id,
             salt,
         } = options;
-        let broken = crate::files::BrokenFiles::default();
+        let broken = crate::files::CorruptConfigFiles::default();
         let file = |name| {
             let is_logged = options::REPLICATED_TABLE_FILES.contains(&name) && !takes_files;
             options::config_file(&store, name).tolerating(is_logged.then_some(&broken))
@@ -150,10 +150,14 @@ impl Broker {
         let (broker, stored) = (&settings.broker, &settings.store);
 
         let trace_topic = broker.trace_topic_enable.then_some(broker.msg_trace_topic_name.as_str());
-        let users =
-            Users::open(file(users::USERS_FILE).private(), &settings.auth, Seal::of(&settings))?;
+        let users = UserTable::open(
+            file(users::USERS_FILE).private(),
+            &settings.auth,
+            UserCipher::of(&settings),
+        )?;
         users.add_configured(&settings.auth)?;
-        let tables = Tables::open(&settings, trace_topic, users, file, store.appended(), now)?;
+        let tables =
+            MetadataTables::open(&settings, trace_topic, users, file, store.appended(), now)?;
         if takes_files {
             tables.load_large_files()?;
             tables.take_files(&store);
@@ -163,15 +167,18 @@ impl Broker {
             tables.offsets.keep_local_commits();
         }
 
-        let bloom = Bloom::new(
+        let bloom = BloomFilter::new(
             broker.max_error_rate_of_bloom_filter,
             broker.expect_consumer_num_use_filter,
         )?;
-        let filters =
-            Arc::new(Filters::open(bloom, file(consumer_filters::CONSUMER_FILTER_FILE), now)?);
+        let filters = Arc::new(FilterRegistry::open(
+            bloom,
+            file(consumer_filters::CONSUMER_FILTER_FILE),
+            now,
+        )?);
 
         let delays = delay_levels::parse_levels(&stored.message_delay_level)?;
-        let rules = SaveRules {
+        let rules = PersistOptions {
             interval_ms: stored.flush_delay_offset_interval,
             version_step: u64::try_from(broker.delay_offset_update_version_step).unwrap_or(1),
         };
@@ -191,7 +198,7 @@ impl Broker {
         let users = &tables.users;
         let authorizer = users::authorizer_rules(&settings, &users.acl_table().load(), address)?;
         let authorizer = Arc::new(Authorizer::new(authorizer, users.acl_table().clone()));
-        let identity = Identity {
+        let identity = BrokerIdentity {
             name: broker.broker_name.clone(),
             cluster_name: broker.broker_cluster_name.clone(),
             ip: broker.broker_ip1.clone(),
@@ -205,7 +212,7 @@ impl Broker {
         let expire_after_ms = broker.channel_expired_timeout;
         let transactions = Transactions::new();
         let is_complete = !broker.enable_slave_acting_master || broker.skip_pre_online;
-        let escaped = Arc::new(Escaped::open(store.config_files(), is_complete, now));
+        let escaped = Arc::new(EscapedMessages::open(store.config_files(), is_complete, now));
         let asked = escaped.clone();
         let clock = Arc::downgrade(&runtime);
         store.set_clock(Box::new(move || clock.upgrade().map_or(Millis(i64::MAX), |it| it.now())));
@@ -220,8 +227,8 @@ impl Broker {
                 trace_topic,
             ),
             identity,
-            waiting: Waiting::new(),
-            clock: Clock::new(runtime.clone(), now),
+            waiting: SuspendedRequests::new(),
+            clock: BrokerClock::new(runtime.clone(), now),
             round_robin: RoundRobin::default(),
             stopping: AtomicBool::new(false),
             runtime,
@@ -232,29 +239,29 @@ impl Broker {
             replica_set,
             replicas,
             slave_state: SlaveState::new(&settings),
-            controlled: ControlledState::default(),
-            outage: Outage::default(),
-            acting: acting::Acting::default(),
+            controlled: ControllerModeState::default(),
+            outage: OutageState::default(),
+            acting: acting::ActingMasterState::default(),
             escaped,
-            deletions: deletion::StartedDeletions::default(),
+            deletions: deletion::PendingDeletions::default(),
             tables,
             filters,
             cold_data: Mutex::default(),
-            limits: Limits::default(),
-            consumers: Consumers::new(expire_after_ms),
+            limits: RateLimits::default(),
+            consumers: ConsumerRegistry::new(expire_after_ms),
             stuck_queues: stuck::StuckQueues::default(),
             pulled_subscriptions: PulledSubscriptions::default(),
-            producers: Producers::new(expire_after_ms),
+            producers: ProducerRegistry::new(expire_after_ms),
             delay,
             pop,
-            lite: Lite::new(now),
+            lite: LiteTopicState::new(now),
             transactions,
             expired_unread,
-            oldest_unread: expiry::OldestUnread::default(),
-            counters: Counters::new(now),
+            oldest_unread: expiry::OldestUnreadCache::default(),
+            counters: BrokerCounters::new(now),
             authorizer,
             address_warnings: AddressWarnings::default(),
-            whole_registration: WholeBody::default(),
+            whole_registration: RegisterBodyCache::default(),
             settings: LiveSettings::new(settings, now),
         };
         let is_from_log = broker.agreement().open_tables()?;
@@ -308,7 +315,7 @@ impl Broker {
     pub fn change_acl_table(
         &self,
         change: impl FnOnce(&AclTable) -> Result<AclTable, AclTableError>,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<(), UserChangeError> {
         self.tables.users.change(change)
     }
 

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use skua_protocol::Millis;
 use skua_protocol::sync::{WakerKey, Wakers, lock};
 
-use crate::runtime::{BrokerRuntime, TimedWork};
+use crate::runtime::{BrokerRuntime, ScheduledTaskKind};
 
 /// The earlier deadline; `None` if neither exists.
 pub(crate) fn earlier(a: Option<Millis>, b: Option<Millis>) -> Option<Millis> {
@@ -34,32 +34,32 @@ fn store_if_changed(time: &AtomicI64, now: Millis) {
     }
 }
 
-pub(crate) struct Clock {
+pub(crate) struct BrokerClock {
     pub started: Millis,
     latest: AtomicI64,
     /// When each kind of timed work runs next, as far as the caller knows.
-    pub next_runs: [Alarm; TimedWork::ALL.len()],
+    pub next_runs: [WakeupTime; ScheduledTaskKind::ALL.len()],
     /// When consumer offsets are written next.
-    pub save_offsets: Alarm,
+    pub save_offsets: WakeupTime,
     /// When table changes are written to the log, or read from it.
-    pub log_tables: Alarm,
+    pub log_tables: WakeupTime,
     /// When the files of topics and groups are written next.
-    pub export_tables: Alarm,
+    pub export_tables: WakeupTime,
     pub deadlines: Arc<Deadlines>,
     /// Held while that kind of timed work runs.
-    running: [Mutex<()>; TimedWork::ALL.len()],
+    running: [Mutex<()>; ScheduledTaskKind::ALL.len()],
     runtime: Arc<dyn BrokerRuntime>,
 }
 
-impl Clock {
+impl BrokerClock {
     pub(crate) fn new(runtime: Arc<dyn BrokerRuntime>, now: Millis) -> Self {
         Self {
             started: now,
             latest: AtomicI64::new(now.0),
-            next_runs: TimedWork::ALL.map(|_| Alarm::off()),
-            save_offsets: Alarm::off(),
-            log_tables: Alarm::off(),
-            export_tables: Alarm::off(),
+            next_runs: ScheduledTaskKind::ALL.map(|_| WakeupTime::off()),
+            save_offsets: WakeupTime::off(),
+            log_tables: WakeupTime::off(),
+            export_tables: WakeupTime::off(),
             deadlines: Arc::default(),
             running: Default::default(),
             runtime,
@@ -83,7 +83,7 @@ impl Clock {
     }
 
     /// Runs `work` at `at` or earlier.
-    pub(crate) fn wake_at(&self, work: TimedWork, at: Millis) {
+    pub(crate) fn wake_at(&self, work: ScheduledTaskKind, at: Millis) {
         if self.next_runs[work as usize].set(at) {
             self.runtime.wake(work, at);
         }
@@ -91,11 +91,11 @@ impl Clock {
 
     /// Runs all timed work at once, because the role has changed.
     pub(crate) fn wake_all(&self, now: Millis) {
-        TimedWork::ALL.into_iter().for_each(|work| self.runtime.wake(work, now));
+        ScheduledTaskKind::ALL.into_iter().for_each(|work| self.runtime.wake(work, now));
     }
 
     /// Waits until `work` does not run, and keeps it from running.
-    pub(crate) fn hold(&self, work: TimedWork) -> MutexGuard<'_, ()> {
+    pub(crate) fn hold(&self, work: ScheduledTaskKind) -> MutexGuard<'_, ()> {
         lock(&self.running[work as usize])
     }
 
@@ -104,25 +104,25 @@ impl Clock {
         self.runtime.monotonic(now)
     }
 
-    /// Runs [`TimedWork::Timeouts`] at a time of the monotonic clock, or earlier.
+    /// Runs [`ScheduledTaskKind::Timeouts`] at a time of the monotonic clock, or earlier.
     pub(crate) fn wake_for_timeout(&self, at: Millis) {
         let now = self.now();
-        self.wake_at(TimedWork::Timeouts, now.plus(at.since(self.monotonic(now))));
+        self.wake_at(ScheduledTaskKind::Timeouts, now.plus(at.since(self.monotonic(now))));
     }
 
     /// A future that ends after `ms` milliseconds, even if the wall clock jumps.
     pub(crate) fn sleep(&self, ms: i64) -> Sleep {
         let now = self.now();
         let sleep = self.deadlines.sleep_until(self.monotonic(now).plus(ms));
-        self.wake_at(TimedWork::Timeouts, now.plus(ms));
+        self.wake_at(ScheduledTaskKind::Timeouts, now.plus(ms));
         sleep
     }
 }
 
 /// The time at which some work is due.
-pub(crate) struct Alarm(AtomicI64);
+pub(crate) struct WakeupTime(AtomicI64);
 
-impl Alarm {
+impl WakeupTime {
     const NO_DEADLINE: i64 = i64::MAX;
 
     fn off() -> Self {

@@ -20,7 +20,7 @@ const HISTORY_PERIODS: usize = 10;
 
 /// The configuration as it is now.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rules {
+pub(crate) struct ColdDataOptions {
     /// `coldDataFlowControlEnable`
     pub enabled: bool,
     /// `cgColdReadThreshold`: most bytes of a group in a period.
@@ -44,7 +44,7 @@ struct ColdReads {
 
 /// The counters and thresholds. The caller locks them.
 #[derive(Debug, Default)]
-pub(crate) struct ColdData {
+pub(crate) struct ColdDataFlowControl {
     /// Thresholds set by an operator.
     configured: BTreeMap<String, i64>,
     /// Thresholds that were adapted to the bytes that are read.
@@ -59,7 +59,7 @@ pub(crate) struct ColdData {
 /// Java: the body of the answer to request 2003.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Shown<'a> {
+struct ColdDataInfo<'a> {
     cg_cold_read_threshold: i64,
     config_table: BTreeMap<String, i64>,
     global_acc: i64,
@@ -70,12 +70,12 @@ struct Shown<'a> {
 /// The limit of groups with their own threshold is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{CONFIGURED_GROUPS_MAX} groups have thresholds for cold data, which is the limit")]
-pub(crate) struct TooMany;
+pub(crate) struct TooManyGroups;
 
-impl ColdData {
-    pub(crate) fn set(&mut self, group: &str, bytes: i64) -> Result<(), TooMany> {
+impl ColdDataFlowControl {
+    pub(crate) fn set(&mut self, group: &str, bytes: i64) -> Result<(), TooManyGroups> {
         if self.configured.len() >= CONFIGURED_GROUPS_MAX && !self.configured.contains_key(group) {
-            return Err(TooMany);
+            return Err(TooManyGroups);
         }
         self.configured.insert(group.to_owned(), bytes);
         Ok(())
@@ -90,11 +90,11 @@ impl ColdData {
         self.configured.remove(group);
     }
 
-    pub(crate) fn to_json(&self, rules: &Rules) -> Vec<u8> {
+    pub(crate) fn to_json(&self, rules: &ColdDataOptions) -> Vec<u8> {
         let adapted = self.adapted.iter();
         // Java keeps both in one table.
         let adapted = adapted.map(|(group, bytes)| (format!("{group}||adaptive"), *bytes));
-        let shown = Shown {
+        let shown = ColdDataInfo {
             cg_cold_read_threshold: rules.group_bytes,
             config_table: self.configured.clone().into_iter().chain(adapted).collect(),
             global_acc: self.all,
@@ -104,13 +104,13 @@ impl ColdData {
         json::to_vec(&shown)
     }
 
-    fn threshold(&self, group: &str, rules: &Rules) -> i64 {
+    fn threshold(&self, group: &str, rules: &ColdDataOptions) -> i64 {
         let adapted = || self.adapted.get(group).filter(|_| rules.adaptive);
         self.configured.get(group).or_else(adapted).copied().unwrap_or(rules.group_bytes)
     }
 
     /// Whether the group must wait before it reads more cold data.
-    pub(crate) fn is_slowed(&self, group: &str, rules: &Rules) -> bool {
+    pub(crate) fn is_slowed(&self, group: &str, rules: &ColdDataOptions) -> bool {
         let Some(reads) = self.reads.get(group).filter(|_| rules.enabled) else { return false };
         reads.cold_acc >= self.threshold(group, rules) || self.all >= rules.all_bytes
     }
@@ -128,7 +128,7 @@ impl ColdData {
     }
 
     /// Ends the period if it is over. Returns when to call this again.
-    pub(crate) fn run_due(&mut self, rules: &Rules, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(&mut self, rules: &ColdDataOptions, now: Millis) -> Option<Millis> {
         if self.period_ends.is_some_and(|at| crate::clock::is_due(at, FLOW_CONTROL_PERIOD_MS, now))
         {
             if rules.adaptive {
@@ -153,7 +153,7 @@ impl ColdData {
 
     /// Raises the threshold of groups that have reached it by half, as long as all groups together
     /// are below their limit. If they are above it, lowers the largest thresholds by a fifth.
-    fn adapt(&mut self, rules: &Rules) {
+    fn adapt(&mut self, rules: &ColdDataOptions) {
         self.errors.push_back(rules.all_bytes / 5 * 4 - self.all);
         if self.errors.len() > HISTORY_PERIODS {
             self.errors.pop_front();
@@ -198,7 +198,7 @@ impl ColdData {
 mod tests {
     use super::*;
 
-    const RULES: Rules = Rules {
+    const RULES: ColdDataOptions = ColdDataOptions {
         enabled: true,
         group_bytes: 100,
         all_bytes: 1000,
@@ -208,13 +208,13 @@ mod tests {
 
     #[test]
     fn a_group_waits_for_the_next_period_once_it_has_read_its_bytes() {
-        let mut cold = ColdData::default();
+        let mut cold = ColdDataFlowControl::default();
         assert!(!cold.is_slowed("g", &RULES));
         let ends = cold.add("g", 99, Millis(0));
         assert!(!cold.is_slowed("g", &RULES));
         cold.add("g", 1, Millis(1));
         assert!(cold.is_slowed("g", &RULES));
-        assert!(!cold.is_slowed("g", &Rules { enabled: false, ..RULES }));
+        assert!(!cold.is_slowed("g", &ColdDataOptions { enabled: false, ..RULES }));
         assert_eq!(cold.run_due(&RULES, ends), Some(ends.plus(FLOW_CONTROL_PERIOD_MS)));
         assert!(!cold.is_slowed("g", &RULES));
         cold.set("g", 10).expect("room");
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn all_groups_together_have_a_limit() {
-        let mut cold = ColdData::default();
+        let mut cold = ColdDataFlowControl::default();
         cold.set("greedy", 5000).expect("room");
         cold.add("greedy", 1000, Millis(0));
         cold.add("other", 1, Millis(0));
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_group_without_cold_reads_is_forgotten() {
-        let mut cold = ColdData::default();
+        let mut cold = ColdDataFlowControl::default();
         cold.add("g", 1, Millis(0));
         let mut due = Some(Millis(0));
         let mut last = Millis(0);
@@ -252,8 +252,8 @@ mod tests {
     #[test]
     fn thresholds_follow_what_is_read() {
         for by_control_loop in [false, true] {
-            let rules = Rules { adaptive: true, by_control_loop, ..RULES };
-            let mut cold = ColdData::default();
+            let rules = ColdDataOptions { adaptive: true, by_control_loop, ..RULES };
+            let mut cold = ColdDataFlowControl::default();
             let mut now = Millis(0);
             for _ in 0..12 {
                 now = now.plus(FLOW_CONTROL_PERIOD_MS);
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn the_table_is_shown_as_java_does() {
-        let mut cold = ColdData::default();
+        let mut cold = ColdDataFlowControl::default();
         cold.set("h", 7).expect("room");
         cold.add("g", 5, Millis(3));
         let text = String::from_utf8(cold.to_json(&RULES)).expect("JSON");

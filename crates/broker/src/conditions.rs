@@ -8,7 +8,7 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, names};
 
 use crate::broker::Broker;
-use crate::broker::messages::Messages;
+use crate::broker::messages::MessageReader;
 use crate::client::ConsumerGroup;
 use crate::replica_set::Quorum;
 use crate::topic_table::Topic;
@@ -182,7 +182,7 @@ impl Broker {
     pub(crate) fn dead_letters(&self, topic: &Topic) -> DeadLetters {
         let (store, queue) = (&self.store, QueueId(0));
         let end = store.ends_for_sums(&topic.name, [queue].into_iter()).next().unwrap_or(0) as i64;
-        let start = (Messages::from(self).start_for_sums(&topic.name, queue) as i64).min(end);
+        let start = (MessageReader::from(self).start_for_sums(&topic.name, queue) as i64).min(end);
         // A mark after the end is from other messages, for example from a copied configuration.
         let handled =
             topic.number(HANDLED_OFFSET_ATTRIBUTE).filter(|offset| *offset <= end).unwrap_or(0);

@@ -23,11 +23,11 @@ use smol_str::SmolStr;
 
 use crate::files::{ConfigFile, LoadError};
 use crate::group_queue::GroupQueue;
-use journal::Journal;
-use popped::Popped;
-use room::{Charge, Room};
+use journal::OffsetChangeTracker;
+use popped::UncommittedPop;
+use room::{OffsetTableQuota, QuotaCharge};
 
-pub(crate) use room::OffsetsFull;
+pub(crate) use room::OffsetTableFull;
 pub(crate) use room::RESPONSE_LEN_MAX;
 
 /// Name of the file under `config/`.
@@ -40,7 +40,7 @@ const TOPIC_GROUP_SEPARATOR: char = '@';
 
 /// The offsets of one queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Marks {
+struct QueueOffsetEntry {
     queue: i32,
     committed: Option<i64>,
     pulled: Option<i64>,
@@ -59,7 +59,7 @@ struct Marks {
     unchecked: bool,
 }
 
-impl Marks {
+impl QueueOffsetEntry {
     /// Sets the committed offset and returns the old one.
     fn commit(&mut self, offset: i64, journals: bool) -> Option<i64> {
         let before = self.committed.replace(offset);
@@ -103,10 +103,10 @@ pub(crate) struct QueueProgress {
 #[derive(Default)]
 struct GroupOffsets {
     /// Sorted by queue id.
-    queues: Vec<Marks>,
-    popped: Vec<Popped>,
+    queues: Vec<QueueOffsetEntry>,
+    popped: Vec<UncommittedPop>,
     /// `None`: the entry is from the file, from the master, or of the broker itself.
-    charge: Option<Charge>,
+    charge: Option<QuotaCharge>,
 }
 
 impl GroupOffsets {
@@ -122,18 +122,18 @@ impl GroupOffsets {
         self.queues.iter().any(|marks| marks.committed.is_some())
     }
 
-    fn marks(&self, queue: i32) -> Marks {
+    fn marks(&self, queue: i32) -> QueueOffsetEntry {
         match self.find(queue) {
             Ok(at) => self.queues[at],
-            Err(_) => Marks { queue, ..Marks::default() },
+            Err(_) => QueueOffsetEntry { queue, ..QueueOffsetEntry::default() },
         }
     }
 
-    fn marks_mut(&mut self, queue: i32) -> &mut Marks {
+    fn marks_mut(&mut self, queue: i32) -> &mut QueueOffsetEntry {
         let at = match self.find(queue) {
             Ok(at) => at,
             Err(at) => {
-                self.queues.insert(at, Marks { queue, ..Marks::default() });
+                self.queues.insert(at, QueueOffsetEntry { queue, ..QueueOffsetEntry::default() });
                 at
             }
         };
@@ -142,10 +142,10 @@ impl GroupOffsets {
 }
 
 /// By topic, then by group, so that a look-up builds no key.
-type Shard = HashMap<SmolStr, HashMap<SmolStr, GroupOffsets>>;
+type OffsetShard = HashMap<SmolStr, HashMap<SmolStr, GroupOffsets>>;
 
 pub(crate) struct ConsumerOffsets {
-    shards: Box<[Mutex<Shard>]>,
+    shards: Box<[Mutex<OffsetShard>]>,
     /// The topics that the shards have for each group. Lock the shard first.
     topics_by_group: Mutex<HashMap<Box<str>, BTreeSet<Box<str>>>>,
     version: Mutex<DataVersion>,
@@ -160,8 +160,8 @@ pub(crate) struct ConsumerOffsets {
     local_search: Mutex<()>,
     /// Light queues are enabled.
     light: AtomicBool,
-    journal: Journal,
-    room: Room,
+    journal: OffsetChangeTracker,
+    room: OffsetTableQuota,
 }
 
 impl ConsumerOffsets {
@@ -177,8 +177,8 @@ impl ConsumerOffsets {
             may_have_local: AtomicBool::new(false),
             local_search: Mutex::default(),
             light: AtomicBool::new(false),
-            journal: Journal::default(),
-            room: Room::default(),
+            journal: OffsetChangeTracker::default(),
+            room: OffsetTableQuota::default(),
         }
     }
 
@@ -245,11 +245,13 @@ impl ConsumerOffsets {
         for shard in &self.shards {
             for (topic, groups) in lock(shard).iter() {
                 for (group, progress) in groups {
-                    let of = |mark: &dyn Fn(&Marks) -> Option<i64>| -> BTreeMap<i32, i64> {
-                        let marked =
-                            |marks: &Marks| mark(marks).map(|offset| (marks.queue, offset));
-                        progress.queues.iter().filter_map(marked).collect()
-                    };
+                    let of =
+                        |mark: &dyn Fn(&QueueOffsetEntry) -> Option<i64>| -> BTreeMap<i32, i64> {
+                            let marked = |marks: &QueueOffsetEntry| {
+                                mark(marks).map(|offset| (marks.queue, offset))
+                            };
+                            progress.queues.iter().filter_map(marked).collect()
+                        };
                     let committed = of(&|marks| progress.sure(marks, confirmed));
                     let pulled = of(&|marks| marks.pulled);
                     let key = format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}");
@@ -299,7 +301,7 @@ impl ConsumerOffsets {
         self.log_committed(key);
     }
 
-    fn shard(&self, topic: &str) -> &Mutex<Shard> {
+    fn shard(&self, topic: &str) -> &Mutex<OffsetShard> {
         &self.shards[by_name::mix(0, topic) as usize % SHARD_COUNT]
     }
 
@@ -334,7 +336,7 @@ impl ConsumerOffsets {
         &self,
         key: GroupQueue<&str>,
         offset: i64,
-        is_wanted: impl FnOnce(&Marks) -> bool,
+        is_wanted: impl FnOnce(&QueueOffsetEntry) -> bool,
         now: Millis,
     ) -> bool {
         let GroupQueue { topic, group, queue } = key;
@@ -371,7 +373,7 @@ impl ConsumerOffsets {
     /// Moves an offset forward to `next`, because the log shows pops up to there. Does nothing if a
     /// client has committed since this broker became master, or if it is not master any more.
     pub(crate) fn resume_at(&self, key: GroupQueue<&str>, next: i64, now: Millis) -> bool {
-        let is_older = |marks: &Marks| {
+        let is_older = |marks: &QueueOffsetEntry| {
             self.journal.is_kept()
                 && marks.committed.is_none_or(|old| marks.inherited && old < next)
         };
@@ -466,7 +468,7 @@ impl ConsumerOffsets {
 
     /// The group's committed offsets in the topic, by queue.
     pub(crate) fn committed_queues(&self, group: &str, topic: &str) -> Vec<(i32, i64)> {
-        let committed = |marks: &Marks| Some((marks.queue, marks.committed?));
+        let committed = |marks: &QueueOffsetEntry| Some((marks.queue, marks.committed?));
         self.with(group, topic, |progress| progress.queues.iter().filter_map(committed).collect())
             .unwrap_or_default()
     }
@@ -566,7 +568,7 @@ impl ConsumerOffsets {
     /// The same pairs, with their offsets.
     pub(crate) fn all_progress(&self) -> impl Iterator<Item = GroupProgress> {
         self.find_all(|topic, group, offsets| {
-            let progress = |marks: &Marks| {
+            let progress = |marks: &QueueOffsetEntry| {
                 let (queue, committed) = (marks.queue, marks.committed?);
                 let pulled = marks.pulled.or(marks.reset).unwrap_or(committed);
                 Some(QueueProgress { queue, committed, pulled })
@@ -587,7 +589,7 @@ impl ConsumerOffsets {
     ) -> Result<(), E> {
         let marked = self.find_all(|topic, group, progress| {
             let ahead = progress.queues.iter_mut().filter(|marks| marks.committed > Some(0));
-            let mark = |marks: &mut Marks| {
+            let mark = |marks: &mut QueueOffsetEntry| {
                 marks.unchecked = true;
                 (marks.queue, marks.logged)
             };

@@ -5,7 +5,7 @@
 //! it is enough to watch the first message that is not delivered. `delayOffset.json` has the
 //! progress of each level. After a crash some messages are delivered twice.
 //!
-//! The times fall only where the clock was set back ([`StepsBack`]). The messages before such a step
+//! The times fall only where the clock was set back ([`DeliveryTimeRegressions`]). The messages before such a step
 //! have waited longer than the message after it. So they are due when that message is due.
 
 use std::sync::Mutex;
@@ -67,7 +67,7 @@ pub(crate) fn parse_levels(text: &str) -> Result<Vec<i64>, DelayLevelError> {
         .collect()
 }
 
-struct Level {
+struct DelayLevel {
     delay_ms: i64,
     /// Queue offset of the first message that is not delivered.
     next: AtomicI64,
@@ -75,13 +75,13 @@ struct Level {
     due: AtomicI64,
     /// Delivered messages that the group has not agreed on yet.
     under_way: Mutex<Option<UnconfirmedDelivery>>,
-    steps_back: Mutex<StepsBack>,
+    steps_back: Mutex<DeliveryTimeRegressions>,
 }
 
-impl Level {
+impl DelayLevel {
     /// When a message is due. A store time after `now` alone makes no message due, because the
     /// message may come from another clock, or from after the start of a long run.
-    fn due_time(&self, store: &Store, queue: QueueId, entry: &Waiting, now: Millis) -> i64 {
+    fn due_time(&self, store: &Store, queue: QueueId, entry: &DelayedMessage, now: Millis) -> i64 {
         let Some(stored) = entry.store_time(store) else { return entry.deliver_at };
         // The level may have been made shorter since. Its older messages must not block the new ones.
         let own = stored.plus(self.delay_ms).0.min(entry.deliver_at);
@@ -97,7 +97,7 @@ impl Level {
 
 /// The places in a level's queue where the delivery times fall. Each entry is looked at once.
 #[derive(Default)]
-struct StepsBack {
+struct DeliveryTimeRegressions {
     /// Queue offset of the first entry that was not looked at.
     next: i64,
     /// The delivery time of the entry before `next`.
@@ -106,9 +106,9 @@ struct StepsBack {
     found: Vec<(i64, Millis)>,
 }
 
-impl StepsBack {
+impl DeliveryTimeRegressions {
     /// Finds the steps after `first`, and forgets the others. Returns false if entries are left.
-    fn search(&mut self, store: &Store, queue: QueueId, first: &Waiting) -> bool {
+    fn search(&mut self, store: &Store, queue: QueueId, first: &DelayedMessage) -> bool {
         self.found.retain(|(offset, _)| *offset > first.queue_offset);
         if self.next <= first.queue_offset {
             (self.next, self.deliver_at) = (first.queue_offset + 1, first.deliver_at);
@@ -140,14 +140,14 @@ struct UnconfirmedDelivery {
 }
 
 pub(crate) struct DelayLevels {
-    levels: Vec<Level>,
+    levels: Vec<DelayLevel>,
     /// Only so many levels get new messages. The others deliver those that still wait.
     configured: usize,
     file: ConfigFile,
-    saving: Mutex<Saving>,
+    saving: Mutex<PersistState>,
 }
 
-struct Saving {
+struct PersistState {
     version: DataVersion,
     /// Deliveries since the last change of the version.
     deliveries: u64,
@@ -161,7 +161,7 @@ struct Saving {
 
 /// Why the master's progress was not copied.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TakeError {
+pub(crate) enum OffsetSyncError {
     #[error(transparent)]
     Json(#[from] json::JsonError),
     #[error(transparent)]
@@ -170,7 +170,7 @@ pub(crate) enum TakeError {
 
 /// How often the file is written, and how often its version changes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SaveRules {
+pub(crate) struct PersistOptions {
     pub interval_ms: i64,
     pub version_step: u64,
 }
@@ -181,7 +181,7 @@ impl DelayLevels {
         delays_ms: &[i64],
         queues: usize,
         file: ConfigFile,
-        rules: SaveRules,
+        rules: PersistOptions,
         now: Millis,
     ) -> Result<Self, LoadError> {
         let offsets = file.load(json::from_trusted::<DelayOffsets>)?.unwrap_or_else(|| {
@@ -189,7 +189,7 @@ impl DelayLevels {
         });
         let all = delays_ms.iter().copied().chain(std::iter::repeat(UNCONFIGURED_LEVEL_DELAY_MS));
         let all = all.take(delays_ms.len().max(queues).max(DELAY_LEVELS_MIN));
-        let levels = (1..).zip(all).map(|(level, delay_ms)| Level {
+        let levels = (1..).zip(all).map(|(level, delay_ms)| DelayLevel {
             delay_ms,
             next: AtomicI64::new(offsets.offset_table.get(&level).copied().unwrap_or(0).max(0)),
             // The first run looks for messages that wait since before the start.
@@ -201,7 +201,7 @@ impl DelayLevels {
             levels: levels.collect(),
             configured: delays_ms.len(),
             file,
-            saving: Mutex::new(Saving {
+            saving: Mutex::new(PersistState {
                 version: offsets.data_version,
                 deliveries: 0,
                 version_step: rules.version_step.max(1),
@@ -249,7 +249,7 @@ impl DelayLevels {
         store: &Store,
         delivered: &dyn Fn(&str, Traffic),
         queue: QueueId,
-        level: &Level,
+        level: &DelayLevel,
         now: Millis,
     ) {
         // Messages that arrive from now on set the time again.
@@ -285,7 +285,7 @@ impl DelayLevels {
         &self,
         store: &Store,
         queue: QueueId,
-        level: &Level,
+        level: &DelayLevel,
         under_way: &mut Option<UnconfirmedDelivery>,
         now: Millis,
     ) {
@@ -312,7 +312,7 @@ impl DelayLevels {
         store: &Store,
         delivered: &dyn Fn(&str, Traffic),
         queue: QueueId,
-        level: &Level,
+        level: &DelayLevel,
         next: &mut i64,
         now: Millis,
     ) -> i64 {
@@ -324,7 +324,7 @@ impl DelayLevels {
             }
             waiting.truncate(left);
             left -= waiting.len();
-            let due_time = |entry: &Waiting| level.due_time(store, queue, entry, now);
+            let due_time = |entry: &DelayedMessage| level.due_time(store, queue, entry, now);
             if let Some(due) = self.deliver_some(store, delivered, &due_time, &waiting, next, now) {
                 return due;
             }
@@ -337,8 +337,8 @@ impl DelayLevels {
         &self,
         store: &Store,
         delivered: &dyn Fn(&str, Traffic),
-        due_time: &dyn Fn(&Waiting) -> i64,
-        waiting: &[Waiting],
+        due_time: &dyn Fn(&DelayedMessage) -> i64,
+        waiting: &[DelayedMessage],
         next: &mut i64,
         now: Millis,
     ) -> Option<i64> {
@@ -350,7 +350,7 @@ impl DelayLevels {
                 }
             }
             if let Err(error) = store_again(store, delivered, entry, now) {
-                if matches!(error, Refused::ForNow(_) | Refused::Damaged(_)) {
+                if matches!(error, DeliveryError::ForNow(_) | DeliveryError::Damaged(_)) {
                     tracing::warn!(%error, "a delayed message cannot be delivered now");
                     return Some(now.plus(RETRY_DELAY_MS).0);
                 }
@@ -417,7 +417,7 @@ impl DelayLevels {
     }
 
     /// Copies the master's progress, the content of its file, and writes it.
-    pub(crate) fn copy_from_master(&self, content: &[u8]) -> Result<(), TakeError> {
+    pub(crate) fn copy_from_master(&self, content: &[u8]) -> Result<(), OffsetSyncError> {
         let offsets = json::from_trusted::<DelayOffsets>(content)?;
         for (level, next) in &offsets.offset_table {
             let nth = usize::try_from(*level).ok().and_then(|level| level.checked_sub(1));
@@ -435,7 +435,7 @@ impl DelayLevels {
     pub(crate) fn rescan(&self) {
         for level in &self.levels {
             *lock(&level.under_way) = None;
-            *lock(&level.steps_back) = StepsBack::default();
+            *lock(&level.steps_back) = DeliveryTimeRegressions::default();
             level.due.store(i64::MIN, Ordering::Release);
         }
     }
@@ -468,7 +468,7 @@ impl DelayLevels {
 }
 
 /// A waiting message.
-pub(crate) struct Waiting {
+pub(crate) struct DelayedMessage {
     pub queue_offset: i64,
     pub physical_offset: PhysicalOffset,
     pub deliver_at: i64,
@@ -476,7 +476,7 @@ pub(crate) struct Waiting {
     entry: ConsumeQueueEntry,
 }
 
-impl Waiting {
+impl DelayedMessage {
     fn store_time(&self, store: &Store) -> Option<Millis> {
         let bytes = store.record_of(SCHEDULE_TOPIC, self.queue, &self.entry).ok()??;
         Some(Record::parse(&UncheckedRecord::for_broker(bytes)).ok()?.store_timestamp())
@@ -484,11 +484,11 @@ impl Waiting {
 }
 
 /// The waiting messages from `next` on. Moves `next` into the queue if it is outside.
-pub(crate) fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Waiting> {
+pub(crate) fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<DelayedMessage> {
     let mut entries = Vec::new();
     let limits = ReadLimits { max_messages: ENTRIES_PER_READ };
     let read = store.read(SCHEDULE_TOPIC, queue, *next, limits, &mut |entry| {
-        entries.push(Waiting {
+        entries.push(DelayedMessage {
             queue_offset: entry.queue_offset.0 as i64,
             physical_offset: entry.physical_offset,
             deliver_at: entry.tags_code,
@@ -518,7 +518,7 @@ pub(crate) fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Wait
 
 /// Why a waiting message was not delivered.
 #[derive(Debug, thiserror::Error)]
-enum Refused {
+enum DeliveryError {
     #[error("{0}")]
     ForNow(AppendError),
     #[error("{0}")]
@@ -539,28 +539,28 @@ enum Refused {
 fn store_again(
     store: &Store,
     delivered: &dyn Fn(&str, Traffic),
-    entry: &Waiting,
+    entry: &DelayedMessage,
     now: Millis,
-) -> Result<(), Refused> {
-    let unreadable = |error: &dyn std::fmt::Display| Refused::Unreadable(error.to_string());
+) -> Result<(), DeliveryError> {
+    let unreadable = |error: &dyn std::fmt::Display| DeliveryError::Unreadable(error.to_string());
     let bytes = store
         .record_of(SCHEDULE_TOPIC, entry.queue, &entry.entry)
         .map_err(|error| match error {
-            ReadError::Disk(ref cause) if cause.is_temporary() => Refused::Damaged(error),
+            ReadError::Disk(ref cause) if cause.is_temporary() => DeliveryError::Damaged(error),
             error => unreadable(&error),
         })?
-        .ok_or(Refused::NotThere)?
+        .ok_or(DeliveryError::NotThere)?
         .for_broker();
     let record = Record::parse(&bytes).map_err(|error| unreadable(&error))?;
     if store.due_action(&record, now) == DueAction::Skip {
         return Ok(());
     }
     let given = record.properties();
-    let topic = given.get(properties::REAL_TOPIC).ok_or(Refused::NoProperty("REAL_TOPIC"))?;
+    let topic = given.get(properties::REAL_TOPIC).ok_or(DeliveryError::NoProperty("REAL_TOPIC"))?;
     let queue = given.get(properties::REAL_QID).and_then(|queue| queue.parse().ok());
-    let queue = queue.ok_or(Refused::NoProperty("REAL_QID"))?;
+    let queue = queue.ok_or(DeliveryError::NoProperty("REAL_QID"))?;
     if topic == HALF_TOPIC {
-        return Err(Refused::ForbiddenTopic(HALF_TOPIC));
+        return Err(DeliveryError::ForbiddenTopic(HALF_TOPIC));
     }
     let without_crc = without_crc(given);
     let message = NewRecord {
@@ -575,8 +575,8 @@ fn store_again(
             delivered(topic, Traffic { queue, messages: 1, bytes: u64::from(receipt.size) });
             Ok(())
         }
-        Err(error) if error.is_of_the_message() => Err(Refused::NotStorable(error)),
-        Err(error) => Err(Refused::ForNow(error)),
+        Err(error) if error.is_of_the_message() => Err(DeliveryError::NotStorable(error)),
+        Err(error) => Err(DeliveryError::ForNow(error)),
     }
 }
 

@@ -15,13 +15,13 @@ use skua_protocol::{PhysicalOffset, json};
 use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::table_change::{Change, Journal, LoggedTable, OFFSETS_PER_RECORD_MAX};
+use crate::table_change::{DirtyKeys, MetadataRecord, OFFSETS_PER_RECORD_MAX, ReplicatedTable};
 
 /// Name of the file under `config/`.
 pub(crate) const DELETED_TOPICS_FILE: &str = "deletedTopics.json";
 
 /// By topic, the physical offset of the record of its last deletion.
-pub(crate) type Deletions = BTreeMap<String, u64>;
+pub(crate) type DeletionOffsets = BTreeMap<String, u64>;
 
 /// The format of [`RecentDeletions`] at the name servers.
 const FORMAT_VERSION: u32 = 1;
@@ -34,7 +34,7 @@ const RECENT_DELETIONS_MAX: usize = 64;
 pub struct RecentDeletions {
     /// See [`FORMAT_VERSION`].
     format: u32,
-    topics: Deletions,
+    topics: DeletionOffsets,
     /// The newest deletion that `topics` has no room for. It counts for every topic. 0 if there is none.
     others: u64,
 }
@@ -83,7 +83,7 @@ impl RecentDeletions {
 
     /// Removes the deletions that a broker has: those in `own`, and all before `known_before`. The
     /// length of its log proves nothing, because a former master can have other records there.
-    fn remove_known(&mut self, own: &Deletions, known_before: u64) {
+    fn remove_known(&mut self, own: &DeletionOffsets, known_before: u64) {
         // A log that has one of these records has all earlier ones, too.
         let shared =
             self.topics.iter().filter(|(topic, position)| own.get(*topic) == Some(position));
@@ -108,9 +108,9 @@ impl RecentDeletions {
 pub(crate) struct DeletedTopics {
     file: ConfigFile,
     /// The replicas may not have agreed on the newest ones yet.
-    deletions: Mutex<Deletions>,
+    deletions: Mutex<DeletionOffsets>,
     /// The entries for a snapshot. Lock `deletions` first.
-    journal: Mutex<Journal>,
+    journal: Mutex<DirtyKeys>,
     /// The newest of `deletions`.
     recent: Mutex<RecentDeletions>,
     /// The deletions that a master has announced, and that `deletions` lacks. Changed under its lock.
@@ -121,7 +121,7 @@ impl DeletedTopics {
     /// Reads the table for a log that ends at `log_end`. Drops deletions after that end, because
     /// the log was truncated since, and new records may come in the place of the old ones.
     pub(crate) fn open(file: ConfigFile, log_end: PhysicalOffset) -> Result<Self, LoadError> {
-        let mut deletions = file.load(json::from_slice::<Deletions>)?.unwrap_or_default();
+        let mut deletions = file.load(json::from_slice::<DeletionOffsets>)?.unwrap_or_default();
         let before = deletions.len();
         deletions.retain(|_, end| *end <= log_end.0);
         if deletions.len() < before
@@ -138,12 +138,12 @@ impl DeletedTopics {
     /// The newest deletions at the physical offset `from` or later.
     pub(crate) fn recent_from(&self, from: u64) -> RecentDeletions {
         let mut recent = lock(&self.recent).clone();
-        recent.remove_known(&Deletions::new(), from);
+        recent.remove_known(&DeletionOffsets::new(), from);
         recent
     }
 
     /// The deletions of `change` that this table does not have.
-    pub(crate) fn new_in<'a>(&self, change: &'a Change) -> Vec<(&'a str, u64)> {
+    pub(crate) fn new_in<'a>(&self, change: &'a MetadataRecord) -> Vec<(&'a str, u64)> {
         let own = lock(&self.deletions);
         let logged = change.deletions.iter().flat_map(|logged| &logged.entries);
         let logged = logged.filter_map(|(topic, position)| Some((topic.as_str(), (*position)?)));
@@ -193,7 +193,7 @@ impl DeletedTopics {
     }
 }
 
-impl LoggedTable for DeletedTopics {
+impl ReplicatedTable for DeletedTopics {
     fn begin_journal(&self) {
         lock(&self.journal).begin();
     }
@@ -210,19 +210,19 @@ impl LoggedTable for DeletedTopics {
         !lock(&self.journal).is_empty()
     }
 
-    fn take_changes(&self, change: &mut Change) {
+    fn take_changes(&self, change: &mut MetadataRecord) {
         let deletions = lock(&self.deletions);
         let position = |topic: &str| deletions.get(topic).copied();
         change.deletions =
             lock(&self.journal).take(DataVersion::default(), OFFSETS_PER_RECORD_MAX, position);
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         lock(&self.journal).put_back(change.deletions.take());
     }
 
     /// Entries that the log lacks stay, because this broker's log may begin earlier than its master's.
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = &change.deletions else { return };
         lock(&self.journal).replaced_by(logged);
         self.add(&self.new_in(change));

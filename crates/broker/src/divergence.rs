@@ -59,7 +59,7 @@ impl TruncationSearch {
 }
 
 /// Gets the offset and the bytes of a record.
-type EachRecord<'a, E> = dyn FnMut(u64, &[u8]) -> Result<(), E> + 'a;
+type RecordVisitor<'a, E> = dyn FnMut(u64, &[u8]) -> Result<(), E> + 'a;
 
 /// Calls `each` for every record from `from` to `until`. The filler at the end of a file has 8
 /// bytes.
@@ -67,7 +67,7 @@ pub fn walk_log<E: From<ReadError>>(
     store: &Store,
     from: u64,
     until: u64,
-    each: &mut EachRecord<'_, E>,
+    each: &mut RecordVisitor<'_, E>,
 ) -> Result<(), E> {
     let file_size = store.commit_log_file_size();
     let (mut at, mut least) = (from, 8);

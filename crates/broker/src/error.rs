@@ -19,19 +19,19 @@ use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{AppendError, DiskError, ReadError};
 use skua_tiered::{PendingRead, TieredError};
 
-use crate::consumer_offsets::OffsetsFull;
+use crate::consumer_offsets::OffsetTableFull;
 use crate::files::SaveError;
-use crate::filter::SubscriptionLength;
+use crate::filter::SubscriptionTooLong;
 use crate::group_table::GroupError;
-use crate::limits::Exceeded;
+use crate::limits::LimitExceeded;
 use crate::lite::clients::SubscribeError;
 use crate::pop::INVISIBLE_MS_MAX;
 use crate::pop::receipt::ReceiptError;
-use crate::sql92::consumer_filters::NotKept;
+use crate::sql92::consumer_filters::FilterRegisterError;
 use crate::static_topics::MappingError;
 use crate::topic_table::{Topic, UpdateError};
-use crate::transaction::WorkError;
-use crate::users::ChangeError;
+use crate::transaction::TransactionError;
+use crate::users::UserChangeError;
 
 /// End of remarks that the documentation of RocketMQ explains.
 const FAQ_REMARK_SUFFIX: &str =
@@ -99,7 +99,7 @@ pub(crate) enum RequestError {
     )]
     TransactionTooLate { limit_ms: i64 },
     #[error(transparent)]
-    TransactionWork(WorkError),
+    TransactionWork(TransactionError),
     #[error("the message names {count} queues in INNER_MULTI_DISPATCH, the limit is {limit}")]
     FurtherQueues { count: usize, limit: usize },
     #[error("message body is empty")]
@@ -249,7 +249,7 @@ pub(crate) enum RequestError {
     #[error("parse the consumer's subscription failed")]
     BadSubscription,
     #[error(transparent)]
-    SubscriptionLength(#[from] SubscriptionLength),
+    SubscriptionLength(#[from] SubscriptionTooLong),
     #[error("The broker does not support consumer to filter message by {0}")]
     FilterType(String),
     #[error("this broker does not filter by {0}: set enablePropertyFilter=true in broker.conf")]
@@ -259,7 +259,7 @@ pub(crate) enum RequestError {
     #[error("The broker's consumer filter data is not exist!Your expression may be wrong!")]
     NoFilter,
     #[error("The broker's consumer filter data is not exist! There is no room for it: {0}")]
-    NoRoomForFilter(NotKept),
+    NoRoomForFilter(FilterRegisterError),
     #[error("the consumer's consumer filter data not latest")]
     OldFilter,
     #[error(
@@ -269,12 +269,12 @@ pub(crate) enum RequestError {
     TooManyParked { parked: usize, limit: usize },
     /// RocketMQ does not have this limit.
     #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
-    Limited(#[from] Exceeded),
+    Limited(#[from] LimitExceeded),
     /// Like [`Limited`](Self::Limited), for requests on whose code clients wait only a short time.
     #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
-    LimitedPull(Exceeded),
+    LimitedPull(LimitExceeded),
     #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
-    OffsetsFull(#[from] OffsetsFull),
+    OffsetsFull(#[from] OffsetTableFull),
     #[error("{topic}-{queue} does not exit in request process of current broker {broker}")]
     NotLeader { topic: String, queue: i32, broker: String },
     #[error("the offsets of logical queue {0} are not known yet")]
@@ -451,22 +451,22 @@ pub(crate) enum RequestError {
     Other(String),
 }
 
-impl From<NotKept> for RequestError {
-    fn from(cause: NotKept) -> Self {
+impl From<FilterRegisterError> for RequestError {
+    fn from(cause: FilterRegisterError) -> Self {
         match cause {
-            NotKept::Syntax(_) => Self::NoFilter,
-            full @ NotKept::Full { .. } => Self::NoRoomForFilter(full),
+            FilterRegisterError::Syntax(_) => Self::NoFilter,
+            full @ FilterRegisterError::Full { .. } => Self::NoRoomForFilter(full),
         }
     }
 }
 
-impl From<ChangeError> for RequestError {
-    fn from(error: ChangeError) -> Self {
+impl From<UserChangeError> for RequestError {
+    fn from(error: UserChangeError) -> Self {
         match error {
-            ChangeError::AclTable(error) => Self::Users(error),
-            ChangeError::Save(error) => Self::Save(error),
-            ChangeError::TooLong { len } => Self::UsersTooLong { len },
-            ChangeError::OtherKey => Self::Other(error.to_string()),
+            UserChangeError::AclTable(error) => Self::Users(error),
+            UserChangeError::Save(error) => Self::Save(error),
+            UserChangeError::TooLong { len } => Self::UsersTooLong { len },
+            UserChangeError::OtherKey => Self::Other(error.to_string()),
         }
     }
 }
@@ -483,12 +483,12 @@ impl From<PendingRead> for RequestError {
     }
 }
 
-impl From<WorkError> for RequestError {
-    fn from(error: WorkError) -> Self {
+impl From<TransactionError> for RequestError {
+    fn from(error: TransactionError) -> Self {
         match error {
-            WorkError::Append(error) => Self::Append(error),
-            WorkError::Read(error) => Self::Read(error),
-            WorkError::Save(error) => Self::Save(error),
+            TransactionError::Append(error) => Self::Append(error),
+            TransactionError::Read(error) => Self::Read(error),
+            TransactionError::Save(error) => Self::Save(error),
             other => Self::TransactionWork(other),
         }
     }

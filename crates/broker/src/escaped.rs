@@ -5,7 +5,7 @@
 //! master takes does not hold up later ones, and the master skips no message that the slave lacked.
 //!
 //! The file and the answer to request 770020 have a line for each entry: the end of the log when
-//! the entry was made, a blank, and the [`Key`] as 32 hexadecimal digits.
+//! the entry was made, a blank, and the [`EscapeKey`] as 32 hexadecimal digits.
 
 use std::collections::HashSet;
 use std::io::Write;
@@ -19,7 +19,7 @@ use skua_store::{ConfigFiles, DiskError, DueAction};
 
 use crate::fingerprint::fingerprint;
 use crate::group_queue::GroupQueue;
-use crate::transaction::half_queue::Identity;
+use crate::transaction::half_queue::HalfMessageHash;
 
 /// Name of the file under `config/`.
 const ESCAPED_MESSAGES_FILE: &str = "escaped";
@@ -30,9 +30,9 @@ const PAGE_SIZE: usize = if cfg!(test) { 2 } else { 50_000 };
 
 /// Names a waiting message on all brokers that have its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Key(u128);
+pub(crate) struct EscapeKey(u128);
 
-impl Key {
+impl EscapeKey {
     /// A delayed or timer message is delivered. The time is a part of the key, because another
     /// record can get the same offset after a power cut.
     pub(crate) fn delivered(record: &Record<'_>) -> Self {
@@ -41,12 +41,12 @@ impl Key {
     }
 
     /// A transaction is committed. Its message may not be delivered yet.
-    pub(crate) fn committed(half: Identity) -> Self {
+    pub(crate) fn committed(half: HalfMessageHash) -> Self {
         Self(fingerprint(&[b"committed", &half.0.to_be_bytes()]))
     }
 
     /// A transaction is rolled back, or its message is delivered.
-    pub(crate) fn ended(half: Identity) -> Self {
+    pub(crate) fn ended(half: HalfMessageHash) -> Self {
         Self(fingerprint(&[b"ended", &half.0.to_be_bytes()]))
     }
 
@@ -63,28 +63,28 @@ impl Key {
 
 /// A position in the list of one broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Cursor {
+pub(crate) struct EscapeCursor {
     /// Changes whenever entries may have moved.
     pub version: i64,
     pub next: i64,
 }
 
 /// A key, and an offset after the record of its message.
-type Entry = (Key, PhysicalOffset);
+type EscapeEntry = (EscapeKey, PhysicalOffset);
 
 #[derive(Default)]
-struct List {
+struct EscapeList {
     version: i64,
-    entries: Vec<Entry>,
-    keys: HashSet<Key>,
+    entries: Vec<EscapeEntry>,
+    keys: HashSet<EscapeKey>,
     /// The number of entries that are in the file.
     saved: usize,
     log_begin: u64,
 }
 
-pub(crate) struct Escaped {
+pub(crate) struct EscapedMessages {
     files: ConfigFiles,
-    list: Mutex<List>,
+    list: Mutex<EscapeList>,
     /// Held during a write, and locked before `list`.
     writing: Mutex<()>,
     len: AtomicUsize,
@@ -92,7 +92,7 @@ pub(crate) struct Escaped {
     complete_until: AtomicI64,
 }
 
-impl Escaped {
+impl EscapedMessages {
     pub(crate) fn open(files: ConfigFiles, is_complete: bool, now: Millis) -> Self {
         let lines = files.read(ESCAPED_MESSAGES_FILE).unwrap_or_else(|error| {
             tracing::error!(%error, "messages that a slave has delivered may be delivered again");
@@ -100,7 +100,7 @@ impl Escaped {
         });
         let escaped = Self {
             files,
-            list: Mutex::new(List { version: now.0, ..List::default() }),
+            list: Mutex::new(EscapeList { version: now.0, ..EscapeList::default() }),
             writing: Mutex::default(),
             len: AtomicUsize::new(0),
             complete_until: AtomicI64::new(if is_complete { i64::MAX } else { i64::MIN }),
@@ -115,7 +115,7 @@ impl Escaped {
     }
 
     /// Calls `key` only if the list has entries, so that other brokers pay nothing.
-    pub(crate) fn has(&self, key: impl FnOnce() -> Key) -> bool {
+    pub(crate) fn has(&self, key: impl FnOnce() -> EscapeKey) -> bool {
         self.count() > 0 && lock(&self.list).keys.contains(&key())
     }
 
@@ -131,13 +131,13 @@ impl Escaped {
     pub(crate) fn due_action(&self, record: &Record<'_>, monotonic: Millis) -> DueAction {
         match self.is_complete(monotonic) {
             false => DueAction::Wait,
-            true if self.has(|| Key::delivered(record)) => DueAction::Skip,
+            true if self.has(|| EscapeKey::delivered(record)) => DueAction::Skip,
             true => DueAction::Deliver,
         }
     }
 
     /// Adds an entry in memory. It is kept until the log begins at `log_end` or later.
-    pub(crate) fn add(&self, key: Key, log_end: PhysicalOffset) {
+    pub(crate) fn add(&self, key: EscapeKey, log_end: PhysicalOffset) {
         let mut list = lock(&self.list);
         // The lists of several slaves together can be longer than the limit of each.
         let has_room = list.entries.len() < 2 * ESCAPED_MESSAGES_MAX;
@@ -153,18 +153,18 @@ impl Escaped {
             if let Some((end, key)) = line.split_once(' ').filter(|(_, key)| key.len() == 32)
                 && let (Ok(end), Ok(key)) = (end.parse(), u128::from_str_radix(key, 16))
             {
-                self.add(Key(key), PhysicalOffset(end));
+                self.add(EscapeKey(key), PhysicalOffset(end));
             }
         }
     }
 
     /// The next lines after `from`, and the position after them.
-    pub(crate) fn page(&self, from: Cursor) -> (Vec<u8>, Cursor) {
+    pub(crate) fn page(&self, from: EscapeCursor) -> (Vec<u8>, EscapeCursor) {
         let list = lock(&self.list);
         let first = usize::try_from(from.next).ok().filter(|_| from.version == list.version);
         let first = first.unwrap_or(0).min(list.entries.len());
         let end = (first + PAGE_SIZE).min(list.entries.len());
-        (lines(&list.entries[first..end]), Cursor { version: list.version, next: end as i64 })
+        (lines(&list.entries[first..end]), EscapeCursor { version: list.version, next: end as i64 })
     }
 
     /// Makes all entries durable. Removes those whose messages were before `log_begin`.
@@ -194,7 +194,7 @@ impl Escaped {
     }
 }
 
-fn lines(entries: &[Entry]) -> Vec<u8> {
+fn lines(entries: &[EscapeEntry]) -> Vec<u8> {
     let mut lines = Vec::new();
     for (key, end) in entries {
         let _ = writeln!(lines, "{} {:032x}", end.0, key.0);

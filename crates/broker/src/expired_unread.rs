@@ -25,7 +25,7 @@ const LOG_LINES_MAX: usize = 20;
 pub(crate) const UNDELIVERED_PSEUDO_GROUP: &str = "(waiting)";
 
 /// Messages of a topic that a group has not read.
-pub(crate) struct Unread {
+pub(crate) struct UnreadCounts {
     pub group: String,
     pub topic: String,
     pub messages: u64,
@@ -33,7 +33,7 @@ pub(crate) struct Unread {
 
 /// How new numbers relate to those that are reported already.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Counted {
+pub(crate) enum CountMergeMode {
     /// Messages that no report has yet.
     Anew,
     /// All deleted messages after the group's offsets. Some of them may be reported already.
@@ -42,31 +42,31 @@ pub(crate) enum Counted {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Content {
+struct ExpiredUnreadFile {
     /// The deleted messages before this physical offset are counted.
     counted_until: u64,
     /// By group, then by topic.
-    groups: BTreeMap<String, BTreeMap<String, Loss>>,
+    groups: BTreeMap<String, BTreeMap<String, MessageLoss>>,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
-struct Loss {
+struct MessageLoss {
     at: i64,
     messages: u64,
 }
 
 /// Only the losses after this time are reported.
 #[derive(Clone, Copy)]
-pub(crate) struct ReportedAfter(i64);
+pub(crate) struct LossReportCutoff(i64);
 
-impl ReportedAfter {
+impl LossReportCutoff {
     pub(crate) fn new(acknowledged_until: i64, now: Millis) -> Self {
         Self(acknowledged_until.max(now.plus(-LOSS_REPORT_TTL_MS).0))
     }
 }
 
 pub(crate) struct ExpiredUnreadTable {
-    content: Mutex<Content>,
+    content: Mutex<ExpiredUnreadFile>,
     /// The messages that were counted since the start.
     total: AtomicU64,
     deleting: AtomicU64,
@@ -76,7 +76,7 @@ pub(crate) struct ExpiredUnreadTable {
 impl ExpiredUnreadTable {
     /// A broken file does not stop the start, because it is only a report.
     pub(crate) fn open(file: ConfigFile) -> Self {
-        let content = file.load(json::from_trusted::<Content>).unwrap_or_else(|error| {
+        let content = file.load(json::from_trusted::<ExpiredUnreadFile>).unwrap_or_else(|error| {
             tracing::warn!(%error, "earlier losses of unread messages are not reported");
             None
         });
@@ -100,10 +100,10 @@ impl ExpiredUnreadTable {
     /// Adds deleted messages, and names them in the log. All before `until` are counted then.
     pub(crate) fn add(
         &self,
-        mut unread: Vec<Unread>,
-        counted: Counted,
+        mut unread: Vec<UnreadCounts>,
+        counted: CountMergeMode,
         until: Option<PhysicalOffset>,
-        after: ReportedAfter,
+        after: LossReportCutoff,
         now: Millis,
     ) {
         {
@@ -113,24 +113,24 @@ impl ExpiredUnreadTable {
                 topics.retain(|_, loss| loss.at > after.0);
                 !topics.is_empty()
             });
-            for Unread { group, topic, messages } in &mut unread {
+            for UnreadCounts { group, topic, messages } in &mut unread {
                 let topics = content.groups.entry(group.clone()).or_default();
                 let loss = topics.entry(topic.clone()).or_default();
-                if counted == Counted::FromOffsets {
+                if counted == CountMergeMode::FromOffsets {
                     *messages = messages.saturating_sub(loss.messages);
                 }
                 if *messages > 0 {
-                    *loss = Loss { at: now.0, messages: loss.messages + *messages };
+                    *loss = MessageLoss { at: now.0, messages: loss.messages + *messages };
                 }
             }
         }
         self.file.note_change();
         unread.retain(|it| it.messages > 0);
         unread.sort_by_key(|it| std::cmp::Reverse(it.messages));
-        let sum = |some: &[Unread]| some.iter().map(|it| it.messages).sum::<u64>();
+        let sum = |some: &[UnreadCounts]| some.iter().map(|it| it.messages).sum::<u64>();
         self.total.fetch_add(sum(&unread), Ordering::Relaxed);
         let (named, rest) = unread.split_at(unread.len().min(LOG_LINES_MAX));
-        for Unread { group, topic, messages } in named {
+        for UnreadCounts { group, topic, messages } in named {
             tracing::warn!(group, topic, messages, "unread messages were deleted");
         }
         if !rest.is_empty() {
@@ -142,13 +142,13 @@ impl ExpiredUnreadTable {
         }
     }
 
-    pub(crate) fn of_group(&self, group: &str, after: ReportedAfter) -> Vec<ExpiredUnread> {
+    pub(crate) fn of_group(&self, group: &str, after: LossReportCutoff) -> Vec<ExpiredUnread> {
         let content = lock(&self.content);
         reported(content.groups.get(group).into_iter().flatten(), after).collect()
     }
 
     /// All losses, each with its group.
-    pub(crate) fn all(&self, after: ReportedAfter) -> Vec<(String, ExpiredUnread)> {
+    pub(crate) fn all(&self, after: LossReportCutoff) -> Vec<(String, ExpiredUnread)> {
         let content = lock(&self.content);
         let groups = content.groups.iter();
         let losses = groups.flat_map(|(group, topics)| {
@@ -182,11 +182,11 @@ impl ExpiredUnreadTable {
 }
 
 fn reported<'a>(
-    topics: impl Iterator<Item = (&'a String, &'a Loss)>,
-    after: ReportedAfter,
+    topics: impl Iterator<Item = (&'a String, &'a MessageLoss)>,
+    after: LossReportCutoff,
 ) -> impl Iterator<Item = ExpiredUnread> {
     let topics = topics.filter(move |(_, loss)| loss.at > after.0);
-    topics.map(|(topic, &Loss { at, messages })| ExpiredUnread {
+    topics.map(|(topic, &MessageLoss { at, messages })| ExpiredUnread {
         at,
         messages,
         topic: topic.clone(),

@@ -8,7 +8,7 @@ use skua_protocol::json::JsonError;
 use skua_protocol::sync::lock;
 
 /// The folder of configuration files. A write replaces the whole file.
-pub(crate) trait Files: Send + Sync + 'static {
+pub(crate) trait ConfigStorage: Send + Sync + 'static {
     /// The file's content; `None` if there is no file.
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
     /// The content before the last write.
@@ -45,9 +45,9 @@ pub enum LoadError {
 
 /// Files that are broken at a start, but whose tables the log may have.
 #[derive(Clone, Default)]
-pub(crate) struct BrokenFiles(Arc<Mutex<Vec<(&'static str, JsonError)>>>);
+pub(crate) struct CorruptConfigFiles(Arc<Mutex<Vec<(&'static str, JsonError)>>>);
 
-impl BrokenFiles {
+impl CorruptConfigFiles {
     /// Empties the files if the tables are from the log, so that they are written again, and returns
     /// their names. Otherwise returns the first error.
     pub(crate) fn settle(
@@ -71,10 +71,10 @@ impl BrokenFiles {
 
 /// The file of one table. It is always written as a whole.
 pub(crate) struct ConfigFile {
-    files: Arc<dyn Files>,
+    files: Arc<dyn ConfigStorage>,
     name: &'static str,
     private: bool,
-    broken: Option<BrokenFiles>,
+    broken: Option<CorruptConfigFiles>,
     asked: AtomicU64,
     /// How many calls of [`save`](ConfigFile::save) the file on disk includes.
     written: Mutex<u64>,
@@ -82,7 +82,7 @@ pub(crate) struct ConfigFile {
 }
 
 impl ConfigFile {
-    pub(crate) fn new(files: Arc<dyn Files>, name: &'static str) -> Self {
+    pub(crate) fn new(files: Arc<dyn ConfigStorage>, name: &'static str) -> Self {
         Self {
             files,
             name,
@@ -100,7 +100,7 @@ impl ConfigFile {
     }
 
     /// If the file and its backup are broken, they count as missing, and `broken` is told.
-    pub(crate) fn tolerating(self, broken: Option<&BrokenFiles>) -> Self {
+    pub(crate) fn tolerating(self, broken: Option<&CorruptConfigFiles>) -> Self {
         Self { broken: broken.cloned(), ..self }
     }
 
@@ -160,7 +160,7 @@ impl ConfigFile {
             return Ok(());
         }
         let with = self.asked.load(Ordering::SeqCst);
-        let write = if self.private { Files::write_private } else { Files::write };
+        let write = if self.private { ConfigStorage::write_private } else { ConfigStorage::write };
         write(&*self.files, self.name, &content())
             .map_err(|source| SaveError { name: self.name, source })?;
         *written = with;
@@ -180,7 +180,7 @@ pub(crate) mod tests {
     #[derive(Default)]
     pub(crate) struct MemoryFiles(Mutex<HashMap<String, Vec<Vec<u8>>>>);
 
-    impl Files for MemoryFiles {
+    impl ConfigStorage for MemoryFiles {
         fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
             Ok(lock(&self.0).get(name).and_then(|versions| versions.last().cloned()))
         }

@@ -10,9 +10,9 @@ use skua_protocol::body::{SUBSCRIBE_ALL, SubscriptionData};
 use skua_protocol::properties::Properties;
 use skua_protocol::record::Record;
 
-use crate::filters::Filters;
+use crate::filters::FilterRegistry;
 use crate::sql92::CompiledFilter;
-use crate::sql92::bloom::GroupBits;
+use crate::sql92::bloom::GroupBitMapFilter;
 
 /// Longest expression of a subscription in bytes, and longest list of its tags. Java's only limit
 /// is the frame.
@@ -21,9 +21,9 @@ pub(crate) const SUBSCRIPTION_LEN_MAX: usize = crate::sql92::EXPRESSION_LEN_MAX;
 /// A subscription's expression is too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the subscription has {0} bytes, at most {SUBSCRIPTION_LEN_MAX} are served")]
-pub(crate) struct SubscriptionLength(usize);
+pub(crate) struct SubscriptionTooLong(usize);
 
-impl SubscriptionLength {
+impl SubscriptionTooLong {
     pub(crate) fn check(expression: &str) -> Result<(), Self> {
         let len = expression.len();
         if len > SUBSCRIPTION_LEN_MAX { Err(Self(len)) } else { Ok(()) }
@@ -39,22 +39,22 @@ impl SubscriptionLength {
 /// The part of a subscription's filter that the broker applies. The client compares the tags
 /// themselves, so equal hashes of different tags do no harm.
 #[derive(Clone)]
-pub(crate) enum Filter {
+pub(crate) enum MessageFilter {
     All,
     /// Tag hashes, sorted.
     Tags(Arc<[i32]>),
     /// An SQL expression over the properties of a record. The second value reads the bit maps in
     /// queue entries, if the group was known before the message.
-    Sql(Arc<CompiledFilter>, Option<Arc<GroupBits>>),
+    Sql(Arc<CompiledFilter>, Option<Arc<GroupBitMapFilter>>),
     /// The filter of a group's retry topic. It uses the expression for the topic that each message
     /// came from (`filterSupportRetry`).
     Retried {
-        filters: Arc<Filters>,
+        filters: Arc<FilterRegistry>,
         group: Arc<str>,
     },
 }
 
-impl fmt::Debug for Filter {
+impl fmt::Debug for MessageFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::All => f.write_str("All"),
@@ -65,7 +65,7 @@ impl fmt::Debug for Filter {
     }
 }
 
-impl Filter {
+impl MessageFilter {
     /// The filter of a subscription by tags. Java: a subscription that is neither `*` nor has tags
     /// matches nothing. Filtering by class no longer exists, and matches everything.
     pub(crate) fn of(subscription: &SubscriptionData) -> Self {
@@ -133,8 +133,8 @@ mod tests {
 
     use super::*;
 
-    fn filter(expression: &str) -> Filter {
-        Filter::of(&SubscriptionData::by_tags("T", expression, Millis(0)))
+    fn filter(expression: &str) -> MessageFilter {
+        MessageFilter::of(&SubscriptionData::by_tags("T", expression, Millis(0)))
     }
 
     #[test]
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn everything_is_taken_by_a_star() {
-        assert!(matches!(filter("*"), Filter::All));
+        assert!(matches!(filter("*"), MessageFilter::All));
         assert!(filter("*").takes(0));
     }
 }

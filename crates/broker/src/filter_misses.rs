@@ -11,9 +11,9 @@ use skua_protocol::{Millis, QueueId, names, properties};
 use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits};
 
 use crate::broker::Broker;
-use crate::broker::stuck::{Head, Heads};
+use crate::broker::stuck::{NextMessage, NextMessageFinder};
 use crate::client::ConsumerGroup;
-use crate::filter::Filter;
+use crate::filter::MessageFilter;
 use crate::topic_table::{Topic, queue_id};
 
 /// Limits for one topic: queues, messages of each queue, and different tags that are read.
@@ -29,7 +29,7 @@ pub(crate) fn of_group(
     group: &ConsumerGroup,
     work: &mut usize,
 ) -> Vec<FilterMiss> {
-    let (heads, tick) = (Heads::from(broker), broker.counters.tick());
+    let (heads, tick) = (NextMessageFinder::from(broker), broker.counters.tick());
     let misses = group.subscriptions.iter().filter_map(|(name, subscription)| {
         let topic = broker.tables.topics.get(name)?;
         let filter = heads.filter(&group.name, name);
@@ -37,17 +37,17 @@ pub(crate) fn of_group(
         let gets_some = stats.is_some_and(|stats| stats.get_nums.in_last_minute(tick) > 0);
         // One of several tags can be wrong while the others match.
         let may_miss = match &filter {
-            Filter::All => false,
-            Filter::Tags(codes) if codes.len() > 1 => true,
+            MessageFilter::All => false,
+            MessageFilter::Tags(codes) if codes.len() > 1 => true,
             _ => !gets_some,
         };
         if !may_miss || !topic.stats.put_nums.is_used_in_last_hour(tick) {
             return None;
         }
-        let mut sample = Sample::of(&heads, &topic, work);
+        let mut sample = MessageSample::of(&heads, &topic, work);
         let expression = &subscription.data.sub_string;
         let similar =
-            matches!(filter, Filter::Tags(_)).then(|| sample.similar(expression)).flatten();
+            matches!(filter, MessageFilter::Tags(_)).then(|| sample.similar(expression)).flatten();
         let messages = sample.ranges.iter().map(|(_, from, end)| (end - from) as u64).sum();
         let misses = similar.is_some() || (!gets_some && messages > 0 && !sample.has(&filter));
         misses.then(|| FilterMiss {
@@ -62,16 +62,16 @@ pub(crate) fn of_group(
 }
 
 /// The newest messages of a topic.
-struct Sample<'a> {
-    heads: &'a Heads<'a>,
+struct MessageSample<'a> {
+    heads: &'a NextMessageFinder<'a>,
     topic: &'a str,
     /// Each queue, with the first offset and the end of its examined messages.
     ranges: Vec<(QueueId, i64, i64)>,
     work: &'a mut usize,
 }
 
-impl<'a> Sample<'a> {
-    fn of(heads: &'a Heads<'a>, topic: &'a Topic, work: &'a mut usize) -> Self {
+impl<'a> MessageSample<'a> {
+    fn of(heads: &'a NextMessageFinder<'a>, topic: &'a Topic, work: &'a mut usize) -> Self {
         let (store, name) = (heads.store, &*topic.name);
         let queues = || (0..topic.config.read_queue_nums.get()).map(queue_id);
         let ranges =
@@ -88,11 +88,11 @@ impl<'a> Sample<'a> {
         &mut self,
         queue: QueueId,
         from: i64,
-        filter: &Filter,
+        filter: &MessageFilter,
     ) -> Option<(Millis, Option<String>)> {
         *self.work += 1;
         let mut reads = SAMPLED_MESSAGES_MAX as usize;
-        let Ok(Head::Found(_, bytes)) =
+        let Ok(NextMessage::Found(_, bytes)) =
             self.heads.find(self.topic, queue, from, filter, &mut reads)
         else {
             return None;
@@ -104,7 +104,7 @@ impl<'a> Sample<'a> {
         ))
     }
 
-    fn has(&mut self, filter: &Filter) -> bool {
+    fn has(&mut self, filter: &MessageFilter) -> bool {
         self.ranges
             .clone()
             .into_iter()
@@ -113,7 +113,8 @@ impl<'a> Sample<'a> {
 
     fn newest_tag(&mut self) -> Option<String> {
         let ranges = self.ranges.clone().into_iter();
-        let last = ranges.filter_map(|(queue, _, end)| self.find(queue, end - 1, &Filter::All));
+        let last =
+            ranges.filter_map(|(queue, _, end)| self.find(queue, end - 1, &MessageFilter::All));
         last.max_by_key(|(time, _)| time.0)?.1
     }
 
@@ -145,7 +146,7 @@ impl<'a> Sample<'a> {
         let others = codes.into_iter().filter(|(code, _)| !wanted.contains(code));
         let plain = |tag: &str| tag.split_whitespace().collect::<String>().to_lowercase();
         others.take(SAMPLED_TAGS_MAX).find_map(|(code, (queue, from))| {
-            let found = self.find(queue, from, &Filter::Tags([code].into()))?.1?;
+            let found = self.find(queue, from, &MessageFilter::Tags([code].into()))?.1?;
             let own = absent.iter().find(|tag| plain(tag) == plain(&found))?;
             Some((names::shown(own), found))
         })

@@ -12,13 +12,13 @@ use skua_protocol::{Millis, json};
 use crate::clock::is_due;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::sql92::CompiledFilter;
-use crate::sql92::bloom::{Bloom, GroupBits};
-use crate::sql92::consumer_filters::{ConsumerFilters, NotKept};
+use crate::sql92::bloom::{BloomFilter, GroupBitMapFilter};
+use crate::sql92::consumer_filters::{ConsumerFilters, FilterRegisterError};
 
 /// How often changed filters are written and old ones removed.
 const SAVE_INTERVAL_MS: i64 = 10_000;
 
-pub(crate) struct Filters {
+pub(crate) struct FilterRegistry {
     table: Mutex<ConsumerFilters>,
     /// False while no group filters by SQL, so that other groups need not take the lock.
     any: AtomicBool,
@@ -28,17 +28,21 @@ pub(crate) struct Filters {
 }
 
 /// A group's filter for a topic.
-pub(crate) struct Found {
+pub(crate) struct FilterLookup {
     /// The subscription's `subVersion`.
     pub client_version: i64,
     /// `None`: the saved expression does not compile any more, and every message matches.
     pub compiled: Option<Arc<CompiledFilter>>,
     /// Reads the bit maps in queue entries for this filter.
-    pub bits: Option<Arc<GroupBits>>,
+    pub bits: Option<Arc<GroupBitMapFilter>>,
 }
 
-impl Filters {
-    pub(crate) fn open(bloom: Bloom, file: ConfigFile, now: Millis) -> Result<Self, LoadError> {
+impl FilterRegistry {
+    pub(crate) fn open(
+        bloom: BloomFilter,
+        file: ConfigFile,
+        now: Millis,
+    ) -> Result<Self, LoadError> {
         let mut table = ConsumerFilters::new(bloom);
         if let Some(loaded) = file.load(json::from_trusted)? {
             table.load(loaded, now);
@@ -81,7 +85,7 @@ impl Filters {
         of: (&str, &QuotaOwner),
         subscription: &SubscriptionData,
         now: Millis,
-    ) -> Result<(), NotKept> {
+    ) -> Result<(), FilterRegisterError> {
         let mut table = lock(&self.table);
         table.register_one(of, subscription, now)?;
         self.note_changed(&table, now);
@@ -102,10 +106,10 @@ impl Filters {
         }
     }
 
-    pub(crate) fn find(&self, topic: &str, group: &str) -> Option<Found> {
+    pub(crate) fn find(&self, topic: &str, group: &str) -> Option<FilterLookup> {
         let table = self.table()?;
         let data = table.get(topic, group)?;
-        Some(Found {
+        Some(FilterLookup {
             client_version: data.client_version,
             compiled: data.compiled.clone(),
             bits: table.group_bits(data).map(Arc::new),

@@ -13,8 +13,10 @@ use skua_protocol::{Millis, TooManyQueues, json, names};
 use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::swap_map::SwapMap;
-use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Forbidden, Journal, LoggedTable};
+use crate::swap_map::CopyOnWriteMap;
+use crate::table_change::{
+    CONFIGS_PER_RECORD_MAX, DirtyKeys, ForbiddenTable, MetadataRecord, ReplicatedTable,
+};
 use crate::topic_table::attributes::{self, AttributeError, GROUP_ATTRIBUTES};
 
 /// The most bytes of the name of a light queue's group. Such a group exists without being created, but
@@ -28,13 +30,13 @@ const AUTO_CREATED_GROUPS_MAX: usize = 100;
 pub(crate) const FORBID_READ_BIT: i32 = 1 << 2;
 
 pub(crate) struct GroupTable {
-    groups: SwapMap<SubscriptionGroupConfig>,
+    groups: CopyOnWriteMap<SubscriptionGroupConfig>,
     /// For each group, the forbidden operations as bits by topic.
-    forbidden: SwapMap<BTreeMap<String, i32>>,
+    forbidden: CopyOnWriteMap<BTreeMap<String, i32>>,
     /// Locked by every change of groups or forbidden topics.
     version: Mutex<DataVersion>,
     /// Changes for the log of the broker's group. Lock the version first.
-    journal: Mutex<Journal>,
+    journal: Mutex<DirtyKeys>,
     file: ConfigFile,
     /// Light queues are enabled, so groups that are named like them need not be created.
     light: AtomicBool,
@@ -69,8 +71,8 @@ impl GroupTable {
     /// A table with the system's groups.
     pub(crate) fn new(file: ConfigFile, now: Millis) -> Self {
         let table = Self {
-            groups: SwapMap::default(),
-            forbidden: SwapMap::default(),
+            groups: CopyOnWriteMap::default(),
+            forbidden: CopyOnWriteMap::default(),
             version: Mutex::new(DataVersion::new(now)),
             journal: Mutex::default(),
             file,
@@ -242,19 +244,19 @@ impl GroupTable {
         bits.is_none_or(|bits| bits & FORBID_READ_BIT == 0)
     }
 
-    fn add_forbidden(&self, forbidden: Forbidden) {
+    fn add_forbidden(&self, forbidden: ForbiddenTable) {
         for (group, topics) in forbidden {
             self.forbidden.insert(&group, Arc::new(topics));
         }
     }
 
-    fn forbidden_to<'a>(&self, groups: impl IntoIterator<Item = &'a String>) -> Forbidden {
+    fn forbidden_to<'a>(&self, groups: impl IntoIterator<Item = &'a String>) -> ForbiddenTable {
         let topics = |group: &String| Some((group.clone(), (*self.forbidden.get(group)?).clone()));
         groups.into_iter().filter_map(topics).collect()
     }
 
     /// Removes the entries of all groups that `new` does not have, and sets the others.
-    fn replace_forbidden(&self, new: Forbidden) {
+    fn replace_forbidden(&self, new: ForbiddenTable) {
         for group in self.forbidden.names().iter().filter(|group| !new.contains_key(*group)) {
             self.forbidden.remove(group);
         }
@@ -367,7 +369,7 @@ fn may_create(group: &str, auto: AutoCreateGroups) -> bool {
     wanted && names::check_group(group).is_ok()
 }
 
-impl LoggedTable for GroupTable {
+impl ReplicatedTable for GroupTable {
     fn begin_journal(&self) {
         lock(&self.journal).begin();
     }
@@ -385,18 +387,18 @@ impl LoggedTable for GroupTable {
         !lock(&self.journal).is_empty()
     }
 
-    fn take_changes(&self, change: &mut Change) {
+    fn take_changes(&self, change: &mut MetadataRecord) {
         let version = lock(&self.version);
         let config = |name: &str| self.groups.get(name).map(|config| (*config).clone());
         change.groups = lock(&self.journal).take(*version, CONFIGS_PER_RECORD_MAX, config);
         change.forbidden = self.forbidden_to(change.groups.iter().flat_map(|it| it.entries.keys()));
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         lock(&self.journal).put_back(change.groups.take());
     }
 
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.groups.take() else { return };
         {
             let mut version = lock(&self.version);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use skua_protocol::Millis;
 use skua_protocol::message_id::{MessageId, UniqueIdSource};
 
-pub(crate) struct Identity {
+pub(crate) struct BrokerIdentity {
     pub name: String,
     pub cluster_name: String,
     /// `brokerIP1`, the broker's name in remarks.
@@ -22,7 +22,7 @@ pub(crate) struct Identity {
     pub unique_counter: AtomicU16,
 }
 
-impl Identity {
+impl BrokerIdentity {
     /// An id for a message whose sender gave none. Like Java, this counts from the start of the
     /// month, so that mqadmin can tell the day. The month is that of UTC.
     pub(crate) fn unique_id(&self, now: Millis) -> MessageId {

@@ -2,7 +2,7 @@
 //!
 //! Offsets, delay levels and timers depend on messages. If this slave became master with such a table
 //! but without the messages, groups would skip new messages, and delayed messages would be lost. So
-//! these tables wait as [`CopiedProgress`] until the slave's log has everything that the master's log
+//! these tables wait as [`SyncedOffsets`] until the slave's log has everything that the master's log
 //! had when it wrote them.
 
 use std::sync::Arc;
@@ -21,19 +21,19 @@ use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode, ResponseCode, 
 use skua_store::TimerCheckpoint;
 
 use crate::broker::Broker;
-use crate::master_calls::{CopyError, MasterCalls, with};
+use crate::master_calls::{MasterClient, MasterSyncError, with};
 
 /// Topics or groups in one answer, like Java's slave.
 const PAGE_SIZE: i32 = 2000;
 const TOTAL_GROUPS_FIELD: &str = "totalGroupNum";
 
 /// Asks a master for its tables, as a slave of RocketMQ does (Java: `SlaveSynchronize`).
-pub struct JavaTables {
-    master: MasterCalls,
+pub struct JavaMetadataSync {
+    master: MasterClient,
 }
 
 /// Copied tables that depend on messages.
-pub struct CopiedProgress {
+pub struct SyncedOffsets {
     broker: Arc<Broker>,
     /// The end of the master's log after it had written the tables.
     pub log_end: PhysicalOffset,
@@ -43,22 +43,26 @@ pub struct CopiedProgress {
     timer: Option<(Bytes, Bytes)>,
 }
 
-impl JavaTables {
-    pub fn new(master: MasterCalls) -> Self {
+impl JavaMetadataSync {
+    pub fn new(master: MasterClient) -> Self {
         Self { master }
     }
 
     /// Returns the end of the master's log. Fails if the log here is longer, because a Java master does
     /// not compare the logs.
-    pub async fn check_log(&self) -> Result<PhysicalOffset, CopyError> {
+    pub async fn check_log(&self) -> Result<PhysicalOffset, MasterSyncError> {
         let own = self.master.broker.store.dispatched().0;
         let end = self.end_of_log().await?;
-        if own > end { Err(CopyError::LogIsShorter { end, own }) } else { Ok(PhysicalOffset(end)) }
+        if own > end {
+            Err(MasterSyncError::LogIsShorter { end, own })
+        } else {
+            Ok(PhysicalOffset(end))
+        }
     }
 
     /// From now on the copied tables count, and not the records of earlier Skua masters before
     /// `log_end`. Writes to the disk.
-    pub fn overrule_log(broker: &Broker, log_end: PhysicalOffset) -> Result<(), CopyError> {
+    pub fn overrule_log(broker: &Broker, log_end: PhysicalOffset) -> Result<(), MasterSyncError> {
         broker.tables.follows_java.store(true, Ordering::SeqCst);
         let saved = broker.tables.overrule_log(&broker.store, log_end);
         broker.agreement().keep_snapshot(&lock(&broker.tables.log));
@@ -66,7 +70,7 @@ impl JavaTables {
     }
 
     /// Copies the tables that do not depend on messages, and returns the others.
-    pub async fn copy(&self) -> Result<CopiedProgress, CopyError> {
+    pub async fn copy(&self) -> Result<SyncedOffsets, MasterSyncError> {
         let broker = &self.master.broker;
         let known_until = broker.store.dispatched().0;
         if broker.tables.topics.copy_from_master(self.topics().await?).map_err(with("topics"))? {
@@ -87,15 +91,15 @@ impl JavaTables {
         let delays = self.body(RequestCode::GetAllDelayOffset).await?;
         let timer = if broker.store.has_timer() { self.timer().await.ok() } else { None };
         let log_end = PhysicalOffset(self.end_of_log().await?);
-        Ok(CopiedProgress { broker: broker.clone(), log_end, offsets, delays, timer })
+        Ok(SyncedOffsets { broker: broker.clone(), log_end, offsets, delays, timer })
     }
 
-    async fn timer(&self) -> Result<(Bytes, Bytes), CopyError> {
+    async fn timer(&self) -> Result<(Bytes, Bytes), MasterSyncError> {
         let checkpoint = self.body(RequestCode::GetTimerCheckPoint).await?;
         Ok((checkpoint, self.body(RequestCode::GetTimerMetrics).await?))
     }
 
-    async fn end_of_log(&self) -> Result<u64, CopyError> {
+    async fn end_of_log(&self) -> Result<u64, MasterSyncError> {
         let of_log = "the end of the master's log";
         if self.master.broker.runtime.epochs().is_some() {
             // The master has epochs, too. They cost Java much less than its runtime information.
@@ -117,23 +121,23 @@ impl JavaTables {
     }
 
     /// Like [`body`](Self::body), for a request that RocketMQ 4 does not know.
-    async fn body_since_5(&self, code: RequestCode) -> Result<Option<Bytes>, CopyError> {
+    async fn body_since_5(&self, code: RequestCode) -> Result<Option<Bytes>, MasterSyncError> {
         const NOT_SUPPORTED_CODE: i32 = ResponseCode::RequestCodeNotSupported as i32;
         match self.body(code).await {
-            Err(CopyError::Refused { answer: NOT_SUPPORTED_CODE, .. }) => Ok(None),
+            Err(MasterSyncError::Refused { answer: NOT_SUPPORTED_CODE, .. }) => Ok(None),
             body => body.map(Some),
         }
     }
 
     /// The body of an answer to a request without fields.
-    async fn body(&self, code: RequestCode) -> Result<Bytes, CopyError> {
+    async fn body(&self, code: RequestCode) -> Result<Bytes, MasterSyncError> {
         self.master
             .call(Command::raw_request(code, ExtFields::new()))
             .await
             .map(|answer| answer.body)
     }
 
-    async fn topics(&self) -> Result<TopicConfigSerializeWrapper, CopyError> {
+    async fn topics(&self) -> Result<TopicConfigSerializeWrapper, MasterSyncError> {
         let mut table: Option<TopicConfigSerializeWrapper> = None;
         loop {
             let (have, version) = match &table {
@@ -164,7 +168,7 @@ impl JavaTables {
         }
     }
 
-    async fn groups(&self) -> Result<SubscriptionGroupTable, CopyError> {
+    async fn groups(&self) -> Result<SubscriptionGroupTable, MasterSyncError> {
         let mut table: Option<SubscriptionGroupTable> = None;
         loop {
             let (have, version) = match &table {
@@ -203,9 +207,9 @@ impl JavaTables {
     }
 }
 
-impl CopiedProgress {
+impl SyncedOffsets {
     /// Applies the master's progress to this broker. May write to the disk.
-    pub fn apply(self, now: Millis) -> Result<(), CopyError> {
+    pub fn apply(self, now: Millis) -> Result<(), MasterSyncError> {
         let broker = &self.broker;
         broker.tables.offsets.copy_from_master(self.offsets);
         broker.scheduler().wake_to_save_offsets(now);

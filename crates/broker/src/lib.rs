@@ -66,27 +66,34 @@ mod transaction;
 mod users;
 mod waiting;
 
-pub use broker::acting::members::Members;
+pub use broker::acting::members::PeerReplicas;
 pub use broker::controlled::{IS_LEARNER_FIELD, IS_SKUA_FIELD, LACKS_SPACE_FIELD};
 pub use broker::denied::deny;
-pub use broker::metrics::{BrokerMetrics, HandedOut, LAG_SERIES_MAX, Lag, Sent, TopicMetric};
-pub use broker::slave::SlaveView;
+pub use broker::metrics::{
+    BrokerMetrics, ConsumerLag, LAG_SERIES_MAX, MessagesIn, MessagesOut, TopicMetric,
+};
+pub use broker::slave::SlaveLinkStatus;
 pub use broker::{Broker, BrokerOptions};
 pub use consumer_offsets::LocalCommit;
 pub use deleted_topics::RecentDeletions;
 pub use divergence::{SearchStep, TruncationSearch, walk_log};
 pub use error::SettingsError;
-pub use java_tables::{CopiedProgress, JavaTables};
-pub use master_calls::{CopyError, MasterCalls};
+pub use java_tables::{JavaMetadataSync, SyncedOffsets};
+pub use master_calls::{MasterClient, MasterSyncError};
 pub use registration::Registration;
-pub use replica_set::{Quorum, ReplicaSetRules};
+pub use replica_set::{Quorum, ReplicaSetOptions};
 pub use request::{
     GROUP_ORIGIN_FIELD, NOT_ACCEPTED_FIELD, has_replica_at, is_consuming, is_long_poll,
 };
-pub use role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession, Takeover};
-pub use runtime::{BrokerRuntime, CallFailed, TimedWork};
+pub use role::{
+    Leadership, LeadershipChanged, LogCompleteness, MasterAddresses, PromotionError, Role,
+    TakeoverPhase,
+};
+pub use runtime::{BrokerRuntime, RpcError, ScheduledTaskKind};
 pub use stats::Distribution;
-pub use store_options::{Machine, store_options};
+pub use store_options::{MachineInfo, store_options};
 pub use tiered_source::{TieredSource, snapshot_position, topic_changes};
 pub use topic_table::note_new_topics;
-pub use users::{ChangeError, UsersError, brokers_administer, configured_users, inner_credentials};
+pub use users::{
+    UserChangeError, UsersError, brokers_administer, configured_users, inner_credentials,
+};

@@ -9,7 +9,7 @@ use skua_protocol::Millis;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::sync::lock;
 
-use crate::swap_map::SwapMap;
+use crate::swap_map::CopyOnWriteMap;
 
 /// Counts events within each second.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl RateCounter {
 /// A limit that was reached: its key in the configuration, its value, and the count.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}={value} of {of}, stood at {stood_at}")]
-pub(crate) struct Exceeded {
+pub(crate) struct LimitExceeded {
     pub key: &'static str,
     pub value: i32,
     pub of: String,
@@ -79,10 +79,10 @@ impl Drop for WaitingPull {
 
 /// Uses no memory for keys that are off.
 #[derive(Default)]
-pub(crate) struct Limits {
+pub(crate) struct RateLimits {
     connections: Mutex<HashMap<ConnectionId, Arc<RateCounter>>>,
-    topics: SwapMap<RateCounter>,
-    groups: SwapMap<GroupCounters>,
+    topics: CopyOnWriteMap<RateCounter>,
+    groups: CopyOnWriteMap<GroupCounters>,
 }
 
 /// `None`: no limit, for 0 and negative values.
@@ -90,17 +90,17 @@ fn limit(value: i32) -> Option<u32> {
     u32::try_from(value).ok().filter(|most| *most > 0)
 }
 
-impl Limits {
+impl RateLimits {
     /// Counts a request of a connection.
     pub(crate) fn request(
         &self,
         connection: ConnectionId,
         value: i32,
         now: Millis,
-    ) -> Result<(), Exceeded> {
+    ) -> Result<(), LimitExceeded> {
         let Some(most) = limit(value) else { return Ok(()) };
         let gate = lock(&self.connections).entry(connection).or_default().clone();
-        gate.pass(1, most, now).map_err(|count| Exceeded {
+        gate.pass(1, most, now).map_err(|count| LimitExceeded {
             key: CONNECTION_RATE_LIMIT_KEY,
             value,
             of: "this connection".to_owned(),
@@ -119,10 +119,10 @@ impl Limits {
         messages: u32,
         (key, value): (&'static str, i32),
         now: Millis,
-    ) -> Result<(), Exceeded> {
+    ) -> Result<(), LimitExceeded> {
         let Some(most) = limit(value) else { return Ok(()) };
         let gate = self.topics.get_or_insert_with(topic, RateCounter::default).0;
-        gate.pass(messages, most, now).map_err(|count| Exceeded {
+        gate.pass(messages, most, now).map_err(|count| LimitExceeded {
             key,
             value,
             of: format!("topic {topic}"),
@@ -131,14 +131,19 @@ impl Limits {
     }
 
     /// Whether an existing group may get messages now.
-    pub(crate) fn may_get(&self, group: &str, value: i32, now: Millis) -> Result<(), Exceeded> {
+    pub(crate) fn may_get(
+        &self,
+        group: &str,
+        value: i32,
+        now: Millis,
+    ) -> Result<(), LimitExceeded> {
         let Some(most) = limit(value) else { return Ok(()) };
         let count = self.groups.get(group).map_or(0, |share| share.messages.count(now));
         if count < most {
             return Ok(());
         }
         let (of, stood_at) = (format!("group {group}"), u64::from(count));
-        Err(Exceeded { key: GROUP_RATE_LIMIT_KEY, value, of, stood_at })
+        Err(LimitExceeded { key: GROUP_RATE_LIMIT_KEY, value, of, stood_at })
     }
 
     /// Counts messages that an existing group got.
@@ -151,13 +156,17 @@ impl Limits {
     }
 
     /// Counts a waiting pull of an existing group; `None` if there is no limit.
-    pub(crate) fn wait(&self, group: &str, value: i32) -> Result<Option<WaitingPull>, Exceeded> {
+    pub(crate) fn wait(
+        &self,
+        group: &str,
+        value: i32,
+    ) -> Result<Option<WaitingPull>, LimitExceeded> {
         let Some(most) = limit(value) else { return Ok(None) };
         let share = self.groups.get_or_insert_with(group, GroupCounters::default).0;
         let waiting = share.waiting.fetch_add(1, Ordering::Relaxed);
         let slot = WaitingPull(share);
         if waiting >= u64::from(most) {
-            return Err(Exceeded {
+            return Err(LimitExceeded {
                 key: WAITING_PULLS_LIMIT_KEY,
                 value,
                 of: format!("group {group}"),
@@ -202,7 +211,7 @@ mod tests {
 
     #[test]
     fn waiting_places_are_given_back() {
-        let limits = Limits::default();
+        let limits = RateLimits::default();
         let first = limits.wait("g", 1).expect("room").expect("limited");
         let full = limits.wait("g", 1).err().expect("full");
         assert_eq!(full.to_string(), "maxWaitingPullsOfGroup=1 of group g, stood at 1");
@@ -214,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_connection_that_has_ended_counts_no_more() {
-        let limits = Limits::default();
+        let limits = RateLimits::default();
         let connection = ConnectionId(1);
         let ask = || limits.request(connection, 1, Millis(0));
         assert!(ask().is_ok());

@@ -1,7 +1,7 @@
 //! Pulls that wait for a message (Java: `PullRequestHoldService`).
 //!
 //! A pull that finds nothing is parked under its queue, with the offset that it waits for. It
-//! leaves for exactly one reason ([`Woken`]). The caller must look at the queue again after
+//! leaves for exactly one reason ([`WakeReason`]). The caller must look at the queue again after
 //! parking, and [`take`](LongPolls::take) the pull back if there is a message, because a message
 //! that was stored before the parking was also announced before.
 
@@ -24,7 +24,7 @@ pub(crate) const SUSPENDED_PULLS_MAX: usize = 200_000;
 
 /// Why a parked pull leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Woken {
+pub(crate) enum WakeReason {
     /// A message that the pull wants may have arrived.
     Arrival,
     /// The time limit has passed.
@@ -56,40 +56,40 @@ pub(crate) trait LongPoll {
     /// returns the message if it can still be read.
     fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool;
     /// Lets the pull go on.
-    fn wake(self, why: Woken);
+    fn wake(self, why: WakeReason);
 }
 
 /// Identifies a parked pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Ticket {
+pub(crate) struct LongPollId {
     deadline: Millis,
     id: u64,
     shard: usize,
 }
 
-struct Parked<W> {
-    ticket: Ticket,
+struct SuspendedPull<W> {
+    ticket: LongPollId,
     by: PollOwner,
     from: i64,
     wanted: W,
 }
 
-struct Shard<W> {
+struct LongPollShard<W> {
     /// The pulls of a queue are in the order of their ids.
-    topics: HashMap<Arc<str>, HashMap<QueueId, Vec<Parked<W>>>>,
+    topics: HashMap<Arc<str>, HashMap<QueueId, Vec<SuspendedPull<W>>>>,
     /// The queue of each ticket, by deadline.
-    tickets: BTreeMap<Ticket, TopicQueue<Arc<str>>>,
-    connections: TicketsByConnection<Ticket>,
+    tickets: BTreeMap<LongPollId, TopicQueue<Arc<str>>>,
+    connections: PollsByConnection<LongPollId>,
     next_id: u64,
 }
 
-impl<W> Shard<W> {
+impl<W> LongPollShard<W> {
     /// Removes the pulls of a queue for which `leaves` returns true.
     fn drain(
         &mut self,
         topic: &str,
         queue: QueueId,
-        leaves: impl FnMut(&mut Parked<W>) -> bool,
+        leaves: impl FnMut(&mut SuspendedPull<W>) -> bool,
         out: &mut Vec<W>,
     ) {
         let Some(queues) = self.topics.get_mut(topic) else { return };
@@ -109,9 +109,9 @@ impl<W> Shard<W> {
 }
 
 /// Finds the waiting requests of a connection. `None` is in no entry, and sorts before all tickets.
-pub(crate) struct TicketsByConnection<T>(BTreeSet<(ConnectionId, Option<T>)>);
+pub(crate) struct PollsByConnection<T>(BTreeSet<(ConnectionId, Option<T>)>);
 
-impl<T: Copy + Ord> TicketsByConnection<T> {
+impl<T: Copy + Ord> PollsByConnection<T> {
     pub(crate) fn new() -> Self {
         Self(BTreeSet::new())
     }
@@ -132,7 +132,7 @@ impl<T: Copy + Ord> TicketsByConnection<T> {
 
 /// All parked pulls.
 pub(crate) struct LongPolls<W> {
-    shards: Box<[Mutex<Shard<W>>]>,
+    shards: Box<[Mutex<LongPollShard<W>>]>,
     hasher: RandomState,
     parked: AtomicUsize,
     parked_max: usize,
@@ -141,10 +141,10 @@ pub(crate) struct LongPolls<W> {
 impl<W: LongPoll> LongPolls<W> {
     pub(crate) fn new(parked_max: usize) -> Self {
         let shard = || {
-            Mutex::new(Shard {
+            Mutex::new(LongPollShard {
                 topics: HashMap::new(),
                 tickets: BTreeMap::new(),
-                connections: TicketsByConnection::new(),
+                connections: PollsByConnection::new(),
                 next_id: 0,
             })
         };
@@ -176,7 +176,7 @@ impl<W: LongPoll> LongPolls<W> {
         by: PollOwner,
         deadline: Millis,
         wanted: W,
-    ) -> Result<Ticket, W> {
+    ) -> Result<LongPollId, W> {
         if self.parked.fetch_add(1, Ordering::SeqCst) >= self.parked_max && !self.make_room() {
             self.parked.fetch_sub(1, Ordering::SeqCst);
             return Err(wanted);
@@ -184,13 +184,13 @@ impl<W: LongPoll> LongPolls<W> {
         let PullPosition { topic, queue, from } = position;
         let index = self.shard_of(topic, queue);
         let mut shard = lock(&self.shards[index]);
-        let ticket = Ticket { deadline, id: shard.next_id, shard: index };
+        let ticket = LongPollId { deadline, id: shard.next_id, shard: index };
         shard.next_id += 1;
         let name = shard.topics.get_key_value(topic).map(|(name, _)| Arc::clone(name));
         let name = name.unwrap_or_else(|| topic.into());
         shard.tickets.insert(ticket, TopicQueue { topic: Arc::clone(&name), queue });
         shard.connections.insert(by.connection, ticket);
-        let parked = Parked { ticket, by, from, wanted };
+        let parked = SuspendedPull { ticket, by, from, wanted };
         shard.topics.entry(name).or_default().entry(queue).or_default().push(parked);
         drop(shard);
         // A new message is seen by the caller's next look at the queue, or `arrived` for that
@@ -200,7 +200,7 @@ impl<W: LongPoll> LongPolls<W> {
     }
 
     /// Removes a parked pull and returns it; `None` if it was woken meanwhile.
-    pub(crate) fn take(&self, ticket: Ticket) -> Option<W> {
+    pub(crate) fn take(&self, ticket: LongPollId) -> Option<W> {
         let mut shard = lock(&self.shards[ticket.shard]);
         let TopicQueue { topic, queue } = shard.tickets.remove(&ticket)?;
         let queues = shard.topics.get_mut(&topic)?;
@@ -237,8 +237,8 @@ impl<W: LongPoll> LongPolls<W> {
         let gone = give_way(parts, room(self.parked_max as u64));
         let Some(largest) = gone.first() else { return false };
         tracing::warn!(refused = gone.len(), holder = %largest.holder, limit = self.parked_max, "too many pulls wait");
-        let gone: HashSet<Ticket> = gone.into_iter().map(|part| part.id).collect();
-        self.drain_all(|parked| gone.contains(&parked.ticket), Woken::Crowded);
+        let gone: HashSet<LongPollId> = gone.into_iter().map(|part| part.id).collect();
+        self.drain_all(|parked| gone.contains(&parked.ticket), WakeReason::Crowded);
         true
     }
 
@@ -262,7 +262,7 @@ impl<W: LongPoll> LongPolls<W> {
             |parked| offset >= parked.from && parked.wanted.wants(tags_code, record),
             &mut out,
         );
-        self.wake_all(out, Woken::Arrival);
+        self.wake_all(out, WakeReason::Arrival);
     }
 
     /// Wakes the pulls whose time limit has passed. Returns the next deadline.
@@ -285,7 +285,7 @@ impl<W: LongPoll> LongPolls<W> {
                     shard.drain(&topic, queue, |parked| parked.ticket.deadline <= now, &mut out);
                 }
             }
-            self.wake_all(out, Woken::Timeout);
+            self.wake_all(out, WakeReason::Timeout);
         }
         next
     }
@@ -298,16 +298,16 @@ impl<W: LongPoll> LongPolls<W> {
         for shard in &self.shards {
             let tickets = lock(shard).connections.of(connection);
             let pulls = tickets.into_iter().filter_map(|ticket| self.take(ticket));
-            pulls.for_each(|pull| pull.wake(Woken::Closed));
+            pulls.for_each(|pull| pull.wake(WakeReason::Closed));
         }
     }
 
     /// Wakes all pulls.
     pub(crate) fn shutdown(&self) {
-        self.drain_all(|_| true, Woken::Shutdown);
+        self.drain_all(|_| true, WakeReason::Shutdown);
     }
 
-    fn drain_all(&self, leaves: impl Fn(&Parked<W>) -> bool, why: Woken) {
+    fn drain_all(&self, leaves: impl Fn(&SuspendedPull<W>) -> bool, why: WakeReason) {
         for shard in &self.shards {
             let mut out = Vec::new();
             {
@@ -331,7 +331,7 @@ impl<W: LongPoll> LongPolls<W> {
     }
 
     /// Call this without the shard's lock, because waking may run the pull at once.
-    fn wake_all(&self, out: Vec<W>, why: Woken) {
+    fn wake_all(&self, out: Vec<W>, why: WakeReason) {
         self.parked.fetch_sub(out.len(), Ordering::SeqCst);
         for wanted in out {
             wanted.wake(why);

@@ -20,7 +20,7 @@ const OFFSETS_PER_SYNC_MAX: usize = 1000;
 
 /// Why a slave did not get what it needs from its master.
 #[derive(Debug, thiserror::Error)]
-pub enum CopyError {
+pub enum MasterSyncError {
     #[error("no answer to request {code}: {cause}")]
     NoAnswer { code: i32, cause: String },
     #[error(
@@ -37,24 +37,24 @@ pub enum CopyError {
 }
 
 /// Adds the name of the table to an error.
-pub(crate) fn with<E: Display>(table: &'static str) -> impl Fn(E) -> CopyError {
-    move |cause| CopyError::Table { table, cause: cause.to_string() }
+pub(crate) fn with<E: Display>(table: &'static str) -> impl Fn(E) -> MasterSyncError {
+    move |cause| MasterSyncError::Table { table, cause: cause.to_string() }
 }
 
 /// Calls the master of this broker.
 #[derive(Clone)]
-pub struct MasterCalls {
+pub struct MasterClient {
     pub(crate) broker: Arc<Broker>,
     addr: String,
 }
 
-impl MasterCalls {
+impl MasterClient {
     pub fn new(broker: Arc<Broker>, addr: &str) -> Self {
         Self { broker, addr: addr.to_owned() }
     }
 
     /// Notes that the master is a Skua broker, so its records after `end` count. May write to the disk.
-    pub fn follow_log(broker: &Broker, end: PhysicalOffset) -> Result<(), CopyError> {
+    pub fn follow_log(broker: &Broker, end: PhysicalOffset) -> Result<(), MasterSyncError> {
         broker.tables.follows_java.store(false, Ordering::SeqCst);
         broker.tables.has_met_skua.store(true, Ordering::SeqCst);
         broker.tables.trust_log_from(end).map_err(with("the position of the tables"))
@@ -71,7 +71,7 @@ impl MasterCalls {
     }
 
     /// Sends offsets to the master that were committed here and are larger than its own.
-    pub async fn send_commits(&self) -> Result<(), CopyError> {
+    pub async fn send_commits(&self) -> Result<(), MasterSyncError> {
         // Before the list, because later records may delete or reset these offsets.
         let read = self.broker.tables.records_read();
         for commit in
@@ -84,7 +84,7 @@ impl MasterCalls {
     }
 
     /// The queues whose messages have all expired at the master.
-    pub async fn ended_queues(&self) -> Result<Vec<ExpiredQueue>, CopyError> {
+    pub async fn ended_queues(&self) -> Result<Vec<ExpiredQueue>, MasterSyncError> {
         let request = Command::request(&GetEndedQueues {});
         let (code, answer) = (request.code, self.ask(request).await?);
         if answer.code == ResponseCode::RequestCodeNotSupported as i32 {
@@ -100,7 +100,7 @@ impl MasterCalls {
         Ok(ended.into_iter().map(queue).collect())
     }
 
-    async fn ended_queues_of_java(&self) -> Result<Vec<ExpiredQueue>, CopyError> {
+    async fn ended_queues_of_java(&self) -> Result<Vec<ExpiredQueue>, MasterSyncError> {
         let mut ended = Vec::new();
         for topic in self.broker.topic_names() {
             let asked = GetTopicStatsInfo { topic: topic.as_str().into() };
@@ -123,7 +123,7 @@ impl MasterCalls {
     }
 
     /// Makes queues of this slave continue at the master's next offset, or later. Writes to the disk.
-    pub fn continue_queues(&self, queues: &[ExpiredQueue]) -> Result<(), CopyError> {
+    pub fn continue_queues(&self, queues: &[ExpiredQueue]) -> Result<(), MasterSyncError> {
         let go_on = |queue: &ExpiredQueue| {
             self.broker.store.continue_queue_at(&queue.topic, queue.queue_id, queue.next)
         };
@@ -131,14 +131,14 @@ impl MasterCalls {
     }
 
     /// The answer, if it is a success.
-    pub(crate) async fn call(&self, request: Command) -> Result<Command, CopyError> {
+    pub(crate) async fn call(&self, request: Command) -> Result<Command, MasterSyncError> {
         accepted(request.code, self.ask(request).await?)
     }
 
-    async fn ask(&self, request: Command) -> Result<Command, CopyError> {
+    async fn ask(&self, request: Command) -> Result<Command, MasterSyncError> {
         let code = request.code;
         let answer = self.broker.runtime.call(&self.addr, request, RPC_TIMEOUT_MS).await;
-        answer.map_err(|cause| CopyError::NoAnswer { code, cause: cause.to_string() })
+        answer.map_err(|cause| MasterSyncError::NoAnswer { code, cause: cause.to_string() })
     }
 }
 
@@ -173,14 +173,14 @@ pub(crate) fn commit_answered(broker: &Broker, commit: &LocalCommit, answer: &Co
     broker.tables.offsets.mark_commit_known(commit);
 }
 
-fn accepted(code: i32, answer: Command) -> Result<Command, CopyError> {
+fn accepted(code: i32, answer: Command) -> Result<Command, MasterSyncError> {
     if answer.code == ResponseCode::Success as i32 {
         return Ok(answer);
     }
     let remark = answer.remark.as_deref().unwrap_or("").to_owned();
     Err(if answer.code == ResponseCode::NoPermission as i32 {
-        CopyError::NoPermission { code, remark }
+        MasterSyncError::NoPermission { code, remark }
     } else {
-        CopyError::Refused { code, answer: answer.code, remark }
+        MasterSyncError::Refused { code, answer: answer.code, remark }
     })
 }

@@ -7,20 +7,20 @@ use std::task::{Context, Poll, Waker};
 
 use skua_protocol::sync::lock;
 
-struct Slot<T> {
+struct OneshotSlot<T> {
     value: Option<T>,
     waker: Option<Waker>,
 }
 
 /// Sends one value to a [`Receiver`].
-pub(crate) struct Sender<T>(Arc<Mutex<Slot<T>>>);
+pub(crate) struct Sender<T>(Arc<Mutex<OneshotSlot<T>>>);
 
 /// A future that is ready when the [`Sender`] has sent its value.
-pub(crate) struct Receiver<T>(Arc<Mutex<Slot<T>>>);
+pub(crate) struct Receiver<T>(Arc<Mutex<OneshotSlot<T>>>);
 
 /// A channel for one value.
 pub(crate) fn oneshot<T>() -> (Sender<T>, Receiver<T>) {
-    let slot = Arc::new(Mutex::new(Slot { value: None, waker: None }));
+    let slot = Arc::new(Mutex::new(OneshotSlot { value: None, waker: None }));
     (Sender(slot.clone()), Receiver(slot))
 }
 

@@ -11,25 +11,25 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
-use crate::clock::Clock;
+use crate::clock::BrokerClock;
 use crate::queue_locks::QueueLocks;
-use crate::runtime::TimedWork;
+use crate::runtime::ScheduledTaskKind;
 
 /// How often the broker checks whether an outage has ended.
 pub(crate) const CHECK_INTERVAL_MS: i64 = 1000;
 
 #[derive(Default)]
-pub(crate) struct Outage {
+pub(crate) struct OutageState {
     is_on: AtomicBool,
     /// When the outage began, by the monotonic clock. Held while `is_on` changes.
     began: Mutex<Millis>,
     ended: AtomicI64,
 }
 
-impl Outage {
+impl OutageState {
     /// Notes whether the broker refuses answers now.
     #[inline]
-    pub(crate) fn note(&self, refuses: bool, locks: &QueueLocks, clock: &Clock, now: Millis) {
+    pub(crate) fn note(&self, refuses: bool, locks: &QueueLocks, clock: &BrokerClock, now: Millis) {
         if refuses == self.is_on() {
             return;
         }
@@ -46,7 +46,7 @@ impl Outage {
         }
         self.is_on.store(refuses, Ordering::Release);
         drop(began);
-        clock.wake_at(TimedWork::Deliveries, now);
+        clock.wake_at(ScheduledTaskKind::Deliveries, now);
     }
 
     #[inline]

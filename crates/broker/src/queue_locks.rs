@@ -16,7 +16,7 @@ use skua_protocol::share::{QuotaOwner, may_take};
 use skua_protocol::sync::lock;
 
 use crate::group_users::GroupUsers;
-use crate::table_change::{Change, Journal, LOCKS_PER_RECORD_MAX, LoggedTable};
+use crate::table_change::{DirtyKeys, LOCKS_PER_RECORD_MAX, MetadataRecord, ReplicatedTable};
 
 /// A lock expires after this time without a renewal (Java:
 /// `rocketmq.broker.rebalance.lockMaxLiveTime`). Clients renew their locks every 20 s.
@@ -43,17 +43,17 @@ impl QueueLock {
 }
 
 /// The client that holds each lock, by the lock's [`name`].
-pub(crate) type Holders = BTreeMap<String, String>;
+pub(crate) type LockOwners = BTreeMap<String, String>;
 
 #[derive(Default)]
-struct Table {
+struct LockTable {
     groups: HashMap<Box<str>, HashMap<MessageQueue, QueueLock>>,
     /// The number of all locks.
     len: usize,
     users: GroupUsers,
     next_sweep: Option<Millis>,
     /// Locks with a new holder, for the group's log.
-    journal: Journal,
+    journal: DirtyKeys,
 }
 
 fn name(group: &str, queue: &MessageQueue) -> String {
@@ -75,7 +75,7 @@ fn parse(name: &str) -> Option<(&str, MessageQueue)> {
     Some((group, queue))
 }
 
-impl Table {
+impl LockTable {
     fn note(&mut self, group: &str, queue: &MessageQueue) {
         if self.journal.is_kept() {
             self.journal.note(&name(group, queue));
@@ -136,15 +136,15 @@ impl Table {
         self.copy().into_keys().collect()
     }
 
-    fn copy(&self) -> Holders {
-        let mut holders = Holders::new();
+    fn copy(&self) -> LockOwners {
+        let mut holders = LockOwners::new();
         self.for_each(|name, queue_lock| drop(holders.insert(name, queue_lock.client.to_string())));
         holders
     }
 }
 
 #[derive(Default)]
-pub(crate) struct QueueLocks(Mutex<Table>);
+pub(crate) struct QueueLocks(Mutex<LockTable>);
 
 impl QueueLocks {
     /// Takes or renews the locks that are free or held by `client`. Returns their queues.
@@ -269,7 +269,7 @@ impl QueueLocks {
 
     /// The holders of all locks.
     #[cfg(test)]
-    pub(crate) fn snapshot(&self) -> Holders {
+    pub(crate) fn snapshot(&self) -> LockOwners {
         lock(&self.0).copy()
     }
 
@@ -291,7 +291,7 @@ fn fits(name: &str, client: &str) -> bool {
     name.len() <= NAME_LEN_MAX && client.len() <= NAME_LEN_MAX && parse(name).is_some()
 }
 
-impl LoggedTable for QueueLocks {
+impl ReplicatedTable for QueueLocks {
     fn begin_journal(&self) {
         lock(&self.0).journal.begin();
     }
@@ -308,7 +308,7 @@ impl LoggedTable for QueueLocks {
         !lock(&self.0).journal.is_empty()
     }
 
-    fn take_changes(&self, change: &mut Change) {
+    fn take_changes(&self, change: &mut MetadataRecord) {
         let mut table = lock(&self.0);
         let mut journal = std::mem::take(&mut table.journal);
         let entry = |name: &str| table.holder(name).map(|it| it.client.to_string());
@@ -316,11 +316,11 @@ impl LoggedTable for QueueLocks {
         table.journal = journal;
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         lock(&self.0).journal.put_back(change.locks.take());
     }
 
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.locks.take() else { return };
         let mut table = lock(&self.0);
         table.journal.replaced_by(&logged);

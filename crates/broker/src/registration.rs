@@ -15,9 +15,9 @@ use skua_protocol::record::body_crc;
 use skua_protocol::request::{RegisterBroker, UnregisterBroker};
 use skua_protocol::sync::lock;
 
-use crate::identity::Identity;
+use crate::identity::BrokerIdentity;
 use crate::static_topics::StaticTopics;
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 use crate::topic_table::Topic;
 
 /// A longer registration is compressed, whatever the configuration says.
@@ -36,7 +36,7 @@ pub struct Registration {
 
 /// The values that a registration's body needs in addition to the tables.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct BodySource {
+pub(crate) struct RegisterBodySource {
     pub version: DataVersion,
     /// The permission of the whole broker.
     pub permission: i32,
@@ -45,7 +45,7 @@ pub(crate) struct BodySource {
 
 /// The encoded topics of a registration.
 #[derive(Clone)]
-pub(crate) struct Body {
+pub(crate) struct EncodedRegisterBody {
     bytes: Bytes,
     compressed: bool,
     crc: i32,
@@ -53,14 +53,18 @@ pub(crate) struct Body {
 
 /// Keeps the body with all topics until they change, because each period registers it again.
 #[derive(Default)]
-pub(crate) struct WholeBody(Mutex<Option<(BodyKey, Body)>>);
+pub(crate) struct RegisterBodyCache(Mutex<Option<(RegisterBodyKey, EncodedRegisterBody)>>);
 
 /// With the numbers of changes of the topics and of the mappings, and the version of the mappings.
-type BodyKey = (BodySource, u64, u64, DataVersion);
+type RegisterBodyKey = (RegisterBodySource, u64, u64, DataVersion);
 
-impl WholeBody {
-    pub(crate) fn get(&self, source: BodySource, tables: &Tables) -> Body {
-        let Tables { topics, static_topics, .. } = tables;
+impl RegisterBodyCache {
+    pub(crate) fn get(
+        &self,
+        source: RegisterBodySource,
+        tables: &MetadataTables,
+    ) -> EncodedRegisterBody {
+        let MetadataTables { topics, static_topics, .. } = tables;
         let key = (
             source,
             topics.entry_changes(),
@@ -69,18 +73,18 @@ impl WholeBody {
         );
         let mut kept = lock(&self.0);
         kept.take_if(|(of, _)| *of != key);
-        let encode = || (key, Body::encode(source, &topics.all(), static_topics));
+        let encode = || (key, EncodedRegisterBody::encode(source, &topics.all(), static_topics));
         kept.get_or_insert_with(encode).1.clone()
     }
 }
 
-impl Body {
+impl EncodedRegisterBody {
     pub(crate) fn encode(
-        source: BodySource,
+        source: RegisterBodySource,
         topics: &[Arc<Topic>],
         static_topics: &StaticTopics,
     ) -> Self {
-        let BodySource { version, permission: broker_permission, compressed } = source;
+        let RegisterBodySource { version, permission: broker_permission, compressed } = source;
         // If the broker does not permit reading or writing, no topic shows that permission.
         let both = PERM_READ | PERM_WRITE;
         let mask = if broker_permission & both == both { !0 } else { broker_permission };
@@ -120,12 +124,12 @@ impl Body {
     }
 }
 
-impl Identity {
+impl BrokerIdentity {
     pub(crate) fn registration(
         &self,
         broker_id: i64,
         version: DataVersion,
-        body: Body,
+        body: EncodedRegisterBody,
     ) -> Registration {
         let header = RegisterBroker {
             broker_name: self.name.as_str().into(),

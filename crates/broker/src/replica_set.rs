@@ -16,7 +16,7 @@ pub enum Quorum {
 
 /// How the master is chosen, and who confirms its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplicaSetRules {
+pub struct ReplicaSetOptions {
     pub quorum: Quorum,
     /// Another broker can become master at any time, without an operator.
     pub has_elections: bool,
@@ -24,7 +24,7 @@ pub struct ReplicaSetRules {
     pub may_elect_java: bool,
 }
 
-impl ReplicaSetRules {
+impl ReplicaSetOptions {
     pub fn of(settings: &Settings) -> Self {
         let (quorum, has_elections, may_elect_java) = if settings.broker.enable_controller_mode {
             (Quorum::SyncStateSet, true, true)

@@ -47,7 +47,7 @@ pub struct MasterAddresses {
 
 /// The phase in which a slave takes over from a RocketMQ master. It registers with the master's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Takeover {
+pub enum TakeoverPhase {
     /// Clients move to this slave, which forwards their changes to the master.
     Forwarding,
     /// Changes wait here, and the master's tables are copied for the last time.
@@ -67,7 +67,7 @@ pub struct Leadership {
     /// The master that a slave follows and forwards to.
     pub master: MasterAddresses,
     /// Set while this slave takes over from a RocketMQ master.
-    pub takeover: Option<Takeover>,
+    pub takeover: Option<TakeoverPhase>,
     /// This broker is the master of `epoch`, or is handing that role over.
     pub(crate) holds_epoch: bool,
     /// This master started without a part of its store, and has not got that part back yet.
@@ -92,7 +92,7 @@ impl Leadership {
 
 /// What a new master knows about the end of its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Succession {
+pub enum LogCompleteness {
     /// It has every record that consumers have seen, so their offsets stay valid.
     Clean,
     /// Consumers may have seen records that it lacks.
@@ -101,7 +101,7 @@ pub enum Succession {
 
 /// Why a broker did not become master.
 #[derive(Debug, thiserror::Error)]
-pub enum LeadError {
+pub enum PromotionError {
     #[error("records of table changes cannot be read; check the disk, or let another broker lead")]
     Tables,
     #[error(
@@ -124,7 +124,7 @@ pub(crate) struct RoleState {
     /// Each connection of a producer or consumer has a clone.
     pub clients: Arc<()>,
     /// Counts all changes, and wakes the tasks that wait for the next. Held while one is published.
-    changes: Mutex<Changes>,
+    changes: Mutex<RoleChangeWaiters>,
     /// Held while the role changes.
     pub changing: Mutex<()>,
     /// Counts the requests that are being served as master. Threads use different counters, so that
@@ -145,7 +145,7 @@ thread_local! {
 static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
 
 #[derive(Default)]
-struct Changes {
+struct RoleChangeWaiters {
     number: u64,
     waiting: Wakers<u64>,
 }
@@ -191,12 +191,12 @@ impl RoleState {
         assert!(before > 0, "a request of the master ends that was not counted");
     }
 
-    pub(crate) fn tenure(self: &Arc<Self>) -> Tenure {
+    pub(crate) fn tenure(self: &Arc<Self>) -> MasterTerm {
         let losses = self.losses.load(Ordering::SeqCst);
-        Tenure { state: self.clone(), losses }
+        MasterTerm { state: self.clone(), losses }
     }
 
-    /// Ends every [`Tenure`].
+    /// Ends every [`MasterTerm`].
     pub(crate) fn note_loss(&self) {
         self.losses.fetch_add(1, Ordering::SeqCst);
     }
@@ -275,8 +275,11 @@ impl RoleState {
     }
 
     /// A future that ends with the next change.
-    pub(crate) fn changed(self: &Arc<Self>) -> Changed {
-        Changed { state: self.clone(), wait: WakerKey::until(lock(&self.changes).number + 1) }
+    pub(crate) fn changed(self: &Arc<Self>) -> LeadershipChanged {
+        LeadershipChanged {
+            state: self.clone(),
+            wait: WakerKey::until(lock(&self.changes).number + 1),
+        }
     }
 }
 
@@ -314,12 +317,12 @@ impl Drop for OwnedMasterRequest {
 
 /// Ends with the next change of the [`Leadership`].
 #[must_use = "futures do nothing unless polled"]
-pub struct Changed {
+pub struct LeadershipChanged {
     state: Arc<RoleState>,
     wait: WakerKey<u64>,
 }
 
-impl Future for Changed {
+impl Future for LeadershipChanged {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -333,19 +336,19 @@ impl Future for Changed {
     }
 }
 
-impl Drop for Changed {
+impl Drop for LeadershipChanged {
     fn drop(&mut self) {
         lock(&self.state.changes).waiting.remove(&self.wait);
     }
 }
 
 /// The time in which a broker stays master. Its promises about slaves hold only for this time.
-pub(crate) struct Tenure {
+pub(crate) struct MasterTerm {
     state: Arc<RoleState>,
     losses: u64,
 }
 
-impl Tenure {
+impl MasterTerm {
     pub(crate) fn is_over(&self) -> bool {
         self.state.losses.load(Ordering::SeqCst) != self.losses
     }

@@ -11,7 +11,7 @@ use skua_protocol::{Command, Millis};
 
 /// The kinds of a broker's timed work. Each has its own thread, so that it cannot delay the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimedWork {
+pub enum ScheduledTaskKind {
     /// Ends waiting requests at their time limits, and sends notices. It never uses the disk.
     Timeouts,
     /// Writes the changes of tables to the log, or applies those of the master. A new master also reads
@@ -24,7 +24,7 @@ pub enum TimedWork {
     Upkeep,
 }
 
-impl TimedWork {
+impl ScheduledTaskKind {
     /// Each kind is at the index of its number.
     pub const ALL: [Self; 4] = [Self::Timeouts, Self::Tables, Self::Deliveries, Self::Upkeep];
 
@@ -61,7 +61,7 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     fn route(&self, topic: &str) -> BoxFuture<Option<RouteData>>;
     /// [`run_due`](crate::Broker::run_due) must be called for `work` at `at`, which is earlier
     /// than it returned.
-    fn wake(&self, work: TimedWork, at: Millis);
+    fn wake(&self, work: ScheduledTaskKind, at: Millis);
     /// Another broker of the group says where the master is: its address for replication, and for
     /// requests.
     fn master_is_at(&self, ha: &str, address: Option<&str>);
@@ -78,14 +78,14 @@ pub trait BrokerRuntime: Send + Sync + 'static {
         addr: &str,
         request: Command,
         timeout_ms: u64,
-    ) -> BoxFuture<Result<Command, CallFailed>>;
+    ) -> BoxFuture<Result<Command, RpcError>>;
     /// Sends a request to `addr`, which is a broker of another broker name.
     fn call_other(
         &self,
         addr: &str,
         request: Command,
         timeout_ms: u64,
-    ) -> BoxFuture<Result<Command, CallFailed>> {
+    ) -> BoxFuture<Result<Command, RpcError>> {
         self.call(addr, request, timeout_ms)
     }
     /// The id of this broker's replica set; `None` before it has one, and in a Raft group.
@@ -133,7 +133,7 @@ pub trait BrokerRuntime: Send + Sync + 'static {
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CallFailed {
+pub enum RpcError {
     /// The request was not sent.
     #[error("{0}")]
     NotSent(String),

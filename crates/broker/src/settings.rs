@@ -77,9 +77,9 @@ impl LiveSettings {
         }
     }
 
-    pub(crate) fn cold_rules(&self) -> cold_data::Rules {
+    pub(crate) fn cold_rules(&self) -> cold_data::ColdDataOptions {
         let settings = self.load();
-        cold_data::Rules {
+        cold_data::ColdDataOptions {
             enabled: settings.store.cold_data_flow_control_enable,
             group_bytes: settings.broker.cg_cold_read_threshold,
             all_bytes: settings.broker.global_cold_read_threshold,

@@ -21,8 +21,8 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, TooManyQueues, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::swap_map::SwapMap;
-use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Journal, LoggedTable};
+use crate::swap_map::CopyOnWriteMap;
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
 
 pub(crate) use skua_protocol::body::{
     LogicQueueMappingItem as Item, TopicQueueMappingDetail as Mapping,
@@ -86,20 +86,20 @@ fn check_grown(old: &[Item], new: &[Item], same_epoch: bool) -> Result<(), Mappi
 /// The file's content.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct File {
+struct QueueMappingFile {
     data_version: DataVersion,
     topic_queue_mapping_info_map: BTreeMap<String, Mapping>,
 }
 
 pub(crate) struct StaticTopics {
     broker: String,
-    mappings: SwapMap<Mapping>,
+    mappings: CopyOnWriteMap<Mapping>,
     /// False if there are no mappings, which makes the usual look-up cheap.
     any: AtomicBool,
     /// Locked by every change of mappings.
     version: Mutex<DataVersion>,
     /// Locked after `version`.
-    journal: Mutex<Journal>,
+    journal: Mutex<DirtyKeys>,
     file: ConfigFile,
 }
 
@@ -107,13 +107,13 @@ impl StaticTopics {
     pub(crate) fn open(broker: &str, file: ConfigFile, now: Millis) -> Result<Self, LoadError> {
         let table = Self {
             broker: broker.to_owned(),
-            mappings: SwapMap::default(),
+            mappings: CopyOnWriteMap::default(),
             any: AtomicBool::new(false),
             version: Mutex::new(DataVersion::new(now)),
             journal: Mutex::default(),
             file,
         };
-        if let Some(file) = table.file.load(json::from_trusted::<File>)? {
+        if let Some(file) = table.file.load(json::from_trusted::<QueueMappingFile>)? {
             for (topic, mapping) in file.topic_queue_mapping_info_map {
                 table.mappings.insert(&topic, Arc::new(mapping));
                 table.any.store(true, Ordering::Release);
@@ -228,11 +228,11 @@ impl StaticTopics {
 
     fn encode(&self) -> Vec<u8> {
         let data_version = self.version();
-        json::to_vec(&File { data_version, topic_queue_mapping_info_map: self.all() })
+        json::to_vec(&QueueMappingFile { data_version, topic_queue_mapping_info_map: self.all() })
     }
 }
 
-impl LoggedTable for StaticTopics {
+impl ReplicatedTable for StaticTopics {
     fn begin_journal(&self) {
         lock(&self.journal).begin();
     }
@@ -249,17 +249,17 @@ impl LoggedTable for StaticTopics {
         self.mappings.names()
     }
 
-    fn take_changes(&self, change: &mut Change) {
+    fn take_changes(&self, change: &mut MetadataRecord) {
         let version = lock(&self.version);
         let mapping = |topic: &str| self.mappings.get(topic).as_deref().cloned();
         change.mappings = lock(&self.journal).take(*version, CONFIGS_PER_RECORD_MAX, mapping);
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         lock(&self.journal).put_back(change.mappings.take());
     }
 
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.mappings.take() else { return };
         let mut version = lock(&self.version);
         lock(&self.journal).replaced_by(&logged);

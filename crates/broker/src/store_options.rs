@@ -10,13 +10,13 @@ use skua_store::{
 };
 
 use crate::delay::{DelayLevelError, parse_levels};
-use crate::deleted_topics::{self, Deletions};
+use crate::deleted_topics::{self, DeletionOffsets};
 use crate::retention::retention_rules;
 use crate::topic_table::batch_topics;
 
 /// Facts about the machine that the store needs.
 #[derive(Clone, Copy, Debug)]
-pub struct Machine {
+pub struct MachineInfo {
     /// In bytes.
     pub physical_memory: u64,
     /// Returns the hour of the day, 0 to 23, in the machine's time zone.
@@ -32,7 +32,7 @@ fn folders(list: &str) -> impl Iterator<Item = PathBuf> + '_ {
 pub fn store_options(
     settings: &Settings,
     disk: &dyn Disk,
-    machine: Machine,
+    machine: MachineInfo,
 ) -> Result<StoreOptions, DelayLevelError> {
     let store = &settings.store;
     // If the key is not set, existing files keep their size. So the broker opens a store from
@@ -167,7 +167,7 @@ fn found_batch_topics(disk: &dyn Disk, root: &str) -> Vec<String> {
 }
 
 /// Topics that were deleted. Recovery must not bring their messages back.
-pub(crate) fn found_deletions(disk: &dyn Disk, root: &str) -> Option<Deletions> {
+pub(crate) fn found_deletions(disk: &dyn Disk, root: &str) -> Option<DeletionOffsets> {
     let mut contents = file_and_backup(disk, root, deleted_topics::DELETED_TOPICS_FILE);
     contents.find_map(|content| skua_protocol::json::from_slice(&content).ok())
 }

@@ -24,21 +24,21 @@ const ITERATION_BATCH_SIZE: usize = if cfg!(test) { 4 } else { 256 };
 
 /// The entries and short names are in the shard itself, because in a large map each pointer misses the
 /// CPU's cache.
-type Shard<V> = SmallVec<[Entry<V>; SHARD_LEN_MAX]>;
+type Shard<V> = SmallVec<[ShardEntry<V>; SHARD_LEN_MAX]>;
 /// The hash of the name, the name and the value.
-type Entry<V> = (u64, SmolStr, Arc<V>);
-type Sorted<V> = BTreeMap<Arc<str>, Arc<V>>;
+type ShardEntry<V> = (u64, SmolStr, Arc<V>);
+type SortedMap<V> = BTreeMap<Arc<str>, Arc<V>>;
 
-pub(crate) struct SwapMap<V> {
+pub(crate) struct CopyOnWriteMap<V> {
     shards: ArcSwap<Vec<ArcSwap<Shard<V>>>>,
     /// The same entries. Each change holds this lock.
-    sorted: Mutex<Sorted<V>>,
+    sorted: Mutex<SortedMap<V>>,
     len: AtomicUsize,
     changes: AtomicU64,
     hasher: RandomState,
 }
 
-impl<V> Default for SwapMap<V> {
+impl<V> Default for CopyOnWriteMap<V> {
     fn default() -> Self {
         Self {
             shards: ArcSwap::from_pointee((0..SHARDS_MIN).map(|_| ArcSwap::default()).collect()),
@@ -50,7 +50,7 @@ impl<V> Default for SwapMap<V> {
     }
 }
 
-impl<V> SwapMap<V> {
+impl<V> CopyOnWriteMap<V> {
     fn with<T>(&self, name: &str, look: impl FnOnce(Option<&Arc<V>>) -> T) -> T {
         let (hash, shards) = (self.hasher.hash_one(name), self.shards.load());
         let shard = shards[hash as usize & (shards.len() - 1)].load();
@@ -94,7 +94,7 @@ impl<V> SwapMap<V> {
         sorted.contains_key(name).then(|| self.set(&mut sorted, name, None))?
     }
 
-    fn set(&self, sorted: &mut Sorted<V>, name: &str, value: Option<Arc<V>>) -> Option<Arc<V>> {
+    fn set(&self, sorted: &mut SortedMap<V>, name: &str, value: Option<Arc<V>>) -> Option<Arc<V>> {
         let (hash, shards) = (self.hasher.hash_one(name), self.shards.load());
         let shard = &shards[hash as usize & (shards.len() - 1)];
         let mut entries = Shard::clone(&shard.load());
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn entries_come_sorted_and_survive_changes() {
-        let map = SwapMap::default();
+        let map = CopyOnWriteMap::default();
         for name in ["b", "c", "a"] {
             map.insert(name, Arc::new(name.len()));
         }
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_growing_map_keeps_its_entries() {
-        let map = SwapMap::default();
+        let map = CopyOnWriteMap::default();
         let count = 5 * SHARDS_MIN * SHARD_LEN_MAX;
         for number in 0..count {
             map.insert(&format!("{number:05}"), Arc::new(number));
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_value_is_made_once() {
-        let map = SwapMap::default();
+        let map = CopyOnWriteMap::default();
         assert!(map.get_or_insert_with("x", || 1).1);
         let (value, made) = map.get_or_insert_with("x", || 2);
         assert_eq!((*value, made), (1, false));

@@ -1,4 +1,4 @@
-//! The changes of tables, as the log holds them. Each table implements [`LoggedTable`].
+//! The changes of tables, as the log holds them. Each table implements [`ReplicatedTable`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -12,7 +12,7 @@ use skua_protocol::json;
 use skua_protocol::names::split_topic_and_group;
 
 /// The newest format of records that this release reads. It writes the format that
-/// [`Tables::format`](crate::tables::Tables::format) returns. A field that older releases may ignore
+/// [`MetadataTables::format`](crate::tables::MetadataTables::format) returns. A field that older releases may ignore
 /// needs no new format. Unit tests play the next release, so that they can try a change of the format.
 pub(crate) const FORMAT_VERSION: u32 = skua_config::FORMAT_VERSION_MAX + cfg!(test) as u32;
 
@@ -24,27 +24,27 @@ pub(crate) const LOCKS_PER_RECORD_MAX: usize = 500;
 /// A table adds no further entry to a record after so many bytes, because a record must fit into a file.
 const TABLE_LEN_MAX: usize = 16 << 10;
 
-/// A table whose changes are records in the log. It reads and writes only its own part of a [`Change`].
-pub(crate) trait LoggedTable {
+/// A table whose changes are records in the log. It reads and writes only its own part of a [`MetadataRecord`].
+pub(crate) trait ReplicatedTable {
     /// The table notes its changes from now on.
     fn begin_journal(&self);
-    /// The names of all entries, for a [`Snapshot`].
+    /// The names of all entries, for a [`MetadataSnapshot`].
     fn entry_names(&self) -> Vec<String>;
     /// Notes an entry as changed, if it still exists.
     fn note_entry(&self, name: &str);
     fn has_changes(&self) -> bool;
     /// Moves as many noted changes to `change` as one record may have.
-    fn take_changes(&self, change: &mut Change);
+    fn take_changes(&self, change: &mut MetadataRecord);
     /// Notes changes again that could not be written to the log.
-    fn put_back(&self, change: &mut Change);
+    fn put_back(&self, change: &mut MetadataRecord);
     /// Applies changes that the group has agreed on.
-    fn apply_logged(&self, change: &mut Change);
+    fn apply_logged(&self, change: &mut MetadataRecord);
 }
 
 /// The body of a record.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Change {
+pub(crate) struct MetadataRecord {
     /// See [`FORMAT_VERSION`]. Skua 0.2.0 wrote none, which counts as 0.
     pub format: u32,
     /// The queue offset that the writer expected for this record. If the record got another offset,
@@ -52,14 +52,14 @@ pub(crate) struct Change {
     pub at: u64,
     /// The newest snapshot that is complete with this record.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub snapshot: Option<Snapshot>,
+    pub snapshot: Option<MetadataSnapshot>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topics: Option<TableChanges<TopicConfig>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub groups: Option<TableChanges<SubscriptionGroupConfig>>,
     /// What is forbidden to the groups in `groups`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub forbidden: Forbidden,
+    pub forbidden: ForbiddenTable,
     #[serde(skip_serializing_if = "OffsetChanges::is_empty")]
     pub offsets: OffsetChanges,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,7 +88,7 @@ pub(crate) struct Change {
 
 /// The part of a record that every format has.
 #[derive(Deserialize)]
-pub(crate) struct Head {
+pub(crate) struct MetadataRecordHeader {
     #[serde(default)]
     pub format: u32,
 }
@@ -96,14 +96,14 @@ pub(crate) struct Head {
 /// A run of records that has every entry of every table. Other changes go on meanwhile, in the same
 /// records. So the records from its start on give the whole state, without any file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Snapshot {
+pub(crate) struct MetadataSnapshot {
     /// The queue offset of the first record.
     pub from: u64,
     /// No record of the snapshot is before this physical offset.
     pub position: u64,
 }
 
-impl Change {
+impl MetadataRecord {
     /// A change that empties all tables. Records are [added](Self::add) to it.
     pub(crate) fn whole() -> Self {
         Self {
@@ -190,7 +190,7 @@ impl Change {
 }
 
 /// The forbidden operations as bits, by group and topic.
-pub(crate) type Forbidden = BTreeMap<String, BTreeMap<String, i32>>;
+pub(crate) type ForbiddenTable = BTreeMap<String, BTreeMap<String, i32>>;
 
 /// Changes in one record of the log. Topics and groups were removed before the offsets were
 /// committed.
@@ -292,14 +292,14 @@ pub(crate) struct OrderInfo {
 
 /// The names of the entries that have changed.
 #[derive(Debug, Default)]
-pub(crate) struct Journal {
+pub(crate) struct DirtyKeys {
     is_kept: bool,
     names: BTreeSet<String>,
     /// A record is wanted even if no entry has changed.
     is_touched: bool,
 }
 
-impl Journal {
+impl DirtyKeys {
     pub(crate) fn begin(&mut self) {
         self.is_kept = true;
     }

@@ -25,17 +25,17 @@ use crate::deleted_topics::{self, DeletedTopics};
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::group_queue::GroupQueue;
 use crate::group_table::GroupTable;
-use crate::pop::modes::{self, Modes};
-use crate::pop::order::{self, Orders};
+use crate::pop::modes::{self, RequestModeTable};
+use crate::pop::order::{self, ConsumerOrderInfos};
 use crate::queue_locks::QueueLocks;
-use crate::role::{LeadError, Role, RoleState};
+use crate::role::{PromotionError, Role, RoleState};
 use crate::static_topics::{self, StaticTopics};
-use crate::table_change::{Change, LoggedTable};
+use crate::table_change::{MetadataRecord, ReplicatedTable};
 use crate::topic_table::{SystemTopicOptions, TopicTable};
-use crate::users::Users;
-use log::{EntryName, Source, TableLog};
-use pause::Pause;
-use progress::Progress;
+use crate::users::UserTable;
+use log::{EntryName, MetadataLogState, MetadataSource};
+use pause::ConsumePause;
+use progress::DeliveryProgress;
 
 pub(crate) const TOPICS_FILE: &str = "topics.json";
 pub(crate) const GROUPS_FILE: &str = "subscriptionGroup.json";
@@ -64,34 +64,34 @@ pub(crate) fn records_in(store: &Store) -> u64 {
 /// The content of [`METADATA_CHECKPOINT_FILE`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-struct Saved {
+struct MetadataCheckpoint {
     next: u64,
-    /// See [`Tables::founded`].
+    /// See [`MetadataTables::founded`].
     founded: u64,
     /// The log does not have it, and a start from the log does not read the file of offsets.
     offsets_version: Option<DataVersion>,
 }
 
-pub(crate) struct Tables {
+pub(crate) struct MetadataTables {
     pub topics: TopicTable,
     pub groups: GroupTable,
     pub offsets: ConsumerOffsets,
-    pub orders: Orders,
+    pub orders: ConsumerOrderInfos,
     pub locks: QueueLocks,
-    pub modes: Modes,
+    pub modes: RequestModeTable,
     pub static_topics: StaticTopics,
-    pub users: Users,
-    pub progress: Progress,
-    pub pause: Pause,
+    pub users: UserTable,
+    pub progress: DeliveryProgress,
+    pub pause: ConsumePause,
     pub(crate) deleted_topics: DeletedTopics,
-    pub log: Mutex<TableLog>,
+    pub log: Mutex<MetadataLogState>,
     /// The epoch in which this broker became master; 0 if it is not master.
     pub mastered: AtomicU64,
-    /// A copy of [`TableLog::next`] for the pulls at a follower, which must not wait for the lock.
+    /// A copy of [`MetadataLogState::next`] for the pulls at a follower, which must not wait for the lock.
     pub followed: AtomicU64,
     /// The greatest [`REWIND_POSITION_FIELD`] that this follower was told.
     pub must_follow: AtomicU64,
-    /// A copy of [`TableLog::snapshot_due_at`] at a leader, for the dispatch.
+    /// A copy of [`MetadataLogState::snapshot_due_at`] at a leader, for the dispatch.
     pub snapshot_due_at: AtomicU64,
     /// A new slave has no snapshot that begins before this physical offset.
     pub snapshot_wanted_from: AtomicU64,
@@ -110,19 +110,19 @@ pub(crate) struct Tables {
     /// See [`note_files_taken`](Self::note_files_taken).
     has_taken_files: AtomicBool,
     file: ConfigFile,
-    saved: Mutex<Saved>,
+    saved: Mutex<MetadataCheckpoint>,
     offsets_file: ConfigFile,
     /// A copy of `offsets_file` for brokers with light queues, so that `enableLmq` may be switched
     /// on and off.
     light_offsets_file: Option<ConfigFile>,
 }
 
-impl Tables {
+impl MetadataTables {
     /// Reads the files, except those of [`load_large_files`](Self::load_large_files).
     pub(crate) fn open(
         settings: &Settings,
         trace_topic: Option<&str>,
-        users: Users,
+        users: UserTable,
         file: impl Fn(&'static str) -> ConfigFile,
         log_end: PhysicalOffset,
         now: Millis,
@@ -151,8 +151,9 @@ impl Tables {
             offsets.has_light_queues();
             groups.has_light_queues();
         }
-        let saved =
-            file(METADATA_CHECKPOINT_FILE).load(json::from_trusted::<Saved>)?.unwrap_or_default();
+        let saved = file(METADATA_CHECKPOINT_FILE)
+            .load(json::from_trusted::<MetadataCheckpoint>)?
+            .unwrap_or_default();
         if let Some(version) = saved.offsets_version {
             offsets.set_version(version);
         }
@@ -160,22 +161,22 @@ impl Tables {
             topics,
             groups,
             offsets,
-            orders: Orders::open(file(order::ORDER_INFO_FILE))?,
+            orders: ConsumerOrderInfos::open(file(order::ORDER_INFO_FILE))?,
             locks: QueueLocks::default(),
-            modes: Modes::open(file(modes::REQUEST_MODE_FILE))?,
+            modes: RequestModeTable::open(file(modes::REQUEST_MODE_FILE))?,
             static_topics: StaticTopics::open(
                 &broker.broker_name,
                 file(static_topics::QUEUE_MAPPING_FILE),
                 now,
             )?,
             users,
-            progress: Progress::default(),
-            pause: Pause::default(),
+            progress: DeliveryProgress::default(),
+            pause: ConsumePause::default(),
             deleted_topics: DeletedTopics::open(
                 file(deleted_topics::DELETED_TOPICS_FILE),
                 log_end,
             )?,
-            log: Mutex::new(TableLog::from(saved.next)),
+            log: Mutex::new(MetadataLogState::from(saved.next)),
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
             must_follow: AtomicU64::new(0),
@@ -198,9 +199,9 @@ impl Tables {
     }
 
     /// Set if the log has a record that only a newer release can apply.
-    pub(crate) fn unknown_format(&self) -> Option<LeadError> {
+    pub(crate) fn unknown_format(&self) -> Option<PromotionError> {
         let format = self.unknown_format.load(Ordering::SeqCst);
-        (format != 0).then_some(LeadError::Format(format))
+        (format != 0).then_some(PromotionError::Format(format))
     }
 
     /// Reads the files of topics, groups and offsets. A start does not need them if the log has the tables.
@@ -224,8 +225,8 @@ impl Tables {
         let next = records_in(store);
         {
             let mut log = lock(&self.log);
-            *log = TableLog::from(next);
-            log.source = Source::Files;
+            *log = MetadataLogState::from(next);
+            log.source = MetadataSource::Files;
             self.followed.store(next, Ordering::SeqCst);
             self.founded.store(until.0, Ordering::SeqCst);
         }
@@ -257,7 +258,8 @@ impl Tables {
     /// Whether the tables of this slave may not come from a log, because its master may be RocketMQ's.
     pub(crate) fn may_follow_java(&self) -> bool {
         self.follows_java.load(Ordering::SeqCst)
-            || !self.has_met_skua.load(Ordering::SeqCst) && lock(&self.log).source != Source::Log
+            || !self.has_met_skua.load(Ordering::SeqCst)
+                && lock(&self.log).source != MetadataSource::Log
     }
 
     /// Records from `end` on count, because the log may have been truncated since it was overruled.
@@ -272,7 +274,8 @@ impl Tables {
     fn save_position(&self, next: u64) -> Result<(), SaveError> {
         let mut saved = lock(&self.saved);
         let founded = self.founded.load(Ordering::SeqCst);
-        let content = Saved { next, founded, offsets_version: Some(self.offsets.version()) };
+        let content =
+            MetadataCheckpoint { next, founded, offsets_version: Some(self.offsets.version()) };
         if *saved != content {
             self.file.save(|| json::to_vec(&content))?;
             *saved = content;
@@ -288,7 +291,7 @@ impl Tables {
     }
 
     /// The tables in the order in which a record is applied.
-    fn logged(&self) -> [&dyn LoggedTable; 11] {
+    fn logged(&self) -> [&dyn ReplicatedTable; 11] {
         [
             &self.offsets,
             &self.static_topics,
@@ -334,18 +337,18 @@ impl Tables {
     }
 
     /// Takes the changes for the record with the queue offset `at`.
-    pub(crate) fn take_changes(&self, at: u64, format: u32) -> Change {
-        let mut change = Change { format, at, ..Change::default() };
+    pub(crate) fn take_changes(&self, at: u64, format: u32) -> MetadataRecord {
+        let mut change = MetadataRecord { format, at, ..MetadataRecord::default() };
         self.logged().iter().for_each(|table| table.take_changes(&mut change));
         change
     }
 
-    pub(crate) fn put_back(&self, mut change: Change) {
+    pub(crate) fn put_back(&self, mut change: MetadataRecord) {
         self.logged().iter().for_each(|table| table.put_back(&mut change));
     }
 
     /// Returns true if topics have changed.
-    pub(crate) fn apply_logged(&self, mut change: Change) -> bool {
+    pub(crate) fn apply_logged(&self, mut change: MetadataRecord) -> bool {
         self.logged().iter().for_each(|table| table.apply_logged(&mut change));
         change.has_changed_topics
     }

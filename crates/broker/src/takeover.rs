@@ -4,7 +4,7 @@
 use skua_protocol::service::BoxFuture;
 
 use crate::broker::Broker;
-use crate::role::{Role, Takeover};
+use crate::role::{Role, TakeoverPhase};
 
 impl Broker {
     /// Whether this slave is connected to a master of RocketMQ.
@@ -13,12 +13,12 @@ impl Broker {
     }
 
     /// Sets the phase of a slave's takeover, or ends it. The result ends when the name servers know.
-    pub fn set_takeover(&self, phase: Option<Takeover>) -> BoxFuture<()> {
+    pub fn set_takeover(&self, phase: Option<TakeoverPhase>) -> BoxFuture<()> {
         let mut changes_routes = false;
         self.role.publish(|next| {
             let phase = phase.filter(|_| matches!(next.role, Role::Slave(_)));
             let is_master_in_routes =
-                |phase: Option<Takeover>| phase.map(|it| it != Takeover::Reverting);
+                |phase: Option<TakeoverPhase>| phase.map(|it| it != TakeoverPhase::Reverting);
             changes_routes = is_master_in_routes(phase) != is_master_in_routes(next.takeover);
             next.takeover = phase;
         });

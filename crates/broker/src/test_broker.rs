@@ -28,14 +28,14 @@ use skua_store::{Store, StoreOptions};
 use crate::broker::{Broker, BrokerOptions};
 use crate::delay;
 use crate::oneshot::{Sender, oneshot};
-use crate::runtime::{BrokerRuntime, CallFailed, TimedWork};
+use crate::runtime::{BrokerRuntime, RpcError, ScheduledTaskKind};
 use crate::store_options::found_deletions;
 use crate::test_peer::TestPeer;
 
 pub(crate) const START_TIME: Millis = Millis(1_795_465_219_000);
 
 /// Another broker, and the connection to it.
-pub(crate) type Other = (Arc<Broker>, Arc<TestPeer>);
+pub(crate) type PeerBroker = (Arc<Broker>, Arc<TestPeer>);
 
 /// Stands for the process around the broker, and counts its calls.
 pub(crate) struct TestRuntime {
@@ -48,7 +48,7 @@ pub(crate) struct TestRuntime {
     /// Changed keys in the configuration file. The value [`DISK_FULL`] cannot be written.
     pub saved: Mutex<Vec<(String, String)>>,
     /// Other brokers of the cluster, by name or address.
-    pub others: Arc<Mutex<HashMap<String, Other>>>,
+    pub others: Arc<Mutex<HashMap<String, PeerBroker>>>,
     /// The routes at the name servers, by topic.
     pub routes: Mutex<HashMap<String, RouteData>>,
     /// Requests that this broker has sent to others with its own account.
@@ -100,7 +100,7 @@ impl BrokerRuntime for TestRuntime {
         Box::pin(std::future::ready(lock(&self.routes).get(topic).cloned()))
     }
 
-    fn wake(&self, _: TimedWork, at: Millis) {
+    fn wake(&self, _: ScheduledTaskKind, at: Millis) {
         self.wake.fetch_min(at.0, Ordering::SeqCst);
     }
 
@@ -111,7 +111,7 @@ impl BrokerRuntime for TestRuntime {
         addr: &str,
         request: Command,
         timeout_ms: u64,
-    ) -> BoxFuture<Result<Command, CallFailed>> {
+    ) -> BoxFuture<Result<Command, RpcError>> {
         let (others, addr) = (self.others.clone(), addr.to_owned());
         let called = lock(&others).get(&addr).map(|(broker, _)| Arc::downgrade(broker));
         let mut answer = self.call_broker(&addr, request, timeout_ms);
@@ -123,9 +123,9 @@ impl BrokerRuntime for TestRuntime {
                 (called, _) => called.is_none(),
             };
             if !is_there {
-                return Poll::Ready(Err(CallFailed::NoAnswer("it has ended".to_owned())));
+                return Poll::Ready(Err(RpcError::NoAnswer("it has ended".to_owned())));
             }
-            answer.as_mut().poll(context).map(|answer| answer.map_err(CallFailed::NotSent))
+            answer.as_mut().poll(context).map(|answer| answer.map_err(RpcError::NotSent))
         }))
     }
 
@@ -188,7 +188,7 @@ pub(crate) struct TestBroker {
 }
 
 /// An answer that has not arrived yet.
-pub(crate) type Waiting = BoxFuture<Command>;
+pub(crate) type PendingResponse = BoxFuture<Command>;
 
 impl TestBroker {
     pub(crate) fn new() -> Self {
@@ -258,10 +258,10 @@ impl TestBroker {
         let gap_max = u64::try_from(settings.store.ha_max_gap_not_in_sync).expect("not negative");
         let broker = Broker::new(
             BrokerOptions {
-                replica_set: crate::ReplicaSetRules::of(&settings),
+                replica_set: crate::ReplicaSetOptions::of(&settings),
                 takes_files: false,
                 founds_group: false,
-                succession: crate::Succession::Clean,
+                succession: crate::LogCompleteness::Clean,
                 settings: Arc::new(settings),
                 store: store.clone(),
                 tiered: None,
@@ -376,7 +376,11 @@ impl TestBroker {
     }
 
     /// The answer, or a future if the request waits.
-    pub(crate) fn start(&self, peer: &Arc<TestPeer>, request: Command) -> Result<Command, Waiting> {
+    pub(crate) fn start(
+        &self,
+        peer: &Arc<TestPeer>,
+        request: Command,
+    ) -> Result<Command, PendingResponse> {
         let peer: Arc<dyn Peer> = peer.clone();
         let serve = || self.broker.clone().serve(&peer, request, self.now);
         let mut outcome = as_deadline_thread(Some("worker"), serve);
@@ -523,11 +527,11 @@ pub(crate) fn poll<F: Future + ?Sized>(future: &mut Pin<Box<F>>) -> Poll<F::Outp
 
 /// Does each kind of timed work once. Returns the earliest time at which one wants to run again.
 pub(crate) fn run_all(broker: &Broker, now: Millis) -> Option<Millis> {
-    let run = |work: TimedWork| {
+    let run = |work: ScheduledTaskKind| {
         let thread = work.has_deadlines().then(|| work.thread_name());
         as_deadline_thread(thread, || broker.run_due(work, now))
     };
-    for work in TimedWork::ALL {
+    for work in ScheduledTaskKind::ALL {
         run(work);
     }
     broker.clock.next_runs.iter().filter_map(|alarm| alarm.at()).min()

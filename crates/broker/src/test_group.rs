@@ -12,7 +12,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 use skua_store::disk::SimDisk;
 
-use crate::role::{LeadError, Role};
+use crate::role::{PromotionError, Role};
 use crate::test_broker::{START_TIME, TestBroker};
 
 const BROKER_CONF: &str =
@@ -297,10 +297,10 @@ impl TestGroup {
         if member.is_open {
             if !broker.is_master() {
                 member.mastered = Some(member.term);
-                match broker.lead(member.term as i64, crate::Succession::Clean, now) {
+                match broker.lead(member.term as i64, crate::LogCompleteness::Clean, now) {
                     Ok(told) => drop(told),
                     // New records were appended meanwhile. The next call tries again.
-                    Err(LeadError::Behind { .. }) => {}
+                    Err(PromotionError::Behind { .. }) => {}
                     Err(error) => panic!("nothing fails on this disk: {error}"),
                 }
             }
@@ -309,7 +309,10 @@ impl TestGroup {
         }
         let leader = member.leader.filter(|of| !self.members[nth].leads && self.is_up(*of));
         broker.set_master(None, |master| master.address = leader.map(address));
-        broker.set_slave_view(crate::SlaveView { connected: leader.is_some(), ..<_>::default() });
+        broker.set_slave_view(crate::SlaveLinkStatus {
+            connected: leader.is_some(),
+            ..<_>::default()
+        });
     }
 
     /// Lets every member reach the others that are up.

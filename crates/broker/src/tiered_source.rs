@@ -8,9 +8,9 @@ use skua_protocol::record::Record;
 use skua_tiered::{TopicChange, UploadSource};
 
 use crate::broker::Broker;
-use crate::broker::expiry::Expiry;
+use crate::broker::expiry::ExpiryTracker;
 use crate::broker::messages::reserve_ms;
-use crate::table_change::Change;
+use crate::table_change::MetadataRecord;
 use crate::tables::METADATA_QUEUE_ID;
 
 pub struct TieredSource(pub Arc<Broker>);
@@ -22,7 +22,10 @@ impl UploadSource for TieredSource {
 
     fn needed_from(&self) -> u64 {
         let of_store = self.0.store.needed_from();
-        Expiry::from(&*self.0).first_waiting().map_or(of_store, |first| first.min(of_store)).0
+        ExpiryTracker::from(&*self.0)
+            .first_waiting()
+            .map_or(of_store, |first| first.min(of_store))
+            .0
     }
 
     fn longest_reserve_ms(&self) -> i64 {
@@ -32,7 +35,7 @@ impl UploadSource for TieredSource {
 
 /// The physical offset of the snapshot that a record of the tables names.
 pub fn snapshot_position(record: &Record<'_>) -> Option<u64> {
-    let change = json::from_trusted::<Change>(record.body()).ok()?;
+    let change = json::from_trusted::<MetadataRecord>(record.body()).ok()?;
     let counts = record.queue_id() == METADATA_QUEUE_ID.0 as i32
         && change.at as i64 == record.queue_offset();
     change.snapshot.filter(|_| counts).map(|snapshot| snapshot.position)
@@ -46,7 +49,7 @@ pub fn topic_changes(record: &Record<'_>) -> Vec<(String, TopicChange)> {
     {
         return Vec::new();
     }
-    let change = json::from_trusted::<Change>(record.body()).ok();
+    let change = json::from_trusted::<MetadataRecord>(record.body()).ok();
     let topics = change.filter(|it| it.at as i64 == record.queue_offset()).and_then(|it| it.topics);
     let entries = topics.into_iter().flat_map(|topics| topics.entries);
     let exists =

@@ -24,8 +24,8 @@ use smol_str::SmolStr;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::TopicStats;
-use crate::swap_map::SwapMap;
-use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Journal, LoggedTable};
+use crate::swap_map::CopyOnWriteMap;
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
 use attributes::{AttributeError, Attributes};
 
 pub(crate) use system::SystemTopicOptions;
@@ -80,12 +80,12 @@ pub fn note_new_topics<T>(work: impl FnOnce() -> T) -> (T, bool) {
 }
 
 pub(crate) struct TopicTable {
-    topics: SwapMap<Topic>,
+    topics: CopyOnWriteMap<Topic>,
     /// The changed topics that are or were compacted or have batch queues, until the store is told.
     changed_kinds: Mutex<BTreeSet<String>>,
     /// Held while they are visited, which may wait for the disk.
     visiting_kinds: Mutex<()>,
-    changes: Mutex<Changes>,
+    changes: Mutex<TopicChangeState>,
     /// Some changes are not in the group's log yet.
     has_changes: AtomicBool,
     /// The name servers know all changes up to this number.
@@ -99,7 +99,7 @@ pub(crate) struct TopicTable {
     light: Option<Arc<TopicStats>>,
 }
 
-struct Changes {
+struct TopicChangeState {
     version: DataVersion,
     /// Number of changes since the start.
     count: u64,
@@ -108,14 +108,14 @@ struct Changes {
     /// The next registration must have all topics.
     are_all_unregistered: bool,
     /// Changes for the log.
-    journal: Journal,
+    journal: DirtyKeys,
     /// System topics that the log does not have, because the configuration has changed.
     unlogged: Vec<String>,
 }
 
 /// The topic that the first message to it asks for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct AutoCreate<'a> {
+pub(crate) struct AutoCreateTopic<'a> {
     pub topic: &'a str,
     /// The topic whose configuration the new topic gets.
     pub template: &'a str,
@@ -129,15 +129,15 @@ impl TopicTable {
     /// A table with the system's topics.
     pub(crate) fn new(file: ConfigFile, system: &SystemTopicOptions<'_>, now: Millis) -> Self {
         let table = Self {
-            topics: SwapMap::default(),
+            topics: CopyOnWriteMap::default(),
             changed_kinds: Mutex::default(),
             visiting_kinds: Mutex::default(),
-            changes: Mutex::new(Changes {
+            changes: Mutex::new(TopicChangeState {
                 version: DataVersion::new(now),
                 count: 0,
                 unregistered: BTreeSet::new(),
                 are_all_unregistered: false,
-                journal: Journal::default(),
+                journal: DirtyKeys::default(),
                 unlogged: Vec::new(),
             }),
             has_changes: AtomicBool::new(false),
@@ -293,7 +293,7 @@ impl TopicTable {
     /// The second value is true if the topic is new.
     pub(crate) fn auto_create(
         &self,
-        asked: AutoCreate<'_>,
+        asked: AutoCreateTopic<'_>,
         auto_create_enabled: bool,
         now: Millis,
     ) -> Result<Option<(Arc<Topic>, bool)>, SaveError> {
@@ -525,7 +525,12 @@ impl TopicTable {
         (version, (!are_all).then(|| names.iter().filter_map(|name| self.get(name)).collect()))
     }
 
-    fn change(&self, changes: &mut Changes, config: TopicConfig, now: Millis) -> Arc<Topic> {
+    fn change(
+        &self,
+        changes: &mut TopicChangeState,
+        config: TopicConfig,
+        now: Millis,
+    ) -> Arc<Topic> {
         tracing::info!(topic = %config.topic_name, config = %String::from_utf8_lossy(&skua_protocol::json::to_vec(&config)), "topic created or changed");
         changes.version.bump(now);
         changes.count += 1;
@@ -535,7 +540,7 @@ impl TopicTable {
         self.put_changed(config, changes.count)
     }
 
-    fn note(&self, changes: &mut Changes, topic: &str) {
+    fn note(&self, changes: &mut TopicChangeState, topic: &str) {
         if changes.journal.note(topic) {
             self.has_changes.store(true, Ordering::Release);
         }
@@ -644,7 +649,7 @@ pub(crate) fn queue_id(queue: i32) -> QueueId {
     QueueId(u32::try_from(queue).unwrap_or(0))
 }
 
-impl LoggedTable for TopicTable {
+impl ReplicatedTable for TopicTable {
     fn begin_journal(&self) {
         lock(&self.changes).journal.begin();
     }
@@ -664,20 +669,20 @@ impl LoggedTable for TopicTable {
         self.has_changes.load(Ordering::Acquire)
     }
 
-    fn take_changes(&self, change: &mut Change) {
-        let Changes { version, journal, .. } = &mut *lock(&self.changes);
+    fn take_changes(&self, change: &mut MetadataRecord) {
+        let TopicChangeState { version, journal, .. } = &mut *lock(&self.changes);
         let config = |name: &str| self.topics.get(name).map(|topic| topic.config.clone());
         change.topics = journal.take(*version, CONFIGS_PER_RECORD_MAX, config);
         self.has_changes.store(!journal.is_empty(), Ordering::Release);
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         let journal = &mut lock(&self.changes).journal;
         journal.put_back(change.topics.take());
         self.has_changes.store(!journal.is_empty(), Ordering::Release);
     }
 
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.topics.take() else { return };
         let mut changes = lock(&self.changes);
         changes.journal.replaced_by(&logged);

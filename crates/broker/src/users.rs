@@ -32,7 +32,7 @@ pub enum UsersError {
     #[error(transparent)]
     Load(#[from] LoadError),
     #[error(transparent)]
-    Keep(#[from] ChangeError),
+    Keep(#[from] UserChangeError),
     /// The parser's own text is left out, because it may quote the password.
     #[error("initAuthenticationUser takes a JSON object with the strings username and password")]
     First,
@@ -49,7 +49,7 @@ pub enum UsersError {
 
 /// Why a change was refused.
 #[derive(Debug, thiserror::Error)]
-pub enum ChangeError {
+pub enum UserChangeError {
     #[error(transparent)]
     AclTable(#[from] AclTableError),
     #[error(transparent)]
@@ -64,22 +64,22 @@ pub enum ChangeError {
     OtherKey,
 }
 
-pub(crate) struct Users {
+pub(crate) struct UserTable {
     acl_table: Arc<ArcSwap<AclTable>>,
     file: ConfigFile,
     /// Held during a change. Has the length of the users in the file.
     changing: Mutex<usize>,
     /// `None`: users do not travel between brokers.
-    seal: Option<seal::Seal>,
+    seal: Option<seal::UserCipher>,
     /// Locked after `changing`, and never during a write.
-    logged: Mutex<logged::State>,
+    logged: Mutex<logged::UserChangeState>,
 }
 
-impl Users {
+impl UserTable {
     pub(crate) fn open(
         file: ConfigFile,
         config: &AuthConfig,
-        seal: Option<seal::Seal>,
+        seal: Option<seal::UserCipher>,
     ) -> Result<Self, UsersError> {
         let acl_table = file.load(AclTable::from_json)?.unwrap_or_default();
         let users = Self {
@@ -116,11 +116,11 @@ impl Users {
         is_master: bool,
         now: Millis,
         change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<(), UserChangeError> {
         let mut len = lock(&self.changing);
         // The users in the log would undo the change later.
         if !lock(&self.logged).unreadable.is_empty() {
-            return Err(ChangeError::OtherKey);
+            return Err(UserChangeError::OtherKey);
         }
         let current = self.acl_table.load_full();
         let mut acl_table = change(&current)?;
@@ -133,7 +133,7 @@ impl Users {
         let new_len =
             (*len + acl_table.json_len_of(name)).saturating_sub(current.json_len_of(name));
         if new_len > FILE_LEN_MAX.max(*len) {
-            return Err(ChangeError::TooLong { len: new_len });
+            return Err(UserChangeError::TooLong { len: new_len });
         }
         if is_master && self.are_shared() {
             self.acl_table.store(Arc::new(acl_table));
@@ -166,12 +166,12 @@ impl Users {
     pub(crate) fn change(
         &self,
         change: impl FnOnce(&AclTable) -> Result<AclTable, AclTableError>,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<(), UserChangeError> {
         let mut len = lock(&self.changing);
         let acl_table = change(&self.acl_table.load())?;
         let new_len = json_len(&acl_table);
         if new_len > FILE_LEN_MAX {
-            return Err(ChangeError::TooLong { len: new_len });
+            return Err(UserChangeError::TooLong { len: new_len });
         }
         lock(&self.logged)
             .configured
@@ -186,7 +186,7 @@ impl Users {
     }
 
     /// Makes the table valid if it can be written.
-    fn save(&self, acl_table: AclTable) -> Result<(), ChangeError> {
+    fn save(&self, acl_table: AclTable) -> Result<(), UserChangeError> {
         let _turn = self.file.take_turn();
         self.file.save(|| acl_table.to_json())?;
         self.acl_table.store(Arc::new(acl_table));
@@ -224,12 +224,13 @@ fn warn_of_passwords(stored: &AclTable, configured: &AclTable) {
 fn with_own(mut acl_table: AclTable, config: &AuthConfig) -> Result<AclTable, UsersError> {
     #[derive(Deserialize, Default)]
     #[serde(default)]
-    struct First {
+    struct InitialUser {
         username: String,
         password: String,
     }
     if let Some(text) = given(config.init_authentication_user.as_deref()) {
-        let first: First = json::from_slice(text.as_bytes()).map_err(|_| UsersError::First)?;
+        let first: InitialUser =
+            json::from_slice(text.as_bytes()).map_err(|_| UsersError::First)?;
         if first.username.trim().is_empty() || first.password.trim().is_empty() {
             return Err(UsersError::FirstIsNobody);
         }
@@ -312,8 +313,8 @@ mod tests {
     use super::*;
     use crate::files::tests::MemoryFiles;
 
-    fn open(files: &Arc<MemoryFiles>, config: &AuthConfig) -> Result<Users, UsersError> {
-        let users = Users::open(ConfigFile::new(files.clone(), USERS_FILE), config, None)?;
+    fn open(files: &Arc<MemoryFiles>, config: &AuthConfig) -> Result<UserTable, UsersError> {
+        let users = UserTable::open(ConfigFile::new(files.clone(), USERS_FILE), config, None)?;
         users.add_configured(config).map(|()| users)
     }
 
@@ -337,7 +338,7 @@ mod tests {
 
     #[test]
     fn nothing_is_written_where_nobody_is_made() {
-        use crate::files::Files;
+        use crate::files::ConfigStorage;
         let files = Arc::<MemoryFiles>::default();
         open(&files, &AuthConfig::default()).expect("empty");
         assert_eq!(files.read(USERS_FILE).expect("memory"), None);

@@ -6,46 +6,46 @@ use skua_protocol::Millis;
 use skua_protocol::service::ConnectionId;
 use skua_store::MessageArrival;
 
-use crate::clock::{Clock, earlier};
-use crate::filter::Filter;
+use crate::clock::{BrokerClock, earlier};
+use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
-use crate::long_poll::{LongPoll, LongPolls, SUSPENDED_PULLS_MAX, Woken};
+use crate::long_poll::{LongPoll, LongPolls, SUSPENDED_PULLS_MAX, WakeReason};
 use crate::oneshot::Sender;
-use crate::pop::polls::{ANY_QUEUE_ID, Polls};
+use crate::pop::polls::{ANY_QUEUE_ID, PopLongPolls};
 
 /// The queue under which notifications wait in `lite_pops`, so that they take no wake-up from a pop.
 pub(crate) const LITE_NOTIFICATION_QUEUE_ID: i32 = 0;
 
 /// A pull, pop or notification that waits for a message.
-pub(crate) struct Waiter {
-    pub filter: Filter,
-    pub sender: Sender<Woken>,
+pub(crate) struct SuspendedRequest {
+    pub filter: MessageFilter,
+    pub sender: Sender<WakeReason>,
 }
 
-impl LongPoll for Waiter {
+impl LongPoll for SuspendedRequest {
     fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool {
         self.filter.wants(tags_code, record)
     }
 
-    fn wake(self, why: Woken) {
+    fn wake(self, why: WakeReason) {
         self.sender.send(why);
     }
 }
 
-pub(crate) struct Waiting {
-    pub pulls: LongPolls<Waiter>,
-    pub pops: Polls<Waiter>,
-    pub notifications: Polls<Waiter>,
-    pub lite_pops: Polls<Waiter>,
+pub(crate) struct SuspendedRequests {
+    pub pulls: LongPolls<SuspendedRequest>,
+    pub pops: PopLongPolls<SuspendedRequest>,
+    pub notifications: PopLongPolls<SuspendedRequest>,
+    pub lite_pops: PopLongPolls<SuspendedRequest>,
 }
 
-impl Waiting {
+impl SuspendedRequests {
     pub(crate) fn new() -> Self {
         Self {
             pulls: LongPolls::new(SUSPENDED_PULLS_MAX),
-            pops: Polls::default(),
-            notifications: Polls::default(),
-            lite_pops: Polls::default(),
+            pops: PopLongPolls::default(),
+            notifications: PopLongPolls::default(),
+            lite_pops: PopLongPolls::default(),
         }
     }
 
@@ -69,7 +69,7 @@ impl Waiting {
     pub(crate) fn wake_all(&self) {
         self.pulls.shutdown();
         for polls in [&self.pops, &self.notifications, &self.lite_pops] {
-            polls.wake_all(Woken::Shutdown);
+            polls.wake_all(WakeReason::Shutdown);
         }
     }
 
@@ -83,7 +83,7 @@ impl Waiting {
     }
 
     /// Wakes the requests whose time is over, and returns the next limit.
-    pub(crate) fn end_waits(&self, clock: &Clock, now: Millis) -> Option<Millis> {
+    pub(crate) fn end_waits(&self, clock: &BrokerClock, now: Millis) -> Option<Millis> {
         let mut next = earlier(clock.deadlines.run_due(now), self.pulls.run_due(now));
         for polls in [&self.pops, &self.notifications, &self.lite_pops] {
             next = earlier(next, polls.run_due(now));

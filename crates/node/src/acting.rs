@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use skua_broker::{Broker, Members, Role};
+use skua_broker::{Broker, PeerReplicas, Role};
 use skua_protocol::request::{BrokerHeartbeat, ExchangeBrokerHaInfo};
 use tokio::sync::{oneshot, watch};
 
@@ -121,7 +121,7 @@ impl Calls {
         let settings = self.broker.current_settings();
         let keys = &settings.broker;
         let saved = saved_members(runtime, &settings);
-        let mut members = Members::new(self.broker.clone(), saved.lines());
+        let mut members = PeerReplicas::new(self.broker.clone(), saved.lines());
         let mut has_log_since = None;
         loop {
             let (began, is_online) = (runtime.monotonic(), *online.borrow());

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use skua_broker::Succession;
+use skua_broker::LogCompleteness;
 use skua_config::{FlushDiskType, Settings};
 use skua_protocol::sync::lock;
 use skua_store::LAST_RUN_FILE;
@@ -116,8 +116,12 @@ impl LastRun {
     }
 
     /// What this broker knows if it becomes master without a handover.
-    pub(crate) fn succession(&self) -> Succession {
-        if self.may_lack_records() { Succession::MayLackRecords } else { Succession::Clean }
+    pub(crate) fn succession(&self) -> LogCompleteness {
+        if self.may_lack_records() {
+            LogCompleteness::MayLackRecords
+        } else {
+            LogCompleteness::Clean
+        }
     }
 
     /// Writes to the disk if the doubt begins or ends.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use skua_broker::{Broker, BrokerOptions, ReplicaSetRules, TimedWork};
+use skua_broker::{Broker, BrokerOptions, ReplicaSetOptions, ScheduledTaskKind};
 use skua_config::{BrokerRole, Settings};
 use skua_ha::Replicas;
 use skua_protocol::Millis;
@@ -110,7 +110,7 @@ impl Node {
         };
         let tiered = tiered::open(runtime, &settings, &store, &address).await.inspect_err(close)?;
 
-        let rules = ReplicaSetRules::of(&settings);
+        let rules = ReplicaSetOptions::of(&settings);
         let was_killed = store.recovered().was_killed;
         let last_run =
             LastRun::open(runtime, &settings, was_killed, is_slave && !rules.has_elections);
@@ -258,7 +258,7 @@ impl Node {
         let ends_timed_work = Arc::<AtomicBool>::default();
         let mut tasks = vec![runtime.spawn(copies.scrub(broker.clone(), store.clone()))];
         let mut threads = runtime.spawn_workers(&store)?;
-        for work in TimedWork::ALL {
+        for work in ScheduledTaskKind::ALL {
             let step = timed_work(work, broker.clone(), outbound.clone(), ends_timed_work.clone());
             threads.push(runtime.spawn_thread(work.thread_name(), step)?);
         }
@@ -508,7 +508,7 @@ async fn open_store(
 
 /// Runs one kind of the broker's timed work at each of its deadlines, and when the broker asks for it.
 fn timed_work(
-    work: TimedWork,
+    work: ScheduledTaskKind,
     broker: Arc<Broker>,
     outbound: Arc<OutboundCalls>,
     ends: Arc<AtomicBool>,
@@ -516,7 +516,7 @@ fn timed_work(
     let runtime = outbound.runtime.clone();
     let mut offset_ms = clock_offset_ms(&runtime);
     Box::new(move |context| {
-        if work == TimedWork::Deliveries {
+        if work == ScheduledTaskKind::Deliveries {
             warn_of_clock_jump(&runtime, &mut offset_ms);
         }
         outbound.timed_work[work as usize].register(context.waker());

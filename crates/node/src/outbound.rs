@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::task::AtomicWaker;
-use skua_broker::{BrokerRuntime, CallFailed, TimedWork};
+use skua_broker::{BrokerRuntime, RpcError, ScheduledTaskKind};
 use skua_config::Settings;
 use skua_ha::Epochs;
 use skua_protocol::body::RouteData;
@@ -33,7 +33,7 @@ pub(crate) struct OutboundCalls {
     pub runtime: Runtime,
     pub registrations: Arc<Requests>,
     /// Wakes the thread of each kind of timed work.
-    pub timed_work: [AtomicWaker; TimedWork::ALL.len()],
+    pub timed_work: [AtomicWaker; ScheduledTaskKind::ALL.len()],
     pub routes: Arc<Routes>,
     pub neighbours: Arc<Neighbours>,
     pub client: Client,
@@ -67,7 +67,7 @@ fn call(
     addr: &str,
     request: Command,
     timeout_ms: u64,
-) -> BoxFuture<Result<Command, CallFailed>> {
+) -> BoxFuture<Result<Command, RpcError>> {
     let (client, addr) = (client.clone(), addr.to_owned());
     Box::pin(async move {
         client.call(&addr, request, timeout_ms).await.map_err(|error| match error {
@@ -75,8 +75,8 @@ fn call(
             | CallError::Connect { .. }
             | CallError::ConnectTimeout { .. }
             | CallError::Full { .. }
-            | CallError::GoAway { .. } => CallFailed::NotSent(error.to_string()),
-            _ => CallFailed::NoAnswer(error.to_string()),
+            | CallError::GoAway { .. } => RpcError::NotSent(error.to_string()),
+            _ => RpcError::NoAnswer(error.to_string()),
         })
     })
 }
@@ -133,7 +133,7 @@ impl BrokerRuntime for OutboundCalls {
         Box::pin(async move { routes.of(&topic).await.map(|route| RouteData::clone(&route)) })
     }
 
-    fn wake(&self, work: TimedWork, _at: Millis) {
+    fn wake(&self, work: ScheduledTaskKind, _at: Millis) {
         self.timed_work[work as usize].wake();
     }
 
@@ -142,7 +142,7 @@ impl BrokerRuntime for OutboundCalls {
         addr: &str,
         request: Command,
         timeout_ms: u64,
-    ) -> BoxFuture<Result<Command, CallFailed>> {
+    ) -> BoxFuture<Result<Command, RpcError>> {
         call(self.to_replicas.get().unwrap_or(&self.client), addr, request, timeout_ms)
     }
 
@@ -151,7 +151,7 @@ impl BrokerRuntime for OutboundCalls {
         addr: &str,
         request: Command,
         timeout_ms: u64,
-    ) -> BoxFuture<Result<Command, CallFailed>> {
+    ) -> BoxFuture<Result<Command, RpcError>> {
         call(&self.client, addr, request, timeout_ms)
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use skua_broker::{Broker, MasterAddresses, ReplicaSetRules, Role, Succession};
+use skua_broker::{Broker, LogCompleteness, MasterAddresses, ReplicaSetOptions, Role};
 use skua_config::Settings;
 use skua_protocol::PhysicalOffset;
 use skua_protocol::service::BoxFuture;
@@ -39,7 +39,7 @@ pub(crate) const BROKER_STOPPING_ERROR: &str = "the broker is stopping";
 pub(crate) struct Promotion {
     /// The Raft term or the controller's epoch; 0 if an operator decides.
     pub epoch: i64,
-    pub succession: Succession,
+    pub succession: LogCompleteness,
     /// For this many milliseconds, sends wait for slaves that are about to connect.
     pub slaves_come_ms: Option<i64>,
 }
@@ -123,7 +123,7 @@ impl RoleChanger {
             last_run,
             tiered,
             has_fixed_ha: settings.store.ha_master_address.is_some(),
-            is_elected: ReplicaSetRules::of(settings).has_elections,
+            is_elected: ReplicaSetOptions::of(settings).has_elections,
             handed_over_at: AtomicU64::new(u64::MAX),
             is_following: Default::default(),
             step: Mutex::default(),
@@ -180,7 +180,7 @@ impl RoleChanger {
             if let Some(ms) = promotion.slaves_come_ms {
                 broker.await_slaves(runtime.monotonic().plus(ms));
             }
-            own.last_run.set(promotion.succession == Succession::MayLackRecords);
+            own.last_run.set(promotion.succession == LogCompleteness::MayLackRecords);
             let step = lock(&own.step);
             let registered = broker.lead(promotion.epoch, promotion.succession, runtime.now())?;
             drop(step);

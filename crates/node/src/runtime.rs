@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, Either, abortable, select};
-use skua_broker::Machine;
+use skua_broker::MachineInfo;
 use skua_config::Settings;
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::request::Request;
@@ -134,7 +134,7 @@ pub trait Network: Send + Sync {
 
 /// The operating system and the process.
 pub trait System: Send + Sync {
-    fn machine(&self) -> Machine;
+    fn machine(&self) -> MachineInfo;
     fn cores(&self) -> usize;
     fn memory(&self) -> MemoryBudget {
         MemoryBudget::UNLIMITED

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use skua_broker::{MasterAddresses, Role, Succession};
+use skua_broker::{LogCompleteness, MasterAddresses, Role};
 use skua_config::BrokerRole;
 use skua_ha::Replicas;
 use skua_protocol::Command;
@@ -331,7 +331,7 @@ impl PairSteps<'_> {
     ) -> Result<BoxFuture<()>, String> {
         let promotion = Promotion {
             epoch: 0,
-            succession: Succession::Clean,
+            succession: LogCompleteness::Clean,
             slaves_come_ms: Some(SLAVE_CONNECT_TIMEOUT_MS),
         };
         // After a power cut, a master with a shorter log would make the other broker truncate its own.

@@ -156,7 +156,7 @@ impl Operator {
                 let threads: Vec<_> = WorkerKind::ALL
                     .iter()
                     .map(|worker| worker.name())
-                    .chain(skua_broker::TimedWork::ALL.map(|work| work.thread_name()))
+                    .chain(skua_broker::ScheduledTaskKind::ALL.map(|work| work.thread_name()))
                     .chain(["raft-sync"])
                     .collect();
                 return machine.hang(world.pick(&threads), world.paced(world.between(100, 5000)));

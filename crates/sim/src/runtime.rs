@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use send_wrapper::SendWrapper;
-use skua_broker::TimedWork;
+use skua_broker::ScheduledTaskKind;
 use skua_config::{Settings, properties};
 use skua_node::runtime::{
     Accepted, Borrowing, Caller, CallerOptions, Connected, Executor, Instant, Listener, Network,
@@ -108,9 +108,11 @@ impl Simulated {
     async fn run_thread(&self, name: &'static str, mut step: WorkerStep) {
         let world = self.world();
         let (signal, waker) = Woken::new();
-        let planted = self.planted.filter(|_| name == TimedWork::Deliveries.thread_name());
+        let planted = self.planted.filter(|_| name == ScheduledTaskKind::Deliveries.thread_name());
         let has_deadlines = ["raft", WorkerKind::Timer.name()].contains(&name)
-            || TimedWork::ALL.iter().any(|work| work.thread_name() == name && work.has_deadlines());
+            || ScheduledTaskKind::ALL
+                .iter()
+                .any(|work| work.thread_name() == name && work.has_deadlines());
         loop {
             self.wait_for_turn(name).await;
             if planted == Some(Planted::TimedWorkStops)
@@ -365,8 +367,8 @@ impl Caller for SimCaller {
 }
 
 impl System for Shared {
-    fn machine(&self) -> skua_broker::Machine {
-        skua_broker::Machine { physical_memory: 8 << 30, local_hour: |_| 12 }
+    fn machine(&self) -> skua_broker::MachineInfo {
+        skua_broker::MachineInfo { physical_memory: 8 << 30, local_hour: |_| 12 }
     }
 
     fn cores(&self) -> usize {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use skua_broker::Machine;
+use skua_broker::MachineInfo;
 use skua_config::Settings;
 use skua_node::runtime::{
     Accepted, Borrowing, Caller, CallerOptions, Connected, Executor, Instant, Listener, Network,
@@ -231,8 +231,8 @@ struct Linux {
 }
 
 impl System for Linux {
-    fn machine(&self) -> Machine {
-        Machine { physical_memory: Memory::get().available, local_hour: clock::local_hour }
+    fn machine(&self) -> MachineInfo {
+        MachineInfo { physical_memory: Memory::get().available, local_hour: clock::local_hour }
     }
 
     fn memory(&self) -> MemoryBudget {

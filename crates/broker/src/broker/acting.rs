@@ -17,37 +17,39 @@ use skua_protocol::sync::lock;
 use skua_store::Store;
 
 use super::Broker;
-use super::revive::Pops;
-use super::slave::{Slave, SlaveState};
-use super::transactions::{Decision, Ended, HalfMessage, TransactionContext};
+use super::revive::PopReviver;
+use super::slave::{SlaveState, SlaveStatus};
+use super::transactions::{
+    EndTransactionResult, HalfMessage, TransactionContext, TransactionOutcome,
+};
 use crate::delay::DelayLevels;
-use crate::escaped::{ESCAPED_MESSAGES_MAX, Escaped, Key};
+use crate::escaped::{ESCAPED_MESSAGES_MAX, EscapeKey, EscapedMessages};
 use crate::group_queue::GroupQueue;
-use crate::identity::Identity;
+use crate::identity::BrokerIdentity;
 use crate::pop::PopState;
 use crate::pop::record::Ack;
 use crate::role::RoleState;
 use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;
 use crate::static_topics::StaticTopics;
-use crate::tables::Tables;
-use crate::transaction::WorkError;
-use backlog::Backlog;
+use crate::tables::MetadataTables;
+use crate::transaction::TransactionError;
+use backlog::EscapeBacklog;
 pub(crate) use escape::ESCAPED_FIELD;
-pub(crate) use escape::Escape;
+pub(crate) use escape::EscapingMessage;
 
 #[derive(Default)]
-pub(crate) struct Acting {
+pub(crate) struct ActingMasterState {
     /// A broker with a lower id has asked for the list, so this slave does not act before this time.
     yields_until: AtomicI64,
     /// Messages are on their way, and are not in the list yet.
     is_sending: AtomicBool,
-    backlog: Mutex<Option<Backlog>>,
+    backlog: Mutex<Option<EscapeBacklog>>,
 }
 
-impl Acting {
+impl ActingMasterState {
     /// Whether this slave acts for its master.
-    fn is_acting(&self, slave: &Slave<'_>, now: Millis) -> bool {
+    fn is_acting(&self, slave: &SlaveStatus<'_>, now: Millis) -> bool {
         slave.slave_state.is_lowest.load(Ordering::SeqCst)
             && slave.clock.monotonic(now).0 >= self.yields_until.load(Ordering::SeqCst)
             && slave.lacks_master()
@@ -55,27 +57,31 @@ impl Acting {
 }
 
 /// Does the due work of a dead master.
-pub(crate) struct ActingSlave<'a> {
-    pub(super) acting: &'a Acting,
+pub(crate) struct ActingMaster<'a> {
+    pub(super) acting: &'a ActingMasterState,
     pub(super) slave_state: &'a SlaveState,
-    pub(super) escaped: &'a Escaped,
+    pub(super) escaped: &'a EscapedMessages,
     pub(super) store: &'a Store,
-    pub(super) tables: &'a Tables,
+    pub(super) tables: &'a MetadataTables,
     pub(super) static_topics: &'a StaticTopics,
     pub(super) delay: &'a DelayLevels,
     pub(super) pop: &'a PopState,
-    pub(super) identity: &'a Identity,
+    pub(super) identity: &'a BrokerIdentity,
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
     pub(super) runtime: &'a dyn BrokerRuntime,
-    pub(super) slave: Slave<'a>,
-    pub(super) pops: Pops<'a>,
+    pub(super) slave: SlaveStatus<'a>,
+    pub(super) pops: PopReviver<'a>,
     pub(super) transactions: TransactionContext<'a>,
 }
 
-impl ActingSlave<'_> {
+impl ActingMaster<'_> {
     /// Saves the list of settled messages, and returns the messages that are due.
-    pub(crate) fn act(&self, sent: Vec<Escape>, now: Millis) -> Result<Vec<Escape>, WorkError> {
+    pub(crate) fn act(
+        &self,
+        sent: Vec<EscapingMessage>,
+        now: Millis,
+    ) -> Result<Vec<EscapingMessage>, TransactionError> {
         let mut backlog = lock(&self.acting.backlog);
         if let Some(backlog) = &mut *backlog {
             backlog.put_back(sent, now);
@@ -96,13 +102,13 @@ impl ActingSlave<'_> {
         let Some(known) = &mut *backlog else {
             // A master that comes back must not wait until the log is read.
             drop(backlog);
-            let read = Backlog::read(self, now);
+            let read = EscapeBacklog::read(self, now);
             *lock(&self.acting.backlog) = Some(read);
             tracing::warn!(enableRemoteEscape = escapes, "this slave acts for its master");
             return Ok(Vec::new());
         };
         if self.escaped.count() >= ESCAPED_MESSAGES_MAX {
-            return Err(WorkError::TooManyEscaped(ESCAPED_MESSAGES_MAX));
+            return Err(TransactionError::TooManyEscaped(ESCAPED_MESSAGES_MAX));
         }
         known.ask_producers(self, now);
         let due = if escapes { known.take_due(self, now)? } else { Vec::new() };
@@ -111,7 +117,7 @@ impl ActingSlave<'_> {
     }
 
     /// Makes the list of settled messages durable.
-    pub(crate) fn save_escaped(&self) -> Result<(), WorkError> {
+    pub(crate) fn save_escaped(&self) -> Result<(), TransactionError> {
         Ok(self.escaped.save(self.store.min_physical_offset())?)
     }
 
@@ -119,36 +125,36 @@ impl ActingSlave<'_> {
     fn settle_acting<T>(
         &self,
         now: Millis,
-        settle: impl FnOnce(&mut Backlog) -> T,
-    ) -> Result<T, WorkError> {
+        settle: impl FnOnce(&mut EscapeBacklog) -> T,
+    ) -> Result<T, TransactionError> {
         if self.escaped.count() >= ESCAPED_MESSAGES_MAX {
-            return Err(WorkError::TooManyEscaped(ESCAPED_MESSAGES_MAX));
+            return Err(TransactionError::TooManyEscaped(ESCAPED_MESSAGES_MAX));
         }
         let mut backlog = lock(&self.acting.backlog);
         let settled =
             backlog.as_mut().filter(|_| self.acting.is_acting(&self.slave, now)).map(settle);
         drop(backlog);
         self.save_escaped()?;
-        settled.ok_or(WorkError::ChangingHands)
+        settled.ok_or(TransactionError::ChangingHands)
     }
 
     /// Commits or rolls back a transaction at an acting slave. Waits for the disk.
     pub(crate) fn end_acting(
         &self,
         half: &HalfMessage,
-        decision: Decision,
+        decision: TransactionOutcome,
         now: Millis,
-    ) -> Result<Ended, WorkError> {
+    ) -> Result<EndTransactionResult, TransactionError> {
         self.settle_acting(now, |backlog| backlog.end(self, half, decision))?
-            .ok_or(WorkError::ChangingHands)
+            .ok_or(TransactionError::ChangingHands)
     }
 
     /// Acknowledges popped messages at an acting slave. Waits for the disk.
-    pub(crate) fn ack_acting(&self, ack: &Ack, now: Millis) -> Result<(), WorkError> {
+    pub(crate) fn ack_acting(&self, ack: &Ack, now: Millis) -> Result<(), TransactionError> {
         self.settle_acting(now, |backlog| {
             let queue = GroupQueue { topic: &*ack.topic, group: &*ack.group, queue: ack.queue_id };
             for &offset in ack.offsets() {
-                let key = Key::popped(queue, offset, ack.pop_time);
+                let key = EscapeKey::popped(queue, offset, ack.pop_time);
                 // Invented receipts must not fill the list.
                 if backlog.popped.remove(&key) {
                     self.escaped.add(key, backlog.log_end);
@@ -167,17 +173,21 @@ impl Broker {
     /// Does the due work of an acting slave, and saves the list of settled messages. The caller
     /// passes the result to [`escape`](Self::escape), and that result to the next call as `sent`.
     /// Waits for the disk. Must not run twice at the same time.
-    pub fn act(&self, sent: Vec<Escape>, now: Millis) -> Result<Vec<Escape>, WorkError> {
+    pub fn act(
+        &self,
+        sent: Vec<EscapingMessage>,
+        now: Millis,
+    ) -> Result<Vec<EscapingMessage>, TransactionError> {
         self.acting_slave().act(sent, now)
     }
 
     /// Sends the result of [`act`](Self::act), and returns it for the next call.
-    pub async fn escape(&self, due: Vec<Escape>) -> Vec<Escape> {
+    pub async fn escape(&self, due: Vec<EscapingMessage>) -> Vec<EscapingMessage> {
         self.acting_slave().escape(due).await
     }
 
     /// Makes the list of settled messages durable.
-    pub fn save_escaped(&self) -> Result<(), WorkError> {
+    pub fn save_escaped(&self) -> Result<(), TransactionError> {
         self.acting_slave().save_escaped()
     }
 }

@@ -2,10 +2,10 @@
 //! an answer that depends on a change waits as long as a send does.
 //!
 //! The master (here also: the leader) writes the changes to a topic of its own, many changes in one
-//! record ([`Change`]). Replicas read the topic and apply the changes to their own tables. A new
-//! master reads to the end before it leads. [`TableLog`] has the rules.
+//! record ([`MetadataRecord`]). Replicas read the topic and apply the changes to their own tables. A new
+//! master reads to the end before it leads. [`MetadataLogState`] has the rules.
 //!
-//! The log also has a [`Snapshot`] of all tables, and does not expire from there on. So a member with
+//! The log also has a [`MetadataSnapshot`] of all tables, and does not expire from there on. So a member with
 //! the log has the whole state. It restores its tables from there after a start and after it has led,
 //! because its files can be damaged and its own changes can be lost.
 
@@ -20,22 +20,24 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{AppendError, Epoch, LeadershipLost, ReadLimits, ReadStatus, Store};
 
 use super::queues::TopicQueues;
-use super::scheduler::{LINGER_MS, Scheduler};
-use crate::clock::{Clock, earlier};
+use super::scheduler::{LINGER_MS, MetadataScheduler};
+use crate::clock::{BrokerClock, earlier};
 use crate::consumer_offsets::LocalCommit;
 use crate::delay::DelayLevels;
 use crate::files::{LoadError, SaveError};
 use crate::group_queue::GroupQueue;
-use crate::identity::Identity;
-use crate::replica_set::{Quorum, ReplicaSetRules};
-use crate::role::{LeadError, Role, RoleState};
-use crate::runtime::TimedWork;
+use crate::identity::BrokerIdentity;
+use crate::replica_set::{Quorum, ReplicaSetOptions};
+use crate::role::{PromotionError, Role, RoleState};
+use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
-use crate::table_change::{Change, FORMAT_VERSION, Head, LoggedTable, Snapshot};
-use crate::tables::log::{Draft, Lens, Source, Step, TableLog};
-use crate::tables::pause::Counter;
-use crate::tables::{METADATA_QUEUE_ID, Tables, records_in};
-use crate::transaction::WorkError;
+use crate::table_change::{
+    FORMAT_VERSION, MetadataRecord, MetadataRecordHeader, MetadataSnapshot, ReplicatedTable,
+};
+use crate::tables::log::{CommitStep, Lengths, MetadataLogState, MetadataSource, PartialSnapshot};
+use crate::tables::pause::PauseTimerOwner;
+use crate::tables::{METADATA_QUEUE_ID, MetadataTables, records_in};
+use crate::transaction::TransactionError;
 
 /// How long an answer waits for the others. Java: `maxWaitAckTimeMs` of DLedger.
 pub(crate) const COMMIT_TIMEOUT_MS: i64 = 2_500;
@@ -55,7 +57,7 @@ const RESTORE_INTERVAL_MS_MIN: i64 = 5_000;
 
 /// Facts about tables in an answer, beside the changes of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TableAnswer<'a> {
+pub(crate) enum MetadataResponseInfo<'a> {
     Changes,
     /// Table entries. No other leader may have changed them.
     Entries,
@@ -68,17 +70,17 @@ pub(crate) enum TableAnswer<'a> {
 
 /// Why it is unknown whether the group agreed on a change.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotLogged {
+pub(crate) enum MetadataCommitError {
     #[error(transparent)]
     Append(#[from] AppendError),
     #[error("this broker does not lead its group any more")]
     Lost,
-    /// See [`Tables::note_files_taken`].
+    /// See [`MetadataTables::note_files_taken`].
     #[error(transparent)]
     Files(#[from] SaveError),
 }
 
-impl NotLogged {
+impl MetadataCommitError {
     pub(crate) fn is_full(&self) -> bool {
         matches!(
             self,
@@ -87,34 +89,34 @@ impl NotLogged {
     }
 }
 
-impl From<LeadershipLost> for NotLogged {
+impl From<LeadershipLost> for MetadataCommitError {
     fn from(_: LeadershipLost) -> Self {
         Self::Lost
     }
 }
 
 /// The newest snapshot of a log.
-struct Restored {
-    snapshot: Option<Snapshot>,
+struct RestoredSnapshot {
+    snapshot: Option<MetadataSnapshot>,
     /// Its state with all later changes. `None` if there is none, or if a record is damaged.
-    whole: Option<(Change, Lens)>,
+    whole: Option<(MetadataRecord, Lengths)>,
 }
 
 /// Writes table changes to the log, or applies the changes in the log.
-pub(crate) struct Agreement<'a> {
-    pub(super) tables: &'a Tables,
+pub(crate) struct MetadataLog<'a> {
+    pub(super) tables: &'a MetadataTables,
     pub(super) store: &'a Store,
     pub(super) delay: &'a DelayLevels,
-    pub(super) identity: &'a Identity,
+    pub(super) identity: &'a BrokerIdentity,
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
-    pub(super) replica_set: ReplicaSetRules,
-    pub(super) clock: &'a Clock,
+    pub(super) replica_set: ReplicaSetOptions,
+    pub(super) clock: &'a BrokerClock,
     pub(super) queues: TopicQueues<'a>,
-    pub(super) scheduler: Scheduler<'a>,
+    pub(super) scheduler: MetadataScheduler<'a>,
 }
 
-impl Agreement<'_> {
+impl MetadataLog<'_> {
     /// The store's epoch; `None` if it is closed for appends. Without elections there is only one.
     #[inline]
     fn epoch(&self) -> Option<Epoch> {
@@ -141,14 +143,14 @@ impl Agreement<'_> {
     pub(crate) async fn tables_agreed(
         &self,
         epoch: Epoch,
-        answer: TableAnswer<'_>,
-    ) -> Result<(), NotLogged> {
-        let leads = answer != TableAnswer::Changes;
+        answer: MetadataResponseInfo<'_>,
+    ) -> Result<(), MetadataCommitError> {
+        let leads = answer != MetadataResponseInfo::Changes;
         let is_new_holder = || match answer {
-            TableAnswer::QueueLocks { group, client } => {
+            MetadataResponseInfo::QueueLocks { group, client } => {
                 self.tables.locks.has_changes_of(group, client)
             }
-            TableAnswer::Changes | TableAnswer::Entries => false,
+            MetadataResponseInfo::Changes | MetadataResponseInfo::Entries => false,
         };
         let (ticket, writes) = {
             let log = lock(&self.tables.log);
@@ -162,15 +164,15 @@ impl Agreement<'_> {
             let step = {
                 let mut log = lock(&self.tables.log);
                 if !log.leads(self.epoch()) || !log.leads(Some(epoch)) {
-                    return Err(NotLogged::Lost);
+                    return Err(MetadataCommitError::Lost);
                 }
                 let step = log.step(ticket, self.store.confirmed());
-                if step == Step::Append {
+                if step == CommitStep::Append {
                     match self.append_changes(&mut log, self.clock.now()) {
                         // Another member is about to become leader, and it does not have these
                         // offsets.
                         Err(cause)
-                            if answer == TableAnswer::Entries
+                            if answer == MetadataResponseInfo::Entries
                                 && cause.is_full()
                                 && self.tables.offsets.has_changes()
                                 && log.found_full(self.clock.now()) < HANDOVER_TIMEOUT_MS =>
@@ -181,7 +183,7 @@ impl Agreement<'_> {
                         // before.
                         Err(cause) if leads && cause.is_full() && !is_new_holder() => {
                             still = Some(self.store.confirm_leadership(epoch));
-                            Step::Done
+                            CommitStep::Done
                         }
                         appended => {
                             appended?;
@@ -193,9 +195,9 @@ impl Agreement<'_> {
                 }
             };
             match step {
-                Step::Append => {}
-                Step::Wait(end) => self.store.confirmed_when(end, epoch).await?,
-                Step::Done => break,
+                CommitStep::Append => {}
+                CommitStep::Wait(end) => self.store.confirmed_when(end, epoch).await?,
+                CommitStep::Done => break,
             }
         }
         match still {
@@ -206,10 +208,13 @@ impl Agreement<'_> {
 
     /// Writes all changes to the log for an answer. Returns the end of the newest record, which may
     /// be another answer's. With `must_write`, a record is written even if nothing has changed.
-    pub(crate) fn log_for_answer(&self, must_write: bool) -> Result<PhysicalOffset, NotLogged> {
+    pub(crate) fn log_for_answer(
+        &self,
+        must_write: bool,
+    ) -> Result<PhysicalOffset, MetadataCommitError> {
         let mut log = lock(&self.tables.log);
         if !log.leads(self.epoch()) {
-            return Err(NotLogged::Lost);
+            return Err(MetadataCommitError::Lost);
         }
         if must_write || self.tables.has_changes() {
             self.append_changes(&mut log, self.clock.now())?;
@@ -218,7 +223,11 @@ impl Agreement<'_> {
     }
 
     /// Writes all changes to the log; an empty record if there are none.
-    fn append_changes(&self, log: &mut TableLog, now: Millis) -> Result<(), NotLogged> {
+    fn append_changes(
+        &self,
+        log: &mut MetadataLogState,
+        now: Millis,
+    ) -> Result<(), MetadataCommitError> {
         self.tables.note_files_taken(self.store)?;
         if log.lacks_snapshot() {
             self.begin_whole_snapshot(log);
@@ -246,7 +255,7 @@ impl Agreement<'_> {
                             written_at = receipt.queue_offset.0,
                             "another leader has written table changes"
                         );
-                        return Err(NotLogged::Lost);
+                        return Err(MetadataCommitError::Lost);
                     }
                     log.wrote(change.snapshot, body.len() as u64);
                     let deletes = change.note_deletions(receipt.physical_offset.0);
@@ -292,7 +301,7 @@ impl Agreement<'_> {
             self.scheduler.wake_to_log_tables(now);
         } else {
             self.clock.log_tables.set(now);
-            self.clock.wake_at(TimedWork::Tables, now);
+            self.clock.wake_at(ScheduledTaskKind::Tables, now);
         }
     }
 
@@ -306,12 +315,12 @@ impl Agreement<'_> {
     ) -> Option<Millis> {
         let monotonic = self.clock.monotonic(now);
         let counter = match self.role.get() {
-            Role::Master => Counter::Master,
-            Role::Slave(_) if !sees_master || self.follows_java() => Counter::Slave,
-            Role::Slave(_) | Role::Neither(_) => Counter::Nobody,
+            Role::Master => PauseTimerOwner::Master,
+            Role::Slave(_) if !sees_master || self.follows_java() => PauseTimerOwner::Slave,
+            Role::Slave(_) | Role::Neither(_) => PauseTimerOwner::Nobody,
         };
         let pause_ends = self.tables.pause.run_due(counter, pause_ms, monotonic);
-        if counter == Counter::Master {
+        if counter == PauseTimerOwner::Master {
             // At once, because a pause that began again would send consumers back.
             if self.tables.pause.has_changes() {
                 self.log_tables(now);
@@ -338,13 +347,16 @@ impl Agreement<'_> {
     fn drop_own_entries(&self, now: Millis) {
         let mut log = lock(&self.tables.log);
         let since = log.differs_since.take().unwrap_or(now);
-        if log.source != Source::Log || log.leads(self.epoch()) || !self.tables.has_changes() {
+        if log.source != MetadataSource::Log
+            || log.leads(self.epoch())
+            || !self.tables.has_changes()
+        {
             return;
         }
         if now.since(since) < RESTORE_INTERVAL_MS_MIN {
             log.differs_since = Some(since);
         } else {
-            log.source = Source::Unchecked;
+            log.source = MetadataSource::Unchecked;
             self.tables_arrived();
         }
     }
@@ -386,9 +398,9 @@ impl Agreement<'_> {
             if !log.leads(epoch) {
                 return;
             }
-            log.draft = Some(Draft { snapshot, len: 0, left });
+            log.draft = Some(PartialSnapshot { snapshot, len: 0, left });
         }
-        if let Some(Draft { left, .. }) = &mut log.draft {
+        if let Some(PartialSnapshot { left, .. }) = &mut log.draft {
             let some = left.drain(left.len().saturating_sub(SNAPSHOT_ENTRIES_PER_WRITE)..);
             some.for_each(|entry| self.tables.note_entry(entry));
         }
@@ -401,19 +413,20 @@ impl Agreement<'_> {
     }
 
     /// Notes all entries at once, so that no answer comes before the log has them.
-    fn begin_whole_snapshot(&self, log: &mut TableLog) {
-        log.draft = Some(Draft { snapshot: self.next_snapshot(log), len: 0, left: Vec::new() });
+    fn begin_whole_snapshot(&self, log: &mut MetadataLogState) {
+        log.draft =
+            Some(PartialSnapshot { snapshot: self.next_snapshot(log), len: 0, left: Vec::new() });
         self.tables.progress.sample(self.delay, self.store);
         self.tables.entry_names().into_iter().for_each(|entry| self.tables.note_entry(entry));
     }
 
     /// A snapshot that begins with the next record.
-    fn next_snapshot(&self, log: &TableLog) -> Snapshot {
-        Snapshot { from: log.next(), position: self.store.appended().0 }
+    fn next_snapshot(&self, log: &MetadataLogState) -> MetadataSnapshot {
+        MetadataSnapshot { from: log.next(), position: self.store.appended().0 }
     }
 
     /// Keeps the newest snapshot from expiring, or the first one that may be on its way.
-    pub(crate) fn keep_snapshot(&self, log: &TableLog) {
+    pub(crate) fn keep_snapshot(&self, log: &MetadataLogState) {
         let otherwise = if self.follows_java() { u64::MAX } else { self.store.dispatched().0 };
         self.store.keep_from(PhysicalOffset(log.needed_from().unwrap_or(otherwise)));
     }
@@ -441,7 +454,7 @@ impl Agreement<'_> {
                 );
             }
         }
-        let (records, has_files) = (self.records(), log.source == Source::Files);
+        let (records, has_files) = (self.records(), log.source == MetadataSource::Files);
         let is_current = records.end >= self.records_in_files();
         let restored = (is_current && !has_files).then(|| self.read_snapshot(records.clone()));
         let restored = restored.flatten().filter(|it| it.whole.is_some());
@@ -459,7 +472,7 @@ impl Agreement<'_> {
         } else if is_current {
             self.follow_tables(&mut log, 0);
         }
-        Ok(log.source == Source::Log)
+        Ok(log.source == MetadataSource::Log)
     }
 
     /// The queue offsets of the records that can be read.
@@ -472,11 +485,11 @@ impl Agreement<'_> {
     pub(crate) fn follow_to_end(&self) -> bool {
         let mut log = lock(&self.tables.log);
         self.follow_tables(&mut log, 0);
-        if self.tables.has_changes() || log.source == Source::Files {
-            log.source = Source::Unchecked;
+        if self.tables.has_changes() || log.source == MetadataSource::Files {
+            log.source = MetadataSource::Unchecked;
             self.follow_tables(&mut log, 0);
         }
-        log.source == Source::Log
+        log.source == MetadataSource::Log
     }
 
     /// Whether this record is newer than the files.
@@ -487,7 +500,7 @@ impl Agreement<'_> {
     /// Applies all records that can be read. Tables that may differ from the log are then restored,
     /// unless there are fewer than `least` records, because the files would be newer. A leader reads
     /// nothing before it has given up, because its handover may still fail.
-    fn follow_tables(&self, log: &mut TableLog, least: u64) {
+    fn follow_tables(&self, log: &mut MetadataLogState, least: u64) {
         if log.is_leader() {
             return;
         }
@@ -505,9 +518,9 @@ impl Agreement<'_> {
         });
         log.took(next);
         if !is_intact {
-            log.source = Source::Unchecked;
+            log.source = MetadataSource::Unchecked;
         }
-        let restores = log.source == Source::Unchecked && next >= least.max(1);
+        let restores = log.source == MetadataSource::Unchecked && next >= least.max(1);
         if restores && let Some(restored) = self.read_snapshot(min..next) {
             has_new_topics |= self.restore(log, restored);
         }
@@ -518,7 +531,7 @@ impl Agreement<'_> {
     }
 
     /// Tells the other parts of the broker that records were applied.
-    fn publish(&self, log: &TableLog, has_new_topics: bool) {
+    fn publish(&self, log: &MetadataLogState, has_new_topics: bool) {
         self.tables.followed.store(log.next(), Ordering::SeqCst);
         if has_new_topics {
             if let Err(error) = self.tables.topics.changed() {
@@ -528,18 +541,21 @@ impl Agreement<'_> {
             self.queues.tell_store_topic_kinds();
             drop(self.scheduler.register_topics());
         }
-        if log.source == Source::Log {
+        if log.source == MetadataSource::Log {
             self.tables.progress.publish(self.delay, self.store, self.clock.now());
         }
     }
 
     /// Reads the newest snapshot of these records, and the records after it. `None` if a record cannot
     /// be read yet.
-    fn read_snapshot(&self, Range { start: min, end: next }: Range<u64>) -> Option<Restored> {
+    fn read_snapshot(
+        &self,
+        Range { start: min, end: next }: Range<u64>,
+    ) -> Option<RestoredSnapshot> {
         let mut named = None;
         // The last records may be void.
         for at in (min..next).rev() {
-            let name = |change: Change, record: &Message| {
+            let name = |change: MetadataRecord, record: &Message| {
                 named = Some(change.snapshot.filter(|_| self.counts(record)));
             };
             if self.read_records(at..at + 1, name).0 == at {
@@ -550,8 +566,11 @@ impl Agreement<'_> {
             }
         }
         let snapshot = named.flatten();
-        let (mut whole, mut lens, mut is_read) = (Change::whole(), Lens::default(), false);
-        if let Some(Snapshot { from, .. }) = snapshot.filter(|it| (min..next).contains(&it.from)) {
+        let (mut whole, mut lens, mut is_read) =
+            (MetadataRecord::whole(), Lengths::default(), false);
+        if let Some(MetadataSnapshot { from, .. }) =
+            snapshot.filter(|it| (min..next).contains(&it.from))
+        {
             let (end, is_intact) = self.read_records(from..next, |change, message| {
                 lens.replay += message.body.len() as u64;
                 lens.later_records += u64::from(lens.snapshot > 0);
@@ -565,11 +584,15 @@ impl Agreement<'_> {
             }
             is_read = is_intact;
         }
-        Some(Restored { snapshot, whole: is_read.then_some((whole, lens)) })
+        Some(RestoredSnapshot { snapshot, whole: is_read.then_some((whole, lens)) })
     }
 
     /// Replaces the tables if the snapshot could be read. Returns true if topics have changed.
-    fn restore(&self, log: &mut TableLog, Restored { snapshot, whole }: Restored) -> bool {
+    fn restore(
+        &self,
+        log: &mut MetadataLogState,
+        RestoredSnapshot { snapshot, whole }: RestoredSnapshot,
+    ) -> bool {
         let is_first = log.kept_snapshot().is_none();
         log.restored(snapshot, whole.as_ref().map(|(_, lens)| *lens));
         self.keep_snapshot(log);
@@ -589,7 +612,7 @@ impl Agreement<'_> {
     fn read_records(
         &self,
         range: Range<u64>,
-        mut visit: impl FnMut(Change, &Message),
+        mut visit: impl FnMut(MetadataRecord, &Message),
     ) -> (u64, bool) {
         let (mut from, mut parsed) = (range.start, 0);
         while from < range.end {
@@ -607,11 +630,14 @@ impl Agreement<'_> {
                 break;
             }
             for message in Message::decode_all(&read.body).unwrap_or_default() {
-                let change = json::from_trusted::<Change>(&message.body).ok();
-                let head = || json::from_trusted::<Head>(&message.body).map_or(0, |it| it.format);
+                let change = json::from_trusted::<MetadataRecord>(&message.body).ok();
+                let head = || {
+                    json::from_trusted::<MetadataRecordHeader>(&message.body)
+                        .map_or(0, |it| it.format)
+                };
                 let format = change.as_ref().map_or_else(head, |change| change.format);
                 if format > FORMAT_VERSION {
-                    tracing::error!("{}", LeadError::Format(format));
+                    tracing::error!("{}", PromotionError::Format(format));
                     self.tables.unknown_format.store(format, Ordering::SeqCst);
                     return ((message.queue_offset as u64).max(from), true);
                 }
@@ -633,7 +659,7 @@ impl Agreement<'_> {
     }
 
     /// Applies a record or a whole state. Returns true if topics have changed.
-    fn apply(&self, change: Change) -> bool {
+    fn apply(&self, change: MetadataRecord) -> bool {
         // A deletion before the log has no messages here, and its queues belong to a new topic.
         let log_begin = self.store.min_physical_offset().0;
         let new = self.tables.deleted_topics.new_in(&change).into_iter();
@@ -648,7 +674,7 @@ impl Agreement<'_> {
     }
 
     /// Returns true if topics have changed.
-    fn follow_record(&self, change: Change) -> bool {
+    fn follow_record(&self, change: MetadataRecord) -> bool {
         let is_of_pause = change.pause.is_some();
         if is_of_pause {
             // The records that this follower waits for may be lost.
@@ -676,7 +702,7 @@ impl Agreement<'_> {
 
     /// This broker becomes leader. Applies the whole log, calls `open` to open it for appends, and
     /// records its own changes from then on. Returns false if the tables are from the files.
-    pub(crate) fn lead_tables(&self, open: impl FnOnce()) -> Result<bool, LeadError> {
+    pub(crate) fn lead_tables(&self, open: impl FnOnce()) -> Result<bool, PromotionError> {
         // Read the epoch first. If this broker loses and regains leadership meanwhile, it has not
         // read the records in between.
         let epoch = self.epoch();
@@ -686,9 +712,10 @@ impl Agreement<'_> {
         let is_from_log = self.follow_to_end();
         self.tables.trust_log_from(self.store.appended())?;
         let mut log = lock(&self.tables.log);
-        if log.next() < records_in(self.store) || log.source == Source::Unchecked && log.next() > 0
+        if log.next() < records_in(self.store)
+            || log.source == MetadataSource::Unchecked && log.next() > 0
         {
-            return Err(self.tables.unknown_format().unwrap_or(LeadError::Tables));
+            return Err(self.tables.unknown_format().unwrap_or(PromotionError::Tables));
         }
         open();
         let epoch = if self.replica_set.quorum == Quorum::Majority { epoch } else { self.epoch() };
@@ -752,14 +779,18 @@ impl Agreement<'_> {
     ///
     /// No answer waits for the group here. So the topic must be in the log before the message, or
     /// the next leader could have the message without its topic.
-    pub(super) fn ensure_own_topic(&self, topic: &str, now: Millis) -> Result<(), WorkError> {
+    pub(super) fn ensure_own_topic(
+        &self,
+        topic: &str,
+        now: Millis,
+    ) -> Result<(), TransactionError> {
         if !self.tables.topics.contains(topic) {
             self.tables.topics.ensure(TopicConfig::new(topic, 1, PERM_READ | PERM_WRITE), now)?;
             drop(self.scheduler.register_topics());
         }
         let is_logged = !self.tables.has_config_changes()
             || self.log_tables(now) && !self.has_lost_leadership();
-        if is_logged { Ok(()) } else { Err(WorkError::TopicNotLogged(topic.to_owned())) }
+        if is_logged { Ok(()) } else { Err(TransactionError::TopicNotLogged(topic.to_owned())) }
     }
 
     /// This broker does not lead any more.

@@ -3,23 +3,23 @@
 use skua_protocol::Millis;
 use skua_protocol::body::SubscriptionData;
 
-use crate::client::{Consumers, PulledSubscriptions};
-use crate::clock::{Clock, earlier};
-use crate::filters::Filters;
+use crate::client::{ConsumerRegistry, PulledSubscriptions};
+use crate::clock::{BrokerClock, earlier};
+use crate::filters::FilterRegistry;
 use crate::settings::LiveSettings;
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 
 /// Finds and keeps the subscriptions of consumers.
-pub(crate) struct Clients<'a> {
-    pub(super) consumers: &'a Consumers,
+pub(crate) struct SubscriptionLookup<'a> {
+    pub(super) consumers: &'a ConsumerRegistry,
     pub(super) pulled_subscriptions: &'a PulledSubscriptions,
-    pub(super) filters: &'a Filters,
-    pub(super) tables: &'a Tables,
+    pub(super) filters: &'a FilterRegistry,
+    pub(super) tables: &'a MetadataTables,
     pub(super) settings: &'a LiveSettings,
-    pub(super) clock: &'a Clock,
+    pub(super) clock: &'a BrokerClock,
 }
 
-impl Clients<'_> {
+impl SubscriptionLookup<'_> {
     pub(crate) fn notifies_group(&self, group: &str) -> bool {
         let wants = self.tables.groups.get(group);
         self.settings.notifies_clients()

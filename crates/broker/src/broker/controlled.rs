@@ -15,12 +15,12 @@ pub const IS_LEARNER_FIELD: &str = "asyncLearner";
 pub const LACKS_SPACE_FIELD: &str = "lacksSpace";
 
 #[derive(Default)]
-pub(crate) struct ControlledState {
+pub(crate) struct ControllerModeState {
     /// The size of the sync-state set.
     members: AtomicUsize,
 }
 
-impl ControlledState {
+impl ControllerModeState {
     pub(crate) fn members(&self) -> usize {
         self.members.load(Ordering::Relaxed)
     }

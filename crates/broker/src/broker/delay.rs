@@ -26,13 +26,13 @@ pub(crate) struct DelayTarget {
 }
 
 /// Finds the queue in which a message waits for its delivery time.
-pub(crate) struct Delays<'a> {
+pub(crate) struct DelayRouter<'a> {
     pub(super) delay: &'a DelayLevels,
     pub(super) store: &'a Store,
     pub(super) round_robin: &'a RoundRobin,
 }
 
-impl Delays<'_> {
+impl DelayRouter<'_> {
     /// The queue for a delay level, which must be more than 0.
     pub(crate) fn by_level(&self, level: i32, topic: &str, queue: i32) -> DelayTarget {
         DelayTarget {

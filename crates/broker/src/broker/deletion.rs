@@ -19,29 +19,29 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{AppendReceipt, ReadLimits, Store};
 
-use super::agreement::Agreement;
+use super::agreement::MetadataLog;
 use super::lite_topics::{LiteDeleter, LiteTopics};
 use super::queues::TopicQueues;
-use super::revive::Pops;
-use super::scheduler::Scheduler;
+use super::revive::PopReviver;
+use super::scheduler::MetadataScheduler;
 use super::statistics::Statistics;
 use crate::clock::is_due;
 use crate::error::RequestError;
 use crate::expired_unread::ExpiredUnreadTable;
-use crate::filters::Filters;
-use crate::identity::Identity;
-use crate::limits::Limits;
+use crate::filters::FilterRegistry;
+use crate::identity::BrokerIdentity;
+use crate::limits::RateLimits;
 use crate::lite::clients::BrokerView;
 use crate::lite::is_parent;
 use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::pop::PopState;
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
-use crate::replica_set::ReplicaSetRules;
+use crate::replica_set::ReplicaSetOptions;
 use crate::role::RoleState;
 use crate::settings::LiveSettings;
 use crate::static_topics::StaticTopics;
 use crate::table_change::FORMAT_VERSION;
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 
 /// The queue of [`METADATA_TOPIC`] that has the records.
 pub(crate) const DELETION_QUEUE_ID: QueueId = QueueId(1);
@@ -51,7 +51,7 @@ const RETRY_DELAY_MS: i64 = 1_000;
 /// The things that are deleted together.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Deletion {
+pub(crate) struct DeletionBatch {
     pub topics: BTreeSet<String>,
     /// Queues of expired lite topics, with their ends. A queue stays if it has grown since.
     pub expired: BTreeMap<String, u64>,
@@ -62,10 +62,10 @@ pub(crate) struct Deletion {
 /// The body of a record. It has `started` or `done`, or both if a failed deletion is logged again.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Logged {
+struct DeletionRecord {
     /// See [`FORMAT_VERSION`].
     format: u32,
-    started: Option<Deletion>,
+    started: Option<DeletionBatch>,
     /// The epoch or term of the master that started.
     epoch: i64,
     /// The deletions before this queue offset are done.
@@ -74,8 +74,8 @@ struct Logged {
 
 /// The deletions of this master that are in the log but not done, by their queue offset.
 #[derive(Default)]
-pub(crate) struct StartedDeletions {
-    all: Mutex<BTreeMap<u64, Started>>,
+pub(crate) struct PendingDeletions {
+    all: Mutex<BTreeMap<u64, PendingDeletion>>,
     /// Saves sends the lock.
     has_any: AtomicBool,
     /// Held during the work of a deletion.
@@ -83,15 +83,15 @@ pub(crate) struct StartedDeletions {
 }
 
 #[derive(Default)]
-struct Started {
-    deletion: Deletion,
+struct PendingDeletion {
+    deletion: DeletionBatch,
     done: Option<Sender<()>>,
     not_before: Millis,
     has_failed: bool,
 }
 
-impl StartedDeletions {
-    fn any(&self, has: impl Fn(&Deletion) -> bool) -> bool {
+impl PendingDeletions {
+    fn any(&self, has: impl Fn(&DeletionBatch) -> bool) -> bool {
         self.has_any.load(Ordering::SeqCst) && lock(&self.all).values().any(|it| has(&it.deletion))
     }
 
@@ -109,28 +109,28 @@ impl StartedDeletions {
 }
 
 /// Deletes topics, lite topics and subscription groups from every part that knows them.
-pub(crate) struct Deleter<'a> {
-    pub(super) deletions: &'a StartedDeletions,
+pub(crate) struct ResourceDeleter<'a> {
+    pub(super) deletions: &'a PendingDeletions,
     pub(super) store: &'a Store,
-    pub(super) tables: &'a Tables,
+    pub(super) tables: &'a MetadataTables,
     pub(super) static_topics: &'a StaticTopics,
-    pub(super) filters: &'a Filters,
-    pub(super) limits: &'a Limits,
+    pub(super) filters: &'a FilterRegistry,
+    pub(super) limits: &'a RateLimits,
     pub(super) expired_unread: &'a ExpiredUnreadTable,
     pub(super) pop: &'a PopState,
-    pub(super) identity: &'a Identity,
+    pub(super) identity: &'a BrokerIdentity,
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
-    pub(super) agreement: Agreement<'a>,
-    pub(super) replica_set: ReplicaSetRules,
+    pub(super) agreement: MetadataLog<'a>,
+    pub(super) replica_set: ReplicaSetOptions,
     pub(super) lite_topics: LiteTopics<'a>,
-    pub(super) pops: Pops<'a>,
+    pub(super) pops: PopReviver<'a>,
     pub(super) queues: TopicQueues<'a>,
-    pub(super) scheduler: Scheduler<'a>,
+    pub(super) scheduler: MetadataScheduler<'a>,
     pub(super) stats: Statistics<'a>,
 }
 
-impl Deleter<'_> {
+impl ResourceDeleter<'_> {
     /// Returns false for a name that has no entry in the table of topics, and cannot have queues.
     pub(crate) fn can_exist(&self, topic: &str) -> bool {
         skua_store::can_have_queues(topic) || self.tables.topics.contains(topic)
@@ -173,7 +173,7 @@ impl Deleter<'_> {
 
     /// Adds the retry topics that were created since the request. They have messages of the old
     /// topics, which consumers of new topics with these names must not get.
-    fn with_new_retry_topics(&self, mut deletion: Deletion) -> Deletion {
+    fn with_new_retry_topics(&self, mut deletion: DeletionBatch) -> DeletionBatch {
         let known = deletion.topics.iter().filter(|topic| self.tables.topics.contains(topic));
         let retries = self.pop_retry_topics(&known.cloned().collect(), &deletion.groups);
         deletion.topics.extend(retries);
@@ -184,7 +184,7 @@ impl Deleter<'_> {
     /// and a future for the end of the work. A slave of RocketMQ deletes its own copy.
     pub(crate) fn delete(
         &self,
-        deletion: Deletion,
+        deletion: DeletionBatch,
         now: Millis,
     ) -> Result<Option<(AppendReceipt, Receiver<()>)>, RequestError> {
         if self.replica_set.has_elections {
@@ -203,7 +203,7 @@ impl Deleter<'_> {
 
     fn start(
         &self,
-        deletion: Deletion,
+        deletion: DeletionBatch,
         now: Millis,
     ) -> Result<(AppendReceipt, Receiver<()>), RequestError> {
         let logged = self.first_record(&deletion);
@@ -213,18 +213,23 @@ impl Deleter<'_> {
         let (done, receiver) = oneshot();
         all.insert(
             receipt.queue_offset.0,
-            Started { deletion, done: Some(done), ..Started::default() },
+            PendingDeletion { deletion, done: Some(done), ..PendingDeletion::default() },
         );
         Ok((receipt, receiver))
     }
 
-    fn first_record(&self, deletion: &Deletion) -> Logged {
+    fn first_record(&self, deletion: &DeletionBatch) -> DeletionRecord {
         let epoch = self.tables.topics.version().state_version;
-        Logged { started: Some(deletion.clone()), epoch, ..Logged::default() }
+        DeletionRecord { started: Some(deletion.clone()), epoch, ..DeletionRecord::default() }
     }
 
-    fn log_deletion(&self, logged: Logged, now: Millis) -> Result<AppendReceipt, RequestError> {
-        let logged = &Logged { format: self.tables.format(&self.settings.load()), ..logged };
+    fn log_deletion(
+        &self,
+        logged: DeletionRecord,
+        now: Millis,
+    ) -> Result<AppendReceipt, RequestError> {
+        let logged =
+            &DeletionRecord { format: self.tables.format(&self.settings.load()), ..logged };
         self.check_may_delete()?;
         let record =
             NewRecord::own(METADATA_TOPIC, DELETION_QUEUE_ID, self.identity.store_host, now);
@@ -285,7 +290,7 @@ impl Deleter<'_> {
         if !self.agreement.log_tables(now) {
             return Err(RequestError::NotAgreed);
         }
-        self.log_deletion(Logged { done: at + 1, ..Logged::default() }, now)?;
+        self.log_deletion(DeletionRecord { done: at + 1, ..DeletionRecord::default() }, now)?;
         if let Some(done) = lock(&self.deletions.all).remove(&at).and_then(|it| it.done) {
             done.send(());
         }
@@ -298,11 +303,11 @@ impl Deleter<'_> {
     fn postpone(
         &self,
         at: u64,
-        deletion: &Deletion,
+        deletion: &DeletionBatch,
         error: RequestError,
         now: Millis,
     ) -> Result<(), RequestError> {
-        let logged = Logged { done: at + 1, ..self.first_record(deletion) };
+        let logged = DeletionRecord { done: at + 1, ..self.first_record(deletion) };
         let mut all = lock(&self.deletions.all);
         all.entry(at).and_modify(|it| it.has_failed = true);
         if all.values().all(|it| it.has_failed) {
@@ -331,7 +336,7 @@ impl Deleter<'_> {
                     at,
                     "a record of deletions cannot be read; older ones count as done"
                 );
-                all.insert(at, Started::default());
+                all.insert(at, PendingDeletion::default());
                 break;
             };
             done = done.max(logged.done);
@@ -346,23 +351,23 @@ impl Deleter<'_> {
                 deletion.expired.clear();
                 deletion.groups.clear();
             }
-            all.insert(at, Started { deletion, ..Started::default() });
+            all.insert(at, PendingDeletion { deletion, ..PendingDeletion::default() });
         }
         self.deletions.has_any.store(!all.is_empty(), Ordering::SeqCst);
     }
 
-    fn read_deletion(&self, at: u64) -> Option<(Logged, PhysicalOffset)> {
+    fn read_deletion(&self, at: u64) -> Option<(DeletionRecord, PhysicalOffset)> {
         let limits = ReadLimits { max_messages: 1 };
         let read =
             self.store.read(METADATA_TOPIC, DELETION_QUEUE_ID, at as i64, limits, &mut |_| true);
         let record = Record::parse(&read.body).ok().filter(|it| it.queue_offset() == at as i64)?;
         let position = PhysicalOffset(record.physical_offset() as u64);
-        let logged = json::from_trusted::<Logged>(record.body()).ok()?;
+        let logged = json::from_trusted::<DeletionRecord>(record.body()).ok()?;
         (logged.format <= FORMAT_VERSION).then_some((logged, position))
     }
 
     /// Does the work. It may be repeated.
-    fn delete_here(&self, deletion: &Deletion, now: Millis) -> Result<(), RequestError> {
+    fn delete_here(&self, deletion: &DeletionBatch, now: Millis) -> Result<(), RequestError> {
         // The first record must outlive a power cut, and a stalled disk must not stop the work halfway.
         self.store.flush_now()?;
         self.pops.finish_recovery(now);
@@ -435,13 +440,13 @@ impl Deleter<'_> {
     }
 }
 
-impl LiteDeleter for Deleter<'_> {
+impl LiteDeleter for ResourceDeleter<'_> {
     fn stays(&self, queue: &str) -> bool {
         self.deletions.check_topic_stays(queue).is_ok()
     }
 
     fn delete_expired(&self, queues: &[(String, u64)], now: Millis) -> Result<(), RequestError> {
         let expired = queues.iter().cloned().collect();
-        self.delete(Deletion { expired, ..Deletion::default() }, now).map(drop)
+        self.delete(DeletionBatch { expired, ..DeletionBatch::default() }, now).map(drop)
     }
 }

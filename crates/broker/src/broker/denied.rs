@@ -10,7 +10,7 @@ use skua_protocol::service::Peer;
 use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode};
 use skua_store::{Store, UncheckedRecord};
 
-use super::messages::Messages;
+use super::messages::MessageReader;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::error::code::refusal_code;
@@ -70,7 +70,7 @@ pub(crate) fn open_record(
 
 /// Like [`open_record`], for the message at an offset. It may be in the object store.
 pub(crate) fn open_message(
-    messages: Messages<'_>,
+    messages: MessageReader<'_>,
     authorizer: &Authorizer,
     peer: &dyn Peer,
     request: &Command,

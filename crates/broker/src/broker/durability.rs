@@ -1,7 +1,7 @@
 //! How safe a record must be before its answer: on the disk, and at slaves.
 //!
-//! [`Durability::when_safe`] is the only wait for that. Each kind of replication supplies the facts
-//! behind it, as a [`Safety`].
+//! [`DurabilityWaiter::when_safe`] is the only wait for that. Each kind of replication supplies the facts
+//! behind it, as a [`DurabilityPolicy`].
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 use skua_store::{Epoch, FlushError, Store};
 
-use super::controlled::ControlledState;
+use super::controlled::ControllerModeState;
 use super::lite_topics::LiteTopics;
 use super::slave::SlaveState;
-use crate::clock::{Clock, Sleep};
+use crate::clock::{BrokerClock, Sleep};
 use crate::error::RequestError;
 use crate::lite;
 use crate::replica_set::Quorum;
 use crate::role::{Role, RoleState};
 use crate::settings::LiveSettings;
-use crate::waiting::Waiting;
+use crate::waiting::SuspendedRequests;
 
 /// Copies that a SYNC_MASTER needs if no number is configured: its own and one more. RocketMQ 5
 /// needs only its own, which contradicts the name.
@@ -31,7 +31,7 @@ const DEFAULT_SYNC_REPLICAS: usize = 2;
 
 /// The copies that a send waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CopiesWanted {
+enum RequiredAcks {
     Nothing,
     Slaves(RequiredSlaveAcks),
     /// There are fewer slaves than the configuration asks for.
@@ -39,7 +39,7 @@ enum CopiesWanted {
 }
 
 /// Whether the disk must have the records.
-enum DiskWait {
+enum FlushRequirement {
     No,
     /// The flush has a time limit of its own, and the wait for copies does not depend on it.
     Separate(Sleep),
@@ -48,50 +48,50 @@ enum DiskWait {
 }
 
 /// The conditions under which records are safe, and the answer if they are not met in time.
-pub(crate) struct Safety {
-    disk: DiskWait,
+pub(crate) struct DurabilityPolicy {
+    disk: FlushRequirement,
     /// The confirmed offset must reach the records in this epoch of the store. Without an epoch,
     /// this broker must stay master during the wait.
     epoch: Option<Epoch>,
-    copies: CopiesWanted,
+    copies: RequiredAcks,
     /// The time limit for everything but a separate flush.
     limit: Option<Sleep>,
-    late: UnsafeAnswer,
+    late: NotDurableResponse,
 }
 
-impl Safety {
+impl DurabilityPolicy {
     /// Leaves out `inSyncReplicas`, because consumers go on with a sync-state set of any size.
     pub(crate) fn without_count_of_slaves(self) -> Self {
-        Self { copies: CopiesWanted::Nothing, ..self }
+        Self { copies: RequiredAcks::Nothing, ..self }
     }
 
     /// Records are safe when a Raft group has agreed on them. Most members have synced them then.
     pub(crate) fn of_group(epoch: Epoch, limit: Sleep) -> Self {
         Self {
-            disk: DiskWait::No,
+            disk: FlushRequirement::No,
             epoch: Some(epoch),
-            copies: CopiesWanted::Nothing,
+            copies: RequiredAcks::Nothing,
             limit: Some(limit),
-            late: UnsafeAnswer::NotAgreed,
+            late: NotDurableResponse::NotAgreed,
         }
     }
 }
 
 /// Waits until records are as safe as the configuration demands.
-pub(crate) struct Durability<'a> {
+pub(crate) struct DurabilityWaiter<'a> {
     pub(super) store: &'a Arc<Store>,
     pub(super) quorum: Quorum,
-    pub(super) controlled: &'a ControlledState,
+    pub(super) controlled: &'a ControllerModeState,
     pub(super) replicas: &'a Arc<Replicas>,
     pub(super) slave_state: &'a SlaveState,
     pub(super) role: &'a Arc<RoleState>,
     pub(super) settings: &'a LiveSettings,
-    pub(super) clock: &'a Clock,
-    pub(super) waiting: &'a Waiting,
+    pub(super) clock: &'a BrokerClock,
+    pub(super) waiting: &'a SuspendedRequests,
     pub(super) lite_topics: LiteTopics<'a>,
 }
 
-impl Durability<'_> {
+impl DurabilityWaiter<'_> {
     /// Refuses a message if too few replicas are in sync.
     #[inline]
     pub(crate) fn check_copies(&self, settings: &Settings) -> Result<(), RequestError> {
@@ -116,13 +116,13 @@ impl Durability<'_> {
         let settings = self.settings.load();
         match self.quorum {
             Quorum::Majority => 0,
-            Quorum::SyncStateSet => slaves_wanted(&settings, UnsafeAnswer::Status),
+            Quorum::SyncStateSet => slaves_wanted(&settings, NotDurableResponse::Status),
             Quorum::Slaves => match self.wanted(&settings, self.store.appended()) {
-                CopiesWanted::Nothing => 0,
-                CopiesWanted::Slaves(
+                RequiredAcks::Nothing => 0,
+                RequiredAcks::Slaves(
                     RequiredSlaveAcks::AtLeast(slaves) | RequiredSlaveAcks::EverySynced(slaves),
                 ) => slaves,
-                CopiesWanted::NotAvailable => DEFAULT_SYNC_REPLICAS - 1,
+                RequiredAcks::NotAvailable => DEFAULT_SYNC_REPLICAS - 1,
             },
         }
     }
@@ -132,10 +132,10 @@ impl Durability<'_> {
         self.clock.monotonic(self.clock.now()) < self.slave_state.grace()
     }
 
-    fn wanted(&self, settings: &Settings, end: PhysicalOffset) -> CopiesWanted {
+    fn wanted(&self, settings: &Settings, end: PhysicalOffset) -> RequiredAcks {
         let store = &settings.store;
         if store.broker_role != BrokerRole::SyncMaster {
-            return CopiesWanted::Nothing;
+            return RequiredAcks::Nothing;
         }
         let given = settings.is_given("inSyncReplicas");
         let count = |key: i32| usize::try_from(key).unwrap_or(1);
@@ -146,15 +146,15 @@ impl Durability<'_> {
         }
         let slaves = copies.saturating_sub(1);
         if store.all_ack_in_sync_state_set {
-            return CopiesWanted::Slaves(RequiredSlaveAcks::EverySynced(slaves));
+            return RequiredAcks::Slaves(RequiredSlaveAcks::EverySynced(slaves));
         }
         match slaves {
-            0 => CopiesWanted::Nothing,
+            0 => RequiredAcks::Nothing,
             // RocketMQ 4 does not wait for missing slaves. RocketMQ 5 does if a number is
             // configured. After a change of roles the old master is about to connect as a slave, so
             // wait for it.
-            _ if !given && in_sync < slaves && !self.awaits_slaves() => CopiesWanted::NotAvailable,
-            _ => CopiesWanted::Slaves(RequiredSlaveAcks::AtLeast(slaves)),
+            _ if !given && in_sync < slaves && !self.awaits_slaves() => RequiredAcks::NotAvailable,
+            _ => RequiredAcks::Slaves(RequiredSlaveAcks::AtLeast(slaves)),
         }
     }
 
@@ -167,15 +167,15 @@ impl Durability<'_> {
         let is_master = self.role.holds_epoch();
         let wanted = match is_master {
             true => self.wanted(&self.settings.load(), self.store.appended()),
-            false => CopiesWanted::Nothing,
+            false => RequiredAcks::Nothing,
         };
         let held = match wanted {
-            CopiesWanted::Nothing => None,
-            CopiesWanted::Slaves(copies) => Some(PhysicalOffset(self.replicas.held(copies))),
-            CopiesWanted::NotAvailable => Some(PhysicalOffset(0)),
+            RequiredAcks::Nothing => None,
+            RequiredAcks::Slaves(copies) => Some(PhysicalOffset(self.replicas.held(copies))),
+            RequiredAcks::NotAvailable => Some(PhysicalOffset(0)),
         };
         let has_more = self.store.show_until(held);
-        if has_more && wanted == CopiesWanted::Nothing {
+        if has_more && wanted == RequiredAcks::Nothing {
             self.store.wake_dispatch();
         }
         // A master has no role while it asks its slaves at a start, and must keep its watermark then.
@@ -193,38 +193,48 @@ impl Durability<'_> {
 
     /// The conditions of a master whose role is in its configuration, for the records before `end`.
     #[inline]
-    pub(crate) fn of_fixed_master(&self, end: PhysicalOffset, late: UnsafeAnswer) -> Safety {
+    pub(crate) fn of_fixed_master(
+        &self,
+        end: PhysicalOffset,
+        late: NotDurableResponse,
+    ) -> DurabilityPolicy {
         let settings = self.settings.load();
         let keys = &settings.store;
         let copies = match (self.wanted(&settings, end), late) {
             // Operators make changes just after they have started both brokers.
-            (CopiesWanted::NotAvailable, UnsafeAnswer::Change { awaits_slave: true }) => {
-                CopiesWanted::Slaves(RequiredSlaveAcks::AtLeast(DEFAULT_SYNC_REPLICAS - 1))
+            (RequiredAcks::NotAvailable, NotDurableResponse::Change { awaits_slave: true }) => {
+                RequiredAcks::Slaves(RequiredSlaveAcks::AtLeast(DEFAULT_SYNC_REPLICAS - 1))
             }
             (wanted, _) => wanted,
         };
         let disk = match keys.flush_disk_type {
-            FlushDiskType::SyncFlush => DiskWait::Separate(self.limit(keys.sync_flush_timeout)),
-            FlushDiskType::AsyncFlush => DiskWait::No,
+            FlushDiskType::SyncFlush => {
+                FlushRequirement::Separate(self.limit(keys.sync_flush_timeout))
+            }
+            FlushDiskType::AsyncFlush => FlushRequirement::No,
         };
         let limit =
-            matches!(copies, CopiesWanted::Slaves(_)).then(|| self.limit(keys.slave_timeout));
-        Safety { disk, epoch: None, copies, limit, late }
+            matches!(copies, RequiredAcks::Slaves(_)).then(|| self.limit(keys.slave_timeout));
+        DurabilityPolicy { disk, epoch: None, copies, limit, late }
     }
 
     /// The conditions of a master with a sync-state set, for records that were appended in `epoch`.
-    pub(crate) fn of_sync_state_set(&self, epoch: Epoch, late: UnsafeAnswer) -> Safety {
+    pub(crate) fn of_sync_state_set(
+        &self,
+        epoch: Epoch,
+        late: NotDurableResponse,
+    ) -> DurabilityPolicy {
         let settings = self.settings.load();
         let disk = match settings.store.flush_disk_type {
-            FlushDiskType::SyncFlush => DiskWait::First,
-            FlushDiskType::AsyncFlush => DiskWait::No,
+            FlushDiskType::SyncFlush => FlushRequirement::First,
+            FlushDiskType::AsyncFlush => FlushRequirement::No,
         };
         let copies = match slaves_wanted(&settings, late) {
-            0 => CopiesWanted::Nothing,
-            slaves => CopiesWanted::Slaves(RequiredSlaveAcks::AtLeast(slaves)),
+            0 => RequiredAcks::Nothing,
+            slaves => RequiredAcks::Slaves(RequiredSlaveAcks::AtLeast(slaves)),
         };
         let limit = Some(self.limit(settings.store.slave_timeout));
-        Safety { disk, epoch: Some(epoch), copies, limit, late }
+        DurabilityPolicy { disk, epoch: Some(epoch), copies, limit, late }
     }
 
     fn limit(&self, timeout_ms: i32) -> Sleep {
@@ -237,20 +247,20 @@ impl Durability<'_> {
         &self,
         mut answer: Command,
         end: PhysicalOffset,
-        Safety { disk, epoch, copies, limit, late }: Safety,
+        DurabilityPolicy { disk, epoch, copies, limit, late }: DurabilityPolicy,
     ) -> Result<Command, BoxFuture<Command>> {
         let store = self.store;
         let (separate_flush, first_flush) = match disk {
-            DiskWait::No => (None, None),
-            DiskWait::Separate(limit) => (Some((store.flushed(end), limit)), None),
-            DiskWait::First => (None, Some(store.clone())),
+            FlushRequirement::No => (None, None),
+            FlushRequirement::Separate(limit) => (Some((store.flushed(end), limit)), None),
+            FlushRequirement::First => (None, Some(store.clone())),
         };
         let confirmed = epoch.map(|epoch| store.confirmed_when(end, epoch));
         let copied = match copies {
-            CopiesWanted::Slaves(copies) => {
+            RequiredAcks::Slaves(copies) => {
                 Some((self.replicas.wait(end.0, copies), store.clone()))
             }
-            CopiesWanted::Nothing | CopiesWanted::NotAvailable => None,
+            RequiredAcks::Nothing | RequiredAcks::NotAvailable => None,
         };
         if let (None, None, None, None) = (&separate_flush, &first_flush, &confirmed, &copied) {
             late.tell(&mut answer, copies, true, Ok(()));
@@ -307,7 +317,7 @@ async fn within<T>(limit: Option<Sleep>, work: impl Future<Output = T> + Unpin) 
 
 /// How an answer says that its records are stored, but not as safe as the configuration demands.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum UnsafeAnswer {
+pub(crate) enum NotDurableResponse {
     /// By the status of a send. Clients know that the message is stored.
     Status,
     /// By an error, so that the client tries again. It knows only success and failure.
@@ -318,17 +328,17 @@ pub(crate) enum UnsafeAnswer {
     NotAgreed,
 }
 
-impl UnsafeAnswer {
+impl NotDurableResponse {
     /// Changes `answer` if the records are not safe. Java: if both the disk and the slaves are
     /// late, the code is about the slaves.
     fn tell(
         self,
         answer: &mut Command,
-        wanted: CopiesWanted,
+        wanted: RequiredAcks,
         copied: bool,
         flushed: Result<(), Option<FlushError>>,
     ) {
-        let no_slave = wanted == CopiesWanted::NotAvailable;
+        let no_slave = wanted == RequiredAcks::NotAvailable;
         let code = match self {
             Self::Status | Self::Change { .. } if no_slave => ResponseCode::SlaveNotAvailable,
             Self::NotAgreed if !copied => {
@@ -364,12 +374,13 @@ const CHANGE_TIMEOUT_REMARK: &str = "the master has made the change, but it is n
     slave did not confirm it; a SYNC_MASTER needs a running slave (see mqadmin haStatus); try again";
 
 /// The number of slaves that must have a record, whether they are in the sync-state set or not.
-fn slaves_wanted(settings: &Settings, late: UnsafeAnswer) -> usize {
+fn slaves_wanted(settings: &Settings, late: NotDurableResponse) -> usize {
     let keys = &settings.store;
     // Java ignores `inSyncReplicas` if the file has `allAckInSyncStateSet=true`.
     let is_ignored = || keys.all_ack_in_sync_state_set && settings.is_given("allAckInSyncStateSet");
     let copies = if keys.in_sync_replicas <= 1 || is_ignored() { 1 } else { keys.in_sync_replicas };
     // The set may shrink while a send waits. Consumers go on with a set of any size.
-    let least = if matches!(late, UnsafeAnswer::Status) { keys.min_in_sync_replicas } else { 1 };
+    let least =
+        if matches!(late, NotDurableResponse::Status) { keys.min_in_sync_replicas } else { 1 };
     usize::try_from(copies.max(least) - 1).unwrap_or(0)
 }

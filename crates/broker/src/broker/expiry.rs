@@ -21,21 +21,21 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{BoundaryType, ReadLimits, Store};
 use smol_str::SmolStr;
 
-use super::clients::Clients;
-use super::messages::Messages;
-use super::revive::Pops;
+use super::clients::SubscriptionLookup;
+use super::messages::MessageReader;
+use super::revive::PopReviver;
 use super::transactions::Transactions;
-use crate::client::Consumers;
-use crate::clock::Clock;
+use crate::client::ConsumerRegistry;
+use crate::clock::BrokerClock;
 use crate::delay::DelayLevels;
 use crate::expired_unread::{
-    Counted, ExpiredUnreadTable, ReportedAfter, UNDELIVERED_PSEUDO_GROUP, Unread,
+    CountMergeMode, ExpiredUnreadTable, LossReportCutoff, UNDELIVERED_PSEUDO_GROUP, UnreadCounts,
 };
 use crate::group_queue::GroupQueue;
 use crate::role::RoleState;
-use crate::runtime::TimedWork;
+use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 use crate::topic_table::queue_id;
 
 /// Most queues that one forecast loads.
@@ -45,10 +45,10 @@ const ABANDONED_TRANSACTION_READS_MAX: u32 = 16;
 
 /// The result of the last search for the oldest unread message.
 #[derive(Default)]
-pub(crate) struct OldestUnread(Mutex<Option<Search>>);
+pub(crate) struct OldestUnreadCache(Mutex<Option<OldestUnreadSearch>>);
 
 #[derive(Clone)]
-struct Search {
+struct OldestUnreadSearch {
     /// On the monotonic clock.
     valid_until: Millis,
     /// The message's physical offset, a group that has not read it, and its topic.
@@ -56,7 +56,7 @@ struct Search {
 }
 
 /// A queue in which a user's group has messages left.
-struct Behind<'a> {
+struct LaggingQueue<'a> {
     group: &'a SmolStr,
     topic: &'a SmolStr,
     queue: QueueId,
@@ -64,29 +64,29 @@ struct Behind<'a> {
 }
 
 /// The messages that are deleted with one file.
-pub(super) struct Lost {
-    messages: Vec<Unread>,
+pub(super) struct ExpiredMessages {
+    messages: Vec<UnreadCounts>,
     /// The end of the file, if the unread messages were counted.
     counted_until: Option<PhysicalOffset>,
 }
 
-pub(crate) struct Expiry<'a> {
+pub(crate) struct ExpiryTracker<'a> {
     pub(super) table: &'a ExpiredUnreadTable,
-    pub(super) oldest_unread: &'a OldestUnread,
+    pub(super) oldest_unread: &'a OldestUnreadCache,
     pub(super) store: &'a Store,
-    pub(super) tables: &'a Tables,
+    pub(super) tables: &'a MetadataTables,
     pub(super) delay: &'a DelayLevels,
     pub(super) transactions: &'a Transactions,
-    pub(super) consumers: &'a Consumers,
+    pub(super) consumers: &'a ConsumerRegistry,
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
-    pub(super) clock: &'a Clock,
-    pub(super) messages: Messages<'a>,
-    pub(super) clients: Clients<'a>,
-    pub(super) pops: Pops<'a>,
+    pub(super) clock: &'a BrokerClock,
+    pub(super) messages: MessageReader<'a>,
+    pub(super) clients: SubscriptionLookup<'a>,
+    pub(super) pops: PopReviver<'a>,
 }
 
-impl Expiry<'_> {
+impl ExpiryTracker<'_> {
     /// The kind of message that still waits before `end`. A replica asks its own copy of the state,
     /// because it can become master.
     pub(super) fn kept_for(
@@ -104,7 +104,7 @@ impl Expiry<'_> {
                 self.transactions.move_before(end);
                 // The delivery task commits the offset of the half queue again, because an
                 // operator may have deleted it.
-                self.clock.wake_at(TimedWork::Deliveries, now);
+                self.clock.wake_at(ScheduledTaskKind::Deliveries, now);
                 return Some(RetentionReason::OpenTransactions);
             }
             Some(_) => return Some(RetentionReason::DelayedMessages),
@@ -161,7 +161,12 @@ impl Expiry<'_> {
 
     /// The messages that are deleted with the log before `end`. A replica does not count the unread
     /// ones, because its master may keep them longer.
-    pub(super) fn lost_before(&self, end: PhysicalOffset, timers: u64, now: Millis) -> Lost {
+    pub(super) fn lost_before(
+        &self,
+        end: PhysicalOffset,
+        timers: u64,
+        now: Millis,
+    ) -> ExpiredMessages {
         self.catch_up(now);
         let from = self.store.min_physical_offset();
         let mut waiting = BTreeMap::from([(TIMER_TOPIC, timers)]);
@@ -172,7 +177,7 @@ impl Expiry<'_> {
         }
         let waiting = waiting.into_iter().filter(|(_, messages)| *messages > 0);
         let mut messages: Vec<_> = waiting
-            .map(|(topic, messages)| Unread {
+            .map(|(topic, messages)| UnreadCounts {
                 group: UNDELIVERED_PSEUDO_GROUP.into(),
                 topic: topic.into(),
                 messages,
@@ -183,12 +188,22 @@ impl Expiry<'_> {
             messages.extend(self.count(Some(from), end, now));
             self.table.begin_deletion(end);
         }
-        Lost { messages, counted_until }
+        ExpiredMessages { messages, counted_until }
     }
 
-    pub(super) fn note_deleted(&self, Lost { messages, counted_until }: Lost, now: Millis) {
+    pub(super) fn note_deleted(
+        &self,
+        ExpiredMessages { messages, counted_until }: ExpiredMessages,
+        now: Millis,
+    ) {
         if counted_until.is_some() || !messages.is_empty() {
-            self.table.add(messages, Counted::Anew, counted_until, self.reported_after(now), now);
+            self.table.add(
+                messages,
+                CountMergeMode::Anew,
+                counted_until,
+                self.reported_after(now),
+                now,
+            );
             self.table.save();
         }
     }
@@ -198,17 +213,28 @@ impl Expiry<'_> {
         let min = self.store.min_physical_offset();
         if self.counts_unread() && self.table.counted_until() < min {
             let unread = self.count(None, min, now);
-            self.table.add(unread, Counted::FromOffsets, Some(min), self.reported_after(now), now);
+            self.table.add(
+                unread,
+                CountMergeMode::FromOffsets,
+                Some(min),
+                self.reported_after(now),
+                now,
+            );
         }
         self.table.save();
     }
 
     /// Counts the unread messages before `end`. Without `from`, it counts from each committed offset.
-    fn count(&self, from: Option<PhysicalOffset>, end: PhysicalOffset, now: Millis) -> Vec<Unread> {
+    fn count(
+        &self,
+        from: Option<PhysicalOffset>,
+        end: PhysicalOffset,
+        now: Millis,
+    ) -> Vec<UnreadCounts> {
         let mut counts = BTreeMap::<(SmolStr, SmolStr), u64>::new();
         // The groups of a topic come one after the other, so each queue is searched once.
         let (mut searched, mut ranges) = (SmolStr::default(), BTreeMap::new());
-        self.each_behind(now, |Behind { group, topic, queue, committed }| {
+        self.each_behind(now, |LaggingQueue { group, topic, queue, committed }| {
             // This test loads no queue whose messages all exist.
             let has_gap =
                 || committed.is_some_and(|at| at < self.store.start_for_sums(topic, queue));
@@ -232,7 +258,7 @@ impl Expiry<'_> {
                 *counts.entry((group.clone(), topic.clone())).or_default() += after - first;
             }
         });
-        let unread = |((group, topic), messages): ((SmolStr, SmolStr), u64)| Unread {
+        let unread = |((group, topic), messages): ((SmolStr, SmolStr), u64)| UnreadCounts {
             group: group.to_string(),
             topic: topic.to_string(),
             messages,
@@ -242,7 +268,7 @@ impl Expiry<'_> {
 
     /// Calls `visit` for each queue that counts for the lag of a user's group and has a lag. Returns the
     /// number of queues that it has looked at.
-    fn each_behind(&self, now: Millis, mut visit: impl FnMut(Behind<'_>)) -> usize {
+    fn each_behind(&self, now: Millis, mut visit: impl FnMut(LaggingQueue<'_>)) -> usize {
         let mut looked_at = 0;
         for progress in self.tables.offsets.all_progress() {
             let (group, topic) = (&progress.group, &progress.topic);
@@ -259,7 +285,7 @@ impl Expiry<'_> {
                 let at = progress.queues.binary_search_by_key(&queue, |it| it.queue).ok();
                 let committed = at.map(|at| progress.queues[at].committed.max(0) as u64);
                 if committed.map_or(end > 0 && !reads_some, |committed| committed < end) {
-                    visit(Behind { group, topic, queue: queue_id(queue), committed });
+                    visit(LaggingQueue { group, topic, queue: queue_id(queue), committed });
                 }
                 looked_at += 1;
             }
@@ -279,8 +305,8 @@ impl Expiry<'_> {
                 || self.clients.subscription_data(group, topic, now).is_some())
     }
 
-    pub(crate) fn reported_after(&self, now: Millis) -> ReportedAfter {
-        ReportedAfter::new(self.settings.load().broker.losses_acknowledged_until, now)
+    pub(crate) fn reported_after(&self, now: Millis) -> LossReportCutoff {
+        LossReportCutoff::new(self.settings.load().broker.losses_acknowledged_until, now)
     }
 
     /// Reads the disk.
@@ -310,9 +336,9 @@ impl Expiry<'_> {
         })
     }
 
-    fn search(&self, now: Millis) -> Search {
+    fn search(&self, now: Millis) -> OldestUnreadSearch {
         let (mut found, mut loads) = (None::<(PhysicalOffset, SmolStr, SmolStr)>, QUEUE_LOADS_MAX);
-        let looked_at = self.each_behind(now, |Behind { group, topic, queue, committed }| {
+        let looked_at = self.each_behind(now, |LaggingQueue { group, topic, queue, committed }| {
             let next = QueueOffset(committed.unwrap_or(0));
             let Some(at) = self.store.position_for_sums(topic, queue, next, &mut loads) else {
                 return;
@@ -323,7 +349,8 @@ impl Expiry<'_> {
         });
         // A long search is repeated less often, so that it takes only a small part of the time.
         let valid_ms = (looked_at as i64 / 4).min(60_000);
-        let search = Search { valid_until: self.clock.monotonic(now).plus(valid_ms), found };
+        let search =
+            OldestUnreadSearch { valid_until: self.clock.monotonic(now).plus(valid_ms), found };
         *lock(&self.oldest_unread.0) = Some(search.clone());
         search
     }

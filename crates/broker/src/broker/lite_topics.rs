@@ -8,27 +8,29 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId};
 use skua_store::Store;
 
-use super::messages::Messages;
-use super::scheduler::Scheduler;
-use crate::clock::{Clock, earlier, is_due};
+use super::messages::MessageReader;
+use super::scheduler::MetadataScheduler;
+use crate::clock::{BrokerClock, earlier, is_due};
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
-use crate::lite::clients::{BrokerView, Change, Effect, GroupFacts, LiteClients, Rules};
-use crate::lite::{
-    LITE_QUEUE_ID, Lite, bound_topic, expiration, is_parent, is_wildcard, lite_of, parent_of,
-    prefix_of,
+use crate::lite::clients::{
+    BrokerView, ChangeContext, GroupAttributes, LiteClients, LiteEffect, LiteOptions,
 };
-use crate::outage::Outage;
+use crate::lite::{
+    LITE_QUEUE_ID, LiteTopicState, bound_topic, expiration, is_parent, is_wildcard, lite_of,
+    parent_of, prefix_of,
+};
+use crate::outage::OutageState;
 use crate::pop::polls::ANY_QUEUE_ID;
 use crate::role::RoleState;
-use crate::runtime::TimedWork;
+use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 use crate::topic_table::attributes::{
     LITE_EVENT_LIMIT_ATTRIBUTE, LITE_RESET_EXCLUSIVE_ATTRIBUTE, LITE_RESET_UNSUBSCRIBE_ATTRIBUTE,
     LITE_SUB_EXCLUSIVE, LITE_SUB_MODEL_ATTRIBUTE,
 };
-use crate::waiting::{LITE_NOTIFICATION_QUEUE_ID, Waiting};
+use crate::waiting::{LITE_NOTIFICATION_QUEUE_ID, SuspendedRequests};
 
 const QUEUE_ID: QueueId = QueueId(0);
 /// Most expired lite topics in one record of the log.
@@ -44,31 +46,31 @@ pub(crate) trait LiteDeleter {
 
 /// Gives the messages of lite topics to their subscribers, and finds expired lite topics.
 pub(crate) struct LiteTopics<'a> {
-    pub(super) lite: &'a Lite,
-    pub(super) outage: &'a Outage,
-    pub(super) messages: Messages<'a>,
+    pub(super) lite: &'a LiteTopicState,
+    pub(super) outage: &'a OutageState,
+    pub(super) messages: MessageReader<'a>,
     pub(super) store: &'a Store,
-    pub(super) tables: &'a Tables,
-    pub(super) waiting: &'a Waiting,
+    pub(super) tables: &'a MetadataTables,
+    pub(super) waiting: &'a SuspendedRequests,
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
-    pub(super) clock: &'a Clock,
-    pub(super) scheduler: Scheduler<'a>,
+    pub(super) clock: &'a BrokerClock,
+    pub(super) scheduler: MetadataScheduler<'a>,
 }
 
 impl BrokerView for LiteTopics<'_> {
-    fn group(&self, group: &str) -> GroupFacts {
+    fn group(&self, group: &str) -> GroupAttributes {
         let settings = self.settings.load();
         let most = usize::try_from(settings.broker.max_client_event_count).unwrap_or(0).max(1);
         let Some(config) = self.tables.groups.get(group) else {
-            return GroupFacts { events_max: most, ..GroupFacts::default() };
+            return GroupAttributes { events_max: most, ..GroupAttributes::default() };
         };
         let is = |name: &str, value: &str| {
             config.attributes.get(name).is_some_and(|given| given.eq_ignore_ascii_case(value))
         };
         let own =
             config.attributes.get(LITE_EVENT_LIMIT_ATTRIBUTE).and_then(|max| max.parse().ok());
-        GroupFacts {
+        GroupAttributes {
             bound: bound_topic(&config).map(Into::into),
             wildcard: is_wildcard(&config),
             exclusive: is(LITE_SUB_MODEL_ATTRIBUTE, LITE_SUB_EXCLUSIVE),
@@ -100,9 +102,9 @@ impl BrokerView for LiteTopics<'_> {
 }
 
 impl LiteTopics<'_> {
-    fn lite_rules(&self) -> Rules {
+    fn lite_rules(&self) -> LiteOptions {
         let settings = &self.settings.load().broker;
-        Rules {
+        LiteOptions {
             by_events: settings.enable_lite_event_mode,
             subscriptions_max: usize::try_from(settings.max_lite_subscription_count).unwrap_or(0),
             scan_every_ms: settings.lite_event_check_interval,
@@ -118,10 +120,10 @@ impl LiteTopics<'_> {
     pub(crate) fn with_lite<T>(
         &self,
         now: Millis,
-        change: impl FnOnce(&mut LiteClients, &mut Change<'_>) -> T,
+        change: impl FnOnce(&mut LiteClients, &mut ChangeContext<'_>) -> T,
     ) -> T {
         let rules = self.lite_rules();
-        let mut at = Change { broker: self, rules: &rules, effects: Vec::new(), now };
+        let mut at = ChangeContext { broker: self, rules: &rules, effects: Vec::new(), now };
         let (out, due) = {
             let mut clients = lock(&self.lite.clients);
             let out = change(&mut clients, &mut at);
@@ -132,14 +134,14 @@ impl LiteTopics<'_> {
             self.do_lite(effect, now);
         }
         if let Some(due) = due {
-            self.clock.wake_at(TimedWork::Deliveries, due);
+            self.clock.wake_at(ScheduledTaskKind::Deliveries, due);
         }
         out
     }
 
-    fn do_lite(&self, effect: Effect, now: Millis) {
+    fn do_lite(&self, effect: LiteEffect, now: Millis) {
         match effect {
-            Effect::Wake { client, group } => {
+            LiteEffect::Wake { client, group } => {
                 for queue in [ANY_QUEUE_ID, LITE_NOTIFICATION_QUEUE_ID] {
                     self.waiting.lite_pops.more(GroupQueue {
                         topic: &client,
@@ -148,14 +150,14 @@ impl LiteTopics<'_> {
                     });
                 }
             }
-            Effect::Begin { group, queue, by } => {
+            LiteEffect::Begin { group, queue, by } => {
                 if self.tables.topics.contains(&queue) && self.make_room(&group, &queue, by) {
                     let key = GroupQueue { topic: &*queue, group: &*group, queue: LITE_QUEUE_ID };
                     self.tables.offsets.commit_forward(key, 0, now);
                     self.scheduler.wake_to_save_offsets(now);
                 }
             }
-            Effect::Reset { group, queue, offset, by } => {
+            LiteEffect::Reset { group, queue, offset, by } => {
                 if !self.make_room(&group, &queue, by) {
                     return;
                 }
@@ -164,7 +166,7 @@ impl LiteTopics<'_> {
                 self.lite.orders.clear(key);
                 self.scheduler.wake_to_save_offsets(now);
             }
-            Effect::NotifyExcluded { peer, client, group, queue } => {
+            LiteEffect::NotifyExcluded { peer, client, group, queue } => {
                 let Some(lite) = lite_of(&queue) else { return };
                 let header = NotifyUnsubscribeLite {
                     lite_topic: lite.into(),

@@ -10,20 +10,20 @@ use skua_store::{DiskError, Store};
 use crate::delay::DelayLevels;
 use crate::group_queue::GroupQueue;
 use crate::role::RoleState;
-use crate::tables::{METADATA_QUEUE_ID, Tables, records_in};
+use crate::tables::{METADATA_QUEUE_ID, MetadataTables, records_in};
 
 const OFFSETS_CORRECTED_TEXT: &str =
     "saved offsets after the end of their queue were set to that end";
 
 /// Decides how far consumers may pull, and corrects saved offsets.
-pub(crate) struct LossGuard<'a> {
+pub(crate) struct DataLossGuard<'a> {
     pub(super) store: &'a Store,
-    pub(super) tables: &'a Tables,
+    pub(super) tables: &'a MetadataTables,
     pub(super) delay: &'a DelayLevels,
     pub(super) role: &'a RoleState,
 }
 
-impl LossGuard<'_> {
+impl DataLossGuard<'_> {
     /// The end of a queue for consumers during a pause. A greater offset is from before the loss.
     #[inline]
     pub(crate) fn paused_end(&self, topic: &str, queue: QueueId) -> Option<i64> {

@@ -15,7 +15,7 @@ use skua_store::{
 };
 use skua_tiered::{Message, PendingRead, TieredQueue, TieredStore};
 
-use crate::clock::Clock;
+use crate::clock::BrokerClock;
 use crate::error::RequestError;
 use crate::topic_table::{Topic, TopicTable};
 
@@ -26,33 +26,33 @@ pub(crate) fn reserve_ms(topic: &Topic) -> Option<i64> {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Messages<'a> {
+pub(crate) struct MessageReader<'a> {
     pub(super) store: &'a Store,
     pub(super) tiered: Option<&'a Arc<TieredStore>>,
     pub(super) topics: &'a TopicTable,
-    pub(super) clock: &'a Clock,
+    pub(super) clock: &'a BrokerClock,
 }
 
 /// Messages from before this store time are hidden.
 #[derive(Clone, Copy)]
-enum Cutoff {
+enum RetentionCutoff {
     /// By the topic's own time.
     All(Millis),
     /// By the broker's time for the object store. Local files have their own time.
     Remote(Millis),
 }
 
-impl Messages<'_> {
+impl MessageReader<'_> {
     pub(crate) fn is_tiered(self) -> bool {
         self.tiered.is_some()
     }
 
     #[inline]
-    fn cutoff(self, topic: Option<&Topic>) -> Option<Cutoff> {
+    fn cutoff(self, topic: Option<&Topic>) -> Option<RetentionCutoff> {
         // Whole minutes, so that the object store can remember the search for this time.
         let before = |ms: i64| Millis(self.clock.now().0.saturating_sub(ms) / 60_000 * 60_000);
-        let own = topic.and_then(reserve_ms).map(|ms| Cutoff::All(before(ms)));
-        own.or_else(|| Some(Cutoff::Remote(before(self.tiered?.keep_ms()?))))
+        let own = topic.and_then(reserve_ms).map(|ms| RetentionCutoff::All(before(ms)));
+        own.or_else(|| Some(RetentionCutoff::Remote(before(self.tiered?.keep_ms()?))))
     }
 
     /// The part of a queue in the object store, if that has messages before the queue offset `local`.
@@ -93,11 +93,11 @@ impl Messages<'_> {
     pub(crate) fn min_offset(self, topic: &str, queue: QueueId) -> Result<u64, PendingRead> {
         let local = self.local_min(topic, queue);
         match self.cutoff(self.topics.get(topic).as_deref()) {
-            Some(Cutoff::All(time)) => self.first_since(topic, queue, time),
+            Some(RetentionCutoff::All(time)) => self.first_since(topic, queue, time),
             cutoff => match (self.remote(topic, queue, local)?, cutoff) {
                 (None, _) => Ok(local),
                 (Some(kept), None) => Ok(kept.offsets().start),
-                (Some(kept), Some(Cutoff::Remote(time) | Cutoff::All(time))) => {
+                (Some(kept), Some(RetentionCutoff::Remote(time) | RetentionCutoff::All(time))) => {
                     Ok(self.first_remote(&kept, 0, time)?.map_or(local, |first| first.0.min(local)))
                 }
             },
@@ -148,7 +148,8 @@ impl Messages<'_> {
             BoundaryType::Upper => self.first_since(topic, queue, time.plus(1))?.saturating_sub(1),
         };
         // A search among the local messages must not depend on the object store.
-        if found >= self.local_min(topic, queue) && !matches!(cutoff, Some(Cutoff::All(_))) {
+        if found >= self.local_min(topic, queue) && !matches!(cutoff, Some(RetentionCutoff::All(_)))
+        {
             return Ok(found);
         }
         Ok(found.max(self.min_offset(topic, queue)?))
@@ -331,7 +332,7 @@ impl Messages<'_> {
     }
 }
 
-impl Cutoff {
+impl RetentionCutoff {
     fn hides(self, stored: Millis, is_remote: bool) -> bool {
         match self {
             Self::All(time) => stored < time,

@@ -14,9 +14,9 @@ use skua_tiered::PendingRead;
 use smol_str::{SmolStr, StrExt};
 
 use super::Broker;
-use super::expiry::Expiry;
-use super::messages::Messages;
-use crate::client::{Consumers, Member, Producers};
+use super::expiry::ExpiryTracker;
+use super::messages::MessageReader;
+use crate::client::{ConsumerRegistry, GroupMember, ProducerRegistry};
 use crate::consumer_offsets::{GroupProgress, QueueProgress};
 use crate::group_queue::GroupQueue;
 use crate::pop::PopState;
@@ -45,7 +45,7 @@ pub struct BrokerMetrics {
     pub parked_pulls: usize,
     pub parked_pulls_max: usize,
     /// The [`LAG_SERIES_MAX`] largest lags, the largest first. The others are a [`TopicMetric::Lag`].
-    pub lags: Vec<Lag>,
+    pub lags: Vec<ConsumerLag>,
     /// The sends whose answer was not `SEND_OK`, for every reason.
     pub sends_failed: Vec<(&'static str, u64)>,
     pub retention: RetentionState,
@@ -74,11 +74,11 @@ pub struct BrokerMetrics {
 /// all would need many megabytes, and a page shows only the largest.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TopicMetric {
-    Lag(Lag),
+    Lag(ConsumerLag),
     /// Only for a topic that got messages since the start.
-    Sent(Sent),
+    Sent(MessagesIn),
     /// Only for a group that read messages since the start.
-    HandedOut(HandedOut),
+    HandedOut(MessagesOut),
 }
 
 /// Clients whose connections are counted together.
@@ -111,7 +111,7 @@ pub struct ReviveQueue {
 
 /// The messages that a topic got since the start.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Sent {
+pub struct MessagesIn {
     pub topic: SmolStr,
     /// The name in RocketMQ's metrics: `normal`, `fifo`, `delay`, …
     pub message_type: SmolStr,
@@ -124,7 +124,7 @@ pub struct Sent {
 
 /// The messages of a topic that a group got since the start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HandedOut {
+pub struct MessagesOut {
     pub topic: SmolStr,
     pub group: SmolStr,
     pub is_retry: bool,
@@ -141,7 +141,7 @@ pub struct HandedOut {
 
 /// How far a group is behind in a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lag {
+pub struct ConsumerLag {
     pub group: SmolStr,
     pub topic: SmolStr,
     /// The topic is a retry topic.
@@ -172,7 +172,8 @@ impl Broker {
         for lag in lags.iter_mut().take(LAG_AGE_LOOKUPS_MAX) {
             [lag.age_ms, lag.ready_age_ms] = [lag.oldest, lag.oldest_ready].map(|position| {
                 let (queue, offset) = position?;
-                let stored = Messages::from(self).store_time(&lag.topic, QueueId(queue), offset);
+                let stored =
+                    MessageReader::from(self).store_time(&lag.topic, QueueId(queue), offset);
                 // The next scrape has the time of a message in the object store.
                 let stored = stored.map_err(PendingRead::start).ok()??;
                 Some(now.since(stored).max(0))
@@ -199,7 +200,7 @@ impl Broker {
                 (*reason == SendFailure::AccessDenied).then(|| denied.load(Ordering::Relaxed));
             (reason.name(), self.counters.failed_sends.of(*reason) + denied.unwrap_or(0))
         };
-        let expiry = Expiry::from(self);
+        let expiry = ExpiryTracker::from(self);
         BrokerMetrics {
             topics: self.tables.topics.count(),
             groups: self.tables.groups.count(),
@@ -224,9 +225,12 @@ impl Broker {
     }
 }
 
-fn connections(producers: &Producers, consumers: &Consumers) -> BTreeMap<ClientKind, usize> {
+fn connections(
+    producers: &ProducerRegistry,
+    consumers: &ConsumerRegistry,
+) -> BTreeMap<ClientKind, usize> {
     let mut counts = BTreeMap::new();
-    let mut count = |consumes, member: &Member| {
+    let mut count = |consumes, member: &GroupMember| {
         let (language, version) = (member.language.name(), member.version);
         *counts.entry(ClientKind { consumes, language, version }).or_default() += 1;
     };
@@ -283,7 +287,7 @@ impl BrokerMetrics {
         let (name, of) = (topic.name.as_str(), &topic.stats);
         if of.put_nums.is_used() {
             let message_type = topic.config.attributes.get("message.type");
-            visit(TopicMetric::Sent(Sent {
+            visit(TopicMetric::Sent(MessagesIn {
                 topic: topic.name.clone(),
                 message_type: message_type.map_or("normal".into(), |of| of.to_lowercase_smolstr()),
                 is_system: system.contains(name),
@@ -295,7 +299,7 @@ impl BrokerMetrics {
         }
         let read = |pair: &[AtomicU64; 2]| pair.each_ref().map(|of| of.load(Ordering::Relaxed));
         for (group, of) in of.groups() {
-            visit(TopicMetric::HandedOut(HandedOut {
+            visit(TopicMetric::HandedOut(MessagesOut {
                 topic: topic.name.clone(),
                 is_retry: name.starts_with(RETRY_PREFIX),
                 is_system: names::is_system_group(&group) || system.contains(name),
@@ -321,10 +325,14 @@ impl BrokerMetrics {
 }
 
 /// Returns the [`LAG_SERIES_MAX`] largest lags, sorted. The others go to `rest`.
-fn largest(lags: impl Iterator<Item = Lag>, mut rest: impl FnMut(Lag)) -> Vec<Lag> {
-    let order =
-        |a: &Lag, b: &Lag| (b.messages, &a.group, &a.topic).cmp(&(a.messages, &b.group, &b.topic));
-    let mut kept: Vec<Lag> = Vec::new();
+fn largest(
+    lags: impl Iterator<Item = ConsumerLag>,
+    mut rest: impl FnMut(ConsumerLag),
+) -> Vec<ConsumerLag> {
+    let order = |a: &ConsumerLag, b: &ConsumerLag| {
+        (b.messages, &a.group, &a.topic).cmp(&(a.messages, &b.group, &b.topic))
+    };
+    let mut kept: Vec<ConsumerLag> = Vec::new();
     let mut is_trimmed = false;
     for lag in lags {
         if is_trimmed && order(&lag, &kept[LAG_SERIES_MAX - 1]).is_gt() {
@@ -345,11 +353,11 @@ fn largest(lags: impl Iterator<Item = Lag>, mut rest: impl FnMut(Lag)) -> Vec<La
 
 /// Returns `None` if the topic no longer exists.
 fn lag(
-    messages: Messages<'_>,
+    messages: MessageReader<'_>,
     pop: &PopState,
     GroupProgress { topic, group, queues }: GroupProgress,
-) -> Option<Lag> {
-    let Messages { store, topics, .. } = messages;
+) -> Option<ConsumerLag> {
+    let MessageReader { store, topics, .. } = messages;
     let queues = queues.iter().filter(|it| it.queue >= 0);
     let loaded = store.loaded_offsets(&topic, queues.clone().map(|it| queue_id(it.queue)));
     // A topic's messages are deleted with it, so most topics need no look-up in the table.
@@ -357,7 +365,7 @@ fn lag(
         return None;
     }
     let is_retry = topic.starts_with(RETRY_PREFIX);
-    let mut lag = Lag {
+    let mut lag = ConsumerLag {
         group,
         topic,
         is_retry,
@@ -440,7 +448,7 @@ mod tests {
         test.pass(5000);
         let mut of_topics = Vec::new();
         let metrics = test.broker.metrics(test.now, |metric| of_topics.push(metric));
-        let lag = Lag {
+        let lag = ConsumerLag {
             group: "g".into(),
             topic: "T".into(),
             is_retry: false,
@@ -453,7 +461,7 @@ mod tests {
         };
         assert_eq!(metrics.lags, [lag]);
         let [TopicMetric::Sent(sent)] = &of_topics[..] else { panic!("{of_topics:?}") };
-        let expected = Sent {
+        let expected = MessagesIn {
             topic: "T".into(),
             message_type: "normal".into(),
             is_system: false,
@@ -479,7 +487,8 @@ mod tests {
             test.broker.tables.offsets.commit(key, offset as i64, test.now);
             all.push((offset, group));
         }
-        let (key, mut rest) = (|lag: &Lag| (7 - lag.messages, lag.group.clone()), Vec::new());
+        let (key, mut rest) =
+            (|lag: &ConsumerLag| (7 - lag.messages, lag.group.clone()), Vec::new());
         let metrics = test.broker.metrics(test.now, |metric| {
             if let TopicMetric::Lag(lag) = metric {
                 rest.push(key(&lag));

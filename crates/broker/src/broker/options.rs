@@ -10,10 +10,10 @@ use skua_store::{ConfigFiles, DiskError, Store};
 use skua_tiered::TieredStore;
 
 use crate::delay::DelayLevelError;
-use crate::files::{ConfigFile, Files, LoadError, SaveError};
+use crate::files::{ConfigFile, ConfigStorage, LoadError, SaveError};
 use crate::pop::modes;
-use crate::replica_set::ReplicaSetRules;
-use crate::role::{LeadError, Succession};
+use crate::replica_set::ReplicaSetOptions;
+use crate::role::{LogCompleteness, PromotionError};
 use crate::runtime::BrokerRuntime;
 use crate::sql92::bloom::BloomError;
 use crate::sql92::consumer_filters;
@@ -31,14 +31,14 @@ pub struct BrokerOptions {
     pub address: SocketAddr,
     /// The address for clients, as name servers give it: `host:port`.
     pub broker_addr: String,
-    pub replica_set: ReplicaSetRules,
+    pub replica_set: ReplicaSetOptions,
     /// The files in `config/` count, and not the tables in the log, because another server or an
     /// operator has changed them.
     pub takes_files: bool,
     /// The log of this broker is about to become the start of a new Raft group.
     pub founds_group: bool,
     /// For a broker that is master from its start.
-    pub succession: Succession,
+    pub succession: LogCompleteness,
     /// The slaves of this broker.
     pub replicas: Arc<Replicas>,
     /// The address for slaves: `brokerIP2:haListenPort`.
@@ -70,7 +70,7 @@ pub enum OpenError {
     )]
     BatchTopicsRestored,
     #[error(transparent)]
-    Lead(#[from] LeadError),
+    Lead(#[from] PromotionError),
     #[error("the tables in config/ must be written to the commit log before the group starts: {0}")]
     TablesNotLogged(String),
 }
@@ -111,7 +111,7 @@ pub(super) fn config_file(store: &Store, name: &'static str) -> ConfigFile {
 /// The folder of the store that has the configuration files.
 struct StoreFiles(ConfigFiles);
 
-impl Files for StoreFiles {
+impl ConfigStorage for StoreFiles {
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         self.0.read(name).map_err(io::Error::other)
     }

@@ -2,25 +2,25 @@
 //! again for each call. No owner knows [`Broker`].
 
 use super::Broker;
-use super::acting::ActingSlave;
-use super::agreement::Agreement;
-use super::clients::Clients;
-use super::delay::Delays;
-use super::deletion::Deleter;
-use super::durability::Durability;
-use super::expiry::Expiry;
+use super::acting::ActingMaster;
+use super::agreement::MetadataLog;
+use super::clients::SubscriptionLookup;
+use super::delay::DelayRouter;
+use super::deletion::ResourceDeleter;
+use super::durability::DurabilityWaiter;
+use super::expiry::ExpiryTracker;
 use super::lite_topics::LiteTopics;
-use super::loss::LossGuard;
-use super::messages::Messages;
+use super::loss::DataLossGuard;
+use super::messages::MessageReader;
 use super::queues::TopicQueues;
-use super::revive::Pops;
-use super::scheduler::Scheduler;
-use super::slave::Slave;
+use super::revive::PopReviver;
+use super::scheduler::MetadataScheduler;
+use super::slave::SlaveStatus;
 use super::statistics::Statistics;
-use super::stuck::Heads;
+use super::stuck::NextMessageFinder;
 use super::transactions::TransactionContext;
 
-impl<'a> From<&'a Broker> for Expiry<'a> {
+impl<'a> From<&'a Broker> for ExpiryTracker<'a> {
     fn from(broker: &'a Broker) -> Self {
         Self {
             table: &broker.expired_unread,
@@ -40,7 +40,7 @@ impl<'a> From<&'a Broker> for Expiry<'a> {
     }
 }
 
-impl<'a> From<&'a Broker> for Messages<'a> {
+impl<'a> From<&'a Broker> for MessageReader<'a> {
     #[inline]
     fn from(broker: &'a Broker) -> Self {
         let Broker { store, tiered, tables, clock, .. } = broker;
@@ -61,8 +61,8 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn scheduler(&self) -> Scheduler<'_> {
-        Scheduler {
+    pub(crate) fn scheduler(&self) -> MetadataScheduler<'_> {
+        MetadataScheduler {
             tables: &self.tables,
             store: &self.store,
             settings: &self.settings,
@@ -72,8 +72,8 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn clients(&self) -> Clients<'_> {
-        Clients {
+    pub(crate) fn clients(&self) -> SubscriptionLookup<'_> {
+        SubscriptionLookup {
             consumers: &self.consumers,
             pulled_subscriptions: &self.pulled_subscriptions,
             filters: &self.filters,
@@ -94,8 +94,8 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn slave(&self) -> Slave<'_> {
-        Slave {
+    pub(crate) fn slave(&self) -> SlaveStatus<'_> {
+        SlaveStatus {
             slave_state: &self.slave_state,
             tables: &self.tables,
             role: &self.role,
@@ -104,8 +104,8 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn durability(&self) -> Durability<'_> {
-        Durability {
+    pub(crate) fn durability(&self) -> DurabilityWaiter<'_> {
+        DurabilityWaiter {
             store: &self.store,
             quorum: self.replica_set.quorum,
             controlled: &self.controlled,
@@ -120,8 +120,8 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn agreement(&self) -> Agreement<'_> {
-        Agreement {
+    pub(crate) fn agreement(&self) -> MetadataLog<'_> {
+        MetadataLog {
             settings: &self.settings,
             tables: &self.tables,
             store: &self.store,
@@ -136,8 +136,8 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn pops(&self) -> Pops<'_> {
-        Pops {
+    pub(crate) fn pops(&self) -> PopReviver<'_> {
+        PopReviver {
             pop: &self.pop,
             outage: &self.outage,
             expired_unread: &self.expired_unread,
@@ -158,8 +158,8 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn delays(&self) -> Delays<'_> {
-        Delays { delay: &self.delay, store: &self.store, round_robin: &self.round_robin }
+    pub(crate) fn delays(&self) -> DelayRouter<'_> {
+        DelayRouter { delay: &self.delay, store: &self.store, round_robin: &self.round_robin }
     }
 
     #[inline]
@@ -200,8 +200,8 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn deleter(&self) -> Deleter<'_> {
-        Deleter {
+    pub(crate) fn deleter(&self) -> ResourceDeleter<'_> {
+        ResourceDeleter {
             deletions: &self.deletions,
             expired_unread: &self.expired_unread,
             store: &self.store,
@@ -224,13 +224,18 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn loss_guard(&self) -> LossGuard<'_> {
-        LossGuard { store: &self.store, tables: &self.tables, delay: &self.delay, role: &self.role }
+    pub(crate) fn loss_guard(&self) -> DataLossGuard<'_> {
+        DataLossGuard {
+            store: &self.store,
+            tables: &self.tables,
+            delay: &self.delay,
+            role: &self.role,
+        }
     }
 
     #[inline]
-    pub(crate) fn acting_slave(&self) -> ActingSlave<'_> {
-        ActingSlave {
+    pub(crate) fn acting_slave(&self) -> ActingMaster<'_> {
+        ActingMaster {
             acting: &self.acting,
             slave_state: &self.slave_state,
             escaped: &self.escaped,
@@ -250,7 +255,7 @@ impl Broker {
     }
 }
 
-impl<'a> From<&'a Broker> for Heads<'a> {
+impl<'a> From<&'a Broker> for NextMessageFinder<'a> {
     fn from(broker: &'a Broker) -> Self {
         let Broker { store, tables, consumers, filters, .. } = broker;
         Self { store, tables, consumers, filters, messages: broker.into() }

@@ -6,11 +6,11 @@ use skua_protocol::body::{PERM_READ, StrandedMessages, TopicConfig};
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 use skua_store::Store;
 
-use super::messages::Messages;
+use super::messages::MessageReader;
 use crate::consumer_offsets::GroupProgress;
 use crate::group_queue::GroupQueue;
 use crate::settings::LiveSettings;
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 
 /// Requests may name queue ids up to this, because a topic may have had more queues than it has
 /// now.
@@ -34,9 +34,9 @@ impl RoundRobin {
 #[derive(Clone, Copy)]
 pub(crate) struct TopicQueues<'a> {
     pub(super) store: &'a Store,
-    pub(super) tables: &'a Tables,
+    pub(super) tables: &'a MetadataTables,
     pub(super) settings: &'a LiveSettings,
-    pub(super) messages: Messages<'a>,
+    pub(super) messages: MessageReader<'a>,
 }
 
 impl TopicQueues<'_> {

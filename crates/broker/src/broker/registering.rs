@@ -8,8 +8,8 @@ use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::UnregisterBroker;
 
 use super::Broker;
-use crate::registration::{Body, BodySource, Registration, ordered_topics};
-use crate::role::Takeover;
+use crate::registration::{EncodedRegisterBody, RegisterBodySource, Registration, ordered_topics};
+use crate::role::TakeoverPhase;
 use crate::topic_table::Topic;
 
 impl Broker {
@@ -39,17 +39,19 @@ impl Broker {
         // registration would win, so the two brokers never have the same version.
         version.state_version = version.state_version.saturating_add(match leadership.takeover {
             None => 0,
-            Some(Takeover::Forwarding | Takeover::Holding) => 1,
-            Some(Takeover::Reverting) => -1,
+            Some(TakeoverPhase::Forwarding | TakeoverPhase::Holding) => 1,
+            Some(TakeoverPhase::Reverting) => -1,
         });
         let settings = self.settings();
-        let source = BodySource {
+        let source = RegisterBodySource {
             version,
             permission: settings.broker.broker_permission,
             compressed: settings.broker.compressed_register,
         };
         let body = match topics {
-            Some(topics) => Body::encode(source, &topics, &self.tables.static_topics),
+            Some(topics) => {
+                EncodedRegisterBody::encode(source, &topics, &self.tables.static_topics)
+            }
             None => self.whole_registration.get(source, &self.tables),
         };
         let mut registration = self.identity.registration(leadership.role.id(), version, body);

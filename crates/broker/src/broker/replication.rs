@@ -8,7 +8,7 @@ use skua_ha::ReplicaStatus;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Broker;
-use super::slave::SlaveView;
+use super::slave::SlaveLinkStatus;
 
 impl Broker {
     /// The names of all topics, including the system's.
@@ -27,7 +27,7 @@ impl Broker {
     }
 
     /// Notes a change of the link to the master.
-    pub fn set_slave_view(&self, view: SlaveView) {
+    pub fn set_slave_view(&self, view: SlaveLinkStatus) {
         self.slave().set_view(view, &*self.runtime);
     }
 
@@ -54,7 +54,7 @@ impl Broker {
     }
 
     /// The link to the master, if this broker is a slave.
-    pub fn link_to_master(&self) -> Option<SlaveView> {
+    pub fn link_to_master(&self) -> Option<SlaveLinkStatus> {
         self.role.is_slave().then(|| self.slave_state.view())
     }
 

@@ -14,32 +14,32 @@ use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{AppendError, ExtraFilters, ReadLimits, ReadStatus, Store};
 
-use super::agreement::Agreement;
-use super::messages::Messages;
-use super::scheduler::Scheduler;
+use super::agreement::MetadataLog;
+use super::messages::MessageReader;
+use super::scheduler::MetadataScheduler;
 use super::statistics::Statistics;
-use crate::clock::{Clock, earlier, is_due};
-use crate::escaped::Escaped;
-use crate::expired_unread::{Counted, ExpiredUnreadTable, ReportedAfter, Unread};
+use crate::clock::{BrokerClock, earlier, is_due};
+use crate::escaped::EscapedMessages;
+use crate::expired_unread::{CountMergeMode, ExpiredUnreadTable, LossReportCutoff, UnreadCounts};
 use crate::group_queue::GroupQueue;
-use crate::identity::Identity;
-use crate::long_poll::Woken;
-use crate::outage::Outage;
-use crate::pop::receipt::{Receipt, retry_topic_v1, retry_topic_v2};
+use crate::identity::BrokerIdentity;
+use crate::long_poll::WakeReason;
+use crate::outage::OutageState;
+use crate::pop::receipt::{ReceiptHandle, retry_topic_v1, retry_topic_v2};
 use crate::pop::record::{
-    Ack, CheckPoint, Entry, Outgoing, Stored, is_retried_for, is_retried_for_other,
-    revived_properties,
+    Ack, CheckPoint, ReviveBatch, ReviveEntry, StoredReviveEntry, is_retried_for,
+    is_retried_for_other, revived_properties,
 };
-use crate::pop::resume::{Mark, Resume};
-use crate::pop::revive::{Due, PoppedQueue, Revival};
-use crate::pop::{PopState, Recovery};
+use crate::pop::resume::{ResumeMarker, ResumeOffsets};
+use crate::pop::revive::{DueMessages, PoppedQueue, ReviveQueueState};
+use crate::pop::{PopRecovery, PopState};
 use crate::role::RoleState;
-use crate::runtime::TimedWork;
+use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
 use crate::stats::Traffic;
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 use crate::topic_table::queue_id;
-use crate::waiting::Waiting;
+use crate::waiting::SuspendedRequests;
 
 /// Entries in one read.
 const ENTRIES_PER_READ: u32 = 64;
@@ -63,7 +63,7 @@ const REWRITE_THRESHOLD_PER_PENDING: i64 = 4;
 
 /// Why a message was not stored again.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Refused {
+pub(super) enum ReviveError {
     /// The message is tried again later.
     #[error("{0}")]
     ForNow(String),
@@ -77,38 +77,38 @@ pub(crate) fn revive_group() -> String {
 }
 
 /// Writes and reads the revive topic, and delivers popped messages again.
-pub(crate) struct Pops<'a> {
+pub(crate) struct PopReviver<'a> {
     pub(super) pop: &'a PopState,
-    pub(super) outage: &'a Outage,
+    pub(super) outage: &'a OutageState,
     pub(super) expired_unread: &'a ExpiredUnreadTable,
     pub(super) store: &'a Store,
-    pub(super) tables: &'a Tables,
-    pub(super) waiting: &'a Waiting,
-    pub(super) escaped: &'a Escaped,
-    pub(super) identity: &'a Identity,
+    pub(super) tables: &'a MetadataTables,
+    pub(super) waiting: &'a SuspendedRequests,
+    pub(super) escaped: &'a EscapedMessages,
+    pub(super) identity: &'a BrokerIdentity,
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
-    pub(super) clock: &'a Clock,
+    pub(super) clock: &'a BrokerClock,
     /// Held during the work of a deletion.
     pub(super) deletion_turn: &'a Mutex<()>,
-    pub(super) messages: Messages<'a>,
-    pub(super) agreement: Agreement<'a>,
-    pub(super) scheduler: Scheduler<'a>,
+    pub(super) messages: MessageReader<'a>,
+    pub(super) agreement: MetadataLog<'a>,
+    pub(super) scheduler: MetadataScheduler<'a>,
     pub(super) stats: Statistics<'a>,
 }
 
-impl Pops<'_> {
+impl PopReviver<'_> {
     /// Stores entries in a queue of the revive topic. With `on_connection`, the connection
     /// dispatches them after its answers.
     #[inline]
     pub(crate) fn append_pop_entries(
         &self,
         revive_queue: i32,
-        entries: &[Entry],
+        entries: &[ReviveEntry],
         on_connection: bool,
         now: Millis,
     ) -> Result<(), AppendError> {
-        let outgoing = Outgoing::new(entries, now);
+        let outgoing = ReviveBatch::new(entries, now);
         let queue = self.pop.revive_queue(revive_queue).unwrap_or(QueueId(0));
         let topic = &self.pop.revive_topic;
         let records: Vec<_> =
@@ -139,7 +139,7 @@ impl Pops<'_> {
             *lock(revival) = self.unread_revival(queue);
         }
         let queues = self.pop.revivals.iter().filter(|_| offsets_are_old);
-        *recovery = queues.map(|_| Resume::default()).collect();
+        *recovery = queues.map(|_| ResumeOffsets::default()).collect();
     }
 
     /// Does a short step of the recovery, unless another thread does. Returns when to call this again.
@@ -157,14 +157,14 @@ impl Pops<'_> {
     }
 
     /// Returns true if the recovery is done.
-    fn recover(&self, recovery: &mut Recovery, now: Millis) -> bool {
+    fn recover(&self, recovery: &mut PopRecovery, now: Millis) -> bool {
         if self.pop.is_recovered() {
             return true;
         }
         let mut has_all = true;
         for (queue, revival) in self.pop.revivals.iter().enumerate() {
             let mut resume = recovery.get_mut(queue);
-            let note = |stored: &Option<Stored>| {
+            let note = |stored: &Option<StoredReviveEntry>| {
                 resume.iter_mut().for_each(|resume| resume.note(stored.as_ref()));
             };
             has_all &= self.read_into(&mut lock(revival), queue as i32, RECOVERY_READS_MAX, note);
@@ -190,22 +190,22 @@ impl Pops<'_> {
         }
         self.count_pending();
         self.pop.is_recovered.store(true, Ordering::SeqCst);
-        self.waiting.pops.wake_all(Woken::Arrival);
+        self.waiting.pops.wake_all(WakeReason::Arrival);
         true
     }
 
     /// The state of a revive queue before its first entry that may not be settled.
-    fn unread_revival(&self, queue: i32) -> Revival {
+    fn unread_revival(&self, queue: i32) -> ReviveQueueState {
         let settled = self.tables.offsets.committed(GroupQueue {
             topic: &self.pop.revive_topic,
             group: &revive_group(),
             queue,
         });
-        Revival::new(settled.map_or(0, |settled| settled + 1).max(0))
+        ReviveQueueState::new(settled.map_or(0, |settled| settled + 1).max(0))
     }
 
     /// Reads the pending check points of all revive queues, without changing the broker's own state.
-    pub(super) fn read_revivals(&self) -> Vec<Revival> {
+    pub(super) fn read_revivals(&self) -> Vec<ReviveQueueState> {
         let read = |queue| {
             let mut revival = self.unread_revival(queue);
             self.read_into(&mut revival, queue, usize::MAX, |_| {});
@@ -226,7 +226,7 @@ impl Pops<'_> {
     /// The first message in each queue that a group has popped and not acknowledged. Reads the disk.
     pub(super) fn first_in_flight(&self) -> HashMap<PoppedQueue, i64> {
         let mut firsts = HashMap::new();
-        let mut add = |revival: &Revival| {
+        let mut add = |revival: &ReviveQueueState| {
             for (key, offset) in revival.first_open() {
                 let first = firsts.entry(key).or_insert(offset);
                 *first = offset.min(*first);
@@ -273,7 +273,7 @@ impl Pops<'_> {
     }
 
     /// Writes a mark, so that earlier check points no longer say where groups go on.
-    pub(crate) fn mark_pops(&self, mark: Mark<'_>, now: Millis) -> Result<(), AppendError> {
+    pub(crate) fn mark_pops(&self, mark: ResumeMarker<'_>, now: Millis) -> Result<(), AppendError> {
         for queue in 0..self.pop.revivals.len() as i32 {
             let entry = mark.entry(self.identity.name.as_str(), now);
             self.append_pop_entries(queue, &[entry], false, now)?;
@@ -290,7 +290,7 @@ impl Pops<'_> {
             self.read_entries(queue);
             let pending = lock(&self.pop.revivals[queue as usize]).of_topic(topic);
             popped |= !pending.is_empty();
-            let ends: Vec<Entry> = pending.iter().map(Due::end).collect();
+            let ends: Vec<ReviveEntry> = pending.iter().map(DueMessages::end).collect();
             if !ends.is_empty() {
                 self.append_pop_entries(queue, &ends, false, now)?;
             }
@@ -307,7 +307,7 @@ impl Pops<'_> {
                 .iter()
                 .any(|group| self.tables.groups.contains(group))
         {
-            self.mark_pops(Mark { topic, group: None, queue: None }, now)?;
+            self.mark_pops(ResumeMarker { topic, group: None, queue: None }, now)?;
         }
         Ok(())
     }
@@ -318,7 +318,7 @@ impl Pops<'_> {
         &self,
         key: GroupQueue<&str>,
         offset: i64,
-        receipt: &Receipt,
+        receipt: &ReceiptHandle,
         now: Millis,
     ) -> Option<CheckPoint> {
         let queue = self.pop.revive_queue(receipt.revive_queue)?;
@@ -337,7 +337,7 @@ impl Pops<'_> {
         if read_at.load(Ordering::Relaxed) == i64::MAX
             && read_at.swap(at.0, Ordering::SeqCst) == i64::MAX
         {
-            self.clock.wake_at(TimedWork::Deliveries, at);
+            self.clock.wake_at(ScheduledTaskKind::Deliveries, at);
         }
     }
 
@@ -430,10 +430,10 @@ impl Pops<'_> {
     /// Returns false if `reads_max` reads have not reached the end of the queue.
     fn read_into(
         &self,
-        revival: &mut Revival,
+        revival: &mut ReviveQueueState,
         queue: i32,
         reads_max: usize,
-        mut each: impl FnMut(&Option<Stored>),
+        mut each: impl FnMut(&Option<StoredReviveEntry>),
     ) -> bool {
         let Some(queue_id) = self.pop.revive_queue(queue) else { return true };
         let limits = ReadLimits { max_messages: ENTRIES_PER_READ };
@@ -448,7 +448,7 @@ impl Pops<'_> {
                         rest = &rest[record.size()..];
                         let stored = self.entry_of(&record);
                         each(&stored);
-                        if let Some(Stored { entry, .. }) = &stored {
+                        if let Some(StoredReviveEntry { entry, .. }) = &stored {
                             self.stats.count_pop_entry(entry, |stats| &stats.pop_entries_read);
                         }
                         revival.note(record.queue_offset(), stored);
@@ -480,11 +480,13 @@ impl Pops<'_> {
         false
     }
 
-    fn entry_of(&self, record: &Record<'_>) -> Option<Stored> {
-        let mut stored = Entry::read(record);
+    fn entry_of(&self, record: &Record<'_>) -> Option<StoredReviveEntry> {
+        let mut stored = ReviveEntry::read(record);
         match &mut stored {
             // Java: acknowledgements of old brokers have no broker name.
-            Some(Stored { entry: Entry::Ack(ack), .. }) if ack.broker_name.is_empty() => {
+            Some(StoredReviveEntry { entry: ReviveEntry::Ack(ack), .. })
+                if ack.broker_name.is_empty() =>
+            {
                 ack.broker_name = self.identity.name.clone();
             }
             None => tracing::warn!(
@@ -508,7 +510,7 @@ impl Pops<'_> {
     }
 
     /// Returns false if a message is tried again later.
-    fn revive_all(&self, queue: i32, all: Vec<Due>, now: Millis) -> bool {
+    fn revive_all(&self, queue: i32, all: Vec<DueMessages>, now: Millis) -> bool {
         let (revival, mut has_all) = (&self.pop.revivals[queue as usize], true);
         for due in all {
             let topic = match due.topic.len() {
@@ -526,7 +528,7 @@ impl Pops<'_> {
             for &offset in &due.offsets {
                 match self.revive(queue, &due, offset, now) {
                     Ok(()) => lock(revival).finish(due.revive_offset, offset),
-                    Err(Refused::ForEver(cause)) => {
+                    Err(ReviveError::ForEver(cause)) => {
                         tracing::warn!(
                             topic = &*due.topic,
                             group,
@@ -541,7 +543,7 @@ impl Pops<'_> {
                             self.store.offset_by_position(&due.topic, queue_id(due.queue), min);
                         expired += u64::from(kept.is_ok_and(|kept| offset < kept.0 as i64));
                     }
-                    Err(Refused::ForNow(cause)) => {
+                    Err(ReviveError::ForNow(cause)) => {
                         tracing::warn!(
                             topic = &*due.topic,
                             group,
@@ -557,19 +559,24 @@ impl Pops<'_> {
                 }
             }
             if expired > 0 {
-                let lost = Unread { group: group.into(), topic: topic.into(), messages: expired };
+                let lost =
+                    UnreadCounts { group: group.into(), topic: topic.into(), messages: expired };
                 let acknowledged = self.settings.load().broker.losses_acknowledged_until;
-                let after = ReportedAfter::new(acknowledged, now);
-                self.expired_unread.add(vec![lost], Counted::Anew, None, after, now);
+                let after = LossReportCutoff::new(acknowledged, now);
+                self.expired_unread.add(vec![lost], CountMergeMode::Anew, None, after, now);
             }
         }
         has_all
     }
 
     /// The record of a popped message, if the group may get it again.
-    pub(super) fn popped_record(&self, due: &Due, offset: i64) -> Result<Bytes, Refused> {
+    pub(super) fn popped_record(
+        &self,
+        due: &DueMessages,
+        offset: i64,
+    ) -> Result<Bytes, ReviveError> {
         let source = u32::try_from(due.queue).map(QueueId);
-        let source = source.map_err(|_| Refused::ForEver(format!("queue {}", due.queue)))?;
+        let source = source.map_err(|_| ReviveError::ForEver(format!("queue {}", due.queue)))?;
         let limits = ReadLimits { max_messages: 1 };
         let mut read = self.store.read(&due.topic, source, offset, limits, &mut |_| true);
         if read.status == ReadStatus::OffsetTooSmall {
@@ -577,15 +584,15 @@ impl Pops<'_> {
             read = self.messages.read(queue, offset, limits, &mut |_| true, all).map_err(
                 |pending| {
                     pending.start();
-                    Refused::ForNow("it is being fetched from the object store".to_owned())
+                    ReviveError::ForNow("it is being fetched from the object store".to_owned())
                 },
             )?;
         }
-        let gone = |why: &str| Refused::ForEver(why.to_owned());
+        let gone = |why: &str| ReviveError::ForEver(why.to_owned());
         match read.status {
             ReadStatus::Found => {}
             ReadStatus::OffsetFoundNull => {
-                return Err(Refused::ForNow("its queue cannot be read".to_owned()));
+                return Err(ReviveError::ForNow("its queue cannot be read".to_owned()));
             }
             other => return Err(gone(other.name())),
         }
@@ -607,12 +614,19 @@ impl Pops<'_> {
 
     /// Stores a message in the group's retry topic, together with an acknowledgement, so that the
     /// next start does not store it again.
-    fn revive(&self, queue: i32, due: &Due, offset: i64, now: Millis) -> Result<(), Refused> {
+    fn revive(
+        &self,
+        queue: i32,
+        due: &DueMessages,
+        offset: i64,
+        now: Millis,
+    ) -> Result<(), ReviveError> {
         if self.escaped.has(|| due.key(offset)) {
             return Ok(());
         }
         let bytes = self.popped_record(due, offset)?;
-        let record = Record::parse(&bytes).map_err(|error| Refused::ForEver(error.to_string()))?;
+        let record =
+            Record::parse(&bytes).map_err(|error| ReviveError::ForEver(error.to_string()))?;
         let retry_topic = self.ensure_retry_topic(&due.topic, &due.group, now)?;
         let properties = revived_properties(&record, due.pop_time, &due.group);
         let attempts = attempts_before(&due.topic, record.reconsume_times());
@@ -625,7 +639,7 @@ impl Pops<'_> {
             properties: properties.as_bytes(),
             ..NewRecord::copy_of(&record)
         };
-        let done = Entry::Ack(Ack {
+        let done = ReviveEntry::Ack(Ack {
             offset,
             offsets: None,
             invisible_time: None,
@@ -636,7 +650,7 @@ impl Pops<'_> {
             start_offset: due.start_offset,
             topic: due.topic.to_string(),
         });
-        let outgoing = Outgoing::new(std::slice::from_ref(&done), now);
+        let outgoing = ReviveBatch::new(std::slice::from_ref(&done), now);
         let revive_queue = QueueId(queue as u32);
         let mut records = vec![again];
         records.extend(outgoing.records(
@@ -659,12 +673,17 @@ impl Pops<'_> {
                 }
                 Ok(())
             }
-            Err(error) if error.is_of_the_message() => Err(Refused::ForEver(error.to_string())),
-            Err(error) => Err(Refused::ForNow(error.to_string())),
+            Err(error) if error.is_of_the_message() => Err(ReviveError::ForEver(error.to_string())),
+            Err(error) => Err(ReviveError::ForNow(error.to_string())),
         }
     }
 
-    fn ensure_retry_topic(&self, topic: &str, group: &str, now: Millis) -> Result<String, Refused> {
+    fn ensure_retry_topic(
+        &self,
+        topic: &str,
+        group: &str,
+        now: Millis,
+    ) -> Result<String, ReviveError> {
         let name = if topic.starts_with(RETRY_PREFIX) {
             topic.to_owned()
         } else if self.settings.load().broker.enable_retry_topic_v2 {
@@ -675,7 +694,7 @@ impl Pops<'_> {
         let is_new = !self.tables.topics.contains(&name);
         self.agreement
             .ensure_own_topic(&name, now)
-            .map_err(|error| Refused::ForNow(error.to_string()))?;
+            .map_err(|error| ReviveError::ForNow(error.to_string()))?;
         let key = GroupQueue { topic: &*name, group, queue: 0 };
         if is_new && self.tables.offsets.committed(key).is_none() {
             self.tables.offsets.commit(key, 0, now);

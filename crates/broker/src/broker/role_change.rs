@@ -13,11 +13,14 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Broker;
-use super::deletion::StartedDeletions;
-use crate::clock::Clock;
+use super::deletion::PendingDeletions;
+use crate::clock::BrokerClock;
 use crate::error::SettingsError;
-use crate::role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession, Takeover};
-use crate::runtime::TimedWork;
+use crate::role::{
+    Leadership, LeadershipChanged, LogCompleteness, MasterAddresses, PromotionError, Role,
+    TakeoverPhase,
+};
+use crate::runtime::ScheduledTaskKind;
 
 impl Broker {
     pub fn role(&self) -> Role {
@@ -35,7 +38,7 @@ impl Broker {
     }
 
     /// Ends when the [`Leadership`] has changed.
-    pub fn role_changed(&self) -> Changed {
+    pub fn role_changed(&self) -> LeadershipChanged {
         self.role.changed()
     }
 
@@ -44,7 +47,7 @@ impl Broker {
         let leadership = self.leadership();
         match leadership.role {
             Role::Master => Some(self.identity.address.clone()),
-            Role::Slave(_) if leadership.takeover == Some(Takeover::Holding) => None,
+            Role::Slave(_) if leadership.takeover == Some(TakeoverPhase::Holding) => None,
             Role::Slave(_) => leadership.master.address.clone(),
             Role::Neither(_) => None,
         }
@@ -148,9 +151,9 @@ impl Broker {
     pub fn lead(
         &self,
         epoch: i64,
-        succession: Succession,
+        succession: LogCompleteness,
         now: Millis,
-    ) -> Result<BoxFuture<()>, LeadError> {
+    ) -> Result<BoxFuture<()>, PromotionError> {
         let _changing = lock(&self.role.changing);
         if self.is_master() {
             return Ok(Box::pin(std::future::ready(())));
@@ -159,7 +162,7 @@ impl Broker {
         let _held = hold_masters_work(&self.clock, &self.deletions);
         let (appended, dispatched) = (self.store.appended().0, self.store.dispatched().0);
         if dispatched < appended {
-            return Err(LeadError::Behind { appended, dispatched });
+            return Err(PromotionError::Behind { appended, dispatched });
         }
         self.take_over_state(Some(epoch), succession, now)?;
         self.start_accepting(epoch, now);
@@ -173,12 +176,12 @@ impl Broker {
     pub(super) fn take_over_state(
         &self,
         epoch: Option<i64>,
-        succession: Succession,
+        succession: LogCompleteness,
         now: Millis,
-    ) -> Result<(), LeadError> {
+    ) -> Result<(), PromotionError> {
         let (agreement, end) = (self.agreement(), self.store.appended());
         let is_from_log = agreement.lead_tables(|| self.store.become_own())?;
-        let may_lack_records = succession == Succession::MayLackRecords;
+        let may_lack_records = succession == LogCompleteness::MayLackRecords;
         let taken = (|| {
             self.deleter().resume_deletions(epoch.unwrap_or(0));
             if let Some(epoch) = epoch {
@@ -266,9 +269,13 @@ impl Broker {
 /// Waits for the timed work that appends to the log, and keeps it from running. A file that is being
 /// written does not delay this.
 fn hold_masters_work<'a>(
-    clock: &'a Clock,
-    deletions: &'a StartedDeletions,
+    clock: &'a BrokerClock,
+    deletions: &'a PendingDeletions,
 ) -> [MutexGuard<'a, ()>; 3] {
     // A deletion takes longest, and the other work goes on meanwhile.
-    [lock(&deletions.turn), clock.hold(TimedWork::Tables), clock.hold(TimedWork::Deliveries)]
+    [
+        lock(&deletions.turn),
+        clock.hold(ScheduledTaskKind::Tables),
+        clock.hold(ScheduledTaskKind::Deliveries),
+    ]
 }

@@ -4,11 +4,11 @@ use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
 use skua_store::Store;
 
-use crate::clock::Clock;
+use crate::clock::BrokerClock;
 use crate::role::RoleState;
-use crate::runtime::{BrokerRuntime, TimedWork};
+use crate::runtime::{BrokerRuntime, ScheduledTaskKind};
 use crate::settings::LiveSettings;
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 
 /// How long changes are collected if no answer waits for them.
 pub(crate) const LINGER_MS: i64 = 50;
@@ -21,21 +21,21 @@ const ORDER_INFO_BYTES: u64 = 100;
 
 /// Sets the times at which changed tables are saved, logged and registered.
 #[derive(Clone, Copy)]
-pub(crate) struct Scheduler<'a> {
-    pub(super) tables: &'a Tables,
+pub(crate) struct MetadataScheduler<'a> {
+    pub(super) tables: &'a MetadataTables,
     pub(super) store: &'a Store,
     pub(super) settings: &'a LiveSettings,
-    pub(super) clock: &'a Clock,
+    pub(super) clock: &'a BrokerClock,
     pub(super) runtime: &'a dyn BrokerRuntime,
 }
 
-impl Scheduler<'_> {
+impl MetadataScheduler<'_> {
     pub(crate) fn wake_for_clients(&self, now: Millis) {
         let in_ms = match self.settings.load().broker.queue_stuck_millis {
             0 => crate::client::SCAN_INTERVAL_MS,
             limit_ms => super::stuck::scan_every_ms(limit_ms),
         };
-        self.clock.wake_at(TimedWork::Upkeep, now.plus(in_ms));
+        self.clock.wake_at(ScheduledTaskKind::Upkeep, now.plus(in_ms));
     }
 
     /// Offsets have changed. The log gets them soon, and the file after a pause.
@@ -45,7 +45,7 @@ impl Scheduler<'_> {
         if self.clock.save_offsets.at().is_none() {
             let at = now.plus(self.save_pause_ms());
             self.clock.save_offsets.set(at);
-            self.clock.wake_at(TimedWork::Upkeep, at);
+            self.clock.wake_at(ScheduledTaskKind::Upkeep, at);
         }
     }
 
@@ -63,7 +63,7 @@ impl Scheduler<'_> {
         if self.clock.log_tables.at().is_none() {
             let at = now.plus(LINGER_MS);
             self.clock.log_tables.set(at);
-            self.clock.wake_at(TimedWork::Tables, at);
+            self.clock.wake_at(ScheduledTaskKind::Tables, at);
         }
     }
 
@@ -72,7 +72,7 @@ impl Scheduler<'_> {
         if self.clock.export_tables.at().is_none() {
             let at = now.plus(self.export_pause_ms());
             self.clock.export_tables.set(at);
-            self.clock.wake_at(TimedWork::Upkeep, at);
+            self.clock.wake_at(ScheduledTaskKind::Upkeep, at);
         }
     }
 

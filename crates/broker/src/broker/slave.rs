@@ -7,10 +7,10 @@ use skua_config::Settings;
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
-use crate::clock::Clock;
+use crate::clock::BrokerClock;
 use crate::role::{Role, RoleState};
 use crate::runtime::BrokerRuntime;
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 
 /// The state of a slave's link to its master.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub(crate) struct SlaveState {
     pub topics_known_until: AtomicU64,
     /// Until this time a new master waits for slaves, although none is connected.
     grace_until: AtomicI64,
-    view: Mutex<SlaveView>,
+    view: Mutex<SlaveLinkStatus>,
     /// `brokerNotActiveTimeoutMillis` at the start; `None` if slaves do not act for their master.
     pub acting_timeout_ms: Option<i64>,
     /// The name servers know no broker of this name with a lower id.
@@ -35,7 +35,7 @@ impl SlaveState {
         Self { acting_timeout_ms, ..Self::default() }
     }
 
-    pub(crate) fn view(&self) -> SlaveView {
+    pub(crate) fn view(&self) -> SlaveLinkStatus {
         lock(&self.view).clone()
     }
 
@@ -50,7 +50,7 @@ impl SlaveState {
 
 /// A slave's link to its master, for operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SlaveView {
+pub struct SlaveLinkStatus {
     /// The master's replication address, once it is known.
     pub master_ha: Option<String>,
     pub connected: bool,
@@ -64,14 +64,14 @@ pub struct SlaveView {
 }
 
 /// Knows whether this broker sees its master, and whether its queues are current.
-pub(crate) struct Slave<'a> {
+pub(crate) struct SlaveStatus<'a> {
     pub(super) slave_state: &'a SlaveState,
-    pub(super) tables: &'a Tables,
+    pub(super) tables: &'a MetadataTables,
     pub(super) role: &'a RoleState,
-    pub(super) clock: &'a Clock,
+    pub(super) clock: &'a BrokerClock,
 }
 
-impl Slave<'_> {
+impl SlaveStatus<'_> {
     /// Whether this slave is connected to its master.
     pub(crate) fn sees_master(&self) -> bool {
         self.slave_state.sees_master.load(Ordering::Relaxed) && !self.has_silent_master()
@@ -96,7 +96,7 @@ impl Slave<'_> {
     }
 
     /// Notes a change of the link to the master.
-    pub(crate) fn set_view(&self, view: SlaveView, runtime: &dyn BrokerRuntime) {
+    pub(crate) fn set_view(&self, view: SlaveLinkStatus, runtime: &dyn BrokerRuntime) {
         let saw_master = self.slave_state.sees_master.swap(view.connected, Ordering::Relaxed);
         if saw_master && !view.connected && matches!(self.role.get(), Role::Slave(_)) {
             // Ask the name servers for the master sooner from now on.

@@ -8,14 +8,14 @@ use skua_protocol::names::{SCHEDULE_TOPIC, SystemTopics};
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, properties};
 
-use crate::clock::Clock;
-use crate::pop::record::Entry;
+use crate::clock::BrokerClock;
+use crate::pop::record::ReviveEntry;
 use crate::settings::LiveSettings;
 use crate::stats::{
-    Counters, GroupStats, Item, MESSAGE_BYTES_BUCKETS, QueueStats, TRANSACTION_SECONDS_BUCKETS,
-    Traffic,
+    BrokerCounters, GroupStats, MESSAGE_BYTES_BUCKETS, QueueStats, StatsItem,
+    TRANSACTION_SECONDS_BUCKETS, Traffic,
 };
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 use crate::topic_table::Topic;
 
 /// Java: `MixAll.SCHEDULE_CONSUMER_GROUP`.
@@ -29,11 +29,11 @@ const LATENCY_INDEX: usize = 2;
 /// Counts traffic, and finds the counters by their names in RocketMQ.
 #[derive(Clone, Copy)]
 pub(crate) struct Statistics<'a> {
-    pub(super) counters: &'a Counters,
-    pub(super) tables: &'a Tables,
+    pub(super) counters: &'a BrokerCounters,
+    pub(super) tables: &'a MetadataTables,
     pub(super) system_topics: &'a SystemTopics,
     pub(super) settings: &'a LiveSettings,
-    pub(super) clock: &'a Clock,
+    pub(super) clock: &'a BrokerClock,
 }
 
 impl Statistics<'_> {
@@ -74,7 +74,7 @@ impl Statistics<'_> {
     }
 
     /// Counts a heartbeat of a consumer or a producer.
-    pub(crate) fn count_beat(&self, item: impl Fn(&Counters) -> &Item) {
+    pub(crate) fn count_beat(&self, item: impl Fn(&BrokerCounters) -> &StatsItem) {
         item(self.counters).add([0], 1, self.counters.tick());
     }
 
@@ -140,12 +140,12 @@ impl Statistics<'_> {
     #[inline]
     pub(super) fn count_pop_entry(
         &self,
-        entry: &Entry,
+        entry: &ReviveEntry,
         counters: fn(&GroupStats) -> &[AtomicU64; 2],
     ) {
         let (topic, group, kind) = match entry {
-            Entry::CheckPoint(point) => (&point.topic, &point.group, 0),
-            Entry::Ack(ack) => (&ack.topic, &ack.group, 1),
+            ReviveEntry::CheckPoint(point) => (&point.topic, &point.group, 0),
+            ReviveEntry::Ack(ack) => (&ack.topic, &ack.group, 1),
         };
         // Acknowledgements can name groups that do not exist.
         if let Some(topic) = self.tables.topics.get(topic)
@@ -182,7 +182,7 @@ impl Statistics<'_> {
     /// counted.
     pub(crate) fn counted(&self, name: &str, key: &str) -> Option<BrokerStats> {
         let tick = self.counters.tick();
-        let shown = |item: &Item| item.windows(0, tick);
+        let shown = |item: &StatsItem| item.windows(0, tick);
         let has_details = self.settings.load().broker.enable_detail_stat;
         let of_queue = |queues: &QueueStats, queue: &str| {
             let nth = match name.rsplit('_').next() {
@@ -195,7 +195,7 @@ impl Statistics<'_> {
         let topic_of = |topic: &str| self.tables.topics.get(topic);
         let cluster = self.settings.load().broker.broker_cluster_name == key;
         let counters = self.counters;
-        let of_broker = |item: &Item| cluster.then(|| shown(item)).flatten();
+        let of_broker = |item: &StatsItem| cluster.then(|| shown(item)).flatten();
         let group_of = |key: &str| -> Option<Arc<GroupStats>> {
             let (topic, group) = key.split_once('@')?;
             topic_of(topic)?.stats.find_group(group)

@@ -15,13 +15,13 @@ use skua_protocol::{Millis, QueueId};
 use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits, RecordFilter, Store};
 use skua_tiered::PendingRead;
 
-use super::messages::Messages;
-use crate::client::{ConsumerGroup, Consumers};
+use super::messages::MessageReader;
+use crate::client::{ConsumerGroup, ConsumerRegistry};
 use crate::clock::is_due;
-use crate::filter::Filter;
-use crate::filters::Filters;
+use crate::filter::MessageFilter;
+use crate::filters::FilterRegistry;
 use crate::group_queue::GroupQueue;
-use crate::tables::Tables;
+use crate::tables::MetadataTables;
 use crate::topic_table::attributes::{MESSAGE_TYPE, MESSAGE_TYPE_LITE, MESSAGE_TYPE_PRIORITY};
 use crate::topic_table::queue_id;
 
@@ -35,7 +35,7 @@ pub(crate) fn scan_every_ms(limit_ms: i64) -> i64 {
 
 /// A queue that had messages after the group's offset at the last scan.
 #[derive(Clone)]
-struct Behind {
+struct LaggingQueue {
     topic: Arc<str>,
     queue: i32,
     committed: i64,
@@ -52,7 +52,7 @@ struct Behind {
 #[derive(Default)]
 pub(crate) struct StuckQueues {
     /// By group, sorted by topic and queue id.
-    behind: Mutex<Arc<HashMap<Arc<str>, Vec<Behind>>>>,
+    behind: Mutex<Arc<HashMap<Arc<str>, Vec<LaggingQueue>>>>,
     next_scan: Mutex<Millis>,
 }
 
@@ -61,13 +61,13 @@ impl StuckQueues {
     /// scan are left out.
     pub(crate) fn of_group(
         &self,
-        tables: &Tables,
+        tables: &MetadataTables,
         group: &str,
         limit_ms: i64,
         now: Millis,
     ) -> Vec<StuckQueue> {
         let all = lock(&self.behind).clone();
-        let stuck = |behind: &Behind| {
+        let stuck = |behind: &LaggingQueue| {
             let millis = behind.since.map(|since| now.since(since)).filter(|ms| *ms >= limit_ms)?;
             let key = GroupQueue { topic: &*behind.topic, group, queue: behind.queue };
             (tables.offsets.committed(key).unwrap_or(0) == behind.committed).then(|| StuckQueue {
@@ -86,7 +86,12 @@ impl StuckQueues {
 
     /// Scans if that is due. Returns the milliseconds until the next scan. `limit_ms` is 0 if this
     /// broker must not scan.
-    pub(crate) fn run_due(&self, heads: &Heads<'_>, limit_ms: i64, now: Millis) -> Option<i64> {
+    pub(crate) fn run_due(
+        &self,
+        heads: &NextMessageFinder<'_>,
+        limit_ms: i64,
+        now: Millis,
+    ) -> Option<i64> {
         if limit_ms == 0 || heads.consumers.is_empty() {
             self.clear();
             return None;
@@ -115,7 +120,7 @@ impl StuckQueues {
 }
 
 /// The result of a search for the next message of a group.
-pub(crate) enum Head {
+pub(crate) enum NextMessage {
     /// The queue offset and the record.
     Found(i64, Bytes),
     /// The group wants no message before this offset.
@@ -123,23 +128,23 @@ pub(crate) enum Head {
 }
 
 /// Finds the next message that a group wants from a queue.
-pub(crate) struct Heads<'a> {
+pub(crate) struct NextMessageFinder<'a> {
     pub store: &'a Store,
-    pub tables: &'a Tables,
-    pub consumers: &'a Consumers,
-    pub filters: &'a Filters,
-    pub messages: Messages<'a>,
+    pub tables: &'a MetadataTables,
+    pub consumers: &'a ConsumerRegistry,
+    pub filters: &'a FilterRegistry,
+    pub messages: MessageReader<'a>,
 }
 
-impl Heads<'_> {
+impl NextMessageFinder<'_> {
     /// The queues in which the group is behind. `before` is the result of the last scan.
     fn behind(
         &self,
         group: &ConsumerGroup,
-        before: &[Behind],
+        before: &[LaggingQueue],
         reads: &mut usize,
         now: Millis,
-    ) -> Vec<Behind> {
+    ) -> Vec<LaggingQueue> {
         let (Self { store, tables, .. }, name, mut all) = (self, &*group.name, Vec::new());
         // Broadcast consumers keep their offsets themselves.
         if group.message_model == MessageModel::Broadcasting {
@@ -191,19 +196,21 @@ impl Heads<'_> {
                     old.map_or((start, None), |old| (old.head.max(start), old.since));
                 if since.is_none() {
                     match self.filter(name, topic) {
-                        Filter::All => since = Some(now),
+                        MessageFilter::All => since = Some(now),
                         // Most offsets have moved at the next scan, so the search waits until then.
                         filter if old.is_some() => match self.find(topic, id, head, &filter, reads)
                         {
-                            Ok(Head::Found(offset, _)) => (head, since) = (offset, Some(now)),
-                            Ok(Head::NotBefore(offset)) => head = offset,
+                            Ok(NextMessage::Found(offset, _)) => {
+                                (head, since) = (offset, Some(now))
+                            }
+                            Ok(NextMessage::NotBefore(offset)) => head = offset,
                             // The next scan searches again.
                             Err(pending) => pending.start(),
                         },
                         _ => {}
                     }
                 }
-                all.push(Behind {
+                all.push(LaggingQueue {
                     topic: topic.clone(),
                     queue,
                     committed,
@@ -218,16 +225,16 @@ impl Heads<'_> {
     }
 
     /// The filter of a group. It passes all messages if the group is not connected.
-    pub(crate) fn filter(&self, group: &str, topic: &str) -> Filter {
+    pub(crate) fn filter(&self, group: &str, topic: &str) -> MessageFilter {
         match self.consumers.subscription(group, topic) {
-            None => Filter::All,
+            None => MessageFilter::All,
             // Clients that pop need not send the hashes of their tags.
             Some(it) if it.data.is_by_tags() => {
-                Filter::of(&SubscriptionData::by_tags(topic, &it.data.sub_string, Millis(0)))
+                MessageFilter::of(&SubscriptionData::by_tags(topic, &it.data.sub_string, Millis(0)))
             }
             Some(_) => {
                 let compiled = self.filters.find(topic, group).and_then(|found| found.compiled);
-                compiled.map_or(Filter::All, |compiled| Filter::Sql(compiled, None))
+                compiled.map_or(MessageFilter::All, |compiled| MessageFilter::Sql(compiled, None))
             }
         }
     }
@@ -238,9 +245,9 @@ impl Heads<'_> {
         topic: &str,
         queue: QueueId,
         mut from: i64,
-        filter: &Filter,
+        filter: &MessageFilter,
         reads: &mut usize,
-    ) -> Result<Head, PendingRead> {
+    ) -> Result<NextMessage, PendingRead> {
         while *reads > 0 {
             *reads -= 1;
             let keep = &mut |entry: &ConsumeQueueEntry| filter.takes(entry.tags_code);
@@ -250,7 +257,7 @@ impl Heads<'_> {
                 (ReadLimits { max_messages: 1 }, ExtraFilters { record, bits: None });
             let read = self.messages.read((topic, queue), from, limits, keep, more)?;
             if let Ok(record) = Record::parse(&read.body) {
-                return Ok(Head::Found(record.queue_offset(), read.body.clone()));
+                return Ok(NextMessage::Found(record.queue_offset(), read.body.clone()));
             }
             let is_last = read.next_offset <= from || read.next_offset >= read.max_offset;
             from = from.max(read.next_offset);
@@ -258,6 +265,6 @@ impl Heads<'_> {
                 break;
             }
         }
-        Ok(Head::NotBefore(from))
+        Ok(NextMessage::NotBefore(from))
     }
 }

@@ -10,19 +10,19 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{ExpiryWatcher, MessageArrival, UncheckedRecord};
 
-use super::expiry::Expiry;
+use super::expiry::ExpiryTracker;
 use super::{Broker, deletion};
 use crate::clock::earlier;
-use crate::runtime::TimedWork;
+use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
 use crate::{lite, outage};
 
 /// Most filters by properties that are evaluated when a message arrives.
 const FILTERS_PER_ARRIVAL_MAX: u32 = 64;
 
-struct Watcher(Weak<Broker>);
+struct BrokerExpiryWatcher(Weak<Broker>);
 
-impl ExpiryWatcher for Watcher {
+impl ExpiryWatcher for BrokerExpiryWatcher {
     fn kept_for(
         &self,
         end: PhysicalOffset,
@@ -31,13 +31,13 @@ impl ExpiryWatcher for Watcher {
     ) -> Option<RetentionReason> {
         // Without the broker, nobody knows which messages wait.
         let Some(broker) = self.0.upgrade() else { return Some(RetentionReason::Other) };
-        Expiry::from(&*broker).kept_for(end, is_urgent, now)
+        ExpiryTracker::from(&*broker).kept_for(end, is_urgent, now)
     }
 
     fn before_deletion(&self, end: PhysicalOffset, timers: u64, now: Millis) -> Box<dyn FnOnce()> {
         let Some(broker) = self.0.upgrade() else { return Box::new(|| ()) };
-        let lost = Expiry::from(&*broker).lost_before(end, timers, now);
-        Box::new(move || Expiry::from(&*broker).note_deleted(lost, now))
+        let lost = ExpiryTracker::from(&*broker).lost_before(end, timers, now);
+        Box::new(move || ExpiryTracker::from(&*broker).note_deleted(lost, now))
     }
 }
 
@@ -84,7 +84,7 @@ impl Broker {
         self.store.choose_queues(Box::new(move |topic, sent_to| {
             broker.upgrade().map_or(sent_to, |broker| broker.queues().for_delivery(topic, sent_to))
         }));
-        self.store.watch_expiry(Box::new(Watcher(Arc::downgrade(self))));
+        self.store.watch_expiry(Box::new(BrokerExpiryWatcher(Arc::downgrade(self))));
     }
 
     /// Handles messages that can be read now. The store's dispatch calls this.
@@ -128,7 +128,7 @@ impl Broker {
         if arrival.topic == METADATA_TOPIC {
             match arrival.queue_id {
                 deletion::DELETION_QUEUE_ID => {
-                    self.clock.wake_at(TimedWork::Upkeep, self.clock.now())
+                    self.clock.wake_at(ScheduledTaskKind::Upkeep, self.clock.now())
                 }
                 crate::tables::METADATA_QUEUE_ID => self.agreement().tables_arrived(),
                 _ => {}
@@ -137,32 +137,32 @@ impl Broker {
         if arrival.topic == SCHEDULE_TOPIC
             && let Some(at) = self.delay.arrived(arrival.queue_id, arrival.tags_code)
         {
-            self.clock.wake_at(TimedWork::Deliveries, at);
+            self.clock.wake_at(ScheduledTaskKind::Deliveries, at);
         }
     }
 
     /// Does the work of one kind that is due. Returns when to call this again, unless
     /// [`BrokerRuntime::wake`](crate::BrokerRuntime) asks for an earlier time.
-    pub fn run_due(&self, work: TimedWork, now: Millis) -> Option<Millis> {
+    pub fn run_due(&self, work: ScheduledTaskKind, now: Millis) -> Option<Millis> {
         let _running = self.clock.hold(work);
         self.clock.set(now);
         // From here on, `wake_at` reports earlier deadlines.
         let next_run = &self.clock.next_runs[work as usize];
         next_run.clear();
         let next = match work {
-            TimedWork::Timeouts => {
+            ScheduledTaskKind::Timeouts => {
                 let monotonic = self.clock.monotonic(now);
                 let limit = self.waiting.end_waits(&self.clock, monotonic);
                 let next = earlier(limit, self.consumers.send_notices(monotonic));
                 next.map(|at| now.plus(at.since(monotonic)))
             }
-            TimedWork::Deliveries => self.deliver_due(now),
-            TimedWork::Tables => {
+            ScheduledTaskKind::Deliveries => self.deliver_due(now),
+            ScheduledTaskKind::Tables => {
                 let pause_ms = self.settings().broker.pause_after_loss_ms;
                 let next = self.agreement().run_tables(self.slave().sees_master(), pause_ms, now);
                 earlier(next, self.transactions.load_due(&self.transaction_context(), now))
             }
-            TimedWork::Upkeep => self.run_upkeep(now),
+            ScheduledTaskKind::Upkeep => self.run_upkeep(now),
         };
         if let Some(at) = next {
             next_run.set(at);
@@ -212,7 +212,7 @@ impl Broker {
         next = earlier(next, self.delay.save_due(now));
         next = earlier(next, self.scheduler().export_due(now));
         next = earlier(next, self.scheduler().save_offsets_due(&self.role, now));
-        Expiry::from(self).catch_up(now);
+        ExpiryTracker::from(self).catch_up(now);
         if self.audit_log.has_unsaved() {
             self.audit_log.save();
         }

@@ -18,26 +18,30 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{AppendError, AppendReceipt, Epoch, Store};
 
-use super::agreement::Agreement;
-use super::delay::Delays;
-use super::scheduler::Scheduler;
+use super::agreement::MetadataLog;
+use super::delay::DelayRouter;
+use super::scheduler::MetadataScheduler;
 use super::statistics::Statistics;
-use crate::client::Producers;
-use crate::clock::{Clock, earlier, is_due};
+use crate::client::ProducerRegistry;
+use crate::clock::{BrokerClock, earlier, is_due};
 use crate::delay::DelayLevels;
-use crate::escaped::{Escaped, Key};
+use crate::escaped::{EscapeKey, EscapedMessages};
 use crate::group_queue::GroupQueue;
-use crate::identity::Identity;
-use crate::outage::Outage;
+use crate::identity::BrokerIdentity;
+use crate::outage::OutageState;
 use crate::role::{Role, RoleState};
-use crate::runtime::TimedWork;
+use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
 use crate::stats::Traffic;
-use crate::tables::Tables;
-use crate::transaction::WorkError;
-use crate::transaction::half_queue::{HalfQueue, HalfState, Rules, TransactionOffsets};
-use crate::transaction::work::{self, Copied, Queues as _, Round, Turn};
-use stored::{HALF_QUEUE_ID, StoredQueues};
+use crate::tables::MetadataTables;
+use crate::transaction::TransactionError;
+use crate::transaction::half_queue::{
+    HalfQueue, HalfState, TransactionCheckOptions, TransactionOffsets,
+};
+use crate::transaction::work::{
+    self, CheckOutcome, CheckRound, RequeuedHalfMessage, TransactionQueues as _,
+};
+use stored::{HALF_QUEUE_ID, StoredTransactionQueues};
 
 pub(crate) use stored::HalfMessage;
 pub(crate) use stored::RESERVED_PROPERTY_BYTES;
@@ -58,22 +62,22 @@ const HALF_MESSAGE_READS_MAX: usize = 1000;
 
 /// How a transaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Decision {
+pub(crate) enum TransactionOutcome {
     Commit,
     RollBack,
 }
 
 /// A decision about a transaction.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ending {
-    pub decision: Decision,
+pub(crate) struct TransactionDecision {
+    pub decision: TransactionOutcome,
     /// The producer waits for an answer, so the decision must be in the log before the answer.
     pub is_awaited: bool,
 }
 
 /// The effect of a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum EndTransactionResult {
     Now,
     /// The transaction was settled or given up before.
     Before,
@@ -81,20 +85,20 @@ pub(crate) enum Ended {
 
 /// The parts of the broker that [`Transactions`] uses.
 pub(crate) struct TransactionContext<'a> {
-    pub(super) outage: &'a Outage,
+    pub(super) outage: &'a OutageState,
     pub(super) store: &'a Store,
-    pub(super) tables: &'a Tables,
-    pub(super) escaped: &'a Escaped,
-    pub(super) producers: &'a Producers,
+    pub(super) tables: &'a MetadataTables,
+    pub(super) escaped: &'a EscapedMessages,
+    pub(super) producers: &'a ProducerRegistry,
     pub(super) authorizer: &'a Authorizer,
-    pub(super) identity: &'a Identity,
+    pub(super) identity: &'a BrokerIdentity,
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
-    pub(super) clock: &'a Clock,
+    pub(super) clock: &'a BrokerClock,
     pub(super) delay: &'a DelayLevels,
-    pub(super) delays: Delays<'a>,
-    pub(super) agreement: Agreement<'a>,
-    pub(super) scheduler: Scheduler<'a>,
+    pub(super) delays: DelayRouter<'a>,
+    pub(super) agreement: MetadataLog<'a>,
+    pub(super) scheduler: MetadataScheduler<'a>,
     pub(super) stats: Statistics<'a>,
 }
 
@@ -119,7 +123,7 @@ pub(crate) struct Transactions {
     /// Offsets that become valid when the group has agreed on the log up to this end. A leader that
     /// loses its leadership may lose the records that settled the messages.
     under_way: Mutex<Option<(Option<Epoch>, PhysicalOffset, TransactionOffsets)>>,
-    round: Mutex<Option<Round>>,
+    round: Mutex<Option<CheckRound>>,
     /// When the next round begins.
     round_due: AtomicI64,
     /// The offset after the last half message that a client has sent.
@@ -153,17 +157,23 @@ impl Transactions {
     }
 
     /// A half message was stored at this offset. A round must look at it.
-    pub(crate) fn half_stored(&self, clock: &Clock, offset: u64, settings: &Settings, now: Millis) {
+    pub(crate) fn half_stored(
+        &self,
+        clock: &BrokerClock,
+        offset: u64,
+        settings: &Settings,
+        now: Millis,
+    ) {
         // Set this first, because a round that ends takes the time of the next round and then reads
         // `end`.
         self.end.fetch_max(offset + 1, Ordering::AcqRel);
         self.arm(clock, settings, now);
     }
 
-    fn arm(&self, clock: &Clock, settings: &Settings, now: Millis) {
+    fn arm(&self, clock: &BrokerClock, settings: &Settings, now: Millis) {
         let at = now.plus(settings.broker.transaction_check_interval);
         if self.round_due.fetch_min(at.0, Ordering::AcqRel) > at.0 {
-            clock.wake_at(TimedWork::Deliveries, at);
+            clock.wake_at(ScheduledTaskKind::Deliveries, at);
         }
     }
 
@@ -172,7 +182,7 @@ impl Transactions {
         &self,
         broker: &TransactionContext<'_>,
         now: Millis,
-    ) -> Result<Arc<Mutex<HalfQueue>>, WorkError> {
+    ) -> Result<Arc<Mutex<HalfQueue>>, TransactionError> {
         if let Some(queue) = self.queue.load_full() {
             return Ok(queue);
         }
@@ -194,18 +204,18 @@ impl Transactions {
         &self,
         broker: &TransactionContext<'_>,
         now: Millis,
-    ) -> Result<Arc<Mutex<HalfQueue>>, WorkError> {
+    ) -> Result<Arc<Mutex<HalfQueue>>, TransactionError> {
         let _loading = lock(&self.loading);
         if let Some(queue) = self.queue.load_full() {
             return Ok(queue);
         }
-        let queues = StoredQueues { broker };
+        let queues = StoredTransactionQueues { broker };
         let progress = stored_progress(broker);
         let queue = Arc::new(Mutex::new(work::load(&queues, progress, now)?));
         *lock(&self.kept) = Some(progress);
         self.loaded_at.store(now.0, Ordering::Release);
         self.queue.store(Some(queue.clone()));
-        broker.clock.wake_at(TimedWork::Deliveries, now);
+        broker.clock.wake_at(ScheduledTaskKind::Deliveries, now);
         Ok(queue)
     }
 
@@ -214,9 +224,9 @@ impl Transactions {
         &self,
         broker: &TransactionContext<'_>,
         half: &HalfMessage,
-        ending: Ending,
+        ending: TransactionDecision,
         now: Millis,
-    ) -> Result<Ended, WorkError> {
+    ) -> Result<EndTransactionResult, TransactionError> {
         let shared = self.queue(broker, now)?;
         settle(broker, lock(&shared), half, ending, Store::append, now)
     }
@@ -228,9 +238,9 @@ impl Transactions {
         &self,
         broker: &TransactionContext<'_>,
         half: &HalfMessage,
-        ending: Ending,
+        ending: TransactionDecision,
         now: Millis,
-    ) -> Option<Result<Ended, WorkError>> {
+    ) -> Option<Result<EndTransactionResult, TransactionError>> {
         if self.is_reading.load(Ordering::Acquire) {
             return None;
         }
@@ -246,7 +256,7 @@ impl Transactions {
         let Some(queue) = self.queue.load_full() else { return counts };
         let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
         let (mut unread, first) = lock(&queue).open(end, HALF_MESSAGE_READS_MAX);
-        let queues = StoredQueues { broker };
+        let queues = StoredTransactionQueues { broker };
         for half in first.into_iter().filter_map(|at| queues.half_message(at).ok().flatten()) {
             let topic = half.record().properties().get(REAL_TOPIC).unwrap_or_default();
             *counts.entry(topic.to_owned()).or_default() += 1;
@@ -264,10 +274,10 @@ impl Transactions {
         broker: &TransactionContext<'_>,
         record: &Record<'_>,
         now: Millis,
-    ) -> Result<(), WorkError> {
+    ) -> Result<(), TransactionError> {
         let shared = self.queue(broker, now)?;
         let mut queue = lock(&shared);
-        let queues = StoredQueues { broker };
+        let queues = StoredTransactionQueues { broker };
         let (offset, identity) = queues.resume(record, now)?;
         queue.resumed(identity, offset);
         drop(queue);
@@ -305,9 +315,9 @@ impl Transactions {
         broker: &TransactionContext<'_>,
         settings: &Settings,
         now: Millis,
-    ) -> Result<Option<Millis>, WorkError> {
+    ) -> Result<Option<Millis>, TransactionError> {
         let Some(shared) = self.queue.load_full() else { return Ok(None) };
-        let queues = StoredQueues { broker };
+        let queues = StoredTransactionQueues { broker };
         let op_size_max = op_size_max(settings);
         let op_interval_ms = i64::from(settings.broker.transaction_op_batch_interval);
         loop {
@@ -330,11 +340,11 @@ impl Transactions {
         broker: &TransactionContext<'_>,
         shared: &Mutex<HalfQueue>,
         now: Millis,
-    ) -> Result<(), WorkError> {
+    ) -> Result<(), TransactionError> {
         self.is_reading.store(true, Ordering::Release);
         let mut queue = lock(shared);
         let progress = stored_progress(broker);
-        let read = work::load(&StoredQueues { broker }, progress, now);
+        let read = work::load(&StoredTransactionQueues { broker }, progress, now);
         self.is_reading.store(false, Ordering::Release);
         let read = read?;
         let old = std::mem::replace(&mut *queue, read);
@@ -350,12 +360,12 @@ impl Transactions {
         settings: &Settings,
         shared: &Arc<Mutex<HalfQueue>>,
         now: Millis,
-    ) -> Result<Option<Millis>, WorkError> {
+    ) -> Result<Option<Millis>, TransactionError> {
         if broker.outage.is_on() {
             return Ok(None);
         }
         let loaded_at = Millis(self.loaded_at.load(Ordering::Acquire));
-        let rules = Rules {
+        let rules = TransactionCheckOptions {
             answers_since: broker.outage.last(now).max(loaded_at).min(now),
             timeout_ms: settings.broker.transaction_time_out,
             check_max: settings.broker.transaction_check_max,
@@ -365,7 +375,7 @@ impl Transactions {
             log_kept: REPLAY_ALLOWANCE_BYTES,
             expires_before: self.expires_before.load(Ordering::Acquire),
         };
-        let queues = StoredQueues { broker };
+        let queues = StoredTransactionQueues { broker };
         let mut under_way = lock(&self.round);
         let round = match *under_way {
             Some(round) => round,
@@ -385,7 +395,7 @@ impl Transactions {
             }
         };
         *under_way = Some(round);
-        if work::check(shared, &queues, round, now, &rules)? == Turn::GoOn {
+        if work::check(shared, &queues, round, now, &rules)? == CheckOutcome::GoOn {
             return Ok(Some(now));
         }
         *under_way = None;
@@ -478,8 +488,8 @@ pub(super) fn for_each_open(
     broker: &TransactionContext<'_>,
     now: Millis,
     mut each: impl FnMut(HalfMessage),
-) -> Result<(), WorkError> {
-    let queues = StoredQueues { broker };
+) -> Result<(), TransactionError> {
+    let queues = StoredTransactionQueues { broker };
     let queue = work::load(&queues, stored_progress(broker), now)?;
     let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
     for offset in queue.open(end, usize::MAX).1 {
@@ -494,7 +504,7 @@ pub(super) fn for_each_open(
 
 /// Asks a producer about a transaction that is old enough, without storing its half message again.
 pub(super) fn ask_in_place(broker: &TransactionContext<'_>, message: &HalfMessage, now: Millis) {
-    let queues = StoredQueues { broker };
+    let queues = StoredTransactionQueues { broker };
     let half = queues.half(message);
     let from = match half.immunity_ms {
         Some(_) => half.immune_until(),
@@ -502,8 +512,10 @@ pub(super) fn ask_in_place(broker: &TransactionContext<'_>, message: &HalfMessag
     };
     if now > from {
         let queue_offset = message.record().queue_offset().max(0) as u64;
-        let position =
-            Copied { queue_offset, physical_offset: PhysicalOffset(half.physical_offset) };
+        let position = RequeuedHalfMessage {
+            queue_offset,
+            physical_offset: PhysicalOffset(half.physical_offset),
+        };
         queues.ask(message, half.checks.unwrap_or(0).saturating_add(1), position);
     }
 }
@@ -536,23 +548,23 @@ fn write_ops(
     broker: &TransactionContext<'_>,
     queue: &mut HalfQueue,
     now: Millis,
-) -> Result<(), WorkError> {
+) -> Result<(), TransactionError> {
     let size_max = op_size_max(&broker.settings());
-    while work::write_op(queue, &StoredQueues { broker }, size_max, now)? {}
+    while work::write_op(queue, &StoredTransactionQueues { broker }, size_max, now)? {}
     Ok(())
 }
 
-type Append = fn(&Store, &NewRecord<'_>, Millis) -> Result<AppendReceipt, AppendError>;
+type AppendFn = fn(&Store, &NewRecord<'_>, Millis) -> Result<AppendReceipt, AppendError>;
 
 /// Holds the queue while the message is stored, so that no other thread settles it meanwhile.
 fn settle(
     broker: &TransactionContext<'_>,
     mut queue: MutexGuard<'_, HalfQueue>,
     half: &HalfMessage,
-    Ending { decision, is_awaited }: Ending,
-    append: Append,
+    TransactionDecision { decision, is_awaited }: TransactionDecision,
+    append: AppendFn,
     now: Millis,
-) -> Result<Ended, WorkError> {
+) -> Result<EndTransactionResult, TransactionError> {
     let record = half.record();
     let offset = record.queue_offset().max(0) as u64;
     let HalfState::Open(live) = queue.state_of(offset, || half.identity()) else {
@@ -561,38 +573,40 @@ fn settle(
             write_ops(broker, &mut queue, now)?;
             broker.store.note_log();
         }
-        return Ok(Ended::Before);
+        return Ok(EndTransactionResult::Before);
     };
     if !broker.escaped.is_complete(broker.clock.monotonic(now)) {
-        return Err(WorkError::ChangingHands);
+        return Err(TransactionError::ChangingHands);
     }
     // A decision that an acting slave got came first.
-    let is_committed = broker.escaped.has(|| Key::committed(half.identity()));
-    let decision = if is_committed { Decision::Commit } else { decision };
-    if decision == Decision::Commit && !broker.escaped.has(|| Key::ended(half.identity())) {
+    let is_committed = broker.escaped.has(|| EscapeKey::committed(half.identity()));
+    let decision = if is_committed { TransactionOutcome::Commit } else { decision };
+    if decision == TransactionOutcome::Commit
+        && !broker.escaped.has(|| EscapeKey::ended(half.identity()))
+    {
         deliver(broker, &record, append, now)?;
     }
     queue.settle(live);
-    broker.stats.count_transaction(&record, decision == Decision::Commit, now);
-    if decision == Decision::RollBack && is_awaited {
+    broker.stats.count_transaction(&record, decision == TransactionOutcome::Commit, now);
+    if decision == TransactionOutcome::RollBack && is_awaited {
         // A commit leaves a message in the log. Only the op message says that a transaction was
         // rolled back.
         write_ops(broker, &mut queue, now)?;
     }
     if let Some(at) = op_due(&queue, &broker.settings()) {
         drop(queue);
-        broker.clock.wake_at(TimedWork::Deliveries, at);
+        broker.clock.wake_at(ScheduledTaskKind::Deliveries, at);
     }
-    Ok(Ended::Now)
+    Ok(EndTransactionResult::Now)
 }
 
 /// Stores a committed message in its real topic, or in the queue for its delay.
 fn deliver(
     broker: &TransactionContext<'_>,
     half: &Record<'_>,
-    append: Append,
+    append: AppendFn,
     now: Millis,
-) -> Result<(), WorkError> {
+) -> Result<(), TransactionError> {
     let given = half.properties();
     let [topic, queue, level] = given.get_each([REAL_TOPIC, REAL_QID, properties::DELAY]);
     let topic = topic.unwrap_or_default();
@@ -607,7 +621,7 @@ fn deliver(
         broker
             .delays
             .by_timer(&broker.settings(), given, topic, queue_id, now)
-            .map_err(|error| WorkError::Delay(error.to_string()))?
+            .map_err(|error| TransactionError::Delay(error.to_string()))?
     };
     if let Some(waits) = &waits {
         (stored_topic, queue_id) = (waits.topic, waits.queue);

@@ -10,11 +10,11 @@ use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
-use super::notices::Notices;
-use super::{CONSUMER_BYTES_MAX, Member, Members, Memberships, SCAN_INTERVAL_MS};
+use super::notices::RebalanceNotifier;
+use super::{CONSUMER_BYTES_MAX, GroupMember, GroupMembers, Memberships, SCAN_INTERVAL_MS};
 use crate::clock::is_due;
-use crate::filter::Filter;
-use crate::swap_map::SwapMap;
+use crate::filter::MessageFilter;
+use crate::swap_map::CopyOnWriteMap;
 
 /// Bytes of a member, of a subscription, of a tag and of a tag's hash, each without its texts.
 const MEMBER_OVERHEAD_BYTES: usize = 256;
@@ -25,7 +25,7 @@ const TAG_HASH_OVERHEAD_BYTES: usize = 16;
 /// One group's subscription to one topic.
 pub(crate) struct Subscription {
     pub data: SubscriptionData,
-    pub filter: Filter,
+    pub filter: MessageFilter,
     /// The end of the log when the group subscribed, if the group starts there.
     pub since: Option<PhysicalOffset>,
     /// Its memory counts for the client that has sent it, also after that client has left.
@@ -54,7 +54,7 @@ pub(crate) struct ConsumerGroup {
     pub consume_from_where: ConsumeFromWhere,
     /// By topic.
     pub subscriptions: BTreeMap<Arc<str>, Arc<Subscription>>,
-    pub members: Arc<Members>,
+    pub members: Arc<GroupMembers>,
 }
 
 impl ConsumerGroup {
@@ -63,13 +63,13 @@ impl ConsumerGroup {
         self.consume_type == ConsumeType::Actively && !self.members.has_popping()
     }
 
-    pub(crate) fn member(&self, client_id: &str) -> Option<Arc<Member>> {
+    pub(crate) fn member(&self, client_id: &str) -> Option<Arc<GroupMember>> {
         self.members.all().into_iter().find(|member| *member.client_id == *client_id)
     }
 }
 
 /// The part of a heartbeat about one group.
-pub(crate) struct ConsumerBeat<'a> {
+pub(crate) struct ConsumerHeartbeat<'a> {
     pub group: &'a str,
     pub consume_type: ConsumeType,
     pub message_model: MessageModel,
@@ -85,17 +85,17 @@ pub(crate) struct ConsumerBeat<'a> {
 }
 
 #[derive(Default)]
-struct Writer {
+struct ConsumerWriteState {
     memberships: Memberships<QuotaPermit>,
     /// The last fingerprint of each group.
     fingerprints: HashMap<Arc<str>, i32>,
     /// The groups that subscribe to each topic.
     subscribers: HashMap<Arc<str>, BTreeSet<Arc<str>>>,
-    notices: Notices,
+    notices: RebalanceNotifier,
     next_scan: Option<Millis>,
 }
 
-impl Writer {
+impl ConsumerWriteState {
     fn subscribe(&mut self, group: &ConsumerGroup) {
         for topic in group.subscriptions.keys() {
             self.subscribers.entry(topic.clone()).or_default().insert(group.name.clone());
@@ -119,16 +119,16 @@ impl Writer {
     }
 }
 
-pub(crate) struct Consumers {
-    groups: SwapMap<ConsumerGroup>,
-    writer: Mutex<Writer>,
+pub(crate) struct ConsumerRegistry {
+    groups: CopyOnWriteMap<ConsumerGroup>,
+    writer: Mutex<ConsumerWriteState>,
     /// Each user, else each address, gets a share of [`CONSUMER_BYTES_MAX`].
     bytes: FairQuota,
     /// A client that is silent for this long is removed (`channelExpiredTimeout`).
     expire_after_ms: i64,
 }
 
-impl Consumers {
+impl ConsumerRegistry {
     pub(crate) fn new(expire_after_ms: i64) -> Self {
         let (groups, writer, bytes) = <_>::default();
         Self { groups, writer, bytes, expire_after_ms }
@@ -163,8 +163,8 @@ impl Consumers {
     /// [`send_notices`](Self::send_notices) after this.
     pub(crate) fn beat(
         &self,
-        member: Member,
-        beat: &ConsumerBeat<'_>,
+        member: GroupMember,
+        beat: &ConsumerHeartbeat<'_>,
         now: Millis,
     ) -> Option<bool> {
         let mut writer = lock(&self.writer);
@@ -172,7 +172,7 @@ impl Consumers {
         let (connection, holder) = (member.peer.id(), member.peer.holder());
         let known = before.as_ref().and_then(|group| group.members.get(connection));
         let member_bytes =
-            |member: &Member| (MEMBER_OVERHEAD_BYTES + member.client_id.len()) as u64;
+            |member: &GroupMember| (MEMBER_OVERHEAD_BYTES + member.client_id.len()) as u64;
         let needed = member_bytes(&member).saturating_sub(known.as_deref().map_or(0, member_bytes))
             + growth(before.as_deref(), beat, &holder);
         if !self.bytes.has_room(CONSUMER_BYTES_MAX, &holder, needed) {
@@ -197,7 +197,7 @@ impl Consumers {
         writer.next_scan.get_or_insert(now.plus(SCAN_INTERVAL_MS));
         let pops = beat.consume_type == ConsumeType::Pop;
         let was_mixed = group.members.is_mixed();
-        let is_new_member = join(&group, Member { pops, ..member }, now);
+        let is_new_member = join(&group, GroupMember { pops, ..member }, now);
         if group.members.is_mixed() && !was_mixed {
             tracing::warn!(
                 group = %group.name,
@@ -222,16 +222,16 @@ impl Consumers {
             let group = Arc::make_mut(&mut group);
             (group.consume_type, group.message_model, group.consume_from_where) = kind;
         }
-        let update = beat.subscriptions.map_or_else(Update::default, |new| {
+        let update = beat.subscriptions.map_or_else(SubscriptionUpdate::default, |new| {
             let current = &mut Arc::make_mut(&mut group).subscriptions;
             let is_cleared = replaces_popping && !std::mem::take(current).is_empty();
             let subscribe = |data: &SubscriptionData, since| {
                 let share = self.bytes.take(holder.clone(), Subscription::bytes(data));
-                let (filter, data) = (Filter::of(data), data.clone());
+                let (filter, data) = (MessageFilter::of(data), data.clone());
                 Arc::new(Subscription { data, filter, since, share })
             };
             let update = update_subscriptions(current, new, beat.since, subscribe);
-            Update { topics_changed: update.topics_changed || is_cleared, ..update }
+            SubscriptionUpdate { topics_changed: update.topics_changed || is_cleared, ..update }
         });
         if update.topics_changed {
             before.iter().for_each(|before| writer.unsubscribe(before));
@@ -293,7 +293,13 @@ impl Consumers {
         writer.next_scan
     }
 
-    fn leave(&self, writer: &mut Writer, name: &str, connection: ConnectionId, notify: bool) {
+    fn leave(
+        &self,
+        writer: &mut ConsumerWriteState,
+        name: &str,
+        connection: ConnectionId,
+        notify: bool,
+    ) {
         writer.memberships.remove(connection, name);
         let Some(group) = self.get(name) else { return };
         let Some(member) = group.members.remove(connection) else { return };
@@ -309,7 +315,7 @@ impl Consumers {
 }
 
 /// Notes the heartbeat of a member. Returns true if its connection is new in the group.
-fn join(group: &ConsumerGroup, member: Member, now: Millis) -> bool {
+fn join(group: &ConsumerGroup, member: GroupMember, now: Millis) -> bool {
     let known = group.members.get(member.peer.id());
     match &known {
         Some(known) if known.client_id == member.client_id => {
@@ -334,7 +340,7 @@ fn join(group: &ConsumerGroup, member: Member, now: Millis) -> bool {
 }
 
 /// The most bytes that the subscriptions of a heartbeat add to the share of its `holder`.
-fn growth(group: Option<&ConsumerGroup>, beat: &ConsumerBeat<'_>, holder: &QuotaOwner) -> u64 {
+fn growth(group: Option<&ConsumerGroup>, beat: &ConsumerHeartbeat<'_>, holder: &QuotaOwner) -> u64 {
     // Another kind of consumer may replace all subscriptions.
     let group = group.filter(|group| group.consume_type == beat.consume_type);
     let of_one = |data: &SubscriptionData| {
@@ -351,7 +357,7 @@ fn growth(group: Option<&ConsumerGroup>, beat: &ConsumerBeat<'_>, holder: &Quota
 }
 
 #[derive(Default)]
-struct Update {
+struct SubscriptionUpdate {
     topics_changed: bool,
     replaced: bool,
 }
@@ -362,8 +368,8 @@ fn update_subscriptions(
     new: &[SubscriptionData],
     since: Option<PhysicalOffset>,
     subscribe: impl Fn(&SubscriptionData, Option<PhysicalOffset>) -> Arc<Subscription>,
-) -> Update {
-    let mut update = Update::default();
+) -> SubscriptionUpdate {
+    let mut update = SubscriptionUpdate::default();
     for data in new {
         match current.get_mut(data.topic.as_str()) {
             None => {

@@ -23,8 +23,8 @@ use skua_protocol::service::{ConnectionId, Peer};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
-pub(crate) use consumers::{ConsumerBeat, ConsumerGroup, Consumers};
-pub(crate) use producers::Producers;
+pub(crate) use consumers::{ConsumerGroup, ConsumerHeartbeat, ConsumerRegistry};
+pub(crate) use producers::ProducerRegistry;
 pub(crate) use pulled_subscriptions::PulledSubscriptions;
 
 /// How often the tables are checked for silent clients.
@@ -33,7 +33,7 @@ pub(crate) const SCAN_INTERVAL_MS: i64 = 10_000;
 const CONSUMER_BYTES_MAX: u64 = 384 << 20;
 
 /// A client in a group.
-pub(crate) struct Member {
+pub(crate) struct GroupMember {
     pub peer: Arc<dyn Peer>,
     pub client_id: Arc<str>,
     pub language: Language,
@@ -48,7 +48,7 @@ pub(crate) struct Member {
     subscriptions: Mutex<Option<Arc<subscription_sets::TopicFilters>>>,
 }
 
-impl Member {
+impl GroupMember {
     pub(crate) fn new(
         peer: Arc<dyn Peer>,
         client_id: &str,
@@ -101,19 +101,19 @@ impl Member {
 
 /// The members of a group, by their connections. There may be thousands.
 #[derive(Default)]
-pub(crate) struct Members {
-    by_connection: Mutex<BTreeMap<ConnectionId, Arc<Member>>>,
+pub(crate) struct GroupMembers {
+    by_connection: Mutex<BTreeMap<ConnectionId, Arc<GroupMember>>>,
     /// The number of members that pop.
     popping: AtomicUsize,
 }
 
-impl Members {
+impl GroupMembers {
     /// All members, oldest connection first.
-    pub(crate) fn all(&self) -> Vec<Arc<Member>> {
+    pub(crate) fn all(&self) -> Vec<Arc<GroupMember>> {
         lock(&self.by_connection).values().cloned().collect()
     }
 
-    pub(crate) fn get(&self, connection: ConnectionId) -> Option<Arc<Member>> {
+    pub(crate) fn get(&self, connection: ConnectionId) -> Option<Arc<GroupMember>> {
         lock(&self.by_connection).get(&connection).cloned()
     }
 
@@ -121,13 +121,13 @@ impl Members {
         lock(&self.by_connection).len()
     }
 
-    fn insert(&self, member: Arc<Member>) {
+    fn insert(&self, member: Arc<GroupMember>) {
         self.popping.fetch_add(member.pops.into(), Ordering::Relaxed);
         let replaced = lock(&self.by_connection).insert(member.peer.id(), member);
         self.popping.fetch_sub(replaced.is_some_and(|it| it.pops).into(), Ordering::Relaxed);
     }
 
-    fn remove(&self, connection: ConnectionId) -> Option<Arc<Member>> {
+    fn remove(&self, connection: ConnectionId) -> Option<Arc<GroupMember>> {
         let member = lock(&self.by_connection).remove(&connection)?;
         self.popping.fetch_sub(member.pops.into(), Ordering::Relaxed);
         Some(member)
@@ -135,7 +135,7 @@ impl Members {
 
     /// The members that divide the queues among themselves. Members that pop count only if there
     /// are no others, because nobody would pull their queues.
-    pub(crate) fn sharing_queues(&self) -> Vec<Arc<Member>> {
+    pub(crate) fn sharing_queues(&self) -> Vec<Arc<GroupMember>> {
         let mut members = self.all();
         if members.iter().any(|member| !member.pops) {
             members.retain(|member| !member.pops);
@@ -156,12 +156,12 @@ impl Members {
     }
 
     /// The member with the oldest connection.
-    pub(crate) fn first(&self) -> Option<Arc<Member>> {
+    pub(crate) fn first(&self) -> Option<Arc<GroupMember>> {
         lock(&self.by_connection).values().next().cloned()
     }
 
     /// The members whose last heartbeat is more than `limit_ms` old.
-    fn silent(&self, limit_ms: i64, now: Millis) -> Vec<Arc<Member>> {
+    fn silent(&self, limit_ms: i64, now: Millis) -> Vec<Arc<GroupMember>> {
         let members = lock(&self.by_connection);
         members
             .values()

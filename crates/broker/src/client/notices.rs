@@ -18,28 +18,28 @@ const SHORT_DEBOUNCE_MS: i64 = 25;
 const SMALL_GROUP_MEMBERS_MAX: usize = 16;
 
 #[derive(Default)]
-pub(crate) struct Notices {
+pub(crate) struct RebalanceNotifier {
     /// Changed groups that are in no pause, with their number of members.
     ready: BTreeMap<Arc<str>, usize>,
-    paused: HashMap<Arc<str>, Pause>,
+    paused: HashMap<Arc<str>, NotifyDebounce>,
     /// When the pauses may end.
     ends: BTreeSet<(Millis, Arc<str>)>,
 }
 
-struct Pause {
+struct NotifyDebounce {
     since: Millis,
     changes: usize,
     members: usize,
 }
 
-impl Pause {
+impl NotifyDebounce {
     fn end(&self) -> Millis {
         let is_short = self.members <= SMALL_GROUP_MEMBERS_MAX && self.changes <= 1;
         self.since.plus(if is_short { SHORT_DEBOUNCE_MS } else { NOTIFY_DEBOUNCE_MS })
     }
 }
 
-impl Notices {
+impl RebalanceNotifier {
     /// The group has changed, and has this number of members now.
     pub(crate) fn note_change(&mut self, group: &Arc<str>, members: usize) {
         match self.paused.get_mut(group) {
@@ -62,12 +62,12 @@ impl Notices {
         }
         let ready = std::mem::take(&mut self.ready);
         for (group, &members) in &ready {
-            self.pause(group.clone(), Pause { since: now, changes: 0, members });
+            self.pause(group.clone(), NotifyDebounce { since: now, changes: 0, members });
         }
         (ready.into_keys().collect(), self.ends.first().map(|(end, _)| *end))
     }
 
-    fn pause(&mut self, group: Arc<str>, pause: Pause) {
+    fn pause(&mut self, group: Arc<str>, pause: NotifyDebounce) {
         self.ends.insert((pause.end(), group.clone()));
         self.paused.insert(group, pause);
     }
@@ -79,7 +79,7 @@ mod tests {
 
     /// The times of the notices if `joins` consumers join a group of `members`, one every `every_ms`.
     fn told(members: usize, joins: usize, every_ms: usize) -> Vec<usize> {
-        let (mut notices, group) = (Notices::default(), Arc::from("g"));
+        let (mut notices, group) = (RebalanceNotifier::default(), Arc::from("g"));
         let is_told = |&now: &usize| {
             if now % every_ms == 0 && now / every_ms < joins {
                 notices.note_change(&group, members + now / every_ms + 1);

@@ -10,59 +10,59 @@ use skua_protocol::share::{FairQuota, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
-use super::requests::Requests;
-use super::{Member, Members, Memberships, SCAN_INTERVAL_MS};
+use super::requests::RequestOwners;
+use super::{GroupMember, GroupMembers, Memberships, SCAN_INTERVAL_MS};
 use crate::clock::is_due;
-use crate::swap_map::SwapMap;
+use crate::swap_map::CopyOnWriteMap;
 
 /// Bytes for the members of all groups, and for one member without its names.
 const PRODUCER_BYTES_MAX: u64 = 256 << 20;
 const MEMBER_OVERHEAD_BYTES: usize = 256;
 
 /// The clients by their ids and connections, each with the number of its groups.
-type Clients = BTreeMap<(Arc<str>, ConnectionId), (Arc<Member>, usize)>;
+type ProducersById = BTreeMap<(Arc<str>, ConnectionId), (Arc<GroupMember>, usize)>;
 
 #[derive(Default)]
-struct Writer {
+struct ProducerWriteState {
     memberships: Memberships<QuotaPermit>,
     bytes: FairQuota,
     next_scan: Option<Millis>,
 }
 
-pub(crate) struct Producers {
-    groups: SwapMap<Members>,
+pub(crate) struct ProducerRegistry {
+    groups: CopyOnWriteMap<GroupMembers>,
     /// For replies.
-    clients: Mutex<Clients>,
-    pub requests: Requests,
-    writer: Mutex<Writer>,
+    clients: Mutex<ProducersById>,
+    pub requests: RequestOwners,
+    writer: Mutex<ProducerWriteState>,
     expire_after_ms: i64,
     /// Counts notifications, so that each member gets its turn.
     turn: AtomicUsize,
 }
 
-impl Producers {
+impl ProducerRegistry {
     pub(crate) fn new(expire_after_ms: i64) -> Self {
         Self {
-            groups: SwapMap::default(),
+            groups: CopyOnWriteMap::default(),
             clients: Mutex::default(),
-            requests: Requests::default(),
+            requests: RequestOwners::default(),
             writer: Mutex::default(),
             expire_after_ms,
             turn: AtomicUsize::new(0),
         }
     }
 
-    pub(crate) fn get(&self, group: &str) -> Option<Arc<Members>> {
+    pub(crate) fn get(&self, group: &str) -> Option<Arc<GroupMembers>> {
         self.groups.get(group)
     }
 
     /// All groups, sorted by name.
-    pub(crate) fn all(&self) -> Vec<(Arc<str>, Arc<Members>)> {
+    pub(crate) fn all(&self) -> Vec<(Arc<str>, Arc<GroupMembers>)> {
         self.groups.entries()
     }
 
     /// The client that gets a reply: the newest connection with the id, of the user who sent the request.
-    pub(crate) fn receiver_of(&self, reply: Properties<'_>) -> Option<Arc<Member>> {
+    pub(crate) fn receiver_of(&self, reply: Properties<'_>) -> Option<Arc<GroupMember>> {
         let id: Arc<str> = reply.get(REPLY_TO_CLIENT)?.into();
         let user = self.requests.user_of(reply);
         let clients = lock(&self.clients);
@@ -84,7 +84,7 @@ impl Producers {
         &self,
         group: &str,
         request: &Command,
-        may_see: impl Fn(&Member) -> bool,
+        may_see: impl Fn(&GroupMember) -> bool,
     ) -> bool {
         let Some(group) = self.get(group) else { return false };
         let members = group.all();
@@ -97,7 +97,7 @@ impl Producers {
     }
 
     /// Returns false if the client's user, or else its address, has no room for another member.
-    pub(crate) fn beat(&self, member: Member, group: &str, now: Millis) -> bool {
+    pub(crate) fn beat(&self, member: GroupMember, group: &str, now: Millis) -> bool {
         let mut writer = lock(&self.writer);
         let connection = member.peer.id();
         writer.next_scan.get_or_insert(now.plus(SCAN_INTERVAL_MS));
@@ -165,7 +165,7 @@ impl Producers {
         }
     }
 
-    fn leave(&self, writer: &mut Writer, name: &str, connection: ConnectionId) {
+    fn leave(&self, writer: &mut ProducerWriteState, name: &str, connection: ConnectionId) {
         writer.memberships.remove(connection, name);
         let Some(group) = self.get(name) else { return };
         let Some(leaving) = group.remove(connection) else { return };
@@ -177,7 +177,9 @@ impl Producers {
 }
 
 /// The first client, if all have the same user.
-fn of_one_user<'a>(mut clients: impl Iterator<Item = &'a Arc<Member>>) -> Option<Arc<Member>> {
+fn of_one_user<'a>(
+    mut clients: impl Iterator<Item = &'a Arc<GroupMember>>,
+) -> Option<Arc<GroupMember>> {
     let first = clients.next()?;
     clients.all(|client| client.user == first.user).then(|| first.clone())
 }
@@ -192,10 +194,10 @@ mod tests {
 
     #[test]
     fn an_id_ends_with_its_last_group() {
-        let (producers, peer, now) = (Producers::new(1000), TestPeer::new(1), Millis(0));
+        let (producers, peer, now) = (ProducerRegistry::new(1000), TestPeer::new(1), Millis(0));
         for (id, group) in [("stays", "A"), ("stays", "B"), ("goes", "C")] {
             assert!(producers.beat(
-                Member::new(peer.clone(), id, Language::JAVA, 0, now),
+                GroupMember::new(peer.clone(), id, Language::JAVA, 0, now),
                 group,
                 now
             ));
@@ -209,12 +211,16 @@ mod tests {
 
     #[test]
     fn a_producer_takes_little_memory() {
-        let (producers, now) = (Producers::new(1000), Millis(0));
+        let (producers, now) = (ProducerRegistry::new(1000), Millis(0));
         let peers: Vec<_> = (0..1000).map(TestPeer::new).collect();
         let held = allocation_counter::measure(|| {
             for peer in &peers {
                 let id = format!("10.0.0.1@{}", peer.id().0);
-                producers.beat(Member::new(peer.clone(), &id, Language::JAVA, 0, now), "G", now);
+                producers.beat(
+                    GroupMember::new(peer.clone(), &id, Language::JAVA, 0, now),
+                    "G",
+                    now,
+                );
             }
         });
         assert!(held.bytes_current < 450 * 1000, "{} bytes", held.bytes_current);

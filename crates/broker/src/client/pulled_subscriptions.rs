@@ -15,23 +15,23 @@ use crate::clock::is_due;
 const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
 const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
 
-struct Subscribed {
+struct PulledSubscription {
     expression: Box<str>,
     kind: Box<str>,
     /// When the last request with this subscription came.
     at: Millis,
 }
 
-type Topics = HashMap<Box<str>, Subscribed>;
+type SubscriptionsByTopic = HashMap<Box<str>, PulledSubscription>;
 
 #[derive(Default)]
-struct Groups {
-    by_name: HashMap<Box<str>, Topics>,
+struct SubscriptionsByGroup {
+    by_name: HashMap<Box<str>, SubscriptionsByTopic>,
     bytes: usize,
     next_scan: Millis,
 }
 
-impl Subscribed {
+impl PulledSubscription {
     fn memory(&self, group: &str, topic: &str) -> usize {
         SUBSCRIPTION_OVERHEAD_BYTES
             + group.len()
@@ -45,7 +45,7 @@ impl Subscribed {
 /// `subscriptionExpiredTimeout`.
 #[derive(Default)]
 pub(crate) struct PulledSubscriptions {
-    groups: Mutex<Groups>,
+    groups: Mutex<SubscriptionsByGroup>,
 }
 
 impl PulledSubscriptions {
@@ -56,7 +56,7 @@ impl PulledSubscriptions {
         (kind, expression): (&str, &str),
         now: Millis,
     ) {
-        let Groups { by_name, bytes, .. } = &mut *lock(&self.groups);
+        let SubscriptionsByGroup { by_name, bytes, .. } = &mut *lock(&self.groups);
         if let Some(topics) = by_name.get_mut(group)
             && let Some(known) = topics.get_mut(topic)
         {
@@ -67,7 +67,7 @@ impl PulledSubscriptions {
             *bytes -= known.memory(group, topic);
             topics.remove(topic);
         }
-        let new = Subscribed { expression: expression.into(), kind: kind.into(), at: now };
+        let new = PulledSubscription { expression: expression.into(), kind: kind.into(), at: now };
         let memory = new.memory(group, topic);
         // Only admin requests read it, so it may be left out to limit the memory.
         if *bytes + memory <= SUBSCRIPTION_BYTES_MAX {
@@ -78,7 +78,7 @@ impl PulledSubscriptions {
 
     /// Removes the expired subscriptions from time to time, if they may soon take the room of others.
     pub(crate) fn expire_due(&self, expire_after_ms: i64, now: Millis) {
-        let Groups { by_name, bytes, next_scan } = &mut *lock(&self.groups);
+        let SubscriptionsByGroup { by_name, bytes, next_scan } = &mut *lock(&self.groups);
         if *bytes < SUBSCRIPTION_BYTES_MAX / 2 || !is_due(*next_scan, SCAN_INTERVAL_MS, now) {
             return;
         }

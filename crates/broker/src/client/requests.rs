@@ -13,19 +13,19 @@ use skua_protocol::sync::lock;
 const REQUESTS_PER_USER_MAX: usize = 16_384;
 
 #[derive(Default)]
-pub(crate) struct Requests {
+pub(crate) struct RequestOwners {
     hasher: RandomState,
-    table: Mutex<Table>,
+    table: Mutex<RequestOwnerTable>,
 }
 
 #[derive(Default)]
-struct Table {
+struct RequestOwnerTable {
     users: HashMap<u64, Arc<str>>,
     /// The oldest request comes first.
     by_user: HashMap<Arc<str>, VecDeque<u64>>,
 }
 
-impl Requests {
+impl RequestOwners {
     /// A request and its reply have the same key.
     fn key(&self, message: Properties<'_>) -> u64 {
         self.hasher.hash_one(message.get_each([REPLY_TO_CLIENT, CORRELATION_ID]))
@@ -34,7 +34,7 @@ impl Requests {
     /// The first sender counts, because each consumer of the request could send a copy.
     pub(crate) fn note(&self, request: Properties<'_>, user: &str) {
         let key = self.key(request);
-        let Table { users, by_user } = &mut *lock(&self.table);
+        let RequestOwnerTable { users, by_user } = &mut *lock(&self.table);
         let Entry::Vacant(entry) = users.entry(key) else { return };
         let own = by_user.entry(user.into());
         entry.insert(own.key().clone());

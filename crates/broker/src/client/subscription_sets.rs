@@ -10,7 +10,7 @@ use skua_protocol::share::{FairQuota, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, by_name, names};
 
-use super::{CONSUMER_BYTES_MAX, Member, Members};
+use super::{CONSUMER_BYTES_MAX, GroupMember, GroupMembers};
 
 /// The subscriptions of a consumer with more topics are not kept, to limit the memory.
 const TRACKED_TOPICS_MAX: usize = 1024;
@@ -45,7 +45,7 @@ fn filter_of(data: &SubscriptionData) -> TopicFilter {
     TopicFilter { topic: names::shown(&data.topic), expression }
 }
 
-impl Members {
+impl GroupMembers {
     /// Keeps the subscriptions from a member's heartbeat, if its share of `bytes` has room for them.
     pub(super) fn note_subscriptions(
         &self,
@@ -76,7 +76,7 @@ impl Members {
 
     /// The members by their subscriptions. Empty if all have the same.
     pub(crate) fn differing_subscriptions(&self) -> Vec<SubscriptionSet> {
-        let mut sets = BTreeMap::<Arc<[TopicFilter]>, Vec<Arc<Member>>>::new();
+        let mut sets = BTreeMap::<Arc<[TopicFilter]>, Vec<Arc<GroupMember>>>::new();
         for member in self.all() {
             let filters = lock(&member.subscriptions).clone();
             if let Some(filters) = filters {
@@ -94,11 +94,16 @@ impl Members {
         let differing = sets.iter().flat_map(|(set, _)| set.iter()).filter(|it| !is_in_all(it));
         let topics: BTreeSet<&str> = differing.map(|filter| &*filter.topic).collect();
         let topics: Vec<&str> = topics.into_iter().take(TOPICS_MAX).collect();
-        let shown = |(set, members): &(Arc<[TopicFilter]>, Vec<Arc<Member>>)| SubscriptionSet {
-            client_count: members.len(),
-            clients: members.iter().take(CLIENTS_MAX).map(|it| it.client_id.to_string()).collect(),
-            filters: set.iter().filter(|it| topics.contains(&&*it.topic)).cloned().collect(),
-        };
+        let shown =
+            |(set, members): &(Arc<[TopicFilter]>, Vec<Arc<GroupMember>>)| SubscriptionSet {
+                client_count: members.len(),
+                clients: members
+                    .iter()
+                    .take(CLIENTS_MAX)
+                    .map(|it| it.client_id.to_string())
+                    .collect(),
+                filters: set.iter().filter(|it| topics.contains(&&*it.topic)).cloned().collect(),
+            };
         sets.iter().map(shown).collect()
     }
 }

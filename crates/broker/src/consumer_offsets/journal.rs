@@ -12,28 +12,28 @@ use skua_protocol::sync::lock;
 use super::{ConsumerOffsets, GroupOffsets, LocalCommit, TOPIC_GROUP_SEPARATOR};
 use crate::group_queue::GroupQueue;
 use crate::table_change::{
-    CONFIGS_PER_RECORD_MAX, Change, LoggedTable, OFFSETS_PER_RECORD_MAX, OffsetChanges,
+    CONFIGS_PER_RECORD_MAX, MetadataRecord, OFFSETS_PER_RECORD_MAX, OffsetChanges, ReplicatedTable,
 };
 
 /// A record gets no further offset after so many bytes of names.
 const NAMES_LEN_MAX: usize = 64 << 10;
 
-/// The changes since the last [`LoggedTable::take_changes`]. Has no values,
+/// The changes since the last [`ReplicatedTable::take_changes`]. Has no values,
 /// because only the newest value counts.
 #[derive(Default)]
-pub(super) struct Journal {
+pub(super) struct OffsetChangeTracker {
     is_kept: AtomicBool,
-    changes: Mutex<Changes>,
+    changes: Mutex<DirtyOffsets>,
 }
 
 #[derive(Default)]
-struct Changes {
+struct DirtyOffsets {
     keys: VecDeque<GroupQueue<Box<str>>>,
     topics: Vec<String>,
     groups: Vec<String>,
 }
 
-impl Journal {
+impl OffsetChangeTracker {
     pub(crate) fn is_kept(&self) -> bool {
         self.is_kept.load(Ordering::Acquire)
     }
@@ -101,7 +101,7 @@ impl ConsumerOffsets {
                 }
             }
         }
-        *lock(&self.journal.changes) = Changes::default();
+        *lock(&self.journal.changes) = DirtyOffsets::default();
     }
 
     /// Forgets the offsets that `whole` does not have, unless they were committed at this follower.
@@ -123,7 +123,7 @@ impl ConsumerOffsets {
     }
 }
 
-impl LoggedTable for ConsumerOffsets {
+impl ReplicatedTable for ConsumerOffsets {
     /// Only a [leader](Self::lead) notes changes. A follower sends its commits to the leader.
     fn begin_journal(&self) {}
 
@@ -148,9 +148,9 @@ impl LoggedTable for ConsumerOffsets {
         !(changes.keys.is_empty() && changes.topics.is_empty() && changes.groups.is_empty())
     }
 
-    fn take_changes(&self, change: &mut Change) {
+    fn take_changes(&self, change: &mut MetadataRecord) {
         let (keys, removed_topics, removed_groups) = {
-            let Changes { keys, topics, groups } = &mut *lock(&self.journal.changes);
+            let DirtyOffsets { keys, topics, groups } = &mut *lock(&self.journal.changes);
             // A record that is too long for the log would block all later changes.
             let some = |names: &mut Vec<_>| {
                 names.split_off(names.len().saturating_sub(CONFIGS_PER_RECORD_MAX))
@@ -186,7 +186,7 @@ impl LoggedTable for ConsumerOffsets {
         change.offsets = taken;
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         let taken = std::mem::take(&mut change.offsets);
         if !self.journal.is_kept() {
             return;
@@ -213,7 +213,7 @@ impl LoggedTable for ConsumerOffsets {
         }
     }
 
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let changes = std::mem::take(&mut change.offsets);
         if changes.is_whole {
             self.drop_unknown(&changes);

@@ -6,7 +6,7 @@
 use skua_protocol::PhysicalOffset;
 use skua_protocol::sync::lock;
 
-use super::{ConsumerOffsets, GroupOffsets, Marks};
+use super::{ConsumerOffsets, GroupOffsets, QueueOffsetEntry};
 use crate::group_queue::GroupQueue;
 
 /// The most pops of a topic and group that are remembered one by one. Above this number, the last
@@ -15,7 +15,7 @@ const TRACKED_POPS_MAX: usize = 16;
 
 /// A pop whose check point was not agreed on when it was last looked at.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Popped {
+pub(super) struct UncommittedPop {
     queue: i32,
     /// The queue offset of the first message.
     from: i64,
@@ -25,7 +25,7 @@ pub(super) struct Popped {
 
 impl GroupOffsets {
     /// The committed offset without the pops whose check points end after `confirmed`.
-    pub(super) fn sure(&self, marks: &Marks, confirmed: PhysicalOffset) -> Option<i64> {
+    pub(super) fn sure(&self, marks: &QueueOffsetEntry, confirmed: PhysicalOffset) -> Option<i64> {
         let open = self.popped.iter().filter(|pop| pop.queue == marks.queue && pop.end > confirmed);
         Some(open.fold(marks.committed?, |offset, pop| offset.min(pop.from)))
     }
@@ -63,7 +63,7 @@ impl ConsumerOffsets {
             let is_full = popped.len() >= TRACKED_POPS_MAX;
             match popped.iter_mut().rfind(|pop| pop.queue == queue) {
                 Some(last) if is_full => (last.from, last.end) = (last.from.min(from), end),
-                _ => popped.push(Popped { queue, from, end }),
+                _ => popped.push(UncommittedPop { queue, from, end }),
             }
         });
     }

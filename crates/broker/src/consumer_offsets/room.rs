@@ -30,7 +30,7 @@ const TOPIC_GROUP_JSON_OVERHEAD: u64 = 7;
      are of this client, so it gets no room for {queues} new ones; delete groups or topics that \
      are not used"
 )]
-pub(crate) struct OffsetsFull {
+pub(crate) struct OffsetTableFull {
     taken: u64,
     own: u64,
     queues: usize,
@@ -38,20 +38,20 @@ pub(crate) struct OffsetsFull {
 
 /// Who has added an entry, and how long it is.
 #[derive(Debug)]
-pub(super) struct Charge {
+pub(super) struct QuotaCharge {
     holder: QuotaOwner,
     len: u64,
 }
 
 #[derive(Default)]
-pub(super) struct Room {
+pub(super) struct OffsetTableQuota {
     taken: AtomicU64,
     holders: Mutex<HashMap<QuotaOwner, u64>>,
     /// Refused commits whose clients were not told.
     dropped: AtomicU64,
 }
 
-impl Room {
+impl OffsetTableQuota {
     /// Counts `len` bytes that were added to a topic and group.
     fn add(&self, progress: &mut GroupOffsets, len: u64) {
         self.taken.fetch_add(len, Ordering::Relaxed);
@@ -65,7 +65,7 @@ impl Room {
     pub(crate) fn remove(&self, topic: &str, group: &str, progress: &GroupOffsets) {
         let len = pair_len(topic, group) + progress.queues.len() as u64 * QUEUE_JSON_LEN;
         self.taken.fetch_sub(len, Ordering::Relaxed);
-        let Some(Charge { holder, len }) = &progress.charge else { return };
+        let Some(QuotaCharge { holder, len }) = &progress.charge else { return };
         let mut holders = lock(&self.holders);
         if let Some(own) = holders.get_mut(holder) {
             *own = own.saturating_sub(*len);
@@ -90,7 +90,7 @@ impl Room {
         }
     }
 
-    fn check(&self, len: u64, queues: usize, holder: &QuotaOwner) -> Result<(), OffsetsFull> {
+    fn check(&self, len: u64, queues: usize, holder: &QuotaOwner) -> Result<(), OffsetTableFull> {
         let taken = self.taken.load(Ordering::Relaxed);
         // Nobody has more than all together, so usually there is no need to look.
         if may_take(OFFSET_TABLE_LEN_MAX, taken + len, taken + len) {
@@ -100,7 +100,7 @@ impl Room {
         if may_take(OFFSET_TABLE_LEN_MAX, taken + len, own + len) {
             Ok(())
         } else {
-            Err(OffsetsFull { taken, own, queues })
+            Err(OffsetTableFull { taken, own, queues })
         }
     }
 }
@@ -141,7 +141,7 @@ impl ConsumerOffsets {
         topic: &str,
         queues: impl Iterator<Item = i32> + Clone,
         holder: impl FnOnce() -> QuotaOwner,
-    ) -> Result<(), OffsetsFull> {
+    ) -> Result<(), OffsetTableFull> {
         let missing = self.with(group, topic, |progress| {
             queues.clone().filter(|queue| !progress.has(*queue)).count()
         });
@@ -153,7 +153,7 @@ impl ConsumerOffsets {
         let holder = holder();
         self.room.check(pair + missing as u64 * QUEUE_JSON_LEN, missing, &holder)?;
         self.with_mut(group, topic, |progress| {
-            progress.charge.get_or_insert(Charge { holder, len: 0 });
+            progress.charge.get_or_insert(QuotaCharge { holder, len: 0 });
             for queue in queues {
                 progress.marks_mut(queue);
             }

@@ -141,7 +141,7 @@ fn what_a_group_has_not_agreed_on_is_delivered_again() {
         assert!(test.store.open_appends().is_some());
         drop(
             test.broker
-                .lead(term, crate::Succession::Clean, test.now)
+                .lead(term, crate::LogCompleteness::Clean, test.now)
                 .expect("nothing fails on this disk"),
         );
     };
@@ -179,7 +179,7 @@ fn javas_progress_file_is_understood() {
     let files = std::sync::Arc::new(crate::files::tests::MemoryFiles::default());
     let file_of = |name| ConfigFile::new(files.clone(), name);
     file_of(DELAY_OFFSET_FILE).save(|| file.into()).expect("memory");
-    let rules = SaveRules { interval_ms: 10_000, version_step: 200 };
+    let rules = PersistOptions { interval_ms: 10_000, version_step: 200 };
     let levels = DelayLevels::open(&[1_000; 18], 0, file_of(DELAY_OFFSET_FILE), rules, Millis(0))
         .expect("Java's");
     assert_eq!(levels.levels[0].next.load(Ordering::Relaxed), 2);

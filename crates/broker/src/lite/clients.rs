@@ -1,6 +1,6 @@
 //! The clients of lite topics: their subscriptions, and the events for them (Java:
 //! `LiteSubscriptionRegistryImpl`, `LiteEventDispatcher`). This module does no work outside itself.
-//! It asks the [`BrokerView`] and returns [`Effect`]s.
+//! It asks the [`BrokerView`] and returns [`LiteEffect`]s.
 //!
 //! If a lite topic may have messages for a group, one of the group's clients gets an event. If the
 //! client does not pop, its events go to another client of the group. If a client has too many
@@ -18,7 +18,7 @@ use skua_protocol::Millis;
 use skua_protocol::service::Peer;
 use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
 
-use events::{Events, Round};
+use events::{DispatchTarget, LiteEventQueue};
 
 type Name = Arc<str>;
 
@@ -30,7 +30,7 @@ const WILDCARD_SEPARATOR: char = '@';
 /// Clients with a subscription, which may be empty.
 const CLIENTS_MAX: usize = 131_072;
 
-pub(crate) struct Rules {
+pub(crate) struct LiteOptions {
     /// Pops read only the lite topics with events. If false, they read all lite topics of the
     /// client.
     pub by_events: bool,
@@ -44,7 +44,7 @@ pub(crate) struct Rules {
 
 /// The attributes of a group.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct GroupFacts {
+pub(crate) struct GroupAttributes {
     pub bound: Option<Name>,
     pub wildcard: bool,
     pub exclusive: bool,
@@ -55,7 +55,7 @@ pub(crate) struct GroupFacts {
 
 /// Questions of this module to the broker.
 pub(crate) trait BrokerView {
-    fn group(&self, group: &str) -> GroupFacts;
+    fn group(&self, group: &str) -> GroupAttributes;
     /// 0 if the light queue has no messages.
     fn max_offset(&self, queue: &str) -> i64;
     /// -1 if there is no committed offset.
@@ -65,14 +65,14 @@ pub(crate) trait BrokerView {
 }
 
 /// The input and the results of a change.
-pub(crate) struct Change<'a> {
+pub(crate) struct ChangeContext<'a> {
     pub broker: &'a dyn BrokerView,
-    pub rules: &'a Rules,
-    pub effects: Vec<Effect>,
+    pub rules: &'a LiteOptions,
+    pub effects: Vec<LiteEffect>,
     pub now: Millis,
 }
 
-pub(crate) enum Effect {
+pub(crate) enum LiteEffect {
     /// A waiting pop of the client must try again.
     Wake { client: Name, group: Name },
     /// The lite topic is empty, so a group without an offset begins with its first message.
@@ -85,7 +85,7 @@ pub(crate) enum Effect {
 
 /// Where the group begins for a new subscriber (Java: `OffsetOption`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Start {
+pub(crate) enum StartPosition {
     Min,
     Max,
     At(i64),
@@ -128,18 +128,18 @@ impl Subscription {
 }
 
 /// A client and its group.
-type Member = (Name, Name);
+type LiteClientKey = (Name, Name);
 
-fn member(client: &str, group: &str) -> Member {
+fn member(client: &str, group: &str) -> LiteClientKey {
     (client.into(), group.into())
 }
 
 #[derive(Default)]
 pub(crate) struct LiteClients {
-    peers: HashMap<Member, Arc<dyn Peer>>,
-    subscriptions: BTreeMap<Member, Subscription>,
+    peers: HashMap<LiteClientKey, Arc<dyn Peer>>,
+    subscriptions: BTreeMap<LiteClientKey, Subscription>,
     /// By light queue, or by `parent@group` for wildcard groups.
-    members: HashMap<Name, BTreeSet<Member>>,
+    members: HashMap<Name, BTreeSet<LiteClientKey>>,
     /// The wildcard groups of each parent.
     wildcards: HashMap<Name, BTreeSet<Name>>,
     /// The number of pairs of client and lite topic.
@@ -147,12 +147,12 @@ pub(crate) struct LiteClients {
     /// The pairs and the clients of each user, or else of each address.
     slots: FairQuota,
     clients: FairQuota,
-    events: BTreeMap<Member, Events>,
-    unresponsive: HashMap<Member, Millis>,
+    events: BTreeMap<LiteClientKey, LiteEventQueue>,
+    unresponsive: HashMap<LiteClientKey, Millis>,
     /// Planned checks of all lite topics of a client or of a wildcard group.
-    rounds: BTreeSet<(Millis, Round)>,
+    rounds: BTreeSet<(Millis, DispatchTarget)>,
     /// The same rounds without their times.
-    scheduled: BTreeSet<Round>,
+    scheduled: BTreeSet<DispatchTarget>,
     turn: usize,
     scan_at: Option<Millis>,
     check_at: Option<Millis>,
@@ -181,7 +181,7 @@ impl LiteClients {
     }
 
     /// The clients and groups that get the messages of a light queue.
-    pub(crate) fn members(&self, queue: &str) -> Vec<Member> {
+    pub(crate) fn members(&self, queue: &str) -> Vec<LiteClientKey> {
         let own = self.members.get(queue).into_iter().flatten().cloned();
         let wildcards = super::parent_of(queue).and_then(|parent| self.wildcards.get(parent));
         let wildcards = wildcards.into_iter().flatten();
@@ -209,7 +209,7 @@ impl LiteClients {
         &self,
         of: Subscriber<'_>,
         more: usize,
-        rules: &Rules,
+        rules: &LiteOptions,
     ) -> Result<(), SubscribeError> {
         let known = self.subscriptions.get(&member(of.client, of.group));
         if known.is_none() && !self.clients.has_room(CLIENTS_MAX as u64, of.holder, 1) {
@@ -225,9 +225,9 @@ impl LiteClients {
 
     fn subscription(
         &mut self,
-        of: &Member,
+        of: &LiteClientKey,
         holder: &QuotaOwner,
-        at: &Change<'_>,
+        at: &ChangeContext<'_>,
     ) -> &mut Subscription {
         let every = at.rules.subscriptions_checked_every_ms.max(1);
         self.check_at.get_or_insert_with(|| at.now.plus(every));
@@ -247,8 +247,8 @@ impl LiteClients {
         &mut self,
         of: Subscriber<'_>,
         queues: Vec<Name>,
-        start: Start,
-        at: &mut Change<'_>,
+        start: StartPosition,
+        at: &mut ChangeContext<'_>,
     ) -> Result<(), SubscribeError> {
         self.check_room(of, queues.len(), at.rules)?;
         let facts = at.broker.group(of.group);
@@ -270,7 +270,12 @@ impl LiteClients {
     }
 
     /// Removes light queues from a client's subscription.
-    pub(crate) fn remove(&mut self, of: Subscriber<'_>, queues: &[Name], at: &mut Change<'_>) {
+    pub(crate) fn remove(
+        &mut self,
+        of: Subscriber<'_>,
+        queues: &[Name],
+        at: &mut ChangeContext<'_>,
+    ) {
         if self.check_room(of, 0, at.rules).is_err() {
             // The client has no subscription.
             return;
@@ -283,7 +288,7 @@ impl LiteClients {
         }
         for queue in queues {
             if self.leave(&member, queue) && resets {
-                reset(queue, of, Start::Min, at);
+                reset(queue, of, StartPosition::Min, at);
             }
         }
     }
@@ -294,7 +299,7 @@ impl LiteClients {
         &mut self,
         of: Subscriber<'_>,
         queues: Vec<Name>,
-        at: &mut Change<'_>,
+        at: &mut ChangeContext<'_>,
     ) -> Result<(), SubscribeError> {
         let mut new: BTreeSet<Name> = queues.into_iter().collect();
         let old = self.subscriptions.get(&member(of.client, of.group));
@@ -318,7 +323,7 @@ impl LiteClients {
     }
 
     /// Removes a client. Its events go to other clients.
-    pub(crate) fn remove_client(&mut self, client: &str, group: &str, at: &mut Change<'_>) {
+    pub(crate) fn remove_client(&mut self, client: &str, group: &str, at: &mut ChangeContext<'_>) {
         let member = member(client, group);
         self.peers.remove(&member);
         let Some(subscription) = self.subscriptions.remove(&member) else { return };
@@ -340,23 +345,29 @@ impl LiteClients {
         }
     }
 
-    fn join(&mut self, member: Member, queue: &Name, by: &QuotaOwner, at: &mut Change<'_>) {
+    fn join(
+        &mut self,
+        member: LiteClientKey,
+        queue: &Name,
+        by: &QuotaOwner,
+        at: &mut ChangeContext<'_>,
+    ) {
         let group = member.1.clone();
         if !self.members.entry(queue.clone()).or_default().insert(member) {
             return;
         }
         self.pairs += 1;
         if at.broker.group(&group).wildcard {
-            self.schedule(Round::Wildcard { group }, WILDCARD_INITIAL_DELAY_MS, at.now);
+            self.schedule(DispatchTarget::Wildcard { group }, WILDCARD_INITIAL_DELAY_MS, at.now);
         } else if at.broker.max_offset(queue) > 0 {
             self.dispatch(Some(&group), queue, None, at);
         } else {
-            at.effects.push(Effect::Begin { group, queue: queue.clone(), by: by.clone() });
+            at.effects.push(LiteEffect::Begin { group, queue: queue.clone(), by: by.clone() });
         }
     }
 
     /// Returns false if the client was no member.
-    fn leave(&mut self, member: &Member, queue: &Name) -> bool {
+    fn leave(&mut self, member: &LiteClientKey, queue: &Name) -> bool {
         let Some(members) = self.members.get_mut(queue) else { return false };
         let left = members.remove(member);
         if members.is_empty() {
@@ -367,10 +378,17 @@ impl LiteClients {
     }
 
     /// Removes the lite topic from the other clients of the group.
-    fn exclude(&mut self, by: Subscriber<'_>, queue: &Name, resets: bool, at: &mut Change<'_>) {
+    fn exclude(
+        &mut self,
+        by: Subscriber<'_>,
+        queue: &Name,
+        resets: bool,
+        at: &mut ChangeContext<'_>,
+    ) {
         let group = by.group;
         let members = self.members.get(queue).into_iter().flatten();
-        let others: Vec<Member> = members.filter(|(_, of)| **of == *group).cloned().collect();
+        let others: Vec<LiteClientKey> =
+            members.filter(|(_, of)| **of == *group).cloned().collect();
         for member in others {
             if let Some(subscription) = self.subscriptions.get_mut(&member) {
                 subscription.change(|queues| queues.remove(queue));
@@ -381,7 +399,7 @@ impl LiteClients {
             if let Some(peer) = self.peers.get(&member) {
                 let (client, group) = member.clone();
                 let peer = peer.clone();
-                at.effects.push(Effect::NotifyExcluded {
+                at.effects.push(LiteEffect::NotifyExcluded {
                     peer,
                     client,
                     group,
@@ -389,7 +407,7 @@ impl LiteClients {
                 });
             }
             if self.leave(&member, queue) && resets {
-                reset(queue, by, Start::Min, at);
+                reset(queue, by, StartPosition::Min, at);
             }
             if !self.subscriptions.contains_key(&member) {
                 self.peers.remove(&member);
@@ -402,18 +420,18 @@ fn wildcard_mark(parent: &str, group: &str) -> Name {
     format!("{parent}{WILDCARD_SEPARATOR}{group}").into()
 }
 
-fn reset(queue: &Name, by: Subscriber<'_>, start: Start, at: &mut Change<'_>) {
+fn reset(queue: &Name, by: Subscriber<'_>, start: StartPosition, at: &mut ChangeContext<'_>) {
     let group = by.group;
     let current = at.broker.committed(group, queue);
     let target = match start {
-        Start::Min => 0,
-        Start::Max => at.broker.max_offset(queue),
-        Start::At(offset) => offset,
-        Start::Back(messages) if current >= 0 => current.saturating_sub(messages).max(0),
-        Start::Back(_) | Start::Stay => return,
+        StartPosition::Min => 0,
+        StartPosition::Max => at.broker.max_offset(queue),
+        StartPosition::At(offset) => offset,
+        StartPosition::Back(messages) if current >= 0 => current.saturating_sub(messages).max(0),
+        StartPosition::Back(_) | StartPosition::Stay => return,
     };
     if target != current {
-        at.effects.push(Effect::Reset {
+        at.effects.push(LiteEffect::Reset {
             group: group.into(),
             queue: queue.clone(),
             offset: target,

@@ -15,7 +15,7 @@ use skua_protocol::body::SubscriptionGroupConfig;
 use skua_protocol::names::{LITE_PREFIX, PREFIXED_TOPIC_LEN_MAX};
 use skua_protocol::sync::lock;
 
-use crate::pop::order::Orders;
+use crate::pop::order::ConsumerOrderInfos;
 use crate::topic_table::Topic;
 use crate::topic_table::attributes::{
     LITE_BIND_TOPIC_ATTRIBUTE, LITE_EXPIRATION_ATTRIBUTE, LITE_WILDCARD_ATTRIBUTE, MESSAGE_TYPE,
@@ -88,22 +88,22 @@ pub(crate) fn is_wildcard(group: &SubscriptionGroupConfig) -> bool {
 }
 
 /// The state of lite topics. Only offsets are saved.
-pub(crate) struct Lite {
+pub(crate) struct LiteTopicState {
     pub clients: Mutex<LiteClients>,
     /// Some client subscribes to a lite topic.
     pub in_use: AtomicBool,
-    pub orders: Orders,
+    pub orders: ConsumerOrderInfos,
     pub expiry_due: AtomicI64,
     /// Since when a lite topic has had offsets, but no messages and no subscriber.
     pub unused_since: Mutex<HashMap<Box<str>, Millis>>,
 }
 
-impl Lite {
+impl LiteTopicState {
     pub(crate) fn new(now: Millis) -> Self {
         Self {
             clients: Mutex::default(),
             in_use: AtomicBool::new(false),
-            orders: Orders::in_memory(),
+            orders: ConsumerOrderInfos::in_memory(),
             expiry_due: AtomicI64::new(now.0),
             unused_since: Mutex::default(),
         }

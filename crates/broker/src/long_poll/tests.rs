@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-type Log = Arc<Mutex<Vec<(usize, Woken)>>>;
+type Log = Arc<Mutex<Vec<(usize, WakeReason)>>>;
 
 struct Waiting {
     name: usize,
@@ -17,7 +17,7 @@ impl LongPoll for Waiting {
         self.tag.is_none_or(|tag| tag == tags_code)
     }
 
-    fn wake(self, why: Woken) {
+    fn wake(self, why: WakeReason) {
         lock(&self.log).push((self.name, why));
     }
 }
@@ -38,13 +38,13 @@ impl Bench {
         Self { polls: LongPolls::new(parked_max), log: Log::default() }
     }
 
-    fn park(&self, name: usize, from: i64, tag: Option<i64>, deadline: i64) -> Option<Ticket> {
+    fn park(&self, name: usize, from: i64, tag: Option<i64>, deadline: i64) -> Option<LongPollId> {
         let wanted = Waiting { name, tag, log: self.log.clone() };
         let position = PullPosition { topic: "T", queue: QueueId(0), from };
         self.polls.park(position, waits(name as u64), Millis(deadline), wanted).ok()
     }
 
-    fn woken(&self) -> Vec<(usize, Woken)> {
+    fn woken(&self) -> Vec<(usize, WakeReason)> {
         std::mem::take(&mut *lock(&self.log))
     }
 }
@@ -59,9 +59,9 @@ fn an_arrival_wakes_only_pulls_that_want_it() {
     bench.polls.arrived("U", QueueId(0), 5, 7, &|| None);
     assert_eq!(bench.woken(), []);
     bench.polls.arrived("T", QueueId(0), 5, 8, &|| None);
-    assert_eq!(bench.woken(), [(1, Woken::Arrival)]);
+    assert_eq!(bench.woken(), [(1, WakeReason::Arrival)]);
     bench.polls.arrived("T", QueueId(0), 6, 7, &|| None);
-    assert_eq!(bench.woken(), [(2, Woken::Arrival), (3, Woken::Arrival)]);
+    assert_eq!(bench.woken(), [(2, WakeReason::Arrival), (3, WakeReason::Arrival)]);
     assert_eq!(bench.polls.parked(), 0);
 }
 
@@ -73,9 +73,9 @@ fn timeouts_are_punctual_and_name_the_next_deadline() {
     assert_eq!(bench.polls.run_due(Millis(99)), Some(Millis(100)));
     assert_eq!(bench.woken(), []);
     assert_eq!(bench.polls.run_due(Millis(100)), Some(Millis(150)));
-    assert_eq!(bench.woken(), [(1, Woken::Timeout)]);
+    assert_eq!(bench.woken(), [(1, WakeReason::Timeout)]);
     assert_eq!(bench.polls.run_due(Millis(1_000)), None);
-    assert_eq!(bench.woken(), [(2, Woken::Timeout)]);
+    assert_eq!(bench.woken(), [(2, WakeReason::Timeout)]);
 }
 
 #[test]
@@ -84,9 +84,9 @@ fn a_closed_connection_takes_its_pulls_along() {
     bench.park(1, 0, None, 100);
     bench.park(2, 0, None, 100);
     bench.polls.closed(ConnectionId(1));
-    assert_eq!(bench.woken(), [(1, Woken::Closed)]);
+    assert_eq!(bench.woken(), [(1, WakeReason::Closed)]);
     bench.polls.shutdown();
-    assert_eq!(bench.woken(), [(2, Woken::Shutdown)]);
+    assert_eq!(bench.woken(), [(2, WakeReason::Shutdown)]);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn the_table_is_bounded_and_room_comes_back() {
     let bench = Bench::new(1);
     assert!(bench.park(1, 0, None, 100).is_some());
     assert!(bench.park(2, 0, None, 100).is_some());
-    assert_eq!(bench.woken(), [(1, Woken::Crowded)], "the oldest pull leaves");
+    assert_eq!(bench.woken(), [(1, WakeReason::Crowded)], "the oldest pull leaves");
     bench.polls.run_due(Millis(100));
     assert!(bench.park(3, 0, None, 200).is_some());
 }
@@ -107,7 +107,7 @@ fn in_a_full_table_the_oldest_pulls_of_the_largest_client_leave() {
         bench.park(name, 0, None, 100 + name as i64).expect("room");
     }
     bench.park(7000, 0, None, 100).expect("the two oldest pulls of the other client leave");
-    assert_eq!(bench.woken(), [(0, Woken::Crowded), (1, Woken::Crowded)]);
+    assert_eq!(bench.woken(), [(0, WakeReason::Crowded), (1, WakeReason::Crowded)]);
     assert_eq!(bench.polls.parked(), 31);
     assert!(bench.polls.take(others).is_some(), "a client with few pulls keeps them");
 }
@@ -118,7 +118,7 @@ enum Pull {
     /// Has seen an empty queue up to this offset, and is about to park.
     Looked(i64),
     /// Is parked, and is about to look at the queue again.
-    Parked(i64, Ticket),
+    Parked(i64, LongPollId),
     /// Waits.
     Waiting(i64),
     Done,
@@ -191,9 +191,9 @@ proptest! {
                     other => panic!("woken twice or before parking: {other:?}"),
                 };
                 match why {
-                    Woken::Arrival => prop_assert!(announced > from),
-                    Woken::Timeout => prop_assert!(now >= deadlines[index]),
-                    Woken::Closed | Woken::Shutdown | Woken::Crowded => prop_assert!(false),
+                    WakeReason::Arrival => prop_assert!(announced > from),
+                    WakeReason::Timeout => prop_assert!(now >= deadlines[index]),
+                    WakeReason::Closed | WakeReason::Shutdown | WakeReason::Crowded => prop_assert!(false),
                 }
                 // A pull that was woken between parking and the second look finds its ticket gone.
                 pulls[index] = Pull::Done;

@@ -28,8 +28,8 @@ use skua_store::{AppendReceipt, Epoch};
 
 use crate::group_queue::GroupQueue;
 use crate::group_users::GroupUsers;
-use resume::Resume;
-use revive::Revival;
+use resume::ResumeOffsets;
+use revive::ReviveQueueState;
 
 /// Most pending check points. When few are left, pops of the users with the most are refused as
 /// busy.
@@ -42,13 +42,13 @@ const LOCK_STRIPES: usize = 1024;
 
 /// The offsets of groups that were found so far in each revive queue. Empty if the committed offsets
 /// are known to be as new as the check points.
-pub(crate) type Recovery = Vec<Resume>;
+pub(crate) type PopRecovery = Vec<ResumeOffsets>;
 
 /// The state of pop consumption.
 pub(crate) struct PopState {
     pub revive_topic: String,
     /// The state of each revive queue, by its id.
-    pub revivals: Box<[Mutex<Revival>]>,
+    pub revivals: Box<[Mutex<ReviveQueueState>]>,
     /// Check points that were pending in all queues after the last round.
     pub pending: AtomicUsize,
     /// When the revive topic is read next; `i64::MAX` if it has no new entries.
@@ -60,7 +60,7 @@ pub(crate) struct PopState {
     /// first one, and the end of the last one.
     pub unconfirmed: Mutex<Option<(Epoch, PhysicalOffset)>>,
     /// Held while the revive topic is read after a start or a change of the role.
-    pub recovery: Mutex<Recovery>,
+    pub recovery: Mutex<PopRecovery>,
     /// False until that work is done. Pops get no messages meanwhile.
     pub is_recovered: AtomicBool,
     /// Counts check points, to choose the revive queue.

@@ -8,19 +8,19 @@ use skua_protocol::json;
 use skua_protocol::sync::lock;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Journal, LoggedTable};
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
 
 /// Name of the file under `config/`.
 pub(crate) const REQUEST_MODE_FILE: &str = "messageRequestMode.json";
 
-pub(crate) struct Modes {
+pub(crate) struct RequestModeTable {
     modes: Mutex<MessageRequestModes>,
     /// Locked after `modes`.
-    journal: Mutex<Journal>,
+    journal: Mutex<DirtyKeys>,
     file: ConfigFile,
 }
 
-impl Modes {
+impl RequestModeTable {
     pub(crate) fn open(file: ConfigFile) -> Result<Self, LoadError> {
         let modes = file.load(json::from_trusted::<MessageRequestModes>)?.unwrap_or_default();
         Ok(Self { modes: Mutex::new(modes), journal: Mutex::default(), file })
@@ -69,7 +69,7 @@ fn name(topic: &str, group: &str) -> String {
     json::to_string(&[topic, group])
 }
 
-impl LoggedTable for Modes {
+impl ReplicatedTable for RequestModeTable {
     fn begin_journal(&self) {
         lock(&self.journal).begin();
     }
@@ -90,7 +90,7 @@ impl LoggedTable for Modes {
         names
     }
 
-    fn take_changes(&self, change: &mut Change) {
+    fn take_changes(&self, change: &mut MetadataRecord) {
         let modes = &lock(&self.modes).message_request_mode_map;
         change.modes =
             lock(&self.journal).take(DataVersion::default(), CONFIGS_PER_RECORD_MAX, |name| {
@@ -99,11 +99,11 @@ impl LoggedTable for Modes {
             });
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         lock(&self.journal).put_back(change.modes.take());
     }
 
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.modes.take() else { return };
         {
             let modes = &mut lock(&self.modes).message_request_mode_map;

@@ -16,7 +16,9 @@ use skua_protocol::{Millis, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::group_queue::GroupQueue;
-use crate::table_change::{Change, Journal, LoggedTable, ORDER_INFOS_PER_RECORD_MAX, OrderInfo};
+use crate::table_change::{
+    DirtyKeys, MetadataRecord, ORDER_INFOS_PER_RECORD_MAX, OrderInfo, ReplicatedTable,
+};
 
 /// Name of the file under `config/`.
 pub(crate) const ORDER_INFO_FILE: &str = "consumerOrderInfo.json";
@@ -77,7 +79,7 @@ pub(crate) struct OrderedPop<'a> {
 
 /// How often the messages of a pop were delivered before.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct DeliveryCounts {
     /// By queue offset. Has only messages that were delivered before.
     pub each: Vec<(i64, i32)>,
     pub least: i32,
@@ -85,7 +87,7 @@ pub(crate) struct Counts {
 
 /// The effect of an acknowledgement of an ordered message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Acked {
+pub(crate) enum OrderedAckResult {
     /// The group's offset is now this.
     Commit(i64),
     /// None, because the acknowledgement belongs to an earlier pop.
@@ -94,24 +96,24 @@ pub(crate) enum Acked {
     Unknown,
 }
 
-type Key = GroupQueue<String>;
+type OrderInfoKey = GroupQueue<String>;
 
 #[derive(Default)]
-struct Table {
+struct OrderInfoTable {
     /// By `topic@group`, then queue id.
     infos: BTreeMap<String, BTreeMap<i32, OrderInfo>>,
     /// When blocked queues may become free.
-    releases: BTreeSet<(Millis, Key)>,
+    releases: BTreeSet<(Millis, OrderInfoKey)>,
     /// The time of each queue in `releases`.
-    planned: HashMap<Key, Millis>,
+    planned: HashMap<OrderInfoKey, Millis>,
     /// The number of changes, and how many of them the file has.
     changes: u64,
     saved: u64,
     /// Changed queues for the group's log, by [`name`].
-    journal: Journal,
+    journal: DirtyKeys,
 }
 
-impl Table {
+impl OrderInfoTable {
     /// The names of all entries in the log, sorted.
     fn names(&self) -> Vec<String> {
         let mut names = Vec::new();
@@ -208,12 +210,12 @@ fn parse(name: &str) -> Option<(&str, i32)> {
 /// The file's content.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct File {
+pub(crate) struct OrderInfoFile {
     table: BTreeMap<String, BTreeMap<i32, OrderInfo>>,
 }
 
 #[cfg(test)]
-impl File {
+impl OrderInfoFile {
     /// The entries by their names in the group's log.
     pub(crate) fn queues(self) -> BTreeMap<String, OrderInfo> {
         let queues = self.table.into_iter().flat_map(|(key, queues)| {
@@ -223,22 +225,22 @@ impl File {
     }
 }
 
-pub(crate) struct Orders {
-    table: Mutex<Table>,
+pub(crate) struct ConsumerOrderInfos {
+    table: Mutex<OrderInfoTable>,
     /// `None`: the entries are only in memory.
     file: Option<ConfigFile>,
 }
 
-impl Orders {
+impl ConsumerOrderInfos {
     /// Entries that are only in memory (Java: `MemoryConsumerOrderInfoManager`).
     pub(crate) fn in_memory() -> Self {
         Self { table: Mutex::default(), file: None }
     }
 
     pub(crate) fn open(file: ConfigFile) -> Result<Self, LoadError> {
-        let stored = file.load(json::from_trusted::<File>)?.unwrap_or_default();
-        let mut table = Table { infos: stored.table, ..Table::default() };
-        let keys: Vec<Key> = table
+        let stored = file.load(json::from_trusted::<OrderInfoFile>)?.unwrap_or_default();
+        let mut table = OrderInfoTable { infos: stored.table, ..OrderInfoTable::default() };
+        let keys: Vec<OrderInfoKey> = table
             .infos
             .iter()
             .filter_map(|(key, queues)| Some((split_topic_and_group(key)?, queues)))
@@ -262,7 +264,7 @@ impl Orders {
         group_queue: GroupQueue<&str>,
         pop: &OrderedPop<'_>,
         now: Millis,
-    ) -> Counts {
+    ) -> DeliveryCounts {
         let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
         table.note(group_queue);
@@ -282,7 +284,7 @@ impl Orders {
         let first = pop.offsets.first().copied().unwrap_or(0);
         let distances = pop.offsets.iter().skip(1).map(|offset| offset - first);
         let all_again = counts.len() == pop.offsets.len();
-        let answer = Counts {
+        let answer = DeliveryCounts {
             least: if all_again { counts.values().copied().min().unwrap_or(0) } else { 0 },
             each: counts.iter().map(|(&offset, &count)| (offset, count)).collect(),
         };
@@ -322,28 +324,33 @@ impl Orders {
     }
 
     /// Notes an acknowledgement.
-    pub(crate) fn ack(&self, group_queue: GroupQueue<&str>, offset: i64, pop_time: i64) -> Acked {
+    pub(crate) fn ack(
+        &self,
+        group_queue: GroupQueue<&str>,
+        offset: i64,
+        pop_time: i64,
+    ) -> OrderedAckResult {
         let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
         let queues = table.infos.get_mut(&key(topic, group));
         let Some(info) = queues.and_then(|queues| queues.get_mut(&queue)) else {
-            return Acked::Commit(offset.saturating_add(1));
+            return OrderedAckResult::Commit(offset.saturating_add(1));
         };
         if info.offsets.is_empty() {
-            return Acked::Unknown;
+            return OrderedAckResult::Unknown;
         }
         if info.pop_time != pop_time {
-            return Acked::Stale;
+            return OrderedAckResult::Stale;
         }
         let Some(at) = info.queue_offsets().position(|popped| popped == offset) else {
-            return Acked::Unknown;
+            return OrderedAckResult::Unknown;
         };
         info.acked |= 1 << at;
         let last = info.queue_offsets().last().unwrap_or(offset);
         let next = info.open().next().unwrap_or(last.saturating_add(1));
         table.note(group_queue);
         table.plan(group_queue);
-        Acked::Commit(next)
+        OrderedAckResult::Commit(next)
     }
 
     /// Changes when a message becomes visible again. Does nothing if the message belongs to an
@@ -420,7 +427,7 @@ impl Orders {
     }
 
     /// Calls `visit` for ranges of keys that cover the table. Pops go on between the calls.
-    fn in_parts(&self, mut visit: impl FnMut(&mut Table, (Bound<String>, Bound<String>))) {
+    fn in_parts(&self, mut visit: impl FnMut(&mut OrderInfoTable, (Bound<String>, Bound<String>))) {
         let mut from = Some(String::new());
         while let Some(first) = from {
             let mut table = lock(&self.table);
@@ -471,7 +478,7 @@ impl Orders {
     }
 
     /// Returns the queues that may be free now, and when to call this again.
-    pub(crate) fn run_due(&self, now: Millis) -> (Vec<Key>, Option<Millis>) {
+    pub(crate) fn run_due(&self, now: Millis) -> (Vec<OrderInfoKey>, Option<Millis>) {
         let mut table = lock(&self.table);
         let mut free = Vec::new();
         while table.releases.first().is_some_and(|(at, _)| *at <= now) {
@@ -490,8 +497,8 @@ impl Orders {
     }
 
     /// The file's content.
-    pub(crate) fn snapshot(&self) -> File {
-        let mut file = File::default();
+    pub(crate) fn snapshot(&self) -> OrderInfoFile {
+        let mut file = OrderInfoFile::default();
         self.in_parts(|table, range| {
             let part = table.infos.range(range);
             file.table.extend(part.map(|(key, queues)| (key.clone(), queues.clone())));
@@ -509,7 +516,7 @@ impl Orders {
     }
 }
 
-impl LoggedTable for Orders {
+impl ReplicatedTable for ConsumerOrderInfos {
     fn begin_journal(&self) {
         lock(&self.table).journal.begin();
     }
@@ -526,7 +533,7 @@ impl LoggedTable for Orders {
         !lock(&self.table).journal.is_empty()
     }
 
-    fn take_changes(&self, change: &mut Change) {
+    fn take_changes(&self, change: &mut MetadataRecord) {
         let mut table = lock(&self.table);
         let mut journal = std::mem::take(&mut table.journal);
         let entry = |name: &str| table.at(name).map(OrderInfo::logged);
@@ -534,11 +541,11 @@ impl LoggedTable for Orders {
         table.journal = journal;
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         lock(&self.table).journal.put_back(change.orders.take());
     }
 
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.orders.take() else { return };
         let mut table = lock(&self.table);
         table.journal.replaced_by(&logged);

@@ -17,61 +17,61 @@ use skua_protocol::sync::lock;
 
 use super::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::group_queue::GroupQueue;
-use crate::long_poll::{LongPoll, PollOwner, TicketsByConnection, Woken};
+use crate::long_poll::{LongPoll, PollOwner, PollsByConnection, WakeReason};
 
 /// The queue id of polls that wait for all queues.
 pub(crate) const ANY_QUEUE_ID: i32 = -1;
 
 /// Identifies a parked poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Ticket {
+pub(crate) struct PopPollId {
     deadline: Millis,
     id: u64,
 }
 
-struct Parked<W> {
-    ticket: Ticket,
+struct SuspendedPop<W> {
+    ticket: PopPollId,
     by: PollOwner,
     wanted: W,
 }
 
 /// The polls of one group for one topic, by queue id.
-type Queues<W> = BTreeMap<i32, VecDeque<Parked<W>>>;
+type PollsByQueue<W> = BTreeMap<i32, VecDeque<SuspendedPop<W>>>;
 
 /// The group of a poll, and the queue that it waits for.
 type PollKey = GroupQueue<Box<str>>;
 
-struct Table<W> {
-    topics: HashMap<Box<str>, HashMap<Box<str>, Queues<W>>>,
+struct PopPollTable<W> {
+    topics: HashMap<Box<str>, HashMap<Box<str>, PollsByQueue<W>>>,
     /// The topic and the group of each retry topic that polls wait for.
     retries: HashMap<String, (Box<str>, Box<str>)>,
-    tickets: BTreeMap<Ticket, PollKey>,
-    connections: TicketsByConnection<Ticket>,
+    tickets: BTreeMap<PopPollId, PollKey>,
+    connections: PollsByConnection<PopPollId>,
     next_id: u64,
 }
 
 /// The most polls that may wait.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct PollLimits {
     /// For all queues together (`maxPopPollingSize`).
     pub all: usize,
     /// For one queue of one group (`popPollingSize`).
     pub queue: usize,
 }
 
-pub(crate) struct Polls<W> {
-    table: Mutex<Table<W>>,
+pub(crate) struct PopLongPolls<W> {
+    table: Mutex<PopPollTable<W>>,
     parked: AtomicUsize,
 }
 
-impl<W> Default for Polls<W> {
+impl<W> Default for PopLongPolls<W> {
     fn default() -> Self {
         Self {
-            table: Mutex::new(Table {
+            table: Mutex::new(PopPollTable {
                 topics: HashMap::new(),
                 retries: HashMap::new(),
                 tickets: BTreeMap::new(),
-                connections: TicketsByConnection::new(),
+                connections: PollsByConnection::new(),
                 next_id: 0,
             }),
             parked: AtomicUsize::new(0),
@@ -79,8 +79,8 @@ impl<W> Default for Polls<W> {
     }
 }
 
-impl<W> Table<W> {
-    fn queue_mut(&mut self, key: &PollKey) -> &mut VecDeque<Parked<W>> {
+impl<W> PopPollTable<W> {
+    fn queue_mut(&mut self, key: &PollKey) -> &mut VecDeque<SuspendedPop<W>> {
         if !self.topics.contains_key(&key.topic) {
             self.topics.insert(key.topic.clone(), HashMap::new());
         }
@@ -100,7 +100,7 @@ impl<W> Table<W> {
     fn take_first(
         &mut self,
         GroupQueue { topic, group, queue }: GroupQueue<&str>,
-        leaves: impl Fn(&Parked<W>) -> bool,
+        leaves: impl Fn(&SuspendedPop<W>) -> bool,
     ) -> Option<W> {
         let groups = self.topics.get_mut(topic)?;
         let queues = groups.get_mut(group)?;
@@ -123,7 +123,7 @@ impl<W> Table<W> {
         Some(gone.wanted)
     }
 
-    fn take(&mut self, ticket: Ticket) -> Option<W> {
+    fn take(&mut self, ticket: PopPollId) -> Option<W> {
         let PollKey { topic, group, queue } = self.tickets.remove(&ticket)?;
         self.take_first(GroupQueue { topic: &topic, group: &group, queue }, |parked| {
             parked.ticket == ticket
@@ -137,7 +137,7 @@ impl<W> Table<W> {
     }
 }
 
-impl<W: LongPoll> Polls<W> {
+impl<W: LongPoll> PopLongPolls<W> {
     /// The number of polls of a group for a queue.
     pub(crate) fn parked_at(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> usize {
         let table = lock(&self.table);
@@ -152,8 +152,8 @@ impl<W: LongPoll> Polls<W> {
         by: PollOwner,
         deadline: Millis,
         wanted: W,
-        limits: Limits,
-    ) -> Result<Ticket, W> {
+        limits: PollLimits,
+    ) -> Result<PopPollId, W> {
         if self.parked.load(Ordering::SeqCst) >= limits.all {
             self.make_room(limits.all);
         }
@@ -162,13 +162,13 @@ impl<W: LongPoll> Polls<W> {
             return Err(wanted);
         }
         let key = PollKey { topic: topic.into(), group: group.into(), queue };
-        let ticket = Ticket { deadline, id: table.next_id };
+        let ticket = PopPollId { deadline, id: table.next_id };
         let parked = table.queue_mut(&key);
         if parked.len() > limits.queue {
             return Err(wanted);
         }
         let connection = by.connection;
-        parked.push_back(Parked { ticket, by, wanted });
+        parked.push_back(SuspendedPop { ticket, by, wanted });
         table.connections.insert(connection, ticket);
         table.next_id += 1;
         table.tickets.insert(ticket, key);
@@ -186,7 +186,7 @@ impl<W: LongPoll> Polls<W> {
             let table = lock(&self.table);
             let queues = table.topics.values().flat_map(HashMap::values);
             let parked = queues.flat_map(BTreeMap::values).flatten();
-            let part = |parked: &Parked<W>| QuotaUsage {
+            let part = |parked: &SuspendedPop<W>| QuotaUsage {
                 holder: parked.by.holder.clone(),
                 amount: 1,
                 since: parked.ticket.id,
@@ -197,15 +197,15 @@ impl<W: LongPoll> Polls<W> {
         if let Some(largest) = gone.first() {
             tracing::warn!(refused = gone.len(), holder = %largest.holder, limit = all, "too many pops wait");
         }
-        self.wake(|_| gone.into_iter().map(|part| part.id).collect(), Woken::Crowded);
+        self.wake(|_| gone.into_iter().map(|part| part.id).collect(), WakeReason::Crowded);
     }
 
     /// Removes a parked poll and returns it; `None` if it was woken meanwhile.
-    pub(crate) fn take(&self, ticket: Ticket) -> Option<W> {
+    pub(crate) fn take(&self, ticket: PopPollId) -> Option<W> {
         self.with(|table| table.take(ticket))
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut Table<W>) -> T) -> T {
+    fn with<T>(&self, f: impl FnOnce(&mut PopPollTable<W>) -> T) -> T {
         let mut table = lock(&self.table);
         let out = f(&mut table);
         self.parked.store(table.tickets.len(), Ordering::SeqCst);
@@ -234,7 +234,7 @@ impl<W: LongPoll> Polls<W> {
             let groups: Vec<Box<str>> = groups.keys().cloned().collect();
             let mut woken = Vec::new();
             for group in groups {
-                let wants = |parked: &Parked<W>| parked.wanted.wants(tags_code, record);
+                let wants = |parked: &SuspendedPop<W>| parked.wanted.wants(tags_code, record);
                 woken.extend(
                     table.take_first(
                         GroupQueue { topic, group: &group, queue: ANY_QUEUE_ID },
@@ -245,7 +245,7 @@ impl<W: LongPoll> Polls<W> {
             }
             woken
         });
-        woken.into_iter().for_each(|wanted| wanted.wake(Woken::Arrival));
+        woken.into_iter().for_each(|wanted| wanted.wake(WakeReason::Arrival));
     }
 
     /// Wakes one poll, because a queue may have more messages.
@@ -254,7 +254,7 @@ impl<W: LongPoll> Polls<W> {
             return;
         }
         let woken = self.with(|table| table.take_first(key, |_| true));
-        woken.into_iter().for_each(|wanted| wanted.wake(Woken::Arrival));
+        woken.into_iter().for_each(|wanted| wanted.wake(WakeReason::Arrival));
     }
 
     /// Wakes the polls whose time limit has passed. Returns the next deadline.
@@ -269,22 +269,22 @@ impl<W: LongPoll> Polls<W> {
             }
             None
         });
-        woken.into_iter().for_each(|wanted| wanted.wake(Woken::Timeout));
+        woken.into_iter().for_each(|wanted| wanted.wake(WakeReason::Timeout));
         next
     }
 
     /// Removes the polls of a connection that has ended.
     pub(crate) fn closed(&self, connection: ConnectionId) {
         if self.parked.load(Ordering::SeqCst) != 0 {
-            self.wake(|table| table.connections.of(connection), Woken::Closed);
+            self.wake(|table| table.connections.of(connection), WakeReason::Closed);
         }
     }
 
-    pub(crate) fn wake_all(&self, why: Woken) {
+    pub(crate) fn wake_all(&self, why: WakeReason) {
         self.wake(|table| table.tickets.keys().copied().collect(), why);
     }
 
-    fn wake(&self, tickets: impl FnOnce(&Table<W>) -> Vec<Ticket>, why: Woken) {
+    fn wake(&self, tickets: impl FnOnce(&PopPollTable<W>) -> Vec<PopPollId>, why: WakeReason) {
         let woken: Vec<W> = self.with(|table| {
             tickets(table).into_iter().filter_map(|ticket| table.take(ticket)).collect()
         });

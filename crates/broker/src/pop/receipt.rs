@@ -58,7 +58,7 @@ pub(crate) fn real_topic(topic: &str, group: &str, kind: &str) -> Option<String>
 
 /// The parts of a receipt that the broker needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Receipt {
+pub(crate) struct ReceiptHandle {
     /// First offset of the check point.
     pub start_offset: i64,
     pub pop_time: i64,
@@ -79,7 +79,7 @@ pub(crate) enum ReceiptError {
     Negative(i64),
 }
 
-impl Receipt {
+impl ReceiptHandle {
     /// Reads `start popTime invisibleTime reviveQueue kind broker queue offset`. Receipts of old
     /// clients do not have the last two.
     pub(crate) fn parse(text: &str) -> Result<Self, ReceiptError> {
@@ -132,13 +132,13 @@ fn separate(text: &mut String) {
 
 /// The three texts in the answer to a pop.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Texts {
+pub(crate) struct PopOffsetInfo {
     pub start_offsets: String,
     pub message_offsets: String,
     pub order_counts: String,
 }
 
-impl Texts {
+impl PopOffsetInfo {
     /// Adds the messages of one queue.
     pub(crate) fn add(&mut self, topic: &str, queue: i32, start: i64, offsets: &[i64]) {
         use std::fmt::Write as _;
@@ -181,12 +181,13 @@ mod tests {
 
     #[test]
     fn a_receipt_is_read_as_clients_write_it() {
-        let receipt = Receipt::parse("0 1795465237721 60000 3 0 broker-a 2 5").expect("whole");
+        let receipt =
+            ReceiptHandle::parse("0 1795465237721 60000 3 0 broker-a 2 5").expect("whole");
         assert_eq!(receipt.revive_queue, 3);
         assert_eq!(receipt.text("T", 2, 5), "0 1795465237721 60000 3 0 broker-a 2 5");
-        assert_eq!(Receipt::parse("1 2 3"), Err(ReceiptError::Parts(3)));
-        assert!(matches!(Receipt::parse("0 x 1 2 0 b"), Err(ReceiptError::Number { .. })));
-        assert_eq!(Receipt::parse("-1 1 1 2 0 b"), Err(ReceiptError::Negative(-1)));
+        assert_eq!(ReceiptHandle::parse("1 2 3"), Err(ReceiptError::Parts(3)));
+        assert!(matches!(ReceiptHandle::parse("0 x 1 2 0 b"), Err(ReceiptError::Number { .. })));
+        assert_eq!(ReceiptHandle::parse("-1 1 1 2 0 b"), Err(ReceiptError::Negative(-1)));
     }
 
     #[test]
@@ -194,7 +195,7 @@ mod tests {
         assert_eq!(normal_topic(&retry_topic_v1("T", "G_1"), "G_1"), "T");
         assert_eq!(normal_topic(&retry_topic_v2("T", "G"), "G"), "T");
         assert_eq!(normal_topic("T", "G"), "T");
-        let mut texts = Texts::default();
+        let mut texts = PopOffsetInfo::default();
         texts.add("T", 1, 4, &[4, 6]);
         texts.add(&retry_topic_v2("T", "G"), 0, 0, &[0]);
         assert_eq!(texts.start_offsets, "0 1 4;2 0 0");

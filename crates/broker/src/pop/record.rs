@@ -12,7 +12,7 @@ use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, QueueId, json};
 
-use super::receipt::Receipt;
+use super::receipt::ReceiptHandle;
 use crate::group_queue::GroupQueue;
 
 const CHECK_POINT_TAG: &str = "ck";
@@ -147,11 +147,11 @@ impl Ack {
 pub(crate) fn changed(
     key: GroupQueue<&str>,
     offset: i64,
-    receipt: &Receipt,
+    receipt: &ReceiptHandle,
     invisible_time: i64,
     suspend: bool,
     now: Millis,
-) -> ([Entry; 2], Receipt) {
+) -> ([ReviveEntry; 2], ReceiptHandle) {
     // Each check point of a message needs its own name, because an acknowledgement ends the check
     // point that it names. So a clock that stands still or goes back must not repeat a pop time.
     let pop_time = now.0.max(receipt.pop_time.saturating_add(1));
@@ -173,29 +173,30 @@ pub(crate) fn changed(
         start_offset: receipt.start_offset,
         topic: topic.to_owned(),
     };
-    let receipt = Receipt { start_offset: offset, pop_time, invisible_time, ..receipt.clone() };
-    ([Entry::CheckPoint(check_point), Entry::Ack(ack)], receipt)
+    let receipt =
+        ReceiptHandle { start_offset: offset, pop_time, invisible_time, ..receipt.clone() };
+    ([ReviveEntry::CheckPoint(check_point), ReviveEntry::Ack(ack)], receipt)
 }
 
 /// A record of the revive topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Entry {
+pub(crate) enum ReviveEntry {
     CheckPoint(CheckPoint),
     Ack(Ack),
 }
 
 /// An entry that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stored {
-    pub entry: Entry,
+pub(crate) struct StoredReviveEntry {
+    pub entry: ReviveEntry,
     /// The entry waited in Java's timer, so its acknowledgements may arrive until the message is
     /// due.
     pub from_timer: bool,
 }
 
-impl Entry {
+impl ReviveEntry {
     /// `None` for a broken or unknown record.
-    pub(crate) fn read(record: &Record<'_>) -> Option<Stored> {
+    pub(crate) fn read(record: &Record<'_>) -> Option<StoredReviveEntry> {
         let names = [properties::TAGS, properties::TIMER_ENQUEUE_MS, properties::TIMER_OUT_MS];
         let [tag, enqueued, out] = record.properties().get_each(names);
         let entry = match tag? {
@@ -207,7 +208,7 @@ impl Entry {
             ACK_TAG | BATCH_ACK_TAG => json::from_slice(record.body()).ok().map(Self::Ack),
             _ => None,
         };
-        Some(Stored { entry: entry?, from_timer: enqueued.or(out).is_some() })
+        Some(StoredReviveEntry { entry: entry?, from_timer: enqueued.or(out).is_some() })
     }
 
     /// The body and the properties of the entry's record.
@@ -247,10 +248,10 @@ fn unique_id(
 }
 
 /// Entries that are about to be stored in a revive queue.
-pub(crate) struct Outgoing(Vec<(Vec<u8>, Vec<u8>)>);
+pub(crate) struct ReviveBatch(Vec<(Vec<u8>, Vec<u8>)>);
 
-impl Outgoing {
-    pub(crate) fn new(entries: &[Entry], now: Millis) -> Self {
+impl ReviveBatch {
+    pub(crate) fn new(entries: &[ReviveEntry], now: Millis) -> Self {
         Self(entries.iter().map(|entry| entry.encode(now)).collect())
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use skua_protocol::Millis;
 
-use super::record::{Ack, Entry, Stored};
+use super::record::{Ack, ReviveEntry, StoredReviveEntry};
 use crate::group_queue::GroupQueue;
 
 /// The start offset of a mark. No check point has it, so the mark acknowledges nothing for Java's
@@ -18,7 +18,7 @@ const ALL_QUEUES: i32 = -1;
 
 /// A mark, for check points that no longer say where groups go on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark<'a> {
+pub(crate) struct ResumeMarker<'a> {
     pub topic: &'a str,
     /// `None`: all groups.
     pub group: Option<&'a str>,
@@ -26,9 +26,9 @@ pub(crate) struct Mark<'a> {
     pub queue: Option<i32>,
 }
 
-impl Mark<'_> {
-    pub(crate) fn entry(&self, broker_name: &str, now: Millis) -> Entry {
-        Entry::Ack(Ack {
+impl ResumeMarker<'_> {
+    pub(crate) fn entry(&self, broker_name: &str, now: Millis) -> ReviveEntry {
+        ReviveEntry::Ack(Ack {
             offset: RESUME_MARKER_OFFSET,
             offsets: None,
             broker_name: broker_name.to_owned(),
@@ -49,12 +49,12 @@ pub(crate) fn deleted_topic(ack: &Ack) -> Option<&str> {
 
 /// Where the groups of one revive queue go on. Gets the entries in their order.
 #[derive(Debug, Default)]
-pub(crate) struct Resume(BTreeMap<GroupQueue<String>, i64>);
+pub(crate) struct ResumeOffsets(BTreeMap<GroupQueue<String>, i64>);
 
-impl Resume {
-    pub(crate) fn note(&mut self, stored: Option<&Stored>) {
+impl ResumeOffsets {
+    pub(crate) fn note(&mut self, stored: Option<&StoredReviveEntry>) {
         match stored.map(|stored| &stored.entry) {
-            Some(Entry::CheckPoint(ck)) if !ck.again => {
+            Some(ReviveEntry::CheckPoint(ck)) if !ck.again => {
                 let Some(next) = ck.next_offset() else { return };
                 let key = GroupQueue {
                     topic: ck.topic.clone(),
@@ -64,7 +64,7 @@ impl Resume {
                 let largest = self.0.entry(key).or_insert(next);
                 *largest = next.max(*largest);
             }
-            Some(Entry::Ack(ack)) if ack.start_offset == RESUME_MARKER_OFFSET => {
+            Some(ReviveEntry::Ack(ack)) if ack.start_offset == RESUME_MARKER_OFFSET => {
                 let (topic, group) = (ack.topic.clone(), ack.group.clone());
                 let is_marked = |key: &&GroupQueue<String>| {
                     key.topic == ack.topic && (ack.group.is_empty() || key.group == ack.group)

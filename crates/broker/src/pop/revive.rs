@@ -2,7 +2,7 @@
 //! their order, and returns the messages that are due and not acknowledged.
 //!
 //! The state follows from the entries alone. A start reads the queue again from the first entry
-//! that is still needed ([`Revival::settled`]).
+//! that is still needed ([`ReviveQueueState::settled`]).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use skua_protocol::Millis;
 use skua_protocol::share::may_take;
 
 use super::INVISIBLE_MS_MAX;
-use super::receipt::Receipt;
-use super::record::{Ack, CHECK_POINT_MESSAGES_MAX, CheckPoint, Entry, Stored};
+use super::receipt::ReceiptHandle;
+use super::record::{Ack, CHECK_POINT_MESSAGES_MAX, CheckPoint, ReviveEntry, StoredReviveEntry};
 use super::resume::deleted_topic;
 use crate::escaped;
 use crate::group_queue::GroupQueue;
@@ -27,7 +27,7 @@ const EARLY_ACKS_MAX: u64 = 10_000;
 
 /// The name of a check point. Acknowledgements have the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Key {
+struct CheckPointKey {
     topic: Arc<str>,
     group: Arc<str>,
     broker: Arc<str>,
@@ -37,8 +37,8 @@ struct Key {
 }
 
 #[derive(Clone, Debug)]
-struct Pending {
-    key: Key,
+struct PendingCheckPoint {
+    key: CheckPointKey,
     invisible_time: i64,
     offsets: Box<[i64]>,
     /// Bit `i`: the message at `offsets[i]` is acknowledged.
@@ -47,7 +47,7 @@ struct Pending {
     suspend: bool,
 }
 
-impl Pending {
+impl PendingCheckPoint {
     fn all(&self) -> u32 {
         u32::MAX
             .checked_shr(CHECK_POINT_MESSAGES_MAX as u32 - self.offsets.len() as u32)
@@ -67,7 +67,7 @@ impl Pending {
 
 /// An acknowledgement whose check point still waits in Java's timer.
 struct EarlyAck {
-    key: Key,
+    key: CheckPointKey,
     offsets: Vec<i64>,
     invisible_time: i64,
     /// After this time the check point does not arrive any more.
@@ -76,7 +76,7 @@ struct EarlyAck {
 
 /// Messages that are due.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Due {
+pub(crate) struct DueMessages {
     /// The offset of the check point in the revive queue.
     pub revive_offset: i64,
     pub topic: Arc<str>,
@@ -90,16 +90,16 @@ pub(crate) struct Due {
     pub offsets: Vec<i64>,
 }
 
-impl Due {
+impl DueMessages {
     /// The name of one of these messages in the list of an acting slave.
-    pub(crate) fn key(&self, offset: i64) -> escaped::Key {
+    pub(crate) fn key(&self, offset: i64) -> escaped::EscapeKey {
         let key = GroupQueue { topic: &*self.topic, group: &*self.group, queue: self.queue };
-        escaped::Key::popped(key, offset, self.pop_time)
+        escaped::EscapeKey::popped(key, offset, self.pop_time)
     }
 
     /// An acknowledgement of all these messages.
-    pub(crate) fn end(&self) -> Entry {
-        Entry::Ack(Ack {
+    pub(crate) fn end(&self) -> ReviveEntry {
+        ReviveEntry::Ack(Ack {
             offset: -1,
             offsets: Some(self.offsets.clone()),
             invisible_time: None,
@@ -127,11 +127,11 @@ struct DueTimes {
 }
 
 impl DueTimes {
-    fn insert(&mut self, revive_offset: i64, pending: &Pending) {
+    fn insert(&mut self, revive_offset: i64, pending: &PendingCheckPoint) {
         self.change(&pending.key.topic, |times| times.insert((pending.due, revive_offset)));
     }
 
-    fn remove(&mut self, revive_offset: i64, pending: &Pending) {
+    fn remove(&mut self, revive_offset: i64, pending: &PendingCheckPoint) {
         self.change(&pending.key.topic, |times| times.remove(&(pending.due, revive_offset)));
     }
 
@@ -172,12 +172,12 @@ impl DueTimes {
 }
 
 #[derive(Default)]
-pub(crate) struct Revival {
+pub(crate) struct ReviveQueueState {
     /// The next offset to read in the revive queue.
     next: i64,
     /// Pending check points, by their offsets in the revive queue.
-    pending: BTreeMap<i64, Pending>,
-    by_key: HashMap<Key, i64>,
+    pending: BTreeMap<i64, PendingCheckPoint>,
+    by_key: HashMap<CheckPointKey, i64>,
     by_due: DueTimes,
     /// The latest pop time that [`follow_clock`](Self::follow_clock) has not dealt with.
     latest_pop_time: i64,
@@ -188,13 +188,13 @@ pub(crate) struct Revival {
     /// Acknowledgements that wait for their check point, by their offsets in the revive queue.
     early: BTreeMap<i64, EarlyAck>,
     /// The keys of `early`, by the names of their check points.
-    early_of: HashMap<Key, Vec<i64>>,
+    early_of: HashMap<CheckPointKey, Vec<i64>>,
     names: HashSet<Arc<str>>,
     /// The number of names at which unused ones are removed.
     names_max: usize,
 }
 
-impl Revival {
+impl ReviveQueueState {
     pub(crate) fn new(next: i64) -> Self {
         Self { next, ..Self::default() }
     }
@@ -239,9 +239,9 @@ impl Revival {
         &self,
         key: GroupQueue<&str>,
         offset: i64,
-        receipt: &Receipt,
+        receipt: &ReceiptHandle,
     ) -> Option<CheckPoint> {
-        let key = Key {
+        let key = CheckPointKey {
             topic: key.topic.into(),
             group: key.group.into(),
             broker: receipt.broker_name.as_str().into(),
@@ -277,28 +277,30 @@ impl Revival {
     }
 
     /// Adds the entry at `revive_offset`; `None` for a record that cannot be read.
-    pub(crate) fn note(&mut self, revive_offset: i64, stored: Option<Stored>) {
+    pub(crate) fn note(&mut self, revive_offset: i64, stored: Option<StoredReviveEntry>) {
         self.next = revive_offset + 1;
         // The queue may have been cut, so that another entry has got this offset.
         self.remove(revive_offset);
         match stored {
-            Some(Stored { entry: Entry::CheckPoint(check_point), from_timer }) => {
+            Some(StoredReviveEntry { entry: ReviveEntry::CheckPoint(check_point), from_timer }) => {
                 self.note_check_point(revive_offset, &check_point, from_timer);
             }
-            Some(Stored { entry: Entry::Ack(ack), .. }) => match deleted_topic(&ack) {
-                Some(topic) => {
-                    for gone in self.of_topic(topic) {
-                        self.remove(gone.revive_offset);
+            Some(StoredReviveEntry { entry: ReviveEntry::Ack(ack), .. }) => {
+                match deleted_topic(&ack) {
+                    Some(topic) => {
+                        for gone in self.of_topic(topic) {
+                            self.remove(gone.revive_offset);
+                        }
                     }
+                    None => self.note_ack(revive_offset, &ack),
                 }
-                None => self.note_ack(revive_offset, &ack),
-            },
+            }
             None => {}
         }
     }
 
     fn note_check_point(&mut self, revive_offset: i64, ck: &CheckPoint, from_timer: bool) {
-        let key = Key {
+        let key = CheckPointKey {
             topic: self.name(&ck.topic),
             group: self.name(&ck.group),
             broker: self.name(&ck.broker_name),
@@ -308,7 +310,7 @@ impl Revival {
         };
         let grace = if from_timer { TIMER_GRACE_MS } else { 0 };
         let due = Millis(ck.pop_time).plus(ck.invisible_time).plus(grace);
-        let mut pending = Pending {
+        let mut pending = PendingCheckPoint {
             invisible_time: ck.invisible_time,
             offsets: ck.offsets().into(),
             acked: ck.bit_map as u32,
@@ -348,7 +350,7 @@ impl Revival {
         if !all_known && ack.invisible_time.is_none() {
             return;
         }
-        let key = Key {
+        let key = CheckPointKey {
             topic: self.name(&ack.topic),
             group: self.name(&ack.group),
             broker: self.name(&ack.broker_name),
@@ -365,7 +367,13 @@ impl Revival {
         }
     }
 
-    fn note_early_ack(&mut self, revive_offset: i64, key: Key, ack: &Ack, invisible_time: i64) {
+    fn note_early_ack(
+        &mut self,
+        revive_offset: i64,
+        key: CheckPointKey,
+        ack: &Ack,
+        invisible_time: i64,
+    ) {
         let offsets = ack.offsets().to_vec();
         // The same acknowledgement was written again, so that older entries can be deleted.
         let before = self.early_of.get(&key).and_then(|of_key| {
@@ -435,7 +443,7 @@ impl Revival {
         }
     }
 
-    fn remove(&mut self, revive_offset: i64) -> Option<Pending> {
+    fn remove(&mut self, revive_offset: i64) -> Option<PendingCheckPoint> {
         let pending = self.pending.remove(&revive_offset)?;
         self.by_due.remove(revive_offset, &pending);
         if self.by_key.get(&pending.key) == Some(&revive_offset) {
@@ -453,17 +461,17 @@ impl Revival {
 
     /// Some check points that are due, at most `most`. Each stays until
     /// [`finish`](Self::finish) was called for all its messages.
-    pub(crate) fn due(&self, now: Millis, most: usize) -> Vec<Due> {
+    pub(crate) fn due(&self, now: Millis, most: usize) -> Vec<DueMessages> {
         self.shown(self.by_due.due(now, most))
     }
 
     /// All pending check points of a topic.
-    pub(crate) fn of_topic(&self, topic: &str) -> Vec<Due> {
+    pub(crate) fn of_topic(&self, topic: &str) -> Vec<DueMessages> {
         let times = self.by_due.by_topic.get(topic).into_iter().flatten();
         self.shown(times.map(|(_, revive_offset)| *revive_offset))
     }
 
-    fn shown(&self, revive_offsets: impl IntoIterator<Item = i64>) -> Vec<Due> {
+    fn shown(&self, revive_offsets: impl IntoIterator<Item = i64>) -> Vec<DueMessages> {
         revive_offsets.into_iter().map(|offset| self.pending[&offset].shown(offset)).collect()
     }
 
@@ -510,13 +518,13 @@ impl Revival {
 
     /// The oldest entry that the next start needs, if more than `entries` entries follow it. If it
     /// is written again, the next start can begin later in the queue.
-    pub(crate) fn oldest_to_rewrite(&self, entries: i64) -> Option<Entry> {
+    pub(crate) fn oldest_to_rewrite(&self, entries: i64) -> Option<ReviveEntry> {
         let oldest = self.settled();
         if self.next - oldest <= entries {
             return None;
         }
         if let Some(EarlyAck { key, offsets, invisible_time, .. }) = self.early.get(&oldest) {
-            return Some(Entry::Ack(Ack {
+            return Some(ReviveEntry::Ack(Ack {
                 offset: -1,
                 offsets: Some(offsets.clone()),
                 invisible_time: Some(*invisible_time),
@@ -528,11 +536,11 @@ impl Revival {
                 topic: key.topic.to_string(),
             }));
         }
-        Some(Entry::CheckPoint(self.pending.get(&oldest)?.check_point()))
+        Some(ReviveEntry::CheckPoint(self.pending.get(&oldest)?.check_point()))
     }
 }
 
-impl Pending {
+impl PendingCheckPoint {
     /// The record that replaces this check point if it is written.
     fn check_point(&self) -> CheckPoint {
         let key = &self.key;
@@ -555,9 +563,10 @@ impl Pending {
         }
     }
 
-    fn shown(&self, revive_offset: i64) -> Due {
-        let Key { topic, group, broker, queue, start_offset, pop_time } = self.key.clone();
-        Due {
+    fn shown(&self, revive_offset: i64) -> DueMessages {
+        let CheckPointKey { topic, group, broker, queue, start_offset, pop_time } =
+            self.key.clone();
+        DueMessages {
             revive_offset,
             topic,
             group,
@@ -596,21 +605,21 @@ mod tests {
             topic: "T".to_owned(),
             ..Ack::default()
         };
-        let stored = |entry, from_timer| Some(Stored { entry, from_timer });
-        let mut revival = Revival::new(0);
+        let stored = |entry, from_timer| Some(StoredReviveEntry { entry, from_timer });
+        let mut revival = ReviveQueueState::new(0);
         // If this broker had popped the message, the check point would come first.
-        revival.note(0, stored(Entry::Ack(ack.clone()), false));
+        revival.note(0, stored(ReviveEntry::Ack(ack.clone()), false));
         assert_eq!(revival.settled(), 1);
         let ack = Ack { invisible_time: Some(500), ..ack };
-        revival.note(1, stored(Entry::Ack(ack), false));
+        revival.note(1, stored(ReviveEntry::Ack(ack), false));
         assert_eq!(revival.settled(), 1, "a start has to read it again");
-        revival.note(2, stored(Entry::CheckPoint(check_point), true));
+        revival.note(2, stored(ReviveEntry::CheckPoint(check_point), true));
         let due = revival.due(Millis(1500 + TIMER_GRACE_MS), 10);
         assert_eq!(due.iter().map(|due| &*due.offsets).collect::<Vec<_>>(), [[5]]);
         revival.finish(2, 5);
         assert_eq!((revival.pending(), revival.settled()), (0, 3));
         let late = Ack { invisible_time: Some(500), pop_time: 1, ..Ack::default() };
-        revival.note(3, stored(Entry::Ack(late), false));
+        revival.note(3, stored(ReviveEntry::Ack(late), false));
         assert_eq!(revival.settled(), 3);
         revival.forget_early_acks(Millis(501 + TIMER_LAG_MS_MAX));
         assert_eq!(revival.settled(), 4);
@@ -623,10 +632,10 @@ mod tests {
             let [broker_name, group, topic] = names;
             let invisible_time = Some(invisible_time);
             let ack = Ack { broker_name, group, topic, pop_time, invisible_time, ..Ack::default() };
-            Some(Stored { entry: Entry::Ack(ack), from_timer: false })
+            Some(StoredReviveEntry { entry: ReviveEntry::Ack(ack), from_timer: false })
         };
         let now = Millis(1_800_000_000_000);
-        let mut revival = Revival::new(0);
+        let mut revival = ReviveQueueState::new(0);
         revival.note(0, ack(1, i64::MAX));
         revival.forget_early_acks(now);
         assert_eq!(revival.settled(), 1);
@@ -636,7 +645,7 @@ mod tests {
         (2..100).for_each(|entry| revival.note(entry, None));
         assert!(revival.oldest_to_rewrite(100).is_none());
         let again = revival.oldest_to_rewrite(50).expect("an old entry");
-        revival.note(100, Some(Stored { entry: again, from_timer: false }));
+        revival.note(100, Some(StoredReviveEntry { entry: again, from_timer: false }));
         assert_eq!(revival.settled(), 100);
         revival.forget_early_acks(now.plus(INVISIBLE_MS_MAX + TIMER_LAG_MS_MAX));
         assert_eq!(revival.settled(), 101);

@@ -11,11 +11,11 @@ use skua_protocol::record::{Record, stamp};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_seeds::Random;
 
-use super::order::{Acked, OrderedPop, Orders};
-use super::receipt::Receipt;
-use super::record::{Ack, CheckPoint, Entry, Outgoing, changed};
-use super::resume::{Mark, Resume};
-use super::revive::{Due, Revival};
+use super::order::{ConsumerOrderInfos, OrderedAckResult, OrderedPop};
+use super::receipt::ReceiptHandle;
+use super::record::{Ack, CheckPoint, ReviveBatch, ReviveEntry, changed};
+use super::resume::{ResumeMarker, ResumeOffsets};
+use super::revive::{DueMessages, ReviveQueueState};
 use crate::files::ConfigFile;
 use crate::files::tests::MemoryFiles;
 use crate::group_queue::GroupQueue;
@@ -42,11 +42,11 @@ struct Message {
 
 /// A delivery that a consumer has.
 #[derive(Clone, Debug)]
-struct Held {
+struct HeldDelivery {
     message: usize,
     retry: bool,
     offset: i64,
-    receipt: Receipt,
+    receipt: ReceiptHandle,
     /// Counts how often the topic was created again before this delivery.
     incarnation: u32,
 }
@@ -60,7 +60,7 @@ struct Offsets {
     settled: i64,
 }
 
-struct World {
+struct PopSimulation {
     dice: Random,
     now: i64,
     /// The messages in the queues of the topic and of its retry topic.
@@ -76,12 +76,12 @@ struct World {
     /// The names of check points. No name may be used twice. After a reset, or for a new topic of
     /// the same name, that could only happen if the clock went back to the same millisecond.
     names: HashSet<(bool, i64, i64)>,
-    revival: Revival,
+    revival: ReviveQueueState,
     messages: Vec<Message>,
-    held: Vec<Held>,
+    held: Vec<HeldDelivery>,
 }
 
-impl World {
+impl PopSimulation {
     fn new(seed: u64) -> Self {
         Self {
             dice: Random(seed),
@@ -94,19 +94,19 @@ impl World {
             copied: Offsets::default(),
             incarnation: 0,
             names: HashSet::new(),
-            revival: Revival::new(0),
+            revival: ReviveQueueState::new(0),
             messages: Vec::new(),
             held: Vec::new(),
         }
     }
 
     /// Stores all entries, unless a crash happens in between. Returns true if all are stored.
-    fn append(&mut self, entries: &[Entry], tears: bool) -> bool {
+    fn append(&mut self, entries: &[ReviveEntry], tears: bool) -> bool {
         let kept =
             if tears { self.dice.below(entries.len() as u64 + 1) as usize } else { entries.len() };
         let now = Millis(self.now);
         let host = ([127, 0, 0, 1], 10_911).into();
-        let outgoing = Outgoing::new(entries, now);
+        let outgoing = ReviveBatch::new(entries, now);
         for record in outgoing.records("rmq_sys_REVIVE_LOG_C", QueueId(0), host, now).take(kept) {
             let mut bytes = Vec::new();
             record.encode(&mut bytes).expect("entries are small");
@@ -117,11 +117,11 @@ impl World {
     }
 
     fn read(&mut self, recovers: bool) {
-        let mut resume = Resume::default();
+        let mut resume = ResumeOffsets::default();
         while let Some(bytes) = self.revive.get(self.revival.next() as usize) {
             let record = Record::parse(bytes).expect("as it was stored");
             assert!(!Properties::encoded(record.properties()).is_empty());
-            let stored = Entry::read(&record);
+            let stored = ReviveEntry::read(&record);
             resume.note(stored.as_ref());
             self.revival.note(record.queue_offset(), stored);
         }
@@ -159,7 +159,7 @@ impl World {
             invisible,
         );
         let crash = self.dice.one_in(50);
-        if self.append(&[Entry::CheckPoint(ck)], crash) {
+        if self.append(&[ReviveEntry::CheckPoint(ck)], crash) {
             return self.crash();
         }
         let offset = if retry { &mut self.offsets.retry } else { &mut self.offsets.normal };
@@ -174,14 +174,20 @@ impl World {
             );
             state.deliveries += 1;
             state.visible_at = self.now + invisible;
-            let receipt = Receipt {
+            let receipt = ReceiptHandle {
                 start_offset: from,
                 pop_time: self.now,
                 invisible_time: invisible,
                 revive_queue: 0,
                 broker_name: BROKER_NAME.to_owned(),
             };
-            self.held.push(Held { message, retry, offset, receipt, incarnation: self.incarnation });
+            self.held.push(HeldDelivery {
+                message,
+                retry,
+                offset,
+                receipt,
+                incarnation: self.incarnation,
+            });
         }
         if crash {
             self.crash();
@@ -189,7 +195,7 @@ impl World {
     }
 
     /// Whether this is the latest delivery of the message.
-    fn is_live(&self, held: &Held) -> bool {
+    fn is_live(&self, held: &HeldDelivery) -> bool {
         let until = held.receipt.pop_time + held.receipt.invisible_time;
         self.messages[held.message].visible_at == until && self.now < until
     }
@@ -217,7 +223,7 @@ impl World {
             start_offset: held.receipt.start_offset,
             topic: if held.retry { RETRY_TOPIC } else { TOPIC }.to_owned(),
         };
-        let lost = self.append(&[Entry::Ack(ack)], crash);
+        let lost = self.append(&[ReviveEntry::Ack(ack)], crash);
         if !held.retry && held.incarnation != self.incarnation {
             if crash {
                 self.crash();
@@ -287,7 +293,7 @@ impl World {
                 let retry = &*due.topic == RETRY_TOPIC;
                 let message =
                     if retry { self.retry[offset as usize] } else { self.normal[offset as usize] };
-                let done = Entry::Ack(Ack {
+                let done = ReviveEntry::Ack(Ack {
                     offset,
                     offsets: None,
                     invisible_time: None,
@@ -349,7 +355,7 @@ impl World {
             let message = &mut self.messages[self.normal[at]];
             (message.late, message.torn) = (true, true);
         }
-        let mark = Mark { topic: TOPIC, group: Some("g"), queue: Some(0) };
+        let mark = ResumeMarker { topic: TOPIC, group: Some("g"), queue: Some(0) };
         let crash = self.dice.one_in(8);
         if self.append(&[mark.entry(BROKER_NAME, Millis(self.now))], crash) {
             // Messages that were handed out before and not acknowledged may come again or not.
@@ -371,9 +377,9 @@ impl World {
     fn make_anew(&mut self) {
         self.read(false);
         let pending = self.revival.of_topic(TOPIC);
-        let ends: Vec<Entry> = pending.iter().map(Due::end).collect();
+        let ends: Vec<ReviveEntry> = pending.iter().map(DueMessages::end).collect();
         self.append(&ends, false);
-        let mark = Mark { topic: TOPIC, group: None, queue: None };
+        let mark = ResumeMarker { topic: TOPIC, group: None, queue: None };
         self.append(&[mark.entry(BROKER_NAME, Millis(self.now))], false);
         // Messages in the retry topic stay. All others are gone.
         for &message in &self.normal {
@@ -394,7 +400,7 @@ impl World {
     }
 
     fn start(&mut self, crashed: bool) {
-        self.revival = Revival::new(self.offsets.settled);
+        self.revival = ReviveQueueState::new(self.offsets.settled);
         self.read(crashed);
     }
 
@@ -465,7 +471,7 @@ impl World {
 #[test]
 fn every_message_is_acknowledged_or_comes_again_and_none_too_early() {
     skua_seeds::each(SEED_COUNT, |seed| {
-        let mut world = World::new(seed);
+        let mut world = PopSimulation::new(seed);
         for _ in 0..STEPS_PER_RUN {
             world.step();
         }
@@ -480,7 +486,7 @@ fn ordered_pops_keep_their_order_over_restarts() {
         let mut dice = Random(seed);
         let files = std::sync::Arc::new(MemoryFiles::default());
         let open = || {
-            Orders::open(ConfigFile::new(files.clone(), super::order::ORDER_INFO_FILE))
+            ConsumerOrderInfos::open(ConfigFile::new(files.clone(), super::order::ORDER_INFO_FILE))
                 .expect("whole")
         };
         let (mut orders, mut now) = (open(), 1_700_000_000_000i64);
@@ -536,15 +542,15 @@ fn ordered_pops_keep_their_order_over_restarts() {
                         offset,
                         pop_time,
                     ) {
-                        Acked::Commit(next) => {
+                        OrderedAckResult::Commit(next) => {
                             assert!(next >= committed, "from {committed} back to {next}");
                             committed = next;
                             // The message is done. It comes again only together with messages
                             // before it.
                             visible_at[offset as usize] = 0;
                         }
-                        Acked::Stale => {}
-                        Acked::Unknown => panic!("{offset} was popped"),
+                        OrderedAckResult::Stale => {}
+                        OrderedAckResult::Unknown => panic!("{offset} was popped"),
                     }
                 }
                 9 if !held.is_empty() => {
@@ -591,7 +597,7 @@ fn ordered_pops_keep_their_order_over_restarts() {
             orders.popped(GroupQueue { topic: TOPIC, group: "g", queue: 0 }, &pop, Millis(now));
             assert_eq!(
                 orders.ack(GroupQueue { topic: TOPIC, group: "g", queue: 0 }, committed, now),
-                Acked::Commit(committed + 1)
+                OrderedAckResult::Commit(committed + 1)
             );
             committed += 1;
         }

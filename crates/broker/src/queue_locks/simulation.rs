@@ -29,7 +29,7 @@ struct Client {
     believes: [[i64; QUEUE_COUNT]; GROUPS.len()],
 }
 
-struct World {
+struct LockSimulation {
     dice: Random,
     now: i64,
     locks: QueueLocks,
@@ -50,7 +50,7 @@ fn name(client: usize) -> String {
     format!("client-{client}")
 }
 
-impl World {
+impl LockSimulation {
     fn new(seed: u64) -> Self {
         let up = Client { up: true, ..Client::default() };
         Self {
@@ -213,7 +213,7 @@ impl World {
 }
 
 fn run(seed: u64) {
-    let mut world = World::new(seed);
+    let mut world = LockSimulation::new(seed);
     for _ in 0..STEPS_PER_RUN {
         world.step();
         world.check();

@@ -12,23 +12,23 @@ use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode, json, names};
 
 use super::bounds::{max_of, min_of};
-use super::call::{Answer, Call, Served, check_kept, reply};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext, check_kept, reply};
 use super::lite;
 use super::pop::check_invisible_time;
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
-use crate::pop::order::Acked;
-use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, Receipt, real_topic, shortened};
-use crate::pop::record::{Ack, CheckPoint, Entry, changed};
-use crate::runtime::TimedWork;
+use crate::pop::order::OrderedAckResult;
+use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, ReceiptHandle, real_topic, shortened};
+use crate::pop::record::{Ack, CheckPoint, ReviveEntry, changed};
+use crate::runtime::ScheduledTaskKind;
 use crate::topic_table::Topic;
 
 /// Most messages that one item of a batch may acknowledge.
 const BATCH_ACK_MESSAGES_MAX: usize = 4096;
 
-pub(crate) fn ack(call: &Call<'_>, request: Command) -> Served {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn ack(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
+    let RequestContext { broker, peer, now, .. } = *call;
     let mut header: AckMessage = request.header()?;
     header.topic = shortened(&header.topic).map_or(header.topic, Into::into);
     let topic = check_queue(broker, peer, &header.topic, header.queue_id)?;
@@ -66,11 +66,11 @@ pub(crate) fn ack(call: &Call<'_>, request: Command) -> Served {
             Ok(broker.acting_slave().ack_acting(&ack, now).map(|()| Command::success())?)
         }));
     }
-    let stored = append(broker, receipt.revive_queue, &[Entry::Ack(ack)], true, now);
+    let stored = append(broker, receipt.revive_queue, &[ReviveEntry::Ack(ack)], true, now);
     Ok(reply(stored.map(|()| Command::success())))
 }
 
-fn checked_ack(broker: &Broker, header: &AckMessage) -> Result<Receipt, RequestError> {
+fn checked_ack(broker: &Broker, header: &AckMessage) -> Result<ReceiptHandle, RequestError> {
     let (min, max) = bounds(broker, &header.topic, header.queue_id);
     if header.offset < min || header.offset > max {
         return Err(RequestError::AckOffset {
@@ -81,7 +81,7 @@ fn checked_ack(broker: &Broker, header: &AckMessage) -> Result<Receipt, RequestE
             max,
         });
     }
-    Ok(Receipt::parse(&header.extra_info)?)
+    Ok(ReceiptHandle::parse(&header.extra_info)?)
 }
 
 /// The lite topic that a request names, if any.
@@ -121,7 +121,7 @@ fn foreign(broker: &Broker, pop_time: i64, invisible_time: i64) -> Option<i64> {
 fn append(
     broker: &Broker,
     revive_queue: i32,
-    entries: &[Entry],
+    entries: &[ReviveEntry],
     on_connection: bool,
     now: Millis,
 ) -> Result<(), RequestError> {
@@ -129,7 +129,7 @@ fn append(
         return Err(RequestError::ReviveQueue(revive_queue));
     }
     for entry in entries {
-        if let Entry::Ack(ack) = entry {
+        if let ReviveEntry::Ack(ack) = entry {
             check_kept("brokerName", &ack.broker_name)?;
             check_kept("consumerGroup", &ack.group)?;
         }
@@ -159,7 +159,7 @@ fn ack_ordered(
         return Ok(());
     }
     match broker.tables.orders.ack(key, offset, pop_time) {
-        Acked::Commit(next) => {
+        OrderedAckResult::Commit(next) => {
             check_kept("consumerGroup", group)?;
             broker.tables.offsets.make_room(group, topic, queue..=queue, || peer.holder())?;
             if !broker.tables.offsets.is_reset(key) {
@@ -171,8 +171,8 @@ fn ack_ordered(
             }
             Ok(())
         }
-        Acked::Stale => Ok(()),
-        Acked::Unknown => Err(RequestError::AckOrder {
+        OrderedAckResult::Stale => Ok(()),
+        OrderedAckResult::Unknown => Err(RequestError::AckOrder {
             key: format!("{topic}@{group}@{queue}"),
             old: before,
             offset,
@@ -181,8 +181,8 @@ fn ack_ordered(
     }
 }
 
-pub(crate) fn batch_ack(call: &Call<'_>, request: Command) -> Served {
-    let Call { peer, now, .. } = *call;
+pub(crate) fn batch_ack(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
+    let RequestContext { peer, now, .. } = *call;
     if request.body.is_empty() {
         return Ok(ServiceOutcome::Reply(Command::response(ResponseCode::NoMessage)));
     }
@@ -241,7 +241,7 @@ fn ack_item(
     if broker.is_acting(now) {
         return Ok(broker.acting_slave().ack_acting(&ack, now)?);
     }
-    append(broker, item.revive_queue_id, &[Entry::Ack(ack)], false, now)
+    append(broker, item.revive_queue_id, &[ReviveEntry::Ack(ack)], false, now)
 }
 
 /// The numbers of the bits that are set in a little-endian bit set in base64.
@@ -273,11 +273,11 @@ fn bits(text: &str) -> Result<Vec<i64>, RequestError> {
     Ok(bits)
 }
 
-pub(crate) fn check_receipt(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, is_in_flight, .. } = *call;
+pub(crate) fn check_receipt(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, is_in_flight, .. } = *call;
     let header: CheckReceipt = request.header()?;
     let topic = shortened(&header.topic).map_or(header.topic, Into::into);
-    let (receipt, offset) = (Receipt::parse(&header.extra_info)?, header.offset);
+    let (receipt, offset) = (ReceiptHandle::parse(&header.extra_info)?, header.offset);
     let key = GroupQueue { topic: &*topic, group: &*header.consumer_group, queue: header.queue_id };
     let holds = if let Some(name) = lite_topic(&header.lite_topic) {
         let queue = crate::lite::queue_name(&topic, &name).ok_or(RequestError::LiteAckQueue)?;
@@ -293,8 +293,8 @@ pub(crate) fn check_receipt(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::response(if holds { ResponseCode::Success } else { ResponseCode::NoMessage }))
 }
 
-pub(crate) fn change_invisible_time(call: &Call<'_>, request: Command) -> ServiceOutcome {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn change_invisible_time(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
+    let RequestContext { broker, peer, now, .. } = *call;
     let refuse = |error: RequestError| ServiceOutcome::Reply(unchanged(error.answer()));
     let mut header: ChangeMessageInvisibleTime = match request.header() {
         Ok(header) => header,
@@ -315,7 +315,7 @@ pub(crate) fn change_invisible_time(call: &Call<'_>, request: Command) -> Servic
     if header.offset < min || header.offset >= max {
         return ServiceOutcome::Reply(unchanged(Command::response(ResponseCode::NoMessage)));
     }
-    let receipt = match Receipt::parse(&header.extra_info) {
+    let receipt = match ReceiptHandle::parse(&header.extra_info) {
         Ok(receipt) => receipt,
         Err(error) => return reply(Err(error.into())),
     };
@@ -356,7 +356,7 @@ fn queue_of(header: &ChangeMessageInvisibleTime) -> GroupQueue<&str> {
 fn renew(
     broker: &Broker,
     header: &ChangeMessageInvisibleTime,
-    receipt: &Receipt,
+    receipt: &ReceiptHandle,
     pending: CheckPoint,
     now: Millis,
 ) -> Command {
@@ -364,7 +364,7 @@ fn renew(
     let invisible_time = now.plus(header.invisible_time).since(Millis(pop_time));
     let renewed = CheckPoint { invisible_time, suspend: header.suspend == Some(true), ..pending };
     let answer = ChangeMessageInvisibleTimeResponse { pop_time, invisible_time, revive_qid };
-    match append(broker, revive_qid, &[Entry::CheckPoint(renewed)], false, now) {
+    match append(broker, revive_qid, &[ReviveEntry::CheckPoint(renewed)], false, now) {
         Ok(()) => Command::success().with_header(&answer),
         Err(error) => unchanged(error.answer()),
     }
@@ -373,7 +373,7 @@ fn renew(
 fn replace_check_point(
     broker: &Broker,
     header: &ChangeMessageInvisibleTime,
-    receipt: &Receipt,
+    receipt: &ReceiptHandle,
     on_connection: bool,
     now: Millis,
 ) -> Command {
@@ -381,7 +381,7 @@ fn replace_check_point(
     let invisible_time = foreign(broker, receipt.pop_time, receipt.invisible_time);
     let (mut entries, receipt) =
         changed(queue_of(header), header.offset, receipt, header.invisible_time, suspend, now);
-    if let [_, Entry::Ack(ack)] = &mut entries {
+    if let [_, ReviveEntry::Ack(ack)] = &mut entries {
         ack.invisible_time = invisible_time;
     }
     let answer = ChangeMessageInvisibleTimeResponse {
@@ -398,7 +398,7 @@ fn replace_check_point(
 fn change_ordered(
     broker: &Broker,
     header: &ChangeMessageInvisibleTime,
-    receipt: &Receipt,
+    receipt: &ReceiptHandle,
     now: Millis,
 ) -> Command {
     let key = queue_of(header);
@@ -415,7 +415,7 @@ fn change_ordered(
     let orders = &broker.tables.orders;
     orders.change(key, header.offset, receipt.pop_time, visible_at);
     broker.scheduler().wake_to_save_offsets(now);
-    broker.clock.wake_at(TimedWork::Deliveries, visible_at);
+    broker.clock.wake_at(ScheduledTaskKind::Deliveries, visible_at);
     Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
         pop_time: receipt.pop_time,
         invisible_time: visible_at.since(Millis(receipt.pop_time)),

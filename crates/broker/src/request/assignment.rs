@@ -11,11 +11,11 @@ use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, json};
 
-use super::call::{Answer, Call, Served};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::error::RequestError;
 
-pub(crate) fn query(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let broker = call.broker;
     let asked: QueryAssignmentBody = json::from_slice(&request.body)?;
     let route = broker.runtime.route(&asked.topic);
@@ -103,7 +103,7 @@ fn assign(
         group.members.sharing_queues().iter().map(|member| member.client_id.to_string()).collect();
     let clients: Vec<String> = clients.into_iter().collect();
     let queues: Vec<MessageQueue> = queues.into_iter().collect();
-    let allocate: Allocate = match asked.strategy_name.as_str() {
+    let allocate: AllocateStrategy = match asked.strategy_name.as_str() {
         "AVG" => averagely,
         "AVG_BY_CIRCLE" => by_circle,
         _ => return None,
@@ -127,7 +127,7 @@ fn assign(
 
 /// Returns the queues of a client, from its position, the number of clients and the number of
 /// queues.
-type Allocate = fn(usize, usize, usize) -> Vec<usize>;
+type AllocateStrategy = fn(usize, usize, usize) -> Vec<usize>;
 
 /// Java: `AllocateMessageQueueAveragely`.
 fn averagely(client: usize, clients: usize, queues: usize) -> Vec<usize> {
@@ -164,8 +164,8 @@ fn shared(
     }
 }
 
-pub(crate) fn set_mode(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn set_mode(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let mode: MessageRequestModeConfig = json::from_slice(&request.body)?;
     if mode.topic.starts_with(RETRY_PREFIX) {
         return Err(RequestError::RetryTopicMode);
@@ -185,7 +185,7 @@ pub(crate) fn set_mode(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success())
 }
 
-pub(crate) fn all_modes(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn all_modes(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let broker = call.broker;
     Ok(Command::success().with_body(broker.tables.modes.encode()))
 }

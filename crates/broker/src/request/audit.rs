@@ -1,6 +1,6 @@
 //! Writes administrative changes to the audit log, and reads the log (770006).
 //!
-//! Handlers need no code for this. A row of the table names the [`Subject`] of its request. This
+//! Handlers need no code for this. A row of the table names the [`AuditTargetKind`] of its request. This
 //! module compares the subject's values before and after the handler, so an entry shows the real
 //! effect of a request.
 
@@ -14,19 +14,19 @@ use skua_protocol::right::RequiredPermission;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode, json};
 
-use super::call::{Answer, Call, Served};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::role::Role;
-use crate::runtime::TimedWork;
-use target::{Target, Values};
+use crate::runtime::ScheduledTaskKind;
+use target::{AuditTarget, AuditValues};
 
-pub(crate) use target::Subject;
+pub(crate) use target::AuditTargetKind;
 
-type Handler = fn(&Call<'_>, Command) -> Served;
+type Handler = fn(&RequestContext<'_>, Command) -> HandlerOutcome;
 
-pub(crate) fn newest(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn newest(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let GetChanges { count } = request.header()?;
     let count = usize::try_from(count).map_err(|_| RequestError::Parameter {
         name: "count",
@@ -40,11 +40,11 @@ pub(crate) fn newest(call: &Call<'_>, request: Command) -> Answer {
 
 /// Runs a handler and records its changes. Waits for the disk, except for roles and members.
 pub(crate) fn record(
-    subject: Subject,
+    subject: AuditTargetKind,
     handler: Handler,
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     request: Command,
-) -> Served {
+) -> HandlerOutcome {
     let broker = call.broker;
     let entry = AuditEntry {
         time: call.now.0,
@@ -53,11 +53,11 @@ pub(crate) fn record(
         ..AuditEntry::default()
     };
     let action = match (subject, request.fields.get("action")) {
-        (Subject::Role(action), _) => Some(action),
-        (Subject::Members, Some("transfer")) => Some("transfer leader"),
-        (Subject::Members, Some("add")) => Some("add member"),
-        (Subject::Members, Some("remove")) => Some("remove member"),
-        (Subject::Members, _) => return handler(call, request),
+        (AuditTargetKind::Role(action), _) => Some(action),
+        (AuditTargetKind::Members, Some("transfer")) => Some("transfer leader"),
+        (AuditTargetKind::Members, Some("add")) => Some("add member"),
+        (AuditTargetKind::Members, Some("remove")) => Some("remove member"),
+        (AuditTargetKind::Members, _) => return handler(call, request),
         _ => None,
     };
     if let Some(action) = action {
@@ -72,15 +72,17 @@ pub(crate) fn record(
     let is_of_cluster =
         matches!(call.code.right(), RequiredPermission::Cluster(_) | RequiredPermission::Users(_));
     let locks = broker.audit_log.lock_targets(&targets);
-    let before: Vec<Values> = targets.iter().map(|target| target.values(broker)).collect();
+    let before: Vec<AuditValues> = targets.iter().map(|target| target.values(broker)).collect();
     let outcome = handler(call, request);
     let is_done = matches!(&outcome, Ok(ServiceOutcome::Reply(answer)) if answer.code == ResponseCode::Success as i32);
     for (target, old) in targets.iter().zip(before) {
         let new = target.values(broker);
         let is_recorded = match target {
             // Consumers move offsets too, and a clean-up has no values.
-            Target::Offsets(..) | Target::Skipped(..) | Target::DeadLetters(_) => is_done,
-            Target::Files(_) => is_done || matches!(outcome, Ok(ServiceOutcome::Later(_))),
+            AuditTarget::Offsets(..) | AuditTarget::Skipped(..) | AuditTarget::DeadLetters(_) => {
+                is_done
+            }
+            AuditTarget::Files(_) => is_done || matches!(outcome, Ok(ServiceOutcome::Later(_))),
             // A request that fails may have done a part of its work.
             _ => old != new,
         };
@@ -99,7 +101,11 @@ pub(crate) fn record(
 }
 
 /// The text of all `values` that are different in `other`.
-fn differing(values: &Values, other: &Values, is_secret: impl Fn(&str) -> bool) -> String {
+fn differing(
+    values: &AuditValues,
+    other: &AuditValues,
+    is_secret: impl Fn(&str) -> bool,
+) -> String {
     let changed = values.iter().filter(|(key, value)| other.get(*key) != Some(value));
     let texts = changed.map(|(key, value)| {
         if is_secret(key) {
@@ -112,7 +118,12 @@ fn differing(values: &Values, other: &Values, is_secret: impl Fn(&str) -> bool) 
 }
 
 /// Changes of roles and members take long, and their handlers do all work in a future.
-fn record_roles(entry: AuditEntry, handler: Handler, call: &Call<'_>, request: Command) -> Served {
+fn record_roles(
+    entry: AuditEntry,
+    handler: Handler,
+    call: &RequestContext<'_>,
+    request: Command,
+) -> HandlerOutcome {
     let work = match handler(call, request) {
         Ok(ServiceOutcome::Later(work)) => work,
         refused => return refused,
@@ -122,7 +133,7 @@ fn record_roles(entry: AuditEntry, handler: Handler, call: &Call<'_>, request: C
     Ok(ServiceOutcome::Later(Box::pin(async move {
         let old = roles(&broker).await;
         let new = "unknown, because the sender did not wait for the answer".to_owned();
-        let mut begun = Begun { broker, entry: Some(AuditEntry { new, ..entry.clone() }) };
+        let mut begun = AuditGuard { broker, entry: Some(AuditEntry { new, ..entry.clone() }) };
         let answer = work.await;
         let new = roles(&begun.broker).await;
         begun.entry = (old != new).then(|| AuditEntry {
@@ -135,22 +146,22 @@ fn record_roles(entry: AuditEntry, handler: Handler, call: &Call<'_>, request: C
 }
 
 /// Adds its entry when it is dropped, so that a sender cannot avoid the log by hanging up.
-struct Begun {
+struct AuditGuard {
     broker: Arc<Broker>,
     entry: Option<AuditEntry>,
 }
 
-impl Drop for Begun {
+impl Drop for AuditGuard {
     fn drop(&mut self) {
         if let Some(entry) = self.entry.take() {
             self.broker.audit_log.add(entry, true);
-            self.broker.clock.wake_at(TimedWork::Upkeep, self.broker.clock.now());
+            self.broker.clock.wake_at(ScheduledTaskKind::Upkeep, self.broker.clock.now());
         }
     }
 }
 
 /// The leader and the members of the broker's group; without a group, the broker's own role.
-async fn roles(broker: &Broker) -> Values {
+async fn roles(broker: &Broker) -> AuditValues {
     let Some(status) = broker.runtime.group_status() else {
         let role = if broker.role() == Role::Master { "master" } else { "slave" };
         return [(broker.identity.address.clone(), role.to_owned())].into();

@@ -13,7 +13,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, json};
 
-use super::call::{Answer, Call};
+use super::call::{HandlerResult, RequestContext};
 use crate::error::RequestError;
 
 fn body<T: DeserializeOwned + Default>(request: &Command) -> Result<T, RequestError> {
@@ -25,24 +25,24 @@ fn named(name: Option<&str>) -> Result<&str, RequestError> {
 }
 
 fn change(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     user: &str,
     change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
-) -> Answer {
-    let Call { broker, now, .. } = *call;
+) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     broker.tables.users.change_by_request(user, broker.is_master(), now, change)?;
     Ok(Command::success())
 }
 
 /// Tools send a change to each broker, so it may have come from another broker already. Then a
 /// request succeeds if it asks for what is there.
-fn may_come_twice(Call { broker, .. }: &Call<'_>) -> bool {
+fn may_come_twice(RequestContext { broker, .. }: &RequestContext<'_>) -> bool {
     let has_slaves = || broker.replicas.in_sync(broker.store.appended().0) > 0;
     broker.tables.users.are_shared()
         && (broker.replica_set.has_elections || !broker.is_master() || has_slaves())
 }
 
-pub(crate) fn create_user(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn create_user(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let header: AuthCreateUser = request.header()?;
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
@@ -59,7 +59,7 @@ pub(crate) fn create_user(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
-pub(crate) fn update_user(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update_user(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let header: AuthUpdateUser = request.header()?;
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
@@ -68,7 +68,7 @@ pub(crate) fn update_user(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
-pub(crate) fn delete_user(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn delete_user(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let header: AuthDeleteUser = request.header()?;
     let name = header.username.as_deref().unwrap_or_default();
     change(call, name, |acl_table| acl_table.delete_user(name, request.fields.get(ACCESS_KEY)))
@@ -81,13 +81,17 @@ fn is_from_super(acl_table: &AclTable, request: &Command) -> bool {
 }
 
 /// Returns a user's data. Super users also see the password if `showPasswords` is set.
-fn shown(call: &Call<'_>, acl_table: &AclTable, request: &Command) -> impl Fn(&User) -> UserInfo {
+fn shown(
+    call: &RequestContext<'_>,
+    acl_table: &AclTable,
+    request: &Command,
+) -> impl Fn(&User) -> UserInfo {
     let shows = call.broker.settings().auth.show_passwords && is_from_super(acl_table, request);
     move |user| if shows { user.info_with_password() } else { user.info() }
 }
 
 /// Java: for an unknown user the answer is a success without a body.
-pub(crate) fn get_user(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get_user(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let users = &call.broker.tables.users;
     let header: AuthGetUser = request.header()?;
     let name = header.username.as_deref().filter(|name| !name.trim().is_empty());
@@ -108,7 +112,7 @@ pub(crate) fn get_user(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
-pub(crate) fn list_users(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn list_users(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let users = &call.broker.tables.users;
     let header: AuthListUser = request.header()?;
     let acl_table = users.acl_table().load();
@@ -117,23 +121,23 @@ pub(crate) fn list_users(call: &Call<'_>, request: Command) -> Answer {
     Ok(list(&found))
 }
 
-pub(crate) fn create_acl(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn create_acl(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let header: AuthCreateAcl = request.header()?;
     put_acl(call, header.subject.as_deref(), &request)
 }
 
-pub(crate) fn update_acl(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update_acl(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let header: AuthUpdateAcl = request.header()?;
     put_acl(call, header.subject.as_deref(), &request)
 }
 
-fn put_acl(call: &Call<'_>, subject: Option<&str>, request: &Command) -> Answer {
+fn put_acl(call: &RequestContext<'_>, subject: Option<&str>, request: &Command) -> HandlerResult {
     let acl: AclInfo = body(request)?;
     let user = AclTable::user_of_rules(subject, Some(&acl)).unwrap_or_default();
     change(call, user, |acl_table| acl_table.put_acl(subject, &acl))
 }
 
-pub(crate) fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn delete_acl(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let header: AuthDeleteAcl = request.header()?;
     let subject = header.subject.as_deref();
     let kind = header.policy_type.as_deref().and_then(PolicyType::from_name);
@@ -145,7 +149,7 @@ pub(crate) fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
-pub(crate) fn get_acl(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get_acl(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let users = &call.broker.tables.users;
     let header: AuthGetAcl = request.header()?;
     Ok(match users.acl_table().load().acl(header.subject.as_deref())? {
@@ -154,7 +158,7 @@ pub(crate) fn get_acl(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
-pub(crate) fn list_acls(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn list_acls(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let users = &call.broker.tables.users;
     let header: AuthListAcl = request.header()?;
     let acl_table = users.acl_table().load();

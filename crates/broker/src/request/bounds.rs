@@ -5,18 +5,18 @@ use skua_store::BoundaryType;
 use skua_tiered::PendingRead;
 
 use crate::broker::Broker;
-use crate::broker::messages::Messages;
+use crate::broker::messages::MessageReader;
 
 /// An offset that is not after the first message of a queue. Java answers 0 for queues that do not exist.
 pub(crate) fn min_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
     let queue = broker.queues().find(topic, queue);
-    queue.map_or(0, |queue| Messages::from(broker).start(topic, queue) as i64)
+    queue.map_or(0, |queue| MessageReader::from(broker).start(topic, queue) as i64)
 }
 
 /// Like [`min_of`], but exact. Reads the disk.
 pub(crate) fn exact_min_of(broker: &Broker, topic: &str, queue: i32) -> Result<i64, PendingRead> {
     let Some(queue) = broker.queues().find(topic, queue) else { return Ok(0) };
-    Ok(Messages::from(broker).min_offset(topic, queue)? as i64)
+    Ok(MessageReader::from(broker).min_offset(topic, queue)? as i64)
 }
 
 /// The offset after the last message of a queue that has its copies.
@@ -49,6 +49,6 @@ pub(crate) fn offset_at(
     boundary: BoundaryType,
 ) -> Result<i64, PendingRead> {
     let Some(id) = broker.queues().find(topic, queue) else { return Ok(0) };
-    let offset = Messages::from(broker).offset_by_time(topic, id, time, boundary)?;
+    let offset = MessageReader::from(broker).offset_by_time(topic, id, time, boundary)?;
     Ok(readable(broker, topic, queue, offset as i64))
 }

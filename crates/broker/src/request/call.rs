@@ -9,13 +9,13 @@ use crate::broker::Broker;
 use crate::error::RequestError;
 
 /// A handler's answer, or the reason why there is none.
-pub(crate) type Answer = Result<Command, RequestError>;
+pub(crate) type HandlerResult = Result<Command, RequestError>;
 
 /// The result of a handler whose answer may come later.
-pub(crate) type Served = Result<ServiceOutcome, RequestError>;
+pub(crate) type HandlerOutcome = Result<ServiceOutcome, RequestError>;
 
 /// The sender, the broker and the time, which each handler gets with the request.
-pub(crate) struct Call<'a> {
+pub(crate) struct RequestContext<'a> {
     pub broker: &'a Arc<Broker>,
     pub peer: &'a Arc<dyn Peer>,
     pub code: RequestCode,
@@ -25,18 +25,18 @@ pub(crate) struct Call<'a> {
     pub is_in_flight: bool,
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Runs the rest of a handler on a thread that may wait for the disk.
     pub(crate) fn blocking(
         &self,
-        rest: impl FnOnce(&Arc<Broker>) -> Answer + Send + 'static,
+        rest: impl FnOnce(&Arc<Broker>) -> HandlerResult + Send + 'static,
     ) -> ServiceOutcome {
         let broker = self.broker.clone();
         ServiceOutcome::Blocking(Box::new(move || reply(rest(&broker))))
     }
 }
 
-pub(crate) fn reply(answer: Answer) -> ServiceOutcome {
+pub(crate) fn reply(answer: HandlerResult) -> ServiceOutcome {
     ServiceOutcome::Reply(answer.unwrap_or_else(|error| error.answer()))
 }
 

@@ -7,12 +7,12 @@ use skua_protocol::names::LMQ_PREFIX;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, PhysicalOffset};
 
-use super::call::{Answer, Call, Served};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext};
 use super::deletion;
-use crate::broker::deletion::Deletion;
+use crate::broker::deletion::DeletionBatch;
 
 /// Deletes expired files of the commit log soon, at any hour.
-pub(crate) fn expired_commit_log(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn expired_commit_log(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let store = &call.broker.store;
     tracing::info!("expired files of the commit log are deleted by request");
     store.delete_expired();
@@ -20,7 +20,7 @@ pub(crate) fn expired_commit_log(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// Soon deletes files of consume queues whose messages are all gone.
-pub(crate) fn expired_consume_queues(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn expired_consume_queues(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let store = &call.broker.store;
     tracing::info!("expired files of consume queues are deleted by request");
     store.delete_expired_queue_files();
@@ -28,7 +28,7 @@ pub(crate) fn expired_consume_queues(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// Deletes the queues of topics that do not exist.
-pub(crate) fn unused_topics(call: &Call<'_>, _: Command) -> Served {
+pub(crate) fn unused_topics(call: &RequestContext<'_>, _: Command) -> HandlerOutcome {
     let broker = call.broker;
     let mut topics: BTreeSet<_> =
         broker.store.topics("")?.iter().map(|topic| topic.to_string()).collect();
@@ -46,7 +46,11 @@ pub(crate) fn unused_topics(call: &Call<'_>, _: Command) -> Served {
             && (is_master || !may_be_new(topic))
     });
     if is_master && !topics.is_empty() {
-        return deletion::serve(broker, Deletion { topics, ..Deletion::default() }, call.now);
+        return deletion::serve(
+            broker,
+            DeletionBatch { topics, ..DeletionBatch::default() },
+            call.now,
+        );
     }
     for topic in topics {
         tracing::info!(topic, "queues of an unused topic are deleted by request");

@@ -14,20 +14,20 @@ use skua_protocol::request::{
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, json, names};
 
-use super::call::{Answer, Call, Served, check_kept, reply};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext, check_kept, reply};
 use super::starts;
 use crate::broker::Broker;
-use crate::client::{ConsumerBeat, Member};
+use crate::client::{ConsumerHeartbeat, GroupMember};
 use crate::error::RequestError;
-use crate::filter::SubscriptionLength;
+use crate::filter::SubscriptionTooLong;
 use crate::sql92::consumer_filters;
 use crate::topic_table::{note_new_topics, retry_topic_config};
 
 /// Handles a heartbeat. Missing groups and retry topics are created first. The name servers must
 /// know the retry topics before the other members hear of the client and before the client gets its
 /// answer, because clients ask for the route at once, and again only after 20 to 30 seconds.
-pub(crate) fn heartbeat(call: &Call<'_>, request: Command) -> Served {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn heartbeat(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
+    let RequestContext { broker, peer, now, .. } = *call;
     let heartbeat = HeartbeatData::decode(&request.body)?;
     if heartbeat.client_id.is_empty() {
         return Err(RequestError::MissingMember("clientID"));
@@ -40,14 +40,19 @@ pub(crate) fn heartbeat(call: &Call<'_>, request: Command) -> Served {
         broker.identity.store_host.ip(),
         &broker.identity.address,
     );
-    let member =
-        Member::new(peer.clone(), &heartbeat.client_id, request.language, request.version, now);
+    let member = GroupMember::new(
+        peer.clone(),
+        &heartbeat.client_id,
+        request.language,
+        request.version,
+        now,
+    );
     let user = request.fields.get(ACCESS_KEY).filter(|_| broker.authorizer.is_enabled());
     let member = member.of_user(user);
     let mut subscriptions =
         heartbeat.consumer_data_set.iter().flat_map(|consumer| &consumer.subscription_data_set);
-    subscriptions.try_for_each(SubscriptionLength::check_data)?;
-    let beat = Beat { member, heartbeat, log_end: broker.store.dispatched() };
+    subscriptions.try_for_each(SubscriptionTooLong::check_data)?;
+    let beat = ClientHeartbeat { member, heartbeat, log_end: broker.store.dispatched() };
     // Ignore the topics that this check uses, because the heartbeat waits for them below.
     let (needs_disk, _) = note_new_topics(|| {
         beat.consumers(broker).any(|consumer| needs_disk(broker, consumer, beat.is_short()))
@@ -95,14 +100,14 @@ fn retry_topic_wanted(
 }
 
 /// A heartbeat and its sender.
-struct Beat {
-    member: Member,
+struct ClientHeartbeat {
+    member: GroupMember,
     heartbeat: HeartbeatData,
     /// The end of the log when the heartbeat arrived.
     log_end: PhysicalOffset,
 }
 
-impl Beat {
+impl ClientHeartbeat {
     /// Whether the heartbeat has no subscriptions because they have not changed.
     fn is_short(&self) -> bool {
         self.heartbeat.heartbeat_fingerprint != 0 && self.heartbeat.without_sub
@@ -149,7 +154,7 @@ impl Beat {
         for consumer in self.consumers(broker) {
             let group = consumer.group_name.as_str();
             let Some(config) = broker.tables.groups.get(group) else { continue };
-            let beat = ConsumerBeat {
+            let beat = ConsumerHeartbeat {
                 group,
                 consume_type: consumer.consume_type,
                 message_model: consumer.message_model,
@@ -198,8 +203,8 @@ impl Beat {
     }
 }
 
-pub(crate) fn unregister(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn unregister(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: UnregisterClient = request.header()?;
     if let Some(group) = header.producer_group {
         broker.producers.unregister(&group, peer.id());
@@ -212,7 +217,7 @@ pub(crate) fn unregister(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Checks whether a subscription can be served. Consumers ask this before they start.
-pub(crate) fn check_config(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn check_config(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     if request.body.is_empty() {
         return Ok(Command::success());
@@ -241,7 +246,7 @@ struct ConsumerIds<'a> {
 }
 
 /// The ids of a group's clients. All clients of the group must get the same ids, in any order.
-pub(crate) fn list(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn list(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let consumers = &call.broker.consumers;
     let header: GetConsumerListByGroup = request.header()?;
     let Some(group) = consumers.get(&header.consumer_group) else {
@@ -255,7 +260,7 @@ pub(crate) fn list(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub(crate) fn consumers(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn consumers(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let consumers = &call.broker.consumers;
     let header: GetConsumerConnectionList = request.header()?;
     let Some(group) = consumers.get(&header.consumer_group) else {
@@ -274,7 +279,7 @@ pub(crate) fn consumers(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub(crate) fn producers(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn producers(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let producers = &call.broker.producers;
     let header: GetProducerConnectionList = request.header()?;
     let Some(group) = producers.get(&header.producer_group) else {
@@ -285,9 +290,9 @@ pub(crate) fn producers(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub(crate) fn all_producers(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn all_producers(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let producers = &call.broker.producers;
-    let info = |member: &Arc<Member>| ProducerInfo {
+    let info = |member: &Arc<GroupMember>| ProducerInfo {
         client_id: member.client_id.to_string(),
         language: member.language.name().to_owned(),
         last_update_timestamp: member.last_seen().0,

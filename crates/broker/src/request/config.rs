@@ -4,11 +4,11 @@ use skua_config::{ConfigRequester, Properties};
 use skua_protocol::request::GetBrokerConfigResponse;
 use skua_protocol::{Command, json, names};
 
-use super::call::{Answer, Call};
+use super::call::{HandlerResult, RequestContext};
 
 /// Changes keys that may change while the broker runs. If one is refused, none changes.
-pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let changes = Properties::parse(&request.body, "the request");
     let settings = broker.settings();
     let by = if broker.authorizer.is_super(&request) {
@@ -37,7 +37,7 @@ pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// All keys with their values, sorted.
-pub(crate) fn get(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn get(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let broker = call.broker;
     let text = broker.settings().to_text();
     let version = json::to_string(&broker.settings.version()).into();

@@ -8,14 +8,14 @@ use skua_protocol::request::{MarkDeadLetters, SkipMessage};
 use skua_protocol::{Command, Millis, QueueId, names};
 
 use super::bounds::min_of;
-use super::call::{Answer, Call};
+use super::call::{HandlerResult, RequestContext};
 use super::{send_back, to_client};
 use crate::broker::Broker;
-use crate::broker::stuck::{Head, Heads};
+use crate::broker::stuck::{NextMessage, NextMessageFinder};
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
-use crate::pop::resume::Mark;
+use crate::pop::resume::ResumeMarker;
 use crate::stats::Traffic;
 use crate::topic_table::attributes::{
     HANDLED_OFFSET_ATTRIBUTE, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE,
@@ -25,8 +25,8 @@ use crate::topic_table::dlq_topic_config;
 /// Most reads in the search for the next message that passes a group's filter.
 const SEARCH_READS_MAX: usize = 4096;
 
-pub(crate) fn skip(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn skip(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     let SkipMessage { group, topic, queue_id: queue, offset } = request.header()?;
     let (group, topic) = (&*group, &*topic);
     if !broker.tables.groups.contains(group) {
@@ -43,7 +43,7 @@ pub(crate) fn skip(call: &Call<'_>, request: Command) -> Answer {
 
     let committed = broker.tables.offsets.committed(key);
     let from = committed.unwrap_or(0).max(min_of(broker, topic, queue));
-    let heads = Heads::from(&**broker);
+    let heads = NextMessageFinder::from(&**broker);
     let refused = |why: String| {
         let what = format!("offset {offset} in queue {queue} of {topic} is not skipped");
         Err(RequestError::Other(format!("{what}, because {why}")))
@@ -56,11 +56,11 @@ pub(crate) fn skip(call: &Call<'_>, request: Command) -> Answer {
     let bytes = match heads
         .find(topic, id, from, &heads.filter(group, topic), &mut { SEARCH_READS_MAX })?
     {
-        Head::Found(found, bytes) if found == offset => bytes,
-        Head::Found(found, _) => {
+        NextMessage::Found(found, bytes) if found == offset => bytes,
+        NextMessage::Found(found, _) => {
             return refused(format!("the next message of {group} has the offset {found}"));
         }
-        Head::NotBefore(end) => {
+        NextMessage::NotBefore(end) => {
             return refused(format!("no message before offset {end} waits for {group}"));
         }
     };
@@ -96,7 +96,7 @@ pub(crate) fn skip(call: &Call<'_>, request: Command) -> Answer {
     let bytes = u64::from(broker.store.append(&copy, now)?.size);
     broker.tables.offsets.reset(key, offset + 1);
     broker.tables.orders.clear(key);
-    broker.pops().mark_pops(Mark { topic, group: Some(group), queue: Some(queue) }, now)?;
+    broker.pops().mark_pops(ResumeMarker { topic, group: Some(group), queue: Some(queue) }, now)?;
     drop(guard);
 
     broker.stats().count_put(&dead_letters, Traffic { queue: 0, messages: 1, bytes }, now);
@@ -135,8 +135,8 @@ fn tell_push_consumers(broker: &Broker, key: GroupQueue<&str>, next: i64, now: M
     }
 }
 
-pub(crate) fn mark(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn mark(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let MarkDeadLetters { group, offset, resent } = request.header()?;
     let name = names::dlq_topic(&group);
     let topic = broker.tables.topics.get(&name);

@@ -8,13 +8,13 @@ use skua_protocol::{Command, Millis};
 
 use crate::broker::Broker;
 use crate::broker::agreement::COMMIT_TIMEOUT_MS;
-use crate::broker::deletion::Deletion;
+use crate::broker::deletion::DeletionBatch;
 use crate::error::RequestError;
 
 /// Deletes, and answers the request for that. May wait for the disk.
 pub(super) fn serve(
     broker: &Arc<Broker>,
-    deletion: Deletion,
+    deletion: DeletionBatch,
     now: Millis,
 ) -> Result<ServiceOutcome, RequestError> {
     let Some((receipt, done)) = broker.deleter().delete(deletion, now)? else {

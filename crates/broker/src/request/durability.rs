@@ -18,11 +18,11 @@ use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 use skua_store::{Epoch, note_appends};
 
-use super::call::Call;
-use super::row::{Agrees, Row, Runs, Share};
+use super::call::RequestContext;
+use super::row::{HandlerSpec, HandlerThread, Promise, RateLimitClass};
 use crate::broker::Broker;
-use crate::broker::agreement::NotLogged;
-use crate::broker::durability::UnsafeAnswer;
+use crate::broker::agreement::MetadataCommitError;
+use crate::broker::durability::NotDurableResponse;
 use crate::error::RequestError;
 use crate::replica_set::Quorum;
 use crate::topic_table::note_new_topics;
@@ -33,14 +33,14 @@ const REGISTRATION_TIMEOUT_MS: i64 = 2_000;
 
 /// The work of a request so far that its answer has to wait for.
 #[derive(Clone, Copy, Default)]
-struct Done {
+struct PendingWrites {
     /// End of the last record that the request appended.
     end: Option<PhysicalOffset>,
     /// The request used a topic that the name servers may not know yet.
     new_topics: bool,
 }
 
-impl Done {
+impl PendingWrites {
     /// Runs `work` and adds what it does.
     fn note<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let ((result, new_topics), end) = note_appends(|| note_new_topics(work));
@@ -53,7 +53,7 @@ impl Done {
 /// How the client asked, and how it is told that its records are not safe in time.
 #[derive(Clone, Copy)]
 struct RequestKind {
-    late: UnsafeAnswer,
+    late: NotDurableResponse,
     is_one_way: bool,
     /// This broker serves the request as the master.
     is_masters: bool,
@@ -67,12 +67,12 @@ struct RequestKind {
     may_block: bool,
     /// Its purpose is such a change, even if it also appends records.
     is_of_tables: bool,
-    replication: Replication,
+    replication: ReplicationRequirement,
 }
 
 /// Who must have the records of a request.
 #[derive(Clone, Copy)]
-enum Replication {
+enum ReplicationRequirement {
     /// The slaves that the configuration asks for.
     Fixed,
     /// The sync-state set. Has the store's epoch when the request came.
@@ -82,27 +82,31 @@ enum Replication {
 }
 
 /// Runs the handler of a request. Its answer comes when it is true.
-pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
-    if row.runs == Runs::Reads {
+pub(super) fn serve(
+    call: &RequestContext<'_>,
+    row: &HandlerSpec,
+    request: Command,
+) -> ServiceOutcome {
+    if row.runs == HandlerThread::Reads {
         return handle(call, row, request);
     }
     let late = match call.code.right() {
-        RequiredPermission::Send(_) | RequiredPermission::Reply(_) => UnsafeAnswer::Status,
-        _ if matches!(row.agrees, Agrees::Tables) && row.runs != Runs::Polls => {
-            UnsafeAnswer::Change { awaits_slave: row.share != Share::Vital }
+        RequiredPermission::Send(_) | RequiredPermission::Reply(_) => NotDurableResponse::Status,
+        _ if matches!(row.agrees, Promise::Tables) && row.runs != HandlerThread::Polls => {
+            NotDurableResponse::Change { awaits_slave: row.share != RateLimitClass::Vital }
         }
-        _ => UnsafeAnswer::Error,
+        _ => NotDurableResponse::Error,
     };
     let replication = match call.broker.replica_set.quorum {
-        Quorum::Slaves => Replication::Fixed,
-        Quorum::SyncStateSet => Replication::SyncStateSet(call.broker.store.epoch()),
-        Quorum::Majority => Replication::Group,
+        Quorum::Slaves => ReplicationRequirement::Fixed,
+        Quorum::SyncStateSet => ReplicationRequirement::SyncStateSet(call.broker.store.epoch()),
+        Quorum::Majority => ReplicationRequirement::Group,
     };
     let changes_tables =
-        call.is_in_flight && row.is_fenced(&request) && !matches!(row.agrees, Agrees::Log);
+        call.is_in_flight && row.is_fenced(&request) && !matches!(row.agrees, Promise::Log);
     let promises_tables = changes_tables
         && match row.agrees {
-            Agrees::LogOr(is_of_tables) => is_of_tables(call.broker, &request),
+            Promise::LogOr(is_of_tables) => is_of_tables(call.broker, &request),
             agrees => agrees.is_of_tables(),
         };
     let asked = RequestKind {
@@ -111,24 +115,27 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutc
         is_masters: call.is_in_flight,
         changes_tables,
         promises_tables,
-        is_for_consumers: row.runs != Runs::Blocking,
+        is_for_consumers: row.runs != HandlerThread::Blocking,
         is_of_tables: changes_tables && row.agrees.is_of_tables(),
         may_block: false,
         is_one_way: request.is_one_way(),
     };
-    run(call.broker, asked, Done::default(), || handle(call, row, request))
+    run(call.broker, asked, PendingWrites::default(), || handle(call, row, request))
 }
 
 /// Runs the handler on the thread that its row names.
-fn handle(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
+fn handle(call: &RequestContext<'_>, row: &HandlerSpec, request: Command) -> ServiceOutcome {
     match row.runs {
-        Runs::Here | Runs::Polls | Runs::Reads => (row.handler)(call, request),
-        Runs::Blocking => {
+        HandlerThread::Here | HandlerThread::Polls | HandlerThread::Reads => {
+            (row.handler)(call, request)
+        }
+        HandlerThread::Blocking => {
             let (broker, peer) = (call.broker.clone(), call.peer.clone());
-            let Call { code, now, is_in_flight, .. } = *call;
+            let RequestContext { code, now, is_in_flight, .. } = *call;
             let handler = row.handler;
             ServiceOutcome::Blocking(Box::new(move || {
-                let call = &Call { broker: &broker, peer: &peer, code, now, is_in_flight };
+                let call =
+                    &RequestContext { broker: &broker, peer: &peer, code, now, is_in_flight };
                 handler(call, request)
             }))
         }
@@ -138,7 +145,7 @@ fn handle(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
 fn run(
     broker: &Arc<Broker>,
     asked: RequestKind,
-    mut done: Done,
+    mut done: PendingWrites,
     work: impl FnOnce() -> ServiceOutcome,
 ) -> ServiceOutcome {
     match done.note(work) {
@@ -168,7 +175,7 @@ fn run(
 fn when_true(
     broker: &Arc<Broker>,
     asked: RequestKind,
-    mut done: Done,
+    mut done: PendingWrites,
     answer: Command,
 ) -> Result<Command, BoxFuture<Command>> {
     let known = done.new_topics.then(|| topics_registered(broker));
@@ -181,15 +188,15 @@ fn when_true(
     match log_tables(broker, asked, done) {
         Ok(end) => done.end = done.end.max(end),
         Err(cause) if cause.is_full() && asked.is_for_consumers => {}
-        Err(NotLogged::Append(cause)) => return Ok(RequestError::from(cause).answer()),
-        Err(NotLogged::Files(cause)) => return Ok(RequestError::from(cause).answer()),
-        Err(NotLogged::Lost) => return Ok(RequestError::NotAgreed.answer()),
+        Err(MetadataCommitError::Append(cause)) => return Ok(RequestError::from(cause).answer()),
+        Err(MetadataCommitError::Files(cause)) => return Ok(RequestError::from(cause).answer()),
+        Err(MetadataCommitError::Lost) => return Ok(RequestError::NotAgreed.answer()),
     }
     // An operator's change outlives a power cut also with `ASYNC_FLUSH`, as RocketMQ's files do.
     if asked.promises_tables
         && asked.may_block
         && !asked.is_for_consumers
-        && !matches!(asked.replication, Replication::Group)
+        && !matches!(asked.replication, ReplicationRequirement::Group)
         && let Err(cause) = broker.store.flush_now()
     {
         return Ok(RequestError::from(cause).answer());
@@ -197,20 +204,20 @@ fn when_true(
     let durability = broker.durability();
     let safe: Result<_, BoxFuture<Command>> = match (done.end, asked.replication) {
         // The request may have waited for the disk or for messages since the first check.
-        (_, Replication::SyncStateSet(_))
+        (_, ReplicationRequirement::SyncStateSet(_))
             if asked.changes_tables && !broker.runtime.has_lease() =>
         {
             Ok(no_lease(broker))
         }
         // The sync-state set cannot confirm a record.
-        (None, Replication::SyncStateSet(_)) if asked.changes_tables => {
+        (None, ReplicationRequirement::SyncStateSet(_)) if asked.changes_tables => {
             Err(when_controller_confirms(broker, answer))
         }
-        (None, _) | (_, Replication::Group) => Ok(answer),
-        (Some(end), Replication::Fixed) => {
+        (None, _) | (_, ReplicationRequirement::Group) => Ok(answer),
+        (Some(end), ReplicationRequirement::Fixed) => {
             durability.when_safe(answer, end, durability.of_fixed_master(end, asked.late))
         }
-        (Some(end), Replication::SyncStateSet(Some(epoch))) => {
+        (Some(end), ReplicationRequirement::SyncStateSet(Some(epoch))) => {
             let mut safety = durability.of_sync_state_set(epoch, asked.late);
             if !has_records && asked.is_for_consumers {
                 safety = safety.without_count_of_slaves();
@@ -226,7 +233,9 @@ fn when_true(
                 safe
             }
         }
-        (Some(_), Replication::SyncStateSet(None)) => Ok(RequestError::NotAgreed.answer()),
+        (Some(_), ReplicationRequirement::SyncStateSet(None)) => {
+            Ok(RequestError::NotAgreed.answer())
+        }
     };
     let Some(known) = known else { return safe };
     Err(Box::pin(async move { join(known, wait(safe)).await.1 }))
@@ -247,14 +256,14 @@ pub(super) fn no_lease(broker: &Broker) -> Command {
 fn log_tables(
     broker: &Broker,
     asked: RequestKind,
-    done: Done,
-) -> Result<Option<PhysicalOffset>, NotLogged> {
+    done: PendingWrites,
+) -> Result<Option<PhysicalOffset>, MetadataCommitError> {
     // The lease is not enough, because an operator can have another member elected before its end.
     // That member confirms no further record.
     let must_write = match asked.replication {
-        Replication::Group => return Ok(None),
-        Replication::Fixed => false,
-        Replication::SyncStateSet(_) => {
+        ReplicationRequirement::Group => return Ok(None),
+        ReplicationRequirement::Fixed => false,
+        ReplicationRequirement::SyncStateSet(_) => {
             asked.changes_tables
                 && done.end.is_none()
                 && broker.runtime.has_lease()
@@ -265,7 +274,8 @@ fn log_tables(
     let needs_definitions = asked.is_masters
         && done.end.is_some()
         && (done.new_topics
-            || !matches!(asked.late, UnsafeAnswer::Status) && broker.tables.has_config_changes());
+            || !matches!(asked.late, NotDurableResponse::Status)
+                && broker.tables.has_config_changes());
     if !(must_write || asked.promises_tables || needs_definitions) {
         return Ok(None);
     }

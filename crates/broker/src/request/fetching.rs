@@ -9,8 +9,8 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis};
 use skua_tiered::{PendingRead, PinnedPages, TieredError};
 
-use super::call::{Answer, Call, Served, reply};
-use super::row::Runs;
+use super::call::{HandlerOutcome, HandlerResult, RequestContext, reply};
+use super::row::HandlerThread;
 use crate::broker::Broker;
 use crate::error::RequestError;
 
@@ -18,7 +18,7 @@ use crate::error::RequestError;
 const TOTAL_FETCH_TIMEOUT_MS: i64 = 20_000;
 /// A poll waits this long for a fetch, even if it asks for no wait.
 const POLL_MS_MIN: i64 = 1000;
-/// The longest wait for [`Optional`] values, and the most that are fetched.
+/// The longest wait for [`OptionalFetches`] values, and the most that are fetched.
 const OPTIONAL_FETCH_TIMEOUT_MS: i64 = 1500;
 const OPTIONAL_FETCHES_MAX: usize = 64;
 
@@ -26,12 +26,13 @@ const OPTIONAL_FETCHES_MAX: usize = 64;
 /// do nothing before that which it may not do twice.
 #[inline]
 pub(super) fn serve(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     request: Command,
-    runs: Runs,
-    handler: fn(&Call<'_>, Command) -> Served,
+    runs: HandlerThread,
+    handler: fn(&RequestContext<'_>, Command) -> HandlerOutcome,
 ) -> ServiceOutcome {
-    let kept = (runs == Runs::Blocking && call.broker.tiered.is_some()).then(|| request.clone());
+    let kept =
+        (runs == HandlerThread::Blocking && call.broker.tiered.is_some()).then(|| request.clone());
     match (handler(call, request), kept) {
         (Ok(outcome), _) => outcome,
         (Err(RequestError::NotFetched(pending)), Some(request)) => {
@@ -42,16 +43,16 @@ pub(super) fn serve(
 }
 
 fn again(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     request: Command,
     pending: PendingRead,
-    handler: fn(&Call<'_>, Command) -> Served,
+    handler: fn(&RequestContext<'_>, Command) -> HandlerOutcome,
 ) -> ServiceOutcome {
     let (broker, peer) = (call.broker.clone(), call.peer.clone());
-    let Call { code, is_in_flight, .. } = *call;
+    let RequestContext { code, is_in_flight, .. } = *call;
     ServiceOutcome::Later(Box::pin(async move {
         let attempt = || {
-            let call = Call {
+            let call = RequestContext {
                 broker: &broker,
                 peer: &peer,
                 code,
@@ -119,9 +120,9 @@ pub(super) async fn answer_of(mut outcome: ServiceOutcome) -> Command {
 
 /// The fetches for values that an answer can do without, such as the times in a list of queues.
 #[derive(Default)]
-pub(super) struct Optional(Vec<PendingRead>);
+pub(super) struct OptionalFetches(Vec<PendingRead>);
 
-impl Optional {
+impl OptionalFetches {
     pub(crate) fn take<T>(&mut self, result: Result<T, PendingRead>) -> Option<T> {
         let keep =
             |pending| self.0.extend((self.0.len() < OPTIONAL_FETCHES_MAX).then_some(pending));
@@ -132,22 +133,22 @@ impl Optional {
 /// Runs a handler, and runs it once more if it lacks optional values. So tools also work while the
 /// object store does not.
 pub(super) fn with_optional(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     request: Command,
-    handler: fn(&Call<'_>, &Command, &mut Optional) -> Answer,
-) -> Served {
-    let mut optional = Optional::default();
+    handler: fn(&RequestContext<'_>, &Command, &mut OptionalFetches) -> HandlerResult,
+) -> HandlerOutcome {
+    let mut optional = OptionalFetches::default();
     let answer = handler(call, &request, &mut optional)?;
     if optional.0.is_empty() {
         return Ok(ServiceOutcome::Reply(answer));
     }
     let (broker, peer) = (call.broker.clone(), call.peer.clone());
-    let Call { code, now, is_in_flight, .. } = *call;
+    let RequestContext { code, now, is_in_flight, .. } = *call;
     Ok(ServiceOutcome::Later(Box::pin(async move {
         let fetches = pin!(join_all(optional.0.into_iter().map(PendingRead::wait)));
         let _pins = select(fetches, broker.clock.sleep(OPTIONAL_FETCH_TIMEOUT_MS)).await;
-        let call = Call { broker: &broker, peer: &peer, code, now, is_in_flight };
-        let answer = block_in_place(|| handler(&call, &request, &mut Optional::default()));
+        let call = RequestContext { broker: &broker, peer: &peer, code, now, is_in_flight };
+        let answer = block_in_place(|| handler(&call, &request, &mut OptionalFetches::default()));
         answer.unwrap_or_else(|error| error.answer())
     })))
 }

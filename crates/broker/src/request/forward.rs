@@ -14,11 +14,11 @@ use skua_protocol::command::FLAG_ONE_WAY;
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 
-use super::call::Call;
+use super::call::RequestContext;
 use super::{lock, offset};
 use crate::broker::Broker;
 use crate::error::RequestError;
-use crate::runtime::CallFailed;
+use crate::runtime::RpcError;
 use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
 
 /// A field of an answer: the broker is not the master and has done nothing.
@@ -51,7 +51,7 @@ pub(super) fn check_remark(broker: &Broker, peer: &dyn Peer, request: &mut Comma
 }
 
 /// Forwards a request to the master.
-pub(super) fn serve(call: &Call<'_>, request: Command) -> ServiceOutcome {
+pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
     // A RocketMQ master forwards nothing, so a takeover makes no circle.
     let takes_over = call.broker.role.takes_over();
     if forwarded::is_forwarded(&request) && !takes_over {
@@ -135,8 +135,8 @@ async fn call_master(
                     Ok(answer) if answer.fields.get(NOT_ACCEPTED_FIELD).is_none() => {
                         return Some(answer);
                     }
-                    Ok(_) | Err(CallFailed::NotSent(_)) => RETRY_DELAY_MS,
-                    Err(CallFailed::NoAnswer(cause)) => {
+                    Ok(_) | Err(RpcError::NotSent(_)) => RETRY_DELAY_MS,
+                    Err(RpcError::NoAnswer(cause)) => {
                         return Some(RequestError::MasterUnreachable { master, cause }.answer());
                     }
                 }

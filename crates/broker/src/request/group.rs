@@ -11,15 +11,15 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, json, names};
 
-use super::call::{Answer, Call, Served, check_kept};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::deletion;
-use super::topic::{Page, page};
-use crate::broker::deletion::Deletion;
+use super::topic::{PageRequest, page};
+use crate::broker::deletion::DeletionBatch;
 use crate::consumer_offsets::RESPONSE_LEN_MAX;
 use crate::error::RequestError;
 use crate::lite::bound_topic;
 
-pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let now = call.now;
     let groups = &call.broker.tables.groups;
     let config: SubscriptionGroupConfig = json::from_slice(&request.body)?;
@@ -28,7 +28,7 @@ pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success())
 }
 
-pub(crate) fn update_list(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update_list(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let now = call.now;
     let groups = &call.broker.tables.groups;
     let list: SubscriptionGroupConfigList = json::from_slice(&request.body)?;
@@ -40,8 +40,8 @@ pub(crate) fn update_list(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Java: an unknown group is created and returned, if groups may be created by their first use.
-pub(crate) fn get(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn get(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let header: GetSubscriptionGroupConfig = request.header()?;
     match broker.tables.groups.find(&header.group, broker.settings.auto_create_groups(), now) {
         Some(config) => Ok(Command::success().with_body(json::to_vec(&*config))),
@@ -50,12 +50,12 @@ pub(crate) fn get(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Returns all groups, or one page if the client asks for it.
-pub(crate) fn get_all(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get_all(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let groups = &call.broker.tables.groups;
     let settings = &call.broker.settings();
     let header: GetAllSubscriptionGroupConfig = request.header()?;
     let (version, total) = (groups.version(), groups.count());
-    let asked = Page {
+    let asked = PageRequest {
         first: header.group_seq,
         version: header.data_version.as_deref(),
         max: header.max_group_num,
@@ -76,13 +76,13 @@ pub(crate) fn get_all(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_header(&header).with_body(body))
 }
 
-pub(crate) fn delete(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn delete(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let header: DeleteSubscriptionGroup = request.header()?;
     delete_all(call, &[&*header.group_name], header.clean_offset == Some(true))
 }
 
 /// Deletes nothing if one name is blank.
-pub(crate) fn delete_list(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn delete_list(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let GroupsToDelete { group_name_list: groups, clean_offset } = json::from_slice(&request.body)?;
     let name = "groupNameList";
     super::topic::check_deletions(name, groups.len())?;
@@ -93,9 +93,13 @@ pub(crate) fn delete_list(call: &Call<'_>, request: Command) -> Served {
     delete_all(call, &groups, clean_offset)
 }
 
-fn delete_all(call: &Call<'_>, groups: &[impl AsRef<str>], clean_offset: bool) -> Served {
-    let Call { broker, now, .. } = *call;
-    let mut deletion = Deletion::default();
+fn delete_all(
+    call: &RequestContext<'_>,
+    groups: &[impl AsRef<str>],
+    clean_offset: bool,
+) -> HandlerOutcome {
+    let RequestContext { broker, now, .. } = *call;
+    let mut deletion = DeletionBatch::default();
     for group in groups.iter().map(AsRef::as_ref) {
         check_kept("groupName", group)?;
         let is_lite = broker.tables.groups.get(group).is_some_and(|g| bound_topic(&g).is_some());
@@ -105,7 +109,7 @@ fn delete_all(call: &Call<'_>, groups: &[impl AsRef<str>], clean_offset: bool) -
 }
 
 /// Java answers with an empty remark.
-pub(crate) fn forbidden(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn forbidden(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let now = call.now;
     let groups = &call.broker.tables.groups;
     let UpdateAndGetGroupForbidden { group, topic, readable } = request.header()?;
@@ -124,8 +128,8 @@ pub(crate) fn forbidden(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// The subscription of a group that is connected or pulls. The answer has none if there is none.
-pub(crate) fn subscription(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn subscription(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let header: QuerySubscriptionByConsumer = request.header()?;
     let topic = header.topic.ok_or(DecodeFieldsError::Missing("topic"))?;
     let body = GroupSubscription {

@@ -12,14 +12,14 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::ReplicaFetchResult;
 
-use super::call::{Answer, Call, Served, reply};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use crate::broker::Broker;
 use crate::broker::controlled::{IS_LEARNER_FIELD, IS_SKUA_FIELD, LACKS_SPACE_FIELD};
 use crate::error::RequestError;
 
 /// Answers a slave with this master's address. If the request has an address, this slave notes it as
 /// its master's.
-pub(crate) fn exchange(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn exchange(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: ExchangeBrokerHaInfo = request.header()?;
     let mut answer = ExchangeBrokerHaInfoResponse::default();
@@ -41,7 +41,7 @@ pub(crate) fn exchange(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// The epochs of the log in controller mode.
-pub(crate) fn epochs(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn epochs(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let broker = call.broker;
     // Java's text.
     let refusal = || RequestError::Other("this request only for controllerMode ".into());
@@ -69,13 +69,13 @@ pub(crate) fn epochs(call: &Call<'_>, _: Command) -> Answer {
 
 /// Handles the notice of an election. The broker asks its controller, because anybody could have sent
 /// the notice.
-pub(crate) fn role_changed(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn role_changed(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     call.broker.runtime.ask_controller();
     Ok(Command::success())
 }
 
 /// Only access control can answer this, because it knows the accounts.
-pub(crate) fn vouch(_: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn vouch(_: &RequestContext<'_>, _: Command) -> HandlerResult {
     Err(RequestError::Other(
         "this broker has no access control, so it cannot check signatures".into(),
     ))
@@ -90,8 +90,8 @@ const LAG_BYTES_MAX: u64 = 256 << 20;
 /// id, or for the origin of its Raft group. The answer of a broker without either has the value `none`.
 pub const GROUP_ORIGIN_FIELD: &str = "groupOrigin";
 
-pub(crate) fn status(call: &Call<'_>, request: Command) -> ServiceOutcome {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
+    let RequestContext { broker, now, .. } = *call;
     let is_asked = request.fields.get(GROUP_ORIGIN_FIELD).is_some();
     let with_origin = move |mut answer: Command, origin: Option<String>| {
         if is_asked {
@@ -155,7 +155,7 @@ fn status_of_group(broker: &Broker, seen: &RaftStatus, now: Millis) -> HaRuntime
     info
 }
 
-fn status_of_pair(broker: &Broker) -> Answer {
+fn status_of_pair(broker: &Broker) -> HandlerResult {
     let end = broker.store.appended().0;
     let mut info = HaRuntimeInfo { master: !broker.role.is_slave(), ..HaRuntimeInfo::default() };
     if broker.role.is_slave() {
@@ -188,7 +188,7 @@ fn status_of_pair(broker: &Broker) -> Answer {
 }
 
 /// Java: a slave notes how far the master's log was on the disk, for its own start.
-pub(crate) fn reset_flushed(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn reset_flushed(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: ResetMasterFlushOffset = request.header()?;
     if broker.role.is_slave() {
@@ -200,7 +200,7 @@ pub(crate) fn reset_flushed(call: &Call<'_>, request: Command) -> Answer {
 
 /// The queues whose messages have all expired, as triples of topic, queue id and next offset. A new
 /// slave's log has no message that says where they go on. Looks at every queue.
-pub(crate) fn ended_queues(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn ended_queues(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let (store, mut ended) = (&call.broker.store, Vec::new());
     let min = store.min_physical_offset();
     for topic in store.topics("")? {
@@ -211,7 +211,7 @@ pub(crate) fn ended_queues(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// Sends bytes of the log to a broker or a tool that heals a damaged copy.
-pub(crate) fn read_log(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn read_log(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let ReadLog { offset, length } = request.header()?;
     let (Ok(at), Ok(len)) = (u64::try_from(offset), usize::try_from(length)) else {
         let why = format!("offset {offset} and length {length} must not be negative");
@@ -227,7 +227,7 @@ pub(crate) fn read_log(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// The messages that a slave has settled for its master.
-pub(crate) fn escaped(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn escaped(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     // The sender may remember an address that a broker of another name has now.
     let name = &call.broker.identity.name;
     if request.fields.get("bname") != Some(name.as_str()) {
@@ -237,7 +237,7 @@ pub(crate) fn escaped(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Does what operators ask of the group.
-pub(crate) fn raft_control(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn raft_control(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let broker = call.broker;
     let header: RaftControl = request.header()?;
     let done = broker.runtime.raft_control(header);
@@ -250,7 +250,7 @@ pub(crate) fn raft_control(call: &Call<'_>, request: Command) -> Served {
 }
 
 /// Hands this master's role to a slave, for an operator.
-pub(crate) fn hand_over(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn hand_over(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let broker = call.broker;
     let header: HandOver = request.header()?;
     let done = broker.runtime.hand_over(header);
@@ -263,7 +263,7 @@ pub(crate) fn hand_over(call: &Call<'_>, request: Command) -> Served {
 }
 
 /// Takes over the master's role.
-pub(crate) fn take_over(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn take_over(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let broker = call.broker;
     let header: TakeOver = request.header()?;
     let done = broker.runtime.take_over(header);

@@ -4,7 +4,7 @@ use skua_protocol::body::{LockBatch, LockBatchResponse};
 use skua_protocol::share::QuotaOwner;
 use skua_protocol::{Command, RequestCode, json};
 
-use super::call::{Answer, Call};
+use super::call::{HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::error::RequestError;
 
@@ -14,8 +14,8 @@ pub(super) fn asks(request: &Command) -> Option<LockBatch> {
 }
 
 /// Always succeeds. The answer has the queues whose lock was granted.
-pub(crate) fn take(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn take(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let LockBatch { client_id, consumer_group, mq_set, .. } = json::from_slice(&request.body)?;
     for (name, value) in [("clientId", &client_id), ("consumerGroup", &consumer_group)] {
         if value.is_empty() {
@@ -50,8 +50,8 @@ pub(super) fn copy_from_master(
     }
 }
 
-pub(crate) fn give_back(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn give_back(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let LockBatch { client_id, consumer_group, mq_set, .. } = json::from_slice(&request.body)?;
     let queues: Vec<_> = mq_set.into_iter().collect();
     broker.tables.locks.give_back(&consumer_group, &queues, &client_id);

@@ -9,12 +9,12 @@ use skua_protocol::request::{
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode};
 
-use super::call::{Answer, Call};
+use super::call::{HandlerResult, RequestContext};
 use crate::error::RequestError;
 
 /// Sets how many bytes of cold data groups may read in a period. Java: values that are no numbers
 /// are ignored.
-pub(crate) fn set_cold_data(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn set_cold_data(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let thresholds = Properties::parse(&request.body, "the request");
     let mut cold = lock(&broker.cold_data);
@@ -30,14 +30,14 @@ pub(crate) fn set_cold_data(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success())
 }
 
-pub(crate) fn unset_cold_data(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn unset_cold_data(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let group = String::from_utf8_lossy(&request.body);
     lock(&broker.cold_data).unset(&group);
     Ok(Command::success())
 }
 
-pub(crate) fn cold_data(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn cold_data(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let broker = call.broker;
     let body = lock(&broker.cold_data).to_json(&broker.settings.cold_rules());
     Ok(Command::success().with_body(body))
@@ -45,8 +45,8 @@ pub(crate) fn cold_data(call: &Call<'_>, _: Command) -> Answer {
 
 /// Sets whether reads from the disk read ahead. The values are those of `madvise`: 0 is normal, 1
 /// is random.
-pub(crate) fn set_read_mode(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn set_read_mode(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     if request.fields.is_empty() {
         let remark = "set commitlog readahead mode param error";
         return Err(RequestError::Other(remark.to_owned()));
@@ -74,13 +74,13 @@ pub(crate) fn set_read_mode(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Java answers that the check is running, and logs later that there is nothing to check.
-pub(crate) fn check_rocksdb(_: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn check_rocksdb(_: &RequestContext<'_>, request: Command) -> HandlerResult {
     let _: CheckRocksDbCqWriteProgress = request.header()?;
     Ok(Command::success().with_body("{\"checkStatus\":2}"))
 }
 
 /// The tables are already JSON files.
-pub(crate) fn export_rocksdb(_: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn export_rocksdb(_: &RequestContext<'_>, request: Command) -> HandlerResult {
     const CONFIG_TYPES: [&str; 3] = ["topics", "subscriptionGroups", "consumerOffsets"];
     let header: ExportRocksDbConfigToJson = request.header()?;
     let kinds = header.config_type.split(';').filter(|kind| !kind.is_empty());
@@ -94,7 +94,7 @@ pub(crate) fn export_rocksdb(_: &Call<'_>, request: Command) -> Answer {
 
 /// Handles a name server's notice that another broker of the group has the lowest id. This changes
 /// nothing, because a slave that may act for its master asks all name servers every second.
-pub(crate) fn min_broker_id(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn min_broker_id(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: NotifyMinBrokerIdChange = request.header()?;
     tracing::info!(

@@ -65,8 +65,8 @@ use crate::error::RequestError;
 use crate::replica_set::Quorum;
 use crate::role::Role;
 use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
-use call::{Call, reply};
-use row::{About, Agrees, Row, ServedBy, Share};
+use call::{RequestContext, reply};
+use row::{HandlerSpec, Promise, QueueOperation, RateLimitClass, ServedBy};
 
 pub use forward::{NOT_ACCEPTED_FIELD, has_replica_at};
 pub use ha::GROUP_ORIGIN_FIELD;
@@ -132,11 +132,11 @@ fn serve(
         return ServiceOutcome::Reply(not_served(broker, request.code));
     };
     // A replica that forwards a request learns of a new master without a route.
-    let is_of_client = row.share == Share::Consumes || code == RequestCode::HeartBeat;
+    let is_of_client = row.share == RateLimitClass::Consumes || code == RequestCode::HeartBeat;
     if (is_of_client || is_send(&request)) && !forwarded::is_forwarded(&request) {
         peer.count_in(&broker.role.clients);
     }
-    if row.share != Share::Vital {
+    if row.share != RateLimitClass::Vital {
         let most = broker.settings().broker.max_requests_per_second_of_connection;
         if let Err(exceeded) = broker.limits.request(peer.id(), most, now) {
             return reply(Err(exceeded.into()));
@@ -144,13 +144,13 @@ fn serve(
     }
     // The fence: a master that may have lost its role acknowledges no change.
     let is_fenced = row.is_fenced(&request);
-    if is_fenced && row.share == Share::Vital {
+    if is_fenced && row.share == RateLimitClass::Vital {
         note_outage(broker, now);
     }
     if is_fenced && broker.lacks_lease() {
         return ServiceOutcome::Reply(durability::no_lease(broker));
     }
-    let call = &Call { broker, peer, code, now, is_in_flight: false };
+    let call = &RequestContext { broker, peer, code, now, is_in_flight: false };
     if row.is_admin_change() && matches!(broker.role(), Role::Slave(_)) {
         let is_own = has_own_copy(broker, code) && !forwarded::is_forwarded(&request);
         return if is_own { run(call, &row, request) } else { forward::serve(call, request) };
@@ -165,7 +165,7 @@ fn serve(
     match row.agrees {
         _ if is_masters => serve_as_master(call, &row, request),
         // This broker has lost messages. Slaves must not copy its tables.
-        Agrees::CopiedTable if broker.role.is_incomplete() => reply(Err(RequestError::NoMaster)),
+        Promise::CopiedTable if broker.role.is_incomplete() => reply(Err(RequestError::NoMaster)),
         _ if asks_old_queue(broker, &row) => forward::serve(call, request),
         _ => run(call, &row, request),
     }
@@ -187,17 +187,18 @@ fn has_own_copy(broker: &Broker, code: RequestCode) -> bool {
 
 /// Whether a replica is asked for an offset of a topic whose deletion it lacks.
 #[inline]
-fn asks_deleted_queue(broker: &Broker, row: &Row, request: &Command) -> bool {
-    let reads =
-        row.queue.filter(|it| !matches!(it.about, About::Send | About::Pull | About::Commit));
+fn asks_deleted_queue(broker: &Broker, row: &HandlerSpec, request: &Command) -> bool {
+    let reads = row.queue.filter(|it| {
+        !matches!(it.about, QueueOperation::Send | QueueOperation::Pull | QueueOperation::Commit)
+    });
     let topic = reads.and_then(|queue| request.fields.get(queue.topic));
     topic.is_some_and(|topic| broker.lacks_deletion_of(topic))
 }
 
 /// Whether a follower is asked for an offset of a queue that may belong to a deleted topic.
-fn asks_old_queue(broker: &Broker, row: &Row) -> bool {
+fn asks_old_queue(broker: &Broker, row: &HandlerSpec) -> bool {
     row.queue.is_some_and(|queue| {
-        matches!(queue.about, About::First | About::Last | About::ByTime)
+        matches!(queue.about, QueueOperation::First | QueueOperation::Last | QueueOperation::ByTime)
             && broker.role.forwards_to_master()
             && broker.slave().has_old_queues()
     })
@@ -205,7 +206,11 @@ fn asks_old_queue(broker: &Broker, row: &Row) -> bool {
 
 /// Serves a request that only a master can serve. A master that hands over its role waits until the
 /// request is done.
-fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
+fn serve_as_master(
+    call: &RequestContext<'_>,
+    row: &HandlerSpec,
+    request: Command,
+) -> ServiceOutcome {
     let broker = call.broker;
     let leads = || {
         let agreement = broker.agreement();
@@ -217,7 +222,7 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutco
     };
     match broker.role.begin_request() {
         Some(in_flight) if request.is_one_way() || leads() => {
-            let call = &Call { is_in_flight: true, ..*call };
+            let call = &RequestContext { is_in_flight: true, ..*call };
             let is_forwarded = row.agrees.is_of_tables() && forwarded::is_forwarded(&request);
             let mut outcome = match broker.replica_set.quorum {
                 Quorum::Majority => raft_durability::serve(call, row, request),
@@ -247,9 +252,13 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutco
 }
 
 /// Tells the replica that has forwarded a request how many records it needs for this answer.
-fn with_position(broker: Arc<Broker>, row: &Row, outcome: ServiceOutcome) -> ServiceOutcome {
+fn with_position(
+    broker: Arc<Broker>,
+    row: &HandlerSpec,
+    outcome: ServiceOutcome,
+) -> ServiceOutcome {
     let is_change = row.is_admin_change();
-    if !is_change && !matches!(row.agrees, Agrees::TableEntries) {
+    if !is_change && !matches!(row.agrees, Promise::TableEntries) {
         return outcome;
     }
     outcome.map(move |mut answer| {
@@ -265,7 +274,7 @@ fn with_position(broker: Arc<Broker>, row: &Row, outcome: ServiceOutcome) -> Ser
 }
 
 /// Serves a request here or, if its topic is static, on the broker that has the queue.
-fn run(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
+fn run(call: &RequestContext<'_>, row: &HandlerSpec, request: Command) -> ServiceOutcome {
     match &row.queue {
         Some(queue) if !call.broker.tables.static_topics.is_empty() => {
             static_topic::serve(call, row, queue, request)

@@ -19,17 +19,17 @@ use skua_store::{ExtraFilters, ReadLimits, ReadStatus};
 use skua_tiered::PendingRead;
 
 use super::bounds::{max_of, min_of};
-use super::call::{Answer, Call, Served, check_kept};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::pop::{check_topic_and_group, has_messages, park_in, retry_topics};
 use super::retries::RetryUser;
 use crate::broker::Broker;
-use crate::broker::messages::Messages;
+use crate::broker::messages::MessageReader;
 use crate::client::sender;
 use crate::error::RequestError;
-use crate::filter::Filter;
+use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
 use crate::lite::clients::BrokerView;
-use crate::long_poll::Woken;
+use crate::long_poll::WakeReason;
 use crate::pop::record::is_retried_for;
 use crate::topic_table::Topic;
 use crate::waiting::LITE_NOTIFICATION_QUEUE_ID;
@@ -44,8 +44,8 @@ fn check_broker(broker: &Broker) -> Result<(), RequestError> {
     Ok(())
 }
 
-pub(crate) fn notification(call: &Call<'_>, request: Command) -> Served {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn notification(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: Notification = request.header()?;
     if header.is_lite_consumer == Some(true) {
         let client = header.client_id.as_deref().ok_or(DecodeFieldsError::Missing("clientId"))?;
@@ -75,7 +75,8 @@ fn start(
     let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
     let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
     let deadline = deadline.plus(-POLL_TIMEOUT_MARGIN_MS);
-    let waiting = Waiting { broker: broker.clone(), peer: peer.clone(), header, deadline };
+    let waiting =
+        SuspendedNotification { broker: broker.clone(), peer: peer.clone(), header, deadline };
     if waiting.has_messages() {
         return ServiceOutcome::Reply(answer(true, false));
     }
@@ -89,14 +90,14 @@ fn start(
 }
 
 /// A notification that waits for a message.
-struct Waiting {
+struct SuspendedNotification {
     broker: Arc<Broker>,
     peer: Arc<dyn Peer>,
     header: Notification,
     deadline: Millis,
 }
 
-impl Waiting {
+impl SuspendedNotification {
     fn group_queue(&self) -> GroupQueue<&str> {
         let Notification { topic, consumer_group, queue_id, .. } = &self.header;
         GroupQueue { topic, group: consumer_group, queue: (*queue_id).max(-1) }
@@ -137,7 +138,7 @@ impl Waiting {
             ),
             None => (&waiting.notifications, self.group_queue()),
         };
-        let wanted = (self.deadline, Filter::All);
+        let wanted = (self.deadline, MessageFilter::All);
         let has_more = || self.has_messages();
         let parked = park_in(&self.broker, polls, &self.peer, key, wanted, has_more);
         let Some((_, woken)) = parked else { return ServiceOutcome::Reply(answer(false, true)) };
@@ -145,8 +146,8 @@ impl Waiting {
             let why = woken.await;
             let found = self.has_messages();
             let now = self.broker.clock.monotonic(self.broker.clock.now());
-            if found || why != Woken::Arrival || self.deadline <= now {
-                return answer(found, !found && why == Woken::Crowded);
+            if found || why != WakeReason::Arrival || self.deadline <= now {
+                return answer(found, !found && why == WakeReason::Crowded);
             }
             match self.park() {
                 ServiceOutcome::Later(later) => later.await,
@@ -163,8 +164,8 @@ fn answer(has_msg: bool, full: bool) -> Command {
 }
 
 /// The number of a group's pops that wait for a queue.
-pub(crate) fn polling_info(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn polling_info(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: PollingInfo = request.header()?;
     let key = GroupQueue {
         topic: &*header.topic,
@@ -181,8 +182,8 @@ pub(crate) fn polling_info(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Returns the messages that a pop would get, without taking them.
-pub(crate) fn peek(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn peek(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: PeekMessage = request.header()?;
     let key = GroupQueue {
         topic: &*header.topic,
@@ -194,7 +195,7 @@ pub(crate) fn peek(call: &Call<'_>, request: Command) -> Answer {
         Ok((topic, _)) => topic,
         Err(error) => return Ok(error.answer().with_header(&PopMessageResponse::default())),
     };
-    let mut peeked = Peeked {
+    let mut peeked = PeekContext {
         broker,
         group: &header.consumer_group,
         named: &header.topic,
@@ -220,7 +221,7 @@ pub(crate) fn peek(call: &Call<'_>, request: Command) -> Answer {
     Ok(answer.with_body(peeked.body.freeze()))
 }
 
-struct Peeked<'a> {
+struct PeekContext<'a> {
     broker: &'a Broker,
     group: &'a str,
     /// The topic in the request.
@@ -232,7 +233,7 @@ struct Peeked<'a> {
     body: BytesMut,
 }
 
-impl Peeked<'_> {
+impl PeekContext<'_> {
     fn topic(&mut self, topic: &Topic) -> Result<(), PendingRead> {
         let queues = topic.config.read_queue_nums.get();
         let turn = self.broker.round_robin.next_queue(queues);
@@ -259,7 +260,7 @@ impl Peeked<'_> {
                 }
             };
             let more = ExtraFilters { record: Some(&mut is_own), bits: None };
-            Messages::from(broker).read((name, queue_id), offset, limits, &mut |_| true, more)
+            MessageReader::from(broker).read((name, queue_id), offset, limits, &mut |_| true, more)
         };
         let mut read = read_at(offset)?;
         if matches!(read.status, ReadStatus::OffsetTooSmall | ReadStatus::OffsetOverflowBadly) {

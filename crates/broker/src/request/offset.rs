@@ -14,19 +14,19 @@ use skua_store::BoundaryType;
 use skua_tiered::PendingRead;
 
 use super::bounds::{exact_min_of, max_of, min_of, offset_at, readable, readable_max_of};
-use super::call::{Answer, Call, Served, reply};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use super::{starts, to_client};
 use crate::broker::Broker;
-use crate::broker::messages::Messages;
+use crate::broker::messages::MessageReader;
 use crate::consumer_offsets::RESPONSE_LEN_MAX;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::lite;
-use crate::pop::resume::Mark;
+use crate::pop::resume::ResumeMarker;
 use crate::replica_set::Quorum;
 
 /// A group's offset. For a group without one, [`starts`] finds the start, or the client decides.
-pub(crate) fn query(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let broker = call.broker;
     let header: QueryConsumerOffset = request.header()?;
     let found =
@@ -63,7 +63,7 @@ pub(crate) fn known_here(broker: &Broker, request: &Command) -> Command {
 
 /// Commits a group's offset. An offset that goes back is flushed before the answer, like a reset.
 /// Otherwise a power cut could bring the larger offset back, and the group would skip messages.
-pub(crate) fn update(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let header: UpdateConsumerOffset = request.header()?;
     let (group, topic) = (header.consumer_group.clone(), header.topic.clone());
     commit(call, &request, header).inspect_err(|cause| {
@@ -73,8 +73,12 @@ pub(crate) fn update(call: &Call<'_>, request: Command) -> Served {
     })
 }
 
-fn commit(call: &Call<'_>, request: &Command, header: UpdateConsumerOffset) -> Served {
-    let Call { broker, peer, now, .. } = *call;
+fn commit(
+    call: &RequestContext<'_>,
+    request: &Command,
+    header: UpdateConsumerOffset,
+) -> HandlerOutcome {
+    let RequestContext { broker, peer, now, .. } = *call;
     let UpdateConsumerOffset { consumer_group, topic, queue_id, commit_offset } = header;
     if !broker.tables.groups.contains(&consumer_group) {
         return Err(RequestError::NoGroupToCommit(consumer_group.to_string()));
@@ -122,21 +126,21 @@ fn commit(call: &Call<'_>, request: &Command, header: UpdateConsumerOffset) -> S
     }))
 }
 
-pub(crate) fn max(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn max(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: GetMaxOffset = request.header()?;
     let offset = readable_max_of(broker, &header.topic, header.queue_id);
     Ok(Command::success().with_header(&GetMaxOffsetResponse { offset }))
 }
 
-pub(crate) fn min(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn min(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: GetMinOffset = request.header()?;
     let offset = exact_min_of(broker, &header.topic, header.queue_id)?;
     Ok(Command::success().with_header(&GetMinOffsetResponse { offset }))
 }
 
-pub(crate) fn by_time(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn by_time(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: SearchOffsetByTimestamp = request.header()?;
     let upper = header.boundary_type.is_some_and(|name| name.eq_ignore_ascii_case("UPPER"));
@@ -149,17 +153,18 @@ pub(crate) fn by_time(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_header(&SearchOffsetByTimestampResponse { offset }))
 }
 
-pub(crate) fn earliest_time(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn earliest_time(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: GetEarliestMsgStoreTime = request.header()?;
     let queue = broker.queues().find(&header.topic, header.queue_id);
-    let time = queue.map(|queue| Messages::from(&**broker).earliest_time(&header.topic, queue));
+    let time =
+        queue.map(|queue| MessageReader::from(&**broker).earliest_time(&header.topic, queue));
     let timestamp = time.transpose()?.flatten().map_or(-1, |time| time.0);
     Ok(Command::success().with_header(&GetEarliestMsgStoreTimeResponse { timestamp }))
 }
 
 /// The content of `consumerOffset.json`, for a slave.
-pub(crate) fn all(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn all(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let body = call.broker.tables.offsets.encode_for_slaves();
     if body.len() > RESPONSE_LEN_MAX {
         return Err(RequestError::Other(format!(
@@ -172,15 +177,15 @@ pub(crate) fn all(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// The content of `delayOffset.json`, for a slave.
-pub(crate) fn all_delay(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn all_delay(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let delay = &call.broker.delay;
     Ok(Command::success().with_body(delay.encode()))
 }
 
 /// Sets a group's offsets: to a time, to the end, or to a given offset of one queue. The next pulls
 /// go on there.
-pub(crate) fn reset(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn reset(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     if !broker.settings().broker.use_server_side_reset_offset {
         return to_client::reset_offsets(broker, request.language, &request);
     }
@@ -248,15 +253,15 @@ pub(crate) fn reset(call: &Call<'_>, request: Command) -> Answer {
         let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };
         body.offset_table.insert(queue, offset);
     }
-    broker.pops().mark_pops(Mark { topic, group: Some(group), queue: marked }, now)?;
+    broker.pops().mark_pops(ResumeMarker { topic, group: Some(group), queue: marked }, now)?;
     drop(guards);
     Ok(Command::success().with_body(body.to_json()))
 }
 
 /// Copies a group's offsets to another group, for one topic or for all. The other group must exist,
 /// or its first use may create it.
-pub(crate) fn clone_group(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn clone_group(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: CloneGroupOffset = request.header()?;
     let (from, to) = (&*header.src_group, &*header.dest_group);
     broker.pops().finish_recovery(now);
@@ -294,7 +299,7 @@ pub(crate) fn clone_group(call: &Call<'_>, request: Command) -> Answer {
 
 /// For each queue, the smallest offset that any group has committed. Java: `i64::MAX` for queues in
 /// which the compared group is behind that offset, so that it keeps its own.
-pub(crate) fn correction(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn correction(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: QueryCorrectionOffset = request.header()?;
     let offsets = &broker.tables.offsets;

@@ -12,23 +12,23 @@ use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, names};
 
-use super::call::{Answer, Call, Served, check_kept};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::fetching;
 use super::pull::filter::may_filter_by;
 use crate::broker::Broker;
 use crate::error::RequestError;
-use crate::filter::{Filter, SubscriptionLength};
+use crate::filter::{MessageFilter, SubscriptionTooLong};
 use crate::group_queue::GroupQueue;
-use crate::long_poll::{PollOwner, Woken};
+use crate::long_poll::{PollOwner, WakeReason};
 use crate::oneshot::{Receiver, oneshot};
-use crate::pop::polls::{ANY_QUEUE_ID, Limits, Polls, Ticket};
+use crate::pop::polls::{ANY_QUEUE_ID, PollLimits, PopLongPolls, PopPollId};
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
 use crate::pop::{INVISIBLE_MS_MAX, PENDING_CHECK_POINTS_MAX};
 use crate::sql92::consumer_filters;
 use crate::topic_table::Topic;
-use crate::waiting::Waiter;
-use attempt::{Attempt, attempt};
+use crate::waiting::SuspendedRequest;
+use attempt::{PopAttempt, attempt};
 
 pub(crate) use attempt::{first_offset, has_messages};
 
@@ -44,7 +44,7 @@ const ATTEMPTS_BEFORE_BACKOFF: u32 = 8;
 const BUSY_ATTEMPTS_MAX: u32 = 5;
 
 /// A checked pop. It may wait for a long time, so it keeps no part of the request's frame.
-struct Pop {
+struct PopRequest {
     group: Arc<SubscriptionGroupConfig>,
     topic: Arc<Topic>,
     /// `None`: all queues.
@@ -54,12 +54,12 @@ struct Pop {
     init_mode: i32,
     ordered: bool,
     attempt_id: Option<ByteString>,
-    filter: Filter,
+    filter: MessageFilter,
     /// When to answer at the latest, on the monotonic clock; `None`: at once.
     deadline: Option<Millis>,
 }
 
-impl Pop {
+impl PopRequest {
     fn topic_name(&self) -> &str {
         &self.topic.config.topic_name
     }
@@ -78,12 +78,12 @@ impl Pop {
 }
 
 /// Java: moves the pop records from RocksDB to the log. Skua always keeps them in the log.
-pub(crate) fn rollback(_: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn rollback(_: &RequestContext<'_>, _: Command) -> HandlerResult {
     Ok(Command::success())
 }
 
-pub(crate) fn pop(call: &Call<'_>, request: Command) -> Served {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn pop(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: PopMessage = request.header()?;
     if broker
         .tables
@@ -188,7 +188,7 @@ fn check(
     peer: &Arc<dyn Peer>,
     header: &PopMessage,
     now: Millis,
-) -> Result<Pop, RequestError> {
+) -> Result<PopRequest, RequestError> {
     let settings = broker.settings();
     let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
     if now.since(born).saturating_sub(header.poll_time) > REQUEST_EXPIRY_GRACE_MS {
@@ -227,7 +227,7 @@ fn check(
     broker.clients().note_subscription((&header.consumer_group, &header.topic), wants, now);
     check_room(broker, &**peer, &header.consumer_group)?;
     let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
-    Ok(Pop {
+    Ok(PopRequest {
         queue: (header.queue_id >= 0).then_some(header.queue_id),
         max_messages: usize::try_from(header.max_msg_nums).unwrap_or(0),
         invisible_time: header.invisible_time,
@@ -242,11 +242,11 @@ fn check(
     })
 }
 
-fn filter(broker: &Broker, header: &PopMessage) -> Result<Filter, RequestError> {
+fn filter(broker: &Broker, header: &PopMessage) -> Result<MessageFilter, RequestError> {
     let Some(expression) = header.exp.as_deref().filter(|text| !text.is_empty()) else {
-        return Ok(Filter::All);
+        return Ok(MessageFilter::All);
     };
-    SubscriptionLength::check(expression)?;
+    SubscriptionTooLong::check(expression)?;
     let kind = header.exp_type.as_deref().unwrap_or(EXPRESSION_TAG);
     if kind.is_empty() || kind == EXPRESSION_TAG {
         // Java: an expression that has only separators is an error.
@@ -254,7 +254,7 @@ fn filter(broker: &Broker, header: &PopMessage) -> Result<Filter, RequestError> 
             return Err(RequestError::BadSubscription);
         }
         let subscription = SubscriptionData::by_tags(&*header.topic, expression, Millis(0));
-        return Ok(Filter::of(&subscription));
+        return Ok(MessageFilter::of(&subscription));
     }
     // Java: pops are filtered without `enablePropertyFilter`, too. But a broker whose operator has
     // not allowed filters must not spend time on them.
@@ -262,7 +262,7 @@ fn filter(broker: &Broker, header: &PopMessage) -> Result<Filter, RequestError> 
         return Err(RequestError::FilterOff(names::shown(kind)));
     }
     match consumer_filters::compile(kind, expression) {
-        Ok(compiled) => Ok(Filter::Sql(Arc::new(compiled), None)),
+        Ok(compiled) => Ok(MessageFilter::Sql(Arc::new(compiled), None)),
         Err(error) => {
             tracing::debug!(%error, expression, "a pop's filter does not parse");
             Err(RequestError::BadSubscription)
@@ -287,8 +287,8 @@ pub(crate) fn retry_topics(broker: &Broker, topic: &str, group: &str) -> Vec<Arc
 fn first_attempt(
     broker: &Arc<Broker>,
     peer: &Arc<dyn Peer>,
-    pop: Pop,
-    attempt: Attempt,
+    pop: PopRequest,
+    attempt: PopAttempt,
     now: Millis,
 ) -> ServiceOutcome {
     if !attempt.is_final() && attempt.fetch.is_some() {
@@ -316,18 +316,18 @@ fn first_attempt(
                 Ok(parked) => {
                     ServiceOutcome::Later(Box::pin(wait(broker, peer, pop, attempt, parked)))
                 }
-                Err(Full) => ServiceOutcome::Reply(attempt.full()),
+                Err(PollingFull) => ServiceOutcome::Reply(attempt.full()),
             }
         }
     }
 }
 
 /// The limit of waiting pops is reached.
-struct Full;
+struct PollingFull;
 
-fn limits(broker: &Broker) -> Limits {
+fn limits(broker: &Broker) -> PollLimits {
     let settings = broker.settings();
-    Limits {
+    PollLimits {
         all: usize::try_from(settings.broker.max_pop_polling_size).unwrap_or(usize::MAX),
         queue: usize::try_from(settings.broker.pop_polling_size).unwrap_or(usize::MAX),
     }
@@ -336,20 +336,24 @@ fn limits(broker: &Broker) -> Limits {
 /// Parks a pop or notification in `polls`. Wakes it at once if `has_more` then returns true.
 pub(crate) fn park_in(
     broker: &Broker,
-    polls: &Polls<Waiter>,
+    polls: &PopLongPolls<SuspendedRequest>,
     peer: &Arc<dyn Peer>,
     key: GroupQueue<&str>,
-    (deadline, filter): (Millis, Filter),
+    (deadline, filter): (Millis, MessageFilter),
     has_more: impl FnOnce() -> bool,
-) -> Option<(Ticket, Receiver<Woken>)> {
+) -> Option<(PopPollId, Receiver<WakeReason>)> {
     let (sender, woken) = oneshot();
-    let waiter = Waiter { filter, sender };
+    let waiter = SuspendedRequest { filter, sender };
     let ticket = polls.park(key, PollOwner::of(&**peer), deadline, waiter, limits(broker)).ok()?;
     // A message may have arrived since the last attempt, or the broker may have begun to stop.
     if (broker.is_stopping() || has_more())
         && let Some(waiter) = polls.take(ticket)
     {
-        waiter.sender.send(if broker.is_stopping() { Woken::Shutdown } else { Woken::Arrival });
+        waiter.sender.send(if broker.is_stopping() {
+            WakeReason::Shutdown
+        } else {
+            WakeReason::Arrival
+        });
     }
     broker.clock.wake_for_timeout(deadline);
     Some((ticket, woken))
@@ -358,27 +362,28 @@ pub(crate) fn park_in(
 fn park(
     broker: &Broker,
     peer: &Arc<dyn Peer>,
-    pop: &Pop,
-) -> Result<(Ticket, Receiver<Woken>), Full> {
+    pop: &PopRequest,
+) -> Result<(PopPollId, Receiver<WakeReason>), PollingFull> {
     let deadline = pop.deadline.unwrap_or_default();
     let wanted = (deadline, pop.filter.clone());
     let has_more = || {
         broker.pop.is_recovered()
             && has_messages(broker, pop.group_queue(), pop.ordered.then_some(&pop.attempt_id))
     };
-    park_in(broker, &broker.waiting.pops, peer, pop.group_queue(), wanted, has_more).ok_or(Full)
+    park_in(broker, &broker.waiting.pops, peer, pop.group_queue(), wanted, has_more)
+        .ok_or(PollingFull)
 }
 
 /// A waiting pop. If its client gives up after the pop was woken, another pop is woken for the
 /// message.
-struct Parking<'a> {
+struct SuspendedPopGuard<'a> {
     broker: &'a Broker,
-    pop: &'a Pop,
-    ticket: Ticket,
+    pop: &'a PopRequest,
+    ticket: PopPollId,
     is_over: bool,
 }
 
-impl Drop for Parking<'_> {
+impl Drop for SuspendedPopGuard<'_> {
     fn drop(&mut self) {
         let polls = &self.broker.waiting.pops;
         if !self.is_over && polls.take(self.ticket).is_none() {
@@ -391,9 +396,9 @@ impl Drop for Parking<'_> {
 async fn wait(
     broker: Arc<Broker>,
     peer: Arc<dyn Peer>,
-    pop: Pop,
-    first: Attempt,
-    parked: Option<(Ticket, Receiver<Woken>)>,
+    pop: PopRequest,
+    first: PopAttempt,
+    parked: Option<(PopPollId, Receiver<WakeReason>)>,
 ) -> Command {
     let (mut last, mut parked, mut tries) = (first, parked, 0);
     loop {
@@ -402,7 +407,7 @@ async fn wait(
             (Some(fetch), _) => match fetching::for_poll(&broker, fetch, pop.deadline).await {
                 Ok(fetched) => {
                     pins = Some(fetched);
-                    Woken::Arrival
+                    WakeReason::Arrival
                 }
                 Err(error) => return error.answer().with_header(&PopMessageResponse::default()),
             },
@@ -411,7 +416,8 @@ async fn wait(
             (None, Some((ticket, woken)))
                 if !last.busy && tries % ATTEMPTS_BEFORE_BACKOFF != ATTEMPTS_BEFORE_BACKOFF - 1 =>
             {
-                let mut parking = Parking { broker: &broker, pop: &pop, ticket, is_over: false };
+                let mut parking =
+                    SuspendedPopGuard { broker: &broker, pop: &pop, ticket, is_over: false };
                 let why = woken.await;
                 parking.is_over = true;
                 why
@@ -423,10 +429,10 @@ async fn wait(
                     // for.
                     drop(broker.waiting.pops.take(ticket));
                 }
-                Woken::Arrival
+                WakeReason::Arrival
             }
         };
-        if why == Woken::Closed || broker.tables.topics.is_unreadable(pop.topic_name()) {
+        if why == WakeReason::Closed || broker.tables.topics.is_unreadable(pop.topic_name()) {
             return last.answer();
         }
         let now = broker.clock.now();
@@ -437,12 +443,12 @@ async fn wait(
         if last.is_final() {
             return last.answer();
         }
-        if why == Woken::Crowded {
+        if why == WakeReason::Crowded {
             return last.full();
         }
         let over = match pop.deadline {
             Some(deadline) => {
-                matches!(why, Woken::Timeout | Woken::Shutdown)
+                matches!(why, WakeReason::Timeout | WakeReason::Shutdown)
                     || deadline <= broker.clock.monotonic(now)
             }
             None => tries >= BUSY_ATTEMPTS_MAX,
@@ -453,7 +459,7 @@ async fn wait(
         let deadline = pop.deadline.filter(|_| last.fetch.is_none());
         parked = match deadline.map(|_| park(&broker, &peer, &pop)).transpose() {
             Ok(parked) => parked,
-            Err(Full) => return last.full(),
+            Err(PollingFull) => return last.full(),
         };
     }
 }

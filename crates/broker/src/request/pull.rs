@@ -22,27 +22,27 @@ use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadSt
 use skua_tiered::PendingRead;
 
 use super::bounds::{max_of, min_of, readable_max_of};
-use super::call::Call;
+use super::call::RequestContext;
 use super::fetching;
 use super::retries::RetryUser;
 use crate::broker::Broker;
 use crate::broker::agreement::COMMIT_TIMEOUT_MS;
-use crate::broker::messages::Messages;
+use crate::broker::messages::MessageReader;
 use crate::client::sender;
 use crate::error::RequestError;
-use crate::filter::{Filter, SubscriptionLength};
+use crate::filter::{MessageFilter, SubscriptionTooLong};
 use crate::group_queue::GroupQueue;
-use crate::long_poll::{LongPoll, PollOwner, PullPosition, Woken};
+use crate::long_poll::{LongPoll, PollOwner, PullPosition, WakeReason};
 use crate::oneshot::oneshot;
 use crate::replica_set::Quorum;
-use crate::runtime::TimedWork;
+use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
-use crate::waiting::Waiter;
+use crate::waiting::SuspendedRequest;
 use filter::{filter_of_group, filter_of_request};
 
 /// A checked pull. It may wait for a long time, so it keeps no part of the request's frame.
-struct Pull {
+struct PullRequest {
     group: Arc<SubscriptionGroupConfig>,
     topic: Arc<Topic>,
     queue: QueueId,
@@ -55,10 +55,10 @@ struct Pull {
     /// How long to wait for a message; `None`: answer at once.
     suspend_ms: Option<i64>,
     retry_user: Option<Box<RetryUser>>,
-    filter: Filter,
+    filter: MessageFilter,
 }
 
-impl Pull {
+impl PullRequest {
     fn group_queue(&self) -> GroupQueue<&str, QueueId> {
         GroupQueue {
             topic: &self.topic.config.topic_name,
@@ -72,8 +72,8 @@ impl Pull {
     }
 }
 
-pub(crate) fn pull(call: &Call<'_>, request: Command) -> ServiceOutcome {
-    let Call { broker, peer, now, code, .. } = *call;
+pub(crate) fn pull(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
+    let RequestContext { broker, peer, now, code, .. } = *call;
     let header: PullMessage = match request.header() {
         Ok(header) => header,
         Err(error) => return refuse(&RequestError::from(error)),
@@ -102,7 +102,7 @@ fn start(
     may_block: bool,
 ) -> ServiceOutcome {
     let pull = match check(broker, peer, code, header, now) {
-        Ok(pull) => Pull { retry_user: retry_user.map(Box::new), ..pull },
+        Ok(pull) => PullRequest { retry_user: retry_user.map(Box::new), ..pull },
         Err(error) => return refuse(&error),
     };
     let most = broker.settings().broker.max_messages_per_second_of_group;
@@ -134,7 +134,7 @@ fn start(
 const FILTERED_IN_PLACE_MAX: i64 = 64;
 
 /// Whether a pull may have to read many records before it finds its messages.
-fn is_long(broker: &Broker, pull: &Pull) -> bool {
+fn is_long(broker: &Broker, pull: &PullRequest) -> bool {
     pull.looks_at_records()
         && max_of(broker, &pull.topic.config.topic_name, pull.queue.0 as i32)
             .saturating_sub(pull.from)
@@ -146,7 +146,7 @@ fn is_long(broker: &Broker, pull: &Pull) -> bool {
 fn read_from_disk(
     broker: &Arc<Broker>,
     peer: &Arc<dyn Peer>,
-    mut pull: Pull,
+    mut pull: PullRequest,
     now: Millis,
 ) -> ServiceOutcome {
     let rules = broker.settings.cold_rules();
@@ -167,7 +167,7 @@ fn read_from_disk(
     let found = read(broker, &pull);
     let len = found.as_ref().map_or(0, |found| found.body.len() as u64);
     let ends = lock(&broker.cold_data).add(&group, len, now);
-    broker.clock.wake_at(TimedWork::Upkeep, ends);
+    broker.clock.wake_at(ScheduledTaskKind::Upkeep, ends);
     match after_fetch(broker, peer, pull, found, now) {
         ServiceOutcome::Reply(answer) if is_throttled => {
             let sleep = broker.clock.sleep(COLD_READ_DELAY_MS);
@@ -197,7 +197,7 @@ fn check(
     code: RequestCode,
     header: &PullMessage,
     now: Millis,
-) -> Result<Pull, RequestError> {
+) -> Result<PullRequest, RequestError> {
     let settings = broker.settings();
     // Java: a slave serves consumers only with `slaveReadEnable`.
     if broker.role.is_slave()
@@ -243,7 +243,7 @@ fn check(
         }
     };
     let filter = if header.sys_flag & PULL_SUBSCRIPTION != 0 {
-        SubscriptionLength::check(header.subscription.as_deref().unwrap_or_default())?;
+        SubscriptionTooLong::check(header.subscription.as_deref().unwrap_or_default())?;
         let filter = filter_of_request(broker, header)?;
         let wants = (
             header.expression_type.as_deref().unwrap_or(EXPRESSION_TAG),
@@ -257,7 +257,7 @@ fn check(
     if settings.broker.reject_pull_consumer_enable {
         check_not_pull_consumer(broker, peer, name)?;
     }
-    Ok(Pull {
+    Ok(PullRequest {
         queue,
         from: header.queue_offset,
         began: now,
@@ -300,7 +300,7 @@ fn suspend_ms(settings: &Settings, asked: i64) -> i64 {
 fn after_fetch(
     broker: &Arc<Broker>,
     peer: &Arc<dyn Peer>,
-    pull: Pull,
+    pull: PullRequest,
     found: Result<ReadResult, PendingRead>,
     now: Millis,
 ) -> ServiceOutcome {
@@ -325,7 +325,7 @@ fn after_fetch(
 }
 
 /// The answer if the consumer must go on at another offset, after a reset or a loss.
-fn sent_elsewhere(broker: &Broker, pull: &Pull, now: Millis) -> Option<Command> {
+fn sent_elsewhere(broker: &Broker, pull: &PullRequest, now: Millis) -> Option<Command> {
     let reset = broker.tables.offsets.take_reset(pull.group_queue().into());
     let to =
         reset.map(|offset| (offset, ReadStatus::OffsetReset)).or_else(|| way_back(broker, pull))?;
@@ -336,7 +336,7 @@ fn sent_elsewhere(broker: &Broker, pull: &Pull, now: Millis) -> Option<Command> 
 fn first_attempt(
     broker: &Arc<Broker>,
     peer: &Arc<dyn Peer>,
-    mut pull: Pull,
+    mut pull: PullRequest,
     read: ReadResult,
     now: Millis,
 ) -> ServiceOutcome {
@@ -389,7 +389,7 @@ fn first_attempt(
 /// Sends a consumer back only if no newer master exists, because the consumer may have read there.
 fn if_still_master(
     broker: &Arc<Broker>,
-    pull: Pull,
+    pull: PullRequest,
     moved: Command,
     now: Millis,
 ) -> ServiceOutcome {
@@ -413,7 +413,7 @@ fn if_still_master(
 
 /// If the pull asks for an offset from before a loss, returns where the consumer must go back to, and
 /// the status for the answer.
-fn way_back(broker: &Broker, pull: &Pull) -> Option<(i64, ReadStatus)> {
+fn way_back(broker: &Broker, pull: &PullRequest) -> Option<(i64, ReadStatus)> {
     let GroupQueue { topic, group, queue } = pull.group_queue();
     let end = broker.loss_guard().paused_end(topic, queue).filter(|end| pull.from > *end)?;
     let (is_broadcast, is_push) = broker.consumers.get(group).map_or((false, false), |it| {
@@ -442,7 +442,7 @@ fn way_back(broker: &Broker, pull: &Pull) -> Option<(i64, ReadStatus)> {
 }
 
 /// Removes the messages that consumers must not pull yet. `None` if the pull begins with those.
-fn without_held(broker: &Broker, pull: &Pull, mut read: ReadResult) -> Option<ReadResult> {
+fn without_held(broker: &Broker, pull: &PullRequest, mut read: ReadResult) -> Option<ReadResult> {
     let guard = broker.loss_guard();
     let Some(held_from) = guard.held_from() else { return Some(read) };
     let end = guard.end_at(&pull.topic.config.topic_name, pull.queue, held_from)?.0 as i64;
@@ -468,7 +468,7 @@ fn without_held(broker: &Broker, pull: &Pull, mut read: ReadResult) -> Option<Re
 fn park(
     broker: &Arc<Broker>,
     peer: &Arc<dyn Peer>,
-    pull: Pull,
+    pull: PullRequest,
     deadline: Millis,
     is_ahead: bool,
 ) -> ServiceOutcome {
@@ -480,7 +480,7 @@ fn park(
     let (sender, woken) = oneshot();
     let topic = &pull.topic.config.topic_name;
     let position = PullPosition { topic, queue: pull.queue, from: pull.from };
-    let parked = Waiter { filter: pull.filter.clone(), sender };
+    let parked = SuspendedRequest { filter: pull.filter.clone(), sender };
     let polls = &broker.waiting.pulls;
     let Ok(ticket) = polls.park(position, PollOwner::of(&**peer), deadline, parked) else {
         let (parked, limit) = (polls.parked(), polls.parked_max());
@@ -489,7 +489,7 @@ fn park(
     // A message may have arrived since the attempt, or the broker may have begun to stop.
     let arrived = broker.is_stopping() || max_of(broker, topic, pull.queue.0 as i32) > pull.from;
     if let Some(parked) = arrived.then(|| polls.take(ticket)).flatten() {
-        parked.wake(Woken::Arrival);
+        parked.wake(WakeReason::Arrival);
     }
     broker.clock.wake_for_timeout(deadline);
     let broker = broker.clone();
@@ -498,8 +498,8 @@ fn park(
         drop(slot_of_group);
         match why {
             // Nobody reads this answer.
-            Woken::Closed => Command::response(ResponseCode::PullNotFound),
-            Woken::Crowded => {
+            WakeReason::Closed => Command::response(ResponseCode::PullNotFound),
+            WakeReason::Crowded => {
                 let limit = broker.waiting.pulls.parked_max();
                 RequestError::TooManyParked { parked: limit, limit }.answer()
             }
@@ -509,7 +509,7 @@ fn park(
                 RequestError::TopicNotReadable(pull.topic.name.to_string()).answer()
             }
             // The message that woke the pull is new, so it is still in memory.
-            Woken::Arrival | Woken::Timeout | Woken::Shutdown => {
+            WakeReason::Arrival | WakeReason::Timeout | WakeReason::Shutdown => {
                 match read(&broker, &pull).ok().and_then(|read| without_held(&broker, &pull, read))
                 {
                     Some(read) => answer_of(&broker, &pull, read, broker.clock.now()),
@@ -527,8 +527,8 @@ const PAUSED_RETRY_DELAY_MS: i64 = 500;
 const METADATA_APPLY_RETRY_DELAY_MS: i64 = 10;
 
 /// Tells the consumer that there is no new message, and sends it to the master if there is one.
-fn nothing(broker: &Broker, pull: &Pull, now: Millis) -> Command {
-    let nothing = Found {
+fn nothing(broker: &Broker, pull: &PullRequest, now: Millis) -> Command {
+    let nothing = PullResult {
         code: ResponseCode::PullNotFound,
         status: ReadStatus::NoMessageInQueue.name(),
         next_offset: pull.from,
@@ -542,7 +542,7 @@ fn nothing(broker: &Broker, pull: &Pull, now: Millis) -> Command {
 }
 
 /// Like [`nothing`], after a pause.
-fn nothing_yet(broker: &Broker, pull: &Pull, pause_ms: i64, now: Millis) -> ServiceOutcome {
+fn nothing_yet(broker: &Broker, pull: &PullRequest, pause_ms: i64, now: Millis) -> ServiceOutcome {
     let answer = nothing(broker, pull, now);
     if answer.code != ResponseCode::PullNotFound as i32 || pull.suspend_ms.is_none() {
         return ServiceOutcome::Reply(answer);
@@ -555,10 +555,15 @@ fn nothing_yet(broker: &Broker, pull: &Pull, pause_ms: i64, now: Millis) -> Serv
 }
 
 /// Tells the consumer to go on at `offset`.
-fn sent_to(broker: &Broker, pull: &Pull, (offset, how): (i64, ReadStatus), now: Millis) -> Command {
+fn sent_to(
+    broker: &Broker,
+    pull: &PullRequest,
+    (offset, how): (i64, ReadStatus),
+    now: Millis,
+) -> Command {
     let topic = &pull.topic.config.topic_name;
     let queue = pull.queue.0 as i32;
-    let moved = Found {
+    let moved = PullResult {
         code: code_of(how, pull.from),
         status: how.name(),
         next_offset: offset,
@@ -571,22 +576,22 @@ fn sent_to(broker: &Broker, pull: &Pull, (offset, how): (i64, ReadStatus), now: 
     answer(broker, pull, &moved, now)
 }
 
-fn read(broker: &Broker, pull: &Pull) -> Result<ReadResult, PendingRead> {
+fn read(broker: &Broker, pull: &PullRequest) -> Result<ReadResult, PendingRead> {
     read_by(pull, |topic, limits, keep, more| {
-        Messages::from(broker).read((&topic.name, pull.queue), pull.from, limits, keep, more)
+        MessageReader::from(broker).read((&topic.name, pull.queue), pull.from, limits, keep, more)
     })
 }
 
 /// Like [`read`], but returns `None` if that would wait for the disk.
-fn read_cached(broker: &Broker, pull: &Pull) -> Option<ReadResult> {
+fn read_cached(broker: &Broker, pull: &PullRequest) -> Option<ReadResult> {
     read_by(pull, |topic, limits, keep, more| {
-        Messages::from(broker).read_cached((topic, pull.queue), pull.from, limits, keep, more)
+        MessageReader::from(broker).read_cached((topic, pull.queue), pull.from, limits, keep, more)
     })
 }
 
 /// Calls `read` with the topic, limits and filters of the pull.
 fn read_by<T>(
-    pull: &Pull,
+    pull: &PullRequest,
     read: impl FnOnce(
         &Topic,
         ReadLimits,
@@ -609,7 +614,7 @@ fn read_by<T>(
     read(&pull.topic, limits, keep, more)
 }
 
-fn answer_of(broker: &Broker, pull: &Pull, read: ReadResult, now: Millis) -> Command {
+fn answer_of(broker: &Broker, pull: &PullRequest, read: ReadResult, now: Millis) -> Command {
     // The consumer may have read messages at another broker that are not in this queue yet. Only a
     // master may correct such an offset, and only if its log lacks these messages, too.
     let is_beyond = matches!(
@@ -623,7 +628,7 @@ fn answer_of(broker: &Broker, pull: &Pull, read: ReadResult, now: Millis) -> Com
         end.is_ok_and(|end| pull.from as u64 <= end.0)
     };
     let is_ahead = is_beyond && pull.from > 0 && (broker.role.is_slave() || is_in_log());
-    let found = Found {
+    let found = PullResult {
         code: if is_ahead { ResponseCode::PullNotFound } else { code_of(read.status, pull.from) },
         status: read.status.name(),
         next_offset: if is_ahead { pull.from } else { read.next_offset },
@@ -637,7 +642,7 @@ fn answer_of(broker: &Broker, pull: &Pull, read: ReadResult, now: Millis) -> Com
 }
 
 /// The outcome of a pull.
-struct Found {
+struct PullResult {
     code: ResponseCode,
     status: &'static str,
     next_offset: i64,
@@ -648,7 +653,7 @@ struct Found {
     is_far_behind: bool,
 }
 
-fn answer(broker: &Broker, pull: &Pull, found: &Found, now: Millis) -> Command {
+fn answer(broker: &Broker, pull: &PullRequest, found: &PullResult, now: Millis) -> Command {
     let group = &*pull.group;
     let topic = &pull.topic.config;
     let queue = pull.queue.0 as i32;

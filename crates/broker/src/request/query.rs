@@ -10,11 +10,11 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::{KeyKind, KeyQuery, KeyQueryResult, ReadLimits};
 
-use super::call::{Answer, Call, Served};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext};
 use super::retries::RetryUser;
 use crate::broker::Broker;
 use crate::broker::denied::open_message;
-use crate::broker::messages::Messages;
+use crate::broker::messages::MessageReader;
 use crate::client::sender;
 use crate::error::RequestError;
 
@@ -25,8 +25,8 @@ const NOT_FOUND_REMARK: &str = "can not find message, maybe time range not corre
 
 /// Finds messages by a key, in the order of their time. `lastKey` is for Java's index in RocksDB,
 /// and ignored here.
-pub(crate) fn by_key(call: &Call<'_>, request: Command) -> Served {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn by_key(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: QueryMessage = request.header()?;
     let query = query_of(broker, &header);
     let mut found = broker.store.find_by_key(&query, now)?;
@@ -81,7 +81,7 @@ fn query_of<'a>(broker: &Broker, header: &'a QueryMessage) -> KeyQuery<'a> {
 }
 
 fn found_answer(broker: &Broker, user: Option<RetryUser>, mut found: KeyQueryResult) -> Command {
-    found.messages.retain(|bytes| !Messages::from(broker).is_hidden(bytes));
+    found.messages.retain(|bytes| !MessageReader::from(broker).is_hidden(bytes));
     if let Some(user) = user {
         found.messages.retain(|bytes| {
             Record::parse(bytes).is_ok_and(|record| user.may_read(record.properties()))
@@ -99,8 +99,8 @@ fn found_answer(broker: &Broker, user: Option<RetryUser>, mut found: KeyQueryRes
 }
 
 /// One message by its physical offset.
-pub(crate) fn view(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn view(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: ViewMessageById = request.header()?;
     let missing = || RequestError::NoMessageToView(header.offset);
     let offset = u64::try_from(header.offset).map_err(|_| missing())?;
@@ -118,8 +118,8 @@ pub(crate) fn view(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Shows entries of a consume queue, and a group's filter for them.
-pub(crate) fn consume_queue(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn consume_queue(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let header: QueryConsumeQueue = request.header()?;
     let topic = header.topic.unwrap_or_default();
     let (index, queue_id) = (header.index, header.queue_id);

@@ -11,17 +11,17 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode};
 use skua_store::Epoch;
 
-use super::call::Call;
-use super::row::{Agrees, Row};
+use super::call::RequestContext;
+use super::row::{HandlerSpec, Promise};
 use super::{forward, lock, run};
 use crate::broker::Broker;
-use crate::broker::agreement::{COMMIT_TIMEOUT_MS, TableAnswer};
-use crate::broker::durability::Safety;
+use crate::broker::agreement::{COMMIT_TIMEOUT_MS, MetadataResponseInfo};
+use crate::broker::durability::DurabilityPolicy;
 use crate::error::RequestError;
 
 /// The promise of an answer. The group must agree before the client gets it.
 #[derive(Debug, PartialEq)]
-enum Promised {
+enum PendingPromise {
     /// The records that the request appended.
     Records,
     /// The appended records, and the changed tables.
@@ -35,20 +35,24 @@ enum Promised {
     QueueLocks(Option<LockBatch>),
 }
 
-impl Promised {
-    fn of(broker: &Broker, agrees: Agrees, request: &Command) -> Self {
+impl PendingPromise {
+    fn of(broker: &Broker, agrees: Promise, request: &Command) -> Self {
         match agrees {
-            Agrees::Nothing | Agrees::Log | Agrees::CopiedTable => Self::Records,
-            Agrees::LogOr(is_of_tables) if !is_of_tables(broker, request) => Self::Records,
-            Agrees::LogOr(_) | Agrees::Tables => Self::Tables,
-            Agrees::Leader => Self::Leader,
-            Agrees::TableEntries => Self::TableEntries,
-            Agrees::QueueLocks => Self::QueueLocks(lock::asks(request)),
+            Promise::Nothing | Promise::Log | Promise::CopiedTable => Self::Records,
+            Promise::LogOr(is_of_tables) if !is_of_tables(broker, request) => Self::Records,
+            Promise::LogOr(_) | Promise::Tables => Self::Tables,
+            Promise::Leader => Self::Leader,
+            Promise::TableEntries => Self::TableEntries,
+            Promise::QueueLocks => Self::QueueLocks(lock::asks(request)),
         }
     }
 }
 
-pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutcome {
+pub(super) fn serve(
+    call: &RequestContext<'_>,
+    row: &HandlerSpec,
+    request: Command,
+) -> ServiceOutcome {
     let broker = call.broker;
     if request.is_one_way() {
         return run(call, row, request);
@@ -64,14 +68,14 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> ServiceOutc
             ServiceOutcome::Reply(RequestError::NoMaster.answer())
         };
     };
-    let promised = Promised::of(broker, row.agrees, &request);
+    let promised = PendingPromise::of(broker, row.agrees, &request);
     when_agreed(broker, epoch, promised, run(call, row, request))
 }
 
 fn when_agreed(
     broker: &Arc<Broker>,
     epoch: Epoch,
-    promised: Promised,
+    promised: PendingPromise,
     outcome: ServiceOutcome,
 ) -> ServiceOutcome {
     match outcome {
@@ -82,7 +86,7 @@ fn when_agreed(
             // Read the end of the log before the epoch. If the epoch is unchanged, the end belongs
             // to it.
             let end = broker.store.appended();
-            let is_log = promised == Promised::Records && !broker.tables.has_config_changes();
+            let is_log = promised == PendingPromise::Records && !broker.tables.has_config_changes();
             if is_log && broker.store.epoch() == Some(epoch) && broker.store.confirmed() >= end {
                 return ServiceOutcome::Reply(answer);
             }
@@ -112,23 +116,28 @@ fn when_agreed(
 }
 
 /// Errors promise nothing, with one exception: "no offset" sends a consumer back to its start.
-fn is_promise(promised: &Promised, answer: &Command) -> bool {
-    *promised == Promised::TableEntries || answer.code == ResponseCode::Success as i32
+fn is_promise(promised: &PendingPromise, answer: &Command) -> bool {
+    *promised == PendingPromise::TableEntries || answer.code == ResponseCode::Success as i32
 }
 
 /// Gets the promised tables into the log, and then waits until the log is safe. Both steps share one
 /// time limit.
-async fn agreed(broker: &Broker, epoch: Epoch, promised: Promised, answer: Command) -> Command {
+async fn agreed(
+    broker: &Broker,
+    epoch: Epoch,
+    promised: PendingPromise,
+    answer: Command,
+) -> Command {
     let mut limit = broker.clock.sleep(COMMIT_TIMEOUT_MS);
-    if promised != Promised::Records || broker.tables.has_config_changes() {
+    if promised != PendingPromise::Records || broker.tables.has_config_changes() {
         let tells = match &promised {
-            Promised::Records | Promised::Tables => TableAnswer::Changes,
-            Promised::QueueLocks(Some(LockBatch { consumer_group, client_id, .. })) => {
-                TableAnswer::QueueLocks { group: consumer_group, client: client_id }
+            PendingPromise::Records | PendingPromise::Tables => MetadataResponseInfo::Changes,
+            PendingPromise::QueueLocks(Some(LockBatch { consumer_group, client_id, .. })) => {
+                MetadataResponseInfo::QueueLocks { group: consumer_group, client: client_id }
             }
-            Promised::Leader | Promised::TableEntries | Promised::QueueLocks(None) => {
-                TableAnswer::Entries
-            }
+            PendingPromise::Leader
+            | PendingPromise::TableEntries
+            | PendingPromise::QueueLocks(None) => MetadataResponseInfo::Entries,
         };
         let agreement = broker.agreement();
         match select(pin!(agreement.tables_agreed(epoch, tells)), &mut limit).await {
@@ -140,14 +149,17 @@ async fn agreed(broker: &Broker, epoch: Epoch, promised: Promised, answer: Comma
             Either::Right(_) => return RequestError::NotAgreed.answer(),
         }
     }
-    if matches!(promised, Promised::Leader | Promised::TableEntries | Promised::QueueLocks(_)) {
+    if matches!(
+        promised,
+        PendingPromise::Leader | PendingPromise::TableEntries | PendingPromise::QueueLocks(_)
+    ) {
         return answer;
     }
     let end = broker.store.appended();
     if broker.store.epoch() != Some(epoch) {
         return RequestError::NotAgreed.answer();
     }
-    match broker.durability().when_safe(answer, end, Safety::of_group(epoch, limit)) {
+    match broker.durability().when_safe(answer, end, DurabilityPolicy::of_group(epoch, limit)) {
         Ok(answer) => answer,
         Err(later) => later.await,
     }

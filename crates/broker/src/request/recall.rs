@@ -11,7 +11,7 @@ use skua_protocol::record::NewRecord;
 use skua_protocol::request::{RecallMessage, RecallMessageResponse};
 use skua_protocol::service::ServiceOutcome;
 
-use super::call::{Answer, Call};
+use super::call::{HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::stats::Traffic;
@@ -31,7 +31,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// The handle of a waiting message (Java: `RecallMessageHandle`): `v1 topic broker time id` in
 /// base64.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Handle<'a> {
+pub(crate) struct RecallHandle<'a> {
     pub topic: &'a str,
     pub broker: &'a str,
     /// A time in the message's slot, in milliseconds.
@@ -39,7 +39,7 @@ pub(crate) struct Handle<'a> {
     pub unique_id: &'a str,
 }
 
-impl Handle<'_> {
+impl RecallHandle<'_> {
     pub(crate) fn encode(&self) -> String {
         let Self { topic, broker, time, unique_id } = self;
         BASE64.encode(format!("{HANDLE_VERSION} {topic} {broker} {time} {unique_id}"))
@@ -50,7 +50,8 @@ impl Handle<'_> {
 pub(crate) fn handle(broker: &Broker, topic: &str, slot: i64, unique_id: &str) -> Option<String> {
     // Java adds one, because rounding subtracts one.
     let time = slot.saturating_add(1).to_string();
-    let handle = Handle { topic, broker: broker.identity.name.as_str(), time: &time, unique_id };
+    let handle =
+        RecallHandle { topic, broker: broker.identity.name.as_str(), time: &time, unique_id };
     (!topic.starts_with(RETRY_PREFIX)).then(|| handle.encode())
 }
 
@@ -59,25 +60,26 @@ fn decode(text: &str) -> Option<String> {
     text.starts_with(HANDLE_VERSION).then_some(text)
 }
 
-fn parse(text: &str) -> Option<Handle<'_>> {
+fn parse(text: &str) -> Option<RecallHandle<'_>> {
     let mut parts = text.split(' ');
     if parts.next() != Some(HANDLE_VERSION) {
         return None;
     }
     let mut part = || parts.next();
-    let handle = Handle { topic: part()?, broker: part()?, time: part()?, unique_id: part()? };
+    let handle =
+        RecallHandle { topic: part()?, broker: part()?, time: part()?, unique_id: part()? };
     (!handle.unique_id.is_empty()).then_some(handle)
 }
 
-pub(crate) fn recall(call: &Call<'_>, request: Command) -> ServiceOutcome {
+pub(crate) fn recall(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
     let broker = call.broker;
     let mut answer = store(call, &request).unwrap_or_else(|error| error.answer());
     answer.fields.push(properties::MSG_REGION, broker.identity.region.as_str());
     ServiceOutcome::Reply(answer)
 }
 
-fn check(call: &Call<'_>, settings: &Settings) -> Result<(), RequestError> {
-    let Call { broker, now, .. } = *call;
+fn check(call: &RequestContext<'_>, settings: &Settings) -> Result<(), RequestError> {
+    let RequestContext { broker, now, .. } = *call;
     if !settings.broker.recall_message_enable {
         return Err(RequestError::RecallForbidden);
     }
@@ -95,8 +97,8 @@ fn check(call: &Call<'_>, settings: &Settings) -> Result<(), RequestError> {
 }
 
 /// Stores a request to delete in the slot of the message.
-fn store(call: &Call<'_>, request: &Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+fn store(call: &RequestContext<'_>, request: &Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: RecallMessage = request.header()?;
     let settings = broker.settings();
     check(call, &settings)?;
@@ -165,8 +167,12 @@ mod tests {
     fn a_handle_equals_javas() {
         // `RecallMessageHandle.HandleV1.buildHandle("topic", "broker-0", "1707111111111", "01C3")`
         let java = "djEgdG9waWMgYnJva2VyLTAgMTcwNzExMTExMTExMSAwMUMz";
-        let handle =
-            Handle { topic: "topic", broker: "broker-0", time: "1707111111111", unique_id: "01C3" };
+        let handle = RecallHandle {
+            topic: "topic",
+            broker: "broker-0",
+            time: "1707111111111",
+            unique_id: "01C3",
+        };
         assert_eq!(handle.encode(), java);
         let text = decode(java).expect("base 64");
         assert_eq!(parse(&text), Some(handle));

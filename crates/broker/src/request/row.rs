@@ -3,27 +3,27 @@
 use skua_protocol::Command;
 use skua_protocol::service::ServiceOutcome;
 
-use super::call::Call;
+use super::call::RequestContext;
 use crate::broker::Broker;
 
 /// One request's row.
 #[derive(Clone, Copy)]
-pub(crate) struct Row {
-    pub handler: fn(&Call<'_>, Command) -> ServiceOutcome,
-    pub runs: Runs,
+pub(crate) struct HandlerSpec {
+    pub handler: fn(&RequestContext<'_>, Command) -> ServiceOutcome,
+    pub runs: HandlerThread,
     pub served_by: ServedBy,
-    pub agrees: Agrees,
-    pub share: Share,
+    pub agrees: Promise,
+    pub share: RateLimitClass,
     /// The subject for the audit log, in brackets in the table. `handler` records its changes.
     #[cfg(test)]
-    pub audit: Option<super::audit::Subject>,
+    pub audit: Option<super::audit::AuditTargetKind>,
     /// The queue that the request is about, if a static topic may have it on another broker.
     pub queue: Option<LogicalQueue>,
 }
 
 /// The thread that a handler runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Runs {
+pub(crate) enum HandlerThread {
     /// The connection's thread. The handler must not wait for the disk.
     Here,
     /// Like `Here`, for long polls, which may wait for messages.
@@ -45,17 +45,18 @@ pub(crate) enum ServedBy {
     Anyone,
 }
 
-impl Row {
+impl HandlerSpec {
     /// Whether an operator changes a table with the request. Every slave forwards it, unless it will
     /// not get the change from its master's log.
     pub(super) fn is_admin_change(&self) -> bool {
-        matches!(self.agrees, Agrees::Tables) && self.runs == Runs::Blocking
+        matches!(self.agrees, Promise::Tables) && self.runs == HandlerThread::Blocking
     }
 
     /// Whether a slave that acts for its master may serve the request instead of forwarding it. The
     /// master would not learn of a changed topic or group, but consumers need their commits and locks.
     pub(super) fn is_for_acting_slave(&self) -> bool {
-        self.share == Share::Vital || !matches!(self.agrees, Agrees::Tables | Agrees::Leader)
+        self.share == RateLimitClass::Vital
+            || !matches!(self.agrees, Promise::Tables | Promise::Leader)
     }
 
     /// Whether a master needs its lease for this request. One-way changes of a replica's state promise
@@ -71,7 +72,7 @@ impl Row {
 
 /// The replicas have to agree on this before the broker answers.
 #[derive(Clone, Copy)]
-pub(crate) enum Agrees {
+pub(crate) enum Promise {
     Nothing,
     /// The records that the request has appended.
     Log,
@@ -89,7 +90,7 @@ pub(crate) enum Agrees {
     CopiedTable,
 }
 
-impl Agrees {
+impl Promise {
     /// Whether only the leader can serve the request, because the answer depends on tables.
     pub(super) fn is_of_tables(self) -> bool {
         matches!(self, Self::Tables | Self::TableEntries | Self::QueueLocks)
@@ -99,7 +100,7 @@ impl Agrees {
 /// Whether `maxRequestsPerSecondOfConnection` limits the request, and whether the second port serves
 /// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Share {
+pub(crate) enum RateLimitClass {
     Counted,
     /// Counted. The second port (`listenPort` - 2) refuses the request, so that sends get through
     /// there.
@@ -113,12 +114,12 @@ pub(crate) enum Share {
 pub(crate) struct LogicalQueue {
     pub topic: &'static str,
     pub queue: &'static str,
-    pub about: About,
+    pub about: QueueOperation,
 }
 
 /// The operation on the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum About {
+pub(crate) enum QueueOperation {
     Send,
     Pull,
     Commit,

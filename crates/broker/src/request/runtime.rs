@@ -8,15 +8,15 @@ use skua_protocol::record::Record;
 use skua_protocol::{Command, json, names};
 use skua_store::{Store, UncheckedRecord};
 
-use super::call::{Answer, Call};
-use crate::broker::expiry::Expiry;
+use super::call::{HandlerResult, RequestContext};
+use crate::broker::expiry::ExpiryTracker;
 use crate::role::Role;
 use crate::stats::SendFailure;
 
 /// The counters and the state under RocketMQ's names. Names about thread pools have the values of
 /// empty queues, because there are no such pools.
-pub(crate) fn info(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn info(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let mut table = BTreeMap::new();
     let mut put = |name: &str, value: String| {
         table.insert(name.to_owned(), value);
@@ -87,7 +87,7 @@ pub(crate) fn info(call: &Call<'_>, request: Command) -> Answer {
         put(&format!("scheduleMessageOffset_{level}"), format!("{next},{max}"));
     }
     store_info(&broker.store, &mut put);
-    let expiry = Expiry::from(&**broker);
+    let expiry = ExpiryTracker::from(&**broker);
     let text = |json: Vec<u8>| String::from_utf8_lossy(&json).into_owned();
     put(names::RETENTION_STATE_KEY, text(json::to_vec(&expiry.state(now))));
     if let Some(given_up) = expiry.given_up() {

@@ -12,7 +12,7 @@ use skua_protocol::service::{Peer, Service};
 use skua_protocol::{Command, RequestCode as Code};
 
 use crate::broker::scheduler::LINGER_MS;
-use crate::test_broker::{TestBroker, Waiting};
+use crate::test_broker::{PendingResponse, TestBroker};
 use crate::test_peer::TestPeer;
 
 const SMALL_TOPIC_COUNT: usize = 32;
@@ -25,14 +25,14 @@ const HALF_MESSAGE_PROPERTIES: &str = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}PG\u{2}"
 
 /// A broker, and the requests that wait in it. The item `nth` has the topic `T{nth}`, the group
 /// `G{nth}` and a connection.
-struct Installation {
+struct ScaleFixture {
     test: TestBroker,
     peers: Vec<Arc<TestPeer>>,
-    waiting: Vec<Waiting>,
+    waiting: Vec<PendingResponse>,
     halves: Vec<SendMessageResponse>,
 }
 
-type Operation = fn(&mut Installation, usize);
+type Operation = fn(&mut ScaleFixture, usize);
 
 fn request(code: Code, fields: &str, body: &str, nth: usize) -> Command {
     let [fields, body] = [fields, body].map(|text| text.replace('#', &nth.to_string()));
@@ -40,7 +40,7 @@ fn request(code: Code, fields: &str, body: &str, nth: usize) -> Command {
     Command::raw_request(code, fields).with_body(body.into_bytes())
 }
 
-impl Installation {
+impl ScaleFixture {
     /// Calls each of `add` for `size` items.
     fn of(size: usize, add: &[Operation]) -> Self {
         Self::with(BROKER_CONF, size, add)
@@ -104,7 +104,7 @@ fn check(add: &[Operation], operations: &[(&str, Operation)]) {
 
 fn check_with(conf: &str, add: &[Operation], operations: &[(&str, Operation)]) {
     let [small, large] = [SMALL_TOPIC_COUNT, LARGE_TOPIC_COUNT].map(|size| {
-        let mut installation = Installation::with(conf, size, add);
+        let mut installation = ScaleFixture::with(conf, size, add);
         let median = |(_, operation): &(&str, Operation)| {
             let all: Vec<_> =
                 (0..REPETITIONS).map(|nth| installation.work_of(*operation, nth)).collect();
@@ -127,11 +127,11 @@ fn check_with(conf: &str, add: &[Operation], operations: &[(&str, Operation)]) {
     assert!(grown.is_empty(), "{grown:#?}");
 }
 
-fn send(it: &mut Installation, nth: usize) {
+fn send(it: &mut ScaleFixture, nth: usize) {
     it.send(&format!("T{nth}"), "");
 }
 
-fn commit(it: &mut Installation, nth: usize) {
+fn commit(it: &mut ScaleFixture, nth: usize) {
     it.ask(
         nth,
         Code::UpdateConsumerOffset,
@@ -140,7 +140,7 @@ fn commit(it: &mut Installation, nth: usize) {
     );
 }
 
-fn subscribe(it: &mut Installation, nth: usize) {
+fn subscribe(it: &mut ScaleFixture, nth: usize) {
     let subscription = SubscriptionData {
         topic: format!("T{nth}"),
         expression_type: "SQL92".to_owned(),
@@ -150,11 +150,11 @@ fn subscribe(it: &mut Installation, nth: usize) {
     it.test.beat(&it.peers[nth], &format!("G{nth}"), vec![subscription]);
 }
 
-fn close(it: &mut Installation, nth: usize) {
+fn close(it: &mut ScaleFixture, nth: usize) {
     it.test.broker.closed(it.peers[nth].id(), it.test.now);
 }
 
-fn pull(it: &mut Installation, nth: usize, offset: u64) {
+fn pull(it: &mut ScaleFixture, nth: usize, offset: u64) {
     let fields = format!(
         "consumerGroup=G# topic=T# queueId=0 queueOffset={offset} maxMsgNums=1 sysFlag=6 \
          commitOffset=0 suspendTimeoutMillis=60000 subscription=* subVersion=0"
@@ -162,7 +162,7 @@ fn pull(it: &mut Installation, nth: usize, offset: u64) {
     it.ask(nth, Code::PullMessage, &fields, "");
 }
 
-fn pop(it: &mut Installation, nth: usize, more: &str) {
+fn pop(it: &mut ScaleFixture, nth: usize, more: &str) {
     let fields = format!(
         "consumerGroup=G# topic=T# queueId=-1 maxMsgNums=1 invisibleTime=60000 pollTime=60000 \
          bornTime=0 initMode=0 {more}"
@@ -170,11 +170,11 @@ fn pop(it: &mut Installation, nth: usize, more: &str) {
     it.ask(nth, Code::PopMessage, &fields, "");
 }
 
-fn delete_topic(it: &mut Installation, nth: usize) {
+fn delete_topic(it: &mut ScaleFixture, nth: usize) {
     it.ask(nth, Code::DeleteTopicInBroker, "topic=T#", "");
 }
 
-fn delete_group(it: &mut Installation, nth: usize) {
+fn delete_group(it: &mut ScaleFixture, nth: usize) {
     it.ask(nth, Code::DeleteSubscriptionGroup, "groupName=G# cleanOffset=true", "");
 }
 
@@ -357,7 +357,7 @@ fn compacted_topics() {
 
 #[test]
 fn consumers_that_join_get_at_most_three_notices_in_a_second() {
-    let mut it = Installation::of(200, &[]);
+    let mut it = ScaleFixture::of(200, &[]);
     it.test.beat(&it.peers[0], "large", Vec::new());
     let mut times = Vec::new();
     for nth in 1..300 {
@@ -373,7 +373,7 @@ fn consumers_that_join_get_at_most_three_notices_in_a_second() {
 
 #[test]
 fn after_a_crash_only_pops_wait_for_the_open_pops() {
-    let mut it = Installation::of(1, &[]);
+    let mut it = ScaleFixture::of(1, &[]);
     const OPEN: usize = 2000;
     it.test = TestBroker::with("reviveQueueNum=1\n");
     for _ in 0..OPEN {
@@ -395,7 +395,7 @@ fn after_a_crash_only_pops_wait_for_the_open_pops() {
 
 #[test]
 fn the_recovery_of_pops_does_not_undo_a_commit() {
-    let mut it = Installation::of(1, &[]);
+    let mut it = ScaleFixture::of(1, &[]);
     it.test = TestBroker::with("reviveQueueNum=1\n");
     for _ in 0..600 {
         send(&mut it, 0);
@@ -416,7 +416,7 @@ fn a_start_loads_no_queue_and_still_corrects_the_offset_of_a_lost_queue() {
         it.ask(nth, Code::UpdateConsumerOffset, fields, "");
     };
     let start = |size| {
-        let mut it = Installation::of(size, &[send, commit]);
+        let mut it = ScaleFixture::of(size, &[send, commit]);
         it.ask(
             0,
             Code::UpdateConsumerOffset,
@@ -443,7 +443,7 @@ fn a_start_loads_no_queue_and_still_corrects_the_offset_of_a_lost_queue() {
 
 #[test]
 fn an_orderly_stop_finishes_the_recovery_of_pops() {
-    let mut it = Installation::of(1, &[]);
+    let mut it = ScaleFixture::of(1, &[]);
     it.test = TestBroker::with("reviveQueueNum=1\n");
     for _ in 0..600 {
         send(&mut it, 0);
@@ -456,7 +456,7 @@ fn an_orderly_stop_finishes_the_recovery_of_pops() {
 
 #[test]
 fn a_burst_does_not_delay_the_retries_of_another_topic_or_another_level() {
-    let mut it = Installation::of(2, &[]);
+    let mut it = ScaleFixture::of(2, &[]);
     it.test = TestBroker::with("reviveQueueNum=1\n");
     for (nth, count) in [(0, 1100), (1, 1)] {
         for _ in 0..count {

@@ -21,7 +21,7 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 use skua_store::{AppendError, AppendReceipt};
 
-use super::call::Call;
+use super::call::RequestContext;
 use super::retries::RetryUser;
 use super::{failed_send, recall};
 use crate::broker::Broker;
@@ -33,10 +33,10 @@ use crate::lite;
 use crate::role::Role;
 use crate::stats::{DELAY_SECONDS_BUCKETS, Traffic};
 use crate::topic_table::{
-    AutoCreate, DLQ_QUEUES, SYS_FLAG_UNIT, SYS_FLAG_UNIT_SUB, Topic, dlq_topic_config, queue_id,
-    retry_topic_config,
+    AutoCreateTopic, DLQ_QUEUES, SYS_FLAG_UNIT, SYS_FLAG_UNIT_SUB, Topic, dlq_topic_config,
+    queue_id, retry_topic_config,
 };
-use message::Message;
+use message::IncomingMessage;
 
 /// First client version whose own retry limit counts (Java: `V3_4_9`).
 pub(crate) const VERSION_WITH_OWN_RETRY_LIMIT: i32 = 121;
@@ -46,13 +46,13 @@ pub(crate) const VERSION_WITH_OWN_RETRY_LIMIT: i32 = 121;
 const MULTI_DISPATCH_QUEUES_MAX: usize = 128;
 
 /// Why a send did not reach the store.
-pub(super) enum Stop {
+pub(super) enum SendAbort {
     Error(RequestError),
     /// The topic or group must be created first, which writes files.
     NeedsDisk,
 }
 
-impl<E: Into<RequestError>> From<E> for Stop {
+impl<E: Into<RequestError>> From<E> for SendAbort {
     fn from(error: E) -> Self {
         Self::Error(error.into())
     }
@@ -61,18 +61,26 @@ impl<E: Into<RequestError>> From<E> for Stop {
 /// The types that a message can give its new topic. A topic without a type takes normal messages.
 const NEW_TOPIC_TYPES: [&str; 5] = ["FIFO", "DELAY", "TRANSACTION", "LITE", "PRIORITY"];
 
-pub(crate) fn send(call: &Call<'_>, request: Command) -> ServiceOutcome {
-    let Call { broker, peer, now, code, is_in_flight } = *call;
+pub(crate) fn send(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
+    let RequestContext { broker, peer, now, code, is_in_flight } = *call;
     let from = sender(&**peer, &request);
-    match (Send { broker, from, code, request: &request, now, is_in_flight, on_connection: true })
-        .run()
+    match (SendRequest {
+        broker,
+        from,
+        code,
+        request: &request,
+        now,
+        is_in_flight,
+        on_connection: true,
+    })
+    .run()
     {
         Ok(outcome) => outcome,
-        Err(Stop::Error(error)) => ServiceOutcome::Reply(refuse(broker, &error)),
-        Err(Stop::NeedsDisk) => {
+        Err(SendAbort::Error(error)) => ServiceOutcome::Reply(refuse(broker, &error)),
+        Err(SendAbort::NeedsDisk) => {
             let broker = broker.clone();
             ServiceOutcome::Blocking(Box::new(move || {
-                let send = Send {
+                let send = SendRequest {
                     broker: &broker,
                     from,
                     code,
@@ -83,9 +91,9 @@ pub(crate) fn send(call: &Call<'_>, request: Command) -> ServiceOutcome {
                 };
                 match send.run() {
                     Ok(outcome) => outcome,
-                    Err(Stop::Error(error)) => ServiceOutcome::Reply(refuse(&broker, &error)),
+                    Err(SendAbort::Error(error)) => ServiceOutcome::Reply(refuse(&broker, &error)),
                     // Only sends on a connection's thread return this.
-                    Err(Stop::NeedsDisk) => {
+                    Err(SendAbort::NeedsDisk) => {
                         ServiceOutcome::Reply(Command::response(ResponseCode::SystemError))
                     }
                 }
@@ -108,7 +116,7 @@ pub(crate) fn trace_text(settings: &Settings) -> &'static str {
 }
 
 /// One request that sends messages.
-pub(super) struct Send<'a> {
+pub(super) struct SendRequest<'a> {
     pub(super) broker: &'a Arc<Broker>,
     pub(super) from: SocketAddr,
     code: RequestCode,
@@ -121,14 +129,14 @@ pub(super) struct Send<'a> {
 }
 
 /// The topic and queue that store the message.
-struct Target<'a> {
+struct TargetQueue<'a> {
     topic: &'a str,
     queue: i32,
     filter_type: TopicFilterType,
 }
 
-impl Send<'_> {
-    fn run(&self) -> Result<ServiceOutcome, Stop> {
+impl SendRequest<'_> {
+    fn run(&self) -> Result<ServiceOutcome, SendAbort> {
         let broker = self.broker;
         let settings = broker.settings();
         let header = SendHeader::read(self.code, &self.request.fields)?;
@@ -240,13 +248,13 @@ impl Send<'_> {
 
     /// Returns the topic. Creates it if this is its first message and the configuration allows
     /// that.
-    fn topic(&self, settings: &Settings, header: &SendHeader<'_>) -> Result<Arc<Topic>, Stop> {
+    fn topic(&self, settings: &Settings, header: &SendHeader<'_>) -> Result<Arc<Topic>, SendAbort> {
         if let Some(topic) = self.broker.tables.topics.get(header.topic) {
             self.broker.tables.topics.note_use(&topic);
             return Ok(topic);
         }
         if self.on_connection {
-            return Err(Stop::NeedsDisk);
+            return Err(SendAbort::NeedsDisk);
         }
         let retry = header.topic.starts_with(RETRY_PREFIX);
         let sys_flag = match (header.unit_mode, retry) {
@@ -260,7 +268,7 @@ impl Send<'_> {
             let accepted = "FIFO, DELAY, TRANSACTION, LITE, PRIORITY";
             return Err(RequestError::Parameter { name, value, accepted }.into());
         }
-        let asked = AutoCreate {
+        let asked = AutoCreateTopic {
             topic: header.topic,
             template: header.default_topic,
             queues: header.default_topic_queue_nums,
@@ -287,12 +295,12 @@ impl Send<'_> {
         header: &SendHeader<'_>,
         topic: &Topic,
         queue: i32,
-    ) -> Result<ServiceOutcome, Stop> {
+    ) -> Result<ServiceOutcome, SendAbort> {
         let given = header.properties.unwrap_or_default();
         let mut target =
-            Target { topic: header.topic, queue, filter_type: topic.config.topic_filter_type };
+            TargetQueue { topic: header.topic, queue, filter_type: topic.config.topic_filter_type };
         let dead = self.dead_letter_topic(header)?;
-        let mut message = Message::read(given, dead.is_some())?;
+        let mut message = IncomingMessage::read(given, dead.is_some())?;
         // The mapping of a static topic has chosen the queue, and consumers read no other.
         if let Some(priority) = message.priority
             && self.broker.tables.static_topics.get(header.topic).is_none()
@@ -302,7 +310,7 @@ impl Send<'_> {
         if let Some(dead) = &dead {
             let queue = self.broker.round_robin.next_queue(DLQ_QUEUES);
             let filter_type = dead.config.topic_filter_type;
-            target = Target { topic: &dead.config.topic_name, queue, filter_type };
+            target = TargetQueue { topic: &dead.config.topic_name, queue, filter_type };
         }
         self.check_message(settings, header, topic, &message)?;
         if header.topic.starts_with(RETRY_PREFIX) {
@@ -349,7 +357,7 @@ impl Send<'_> {
             // The delay starts at the commit. Check it now, so that the producer gets the error.
             if message.timer && message.delay_level <= 0 {
                 let given = Properties::new(given);
-                let Target { topic, queue, .. } = target;
+                let TargetQueue { topic, queue, .. } = target;
                 self.broker.delays().by_timer(settings, given, topic, queue, self.now)?;
             }
             message.append(properties::TRANSACTION_ID, unique_id);
@@ -367,7 +375,7 @@ impl Send<'_> {
                 Some(self.broker.delays().by_level(level, target.topic, target.queue))
             } else if message.timer {
                 let given = Properties::new(given);
-                let Target { topic, queue, .. } = target;
+                let TargetQueue { topic, queue, .. } = target;
                 self.broker.delays().by_timer(settings, given, topic, queue, self.now)?
             } else {
                 None
@@ -443,7 +451,7 @@ impl Send<'_> {
 
     /// Returns the dead letter topic if the message is a retry beyond the limit. Failed messages of
     /// a group that consumes in order go there at once, unless an operator sends them again.
-    fn dead_letter_topic(&self, header: &SendHeader<'_>) -> Result<Option<Arc<Topic>>, Stop> {
+    fn dead_letter_topic(&self, header: &SendHeader<'_>) -> Result<Option<Arc<Topic>>, SendAbort> {
         let Some(group) = header.topic.strip_prefix(RETRY_PREFIX) else { return Ok(None) };
         let authorizer = &self.broker.authorizer;
         let brokers = authorizer.brokers().map(|account| account.access_key());
@@ -463,7 +471,7 @@ impl Send<'_> {
         let broker = self.broker;
         let auto = broker.settings.auto_create_groups();
         if broker.tables.groups.would_create(group, auto) && self.on_connection {
-            return Err(Stop::NeedsDisk);
+            return Err(SendAbort::NeedsDisk);
         }
         let Some(config) = broker.tables.groups.find(group, auto, self.now) else {
             return Err(RequestError::NoGroupToSend(group.to_owned()).into());
@@ -480,7 +488,7 @@ impl Send<'_> {
             return Ok(Some(topic));
         }
         if self.on_connection {
-            return Err(Stop::NeedsDisk);
+            return Err(SendAbort::NeedsDisk);
         }
         Ok(Some(broker.tables.topics.ensure(wanted, self.now)?.0))
     }
@@ -490,7 +498,7 @@ impl Send<'_> {
         settings: &Settings,
         header: &SendHeader<'_>,
         topic: &Topic,
-        message: &Message<'_>,
+        message: &IncomingMessage<'_>,
     ) -> Result<(), RequestError> {
         if topic.config.is_compacted() && !message.has_keys {
             return Err(RequestError::KeyMissing);
@@ -570,7 +578,7 @@ impl Send<'_> {
 }
 
 /// Java: clients before 4.6.1 keep the mark of half messages on messages that they send back.
-fn is_old_retry(header: &SendHeader<'_>, message: &Message<'_>) -> bool {
+fn is_old_retry(header: &SendHeader<'_>, message: &IncomingMessage<'_>) -> bool {
     header.reconsume_times.unwrap_or(0) > 0 && message.delay_level > 0
 }
 

@@ -9,7 +9,7 @@ use skua_protocol::record::{FLAG_INNER_BATCH, NewRecord, Record};
 use skua_protocol::request::ConsumerSendMsgBack;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
-use super::call::{Answer, Call};
+use super::call::{HandlerResult, RequestContext};
 use super::retries::RetryUser;
 use super::send::retry_limit;
 use crate::broker::Broker;
@@ -22,8 +22,8 @@ use crate::topic_table::{DLQ_QUEUES, Topic, dlq_topic_config, queue_id, retry_to
 /// The delay level of the first retry. Each further retry uses the next level.
 const FIRST_RETRY_LEVEL: i32 = 3;
 
-pub(crate) fn send_back(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: ConsumerSendMsgBack = request.header()?;
     let group = &*header.group;
     let Some(config) = broker.tables.groups.find(group, broker.settings.auto_create_groups(), now)

@@ -14,9 +14,9 @@ use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json, names};
 use skua_store::BoundaryType;
 
 use super::bounds::offset_at;
-use super::call::{Answer, Call, reply};
+use super::call::{HandlerResult, RequestContext, reply};
 use super::fetching::until_fetched;
-use super::row::{About, LogicalQueue, Row};
+use super::row::{HandlerSpec, LogicalQueue, QueueOperation};
 use super::{durability, starts};
 use crate::broker::Broker;
 use crate::error::RequestError;
@@ -24,8 +24,8 @@ use crate::group_queue::GroupQueue;
 use crate::static_topics::{Item, Mapping, item_of, next_item};
 
 /// Creates or changes this broker's part of a static topic.
-pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let header: UpdateAndCreateStaticTopic = request.header()?;
     let mapping: Mapping = json::from_slice(&request.body)?;
     let topic = &*header.topic;
@@ -51,8 +51,8 @@ pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
 
 /// Serves a request about a queue. Maps the queue if its topic is static.
 pub(super) fn serve(
-    call: &Call<'_>,
-    row: &Row,
+    call: &RequestContext<'_>,
+    row: &HandlerSpec,
     fields: &LogicalQueue,
     request: Command,
 ) -> ServiceOutcome {
@@ -67,52 +67,58 @@ pub(super) fn serve(
     let number = |field: &str| request.fields.get(field).and_then(|text| text.parse::<i64>().ok());
     let asked = number(fields.queue).and_then(|queue| i32::try_from(queue).ok());
     let Some(mut logical) = asked else { return durability::serve(call, row, request) };
-    if logical < 0 && fields.about == About::Send {
+    if logical < 0 && fields.about == QueueOperation::Send {
         logical = mapping.hosted_queues.keys().next().copied().unwrap_or(logical);
     }
     let Some(items) = mapping.led_here(logical) else {
         let (topic, broker) = (mapping.topic.clone(), mapping.bname.clone());
         return reply(Err(RequestError::NotLeader { topic, queue: logical, broker }));
     };
-    let logical_request =
-        LogicalRequest { call, row, queue_field: fields.queue, logical, items, mapping: &mapping };
+    let logical_request = LogicalQueueRequest {
+        call,
+        row,
+        queue_field: fields.queue,
+        logical,
+        items,
+        mapping: &mapping,
+    };
     let undecided = || reply(Err(RequestError::UndecidedQueue(logical)));
     match fields.about {
-        About::Send => logical_request.send(request),
-        About::Pull => {
+        QueueOperation::Send => logical_request.send(request),
+        QueueOperation::Pull => {
             let from = number("queueOffset").unwrap_or(0);
             item_of(items, from)
                 .map_or_else(undecided, |item| logical_request.pull(item, from, request))
         }
-        About::Commit => {
+        QueueOperation::Commit => {
             let offset = number("commitOffset").unwrap_or(0);
             let Some(item) = item_of(items, offset) else { return undecided() };
             let mut onward = request;
             onward.fields.set("commitOffset", item.physical(offset).to_string());
             logical_request.send_to_item(item, onward, |answer| answer)
         }
-        About::Committed => logical_request.query_offset(request),
-        About::Last => {
+        QueueOperation::Committed => logical_request.query_offset(request),
+        QueueOperation::Last => {
             let Some(item) = item_of(items, i64::MAX) else { return undecided() };
             let of = item.clone();
             logical_request
                 .send_to_item(item, request, move |answer| with_offset(answer, |o| of.logical(o)))
         }
-        About::First => {
+        QueueOperation::First => {
             let Some(item) = item_of(items, 0) else { return undecided() };
             let of = item.clone();
             logical_request.send_to_item(item, request, move |answer| {
                 with_offset(answer, |o| of.logical_within(o))
             })
         }
-        About::FirstTime => {
+        QueueOperation::FirstTime => {
             let Some(item) = item_of(items, 0) else { return undecided() };
             logical_request.send_to_item(item, request, |answer| {
                 let time = answer.header::<GetEarliestMsgStoreTimeResponse>();
                 if time.is_ok() { answer } else { reply_of(RequestError::NoMappedTime) }
             })
         }
-        About::ByTime => logical_request.search(number("timestamp").unwrap_or(0), request),
+        QueueOperation::ByTime => logical_request.search(number("timestamp").unwrap_or(0), request),
     }
 }
 
@@ -121,16 +127,16 @@ fn reply_of(error: RequestError) -> Command {
 }
 
 /// A request about a logical queue whose leader is this broker.
-struct LogicalRequest<'a> {
-    call: &'a Call<'a>,
-    row: &'a Row,
+struct LogicalQueueRequest<'a> {
+    call: &'a RequestContext<'a>,
+    row: &'a HandlerSpec,
     queue_field: &'static str,
     logical: i32,
     items: &'a [Item],
     mapping: &'a Mapping,
 }
 
-impl LogicalRequest<'_> {
+impl LogicalQueueRequest<'_> {
     /// Sends the request to the item's physical queue, on any broker. `back` makes the answer
     /// logical again.
     fn send_to_item(

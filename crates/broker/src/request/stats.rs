@@ -13,20 +13,24 @@ use skua_protocol::request::{
 use skua_protocol::{Command, Millis, json};
 
 use super::bounds::{exact_min_of, max_of, min_of};
-use super::call::{Answer, Call, Served};
-use super::fetching::{Optional, with_optional};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext};
+use super::fetching::{OptionalFetches, with_optional};
 use crate::broker::Broker;
-use crate::broker::messages::Messages;
+use crate::broker::messages::MessageReader;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::topic_table::Topic;
 
 /// The offsets of a topic's queues.
-pub(crate) fn topic(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn topic(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     with_optional(call, request, topic_offsets)
 }
 
-fn topic_offsets(call: &Call<'_>, request: &Command, optional: &mut Optional) -> Answer {
+fn topic_offsets(
+    call: &RequestContext<'_>,
+    request: &Command,
+    optional: &mut OptionalFetches,
+) -> HandlerResult {
     let broker = call.broker;
     let header: GetTopicStatsInfo = request.header()?;
     let Some(topic) = broker.tables.topics.get(&header.topic) else {
@@ -60,24 +64,28 @@ fn topic_offsets(call: &Call<'_>, request: &Command, optional: &mut Optional) ->
 /// When a message was stored; `None` if it does not exist.
 fn stored_at(
     broker: &Broker,
-    optional: &mut Optional,
+    optional: &mut OptionalFetches,
     topic: &str,
     queue: i32,
     offset: i64,
 ) -> Option<i64> {
     let queue = broker.queues().find(topic, queue)?;
-    let time = Messages::from(broker).store_time(topic, queue, u64::try_from(offset).ok()?);
+    let time = MessageReader::from(broker).store_time(topic, queue, u64::try_from(offset).ok()?);
     optional.take(time)?.map(|time| time.0)
 }
 
 /// A group's progress, in the given topics or in all topics with a committed offset. Java: leaves
 /// out topics that a connected group does not subscribe to, unless the request lists them.
-pub(crate) fn consume(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn consume(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     with_optional(call, request, progress)
 }
 
-fn progress(call: &Call<'_>, request: &Command, optional: &mut Optional) -> Answer {
-    let Call { broker, now, .. } = *call;
+fn progress(
+    call: &RequestContext<'_>,
+    request: &Command,
+    optional: &mut OptionalFetches,
+) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let header: GetConsumeStats = request.header()?;
     let group = &*header.consumer_group;
     let listed: BTreeSet<String> = header
@@ -132,7 +140,7 @@ pub(crate) fn keep_subscribed(
 /// Adds the group's progress in the first `queues` queues of a topic.
 fn add_consumed(
     broker: &Broker,
-    optional: &mut Optional,
+    optional: &mut OptionalFetches,
     group: &str,
     topic: &Topic,
     queues: i32,
@@ -161,11 +169,15 @@ fn add_consumed(
 
 /// The progress of all groups, for ordered topics only if the request says so. Java: leaves out
 /// messages that were handed out but not committed.
-pub(crate) fn consume_all(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn consume_all(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     with_optional(call, request, progress_of_all)
 }
 
-fn progress_of_all(call: &Call<'_>, request: &Command, optional: &mut Optional) -> Answer {
+fn progress_of_all(
+    call: &RequestContext<'_>,
+    request: &Command,
+    optional: &mut OptionalFetches,
+) -> HandlerResult {
     let broker = call.broker;
     let header: GetBrokerConsumeStats = request.header()?;
     let mut all =
@@ -211,12 +223,16 @@ fn progress_of_all(call: &Call<'_>, request: &Command, optional: &mut Optional) 
 }
 
 /// When a topic's first and last messages were stored, and the messages that a group consumes next.
-pub(crate) fn time_span(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn time_span(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     with_optional(call, request, time_spans)
 }
 
-fn time_spans(call: &Call<'_>, request: &Command, optional: &mut Optional) -> Answer {
-    let Call { broker, now, .. } = *call;
+fn time_spans(
+    call: &RequestContext<'_>,
+    request: &Command,
+    optional: &mut OptionalFetches,
+) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let header: QueryConsumeTimeSpan = request.header()?;
     let name = &*header.topic;
     let Some(topic) = broker.tables.topics.get(name) else {
@@ -232,7 +248,7 @@ fn time_spans(call: &Call<'_>, request: &Command, optional: &mut Optional) -> An
             .unwrap_or(-1);
         let queue = broker.queues().find(name, queue_id);
         let earliest = queue.and_then(|queue| {
-            optional.take(Messages::from(&**broker).earliest_time(name, queue))?
+            optional.take(MessageReader::from(&**broker).earliest_time(name, queue))?
         });
         let mut time = |offset| stored_at(broker, optional, name, queue_id, offset).unwrap_or(-1);
         let min_time_stamp = earliest.map_or(-1, |time| time.0);
@@ -258,7 +274,7 @@ fn time_spans(call: &Call<'_>, request: &Command, optional: &mut Optional) -> An
 }
 
 /// The counter `name` for `key` in the last minute, hour and day.
-pub(crate) fn view(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn view(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: ViewBrokerStatsData = request.header()?;
     let (name, key) = (&*header.stats_name, &*header.stats_key);

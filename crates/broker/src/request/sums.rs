@@ -11,11 +11,11 @@ use skua_protocol::body::{
 use skua_protocol::request::{GetGroupSums, GetSumsOfGroup, GetTopicSums};
 use skua_protocol::{Command, Millis, json};
 
-use super::call::{Answer, Call};
+use super::call::{HandlerResult, RequestContext};
 use super::stats::keep_subscribed;
 use crate::broker::Broker;
-use crate::broker::expiry::Expiry;
-use crate::broker::messages::Messages;
+use crate::broker::expiry::ExpiryTracker;
+use crate::broker::messages::MessageReader;
 use crate::filter_misses;
 use crate::group_queue::GroupQueue;
 use crate::topic_table::{Topic, queue_id};
@@ -24,13 +24,13 @@ use crate::topic_table::{Topic, queue_id};
 /// time even if all its queues must be loaded.
 const PAGE_ITEMS_MAX: usize = if cfg!(test) { 20 } else { 8192 };
 
-pub(crate) fn groups(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn groups(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let GetGroupSums { after } = request.header()?;
     let groups = call.broker.tables.groups.after(after.as_deref());
     Ok(page(groups, |group| &group.group_name, |group| of_group(call.broker, group, call.now)))
 }
 
-pub(crate) fn group(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn group(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let GetSumsOfGroup { group } = request.header()?;
     let config = call.broker.tables.groups.get(&group);
     let config = config.ok_or_else(|| {
@@ -39,7 +39,7 @@ pub(crate) fn group(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&of_group(call.broker, &config, call.now).0)))
 }
 
-pub(crate) fn topics(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn topics(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let GetTopicSums { after, only } = request.header()?;
     let table = &call.broker.tables.topics;
     let all = only.is_none().then(|| table.after(after.as_deref())).into_iter().flatten();
@@ -82,7 +82,7 @@ fn of_group(
     let clients = Some(members.iter().map(|member| member.connection()).collect());
     let mut sums = GroupSummary { clients, group: group.to_owned(), ..GroupSummary::default() };
     sums.set_config(config);
-    let reported = Expiry::from(broker).reported_after(now);
+    let reported = ExpiryTracker::from(broker).reported_after(now);
     sums.expired_unread = broker.expired_unread.of_group(group, reported);
     // Settings can have 64 KiB.
     let config_len = sums.config.as_ref().map_or(0, |config| json::to_vec(config).len());
@@ -115,7 +115,7 @@ fn of_group(
             progress.add(next, end);
             if next < end {
                 // Deleted messages are no lag.
-                let min = Messages::from(broker).start_for_sums(&name, queue_id(queue)) as i64;
+                let min = MessageReader::from(broker).start_for_sums(&name, queue_id(queue)) as i64;
                 progress.lag -= (min.min(end) - next).max(0);
             }
             items += 1;
@@ -129,7 +129,7 @@ fn of_topic(broker: &Broker, topic: &Topic) -> (TopicSummary, usize) {
     let (config, mut sums) = (&topic.config, TopicSummary::new(&topic.config));
     let (name, queues) = (&config.topic_name, sums.read_queues.max(config.write_queue_nums.get()));
     for (queue, end) in ends_of(broker, name, queues) {
-        let min = Messages::from(broker).start_for_sums(name, queue_id(queue));
+        let min = MessageReader::from(broker).start_for_sums(name, queue_id(queue));
         sums.add(min as i64, end);
     }
     if sums.kept > 0 {

@@ -4,9 +4,11 @@
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, RequestCode, served};
 
-use super::audit::{self, Subject};
-use super::call::{Answer, Call, Served};
-use super::row::{About, Agrees, LogicalQueue, Row, Runs, ServedBy, Share};
+use super::audit::{self, AuditTargetKind};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext};
+use super::row::{
+    HandlerSpec, HandlerThread, LogicalQueue, Promise, QueueOperation, RateLimitClass, ServedBy,
+};
 use super::{
     ack, assignment, auth, clean, client, config, dead_letters, fetching, group, ha, lite, lock,
     maintenance, notification, offset, pop, pull, query, recall, runtime, send, send_back,
@@ -14,32 +16,32 @@ use super::{
 };
 use crate::broker::Broker;
 use crate::pop::receipt::is_of_ordered;
-use About::*;
-use Agrees::*;
+use Promise::*;
+use QueueOperation::*;
 
-const fn queue(topic: &'static str, queue: &'static str, about: About) -> LogicalQueue {
+const fn queue(topic: &'static str, queue: &'static str, about: QueueOperation) -> LogicalQueue {
     LogicalQueue { topic, queue, about }
 }
 
 /// Handlers return an answer that is ready, or whatever an [`ServiceOutcome`] can be.
-trait IntoServed {
-    fn into_served(self) -> Served;
+trait IntoHandlerOutcome {
+    fn into_served(self) -> HandlerOutcome;
 }
 
-impl IntoServed for ServiceOutcome {
-    fn into_served(self) -> Served {
+impl IntoHandlerOutcome for ServiceOutcome {
+    fn into_served(self) -> HandlerOutcome {
         Ok(self)
     }
 }
 
-impl IntoServed for Answer {
-    fn into_served(self) -> Served {
+impl IntoHandlerOutcome for HandlerResult {
+    fn into_served(self) -> HandlerOutcome {
         self.map(ServiceOutcome::Reply)
     }
 }
 
-impl IntoServed for Served {
-    fn into_served(self) -> Served {
+impl IntoHandlerOutcome for HandlerOutcome {
+    fn into_served(self) -> HandlerOutcome {
         self
     }
 }
@@ -51,23 +53,23 @@ macro_rules! table {
     )+) => {
         served! {
             /// The row of a request; `None` if a broker does not serve it.
-            Broker: pub fn row -> Row;
-            $($code => Row {
+            Broker: pub fn row -> HandlerSpec;
+            $($code => HandlerSpec {
                 handler: |call, request| {
-                    fetching::serve(call, request, Runs::$runs, |call, request| {
-                        let handler = |call: &Call<'_>, request| $handler(call, request).into_served();
+                    fetching::serve(call, request, HandlerThread::$runs, |call, request| {
+                        let handler = |call: &RequestContext<'_>, request| $handler(call, request).into_served();
                         first!(
-                            $(audit::record(Subject::$subject $(($action))?, handler, call, request),)?
+                            $(audit::record(AuditTargetKind::$subject $(($action))?, handler, call, request),)?
                             handler(call, request)
                         )
                     })
                 },
                 #[cfg(test)]
-                audit: first!($(Some(Subject::$subject $(($action))?),)? None),
-                runs: Runs::$runs,
+                audit: first!($(Some(AuditTargetKind::$subject $(($action))?),)? None),
+                runs: HandlerThread::$runs,
                 served_by: ServedBy::$served_by,
                 agrees: $agrees,
-                share: Share::$share,
+                share: RateLimitClass::$share,
                 queue: first!($(Some($queue),)? None),
             },)+
         }
@@ -229,12 +231,12 @@ table! {
 /// Whether the second port refuses the request.
 pub fn is_consuming(code: i32) -> bool {
     let row = RequestCode::from_i32(code).and_then(row);
-    row.is_some_and(|row| row.share == Share::Consumes)
+    row.is_some_and(|row| row.share == RateLimitClass::Consumes)
 }
 
 /// Whether the request may wait for messages.
 pub fn is_long_poll(code: RequestCode) -> bool {
-    row(code).is_some_and(|row| matches!(row.runs, Runs::Polls | Runs::Reads))
+    row(code).is_some_and(|row| matches!(row.runs, HandlerThread::Polls | HandlerThread::Reads))
 }
 
 /// Ordered pops have no check point in the log. A table has the state of their queue.

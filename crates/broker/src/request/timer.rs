@@ -3,10 +3,10 @@
 use skua_protocol::request::SwitchTimerEngine;
 use skua_protocol::{Command, json};
 
-use super::call::{Answer, Call};
+use super::call::{HandlerResult, RequestContext};
 use crate::error::RequestError;
 
-pub(crate) fn check_point(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn check_point(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let now = call.now;
     let store = &call.broker.store;
     let Some(checkpoint) = store.timer_checkpoint(now)? else {
@@ -15,7 +15,7 @@ pub(crate) fn check_point(call: &Call<'_>, _: Command) -> Answer {
     Ok(Command::success().with_body(checkpoint.encode().to_vec()))
 }
 
-pub(crate) fn metrics(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn metrics(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let store = &call.broker.store;
     let Some(metrics) = store.timer_metrics() else {
         return Err(RequestError::Other("The timer message store is null".to_owned()));
@@ -24,7 +24,7 @@ pub(crate) fn metrics(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// The engine in RocksDB is refused, like on a Java broker that was started without it.
-pub(crate) fn switch_engine(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn switch_engine(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let store = &call.broker.store;
     if !store.has_timer() {
         return Err(RequestError::TimerEngine("broker timerWheelEnable is false"));

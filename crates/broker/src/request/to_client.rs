@@ -15,10 +15,10 @@ use skua_protocol::{Command, Millis, json};
 use skua_store::BoundaryType;
 
 use super::bounds::{offset_at, readable_max_of};
-use super::call::{Answer, Call, Served, reply};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use crate::broker::Broker;
 use crate::broker::denied::open_message;
-use crate::client::Member;
+use crate::client::GroupMember;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 
@@ -32,7 +32,7 @@ const CALL_TIMEOUT_MS: u64 = 10_000;
 const STATUS_TIMEOUT_MS: u64 = 5_000;
 
 /// Asks a consumer for its own state.
-pub(crate) fn running_info(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn running_info(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let header: GetConsumerRunningInfo = request.header()?;
     Ok(call_client(
         call.broker,
@@ -43,8 +43,8 @@ pub(crate) fn running_info(call: &Call<'_>, request: Command) -> Served {
 }
 
 /// Lets a consumer consume one stored message now, and returns the result. Reads the disk.
-pub(crate) fn consume_directly(call: &Call<'_>, request: Command) -> Served {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn consume_directly(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
+    let RequestContext { broker, peer, now, .. } = *call;
     let mut header: ConsumeMessageDirectly = request.header()?;
     let group = header.consumer_group.to_string();
     let client = header.client_id.as_deref().unwrap_or("null").to_owned();
@@ -96,7 +96,11 @@ fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> S
 
 /// Sends new offsets to the connected clients of a group, if the broker does not store resets
 /// (`useServerSideResetOffset=false`). Reads the disk.
-pub(crate) fn reset_offsets(broker: &Broker, language: Language, request: &Command) -> Answer {
+pub(crate) fn reset_offsets(
+    broker: &Broker,
+    language: Language,
+    request: &Command,
+) -> HandlerResult {
     let header: InvokeBrokerToResetOffset = request.header()?;
     let (group, topic) = (&*header.group, &*header.topic);
     let Some(config) = broker.tables.topics.get(topic) else {
@@ -163,7 +167,7 @@ fn for_c(table: &ResetOffsets) -> ResetOffsetsForC {
     ResetOffsetsForC { offset_table: table.offset_table.iter().map(queue).collect() }
 }
 
-fn check_version(member: &Member) -> Result<(), RequestError> {
+fn check_version(member: &GroupMember) -> Result<(), RequestError> {
     if member.version < VERSION_WITH_OFFSETS {
         return Err(RequestError::Other(format!(
             "the client does not support this feature. version={}",
@@ -174,7 +178,7 @@ fn check_version(member: &Member) -> Result<(), RequestError> {
 }
 
 /// The offsets of a group's clients, for all clients or for one.
-pub(crate) fn status(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let broker = call.broker;
     let header: InvokeBrokerToGetConsumerStatus = request.header()?;
     let (group, topic) = (header.group.clone(), header.topic.clone());

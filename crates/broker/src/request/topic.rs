@@ -15,11 +15,11 @@ use skua_protocol::request::{
 use skua_protocol::right::Action;
 use skua_protocol::{Command, json, names};
 
-use super::call::{Answer, Call, Served};
+use super::call::{HandlerOutcome, HandlerResult, RequestContext};
 use super::deletion;
 use super::retries::RetryUser;
 use crate::broker::Broker;
-use crate::broker::deletion::Deletion;
+use crate::broker::deletion::DeletionBatch;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::static_topics::Mapping;
@@ -28,7 +28,7 @@ use crate::topic_table::attributes::{
 };
 
 /// Creates or changes a topic.
-pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let header: UpdateAndCreateTopic = request.header()?;
     let filter_type = TopicFilterType::from_name(&header.topic_filter_type);
     let text = header.attributes.as_deref().unwrap_or_default();
@@ -50,14 +50,14 @@ pub(crate) fn update(call: &Call<'_>, request: Command) -> Answer {
     change(call, &request, vec![config])
 }
 
-pub(crate) fn update_list(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn update_list(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let list: TopicConfigList = json::from_slice(&request.body)?;
     change(call, &request, list.topic_config_list)
 }
 
 /// Checks the sender's right to all groups that share a retry topic.
 fn check_shared(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     request: &Command,
     topic: &str,
     actions: &'static [Action],
@@ -66,8 +66,12 @@ fn check_shared(
     user.map_or(Ok(()), |user| user.check_change(call.broker, actions))
 }
 
-fn change(call: &Call<'_>, request: &Command, configs: Vec<TopicConfig>) -> Answer {
-    let Call { broker, now, .. } = *call;
+fn change(
+    call: &RequestContext<'_>,
+    request: &Command,
+    configs: Vec<TopicConfig>,
+) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let settings = broker.settings();
     for config in &configs {
         check_name(broker, &config.topic_name)?;
@@ -127,12 +131,12 @@ fn check_not_system(broker: &Broker, topic: &str) -> Result<(), RequestError> {
 
 /// Deletes a topic with its messages and offsets. Also deletes the retry topics of pop, if
 /// configured.
-pub(crate) fn delete(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn delete(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let header: DeleteTopicInBroker = request.header()?;
     delete_all(call, &request, &[&header.topic])
 }
 
-pub(crate) fn delete_list(call: &Call<'_>, request: Command) -> Served {
+pub(crate) fn delete_list(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let list: TopicList = json::from_slice(&request.body)?;
     let topics: Vec<&str> = list.topic_list.iter().map(|topic| &**topic).collect();
     check_deletions("topicList", topics.len())?;
@@ -149,7 +153,7 @@ pub(super) fn check_deletions(name: &'static str, count: usize) -> Result<(), Re
 }
 
 /// Deletes nothing if one name is refused.
-fn delete_all(call: &Call<'_>, request: &Command, topics: &[&str]) -> Served {
+fn delete_all(call: &RequestContext<'_>, request: &Command, topics: &[&str]) -> HandlerOutcome {
     for topic in topics {
         if topic.trim().is_empty() {
             return Err(RequestError::BlankTopic);
@@ -164,7 +168,7 @@ fn delete_all(call: &Call<'_>, request: &Command, topics: &[&str]) -> Served {
     }
     let mut topics: BTreeSet<_> = topics.iter().map(|topic| (*topic).to_owned()).collect();
     topics.extend(call.broker.deleter().pop_retry_topics(&topics, &[].into()));
-    deletion::serve(call.broker, Deletion { topics, ..Deletion::default() }, call.now)
+    deletion::serve(call.broker, DeletionBatch { topics, ..DeletionBatch::default() }, call.now)
 }
 
 /// Java: `TopicConfigAndQueueMapping`.
@@ -178,7 +182,7 @@ struct ConfigAndMapping<'a> {
 }
 
 /// A topic's configuration. Has the mapping of a static topic, unless another broker asks.
-pub(crate) fn get(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: GetTopicConfig = request.header()?;
     let Some(topic) = broker.tables.topics.get(&header.topic) else {
@@ -191,12 +195,12 @@ pub(crate) fn get(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Returns all topics, or one page if the client asks for it.
-pub(crate) fn get_all(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn get_all(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: GetAllTopicConfig = request.header()?;
     let settings = &broker.settings();
     let (version, total) = (broker.tables.topics.version(), broker.tables.topics.count());
-    let asked = Page {
+    let asked = PageRequest {
         first: header.topic_seq,
         version: header.data_version.as_deref(),
         max: header.max_topic_num,
@@ -215,7 +219,7 @@ pub(crate) fn get_all(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// The part of a table that a client asks for.
-pub(crate) struct Page<'a> {
+pub(crate) struct PageRequest<'a> {
     pub first: Option<i32>,
     /// The version of the client's earlier pages, as JSON.
     pub version: Option<&'a str>,
@@ -225,7 +229,7 @@ pub(crate) struct Page<'a> {
 /// The entries to return; `None`: all. If the table has changed since the last page, the client
 /// gets the first page again.
 pub(crate) fn page(
-    asked: &Page<'_>,
+    asked: &PageRequest<'_>,
     total: usize,
     version: DataVersion,
     settings: &Settings,
@@ -245,7 +249,7 @@ pub(crate) fn page(
     Some(first..first.saturating_add(max).min(total))
 }
 
-pub(crate) fn system_list(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn system_list(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let system = &call.broker.system_topics;
     let topic_list = system.iter().map(str::to_owned).collect();
     let body = TopicList { broker_addr: None, topic_list };
@@ -253,7 +257,7 @@ pub(crate) fn system_list(call: &Call<'_>, _: Command) -> Answer {
 }
 
 /// Groups that subscribe to a topic or have consumed it.
-pub(crate) fn consumed_by(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn consumed_by(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let consumers = &call.broker.consumers;
     let offsets = &call.broker.tables.offsets;
     let header: QueryTopicConsumeByWho = request.header()?;
@@ -264,7 +268,7 @@ pub(crate) fn consumed_by(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Topics in which a group has committed offsets.
-pub(crate) fn of_consumer(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn of_consumer(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let offsets = &call.broker.tables.offsets;
     let broker_addr = call.broker.identity.address.clone();
     let header: QueryTopicsByConsumer = request.header()?;

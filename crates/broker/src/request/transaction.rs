@@ -11,10 +11,12 @@ use skua_protocol::request::{
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, properties};
 
-use super::call::{Answer, Call, reply};
+use super::call::{HandlerResult, RequestContext, reply};
 use crate::broker::Broker;
 use crate::broker::denied::{open_message, open_record};
-use crate::broker::transactions::{Decision, Ended, Ending, HalfMessage};
+use crate::broker::transactions::{
+    EndTransactionResult, HalfMessage, TransactionDecision, TransactionOutcome,
+};
 use crate::error::RequestError;
 
 const ALREADY_ENDED_REMARK: &str = "The transaction has been ended before";
@@ -22,19 +24,19 @@ const ALREADY_ENDED_REMARK: &str = "The transaction has been ended before";
 /// A checked request to end a transaction.
 struct EndRequest {
     header: EndTransaction,
-    ending: Ending,
+    ending: TransactionDecision,
     half_at: PhysicalOffset,
     at_slave: bool,
 }
 
 /// Ends a transaction, by the producer's own decision or after the broker has asked. This does not
 /// read the disk if the half message is new.
-pub(crate) fn end(call: &Call<'_>, request: Command) -> ServiceOutcome {
+pub(crate) fn end(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
     settle(call, request).unwrap_or_else(|error| reply(Err(error)))
 }
 
-fn settle(call: &Call<'_>, request: Command) -> Result<ServiceOutcome, RequestError> {
-    let Call { broker, peer, now, .. } = *call;
+fn settle(call: &RequestContext<'_>, request: Command) -> Result<ServiceOutcome, RequestError> {
+    let RequestContext { broker, peer, now, .. } = *call;
     let Some(asked) = checked(call, &request)? else {
         // Java gives no answer at all. The producer is asked again later.
         return Ok(reply(Ok(Command::success())));
@@ -66,15 +68,18 @@ fn settle(call: &Call<'_>, request: Command) -> Result<ServiceOutcome, RequestEr
 }
 
 /// Returns `None` if the producer has not decided yet.
-fn checked(call: &Call<'_>, request: &Command) -> Result<Option<EndRequest>, RequestError> {
+fn checked(
+    call: &RequestContext<'_>,
+    request: &Command,
+) -> Result<Option<EndRequest>, RequestError> {
     let header: EndTransaction = request.header()?;
     let at_slave = call.broker.role.is_slave() && !call.is_in_flight;
     if at_slave && !call.broker.is_acting(call.now) {
         return Err(RequestError::TransactionOnSlave);
     }
     let decision = match header.commit_or_rollback {
-        TRANSACTION_COMMIT => Decision::Commit,
-        TRANSACTION_ROLLBACK => Decision::RollBack,
+        TRANSACTION_COMMIT => TransactionOutcome::Commit,
+        TRANSACTION_ROLLBACK => TransactionOutcome::RollBack,
         TRANSACTION_UNKNOWN => return Ok(None),
         other => {
             return Err(RequestError::Parameter {
@@ -85,7 +90,7 @@ fn checked(call: &Call<'_>, request: &Command) -> Result<Option<EndRequest>, Req
         }
     };
     let half_at = u64::try_from(header.commit_log_offset).map_err(|_| missing())?;
-    let ending = Ending { decision, is_awaited: !request.is_one_way() };
+    let ending = TransactionDecision { decision, is_awaited: !request.is_one_way() };
     Ok(Some(EndRequest { header, ending, half_at: PhysicalOffset(half_at), at_slave }))
 }
 
@@ -135,17 +140,17 @@ impl EndRequest {
     }
 }
 
-fn answer_to(ended: Ended) -> Command {
+fn answer_to(ended: EndTransactionResult) -> Command {
     let mut answer = Command::success();
-    if ended == Ended::Before {
+    if ended == EndTransactionResult::Before {
         answer.remark = Some(ALREADY_ENDED_REMARK.into());
     }
     answer
 }
 
 /// Lets the broker ask again about a half message that was given up.
-pub(crate) fn resume_check(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn resume_check(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: ResumeCheckHalfMessage = request.header()?;
     // Java's text for every failure, followed by the cause.
     let failed = |cause: &dyn std::fmt::Display| {

@@ -23,7 +23,7 @@ fn switch(a: &TestBroker, b: &TestBroker, name_of_b: &str) {
     assert!(a.broker.is_idle());
     a.broker.close_log(a.now);
     b.copy_log(a);
-    drop(b.broker.lead(0, crate::Succession::Clean, b.now).expect("it has the whole log"));
+    drop(b.broker.lead(0, crate::LogCompleteness::Clean, b.now).expect("it has the whole log"));
     a.broker.set_master(None, |master| master.address = Some(name_of_b.to_owned()));
     a.broker.follow(1, a.now);
 }
@@ -192,7 +192,7 @@ fn offsets_do_not_go_back_when_the_new_master_has_older_ones() {
     a.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 9, a.now);
     a.broker.demote(1);
     a.broker.follow(1, a.now);
-    drop(b.broker.lead(0, crate::Succession::Clean, b.now).expect("it has the whole log"));
+    drop(b.broker.lead(0, crate::LogCompleteness::Clean, b.now).expect("it has the whole log"));
     a.copy_log(&b);
     assert_eq!(
         a.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
@@ -210,7 +210,7 @@ fn role_epoch_and_master_change_together() {
     assert!(broker.set_master(Some(3), |master| master.address = Some("old".to_owned())));
     assert!(!broker.set_master(None, |_| {}));
     let before = broker.leadership();
-    drop(broker.lead(4, crate::Succession::Clean, test.now).expect("it has the whole log"));
+    drop(broker.lead(4, crate::LogCompleteness::Clean, test.now).expect("it has the whole log"));
     assert_eq!((before.role, before.epoch, before.led_epoch()), (Role::Slave(1), 3, None));
     broker.stop_accepting();
     assert_eq!(broker.leadership().led_epoch(), Some(4), "a handover does not end the epoch");
@@ -225,5 +225,5 @@ fn role_epoch_and_master_change_together() {
 fn epochs_only_grow() {
     let test = TestBroker::with("brokerRole=SLAVE\nbrokerId=1\n");
     test.broker.set_master(Some(3), |_| {});
-    drop(test.broker.lead(2, crate::Succession::Clean, test.now));
+    drop(test.broker.lead(2, crate::LogCompleteness::Clean, test.now));
 }

@@ -12,7 +12,7 @@ use skua_protocol::Millis;
 
 /// The size of the bit maps. It must stay the same for the whole life of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bloom {
+pub struct BloomFilter {
     bits: i32,
     hashes: i32,
 }
@@ -40,21 +40,21 @@ pub struct BloomBits {
 
 /// Reads the result of a group's filter from a bit map.
 #[derive(Clone, Debug)]
-pub struct GroupBits {
-    pub bloom: Bloom,
+pub struct GroupBitMapFilter {
+    pub bloom: BloomFilter,
     pub bits: BloomBits,
     /// Maps of older messages do not include this filter.
     pub born_time: Millis,
 }
 
-impl GroupBits {
+impl GroupBitMapFilter {
     /// Whether a message may match. Only then its properties must be read.
     pub(crate) fn may_match(&self, store_time: Millis, bit_map: &[u8]) -> bool {
         store_time <= self.born_time || self.bloom.may_have(bit_map, &self.bits)
     }
 }
 
-impl Bloom {
+impl BloomFilter {
     /// From `maxErrorRateOfBloomFilter`, in percent, and `expectConsumerNumUseFilter`.
     pub fn new(error_rate: i32, consumers: i32) -> Result<Self, BloomError> {
         if !(1..100).contains(&error_rate) {
@@ -171,7 +171,7 @@ mod tests {
             ),
         ];
         for (rate, consumers, bits, group, topic, expected) in cases {
-            let bloom = Bloom::new(rate, consumers).expect("measures in range");
+            let bloom = BloomFilter::new(rate, consumers).expect("measures in range");
             assert_eq!(bloom.bits, bits, "{rate} % {consumers}");
             let found = bloom.bits_of(group, topic);
             assert_eq!(found, BloomBits { bit_num: bits, bit_pos: expected });
@@ -180,15 +180,15 @@ mod tests {
 
     #[test]
     fn measures_out_of_range_are_refused() {
-        assert_eq!(Bloom::new(0, 32), Err(BloomError::ErrorRate(0)));
-        assert_eq!(Bloom::new(100, 32), Err(BloomError::ErrorRate(100)));
-        assert_eq!(Bloom::new(20, 0), Err(BloomError::Consumers(0)));
-        assert!(Bloom::new(1, CONSUMERS_MAX).is_ok_and(|bloom| bloom.bits > 0));
+        assert_eq!(BloomFilter::new(0, 32), Err(BloomError::ErrorRate(0)));
+        assert_eq!(BloomFilter::new(100, 32), Err(BloomError::ErrorRate(100)));
+        assert_eq!(BloomFilter::new(20, 0), Err(BloomError::Consumers(0)));
+        assert!(BloomFilter::new(1, CONSUMERS_MAX).is_ok_and(|bloom| bloom.bits > 0));
     }
 
     #[test]
     fn a_map_has_the_groups_that_were_set_and_says_nothing_of_other_measures() {
-        let bloom = Bloom::new(20, 32).expect("measures in range");
+        let bloom = BloomFilter::new(20, 32).expect("measures in range");
         let (a, b) = (bloom.bits_of("CG_sql", "TopicA"), bloom.bits_of("CG", "T"));
         let mut map = bloom.empty_map();
         bloom.set(&mut map, &a);

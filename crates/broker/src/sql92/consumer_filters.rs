@@ -19,7 +19,7 @@ use skua_protocol::properties::Properties;
 use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
 
 use super::CompiledFilter;
-use super::bloom::{Bloom, BloomBits, GroupBits};
+use super::bloom::{BloomBits, BloomFilter, GroupBitMapFilter};
 
 /// Name of the file under `config/`.
 pub const CONSUMER_FILTER_FILE: &str = "consumerFilter.json";
@@ -29,7 +29,7 @@ const DEAD_AT_LOAD_MS: i64 = 30_000;
 /// The content of the file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct File {
+pub struct ConsumerFilterFile {
     filter_data_by_topic: BTreeMap<String, TopicFilters>,
 }
 
@@ -88,7 +88,7 @@ const FILTER_BYTES_MAX: u64 = 64 << 20;
 
 /// Why a subscription has no filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotKept {
+pub enum FilterRegisterError {
     #[error(
         "the filters of this user have {own} bytes already, and those of all users {taken} of {FILTER_BYTES_MAX}"
     )]
@@ -120,14 +120,14 @@ impl GroupIndex {
 }
 
 pub struct ConsumerFilters {
-    bloom: Bloom,
+    bloom: BloomFilter,
     topics: BTreeMap<String, TopicFilters>,
     index: GroupIndex,
     has_changed: bool,
 }
 
 impl ConsumerFilters {
-    pub fn new(bloom: Bloom) -> Self {
+    pub fn new(bloom: BloomFilter) -> Self {
         Self { bloom, topics: BTreeMap::new(), index: GroupIndex::default(), has_changed: false }
     }
 
@@ -169,7 +169,7 @@ impl ConsumerFilters {
         (group, by): (&str, &QuotaOwner),
         subscription: &SubscriptionData,
         now: Millis,
-    ) -> Result<(), NotKept> {
+    ) -> Result<(), FilterRegisterError> {
         let SubscriptionData { topic, sub_string, expression_type, sub_version, .. } = subscription;
         if subscription.is_by_tags() || sub_string.is_empty() {
             return Ok(());
@@ -202,13 +202,13 @@ impl ConsumerFilters {
         if !self.index.memory.has_room(FILTER_BYTES_MAX, by, 1) {
             let (taken, own) = self.index.memory.taken_and_own(by);
             self.remove(topic, group);
-            return Err(NotKept::Full { own, taken });
+            return Err(FilterRegisterError::Full { own, taken });
         }
         let compiled = match compile(expression_type, sub_string) {
             Ok(compiled) => compiled,
             Err(cause) => {
                 self.remove(topic, group);
-                return Err(NotKept::Syntax(cause));
+                return Err(FilterRegisterError::Syntax(cause));
             }
         };
         let data = FilterData {
@@ -285,15 +285,15 @@ impl ConsumerFilters {
     }
 
     /// Reads the bit maps for this filter.
-    pub(crate) fn group_bits(&self, data: &FilterData) -> Option<GroupBits> {
+    pub(crate) fn group_bits(&self, data: &FilterData) -> Option<GroupBitMapFilter> {
         let bits = data.bloom_filter_data.clone().filter(|bits| self.bloom.fits(bits))?;
-        Some(GroupBits { bloom: self.bloom, bits, born_time: data.born_time })
+        Some(GroupBitMapFilter { bloom: self.bloom, bits, born_time: data.born_time })
     }
 
     /// Loads the filters of the file. All of them are dead until their groups come back. If the
     /// size of the bit maps has changed, the whole file is dropped, because the old bit maps cannot
     /// be read any more.
-    pub fn load(&mut self, mut file: File, now: Millis) {
+    pub fn load(&mut self, mut file: ConsumerFilterFile, now: Millis) {
         let groups = file.filter_data_by_topic.values_mut();
         for data in groups.flat_map(|filters| filters.group_filter_data.values_mut()) {
             if !data.bloom_filter_data.as_ref().is_some_and(|bits| self.bloom.fits(bits)) {
@@ -325,8 +325,8 @@ impl ConsumerFilters {
     }
 
     /// The file's content if it has changed since the last call.
-    pub fn copy_if_changed(&mut self) -> Option<File> {
-        let copy = || File { filter_data_by_topic: self.topics.clone() };
+    pub fn copy_if_changed(&mut self) -> Option<ConsumerFilterFile> {
+        let copy = || ConsumerFilterFile { filter_data_by_topic: self.topics.clone() };
         std::mem::take(&mut self.has_changed).then(copy)
     }
 

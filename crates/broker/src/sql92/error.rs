@@ -7,12 +7,12 @@
 pub struct SyntaxError {
     pub line: usize,
     pub column: usize,
-    pub reason: Reason,
+    pub reason: SyntaxErrorKind,
 }
 
 impl SyntaxError {
     /// The error at a byte offset of the text.
-    pub(super) fn at(text: &str, offset: usize, reason: Reason) -> Self {
+    pub(super) fn at(text: &str, offset: usize, reason: SyntaxErrorKind) -> Self {
         let before = text.get(..offset).unwrap_or(text);
         let line_start = before.rfind('\n').map_or(0, |at| at + 1);
         Self {
@@ -24,7 +24,7 @@ impl SyntaxError {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Reason {
+pub enum SyntaxErrorKind {
     #[error("the expression has {len} bytes, the limit is {max}")]
     TooLong { len: usize, max: usize },
     #[error("the expression nests more than {max} levels deep")]

@@ -10,10 +10,12 @@ use std::cmp::Ordering;
 use super::BYTES_PER_EVALUATION_STEP;
 use super::error::EvaluateError;
 use super::number;
-use super::tree::{Between, Expression, In, Order, Search, SearchPosition};
+use super::tree::{
+    BetweenExpression, ComparisonOperator, Expression, InExpression, MatchPosition, StringMatch,
+};
 
 #[derive(Clone, Copy, Debug)]
-enum Value<'a> {
+enum SqlValue<'a> {
     Text(&'a str),
     Int(i32),
     Long(i64),
@@ -23,12 +25,12 @@ enum Value<'a> {
 
 /// The values of properties by slot, and the steps that are left.
 #[derive(Clone, Copy)]
-pub(super) struct Values<'v, 'a> {
+pub(super) struct EvaluationContext<'v, 'a> {
     slots: &'v [Option<&'a str>],
     steps: &'v Cell<u32>,
 }
 
-impl<'v, 'a> Values<'v, 'a> {
+impl<'v, 'a> EvaluationContext<'v, 'a> {
     pub(crate) fn new(slots: &'v [Option<&'a str>], steps: &'v Cell<u32>) -> Self {
         Self { slots, steps }
     }
@@ -44,11 +46,14 @@ impl<'v, 'a> Values<'v, 'a> {
     }
 }
 
-type Evaluated<'a, T> = Result<Option<T>, EvaluateError<'a>>;
+type EvaluateResult<'a, T> = Result<Option<T>, EvaluateError<'a>>;
 
 impl Expression {
     /// The result of a condition. Any other expression is unknown.
-    pub(super) fn truth<'a>(&'a self, values: Values<'_, 'a>) -> Evaluated<'a, bool> {
+    pub(super) fn truth<'a>(
+        &'a self,
+        values: EvaluationContext<'_, 'a>,
+    ) -> EvaluateResult<'a, bool> {
         values.step(1)?;
         match self {
             Self::Boolean(value) => Ok(*value),
@@ -79,34 +84,37 @@ impl Expression {
 
     // Inlined, because a call for a property or a constant would cost more than the comparison.
     #[inline(always)]
-    fn value<'a>(&'a self, values: Values<'_, 'a>) -> Evaluated<'a, Value<'a>> {
+    fn value<'a>(&'a self, values: EvaluationContext<'_, 'a>) -> EvaluateResult<'a, SqlValue<'a>> {
         Ok(match self {
             Self::Property(property) => {
                 let text = values.get(*property);
                 values.step(text.map_or(0, |text| text.len() / BYTES_PER_EVALUATION_STEP))?;
-                text.map(Value::Text)
+                text.map(SqlValue::Text)
             }
-            Self::Text(text) => Some(Value::Text(text)),
-            Self::Int(value) => Some(Value::Int(*value)),
-            Self::Long(value) => Some(Value::Long(*value)),
-            Self::Double(value) => Some(Value::Double(*value)),
+            Self::Text(text) => Some(SqlValue::Text(text)),
+            Self::Int(value) => Some(SqlValue::Int(*value)),
+            Self::Long(value) => Some(SqlValue::Long(*value)),
+            Self::Double(value) => Some(SqlValue::Double(*value)),
             Self::Negate(inner) => inner.negated(values)?,
-            condition => condition.truth(values)?.map(Value::Boolean),
+            condition => condition.truth(values)?.map(SqlValue::Boolean),
         })
     }
 
     #[inline(never)]
-    fn negated<'a>(&'a self, values: Values<'_, 'a>) -> Evaluated<'a, Value<'a>> {
-        Ok(self.value(values)?.and_then(Value::negated))
+    fn negated<'a>(
+        &'a self,
+        values: EvaluationContext<'_, 'a>,
+    ) -> EvaluateResult<'a, SqlValue<'a>> {
+        Ok(self.value(values)?.and_then(SqlValue::negated))
     }
 }
 
 /// Evaluates AND, which `false` decides, or OR, which `true` decides. The parts after the deciding
 /// one are not evaluated.
 fn junction<'a>(
-    parts: impl Iterator<Item = Evaluated<'a, bool>>,
+    parts: impl Iterator<Item = EvaluateResult<'a, bool>>,
     decides: bool,
-) -> Evaluated<'a, bool> {
+) -> EvaluateResult<'a, bool> {
     let mut result = Some(!decides);
     for part in parts {
         match part? {
@@ -121,7 +129,7 @@ fn junction<'a>(
 /// Java: the result is unknown if only the left side is. If only the right side is unknown, the
 /// sides are unequal.
 #[inline(always)]
-fn equal<'a>(left: Option<Value<'a>>, right: Option<Value<'a>>) -> Evaluated<'a, bool> {
+fn equal<'a>(left: Option<SqlValue<'a>>, right: Option<SqlValue<'a>>) -> EvaluateResult<'a, bool> {
     Ok(match (left, right) {
         (None, None) => Some(true),
         (None, Some(_)) => None,
@@ -130,19 +138,19 @@ fn equal<'a>(left: Option<Value<'a>>, right: Option<Value<'a>>) -> Evaluated<'a,
     })
 }
 
-impl Order {
+impl ComparisonOperator {
     /// The right side is evaluated only if the left one is known.
     fn truth<'a>(
         self,
-        left: Option<Value<'a>>,
+        left: Option<SqlValue<'a>>,
         right: &'a Expression,
-        values: Values<'_, 'a>,
-    ) -> Evaluated<'a, bool> {
+        values: EvaluationContext<'_, 'a>,
+    ) -> EvaluateResult<'a, bool> {
         let Some(left) = left else { return Ok(None) };
         let Some(right) = right.value(values)? else { return Ok(None) };
         let ordering = match (left, right) {
             // Two properties are compared as numbers.
-            (Value::Text(left), Value::Text(right)) => {
+            (SqlValue::Text(left), SqlValue::Text(right)) => {
                 read(left, number::double)?.total_cmp(&read(right, number::double)?)
             }
             _ => left.compare(right)?,
@@ -156,47 +164,50 @@ impl Order {
     }
 }
 
-impl Between {
-    fn truth<'a>(&'a self, values: Values<'_, 'a>) -> Evaluated<'a, bool> {
+impl BetweenExpression {
+    fn truth<'a>(&'a self, values: EvaluationContext<'_, 'a>) -> EvaluateResult<'a, bool> {
         let value = self.value.value(values)?;
         let bounds = if self.is_negated {
-            [(Order::Less, &self.low), (Order::Greater, &self.high)]
+            [(ComparisonOperator::Less, &self.low), (ComparisonOperator::Greater, &self.high)]
         } else {
-            [(Order::GreaterEqual, &self.low), (Order::LessEqual, &self.high)]
+            [
+                (ComparisonOperator::GreaterEqual, &self.low),
+                (ComparisonOperator::LessEqual, &self.high),
+            ]
         };
         let parts = bounds.into_iter().map(|(order, bound)| order.truth(value, bound, values));
         junction(parts, self.is_negated)
     }
 }
 
-impl In {
-    fn truth(&self, values: Values<'_, '_>) -> Option<bool> {
+impl InExpression {
+    fn truth(&self, values: EvaluationContext<'_, '_>) -> Option<bool> {
         let value = values.get(self.property)?;
         let is_in = self.texts.binary_search_by(|text| (**text).cmp(value)).is_ok();
         Some(is_in != self.is_negated)
     }
 }
 
-impl Search {
-    fn truth<'a>(&'a self, values: Values<'_, 'a>) -> Evaluated<'a, bool> {
+impl StringMatch {
+    fn truth<'a>(&'a self, values: EvaluationContext<'_, 'a>) -> EvaluateResult<'a, bool> {
         if self.text.is_empty() {
             return Ok(Some(false));
         }
-        let Some(Value::Text(value)) = self.value.value(values)? else { return Ok(Some(false)) };
+        let Some(SqlValue::Text(value)) = self.value.value(values)? else { return Ok(Some(false)) };
         let is_found = match self.position {
-            SearchPosition::Anywhere => value.contains(&*self.text),
-            SearchPosition::Start => value.starts_with(&*self.text),
-            SearchPosition::End => value.ends_with(&*self.text),
+            MatchPosition::Anywhere => value.contains(&*self.text),
+            MatchPosition::Start => value.starts_with(&*self.text),
+            MatchPosition::End => value.ends_with(&*self.text),
         };
         Ok(Some(is_found != self.is_negated))
     }
 }
 
-impl<'a> Value<'a> {
+impl<'a> SqlValue<'a> {
     /// Java: values that cannot be compared count as less. Doubles have a total order, with NaN as
     /// the greatest and -0.0 before 0.0.
     fn compare(self, right: Self) -> Result<Ordering, EvaluateError<'a>> {
-        use Value::{Boolean, Double, Int, Long, Text};
+        use SqlValue::{Boolean, Double, Int, Long, Text};
         Ok(match (self, right) {
             (Text(left), Text(right)) => left.cmp(right),
             (Text(left), Boolean(right)) => left.eq_ignore_ascii_case("true").cmp(&right),

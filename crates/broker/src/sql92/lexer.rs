@@ -1,7 +1,7 @@
 //! Splits an expression into tokens. The longest token wins. Keywords may be in any case. An
 //! unknown character is an error only when the parser reaches it.
 
-use super::error::{Reason, SyntaxError};
+use super::error::{SyntaxError, SyntaxErrorKind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Token<'a> {
@@ -87,7 +87,7 @@ impl<'a> Lexer<'a> {
         Self { text, at: 0 }
     }
 
-    pub(super) fn error(&self, offset: usize, reason: Reason) -> SyntaxError {
+    pub(super) fn error(&self, offset: usize, reason: SyntaxErrorKind) -> SyntaxError {
         SyntaxError::at(self.text, offset, reason)
     }
 
@@ -112,9 +112,9 @@ impl<'a> Lexer<'a> {
 
     fn unknown(&self, rest: &str) -> SyntaxError {
         let reason = if rest.starts_with("/*") {
-            Reason::OpenComment
+            SyntaxErrorKind::OpenComment
         } else {
-            Reason::UnknownCharacter(rest.chars().next().unwrap_or_default())
+            SyntaxErrorKind::UnknownCharacter(rest.chars().next().unwrap_or_default())
         };
         self.error(self.at, reason)
     }
@@ -153,7 +153,7 @@ impl<'a> Lexer<'a> {
             }
             at += 1;
         }
-        let end = end.ok_or_else(|| self.error(self.at, Reason::OpenText))?;
+        let end = end.ok_or_else(|| self.error(self.at, SyntaxErrorKind::OpenText))?;
         Ok((Token::Text(&rest[1..end - 1]), end))
     }
 

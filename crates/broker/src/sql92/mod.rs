@@ -21,13 +21,13 @@ mod parser;
 mod tests;
 mod tree;
 
-pub use error::{EvaluateError, Reason, SyntaxError};
+pub use error::{EvaluateError, SyntaxError, SyntaxErrorKind};
 
 use std::cell::Cell;
 
 use skua_protocol::properties::{Properties, PropertyFinder};
 
-use evaluate::Values;
+use evaluate::EvaluationContext;
 use tree::Expression;
 
 /// Longest expression in bytes. Java's only limit is the frame.
@@ -93,11 +93,11 @@ impl CompiledFilter {
         if self.slots.len() <= PROPERTIES_INLINE {
             let mut values = [None; PROPERTIES_INLINE];
             self.fill(&mut values, properties);
-            self.root.truth(Values::new(&values, &Cell::new(EVALUATION_STEPS_MAX)))
+            self.root.truth(EvaluationContext::new(&values, &Cell::new(EVALUATION_STEPS_MAX)))
         } else {
             let mut values = vec![None; self.slots.len()];
             self.fill(&mut values, properties);
-            self.root.truth(Values::new(&values, &Cell::new(EVALUATION_STEPS_MAX)))
+            self.root.truth(EvaluationContext::new(&values, &Cell::new(EVALUATION_STEPS_MAX)))
         }
     }
 

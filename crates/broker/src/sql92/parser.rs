@@ -17,18 +17,20 @@
 
 use std::collections::HashMap;
 
-use super::error::{Reason, SyntaxError};
+use super::error::{SyntaxError, SyntaxErrorKind};
 use super::lexer::{Keyword, Lexer, Token, cut};
 use super::number;
-use super::tree::{Between, Expression, In, Order, Search, SearchPosition};
+use super::tree::{
+    BetweenExpression, ComparisonOperator, Expression, InExpression, MatchPosition, StringMatch,
+};
 use super::{EXPRESSION_LEN_MAX, NESTING_MAX, TERMS_MAX};
 
 /// The names of the properties in alphabetical order, with their slots.
-pub(super) type Slots = Box<[(Box<str>, usize)]>;
+pub(super) type PropertySlots = Box<[(Box<str>, usize)]>;
 
-pub(super) fn parse(text: &str) -> Result<(Expression, Slots), SyntaxError> {
+pub(super) fn parse(text: &str) -> Result<(Expression, PropertySlots), SyntaxError> {
     if text.len() > EXPRESSION_LEN_MAX {
-        let reason = Reason::TooLong { len: text.len(), max: EXPRESSION_LEN_MAX };
+        let reason = SyntaxErrorKind::TooLong { len: text.len(), max: EXPRESSION_LEN_MAX };
         return Err(SyntaxError { line: 1, column: 1, reason });
     }
     let mut lexer = Lexer::new(text);
@@ -43,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<(Expression, Slots), SyntaxError> {
 }
 
 /// A part of the tree, its start in the text and its depth.
-struct Node {
+struct ParsedNode {
     expression: Expression,
     at: usize,
     depth: usize,
@@ -60,14 +62,14 @@ struct Parser<'a> {
     terms: usize,
 }
 
-type Parsed<T = Node> = Result<T, SyntaxError>;
+type ParseResult<T = ParsedNode> = Result<T, SyntaxError>;
 
 impl<'a> Parser<'a> {
-    fn or(&mut self) -> Parsed {
+    fn or(&mut self) -> ParseResult {
         self.junction(Keyword::Or, Self::and, Expression::Or)
     }
 
-    fn and(&mut self) -> Parsed {
+    fn and(&mut self) -> ParseResult {
         self.junction(Keyword::And, Self::equality, Expression::And)
     }
 
@@ -75,9 +77,9 @@ impl<'a> Parser<'a> {
     fn junction(
         &mut self,
         keyword: Keyword,
-        part: fn(&mut Self) -> Parsed,
+        part: fn(&mut Self) -> ParseResult,
         make: fn(Vec<Expression>) -> Expression,
-    ) -> Parsed {
+    ) -> ParseResult {
         let first = part(self)?;
         if !self.is_keyword(keyword) {
             return Ok(first);
@@ -93,7 +95,7 @@ impl<'a> Parser<'a> {
         self.node(at, depth + 1, make(parts))
     }
 
-    fn equality(&mut self) -> Parsed {
+    fn equality(&mut self) -> ParseResult {
         let mut left = self.comparison()?;
         loop {
             let (at, depth) = (left.at, left.depth + 1);
@@ -117,17 +119,19 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses the right side of `=`.
-    fn equal(&mut self, left: Node) -> Parsed {
+    fn equal(&mut self, left: ParsedNode) -> ParseResult {
         let right = self.comparison()?;
         for side in [&left, &right] {
             if side.expression == Expression::Boolean(None) {
-                return Err(self.lexer.error(side.at, Reason::EqualsNull));
+                return Err(self.lexer.error(side.at, SyntaxErrorKind::EqualsNull));
             }
         }
         let both_constant = left.expression.is_constant() && right.expression.is_constant();
         if both_constant && left.expression.is_boolean() && !right.expression.is_boolean() {
-            let reason =
-                Reason::NeverEqual { left: left.expression.kind(), right: right.expression.kind() };
+            let reason = SyntaxErrorKind::NeverEqual {
+                left: left.expression.kind(),
+                right: right.expression.kind(),
+            };
             return Err(self.lexer.error(left.at, reason));
         }
         let (at, depth) = (left.at, left.depth.max(right.depth) + 1);
@@ -135,14 +139,14 @@ impl<'a> Parser<'a> {
         self.node(at, depth, Expression::Equal(sides))
     }
 
-    fn comparison(&mut self) -> Parsed {
+    fn comparison(&mut self) -> ParseResult {
         let mut left = self.unary()?;
         loop {
             let order = match self.token {
-                Token::Symbol("<") => Some(Order::Less),
-                Token::Symbol("<=") => Some(Order::LessEqual),
-                Token::Symbol(">") => Some(Order::Greater),
-                Token::Symbol(">=") => Some(Order::GreaterEqual),
+                Token::Symbol("<") => Some(ComparisonOperator::Less),
+                Token::Symbol("<=") => Some(ComparisonOperator::LessEqual),
+                Token::Symbol(">") => Some(ComparisonOperator::Greater),
+                Token::Symbol(">=") => Some(ComparisonOperator::GreaterEqual),
                 _ => None,
             };
             if let Some(order) = order {
@@ -160,9 +164,9 @@ impl<'a> Parser<'a> {
                 return if is_negated { Err(self.no_comparison()) } else { Ok(left) };
             };
             left = match keyword {
-                Keyword::Contains => self.search(left, SearchPosition::Anywhere, is_negated)?,
-                Keyword::StartsWith => self.search(left, SearchPosition::Start, is_negated)?,
-                Keyword::EndsWith => self.search(left, SearchPosition::End, is_negated)?,
+                Keyword::Contains => self.search(left, MatchPosition::Anywhere, is_negated)?,
+                Keyword::StartsWith => self.search(left, MatchPosition::Start, is_negated)?,
+                Keyword::EndsWith => self.search(left, MatchPosition::End, is_negated)?,
                 Keyword::Between => self.between(left, is_negated)?,
                 Keyword::In => self.list(left, is_negated)?,
                 _ if is_negated => return Err(self.no_comparison()),
@@ -171,14 +175,20 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn search(&mut self, left: Node, position: SearchPosition, is_negated: bool) -> Parsed {
+    fn search(
+        &mut self,
+        left: ParsedNode,
+        position: MatchPosition,
+        is_negated: bool,
+    ) -> ParseResult {
         self.advance()?;
         let (at, depth) = (left.at, left.depth + 1);
-        let search = Search { value: left.expression, position, text: self.text()?, is_negated };
+        let search =
+            StringMatch { value: left.expression, position, text: self.text()?, is_negated };
         self.node(at, depth, Expression::Search(Box::new(search)))
     }
 
-    fn between(&mut self, value: Node, is_negated: bool) -> Parsed {
+    fn between(&mut self, value: ParsedNode, is_negated: bool) -> ParseResult {
         self.advance()?;
         let low = self.unary()?;
         if !self.take_keyword(Keyword::And)? {
@@ -189,15 +199,15 @@ impl<'a> Parser<'a> {
             self.ordered(side)?;
         }
         if !is_negated && is_greater(&low.expression, &high.expression) {
-            return Err(self.lexer.error(low.at, Reason::BoundsSwapped));
+            return Err(self.lexer.error(low.at, SyntaxErrorKind::BoundsSwapped));
         }
         let (at, depth) = (value.at, value.depth.max(low.depth).max(high.depth) + 1);
         let (value, low, high) = (value.expression, low.expression, high.expression);
-        let between = Between { value, low, high, is_negated };
+        let between = BetweenExpression { value, low, high, is_negated };
         self.node(at, depth, Expression::Between(Box::new(between)))
     }
 
-    fn list(&mut self, left: Node, is_negated: bool) -> Parsed {
+    fn list(&mut self, left: ParsedNode, is_negated: bool) -> ParseResult {
         self.advance()?;
         if !self.take_symbol("(")? {
             return Err(self.unexpected("( and a list of quoted texts"));
@@ -210,15 +220,15 @@ impl<'a> Parser<'a> {
             return Err(self.unexpected("a comma or the end of the list"));
         }
         let Expression::Property(property) = left.expression else {
-            let reason = Reason::InWithoutProperty { operand: left.expression.kind() };
+            let reason = SyntaxErrorKind::InWithoutProperty { operand: left.expression.kind() };
             return Err(self.lexer.error(left.at, reason));
         };
         texts.sort_unstable();
-        let list = In { property, texts: texts.into(), is_negated };
+        let list = InExpression { property, texts: texts.into(), is_negated };
         self.node(left.at, left.depth + 1, Expression::In(Box::new(list)))
     }
 
-    fn unary(&mut self) -> Parsed {
+    fn unary(&mut self) -> ParseResult {
         let at = self.at;
         if self.take_symbol("+")? {
             self.nested(Self::unary)
@@ -234,7 +244,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn primary(&mut self) -> Parsed {
+    fn primary(&mut self) -> ParseResult {
         let at = self.at;
         let expression = match self.token {
             Token::Text(text) => Expression::Text(unquoted(text)),
@@ -261,56 +271,57 @@ impl<'a> Parser<'a> {
         self.node(at, 1, expression)
     }
 
-    fn integer(&self, text: &str) -> Parsed<Expression> {
-        let value = number::long(text.trim_end_matches(['l', 'L']))
-            .ok_or_else(|| self.lexer.error(self.at, Reason::IntegerTooLarge(cut(text))))?;
+    fn integer(&self, text: &str) -> ParseResult<Expression> {
+        let value = number::long(text.trim_end_matches(['l', 'L'])).ok_or_else(|| {
+            self.lexer.error(self.at, SyntaxErrorKind::IntegerTooLarge(cut(text)))
+        })?;
         // Java: an `L` does not turn a small number into a long.
         Ok(i32::try_from(value).map_or(Expression::Long(value), Expression::Int))
     }
 
-    fn double(&self, text: &str) -> Parsed<Expression> {
+    fn double(&self, text: &str) -> ParseResult<Expression> {
         match number::double(text) {
-            Some(0.0) => Err(self.lexer.error(self.at, Reason::DoubleTooSmall(cut(text)))),
+            Some(0.0) => Err(self.lexer.error(self.at, SyntaxErrorKind::DoubleTooSmall(cut(text)))),
             Some(value) if value.is_finite() => Ok(Expression::Double(value)),
-            _ => Err(self.lexer.error(self.at, Reason::DoubleTooLarge(cut(text)))),
+            _ => Err(self.lexer.error(self.at, SyntaxErrorKind::DoubleTooLarge(cut(text)))),
         }
     }
 
     /// Takes the next token, which must be a quoted text.
-    fn text(&mut self) -> Parsed<Box<str>> {
+    fn text(&mut self) -> ParseResult<Box<str>> {
         let Token::Text(text) = self.token else { return Err(self.unexpected("a quoted text")) };
         self.advance()?;
         Ok(unquoted(text))
     }
 
     /// Converts the node to a condition (Java: `asBooleanExpression`).
-    fn boolean(&self, node: Node) -> Parsed {
+    fn boolean(&self, node: ParsedNode) -> ParseResult {
         match node.expression {
             Expression::Property(property) => {
-                Ok(Node { expression: Expression::Truth(property), ..node })
+                Ok(ParsedNode { expression: Expression::Truth(property), ..node })
             }
             ref condition if condition.is_boolean() => Ok(node),
-            ref other => {
-                Err(self.lexer.error(node.at, Reason::NotBoolean { operand: other.kind() }))
-            }
+            ref other => Err(self
+                .lexer
+                .error(node.at, SyntaxErrorKind::NotBoolean { operand: other.kind() })),
         }
     }
 
     /// Checks an operand of `<`, `<=`, `>` or `>=`. It must be a number, a property or an operand
     /// with a sign.
-    fn ordered(&self, node: &Node) -> Parsed<()> {
+    fn ordered(&self, node: &ParsedNode) -> ParseResult<()> {
         let operand = &node.expression;
         if operand.is_boolean() || operand.is_constant() && !operand.is_number() {
-            let reason = Reason::NotOrdered { operand: operand.kind() };
+            let reason = SyntaxErrorKind::NotOrdered { operand: operand.kind() };
             return Err(self.lexer.error(node.at, reason));
         }
         Ok(())
     }
 
     /// Parses one level deeper, up to the limit.
-    fn nested(&mut self, part: fn(&mut Self) -> Parsed) -> Parsed {
+    fn nested(&mut self, part: fn(&mut Self) -> ParseResult) -> ParseResult {
         if self.level == NESTING_MAX {
-            return Err(self.lexer.error(self.at, Reason::TooDeep { max: NESTING_MAX }));
+            return Err(self.lexer.error(self.at, SyntaxErrorKind::TooDeep { max: NESTING_MAX }));
         }
         self.level += 1;
         let node = part(self);
@@ -320,18 +331,18 @@ impl<'a> Parser<'a> {
 
     /// Limits the depth of the tree, because chains of comparisons make it deeper without a deeper
     /// level of parsing.
-    fn node(&mut self, at: usize, depth: usize, expression: Expression) -> Parsed {
+    fn node(&mut self, at: usize, depth: usize, expression: Expression) -> ParseResult {
         self.terms += 1;
         if depth > NESTING_MAX {
-            return Err(self.lexer.error(at, Reason::TooDeep { max: NESTING_MAX }));
+            return Err(self.lexer.error(at, SyntaxErrorKind::TooDeep { max: NESTING_MAX }));
         }
         if self.terms > TERMS_MAX {
-            return Err(self.lexer.error(at, Reason::TooManyTerms { max: TERMS_MAX }));
+            return Err(self.lexer.error(at, SyntaxErrorKind::TooManyTerms { max: TERMS_MAX }));
         }
-        Ok(Node { expression, at, depth })
+        Ok(ParsedNode { expression, at, depth })
     }
 
-    fn advance(&mut self) -> Parsed<()> {
+    fn advance(&mut self) -> ParseResult<()> {
         (self.token, self.at) = self.lexer.next()?;
         Ok(())
     }
@@ -340,15 +351,15 @@ impl<'a> Parser<'a> {
         self.token == Token::Keyword(keyword)
     }
 
-    fn take_keyword(&mut self, keyword: Keyword) -> Parsed<bool> {
+    fn take_keyword(&mut self, keyword: Keyword) -> ParseResult<bool> {
         self.take(Token::Keyword(keyword))
     }
 
-    fn take_symbol(&mut self, symbol: &'static str) -> Parsed<bool> {
+    fn take_symbol(&mut self, symbol: &'static str) -> ParseResult<bool> {
         self.take(Token::Symbol(symbol))
     }
 
-    fn take(&mut self, token: Token<'_>) -> Parsed<bool> {
+    fn take(&mut self, token: Token<'_>) -> ParseResult<bool> {
         if self.token != token {
             return Ok(false);
         }
@@ -357,7 +368,8 @@ impl<'a> Parser<'a> {
     }
 
     fn unexpected(&self, expected: &'static str) -> SyntaxError {
-        self.lexer.error(self.at, Reason::Unexpected { found: self.token.shown(), expected })
+        self.lexer
+            .error(self.at, SyntaxErrorKind::Unexpected { found: self.token.shown(), expected })
     }
 
     fn no_comparison(&self) -> SyntaxError {

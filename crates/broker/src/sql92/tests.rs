@@ -4,11 +4,11 @@ use skua_protocol::properties::Properties;
 use skua_protocol::share::QuotaOwner;
 use skua_protocol::{Millis, json};
 
-use super::bloom::Bloom;
-use super::consumer_filters::{ConsumerFilters, NotKept};
+use super::bloom::BloomFilter;
+use super::consumer_filters::{ConsumerFilters, FilterRegisterError};
 use super::*;
 
-fn reason_of(expression: &str) -> Reason {
+fn reason_of(expression: &str) -> SyntaxErrorKind {
     CompiledFilter::compile(expression).expect_err("an expression that is refused").reason
 }
 
@@ -98,7 +98,7 @@ fn errors_say_where_and_why() {
 fn what_follows_a_whole_expression_is_not_looked_at() {
     assert!(matches("a = 1 LIKE 'x' #", "a\u{1}1"));
     assert!(matches("a = 007", "a\u{1}0"));
-    assert_eq!(reason_of("a = 1 # b"), Reason::UnknownCharacter('#'));
+    assert_eq!(reason_of("a = 1 # b"), SyntaxErrorKind::UnknownCharacter('#'));
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn nesting_is_bounded_in_every_form() {
         let filter = CompiledFilter::compile(&form(NESTING_MAX - 2)).expect("few enough levels");
         let _ = filter.evaluate(Properties::new("a\u{1}1"));
         for levels in [NESTING_MAX + 1, 4_000] {
-            assert_eq!(reason_of(&form(levels)), Reason::TooDeep { max: NESTING_MAX });
+            assert_eq!(reason_of(&form(levels)), SyntaxErrorKind::TooDeep { max: NESTING_MAX });
         }
     }
     // Each level of parentheses adds a chain, so the tree is deeper than the parser's descent.
@@ -123,18 +123,18 @@ fn nesting_is_bounded_in_every_form() {
     for _ in 0..NESTING_MAX / 2 {
         expression = format!("({expression} IS NULL IS NULL IS NULL)");
     }
-    assert_eq!(reason_of(&expression), Reason::TooDeep { max: NESTING_MAX });
+    assert_eq!(reason_of(&expression), SyntaxErrorKind::TooDeep { max: NESTING_MAX });
 }
 
 #[test]
 fn length_and_terms_are_bounded() {
     let chain = |terms: usize| vec!["a = 1"; terms].join(" OR ");
     assert!(matches(&chain(5000), "a\u{1}1"));
-    assert_eq!(reason_of(&chain(6000)), Reason::TooManyTerms { max: TERMS_MAX });
+    assert_eq!(reason_of(&chain(6000)), SyntaxErrorKind::TooManyTerms { max: TERMS_MAX });
     let list = |len: usize| format!("a IN ('{}')", "x".repeat(len - 9));
     assert!(CompiledFilter::compile(&list(EXPRESSION_LEN_MAX)).is_ok());
     let (len, max) = (EXPRESSION_LEN_MAX + 1, EXPRESSION_LEN_MAX);
-    assert_eq!(reason_of(&list(len)), Reason::TooLong { len, max });
+    assert_eq!(reason_of(&list(len)), SyntaxErrorKind::TooLong { len, max });
 }
 
 #[test]
@@ -164,8 +164,8 @@ fn a_name_that_comes_twice_has_its_last_value() {
     assert!(matches("a = 2", "a\u{1}1\u{2}a\u{1}2\u{2}"));
 }
 
-fn bloom() -> Bloom {
-    Bloom::new(20, 4).expect("measures in range")
+fn bloom() -> BloomFilter {
+    BloomFilter::new(20, 4).expect("measures in range")
 }
 
 fn sql(topic: &str, expression: &str, version: i64) -> SubscriptionData {
@@ -210,7 +210,7 @@ fn a_file_of_java_is_read_and_written_as_it_is() {
 
 #[test]
 fn a_file_for_bit_maps_of_other_measures_is_dropped() {
-    let mut filters = ConsumerFilters::new(Bloom::new(20, 32).expect("measures in range"));
+    let mut filters = ConsumerFilters::new(BloomFilter::new(20, 32).expect("measures in range"));
     filters.load(json::from_trusted(JAVA_FILE).expect("Java's file"), Millis(0));
     assert!(filters.get("TopicA", "CG_sql").is_none());
 }
@@ -279,7 +279,7 @@ fn a_user_with_too_many_filters_leaves_room_for_others() {
     assert!((10..many.len()).contains(&kept), "{kept}");
     let same = QuotaOwner::User("ann".into());
     let refused = filters.register_one(("g", &same), &many[199], Millis(11));
-    assert!(matches!(refused, Err(NotKept::Full { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(FilterRegisterError::Full { .. })), "{refused:?}");
     let other = QuotaOwner::User("bob".into());
     assert_eq!(filters.register_one(("h", &other), &many[199], Millis(11)), Ok(()));
 }
@@ -296,7 +296,7 @@ fn subscriptions_by_tags_have_no_filter() {
 
 #[test]
 fn bit_maps_tell_which_groups_took_a_message() {
-    let mut filters = ConsumerFilters::new(Bloom::new(1, 32).expect("measures in range"));
+    let mut filters = ConsumerFilters::new(BloomFilter::new(1, 32).expect("measures in range"));
     register(&mut filters, "g1", &[sql("T", "a = 1", 1)], 10);
     register(&mut filters, "g2", &[sql("T", "a = 2", 1)], 10);
     let map = filters.bit_map("T", Properties::new("a\u{1}1")).expect("a filtered topic");

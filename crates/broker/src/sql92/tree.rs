@@ -20,14 +20,14 @@ pub(super) enum Expression {
     Or(Vec<Expression>),
     IsNull(Box<Expression>),
     Equal(Box<[Expression; 2]>),
-    Ordered(Order, Box<[Expression; 2]>),
-    Between(Box<Between>),
-    In(Box<In>),
-    Search(Box<Search>),
+    Ordered(ComparisonOperator, Box<[Expression; 2]>),
+    Between(Box<BetweenExpression>),
+    In(Box<InExpression>),
+    Search(Box<StringMatch>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum ComparisonOperator {
     Less,
     LessEqual,
     Greater,
@@ -36,7 +36,7 @@ pub(super) enum Order {
 
 /// `value >= low AND value <= high`; negated: `value < low OR value > high`.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Between {
+pub(super) struct BetweenExpression {
     pub value: Expression,
     pub low: Expression,
     pub high: Expression,
@@ -44,7 +44,7 @@ pub(super) struct Between {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct In {
+pub(super) struct InExpression {
     pub property: usize,
     /// Sorted.
     pub texts: Box<[Box<str>]>,
@@ -54,16 +54,16 @@ pub(super) struct In {
 /// Searches a text in a value. The result is never unknown. A missing value, a value that is no
 /// text, and an empty search text give false, even if negated.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Search {
+pub(super) struct StringMatch {
     pub value: Expression,
-    pub position: SearchPosition,
+    pub position: MatchPosition,
     pub text: Box<str>,
     pub is_negated: bool,
 }
 
 /// Where the text must be in the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SearchPosition {
+pub(super) enum MatchPosition {
     Anywhere,
     Start,
     End,
@@ -87,18 +87,20 @@ impl Expression {
             Self::And(terms) | Self::Or(terms) => list(terms),
             Self::Equal(sides) | Self::Ordered(_, sides) => pair(sides),
             Self::Between(between) => {
-                let Between { value, low, high, .. } = &**between;
+                let BetweenExpression { value, low, high, .. } = &**between;
                 boxed(value) + boxed(low) + boxed(high)
             }
             Self::In(within) => {
-                size_of::<In>()
+                size_of::<InExpression>()
                     + within
                         .texts
                         .iter()
                         .map(|text| size_of::<Box<str>>() + text.len())
                         .sum::<usize>()
             }
-            Self::Search(search) => size_of::<Search>() + search.value.memory() + search.text.len(),
+            Self::Search(search) => {
+                size_of::<StringMatch>() + search.value.memory() + search.text.len()
+            }
         }
     }
 

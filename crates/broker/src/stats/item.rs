@@ -18,16 +18,16 @@ pub(crate) struct Tick(pub u32);
 
 /// The ticks between two samples of a window, and its number of samples.
 #[derive(Clone, Copy)]
-struct Span {
+struct WindowSpec {
     ticks: u32,
     samples: u32,
 }
 
-const MINUTE_WINDOW: Span = Span { ticks: 1, samples: 6 };
-const HOUR_WINDOW: Span = Span { ticks: 60, samples: 6 };
-const DAY_WINDOW: Span = Span { ticks: 360, samples: 24 };
+const MINUTE_WINDOW: WindowSpec = WindowSpec { ticks: 1, samples: 6 };
+const HOUR_WINDOW: WindowSpec = WindowSpec { ticks: 60, samples: 6 };
+const DAY_WINDOW: WindowSpec = WindowSpec { ticks: 360, samples: 24 };
 
-impl Span {
+impl WindowSpec {
     /// Whether the window needs a sample at the start of a tick after `after` and up to `until`, now or
     /// later.
     fn needs(self, after: u32, until: u32, Tick(now): Tick) -> bool {
@@ -37,29 +37,29 @@ impl Span {
 }
 
 /// `N` sums of values that are added together, and how many additions there were.
-pub(crate) struct Item<const N: usize = 1> {
+pub(crate) struct StatsItem<const N: usize = 1> {
     values: [AtomicU64; N],
     times: AtomicU64,
     /// The tick after that of the last addition; 0 before the first.
     next_tick: AtomicU32,
-    history: Mutex<History<N>>,
+    history: Mutex<SampleHistory<N>>,
 }
 
 #[derive(Clone, Copy)]
-struct Sums<const N: usize> {
+struct StatsTotals<const N: usize> {
     values: [u64; N],
     times: u64,
 }
 
 #[derive(Default)]
-struct History<const N: usize> {
+struct SampleHistory<const N: usize> {
     /// The tick of the first addition.
     first: u32,
     /// Later ticks with additions, and the sums at their start. Has only those that a window needs.
-    samples: Vec<(u32, Sums<N>)>,
+    samples: Vec<(u32, StatsTotals<N>)>,
 }
 
-impl<const N: usize> Default for Item<N> {
+impl<const N: usize> Default for StatsItem<N> {
     fn default() -> Self {
         Self {
             values: std::array::from_fn(|_| AtomicU64::new(0)),
@@ -70,7 +70,7 @@ impl<const N: usize> Default for Item<N> {
     }
 }
 
-impl<const N: usize> Item<N> {
+impl<const N: usize> StatsItem<N> {
     pub(crate) fn add(&self, values: [u64; N], times: u64, now: Tick) {
         if self.next_tick.load(Ordering::Acquire) <= now.0 {
             self.begin_tick(now);
@@ -85,7 +85,7 @@ impl<const N: usize> Item<N> {
 
     #[cold]
     fn begin_tick(&self, now: Tick) {
-        let History { first, samples } = &mut *lock(&self.history);
+        let SampleHistory { first, samples } = &mut *lock(&self.history);
         match self.next_tick.load(Ordering::Relaxed) {
             0 => *first = now.0,
             next if next > now.0 => return,
@@ -110,9 +110,9 @@ impl<const N: usize> Item<N> {
         self.next_tick.load(Ordering::Relaxed) > 0
     }
 
-    fn sums(&self) -> Sums<N> {
+    fn sums(&self) -> StatsTotals<N> {
         let values = self.values.each_ref().map(|value| value.load(Ordering::Relaxed));
-        Sums { values, times: self.times.load(Ordering::Relaxed) }
+        StatsTotals { values, times: self.times.load(Ordering::Relaxed) }
     }
 
     /// The windows of the sum with the index `nth`; `None` if nothing was counted.
@@ -125,15 +125,15 @@ impl<const N: usize> Item<N> {
     }
 
     /// The sums at the start of a tick for which a window keeps a sample.
-    fn sums_at(&self, history: &History<N>, tick: u32) -> Sums<N> {
+    fn sums_at(&self, history: &SampleHistory<N>, tick: u32) -> StatsTotals<N> {
         if tick <= history.first {
-            return Sums { values: [0; N], times: 0 };
+            return StatsTotals { values: [0; N], times: 0 };
         }
         let later = history.samples.iter().find(|(at, _)| *at >= tick);
         later.map_or_else(|| self.sums(), |(_, sums)| *sums)
     }
 
-    fn window(&self, nth: usize, span: Span, Tick(now): Tick) -> BrokerStatsItem {
+    fn window(&self, nth: usize, span: WindowSpec, Tick(now): Tick) -> BrokerStatsItem {
         let history = lock(&self.history);
         // The window begins at the last sample before the first addition, if that is later.
         let last = now / span.ticks;
@@ -153,7 +153,7 @@ impl<const N: usize> Item<N> {
     }
 }
 
-impl Item {
+impl StatsItem {
     pub(crate) fn value(&self) -> u64 {
         self.values[0].load(Ordering::Relaxed)
     }
@@ -180,13 +180,13 @@ impl Item {
 mod tests {
     use super::*;
 
-    fn at(item: &Item, tick: u32) -> BrokerStats {
+    fn at(item: &StatsItem, tick: u32) -> BrokerStats {
         item.windows(0, Tick(tick)).expect("it is used")
     }
 
     #[test]
     fn a_minute_is_six_samples_and_the_first_counts_from_ten_seconds_before() {
-        let item = Item::default();
+        let item = StatsItem::default();
         assert_eq!(item.windows(0, Tick(6)), None);
         item.add([50], 5, Tick(6));
         assert_eq!(at(&item, 6), BrokerStats::default(), "there is no sample yet");
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn the_last_minute_includes_the_current_tick() {
-        let item = Item::default();
+        let item = StatsItem::default();
         item.add([5], 1, Tick(3));
         assert_eq!(item.in_last_minute(Tick(3)), 5);
         item.add([2], 1, Tick(8));
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn hours_and_days_begin_at_their_own_samples() {
-        let item = Item::default();
+        let item = StatsItem::default();
         item.add([600], 1, Tick(58));
         assert_eq!(at(&item, 59).stats_hour, BrokerStatsItem::default());
         let shown = at(&item, 61);
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn few_samples_give_the_same_windows_as_all_additions() {
         for step in [1, 7, 61, 500] {
-            let item = Item::default();
+            let item = StatsItem::default();
             for now in 0..360 * 27 {
                 if now % step == 0 {
                     item.add([1], 1, Tick(now));

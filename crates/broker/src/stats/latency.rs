@@ -23,13 +23,13 @@ const LATENCY_BUCKETS: [(u64, &str); 13] = [
 ];
 
 #[derive(Default)]
-pub(crate) struct Latencies {
+pub(crate) struct LatencyHistogram {
     counts: [AtomicU64; LATENCY_BUCKETS.len()],
     last_minute: Mutex<Option<[u64; LATENCY_BUCKETS.len()]>>,
     max_ms: AtomicU64,
 }
 
-impl Latencies {
+impl LatencyHistogram {
     pub(crate) fn add(&self, ms: u64) {
         let step = LATENCY_BUCKETS
             .iter()
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn latencies_fall_into_javas_steps() {
-        let latencies = Latencies::default();
+        let latencies = LatencyHistogram::default();
         assert_eq!((latencies.max_ms(), latencies.within(0.99)), (0, 0.0));
         for ms in [0, 0, 0, 7, 10, 11, 12_000] {
             latencies.add(ms);

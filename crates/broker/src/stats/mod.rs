@@ -22,8 +22,8 @@ pub use histogram::Distribution;
 pub(crate) use histogram::{
     DELAY_SECONDS_BUCKETS, MESSAGE_BYTES_BUCKETS, TRANSACTION_SECONDS_BUCKETS,
 };
-pub(crate) use item::{Item, Tick};
-pub(crate) use latency::Latencies;
+pub(crate) use item::{StatsItem, Tick};
+pub(crate) use latency::LatencyHistogram;
 pub(crate) use topic::{GroupStats, QueueStats, TopicStats};
 
 const TICKS_PER_MINUTE: u32 = (60_000 / TICK_MS) as u32;
@@ -33,7 +33,7 @@ const ELAPSED_TICKS_MAX: i64 = 2 * DAY_MS / TICK_MS;
 /// The growth of a total per second, over about the last `W` milliseconds. An event changes only
 /// the total, and there is no timer.
 #[derive(Default)]
-struct RateOver<const W: i64> {
+struct WindowedRate<const W: i64> {
     window: AtomicI64,
     /// The total when the current window began.
     start: AtomicU64,
@@ -41,7 +41,7 @@ struct RateOver<const W: i64> {
     previous: AtomicU64,
 }
 
-impl<const W: i64> RateOver<W> {
+impl<const W: i64> WindowedRate<W> {
     /// Begins a new window if it is time. Meanwhile, another thread may count some events in the
     /// wrong window. That does not matter for a rate that people read.
     fn roll(&self, total: &AtomicU64, now: Millis) {
@@ -73,9 +73,9 @@ impl<const W: i64> RateOver<W> {
 #[derive(Default)]
 pub(crate) struct Counter {
     total: AtomicU64,
-    ten_seconds: RateOver<10_000>,
-    minute: RateOver<60_000>,
-    ten_minutes: RateOver<600_000>,
+    ten_seconds: WindowedRate<10_000>,
+    minute: WindowedRate<60_000>,
+    ten_minutes: WindowedRate<600_000>,
 }
 
 impl Counter {
@@ -101,7 +101,7 @@ impl Counter {
 
 /// The counters of the whole broker.
 #[derive(Default)]
-pub(crate) struct Counters {
+pub(crate) struct BrokerCounters {
     /// Messages that were stored for clients.
     pub put: Counter,
     pub put_bytes: AtomicU64,
@@ -113,19 +113,19 @@ pub(crate) struct Counters {
     /// Messages that clients got.
     pub got: Counter,
     /// Counted under the cluster's name: the messages of all topics, and those of users' topics.
-    pub broker_puts: Item,
-    pub broker_gets: Item,
-    pub user_puts: Item,
-    pub user_gets: Item,
-    pub put_latency: Latencies,
-    pub get_latency: Latencies,
+    pub broker_puts: StatsItem,
+    pub broker_gets: StatsItem,
+    pub user_puts: StatsItem,
+    pub user_gets: StatsItem,
+    pub put_latency: LatencyHistogram,
+    pub get_latency: LatencyHistogram,
     /// Heartbeats of consumer and producer groups.
-    pub consumer_beats: Item,
-    pub producer_beats: Item,
+    pub consumer_beats: StatsItem,
+    pub producer_beats: StatsItem,
     /// Totals of `user_puts` and `user_gets` at midnight, for the daily numbers in runtime
     /// information.
-    pub put_days: Days,
-    pub got_days: Days,
+    pub put_days: DailyTotals,
+    pub got_days: DailyTotals,
     tick: AtomicU32,
     /// When the next tick begins.
     tick_ends: AtomicI64,
@@ -133,7 +133,7 @@ pub(crate) struct Counters {
     topics_by_group: Mutex<HashMap<Box<str>, Vec<Weak<TopicStats>>>>,
 }
 
-impl Counters {
+impl BrokerCounters {
     pub(crate) fn new(now: Millis) -> Self {
         Self { tick_ends: AtomicI64::new(now.plus(TICK_MS).0), ..Self::default() }
     }
@@ -211,7 +211,7 @@ impl Counters {
 
 /// The totals at the last two midnights (UTC).
 #[derive(Default)]
-pub(crate) struct Days {
+pub(crate) struct DailyTotals {
     day: AtomicI64,
     yesterday_morning: AtomicU64,
     today_morning: AtomicU64,
@@ -219,7 +219,7 @@ pub(crate) struct Days {
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-impl Days {
+impl DailyTotals {
     /// Notes the total if a new day has begun.
     pub(crate) fn note(&self, total: u64, now: Millis) {
         let day = now.0.div_euclid(DAY_MS);
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn days_keep_the_totals_of_two_mornings() {
-        let days = Days::default();
+        let days = DailyTotals::default();
         days.note(10, Millis(DAY_MS));
         days.note(15, Millis(DAY_MS + 5));
         days.note(30, Millis(2 * DAY_MS));

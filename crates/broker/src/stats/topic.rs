@@ -11,7 +11,7 @@ use skua_protocol::sync::{read_lock, write_lock};
 use smol_str::SmolStr;
 
 use super::histogram::Histogram;
-use super::item::{Item, Tick};
+use super::item::{StatsItem, Tick};
 
 /// The counters of one topic. They stay when its configuration changes.
 // The fields of a send come first, so that they share lines of the CPU's cache.
@@ -19,8 +19,8 @@ use super::item::{Item, Tick};
 #[repr(C)]
 pub(crate) struct TopicStats {
     pub queues: QueueStats,
-    pub put_nums: Item,
-    pub put_size: Item,
+    pub put_nums: StatsItem,
+    pub put_size: StatsItem,
     pub sizes: Histogram,
     /// Seconds from the send of each committed message to its commit.
     pub commits: Histogram,
@@ -34,19 +34,19 @@ pub(crate) struct TopicStats {
 /// The sends to each queue, or the reads of a group from it: messages, bytes and milliseconds. Sorted by
 /// queue id.
 #[derive(Default)]
-pub(crate) struct QueueStats(RwLock<Vec<(i32, Item<3>)>>);
+pub(crate) struct QueueStats(RwLock<Vec<(i32, StatsItem<3>)>>);
 
 /// The messages of a topic that a group has read.
 #[derive(Default)]
 pub(crate) struct GroupStats {
-    pub get_nums: Item,
-    pub get_size: Item,
-    pub get_latency: Item,
+    pub get_nums: StatsItem,
+    pub get_size: StatsItem,
+    pub get_latency: StatsItem,
     /// Messages that were sent back for a retry.
-    pub send_back: Item,
+    pub send_back: StatsItem,
     /// Messages that come again, because a consumer sent them back or did not acknowledge them.
-    pub retries: Item,
-    pub acks: Item,
+    pub retries: StatsItem,
+    pub acks: StatsItem,
     pub dead_letters: AtomicU64,
     /// Popped messages that went to the retry topic.
     pub revived: AtomicU64,
@@ -97,20 +97,20 @@ impl QueueStats {
         }
         let mut queues = write_lock(&self.0);
         let at = position(&queues, queue).unwrap_or_else(|at| {
-            queues.insert(at, (queue, Item::default()));
+            queues.insert(at, (queue, StatsItem::default()));
             at
         });
         queues[at].1.add(values, 1, now);
     }
 
-    /// See [`Item::windows`].
+    /// See [`StatsItem::windows`].
     pub(crate) fn windows(&self, queue: i32, nth: usize, now: Tick) -> Option<BrokerStats> {
         let queues = read_lock(&self.0);
         queues[position(&queues, queue).ok()?].1.windows(nth, now)
     }
 }
 
-fn position(queues: &[(i32, Item<3>)], queue: i32) -> Result<usize, usize> {
+fn position(queues: &[(i32, StatsItem<3>)], queue: i32) -> Result<usize, usize> {
     match queues.get(queue as usize) {
         Some((id, _)) if *id == queue => Ok(queue as usize),
         _ => queues.binary_search_by_key(&queue, |(id, _)| *id),

@@ -4,7 +4,7 @@
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Epoch;
 
-use crate::table_change::Snapshot;
+use crate::table_change::MetadataSnapshot;
 
 /// A snapshot is written again only after this many times its bytes, which bounds its share of the log.
 const SNAPSHOT_SPACING_FACTOR: u64 = 3;
@@ -16,7 +16,7 @@ const REPLAY_BYTES_MIN: u64 = 1 << 20;
 const RECORDS_AFTER_SNAPSHOT_MAX: u64 = 4096;
 
 #[derive(Debug, Default)]
-pub(crate) struct TableLog {
+pub(crate) struct MetadataLogState {
     /// The epoch in which this broker writes the log.
     leads: Option<Epoch>,
     /// For a leader, the offset of its next record. For a follower, the offset of the first record
@@ -33,23 +33,23 @@ pub(crate) struct TableLog {
     /// When the disk first had no room for this leader's records.
     full_since: Option<Millis>,
     /// The newest snapshot that is complete before `next`, and before `kept`.
-    snapshot: Option<Snapshot>,
-    kept_snapshot: Option<Snapshot>,
+    snapshot: Option<MetadataSnapshot>,
+    kept_snapshot: Option<MetadataSnapshot>,
     /// The record with which this leader has completed `snapshot`.
     completed_at: u64,
-    lens: Lens,
+    lens: Lengths,
     /// Since when this follower has entries that are in no record, by the monotonic clock.
     pub differs_since: Option<Millis>,
     /// When this leader began its last draft, by the monotonic clock.
     pub drafted: Option<Millis>,
     /// The snapshot that this leader is writing.
-    pub draft: Option<Draft>,
-    pub source: Source,
+    pub draft: Option<PartialSnapshot>,
+    pub source: MetadataSource,
 }
 
 /// The bytes of the records of the newest snapshot, and of all records from its start on.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Lens {
+pub(crate) struct Lengths {
     pub snapshot: u64,
     pub replay: u64,
     /// The number of records after the snapshot.
@@ -58,7 +58,7 @@ pub(crate) struct Lens {
 
 /// Where the tables in memory come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum MetadataSource {
     /// They may differ from the log, so they must be restored from its snapshot.
     #[default]
     Unchecked,
@@ -69,8 +69,8 @@ pub(crate) enum Source {
 
 /// A snapshot that is not complete.
 #[derive(Debug)]
-pub(crate) struct Draft {
-    pub snapshot: Snapshot,
+pub(crate) struct PartialSnapshot {
+    pub snapshot: MetadataSnapshot,
     /// The bytes of its records so far.
     pub len: u64,
     /// The entries that must still be noted.
@@ -86,10 +86,10 @@ pub(crate) struct EntryName {
 
 /// The work that an answer waits for. With a number, all changes must be written once more after that round.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ticket(Option<u64>);
+pub(crate) struct CommitTicket(Option<u64>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum CommitStep {
     /// Write all changes to the log.
     Append,
     /// Wait until the group agrees on the log up to here. Then ask again.
@@ -97,7 +97,7 @@ pub(crate) enum Step {
     Done,
 }
 
-impl TableLog {
+impl MetadataLogState {
     pub(crate) fn from(next: u64) -> Self {
         Self { next, kept: next, ..Self::default() }
     }
@@ -132,13 +132,13 @@ impl TableLog {
         self.next = self.next.clamp(min.min(max), max);
         self.kept = self.kept.min(self.next);
         if is_torn {
-            self.source = Source::Unchecked;
+            self.source = MetadataSource::Unchecked;
         }
         is_torn
     }
 
     /// The newest snapshot that the group has agreed on.
-    pub(crate) fn kept_snapshot(&self) -> Option<Snapshot> {
+    pub(crate) fn kept_snapshot(&self) -> Option<MetadataSnapshot> {
         self.kept_snapshot
     }
 
@@ -151,43 +151,43 @@ impl TableLog {
     pub(crate) fn needed_from(&self) -> Option<u64> {
         let first =
             self.kept_snapshot.or(self.snapshot).or(self.draft.as_ref().map(|it| it.snapshot));
-        let is_unknown = self.source == Source::Unchecked && self.next > 0;
+        let is_unknown = self.source == MetadataSource::Unchecked && self.next > 0;
         first.map(|snapshot| snapshot.position).or(is_unknown.then_some(0))
     }
 
     /// The snapshot that the next record names. `has_all`: no change is left for a later record.
-    pub(crate) fn snapshot_for_record(&self, has_all: bool) -> Option<Snapshot> {
+    pub(crate) fn snapshot_for_record(&self, has_all: bool) -> Option<MetadataSnapshot> {
         let complete = self.draft.as_ref().filter(|draft| has_all && draft.left.is_empty());
         complete.map(|draft| draft.snapshot).or(self.snapshot)
     }
 
     /// This leader has appended a record of `len` bytes that names `snapshot`.
-    pub(crate) fn wrote(&mut self, snapshot: Option<Snapshot>, len: u64) {
+    pub(crate) fn wrote(&mut self, snapshot: Option<MetadataSnapshot>, len: u64) {
         self.lens.replay += len;
         self.lens.later_records += 1;
         let Some(draft) = &mut self.draft else { return };
         draft.len += len;
         if snapshot != self.snapshot {
-            self.lens = Lens { snapshot: draft.len, replay: draft.len, later_records: 0 };
+            self.lens = Lengths { snapshot: draft.len, replay: draft.len, later_records: 0 };
             self.completed_at = self.next - 1;
             (self.snapshot, self.draft) = (snapshot, None);
         }
     }
 
     /// This follower has applied a record of `len` bytes that names `snapshot`.
-    pub(crate) fn read(&mut self, snapshot: Option<Snapshot>, len: u64) {
+    pub(crate) fn read(&mut self, snapshot: Option<MetadataSnapshot>, len: u64) {
         self.lens.replay += len;
         self.lens.later_records += 1;
         if snapshot != self.snapshot {
-            self.source = Source::Unchecked;
+            self.source = MetadataSource::Unchecked;
         }
     }
 
     /// The tables were restored from `snapshot`, by reading `lens`. `None`: that has failed.
-    pub(crate) fn restored(&mut self, snapshot: Option<Snapshot>, lens: Option<Lens>) {
+    pub(crate) fn restored(&mut self, snapshot: Option<MetadataSnapshot>, lens: Option<Lengths>) {
         (self.snapshot, self.kept_snapshot) = (snapshot, snapshot);
         self.lens = lens.unwrap_or_default();
-        self.source = if lens.is_some() { Source::Log } else { Source::Files };
+        self.source = if lens.is_some() { MetadataSource::Log } else { MetadataSource::Files };
     }
 
     /// The end of the commit log from which a new snapshot is due. A snapshot keeps its file from
@@ -197,7 +197,7 @@ impl TableLog {
     /// `wanted_from` is of no use to some slave.
     pub(crate) fn snapshot_due_at(&self, file_len: u64, wanted_from: u64) -> u64 {
         let snapshot = self.snapshot.filter(|snapshot| snapshot.position >= wanted_from);
-        let Some(Snapshot { position, .. }) = snapshot else { return 1 };
+        let Some(MetadataSnapshot { position, .. }) = snapshot else { return 1 };
         let spacing = self.lens.snapshot.saturating_mul(SNAPSHOT_SPACING_FACTOR);
         if self.lens.replay > spacing.max(REPLAY_BYTES_MIN) {
             return 0;
@@ -251,7 +251,7 @@ impl TableLog {
     /// This broker does not write any more. Records may be gone that the group has not agreed on.
     pub(crate) fn give_up(&mut self) {
         if self.leads.take().is_some() {
-            self.source = Source::Unchecked;
+            self.source = MetadataSource::Unchecked;
         }
         self.draft = None;
         self.next = self.kept;
@@ -290,17 +290,17 @@ impl TableLog {
 
     /// A ticket for an answer that depends on all changes so far. `has_changes`: some are not in
     /// the log yet.
-    pub(crate) fn ticket(&self, has_changes: bool) -> Ticket {
-        Ticket(has_changes.then_some(self.rounds))
+    pub(crate) fn ticket(&self, has_changes: bool) -> CommitTicket {
+        CommitTicket(has_changes.then_some(self.rounds))
     }
 
     /// Only one round runs at a time. Answers that come meanwhile share the next round.
-    pub(crate) fn step(&self, ticket: Ticket, confirmed: PhysicalOffset) -> Step {
+    pub(crate) fn step(&self, ticket: CommitTicket, confirmed: PhysicalOffset) -> CommitStep {
         let is_in = ticket.0.is_none_or(|round| self.rounds > round);
         match self.end <= confirmed {
-            true if is_in => Step::Done,
-            true => Step::Append,
-            false => Step::Wait(self.end),
+            true if is_in => CommitStep::Done,
+            true => CommitStep::Append,
+            false => CommitStep::Wait(self.end),
         }
     }
 }

@@ -14,33 +14,33 @@ use skua_protocol::body::DataVersion;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
-use crate::table_change::{Change, Journal, LoggedTable};
+use crate::table_change::{DirtyKeys, MetadataRecord, ReplicatedTable};
 
 /// The name of the only entry. Its value is the end of the log after the loss.
 const LOG_END_KEY: &str = "logEnd";
 const NO_PAUSE: u64 = u64::MAX;
 
-pub(crate) struct Pause {
+pub(crate) struct ConsumePause {
     /// A copy of the entry for pulls, or [`NO_PAUSE`].
     log_end: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<PauseState>,
 }
 
 #[derive(Default)]
-struct State {
+struct PauseState {
     entry: Option<u64>,
     /// Since when this broker counts the time of the pause, on the monotonic clock.
     counted_since: Option<Millis>,
-    journal: Journal,
+    journal: DirtyKeys,
 }
 
-impl Default for Pause {
+impl Default for ConsumePause {
     fn default() -> Self {
         Self { log_end: AtomicU64::new(NO_PAUSE), state: Mutex::default() }
     }
 }
 
-impl Pause {
+impl ConsumePause {
     /// The records from here on are new. `None` outside of a pause.
     #[inline]
     pub(crate) fn log_end(&self) -> Option<PhysicalOffset> {
@@ -58,17 +58,22 @@ impl Pause {
         self.set(&mut state, entry);
     }
 
-    fn set(&self, state: &mut State, entry: Option<u64>) {
+    fn set(&self, state: &mut PauseState, entry: Option<u64>) {
         (state.entry, state.counted_since) = (entry, None);
         self.log_end.store(entry.unwrap_or(NO_PAUSE), Ordering::SeqCst);
     }
 
     /// Ends the pause when it has been counted for `pause_ms`. A slave counts only while it has no
     /// master that could end the pause. Returns when to call this again. Both times are monotonic.
-    pub(crate) fn run_due(&self, counter: Counter, pause_ms: i64, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(
+        &self,
+        counter: PauseTimerOwner,
+        pause_ms: i64,
+        now: Millis,
+    ) -> Option<Millis> {
         self.log_end()?;
         let mut state = lock(&self.state);
-        if counter == Counter::Nobody {
+        if counter == PauseTimerOwner::Nobody {
             state.counted_since = None;
             return None;
         }
@@ -78,7 +83,7 @@ impl Pause {
         }
         tracing::info!("the pause after a possible loss is over, so consumers get new messages");
         self.log_end.store(NO_PAUSE, Ordering::SeqCst);
-        if counter == Counter::Master {
+        if counter == PauseTimerOwner::Master {
             state.entry = None;
             state.journal.note(LOG_END_KEY);
         }
@@ -88,14 +93,14 @@ impl Pause {
 
 /// Who counts the time of a pause at this broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Counter {
+pub(crate) enum PauseTimerOwner {
     Master,
     /// A slave that will get no record from a Skua master.
     Slave,
     Nobody,
 }
 
-impl LoggedTable for Pause {
+impl ReplicatedTable for ConsumePause {
     fn begin_journal(&self) {
         lock(&self.state).journal.begin();
     }
@@ -112,16 +117,16 @@ impl LoggedTable for Pause {
         !lock(&self.state).journal.is_empty()
     }
 
-    fn take_changes(&self, change: &mut Change) {
-        let State { entry, journal, .. } = &mut *lock(&self.state);
+    fn take_changes(&self, change: &mut MetadataRecord) {
+        let PauseState { entry, journal, .. } = &mut *lock(&self.state);
         change.pause = journal.take(DataVersion::default(), 1, |_| *entry);
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         lock(&self.state).journal.put_back(change.pause.take());
     }
 
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.pause.take() else { return };
         let mut state = lock(&self.state);
         state.journal.replaced_by(&logged);

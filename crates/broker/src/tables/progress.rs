@@ -12,7 +12,7 @@ use skua_protocol::sync::lock;
 use skua_store::{Store, TimerCheckpoint};
 
 use crate::delay::DelayLevels;
-use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Journal, LoggedTable};
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
 
 // These two names sort first, so they are always in the same record.
 /// The timer has delivered the slots before this time.
@@ -25,16 +25,16 @@ const DELAY_LEVEL_PREFIX: &str = "level/";
 const TIMER_COUNT_PREFIX: &str = "waiting/";
 
 #[derive(Default)]
-pub(crate) struct Progress {
-    state: Mutex<State>,
+pub(crate) struct DeliveryProgress {
+    state: Mutex<ProgressState>,
     /// Held during a sample, so that older counts do not replace newer ones.
     sampling: Mutex<()>,
 }
 
 #[derive(Default)]
-struct State {
+struct ProgressState {
     numbers: BTreeMap<String, i64>,
-    journal: Journal,
+    journal: DirtyKeys,
     /// The number of messages in the wheel at the last sample.
     in_wheel: Option<i64>,
     /// The owners have not got these numbers yet.
@@ -44,7 +44,7 @@ struct State {
     unpublished: Option<BTreeSet<String>>,
 }
 
-impl State {
+impl ProgressState {
     fn get(&self, name: &str) -> i64 {
         self.numbers.get(name).copied().unwrap_or(0)
     }
@@ -72,7 +72,7 @@ impl State {
     }
 }
 
-impl Progress {
+impl DeliveryProgress {
     /// Notes the progress of this leader.
     pub(crate) fn sample(&self, delay: &DelayLevels, store: &Store) {
         let _sampling = lock(&self.sampling);
@@ -150,7 +150,7 @@ impl Progress {
     }
 }
 
-impl LoggedTable for Progress {
+impl ReplicatedTable for DeliveryProgress {
     fn begin_journal(&self) {
         lock(&self.state).journal.begin();
     }
@@ -167,17 +167,17 @@ impl LoggedTable for Progress {
         lock(&self.state).numbers.keys().cloned().collect()
     }
 
-    fn take_changes(&self, change: &mut Change) {
-        let State { numbers, journal, .. } = &mut *lock(&self.state);
+    fn take_changes(&self, change: &mut MetadataRecord) {
+        let ProgressState { numbers, journal, .. } = &mut *lock(&self.state);
         let number = |name: &str| numbers.get(name).copied();
         change.progress = journal.take(DataVersion::default(), CONFIGS_PER_RECORD_MAX, number);
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         lock(&self.state).journal.put_back(change.progress.take());
     }
 
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.progress.take() else { return };
         let mut state = lock(&self.state);
         state.journal.replaced_by(&logged);

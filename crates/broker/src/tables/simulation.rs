@@ -20,7 +20,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, RequestCode, ResponseCode, json};
 use skua_seeds::each;
 
-use world::{Expected, Key, QUEUE_COUNT, World};
+use world::{ExpectedEntries, Key, MetadataSimulation, QUEUE_COUNT};
 
 const SEED_COUNT: u64 = 200;
 const STEPS_PER_RUN: usize = 120;
@@ -83,7 +83,7 @@ fn delete(key: Key) -> Command {
     }
 }
 
-impl World {
+impl MetadataSimulation {
     /// A client sends a request.
     fn client(&mut self) {
         let at = self.client_of();
@@ -92,7 +92,7 @@ impl World {
             0..=2 => {
                 let queue = self.dice.below(QUEUE_COUNT as u64) as i32;
                 // A queue has one consumer, which waits for its answer.
-                let is_of = |asked: &Expected| matches!(asked, Expected::Commit { queue: of, .. } if *of == queue);
+                let is_of = |asked: &ExpectedEntries| matches!(asked, ExpectedEntries::Commit { queue: of, .. } if *of == queue);
                 if self.calls.iter().any(|call| is_of(&call.asked)) {
                     return;
                 }
@@ -102,20 +102,20 @@ impl World {
                 if self.dice.one_in(3) {
                     self.begin_one_way(at, request);
                 } else {
-                    self.begin(at, request, Expected::Commit { queue, offset });
+                    self.begin(at, request, ExpectedEntries::Commit { queue, offset });
                 }
             }
             3..=5 => {
                 let queue = self.dice.below(QUEUE_COUNT as u64) as i32;
                 let floor = self.told[queue as usize];
-                self.begin(at, query(queue), Expected::Offset { queue, floor });
+                self.begin(at, query(queue), ExpectedEntries::Offset { queue, floor });
             }
             6..=8 => self.change(at),
             9 => {
                 let topic = *self.dice.pick(&TOPICS);
                 let (group, queue) = (*self.dice.pick(&GROUPS), self.dice.below(2) as i32);
                 let offset = self.dice.below(9) as i64;
-                self.begin(at, commit(group, topic, queue, offset), Expected::Nothing);
+                self.begin(at, commit(group, topic, queue, offset), ExpectedEntries::Nothing);
             }
             10 => {
                 let request = Command::request(&InvokeBrokerToResetOffset {
@@ -126,13 +126,13 @@ impl World {
                     queue_id: None,
                     offset: None,
                 });
-                self.begin(at, request, Expected::Nothing);
+                self.begin(at, request, ExpectedEntries::Nothing);
             }
             _ => {
                 let name = format!("sent{}", self.next_number());
                 let message = self.group.at(at).message(&name, 0, "");
                 let request = Command::request(&message).with_body(b"x".to_vec());
-                self.begin(at, request, Expected::Sent(name));
+                self.begin(at, request, ExpectedEntries::Sent(name));
             }
         }
     }
@@ -148,7 +148,11 @@ impl World {
             4 | 5 => Key::Offset(DELETABLE_GROUP),
             _ => Key::Readable(GROUP, topic),
         };
-        if self.calls.iter().any(|call| matches!(call.asked, Expected::Set(of, _) if of == key)) {
+        if self
+            .calls
+            .iter()
+            .any(|call| matches!(call.asked, ExpectedEntries::Set(of, _) if of == key))
+        {
             return;
         }
         let number = self.next_number();
@@ -172,7 +176,7 @@ impl World {
             Key::Group(name) => (Some(number), make_group(name, number)),
         };
         self.known.remove(&key);
-        self.begin(at, request, Expected::Set(key, value));
+        self.begin(at, request, ExpectedEntries::Set(key, value));
     }
 
     fn step(&mut self) {
@@ -212,7 +216,7 @@ impl World {
 #[test]
 fn answered_table_changes_survive_every_change_of_leader() {
     let answers: Vec<u64> = each(SEED_COUNT, |seed| {
-        let mut world = World::new(seed);
+        let mut world = MetadataSimulation::new(seed);
         for _ in 0..STEPS_PER_RUN {
             if world.is_near_the_files_end() {
                 break;

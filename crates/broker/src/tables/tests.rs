@@ -42,7 +42,7 @@ fn lead(test: &TestBroker, term: i64) {
     assert!(test.store.open_appends().is_some());
     drop(
         test.broker
-            .lead(term, crate::Succession::Clean, test.now)
+            .lead(term, crate::LogCompleteness::Clean, test.now)
             .expect("nothing fails on this disk"),
     );
     // A new leader writes its first record at once.
@@ -258,7 +258,7 @@ fn a_master_that_has_lost_leadership_does_not_answer() {
     drop(
         leader
             .broker
-            .lead(3, crate::Succession::Clean, leader.now)
+            .lead(3, crate::LogCompleteness::Clean, leader.now)
             .expect("nothing fails on this disk"),
     );
     assert!(leader.broker.agreement().leads_tables());
@@ -517,7 +517,7 @@ fn a_slave_that_becomes_master_goes_on_with_locks_and_ordered_pops() {
     assert_eq!(master.call(pop_in_order()).code, 0);
     let slave = TestBroker::with("brokerRole=SLAVE\nbrokerId=1");
     slave.copy_log(&master);
-    drop(slave.broker.lead(0, crate::Succession::Clean, slave.now).expect("the disk works"));
+    drop(slave.broker.lead(0, crate::LogCompleteness::Clean, slave.now).expect("the disk works"));
     assert!(!takes_lock(&slave, "two"));
     assert!(takes_lock(&slave, "one"));
     assert_ne!(slave.call(pop_in_order()).code, 0, "it is hidden");
@@ -530,7 +530,8 @@ fn the_next_release_writes_its_new_format_only_after_the_operator_has_asked() {
         assert_eq!(test.call(make_topic(topic, 1)).code, 0);
         test.settle_tables();
         let records = test.stored(names::METADATA_TOPIC, 0).split_off(before);
-        let format = |it: &Message| json::from_trusted::<Change>(&it.body).expect("JSON").format;
+        let format =
+            |it: &Message| json::from_trusted::<MetadataRecord>(&it.body).expect("JSON").format;
         std::collections::BTreeSet::from_iter(records.iter().map(format))
     };
     let test = TestBroker::new();

@@ -1,5 +1,5 @@
 use super::*;
-use crate::files::Files;
+use crate::files::ConfigStorage;
 use crate::files::tests::MemoryFiles;
 
 const NOW: Millis = Millis(1_000);
@@ -26,8 +26,8 @@ fn open(files: &Arc<MemoryFiles>) -> TopicTable {
     table
 }
 
-fn asked(topic: &str, queues: i32) -> AutoCreate<'_> {
-    AutoCreate { topic, template: AUTO_CREATE_TOPIC, queues, sys_flag: 0, message_type: None }
+fn asked(topic: &str, queues: i32) -> AutoCreateTopic<'_> {
+    AutoCreateTopic { topic, template: AUTO_CREATE_TOPIC, queues, sys_flag: 0, message_type: None }
 }
 
 #[test]
@@ -61,8 +61,8 @@ fn nothing_is_inherited_where_that_is_not_allowed() {
     let table = open(&Arc::default());
     let none = |asked, enabled| table.auto_create(asked, enabled, NOW).expect("no file").is_none();
     assert!(none(asked("T", 4), false));
-    assert!(none(AutoCreate { template: "BenchmarkTest", ..asked("T", 4) }, true));
-    assert!(none(AutoCreate { template: "NoSuchTopic", ..asked("T", 4) }, true));
+    assert!(none(AutoCreateTopic { template: "BenchmarkTest", ..asked("T", 4) }, true));
+    assert!(none(AutoCreateTopic { template: "NoSuchTopic", ..asked("T", 4) }, true));
     assert!(!table.contains("T"));
 }
 

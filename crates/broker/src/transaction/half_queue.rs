@@ -8,29 +8,29 @@
 //! hold up the offset.
 //!
 //! Some producers do not want to be asked for a time. RocketMQ stores their half messages again in
-//! each round. Here they stay where they are ([`Immune`]) and hold up the offset, until the log after
+//! each round. Here they stay where they are ([`ImmuneHalfMessage`]) and hold up the offset, until the log after
 //! them is much longer than they are, or their file is due for deletion. So these messages never make
 //! the log more than twice as long.
 //!
 //! Java reads the op queue in each round. Skua reads it only at the start, and then keeps the state
 //! in memory, even before the op messages are written. The copies of a half message are recognised
-//! by their [`Identity`]. So no message is committed twice, whatever producers and the network
+//! by their [`HalfMessageHash`]. So no message is committed twice, whatever producers and the network
 //! repeat.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use skua_protocol::Millis;
 
-use super::ranges::Ranges;
+use super::ranges::OffsetRanges;
 
 /// A hash that all copies of one half message have in common, and no other half message has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Identity(pub u128);
+pub(crate) struct HalfMessageHash(pub u128);
 
 /// The facts about a half message that matter here.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Half {
-    pub identity: Identity,
+pub(crate) struct HalfMessageInfo {
+    pub identity: HalfMessageHash,
     pub born: Millis,
     pub stored: Millis,
     /// How often a producer was asked; `None` if the message is unchanged since it was sent.
@@ -44,7 +44,7 @@ pub(crate) struct Half {
     pub size: u64,
 }
 
-impl Half {
+impl HalfMessageInfo {
     /// The sender chooses its own time, so a time in the future does not count.
     pub(crate) fn immune_until(&self) -> Millis {
         self.born.min(self.stored).plus(self.immunity_ms.unwrap_or(0))
@@ -53,7 +53,7 @@ impl Half {
 
 /// A half message whose producer does not want to be asked yet.
 #[derive(Clone, Copy, Debug)]
-struct Immune {
+struct ImmuneHalfMessage {
     until: Millis,
     physical_offset: u64,
     size: u64,
@@ -61,7 +61,7 @@ struct Immune {
 
 /// When producers are asked.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rules {
+pub(crate) struct TransactionCheckOptions {
     /// The broker may have refused or missed answers before this time.
     pub answers_since: Millis,
     /// `transactionTimeOut`
@@ -85,7 +85,7 @@ pub(crate) enum GiveUpReason {
 
 /// The next step for a half message that is not settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NextAction {
+pub(crate) enum CheckAction {
     /// Skip it, because a later copy replaces it.
     Superseded,
     /// Wait. Later messages must wait, too.
@@ -118,7 +118,7 @@ pub(crate) struct TransactionOffsets {
 
 /// An op message that a start still needs.
 #[derive(Debug)]
-struct Op {
+struct OpMessage {
     offset: u64,
     /// The last half message that the op message settles.
     last_half: u64,
@@ -128,23 +128,23 @@ struct Op {
 pub(crate) struct HalfQueue {
     /// All half messages before this offset are settled, except those in `immune`.
     next: u64,
-    immune: BTreeMap<u64, Immune>,
+    immune: BTreeMap<u64, ImmuneHalfMessage>,
     /// The same messages, by the end of their time.
     immune_until: BTreeSet<(Millis, u64)>,
     immune_len: u64,
     /// Messages in `immune` before this offset are stored again.
     moves_before: u64,
     /// Settled half messages from `next` on.
-    settled: Ranges,
+    settled: OffsetRanges,
     /// Settled half messages that are in no op message yet.
     unwritten: VecDeque<u64>,
     unwritten_len: usize,
     last_write: Millis,
-    ops: VecDeque<Op>,
+    ops: VecDeque<OpMessage>,
     op_next: u64,
     /// The current offset of each half message that was stored again.
-    copies: HashMap<Identity, u64>,
-    copies_by_offset: BTreeMap<u64, Identity>,
+    copies: HashMap<HalfMessageHash, u64>,
+    copies_by_offset: BTreeMap<u64, HalfMessageHash>,
     /// The value of `next` in the last result of [`progress`](Self::progress).
     noted: u64,
 }
@@ -157,7 +157,7 @@ impl HalfQueue {
             immune_until: BTreeSet::new(),
             immune_len: 0,
             moves_before: 0,
-            settled: Ranges::default(),
+            settled: OffsetRanges::default(),
             unwritten: VecDeque::new(),
             unwritten_len: 0,
             last_write: now,
@@ -190,14 +190,14 @@ impl HalfQueue {
             last_half = last_half.max(Some(half));
         }
         if let Some(last_half) = last_half {
-            self.ops.push_back(Op { offset, last_half });
+            self.ops.push_back(OpMessage { offset, last_half });
         } else if self.ops.is_empty() {
             self.op_next = offset + 1;
         }
     }
 
     /// Adds a half message of the queue.
-    pub(crate) fn found_half(&mut self, offset: u64, half: &Half) {
+    pub(crate) fn found_half(&mut self, offset: u64, half: &HalfMessageInfo) {
         if half.is_copy {
             self.set_copy(half.identity, offset);
         }
@@ -222,7 +222,11 @@ impl HalfQueue {
     // ---- settling
 
     /// `identity` is called only if there are copies, because it computes a hash.
-    pub(crate) fn state_of(&self, offset: u64, identity: impl FnOnce() -> Identity) -> HalfState {
+    pub(crate) fn state_of(
+        &self,
+        offset: u64,
+        identity: impl FnOnce() -> HalfMessageHash,
+    ) -> HalfState {
         let live = match self.has_copies().then(identity).and_then(|it| self.copies.get(&it)) {
             Some(&copy) if copy > offset => copy,
             _ => offset,
@@ -296,13 +300,13 @@ impl HalfQueue {
             last_half = last_half.max(half);
         }
         self.last_write = now;
-        self.ops.push_back(Op { offset, last_half });
+        self.ops.push_back(OpMessage { offset, last_half });
     }
 
     // ---- rounds
 
     /// Begins a round. `log_end` is the end of the log.
-    pub(crate) fn begin_round(&mut self, log_end: u64, rules: &Rules) {
+    pub(crate) fn begin_round(&mut self, log_end: u64, rules: &TransactionCheckOptions) {
         let kept = rules.log_kept + 2 * self.immune_len;
         let first = self.immune.first_key_value().map(|(_, first)| first.physical_offset);
         let must_move =
@@ -328,12 +332,12 @@ impl HalfQueue {
     }
 
     /// Leaves a half message where it is, because its producer does not want to be asked yet.
-    pub(crate) fn leave(&mut self, offset: u64, half: &Half) {
+    pub(crate) fn leave(&mut self, offset: u64, half: &HalfMessageInfo) {
         self.remove_immune(offset);
         let until = half.immune_until();
         self.immune.insert(
             offset,
-            Immune { until, physical_offset: half.physical_offset, size: half.size },
+            ImmuneHalfMessage { until, physical_offset: half.physical_offset, size: half.size },
         );
         self.immune_until.insert((until, offset));
         self.immune_len += half.size;
@@ -352,40 +356,40 @@ impl HalfQueue {
     pub(crate) fn next_action(
         &self,
         offset: u64,
-        half: &Half,
+        half: &HalfMessageInfo,
         log_end: u64,
         now: Millis,
-        rules: &Rules,
-    ) -> NextAction {
+        rules: &TransactionCheckOptions,
+    ) -> CheckAction {
         if self.copies.get(&half.identity).is_some_and(|&copy| copy > offset) {
-            return NextAction::Superseded;
+            return CheckAction::Superseded;
         }
         let age = now.since(half.born);
         // Each question stores the message again. If the last answer may be lost, ask once more.
         let may_give_up = half.stored >= rules.answers_since;
         if may_give_up && half.checks.is_some_and(|checks| checks >= rules.check_max) {
-            return NextAction::GiveUp(GiveUpReason::AskedTooOften);
+            return CheckAction::GiveUp(GiveUpReason::AskedTooOften);
         }
         if may_give_up && age > rules.reserved_ms {
-            return NextAction::GiveUp(GiveUpReason::TooOld);
+            return CheckAction::GiveUp(GiveUpReason::TooOld);
         }
         if half.physical_offset >= log_end {
-            return NextAction::Wait;
+            return CheckAction::Wait;
         }
         match half.immunity_ms {
             Some(_) if now <= half.immune_until() => {
                 if offset < self.moves_before {
-                    NextAction::PutBack
+                    CheckAction::PutBack
                 } else {
-                    NextAction::Leave
+                    CheckAction::Leave
                 }
             }
             // Java: a message whose time is in the future, by the sender's clock, is asked about at
             // once. The broker's clock limits the wait, because all later messages wait, too.
             None if age >= 0 && age.max(now.since(half.stored)) <= rules.timeout_ms => {
-                NextAction::Wait
+                CheckAction::Wait
             }
-            _ => NextAction::Ask { checks: half.checks.unwrap_or(0).saturating_add(1) },
+            _ => CheckAction::Ask { checks: half.checks.unwrap_or(0).saturating_add(1) },
         }
     }
 
@@ -419,7 +423,7 @@ impl HalfQueue {
     }
 
     /// Notes that the half message at `offset` was stored again at `copy`.
-    pub(crate) fn moved(&mut self, offset: u64, identity: Identity, copy: u64) {
+    pub(crate) fn moved(&mut self, offset: u64, identity: HalfMessageHash, copy: u64) {
         self.set_copy(identity, copy);
         self.finish(offset);
     }
@@ -430,11 +434,11 @@ impl HalfQueue {
     }
 
     /// Notes a half message that an operator has stored again.
-    pub(crate) fn resumed(&mut self, identity: Identity, copy: u64) {
+    pub(crate) fn resumed(&mut self, identity: HalfMessageHash, copy: u64) {
         self.set_copy(identity, copy);
     }
 
-    fn set_copy(&mut self, identity: Identity, offset: u64) {
+    fn set_copy(&mut self, identity: HalfMessageHash, offset: u64) {
         if let Some(old) = self.copies.insert(identity, offset) {
             self.copies_by_offset.remove(&old);
         }

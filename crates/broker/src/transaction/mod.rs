@@ -16,7 +16,7 @@ use crate::files::SaveError;
 
 /// Why the work on transactions, or the work of an acting slave, has stopped for now.
 #[derive(Debug, thiserror::Error)]
-pub enum WorkError {
+pub enum TransactionError {
     #[error(transparent)]
     Append(#[from] AppendError),
     #[error(transparent)]

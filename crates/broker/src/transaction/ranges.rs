@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 /// The first offset of each range, and the offset after its last.
 #[derive(Debug, Default)]
-pub(crate) struct Ranges(BTreeMap<u64, u64>);
+pub(crate) struct OffsetRanges(BTreeMap<u64, u64>);
 
-impl Ranges {
+impl OffsetRanges {
     pub(crate) fn contains(&self, offset: u64) -> bool {
         self.end_of(offset).is_some()
     }
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn it_is_the_same_set_as_one_without_runs() {
-        let (mut ranges, mut model) = (Ranges::default(), BTreeSet::new());
+        let (mut ranges, mut model) = (OffsetRanges::default(), BTreeSet::new());
         let mut random = 1u64;
         for step in 0..4000 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -15,15 +15,19 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_seeds::Random;
 
 use super::half_queue::{
-    GiveUpReason, Half, HalfQueue, HalfState, Identity, Rules, TransactionOffsets,
+    GiveUpReason, HalfMessageHash, HalfMessageInfo, HalfQueue, HalfState, TransactionCheckOptions,
+    TransactionOffsets,
 };
-use super::work::{self, Chunk, Committed, Copied, Queues, Round, Turn};
+use super::work::{
+    self, CheckOutcome, CheckRound, CommittedMessage, MessageChunk, RequeuedHalfMessage,
+    TransactionQueues,
+};
 
 const SEED_COUNT: u64 = 3000;
 const STEPS_PER_RUN: u64 = 120;
 const OP_SIZE_MAX: usize = 12;
 const OP_INTERVAL_MS: i64 = 300;
-const CHECK_OPTIONS: Rules = Rules {
+const CHECK_OPTIONS: TransactionCheckOptions = TransactionCheckOptions {
     answers_since: Millis(i64::MIN),
     timeout_ms: 1000,
     check_max: 6,
@@ -36,7 +40,7 @@ const CHECK_OPTIONS: Rules = Rules {
 struct Message {
     /// The number of the transaction.
     id: u64,
-    half: Half,
+    half: HalfMessageInfo,
     position: usize,
 }
 
@@ -123,21 +127,21 @@ impl Log {
         queue: &RefCell<Vec<usize>>,
         from: u64,
         read: impl Fn(&Record) -> T,
-    ) -> Chunk<T> {
+    ) -> MessageChunk<T> {
         let (queue, records) = (queue.borrow(), self.records.borrow());
         let positions = queue.iter().skip(from as usize).take(3);
         let positions = positions.filter(|&&position| position < self.dispatched.get());
         let messages: Vec<_> =
             (from..).zip(positions.map(|&position| read(&records[position]))).collect();
-        Chunk { next: from + messages.len() as u64, messages }
+        MessageChunk { next: from + messages.len() as u64, messages }
     }
 }
 
-impl Queues for Log {
+impl TransactionQueues for Log {
     type Message = Message;
     type Error = &'static str;
 
-    fn half_messages(&self, from: u64) -> Result<Chunk<Message>, Self::Error> {
+    fn half_messages(&self, from: u64) -> Result<MessageChunk<Message>, Self::Error> {
         Ok(self.chunk(&self.halves, from, |record| match record {
             Record::Half(message) => message.clone(),
             other => panic!("{other:?} in the half queue"),
@@ -152,28 +156,28 @@ impl Queues for Log {
         self.len() as u64
     }
 
-    fn op_messages(&self, from: u64) -> Result<Chunk<Vec<u64>>, Self::Error> {
+    fn op_messages(&self, from: u64) -> Result<MessageChunk<Vec<u64>>, Self::Error> {
         Ok(self.chunk(&self.ops, from, |record| match record {
             Record::Op(halves) => halves.clone(),
             other => panic!("{other:?} in the op queue"),
         }))
     }
 
-    fn committed_since(&self, half: &Message) -> Result<Vec<Committed>, Self::Error> {
+    fn committed_since(&self, half: &Message) -> Result<Vec<CommittedMessage>, Self::Error> {
         let records = self.records.borrow();
         let finals = records[half.position..].iter().filter_map(|record| match record {
             Record::Final { half_position, .. } => {
                 let half_offset = self.halves.borrow().binary_search(half_position).ok()? as u64;
                 let identity = self.half_at(half_offset)?.half.identity;
-                Some(Committed { half_offset, identity })
+                Some(CommittedMessage { half_offset, identity })
             }
             _ => None,
         });
         Ok(finals.collect())
     }
 
-    fn half(&self, message: &Message) -> Half {
-        Half { physical_offset: message.position as u64, ..message.half }
+    fn half(&self, message: &Message) -> HalfMessageInfo {
+        HalfMessageInfo { physical_offset: message.position as u64, ..message.half }
     }
 
     fn is_for_ever(_: &Self::Error) -> bool {
@@ -185,18 +189,18 @@ impl Queues for Log {
         message: &Message,
         checks: Option<i32>,
         now: Millis,
-    ) -> Result<Copied, Self::Error> {
-        let half = Half {
+    ) -> Result<RequeuedHalfMessage, Self::Error> {
+        let half = HalfMessageInfo {
             checks: checks.or(message.half.checks),
             is_copy: true,
             stored: now,
             ..message.half
         };
         let queue_offset = self.append_half(Message { half, ..message.clone() })?;
-        Ok(Copied { queue_offset, physical_offset: PhysicalOffset(0) })
+        Ok(RequeuedHalfMessage { queue_offset, physical_offset: PhysicalOffset(0) })
     }
 
-    fn ask(&self, message: &Message, _: i32, copy: Copied) {
+    fn ask(&self, message: &Message, _: i32, copy: RequeuedHalfMessage) {
         self.asked.borrow_mut().push((message.id, copy.queue_offset));
     }
 
@@ -213,13 +217,13 @@ impl Queues for Log {
 
 /// The history of a transaction.
 #[derive(Debug, Default)]
-struct Fate {
+struct TransactionHistory {
     acknowledged: bool,
     said_commit: bool,
     said_roll_back: bool,
 }
 
-struct World {
+struct TransactionSimulation {
     random: Random,
     log: Log,
     queue: Mutex<HalfQueue>,
@@ -227,15 +231,15 @@ struct World {
     /// The consumer offsets in memory, and those in their file.
     kept: TransactionOffsets,
     saved: TransactionOffsets,
-    round: Option<Round>,
-    fates: BTreeMap<u64, Fate>,
+    round: Option<CheckRound>,
+    fates: BTreeMap<u64, TransactionHistory>,
     /// Decisions that have not arrived yet: the transaction, the offset that the producer knows,
     /// and whether it commits.
     on_the_way: Vec<(u64, u64, bool)>,
     producers_live: bool,
 }
 
-impl World {
+impl TransactionSimulation {
     fn new(seed: u64) -> Self {
         let zero = TransactionOffsets { half: 0, op: 0 };
         let now = Millis(1_000_000);
@@ -262,8 +266,8 @@ impl World {
             1 => self.now.plus(-2000),
             _ => self.now,
         };
-        let half = Half {
-            identity: Identity(id.into()),
+        let half = HalfMessageInfo {
+            identity: HalfMessageHash(id.into()),
             born,
             stored: self.now,
             checks: None,
@@ -272,7 +276,7 @@ impl World {
             physical_offset: 0,
             size: 1,
         };
-        let mut fate = Fate::default();
+        let mut fate = TransactionHistory::default();
         if let Ok(offset) = self.log.append_half(Message { id, half, position: 0 }) {
             // If the answer is lost, the producer decides only when it is asked.
             if !self.random.one_in(8) {
@@ -341,7 +345,9 @@ impl World {
             None => work::begin_round(&self.queue, &self.log, &CHECK_OPTIONS),
         };
         self.round = Some(round);
-        if work::check(&self.queue, &self.log, round, self.now, &CHECK_OPTIONS)? == Turn::Done {
+        if work::check(&self.queue, &self.log, round, self.now, &CHECK_OPTIONS)?
+            == CheckOutcome::Done
+        {
             self.round = None;
         }
         Ok(())
@@ -479,7 +485,7 @@ impl World {
 }
 
 fn run(seed: u64) {
-    let mut world = World::new(seed);
+    let mut world = TransactionSimulation::new(seed);
     for _ in 0..STEPS_PER_RUN {
         world.step();
     }

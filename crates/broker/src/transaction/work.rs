@@ -7,14 +7,15 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::half_queue::{
-    GiveUpReason, Half, HalfQueue, HalfState, Identity, NextAction, Rules, TransactionOffsets,
+    CheckAction, GiveUpReason, HalfMessageHash, HalfMessageInfo, HalfQueue, HalfState,
+    TransactionCheckOptions, TransactionOffsets,
 };
 
 /// Half messages that are checked before other timed work gets its turn.
 const SCANNED_MESSAGES_MAX: usize = 512;
 
 /// Some messages of a queue.
-pub(crate) struct Chunk<T> {
+pub(crate) struct MessageChunk<T> {
     pub messages: Vec<(u64, T)>,
     /// The offset for the next call. If there is no message yet, the same offset as in this call.
     pub next: u64,
@@ -22,34 +23,34 @@ pub(crate) struct Chunk<T> {
 
 /// A committed message in the log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Committed {
+pub(crate) struct CommittedMessage {
     /// Queue offset of its half message.
     pub half_offset: u64,
-    pub identity: Identity,
+    pub identity: HalfMessageHash,
 }
 
 /// The offsets of a half message that was stored again.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Copied {
+pub(crate) struct RequeuedHalfMessage {
     pub queue_offset: u64,
     pub physical_offset: PhysicalOffset,
 }
 
 /// The storage of the half queue and the op queue.
-pub(crate) trait Queues {
+pub(crate) trait TransactionQueues {
     type Message;
     type Error: std::fmt::Display;
 
-    fn half_messages(&self, from: u64) -> Result<Chunk<Self::Message>, Self::Error>;
+    fn half_messages(&self, from: u64) -> Result<MessageChunk<Self::Message>, Self::Error>;
     /// The half message at `offset`; `None` if it has expired.
     fn half_message(&self, offset: u64) -> Result<Option<Self::Message>, Self::Error>;
     /// The end of the log.
     fn log_end(&self) -> u64;
     /// The offsets of the half messages that each op message settles.
-    fn op_messages(&self, from: u64) -> Result<Chunk<Vec<u64>>, Self::Error>;
+    fn op_messages(&self, from: u64) -> Result<MessageChunk<Vec<u64>>, Self::Error>;
     /// Messages that were committed after the half message was stored.
-    fn committed_since(&self, half: &Self::Message) -> Result<Vec<Committed>, Self::Error>;
-    fn half(&self, message: &Self::Message) -> Half;
+    fn committed_since(&self, half: &Self::Message) -> Result<Vec<CommittedMessage>, Self::Error>;
+    fn half(&self, message: &Self::Message) -> HalfMessageInfo;
     /// Carries out the decision that an acting slave got about an open transaction. Returns false if
     /// the transaction stays open.
     fn adopt_decision(&self, _: &Self::Message, _: Millis) -> bool {
@@ -65,9 +66,9 @@ pub(crate) trait Queues {
         message: &Self::Message,
         checks: Option<i32>,
         now: Millis,
-    ) -> Result<Copied, Self::Error>;
+    ) -> Result<RequeuedHalfMessage, Self::Error>;
     /// Asks a producer about a half message that is now at `copy`.
-    fn ask(&self, message: &Self::Message, checks: i32, copy: Copied);
+    fn ask(&self, message: &Self::Message, checks: i32, copy: RequeuedHalfMessage);
     fn give_up(
         &self,
         message: &Self::Message,
@@ -79,7 +80,7 @@ pub(crate) trait Queues {
 }
 
 /// Reads both queues, from the saved offsets on.
-pub(crate) fn load<Q: Queues>(
+pub(crate) fn load<Q: TransactionQueues>(
     queues: &Q,
     progress: TransactionOffsets,
     now: Millis,
@@ -127,39 +128,43 @@ pub(crate) fn load<Q: Queues>(
 
 /// A round in which producers are asked.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Round {
+pub(crate) struct CheckRound {
     /// The end of the log when the round began. Later half messages wait for the next round.
     log_end: u64,
 }
 
 /// Begins a round.
-pub(crate) fn begin_round<Q: Queues>(queue: &Mutex<HalfQueue>, queues: &Q, rules: &Rules) -> Round {
+pub(crate) fn begin_round<Q: TransactionQueues>(
+    queue: &Mutex<HalfQueue>,
+    queues: &Q,
+    rules: &TransactionCheckOptions,
+) -> CheckRound {
     let log_end = queues.log_end();
     lock(queue).begin_round(log_end, rules);
-    Round { log_end }
+    CheckRound { log_end }
 }
 
 /// How a turn of work ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum CheckOutcome {
     /// There are more messages to check.
     GoOn,
     Done,
 }
 
 /// Checks half messages until one must wait, the queue ends, or the turn is over.
-pub(crate) fn check<Q: Queues>(
+pub(crate) fn check<Q: TransactionQueues>(
     queue: &Mutex<HalfQueue>,
     queues: &Q,
-    round: Round,
+    round: CheckRound,
     now: Millis,
-    rules: &Rules,
-) -> Result<Turn, Q::Error> {
+    rules: &TransactionCheckOptions,
+) -> Result<CheckOutcome, Q::Error> {
     let mut looked_at = 0;
     loop {
         let Some(offset) = lock(queue).next_immune(now) else { break };
         if looked_at >= SCANNED_MESSAGES_MAX {
-            return Ok(Turn::GoOn);
+            return Ok(CheckOutcome::GoOn);
         }
         looked_at += 1;
         match queues.half_message(offset)? {
@@ -167,7 +172,8 @@ pub(crate) fn check<Q: Queues>(
                 let queue = lock(queue);
                 // Its producer may have settled it meanwhile.
                 if queue.is_immune(offset)
-                    && work_on(queue, queues, (offset, &message), round, now, rules)? == Turn::Done
+                    && work_on(queue, queues, (offset, &message), round, now, rules)?
+                        == CheckOutcome::Done
                 {
                     break;
                 }
@@ -184,7 +190,7 @@ pub(crate) fn check<Q: Queues>(
         let chunk = queues.half_messages(from)?;
         if chunk.messages.is_empty() {
             if chunk.next == from {
-                return Ok(Turn::Done);
+                return Ok(CheckOutcome::Done);
             }
             lock(queue).pass_to(chunk.next);
             continue;
@@ -198,30 +204,31 @@ pub(crate) fn check<Q: Queues>(
             }
             // Messages before this one have expired.
             queue.pass_to(offset);
-            if work_on(queue, queues, (offset, &message), round, now, rules)? == Turn::Done {
-                return Ok(Turn::Done);
+            if work_on(queue, queues, (offset, &message), round, now, rules)? == CheckOutcome::Done
+            {
+                return Ok(CheckOutcome::Done);
             }
         }
     }
-    Ok(Turn::GoOn)
+    Ok(CheckOutcome::GoOn)
 }
 
-/// Does the next work on one half message. Returns [`Turn::Done`] if the message and all later ones
+/// Does the next work on one half message. Returns [`CheckOutcome::Done`] if the message and all later ones
 /// must wait.
-fn work_on<Q: Queues>(
+fn work_on<Q: TransactionQueues>(
     mut queue: MutexGuard<'_, HalfQueue>,
     queues: &Q,
     (offset, message): (u64, &Q::Message),
-    round: Round,
+    round: CheckRound,
     now: Millis,
-    rules: &Rules,
-) -> Result<Turn, Q::Error> {
+    rules: &TransactionCheckOptions,
+) -> Result<CheckOutcome, Q::Error> {
     let half = queues.half(message);
     if queue.state_of(offset, || half.identity) == HalfState::Open(offset)
         && queues.adopt_decision(message, now)
     {
         queue.settle(offset);
-        return Ok(Turn::GoOn);
+        return Ok(CheckOutcome::GoOn);
     }
     // One message must not keep the producers of all others from being asked.
     let pass_over = |error| {
@@ -232,22 +239,22 @@ fn work_on<Q: Queues>(
         Ok(())
     };
     let checks = match queue.next_action(offset, &half, round.log_end, now, rules) {
-        NextAction::Wait => return Ok(Turn::Done),
-        NextAction::Leave => {
+        CheckAction::Wait => return Ok(CheckOutcome::Done),
+        CheckAction::Leave => {
             queue.leave(offset, &half);
-            return Ok(Turn::GoOn);
+            return Ok(CheckOutcome::GoOn);
         }
-        NextAction::Superseded => {
+        CheckAction::Superseded => {
             queue.finish(offset);
-            return Ok(Turn::GoOn);
+            return Ok(CheckOutcome::GoOn);
         }
-        NextAction::GiveUp(why) => {
+        CheckAction::GiveUp(why) => {
             queues.give_up(message, why, now).or_else(pass_over)?;
             queue.finish(offset);
-            return Ok(Turn::GoOn);
+            return Ok(CheckOutcome::GoOn);
         }
-        NextAction::PutBack => None,
-        NextAction::Ask { checks } => Some(checks),
+        CheckAction::PutBack => None,
+        CheckAction::Ask { checks } => Some(checks),
     };
     match queues.put_back(message, checks, now) {
         Ok(copy) => {
@@ -262,11 +269,11 @@ fn work_on<Q: Queues>(
             queue.finish(offset);
         }
     }
-    Ok(Turn::GoOn)
+    Ok(CheckOutcome::GoOn)
 }
 
 /// Writes one op message. Returns false if there are no decisions to write.
-pub(crate) fn write_op<Q: Queues>(
+pub(crate) fn write_op<Q: TransactionQueues>(
     queue: &mut HalfQueue,
     queues: &Q,
     size_max: usize,

@@ -12,12 +12,12 @@ use skua_acl::AclTable;
 use skua_protocol::body::DataVersion;
 use skua_protocol::sync::lock;
 
-use super::{ChangeError, Users};
-use crate::table_change::{CONFIGS_PER_RECORD_MAX, Change, Journal, LoggedTable};
+use super::{UserChangeError, UserTable};
+use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
 
 #[derive(Default)]
-pub(super) struct State {
-    pub journal: Journal,
+pub(super) struct UserChangeState {
+    pub journal: DirtyKeys,
     /// Users that the configuration has added at this start, and that the log does not know.
     pub configured: BTreeSet<String>,
     /// The entries of the log that have another key.
@@ -32,7 +32,7 @@ pub(super) struct State {
     has_warned: bool,
 }
 
-impl Users {
+impl UserTable {
     /// Whether the users of this broker follow those of its master.
     pub(crate) fn are_shared(&self) -> bool {
         let state = lock(&self.logged);
@@ -47,7 +47,7 @@ impl Users {
         }
         let has_new_key = !state.unreadable.is_empty();
         if has_new_key && self.acl_table.load().version < state.version.counter {
-            tracing::error!("{}", ChangeError::OtherKey);
+            tracing::error!("{}", UserChangeError::OtherKey);
             return false;
         }
         state.unreadable.clear();
@@ -62,7 +62,7 @@ impl Users {
     }
 }
 
-impl LoggedTable for Users {
+impl ReplicatedTable for UserTable {
     fn begin_journal(&self) {
         lock(&self.logged).journal.begin();
     }
@@ -80,8 +80,8 @@ impl LoggedTable for Users {
         own.chain(lock(&self.logged).unreadable.keys().cloned()).collect()
     }
 
-    fn take_changes(&self, change: &mut Change) {
-        let State { journal, unreadable, version, .. } = &mut *lock(&self.logged);
+    fn take_changes(&self, change: &mut MetadataRecord) {
+        let UserChangeState { journal, unreadable, version, .. } = &mut *lock(&self.logged);
         let acl_table = self.acl_table.load();
         if unreadable.is_empty() {
             (version.counter, version.timestamp) = (acl_table.version, acl_table.origin);
@@ -93,11 +93,11 @@ impl LoggedTable for Users {
         });
     }
 
-    fn put_back(&self, change: &mut Change) {
+    fn put_back(&self, change: &mut MetadataRecord) {
         lock(&self.logged).journal.put_back(change.users.take());
     }
 
-    fn apply_logged(&self, change: &mut Change) {
+    fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.users.take() else { return };
         let mut len = lock(&self.changing);
         let mut state = lock(&self.logged);

@@ -11,14 +11,14 @@ use skua_config::Settings;
 use super::{configured_users, given};
 
 /// Encrypts users for the brokers of one name.
-pub(crate) struct Seal {
+pub(crate) struct UserCipher {
     cipher: LessSafeKey,
     nonces: hmac::Key,
     /// The ACL table of a new broker, as JSON.
     pub(super) configured: Vec<u8>,
 }
 
-impl Seal {
+impl UserCipher {
     /// `None` if one of the two accounts is missing, or if the broker checks no users.
     pub(crate) fn of(settings: &Settings) -> Option<Self> {
         let auth = &settings.auth;

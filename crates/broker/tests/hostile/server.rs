@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Waker};
 
-use skua_broker::{Broker, BrokerOptions, BrokerRuntime, CallFailed, TimedWork};
+use skua_broker::{Broker, BrokerOptions, BrokerRuntime, RpcError, ScheduledTaskKind};
 use skua_config::{Environment, Properties, ServerRole, Settings};
 use skua_protocol::body::RouteData;
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
@@ -63,7 +63,7 @@ impl Server {
     /// Does the work that the threads of a broker would do at `now`.
     pub fn run_due(&self, now: Millis) {
         self.store.timer_due(now);
-        for work in TimedWork::ALL {
+        for work in ScheduledTaskKind::ALL {
             self.broker.run_due(work, now);
             self.dispatch();
         }
@@ -128,7 +128,7 @@ impl BrokerRuntime for Alone {
         ready(None)
     }
 
-    fn wake(&self, _: TimedWork, _: Millis) {}
+    fn wake(&self, _: ScheduledTaskKind, _: Millis) {}
 
     fn master_is_at(&self, _: &str, _: Option<&str>) {}
 
@@ -136,8 +136,8 @@ impl BrokerRuntime for Alone {
         ready(Err(format!("no broker {name}")))
     }
 
-    fn call(&self, addr: &str, _: Command, _: u64) -> BoxFuture<Result<Command, CallFailed>> {
-        ready(Err(CallFailed::NotSent(format!("nobody is at {addr}"))))
+    fn call(&self, addr: &str, _: Command, _: u64) -> BoxFuture<Result<Command, RpcError>> {
+        ready(Err(RpcError::NotSent(format!("nobody is at {addr}"))))
     }
 
     fn raft_control(&self, _: RaftControl) -> BoxFuture<Result<Vec<u8>, String>> {
@@ -190,10 +190,10 @@ fn open(disk: &SimDisk, keys: &str, now: Millis) -> (Arc<Broker>, Arc<Store>) {
     }));
     let store = Arc::new(store);
     let options = BrokerOptions {
-        replica_set: skua_broker::ReplicaSetRules::of(&settings),
+        replica_set: skua_broker::ReplicaSetOptions::of(&settings),
         takes_files: false,
         founds_group: false,
-        succession: skua_broker::Succession::Clean,
+        succession: skua_broker::LogCompleteness::Clean,
         settings: Arc::new(settings),
         store: store.clone(),
         tiered: None,

@@ -14,7 +14,7 @@ mod server;
 use std::collections::BTreeSet;
 
 use skua_broker::sql92::CompiledFilter;
-use skua_broker::sql92::bloom::Bloom;
+use skua_broker::sql92::bloom::BloomFilter;
 use skua_broker::sql92::consumer_filters::ConsumerFilters;
 use skua_protocol::properties::Properties;
 use skua_protocol::{Millis, json};
@@ -73,7 +73,7 @@ pub fn sql92(data: &[u8]) {
 
 /// `consumerFilter.json`.
 pub fn consumer_filters(data: &[u8]) {
-    let bloom = Bloom::new(20, 4).expect("measures in range");
+    let bloom = BloomFilter::new(20, 4).expect("measures in range");
     let mut filters = ConsumerFilters::new(bloom);
     let encode = |filters: &mut ConsumerFilters| {
         filters.mark_changed();

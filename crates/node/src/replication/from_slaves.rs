@@ -23,7 +23,7 @@ use anyhow::{anyhow, bail, ensure};
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use skua_broker::{MasterAddresses, SlaveView};
+use skua_broker::{MasterAddresses, SlaveLinkStatus};
 use skua_config::Settings;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::ClusterInfo;
@@ -228,7 +228,7 @@ pub(super) async fn run(
         }
         runtime.sleep(RETRY_DELAY).await;
     }
-    broker.set_slave_view(SlaveView::default());
+    broker.set_slave_view(SlaveLinkStatus::default());
     serves.send_replace(true);
     tracing::info!(from = before.0, to = shared.store.appended().0, "this master serves");
 }
@@ -372,7 +372,7 @@ impl LogCompletion {
 
     fn say(&self, why: String) {
         tracing::error!("{why}");
-        let mut view = SlaveView::default();
+        let mut view = SlaveLinkStatus::default();
         (view.error, view.diverged) = (Some(why), true);
         self.shared.broker.set_slave_view(view);
     }

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::Context;
 use bytes::BytesMut;
-use skua_broker::{Broker, Role, SlaveView};
+use skua_broker::{Broker, Role, SlaveLinkStatus};
 use skua_config::Settings;
 use skua_ha::{Replicas, ReplicationKey, wire};
 use skua_remoting::canonical;
@@ -215,7 +215,7 @@ async fn follow_while_slave(shared: Arc<Shared>) {
             () = until_role(&broker, |role| !matches!(role, Role::Slave(_))) => {}
             _ = async { tokio::join!(follow, copy) } => return,
         }
-        broker.set_slave_view(SlaveView::default());
+        broker.set_slave_view(SlaveLinkStatus::default());
         follows.send_replace(false);
     }
 }

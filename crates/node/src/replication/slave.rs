@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use skua_broker::{MasterCalls, SlaveView};
+use skua_broker::{MasterClient, SlaveLinkStatus};
 use skua_config::{FlushDiskType, SlaveRefill};
 use skua_ha::{
     LinkError, LogRange, ReconnectBackoff, SlaveAction, SlaveLink, SlaveLinkOptions,
@@ -116,7 +116,7 @@ pub(super) struct Slave {
     shared: Arc<Shared>,
     news: Arc<watch::Sender<MasterNews>>,
     knock_ms: i64,
-    view: SlaveView,
+    view: SlaveLinkStatus,
     /// The part of the log that the master of the last connection has.
     master: Option<LogRange>,
     /// When the offset where the logs start to differ was last looked for, and why the log was not
@@ -132,7 +132,7 @@ impl Slave {
             shared,
             news,
             knock_ms: HELLO_TIMEOUT_MS,
-            view: SlaveView::default(),
+            view: SlaveLinkStatus::default(),
             master: None,
             refused_cut: None,
             is_master: false,
@@ -321,7 +321,7 @@ impl Slave {
         loop {
             if link.is_skua() && link.is_accepted() && !std::mem::replace(&mut trusts_log, true) {
                 let (broker, end) = (shared.broker.clone(), PhysicalOffset(own.end));
-                let noted = runtime.spawn_blocking(move |_| MasterCalls::follow_log(&broker, end));
+                let noted = runtime.spawn_blocking(move |_| MasterClient::follow_log(&broker, end));
                 noted.await?.map_err(std::io::Error::other)?;
             }
             while let Some(piece) = link.take() {

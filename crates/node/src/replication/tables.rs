@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use skua_broker::{JavaTables, MasterAddresses, MasterCalls, Takeover};
+use skua_broker::{JavaMetadataSync, MasterAddresses, MasterClient, TakeoverPhase};
 use skua_protocol::PhysicalOffset;
 use tokio::sync::watch;
 
@@ -71,7 +71,7 @@ pub(super) async fn keep_in_step(
 async fn until_holding(shared: &Shared, is_wanted: bool) {
     loop {
         let changed = shared.broker.role_changed();
-        if (shared.broker.leadership().takeover == Some(Takeover::Holding)) == is_wanted {
+        if (shared.broker.leadership().takeover == Some(TakeoverPhase::Holding)) == is_wanted {
             return;
         }
         changed.await;
@@ -97,7 +97,7 @@ struct Link<'a> {
 
 impl Link<'_> {
     async fn round(&mut self, addr: &str, is_java: bool) -> anyhow::Result<()> {
-        let master = MasterCalls::new(self.shared.broker.clone(), addr);
+        let master = MasterClient::new(self.shared.broker.clone(), addr);
         if is_java {
             self.copy_tables(&master).await?;
         }
@@ -105,12 +105,12 @@ impl Link<'_> {
         master.send_commits().await.context("offsets committed here")
     }
 
-    async fn copy_tables(&mut self, master: &MasterCalls) -> anyhow::Result<()> {
+    async fn copy_tables(&mut self, master: &MasterClient) -> anyhow::Result<()> {
         let Shared { runtime, broker, .. } = self.shared;
-        let tables = JavaTables::new(master.clone());
+        let tables = JavaMetadataSync::new(master.clone());
         let (broker, end) = (broker.clone(), tables.check_log().await?);
         if !self.has_overruled {
-            runtime.spawn_blocking(move |_| JavaTables::overrule_log(&broker, end)).await??;
+            runtime.spawn_blocking(move |_| JavaMetadataSync::overrule_log(&broker, end)).await??;
             self.has_overruled = true;
         }
         let progress = tables.copy().await?;
@@ -120,7 +120,7 @@ impl Link<'_> {
         Ok(())
     }
 
-    async fn continue_queues(&mut self, master: &MasterCalls) -> anyhow::Result<()> {
+    async fn continue_queues(&mut self, master: &MasterClient) -> anyhow::Result<()> {
         let Shared { runtime, store, .. } = self.shared;
         if self.has_ended_queues || store.min_physical_offset().0 == 0 {
             return Ok(());
@@ -151,8 +151,9 @@ pub(super) async fn complete_from(
     addr: &str,
     is_skua: bool,
 ) -> anyhow::Result<()> {
-    let (broker, master) = (shared.broker.clone(), MasterCalls::new(shared.broker.clone(), addr));
-    let is_logged = shared.runtime.spawn_blocking(move |_| MasterCalls::has_logged_tables(&broker));
+    let (broker, master) = (shared.broker.clone(), MasterClient::new(shared.broker.clone(), addr));
+    let is_logged =
+        shared.runtime.spawn_blocking(move |_| MasterClient::has_logged_tables(&broker));
     let mut link = Link { shared, has_overruled: false, has_ended_queues: false };
     if !(is_logged.await? && is_skua) {
         link.copy_tables(&master).await?;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use skua_broker::{JavaTables, MasterCalls, Role, Takeover};
+use skua_broker::{JavaMetadataSync, MasterClient, Role, TakeoverPhase};
 use skua_config::{BrokerRole, Properties};
 use skua_protocol::body::{ClusterInfo, KvTable};
 use skua_protocol::names::MASTER_ID;
@@ -109,7 +109,7 @@ impl JavaTakeover<'_> {
         if self.role.broker.leadership().takeover.is_none() {
             return;
         }
-        self.role.broker.set_takeover(Some(Takeover::Reverting)).await;
+        self.role.broker.set_takeover(Some(TakeoverPhase::Reverting)).await;
         let own = self.role.broker.unregistration().broker_addr;
         let has_left = || async {
             // A name server that does not answer may still name this broker.
@@ -132,8 +132,8 @@ impl JavaTakeover<'_> {
         }
     }
 
-    fn tables(&self) -> JavaTables {
-        JavaTables::new(MasterCalls::new(self.role.broker.clone(), &self.master))
+    fn tables(&self) -> JavaMetadataSync {
+        JavaMetadataSync::new(MasterClient::new(self.role.broker.clone(), &self.master))
     }
 
     fn check_roles(&self) -> Result<(), String> {
@@ -148,7 +148,7 @@ impl JavaTakeover<'_> {
         let (runtime, broker) = (self.runtime, &self.role.broker);
         self.repeat(catch_up, RETRY_DELAY, || self.check_near()).await?;
         broker.forward_to_master();
-        broker.set_takeover(Some(Takeover::Forwarding)).await;
+        broker.set_takeover(Some(TakeoverPhase::Forwarding)).await;
         self.slaves_in_routes().await?;
         tracing::info!(
             master = self.master,
@@ -169,11 +169,11 @@ impl JavaTakeover<'_> {
             let flushed = runtime.spawn_blocking(move |_| store.flush_now()).await;
             flushed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
             let held_since = runtime.instant();
-            drop(broker.set_takeover(Some(Takeover::Holding)));
+            drop(broker.set_takeover(Some(TakeoverPhase::Holding)));
             let copied = runtime.timeout(FINAL_SYNC_TIMEOUT, self.copy_tables(has_buffer)).await;
             let slow = |_| format!("the master's tables were not copied in {FINAL_SYNC_TIMEOUT:?}");
             if let Err(cause) = copied.map_err(slow).flatten() {
-                drop(broker.set_takeover(Some(Takeover::Forwarding)));
+                drop(broker.set_takeover(Some(TakeoverPhase::Forwarding)));
                 return Err(cause);
             }
             Ok(Prepared { held_since, other_slaves, kind })

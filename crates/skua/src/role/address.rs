@@ -74,7 +74,7 @@ pub(crate) async fn wait_for_own_name(
         }
         stop_servers(vec![server]).await;
     };
-    let is_replica = skua_broker::ReplicaSetRules::of(settings).has_elections
+    let is_replica = skua_broker::ReplicaSetOptions::of(settings).has_elections
         || settings.store.broker_role == BrokerRole::Slave;
     if is_replica {
         waiting.await

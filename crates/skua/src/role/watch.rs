@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use skua_acl::Authorizer;
-use skua_broker::{Broker, BrokerMetrics, HandedOut, Lag, Sent, TopicMetric};
+use skua_broker::{Broker, BrokerMetrics, ConsumerLag, MessagesIn, MessagesOut, TopicMetric};
 use skua_namesrv::Namesrv;
 use skua_node::{Control, Readiness, RegisteredAt};
 use skua_protocol::sync::lock;
@@ -168,7 +168,7 @@ impl<'a> TopicFamilies<'a> {
         }
     }
 
-    fn add_lag(&mut self, of: &Lag) {
+    fn add_lag(&mut self, of: &ConsumerLag) {
         let [cluster, node_type, node_id, ..] = self.storage;
         let labels = [
             cluster,
@@ -191,7 +191,7 @@ impl<'a> TopicFamilies<'a> {
         }
     }
 
-    fn add_sent(&mut self, of: Sent) {
+    fn add_sent(&mut self, of: MessagesIn) {
         let [cluster, node_type, node_id, kind, medium] = self.storage;
         let (topic, system) = (("topic", of.topic.as_str()), ("is_system", flag(of.is_system)));
         let message_type = ("message_type", of.message_type.as_str());
@@ -204,7 +204,7 @@ impl<'a> TopicFamilies<'a> {
         }
     }
 
-    fn add_handed_out(&mut self, of: &HandedOut) {
+    fn add_handed_out(&mut self, of: &MessagesOut) {
         let [cluster, node_type, node_id, ..] = self.storage;
         let (group, topic) = (("consumer_group", &*of.group), ("topic", &*of.topic));
         let (retry, system) = (("is_retry", flag(of.is_retry)), ("is_system", flag(of.is_system)));

@@ -10,15 +10,15 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::UncheckedRecord;
 
-use super::ActingSlave;
-use super::escape::{Escape, Item, Kind};
-use crate::broker::transactions::{self, Decision, Ended, HalfMessage};
+use super::ActingMaster;
+use super::escape::{DueMessage, EscapeKind, EscapingMessage};
+use crate::broker::transactions::{self, EndTransactionResult, HalfMessage, TransactionOutcome};
 use crate::clock::is_due;
 use crate::delay;
-use crate::escaped::{ESCAPED_MESSAGES_MAX, Key};
-use crate::pop::revive::Revival;
-use crate::transaction::WorkError;
-use crate::transaction::half_queue::Identity;
+use crate::escaped::{ESCAPED_MESSAGES_MAX, EscapeKey};
+use crate::pop::revive::ReviveQueueState;
+use crate::transaction::TransactionError;
+use crate::transaction::half_queue::HalfMessageHash;
 
 /// Messages of one kind that one call looks at, so that requests get their turn.
 const SCANNED_MESSAGES_MAX: usize = 4096;
@@ -33,17 +33,17 @@ const OVERDUE_THRESHOLD_MS: i64 = 60_000;
 
 /// The due messages of one topic.
 #[derive(Default)]
-struct Line {
-    items: VecDeque<Item>,
+struct TopicBacklog {
+    items: VecDeque<DueMessage>,
     next_turn: Millis,
 }
 
 #[derive(Default)]
-pub(super) struct Backlog {
+pub(super) struct EscapeBacklog {
     pub log_end: PhysicalOffset,
     /// The popped messages that were not acknowledged.
-    pub popped: HashSet<Key>,
-    revivals: Vec<Revival>,
+    pub popped: HashSet<EscapeKey>,
+    revivals: Vec<ReviveQueueState>,
     /// The next queue offset of each delay level.
     levels: Vec<(QueueId, i64)>,
     /// The next slot of the wheel, and the next timer message that is not in the wheel; `None`
@@ -55,14 +55,14 @@ pub(super) struct Backlog {
     /// Delete requests for timer messages: the time of the slot, and `topic+id`.
     recalled: HashSet<(i64, String)>,
     /// The records of open transactions.
-    halves: HashMap<Identity, PhysicalOffset>,
+    halves: HashMap<HalfMessageHash, PhysicalOffset>,
     has_all_halves: bool,
     next_check: Millis,
-    due: BTreeMap<String, Line>,
+    due: BTreeMap<String, TopicBacklog>,
 }
 
-impl Backlog {
-    pub(crate) fn read(acting: &ActingSlave<'_>, now: Millis) -> Self {
+impl EscapeBacklog {
+    pub(crate) fn read(acting: &ActingMaster<'_>, now: Millis) -> Self {
         let levels = acting.delay.progress(acting.store).into_iter();
         let mut backlog = Self {
             log_end: acting.store.appended(),
@@ -76,9 +76,13 @@ impl Backlog {
         }
         let read = transactions::for_each_open(&acting.transactions, now, |half| {
             let identity = half.identity();
-            if acting.escaped.has(|| Key::committed(identity)) {
-                backlog.push_waiting(&half.record(), Key::ended(identity), Kind::Committed);
-            } else if !acting.escaped.has(|| Key::ended(identity)) {
+            if acting.escaped.has(|| EscapeKey::committed(identity)) {
+                backlog.push_waiting(
+                    &half.record(),
+                    EscapeKey::ended(identity),
+                    EscapeKind::Committed,
+                );
+            } else if !acting.escaped.has(|| EscapeKey::ended(identity)) {
                 backlog.halves.insert(identity, physical_offset(&half.record()));
             }
         });
@@ -89,7 +93,7 @@ impl Backlog {
     }
 
     /// Asks about open transactions in every interval. Only the master gives a transaction up.
-    pub(crate) fn ask_producers(&mut self, acting: &ActingSlave<'_>, now: Millis) {
+    pub(crate) fn ask_producers(&mut self, acting: &ActingMaster<'_>, now: Millis) {
         let interval_ms = acting.settings.load().broker.transaction_check_interval;
         if !is_due(self.next_check, interval_ms, now) {
             return;
@@ -105,29 +109,29 @@ impl Backlog {
     /// Returns `None` if this slave cannot know whether the transaction is open.
     pub(crate) fn end(
         &mut self,
-        acting: &ActingSlave<'_>,
+        acting: &ActingMaster<'_>,
         half: &HalfMessage,
-        decision: Decision,
-    ) -> Option<Ended> {
+        decision: TransactionOutcome,
+    ) -> Option<EndTransactionResult> {
         let identity = half.identity();
         if self.halves.remove(&identity).is_none() {
-            return self.has_all_halves.then_some(Ended::Before);
+            return self.has_all_halves.then_some(EndTransactionResult::Before);
         }
-        if decision == Decision::Commit {
-            acting.escaped.add(Key::committed(identity), self.log_end);
-            self.push_waiting(&half.record(), Key::ended(identity), Kind::Committed);
+        if decision == TransactionOutcome::Commit {
+            acting.escaped.add(EscapeKey::committed(identity), self.log_end);
+            self.push_waiting(&half.record(), EscapeKey::ended(identity), EscapeKind::Committed);
         } else {
-            acting.escaped.add(Key::ended(identity), self.log_end);
+            acting.escaped.add(EscapeKey::ended(identity), self.log_end);
         }
-        Some(Ended::Now)
+        Some(EndTransactionResult::Now)
     }
 
     /// The next messages to send. The topic that has waited longest for its turn comes first.
     pub(crate) fn take_due(
         &mut self,
-        acting: &ActingSlave<'_>,
+        acting: &ActingMaster<'_>,
         now: Millis,
-    ) -> Result<Vec<Escape>, WorkError> {
+    ) -> Result<Vec<EscapingMessage>, TransactionError> {
         self.due.retain(|_, line| !line.items.is_empty());
         if self.due.values().map(|line| line.items.len()).sum::<usize>() < ESCAPED_MESSAGES_MAX {
             let oldest = acting.store.dispatched_time().plus(-OVERDUE_THRESHOLD_MS).0;
@@ -155,7 +159,7 @@ impl Backlog {
                     && let Some(bytes) = record_at(acting, item.at)
                 {
                     len += bytes.len();
-                    taken.extend(Escape::new(acting, topic, item, &bytes));
+                    taken.extend(EscapingMessage::new(acting, topic, item, &bytes));
                 }
             }
         }
@@ -164,8 +168,8 @@ impl Backlog {
 
     /// Queues the messages again that no master took. They come last, so that a message which
     /// every master refuses does not hold up its topic.
-    pub(crate) fn put_back(&mut self, sent: Vec<Escape>, now: Millis) {
-        for Escape { topic, mut item, failure, .. } in sent {
+    pub(crate) fn put_back(&mut self, sent: Vec<EscapingMessage>, now: Millis) {
+        for EscapingMessage { topic, mut item, failure, .. } in sent {
             let Some(cause) = failure else { continue };
             item.failures += 1;
             let next_turn = now.plus(RETRY_DELAY_MS);
@@ -182,12 +186,12 @@ impl Backlog {
         }
     }
 
-    fn push(&mut self, topic: &str, record: &Record<'_>, key: Key, kind: Kind) {
-        let item = Item { key, at: physical_offset(record), kind, failures: 0 };
+    fn push(&mut self, topic: &str, record: &Record<'_>, key: EscapeKey, kind: EscapeKind) {
+        let item = DueMessage { key, at: physical_offset(record), kind, failures: 0 };
         self.due.entry(topic.to_owned()).or_default().items.push_back(item);
     }
 
-    fn push_waiting(&mut self, record: &Record<'_>, key: Key, kind: Kind) {
+    fn push_waiting(&mut self, record: &Record<'_>, key: EscapeKey, kind: EscapeKind) {
         if let Some(topic) = record.properties().get(REAL_TOPIC) {
             self.push(topic, record, key, kind);
         }
@@ -195,10 +199,10 @@ impl Backlog {
 
     fn find_delayed(
         &mut self,
-        acting: &ActingSlave<'_>,
+        acting: &ActingMaster<'_>,
         oldest: i64,
         now: Millis,
-    ) -> Result<(), WorkError> {
+    ) -> Result<(), TransactionError> {
         let mut due = Vec::new();
         for (queue, next) in &mut self.levels {
             let end = acting.store.max_offset(SCHEDULE_TOPIC, *queue).map_or(0, |end| end.0 as i64);
@@ -215,17 +219,17 @@ impl Backlog {
         for at in due {
             let Some(bytes) = record_at(acting, at) else { continue };
             let record = Record::parse(&bytes)?;
-            self.push_waiting(&record, Key::delivered(&record), Kind::Due);
+            self.push_waiting(&record, EscapeKey::delivered(&record), EscapeKind::Due);
         }
         Ok(())
     }
 
     fn find_timers(
         &mut self,
-        acting: &ActingSlave<'_>,
+        acting: &ActingMaster<'_>,
         oldest: i64,
         now: Millis,
-    ) -> Result<(), WorkError> {
+    ) -> Result<(), TransactionError> {
         // A message is delivered only after all delete requests for its slot were read.
         if !self.read_timers(acting, oldest, now)? {
             return Ok(());
@@ -241,7 +245,7 @@ impl Backlog {
             let names = record.properties().get_each([REAL_TOPIC, UNIQ_KEY]);
             let [topic, id] = names.map(Option::unwrap_or_default);
             if !self.recalled.contains(&(slot, format!("{topic}+{id}"))) {
-                self.push_waiting(&record, Key::delivered(&record), Kind::Due);
+                self.push_waiting(&record, EscapeKey::delivered(&record), EscapeKind::Due);
             }
         }
         Ok(())
@@ -251,10 +255,10 @@ impl Backlog {
     /// false if there are more.
     fn read_timers(
         &mut self,
-        acting: &ActingSlave<'_>,
+        acting: &ActingMaster<'_>,
         oldest: i64,
         now: Millis,
-    ) -> Result<bool, WorkError> {
+    ) -> Result<bool, TransactionError> {
         let store = acting.store;
         let first = store.min_offset(TIMER_TOPIC, QueueId(0)).map_or(0, |first| first.0);
         let end = store.max_offset(TIMER_TOPIC, QueueId(0)).map_or(0, |end| end.0);
@@ -280,10 +284,10 @@ impl Backlog {
 
     fn note_timer(
         &mut self,
-        acting: &ActingSlave<'_>,
+        acting: &ActingMaster<'_>,
         at: PhysicalOffset,
         oldest: i64,
-    ) -> Result<(), WorkError> {
+    ) -> Result<(), TransactionError> {
         let Some(found) = acting.store.record_at(at, None)? else { return Ok(()) };
         let bytes = found.for_broker();
         let record = Record::parse(&bytes)?;
@@ -302,7 +306,7 @@ impl Backlog {
         Ok(())
     }
 
-    fn find_popped(&mut self, acting: &ActingSlave<'_>, now: Millis) {
+    fn find_popped(&mut self, acting: &ActingMaster<'_>, now: Millis) {
         for queue in 0..self.revivals.len() {
             for due in
                 self.revivals[queue].due(now, IN_FLIGHT_MESSAGES_MAX).into_iter().map(Arc::new)
@@ -314,7 +318,7 @@ impl Backlog {
                         && let Ok(record) = Record::parse(&bytes)
                     {
                         let topic = normal_topic(&due.topic, &due.group);
-                        self.push(topic, &record, due.key(offset), Kind::Popped(due.clone()));
+                        self.push(topic, &record, due.key(offset), EscapeKind::Popped(due.clone()));
                     }
                 }
             }
@@ -327,7 +331,7 @@ fn physical_offset(record: &Record<'_>) -> PhysicalOffset {
 }
 
 /// Returns `None` if the record has expired or cannot be read. Its message is left to the master.
-fn record_at(acting: &ActingSlave<'_>, at: PhysicalOffset) -> Option<Bytes> {
+fn record_at(acting: &ActingMaster<'_>, at: PhysicalOffset) -> Option<Bytes> {
     let found = acting.store.record_at(at, None);
     let found = found.inspect_err(|error| tracing::warn!(%error, "a message waits for the master"));
     found.ok()?.map(UncheckedRecord::for_broker)

@@ -14,11 +14,11 @@ use skua_protocol::record::{FLAG_TRANSACTION_MASK, Record};
 use skua_protocol::request::{SendMessage, SendMessageV2};
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 
-use super::ActingSlave;
-use crate::escaped::Key;
+use super::ActingMaster;
+use crate::escaped::EscapeKey;
 use crate::pop::receipt::retry_topic_v1;
 use crate::pop::record::revived_properties;
-use crate::pop::revive::Due;
+use crate::pop::revive::DueMessages;
 
 /// A field of a send: the first broker has already decided that this retry is no dead letter. Java
 /// ignores the field.
@@ -26,39 +26,39 @@ pub(crate) const ESCAPED_FIELD: &str = "escaped";
 /// Longest wait for an answer. A master may wait 5 s for its disk.
 const SEND_TIMEOUT_MS: u64 = 6_000;
 
-pub(super) enum Kind {
+pub(super) enum EscapeKind {
     /// A delayed or timer message.
     Due,
     Committed,
-    Popped(Arc<Due>),
+    Popped(Arc<DueMessages>),
 }
 
 /// A message that is due.
-pub(super) struct Item {
-    pub key: Key,
+pub(super) struct DueMessage {
+    pub key: EscapeKey,
     pub at: PhysicalOffset,
-    pub kind: Kind,
+    pub kind: EscapeKind,
     pub failures: usize,
 }
 
 /// A message on its way to another master.
-pub struct Escape {
+pub struct EscapingMessage {
     /// The topic that the other master must have.
     pub(super) topic: String,
-    pub(super) item: Item,
+    pub(super) item: DueMessage,
     /// Why the message must be sent again.
     pub(super) failure: Option<String>,
     header: SendMessage,
     body: Bytes,
 }
 
-impl Escape {
+impl EscapingMessage {
     /// Returns `None` if the message must wait for its own master, because its consumers would not
     /// look for it on another broker.
     pub(super) fn new(
-        acting: &ActingSlave<'_>,
+        acting: &ActingMaster<'_>,
         topic: &str,
-        item: Item,
+        item: DueMessage,
         bytes: &Bytes,
     ) -> Option<Self> {
         let record = Record::parse(bytes).ok()?;
@@ -73,7 +73,7 @@ impl Escape {
         }
         let (mut stored_topic, mut reconsume_times) = (topic.to_owned(), record.reconsume_times());
         let mut queue_id = message.get(properties::REAL_QID).and_then(|queue| queue.parse().ok());
-        if let Kind::Popped(due) = &item.kind {
+        if let EscapeKind::Popped(due) = &item.kind {
             // No broker takes a send to a retry topic of the second form.
             let keys = &acting.settings.load().broker;
             if keys.enable_retry_topic_v2 && !keys.retrieve_message_from_pop_retry_topic_v1 {
@@ -87,7 +87,7 @@ impl Escape {
             reconsume_times = reconsume_times.saturating_add(i32::from(!due.suspend));
         }
         // The delay of a transaction's message starts at the commit. All other delays are over.
-        if !matches!(item.kind, Kind::Committed) {
+        if !matches!(item.kind, EscapeKind::Committed) {
             message.remove(properties::DELAY);
         }
         use properties::{CRC32, REAL_QID, REAL_TOPIC, TRAN_MSG, WAIT};
@@ -114,9 +114,9 @@ impl Escape {
     }
 }
 
-impl ActingSlave<'_> {
+impl ActingMaster<'_> {
     /// Sends the result of [`act`](Self::act), and returns it for the next call.
-    pub(super) async fn escape(&self, mut due: Vec<Escape>) -> Vec<Escape> {
+    pub(super) async fn escape(&self, mut due: Vec<EscapingMessage>) -> Vec<EscapingMessage> {
         let mut masters = BTreeMap::new();
         for escape in &due {
             if !masters.contains_key(&escape.topic) {
@@ -149,7 +149,11 @@ impl ActingSlave<'_> {
             .collect()
     }
 
-    async fn escape_to(&self, masters: &[(String, i32)], escape: &Escape) -> Result<(), String> {
+    async fn escape_to(
+        &self,
+        masters: &[(String, i32)],
+        escape: &EscapingMessage,
+    ) -> Result<(), String> {
         // The messages of one queue go to one queue, until a send fails.
         let queue = escape.header.queue_id.max(0);
         let nth = (queue as usize + escape.item.failures).checked_rem(masters.len());

@@ -16,9 +16,9 @@ use skua_protocol::request::{GetEscaped, GetEscapedResponse};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, ResponseCode};
 
-use super::ActingSlave;
+use super::ActingMaster;
 use crate::broker::Broker;
-use crate::escaped::Cursor;
+use crate::escaped::EscapeCursor;
 
 /// Longest wait for one answer.
 const RPC_TIMEOUT_MS: u64 = 2_000;
@@ -28,18 +28,19 @@ const PAGES_PER_ROUND_MAX: usize = 50;
 const YIELD_ROUNDS: i64 = 3;
 
 /// The other brokers of this broker's name.
-pub struct Members {
+pub struct PeerReplicas {
     broker: Arc<Broker>,
     /// How far the list of each is copied, by its address.
-    others: BTreeMap<String, Cursor>,
+    others: BTreeMap<String, EscapeCursor>,
     /// Since when this broker waits for a list.
     waits_since: Option<Millis>,
 }
 
-impl Members {
+impl PeerReplicas {
     /// `known` has the addresses of the other brokers before this start.
     pub fn new<'a>(broker: Arc<Broker>, known: impl IntoIterator<Item = &'a str>) -> Self {
-        let others = known.into_iter().map(|addr| (addr.to_owned(), Cursor::default())).collect();
+        let others =
+            known.into_iter().map(|addr| (addr.to_owned(), EscapeCursor::default())).collect();
         Self { broker, others, waits_since: None }
     }
 
@@ -92,9 +93,13 @@ impl Members {
 }
 
 /// Copies the rest of a broker's list. Returns its last answer; `None` if the copy failed.
-async fn copy(broker: &Broker, addr: &str, cursor: &mut Cursor) -> Option<GetEscapedResponse> {
+async fn copy(
+    broker: &Broker,
+    addr: &str,
+    cursor: &mut EscapeCursor,
+) -> Option<GetEscapedResponse> {
     for _ in 0..PAGES_PER_ROUND_MAX {
-        let Cursor { version, next } = *cursor;
+        let EscapeCursor { version, next } = *cursor;
         let asked = GetEscaped { broker_id: broker.role().id(), version, next };
         let mut request = Command::request(&asked);
         request.fields.push("bname", broker.identity.name.as_str());
@@ -106,7 +111,7 @@ async fn copy(broker: &Broker, addr: &str, cursor: &mut Cursor) -> Option<GetEsc
             _ => return None,
         };
         broker.escaped.add_lines(&answer.body);
-        *cursor = Cursor { version: header.version, next: header.next };
+        *cursor = EscapeCursor { version: header.version, next: header.next };
         if answer.body.is_empty() {
             return Some(header);
         }
@@ -114,7 +119,7 @@ async fn copy(broker: &Broker, addr: &str, cursor: &mut Cursor) -> Option<GetEsc
     None
 }
 
-impl ActingSlave<'_> {
+impl ActingMaster<'_> {
     /// The answer to request 770020. May wait for the disk.
     pub(crate) fn list_escaped(&self, asked: &GetEscaped, now: Millis) -> Command {
         if asked.broker_id < self.role.get().id() {
@@ -125,8 +130,8 @@ impl ActingSlave<'_> {
         // Work that began before holds this lock, or has set `is_sending`.
         drop(lock(&self.acting.backlog));
         let is_sending = self.acting.is_sending.load(Ordering::SeqCst);
-        let (lines, Cursor { version, next }) =
-            self.escaped.page(Cursor { version: asked.version, next: asked.next });
+        let (lines, EscapeCursor { version, next }) =
+            self.escaped.page(EscapeCursor { version: asked.version, next: asked.next });
         let has_offsets = self.role.is_slave() && !self.tables.offsets.local_commits().is_empty();
         let header = GetEscapedResponse { version, next, is_sending, has_offsets };
         Command::success().with_header(&header).with_body(lines)

@@ -6,7 +6,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{PhysicalOffset, RequestCode};
 
-use super::members::Members;
+use super::members::PeerReplicas;
 use super::*;
 use crate::request::pop_tests;
 use crate::test_broker::{TestBroker, ready};
@@ -28,7 +28,7 @@ struct World {
 fn round(test: &TestBroker, listed: &[(i64, &str)]) -> bool {
     let listed: BTreeMap<_, _> =
         listed.iter().map(|(id, addr)| (*id, (*addr).to_owned())).collect();
-    ready(Members::new(test.broker.clone(), []).round(Some(&listed), test.now))
+    ready(PeerReplicas::new(test.broker.clone(), []).round(Some(&listed), test.now))
 }
 
 fn bodies(test: &TestBroker, topic: &str) -> String {
@@ -267,7 +267,7 @@ fn only_the_lowest_id_acts_and_a_master_waits_for_messages_on_their_way() {
 #[test]
 fn a_master_goes_on_without_a_silent_slave_but_not_if_it_is_cut_off() {
     let master = TestBroker::with(MODE);
-    let mut members = Members::new(master.broker.clone(), []);
+    let mut members = PeerReplicas::new(master.broker.clone(), []);
     let listed = BTreeMap::from([(1, "silent".to_owned())]);
     for (second, is_listed, delivers) in [
         (0, true, false),
@@ -286,7 +286,8 @@ fn a_master_goes_on_without_a_silent_slave_but_not_if_it_is_cut_off() {
 #[test]
 fn the_list_forgets_messages_that_have_left_the_log() {
     let test = TestBroker::new();
-    let key = |offset| Key::popped(GroupQueue { topic: "T", group: "g", queue: 0 }, offset, 0);
+    let key =
+        |offset| EscapeKey::popped(GroupQueue { topic: "T", group: "g", queue: 0 }, offset, 0);
     for end in [100, 200] {
         test.broker.escaped.add(key(end), PhysicalOffset(end as u64));
         test.broker.save_escaped().expect("saved");
@@ -300,7 +301,11 @@ fn the_list_forgets_messages_that_have_left_the_log() {
 fn keys_are_those_of_earlier_versions() {
     let test = TestBroker::new();
     test.broker.escaped.add_lines(b"1 e1f4ff9fe30c7cd6e892caafef88c1cd");
-    assert!(test.broker.escaped.has(|| Key::ended(crate::transaction::half_queue::Identity(1))));
+    assert!(
+        test.broker
+            .escaped
+            .has(|| EscapeKey::ended(crate::transaction::half_queue::HalfMessageHash(1)))
+    );
 }
 
 #[test]
@@ -309,7 +314,7 @@ fn a_returning_master_waits_for_a_slave_that_no_name_server_lists() {
     world.master.send("T", 0, LEVEL, "level");
     world.replicate();
     world.act_after(20_000);
-    let mut members = Members::new(world.master.broker.clone(), ["slave"]);
+    let mut members = PeerReplicas::new(world.master.broker.clone(), ["slave"]);
     world.master.reach("slave", &world.other);
     for is_there in [false, true] {
         assert_eq!(ready(members.round(Some(&BTreeMap::new()), world.slave.now)), is_there);
@@ -322,7 +327,7 @@ fn a_returning_master_waits_for_a_slave_that_no_name_server_lists() {
 #[test]
 fn a_slave_acts_while_it_is_connected_to_a_frozen_master() {
     let World { mut slave, .. } = World::new("");
-    let view = crate::SlaveView { connected: true, heard: slave.now, ..Default::default() };
+    let view = crate::SlaveLinkStatus { connected: true, heard: slave.now, ..Default::default() };
     slave.broker.set_slave_view(view);
     for acts in [false, true] {
         slave.run_after(5000);

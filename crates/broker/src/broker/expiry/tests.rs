@@ -49,7 +49,7 @@ fn work(test: &mut TestBroker, seconds: i64) {
 }
 
 fn state(test: &TestBroker) -> RetentionState {
-    Expiry::from(&*test.broker).state(test.now)
+    ExpiryTracker::from(&*test.broker).state(test.now)
 }
 
 fn commit(test: &TestBroker, queue: i32, offset: i64) {
@@ -270,7 +270,7 @@ fn fewer_queues_and_levels_strand_no_waiting_message() {
 #[test]
 fn given_up_transactions_are_reported_until_they_are_acknowledged() {
     let mut test = broker("transactionCheckMax=1");
-    let given_up = |test: &TestBroker| Expiry::from(&*test.broker).given_up();
+    let given_up = |test: &TestBroker| ExpiryTracker::from(&*test.broker).given_up();
     for _ in 0..2 {
         assert_eq!(given_up(&test), None);
         test.send("T", 0, "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}PG\u{2}", "half");

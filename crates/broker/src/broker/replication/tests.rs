@@ -33,7 +33,7 @@ fn end(test: &TestBroker) -> u64 {
     test.store.appended().0
 }
 
-fn send(test: &TestBroker) -> Result<Command, crate::test_broker::Waiting> {
+fn send(test: &TestBroker) -> Result<Command, crate::test_broker::PendingResponse> {
     let request = Command::request(&test.message("T", 0, "")).with_body(b"body".as_slice());
     test.start(&test.peer, request)
 }
@@ -44,7 +44,7 @@ fn with_topic(conf: &str) -> TestBroker {
     test
 }
 
-fn code(answer: Result<Command, crate::test_broker::Waiting>) -> i32 {
+fn code(answer: Result<Command, crate::test_broker::PendingResponse>) -> i32 {
     answer.unwrap_or_else(|_| panic!("answered at once")).code
 }
 
@@ -180,7 +180,7 @@ fn a_slave_serves_consumers_if_told_to_and_sends_them_back_while_there_is_a_mast
 
     let test = with_topic(&format!("{SLAVE}slaveReadEnable=true\n"));
     assert_eq!(pull(&test).code, ResponseCode::PullNotFound as i32, "nobody to send it to");
-    let view = SlaveView { connected: true, ..SlaveView::default() };
+    let view = SlaveLinkStatus { connected: true, ..SlaveLinkStatus::default() };
     test.broker.set_slave_view(view);
     let answer = pull(&test);
     assert_eq!(answer.code, ResponseCode::PullRetryImmediately as i32);

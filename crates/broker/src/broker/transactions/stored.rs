@@ -17,12 +17,14 @@ use skua_store::{
 };
 
 use super::TransactionContext;
-use crate::client::Member;
-use crate::escaped::Key;
+use crate::client::GroupMember;
+use crate::escaped::EscapeKey;
 use crate::fingerprint::fingerprint;
-use crate::transaction::WorkError;
-use crate::transaction::half_queue::{GiveUpReason, Half, Identity};
-use crate::transaction::work::{Chunk, Committed, Copied, Queues};
+use crate::transaction::TransactionError;
+use crate::transaction::half_queue::{GiveUpReason, HalfMessageHash, HalfMessageInfo};
+use crate::transaction::work::{
+    CommittedMessage, MessageChunk, RequeuedHalfMessage, TransactionQueues,
+};
 
 /// Java: all half messages are in one queue, whatever the configuration of the topic says.
 pub(crate) const HALF_QUEUE_ID: QueueId = QueueId(0);
@@ -52,14 +54,14 @@ impl HalfMessage {
         Record::parse(&self.0).expect("checked when it was made")
     }
 
-    pub(crate) fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> HalfMessageHash {
         identity(&self.record())
     }
 }
 
 /// Copies have the same values here. If a client sends the same message again, at least its time
 /// differs.
-fn identity(record: &Record<'_>) -> Identity {
+fn identity(record: &Record<'_>) -> HalfMessageHash {
     let [id, group, keys] =
         record.properties().get_each([properties::UNIQ_KEY, properties::PGROUP, properties::KEYS]);
     let offset = if id.is_none() { record.physical_offset() } else { -1 };
@@ -71,7 +73,7 @@ fn identity(record: &Record<'_>) -> Identity {
     let numbers = [offset, record.born_timestamp().0, host.port().into(), record.body_crc().into()]
         .map(i64::to_be_bytes);
     let [id, group, keys] = [id, group, keys].map(|text| text.unwrap_or_default().as_bytes());
-    Identity(fingerprint(&[id, group, keys, &ip.octets(), numbers.as_flattened()]))
+    HalfMessageHash(fingerprint(&[id, group, keys, &ip.octets(), numbers.as_flattened()]))
 }
 
 /// The message's properties without the checksum, which belongs to the old record.
@@ -91,17 +93,17 @@ fn halves_of(record: &Record<'_>) -> Vec<u64> {
     body.split(',').filter_map(|offset| offset.parse().ok()).collect()
 }
 
-pub(crate) struct StoredQueues<'a> {
+pub(crate) struct StoredTransactionQueues<'a> {
     pub broker: &'a TransactionContext<'a>,
 }
 
-impl StoredQueues<'_> {
+impl StoredTransactionQueues<'_> {
     fn entries(
         &self,
         topic: &'static str,
         from: u64,
         max_messages: u32,
-    ) -> Result<(Vec<ConsumeQueueEntry>, u64), WorkError> {
+    ) -> Result<(Vec<ConsumeQueueEntry>, u64), TransactionError> {
         let mut entries = Vec::new();
         let limits = ReadLimits { max_messages };
         let at = i64::try_from(from).unwrap_or(i64::MAX);
@@ -110,7 +112,7 @@ impl StoredQueues<'_> {
             false
         });
         let next = match read.status {
-            ReadStatus::OffsetFoundNull => return Err(WorkError::Entries { topic, from }),
+            ReadStatus::OffsetFoundNull => return Err(TransactionError::Entries { topic, from }),
             ReadStatus::NoMessageInQueue
             | ReadStatus::NoMatchedLogicQueue
             | ReadStatus::OffsetOverflowOne
@@ -121,7 +123,11 @@ impl StoredQueues<'_> {
     }
 
     /// The records of a queue. Skips expired ones.
-    fn records(&self, topic: &'static str, from: u64) -> Result<Chunk<Bytes>, WorkError> {
+    fn records(
+        &self,
+        topic: &'static str,
+        from: u64,
+    ) -> Result<MessageChunk<Bytes>, TransactionError> {
         self.some_records(topic, from, ENTRIES_PER_READ)
     }
 
@@ -130,7 +136,7 @@ impl StoredQueues<'_> {
         topic: &'static str,
         from: u64,
         most: u32,
-    ) -> Result<Chunk<Bytes>, WorkError> {
+    ) -> Result<MessageChunk<Bytes>, TransactionError> {
         let (entries, next) = self.entries(topic, from, most)?;
         let mut messages = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -144,7 +150,7 @@ impl StoredQueues<'_> {
                 }
             }
         }
-        Ok(Chunk { messages, next })
+        Ok(MessageChunk { messages, next })
     }
 
     /// Stores a half message in `topic`, with new properties.
@@ -154,7 +160,7 @@ impl StoredQueues<'_> {
         topic: &str,
         properties: &PropertiesEditor,
         now: Millis,
-    ) -> Result<AppendReceipt, WorkError> {
+    ) -> Result<AppendReceipt, TransactionError> {
         let properties = properties.encode();
         let message = NewRecord {
             topic,
@@ -170,7 +176,7 @@ impl StoredQueues<'_> {
         &self,
         record: &Record<'_>,
         now: Millis,
-    ) -> Result<(u64, Identity), WorkError> {
+    ) -> Result<(u64, HalfMessageHash), TransactionError> {
         let mut properties = editor(record);
         properties.set(properties::TRANSACTION_CHECK_TIMES, "0");
         let receipt = self.store_as(record, HALF_TOPIC, &properties, now)?;
@@ -178,18 +184,18 @@ impl StoredQueues<'_> {
     }
 }
 
-impl Queues for StoredQueues<'_> {
+impl TransactionQueues for StoredTransactionQueues<'_> {
     type Message = HalfMessage;
-    type Error = WorkError;
+    type Error = TransactionError;
 
-    fn half_messages(&self, from: u64) -> Result<Chunk<HalfMessage>, WorkError> {
-        let Chunk { messages, next } = self.records(HALF_TOPIC, from)?;
+    fn half_messages(&self, from: u64) -> Result<MessageChunk<HalfMessage>, TransactionError> {
+        let MessageChunk { messages, next } = self.records(HALF_TOPIC, from)?;
         let messages = messages.into_iter().map(|(offset, bytes)| (offset, HalfMessage(bytes)));
-        Ok(Chunk { messages: messages.collect(), next })
+        Ok(MessageChunk { messages: messages.collect(), next })
     }
 
-    fn half_message(&self, offset: u64) -> Result<Option<HalfMessage>, WorkError> {
-        let Chunk { messages, .. } = self.some_records(HALF_TOPIC, offset, 1)?;
+    fn half_message(&self, offset: u64) -> Result<Option<HalfMessage>, TransactionError> {
+        let MessageChunk { messages, .. } = self.some_records(HALF_TOPIC, offset, 1)?;
         let found = messages.into_iter().find(|(at, _)| *at == offset);
         Ok(found.map(|(_, bytes)| HalfMessage(bytes)))
     }
@@ -198,17 +204,20 @@ impl Queues for StoredQueues<'_> {
         self.broker.store.appended().0
     }
 
-    fn op_messages(&self, from: u64) -> Result<Chunk<Vec<u64>>, WorkError> {
-        let Chunk { messages, next } = self.records(OP_HALF_TOPIC, from)?;
+    fn op_messages(&self, from: u64) -> Result<MessageChunk<Vec<u64>>, TransactionError> {
+        let MessageChunk { messages, next } = self.records(OP_HALF_TOPIC, from)?;
         let mut settled = Vec::with_capacity(messages.len());
         for (offset, bytes) in messages {
             let record = Record::parse(&bytes)?;
             settled.push((offset, halves_of(&record)));
         }
-        Ok(Chunk { messages: settled, next })
+        Ok(MessageChunk { messages: settled, next })
     }
 
-    fn committed_since(&self, half: &HalfMessage) -> Result<Vec<Committed>, WorkError> {
+    fn committed_since(
+        &self,
+        half: &HalfMessage,
+    ) -> Result<Vec<CommittedMessage>, TransactionError> {
         let store = self.broker.store;
         let from = PhysicalOffset(half.record().physical_offset().max(0) as u64);
         let mut halves = Vec::new();
@@ -226,13 +235,13 @@ impl Queues for StoredQueues<'_> {
             // A delayed message keeps the commit flag after its delivery, but not the offset.
             if half.identity() == identity {
                 let half_offset = half.record().queue_offset().max(0) as u64;
-                committed.push(Committed { half_offset, identity });
+                committed.push(CommittedMessage { half_offset, identity });
             }
         }
         Ok(committed)
     }
 
-    fn half(&self, message: &HalfMessage) -> Half {
+    fn half(&self, message: &HalfMessage) -> HalfMessageInfo {
         let record = message.record();
         let (mut checks, mut first, mut immunity) = (None, None, None);
         for (name, value) in record.properties().iter() {
@@ -249,7 +258,7 @@ impl Queues for StoredQueues<'_> {
             Ok(seconds) if seconds != -1 => seconds.saturating_mul(1000).min(CHECK_IMMUNITY_MS_MAX),
             _ => own,
         });
-        Half {
+        HalfMessageInfo {
             identity: identity(&record),
             born: record.born_timestamp(),
             stored: record.store_timestamp(),
@@ -263,13 +272,13 @@ impl Queues for StoredQueues<'_> {
 
     fn adopt_decision(&self, half: &HalfMessage, now: Millis) -> bool {
         let escaped = self.broker.escaped;
-        escaped.has(|| Key::ended(half.identity()))
-            || escaped.has(|| Key::committed(half.identity()))
+        escaped.has(|| EscapeKey::ended(half.identity()))
+            || escaped.has(|| EscapeKey::committed(half.identity()))
                 && super::deliver(self.broker, &half.record(), Store::append, now).is_ok()
     }
 
-    fn is_for_ever(error: &WorkError) -> bool {
-        matches!(error, WorkError::Append(error) if error.is_of_the_message())
+    fn is_for_ever(error: &TransactionError) -> bool {
+        matches!(error, TransactionError::Append(error) if error.is_of_the_message())
     }
 
     fn put_back(
@@ -277,7 +286,7 @@ impl Queues for StoredQueues<'_> {
         message: &HalfMessage,
         checks: Option<i32>,
         now: Millis,
-    ) -> Result<Copied, WorkError> {
+    ) -> Result<RequeuedHalfMessage, TransactionError> {
         let record = message.record();
         let mut properties = editor(&record);
         match checks {
@@ -294,10 +303,10 @@ impl Queues for StoredQueues<'_> {
         }
         let AppendReceipt { queue_offset, physical_offset, .. } =
             self.store_as(&record, HALF_TOPIC, &properties, now)?;
-        Ok(Copied { queue_offset: queue_offset.0, physical_offset })
+        Ok(RequeuedHalfMessage { queue_offset: queue_offset.0, physical_offset })
     }
 
-    fn ask(&self, message: &HalfMessage, checks: i32, copy: Copied) {
+    fn ask(&self, message: &HalfMessage, checks: i32, copy: RequeuedHalfMessage) {
         let record = message.record();
         let mut properties = editor(&record);
         properties.set(properties::TRANSACTION_CHECK_TIMES, checks.to_string());
@@ -339,7 +348,7 @@ impl Queues for StoredQueues<'_> {
         let offset = QueueOffset(copy.queue_offset);
         record::stamp(&mut body, offset, copy.physical_offset, record.store_timestamp());
         let question = Command::request(&header).with_body(body);
-        let may_see = |member: &Member| {
+        let may_see = |member: &GroupMember| {
             let from = member.peer.remote_addr().ip();
             self.broker.authorizer.check_publish(member.user.as_deref(), from, topic).is_ok()
         };
@@ -353,7 +362,7 @@ impl Queues for StoredQueues<'_> {
         message: &HalfMessage,
         why: GiveUpReason,
         now: Millis,
-    ) -> Result<(), WorkError> {
+    ) -> Result<(), TransactionError> {
         self.broker.agreement.ensure_own_topic(CHECK_MAX_TIME_TOPIC, now)?;
         let record = message.record();
         let receipt = self.store_as(&record, CHECK_MAX_TIME_TOPIC, &editor(&record), now)?;
@@ -374,7 +383,7 @@ impl Queues for StoredQueues<'_> {
         Ok(())
     }
 
-    fn write_op(&self, body: &str, now: Millis) -> Result<u64, WorkError> {
+    fn write_op(&self, body: &str, now: Millis) -> Result<u64, TransactionError> {
         let mut encoded = Vec::new();
         properties::append(&mut encoded, properties::TAGS, REMOVE_TAG);
         properties::append(&mut encoded, properties::WAIT, "true");

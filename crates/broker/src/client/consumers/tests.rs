@@ -9,16 +9,16 @@ use crate::test_peer::TestPeer;
 
 const NOW: Millis = Millis(1_000);
 
-fn member(peer: &Arc<TestPeer>, client_id: &str, now: Millis) -> Member {
-    Member::new(peer.clone(), client_id, Language::JAVA, 513, now)
+fn member(peer: &Arc<TestPeer>, client_id: &str, now: Millis) -> GroupMember {
+    GroupMember::new(peer.clone(), client_id, Language::JAVA, 513, now)
 }
 
 fn subscription(topic: &str, version: i64) -> SubscriptionData {
     SubscriptionData { sub_version: version, topic: topic.to_owned(), ..Default::default() }
 }
 
-fn beat<'a>(group: &'a str, subscriptions: &'a [SubscriptionData]) -> ConsumerBeat<'a> {
-    ConsumerBeat {
+fn beat<'a>(group: &'a str, subscriptions: &'a [SubscriptionData]) -> ConsumerHeartbeat<'a> {
+    ConsumerHeartbeat {
         group,
         consume_type: ConsumeType::Passively,
         message_model: MessageModel::Clustering,
@@ -31,7 +31,7 @@ fn beat<'a>(group: &'a str, subscriptions: &'a [SubscriptionData]) -> ConsumerBe
 }
 
 /// The notices that a client has got when all pauses have ended.
-fn notices(consumers: &Consumers, peer: &TestPeer) -> Vec<String> {
+fn notices(consumers: &ConsumerRegistry, peer: &TestPeer) -> Vec<String> {
     thread_local!(static TIME: Cell<i64> = const { Cell::new(0) });
     TIME.set(TIME.get() + NOTIFY_DEBOUNCE_MS);
     consumers.send_notices(Millis(TIME.get()));
@@ -43,7 +43,7 @@ fn notices(consumers: &Consumers, peer: &TestPeer) -> Vec<String> {
 
 #[test]
 fn joining_and_leaving_is_told_to_everyone_in_the_group() {
-    let consumers = Consumers::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000);
     let (one, two) = (TestPeer::new(1), TestPeer::new(2));
     let subscriptions = [subscription("T", 1)];
     consumers.beat(member(&one, "c1", NOW), &beat("g", &subscriptions), NOW);
@@ -64,17 +64,17 @@ fn joining_and_leaving_is_told_to_everyone_in_the_group() {
 
 #[test]
 fn broadcasting_and_muted_groups_are_not_told() {
-    let consumers = Consumers::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000);
     let peer = TestPeer::new(1);
     let model = MessageModel::Broadcasting;
     consumers.beat(
         member(&peer, "c", NOW),
-        &ConsumerBeat { message_model: model, ..beat("b", &[subscription("T", 1)]) },
+        &ConsumerHeartbeat { message_model: model, ..beat("b", &[subscription("T", 1)]) },
         NOW,
     );
     consumers.beat(
         member(&peer, "c", NOW),
-        &ConsumerBeat { notify: false, ..beat("m", &[subscription("T", 1)]) },
+        &ConsumerHeartbeat { notify: false, ..beat("m", &[subscription("T", 1)]) },
         NOW,
     );
     assert_eq!(notices(&consumers, &peer), [""; 0]);
@@ -82,7 +82,7 @@ fn broadcasting_and_muted_groups_are_not_told() {
 
 #[test]
 fn a_changed_topic_set_is_a_change_and_a_newer_expression_is_taken_over() {
-    let consumers = Consumers::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000);
     let peer = TestPeer::new(1);
     consumers.beat(member(&peer, "c", NOW), &beat("g", &[subscription("T", 5)]), NOW);
     notices(&consumers, &peer);
@@ -108,25 +108,25 @@ fn a_changed_topic_set_is_a_change_and_a_newer_expression_is_taken_over() {
 
 #[test]
 fn a_short_heartbeat_keeps_subscriptions_and_compares_fingerprints() {
-    let consumers = Consumers::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000);
     let peer = TestPeer::new(1);
     let subscriptions = [subscription("T", 1)];
-    let long = ConsumerBeat { fingerprint: 7, ..beat("g", &subscriptions) };
+    let long = ConsumerHeartbeat { fingerprint: 7, ..beat("g", &subscriptions) };
     assert_eq!(
         consumers.beat(member(&peer, "c", NOW), &long, NOW),
         Some(false),
         "the first is no change"
     );
-    let short = ConsumerBeat { fingerprint: 7, subscriptions: None, ..beat("g", &[]) };
+    let short = ConsumerHeartbeat { fingerprint: 7, subscriptions: None, ..beat("g", &[]) };
     assert_eq!(consumers.beat(member(&peer, "c", NOW), &short, NOW), Some(false));
     assert!(consumers.subscription("g", "T").is_some());
-    let other = ConsumerBeat { fingerprint: 8, ..beat("g", &subscriptions) };
+    let other = ConsumerHeartbeat { fingerprint: 8, ..beat("g", &subscriptions) };
     assert_eq!(consumers.beat(member(&peer, "c", NOW), &other, NOW), Some(true));
 }
 
 #[test]
 fn a_silent_client_is_removed_after_two_minutes_and_its_connection_closed() {
-    let consumers = Consumers::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000);
     let (silent, alive) = (TestPeer::new(1), TestPeer::new(2));
     let subscriptions = [subscription("T", 1)];
     consumers.beat(member(&silent, "c1", NOW), &beat("g", &subscriptions), NOW);
@@ -145,12 +145,12 @@ fn a_silent_client_is_removed_after_two_minutes_and_its_connection_closed() {
 
 #[test]
 fn consumers_that_pop_take_no_queues_and_no_subscriptions_from_those_that_pull() {
-    let consumers = Consumers::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000);
     let (old, grpc) = (TestPeer::new(1), TestPeer::new(2));
     let (pulled, popped) =
         ([subscription("T", 1), subscription("%RETRY%g", 1)], [subscription("T", 9)]);
     let pop = || {
-        let beat = ConsumerBeat { consume_type: ConsumeType::Pop, ..beat("g", &popped) };
+        let beat = ConsumerHeartbeat { consume_type: ConsumeType::Pop, ..beat("g", &popped) };
         consumers.beat(member(&grpc, "grpc", NOW), &beat, NOW);
     };
     let state = || {
@@ -172,7 +172,7 @@ fn consumers_that_pop_take_no_queues_and_no_subscriptions_from_those_that_pull()
 
 #[test]
 fn the_subscriptions_of_one_client_leave_memory_for_others() {
-    let (consumers, eve) = (Consumers::new(120_000), TestPeer::new(1));
+    let (consumers, eve) = (ConsumerRegistry::new(120_000), TestPeer::new(1));
     let tags = Vec::from_iter((0..5000).map(|nth| nth.to_string())).join("||");
     let long = [SubscriptionData::by_tags("T", &tags, Millis(1))];
     let joins =

@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use skua_protocol::Millis;
 
-use super::{Change, Effect, GroupFacts, LiteClients, Member, Name, member, wildcard_mark};
+use super::{
+    ChangeContext, GroupAttributes, LiteClientKey, LiteClients, LiteEffect, Name, member,
+    wildcard_mark,
+};
 use crate::clock::is_due;
 use crate::lite::parent_of;
 
@@ -21,15 +24,15 @@ const RECHECK_INTERVAL_MS_MIN: i64 = 50;
 /// events.
 const LOW_WATERMARK_DIVISOR: usize = 5;
 
-pub(super) struct Events {
+pub(super) struct LiteEventQueue {
     queue: VecDeque<Name>,
     there: HashSet<Name>,
     max: usize,
     pub(super) accessed: Millis,
 }
 
-impl Events {
-    fn new(facts: &GroupFacts, now: Millis) -> Self {
+impl LiteEventQueue {
+    fn new(facts: &GroupAttributes, now: Millis) -> Self {
         Self {
             queue: VecDeque::new(),
             there: HashSet::new(),
@@ -67,8 +70,8 @@ impl Events {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Round {
-    Client(Member),
+pub(super) enum DispatchTarget {
+    Client(LiteClientKey),
     Wildcard { group: Name },
 }
 
@@ -79,11 +82,11 @@ impl LiteClients {
         group: Option<&str>,
         queue: &str,
         except: Option<&str>,
-        at: &mut Change<'_>,
+        at: &mut ChangeContext<'_>,
     ) {
         if !at.rules.by_events {
             let members = self.members.get(queue).into_iter().flatten();
-            at.effects.extend(members.map(|(client, group)| Effect::Wake {
+            at.effects.extend(members.map(|(client, group)| LiteEffect::Wake {
                 client: client.clone(),
                 group: group.clone(),
             }));
@@ -116,7 +119,7 @@ impl LiteClients {
         group: &Name,
         clients: &[Name],
         except: Option<&str>,
-        at: &mut Change<'_>,
+        at: &mut ChangeContext<'_>,
     ) -> bool {
         let facts = at.broker.group(group);
         self.turn = self.turn.wrapping_add(1);
@@ -134,23 +137,23 @@ impl LiteClients {
         for client in first.into_iter().chain(last) {
             let member = (client.clone(), group.clone());
             let events = self.events.entry(member.clone());
-            if events.or_insert_with(|| Events::new(&facts, at.now)).offer(queue) {
+            if events.or_insert_with(|| LiteEventQueue::new(&facts, at.now)).offer(queue) {
                 self.scan_at.get_or_insert_with(|| at.now.plus(at.rules.scan_every_ms));
-                at.effects.push(Effect::Wake { client: client.clone(), group: group.clone() });
+                at.effects.push(LiteEffect::Wake { client: client.clone(), group: group.clone() });
                 return true;
             }
             if !facts.wildcard {
-                self.schedule(Round::Client(member), at.rules.again_after_ms, at.now);
+                self.schedule(DispatchTarget::Client(member), at.rules.again_after_ms, at.now);
             }
         }
         if facts.wildcard {
-            let round = Round::Wildcard { group: group.clone() };
+            let round = DispatchTarget::Wildcard { group: group.clone() };
             self.schedule(round, at.rules.wildcard_again_after_ms, at.now);
         }
         false
     }
 
-    pub(super) fn schedule(&mut self, round: Round, after_ms: i64, now: Millis) {
+    pub(super) fn schedule(&mut self, round: DispatchTarget, after_ms: i64, now: Millis) {
         if self.scheduled.insert(round.clone()) {
             self.rounds.insert((now.plus(after_ms.max(RECHECK_INTERVAL_MS_MIN)), round));
         }
@@ -175,7 +178,12 @@ impl LiteClients {
     }
 
     /// Creates events for all lite topics of a client that have messages, as far as allowed.
-    pub(crate) fn round_of_client(&mut self, client: &str, group: &str, at: &mut Change<'_>) {
+    pub(crate) fn round_of_client(
+        &mut self,
+        client: &str,
+        group: &str,
+        at: &mut ChangeContext<'_>,
+    ) {
         let member = member(client, group);
         let Some(subscription) = self.subscriptions.get(&member) else { return };
         if !at.rules.by_events || subscription.queues.is_empty() {
@@ -184,7 +192,7 @@ impl LiteClients {
         let (client, group) = member.clone();
         let facts = at.broker.group(&group);
         let events = self.events.entry(member.clone());
-        let events = events.or_insert_with(|| Events::new(&facts, at.now));
+        let events = events.or_insert_with(|| LiteEventQueue::new(&facts, at.now));
         let full =
             events.is_idle(at.now) || events.queue.len() * LOW_WATERMARK_DIVISOR >= events.max;
         let waits =
@@ -198,14 +206,14 @@ impl LiteClients {
                 .all(|queue| events.offer(queue));
         self.scan_at.get_or_insert_with(|| at.now.plus(at.rules.scan_every_ms));
         if all {
-            self.schedule(Round::Client(member), at.rules.again_after_ms, at.now);
+            self.schedule(DispatchTarget::Client(member), at.rules.again_after_ms, at.now);
         }
         if !full {
-            at.effects.push(Effect::Wake { client, group });
+            at.effects.push(LiteEffect::Wake { client, group });
         }
     }
 
-    fn round_of_wildcard(&mut self, group: &Name, at: &mut Change<'_>) {
+    fn round_of_wildcard(&mut self, group: &Name, at: &mut ChangeContext<'_>) {
         let facts = at.broker.group(group);
         let Some(parent) = facts.bound.filter(|_| facts.wildcard && at.rules.by_events) else {
             return;
@@ -224,7 +232,7 @@ impl LiteClients {
     }
 
     /// Creates events for all lite topics of a group that have messages.
-    pub(crate) fn round_of_group(&mut self, group: &str, at: &mut Change<'_>) {
+    pub(crate) fn round_of_group(&mut self, group: &str, at: &mut ChangeContext<'_>) {
         if at.broker.group(group).wildcard {
             return self.round_of_wildcard(&group.into(), at);
         }
@@ -237,9 +245,9 @@ impl LiteClients {
 
     pub(super) fn reassign(
         &mut self,
-        (client, group): &Member,
-        mut events: Events,
-        at: &mut Change<'_>,
+        (client, group): &LiteClientKey,
+        mut events: LiteEventQueue,
+        at: &mut ChangeContext<'_>,
     ) {
         while let Some(queue) = events.take() {
             self.dispatch(Some(group), &queue, Some(client), at);
@@ -253,12 +261,12 @@ impl LiteClients {
     }
 
     /// Removes clients that do not ask for their events, and does the checks that are due.
-    pub(crate) fn run_due(&mut self, at: &mut Change<'_>) {
+    pub(crate) fn run_due(&mut self, at: &mut ChangeContext<'_>) {
         let now = at.now;
         if self.scan_at.is_some_and(|due| is_due(due, at.rules.scan_every_ms.max(1), now)) {
             self.unresponsive.retain(|_, until| !is_due(*until, UNRESPONSIVE_BACKOFF_MS, now));
             let idle = self.events.iter().filter(|(_, events)| events.is_idle(now));
-            let idle: Vec<Member> = idle.map(|(member, _)| member.clone()).collect();
+            let idle: Vec<LiteClientKey> = idle.map(|(member, _)| member.clone()).collect();
             for member in idle {
                 let Some(events) = self.events.remove(&member) else { continue };
                 let (client, left) = (&member.0, events.queue.len());
@@ -274,15 +282,17 @@ impl LiteClients {
         {
             self.scheduled.remove(&round);
             match round {
-                Round::Client((client, group)) => self.round_of_client(&client, &group, at),
-                Round::Wildcard { group } => self.round_of_wildcard(&group, at),
+                DispatchTarget::Client((client, group)) => {
+                    self.round_of_client(&client, &group, at)
+                }
+                DispatchTarget::Wildcard { group } => self.round_of_wildcard(&group, at),
             }
         }
         let every = at.rules.subscriptions_checked_every_ms.max(1);
         if self.check_at.is_some_and(|due| is_due(due, every, now)) {
             let lives = at.rules.subscription_lives_ms;
             let over = self.subscriptions.iter().filter(|(_, s)| now.since(s.updated) > lives);
-            let over: Vec<Member> = over.map(|(member, _)| member.clone()).collect();
+            let over: Vec<LiteClientKey> = over.map(|(member, _)| member.clone()).collect();
             for (client, group) in over {
                 self.remove_client(&client, &group, at);
             }

@@ -35,8 +35,8 @@ fn id_of(queue: &str) -> usize {
 }
 
 impl BrokerView for Store {
-    fn group(&self, group: &str) -> GroupFacts {
-        GroupFacts {
+    fn group(&self, group: &str) -> GroupAttributes {
+        GroupAttributes {
             bound: Some(PARENT.into()),
             wildcard: group == "wild",
             exclusive: group == "exclusive",
@@ -61,8 +61,8 @@ impl BrokerView for Store {
     }
 }
 
-fn rules() -> Rules {
-    Rules {
+fn rules() -> LiteOptions {
+    LiteOptions {
         by_events: true,
         subscriptions_max: 100,
         scan_every_ms: 10_000,
@@ -88,10 +88,10 @@ fn client(at: usize) -> (String, &'static str) {
 const CLIENTS: usize = 2 * GROUPS.len();
 
 impl World {
-    fn with<T>(&mut self, change: impl FnOnce(&mut LiteClients, &mut Change<'_>) -> T) -> T {
+    fn with<T>(&mut self, change: impl FnOnce(&mut LiteClients, &mut ChangeContext<'_>) -> T) -> T {
         let rules = rules();
         let now = Millis(self.now);
-        let mut at = Change { broker: &self.store, rules: &rules, effects: Vec::new(), now };
+        let mut at = ChangeContext { broker: &self.store, rules: &rules, effects: Vec::new(), now };
         change(&mut self.clients, &mut at)
     }
 
@@ -129,7 +129,8 @@ impl World {
             4..=5 => self.pop(at),
             6 => {
                 let queues = self.some_queues();
-                let added = self.with(|clients, at| clients.add(of, queues, Start::Stay, at));
+                let added =
+                    self.with(|clients, at| clients.add(of, queues, StartPosition::Stay, at));
                 assert_eq!(added.is_err(), group == "wild");
             }
             7 => {
@@ -159,7 +160,7 @@ impl World {
             let exclusive = members.iter().filter(|(_, group)| &**group == "exclusive").count();
             assert!(exclusive <= 1, "{exclusive} clients have {queue}");
         }
-        assert!(!self.clients.events.values().any(Events::are_too_many));
+        assert!(!self.clients.events.values().any(LiteEventQueue::are_too_many));
     }
 
     /// If all clients ask for their events, no message stays.
@@ -211,16 +212,17 @@ fn subscribers_get_all_messages_of_their_lite_topics() {
 fn an_exclusive_lite_topic_goes_to_the_last_subscriber_and_the_former_is_notified() {
     let store = Store::default();
     let rules = rules();
-    let mut at = Change { broker: &store, rules: &rules, effects: Vec::new(), now: Millis(1) };
+    let mut at =
+        ChangeContext { broker: &store, rules: &rules, effects: Vec::new(), now: Millis(1) };
     let mut clients = LiteClients::default();
     for client in ["one", "two"] {
         let of = Subscriber { client, group: "exclusive", parent: PARENT, holder: &HOLDER };
         clients.connect(client, "exclusive", TestPeer::new(1));
-        clients.add(of, vec![queue(0)], Start::Stay, &mut at).expect("few");
+        clients.add(of, vec![queue(0)], StartPosition::Stay, &mut at).expect("few");
     }
     assert_eq!(clients.members(&queue(0)), [("two".into(), "exclusive".into())]);
     let told = at.effects.iter().filter_map(|effect| match effect {
-        Effect::NotifyExcluded { client, .. } => Some(&**client),
+        LiteEffect::NotifyExcluded { client, .. } => Some(&**client),
         _ => None,
     });
     assert_eq!(told.collect::<Vec<_>>(), ["one"]);
@@ -230,7 +232,8 @@ fn an_exclusive_lite_topic_goes_to_the_last_subscriber_and_the_former_is_notifie
 fn events_of_an_expired_subscription_go_to_another_client() {
     let store = Store { max: [1; LITES], ..Store::default() };
     let rules = rules();
-    let mut at = Change { broker: &store, rules: &rules, effects: Vec::new(), now: Millis(1) };
+    let mut at =
+        ChangeContext { broker: &store, rules: &rules, effects: Vec::new(), now: Millis(1) };
     let mut clients = LiteClients::default();
     let subscriber =
         |client| Subscriber { client, group: "plain", parent: PARENT, holder: &HOLDER };

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::files::Files;
+use crate::files::ConfigStorage;
 use crate::files::tests::MemoryFiles;
 use crate::group_queue::GroupQueue;
 
@@ -16,7 +16,9 @@ fn javas_file_is_read_and_written() {
     let files = Arc::new(MemoryFiles::default());
     let text = br#"{"table":{"T@g":{3:{"a":"one","cm":1,"i":1000,"l":1700000000000,"o":[5,1],"oc":{6:2},"popTime":1700000000000}}}}"#;
     files.write(ORDER_INFO_FILE, text).expect("in memory");
-    let open = || Orders::open(ConfigFile::new(files.clone(), ORDER_INFO_FILE)).expect("whole");
+    let open = || {
+        ConsumerOrderInfos::open(ConfigFile::new(files.clone(), ORDER_INFO_FILE)).expect("whole")
+    };
     let orders = open();
     assert!(orders.blocks(GroupQueue { topic: "T", group: "g", queue: 3 }, None, 0, NOW.plus(999)));
     assert!(!orders.blocks(GroupQueue { topic: "T", group: "g", queue: 3 }, Some("one"), 0, NOW));
@@ -28,7 +30,7 @@ fn javas_file_is_read_and_written() {
     ));
     assert_eq!(
         orders.ack(GroupQueue { topic: "T", group: "g", queue: 3 }, 6, NOW.0),
-        Acked::Commit(7)
+        OrderedAckResult::Commit(7)
     );
     orders.save().expect("in memory");
     let orders = open();
@@ -36,43 +38,52 @@ fn javas_file_is_read_and_written() {
     // It was delivered twice before, and is delivered again now.
     let counts =
         orders.popped(GroupQueue { topic: "T", group: "g", queue: 3 }, &pop(&[6], None), NOW);
-    assert_eq!(counts, Counts { each: vec![(6, 3)], least: 3 });
+    assert_eq!(counts, DeliveryCounts { each: vec![(6, 3)], least: 3 });
 }
 
 #[test]
 fn acknowledgements_count_for_their_own_pop() {
-    let orders = Orders::open(ConfigFile::new(Arc::new(MemoryFiles::default()), ORDER_INFO_FILE))
-        .expect("nothing");
+    let orders = ConsumerOrderInfos::open(ConfigFile::new(
+        Arc::new(MemoryFiles::default()),
+        ORDER_INFO_FILE,
+    ))
+    .expect("nothing");
     assert_eq!(
         orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1),
-        Acked::Commit(5),
+        OrderedAckResult::Commit(5),
         "nothing is known of the queue"
     );
     orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4, 5, 7], None), NOW);
-    assert_eq!(orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1), Acked::Stale);
+    assert_eq!(
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1),
+        OrderedAckResult::Stale
+    );
     assert_eq!(
         orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 6, NOW.0),
-        Acked::Unknown
+        OrderedAckResult::Unknown
     );
     assert_eq!(
         orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 5, NOW.0),
-        Acked::Commit(4)
+        OrderedAckResult::Commit(4)
     );
     assert_eq!(
         orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, NOW.0),
-        Acked::Commit(7)
+        OrderedAckResult::Commit(7)
     );
     assert_eq!(
         orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 7, NOW.0),
-        Acked::Commit(8)
+        OrderedAckResult::Commit(8)
     );
     assert!(!orders.blocks(GroupQueue { topic: "T", group: "g", queue: 0 }, None, 0, NOW));
 }
 
 #[test]
 fn queues_are_announced_when_they_may_be_free() {
-    let orders = Orders::open(ConfigFile::new(Arc::new(MemoryFiles::default()), ORDER_INFO_FILE))
-        .expect("nothing");
+    let orders = ConsumerOrderInfos::open(ConfigFile::new(
+        Arc::new(MemoryFiles::default()),
+        ORDER_INFO_FILE,
+    ))
+    .expect("nothing");
     orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4], None), NOW);
     assert_eq!(orders.run_due(NOW), (vec![], Some(NOW.plus(1000))));
     orders.change(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, NOW.0, NOW.plus(5000));

@@ -7,7 +7,7 @@ use crate::group_queue::GroupQueue;
 struct Sleeper {
     name: &'static str,
     tag: Option<i64>,
-    woken: Arc<Mutex<Vec<(&'static str, Woken)>>>,
+    woken: Arc<Mutex<Vec<(&'static str, WakeReason)>>>,
 }
 
 impl LongPoll for Sleeper {
@@ -15,21 +15,21 @@ impl LongPoll for Sleeper {
         self.tag.is_none_or(|tag| tag == tags_code)
     }
 
-    fn wake(self, why: Woken) {
+    fn wake(self, why: WakeReason) {
         lock(&self.woken).push((self.name, why));
     }
 }
 
 #[derive(Default)]
 struct Scene {
-    polls: Polls<Sleeper>,
-    woken: Arc<Mutex<Vec<(&'static str, Woken)>>>,
+    polls: PopLongPolls<Sleeper>,
+    woken: Arc<Mutex<Vec<(&'static str, WakeReason)>>>,
 }
 
-const LIMITS: Limits = Limits { all: 4, queue: 1 };
+const LIMITS: PollLimits = PollLimits { all: 4, queue: 1 };
 
 impl Scene {
-    fn park(&self, name: &'static str, key: (&str, &str, i32), deadline: i64) -> Option<Ticket> {
+    fn park(&self, name: &'static str, key: (&str, &str, i32), deadline: i64) -> Option<PopPollId> {
         self.park_for(name, key, deadline, None)
     }
 
@@ -39,7 +39,7 @@ impl Scene {
         (topic, group, queue): (&str, &str, i32),
         deadline: i64,
         tag: Option<i64>,
-    ) -> Option<Ticket> {
+    ) -> Option<PopPollId> {
         let sleeper = Sleeper { name, tag, woken: self.woken.clone() };
         let holder = skua_protocol::share::QuotaOwner::at([10, 0, 0, 1].into());
         let by = PollOwner { connection: ConnectionId(1), holder };
@@ -52,7 +52,7 @@ impl Scene {
         self.polls.arrived(topic, queue, tags_code, &|| None);
     }
 
-    fn take_woken(&self) -> Vec<(&'static str, Woken)> {
+    fn take_woken(&self) -> Vec<(&'static str, WakeReason)> {
         std::mem::take(&mut *lock(&self.woken))
     }
 }
@@ -66,9 +66,9 @@ fn an_arrival_wakes_one_for_all_queues_and_one_for_its_own() {
     scene.arrived("U", 1, 0);
     assert_eq!(scene.take_woken(), []);
     scene.arrived("T", 1, 0);
-    assert_eq!(scene.take_woken(), [("any", Woken::Arrival), ("one", Woken::Arrival)]);
+    assert_eq!(scene.take_woken(), [("any", WakeReason::Arrival), ("one", WakeReason::Arrival)]);
     scene.arrived("T", 1, 0);
-    assert_eq!(scene.take_woken(), [("later", Woken::Arrival)]);
+    assert_eq!(scene.take_woken(), [("later", WakeReason::Arrival)]);
 }
 
 #[test]
@@ -77,9 +77,9 @@ fn retried_messages_wake_their_group_alone() {
     scene.park_for("mine", ("T", "g", 3), 10, Some(7));
     scene.park("other", ("T", "h", ANY_QUEUE_ID), 10);
     scene.arrived("%RETRY%g_T", 0, 0);
-    assert_eq!(scene.take_woken(), [("mine", Woken::Arrival)]);
+    assert_eq!(scene.take_woken(), [("mine", WakeReason::Arrival)]);
     scene.arrived("%RETRY%h+T", 0, 0);
-    assert_eq!(scene.take_woken(), [("other", Woken::Arrival)]);
+    assert_eq!(scene.take_woken(), [("other", WakeReason::Arrival)]);
     scene.arrived("%RETRY%h+T", 0, 0);
     assert_eq!(scene.take_woken(), []);
 }
@@ -90,7 +90,7 @@ fn a_poll_for_another_tag_is_not_woken() {
     scene.park_for("seven", ("T", "g", ANY_QUEUE_ID), 10, Some(7));
     scene.park_for("eight", ("T", "g", ANY_QUEUE_ID), 10, Some(8));
     scene.arrived("T", 0, 8);
-    assert_eq!(scene.take_woken(), [("eight", Woken::Arrival)]);
+    assert_eq!(scene.take_woken(), [("eight", WakeReason::Arrival)]);
 }
 
 #[test]
@@ -103,9 +103,9 @@ fn deadlines_are_kept_and_limits_too() {
     scene.park("third", ("T", "g", 1), 30);
     scene.park("fourth", ("T", "h", 1), 30);
     let fifth = scene.park("fifth", ("U", "h", 1), 30).expect("the oldest poll leaves");
-    assert_eq!(scene.take_woken(), [("first", Woken::Crowded)], "four polls wait");
+    assert_eq!(scene.take_woken(), [("first", WakeReason::Crowded)], "four polls wait");
     assert_eq!(scene.polls.run_due(Millis(10)), Some(Millis(30)));
-    assert_eq!(scene.take_woken(), [("second", Woken::Timeout)]);
+    assert_eq!(scene.take_woken(), [("second", WakeReason::Timeout)]);
     assert_eq!(scene.polls.take(fifth).map(|sleeper| sleeper.name), Some("fifth"));
     assert!(scene.polls.take(fifth).is_none() && scene.polls.take(first).is_none());
     scene.polls.closed(ConnectionId(2));

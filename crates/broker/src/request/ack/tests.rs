@@ -30,7 +30,7 @@ fn a_batch_acknowledges_what_is_there() {
         test.send("T", 0, "", body);
     }
     let answer = test.request(&request(32));
-    let receipt = Receipt::parse(&popped(&answer)[0].receipt).expect("whole");
+    let receipt = ReceiptHandle::parse(&popped(&answer)[0].receipt).expect("whole");
     let item = BatchAck {
         // The first and the third message, and one that does not exist.
         bit_set: "hQ==".to_owned(),

@@ -12,17 +12,17 @@ use skua_protocol::body::{
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, json};
 
-use super::Call;
+use super::RequestContext;
 use crate::broker::Broker;
 use crate::group_queue::GroupQueue;
 use crate::topic_table::attributes::{HANDLED_OFFSET_ATTRIBUTE, HANDLED_RESENT_ATTRIBUTE};
 
 /// The values of a target by name. Empty if the target does not exist.
-pub(crate) type Values = BTreeMap<String, String>;
+pub(crate) type AuditValues = BTreeMap<String, String>;
 
 /// The kind of thing that a request changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub(crate) enum AuditTargetKind {
     Topic,
     TopicList,
     Group,
@@ -50,7 +50,7 @@ pub(crate) enum Subject {
 
 /// One thing that a request may change. Pairs of names are a group and a topic.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Target {
+pub(crate) enum AuditTarget {
     Topic(String),
     Group(String),
     Offsets(String, String),
@@ -72,54 +72,56 @@ fn body<T: DeserializeOwned + Default>(request: &Command) -> T {
     json::from_slice(&request.body).unwrap_or_default()
 }
 
-impl Subject {
-    pub(crate) fn targets(self, call: &Call<'_>, request: &Command) -> Vec<Target> {
+impl AuditTargetKind {
+    pub(crate) fn targets(self, call: &RequestContext<'_>, request: &Command) -> Vec<AuditTarget> {
         let field = |name| request.fields.get(name).unwrap_or_default().to_owned();
         let mut targets = match self {
-            Self::Topic => vec![Target::Topic(field("topic"))],
+            Self::Topic => vec![AuditTarget::Topic(field("topic"))],
             Self::TopicList => {
                 let topics = body::<TopicConfigList>(request).topic_config_list.into_iter();
-                topics.map(|topic| Target::Topic(topic.topic_name)).collect()
+                topics.map(|topic| AuditTarget::Topic(topic.topic_name)).collect()
             }
-            Self::Group => vec![Target::Group(body::<SubscriptionGroupConfig>(request).group_name)],
+            Self::Group => {
+                vec![AuditTarget::Group(body::<SubscriptionGroupConfig>(request).group_name)]
+            }
             Self::GroupList => {
                 let groups = body::<SubscriptionGroupConfigList>(request).group_config_list;
-                groups.into_iter().map(|group| Target::Group(group.group_name)).collect()
+                groups.into_iter().map(|group| AuditTarget::Group(group.group_name)).collect()
             }
             Self::DeletedTopics => {
-                body::<TopicList>(request).topic_list.into_iter().map(Target::Topic).collect()
+                body::<TopicList>(request).topic_list.into_iter().map(AuditTarget::Topic).collect()
             }
             Self::DeletedGroups => body::<GroupsToDelete>(request)
                 .group_name_list
                 .into_iter()
-                .map(Target::Group)
+                .map(AuditTarget::Group)
                 .collect(),
-            Self::NamedGroup => vec![Target::Group(field("groupName"))],
-            Self::Offsets => vec![Target::Offsets(field("group"), field("topic"))],
+            Self::NamedGroup => vec![AuditTarget::Group(field("groupName"))],
+            Self::Offsets => vec![AuditTarget::Offsets(field("group"), field("topic"))],
             Self::Skipped => {
                 let queue = field("queueId").parse().unwrap_or(-1);
-                vec![Target::Skipped(field("group"), field("topic"), queue)]
+                vec![AuditTarget::Skipped(field("group"), field("topic"), queue)]
             }
-            Self::DeadLetters => vec![Target::DeadLetters(field("group"))],
+            Self::DeadLetters => vec![AuditTarget::DeadLetters(field("group"))],
             Self::ClonedOffsets => {
                 let (only, to) = (field("topic"), skua_protocol::names::shown(&field("destGroup")));
                 let mut topics = call.broker.tables.offsets.topics_of(&field("srcGroup"));
                 topics.retain(|topic| only.is_empty() || *topic == only);
-                topics.into_iter().map(|topic| Target::Offsets(to.clone(), topic)).collect()
+                topics.into_iter().map(|topic| AuditTarget::Offsets(to.clone(), topic)).collect()
             }
-            Self::Readable => vec![Target::Subscription(field("group"), field("topic"))],
+            Self::Readable => vec![AuditTarget::Subscription(field("group"), field("topic"))],
             Self::RequestMode => {
                 let mode: MessageRequestModeConfig = body(request);
-                vec![Target::Subscription(mode.consumer_group, mode.topic)]
+                vec![AuditTarget::Subscription(mode.consumer_group, mode.topic)]
             }
-            Self::User => vec![Target::User(field("username"))],
+            Self::User => vec![AuditTarget::User(field("username"))],
             Self::Rules => {
                 let subjects = [Some(field("subject")), body::<AclInfo>(request).subject];
-                subjects.into_iter().flatten().map(Target::Rules).collect()
+                subjects.into_iter().flatten().map(AuditTarget::Rules).collect()
             }
-            Self::Configuration => vec![Target::Configuration],
-            Self::ColdData => vec![Target::ColdData],
-            Self::Files(action) => vec![Target::Files(action)],
+            Self::Configuration => vec![AuditTarget::Configuration],
+            Self::ColdData => vec![AuditTarget::ColdData],
+            Self::Files(action) => vec![AuditTarget::Files(action)],
             Self::Role(_) | Self::Members => Vec::new(),
         };
         targets.sort();
@@ -128,9 +130,9 @@ impl Subject {
     }
 }
 
-impl Target {
-    pub(crate) fn values(&self, broker: &Broker) -> Values {
-        let mut values = Values::new();
+impl AuditTarget {
+    pub(crate) fn values(&self, broker: &Broker) -> AuditValues {
+        let mut values = AuditValues::new();
         match self {
             // A deletion that has started counts as done.
             Self::Topic(name) if broker.deletions.check_topic_stays(name).is_err() => {}
@@ -204,7 +206,12 @@ impl Target {
     }
 
     /// The action and the target of an entry.
-    pub(crate) fn title(&self, broker: &Broker, old: &Values, new: &Values) -> (String, String) {
+    pub(crate) fn title(
+        &self,
+        broker: &Broker,
+        old: &AuditValues,
+        new: &AuditValues,
+    ) -> (String, String) {
         let verb = match (old.is_empty(), new.is_empty()) {
             (true, _) => "create",
             (_, true) => "delete",
@@ -233,7 +240,7 @@ impl Target {
 }
 
 /// Adds a value. The members of an object are added one by one, as `name.member`.
-fn add(values: &mut Values, name: &str, value: impl Serialize) {
+fn add(values: &mut AuditValues, name: &str, value: impl Serialize) {
     let text = match serde_json::to_value(value).unwrap_or_default() {
         Value::Null => return,
         Value::Object(members) => {

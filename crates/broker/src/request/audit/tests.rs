@@ -2,7 +2,7 @@ use skua_protocol::RequestCode as Code;
 use skua_protocol::request_code::RequestEffect;
 use skua_protocol::right::{Action, BodyResources, RequiredPermission};
 
-use super::super::row::Runs;
+use super::super::row::HandlerThread;
 use super::super::table::row;
 use super::*;
 use crate::audit_log::{AUDIT_LOG_FILE, FILE_LEN_MAX};
@@ -65,9 +65,10 @@ fn every_administrative_request_has_a_subject() {
         let needs =
             administers && code.effect() == RequestEffect::Changes && !exceptions.contains(&code);
         assert_eq!(row.audit.is_some(), needs, "{code}");
-        if row.audit.is_some_and(|subject| !matches!(subject, Subject::Role(_) | Subject::Members))
-        {
-            assert_eq!(row.runs, Runs::Blocking, "{code} writes the log");
+        if row.audit.is_some_and(|subject| {
+            !matches!(subject, AuditTargetKind::Role(_) | AuditTargetKind::Members)
+        }) {
+            assert_eq!(row.runs, HandlerThread::Blocking, "{code} writes the log");
         }
     }
 }

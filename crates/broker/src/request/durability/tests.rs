@@ -15,9 +15,9 @@ use skua_protocol::request::{
 use skua_protocol::{RequestCode, json};
 
 use super::*;
-use crate::pop::receipt::Receipt;
+use crate::pop::receipt::ReceiptHandle;
 use crate::request::pop::tests::{Popped, ack, change, popped, request};
-use crate::test_broker::{TestBroker, Waiting, poll, ready};
+use crate::test_broker::{PendingResponse, TestBroker, poll, ready};
 
 /// A broker whose disk syncs only when [`flush`] says so.
 fn broker(conf: &str) -> TestBroker {
@@ -31,7 +31,7 @@ fn flush(test: &TestBroker) {
     test.dispatch();
 }
 
-fn start(test: &TestBroker, request: Command) -> Waiting {
+fn start(test: &TestBroker, request: Command) -> PendingResponse {
     test.start(&test.peer, request)
         .expect_err("there is an answer before the record is on the disk")
 }
@@ -213,7 +213,7 @@ fn acknowledgements_and_changes_of_invisible_time() {
     asked(&test, &ack(&pop(&test)));
     asked(&test, &change(&pop(&test), 60_000));
     let popped = pop(&test);
-    let receipt = Receipt::parse(&popped.receipt).expect("whole");
+    let receipt = ReceiptHandle::parse(&popped.receipt).expect("whole");
     let item = BatchAck {
         bit_set: "AQ==".to_owned(),
         consumer_group: "g".to_owned(),

@@ -14,11 +14,11 @@ use skua_protocol::{Command, QueueId, json, names};
 use skua_store::is_lmq;
 
 use crate::broker::Broker;
-use crate::broker::messages::Messages;
+use crate::broker::messages::MessageReader;
 use crate::error::RequestError;
 use crate::lite::clients::BrokerView;
 use crate::lite::{self, LITE_QUEUE_ID};
-use crate::request::call::{Answer, Call};
+use crate::request::call::{HandlerResult, RequestContext};
 use crate::topic_table::Topic;
 
 /// Most lite topics of a client in one answer.
@@ -64,7 +64,7 @@ fn groups_of_parents(broker: &Broker) -> BTreeMap<String, std::collections::BTre
     by_topic
 }
 
-pub(crate) fn broker_info(call: &Call<'_>, _: Command) -> Answer {
+pub(crate) fn broker_info(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let broker = call.broker;
     let topics = broker.store.topics("")?;
     let parents = broker.tables.topics.all().into_iter().filter(|topic| lite::is_parent(topic));
@@ -88,7 +88,7 @@ pub(crate) fn broker_info(call: &Call<'_>, _: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub(crate) fn parent_info(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn parent_info(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let GetParentTopicInfo { topic } = request.header()?;
     let found = parent(broker, &topic)?;
@@ -104,7 +104,7 @@ pub(crate) fn parent_info(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub(crate) fn topic_info(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn topic_info(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: GetLiteTopicInfo = request.header()?;
     let parent_topic = header.parent_topic.as_deref().unwrap_or_default();
@@ -139,7 +139,7 @@ fn offsets(broker: &Broker, queue: &str) -> TopicOffset {
     TopicOffset {
         last_update_timestamp: stored_at(broker, queue, max_offset - 1),
         max_offset,
-        min_offset: Messages::from(broker).start(queue, QueueId(LITE_QUEUE_ID as u32)) as i64,
+        min_offset: MessageReader::from(broker).start(queue, QueueId(LITE_QUEUE_ID as u32)) as i64,
     }
 }
 
@@ -148,7 +148,7 @@ fn stored_at(broker: &Broker, queue: &str, offset: i64) -> i64 {
     broker.lite_topics().lite_store_time(queue, offset).map_or(-1, |at| at.0)
 }
 
-pub(crate) fn client_info(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn client_info(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: GetLiteClientInfo = request.header()?;
     let most = header.max_count.unwrap_or(LISTED_TOPICS_DEFAULT);
@@ -181,7 +181,7 @@ pub(crate) fn client_info(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
-pub(crate) fn group_info(call: &Call<'_>, request: Command) -> Answer {
+pub(crate) fn group_info(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: GetLiteGroupInfo = request.header()?;
     let group = &*header.group;
@@ -255,8 +255,8 @@ fn lags(broker: &Broker, group: &str, most: usize, body: &mut LiteGroupInfo) {
     body.lag_timestamp_top_k = Some(lags);
 }
 
-pub(crate) fn trigger_dispatch(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+pub(crate) fn trigger_dispatch(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
     let TriggerLiteDispatch { group, client_id } = request.header()?;
     lite_group(broker, &group)?;
     broker.lite_topics().with_lite(now, |clients, at| {

@@ -12,10 +12,10 @@ use skua_protocol::body::{
 use skua_protocol::service::Peer;
 use skua_protocol::{Command, Millis, json, names};
 
-use super::call::{Answer, Call, check_kept};
+use super::call::{HandlerResult, RequestContext, check_kept};
 use crate::broker::Broker;
 use crate::error::RequestError;
-use crate::lite::clients::{Start, Subscriber};
+use crate::lite::clients::{StartPosition, Subscriber};
 use crate::lite::{fits, queue_name};
 
 pub(crate) use info::{
@@ -25,8 +25,8 @@ pub(crate) use pop::pop;
 pub(crate) use pop::{ack, change_invisible_time};
 
 /// Changes the subscriptions of clients. Skips entries without a client, group or topic.
-pub(crate) fn subscribe(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn subscribe(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
     if request.body.is_empty() {
         return Err(RequestError::LiteRequest("Request body is null."));
     }
@@ -85,13 +85,13 @@ fn subscribe_one(
 }
 
 /// Java ignores times, and policies that it does not know.
-fn start(option: Option<OffsetOption>) -> Start {
-    let Some(OffsetOption { kind, value }) = option else { return Start::Stay };
+fn start(option: Option<OffsetOption>) -> StartPosition {
+    let Some(OffsetOption { kind, value }) = option else { return StartPosition::Stay };
     match (kind, value) {
-        (OffsetOptionType::Policy, OffsetOption::POLICY_MIN) => Start::Min,
-        (OffsetOptionType::Policy, OffsetOption::POLICY_MAX) => Start::Max,
-        (OffsetOptionType::Offset, offset) => Start::At(offset),
-        (OffsetOptionType::TailN, messages) => Start::Back(messages),
-        _ => Start::Stay,
+        (OffsetOptionType::Policy, OffsetOption::POLICY_MIN) => StartPosition::Min,
+        (OffsetOptionType::Policy, OffsetOption::POLICY_MAX) => StartPosition::Max,
+        (OffsetOptionType::Offset, offset) => StartPosition::At(offset),
+        (OffsetOptionType::TailN, messages) => StartPosition::Back(messages),
+        _ => StartPosition::Stay,
     }
 }

@@ -18,22 +18,22 @@ use skua_store::{ExtraFilters, ReadLimits, ReadResult, ReadStatus};
 use skua_tiered::PendingRead;
 
 use crate::broker::Broker;
-use crate::broker::messages::Messages;
+use crate::broker::messages::MessageReader;
 use crate::error::RequestError;
-use crate::filter::Filter;
+use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
 use crate::lite::clients::BrokerView;
 use crate::lite::{self, LITE_QUEUE_ID, REVIVE_QUEUE_ID};
-use crate::long_poll::Woken;
+use crate::long_poll::WakeReason;
 use crate::oneshot::Receiver;
-use crate::pop::order::{Acked, Counts, OrderedPop};
-use crate::pop::polls::{ANY_QUEUE_ID, Ticket};
-use crate::pop::receipt::Receipt;
+use crate::pop::order::{DeliveryCounts, OrderedAckResult, OrderedPop};
+use crate::pop::polls::{ANY_QUEUE_ID, PopPollId};
+use crate::pop::receipt::ReceiptHandle;
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
-use crate::request::call::{Call, Served, check_kept};
+use crate::request::call::{HandlerOutcome, RequestContext, check_kept};
 use crate::request::fetching;
 use crate::request::pop::{check_invisible_time, first_offset, park_in};
-use crate::runtime::TimedWork;
+use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
 
@@ -48,7 +48,7 @@ const BUSY_RETRY_DELAY_MS: i64 = 2;
 const CONSUME_INIT_MODE_MAX: i32 = 1;
 
 /// A checked pop.
-struct Pop {
+struct LitePopRequest {
     /// The client that new offsets count for.
     holder: QuotaOwner,
     client: ByteString,
@@ -60,7 +60,7 @@ struct Pop {
     deadline: Option<Millis>,
 }
 
-impl Pop {
+impl LitePopRequest {
     fn group(&self) -> &str {
         &self.group.group_name
     }
@@ -72,7 +72,7 @@ impl Pop {
 
 /// The outcome of an attempt.
 #[derive(Default)]
-struct Attempt {
+struct LitePopAttempt {
     bodies: Vec<Bytes>,
     counts: String,
     messages: usize,
@@ -81,13 +81,13 @@ struct Attempt {
     fetch: Option<PendingRead>,
 }
 
-impl Attempt {
-    fn has_enough(&self, pop: &Pop) -> bool {
+impl LitePopAttempt {
+    fn has_enough(&self, pop: &LitePopRequest) -> bool {
         self.messages >= pop.max_messages
             || self.bodies.iter().map(Bytes::len).sum::<usize>() >= RESPONSE_LEN_SOFT_MAX
     }
 
-    fn answer(self, pop: &Pop, empty: ResponseCode, now: Millis) -> Command {
+    fn answer(self, pop: &LitePopRequest, empty: ResponseCode, now: Millis) -> Command {
         self.fetch.into_iter().for_each(PendingRead::start);
         let header = PopLiteMessageResponse {
             pop_time: now.0,
@@ -107,8 +107,8 @@ impl Attempt {
     }
 }
 
-pub(crate) fn pop(call: &Call<'_>, request: Command) -> Served {
-    let Call { broker, peer, now, .. } = *call;
+pub(crate) fn pop(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
+    let RequestContext { broker, peer, now, .. } = *call;
     let header: PopLiteMessage = request.header()?;
     let (broker, peer) = (broker.clone(), peer.clone());
     Ok(ServiceOutcome::Blocking(Box::new(move || {
@@ -126,7 +126,7 @@ fn check(
     holder: QuotaOwner,
     header: &PopLiteMessage,
     now: Millis,
-) -> Result<Pop, RequestError> {
+) -> Result<LitePopRequest, RequestError> {
     let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
     if now.since(born).saturating_sub(header.poll_time) > REQUEST_EXPIRY_GRACE_MS {
         return Err(RequestError::PopTooLate { ip: broker.identity.ip.clone() });
@@ -166,7 +166,7 @@ fn check(
     broker.limits.may_get(group, most, now).map_err(RequestError::LimitedPull)?;
     let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
     let waits = header.poll_time > 0 && !broker.is_stopping();
-    Ok(Pop {
+    Ok(LitePopRequest {
         holder,
         client: header.client_id.clone(),
         group: config,
@@ -178,9 +178,15 @@ fn check(
     })
 }
 
-fn start(broker: Arc<Broker>, peer: Arc<dyn Peer>, pop: Pop, now: Millis) -> ServiceOutcome {
+fn start(
+    broker: Arc<Broker>,
+    peer: Arc<dyn Peer>,
+    pop: LitePopRequest,
+    now: Millis,
+) -> ServiceOutcome {
     let first = attempt(&broker, &pop, now);
-    let answer = |attempt: Attempt, empty| ServiceOutcome::Reply(attempt.answer(&pop, empty, now));
+    let answer =
+        |attempt: LitePopAttempt, empty| ServiceOutcome::Reply(attempt.answer(&pop, empty, now));
     let Some(deadline) = pop.deadline.filter(|_| first.messages == 0) else {
         return answer(first, ResponseCode::PollingTimeout);
     };
@@ -201,19 +207,19 @@ fn start(broker: Arc<Broker>, peer: Arc<dyn Peer>, pop: Pop, now: Millis) -> Ser
 fn park(
     broker: &Broker,
     peer: &Arc<dyn Peer>,
-    pop: &Pop,
+    pop: &LitePopRequest,
     deadline: Millis,
-) -> Option<(Ticket, Receiver<Woken>)> {
+) -> Option<(PopPollId, Receiver<WakeReason>)> {
     let has_more = || broker.lite.read(|clients| clients.has_event(&pop.client, pop.group()));
     let polls = &broker.waiting.lite_pops;
-    park_in(broker, polls, peer, pop.group_queue(), (deadline, Filter::All), has_more)
+    park_in(broker, polls, peer, pop.group_queue(), (deadline, MessageFilter::All), has_more)
 }
 
 async fn wait(
     broker: Arc<Broker>,
     peer: Arc<dyn Peer>,
-    pop: Pop,
-    (deadline, mut parked): (Millis, Option<(Ticket, Receiver<Woken>)>),
+    pop: LitePopRequest,
+    (deadline, mut parked): (Millis, Option<(PopPollId, Receiver<WakeReason>)>),
 ) -> Command {
     let mut pins = None;
     loop {
@@ -221,20 +227,20 @@ async fn wait(
             Some((_, woken)) => woken.await,
             None => {
                 broker.clock.sleep(BUSY_RETRY_DELAY_MS).await;
-                Woken::Arrival
+                WakeReason::Arrival
             }
         };
         let now = broker.clock.now();
-        if why == Woken::Closed {
-            return Attempt::default().answer(&pop, ResponseCode::PollingTimeout, now);
+        if why == WakeReason::Closed {
+            return LitePopAttempt::default().answer(&pop, ResponseCode::PollingTimeout, now);
         }
         // The message that woke the pop is new, so it is still in memory.
         let mut last = attempt(&broker, &pop, now);
         drop(pins.take());
-        if last.messages == 0 && why == Woken::Crowded {
+        if last.messages == 0 && why == WakeReason::Crowded {
             return last.answer(&pop, ResponseCode::PollingFull, now);
         }
-        let over = matches!(why, Woken::Timeout | Woken::Shutdown)
+        let over = matches!(why, WakeReason::Timeout | WakeReason::Shutdown)
             || deadline <= broker.clock.monotonic(now);
         if last.messages > 0 || over {
             return last.answer(&pop, ResponseCode::PollingTimeout, now);
@@ -259,8 +265,8 @@ async fn wait(
 }
 
 /// Reads the lite topics of the client's events, or all that it subscribes to.
-fn attempt(broker: &Broker, pop: &Pop, now: Millis) -> Attempt {
-    let mut attempt = Attempt::default();
+fn attempt(broker: &Broker, pop: &LitePopRequest, now: Millis) -> LitePopAttempt {
+    let mut attempt = LitePopAttempt::default();
     let by_events = broker.settings().broker.enable_lite_event_mode;
     if !by_events {
         let queues = broker.lite.read(|clients| clients.queues(&pop.client, pop.group()));
@@ -290,7 +296,13 @@ fn attempt(broker: &Broker, pop: &Pop, now: Millis) -> Attempt {
 }
 
 /// Returns false if another pop is using the queue.
-fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, now: Millis) -> bool {
+fn from_queue(
+    broker: &Broker,
+    pop: &LitePopRequest,
+    queue: &str,
+    attempt: &mut LitePopAttempt,
+    now: Millis,
+) -> bool {
     let group = &*pop.group.group_name;
     let key = GroupQueue { topic: queue, group, queue: LITE_QUEUE_ID };
     let Some(_guard) = broker.pop.try_lock_queue(key) else { return false };
@@ -340,7 +352,7 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
     let counts = orders.popped(key, &popped, now);
     add_counts(&mut attempt.counts, &counts, offsets.len());
     if let Some(at) = now.0.checked_add(pop.invisible_time) {
-        broker.clock.wake_at(TimedWork::Deliveries, Millis(at));
+        broker.clock.wake_at(ScheduledTaskKind::Deliveries, Millis(at));
     }
     attempt.messages += offsets.len();
     broker.counters.get(offsets.len() as u32, now);
@@ -367,7 +379,7 @@ fn read(
     let limits = ReadLimits { max_messages: most as u32 };
     let at = |offset| {
         let more = ExtraFilters::default();
-        Messages::from(broker).read((queue, QueueId(0)), offset, limits, &mut |_| true, more)
+        MessageReader::from(broker).read((queue, QueueId(0)), offset, limits, &mut |_| true, more)
     };
     let read = at(offset)?;
     match read.status {
@@ -397,7 +409,7 @@ fn read(
 
 /// The counts like Java's broker writes them: one number for each message, or an entry for each
 /// message that was delivered before.
-fn add_counts(text: &mut String, counts: &Counts, messages: usize) {
+fn add_counts(text: &mut String, counts: &DeliveryCounts, messages: usize) {
     use std::fmt::Write as _;
     let separate = |text: &mut String| {
         if !text.is_empty() {
@@ -423,7 +435,7 @@ pub(crate) fn ack(
     header: &AckMessage,
     lite: &str,
     now: Millis,
-) -> super::Answer {
+) -> super::HandlerResult {
     let (topic, group) = (&*header.topic, &*header.consumer_group);
     let config = broker.tables.groups.get(group);
     if config.as_deref().and_then(lite::bound_topic) != Some(topic) {
@@ -434,7 +446,7 @@ pub(crate) fn ack(
     if header.offset > max {
         return Err(RequestError::LiteAckOffset { offset: header.offset, max });
     }
-    let receipt = Receipt::parse(&header.extra_info)?;
+    let receipt = ReceiptHandle::parse(&header.extra_info)?;
     if header.queue_id != LITE_QUEUE_ID || receipt.revive_queue != REVIVE_QUEUE_ID {
         return Err(RequestError::LiteAckQueue);
     }
@@ -450,7 +462,7 @@ pub(crate) fn ack(
     }
     let orders = &broker.lite.orders;
     match orders.ack(key, header.offset, receipt.pop_time) {
-        Acked::Commit(next) => {
+        OrderedAckResult::Commit(next) => {
             broker.tables.offsets.make_room(
                 group,
                 &queue,
@@ -466,8 +478,8 @@ pub(crate) fn ack(
             }
             Ok(Command::success())
         }
-        Acked::Stale => Ok(Command::success()),
-        Acked::Unknown => Err(RequestError::LiteAckUnknown { offset: header.offset }),
+        OrderedAckResult::Stale => Ok(Command::success()),
+        OrderedAckResult::Unknown => Err(RequestError::LiteAckUnknown { offset: header.offset }),
     }
 }
 
@@ -477,14 +489,14 @@ pub(crate) fn change_invisible_time(
     header: &ChangeMessageInvisibleTime,
     lite: &str,
     now: Millis,
-) -> super::Answer {
+) -> super::HandlerResult {
     let nothing = || Command::success().with_header(&ChangeMessageInvisibleTimeResponse::default());
     let group = &*header.consumer_group;
     let queue = lite::queue_name(&header.topic, lite).ok_or(RequestError::LiteAckQueue)?;
     if header.offset > broker.lite_topics().max_offset(&queue) {
         return Ok(Command { code: ResponseCode::NoMessage as i32, ..nothing() });
     }
-    let receipt = Receipt::parse(&header.extra_info)?;
+    let receipt = ReceiptHandle::parse(&header.extra_info)?;
     let is_past = || header.offset < broker.lite_topics().committed(group, &queue);
     if is_past() {
         return Ok(nothing());
@@ -501,7 +513,7 @@ pub(crate) fn change_invisible_time(
     } else {
         orders.change(key, header.offset, receipt.pop_time, visible_at);
     }
-    broker.clock.wake_at(TimedWork::Deliveries, visible_at);
+    broker.clock.wake_at(ScheduledTaskKind::Deliveries, visible_at);
     Ok(Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
         pop_time: receipt.pop_time,
         invisible_time: visible_at.since(Millis(receipt.pop_time)),

@@ -16,17 +16,17 @@ use skua_store::{
 };
 use skua_tiered::PendingRead;
 
-use super::{Pop, retry_topics};
+use super::{PopRequest, retry_topics};
 use crate::broker::Broker;
-use crate::broker::messages::Messages;
+use crate::broker::messages::MessageReader;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::pop::order::OrderedPop;
-use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, Receipt, Texts, may_be_shared};
+use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, PopOffsetInfo, ReceiptHandle, may_be_shared};
 use crate::pop::record::{self, CheckPoint, is_retried_for, is_retried_for_other};
 use crate::request::bounds::{max_of, min_of};
 use crate::request::starts;
-use crate::runtime::TimedWork;
+use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
 use crate::topic_table::attributes::{
@@ -37,9 +37,9 @@ use crate::topic_table::attributes::{
 const CONSUME_INIT_MODE_MIN: i32 = 0;
 
 /// The outcome of an attempt.
-pub(crate) struct Attempt {
+pub(crate) struct PopAttempt {
     header: PopMessageResponse,
-    texts: Texts,
+    texts: PopOffsetInfo,
     bodies: Vec<Bytes>,
     messages: usize,
     rest: i64,
@@ -56,8 +56,8 @@ pub(crate) struct Attempt {
     ordered: bool,
 }
 
-impl Attempt {
-    fn has_enough(&self, pop: &Pop) -> bool {
+impl PopAttempt {
+    fn has_enough(&self, pop: &PopRequest) -> bool {
         self.messages >= pop.max_messages
             || self.bodies.iter().map(Bytes::len).sum::<usize>() >= RESPONSE_LEN_SOFT_MAX
     }
@@ -113,21 +113,26 @@ impl Attempt {
     }
 }
 
-pub(crate) fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Attempt {
+pub(crate) fn attempt(
+    broker: &Broker,
+    pop: &PopRequest,
+    may_block: bool,
+    now: Millis,
+) -> PopAttempt {
     let settings = broker.settings();
     let revive_queue = if pop.ordered {
         ORDERED_REVIVE_QUEUE_ID
     } else {
         broker.pop.next_revive_queue(settings.broker.revive_queue_num)
     };
-    let mut attempt = Attempt {
+    let mut attempt = PopAttempt {
         header: PopMessageResponse {
             pop_time: now.0,
             invisible_time: pop.invisible_time,
             revive_qid: revive_queue,
             ..PopMessageResponse::default()
         },
-        texts: Texts::default(),
+        texts: PopOffsetInfo::default(),
         bodies: Vec::new(),
         messages: 0,
         rest: 0,
@@ -153,10 +158,10 @@ pub(crate) fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) 
     let keys = &settings.broker;
     let (order, retry_percent) = match follows_priorities(pop, turn) {
         true if keys.priority_order_asc => {
-            (Order::LastFirst, keys.pop_from_retry_probability_for_priority)
+            (QueueReadOrder::LastFirst, keys.pop_from_retry_probability_for_priority)
         }
-        true => (Order::From(0), keys.pop_from_retry_probability_for_priority),
-        false => (Order::From(turn), keys.pop_from_retry_probability),
+        true => (QueueReadOrder::From(0), keys.pop_from_retry_probability_for_priority),
+        false => (QueueReadOrder::From(turn), keys.pop_from_retry_probability),
     };
     let retry_first = turn < retry_percent;
     let mut retries = retry_topics(broker, pop.topic_name(), pop.group_name());
@@ -183,13 +188,13 @@ pub(crate) fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) 
 
 /// The order in which a pop reads the queues of a topic.
 #[derive(Clone, Copy)]
-enum Order {
+enum QueueReadOrder {
     From(i32),
     LastFirst,
 }
 
 /// Whether this pop reads the queue with the highest priority first. `turn` is from 0 to 99.
-fn follows_priorities(pop: &Pop, turn: i32) -> bool {
+fn follows_priorities(pop: &PopRequest, turn: i32) -> bool {
     let kind = pop.topic.config.attributes.get(MESSAGE_TYPE);
     let percent = || pop.group.attributes.get(PRIORITY_FACTOR_ATTRIBUTE)?.parse().ok();
     kind.is_some_and(|kind| kind == MESSAGE_TYPE_PRIORITY)
@@ -199,17 +204,17 @@ fn follows_priorities(pop: &Pop, turn: i32) -> bool {
 
 fn from_topic(
     broker: &Broker,
-    pop: &Pop,
+    pop: &PopRequest,
     topic: &Topic,
-    order: Order,
-    attempt: &mut Attempt,
+    order: QueueReadOrder,
+    attempt: &mut PopAttempt,
     now: Millis,
 ) {
     let queues = topic.config.read_queue_nums.get();
     for nth in 0..queues {
         let queue = match order {
-            Order::From(first) => (first + nth) % queues,
-            Order::LastFirst => queues - 1 - nth,
+            QueueReadOrder::From(first) => (first + nth) % queues,
+            QueueReadOrder::LastFirst => queues - 1 - nth,
         };
         from_queue(broker, pop, topic, queue, attempt, now);
     }
@@ -217,10 +222,10 @@ fn from_topic(
 
 fn from_queue(
     broker: &Broker,
-    pop: &Pop,
+    pop: &PopRequest,
     topic: &Topic,
     queue: i32,
-    attempt: &mut Attempt,
+    attempt: &mut PopAttempt,
     now: Millis,
 ) {
     let (name, group) = (&*topic.config.topic_name, pop.group_name());
@@ -275,7 +280,7 @@ fn from_queue(
         let looks = is_retry || is_shared || filter.looks_at_records();
         let record: Option<RecordFilter<'_>> = looks.then_some(&mut record);
         let more = ExtraFilters { record, bits: None };
-        let messages = Messages::from(broker);
+        let messages = MessageReader::from(broker);
         if may_block {
             messages.read((name, queue_id), offset, limits, keep, more).map_err(Some)
         } else {
@@ -338,10 +343,10 @@ fn from_queue(
 /// the answer.
 fn take(
     broker: &Broker,
-    pop: &Pop,
+    pop: &PopRequest,
     TopicQueue { topic, queue }: TopicQueue<&str, i32>,
     (start, read): (i64, &ReadResult),
-    attempt: &mut Attempt,
+    attempt: &mut PopAttempt,
     now: Millis,
 ) -> Result<(), AppendError> {
     let group = pop.group_name();
@@ -363,7 +368,7 @@ fn take(
         attempt.texts.add_counts(topic, queue, &counts.each, counts.least);
         broker.tables.offsets.commit(key, start, now);
         if let Some(at) = now.0.checked_add(pop.invisible_time) {
-            broker.clock.wake_at(TimedWork::Deliveries, Millis(at));
+            broker.clock.wake_at(ScheduledTaskKind::Deliveries, Millis(at));
         }
     } else {
         let check_point =
@@ -371,7 +376,7 @@ fn take(
         let revive_queue = attempt.header.revive_qid;
         broker.pops().append_pop_entries(
             revive_queue,
-            &[record::Entry::CheckPoint(check_point)],
+            &[record::ReviveEntry::CheckPoint(check_point)],
             !attempt.may_block,
             now,
         )?;
@@ -394,7 +399,7 @@ fn take(
     if shows_retry_topic || !topic.starts_with(RETRY_PREFIX) {
         attempt.bodies.push(read.body.clone());
     } else {
-        let receipt = Receipt {
+        let receipt = ReceiptHandle {
             start_offset: start,
             pop_time: now.0,
             invisible_time: pop.invisible_time,

@@ -6,8 +6,8 @@ use skua_protocol::service::Service;
 
 use super::*;
 use crate::group_queue::GroupQueue;
-use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, Receipt};
-use crate::test_broker::{Refusal, TestBroker, Waiting, poll, ready};
+use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, ReceiptHandle};
+use crate::test_broker::{PendingResponse, Refusal, TestBroker, poll, ready};
 use crate::test_peer::TestPeer;
 
 const INVISIBLE_MS: i64 = 10_000;
@@ -59,7 +59,7 @@ pub(crate) fn popped(answer: &Command) -> Vec<Popped> {
         let receipt = given.map(str::to_owned).unwrap_or_else(|| {
             let place = format!("0 {} ", message.queue_id);
             let start = starts.split(';').find_map(|item| item.strip_prefix(&place));
-            let receipt = Receipt {
+            let receipt = ReceiptHandle {
                 start_offset: start.expect("of its queue").parse().expect("a number"),
                 pop_time: header.pop_time,
                 invisible_time: header.invisible_time,
@@ -253,7 +253,7 @@ fn two_changes_in_one_millisecond_lose_nothing() {
         let answer = test.request(&change(&first, 1000));
         let changed: skua_protocol::request::ChangeMessageInvisibleTimeResponse =
             answer.header().expect("a changed time");
-        let receipt = Receipt {
+        let receipt = ReceiptHandle {
             start_offset: 0,
             pop_time: changed.pop_time,
             invisible_time: changed.invisible_time,
@@ -266,7 +266,7 @@ fn two_changes_in_one_millisecond_lose_nothing() {
     assert_eq!(bodies(&test.request(&request(32))), ["a"]);
 }
 
-fn waiting(test: &TestBroker, peer: &Arc<TestPeer>) -> Waiting {
+fn waiting(test: &TestBroker, peer: &Arc<TestPeer>) -> PendingResponse {
     let request = PopMessage { poll_time: POLL_MS, born_time: test.now.0, ..request(1) };
     test.start(peer, Command::request(&request)).expect_err("there is nothing to answer with")
 }

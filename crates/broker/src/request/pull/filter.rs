@@ -11,8 +11,8 @@ use skua_protocol::{Millis, names};
 
 use crate::broker::Broker;
 use crate::error::RequestError;
-use crate::filter::Filter;
-use crate::sql92::bloom::GroupBits;
+use crate::filter::MessageFilter;
+use crate::sql92::bloom::GroupBitMapFilter;
 use crate::sql92::{CompiledFilter, consumer_filters};
 
 /// Compiles the filter in the request, so that the group needs no heartbeat. Java: an expression
@@ -20,7 +20,7 @@ use crate::sql92::{CompiledFilter, consumer_filters};
 pub(crate) fn filter_of_request(
     broker: &Broker,
     header: &PullMessage,
-) -> Result<Filter, RequestError> {
+) -> Result<MessageFilter, RequestError> {
     let kind = header.expression_type.as_deref().unwrap_or(EXPRESSION_TAG);
     let expression = header.subscription.as_deref().unwrap_or_default();
     if kind.is_empty() || kind == EXPRESSION_TAG {
@@ -29,7 +29,7 @@ pub(crate) fn filter_of_request(
         if !expression.is_empty() && expression.split("||").all(str::is_empty) {
             return Err(RequestError::BadSubscription);
         }
-        return Ok(Filter::of(&subscription));
+        return Ok(MessageFilter::of(&subscription));
     }
     if expression.is_empty() {
         return Err(RequestError::BadSubscription);
@@ -52,14 +52,14 @@ fn sql_filter(
     broker: &Broker,
     header: &PullMessage,
     compiled: Option<Arc<CompiledFilter>>,
-    bits: Option<Arc<GroupBits>>,
-) -> Filter {
+    bits: Option<Arc<GroupBitMapFilter>>,
+) -> MessageFilter {
     if broker.settings().broker.filter_support_retry
         && let Some(group) = header.topic.strip_prefix(names::RETRY_PREFIX)
     {
-        return Filter::Retried { filters: broker.filters.clone(), group: group.into() };
+        return MessageFilter::Retried { filters: broker.filters.clone(), group: group.into() };
     }
-    compiled.map_or(Filter::All, |compiled| Filter::Sql(compiled, bits))
+    compiled.map_or(MessageFilter::All, |compiled| MessageFilter::Sql(compiled, bits))
 }
 
 pub(crate) fn filter_of_group(
@@ -68,7 +68,7 @@ pub(crate) fn filter_of_group(
     config: &SubscriptionGroupConfig,
     header: &PullMessage,
     now: Millis,
-) -> Result<Filter, RequestError> {
+) -> Result<MessageFilter, RequestError> {
     let name = &*header.consumer_group;
     let Some(group) = broker.consumers.get(name) else {
         return Err(RequestError::GroupNotConnected);

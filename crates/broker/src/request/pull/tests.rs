@@ -9,7 +9,7 @@ use skua_protocol::service::Service;
 
 use super::*;
 use crate::group_queue::GroupQueue;
-use crate::test_broker::{TestBroker, Waiting, poll, ready};
+use crate::test_broker::{PendingResponse, TestBroker, poll, ready};
 use crate::test_peer::TestPeer;
 
 const SUSPEND_TIMEOUT_MS: i64 = 15_000;
@@ -55,7 +55,7 @@ fn with_topic() -> TestBroker {
     test
 }
 
-fn parked(test: &TestBroker, pull: &PullMessage) -> Waiting {
+fn parked(test: &TestBroker, pull: &PullMessage) -> PendingResponse {
     test.start(&test.peer, Command::request(pull)).expect_err("there is nothing to answer with")
 }
 
@@ -121,7 +121,7 @@ fn a_slave_waits_for_what_a_consumer_has_seen_elsewhere() {
         assert_eq!(header(&answer).next_begin_offset, from);
     };
     holds(7);
-    drop(test.broker.lead(1, crate::Succession::Clean, test.now).expect("it has all"));
+    drop(test.broker.lead(1, crate::LogCompleteness::Clean, test.now).expect("it has all"));
     test.send("T", 0, "", "x");
     test.broker.follow(2, test.now);
     holds(7);

@@ -13,7 +13,7 @@ use skua_protocol::record::{
 use skua_protocol::request::{SendHeader, SendResponseHeader};
 use skua_protocol::service::ServiceOutcome;
 
-use super::{Send, Stop, trace_text, waits};
+use super::{SendAbort, SendRequest, trace_text, waits};
 use crate::error::RequestError;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
@@ -21,7 +21,7 @@ use crate::topic_table::Topic;
 /// A queue entry counts its messages in 16 bits.
 const INNER_MESSAGES_MAX: usize = i16::MAX as usize;
 
-impl Send<'_> {
+impl SendRequest<'_> {
     /// Stores the messages of one body as records that follow each other in the log.
     pub(super) fn send_batch(
         &self,
@@ -29,7 +29,7 @@ impl Send<'_> {
         header: &SendHeader<'_>,
         topic: &Topic,
         queue: i32,
-    ) -> Result<ServiceOutcome, Stop> {
+    ) -> Result<ServiceOutcome, SendAbort> {
         if header.topic.len() > i8::MAX as usize {
             return Err(RequestError::BatchTopicLength(header.topic.len()).into());
         }
@@ -120,7 +120,7 @@ impl Send<'_> {
         topic: &Topic,
         (queue, sys_flag): (i32, i32),
         unique_id: &str,
-    ) -> Result<ServiceOutcome, Stop> {
+    ) -> Result<ServiceOutcome, SendAbort> {
         let mut messages = 0;
         for item in BatchItems::new(&self.request.body) {
             item.map_err(RequestError::Batch)?;

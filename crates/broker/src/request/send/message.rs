@@ -7,7 +7,7 @@ use super::waits;
 use crate::error::RequestError;
 
 /// A message's properties, and what they ask for.
-pub(super) struct Message<'a> {
+pub(super) struct IncomingMessage<'a> {
     pub properties: Vec<u8>,
     pub unique_id: Option<&'a str>,
     pub delay_level: i32,
@@ -35,7 +35,7 @@ const HALF_MESSAGE_PROPERTIES: [&str; 5] = [
 /// Bytes reserved for the properties that the broker appends.
 const RESERVED_PROPERTY_BYTES: usize = 128;
 
-impl<'a> Message<'a> {
+impl<'a> IncomingMessage<'a> {
     pub(crate) fn read(given: &'a str, dead_letter: bool) -> Result<Self, RequestError> {
         let mut message = Self {
             properties: Vec::with_capacity(given.len() + RESERVED_PROPERTY_BYTES),

@@ -9,14 +9,14 @@ use skua_protocol::request::{PushReplyMessageToClient, SendHeader, SendMessageRe
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode};
 
-use super::{Send, Stop, trace_text};
+use super::{SendAbort, SendRequest, trace_text};
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
 
 /// How long a client may take to accept a reply.
 const PUSH_TIMEOUT_MS: u64 = 10_000;
 
-impl Send<'_> {
+impl SendRequest<'_> {
     /// Notes whose request this message is.
     pub(super) fn expect_reply(&self, request: Properties<'_>) {
         if let Some(user) = self.broker.authorizer.user_of(self.request) {
@@ -31,7 +31,7 @@ impl Send<'_> {
         header: &SendHeader<'_>,
         topic: &Topic,
         queue: i32,
-    ) -> Result<ServiceOutcome, Stop> {
+    ) -> Result<ServiceOutcome, SendAbort> {
         let broker = self.broker;
         let given = Properties::new(header.properties.unwrap_or_default());
         let mut marked = PropertiesEditor::from(given);

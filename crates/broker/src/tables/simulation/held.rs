@@ -13,7 +13,7 @@ use skua_protocol::record::Message;
 use skua_protocol::request::{AckMessage, ChangeMessageInvisibleTime, PopMessage};
 use skua_protocol::{Command, Millis, RequestCode, json};
 
-use super::world::{Expected, Key, World};
+use super::world::{ExpectedEntries, Key, MetadataSimulation};
 use super::{GROUP, TOPIC, is_success, make_group, make_topic};
 use crate::group_queue::GroupQueue;
 
@@ -73,7 +73,7 @@ struct Pop {
 }
 
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct LocksAndPops {
     believes: [[Millis; CLIENT_COUNT]; LOCK_COUNT],
     /// How often each client has given a queue back. Answers to earlier lock requests are then
     /// void.
@@ -87,7 +87,7 @@ pub(crate) struct Held {
     asked: BTreeSet<i64>,
 }
 
-impl Default for Held {
+impl Default for LocksAndPops {
     fn default() -> Self {
         Self {
             believes: [[Millis(0); CLIENT_COUNT]; LOCK_COUNT],
@@ -133,7 +133,7 @@ fn field(answer: &Command, name: &str) -> i64 {
     answer.fields.get(name).and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
-impl World {
+impl MetadataSimulation {
     /// Starts a member. Pops need the key of the timer, which these stores do not have.
     pub(crate) fn start(&mut self, nth: usize, in_order: bool) {
         self.group.start(nth, in_order);
@@ -158,29 +158,29 @@ impl World {
 
     pub(crate) fn begin_to_hold(&mut self) {
         (0..self.group.len()).for_each(|nth| self.allow_pops(nth));
-        self.begin(0, make_topic(POP_TOPIC, 1), Expected::Nothing);
-        self.begin(0, make_group(POP_GROUP, 1), Expected::Nothing);
+        self.begin(0, make_topic(POP_TOPIC, 1), ExpectedEntries::Nothing);
+        self.begin(0, make_group(POP_GROUP, 1), ExpectedEntries::Nothing);
         self.settle_all(0);
         for _ in 0..MESSAGE_COUNT {
             let message = self.group.at(0).message(POP_TOPIC, 0, "");
             let request = Command::request(&message).with_body(b"x".to_vec());
-            self.begin(0, request, Expected::Nothing);
+            self.begin(0, request, ExpectedEntries::Nothing);
         }
         self.settle_all(0);
     }
 
     fn begin_held(&mut self, at: usize, request: Command, asked: Request) {
-        self.begin(at, request, Expected::Held(asked));
+        self.begin(at, request, ExpectedEntries::Held(asked));
     }
 
     /// A client sends a request about locks or pops.
     pub(crate) fn hold(&mut self, at: usize) {
         let client = self.dice.below(CLIENT_COUNT as u64) as usize;
         let queue = self.dice.below(LOCK_COUNT as u64) as i32;
-        let is_of_first = |asked: &Expected| {
+        let is_of_first = |asked: &ExpectedEntries| {
             matches!(
                 asked,
-                Expected::Held(
+                ExpectedEntries::Held(
                     Request::Lock { queue: LOCK, .. } | Request::GiveBack { queue: LOCK, .. }
                 )
             )
@@ -188,8 +188,8 @@ impl World {
         match self.dice.below(9) {
             0..=3 => {
                 // A client waits until a queue is given back before it asks for the queue again.
-                let is_back = |asked: &Expected| {
-                    matches!(asked, Expected::Held(Request::GiveBack { queue: of, client: by, .. })
+                let is_back = |asked: &ExpectedEntries| {
+                    matches!(asked, ExpectedEntries::Held(Request::GiveBack { queue: of, client: by, .. })
                         if (*of, *by) == (queue, client))
                 };
                 if self.calls.iter().any(|call| is_back(&call.asked)) {
@@ -230,7 +230,7 @@ impl World {
             }
             _ => {
                 let Some((pop, offset)) = self.any_popped() else { return };
-                let is_of_pop = |asked: &Expected| matches!(asked, Expected::Held(Request::Change { pop: of, .. }) if *of == pop);
+                let is_of_pop = |asked: &ExpectedEntries| matches!(asked, ExpectedEntries::Held(Request::Change { pop: of, .. }) if *of == pop);
                 if self.calls.iter().any(|call| is_of_pop(&call.asked)) {
                     return;
                 }
@@ -313,7 +313,7 @@ impl World {
             }
             Request::Pop { floor } => self.popped(floor, answer),
             Request::Ack { pop, offset } => {
-                let Held { pops, floor, .. } = &mut self.held;
+                let LocksAndPops { pops, floor, .. } = &mut self.held;
                 // The acknowledgement was in time, because the message was hidden until then.
                 if now.0 < pops[pop].until[&offset] {
                     pops[pop].acknowledged.insert(offset);

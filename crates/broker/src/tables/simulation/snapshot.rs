@@ -6,8 +6,8 @@ use std::fmt::Debug;
 use skua_protocol::body::{ConsumerOffsets, DataVersion};
 use skua_protocol::json;
 
-use crate::queue_locks::Holders;
-use crate::table_change::Change;
+use crate::queue_locks::LockOwners;
+use crate::table_change::MetadataRecord;
 use crate::table_change::OrderInfo;
 use crate::test_group::TestGroup;
 
@@ -21,7 +21,7 @@ pub(crate) struct Tables {
     pub forbidden: BTreeMap<String, BTreeMap<String, i32>>,
     pub offsets: BTreeMap<(String, i32), i64>,
     pub orders: BTreeMap<String, OrderInfo>,
-    pub locks: Holders,
+    pub locks: LockOwners,
     pub topics_at: DataVersion,
 }
 
@@ -57,7 +57,7 @@ impl Tables {
         assert_eq!(self.topics_at, others.topics_at, "{what}");
     }
 
-    pub(crate) fn take(&mut self, change: Change) {
+    pub(crate) fn take(&mut self, change: MetadataRecord) {
         for topic in &change.offsets.removed_topics {
             self.offsets.retain(|(key, _), _| !key.starts_with(&format!("{topic}@")));
         }

@@ -11,15 +11,15 @@ use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_seeds::Random;
 use skua_store::ReadLimits;
 
-use super::held::{self, Held};
+use super::held::{self, LocksAndPops};
 use super::snapshot::Tables;
 use super::{DELETABLE_GROUP, GROUP, TOPIC, is_success, make_group, make_topic};
 use crate::consumer_offsets::LocalCommit;
 use crate::group_queue::GroupQueue;
 use crate::role::Role;
-use crate::table_change::Change;
+use crate::table_change::MetadataRecord;
 use crate::tables::METADATA_QUEUE_ID;
-use crate::tables::log::Source;
+use crate::tables::log::MetadataSource;
 use crate::test_broker::poll;
 use crate::test_group::TestGroup;
 
@@ -38,13 +38,13 @@ pub(crate) enum Key {
     Readable(&'static str, &'static str),
     /// A group's offset in the first queue of [`TOPIC`]. It may grow or shrink.
     Offset(&'static str),
-    /// The holder of a queue. [`Held`] has the details.
+    /// The holder of a queue. [`LocksAndPops`] has the details.
     Lock,
 }
 
 /// The entries that a request should change, or return.
 #[derive(Clone, Debug)]
-pub(crate) enum Expected {
+pub(crate) enum ExpectedEntries {
     Nothing,
     Commit {
         queue: i32,
@@ -69,17 +69,17 @@ pub(crate) enum Expected {
 pub(crate) struct Call {
     at: usize,
     began: Millis,
-    pub asked: Expected,
-    state: State,
+    pub asked: ExpectedEntries,
+    state: CallState,
 }
 
-enum State {
+enum CallState {
     Work(Box<dyn FnOnce() -> ServiceOutcome + Send>),
     Waits(BoxFuture<Command>),
     Answered(Command),
 }
 
-pub(crate) struct World {
+pub(crate) struct MetadataSimulation {
     pub dice: Random,
     pub group: TestGroup,
     pub calls: Vec<Call>,
@@ -97,13 +97,13 @@ pub(crate) struct World {
     /// Offsets that may have been committed, because members forward larger offsets to the leader.
     perhaps: BTreeSet<i32>,
     sent: Vec<(String, u64)>,
-    pub held: Held,
+    pub held: LocksAndPops,
     newest: u64,
     number: i32,
     pub answers: u64,
 }
 
-impl World {
+impl MetadataSimulation {
     pub(crate) fn new(seed: u64) -> Self {
         let mut dice = Random(seed);
         let group = TestGroup::new(if dice.one_in(4) { 5 } else { 3 }, "timerWheelEnable=false\n");
@@ -120,16 +120,16 @@ impl World {
             known: BTreeMap::new(),
             perhaps: BTreeSet::new(),
             sent: Vec::new(),
-            held: Held::default(),
+            held: LocksAndPops::default(),
             newest: 0,
             number: 0,
             answers: 0,
         };
         world.elect(0);
         world.settle(0, 8);
-        world.begin(0, make_topic(TOPIC, QUEUE_COUNT as i32), Expected::Nothing);
-        world.begin(0, make_group(GROUP, 1), Expected::Nothing);
-        world.begin(0, make_group(DELETABLE_GROUP, 1), Expected::Nothing);
+        world.begin(0, make_topic(TOPIC, QUEUE_COUNT as i32), ExpectedEntries::Nothing);
+        world.begin(0, make_group(GROUP, 1), ExpectedEntries::Nothing);
+        world.begin(0, make_group(DELETABLE_GROUP, 1), ExpectedEntries::Nothing);
         world.settle_all(0);
         world.begin_to_hold();
         world
@@ -172,17 +172,17 @@ impl World {
         self.group.elect(nth, &voters);
     }
 
-    pub(crate) fn begin(&mut self, at: usize, request: Command, asked: Expected) {
+    pub(crate) fn begin(&mut self, at: usize, request: Command, asked: ExpectedEntries) {
         if !self.group.is_up(at) {
             return;
         }
         let began = self.group.now;
-        let state = State::from(self.group.start_request(at, request));
+        let state = CallState::from(self.group.start_request(at, request));
         self.calls.push(Call { at, began, asked, state });
     }
 
     pub(crate) fn begin_one_way(&mut self, at: usize, request: Command) {
-        self.begin(at, request.one_way(), Expected::Nothing);
+        self.begin(at, request.one_way(), ExpectedEntries::Nothing);
     }
 
     /// Looks at all running requests.
@@ -196,32 +196,33 @@ impl World {
         let Call { at, began, asked, state } = self.calls.swap_remove(nth);
         let state = match state {
             // Work that waits for the disk takes some time.
-            State::Work(work) if self.dice.one_in(3) => State::Work(work),
-            State::Work(work) => State::from(work()),
-            State::Waits(mut waiting) => match poll(&mut waiting) {
-                std::task::Poll::Ready(answer) => State::Answered(answer),
-                std::task::Poll::Pending => State::Waits(waiting),
+            CallState::Work(work) if self.dice.one_in(3) => CallState::Work(work),
+            CallState::Work(work) => CallState::from(work()),
+            CallState::Waits(mut waiting) => match poll(&mut waiting) {
+                std::task::Poll::Ready(answer) => CallState::Answered(answer),
+                std::task::Poll::Pending => CallState::Waits(waiting),
             },
             answered => answered,
         };
         match state {
-            State::Answered(answer) => self.answered(at, began, asked, &answer),
+            CallState::Answered(answer) => self.answered(at, began, asked, &answer),
             state => self.calls.push(Call { at, began, asked, state }),
         }
     }
 
-    fn answered(&mut self, at: usize, began: Millis, asked: Expected, answer: &Command) {
+    fn answered(&mut self, at: usize, began: Millis, asked: ExpectedEntries, answer: &Command) {
         self.answers += 1;
         let success = is_success(answer);
         match asked {
-            Expected::Nothing => {}
-            Expected::Commit { queue, offset } if success => {
+            ExpectedEntries::Nothing => {}
+            ExpectedEntries::Commit { queue, offset } if success => {
                 let told = &mut self.told[queue as usize];
                 *told = offset.max(*told);
             }
             // A member that found no leader may answer with an old offset.
-            Expected::Offset { .. } if self.group.now.since(began) >= LEADER_LOOKUP_TIMEOUT_MS => {}
-            Expected::Offset { queue, floor } => {
+            ExpectedEntries::Offset { .. }
+                if self.group.now.since(began) >= LEADER_LOOKUP_TIMEOUT_MS => {}
+            ExpectedEntries::Offset { queue, floor } => {
                 let told = match success {
                     true => answer.fields.get("offset").and_then(|text| text.parse().ok()),
                     false if answer.code == ResponseCode::QueryNotFound as i32 => Some(-1),
@@ -234,19 +235,19 @@ impl World {
                     *told = offset.max(*told);
                 }
             }
-            Expected::Set(key, value) if success => {
+            ExpectedEntries::Set(key, value) if success => {
                 let records = self.records_known();
                 self.known.insert(key, (value, records));
             }
-            Expected::Set(Key::Offset(_), Some(offset)) => drop(self.perhaps.insert(offset)),
-            Expected::Sent(topic) if success => {
+            ExpectedEntries::Set(Key::Offset(_), Some(offset)) => drop(self.perhaps.insert(offset)),
+            ExpectedEntries::Sent(topic) if success => {
                 let records = self.records_known();
                 self.sent.push((topic, records));
             }
-            Expected::HandedOn { of, commit } if self.group.is_up(of) => {
+            ExpectedEntries::HandedOn { of, commit } if self.group.is_up(of) => {
                 crate::master_calls::commit_answered(&self.group.at(of).broker, &commit, answer);
             }
-            Expected::Held(asked) => self.held_answered(began, asked, answer),
+            ExpectedEntries::Held(asked) => self.held_answered(began, asked, answer),
             _ => {}
         }
     }
@@ -272,7 +273,7 @@ impl World {
         for commit in self.group.at(to).broker.tables.offsets.local_commits() {
             let read = self.group.at(to).broker.tables.records_read();
             let request = crate::master_calls::commit_request(&commit, read);
-            self.begin(from, request, Expected::HandedOn { of: to, commit });
+            self.begin(from, request, ExpectedEntries::HandedOn { of: to, commit });
         }
     }
 
@@ -281,7 +282,7 @@ impl World {
         if self.group.is_up(nth) {
             // Clients of this member get no answer.
             for call in self.calls.extract_if(.., |call| call.at == nth) {
-                if let Expected::Set(Key::Offset(_), Some(offset)) = call.asked {
+                if let ExpectedEntries::Set(Key::Offset(_), Some(offset)) = call.asked {
                     self.perhaps.insert(offset);
                 }
             }
@@ -308,7 +309,7 @@ impl World {
         );
         for message in Message::decode_all(&read.body).expect("own records") {
             let mut tables = self.tables.last().expect("the first").clone();
-            let change = json::from_slice::<Change>(&message.body).expect("own records");
+            let change = json::from_slice::<MetadataRecord>(&message.body).expect("own records");
             if change.at == message.queue_offset as u64 {
                 tables.take(change);
             }
@@ -358,7 +359,7 @@ impl World {
             assert!(broker.tables.topics.contains(topic), "{topic} is not at {nth}");
         }
         let follows = matches!(broker.role(), Role::Slave(_))
-            && lock(&broker.tables.log).source == Source::Log
+            && lock(&broker.tables.log).source == MetadataSource::Log
             && !broker.tables.has_changes();
         if follows && self.compared[nth].replace(next) != Some(next) {
             let mut tables = Tables::of(&self.group, nth);
@@ -414,7 +415,7 @@ impl World {
         self.heal_held(leader);
         for queue in 0..QUEUE_COUNT as i32 {
             let floor = self.told[queue as usize];
-            self.begin(leader, super::query(queue), Expected::Offset { queue, floor });
+            self.begin(leader, super::query(queue), ExpectedEntries::Offset { queue, floor });
         }
         self.settle_all(leader);
         for _ in 0..2 {
@@ -435,7 +436,7 @@ impl World {
     }
 }
 
-impl From<ServiceOutcome> for State {
+impl From<ServiceOutcome> for CallState {
     fn from(outcome: ServiceOutcome) -> Self {
         match outcome {
             ServiceOutcome::Reply(answer) => Self::Answered(answer),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::join_all;
-use skua_broker::{IS_LEARNER_FIELD, LACKS_SPACE_FIELD, Succession, Takeover};
+use skua_broker::{IS_LEARNER_FIELD, LACKS_SPACE_FIELD, LogCompleteness, TakeoverPhase};
 use skua_ha::{EpochStart, Epochs, SyncStateOptions, SyncStateTracker};
 use skua_protocol::body::{EpochCache, ReplicaIdentity};
 use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
@@ -140,12 +140,12 @@ pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::
     // Without this key, consumers of the last master have seen records that no slave had.
     let may_lag = !broker.current_settings().store.all_ack_in_sync_state_set && epoch > 1;
     // During a takeover, consumers get their messages from this broker.
-    let takes_over = broker.leadership().takeover == Some(Takeover::Holding);
+    let takes_over = broker.leadership().takeover == Some(TakeoverPhase::Holding);
     let handed_over_at = role.handed_over_at.swap(u64::MAX, Ordering::SeqCst);
     let succession = if handed_over_at == end || takes_over {
-        Succession::Clean
+        LogCompleteness::Clean
     } else if view.is_unclean || may_lag || handed_over_at == LOST_LOG_END_OFFSET as u64 {
-        Succession::MayLackRecords
+        LogCompleteness::MayLackRecords
     } else {
         role.last_run.succession()
     };

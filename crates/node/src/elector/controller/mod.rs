@@ -13,7 +13,7 @@ mod roles;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use skua_broker::{Broker, SlaveView};
+use skua_broker::{Broker, SlaveLinkStatus};
 use skua_config::Settings;
 use skua_protocol::ResponseCode;
 use skua_store::{Store, StoreOptions};
@@ -142,10 +142,10 @@ async fn run(shared: Arc<Shared>, roles: Arc<Mutex<Roles>>) {
         let error = stepped.as_ref().err().filter(is_lasting).map(crate::text::with_causes);
         let diverged = error.is_some();
         if std::mem::replace(&mut was_refused, diverged) || diverged {
-            shared.parts.broker.set_slave_view(SlaveView {
+            shared.parts.broker.set_slave_view(SlaveLinkStatus {
                 error,
                 diverged,
-                ..SlaveView::default()
+                ..SlaveLinkStatus::default()
             });
         }
         let pause = match stepped {

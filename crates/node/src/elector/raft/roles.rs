@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skua_broker::{MasterAddresses, MasterCalls, SlaveView, Succession};
+use skua_broker::{LogCompleteness, MasterAddresses, MasterClient, SlaveLinkStatus};
 use skua_raft::{PeerId, RaftRole};
 use tokio::sync::watch;
 
@@ -79,14 +79,18 @@ impl Applier {
         let address = leader.and_then(|leader| self.net.client_address(leader));
         let is_known = leader.is_none() || address.is_some();
         let (connected, heard) = (address.is_some(), self.runtime.now());
-        role.broker.set_slave_view(SlaveView { connected, heard, ..SlaveView::default() });
+        role.broker.set_slave_view(SlaveLinkStatus {
+            connected,
+            heard,
+            ..SlaveLinkStatus::default()
+        });
         role.set_master(None, MasterAddresses { ha: None, address });
         if let RaftRole::Follower { .. } = elected {
             role.follow(id).await;
         }
         if let Some(epoch) = epoch.filter(|_| role.led_epoch().is_none()) {
             let succession = if self.member.status().doubtful_term == epoch as u64 {
-                Succession::MayLackRecords
+                LogCompleteness::MayLackRecords
             } else {
                 role.last_run.succession()
             };
@@ -118,12 +122,12 @@ async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: Handle) {
         }
         if role.last_run.may_lack_records() {
             // The leader's first record begins the pause, if one is needed.
-            if status.whole && MasterCalls::has_tables_of(broker, status.term) {
+            if status.whole && MasterClient::has_tables_of(broker, status.term) {
                 role.note_caught_up().await;
                 member.end_doubt();
             }
         }
-        if let Err(error) = MasterCalls::new(broker.clone(), &leader).send_commits().await {
+        if let Err(error) = MasterClient::new(broker.clone(), &leader).send_commits().await {
             tracing::debug!(leader, %error, "commits are sent to the leader later");
         }
     }

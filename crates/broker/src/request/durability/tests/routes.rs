@@ -17,11 +17,11 @@ fn with_hanging_name_servers() -> TestBroker {
     test
 }
 
-fn begin(test: &TestBroker, request: Command) -> Waiting {
+fn begin(test: &TestBroker, request: Command) -> PendingResponse {
     test.start(&test.peer, request).expect_err("no name server knows the topic")
 }
 
-fn ends(test: &TestBroker, mut waiting: Waiting) {
+fn ends(test: &TestBroker, mut waiting: PendingResponse) {
     assert!(poll(&mut waiting).is_pending());
     test.asked.revive_name_servers();
     assert_eq!(ready(waiting).code, ResponseCode::Success as i32);
