@@ -13,27 +13,27 @@ use tokio::sync::{oneshot, watch};
 use crate::healing::saved_members;
 use crate::name_servers::NameServers;
 use crate::neighbours::members_at;
-use crate::runtime::{Client, Runtime, Task};
+use crate::runtime::{RpcClient, Runtime, Task};
 
 /// The pause when no message is due, and between the rounds of a starting master.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest wait for a list of members.
 const RPC_TIMEOUT_MS: u64 = 1_000;
 
-pub(crate) struct Acting {
+pub(crate) struct ActingMasterTasks {
     talk: Task,
     work: Task,
     stop: oneshot::Sender<()>,
 }
 
-impl Acting {
+impl ActingMasterTasks {
     /// Returns `None` if the mode is off. Otherwise replaces `serves` with a signal that also waits
     /// until a master has the progress of its slaves.
     pub(crate) fn start(
         runtime: &Runtime,
         broker: &Arc<Broker>,
         namesrvs: &NameServers,
-        client: &Client,
+        client: &RpcClient,
         serves: &mut watch::Receiver<bool>,
     ) -> Option<Self> {
         if !broker.current_settings().broker.enable_slave_acting_master {
@@ -41,7 +41,7 @@ impl Acting {
         }
         let online = watch::Sender::new(false);
         let has_log = std::mem::replace(serves, online.subscribe());
-        let calls = Calls {
+        let calls = ActingMasterClient {
             runtime: runtime.clone(),
             broker: broker.clone(),
             namesrvs: namesrvs.clone(),
@@ -87,14 +87,14 @@ async fn work(runtime: Runtime, broker: Arc<Broker>, mut stopped: oneshot::Recei
     }
 }
 
-struct Calls {
+struct ActingMasterClient {
     runtime: Runtime,
     broker: Arc<Broker>,
     namesrvs: NameServers,
-    client: Client,
+    client: RpcClient,
 }
 
-impl Calls {
+impl ActingMasterClient {
     async fn heartbeats(&self) {
         let runtime = &self.runtime;
         let own = self.broker.unregistration();

@@ -12,7 +12,7 @@ use skua_store::Store;
 
 use crate::name_server_entry::NameServerEntry;
 use crate::name_servers::NameServers;
-use crate::runtime::{Client, Runtime};
+use crate::runtime::{RpcClient, Runtime};
 
 /// How often a broker that is not the master asks for deletions.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,7 +32,7 @@ impl DeletionNotices {
         runtime: Runtime,
         broker: Arc<Broker>,
         store: Arc<Store>,
-        client: Client,
+        client: RpcClient,
         namesrvs: NameServers,
     ) -> Self {
         let settings = broker.current_settings();

@@ -21,10 +21,10 @@ use skua_store::{RepairSource, ReplicaFetchResult, Store, StoreOptions};
 
 use crate::name_servers::NameServers;
 use crate::replica_set::{ReplicaSet, id_at, origin_at};
-use crate::replication::from_slaves::Slaves;
+use crate::replication::from_slaves::SlaveDiscovery;
 use crate::replication::java;
 use crate::replication::survey::survey;
-use crate::runtime::{Client, Instant, Runtime};
+use crate::runtime::{Instant, RpcClient, Runtime};
 
 /// The file in the store's root that lists the other brokers, because name servers forget a broker
 /// while it is away.
@@ -55,16 +55,16 @@ pub(crate) fn saved_members(runtime: &Runtime, settings: &Settings) -> String {
 }
 
 /// The other brokers that have a copy of the log.
-pub struct Copies {
+pub struct RepairPeers {
     runtime: Runtime,
     /// `None` for a tool, which is told the member.
-    own: Option<OwnBroker>,
-    members: Mutex<BTreeMap<String, Member>>,
+    own: Option<LocalBroker>,
+    members: Mutex<BTreeMap<String, RepairPeer>>,
     /// When the name servers were last asked.
     looked: Mutex<Option<Instant>>,
 }
 
-struct OwnBroker {
+struct LocalBroker {
     settings: Arc<Settings>,
     namesrvs: NameServers,
     address: String,
@@ -72,25 +72,25 @@ struct OwnBroker {
     replica_set: Option<Arc<ReplicaSet>>,
 }
 
-struct Member {
+struct RepairPeer {
     listed: Instant,
     /// When the last call ended, if it has failed.
     failed: Option<Instant>,
 }
 
-impl Member {
+impl RepairPeer {
     fn new(listed: Instant) -> Self {
         Self { listed, failed: None }
     }
 }
 
-impl fmt::Debug for Copies {
+impl fmt::Debug for RepairPeers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(lock(&self.members).keys()).finish()
     }
 }
 
-impl Copies {
+impl RepairPeers {
     /// For the broker at `address`.
     pub fn of_broker(
         runtime: &Runtime,
@@ -102,14 +102,14 @@ impl Copies {
         let known = saved_members(runtime, settings);
         let known = known.lines().filter(|line| !line.is_empty() && *line != address);
         let (settings, namesrvs, address) = (settings.clone(), namesrvs.clone(), address.into());
-        let own = Some(OwnBroker { settings, namesrvs, address, replica_set });
+        let own = Some(LocalBroker { settings, namesrvs, address, replica_set });
         Arc::new(Self { own, ..Self::at(runtime, known) })
     }
 
     /// The brokers at these addresses.
     pub fn at<'a>(runtime: &Runtime, addresses: impl IntoIterator<Item = &'a str>) -> Self {
         let members =
-            addresses.into_iter().map(|addr| (addr.to_owned(), Member::new(runtime.instant())));
+            addresses.into_iter().map(|addr| (addr.to_owned(), RepairPeer::new(runtime.instant())));
         let members = Mutex::new(members.take(MEMBERS_MAX).collect());
         Self { runtime: runtime.clone(), own: None, members, looked: Mutex::default() }
     }
@@ -119,7 +119,8 @@ impl Copies {
         let runtime = &self.runtime;
         let own = self.own.as_ref().context("a tool asks no name server")?;
         let (namesrvs, client) = (own.namesrvs.clone(), runtime.client());
-        let finder = Slaves::new(runtime.clone(), client, namesrvs, &own.address, &own.settings);
+        let finder =
+            SlaveDiscovery::new(runtime.clone(), client, namesrvs, &own.address, &own.settings);
         finder.other_brokers().await.context("no name server answers")
     }
 
@@ -136,12 +137,12 @@ impl Copies {
             let mut members = lock(&self.members);
             for (_, addr) in listed {
                 let now = runtime.instant();
-                members.entry(addr).or_insert(Member::new(now)).listed = now;
+                members.entry(addr).or_insert(RepairPeer::new(now)).listed = now;
             }
             let mut times: Vec<_> = members.values().map(|member| member.listed).collect();
             times.sort_unstable();
             let oldest = times.into_iter().nth_back(MEMBERS_MAX);
-            members.retain(|_, Member { listed, .. }| {
+            members.retain(|_, RepairPeer { listed, .. }| {
                 runtime.elapsed(*listed) < MEMBER_TTL && Some(*listed) > oldest
             });
             members.keys().map(|addr| format!("{addr}\n")).collect()
@@ -161,7 +162,7 @@ impl Copies {
     }
 
     /// True if the broker at this address belongs to another replica set or Raft group.
-    async fn is_stranger(&self, client: &Client, member: &str) -> anyhow::Result<bool> {
+    async fn is_stranger(&self, client: &RpcClient, member: &str) -> anyhow::Result<bool> {
         let Some(own) = &self.own else { return Ok(false) };
         let is_stranger = match own.replica_set.as_ref().map(|set| set.id()) {
             Some(None) => false,
@@ -282,7 +283,7 @@ impl Copies {
     }
 }
 
-impl RepairSource for Copies {
+impl RepairSource for RepairPeers {
     fn members(&self) -> Vec<String> {
         self.look();
         let members = lock(&self.members);

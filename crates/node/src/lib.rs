@@ -2,7 +2,7 @@
 //! elections, changes of the role, healing, and the acting master.
 //!
 //! This crate reaches clock, tasks, network and disk only through a [`Runtime`]. The binary and the
-//! simulation each have one, and both start a broker with [`Node::start`] and a controller with
+//! simulation each have one, and both start a broker with [`BrokerNode::start`] and a controller with
 //! [`ControllerNode::start`]. `tokio::select!` is always `biased`, because a seed must decide the
 //! order of all events.
 
@@ -33,16 +33,16 @@ mod switch;
 mod text;
 mod tiered;
 
-pub use controller::{Calls, ControllerNode, ControllerService, Counters};
+pub use controller::{ControllerMetrics, ControllerNode, ControllerService, OperationMetrics};
 pub use elector::raft::peers::{controller_options, group_options};
-pub use elector::raft::{Control, MustRestart};
-pub use healing::Copies;
+pub use elector::raft::{RaftAdmin, RestartRequired};
+pub use healing::RepairPeers;
 pub use java_slaves::JavaSlaves;
 pub use name_servers::NameServers;
-pub use node::{Node, NodeOptions, Serving};
+pub use node::{BrokerNode, NodeOptions, ServingContext};
 pub use peer_auth::PeerAuth;
 pub use readiness::Readiness;
-pub use registration::RegisteredAt;
+pub use registration::RegistrationStatus;
 pub use runtime::Runtime;
 pub use text::{host_and_port, with_causes};
 pub use tiered::{missing_in_backup, open_backup, restore_target};

@@ -14,13 +14,13 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode};
 
 use crate::name_servers::NameServers;
-use crate::runtime::Client;
+use crate::runtime::RpcClient;
 
 /// The time limit of one answer, in milliseconds.
 const RPC_TIMEOUT_MS: u64 = 1_000;
 
 /// The answers of all name servers for one entry.
-pub(crate) struct Found {
+pub(crate) struct KvLookupResult {
     /// The values of those that have the entry. For a silent name server, its last answer counts until
     /// another one changes its value.
     pub values: Vec<String>,
@@ -31,14 +31,14 @@ pub(crate) struct Found {
 /// All clones share what the name servers have answered.
 #[derive(Clone)]
 pub(crate) struct NameServerEntry {
-    client: Client,
+    client: RpcClient,
     namesrvs: NameServers,
     key: String,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<KvEntryState>>,
 }
 
 #[derive(Default)]
-struct State {
+struct KvEntryState {
     /// The name servers whose last answer had the entry, with its value.
     values: BTreeMap<String, String>,
     has_warned: bool,
@@ -48,7 +48,7 @@ impl NameServerEntry {
     /// The entry `KIND/CLUSTER/BROKER_NAME`.
     pub(crate) fn new(
         kind: &str,
-        client: Client,
+        client: RpcClient,
         namesrvs: NameServers,
         names: &BrokerConfig,
     ) -> Self {
@@ -57,7 +57,7 @@ impl NameServerEntry {
     }
 
     /// Asks all name servers.
-    pub(crate) async fn read(&self) -> Found {
+    pub(crate) async fn read(&self) -> KvLookupResult {
         let namesrvs = self.namesrvs.now();
         let answers = join_all(namesrvs.iter().map(|namesrv| self.value_at(namesrv))).await;
         let is_silent = self.namesrvs.is_configured() && answers.iter().all(Option::is_none);
@@ -72,7 +72,7 @@ impl NameServerEntry {
             Some((namesrv, value))
         };
         *values = namesrvs.into_iter().zip(answers).filter_map(known).collect();
-        Found { values: values.values().cloned().collect(), is_silent }
+        KvLookupResult { values: values.values().cloned().collect(), is_silent }
     }
 
     /// The value at one name server. The outer `None` means that it is silent or busy.

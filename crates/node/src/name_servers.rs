@@ -27,7 +27,7 @@ impl NameServers {
     /// Returns after the first search, also if it has failed.
     pub async fn start(runtime: &Runtime, config: &BrokerConfig) -> anyhow::Result<Self> {
         let listed: Vec<_> = addresses::split(&config.namesrv_addr).map(str::to_owned).collect();
-        let source = Source::of(config, &listed)?;
+        let source = DiscoverySource::of(config, &listed)?;
         let is_configured = source.is_some() || !listed.is_empty();
         if !is_configured {
             tracing::warn!(
@@ -38,7 +38,7 @@ impl NameServers {
         let (sender, list) = watch::channel(listed);
         if let Some(source) = source {
             let period = Duration::from_millis(config.fetch_namesrv_addr_interval.unsigned_abs());
-            let mut search = Search { source, list: sender, has_failed: false };
+            let mut search = NameServerDiscovery { source, list: sender, has_failed: false };
             search.once(runtime).await;
             let own = runtime.clone();
             runtime.detach(async move {
@@ -89,7 +89,7 @@ impl NameServers {
     }
 }
 
-enum Source {
+enum DiscoverySource {
     /// Each name, with the addresses that it had last.
     Dns(Vec<(String, Vec<String>)>),
     AddressServer {
@@ -98,7 +98,7 @@ enum Source {
     },
 }
 
-impl Source {
+impl DiscoverySource {
     /// `None` for a fixed list. As in RocketMQ, `namesrvAddr` wins over the address server.
     fn of(config: &BrokerConfig, listed: &[String]) -> anyhow::Result<Option<Self>> {
         if !listed.is_empty() {
@@ -163,13 +163,13 @@ async fn resolve(runtime: &Runtime, name: &str) -> Vec<String> {
     found.iter().take(NAME_SERVERS_MAX).map(SocketAddr::to_string).collect()
 }
 
-struct Search {
-    source: Source,
+struct NameServerDiscovery {
+    source: DiscoverySource,
     list: watch::Sender<Vec<String>>,
     has_failed: bool,
 }
 
-impl Search {
+impl NameServerDiscovery {
     async fn once(&mut self, runtime: &Runtime) {
         let found = self.source.find(runtime).await;
         let had_failed = std::mem::replace(&mut self.has_failed, found.is_err());

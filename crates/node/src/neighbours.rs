@@ -10,25 +10,25 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, json};
 
 use crate::name_servers::NameServers;
-use crate::runtime::{Client, Instant, Runtime};
+use crate::runtime::{Instant, RpcClient, Runtime};
 
 /// How long a broker's address is used before the name servers are asked again.
 const ADDRESS_TTL: Duration = Duration::from_secs(30);
 /// Most addresses that are remembered. Beyond this, all are forgotten.
 const CACHED_ADDRESSES_MAX: usize = 1024;
 
-pub(crate) struct Neighbours {
+pub(crate) struct PeerBrokerClient {
     runtime: Runtime,
-    client: Client,
+    client: RpcClient,
     namesrvs: NameServers,
     cluster: String,
     addrs: Mutex<HashMap<String, (String, Instant)>>,
 }
 
-impl Neighbours {
+impl PeerBrokerClient {
     pub(crate) fn new(
         runtime: Runtime,
-        client: Client,
+        client: RpcClient,
         namesrvs: NameServers,
         cluster: String,
     ) -> Arc<Self> {
@@ -88,7 +88,7 @@ impl Neighbours {
 
 /// The ids and addresses of the brokers of one name, as one name server knows them.
 pub(crate) async fn members_at(
-    client: &Client,
+    client: &RpcClient,
     namesrv: &str,
     cluster: &str,
     name: &str,

@@ -16,29 +16,29 @@ use skua_remoting::ServerCheck;
 use skua_store::{Store, WorkerStep, check_start, check_tables};
 use tokio::sync::watch;
 
-use crate::acting::Acting;
+use crate::acting::ActingMasterTasks;
 use crate::deletion_notices::DeletionNotices;
-use crate::elector::controller::{self, Member};
-use crate::elector::raft::{self, Control, Raft, peers};
-use crate::healing::Copies;
+use crate::elector::controller::{self, ControllerElector};
+use crate::elector::raft::{self, RaftAdmin, RaftElector, peers};
+use crate::healing::RepairPeers;
 use crate::java_slaves::JavaSlaves;
 use crate::last_run::LastRun;
 use crate::name_servers::NameServers;
-use crate::neighbours::Neighbours;
+use crate::neighbours::PeerBrokerClient;
 use crate::outbound::OutboundCalls;
 use crate::peer_auth::PeerAuth;
 use crate::readiness::Readiness;
 use crate::refill;
-use crate::registration::{self, RegisteredAt, Registrar};
+use crate::registration::{self, Registrar, RegistrationStatus};
 use crate::replica_set::ReplicaSet;
-use crate::replication::from_slaves::Slaves;
+use crate::replication::from_slaves::SlaveDiscovery;
 use crate::replication::{EpochLog, MasterStart, Replication};
 use crate::role::RoleChanger;
-use crate::routes::Routes;
-use crate::runtime::{CallerOptions, Runtime, Task, Thread};
-use crate::switch::{self, Switch};
+use crate::routes::RouteCache;
+use crate::runtime::{RpcOptions, Runtime, Task, Thread};
+use crate::switch::{self, MasterSwitch};
 use crate::text::host_and_port;
-use crate::tiered::{self, Copying};
+use crate::tiered::{self, UploadTask};
 
 /// Longest sleep of timed work, so that a clock that goes back delays it by no more than this.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ pub struct NodeOptions {
 }
 
 /// What the ports for clients need.
-pub struct Serving<'a> {
+pub struct ServingContext<'a> {
     pub settings: &'a Arc<Settings>,
     pub broker: &'a Arc<Broker>,
     pub java_slaves: &'a Arc<JavaSlaves>,
@@ -64,31 +64,31 @@ pub struct Serving<'a> {
 }
 
 /// A running broker, without its ports for clients.
-pub struct Node {
+pub struct BrokerNode {
     broker: Arc<Broker>,
     store: Arc<Store>,
     role: Arc<RoleChanger>,
     outbound: Arc<OutboundCalls>,
     registrar: Registrar,
-    acting: Option<Acting>,
+    acting: Option<ActingMasterTasks>,
     replication: Option<Replication>,
-    raft: Option<Raft>,
-    member: Option<Member>,
-    copying: Option<Copying>,
+    raft: Option<RaftElector>,
+    member: Option<ControllerElector>,
+    copying: Option<UploadTask>,
     /// The scrub of the log, and the notices of deletions.
     tasks: Vec<Task>,
     ends_timed_work: Arc<AtomicBool>,
     threads: Vec<Thread>,
 }
 
-impl Node {
+impl BrokerNode {
     /// Opens the store, which may include recovery, calls `open_ports`, and starts to register.
     ///
-    /// If the error is [`MustRestart`](raft::MustRestart), the caller starts the process again.
+    /// If the error is [`RestartRequired`](raft::RestartRequired), the caller starts the process again.
     pub async fn start<Ports>(
         runtime: &Runtime,
         NodeOptions { mut settings, store_host, address }: NodeOptions,
-        open_ports: impl AsyncFnOnce(Serving<'_>) -> anyhow::Result<Ports>,
+        open_ports: impl AsyncFnOnce(ServingContext<'_>) -> anyhow::Result<Ports>,
     ) -> anyhow::Result<(Self, Ports)> {
         let auth = PeerAuth::of(&settings)?;
         let group = peers::group_options(&settings)?;
@@ -140,8 +140,13 @@ impl Node {
         }
 
         let client = runtime.client();
-        let slaves =
-            Slaves::new(runtime.clone(), client.clone(), name_servers.clone(), &address, &settings);
+        let slaves = SlaveDiscovery::new(
+            runtime.clone(),
+            client.clone(),
+            name_servers.clone(),
+            &address,
+            &settings,
+        );
         let lacks = if is_slave || group.is_some() {
             None
         } else {
@@ -166,8 +171,8 @@ impl Node {
             runtime: runtime.clone(),
             registrations: Arc::default(),
             timed_work: Default::default(),
-            routes: Routes::new(runtime.clone(), client.clone(), name_servers.clone()),
-            neighbours: Neighbours::new(
+            routes: RouteCache::new(runtime.clone(), client.clone(), name_servers.clone()),
+            neighbours: PeerBrokerClient::new(
                 runtime.clone(),
                 client.clone(),
                 name_servers.clone(),
@@ -235,7 +240,7 @@ impl Node {
 
         let raft = match group {
             Some(group) => {
-                match Raft::start(runtime, group, &role, &store, &settings, &auth).await {
+                match RaftElector::start(runtime, group, &role, &store, &settings, &auth).await {
                     Ok(raft) => Some(raft),
                     Err(error) => {
                         return Err(
@@ -250,7 +255,7 @@ impl Node {
             Some(raft) => raft.leader_check(&auth),
             None => replica_set.as_ref().and_then(|set| set.check(&store, &auth)),
         };
-        let checked = CallerOptions { check: leader_check.clone(), ..CallerOptions::default() };
+        let checked = RpcOptions { check: leader_check.clone(), ..RpcOptions::default() };
         let _ = outbound.to_replicas.set(runtime.client_with(checked));
         if let Some(raft) = &raft {
             let _ = outbound.group.set(raft.control());
@@ -263,7 +268,7 @@ impl Node {
             threads.push(runtime.spawn_thread(work.thread_name(), step)?);
         }
 
-        let copying = tiered.map(|tiered| Copying::start(runtime, tiered, &broker));
+        let copying = tiered.map(|tiered| UploadTask::start(runtime, tiered, &broker));
 
         let notices = DeletionNotices::new(
             runtime.clone(),
@@ -279,7 +284,7 @@ impl Node {
         tasks.push(runtime.spawn(notices.clone().keep_asking()));
 
         let java_slaves = Arc::<JavaSlaves>::default();
-        let serving = Serving {
+        let serving = ServingContext {
             settings: &settings,
             broker: &broker,
             java_slaves: &java_slaves,
@@ -301,31 +306,33 @@ impl Node {
             )?;
             replication = Some(started);
         }
-        let parts = epoch_log.zip(replica_set).map(|(log, replica_set)| controller::Parts {
-            runtime: runtime.clone(),
-            broker: broker.clone(),
-            store: store.clone(),
-            log,
-            replica_set,
-            role: role.clone(),
-            settings: settings.clone(),
-            serves: serves.clone(),
-        });
-        let member = parts.map(|parts| Member::start(parts, address)).transpose()?;
+        let parts =
+            epoch_log.zip(replica_set).map(|(log, replica_set)| controller::ElectorDependencies {
+                runtime: runtime.clone(),
+                broker: broker.clone(),
+                store: store.clone(),
+                log,
+                replica_set,
+                role: role.clone(),
+                settings: settings.clone(),
+                serves: serves.clone(),
+            });
+        let member = parts.map(|parts| ControllerElector::start(parts, address)).transpose()?;
         if replication.is_some() {
-            let _ = outbound.switch.set(Arc::new(Switch::new(switch::Parts {
+            let _ = outbound.switch.set(Arc::new(MasterSwitch::new(switch::SwitchDependencies {
                 runtime: runtime.clone(),
                 role: Arc::downgrade(&role),
                 store: store.clone(),
                 replicas,
                 client: client.clone(),
                 name_servers: name_servers.clone(),
-                elections: member.as_ref().map(Member::elections),
+                elections: member.as_ref().map(ControllerElector::elections),
             })));
         }
         let mut online = serves.subscribe();
-        let acting = Acting::start(runtime, &broker, &name_servers, &client, &mut online);
-        let parts = registration::Parts {
+        let acting =
+            ActingMasterTasks::start(runtime, &broker, &name_servers, &client, &mut online);
+        let parts = registration::RegistrarDependencies {
             runtime: runtime.clone(),
             broker: broker.clone(),
             client,
@@ -360,7 +367,7 @@ impl Node {
         &self.store
     }
 
-    pub fn registered_at(&self) -> Arc<RegisteredAt> {
+    pub fn registered_at(&self) -> Arc<RegistrationStatus> {
         self.registrar.reached()
     }
 
@@ -373,8 +380,8 @@ impl Node {
     }
 
     /// The Raft group, if the broker is a member of one.
-    pub fn group(&self) -> Option<Arc<Control>> {
-        self.raft.as_ref().map(Raft::control)
+    pub fn group(&self) -> Option<Arc<RaftAdmin>> {
+        self.raft.as_ref().map(RaftElector::control)
     }
 
     /// Returns when the process must restart, because the store must be replaced or truncated.
@@ -454,7 +461,7 @@ impl Node {
 struct OpenedStore {
     store: Arc<Store>,
     name_servers: NameServers,
-    copies: Arc<Copies>,
+    copies: Arc<RepairPeers>,
     /// `None` in a Raft group.
     replica_set: Option<Arc<ReplicaSet>>,
     /// False for the store of a member of a Raft group, which RocketMQ cannot open.
@@ -481,14 +488,15 @@ async fn open_store(
     let replica_set = group.is_none().then(|| ReplicaSet::open(runtime, &root));
     let replica_set = replica_set.transpose().with_context(cannot_open)?;
     let name_servers = NameServers::start(runtime, &settings.broker).await?;
-    let copies = Copies::of_broker(runtime, settings, &name_servers, address, replica_set.clone());
+    let copies =
+        RepairPeers::of_broker(runtime, settings, &name_servers, address, replica_set.clone());
     if let Some(group) = group
         && let Err(error) = raft::prepare_store(runtime, group, &mut options)
     {
         return Err(raft::replace_if_broken(runtime, error, settings, &copies).await);
     }
     if settings.broker.enable_controller_mode {
-        Member::prepare(runtime, &mut options, settings);
+        ControllerElector::prepare(runtime, &mut options, settings);
     }
     let may_be_javas = options.void_from.is_none();
     let ends_at = refill::truncation_at_start(disk, &root, is_slave)?;

@@ -13,15 +13,15 @@ use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, ReplicaSetId};
 use skua_remoting::CallError;
 
-use crate::elector::raft::Control;
-use crate::neighbours::Neighbours;
-use crate::registration::Requests;
+use crate::elector::raft::RaftAdmin;
+use crate::neighbours::PeerBrokerClient;
+use crate::registration::RegistrationRequests;
 use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
 use crate::role::RoleChanger;
-use crate::routes::Routes;
-use crate::runtime::{Client, Runtime};
-use crate::switch::Switch;
+use crate::routes::RouteCache;
+use crate::runtime::{RpcClient, Runtime};
+use crate::switch::MasterSwitch;
 
 /// Why a role cannot be moved yet.
 const BROKER_STARTING_ERROR: &str = "the broker is starting, or its group decides who is master";
@@ -31,20 +31,20 @@ const NO_ELECTION_GROUP_ERROR: &str = "this broker is in no group that elects it
 /// work and the configuration file.
 pub(crate) struct OutboundCalls {
     pub runtime: Runtime,
-    pub registrations: Arc<Requests>,
+    pub registrations: Arc<RegistrationRequests>,
     /// Wakes the thread of each kind of timed work.
     pub timed_work: [AtomicWaker; ScheduledTaskKind::ALL.len()],
-    pub routes: Arc<Routes>,
-    pub neighbours: Arc<Neighbours>,
-    pub client: Client,
+    pub routes: Arc<RouteCache>,
+    pub neighbours: Arc<PeerBrokerClient>,
+    pub client: RpcClient,
     /// Set before the ports open.
     pub role: OnceLock<Weak<RoleChanger>>,
     /// Set when the broker has started.
-    pub switch: OnceLock<Arc<Switch>>,
+    pub switch: OnceLock<Arc<MasterSwitch>>,
     /// Set if a group elects its master.
-    pub group: OnceLock<Arc<Control>>,
+    pub group: OnceLock<Arc<RaftAdmin>>,
     /// Calls only brokers of this replica set or Raft group. Set before the ports open.
-    pub to_replicas: OnceLock<Client>,
+    pub to_replicas: OnceLock<RpcClient>,
     /// `None` in a Raft group.
     pub replica_set: Option<Arc<ReplicaSet>>,
     /// Set in controller mode.
@@ -63,7 +63,7 @@ impl OutboundCalls {
 }
 
 fn call(
-    client: &Client,
+    client: &RpcClient,
     addr: &str,
     request: Command,
     timeout_ms: u64,

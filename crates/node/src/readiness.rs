@@ -5,15 +5,15 @@
 
 use std::sync::Arc;
 
-use crate::elector::raft::Control;
-use crate::registration::RegisteredAt;
+use crate::elector::raft::RaftAdmin;
+use crate::registration::RegistrationStatus;
 use crate::role::RoleChanger;
 
 #[derive(Clone)]
 pub struct Readiness {
     pub(crate) role: Arc<RoleChanger>,
-    pub(crate) registered_at: Arc<RegisteredAt>,
-    pub(crate) group: Option<Arc<Control>>,
+    pub(crate) registered_at: Arc<RegistrationStatus>,
+    pub(crate) group: Option<Arc<RaftAdmin>>,
 }
 
 impl Readiness {

@@ -22,7 +22,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use crate::deletion_notices::DeletionNotices;
 use crate::name_servers::NameServers;
 use crate::role::RoleChanger;
-use crate::runtime::{Client, Runtime, Task};
+use crate::runtime::{RpcClient, Runtime, Task};
 
 /// The time limit for a name server's answer.
 const RPC_TIMEOUT_MS: u64 = 3_000;
@@ -44,7 +44,7 @@ const UNREGISTER_TIMEOUT_MS: u64 = 1_000;
 
 /// The broker's requests for a registration.
 #[derive(Default)]
-pub(crate) struct Requests {
+pub(crate) struct RegistrationRequests {
     asked: AtomicU64,
     /// Notified by each request.
     changed: Notify,
@@ -52,7 +52,7 @@ pub(crate) struct Requests {
     done: watch::Sender<u64>,
 }
 
-impl Requests {
+impl RegistrationRequests {
     /// See [`BrokerRuntime::register`](skua_broker::BrokerRuntime::register).
     pub(crate) fn ask(&self, runtime: &Runtime) -> BoxFuture<()> {
         let mine = self.asked.fetch_add(1, Ordering::SeqCst) + 1;
@@ -68,11 +68,11 @@ impl Requests {
 
 /// The parts of the node that registrations use.
 #[derive(Clone)]
-pub(crate) struct Parts {
+pub(crate) struct RegistrarDependencies {
     pub runtime: Runtime,
     pub broker: Arc<Broker>,
-    pub client: Client,
-    pub requests: Arc<Requests>,
+    pub client: RpcClient,
+    pub requests: Arc<RegistrationRequests>,
     pub notices: DeletionNotices,
     pub role: Arc<RoleChanger>,
 }
@@ -86,17 +86,17 @@ struct NameServer {
     registered: AtomicBool,
 }
 
-enum Content {
+enum RegistrationScope {
     Changes,
     Everything,
     /// Everything, but only if the name server has another version.
     EverythingIfChanged,
 }
 
-struct Job {
+struct RegistrationJob {
     /// `None` if there are only new deletions.
     registration: Option<Arc<Registration>>,
-    content: Content,
+    content: RegistrationScope,
     /// A master's deletions of topics, if the name server may lack them.
     deletions: Option<RecentDeletions>,
     /// Dropped when the job is done.
@@ -104,13 +104,13 @@ struct Job {
 }
 
 /// The name servers, with the result of the last registration at each.
-pub struct RegisteredAt {
+pub struct RegistrationStatus {
     servers: ArcSwap<Vec<Arc<NameServer>>>,
     is_configured: bool,
     has_registered: AtomicBool,
 }
 
-impl RegisteredAt {
+impl RegistrationStatus {
     /// True if a registration has succeeded since the start.
     pub(crate) fn has_registered(&self) -> bool {
         self.has_registered.load(Ordering::Relaxed)
@@ -140,21 +140,21 @@ impl RegisteredAt {
 }
 
 /// The task of one name server. It ends when this is dropped.
-struct Link {
+struct NameServerLink {
     server: Arc<NameServer>,
-    jobs: mpsc::Sender<Job>,
+    jobs: mpsc::Sender<RegistrationJob>,
     _task: Task,
 }
 
-/// One [`Link`] for each name server of the current list.
-struct Links {
-    all: Vec<Link>,
+/// One [`NameServerLink`] for each name server of the current list.
+struct NameServerLinks {
+    all: Vec<NameServerLink>,
     list: NameServers,
-    reached: Arc<RegisteredAt>,
+    reached: Arc<RegistrationStatus>,
 }
 
-impl Links {
-    fn follow_list(&mut self, parts: &Parts) {
+impl NameServerLinks {
+    fn follow_list(&mut self, parts: &RegistrarDependencies) {
         let addrs = self.list.now();
         self.all.retain(|link| addrs.contains(&link.server.addr));
         for addr in addrs {
@@ -168,7 +168,7 @@ impl Links {
             });
             let (jobs, queue) = mpsc::channel(QUEUED_REGISTRATIONS_MAX);
             let telling = tell(server.clone(), self.reached.clone(), queue, parts.clone());
-            self.all.push(Link { server, jobs, _task: parts.runtime.spawn(telling) });
+            self.all.push(NameServerLink { server, jobs, _task: parts.runtime.spawn(telling) });
         }
         let servers = self.all.iter().map(|link| link.server.clone());
         self.reached.servers.store(Arc::new(servers.collect()));
@@ -181,8 +181,8 @@ impl Links {
 
 /// The tasks that register a broker.
 pub(crate) struct Registrar {
-    reached: Arc<RegisteredAt>,
-    parts: Parts,
+    reached: Arc<RegistrationStatus>,
+    parts: RegistrarDependencies,
     task: Task,
 }
 
@@ -190,17 +190,17 @@ impl Registrar {
     /// Registers the broker at its name servers: first when `serves` becomes true, then after each
     /// change and every `registerNameServerPeriod`.
     pub(crate) fn start(
-        parts: Parts,
+        parts: RegistrarDependencies,
         list: NameServers,
         mut serves: watch::Receiver<bool>,
     ) -> Self {
         let is_configured = list.is_configured();
-        let reached = Arc::new(RegisteredAt {
+        let reached = Arc::new(RegistrationStatus {
             servers: ArcSwap::default(),
             is_configured,
             has_registered: false.into(),
         });
-        let mut links = Links { all: Vec::new(), list, reached: reached.clone() };
+        let mut links = NameServerLinks { all: Vec::new(), list, reached: reached.clone() };
         links.follow_list(&parts);
         let keys = &parts.broker.current_settings().broker;
         let period_ms = keys.register_name_server_period.clamp(10_000, 60_000).unsigned_abs();
@@ -214,7 +214,7 @@ impl Registrar {
         Self { reached, parts, task }
     }
 
-    pub(crate) fn reached(&self) -> Arc<RegisteredAt> {
+    pub(crate) fn reached(&self) -> Arc<RegistrationStatus> {
         self.reached.clone()
     }
 
@@ -242,8 +242,13 @@ impl Registrar {
 
 /// Makes a registration after each change and every `period`, and passes it to the tasks of all
 /// name servers.
-async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
-    let Parts { runtime, broker, requests, .. } = &parts;
+async fn rounds(
+    parts: RegistrarDependencies,
+    mut links: NameServerLinks,
+    period: Duration,
+    force: bool,
+) {
+    let RegistrarDependencies { runtime, broker, requests, .. } = &parts;
     let mut retry = RETRY_DELAY;
     let mut whole_due = runtime.instant();
     let mut last_whole = whole_due;
@@ -308,15 +313,15 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
         }
         sent += 1;
         let mut waiting = Vec::new();
-        for Link { server, jobs, .. } in &links.all {
+        for NameServerLink { server, jobs, .. } in &links.all {
             let (done, waits) = oneshot::channel();
             let content = match (timed || missed, timed && !force && !missed) {
-                (true, true) => Content::EverythingIfChanged,
-                (true, false) => Content::Everything,
-                (false, _) => Content::Changes,
+                (true, true) => RegistrationScope::EverythingIfChanged,
+                (true, false) => RegistrationScope::Everything,
+                (false, _) => RegistrationScope::Changes,
             };
             let (registration, deletions) = (registration.clone(), deletions.clone());
-            let job = Job { registration, content, deletions, _done: done };
+            let job = RegistrationJob { registration, content, deletions, _done: done };
             if jobs.try_send(job).is_err() {
                 server.wants_all.store(true, Ordering::Release);
             }
@@ -338,7 +343,7 @@ struct OwnAddresses(Mutex<BTreeMap<String, Vec<SocketAddr>>>);
 
 impl OwnAddresses {
     /// Looks up the new ones of `addrs` in the background, or all if `is_due`.
-    fn resolve(self: &Arc<Self>, parts: &Parts, addrs: Vec<String>, is_due: bool) {
+    fn resolve(self: &Arc<Self>, parts: &RegistrarDependencies, addrs: Vec<String>, is_due: bool) {
         let mut known = lock(&self.0);
         known.retain(|addr, _| addrs.contains(addr));
         for addr in addrs {
@@ -346,7 +351,8 @@ impl OwnAddresses {
                 continue;
             }
             known.entry(addr.clone()).or_default();
-            let (own, Parts { runtime, broker, .. }) = (self.clone(), parts.clone());
+            let (own, RegistrarDependencies { runtime, broker, .. }) =
+                (self.clone(), parts.clone());
             parts.runtime.detach(async move {
                 // A failure of DNS must not lock the tools out.
                 let Ok(found) = runtime.network().lookup(&addr).await else { return };
@@ -371,9 +377,9 @@ fn raise(mark: &watch::Sender<u64>, to: u64) {
 /// Sends the registrations to one name server, one after the other.
 async fn tell(
     server: Arc<NameServer>,
-    reached: Arc<RegisteredAt>,
-    mut jobs: mpsc::Receiver<Job>,
-    parts: Parts,
+    reached: Arc<RegistrationStatus>,
+    mut jobs: mpsc::Receiver<RegistrationJob>,
+    parts: RegistrarDependencies,
 ) {
     let mut was_well = None;
     // False while the name server answers probes but refuses registrations, so that the pauses grow.
@@ -391,7 +397,7 @@ async fn tell(
             }
         };
         let Some(job) = job else { return };
-        if was_well == Some(false) && matches!(job.content, Content::Changes) {
+        if was_well == Some(false) && matches!(job.content, RegistrationScope::Changes) {
             // A success would hide that the name server has missed earlier changes.
             continue;
         }
@@ -417,19 +423,23 @@ async fn tell(
 
 /// After a pause, returns true if the name server gives any answer. This costs far less than a
 /// registration with all topics.
-async fn probe(addr: &str, parts: &Parts) -> bool {
+async fn probe(addr: &str, parts: &RegistrarDependencies) -> bool {
     parts.runtime.sleep(PROBE_INTERVAL).await;
     let asked =
         GetKvConfig { namespace: skua_protocol::names::SKUA_NAMESPACE.into(), key: "probe".into() };
     parts.client.call(addr, Command::request(&asked), PROBE_TIMEOUT_MS).await.is_ok()
 }
 
-async fn tell_one(addr: &str, job: &Job, parts: &Parts) -> anyhow::Result<()> {
-    let Parts { runtime, broker, client, role, .. } = parts;
+async fn tell_one(
+    addr: &str,
+    job: &RegistrationJob,
+    parts: &RegistrarDependencies,
+) -> anyhow::Result<()> {
+    let RegistrarDependencies { runtime, broker, client, role, .. } = parts;
     let Some(Registration { header, body, version }) = job.registration.as_deref() else {
         return Ok(());
     };
-    if matches!(job.content, Content::EverythingIfChanged) {
+    if matches!(job.content, RegistrationScope::EverythingIfChanged) {
         let query = QueryDataVersion {
             broker_name: header.broker_name.clone(),
             broker_addr: header.broker_addr.clone(),

@@ -20,7 +20,7 @@ use skua_remoting::{CallError, ServerCheck};
 use skua_store::Store;
 
 use crate::peer_auth::PeerAuth;
-use crate::runtime::{Client, Runtime};
+use crate::runtime::{RpcClient, Runtime};
 
 /// The file in the store's root. It has the id, the word `drawn` or `adopted`, and a CRC of both.
 pub(crate) const REPLICA_SET_ID_FILE: &str = "replicaSetId";
@@ -113,7 +113,7 @@ impl ReplicaSet {
         auth: &PeerAuth,
     ) -> Option<Arc<dyn ServerCheck>> {
         let (set, store, account) = (self.clone(), store.clone(), auth.account.clone());
-        auth.may_ask().then(|| Arc::new(SameReplicaSet { set, store, account }) as _)
+        auth.may_ask().then(|| Arc::new(ReplicaSetCheck { set, store, account }) as _)
     }
 }
 
@@ -154,7 +154,7 @@ fn id_in(answer: &Command) -> Option<ReplicaSetId> {
 
 /// The replica set id of the broker at `addr`; `None` if it names none, as a Java broker does.
 pub(crate) async fn id_at(
-    client: &Client,
+    client: &RpcClient,
     addr: &str,
     limit_ms: u64,
 ) -> Result<Option<ReplicaSetId>, CallError> {
@@ -163,7 +163,7 @@ pub(crate) async fn id_at(
 
 /// The origin of the Raft member at `addr`; `None` if the broker there names none.
 pub(crate) async fn origin_at(
-    client: &Client,
+    client: &RpcClient,
     addr: &str,
     limit_ms: u64,
 ) -> anyhow::Result<Option<u64>> {
@@ -177,19 +177,19 @@ pub(crate) async fn origin_at(
 }
 
 /// Keeps forwarded requests and copies of tables away from a broker of another replica set.
-struct SameReplicaSet {
+struct ReplicaSetCheck {
     set: Arc<ReplicaSet>,
     store: Arc<Store>,
     account: Option<Credentials>,
 }
 
-impl fmt::Debug for SameReplicaSet {
+impl fmt::Debug for ReplicaSetCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SameReplicaSet")
     }
 }
 
-impl ServerCheck for SameReplicaSet {
+impl ServerCheck for ReplicaSetCheck {
     fn request(&self, to: SocketAddr) -> Command {
         signed_question(&self.set.runtime, self.account.as_ref(), to)
     }

@@ -10,7 +10,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode, json};
 
 use crate::name_servers::NameServers;
-use crate::runtime::{Client, Instant, Runtime};
+use crate::runtime::{Instant, RpcClient, Runtime};
 
 /// Longest wait for one name server's answer.
 const RPC_TIMEOUT_MS: u64 = 3_000;
@@ -19,17 +19,17 @@ const ROUTE_TTL: Duration = Duration::from_secs(5);
 /// Most routes that are kept.
 const CACHED_ROUTES_MAX: usize = 10_000;
 
-type Kept = HashMap<String, (Instant, Option<Arc<RouteData>>)>;
+type CachedRoutes = HashMap<String, (Instant, Option<Arc<RouteData>>)>;
 
-pub(crate) struct Routes {
+pub(crate) struct RouteCache {
     runtime: Runtime,
-    client: Client,
+    client: RpcClient,
     addrs: NameServers,
-    kept: Mutex<Kept>,
+    kept: Mutex<CachedRoutes>,
 }
 
-impl Routes {
-    pub(crate) fn new(runtime: Runtime, client: Client, addrs: NameServers) -> Arc<Self> {
+impl RouteCache {
+    pub(crate) fn new(runtime: Runtime, client: RpcClient, addrs: NameServers) -> Arc<Self> {
         Arc::new(Self { runtime, client, addrs, kept: Mutex::default() })
     }
 

@@ -16,14 +16,14 @@ use skua_protocol::request::Request;
 use skua_protocol::service::{BoxFuture, Service};
 use skua_protocol::{Command, Millis};
 use skua_raft::RaftOptions;
-use skua_remoting::{CallError, DialError, Hook, ServerCheck, read_answer};
+use skua_remoting::{CallError, DialError, RpcHook, ServerCheck, read_answer};
 use skua_store::{Disk, Store, StoreOptions, WorkerKind, WorkerStep};
 use skua_tiered::{Bucket, ObjectSizes};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 
 /// A future that may borrow.
-pub type Borrowing<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type ScopedFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A moment of the monotonic clock, as the time since that clock began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +51,7 @@ pub trait Executor: Send + Sync {
     /// Calls `step` on a thread of its own until it has ended, and then drops it.
     fn spawn_thread(&self, name: &'static str, step: WorkerStep) -> io::Result<()>;
     /// Runs a future to its end while the caller waits. The future must not need other tasks.
-    fn block_on(&self, future: Borrowing<'_, ()>) -> io::Result<()>;
+    fn block_on(&self, future: ScopedFuture<'_, ()>) -> io::Result<()>;
 }
 
 /// The bytes of a connection.
@@ -60,7 +60,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// A connection that another server has opened.
-pub struct Accepted {
+pub struct AcceptedConnection {
     pub remote: SocketAddr,
     pub local: SocketAddr,
     /// Ends after the TLS handshake, if there is one. Has no time limit.
@@ -69,71 +69,71 @@ pub struct Accepted {
 
 /// A port for replication, or for the members of a Raft group.
 pub trait Listener: Send + Sync {
-    fn accept(&self) -> Borrowing<'_, io::Result<Accepted>>;
+    fn accept(&self) -> ScopedFuture<'_, io::Result<AcceptedConnection>>;
 }
 
 /// Sends requests of the remoting protocol. Its connections end when it is dropped.
-pub trait Caller: Send + Sync {
+pub trait RpcTransport: Send + Sync {
     /// See [`skua_remoting::Client::call`].
     fn call<'a>(
         &'a self,
         addr: &'a str,
         request: Command,
         timeout_ms: u64,
-    ) -> Borrowing<'a, Result<Command, CallError>>;
+    ) -> ScopedFuture<'a, Result<Command, CallError>>;
     fn one_way<'a>(
         &'a self,
         addr: &'a str,
         request: Command,
-    ) -> Borrowing<'a, Result<(), CallError>>;
+    ) -> ScopedFuture<'a, Result<(), CallError>>;
 }
 
 #[derive(Clone, Default)]
-pub struct CallerOptions {
+pub struct RpcOptions {
     /// Each connection must pass this check first.
     pub check: Option<Arc<dyn ServerCheck>>,
     /// The time limit for a connection, if it is shorter than the usual one.
     pub connect_timeout_ms: Option<u64>,
     /// Set if the requests are those of a proxy's clients.
-    pub proxied: Option<Proxied>,
+    pub proxied: Option<ProxiedOptions>,
 }
 
 /// Options for the requests that a proxy sends for its clients.
 #[derive(Clone)]
-pub struct Proxied {
+pub struct ProxiedOptions {
     /// Whom long answers count for, while they are in memory.
     pub holder: skua_protocol::share::QuotaOwner,
     /// Changes every request, instead of the signature with the server's own account.
-    pub hook: Option<Hook>,
+    pub hook: Option<RpcHook>,
     /// Serves the requests that the other server sends.
     pub handler: Option<Arc<dyn Service>>,
 }
 
 /// A new connection, and the address that its name stood for.
-pub type Connected = Result<(Box<dyn Stream>, SocketAddr), DialError>;
+pub type DialedConnection = Result<(Box<dyn Stream>, SocketAddr), DialError>;
 
 /// Connections to other servers. TLS and the signatures of requests are below this trait.
 pub trait Network: Send + Sync {
     /// Connects to another server's [`Listener`] at `host:port`.
-    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> Borrowing<'a, Connected>;
+    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> ScopedFuture<'a, DialedConnection>;
     fn listen(&self, host: &str, port: u16) -> anyhow::Result<Box<dyn Listener>>;
     /// The addresses of `host:port`. Has no time limit.
-    fn lookup<'a>(&'a self, addr: &'a str) -> Borrowing<'a, io::Result<Vec<SocketAddr>>>;
+    fn lookup<'a>(&'a self, addr: &'a str) -> ScopedFuture<'a, io::Result<Vec<SocketAddr>>>;
     /// The text of a page; `None` if there is none within `limit`.
     fn http_get<'a>(
         &'a self,
         addr: &'a str,
         path: &'a str,
         limit: Duration,
-    ) -> Borrowing<'a, Option<String>>;
+    ) -> ScopedFuture<'a, Option<String>>;
     /// A caller with connections of its own.
-    fn caller(&self, options: CallerOptions) -> Arc<dyn Caller>;
+    fn caller(&self, options: RpcOptions) -> Arc<dyn RpcTransport>;
     /// The object store of a `tieredStoreUrl`. This makes no call yet.
     fn bucket(&self, url: &str) -> anyhow::Result<Arc<dyn Bucket>>;
 }
 
 /// The operating system and the process.
-pub trait System: Send + Sync {
+pub trait OperatingSystem: Send + Sync {
     fn machine(&self) -> MachineInfo;
     fn cores(&self) -> usize;
     fn memory(&self) -> MemoryBudget {
@@ -165,12 +165,12 @@ pub trait System: Send + Sync {
 
 /// All that a node uses of its machine. Clones are cheap.
 #[derive(Clone)]
-pub struct Runtime(Arc<Parts>);
+pub struct Runtime(Arc<RuntimeComponents>);
 
-struct Parts {
+struct RuntimeComponents {
     executor: Arc<dyn Executor>,
     network: Arc<dyn Network>,
-    system: Arc<dyn System>,
+    system: Arc<dyn OperatingSystem>,
     disk: Arc<dyn Disk>,
 }
 
@@ -189,17 +189,17 @@ impl Runtime {
     pub fn new(
         executor: Arc<dyn Executor>,
         network: Arc<dyn Network>,
-        system: Arc<dyn System>,
+        system: Arc<dyn OperatingSystem>,
         disk: Arc<dyn Disk>,
     ) -> Self {
-        Self(Arc::new(Parts { executor, network, system, disk }))
+        Self(Arc::new(RuntimeComponents { executor, network, system, disk }))
     }
 
     pub fn network(&self) -> &dyn Network {
         &*self.0.network
     }
 
-    pub fn system(&self) -> &dyn System {
+    pub fn system(&self) -> &dyn OperatingSystem {
         &*self.0.system
     }
 
@@ -320,12 +320,12 @@ impl Runtime {
     }
 
     /// A client with connections of its own.
-    pub fn client(&self) -> Client {
-        self.client_with(CallerOptions::default())
+    pub fn client(&self) -> RpcClient {
+        self.client_with(RpcOptions::default())
     }
 
-    pub fn client_with(&self, options: CallerOptions) -> Client {
-        Client(self.0.network.caller(options))
+    pub fn client_with(&self, options: RpcOptions) -> RpcClient {
+        RpcClient(self.0.network.caller(options))
     }
 
     /// The options of a broker's store on this machine.
@@ -383,9 +383,9 @@ impl Thread {
 /// Calls other servers, like [`skua_remoting::Client`]. Dropping the last clone closes all
 /// connections.
 #[derive(Clone)]
-pub struct Client(Arc<dyn Caller>);
+pub struct RpcClient(Arc<dyn RpcTransport>);
 
-impl Client {
+impl RpcClient {
     pub async fn call(
         &self,
         addr: &str,

@@ -26,10 +26,10 @@ use skua_remoting::CallError;
 use skua_store::Store;
 use tokio::sync::{Mutex, watch};
 
-use crate::elector::controller::Elections;
+use crate::elector::controller::ManualElections;
 use crate::name_servers::NameServers;
 use crate::role::{BROKER_STOPPING_ERROR, ClosedLog, HandoverError, Promotion, RoleChanger};
-use crate::runtime::{Client, Runtime};
+use crate::runtime::{RpcClient, Runtime};
 use crate::text::with_causes;
 use java_takeover::JavaTakeover;
 
@@ -53,26 +53,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The parts of the node that a switch uses.
-pub(crate) struct Parts {
+pub(crate) struct SwitchDependencies {
     pub runtime: Runtime,
     pub role: Weak<RoleChanger>,
     pub store: Arc<Store>,
     pub replicas: Arc<Replicas>,
-    pub client: Client,
+    pub client: RpcClient,
     pub name_servers: NameServers,
     /// Set in controller mode.
-    pub elections: Option<Elections>,
+    pub elections: Option<ManualElections>,
 }
 
-pub(crate) struct Switch {
-    parts: Parts,
+pub(crate) struct MasterSwitch {
+    parts: SwitchDependencies,
     /// Held while a role is moved.
     busy: Mutex<()>,
     stops: watch::Sender<bool>,
 }
 
-impl Switch {
-    pub(crate) fn new(parts: Parts) -> Self {
+impl MasterSwitch {
+    pub(crate) fn new(parts: SwitchDependencies) -> Self {
         Self { parts, busy: Mutex::default(), stops: watch::Sender::new(false) }
     }
 
@@ -80,8 +80,8 @@ impl Switch {
         self.parts.role.upgrade().ok_or_else(|| BROKER_STOPPING_ERROR.to_owned())
     }
 
-    fn steps<'a>(&'a self, role: &'a Arc<RoleChanger>) -> PairSteps<'a> {
-        PairSteps { runtime: &self.parts.runtime, role, store: &self.parts.store }
+    fn steps<'a>(&'a self, role: &'a Arc<RoleChanger>) -> PairSwitchSteps<'a> {
+        PairSwitchSteps { runtime: &self.parts.runtime, role, store: &self.parts.store }
     }
 
     /// For a broker that stops. A slave that takes over from RocketMQ gives the routes back, and
@@ -99,7 +99,8 @@ impl Switch {
         let role = self.role()?;
         let millis = |ms: Option<i64>| Some(Duration::from_millis(u64::try_from(ms?).ok()?));
         let catch_up = millis(asked.timeout_millis).unwrap_or(CATCH_UP_TIMEOUT);
-        let Parts { runtime, store, client, name_servers, elections, .. } = &self.parts;
+        let SwitchDependencies { runtime, store, client, name_servers, elections, .. } =
+            &self.parts;
         if let Some(refresh) = millis(asked.client_refresh_millis)
             && let Some(master) = role.broker.master_address()
             && role.broker.role() == Role::Slave(asked.broker_id)
@@ -282,17 +283,17 @@ impl Switch {
 }
 
 /// The steps that the two brokers of a pair have in common.
-struct PairSteps<'a> {
+struct PairSwitchSteps<'a> {
     pub runtime: &'a Runtime,
     pub role: &'a Arc<RoleChanger>,
     pub store: &'a Arc<Store>,
 }
 
-impl PairSteps<'_> {
+impl PairSwitchSteps<'_> {
     /// Asks the other broker to change its role, again and again while the result is not known.
     pub(crate) async fn ask(
         &self,
-        client: &Client,
+        client: &RpcClient,
         addr: &str,
         request: Command,
     ) -> Result<Command, HandoverError> {

@@ -22,9 +22,9 @@ use crate::runtime::{Runtime, Task};
 /// How long a stop waits for the copy of the rest of the log.
 const FINAL_UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
-struct OnRuntime(Runtime);
+struct TieredRuntimeAdapter(Runtime);
 
-impl TieredRuntime for OnRuntime {
+impl TieredRuntime for TieredRuntimeAdapter {
     fn now(&self) -> Millis {
         self.0.now()
     }
@@ -78,7 +78,7 @@ pub async fn open_backup(runtime: &Runtime, settings: &Settings) -> anyhow::Resu
     let url = &settings.store.tiered_store_url;
     anyhow::ensure!(!url.is_empty(), "the configuration has no tieredStoreUrl");
     let bucket = runtime.network().bucket(url).with_context(|| cannot_use(settings))?;
-    let host = Arc::new(OnRuntime(runtime.clone()));
+    let host = Arc::new(TieredRuntimeAdapter(runtime.clone()));
     let backup = Backup::open(bucket, host, &folder(settings), snapshot_position).await;
     backup.with_context(|| cannot_use(settings))
 }
@@ -130,7 +130,7 @@ pub(crate) async fn open(
     };
     let bucket =
         runtime.network().bucket(&keys.tiered_store_url).with_context(|| cannot_use(settings))?;
-    let host = Arc::new(OnRuntime(runtime.clone()));
+    let host = Arc::new(TieredRuntimeAdapter(runtime.clone()));
     let opened = TieredStore::open(options, (bucket, host), store.clone(), (disk, root)).await;
     Ok(Some(opened.with_context(|| cannot_use(settings))?))
 }
@@ -147,13 +147,13 @@ pub(crate) fn check_folder(tiered: &TieredStore, settings: &Settings) -> anyhow:
 }
 
 /// The running [`UploadWorker`].
-pub(crate) struct Copying {
+pub(crate) struct UploadTask {
     tiered: Arc<TieredStore>,
     task: Task,
     stop: oneshot::Sender<u64>,
 }
 
-impl Copying {
+impl UploadTask {
     pub(crate) fn start(runtime: &Runtime, tiered: Arc<TieredStore>, broker: &Arc<Broker>) -> Self {
         let (stop, stopped) = oneshot::channel();
         let copier = UploadWorker::new(tiered.clone(), Arc::new(TieredSource(broker.clone())));

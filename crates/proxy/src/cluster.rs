@@ -17,7 +17,7 @@ use skua_grpc::{
     BROKER_NAME_FIELD, BrokerBackend, BrokerQueues, DENIED_FIELD, Destination, RequiredTopicInfo,
     TopicRoute,
 };
-use skua_node::runtime::{CallerOptions, Client, Proxied};
+use skua_node::runtime::{ProxiedOptions, RpcClient, RpcOptions};
 use skua_node::{NameServers, Runtime};
 use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
 use skua_protocol::header::ExtFields;
@@ -26,11 +26,11 @@ use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutc
 use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
-use skua_remoting::{CallError, Hook, ServerCheck, descriptors};
+use skua_remoting::{CallError, RpcHook, ServerCheck, descriptors};
 
-use crate::demand::Demanded;
-use crate::directory::{Directory, Route};
-use crate::silence::Wait;
+use crate::demand::AuthRequirement;
+use crate::directory::{BrokerDirectory, RouteLookup};
+use crate::silence::CallTimeout;
 
 /// How often the name servers are asked for the brokers, and while there are none.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
@@ -50,14 +50,14 @@ const AUTO_CREATED_QUEUES_MAX: i32 = 4;
 const CONNECTIONS_PER_BROKER_MAX: u64 = 27_000;
 
 #[derive(Clone)]
-pub(crate) struct Cluster(Arc<Shared>);
+pub(crate) struct ClusterBackend(Arc<ClusterState>);
 
 /// Clients with their connections.
-type Clients = HashMap<ConnectionId, (Weak<dyn Peer>, Arc<Connections>)>;
+type ConnectionsByClient = HashMap<ConnectionId, (Weak<dyn Peer>, Arc<ClientConnections>)>;
 
 /// The connections of one client. They close when the client is gone and its last request has ended.
-struct Connections {
-    client: Client,
+struct ClientConnections {
+    client: RpcClient,
     holder: QuotaOwner,
     /// By the address of the broker: a place among all connections, and among those to this broker.
     connection_shares: Mutex<Vec<(String, [QuotaPermit; 2])>>,
@@ -70,48 +70,48 @@ struct ConnectionCounts {
     by_broker: HashMap<String, FairQuota>,
 }
 
-struct Shared {
+struct ClusterState {
     runtime: Runtime,
-    directory: Directory,
+    directory: BrokerDirectory,
     /// Set if the proxy is told to check its clients.
-    demanded: Option<Demanded>,
+    demanded: Option<AuthRequirement>,
     /// For questions to name servers, and for requests that may come after the client's end.
-    own: Client,
+    own: RpcClient,
     /// The connections of each client.
-    clients: Mutex<Clients>,
+    clients: Mutex<ConnectionsByClient>,
     connection_shares: Mutex<ConnectionCounts>,
     /// Signs the requests of clients, if the brokers have access control.
-    hook: Option<Hook>,
-    to_brokers: CallerOptions,
+    hook: Option<RpcHook>,
+    to_brokers: RpcOptions,
     /// The broker whose turn it is to store a message.
     turn: AtomicUsize,
 }
 
-impl Cluster {
+impl ClusterBackend {
     /// `account` is the brokers' account, if the brokers have access control.
     pub(crate) fn new(
         runtime: &Runtime,
         name_servers: Option<NameServers>,
         cluster: String,
         account: Option<Credentials>,
-        demanded: Option<Demanded>,
+        demanded: Option<AuthRequirement>,
         check: Option<Arc<dyn ServerCheck>>,
     ) -> Self {
         // Requests of clients never get the proxy's own signature, only the proof that a proxy sends them.
         let hook = account.map(|account| {
             let runtime = runtime.clone();
-            Hook(Arc::new(move |request: &mut Command, to| {
+            RpcHook(Arc::new(move |request: &mut Command, to| {
                 if forwarded::is_forwarded(request) {
                     account.sign_for(request, to, runtime.now());
                 }
             }))
         });
         let to_brokers =
-            CallerOptions { check, connect_timeout_ms: Some(CONNECT_TIMEOUT_MS), proxied: None };
+            RpcOptions { check, connect_timeout_ms: Some(CONNECT_TIMEOUT_MS), proxied: None };
         let own = runtime.client_with(to_brokers.clone());
-        Self(Arc::new(Shared {
+        Self(Arc::new(ClusterState {
             runtime: runtime.clone(),
-            directory: Directory::new(runtime, own.clone(), name_servers, cluster),
+            directory: BrokerDirectory::new(runtime, own.clone(), name_servers, cluster),
             demanded,
             own,
             clients: Mutex::default(),
@@ -126,7 +126,7 @@ impl Cluster {
         &self.0.runtime
     }
 
-    pub(crate) fn directory(&self) -> &Directory {
+    pub(crate) fn directory(&self) -> &BrokerDirectory {
         &self.0.directory
     }
 
@@ -161,7 +161,9 @@ impl Cluster {
     /// Asks the brokers whether they make the demanded checks, so that the log says it before a
     /// client comes.
     async fn ask_for_checks(&self) {
-        let Shared { directory, demanded: Some(demanded), own, .. } = &*self.0 else { return };
+        let ClusterState { directory, demanded: Some(demanded), own, .. } = &*self.0 else {
+            return;
+        };
         let ask = |name: Arc<str>| async move {
             let Some(addr) = directory.masters(&name).into_iter().next() else { return };
             let question = Command::raw_request(RequestCode::CheckClientConfig, ExtFields::new());
@@ -183,30 +185,33 @@ impl Cluster {
     }
 }
 
-impl Shared {
-    fn clients(&self) -> MutexGuard<'_, Clients> {
+impl ClusterState {
+    fn clients(&self) -> MutexGuard<'_, ConnectionsByClient> {
         lock(&self.clients)
     }
 
     /// The connections of a client.
-    fn connections(&self, peer: &Arc<dyn Peer>) -> Arc<Connections> {
+    fn connections(&self, peer: &Arc<dyn Peer>) -> Arc<ClientConnections> {
         let mut clients = self.clients();
         let (_, client) = clients.entry(peer.id()).or_insert_with(|| {
             let (holder, peer) = (peer.holder(), Arc::downgrade(peer));
-            let proxied = Some(Proxied {
+            let proxied = Some(ProxiedOptions {
                 holder: holder.clone(),
                 hook: self.hook.clone(),
-                handler: Some(Arc::new(Questions(peer.clone()))),
+                handler: Some(Arc::new(BrokerRequestRelay(peer.clone()))),
             });
             let client =
-                self.runtime.client_with(CallerOptions { proxied, ..self.to_brokers.clone() });
-            (peer, Arc::new(Connections { client, holder, connection_shares: Mutex::default() }))
+                self.runtime.client_with(RpcOptions { proxied, ..self.to_brokers.clone() });
+            (
+                peer,
+                Arc::new(ClientConnections { client, holder, connection_shares: Mutex::default() }),
+            )
         });
         client.clone()
     }
 
     /// Returns true if the client has a place for a connection to the broker at `addr`, or gets one.
-    fn may_connect(&self, of: &Connections, addr: &str) -> bool {
+    fn may_connect(&self, of: &ClientConnections, addr: &str) -> bool {
         let mut own = lock(&of.connection_shares);
         if own.iter().any(|(known, _)| known == addr) {
             return true;
@@ -227,17 +232,17 @@ impl Shared {
     }
 
     /// The brokers that may get a request, in the order in which they are tried.
-    fn receivers(&self, to: Destination<'_>) -> Receivers {
+    fn receivers(&self, to: Destination<'_>) -> TargetBrokers {
         match to {
-            Destination::Named(name) => Receivers::These(vec![name.into()]),
+            Destination::Named(name) => TargetBrokers::These(vec![name.into()]),
             Destination::WriterOf(queues) => {
                 let writers = queues.iter().filter(|queues| queues.writable() > 0);
                 let mut names: Vec<_> = writers.map(|queues| queues.broker.clone()).collect();
                 let first = self.turn.fetch_add(1, Relaxed) % names.len().max(1);
                 names.rotate_left(first);
-                Receivers::These(self.directory.reachable_first(names))
+                TargetBrokers::These(self.directory.reachable_first(names))
             }
-            Destination::Any => Receivers::Members,
+            Destination::Any => TargetBrokers::Members,
         }
     }
 
@@ -245,13 +250,13 @@ impl Shared {
     /// servers again for a while: a group of brokers elects a new master within a second.
     async fn call(
         &self,
-        of: Option<&Connections>,
-        receivers: Receivers,
+        of: Option<&ClientConnections>,
+        receivers: TargetBrokers,
         request: Command,
     ) -> Command {
         let client = of.map_or(&self.own, |of| &of.client);
         let mut give_up = None;
-        let wait = Wait { poll_ms: polls(&request), answer_ms: RESPONSE_TIMEOUT_MS };
+        let wait = CallTimeout { poll_ms: polls(&request), answer_ms: RESPONSE_TIMEOUT_MS };
         let silence = self.directory.silent_brokers();
         let request = match &self.demanded {
             Some(demanded) => demanded.wrap(request),
@@ -259,8 +264,8 @@ impl Shared {
         };
         loop {
             let names = match &receivers {
-                Receivers::These(names) => names.clone(),
-                Receivers::Members => self.directory.members(),
+                TargetBrokers::These(names) => names.clone(),
+                TargetBrokers::Members => self.directory.members(),
             };
             let (mut busy, mut refused) = (None, None);
             let mut why = self.directory.last_error();
@@ -324,7 +329,7 @@ impl Shared {
         needs: RequiredTopicInfo,
         of_any_type: bool,
     ) -> Result<Option<TopicRoute>, Command> {
-        let Route { data, group_queues } = self.directory.route(name, of_any_type).await?;
+        let RouteLookup { data, group_queues } = self.directory.route(name, of_any_type).await?;
         let Some(route) = data else {
             // A message would create the topic on another broker, and so move its group.
             if let Some(broker) = group_queues.keys().next() {
@@ -351,13 +356,13 @@ impl Shared {
             && queues.iter().all(|at| self.directory.is_silent(&at.broker))
         {
             // Each broker checks the client's right, also if it does not have the topic.
-            let answer = self.call(None, Receivers::Members, question).await;
+            let answer = self.call(None, TargetBrokers::Members, question).await;
             let codes = [ResponseCode::Success, ResponseCode::TopicNotExist];
             let has_right = codes.iter().any(|code| answer.code == *code as i32);
             return if has_right { Ok(Some(TopicRoute::new(queues, None))) } else { Err(answer) };
         }
         let brokers = queues.iter().map(|queues| queues.broker.clone()).collect();
-        let receivers = Receivers::These(self.directory.reachable_first(brokers));
+        let receivers = TargetBrokers::These(self.directory.reachable_first(brokers));
         let answer = self.call(None, receivers, question).await;
         if answer.code == ResponseCode::TopicNotExist as i32 {
             return Ok(None);
@@ -375,7 +380,7 @@ impl Shared {
     }
 }
 
-enum Receivers {
+enum TargetBrokers {
     These(Vec<Arc<str>>),
     /// All brokers of the cluster.
     Members,
@@ -425,7 +430,7 @@ fn queues_of(route: RouteData) -> Vec<BrokerQueues> {
     queues
 }
 
-impl BrokerBackend for Cluster {
+impl BrokerBackend for ClusterBackend {
     fn serve(
         &self,
         to: Destination<'_>,
@@ -471,9 +476,9 @@ impl BrokerBackend for Cluster {
 }
 
 /// Hands the requests of brokers to the client that they are for.
-struct Questions(Weak<dyn Peer>);
+struct BrokerRequestRelay(Weak<dyn Peer>);
 
-impl Service for Questions {
+impl Service for BrokerRequestRelay {
     fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
         let gone = || Command::error(ResponseCode::SystemError, "the client is gone");
         let Some(client) = self.0.upgrade() else { return ServiceOutcome::Reply(gone()) };

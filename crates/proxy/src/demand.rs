@@ -11,12 +11,12 @@ use skua_config::AuthChecks;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode};
 
-pub(crate) struct Demanded {
+pub(crate) struct AuthRequirement {
     demand: RequiredAuth,
     unmet: Mutex<BTreeSet<Arc<str>>>,
 }
 
-impl Demanded {
+impl AuthRequirement {
     pub(crate) fn of(checks: AuthChecks) -> Option<Self> {
         let demand = match checks {
             AuthChecks::None => return None,

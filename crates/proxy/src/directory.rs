@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use skua_broker::Broker;
-use skua_node::runtime::{Client, Instant};
+use skua_node::runtime::{Instant, RpcClient};
 use skua_node::{NameServers, Runtime};
 use skua_protocol::body::{ClusterInfo, RouteData};
 use skua_protocol::header::ExtFields;
@@ -16,24 +16,24 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, QueueCount, RequestCode, ResponseCode, json};
 use skua_remoting::{CallError, read_answer};
 
-use crate::silence::{SilenceDetector, Wait};
+use crate::silence::{CallTimeout, FailureDetector};
 
 /// Time for one name server's answer.
-const NAME_SERVER_TIMEOUT: Wait = Wait { poll_ms: 0, answer_ms: 1_000 };
+const NAME_SERVER_TIMEOUT: CallTimeout = CallTimeout { poll_ms: 0, answer_ms: 1_000 };
 /// Shortest time between two questions for the brokers of the cluster.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// A broker that could not be reached, or that was late, is the last choice for so long.
 const FAILED_BROKER_BACKOFF: Duration = Duration::from_secs(5);
 
-pub(crate) struct Directory {
+pub(crate) struct BrokerDirectory {
     runtime: Runtime,
-    client: Client,
+    client: RpcClient,
     /// `None` in a broker, which knows its master itself.
     name_servers: Option<NameServers>,
     cluster: String,
-    known: Mutex<Known>,
-    silent_brokers: SilenceDetector,
-    silent_name_servers: SilenceDetector,
+    known: Mutex<KnownMasters>,
+    silent_brokers: FailureDetector,
+    silent_name_servers: FailureDetector,
     /// The broker of this process, if it forwards to its own master.
     member: OnceLock<Weak<Broker>>,
     /// When the name servers were last asked for the brokers. One task asks at a time.
@@ -41,7 +41,7 @@ pub(crate) struct Directory {
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownMasters {
     /// Addresses of each broker's master, by broker name. There are several if the name servers do not agree.
     masters: BTreeMap<Arc<str>, Vec<Arc<str>>>,
     /// Names of the brokers of the cluster.
@@ -52,7 +52,7 @@ struct Known {
     last_error: Option<String>,
 }
 
-impl Known {
+impl KnownMasters {
     /// Takes what the name servers have said about the cluster `own`.
     fn take(&mut self, own: &str, answers: Vec<Result<ClusterInfo, String>>) {
         let (mut masters, mut members) = (BTreeMap::<_, Vec<Arc<str>>>::new(), BTreeSet::new());
@@ -105,18 +105,18 @@ impl Known {
     }
 }
 
-impl Directory {
+impl BrokerDirectory {
     pub(crate) fn new(
         runtime: &Runtime,
-        client: Client,
+        client: RpcClient,
         name_servers: Option<NameServers>,
         cluster: String,
     ) -> Self {
         let to_brokers = Command::raw_request(RequestCode::CheckClientConfig, ExtFields::new());
         let to_name_servers = Command::request(&GetBrokerClusterInfo {});
         Self {
-            silent_brokers: SilenceDetector::new(runtime, client.clone(), to_brokers),
-            silent_name_servers: SilenceDetector::new(runtime, client.clone(), to_name_servers),
+            silent_brokers: FailureDetector::new(runtime, client.clone(), to_brokers),
+            silent_name_servers: FailureDetector::new(runtime, client.clone(), to_name_servers),
             runtime: runtime.clone(),
             client,
             name_servers,
@@ -136,7 +136,7 @@ impl Directory {
         self.name_servers.as_ref().map_or_else(Vec::new, NameServers::now)
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, KnownMasters> {
         lock(&self.known)
     }
 
@@ -169,7 +169,7 @@ impl Directory {
     }
 
     /// Watches the addresses of masters.
-    pub(crate) fn silent_brokers(&self) -> &SilenceDetector {
+    pub(crate) fn silent_brokers(&self) -> &FailureDetector {
         &self.silent_brokers
     }
 
@@ -234,7 +234,11 @@ impl Directory {
 
     /// The queues of a topic. All name servers are asked, because one that has just started may not know
     /// all brokers of the topic's message groups. `of_any_type` means that any topic may have such groups.
-    pub(crate) async fn route(&self, topic: &str, of_any_type: bool) -> Result<Route, Command> {
+    pub(crate) async fn route(
+        &self,
+        topic: &str,
+        of_any_type: bool,
+    ) -> Result<RouteLookup, Command> {
         let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
         let mut request = Command::request(&header);
         request
@@ -242,7 +246,7 @@ impl Directory {
             .push(MESSAGE_GROUP_QUEUES_FIELD, if of_any_type { ANY_TOPIC_TYPE } else { "true" });
         let addrs = self.name_servers();
         let answers = join_all(addrs.iter().map(|addr| self.ask(addr, request.clone()))).await;
-        let (mut route, mut errors) = (Route::default(), Vec::new());
+        let (mut route, mut errors) = (RouteLookup::default(), Vec::new());
         for (addr, answer) in addrs.iter().zip(answers) {
             let taken = answer.map_err(|error| error.to_string());
             errors.extend(taken.and_then(|answer| route.take(addr, &answer)).err());
@@ -257,7 +261,7 @@ impl Directory {
 
 /// The name servers' answers about a topic. The first one that knows something counts.
 #[derive(Default)]
-pub(crate) struct Route {
+pub(crate) struct RouteLookup {
     /// `None` if no registered broker has the topic.
     pub data: Option<RouteData>,
     /// The queues of its message groups by broker name, also of brokers that are down. RocketMQ's name
@@ -265,7 +269,7 @@ pub(crate) struct Route {
     pub group_queues: BTreeMap<String, QueueCount>,
 }
 
-impl Route {
+impl RouteLookup {
     fn take(&mut self, addr: &str, answer: &Command) -> Result<(), String> {
         let broken = |error| format!("answer of {addr}: {error}");
         match ResponseCode::from_i32(answer.code) {
@@ -301,7 +305,7 @@ mod tests {
 
     #[test]
     fn all_name_servers_count_and_old_answers_stay_while_none_answers() {
-        let mut known = Known::default();
+        let mut known = KnownMasters::default();
         known.take("C", vec![Err("refused".into())]);
         assert!(known.last_error.as_ref().is_some_and(|why| why.contains("refused")));
         known.take("C", vec![Ok(info("Other", "x", &[(0, "1")]))]);

@@ -16,27 +16,27 @@ use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, RequestCode};
 
-use crate::cluster::Cluster;
+use crate::cluster::ClusterBackend;
 
 /// How long a signature is not checked again. The brokers check each request anyway.
 const SIGNATURE_CACHE_TTL: Duration = Duration::from_secs(60);
 /// Signatures that are kept; then all are forgotten.
 const CACHED_SIGNATURES_MAX: usize = 10_000;
 
-type Checked = HashMap<Option<Arc<SignedUser>>, Instant>;
+type SignatureCache = HashMap<Option<Arc<SignedUser>>, Instant>;
 
-pub(crate) struct AtBrokers {
-    cluster: Cluster,
-    checked: Arc<Mutex<Checked>>,
+pub(crate) struct RemoteAuthorizer {
+    cluster: ClusterBackend,
+    checked: Arc<Mutex<SignatureCache>>,
 }
 
-impl AtBrokers {
-    pub(crate) fn new(cluster: Cluster) -> Self {
+impl RemoteAuthorizer {
+    pub(crate) fn new(cluster: ClusterBackend) -> Self {
         Self { cluster, checked: Arc::default() }
     }
 }
 
-impl GrpcAuthorizer for AtBrokers {
+impl GrpcAuthorizer for RemoteAuthorizer {
     fn authenticate(
         &self,
         signed: Option<&Arc<SignedUser>>,

@@ -1,7 +1,7 @@
 //! The port for gRPC clients, and the way of their requests to brokers. The crate `grpc` translates the
 //! calls; this crate gives it sockets, tasks and a clock.
 //!
-//! A broker opens its own port with [`Port::of_broker`]. [`Proxy`] is a port in front of all brokers of a
+//! A broker opens its own port with [`GrpcServer::of_broker`]. [`Proxy`] is a port in front of all brokers of a
 //! cluster. [`ProxyNode`] is that proxy without its port. It uses only the node's `Runtime`, so the
 //! simulation runs it, too.
 //!
@@ -23,5 +23,5 @@ mod tests;
 mod to_master;
 
 pub use options::PORT_KEYS;
-pub use port::{Port, PortMetrics, Transport};
+pub use port::{GrpcServer, GrpcServerMetrics, Transport};
 pub use proxy::{Proxy, ProxyNode, Readiness};

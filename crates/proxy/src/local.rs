@@ -17,11 +17,11 @@ use skua_remoting::{BindOptions, Listener, ServerCheck};
 
 use crate::gate::identify;
 use crate::options;
-use crate::port::{Port, Transport};
+use crate::port::{GrpcServer, Transport};
 use crate::runtime::EndpointRuntime;
-use crate::to_master::ToMaster;
+use crate::to_master::MasterForwarder;
 
-impl Port {
+impl GrpcServer {
     /// Starts to listen on `grpcServerPort`. Returns `None` if the port is switched off. Also returns
     /// `None` if nobody has asked for the port and it is in use, so that several brokers can start on one
     /// machine.
@@ -48,13 +48,13 @@ impl Port {
         };
         let config = options::of_broker(settings);
         let options = options::of_endpoint(&config, pushes, transport.budget)?;
-        let guard = Guard { authorizer: authorizer.clone(), runtime: runtime.clone() };
+        let guard = LocalAuthorizer { authorizer: authorizer.clone(), runtime: runtime.clone() };
         let gate = authorizer.is_enabled().then(|| Arc::new(guard) as Arc<dyn GrpcAuthorizer>);
         let own = &settings.broker;
         // As many as Java's proxy gives to a topic that it learns of by its first message.
         let new_queues = own.default_topic_queue_nums.clamp(1, 4);
         let new_queues = own.auto_create_topic_enable.then_some(new_queues);
-        let service = ToMaster::new(runtime, broker, settings, master_check)?;
+        let service = MasterForwarder::new(runtime, broker, settings, master_check)?;
         let runtime = EndpointRuntime::new(runtime);
         let broker =
             LocalBroker::new(&own.broker_name, service.clone(), runtime.clone(), new_queues)
@@ -65,12 +65,12 @@ impl Port {
 }
 
 /// The broker's authorizer, for calls of the gRPC protocol.
-struct Guard {
+struct LocalAuthorizer {
     authorizer: Arc<Authorizer>,
     runtime: Runtime,
 }
 
-impl Guard {
+impl LocalAuthorizer {
     fn refused(&self, user: Option<&str>, refusal: &Denied) -> GrpcError {
         if let Some(unlogged) = self.authorizer.denials.count(refusal.check(), self.runtime.now()) {
             let who: String = user.unwrap_or("nobody").chars().take(64).collect();
@@ -80,7 +80,7 @@ impl Guard {
     }
 }
 
-impl GrpcAuthorizer for Guard {
+impl GrpcAuthorizer for LocalAuthorizer {
     fn authenticate(
         &self,
         signed: Option<&Arc<SignedUser>>,

@@ -17,20 +17,24 @@ use skua_grpc::{
 };
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::share::QuotaOwner;
-use skua_remoting::pool::Pools;
-use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, Preamble};
-use skua_remoting::tls::{Mode, ServerTls, Stream, TLS_HANDSHAKE_BYTE};
+use skua_remoting::pool::MemoryPools;
+use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, ProxyHeader};
+use skua_remoting::tls::{MaybeTlsStream, ServerTls, TLS_HANDSHAKE_BYTE, TlsMode};
 use skua_remoting::wrong_port::Protocol;
-use skua_remoting::{OtherClient, OtherProtocol, Proxies, canonical, descriptors};
+use skua_remoting::{HandoffConnection, ProtocolHandoff, TrustedProxies, canonical, descriptors};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use self::http2::{Accepted, Http2, Received, Sending, keep_alive};
-use self::memory::{Call, Connection, Connections, Counted, OpenConnection, Request};
-use self::round::Rounds;
+use self::http2::{
+    AcceptedCall, Http2Connection, Http2RequestBody, SendResponseFuture, keep_alive,
+};
+use self::memory::{
+    CallReservation, Connection, ConnectionTable, MeteredReply, MeteredRequestBody, OpenConnection,
+};
+use self::round::CallScheduler;
 
 mod authority;
 mod http2;
@@ -53,44 +57,44 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Transport {
     pub server_tls: Arc<ServerTls>,
     /// Proxies whose PROXY preamble counts.
-    pub proxies: Proxies,
+    pub proxies: TrustedProxies,
     pub budget: MemoryBudget,
     /// The pools that all ports of the process share.
-    pub pools: Pools,
+    pub pools: MemoryPools,
 }
 
 /// An open port for gRPC clients.
-pub struct Port {
+pub struct GrpcServer {
     addr: SocketAddr,
     endpoint: Arc<Endpoint>,
     stopping: watch::Sender<bool>,
     tasks: [JoinHandle<()>; 2],
-    connections: Arc<Connections>,
-    shared: Arc<Shared>,
+    connections: Arc<ConnectionTable>,
+    shared: Arc<GrpcServerState>,
 }
 
 /// State that all connections share.
-struct Shared {
+struct GrpcServerState {
     endpoint: Arc<Endpoint>,
     services: ServiceRouter,
     tls: Arc<ServerTls>,
     /// Proxies whose PROXY preamble counts.
-    proxies: Proxies,
+    proxies: TrustedProxies,
     budget: MemoryBudget,
     stopping: watch::Receiver<bool>,
-    connections: Arc<Connections>,
+    connections: Arc<ConnectionTable>,
 }
 
-impl Shared {
+impl GrpcServerState {
     /// Works on one call, until it has an answer or its client gives it up.
     #[expect(clippy::async_yields_async, reason = "a stream must not keep the state of its call")]
     fn serve(
         self: Arc<Self>,
         ends: ConnectionAddrs,
-        accepted: Accepted,
-    ) -> impl Future<Output = Sending> {
+        accepted: AcceptedCall,
+    ) -> impl Future<Output = SendResponseFuture> {
         // An `async fn` would keep a second copy of these parts.
-        let Accepted { mut head, body, mut respond, call } = accepted;
+        let AcceptedCall { mut head, body, mut respond, call } = accepted;
         async move {
             let mut answer = pin!(self.answer(ends, &mut head, body, &call));
             let reply = poll_fn(|context| match answer.as_mut().poll(context) {
@@ -98,7 +102,7 @@ impl Shared {
                 Poll::Pending => respond.poll_reset(context).map(|_| None),
             });
             let reply = reply.await;
-            Sending::new(respond, reply)
+            SendResponseFuture::new(respond, reply)
         }
     }
 
@@ -106,13 +110,13 @@ impl Shared {
         &self,
         ends: ConnectionAddrs,
         head: &mut Parts,
-        body: Received,
-        call: &Arc<Call>,
-    ) -> Counted {
+        body: Http2RequestBody,
+        call: &Arc<CallReservation>,
+    ) -> MeteredReply {
         let connection = call.connection();
         let short = |reply: Reply| {
             call.is_done();
-            Counted::new(reply, call, false)
+            MeteredReply::new(reply, call, false)
         };
         let limit = self.endpoint.time_limit(&head.headers);
         let deadline = limit.and_then(|limit| Instant::now().checked_add(limit));
@@ -130,10 +134,10 @@ impl Shared {
         let path = head.uri.path();
         let (message_max, is_long_lived) = (request_max(path), is_long_lived(path));
         let delivers_messages = delivers_messages(path);
-        let body = Request::new(body, call.clone(), message_max, is_long_lived);
+        let body = MeteredRequestBody::new(body, call.clone(), message_max, is_long_lived);
         let served = pin!(self.services.call(head, body, admitted));
         let answer = pin!(async {
-            Counted::new(served.await.unwrap_or_else(Reply::from), call, delivers_messages)
+            MeteredReply::new(served.await.unwrap_or_else(Reply::from), call, delivers_messages)
         });
         // The connection to another server waits for memory itself, before it reads messages.
         let answer = if delivers_messages && !self.endpoint.forwards() {
@@ -158,7 +162,7 @@ async fn until<T>(
     timeout_at(deadline, work).await.map_err(late)
 }
 
-impl Port {
+impl GrpcServer {
     /// Serves the clients that connect to `listener`. Closes connections without calls after `idle_ms_max`.
     pub(crate) async fn serve(
         listener: TcpListener,
@@ -168,8 +172,8 @@ impl Port {
     ) -> anyhow::Result<Self> {
         let addr = listener.local_addr()?;
         let (stopping, stops) = watch::channel(false);
-        let connections = Connections::new(transport.budget, transport.pools.clone());
-        let shared = Arc::new(Shared {
+        let connections = ConnectionTable::new(transport.budget, transport.pools.clone());
+        let shared = Arc::new(GrpcServerState {
             endpoint: endpoint.clone(),
             services: ServiceRouter::new(endpoint.clone()).await,
             tls: transport.server_tls.clone(),
@@ -193,10 +197,10 @@ impl Port {
     }
 
     /// Serves gRPC clients that have connected to a port of the remoting protocol.
-    pub fn guests(&self) -> OtherProtocol {
+    pub fn guests(&self) -> ProtocolHandoff {
         let shared = self.shared.clone();
-        OtherProtocol::http2(Arc::new(move |client: OtherClient| {
-            let OtherClient { stream, read, remote_addr, local_addr } = client;
+        ProtocolHandoff::http2(Arc::new(move |client: HandoffConnection| {
+            let HandoffConnection { stream, read, remote_addr, local_addr } = client;
             let ends =
                 ConnectionAddrs { remote: canonical(remote_addr), local: canonical(local_addr) };
             let Some(place) = shared.connections.enter(QuotaOwner::at(ends.remote.ip()), false)
@@ -219,8 +223,8 @@ impl Port {
         self.addr
     }
 
-    pub fn metrics(&self) -> PortMetrics {
-        PortMetrics { endpoint: self.endpoint.clone(), connections: self.connections.clone() }
+    pub fn metrics(&self) -> GrpcServerMetrics {
+        GrpcServerMetrics { endpoint: self.endpoint.clone(), connections: self.connections.clone() }
     }
 
     /// Ends the port: calls under way are answered, then connections are closed.
@@ -242,13 +246,13 @@ impl Port {
     }
 }
 
-/// Reads the counters of a [`Port`].
-pub struct PortMetrics {
+/// Reads the counters of a [`GrpcServer`].
+pub struct GrpcServerMetrics {
     endpoint: Arc<Endpoint>,
-    connections: Arc<Connections>,
+    connections: Arc<ConnectionTable>,
 }
 
-impl PortMetrics {
+impl GrpcServerMetrics {
     /// The calls that were answered.
     pub fn calls(&self) -> &CallMetrics {
         &self.endpoint.calls
@@ -297,7 +301,7 @@ pub(crate) fn endpoints(text: &str) -> anyhow::Result<Endpoints> {
     Ok(Endpoints { scheme: scheme as i32, addresses })
 }
 
-async fn accept(listener: TcpListener, shared: Arc<Shared>) {
+async fn accept(listener: TcpListener, shared: Arc<GrpcServerState>) {
     loop {
         let (socket, remote) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -338,7 +342,7 @@ where
 async fn connection(
     socket: TcpStream,
     remote: SocketAddr,
-    shared: &Arc<Shared>,
+    shared: &Arc<GrpcServerState>,
     held: &Arc<Connection>,
 ) -> anyhow::Result<()> {
     socket.set_nodelay(true)?;
@@ -356,7 +360,7 @@ async fn connection(
 async fn serve<S>(
     stream: S,
     ends: ConnectionAddrs,
-    shared: &Arc<Shared>,
+    shared: &Arc<GrpcServerState>,
     held: &Arc<Connection>,
 ) -> anyhow::Result<()>
 where
@@ -365,10 +369,10 @@ where
     // The box keeps the state of the handshake out of the task of an idle connection.
     let opened = Box::pin(timeout(
         PROTOCOL_DETECT_TIMEOUT,
-        Http2::open(stream, shared.budget, held.clone()),
+        Http2Connection::open(stream, shared.budget, held.clone()),
     ))
     .await;
-    let mut rounds = Rounds::new(opened.context("HTTP/2 did not start")??);
+    let mut rounds = CallScheduler::new(opened.context("HTTP/2 did not start")??);
     let pings = rounds.connection.streams.ping_pong().expect("nobody has taken it");
     let answer = |accepted| shared.clone().serve(ends, accepted);
     let round_ended = || shared.endpoint.round_ended();
@@ -398,22 +402,22 @@ where
 async fn open(
     mut socket: TcpStream,
     tls: &ServerTls,
-) -> anyhow::Result<(Stream, Option<SocketAddr>)> {
+) -> anyhow::Result<(MaybeTlsStream, Option<SocketAddr>)> {
     let mut seen = vec![0; 256];
     let mut proxied = None;
     loop {
         let len = socket.peek(&mut seen).await?;
         ensure!(len > 0, "closed before it said anything");
         match proxy_protocol::parse(&seen[..len])? {
-            Preamble::Absent => break,
-            Preamble::Incomplete => {
+            ProxyHeader::Absent => break,
+            ProxyHeader::Incomplete => {
                 if len == seen.len() {
                     seen.resize((2 * len).min(PREAMBLE_LEN_MAX), 0);
                 } else {
                     sleep(POLL_INTERVAL).await;
                 }
             }
-            Preamble::Present { len, source } => {
+            ProxyHeader::Present { len, source } => {
                 let mut preamble = vec![0; len];
                 socket.read_exact(&mut preamble).await?;
                 proxied = source;
@@ -425,11 +429,11 @@ async fn open(
     }
     let is_tls = seen[0] == TLS_HANDSHAKE_BYTE;
     match tls.mode() {
-        Mode::Disabled if is_tls => {
+        TlsMode::Disabled if is_tls => {
             Err(io::Error::other("a client wants TLS, which tls.server.mode=disabled refuses")
                 .into())
         }
-        Mode::Enforcing if !is_tls => {
+        TlsMode::Enforcing if !is_tls => {
             Err(io::Error::other("plain text, which tls.server.mode=enforcing refuses").into())
         }
         _ if is_tls => Ok((tls.accept(socket).await?, proxied)),
@@ -438,7 +442,7 @@ async fn open(
             Protocol::Remoting.refuse(socket, client).await;
             Err(io::Error::other(Protocol::Remoting.advice()).into())
         }
-        _ => Ok((Stream::plain(socket), proxied)),
+        _ => Ok((MaybeTlsStream::plain(socket), proxied)),
     }
 }
 

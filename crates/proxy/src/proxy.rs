@@ -11,17 +11,17 @@ use skua_node::{NameServers, Runtime};
 use skua_protocol::pushes::PushBudget;
 use skua_remoting::{BindOptions, Listener};
 
-use crate::cluster::Cluster;
-use crate::demand::Demanded;
-use crate::gate::AtBrokers;
+use crate::cluster::ClusterBackend;
+use crate::demand::AuthRequirement;
+use crate::gate::RemoteAuthorizer;
 use crate::options;
-use crate::port::{Port, Transport};
+use crate::port::{GrpcServer, Transport};
 use crate::runtime::EndpointRuntime;
 
 /// A running proxy without its port. It ends when it is dropped.
 pub struct ProxyNode {
     endpoint: Arc<Endpoint>,
-    cluster: Cluster,
+    cluster: ClusterBackend,
     _following: Task,
 }
 
@@ -37,10 +37,11 @@ impl ProxyNode {
         let name_servers = NameServers::of_proxy(runtime, config).await?;
         let is_guarded = account.is_some();
         let name = config.cluster_name.clone();
-        let demanded = Demanded::of(settings.checks());
-        let cluster = Cluster::new(runtime, Some(name_servers), name, account, demanded, None);
+        let demanded = AuthRequirement::of(settings.checks());
+        let cluster =
+            ClusterBackend::new(runtime, Some(name_servers), name, account, demanded, None);
         let gate = is_guarded
-            .then(|| Arc::new(AtBrokers::new(cluster.clone())) as Arc<dyn GrpcAuthorizer>);
+            .then(|| Arc::new(RemoteAuthorizer::new(cluster.clone())) as Arc<dyn GrpcAuthorizer>);
         let brokers = Arc::new(cluster.clone());
         let budget = runtime.system().memory();
         let pushes = Arc::new(PushBudget::new(budget.pushes() as u64));
@@ -58,7 +59,7 @@ impl ProxyNode {
 
 pub struct Proxy {
     node: ProxyNode,
-    port: Port,
+    port: GrpcServer,
 }
 
 impl Proxy {
@@ -73,13 +74,17 @@ impl Proxy {
         let listener = Listener::bind(host, config.grpc_server_port, bind)
             .context("grpcServerPort, the port for clients")?;
         let idle_ms_max = options::idle_ms_max(config);
-        let port =
-            Port::serve(listener.into_socket(), node.endpoint.clone(), transport, idle_ms_max)
-                .await?;
+        let port = GrpcServer::serve(
+            listener.into_socket(),
+            node.endpoint.clone(),
+            transport,
+            idle_ms_max,
+        )
+        .await?;
         Ok(Self { node, port })
     }
 
-    pub fn port(&self) -> &Port {
+    pub fn port(&self) -> &GrpcServer {
         &self.port
     }
 
@@ -93,7 +98,7 @@ impl Proxy {
 }
 
 /// Tells whether a [`Proxy`] can serve clients.
-pub struct Readiness(Cluster);
+pub struct Readiness(ClusterBackend);
 
 impl Readiness {
     pub fn why_not_ready(&self) -> Vec<String> {

@@ -51,7 +51,7 @@ impl GrpcRuntime for EndpointRuntime {
         &self,
         work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
     ) -> BoxFuture<Option<ServiceOutcome>> {
-        let (threads, place) = (self.threads.clone(), Open::new(&self.waiting));
+        let (threads, place) = (self.threads.clone(), WaitingCallGuard::new(&self.waiting));
         let runtime = self.runtime.clone();
         Box::pin(async move {
             if place.0.load(Relaxed) > QUEUED_BLOCKING_CALLS_MAX {
@@ -69,16 +69,16 @@ impl GrpcRuntime for EndpointRuntime {
 }
 
 /// A waiting call, counted.
-struct Open(Arc<AtomicUsize>);
+struct WaitingCallGuard(Arc<AtomicUsize>);
 
-impl Open {
+impl WaitingCallGuard {
     fn new(open: &Arc<AtomicUsize>) -> Self {
         open.fetch_add(1, Relaxed);
         Self(open.clone())
     }
 }
 
-impl Drop for Open {
+impl Drop for WaitingCallGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }

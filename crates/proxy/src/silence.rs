@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use skua_node::Runtime;
-use skua_node::runtime::{Client, Instant, Task};
+use skua_node::runtime::{Instant, RpcClient, Task};
 use skua_protocol::Command;
 use skua_protocol::sync::lock;
 use skua_remoting::CallError;
@@ -27,7 +27,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The time that a call gets.
 #[derive(Clone, Copy)]
-pub(crate) struct Wait {
+pub(crate) struct CallTimeout {
     /// How long the server may hold the request on purpose. 0 unless the request is a long poll.
     pub poll_ms: u64,
     /// Time for the answer after that.
@@ -35,24 +35,24 @@ pub(crate) struct Wait {
 }
 
 /// Watches the servers of one kind.
-pub(crate) struct SilenceDetector {
+pub(crate) struct FailureDetector {
     runtime: Runtime,
-    client: Client,
+    client: RpcClient,
     probe: Command,
-    suspects: Arc<Suspects>,
+    suspects: Arc<SuspectServers>,
 }
 
 /// The servers that are probed now, by address.
-type Suspects = Mutex<HashMap<String, Suspect>>;
+type SuspectServers = Mutex<HashMap<String, SuspectServer>>;
 
-struct Suspect {
+struct SuspectServer {
     is_silent: bool,
     _probing: Task,
 }
 
-impl SilenceDetector {
+impl FailureDetector {
     /// `client` sends the probes. Any answer to `probe` counts, also a refusal.
-    pub(crate) fn new(runtime: &Runtime, client: Client, probe: Command) -> Self {
+    pub(crate) fn new(runtime: &Runtime, client: RpcClient, probe: Command) -> Self {
         Self { runtime: runtime.clone(), client, probe, suspects: Arc::default() }
     }
 
@@ -68,15 +68,15 @@ impl SilenceDetector {
     /// Calls a server and watches the time. Runs `when_late` if the call is late and no long poll.
     pub(crate) async fn call(
         &self,
-        client: &Client,
+        client: &RpcClient,
         addr: &str,
         request: Command,
-        Wait { poll_ms, answer_ms }: Wait,
+        CallTimeout { poll_ms, answer_ms }: CallTimeout,
         when_late: impl FnOnce(),
     ) -> Result<Command, CallError> {
         let poll = Duration::from_millis(poll_ms);
         let probe_from = Some(self.runtime.instant() + poll + ABANDONED_CALL_THRESHOLD);
-        let mut unanswered = Unanswered { detector: self, addr, probe_from };
+        let mut unanswered = ProbeOnDrop { detector: self, addr, probe_from };
         let mut call = pin!(client.call(addr, request, poll_ms + answer_ms));
         let answer = match self.runtime.timeout(poll + SLOW_CALL_THRESHOLD, &mut call).await {
             Ok(answer) => answer,
@@ -110,20 +110,20 @@ impl SilenceDetector {
                 addr.to_owned(),
                 request,
             );
-            Suspect { is_silent: false, _probing: self.runtime.spawn(probes) }
+            SuspectServer { is_silent: false, _probing: self.runtime.spawn(probes) }
         });
         suspect.is_silent |= is_silent;
     }
 }
 
 /// Starts a probe if a call is dropped before its answer, at `probe_from` or later.
-struct Unanswered<'a> {
-    detector: &'a SilenceDetector,
+struct ProbeOnDrop<'a> {
+    detector: &'a FailureDetector,
     addr: &'a str,
     probe_from: Option<Instant>,
 }
 
-impl Drop for Unanswered<'_> {
+impl Drop for ProbeOnDrop<'_> {
     fn drop(&mut self) {
         if self.probe_from.is_some_and(|from| self.detector.runtime.instant() >= from) {
             self.detector.suspect(self.addr, false);
@@ -134,8 +134,8 @@ impl Drop for Unanswered<'_> {
 /// Probes a server until it answers.
 async fn probe(
     runtime: Runtime,
-    suspects: Weak<Suspects>,
-    client: Client,
+    suspects: Weak<SuspectServers>,
+    client: RpcClient,
     addr: String,
     request: Command,
 ) {

@@ -9,12 +9,12 @@ use skua_grpc::proto::{QueryRouteRequest, Resource, SERVICE_NAME};
 use skua_grpc::{Endpoint, EndpointOptions, GrpcRuntime, LocalBroker, MessageLimits};
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
-use skua_remoting::tls::{Mode, ServerTls, ServerTlsOptions};
-use skua_remoting::{BindOptions, Listener, Proxies};
+use skua_remoting::tls::{ServerTls, ServerTlsOptions, TlsMode};
+use skua_remoting::{BindOptions, Listener, TrustedProxies};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::port::{Port, Transport};
+use crate::port::{GrpcServer, Transport};
 
 struct Silent;
 
@@ -56,13 +56,13 @@ async fn a_call_ends_when_its_time_is_over() {
         client_bytes_max: 1 << 20,
     };
     let endpoint = Endpoint::new(Arc::new(broker), silent, None, options);
-    let plain = ServerTlsOptions { mode: Mode::Disabled, ..ServerTlsOptions::default() };
+    let plain = ServerTlsOptions { mode: TlsMode::Disabled, ..ServerTlsOptions::default() };
     let server_tls = ServerTls::new(plain).expect("it needs no keys");
     let budget = skua_protocol::memory::MemoryBudget::UNLIMITED;
-    let pools = skua_remoting::pool::Pools::new(budget);
-    let transport = Transport { server_tls, proxies: Proxies::Anyone, budget, pools };
+    let pools = skua_remoting::pool::MemoryPools::new(budget);
+    let transport = Transport { server_tls, proxies: TrustedProxies::Anyone, budget, pools };
     let listener = Listener::bind("127.0.0.1", 0, &BindOptions::default()).expect("a free port");
-    let port = Port::serve(listener.into_socket(), endpoint, &transport, 60_000).await;
+    let port = GrpcServer::serve(listener.into_socket(), endpoint, &transport, 60_000).await;
     let port = port.expect("it starts");
 
     let topic = Some(Resource { name: "T".into(), ..Resource::default() });

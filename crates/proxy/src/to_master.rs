@@ -15,17 +15,17 @@ use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_remoting::ServerCheck;
 
-use crate::cluster::Cluster;
+use crate::cluster::ClusterBackend;
 use crate::port::round;
 
-pub(crate) struct ToMaster {
+pub(crate) struct MasterForwarder {
     broker: Arc<Broker>,
     name: String,
-    cluster: Cluster,
+    cluster: ClusterBackend,
     _following: Task,
 }
 
-impl ToMaster {
+impl MasterForwarder {
     pub(crate) fn new(
         runtime: &Runtime,
         broker: Arc<Broker>,
@@ -33,7 +33,8 @@ impl ToMaster {
         master_check: Option<Arc<dyn ServerCheck>>,
     ) -> anyhow::Result<Arc<Self>> {
         let account = inner_credentials(&settings.auth)?;
-        let cluster = Cluster::new(runtime, None, String::new(), account, None, master_check);
+        let cluster =
+            ClusterBackend::new(runtime, None, String::new(), account, None, master_check);
         cluster.directory().use_master_of(&broker);
         let _following = runtime.spawn(cluster.clone().follow());
         Ok(Arc::new(Self {
@@ -49,7 +50,7 @@ impl ToMaster {
     }
 }
 
-impl Service for ToMaster {
+impl Service for MasterForwarder {
     fn serve(
         self: Arc<Self>,
         peer: &Arc<dyn Peer>,

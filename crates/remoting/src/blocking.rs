@@ -12,9 +12,9 @@ use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way, may_take, room};
 use skua_protocol::sync::lock;
 
 /// Called exactly once, whether the job runs or is refused.
-pub(crate) type Job = Box<dyn FnOnce(Turn) + Send>;
+pub(crate) type Job = Box<dyn FnOnce(JobAdmission) + Send>;
 
-pub(crate) enum Turn {
+pub(crate) enum JobAdmission {
     /// On a thread of the pool.
     Runs,
     Refused(Overloaded),
@@ -34,14 +34,14 @@ pub(crate) struct Overloaded {
 pub(crate) struct BlockingPool {
     threads_max: usize,
     waiting_max: usize,
-    state: Mutex<State>,
+    state: Mutex<BlockingPoolState>,
 }
 
 #[derive(Default)]
-struct State {
+struct BlockingPoolState {
     /// Clients with waiting jobs. The first client is served next.
     turns: VecDeque<QuotaOwner>,
-    clients: HashMap<QuotaOwner, Lanes>,
+    clients: HashMap<QuotaOwner, ClientJobQueues>,
     waiting: usize,
     running: HashMap<QuotaOwner, u64>,
     threads: u64,
@@ -52,14 +52,14 @@ struct State {
 
 /// The waiting jobs of one client.
 #[derive(Default)]
-struct Lanes {
+struct ClientJobQueues {
     /// Its connections with waiting jobs. The first connection is served next.
     turns: VecDeque<ConnectionId>,
     jobs: HashMap<ConnectionId, VecDeque<Job>>,
     waiting: usize,
 }
 
-impl Lanes {
+impl ClientJobQueues {
     fn push(&mut self, connection: ConnectionId, job: Job) {
         let jobs = self.jobs.entry(connection).or_default();
         if jobs.is_empty() {
@@ -82,7 +82,7 @@ impl Lanes {
     }
 }
 
-impl State {
+impl BlockingPoolState {
     fn push(&mut self, connection: ConnectionId, holder: QuotaOwner, job: Job) {
         let lanes = self.clients.entry(holder.clone()).or_default();
         if lanes.waiting == 0 {
@@ -182,7 +182,7 @@ impl BlockingPool {
         let next = state.next(self.threads_max);
         drop(state);
         for job in refused {
-            job(Turn::Refused(Overloaded { waiting, limit }));
+            job(JobAdmission::Refused(Overloaded { waiting, limit }));
         }
         if let Some((holder, job)) = next {
             let pool = Arc::clone(self);
@@ -192,7 +192,7 @@ impl BlockingPool {
 
     fn work(&self, mut holder: QuotaOwner, mut job: Job) {
         loop {
-            job(Turn::Runs);
+            job(JobAdmission::Runs);
             let mut state = self.lock();
             state.ended(&holder);
             match state.next(self.threads_max) {
@@ -202,7 +202,7 @@ impl BlockingPool {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, BlockingPoolState> {
         lock(&self.state)
     }
 }
@@ -221,8 +221,8 @@ mod tests {
     fn job(name: u8, started: &Sender<(u8, bool)>) -> (Job, Sender<()>) {
         let (end, ended): (Sender<()>, Receiver<()>) = channel();
         let started = started.clone();
-        let job = Box::new(move |turn: Turn| {
-            let runs = matches!(turn, Turn::Runs);
+        let job = Box::new(move |turn: JobAdmission| {
+            let runs = matches!(turn, JobAdmission::Runs);
             // The test may have ended.
             let _ = started.send((name, runs));
             if runs {

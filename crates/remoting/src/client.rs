@@ -20,22 +20,22 @@ use skua_protocol::units::Millis;
 use tokio::time::{Instant, timeout_at};
 
 use crate::dial::{self, DialError};
-use crate::link::Link;
-use crate::pool::Pools;
-use crate::shared::{Shared, Side, Stage};
-use crate::tls::{ClientTls, Stream};
-use crate::{AnswerCodec, Limits, Metrics, connection};
+use crate::link::ConnectionHandle;
+use crate::pool::MemoryPools;
+use crate::shared::{ConnectionSide, ShutdownStage, TransportState};
+use crate::tls::{ClientTls, MaybeTlsStream};
+use crate::{RemotingMetrics, ResponseCodec, TransportLimits, connection};
 
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    pub limits: Limits,
+    pub limits: TransportLimits,
     /// Milliseconds for finding the address and connecting. The time limit of the call also covers
     /// them (Java: `connectTimeoutMillis`).
     pub connect_timeout_ms: u64,
     /// More than one helps only if the task of a single connection is the bottleneck.
     pub connections_per_address: usize,
     /// Changes every request before it is sent.
-    pub hook: Option<Hook>,
+    pub hook: Option<RpcHook>,
     /// If set, every connection uses TLS.
     pub tls: Option<Arc<ClientTls>>,
     /// If set, a new connection is used only after the server has passed this check.
@@ -45,34 +45,34 @@ pub struct ClientOptions {
     /// stays, because a name server forgets a broker whose connection ends.
     pub limits_silence: bool,
     /// Set if a proxy makes the calls for one of its clients.
-    pub proxied_for: Option<ProxiedFor>,
+    pub proxied_for: Option<ProxiedClient>,
 }
 
 /// The client of a proxy, for whom the connections use the pools of the process. A connection does not
 /// read a long answer before `holder` has got room for it. The answer counts until its body is dropped.
 #[derive(Clone, Debug)]
-pub struct ProxiedFor {
+pub struct ProxiedClient {
     pub holder: QuotaOwner,
-    pub pools: Pools,
+    pub pools: MemoryPools,
 }
 
 /// The first request on each connection, because an address may lead to the wrong server.
 pub trait ServerCheck: std::fmt::Debug + Send + Sync {
-    /// The request for the server at `to`. The [`Hook`] does not get it.
+    /// The request for the server at `to`. The [`RpcHook`] does not get it.
     fn request(&self, to: SocketAddr) -> Command;
     /// Returns why the server that gave this answer must get no requests.
     fn judge(&self, answer: &Command) -> Result<(), String>;
 }
 
-/// The function of a [`Hook`].
-type Change = dyn Fn(&mut Command, SocketAddr) + Send + Sync;
+/// The function of a [`RpcHook`].
+type HookFn = dyn Fn(&mut Command, SocketAddr) + Send + Sync;
 
 /// Usually signs requests (Java: `RPCHook.doBeforeRequest`). The function gets the address that the
 /// request is sent to.
 #[derive(Clone)]
-pub struct Hook(pub Arc<Change>);
+pub struct RpcHook(pub Arc<HookFn>);
 
-impl std::fmt::Debug for Hook {
+impl std::fmt::Debug for RpcHook {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Hook")
     }
@@ -81,7 +81,7 @@ impl std::fmt::Debug for Hook {
 impl Default for ClientOptions {
     fn default() -> Self {
         Self {
-            limits: Limits::default(),
+            limits: TransportLimits::default(),
             connect_timeout_ms: 3_000,
             connections_per_address: 1,
             hook: None,
@@ -132,33 +132,33 @@ impl std::fmt::Display for ResponseCodeText {
 /// address connects, and so does the first call after its connection ended. Dropping the last clone
 /// closes all connections.
 #[derive(Clone)]
-pub struct Client(Arc<Inner>);
+pub struct Client(Arc<ClientState>);
 
-struct Inner {
-    shared: Arc<Shared>,
+struct ClientState {
+    shared: Arc<TransportState>,
     connect_timeout: Duration,
     connections_per_address: usize,
-    hook: Option<Hook>,
+    hook: Option<RpcHook>,
     tls: Option<Arc<ClientTls>>,
     check: Option<Arc<dyn ServerCheck>>,
     limits_silence: bool,
-    routes: Mutex<HashMap<String, Arc<Route>>>,
+    routes: Mutex<HashMap<String, Arc<ConnectionPool>>>,
 }
 
 /// The connections to one address.
-struct Route {
-    slots: Box<[Slot]>,
+struct ConnectionPool {
+    slots: Box<[ConnectionSlot]>,
     next: AtomicUsize,
 }
 
 #[derive(Default)]
-struct Slot {
-    link: Mutex<Option<Arc<Link>>>,
+struct ConnectionSlot {
+    link: Mutex<Option<Arc<ConnectionHandle>>>,
     /// Held while connecting, so that callers who arrive meanwhile share the connection.
     connecting: tokio::sync::Mutex<()>,
 }
 
-impl Drop for Inner {
+impl Drop for ClientState {
     fn drop(&mut self) {
         self.shared.close();
     }
@@ -167,32 +167,37 @@ impl Drop for Inner {
 impl Client {
     /// Creates a client that answers requests from servers with REQUEST_CODE_NOT_SUPPORTED.
     pub fn new(options: ClientOptions) -> Self {
-        Self::with_handler(options, Arc::new(NoRequests))
+        Self::with_handler(options, Arc::new(RejectingService))
     }
 
     /// Creates a client that passes requests from servers to `handler`.
     pub fn with_handler(options: ClientOptions, handler: Arc<dyn Service>) -> Self {
         let mut limits = options.limits;
         let mut proxied_for = None;
-        if let Some(ProxiedFor { holder, pools }) = options.proxied_for {
+        if let Some(ProxiedClient { holder, pools }) = options.proxied_for {
             // The directions are those of a server. Here long frames are answers, and requests are queued.
             (limits.pools.long_requests, limits.pools.answers) =
                 (pools.answers, pools.short_requests);
             proxied_for = Some(holder);
         }
-        Self(Arc::new(Inner {
+        Self(Arc::new(ClientState {
             connect_timeout: Duration::from_millis(options.connect_timeout_ms),
             connections_per_address: options.connections_per_address.max(1),
             hook: options.hook,
             tls: options.tls,
             check: options.check,
             limits_silence: options.limits_silence,
-            shared: Shared::new(handler, limits, AnswerCodec::default(), Side::Client(proxied_for)),
+            shared: TransportState::new(
+                handler,
+                limits,
+                ResponseCodec::default(),
+                ConnectionSide::Client(proxied_for),
+            ),
             routes: Mutex::default(),
         }))
     }
 
-    pub fn metrics(&self) -> &Arc<Metrics> {
+    pub fn metrics(&self) -> &Arc<RemotingMetrics> {
         &self.0.shared.metrics
     }
 
@@ -273,7 +278,7 @@ impl Client {
     }
 
     /// Returns an open connection to `addr`.
-    async fn link(&self, addr: &str, due: Instant) -> Result<Arc<Link>, CallError> {
+    async fn link(&self, addr: &str, due: Instant) -> Result<Arc<ConnectionHandle>, CallError> {
         let route = self.route(addr);
         let slot = match &*route.slots {
             [only] => only,
@@ -282,7 +287,7 @@ impl Client {
         if let Some(link) = slot.open_link() {
             return Ok(link);
         }
-        if self.0.shared.stage() != Stage::Running {
+        if self.0.shared.stage() != ShutdownStage::Running {
             return Err(CallError::Closed {
                 addr: addr.to_owned(),
                 cause: "closed by this side".into(),
@@ -307,7 +312,7 @@ impl Client {
         Ok(link)
     }
 
-    async fn connect(&self, addr: &str, due: Instant) -> Result<Arc<Link>, DialError> {
+    async fn connect(&self, addr: &str, due: Instant) -> Result<Arc<ConnectionHandle>, DialError> {
         let link = |candidate| async move {
             let socket = dial::connect(candidate).await?;
             if self.0.limits_silence {
@@ -315,7 +320,7 @@ impl Client {
             }
             let stream = match &self.0.tls {
                 Some(tls) => tls.connect(socket, addr).await?,
-                None => Stream::plain(socket),
+                None => MaybeTlsStream::plain(socket),
             };
             let link = connection::spawn(&self.0.shared, stream, candidate)?;
             match &self.0.check {
@@ -326,44 +331,45 @@ impl Client {
         dial::dial_by(addr, due, link).await
     }
 
-    fn route(&self, addr: &str) -> Arc<Route> {
+    fn route(&self, addr: &str) -> Arc<ConnectionPool> {
         let mut routes = self.0.routes();
         if let Some(route) = routes.get(addr) {
             return Arc::clone(route);
         }
         // Removes addresses that have no open connection and that no call uses.
         routes.retain(|_, route| Arc::strong_count(route) > 1 || route.is_alive());
-        let slots = (0..self.0.connections_per_address).map(|_| Slot::default()).collect();
-        let route = Arc::new(Route { slots, next: AtomicUsize::new(0) });
+        let slots =
+            (0..self.0.connections_per_address).map(|_| ConnectionSlot::default()).collect();
+        let route = Arc::new(ConnectionPool { slots, next: AtomicUsize::new(0) });
         routes.insert(addr.to_owned(), Arc::clone(&route));
         route
     }
 }
 
-impl Inner {
-    fn prepare(&self, request: &mut Command, link: &Link) {
+impl ClientState {
+    fn prepare(&self, request: &mut Command, link: &ConnectionHandle) {
         if let Some(hook) = &self.hook {
             (hook.0)(request, link.remote_addr());
         }
     }
 
-    fn routes(&self) -> MutexGuard<'_, HashMap<String, Arc<Route>>> {
+    fn routes(&self) -> MutexGuard<'_, HashMap<String, Arc<ConnectionPool>>> {
         lock(&self.routes)
     }
 }
 
-impl Route {
+impl ConnectionPool {
     fn is_alive(&self) -> bool {
         self.slots.iter().any(|slot| slot.open_link().is_some())
     }
 }
 
-impl Slot {
-    fn open_link(&self) -> Option<Arc<Link>> {
+impl ConnectionSlot {
+    fn open_link(&self) -> Option<Arc<ConnectionHandle>> {
         self.lock().as_ref().filter(|link| link.is_open()).cloned()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Arc<Link>>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Arc<ConnectionHandle>>> {
         lock(&self.link)
     }
 }
@@ -384,15 +390,19 @@ pub fn read_answer<H: Request>(
 }
 
 /// Returns the connection if its server passes the check. Otherwise the connection is closed.
-async fn checked(link: Arc<Link>, check: &dyn ServerCheck, due: Instant) -> io::Result<Arc<Link>> {
+async fn checked(
+    link: Arc<ConnectionHandle>,
+    check: &dyn ServerCheck,
+    due: Instant,
+) -> io::Result<Arc<ConnectionHandle>> {
     /// Also closes the connection if the caller stops waiting.
-    struct Unchecked(Option<Arc<Link>>);
-    impl Drop for Unchecked {
+    struct UnverifiedConnection(Option<Arc<ConnectionHandle>>);
+    impl Drop for UnverifiedConnection {
         fn drop(&mut self) {
             self.0.take().inspect(|link| link.retire());
         }
     }
-    let mut unchecked = Unchecked(Some(link.clone()));
+    let mut unchecked = UnverifiedConnection(Some(link.clone()));
     let left_ms = due.saturating_duration_since(Instant::now()).as_millis().max(1) as u64;
     let call = link.start_call(check.request(link.remote_addr()), left_ms);
     let answer = call.map_err(io::Error::other)?.answer().await.map_err(io::Error::other)?;
@@ -401,15 +411,15 @@ async fn checked(link: Arc<Link>, check: &dyn ServerCheck, due: Instant) -> io::
     Ok(link)
 }
 
-fn closed(addr: &str, link: &Link) -> CallError {
+fn closed(addr: &str, link: &ConnectionHandle) -> CallError {
     let cause = link.ended().unwrap_or_else(|| "closed by this side".into());
     CallError::Closed { addr: addr.to_owned(), cause }
 }
 
 /// Refuses requests from servers.
-struct NoRequests;
+struct RejectingService;
 
-impl Service for NoRequests {
+impl Service for RejectingService {
     fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
         let remark = format!(" request type {} not supported", request.code);
         ServiceOutcome::Reply(Command::error(ResponseCode::RequestCodeNotSupported, remark))

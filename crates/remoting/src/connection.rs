@@ -1,7 +1,7 @@
 //! One connection: reads frames, passes requests to the service, and writes answers in the order in
 //! which they are ready.
 //!
-//! One task owns the socket and all state of the connection except its [`Link`]. Each round of the
+//! One task owns the socket and all state of the connection except its [`ConnectionHandle`]. Each round of the
 //! task queues outgoing requests, serves the frames that have arrived, polls the requests in
 //! progress, writes the answers (large ones early), and reads. When a limit is reached, the task
 //! skips the steps that would add to it. So the server stops reading from a client that does not
@@ -26,20 +26,23 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
-use crate::blocking::Turn;
-use crate::link::{Link, wall_clock};
-use crate::other_protocol::OtherClient;
-use crate::proxy_protocol::{self, Preamble};
+use crate::blocking::JobAdmission;
+use crate::link::{ConnectionHandle, wall_clock};
+use crate::other_protocol::HandoffConnection;
+use crate::proxy_protocol::{self, ProxyHeader};
 use crate::read_buffer::ReadBuffer;
-use crate::shared::{Registration, Shared, Stage};
-use crate::tls::{self, Mode, Stream};
-use crate::under_way::{BlockingJob, Finished, Requests, Ticket, UnderWay, Work};
+use crate::shared::{ConnectionRegistration, ShutdownStage, TransportState};
+use crate::tls::{self, MaybeTlsStream, TlsMode};
+use crate::under_way::{
+    BlockingJob, FinishedRequest, InFlightRequest, InFlightRequests, PendingResponse,
+    ResponseContext,
+};
 use crate::write_queue::WriteQueue;
 use crate::wrong_port::Protocol;
-use crate::{AnswerCodec, Limits, Metrics};
-use accounting::Tally;
-use end::End;
-use memory::Memory;
+use crate::{RemotingMetrics, ResponseCodec, TransportLimits};
+use accounting::LocalCounters;
+use end::CloseReason;
+use memory::ConnectionMemory;
 
 mod accounting;
 mod end;
@@ -54,22 +57,22 @@ const CALL_TIMEOUT_GRANULARITY: Duration = Duration::from_millis(5);
 const CLOSE_LINGER: Duration = Duration::from_millis(500);
 
 /// Fields are dropped in this order: the socket and the futures of handlers before the
-/// registration, because dropping the registration tells the service and `Shared::stop` that the
+/// registration, because dropping the registration tells the service and `TransportState::stop` that the
 /// connection has ended.
 struct Connection {
-    socket: Stream,
+    socket: MaybeTlsStream,
     read: ReadBuffer,
     write: WriteQueue,
     /// Blocking jobs, and requests with short answers. Their results need no further memory.
-    under_way: Requests,
+    under_way: InFlightRequests,
     /// Requests that may make a long answer when they are polled.
-    long_answers: Requests,
+    long_answers: InFlightRequests,
     /// The next request, if it waits for a turn.
-    deferred: Option<Box<(Ticket, Command)>>,
-    /// Jobs above `Limits::blocking_per_connection_max`.
-    blocking_waiting: VecDeque<(Ticket, BlockingJob)>,
+    deferred: Option<Box<(ResponseContext, Command)>>,
+    /// Jobs above `TransportLimits::blocking_per_connection_max`.
+    blocking_waiting: VecDeque<(ResponseContext, BlockingJob)>,
     blocking_started: usize,
-    memory: Memory,
+    memory: ConnectionMemory,
     /// True until the first bytes are recognized: a PROXY preamble, a TLS handshake or a frame.
     opening: bool,
     preamble_expected: bool,
@@ -89,16 +92,16 @@ struct Connection {
     /// Requests of this side wait, because there was no room for them.
     has_outgoing: bool,
     served_in_round: bool,
-    tally: Tally,
+    tally: LocalCounters,
     peer: Arc<dyn Peer>,
-    registration: Registration,
+    registration: ConnectionRegistration,
 }
 
 // An idle connection costs little more than this.
 const _: () = assert!(size_of::<Connection>() <= 560);
 
 /// Result of serving the frames in the read buffer.
-enum Buffered {
+enum ServeBufferResult {
     /// At most an unfinished frame is left.
     Served,
     /// A limit was reached before all frames were served.
@@ -107,26 +110,26 @@ enum Buffered {
 
 /// Starts the task of a connection and returns the handle to it.
 pub(crate) fn spawn(
-    shared: &Arc<Shared>,
-    socket: Stream,
+    shared: &Arc<TransportState>,
+    socket: MaybeTlsStream,
     remote_addr: SocketAddr,
-) -> io::Result<Arc<Link>> {
+) -> io::Result<Arc<ConnectionHandle>> {
     let id = ConnectionId::next();
     let local_addr = socket.local_addr()?;
-    let link = Arc::new_cyclic(|link: &Weak<Link>| {
+    let link = Arc::new_cyclic(|link: &Weak<ConnectionHandle>| {
         let outbox = shared.pushes.as_ref().map(|all| Outbox::new(all, link.clone()));
-        Link::new(id, remote_addr, local_addr, &shared.limits, outbox)
+        ConnectionHandle::new(id, remote_addr, local_addr, &shared.limits, outbox)
     });
     let connection = Connection {
         socket,
         read: ReadBuffer::default(),
         write: WriteQueue::default(),
-        under_way: Requests::default(),
-        long_answers: Requests::default(),
+        under_way: InFlightRequests::default(),
+        long_answers: InFlightRequests::default(),
         deferred: None,
         blocking_waiting: VecDeque::new(),
         blocking_started: 0,
-        memory: Memory::default(),
+        memory: ConnectionMemory::default(),
         opening: shared.is_server,
         preamble_expected: shared.is_server,
         other_expected: shared.other_protocol.is_some(),
@@ -139,9 +142,9 @@ pub(crate) fn spawn(
         lacks_answer_room: false,
         has_outgoing: false,
         served_in_round: false,
-        tally: Tally::default(),
+        tally: LocalCounters::default(),
         peer: Arc::clone(&link) as Arc<dyn Peer>,
-        registration: Registration::new(shared, &link),
+        registration: ConnectionRegistration::new(shared, &link),
     };
     tokio::spawn(run(connection));
     Ok(link)
@@ -156,31 +159,31 @@ fn run(mut connection: Connection) -> impl Future<Output = ()> {
             poll_fn(|cx| connection.poll(cx, timer.as_mut())).await
         };
         let end = match (end, Protocol::of(&connection.read.bytes)) {
-            (End::Frame(frame::FrameError::TooLong { .. }), Some(other))
+            (CloseReason::Frame(frame::FrameError::TooLong { .. }), Some(other))
                 if other != Protocol::Remoting && connection.shared().is_server =>
             {
-                End::WrongPort(other)
+                CloseReason::WrongPort(other)
             }
             (end, _) => end,
         };
         connection.finish(&end);
         match end {
-            End::Stopped => {
+            CloseReason::Stopped => {
                 // An error means that the client is gone, which is what this waits for. The box
                 // keeps the task of each connection small.
                 let _ = Box::pin(timeout(CLOSE_LINGER, linger(&mut connection.socket))).await;
             }
-            End::WrongPort(other) => {
+            CloseReason::WrongPort(other) => {
                 let client = connection.peer.remote_addr();
                 Box::pin(other.refuse(&mut connection.socket, client)).await;
             }
-            End::OtherProtocol => connection.hand_over(),
+            CloseReason::OtherProtocol => connection.hand_over(),
             _ => {}
         }
     }
 }
 
-async fn linger(socket: &mut Stream) -> io::Result<()> {
+async fn linger(socket: &mut MaybeTlsStream) -> io::Result<()> {
     socket.shutdown().await?;
     poll_fn(|cx| {
         let mut rest = [0; 1024];
@@ -196,7 +199,7 @@ async fn linger(socket: &mut Stream) -> io::Result<()> {
 }
 
 impl Connection {
-    fn poll(&mut self, cx: &mut Context<'_>, timer: Pin<&mut Sleep>) -> Poll<End> {
+    fn poll(&mut self, cx: &mut Context<'_>, timer: Pin<&mut Sleep>) -> Poll<CloseReason> {
         let now = Instant::now();
         self.link().register(cx.waker());
         let mut end = match self.go_rounds(cx, now) {
@@ -215,7 +218,7 @@ impl Connection {
     }
 
     /// Returns true if there is more work to do at once.
-    fn go_rounds(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<bool, End> {
+    fn go_rounds(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<bool, CloseReason> {
         let wall_now = wall_clock();
         let pools = &self.registration.shared.limits.pools;
         let share = pools.short_requests.share(|| self.metrics().connections_now.load(Relaxed));
@@ -226,14 +229,15 @@ impl Connection {
             let close_asked = self.send_outgoing();
             let stage = self.shared().stage();
             let before = self.tally.bytes_out;
-            let served = if close_asked || stage == Stage::Closing {
-                Err(End::Closed)
+            let served = if close_asked || stage == ShutdownStage::Closing {
+                Err(CloseReason::Closed)
             } else {
                 self.serve_buffered(cx, wall_now, now)
             };
             // After serving, because a future must be polled once before it can wake the task.
             self.drive_under_way(cx);
-            let (was_full, are_left) = (self.answers_full(), matches!(served, Ok(Buffered::Left)));
+            let (was_full, are_left) =
+                (self.answers_full(), matches!(served, Ok(ServeBufferResult::Left)));
             let wrote = self.write.poll_write(cx, &mut self.socket, &mut self.tally.bytes_out);
             if std::mem::take(&mut self.served_in_round) {
                 self.shared().service.round_ended();
@@ -270,8 +274,8 @@ impl Connection {
                         && self.write.is_empty()
                         && !self.unflushed
                         && !self.link().has_calls();
-                    if stage == Stage::Draining && idle {
-                        return Err(End::Stopped);
+                    if stage == ShutdownStage::Draining && idle {
+                        return Err(CloseReason::Stopped);
                     }
                     self.read.release();
                     self.write.release();
@@ -314,7 +318,7 @@ impl Connection {
             (&registration.shared.other_protocol, socket.local_addr())
         {
             let (read, remote_addr) = (read.bytes.freeze(), peer.remote_addr());
-            (other.serve)(OtherClient { stream: socket, read, remote_addr, local_addr });
+            (other.serve)(HandoffConnection { stream: socket, read, remote_addr, local_addr });
         }
     }
 
@@ -329,7 +333,7 @@ impl Connection {
                 next = self.long_answers.poll_next(cx);
             }
             let Poll::Ready(Some(finished)) = next else { return };
-            let Finished { ticket, was_blocking, outcome, lease } = finished;
+            let FinishedRequest { ticket, was_blocking, outcome, lease } = finished;
             self.blocking_started -= usize::from(was_blocking);
             self.memory.release(&ticket);
             self.settle(ticket, outcome);
@@ -350,10 +354,10 @@ impl Connection {
         cx: &mut Context<'_>,
         wall_now: Millis,
         now: Instant,
-    ) -> Result<Buffered, End> {
+    ) -> Result<ServeBufferResult, CloseReason> {
         if self.opening && !self.open(now)? {
             self.count_drip(now);
-            return Ok(Buffered::Served);
+            return Ok(ServeBufferResult::Served);
         }
         if self.other_expected
             && let Some(start) = self.read.bytes.first_chunk()
@@ -365,7 +369,7 @@ impl Connection {
                 .as_ref()
                 .is_some_and(|other| other.start == *start)
             {
-                return Err(End::OtherProtocol);
+                return Err(CloseReason::OtherProtocol);
             }
             self.other_expected = false;
         }
@@ -387,20 +391,20 @@ impl Connection {
             let before = self.read.bytes.len();
             let Some(command) = frame::decode_up_to(&mut self.read.bytes, frame_len_max)? else {
                 self.count_drip(now);
-                return Ok(Buffered::Served);
+                return Ok(ServeBufferResult::Served);
             };
             self.read.shared = true;
             self.last_progress = now;
             self.dripped = 0;
             let bytes = before - self.read.bytes.len();
             if command.is_response() {
-                let answer = Memory::count_answer(&self.registration, command, bytes);
+                let answer = ConnectionMemory::count_answer(&self.registration, command, bytes);
                 let late = !self.link().answer(answer);
-                Metrics::add(&self.metrics().late_answers, late.into());
+                RemotingMetrics::add(&self.metrics().late_answers, late.into());
                 self.memory.frame_served();
                 continue;
             }
-            let ticket = Ticket::new(&command, bytes, now);
+            let ticket = ResponseContext::new(&command, bytes, now);
             if ticket.needs_turn() && !self.has_turn(cx) {
                 self.memory.hold(&ticket);
                 self.deferred = Some(Box::new((ticket, command)));
@@ -414,7 +418,7 @@ impl Connection {
                 self.write_ahead(cx)?;
             }
         }
-        Ok(Buffered::Left)
+        Ok(ServeBufferResult::Left)
     }
 
     /// Writes as much as the socket accepts before the next frame is served, so that the client can
@@ -428,16 +432,16 @@ impl Connection {
 
     /// Handles the first bytes: a PROXY preamble, a TLS handshake or a frame. Returns false if more
     /// bytes are needed.
-    fn open(&mut self, now: Instant) -> Result<bool, End> {
+    fn open(&mut self, now: Instant) -> Result<bool, CloseReason> {
         if self.preamble_expected && !self.take_preamble()? {
             return Ok(false);
         }
         let Some(first) = self.read.bytes.first() else { return Ok(false) };
         let is_tls = *first == tls::TLS_HANDSHAKE_BYTE;
-        let mode = self.shared().tls.as_ref().map_or(Mode::Disabled, |tls| tls.mode());
+        let mode = self.shared().tls.as_ref().map_or(TlsMode::Disabled, |tls| tls.mode());
         match (is_tls, mode) {
-            (true, Mode::Disabled) => return Err(End::TlsRefused),
-            (false, Mode::Enforcing) => return Err(End::PlainRefused),
+            (true, TlsMode::Disabled) => return Err(CloseReason::TlsRefused),
+            (false, TlsMode::Enforcing) => return Err(CloseReason::PlainRefused),
             (false, _) => {}
             (true, _) => {
                 if let Some(tls) = &self.shared().tls {
@@ -463,11 +467,11 @@ impl Connection {
     }
 
     /// Skips a PROXY preamble if there is one. Returns false if more bytes are needed.
-    fn take_preamble(&mut self) -> Result<bool, End> {
+    fn take_preamble(&mut self) -> Result<bool, CloseReason> {
         match proxy_protocol::parse(&self.read.bytes)? {
-            Preamble::Incomplete => return Ok(false),
-            Preamble::Absent => {}
-            Preamble::Present { len, source } => {
+            ProxyHeader::Incomplete => return Ok(false),
+            ProxyHeader::Absent => {}
+            ProxyHeader::Present { len, source } => {
                 self.read.bytes.advance(len);
                 if let Some(source) = source {
                     self.take_source(source);
@@ -489,7 +493,7 @@ impl Connection {
         }
     }
 
-    fn serve(&mut self, ticket: Ticket, request: Command, wall_now: Millis) {
+    fn serve(&mut self, ticket: ResponseContext, request: Command, wall_now: Millis) {
         self.served_in_round = true;
         self.tally.requests += 1;
         self.tally.one_way += u64::from(ticket.one_way);
@@ -501,10 +505,12 @@ impl Connection {
         self.settle(ticket, outcome);
     }
 
-    fn settle(&mut self, ticket: Ticket, outcome: ServiceOutcome) {
+    fn settle(&mut self, ticket: ResponseContext, outcome: ServiceOutcome) {
         match outcome {
             ServiceOutcome::Reply(answer) => self.answer(&ticket, answer),
-            ServiceOutcome::Later(future) => self.put_under_way(ticket, Work::Later(future)),
+            ServiceOutcome::Later(future) => {
+                self.put_under_way(ticket, PendingResponse::Later(future))
+            }
             ServiceOutcome::Blocking(job) => {
                 self.memory.hold(&ticket);
                 self.blocking_waiting.push_back((ticket, job));
@@ -512,12 +518,12 @@ impl Connection {
         }
     }
 
-    fn put_under_way(&mut self, mut ticket: Ticket, work: Work) {
+    fn put_under_way(&mut self, mut ticket: ResponseContext, work: PendingResponse) {
         ticket.has_waited = true;
         self.memory.hold(&ticket);
         let requests =
             if ticket.needs_turn() { &mut self.long_answers } else { &mut self.under_way };
-        requests.push(UnderWay { ticket: Some(ticket), work });
+        requests.push(InFlightRequest { ticket: Some(ticket), work });
     }
 
     fn start_blocking(&mut self, cx: &Context<'_>) {
@@ -530,16 +536,18 @@ impl Connection {
             let (done, result) = oneshot::channel();
             let metrics = Arc::clone(&self.shared().metrics);
             metrics.requests_queued_now.fetch_add(1, Relaxed);
-            let job = Box::new(move |turn: Turn| {
+            let job = Box::new(move |turn: JobAdmission| {
                 metrics.requests_queued_now.fetch_sub(1, Relaxed);
                 let outcome = match turn {
                     // The pool has filled while the job waited. The job goes back for another turn.
-                    Turn::Runs if answers.as_ref().is_some_and(|all| all.held() > all.limit()) => {
+                    JobAdmission::Runs
+                        if answers.as_ref().is_some_and(|all| all.held() > all.limit()) =>
+                    {
                         ServiceOutcome::Blocking(job)
                     }
-                    Turn::Runs => job(),
-                    Turn::Refused(overloaded) => {
-                        Metrics::add(&metrics.overloads, 1);
+                    JobAdmission::Runs => job(),
+                    JobAdmission::Refused(overloaded) => {
+                        RemotingMetrics::add(&metrics.overloads, 1);
                         let busy = ResponseCode::SystemBusy;
                         ServiceOutcome::Reply(Command::error(busy, overloaded.to_string()))
                     }
@@ -554,11 +562,14 @@ impl Connection {
             let link = self.link();
             self.shared().blocking.submit(link.id(), link.holder(), job);
             self.blocking_started += 1;
-            self.under_way.push(UnderWay { ticket: Some(ticket), work: Work::Blocking(result) });
+            self.under_way.push(InFlightRequest {
+                ticket: Some(ticket),
+                work: PendingResponse::Blocking(result),
+            });
         }
     }
 
-    fn answer(&mut self, ticket: &Ticket, mut answer: Command) {
+    fn answer(&mut self, ticket: &ResponseContext, mut answer: Command) {
         self.count_answer(ticket, answer.code);
         if ticket.one_way {
             return;
@@ -566,27 +577,31 @@ impl Connection {
         answer.opaque = ticket.opaque;
         answer.flag |= FLAG_RESPONSE;
         answer.codec = match self.shared().answer_codec {
-            AnswerCodec::Json => HeaderCodec::Json,
-            AnswerCodec::Binary => HeaderCodec::Binary,
-            AnswerCodec::SameAsRequest => ticket.codec,
+            ResponseCodec::Json => HeaderCodec::Json,
+            ResponseCodec::Binary => HeaderCodec::Binary,
+            ResponseCodec::SameAsRequest => ticket.codec,
         };
         self.tally.answers += 1;
         self.write.push(&answer);
     }
 
     /// `reserved` is the length of the unfinished frame if it has a reservation, or else 0.
-    fn poll_read(&mut self, cx: &mut Context<'_>, reserved: usize) -> Result<Poll<()>, End> {
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        reserved: usize,
+    ) -> Result<Poll<()>, CloseReason> {
         let is_short = self.limits().pools.all().iter().any(|pool| pool.is_full());
         let read = self.read.poll_fill(cx, &mut self.socket, reserved, is_short);
         if self.handshake_due.is_some() {
             if let Poll::Ready(Err(error)) = read {
-                return Err(End::Handshake(error));
+                return Err(CloseReason::Handshake(error));
             }
             if !self.socket.is_accepting() {
                 self.handshake_due = None;
                 self.shared().end_handshake(self.link());
                 self.last_progress = Instant::now();
-                Metrics::add(&self.metrics().tls_handshakes, 1);
+                RemotingMetrics::add(&self.metrics().tls_handshakes, 1);
             }
         }
         let Poll::Ready(n) = read? else {
@@ -594,8 +609,8 @@ impl Connection {
         };
         if n == 0 {
             return Err(match self.read.bytes.len() {
-                0 => End::PeerClosed,
-                some => End::InsideFrame(some),
+                0 => CloseReason::PeerClosed,
+                some => CloseReason::InsideFrame(some),
             });
         }
         self.tally.bytes_in += n as u64;
@@ -621,7 +636,7 @@ impl Connection {
         cx: &mut Context<'_>,
         mut timer: Pin<&mut Sleep>,
         now: Instant,
-    ) -> Poll<End> {
+    ) -> Poll<CloseReason> {
         let memory_due = self.memory.due(&self.limits().pools, now);
         let due = [self.calls_due, self.handshake_due, memory_due].into_iter().flatten().min();
         if let Some(due) = due.filter(|due| *due < timer.deadline()) {
@@ -631,11 +646,13 @@ impl Connection {
             let now = Instant::now();
             let mut idle_at = self.last_progress + self.idle_max();
             if now >= idle_at {
-                return Poll::Ready(End::Idle(self.limits().idle_ms_max));
+                return Poll::Ready(CloseReason::Idle(self.limits().idle_ms_max));
             }
             if let Some(due) = self.handshake_due {
                 if now >= due {
-                    return Poll::Ready(End::HandshakeTime(self.limits().tls_handshake_ms_max));
+                    return Poll::Ready(CloseReason::HandshakeTime(
+                        self.limits().tls_handshake_ms_max,
+                    ));
                 }
                 idle_at = idle_at.min(due);
             }
@@ -651,19 +668,19 @@ impl Connection {
         Poll::Pending
     }
 
-    fn shared(&self) -> &Shared {
+    fn shared(&self) -> &TransportState {
         &self.registration.shared
     }
 
-    fn link(&self) -> &Link {
+    fn link(&self) -> &ConnectionHandle {
         &self.registration.link
     }
 
-    fn limits(&self) -> &Limits {
+    fn limits(&self) -> &TransportLimits {
         &self.shared().limits
     }
 
-    fn metrics(&self) -> &Metrics {
+    fn metrics(&self) -> &RemotingMetrics {
         &self.shared().metrics
     }
 

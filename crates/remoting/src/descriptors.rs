@@ -16,7 +16,7 @@ const RESERVED_FDS_RANGE: std::ops::RangeInclusive<u64> = 64..=2048;
 
 /// The kind of program that opened a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Use {
+pub(crate) enum ConnectionPurpose {
     Clients,
     /// Health probes, slaves and members of the group. They are few and may use half the reserve.
     Upkeep,
@@ -29,26 +29,26 @@ pub fn max() -> u64 {
 }
 
 /// Returns true if the descriptor of a new connection belongs to the reserve.
-pub(crate) fn is_reserved(socket: &TcpStream, by: Use) -> bool {
+pub(crate) fn is_reserved(socket: &TcpStream, by: ConnectionPurpose) -> bool {
     let number = u64::try_from(socket.as_raw_fd()).unwrap_or(0);
     let max = max();
     let reserved =
         (max / RESERVED_FDS_DIVISOR).clamp(*RESERVED_FDS_RANGE.start(), *RESERVED_FDS_RANGE.end());
-    let kept = if by == Use::Clients { reserved } else { reserved / 2 };
+    let kept = if by == ConnectionPurpose::Clients { reserved } else { reserved / 2 };
     number >= max.saturating_sub(kept)
 }
 
 /// Returns true if no descriptor is left for a client's connection unless another connection
 /// closes.
 pub fn is_short(socket: &TcpStream) -> bool {
-    is_reserved(socket, Use::Clients)
+    is_reserved(socket, ConnectionPurpose::Clients)
 }
 
 /// Accepts a connection on a port for upkeep. Closes connections for which there is no descriptor.
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     loop {
         let (socket, addr) = listener.accept().await?;
-        if !is_reserved(&socket, Use::Upkeep) {
+        if !is_reserved(&socket, ConnectionPurpose::Upkeep) {
             return Ok((socket, addr));
         }
     }

@@ -5,7 +5,7 @@
 //! This crate knows frames and limits, but it uses request codes only to refuse or delay requests.
 //!
 //! Start reading at [`Server::start`] for incoming connections and at [`Client`] for outgoing ones.
-//! [`Limits`] lists every limit and what happens when it is reached.
+//! [`TransportLimits`] lists every limit and what happens when it is reached.
 
 mod blocking;
 mod client;
@@ -26,20 +26,22 @@ mod under_way;
 mod write_queue;
 pub mod wrong_port;
 
-pub use client::{CallError, Client, ClientOptions, Hook, ProxiedFor, ServerCheck, read_answer};
+pub use client::{
+    CallError, Client, ClientOptions, ProxiedClient, RpcHook, ServerCheck, read_answer,
+};
 pub use dial::{DEAD_PEER_TIMEOUT, DialError, dial, keep_alive};
-pub use limits::Limits;
 pub(crate) use limits::PROGRESS_BYTES;
+pub use limits::TransportLimits;
 pub use link::canonical;
 pub use listener::{BindError, BindOptions, Listener, Server, ServerOptions, StopReport};
-pub use metrics::{Exchange, Metrics};
-pub use other_protocol::{OtherClient, OtherProtocol};
-pub use proxy_protocol::Proxies;
+pub use metrics::{RemotingMetrics, RequestMetricKey};
+pub use other_protocol::{HandoffConnection, ProtocolHandoff};
+pub use proxy_protocol::TrustedProxies;
 pub use read_buffer::early_answers;
 
 /// The header encoding of answers. Every client reads both encodings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AnswerCodec {
+pub enum ResponseCodec {
     /// The default of Java servers, even for requests with binary headers.
     #[default]
     Json,

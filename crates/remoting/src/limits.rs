@@ -3,14 +3,14 @@
 use skua_protocol::frame::FRAME_LEN_MAX;
 use skua_protocol::memory::MemoryBudget;
 
-use crate::pool::Pools;
+use crate::pool::MemoryPools;
 
 /// Limits of one [`Server`](crate::Server) or [`Client`](crate::Client).
 ///
 /// Unless noted otherwise, the server stops reading from a connection that is at its limit. TCP
 /// then slows the client down, and nothing is lost.
 #[derive(Clone, Debug)]
-pub struct Limits {
+pub struct TransportLimits {
     /// Open connections of a server. At the limit, a new connection is accepted and closed at once,
     /// unless another client has most connections; then its oldest ones are closed instead. The
     /// same happens if the process runs short of file descriptors, see [`crate::descriptors`].
@@ -35,7 +35,7 @@ pub struct Limits {
     /// fails.
     pub calls_max: usize,
     /// The memory for requests and answers of all connections. The ports of a process share it.
-    pub pools: Pools,
+    pub pools: MemoryPools,
     /// Milliseconds without progress after which a connection is closed, as Netty's
     /// `IdleStateHandler(ALL_IDLE)` does (Java: `serverChannelMaxIdleTimeSeconds`). Progress is a
     /// whole frame, `PROGRESS_BYTES` of a long one, or any bytes written.
@@ -58,13 +58,13 @@ pub struct Limits {
 /// long message, but a client that sends single bytes to keep a connection open is idle.
 pub(crate) const PROGRESS_BYTES: usize = 4096;
 
-impl Default for Limits {
+impl Default for TransportLimits {
     fn default() -> Self {
         Self::new(MemoryBudget::UNLIMITED)
     }
 }
 
-impl Limits {
+impl TransportLimits {
     /// The limits for a process with this memory, with new pools.
     pub fn new(budget: MemoryBudget) -> Self {
         Self {
@@ -75,7 +75,7 @@ impl Limits {
             answer_bytes_queued_max: 1 << 20,
             outgoing_bytes_queued_max: budget.pushes() / 4,
             calls_max: 65_536,
-            pools: Pools::new(budget),
+            pools: MemoryPools::new(budget),
             idle_ms_max: 120_000,
             tls_handshake_ms_max: 10_000,
             tls_handshakes_max: budget.tls_handshakes(),

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 /// Bytes that a queued frame costs in addition to its texts and body.
 const FRAME_OVERHEAD: usize = 128;
 
-pub(crate) struct Link {
+pub(crate) struct ConnectionHandle {
     id: ConnectionId,
     remote_addr: SocketAddr,
     local_addr: SocketAddr,
@@ -34,7 +34,7 @@ pub(crate) struct Link {
     user: OnceLock<Arc<str>>,
     /// See [`Peer::count_in`].
     counter: OnceLock<Arc<()>>,
-    /// The [time](crate::shared::Shared::clock) when the TLS handshake began; 0 if there is none.
+    /// The [time](crate::shared::TransportState::clock) when the TLS handshake began; 0 if there is none.
     pub handshake: AtomicU64,
     outgoing_bytes_max: usize,
     calls_max: usize,
@@ -43,14 +43,14 @@ pub(crate) struct Link {
     outbox: Option<Outbox>,
     /// Wakes the connection's task.
     waker: AtomicWaker,
-    state: Mutex<State>,
+    state: Mutex<ConnectionState>,
 }
 
 #[derive(Default)]
-struct State {
+struct ConnectionState {
     outgoing: VecDeque<Command>,
     outgoing_bytes: usize,
-    calls: HashMap<i32, Call>,
+    calls: HashMap<i32, PendingCall>,
     /// Never later than the earliest `due` of `calls`.
     calls_due: Option<Instant>,
     opaque_next: i32,
@@ -63,25 +63,25 @@ struct State {
     ended: Option<Arc<str>>,
 }
 
-struct Call {
+struct PendingCall {
     answer: oneshot::Sender<Result<Command, PeerError>>,
     due: Instant,
     timeout_ms: u64,
-    /// [`State::answers`] when the call began.
+    /// [`ConnectionState::answers`] when the call began.
     answers: u64,
 }
 
 /// A call that waits for its answer.
-pub(crate) struct Waiting(oneshot::Receiver<Result<Command, PeerError>>);
+pub(crate) struct PendingCallGuard(oneshot::Receiver<Result<Command, PeerError>>);
 
-impl Waiting {
+impl PendingCallGuard {
     pub(crate) async fn answer(self) -> Result<Command, PeerError> {
         self.0.await.unwrap_or(Err(PeerError::Closed))
     }
 }
 
 /// Work for the connection's task.
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingWork {
     pub requests: VecDeque<Command>,
     /// More requests wait, because there was no room for them.
     pub are_more: bool,
@@ -89,12 +89,12 @@ pub(crate) struct Outgoing {
     pub calls_due: Option<Instant>,
 }
 
-impl Link {
+impl ConnectionHandle {
     pub(crate) fn new(
         id: ConnectionId,
         remote_addr: SocketAddr,
         local_addr: SocketAddr,
-        limits: &crate::Limits,
+        limits: &crate::TransportLimits,
         outbox: Option<Outbox>,
     ) -> Self {
         Self {
@@ -118,7 +118,7 @@ impl Link {
         &self,
         mut request: Command,
         timeout_ms: u64,
-    ) -> Result<Waiting, PeerError> {
+    ) -> Result<PendingCallGuard, PeerError> {
         let (answer, waiting) = oneshot::channel();
         let due = Instant::now() + Duration::from_millis(timeout_ms);
         let (calls_max, bytes_max) = (self.calls_max, self.outgoing_bytes_max);
@@ -133,7 +133,9 @@ impl Link {
             let opaque = state.free_opaque();
             request.opaque = opaque;
             let was_idle = state.push(request, bytes, bytes_max)?;
-            state.calls.insert(opaque, Call { answer, due, timeout_ms, answers: state.answers });
+            state
+                .calls
+                .insert(opaque, PendingCall { answer, due, timeout_ms, answers: state.answers });
             let sooner = state.calls_due.is_none_or(|earliest| due < earliest);
             if sooner {
                 state.calls_due = Some(due);
@@ -143,7 +145,7 @@ impl Link {
         if was_idle || sooner {
             self.waker.wake();
         }
-        Ok(Waiting(waiting))
+        Ok(PendingCallGuard(waiting))
     }
 
     /// Sends a one-way request.
@@ -164,7 +166,7 @@ impl Link {
     fn queue<T>(
         &self,
         bytes: usize,
-        push: impl FnOnce(&mut State) -> Result<T, PeerError>,
+        push: impl FnOnce(&mut ConnectionState) -> Result<T, PeerError>,
     ) -> Result<T, PeerError> {
         let Some(outbox) = &self.outbox else { return push(&mut self.lock()) };
         let gone = outbox.add(self.holder(), bytes as u64, wall_clock())?;
@@ -221,7 +223,7 @@ impl Link {
     }
 
     /// Takes requests until they have `room` bytes. The others stay where their queue is bounded.
-    pub(crate) fn take_outgoing(&self, room: usize) -> Outgoing {
+    pub(crate) fn take_outgoing(&self, room: usize) -> OutgoingWork {
         let mut state = self.lock();
         let (requests, bytes) = state.take(room);
         let are_more = !state.outgoing.is_empty();
@@ -230,7 +232,7 @@ impl Link {
         if let Some(outbox) = self.outbox.as_ref().filter(|_| bytes > 0) {
             outbox.sent(bytes as u64, wall_clock());
         }
-        Outgoing { requests, are_more, close_asked, calls_due }
+        OutgoingWork { requests, are_more, close_asked, calls_due }
     }
 
     pub(crate) fn has_calls(&self) -> bool {
@@ -281,12 +283,12 @@ impl Link {
         drop(calls);
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ConnectionState> {
         lock(&self.state)
     }
 }
 
-impl State {
+impl ConnectionState {
     fn free_opaque(&mut self) -> i32 {
         loop {
             let opaque = self.opaque_next;
@@ -340,7 +342,7 @@ fn len_of(request: &Command) -> usize {
     FRAME_OVERHEAD + texts.sum::<usize>() + request.body.len()
 }
 
-impl PushRecipient for Link {
+impl PushRecipient for ConnectionHandle {
     fn owner(&self) -> QuotaOwner {
         self.holder()
     }
@@ -350,7 +352,7 @@ impl PushRecipient for Link {
     }
 }
 
-impl Peer for Link {
+impl Peer for ConnectionHandle {
     fn id(&self) -> ConnectionId {
         self.id
     }

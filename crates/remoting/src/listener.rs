@@ -15,11 +15,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use crate::connection;
-use crate::descriptors::{self, Use, is_reserved};
-use crate::proxy_protocol::Proxies;
-use crate::shared::{Accepts, Shared, Side};
-use crate::tls::{ServerTls, Stream};
-use crate::{AnswerCodec, Limits, Metrics, OtherProtocol};
+use crate::descriptors::{self, ConnectionPurpose, is_reserved};
+use crate::proxy_protocol::TrustedProxies;
+use crate::shared::{AcceptOptions, ConnectionSide, TransportState};
+use crate::tls::{MaybeTlsStream, ServerTls};
+use crate::{ProtocolHandoff, RemotingMetrics, ResponseCodec, TransportLimits};
 
 /// Pause after `accept` has failed, usually because there are no file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -122,15 +122,15 @@ fn bind_addr(addr: SocketAddr, options: &BindOptions) -> io::Result<TcpListener>
 
 #[derive(Clone, Debug, Default)]
 pub struct ServerOptions {
-    pub limits: Limits,
-    pub answer_codec: AnswerCodec,
+    pub limits: TransportLimits,
+    pub answer_codec: ResponseCodec,
     /// Without this, TLS is refused.
     pub tls: Option<Arc<ServerTls>>,
-    pub proxies: Proxies,
+    pub proxies: TrustedProxies,
     /// Bounds what is sent to clients by itself. Several ports of a server can share it.
     pub pushes: Arc<PushBudget>,
     /// Without it connections that speak another protocol are closed.
-    pub other_protocol: Option<OtherProtocol>,
+    pub other_protocol: Option<ProtocolHandoff>,
 }
 
 /// Result of [`Server::stop`].
@@ -142,7 +142,7 @@ pub struct StopReport {
 
 /// A service on a listening socket. Dropping it closes everything at once; [`Server::stop`] waits.
 pub struct Server {
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
     local_addr: SocketAddr,
     accepting: JoinHandle<()>,
 }
@@ -156,8 +156,9 @@ impl Server {
     ) -> io::Result<Self> {
         let local_addr = listener.local_addr()?;
         let ServerOptions { limits, answer_codec, tls, proxies, pushes, other_protocol } = options;
-        let accepts = Accepts { tls, proxies, pushes: Some(pushes), other_protocol };
-        let shared = Shared::new(service, limits, answer_codec, Side::Server(accepts));
+        let accepts = AcceptOptions { tls, proxies, pushes: Some(pushes), other_protocol };
+        let shared =
+            TransportState::new(service, limits, answer_codec, ConnectionSide::Server(accepts));
         let accepting = tokio::spawn(accept(listener.0, Arc::clone(&shared), local_addr));
         Ok(Self { shared, local_addr, accepting })
     }
@@ -166,7 +167,7 @@ impl Server {
         self.local_addr
     }
 
-    pub fn metrics(&self) -> &Arc<Metrics> {
+    pub fn metrics(&self) -> &Arc<RemotingMetrics> {
         &self.shared.metrics
     }
 
@@ -192,9 +193,9 @@ impl Drop for Server {
 
 /// Logs a problem once, until the problem is over.
 #[derive(Default)]
-struct Burst(bool);
+struct LogOnce(bool);
 
-impl Burst {
+impl LogOnce {
     fn is_first(&mut self) -> bool {
         !std::mem::replace(&mut self.0, true)
     }
@@ -204,8 +205,8 @@ impl Burst {
     }
 }
 
-async fn accept(listener: TcpListener, shared: Arc<Shared>, local_addr: SocketAddr) {
-    let (mut refusing, mut failing) = (Burst::default(), Burst::default());
+async fn accept(listener: TcpListener, shared: Arc<TransportState>, local_addr: SocketAddr) {
+    let (mut refusing, mut failing) = (LogOnce::default(), LogOnce::default());
     loop {
         let (socket, remote_addr) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -222,11 +223,11 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, local_addr: SocketAd
         failing.over();
         let limit = shared.limits.connections_max;
         let open = shared.metrics.connections_now.load(Relaxed);
-        let is_short = is_reserved(&socket, Use::Clients);
+        let is_short = is_reserved(&socket, ConnectionPurpose::Clients);
         if (open >= limit as u64 || is_short)
             && !shared.has_capacity(&QuotaOwner::at(remote_addr.ip()))
         {
-            Metrics::add(&shared.metrics.connections_refused, 1);
+            RemotingMetrics::add(&shared.metrics.connections_refused, 1);
             if refusing.is_first() {
                 let open_files_max = descriptors::max();
                 tracing::warn!(%local_addr, %remote_addr, open, limit, open_files_max, "connection refused: limit reached");
@@ -237,13 +238,13 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, local_addr: SocketAd
         if !is_short && open < (limit - limit / 16) as u64 {
             refusing.over();
         }
-        Metrics::add(&shared.metrics.connections_accepted, 1);
+        RemotingMetrics::add(&shared.metrics.connections_accepted, 1);
         start(&shared, socket, remote_addr);
     }
 }
 
-fn start(shared: &Arc<Shared>, socket: TcpStream, remote_addr: SocketAddr) {
-    if let Err(error) = connection::spawn(shared, Stream::plain(socket), remote_addr) {
+fn start(shared: &Arc<TransportState>, socket: TcpStream, remote_addr: SocketAddr) {
+    if let Err(error) = connection::spawn(shared, MaybeTlsStream::plain(socket), remote_addr) {
         tracing::debug!(client = %remote_addr, %error, "connection was gone before it started");
     }
 }

@@ -8,7 +8,7 @@ use skua_protocol::times::LatencyHistogram;
 
 /// Requests of one kind that ended in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Exchange {
+pub struct RequestMetricKey {
     pub request_code: i32,
     pub response_code: i32,
     pub is_one_way: bool,
@@ -18,10 +18,10 @@ pub struct Exchange {
 
 /// Counters only grow. Gauges, named `…_now`, go up and down.
 #[derive(Debug, Default)]
-pub struct Metrics {
+pub struct RemotingMetrics {
     pub connections_now: AtomicU64,
     pub connections_accepted: AtomicU64,
-    /// Closed at once because `Limits::connections_max` was reached.
+    /// Closed at once because `TransportLimits::connections_max` was reached.
     pub connections_refused: AtomicU64,
     /// Connections that are not read because a limit is reached.
     pub connections_paused_now: AtomicU64,
@@ -32,7 +32,7 @@ pub struct Metrics {
     /// Requests that wait for a thread of the blocking pool.
     pub requests_queued_now: AtomicU64,
     /// The times from reading requests to answering them. Unknown request codes are left out.
-    pub times: Mutex<BTreeMap<Exchange, LatencyHistogram>>,
+    pub times: Mutex<BTreeMap<RequestMetricKey, LatencyHistogram>>,
     pub one_way_requests: AtomicU64,
     /// Answers to requests of the other side.
     pub answers: AtomicU64,
@@ -53,7 +53,7 @@ pub struct Metrics {
     pub tls_failures: AtomicU64,
 }
 
-impl Metrics {
+impl RemotingMetrics {
     pub(crate) fn add(counter: &AtomicU64, n: u64) {
         if n != 0 {
             counter.fetch_add(n, Relaxed);

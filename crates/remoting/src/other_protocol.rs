@@ -7,31 +7,31 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::tls::Stream;
+use crate::tls::MaybeTlsStream;
 
 /// Takes over the connections of another protocol.
 #[derive(Clone)]
-pub struct OtherProtocol {
+pub struct ProtocolHandoff {
     /// The first bytes of the protocol. These bytes must not be a valid frame length.
     pub start: [u8; 4],
-    pub serve: Arc<dyn Fn(OtherClient) + Send + Sync>,
+    pub serve: Arc<dyn Fn(HandoffConnection) + Send + Sync>,
 }
 
-impl OtherProtocol {
-    pub fn http2(serve: Arc<dyn Fn(OtherClient) + Send + Sync>) -> Self {
+impl ProtocolHandoff {
+    pub fn http2(serve: Arc<dyn Fn(HandoffConnection) + Send + Sync>) -> Self {
         Self { start: *b"PRI ", serve }
     }
 }
 
-impl fmt::Debug for OtherProtocol {
+impl fmt::Debug for ProtocolHandoff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("OtherProtocol").field(&self.start).finish()
     }
 }
 
 /// A connection that has just started.
-pub struct OtherClient {
-    pub stream: Stream,
+pub struct HandoffConnection {
+    pub stream: MaybeTlsStream,
     /// Bytes that were read from the stream already.
     pub read: Bytes,
     /// The client's address; behind a proxy the one that the PROXY preamble named.

@@ -1,8 +1,8 @@
 //! The memory that the connections of all ports share.
 //!
-//! A connection holds bytes of a [`Pool`] through a [`Lease`]. If there is no room, it waits, and TCP
+//! A connection holds bytes of a [`MemoryPool`] through a [`MemoryLease`]. If there is no room, it waits, and TCP
 //! slows its client down. Clients take turns. No code searches the connections for memory: a
-//! connection that holds bytes checks its own [`Pace`], and ends if it is too slow while others wait.
+//! connection that holds bytes checks its own [`StallDetector`], and ends if it is too slow while others wait.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicU64;
@@ -28,18 +28,18 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// All pools of a process. Clones share them. They are separate, so that no request waits for
 /// memory that only a later request can free.
 #[derive(Clone, Debug)]
-pub struct Pools {
+pub struct MemoryPools {
     /// A long request reserves its whole length before it is read, so partly read requests cannot
     /// block each other. It counts until it is answered.
-    pub long_requests: Arc<Pool>,
+    pub long_requests: Arc<MemoryPool>,
     /// Unanswered short requests. If the pool is full, no connection gets more than an equal share.
-    pub short_requests: Arc<Pool>,
+    pub short_requests: Arc<MemoryPool>,
     /// Unread answers. The length of an answer is not known in advance, so a request that may have
-    /// a long answer waits for a [turn](Lease::poll_turn).
-    pub answers: Arc<Pool>,
+    /// a long answer waits for a [turn](MemoryLease::poll_turn).
+    pub answers: Arc<MemoryPool>,
 }
 
-impl Pools {
+impl MemoryPools {
     pub fn new(budget: MemoryBudget) -> Self {
         Self::with_patience(budget, STALL_TIMEOUT)
     }
@@ -47,20 +47,20 @@ impl Pools {
     /// `patience` is the time for which a stalled client may make others wait.
     pub fn with_patience(budget: MemoryBudget, patience: Duration) -> Self {
         Self {
-            long_requests: Pool::new("long_requests", budget.long_requests(), patience),
-            short_requests: Pool::new("short_requests", budget.short_requests(), patience),
-            answers: Pool::new("answers", budget.answers(), patience),
+            long_requests: MemoryPool::new("long_requests", budget.long_requests(), patience),
+            short_requests: MemoryPool::new("short_requests", budget.short_requests(), patience),
+            answers: MemoryPool::new("answers", budget.answers(), patience),
         }
     }
 
-    pub fn all(&self) -> [&Pool; 3] {
+    pub fn all(&self) -> [&MemoryPool; 3] {
         [&self.long_requests, &self.short_requests, &self.answers]
     }
 }
 
 /// A number of bytes, and the leases that wait for them.
 #[derive(Debug)]
-pub struct Pool {
+pub struct MemoryPool {
     name: &'static str,
     limit: u64,
     patience: Duration,
@@ -69,16 +69,16 @@ pub struct Pool {
     waiting: AtomicU64,
     waits: AtomicU64,
     stalls: AtomicU64,
-    queue: Mutex<Queue>,
+    queue: Mutex<FairQueue>,
 }
 
 /// The place of a waiter: the bytes that its client will have got by then, and a serial number.
-type Place = (u64, u64);
+type FairQueuePosition = (u64, u64);
 
 /// Gives each client the same number of bytes, however many connections it has (fair queueing).
 #[derive(Debug, Default)]
-struct Queue {
-    waiters: BTreeMap<Place, Waiter>,
+struct FairQueue {
+    waiters: BTreeMap<FairQueuePosition, LeaseWaiter>,
     /// For each client that waits: the number of its waiters, and the position of its last one.
     clients: HashMap<QuotaOwner, (usize, u64)>,
     /// The position of the last waiter that got its bytes.
@@ -88,14 +88,14 @@ struct Queue {
 }
 
 #[derive(Debug)]
-struct Waiter {
+struct LeaseWaiter {
     bytes: u64,
     holder: QuotaOwner,
     waker: Waker,
 }
 
-impl Queue {
-    fn push(&mut self, waiter: Waiter) -> Place {
+impl FairQueue {
+    fn push(&mut self, waiter: LeaseWaiter) -> FairQueuePosition {
         let (count, last) = self.clients.entry(waiter.holder.clone()).or_default();
         *count += 1;
         *last = self.position.max(*last) + waiter.bytes;
@@ -105,7 +105,7 @@ impl Queue {
         place
     }
 
-    fn remove(&mut self, place: Place) -> Option<Waiter> {
+    fn remove(&mut self, place: FairQueuePosition) -> Option<LeaseWaiter> {
         let waiter = self.waiters.remove(&place)?;
         match self.clients.get_mut(&waiter.holder) {
             Some((count, _)) if *count > 1 => *count -= 1,
@@ -115,7 +115,7 @@ impl Queue {
     }
 }
 
-impl Pool {
+impl MemoryPool {
     fn new(name: &'static str, limit: usize, patience: Duration) -> Arc<Self> {
         let [held, waiting, waits, stalls] = <[AtomicU64; 4]>::default();
         let (limit, queue) = (limit as u64, Mutex::default());
@@ -165,8 +165,8 @@ impl Pool {
     }
 
     /// A lease without bytes.
-    pub fn lease(self: &Arc<Self>) -> Lease {
-        Lease { pool: Arc::clone(self), bytes: 0, place: None }
+    pub fn lease(self: &Arc<Self>) -> MemoryLease {
+        MemoryLease { pool: Arc::clone(self), bytes: 0, place: None }
     }
 
     /// Counts that a client is slowed down or refused, and tells the operator from time to time.
@@ -200,7 +200,7 @@ impl Pool {
     }
 
     /// Changes the queue, and then gives bytes to its first waiters.
-    fn change_queue<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> T {
+    fn change_queue<T>(&self, change: impl FnOnce(&mut FairQueue) -> T) -> T {
         let mut queue = lock(&self.queue);
         let result = change(&mut queue);
         // Stored first, so that a release either sees the waiter or leaves its bytes for the loop.
@@ -219,16 +219,16 @@ impl Pool {
     }
 }
 
-/// Bytes of a [`Pool`], until the lease is dropped.
+/// Bytes of a [`MemoryPool`], until the lease is dropped.
 #[derive(Debug)]
-pub struct Lease {
-    pool: Arc<Pool>,
+pub struct MemoryLease {
+    pool: Arc<MemoryPool>,
     /// While `place` is set, these bytes are held only if the queue no longer has that place.
     bytes: u64,
-    place: Option<Place>,
+    place: Option<FairQueuePosition>,
 }
 
-impl Lease {
+impl MemoryLease {
     pub fn bytes(&self) -> u64 {
         if self.is_waiting() { 0 } else { self.bytes }
     }
@@ -263,7 +263,7 @@ impl Lease {
         if self.bytes == 0 {
             self.bytes = bytes;
             if self.pool.waiting() > 0 || !self.pool.try_take(bytes) {
-                let waiter = Waiter { bytes, holder: holder(), waker: cx.waker().clone() };
+                let waiter = LeaseWaiter { bytes, holder: holder(), waker: cx.waker().clone() };
                 self.place = Some(self.pool.change_queue(|queue| queue.push(waiter)));
                 self.pool.count_wait();
             }
@@ -288,7 +288,7 @@ impl Lease {
     }
 }
 
-impl Drop for Lease {
+impl Drop for MemoryLease {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -296,7 +296,7 @@ impl Drop for Lease {
 
 /// Who must act so that the bytes of a connection become free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WaitsFor {
+pub enum BlockedOn {
     /// The client must send or read them.
     Client,
     /// The server must answer first. It has five times as long, because it may wait for a disk.
@@ -306,7 +306,7 @@ pub enum WaitsFor {
 /// Whether the bytes of a connection move. A sixteenth of them must move within the patience of the
 /// pool, so that a client cannot keep a large reservation with a few bytes now and then.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct StallDetector {
     held: u64,
     moved: u64,
     /// The time from which `moved` counts.
@@ -319,25 +319,25 @@ pub struct Pace {
 /// A connection was too slow while others waited for its memory.
 #[derive(Debug, thiserror::Error)]
 #[error("it holds {held} bytes that hardly move, and others wait for the {limit} bytes for {pool}")]
-pub struct Stalled {
+pub struct ConnectionStalled {
     pool: &'static str,
     limit: u64,
     held: u64,
 }
 
-impl Pace {
+impl StallDetector {
     /// Notes that the connection holds `held` bytes, and has `moved` bytes since the last call.
-    pub fn note(&mut self, held: u64, moved: u64, waits_for: WaitsFor, now: Instant) {
+    pub fn note(&mut self, held: u64, moved: u64, waits_for: BlockedOn, now: Instant) {
         (self.held, self.moved) = (held, self.moved + moved);
         if held == 0 || self.since.is_none() || self.moved >= room(held) {
             *self = Self { held, since: (held > 0).then_some(now), ..Self::default() };
         }
         // The longer time stays until bytes move, because the server has used a part of it.
-        self.is_slowed |= waits_for == WaitsFor::Server;
+        self.is_slowed |= waits_for == BlockedOn::Server;
     }
 
     /// The time of the next [`check`](Self::check).
-    pub fn due(&self, pool: &Pool) -> Option<Instant> {
+    pub fn due(&self, pool: &MemoryPool) -> Option<Instant> {
         let first =
             self.since? + pool.patience * if self.is_slowed { 5 } else { 1 } - pool.recheck();
         Some(self.late.map_or(first, |late| first.max(late + pool.recheck())))
@@ -345,13 +345,13 @@ impl Pace {
 
     /// Fails if the connection must end. The first late check never fails, because this process may
     /// have stood still, and not the client.
-    pub fn check(&mut self, pool: &Pool, now: Instant) -> Result<(), Stalled> {
+    pub fn check(&mut self, pool: &MemoryPool, now: Instant) -> Result<(), ConnectionStalled> {
         if self.due(pool).is_none_or(|due| now < due) {
             return Ok(());
         }
         if self.late.replace(now).is_some() && pool.waiting() > 0 {
             pool.stalls.fetch_add(1, Relaxed);
-            return Err(Stalled { pool: pool.name, limit: pool.limit, held: self.held });
+            return Err(ConnectionStalled { pool: pool.name, limit: pool.limit, held: self.held });
         }
         Ok(())
     }
@@ -363,14 +363,14 @@ mod tests {
 
     use super::*;
 
-    fn reserve(lease: &mut Lease, bytes: u64, client: u8) -> bool {
+    fn reserve(lease: &mut MemoryLease, bytes: u64, client: u8) -> bool {
         let holder = || QuotaOwner::at([10, 0, 0, client].into());
         lease.poll_reserve(&Context::from_waker(Waker::noop()), bytes, holder).is_ready()
     }
 
     #[test]
     fn a_client_with_many_connections_does_not_make_another_wait_for_all_of_them() {
-        let pool = Pool::new("test", 100, STALL_TIMEOUT);
+        let pool = MemoryPool::new("test", 100, STALL_TIMEOUT);
         let mut many: Vec<_> = (0..50).map(|_| pool.lease()).collect();
         assert_eq!(many.iter_mut().filter_map(|one| reserve(one, 100, 1).then_some(())).count(), 1);
         let mut other = pool.lease();
@@ -395,7 +395,8 @@ mod tests {
             }
         }
         for count in [10, 10_000] {
-            let (pool, wakes) = (Pool::new("test", 100, STALL_TIMEOUT), Arc::new(Wakes(0.into())));
+            let (pool, wakes) =
+                (MemoryPool::new("test", 100, STALL_TIMEOUT), Arc::new(Wakes(0.into())));
             let waker = Waker::from(wakes.clone());
             let mut leases: Vec<_> = (0..count).map(|_| pool.lease()).collect();
             for lease in &mut leases {
@@ -409,23 +410,23 @@ mod tests {
 
     #[test]
     fn a_slow_connection_ends_only_while_others_wait() {
-        let (pool, start) = (Pool::new("test", 1600, STALL_TIMEOUT), Instant::now());
+        let (pool, start) = (MemoryPool::new("test", 1600, STALL_TIMEOUT), Instant::now());
         let (mut held, mut other) = (pool.lease(), pool.lease());
         held.set(1600);
         // The number of the first check that fails, with a check every half second.
         let ends_at = |moved: u64, waits_for| {
-            let mut pace = Pace::default();
+            let mut pace = StallDetector::default();
             (0..100).find(|&step| {
                 let now = start + pool.recheck() * step;
                 pace.note(1600, moved, waits_for, now);
                 pace.check(&pool, now).is_err()
             })
         };
-        assert_eq!(ends_at(0, WaitsFor::Client), None);
+        assert_eq!(ends_at(0, BlockedOn::Client), None);
         assert!(!reserve(&mut other, 1, 2));
-        assert_eq!(ends_at(0, WaitsFor::Client), Some(4));
-        assert_eq!(ends_at(20, WaitsFor::Client), Some(4), "it drips");
-        assert_eq!(ends_at(25, WaitsFor::Client), None);
-        assert_eq!(ends_at(0, WaitsFor::Server), Some(20));
+        assert_eq!(ends_at(0, BlockedOn::Client), Some(4));
+        assert_eq!(ends_at(20, BlockedOn::Client), Some(4), "it drips");
+        assert_eq!(ends_at(25, BlockedOn::Client), None);
+        assert_eq!(ends_at(0, BlockedOn::Server), Some(20));
     }
 }

@@ -1,7 +1,7 @@
 //! The preamble in which a TCP proxy names its client.
 //!
 //! Source: "The PROXY protocol", versions 1 & 2 (HAProxy's `proxy-protocol.txt`). Any client may
-//! send a preamble; [`Proxies`] decides who is believed. No preamble can be the
+//! send a preamble; [`TrustedProxies`] decides who is believed. No preamble can be the
 //! start of a frame, because both signatures would be lengths far above the frame limit.
 //!
 //! ```text
@@ -24,7 +24,7 @@ const V2_ADDRESSES_V6_LEN: usize = 16 + 16 + 2 + 2;
 
 /// Result of looking for a preamble in the first bytes of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Preamble {
+pub enum ProxyHeader {
     /// No preamble: the bytes belong to the first frame.
     Absent,
     /// More bytes are needed to decide.
@@ -35,7 +35,7 @@ pub enum Preamble {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PreambleError {
+pub enum ProxyHeaderError {
     #[error("PROXY v1 line of more than {V1_LEN_MAX} bytes")]
     LineTooLong,
     #[error("PROXY v1 line `{0}` is malformed")]
@@ -49,12 +49,12 @@ pub enum PreambleError {
 }
 
 /// Looks for a preamble in the first bytes of a connection. Removes nothing.
-pub fn parse(bytes: &[u8]) -> Result<Preamble, PreambleError> {
+pub fn parse(bytes: &[u8]) -> Result<ProxyHeader, ProxyHeaderError> {
     match bytes.first() {
-        None => Ok(Preamble::Incomplete),
+        None => Ok(ProxyHeader::Incomplete),
         Some(b'P') => parse_v1(bytes),
         Some(b'\r') => parse_v2(bytes),
-        Some(_) => Ok(Preamble::Absent),
+        Some(_) => Ok(ProxyHeader::Absent),
     }
 }
 
@@ -68,18 +68,18 @@ fn begins_with(bytes: &[u8], prefix: &[u8]) -> Option<bool> {
     }
 }
 
-fn parse_v1(bytes: &[u8]) -> Result<Preamble, PreambleError> {
+fn parse_v1(bytes: &[u8]) -> Result<ProxyHeader, ProxyHeaderError> {
     match begins_with(bytes, V1_PREFIX) {
-        None => return Ok(Preamble::Incomplete),
-        Some(false) => return Ok(Preamble::Absent),
+        None => return Ok(ProxyHeader::Incomplete),
+        Some(false) => return Ok(ProxyHeader::Absent),
         Some(true) => {}
     }
     let head = &bytes[..bytes.len().min(V1_LEN_MAX)];
     let Some(end) = head.windows(2).position(|pair| pair == b"\r\n") else {
         return if head.len() == V1_LEN_MAX {
-            Err(PreambleError::LineTooLong)
+            Err(ProxyHeaderError::LineTooLong)
         } else {
-            Ok(Preamble::Incomplete)
+            Ok(ProxyHeader::Incomplete)
         };
     };
     let line = &head[V1_PREFIX.len()..end];
@@ -90,10 +90,10 @@ fn parse_v1(bytes: &[u8]) -> Result<Preamble, PreambleError> {
             std::str::from_utf8(line)
                 .ok()
                 .and_then(v1_source)
-                .ok_or_else(|| PreambleError::Line(line.escape_ascii().to_string()))?,
+                .ok_or_else(|| ProxyHeaderError::Line(line.escape_ascii().to_string()))?,
         )
     };
-    Ok(Preamble::Present { len: end + 2, source })
+    Ok(ProxyHeader::Present { len: end + 2, source })
 }
 
 fn v1_source(line: &str) -> Option<SocketAddr> {
@@ -111,23 +111,23 @@ fn v1_source(line: &str) -> Option<SocketAddr> {
     (fits && words.next().is_none()).then(|| SocketAddr::new(source, port))
 }
 
-fn parse_v2(bytes: &[u8]) -> Result<Preamble, PreambleError> {
+fn parse_v2(bytes: &[u8]) -> Result<ProxyHeader, ProxyHeaderError> {
     match begins_with(bytes, V2_SIGNATURE) {
-        None => return Ok(Preamble::Incomplete),
-        Some(false) => return Ok(Preamble::Absent),
+        None => return Ok(ProxyHeader::Incomplete),
+        Some(false) => return Ok(ProxyHeader::Absent),
         Some(true) => {}
     }
     let Some(head) = bytes.get(V2_SIGNATURE.len()..V2_HEAD_LEN) else {
-        return Ok(Preamble::Incomplete);
+        return Ok(ProxyHeader::Incomplete);
     };
     let (version, command) = (head[0] >> 4, head[0] & 0xF);
     let family = head[1] >> 4;
     let rest_len = usize::from(u16::from_be_bytes([head[2], head[3]]));
     if version != 2 {
-        return Err(PreambleError::Version(version));
+        return Err(ProxyHeaderError::Version(version));
     }
     if command > 1 {
-        return Err(PreambleError::Command(command));
+        return Err(ProxyHeaderError::Command(command));
     }
     let need = match (command, family) {
         (1, 1) => V2_ADDRESSES_V4_LEN,
@@ -135,13 +135,13 @@ fn parse_v2(bytes: &[u8]) -> Result<Preamble, PreambleError> {
         _ => 0,
     };
     if rest_len < need {
-        return Err(PreambleError::Addresses { len: rest_len, need });
+        return Err(ProxyHeaderError::Addresses { len: rest_len, need });
     }
     let len = V2_HEAD_LEN + rest_len;
     let Some(rest) = bytes.get(V2_HEAD_LEN..len) else {
-        return Ok(Preamble::Incomplete);
+        return Ok(ProxyHeader::Incomplete);
     };
-    Ok(Preamble::Present { len, source: v2_source(need, rest) })
+    Ok(ProxyHeader::Present { len, source: v2_source(need, rest) })
 }
 
 /// `need` tells the address family. The source address comes first, then the destination, then both
@@ -162,14 +162,14 @@ fn v2_source(need: usize, rest: &[u8]) -> Option<SocketAddr> {
 
 /// The proxies whose PROXY preamble is believed.
 #[derive(Clone, Default)]
-pub enum Proxies {
+pub enum TrustedProxies {
     #[default]
     Anyone,
     /// Proxies for whose address the function returns true.
     Only(Arc<dyn Fn(IpAddr) -> bool + Send + Sync>),
 }
 
-impl Proxies {
+impl TrustedProxies {
     pub fn include(&self, addr: IpAddr) -> bool {
         match self {
             Self::Anyone => true,
@@ -178,7 +178,7 @@ impl Proxies {
     }
 }
 
-impl std::fmt::Debug for Proxies {
+impl std::fmt::Debug for TrustedProxies {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Anyone => "Anyone",
@@ -203,13 +203,13 @@ mod tests {
 
     fn present(bytes: &[u8], source: Option<&str>) {
         let source = source.map(|s| s.parse().expect("a literal address"));
-        assert_eq!(parse(bytes), Ok(Preamble::Present { len: bytes.len(), source }));
+        assert_eq!(parse(bytes), Ok(ProxyHeader::Present { len: bytes.len(), source }));
         for cut in 0..bytes.len() {
-            assert_eq!(parse(&bytes[..cut]), Ok(Preamble::Incomplete), "cut at {cut}");
+            assert_eq!(parse(&bytes[..cut]), Ok(ProxyHeader::Incomplete), "cut at {cut}");
         }
         let mut more = bytes.to_vec();
         more.extend(b"\0\0\0\x10frame");
-        assert_eq!(parse(&more), Ok(Preamble::Present { len: bytes.len(), source }));
+        assert_eq!(parse(&more), Ok(ProxyHeader::Present { len: bytes.len(), source }));
     }
 
     #[test]
@@ -244,27 +244,27 @@ mod tests {
     fn malformed_preambles_are_named() {
         assert_eq!(
             parse(b"PROXY TCP4 ::1 ::1 1 2\r\n"),
-            Err(PreambleError::Line("TCP4 ::1 ::1 1 2".into()))
+            Err(ProxyHeaderError::Line("TCP4 ::1 ::1 1 2".into()))
         );
         assert_eq!(
             parse(&[b"PROXY ".as_slice(), &[b'x'; 200]].concat()),
-            Err(PreambleError::LineTooLong)
+            Err(ProxyHeaderError::LineTooLong)
         );
-        assert_eq!(parse(&v2(2, 0x11, &[0; 12])), Err(PreambleError::Command(2)));
+        assert_eq!(parse(&v2(2, 0x11, &[0; 12])), Err(ProxyHeaderError::Command(2)));
         assert_eq!(
             parse(&v2(1, 0x21, &[0; 12])),
-            Err(PreambleError::Addresses { len: 12, need: V2_ADDRESSES_V6_LEN })
+            Err(ProxyHeaderError::Addresses { len: 12, need: V2_ADDRESSES_V6_LEN })
         );
         let mut version_1 = v2(1, 0x11, &[0; 12]);
         version_1[12] = 0x11;
-        assert_eq!(parse(&version_1), Err(PreambleError::Version(1)));
+        assert_eq!(parse(&version_1), Err(ProxyHeaderError::Version(1)));
     }
 
     #[test]
     fn frames_and_near_misses_are_not_preambles() {
-        assert_eq!(parse(b"\0\0\0\x40"), Ok(Preamble::Absent));
-        assert_eq!(parse(b"POST / HTTP/1.1\r\n"), Ok(Preamble::Absent));
-        assert_eq!(parse(b"\r\n\r\nx"), Ok(Preamble::Absent));
+        assert_eq!(parse(b"\0\0\0\x40"), Ok(ProxyHeader::Absent));
+        assert_eq!(parse(b"POST / HTTP/1.1\r\n"), Ok(ProxyHeader::Absent));
+        assert_eq!(parse(b"\r\n\r\nx"), Ok(ProxyHeader::Absent));
     }
 
     proptest! {
@@ -274,7 +274,7 @@ mod tests {
             rest in prop::collection::vec(any::<u8>(), 0..300),
         ) {
             let bytes = [start, &rest].concat();
-            if let Ok(Preamble::Present { len, .. }) = parse(&bytes) {
+            if let Ok(ProxyHeader::Present { len, .. }) = parse(&bytes) {
                 prop_assert!(len <= bytes.len());
             }
         }
@@ -284,9 +284,9 @@ mod tests {
             let bytes = [V1_PREFIX, rest.as_bytes()].concat();
             let whole = parse(&bytes);
             for cut in 0..bytes.len() {
-                prop_assert_eq!(parse(&bytes[..cut]), Ok(Preamble::Incomplete));
+                prop_assert_eq!(parse(&bytes[..cut]), Ok(ProxyHeader::Incomplete));
             }
-            prop_assert_ne!(whole, Ok(Preamble::Incomplete));
+            prop_assert_ne!(whole, Ok(ProxyHeader::Incomplete));
         }
     }
 }

@@ -14,33 +14,33 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::blocking::BlockingPool;
-use crate::link::{Link, wall_clock};
-use crate::proxy_protocol::Proxies;
+use crate::link::{ConnectionHandle, wall_clock};
+use crate::proxy_protocol::TrustedProxies;
 use crate::tls::ServerTls;
-use crate::{AnswerCodec, Limits, Metrics, OtherProtocol};
+use crate::{ProtocolHandoff, RemotingMetrics, ResponseCodec, TransportLimits};
 
 /// State that all connections of one server or client share.
-pub(crate) struct Shared {
+pub(crate) struct TransportState {
     pub service: Arc<dyn Service>,
-    pub limits: Limits,
-    pub metrics: Arc<Metrics>,
-    pub answer_codec: AnswerCodec,
+    pub limits: TransportLimits,
+    pub metrics: Arc<RemotingMetrics>,
+    pub answer_codec: ResponseCodec,
     /// True if connections come from clients. They may begin with a PROXY preamble and with TLS.
     pub is_server: bool,
-    /// The client of a proxy for whom long answers [count](crate::ProxiedFor).
+    /// The client of a proxy for whom long answers [count](crate::ProxiedClient).
     pub proxied_for: Option<QuotaOwner>,
     pub tls: Option<Arc<ServerTls>>,
-    pub proxies: Proxies,
+    pub proxies: TrustedProxies,
     /// Counts what a server sends to its clients without a request.
     pub pushes: Option<Arc<PushBudget>>,
-    pub other_protocol: Option<OtherProtocol>,
+    pub other_protocol: Option<ProtocolHandoff>,
     /// True after the first warning about an ignored preamble. There is only one.
     pub preamble_warned: AtomicBool,
     /// Unfinished TLS handshakes.
     pub handshakes: AtomicUsize,
     pub blocking: Arc<BlockingPool>,
     stage: AtomicU8,
-    links: Mutex<HashMap<ConnectionId, Arc<Link>>>,
+    links: Mutex<HashMap<ConnectionId, Arc<ConnectionHandle>>>,
     all_gone: Notify,
     started: Instant,
     /// The client that had most connections when the port was full, and the time until which it is
@@ -53,7 +53,7 @@ const EVICTION_SCAN_INTERVAL_MS: u64 = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd)]
 #[repr(u8)]
-pub(crate) enum Stage {
+pub(crate) enum ShutdownStage {
     Running = 0,
     /// Open requests are answered, then connections end.
     Draining = 1,
@@ -61,33 +61,33 @@ pub(crate) enum Stage {
     Closing = 2,
 }
 
-pub(crate) enum Side {
-    Server(Accepts),
-    /// With [`Shared::proxied_for`].
+pub(crate) enum ConnectionSide {
+    Server(AcceptOptions),
+    /// With [`TransportState::proxied_for`].
     Client(Option<QuotaOwner>),
 }
 
 /// Options that only servers have.
 #[derive(Default)]
-pub(crate) struct Accepts {
+pub(crate) struct AcceptOptions {
     pub tls: Option<Arc<ServerTls>>,
-    pub proxies: Proxies,
+    pub proxies: TrustedProxies,
     pub pushes: Option<Arc<PushBudget>>,
-    pub other_protocol: Option<OtherProtocol>,
+    pub other_protocol: Option<ProtocolHandoff>,
 }
 
-impl Shared {
+impl TransportState {
     pub(crate) fn new(
         service: Arc<dyn Service>,
-        limits: Limits,
-        answer_codec: AnswerCodec,
-        side: Side,
+        limits: TransportLimits,
+        answer_codec: ResponseCodec,
+        side: ConnectionSide,
     ) -> Arc<Self> {
         let (is_server, accepts, proxied_for) = match side {
-            Side::Server(accepts) => (true, accepts, None),
-            Side::Client(proxied_for) => (false, Accepts::default(), proxied_for),
+            ConnectionSide::Server(accepts) => (true, accepts, None),
+            ConnectionSide::Client(proxied_for) => (false, AcceptOptions::default(), proxied_for),
         };
-        let Accepts { tls, proxies, pushes, other_protocol } = accepts;
+        let AcceptOptions { tls, proxies, pushes, other_protocol } = accepts;
         Arc::new(Self {
             blocking: BlockingPool::new(limits.blocking_threads_max, limits.blocking_waiting_max),
             service,
@@ -102,7 +102,7 @@ impl Shared {
             other_protocol,
             preamble_warned: AtomicBool::new(false),
             handshakes: AtomicUsize::new(0),
-            stage: AtomicU8::new(Stage::Running as u8),
+            stage: AtomicU8::new(ShutdownStage::Running as u8),
             links: Mutex::default(),
             all_gone: Notify::new(),
             started: Instant::now(),
@@ -117,7 +117,11 @@ impl Shared {
 
     /// Returns the connections to close so that `wanted` of a resource becomes free. `held` returns
     /// how much of it a connection uses, and since when.
-    fn give_way(&self, wanted: u64, held: impl Fn(&Link) -> Option<(u64, u64)>) -> Vec<Arc<Link>> {
+    fn give_way(
+        &self,
+        wanted: u64,
+        held: impl Fn(&ConnectionHandle) -> Option<(u64, u64)>,
+    ) -> Vec<Arc<ConnectionHandle>> {
         let links = self.links();
         let parts = links.values().filter_map(|link| {
             let (amount, since) = held(link)?;
@@ -128,7 +132,7 @@ impl Shared {
 
     /// Counts a TLS handshake that begins on `link`. At the limit, ends the oldest handshakes of
     /// the client that has most.
-    pub(crate) fn begin_handshake(&self, link: &Link) {
+    pub(crate) fn begin_handshake(&self, link: &ConnectionHandle) {
         let limit = self.limits.tls_handshakes_max as u64;
         if self.handshakes.fetch_add(1, Relaxed) as u64 >= limit {
             let gone = self.give_way(room(limit), |link| {
@@ -153,7 +157,7 @@ impl Shared {
     }
 
     /// Counts the end of a handshake. Does nothing if `link` has none.
-    pub(crate) fn end_handshake(&self, link: &Link) {
+    pub(crate) fn end_handshake(&self, link: &ConnectionHandle) {
         if link.handshake.swap(0, Relaxed) != 0 {
             self.handshakes.fetch_sub(1, Relaxed);
         }
@@ -183,33 +187,33 @@ impl Shared {
     /// Waits at most `drain` for open requests, then closes all connections. Returns how many were
     /// closed before their requests were answered.
     pub(crate) async fn stop(&self, drain: Duration) -> usize {
-        self.enter(Stage::Draining);
+        self.enter(ShutdownStage::Draining);
         if timeout(drain, self.wait_all_gone()).await.is_ok() {
             return 0;
         }
         let forced = self.links().len();
-        self.enter(Stage::Closing);
+        self.enter(ShutdownStage::Closing);
         self.wait_all_gone().await;
         forced
     }
 
     /// Ends all connections without waiting for them.
     pub(crate) fn close(&self) {
-        self.enter(Stage::Closing);
+        self.enter(ShutdownStage::Closing);
     }
 
-    fn enter(&self, stage: Stage) {
+    fn enter(&self, stage: ShutdownStage) {
         // Because of the lock, a new connection either sees the new stage or is woken here.
         let links = self.links();
         self.stage.fetch_max(stage as u8, Relaxed);
         links.values().for_each(|link| link.wake());
     }
 
-    pub(crate) fn stage(&self) -> Stage {
+    pub(crate) fn stage(&self) -> ShutdownStage {
         match self.stage.load(Relaxed) {
-            0 => Stage::Running,
-            1 => Stage::Draining,
-            _ => Stage::Closing,
+            0 => ShutdownStage::Running,
+            1 => ShutdownStage::Draining,
+            _ => ShutdownStage::Closing,
         }
     }
 
@@ -223,20 +227,20 @@ impl Shared {
         }
     }
 
-    fn links(&self) -> MutexGuard<'_, HashMap<ConnectionId, Arc<Link>>> {
+    fn links(&self) -> MutexGuard<'_, HashMap<ConnectionId, Arc<ConnectionHandle>>> {
         lock(&self.links)
     }
 }
 
 /// Keeps a connection in the table of its server or client while its task lives.
-pub(crate) struct Registration {
-    pub shared: Arc<Shared>,
-    pub link: Arc<Link>,
+pub(crate) struct ConnectionRegistration {
+    pub shared: Arc<TransportState>,
+    pub link: Arc<ConnectionHandle>,
 }
 
-impl Registration {
-    pub(crate) fn new(shared: &Arc<Shared>, link: &Arc<Link>) -> Self {
-        Metrics::add(&shared.metrics.connections_now, 1);
+impl ConnectionRegistration {
+    pub(crate) fn new(shared: &Arc<TransportState>, link: &Arc<ConnectionHandle>) -> Self {
+        RemotingMetrics::add(&shared.metrics.connections_now, 1);
         shared.links().insert(link.id(), Arc::clone(link));
         Self { shared: Arc::clone(shared), link: Arc::clone(link) }
     }
@@ -247,12 +251,12 @@ impl Registration {
     }
 }
 
-impl Drop for Registration {
+impl Drop for ConnectionRegistration {
     fn drop(&mut self) {
         // The connection has already ended, unless the runtime was shut down before the task.
         self.link.end("this side is stopping".into());
         self.shared.service.closed(self.link.id(), wall_clock());
-        Metrics::shift(&self.shared.metrics.connections_now, 1, 0);
+        RemotingMetrics::shift(&self.shared.metrics.connections_now, 1, 0);
         let mut links = self.shared.links();
         links.remove(&self.link.id());
         if links.is_empty() {

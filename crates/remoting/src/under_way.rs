@@ -11,15 +11,15 @@ use skua_protocol::{RequestCode, ResponseCode};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::pool::Lease;
+use crate::pool::MemoryLease;
 
 /// Requests of one connection. An empty set needs no memory until its first use, because many
 /// connections never wait for anything.
 #[derive(Default)]
-pub(crate) struct Requests(Option<FuturesUnordered<UnderWay>>);
+pub(crate) struct InFlightRequests(Option<FuturesUnordered<InFlightRequest>>);
 
-impl Requests {
-    pub(crate) fn push(&mut self, request: UnderWay) {
+impl InFlightRequests {
+    pub(crate) fn push(&mut self, request: InFlightRequest) {
         self.0.get_or_insert_default().push(request);
     }
 
@@ -32,17 +32,17 @@ impl Requests {
     }
 
     /// Ends all requests without an answer.
-    pub(crate) fn cancel_all(&mut self) -> impl Iterator<Item = Ticket> + use<> {
+    pub(crate) fn cancel_all(&mut self) -> impl Iterator<Item = ResponseContext> + use<> {
         self.0.take().into_iter().flatten().filter_map(|request| request.ticket)
     }
 
-    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Finished>> {
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<FinishedRequest>> {
         self.0.as_mut().map_or(Poll::Ready(None), |requests| requests.poll_next_unpin(cx))
     }
 }
 
 /// The data of a request that its answer needs.
-pub(crate) struct Ticket {
+pub(crate) struct ResponseContext {
     pub code: i32,
     pub opaque: i32,
     pub codec: HeaderCodec,
@@ -52,7 +52,7 @@ pub(crate) struct Ticket {
     pub has_waited: bool,
 }
 
-impl Ticket {
+impl ResponseContext {
     pub(crate) fn new(request: &Command, bytes: usize, read_at: Instant) -> Self {
         let Command { code, opaque, codec, .. } = *request;
         let one_way = request.is_one_way();
@@ -94,34 +94,36 @@ impl Ticket {
 }
 
 /// The result of a blocking job. The lease counts its answer until the connection has queued it.
-pub(crate) type Done = (ServiceOutcome, Option<Lease>);
+pub(crate) type BlockingJobResult = (ServiceOutcome, Option<MemoryLease>);
 
-pub(crate) enum Work {
+pub(crate) enum PendingResponse {
     Later(BoxFuture<Command>),
-    Blocking(oneshot::Receiver<Done>),
+    Blocking(oneshot::Receiver<BlockingJobResult>),
 }
 
 /// A request that is not answered yet.
-pub(crate) struct UnderWay {
-    pub ticket: Option<Ticket>,
-    pub work: Work,
+pub(crate) struct InFlightRequest {
+    pub ticket: Option<ResponseContext>,
+    pub work: PendingResponse,
 }
 
-pub(crate) struct Finished {
-    pub ticket: Ticket,
+pub(crate) struct FinishedRequest {
+    pub ticket: ResponseContext,
     pub was_blocking: bool,
     pub outcome: ServiceOutcome,
-    pub lease: Option<Lease>,
+    pub lease: Option<MemoryLease>,
 }
 
-impl Future for UnderWay {
-    type Output = Finished;
+impl Future for InFlightRequest {
+    type Output = FinishedRequest;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Finished> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<FinishedRequest> {
         let mut lease = None;
         let (was_blocking, outcome) = match &mut self.work {
-            Work::Later(future) => (false, ServiceOutcome::Reply(ready!(future.as_mut().poll(cx)))),
-            Work::Blocking(result) => match ready!(Pin::new(result).poll(cx)) {
+            PendingResponse::Later(future) => {
+                (false, ServiceOutcome::Reply(ready!(future.as_mut().poll(cx))))
+            }
+            PendingResponse::Blocking(result) => match ready!(Pin::new(result).poll(cx)) {
                 Ok((outcome, of_answer)) => {
                     lease = of_answer;
                     (true, outcome)
@@ -133,7 +135,7 @@ impl Future for UnderWay {
             },
         };
         let ticket = self.ticket.take().expect("a finished future is not polled again");
-        Poll::Ready(Finished { ticket, was_blocking, outcome, lease })
+        Poll::Ready(FinishedRequest { ticket, was_blocking, outcome, lease })
     }
 }
 

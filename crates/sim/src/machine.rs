@@ -15,8 +15,8 @@ use skua_broker::Broker;
 use skua_config::{Environment, Properties, ServerRole, Settings};
 use skua_namesrv::{BrokerNotifier, FileStorage, Namesrv, NamesrvOptions};
 use skua_node::{
-    ControllerNode, MustRestart, Node, NodeOptions, PeerAuth, Readiness, Runtime, Serving,
-    open_backup, restore_target,
+    BrokerNode, ControllerNode, NodeOptions, PeerAuth, Readiness, RestartRequired, Runtime,
+    ServingContext, open_backup, restore_target,
 };
 use skua_protocol::{Command, Millis, QueueId};
 use skua_proxy::ProxyNode;
@@ -212,7 +212,7 @@ impl Machine {
             }
         };
         served.unwrap_or_else(|error| {
-            if error.is::<MustRestart>() {
+            if error.is::<RestartRequired>() {
                 return Exit::Stopped { is_clean: false, starts_again: true };
             }
             Exit::CannotStart(format!("{error:#}"))
@@ -232,13 +232,13 @@ impl Machine {
     ) -> anyhow::Result<Exit> {
         let (Site { world, ports, planted, .. }, addr) = (&self.site, self.addr());
         let options = NodeOptions { settings, store_host: addr, address: addr.to_string() };
-        let open_ports = async |serving: Serving<'_>| {
+        let open_ports = async |serving: ServingContext<'_>| {
             let server = ports.serve(process, addr.port(), serving.broker.clone(), *planted);
             // Other threads serve requests while the start goes on.
             world.sleep(world.pick(&[0, 0, 2, 100])).await;
             Ok(server)
         };
-        let (node, server) = Node::start(runtime, options, open_ports).await?;
+        let (node, server) = BrokerNode::start(runtime, options, open_ports).await?;
         let (broker, store) = (node.broker().clone(), node.store().clone());
         self.running.replace(Some(Running { broker, store, readiness: node.readiness() }));
         let starts_again = tokio::select! {
@@ -516,7 +516,7 @@ impl Machine {
 /// A simulated name server stores nothing.
 struct NameServerRuntime {
     runtime: Runtime,
-    client: skua_node::runtime::Client,
+    client: skua_node::runtime::RpcClient,
 }
 
 /// The only file that a simulated name server writes.

@@ -13,8 +13,8 @@ use send_wrapper::SendWrapper;
 use skua_broker::ScheduledTaskKind;
 use skua_config::{Settings, properties};
 use skua_node::runtime::{
-    Accepted, Borrowing, Caller, CallerOptions, Connected, Executor, Instant, Listener, Network,
-    Runtime, System,
+    AcceptedConnection, DialedConnection, Executor, Instant, Listener, Network, OperatingSystem,
+    RpcOptions, RpcTransport, Runtime, ScopedFuture,
 };
 use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::service::BoxFuture;
@@ -141,7 +141,7 @@ fn millis(time: Duration) -> i64 {
     time.as_nanos().div_ceil(1_000_000).min(1 << 40) as i64
 }
 
-fn local<'a, T>(future: impl Future<Output = T> + 'a) -> Borrowing<'a, T> {
+fn local<'a, T>(future: impl Future<Output = T> + 'a) -> ScopedFuture<'a, T> {
     Box::pin(SendWrapper::new(future))
 }
 
@@ -181,7 +181,7 @@ impl Executor for Shared {
         Ok(())
     }
 
-    fn block_on(&self, mut future: Borrowing<'_, ()>) -> io::Result<()> {
+    fn block_on(&self, mut future: ScopedFuture<'_, ()>) -> io::Result<()> {
         let was_blocked = self.is_blocked.replace(true);
         let mut poll = || future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         let has_ended = (0..100).any(|_| poll() == Poll::Ready(()));
@@ -192,7 +192,7 @@ impl Executor for Shared {
 }
 
 impl Network for Shared {
-    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> Borrowing<'a, Connected> {
+    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> ScopedFuture<'a, DialedConnection> {
         local(async move {
             let (to, from) =
                 (self.ports.network.lookup(addr).map_err(DialError::Lookup)?, self.endpoint(true));
@@ -210,7 +210,7 @@ impl Network for Shared {
         Ok(Box::new(PeerPort(SendWrapper::new((sockets, port)))))
     }
 
-    fn lookup<'a>(&'a self, addr: &'a str) -> Borrowing<'a, io::Result<Vec<SocketAddr>>> {
+    fn lookup<'a>(&'a self, addr: &'a str) -> ScopedFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(std::future::ready(self.ports.network.lookup(addr).map(|addr| vec![addr])))
     }
 
@@ -219,12 +219,12 @@ impl Network for Shared {
         _: &'a str,
         _: &'a str,
         _: Duration,
-    ) -> Borrowing<'a, Option<String>> {
+    ) -> ScopedFuture<'a, Option<String>> {
         Box::pin(std::future::ready(None))
     }
 
     /// Requests of the other server are dropped, because no simulated client of a proxy answers any.
-    fn caller(&self, options: CallerOptions) -> Arc<dyn Caller> {
+    fn caller(&self, options: RpcOptions) -> Arc<dyn RpcTransport> {
         let pool = Pool::new(&self.ports, &self.process, self.endpoint(false), drop);
         let calls = Calls { shared: self.clone(), pool, options, registered: RefCell::default() };
         Arc::new(SimCaller(SendWrapper::new(calls)))
@@ -241,22 +241,22 @@ pub(crate) fn listen(
     ports: &Ports,
     process: &Rc<Process>,
     port: u16,
-    accept: impl Fn(Accepted) + 'static,
+    accept: impl Fn(AcceptedConnection) + 'static,
 ) -> Rc<StreamPort> {
     let accept = Box::new(move |socket| accept(accepted(socket)));
     ports.listen(port, StreamPort { endpoint: process.endpoint(None), accept })
 }
 
-fn accepted(socket: Socket<bytes::Bytes>) -> Accepted {
+fn accepted(socket: Socket<bytes::Bytes>) -> AcceptedConnection {
     let (remote, local) = (socket.remote, socket.local);
     let stream = Box::pin(std::future::ready(Ok(Box::new(ByteStream::new(socket)) as _)));
-    Accepted { remote, local, stream }
+    AcceptedConnection { remote, local, stream }
 }
 
-struct PeerPort(SendWrapper<(Receiver<Accepted>, Rc<StreamPort>)>);
+struct PeerPort(SendWrapper<(Receiver<AcceptedConnection>, Rc<StreamPort>)>);
 
 impl Listener for PeerPort {
-    fn accept(&self) -> Borrowing<'_, io::Result<Accepted>> {
+    fn accept(&self) -> ScopedFuture<'_, io::Result<AcceptedConnection>> {
         local(async { self.0.0.next().await.ok_or(io::ErrorKind::NotConnected.into()) })
     }
 }
@@ -266,7 +266,7 @@ struct SimCaller(SendWrapper<Calls>);
 struct Calls {
     shared: Shared,
     pool: Pool,
-    options: CallerOptions,
+    options: RpcOptions,
     /// The name servers that have got a registration, for [`Planted::RegistersOnce`].
     registered: RefCell<BTreeSet<SocketAddr>>,
 }
@@ -323,13 +323,13 @@ fn call_error(addr: &str, timeout_ms: u64, why: NoAnswer) -> CallError {
     }
 }
 
-impl Caller for SimCaller {
+impl RpcTransport for SimCaller {
     fn call<'a>(
         &'a self,
         addr: &'a str,
         request: Command,
         timeout_ms: u64,
-    ) -> Borrowing<'a, Result<Command, CallError>> {
+    ) -> ScopedFuture<'a, Result<Command, CallError>> {
         local(async move {
             let hides_attempts = self.0.shared.planted
                 == Some(Planted::RefusalUndoesEarlierAttempt)
@@ -351,7 +351,7 @@ impl Caller for SimCaller {
         &'a self,
         addr: &'a str,
         request: Command,
-    ) -> Borrowing<'a, Result<(), CallError>> {
+    ) -> ScopedFuture<'a, Result<(), CallError>> {
         local(async move {
             let to = self
                 .0
@@ -366,7 +366,7 @@ impl Caller for SimCaller {
     }
 }
 
-impl System for Shared {
+impl OperatingSystem for Shared {
     fn machine(&self) -> skua_broker::MachineInfo {
         skua_broker::MachineInfo { physical_memory: 8 << 30, local_hour: |_| 12 }
     }

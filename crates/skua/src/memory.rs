@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use skua_config::ServerConfig;
 use skua_protocol::memory::MemoryBudget;
-use skua_remoting::pool::Pools;
+use skua_remoting::pool::MemoryPools;
 
 static MEMORY_LIMITS: OnceLock<Memory> = OnceLock::new();
 
@@ -13,7 +13,7 @@ pub(crate) struct Memory {
     /// Bytes of the machine or of the cgroup. They include the page cache.
     pub available: u64,
     pub budget: MemoryBudget,
-    pub pools: Pools,
+    pub pools: MemoryPools,
     source: &'static str,
 }
 
@@ -61,7 +61,7 @@ impl Memory {
             given if (1..=available).contains(&given) => (MemoryBudget(given), "memoryLimitMiB"),
             _ => (MemoryBudget(available), source),
         };
-        Self { available, budget, pools: Pools::new(budget), source }
+        Self { available, budget, pools: MemoryPools::new(budget), source }
     }
 }
 

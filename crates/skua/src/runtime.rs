@@ -10,8 +10,8 @@ use std::time::Duration;
 use skua_broker::MachineInfo;
 use skua_config::Settings;
 use skua_node::runtime::{
-    Accepted, Borrowing, Caller, CallerOptions, Connected, Executor, Instant, Listener, Network,
-    Proxied, Runtime, System,
+    AcceptedConnection, DialedConnection, Executor, Instant, Listener, Network, OperatingSystem,
+    ProxiedOptions, RpcOptions, RpcTransport, Runtime, ScopedFuture,
 };
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::BoxFuture;
@@ -19,7 +19,8 @@ use skua_protocol::{Command, Millis};
 use skua_raft::RaftOptions;
 use skua_remoting::tls::{ClientTls, ServerTls};
 use skua_remoting::{
-    BindOptions, CallError, Client, ClientOptions, DialError, Limits, ProxiedFor, descriptors, dial,
+    BindOptions, CallError, Client, ClientOptions, DialError, ProxiedClient, TransportLimits,
+    descriptors, dial,
 };
 use skua_store::{RealDisk, StoreOptions, WorkerStep, run_steps};
 use skua_tiered::{Bucket, ObjectSizes};
@@ -108,7 +109,7 @@ impl Executor for Tokio {
     }
 
     /// The future gets its own thread and runtime, because the caller may be blocking a worker.
-    fn block_on(&self, future: Borrowing<'_, ()>) -> io::Result<()> {
+    fn block_on(&self, future: ScopedFuture<'_, ()>) -> io::Result<()> {
         let run = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(future);
@@ -129,7 +130,7 @@ struct Tcp {
 }
 
 impl Network for Tcp {
-    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> Borrowing<'a, Connected> {
+    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> ScopedFuture<'a, DialedConnection> {
         Box::pin(async move {
             let socket = dial(addr, limit).await?;
             let to = socket.peer_addr().map_err(DialError::Connect)?;
@@ -146,7 +147,7 @@ impl Network for Tcp {
         Ok(Box::new(PeerPort { socket: socket.into_socket(), tls }))
     }
 
-    fn lookup<'a>(&'a self, addr: &'a str) -> Borrowing<'a, io::Result<Vec<SocketAddr>>> {
+    fn lookup<'a>(&'a self, addr: &'a str) -> ScopedFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move { Ok(tokio::net::lookup_host(addr).await?.collect()) })
     }
 
@@ -155,19 +156,20 @@ impl Network for Tcp {
         addr: &'a str,
         path: &'a str,
         limit: Duration,
-    ) -> Borrowing<'a, Option<String>> {
+    ) -> ScopedFuture<'a, Option<String>> {
         Box::pin(skua_admin::http_get(addr, path, limit))
     }
 
-    fn caller(&self, options: CallerOptions) -> Arc<dyn Caller> {
-        let CallerOptions { check, connect_timeout_ms, proxied } = options;
+    fn caller(&self, options: RpcOptions) -> Arc<dyn RpcTransport> {
+        let RpcOptions { check, connect_timeout_ms, proxied } = options;
         let connect_timeout_ms = connect_timeout_ms.unwrap_or(self.calls.connect_timeout_ms);
         let own = ClientOptions { check, connect_timeout_ms, ..self.calls.clone() };
-        let Some(Proxied { holder, hook, handler }) = proxied else {
-            let limits = Limits { frame_len_max: RESPONSE_LEN_MAX, ..Limits::default() };
+        let Some(ProxiedOptions { holder, hook, handler }) = proxied else {
+            let limits =
+                TransportLimits { frame_len_max: RESPONSE_LEN_MAX, ..TransportLimits::default() };
             return Arc::new(Remoting(Client::new(ClientOptions { limits, ..own })));
         };
-        let proxied_for = Some(ProxiedFor { holder, pools: Memory::get().pools.clone() });
+        let proxied_for = Some(ProxiedClient { holder, pools: Memory::get().pools.clone() });
         let options = ClientOptions { hook, proxied_for, ..own };
         Arc::new(Remoting(match handler {
             Some(handler) => Client::with_handler(options, handler),
@@ -186,7 +188,7 @@ struct PeerPort {
 }
 
 impl Listener for PeerPort {
-    fn accept(&self) -> Borrowing<'_, io::Result<Accepted>> {
+    fn accept(&self) -> ScopedFuture<'_, io::Result<AcceptedConnection>> {
         Box::pin(async {
             let (socket, remote) = descriptors::accept(&self.socket).await?;
             let (local, tls) = (socket.local_addr()?, self.tls.clone());
@@ -198,20 +200,20 @@ impl Listener for PeerPort {
                     None => Box::new(socket) as _,
                 })
             });
-            Ok(Accepted { remote, local, stream })
+            Ok(AcceptedConnection { remote, local, stream })
         })
     }
 }
 
 struct Remoting(Client);
 
-impl Caller for Remoting {
+impl RpcTransport for Remoting {
     fn call<'a>(
         &'a self,
         addr: &'a str,
         request: Command,
         timeout_ms: u64,
-    ) -> Borrowing<'a, Result<Command, CallError>> {
+    ) -> ScopedFuture<'a, Result<Command, CallError>> {
         Box::pin(self.0.call(addr, request, timeout_ms))
     }
 
@@ -219,7 +221,7 @@ impl Caller for Remoting {
         &'a self,
         addr: &'a str,
         request: Command,
-    ) -> Borrowing<'a, Result<(), CallError>> {
+    ) -> ScopedFuture<'a, Result<(), CallError>> {
         Box::pin(self.0.one_way(addr, request))
     }
 }
@@ -230,7 +232,7 @@ struct Linux {
     tls: Option<Arc<ServerTls>>,
 }
 
-impl System for Linux {
+impl OperatingSystem for Linux {
     fn machine(&self) -> MachineInfo {
         MachineInfo { physical_memory: Memory::get().available, local_hour: clock::local_hour }
     }

@@ -12,9 +12,10 @@ use skua_acl::Credentials;
 use skua_config::{Properties, Settings, TlsConfig};
 use skua_node::PeerAuth;
 use skua_remoting::tls::{
-    ClientAuth, ClientTls, ClientTlsOptions, KeyFiles, Mode, ServerTls, ServerTlsOptions, TlsError,
+    ClientAuth, ClientTls, ClientTlsOptions, KeyFiles, ServerTls, ServerTlsOptions, TlsError,
+    TlsMode,
 };
-use skua_remoting::{ClientOptions, Hook};
+use skua_remoting::{ClientOptions, RpcHook};
 use tokio::task::JoinHandle;
 
 use crate::{clock, context};
@@ -23,9 +24,9 @@ use crate::{clock, context};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Signs every request with these credentials, for the server that gets the request.
-pub(crate) fn signing(credentials: Option<Credentials>) -> Option<Hook> {
+pub(crate) fn signing(credentials: Option<Credentials>) -> Option<RpcHook> {
     credentials.map(|credentials| {
-        Hook(Arc::new(move |request, to| credentials.sign_for(request, to, clock::now())))
+        RpcHook(Arc::new(move |request, to| credentials.sign_for(request, to, clock::now())))
     })
 }
 
@@ -72,10 +73,10 @@ impl Tls {
             ),
             (Some(_), _) => settings.client.use_tls,
             (None, true) => wanted.config.enable,
-            (None, false) => server.mode() == Mode::Enforcing,
+            (None, false) => server.mode() == TlsMode::Enforcing,
         };
         let replicates = settings.store.ha_tls_enable;
-        if replicates && server.mode() == Mode::Disabled {
+        if replicates && server.mode() == TlsMode::Disabled {
             bail!("haTlsEnable=true, and TLS is disabled");
         }
         let client = wanted.client(by_tls || replicates)?;
@@ -217,7 +218,7 @@ impl TlsSettings {
 
     /// Fails if clients would get in without the certificate that the keys ask for. An operator can
     /// choose this, but a default must not.
-    fn check_client_auth(&self, mode: Mode, client_auth: ClientAuth) -> anyhow::Result<()> {
+    fn check_client_auth(&self, mode: TlsMode, client_auth: ClientAuth) -> anyhow::Result<()> {
         const NEED_CLIENT_AUTH_KEY: &str = "tls.server.need.client.auth";
         ensure!(
             !self.config.server_auth_client || client_auth != ClientAuth::None,
@@ -234,7 +235,8 @@ impl TlsSettings {
             self.named(NEED_CLIENT_AUTH_KEY)
         );
         ensure!(
-            mode == Mode::Enforcing || mode == Mode::Permissive && self.is_set("tls.server.mode"),
+            mode == TlsMode::Enforcing
+                || mode == TlsMode::Permissive && self.is_set("tls.server.mode"),
             "{} would not stop clients without TLS: set tls.server.mode=enforcing, or \
              tls.server.mode=permissive if you want this",
             self.named(NEED_CLIENT_AUTH_KEY)
@@ -245,9 +247,9 @@ impl TlsSettings {
     fn server(&self) -> anyhow::Result<Arc<ServerTls>> {
         let config = &self.config;
         let mut mode = match config.server_mode.to_ascii_lowercase().as_str() {
-            "disabled" => Mode::Disabled,
-            "enforcing" => Mode::Enforcing,
-            _ => Mode::Permissive,
+            "disabled" => TlsMode::Disabled,
+            "enforcing" => TlsMode::Enforcing,
+            _ => TlsMode::Permissive,
         };
         let own = key_files(
             &config.server_key_path,
@@ -259,7 +261,7 @@ impl TlsSettings {
             "optional" => ClientAuth::Optional,
             _ => ClientAuth::None,
         };
-        if mode != Mode::Disabled {
+        if mode != TlsMode::Disabled {
             self.check_test_mode(&[
                 ("tls.server.certPath", own.cert.is_some()),
                 ("tls.server.keyPath", own.key.is_some()),
@@ -268,9 +270,10 @@ impl TlsSettings {
             ])?;
         }
         self.check_client_auth(mode, client_auth)?;
-        if mode != Mode::Disabled && !config.test_mode && own.key.is_none() && own.cert.is_none() {
+        if mode != TlsMode::Disabled && !config.test_mode && own.key.is_none() && own.cert.is_none()
+        {
             for (key, is_used) in [
-                ("tls.server.mode", mode == Mode::Enforcing),
+                ("tls.server.mode", mode == TlsMode::Enforcing),
                 ("tls.server.need.client.auth", client_auth == ClientAuth::Require),
             ] {
                 ensure!(
@@ -280,7 +283,7 @@ impl TlsSettings {
                 );
             }
             tracing::warn!("no tls.server.keyPath and tls.server.certPath: TLS is refused");
-            mode = Mode::Disabled;
+            mode = TlsMode::Disabled;
         }
         ServerTls::new(ServerTlsOptions {
             mode,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use skua_config::{ConfigWarning, Environment, Properties, ServerRole, Settings};
-use skua_node::{Copies, MustRestart, group_options, host_and_port};
+use skua_node::{RepairPeers, RestartRequired, group_options, host_and_port};
 use skua_remoting::ClientOptions;
 use skua_store::StoreOptions;
 
@@ -193,7 +193,7 @@ fn serve_broker(
 
 /// True if a start has failed only because the process must start again.
 fn wants_restart(error: anyhow::Error) -> anyhow::Result<bool> {
-    if error.is::<MustRestart>() { Ok(true) } else { Err(error) }
+    if error.is::<RestartRequired>() { Ok(true) } else { Err(error) }
 }
 
 pub(crate) fn proxy(args: Proxy) -> anyhow::Result<()> {
@@ -434,7 +434,7 @@ pub(crate) fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Re
     let settings = load(ServerRole::Broker, place.config.as_deref(), &overrides, &env)?;
     let mut options = runtime::of_tool(ClientOptions::default()).store_options(&settings)?;
     if let Some(peer) = place.peer.as_deref() {
-        let copies = Copies::at(&runtime::of_tool(tool_options()?), [peer]);
+        let copies = RepairPeers::at(&runtime::of_tool(tool_options()?), [peer]);
         copies.ask(peer, 0, 1).with_context(|| format!("{peer} does not send its log"))?;
         options.other_copies = Some(std::sync::Arc::new(copies));
     }

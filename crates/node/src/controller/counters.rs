@@ -11,7 +11,7 @@ const LATENCY_BUCKETS_US: [f64; 7] = [1e2, 1e3, 1e4, 1e5, 1e6, 3e6, f64::INFINIT
 
 /// The results and durations of one kind of work.
 #[derive(Default)]
-pub struct Calls {
+pub struct OperationMetrics {
     succeeded: u64,
     failed: u64,
     by_duration: [u64; LATENCY_BUCKETS_US.len()],
@@ -19,7 +19,7 @@ pub struct Calls {
     pub micros: f64,
 }
 
-impl Calls {
+impl OperationMetrics {
     fn add(&mut self, is_success: bool, time: Duration) {
         *(if is_success { &mut self.succeeded } else { &mut self.failed }) += 1;
         let micros = time.as_micros() as f64;
@@ -38,14 +38,14 @@ impl Calls {
 }
 
 #[derive(Default)]
-pub struct Counters {
-    pub requests: BTreeMap<&'static str, Calls>,
-    pub appends: Calls,
+pub struct ControllerMetrics {
+    pub requests: BTreeMap<&'static str, OperationMetrics>,
+    pub appends: OperationMetrics,
     /// By broker name: the cluster, and the elections without and with a new master.
     pub elections: BTreeMap<String, (String, [u64; 2])>,
 }
 
-impl Counters {
+impl ControllerMetrics {
     pub(super) fn answered(&mut self, code: RequestCode, is_success: bool, time: Duration) {
         self.requests.entry(code.name()).or_default().add(is_success, time);
     }

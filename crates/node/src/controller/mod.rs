@@ -11,16 +11,16 @@ use skua_config::Settings;
 use skua_controller::ControllerLog;
 use skua_store::{Store, check_start};
 
-use crate::elector::raft::{self, Raft, peers};
+use crate::elector::raft::{self, RaftElector, peers};
 use crate::peer_auth::PeerAuth;
-use crate::runtime::{Accepted, Runtime, Task, Thread};
-pub use counters::{Calls, Counters};
+use crate::runtime::{AcceptedConnection, Runtime, Task, Thread};
+pub use counters::{ControllerMetrics, OperationMetrics};
 pub use service::ControllerService;
 
 /// A running controller, without its port.
 pub struct ControllerNode {
     service: Arc<ControllerService>,
-    raft: Raft,
+    raft: RaftElector,
     task: Task,
     threads: Vec<Thread>,
 }
@@ -48,7 +48,7 @@ impl ControllerNode {
         let open = |runtime: &Runtime| Store::open(options, runtime.disk().clone(), runtime.now());
         let store = Arc::new(runtime.spawn_blocking(open).await?.with_context(cannot_open)?);
         ControllerLog::delete_old_files(&store);
-        let raft = Raft::of_controller(runtime, group, &store, &settings, auth).await?;
+        let raft = RaftElector::of_controller(runtime, group, &store, &settings, auth).await?;
         let threads = runtime.spawn_workers(&store)?;
         let service = ControllerService::new(runtime, settings, store, raft.control());
         let task = runtime.spawn(service.clone().run());
@@ -60,7 +60,7 @@ impl ControllerNode {
     }
 
     /// Takes the connections of other controllers.
-    pub fn acceptor(&self) -> impl Fn(Accepted) + Send + Sync + use<> {
+    pub fn acceptor(&self) -> impl Fn(AcceptedConnection) + Send + Sync + use<> {
         self.raft.acceptor()
     }
 

@@ -14,9 +14,9 @@ use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode};
 use skua_store::{Epoch, Store};
 use tokio::sync::Notify;
 
-use super::counters::Counters;
-use crate::elector::raft::Control;
-use crate::runtime::{Client, Instant, Runtime};
+use super::counters::ControllerMetrics;
+use crate::elector::raft::RaftAdmin;
+use crate::runtime::{Instant, RpcClient, Runtime};
 
 /// The time between two searches for silent masters.
 const TICK_INTERVAL: Duration = Duration::from_millis(25);
@@ -29,19 +29,19 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(2500);
 pub struct ControllerService {
     runtime: Runtime,
     pub store: Arc<Store>,
-    pub group: Arc<Control>,
-    pub counters: Mutex<Counters>,
+    pub group: Arc<RaftAdmin>,
+    pub counters: Mutex<ControllerMetrics>,
     /// Held while the file is written. Taken before `state`.
     settings: Mutex<Settings>,
-    state: Mutex<State>,
-    to_brokers: Client,
+    state: Mutex<ControllerState>,
+    to_brokers: RpcClient,
     started: Instant,
     /// Ends the wait for the next tick.
     wake: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct ControllerState {
     controller: Controller,
     /// Set while the controller leads, with the store's epoch in which the table was read.
     log: Option<(ControllerLog, Epoch)>,
@@ -51,7 +51,7 @@ struct State {
     failure: Option<(Instant, String)>,
 }
 
-impl State {
+impl ControllerState {
     fn configure(&mut self, settings: &Settings) {
         self.controller.allows_unclean = settings.controller.enable_elect_unclean_master;
         self.notifies = settings.controller.notify_broker_role_changed;
@@ -71,7 +71,7 @@ impl State {
 
 /// The part of the log that a decision depends on.
 #[derive(Clone, Copy)]
-struct Basis {
+struct LogDependency {
     end: PhysicalOffset,
     epoch: Epoch,
     has_changes: bool,
@@ -82,9 +82,9 @@ impl ControllerService {
         runtime: &Runtime,
         settings: Settings,
         store: Arc<Store>,
-        group: Arc<Control>,
+        group: Arc<RaftAdmin>,
     ) -> Arc<Self> {
-        let mut state = State::default();
+        let mut state = ControllerState::default();
         state.configure(&settings);
         Arc::new(Self {
             store,
@@ -159,7 +159,7 @@ impl ControllerService {
     fn decide<T>(
         self: &Arc<Self>,
         work: impl FnOnce(&mut Controller, Millis) -> T,
-    ) -> Result<(T, Basis), ControllerError> {
+    ) -> Result<(T, LogDependency), ControllerError> {
         let runtime = &self.runtime;
         let mut guard = lock(&self.state);
         let state = &mut *guard;
@@ -170,7 +170,10 @@ impl ControllerService {
         let (log, epoch) = state.log.as_mut().ok_or(ControllerError::NotLeader)?;
         let (epoch, changes) = (*epoch, state.controller.changes());
         if changes.is_empty() {
-            return Ok((result, Basis { end: self.store.appended(), epoch, has_changes: false }));
+            return Ok((
+                result,
+                LogDependency { end: self.store.appended(), epoch, has_changes: false },
+            ));
         }
         let table = state.controller.table()?;
         let append = || log.append(&changes, table, runtime.now());
@@ -185,7 +188,7 @@ impl ControllerService {
                 return Err(ControllerError::NotLeader);
             }
         }
-        let basis = Basis { end: self.store.appended(), epoch, has_changes: true };
+        let basis = LogDependency { end: self.store.appended(), epoch, has_changes: true };
         runtime.detach(self.clone().announce(changes, basis, state.notifies));
         Ok((result, basis))
     }
@@ -194,7 +197,7 @@ impl ControllerService {
     async fn announce(
         self: Arc<Self>,
         changes: Vec<BrokerSetChange>,
-        basis: Basis,
+        basis: LogDependency,
         notifies: bool,
     ) {
         let runtime = &self.runtime;
@@ -245,7 +248,7 @@ impl ControllerService {
     }
 
     /// Refusals and reads wait too, because masters take any answer of a leader as the truth.
-    fn when_confirmed(&self, answer: Command, basis: Basis) -> ServiceOutcome {
+    fn when_confirmed(&self, answer: Command, basis: LogDependency) -> ServiceOutcome {
         let written = self.store.confirmed_when(basis.end, basis.epoch);
         let leads = self.store.confirm_leadership(basis.epoch);
         self.store.dispatch_here();

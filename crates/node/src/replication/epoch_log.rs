@@ -28,7 +28,7 @@ pub(crate) struct EpochLog {
     epochs: Mutex<Epochs>,
     /// Held while the log is cut or its epochs change. The link that began this may be gone.
     pub changing: Arc<tokio::sync::Mutex<()>>,
-    leading: Mutex<Option<Leading>>,
+    leading: Mutex<Option<MasterEpochState>>,
     /// Whether this slave's master is a Java broker.
     master_is_java: AtomicBool,
     /// True once the log is known to have every confirmed record. After a start it may not.
@@ -46,7 +46,7 @@ pub(crate) struct EpochLog {
 }
 
 /// The state of a master.
-struct Leading {
+struct MasterEpochState {
     epoch: i32,
     set: SyncStateTracker,
     /// The number of the newest link, by broker id.
@@ -158,8 +158,12 @@ impl EpochLog {
     /// From now on, `set` decides which records are confirmed.
     pub(crate) fn lead(&self, epoch: i32, set: SyncStateTracker) {
         self.is_complete.store(true, Ordering::Relaxed);
-        *lock(&self.leading) =
-            Some(Leading { epoch, set, links: BTreeMap::new(), answered: watch::Sender::new(0) });
+        *lock(&self.leading) = Some(MasterEpochState {
+            epoch,
+            set,
+            links: BTreeMap::new(),
+            answered: watch::Sender::new(0),
+        });
     }
 
     /// Confirms no more records as master, and ends the links to slaves.
@@ -184,7 +188,7 @@ impl EpochLog {
         self.confirm_after(|_, _| ());
     }
 
-    fn confirm_after<T>(&self, work: impl FnOnce(&mut Leading, Millis) -> T) -> Option<T> {
+    fn confirm_after<T>(&self, work: impl FnOnce(&mut MasterEpochState, Millis) -> T) -> Option<T> {
         let mut leading = lock(&self.leading);
         let (leading, now) = (leading.as_mut()?, self.now());
         let result = work(leading, now);
@@ -297,7 +301,7 @@ impl SlaveReports<'_> {
 
 impl Drop for SlaveReports<'_> {
     fn drop(&mut self) {
-        self.log.confirm_after(|Leading { set, links, .. }, _| {
+        self.log.confirm_after(|MasterEpochState { set, links, .. }, _| {
             if let Some((&id, _)) = links.iter().find(|(_, link)| **link == self.link) {
                 links.remove(&id);
                 set.disconnected(id);

@@ -33,16 +33,16 @@ use skua_protocol::{Command, PhysicalOffset, ReplicaSetId, ResponseCode, json};
 use skua_store::Store;
 use tokio::sync::watch;
 
-use super::had_slaves::HadSlaves;
-use super::link::End;
-use super::slave::Slave;
+use super::had_slaves::HadSlavesMarker;
+use super::link::DisconnectReason;
+use super::slave::SlaveReplicator;
 use super::survey::survey;
-use super::{Shared, holders, tables};
+use super::{ReplicationState, holders, tables};
 use crate::known_master::KnownMaster;
 use crate::name_servers::NameServers;
 use crate::replica_set::id_at;
 use crate::role::Promotion;
-use crate::runtime::{Client, Instant, Runtime};
+use crate::runtime::{Instant, RpcClient, Runtime};
 
 /// How long the master waits for slaves that may have more of the log.
 const SLAVE_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -83,28 +83,28 @@ pub(crate) enum MissingLog {
 
 /// Finds the slaves of a starting master.
 #[derive(Clone)]
-pub(crate) struct Slaves {
+pub(crate) struct SlaveDiscovery {
     runtime: Runtime,
-    client: Client,
+    client: RpcClient,
     namesrvs: NameServers,
     cluster: String,
     broker_name: String,
     /// The address of this broker. Name servers may still list it as a slave.
     own_addr: String,
-    pub(super) had_slaves: HadSlaves,
+    pub(super) had_slaves: HadSlavesMarker,
 }
 
-impl Slaves {
+impl SlaveDiscovery {
     pub(crate) fn new(
         runtime: Runtime,
-        client: Client,
+        client: RpcClient,
         namesrvs: NameServers,
         own_addr: &str,
         settings: &Settings,
     ) -> Self {
         let names = &settings.broker;
         let (cluster, broker_name) = (names.broker_cluster_name.clone(), names.broker_name.clone());
-        let had_slaves = HadSlaves::new(client.clone(), namesrvs.clone(), settings);
+        let had_slaves = HadSlavesMarker::new(client.clone(), namesrvs.clone(), settings);
         let own_addr = own_addr.to_owned();
         Self { runtime, client, namesrvs, cluster, broker_name, own_addr, had_slaves }
     }
@@ -192,8 +192,8 @@ impl Slaves {
 
 /// Fetches the missing records and then lets the broker serve. Sets `serves` to true when it does.
 pub(super) async fn run(
-    shared: Arc<Shared>,
-    slaves: Slaves,
+    shared: Arc<ReplicationState>,
+    slaves: SlaveDiscovery,
     lacks: MissingLog,
     serves: Arc<watch::Sender<bool>>,
 ) {
@@ -203,8 +203,14 @@ pub(super) async fn run(
     let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
     let must = runtime.disk().exists(&root.join(FILL_MARKER_FILE));
     let asked = BTreeSet::new();
-    let mut completion =
-        LogCompletion { shared: shared.clone(), slaves, lacks, asked, must, root: root.clone() };
+    let mut completion = LogRecoveryFromSlaves {
+        shared: shared.clone(),
+        slaves,
+        lacks,
+        asked,
+        must,
+        root: root.clone(),
+    };
     completion.take_all().await;
     let promotion = Promotion {
         epoch: 0,
@@ -233,9 +239,9 @@ pub(super) async fn run(
     tracing::info!(from = before.0, to = shared.store.appended().0, "this master serves");
 }
 
-struct LogCompletion {
-    shared: Arc<Shared>,
-    slaves: Slaves,
+struct LogRecoveryFromSlaves {
+    shared: Arc<ReplicationState>,
+    slaves: SlaveDiscovery,
     lacks: MissingLog,
     /// Slaves that have no more records to give.
     asked: BTreeSet<String>,
@@ -244,7 +250,7 @@ struct LogCompletion {
     root: PathBuf,
 }
 
-impl LogCompletion {
+impl LogRecoveryFromSlaves {
     async fn take_all(&mut self) {
         let runtime = &self.shared.runtime.clone();
         if self.lacks == MissingLog::Unknown {
@@ -320,7 +326,7 @@ impl LogCompletion {
 
     /// Waits until a name server says whether this empty master may lack messages.
     async fn wait_for_name_server(&self) -> Option<MissingLog> {
-        let Shared { runtime, store, connected, .. } = &*self.shared;
+        let ReplicationState { runtime, store, connected, .. } = &*self.shared;
         let mut said: Option<Instant> = None;
         loop {
             if said.is_none_or(|said| runtime.elapsed(said) > WARN_INTERVAL) {
@@ -429,7 +435,7 @@ impl LogCompletion {
         let addresses =
             MasterAddresses { ha: Some(survey.ha.clone()), address: Some(addr.to_owned()) };
         let mut addresses = KnownMaster::fixed(addresses);
-        let mut slave = Slave::of_master(self.shared.clone());
+        let mut slave = SlaveReplicator::of_master(self.shared.clone());
         let end = tokio::select! {
             biased;
             () = until_appended(runtime, &store, PhysicalOffset(survey.end)) => None,
@@ -437,7 +443,9 @@ impl LogCompletion {
         };
         match end {
             None => {}
-            Some(End::Link(link_error)) if link_error.is_divergence() && !self.must => {
+            Some(DisconnectReason::Link(link_error))
+                if link_error.is_divergence() && !self.must =>
+            {
                 tracing::warn!(slave = addr, trouble = %link_error, "no records are taken from a slave, because its log differs");
                 return Ok(());
             }

@@ -13,19 +13,19 @@ use skua_config::Settings;
 
 use crate::name_server_entry::NameServerEntry;
 use crate::name_servers::NameServers;
-use crate::runtime::{Client, Runtime};
+use crate::runtime::{RpcClient, Runtime};
 
 /// How often the entry is checked, because a name server may be new or may have lost its disk.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub(crate) struct HadSlaves {
+pub(crate) struct HadSlavesMarker {
     pub entry: NameServerEntry,
     root: String,
 }
 
-impl HadSlaves {
-    pub(crate) fn new(client: Client, namesrvs: NameServers, settings: &Settings) -> Self {
+impl HadSlavesMarker {
+    pub(crate) fn new(client: RpcClient, namesrvs: NameServers, settings: &Settings) -> Self {
         let entry = NameServerEntry::new("hadSlaves", client, namesrvs, &settings.broker);
         Self { entry, root: settings.store.store_path_root_dir.clone() }
     }

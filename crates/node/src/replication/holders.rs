@@ -16,19 +16,19 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 use skua_store::Disk;
 
-use super::Shared;
+use super::ReplicationState;
 use crate::runtime::Runtime;
 
 const SLAVES_FILE: &str = "slaves";
 
 /// The hosts of the slaves in the file, with the number of connections from each.
-pub(super) struct Holders {
+pub(super) struct SlaveHosts {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     hosts: Mutex<BTreeMap<IpAddr, usize>>,
 }
 
-impl Holders {
+impl SlaveHosts {
     pub(crate) fn new(disk: Arc<dyn Disk>, root: &Path) -> Self {
         Self { disk, path: root.join(SLAVES_FILE), hosts: Mutex::default() }
     }
@@ -75,15 +75,15 @@ pub(super) fn forget(runtime: &Runtime, root: &Path) {
 }
 
 /// A slave that gets records before they are on the disk.
-pub(super) struct Holder {
-    shared: Arc<Shared>,
+pub(super) struct SlaveHostGuard {
+    shared: Arc<ReplicationState>,
     host: Option<IpAddr>,
 }
 
-impl Holder {
+impl SlaveHostGuard {
     /// Writes the slave into the file and syncs it. Must be called before the slave gets any
     /// record.
-    pub(crate) async fn note(shared: &Arc<Shared>, host: IpAddr) -> io::Result<Self> {
+    pub(crate) async fn note(shared: &Arc<ReplicationState>, host: IpAddr) -> io::Result<Self> {
         let syncs = shared.settings.store.flush_disk_type == FlushDiskType::SyncFlush;
         let host = (!syncs).then_some(host);
         let holder = Self { shared: shared.clone(), host };
@@ -97,7 +97,7 @@ impl Holder {
     }
 }
 
-impl Drop for Holder {
+impl Drop for SlaveHostGuard {
     /// The slave has disconnected. It stays in the file until everything that it has is on the
     /// disk.
     fn drop(&mut self) {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use skua_ha::{COMPARED_TAIL_LEN, LinkError, LogRange, checksum};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::Shared;
-use super::link::{End, tail};
+use super::ReplicationState;
+use super::link::{DisconnectReason, tail};
 use super::survey::survey;
 use crate::runtime::Runtime;
 
@@ -49,12 +49,12 @@ pub(crate) async fn read_log(
 /// Fails unless the master at `ha` has the end of the log `own`. `address` is the master's address
 /// for requests. Sets `master` to the range of the master's log if a truncation may help.
 pub(super) async fn compare(
-    shared: &Shared,
+    shared: &ReplicationState,
     ha: &str,
     address: Option<String>,
     own: LogRange,
     master: &mut Option<LogRange>,
-) -> Result<(), End> {
+) -> Result<(), DisconnectReason> {
     let runtime = &shared.runtime;
     let mut from = own.end.saturating_sub(COMPARED_TAIL_LEN).max(own.min);
     let client = runtime.client();

@@ -8,7 +8,7 @@ use skua_protocol::PhysicalOffset;
 use skua_remoting::DialError;
 use skua_store::ReplicateError;
 
-use super::Shared;
+use super::ReplicationState;
 use crate::runtime::Stream;
 
 /// The time limit for connecting.
@@ -16,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum End {
+pub(super) enum DisconnectReason {
     #[error(transparent)]
     Io(#[from] std::io::Error),
     #[error(transparent)]
@@ -43,18 +43,22 @@ pub(super) enum End {
 
 /// Connects to the master. Also returns the address that `addr` stands for.
 pub(super) async fn connect(
-    shared: &Shared,
+    shared: &ReplicationState,
     addr: &str,
-) -> Result<(Box<dyn Stream>, SocketAddr), End> {
+) -> Result<(Box<dyn Stream>, SocketAddr), DisconnectReason> {
     shared.runtime.network().connect(addr, CONNECT_TIMEOUT).await.map_err(|error| match error {
-        DialError::Lookup(why) => End::NoAddress(addr.to_owned(), why.to_string()),
+        DialError::Lookup(why) => DisconnectReason::NoAddress(addr.to_owned(), why.to_string()),
         DialError::Connect(error) => error.into(),
-        DialError::Late => End::Late,
+        DialError::Late => DisconnectReason::Late,
     })
 }
 
 /// The checksum of a range at the end of this slave's log.
-pub(super) async fn tail(shared: &Shared, from: u64, end: u64) -> Result<u32, End> {
+pub(super) async fn tail(
+    shared: &ReplicationState,
+    from: u64,
+    end: u64,
+) -> Result<u32, DisconnectReason> {
     let runtime = &shared.runtime;
     let (store, len) = (shared.store.clone(), (end - from) as usize);
     let read = runtime.spawn_blocking(move |_| store.log_bytes(PhysicalOffset(from), len));

@@ -18,29 +18,29 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_remoting::canonical;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::holders::Holder;
-use super::{Shared, entry_key, reverse_group, write_or_flush};
+use super::holders::SlaveHostGuard;
+use super::{ReplicationState, entry_key, reverse_group, write_or_flush};
 use crate::peer_connections::{PeerConnections, PeerPermit};
-use crate::runtime::{Accepted, Listener, Stream, Task};
+use crate::runtime::{AcceptedConnection, Listener, Stream, Task};
 
 /// The time limit of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most bytes that are written at a time.
 const WRITE_BYTES_MAX: usize = 256 << 10;
 
-pub(super) async fn listen(shared: Arc<Shared>, listener: Box<dyn Listener>) {
+pub(super) async fn listen(shared: Arc<ReplicationState>, listener: Box<dyn Listener>) {
     let runtime = &shared.runtime;
     // All connections end with this task.
     let mut links = Vec::new();
     let permits = Arc::<PeerConnections>::default();
-    let mut serves = Recipient::Slaves;
+    let mut serves = AllowedPeer::Slaves;
     loop {
         links.retain_mut(Task::is_running);
         let changed = shared.broker.role_changed();
         let role = shared.broker.role();
         let to = match role {
-            Role::Master => Some(Recipient::Slaves),
-            Role::Slave(_) => Some(Recipient::Master),
+            Role::Master => Some(AllowedPeer::Slaves),
+            Role::Slave(_) => Some(AllowedPeer::Master),
             // A master that hands its role over serves its slaves until the end.
             Role::Neither(_) => None,
         };
@@ -81,7 +81,7 @@ pub(super) async fn listen(shared: Arc<Shared>, listener: Box<dyn Listener>) {
 
 /// Who may connect here at present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Recipient {
+enum AllowedPeer {
     Slaves,
     /// The master of this slave, which may ask for records that it has lost.
     Master,
@@ -90,7 +90,7 @@ enum Recipient {
 /// Decides if the slave at `addr` must prove that it has the brokers' account. `local` is the address
 /// of this broker that the connection came in at.
 async fn admits(
-    shared: &Shared,
+    shared: &ReplicationState,
     addr: SocketAddr,
     local: SocketAddr,
 ) -> anyhow::Result<AdmissionPolicy> {
@@ -117,7 +117,7 @@ async fn admits(
     Ok(AdmissionPolicy::Proven(keys, [0, 1, 2, 3].map(|nth| u64::from_be_bytes(words[nth]))))
 }
 
-fn rules(shared: &Shared, to: Recipient, admits: AdmissionPolicy) -> MasterLinkOptions {
+fn rules(shared: &ReplicationState, to: AllowedPeer, admits: AdmissionPolicy) -> MasterLinkOptions {
     let settings = shared.broker.current_settings();
     let store = &settings.store;
     let flow = store.ha_flow_control_enable.then_some(store.max_ha_transfer_byte_in_second);
@@ -127,16 +127,21 @@ fn rules(shared: &Shared, to: Recipient, admits: AdmissionPolicy) -> MasterLinkO
         housekeeping_ms: i64::from(store.ha_housekeeping_interval),
         bytes_per_second: flow.and_then(|bytes| u64::try_from(bytes).ok()),
         group: match to {
-            Recipient::Slaves => shared.group,
+            AllowedPeer::Slaves => shared.group,
             // A slave that takes this broker for the master must not follow it.
-            Recipient::Master => reverse_group(shared.group),
+            AllowedPeer::Master => reverse_group(shared.group),
         },
         file_size: shared.store.commit_log_file_size(),
         admits,
     }
 }
 
-async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, permit: &PeerPermit) {
+async fn serve(
+    shared: Arc<ReplicationState>,
+    to: AllowedPeer,
+    accepted: AcceptedConnection,
+    permit: &PeerPermit,
+) {
     let runtime = &shared.runtime;
     let (addr, local) = (canonical(accepted.remote), accepted.local);
     let stream = match runtime.timeout(HANDSHAKE_TIMEOUT, accepted.stream).await {
@@ -152,12 +157,12 @@ async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, permit: &
     };
     let ended = run(&shared, to, stream, (addr, local), permit).await;
     shared.broker.slaves_changed();
-    if to == Recipient::Master {
+    if to == AllowedPeer::Master {
         shared.master_asked.notify_waiters();
     }
     let link_error = match ended {
         Ok(link_error) => link_error,
-        Err(error) if to == Recipient::Master => {
+        Err(error) if to == AllowedPeer::Master => {
             tracing::debug!(%addr, %error, "a replication connection to this slave ended");
             return;
         }
@@ -168,7 +173,7 @@ async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, permit: &
     };
     if let LinkError::MustAdopt(id) = link_error {
         tracing::info!(%addr, %id, "a broker gets the replica set id");
-    } else if to == Recipient::Master {
+    } else if to == AllowedPeer::Master {
         tracing::info!(%addr, trouble = %link_error, "the master cannot use the log of this slave");
     } else if link_error.is_divergence() {
         // Logged once, not at each attempt of the slave.
@@ -182,8 +187,8 @@ async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, permit: &
 
 /// Runs until the connection ends or must be closed.
 async fn run(
-    shared: &Arc<Shared>,
-    to: Recipient,
+    shared: &Arc<ReplicationState>,
+    to: AllowedPeer,
     stream: Box<dyn Stream>,
     (addr, local): (SocketAddr, SocketAddr),
     permit: &PeerPermit,
@@ -194,12 +199,13 @@ async fn run(
     let end = shared.store.appended();
     shared.store.flushed(end).await.map_err(std::io::Error::other)?;
     let trusted = shared.replicas.trusted(addr.ip());
-    let replica = (to == Recipient::Slaves).then(|| shared.replicas.connected(addr, runtime.now()));
+    let replica =
+        (to == AllowedPeer::Slaves).then(|| shared.replicas.connected(addr, runtime.now()));
     let mut holder = None;
     let admits = admits(shared, addr, local).await.map_err(std::io::Error::other)?;
     let mut link = MasterLink::new(rules(shared, to, admits), trusted, runtime.monotonic())
         .in_replica_set(shared.replica_set.id());
-    let epoch_log = shared.epoch_log.as_ref().filter(|_| to == Recipient::Slaves);
+    let epoch_log = shared.epoch_log.as_ref().filter(|_| to == AllowedPeer::Slaves);
     let reports = epoch_log.map(|log| log.reports()).transpose()?;
     if let Some(log) = epoch_log {
         link = link.with_epochs(log.epochs());
@@ -207,14 +213,14 @@ async fn run(
     let (mut reader, mut writer) = tokio::io::split(stream);
     let (mut input, mut pending) = (vec![0; 16 << 10], BytesMut::new());
     let mut unflushed = false;
-    let mut rate = Rate::default();
+    let mut rate = ByteRate::default();
     let mut was_told = false;
     loop {
         let grown = shared.grown.notify.notified();
         tokio::pin!(grown);
         grown.as_mut().enable();
-        let _asleep = Asleep::new(shared);
-        if to == Recipient::Master && link.requested().is_some() && link.broker_id().is_none() {
+        let _asleep = SleepGuard::new(shared);
+        if to == AllowedPeer::Master && link.requested().is_some() && link.broker_id().is_none() {
             // This is a slave of RocketMQ that takes this broker for the master.
             return Err(std::io::ErrorKind::ConnectionRefused.into());
         }
@@ -230,7 +236,7 @@ async fn run(
                 MasterAction::Write(bytes) => pending.extend_from_slice(&bytes),
                 MasterAction::Transfer { header, offset, len } => {
                     if replica.is_some() && epoch_log.is_none() && holder.is_none() {
-                        let noted = Holder::note(shared, addr.ip()).await?;
+                        let noted = SlaveHostGuard::note(shared, addr.ip()).await?;
                         holder = Some((
                             noted,
                             runtime.spawn(shared.had_slaves.clone().keep(runtime.clone())),
@@ -307,27 +313,27 @@ async fn run(
 }
 
 /// While this value exists, appends wake the task.
-struct Asleep<'a>(&'a Shared);
+struct SleepGuard<'a>(&'a ReplicationState);
 
-impl<'a> Asleep<'a> {
-    fn new(shared: &'a Shared) -> Self {
+impl<'a> SleepGuard<'a> {
+    fn new(shared: &'a ReplicationState) -> Self {
         shared.grown.asleep.fetch_add(1, Ordering::SeqCst);
         Self(shared)
     }
 }
 
-impl Drop for Asleep<'_> {
+impl Drop for SleepGuard<'_> {
     fn drop(&mut self) {
         self.0.grown.asleep.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
 /// The part of the log that slaves may have. With `SYNC_FLUSH` that is only what is on the disk.
-fn span(shared: &Shared) -> LogRange {
+fn span(shared: &ReplicationState) -> LogRange {
     LogRange { min: shared.store.min_physical_offset().0, end: shared.store.copyable().0 }
 }
 
-async fn log_bytes(shared: &Shared, offset: u64, len: usize) -> std::io::Result<Bytes> {
+async fn log_bytes(shared: &ReplicationState, offset: u64, len: usize) -> std::io::Result<Bytes> {
     let runtime = &shared.runtime;
     let offset = PhysicalOffset(offset);
     match shared.store.log_bytes_now(offset, len) {
@@ -343,13 +349,13 @@ async fn log_bytes(shared: &Shared, offset: u64, len: usize) -> std::io::Result<
 
 /// Counts bytes per second.
 #[derive(Default)]
-pub(super) struct Rate {
+pub(super) struct ByteRate {
     second: i64,
     bytes: u64,
     before: u64,
 }
 
-impl Rate {
+impl ByteRate {
     pub(crate) fn add(&mut self, bytes: u64, now: Millis) {
         self.turn(now);
         self.bytes += bytes;

@@ -36,12 +36,12 @@ use crate::replica_set::ReplicaSet;
 use crate::role::RoleChanger;
 use crate::runtime::{Runtime, Task};
 pub(crate) use epoch_log::EpochLog;
-use from_slaves::{MissingLog, Slaves};
-use holders::Holders;
+use from_slaves::{MissingLog, SlaveDiscovery};
+use holders::SlaveHosts;
 
 /// News about the master from the link to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct MasterNews {
+pub(super) struct MasterLinkStatus {
     /// Counts the connections.
     pub connection: u64,
     /// The master is a RocketMQ broker, so its log does not have the tables.
@@ -52,7 +52,7 @@ pub(super) struct MasterNews {
 }
 
 /// The state that all replication tasks share.
-struct Shared {
+struct ReplicationState {
     role: Arc<RoleChanger>,
     broker: Arc<Broker>,
     store: Arc<Store>,
@@ -60,13 +60,13 @@ struct Shared {
     replicas: Arc<Replicas>,
     group: u64,
     replica_set: Arc<ReplicaSet>,
-    grown: Grown,
+    grown: AppendNotifier,
     auth: PeerAuth,
     runtime: Runtime,
     /// Notified when the store must be replaced or truncated, which only a start can do.
     restart: Notify,
-    holders: Holders,
-    had_slaves: had_slaves::HadSlaves,
+    holders: SlaveHosts,
+    had_slaves: had_slaves::HadSlavesMarker,
     /// Notified when the master of this slave has asked for the end of the slave's log. A master
     /// does that when it starts.
     master_asked: Notify,
@@ -82,7 +82,7 @@ struct Shared {
 
 /// The key by which a slave proves to the master at `to` that it has the brokers' account. `None` if
 /// this broker has no account. A server at another address cannot use the proof at the master.
-fn entry_key(shared: &Shared, to: SocketAddr) -> Option<ReplicationKey> {
+fn entry_key(shared: &ReplicationState, to: SocketAddr) -> Option<ReplicationKey> {
     let account = shared.auth.account.as_ref()?;
     Some(ReplicationKey(account.prove("replication", &[canonical(to).to_string().as_bytes()])))
 }
@@ -96,12 +96,12 @@ fn reverse_group(group: u64) -> u64 {
 
 /// Wakes tasks when the log has grown. An append costs only one load while no task sleeps.
 #[derive(Default)]
-struct Grown {
+struct AppendNotifier {
     asleep: AtomicUsize,
     notify: Notify,
 }
 
-impl Grown {
+impl AppendNotifier {
     fn tell(&self) {
         if self.asleep.load(Ordering::SeqCst) > 0 {
             self.notify.notify_waiters();
@@ -112,7 +112,7 @@ impl Grown {
 /// How a master starts. If its log misses nothing, it serves at once.
 pub(crate) struct MasterStart {
     pub auth: PeerAuth,
-    pub slaves: Slaves,
+    pub slaves: SlaveDiscovery,
     pub lacks: Option<MissingLog>,
     /// Set to true when the broker serves in its role.
     pub serves: Arc<watch::Sender<bool>>,
@@ -124,7 +124,7 @@ pub(crate) struct MasterStart {
 /// The replication tasks of a broker.
 pub(crate) struct Replication {
     tasks: Vec<Task>,
-    shared: Arc<Shared>,
+    shared: Arc<ReplicationState>,
 }
 
 impl Replication {
@@ -140,10 +140,10 @@ impl Replication {
     ) -> anyhow::Result<Self> {
         let names = &settings.broker;
         let group = wire::group_number(&names.broker_cluster_name, &names.broker_name);
-        let grown = Grown::default();
+        let grown = AppendNotifier::default();
         let holders =
-            Holders::new(runtime.disk().clone(), Path::new(&settings.store.store_path_root_dir));
-        let shared = Arc::new(Shared {
+            SlaveHosts::new(runtime.disk().clone(), Path::new(&settings.store.store_path_root_dir));
+        let shared = Arc::new(ReplicationState {
             broker: role.broker.clone(),
             role,
             store: store.clone(),
@@ -200,14 +200,14 @@ impl Replication {
     }
 }
 
-async fn follow_while_slave(shared: Arc<Shared>) {
+async fn follow_while_slave(shared: Arc<ReplicationState>) {
     let (addresses, follows) = (KnownMaster::of(shared.broker.clone()), &shared.role.is_following);
     let broker = shared.broker.clone();
     loop {
         until_role(&broker, |role| matches!(role, Role::Slave(_))).await;
         // The role is read again afterwards, so a promotion sees this or ends the link unused.
         follows.send_replace(true);
-        let news = Arc::new(watch::Sender::new(MasterNews::default()));
+        let news = Arc::new(watch::Sender::new(MasterLinkStatus::default()));
         let follow = slave::follow(shared.clone(), addresses.clone(), news.clone());
         let copy = tables::keep_in_step(shared.clone(), addresses.clone(), news.subscribe());
         tokio::select! {

@@ -6,22 +6,22 @@ use std::sync::Arc;
 use skua_config::SlaveRefill;
 use skua_protocol::PhysicalOffset;
 
-use super::link::End;
-use super::truncation::{self, Cut};
-use super::{EpochLog, Shared};
+use super::link::DisconnectReason;
+use super::truncation::{self, TruncationPoint};
+use super::{EpochLog, ReplicationState};
 
 pub(super) async fn cut(
-    shared: &Arc<Shared>,
+    shared: &Arc<ReplicationState>,
     log: &Arc<EpochLog>,
     at: u64,
     has_followed: bool,
-) -> Cut {
+) -> TruncationPoint {
     let is_visible = at < shared.store.confirmed().0;
     // After a start, the broker does not know how far its log was confirmed.
     if (is_visible || !log.is_complete()) && !may_cut_confirmed(shared, at, has_followed) {
         let why = "this may be the only copy of acknowledged messages; slaveRefill=DIVERGED moves \
                    them to a folder";
-        return Cut::Refused(Some(why.to_owned()));
+        return TruncationPoint::Refused(Some(why.to_owned()));
     }
     let changing = log.changing.clone().lock_owned().await;
     let (runtime, shared, log) = (&shared.runtime, shared.clone(), log.clone());
@@ -35,14 +35,18 @@ pub(super) async fn cut(
         // The broker must not become master before its restart.
         std::mem::forget(changing);
         shared.restart.notify_one();
-        Ok(Cut::Asked)
+        Ok(TruncationPoint::Asked)
     };
     let cut = runtime.run_to_end(cutting).await.unwrap_or_else(|error| Err(error.into()));
-    cut.unwrap_or_else(|cause| Cut::Failed(cause.to_string()))
+    cut.unwrap_or_else(|cause| TruncationPoint::Failed(cause.to_string()))
 }
 
 /// Removes records that no queue or table knows, so the broker needs no restart.
-async fn cut_invisible(shared: &Shared, log: Arc<EpochLog>, at: u64) -> Result<Cut, End> {
+async fn cut_invisible(
+    shared: &ReplicationState,
+    log: Arc<EpochLog>,
+    at: u64,
+) -> Result<TruncationPoint, DisconnectReason> {
     let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
     let runtime = shared.runtime.clone();
     truncation::blocking(shared, move |store| {
@@ -58,14 +62,14 @@ async fn cut_invisible(shared: &Shared, log: Arc<EpochLog>, at: u64) -> Result<C
             kept = %kept.display(),
             "records that the new master does not have were moved to a folder"
         );
-        Ok(Cut::Later)
+        Ok(TruncationPoint::Later)
     })
     .await
 }
 
 /// True if `slaveRefill` allows the removal of confirmed records. A master that has lost its log must
 /// not make its slaves lose theirs.
-fn may_cut_confirmed(shared: &Shared, at: u64, has_followed: bool) -> bool {
+fn may_cut_confirmed(shared: &ReplicationState, at: u64, has_followed: bool) -> bool {
     match shared.settings.store.slave_refill {
         SlaveRefill::Never => false,
         SlaveRefill::Behind => has_followed || at > shared.store.min_physical_offset().0,

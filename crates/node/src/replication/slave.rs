@@ -20,10 +20,12 @@ use skua_store::FlushFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
-use super::link::{End, connect, tail};
-use super::master::Rate;
-use super::truncation::{self, Cut};
-use super::{MasterNews, Shared, entry_key, java, parted, reverse_group, write_or_flush};
+use super::link::{DisconnectReason, connect, tail};
+use super::master::ByteRate;
+use super::truncation::{self, TruncationPoint};
+use super::{
+    MasterLinkStatus, ReplicationState, entry_key, java, parted, reverse_group, write_or_flush,
+};
 use crate::known_master::KnownMaster;
 use crate::refill;
 use crate::runtime::Instant;
@@ -44,12 +46,12 @@ const REFILL_HEADROOM_DIVISOR: u64 = 8;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) async fn follow(
-    shared: Arc<Shared>,
+    shared: Arc<ReplicationState>,
     mut addresses: KnownMaster,
-    news: Arc<watch::Sender<MasterNews>>,
+    news: Arc<watch::Sender<MasterLinkStatus>>,
 ) {
     let runtime = &shared.runtime.clone();
-    let mut slave = Slave::new(shared, news);
+    let mut slave = SlaveReplicator::new(shared, news);
     let mut pause = ReconnectBackoff::default();
     let mut said = String::new();
     loop {
@@ -58,37 +60,37 @@ pub(super) async fn follow(
             continue;
         };
         let (mut end, lasted) = slave.connection(&addr, &mut addresses).await;
-        if matches!(end, End::Link(LinkError::LateHello)) {
+        if matches!(end, DisconnectReason::Link(LinkError::LateHello)) {
             slave.knock_ms = (slave.knock_ms * 2).min(HELLO_TIMEOUT_MS_MAX);
         }
         let refused = match slave.cut_back(&addr, &end).await {
-            Cut::Asked => {
+            TruncationPoint::Asked => {
                 // The process ends and starts again.
                 slave.shared.restart.notify_one();
                 return std::future::pending().await;
             }
-            Cut::Later => {
+            TruncationPoint::Later => {
                 runtime.sleep(Duration::from_millis(pause.next_ms())).await;
                 continue;
             }
-            Cut::Refused(why) => {
+            TruncationPoint::Refused(why) => {
                 match block_in_place(|| slave.refill(&end)) {
                     Ok(false) => {}
                     Ok(true) => {
                         slave.shared.restart.notify_one();
                         return std::future::pending().await;
                     }
-                    Err(why) => end = End::NoRefill(end.to_string(), why),
+                    Err(why) => end = DisconnectReason::NoRefill(end.to_string(), why),
                 }
                 why
             }
-            Cut::Failed(why) => Some(why),
+            TruncationPoint::Failed(why) => Some(why),
         };
-        if let (End::Link(link_error), Some(why)) = (&end, refused) {
-            end = End::NoCut(link_error.clone(), why);
+        if let (DisconnectReason::Link(link_error), Some(why)) = (&end, refused) {
+            end = DisconnectReason::NoCut(link_error.clone(), why);
         }
         slave.ended(&end);
-        if lasted || matches!(end, End::Moved) {
+        if lasted || matches!(end, DisconnectReason::Moved) {
             pause = ReconnectBackoff::default();
         }
         // Logged once, not at each attempt.
@@ -112,9 +114,9 @@ pub(super) async fn follow(
     }
 }
 
-pub(super) struct Slave {
-    shared: Arc<Shared>,
-    news: Arc<watch::Sender<MasterNews>>,
+pub(super) struct SlaveReplicator {
+    shared: Arc<ReplicationState>,
+    news: Arc<watch::Sender<MasterLinkStatus>>,
     knock_ms: i64,
     view: SlaveLinkStatus,
     /// The part of the log that the master of the last connection has.
@@ -126,8 +128,11 @@ pub(super) struct Slave {
     is_master: bool,
 }
 
-impl Slave {
-    pub(crate) fn new(shared: Arc<Shared>, news: Arc<watch::Sender<MasterNews>>) -> Self {
+impl SlaveReplicator {
+    pub(crate) fn new(
+        shared: Arc<ReplicationState>,
+        news: Arc<watch::Sender<MasterLinkStatus>>,
+    ) -> Self {
         Self {
             shared,
             news,
@@ -140,7 +145,7 @@ impl Slave {
     }
 
     /// For a master that follows its slave for a while.
-    pub(crate) fn of_master(shared: Arc<Shared>) -> Self {
+    pub(crate) fn of_master(shared: Arc<ReplicationState>) -> Self {
         Self { is_master: true, ..Self::new(shared, Arc::default()) }
     }
 
@@ -154,33 +159,33 @@ impl Slave {
 
     /// Truncates the log where it starts to differ from the master's, if the configuration allows
     /// it. Returns the reason if the log must stay as it is.
-    async fn cut_back(&mut self, addr: &str, end: &End) -> Cut {
+    async fn cut_back(&mut self, addr: &str, end: &DisconnectReason) -> TruncationPoint {
         let runtime = &self.shared.runtime;
-        if let (End::Link(LinkError::Parted { at, has_followed }), Some(log)) =
+        if let (DisconnectReason::Link(LinkError::Parted { at, has_followed }), Some(log)) =
             (end, &self.shared.epoch_log)
         {
             return parted::cut(&self.shared, log, *at, *has_followed).await;
         }
         let rule = self.refill_rule();
-        let (End::Link(link_error), Some(master)) = (end, self.master) else {
-            return Cut::Refused(None);
+        let (DisconnectReason::Link(link_error), Some(master)) = (end, self.master) else {
+            return TruncationPoint::Refused(None);
         };
         if !rule.cuts(link_error, Some(master)) {
-            return Cut::Refused(None);
+            return TruncationPoint::Refused(None);
         }
         if let Some((at, why)) = &self.refused_cut
             && runtime.elapsed(*at) < RECHECK_INTERVAL
         {
-            return Cut::Refused(Some(why.clone()));
+            return TruncationPoint::Refused(Some(why.clone()));
         }
         let rules = |to| self.rules(to);
         match truncation::cut_back(&self.shared, addr, rules, master).await {
-            Ok(Cut::Refused(Some(why))) => {
+            Ok(TruncationPoint::Refused(Some(why))) => {
                 self.refused_cut = Some((runtime.instant(), why.clone()));
-                Cut::Refused(Some(why))
+                TruncationPoint::Refused(Some(why))
             }
             Ok(cut) => cut,
-            Err(cause) => Cut::Failed(cause.to_string()),
+            Err(cause) => TruncationPoint::Failed(cause.to_string()),
         }
     }
 
@@ -215,13 +220,13 @@ impl Slave {
         &mut self,
         addr: &str,
         addresses: &mut KnownMaster,
-    ) -> (End, bool) {
+    ) -> (DisconnectReason, bool) {
         self.view.master_ha = Some(addr.to_owned());
         self.master = None;
         let before = self.shared.store.appended();
         let mut heard = false;
         let Err(mut end) = self.run(addr, addresses, &mut heard).await;
-        if let End::Link(LinkError::MustAdopt(id)) = end {
+        if let DisconnectReason::Link(LinkError::MustAdopt(id)) = end {
             end = match self.shared.replica_set.adopt(id).await {
                 Ok(()) => {
                     heard = false;
@@ -237,9 +242,9 @@ impl Slave {
 
     /// Asks for the store to be set aside and filled from the master, if the configuration allows
     /// it. Returns false if it does not, and an error if there is no space, for example.
-    fn refill(&self, end: &End) -> Result<bool, String> {
+    fn refill(&self, end: &DisconnectReason) -> Result<bool, String> {
         let runtime = &self.shared.runtime;
-        let End::Link(link_error) = end else { return Ok(false) };
+        let DisconnectReason::Link(link_error) = end else { return Ok(false) };
         let rule = self.refill_rule();
         let Some(bytes) = rule.allows(link_error, self.master) else { return Ok(false) };
         let store = &self.shared.store;
@@ -268,14 +273,16 @@ impl Slave {
         Ok(true)
     }
 
-    fn ended(&mut self, end: &End) {
+    fn ended(&mut self, end: &DisconnectReason) {
         let was_connected = std::mem::take(&mut self.view.connected);
         self.view.bytes_per_second = 0;
         // A connection that breaks before the master's answer does not change the last answer.
-        if !(self.view.diverged && was_connected && matches!(end, End::Io(_))) {
+        if !(self.view.diverged && was_connected && matches!(end, DisconnectReason::Io(_))) {
             self.view.error = Some(end.to_string());
-            self.view.diverged = matches!(end, End::NoRefill(..) | End::NoCut(..))
-                || matches!(end, End::Link(link_error) if link_error.is_divergence() || matches!(link_error, LinkError::Refused(_)));
+            self.view.diverged = matches!(
+                end,
+                DisconnectReason::NoRefill(..) | DisconnectReason::NoCut(..)
+            ) || matches!(end, DisconnectReason::Link(link_error) if link_error.is_divergence() || matches!(link_error, LinkError::Refused(_)));
         }
         self.shared.broker.set_slave_view(self.view.clone());
         if let Some(log) = &self.shared.epoch_log {
@@ -288,7 +295,7 @@ impl Slave {
         addr: &str,
         addresses: &mut KnownMaster,
         heard: &mut bool,
-    ) -> Result<std::convert::Infallible, End> {
+    ) -> Result<std::convert::Infallible, DisconnectReason> {
         let shared = self.shared.clone();
         let (store, runtime) = (&shared.store, &shared.runtime);
         if self.syncs() {
@@ -305,13 +312,14 @@ impl Slave {
             link = link.with_epochs(rules);
         }
         self.news.send_modify(|news| {
-            *news = MasterNews { connection: news.connection + 1, ..MasterNews::default() };
+            *news =
+                MasterLinkStatus { connection: news.connection + 1, ..MasterLinkStatus::default() };
         });
         self.view.connected = true;
         let (mut reader, mut writer) = tokio::io::split(stream);
         let mut unflushed = false;
         let (mut input, mut pending) = (vec![0; 256 << 10], BytesMut::new());
-        let mut rate = Rate::default();
+        let mut rate = ByteRate::default();
         let mut viewed = Millis(-STATUS_INTERVAL_MS);
         let mut is_empty = own.end == 0;
         let mut flushing: Option<FlushFuture> = None;
@@ -381,12 +389,12 @@ impl Slave {
                     biased;
                     compared = java::compare(&shared, addr, address, own, &mut self.master) => {
                         // A slow Skua master refuses such a comparison. The next try waits longer.
-                        if matches!(compared, Err(End::Io(_))) {
+                        if matches!(compared, Err(DisconnectReason::Io(_))) {
                             self.knock_ms = self.knock_ms.max(4 * HELLO_TIMEOUT_MS);
                         }
                         compared?;
                     }
-                    () = addresses.changed() => return Err(End::Moved),
+                    () = addresses.changed() => return Err(DisconnectReason::Moved),
                 }
             }
             if link.is_accepted() {
@@ -435,7 +443,7 @@ impl Slave {
                 }
                 () = addresses.changed() => {
                     if addresses.get().ha.as_deref() != Some(addr) {
-                        return Err(End::Moved);
+                        return Err(DisconnectReason::Moved);
                     }
                 }
                 read = reader.read(&mut input) => match read? {

@@ -5,10 +5,14 @@ use skua_protocol::body::KvTable;
 use skua_protocol::json;
 use skua_protocol::request::{GetBrokerConfig, GetBrokerRuntimeInfo};
 
-use crate::runtime::Client;
+use crate::runtime::RpcClient;
 
 /// The part of the log that a broker has, and the address of its replication port.
-pub(crate) async fn survey(client: &Client, addr: &str, limit_ms: u64) -> anyhow::Result<Survey> {
+pub(crate) async fn survey(
+    client: &RpcClient,
+    addr: &str,
+    limit_ms: u64,
+) -> anyhow::Result<PeerLogInfo> {
     let info = GetBrokerRuntimeInfo {};
     let ((), body) = client.request_with_body(addr, &info, "", limit_ms).await?;
     let KvTable { table } = json::from_trusted(&body)?;
@@ -29,7 +33,7 @@ pub(crate) async fn survey(client: &Client, addr: &str, limit_ms: u64) -> anyhow
         Some(port) if port > 0 => port,
         _ => port.parse::<u16>()?.saturating_add(1),
     };
-    Ok(Survey {
+    Ok(PeerLogInfo {
         min: min.max(0) as u64,
         end: end.max(0) as u64,
         ha: crate::text::host_and_port(ha_host, i32::from(ha_port)),
@@ -39,7 +43,7 @@ pub(crate) async fn survey(client: &Client, addr: &str, limit_ms: u64) -> anyhow
     })
 }
 
-pub(crate) struct Survey {
+pub(crate) struct PeerLogInfo {
     pub min: u64,
     pub end: u64,
     pub ha: String,

@@ -10,7 +10,7 @@ use skua_broker::{JavaMetadataSync, MasterAddresses, MasterClient, TakeoverPhase
 use skua_protocol::PhysicalOffset;
 use tokio::sync::watch;
 
-use super::{MasterNews, Shared};
+use super::{MasterLinkStatus, ReplicationState};
 use crate::known_master::KnownMaster;
 
 /// How often a Java master's tables are copied (Java: `BrokerController.initializeBrokerScheduledTasks`).
@@ -23,15 +23,16 @@ const LOG_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) async fn keep_in_step(
-    shared: Arc<Shared>,
+    shared: Arc<ReplicationState>,
     addresses: KnownMaster,
-    mut news: watch::Receiver<MasterNews>,
+    mut news: watch::Receiver<MasterLinkStatus>,
 ) {
     let mut was_well = true;
     loop {
         let told = *news.borrow_and_update();
         let rounds = async {
-            let mut link = Link { shared: &shared, has_overruled: false, has_ended_queues: false };
+            let mut link =
+                MetadataSync { shared: &shared, has_overruled: false, has_ended_queues: false };
             loop {
                 let addr = address(&addresses.get());
                 if let Some(addr) = &addr {
@@ -68,7 +69,7 @@ pub(super) async fn keep_in_step(
 }
 
 /// A takeover makes the last copy itself, and no later one may replace it.
-async fn until_holding(shared: &Shared, is_wanted: bool) {
+async fn until_holding(shared: &ReplicationState, is_wanted: bool) {
     loop {
         let changed = shared.broker.role_changed();
         if (shared.broker.leadership().takeover == Some(TakeoverPhase::Holding)) == is_wanted {
@@ -89,13 +90,13 @@ fn address(addresses: &MasterAddresses) -> Option<String> {
 }
 
 /// The work for one connection to the master.
-struct Link<'a> {
-    shared: &'a Shared,
+struct MetadataSync<'a> {
+    shared: &'a ReplicationState,
     has_overruled: bool,
     has_ended_queues: bool,
 }
 
-impl Link<'_> {
+impl MetadataSync<'_> {
     async fn round(&mut self, addr: &str, is_java: bool) -> anyhow::Result<()> {
         let master = MasterClient::new(self.shared.broker.clone(), addr);
         if is_java {
@@ -106,7 +107,7 @@ impl Link<'_> {
     }
 
     async fn copy_tables(&mut self, master: &MasterClient) -> anyhow::Result<()> {
-        let Shared { runtime, broker, .. } = self.shared;
+        let ReplicationState { runtime, broker, .. } = self.shared;
         let tables = JavaMetadataSync::new(master.clone());
         let (broker, end) = (broker.clone(), tables.check_log().await?);
         if !self.has_overruled {
@@ -121,7 +122,7 @@ impl Link<'_> {
     }
 
     async fn continue_queues(&mut self, master: &MasterClient) -> anyhow::Result<()> {
-        let Shared { runtime, store, .. } = self.shared;
+        let ReplicationState { runtime, store, .. } = self.shared;
         if self.has_ended_queues || store.min_physical_offset().0 == 0 {
             return Ok(());
         }
@@ -135,7 +136,7 @@ impl Link<'_> {
 
     /// Waits until the queues have the records before `end`. Returns false if that takes too long.
     async fn reaches(&self, end: PhysicalOffset) -> bool {
-        let Shared { runtime, store, .. } = self.shared;
+        let ReplicationState { runtime, store, .. } = self.shared;
         let dispatched = async {
             while store.dispatched() < end {
                 runtime.sleep(LOG_POLL_INTERVAL).await;
@@ -147,14 +148,14 @@ impl Link<'_> {
 
 /// For an empty master that has got the whole log from its slave at `addr`.
 pub(super) async fn complete_from(
-    shared: &Shared,
+    shared: &ReplicationState,
     addr: &str,
     is_skua: bool,
 ) -> anyhow::Result<()> {
     let (broker, master) = (shared.broker.clone(), MasterClient::new(shared.broker.clone(), addr));
     let is_logged =
         shared.runtime.spawn_blocking(move |_| MasterClient::has_logged_tables(&broker));
-    let mut link = Link { shared, has_overruled: false, has_ended_queues: false };
+    let mut link = MetadataSync { shared, has_overruled: false, has_ended_queues: false };
     if !(is_logged.await? && is_skua) {
         link.copy_tables(&master).await?;
     }

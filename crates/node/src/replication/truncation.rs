@@ -22,8 +22,8 @@ use skua_store::disk::{DiskFile, DiskResult, FileAllocation};
 use skua_store::{Disk, Store, aside_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::Shared;
-use super::link::{End, connect, tail};
+use super::ReplicationState;
+use super::link::{DisconnectReason, connect, tail};
 use crate::refill;
 
 /// A crash loses at most the records of this many milliseconds.
@@ -34,7 +34,7 @@ const TRUNCATED_RANGE_FILE: &str = "truncated";
 const TRUNCATION_BACKUPS_MAX: usize = 16;
 
 /// The result of the search.
-pub(super) enum Cut {
+pub(super) enum TruncationPoint {
     /// The next start truncates the log. The process must restart now.
     Asked,
     /// The log stays as it is. If the logs differ, an operator must decide which one is right.
@@ -48,25 +48,25 @@ pub(super) enum Cut {
 /// Searches for the offset where the logs start to differ, and prepares the truncation. `master` is
 /// the part of the log that the master has.
 pub(super) async fn cut_back(
-    shared: &Arc<Shared>,
+    shared: &Arc<ReplicationState>,
     addr: &str,
     rules: impl Fn(SocketAddr) -> SlaveLinkOptions,
     master: LogRange,
-) -> Result<Cut, End> {
+) -> Result<TruncationPoint, DisconnectReason> {
     let begin = move |store: &Store| Ok(TruncationSearch::begin(store, master)?);
     let mut step = blocking(shared, begin).await?;
     let (at, end) = loop {
         let search = match step {
             SearchStep::Ask(search) => search,
             SearchStep::Cut { at, end } => break (at, end),
-            SearchStep::Refused(why) => return Ok(Cut::Refused(Some(why))),
-            SearchStep::Nothing => return Ok(Cut::Later),
+            SearchStep::Refused(why) => return Ok(TruncationPoint::Refused(Some(why))),
+            SearchStep::Nothing => return Ok(TruncationPoint::Later),
         };
         let result = match probe(shared, addr, &rules, search.divergence(), master).await {
             Ok(result) => result,
             Err(cause) => {
                 tracing::info!(master = addr, %cause, "the offset where the logs start to differ is not found yet");
-                return Ok(Cut::Later);
+                return Ok(TruncationPoint::Later);
             }
         };
         step = search.answered(result);
@@ -78,15 +78,19 @@ pub(super) async fn cut_back(
             > CRASH_LOSS_WINDOW_MS
     {
         let why = "the master lacks more than a minute of records that this slave has copied";
-        return Ok(Cut::Refused(Some(why.to_owned())));
+        return Ok(TruncationPoint::Refused(Some(why.to_owned())));
     }
     cut_at(shared, at, format!("the master's log has no records from {at} to {end}")).await?;
-    Ok(Cut::Asked)
+    Ok(TruncationPoint::Asked)
 }
 
 /// Keeps the records from `at` on in a folder, and has the next start remove them from the log.
 /// Nothing may be appended any more, and the caller restarts the process.
-pub(super) async fn cut_at(shared: &Arc<Shared>, at: u64, why: String) -> Result<(), End> {
+pub(super) async fn cut_at(
+    shared: &Arc<ReplicationState>,
+    at: u64,
+    why: String,
+) -> Result<(), DisconnectReason> {
     let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
     let end = shared.store.appended().0;
     let runtime = shared.runtime.clone();
@@ -112,7 +116,7 @@ fn keep_and_request(
     range: Range<u64>,
     why: &str,
     now: Millis,
-) -> Result<PathBuf, End> {
+) -> Result<PathBuf, DisconnectReason> {
     let at = range.start;
     let kept = keep(disk, store, root, range, now)?;
     if let Err(error) = refill::request_truncation(disk, root, at, &kept, why) {
@@ -127,18 +131,18 @@ fn keep_and_request(
 }
 
 pub(super) async fn blocking<T: Send + 'static>(
-    shared: &Shared,
-    work: impl FnOnce(&Store) -> Result<T, End> + Send + 'static,
-) -> Result<T, End> {
+    shared: &ReplicationState,
+    work: impl FnOnce(&Store) -> Result<T, DisconnectReason> + Send + 'static,
+) -> Result<T, DisconnectReason> {
     let runtime = &shared.runtime;
     let store = shared.store.clone();
     runtime.spawn_blocking(move |_| work(&store)).await.map_err(io::Error::other)?
 }
 
 /// Milliseconds between the first and the last record from `at` on that another broker has stored.
-fn copied_span_ms(store: &Store, at: u64, own: SocketAddr) -> Result<i64, End> {
+fn copied_span_ms(store: &Store, at: u64, own: SocketAddr) -> Result<i64, DisconnectReason> {
     let (mut first, mut span) = (None, 0);
-    walk_log::<End>(store, at, store.appended().0, &mut |_, bytes| {
+    walk_log::<DisconnectReason>(store, at, store.appended().0, &mut |_, bytes| {
         if let Some(record) = Record::parse(bytes).ok().filter(|one| one.store_host() != own) {
             let time = record.store_timestamp();
             span = time.since(*first.get_or_insert(time));
@@ -150,12 +154,12 @@ fn copied_span_ms(store: &Store, at: u64, own: SocketAddr) -> Result<i64, End> {
 
 /// Asks the master about one offset.
 async fn probe(
-    shared: &Arc<Shared>,
+    shared: &Arc<ReplicationState>,
     addr: &str,
     rules: &impl Fn(SocketAddr) -> SlaveLinkOptions,
     search: DivergenceSearch,
     master: LogRange,
-) -> Result<ProbeResult, End> {
+) -> Result<ProbeResult, DisconnectReason> {
     let runtime = &shared.runtime;
     let (stream, to) = connect(shared, addr).await?;
     let mut probe = DivergenceProbe::new(rules(to), search, master, runtime.monotonic());
@@ -201,7 +205,7 @@ pub(super) fn keep(
     root: &Path,
     range: Range<u64>,
     now: Millis,
-) -> Result<PathBuf, End> {
+) -> Result<PathBuf, DisconnectReason> {
     if let Some(failure) = store.failure() {
         return Err(io::Error::other(failure).into());
     }
@@ -234,29 +238,29 @@ fn copy_records(
     store: &Store,
     folder: &Path,
     Range { start: from, end: to }: Range<u64>,
-) -> Result<(), End> {
+) -> Result<(), DisconnectReason> {
     let log = folder.join("commitlog");
     disk.create_dir(&log)?;
     let file_size = store.commit_log_file_size();
-    let mut last: Option<KeptFile> = None;
-    walk_log::<End>(store, from, to, &mut |at, record| {
+    let mut last: Option<TruncatedRecordsFile> = None;
+    walk_log::<DisconnectReason>(store, from, to, &mut |at, record| {
         if let Some(full) = last.take_if(|file| file.start / file_size != at / file_size) {
             full.finish()?;
         }
         let file = match &mut last {
             Some(file) => file,
-            none => none.insert(KeptFile::create(disk, &log, at)?),
+            none => none.insert(TruncatedRecordsFile::create(disk, &log, at)?),
         };
         Ok(file.append(record)?)
     })?;
-    last.map(KeptFile::finish).transpose()?;
+    last.map(TruncatedRecordsFile::finish).transpose()?;
     disk.write_whole(&folder.join(TRUNCATED_RANGE_FILE), format!("{from}..{to}\n").as_bytes())?;
     disk.sync_dir(&log)?;
     Ok(disk.sync_dir(folder)?)
 }
 
 /// A file with the truncated records of one file of the commit log.
-struct KeptFile {
+struct TruncatedRecordsFile {
     file: Arc<dyn DiskFile>,
     /// The physical offset of the first record.
     start: u64,
@@ -264,7 +268,7 @@ struct KeptFile {
     buffer: Vec<u8>,
 }
 
-impl KeptFile {
+impl TruncatedRecordsFile {
     fn create(disk: &dyn Disk, dir: &Path, start: u64) -> DiskResult<Self> {
         let file = disk.create(&dir.join(format!("{start:020}")), 0, FileAllocation::Sparse)?;
         Ok(Self { file, start, written: 0, buffer: Vec::new() })

@@ -29,11 +29,11 @@ use skua_protocol::{Command, PhysicalOffset, json};
 use skua_store::Store;
 use tokio::sync::watch;
 
-use super::{LAG_BYTES_MAX, PairSteps, RESPONSE_TIMEOUT_MS, RETRY_DELAY, RETRY_TIMEOUT};
-use crate::elector::controller::Elections;
+use super::{LAG_BYTES_MAX, PairSwitchSteps, RESPONSE_TIMEOUT_MS, RETRY_DELAY, RETRY_TIMEOUT};
+use crate::elector::controller::ManualElections;
 use crate::name_servers::NameServers;
 use crate::role::{HandoverError, RoleChanger};
-use crate::runtime::{Client, Instant, Runtime};
+use crate::runtime::{Instant, RpcClient, Runtime};
 
 /// How long requests may wait before the master is made a slave. Clients give up after 3 s.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_millis(1_200);
@@ -47,10 +47,10 @@ pub(super) struct JavaTakeover<'a> {
     pub runtime: &'a Runtime,
     pub role: &'a Arc<RoleChanger>,
     pub store: &'a Arc<Store>,
-    pub client: &'a Client,
+    pub client: &'a RpcClient,
     pub name_servers: &'a NameServers,
     /// `None` in a pair.
-    pub elections: Option<&'a Elections>,
+    pub elections: Option<&'a ManualElections>,
     /// True when this broker stops.
     pub stops: watch::Receiver<bool>,
     /// The broker id of this slave.
@@ -144,7 +144,11 @@ impl JavaTakeover<'_> {
     }
 
     /// Moves the clients here, lets their requests wait, and copies the tables.
-    async fn prepare(&self, catch_up: Duration, refresh: Duration) -> Result<Prepared, String> {
+    async fn prepare(
+        &self,
+        catch_up: Duration,
+        refresh: Duration,
+    ) -> Result<PreparedTakeover, String> {
         let (runtime, broker) = (self.runtime, &self.role.broker);
         self.repeat(catch_up, RETRY_DELAY, || self.check_near()).await?;
         broker.forward_to_master();
@@ -176,7 +180,7 @@ impl JavaTakeover<'_> {
                 drop(broker.set_takeover(Some(TakeoverPhase::Forwarding)));
                 return Err(cause);
             }
-            Ok(Prepared { held_since, other_slaves, kind })
+            Ok(PreparedTakeover { held_since, other_slaves, kind })
         })
         .await
     }
@@ -299,7 +303,10 @@ impl JavaTakeover<'_> {
     }
 
     /// Returns the end of the old master's log.
-    async fn take_role(&self, prepared: &Prepared) -> Result<PhysicalOffset, HandoverError> {
+    async fn take_role(
+        &self,
+        prepared: &PreparedTakeover,
+    ) -> Result<PhysicalOffset, HandoverError> {
         if let Some(elections) = self.elections {
             let end = self.store.appended();
             // The election may have taken effect although its answer is lost.
@@ -322,7 +329,7 @@ impl JavaTakeover<'_> {
             return Err(HandoverError::Unknown(cause));
         }
         self.role.stop_following().await;
-        let steps = PairSteps { runtime: self.runtime, role: self.role, store: self.store };
+        let steps = PairSwitchSteps { runtime: self.runtime, role: self.role, store: self.store };
         let registered = steps.become_master(prepared.kind, self.id).await;
         drop(registered.map_err(HandoverError::Unknown)?);
         Ok(end)
@@ -332,7 +339,7 @@ impl JavaTakeover<'_> {
     async fn demote_master(&self) -> Result<(), HandoverError> {
         let keys = format!("brokerRole=SLAVE\nbrokerId={}\n", self.id);
         let request = Command::request(&UpdateBrokerConfig {}).with_body(keys);
-        let steps = PairSteps { runtime: self.runtime, role: self.role, store: self.store };
+        let steps = PairSwitchSteps { runtime: self.runtime, role: self.role, store: self.store };
         steps.ask(self.client, &self.master, request).await.map(drop)
     }
 
@@ -356,7 +363,7 @@ impl JavaTakeover<'_> {
 }
 
 /// The state just before the master loses its role.
-struct Prepared {
+struct PreparedTakeover {
     /// When requests began to wait.
     held_since: Instant,
     other_slaves: BTreeSet<String>,

@@ -29,18 +29,18 @@ const AUTHORITY_INDEX: u8 = 1;
 const HUFFMAN_X: u8 = 0xfc;
 
 /// The connection of a client, from its first byte on.
-pub(crate) struct AnyAuthority<S> {
+pub(crate) struct AuthorityRewriter<S> {
     stream: S,
-    frames: Frames,
+    frames: FrameScanner,
 }
 
-impl<S> AnyAuthority<S> {
+impl<S> AuthorityRewriter<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Self { stream, frames: Frames::new() }
+        Self { stream, frames: FrameScanner::new() }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -53,7 +53,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for AnyAuthority<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for AuthorityRewriter<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -84,7 +84,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AnyAuthority<S> {
 }
 
 /// Finds the field blocks in the frames of a connection.
-struct Frames {
+struct FrameScanner {
     /// The header of the next frame, and the length of its padding.
     header: [u8; FRAME_HEADER_LEN + 1],
     header_len: usize,
@@ -93,10 +93,10 @@ struct Frames {
     block: usize,
     after: usize,
     /// The position in the field block, which may continue in the next frame.
-    field: Field,
+    field: HpackFieldState,
 }
 
-impl Frames {
+impl FrameScanner {
     fn new() -> Self {
         Self {
             header: [0; FRAME_HEADER_LEN + 1],
@@ -104,7 +104,7 @@ impl Frames {
             before: PREFACE_LEN,
             block: 0,
             after: 0,
-            field: Field::Start,
+            field: HpackFieldState::Start,
         }
     }
 
@@ -154,7 +154,7 @@ fn take<'a>(bytes: &mut &'a mut [u8], left: &mut usize) -> &'a mut [u8] {
 
 /// The meaning of a string in a field.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Role {
+enum HpackStringRole {
     /// A name that equals `:authority` so far.
     AuthorityName,
     OtherName,
@@ -164,19 +164,19 @@ enum Role {
 
 /// The part of a field that the next byte belongs to.
 #[derive(Clone, Copy)]
-enum Field {
+enum HpackFieldState {
     Start,
     LongIndex { has_value: bool },
-    Length(Role),
-    LongLength { role: Role, is_huffman: bool, len: usize, shift: u32 },
-    String { role: Role, is_huffman: bool, left: usize },
+    Length(HpackStringRole),
+    LongLength { role: HpackStringRole, is_huffman: bool, len: usize, shift: u32 },
+    String { role: HpackStringRole, is_huffman: bool, left: usize },
 }
 
 fn is_short_index(first: &u8) -> bool {
     (0x80..0xff).contains(first)
 }
 
-impl Field {
+impl HpackFieldState {
     fn rewrite(&mut self, mut bytes: &mut [u8]) {
         while let Some(&byte) = bytes.first() {
             *self = match *self {
@@ -188,12 +188,12 @@ impl Field {
                 }
                 Self::String { mut role, is_huffman, mut left } => {
                     let part = take(&mut bytes, &mut left);
-                    if role == Role::AuthorityValue {
+                    if role == HpackStringRole::AuthorityValue {
                         part.fill(if is_huffman { HUFFMAN_X } else { b'X' });
-                    } else if role == Role::AuthorityName
+                    } else if role == HpackStringRole::AuthorityName
                         && !AUTHORITY_HEADER[..AUTHORITY_HEADER.len() - left].ends_with(part)
                     {
-                        role = Role::OtherName;
+                        role = HpackStringRole::OtherName;
                     }
                     Self::in_string(role, is_huffman, left)
                 }
@@ -220,13 +220,13 @@ impl Field {
                 match byte & mask {
                     index if index == mask => Self::LongIndex { has_value },
                     _ if !has_value => Self::Start,
-                    0 => Self::Length(Role::AuthorityName),
-                    AUTHORITY_INDEX => Self::Length(Role::AuthorityValue),
-                    _ => Self::Length(Role::OtherValue),
+                    0 => Self::Length(HpackStringRole::AuthorityName),
+                    AUTHORITY_INDEX => Self::Length(HpackStringRole::AuthorityValue),
+                    _ => Self::Length(HpackStringRole::OtherValue),
                 }
             }
             Self::LongIndex { .. } if high_bit => self,
-            Self::LongIndex { has_value: true } => Self::Length(Role::OtherValue),
+            Self::LongIndex { has_value: true } => Self::Length(HpackStringRole::OtherValue),
             Self::LongIndex { has_value: false } => Self::Start,
             Self::Length(role) if low_bits == 0x7f => {
                 Self::LongLength { role, is_huffman: high_bit, len: low_bits, shift: 0 }
@@ -244,17 +244,18 @@ impl Field {
         }
     }
 
-    fn new_string(role: Role, is_huffman: bool, len: usize) -> Self {
-        let is_other = role == Role::AuthorityName && (is_huffman || len != AUTHORITY_HEADER.len());
-        Self::in_string(if is_other { Role::OtherName } else { role }, is_huffman, len)
+    fn new_string(role: HpackStringRole, is_huffman: bool, len: usize) -> Self {
+        let is_other =
+            role == HpackStringRole::AuthorityName && (is_huffman || len != AUTHORITY_HEADER.len());
+        Self::in_string(if is_other { HpackStringRole::OtherName } else { role }, is_huffman, len)
     }
 
-    fn in_string(role: Role, is_huffman: bool, left: usize) -> Self {
+    fn in_string(role: HpackStringRole, is_huffman: bool, left: usize) -> Self {
         match role {
             _ if left > 0 => Self::String { role, is_huffman, left },
-            Role::AuthorityName => Self::Length(Role::AuthorityValue),
-            Role::OtherName => Self::Length(Role::OtherValue),
-            Role::AuthorityValue | Role::OtherValue => Self::Start,
+            HpackStringRole::AuthorityName => Self::Length(HpackStringRole::AuthorityValue),
+            HpackStringRole::OtherName => Self::Length(HpackStringRole::OtherValue),
+            HpackStringRole::AuthorityValue | HpackStringRole::OtherValue => Self::Start,
         }
     }
 }
@@ -306,7 +307,7 @@ mod tests {
     fn only_the_authority_changes_however_the_bytes_arrive() {
         let expected = connection(b'X', HUFFMAN_X);
         for len in 1..=expected.len() {
-            let (mut frames, mut bytes) = (Frames::new(), connection(b':', 0xb9));
+            let (mut frames, mut bytes) = (FrameScanner::new(), connection(b':', 0xb9));
             bytes.chunks_mut(len).for_each(|part| frames.rewrite(part));
             assert_eq!(bytes, expected, "in parts of {len}");
         }
@@ -319,7 +320,7 @@ mod tests {
             for (byte, len) in [(0, 1), (0x0a, 1), (0x7f, 1), (0xff, 1), (0xff, 20)] {
                 let mut bytes = good.clone();
                 bytes[at..].iter_mut().take(len).for_each(|old| *old = byte);
-                Frames::new().rewrite(&mut bytes);
+                FrameScanner::new().rewrite(&mut bytes);
             }
         }
     }

@@ -22,9 +22,11 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
-use super::authority::AnyAuthority;
-use super::memory::{Answer, Call, Chunk, Connection, Counted};
-use super::round::Calls;
+use super::authority::AuthorityRewriter;
+use super::memory::{
+    CallReservation, Connection, MeteredReply, ResponseChunk, StreamingResponseBody,
+};
+use super::round::CallSource;
 
 /// Calls of one connection at a time, waiting receives among them.
 const STREAMS_MAX: u32 = 16_384;
@@ -37,21 +39,21 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A call that is counted, but has not started.
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedCall {
     pub head: Parts,
-    pub body: Received,
-    pub respond: SendResponse<Chunk>,
-    pub call: Arc<Call>,
+    pub body: Http2RequestBody,
+    pub respond: SendResponse<ResponseChunk>,
+    pub call: Arc<CallReservation>,
 }
 
-pub(crate) struct Http2<S> {
-    pub streams: h2::server::Connection<AnyAuthority<S>, Chunk>,
+pub(crate) struct Http2Connection<S> {
+    pub streams: h2::server::Connection<AuthorityRewriter<S>, ResponseChunk>,
     memory: Arc<Connection>,
     /// Each refusal of a call that is not written yet has a clone.
     refusals: Arc<()>,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Http2<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
     pub(crate) async fn open(
         stream: S,
         budget: MemoryBudget,
@@ -62,29 +64,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2<S> {
             .max_header_list_size(HEADERS_LEN_MAX)
             .initial_window_size(budget.grpc_call_window() as u32)
             .initial_connection_window_size(budget.grpc_connection_window() as u32)
-            .handshake(AnyAuthority::new(stream))
+            .handshake(AuthorityRewriter::new(stream))
             .await?;
         Ok(Self { streams, memory, refusals: Arc::default() })
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Calls for Http2<S> {
-    type Call = Accepted;
+impl<S: AsyncRead + AsyncWrite + Unpin> CallSource for Http2Connection<S> {
+    type Call = AcceptedCall;
     type End = Result<(), h2::Error>;
 
-    fn is_long(call: &Accepted) -> bool {
+    fn is_long(call: &AcceptedCall) -> bool {
         delivers_messages(call.head.uri.path())
     }
 
     fn poll_calls(
         &mut self,
         context: &mut Context<'_>,
-        calls: &mut VecDeque<Accepted>,
+        calls: &mut VecDeque<AcceptedCall>,
     ) -> Poll<Self::End> {
         while let Some((request, mut respond)) = ready!(self.streams.poll_accept(context)?) {
             let (head, body) = request.into_parts();
             match self.memory.call(&head.headers) {
-                Ok(call) => calls.push_back(Accepted { head, body: Received(body), respond, call }),
+                Ok(call) => calls.push_back(AcceptedCall {
+                    head,
+                    body: Http2RequestBody(body),
+                    respond,
+                    call,
+                }),
                 Err(_) if Arc::strong_count(&self.refusals) > UNREAD_REJECTIONS_MAX => {
                     return Poll::Ready(Err(h2::Reason::ENHANCE_YOUR_CALM.into()));
                 }
@@ -116,9 +123,9 @@ pub(crate) async fn keep_alive(mut pings: PingPong, connection: &Connection) -> 
 }
 
 /// The body of a call.
-pub(crate) struct Received(RecvStream);
+pub(crate) struct Http2RequestBody(RecvStream);
 
-impl Body for Received {
+impl Body for Http2RequestBody {
     type Data = Bytes;
     type Error = h2::Error;
 
@@ -138,30 +145,33 @@ impl Body for Received {
 }
 
 /// Sends an answer as fast as the client takes it. Ends early if the client gives the call up.
-pub(crate) struct Sending(Option<Box<Transfer>>);
+pub(crate) struct SendResponseFuture(Option<Box<ResponseTransfer>>);
 
-struct Transfer {
-    stream: SendStream<Chunk>,
-    body: Answer<tonic::body::Body>,
+struct ResponseTransfer {
+    stream: SendStream<ResponseChunk>,
+    body: StreamingResponseBody<tonic::body::Body>,
     /// A part that waits until the client has taken most of the parts before it.
-    next: Option<Chunk>,
+    next: Option<ResponseChunk>,
     has_sent: bool,
 }
 
-impl Sending {
+impl SendResponseFuture {
     /// `reply` is `None` if the client has given the call up.
-    pub(crate) fn new(mut respond: SendResponse<Chunk>, reply: Option<Counted>) -> Self {
+    pub(crate) fn new(
+        mut respond: SendResponse<ResponseChunk>,
+        reply: Option<MeteredReply>,
+    ) -> Self {
         // An error means that the client has given the call up.
         Self(reply.and_then(|reply| Self::start(&mut respond, reply).ok()?))
     }
 
     /// Sends the headers. Returns the rest of the answer, if that may have to wait.
     fn start(
-        respond: &mut SendResponse<Chunk>,
-        reply: Counted,
-    ) -> Result<Option<Box<Transfer>>, h2::Error> {
+        respond: &mut SendResponse<ResponseChunk>,
+        reply: MeteredReply,
+    ) -> Result<Option<Box<ResponseTransfer>>, h2::Error> {
         match reply {
-            Counted::One(message) => {
+            MeteredReply::One(message) => {
                 let mut head = Response::new(());
                 *head.headers_mut() = one_header(CONTENT_TYPE, GRPC_CONTENT_TYPE);
                 let mut stream = respond.send_response(head, false)?;
@@ -169,7 +179,7 @@ impl Sending {
                 let success = one_header(Status::GRPC_STATUS, HeaderValue::from_static("0"));
                 stream.send_trailers(success).map(|()| None)
             }
-            Counted::Stream(answer) => {
+            MeteredReply::Stream(answer) => {
                 let (head, body) = answer.into_parts();
                 let mut head = Response::from_parts(head, ());
                 if body.is_end_stream() {
@@ -177,7 +187,7 @@ impl Sending {
                     return respond.send_response(head, true).map(|_| None);
                 }
                 let stream = respond.send_response(head, false)?;
-                Ok(Some(Box::new(Transfer { stream, body, next: None, has_sent: false })))
+                Ok(Some(Box::new(ResponseTransfer { stream, body, next: None, has_sent: false })))
             }
         }
     }
@@ -200,7 +210,7 @@ fn keep_until_written(headers: &mut HeaderMap, call: impl Send + 'static) {
     status.set_sensitive(true);
 }
 
-impl Future for Sending {
+impl Future for SendResponseFuture {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -209,7 +219,7 @@ impl Future for Sending {
     }
 }
 
-impl Transfer {
+impl ResponseTransfer {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         let Self { stream, body, next, has_sent } = self;
         loop {

@@ -1,4 +1,4 @@
-//! The part of the [`Pools`] that the gRPC port holds: calls, long requests, and answers that clients
+//! The part of the [`MemoryPools`] that the gRPC port holds: calls, long requests, and answers that clients
 //! have not read.
 
 use std::collections::HashMap;
@@ -21,7 +21,10 @@ use skua_protocol::service::ConnectionId;
 use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage, give_way, room};
 use skua_protocol::sync::lock;
 use skua_remoting::descriptors;
-use skua_remoting::pool::{Lease, Pace, Pool, Pools, SMALL_REQUEST_LEN_MAX, Stalled, WaitsFor};
+use skua_remoting::pool::{
+    BlockedOn, ConnectionStalled, MemoryLease, MemoryPool, MemoryPools, SMALL_REQUEST_LEN_MAX,
+    StallDetector,
+};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
@@ -47,18 +50,18 @@ const PROGRESS_BYTES_MIN: usize = 4096;
 const EVICTION_SCAN_INTERVAL_MS: u64 = 100;
 
 /// All connections of the port.
-pub(crate) struct Connections {
+pub(crate) struct ConnectionTable {
     open: Mutex<HashMap<u64, Arc<Connection>>>,
     next: AtomicU64,
     /// Calls that have not ended.
     calls: AtomicU64,
     budget: MemoryBudget,
-    pools: Pools,
+    pools: MemoryPools,
     started: Instant,
     /// The holder of the most connections when there was no place, and until when this counts.
     refused: Mutex<Option<(u64, QuotaOwner)>>,
     trials: AuthThrottle,
-    /// The bytes of [`Work`]. They count by user, because they may stay after their connection is closed.
+    /// The bytes of [`WorkReservation`]. They count by user, because they may stay after their connection is closed.
     work: FairQuota,
 }
 
@@ -66,7 +69,7 @@ pub(crate) struct Connection {
     id: u64,
     holder: Mutex<QuotaOwner>,
     /// Bytes of its calls and their buffers.
-    calls: Mutex<Lease>,
+    calls: Mutex<MemoryLease>,
     /// Bytes that are reserved for long requests.
     reserved: AtomicU64,
     /// Bytes that the client has to read.
@@ -75,7 +78,7 @@ pub(crate) struct Connection {
     /// check of the paces.
     received: AtomicU64,
     sent: AtomicU64,
-    paces: Mutex<[Pace; 2]>,
+    paces: Mutex<[StallDetector; 2]>,
     /// Each request that waits for its reservation has a clone.
     waiting: Arc<()>,
     /// Each reserved request that has not come in full has a clone.
@@ -89,11 +92,11 @@ pub(crate) struct Connection {
     was_read: Notify,
     closing: Notify,
     idle: Notify,
-    all: Arc<Connections>,
+    all: Arc<ConnectionTable>,
 }
 
-impl Connections {
-    pub(crate) fn new(budget: MemoryBudget, pools: Pools) -> Arc<Self> {
+impl ConnectionTable {
+    pub(crate) fn new(budget: MemoryBudget, pools: MemoryPools) -> Arc<Self> {
         Arc::new(Self {
             open: Mutex::default(),
             next: AtomicU64::new(1),
@@ -278,10 +281,10 @@ impl Connection {
     }
 
     /// Fails if the connection is too slow while others wait for its memory.
-    fn check_paces(&self, now: Instant) -> Result<(), Stalled> {
+    fn check_paces(&self, now: Instant) -> Result<(), ConnectionStalled> {
         let [requests, answers] = &mut *lock(&self.paces);
         let [sends, reads] = [&self.unfinished, &self.unwritten].map(|parts| {
-            if Arc::strong_count(parts) > 1 { WaitsFor::Client } else { WaitsFor::Server }
+            if Arc::strong_count(parts) > 1 { BlockedOn::Client } else { BlockedOn::Server }
         });
         requests.note(self.reserved.load(Relaxed), self.received.swap(0, Relaxed), sends, now);
         answers.note(self.unread.load(Relaxed), self.sent.swap(0, Relaxed), reads, now);
@@ -349,7 +352,10 @@ impl Connection {
     }
 
     /// A call with these headers begins, if there is memory for it.
-    pub(crate) fn call(self: &Arc<Self>, headers: &HeaderMap) -> Result<Arc<Call>, Status> {
+    pub(crate) fn call(
+        self: &Arc<Self>,
+        headers: &HeaderMap,
+    ) -> Result<Arc<CallReservation>, Status> {
         let len = CALL_OVERHEAD_BYTES
             + headers.values().map(|value| HEADER_OVERHEAD_BYTES + value.len() as u64).sum::<u64>();
         let pool = &self.all.pools.short_requests;
@@ -360,27 +366,27 @@ impl Connection {
         self.hold(len);
         self.all.calls.fetch_add(1, Relaxed);
         let (len, buffers) = (AtomicU64::new(len), AtomicU64::new(0));
-        Ok(Arc::new(Call { of: self.clone(), len, buffers, request: Mutex::default() }))
+        Ok(Arc::new(CallReservation { of: self.clone(), len, buffers, request: Mutex::default() }))
     }
 }
 
 /// The memory that a call uses until its answer is written.
-pub(crate) struct Call {
+pub(crate) struct CallReservation {
     of: Arc<Connection>,
     len: AtomicU64,
     buffers: AtomicU64,
-    request: Mutex<Option<Arc<LongRequest>>>,
+    request: Mutex<Option<Arc<LargeRequestReservation>>>,
 }
 
-impl Call {
+impl CallReservation {
     pub(crate) fn connection(&self) -> &Connection {
         &self.of
     }
 
-    fn set_request(&self, lease: Option<Lease>) {
+    fn set_request(&self, lease: Option<MemoryLease>) {
         let request = lease.map(|lease| {
             self.of.reserved.fetch_add(lease.bytes(), Relaxed);
-            Arc::new(LongRequest { of: self.of.clone(), lease })
+            Arc::new(LargeRequestReservation { of: self.of.clone(), lease })
         });
         *lock(&self.request) = request;
     }
@@ -393,22 +399,22 @@ impl Call {
     }
 }
 
-impl Drop for Call {
+impl Drop for CallReservation {
     fn drop(&mut self) {
         self.of.all.calls.fetch_sub(1, Relaxed);
         self.of.free(*self.len.get_mut() + *self.buffers.get_mut());
     }
 }
 
-impl CallMemory for Call {
+impl CallMemory for CallReservation {
     fn reserve(&self, bytes: usize) -> Result<MemoryReservation, String> {
-        let Connections { work, pools, .. } = &*self.of.all;
+        let ConnectionTable { work, pools, .. } = &*self.of.all;
         let (len, holder) = (bytes as u64, self.of.holder());
         if !work.has_room(pools.short_requests.limit(), &holder, len) {
             return Err(why_refused(&pools.short_requests, len));
         }
         self.of.hold(len);
-        Ok(Box::new(Work { of: self.of.clone(), len, _share: work.take(holder, len) }))
+        Ok(Box::new(WorkReservation { of: self.of.clone(), len, _share: work.take(holder, len) }))
     }
 
     fn of_request(&self) -> MemoryReservation {
@@ -417,12 +423,12 @@ impl CallMemory for Call {
 }
 
 /// The reservation for a long message of a request.
-struct LongRequest {
+struct LargeRequestReservation {
     of: Arc<Connection>,
-    lease: Lease,
+    lease: MemoryLease,
 }
 
-impl Drop for LongRequest {
+impl Drop for LargeRequestReservation {
     fn drop(&mut self) {
         self.of.reserved.fetch_sub(self.lease.bytes(), Relaxed);
         self.of.received.fetch_add(self.lease.bytes(), Relaxed);
@@ -430,13 +436,13 @@ impl Drop for LongRequest {
 }
 
 /// Bytes of work that a call has caused.
-struct Work {
+struct WorkReservation {
     of: Arc<Connection>,
     len: u64,
     _share: QuotaPermit,
 }
 
-impl Drop for Work {
+impl Drop for WorkReservation {
     fn drop(&mut self) {
         self.of.free(self.len);
     }
@@ -444,14 +450,14 @@ impl Drop for Work {
 
 /// The buffer of a stream that stays open. The gRPC library never makes it shorter than the longest message.
 #[derive(Default)]
-struct Buffer {
+struct BufferReservation {
     longest: usize,
     counted: usize,
 }
 
-impl Buffer {
+impl BufferReservation {
     /// Counts the buffer until the call ends.
-    fn count(&mut self, call: &Call) {
+    fn count(&mut self, call: &CallReservation) {
         if self.longest > self.counted {
             let more = (self.longest - self.counted) as u64;
             call.of.hold(more);
@@ -461,7 +467,7 @@ impl Buffer {
     }
 }
 
-fn why_refused(pool: &Pool, wanted: u64) -> String {
+fn why_refused(pool: &MemoryPool, wanted: u64) -> String {
     pool.count_wait();
     let (limit, name) = (pool.limit(), pool.name());
     format!(
@@ -470,19 +476,19 @@ fn why_refused(pool: &Pool, wanted: u64) -> String {
     )
 }
 
-fn refuse(pool: &Pool, wanted: usize) -> Status {
+fn refuse(pool: &MemoryPool, wanted: usize) -> Status {
     Status::resource_exhausted(why_refused(pool, wanted as u64))
 }
 
 /// Finds the messages in the body of a request: `| 1 flag | 4 length | message |`…
 #[derive(Default)]
-struct Messages {
+struct MessageFramer {
     head: [u8; 5],
     head_len: usize,
     left: usize,
 }
 
-impl Messages {
+impl MessageFramer {
     /// Returns the lengths of the messages that begin here: of all, and of the longest.
     fn read(&mut self, mut data: &[u8]) -> (usize, usize) {
         let (mut all, mut longest) = (0, 0);
@@ -512,32 +518,37 @@ impl Messages {
 }
 
 /// The first data of a long message, which waits for the reservation of the whole message.
-struct Reserving {
+struct PendingReservation {
     frame: Frame<Bytes>,
     len: u64,
-    lease: Lease,
+    lease: MemoryLease,
     /// A clone of [`Connection::waiting`].
     place: Option<Arc<()>>,
 }
 
 /// The body of a request. A long message is reserved with its whole length as soon as it begins.
-pub(crate) struct Request<B> {
+pub(crate) struct MeteredRequestBody<B> {
     inner: B,
-    call: Arc<Call>,
-    messages: Messages,
-    buffer: Buffer,
+    call: Arc<CallReservation>,
+    messages: MessageFramer,
+    buffer: BufferReservation,
     message_max: usize,
     is_long_lived: bool,
     /// Bytes since the pause was last measured from the beginning.
     came: usize,
     pause: Option<Pin<Box<Sleep>>>,
-    reserving: Option<Box<Reserving>>,
+    reserving: Option<Box<PendingReservation>>,
     /// A clone of [`Connection::unfinished`].
     unfinished: Option<Arc<()>>,
 }
 
-impl<B> Request<B> {
-    pub(crate) fn new(inner: B, call: Arc<Call>, message_max: usize, is_long_lived: bool) -> Self {
+impl<B> MeteredRequestBody<B> {
+    pub(crate) fn new(
+        inner: B,
+        call: Arc<CallReservation>,
+        message_max: usize,
+        is_long_lived: bool,
+    ) -> Self {
         let (messages, buffer) = <_>::default();
         let (pause, reserving, unfinished) = (None, None, None);
         let message_max = message_max.min(call.of.all.budget.long_requests());
@@ -614,7 +625,7 @@ impl<B> Request<B> {
     }
 }
 
-impl<B> Body for Request<B>
+impl<B> Body for MeteredRequestBody<B>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
@@ -655,7 +666,7 @@ where
                 self.call.set_request(None);
                 (self.pause, self.unfinished) = (None, None);
                 let lease = self.call.of.all.pools.long_requests.lease();
-                let reserving = Reserving { frame, len: len as u64, lease, place: None };
+                let reserving = PendingReservation { frame, len: len as u64, lease, place: None };
                 self.reserving = Some(Box::new(reserving));
                 Poll::Ready(ready!(self.poll_reserved(context))?.map(Ok))
             }
@@ -669,12 +680,12 @@ where
 }
 
 /// Bytes that the client has to read.
-struct Unread {
+struct UnreadBytes {
     of: Arc<Connection>,
-    lease: Lease,
+    lease: MemoryLease,
 }
 
-impl Unread {
+impl UnreadBytes {
     fn new(of: &Arc<Connection>, len: usize) -> Self {
         let (len, mut lease) = (len as u64, of.all.pools.answers.lease());
         lease.set(len);
@@ -685,7 +696,7 @@ impl Unread {
     }
 }
 
-impl Drop for Unread {
+impl Drop for UnreadBytes {
     fn drop(&mut self) {
         let len = self.lease.bytes();
         let before = self.of.unread.fetch_sub(len, Relaxed);
@@ -696,29 +707,30 @@ impl Drop for Unread {
 }
 
 /// A part of an answer, until it is written to the socket.
-pub(crate) struct Chunk {
+pub(crate) struct ResponseChunk {
     data: Bytes,
-    _unread: Unread,
+    _unread: UnreadBytes,
     /// A clone of [`Connection::unwritten`].
     _unwritten: Arc<()>,
     /// The library keeps the state of the stream until its parts are written.
-    call: Arc<Call>,
+    call: Arc<CallReservation>,
 }
 
-impl Chunk {
+impl ResponseChunk {
     /// Counts `data`. If it `is_new`, nothing has counted it before, so it is refused when the pool is
     /// far too full.
-    fn new(data: Bytes, call: &Arc<Call>, is_new: bool) -> Result<Self, Status> {
+    fn new(data: Bytes, call: &Arc<CallReservation>, is_new: bool) -> Result<Self, Status> {
         let pool = &call.of.all.pools.answers;
         if is_new && pool.held() > 2 * pool.limit() {
             return Err(refuse(pool, data.len()));
         }
-        let (_unread, _unwritten) = (Unread::new(&call.of, data.len()), call.of.unwritten.clone());
+        let (_unread, _unwritten) =
+            (UnreadBytes::new(&call.of, data.len()), call.of.unwritten.clone());
         Ok(Self { data, _unread, _unwritten, call: call.clone() })
     }
 }
 
-impl Buf for Chunk {
+impl Buf for ResponseChunk {
     fn remaining(&self) -> usize {
         self.data.remaining()
     }
@@ -735,23 +747,24 @@ impl Buf for Chunk {
 }
 
 /// A [`Reply`] whose memory counts until it is written.
-pub(crate) enum Counted {
-    One(Chunk),
-    Stream(Box<Response<Answer<tonic::body::Body>>>),
+pub(crate) enum MeteredReply {
+    One(ResponseChunk),
+    Stream(Box<Response<StreamingResponseBody<tonic::body::Body>>>),
 }
 
-impl Counted {
-    pub(crate) fn new(reply: Reply, call: &Arc<Call>, has_messages: bool) -> Self {
+impl MeteredReply {
+    pub(crate) fn new(reply: Reply, call: &Arc<CallReservation>, has_messages: bool) -> Self {
         match reply {
             Reply::One(data) => {
                 let is_new = data.len() > SMALL_REQUEST_LEN_MAX;
                 let refused = |status: Status| Self::new(status.into(), call, false);
-                Chunk::new(data, call, is_new).map_or_else(refused, Self::One)
+                ResponseChunk::new(data, call, is_new).map_or_else(refused, Self::One)
             }
             Reply::Stream(answer) => {
                 let kept = answer.extensions().get().map_or(0, |RetainedBytes(bytes)| *bytes);
-                let count =
-                    |body| Answer::new(body, call.clone(), kept).with_messages(has_messages);
+                let count = |body| {
+                    StreamingResponseBody::new(body, call.clone(), kept).with_messages(has_messages)
+                };
                 Self::Stream(Box::new(answer.map(count)))
             }
         }
@@ -759,21 +772,21 @@ impl Counted {
 }
 
 /// The body of an answer with several parts.
-pub(crate) struct Answer<B> {
+pub(crate) struct StreamingResponseBody<B> {
     inner: B,
-    call: Arc<Call>,
+    call: Arc<CallReservation>,
     /// Bytes that the answer keeps besides its next part.
-    kept: Option<Unread>,
-    buffer: Buffer,
+    kept: Option<UnreadBytes>,
+    buffer: BufferReservation,
     /// Bytes of its parts so far.
     len: u64,
     has_messages: bool,
 }
 
-impl<B> Answer<B> {
-    pub(crate) fn new(inner: B, call: Arc<Call>, kept: usize) -> Self {
-        let kept = (kept > 0).then(|| Unread::new(&call.of, kept));
-        let buffer = Buffer {
+impl<B> StreamingResponseBody<B> {
+    pub(crate) fn new(inner: B, call: Arc<CallReservation>, kept: usize) -> Self {
+        let kept = (kept > 0).then(|| UnreadBytes::new(&call.of, kept));
+        let buffer = BufferReservation {
             longest: if kept.is_some() { STREAM_BUFFER_BYTES_MIN } else { 0 },
             counted: 0,
         };
@@ -786,18 +799,18 @@ impl<B> Answer<B> {
     }
 }
 
-impl<B> Body for Answer<B>
+impl<B> Body for StreamingResponseBody<B>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    type Data = Chunk;
+    type Data = ResponseChunk;
     type Error = Box<dyn Error + Send + Sync>;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Chunk>, Self::Error>>> {
+    ) -> Poll<Option<Result<Frame<ResponseChunk>, Self::Error>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) else {
             // The client has read all that there is.
             if self.len > 0 && !self.has_messages {
@@ -822,7 +835,7 @@ where
         } else {
             data.len() > SMALL_REQUEST_LEN_MAX
         };
-        let chunk = Chunk::new(data, &self.call, is_new)?;
+        let chunk = ResponseChunk::new(data, &self.call, is_new)?;
         self.buffer.longest = self.buffer.longest.max(chunk.data.len());
         Poll::Ready(Some(Ok(Frame::data(chunk))))
     }

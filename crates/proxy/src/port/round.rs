@@ -31,7 +31,7 @@ pub(crate) fn is_open() -> bool {
 }
 
 /// A connection with calls.
-pub(crate) trait Calls {
+pub(crate) trait CallSource {
     type Call;
     type End;
 
@@ -65,13 +65,13 @@ impl Wake for ConnectionWaker {
     }
 }
 
-pub(crate) struct Rounds<C: Calls> {
+pub(crate) struct CallScheduler<C: CallSource> {
     pub connection: C,
     /// Calls that have not started.
     waiting: VecDeque<C::Call>,
 }
 
-impl<C: Calls> Rounds<C> {
+impl<C: CallSource> CallScheduler<C> {
     pub(crate) fn new(connection: C) -> Self {
         Self { connection, waiting: VecDeque::new() }
     }
@@ -180,7 +180,7 @@ mod tests {
     /// Has these calls at first, and ends when all have started.
     struct Burst(Vec<u32>);
 
-    impl Calls for Burst {
+    impl CallSource for Burst {
         type Call = u32;
         type End = ();
 
@@ -205,7 +205,9 @@ mod tests {
             })
         };
         let rounds = Cell::new(0);
-        Rounds::new(Burst((0..200).collect())).run(answer, || rounds.set(rounds.get() + 1)).await;
+        CallScheduler::new(Burst((0..200).collect()))
+            .run(answer, || rounds.set(rounds.get() + 1))
+            .await;
         let expected: Vec<_> = (0..200).map(|call| (call, true)).collect();
         assert_eq!(*lock(&started), expected);
         assert!(rounds.get() > 200 / CALLS_PER_ROUND_MAX && !is_open());

@@ -5,13 +5,13 @@ use skua_protocol::sync::lock;
 use tokio::time::Instant;
 
 use super::Connection;
-use super::memory::Held;
-use crate::under_way::Ticket;
-use crate::{Exchange, Metrics, PROGRESS_BYTES};
+use super::memory::MemoryUsage;
+use crate::under_way::ResponseContext;
+use crate::{PROGRESS_BYTES, RemotingMetrics, RequestMetricKey};
 
 /// Counts of one wake-up, added to the shared metrics at its end.
 #[derive(Default)]
-pub(super) struct Tally {
+pub(super) struct LocalCounters {
     pub requests: u64,
     pub one_way: u64,
     pub answers: u64,
@@ -20,34 +20,36 @@ pub(super) struct Tally {
     /// The values that this connection last added to the gauges.
     pub in_flight_shown: u64,
     buffered_shown: u64,
-    series: Option<Series>,
+    series: Option<RequestBatchTiming>,
 }
 
 /// Equal requests that were read together and answered one after the other. They are timed once, so
 /// that a single request costs neither a look at the clock nor a lock.
-struct Series {
-    exchange: Exchange,
+struct RequestBatchTiming {
+    exchange: RequestMetricKey,
     read_at: Instant,
     requests: u32,
 }
 
 impl Connection {
-    pub(super) fn count_answer(&mut self, ticket: &Ticket, response_code: i32) {
-        let Ticket { code: request_code, one_way: is_one_way, has_waited, read_at, .. } = *ticket;
-        let exchange = Exchange { request_code, response_code, is_one_way, has_waited };
+    pub(super) fn count_answer(&mut self, ticket: &ResponseContext, response_code: i32) {
+        let ResponseContext {
+            code: request_code, one_way: is_one_way, has_waited, read_at, ..
+        } = *ticket;
+        let exchange = RequestMetricKey { request_code, response_code, is_one_way, has_waited };
         match &mut self.tally.series {
             Some(last) if last.exchange == exchange && last.read_at == read_at => {
                 last.requests += 1
             }
             last => {
-                let ended = last.replace(Series { exchange, read_at, requests: 1 });
+                let ended = last.replace(RequestBatchTiming { exchange, read_at, requests: 1 });
                 self.count_series(ended);
             }
         }
     }
 
-    fn count_series(&self, series: Option<Series>) {
-        let Some(Series { exchange, read_at, requests }) = series else { return };
+    fn count_series(&self, series: Option<RequestBatchTiming>) {
+        let Some(RequestBatchTiming { exchange, read_at, requests }) = series else { return };
         // Only known codes are counted, so that a client cannot make the table grow.
         if self.shared().is_server && RequestCode::from_i32(exchange.request_code).is_some() {
             let took_ms = read_at.elapsed().as_millis() as i64;
@@ -85,33 +87,40 @@ impl Connection {
             return;
         }
         self.paused = paused;
-        Metrics::shift(&self.metrics().connections_paused_now, (!paused).into(), paused.into());
-        Metrics::add(&self.metrics().pauses, paused.into());
+        RemotingMetrics::shift(
+            &self.metrics().connections_paused_now,
+            (!paused).into(),
+            paused.into(),
+        );
+        RemotingMetrics::add(&self.metrics().pauses, paused.into());
     }
 
     /// Adds the counts of this wake-up to the shared metrics.
     pub(super) fn account(&mut self, now: Instant) {
         let (read, queued) = (self.read.held() as u64, self.write.held() as u64);
-        let held = Held { read, queued, written: self.tally.bytes_out, is_paused: self.paused };
+        let held =
+            MemoryUsage { read, queued, written: self.tally.bytes_out, is_paused: self.paused };
         self.memory.end(&self.registration.shared.limits.pools, held, now);
         self.show_buffered(read + queued);
         let buffered_shown = self.tally.buffered_shown;
-        let tally =
-            std::mem::replace(&mut self.tally, Tally { buffered_shown, ..Tally::default() });
+        let tally = std::mem::replace(
+            &mut self.tally,
+            LocalCounters { buffered_shown, ..LocalCounters::default() },
+        );
         self.count_series(tally.series);
         let in_flight = self.requests_in_flight() as u64;
         let metrics = self.metrics();
-        Metrics::add(&metrics.requests, tally.requests);
-        Metrics::add(&metrics.one_way_requests, tally.one_way);
-        Metrics::add(&metrics.answers, tally.answers);
-        Metrics::add(&metrics.bytes_in, tally.bytes_in);
-        Metrics::add(&metrics.bytes_out, tally.bytes_out);
-        Metrics::shift(&metrics.requests_in_flight_now, tally.in_flight_shown, in_flight);
+        RemotingMetrics::add(&metrics.requests, tally.requests);
+        RemotingMetrics::add(&metrics.one_way_requests, tally.one_way);
+        RemotingMetrics::add(&metrics.answers, tally.answers);
+        RemotingMetrics::add(&metrics.bytes_in, tally.bytes_in);
+        RemotingMetrics::add(&metrics.bytes_out, tally.bytes_out);
+        RemotingMetrics::shift(&metrics.requests_in_flight_now, tally.in_flight_shown, in_flight);
         self.tally.in_flight_shown = in_flight;
     }
 
     pub(super) fn show_buffered(&mut self, buffered: u64) {
         let before = std::mem::replace(&mut self.tally.buffered_shown, buffered);
-        Metrics::shift(&self.metrics().buffered_bytes_now, before, buffered);
+        RemotingMetrics::shift(&self.metrics().buffered_bytes_now, before, buffered);
     }
 }

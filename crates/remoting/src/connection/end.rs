@@ -4,16 +4,16 @@ use std::io;
 
 use skua_protocol::frame::FrameError;
 
-use super::{Connection, Tally};
-use crate::Metrics;
-use crate::pool::Stalled;
-use crate::proxy_protocol::PreambleError;
+use super::{Connection, LocalCounters};
+use crate::RemotingMetrics;
+use crate::pool::ConnectionStalled;
+use crate::proxy_protocol::ProxyHeaderError;
 use crate::tls;
 use crate::wrong_port::Protocol;
 
 /// The reason why a connection ended. The text appears in the log and in the errors of open calls.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum End {
+pub(super) enum CloseReason {
     #[error("closed by the other side")]
     PeerClosed,
     #[error("closed by the other side inside a frame, {0} bytes of it read")]
@@ -25,7 +25,7 @@ pub(super) enum End {
     #[error("bad frame: {0}")]
     Frame(#[from] FrameError),
     #[error("bad preamble: {0}")]
-    Preamble(#[from] PreambleError),
+    Preamble(#[from] ProxyHeaderError),
     #[error("a TLS handshake, which this port does not serve")]
     TlsRefused,
     #[error("no TLS handshake, and only TLS is served")]
@@ -37,7 +37,7 @@ pub(super) enum End {
     #[error("no TLS handshake within {0} ms")]
     HandshakeTime(u64),
     #[error("{0}")]
-    Stalled(#[from] Stalled),
+    Stalled(#[from] ConnectionStalled),
     #[error("it speaks another protocol and is served elsewhere")]
     OtherProtocol,
     #[error("{}", .0.advice())]
@@ -50,35 +50,38 @@ pub(super) enum End {
 
 impl Connection {
     /// Removes the connection from the gauges and logs why it ended.
-    pub(super) fn finish(&mut self, end: &End) {
+    pub(super) fn finish(&mut self, end: &CloseReason) {
         self.set_paused(false);
         self.show_buffered(0);
         self.shared().end_handshake(self.link());
         let metrics = self.metrics();
         let client = self.peer.remote_addr();
         match end {
-            End::TlsUnready(error) => {
+            CloseReason::TlsUnready(error) => {
                 tracing::error!(%client, %error, "a client wants TLS, which cannot be served");
             }
-            End::TlsRefused | End::PlainRefused | End::Handshake(_) | End::HandshakeTime(_) => {
-                Metrics::add(&metrics.tls_failures, 1);
-                Metrics::add(&metrics.bad_input, 1);
+            CloseReason::TlsRefused
+            | CloseReason::PlainRefused
+            | CloseReason::Handshake(_)
+            | CloseReason::HandshakeTime(_) => {
+                RemotingMetrics::add(&metrics.tls_failures, 1);
+                RemotingMetrics::add(&metrics.bad_input, 1);
                 tracing::warn!(%client, cause = %end, "connection closed");
             }
-            End::Stalled(_) => tracing::warn!(%client, cause = %end, "connection closed"),
-            End::Frame(_) | End::Preamble(_) => {
-                Metrics::add(&metrics.bad_input, 1);
+            CloseReason::Stalled(_) => tracing::warn!(%client, cause = %end, "connection closed"),
+            CloseReason::Frame(_) | CloseReason::Preamble(_) => {
+                RemotingMetrics::add(&metrics.bad_input, 1);
                 tracing::warn!(%client, cause = %end, "connection closed");
             }
-            End::WrongPort(_) => Metrics::add(&metrics.bad_input, 1),
-            End::Idle(_) => {
-                Metrics::add(&metrics.idle_closes, 1);
+            CloseReason::WrongPort(_) => RemotingMetrics::add(&metrics.bad_input, 1),
+            CloseReason::Idle(_) => {
+                RemotingMetrics::add(&metrics.idle_closes, 1);
                 tracing::debug!(%client, cause = %end, "connection closed");
             }
             _ => tracing::debug!(%client, cause = %end, "connection closed"),
         }
-        Metrics::shift(&metrics.requests_in_flight_now, self.tally.in_flight_shown, 0);
-        self.tally = Tally::default();
+        RemotingMetrics::shift(&metrics.requests_in_flight_now, self.tally.in_flight_shown, 0);
+        self.tally = LocalCounters::default();
         self.link().end(end.to_string().into());
     }
 }

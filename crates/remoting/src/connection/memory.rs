@@ -1,4 +1,4 @@
-//! The part of the [`Pools`] that one connection holds.
+//! The part of the [`MemoryPools`] that one connection holds.
 
 use std::task::{Context, Poll};
 
@@ -6,9 +6,11 @@ use skua_protocol::Command;
 use skua_protocol::share::keeping;
 use tokio::time::Instant;
 
-use crate::pool::{Lease, Pace, Pools, SMALL_REQUEST_LEN_MAX, Stalled, WaitsFor};
-use crate::shared::Registration;
-use crate::under_way::Ticket;
+use crate::pool::{
+    BlockedOn, ConnectionStalled, MemoryLease, MemoryPools, SMALL_REQUEST_LEN_MAX, StallDetector,
+};
+use crate::shared::ConnectionRegistration;
+use crate::under_way::ResponseContext;
 
 /// The longest request with a filter: its expression, and the rest of its header.
 const FILTER_REQUEST_LEN_MAX: usize = (64 << 10) + SMALL_REQUEST_LEN_MAX;
@@ -16,9 +18,9 @@ const FILTER_REQUEST_LEN_MAX: usize = (64 << 10) + SMALL_REQUEST_LEN_MAX;
 const REQUEST_OVERHEAD: u64 = 1024;
 
 #[derive(Default)]
-pub(super) struct Memory {
+pub(super) struct ConnectionMemory {
     /// Made at their first use, because many connections never hold anything.
-    leases: Option<Box<Leases>>,
+    leases: Option<Box<MemoryLeases>>,
     /// Bytes of unanswered requests. The leases follow at the end of each wake-up, so a request
     /// that is answered at once never touches a pool.
     long_bytes: u64,
@@ -31,33 +33,33 @@ pub(super) struct Memory {
     moved: u64,
 }
 
-struct Leases {
+struct MemoryLeases {
     /// The reservation for the frame that is being read.
-    frame: Lease,
-    long_requests: Lease,
-    short_requests: Lease,
-    answers: Lease,
-    turn: Lease,
-    request_pace: Pace,
-    answer_pace: Pace,
+    frame: MemoryLease,
+    long_requests: MemoryLease,
+    short_requests: MemoryLease,
+    answers: MemoryLease,
+    turn: MemoryLease,
+    request_pace: StallDetector,
+    answer_pace: StallDetector,
 }
 
-impl Leases {
-    fn new(pools: &Pools) -> Box<Self> {
+impl MemoryLeases {
+    fn new(pools: &MemoryPools) -> Box<Self> {
         Box::new(Self {
             frame: pools.long_requests.lease(),
             long_requests: pools.long_requests.lease(),
             short_requests: pools.short_requests.lease(),
             answers: pools.answers.lease(),
             turn: pools.answers.lease(),
-            request_pace: Pace::default(),
-            answer_pace: Pace::default(),
+            request_pace: StallDetector::default(),
+            answer_pace: StallDetector::default(),
         })
     }
 }
 
 /// The state of a connection at the end of a wake-up.
-pub(super) struct Held {
+pub(super) struct MemoryUsage {
     /// Bytes of the read buffer.
     pub read: u64,
     /// Bytes of the write queue.
@@ -66,13 +68,13 @@ pub(super) struct Held {
     pub is_paused: bool,
 }
 
-impl Memory {
-    fn leases(&mut self, pools: &Pools) -> &mut Leases {
-        self.leases.get_or_insert_with(|| Leases::new(pools))
+impl ConnectionMemory {
+    fn leases(&mut self, pools: &MemoryPools) -> &mut MemoryLeases {
+        self.leases.get_or_insert_with(|| MemoryLeases::new(pools))
     }
 
     /// Begins a wake-up.
-    pub(crate) fn begin(&mut self, cx: &Context<'_>, of: &Registration, share: u64) {
+    pub(crate) fn begin(&mut self, cx: &Context<'_>, of: &ConnectionRegistration, share: u64) {
         (self.share, self.wants_turn) = (share, false);
         if let Some(leases) = self.leases.as_mut().filter(|leases| leases.frame.is_waiting()) {
             // A connection that is paused for another reason must also see that it holds bytes.
@@ -85,7 +87,7 @@ impl Memory {
     pub(crate) fn poll_frame(
         &mut self,
         cx: &Context<'_>,
-        of: &Registration,
+        of: &ConnectionRegistration,
         len: usize,
         read: usize,
     ) -> Poll<usize> {
@@ -101,7 +103,11 @@ impl Memory {
     }
 
     /// Lets a long answer of `len` bytes count until its body is dropped, if it is for a proxy's client.
-    pub(crate) fn count_answer(of: &Registration, mut answer: Command, len: usize) -> Command {
+    pub(crate) fn count_answer(
+        of: &ConnectionRegistration,
+        mut answer: Command,
+        len: usize,
+    ) -> Command {
         if of.shared.proxied_for.is_some() && len > SMALL_REQUEST_LEN_MAX {
             let mut lease = of.shared.limits.pools.long_requests.lease();
             lease.set(len as u64);
@@ -119,7 +125,7 @@ impl Memory {
     }
 
     /// Returns true if the connection may make long answers in this wake-up. Otherwise it is woken.
-    pub(crate) fn has_turn(&mut self, cx: &Context<'_>, of: &Registration) -> bool {
+    pub(crate) fn has_turn(&mut self, cx: &Context<'_>, of: &ConnectionRegistration) -> bool {
         // A proxy's client has only short answers for a broker.
         if of.shared.proxied_for.is_some() {
             return true;
@@ -129,19 +135,19 @@ impl Memory {
     }
 
     /// Counts the write queue before the end of the wake-up.
-    pub(crate) fn count_answers(&mut self, pools: &Pools, queued: usize) {
+    pub(crate) fn count_answers(&mut self, pools: &MemoryPools, queued: usize) {
         self.leases(pools).answers.set(queued as u64);
     }
 
     /// Counts a request that is not answered at once.
-    pub(crate) fn hold(&mut self, ticket: &Ticket) {
+    pub(crate) fn hold(&mut self, ticket: &ResponseContext) {
         match ticket.bytes as u64 {
             bytes if is_long(ticket) => self.long_bytes += bytes,
             bytes => self.short_bytes += bytes + REQUEST_OVERHEAD,
         }
     }
 
-    pub(crate) fn release(&mut self, ticket: &Ticket) {
+    pub(crate) fn release(&mut self, ticket: &ResponseContext) {
         match ticket.bytes as u64 {
             bytes if is_long(ticket) => {
                 self.long_bytes -= bytes;
@@ -157,14 +163,14 @@ impl Memory {
     }
 
     /// Ends a wake-up, and tells the pools what the connection holds.
-    pub(crate) fn end(&mut self, pools: &Pools, held: Held, now: Instant) {
+    pub(crate) fn end(&mut self, pools: &MemoryPools, held: MemoryUsage, now: Instant) {
         let moved = std::mem::take(&mut self.moved);
         if self.leases.is_none()
             && self.long_bytes + self.short_bytes + held.read + held.queued == 0
         {
             return;
         }
-        let leases = self.leases.get_or_insert_with(|| Leases::new(pools));
+        let leases = self.leases.get_or_insert_with(|| MemoryLeases::new(pools));
         let frame = leases.frame.bytes();
         let unreserved = if frame > 0 { 0 } else { held.read };
         leases.long_requests.set(self.long_bytes);
@@ -178,13 +184,13 @@ impl Memory {
             pools.short_requests.count_wait();
         }
         let reads = frame > 0 && !held.is_paused;
-        let waits_for = if reads { WaitsFor::Client } else { WaitsFor::Server };
+        let waits_for = if reads { BlockedOn::Client } else { BlockedOn::Server };
         leases.request_pace.note(frame + self.long_bytes, moved, waits_for, now);
-        leases.answer_pace.note(held.queued, held.written, WaitsFor::Client, now);
+        leases.answer_pace.note(held.queued, held.written, BlockedOn::Client, now);
     }
 
     /// The time of the next [`check`](Self::check).
-    pub(crate) fn due(&self, pools: &Pools, now: Instant) -> Option<Instant> {
+    pub(crate) fn due(&self, pools: &MemoryPools, now: Instant) -> Option<Instant> {
         let leases = self.leases.as_ref()?;
         // Nothing wakes the connection when its share grows.
         let share = self.was_over_share.then(|| now + pools.short_requests.recheck());
@@ -193,7 +199,11 @@ impl Memory {
     }
 
     /// Fails if the connection is too slow while others wait for its memory.
-    pub(crate) fn check(&mut self, pools: &Pools, now: Instant) -> Result<(), Stalled> {
+    pub(crate) fn check(
+        &mut self,
+        pools: &MemoryPools,
+        now: Instant,
+    ) -> Result<(), ConnectionStalled> {
         let Some(leases) = &mut self.leases else { return Ok(()) };
         leases.request_pace.check(&pools.long_requests, now)?;
         leases.answer_pace.check(&pools.answers, now)
@@ -201,6 +211,6 @@ impl Memory {
 }
 
 /// Whether an unanswered request must leave its pool soon. A long poll may stay, also with a long filter.
-fn is_long(ticket: &Ticket) -> bool {
+fn is_long(ticket: &ResponseContext) -> bool {
     ticket.bytes > if ticket.needs_turn() { FILTER_REQUEST_LEN_MAX } else { SMALL_REQUEST_LEN_MAX }
 }

@@ -20,7 +20,7 @@ const FILE_LEN_MAX: u64 = 4 << 20;
 
 /// The reason why a file has no usable key or certificate.
 #[derive(Debug, thiserror::Error)]
-pub enum FileError {
+pub enum TlsFileError {
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error("{}: {len} bytes, the most is {FILE_LEN_MAX}", path.display())]
@@ -42,26 +42,26 @@ pub enum FileError {
     Key { path: PathBuf, source: rustls::Error },
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, FileError> {
-    let io = |source| FileError::Io { path: path.to_owned(), source };
+fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
+    let io = |source| TlsFileError::Io { path: path.to_owned(), source };
     let len = fs::metadata(path).map_err(io)?.len();
     if len > FILE_LEN_MAX {
-        return Err(FileError::TooLong { path: path.to_owned(), len });
+        return Err(TlsFileError::TooLong { path: path.to_owned(), len });
     }
     fs::read(path).map_err(io)
 }
 
-fn broken(path: &Path, error: &pem::Error) -> FileError {
-    FileError::Pem { path: path.to_owned(), cause: error.to_string() }
+fn broken(path: &Path, error: &pem::Error) -> TlsFileError {
+    TlsFileError::Pem { path: path.to_owned(), cause: error.to_string() }
 }
 
 /// Reads all certificates of a file, in the order of the file.
-pub(crate) fn certs(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
+pub(crate) fn certs(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     let text = read(path)?;
     let certs: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     let certs = certs.map_err(|error| broken(path, &error))?;
     if certs.is_empty() {
-        return Err(FileError::NoCert { path: path.to_owned() });
+        return Err(TlsFileError::NoCert { path: path.to_owned() });
     }
     Ok(certs)
 }
@@ -83,16 +83,17 @@ pub(crate) fn not_after(cert: &[u8]) -> Option<Millis> {
     since_1970.as_millis().try_into().ok().map(Millis)
 }
 
-fn key(path: &Path, password: Option<&str>) -> Result<PrivateKeyDer<'static>, FileError> {
+fn key(path: &Path, password: Option<&str>) -> Result<PrivateKeyDer<'static>, TlsFileError> {
     let text = read(path)?;
-    let no_key = || FileError::NoKey { path: path.to_owned() };
+    let no_key = || TlsFileError::NoKey { path: path.to_owned() };
     if let Some(encrypted) = encrypted_key(&text) {
-        let encrypted = encrypted.ok_or_else(|| FileError::Pem {
+        let encrypted = encrypted.ok_or_else(|| TlsFileError::Pem {
             path: path.to_owned(),
             cause: "the encrypted key is no base64".into(),
         })?;
-        let password = password.ok_or_else(|| FileError::NoPassword { path: path.to_owned() })?;
-        let decrypt = |cause: pkcs8::Error| FileError::Decrypt {
+        let password =
+            password.ok_or_else(|| TlsFileError::NoPassword { path: path.to_owned() })?;
+        let decrypt = |cause: pkcs8::Error| TlsFileError::Decrypt {
             path: path.to_owned(),
             cause: cause.to_string(),
         };
@@ -133,7 +134,7 @@ pub(crate) fn certified(own: &KeyFiles, keys: [&'static str; 2]) -> Result<Certi
     let key = provider()
         .key_provider
         .load_private_key(der)
-        .map_err(|source| FileError::Key { path: key_path.clone(), source })?;
+        .map_err(|source| TlsFileError::Key { path: key_path.clone(), source })?;
     let certified = CertifiedKey::new(certs, key);
     match certified.keys_match() {
         Err(rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch)) => {
@@ -145,12 +146,12 @@ pub(crate) fn certified(own: &KeyFiles, keys: [&'static str; 2]) -> Result<Certi
 }
 
 /// Files that are watched for changes of their time and length.
-pub(crate) struct Watched {
+pub(crate) struct WatchedFiles {
     paths: Vec<PathBuf>,
     seen: Vec<Option<(SystemTime, u64)>>,
 }
 
-impl Watched {
+impl WatchedFiles {
     pub(crate) fn new<'a>(paths: impl IntoIterator<Item = &'a Option<PathBuf>>) -> Self {
         let paths: Vec<_> = paths.into_iter().flatten().cloned().collect();
         let seen = look(&paths);

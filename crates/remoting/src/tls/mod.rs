@@ -2,7 +2,7 @@
 //! first byte tells which it is. Certificates come from PEM files and are loaded again when the
 //! files change.
 //!
-//! [`ServerTls`] accepts connections and [`ClientTls`] makes them. Both return a [`Stream`]. Access
+//! [`ServerTls`] accepts connections and [`ClientTls`] makes them. Both return a [`MaybeTlsStream`]. Access
 //! rights are not decided here.
 
 mod files;
@@ -24,11 +24,13 @@ use skua_protocol::sync::lock;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use files::Watched;
-use verify::{AnyClient, AnyServer, KnownClients, KnownServers};
+use files::WatchedFiles;
+use verify::{
+    AcceptAnyClientCert, AcceptAnyServerCert, TrustedClientVerifier, TrustedServerVerifier,
+};
 
-pub use files::FileError;
-pub use stream::Stream;
+pub use files::TlsFileError;
+pub use stream::MaybeTlsStream;
 
 /// The first byte of a TLS handshake. No PROXY preamble begins with it, and no frame, because the
 /// frame would be too long.
@@ -36,7 +38,7 @@ pub const TLS_HANDSHAKE_BYTE: u8 = 0x16;
 
 /// `tls.server.mode`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mode {
+pub enum TlsMode {
     /// TLS is refused.
     Disabled,
     /// Plain connections and TLS are served.
@@ -66,7 +68,7 @@ pub struct KeyFiles {
 
 #[derive(Clone, Debug, Default)]
 pub struct ServerTlsOptions {
-    pub mode: Mode,
+    pub mode: TlsMode,
     /// Test mode (`tls.test.mode.enable`): the server makes its own certificate and accepts any
     /// client.
     pub test: bool,
@@ -92,7 +94,7 @@ pub enum TlsError {
     #[error("{key} is needed")]
     Missing { key: &'static str },
     #[error(transparent)]
-    File(#[from] FileError),
+    File(#[from] TlsFileError),
     #[error("{path} and {cert} do not belong together", path = key.display(), cert = cert.display())]
     Mismatch { key: PathBuf, cert: PathBuf },
     #[error("TLS: {0}")]
@@ -111,22 +113,22 @@ pub struct ServerTls {
     options: ServerTlsOptions,
     config: ArcSwapOption<ServerConfig>,
     certificate_end: Mutex<Option<Millis>>,
-    watched: Mutex<Watched>,
+    watched: Mutex<WatchedFiles>,
 }
 
 impl ServerTls {
     /// Reads the files. In test mode, the certificate is made for the first TLS client.
     pub fn new(options: ServerTlsOptions) -> Result<Arc<Self>, TlsError> {
-        let watched = Watched::new([&options.own.key, &options.own.cert, &options.trust]);
+        let watched = WatchedFiles::new([&options.own.key, &options.own.cert, &options.trust]);
         let (config, certificate_end) = (ArcSwapOption::empty(), Mutex::default());
         let tls = Self { config, certificate_end, watched: Mutex::new(watched), options };
-        if tls.options.mode != Mode::Disabled && !tls.options.test {
+        if tls.options.mode != TlsMode::Disabled && !tls.options.test {
             tls.config.store(Some(Arc::new(tls.load()?)));
         }
         Ok(Arc::new(tls))
     }
 
-    pub fn mode(&self) -> Mode {
+    pub fn mode(&self) -> TlsMode {
         self.options.mode
     }
 
@@ -138,7 +140,7 @@ impl ServerTls {
     /// Loads the files again if one has changed; returns `None` otherwise. After an error, the old
     /// certificates stay in use.
     pub fn refresh(&self) -> Option<Result<(), TlsError>> {
-        if self.options.mode == Mode::Disabled || self.options.test {
+        if self.options.mode == TlsMode::Disabled || self.options.test {
             return None;
         }
         let mut watched = lock(&self.watched);
@@ -181,9 +183,11 @@ impl ServerTls {
                 let trust =
                     trust.as_ref().ok_or(TlsError::Missing { key: "tls.server.trustCertPath" })?;
                 let roots = files::certs(trust)?;
-                versions.with_client_cert_verifier(Arc::new(KnownClients::new(roots, mandatory)?))
+                versions.with_client_cert_verifier(Arc::new(TrustedClientVerifier::new(
+                    roots, mandatory,
+                )?))
             }
-            _ => versions.with_client_cert_verifier(Arc::new(AnyClient { mandatory })),
+            _ => versions.with_client_cert_verifier(Arc::new(AcceptAnyClientCert { mandatory })),
         };
         let ends = own.cert.iter().filter_map(|cert| files::not_after(cert));
         *lock(&self.certificate_end) = ends.min().filter(|_| !test);
@@ -195,9 +199,9 @@ impl ServerTls {
     }
 
     /// Accepts a TLS connection. A plain connection is an error.
-    pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<MaybeTlsStream> {
         let config = self.config().map_err(io::Error::other)?;
-        let mut stream = Stream::accept(socket, Bytes::new(), config);
+        let mut stream = MaybeTlsStream::accept(socket, Bytes::new(), config);
         stream.established().await?;
         Ok(stream)
     }
@@ -207,7 +211,7 @@ impl ServerTls {
 pub struct ClientTls {
     options: ClientTlsOptions,
     config: ArcSwapOption<ClientConfig>,
-    watched: Mutex<Watched>,
+    watched: Mutex<WatchedFiles>,
 }
 
 impl std::fmt::Debug for ClientTls {
@@ -224,7 +228,7 @@ impl std::fmt::Debug for ServerTls {
 
 impl ClientTls {
     pub fn new(options: ClientTlsOptions) -> Result<Arc<Self>, TlsError> {
-        let watched = Watched::new([&options.own.key, &options.own.cert, &options.trust]);
+        let watched = WatchedFiles::new([&options.own.key, &options.own.cert, &options.trust]);
         let tls = Self { config: ArcSwapOption::empty(), watched: Mutex::new(watched), options };
         tls.config.store(Some(Arc::new(tls.load()?)));
         Ok(Arc::new(tls))
@@ -251,9 +255,9 @@ impl ClientTls {
         {
             let trust =
                 trust.as_ref().ok_or(TlsError::Missing { key: "tls.client.trustCertPath" })?;
-            Arc::new(KnownServers::new(files::certs(trust)?)?)
+            Arc::new(TrustedServerVerifier::new(files::certs(trust)?)?)
         } else {
-            Arc::new(AnyServer)
+            Arc::new(AcceptAnyServerCert)
         };
         let config = versions.dangerous().with_custom_certificate_verifier(verifier);
         if *test || *own == KeyFiles::default() {
@@ -264,13 +268,14 @@ impl ClientTls {
     }
 
     /// Connects by TLS. `addr` is the `host:port` of the server.
-    pub async fn connect(&self, socket: TcpStream, addr: &str) -> io::Result<Stream> {
+    pub async fn connect(&self, socket: TcpStream, addr: &str) -> io::Result<MaybeTlsStream> {
         let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
         let config = self.config.load_full().ok_or_else(|| io::Error::other("no TLS"))?;
-        let stream = TlsConnector::from(config).connect(name, stream::Replay::new(socket)).await?;
-        Ok(Stream::tls(stream.into()))
+        let stream =
+            TlsConnector::from(config).connect(name, stream::PrefixedStream::new(socket)).await?;
+        Ok(MaybeTlsStream::tls(stream.into()))
     }
 }
 

@@ -14,18 +14,18 @@ use tokio::net::TcpStream;
 use tokio_rustls::{Accept, TlsAcceptor, TlsStream};
 
 /// A socket whose first bytes were already read. They are returned first.
-pub(crate) struct Replay {
+pub(crate) struct PrefixedStream {
     before: Bytes,
     socket: TcpStream,
 }
 
-impl Replay {
+impl PrefixedStream {
     pub(crate) fn new(socket: TcpStream) -> Self {
         Self { before: Bytes::new(), socket }
     }
 }
 
-impl AsyncRead for Replay {
+impl AsyncRead for PrefixedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -44,7 +44,7 @@ impl AsyncRead for Replay {
     }
 }
 
-impl AsyncWrite for Replay {
+impl AsyncWrite for PrefixedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -76,47 +76,47 @@ impl AsyncWrite for Replay {
 
 /// The two ends of a connection.
 #[derive(Clone, Copy)]
-struct Ends {
+struct ConnectionAddrs {
     local: Option<SocketAddr>,
 }
 
 /// The bytes of a connection, after decryption if it uses TLS.
-pub struct Stream {
-    kind: Kind,
-    ends: Ends,
+pub struct MaybeTlsStream {
+    kind: StreamKind,
+    ends: ConnectionAddrs,
 }
 
-enum Kind {
+enum StreamKind {
     Plain(TcpStream),
     /// A TLS handshake in progress. Reads and writes continue it.
-    Accepting(Box<Accept<Replay>>),
-    Tls(Box<TlsStream<Replay>>),
+    Accepting(Box<Accept<PrefixedStream>>),
+    Tls(Box<TlsStream<PrefixedStream>>),
     /// The handshake failed.
     Failed,
 }
 
-impl Stream {
+impl MaybeTlsStream {
     pub fn plain(socket: TcpStream) -> Self {
-        let ends = Ends { local: socket.local_addr().ok() };
-        Self { kind: Kind::Plain(socket), ends }
+        let ends = ConnectionAddrs { local: socket.local_addr().ok() };
+        Self { kind: StreamKind::Plain(socket), ends }
     }
 
-    pub(crate) fn tls(stream: TlsStream<Replay>) -> Self {
-        let ends = Ends { local: stream.get_ref().0.socket.local_addr().ok() };
-        Self { kind: Kind::Tls(Box::new(stream)), ends }
+    pub(crate) fn tls(stream: TlsStream<PrefixedStream>) -> Self {
+        let ends = ConnectionAddrs { local: stream.get_ref().0.socket.local_addr().ok() };
+        Self { kind: StreamKind::Tls(Box::new(stream)), ends }
     }
 
     /// Accepts a TLS connection whose first bytes, `before`, were already read.
     pub(crate) fn accept(socket: TcpStream, before: Bytes, config: Arc<ServerConfig>) -> Self {
-        let ends = Ends { local: socket.local_addr().ok() };
-        let accept = TlsAcceptor::from(config).accept(Replay { before, socket });
-        Self { kind: Kind::Accepting(Box::new(accept)), ends }
+        let ends = ConnectionAddrs { local: socket.local_addr().ok() };
+        let accept = TlsAcceptor::from(config).accept(PrefixedStream { before, socket });
+        Self { kind: StreamKind::Accepting(Box::new(accept)), ends }
     }
 
     /// Changes a plain connection to TLS. `before` was already read. Does nothing if TLS is in use.
     pub(crate) fn start_tls(&mut self, before: Bytes, config: Arc<ServerConfig>) {
-        self.kind = match std::mem::replace(&mut self.kind, Kind::Failed) {
-            Kind::Plain(socket) => Self::accept(socket, before, config).kind,
+        self.kind = match std::mem::replace(&mut self.kind, StreamKind::Failed) {
+            StreamKind::Plain(socket) => Self::accept(socket, before, config).kind,
             other => other,
         };
     }
@@ -139,15 +139,15 @@ impl Stream {
 
     fn socket(&self) -> Option<&TcpStream> {
         match &self.kind {
-            Kind::Plain(socket) => Some(socket),
-            Kind::Tls(stream) => Some(&stream.get_ref().0.socket),
-            Kind::Accepting(_) | Kind::Failed => None,
+            StreamKind::Plain(socket) => Some(socket),
+            StreamKind::Tls(stream) => Some(&stream.get_ref().0.socket),
+            StreamKind::Accepting(_) | StreamKind::Failed => None,
         }
     }
 
     /// Returns true during the TLS handshake.
     pub(crate) fn is_accepting(&self) -> bool {
-        matches!(self.kind, Kind::Accepting(_))
+        matches!(self.kind, StreamKind::Accepting(_))
     }
 
     /// Waits for the end of the TLS handshake.
@@ -156,14 +156,14 @@ impl Stream {
     }
 
     fn poll_established(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Kind::Accepting(accept) = &mut self.kind else { return Poll::Ready(Ok(())) };
+        let StreamKind::Accepting(accept) = &mut self.kind else { return Poll::Ready(Ok(())) };
         match ready!(Pin::new(accept).poll(cx)) {
             Ok(stream) => {
-                self.kind = Kind::Tls(Box::new(stream.into()));
+                self.kind = StreamKind::Tls(Box::new(stream.into()));
                 Poll::Ready(Ok(()))
             }
             Err(error) => {
-                self.kind = Kind::Failed;
+                self.kind = StreamKind::Failed;
                 let why = format!("TLS handshake: {error}");
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, why)))
             }
@@ -175,7 +175,7 @@ fn failed() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the TLS handshake has failed")
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for MaybeTlsStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -183,14 +183,14 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         ready!(self.poll_established(cx))?;
         match &mut self.kind {
-            Kind::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
-            Kind::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
-            Kind::Accepting(_) | Kind::Failed => Poll::Ready(Err(failed())),
+            StreamKind::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
+            StreamKind::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
+            StreamKind::Accepting(_) | StreamKind::Failed => Poll::Ready(Err(failed())),
         }
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for MaybeTlsStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -198,9 +198,9 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_established(cx))?;
         match &mut self.kind {
-            Kind::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
-            Kind::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Kind::Accepting(_) | Kind::Failed => Poll::Ready(Err(failed())),
+            StreamKind::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
+            StreamKind::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+            StreamKind::Accepting(_) | StreamKind::Failed => Poll::Ready(Err(failed())),
         }
     }
 
@@ -211,9 +211,9 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_established(cx))?;
         match &mut self.kind {
-            Kind::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
-            Kind::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
-            Kind::Accepting(_) | Kind::Failed => Poll::Ready(Err(failed())),
+            StreamKind::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
+            StreamKind::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            StreamKind::Accepting(_) | StreamKind::Failed => Poll::Ready(Err(failed())),
         }
     }
 
@@ -223,18 +223,18 @@ impl AsyncWrite for Stream {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.kind {
-            Kind::Plain(socket) => Pin::new(socket).poll_flush(cx),
-            Kind::Tls(stream) => Pin::new(stream).poll_flush(cx),
+            StreamKind::Plain(socket) => Pin::new(socket).poll_flush(cx),
+            StreamKind::Tls(stream) => Pin::new(stream).poll_flush(cx),
             // Nothing has been written yet.
-            Kind::Accepting(_) | Kind::Failed => Poll::Ready(Ok(())),
+            StreamKind::Accepting(_) | StreamKind::Failed => Poll::Ready(Ok(())),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.kind {
-            Kind::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
-            Kind::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
-            Kind::Accepting(_) | Kind::Failed => Poll::Ready(Ok(())),
+            StreamKind::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
+            StreamKind::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+            StreamKind::Accepting(_) | StreamKind::Failed => Poll::Ready(Ok(())),
         }
     }
 }

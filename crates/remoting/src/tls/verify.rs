@@ -65,9 +65,9 @@ fn is_trusted_itself(
 }
 
 #[derive(Debug)]
-pub(crate) struct AnyServer;
+pub(crate) struct AcceptAnyServerCert;
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for AcceptAnyServerCert {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -83,18 +83,18 @@ impl ServerCertVerifier for AnyServer {
 }
 
 #[derive(Debug)]
-pub(crate) struct KnownServers {
+pub(crate) struct TrustedServerVerifier {
     trusted: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
 }
 
-impl KnownServers {
+impl TrustedServerVerifier {
     pub(crate) fn new(trusted: Vec<CertificateDer<'static>>) -> Result<Self, TlsError> {
         Ok(Self { roots: roots(&trusted), trusted })
     }
 }
 
-impl ServerCertVerifier for KnownServers {
+impl ServerCertVerifier for TrustedServerVerifier {
     fn verify_server_cert(
         &self,
         cert: &CertificateDer<'_>,
@@ -121,11 +121,11 @@ impl ServerCertVerifier for KnownServers {
 }
 
 #[derive(Debug)]
-pub(crate) struct AnyClient {
+pub(crate) struct AcceptAnyClientCert {
     pub mandatory: bool,
 }
 
-impl ClientCertVerifier for AnyClient {
+impl ClientCertVerifier for AcceptAnyClientCert {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -147,13 +147,13 @@ impl ClientCertVerifier for AnyClient {
 }
 
 #[derive(Debug)]
-pub(crate) struct KnownClients {
+pub(crate) struct TrustedClientVerifier {
     trusted: Vec<CertificateDer<'static>>,
     chain: Arc<dyn ClientCertVerifier>,
     mandatory: bool,
 }
 
-impl KnownClients {
+impl TrustedClientVerifier {
     pub(crate) fn new(
         trusted: Vec<CertificateDer<'static>>,
         mandatory: bool,
@@ -165,7 +165,7 @@ impl KnownClients {
     }
 }
 
-impl ClientCertVerifier for KnownClients {
+impl ClientCertVerifier for TrustedClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.chain.root_hint_subjects()
     }

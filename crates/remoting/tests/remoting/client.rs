@@ -9,7 +9,7 @@ use skua_protocol::command::Command;
 use skua_protocol::request::GetMaxOffset;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Millis, ResponseCode};
-use skua_remoting::{CallError, Client, ClientOptions, Limits, Listener, Server};
+use skua_remoting::{CallError, Client, ClientOptions, Listener, Server, TransportLimits};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -19,7 +19,7 @@ fn client() -> Client {
 
 #[tokio::test]
 async fn concurrent_calls_share_one_connection() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let addr = running.addr().to_string();
     let client = client();
     let calls = (0..1000).map(|i| {
@@ -37,7 +37,7 @@ async fn concurrent_calls_share_one_connection() {
 
 #[tokio::test]
 async fn answers_find_their_calls_in_any_order() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let addr = running.addr().to_string();
     let client = client();
     let slow = tokio::spawn({
@@ -53,7 +53,7 @@ async fn answers_find_their_calls_in_any_order() {
 
 #[tokio::test]
 async fn a_call_without_an_answer_names_address_and_time() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let addr = running.addr().to_string();
     let client = client();
     let error = client.call(&addr, raw(PARK, ""), 30).await.expect_err("nothing answers");
@@ -80,14 +80,14 @@ async fn connecting_fails_with_the_cause() {
 
 #[tokio::test]
 async fn host_names_are_resolved() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let addr = format!("localhost:{}", running.addr().port());
     assert_eq!(client().call(&addr, raw(ECHO, "x"), 30_000).await.expect("an answer").body, "x");
 }
 
 #[tokio::test]
 async fn a_lost_connection_fails_its_calls_and_the_next_call_reconnects() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let addr = running.addr().to_string();
     let client = client();
     let parked = tokio::spawn({
@@ -129,7 +129,7 @@ async fn a_silent_server_does_not_hold_a_client_longer_than_asked() {
 
 #[tokio::test]
 async fn a_connection_without_answers_is_replaced() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let addr = running.server.local_addr().to_string();
     let client = Client::new(ClientOptions { limits_silence: true, ..ClientOptions::default() });
     let limit_ms = skua_remoting::DEAD_PEER_TIMEOUT.as_millis() as u64;
@@ -162,7 +162,7 @@ async fn go_away_is_an_error_and_the_next_call_takes_a_new_connection() {
 
 #[tokio::test]
 async fn one_way_requests_arrive_before_the_client_closes() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let client = client();
     for _ in 0..100 {
         client.one_way(&running.addr().to_string(), raw(ECHO, "")).await.expect("queued");
@@ -174,7 +174,7 @@ async fn one_way_requests_arrive_before_the_client_closes() {
 
 #[tokio::test]
 async fn dropping_the_client_ends_its_connections() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let client = client();
     client.call(&running.addr().to_string(), raw(ECHO, ""), 30_000).await.expect("an answer");
     let metrics = running.metrics();
@@ -198,7 +198,7 @@ impl Service for Handler {
 
 #[tokio::test]
 async fn requests_of_the_server_go_to_the_handler() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let addr = running.addr().to_string();
     let client = Client::with_handler(ClientOptions::default(), Arc::new(Handler));
     let answer = client.call(&addr, raw(CALL_ME, "30000"), 30_000).await.expect("an answer");
@@ -207,7 +207,7 @@ async fn requests_of_the_server_go_to_the_handler() {
 
 #[tokio::test]
 async fn several_connections_take_turns() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let addr = running.addr().to_string();
     let client = Client::new(ClientOptions { connections_per_address: 3, ..Default::default() });
     for _ in 0..9 {

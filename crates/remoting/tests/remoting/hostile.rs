@@ -11,7 +11,7 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use skua_protocol::command::{Command, HeaderCodec};
 use skua_protocol::frame;
-use skua_remoting::Limits;
+use skua_remoting::TransportLimits;
 use tokio::io::AsyncWriteExt;
 
 fn encoded(opaque: i32, request: Command) -> BytesMut {
@@ -22,7 +22,7 @@ fn encoded(opaque: i32, request: Command) -> BytesMut {
 
 #[tokio::test]
 async fn rubbish_ends_its_connection_and_no_other() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut bystander = running.client().await;
     bystander.ask(1, raw(ECHO, "")).await;
     let rubbish: &[&[u8]] = &[
@@ -50,7 +50,7 @@ async fn rubbish_ends_its_connection_and_no_other() {
 #[tokio::test]
 async fn a_client_of_another_protocol_learns_the_right_port() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     for (start, port) in
         [("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "8081"), ("GET / HTTP/1.1\r\n", "9879")]
     {
@@ -91,7 +91,7 @@ async fn a_bad_client_causes_one_line_that_names_it_and_the_cause() {
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     // The server's tasks run on this test's thread.
     let _log_on_this_thread = tracing::subscriber::set_default(subscriber);
-    let running = start(Limits { connections_max: 1, ..Limits::default() });
+    let running = start(TransportLimits { connections_max: 1, ..TransportLimits::default() });
     let mut client = running.client().await;
     let own = client.socket.local_addr().expect("a bound socket").to_string();
     client.ask(1, raw(ECHO, "")).await;
@@ -129,7 +129,7 @@ fn damaged() -> impl Strategy<Value = Vec<u8>> {
 
 #[tokio::test]
 async fn noise_and_damaged_frames_leave_the_server_at_work() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut runner = TestRunner::deterministic();
     for _ in 0..500 {
         let bytes = damaged().new_tree(&mut runner).expect("a value").current();
@@ -148,7 +148,7 @@ async fn noise_and_damaged_frames_leave_the_server_at_work() {
 
 #[tokio::test]
 async fn requests_before_the_rubbish_are_answered() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut client = running.client().await;
     let mut bytes = encoded(1, raw(ECHO, "good"));
     bytes.extend_from_slice(b"\xff\xff\xff\xff");
@@ -161,7 +161,7 @@ async fn requests_before_the_rubbish_are_answered() {
 async fn a_client_that_does_not_read_is_not_read_and_costs_bounded_memory() {
     const ANSWER_LEN: usize = 100_000;
     const REQUESTS: usize = 20_000;
-    let limits = Limits { answer_bytes_queued_max: 1 << 20, ..Limits::default() };
+    let limits = TransportLimits { answer_bytes_queued_max: 1 << 20, ..TransportLimits::default() };
     let running = start(limits);
     let metrics = running.metrics();
     let client = running.client().await;
@@ -221,7 +221,8 @@ async fn a_client_that_does_not_read_is_not_read_and_costs_bounded_memory() {
 
 #[tokio::test]
 async fn requests_under_way_are_not_driven_on_for_a_client_that_does_not_read() {
-    let limits = Limits { answer_bytes_queued_max: 64 << 10, ..Limits::default() };
+    let limits =
+        TransportLimits { answer_bytes_queued_max: 64 << 10, ..TransportLimits::default() };
     let running = start(limits);
     let metrics = running.metrics();
     let mut client = running.client().await;
@@ -246,8 +247,8 @@ async fn requests_under_way_are_not_driven_on_for_a_client_that_does_not_read() 
 #[tokio::test]
 async fn a_connection_with_too_many_requests_under_way_is_not_read() {
     for limits in [
-        Limits { requests_in_flight_max: 8, ..Limits::default() },
-        Limits { request_bytes_in_flight_max: 8 * 5000, ..Limits::default() },
+        TransportLimits { requests_in_flight_max: 8, ..TransportLimits::default() },
+        TransportLimits { request_bytes_in_flight_max: 8 * 5000, ..TransportLimits::default() },
     ] {
         let running = start(limits);
         let metrics = running.metrics();
@@ -270,10 +271,10 @@ async fn a_connection_with_too_many_requests_under_way_is_not_read() {
 
 #[tokio::test]
 async fn notices_to_a_client_that_does_not_read_are_bounded() {
-    let limits = Limits {
+    let limits = TransportLimits {
         outgoing_bytes_queued_max: 1 << 20,
         answer_bytes_queued_max: 64 << 10,
-        ..Limits::default()
+        ..TransportLimits::default()
     };
     let running = start(limits);
     let mut client = running.client().await;
@@ -297,7 +298,7 @@ async fn notices_to_a_client_that_does_not_read_are_bounded() {
 
 #[tokio::test]
 async fn an_announced_length_reserves_no_memory() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let metrics = running.metrics();
     let mut clients = Vec::new();
     for _ in 0..50 {
@@ -312,7 +313,7 @@ async fn an_announced_length_reserves_no_memory() {
 
 #[tokio::test]
 async fn idle_connections_are_closed() {
-    let running = start(Limits { idle_ms_max: 1_000, ..Limits::default() });
+    let running = start(TransportLimits { idle_ms_max: 1_000, ..TransportLimits::default() });
     let mut silent = running.client().await;
     assert!(silent.receive().await.is_none());
     let mut once = running.client().await;
@@ -323,7 +324,7 @@ async fn idle_connections_are_closed() {
 
 #[tokio::test]
 async fn a_client_that_takes_no_answers_is_idle_too() {
-    let running = start(Limits { idle_ms_max: 1_000, ..Limits::default() });
+    let running = start(TransportLimits { idle_ms_max: 1_000, ..TransportLimits::default() });
     let mut client = running.client().await;
     for opaque in 0..200 {
         client.send(opaque, raw(BIG, "1000000")).await;
@@ -336,7 +337,7 @@ async fn a_client_that_takes_no_answers_is_idle_too() {
 
 #[tokio::test]
 async fn dripping_bytes_do_not_keep_a_connection_open() {
-    let running = start(Limits { idle_ms_max: 60, ..Limits::default() });
+    let running = start(TransportLimits { idle_ms_max: 60, ..TransportLimits::default() });
     let client = running.client().await;
     let (from, mut to) = client.socket.into_split();
     let dripping = tokio::spawn(async move {
@@ -355,7 +356,7 @@ async fn dripping_bytes_do_not_keep_a_connection_open() {
 #[tokio::test]
 async fn thousands_of_dripping_connections_leave_the_server_at_work() {
     const DRIPPING: u64 = 2000;
-    let running = start(Limits { idle_ms_max: 2_000, ..Limits::default() });
+    let running = start(TransportLimits { idle_ms_max: 2_000, ..TransportLimits::default() });
     let metrics = running.metrics();
     let mut dripping = Vec::new();
     for _ in 0..DRIPPING {
@@ -380,7 +381,7 @@ async fn thousands_of_dripping_connections_leave_the_server_at_work() {
 
 #[tokio::test]
 async fn a_proxy_preamble_names_the_client() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut v2 = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x10".to_vec();
     v2.extend([198, 51, 100, 7, 10, 0, 0, 1, 0x30, 0x39, 0x26, 0x94, 4, 0, 1, 0]);
     let v1 = b"PROXY TCP6 2001:db8::7 ::1 12345 9876\r\n".to_vec();

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::{RequestCode, frame};
-use skua_remoting::pool::Pools;
-use skua_remoting::{BindOptions, Limits, Listener, Server, ServerOptions};
+use skua_remoting::pool::MemoryPools;
+use skua_remoting::{BindOptions, Listener, Server, ServerOptions, TransportLimits};
 use tokio::runtime::Builder;
 
 use crate::common::*;
@@ -20,9 +20,9 @@ const BUDGET: MemoryBudget = MemoryBudget(64 << 20);
 /// No connection is closed, however busy the machine is.
 const NEVER: Duration = Duration::from_secs(3600);
 
-fn start_small(patience: Duration) -> (Running, Pools) {
-    let pools = Pools::with_patience(BUDGET, patience);
-    let limits = Limits { pools: pools.clone(), ..Limits::new(BUDGET) };
+fn start_small(patience: Duration) -> (Running, MemoryPools) {
+    let pools = MemoryPools::with_patience(BUDGET, patience);
+    let limits = TransportLimits { pools: pools.clone(), ..TransportLimits::new(BUDGET) };
     let listener = Listener::bind("127.0.0.1", 0, &BindOptions::new(BUDGET)).expect("a free port");
     let service = Arc::new(TestService::default());
     let options = ServerOptions { limits, ..ServerOptions::default() };
@@ -30,7 +30,7 @@ fn start_small(patience: Duration) -> (Running, Pools) {
     (Running { service, server }, pools)
 }
 
-async fn until_free(pools: &Pools) {
+async fn until_free(pools: &MemoryPools) {
     until("empty pools", || pools.all().iter().all(|pool| pool.held() == 0)).await;
 }
 

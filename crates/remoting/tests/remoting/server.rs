@@ -11,13 +11,15 @@ use bytes::BytesMut;
 use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::frame;
 use skua_protocol::{RequestCode, ResponseCode};
-use skua_remoting::{AnswerCodec, BindOptions, Limits, Listener, Proxies, Server, ServerOptions};
+use skua_remoting::{
+    BindOptions, Listener, ResponseCodec, Server, ServerOptions, TransportLimits, TrustedProxies,
+};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 #[tokio::test]
 async fn answers_come_in_any_order_with_the_opaque_of_their_request() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut client = running.client().await;
     client.send(1, raw(PARK, "one")).await;
     client.send(-2, raw(PARK, "two")).await;
@@ -34,7 +36,7 @@ async fn answers_come_in_any_order_with_the_opaque_of_their_request() {
 
 #[tokio::test]
 async fn every_round_of_requests_has_an_end_even_the_last_of_a_client_that_leaves() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let ended = || running.service.in_round.load(SeqCst) == 0;
     let mut client = running.client().await;
     client.send(1, raw(ECHO, "one")).await;
@@ -50,7 +52,7 @@ async fn every_round_of_requests_has_an_end_even_the_last_of_a_client_that_leave
 
 #[tokio::test]
 async fn a_pipelined_burst_is_answered_completely() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let client = running.client().await;
     let mut bytes = BytesMut::new();
     for opaque in 0..10_000 {
@@ -117,7 +119,8 @@ fn few_requests_are_answered_by_halves() {
 #[tokio::test]
 async fn a_long_poll_does_not_go_on_after_its_client_has_closed() {
     // At this limit the server reads nothing, so it has not read the end when the long poll is woken.
-    let running = start(Limits { requests_in_flight_max: 1, ..Limits::default() });
+    let running =
+        start(TransportLimits { requests_in_flight_max: 1, ..TransportLimits::default() });
     let (mut closing, mut other) = (running.client().await, running.client().await);
     closing.send(1, raw(PARK, "")).await;
     until("the parked request", || running.service.parked() == 1).await;
@@ -129,7 +132,8 @@ async fn a_long_poll_does_not_go_on_after_its_client_has_closed() {
 
 #[tokio::test]
 async fn pops_that_are_read_after_their_client_has_closed_are_refused() {
-    let running = start(Limits { requests_in_flight_max: 1, ..Limits::default() });
+    let running =
+        start(TransportLimits { requests_in_flight_max: 1, ..TransportLimits::default() });
     let (mut closing, mut other) = (running.client().await, running.client().await);
     let codes =
         [PARK_SEND, RequestCode::PopMessage as i32, RequestCode::PopLiteMessage as i32, ECHO];
@@ -148,7 +152,7 @@ async fn pops_that_are_read_after_their_client_has_closed_are_refused() {
 
 #[tokio::test]
 async fn one_way_requests_are_served_and_never_answered() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut client = running.client().await;
     let codes = [ECHO, 12345];
     for code in codes {
@@ -167,9 +171,9 @@ async fn one_way_requests_are_served_and_never_answered() {
 async fn both_header_codecs_are_read_and_answers_use_the_configured_one() {
     use HeaderCodec::{Binary, Json};
     for (answer_codec, for_json, for_binary) in [
-        (AnswerCodec::Json, Json, Json),
-        (AnswerCodec::Binary, Binary, Binary),
-        (AnswerCodec::SameAsRequest, Json, Binary),
+        (ResponseCodec::Json, Json, Json),
+        (ResponseCodec::Binary, Binary, Binary),
+        (ResponseCodec::SameAsRequest, Json, Binary),
     ] {
         let running = start_with(ServerOptions { answer_codec, ..Default::default() });
         let mut client = running.client().await;
@@ -183,7 +187,7 @@ async fn both_header_codecs_are_read_and_answers_use_the_configured_one() {
 
 #[tokio::test]
 async fn frames_may_arrive_byte_by_byte() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut client = running.client().await;
     let mut bytes = BytesMut::new();
     for (opaque, code) in [(1, ECHO), (2, BIG)] {
@@ -200,7 +204,7 @@ async fn frames_may_arrive_byte_by_byte() {
 
 #[tokio::test]
 async fn frames_of_many_megabytes_go_both_ways_among_small_ones() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let client = running.client().await;
     let bodies = [3, 15 << 20, 200_000, 0, 4096, 5 << 20, 130_000, 131_072, 9];
     let mut bytes = BytesMut::new();
@@ -231,7 +235,7 @@ async fn frames_of_many_megabytes_go_both_ways_among_small_ones() {
 
 #[tokio::test]
 async fn blocking_work_holds_up_nobody_and_may_end_in_a_later_answer() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut client = running.client().await;
     client.send(1, raw(BLOCK, "slow")).await;
     until("the job", || running.service.parked() == 1).await;
@@ -243,11 +247,11 @@ async fn blocking_work_holds_up_nobody_and_may_end_in_a_later_answer() {
 
 #[tokio::test]
 async fn a_full_blocking_pool_refuses_by_naming_its_limit() {
-    let limits = Limits {
+    let limits = TransportLimits {
         blocking_threads_max: 1,
         blocking_waiting_max: 1,
         blocking_per_connection_max: 8,
-        ..Limits::default()
+        ..TransportLimits::default()
     };
     let running = start(limits);
     let mut client = running.client().await;
@@ -271,8 +275,11 @@ async fn a_full_blocking_pool_refuses_by_naming_its_limit() {
 
 #[tokio::test]
 async fn one_connection_does_not_take_the_whole_blocking_pool() {
-    let limits =
-        Limits { blocking_threads_max: 2, blocking_per_connection_max: 1, ..Limits::default() };
+    let limits = TransportLimits {
+        blocking_threads_max: 2,
+        blocking_per_connection_max: 1,
+        ..TransportLimits::default()
+    };
     let running = start(limits);
     let (mut greedy, mut modest) = (running.client().await, running.client().await);
     for opaque in 1..=5 {
@@ -291,7 +298,7 @@ async fn one_connection_does_not_take_the_whole_blocking_pool() {
 
 #[tokio::test]
 async fn the_server_calls_its_client_on_the_same_connection() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut client = running.client().await;
     // The client's opaque may be the same as the server's.
     client.send(0, raw(CALL_ME, "30000")).await;
@@ -305,7 +312,7 @@ async fn the_server_calls_its_client_on_the_same_connection() {
 
 #[tokio::test]
 async fn a_call_to_a_client_times_out_and_its_late_answer_is_dropped() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut client = running.client().await;
     client.send(5, raw(CALL_ME, "20")).await;
     let call = client.answer().await;
@@ -318,7 +325,7 @@ async fn a_call_to_a_client_times_out_and_its_late_answer_is_dropped() {
 
 #[tokio::test]
 async fn a_notice_goes_out_one_way() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let mut client = running.client().await;
     client.send(5, raw(NOTIFY_ME, "")).await;
     let (mut notices, mut answers) = (0, 0);
@@ -335,7 +342,7 @@ async fn a_notice_goes_out_one_way() {
 
 #[tokio::test]
 async fn the_service_hears_of_each_end_once_and_its_peers_are_dead_then() {
-    let running = start(Limits::default());
+    let running = start(TransportLimits::default());
     let (mut leaving, mut sent_away) = (running.client().await, running.client().await);
     leaving.ask(1, raw(WHO, "")).await;
     sent_away.ask(1, raw(WHO, "")).await;
@@ -358,7 +365,7 @@ async fn the_service_hears_of_each_end_once_and_its_peers_are_dead_then() {
 
 #[tokio::test]
 async fn a_stop_serves_a_connection_until_it_has_no_open_request() {
-    let Running { service, server } = start(Limits::default());
+    let Running { service, server } = start(TransportLimits::default());
     let (addr, metrics) = (server.local_addr(), server.metrics().clone());
     let mut client = Raw::connect(addr).await;
     let mut idle = Raw::connect(addr).await;
@@ -386,7 +393,7 @@ async fn a_stop_serves_a_connection_until_it_has_no_open_request() {
 
 #[tokio::test]
 async fn a_stop_cuts_off_what_takes_too_long() {
-    let Running { service, server } = start(Limits::default());
+    let Running { service, server } = start(TransportLimits::default());
     let mut client = Raw::connect(server.local_addr()).await;
     client.send(1, raw(PARK, "")).await;
     until("the request", || service.parked() == 1).await;
@@ -397,7 +404,7 @@ async fn a_stop_cuts_off_what_takes_too_long() {
 
 #[tokio::test]
 async fn one_connection_more_than_the_limit_is_closed_at_once() {
-    let running = start(Limits { connections_max: 2, ..Limits::default() });
+    let running = start(TransportLimits { connections_max: 2, ..TransportLimits::default() });
     let (mut first, mut second) = (running.client().await, running.client().await);
     first.ask(1, raw(ECHO, "")).await;
     second.ask(1, raw(ECHO, "")).await;
@@ -439,7 +446,7 @@ async fn a_port_in_use_is_named_in_the_error() {
 #[tokio::test]
 async fn only_proxies_that_are_named_are_believed() {
     for (is_proxy, expected) in [(true, "192.0.2.1:5678"), (false, "127.0.0.1:")] {
-        let proxies = Proxies::Only(Arc::new(move |addr| is_proxy && addr.is_loopback()));
+        let proxies = TrustedProxies::Only(Arc::new(move |addr| is_proxy && addr.is_loopback()));
         let running = start_with(ServerOptions { proxies, ..Default::default() });
         let mut client = running.client().await;
         client.send_bytes(b"PROXY TCP4 192.0.2.1 192.0.2.2 5678 9876\r\n").await;

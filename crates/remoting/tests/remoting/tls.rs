@@ -12,9 +12,10 @@ use crate::common::*;
 use authority::{Authority, EXPIRED, Issued, VALID, self_signed};
 use skua_protocol::Command;
 use skua_remoting::tls::{
-    ClientAuth, ClientTls, ClientTlsOptions, KeyFiles, Mode, ServerTls, ServerTlsOptions, TlsError,
+    ClientAuth, ClientTls, ClientTlsOptions, KeyFiles, ServerTls, ServerTlsOptions, TlsError,
+    TlsMode,
 };
-use skua_remoting::{CallError, Client, ClientOptions, Limits, ServerOptions};
+use skua_remoting::{CallError, Client, ClientOptions, ServerOptions, TransportLimits};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -23,10 +24,10 @@ fn files(issued: Issued) -> KeyFiles {
 }
 
 fn server(options: ServerTlsOptions) -> (Running, Arc<ServerTls>) {
-    server_with(options, Limits::default())
+    server_with(options, TransportLimits::default())
 }
 
-fn server_with(options: ServerTlsOptions, limits: Limits) -> (Running, Arc<ServerTls>) {
+fn server_with(options: ServerTlsOptions, limits: TransportLimits) -> (Running, Arc<ServerTls>) {
     let tls = ServerTls::new(options).expect("good files");
     let options = ServerOptions { tls: Some(tls.clone()), limits, ..Default::default() };
     (start_with(options), tls)
@@ -74,7 +75,7 @@ async fn a_permissive_port_serves_both_by_the_first_byte() {
 async fn an_enforcing_port_serves_no_plain_connection_and_a_disabled_one_no_tls() {
     let test = true;
     let (running, _) =
-        server(ServerTlsOptions { mode: Mode::Enforcing, test, ..Default::default() });
+        server(ServerTlsOptions { mode: TlsMode::Enforcing, test, ..Default::default() });
     fails(&Client::new(ClientOptions::default()), &running).await;
     works(&client(trusting_anyone()), &running).await;
     let mut raw_client = running.client().await;
@@ -83,7 +84,7 @@ async fn an_enforcing_port_serves_no_plain_connection_and_a_disabled_one_no_tls(
     assert_eq!(running.metrics().requests.load(SeqCst), 1, "no plain request was served");
 
     let (running, _) =
-        server(ServerTlsOptions { mode: Mode::Disabled, test, ..Default::default() });
+        server(ServerTlsOptions { mode: TlsMode::Disabled, test, ..Default::default() });
     fails(&client(trusting_anyone()), &running).await;
     works(&Client::new(ClientOptions::default()), &running).await;
 }
@@ -93,7 +94,7 @@ async fn clients_show_a_certificate_of_the_right_authority_that_has_not_expired(
     let dir = TempDir::new().expect("a folder");
     let (ours, theirs) = (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "theirs"));
     let options = ServerTlsOptions {
-        mode: Mode::Enforcing,
+        mode: TlsMode::Enforcing,
         own: files(ours.issue("server", VALID)),
         client_auth: ClientAuth::Require,
         check_clients: true,
@@ -264,7 +265,7 @@ async fn a_stop_waits_for_the_last_bytes_and_the_server_calls_its_clients() {
 #[tokio::test]
 async fn a_proxy_preamble_comes_before_the_handshake() {
     let (running, _) =
-        server(ServerTlsOptions { mode: Mode::Enforcing, test: true, ..Default::default() });
+        server(ServerTlsOptions { mode: TlsMode::Enforcing, test: true, ..Default::default() });
     let mut socket = tokio::net::TcpStream::connect(running.addr()).await.expect("connected");
     socket.write_all(b"PROXY TCP4 192.0.2.1 192.0.2.2 5678 9876\r\n").await.expect("sent");
     let tls = ClientTls::new(trusting_anyone()).expect("nothing to read");
@@ -292,7 +293,11 @@ async fn a_proxy_preamble_comes_before_the_handshake() {
 
 #[tokio::test]
 async fn half_a_handshake_has_its_time_and_its_number() {
-    let limits = Limits { tls_handshake_ms_max: 300, tls_handshakes_max: 3, ..Limits::default() };
+    let limits = TransportLimits {
+        tls_handshake_ms_max: 300,
+        tls_handshakes_max: 3,
+        ..TransportLimits::default()
+    };
     let (running, _) = server_with(ServerTlsOptions { test: true, ..Default::default() }, limits);
     let mut slow = Vec::new();
     for _ in 0..3 {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use skua_remoting::pool::Pool;
+use skua_remoting::pool::MemoryPool;
 
 use super::{Family, metric};
 use crate::memory::Memory;
@@ -46,12 +46,13 @@ pub(crate) fn metrics() -> Vec<Family> {
     let Memory { budget, pools, .. } = Memory::get();
     families.push(Family::of(metric::MEMORY_LIMIT_BYTES).with([], budget.0));
     for (metric, value) in [
-        (metric::MEMORY_POOL_BYTES, Pool::held as fn(&Pool) -> u64),
-        (metric::MEMORY_POOL_LIMIT_BYTES, Pool::limit),
-        (metric::MEMORY_POOL_WAITS, Pool::waits),
-        (metric::MEMORY_POOL_STALLS, Pool::stalls),
+        (metric::MEMORY_POOL_BYTES, MemoryPool::held as fn(&MemoryPool) -> u64),
+        (metric::MEMORY_POOL_LIMIT_BYTES, MemoryPool::limit),
+        (metric::MEMORY_POOL_WAITS, MemoryPool::waits),
+        (metric::MEMORY_POOL_STALLS, MemoryPool::stalls),
     ] {
-        let add = |family: Family, pool: &Pool| family.with([("pool", pool.name())], value(pool));
+        let add =
+            |family: Family, pool: &MemoryPool| family.with([("pool", pool.name())], value(pool));
         families.push(pools.all().into_iter().fold(Family::of(metric), add));
     }
     // Since Linux 6.2 the folder's length is the number of its entries, and need not be counted.

@@ -1,12 +1,12 @@
-//! A broker in this process: a [`Node`], and its ports for clients.
+//! A broker in this process: a [`BrokerNode`], and its ports for clients.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use skua_config::Settings;
-use skua_node::{Node, NodeOptions, Serving};
-use skua_proxy::Port;
+use skua_node::{BrokerNode, NodeOptions, ServingContext};
+use skua_proxy::GrpcServer;
 use skua_remoting::tls::ServerTls;
 use skua_remoting::{Server, ServerOptions};
 use tokio::task::JoinHandle;
@@ -23,7 +23,7 @@ use crate::runtime;
 use crate::security::Tls;
 
 pub(crate) struct BrokerRole {
-    node: Node,
+    node: BrokerNode,
     ports: Ports,
     address: String,
     tls: Arc<ServerTls>,
@@ -31,7 +31,7 @@ pub(crate) struct BrokerRole {
 
 struct Ports {
     servers: Vec<Server>,
-    grpc: Option<Port>,
+    grpc: Option<GrpcServer>,
     /// The tasks that read changed files of access control and TLS.
     following: Vec<JoinHandle<()>>,
 }
@@ -56,13 +56,13 @@ impl BrokerRole {
             _ => None,
         };
         let runtime = runtime::of_server(tls, config_file);
-        let open_ports = async |serving: Serving<'_>| {
-            let Serving { settings, broker, java_slaves, leader_check } = serving;
+        let open_ports = async |serving: ServingContext<'_>| {
+            let ServingContext { settings, broker, java_slaves, leader_check } = serving;
             let (authorizer, following) = start_authorizer(settings, broker)?;
             let following = following.into_iter().chain([tls.follow()]).collect();
             let pushes = options.pushes.clone();
             let transport = grpc_transport(&settings.server, tls);
-            let grpc = Port::of_broker(
+            let grpc = GrpcServer::of_broker(
                 &runtime,
                 settings,
                 broker.clone(),
@@ -72,7 +72,7 @@ impl BrokerRole {
                 leader_check,
             )
             .await?;
-            let other_protocol = grpc.as_ref().map(Port::guests);
+            let other_protocol = grpc.as_ref().map(GrpcServer::guests);
             let main = ServerOptions { other_protocol, ..options.clone() };
             let service = guarded(broker.clone(), broker, java_slaves);
             let mut servers = vec![Server::start(listener, service, main)?];
@@ -83,7 +83,7 @@ impl BrokerRole {
             Ok(Ports { servers, grpc, following })
         };
         let options = NodeOptions { settings, store_host: given.host, address: given.text.clone() };
-        let (node, ports) = Node::start(&runtime, options, open_ports).await?;
+        let (node, ports) = BrokerNode::start(&runtime, options, open_ports).await?;
         Ok(Self { node, ports, address: given.text, tls: tls.server.clone() })
     }
 
@@ -125,10 +125,10 @@ impl BrokerRole {
 
     /// The address for clients of the gRPC protocol.
     pub(crate) fn grpc_addr(&self) -> Option<SocketAddr> {
-        self.ports.grpc.as_ref().map(Port::addr)
+        self.ports.grpc.as_ref().map(GrpcServer::addr)
     }
 
-    /// See [`Node::wants_restart`].
+    /// See [`BrokerNode::wants_restart`].
     pub(crate) async fn wants_restart(&self) {
         self.node.wants_restart().await;
     }

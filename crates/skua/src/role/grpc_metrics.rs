@@ -1,14 +1,14 @@
 //! The metrics of the port for gRPC clients. Names and labels are those of RocketMQ's proxy if it has the
 //! metric (Java: `ProxyMetricsConstant`, `RemotingMetricsConstant`).
 
-use skua_proxy::PortMetrics;
+use skua_proxy::GrpcServerMetrics;
 
 use crate::http::Family;
 use crate::http::metric::{self, Metric};
 
 /// A port, with the labels that RocketMQ's proxy gives to all its metrics.
 pub(crate) struct WatchedPort {
-    pub metrics: PortMetrics,
+    pub metrics: GrpcServerMetrics,
     pub cluster: String,
     pub name: String,
     /// `local` for the port of a broker, `cluster` for that of a proxy.

@@ -20,7 +20,9 @@ use std::time::Duration;
 use skua_acl::IpNetwork;
 use skua_protocol::pushes::PushBudget;
 use skua_proxy::Transport;
-use skua_remoting::{BindOptions, Limits, Listener, Proxies, Server, ServerOptions};
+use skua_remoting::{
+    BindOptions, Listener, Server, ServerOptions, TransportLimits, TrustedProxies,
+};
 
 use crate::memory::Memory;
 use crate::security::Tls;
@@ -76,10 +78,10 @@ pub(crate) fn server_options(
         send_buffer_size: buffer_size(config.server_socket_snd_buf_size),
         receive_buffer_size: buffer_size(config.server_socket_rcv_buf_size),
     };
-    let limits = Limits {
+    let limits = TransportLimits {
         idle_ms_max: u64::from(config.server_channel_max_idle_time_seconds) * 1000,
         pools: pools.clone(),
-        ..Limits::new(*budget)
+        ..TransportLimits::new(*budget)
     };
     let proxies = proxies(config, tls.brokers.guarded);
     let tls = Some(tls.server.clone());
@@ -96,13 +98,15 @@ fn grpc_transport(config: &skua_config::ServerConfig, tls: &Tls) -> Transport {
 
 /// Decides which senders may name a client's address (PROXY protocol). With access control the
 /// default is nobody, because rules and white lists may contain addresses.
-fn proxies(config: &skua_config::ServerConfig, guarded: bool) -> Proxies {
+fn proxies(config: &skua_config::ServerConfig, guarded: bool) -> TrustedProxies {
     let given = config.proxy_protocol_from.as_deref();
     if given.is_none() && !guarded {
-        return Proxies::Anyone;
+        return TrustedProxies::Anyone;
     }
     let parts = given.unwrap_or_default().split(',').map(str::trim);
     // The table of keys has checked the networks.
     let networks: Vec<_> = parts.filter_map(|part| IpNetwork::parse(part).ok()).collect();
-    Proxies::Only(Arc::new(move |addr| networks.iter().any(|network| network.contains(addr))))
+    TrustedProxies::Only(Arc::new(move |addr| {
+        networks.iter().any(|network| network.contains(addr))
+    }))
 }

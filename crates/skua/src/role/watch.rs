@@ -10,12 +10,12 @@ use std::time::Instant;
 use skua_acl::Authorizer;
 use skua_broker::{Broker, BrokerMetrics, ConsumerLag, MessagesIn, MessagesOut, TopicMetric};
 use skua_namesrv::Namesrv;
-use skua_node::{Control, Readiness, RegisteredAt};
+use skua_node::{RaftAdmin, Readiness, RegistrationStatus};
 use skua_protocol::sync::lock;
 use skua_protocol::times::LatencyHistogram;
 use skua_protocol::{Millis, QueueId, QueueOffset, RequestCode, ResponseCode, names};
 use skua_raft::{RaftNodeStatus, RaftRole};
-use skua_remoting::Metrics;
+use skua_remoting::RemotingMetrics;
 use skua_remoting::tls::ServerTls;
 use skua_store::Store;
 
@@ -29,7 +29,7 @@ const REMOTING_LABEL: (&str, &str) = ("protocol_type", "remoting");
 const TIMER_BUCKETS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3600, 4 * 3600, 8 * 3600, 24 * 3600];
 
 /// The metrics of each server, with the name of its port.
-pub(crate) type Ports = Vec<(&'static str, Arc<Metrics>)>;
+pub(crate) type Ports = Vec<(&'static str, Arc<RemotingMetrics>)>;
 
 pub(crate) struct WatchedBroker {
     pub broker: Arc<Broker>,
@@ -39,11 +39,11 @@ pub(crate) struct WatchedBroker {
     pub address: String,
     pub tls: Arc<ServerTls>,
     pub ports: Ports,
-    pub reached: Arc<RegisteredAt>,
+    pub reached: Arc<RegistrationStatus>,
     pub readiness: Readiness,
     pub authorizer: Arc<Authorizer>,
     /// The group that elects its master, if there is one.
-    pub group: Option<Arc<Control>>,
+    pub group: Option<Arc<RaftAdmin>>,
     /// The port for gRPC clients, if it is open.
     pub grpc: Option<WatchedPort>,
 }
@@ -682,7 +682,7 @@ pub(crate) fn of_certificate(server: &str, tls: &ServerTls) -> Family {
 }
 
 pub(crate) fn of_ports(ports: &Ports) -> Vec<Family> {
-    type Get = fn(&Metrics) -> &AtomicU64;
+    type Get = fn(&RemotingMetrics) -> &AtomicU64;
     let rows: [(Metric, Get); 14] = [
         (metric::CONNECTIONS, |m| &m.connections_now),
         (metric::CONNECTIONS_PAUSED, |m| &m.connections_paused_now),

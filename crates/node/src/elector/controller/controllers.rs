@@ -15,18 +15,18 @@ use skua_protocol::{Command, ReplicaSetId, ResponseCode};
 use skua_remoting::{CallError, read_answer};
 use skua_store::Store;
 
-use super::Parts;
+use super::ElectorDependencies;
 use crate::replica_set::ReplicaSet;
-use crate::runtime::{Client, Instant, Runtime, Task};
+use crate::runtime::{Instant, RpcClient, Runtime, Task};
 
 /// The time limit for the answer of a controller or of another replica.
 pub(super) const RPC_TIMEOUT_MS: u64 = 2_000;
 /// How often the controllers' names are looked up.
 const DNS_REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) struct Controllers {
+pub(super) struct ControllerClient {
     runtime: Runtime,
-    client: Client,
+    client: RpcClient,
     addrs: Mutex<BTreeSet<String>>,
     leader: Mutex<Option<String>>,
     /// For each controller, when the last heartbeat was sent that it has answered.
@@ -35,9 +35,9 @@ pub(super) struct Controllers {
     store: Arc<Store>,
 }
 
-impl Controllers {
-    pub(crate) fn new(parts: &Parts, client: Client) -> Arc<Self> {
-        let Parts { runtime, settings, replica_set, store, .. } = parts;
+impl ControllerClient {
+    pub(crate) fn new(parts: &ElectorDependencies, client: RpcClient) -> Arc<Self> {
+        let ElectorDependencies { runtime, settings, replica_set, store, .. } = parts;
         let addrs = addresses::split(&settings.broker.controller_addr).map(str::to_owned).collect();
         Arc::new(Self {
             runtime: runtime.clone(),
@@ -113,7 +113,7 @@ impl Controllers {
 
     async fn send_heartbeat(
         &self,
-        client: &Client,
+        client: &RpcClient,
         addr: String,
         heartbeat: BrokerHeartbeat,
     ) -> Result<(), CallError> {
@@ -184,16 +184,16 @@ pub(super) fn has_no_effect(error: &anyhow::Error) -> bool {
 
 /// Sends heartbeats to all controllers. When this is dropped, its connections end, and the
 /// controllers take the broker for dead at once.
-pub(super) struct Heartbeats {
+pub(super) struct HeartbeatSender {
     _task: Task,
 }
 
-impl Heartbeats {
+impl HeartbeatSender {
     /// Returns when the leader has answered a heartbeat, so that it can elect this broker. `client`
     /// must have no other user.
     pub(crate) async fn start(
-        controllers: Arc<Controllers>,
-        client: Client,
+        controllers: Arc<ControllerClient>,
+        client: RpcClient,
         interval: Duration,
         heartbeat: impl Fn() -> BrokerHeartbeat + Send + Sync + 'static,
     ) -> anyhow::Result<Self> {

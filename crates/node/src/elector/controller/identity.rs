@@ -13,10 +13,10 @@ use skua_protocol::request::{
     ControllerApplyBrokerId, ControllerGetNextBrokerId, ControllerRegisterBroker,
 };
 
-use super::controllers::{Controllers, refusal};
+use super::controllers::{ControllerClient, refusal};
 use crate::runtime::Runtime;
 
-pub(super) struct Identity {
+pub(super) struct BrokerIdentity {
     runtime: Runtime,
     pub cluster: String,
     pub name: String,
@@ -25,7 +25,7 @@ pub(super) struct Identity {
     path: PathBuf,
 }
 
-impl Identity {
+impl BrokerIdentity {
     /// Fails if the store belongs to another cluster or broker name.
     pub(crate) fn open(
         runtime: Runtime,
@@ -69,7 +69,7 @@ impl Identity {
     }
 
     /// Tells the controller this broker's address, and returns the broker's id.
-    pub(crate) async fn register(&self, controllers: &Controllers) -> anyhow::Result<i64> {
+    pub(crate) async fn register(&self, controllers: &ControllerClient) -> anyhow::Result<i64> {
         let runtime = &self.runtime;
         let id = match self.read(&self.path)? {
             Some((id, _)) => id,
@@ -96,7 +96,7 @@ impl Identity {
         }
     }
 
-    async fn apply(&self, controllers: &Controllers) -> anyhow::Result<i64> {
+    async fn apply(&self, controllers: &ControllerClient) -> anyhow::Result<i64> {
         let runtime = &self.runtime;
         let mut temp = self.path.clone();
         temp.as_mut_os_string().push("-temp");

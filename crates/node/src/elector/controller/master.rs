@@ -14,8 +14,8 @@ use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
 use skua_protocol::{Command, ReplicaSetId, json};
 
 use super::controllers::RPC_TIMEOUT_MS;
-use super::requests::View;
-use super::{Parts, Shared};
+use super::requests::ReplicaSetView;
+use super::{ElectorDependencies, ElectorState};
 use crate::replica_set::id_at;
 use crate::role::Promotion;
 use crate::runtime::{Instant, Task};
@@ -35,12 +35,12 @@ pub(super) const LOST_LOG_END_OFFSET: i64 = i64::MAX;
 /// know that a member has lost its disk or the end of its log, and may elect it. Fails while a
 /// replica that is worth waiting for does not answer.
 pub(super) async fn longer_log(
-    shared: &Shared,
+    shared: &ElectorState,
     (epoch, elected_at): (i32, Instant),
     may_have_lost_power: bool,
 ) -> anyhow::Result<Option<ReplicaIdentity>> {
     let runtime = &shared.parts.runtime;
-    let Parts { broker, store, log, .. } = &shared.parts;
+    let ElectorDependencies { broker, store, log, .. } = &shared.parts;
     if log.is_complete() {
         return Ok(None);
     }
@@ -57,7 +57,7 @@ pub(super) async fn longer_log(
     others.dedup_by(|one, other| one.broker_address == other.broker_address);
     let logs = join_all(others.iter().map(|other| log_of(shared, other))).await;
     let own = log.epochs().rank(end);
-    let has_more = |other: &&OtherLog| {
+    let has_more = |other: &&PeerLogPosition| {
         other.rank > own && other.rank.1 > end && (!other.is_learner || end == 0)
     };
     let best = logs.iter().flatten().filter(has_more).max_by_key(|other| other.rank);
@@ -74,11 +74,11 @@ pub(super) async fn longer_log(
 
 /// The members of the sync-state set that keep up with this master and have space on their disks.
 pub(super) async fn members_with_space(
-    shared: &Shared,
+    shared: &ElectorState,
     epoch: i32,
 ) -> anyhow::Result<Vec<ReplicaIdentity>> {
     let runtime = &shared.parts.runtime;
-    let Parts { store, log, .. } = &shared.parts;
+    let ElectorDependencies { store, log, .. } = &shared.parts;
     let end = store.appended().0;
     let mut others = shared.others(epoch).await?;
     // A silent replica must not delay the renewal of the lease.
@@ -95,14 +95,14 @@ pub(super) async fn members_with_space(
     Ok(others)
 }
 
-struct OtherLog {
+struct PeerLogPosition {
     id: i64,
     rank: (Option<i32>, u64),
     is_learner: bool,
     lacks_space: bool,
 }
 
-async fn log_of(shared: &Shared, other: &ReplicaIdentity) -> anyhow::Result<OtherLog> {
+async fn log_of(shared: &ElectorState, other: &ReplicaIdentity) -> anyhow::Result<PeerLogPosition> {
     let (addr, ask) = (&other.broker_address, Command::request(&GetBrokerEpochCache {}));
     let answer = shared.client.call(addr, ask, RPC_TIMEOUT_MS).await?;
     ensure!(other.alive == Some(true), "the controller does not hear {addr}");
@@ -122,11 +122,15 @@ async fn log_of(shared: &Shared, other: &ReplicaIdentity) -> anyhow::Result<Othe
     }
     let [is_learner, lacks_space] =
         [IS_LEARNER_FIELD, LACKS_SPACE_FIELD].map(|field| answer.fields.get(field).is_some());
-    Ok(OtherLog { id: other.broker_id, rank, is_learner, lacks_space })
+    Ok(PeerLogPosition { id: other.broker_id, rank, is_learner, lacks_space })
 }
 
 /// Makes the broker the master of the epoch in `view`. Returns the tasks of that epoch.
-pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::Result<Vec<Task>> {
+pub(super) async fn begin(
+    shared: &Arc<ElectorState>,
+    id: i64,
+    view: ReplicaSetView,
+) -> anyhow::Result<Vec<Task>> {
     let runtime = &shared.parts.runtime;
     let _changing =
         shared.parts.log.changing.try_lock().ok().context("the log is being changed")?;
@@ -135,7 +139,7 @@ pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::
         shared.parts.replica_set.adopt(id).await?;
     }
     let (leading, epoch) = (shared.clone(), view.epoch);
-    let Parts { role, store, broker, .. } = &shared.parts;
+    let ElectorDependencies { role, store, broker, .. } = &shared.parts;
     let end = store.appended().0;
     // Without this key, consumers of the last master have seen records that no slave had.
     let may_lag = !broker.current_settings().store.all_ack_in_sync_state_set && epoch > 1;
@@ -160,8 +164,8 @@ pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::
 }
 
 /// Needs a flushed log, because the epoch file must not name an offset that a power cut can remove.
-fn begin_epoch(shared: &Shared, id: i64, view: View) -> anyhow::Result<()> {
-    let Parts { store, log, .. } = &shared.parts;
+fn begin_epoch(shared: &ElectorState, id: i64, view: ReplicaSetView) -> anyhow::Result<()> {
+    let ElectorDependencies { store, log, .. } = &shared.parts;
     let (mut epochs, end) = (log.epochs(), store.appended().0);
     if end == 0 && !log.is_complete() {
         // The log may be lost. With a common epoch, the slaves would remove all their records too.
@@ -177,7 +181,7 @@ fn begin_epoch(shared: &Shared, id: i64, view: View) -> anyhow::Result<()> {
 }
 
 /// Checks the lag of slaves, and logs the end of the lease.
-async fn watch(shared: Arc<Shared>) {
+async fn watch(shared: Arc<ElectorState>) {
     let mut had_lease = true;
     loop {
         shared.parts.runtime.sleep(TICK_INTERVAL).await;
@@ -190,7 +194,7 @@ async fn watch(shared: Arc<Shared>) {
     }
 }
 
-fn rules(shared: &Shared) -> SyncStateOptions {
+fn rules(shared: &ElectorState) -> SyncStateOptions {
     let settings = shared.parts.broker.current_settings();
     let keys = &settings.broker;
     // The lease ends a little before the controller's time limit, because clocks differ in speed.
@@ -203,7 +207,7 @@ fn rules(shared: &Shared) -> SyncStateOptions {
 }
 
 /// Applies changed keys, and tells the broker the size of the sync-state set.
-pub(super) fn publish_state(shared: &Shared) {
+pub(super) fn publish_state(shared: &ElectorState) {
     shared.parts.log.with_set(|set, _| {
         set.rules = rules(shared);
         shared.parts.broker.set_sync_state(set.members().len());
@@ -212,9 +216,9 @@ pub(super) fn publish_state(shared: &Shared) {
 
 /// Sends the replication address to living replicas outside the sync-state set. Java's slaves would
 /// otherwise wait for their next registration at a name server.
-async fn invite(shared: Arc<Shared>, epoch: i32) {
+async fn invite(shared: Arc<ElectorState>, epoch: i32) {
     let runtime = &shared.parts.runtime;
-    let Parts { broker, log, .. } = &shared.parts;
+    let ElectorDependencies { broker, log, .. } = &shared.parts;
     let invitation = ExchangeBrokerHaInfo {
         master_ha_address: Some(broker.ha_address().into()),
         master_address: Some(shared.identity.address.as_str().into()),

@@ -22,10 +22,10 @@ use tokio::sync::{Mutex, watch};
 use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
 use crate::role::{BROKER_STOPPING_ERROR, ClosedLog, HandoverError, RoleChanger};
-use crate::runtime::{Client, Runtime, Task};
-use controllers::{Controllers, refusal};
-use identity::Identity;
-use roles::Roles;
+use crate::runtime::{RpcClient, Runtime, Task};
+use controllers::{ControllerClient, refusal};
+use identity::BrokerIdentity;
+use roles::RoleDriver;
 
 /// The shortest pause between two questions to the controller.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -33,7 +33,7 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The parts of the process that the role depends on.
-pub(crate) struct Parts {
+pub(crate) struct ElectorDependencies {
     pub broker: Arc<Broker>,
     pub store: Arc<Store>,
     pub log: Arc<EpochLog>,
@@ -46,21 +46,21 @@ pub(crate) struct Parts {
 }
 
 /// The state that all tasks of this module share.
-struct Shared {
-    parts: Parts,
-    identity: Identity,
-    controllers: Arc<Controllers>,
-    client: Client,
+struct ElectorState {
+    parts: ElectorDependencies,
+    identity: BrokerIdentity,
+    controllers: Arc<ControllerClient>,
+    client: RpcClient,
 }
 
 /// The tasks of a broker in controller mode. They end when this is dropped.
-pub(crate) struct Member {
-    shared: Arc<Shared>,
-    roles: Arc<Mutex<Roles>>,
+pub(crate) struct ControllerElector {
+    shared: Arc<ElectorState>,
+    roles: Arc<Mutex<RoleDriver>>,
     _tasks: Vec<Task>,
 }
 
-impl Member {
+impl ControllerElector {
     /// Sets the options for a store whose readers see only confirmed records.
     pub(crate) fn prepare(runtime: &Runtime, options: &mut StoreOptions, settings: &Settings) {
         // Readers have seen the whole log if allAckInSyncStateSet is off or no epoch file exists.
@@ -70,23 +70,23 @@ impl Member {
         options.is_controlled = true;
     }
 
-    pub(crate) fn start(parts: Parts, address: String) -> anyhow::Result<Self> {
+    pub(crate) fn start(parts: ElectorDependencies, address: String) -> anyhow::Result<Self> {
         let runtime = parts.runtime.clone();
-        let identity = Identity::open(runtime.clone(), &parts.settings, address)?;
+        let identity = BrokerIdentity::open(runtime.clone(), &parts.settings, address)?;
         let client = runtime.client();
-        let controllers = Controllers::new(&parts, client.clone());
+        let controllers = ControllerClient::new(&parts, client.clone());
         let mut tasks = Vec::new();
         if parts.settings.broker.fetch_controller_addr_by_dns_lookup {
             tasks.push(runtime.spawn(controllers.clone().follow_dns()));
         }
-        let shared = Arc::new(Shared { parts, identity, controllers, client });
-        let roles = Arc::new(Mutex::new(Roles::new(shared.clone())));
+        let shared = Arc::new(ElectorState { parts, identity, controllers, client });
+        let roles = Arc::new(Mutex::new(RoleDriver::new(shared.clone())));
         tasks.push(runtime.spawn(run(shared.clone(), roles.clone())));
         Ok(Self { shared, roles, _tasks: tasks })
     }
 
-    pub(crate) fn elections(&self) -> Elections {
-        Elections { shared: Arc::downgrade(&self.shared), roles: Arc::downgrade(&self.roles) }
+    pub(crate) fn elections(&self) -> ManualElections {
+        ManualElections { shared: Arc::downgrade(&self.shared), roles: Arc::downgrade(&self.roles) }
     }
 
     /// Hands the role of master to another member of the sync-state set if possible.
@@ -99,12 +99,12 @@ impl Member {
 }
 
 /// The elections that an operator asks a broker for (`skua cluster switch`).
-pub(crate) struct Elections {
-    shared: Weak<Shared>,
-    roles: Weak<Mutex<Roles>>,
+pub(crate) struct ManualElections {
+    shared: Weak<ElectorState>,
+    roles: Weak<Mutex<RoleDriver>>,
 }
 
-impl Elections {
+impl ManualElections {
     /// Hands the role of this master to the member `id` of the sync-state set.
     pub(crate) async fn hand_over(&self, id: i64) -> Result<ClosedLog, String> {
         let roles = self.roles.upgrade().ok_or(BROKER_STOPPING_ERROR)?;
@@ -129,7 +129,7 @@ impl Elections {
     }
 }
 
-async fn run(shared: Arc<Shared>, roles: Arc<Mutex<Roles>>) {
+async fn run(shared: Arc<ElectorState>, roles: Arc<Mutex<RoleDriver>>) {
     let runtime = &shared.parts.runtime;
     let mut said = String::new();
     let mut unsettled_pause = POLL_INTERVAL_MIN;
@@ -173,7 +173,7 @@ async fn run(shared: Arc<Shared>, roles: Arc<Mutex<Roles>>) {
     }
 }
 
-impl Shared {
+impl ElectorState {
     /// The time between two heartbeats, and between two questions that renew the lease.
     fn period(&self) -> Duration {
         let keys = &self.parts.settings.broker;

@@ -9,12 +9,12 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Millis, ReplicaSetId, ResponseCode, json};
 
-use super::Shared;
+use super::ElectorState;
 use super::controllers::refusal;
 use crate::role::HandoverError;
 
 /// The state of this broker name at the controller.
-pub(super) struct View {
+pub(super) struct ReplicaSetView {
     pub epoch: i32,
     /// The master's broker id, and its address for requests.
     pub master: Option<(i64, String)>,
@@ -29,7 +29,7 @@ pub(super) struct View {
 
 /// The kinds of request 1002.
 #[derive(Clone, Copy)]
-pub(super) enum Election {
+pub(super) enum ElectionKind {
     /// The broker with this id sees no master.
     AskedBy(i64),
     /// This member must become master.
@@ -38,7 +38,7 @@ pub(super) enum Election {
     EndEpoch,
 }
 
-impl Shared {
+impl ElectorState {
     pub(super) fn heartbeat(&self, id: i64) -> BrokerHeartbeat {
         let (store, keys) = (&self.parts.store, &self.parts.settings.broker);
         BrokerHeartbeat {
@@ -59,13 +59,13 @@ impl Shared {
         }
     }
 
-    pub(super) async fn view(&self) -> anyhow::Result<View> {
+    pub(super) async fn view(&self) -> anyhow::Result<ReplicaSetView> {
         let asked_at = self.parts.log.now();
         let ask =
             ControllerGetReplicaInfo { broker_name: Some(self.identity.name.as_str().into()) };
         let ((answer, body), fields) = self.controllers.call_with_fields(&ask, Vec::new()).await?;
         let epoch = answer.master_epoch.filter(|epoch| *epoch >= 0);
-        Ok(View {
+        Ok(ReplicaSetView {
             epoch: epoch.context("the controller names no master epoch")?,
             master: answer.master_broker_id.zip(answer.master_address.map(String::from)),
             set: json::from_slice(&body)?,
@@ -83,17 +83,17 @@ impl Shared {
     }
 
     /// Asks for an election. Returns true if there is a new master.
-    pub(super) async fn elect(&self, election: Election) -> anyhow::Result<bool> {
+    pub(super) async fn elect(&self, election: ElectionKind) -> anyhow::Result<bool> {
         let runtime = &self.parts.runtime;
         use ResponseCode as C;
         let ask = ControllerElectMaster {
             cluster_name: self.identity.cluster.as_str().into(),
             broker_name: self.identity.name.as_str().into(),
             broker_id: match election {
-                Election::AskedBy(id) | Election::Of(id) => id,
-                Election::EndEpoch => -1,
+                ElectionKind::AskedBy(id) | ElectionKind::Of(id) => id,
+                ElectionKind::EndEpoch => -1,
             },
-            designate_elect: matches!(election, Election::Of(_)),
+            designate_elect: matches!(election, ElectionKind::Of(_)),
             invoke_time: Some(runtime.now().0),
         };
         let Err(error) = self.controllers.call(&ask, Vec::new()).await else { return Ok(true) };
@@ -109,7 +109,7 @@ impl Shared {
 
     /// Has the controller elect the member `id` of the sync-state set.
     pub(super) async fn elect_member(&self, id: i64) -> Result<(), HandoverError> {
-        match self.elect(Election::Of(id)).await {
+        match self.elect(ElectionKind::Of(id)).await {
             Ok(true) => Ok(()),
             // One cause of a refusal is that another broker is the master already.
             Ok(false) => {

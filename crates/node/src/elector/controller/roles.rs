@@ -13,9 +13,9 @@ use skua_protocol::body::ReplicaIdentity;
 use skua_protocol::request::{ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, TakeOver};
 use skua_protocol::{Command, ResponseCode};
 
-use super::controllers::{Heartbeats, RPC_TIMEOUT_MS, has_no_effect, refusal};
-use super::requests::{Election, View};
-use super::{POLL_INTERVAL_MIN, Parts, Shared, master};
+use super::controllers::{HeartbeatSender, RPC_TIMEOUT_MS, has_no_effect, refusal};
+use super::requests::{ElectionKind, ReplicaSetView};
+use super::{ElectorDependencies, ElectorState, POLL_INTERVAL_MIN, master};
 use crate::role::{ClosedLog, HandoverError};
 use crate::runtime::{Instant, Task};
 
@@ -24,21 +24,21 @@ const ROLE_CHANGE_STEP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a master that stops waits for the controllers, and then until its successor serves.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) struct Roles {
-    shared: Arc<Shared>,
+pub(super) struct RoleDriver {
+    shared: Arc<ElectorState>,
     /// The broker id, once the broker is registered.
     id: Option<i64>,
     /// The newest master epoch, and when this broker learned of it.
     epoch: (i32, Instant),
-    heartbeats: Option<Heartbeats>,
+    heartbeats: Option<HeartbeatSender>,
     /// The tasks of a master. Empty in all other roles.
     master_tasks: Vec<Task>,
     /// True once this broker has handed its role over, because it stops.
     is_leaving: bool,
 }
 
-impl Roles {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+impl RoleDriver {
+    pub(crate) fn new(shared: Arc<ElectorState>) -> Self {
         let epoch = (-1, shared.parts.runtime.instant());
         Self {
             shared,
@@ -95,7 +95,7 @@ impl Roles {
             self.resign(id).await;
         }
         if is_elected && self.heartbeats.is_none() {
-            return shared.elect(Election::EndEpoch).await.map(|_| false);
+            return shared.elect(ElectionKind::EndEpoch).await.map(|_| false);
         }
         if is_elected {
             shared.parts.log.answer(questions);
@@ -107,7 +107,7 @@ impl Roles {
             let (controllers, period) = (shared.controllers.clone(), shared.period());
             let heartbeat = move || shared.heartbeat(id);
             self.heartbeats =
-                Some(Heartbeats::start(controllers, client, period, heartbeat).await?);
+                Some(HeartbeatSender::start(controllers, client, period, heartbeat).await?);
         }
         self.follow(id, view).await
     }
@@ -141,7 +141,7 @@ impl Roles {
         self.heartbeats = None;
     }
 
-    async fn lead(&mut self, id: i64, view: View) -> anyhow::Result<bool> {
+    async fn lead(&mut self, id: i64, view: ReplicaSetView) -> anyhow::Result<bool> {
         let shared = self.shared.clone();
         let needs_election = shared.parts.log.with_set(|set, now| {
             set.heard(view.set.clone(), view.lease_from);
@@ -185,12 +185,13 @@ impl Roles {
         Ok(true)
     }
 
-    async fn follow(&self, id: i64, view: View) -> anyhow::Result<bool> {
+    async fn follow(&self, id: i64, view: ReplicaSetView) -> anyhow::Result<bool> {
         let runtime = &self.shared.parts.runtime.clone();
-        let Parts { broker, log, role, settings, .. } = &self.shared.parts;
+        let ElectorDependencies { broker, log, role, settings, .. } = &self.shared.parts;
         // The controller gives the first epoch to any broker that asks.
         let may_lead = !settings.store.async_learner;
-        if view.master.is_none() && may_lead && self.shared.elect(Election::AskedBy(id)).await? {
+        if view.master.is_none() && may_lead && self.shared.elect(ElectionKind::AskedBy(id)).await?
+        {
             return Ok(false);
         }
         if broker.role() != Role::Slave(id) {
@@ -238,7 +239,7 @@ impl Roles {
     pub(crate) async fn hand_over(&mut self) -> anyhow::Result<()> {
         let runtime = &self.shared.parts.runtime.clone();
         let shared = self.shared.clone();
-        let Parts { broker, log, .. } = &shared.parts;
+        let ElectorDependencies { broker, log, .. } = &shared.parts;
         let has_slaves = log.with_set(|set, _| set.members().len() > 1) == Some(true);
         let Some(id) = self.id.filter(|_| has_slaves) else { return Ok(()) };
         // The controllers may be restarting at the same time, for example in a Helm upgrade.
@@ -328,7 +329,7 @@ impl Roles {
         closed: ClosedLog,
     ) -> Result<ClosedLog, HandoverError> {
         let shared = &self.shared;
-        let Parts { role, log, .. } = &shared.parts;
+        let ElectorDependencies { role, log, .. } = &shared.parts;
         let ready = || {
             let ids: Vec<i64> = log.with_set(|set, _| set.members_with(closed.end.0).collect())?;
             others.iter().find(|other| other.alive == Some(true) && ids.contains(&other.broker_id))

@@ -12,13 +12,13 @@ use skua_protocol::sync::{lock, try_lock};
 const COMBINING_PASSES_MAX: usize = 16;
 
 #[derive(Debug)]
-pub(crate) struct Combiner<T> {
+pub(crate) struct CombiningLock<T> {
     value: Mutex<T>,
     /// True if new work has come since the last turn started.
     is_wanted: AtomicBool,
 }
 
-impl<T> Combiner<T> {
+impl<T> CombiningLock<T> {
     pub(crate) fn new(value: T) -> Self {
         Self { value: Mutex::new(value), is_wanted: AtomicBool::new(false) }
     }
@@ -84,7 +84,7 @@ mod tests {
     fn nothing_that_was_brought_is_left_lying() {
         const EACH: u64 = 100_000;
         let brought = AtomicU64::new(0);
-        let shared = Combiner::new(0);
+        let shared = CombiningLock::new(0);
         let turn = |taken: &mut u64| *taken += brought.swap(0, Ordering::SeqCst);
         thread::scope(|scope| {
             for nth in 0..4 {
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn who_finds_it_taken_does_not_wait() {
-        let shared = Combiner::new(0);
+        let shared = CombiningLock::new(0);
         let mut turns = 0;
         let done = shared.work(|_| {
             turns += 1;
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn one_caller_does_not_work_for_others_without_end() {
-        let shared = Combiner::new(0);
+        let shared = CombiningLock::new(0);
         let done = shared.work(|_| shared.want());
         assert!(!done);
     }

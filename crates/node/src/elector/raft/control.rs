@@ -8,7 +8,7 @@ use skua_protocol::request::RaftControl;
 use skua_raft::{MembershipChange, Peer, PeerId, PeerStatus, RaftNodeStatus, RaftRole};
 use skua_store::Epoch;
 
-use super::member::Handle;
+use super::member::RaftHandle;
 use super::peers;
 use crate::role::{HandoverError, RoleChanger};
 use crate::runtime::Runtime;
@@ -30,11 +30,11 @@ const LEARNER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The time limit for a new member to catch up. It gets its vote afterwards.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 
-pub struct Control {
+pub struct RaftAdmin {
     runtime: Runtime,
     /// `None` in a controller.
     role: Option<Weak<RoleChanger>>,
-    handle: Handle,
+    handle: RaftHandle,
     preferred: Vec<PeerId>,
     busy: tokio::sync::Mutex<()>,
 }
@@ -43,11 +43,11 @@ fn name(id: PeerId) -> String {
     id.to_string()
 }
 
-impl Control {
+impl RaftAdmin {
     pub fn new(
         runtime: Runtime,
         role: Option<&Arc<RoleChanger>>,
-        handle: Handle,
+        handle: RaftHandle,
         preferred: Vec<PeerId>,
     ) -> Self {
         Self {

@@ -11,8 +11,8 @@ use skua_protocol::blocking::block_in_place;
 use skua_store::{OpenError, Store};
 use tokio::sync::Notify;
 
-use super::member::Handle;
-use crate::healing::Copies;
+use super::member::RaftHandle;
+use crate::healing::RepairPeers;
 use crate::refill;
 use crate::runtime::Runtime;
 
@@ -23,7 +23,7 @@ const DIVERGENCE_REASON: &str =
 /// Waits until the member has diverged. Then requests a new store and a `restart`.
 pub(crate) fn replace_store(
     runtime: Runtime,
-    member: Handle,
+    member: RaftHandle,
     store: Arc<Store>,
     settings: &Settings,
     syncs: bool,
@@ -60,15 +60,15 @@ pub(crate) fn replace_store(
 /// The error of a start that succeeds if the process is started again.
 #[derive(Debug, thiserror::Error)]
 #[error("this member must start again with a new store")]
-pub struct MustRestart;
+pub struct RestartRequired;
 
 /// If `error` says that the member's files are damaged, requests a new store and returns
-/// [`MustRestart`], because they cannot be healed in place. Returns the error if that is not safe.
+/// [`RestartRequired`], because they cannot be healed in place. Returns the error if that is not safe.
 pub(crate) async fn replace_if_broken(
     runtime: &Runtime,
     error: anyhow::Error,
     settings: &Settings,
-    copies: &Copies,
+    copies: &RepairPeers,
 ) -> anyhow::Error {
     let cause = match (error.downcast_ref(), error.downcast_ref()) {
         (Some(skua_raft::OpenError::Broken { path, cause }), _) => {
@@ -92,7 +92,7 @@ pub(crate) async fn replace_if_broken(
         anyhow::Ok(())
     };
     match replace.await {
-        Ok(()) => MustRestart.into(),
+        Ok(()) => RestartRequired.into(),
         Err(why) => error.context(format!("the store is not replaced, because {why}")),
     }
 }

@@ -26,21 +26,21 @@ const EMPTY_AUTH_PROOF: [u8; 32] = [0; 32];
 
 /// The member that listens.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Listening {
+pub(crate) struct HandshakeAcceptor {
     pub group: u64,
     pub id: PeerId,
 }
 
 /// The data that both proofs of a handshake cover.
 struct Handshake {
-    listening: Listening,
+    listening: HandshakeAcceptor,
     /// The nonces of the member that connects and of the one that listens.
     nonces: [[u8; 32]; 2],
 }
 
 impl Handshake {
     fn proof(&self, account: &Credentials, purpose: &str) -> [u8; 32] {
-        let Listening { group, id } = self.listening;
+        let HandshakeAcceptor { group, id } = self.listening;
         let [connects, listens] = &self.nonces;
         account.prove(purpose, &[&group.to_be_bytes(), &id.0.to_be_bytes(), connects, listens])
     }
@@ -63,7 +63,7 @@ fn is_same(right: &[u8; 32], shown: &[u8; 32]) -> bool {
 /// for the same proof. `own` is a nonce.
 pub(crate) async fn show(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    to: Listening,
+    to: HandshakeAcceptor,
     brokers: &PeerAuth,
     own: [u8; 32],
 ) -> io::Result<()> {
@@ -87,7 +87,7 @@ pub(crate) async fn show(
 /// greeting.
 pub(crate) async fn first_word(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    own: Listening,
+    own: HandshakeAcceptor,
     brokers: &PeerAuth,
     nonce: [u8; 32],
 ) -> io::Result<[u8; 8]> {
@@ -133,7 +133,7 @@ mod tests {
         PeerAuth { account, guarded }
     }
 
-    const FIRST: Listening = Listening { group: 7, id: PeerId(1) };
+    const FIRST: HandshakeAcceptor = HandshakeAcceptor { group: 7, id: PeerId(1) };
 
     async fn speaks(from: PeerAuth, to: PeerAuth) -> bool {
         let (mut near, mut far) = tokio::io::duplex(1024);
@@ -166,7 +166,7 @@ mod tests {
         // every byte on to the third.
         let guarded = || brokers(Some("one"), true);
         let (mut near, mut far) = tokio::io::duplex(1024);
-        let member = |id| Listening { group: 7, id: PeerId(id) };
+        let member = |id| HandshakeAcceptor { group: 7, id: PeerId(id) };
         let (from, to) = (guarded(), guarded());
         let connecting = async move { show(&mut near, member(2), &from, [1; 32]).await };
         let listening = async move { first_word(&mut far, member(3), &to, [2; 32]).await };

@@ -21,8 +21,8 @@ use skua_store::{Epoch, Store, WorkerStep};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{oneshot, watch};
 
-use super::combiner::Combiner;
-use super::net::{Inbox, PeerEvent, PeerNetwork};
+use super::combiner::CombiningLock;
+use super::net::{PeerEvent, PeerNetwork, RaftInbox};
 use crate::runtime::{Instant, Runtime, Thread};
 
 /// The most frames that wait. Further frames are dropped.
@@ -31,7 +31,7 @@ const QUEUED_FRAMES_MAX: usize = 8192;
 const STATUS_INTERVAL_TICKS: u64 = 4;
 
 /// Few events wait at a time, because the group limits its syncs and reads, and operators take turns.
-enum Event {
+enum RaftEvent {
     Synced(u64),
     Read(u64),
     Transfer(PeerId, oneshot::Sender<Result<(), ChangeError>>),
@@ -42,7 +42,7 @@ enum Event {
 }
 
 /// The parts that only one thread may use at a time.
-struct Core {
+struct RaftCore {
     group: RaftNode,
     syncs: UnboundedSender<u64>,
     reads: UnboundedSender<(u64, LogRead)>,
@@ -50,12 +50,12 @@ struct Core {
     is_closed: bool,
 }
 
-struct Inner {
+struct SharedRaftState {
     runtime: Runtime,
-    core: Combiner<Core>,
+    core: CombiningLock<RaftCore>,
     store: Arc<Store>,
     net: Arc<PeerNetwork>,
-    events: UnboundedSender<Event>,
+    events: UnboundedSender<RaftEvent>,
     /// Wakes the member's thread when a connection has more work than it should do for others.
     help: AtomicWaker,
     frames: Mutex<VecDeque<PeerEvent>>,
@@ -68,9 +68,9 @@ struct Inner {
 
 /// A handle through which other tasks use the member.
 #[derive(Clone)]
-pub struct Handle(Arc<Inner>);
+pub struct RaftHandle(Arc<SharedRaftState>);
 
-impl Handle {
+impl RaftHandle {
     /// Tells the group after each round of appends. The store must not keep the member alive.
     pub(crate) fn on_round(&self) -> skua_store::LogProgressCallback {
         let member = Arc::downgrade(&self.0);
@@ -121,25 +121,25 @@ impl Handle {
 
     /// See [`RaftNode::set_doubt`].
     pub(crate) fn end_doubt(&self) {
-        let _ = self.0.events.send(Event::EndDoubt);
+        let _ = self.0.events.send(RaftEvent::EndDoubt);
     }
 
     /// See [`RaftNode::leave`].
     pub(crate) fn leave(&self) {
-        let _ = self.0.events.send(Event::Leave);
+        let _ = self.0.events.send(RaftEvent::Leave);
     }
 
     pub(crate) async fn transfer(&self, to: PeerId) -> Result<(), String> {
-        self.ask(|done| Event::Transfer(to, done)).await
+        self.ask(|done| RaftEvent::Transfer(to, done)).await
     }
 
     pub async fn change(&self, change: MembershipChange) -> Result<(), String> {
-        self.ask(|done| Event::Change(change, done)).await
+        self.ask(|done| RaftEvent::Change(change, done)).await
     }
 
     async fn ask(
         &self,
-        event: impl FnOnce(oneshot::Sender<Result<(), ChangeError>>) -> Event,
+        event: impl FnOnce(oneshot::Sender<Result<(), ChangeError>>) -> RaftEvent,
     ) -> Result<(), String> {
         let (done, answer) = oneshot::channel();
         self.0.events.send(event(done)).map_err(|_| "the group's thread has ended")?;
@@ -148,11 +148,11 @@ impl Handle {
     }
 
     pub fn stop(&self) {
-        let _ = self.0.events.send(Event::Stop);
+        let _ = self.0.events.send(RaftEvent::Stop);
     }
 }
 
-impl Inbox for Handle {
+impl RaftInbox for RaftHandle {
     fn hear(&self, heard: PeerEvent) {
         let is_quick = match &heard {
             PeerEvent::Frame(incoming) => {
@@ -186,15 +186,15 @@ impl Inbox for Handle {
 }
 
 /// The member's own thread, before it runs.
-pub(crate) struct Member {
-    handle: Handle,
-    events: UnboundedReceiver<Event>,
+pub(crate) struct RaftDriver {
+    handle: RaftHandle,
+    events: UnboundedReceiver<RaftEvent>,
     tick: Duration,
     next_tick: Instant,
     ticks: u64,
 }
 
-impl Member {
+impl RaftDriver {
     pub(crate) fn new(
         runtime: &Runtime,
         group: RaftNode,
@@ -210,7 +210,7 @@ impl Member {
         let (reads, wanted) = unbounded_channel();
         runtime.spawn_thread("raft-read", read_all(group.reader(), wanted, sender.clone()))?;
         let status = Mutex::new(net.connect_members(group.status()));
-        let inner = Inner {
+        let inner = SharedRaftState {
             runtime: runtime.clone(),
             store,
             net,
@@ -221,13 +221,13 @@ impl Member {
             is_dispatch_due: AtomicBool::default(),
             term: AtomicU64::new(group.term()),
             status,
-            core: Combiner::new(Core { group, syncs, reads, roles, is_closed: false }),
+            core: CombiningLock::new(RaftCore { group, syncs, reads, roles, is_closed: false }),
         };
-        let (handle, next_tick) = (Handle(Arc::new(inner)), runtime.instant() + tick);
+        let (handle, next_tick) = (RaftHandle(Arc::new(inner)), runtime.instant() + tick);
         Ok(Self { handle, events, tick, next_tick, ticks: 0 })
     }
 
-    pub(crate) fn handle(&self) -> Handle {
+    pub(crate) fn handle(&self) -> RaftHandle {
         self.handle.clone()
     }
 
@@ -242,7 +242,7 @@ impl Member {
         inner.help.register(context.waker());
         let (mut given, mut is_stopped) = (Vec::new(), false);
         while !is_stopped && let Poll::Ready(Some(event)) = self.events.poll_recv(context) {
-            is_stopped = matches!(event, Event::Stop);
+            is_stopped = matches!(event, RaftEvent::Stop);
             given.push(event);
         }
         let now = inner.runtime.instant();
@@ -280,10 +280,14 @@ impl Member {
     }
 }
 
-impl Inner {
+impl SharedRaftState {
     /// An error of `work` ends the process, because the member might otherwise forget votes or
     /// acknowledged entries.
-    fn or_exit(&self, core: &mut Core, work: impl FnOnce(&mut Core) -> Result<(), GroupError>) {
+    fn or_exit(
+        &self,
+        core: &mut RaftCore,
+        work: impl FnOnce(&mut RaftCore) -> Result<(), GroupError>,
+    ) {
         if !core.is_closed
             && let Err(cause) = work(core)
         {
@@ -293,13 +297,13 @@ impl Inner {
     }
 
     /// Processes everything that waits.
-    fn turn(&self, core: &mut Core) {
+    fn turn(&self, core: &mut RaftCore) {
         if core.is_closed {
             return;
         }
         let frames = std::mem::take(&mut *lock(&self.frames));
         let has_grown = self.has_grown.swap(false, Ordering::SeqCst);
-        let take = |core: &mut Core| {
+        let take = |core: &mut RaftCore| {
             for heard in frames {
                 match heard {
                     PeerEvent::Frame(incoming) => {
@@ -316,27 +320,27 @@ impl Inner {
         self.apply(core);
     }
 
-    fn handle(&self, core: &mut Core, event: Event) -> Result<(), GroupError> {
+    fn handle(&self, core: &mut RaftCore, event: RaftEvent) -> Result<(), GroupError> {
         match event {
-            Event::Synced(number) => core.group.synced(number)?,
-            Event::Read(number) => core.group.read_done(number)?,
-            Event::Transfer(to, done) => {
+            RaftEvent::Synced(number) => core.group.synced(number)?,
+            RaftEvent::Read(number) => core.group.read_done(number)?,
+            RaftEvent::Transfer(to, done) => {
                 let given = core.group.transfer(to);
                 // The caller looks at the status next, so it must be up to date.
                 self.look(core);
                 let _ = done.send(given);
             }
-            Event::Change(change, done) => {
+            RaftEvent::Change(change, done) => {
                 let _ = done.send(core.group.propose_change(&change));
             }
-            Event::EndDoubt => core.group.set_doubt(false),
-            Event::Leave => core.group.leave(),
-            Event::Stop => {}
+            RaftEvent::EndDoubt => core.group.set_doubt(false),
+            RaftEvent::Leave => core.group.leave(),
+            RaftEvent::Stop => {}
         }
         Ok(())
     }
 
-    fn apply(&self, core: &mut Core) {
+    fn apply(&self, core: &mut RaftCore) {
         if core.is_closed {
             return;
         }
@@ -359,7 +363,7 @@ impl Inner {
         self.term.store(core.group.term(), Ordering::Relaxed);
     }
 
-    fn look(&self, core: &Core) {
+    fn look(&self, core: &RaftCore) {
         let status = self.net.connect_members(core.group.status());
         *lock(&self.status) = status;
     }
@@ -372,7 +376,7 @@ fn sync_all(
     runtime: Runtime,
     store: Arc<Store>,
     mut numbers: UnboundedReceiver<u64>,
-    events: UnboundedSender<Event>,
+    events: UnboundedSender<RaftEvent>,
 ) -> WorkerStep {
     Box::new(move |context| {
         let Poll::Ready(number) = numbers.poll_recv(context) else { return Some(IDLE_SLEEP) };
@@ -381,20 +385,20 @@ fn sync_all(
             exit(&runtime, &GroupError::Disk(error));
             return None;
         }
-        events.send(Event::Synced(number)).ok().map(|()| Duration::ZERO)
+        events.send(RaftEvent::Synced(number)).ok().map(|()| Duration::ZERO)
     })
 }
 
 fn read_all(
     reader: ColdReader,
     mut wanted: UnboundedReceiver<(u64, LogRead)>,
-    events: UnboundedSender<Event>,
+    events: UnboundedSender<RaftEvent>,
 ) -> WorkerStep {
     Box::new(move |context| {
         let Poll::Ready(next) = wanted.poll_recv(context) else { return Some(IDLE_SLEEP) };
         let (number, read) = next?;
         reader.read(read);
-        events.send(Event::Read(number)).ok().map(|()| Duration::ZERO)
+        events.send(RaftEvent::Read(number)).ok().map(|()| Duration::ZERO)
     })
 }
 

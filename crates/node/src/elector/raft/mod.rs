@@ -25,13 +25,13 @@ use tokio::sync::{Notify, watch};
 
 use crate::peer_auth::PeerAuth;
 use crate::role::RoleChanger;
-use crate::runtime::{Accepted, Runtime, Task, Thread};
-pub use control::Control;
-pub use diverged::MustRestart;
+use crate::runtime::{AcceptedConnection, Runtime, Task, Thread};
+pub use control::RaftAdmin;
+pub use diverged::RestartRequired;
 pub(crate) use diverged::replace_if_broken;
-use member::{Handle, Member};
+use member::{RaftDriver, RaftHandle};
 use net::PeerNetwork;
-use same_group::SameGroup;
+use same_group::RaftGroupCheck;
 
 /// Sets the options that a member's store needs.
 pub(crate) fn prepare_store(
@@ -54,7 +54,7 @@ async fn open_member(
     address: String,
     auth: &PeerAuth,
     is_in_doubt: bool,
-) -> anyhow::Result<(Member, Arc<PeerNetwork>, watch::Receiver<RaftRole>)> {
+) -> anyhow::Result<(RaftDriver, Arc<PeerNetwork>, watch::Receiver<RaftRole>)> {
     let configured = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
     let net = PeerNetwork::new(
         runtime.clone(),
@@ -73,23 +73,23 @@ async fn open_member(
     group.set_doubt(is_in_doubt);
     let roles = watch::Sender::new(RaftRole::Candidate);
     let changes = roles.subscribe();
-    let member = Member::new(runtime, group, store.clone(), net.clone(), roles, tick)?;
+    let member = RaftDriver::new(runtime, group, store.clone(), net.clone(), roles, tick)?;
     peers::warn_of_members(settings, &member.handle().status());
     store.on_round(member.handle().on_round());
     Ok((member, net, changes))
 }
 
-pub(crate) struct Raft {
+pub(crate) struct RaftElector {
     runtime: Runtime,
     net: Arc<PeerNetwork>,
-    handle: Handle,
-    control: Arc<Control>,
+    handle: RaftHandle,
+    control: Arc<RaftAdmin>,
     restart: Arc<Notify>,
     tasks: Vec<Task>,
     thread: Thread,
 }
 
-impl Raft {
+impl RaftElector {
     /// Starts taking part in the group. The store was opened for the group, and its threads do not
     /// run yet.
     pub(crate) async fn start(
@@ -113,7 +113,7 @@ impl Raft {
         let mut tasks = vec![runtime.spawn(net.clone().listen(listener, handle.clone()))];
         tasks.extend(roles::follow_group(runtime, id, role, &net, handle.clone(), changes));
         let control =
-            Arc::new(Control::new(runtime.clone(), Some(role), handle.clone(), preferred));
+            Arc::new(RaftAdmin::new(runtime.clone(), Some(role), handle.clone(), preferred));
         tasks.push(runtime.spawn(control.clone().move_to_preferred()));
         tasks.push(runtime.spawn(control.clone().hand_over_without_space()));
         tasks.push(runtime.spawn(control.clone().promote_learners()));
@@ -143,7 +143,7 @@ impl Raft {
         let (member, net, _) =
             open_member(runtime, options, store, settings, String::new(), auth, false).await?;
         let handle = member.handle();
-        let control = Arc::new(Control::new(runtime.clone(), None, handle.clone(), Vec::new()));
+        let control = Arc::new(RaftAdmin::new(runtime.clone(), None, handle.clone(), Vec::new()));
         let tasks = vec![
             runtime.spawn(control.clone().hand_over_without_space()),
             runtime.spawn(control.clone().promote_learners()),
@@ -153,7 +153,7 @@ impl Raft {
     }
 
     /// Takes the connections of members that came in at a port of another protocol.
-    pub(crate) fn acceptor(&self) -> impl Fn(Accepted) + Send + Sync + use<> {
+    pub(crate) fn acceptor(&self) -> impl Fn(AcceptedConnection) + Send + Sync + use<> {
         let (runtime, net, member) = (self.runtime.clone(), self.net.clone(), self.handle.clone());
         move |accepted| {
             if let Some(serving) = net.clone().serve(accepted, member.clone()) {
@@ -171,7 +171,7 @@ impl Raft {
     /// without an account for brokers, because the leader would refuse the question.
     pub(crate) fn leader_check(&self, auth: &PeerAuth) -> Option<Arc<dyn ServerCheck>> {
         let (member, runtime) = (self.handle.clone(), self.runtime.clone());
-        let check = SameGroup {
+        let check = RaftGroupCheck {
             member,
             account: auth.account.clone(),
             runtime,
@@ -180,7 +180,7 @@ impl Raft {
         auth.may_ask().then(|| Arc::new(check) as _)
     }
 
-    pub(crate) fn control(&self) -> Arc<Control> {
+    pub(crate) fn control(&self) -> Arc<RaftAdmin> {
         self.control.clone()
     }
 

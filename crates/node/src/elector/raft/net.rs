@@ -35,12 +35,12 @@ use skua_raft::{FRAME_HEADER_LEN, PeerId, RaftNodeStatus, SenderKind, frame_len}
 use skua_remoting::canonical;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 
-use super::entry::{self, Listening};
+use super::entry::{self, HandshakeAcceptor};
 use super::keepalive::{ACK_TIMEOUT, AckReader, PING_MAGIC};
 use super::peer_queue::{PeerQueue, send_all};
 use crate::peer_auth::PeerAuth;
 use crate::peer_connections::{PeerConnections, PeerPermit};
-use crate::runtime::{Accepted, Listener, Runtime, Task};
+use crate::runtime::{AcceptedConnection, Listener, Runtime, Task};
 
 const MAGIC: &[u8; 8] = b"SKUAPEER";
 const ADDRESS_LEN_MAX: usize = 255;
@@ -51,7 +51,7 @@ const INBOUND_PEERS_MAX: usize = 32;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The member, as its connections see it.
-pub(crate) trait Inbox: Clone + Send + Sync + 'static {
+pub(crate) trait RaftInbox: Clone + Send + Sync + 'static {
     /// Processes an event from a peer. If that commits entries, they must be dispatched soon
     /// ([`dispatch`](Self::dispatch)), but after the answers that wait for them.
     fn hear(&self, heard: PeerEvent);
@@ -62,32 +62,32 @@ pub(crate) trait Inbox: Clone + Send + Sync + 'static {
 
 /// An event on a peer's connection.
 pub(crate) enum PeerEvent {
-    Frame(Incoming),
+    Frame(IncomingFrame),
     /// The peer's connection has ended, and there is no newer one.
     Disconnected(PeerId),
 }
 
 /// A received frame.
-pub(crate) struct Incoming {
-    pub connection: Arc<Connection>,
+pub(crate) struct IncomingFrame {
+    pub connection: Arc<InboundConnection>,
     pub frame: Vec<u8>,
     budget: Arc<AtomicUsize>,
 }
 
-impl Drop for Incoming {
+impl Drop for IncomingFrame {
     fn drop(&mut self) {
         self.budget.fetch_sub(self.frame.len(), Ordering::Relaxed);
     }
 }
 
-struct Outgoing {
+struct OutboundConnection {
     address: String,
     queue: Arc<PeerQueue>,
     _task: Task,
 }
 
 /// A connection from another broker, and what that broker has said about itself.
-pub(crate) struct Connection {
+pub(crate) struct InboundConnection {
     pub from: PeerId,
     host: IpAddr,
     address: String,
@@ -106,11 +106,11 @@ pub(crate) struct PeerNetwork {
     configured: BTreeMap<PeerId, String>,
     auth: PeerAuth,
     runtime: Runtime,
-    peers: Mutex<BTreeMap<PeerId, Outgoing>>,
+    peers: Mutex<BTreeMap<PeerId, OutboundConnection>>,
     /// The members, as the group said last, and the addresses that are used for them.
     members: Mutex<BTreeMap<PeerId, String>>,
     /// The brokers that are connected here. They may be unknown as members.
-    guests: Mutex<BTreeMap<PeerId, Arc<Connection>>>,
+    guests: Mutex<BTreeMap<PeerId, Arc<InboundConnection>>>,
     /// The addresses for clients that leaders have named.
     clients: Mutex<BTreeMap<PeerId, String>>,
     held: Arc<AtomicUsize>,
@@ -190,13 +190,13 @@ impl PeerNetwork {
                     greeting,
                     queue.clone(),
                 );
-                Outgoing { address, queue, _task: self.runtime.spawn(sending) }
+                OutboundConnection { address, queue, _task: self.runtime.spawn(sending) }
             });
         }
     }
 
-    fn listening(&self, id: PeerId) -> Listening {
-        Listening { group: self.group, id }
+    fn listening(&self, id: PeerId) -> HandshakeAcceptor {
+        HandshakeAcceptor { group: self.group, id }
     }
 
     fn greeting(&self) -> Vec<u8> {
@@ -218,7 +218,11 @@ impl PeerNetwork {
     }
 
     /// Accepts connections until the task ends. `member` gets the events.
-    pub(crate) async fn listen(self: Arc<Self>, listener: Box<dyn Listener>, member: impl Inbox) {
+    pub(crate) async fn listen(
+        self: Arc<Self>,
+        listener: Box<dyn Listener>,
+        member: impl RaftInbox,
+    ) {
         let runtime = &self.runtime;
         let mut connections = Vec::new();
         loop {
@@ -246,9 +250,9 @@ impl PeerNetwork {
     }
 
     /// The task of a new connection; `None` if the connection is refused.
-    pub(crate) fn serve<I: Inbox>(
+    pub(crate) fn serve<I: RaftInbox>(
         self: Arc<Self>,
-        Accepted { remote, stream, .. }: Accepted,
+        AcceptedConnection { remote, stream, .. }: AcceptedConnection,
         member: I,
     ) -> Option<impl Future<Output = ()> + use<I>> {
         let (permit, addr) = (self.enter(remote)?, canonical(remote));
@@ -275,7 +279,11 @@ impl PeerNetwork {
     }
 
     /// Uses what a connection has said, as far as the group trusts the sender of its last frame.
-    pub(crate) fn note_sender(self: &Arc<Self>, connection: &Arc<Connection>, sender: SenderKind) {
+    pub(crate) fn note_sender(
+        self: &Arc<Self>,
+        connection: &Arc<InboundConnection>,
+        sender: SenderKind,
+    ) {
         let from = connection.from;
         if sender == SenderKind::Leader {
             let mut clients = lock(&self.clients);
@@ -314,7 +322,7 @@ impl PeerNetwork {
         self: &Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         host: IpAddr,
-        member: &impl Inbox,
+        member: &impl RaftInbox,
         permit: &PeerPermit,
     ) -> io::Result<()> {
         let runtime = &self.runtime;
@@ -364,8 +372,8 @@ impl PeerNetwork {
     async fn receive(
         &self,
         mut stream: impl AsyncRead + Unpin,
-        connection: &Arc<Connection>,
-        member: &impl Inbox,
+        connection: &Arc<InboundConnection>,
+        member: &impl RaftInbox,
     ) -> io::Result<()> {
         let runtime = &self.runtime;
         let mut head = [0; FRAME_HEADER_LEN];
@@ -400,7 +408,7 @@ impl PeerNetwork {
                 continue;
             }
             let (connection, budget) = (connection.clone(), self.held.clone());
-            member.hear(PeerEvent::Frame(Incoming { connection, frame, budget }));
+            member.hear(PeerEvent::Frame(IncomingFrame { connection, frame, budget }));
             if member.is_dispatch_due() {
                 // Tasks that wait for an answer run first.
                 runtime.yield_now().await;
@@ -413,7 +421,7 @@ impl PeerNetwork {
         &self,
         stream: &mut (impl AsyncRead + Unpin),
         host: IpAddr,
-    ) -> io::Result<Connection> {
+    ) -> io::Result<InboundConnection> {
         let from = PeerId(stream.read_u64().await?);
         let client_address = read_address(stream).await?;
         let address = read_address(stream).await?;
@@ -425,7 +433,15 @@ impl PeerNetwork {
             return Err(io::Error::other("too many brokers are connected"));
         }
         let [has_ended, is_stranger, is_member] = Default::default();
-        Ok(Connection { from, host, address, client_address, has_ended, is_stranger, is_member })
+        Ok(InboundConnection {
+            from,
+            host,
+            address,
+            client_address,
+            has_ended,
+            is_stranger,
+            is_member,
+        })
     }
 }
 

@@ -16,7 +16,7 @@ use skua_remoting::DialError;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::{Notify, watch};
 
-use super::entry::{self, Listening};
+use super::entry::{self, HandshakeAcceptor};
 use super::keepalive::{ACK_TIMEOUT, PING_INTERVAL, PING_MAGIC};
 use crate::peer_auth::PeerAuth;
 use crate::runtime::{Runtime, Stream};
@@ -32,14 +32,14 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct PeerQueue {
-    out: Mutex<Out>,
+    out: Mutex<SendBuffer>,
     wake: Notify,
     /// The host from which the member has connected last.
     pub seen_at: watch::Sender<Option<IpAddr>>,
 }
 
 #[derive(Default)]
-struct Out {
+struct SendBuffer {
     /// The connection, if it is greeted.
     stream: Option<Box<dyn Stream>>,
     waiting: VecDeque<Vec<u8>>,
@@ -51,7 +51,7 @@ struct Out {
     is_behind: bool,
 }
 
-impl Out {
+impl SendBuffer {
     /// Writes the first waiting frame, or flushes if there is none. Returns true after the flush.
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let stream = Pin::new(self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?);
@@ -98,7 +98,7 @@ impl Out {
 }
 
 impl PeerQueue {
-    fn out(&self) -> MutexGuard<'_, Out> {
+    fn out(&self) -> MutexGuard<'_, SendBuffer> {
         lock(&self.out)
     }
 
@@ -167,7 +167,7 @@ fn at_host(address: &str, host: IpAddr) -> Option<String> {
 /// name, because the host may be only a gateway.
 pub(crate) async fn send_all(
     runtime: Runtime,
-    to: Listening,
+    to: HandshakeAcceptor,
     address: String,
     auth: PeerAuth,
     greeting: Vec<u8>,
@@ -229,7 +229,7 @@ pub(crate) async fn send_all(
             tracing::warn!(member = %to.id, address, %error, "no connection to a member");
         }
         // The waiting frames would be out of date on the next connection.
-        *queue.out() = Out::default();
+        *queue.out() = SendBuffer::default();
         (wait, pause) = (pause, (pause * 2).min(BACKOFF_MAX));
     }
 }

@@ -5,7 +5,7 @@ use skua_config::members::{self, RaftPeer};
 use skua_config::{FlushDiskType, ServerRole, Settings};
 use skua_raft::{Peer, PeerId, RaftNodeStatus, RaftOptions};
 
-use crate::runtime::System;
+use crate::runtime::OperatingSystem;
 
 /// The ticks without a leader before an election, for machines with few cores or synchronous
 /// flushing.
@@ -66,7 +66,7 @@ pub fn controller_options(settings: &Settings) -> anyhow::Result<RaftOptions> {
 /// Sets the options that depend on the machine.
 pub(crate) fn for_machine(
     mut options: RaftOptions,
-    system: &dyn System,
+    system: &dyn OperatingSystem,
 ) -> anyhow::Result<RaftOptions> {
     if options.sync || system.cores() < 4 {
         options.election_ticks = SLOW_ELECTION_TICKS;

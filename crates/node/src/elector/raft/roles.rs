@@ -7,7 +7,7 @@ use skua_broker::{LogCompleteness, MasterAddresses, MasterClient, SlaveLinkStatu
 use skua_raft::{PeerId, RaftRole};
 use tokio::sync::watch;
 
-use super::member::Handle;
+use super::member::RaftHandle;
 use super::net::PeerNetwork;
 use crate::role::{Promotion, RoleChanger};
 use crate::runtime::{Runtime, Task};
@@ -22,10 +22,10 @@ pub(crate) fn follow_group(
     id: PeerId,
     role: &Arc<RoleChanger>,
     net: &Arc<PeerNetwork>,
-    member: Handle,
+    member: RaftHandle,
     changes: watch::Receiver<RaftRole>,
 ) -> Vec<Task> {
-    let applier = Applier {
+    let applier = RoleApplier {
         id,
         role: role.clone(),
         runtime: runtime.clone(),
@@ -39,17 +39,17 @@ pub(crate) fn follow_group(
     ]
 }
 
-struct Applier {
+struct RoleApplier {
     id: PeerId,
     role: Arc<RoleChanger>,
     runtime: Runtime,
     net: Arc<PeerNetwork>,
-    member: Handle,
+    member: RaftHandle,
     /// Why the last promotion has failed, so that the log has each cause once.
     last_error: Option<String>,
 }
 
-impl Applier {
+impl RoleApplier {
     async fn run(mut self, mut changes: watch::Receiver<RaftRole>) {
         let runtime = self.runtime.clone();
         loop {
@@ -109,7 +109,7 @@ impl Applier {
 }
 
 /// Sends commits to the leader. Notes when this member is ready, and when it has what it may have lost.
-async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: Handle) {
+async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: RaftHandle) {
     let broker = &role.broker;
     loop {
         runtime.sleep(OFFSET_SYNC_INTERVAL).await;

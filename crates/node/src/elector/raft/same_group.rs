@@ -11,12 +11,12 @@ use skua_protocol::{Command, ResponseCode};
 use skua_remoting::ServerCheck;
 
 use super::control::origin_text;
-use super::member::Handle;
+use super::member::RaftHandle;
 use crate::replica_set::signed_question;
 use crate::runtime::Runtime;
 
-pub(super) struct SameGroup {
-    pub member: Handle,
+pub(super) struct RaftGroupCheck {
+    pub member: RaftHandle,
     /// The account of brokers.
     pub account: Option<Credentials>,
     pub runtime: Runtime,
@@ -24,13 +24,13 @@ pub(super) struct SameGroup {
     pub has_failed: AtomicBool,
 }
 
-impl std::fmt::Debug for SameGroup {
+impl std::fmt::Debug for RaftGroupCheck {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("SameGroup")
     }
 }
 
-impl ServerCheck for SameGroup {
+impl ServerCheck for RaftGroupCheck {
     fn request(&self, to: SocketAddr) -> Command {
         signed_question(&self.runtime, self.account.as_ref(), to)
     }

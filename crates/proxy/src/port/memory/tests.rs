@@ -9,9 +9,9 @@ fn at(last: u8) -> QuotaOwner {
 }
 
 /// The pools have 8 MiB each, and three calls of a connection may wait.
-fn connections() -> Arc<Connections> {
+fn connections() -> Arc<ConnectionTable> {
     let budget = MemoryBudget(64 << 20);
-    Connections::new(budget, Pools::new(budget))
+    ConnectionTable::new(budget, MemoryPools::new(budget))
 }
 
 /// A body that has only the length of its message.
@@ -30,15 +30,15 @@ impl Body for Begun {
     }
 }
 
-fn call(of: &OpenConnection) -> Arc<Call> {
+fn call(of: &OpenConnection) -> Arc<CallReservation> {
     of.0.call(&HeaderMap::new()).expect("there is room")
 }
 
-fn request(of: &OpenConnection, len: u32) -> Request<Begun> {
-    Request::new(Begun(Some(len)), call(of), usize::MAX, false)
+fn request(of: &OpenConnection, len: u32) -> MeteredRequestBody<Begun> {
+    MeteredRequestBody::new(Begun(Some(len)), call(of), usize::MAX, false)
 }
 
-fn poll(request: &mut Request<Begun>) -> Poll<Result<(), String>> {
+fn poll(request: &mut MeteredRequestBody<Begun>) -> Poll<Result<(), String>> {
     let polled = Pin::new(request).poll_frame(&mut Context::from_waker(Waker::noop()));
     polled.map(|frame| frame.expect("no end").map(drop).map_err(|error| error.to_string()))
 }
@@ -103,7 +103,8 @@ async fn work_that_outlives_its_call_and_its_connection_stays_counted() {
 fn messages_count_while_their_answer_waits_for_the_next_one() {
     let all = connections();
     let place = all.enter(at(1), false).expect("a place");
-    let mut answer = Answer::new(Begun(Some(0)), call(&place), 1 << 20).with_messages(true);
+    let mut answer =
+        StreamingResponseBody::new(Begun(Some(0)), call(&place), 1 << 20).with_messages(true);
     let context = &mut Context::from_waker(Waker::noop());
     while Pin::new(&mut answer).poll_frame(context).is_ready() {}
     assert_eq!(all.pools.answers.held(), 1 << 20);
@@ -114,7 +115,7 @@ fn messages_are_not_read_while_unread_answers_fill_their_pool() {
     let all = connections();
     let [slow, other] = [1, 2].map(|last| all.enter(at(last), false).expect("a place"));
     let context = &mut Context::from_waker(Waker::noop());
-    let answer = Unread::new(&slow.0, 8 << 20);
+    let answer = UnreadBytes::new(&slow.0, 8 << 20);
     let work = pin!(async {});
     let mut receive = pin!(other.0.in_turns(work));
     assert!(receive.as_mut().poll(context).is_pending());
@@ -127,7 +128,7 @@ fn messages_are_not_read_while_unread_answers_fill_their_pool() {
 fn messages_are_found_in_any_parts_of_a_body() {
     let body = [&[0, 0, 0, 0, 3, 7, 7, 7][..], &[0, 0, 0, 0, 0], &[0, 0, 1, 0, 0, 9]].concat();
     for len in 1..=body.len() {
-        let mut messages = Messages::default();
+        let mut messages = MessageFramer::default();
         let read: Vec<_> = body.chunks(len).map(|part| messages.read(part)).collect();
         assert_eq!(read.iter().map(|(all, _)| all).sum::<usize>(), 65_539, "{len}");
         assert_eq!(read.iter().map(|(_, longest)| *longest).max(), Some(65_536), "{len}");
@@ -140,7 +141,7 @@ fn calls_wait_while_answers_are_unread() {
     let all = connections();
     let place = all.enter(at(1), false).expect("a place");
     let context = &mut Context::from_waker(Waker::noop());
-    let answer = Unread::new(&place.0, 2 << 20);
+    let answer = UnreadBytes::new(&place.0, 2 << 20);
     let mut waits = pin!(place.0.caught_up());
     assert!(waits.as_mut().poll(context).is_pending());
     drop(answer);

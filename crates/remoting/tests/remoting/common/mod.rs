@@ -13,7 +13,9 @@ use skua_protocol::frame;
 use skua_protocol::header::ExtFields;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Millis, RequestCode, ResponseCode};
-use skua_remoting::{BindOptions, Limits, Listener, Metrics, Server, ServerOptions};
+use skua_remoting::{
+    BindOptions, Listener, RemotingMetrics, Server, ServerOptions, TransportLimits,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
@@ -179,7 +181,7 @@ pub(crate) struct Running {
     pub server: Server,
 }
 
-pub(crate) fn start(limits: Limits) -> Running {
+pub(crate) fn start(limits: TransportLimits) -> Running {
     start_with(ServerOptions { limits, ..Default::default() })
 }
 
@@ -194,7 +196,7 @@ pub(crate) fn start_with(options: ServerOptions) -> Running {
 /// polls all sockets of its runtime.
 pub(crate) fn with_server_apart(test: impl AsyncFnOnce(&Running)) {
     let of_server = Runtime::new().expect("threads");
-    let running = of_server.block_on(async { start(Limits::default()) });
+    let running = of_server.block_on(async { start(TransportLimits::default()) });
     let own = Builder::new_current_thread().enable_all().build().expect("a runtime");
     own.block_on(test(&running));
 }
@@ -204,7 +206,7 @@ impl Running {
         self.server.local_addr()
     }
 
-    pub(crate) fn metrics(&self) -> Arc<Metrics> {
+    pub(crate) fn metrics(&self) -> Arc<RemotingMetrics> {
         Arc::clone(self.server.metrics())
     }
 

@@ -10,9 +10,11 @@ use skua_protocol::header::ExtFields;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 use skua_remoting::tls::{
-    ClientTls, ClientTlsOptions, Mode, ServerTls, ServerTlsOptions, TLS_HANDSHAKE_BYTE,
+    ClientTls, ClientTlsOptions, ServerTls, ServerTlsOptions, TLS_HANDSHAKE_BYTE, TlsMode,
 };
-use skua_remoting::{BindOptions, Client, ClientOptions, Limits, Listener, Server, ServerOptions};
+use skua_remoting::{
+    BindOptions, Client, ClientOptions, Listener, Server, ServerOptions, TransportLimits,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -39,10 +41,10 @@ impl Service for Echo {
 }
 
 /// One certificate for all runs, because making one takes longer than a run.
-fn tls(mode: Mode) -> Arc<ServerTls> {
+fn tls(mode: TlsMode) -> Arc<ServerTls> {
     static ENFORCING: OnceLock<Arc<ServerTls>> = OnceLock::new();
     static PERMISSIVE: OnceLock<Arc<ServerTls>> = OnceLock::new();
-    let place = if mode == Mode::Enforcing { &ENFORCING } else { &PERMISSIVE };
+    let place = if mode == TlsMode::Enforcing { &ENFORCING } else { &PERMISSIVE };
     let options = ServerTlsOptions { mode, test: true, ..Default::default() };
     place.get_or_init(|| ServerTls::new(options).expect("nothing to read")).clone()
 }
@@ -54,17 +56,17 @@ fn run(work: impl Future<Output = ()>) {
     });
 }
 
-fn server(mode: Mode) -> (Server, Arc<Echo>) {
+fn server(mode: TlsMode) -> (Server, Arc<Echo>) {
     let service = Arc::<Echo>::default();
     let listener = Listener::bind("127.0.0.1", 0, &BindOptions::default()).expect("a free port");
-    let limits = Limits { tls_handshake_ms_max: 2000, ..Limits::default() };
+    let limits = TransportLimits { tls_handshake_ms_max: 2000, ..TransportLimits::default() };
     let options = ServerOptions { tls: Some(tls(mode)), limits, ..Default::default() };
     (Server::start(listener, service.clone(), options).expect("a bound socket"), service)
 }
 
 /// Sends `data` on a new connection and closes it. Returns the bodies of the requests that were
 /// served.
-fn sent(mode: Mode, data: &[u8]) -> Vec<Bytes> {
+fn sent(mode: TlsMode, data: &[u8]) -> Vec<Bytes> {
     let mut served = Vec::new();
     run(async {
         let (server, echo) = server(mode);
@@ -80,11 +82,11 @@ fn sent(mode: Mode, data: &[u8]) -> Vec<Bytes> {
 
 /// Sends bytes without a valid TLS session. The server must serve no request.
 pub fn enforcing(data: &[u8]) {
-    assert!(sent(Mode::Enforcing, data).is_empty());
+    assert!(sent(TlsMode::Enforcing, data).is_empty());
 }
 
 pub fn permissive(data: &[u8]) {
-    let served = sent(Mode::Permissive, data);
+    let served = sent(TlsMode::Permissive, data);
     assert!(served.is_empty() || data.first() != Some(&TLS_HANDSHAKE_BYTE));
 }
 
@@ -96,7 +98,7 @@ pub fn tampered(data: &[u8]) {
         .map(|c| (c[0] & 1 == 1, usize::from(u16::from_be_bytes([c[1], c[2]])), c[3]))
         .collect();
     run(async {
-        let (server, echo) = server(Mode::Enforcing);
+        let (server, echo) = server(TlsMode::Enforcing);
         let between = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let addr = between.local_addr().expect("bound").to_string();
         let relay = async {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use skua_node::{Calls, ControllerService, Counters};
+use skua_node::{ControllerMetrics, ControllerService, OperationMetrics};
 use skua_protocol::names;
 use skua_protocol::sync::lock;
 use skua_raft::RaftRole;
@@ -73,7 +73,7 @@ impl Watched for WatchedController {
     }
 }
 
-fn of_counters(counters: &Counters, [address, group, id]: Labels<'_>) -> [Family; 5] {
+fn of_counters(counters: &ControllerMetrics, [address, group, id]: Labels<'_>) -> [Family; 5] {
     let mut requests = Family::of(metric::CONTROLLER_REQUESTS);
     let mut latency = Family::of(metric::CONTROLLER_REQUEST_LATENCY);
     for (name, calls) in &counters.requests {
@@ -103,6 +103,6 @@ fn of_counters(counters: &Counters, [address, group, id]: Labels<'_>) -> [Family
 
 type Labels<'a> = [(&'static str, &'a str); 3];
 
-fn durations(calls: &Calls) -> Distribution {
+fn durations(calls: &OperationMetrics) -> Distribution {
     Distribution { ranges: calls.durations().into(), sum: calls.micros }
 }

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use skua_config::Settings;
 use skua_controller::request;
-use skua_node::runtime::Accepted;
+use skua_node::runtime::AcceptedConnection;
 use skua_node::{ControllerNode, controller_options};
 use skua_remoting::tls::ServerTls;
-use skua_remoting::{Client, OtherClient, OtherProtocol, Server};
+use skua_remoting::{Client, HandoffConnection, ProtocolHandoff, Server};
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinHandle;
 
@@ -91,17 +91,17 @@ impl ControllerRole {
 }
 
 /// Passes on the connections of other controllers. All their first words begin with `SKUA`.
-fn members(accept: impl Fn(Accepted) + Send + Sync + 'static) -> OtherProtocol {
-    let serve = move |OtherClient { stream, read, remote_addr, local_addr }| {
+fn members(accept: impl Fn(AcceptedConnection) + Send + Sync + 'static) -> ProtocolHandoff {
+    let serve = move |HandoffConnection { stream, read, remote_addr, local_addr }| {
         if let Err(error) = stream.keep_alive() {
             tracing::debug!(%error, "a connection of a controller has no keepalive");
         }
         let (rest, write) = tokio::io::split(stream);
         let stream = Box::new(tokio::io::join(io::Cursor::new(read).chain(rest), write));
         let stream = Box::pin(std::future::ready(Ok(stream as _)));
-        accept(Accepted { remote: remote_addr, local: local_addr, stream });
+        accept(AcceptedConnection { remote: remote_addr, local: local_addr, stream });
     };
-    OtherProtocol { start: *b"SKUA", serve: Arc::new(serve) }
+    ProtocolHandoff { start: *b"SKUA", serve: Arc::new(serve) }
 }
 
 fn warn_of_risks(settings: &Settings, root: &Path, controllers: usize) {
