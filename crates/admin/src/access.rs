@@ -14,14 +14,14 @@ use skua_protocol::request::{
     AuthListUser, AuthUpdateUser,
 };
 
-use crate::client::{self, Answer, Cluster, route};
-use crate::failure::{Failure, Role};
+use crate::client::{self, ClusterClient, ServerResponse, route};
+use crate::failure::{AdminError, ServerRole};
 
 /// The users and rules of a cluster, without passwords.
 #[derive(Serialize)]
-pub(crate) struct Access {
+pub(crate) struct ClusterAcl {
     pub users: Vec<UserInfo>,
-    pub rules: Vec<Rule>,
+    pub rules: Vec<AclRule>,
     /// Whether all masters enforce the rules. `None` if a master does not tell, as RocketMQ's do.
     pub checked: Option<bool>,
     /// The users that only some masters have.
@@ -30,21 +30,21 @@ pub(crate) struct Access {
 }
 
 #[derive(Clone, Deserialize, PartialEq, Serialize)]
-pub(crate) struct Rule {
+pub(crate) struct AclRule {
     pub subject: String,
     pub policy: Option<String>,
     pub rule: PolicyEntryInfo,
 }
 
 /// Brokers answer an empty list without a body.
-fn list<T: DeserializeOwned>(answer: &Answer) -> Result<Vec<T>, Failure> {
+fn list<T: DeserializeOwned>(answer: &ServerResponse) -> Result<Vec<T>, AdminError> {
     if answer.command.body.is_empty() { Ok(Vec::new()) } else { answer.json() }
 }
 
-impl Access {
+impl ClusterAcl {
     /// Unites the answers of all masters, so that a change that has stopped halfway can be
     /// repeated. `name` is the name of the cluster.
-    pub(crate) async fn read(cluster: &Cluster, name: &str) -> Result<Self, Failure> {
+    pub(crate) async fn read(cluster: &ClusterClient, name: &str) -> Result<Self, AdminError> {
         let masters = route::some_masters_of(&cluster.info().await?, name)?;
         let mut answers = client::several(masters.iter().map(|addr| Self::at(cluster, addr))).await;
         if answers.iter().all(Result::is_err) {
@@ -70,7 +70,7 @@ impl Access {
         Ok(Self { users, rules, checked, incomplete: holders.into_keys().collect() })
     }
 
-    pub(crate) async fn at(cluster: &Cluster, addr: &str) -> Result<Self, Failure> {
+    pub(crate) async fn at(cluster: &ClusterClient, addr: &str) -> Result<Self, AdminError> {
         let users = users_at(cluster, addr).await?;
         let users = users.into_iter().map(|user| UserInfo { password: None, ..user }).collect();
         let (rules, checked) = rules_at(cluster, addr).await?;
@@ -79,21 +79,25 @@ impl Access {
 }
 
 /// The users of one broker, with their passwords if the broker shows them.
-pub(crate) async fn users_at(cluster: &Cluster, addr: &str) -> Result<Vec<UserInfo>, Failure> {
+pub(crate) async fn users_at(
+    cluster: &ClusterClient,
+    addr: &str,
+) -> Result<Vec<UserInfo>, AdminError> {
     list(&cluster.broker(addr, &AuthListUser { filter: None }).await?)
 }
 
 /// The rules of one broker, and whether it enforces them, if it tells that.
 pub(crate) async fn rules_at(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addr: &str,
-) -> Result<(Vec<Rule>, Option<bool>), Failure> {
+) -> Result<(Vec<AclRule>, Option<bool>), AdminError> {
     let all = AuthListAcl { subject_filter: None, resource_filter: None };
     let (answer, mut rules) = (cluster.broker(addr, &all).await?, Vec::new());
     for acl in list::<AclInfo>(&answer)? {
         let subject = acl.subject.unwrap_or_default();
         for PolicyInfo { entries, policy_type } in acl.policies {
-            let rule = |rule| Rule { subject: subject.clone(), policy: policy_type.clone(), rule };
+            let rule =
+                |rule| AclRule { subject: subject.clone(), policy: policy_type.clone(), rule };
             rules.extend(entries.into_iter().map(rule));
         }
     }
@@ -103,14 +107,14 @@ pub(crate) async fn rules_at(
 
 /// Asks a Skua broker whether a user has this password. `None` if the broker does not tell.
 pub(crate) async fn has_password(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addr: &str,
     user: &str,
     password: &str,
-) -> Result<Option<bool>, Failure> {
+) -> Result<Option<bool>, AdminError> {
     let mut request = Command::request(&AuthGetUser { username: Some(user.into()) });
     request.fields.push(PASSWORD_PROOF_FIELD, SigningKey::new(password).password_proof(user));
-    let answer = cluster.call(addr, request).await?.accepted(Role::Broker)?;
+    let answer = cluster.call(addr, request).await?.accepted(ServerRole::Broker)?;
     Ok(answer.command.fields.get(PASSWORD_PROOF_FIELD).and_then(|text| text.parse().ok()))
 }
 
@@ -141,16 +145,16 @@ pub(crate) fn subject(user: &str) -> String {
     format!("User:{user}")
 }
 
-pub(crate) enum Change {
+pub(crate) enum AclChange {
     CreateUser(UserInfo),
     AlterUser(UserInfo),
     DeleteUser(String),
-    PutRule(Rule),
-    DeleteRule(Rule),
+    PutRule(AclRule),
+    DeleteRule(AclRule),
 }
 
-impl Change {
-    fn request(self) -> Result<Command, Failure> {
+impl AclChange {
+    fn request(self) -> Result<Command, AdminError> {
         let name = |user: &UserInfo| user.username.as_deref().map(Into::into);
         Ok(match self {
             Self::CreateUser(user) => {
@@ -162,17 +166,17 @@ impl Change {
             Self::DeleteUser(name) => {
                 Command::request(&AuthDeleteUser { username: Some(name.into()) })
             }
-            Self::PutRule(Rule { subject, policy, rule }) => {
+            Self::PutRule(AclRule { subject, policy, rule }) => {
                 let header = AuthCreateAcl { subject: Some(subject.as_str().into()) };
                 let policies = vec![PolicyInfo { entries: vec![rule], policy_type: policy }];
                 Command::request(&header)
                     .with_body(to_vec(&AclInfo { policies, subject: Some(subject) }))
             }
-            Self::DeleteRule(Rule { subject, policy, rule }) => {
+            Self::DeleteRule(AclRule { subject, policy, rule }) => {
                 // Without a resource, a broker deletes all rules of the user.
                 let resource = rule.resource.filter(|resource| !resource.trim().is_empty());
                 let resource =
-                    resource.ok_or_else(|| Failure::other("the rule has no resource"))?;
+                    resource.ok_or_else(|| AdminError::other("the rule has no resource"))?;
                 Command::request(&AuthDeleteAcl {
                     subject: Some(subject.into()),
                     policy_type: policy.map(Into::into),
@@ -185,11 +189,11 @@ impl Change {
     /// Makes the change at one broker. It succeeds if a slave has it from its master already.
     pub(crate) async fn apply_at(
         self,
-        cluster: &Cluster,
+        cluster: &ClusterClient,
         addr: &str,
         is_slave: bool,
-    ) -> Result<(), Failure> {
-        match cluster.call(addr, self.request()?).await?.accepted(Role::Broker) {
+    ) -> Result<(), AdminError> {
+        match cluster.call(addr, self.request()?).await?.accepted(ServerRole::Broker) {
             Err(failure) if is_slave && is_about_existence(&failure) => Ok(()),
             answer => answer.map(drop),
         }
@@ -197,14 +201,14 @@ impl Change {
 
     /// Makes the change at every broker of the cluster `name`, slaves included, because RocketMQ's
     /// slaves copy no rules. A failure at one broker does not stop the change at the others.
-    pub(crate) async fn apply(self, cluster: &Cluster, name: &str) -> Result<(), Failure> {
+    pub(crate) async fn apply(self, cluster: &ClusterClient, name: &str) -> Result<(), AdminError> {
         let needs_user = matches!(self, Self::AlterUser(_) | Self::PutRule(_));
         let (request, info) = (self.request()?, cluster.info().await?);
         let masters = route::some_masters_of(&info, name)?;
         let mut slaves = route::members_of(&info, name)?;
         slaves.retain(|addr| !masters.contains(addr));
         let call = async |addr: &str| {
-            cluster.call(addr, request.clone()).await?.accepted(Role::Broker).map(drop)
+            cluster.call(addr, request.clone()).await?.accepted(ServerRole::Broker).map(drop)
         };
         let mut answers = Vec::new();
         for addr in &masters {
@@ -229,11 +233,15 @@ impl Change {
                 _ => done.push(addr),
             }
         }
-        if failed.is_empty() { Ok(()) } else { Err(Failure::other(failed.join("; ")).after(done)) }
+        if failed.is_empty() {
+            Ok(())
+        } else {
+            Err(AdminError::other(failed.join("; ")).after(done))
+        }
     }
 }
 
 /// Brokers have no response code for a user or a rule that exists already, or that is missing.
-fn is_about_existence(failure: &Failure) -> bool {
-    matches!(failure, Failure::Refused { remark, .. } if remark.contains(" exist"))
+fn is_about_existence(failure: &AdminError) -> bool {
+    matches!(failure, AdminError::Refused { remark, .. } if remark.contains(" exist"))
 }

@@ -4,22 +4,22 @@ use skua_protocol::ResponseCode;
 pub(crate) use skua_protocol::body::AuditEntry;
 use skua_protocol::request::GetChanges;
 
-use crate::client::Cluster;
-use crate::failure::Failure;
+use crate::client::ClusterClient;
+use crate::failure::AdminError;
 
 /// The newest `count` changes of the broker at `addr`, the newest first. A change has `time`
 /// (milliseconds, `i64`) and the texts `user`, `address`, `action`, `target`, `old` and `new`.
 ///
 /// Ask slaves too, because each broker has only the changes that it made itself.
 pub(crate) async fn newest(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addr: &str,
     count: usize,
-) -> Result<Vec<AuditEntry>, Failure> {
+) -> Result<Vec<AuditEntry>, AdminError> {
     let count = i32::try_from(count).unwrap_or(i32::MAX);
     match cluster.broker(addr, &GetChanges { count }).await {
         Err(failure) if failure.is_code(ResponseCode::RequestCodeNotSupported) => {
-            Err(Failure::other(format!("the broker at {addr} has no audit log")))
+            Err(AdminError::other(format!("the broker at {addr} has no audit log")))
         }
         answer => answer?.json(),
     }

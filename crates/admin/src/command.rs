@@ -13,10 +13,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use skua_protocol::request::Request;
 
-use crate::client::rehearsal::Rehearsal;
-use crate::client::{Cluster, route};
-use crate::failure::Failure;
-use crate::options::{Entry, Given, UsageError};
+use crate::client::rehearsal::DryRun;
+use crate::client::{ClusterClient, route};
+use crate::failure::AdminError;
+use crate::options::{OptionSpec, ParsedOptions, UsageError};
 
 /// A row of the table of commands.
 pub(crate) struct SubCommand {
@@ -27,28 +27,28 @@ pub(crate) struct SubCommand {
     /// The fields of the JSON answer, separated by blanks: `a.b`, `list[].c`, `a.{b c}` for `a.b`
     /// and `a.c`, `*` for a name that is data.
     pub answer: &'static [&'static str],
-    pub options: &'static [Entry],
+    pub options: &'static [OptionSpec],
     /// Asks the cluster and prints through the context.
-    pub run: for<'a> fn(&'a Context<'a>) -> Running<'a>,
+    pub run: for<'a> fn(&'a CommandContext<'a>) -> CommandFuture<'a>,
 }
 
-pub(crate) type Running<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
+pub(crate) type CommandFuture<'a> = Pin<Box<dyn Future<Output = Result<(), AdminError>> + 'a>>;
 
 /// An answer: `Display` gives what Java's tool prints, line end included, `Serialize` the JSON.
-pub(crate) trait Report: Display + Serialize {}
-impl<T: Display + Serialize> Report for T {}
+pub(crate) trait CommandOutput: Display + Serialize {}
+impl<T: Display + Serialize> CommandOutput for T {}
 
 /// Decides whether a command continues with the other brokers after one broker refuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OnRefusal {
+pub(crate) enum ErrorPolicy {
     Stop,
     /// Print the refusal and ask the others, if `-c` named a whole cluster.
     GoOn,
 }
 
-pub(crate) struct Context<'a> {
-    pub cluster: Cluster,
-    given: Given,
+pub(crate) struct CommandContext<'a> {
+    pub cluster: ClusterClient,
+    given: ParsedOptions,
     json: bool,
     out: RefCell<&'a mut dyn Write>,
     err: RefCell<&'a mut dyn Write>,
@@ -56,11 +56,11 @@ pub(crate) struct Context<'a> {
     failed: Cell<usize>,
 }
 
-impl<'a> Context<'a> {
+impl<'a> CommandContext<'a> {
     pub(crate) fn new(
-        given: Given,
+        given: ParsedOptions,
         json: bool,
-        cluster: Cluster,
+        cluster: ClusterClient,
         out: &'a mut dyn Write,
         err: &'a mut dyn Write,
     ) -> Self {
@@ -69,12 +69,12 @@ impl<'a> Context<'a> {
     }
 
     /// Writes an answer: as text, or with `--json` as one line of JSON.
-    pub(crate) fn print(&self, report: &impl Report) -> Result<(), Failure> {
+    pub(crate) fn print(&self, report: &impl CommandOutput) -> Result<(), AdminError> {
         self.show(report, report)
     }
 
-    /// As [`Context::print`], for an answer that has no type of its own. `text` includes line ends.
-    pub(crate) fn show(&self, json: impl Serialize, text: impl Display) -> Result<(), Failure> {
+    /// As [`CommandContext::print`], for an answer that has no type of its own. `text` includes line ends.
+    pub(crate) fn show(&self, json: impl Serialize, text: impl Display) -> Result<(), AdminError> {
         // A dry run changes nothing, so a command must not print that it succeeded.
         if self.cluster.rehearsal().is_some_and(|rehearsal| !rehearsal.is_empty()) {
             return Ok(());
@@ -83,25 +83,25 @@ impl<'a> Context<'a> {
     }
 
     /// Prints the requests that a dry run did not send.
-    pub(crate) fn print_rehearsal(&self) -> Result<(), Failure> {
-        let held = self.cluster.rehearsal().map(Rehearsal::take).unwrap_or_default();
+    pub(crate) fn print_rehearsal(&self) -> Result<(), AdminError> {
+        let held = self.cluster.rehearsal().map(DryRun::take).unwrap_or_default();
         held.iter().try_for_each(|request| self.write(request, request))
     }
 
-    fn write(&self, json: impl Serialize, text: impl Display) -> Result<(), Failure> {
+    fn write(&self, json: impl Serialize, text: impl Display) -> Result<(), AdminError> {
         let mut out = self.out.borrow_mut();
         let written = if self.json {
             let text = serde_json::to_string(&json)
-                .map_err(|cause| Failure::other(format!("cannot write JSON: {cause}")))?;
+                .map_err(|cause| AdminError::other(format!("cannot write JSON: {cause}")))?;
             writeln!(out, "{text}")
         } else {
             write!(out, "{text}")
         };
-        written.and_then(|()| out.flush()).map_err(Failure::Output)
+        written.and_then(|()| out.flush()).map_err(AdminError::Output)
     }
 
     /// Prints the failure of one part while the command continues. The exit status will be 1.
-    pub(crate) fn complain(&self, failure: &Failure) {
+    pub(crate) fn complain(&self, failure: &AdminError) {
         self.failed.set(self.failed.get() + 1);
         // If even the error output fails, nobody can be told.
         let _ = writeln!(self.err.borrow_mut(), "mqadmin: {failure}");
@@ -127,12 +127,12 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// An error if [`Context::complain`] was called.
-    pub(crate) fn finish(&self) -> Result<(), Failure> {
+    /// An error if [`CommandContext::complain`] was called.
+    pub(crate) fn finish(&self) -> Result<(), AdminError> {
         match self.failed.get() {
             0 => Ok(()),
-            1 => Err(Failure::other("one part failed, see above")),
-            parts => Err(Failure::other(format!("{parts} parts failed, see above"))),
+            1 => Err(AdminError::other("one part failed, see above")),
+            parts => Err(AdminError::other(format!("{parts} parts failed, see above"))),
         }
     }
 
@@ -150,8 +150,8 @@ impl<'a> Context<'a> {
     }
 
     /// The value of an option that the syntax requires.
-    pub(crate) fn required(&self, key: &'static str) -> Result<&str, Failure> {
-        self.get(key).ok_or(Failure::Usage(UsageError::MissingValue(key)))
+    pub(crate) fn required(&self, key: &'static str) -> Result<&str, AdminError> {
+        self.get(key).ok_or(AdminError::Usage(UsageError::MissingValue(key)))
     }
 
     /// The value of an option after `read`; `accepted` tells the user what is valid.
@@ -160,39 +160,43 @@ impl<'a> Context<'a> {
         key: &'static str,
         accepted: &'static str,
         read: impl FnOnce(&str) -> Option<T>,
-    ) -> Result<Option<T>, Failure> {
-        let value = |text: &str| read(text).ok_or_else(|| Failure::bad_value(key, text, accepted));
+    ) -> Result<Option<T>, AdminError> {
+        let value =
+            |text: &str| read(text).ok_or_else(|| AdminError::bad_value(key, text, accepted));
         self.get(key).map(value).transpose()
     }
 
     /// The value of a numeric option.
-    pub(crate) fn number<T: FromStr>(&self, key: &'static str) -> Result<Option<T>, Failure> {
+    pub(crate) fn number<T: FromStr>(&self, key: &'static str) -> Result<Option<T>, AdminError> {
         self.parsed(key, "a whole number in range", |text| text.parse().ok())
     }
 
     /// `true` or `false`. Java reads every other word as false, which hides mistakes.
-    pub(crate) fn truth(&self, key: &'static str) -> Result<Option<bool>, Failure> {
+    pub(crate) fn truth(&self, key: &'static str) -> Result<Option<bool>, AdminError> {
         self.parsed(key, "true or false", |text| text.to_ascii_lowercase().parse().ok())
     }
 
     /// Waits as many seconds as option `key` says before the next round; false if it is not given.
-    pub(crate) async fn again(&self, key: &'static str) -> Result<bool, Failure> {
+    pub(crate) async fn again(&self, key: &'static str) -> Result<bool, AdminError> {
         let Some(seconds) = self.number::<u64>(key)? else { return Ok(false) };
         tokio::time::sleep(Duration::from_secs(seconds.max(1))).await;
         Ok(true)
     }
 
     /// The contents of the JSON file that an option names.
-    pub(crate) fn json_file<T: DeserializeOwned>(&self, key: &'static str) -> Result<T, Failure> {
+    pub(crate) fn json_file<T: DeserializeOwned>(
+        &self,
+        key: &'static str,
+    ) -> Result<T, AdminError> {
         let path = self.required(key)?;
-        let text =
-            std::fs::read(path).map_err(|cause| Failure::File { path: path.to_owned(), cause })?;
+        let text = std::fs::read(path)
+            .map_err(|cause| AdminError::File { path: path.to_owned(), cause })?;
         skua_protocol::json::from_trusted(&text)
-            .map_err(|cause| Failure::other(format!("{path}: {cause}")))
+            .map_err(|cause| AdminError::other(format!("{path}: {cause}")))
     }
 
     /// The broker of `-b` (an address), or the masters of `-c` (a cluster).
-    pub(crate) async fn masters(&self) -> Result<Vec<String>, Failure> {
+    pub(crate) async fn masters(&self) -> Result<Vec<String>, AdminError> {
         match self.get("b") {
             Some(addr) => Ok(vec![addr.to_owned()]),
             None => route::masters_of(&self.cluster.info().await?, self.required("c")?),
@@ -200,7 +204,7 @@ impl<'a> Context<'a> {
     }
 
     /// The broker of `-b` (an address), or all brokers of `-c` (a cluster), slaves included.
-    pub(crate) async fn members(&self) -> Result<Vec<String>, Failure> {
+    pub(crate) async fn members(&self) -> Result<Vec<String>, AdminError> {
         match self.get("b") {
             Some(addr) => Ok(vec![addr.to_owned()]),
             None => route::members_of(&self.cluster.info().await?, self.required("c")?),
@@ -211,16 +215,18 @@ impl<'a> Context<'a> {
     pub(crate) async fn change<H: Request>(
         &self,
         addrs: Vec<String>,
-        on_refusal: OnRefusal,
+        on_refusal: ErrorPolicy,
         header: &H,
         body: impl Into<Bytes>,
         sentence: impl Fn(&str) -> String,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         let body = body.into();
         for addr in addrs {
             match self.cluster.broker_with(&addr, header, body.clone()).await {
-                Ok(_) => self.print(&Done::new(sentence(&addr)).with("brokerAddr", addr))?,
-                Err(failure) if on_refusal == OnRefusal::GoOn && self.has("c") => {
+                Ok(_) => {
+                    self.print(&SuccessMessage::new(sentence(&addr)).with("brokerAddr", addr))?
+                }
+                Err(failure) if on_refusal == ErrorPolicy::GoOn && self.has("c") => {
                     self.complain(&failure);
                 }
                 Err(failure) => return Err(failure),
@@ -232,14 +238,14 @@ impl<'a> Context<'a> {
 
 /// A sentence that says what was done. The names in it are JSON fields too.
 #[derive(Debug, Serialize)]
-pub(crate) struct Done {
+pub(crate) struct SuccessMessage {
     #[serde(rename = "done")]
     pub sentence: String,
     #[serde(flatten)]
     pub facts: serde_json::Map<String, serde_json::Value>,
 }
 
-impl Done {
+impl SuccessMessage {
     pub(crate) fn new(sentence: impl Into<String>) -> Self {
         Self { sentence: sentence.into(), facts: serde_json::Map::new() }
     }
@@ -250,7 +256,7 @@ impl Done {
     }
 }
 
-impl Display for Done {
+impl Display for SuccessMessage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         writeln!(f, "{}", self.sentence)
     }

@@ -6,7 +6,7 @@
 use clap::{Arg, ArgAction, Command};
 
 use crate::commands::COMMANDS;
-use crate::options::{Opt, SKUA_OPTIONS, Syntax};
+use crate::options::{CliOption, CommandSyntax, SKUA_OPTIONS};
 
 /// `mqadmin` with all its commands and options.
 pub fn mqadmin() -> Command {
@@ -15,13 +15,13 @@ pub fn mqadmin() -> Command {
         .disable_help_flag(true)
         .disable_help_subcommand(true);
     command.subcommands(COMMANDS.iter().map(|sub| {
-        let syntax = Syntax::new(sub.options);
+        let syntax = CommandSyntax::new(sub.options);
         let args = syntax.all().chain(SKUA_OPTIONS).map(|opt| arg(&opt));
         Command::new(sub.name).about(sub.about).disable_help_flag(true).args(args)
     }))
 }
 
-fn arg(opt: &Opt) -> Arg {
+fn arg(opt: &CliOption) -> Arg {
     // Some of Java's long names contain a blank, which a shell cannot complete.
     let long = opt.long.split(' ').next().unwrap_or(opt.long);
     let action = if opt.takes_value { ArgAction::Set } else { ArgAction::SetTrue };

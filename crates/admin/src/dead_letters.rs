@@ -7,28 +7,32 @@ use skua_protocol::body::{BrokerData, GroupSummary};
 use skua_protocol::names::dlq_topic;
 use skua_protocol::request::{GetSumsOfGroup, MarkDeadLetters};
 
-use crate::client::route::{self, Queue};
-use crate::client::{Cluster, several};
-use crate::failure::Failure;
+use crate::client::route::{self, RoutedQueue};
+use crate::client::{ClusterClient, several};
+use crate::failure::AdminError;
 
 /// The dead letters in one queue.
-pub(crate) struct Letters {
-    pub queue: Queue,
+pub(crate) struct DeadLetterRange {
+    pub queue: RoutedQueue,
     pub kept: Range<i64>,
     /// The offset of the first letter that is not handled. `None` if the broker does not remember it.
     pub first_new: Option<i64>,
 }
 
-impl Letters {
+impl DeadLetterRange {
     /// The letters at all brokers. This asks the brokers, because the first letter of a group has no
     /// route for a moment.
-    pub(crate) async fn of(cluster: &Cluster, group: &str) -> Result<Vec<Self>, Failure> {
+    pub(crate) async fn of(cluster: &ClusterClient, group: &str) -> Result<Vec<Self>, AdminError> {
         let brokers = cluster.info().await?.broker_addr_table;
         let found = several(brokers.values().map(|broker| Self::at(cluster, broker, group))).await;
         Ok(found.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
     }
 
-    async fn at(cluster: &Cluster, broker: &BrokerData, group: &str) -> Result<Vec<Self>, Failure> {
+    async fn at(
+        cluster: &ClusterClient,
+        broker: &BrokerData,
+        group: &str,
+    ) -> Result<Vec<Self>, AdminError> {
         let addr = route::any_addr(broker).unwrap_or_default();
         let queues = match cluster.topic_stats(addr, &dlq_topic(group)).await {
             Err(none) if none.is_code(ResponseCode::TopicNotExist) => return Ok(Vec::new()),
@@ -43,7 +47,7 @@ impl Letters {
         };
         let letters = queues.into_iter().filter(|(_, it)| it.min_offset < it.max_offset);
         let letters = letters.map(|(at, it)| Self {
-            queue: Queue {
+            queue: RoutedQueue {
                 broker_name: broker.broker_name.clone(),
                 id: at.queue_id,
                 addr: addr.into(),
@@ -66,11 +70,11 @@ impl Letters {
 /// Tells the broker at `addr` that the letters before `offset` are handled, and that `resent` of
 /// them were sent again.
 pub(crate) async fn mark(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addr: &str,
     group: &str,
     offset: i64,
     resent: i64,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     cluster.broker(addr, &MarkDeadLetters { group: group.into(), offset, resent }).await.map(drop)
 }

@@ -16,9 +16,9 @@ use tokio::time::MissedTickBehavior;
 
 use crate::client::consumer::Consumer;
 use crate::client::producer::{NewMessage, Producer};
-use crate::client::route::{self, Queue};
-use crate::client::{self, Cluster};
-use crate::failure::Failure;
+use crate::client::route::{self, RoutedQueue};
+use crate::client::{self, ClusterClient};
+use crate::failure::AdminError;
 use crate::{groups, time, topics};
 
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const QUEUES_PER_TOPIC: i32 = 2;
 const INITIAL_BACKLOG: i64 = 12_000;
 const BATCH_SIZE: i64 = 500;
 
-struct Topic {
+struct DemoTopic {
     name: &'static str,
     kind: &'static str,
     /// The keys of its messages begin with this.
@@ -39,33 +39,38 @@ struct Topic {
     per_round: f64,
 }
 
-const ORDERS_TOPIC: Topic =
-    Topic { name: "orders", kind: "NORMAL", noun: "order", tags: &["web", "app"], per_round: 4.0 };
-const MAILS_TOPIC: Topic = Topic {
+const ORDERS_TOPIC: DemoTopic = DemoTopic {
+    name: "orders",
+    kind: "NORMAL",
+    noun: "order",
+    tags: &["web", "app"],
+    per_round: 4.0,
+};
+const MAILS_TOPIC: DemoTopic = DemoTopic {
     name: "mails",
     kind: "NORMAL",
     noun: "mail",
     tags: &["receipt", "newsletter"],
     per_round: 2.0,
 };
-const PARCELS_TOPIC: Topic = Topic {
+const PARCELS_TOPIC: DemoTopic = DemoTopic {
     name: "parcels",
     kind: "FIFO",
     noun: "parcel",
     tags: &["packed", "shipped", "delivered"],
     per_round: 1.5,
 };
-const CLICKS_TOPIC: Topic = Topic {
+const CLICKS_TOPIC: DemoTopic = DemoTopic {
     name: "clicks",
     kind: "NORMAL",
     noun: "click",
     tags: &["product", "search"],
     per_round: 12.0,
 };
-const DEMO_TOPICS: [Topic; 4] = [ORDERS_TOPIC, MAILS_TOPIC, PARCELS_TOPIC, CLICKS_TOPIC];
+const DEMO_TOPICS: [DemoTopic; 4] = [ORDERS_TOPIC, MAILS_TOPIC, PARCELS_TOPIC, CLICKS_TOPIC];
 
 #[derive(Clone, Copy, PartialEq)]
-enum Fault {
+enum ConsumerFault {
     None,
     /// It reads one message of each queue in a round.
     Slow,
@@ -75,20 +80,20 @@ enum Fault {
     Stuck,
 }
 
-const DEMO_GROUPS: [(&str, Topic, Fault); 5] = [
-    ("billing", ORDERS_TOPIC, Fault::None),
-    ("search-index", ORDERS_TOPIC, Fault::None),
-    ("mailer", MAILS_TOPIC, Fault::DeadLetters),
-    ("shipping", PARCELS_TOPIC, Fault::Stuck),
-    ("analytics", CLICKS_TOPIC, Fault::Slow),
+const DEMO_GROUPS: [(&str, DemoTopic, ConsumerFault); 5] = [
+    ("billing", ORDERS_TOPIC, ConsumerFault::None),
+    ("search-index", ORDERS_TOPIC, ConsumerFault::None),
+    ("mailer", MAILS_TOPIC, ConsumerFault::DeadLetters),
+    ("shipping", PARCELS_TOPIC, ConsumerFault::Stuck),
+    ("analytics", CLICKS_TOPIC, ConsumerFault::Slow),
 ];
 
 /// The traffic ends when this is dropped.
-pub struct Demo {
+pub struct DemoTraffic {
     _running: oneshot::Sender<()>,
 }
 
-impl Demo {
+impl DemoTraffic {
     /// Waits until the backlog is sent, so that it is no peak in the charts of the console.
     pub fn start(name_servers: Vec<String>) -> std::io::Result<Self> {
         let (running, stopped) = oneshot::channel();
@@ -99,7 +104,7 @@ impl Demo {
                     () = run(&name_servers, preparing) => {}
                     _ = stopped => {}
                 }
-                Ok::<_, Failure>(())
+                Ok::<_, AdminError>(())
             })
         })?;
         let _ = prepared.recv_timeout(STARTUP_TIMEOUT);
@@ -108,7 +113,7 @@ impl Demo {
 }
 
 async fn run(name_servers: &[String], preparing: mpsc::Sender<()>) {
-    let connect = || Cluster::new(name_servers.to_vec(), RPC_TIMEOUT);
+    let connect = || ClusterClient::new(name_servers.to_vec(), RPC_TIMEOUT);
     let (shop, mut rounds) = (connect(), tokio::time::interval(TRAFFIC_INTERVAL));
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while prepare(&shop).await.is_err() {
@@ -116,22 +121,26 @@ async fn run(name_servers: &[String], preparing: mpsc::Sender<()>) {
     }
     drop(preparing);
     // Each client has its own connections, as in a real shop.
-    let clients =
-        DEMO_GROUPS.map(|(group, topic, fault)| Client { cluster: connect(), group, topic, fault });
+    let clients = DEMO_GROUPS.map(|(group, topic, fault)| DemoConsumer {
+        cluster: connect(),
+        group,
+        topic,
+        fault,
+    });
     let mut sent = [0, 0, 0, INITIAL_BACKLOG];
     for round in 0_u32.. {
         rounds.tick().await;
         let sends =
             DEMO_TOPICS.iter().zip(&mut sent).map(|(topic, sent)| topic.send(&shop, round, sent));
         client::all(sends).await;
-        client::all(clients.iter().map(Client::consume)).await;
+        client::all(clients.iter().map(DemoConsumer::consume)).await;
     }
 }
 
 /// Creates the topics and groups that are missing. A second start keeps what the user has changed.
-async fn prepare(cluster: &Cluster) -> Result<(), Failure> {
+async fn prepare(cluster: &ClusterClient) -> Result<(), AdminError> {
     let brokers = Vec::from_iter(cluster.info().await?.broker_addr_table.into_values());
-    brokers.first().ok_or_else(Failure::no_broker)?;
+    brokers.first().ok_or_else(AdminError::no_broker)?;
     route::require_masters(&brokers)?;
     for addr in brokers.iter().filter_map(route::master_addr) {
         let known = cluster.topics(addr).await?.topic_config_table;
@@ -159,7 +168,7 @@ async fn prepare(cluster: &Cluster) -> Result<(), Failure> {
     Ok(())
 }
 
-impl Topic {
+impl DemoTopic {
     fn message(&self, nth: i64) -> NewMessage {
         let steps = self.tags.len() as i64;
         let (tag, is_ordered) = (self.tags[(nth % steps) as usize], self.kind == "FIFO");
@@ -175,7 +184,12 @@ impl Topic {
         }
     }
 
-    async fn send(&self, cluster: &Cluster, round: u32, sent: &mut i64) -> Result<(), Failure> {
+    async fn send(
+        &self,
+        cluster: &ClusterClient,
+        round: u32,
+        sent: &mut i64,
+    ) -> Result<(), AdminError> {
         // A topic that the user has deleted stays deleted.
         cluster.route(self.name).await?;
         let producer = Producer::new(cluster, self.name, "shop").await?;
@@ -193,15 +207,15 @@ impl Topic {
     }
 }
 
-struct Client {
-    cluster: Cluster,
+struct DemoConsumer {
+    cluster: ClusterClient,
     group: &'static str,
-    topic: Topic,
-    fault: Fault,
+    topic: DemoTopic,
+    fault: ConsumerFault,
 }
 
-impl Client {
-    async fn consume(&self) -> Result<(), Failure> {
+impl DemoConsumer {
+    async fn consume(&self) -> Result<(), AdminError> {
         let Self { cluster, group, .. } = self;
         let (id, topics) =
             (format!("{group}@demo"), [self.topic.name.to_owned(), retry_topic(group)]);
@@ -221,22 +235,22 @@ impl Client {
     }
 
     /// Starts at the group's offset each time, so that a reset or a skip has its effect.
-    async fn read(&self, id: &str, topic: &str, queue: &Queue) -> Result<(), Failure> {
+    async fn read(&self, id: &str, topic: &str, queue: &RoutedQueue) -> Result<(), AdminError> {
         let Self { cluster, group, fault, .. } = self;
-        if *fault == Fault::Stuck {
+        if *fault == ConsumerFault::Stuck {
             let queues =
                 [json!({"topic": topic, "brokerName": queue.broker_name, "queueId": queue.id})];
             let lock = json!({"consumerGroup": group, "clientId": id, "mqSet": queues});
             cluster.broker_with(&queue.addr, &LockBatchMq {}, lock.to_string()).await?;
         }
         let consumer = Consumer::new(cluster, topic, "*").in_group(Some(group));
-        let count = if *fault == Fault::Slow { 1 } else { 32 };
+        let count = if *fault == ConsumerFault::Slow { 1 } else { 32 };
         let pulled = consumer.pull(queue, consumer.committed(queue).await?, count, None).await?;
         let mut next = pulled.next_offset;
         for message in
             pulled.messages.iter().filter(|it| topic == self.topic.name && self.fails(it))
         {
-            if *fault == Fault::Stuck {
+            if *fault == ConsumerFault::Stuck {
                 next = message.queue_offset;
                 break;
             }
@@ -250,11 +264,11 @@ impl Client {
     fn fails(&self, message: &Message) -> bool {
         let key = message.property(KEYS).unwrap_or_default();
         match self.fault {
-            Fault::DeadLetters => {
+            ConsumerFault::DeadLetters => {
                 key.ends_with("003") || key.ends_with("007") || key.ends_with("11")
             }
-            Fault::Stuck => key == "parcel-1001" && message.tags() == Some("shipped"),
-            Fault::None | Fault::Slow => false,
+            ConsumerFault::Stuck => key == "parcel-1001" && message.tags() == Some("shipped"),
+            ConsumerFault::None | ConsumerFault::Slow => false,
         }
     }
 }

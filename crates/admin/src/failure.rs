@@ -5,7 +5,7 @@ use skua_protocol::ResponseCode;
 use crate::options::UsageError;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum AdminError {
     #[error("{0}")]
     Usage(#[from] UsageError),
     #[error("option -{option}: `{given}` is not {accepted}")]
@@ -18,7 +18,7 @@ pub enum Failure {
     #[error("{cause}")]
     Call { addr: String, cause: String },
     #[error("CODE: {code}  DESC: {} {}: {addr}", one_line(.remark), .role.label())]
-    Refused { code: i32, remark: String, role: Role, addr: String },
+    Refused { code: i32, remark: String, role: ServerRole, addr: String },
     #[error("cannot read the answer of {addr} to {request}: {cause}")]
     Unreadable { addr: String, request: &'static str, cause: String },
     #[error("{0}")]
@@ -35,13 +35,13 @@ pub enum Failure {
 
 /// The kind of server that refused a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum ServerRole {
     Broker,
     NameServer,
     Controller,
 }
 
-impl Role {
+impl ServerRole {
     fn label(self) -> &'static str {
         match self {
             Self::Broker => "BROKER",
@@ -51,7 +51,7 @@ impl Role {
     }
 }
 
-impl Failure {
+impl AdminError {
     pub fn other(text: impl Into<String>) -> Self {
         Self::Other(text.into())
     }

@@ -6,16 +6,16 @@ use skua_protocol::ResponseCode;
 use skua_protocol::body::{BrokerData, SubscriptionGroupConfig};
 use skua_protocol::request::{DeleteSubscriptionGroup, UpdateAndCreateSubscriptionGroup};
 
-use crate::client::{Cluster, route};
-use crate::failure::Failure;
+use crate::client::{ClusterClient, route};
+use crate::failure::AdminError;
 use crate::{stored, topics};
 
 /// The settings at each broker that has the group.
 pub(crate) async fn configs(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addrs: &[String],
     name: &str,
-) -> Result<Vec<(String, SubscriptionGroupConfig)>, Failure> {
+) -> Result<Vec<(String, SubscriptionGroupConfig)>, AdminError> {
     let mut found = Vec::new();
     for addr in addrs {
         let mut table = cluster.groups(addr).await?.subscription_group_table;
@@ -26,10 +26,10 @@ pub(crate) async fn configs(
 
 /// Creates or changes a group at one broker. Its attributes stay as they are.
 pub(crate) async fn put(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addr: &str,
     config: SubscriptionGroupConfig,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     // A request lists only the attributes that change.
     let config = SubscriptionGroupConfig { attributes: BTreeMap::new(), ..config };
     let body = skua_protocol::json::to_vec(&config);
@@ -55,10 +55,10 @@ pub(crate) fn warnings(
 
 /// Deletes a group at these brokers, with its offsets, its retries and its dead letters.
 pub(crate) async fn remove(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     name: &str,
     brokers: &[BrokerData],
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     cluster.require_all_servers(brokers).await?;
     let addrs = Vec::from_iter(brokers.iter().filter_map(route::master_addr).map(str::to_owned));
     let own = stored::own_topics(cluster, &addrs, name).await?;
@@ -71,7 +71,7 @@ pub(crate) async fn remove(
     for (at, topic) in own.iter().enumerate() {
         remove_topic(cluster, topic, brokers).await.map_err(|failure| {
             let (left, cause) = (own[at..].join(" and "), failure.plain());
-            Failure::other(format!("group {name} is deleted, but not {left}: {cause}"))
+            AdminError::other(format!("group {name} is deleted, but not {left}: {cause}"))
         })?;
     }
     Ok(())
@@ -79,10 +79,10 @@ pub(crate) async fn remove(
 
 /// Deletes a topic at those of the `brokers` that have it.
 async fn remove_topic(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
     brokers: &[BrokerData],
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let mut holders = match cluster.route(topic).await {
         Err(none) if none.is_code(ResponseCode::TopicNotExist) => return Ok(()),
         route => route?.broker_datas,

@@ -41,17 +41,17 @@ use std::future::Future;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
-use failure::Failure;
+use failure::AdminError;
 pub use findings::example_commands;
 pub use survey::http_get;
-use terminal::Harmless;
+use terminal::EscapingWriter;
 
 /// Runs `work` to its end on the current thread.
-pub fn block_on<T, E: From<Failure>>(work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+pub fn block_on<T, E: From<AdminError>>(work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|cause| Failure::other(format!("cannot wait for the network: {cause}")))?
+        .map_err(|cause| AdminError::other(format!("cannot wait for the network: {cause}")))?
         .block_on(work)
 }
 
@@ -60,7 +60,7 @@ pub fn block_on<T, E: From<Failure>>(work: impl Future<Output = Result<T, E>>) -
 pub fn say(text: &str) {
     let mut out = std::io::stdout().lock();
     let written = if out.is_terminal() {
-        Harmless(&mut out).write_all(text.as_bytes())
+        EscapingWriter(&mut out).write_all(text.as_bytes())
     } else {
         out.write_all(text.as_bytes())
     };

@@ -58,7 +58,7 @@ pub(crate) fn plain_body(message: &Message) -> Result<Bytes, BodyError> {
 /// A message as JSON.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Printed<'a> {
+pub(crate) struct MessageJson<'a> {
     #[serde(flatten)]
     fields: MessageFields,
     broker: &'a str,
@@ -86,9 +86,13 @@ pub(crate) fn to_json(message: &Message, broker: &str) -> serde_json::Value {
     serde_json::to_value(printed(message, broker, &body)).unwrap_or_default()
 }
 
-pub(crate) fn printed<'a>(message: &'a Message, broker: &'a str, body: &'a [u8]) -> Printed<'a> {
+pub(crate) fn printed<'a>(
+    message: &'a Message,
+    broker: &'a str,
+    body: &'a [u8],
+) -> MessageJson<'a> {
     let text = std::str::from_utf8(body).ok();
-    Printed {
+    MessageJson {
         fields: MessageFields::of(message),
         broker,
         message_id: message.offset_id(),

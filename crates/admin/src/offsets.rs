@@ -6,9 +6,9 @@ use skua_protocol::request::{GetConsumeStats, InvokeBrokerToResetOffset, UpdateC
 use skua_protocol::{Millis, ResponseCode};
 
 use crate::client::consumer::Consumer;
-use crate::client::route::{self, Queue};
-use crate::client::{Cluster, several};
-use crate::failure::Failure;
+use crate::client::route::{self, RoutedQueue};
+use crate::client::{ClusterClient, several};
+use crate::failure::AdminError;
 
 /// The times by which a reset names the ends of a queue.
 pub(crate) const EARLIEST_TIMESTAMP: Millis = Millis(0);
@@ -25,7 +25,7 @@ pub(crate) fn lag(of: &ConsumeOffset) -> i64 {
 }
 
 /// Whether a group's part of the answer to `GetBrokerConsumeStats` has the queues that the group
-/// reads. That answer lists the write queues; [`Cluster::progress`] lists the read queues.
+/// reads. That answer lists the write queues; [`ClusterClient::progress`] lists the read queues.
 pub(crate) fn has_read_queues(
     stats: &[ConsumeStats],
     topics: &TopicConfigSerializeWrapper,
@@ -48,8 +48,8 @@ pub(crate) fn reset_request(group: &str, topic: &str, to: Millis) -> InvokeBroke
 }
 
 /// A reset of a group's offsets to the first messages that were stored at `to` or later.
-pub(crate) struct Reset<'a> {
-    pub cluster: &'a Cluster,
+pub(crate) struct OffsetReset<'a> {
+    pub cluster: &'a ClusterClient,
     pub group: &'a str,
     pub to: Millis,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Reset<'a> {
 /// The effect of a reset on one topic at one broker, in messages.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Move {
+pub(crate) struct OffsetResetEffect {
     pub topic: String,
     pub broker: String,
     pub skipped: i64,
@@ -71,9 +71,13 @@ pub(crate) struct Move {
     offsets: Vec<(i32, i64)>,
 }
 
-impl Reset<'_> {
+impl OffsetReset<'_> {
     /// The effect at each broker of a topic. Changes nothing, and fails if a master is missing.
-    pub(crate) async fn plan(&self, topic: &str, route: &RouteData) -> Result<Vec<Move>, Failure> {
+    pub(crate) async fn plan(
+        &self,
+        topic: &str,
+        route: &RouteData,
+    ) -> Result<Vec<OffsetResetEffect>, AdminError> {
         route::require_masters(&route.broker_datas)?;
         let consumer = Consumer::new(self.cluster, topic, "*");
         let header = GetConsumeStats {
@@ -83,7 +87,7 @@ impl Reset<'_> {
         };
         let mut moves = Vec::new();
         for queues in route::read_queues(route).chunk_by(|a, b| a.broker_name == b.broker_name) {
-            let Queue { broker_name: broker, addr, .. } = queues[0].clone();
+            let RoutedQueue { broker_name: broker, addr, .. } = queues[0].clone();
             let committed: ConsumeStats = self.cluster.broker(&addr, &header).await?.json()?;
             let targets = several(queues.iter().map(async |queue| match self.to {
                 LATEST_TIMESTAMP => consumer.max_offset(queue).await,
@@ -91,7 +95,12 @@ impl Reset<'_> {
             }));
             let targets = targets.await.into_iter().collect::<Result<Vec<_>, _>>()?;
             let ends = self.cluster.topic_stats(&addr, topic).await?.offset_table;
-            let mut plan = Move { topic: topic.to_owned(), broker, addr, ..Move::default() };
+            let mut plan = OffsetResetEffect {
+                topic: topic.to_owned(),
+                broker,
+                addr,
+                ..OffsetResetEffect::default()
+            };
             for (queue, ends) in &ends {
                 let Some(&new) = targets.get(queue.queue_id as usize) else { continue };
                 let old = committed.offset_table.get(queue).map_or(0, |of| of.consumer_offset);
@@ -108,13 +117,14 @@ impl Reset<'_> {
         Ok(moves)
     }
 
-    pub(crate) async fn apply(&self, plan: &Move) -> Result<(), Failure> {
+    pub(crate) async fn apply(&self, plan: &OffsetResetEffect) -> Result<(), AdminError> {
         let header = reset_request(self.group, &plan.topic, self.to);
         match self.cluster.broker(&plan.addr, &header).await {
             // Without `useServerSideResetOffset`, a broker only passes a reset on to consumers.
             Err(failure) if failure.is_code(ResponseCode::ConsumerNotOnline) => {}
             // Such a broker says this if the group lacks an offset for a queue.
-            Err(Failure::Refused { remark, .. }) if remark.starts_with("THe consumer group") => {}
+            Err(AdminError::Refused { remark, .. }) if remark.starts_with("THe consumer group") => {
+            }
             answer => return answer.map(drop),
         }
         for &(queue_id, commit_offset) in &plan.offsets {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// One option. `short` may have several letters (`-qn`) or be empty.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Opt {
+pub(crate) struct CliOption {
     pub short: &'static str,
     pub long: &'static str,
     pub takes_value: bool,
@@ -17,53 +17,65 @@ pub(crate) struct Opt {
 
 /// The declaration of one or several options. Missing ones are reported in the order of the table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Entry {
-    One(Opt),
+pub(crate) enum OptionSpec {
+    One(CliOption),
     /// Exactly one of these must be given.
-    OneOf(&'static [Opt]),
+    OneOf(&'static [CliOption]),
 }
 
 /// An optional option with a value.
-pub(crate) const fn value(short: &'static str, long: &'static str, help: &'static str) -> Entry {
-    Entry::One(alternative(short, long, help))
+pub(crate) const fn value(
+    short: &'static str,
+    long: &'static str,
+    help: &'static str,
+) -> OptionSpec {
+    OptionSpec::One(alternative(short, long, help))
 }
 
 /// An option that must be given.
-pub(crate) const fn required(short: &'static str, long: &'static str, help: &'static str) -> Entry {
-    Entry::One(Opt { short, long, takes_value: true, required: true, help })
+pub(crate) const fn required(
+    short: &'static str,
+    long: &'static str,
+    help: &'static str,
+) -> OptionSpec {
+    OptionSpec::One(CliOption { short, long, takes_value: true, required: true, help })
 }
 
 /// An option without a value.
-pub(crate) const fn flag(short: &'static str, long: &'static str, help: &'static str) -> Entry {
-    Entry::One(switch(short, long, help))
+pub(crate) const fn flag(
+    short: &'static str,
+    long: &'static str,
+    help: &'static str,
+) -> OptionSpec {
+    OptionSpec::One(switch(short, long, help))
 }
 
-const fn switch(short: &'static str, long: &'static str, help: &'static str) -> Opt {
-    Opt { short, long, takes_value: false, required: false, help }
+const fn switch(short: &'static str, long: &'static str, help: &'static str) -> CliOption {
+    CliOption { short, long, takes_value: false, required: false, help }
 }
 
-/// A member of [`Entry::OneOf`].
+/// A member of [`OptionSpec::OneOf`].
 pub(crate) const fn alternative(
     short: &'static str,
     long: &'static str,
     help: &'static str,
-) -> Opt {
-    Opt { short, long, takes_value: true, required: false, help }
+) -> CliOption {
+    CliOption { short, long, takes_value: true, required: false, help }
 }
 
-const HELP_OPTION: Entry = flag("h", "help", "Print help");
+const HELP_OPTION: OptionSpec = flag("h", "help", "Print help");
 /// The options that only Skua has; every command accepts them. Their names must be written in full,
 /// so that every abbreviation of Java's options keeps its meaning.
-pub(crate) const SKUA_OPTIONS: [Opt; 3] = [
+pub(crate) const SKUA_OPTIONS: [CliOption; 3] = [
     switch("", "json", "Print the answer as JSON, one value a line"),
     switch("", "dry-run", "Change nothing; print the requests that would change something"),
     alternative("", "timeout", "Longest wait for one answer of a server, in seconds (5)"),
 ];
 
-const NAMESRV_OPTION: Entry =
+const NAMESRV_OPTION: OptionSpec =
     value("n", "namesrvAddr", "Name server address list, eg: '192.168.0.1:9876;192.168.0.2:9876'");
 
-impl Opt {
+impl CliOption {
     /// The short name, or the long one if there is no short name.
     pub(crate) fn key(&self) -> &'static str {
         if self.short.is_empty() { self.long } else { self.short }
@@ -88,19 +100,19 @@ pub enum UsageError {
 
 /// All options that one command accepts: its own, `-h`, `-n` and [`SKUA_OPTIONS`].
 #[derive(Clone, Debug)]
-pub(crate) struct Syntax {
-    entries: Vec<Entry>,
+pub(crate) struct CommandSyntax {
+    entries: Vec<OptionSpec>,
 }
 
 /// The options on the command line.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Given {
+pub(crate) struct ParsedOptions {
     values: BTreeMap<&'static str, Option<String>>,
     /// The options that the command has asked for.
     read: RefCell<BTreeSet<&'static str>>,
 }
 
-impl Given {
+impl ParsedOptions {
     pub(crate) fn has(&self, key: &str) -> bool {
         self.read(key).is_some()
     }
@@ -122,8 +134,8 @@ impl Given {
     }
 }
 
-impl Syntax {
-    pub(crate) fn new(options: &[Entry]) -> Self {
+impl CommandSyntax {
+    pub(crate) fn new(options: &[OptionSpec]) -> Self {
         let mut entries = vec![HELP_OPTION];
         // Some commands declare -n themselves.
         let own_namesrv = options.iter().flat_map(|entry| entry.opts()).any(|opt| opt.short == "n");
@@ -135,16 +147,16 @@ impl Syntax {
     }
 
     /// All options but [`SKUA_OPTIONS`].
-    pub(crate) fn all(&self) -> impl Iterator<Item = Opt> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = CliOption> {
         self.opts().copied()
     }
 
-    fn opts(&self) -> impl Iterator<Item = &Opt> {
+    fn opts(&self) -> impl Iterator<Item = &CliOption> {
         self.entries.iter().flat_map(|entry| entry.opts())
     }
 
     /// Reads `--name` or `--name=value` if it is one of [`SKUA_OPTIONS`].
-    fn own(token: &str) -> Option<(Opt, Option<&str>)> {
+    fn own(token: &str) -> Option<(CliOption, Option<&str>)> {
         let body = token.strip_prefix("--")?;
         let (name, value) = match body.split_once('=') {
             Some((name, value)) => (name, Some(value)),
@@ -154,19 +166,19 @@ impl Syntax {
         (opt.takes_value || value.is_none()).then_some((opt, value))
     }
 
-    fn by_short(&self, name: &str) -> Option<Opt> {
+    fn by_short(&self, name: &str) -> Option<CliOption> {
         self.opts().find(|opt| !opt.short.is_empty() && opt.short == name).copied()
     }
 
     /// The options whose long name begins with `name`, or only the one with exactly this name.
-    fn by_long(&self, name: &str) -> Vec<Opt> {
+    fn by_long(&self, name: &str) -> Vec<CliOption> {
         if let Some(exact) = self.opts().find(|opt| opt.long == name) {
             return vec![*exact];
         }
         self.opts().filter(|opt| opt.long.starts_with(name)).copied().collect()
     }
 
-    fn one_by_long(&self, name: &str, token: &str) -> Result<Opt, UsageError> {
+    fn one_by_long(&self, name: &str, token: &str) -> Result<CliOption, UsageError> {
         match self.by_long(name).as_slice() {
             [] => Err(UsageError::Unknown(token.to_owned())),
             [opt] => Ok(*opt),
@@ -178,9 +190,9 @@ impl Syntax {
     }
 
     /// Reads `args`. Like Java's tool, it ignores words that are no options.
-    pub(crate) fn parse(&self, args: &[String]) -> Result<Given, UsageError> {
-        let mut given = Given::default();
-        let mut waiting: Option<Opt> = None;
+    pub(crate) fn parse(&self, args: &[String]) -> Result<ParsedOptions, UsageError> {
+        let mut given = ParsedOptions::default();
+        let mut waiting: Option<CliOption> = None;
         for token in args {
             if let Some(opt) = waiting
                 && !self.is_option(token)
@@ -212,7 +224,12 @@ impl Syntax {
         Ok(given)
     }
 
-    fn long(&self, name: &str, token: &str, given: &mut Given) -> Result<Option<Opt>, UsageError> {
+    fn long(
+        &self,
+        name: &str,
+        token: &str,
+        given: &mut ParsedOptions,
+    ) -> Result<Option<CliOption>, UsageError> {
         match name.split_once('=') {
             None => {
                 let opt = self.one_by_long(name, token)?;
@@ -228,7 +245,11 @@ impl Syntax {
         }
     }
 
-    fn short_or_long(&self, token: &str, given: &mut Given) -> Result<Option<Opt>, UsageError> {
+    fn short_or_long(
+        &self,
+        token: &str,
+        given: &mut ParsedOptions,
+    ) -> Result<Option<CliOption>, UsageError> {
         let body = token.trim_start_matches('-');
         if let Some(opt) = self.by_short(body) {
             return self.select(opt, None, given);
@@ -253,8 +274,8 @@ impl Syntax {
         &self,
         body: &str,
         token: &str,
-        given: &mut Given,
-    ) -> Result<Option<Opt>, UsageError> {
+        given: &mut ParsedOptions,
+    ) -> Result<Option<CliOption>, UsageError> {
         for (at, letter) in body.char_indices() {
             let end = at + letter.len_utf8();
             let Some(opt) = self.by_short(&body[at..end]) else {
@@ -275,12 +296,12 @@ impl Syntax {
     /// Records `opt`. Returns it if the next word must be its value.
     fn select(
         &self,
-        opt: Opt,
+        opt: CliOption,
         value: Option<&str>,
-        given: &mut Given,
-    ) -> Result<Option<Opt>, UsageError> {
+        given: &mut ParsedOptions,
+    ) -> Result<Option<CliOption>, UsageError> {
         for entry in &self.entries {
-            let Entry::OneOf(group) = entry else { continue };
+            let OptionSpec::OneOf(group) = entry else { continue };
             if !group.iter().any(|member| member.key() == opt.key()) {
                 continue;
             }
@@ -314,15 +335,15 @@ impl Syntax {
         self.by_short(name).is_some() || (first > 0 && self.by_short(&name[..first]).is_some())
     }
 
-    fn check_required(&self, given: &Given) -> Result<(), UsageError> {
+    fn check_required(&self, given: &ParsedOptions) -> Result<(), UsageError> {
         let missing: Vec<String> = self
             .entries
             .iter()
             .filter_map(|entry| match entry {
-                Entry::One(opt) => {
+                OptionSpec::One(opt) => {
                     (opt.required && !given.has(opt.key())).then(|| opt.key().to_owned())
                 }
-                Entry::OneOf(group) => {
+                OptionSpec::OneOf(group) => {
                     let none = !group.iter().any(|opt| given.has(opt.key()));
                     none.then(|| {
                         let members: Vec<String> = group
@@ -339,12 +360,14 @@ impl Syntax {
 
     /// All options of Java's tool in the order of its help, with their group and whether they are
     /// required.
-    pub(crate) fn documented(&self) -> Vec<(Opt, Option<&'static [Opt]>, bool)> {
+    pub(crate) fn documented(&self) -> Vec<(CliOption, Option<&'static [CliOption]>, bool)> {
         let mut list = Vec::new();
         for entry in &self.entries {
             match *entry {
-                Entry::One(opt) => list.push((opt, None, opt.required)),
-                Entry::OneOf(group) => list.extend(group.iter().map(|o| (*o, Some(group), true))),
+                OptionSpec::One(opt) => list.push((opt, None, opt.required)),
+                OptionSpec::OneOf(group) => {
+                    list.extend(group.iter().map(|o| (*o, Some(group), true)))
+                }
             }
         }
         list.sort_by_key(|(opt, _, _)| (opt.key().to_lowercase(), opt.key()));
@@ -352,8 +375,8 @@ impl Syntax {
     }
 }
 
-impl Entry {
-    fn opts(&self) -> &[Opt] {
+impl OptionSpec {
+    fn opts(&self) -> &[CliOption] {
         match self {
             Self::One(opt) => std::slice::from_ref(opt),
             Self::OneOf(group) => group,
@@ -375,8 +398,8 @@ fn without_quotes(value: &str) -> String {
 mod tests {
     use super::*;
 
-    const OPTIONS: &[Entry] = &[
-        Entry::OneOf(&[
+    const OPTIONS: &[OptionSpec] = &[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "create topic to which broker"),
             alternative("c", "clusterName", "create topic to which cluster"),
         ]),
@@ -386,9 +409,9 @@ mod tests {
         flag("l", "list", "Use list format to print data"),
     ];
 
-    fn parse(line: &str) -> Result<Given, UsageError> {
+    fn parse(line: &str) -> Result<ParsedOptions, UsageError> {
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        Syntax::new(OPTIONS).parse(&args)
+        CommandSyntax::new(OPTIONS).parse(&args)
     }
 
     #[test]

@@ -9,8 +9,8 @@ use serde_json::Value;
 use skua_protocol::Command;
 use skua_protocol::request::RaftControl;
 
-use crate::client::{CALL_TIMEOUT, Cluster, NameServers};
-use crate::failure::{Failure, Role};
+use crate::client::{CALL_TIMEOUT, ClusterClient, NameServerArgs};
+use crate::failure::{AdminError, ServerRole};
 
 /// Longest wait for a new member, because it must receive the whole log first.
 const ADD_MEMBER_TIMEOUT: Duration = Duration::from_secs(620);
@@ -18,7 +18,7 @@ const ADD_MEMBER_TIMEOUT: Duration = Duration::from_secs(620);
 const LEADER_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
-pub enum What {
+pub enum RaftCommand {
     /// Show the term, the leader and the progress of each member
     Status(GroupArgs),
     /// Make another member the leader; no send fails
@@ -52,7 +52,7 @@ pub enum What {
 #[derive(Debug, clap::Args)]
 pub struct GroupArgs {
     #[command(flatten)]
-    namesrv: NameServers,
+    namesrv: NameServerArgs,
     /// Name of the brokers.
     #[arg(short, long)]
     broker: Option<String>,
@@ -69,12 +69,12 @@ fn number(text: &str) -> Result<i64, String> {
     digits.parse().map_err(|_| "not a member as n1".to_owned())
 }
 
-pub fn run(what: &What) -> ExitCode {
+pub fn run(what: &RaftCommand) -> ExitCode {
     let group_args = match what {
-        What::Status(group_args)
-        | What::Transfer { group_args, .. }
-        | What::Add { group_args, .. }
-        | What::Remove { group_args, .. } => group_args,
+        RaftCommand::Status(group_args)
+        | RaftCommand::Transfer { group_args, .. }
+        | RaftCommand::Add { group_args, .. }
+        | RaftCommand::Remove { group_args, .. } => group_args,
     };
     match crate::block_on(ask(what, group_args)) {
         Ok(status) if group_args.json => {
@@ -89,8 +89,8 @@ pub fn run(what: &What) -> ExitCode {
     }
 }
 
-async fn ask(what: &What, group_args: &GroupArgs) -> Result<Value, Failure> {
-    let cluster = Cluster::new(group_args.namesrv.list(), CALL_TIMEOUT);
+async fn ask(what: &RaftCommand, group_args: &GroupArgs) -> Result<Value, AdminError> {
+    let cluster = ClusterClient::new(group_args.namesrv.list(), CALL_TIMEOUT);
     let addrs: Vec<String> = match (&group_args.address_of_broker, &group_args.broker) {
         (Some(addr), _) => vec![addr.clone()],
         (None, Some(name)) => {
@@ -98,23 +98,25 @@ async fn ask(what: &What, group_args: &GroupArgs) -> Result<Value, Failure> {
             let data = info.broker_addr_table.get(name.as_str());
             let addrs = data.map(|data| data.broker_addrs.values().map(|a| a.to_string()));
             addrs
-                .ok_or_else(|| Failure::other(format!("broker {name} is not registered")))?
+                .ok_or_else(|| AdminError::other(format!("broker {name} is not registered")))?
                 .collect()
         }
-        (None, None) => return Err(Failure::other("no broker given: use -b NAME or -a HOST:PORT")),
+        (None, None) => {
+            return Err(AdminError::other("no broker given: use -b NAME or -a HOST:PORT"));
+        }
     };
     let (action, id, address, limit) = match what {
-        What::Status(_) => return Ok(look(&cluster, &addrs).await?.1),
-        What::Transfer { member, .. } => ("transfer", Some(*member), None, CALL_TIMEOUT * 3),
-        What::Add { member, address, .. } => {
+        RaftCommand::Status(_) => return Ok(look(&cluster, &addrs).await?.1),
+        RaftCommand::Transfer { member, .. } => ("transfer", Some(*member), None, CALL_TIMEOUT * 3),
+        RaftCommand::Add { member, address, .. } => {
             ("add", Some(*member), Some(address), ADD_MEMBER_TIMEOUT)
         }
-        What::Remove { member, .. } => ("remove", Some(*member), None, CALL_TIMEOUT * 3),
+        RaftCommand::Remove { member, .. } => ("remove", Some(*member), None, CALL_TIMEOUT * 3),
     };
     let (addr, status) = look(&cluster, &addrs).await?;
     if !leads(&status) && group_args.address_of_broker.is_none() {
         let member = |id: &Value| id.as_str().unwrap_or("nobody").to_owned();
-        return Err(Failure::other(format!(
+        return Err(AdminError::other(format!(
             "no member that leads has answered: {} at {addr} says that {} leads; nothing was changed",
             member(&status["id"]),
             member(&status["leader"])
@@ -125,13 +127,13 @@ async fn ask(what: &What, group_args: &GroupArgs) -> Result<Value, Failure> {
 }
 
 pub(crate) async fn control(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addr: &str,
     header: RaftControl,
     limit: Duration,
-) -> Result<Value, Failure> {
+) -> Result<Value, AdminError> {
     let answer = cluster.call_within(addr, Command::request(&header), limit).await?;
-    answer.accepted(Role::Broker)?.json()
+    answer.accepted(ServerRole::Broker)?.json()
 }
 
 fn leads(status: &Value) -> bool {
@@ -140,7 +142,10 @@ fn leads(status: &Value) -> bool {
 
 /// Asks all members at the same time and returns the address and the status of the leader. If the
 /// leader does not answer, the member with the latest term counts.
-pub(crate) async fn look(cluster: &Cluster, addrs: &[String]) -> Result<(String, Value), Failure> {
+pub(crate) async fn look(
+    cluster: &ClusterClient,
+    addrs: &[String],
+) -> Result<(String, Value), AdminError> {
     let mut asked: FuturesUnordered<_> = addrs
         .iter()
         .map(|addr| async move {
@@ -165,7 +170,7 @@ pub(crate) async fn look(cluster: &Cluster, addrs: &[String]) -> Result<(String,
             break;
         }
     }
-    let nobody = || Failure::other(format!("no answer from {}", addrs.join(" or ")));
+    let nobody = || AdminError::other(format!("no answer from {}", addrs.join(" or ")));
     best.ok_or_else(|| failed.unwrap_or_else(nobody))
 }
 
@@ -249,7 +254,7 @@ mod tests {
         let frozen = (frozen.local_addr().expect("bound").to_string(), frozen);
         let (_old, old) = member(json!({"role": "follower", "term": 3, "id": "n2"}));
         let (_one, one) = member(json!({"role": "follower", "term": 4, "id": "n1"}));
-        let cluster = Cluster::new(Vec::new(), CALL_TIMEOUT);
+        let cluster = ClusterClient::new(Vec::new(), CALL_TIMEOUT);
         let begun = Instant::now();
         let addrs = [frozen.0.clone(), old.clone(), one.clone()];
         let (addr, status) = look(&cluster, &addrs).await.expect("an answer");

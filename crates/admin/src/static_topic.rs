@@ -18,7 +18,7 @@ const GLOBAL_SCOPE: &str = "__global__";
 /// Java: `TopicConfigAndQueueMapping`: a topic's configuration at one broker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Part {
+pub(crate) struct TopicConfigAndMapping {
     #[serde(flatten)]
     pub config: TopicConfig,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -26,11 +26,11 @@ pub(crate) struct Part {
 }
 
 /// A topic's configuration at all its brokers, by broker name.
-pub(crate) type Parts = BTreeMap<String, Part>;
+pub(crate) type MappingsByBroker = BTreeMap<String, TopicConfigAndMapping>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum Kind {
+pub(crate) enum RemappingKind {
     #[default]
     CreateOrUpdate,
     Remapping,
@@ -39,8 +39,8 @@ pub(crate) enum Kind {
 /// Java: `TopicRemappingDetailWrapper`, which is also the format of the tools' files.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Plan {
-    pub broker_config_map: Parts,
+pub(crate) struct RemappingPlan {
+    pub broker_config_map: MappingsByBroker,
     /// Brokers that get queues.
     pub broker_to_map_in: BTreeSet<String>,
     /// Brokers that lose queues.
@@ -48,7 +48,7 @@ pub(crate) struct Plan {
     pub epoch: i64,
     pub topic: String,
     #[serde(rename = "type")]
-    pub kind: Kind,
+    pub kind: RemappingKind,
 }
 
 /// Why a plan is impossible. The texts are Java's if its tool has this error.
@@ -108,7 +108,7 @@ fn physical_queue(item: &LogicQueueMappingItem) -> String {
 
 /// Checks that all brokers have a mapping of this topic with the same scope, epoch and number of
 /// queues. Returns epoch and number of queues, or `None` if no broker has the topic.
-fn agreed(topic: &str, parts: &Parts) -> Result<Option<(i64, i32)>, PlanError> {
+fn agreed(topic: &str, parts: &MappingsByBroker) -> Result<Option<(i64, i32)>, PlanError> {
     let mut first: Option<&TopicQueueMappingDetail> = None;
     for (broker, part) in parts {
         let mapping =
@@ -141,7 +141,7 @@ fn agreed(topic: &str, parts: &Parts) -> Result<Option<(i64, i32)>, PlanError> {
 }
 
 /// The mapping items of each logical queue, from its leader.
-type Queues = BTreeMap<i32, Vec<LogicQueueMappingItem>>;
+type LogicalQueues = BTreeMap<i32, Vec<LogicQueueMappingItem>>;
 
 fn leader(items: &[LogicQueueMappingItem]) -> &str {
     items.last().map_or("", |item| &item.bname)
@@ -149,9 +149,9 @@ fn leader(items: &[LogicQueueMappingItem]) -> &str {
 
 /// All logical queues of a topic. Each must have exactly one leader, and no two may share a
 /// physical queue.
-fn queues(parts: &Parts) -> Result<Queues, PlanError> {
+fn queues(parts: &MappingsByBroker) -> Result<LogicalQueues, PlanError> {
     let mut total = 0;
-    let mut queues = Queues::new();
+    let mut queues = LogicalQueues::new();
     for mapping in parts.values().filter_map(|part| part.mapping_detail.as_ref()) {
         total = total.max(mapping.total_queues.get());
         for (&queue, items) in &mapping.hosted_queues {
@@ -185,7 +185,7 @@ fn queues(parts: &Parts) -> Result<Queues, PlanError> {
 }
 
 /// Checks that every item is in a physical queue that its broker has.
-fn check_physical(parts: &Parts) -> Result<(), PlanError> {
+fn check_physical(parts: &MappingsByBroker) -> Result<(), PlanError> {
     for (broker, part) in parts {
         if part.config.read_queue_nums.get() < part.config.write_queue_nums.get() {
             return Err(PlanError::ReadQueues(broker.clone()));
@@ -205,7 +205,7 @@ fn check_physical(parts: &Parts) -> Result<(), PlanError> {
     Ok(())
 }
 
-fn whole(topic: &str, parts: &Parts) -> Result<(i64, i32, Queues), PlanError> {
+fn whole(topic: &str, parts: &MappingsByBroker) -> Result<(i64, i32, LogicalQueues), PlanError> {
     let (epoch, total) = agreed(topic, parts)?.unwrap_or_default();
     let queues = queues(parts)?;
     check_physical(parts)?;
@@ -213,8 +213,13 @@ fn whole(topic: &str, parts: &Parts) -> Result<(i64, i32, Queues), PlanError> {
 }
 
 /// The configuration of a broker without queues of the topic.
-pub(crate) fn empty_part(topic: &str, broker: &str, total: i32, epoch: i64) -> Part {
-    Part {
+pub(crate) fn empty_part(
+    topic: &str,
+    broker: &str,
+    total: i32,
+    epoch: i64,
+) -> TopicConfigAndMapping {
+    TopicConfigAndMapping {
         config: TopicConfig {
             read_queue_nums: 0.into(),
             write_queue_nums: 0.into(),
@@ -231,7 +236,7 @@ pub(crate) fn empty_part(topic: &str, broker: &str, total: i32, epoch: i64) -> P
     }
 }
 
-impl Part {
+impl TopicConfigAndMapping {
     /// Adds a physical queue and returns its id.
     fn grow(&mut self) -> i32 {
         let added = self.config.write_queue_nums.get();
@@ -253,16 +258,20 @@ fn next_epoch(before: i64, now: i64) -> i64 {
     now.max(before + 1000)
 }
 
-fn stamp(parts: &mut Parts, epoch: i64, total: i32) {
+fn stamp(parts: &mut MappingsByBroker, epoch: i64, total: i32) {
     for mapping in parts.values_mut().filter_map(|part| part.mapping_detail.as_mut()) {
         mapping.epoch = epoch;
         mapping.total_queues = total.into();
     }
 }
 
-impl Plan {
+impl RemappingPlan {
     /// The present state, to be written to a file before a change.
-    pub(crate) fn before(topic: &str, parts: &Parts, now: i64) -> Result<Self, PlanError> {
+    pub(crate) fn before(
+        topic: &str,
+        parts: &MappingsByBroker,
+        now: i64,
+    ) -> Result<Self, PlanError> {
         let epoch = agreed(topic, parts)?.map_or(now, |(epoch, _)| epoch);
         Ok(Self {
             broker_config_map: parts.clone(),
@@ -276,12 +285,12 @@ impl Plan {
     /// that have the fewest.
     pub(crate) fn grow(
         topic: &str,
-        mut parts: Parts,
+        mut parts: MappingsByBroker,
         total: i32,
         targets: &BTreeSet<String>,
         now: i64,
     ) -> Result<Self, PlanError> {
-        let hosts = |part: &Part| {
+        let hosts = |part: &TopicConfigAndMapping| {
             part.mapping_detail.as_ref().is_some_and(|mapping| !mapping.hosted_queues.is_empty())
         };
         if let Some((broker, _)) =
@@ -331,7 +340,7 @@ impl Plan {
     /// loses queues.
     pub(crate) fn remap(
         topic: &str,
-        mut parts: Parts,
+        mut parts: MappingsByBroker,
         targets: &BTreeSet<String>,
         now: i64,
     ) -> Result<Self, PlanError> {
@@ -345,8 +354,12 @@ impl Plan {
             }
         }
         let epoch = next_epoch(before, now);
-        let mut plan =
-            Self { epoch, topic: topic.to_owned(), kind: Kind::Remapping, ..Self::default() };
+        let mut plan = Self {
+            epoch,
+            topic: topic.to_owned(),
+            kind: RemappingKind::Remapping,
+            ..Self::default()
+        };
         for (broker, share) in shares {
             for queue in waiting.drain(..share.min(waiting.len())) {
                 let Some(items) = queues.get(&queue) else { continue };
@@ -391,7 +404,7 @@ impl Plan {
 
     /// Copies the start offsets of moved queues from the brokers that an earlier, interrupted run
     /// has reached.
-    pub(crate) fn resume(&mut self, present: &Parts) {
+    pub(crate) fn resume(&mut self, present: &MappingsByBroker) {
         let known = |queue: i32, item: &LogicQueueMappingItem| {
             let mapping = present.get(&item.bname)?.mapping_detail.as_ref()?;
             let same = mapping.hosted_queues.get(&queue)?.iter().find(|now| {
@@ -448,7 +461,7 @@ impl Plan {
 
 /// The number of queues that each target gets. If they cannot be equal, brokers that lead more
 /// queues now get one more.
-fn shares(queues: &Queues, targets: &BTreeSet<String>) -> BTreeMap<String, usize> {
+fn shares(queues: &LogicalQueues, targets: &BTreeSet<String>) -> BTreeMap<String, usize> {
     let led = |broker: &str| queues.values().filter(|items| leader(items) == broker).count();
     let mut order: Vec<&String> = targets.iter().collect();
     order.sort_by_key(|broker| std::cmp::Reverse(led(broker)));

@@ -16,12 +16,12 @@ use skua_protocol::properties::{
 use skua_protocol::record::Message;
 use skua_protocol::request::QueryMessage;
 
-use crate::client::Cluster;
+use crate::client::ClusterClient;
 use crate::client::consumer::{Consumer, PullStatus};
-use crate::client::producer::{NewMessage, Producer, Sent};
-use crate::client::route::{self, Queue};
+use crate::client::producer::{NewMessage, Producer, SendReceipt};
+use crate::client::route::{self, RoutedQueue};
 use crate::commands::message::{by_offset_id, search};
-use crate::failure::Failure;
+use crate::failure::AdminError;
 use crate::message::{plain_body, properties};
 use crate::table::one_line;
 use crate::topics;
@@ -50,10 +50,14 @@ const EXCLUDED_PROPERTIES: [&str; 15] = [
 ];
 
 /// Messages, each with the name of its broker.
-pub(crate) type Found = Vec<(String, Message)>;
+pub(crate) type FoundMessages = Vec<(String, Message)>;
 
 /// Finds a message by its offset id or its unique id.
-pub(crate) async fn by_id(cluster: &Cluster, topic: &str, id: &str) -> Result<Found, Failure> {
+pub(crate) async fn by_id(
+    cluster: &ClusterClient,
+    topic: &str,
+    id: &str,
+) -> Result<FoundMessages, AdminError> {
     match at_a_broker(cluster, topic, id).await? {
         Some(found) if *found.1.topic == *topic => Ok(vec![found]),
         _ => indexed(cluster, topic, id, true, FULL_TIME_RANGE).await,
@@ -63,10 +67,10 @@ pub(crate) async fn by_id(cluster: &Cluster, topic: &str, id: &str) -> Result<Fo
 /// Finds a message by its offset id. The id contains an address, so this checks that a broker has
 /// that address: a visitor must not make this process connect anywhere else.
 async fn at_a_broker(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
     id: &str,
-) -> Result<Option<(String, Message)>, Failure> {
+) -> Result<Option<(String, Message)>, AdminError> {
     let Ok((addr, _)) = parse_offset_id(id) else { return Ok(None) };
     let Ok(broker) = route::broker_name_of(&cluster.info().await?, &addr.to_string()) else {
         return Ok(None);
@@ -76,12 +80,12 @@ async fn at_a_broker(
 
 /// Finds messages through the index of keys.
 pub(crate) async fn indexed(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
     key: &str,
     is_id: bool,
     times: Range<i64>,
-) -> Result<Found, Failure> {
+) -> Result<FoundMessages, AdminError> {
     let header = QueryMessage {
         topic: topic.into(),
         key: key.into(),
@@ -96,7 +100,7 @@ pub(crate) async fn indexed(
 }
 
 /// `queues 0 to 7 on a, queues 0 to 3 on b`, for queues that are sorted by broker name.
-pub(crate) fn queue_ranges(queues: &[Queue]) -> String {
+pub(crate) fn queue_ranges(queues: &[RoutedQueue]) -> String {
     let of_brokers = queues.chunk_by(|a, b| a.broker_name == b.broker_name);
     let ranges = of_brokers.map(|all| match all.len() - 1 {
         0 => format!("queue 0 on {}", all[0].broker_name),
@@ -106,26 +110,26 @@ pub(crate) fn queue_ranges(queues: &[Queue]) -> String {
 }
 
 pub(crate) async fn queue(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
     broker: &str,
     id: i32,
-) -> Result<Queue, Failure> {
+) -> Result<RoutedQueue, AdminError> {
     let queues = route::readable(&cluster.route(topic).await?);
     let found = queues.iter().find(|queue| queue.broker_name == broker && queue.id == id);
     found.cloned().ok_or_else(|| {
         let known = queue_ranges(&queues);
-        Failure::other(format!("{topic} has no queue {id} on {broker}. It has {known}"))
+        AdminError::other(format!("{topic} has no queue {id} on {broker}. It has {known}"))
     })
 }
 
 /// The message at one offset of a queue.
 pub(crate) async fn at(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
-    queue: &Queue,
+    queue: &RoutedQueue,
     offset: i64,
-) -> Result<Message, Failure> {
+) -> Result<Message, AdminError> {
     let pulled = Consumer::new(cluster, topic, "*").pull(queue, offset, 1, None).await?;
     let (first, end) = (pulled.min_offset, pulled.max_offset);
     pulled.messages.into_iter().find(|it| it.queue_offset == offset).ok_or_else(|| {
@@ -134,8 +138,8 @@ pub(crate) async fn at(
         } else {
             "is empty".into()
         };
-        let Queue { id, broker_name, .. } = queue;
-        Failure::other(format!(
+        let RoutedQueue { id, broker_name, .. } = queue;
+        AdminError::other(format!(
             "{topic} has no message at offset {offset}: queue {id} on {broker_name} {has}"
         ))
     })
@@ -143,16 +147,16 @@ pub(crate) async fn at(
 
 /// The messages at this offset of several queues. Fails if none of them has one.
 pub(crate) async fn at_each(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
-    queues: &[Queue],
+    queues: &[RoutedQueue],
     offset: i64,
-) -> Result<Found, Failure> {
+) -> Result<FoundMessages, AdminError> {
     let (mut found, mut missing) = (Vec::new(), None);
     for queue in queues {
         match at(cluster, topic, queue, offset).await {
             Ok(message) => found.push((queue.broker_name.clone(), message)),
-            Err(none @ Failure::Other(_)) => missing = missing.or(Some(none)),
+            Err(none @ AdminError::Other(_)) => missing = missing.or(Some(none)),
             Err(failure) => return Err(failure),
         }
     }
@@ -162,19 +166,19 @@ pub(crate) async fn at_each(
 /// The messages at these offsets that still exist.
 pub(crate) async fn read(
     consumer: &Consumer<'_>,
-    queue: &Queue,
+    queue: &RoutedQueue,
     offsets: Range<i64>,
-) -> Result<Vec<Message>, Failure> {
+) -> Result<Vec<Message>, AdminError> {
     read_as(consumer, queue, offsets, |message| message).await
 }
 
 /// Like [`read`], but keeps only what `keep` makes of each message.
 pub(crate) async fn read_as(
     consumer: &Consumer<'_>,
-    queue: &Queue,
+    queue: &RoutedQueue,
     offsets: Range<i64>,
     keep: fn(Message) -> Message,
-) -> Result<Vec<Message>, Failure> {
+) -> Result<Vec<Message>, AdminError> {
     let (mut found, mut offset) = (Vec::new(), offsets.start);
     while offset < offsets.end {
         let wanted = i32::try_from(offsets.end - offset).unwrap_or(i32::MAX);
@@ -194,8 +198,8 @@ pub(crate) async fn read_as(
 ///
 /// A consumer can write any retry or dead letter for its own group, with any properties. So with
 /// access control, such a message leaves its group only as a copy of its original.
-pub(crate) struct Copier<'a> {
-    cluster: &'a Cluster,
+pub(crate) struct MessageResender<'a> {
+    cluster: &'a ClusterClient,
     group: Option<&'a str>,
     /// The operator allows retries and dead letters of this topic without an original.
     trusted_topic: Option<&'a str>,
@@ -206,8 +210,8 @@ pub(crate) struct Copier<'a> {
     producers: BTreeMap<String, Producer<'a>>,
 }
 
-impl<'a> Copier<'a> {
-    pub(crate) fn new(cluster: &'a Cluster, group: Option<&'a str>) -> Self {
+impl<'a> MessageResender<'a> {
+    pub(crate) fn new(cluster: &'a ClusterClient, group: Option<&'a str>) -> Self {
         let (has_plain_acl, targets, producers) = Default::default();
         Self { cluster, group, trusted_topic: None, has_plain_acl, targets, producers }
     }
@@ -223,7 +227,7 @@ impl<'a> Copier<'a> {
         &mut self,
         addr: &str,
         message: &'m Message,
-    ) -> Result<(NewMessage, &'m str), Failure> {
+    ) -> Result<(NewMessage, &'m str), AdminError> {
         let topic = first_topic(message)?;
         let original = if self.needs_original(addr, message, topic).await? {
             Some(original(self.cluster, topic, message).await?)
@@ -259,7 +263,7 @@ impl<'a> Copier<'a> {
         addr: &str,
         message: &Message,
         topic: &str,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, AdminError> {
         let owner = group_of(&message.topic, message);
         if owner.is_none() || owner == self.group || self.trusted_topic == Some(topic) {
             return Ok(false);
@@ -277,7 +281,11 @@ impl<'a> Copier<'a> {
         Ok(self.has_plain_acl[addr])
     }
 
-    pub(crate) async fn send(&mut self, addr: &str, message: &Message) -> Result<Sent, Failure> {
+    pub(crate) async fn send(
+        &mut self,
+        addr: &str,
+        message: &Message,
+    ) -> Result<SendReceipt, AdminError> {
         let (copy, topic) = self.prepare(addr, message).await?;
         if !self.producers.contains_key(topic) {
             let (cluster, to) = (self.cluster, &self.targets[topic]);
@@ -300,7 +308,11 @@ impl<'a> Copier<'a> {
     }
 }
 
-async fn create_if_missing(cluster: &Cluster, addr: &str, topic: &str) -> Result<(), Failure> {
+async fn create_if_missing(
+    cluster: &ClusterClient,
+    addr: &str,
+    topic: &str,
+) -> Result<(), AdminError> {
     match cluster.route(topic).await {
         Err(none) if none.is_code(ResponseCode::TopicNotExist) => {
             cluster.put_topic(addr, &TopicConfig::new(topic, 1, PERM_READ | PERM_WRITE)).await?;
@@ -312,8 +324,8 @@ async fn create_if_missing(cluster: &Cluster, addr: &str, topic: &str) -> Result
 }
 
 /// A new message with the body and the properties of a stored one.
-fn copy(message: &Message) -> Result<NewMessage, Failure> {
-    let body = plain_body(message).map_err(|cause| Failure::other(cause.to_string()))?;
+fn copy(message: &Message) -> Result<NewMessage, AdminError> {
+    let body = plain_body(message).map_err(|cause| AdminError::other(cause.to_string()))?;
     let mut properties = properties(message);
     properties
         .retain(|name, _| !EXCLUDED_PROPERTIES.contains(&&**name) && !name.starts_with("TIMER_"));
@@ -332,8 +344,12 @@ pub(crate) fn group_of<'a>(topic: &'a str, message: &'a Message) -> Option<&'a s
 
 /// Finds the message in `topic` that a retry or a dead letter is a copy of. It has the same id and
 /// the same body.
-async fn original(cluster: &Cluster, topic: &str, retry: &Message) -> Result<Message, Failure> {
-    let body = plain_body(retry).map_err(|cause| Failure::other(cause.to_string()))?;
+async fn original(
+    cluster: &ClusterClient,
+    topic: &str,
+    retry: &Message,
+) -> Result<Message, AdminError> {
+    let body = plain_body(retry).map_err(|cause| AdminError::other(cause.to_string()))?;
     for id in [retry.property(ORIGIN_MESSAGE_ID), retry.unique_id()].into_iter().flatten() {
         let mut found = by_id(cluster, topic, id).await?.into_iter().map(|(_, message)| message);
         let is_same = |it: &Message| {
@@ -344,7 +360,7 @@ async fn original(cluster: &Cluster, topic: &str, retry: &Message) -> Result<Mes
         }
     }
     let (offset, topic) = (retry.queue_offset, one_line(topic));
-    Err(Failure::other(format!(
+    Err(AdminError::other(format!(
         "the message at offset {offset} says that it comes from the topic {topic}, but that topic \
          has no message with its id and body. The original has expired, or a consumer has forged \
          the message. If the consumers of this group may write to that topic, use `skua message \
@@ -354,7 +370,7 @@ async fn original(cluster: &Cluster, topic: &str, retry: &Message) -> Result<Mes
 
 /// The topic that a message was sent to first, also if it is a retry or a dead letter now. In that
 /// case the name comes from a property, which a consumer can forge.
-fn first_topic(message: &Message) -> Result<&str, Failure> {
+fn first_topic(message: &Message) -> Result<&str, AdminError> {
     if !is_of_group(&message.topic) {
         return Ok(&message.topic);
     }
@@ -365,7 +381,7 @@ fn first_topic(message: &Message) -> Result<&str, Failure> {
     Some(topic)
         .filter(|topic| !topic.starts_with(RETRY_PREFIX) && *topic != &*message.topic)
         .ok_or_else(|| {
-            Failure::other(format!(
+            AdminError::other(format!(
                 "the message at offset {} does not say which topic it was sent to first",
                 message.queue_offset
             ))
@@ -375,10 +391,10 @@ fn first_topic(message: &Message) -> Result<&str, Failure> {
 /// The topics to delete with a group. The retry topic of `pay_eu` stays if `pay` reads it or the
 /// topic `eu`, because it can then have the retries of `pay` for `eu` too.
 pub(crate) async fn own_topics(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addrs: &[String],
     group: &str,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, AdminError> {
     let retries = retry_topic(group);
     for (other, topic) in group.match_indices('_').map(|(at, _)| (&group[..at], &group[at + 1..])) {
         for addr in addrs {
@@ -396,11 +412,11 @@ pub(crate) async fn own_topics(
 /// The topic in which the group looks for retries. A group that pops has one for each topic.
 /// Fails if the group would not get the retries.
 async fn retries(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addr: &str,
     group: &str,
     topic: &str,
-) -> Result<String, Failure> {
+) -> Result<String, AdminError> {
     let usual = retry_topic(group);
     let clients = cluster.consumers(addr, group).await.unwrap_or_default();
     let pops = clients.consume_type == ConsumeType::Pop;
@@ -434,5 +450,5 @@ async fn retries(
         "its kind of consumer is not known yet. Try again while one of its consumers runs"
             .to_owned()
     };
-    Err(Failure::other(format!("the group {group} would not get the message, because {why}")))
+    Err(AdminError::other(format!("the group {group} would not get the message, because {why}")))
 }

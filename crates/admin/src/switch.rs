@@ -9,10 +9,12 @@ use serde::Serialize;
 use skua_protocol::request::{GetBrokerClusterInfo, HandOver, HandOverResponse};
 use skua_protocol::{Command, ResponseCode};
 
-use crate::access::Access;
+use crate::access::ClusterAcl;
 use crate::client::route::MASTER_ID;
-use crate::client::{Answer, CALL_TIMEOUT, ClientRefresh, Cluster, NameServers, all};
-use crate::failure::{Failure, Role};
+use crate::client::{
+    CALL_TIMEOUT, ClusterClient, NameServerArgs, RouteRefreshArgs, ServerResponse, all,
+};
+use crate::failure::{AdminError, ServerRole};
 
 /// Longest time for the change itself, after the slave has caught up.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,9 +34,9 @@ const UNREPLICATED_STATE_KEYS: [(&str, &str, &str); 3] = [
 
 /// Make a slave the master. No send fails meanwhile.
 #[derive(Debug, Parser)]
-pub struct Args {
+pub struct SwitchArgs {
     #[command(flatten)]
-    namesrv: NameServers,
+    namesrv: NameServerArgs,
     /// The broker name that master and slave share.
     #[arg(short, long)]
     broker: String,
@@ -45,7 +47,7 @@ pub struct Args {
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     catch_up: u16,
     #[command(flatten)]
-    client_refresh: ClientRefresh,
+    client_refresh: RouteRefreshArgs,
     /// Print the result as JSON.
     #[arg(long)]
     json: bool,
@@ -53,7 +55,7 @@ pub struct Args {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Moved {
+struct SwitchResult {
     broker: String,
     from: String,
     to: String,
@@ -65,13 +67,13 @@ struct Moved {
     waited_millis: i64,
 }
 
-pub fn run(args: &Args) -> ExitCode {
+pub fn run(args: &SwitchArgs) -> ExitCode {
     match crate::block_on(switch(args)) {
         Ok(moved) if args.json => {
             crate::say(&(skua_protocol::json::to_string(&moved) + "\n"));
             ExitCode::SUCCESS
         }
-        Ok(Moved { broker, from, to, slave_id, waited_millis, .. }) => {
+        Ok(SwitchResult { broker, from, to, slave_id, waited_millis, .. }) => {
             crate::say(&format!(
                 "{broker}: {to} is the master now, {from} its slave with broker id {slave_id}; \
                  requests waited {waited_millis} ms\n"
@@ -82,18 +84,21 @@ pub fn run(args: &Args) -> ExitCode {
     }
 }
 
-async fn switch(args: &Args) -> Result<Moved, Failure> {
-    let cluster = Cluster::new(args.namesrv.list(), CALL_TIMEOUT);
+async fn switch(args: &SwitchArgs) -> Result<SwitchResult, AdminError> {
+    let cluster = ClusterClient::new(args.namesrv.list(), CALL_TIMEOUT);
     let info = cluster.info().await?;
     let broker = &args.broker;
     let data = info.broker_addr_table.get(broker.as_str()).ok_or_else(|| {
         let known: Vec<&str> = info.broker_addr_table.keys().map(|name| &**name).collect();
-        Failure::other(format!("broker {broker} is not registered (known: {})", known.join(", ")))
+        AdminError::other(format!(
+            "broker {broker} is not registered (known: {})",
+            known.join(", ")
+        ))
     })?;
     let mut slaves = data.broker_addrs.iter().filter(|(id, _)| **id != MASTER_ID);
     let slave = match &args.to {
         Some(to) if data.broker_addrs.get(&MASTER_ID) == Some(to) => {
-            return Err(Failure::other(format!(
+            return Err(AdminError::other(format!(
                 "{to} is the master of {broker} already, or takes that role over just now"
             )));
         }
@@ -101,19 +106,19 @@ async fn switch(args: &Args) -> Result<Moved, Failure> {
             let by = if to.parse::<i64>().is_ok() { "id" } else { "address" };
             let missing = format!("broker {broker} has no slave with {by} {to}");
             let found = slaves.find(|(id, addr)| id.to_string() == *to || *addr == to);
-            found.ok_or_else(|| Failure::other(missing))?
+            found.ok_or_else(|| AdminError::other(missing))?
         }
         None => match (slaves.next(), slaves.next()) {
             (Some(slave), None) => slave,
-            (None, _) => return Err(Failure::other(format!("broker {broker} has no slave"))),
+            (None, _) => return Err(AdminError::other(format!("broker {broker} has no slave"))),
             (Some(_), Some(_)) => {
                 let text = format!("broker {broker} has several slaves: choose one with --to ID");
-                return Err(Failure::other(text));
+                return Err(AdminError::other(text));
             }
         },
     };
     let master = data.broker_addrs.get(&MASTER_ID).ok_or_else(|| {
-        Failure::other(format!(
+        AdminError::other(format!(
             "broker {broker} has no master; to make a slave the master, change its configuration"
         ))
     })?;
@@ -137,8 +142,8 @@ async fn switch(args: &Args) -> Result<Moved, Failure> {
         let limit = 2 * catch_up + refresh.duration() + TAKEOVER_TIMEOUT;
         answer = cluster.call_within(slave.1, request, limit).await?;
     }
-    let done: HandOverResponse = answer.accepted(Role::Broker)?.header()?;
-    Ok(Moved {
+    let done: HandOverResponse = answer.accepted(ServerRole::Broker)?.header()?;
+    Ok(SwitchResult {
         broker: broker.clone(),
         from: master.to_string(),
         to: done.master_address.to_string(),
@@ -151,12 +156,12 @@ async fn switch(args: &Args) -> Result<Moved, Failure> {
 /// Fails if the slave cannot take over without a loss or a failed request. The answer is any answer
 /// of the RocketMQ master.
 async fn check_takeover(
-    cluster: &Cluster,
-    Answer { addr: master, command: Command { version, .. }, .. }: &Answer,
+    cluster: &ClusterClient,
+    ServerResponse { addr: master, command: Command { version, .. }, .. }: &ServerResponse,
     slave: &str,
     other_slaves: &[&String],
-) -> Result<(), Failure> {
-    let refuse = |why: String| Err(Failure::other(format!("nothing was changed: {why}")));
+) -> Result<(), AdminError> {
+    let refuse = |why: String| Err(AdminError::other(format!("nothing was changed: {why}")));
     let (keys, slave_keys) =
         (cluster.broker_config(master).await?, cluster.broker_config(slave).await?);
     let is = |key: &str, value: &str| keys.get(key).is_some_and(|given| given == value);
@@ -207,7 +212,7 @@ async fn check_takeover(
     }
     if is("authenticationEnabled", "true") {
         let (wanted, held) =
-            (Access::at(cluster, master).await?, Access::at(cluster, slave).await?);
+            (ClusterAcl::at(cluster, master).await?, ClusterAcl::at(cluster, slave).await?);
         let has_user = |name: &_| held.users.iter().any(|user| user.username == *name);
         let users = wanted.users.iter().map(|user| &user.username).filter(|name| !has_user(name));
         let rules = wanted.rules.iter().filter(|rule| !held.rules.contains(rule));

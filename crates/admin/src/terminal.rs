@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 
 /// Writes text with its control characters shown, but for line ends and tabs.
-pub(crate) struct Harmless<W>(pub W);
+pub(crate) struct EscapingWriter<W>(pub W);
 
-impl<W: Write> Write for Harmless<W> {
+impl<W: Write> Write for EscapingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let is_harmless = |byte: &u8| *byte >= b' ' && *byte != 0x7f || b"\n\t".contains(byte);
         let mut rest = bytes;
@@ -30,7 +30,7 @@ mod tests {
     #[test]
     fn a_name_does_not_command_the_terminal() {
         let mut out = Vec::new();
-        write!(Harmless(&mut out), "é\tname\x1b[2J\r\x7f\n").expect("memory");
+        write!(EscapingWriter(&mut out), "é\tname\x1b[2J\r\x7f\n").expect("memory");
         assert_eq!(out, "é\tname\\x1b[2J\\x0d\\x7f\n".as_bytes());
     }
 }

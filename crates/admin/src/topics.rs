@@ -10,10 +10,10 @@ use skua_protocol::body::{BrokerData, PERM_READ, PERM_WRITE, RouteData, TopicCon
 use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
 use skua_protocol::request::{DeleteTopicInBroker, DeleteTopicInNamesrv};
 
-use crate::client::{Cluster, ROUTE_RETRY_DELAY, route};
+use crate::client::{ClusterClient, ROUTE_RETRY_DELAY, route};
 use crate::commands::kv::{self, ORDER_TOPIC_CONFIG};
 use crate::commands::topic::merge_order;
-use crate::failure::Failure;
+use crate::failure::AdminError;
 use crate::offsets::between;
 use crate::table::{counted, joined};
 
@@ -24,18 +24,21 @@ const ROUTE_LOOKUP_ATTEMPTS: usize = 30;
 pub(crate) const DEFAULT_QUEUE_COUNT: i32 = 8;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum Access {
+pub(crate) enum TopicPermission {
     ReadWrite = (PERM_READ | PERM_WRITE) as isize,
     Read = PERM_READ as isize,
     Write = PERM_WRITE as isize,
     None = 0,
 }
 
-/// The name of a topic's [`Access`].
+/// The name of a topic's [`TopicPermission`].
 pub(crate) fn access(config: &TopicConfig) -> String {
-    let bits = config.perm & Access::ReadWrite as i32;
-    let found = Access::value_variants().iter().find(|access| **access as i32 == bits);
-    found.and_then(Access::to_possible_value).map(|name| name.get_name().into()).unwrap_or_default()
+    let bits = config.perm & TopicPermission::ReadWrite as i32;
+    let found = TopicPermission::value_variants().iter().find(|access| **access as i32 == bits);
+    found
+        .and_then(TopicPermission::to_possible_value)
+        .map(|name| name.get_name().into())
+        .unwrap_or_default()
 }
 
 pub(crate) fn message_type(config: &TopicConfig) -> String {
@@ -89,13 +92,13 @@ pub(crate) const KEY_REMAPPING_WARNING: &str =
     "keys will move to other queues, so new messages may overtake older ones";
 
 /// Waits a few seconds at most, until a name server knows a new topic on this many brokers.
-pub(crate) async fn wait_for_route(cluster: &Cluster, topic: &str, brokers: usize) {
+pub(crate) async fn wait_for_route(cluster: &ClusterClient, topic: &str, brokers: usize) {
     wait_until_route(cluster, topic, |route| route.broker_datas.len() >= brokers).await;
 }
 
 /// Waits a few seconds at most, until the route of a topic is complete.
 pub(crate) async fn wait_until_route(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
     is_complete: impl Fn(&RouteData) -> bool,
 ) {
@@ -121,11 +124,11 @@ pub(crate) fn max_rate(config: &TopicConfig) -> Option<i64> {
 /// Writes a broker's number of write queues into the list that `updateTopic -o` has made, if there
 /// is one, because producers take the queues of the topic from that list.
 pub(crate) async fn update_order(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
     broker: &str,
     queues: QueueCount,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let Some(old) = kv::get(cluster, ORDER_TOPIC_CONFIG, topic).await? else { return Ok(()) };
     let new = merge_order(&old, broker, &format!("{broker}:{queues}"));
     if new == old { Ok(()) } else { kv::put(cluster, ORDER_TOPIC_CONFIG, topic, &new).await }
@@ -133,10 +136,10 @@ pub(crate) async fn update_order(
 
 /// Deletes a topic from the brokers of its route, then from the name servers.
 pub(crate) async fn remove(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
     brokers: &[BrokerData],
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     cluster.require_all_servers(brokers).await?;
     for addr in brokers.iter().filter_map(route::master_addr) {
         cluster.broker(addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
@@ -150,10 +153,10 @@ pub(crate) async fn remove(
 
 /// Deletes the routes of a topic to all brokers of these clusters, at every name server.
 pub(crate) async fn remove_routes<'a>(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
     clusters: impl Iterator<Item = &'a str>,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     for name in BTreeSet::from_iter(clusters) {
         let header = DeleteTopicInNamesrv { topic: topic.into(), cluster_name: Some(name.into()) };
         cluster.every_namesrv(&header).await?;

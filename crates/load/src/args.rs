@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use skua_admin::client::{Cluster, split_addresses};
+use skua_admin::client::{ClusterClient, split_addresses};
 use skua_protocol::command::HeaderCodec;
 
 use crate::numbers::parse_seconds;
@@ -231,8 +231,8 @@ impl Common {
         crate::seconds(self.timeout)
     }
 
-    pub fn cluster(&self) -> Cluster {
-        Cluster::new(split_addresses(&self.namesrv), self.timeout())
+    pub fn cluster(&self) -> ClusterClient {
+        ClusterClient::new(split_addresses(&self.namesrv), self.timeout())
     }
 }
 

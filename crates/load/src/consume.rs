@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use skua_admin::client::consumer::{Consumer, From, TOOLS_GROUP};
-use skua_admin::client::route::Queue;
+use skua_admin::client::consumer::{Consumer, StartPosition, TOOLS_GROUP};
+use skua_admin::client::route::RoutedQueue;
 use skua_protocol::header::ToFields;
 use skua_protocol::record::{PeekedRecord, Record, next};
 use skua_protocol::request::{PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage};
@@ -38,7 +38,7 @@ pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, Bench
     let common = &args.common;
     let cluster = common.cluster();
     let consumer = Consumer::new(&cluster, &target.topic, "*");
-    let from = if args.follow { From::End } else { From::Beginning };
+    let from = if args.follow { StartPosition::End } else { StartPosition::Beginning };
     let offsets = stream::iter(&target.queues).map(|queue| consumer.start(queue, from));
     let offsets: Vec<i64> = offsets.buffered(CONCURRENT_OFFSET_QUERIES).try_collect().await?;
     let mut by_broker: Vec<VecDeque<Reading>> =
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, Bench
     Ok(drive::run(shares, &common.pace(), args.rate, "consume", topic).await?.0)
 }
 
-fn template(args: &Consume, topic: &str, queue: &Queue) -> Result<Template, BenchError> {
+fn template(args: &Consume, topic: &str, queue: &RoutedQueue) -> Result<Template, BenchError> {
     let (kind, expression) = args.sql.as_ref().map_or(("TAG", &args.tag), |sql| ("SQL92", sql));
     let header = PullMessage {
         consumer_group: TOOLS_GROUP.into(),

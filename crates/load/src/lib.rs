@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use skua_admin::client::route;
-use skua_admin::failure::Failure;
+use skua_admin::failure::AdminError;
 
 use args::{Common, Connect, Consume, Namesrv, Produce, What};
 use connection::ConnectionError;
@@ -55,7 +55,7 @@ pub struct Pace {
 #[derive(Debug, thiserror::Error)]
 enum BenchError {
     #[error(transparent)]
-    Failure(#[from] Failure),
+    Failure(#[from] AdminError),
     #[error(transparent)]
     Connection(#[from] ConnectionError),
     #[error(transparent)]

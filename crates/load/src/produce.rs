@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skua_admin::client::route::Queue;
+use skua_admin::client::route::RoutedQueue;
 use skua_protocol::header::{ExtFields, ToFields};
 use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::names::AUTO_CREATE_TOPIC;
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: &Produce, targets: &[Target]) -> Result<Report, Be
 fn send(
     args: &Produce,
     topic: &str,
-    queue: &Queue,
+    queue: &RoutedQueue,
     body: &[u8],
     marked: bool,
 ) -> Result<Template, BenchError> {

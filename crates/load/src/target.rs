@@ -1,9 +1,9 @@
 //! The queues that a run uses. Topics that do not exist are created.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use skua_admin::client::route::{self, Queue};
-use skua_admin::client::{self, Cluster};
-use skua_admin::failure::Failure;
+use skua_admin::client::route::{self, RoutedQueue};
+use skua_admin::client::{self, ClusterClient};
+use skua_admin::failure::AdminError;
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicConfigList};
 use skua_protocol::json;
@@ -17,7 +17,7 @@ const TOPICS_PER_REQUEST: usize = 1000;
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub topic: String,
-    pub queues: Vec<Queue>,
+    pub queues: Vec<RoutedQueue>,
     /// The different addresses of `queues`.
     pub brokers: Vec<String>,
 }
@@ -26,15 +26,15 @@ impl Target {
     /// The queues of each topic that `choose` selects. Missing topics are created with `queues`
     /// queues. With the address of a `broker`, no name server is needed.
     pub(crate) async fn find_all(
-        cluster: &Cluster,
+        cluster: &ClusterClient,
         topics: &[String],
         broker: Option<&str>,
         queues: i32,
-        choose: fn(&RouteData) -> Vec<Queue>,
-    ) -> Result<Vec<Self>, Failure> {
+        choose: fn(&RouteData) -> Vec<RoutedQueue>,
+    ) -> Result<Vec<Self>, AdminError> {
         if let Some(addr) = broker {
             create_all(cluster, addr, topics, queues).await?;
-            let queue = |id| Queue { broker_name: String::new(), id, addr: addr.to_owned() };
+            let queue = |id| RoutedQueue { broker_name: String::new(), id, addr: addr.to_owned() };
             let target = |topic: &String| Self::of(topic, (0..queues).map(queue).collect());
             return Ok(topics.iter().map(target).collect());
         }
@@ -62,14 +62,14 @@ impl Target {
             };
             let target = Self::of(topic, choose(&route));
             if target.queues.is_empty() {
-                return Err(Failure::other(format!("topic {topic} has no queue to use")));
+                return Err(AdminError::other(format!("topic {topic} has no queue to use")));
             }
             Ok(target)
         });
         targets.buffered(CONCURRENT_ROUTE_QUERIES).try_collect().await
     }
 
-    fn of(topic: &str, queues: Vec<Queue>) -> Self {
+    fn of(topic: &str, queues: Vec<RoutedQueue>) -> Self {
         let mut brokers: Vec<String> = queues.iter().map(|queue| queue.addr.clone()).collect();
         brokers.sort();
         brokers.dedup();
@@ -80,11 +80,11 @@ impl Target {
 /// Creates topics. Many go in lists, because a broker writes all its topics to a file after each
 /// request, which would take minutes for thousands of requests.
 async fn create_all(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addr: &str,
     topics: &[String],
     queues: i32,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let config = |topic: &String| TopicConfig::new(topic, queues, PERM_READ | PERM_WRITE);
     if let [topic] = topics {
         return cluster.put_topic(addr, &config(topic)).await;
@@ -98,7 +98,7 @@ async fn create_all(
 }
 
 /// Waits until the brokers have registered a new topic with the name servers.
-async fn wait_for_route(cluster: &Cluster, topic: &str) -> Result<RouteData, Failure> {
+async fn wait_for_route(cluster: &ClusterClient, topic: &str) -> Result<RouteData, AdminError> {
     let mut tries = 0;
     loop {
         match cluster.route(topic).await {

@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use skua_admin::drain::{Drain, Leave, Options, Runtime, Status};
-use skua_admin::failure::Failure;
+use skua_admin::drain::{BrokerDrain, DrainOptions, DrainRuntime, DrainStatus, IgnoredBacklog};
+use skua_admin::failure::AdminError;
 use skua_protocol::body::{KvTable, PERM_WRITE, RouteData, SummaryPage, TopicSummary};
 use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skua_protocol::request::GetRouteInfoByTopic;
@@ -58,7 +58,7 @@ struct Tool {
     loses_answers: Rc<Cell<bool>>,
 }
 
-impl Runtime for Tool {
+impl DrainRuntime for Tool {
     fn name_servers(&self) -> &[String] {
         &self.name_servers
     }
@@ -67,11 +67,11 @@ impl Runtime for Tool {
         &'a self,
         addr: &'a str,
         request: Command,
-    ) -> Pin<Box<dyn Future<Output = Result<Command, Failure>> + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Command, AdminError>> + 'a>> {
         Box::pin(async move {
             let Client { link, world, .. } = &*self.client;
             let failed =
-                |cause| Failure::Call { addr: addr.into(), cause: format!("{addr}: {cause}") };
+                |cause| AdminError::Call { addr: addr.into(), cause: format!("{addr}: {cause}") };
             let to = addr.parse().expect("servers register their addresses");
             let answer = link.call_at(to, request.clone(), 5000).await;
             let mut answer = answer.map_err(|why| failed(why.to_string()))?;
@@ -126,11 +126,11 @@ fn hide(topic: &str, request: &Command, answer: &mut Command) {
 }
 
 /// Runs the command once. Returns `None` if it has failed.
-async fn command(tool: &Tool, options: &Options) -> Option<Status> {
+async fn command(tool: &Tool, options: &DrainOptions) -> Option<DrainStatus> {
     let history = &tool.client.history;
-    let mut drain = Drain::new(tool, options);
+    let mut drain = BrokerDrain::new(tool, options);
     let mut last = String::new();
-    let report = |status: &Status| {
+    let report = |status: &DrainStatus| {
         let waits = Vec::from_iter(status.waits.iter().map(|wait| &*wait.text)).join("; ");
         let text = format!("the drain is at {:?}: {waits}", status.stage);
         if text != last {
@@ -155,16 +155,16 @@ async fn operate(cluster: &Cluster, has_faults: Rc<Cell<bool>>) {
         name_servers: name_servers.collect(),
         loses_answers: has_faults.clone(),
     };
-    let options = Options {
+    let options = DrainOptions {
         broker: "broker-a".to_owned(),
         // The time is too short for most clients, so that waiting alone hides no mistake.
         client_refresh_ms: 1000,
         // A producer that got no acknowledgement never decides its transaction.
         leave: [witness::PROBE_TOPIC, CHECK_MAX_TIME_TOPIC]
-            .map(|it| Leave::Topic(it.to_owned()))
+            .map(|it| IgnoredBacklog::Topic(it.to_owned()))
             .into(),
         ordered: Vec::from_iter(world.one_in(3).then(|| plan.topics[0].0.clone())),
-        ..Options::default()
+        ..DrainOptions::default()
     };
     world.sleep(world.between(0, plan.faulty_ms / 4)).await;
     loop {
@@ -175,7 +175,7 @@ async fn operate(cluster: &Cluster, has_faults: Rc<Cell<bool>>) {
         cluster.note(What::Note("the drain has stopped".to_owned()));
         world.sleep(world.between(0, 1000)).await;
         if has_faults.get() && world.one_in(6) {
-            let undo = Options { is_undo: true, ..options.clone() };
+            let undo = DrainOptions { is_undo: true, ..options.clone() };
             while command(&tool, &undo).await.is_none() {
                 world.sleep(1000).await;
             }

@@ -44,7 +44,7 @@ pub(crate) enum Program {
         args: Vec<String>,
     },
     #[command(flatten)]
-    Verb(skua_admin::verbs::Verb),
+    Verb(skua_admin::verbs::AdminCommand),
     /// Name clusters once, with their addresses, user and TLS settings
     #[command(subcommand)]
     Context(context::What),
@@ -61,7 +61,7 @@ pub(crate) enum Program {
     /// Measure a server, or the store on a disk
     Bench(skua_load::Args),
     /// Look for faults in a cluster, and say how to repair them
-    Doctor(skua_admin::doctor::Args),
+    Doctor(skua_admin::doctor::DoctorArgs),
     /// Serve the web console of a cluster
     Console(Console),
     /// Pack logs, settings without secrets, metrics and findings into one archive
@@ -96,7 +96,7 @@ pub(crate) struct Raft {
 #[derive(Subcommand)]
 pub(crate) enum RaftOf {
     #[command(flatten)]
-    Group(skua_admin::raft::What),
+    Group(skua_admin::raft::RaftCommand),
     /// Make the member of this stopped broker a group of its own, because most other members are
     /// lost for good
     Restore(RaftRestore),
@@ -121,25 +121,25 @@ pub(crate) struct Cluster {
 #[derive(Subcommand)]
 pub(crate) enum ClusterOf {
     /// List the brokers with their roles, and the problems of the cluster
-    Status(skua_admin::verbs::cluster::Status),
+    Status(skua_admin::verbs::cluster::ClusterStatusArgs),
     /// Move the clients of a broker to the other brokers, and wait until it can be switched off
-    Drain(skua_admin::verbs::Single<skua_admin::verbs::drain::Args>),
+    Drain(skua_admin::verbs::LeafCommand<skua_admin::verbs::drain::DrainArgs>),
     /// Make the cluster have these brokers and members: drain, fill, add and remove
-    Scale(skua_admin::verbs::Single<skua_admin::verbs::scale::Args>),
+    Scale(skua_admin::verbs::LeafCommand<skua_admin::verbs::scale::ScaleArgs>),
     /// Stop waiting for a broker that will not return
-    Forget(skua_admin::verbs::Single<skua_admin::verbs::cluster::Forget>),
+    Forget(skua_admin::verbs::LeafCommand<skua_admin::verbs::cluster::ForgetBrokerArgs>),
     /// Move a master's role to its slave; no send fails meanwhile
-    Switch(skua_admin::switch::Args),
+    Switch(skua_admin::switch::SwitchArgs),
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Migrate {
     /// Show what moves as it is and what would not work, and print the steps; changes nothing
-    Check(skua_admin::migrate::Check),
+    Check(skua_admin::migrate::MigrateCheckArgs),
     /// Take from a running RocketMQ broker what Skua cannot read from its store
     Prepare(crate::tools::prepare::Args),
     /// Wait until a server does its work again
-    Wait(skua_admin::migrate::wait::Args),
+    Wait(skua_admin::migrate::wait::MigrateWaitArgs),
 }
 
 /// The address of the console, and the variable by which the image changes it.
@@ -149,7 +149,7 @@ pub(crate) const CONSOLE_LISTEN_ENV_VAR: &str = "SKUA_CONSOLE_LISTEN";
 #[derive(Args)]
 pub(crate) struct Console {
     #[command(flatten)]
-    pub namesrv: skua_admin::client::NameServers,
+    pub namesrv: skua_admin::client::NameServerArgs,
     /// Where to listen. On a network address, everybody who reaches it sees the console, unless the
     /// cluster checks users
     #[arg(long, value_name = "IP:PORT", env = CONSOLE_LISTEN_ENV_VAR, default_value = CONSOLE_LISTEN_ADDR)]

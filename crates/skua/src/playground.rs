@@ -12,7 +12,7 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 use rustix::process::{Pid, Signal, kill_process};
 use skua_admin::client::split_addresses;
-use skua_admin::demo::Demo;
+use skua_admin::demo::DemoTraffic;
 use skua_config::{Properties, addresses};
 use tokio::sync::mpsc;
 
@@ -466,7 +466,7 @@ pub(crate) async fn run(args: Playground, mut signals: Signals) -> anyhow::Resul
     cluster.show_grpc(args.mode);
     let name_servers = || split_addresses(&cluster.namesrv);
     // The traffic ends before the servers stop, because this is dropped first.
-    let _demo = args.demo.then(|| Demo::start(name_servers())).transpose()?;
+    let _demo = args.demo.then(|| DemoTraffic::start(name_servers())).transpose()?;
     if let Some(addr) = console {
         let (names, health) = (Vec::new(), Health::default());
         let addr =

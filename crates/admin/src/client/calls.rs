@@ -11,23 +11,23 @@ use skua_protocol::request::{
     GetTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho, UpdateAndCreateTopic,
 };
 
-use super::{Cluster, all};
-use crate::failure::{Failure, Role};
+use super::{ClusterClient, all};
+use crate::failure::{AdminError, ServerRole};
 
-impl Cluster {
-    pub async fn topics(&self, addr: &str) -> Result<TopicConfigSerializeWrapper, Failure> {
+impl ClusterClient {
+    pub async fn topics(&self, addr: &str) -> Result<TopicConfigSerializeWrapper, AdminError> {
         self.broker(addr, &GetAllTopicConfig::default()).await?.json()
     }
 
-    pub async fn topic(&self, addr: &str, name: &str) -> Result<TopicConfig, Failure> {
+    pub async fn topic(&self, addr: &str, name: &str) -> Result<TopicConfig, AdminError> {
         match self.broker(addr, &GetTopicConfig { topic: name.into() }).await {
             // Brokers of RocketMQ 4 tell only the whole table.
             Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => {
                 let found = self.topics(addr).await?.topic_config_table.remove(name);
-                found.ok_or_else(|| Failure::Refused {
+                found.ok_or_else(|| AdminError::Refused {
                     code: ResponseCode::TopicNotExist as i32,
                     remark: format!("the broker has no topic {name}"),
-                    role: Role::Broker,
+                    role: ServerRole::Broker,
                     addr: addr.to_owned(),
                 })
             }
@@ -36,22 +36,26 @@ impl Cluster {
     }
 
     /// All groups. Use this for one group too, because the request for one group creates it.
-    pub async fn groups(&self, addr: &str) -> Result<SubscriptionGroupTable, Failure> {
+    pub async fn groups(&self, addr: &str) -> Result<SubscriptionGroupTable, AdminError> {
         self.broker(addr, &GetAllSubscriptionGroupConfig::default()).await?.json()
     }
 
-    pub async fn topic_stats(&self, addr: &str, topic: &str) -> Result<TopicStats, Failure> {
+    pub async fn topic_stats(&self, addr: &str, topic: &str) -> Result<TopicStats, AdminError> {
         self.broker(addr, &GetTopicStatsInfo { topic: topic.into() }).await?.json()
     }
 
     /// The groups that consume a topic.
-    pub async fn readers(&self, addr: &str, topic: &str) -> Result<Vec<String>, Failure> {
+    pub async fn readers(&self, addr: &str, topic: &str) -> Result<Vec<String>, AdminError> {
         let answer = self.broker(addr, &QueryTopicConsumeByWho { topic: topic.into() }).await?;
         Ok(answer.json::<GroupList>()?.group_list)
     }
 
     /// The clients of a group; empty if none is connected.
-    pub async fn consumers(&self, addr: &str, group: &str) -> Result<ConsumerConnection, Failure> {
+    pub async fn consumers(
+        &self,
+        addr: &str,
+        group: &str,
+    ) -> Result<ConsumerConnection, AdminError> {
         match self.broker(addr, &GetConsumerConnectionList { consumer_group: group.into() }).await {
             Err(none) if none.is_code(ResponseCode::ConsumerNotOnline) => Ok(Default::default()),
             answer => answer?.json(),
@@ -64,7 +68,7 @@ impl Cluster {
         addrs: &[String],
         group: &str,
         topic: Option<&str>,
-    ) -> Result<ConsumeStats, Failure> {
+    ) -> Result<ConsumeStats, AdminError> {
         let topic = topic.map(Into::into);
         let header = GetConsumeStats { consumer_group: group.into(), topic, topic_list: None };
         let mut sum = ConsumeStats::default();
@@ -78,12 +82,12 @@ impl Cluster {
 
     /// Creates or changes a topic. `topic.attributes` has only the changes: their names begin with
     /// `+` (set) or `-` (remove).
-    pub async fn put_topic(&self, addr: &str, topic: &TopicConfig) -> Result<(), Failure> {
+    pub async fn put_topic(&self, addr: &str, topic: &TopicConfig) -> Result<(), AdminError> {
         self.broker(addr, &topic_request(topic)).await.map(drop)
     }
 }
 
-/// The request of [`Cluster::put_topic`].
+/// The request of [`ClusterClient::put_topic`].
 pub(crate) fn topic_request(topic: &TopicConfig) -> UpdateAndCreateTopic {
     let attribute = |(name, value): (&String, &String)| match value.as_str() {
         "" => name.clone(),

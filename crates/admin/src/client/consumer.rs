@@ -13,9 +13,9 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis};
 
-use super::route::Queue;
-use super::{Answer, Cluster};
-use crate::failure::{Failure, Role};
+use super::route::RoutedQueue;
+use super::{ClusterClient, ServerResponse};
+use crate::failure::{AdminError, ServerRole};
 
 /// The group that pulls name, because every broker has it.
 pub const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
@@ -24,7 +24,7 @@ const PULL_BATCH_SIZE: i32 = 32;
 
 /// The position at which reading starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum From {
+pub enum StartPosition {
     Beginning,
     End,
     Offset(i64),
@@ -34,7 +34,7 @@ pub enum From {
 
 /// The answer to one pull.
 #[derive(Debug)]
-pub struct Pulled {
+pub struct PullResult {
     pub status: PullStatus,
     pub next_offset: i64,
     pub min_offset: i64,
@@ -74,7 +74,7 @@ impl PullStatus {
 
 /// Reads the queues of one topic.
 pub struct Consumer<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a ClusterClient,
     topic: String,
     group: String,
     /// A tag expression such as `a || b`, or `*`.
@@ -82,7 +82,7 @@ pub struct Consumer<'a> {
 }
 
 impl<'a> Consumer<'a> {
-    pub fn new(cluster: &'a Cluster, topic: &str, subscription: &str) -> Self {
+    pub fn new(cluster: &'a ClusterClient, topic: &str, subscription: &str) -> Self {
         Self {
             cluster,
             topic: topic.to_owned(),
@@ -99,13 +99,13 @@ impl<'a> Consumer<'a> {
         self
     }
 
-    pub async fn min_offset(&self, queue: &Queue) -> Result<i64, Failure> {
+    pub async fn min_offset(&self, queue: &RoutedQueue) -> Result<i64, AdminError> {
         let header = GetMinOffset { topic: self.topic.as_str().into(), queue_id: queue.id };
         let answer = self.cluster.broker(&queue.addr, &header).await?;
         Ok(answer.header::<GetMinOffsetResponse>()?.offset)
     }
 
-    pub async fn max_offset(&self, queue: &Queue) -> Result<i64, Failure> {
+    pub async fn max_offset(&self, queue: &RoutedQueue) -> Result<i64, AdminError> {
         let header = GetMaxOffset {
             topic: self.topic.as_str().into(),
             queue_id: queue.id,
@@ -115,7 +115,11 @@ impl<'a> Consumer<'a> {
         Ok(answer.header::<GetMaxOffsetResponse>()?.offset)
     }
 
-    pub(crate) async fn offset_at(&self, queue: &Queue, time: Millis) -> Result<i64, Failure> {
+    pub(crate) async fn offset_at(
+        &self,
+        queue: &RoutedQueue,
+        time: Millis,
+    ) -> Result<i64, AdminError> {
         let header = SearchOffsetByTimestamp {
             topic: self.topic.as_str().into(),
             queue_id: queue.id,
@@ -127,7 +131,7 @@ impl<'a> Consumer<'a> {
     }
 
     /// The offset of the group, or the first offset if the group has none.
-    pub async fn committed(&self, queue: &Queue) -> Result<i64, Failure> {
+    pub async fn committed(&self, queue: &RoutedQueue) -> Result<i64, AdminError> {
         let header = QueryConsumerOffset {
             consumer_group: self.group.as_str().into(),
             topic: self.topic.as_str().into(),
@@ -140,7 +144,7 @@ impl<'a> Consumer<'a> {
         }
     }
 
-    pub async fn commit(&self, queue: &Queue, offset: i64) -> Result<(), Failure> {
+    pub async fn commit(&self, queue: &RoutedQueue, offset: i64) -> Result<(), AdminError> {
         let header = UpdateConsumerOffset {
             consumer_group: self.group.as_str().into(),
             topic: self.topic.as_str().into(),
@@ -150,12 +154,12 @@ impl<'a> Consumer<'a> {
         self.cluster.broker(&queue.addr, &header).await.map(drop)
     }
 
-    pub async fn start(&self, queue: &Queue, from: From) -> Result<i64, Failure> {
+    pub async fn start(&self, queue: &RoutedQueue, from: StartPosition) -> Result<i64, AdminError> {
         match from {
-            From::Beginning => self.min_offset(queue).await,
-            From::End => self.max_offset(queue).await,
-            From::Offset(offset) => Ok(offset),
-            From::Time(time) => self.offset_at(queue, time).await,
+            StartPosition::Beginning => self.min_offset(queue).await,
+            StartPosition::End => self.max_offset(queue).await,
+            StartPosition::Offset(offset) => Ok(offset),
+            StartPosition::Time(time) => self.offset_at(queue, time).await,
         }
     }
 
@@ -163,11 +167,11 @@ impl<'a> Consumer<'a> {
     /// one.
     pub async fn pull(
         &self,
-        queue: &Queue,
+        queue: &RoutedQueue,
         offset: i64,
         count: i32,
         hold: Option<Duration>,
-    ) -> Result<Pulled, Failure> {
+    ) -> Result<PullResult, AdminError> {
         let hold_ms = hold.map_or(0, |hold| i64::try_from(hold.as_millis()).unwrap_or(i64::MAX));
         let suspend = if hold.is_some() { PULL_SUSPEND } else { 0 };
         let header = PullMessage {
@@ -188,7 +192,7 @@ impl<'a> Consumer<'a> {
         let answer =
             self.cluster.call_within(&queue.addr, Command::request(&header), timeout).await?;
         let Some(status) = PullStatus::of(answer.command.code) else {
-            return Err(answer.refusal(Role::Broker));
+            return Err(answer.refusal(ServerRole::Broker));
         };
         self.pulled(&answer, status)
     }
@@ -196,14 +200,18 @@ impl<'a> Consumer<'a> {
     /// Pulls as many messages as a broker gives at once.
     pub(crate) async fn pull_some(
         &self,
-        queue: &Queue,
+        queue: &RoutedQueue,
         offset: i64,
         hold: Option<Duration>,
-    ) -> Result<Pulled, Failure> {
+    ) -> Result<PullResult, AdminError> {
         self.pull(queue, offset, PULL_BATCH_SIZE, hold).await
     }
 
-    fn pulled(&self, answer: &Answer, status: PullStatus) -> Result<Pulled, Failure> {
+    fn pulled(
+        &self,
+        answer: &ServerResponse,
+        status: PullStatus,
+    ) -> Result<PullResult, AdminError> {
         let header: PullMessageResponse = answer.header()?;
         let mut messages = match status {
             PullStatus::Found => answer.messages()?,
@@ -215,7 +223,7 @@ impl<'a> Consumer<'a> {
             messages
                 .retain(|message| message.property("TAGS").is_some_and(|tag| tags.contains(&tag)));
         }
-        Ok(Pulled {
+        Ok(PullResult {
             status,
             next_offset: header.next_begin_offset,
             min_offset: header.min_offset,

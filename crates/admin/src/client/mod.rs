@@ -1,7 +1,7 @@
 //! A small RocketMQ client. It tries name servers in turn; every call has a time limit, and every
 //! failure names its cause and the server's address.
 //!
-//! [`Cluster`] makes the calls for [`producer`], [`consumer`] and the commands.
+//! [`ClusterClient`] makes the calls for [`producer`], [`consumer`] and the commands.
 
 mod calls;
 pub mod consumer;
@@ -31,10 +31,10 @@ use skua_protocol::request_code::ServerKind;
 use skua_protocol::{Command, RequestCode, json};
 use skua_remoting::{Client, ClientOptions};
 
-use crate::failure::{Failure, Role};
+use crate::failure::{AdminError, ServerRole};
 
 pub(crate) use calls::topic_request;
-use rehearsal::Rehearsal;
+use rehearsal::DryRun;
 
 /// Default of the longest wait for one answer, as in Java's mqadmin.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,12 +62,12 @@ pub(crate) fn account() -> Option<String> {
 
 /// A cluster as a client sees it: a list of name servers, and connections that are opened on
 /// demand.
-pub struct Cluster {
+pub struct ClusterClient {
     client: Client,
     has_account: bool,
     name_servers: Vec<String>,
     timeout: Duration,
-    rehearsal: Option<Rehearsal>,
+    rehearsal: Option<DryRun>,
     /// The version in the last answer of each name server.
     versions: RefCell<BTreeMap<String, i32>>,
 }
@@ -85,15 +85,15 @@ fn is_new_to_name_servers(code: RequestCode) -> bool {
 
 /// An answer and the address of the server that sent it.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct ServerResponse {
     pub addr: String,
     pub request: RequestCode,
     pub command: Command,
 }
 
-impl Answer {
+impl ServerResponse {
     /// The body as JSON, Java's bare keys included.
-    pub fn json<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, AdminError> {
         json::from_trusted(&self.command.body).map_err(|cause| self.unreadable(cause.to_string()))
     }
 
@@ -104,20 +104,20 @@ impl Answer {
     }
 
     /// The body as stored messages.
-    pub fn messages(&self) -> Result<Vec<Message>, Failure> {
+    pub fn messages(&self) -> Result<Vec<Message>, AdminError> {
         Message::decode_all(&self.command.body).map_err(|cause| self.unreadable(cause.to_string()))
     }
 
-    pub fn header<T: skua_protocol::header::FromFields>(&self) -> Result<T, Failure> {
+    pub fn header<T: skua_protocol::header::FromFields>(&self) -> Result<T, AdminError> {
         self.command.header().map_err(|cause| self.unreadable(cause.to_string()))
     }
 
-    fn unreadable(&self, cause: String) -> Failure {
-        Failure::Unreadable { addr: self.addr.clone(), request: self.request.name(), cause }
+    fn unreadable(&self, cause: String) -> AdminError {
+        AdminError::Unreadable { addr: self.addr.clone(), request: self.request.name(), cause }
     }
 
     /// This answer if its code is success, else the server's refusal as an error.
-    pub(crate) fn accepted(self, role: Role) -> Result<Self, Failure> {
+    pub(crate) fn accepted(self, role: ServerRole) -> Result<Self, AdminError> {
         if self.command.code == ResponseCode::Success as i32 {
             Ok(self)
         } else {
@@ -125,8 +125,8 @@ impl Answer {
         }
     }
 
-    pub fn refusal(&self, role: Role) -> Failure {
-        Failure::Refused {
+    pub fn refusal(&self, role: ServerRole) -> AdminError {
+        AdminError::Refused {
             code: self.command.code,
             remark: self.command.remark.as_deref().unwrap_or_default().to_owned(),
             role,
@@ -140,13 +140,13 @@ pub const LOCAL_NAMESRV_ADDR: &str = "127.0.0.1:9876";
 
 // The option `-n` of every tool. A doc comment here would replace the help of the commands.
 #[derive(Debug, clap::Args)]
-pub struct NameServers {
+pub struct NameServerArgs {
     /// Name servers, `host:port` separated by `;`
     #[arg(short, long, alias = "namesrvAddr", global = true, value_name = "ADDRS", env = "NAMESRV_ADDR", default_value = LOCAL_NAMESRV_ADDR)]
     namesrv: String,
 }
 
-impl NameServers {
+impl NameServerArgs {
     pub fn as_str(&self) -> &str {
         &self.namesrv
     }
@@ -158,13 +158,13 @@ impl NameServers {
 
 // The option of the tools that move clients from one broker to another.
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub struct ClientRefresh {
+pub struct RouteRefreshArgs {
     /// How long a client can keep an old route: its pollNameServerInterval, and 5 s more
     #[arg(long = "client-refresh", value_name = "SECONDS", default_value_t = Self::DEFAULT.seconds, value_parser = clap::value_parser!(u16).range(1..))]
     pub seconds: u16,
 }
 
-impl ClientRefresh {
+impl RouteRefreshArgs {
     /// RocketMQ's clients ask for routes every 30 s (`ClientConfig.pollNameServerInterval`).
     pub(crate) const DEFAULT: Self = Self { seconds: 35 };
 
@@ -178,7 +178,7 @@ pub fn split_addresses(list: &str) -> Vec<String> {
     skua_config::addresses::split(list).map(str::to_owned).collect()
 }
 
-impl Cluster {
+impl ClusterClient {
     /// `name_servers` may be empty if only brokers are called, by address.
     pub fn new(name_servers: Vec<String>, timeout: Duration) -> Self {
         Self::with(CLIENT_OPTIONS.get().cloned().unwrap_or_default(), name_servers, timeout)
@@ -205,10 +205,10 @@ impl Cluster {
 
     /// Starts a dry run: requests that would change something are recorded and not sent.
     pub(crate) fn rehearse(&mut self) {
-        self.rehearsal = Some(Rehearsal::default());
+        self.rehearsal = Some(DryRun::default());
     }
 
-    pub(crate) fn rehearsal(&self) -> Option<&Rehearsal> {
+    pub(crate) fn rehearsal(&self) -> Option<&DryRun> {
         self.rehearsal.as_ref()
     }
 
@@ -217,15 +217,15 @@ impl Cluster {
         self.timeout
     }
 
-    pub fn name_servers(&self) -> Result<&[String], Failure> {
+    pub fn name_servers(&self) -> Result<&[String], AdminError> {
         if self.name_servers.is_empty() {
-            return Err(Failure::NoNameServer);
+            return Err(AdminError::NoNameServer);
         }
         Ok(&self.name_servers)
     }
 
     /// Sends `request` to `addr`. The answer may be a refusal.
-    pub async fn call(&self, addr: &str, request: Command) -> Result<Answer, Failure> {
+    pub async fn call(&self, addr: &str, request: Command) -> Result<ServerResponse, AdminError> {
         self.call_within(addr, request, self.timeout).await
     }
 
@@ -234,11 +234,11 @@ impl Cluster {
         addr: &str,
         request: Command,
         timeout: Duration,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ServerResponse, AdminError> {
         let code = RequestCode::from_i32(request.code).unwrap_or(RequestCode::GetBrokerClusterInfo);
         if self.rehearsal.as_ref().is_some_and(|rehearsal| rehearsal.records(addr, &request)) {
             let command = Command::success();
-            return Ok(Answer { addr: addr.to_owned(), request: code, command });
+            return Ok(ServerResponse { addr: addr.to_owned(), request: code, command });
         }
         let command = if is_new_to_name_servers(code) && self.is_version_4(addr, timeout).await? {
             let remark = ServerKind::NameServer.refusal_of(request.code);
@@ -246,10 +246,10 @@ impl Cluster {
         } else {
             self.send(addr, request, timeout).await?
         };
-        Ok(Answer { addr: addr.to_owned(), request: code, command })
+        Ok(ServerResponse { addr: addr.to_owned(), request: code, command })
     }
 
-    async fn is_version_4(&self, addr: &str, timeout: Duration) -> Result<bool, Failure> {
+    async fn is_version_4(&self, addr: &str, timeout: Duration) -> Result<bool, AdminError> {
         let known = self.versions.borrow().get(addr).copied();
         let version = match known {
             Some(version) => version,
@@ -266,7 +266,7 @@ impl Cluster {
         addr: &str,
         request: Command,
         timeout: Duration,
-    ) -> Result<Command, Failure> {
+    ) -> Result<Command, AdminError> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let server = RequestCode::from_i32(request.code).map(RequestCode::server);
         let command = self.client.call(addr, request, timeout_ms).await.map_err(|cause| {
@@ -275,7 +275,7 @@ impl Cluster {
             } else {
                 format!("`{addr}` is not an address: write host:port, and `;` between name servers")
             };
-            Failure::Call { addr: addr.to_owned(), cause }
+            AdminError::Call { addr: addr.to_owned(), cause }
         })?;
         if server == Some(ServerKind::NameServer) {
             self.versions.borrow_mut().insert(addr.to_owned(), command.version);
@@ -284,7 +284,11 @@ impl Cluster {
     }
 
     /// Sends a request to a broker; a refusal is an error.
-    pub async fn broker<H: Request>(&self, addr: &str, header: &H) -> Result<Answer, Failure> {
+    pub async fn broker<H: Request>(
+        &self,
+        addr: &str,
+        header: &H,
+    ) -> Result<ServerResponse, AdminError> {
         self.broker_with(addr, header, Bytes::new()).await
     }
 
@@ -293,9 +297,9 @@ impl Cluster {
         addr: &str,
         header: &H,
         body: impl Into<Bytes>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ServerResponse, AdminError> {
         let request = Command::request(header).with_body(body);
-        self.call(addr, request).await?.accepted(Role::Broker)
+        self.call(addr, request).await?.accepted(ServerRole::Broker)
     }
 
     /// The answer of the first of `addrs` that accepts the request, else the last failure.
@@ -303,8 +307,8 @@ impl Cluster {
         &self,
         addrs: &[String],
         header: &H,
-    ) -> Result<Answer, Failure> {
-        let mut failed = Failure::other("the topic has no broker");
+    ) -> Result<ServerResponse, AdminError> {
+        let mut failed = AdminError::other("the topic has no broker");
         for addr in addrs {
             match self.broker(addr, header).await {
                 Ok(answer) => return Ok(answer),
@@ -315,12 +319,12 @@ impl Cluster {
     }
 
     /// The table that a broker tells about its state (Java: `fetchBrokerRuntimeStats`).
-    pub async fn runtime(&self, addr: &str) -> Result<BTreeMap<String, String>, Failure> {
+    pub async fn runtime(&self, addr: &str) -> Result<BTreeMap<String, String>, AdminError> {
         let table: KvTable = self.broker(addr, &GetBrokerRuntimeInfo {}).await?.json()?;
         Ok(table.table.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect())
     }
 
-    pub async fn broker_config(&self, addr: &str) -> Result<BTreeMap<String, String>, Failure> {
+    pub async fn broker_config(&self, addr: &str) -> Result<BTreeMap<String, String>, AdminError> {
         Ok(self.broker(addr, &GetBrokerConfig {}).await?.properties())
     }
 
@@ -330,29 +334,29 @@ impl Cluster {
         addr: &str,
         header: &H,
         body: impl Into<Bytes>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ServerResponse, AdminError> {
         let request = Command::request(header).with_body(body);
-        self.call(addr, request).await?.accepted(Role::NameServer)
+        self.call(addr, request).await?.accepted(ServerRole::NameServer)
     }
 
     /// Sends a request to the first name server that can be reached. Its refusal is an error, and
     /// no other name server is asked.
-    pub async fn namesrv<H: Request>(&self, header: &H) -> Result<Answer, Failure> {
+    pub async fn namesrv<H: Request>(&self, header: &H) -> Result<ServerResponse, AdminError> {
         let mut failed = None;
         for addr in self.name_servers()? {
             match self.namesrv_at(addr, header, Bytes::new()).await {
-                Err(cause @ Failure::Call { .. }) => failed = Some(cause),
+                Err(cause @ AdminError::Call { .. }) => failed = Some(cause),
                 done => return done,
             }
         }
-        Err(failed.unwrap_or(Failure::NoNameServer))
+        Err(failed.unwrap_or(AdminError::NoNameServer))
     }
 
     /// Sends a request to every name server, also if one fails. The error is the first failure.
     pub(crate) async fn every_namesrv<H: Request>(
         &self,
         header: &H,
-    ) -> Result<Vec<Answer>, Failure> {
+    ) -> Result<Vec<ServerResponse>, AdminError> {
         let mut answers = Vec::new();
         for addr in self.name_servers()? {
             answers.push(self.namesrv_at(addr, header, Bytes::new()).await);
@@ -362,9 +366,12 @@ impl Cluster {
 
     /// Fails unless a deletion at these brokers can be whole. It needs their masters and all name
     /// servers. A broker of their clusters that is gone could bring the deleted thing back.
-    pub(crate) async fn require_all_servers(&self, brokers: &[BrokerData]) -> Result<(), Failure> {
+    pub(crate) async fn require_all_servers(
+        &self,
+        brokers: &[BrokerData],
+    ) -> Result<(), AdminError> {
         route::require_masters(brokers)?;
-        let refuse = |why: String| Err(Failure::other(format!("nothing was changed: {why}")));
+        let refuse = |why: String| Err(AdminError::other(format!("nothing was changed: {why}")));
         let is_chosen = |cluster: &str| brokers.iter().any(|it| it.cluster == cluster);
         let mut first = None;
         for addr in self.name_servers()? {
@@ -401,7 +408,7 @@ impl Cluster {
     pub(crate) async fn gone_broker(
         &self,
         is_chosen: impl Fn(&str) -> bool,
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<Option<String>, AdminError> {
         let registered = self.info().await?.broker_addr_table;
         let ask = async |addr: &String| {
             self.namesrv_at(addr, &GetKnownBrokers {}, Bytes::new()).await?.json::<KnownBrokers>()
@@ -414,13 +421,13 @@ impl Cluster {
         Ok(gone.map(|lost| lost.broker_name))
     }
 
-    pub async fn route(&self, topic: &str) -> Result<RouteData, Failure> {
+    pub async fn route(&self, topic: &str) -> Result<RouteData, AdminError> {
         let header =
             GetRouteInfoByTopic { topic: topic.into(), accept_standard_json_only: Some(true) };
         self.namesrv(&header).await?.json()
     }
 
-    pub async fn info(&self) -> Result<ClusterInfo, Failure> {
+    pub async fn info(&self) -> Result<ClusterInfo, AdminError> {
         self.namesrv(&GetBrokerClusterInfo {}).await?.json()
     }
 }

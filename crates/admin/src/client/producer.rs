@@ -17,10 +17,10 @@ use skua_protocol::request::{
 use skua_protocol::{Command, QueueCount, ResponseCode};
 use tokio::sync::OnceCell;
 
-use super::route::{self, Queue};
-use super::unique_id::UniqueIds;
-use super::{Answer, Cluster};
-use crate::failure::{Failure, Role};
+use super::route::{self, RoutedQueue};
+use super::unique_id::UniqueIdGenerator;
+use super::{ClusterClient, ServerResponse};
+use crate::failure::{AdminError, ServerRole};
 use crate::{text, time};
 
 /// Queues of a topic that its first send creates (Java: `defaultTopicQueueNums` of the producer).
@@ -52,8 +52,8 @@ pub struct NewMessage {
 
 /// The broker's answer to a send.
 #[derive(Clone, Debug)]
-pub struct Sent {
-    pub queue: Queue,
+pub struct SendReceipt {
+    pub queue: RoutedQueue,
     pub queue_offset: i64,
     /// Ids that the producer created, one for each message.
     pub unique_ids: Vec<String>,
@@ -62,14 +62,14 @@ pub struct Sent {
     pub status: SendStatus,
 }
 
-impl Sent {
+impl SendReceipt {
     /// Fails if the broker has stored the message, but not as safely as its configuration promises.
-    pub(crate) fn confirmed(self) -> Result<Self, Failure> {
+    pub(crate) fn confirmed(self) -> Result<Self, AdminError> {
         if self.status == SendStatus::Ok {
             return Ok(self);
         }
         let (status, broker) = (self.status.name(), &self.queue.broker_name);
-        Err(Failure::other(format!(
+        Err(AdminError::other(format!(
             "{status}: {broker} has stored the message, but may lose it. Run `skua doctor`"
         )))
     }
@@ -120,20 +120,24 @@ impl SendStatus {
 
 /// Sends to one topic.
 pub struct Producer<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a ClusterClient,
     topic: String,
     group: String,
-    queues: Vec<Queue>,
+    queues: Vec<RoutedQueue>,
     /// The number of queues for message groups, by broker name.
     group_queues: OnceCell<BTreeMap<String, i32>>,
     next: AtomicUsize,
-    ids: UniqueIds,
+    ids: UniqueIdGenerator,
 }
 
 impl<'a> Producer<'a> {
     /// Looks up the route of `topic`. If the topic does not exist, the producer uses the route of
     /// [`AUTO_CREATE_TOPIC`], whose brokers create the topic at the first send.
-    pub async fn new(cluster: &'a Cluster, topic: &str, group: &str) -> Result<Self, Failure> {
+    pub async fn new(
+        cluster: &'a ClusterClient,
+        topic: &str,
+        group: &str,
+    ) -> Result<Self, AdminError> {
         let mut queues = match cluster.route(topic).await {
             Ok(route) => route::writable(&route),
             Err(refused) if refused.is_code(ResponseCode::TopicNotExist) => {
@@ -147,7 +151,9 @@ impl<'a> Producer<'a> {
             Err(failure) => return Err(failure),
         };
         if queues.is_empty() {
-            return Err(Failure::other(format!("topic {topic} has no queue that can be written")));
+            return Err(AdminError::other(format!(
+                "topic {topic} has no queue that can be written"
+            )));
         }
         // Neighbours in this order are on different brokers, so that a retry reaches another one.
         queues.sort_by(|a, b| (a.id, &a.broker_name).cmp(&(b.id, &b.broker_name)));
@@ -159,22 +165,22 @@ impl<'a> Producer<'a> {
             next: AtomicUsize::new(now.0 as usize % queues.len()),
             queues,
             group_queues: OnceCell::new(),
-            ids: UniqueIds::new(now),
+            ids: UniqueIdGenerator::new(now),
         })
     }
 
-    pub fn queues(&self) -> &[Queue] {
+    pub fn queues(&self) -> &[RoutedQueue] {
         &self.queues
     }
 
     /// The queue that a proxy chooses for the gRPC messages of this message group.
-    pub(crate) async fn queue_of(&self, message_group: &str) -> Result<&Queue, Failure> {
+    pub(crate) async fn queue_of(&self, message_group: &str) -> Result<&RoutedQueue, AdminError> {
         let counts = self.group_queues.get_or_try_init(|| self.find_group_queues()).await?;
         let place = place_of_group(message_group, counts.iter().map(|(at, count)| (at, *count)));
-        let (broker, id) = place.ok_or_else(|| Failure::other("the topic has no queues"))?;
+        let (broker, id) = place.ok_or_else(|| AdminError::other("the topic has no queues"))?;
         let queue = self.queues.iter().find(|it| it.broker_name == *broker && it.id == id);
         queue.ok_or_else(|| {
-            Failure::other(format!(
+            AdminError::other(format!(
                 "message group {message_group} belongs to queue {id} on {broker}, which takes no \
                  messages now. Run `skua doctor`"
             ))
@@ -183,7 +189,7 @@ impl<'a> Producer<'a> {
 
     /// Skua's name servers also count the queues of brokers that are down, so that no message group
     /// moves. The first name server that knows a broker decides.
-    async fn find_group_queues(&self) -> Result<BTreeMap<String, i32>, Failure> {
+    async fn find_group_queues(&self) -> Result<BTreeMap<String, i32>, AdminError> {
         let mut counts = BTreeMap::new();
         for queue in &self.queues {
             *counts.entry(queue.broker_name.clone()).or_default() += 1;
@@ -203,7 +209,11 @@ impl<'a> Producer<'a> {
     }
 
     /// Sends one message to `queue`, or to the next queue in turn.
-    pub async fn send(&self, message: &NewMessage, queue: Option<&Queue>) -> Result<Sent, Failure> {
+    pub async fn send(
+        &self,
+        message: &NewMessage,
+        queue: Option<&RoutedQueue>,
+    ) -> Result<SendReceipt, AdminError> {
         let unique_id = self.ids.next(time::now());
         let properties = encode_properties(message, &unique_id);
         let header = SendMessageV2 { properties: Some(properties.into()), ..self.header() };
@@ -222,8 +232,8 @@ impl<'a> Producer<'a> {
     pub(crate) async fn send_batch(
         &self,
         messages: &[NewMessage],
-        queue: Option<&Queue>,
-    ) -> Result<Sent, Failure> {
+        queue: Option<&RoutedQueue>,
+    ) -> Result<SendReceipt, AdminError> {
         let now = time::now();
         let mut body = Vec::new();
         let mut unique_ids = Vec::with_capacity(messages.len());
@@ -231,7 +241,7 @@ impl<'a> Producer<'a> {
             let unique_id = self.ids.next(now);
             let properties = encode_properties(message, &unique_id);
             encode_batch_item(&mut body, 0, &message.body, properties.as_bytes())
-                .map_err(|cause| Failure::other(cause.to_string()))?;
+                .map_err(|cause| AdminError::other(cause.to_string()))?;
             unique_ids.push(unique_id);
         }
         let own_id = self.ids.next(now);
@@ -263,7 +273,7 @@ impl<'a> Producer<'a> {
         }
     }
 
-    fn addressed(&self, header: SendMessageV2, queue: &Queue) -> SendMessageV2 {
+    fn addressed(&self, header: SendMessageV2, queue: &RoutedQueue) -> SendMessageV2 {
         SendMessageV2 {
             queue_id: queue.id,
             broker_name: Some(queue.broker_name.as_str().into()),
@@ -273,10 +283,10 @@ impl<'a> Producer<'a> {
 
     async fn try_queues(
         &self,
-        wanted: Option<&Queue>,
+        wanted: Option<&RoutedQueue>,
         unique_ids: Vec<String>,
-        request: impl Fn(&Queue) -> Command,
-    ) -> Result<Sent, Failure> {
+        request: impl Fn(&RoutedQueue) -> Command,
+    ) -> Result<SendReceipt, AdminError> {
         let mut tries = 0;
         loop {
             let turn = || &self.queues[self.next.fetch_add(1, Relaxed) % self.queues.len()];
@@ -285,13 +295,13 @@ impl<'a> Producer<'a> {
             let failure = match answer {
                 Ok(answer) => match SendStatus::of(answer.command.code) {
                     Some(status) => return sent(&answer, queue, unique_ids, status),
-                    None => answer.refusal(Role::Broker),
+                    None => answer.refusal(ServerRole::Broker),
                 },
                 Err(failure) => failure,
             };
             let again = match &failure {
-                Failure::Call { .. } => true,
-                Failure::Refused { code, .. } => RETRY_CODES.contains(code),
+                AdminError::Call { .. } => true,
+                AdminError::Refused { code, .. } => RETRY_CODES.contains(code),
                 _ => false,
             };
             if !again || wanted.is_some() || tries == SEND_RETRIES {
@@ -303,14 +313,14 @@ impl<'a> Producer<'a> {
 }
 
 fn sent(
-    answer: &Answer,
-    queue: &Queue,
+    answer: &ServerResponse,
+    queue: &RoutedQueue,
     unique_ids: Vec<String>,
     status: SendStatus,
-) -> Result<Sent, Failure> {
+) -> Result<SendReceipt, AdminError> {
     let header: SendMessageResponse = answer.header()?;
-    Ok(Sent {
-        queue: Queue { id: header.queue_id, ..queue.clone() },
+    Ok(SendReceipt {
+        queue: RoutedQueue { id: header.queue_id, ..queue.clone() },
         queue_offset: header.queue_offset,
         unique_ids,
         offset_id: header.msg_id.to_string(),

@@ -9,19 +9,19 @@ use skua_protocol::{Command, RequestCode};
 
 /// The requests that were recorded, in their order.
 #[derive(Debug, Default)]
-pub(crate) struct Rehearsal(RefCell<Vec<Unsent>>);
+pub(crate) struct DryRun(RefCell<Vec<DryRunRequest>>);
 
 /// A request that a real run would send, without its body because that may hold a password.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Unsent {
+pub(crate) struct DryRunRequest {
     pub would_send: &'static str,
     pub to: String,
     pub fields: Map<String, Value>,
     pub body_bytes: usize,
 }
 
-impl std::fmt::Display for Unsent {
+impl std::fmt::Display for DryRunRequest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "would send {} to {}", self.would_send, self.to)?;
         for (index, (name, value)) in self.fields.iter().enumerate() {
@@ -35,7 +35,7 @@ impl std::fmt::Display for Unsent {
     }
 }
 
-impl Rehearsal {
+impl DryRun {
     /// Records `request` and returns true, or returns false if the request only reads.
     pub(crate) fn records(&self, addr: &str, request: &Command) -> bool {
         let Some(code) = RequestCode::from_i32(request.code) else { return false };
@@ -47,7 +47,7 @@ impl Rehearsal {
             .iter()
             .map(|(name, value)| (name.to_owned(), Value::from(value)))
             .collect();
-        let unsent = Unsent {
+        let unsent = DryRunRequest {
             would_send: code.name(),
             to: addr.to_owned(),
             fields,
@@ -61,7 +61,7 @@ impl Rehearsal {
         self.0.borrow().is_empty()
     }
 
-    pub(crate) fn take(&self) -> Vec<Unsent> {
+    pub(crate) fn take(&self) -> Vec<DryRunRequest> {
         self.0.take()
     }
 }
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_deletion_is_recorded_and_a_read_is_not() {
-        let rehearsal = Rehearsal::default();
+        let rehearsal = DryRun::default();
         let look = Command::request(&GetBrokerRuntimeInfo {});
         assert!(!rehearsal.records("a:1", &look) && rehearsal.is_empty());
         let deletion = Command::request(&DeleteTopicInBroker { topic: "T".into() });

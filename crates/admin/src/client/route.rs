@@ -4,13 +4,13 @@ use skua_protocol::body::{
     BrokerData, ClusterInfo, PERM_INHERIT, PERM_READ, PERM_WRITE, QueueData, RouteData,
 };
 
-use crate::failure::Failure;
+use crate::failure::AdminError;
 
 pub use skua_protocol::names::MASTER_ID;
 
 /// One queue and the address that serves it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Queue {
+pub struct RoutedQueue {
     pub broker_name: String,
     pub id: i32,
     pub addr: String,
@@ -32,25 +32,25 @@ pub fn master_addr(broker: &BrokerData) -> Option<&str> {
 }
 
 /// Fails unless all `brokers` have a master, so that a change is not made in part.
-pub(crate) fn require_masters(brokers: &[BrokerData]) -> Result<(), Failure> {
+pub(crate) fn require_masters(brokers: &[BrokerData]) -> Result<(), AdminError> {
     let lacks = brokers.iter().find(|broker| master_addr(broker).is_none());
     lacks.map_or(Ok(()), |broker| {
-        Err(Failure::other(format!("nothing was changed: {} has no master", broker.broker_name)))
+        Err(AdminError::other(format!("nothing was changed: {} has no master", broker.broker_name)))
     })
 }
 
 /// Queues that can be written, sorted by broker name and queue id.
-pub fn writable(route: &RouteData) -> Vec<Queue> {
+pub fn writable(route: &RouteData) -> Vec<RoutedQueue> {
     queues(route, PERM_WRITE, |data| data.write_queue_nums.get(), master_addr)
 }
 
 /// Queues that can be read, sorted by broker name and queue id.
-pub fn readable(route: &RouteData) -> Vec<Queue> {
+pub fn readable(route: &RouteData) -> Vec<RoutedQueue> {
     queues(route, PERM_READ, |data| data.read_queue_nums.get(), any_addr)
 }
 
 /// As [`readable`], but also the queues of a topic whose permission forbids reading.
-pub(crate) fn read_queues(route: &RouteData) -> Vec<Queue> {
+pub(crate) fn read_queues(route: &RouteData) -> Vec<RoutedQueue> {
     queues(route, 0, |data| data.read_queue_nums.get(), any_addr)
 }
 
@@ -59,13 +59,13 @@ fn queues(
     perm: i32,
     count: impl Fn(&QueueData) -> i32,
     addr: impl Fn(&BrokerData) -> Option<&str>,
-) -> Vec<Queue> {
+) -> Vec<RoutedQueue> {
     let mut list = Vec::new();
     for data in route.queue_datas.iter().filter(|data| data.perm & perm == perm) {
         let broker =
             route.broker_datas.iter().find(|broker| broker.broker_name == data.broker_name);
         let Some(addr) = broker.and_then(&addr) else { continue };
-        list.extend((0..count(data)).map(|id| Queue {
+        list.extend((0..count(data)).map(|id| RoutedQueue {
             broker_name: data.broker_name.to_string(),
             id,
             addr: addr.to_owned(),
@@ -84,10 +84,10 @@ pub(crate) fn broker_addrs(route: &RouteData) -> Vec<String> {
 pub(crate) fn brokers_of<'a>(
     info: &'a ClusterInfo,
     cluster: &str,
-) -> Result<Vec<&'a BrokerData>, Failure> {
+) -> Result<Vec<&'a BrokerData>, AdminError> {
     let names = info.cluster_addr_table.get(cluster).ok_or_else(|| {
         let known: Vec<&str> = info.cluster_addr_table.keys().map(|name| &**name).collect();
-        Failure::other(format!(
+        AdminError::other(format!(
             "cluster {cluster} not found (known: {}). Make sure the specified clusterName \
              exists or the name server connected to is correct.",
             if known.is_empty() { "none".to_owned() } else { known.join(", ") }
@@ -99,19 +99,22 @@ pub(crate) fn brokers_of<'a>(
 }
 
 /// Addresses of the masters of `cluster`.
-pub(crate) fn masters_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn masters_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, AdminError> {
     let brokers = brokers_of(info, cluster)?;
     Ok(brokers.into_iter().filter_map(master_addr).map(str::to_owned).collect())
 }
 
 /// As [`masters_of`], but never empty.
-pub(crate) fn some_masters_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn some_masters_of(
+    info: &ClusterInfo,
+    cluster: &str,
+) -> Result<Vec<String>, AdminError> {
     let masters = Some(masters_of(info, cluster)?).filter(|masters| !masters.is_empty());
-    masters.ok_or_else(|| Failure::other(format!("the cluster {cluster} has no master")))
+    masters.ok_or_else(|| AdminError::other(format!("the cluster {cluster} has no master")))
 }
 
 /// Addresses of all brokers of `cluster`.
-pub(crate) fn members_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn members_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String>, AdminError> {
     let brokers = brokers_of(info, cluster)?;
     Ok(brokers
         .into_iter()
@@ -121,12 +124,12 @@ pub(crate) fn members_of(info: &ClusterInfo, cluster: &str) -> Result<Vec<String
 }
 
 /// The name of the broker at `addr`.
-pub(crate) fn broker_name_of(info: &ClusterInfo, addr: &str) -> Result<String, Failure> {
+pub(crate) fn broker_name_of(info: &ClusterInfo, addr: &str) -> Result<String, AdminError> {
     info.broker_addr_table
         .values()
         .find(|broker| broker.broker_addrs.values().any(|known| &**known == addr))
         .map(|broker| broker.broker_name.to_string())
         .ok_or_else(|| {
-            Failure::other(format!("no broker at {addr} is registered with the name server"))
+            AdminError::other(format!("no broker at {addr} is registered with the name server"))
         })
 }

@@ -9,13 +9,13 @@ use skua_protocol::message_id::UniqueIdSource;
 use crate::time;
 
 #[derive(Debug)]
-pub(crate) struct UniqueIds {
+pub(crate) struct UniqueIdGenerator {
     source: UniqueIdSource,
     month_start: Millis,
     counter: AtomicU16,
 }
 
-impl UniqueIds {
+impl UniqueIdGenerator {
     pub(crate) fn new(now: Millis) -> Self {
         let source = UniqueIdSource {
             ip: own_address().into(),
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn ids_differ_and_have_javas_form() {
         let now = crate::time::now();
-        let ids = UniqueIds::new(now);
+        let ids = UniqueIdGenerator::new(now);
         let (first, second) = (ids.next(now), ids.next(now));
         assert_ne!(first, second);
         assert_eq!(first.len(), 32);

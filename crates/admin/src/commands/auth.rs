@@ -11,9 +11,9 @@ use skua_protocol::request::{
     AuthListAcl, AuthListUser, AuthUpdateAcl, AuthUpdateUser, Request,
 };
 
-use crate::command::{Context, Done, OnRefusal, SubCommand};
-use crate::failure::Failure;
-use crate::options::{Entry, alternative, required, value};
+use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
+use crate::failure::AdminError;
+use crate::options::{OptionSpec, alternative, required, value};
 use crate::text::{self, Columns};
 
 /// Fields of printed users and of printed access rules.
@@ -27,7 +27,7 @@ pub(crate) const CREATE_USER: SubCommand = SubCommand {
     example: "-c DefaultCluster -u alice -p secret12",
     answer: &["done brokerAddr"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("c", "clusterName", "create user to which cluster"),
             alternative("b", "brokerAddr", "create user to which broker"),
         ]),
@@ -44,12 +44,12 @@ pub(crate) const UPDATE_USER: SubCommand = SubCommand {
     example: "-c DefaultCluster -u alice -s disable",
     answer: &["done brokerAddr"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("c", "clusterName", "update user to which cluster"),
             alternative("b", "brokerAddr", "update user to which broker"),
         ]),
         required("u", "username", "the username of user to update."),
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("p", "password", "the password of user to update"),
             alternative("t", "userType", "the userType of user to update"),
             alternative("s", "userStatus", "the userStatus of user to update"),
@@ -64,7 +64,7 @@ pub(crate) const DELETE_USER: SubCommand = SubCommand {
     example: "-c DefaultCluster -u alice",
     answer: &["done brokerAddr"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("c", "clusterName", "delete acl from which cluster"),
             alternative("b", "brokerAddr", "delete user from which broker"),
         ]),
@@ -79,7 +79,7 @@ pub(crate) const GET_USER: SubCommand = SubCommand {
     example: "-b 192.168.0.1:10911 -u alice",
     answer: &[USER_JSON_FIELDS],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "get user for which broker"),
             alternative("c", "clusterName", "get user for specified cluster"),
         ]),
@@ -94,7 +94,7 @@ pub(crate) const LIST_USER: SubCommand = SubCommand {
     example: "-b 192.168.0.1:10911",
     answer: &[USER_JSON_FIELDS],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "list user for which broker"),
             alternative("c", "clusterName", "list user for specified cluster"),
         ]),
@@ -122,7 +122,7 @@ pub(crate) const CREATE_ACL: SubCommand = SubCommand {
     example: "-c DefaultCluster -s User:alice -r Topic:TopicTest -a Pub,Sub -d Allow",
     answer: &["done brokerAddr"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("c", "clusterName", "create acl to which cluster"),
             alternative("b", "brokerAddr", "create acl to which broker"),
         ]),
@@ -141,7 +141,7 @@ pub(crate) const UPDATE_ACL: SubCommand = SubCommand {
     example: "-c DefaultCluster -s User:alice -r Topic:TopicTest -a Pub -d Deny",
     answer: &["done brokerAddr"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("c", "clusterName", "update acl to which cluster"),
             alternative("b", "brokerAddr", "update acl to which broker"),
         ]),
@@ -160,7 +160,7 @@ pub(crate) const DELETE_ACL: SubCommand = SubCommand {
     example: "-c DefaultCluster -s User:alice",
     answer: &["done brokerAddr"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("c", "clusterName", "delete acl from which cluster"),
             alternative("b", "brokerAddr", "delete acl from which broker"),
         ]),
@@ -176,7 +176,7 @@ pub(crate) const GET_ACL: SubCommand = SubCommand {
     example: "-b 192.168.0.1:10911 -s User:alice",
     answer: &[ACL_JSON_FIELDS],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "get acl for which broker"),
             alternative("c", "clusterName", "get acl for specified cluster"),
         ]),
@@ -191,7 +191,7 @@ pub(crate) const LIST_ACL: SubCommand = SubCommand {
     example: "-b 192.168.0.1:10911",
     answer: &[ACL_JSON_FIELDS],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "list acl for which broker."),
             alternative("c", "clusterName", "list acl for specified cluster."),
         ]),
@@ -215,7 +215,7 @@ pub(crate) const COPY_ACL: SubCommand = SubCommand {
 };
 
 /// Users or access rules. The commands handle both in the same way.
-trait Access: Serialize + DeserializeOwned {
+trait AuthEntity: Serialize + DeserializeOwned {
     /// The word for it in printed sentences, and the JSON field of its name.
     const KIND: &'static str;
     const NAME: &'static str;
@@ -229,7 +229,7 @@ trait Access: Serialize + DeserializeOwned {
     fn list_all() -> impl Request;
 }
 
-impl Access for UserInfo {
+impl AuthEntity for UserInfo {
     const KIND: &'static str = "user";
     const NAME: &'static str = "username";
 
@@ -258,7 +258,7 @@ impl Access for UserInfo {
     }
 }
 
-impl Access for AclInfo {
+impl AuthEntity for AclInfo {
     const KIND: &'static str = "acl";
     const NAME: &'static str = "subject";
 
@@ -289,28 +289,31 @@ impl Access for AclInfo {
 
 /// Makes one change at every broker, slaves included, because RocketMQ's slaves copy no rules.
 async fn change(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     what: &str,
     header: &impl Request,
     body: Vec<u8>,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let sentence = |addr: &str| format!("{what} to {addr} success.");
-    context.change(context.members().await?, OnRefusal::Stop, header, body, sentence).await
+    context.change(context.members().await?, ErrorPolicy::Stop, header, body, sentence).await
 }
 
 /// The answer of a broker, or `None` if its body is empty: the broker found nothing.
 async fn ask<T: DeserializeOwned>(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     addr: &str,
     header: &impl Request,
-) -> Result<Option<T>, Failure> {
+) -> Result<Option<T>, AdminError> {
     let answer = context.cluster.broker(addr, header).await?;
     if answer.command.body.is_empty() { Ok(None) } else { answer.json() }
 }
 
 /// Copies users or access rules from the broker of `-f` to that of `-t`: those that the option
 /// `names` lists, or all of them.
-async fn copy<T: Access>(context: &Context<'_>, names: &'static str) -> Result<(), Failure> {
+async fn copy<T: AuthEntity>(
+    context: &CommandContext<'_>,
+    names: &'static str,
+) -> Result<(), AdminError> {
     let (from, to) = (context.required("f")?, context.required("t")?);
     let found: Vec<T> = match context.get(names) {
         None => ask(context, from, &T::list_all()).await?.unwrap_or_default(),
@@ -324,7 +327,7 @@ async fn copy<T: Access>(context: &Context<'_>, names: &'static str) -> Result<(
     };
     if let Some(hidden) = found.iter().find(|item| !item.is_whole()) {
         let name = hidden.name().unwrap_or_default();
-        return Err(Failure::Other(format!(
+        return Err(AdminError::Other(format!(
             "nothing was copied, because {from} does not tell the password of {name}: set \
              showPasswords=true there while you copy users, and use the account of a super user"
         )));
@@ -337,13 +340,13 @@ async fn copy<T: Access>(context: &Context<'_>, names: &'static str) -> Result<(
         };
         let (kind, name) = (T::KIND, name.unwrap_or_default());
         let sentence = format!("copy {kind} of {name} from {from} to {to} success.");
-        context.print(&Done::new(sentence).with(T::NAME, name))?;
+        context.print(&SuccessMessage::new(sentence).with(T::NAME, name))?;
     }
     Ok(())
 }
 
 /// The user that the options describe.
-fn user(context: &Context<'_>) -> Result<UserInfo, Failure> {
+fn user(context: &CommandContext<'_>) -> Result<UserInfo, AdminError> {
     let text = |key: &str| context.get(key).map(str::to_owned);
     Ok(UserInfo {
         username: Some(context.required("u")?.to_owned()),
@@ -353,30 +356,30 @@ fn user(context: &Context<'_>) -> Result<UserInfo, Failure> {
     })
 }
 
-async fn create_user(context: &Context<'_>) -> Result<(), Failure> {
+async fn create_user(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let user = user(context)?;
     change(context, "create user", &UserInfo::create(user.name()), json::to_vec(&user)).await
 }
 
-async fn update_user(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_user(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let user = user(context)?;
     change(context, "update user", &UserInfo::update(user.name()), json::to_vec(&user)).await
 }
 
-async fn delete_user(context: &Context<'_>) -> Result<(), Failure> {
+async fn delete_user(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let header = AuthDeleteUser { username: Some(context.required("u")?.into()) };
     change(context, "delete user", &header, Vec::new()).await
 }
 
 #[derive(Serialize)]
-struct Users {
+struct UserList {
     users: Vec<UserInfo>,
     /// The broker that answered, if the options named a cluster.
     #[serde(rename = "brokerAddr", skip_serializing_if = "Option::is_none")]
     from: Option<String>,
 }
 
-impl fmt::Display for Users {
+impl fmt::Display for UserList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns =
             Columns("{#UserName:<16}  {#Password:<22}  {#UserType:<22}  {#UserStatus:<22}");
@@ -393,29 +396,29 @@ impl fmt::Display for Users {
     }
 }
 
-async fn get_user(context: &Context<'_>) -> Result<(), Failure> {
+async fn get_user(context: &CommandContext<'_>) -> Result<(), AdminError> {
     for addr in context.masters().await? {
         if let Some(user) = ask(context, &addr, &UserInfo::get(context.get("u"))).await? {
-            return context.print(&Users { users: vec![user], from: None });
+            return context.print(&UserList { users: vec![user], from: None });
         }
     }
     Ok(())
 }
 
-async fn list_users(context: &Context<'_>) -> Result<(), Failure> {
+async fn list_users(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let header = AuthListUser { filter: context.get("f").map(Into::into) };
     for addr in context.masters().await? {
         let users: Vec<UserInfo> = ask(context, &addr, &header).await?.unwrap_or_default();
         if !users.is_empty() {
             let from = context.has("c").then_some(addr);
-            return context.print(&Users { users, from });
+            return context.print(&UserList { users, from });
         }
     }
     Ok(())
 }
 
 /// The access rule that the options describe: one entry for each resource.
-fn acl(context: &Context<'_>) -> Result<AclInfo, Failure> {
+fn acl(context: &CommandContext<'_>) -> Result<AclInfo, AdminError> {
     let entry = |resource| {
         Ok(PolicyEntryInfo {
             actions: text::list(context.required("a")?),
@@ -427,24 +430,24 @@ fn acl(context: &Context<'_>) -> Result<AclInfo, Failure> {
     let entries = text::list(context.required("r")?).into_iter().map(entry);
     Ok(AclInfo {
         policies: vec![PolicyInfo {
-            entries: entries.collect::<Result<_, Failure>>()?,
+            entries: entries.collect::<Result<_, AdminError>>()?,
             policy_type: None,
         }],
         subject: Some(context.required("s")?.to_owned()),
     })
 }
 
-async fn create_acl(context: &Context<'_>) -> Result<(), Failure> {
+async fn create_acl(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let acl = acl(context)?;
     change(context, "create acl", &AclInfo::create(acl.name()), json::to_vec(&acl)).await
 }
 
-async fn update_acl(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_acl(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let acl = acl(context)?;
     change(context, "update acl", &AclInfo::update(acl.name()), json::to_vec(&acl)).await
 }
 
-async fn delete_acl(context: &Context<'_>) -> Result<(), Failure> {
+async fn delete_acl(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let header = AuthDeleteAcl {
         subject: Some(context.required("s")?.into()),
         policy_type: None,
@@ -455,9 +458,9 @@ async fn delete_acl(context: &Context<'_>) -> Result<(), Failure> {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Acls(Vec<AclInfo>);
+struct AclList(Vec<AclInfo>);
 
-impl fmt::Display for Acls {
+impl fmt::Display for AclList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns = Columns(
             "{#Subject:<16}  {#PolicyType:<10}  {#Resource:<22}  {#Actions:<20}  {#SourceIp:<24}  {#Decision:<10}",
@@ -492,16 +495,16 @@ impl fmt::Display for Acls {
     }
 }
 
-async fn get_acl(context: &Context<'_>) -> Result<(), Failure> {
+async fn get_acl(context: &CommandContext<'_>) -> Result<(), AdminError> {
     for addr in context.masters().await? {
         if let Some(acl) = ask(context, &addr, &AclInfo::get(context.get("s"))).await? {
-            context.print(&Acls(vec![acl]))?;
+            context.print(&AclList(vec![acl]))?;
         }
     }
     Ok(())
 }
 
-async fn list_acls(context: &Context<'_>) -> Result<(), Failure> {
+async fn list_acls(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let header = AuthListAcl {
         subject_filter: context.get("s").map(Into::into),
         resource_filter: context.get("r").map(Into::into),
@@ -509,7 +512,7 @@ async fn list_acls(context: &Context<'_>) -> Result<(), Failure> {
     for addr in context.masters().await? {
         let acls: Vec<AclInfo> = ask(context, &addr, &header).await?.unwrap_or_default();
         if !acls.is_empty() {
-            return context.print(&Acls(acls));
+            return context.print(&AclList(acls));
         }
     }
     Ok(())

@@ -11,12 +11,12 @@ use skua_protocol::request::{AddBroker, RemoveBroker, SwitchTimerEngine, UpdateB
 use skua_protocol::{Command, RequestCode};
 
 use crate::client::route;
-use crate::command::{Context, Done, OnRefusal, SubCommand};
-use crate::failure::{Failure, Role};
-use crate::options::{Entry, Opt, alternative, required, value};
+use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
+use crate::failure::{AdminError, ServerRole};
+use crate::options::{CliOption, OptionSpec, alternative, required, value};
 use crate::text;
 
-const BROKER_OR_CLUSTER_OPTIONS: &[Opt] = &[
+const BROKER_OR_CLUSTER_OPTIONS: &[CliOption] = &[
     alternative("b", "brokerAddr", "Broker address"),
     alternative("c", "clusterName", "which cluster"),
 ];
@@ -26,7 +26,7 @@ pub(crate) const BROKER_STATUS: SubCommand = SubCommand {
     about: "Fetch broker runtime status data.",
     example: "-b 192.168.0.1:10911",
     answer: &["addr table.*"],
-    options: &[Entry::OneOf(BROKER_OR_CLUSTER_OPTIONS)],
+    options: &[OptionSpec::OneOf(BROKER_OR_CLUSTER_OPTIONS)],
     run: |context| Box::pin(broker_status(context)),
 };
 
@@ -35,7 +35,7 @@ pub(crate) const GET_BROKER_CONFIG: SubCommand = SubCommand {
     about: "Get broker config by cluster or special broker.",
     example: "-b 192.168.0.1:10911",
     answer: &["addr properties.*"],
-    options: &[Entry::OneOf(&[
+    options: &[OptionSpec::OneOf(&[
         alternative("b", "brokerAddr", "get which broker"),
         alternative("c", "clusterName", "get which cluster"),
     ])],
@@ -48,7 +48,7 @@ pub(crate) const UPDATE_BROKER_CONFIG: SubCommand = SubCommand {
     example: "-b 192.168.0.1:10911 -k fileReservedTime -v 48",
     answer: &["done brokerAddr"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "update which broker"),
             alternative("c", "clusterName", "update which cluster"),
         ]),
@@ -86,7 +86,7 @@ pub(crate) const CLEAN_UNUSED_TOPIC: SubCommand = SubCommand {
     run: |context| Box::pin(clean(context, RequestCode::CleanUnusedTopic)),
 };
 
-const CLEANUP_OPTIONS: &[Entry] =
+const CLEANUP_OPTIONS: &[OptionSpec] =
     &[value("b", "brokerAddr", "Broker address"), value("c", "cluster", "clustername")];
 
 pub(crate) const RESET_MASTER_FLUSH_OFFSET: SubCommand = SubCommand {
@@ -135,7 +135,7 @@ pub(crate) const SWITCH_TIMER_ENGINE: SubCommand = SubCommand {
     example: "-b 192.168.0.1:10911 -e F",
     answer: &["done brokerAddr"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "update which broker"),
             alternative("c", "clusterName", "update which cluster"),
         ]),
@@ -148,7 +148,7 @@ pub(crate) const SWITCH_TIMER_ENGINE: SubCommand = SubCommand {
     run: |context| Box::pin(switch_timer_engine(context)),
 };
 
-async fn broker_status(context: &Context<'_>) -> Result<(), Failure> {
+async fn broker_status(context: &CommandContext<'_>) -> Result<(), AdminError> {
     for addr in context.members().await? {
         let named = !context.has("b");
         match context.cluster.runtime(&addr).await {
@@ -166,14 +166,14 @@ async fn broker_status(context: &Context<'_>) -> Result<(), Failure> {
 
 /// A server's configuration as Java prints it.
 #[derive(Serialize)]
-pub(crate) struct Config {
+pub(crate) struct ConfigOutput {
     #[serde(skip)]
     pub title: String,
     pub addr: String,
     pub properties: BTreeMap<String, String>,
 }
 
-impl fmt::Display for Config {
+impl fmt::Display for ConfigOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "============{}============", self.title)?;
         self.properties.iter().try_for_each(|(key, value)| writeln!(f, "{key:<50}=  {value}"))?;
@@ -182,7 +182,9 @@ impl fmt::Display for Config {
 }
 
 /// The brokers of `-b` or `-c`, slaves included: address and title.
-pub(crate) async fn titled(context: &Context<'_>) -> Result<Vec<(String, String)>, Failure> {
+pub(crate) async fn titled(
+    context: &CommandContext<'_>,
+) -> Result<Vec<(String, String)>, AdminError> {
     if let Some(addr) = context.get("b") {
         return Ok(vec![(addr.to_owned(), addr.to_owned())]);
     }
@@ -201,27 +203,27 @@ pub(crate) async fn titled(context: &Context<'_>) -> Result<Vec<(String, String)
     Ok(list)
 }
 
-async fn get_config(context: &Context<'_>) -> Result<(), Failure> {
+async fn get_config(context: &CommandContext<'_>) -> Result<(), AdminError> {
     for (addr, title) in titled(context).await? {
         let properties = context.cluster.broker_config(&addr).await?;
-        context.print(&Config { title, addr, properties })?;
+        context.print(&ConfigOutput { title, addr, properties })?;
     }
     Ok(())
 }
 
-async fn update_config(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_config(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let body = properties::write([(context.required("k")?, context.required("v")?)]);
     let all = context.has("a");
     let addrs = if all { context.members().await? } else { context.masters().await? };
     let sentence = |addr: &str| format!("update broker config success, {addr}");
-    context.change(addrs, OnRefusal::GoOn, &UpdateBrokerConfig {}, body, sentence).await?;
+    context.change(addrs, ErrorPolicy::GoOn, &UpdateBrokerConfig {}, body, sentence).await?;
     context.finish()?;
     context.warn_of_update(skua_config::ServerRole::Broker, context.required("k")?);
     Ok(())
 }
 
 /// Sends a request without fields to the brokers of `-b` or `-c`, or to all brokers.
-async fn clean(context: &Context<'_>, code: RequestCode) -> Result<(), Failure> {
+async fn clean(context: &CommandContext<'_>, code: RequestCode) -> Result<(), AdminError> {
     let addrs = if context.has("b") || context.has("c") {
         context.members().await?
     } else {
@@ -231,36 +233,36 @@ async fn clean(context: &Context<'_>, code: RequestCode) -> Result<(), Failure> 
     };
     for addr in addrs {
         let request = Command::raw_request(code, ExtFields::new());
-        context.cluster.call(&addr, request).await?.accepted(Role::Broker)?;
+        context.cluster.call(&addr, request).await?.accepted(ServerRole::Broker)?;
     }
-    context.print(&Done::new("success"))
+    context.print(&SuccessMessage::new("success"))
 }
 
-async fn reset_master_flush_offset(context: &Context<'_>) -> Result<(), Failure> {
+async fn reset_master_flush_offset(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let addr = context.required("b")?;
     let offset = context.number::<i64>("o")?.unwrap_or_default();
     let mut fields = ExtFields::new();
     fields.push("masterFlushOffset", offset.to_string());
     let request = Command::raw_request(RequestCode::ResetMasterFlushOffset, fields);
-    context.cluster.call(addr, request).await?.accepted(Role::Broker)?;
+    context.cluster.call(addr, request).await?.accepted(ServerRole::Broker)?;
     let sentence = format!("reset master flush offset to {offset} success");
-    context.print(&Done::new(sentence).with("brokerAddr", addr).with("offset", offset))
+    context.print(&SuccessMessage::new(sentence).with("brokerAddr", addr).with("offset", offset))
 }
 
 /// Starts another broker in a broker container, a process that runs several Java brokers.
-async fn add_broker(context: &Context<'_>) -> Result<(), Failure> {
+async fn add_broker(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let addr = context.required("c")?;
     let header = AddBroker { config_path: Some(context.required("b")?.into()) };
     context.cluster.broker(addr, &header).await?;
     let sentence = format!("add broker to {addr} success");
-    context.print(&Done::new(sentence).with("containerAddr", addr))
+    context.print(&SuccessMessage::new(sentence).with("containerAddr", addr))
 }
 
-async fn remove_broker(context: &Context<'_>) -> Result<(), Failure> {
+async fn remove_broker(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let addr = context.required("c")?;
     let given = context.required("b")?;
     let parts: Vec<&str> = given.split(':').map(str::trim).collect();
-    let wrong = || Failure::bad_value("b", given, "clusterName:brokerName:brokerId");
+    let wrong = || AdminError::bad_value("b", given, "clusterName:brokerName:brokerId");
     let &[cluster, name, id] = parts.as_slice() else { return Err(wrong()) };
     let header = RemoveBroker {
         broker_name: name.into(),
@@ -269,18 +271,18 @@ async fn remove_broker(context: &Context<'_>) -> Result<(), Failure> {
     };
     context.cluster.broker(addr, &header).await?;
     let sentence = format!("remove broker from {addr} success");
-    context.print(&Done::new(sentence).with("containerAddr", addr))
+    context.print(&SuccessMessage::new(sentence).with("containerAddr", addr))
 }
 
-async fn switch_timer_engine(context: &Context<'_>) -> Result<(), Failure> {
+async fn switch_timer_engine(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let engine = context.required("e")?;
     let name = match engine {
         "R" => "ROCKSDB_TIMELINE",
         "F" => "FILE_TIME_WHEEL",
-        _ => return Err(Failure::bad_value("e", engine, "R or F")),
+        _ => return Err(AdminError::bad_value("e", engine, "R or F")),
     };
     let header = SwitchTimerEngine { engine_type: Some(engine.into()) };
     let addrs = context.masters().await?;
     let sentence = |addr: &str| format!("switchTimerEngine to {name} success, {addr}");
-    context.change(addrs, OnRefusal::GoOn, &header, Vec::new(), sentence).await
+    context.change(addrs, ErrorPolicy::GoOn, &header, Vec::new(), sentence).await
 }

@@ -7,8 +7,8 @@ use serde::Serialize;
 use skua_protocol::body::ClusterInfo;
 
 use crate::client::{self, route};
-use crate::command::{Context, SubCommand};
-use crate::failure::Failure;
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::AdminError;
 use crate::options::{flag, value};
 use crate::text::Columns;
 use crate::time;
@@ -31,7 +31,7 @@ pub(crate) const CLUSTER_LIST: SubCommand = SubCommand {
     run: |context| Box::pin(cluster_list(context)),
 };
 
-async fn cluster_list(context: &Context<'_>) -> Result<(), Failure> {
+async fn cluster_list(context: &CommandContext<'_>) -> Result<(), AdminError> {
     loop {
         let info = context.cluster.info().await?;
         if let Some(cluster) = context.get("c") {
@@ -40,7 +40,7 @@ async fn cluster_list(context: &Context<'_>) -> Result<(), Failure> {
         let members = members(&info, context.get("c"));
         let tables =
             client::all(members.iter().map(|member| context.cluster.runtime(&member.addr))).await;
-        let rows: Vec<Row> = members
+        let rows: Vec<BrokerStatsRow> = members
             .into_iter()
             .zip(tables)
             .map(|(member, table)| {
@@ -48,14 +48,16 @@ async fn cluster_list(context: &Context<'_>) -> Result<(), Failure> {
                     context.complain(&failure);
                     BTreeMap::new()
                 });
-                Row { member, table }
+                BrokerStatsRow { member, table }
             })
             .collect();
         if context.has("m") {
-            context.print(&Totals(rows.iter().map(Total::of).collect()))?;
+            context.print(&MessageTotalsTable(rows.iter().map(MessageTotals::of).collect()))?;
         } else {
             let now = time::now().0;
-            context.print(&Loads(rows.iter().map(|row| Load::of(row, now)).collect()))?;
+            context.print(&BrokerLoadTable(
+                rows.iter().map(|row| BrokerLoad::of(row, now)).collect(),
+            ))?;
         }
         if !context.again("i").await? {
             return Ok(());
@@ -64,19 +66,19 @@ async fn cluster_list(context: &Context<'_>) -> Result<(), Failure> {
 }
 
 #[derive(Clone)]
-struct Member {
+struct ClusterMember {
     cluster: String,
     broker_name: String,
     id: i64,
     addr: String,
 }
 
-struct Row {
-    member: Member,
+struct BrokerStatsRow {
+    member: ClusterMember,
     table: BTreeMap<String, String>,
 }
 
-impl Row {
+impl BrokerStatsRow {
     fn text(&self, key: &str) -> String {
         self.table.get(key).cloned().unwrap_or_default()
     }
@@ -93,7 +95,7 @@ impl Row {
 }
 
 /// All brokers, or those of cluster `only`, sorted by cluster, broker name and broker id.
-fn members(info: &ClusterInfo, only: Option<&str>) -> Vec<Member> {
+fn members(info: &ClusterInfo, only: Option<&str>) -> Vec<ClusterMember> {
     let mut list = Vec::new();
     for (cluster, names) in &info.cluster_addr_table {
         if only.is_some_and(|only| only != &**cluster) {
@@ -102,7 +104,7 @@ fn members(info: &ClusterInfo, only: Option<&str>) -> Vec<Member> {
         let mut names: Vec<_> = names.iter().collect();
         names.sort();
         for broker in names.into_iter().filter_map(|name| info.broker_addr_table.get(name)) {
-            list.extend(broker.broker_addrs.iter().map(|(id, addr)| Member {
+            list.extend(broker.broker_addrs.iter().map(|(id, addr)| ClusterMember {
                 cluster: cluster.to_string(),
                 broker_name: broker.broker_name.to_string(),
                 id: *id,
@@ -115,11 +117,11 @@ fn members(info: &ClusterInfo, only: Option<&str>) -> Vec<Member> {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Loads(Vec<Load>);
+struct BrokerLoadTable(Vec<BrokerLoad>);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Load {
+struct BrokerLoad {
     cluster: String,
     broker_name: String,
     broker_id: i64,
@@ -145,8 +147,8 @@ struct Load {
     active: bool,
 }
 
-impl Load {
-    fn of(row: &Row, now: i64) -> Self {
+impl BrokerLoad {
+    fn of(row: &BrokerStatsRow, now: i64) -> Self {
         let missing = if row.table.is_empty() { "" } else { "N" };
         let ack = |key| row.table.get(key).map_or(missing, String::as_str).to_owned();
         let hours = row
@@ -181,7 +183,7 @@ impl Load {
     }
 }
 
-impl fmt::Display for Loads {
+impl fmt::Display for BrokerLoadTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns = Columns(
             "{#Cluster Name:<22}  {#Broker Name:<22}  {#BID:<4}  {#Addr:<22} {#Version:<16}  {#InTPS(LOAD):>16}  {#OutTPS(LOAD):>30}  {#Timer(Progress):<22}  {#PCWait(ms):>11}  {#Hour:<12}  {#SPACE:<8}  {#ACTIVATED:>10}",
@@ -232,11 +234,11 @@ impl fmt::Display for Loads {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Totals(Vec<Total>);
+struct MessageTotalsTable(Vec<MessageTotals>);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Total {
+struct MessageTotals {
     cluster: String,
     broker_name: String,
     in_yesterday: i64,
@@ -245,8 +247,8 @@ struct Total {
     out_today: i64,
 }
 
-impl Total {
-    fn of(row: &Row) -> Self {
+impl MessageTotals {
+    fn of(row: &BrokerStatsRow) -> Self {
         let between = |to, from| row.count(to) - row.count(from);
         Self {
             cluster: row.member.cluster.clone(),
@@ -259,15 +261,21 @@ impl Total {
     }
 }
 
-impl fmt::Display for Totals {
+impl fmt::Display for MessageTotalsTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns = Columns(
             "{#Cluster Name:<16}  {#Broker Name:<32} {#InTotalYest:>14} {#OutTotalYest:>14} {#InTotalToday:>14} {#OutTotalToday:>14}",
         );
         TABLE_COLUMNS.head(f)?;
         self.0.iter().try_for_each(|total| {
-            let Total { cluster, broker_name, in_yesterday, out_yesterday, in_today, out_today } =
-                total;
+            let MessageTotals {
+                cluster,
+                broker_name,
+                in_yesterday,
+                out_yesterday,
+                in_today,
+                out_today,
+            } = total;
             TABLE_COLUMNS
                 .row(f, &[cluster, broker_name, in_yesterday, out_yesterday, in_today, out_today])
         })

@@ -9,8 +9,8 @@ use skua_protocol::request::{
 };
 
 use super::broker::titled;
-use crate::command::{Context, OnRefusal, SubCommand};
-use crate::failure::Failure;
+use crate::command::{CommandContext, ErrorPolicy, SubCommand};
+use crate::failure::AdminError;
 use crate::options::{required, value};
 use crate::{text, time};
 
@@ -70,7 +70,7 @@ pub(crate) const SET_COMMIT_LOG_READ_AHEAD_MODE: SubCommand = SubCommand {
     run: |context| Box::pin(set_read_ahead(context)),
 };
 
-async fn get_info(context: &Context<'_>) -> Result<(), Failure> {
+async fn get_info(context: &CommandContext<'_>) -> Result<(), AdminError> {
     for (addr, title) in titled(context).await? {
         let answer = context.cluster.broker(&addr, &GetColdDataFlowCtrInfo {}).await?;
         let mut info: Value = answer.json()?;
@@ -93,32 +93,32 @@ async fn get_info(context: &Context<'_>) -> Result<(), Failure> {
 
 /// Sends a change to the masters of `-b` or `-c`.
 async fn change(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     header: &impl Request,
     body: String,
     what: &str,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let sentence = |addr: &str| format!("{what} success, {addr}");
-    context.change(context.masters().await?, OnRefusal::GoOn, header, body, sentence).await
+    context.change(context.masters().await?, ErrorPolicy::GoOn, header, body, sentence).await
 }
 
-async fn update_group(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_group(context: &CommandContext<'_>) -> Result<(), AdminError> {
     context.number::<i64>("v")?;
     let body = properties::write([(context.required("g")?, context.required("v")?)]);
     let header = UpdateColdDataFlowCtrConfig {};
     change(context, &header, body, "updateColdDataFlowCtrGroupConfig").await
 }
 
-async fn remove_group(context: &Context<'_>) -> Result<(), Failure> {
+async fn remove_group(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let body = context.required("g")?.to_owned();
     let header = RemoveColdDataFlowCtrConfig {};
     change(context, &header, body, "remove broker cold read threshold").await
 }
 
-async fn set_read_ahead(context: &Context<'_>) -> Result<(), Failure> {
+async fn set_read_ahead(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let mode = context.required("m")?;
     if !["0", "1"].contains(&mode) {
-        return Err(Failure::bad_value("m", mode, "0 (default) or 1 (random read)"));
+        return Err(AdminError::bad_value("m", mode, "0 (default) or 1 (random read)"));
     }
     let header = SetCommitLogReadMode { read_ahead_mode: Some(mode.into()) };
     for (addr, title) in titled(context).await? {

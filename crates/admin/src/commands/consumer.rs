@@ -17,8 +17,8 @@ use skua_protocol::request::{
 
 use super::topic::all_topics;
 use crate::client::route;
-use crate::command::{Context, SubCommand};
-use crate::failure::Failure;
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::AdminError;
 use crate::options::{required, value};
 use crate::text::{self, Columns};
 use crate::time;
@@ -80,21 +80,21 @@ pub(crate) const PRODUCER: SubCommand = SubCommand {
 
 /// The offsets of a group in all queues, from the brokers of `route_topic`.
 pub(crate) async fn consume_stats(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     route_topic: &str,
     group: &str,
     topic: Option<&str>,
-) -> Result<ConsumeStats, Failure> {
+) -> Result<ConsumeStats, AdminError> {
     let route = context.cluster.route(route_topic).await?;
     context.cluster.progress(&route::broker_addrs(&route), group, topic).await
 }
 
 /// The clients of a group, from the broker at `addr` or the first one that knows the group.
 pub(crate) async fn connections(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     group: &str,
     addr: Option<&str>,
-) -> Result<ConsumerConnection, Failure> {
+) -> Result<ConsumerConnection, AdminError> {
     let addrs = match addr {
         Some(addr) => vec![addr.to_owned()],
         None => route::broker_addrs(&context.cluster.route(&retry_topic(group)).await?),
@@ -103,7 +103,7 @@ pub(crate) async fn connections(
     context.cluster.first_broker(&addrs, &header).await?.json()
 }
 
-async fn progress(context: &Context<'_>) -> Result<(), Failure> {
+async fn progress(context: &CommandContext<'_>) -> Result<(), AdminError> {
     match context.get("g") {
         Some(group) => progress_of(context, group).await,
         None => progress_of_all(context).await,
@@ -112,7 +112,7 @@ async fn progress(context: &Context<'_>) -> Result<(), Failure> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Progress {
+struct ConsumerProgress {
     queues: Vec<QueueProgress>,
     consume_tps: f64,
     diff_total: i64,
@@ -135,7 +135,7 @@ struct QueueProgress {
     client_ip: Option<String>,
 }
 
-impl fmt::Display for Progress {
+impl fmt::Display for ConsumerProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let client = |text: &str| {
             if self.with_clients { format!("{text:<20} ") } else { String::new() }
@@ -176,13 +176,13 @@ impl fmt::Display for Progress {
     }
 }
 
-async fn progress_of(context: &Context<'_>, group: &str) -> Result<(), Failure> {
+async fn progress_of(context: &CommandContext<'_>, group: &str) -> Result<(), AdminError> {
     let retry = retry_topic(group);
     let route_topic = context.get("c").or(context.get("t")).unwrap_or(&retry);
     let stats = consume_stats(context, route_topic, group, context.get("t")).await?;
     let with_clients = context.truth("s")?.unwrap_or(false);
     let owners = if with_clients { owners(context, group).await? } else { BTreeMap::new() };
-    let mut progress = Progress {
+    let mut progress = ConsumerProgress {
         queues: Vec::new(),
         consume_tps: stats.consume_tps,
         diff_total: 0,
@@ -209,9 +209,9 @@ async fn progress_of(context: &Context<'_>, group: &str) -> Result<(), Failure> 
 
 /// The address of the client that reads each queue; empty for a group without clients.
 async fn owners(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     group: &str,
-) -> Result<BTreeMap<MessageQueue, String>, Failure> {
+) -> Result<BTreeMap<MessageQueue, String>, AdminError> {
     let clients = match connections(context, group, None).await {
         Ok(connections) => connections.connection_set,
         Err(failure) if failure.is_code(ResponseCode::ConsumerNotOnline) => Vec::new(),
@@ -236,7 +236,7 @@ async fn owners(
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Groups(Vec<GroupProgress>);
+struct GroupProgressTable(Vec<GroupProgress>);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -250,7 +250,7 @@ struct GroupProgress {
     diff_total: i64,
 }
 
-impl fmt::Display for Groups {
+impl fmt::Display for GroupProgressTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns = Columns(
             "{#Group:<64}  {#Count:<6}  {#Version:<24} {#Type:<5}  {#Model:<14}  {#TPS:<7}  {#Diff Total}",
@@ -275,7 +275,7 @@ impl fmt::Display for Groups {
     }
 }
 
-pub(crate) async fn progress_of_all(context: &Context<'_>) -> Result<(), Failure> {
+pub(crate) async fn progress_of_all(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let mut rows = Vec::new();
     for retry in all_topics(&context.cluster).await? {
         let Some(group) = retry.strip_prefix(RETRY_PREFIX) else { continue };
@@ -302,14 +302,14 @@ pub(crate) async fn progress_of_all(context: &Context<'_>) -> Result<(), Failure
             diff_total,
         });
     }
-    context.print(&Groups(rows))
+    context.print(&GroupProgressTable(rows))
 }
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Consumers(ConsumerConnection);
+struct ConsumerConnectionOutput(ConsumerConnection);
 
-impl fmt::Display for Consumers {
+impl fmt::Display for ConsumerConnectionOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns =
             Columns("{#ClientId:<36} {#ClientAddr:<22} {#Language:<10} {#Version}");
@@ -328,12 +328,12 @@ impl fmt::Display for Consumers {
     }
 }
 
-async fn consumer_connection(context: &Context<'_>) -> Result<(), Failure> {
+async fn consumer_connection(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let found = connections(context, context.required("g")?, context.get("b")).await?;
-    context.print(&Consumers(found))
+    context.print(&ConsumerConnectionOutput(found))
 }
 
-async fn producer_connection(context: &Context<'_>) -> Result<(), Failure> {
+async fn producer_connection(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let group = context.required("g")?;
     let route = context.cluster.route(context.required("t")?).await?;
     let header = GetProducerConnectionList { producer_group: group.into() };
@@ -349,9 +349,9 @@ async fn producer_connection(context: &Context<'_>) -> Result<(), Failure> {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Instances(ProducerTable);
+struct ProducerTableOutput(ProducerTable);
 
-impl fmt::Display for Instances {
+impl fmt::Display for ProducerTableOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (group, instances) in &self.0.data {
             for instance in instances {
@@ -370,7 +370,7 @@ impl fmt::Display for Instances {
     }
 }
 
-async fn producer(context: &Context<'_>) -> Result<(), Failure> {
+async fn producer(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let answer = context.cluster.broker(context.required("b")?, &GetAllProducerInfo {}).await?;
-    context.print(&Instances(answer.json()?))
+    context.print(&ProducerTableOutput(answer.json()?))
 }

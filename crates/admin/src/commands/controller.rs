@@ -13,9 +13,9 @@ use skua_protocol::request::{
     UpdateControllerConfig,
 };
 
-use crate::client::{Answer, split_addresses};
-use crate::command::{Context, Done, SubCommand};
-use crate::failure::{Failure, Role};
+use crate::client::{ServerResponse, split_addresses};
+use crate::command::{CommandContext, SubCommand, SuccessMessage};
+use crate::failure::{AdminError, ServerRole};
 use crate::options::{flag, required, value};
 use crate::{text, time};
 
@@ -101,42 +101,44 @@ pub(crate) const CLEAN_BROKER_METADATA: SubCommand = SubCommand {
 
 /// Sends a request to one controller; a refusal is an error.
 pub(crate) async fn controller<H: Request>(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     addr: &str,
     header: &H,
     body: Vec<u8>,
-) -> Result<Answer, Failure> {
+) -> Result<ServerResponse, AdminError> {
     let request = Command::request(header).with_body(body);
-    context.cluster.call(addr, request).await?.accepted(Role::Controller)
+    context.cluster.call(addr, request).await?.accepted(ServerRole::Controller)
 }
 
 /// The state of the controller group, from the first controller of `-a` that can be reached.
-async fn metadata(context: &Context<'_>) -> Result<ControllerGetMetadataInfoResponse, Failure> {
+async fn metadata(
+    context: &CommandContext<'_>,
+) -> Result<ControllerGetMetadataInfoResponse, AdminError> {
     let mut failed = None;
     for addr in split_addresses(context.required("a")?) {
         match controller(context, &addr, &ControllerGetMetadataInfo {}, Vec::new()).await {
             Ok(answer) => return answer.header(),
-            Err(failure @ Failure::Call { .. }) => failed = Some(failure),
+            Err(failure @ AdminError::Call { .. }) => failed = Some(failure),
             Err(failure) => return Err(failure),
         }
     }
-    Err(failed.unwrap_or_else(|| Failure::other("no controller address given")))
+    Err(failed.unwrap_or_else(|| AdminError::other("no controller address given")))
 }
 
 /// The address of the controller that leads the group and accepts changes.
-pub(crate) async fn leader(context: &Context<'_>) -> Result<String, Failure> {
+pub(crate) async fn leader(context: &CommandContext<'_>) -> Result<String, AdminError> {
     let metadata = metadata(context).await?;
     match metadata.controller_leader_address.as_deref() {
         Some(addr) if !addr.is_empty() => Ok(addr.to_owned()),
-        _ => Err(Failure::other("the controllers have no leader")),
+        _ => Err(AdminError::other("the controllers have no leader")),
     }
 }
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Metadata(ControllerGetMetadataInfoResponse);
+struct ControllerMetadata(ControllerGetMetadataInfoResponse);
 
-impl fmt::Display for Metadata {
+impl fmt::Display for ControllerMetadata {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\n#ControllerGroup\t{}", text::or_null(&self.0.group))?;
         writeln!(f, "#ControllerLeaderId\t{}", text::or_null(&self.0.controller_leader_id))?;
@@ -148,32 +150,32 @@ impl fmt::Display for Metadata {
     }
 }
 
-async fn get_metadata(context: &Context<'_>) -> Result<(), Failure> {
-    context.print(&Metadata(metadata(context).await?))
+async fn get_metadata(context: &CommandContext<'_>) -> Result<(), AdminError> {
+    context.print(&ControllerMetadata(metadata(context).await?))
 }
 
 #[derive(Serialize)]
-struct Config {
+struct ControllerConfigOutput {
     addr: String,
     properties: BTreeMap<String, String>,
 }
 
-impl fmt::Display for Config {
+impl fmt::Display for ControllerConfigOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "============{}============", self.addr)?;
         self.properties.iter().try_for_each(|(key, value)| writeln!(f, "{key:<50}=  {value}"))
     }
 }
 
-async fn get_config(context: &Context<'_>) -> Result<(), Failure> {
+async fn get_config(context: &CommandContext<'_>) -> Result<(), AdminError> {
     for addr in split_addresses(context.required("a")?) {
         let answer = controller(context, &addr, &GetControllerConfig {}, Vec::new()).await?;
-        context.print(&Config { addr, properties: answer.properties() })?;
+        context.print(&ControllerConfigOutput { addr, properties: answer.properties() })?;
     }
     Ok(())
 }
 
-async fn update_config(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_config(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (key, value) = (context.required("k")?, context.required("v")?);
     let body = properties::write([(key, value)]);
     let servers = split_addresses(context.required("a")?);
@@ -182,12 +184,12 @@ async fn update_config(context: &Context<'_>) -> Result<(), Failure> {
     }
     let servers = servers.join(", ");
     let sentence = format!("update controller config success![{servers}]\n{key} : {value}");
-    context.print(&Done::new(sentence).with("key", key).with("value", value))
+    context.print(&SuccessMessage::new(sentence).with("key", key).with("value", value))
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Elected {
+struct ElectionResult {
     cluster_name: String,
     broker_name: String,
     master_address: Option<String>,
@@ -196,7 +198,7 @@ struct Elected {
     brokers: BTreeMap<i64, String>,
 }
 
-impl fmt::Display for Elected {
+impl fmt::Display for ElectionResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\n#ClusterName\t{}", self.cluster_name)?;
         writeln!(f, "#BrokerName\t{}", self.broker_name)?;
@@ -207,7 +209,7 @@ impl fmt::Display for Elected {
     }
 }
 
-async fn elect_master(context: &Context<'_>) -> Result<(), Failure> {
+async fn elect_master(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (cluster, broker) = (context.required("c")?, context.required("bn")?);
     let header = ControllerElectMaster {
         cluster_name: cluster.into(),
@@ -221,7 +223,7 @@ async fn elect_master(context: &Context<'_>) -> Result<(), Failure> {
     let body: ElectMasterBody =
         if answer.command.body.is_empty() { ElectMasterBody::default() } else { answer.json()? };
     let group = body.broker_member_group.unwrap_or_default();
-    context.print(&Elected {
+    context.print(&ElectionResult {
         cluster_name: cluster.to_owned(),
         broker_name: broker.to_owned(),
         master_address: elected.master_address.map(|addr| addr.to_string()),
@@ -231,17 +233,17 @@ async fn elect_master(context: &Context<'_>) -> Result<(), Failure> {
     })
 }
 
-async fn clean_metadata(context: &Context<'_>) -> Result<(), Failure> {
+async fn clean_metadata(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let broker = context.required("bn")?;
     let ids = context.get("b");
     if let Some(ids) = ids
         && !ids.split(';').all(|id| id.trim().parse::<i64>().is_ok())
     {
-        return Err(Failure::bad_value("b", ids, "a list of broker ids such as 1;2;3"));
+        return Err(AdminError::bad_value("b", ids, "a list of broker ids such as 1;2;3"));
     }
     let living = context.has("l");
     if !living && context.get("c").is_none() {
-        return Err(Failure::missing("c"));
+        return Err(AdminError::missing("c"));
     }
     let header = CleanBrokerData {
         cluster_name: context.get("c").map(Into::into),
@@ -253,5 +255,5 @@ async fn clean_metadata(context: &Context<'_>) -> Result<(), Failure> {
     controller(context, &leader(context).await?, &header, Vec::new()).await?;
     // Java ends this line with a blank.
     let sentence = format!("clear broker {broker} metadata from controller success! ");
-    context.print(&Done::new(sentence).with("brokerName", broker))
+    context.print(&SuccessMessage::new(sentence).with("brokerName", broker))
 }

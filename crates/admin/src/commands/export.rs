@@ -14,8 +14,8 @@ use skua_protocol::request::{GetSystemTopicListFromBroker, PopRollback};
 use super::consumer::connections;
 use super::statistics::{broker_stats, day_sum};
 use crate::client::route;
-use crate::command::{Context, Done, SubCommand};
-use crate::failure::Failure;
+use crate::command::{CommandContext, SubCommand, SuccessMessage};
+use crate::failure::AdminError;
 use crate::options::{flag, required, value};
 use crate::{text, time};
 use skua_protocol::names::{
@@ -115,26 +115,31 @@ pub(crate) const EXPORT_POP_RECORD: SubCommand = SubCommand {
 };
 
 /// Writes `value` to a file as fastjson would, and prints the path.
-fn save(context: &Context<'_>, name: &str, value: &impl Serialize) -> Result<(), Failure> {
+fn save(
+    context: &CommandContext<'_>,
+    name: &str,
+    value: &impl Serialize,
+) -> Result<(), AdminError> {
     let folder = context.get("f").unwrap_or(DEFAULT_FOLDER);
     let path = format!("{folder}/{name}");
     if context.has("dry-run") {
-        return context.print(&Done::new(format!("would write {path}")).with("path", path));
+        return context
+            .print(&SuccessMessage::new(format!("would write {path}")).with("path", path));
     }
     let value = serde_json::to_value(value)
-        .map_err(|cause| Failure::other(format!("cannot write JSON: {cause}")))?;
+        .map_err(|cause| AdminError::other(format!("cannot write JSON: {cause}")))?;
     let written = std::fs::create_dir_all(Path::new(folder))
         .and_then(|()| std::fs::write(&path, text::pretty_json(&value)));
-    written.map_err(|cause| Failure::File { path: path.clone(), cause })?;
-    context.print(&Done::new(format!("export {path} success")).with("path", path))
+    written.map_err(|cause| AdminError::File { path: path.clone(), cause })?;
+    context.print(&SuccessMessage::new(format!("export {path} success")).with("path", path))
 }
 
 /// The topics of one broker, without system topics, and without retry and dead letter topics unless
 /// `-s` is given.
 async fn user_topics(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     addr: &str,
-) -> Result<TopicConfigSerializeWrapper, Failure> {
+) -> Result<TopicConfigSerializeWrapper, AdminError> {
     let mut topics = context.cluster.topics(addr).await?;
     let system: TopicList =
         context.cluster.broker(addr, &GetSystemTopicListFromBroker {}).await?.json()?;
@@ -148,7 +153,10 @@ async fn user_topics(
 }
 
 /// The groups of one broker, without system groups.
-async fn user_groups(context: &Context<'_>, addr: &str) -> Result<SubscriptionGroupTable, Failure> {
+async fn user_groups(
+    context: &CommandContext<'_>,
+    addr: &str,
+) -> Result<SubscriptionGroupTable, AdminError> {
     let mut groups = context.cluster.groups(addr).await?;
     groups.subscription_group_table.retain(|name, _| {
         !name.starts_with(SYSTEM_GROUP_PREFIX) && !SYSTEM_GROUPS.contains(&name.as_str())
@@ -156,7 +164,7 @@ async fn user_groups(context: &Context<'_>, addr: &str) -> Result<SubscriptionGr
     Ok(groups)
 }
 
-async fn export_metadata(context: &Context<'_>) -> Result<(), Failure> {
+async fn export_metadata(context: &CommandContext<'_>) -> Result<(), AdminError> {
     if let Some(addr) = context.get("b") {
         if context.has("t") {
             let topics = user_topics(context, addr).await?;
@@ -170,7 +178,7 @@ async fn export_metadata(context: &Context<'_>) -> Result<(), Failure> {
             return save(context, "subscriptionGroup.json", &user_groups(context, addr).await?);
         }
         let accepted = "enough alone: add -t (topics) or -g (groups), or use -c";
-        return Err(Failure::bad_value("b", addr, accepted));
+        return Err(AdminError::bad_value("b", addr, accepted));
     }
     let mut topics: BTreeMap<String, TopicConfig> = BTreeMap::new();
     let mut groups: BTreeMap<String, SubscriptionGroupConfig> = BTreeMap::new();
@@ -209,7 +217,7 @@ async fn export_metadata(context: &Context<'_>) -> Result<(), Failure> {
     save(context, name, &result)
 }
 
-async fn export_configs(context: &Context<'_>) -> Result<(), Failure> {
+async fn export_configs(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let info = context.cluster.info().await?;
     let (mut masters, mut slaves) = (0, 0);
     let mut configs = Map::new();
@@ -235,7 +243,7 @@ async fn export_configs(context: &Context<'_>) -> Result<(), Failure> {
 
 /// Rates and counts of one broker, or of several together.
 #[derive(Clone, Copy, Default)]
-struct Load {
+struct BrokerLoad {
     normal_in_tps: f64,
     normal_out_tps: f64,
     trans_in_tps: f64,
@@ -246,7 +254,7 @@ struct Load {
     schedule_in: i64,
 }
 
-impl Load {
+impl BrokerLoad {
     fn add(&mut self, other: &Self) {
         self.normal_in_tps += other.normal_in_tps;
         self.normal_out_tps += other.normal_out_tps;
@@ -268,10 +276,10 @@ impl Load {
     }
 }
 
-async fn export_metrics(context: &Context<'_>) -> Result<(), Failure> {
+async fn export_metrics(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let info = context.cluster.info().await?;
     let mut report = Map::new();
-    let mut total = Load::default();
+    let mut total = BrokerLoad::default();
     for broker in route::brokers_of(&info, context.required("c")?)? {
         let Some(addr) = route::master_addr(broker) else { continue };
         let (load, value) = metrics_of(context, addr).await?;
@@ -293,7 +301,10 @@ async fn export_metrics(context: &Context<'_>) -> Result<(), Failure> {
     save(context, "metrics.json", &result)
 }
 
-async fn metrics_of(context: &Context<'_>, addr: &str) -> Result<(Load, Value), Failure> {
+async fn metrics_of(
+    context: &CommandContext<'_>,
+    addr: &str,
+) -> Result<(BrokerLoad, Value), AdminError> {
     let table = context.cluster.runtime(addr).await?;
     let config = context.cluster.broker_config(addr).await?;
     let topics = user_topics(context, addr).await?;
@@ -308,7 +319,7 @@ async fn metrics_of(context: &Context<'_>, addr: &str) -> Result<(Load, Value), 
     let trans = put(HALF_TOPIC).await.unwrap_or_default();
     let schedule = put(SCHEDULE_TOPIC).await.unwrap_or_default();
     let between = |to, from| count(to) - count(from);
-    let load = Load {
+    let load = BrokerLoad {
         normal_in_tps: tps("putTps"),
         normal_out_tps: tps("getTransferredTps"),
         trans_in_tps: trans.stats_minute.tps,
@@ -359,7 +370,7 @@ async fn metrics_of(context: &Context<'_>, addr: &str) -> Result<(Load, Value), 
     Ok((load, value))
 }
 
-async fn export_pop_record(context: &Context<'_>) -> Result<(), Failure> {
+async fn export_pop_record(context: &CommandContext<'_>) -> Result<(), AdminError> {
     // Java has a mistake here: its dry run is `-d false`.
     let dry_run = context.truth("d")?.unwrap_or(false);
     let brokers: Vec<(String, String)> = match context.get("b") {
@@ -384,7 +395,7 @@ async fn export_pop_record(context: &Context<'_>) -> Result<(), Failure> {
         let sentence = format!(
             "Export broker records, brokerName={name}, brokerAddr={addr}, dryRun={dry_run}"
         );
-        context.print(&Done::new(sentence).with("brokerAddr", addr))?;
+        context.print(&SuccessMessage::new(sentence).with("brokerAddr", addr))?;
     }
     Ok(())
 }

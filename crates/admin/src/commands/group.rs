@@ -10,9 +10,9 @@ use skua_protocol::{QueueCount, json};
 
 use super::topic;
 use crate::client::route;
-use crate::command::{Context, Done, OnRefusal, SubCommand};
-use crate::failure::Failure;
-use crate::options::{Entry, alternative, required, value};
+use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
+use crate::failure::AdminError;
+use crate::options::{OptionSpec, alternative, required, value};
 use crate::text;
 use skua_protocol::names::{dlq_topic, retry_topic};
 
@@ -27,7 +27,7 @@ pub(crate) const UPDATE_SUB_GROUP: SubCommand = SubCommand {
         "whichBrokerWhenConsumeSlowly attributes.* groupRetryPolicy.* subscriptionDataSet[].*",
     ],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "create subscription group to which broker"),
             alternative("c", "clusterName", "create subscription group to which cluster"),
         ]),
@@ -57,7 +57,7 @@ pub(crate) const UPDATE_SUB_GROUP_LIST: SubCommand = SubCommand {
     example: "-c DefaultCluster -f groups.json",
     answer: &["done brokerAddr"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "create groups to which broker"),
             alternative("c", "clusterName", "create groups to which cluster"),
         ]),
@@ -76,7 +76,7 @@ pub(crate) const DELETE_SUB_GROUP: SubCommand = SubCommand {
     example: "-c DefaultCluster -g GroupTest --dry-run",
     answer: &["done brokerAddr group"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "delete subscription group from which broker"),
             alternative("c", "clusterName", "delete subscription group from which cluster"),
         ]),
@@ -141,7 +141,7 @@ fn policy_text(policy: &GroupRetryPolicy) -> String {
     )
 }
 
-async fn update_group(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_group(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let mut config = SubscriptionGroupConfig {
         consume_broadcast_enable: context.truth("d")?.unwrap_or(false),
         consume_from_min_enable: context.truth("m")?.unwrap_or(false),
@@ -159,18 +159,18 @@ async fn update_group(context: &Context<'_>) -> Result<(), Failure> {
         context.number("w")?.unwrap_or(config.which_broker_when_consume_slowly);
     if let Some(policy) = context.get("p") {
         config.group_retry_policy = json::from_slice(policy.as_bytes())
-            .map_err(|_| Failure::bad_value("p", policy, "a retry policy as JSON"))?;
+            .map_err(|_| AdminError::bad_value("p", policy, "a retry policy as JSON"))?;
     }
     let (addrs, header) = (context.masters().await?, UpdateAndCreateSubscriptionGroup {});
     let sentence = |addr: &str| format!("create subscription group to {addr} success.");
-    context.change(addrs, OnRefusal::GoOn, &header, json::to_vec(&config), sentence).await?;
+    context.change(addrs, ErrorPolicy::GoOn, &header, json::to_vec(&config), sentence).await?;
     if context.has("m") {
         context.warn("-m is saved, but has no effect: RocketMQ ignores it too");
     }
     context.show(&config, format!("SubscriptionGroupConfig{}\n", text::java_map(fields(&config))))
 }
 
-async fn update_group_list(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_group_list(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let groups: Vec<SubscriptionGroupConfig> = context.json_file("f")?;
     let body = json::to_vec(&SubscriptionGroupConfigList { group_config_list: groups });
     let header = UpdateAndCreateSubscriptionGroupList {};
@@ -179,10 +179,10 @@ async fn update_group_list(context: &Context<'_>) -> Result<(), Failure> {
     let sentence = |addr: &str| {
         format!("submit batch of {what} config to {addr} success, please check the result later.")
     };
-    context.change(context.masters().await?, OnRefusal::Stop, &header, body, sentence).await
+    context.change(context.masters().await?, ErrorPolicy::Stop, &header, body, sentence).await
 }
 
-async fn delete_group(context: &Context<'_>) -> Result<(), Failure> {
+async fn delete_group(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let group = context.required("g")?;
     let header = DeleteSubscriptionGroup {
         group_name: ByteString::from(group),
@@ -196,7 +196,8 @@ async fn delete_group(context: &Context<'_>) -> Result<(), Failure> {
             None => format!("broker [{addr}]"),
         };
         let sentence = format!("delete subscription group [{group}] from {place} success.");
-        context.print(&Done::new(sentence).with("group", group).with("brokerAddr", addr))?;
+        context
+            .print(&SuccessMessage::new(sentence).with("group", group).with("brokerAddr", addr))?;
     }
     if let Some(cluster) = cluster {
         for name in [retry_topic(group), dlq_topic(group)] {
@@ -206,7 +207,7 @@ async fn delete_group(context: &Context<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn get_config(context: &Context<'_>) -> Result<(), Failure> {
+async fn get_config(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let group = context.required("g")?;
     let info = context.cluster.info().await?;
     for (cluster, names) in &info.cluster_addr_table {

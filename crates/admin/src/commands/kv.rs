@@ -4,9 +4,9 @@ use serde_json::json;
 use skua_protocol::ResponseCode;
 use skua_protocol::request::{DeleteKvConfig, GetKvConfig, GetKvConfigResponse, PutKvConfig};
 
-use crate::client::Cluster;
-use crate::command::{Context, Done, SubCommand};
-use crate::failure::Failure;
+use crate::client::ClusterClient;
+use crate::command::{CommandContext, SubCommand, SuccessMessage};
+use crate::failure::AdminError;
 use crate::options::{required, value};
 
 pub(crate) use skua_protocol::names::ORDER_TOPIC_CONFIG;
@@ -51,10 +51,10 @@ pub(crate) const UPDATE_ORDER_CONF: SubCommand = SubCommand {
 
 /// The value of a key, from the first name server that can be reached.
 pub(crate) async fn get(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     namespace: &str,
     key: &str,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<String>, AdminError> {
     let header = GetKvConfig { namespace: namespace.into(), key: key.into() };
     match cluster.namesrv(&header).await {
         Ok(answer) => {
@@ -68,34 +68,38 @@ pub(crate) async fn get(
 
 /// Sets the value of a key at every name server.
 pub(crate) async fn put(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     namespace: &str,
     key: &str,
     value: &str,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let header = PutKvConfig { namespace: namespace.into(), key: key.into(), value: value.into() };
     cluster.every_namesrv(&header).await.map(drop)
 }
 
 /// Removes a key at every name server.
-pub(crate) async fn remove(cluster: &Cluster, namespace: &str, key: &str) -> Result<(), Failure> {
+pub(crate) async fn remove(
+    cluster: &ClusterClient,
+    namespace: &str,
+    key: &str,
+) -> Result<(), AdminError> {
     let header = DeleteKvConfig { namespace: namespace.into(), key: key.into() };
     cluster.every_namesrv(&header).await.map(drop)
 }
 
-async fn update(context: &Context<'_>) -> Result<(), Failure> {
+async fn update(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (namespace, key) = (context.required("s")?, context.required("k")?);
     put(&context.cluster, namespace, key, context.required("v")?).await?;
-    context.print(&Done::new("create or update kv config to namespace success."))
+    context.print(&SuccessMessage::new("create or update kv config to namespace success."))
 }
 
-async fn delete(context: &Context<'_>) -> Result<(), Failure> {
+async fn delete(context: &CommandContext<'_>) -> Result<(), AdminError> {
     remove(&context.cluster, context.required("s")?, context.required("k")?).await?;
-    context.print(&Done::new("delete kv config from namespace success."))
+    context.print(&SuccessMessage::new("delete kv config from namespace success."))
 }
 
 /// Prints a line end after each sentence, which Java leaves out.
-async fn order_conf(context: &Context<'_>) -> Result<(), Failure> {
+async fn order_conf(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     match context.required("m")? {
         "get" => {
@@ -109,13 +113,14 @@ async fn order_conf(context: &Context<'_>) -> Result<(), Failure> {
             let conf = context.required("v")?;
             put(&context.cluster, ORDER_TOPIC_CONFIG, topic, conf).await?;
             let sentence = format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]");
-            context.print(&Done::new(sentence).with("topic", topic).with("orderConf", conf))
+            context
+                .print(&SuccessMessage::new(sentence).with("topic", topic).with("orderConf", conf))
         }
         "delete" => {
             remove(&context.cluster, ORDER_TOPIC_CONFIG, topic).await?;
             let sentence = format!("delete orderConf success. topic=[{topic}]");
-            context.print(&Done::new(sentence).with("topic", topic))
+            context.print(&SuccessMessage::new(sentence).with("topic", topic))
         }
-        other => Err(Failure::bad_value("m", other, "put, get or delete")),
+        other => Err(AdminError::bad_value("m", other, "put, get or delete")),
     }
 }

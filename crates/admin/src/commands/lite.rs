@@ -14,9 +14,9 @@ use skua_protocol::request::{
 };
 
 use crate::client::route;
-use crate::command::{Context, SubCommand};
-use crate::failure::Failure;
-use crate::options::{Entry, alternative, flag, required, value};
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::AdminError;
+use crate::options::{OptionSpec, alternative, flag, required, value};
 use crate::text::{self, Columns};
 use crate::time;
 
@@ -32,7 +32,7 @@ pub(crate) const GET_BROKER_LITE_INFO: SubCommand = SubCommand {
         "cqTableSize offsetTableSize eventMapSize} brokers.*.topicMeta.* brokers.*.groupMeta.*",
     ],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "Broker address"),
             alternative("c", "cluster", "Cluster name"),
         ]),
@@ -119,9 +119,9 @@ pub(crate) const TRIGGER_LITE_DISPATCH: SubCommand = SubCommand {
 /// The answers of the parent topic's brokers, by broker name. If a broker fails, the failure is
 /// printed and its answer is missing.
 async fn ask<H: Request, T: serde::de::DeserializeOwned>(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     header: &H,
-) -> Result<BTreeMap<String, T>, Failure> {
+) -> Result<BTreeMap<String, T>, AdminError> {
     let route = context.cluster.route(context.required("p")?).await?;
     let mut answers = BTreeMap::new();
     for broker in &route.broker_datas {
@@ -157,13 +157,13 @@ struct BrokerInfo {
 }
 
 #[derive(Serialize)]
-struct Brokers {
+struct BrokerLiteInfoTable {
     brokers: BTreeMap<String, BrokerInfo>,
     #[serde(skip)]
     detailed: bool,
 }
 
-impl fmt::Display for Brokers {
+impl fmt::Display for BrokerLiteInfoTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns = Columns(
             "{#Broker:<30} {#Store Type:<17} {#Max LMQ:<10} {#Current LMQ:<14} {#SubscriptionCount:<20} {#OrderInfoCount:<17} {#CQTableSize:<15} {#OffsetTableSize:<18} {#eventMapSize:<15}",
@@ -195,7 +195,7 @@ impl fmt::Display for Brokers {
     }
 }
 
-async fn broker_info(context: &Context<'_>) -> Result<(), Failure> {
+async fn broker_info(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let mut brokers = BTreeMap::new();
     for addr in context.masters().await? {
         let answer = context.cluster.broker(&addr, &GetBrokerLiteInfo {}).await;
@@ -207,12 +207,12 @@ async fn broker_info(context: &Context<'_>) -> Result<(), Failure> {
             Err(failure) => return Err(failure),
         }
     }
-    context.print(&Brokers { brokers, detailed: context.has("d") })
+    context.print(&BrokerLiteInfoTable { brokers, detailed: context.has("d") })
 }
 
 /// The answers of several brokers, with a heading.
 #[derive(Serialize)]
-struct ByBroker<T> {
+struct ResponsesByBroker<T> {
     #[serde(skip)]
     heading: String,
     brokers: BTreeMap<String, T>,
@@ -223,7 +223,7 @@ struct ByBroker<T> {
 /// Java: `GetParentTopicInfoResponseBody`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ParentInfo {
+struct ParentTopicOutput {
     /// Minutes.
     ttl: i32,
     lite_topic_count: i32,
@@ -231,7 +231,7 @@ struct ParentInfo {
     groups: BTreeSet<String>,
 }
 
-impl fmt::Display for ByBroker<ParentInfo> {
+impl fmt::Display for ResponsesByBroker<ParentTopicOutput> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.heading)?;
         const TABLE_COLUMNS: Columns = Columns(
@@ -245,11 +245,11 @@ impl fmt::Display for ByBroker<ParentInfo> {
     }
 }
 
-async fn parent_info(context: &Context<'_>) -> Result<(), Failure> {
+async fn parent_info(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("p")?;
     let brokers = ask(context, &GetParentTopicInfo { topic: topic.into() }).await?;
     let heading = format!("Parent Topic Info: [{topic}]");
-    context.print(&ByBroker::<ParentInfo> { heading, brokers, detailed: false })
+    context.print(&ResponsesByBroker::<ParentTopicOutput> { heading, brokers, detailed: false })
 }
 
 /// Java: `GetLiteTopicInfoResponseBody`.
@@ -269,7 +269,7 @@ struct Subscriber {
     group: String,
 }
 
-impl fmt::Display for ByBroker<TopicInfo> {
+impl fmt::Display for ResponsesByBroker<TopicInfo> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.heading)?;
         const TABLE_COLUMNS: Columns = Columns(
@@ -291,14 +291,14 @@ impl fmt::Display for ByBroker<TopicInfo> {
     }
 }
 
-async fn topic_info(context: &Context<'_>) -> Result<(), Failure> {
+async fn topic_info(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (parent, topic) = (context.required("p")?, context.required("l")?);
     let header =
         GetLiteTopicInfo { parent_topic: Some(parent.into()), lite_topic: Some(topic.into()) };
     let brokers = ask(context, &header).await?;
     // Brokers keep the lite topic in a queue of this name (Java: `LiteUtil.toLmqName`).
     let heading = format!("Lite Topic Info: [{parent}] [{topic}] [{LITE_PREFIX}{parent}${topic}]");
-    context.print(&ByBroker::<TopicInfo> { heading, brokers, detailed: context.has("s") })
+    context.print(&ResponsesByBroker::<TopicInfo> { heading, brokers, detailed: context.has("s") })
 }
 
 /// Java: `GetLiteClientInfoResponseBody`.
@@ -322,7 +322,7 @@ impl Default for ClientInfo {
     }
 }
 
-impl fmt::Display for ByBroker<ClientInfo> {
+impl fmt::Display for ResponsesByBroker<ClientInfo> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.heading)?;
         const TABLE_COLUMNS: Columns = Columns(
@@ -345,7 +345,7 @@ impl fmt::Display for ByBroker<ClientInfo> {
     }
 }
 
-async fn client_info(context: &Context<'_>) -> Result<(), Failure> {
+async fn client_info(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (parent, group) = (context.required("p")?, context.required("g")?);
     let client = context.required("c")?;
     let header = GetLiteClientInfo {
@@ -356,7 +356,7 @@ async fn client_info(context: &Context<'_>) -> Result<(), Failure> {
     };
     let brokers = ask(context, &header).await?;
     let heading = format!("Lite Client Info: [{parent}] [{group}] [{client}]");
-    context.print(&ByBroker::<ClientInfo> { heading, brokers, detailed: context.has("s") })
+    context.print(&ResponsesByBroker::<ClientInfo> { heading, brokers, detailed: context.has("s") })
 }
 
 /// Java: `GetLiteGroupInfoResponseBody`.
@@ -366,14 +366,14 @@ struct GroupInfo {
     total_lag_count: i64,
     earliest_unconsumed_timestamp: i64,
     lite_topic_offset_wrapper: Option<ConsumeOffset>,
-    lag_count_top_k: Vec<Lag>,
-    lag_timestamp_top_k: Vec<Lag>,
+    lag_count_top_k: Vec<LiteLagInfo>,
+    lag_timestamp_top_k: Vec<LiteLagInfo>,
 }
 
 /// Java: `LiteLagInfo`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Lag {
+struct LiteLagInfo {
     lite_topic: String,
     lag_count: i64,
     earliest_unconsumed_timestamp: i64,
@@ -405,7 +405,7 @@ impl GroupReport {
         })
     }
 
-    fn lags(f: &mut fmt::Formatter<'_>, lags: &[Lag]) -> fmt::Result {
+    fn lags(f: &mut fmt::Formatter<'_>, lags: &[LiteLagInfo]) -> fmt::Result {
         const TABLE_COLUMNS: Columns =
             Columns("{NO:<6} {Lite Topic:<40} {Lag Count:<12} {UnconsumedTimestamp:<30}");
         TABLE_COLUMNS.head(f)?;
@@ -429,7 +429,7 @@ impl fmt::Display for GroupReport {
             let ago = (self.now - earliest) / 1000;
             writeln!(f, "Min Unconsumed Timestamp: {earliest} ({ago} s ago)\n")?;
         }
-        let every = |pick: fn(&GroupInfo) -> &Vec<Lag>| -> Vec<Lag> {
+        let every = |pick: fn(&GroupInfo) -> &Vec<LiteLagInfo>| -> Vec<LiteLagInfo> {
             self.brokers.values().flat_map(pick).cloned().collect()
         };
         let mut by_count = every(|info| &info.lag_count_top_k);
@@ -443,7 +443,7 @@ impl fmt::Display for GroupReport {
     }
 }
 
-async fn group_info(context: &Context<'_>) -> Result<(), Failure> {
+async fn group_info(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (parent, group) = (context.required("p")?, context.required("g")?);
     let lite_topic = context.get("l");
     let header = GetLiteGroupInfo {
@@ -461,7 +461,7 @@ async fn group_info(context: &Context<'_>) -> Result<(), Failure> {
     })
 }
 
-async fn trigger(context: &Context<'_>) -> Result<(), Failure> {
+async fn trigger(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (parent, group) = (context.required("p")?, context.required("g")?);
     let header =
         TriggerLiteDispatch { group: group.into(), client_id: context.get("c").map(Into::into) };

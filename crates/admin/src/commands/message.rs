@@ -10,12 +10,12 @@ use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::record::Message;
 use skua_protocol::request::{ConsumeMessageDirectly, QueryMessage, ViewMessageById};
 
-use crate::client::Cluster;
+use crate::client::ClusterClient;
 use crate::client::consumer::{Consumer, PullStatus};
 use crate::client::producer::{NewMessage, Producer};
-use crate::client::route::{self, Queue};
-use crate::command::{Context, Done, SubCommand};
-use crate::failure::Failure;
+use crate::client::route::{self, RoutedQueue};
+use crate::command::{CommandContext, SubCommand, SuccessMessage};
+use crate::failure::AdminError;
 use crate::message::{MessageFields, plain_body, properties};
 use crate::options::{flag, required, value};
 use crate::text::{self, Columns};
@@ -30,7 +30,7 @@ pub(crate) const QUERY_MSG_BY_ID: SubCommand = SubCommand {
     answer: &[
         MessageFields::NAMES,
         shown::MESSAGE_JSON_FIELDS,
-        Consumed::NAMES,
+        ConsumeDirectlyOutput::NAMES,
         "done offsetMsgId",
     ],
     options: &[
@@ -72,7 +72,7 @@ pub(crate) const QUERY_MSG_BY_UNIQUE_KEY: SubCommand = SubCommand {
     name: "queryMsgByUniqueKey",
     about: "Query Message by Unique key.",
     example: "-t TopicTest -i 7F000001ABCD1B28BC0400000001",
-    answer: &[MessageFields::NAMES, shown::MESSAGE_JSON_FIELDS, Consumed::NAMES],
+    answer: &[MessageFields::NAMES, shown::MESSAGE_JSON_FIELDS, ConsumeDirectlyOutput::NAMES],
     options: &[
         required("i", "msgId", "Message Id"),
         value("g", "consumerGroup", "consumer group name"),
@@ -103,7 +103,10 @@ pub(crate) const QUERY_MSG_BY_OFFSET: SubCommand = SubCommand {
 };
 
 /// Refuses every encoding but UTF-8, because that is how bodies are printed.
-pub(crate) fn check_charset(context: &Context<'_>, option: &'static str) -> Result<(), Failure> {
+pub(crate) fn check_charset(
+    context: &CommandContext<'_>,
+    option: &'static str,
+) -> Result<(), AdminError> {
     let known = |name: &str| {
         ["utf-8", "utf8", "us-ascii", "ascii"].contains(&&*name.to_lowercase()).then_some(())
     };
@@ -113,10 +116,10 @@ pub(crate) fn check_charset(context: &Context<'_>, option: &'static str) -> Resu
 /// The messages with the key in `header`, each with the name of its broker. Asks the brokers of
 /// `route_topic`.
 pub(crate) async fn search(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     route_topic: &str,
     header: &QueryMessage,
-) -> Result<Vec<(String, Message)>, Failure> {
+) -> Result<Vec<(String, Message)>, AdminError> {
     let mut found = Vec::new();
     for broker in cluster.route(route_topic).await?.broker_datas {
         let Some(addr) = route::any_addr(&broker) else { continue };
@@ -138,14 +141,14 @@ pub(crate) async fn search(
 
 /// As [`search`], but no message is an error with Java's text.
 pub(crate) async fn query(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     route_topic: &str,
     header: &QueryMessage,
-) -> Result<Vec<Message>, Failure> {
+) -> Result<Vec<Message>, AdminError> {
     let found = search(cluster, route_topic, header).await?;
     if found.is_empty() {
         let no_message = ResponseCode::NoMessage as i32;
-        return Err(Failure::other(format!(
+        return Err(AdminError::other(format!(
             "CODE: {no_message}  DESC: query message by key finished, but no message."
         )));
     }
@@ -154,10 +157,10 @@ pub(crate) async fn query(
 
 /// The message with this offset id, or `None` if `id` is a unique id.
 pub(crate) async fn by_offset_id(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
     id: &str,
-) -> Result<Option<Message>, Failure> {
+) -> Result<Option<Message>, AdminError> {
     let Ok((addr, offset)) = parse_offset_id(id) else { return Ok(None) };
     let header = ViewMessageById {
         topic: Some(topic.into()),
@@ -173,7 +176,7 @@ pub(crate) async fn by_offset_id(
     }
 }
 
-async fn find(context: &Context<'_>, topic: &str, id: &str) -> Result<Message, Failure> {
+async fn find(context: &CommandContext<'_>, topic: &str, id: &str) -> Result<Message, AdminError> {
     if let Some(message) = by_offset_id(&context.cluster, topic, id).await? {
         return Ok(message);
     }
@@ -181,14 +184,14 @@ async fn find(context: &Context<'_>, topic: &str, id: &str) -> Result<Message, F
         .await?
         .into_iter()
         .next()
-        .ok_or_else(|| Failure::other(format!("no message has the id {id}")))
+        .ok_or_else(|| AdminError::other(format!("no message has the id {id}")))
 }
 
 async fn by_unique_id(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     topic: &str,
     id: &str,
-) -> Result<Vec<Message>, Failure> {
+) -> Result<Vec<Message>, AdminError> {
     let header = QueryMessage {
         topic: topic.into(),
         key: id.into(),
@@ -201,7 +204,7 @@ async fn by_unique_id(
     query(&context.cluster, context.get("c").unwrap_or(topic), &header).await
 }
 
-async fn by_id(context: &Context<'_>) -> Result<(), Failure> {
+async fn by_id(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     check_charset(context, "f")?;
     let resend = context.truth("s")?;
@@ -222,7 +225,7 @@ async fn by_id(context: &Context<'_>) -> Result<(), Failure> {
 /// The result of a client that consumed a message (Java: `ConsumeMessageDirectlyResult`).
 #[derive(Default, Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Consumed {
+struct ConsumeDirectlyOutput {
     order: bool,
     auto_commit: bool,
     consume_result: Option<String>,
@@ -230,11 +233,11 @@ struct Consumed {
     spent_time_mills: i64,
 }
 
-impl Consumed {
+impl ConsumeDirectlyOutput {
     const NAMES: &'static str = "autoCommit consumeResult order remark spentTimeMills";
 }
 
-impl fmt::Display for Consumed {
+impl fmt::Display for ConsumeDirectlyOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
@@ -249,11 +252,11 @@ impl fmt::Display for Consumed {
 }
 
 async fn consume_directly(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     message: &Message,
     group: &str,
     client: &str,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let addr = message.store_host.to_string();
     let header = ConsumeMessageDirectly {
         consumer_group: group.into(),
@@ -262,14 +265,18 @@ async fn consume_directly(
         topic: Some(message.topic.clone()),
         ..Default::default()
     };
-    let consumed: Consumed = context.cluster.broker(&addr, &header).await?.json()?;
+    let consumed: ConsumeDirectlyOutput = context.cluster.broker(&addr, &header).await?.json()?;
     context.print(&consumed)
 }
 
-async fn send_again(context: &Context<'_>, message: &Message, id: &str) -> Result<(), Failure> {
+async fn send_again(
+    context: &CommandContext<'_>,
+    message: &Message,
+    id: &str,
+) -> Result<(), AdminError> {
     let producer = Producer::new(&context.cluster, &message.topic, "ReSendMsgById").await?;
     let body =
-        plain_body(message).map_err(|cause| Failure::other(format!("message {id}: {cause}")))?;
+        plain_body(message).map_err(|cause| AdminError::other(format!("message {id}: {cause}")))?;
     let again = NewMessage {
         body,
         tag: message.tags().map(str::to_owned),
@@ -279,16 +286,16 @@ async fn send_again(context: &Context<'_>, message: &Message, id: &str) -> Resul
     let sent = producer.send(&again, None).await?;
     let result = sent.java_text(&message.topic);
     let sentence = format!("prepare resend msg. originalMsgId={id}{result}");
-    context.print(&Done::new(sentence).with("offsetMsgId", sent.offset_id))
+    context.print(&SuccessMessage::new(sentence).with("offsetMsgId", sent.offset_id))
 }
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Hits(Vec<Hit>);
+struct QueryHits(Vec<QueryHit>);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Hit {
+struct QueryHit {
     message_id: String,
     queue_id: i32,
     offset: i64,
@@ -297,7 +304,7 @@ struct Hit {
     index_key: String,
 }
 
-impl fmt::Display for Hits {
+impl fmt::Display for QueryHits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns =
             Columns("{#Message ID:<50} {#QID:>4} {#Offset:>40} {#IndexKey:<200}");
@@ -308,7 +315,7 @@ impl fmt::Display for Hits {
     }
 }
 
-async fn by_key(context: &Context<'_>) -> Result<(), Failure> {
+async fn by_key(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (topic, key) = (context.required("t")?, context.required("k")?);
     let kind = context.get("p").unwrap_or("K");
     let header = QueryMessage {
@@ -325,7 +332,7 @@ async fn by_key(context: &Context<'_>) -> Result<(), Failure> {
     let hits = messages.iter().map(|message| {
         let offset_id = message.offset_id();
         let id = message.unique_id().unwrap_or(&offset_id);
-        Hit {
+        QueryHit {
             message_id: id.to_owned(),
             queue_id: message.queue_id,
             offset: message.queue_offset,
@@ -336,10 +343,10 @@ async fn by_key(context: &Context<'_>) -> Result<(), Failure> {
             offset_message_id: offset_id,
         }
     });
-    context.print(&Hits(hits.collect()))
+    context.print(&QueryHits(hits.collect()))
 }
 
-async fn by_unique_key(context: &Context<'_>) -> Result<(), Failure> {
+async fn by_unique_key(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (topic, id) = (context.required("t")?, context.required("i")?);
     let messages = by_unique_id(context, topic, id).await?;
     if let (Some(group), Some(client)) = (context.get("g"), context.get("d")) {
@@ -352,7 +359,7 @@ async fn by_unique_key(context: &Context<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn by_offset(context: &Context<'_>) -> Result<(), Failure> {
+async fn by_offset(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     check_charset(context, "f")?;
     let offset = context.number("o")?.unwrap_or(0);
@@ -362,7 +369,7 @@ async fn by_offset(context: &Context<'_>) -> Result<(), Failure> {
     let pulled = consumer.pull(&queue, offset, 1, None).await?;
     match (pulled.status, pulled.messages.first()) {
         (PullStatus::Found, Some(message)) => show(context, message, true).await,
-        _ => Err(Failure::other(format!(
+        _ => Err(AdminError::other(format!(
             "no message at offset {offset} of queue {} at {broker} (it has {} to {})",
             queue.id, pulled.min_offset, pulled.max_offset
         ))),
@@ -372,15 +379,15 @@ async fn by_offset(context: &Context<'_>) -> Result<(), Failure> {
 /// A queue by broker name and queue id. Its address comes from the route of the topic of `-r`, or
 /// of `topic`.
 pub(crate) async fn queue_at(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     topic: &str,
     broker_name: &str,
     id: i32,
-) -> Result<Queue, Failure> {
+) -> Result<RoutedQueue, AdminError> {
     let route = context.cluster.route(context.get("r").unwrap_or(topic)).await?;
     let broker = route.broker_datas.iter().find(|broker| broker.broker_name == broker_name);
     let addr = broker.and_then(route::any_addr).ok_or_else(|| {
-        Failure::other(format!("The broker[{broker_name}] not exist in the route of {topic}"))
+        AdminError::other(format!("The broker[{broker_name}] not exist in the route of {topic}"))
     })?;
-    Ok(Queue { broker_name: broker_name.to_owned(), id, addr: addr.to_owned() })
+    Ok(RoutedQueue { broker_name: broker_name.to_owned(), id, addr: addr.to_owned() })
 }

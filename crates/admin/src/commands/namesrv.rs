@@ -7,9 +7,9 @@ use skua_protocol::request::{
     UpdateNamesrvConfig, WipeWritePermOfBroker, WipeWritePermOfBrokerResponse,
 };
 
-use super::broker::Config;
-use crate::command::{Context, Done, SubCommand};
-use crate::failure::Failure;
+use super::broker::ConfigOutput;
+use crate::command::{CommandContext, SubCommand, SuccessMessage};
+use crate::failure::AdminError;
 use crate::options::required;
 
 pub(crate) const WIPE_WRITE_PERM: SubCommand = SubCommand {
@@ -65,11 +65,11 @@ pub(crate) const UPDATE_NAMESRV_CONFIG: SubCommand = SubCommand {
 };
 
 async fn change_perm<H: Request>(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     what: &'static str,
     header: &H,
     count: impl Fn(H::Response) -> i32,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let name = context.required("b")?;
     for addr in context.cluster.name_servers()? {
         let answer = context.cluster.namesrv_at(addr, header, Vec::new()).await;
@@ -84,16 +84,16 @@ async fn change_perm<H: Request>(
     Ok(())
 }
 
-async fn get_config(context: &Context<'_>) -> Result<(), Failure> {
+async fn get_config(context: &CommandContext<'_>) -> Result<(), AdminError> {
     for addr in context.cluster.name_servers()? {
         let answer = context.cluster.namesrv_at(addr, &GetNamesrvConfig {}, Vec::new()).await?;
         let (title, addr) = (addr.clone(), addr.clone());
-        context.print(&Config { title, addr, properties: answer.properties() })?;
+        context.print(&ConfigOutput { title, addr, properties: answer.properties() })?;
     }
     Ok(())
 }
 
-async fn update_config(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_config(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (key, value) = (context.required("k")?, context.required("v")?);
     let body = properties::write([(key, value)]);
     let servers = context.cluster.name_servers()?;
@@ -103,5 +103,5 @@ async fn update_config(context: &Context<'_>) -> Result<(), Failure> {
     context.warn_of_update(skua_config::ServerRole::NameServer, key);
     let servers = servers.join(", ");
     let sentence = format!("update name server config success![{servers}]\n{key} : {value}");
-    context.print(&Done::new(sentence).with("key", key).with("value", value))
+    context.print(&SuccessMessage::new(sentence).with("key", key).with("value", value))
 }

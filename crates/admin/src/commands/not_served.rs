@@ -1,8 +1,8 @@
 //! Commands of RocketMQ for features that Skua does not have. They have their help, and fail with
 //! the reason.
 
-use crate::command::{Context, SubCommand};
-use crate::failure::Failure;
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::AdminError;
 use crate::options::{required, value};
 
 const ROCKSDB_UNSUPPORTED_TEXT: &str = "Skua keeps its configuration in JSON files and its consume queues in files of RocketMQ's default format; it has no RocksDB to read";
@@ -75,6 +75,6 @@ pub(crate) const CHECK_ROCKSDB_CQ_WRITE_PROGRESS: SubCommand = SubCommand {
     run: |context| Box::pin(rocksdb(context)),
 };
 
-async fn rocksdb(_: &Context<'_>) -> Result<(), Failure> {
-    Err(Failure::NotServed { reason: ROCKSDB_UNSUPPORTED_TEXT })
+async fn rocksdb(_: &CommandContext<'_>) -> Result<(), AdminError> {
+    Err(AdminError::NotServed { reason: ROCKSDB_UNSUPPORTED_TEXT })
 }

@@ -9,9 +9,9 @@ use skua_protocol::request::UpdateConsumerOffset;
 
 use super::consumer::consume_stats;
 use crate::client::consumer::Consumer;
-use crate::client::route::{self, Queue};
-use crate::command::{Context, Done, SubCommand};
-use crate::failure::Failure;
+use crate::client::route::{self, RoutedQueue};
+use crate::command::{CommandContext, SubCommand, SuccessMessage};
+use crate::failure::AdminError;
 use crate::offsets::{LATEST_TIMESTAMP, reset_request};
 use crate::options::{required, value};
 use crate::text::{self, Columns};
@@ -70,28 +70,28 @@ pub(crate) const CLONE_GROUP_OFFSET: SubCommand = SubCommand {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Offsets(Vec<Offset>);
+struct OffsetTable(Vec<OffsetRow>);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Offset {
+struct OffsetRow {
     #[serde(flatten)]
     queue: MessageQueue,
     offset: i64,
 }
 
-impl fmt::Display for Offsets {
+impl fmt::Display for OffsetTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns = Columns("{#brokerName:<40}  {#queueId:<40}  {#offset:<40}");
         TABLE_COLUMNS.head(f)?;
-        self.0.iter().try_for_each(|Offset { queue, offset }| {
+        self.0.iter().try_for_each(|OffsetRow { queue, offset }| {
             TABLE_COLUMNS.row(f, &[&text::front(&queue.broker_name, 32), &queue.queue_id, offset])
         })
     }
 }
 
 /// Moves a group at every broker of the topic to `timestamp`.
-async fn reset(context: &Context<'_>, timestamp: Millis) -> Result<Offsets, Failure> {
+async fn reset(context: &CommandContext<'_>, timestamp: Millis) -> Result<OffsetTable, AdminError> {
     let topic = context.required("t")?;
     let route = context.cluster.route(context.get("c").unwrap_or(topic)).await?;
     let mut offsets = Vec::new();
@@ -100,22 +100,22 @@ async fn reset(context: &Context<'_>, timestamp: Millis) -> Result<Offsets, Fail
         header.is_force = context.truth("f")?.unwrap_or(true);
         let answer: ResetOffsets = context.cluster.broker(&addr, &header).await?.json()?;
         let table = answer.offset_table.into_iter();
-        offsets.extend(table.map(|(queue, offset)| Offset { queue, offset }));
+        offsets.extend(table.map(|(queue, offset)| OffsetRow { queue, offset }));
     }
-    Ok(Offsets(offsets))
+    Ok(OffsetTable(offsets))
 }
 
-async fn skip(context: &Context<'_>) -> Result<(), Failure> {
+async fn skip(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let offsets = reset(context, LATEST_TIMESTAMP).await?;
     context.print(&offsets)
 }
 
-async fn reset_by_time(context: &Context<'_>) -> Result<(), Failure> {
+async fn reset_by_time(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (group, topic) = (context.required("g")?, context.required("t")?);
     let given = context.required("s")?;
     let accepted = "now, milliseconds since 1970 or yyyy-MM-dd#HH:mm:ss:SSS";
-    let timestamp =
-        time::parse(given, time::now()).ok_or_else(|| Failure::bad_value("s", given, accepted))?;
+    let timestamp = time::parse(given, time::now())
+        .ok_or_else(|| AdminError::bad_value("s", given, accepted))?;
     if let (Some(addr), Some(queue_id)) = (context.get("b"), context.number::<i32>("q")?) {
         return reset_queue(context, addr, queue_id, timestamp).await;
     }
@@ -124,26 +124,27 @@ async fn reset_by_time(context: &Context<'_>) -> Result<(), Failure> {
     let sentence = format!(
         "start reset consumer offset by specified, group[{group}], topic[{topic}], force[{force}], timestamp(string)[{given}], timestamp(long)[{timestamp}]"
     );
-    context.print(&Done::new(sentence).with("timestamp", timestamp.0))?;
+    context.print(&SuccessMessage::new(sentence).with("timestamp", timestamp.0))?;
     context.print(&offsets)
 }
 
 async fn reset_queue(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     addr: &str,
     queue_id: i32,
     timestamp: Millis,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let (group, topic) = (context.required("g")?, context.required("t")?);
     let given = context.required("s")?;
     let sentence = format!(
         "start reset consumer offset by specified, group[{group}], topic[{topic}], queueId[{queue_id}], broker[{addr}], timestamp(string)[{given}], timestamp(long)[{timestamp}]"
     );
-    context.print(&Done::new(sentence).with("timestamp", timestamp.0))?;
+    context.print(&SuccessMessage::new(sentence).with("timestamp", timestamp.0))?;
     let offset = match context.number::<i64>("o")? {
         Some(offset) => offset,
         None => {
-            let queue = Queue { broker_name: String::new(), id: queue_id, addr: addr.to_owned() };
+            let queue =
+                RoutedQueue { broker_name: String::new(), id: queue_id, addr: addr.to_owned() };
             Consumer::new(&context.cluster, topic, "*").offset_at(&queue, timestamp).await?
         }
     };
@@ -158,10 +159,10 @@ async fn reset_queue(
     (header.queue_id, header.offset) = (Some(queue_id), Some(offset));
     context.cluster.broker(addr, &header).await?;
     let sentence = format!("reset consumer offset to {offset}");
-    context.print(&Done::new(sentence).with("offset", offset))
+    context.print(&SuccessMessage::new(sentence).with("offset", offset))
 }
 
-async fn clone(context: &Context<'_>) -> Result<(), Failure> {
+async fn clone(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (from, to) = (context.required("s")?, context.required("d")?);
     let topic = context.required("t")?;
     let stats = consume_stats(context, &retry_topic(from), from, None).await?;
@@ -183,5 +184,5 @@ async fn clone(context: &Context<'_>) -> Result<(), Failure> {
     }
     let sentence =
         format!("clone group offset success. srcGroup[{from}], destGroup=[{to}], topic[{topic}]");
-    context.print(&Done::new(sentence).with("srcGroup", from).with("destGroup", to))
+    context.print(&SuccessMessage::new(sentence).with("srcGroup", from).with("destGroup", to))
 }

@@ -11,10 +11,10 @@ use skua_protocol::record::{Message, NewRecord, body_crc};
 use skua_protocol::{Millis, QueueId};
 
 use super::message::{check_charset, queue_at};
-use crate::client::consumer::{Consumer, PullStatus, Pulled};
-use crate::client::route::{self, Queue};
-use crate::command::{Context, SubCommand};
-use crate::failure::Failure;
+use crate::client::consumer::{Consumer, PullResult, PullStatus};
+use crate::client::route::{self, RoutedQueue};
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::AdminError;
 use crate::message::{MessageFields, plain_body};
 use crate::options::{required, value};
 use crate::{text, time};
@@ -93,16 +93,24 @@ pub(crate) const CONSUME_MESSAGE: SubCommand = SubCommand {
     run: |context| Box::pin(consume(context)),
 };
 
-fn print_note(context: &Context<'_>, note: &str) -> Result<(), Failure> {
+fn print_note(context: &CommandContext<'_>, note: &str) -> Result<(), AdminError> {
     context.show(json!({"note": note}), format!("{note}\n"))
 }
 
-fn print_queue_note(context: &Context<'_>, queue: &str, note: &str) -> Result<(), Failure> {
+fn print_queue_note(
+    context: &CommandContext<'_>,
+    queue: &str,
+    note: &str,
+) -> Result<(), AdminError> {
     context.show(json!({"queue": queue, "note": note}), format!("{queue} {note}\n"))
 }
 
 /// Prints the reason if a pull found nothing. Returns true at the end of the queue.
-fn print_status(context: &Context<'_>, queue: &str, pulled: &Pulled) -> Result<bool, Failure> {
+fn print_status(
+    context: &CommandContext<'_>,
+    queue: &str,
+    pulled: &PullResult,
+) -> Result<bool, AdminError> {
     let (what, is_end) = match pulled.status {
         PullStatus::Found => return Ok(false),
         PullStatus::NoMatchedMessage => ("no matched msg", false),
@@ -112,14 +120,14 @@ fn print_status(context: &Context<'_>, queue: &str, pulled: &Pulled) -> Result<b
     print_queue_note(context, queue, &note).map(|()| is_end)
 }
 
-fn queue_text(topic: &str, queue: &Queue) -> String {
+fn queue_text(topic: &str, queue: &RoutedQueue) -> String {
     text::java_queue(topic, &queue.broker_name, queue.id)
 }
 
 /// A message as Java's `MessageExt.toString` prints it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Printed {
+struct MessageOutput {
     #[serde(flatten)]
     fields: MessageFields,
     msg_id: String,
@@ -138,7 +146,7 @@ struct Printed {
     body: Option<String>,
 }
 
-impl Printed {
+impl MessageOutput {
     fn new(message: &Message, broker_name: &str, with_body: bool) -> Self {
         let bytes = plain_body(message).unwrap_or_else(|_| message.body.clone());
         let offset_id = message.offset_id();
@@ -177,7 +185,7 @@ fn stored_len(message: &Message) -> usize {
     .encoded_len()
 }
 
-impl fmt::Display for Printed {
+impl fmt::Display for MessageOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fields = &self.fields;
         // Java's bytes are signed.
@@ -212,12 +220,12 @@ impl fmt::Display for Printed {
 /// The first offset of a queue and the offset after its last one, or those at the times that
 /// options `begin` and `end` give.
 async fn bounds(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     consumer: &Consumer<'_>,
-    queue: &Queue,
+    queue: &RoutedQueue,
     begin: &'static str,
     end: &'static str,
-) -> Result<(i64, i64), Failure> {
+) -> Result<(i64, i64), AdminError> {
     let min = match moment(context, begin)? {
         Some(at) => consumer.offset_at(queue, at).await?,
         None => consumer.min_offset(queue).await?,
@@ -229,12 +237,15 @@ async fn bounds(
     Ok((min, max))
 }
 
-fn moment(context: &Context<'_>, option: &'static str) -> Result<Option<Millis>, Failure> {
+fn moment(
+    context: &CommandContext<'_>,
+    option: &'static str,
+) -> Result<Option<Millis>, AdminError> {
     let accepted = "milliseconds since 1970 or yyyy-MM-dd#HH:mm:ss:SSS";
     context.parsed(option, accepted, |given| time::parse(given, time::now()))
 }
 
-async fn print_topic(context: &Context<'_>) -> Result<(), Failure> {
+async fn print_topic(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     check_charset(context, "c")?;
     let with_body = context.truth("d")?.unwrap_or(true);
@@ -249,7 +260,7 @@ async fn print_topic(context: &Context<'_>) -> Result<(), Failure> {
             let pulled = consumer.pull_some(&queue, offset, None).await?;
             offset = pulled.next_offset;
             for message in &pulled.messages {
-                context.print(&Printed::new(message, &queue.broker_name, with_body))?;
+                context.print(&MessageOutput::new(message, &queue.broker_name, with_body))?;
             }
             if print_status(context, &name, &pulled)? {
                 break;
@@ -260,7 +271,7 @@ async fn print_topic(context: &Context<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn print_queue(context: &Context<'_>) -> Result<(), Failure> {
+async fn print_queue(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     check_charset(context, "c")?;
     let id = context.number("i")?.unwrap_or(0);
@@ -281,7 +292,7 @@ async fn print_queue(context: &Context<'_>) -> Result<(), Failure> {
                 *counts.entry(tag.to_owned()).or_default() += 1;
             }
             if print {
-                context.print(&Printed::new(message, &queue.broker_name, with_body))?;
+                context.print(&MessageOutput::new(message, &queue.broker_name, with_body))?;
             }
         }
     }
@@ -294,20 +305,20 @@ async fn print_queue(context: &Context<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn consume(context: &Context<'_>) -> Result<(), Failure> {
+async fn consume(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     let count = context.number::<i64>("c")?.unwrap_or(128);
     if count <= 0 {
-        return Err(Failure::bad_value("c", count.to_string(), "a number of messages above 0"));
+        return Err(AdminError::bad_value("c", count.to_string(), "a number of messages above 0"));
     }
     let consumer = Consumer::new(&context.cluster, topic, "*").in_group(context.get("g"));
     let Some(id) = context.number::<i32>("i")? else {
         if context.has("o") {
-            return Err(Failure::missing("i"));
+            return Err(AdminError::missing("i"));
         }
         return consume_topic(context, &consumer, topic, count).await;
     };
-    let broker = context.get("b").ok_or_else(|| Failure::missing("b"))?;
+    let broker = context.get("b").ok_or_else(|| AdminError::missing("b"))?;
     let queue = queue_at(context, topic, broker, id).await?;
     let (min, mut max) = bounds(context, &consumer, &queue, "s", "e").await?;
     let offset = context.number::<i64>("o")?.unwrap_or(0);
@@ -325,11 +336,11 @@ async fn consume(context: &Context<'_>) -> Result<(), Failure> {
 }
 
 async fn consume_topic(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     consumer: &Consumer<'_>,
     topic: &str,
     count: i64,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let mut left = count;
     for queue in route::readable(&context.cluster.route(topic).await?) {
         if left <= 0 {
@@ -353,13 +364,13 @@ async fn consume_topic(
 /// Prints the messages from offset `min` to `max`, both inclusive. A `max` after the last message
 /// makes the broker answer that the end is reached.
 async fn consume_queue(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     consumer: &Consumer<'_>,
     topic: &str,
-    queue: &Queue,
+    queue: &RoutedQueue,
     min: i64,
     max: i64,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let mut offset = min;
     while offset <= max {
         let wanted = i32::try_from(max - offset + 1).unwrap_or(i32::MAX);
@@ -369,7 +380,7 @@ async fn consume_queue(
             print_note(context, "Consume ok")?;
         }
         for message in &pulled.messages {
-            context.print(&Printed::new(message, &queue.broker_name, true))?;
+            context.print(&MessageOutput::new(message, &queue.broker_name, true))?;
         }
         if print_status(context, &queue_text(topic, queue), &pulled)? {
             break;
@@ -379,15 +390,19 @@ async fn consume_queue(
 }
 
 /// Prints the messages of a compaction log, whose records are those of a commit log.
-async fn dump(context: &Context<'_>) -> Result<(), Failure> {
-    let path = context.get("f").ok_or_else(|| Failure::missing("f"))?;
-    let file = |cause| Failure::File { path: path.to_owned(), cause };
+async fn dump(context: &CommandContext<'_>) -> Result<(), AdminError> {
+    let path = context.get("f").ok_or_else(|| AdminError::missing("f"))?;
+    let file = |cause| AdminError::File { path: path.to_owned(), cause };
     let size = std::fs::metadata(path).map_err(file)?.len();
     if size > DUMP_LEN_MAX {
-        return Err(Failure::other(format!("{path}: {size} bytes are more than {DUMP_LEN_MAX}")));
+        return Err(AdminError::other(format!(
+            "{path}: {size} bytes are more than {DUMP_LEN_MAX}"
+        )));
     }
     let bytes = Bytes::from(std::fs::read(path).map_err(file)?);
-    let messages =
-        Message::decode_all(&bytes).map_err(|cause| Failure::other(format!("{path}: {cause}")))?;
-    messages.iter().try_for_each(|message| context.print(&Printed::new(message, "null", true)))
+    let messages = Message::decode_all(&bytes)
+        .map_err(|cause| AdminError::other(format!("{path}: {cause}")))?;
+    messages
+        .iter()
+        .try_for_each(|message| context.print(&MessageOutput::new(message, "null", true)))
 }

@@ -13,8 +13,8 @@ use skua_protocol::json;
 use skua_protocol::request::{QueryConsumeQueue, SetMessageRequestMode};
 
 use crate::client::route;
-use crate::command::{Context, Done, OnRefusal, SubCommand};
-use crate::failure::Failure;
+use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
+use crate::failure::AdminError;
 use crate::options::{required, value};
 use crate::text;
 
@@ -63,14 +63,14 @@ pub(crate) const ALLOCATE_MQ: SubCommand = SubCommand {
 };
 
 #[derive(Serialize)]
-struct Entries {
+struct ConsumeQueueOutput {
     #[serde(skip)]
     first: i64,
     #[serde(flatten)]
     found: ConsumeQueueEntries,
 }
 
-impl fmt::Display for Entries {
+impl fmt::Display for ConsumeQueueOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SEPARATOR_LINE: &str = "======================================";
         let found = &self.found;
@@ -98,7 +98,7 @@ impl fmt::Display for Entries {
     }
 }
 
-async fn query_cq(context: &Context<'_>) -> Result<(), Failure> {
+async fn query_cq(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     let first = context.number("i")?.unwrap_or_default();
     let header = QueryConsumeQueue {
@@ -113,18 +113,19 @@ async fn query_cq(context: &Context<'_>) -> Result<(), Failure> {
         None => {
             let route = context.cluster.route(topic).await?;
             let addr = route.broker_datas.iter().find_map(route::any_addr);
-            addr.ok_or_else(|| Failure::other(format!("topic {topic} has no broker")))?.to_owned()
+            addr.ok_or_else(|| AdminError::other(format!("topic {topic} has no broker")))?
+                .to_owned()
         }
     };
     let found = context.cluster.broker(&addr, &header).await?.json()?;
-    context.print(&Entries { first, found })
+    context.print(&ConsumeQueueOutput { first, found })
 }
 
-async fn set_consume_mode(context: &Context<'_>) -> Result<(), Failure> {
+async fn set_consume_mode(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (topic, group) = (context.required("t")?, context.required("g")?);
     let given = context.required("m")?;
     let mode = MessageRequestMode::from_name(given)
-        .ok_or_else(|| Failure::bad_value("m", given, "PULL or POP"))?;
+        .ok_or_else(|| AdminError::bad_value("m", given, "PULL or POP"))?;
     let share = context.number("q")?.unwrap_or(0);
     let body = json::to_vec(&MessageRequestModeConfig {
         consumer_group: group.to_owned(),
@@ -134,17 +135,17 @@ async fn set_consume_mode(context: &Context<'_>) -> Result<(), Failure> {
     });
     let (addrs, header) = (context.masters().await?, SetMessageRequestMode {});
     let sentence = |addr: &str| format!("set consume mode to {addr} success.");
-    context.change(addrs, OnRefusal::GoOn, &header, body, sentence).await?;
+    context.change(addrs, ErrorPolicy::GoOn, &header, body, sentence).await?;
     let sentence =
         format!("topic[{topic}] group[{group}] consume mode[{mode}] popShareQueueNum[{share}]");
-    context.print(&Done::new(sentence).with("topic", topic).with("group", group))
+    context.print(&SuccessMessage::new(sentence).with("topic", topic).with("group", group))
 }
 
-async fn allocate(context: &Context<'_>) -> Result<(), Failure> {
+async fn allocate(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     let clients = text::list(context.required("i")?);
     if clients.is_empty() {
-        return Err(Failure::bad_value("i", "", "a list of addresses joined by commas"));
+        return Err(AdminError::bad_value("i", "", "a list of addresses joined by commas"));
     }
     let queues = route::readable(&context.cluster.route(topic).await?);
     let mut queues = queues.into_iter().map(|queue| MessageQueue {

@@ -10,9 +10,9 @@ use skua_protocol::request::{ControllerGetSyncStateData, GetBrokerEpochCache, Ge
 
 use super::controller;
 use crate::client::route;
-use crate::command::{Context, SubCommand};
-use crate::failure::Failure;
-use crate::options::{Entry, alternative, required, value};
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::AdminError;
+use crate::options::{OptionSpec, alternative, required, value};
 use crate::text::{self, Columns};
 use crate::time;
 
@@ -61,7 +61,7 @@ pub(crate) const GET_BROKER_EPOCH: SubCommand = SubCommand {
         "maxOffset",
     ],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("c", "clusterName", "which cluster"),
             alternative("b", "brokerName", "which broker to fetch"),
         ]),
@@ -110,7 +110,7 @@ impl fmt::Display for HaStatus {
     }
 }
 
-async fn ha_status(context: &Context<'_>) -> Result<(), Failure> {
+async fn ha_status(context: &CommandContext<'_>) -> Result<(), AdminError> {
     loop {
         for broker_addr in context.masters().await? {
             let answer = context.cluster.broker(&broker_addr, &GetBrokerHaStatus {}).await?;
@@ -124,9 +124,9 @@ async fn ha_status(context: &Context<'_>) -> Result<(), Failure> {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Replicas(BrokerReplicasInfo);
+struct SyncStateSetOutput(BrokerReplicasInfo);
 
-impl fmt::Display for Replicas {
+impl fmt::Display for SyncStateSetOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (name, info) in &self.0.replicas_info_table {
             writeln!(f, "\n#brokerName\t{name}")?;
@@ -152,7 +152,7 @@ impl fmt::Display for Replicas {
     }
 }
 
-async fn sync_state_set(context: &Context<'_>) -> Result<(), Failure> {
+async fn sync_state_set(context: &CommandContext<'_>) -> Result<(), AdminError> {
     loop {
         let names: Vec<String> = match context.get("b") {
             Some(name) => vec![name.to_owned()],
@@ -166,7 +166,7 @@ async fn sync_state_set(context: &Context<'_>) -> Result<(), Failure> {
         let body = json::to_vec(&names);
         let header = ControllerGetSyncStateData {};
         let answer = controller::controller(context, &addr, &header, body).await?;
-        context.print(&Replicas(answer.json()?))?;
+        context.print(&SyncStateSetOutput(answer.json()?))?;
         if !context.again("i").await? {
             return Ok(());
         }
@@ -175,13 +175,13 @@ async fn sync_state_set(context: &Context<'_>) -> Result<(), Failure> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Epochs {
+struct BrokerEpochOutput {
     broker_addr: String,
     #[serde(flatten)]
     cache: EpochCache,
 }
 
-impl fmt::Display for Epochs {
+impl fmt::Display for BrokerEpochOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let EpochCache { broker_id, broker_name, cluster_name, epoch_list, max_offset } =
             &self.cache;
@@ -202,21 +202,21 @@ impl fmt::Display for Epochs {
     }
 }
 
-async fn broker_epoch(context: &Context<'_>) -> Result<(), Failure> {
+async fn broker_epoch(context: &CommandContext<'_>) -> Result<(), AdminError> {
     loop {
         let info = context.cluster.info().await?;
         let addrs = match context.get("b") {
             None => route::members_of(&info, context.required("c")?)?,
             Some(name) => {
                 let broker = info.broker_addr_table.get(name).ok_or_else(|| {
-                    Failure::other(format!("broker {name} is not known to the name server"))
+                    AdminError::other(format!("broker {name} is not known to the name server"))
                 })?;
                 broker.broker_addrs.values().map(|addr| addr.to_string()).collect()
             }
         };
         for broker_addr in addrs {
             let answer = context.cluster.broker(&broker_addr, &GetBrokerEpochCache {}).await?;
-            context.print(&Epochs { broker_addr, cache: answer.json()? })?;
+            context.print(&BrokerEpochOutput { broker_addr, cache: answer.json()? })?;
         }
         if !context.again("i").await? {
             return Ok(());

@@ -8,8 +8,8 @@ use skua_protocol::Millis;
 use skua_protocol::body::RouteData;
 
 use crate::client::route;
-use crate::command::{Context, SubCommand};
-use crate::failure::Failure;
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::AdminError;
 use crate::options::{flag, required, value};
 use crate::text::{self, Columns};
 use crate::time;
@@ -44,18 +44,18 @@ pub(crate) const TOPIC_STATUS: SubCommand = SubCommand {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Route {
+struct TopicRouteOutput {
     data: RouteData,
     #[serde(skip)]
     as_list: bool,
 }
 
-async fn topic_route(context: &Context<'_>) -> Result<(), Failure> {
+async fn topic_route(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let data = context.cluster.route(context.required("t")?).await?;
-    context.print(&Route { data, as_list: context.has("l") })
+    context.print(&TopicRouteOutput { data, as_list: context.has("l") })
 }
 
-impl fmt::Display for Route {
+impl fmt::Display for TopicRouteOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.as_list {
             return self.list(f);
@@ -65,7 +65,7 @@ impl fmt::Display for Route {
     }
 }
 
-impl Route {
+impl TopicRouteOutput {
     fn list(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns = Columns(
             "{#ClusterName:<45} {#BrokerName:<32} {#BrokerAddrs:<50} {#ReadQueue:<10} {#WriteQueue:<11} {#Perm:<5}",
@@ -99,7 +99,7 @@ impl Route {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Status {
+struct TopicStatusOutput {
     queues: Vec<QueueStatus>,
     topic_put_tps: f64,
 }
@@ -114,7 +114,7 @@ struct QueueStatus {
     last_update_timestamp: i64,
 }
 
-impl fmt::Display for Status {
+impl fmt::Display for TopicStatusOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns = Columns(
             "{#Broker Name:<32}  {#QID:<4}  {#Min Offset:<20}  {#Max Offset:<20}    {#Last Updated}",
@@ -133,11 +133,11 @@ impl fmt::Display for Status {
     }
 }
 
-async fn topic_status(context: &Context<'_>) -> Result<(), Failure> {
+async fn topic_status(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     let route_topic = context.get("c").unwrap_or(topic);
     let route = context.cluster.route(route_topic).await?;
-    let mut status = Status { queues: Vec::new(), topic_put_tps: 0.0 };
+    let mut status = TopicStatusOutput { queues: Vec::new(), topic_put_tps: 0.0 };
     for addr in route::broker_addrs(&route) {
         let stats = context.cluster.topic_stats(&addr, topic).await?;
         status.topic_put_tps += stats.topic_put_tps;
@@ -150,7 +150,7 @@ async fn topic_status(context: &Context<'_>) -> Result<(), Failure> {
         }));
     }
     if status.queues.is_empty() && !context.has("c") {
-        return Err(Failure::other(format!("Not found the topic stats info of {topic}")));
+        return Err(AdminError::other(format!("Not found the topic stats info of {topic}")));
     }
     status.queues.sort_by(|a, b| (&a.broker_name, a.queue_id).cmp(&(&b.broker_name, b.queue_id)));
     context.print(&status)

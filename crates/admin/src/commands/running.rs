@@ -13,8 +13,8 @@ use skua_protocol::request::GetConsumerRunningInfo;
 
 use super::consumer::{connections, progress_of_all};
 use crate::client::route;
-use crate::command::{Context, SubCommand};
-use crate::failure::Failure;
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::AdminError;
 use crate::options::{flag, required, value};
 use crate::{text, time};
 use skua_protocol::names::retry_topic;
@@ -52,11 +52,11 @@ pub(crate) const START_MONITORING: SubCommand = SubCommand {
 
 /// The state of a client, from the first broker that can reach it.
 pub(crate) async fn running_info(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     group: &str,
     client_id: &str,
     jstack: bool,
-) -> Result<ConsumerRunningInfo, Failure> {
+) -> Result<ConsumerRunningInfo, AdminError> {
     let route = context.cluster.route(&retry_topic(group)).await?;
     let header = GetConsumerRunningInfo {
         consumer_group: group.into(),
@@ -66,9 +66,9 @@ pub(crate) async fn running_info(
     context.cluster.first_broker(&route::broker_addrs(&route), &header).await?.json()
 }
 
-struct Info(ConsumerRunningInfo);
+struct RunningInfoOutput(ConsumerRunningInfo);
 
-impl Serialize for Info {
+impl Serialize for RunningInfoOutput {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let info = &self.0;
         let key = |of: &MessageQueue| format!("{}@{}@{}", of.topic, of.broker_name, of.queue_id);
@@ -85,7 +85,7 @@ impl Serialize for Info {
     }
 }
 
-impl fmt::Display for Info {
+impl fmt::Display for RunningInfoOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let info = &self.0;
         writeln!(f, "#Consumer Properties#")?;
@@ -200,8 +200,8 @@ fn queue_text(state: &ProcessQueueInfo) -> String {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Clients {
-    clients: Vec<Client>,
+struct ConsumerStatusOutput {
+    clients: Vec<ClientRow>,
     same_subscription: bool,
     /// Possible problems, one line each.
     warnings: Vec<String>,
@@ -209,16 +209,16 @@ struct Clients {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Client {
+struct ClientRow {
     client_id: String,
     version: String,
     /// The file with the details.
     #[serde(skip_serializing_if = "Option::is_none")]
     file: Option<String>,
-    info: Info,
+    info: RunningInfoOutput,
 }
 
-impl fmt::Display for Clients {
+impl fmt::Display for ConsumerStatusOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
@@ -249,18 +249,19 @@ impl fmt::Display for Clients {
     }
 }
 
-async fn consumer_status(context: &Context<'_>) -> Result<(), Failure> {
+async fn consumer_status(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let group = context.required("g")?;
     let jstack = context.has("s");
     if let Some(client_id) = context.get("i") {
-        return context.print(&Info(running_info(context, group, client_id, jstack).await?));
+        return context
+            .print(&RunningInfoOutput(running_info(context, group, client_id, jstack).await?));
     }
     let now = time::now();
     let connected = connections(context, group, context.get("b")).await?;
     let mut clients = Vec::new();
     for connection in &connected.connection_set {
         let info = match running_info(context, group, &connection.client_id, jstack).await {
-            Ok(info) => Info(info),
+            Ok(info) => RunningInfoOutput(info),
             Err(failure) => {
                 context.complain(&failure);
                 continue;
@@ -269,7 +270,7 @@ async fn consumer_status(context: &Context<'_>) -> Result<(), Failure> {
         // JSON contains the details; as text they go to a file, as with Java's tool.
         let file =
             if context.json() { None } else { Some(save(now, &connection.client_id, &info)?) };
-        clients.push(Client {
+        clients.push(ClientRow {
             client_id: connection.client_id.clone(),
             version: text::version_name(connection.version),
             file,
@@ -278,16 +279,16 @@ async fn consumer_status(context: &Context<'_>) -> Result<(), Failure> {
     }
     let same_subscription = same_subscription(&clients, now);
     let warnings = clients.iter().flat_map(|client| blocked(client, now)).collect();
-    context.print(&Clients { clients, same_subscription, warnings })
+    context.print(&ConsumerStatusOutput { clients, same_subscription, warnings })
 }
 
 /// Writes the details of a client to `NOW/CLIENT_ID` in the working directory.
-fn save(now: Millis, client_id: &str, info: &Info) -> Result<String, Failure> {
+fn save(now: Millis, client_id: &str, info: &RunningInfoOutput) -> Result<String, AdminError> {
     // The client chose its id, so the id must not name another folder.
     let path = format!("{}/{}", now.0, client_id.replace(['/', '\\'], "_"));
     let written = std::fs::create_dir_all(Path::new(&now.0.to_string()))
         .and_then(|()| std::fs::write(&path, info.to_string()));
-    written.map_err(|cause| Failure::File { path: path.clone(), cause })?;
+    written.map_err(|cause| AdminError::File { path: path.clone(), cause })?;
     Ok(path)
 }
 
@@ -296,14 +297,16 @@ fn is_push(info: &ConsumerRunningInfo) -> bool {
 }
 
 /// True if all clients have the same subscriptions, or if it is too early to compare them.
-fn same_subscription(clients: &[Client], now: Millis) -> bool {
-    let Some(Client { info: Info(first), .. }) = clients.first() else { return true };
+fn same_subscription(clients: &[ClientRow], now: Millis) -> bool {
+    let Some(ClientRow { info: RunningInfoOutput(first), .. }) = clients.first() else {
+        return true;
+    };
     let started = first.properties.get("PROP_CONSUMER_START_TIMESTAMP");
     let started: i64 = started.and_then(|at| at.parse().ok()).unwrap_or(now.0);
     if !is_push(first) || now.0 - started <= CLIENT_UPTIME_MS_MIN {
         return true;
     }
-    let subscribed = |client: &Client| -> BTreeSet<(String, String)> {
+    let subscribed = |client: &ClientRow| -> BTreeSet<(String, String)> {
         let set = client.info.0.subscription_set.iter();
         set.map(|data| (data.topic.to_string(), data.sub_string.to_string())).collect()
     };
@@ -311,8 +314,8 @@ fn same_subscription(clients: &[Client], now: Millis) -> bool {
 }
 
 /// Warnings about queues of a push consumer that make no progress.
-fn blocked(client: &Client, now: Millis) -> Vec<String> {
-    let Client { client_id, info: Info(info), .. } = client;
+fn blocked(client: &ClientRow, now: Millis) -> Vec<String> {
+    let ClientRow { client_id, info: RunningInfoOutput(info), .. } = client;
     if !is_push(info) {
         return Vec::new();
     }
@@ -337,7 +340,7 @@ fn blocked(client: &Client, now: Millis) -> Vec<String> {
 }
 
 /// Prints the progress of all groups, again and again until the process is stopped.
-async fn monitor(context: &Context<'_>) -> Result<(), Failure> {
+async fn monitor(context: &CommandContext<'_>) -> Result<(), AdminError> {
     loop {
         progress_of_all(context).await?;
         tokio::time::sleep(MONITOR_INTERVAL).await;

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::client::producer::{NewMessage, Producer, Sent};
-use crate::client::route::{self, Queue};
-use crate::command::{Context, SubCommand};
-use crate::failure::Failure;
+use crate::client::producer::{NewMessage, Producer, SendReceipt};
+use crate::client::route::{self, RoutedQueue};
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::AdminError;
 use crate::options::{required, value};
 use crate::text::{self, Columns};
 use crate::time;
@@ -91,8 +91,8 @@ struct SendResult {
     queue_offset: i64,
 }
 
-impl From<Sent> for SendResult {
-    fn from(sent: Sent) -> Self {
+impl From<SendReceipt> for SendResult {
+    fn from(sent: SendReceipt) -> Self {
         Self {
             broker_name: sent.queue.broker_name,
             queue_id: sent.queue.id,
@@ -113,7 +113,7 @@ impl fmt::Display for SendResult {
     }
 }
 
-async fn send_message(context: &Context<'_>) -> Result<(), Failure> {
+async fn send_message(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     let message = NewMessage {
         body: Bytes::copy_from_slice(context.required("p")?.as_bytes()),
@@ -122,11 +122,11 @@ async fn send_message(context: &Context<'_>) -> Result<(), Failure> {
         ..NewMessage::default()
     };
     if context.truth("m")? == Some(true) {
-        return Err(Failure::bad_value("m", "true", "false: this tool sends no traces"));
+        return Err(AdminError::bad_value("m", "true", "false: this tool sends no traces"));
     }
     let producer = Producer::new(&context.cluster, topic, PRODUCER_GROUP).await?;
     let sent = match (context.get("b"), context.number::<i32>("i")?) {
-        (None, Some(_)) => return Err(Failure::missing("b")),
+        (None, Some(_)) => return Err(AdminError::missing("b")),
         (Some(broker), queue_id) => {
             let queue = pick(&producer, broker, queue_id)?;
             producer.send(&message, Some(&queue)).await?
@@ -137,51 +137,51 @@ async fn send_message(context: &Context<'_>) -> Result<(), Failure> {
 }
 
 /// The queue with this id at `broker`, or its first queue.
-fn pick(producer: &Producer<'_>, broker: &str, id: Option<i32>) -> Result<Queue, Failure> {
-    let own: Vec<&Queue> =
+fn pick(producer: &Producer<'_>, broker: &str, id: Option<i32>) -> Result<RoutedQueue, AdminError> {
+    let own: Vec<&RoutedQueue> =
         producer.queues().iter().filter(|queue| queue.broker_name == broker).collect();
     let Some(first) = own.first() else {
-        return Err(Failure::other(format!("The broker[{broker}] not exist")));
+        return Err(AdminError::other(format!("The broker[{broker}] not exist")));
     };
     // The broker refuses an id out of range.
     let id = id.unwrap_or(first.id);
-    Ok(Queue { id, ..(*first).clone() })
+    Ok(RoutedQueue { id, ..(*first).clone() })
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Times {
-    sends: Vec<Time>,
+struct SendLatencyTable {
+    sends: Vec<SendLatency>,
     /// Milliseconds, without the first send because that also connects.
     average_rt: f64,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Time {
+struct SendLatency {
     broker_name: String,
     queue_id: i32,
     sent: bool,
     rt: u64,
 }
 
-impl fmt::Display for Times {
+impl fmt::Display for SendLatencyTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns =
             Columns("{#Broker Name:<32}  {#QID:<4}  {#Send Result:<20}    {#RT}");
         TABLE_COLUMNS.head(f)?;
-        for Time { broker_name, queue_id, sent, rt } in &self.sends {
+        for SendLatency { broker_name, queue_id, sent, rt } in &self.sends {
             TABLE_COLUMNS.row(f, &[&text::front(broker_name, 32), queue_id, sent, rt])?;
         }
         writeln!(f, "Avg RT: {:.2}", self.average_rt)
     }
 }
 
-async fn check_send(context: &Context<'_>) -> Result<(), Failure> {
+async fn check_send(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let amount = context.number::<u32>("a")?.unwrap_or(100);
     let message = message_of(context.number("s")?.unwrap_or(128));
     let producer = Producer::new(&context.cluster, context.required("t")?, PRODUCER_GROUP).await?;
-    let mut queues: Vec<&Queue> = producer.queues().iter().collect();
+    let mut queues: Vec<&RoutedQueue> = producer.queues().iter().collect();
     queues.sort();
     let mut sends = Vec::new();
     for turn in 0..amount as usize {
@@ -192,7 +192,7 @@ async fn check_send(context: &Context<'_>) -> Result<(), Failure> {
         if let Err(failure) = &result {
             context.complain(failure);
         }
-        sends.push(Time {
+        sends.push(SendLatency {
             broker_name: queue.broker_name.clone(),
             queue_id: queue.id,
             sent: result.is_ok(),
@@ -201,7 +201,7 @@ async fn check_send(context: &Context<'_>) -> Result<(), Failure> {
     }
     let later = sends.iter().skip(1).map(|send| send.rt).sum::<u64>();
     let average_rt = later as f64 / sends.len().saturating_sub(1).max(1) as f64;
-    context.print(&Times { sends, average_rt })
+    context.print(&SendLatencyTable { sends, average_rt })
 }
 
 fn message_of(size: u32) -> NewMessage {
@@ -209,7 +209,7 @@ fn message_of(size: u32) -> NewMessage {
 }
 
 /// Sends to the topic that has the name of the broker; every broker has one.
-async fn send_status(context: &Context<'_>) -> Result<(), Failure> {
+async fn send_status(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("b")?;
     let message = message_of(context.number("s")?.unwrap_or(128));
     let count = context.number::<u32>("c")?.unwrap_or(50);
@@ -229,7 +229,7 @@ async fn send_status(context: &Context<'_>) -> Result<(), Failure> {
 }
 
 /// Measures every broker of the clusters, again and again until the process is stopped.
-async fn cluster_times(context: &Context<'_>) -> Result<(), Failure> {
+async fn cluster_times(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let amount = context.number::<u32>("a")?.unwrap_or(100);
     let message = message_of(context.number("s")?.unwrap_or(128));
     let pause = Duration::from_secs(context.number("i")?.unwrap_or(10));

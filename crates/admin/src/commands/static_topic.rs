@@ -9,17 +9,19 @@ use skua_protocol::request::{GetTopicConfig, UpdateAndCreateStaticTopic};
 use skua_protocol::{Command, ResponseCode};
 
 use crate::client::route;
-use crate::command::{Context, Done, SubCommand};
-use crate::failure::{Failure, Role};
-use crate::options::{Entry, alternative, required, value};
-use crate::static_topic::{Kind, Part, Parts, Plan, empty_part};
+use crate::command::{CommandContext, SubCommand, SuccessMessage};
+use crate::failure::{AdminError, ServerRole};
+use crate::options::{OptionSpec, alternative, required, value};
+use crate::static_topic::{
+    MappingsByBroker, RemappingKind, RemappingPlan, TopicConfigAndMapping, empty_part,
+};
 use crate::{text, time};
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 
 /// Largest number of logical queues.
 const LOGICAL_QUEUES_MAX: i32 = 65_536;
 
-const TARGET_OPTIONS: Entry = Entry::OneOf(&[
+const TARGET_OPTIONS: OptionSpec = OptionSpec::OneOf(&[
     alternative("c", "clusters", "remapping static topic to clusters, comma separated"),
     alternative("b", "brokers", "remapping static topic to brokers, comma separated"),
 ]);
@@ -53,42 +55,42 @@ pub(crate) const REMAPPING_STATIC_TOPIC: SubCommand = SubCommand {
     run: |context| Box::pin(remap(context)),
 };
 
-async fn update(context: &Context<'_>) -> Result<(), Failure> {
-    let cluster = Brokers::ask(context).await?;
+async fn update(context: &CommandContext<'_>) -> Result<(), AdminError> {
+    let cluster = TopicBrokers::ask(context).await?;
     let topic = cluster.topic;
     let total = context.number::<i32>("qn")?.unwrap_or_default();
     if !(1..=LOGICAL_QUEUES_MAX).contains(&total) {
-        return Err(Failure::bad_value("qn", total.to_string(), "from 1 to 65536"));
+        return Err(AdminError::bad_value("qn", total.to_string(), "from 1 to 65536"));
     }
-    if let Some(plan) = planned(context, topic, Kind::CreateOrUpdate)? {
+    if let Some(plan) = planned(context, topic, RemappingKind::CreateOrUpdate)? {
         return cluster.carry_out(plan, context.required("mf")?).await;
     }
     let mut targets = cluster.targets()?;
     let parts = cluster.parts().await?;
-    let before = Plan::before(topic, &parts, now()).map_err(wrong)?;
+    let before = RemappingPlan::before(topic, &parts, now()).map_err(wrong)?;
     cluster.write(&before, "before", "old")?;
     targets.extend(parts.keys().cloned());
-    let plan = Plan::grow(topic, parts, total, &targets, now()).map_err(wrong)?;
+    let plan = RemappingPlan::grow(topic, parts, total, &targets, now()).map_err(wrong)?;
     let file = cluster.write(&plan, "after", "new")?;
     cluster.carry_out(plan, &file).await
 }
 
-async fn remap(context: &Context<'_>) -> Result<(), Failure> {
-    let cluster = Brokers::ask(context).await?;
+async fn remap(context: &CommandContext<'_>) -> Result<(), AdminError> {
+    let cluster = TopicBrokers::ask(context).await?;
     let topic = cluster.topic;
-    if let Some(plan) = planned(context, topic, Kind::Remapping)? {
+    if let Some(plan) = planned(context, topic, RemappingKind::Remapping)? {
         return cluster.carry_out(plan, context.required("mf")?).await;
     }
     let targets = cluster.targets()?;
     let parts = cluster.parts().await?;
     if parts.is_empty() {
-        return Err(Failure::other(format!(
+        return Err(AdminError::other(format!(
             "No topic route to do the remapping: no broker has {topic}"
         )));
     }
-    let before = Plan::before(topic, &parts, now()).map_err(wrong)?;
+    let before = RemappingPlan::before(topic, &parts, now()).map_err(wrong)?;
     cluster.write(&before, "before", "old")?;
-    let plan = Plan::remap(topic, parts, &targets, now()).map_err(wrong)?;
+    let plan = RemappingPlan::remap(topic, parts, &targets, now()).map_err(wrong)?;
     // Java's tool says "old" for this file too.
     let file = cluster.write(&plan, "after", "old")?;
     cluster.carry_out(plan, &file).await
@@ -98,52 +100,56 @@ fn now() -> i64 {
     time::now().0
 }
 
-fn wrong(cause: crate::static_topic::PlanError) -> Failure {
-    Failure::other(cause.to_string())
+fn wrong(cause: crate::static_topic::PlanError) -> AdminError {
+    AdminError::other(cause.to_string())
 }
 
 /// The plan in the file of `-mf`. Java's tool has this option but never reads the file.
-fn planned(context: &Context<'_>, topic: &str, kind: Kind) -> Result<Option<Plan>, Failure> {
+fn planned(
+    context: &CommandContext<'_>,
+    topic: &str,
+    kind: RemappingKind,
+) -> Result<Option<RemappingPlan>, AdminError> {
     if !context.has("mf") {
         return Ok(None);
     }
-    let plan: Plan = context.json_file("mf")?;
+    let plan: RemappingPlan = context.json_file("mf")?;
     plan.check(topic).map_err(wrong)?;
     if plan.kind != kind {
         let other = match kind {
-            Kind::CreateOrUpdate => REMAPPING_STATIC_TOPIC.name,
-            Kind::Remapping => UPDATE_STATIC_TOPIC.name,
+            RemappingKind::CreateOrUpdate => REMAPPING_STATIC_TOPIC.name,
+            RemappingKind::Remapping => UPDATE_STATIC_TOPIC.name,
         };
-        return Err(Failure::other(format!("the mapping in the file is for {other}")));
+        return Err(AdminError::other(format!("the mapping in the file is for {other}")));
     }
     Ok(Some(plan))
 }
 
 /// The topic, and the brokers that are registered with the name servers.
-struct Brokers<'c, 'a> {
-    context: &'c Context<'a>,
+struct TopicBrokers<'c, 'a> {
+    context: &'c CommandContext<'a>,
     info: ClusterInfo,
     topic: &'c str,
     force: bool,
 }
 
-impl<'c, 'a> Brokers<'c, 'a> {
-    async fn ask(context: &'c Context<'a>) -> Result<Self, Failure> {
+impl<'c, 'a> TopicBrokers<'c, 'a> {
+    async fn ask(context: &'c CommandContext<'a>) -> Result<Self, AdminError> {
         let topic = context.required("t")?;
         // The name becomes part of a file name.
         if topic.is_empty() || topic.contains(['/', '\\', '\0']) {
-            return Err(Failure::bad_value("t", topic, "a topic's name"));
+            return Err(AdminError::bad_value("t", topic, "a topic's name"));
         }
         let force = context.truth("fr")?.unwrap_or(false);
         let info = context.cluster.info().await?;
         if info.cluster_addr_table.is_empty() {
-            return Err(Failure::other("The Cluster info is empty: no broker is registered"));
+            return Err(AdminError::other("The Cluster info is empty: no broker is registered"));
         }
         Ok(Self { context, info, topic, force })
     }
 
     /// The brokers named by `-b` or in the clusters of `-c`.
-    fn targets(&self) -> Result<BTreeSet<String>, Failure> {
+    fn targets(&self) -> Result<BTreeSet<String>, AdminError> {
         let mut targets = BTreeSet::new();
         if let Some(names) = self.context.get("b") {
             targets.extend(text::list(names));
@@ -154,28 +160,28 @@ impl<'c, 'a> Brokers<'c, 'a> {
             }
         }
         if targets.is_empty() {
-            return Err(Failure::other("Find none brokers, do nothing"));
+            return Err(AdminError::other("Find none brokers, do nothing"));
         }
         targets.iter().try_for_each(|name| self.master(name).map(drop))?;
         Ok(targets)
     }
 
-    fn master(&self, name: &str) -> Result<&str, Failure> {
+    fn master(&self, name: &str) -> Result<&str, AdminError> {
         let broker = self.info.broker_addr_table.get(name);
         broker
             .and_then(route::master_addr)
-            .ok_or_else(|| Failure::other(format!("Can't find addr for broker {name}")))
+            .ok_or_else(|| AdminError::other(format!("Can't find addr for broker {name}")))
     }
 
     /// The topic's configuration and mapping at every broker that has it.
-    async fn parts(&self) -> Result<Parts, Failure> {
-        let mut parts = Parts::new();
+    async fn parts(&self) -> Result<MappingsByBroker, AdminError> {
+        let mut parts = MappingsByBroker::new();
         for name in self.info.broker_addr_table.keys() {
             let mut request = Command::request(&GetTopicConfig { topic: self.topic.into() });
             // Without this field Java's broker leaves out the mapping.
             request.fields.set("lo", "true");
             let answer = self.context.cluster.call(self.master(name)?, request).await?;
-            match answer.accepted(Role::Broker) {
+            match answer.accepted(ServerRole::Broker) {
                 Ok(answer) => {
                     parts.insert(name.to_string(), answer.json()?);
                 }
@@ -187,20 +193,20 @@ impl<'c, 'a> Brokers<'c, 'a> {
     }
 
     /// Writes a plan to a temporary file and prints its path.
-    fn write(&self, plan: &Plan, suffix: &str, which: &str) -> Result<String, Failure> {
+    fn write(&self, plan: &RemappingPlan, suffix: &str, which: &str) -> Result<String, AdminError> {
         let name = format!("{}-{}.{suffix}", self.topic, plan.epoch);
         let path = std::env::temp_dir().join(name).display().to_string();
         std::fs::write(&path, json::to_vec(plan))
-            .map_err(|cause| Failure::File { path: path.clone(), cause })?;
+            .map_err(|cause| AdminError::File { path: path.clone(), cause })?;
         let sentence = format!("The {which} mapping data is written to file {path}");
-        self.context.print(&Done::new(sentence).with("file", &*path))?;
+        self.context.print(&SuccessMessage::new(sentence).with("file", &*path))?;
         Ok(path)
     }
 
     /// Sends a plan to all brokers of the clusters concerned, also to those without queues of the
     /// topic, because every broker must know the mapping. If that fails half-way, the error tells
     /// how to continue from `file`.
-    async fn carry_out(&self, mut plan: Plan, file: &str) -> Result<(), Failure> {
+    async fn carry_out(&self, mut plan: RemappingPlan, file: &str) -> Result<(), AdminError> {
         let total = plan.broker_config_map.values().find_map(|part| part.mapping_detail.as_ref());
         let total = total.map_or(0, |mapping| mapping.total_queues.get());
         let parts = &mut plan.broker_config_map;
@@ -221,7 +227,7 @@ impl<'c, 'a> Brokers<'c, 'a> {
                 cause
             } else {
                 let told: Vec<String> = told.into_iter().collect();
-                Failure::other(format!(
+                AdminError::other(format!(
                     "{cause} (the new mapping has reached {} only: go on with the same command \
                      and -mf {file})",
                     told.join(", ")
@@ -230,7 +236,11 @@ impl<'c, 'a> Brokers<'c, 'a> {
         })
     }
 
-    async fn send(&self, mut plan: Plan, told: &mut BTreeSet<String>) -> Result<(), Failure> {
+    async fn send(
+        &self,
+        mut plan: RemappingPlan,
+        told: &mut BTreeSet<String>,
+    ) -> Result<(), AdminError> {
         // First the new leaders start to accept messages and the old ones stop. After that the ends
         // of the old queues no longer move, and the start offsets of the new ones can be decided.
         let (to, from) = (plan.broker_to_map_in.clone(), plan.broker_to_map_out.clone());
@@ -255,12 +265,12 @@ impl<'c, 'a> Brokers<'c, 'a> {
 
     async fn tell(
         &self,
-        plan: &Plan,
+        plan: &RemappingPlan,
         names: &BTreeSet<String>,
         told: &mut BTreeSet<String>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         for name in names {
-            let Some(Part { config, mapping_detail: Some(mapping) }) =
+            let Some(TopicConfigAndMapping { config, mapping_detail: Some(mapping) }) =
                 plan.broker_config_map.get(name)
             else {
                 continue;

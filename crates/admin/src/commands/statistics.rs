@@ -11,8 +11,8 @@ use skua_protocol::{Command, Millis};
 use super::consumer::consume_stats;
 use super::topic::{all_topics, groups_of};
 use crate::client::{self, route};
-use crate::command::{Context, SubCommand};
-use crate::failure::{Failure, Role};
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::{AdminError, ServerRole};
 use crate::options::{flag, required, value};
 use crate::text::{self, Columns};
 use crate::time;
@@ -54,14 +54,14 @@ pub(crate) const STATS_ALL: SubCommand = SubCommand {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Lags {
-    queues: Vec<Lag>,
+struct QueueLagTable {
+    queues: Vec<QueueLag>,
     total_diff: i64,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Lag {
+struct QueueLag {
     group: String,
     #[serde(flatten)]
     queue: MessageQueue,
@@ -71,7 +71,7 @@ struct Lag {
     last_timestamp: i64,
 }
 
-impl fmt::Display for Lags {
+impl fmt::Display for QueueLagTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns = Columns(
             "{#Topic:<64}  {#Group:<64}  {#Broker Name:<32}  {#QID:<4}  {#Broker Offset:<20}  {#Consumer Offset:<20}  {#Diff:<20}  {#LastTime}",
@@ -96,20 +96,20 @@ impl fmt::Display for Lags {
     }
 }
 
-async fn broker_consume_stats(context: &Context<'_>) -> Result<(), Failure> {
+async fn broker_consume_stats(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let header = GetBrokerConsumeStats { is_order: context.truth("o")?.unwrap_or(false) };
     let level = context.number::<i64>("l")?.unwrap_or(0);
     let timeout = context.number("t")?.map_or(CONSUME_STATS_TIMEOUT, Duration::from_millis);
     let addr = context.required("b")?;
     let answer = context.cluster.call_within(addr, Command::request(&header), timeout).await?;
-    let stats: BrokerConsumeStats = answer.accepted(Role::Broker)?.json()?;
+    let stats: BrokerConsumeStats = answer.accepted(ServerRole::Broker)?.json()?;
     let mut queues = Vec::new();
     for (group, tables) in stats.consume_stats_list.into_iter().flatten() {
         for (queue, offsets) in tables.into_iter().flat_map(|table| table.offset_table) {
             let diff = offsets.broker_offset - offsets.consumer_offset;
             // Like Java, leave out queues that were never consumed.
             if diff >= level && offsets.last_timestamp > 0 {
-                queues.push(Lag {
+                queues.push(QueueLag {
                     group: group.clone(),
                     queue,
                     broker_offset: offsets.broker_offset,
@@ -120,16 +120,16 @@ async fn broker_consume_stats(context: &Context<'_>) -> Result<(), Failure> {
             }
         }
     }
-    context.print(&Lags { queues, total_diff: stats.total_diff })
+    context.print(&QueueLagTable { queues, total_diff: stats.total_diff })
 }
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Rates(Vec<Rate>);
+struct TopicRateTable(Vec<TopicRate>);
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Rate {
+struct TopicRate {
     topic: String,
     /// `None` if the topic has no consumer group.
     group: Option<String>,
@@ -140,7 +140,7 @@ struct Rate {
     out_24_hours: i64,
 }
 
-impl fmt::Display for Rates {
+impl fmt::Display for TopicRateTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const TABLE_COLUMNS: Columns = Columns(
             "{#Topic:<64}  {#Consumer Group:<64} {#Accumulation:>12} {#InTPS:>11} {#OutTPS:>11} {#InMsg24Hour:>14} {#OutMsg24Hour:>14}",
@@ -160,7 +160,7 @@ impl fmt::Display for Rates {
     }
 }
 
-async fn stats_all(context: &Context<'_>) -> Result<(), Failure> {
+async fn stats_all(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let mut topics = all_topics(&context.cluster).await?;
     topics.retain(|topic| !is_of_group(topic));
     if let Some(only) = context.get("t") {
@@ -178,10 +178,10 @@ async fn stats_all(context: &Context<'_>) -> Result<(), Failure> {
     if context.has("a") {
         rates.retain(|rate| rate.in_24_hours > 0 || rate.out_24_hours > 0);
     }
-    context.print(&Rates(rates))
+    context.print(&TopicRateTable(rates))
 }
 
-async fn rates_of(context: &Context<'_>, topic: &str) -> Result<Vec<Rate>, Failure> {
+async fn rates_of(context: &CommandContext<'_>, topic: &str) -> Result<Vec<TopicRate>, AdminError> {
     let route = context.cluster.route(topic).await?;
     let masters: Vec<&str> = route.broker_datas.iter().filter_map(route::master_addr).collect();
     let (in_tps, in_24_hours) = counted(context, &masters, "TOPIC_PUT_NUMS", topic).await;
@@ -196,7 +196,7 @@ async fn rates_of(context: &Context<'_>, topic: &str) -> Result<Vec<Rate>, Failu
             .values()
             .map(|offsets| offsets.broker_offset - offsets.consumer_offset)
             .sum();
-        rates.push(Rate {
+        rates.push(TopicRate {
             topic: topic.to_owned(),
             group: Some(group),
             accumulation: lag.max(0),
@@ -207,14 +207,24 @@ async fn rates_of(context: &Context<'_>, topic: &str) -> Result<Vec<Rate>, Failu
         });
     }
     if rates.is_empty() {
-        rates.push(Rate { topic: topic.to_owned(), in_tps, in_24_hours, ..Rate::default() });
+        rates.push(TopicRate {
+            topic: topic.to_owned(),
+            in_tps,
+            in_24_hours,
+            ..TopicRate::default()
+        });
     }
     Ok(rates)
 }
 
 /// The rate of the last minute and the count of the last day, summed over all brokers. A broker
 /// refuses the request while its counter is zero.
-async fn counted(context: &Context<'_>, masters: &[&str], name: &str, key: &str) -> (f64, i64) {
+async fn counted(
+    context: &CommandContext<'_>,
+    masters: &[&str],
+    name: &str,
+    key: &str,
+) -> (f64, i64) {
     let (mut tps, mut sum) = (0.0, 0);
     for addr in masters {
         let stats = broker_stats(context, addr, name, key).await.unwrap_or_default();
@@ -226,11 +236,11 @@ async fn counted(context: &Context<'_>, masters: &[&str], name: &str, key: &str)
 
 /// One counter of a broker.
 pub(crate) async fn broker_stats(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     addr: &str,
     name: &str,
     key: &str,
-) -> Result<BrokerStats, Failure> {
+) -> Result<BrokerStats, AdminError> {
     let header = ViewBrokerStatsData { stats_name: name.into(), stats_key: key.into() };
     context.cluster.broker(addr, &header).await?.json()
 }

@@ -17,9 +17,9 @@ use skua_protocol::request::{
 
 use super::kv;
 use crate::client::{self, route};
-use crate::command::{Context, Done, OnRefusal, SubCommand};
-use crate::failure::Failure;
-use crate::options::{Entry, alternative, flag, required, value};
+use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
+use crate::failure::AdminError;
+use crate::options::{OptionSpec, alternative, flag, required, value};
 use crate::text;
 use skua_protocol::names::is_of_group;
 
@@ -32,7 +32,7 @@ pub(crate) const UPDATE_TOPIC: SubCommand = SubCommand {
         "writeQueueNums attributes.* orderConf",
     ],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "create topic to which broker"),
             alternative("c", "clusterName", "create topic to which cluster"),
         ]),
@@ -54,7 +54,7 @@ pub(crate) const UPDATE_TOPIC_LIST: SubCommand = SubCommand {
     example: "-c DefaultCluster -f topics.json",
     answer: &["done brokerAddr"],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "create topic to which broker"),
             alternative("c", "clusterName", "create topic to which cluster"),
         ]),
@@ -72,7 +72,7 @@ pub(crate) const UPDATE_TOPIC_PERM: SubCommand = SubCommand {
         "topicSysFlag writeQueueNums attributes.*",
     ],
     options: &[
-        Entry::OneOf(&[
+        OptionSpec::OneOf(&[
             alternative("b", "brokerAddr", "create topic to which broker"),
             alternative("c", "clusterName", "create topic to which cluster"),
         ]),
@@ -114,14 +114,14 @@ pub(crate) const TOPIC_CLUSTER_LIST: SubCommand = SubCommand {
 
 /// A topic's configuration as Java prints it.
 #[derive(Serialize)]
-struct Printed<'a> {
+struct TopicConfigOutput<'a> {
     #[serde(flatten)]
     config: &'a TopicConfig,
     #[serde(skip)]
     end: &'static str,
 }
 
-impl fmt::Display for Printed<'_> {
+impl fmt::Display for TopicConfigOutput<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { config, end } = self;
         writeln!(
@@ -140,7 +140,7 @@ impl fmt::Display for Printed<'_> {
 }
 
 /// Reads `+a=b,+c=d,-e`.
-pub(crate) fn attributes(text: &str) -> Result<BTreeMap<String, String>, Failure> {
+pub(crate) fn attributes(text: &str) -> Result<BTreeMap<String, String>, AdminError> {
     let mut attributes = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (name, value, sign) = match part.split_once('=') {
@@ -151,20 +151,20 @@ pub(crate) fn attributes(text: &str) -> Result<BTreeMap<String, String>, Failure
             name.len() > 1 && name.starts_with(sign) && (sign == '-' || !value.is_empty());
         if !well_formed || attributes.insert(name.to_owned(), value.to_owned()).is_some() {
             let accepted = "+name=value or -name, each name once";
-            return Err(Failure::bad_value("a", part, accepted));
+            return Err(AdminError::bad_value("a", part, accepted));
         }
     }
     Ok(attributes)
 }
 
 /// The permission of option `-p`: the sum of 4 (read), 2 (write) and 1 (inherit).
-fn perm(context: &Context<'_>) -> Result<Option<i32>, Failure> {
+fn perm(context: &CommandContext<'_>) -> Result<Option<i32>, AdminError> {
     context.parsed("p", "a permission: 2 (W), 4 (R) or 6 (RW)", |text| {
         text.parse().ok().filter(|perm| (0..8).contains(perm))
     })
 }
 
-async fn update_topic(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_topic(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let order = context.truth("o")?.unwrap_or(false);
     let unit = context.truth("u")?.unwrap_or(false);
     let has_unit_sub = context.truth("s")?.unwrap_or(false);
@@ -181,13 +181,13 @@ async fn update_topic(context: &Context<'_>) -> Result<(), Failure> {
     for addr in context.masters().await? {
         context.cluster.put_topic(&addr, &topic).await?;
         let sentence = format!("create topic to {addr} success.");
-        context.print(&Done::new(sentence).with("brokerAddr", addr))?;
+        context.print(&SuccessMessage::new(sentence).with("brokerAddr", addr))?;
     }
     if order {
         set_order(context, &topic).await?;
     }
     traps(&topic).for_each(|trap| context.warn(trap));
-    context.print(&Printed { config: &topic, end: "" })
+    context.print(&TopicConfigOutput { config: &topic, end: "" })
 }
 
 /// Warnings about settings that brokers accept, but that seldom do what people want.
@@ -203,18 +203,18 @@ fn traps(topic: &TopicConfig) -> impl Iterator<Item = &'static str> {
     traps.into_iter().filter_map(|(applies, text)| applies.then_some(text))
 }
 
-async fn update_topic_list(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_topic_list(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topics: Vec<TopicConfig> = context.json_file("f")?;
     let body = json::to_vec(&TopicConfigList { topic_config_list: topics });
     let (addrs, header) = (context.masters().await?, UpdateAndCreateTopicList {});
     let sentence = |addr: &str| {
         format!("submit batch of topic config to {addr} success, please check the result later.")
     };
-    context.change(addrs, OnRefusal::Stop, &header, body, sentence).await
+    context.change(addrs, ErrorPolicy::Stop, &header, body, sentence).await
 }
 
 /// Tells the name servers how many queues of an ordered topic each broker has.
-async fn set_order(context: &Context<'_>, topic: &TopicConfig) -> Result<(), Failure> {
+async fn set_order(context: &CommandContext<'_>, topic: &TopicConfig) -> Result<(), AdminError> {
     let info = context.cluster.info().await?;
     let queues = topic.write_queue_nums;
     let (what, order_conf) = match (context.get("b"), context.get("c")) {
@@ -237,7 +237,7 @@ async fn set_order(context: &Context<'_>, topic: &TopicConfig) -> Result<(), Fai
         }
     };
     let sentence = format!("set {what} orderConf. isOrder=true, orderConf=[{order_conf}]");
-    context.print(&Done::new(sentence).with("orderConf", order_conf))
+    context.print(&SuccessMessage::new(sentence).with("orderConf", order_conf))
 }
 
 /// The list `before` with `entry` in place of the entry of `broker`.
@@ -251,7 +251,7 @@ pub(crate) fn merge_order(before: &str, broker: &str, entry: &str) -> String {
     entries.into_values().collect::<Vec<_>>().join(";")
 }
 
-async fn update_topic_perm(context: &Context<'_>) -> Result<(), Failure> {
+async fn update_topic_perm(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let name = context.required("t")?;
     let perm = perm(context)?.unwrap_or_default();
     let route = context.cluster.route(name).await?;
@@ -260,7 +260,7 @@ async fn update_topic_perm(context: &Context<'_>) -> Result<(), Failure> {
             .queue_datas
             .iter()
             .find(|data| broker_name.is_none_or(|name| data.broker_name == name))
-            .ok_or_else(|| Failure::other(format!("the route of {name} names no queues")))?;
+            .ok_or_else(|| AdminError::other(format!("the route of {name} names no queues")))?;
         let topic = TopicConfig {
             topic_name: name.to_owned(),
             read_queue_nums: data.read_queue_nums,
@@ -269,10 +269,10 @@ async fn update_topic_perm(context: &Context<'_>) -> Result<(), Failure> {
             topic_sys_flag: data.topic_sys_flag,
             ..Default::default()
         };
-        Ok::<_, Failure>((topic, data.perm))
+        Ok::<_, AdminError>((topic, data.perm))
     };
     let changed = |old: i32, addr: &str| {
-        Done::new(format!("update topic perm from {old} to {perm} in {addr} success."))
+        SuccessMessage::new(format!("update topic perm from {old} to {perm} in {addr} success."))
             .with("brokerAddr", addr)
             .with("from", old)
             .with("to", perm)
@@ -283,15 +283,15 @@ async fn update_topic_perm(context: &Context<'_>) -> Result<(), Failure> {
             .iter()
             .find(|broker| route::master_addr(broker) == Some(addr))
             .ok_or_else(|| {
-                Failure::other(format!("{addr} is not the master of a broker with topic {name}"))
+                AdminError::other(format!("{addr} is not the master of a broker with topic {name}"))
             })?;
         let (topic, old) = topic_of(Some(&broker.broker_name))?;
         if old == perm {
-            return context.print(&Done::new("new perm equals to the old one!"));
+            return context.print(&SuccessMessage::new("new perm equals to the old one!"));
         }
         context.cluster.put_topic(addr, &topic).await?;
         context.print(&changed(old, addr))?;
-        return context.print(&Printed { config: &topic, end: "." });
+        return context.print(&TopicConfigOutput { config: &topic, end: "." });
     }
     let (topic, old) = topic_of(None)?;
     for addr in context.masters().await? {
@@ -301,22 +301,22 @@ async fn update_topic_perm(context: &Context<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn delete_topic(context: &Context<'_>) -> Result<(), Failure> {
+async fn delete_topic(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     let cluster = context.required("c")?;
     delete(&context.cluster, topic, cluster).await?;
     let sentence = format!("delete topic [{topic}] from cluster [{cluster}] success.");
-    context.print(&Done::new(sentence).with("topic", topic).with("cluster", cluster))?;
+    context.print(&SuccessMessage::new(sentence).with("topic", topic).with("cluster", cluster))?;
     let sentence = format!("delete topic [{topic}] from NameServer success.");
-    context.print(&Done::new(sentence).with("topic", topic))
+    context.print(&SuccessMessage::new(sentence).with("topic", topic))
 }
 
 /// Deletes `topic` from every master of `cluster`, then from the name servers.
 pub(crate) async fn delete(
-    servers: &client::Cluster,
+    servers: &client::ClusterClient,
     topic: &str,
     cluster: &str,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let info = servers.info().await?;
     for addr in route::masters_of(&info, cluster)? {
         servers.broker(&addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
@@ -328,19 +328,19 @@ pub(crate) async fn delete(
 /// One line for each topic and each of its consumer groups.
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Readers(Vec<Reader>);
+struct TopicGroupTable(Vec<TopicGroupRow>);
 
 #[derive(Serialize)]
-struct Reader {
+struct TopicGroupRow {
     cluster: String,
     topic: String,
     group: Option<String>,
 }
 
-impl fmt::Display for Readers {
+impl fmt::Display for TopicGroupTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:<20}  {:<48}  {:<48}", "#Cluster Name", "#Topic", "#Consumer Group")?;
-        self.0.iter().try_for_each(|Reader { cluster, topic, group }| {
+        self.0.iter().try_for_each(|TopicGroupRow { cluster, topic, group }| {
             writeln!(
                 f,
                 "{:<20}  {:<64}  {:<64}",
@@ -352,12 +352,12 @@ impl fmt::Display for Readers {
     }
 }
 
-pub(crate) async fn all_topics(cluster: &client::Cluster) -> Result<Vec<String>, Failure> {
+pub(crate) async fn all_topics(cluster: &client::ClusterClient) -> Result<Vec<String>, AdminError> {
     let list: TopicList = cluster.namesrv(&GetAllTopicListFromNameServer {}).await?.json()?;
     Ok(list.topic_list.iter().map(ToString::to_string).collect())
 }
 
-async fn topic_list(context: &Context<'_>) -> Result<(), Failure> {
+async fn topic_list(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topics = all_topics(&context.cluster).await?;
     if !context.has("c") {
         return context.show(json!({"topics": topics}), text::lines(&topics));
@@ -376,24 +376,24 @@ async fn topic_list(context: &Context<'_>) -> Result<(), Failure> {
             }
         };
         if groups.is_empty() {
-            rows.push(Reader { cluster, topic, group: None });
+            rows.push(TopicGroupRow { cluster, topic, group: None });
         } else {
-            rows.extend(groups.into_iter().map(|group| Reader {
+            rows.extend(groups.into_iter().map(|group| TopicGroupRow {
                 cluster: cluster.clone(),
                 topic: topic.clone(),
                 group: Some(group),
             }));
         }
     }
-    context.print(&Readers(rows))
+    context.print(&TopicGroupTable(rows))
 }
 
 /// The cluster of a topic, and its consumer groups.
 async fn readers(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     info: &ClusterInfo,
     topic: &str,
-) -> Result<(String, Vec<String>), Failure> {
+) -> Result<(String, Vec<String>), AdminError> {
     let route = context.cluster.route(topic).await?;
     let cluster = route
         .broker_datas
@@ -410,10 +410,10 @@ async fn readers(
 
 /// The consumer groups of `topic`, from all brokers of its route.
 pub(crate) async fn groups_of(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     route: &RouteData,
     topic: &str,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, AdminError> {
     let mut groups = Vec::new();
     for addr in route::broker_addrs(route) {
         for group in context.cluster.readers(&addr, topic).await? {
@@ -425,7 +425,7 @@ pub(crate) async fn groups_of(
     Ok(groups)
 }
 
-async fn topic_cluster_list(context: &Context<'_>) -> Result<(), Failure> {
+async fn topic_cluster_list(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     let route = context.cluster.route(topic).await?;
     let info = context.cluster.info().await?;

@@ -9,8 +9,8 @@ use skua_protocol::record::Message;
 use skua_protocol::request::QueryMessage;
 
 use super::message;
-use crate::command::{Context, SubCommand};
-use crate::failure::Failure;
+use crate::command::{CommandContext, SubCommand};
+use crate::failure::AdminError;
 use crate::message::plain_body;
 use crate::options::{required, value};
 use crate::text::Columns;
@@ -38,7 +38,7 @@ pub(crate) const QUERY_MSG_TRACE_BY_ID: SubCommand = SubCommand {
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Trace {
+pub(crate) struct MessageTrace {
     sent: bool,
     group: String,
     client_host: String,
@@ -49,18 +49,18 @@ pub(crate) struct Trace {
 }
 
 /// The records about message `id` in one trace message, without broken ones.
-pub(crate) fn traces(text: &str, id: &str, host: &str) -> Vec<Trace> {
+pub(crate) fn traces(text: &str, id: &str, host: &str) -> Vec<MessageTrace> {
     text.split(RECORD_SEPARATOR).filter_map(|record| trace(record, id, host)).collect()
 }
 
-fn trace(record: &str, id: &str, host: &str) -> Option<Trace> {
+fn trace(record: &str, id: &str, host: &str) -> Option<MessageTrace> {
     let fields: Vec<&str> = record.split(FIELD_SEPARATOR).collect();
     let number = |index: usize| fields.get(index).and_then(|field| field.parse::<i64>().ok());
     let text = |index: usize| fields.get(index).copied().unwrap_or_default().to_owned();
     let client_host = host.to_owned();
     match *fields.first()? {
         // Clients of 4.x leave out the field before the result.
-        "Pub" if fields.get(5) == Some(&id) => Some(Trace {
+        "Pub" if fields.get(5) == Some(&id) => Some(MessageTrace {
             sent: true,
             group: text(3),
             client_host,
@@ -68,7 +68,7 @@ fn trace(record: &str, id: &str, host: &str) -> Option<Trace> {
             cost: number(10)?,
             success: text(if fields.len() == 13 { 12 } else { 13 }) == "true",
         }),
-        "SubAfter" if fields.get(2) == Some(&id) => Some(Trace {
+        "SubAfter" if fields.get(2) == Some(&id) => Some(MessageTrace {
             sent: false,
             group: text(8),
             client_host,
@@ -82,9 +82,9 @@ fn trace(record: &str, id: &str, host: &str) -> Option<Trace> {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-struct Traces(Vec<Trace>);
+struct MessageTraces(Vec<MessageTrace>);
 
-impl fmt::Display for Traces {
+impl fmt::Display for MessageTraces {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Java has other titles for producers and for consumers.
         const SENT_COLUMNS: Columns = Columns(
@@ -93,12 +93,12 @@ impl fmt::Display for Traces {
         const CONSUMED_COLUMNS: Columns = Columns(
             "{#Type:<10} {#ConsumerGroup:<20} {#ClientHost:<20} {#ConsumerTime:<20} {#CostTimes:<10} {#Status:<10}",
         );
-        let line = |f: &mut fmt::Formatter<'_>, kind: &str, trace: &Trace| {
+        let line = |f: &mut fmt::Formatter<'_>, kind: &str, trace: &MessageTrace| {
             let (time, cost) = (time::to_second(Millis(trace.time)), format!("{}ms", trace.cost));
             let status = if trace.success { "success" } else { "failed" };
             SENT_COLUMNS.row(f, &[&kind, &trace.group, &trace.client_host, &time, &cost, &status])
         };
-        let mut groups: BTreeMap<&str, Vec<&Trace>> = BTreeMap::new();
+        let mut groups: BTreeMap<&str, Vec<&MessageTrace>> = BTreeMap::new();
         for trace in &self.0 {
             if trace.sent {
                 SENT_COLUMNS.head(f)?;
@@ -117,7 +117,7 @@ impl fmt::Display for Traces {
     }
 }
 
-async fn query_trace(context: &Context<'_>) -> Result<(), Failure> {
+async fn query_trace(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let id = context.required("i")?;
     let topic = context.get("t").unwrap_or(TRACE_TOPIC);
     let header = QueryMessage {
@@ -133,7 +133,7 @@ async fn query_trace(context: &Context<'_>) -> Result<(), Failure> {
         let body = plain_body(message).unwrap_or_else(|_| message.body.clone());
         traces(&String::from_utf8_lossy(&body), id, &message.born_host.ip().to_string())
     });
-    context.print(&Traces(found.collect()))
+    context.print(&MessageTraces(found.collect()))
 }
 
 #[cfg(test)]
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(found.len(), 2);
         assert_eq!((found[0].group.as_str(), found[0].cost, found[0].success), ("PG", 12, true));
         assert_eq!((found[1].group.as_str(), found[1].cost, found[1].success), ("CG", 7, false));
-        let printed = Traces(found).to_string();
+        let printed = MessageTraces(found).to_string();
         let rows: Vec<&str> = printed.lines().collect();
         assert_eq!(rows.len(), 6, "{printed}");
         assert!(

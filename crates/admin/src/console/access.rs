@@ -4,39 +4,42 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use skua_protocol::body::UserInfo;
 
-use super::Deletion;
-use crate::access::{self, Access, Rule};
-use crate::client::Cluster;
-use crate::failure::Failure;
+use super::DeleteRequest;
+use crate::access::{self, AclRule, ClusterAcl};
+use crate::client::ClusterClient;
+use crate::failure::AdminError;
 
-pub(crate) async fn show(cluster: &Cluster, name: &str) -> Result<Value, Failure> {
-    Ok(json!(Access::read(cluster, name).await?))
+pub(crate) async fn show(cluster: &ClusterClient, name: &str) -> Result<Value, AdminError> {
+    Ok(json!(ClusterAcl::read(cluster, name).await?))
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Change {
+pub(crate) struct AclChangeRequest {
     cluster: String,
     #[serde(flatten)]
-    what: What,
+    what: AclAction,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum What {
+enum AclAction {
     CreateUser(UserInfo),
     ChangeUser(UserInfo),
-    DeleteUser(Deletion),
-    PutRule(Rule),
-    DeleteRule(Rule),
+    DeleteUser(DeleteRequest),
+    PutRule(AclRule),
+    DeleteRule(AclRule),
 }
 
-pub(crate) async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
+pub(crate) async fn change(
+    cluster: &ClusterClient,
+    change: AclChangeRequest,
+) -> Result<Value, AdminError> {
     let what = match change.what {
-        What::CreateUser(user) => access::Change::CreateUser(user),
-        What::ChangeUser(user) => access::Change::AlterUser(user),
-        What::DeleteUser(user) => access::Change::DeleteUser(user.confirmed()?.to_owned()),
-        What::PutRule(rule) => access::Change::PutRule(rule),
-        What::DeleteRule(rule) => access::Change::DeleteRule(rule),
+        AclAction::CreateUser(user) => access::AclChange::CreateUser(user),
+        AclAction::ChangeUser(user) => access::AclChange::AlterUser(user),
+        AclAction::DeleteUser(user) => access::AclChange::DeleteUser(user.confirmed()?.to_owned()),
+        AclAction::PutRule(rule) => access::AclChange::PutRule(rule),
+        AclAction::DeleteRule(rule) => access::AclChange::DeleteRule(rule),
     };
     what.apply(cluster, &change.cluster).await?;
     Ok(json!({}))

@@ -10,10 +10,10 @@ use skua_protocol::body::BrokerData;
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl};
 
 use super::lists::{paged, search};
-use super::{Asked, changed_meanwhile};
+use super::{QueryParams, changed_meanwhile};
 use crate::changes::{self, AuditEntry};
-use crate::client::{self, Cluster, route};
-use crate::failure::{Failure, Role};
+use crate::client::{self, ClusterClient, route};
+use crate::failure::{AdminError, ServerRole};
 use crate::raft;
 
 /// Longest wait for a change of roles. An HTTP connection may be closed after a minute.
@@ -27,25 +27,28 @@ const AUDIT_MERGE_WINDOW_MS: u64 = 10_000;
 
 /// Status and configuration of a broker. The address must be registered, because a visitor, or a
 /// page that abuses the visitor's browser, must not make this process connect anywhere else.
-pub(crate) async fn show(cluster: &Cluster, addr: &str) -> Result<Value, Failure> {
+pub(crate) async fn show(cluster: &ClusterClient, addr: &str) -> Result<Value, AdminError> {
     route::broker_name_of(&cluster.info().await?, addr)?;
     let (status, config) = (cluster.runtime(addr).await?, cluster.broker_config(addr).await?);
     Ok(json!({ "status": status, "config": config }))
 }
 
-async fn registered(cluster: &Cluster, name: &str) -> Result<BrokerData, Failure> {
+async fn registered(cluster: &ClusterClient, name: &str) -> Result<BrokerData, AdminError> {
     let found = cluster.info().await?.broker_addr_table.remove(name);
-    found.ok_or_else(|| Failure::other(format!("broker {name} is not registered")))
+    found.ok_or_else(|| AdminError::other(format!("broker {name} is not registered")))
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Switch {
+pub(crate) struct SwitchMasterRequest {
     name: String,
     /// The address of the slave.
     to: String,
 }
 
-pub(crate) async fn switch(cluster: &Cluster, switch: Switch) -> Result<Value, Failure> {
+pub(crate) async fn switch(
+    cluster: &ClusterClient,
+    switch: SwitchMasterRequest,
+) -> Result<Value, AdminError> {
     let broker = registered(cluster, &switch.name).await?;
     let slave = broker.broker_addrs.iter().find(|(id, addr)| **id > 0 && **addr == switch.to);
     let (Some(master), Some((&broker_id, _))) = (route::master_addr(&broker), slave) else {
@@ -59,22 +62,22 @@ pub(crate) async fn switch(cluster: &Cluster, switch: Switch) -> Result<Value, F
         ..HandOver::default()
     };
     let answer = cluster.call_within(master, Command::request(&header), SWITCH_TIMEOUT).await?;
-    let done: HandOverResponse = answer.accepted(Role::Broker)?.header()?;
+    let done: HandOverResponse = answer.accepted(ServerRole::Broker)?.header()?;
     Ok(json!({ "waitedMillis": done.waited_millis }))
 }
 
 /// The address and the status of the leader of a Raft group.
-async fn leader(cluster: &Cluster, name: &str) -> Result<(String, Value), Failure> {
+async fn leader(cluster: &ClusterClient, name: &str) -> Result<(String, Value), AdminError> {
     let addrs: Vec<_> = registered(cluster, name).await?.broker_addrs.into_values().collect();
     raft::look(cluster, &addrs).await
 }
 
-pub(crate) async fn members(cluster: &Cluster, name: &str) -> Result<Value, Failure> {
+pub(crate) async fn members(cluster: &ClusterClient, name: &str) -> Result<Value, AdminError> {
     Ok(leader(cluster, name).await?.1)
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Membership {
+pub(crate) struct MembershipRequest {
     name: String,
     /// `transfer`, `add` or `remove`.
     action: String,
@@ -83,17 +86,20 @@ pub(crate) struct Membership {
 }
 
 pub(crate) async fn change_members(
-    cluster: &Cluster,
-    change: Membership,
-) -> Result<Value, Failure> {
-    let Membership { name, action, member, address } = change;
+    cluster: &ClusterClient,
+    change: MembershipRequest,
+) -> Result<Value, AdminError> {
+    let MembershipRequest { name, action, member, address } = change;
     let address = address.map(Into::into);
     let header = RaftControl { action: action.into(), id: Some(member), address };
     raft::control(cluster, &leader(cluster, &name).await?.0, header, SWITCH_TIMEOUT).await
 }
 
 /// The audit logs of all brokers as one list, the newest change first.
-pub(crate) async fn changes(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
+pub(crate) async fn changes(
+    cluster: &ClusterClient,
+    asked: &QueryParams,
+) -> Result<Value, AdminError> {
     let info = cluster.info().await?;
     let addrs = info.broker_addr_table.values().flat_map(|broker| broker.broker_addrs.values());
     let logs = addrs
@@ -136,6 +142,6 @@ pub(crate) async fn changes(cluster: &Cluster, asked: &Asked) -> Result<Value, F
         row["brokers"] = json!(brokers);
         row
     });
-    page["missing"] = failures.iter().map(Failure::to_string).collect();
+    page["missing"] = failures.iter().map(AdminError::to_string).collect();
     Ok(page)
 }

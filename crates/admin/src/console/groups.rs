@@ -12,17 +12,17 @@ use skua_protocol::names;
 use skua_protocol::request::{QueryConsumeTimeSpan, SkipMessage};
 
 use super::lists::group_row;
-use super::metrics::Group;
-use super::{Asked, Deletion, Seen, changed_meanwhile, leading, topics};
-use crate::client::{Cluster, several};
-use crate::failure::Failure;
+use super::metrics::GroupMetrics;
+use super::{DeleteRequest, LatestMeasurements, QueryParams, changed_meanwhile, leading, topics};
+use crate::client::{ClusterClient, several};
+use crate::failure::AdminError;
 use crate::groups::{self, configs};
-use crate::offsets::{self, Move, between};
+use crate::offsets::{self, OffsetResetEffect, between};
 use crate::survey::subscriptions::{CLIENT_QUERY_TIMEOUT, filters, running};
 use crate::{stored, text, time};
 
 /// One address of each broker, except those of `without`.
-async fn brokers(cluster: &Cluster, without: &[String]) -> Result<Vec<String>, Failure> {
+async fn brokers(cluster: &ClusterClient, without: &[String]) -> Result<Vec<String>, AdminError> {
     let info = cluster.info().await?;
     let asked = leading(&info).into_iter().filter(|of| !without.iter().any(|name| name == of.0));
     Ok(asked.map(|(_, addr)| addr.to_owned()).collect())
@@ -30,20 +30,24 @@ async fn brokers(cluster: &Cluster, without: &[String]) -> Result<Vec<String>, F
 
 /// As [`configs`] at all brokers, but never empty.
 async fn existing(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     name: &str,
-) -> Result<Vec<(String, SubscriptionGroupConfig)>, Failure> {
+) -> Result<Vec<(String, SubscriptionGroupConfig)>, AdminError> {
     let found = configs(cluster, &brokers(cluster, &[]).await?, name).await?;
     if found.is_empty() {
-        Err(Failure::other(format!("no broker has the group {name}")))
+        Err(AdminError::other(format!("no broker has the group {name}")))
     } else {
         Ok(found)
     }
 }
 
-pub(crate) async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, Failure> {
+pub(crate) async fn show(
+    cluster: &ClusterClient,
+    seen: &LatestMeasurements,
+    name: &str,
+) -> Result<Value, AdminError> {
     let metrics = &seen.metrics;
-    let mut new = Group::default();
+    let mut new = GroupMetrics::default();
     let group = match metrics.groups.get(name) {
         Some(group) => group,
         None => {
@@ -83,13 +87,13 @@ pub(crate) async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<V
         "times": metrics.history.times(),
         "queues": queues.collect::<Vec<_>>(),
         "rates": rates.collect::<BTreeMap<_, _>>(),
-        "settings": Settings::of(&group.config),
+        "settings": GroupSettings::of(&group.config),
     }))
 }
 
 /// The age of the oldest message that waits for a group, in milliseconds.
 async fn oldest_waiting(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addrs: &[String],
     group: &str,
     stats: &ConsumeStats,
@@ -109,7 +113,11 @@ async fn oldest_waiting(
 }
 
 /// Asks each client for its subscriptions, because a broker knows only the newest of a group.
-pub(crate) async fn clients(cluster: &Cluster, seen: &Seen, group: &str) -> Result<Value, Failure> {
+pub(crate) async fn clients(
+    cluster: &ClusterClient,
+    seen: &LatestMeasurements,
+    group: &str,
+) -> Result<Value, AdminError> {
     let mut clients = BTreeMap::new();
     for addr in brokers(cluster, &seen.metrics.without).await? {
         for client in cluster.consumers(&addr, group).await?.connection_set {
@@ -150,7 +158,10 @@ pub(crate) async fn clients(cluster: &Cluster, seen: &Seen, group: &str) -> Resu
     Ok(rows.into())
 }
 
-pub(crate) async fn stack(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
+pub(crate) async fn stack(
+    cluster: &ClusterClient,
+    asked: &QueryParams,
+) -> Result<Value, AdminError> {
     let header = running(&asked.group, &asked.client, true);
     let answer = cluster.first_broker(&brokers(cluster, &[]).await?, &header).await?;
     Ok(json!({ "stack": answer.json::<ConsumerRunningInfo>()?.jstack }))
@@ -159,14 +170,14 @@ pub(crate) async fn stack(cluster: &Cluster, asked: &Asked) -> Result<Value, Fai
 /// The settings that the console can change.
 #[derive(Deserialize, Serialize, PartialEq)]
 #[serde(rename_all = "camelCase")]
-struct Settings {
+struct GroupSettings {
     retries: i32,
     enabled: bool,
     ordered: bool,
     may_broadcast: bool,
 }
 
-impl Settings {
+impl GroupSettings {
     fn of(config: &SubscriptionGroupConfig) -> Self {
         Self {
             retries: config.retry_max_times,
@@ -178,10 +189,10 @@ impl Settings {
 
     async fn put(
         &self,
-        cluster: &Cluster,
+        cluster: &ClusterClient,
         addr: &str,
         old: SubscriptionGroupConfig,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         let config = SubscriptionGroupConfig {
             retry_max_times: self.retries,
             consume_enable: self.enabled,
@@ -194,16 +205,19 @@ impl Settings {
 }
 
 #[derive(Deserialize)]
-pub(crate) struct New {
+pub(crate) struct CreateGroupRequest {
     name: String,
     cluster: String,
-    new: Settings,
+    new: GroupSettings,
 }
 
-pub(crate) async fn create(cluster: &Cluster, group: New) -> Result<Value, Failure> {
+pub(crate) async fn create(
+    cluster: &ClusterClient,
+    group: CreateGroupRequest,
+) -> Result<Value, AdminError> {
     let (name, masters) = (&group.name, topics::masters(cluster, &group.cluster).await?);
     if !configs(cluster, &masters, name).await?.is_empty() {
-        return Err(Failure::other(format!("the group {name} exists, and was not changed")));
+        return Err(AdminError::other(format!("the group {name} exists, and was not changed")));
     }
     for addr in &masters {
         group.new.put(cluster, addr, SubscriptionGroupConfig::new(name)).await?;
@@ -212,15 +226,18 @@ pub(crate) async fn create(cluster: &Cluster, group: New) -> Result<Value, Failu
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Change {
+pub(crate) struct AlterGroupRequest {
     name: String,
-    old: Settings,
-    new: Settings,
+    old: GroupSettings,
+    new: GroupSettings,
 }
 
-pub(crate) async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
+pub(crate) async fn change(
+    cluster: &ClusterClient,
+    change: AlterGroupRequest,
+) -> Result<Value, AdminError> {
     let configs = existing(cluster, &change.name).await?;
-    if !configs.iter().any(|(_, config)| Settings::of(config) == change.old) {
+    if !configs.iter().any(|(_, config)| GroupSettings::of(config) == change.old) {
         return Err(changed_meanwhile(&change.name));
     }
     for (addr, config) in configs {
@@ -229,7 +246,10 @@ pub(crate) async fn change(cluster: &Cluster, change: Change) -> Result<Value, F
     Ok(json!({}))
 }
 
-pub(crate) async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Failure> {
+pub(crate) async fn delete(
+    cluster: &ClusterClient,
+    deletion: DeleteRequest,
+) -> Result<Value, AdminError> {
     let name = deletion.confirmed()?;
     existing(cluster, name).await?;
     let all = Vec::from_iter(cluster.info().await?.broker_addr_table.into_values());
@@ -239,7 +259,7 @@ pub(crate) async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Valu
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Skip {
+pub(crate) struct SkipMessageRequest {
     group: String,
     topic: String,
     broker: String,
@@ -248,8 +268,11 @@ pub(crate) struct Skip {
 }
 
 /// The broker refuses unless the message is still the group's next one.
-pub(crate) async fn skip(cluster: &Cluster, skip: Skip) -> Result<Value, Failure> {
-    let Skip { group, topic, broker, queue_id, queue_offset: offset } = skip;
+pub(crate) async fn skip(
+    cluster: &ClusterClient,
+    skip: SkipMessageRequest,
+) -> Result<Value, AdminError> {
+    let SkipMessageRequest { group, topic, broker, queue_id, queue_offset: offset } = skip;
     let queue = stored::queue(cluster, &topic, &broker, queue_id).await?;
     let header = SkipMessage { group: group.into(), topic: topic.into(), queue_id, offset };
     cluster.broker(&queue.addr, &header).await?;
@@ -257,7 +280,7 @@ pub(crate) async fn skip(cluster: &Cluster, skip: Skip) -> Result<Value, Failure
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Reset {
+pub(crate) struct ResetOffsetsRequest {
     group: String,
     /// All topics of the group, without its retries, if this is missing.
     topic: Option<String>,
@@ -270,12 +293,15 @@ pub(crate) struct Reset {
     skips: Option<i64>,
 }
 
-pub(crate) async fn reset(cluster: &Cluster, reset: Reset) -> Result<Value, Failure> {
+pub(crate) async fn reset(
+    cluster: &ClusterClient,
+    reset: ResetOffsetsRequest,
+) -> Result<Value, AdminError> {
     let group = &*reset.group;
     let accepted = "now, milliseconds since 1970 or a date with a time";
     let mut time = time::parse(&reset.time, time::now())
         .filter(|time| time.0 >= 0)
-        .ok_or_else(|| Failure::bad_value("time", &reset.time, accepted))?;
+        .ok_or_else(|| AdminError::bad_value("time", &reset.time, accepted))?;
     let addrs = brokers(cluster, &[]).await?;
     let offsets = cluster.progress(&addrs, group, reset.topic.as_deref()).await?.offset_table;
     let read = offsets.keys().map(|queue| &queue.topic).filter(|of| !names::is_of_group(of));
@@ -291,11 +317,11 @@ pub(crate) async fn reset(cluster: &Cluster, reset: Reset) -> Result<Value, Fail
         let newest = queues.map(|queue| queue.last_update_timestamp).max().unwrap_or(0);
         time = Millis(newest.saturating_add(1));
     }
-    let planned = offsets::Reset { cluster, group, to: time };
+    let planned = offsets::OffsetReset { cluster, group, to: time };
     let (mut moves, mut effects) = (Vec::new(), Vec::new());
     for topic in topics {
         let own = planned.plan(topic, &cluster.route(topic).await?).await?;
-        let sum = |count: fn(&Move) -> i64| own.iter().map(count).sum::<i64>();
+        let sum = |count: fn(&OffsetResetEffect) -> i64| own.iter().map(count).sum::<i64>();
         effects.push(json!({
             "topic": topic,
             "waiting": sum(|of| of.old_lag),

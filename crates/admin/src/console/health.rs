@@ -5,24 +5,24 @@ use std::collections::HashMap;
 use serde::Serialize;
 use skua_protocol::body::LostBroker;
 
-use super::history::{History, Rate, add};
-use crate::findings::catalogue::About;
-use crate::findings::{self, Bounds, Finding};
-use crate::survey::{Broker, Snapshot};
+use super::history::{CounterRate, TimeSeries, add};
+use crate::findings::catalogue::SubjectKind;
+use crate::findings::{self, Finding, Thresholds};
+use crate::survey::{BrokerSnapshot, ClusterSnapshot};
 
 #[derive(Default)]
-pub(crate) struct Health {
+pub(crate) struct ClusterHealth {
     pub time: i64,
     /// Each finding with the time at which it was first seen.
     pub findings: Vec<(Finding, i64)>,
     /// Each name server, and whether it answers.
     pub name_servers: Vec<(String, bool)>,
-    pub nodes: Vec<Node>,
-    pub history: History<Point>,
+    pub nodes: Vec<BrokerNode>,
+    pub history: TimeSeries<TrafficSample>,
 }
 
 #[derive(Default)]
-pub(crate) struct Point {
+pub(crate) struct TrafficSample {
     pub sent: Option<f64>,
     pub delivered: Option<f64>,
     pub behind: Option<f64>,
@@ -32,7 +32,7 @@ pub(crate) struct Point {
 /// One process of a broker.
 #[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Node {
+pub(crate) struct BrokerNode {
     pub cluster: String,
     pub name: String,
     pub id: i64,
@@ -56,11 +56,11 @@ pub(crate) struct Node {
     /// Bytes of the master's log that this slave lacks.
     behind: Option<f64>,
     #[serde(skip)]
-    rates: Option<[Rate; 2]>,
+    rates: Option<[CounterRate; 2]>,
 }
 
-impl Node {
-    fn of(snapshot: &Snapshot, broker: &Broker, last: Option<&Self>) -> Self {
+impl BrokerNode {
+    fn of(snapshot: &ClusterSnapshot, broker: &BrokerSnapshot, last: Option<&Self>) -> Self {
         let node = Self {
             cluster: broker.key.cluster.clone(),
             name: broker.key.name.clone(),
@@ -71,7 +71,11 @@ impl Node {
         let Ok(answer) = &broker.answer else { return node.silenced(last, snapshot.time.0) };
         let rates = [(0, "msgPutTotalTodayNow"), (1, "msgGetTotalTodayNow")].map(|(at, key)| {
             let last = last.and_then(|last| Some(last.rates?[at]));
-            Rate::after(last.as_ref(), answer.number(key).unwrap_or(0.0) as i64, answer.asked_at.0)
+            CounterRate::after(
+                last.as_ref(),
+                answer.number(key).unwrap_or(0.0) as i64,
+                answer.asked_at.0,
+            )
         });
         let disk = answer.retention().unwrap_or_default();
         Self {
@@ -108,16 +112,19 @@ impl Node {
     }
 }
 
-impl Health {
-    pub(crate) fn after(last: &Self, snapshot: &Snapshot) -> Self {
+impl ClusterHealth {
+    pub(crate) fn after(last: &Self, snapshot: &ClusterSnapshot) -> Self {
         let now = snapshot.time.0;
         let known = |addr: &str| last.nodes.iter().find(|node| node.addr == addr);
-        let mut nodes: Vec<Node> =
-            snapshot.brokers.iter().map(|of| Node::of(snapshot, of, known(&of.addr))).collect();
+        let mut nodes: Vec<BrokerNode> = snapshot
+            .brokers
+            .iter()
+            .map(|of| BrokerNode::of(snapshot, of, known(&of.addr)))
+            .collect();
         let lost = snapshot.lost.iter().filter(|lost| !lost.address.is_empty());
-        nodes.extend(lost.map(|lost| Node::lost(lost, known(&lost.address), now)));
+        nodes.extend(lost.map(|lost| BrokerNode::lost(lost, known(&lost.address), now)));
         nodes.sort_by_key(|node| (node.cluster.clone(), node.name.clone(), node.id, node.silent));
-        let mut point = Point::default();
+        let mut point = TrafficSample::default();
         for node in &nodes {
             add(&mut point.sent, node.sent.filter(|_| node.id == 0));
             add(&mut point.delivered, node.delivered);
@@ -130,7 +137,7 @@ impl Health {
             let since = first.get(&(finding.code(), finding.of())).copied();
             (finding, since.unwrap_or(now))
         };
-        let findings = findings::examine(snapshot, &Bounds::default());
+        let findings = findings::examine(snapshot, &Thresholds::default());
         let name_servers = snapshot.name_servers.iter();
         Self {
             time: now,
@@ -145,12 +152,12 @@ impl Health {
     /// further problems at each broker that could not be checked.
     pub(crate) fn concerning(
         &self,
-        about: About,
+        about: SubjectKind,
         name: &str,
     ) -> impl Iterator<Item = &(Finding, i64)> {
         self.findings.iter().filter(move |(finding, _)| {
             finding.concerns(about, name)
-                || (about != About::Broker && finding.all().any(Finding::is_about_unknown))
+                || (about != SubjectKind::Broker && finding.all().any(Finding::is_about_unknown))
         })
     }
 }

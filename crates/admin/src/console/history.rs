@@ -8,21 +8,21 @@ const SAMPLES_MAX: usize = 61;
 const RATE_WINDOW_MS: i64 = 9_000;
 
 /// Points with their times, the oldest first.
-pub(crate) struct History<T>(Vec<(i64, Arc<T>)>);
+pub(crate) struct TimeSeries<T>(Vec<(i64, Arc<T>)>);
 
-impl<T> Default for History<T> {
+impl<T> Default for TimeSeries<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T> Clone for History<T> {
+impl<T> Clone for TimeSeries<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<T> History<T> {
+impl<T> TimeSeries<T> {
     /// This history with one more point. If it is full, it loses a point where they are closest.
     pub(crate) fn with(&self, time: i64, point: T) -> Self {
         let kept = self.0.iter().filter(|(at, _)| (time - HOUR_MS..time).contains(at));
@@ -51,13 +51,13 @@ impl<T> History<T> {
 
 /// A counter and how fast it grows.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Rate {
+pub(crate) struct CounterRate {
     /// Two earlier counts with their times, the older one first.
     marks: [(i64, i64); 2],
     per_second: Option<f64>,
 }
 
-impl Rate {
+impl CounterRate {
     pub(crate) fn after(last: Option<&Self>, count: i64, time: i64) -> Self {
         let now = (count, time);
         // A counter goes back when a broker restarts or offsets are reset.
@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_history_covers_the_last_hour_evenly() {
-        let history = (0..3000).fold(History::default(), |history, n| history.with(n * 5000, ()));
+        let history =
+            (0..3000).fold(TimeSeries::default(), |history, n| history.with(n * 5000, ()));
         let times = history.times();
         assert!(times.len() <= SAMPLES_MAX && times.last() == Some(&14_995_000));
         assert!((HOUR_MS - 150_000..=HOUR_MS).contains(&(14_995_000 - times[0])));
@@ -98,16 +99,16 @@ mod tests {
 
     #[test]
     fn a_rate_is_zero_soon_after_a_burst() {
-        let first = Rate::after(None, 0, 0);
-        let rate = (1..=4).fold(first, |rate, n| Rate::after(Some(&rate), 12_000, n * 5000));
+        let first = CounterRate::after(None, 0, 0);
+        let rate = (1..=4).fold(first, |rate, n| CounterRate::after(Some(&rate), 12_000, n * 5000));
         assert_eq!(rate.known(), Some(0.0));
     }
 
     #[test]
     fn a_counter_that_goes_back_gives_no_negative_rate() {
-        let first = Rate::after(None, 100, 0);
-        let second = Rate::after(Some(&first), 600, 5000);
+        let first = CounterRate::after(None, 100, 0);
+        let second = CounterRate::after(Some(&first), 600, 5000);
         assert_eq!((first.known(), second.known()), (None, Some(100.0)));
-        assert_eq!(Rate::after(Some(&second), 0, 10_000).known(), Some(100.0));
+        assert_eq!(CounterRate::after(Some(&second), 0, 10_000).known(), Some(100.0));
     }
 }

@@ -4,11 +4,11 @@
 use serde_json::{Value, json};
 use skua_protocol::request::AuthListUser;
 
-use super::metrics::{Group, Metrics, Topic};
-use super::{Asked, Seen};
-use crate::client::Cluster;
-use crate::findings::catalogue::{ACCESS_DIFFERS, About};
-use crate::findings::{Bounds, Finding, Level, first_of_each_code};
+use super::metrics::{ClusterMetrics, GroupMetrics, TopicMetrics};
+use super::{LatestMeasurements, QueryParams};
+use crate::client::ClusterClient;
+use crate::findings::catalogue::{ACCESS_DIFFERS, SubjectKind};
+use crate::findings::{Finding, Severity, Thresholds, first_of_each_code};
 
 /// Rows on a page.
 const PAGE_SIZE: usize = 50;
@@ -17,8 +17,8 @@ const SUGGESTIONS_MAX: usize = 8;
 
 /// The first findings of each code for this visitor. Only a visitor who may list users sees their names.
 async fn shown<'a>(
-    cluster: &Cluster,
-    seen: &Seen,
+    cluster: &ClusterClient,
+    seen: &LatestMeasurements,
     findings: impl Iterator<Item = &'a (Finding, i64)>,
 ) -> Vec<Value> {
     let names_users = |finding: &Finding| finding.code() == ACCESS_DIFFERS.code;
@@ -35,7 +35,7 @@ async fn shown<'a>(
     });
     let row = |(finding, since): (Finding, i64)| {
         let group =
-            seen.metrics.groups.get(&finding.name).filter(|_| finding.about == About::Group);
+            seen.metrics.groups.get(&finding.name).filter(|_| finding.about == SubjectKind::Group);
         let mut row = finding.json();
         row["since"] = json!(since);
         row["group"] = group.map(|of| group_row(&seen.metrics, &finding.name, of)).into();
@@ -45,17 +45,25 @@ async fn shown<'a>(
 }
 
 /// The findings of one group, topic or broker name.
-pub(crate) async fn findings(cluster: &Cluster, seen: &Seen, asked: &Asked) -> Value {
+pub(crate) async fn findings(
+    cluster: &ClusterClient,
+    seen: &LatestMeasurements,
+    asked: &QueryParams,
+) -> Value {
     let about = match &*asked.kind {
-        "group" => About::Group,
-        "topic" => About::Topic,
-        _ => About::Broker,
+        "group" => SubjectKind::Group,
+        "topic" => SubjectKind::Topic,
+        _ => SubjectKind::Broker,
     };
     shown(cluster, seen, seen.health.concerning(about, &asked.name)).await.into()
 }
 
-pub(crate) async fn overview(cluster: &Cluster, seen: &Seen, user: Option<&str>) -> Value {
-    let Seen { health, metrics, .. } = seen;
+pub(crate) async fn overview(
+    cluster: &ClusterClient,
+    seen: &LatestMeasurements,
+    user: Option<&str>,
+) -> Value {
+    let LatestMeasurements { health, metrics, .. } = seen;
     let findings = || health.findings.iter().map(|(finding, _)| finding);
     let count = |level| findings().filter(|finding| finding.level == level).count();
     let groups = || metrics.groups.values().filter(|group| !group.system);
@@ -63,11 +71,11 @@ pub(crate) async fn overview(cluster: &Cluster, seen: &Seen, user: Option<&str>)
     json!({
         "time": health.time,
         "user": user,
-        "problems": count(Level::Critical),
-        "warnings": count(Level::Warning),
+        "problems": count(Severity::Critical),
+        "warnings": count(Severity::Warning),
         "findings": shown(cluster, seen, health.findings.iter()).await,
         "complete": !findings().flat_map(Finding::all).any(Finding::is_about_unknown),
-        "lagLimit": Bounds::default().lag_messages,
+        "lagLimit": Thresholds::default().lag_messages,
         "nameServers": health.name_servers,
         "nodes": health.nodes,
         "groups": groups().count(),
@@ -84,21 +92,21 @@ pub(crate) async fn overview(cluster: &Cluster, seen: &Seen, user: Option<&str>)
     })
 }
 
-pub(crate) fn find(seen: &Seen, asked: &Asked) -> Value {
+pub(crate) fn find(seen: &LatestMeasurements, asked: &QueryParams) -> Value {
     let fits = search(&asked.search);
     let best = |mut names: Vec<(bool, &String)>| {
         names.retain(|(_, name)| fits(name));
         names.sort_by_key(|(system, name)| (*system, name.len()));
         json!(names.iter().take(SUGGESTIONS_MAX).map(|(_, name)| name).collect::<Vec<_>>())
     };
-    let Metrics { topics, groups, .. } = &seen.metrics;
+    let ClusterMetrics { topics, groups, .. } = &seen.metrics;
     json!({
         "topics": best(topics.iter().map(|(name, topic)| (topic.system, name)).collect()),
         "groups": best(groups.iter().map(|(name, group)| (group.system, name)).collect()),
     })
 }
 
-pub(crate) fn topics(seen: &Seen, asked: &Asked) -> Value {
+pub(crate) fn topics(seen: &LatestMeasurements, asked: &QueryParams) -> Value {
     let rows = seen.metrics.topics.iter().filter(|(_, topic)| {
         (asked.system || !topic.system) && (asked.kind.is_empty() || asked.kind == topic.kind)
     });
@@ -115,7 +123,7 @@ pub(crate) fn topics(seen: &Seen, asked: &Asked) -> Value {
     paged(&rows, asked.page, |(name, topic)| topic_row(&seen.metrics, name, topic))
 }
 
-pub(crate) fn groups(seen: &Seen, asked: &Asked) -> Value {
+pub(crate) fn groups(seen: &LatestMeasurements, asked: &QueryParams) -> Value {
     let rows = seen.metrics.groups.iter().filter(|(_, group)| {
         (asked.system || !group.system) && (asked.kind != "dead" || group.dead > Some(0.0))
     });
@@ -130,14 +138,14 @@ pub(crate) fn groups(seen: &Seen, asked: &Asked) -> Value {
     paged(&rows, asked.page, |(name, group)| group_row(&seen.metrics, name, group))
 }
 
-pub(crate) fn topic_row(metrics: &Metrics, name: &str, topic: &Topic) -> Value {
+pub(crate) fn topic_row(metrics: &ClusterMetrics, name: &str, topic: &TopicMetrics) -> Value {
     let mut row = json!(topic);
     row["name"] = name.into();
     row["trend"] = metrics.history.line(|point| Some(point.rates(name)?[0])).into();
     row
 }
 
-pub(crate) fn group_row(metrics: &Metrics, name: &str, group: &Group) -> Value {
+pub(crate) fn group_row(metrics: &ClusterMetrics, name: &str, group: &GroupMetrics) -> Value {
     let mut row = json!(group);
     row["name"] = name.into();
     row["trend"] = metrics.history.line(|point| point.lag_of(name)).into();
@@ -154,7 +162,7 @@ pub(crate) fn group_row(metrics: &Metrics, name: &str, group: &Group) -> Value {
 /// The rows that the search finds, the greatest value first. `rows` must be sorted by name.
 fn sorted<'a, T>(
     rows: impl Iterator<Item = (&'a String, &'a T)>,
-    asked: &Asked,
+    asked: &QueryParams,
     value: impl Fn(&T) -> Option<f64>,
 ) -> Vec<(&'a String, &'a T)> {
     let fits = search(&asked.search);

@@ -11,16 +11,16 @@ use skua_protocol::names::{TRACE_TOPIC, dlq_topic};
 use skua_protocol::record::{FLAG_COMPRESSED, Message};
 use skua_protocol::request::GetAllProducerInfo;
 
-use super::{Asked, leading};
+use super::{QueryParams, leading};
 use crate::client::consumer::Consumer;
 use crate::client::route;
-use crate::client::{Cluster, several};
+use crate::client::{ClusterClient, several};
 use crate::commands::trace::traces;
-use crate::dead_letters::Letters;
-use crate::failure::Failure;
+use crate::dead_letters::DeadLetterRange;
+use crate::failure::AdminError;
 use crate::message::{DISPLAYED_BODY_LEN_MAX, to_json};
 use crate::offsets::between;
-use crate::stored::{self, FULL_TIME_RANGE, Found, by_id, indexed, read_as};
+use crate::stored::{self, FULL_TIME_RANGE, FoundMessages, by_id, indexed, read_as};
 use crate::text;
 
 /// Most messages on a page.
@@ -34,7 +34,11 @@ const LISTED_BODY_LEN_MAX: usize = 64 << 10;
 /// Most steps in the trace of a message.
 const TRACE_STEPS_MAX: usize = 1000;
 
-pub(crate) async fn find(cluster: &Cluster, topic: &str, asked: &Asked) -> Result<Value, Failure> {
+pub(crate) async fn find(
+    cluster: &ClusterClient,
+    topic: &str,
+    asked: &QueryParams,
+) -> Result<Value, AdminError> {
     let mut found = match (&*asked.id, &*asked.key, asked.offset) {
         (.., Some(offset)) => by_offset(cluster, topic, asked, offset).await?,
         ("", "", _) => by_time(cluster, topic, asked.from, asked.to, 4 * MESSAGES_MAX).await?,
@@ -48,16 +52,16 @@ pub(crate) async fn find(cluster: &Cluster, topic: &str, asked: &Asked) -> Resul
 
 /// Without a broker's name, this finds the message of each broker.
 async fn by_offset(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
-    asked: &Asked,
+    asked: &QueryParams,
     offset: i64,
-) -> Result<Found, Failure> {
+) -> Result<FoundMessages, AdminError> {
     let mut queues = route::readable(&cluster.route(topic).await?);
     let known = stored::queue_ranges(&queues);
     queues.retain(|it| it.id == asked.queue && ["", &it.broker_name].contains(&&*asked.broker));
     if queues.is_empty() {
-        return Err(Failure::other(format!("{topic} has no such queue. It has {known}")));
+        return Err(AdminError::other(format!("{topic} has no such queue. It has {known}")));
     }
     stored::at_each(cluster, topic, &queues, offset).await
 }
@@ -86,7 +90,7 @@ fn shortened(mut message: Message, len_max: usize) -> Message {
     message
 }
 
-fn cut(found: &mut Found, oldest_first: bool) {
+fn cut(found: &mut FoundMessages, oldest_first: bool) {
     found.sort_by_key(|(_, message)| (message.store_timestamp, message.queue_offset));
     if !oldest_first {
         found.reverse();
@@ -96,12 +100,12 @@ fn cut(found: &mut Found, oldest_first: bool) {
 
 /// The first messages since `from`, or else the last ones. The queues share `budget` messages.
 async fn by_time(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     topic: &str,
     from: Option<i64>,
     to: Option<i64>,
     budget: usize,
-) -> Result<Found, Failure> {
+) -> Result<FoundMessages, AdminError> {
     let queues = route::readable(&cluster.route(topic).await?);
     let consumer = &Consumer::new(cluster, topic, "*");
     let spans = several(queues.iter().map(|queue| async move {
@@ -109,7 +113,7 @@ async fn by_time(
             Some(from) => consumer.offset_at(queue, Millis(from)).await?,
             None => consumer.min_offset(queue).await?,
         };
-        Ok::<_, Failure>((queue, first..consumer.max_offset(queue).await?))
+        Ok::<_, AdminError>((queue, first..consumer.max_offset(queue).await?))
     }));
     let mut spans = spans.await.into_iter().collect::<Result<Vec<_>, _>>()?;
     spans.retain(|(_, span)| !span.is_empty());
@@ -130,13 +134,16 @@ async fn by_time(
 }
 
 /// Dead letters of a group, and the offsets of all of them.
-pub(crate) async fn dead_letters(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
+pub(crate) async fn dead_letters(
+    cluster: &ClusterClient,
+    asked: &QueryParams,
+) -> Result<Value, AdminError> {
     let topic = dlq_topic(&asked.group);
-    let queues = Letters::of(cluster, &asked.group).await?;
+    let queues = DeadLetterRange::of(cluster, &asked.group).await?;
     if queues.is_empty() {
         return Ok(json!({ "queues": [], "messages": [] }));
     }
-    let queues = Vec::from_iter(queues.iter().map(|Letters { queue, kept, first_new }| {
+    let queues = Vec::from_iter(queues.iter().map(|DeadLetterRange { queue, kept, first_new }| {
         json!({ "broker": queue.broker_name, "id": queue.id, "min": kept.start, "max": kept.end,
                 "firstNew": first_new })
     }));
@@ -144,7 +151,7 @@ pub(crate) async fn dead_letters(cluster: &Cluster, asked: &Asked) -> Result<Val
 }
 
 /// The senders of the newest messages, because brokers do not note who sends to which topic.
-pub(crate) async fn producers(cluster: &Cluster, topic: &str) -> Result<Value, Failure> {
+pub(crate) async fn producers(cluster: &ClusterClient, topic: &str) -> Result<Value, AdminError> {
     let newest = by_time(cluster, topic, None, None, MESSAGES_MAX).await?;
     let mut known = BTreeMap::new();
     for addr in route::broker_addrs(&cluster.route(topic).await?) {
@@ -177,11 +184,14 @@ pub(crate) async fn producers(cluster: &Cluster, topic: &str) -> Result<Value, F
 }
 
 /// How far each group is from one message, and the message's trace if its clients write one.
-pub(crate) async fn fate(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
+pub(crate) async fn fate(
+    cluster: &ClusterClient,
+    asked: &QueryParams,
+) -> Result<Value, AdminError> {
     let (info, topic) = (cluster.info().await?, &*asked.topic);
     let broker = leading(&info).into_iter().find(|(name, _)| *name == asked.broker);
     let (_, addr) =
-        broker.ok_or_else(|| Failure::other(format!("{} is not registered", asked.broker)))?;
+        broker.ok_or_else(|| AdminError::other(format!("{} is not registered", asked.broker)))?;
     let offset = asked.offset.unwrap_or(0);
     let mut readers = cluster.readers(addr, topic).await?;
     readers.sort();

@@ -6,10 +6,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use serde::Serialize;
 use skua_protocol::body::{Connection, StuckQueue, SubscriptionGroupConfig, TopicProgress};
 
-use super::history::{HOUR_MS, History, Rate, add};
-use crate::findings::catalogue::{About, Kind};
-use crate::findings::{Finding, Level};
-use crate::survey::{Check, DeadLetters, Snapshot};
+use super::history::{CounterRate, HOUR_MS, TimeSeries, add};
+use crate::findings::catalogue::{FindingKind, SubjectKind};
+use crate::findings::{Finding, Severity};
+use crate::survey::{ClusterSnapshot, DeadLetters, QueryKind};
 
 /// The growth of a lag is an average over this time.
 const LAG_GROWTH_WINDOW_MS: i64 = 300_000;
@@ -17,18 +17,18 @@ const LAG_GROWTH_WINDOW_MS: i64 = 300_000;
 const DISCONNECTED_CLIENTS_MAX: usize = 32;
 
 #[derive(Default)]
-pub(crate) struct Metrics {
-    pub topics: BTreeMap<String, Topic>,
-    pub groups: BTreeMap<String, Group>,
+pub(crate) struct ClusterMetrics {
+    pub topics: BTreeMap<String, TopicMetrics>,
+    pub groups: BTreeMap<String, GroupMetrics>,
     /// Brokers that are missing in the sums.
     pub without: Vec<String>,
-    pub history: History<Point>,
+    pub history: TimeSeries<MetricsSample>,
     /// The counters of each topic and group at each broker, by a hash of these names.
-    rates: HashMap<u64, Rate>,
+    rates: HashMap<u64, CounterRate>,
 }
 
 #[derive(Default, Serialize)]
-pub(crate) struct Topic {
+pub(crate) struct TopicMetrics {
     pub kind: String,
     pub system: bool,
     #[serde(rename = "in")]
@@ -47,7 +47,7 @@ pub(crate) struct Topic {
 }
 
 #[derive(Default, Serialize)]
-pub(crate) struct Group {
+pub(crate) struct GroupMetrics {
     pub system: bool,
     pub lag: Option<f64>,
     /// Change of the lag per second.
@@ -63,11 +63,11 @@ pub(crate) struct Group {
     pub in_order: Option<bool>,
     /// Its worst finding.
     #[serde(skip)]
-    pub finding: Option<(Level, &'static Kind)>,
+    pub finding: Option<(Severity, &'static FindingKind)>,
     #[serde(skip)]
     pub recent: Option<skua_protocol::body::LastMinuteCounts>,
     #[serde(skip)]
-    pub unread: Vec<crate::survey::Unread>,
+    pub unread: Vec<crate::survey::UnconsumedTopic>,
     /// Each stuck queue with the name of its broker.
     #[serde(skip)]
     pub stuck: Vec<(String, StuckQueue)>,
@@ -83,7 +83,7 @@ pub(crate) struct Group {
     pub gone: Vec<(Connection, i64)>,
 }
 
-impl Group {
+impl GroupMetrics {
     /// Seconds until no message waits; infinite if the lag does not shrink.
     pub(crate) fn caught_up_in(&self) -> Option<f64> {
         // Clients commit every 5 s, so the messages of this time only seem to wait.
@@ -108,14 +108,14 @@ impl Group {
 
 /// The values of one moment. To save memory, it has hashes for names, and no zeros.
 #[derive(Default)]
-pub(crate) struct Point {
+pub(crate) struct MetricsSample {
     pub lag: f64,
     /// `None` in the first point, because a rate needs two.
     topics: Option<HashMap<u64, [f32; 2]>>,
     groups: HashMap<u64, f64>,
 }
 
-impl Point {
+impl MetricsSample {
     /// Messages per second, in and out.
     pub(crate) fn rates(&self, topic: &str) -> Option<[f32; 2]> {
         Some(self.topics.as_ref()?.get(&key(topic)).copied().unwrap_or_default())
@@ -132,10 +132,10 @@ fn key(name: impl Hash) -> u64 {
     hasher.finish()
 }
 
-impl Metrics {
+impl ClusterMetrics {
     pub(crate) fn after<'a>(
         last: &Self,
-        snapshot: &Snapshot,
+        snapshot: &ClusterSnapshot,
         findings: impl Iterator<Item = &'a Finding>,
     ) -> Self {
         let mut metrics = Self::default();
@@ -144,7 +144,7 @@ impl Metrics {
             return Self { history: last.history.clone(), ..metrics };
         }
         let gaps = snapshot.gaps.iter().filter(|gap| gap.is_silent);
-        let gaps = gaps.filter(|gap| matches!(gap.check, Check::Groups | Check::Topics));
+        let gaps = gaps.filter(|gap| matches!(gap.check, QueryKind::Groups | QueryKind::Topics));
         metrics.without = gaps.map(|gap| gap.source.key.name.clone()).collect();
         metrics.without.dedup();
         let mut rate = |names: (&str, &str, &str), count, time| {
@@ -152,18 +152,18 @@ impl Metrics {
             metrics
                 .rates
                 .entry(key)
-                .or_insert(Rate::after(last.rates.get(&key), count, time))
+                .or_insert(CounterRate::after(last.rates.get(&key), count, time))
                 .known()
         };
         for (name, of) in &snapshot.topics {
-            let mut topic = Topic {
+            let mut topic = TopicMetrics {
                 kind: of.kind().to_owned(),
                 system: of.is_system,
                 kept: of.messages().map(|kept| kept as f64),
                 bytes: of.bytes(),
                 last: of.last_message_at().unwrap_or(0),
                 queues: of.queues(),
-                ..Topic::default()
+                ..TopicMetrics::default()
             };
             for part in &of.parts {
                 let names = (&*part.source.key.name, &**name, "");
@@ -175,7 +175,7 @@ impl Metrics {
         }
         for (name, of) in &snapshot.groups {
             let (clients, letters) = (of.clients(), snapshot.dead_letters(name));
-            let mut group = Group {
+            let mut group = GroupMetrics {
                 system: of.is_system,
                 lag: of.lag().map(|lag| lag as f64),
                 clients: clients.as_ref().map(BTreeMap::len),
@@ -192,7 +192,7 @@ impl Metrics {
                     .flatten()
                     .map(|(id, it)| (id.to_owned(), it.clone()))
                     .collect(),
-                ..Group::default()
+                ..GroupMetrics::default()
             };
             for part in &of.parts {
                 let Some(at) = part.at else { continue };
@@ -213,7 +213,7 @@ impl Metrics {
             }
             metrics.groups.insert(name.clone(), group);
         }
-        for finding in findings.filter(|finding| finding.about == About::Group) {
+        for finding in findings.filter(|finding| finding.about == SubjectKind::Group) {
             if let Some(group) = metrics.groups.get_mut(&finding.name) {
                 group.finding.get_or_insert((finding.level, finding.kind));
             }
@@ -224,7 +224,7 @@ impl Metrics {
 
     /// Adds all that depends on earlier measurements.
     fn follow(&mut self, last: &Self, now: i64) {
-        let mut point = Point::default();
+        let mut point = MetricsSample::default();
         let earlier = last.history.since(now - LAG_GROWTH_WINDOW_MS).filter(|(at, _)| *at < now);
         for (name, group) in &mut self.groups {
             if let Some(last) = last.groups.get(name).filter(|_| group.clients.is_some()) {
@@ -251,19 +251,21 @@ impl Metrics {
 mod tests {
     use super::*;
 
-    fn with(clients: &[&str], last: &Group) -> Group {
+    fn with(clients: &[&str], last: &GroupMetrics) -> GroupMetrics {
         let client = |id: &&str| {
             (id.to_string(), Connection { client_id: id.to_string(), ..Connection::default() })
         };
-        let mut group =
-            Group { connected: clients.iter().map(client).collect(), ..Group::default() };
+        let mut group = GroupMetrics {
+            connected: clients.iter().map(client).collect(),
+            ..GroupMetrics::default()
+        };
         group.note_gone(last, 0);
         group
     }
 
     #[test]
     fn a_client_is_gone_until_another_takes_its_place() {
-        let one = with(&["a"], &with(&["a", "b"], &Group::default()));
+        let one = with(&["a"], &with(&["a", "b"], &GroupMetrics::default()));
         assert_eq!(with(&["a"], &one).gone[0].0.client_id, "b");
         assert!(with(&["a", "c"], &one).gone.is_empty());
     }
@@ -271,7 +273,8 @@ mod tests {
     #[test]
     fn only_a_lag_that_shrinks_ends() {
         let time = |lag, grow| {
-            Group { lag: Some(lag), grow, rate: Some(10.0), ..Group::default() }.caught_up_in()
+            GroupMetrics { lag: Some(lag), grow, rate: Some(10.0), ..GroupMetrics::default() }
+                .caught_up_in()
         };
         assert_eq!((time(50.0, None), time(900.0, None)), (Some(0.0), None));
         assert_eq!(time(900.0, Some(-3.0)), Some(300.0));

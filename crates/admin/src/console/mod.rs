@@ -27,18 +27,18 @@ use skua_protocol::body::ClusterInfo;
 use skua_protocol::request::GetBrokerConfig;
 use skua_remoting::ClientOptions;
 
-use crate::client::{Answer, Cluster, route};
-use crate::failure::Failure;
+use crate::client::{ClusterClient, ServerResponse, route};
+use crate::failure::AdminError;
 use crate::mqadmin;
 
-use watch::Seen;
-pub use watch::{Report, Watches};
+use watch::LatestMeasurements;
+pub use watch::{ClusterMonitors, HealthReport};
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A cluster as one visitor may see it.
 pub struct Console {
-    pub watches: Arc<Watches>,
+    pub watches: Arc<ClusterMonitors>,
     /// The visitor's account, never that of this process.
     pub options: ClientOptions,
     pub account: Option<Account>,
@@ -54,7 +54,7 @@ pub struct Account {
 /// The parameters of all pages.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Asked {
+pub struct QueryParams {
     name: String,
     addr: String,
     cluster: String,
@@ -78,12 +78,12 @@ pub struct Asked {
 }
 
 impl Console {
-    fn cluster(&self) -> Cluster {
+    fn cluster(&self) -> ClusterClient {
         self.watches.cluster(&self.options)
     }
 
     /// Succeeds if a broker accepts the visitor's account. Name servers do not check accounts.
-    pub fn may_look(&self) -> Result<(), Failure> {
+    pub fn may_look(&self) -> Result<(), AdminError> {
         crate::block_on(async {
             let config = accepted(&self.cluster()).await?;
             if config.properties().get("aclEnable").is_none_or(|on| on != "true") {
@@ -95,7 +95,7 @@ impl Console {
             match nobody.broker(&config.addr, &GetBrokerConfig {}).await {
                 Err(failure) if failure.is_denied() => Ok(()),
                 Err(failure) => Err(failure),
-                Ok(_) => Err(Failure::other(format!(
+                Ok(_) => Err(AdminError::other(format!(
                     "the console serves nobody, because the broker {} accepts its requests without \
                      an account: run it on a host that is not in globalWhiteRemoteAddresses",
                     config.addr
@@ -105,7 +105,7 @@ impl Console {
     }
 
     /// The data of a page; `None` if there is no such page.
-    pub fn show(&self, page: &str, asked: &Asked) -> Result<Option<Value>, Failure> {
+    pub fn show(&self, page: &str, asked: &QueryParams) -> Result<Option<Value>, AdminError> {
         if page == "clusters" {
             return Ok(mqadmin::answer(&["clusterList"], self.cluster())?.into_iter().next());
         }
@@ -137,11 +137,11 @@ impl Console {
     }
 
     /// Does an action; `None` if there is no such action.
-    pub fn act(&self, action: &str, body: Value) -> Result<Option<Value>, Failure> {
+    pub fn act(&self, action: &str, body: Value) -> Result<Option<Value>, AdminError> {
         let changes = body["dry"] != true;
         let done = crate::block_on(async {
             let cluster = &self.cluster();
-            Ok::<_, Failure>(Some(match action {
+            Ok::<_, AdminError>(Some(match action {
                 "topic" => topics::create(cluster, read(body)?).await?,
                 "change-topic" => topics::change(cluster, read(body)?).await?,
                 "delete-topic" => topics::delete(cluster, read(body)?).await?,
@@ -169,12 +169,12 @@ impl Console {
 
 /// The configuration of the first broker that accepts the account. Asks all brokers at once, so
 /// that a silent one does not delay every page.
-async fn accepted(cluster: &Cluster) -> Result<Answer, Failure> {
+async fn accepted(cluster: &ClusterClient) -> Result<ServerResponse, AdminError> {
     let info = cluster.info().await?;
     let addrs = info.broker_addr_table.values().flat_map(|broker| broker.broker_addrs.values());
     let mut asked: FuturesUnordered<_> =
         addrs.map(|addr| cluster.broker(addr, &GetBrokerConfig {})).collect();
-    let mut failed = Failure::other("no broker is registered that could be asked");
+    let mut failed = AdminError::other("no broker is registered that could be asked");
     while let Some(answer) = asked.next().await {
         match answer {
             Ok(config) => return Ok(config),
@@ -185,8 +185,9 @@ async fn accepted(cluster: &Cluster) -> Result<Answer, Failure> {
     Err(failed)
 }
 
-fn read<T: DeserializeOwned>(body: Value) -> Result<T, Failure> {
-    serde_json::from_value(body).map_err(|cause| Failure::other(format!("wrong request: {cause}")))
+fn read<T: DeserializeOwned>(body: Value) -> Result<T, AdminError> {
+    serde_json::from_value(body)
+        .map_err(|cause| AdminError::other(format!("wrong request: {cause}")))
 }
 
 /// Each broker name with one address: the master's if there is one.
@@ -196,22 +197,24 @@ fn leading(info: &ClusterInfo) -> Vec<(&str, &str)> {
 }
 
 #[derive(Deserialize)]
-struct Deletion {
+struct DeleteRequest {
     name: String,
     /// The name again, as the visitor typed it.
     typed: String,
 }
 
-impl Deletion {
-    fn confirmed(&self) -> Result<&str, Failure> {
+impl DeleteRequest {
+    fn confirmed(&self) -> Result<&str, AdminError> {
         if self.name == self.typed {
             Ok(&self.name)
         } else {
-            Err(Failure::other(format!("nothing was deleted: type {}", self.name)))
+            Err(AdminError::other(format!("nothing was deleted: type {}", self.name)))
         }
     }
 }
 
-fn changed_meanwhile(name: &str) -> Failure {
-    Failure::other(format!("nothing was done, because {name} has changed since you looked at it"))
+fn changed_meanwhile(name: &str) -> AdminError {
+    AdminError::other(format!(
+        "nothing was done, because {name} has changed since you looked at it"
+    ))
 }

@@ -6,19 +6,19 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use skua_protocol::names::dlq_topic;
 
-use crate::client::Cluster;
+use crate::client::ClusterClient;
 use crate::client::consumer::Consumer;
-use crate::client::producer::{NewMessage, Producer, Sent};
+use crate::client::producer::{NewMessage, Producer, SendReceipt};
 use crate::dead_letters;
-use crate::failure::Failure;
-use crate::stored::{self, Copier, PRODUCER_GROUP};
+use crate::failure::AdminError;
+use crate::stored::{self, MessageResender, PRODUCER_GROUP};
 
 /// Most dead letters of one request.
 const DEAD_LETTERS_MAX: i64 = 64;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Test {
+pub(crate) struct TestMessage {
     topic: String,
     body: String,
     key: String,
@@ -28,12 +28,12 @@ pub(crate) struct Test {
     properties: BTreeMap<String, String>,
 }
 
-fn told(sent: &Sent) -> Value {
+fn told(sent: &SendReceipt) -> Value {
     json!({ "sent": sent.status.name(), "uniqueId": sent.unique_ids.first() })
 }
 
-pub(crate) async fn send(cluster: &Cluster, test: Test) -> Result<Value, Failure> {
-    let Test { topic, body, key, tag, delay, mut properties } = test;
+pub(crate) async fn send(cluster: &ClusterClient, test: TestMessage) -> Result<Value, AdminError> {
+    let TestMessage { topic, body, key, tag, delay, mut properties } = test;
     // A misspelt name must not create a topic.
     cluster.route(&topic).await?;
     if delay > 0 {
@@ -47,7 +47,7 @@ pub(crate) async fn send(cluster: &Cluster, test: Test) -> Result<Value, Failure
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Selection {
+pub(crate) struct MessageSelection {
     #[serde(default)]
     topic: String,
     #[serde(default)]
@@ -62,36 +62,41 @@ pub(crate) struct Selection {
 }
 
 /// Sends a copy of a message to its topic: to the same queue, if that can still be written.
-pub(crate) async fn again(cluster: &Cluster, selection: Selection) -> Result<Value, Failure> {
-    let Selection { topic, broker, queue_id, queue_offset, .. } = &selection;
+pub(crate) async fn again(
+    cluster: &ClusterClient,
+    selection: MessageSelection,
+) -> Result<Value, AdminError> {
+    let MessageSelection { topic, broker, queue_id, queue_offset, .. } = &selection;
     let queue = stored::queue(cluster, topic, broker, *queue_id).await?;
     let message = stored::at(cluster, topic, &queue, *queue_offset).await?;
     // A retry or a dead letter must not reach other groups.
     let group = stored::group_of(topic, &message);
-    Ok(told(&Copier::new(cluster, group).send(&queue.addr, &message).await?))
+    Ok(told(&MessageResender::new(cluster, group).send(&queue.addr, &message).await?))
 }
 
 /// Sends dead letters to a retry topic of their group, because only that group reads it. Clients
 /// see each message under its original topic. `next` is the offset of the first letter not sent.
 pub(crate) async fn dead_letters(
-    cluster: &Cluster,
-    selection: Selection,
-) -> Result<Value, Failure> {
-    let Selection { group, broker, queue_id, queue_offset: first, count, to_topic, .. } =
+    cluster: &ClusterClient,
+    selection: MessageSelection,
+) -> Result<Value, AdminError> {
+    let MessageSelection { group, broker, queue_id, queue_offset: first, count, to_topic, .. } =
         &selection;
     let (topic, count) = (dlq_topic(group), count.unwrap_or(1));
     if !(1..=DEAD_LETTERS_MAX).contains(&count) {
-        return Err(Failure::other(format!("count must be 1 to {DEAD_LETTERS_MAX}, not {count}")));
+        return Err(AdminError::other(format!(
+            "count must be 1 to {DEAD_LETTERS_MAX}, not {count}"
+        )));
     }
     let (queue, end) =
         (stored::queue(cluster, &topic, broker, *queue_id).await?, first.saturating_add(count));
     let letters = stored::read(&Consumer::new(cluster, &topic, "*"), &queue, *first..end).await?;
     let Some(last) = letters.last() else {
-        return Err(Failure::other(format!("{topic} has no message at offset {first}")));
+        return Err(AdminError::other(format!("{topic} has no message at offset {first}")));
     };
-    let mut copier = Copier::new(cluster, (!to_topic).then_some(group));
+    let mut copier = MessageResender::new(cluster, (!to_topic).then_some(group));
     for (done, letter) in letters.iter().enumerate() {
-        match copier.send(&queue.addr, letter).await.and_then(Sent::confirmed) {
+        match copier.send(&queue.addr, letter).await.and_then(SendReceipt::confirmed) {
             Ok(_) => {}
             Err(failure) if done == 0 => return Err(failure),
             // The visitor must learn how many were sent, to send none of them twice.
@@ -106,7 +111,7 @@ pub(crate) async fn dead_letters(
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Mark {
+pub(crate) struct MarkHandledRequest {
     group: String,
     broker: String,
     /// The dead letters before this offset are handled.
@@ -114,7 +119,10 @@ pub(crate) struct Mark {
     resent: i64,
 }
 
-pub(crate) async fn mark(cluster: &Cluster, mark: Mark) -> Result<Value, Failure> {
+pub(crate) async fn mark(
+    cluster: &ClusterClient,
+    mark: MarkHandledRequest,
+) -> Result<Value, AdminError> {
     let queue = stored::queue(cluster, &dlq_topic(&mark.group), &mark.broker, 0).await?;
     dead_letters::mark(cluster, &queue.addr, &mark.group, mark.offset, mark.resent).await?;
     Ok(json!({}))

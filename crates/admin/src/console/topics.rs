@@ -6,10 +6,10 @@ use skua_protocol::body::{TopicConfig, TopicStats};
 use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
 
 use super::lists::{group_row, topic_row};
-use super::metrics::Topic;
-use super::{Deletion, Seen, changed_meanwhile};
-use crate::client::{self, Cluster, route};
-use crate::failure::Failure;
+use super::metrics::TopicMetrics;
+use super::{DeleteRequest, LatestMeasurements, changed_meanwhile};
+use crate::client::{self, ClusterClient, route};
+use crate::failure::AdminError;
 use crate::survey::kind_of;
 use crate::topics::{max_rate, messages_in, remove, update_order, wait_for_route};
 
@@ -18,7 +18,7 @@ const QUEUES_MAX: i32 = 4096;
 const LISTED_GROUPS_MAX: usize = 200;
 
 /// A topic at one broker.
-pub(crate) struct Part {
+pub(crate) struct TopicOnBroker {
     pub broker: String,
     pub addr: String,
     pub config: TopicConfig,
@@ -27,10 +27,10 @@ pub(crate) struct Part {
 
 /// The topic at all its brokers, except those of `without`.
 pub(crate) async fn parts(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     name: &str,
     without: &[String],
-) -> Result<Vec<Part>, Failure> {
+) -> Result<Vec<TopicOnBroker>, AdminError> {
     let mut brokers = cluster.route(name).await?.broker_datas;
     brokers.retain(|broker| !without.contains(&broker.broker_name));
     brokers.sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
@@ -39,7 +39,7 @@ pub(crate) async fn parts(
         Some(async move {
             let stats = cluster.topic_stats(addr, name).await?;
             let config = cluster.topic(addr, name).await?;
-            Ok::<_, Failure>(Part {
+            Ok::<_, AdminError>(TopicOnBroker {
                 broker: broker.broker_name.clone(),
                 addr: addr.to_owned(),
                 config,
@@ -50,7 +50,7 @@ pub(crate) async fn parts(
     client::all(parts).await.into_iter().collect()
 }
 
-pub(crate) fn queues(parts: &[Part]) -> Vec<Value> {
+pub(crate) fn queues(parts: &[TopicOnBroker]) -> Vec<Value> {
     let queues = parts.iter().flat_map(|part| &part.stats.offset_table);
     let rows = queues.map(|(queue, at)| {
         json!({
@@ -64,8 +64,8 @@ pub(crate) fn queues(parts: &[Part]) -> Vec<Value> {
     rows.collect()
 }
 
-fn settings(parts: &[Part]) -> Value {
-    let rows = parts.iter().map(|Part { broker, config, .. }| {
+fn settings(parts: &[TopicOnBroker]) -> Value {
+    let rows = parts.iter().map(|TopicOnBroker { broker, config, .. }| {
         json!({
             "broker": broker,
             "read": config.read_queue_nums,
@@ -79,7 +79,11 @@ fn settings(parts: &[Part]) -> Value {
     rows.collect()
 }
 
-pub(crate) async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, Failure> {
+pub(crate) async fn show(
+    cluster: &ClusterClient,
+    seen: &LatestMeasurements,
+    name: &str,
+) -> Result<Value, AdminError> {
     let metrics = &seen.metrics;
     let parts = parts(cluster, name, &metrics.without).await?;
     let groups = metrics.groups.iter();
@@ -91,7 +95,7 @@ pub(crate) async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<V
         row
     });
     Ok(json!({
-        "row": topic_row(metrics, name, metrics.topics.get(name).unwrap_or(&Topic::default())),
+        "row": topic_row(metrics, name, metrics.topics.get(name).unwrap_or(&TopicMetrics::default())),
         "times": metrics.history.times(),
         "out": metrics.history.line(|point| Some(point.rates(name)?[1])),
         "readers": readers.len(),
@@ -101,15 +105,15 @@ pub(crate) async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<V
     }))
 }
 
-fn check_queues(queues: i32) -> Result<i32, Failure> {
+fn check_queues(queues: i32) -> Result<i32, AdminError> {
     match queues {
         1..=QUEUES_MAX => Ok(queues),
-        _ => Err(Failure::other(format!("a topic has 1 to {QUEUES_MAX} queues, not {queues}"))),
+        _ => Err(AdminError::other(format!("a topic has 1 to {QUEUES_MAX} queues, not {queues}"))),
     }
 }
 
 #[derive(Deserialize)]
-pub(crate) struct New {
+pub(crate) struct CreateTopicRequest {
     name: String,
     cluster: String,
     queues: i32,
@@ -118,14 +122,17 @@ pub(crate) struct New {
 }
 
 /// Creates a topic on every master of a cluster, unless one of them has it.
-pub(crate) async fn create(cluster: &Cluster, new: New) -> Result<Value, Failure> {
+pub(crate) async fn create(
+    cluster: &ClusterClient,
+    new: CreateTopicRequest,
+) -> Result<Value, AdminError> {
     let name = &new.name;
     let mut config = TopicConfig::new(name, check_queues(new.queues)?, new.perm);
     config.attributes.extend(new.kind.map(|kind| ("+message.type".to_owned(), kind)));
     let masters = masters(cluster, &new.cluster).await?;
     for addr in &masters {
         if cluster.topics(addr).await?.topic_config_table.contains_key(name) {
-            return Err(Failure::other(format!("the topic {name} exists, and was not changed")));
+            return Err(AdminError::other(format!("the topic {name} exists, and was not changed")));
         }
     }
     for addr in &masters {
@@ -136,13 +143,16 @@ pub(crate) async fn create(cluster: &Cluster, new: New) -> Result<Value, Failure
     Ok(json!({ "brokers": masters.len() }))
 }
 
-pub(crate) async fn masters(cluster: &Cluster, name: &str) -> Result<Vec<String>, Failure> {
+pub(crate) async fn masters(
+    cluster: &ClusterClient,
+    name: &str,
+) -> Result<Vec<String>, AdminError> {
     route::some_masters_of(&cluster.info().await?, name)
 }
 
 /// A value that is missing stays as it is, because brokers can have different ones.
 #[derive(Deserialize)]
-pub(crate) struct Change {
+pub(crate) struct AlterTopicRequest {
     name: String,
     read: Option<i32>,
     write: Option<i32>,
@@ -158,7 +168,10 @@ pub(crate) struct Change {
     old: Value,
 }
 
-pub(crate) async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
+pub(crate) async fn change(
+    cluster: &ClusterClient,
+    change: AlterTopicRequest,
+) -> Result<Value, AdminError> {
     let read = change.read.map(check_queues).transpose()?;
     let write = change.write.map(check_queues).transpose()?;
     let parts = parts(cluster, &change.name, &[]).await?;
@@ -174,7 +187,7 @@ pub(crate) async fn change(cluster: &Cluster, change: Change) -> Result<Value, F
             return Err(changed_meanwhile(&change.name));
         }
         route::require_masters(&cluster.route(&change.name).await?.broker_datas)?;
-        for Part { broker, addr, mut config, .. } in parts {
+        for TopicOnBroker { broker, addr, mut config, .. } in parts {
             config.read_queue_nums = read.map_or(config.read_queue_nums, Into::into);
             config.write_queue_nums = write.map_or(config.write_queue_nums, Into::into);
             config.perm = change.perm.unwrap_or(config.perm);
@@ -192,7 +205,10 @@ pub(crate) async fn change(cluster: &Cluster, change: Change) -> Result<Value, F
     Ok(json!({ "old": old, "lostQueues": queues, "lostMessages": messages }))
 }
 
-pub(crate) async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Failure> {
+pub(crate) async fn delete(
+    cluster: &ClusterClient,
+    deletion: DeleteRequest,
+) -> Result<Value, AdminError> {
     let name = deletion.confirmed()?;
     remove(cluster, name, &cluster.route(name).await?.broker_datas).await?;
     Ok(json!({}))

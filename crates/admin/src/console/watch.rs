@@ -12,14 +12,14 @@ use skua_protocol::request::GetProducerConnectionList;
 use skua_protocol::sync::lock;
 use skua_remoting::ClientOptions;
 
-use super::health::Health;
-use super::metrics::Metrics;
+use super::health::ClusterHealth;
+use super::metrics::ClusterMetrics;
 use super::{Account, Console, RPC_TIMEOUT, accepted};
-use crate::client::{self, Cluster};
-use crate::failure::Failure;
-use crate::findings::catalogue::About;
-use crate::findings::{Finding, Level};
-use crate::survey::{Scope, Survey, http_addr};
+use crate::client::{self, ClusterClient};
+use crate::failure::AdminError;
+use crate::findings::catalogue::SubjectKind;
+use crate::findings::{Finding, Severity};
+use crate::survey::{SnapshotCollector, SnapshotScope, http_addr};
 
 /// Time between two measurements while somebody looks, and while nobody does.
 const ACTIVE_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
 const POLL_BACKOFF_FACTOR: u32 = 2;
 /// For a scraper of metrics the pause is longer, because a scraper never goes away.
 const SCRAPE_BACKOFF_FACTOR: u32 = 9;
-/// Most subjects with one code in a [`Report`], so that one kind cannot push out the others.
+/// Most subjects with one code in a [`HealthReport`], so that one kind cannot push out the others.
 const FINDINGS_PER_CODE_MAX: usize = 50;
 /// A visitor's watch ends this long after the last visit.
 const MONITOR_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -39,9 +39,9 @@ const TICK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The newest measurements.
 #[derive(Default)]
-pub(super) struct Seen {
-    pub health: Health,
-    pub metrics: Metrics,
+pub(super) struct LatestMeasurements {
+    pub health: ClusterHealth,
+    pub metrics: ClusterMetrics,
     /// A name server has answered, and the brokers have not refused the account.
     is_success: bool,
     /// Each broker shows the names of its topics and groups to everybody, at its HTTP port.
@@ -49,7 +49,7 @@ pub(super) struct Seen {
 }
 
 /// The last survey of this process, for its metrics.
-pub struct Report {
+pub struct HealthReport {
     /// Milliseconds since 1970; `None` before the first survey.
     pub time: Option<i64>,
     pub is_success: bool,
@@ -60,8 +60,8 @@ pub struct Report {
 }
 
 #[derive(Default)]
-struct State {
-    seen: Option<Arc<Seen>>,
+struct MonitorState {
+    seen: Option<Arc<LatestMeasurements>>,
     visited: Option<Instant>,
     scraped: Option<Instant>,
     /// When an action of the console changed the cluster.
@@ -74,35 +74,35 @@ struct State {
 }
 
 /// The thread of a watch ends when the watch is dropped.
-type Watch = Arc<Mutex<State>>;
+type ClusterMonitor = Arc<Mutex<MonitorState>>;
 
-pub struct Watches {
+pub struct ClusterMonitors {
     name_servers: Vec<String>,
     /// The watch of this process, and whether it has an account.
-    own: Option<(Watch, bool)>,
-    visitors: Mutex<Vec<(Option<Account>, Watch)>>,
+    own: Option<(ClusterMonitor, bool)>,
+    visitors: Mutex<Vec<(Option<Account>, ClusterMonitor)>>,
 }
 
-impl Watches {
+impl ClusterMonitors {
     /// Watches that begin with the first visitor.
     pub fn new(name_servers: Vec<String>) -> Self {
         Self { name_servers, own: None, visitors: Mutex::default() }
     }
 
     /// Begins to measure at once, with the account in `options`.
-    pub fn started(name_servers: Vec<String>, options: &ClientOptions) -> Result<Self, Failure> {
+    pub fn started(name_servers: Vec<String>, options: &ClientOptions) -> Result<Self, AdminError> {
         let watches = Self::new(name_servers);
         let own = watches.start(options, true)?;
         Ok(Self { own: Some((own, options.hook.is_some())), ..watches })
     }
 
-    pub(super) fn cluster(&self, options: &ClientOptions) -> Cluster {
-        Cluster::with(options.clone(), self.name_servers.clone(), RPC_TIMEOUT)
+    pub(super) fn cluster(&self, options: &ClientOptions) -> ClusterClient {
+        ClusterClient::with(options.clone(), self.name_servers.clone(), RPC_TIMEOUT)
     }
 
     /// The result of this process's own watch, for readers without an account. Keeps the watch fresh
     /// for the next call. `None` if the watch has no account and the brokers need one.
-    pub fn report(&self) -> Option<Report> {
+    pub fn report(&self) -> Option<HealthReport> {
         let (own, has_account) = self.own.as_ref()?;
         let seen = {
             let mut state = lock(own);
@@ -112,7 +112,10 @@ impl Watches {
         // An account must not reveal more names than the metrics of the brokers have.
         let has_public_names = seen.as_ref().is_some_and(|seen| seen.has_public_names);
         let subject = |finding: &Finding| {
-            let is_public = matches!(finding.about, About::Broker | About::Group | About::Topic);
+            let is_public = matches!(
+                finding.about,
+                SubjectKind::Broker | SubjectKind::Group | SubjectKind::Topic
+            );
             if !has_account || (is_public && has_public_names) {
                 finding.of()
             } else {
@@ -125,10 +128,10 @@ impl Watches {
             let own = subjects.entry((it.level, it.code())).or_default();
             own.len() < FINDINGS_PER_CODE_MAX && own.insert(subject(it))
         });
-        Some(Report {
+        Some(HealthReport {
             time: seen.as_ref().map(|seen| seen.health.time),
             is_success: seen.as_ref().is_some_and(|seen| seen.is_success),
-            counts: Level::ALL
+            counts: Severity::ALL
                 .map(|level| (level.name(), all().filter(|it| it.level == level).count())),
             findings: findings.map(|it| (it.level.name(), it.code(), subject(it))).collect(),
         })
@@ -145,8 +148,8 @@ impl Watches {
     pub(super) async fn seen_by(
         &self,
         by: &Console,
-        cluster: &Cluster,
-    ) -> Result<Arc<Seen>, Failure> {
+        cluster: &ClusterClient,
+    ) -> Result<Arc<LatestMeasurements>, AdminError> {
         let watch = match &self.own {
             Some((own, false)) if by.account.is_none() => own.clone(),
             Some((own, _)) if may_share(own, cluster).await => own.clone(),
@@ -155,17 +158,17 @@ impl Watches {
         let started = Instant::now();
         lock(&watch).visited = Some(started);
         while started.elapsed() < FIRST_SAMPLE_TIMEOUT {
-            if let State { seen: Some(seen), was_accepted, .. } = &*lock(&watch)
+            if let MonitorState { seen: Some(seen), was_accepted, .. } = &*lock(&watch)
                 && *was_accepted
             {
                 return Ok(seen.clone());
             }
             tokio::time::sleep(TICK_INTERVAL / 4).await;
         }
-        Err(Failure::other("the first measurement of the cluster is not finished yet"))
+        Err(AdminError::other("the first measurement of the cluster is not finished yet"))
     }
 
-    fn of_visitor(&self, by: &Console) -> Result<Watch, Failure> {
+    fn of_visitor(&self, by: &Console) -> Result<ClusterMonitor, AdminError> {
         let mut visitors = lock(&self.visitors);
         visitors.retain(|(_, watch)| !lock(watch).ended);
         // The list is in the order of the last visits.
@@ -178,28 +181,30 @@ impl Watches {
         Ok(watch)
     }
 
-    fn start(&self, options: &ClientOptions, lasting: bool) -> Result<Watch, Failure> {
-        let watch = Watch::default();
-        let pace = Pace { watch: Arc::downgrade(&watch), lasting };
+    fn start(&self, options: &ClientOptions, lasting: bool) -> Result<ClusterMonitor, AdminError> {
+        let watch = ClusterMonitor::default();
+        let pace = MonitorLoop { watch: Arc::downgrade(&watch), lasting };
         let cluster = self.cluster(options);
         let work = move || {
             crate::block_on(async {
                 pace.run(&cluster).await;
-                Ok::<_, Failure>(())
+                Ok::<_, AdminError>(())
             })
         };
         match std::thread::Builder::new().name("console-watch".into()).spawn(work) {
             Ok(_) => Ok(watch),
-            Err(cause) => Err(Failure::other(format!("cannot watch the cluster: {cause}"))),
+            Err(cause) => Err(AdminError::other(format!("cannot watch the cluster: {cause}"))),
         }
     }
 }
 
 /// Whether every broker that answers the watch gives the visitor `Get` on its cluster. The request
 /// is the cheapest one that needs this right.
-async fn may_share(own: &Watch, visitor: &Cluster) -> bool {
+async fn may_share(own: &ClusterMonitor, visitor: &ClusterClient) -> bool {
     let seen = match &*lock(own) {
-        State { seen: Some(seen), refused, was_accepted, .. } if !refused && *was_accepted => {
+        MonitorState { seen: Some(seen), refused, was_accepted, .. }
+            if !refused && *was_accepted =>
+        {
             seen.clone()
         }
         _ => return false,
@@ -207,29 +212,29 @@ async fn may_share(own: &Watch, visitor: &Cluster) -> bool {
     let header = GetProducerConnectionList { producer_group: "CLIENT_INNER_PRODUCER".into() };
     let nodes = seen.health.nodes.iter().filter(|node| node.silent.is_none());
     let answers = client::all(nodes.map(|node| visitor.broker(&node.addr, &header))).await;
-    let allows = |answer: &Result<_, Failure>| match answer {
+    let allows = |answer: &Result<_, AdminError>| match answer {
         Ok(_) => true,
         // A denial names the user, and that name may contain the name of the group.
         Err(failure) if failure.is_denied() => false,
-        Err(Failure::Refused { remark, .. }) => remark.contains(&*header.producer_group),
+        Err(AdminError::Refused { remark, .. }) => remark.contains(&*header.producer_group),
         Err(_) => false,
     };
     !answers.is_empty() && answers.iter().all(allows)
 }
 
 /// The loop of a watch. Each method returns `None` when the watch has ended.
-struct Pace {
-    watch: Weak<Mutex<State>>,
+struct MonitorLoop {
+    watch: Weak<Mutex<MonitorState>>,
     lasting: bool,
 }
 
-impl Pace {
-    fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> Option<T> {
+impl MonitorLoop {
+    fn with<T>(&self, work: impl FnOnce(&mut MonitorState) -> T) -> Option<T> {
         let watch = self.watch.upgrade()?;
         let mut state = lock(&watch);
         let left = state.visited.is_some_and(|at| at.elapsed() > MONITOR_IDLE_TIMEOUT);
         if !self.lasting && (left || state.refused) {
-            *state = State { ended: true, ..State::default() };
+            *state = MonitorState { ended: true, ..MonitorState::default() };
         }
         (!state.ended).then(|| work(&mut state))
     }
@@ -239,7 +244,7 @@ impl Pace {
         let often = ACTIVE_POLL_INTERVAL.max(started.elapsed() * (1 + POLL_BACKOFF_FACTOR));
         let scraped = often
             .max((started.elapsed() * (1 + SCRAPE_BACKOFF_FACTOR)).min(IDLE_POLL_INTERVAL / 2));
-        let is_due = |state: &mut State| {
+        let is_due = |state: &mut MonitorState| {
             let watched = state.visited.is_some_and(|at| at.elapsed() < ACTIVE_POLL_INTERVAL * 3);
             let pause = match state.scraped {
                 _ if watched => often,
@@ -259,24 +264,26 @@ impl Pace {
         }
     }
 
-    async fn run(&self, cluster: &Cluster) -> Option<()> {
-        let (mut survey, mut last) = (Survey::default(), Arc::<Seen>::default());
+    async fn run(&self, cluster: &ClusterClient) -> Option<()> {
+        let (mut survey, mut last) =
+            (SnapshotCollector::default(), Arc::<LatestMeasurements>::default());
         loop {
             let started = Instant::now();
             let answer = accepted(cluster).await;
-            let refused = answer.as_ref().is_err_and(Failure::is_denied);
+            let refused = answer.as_ref().is_err_and(AdminError::is_denied);
             self.with(|state| state.refused = refused)?;
-            let snapshot = survey.take(cluster, Scope::Cluster).await.unwrap_or_default();
-            let health = Health::after(&last.health, &snapshot);
+            let snapshot = survey.take(cluster, SnapshotScope::Cluster).await.unwrap_or_default();
+            let health = ClusterHealth::after(&last.health, &snapshot);
             let findings = health.findings.iter().map(|(finding, _)| finding);
-            let metrics = Metrics::after(&last.metrics, &snapshot, findings);
+            let metrics = ClusterMetrics::after(&last.metrics, &snapshot, findings);
             let is_success =
                 !refused && !snapshot.name_servers.is_empty() && snapshot.failure().is_none();
             let ports =
                 snapshot.answers().map(|(it, answer)| http_addr(&it.addr, answer).is_some());
             let has_public_names = ports.min().unwrap_or(last.has_public_names);
             drop(snapshot);
-            let seen = Arc::new(Seen { health, metrics, is_success, has_public_names });
+            let seen =
+                Arc::new(LatestMeasurements { health, metrics, is_success, has_public_names });
             let was_accepted = self.with(|state| {
                 state.seen = Some(seen.clone());
                 state.was_accepted |= answer.is_ok();
@@ -298,17 +305,25 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::survey::{NameServer, Snapshot};
+    use crate::survey::{ClusterSnapshot, NameServer};
 
     #[test]
     fn metrics_have_no_name_that_only_an_account_may_see() {
         let name_servers = vec![NameServer { addr: "secret:1".into(), registry: Err("no".into()) }];
-        let snapshot = Snapshot { name_servers, ..Snapshot::default() };
+        let snapshot = ClusterSnapshot { name_servers, ..ClusterSnapshot::default() };
         let subjects = |has_account, refused| {
-            let health = Health::after(&Health::default(), &snapshot);
-            let seen = Some(Arc::new(Seen { health, has_public_names: true, ..Seen::default() }));
-            let own = Arc::new(Mutex::new(State { seen, refused, ..State::default() }));
-            let watches = Watches { own: Some((own, has_account)), ..Watches::new(Vec::new()) };
+            let health = ClusterHealth::after(&ClusterHealth::default(), &snapshot);
+            let seen = Some(Arc::new(LatestMeasurements {
+                health,
+                has_public_names: true,
+                ..LatestMeasurements::default()
+            }));
+            let own =
+                Arc::new(Mutex::new(MonitorState { seen, refused, ..MonitorState::default() }));
+            let watches = ClusterMonitors {
+                own: Some((own, has_account)),
+                ..ClusterMonitors::new(Vec::new())
+            };
             watches.report().map(|mut report| report.findings.remove(0).2)
         };
         assert_eq!(subjects(false, false).as_deref(), Some("secret:1"));

@@ -9,9 +9,9 @@ use std::time::Duration;
 use clap::Parser;
 use serde::Serialize;
 
-use crate::client::{Cluster, NameServers};
-use crate::findings::{self, Bounds, Finding, Level};
-use crate::survey::{ConfigFile, Scope, Snapshot, Survey};
+use crate::client::{ClusterClient, NameServerArgs};
+use crate::findings::{self, Finding, Severity, Thresholds};
+use crate::survey::{ClusterSnapshot, ConfigFile, SnapshotCollector, SnapshotScope};
 use crate::table::counted;
 
 /// Examine a cluster from outside: print problems and how to solve them.
@@ -19,9 +19,9 @@ use crate::table::counted;
 /// Exit status: 0 if there is no problem (notes may be printed), 1 if there is one, 2 for wrong
 /// usage.
 #[derive(Debug, Parser)]
-pub struct Args {
+pub struct DoctorArgs {
     #[command(flatten)]
-    namesrv: NameServers,
+    namesrv: NameServerArgs,
     /// A broker.conf to check, as the broker checks it at its start; may be given several times.
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     config: Vec<PathBuf>,
@@ -32,10 +32,10 @@ pub struct Args {
     #[arg(long, default_value = "3", value_parser = crate::mqadmin::defaults::seconds_or_why)]
     timeout: Duration,
     /// Lag in messages above which a consumer group is reported.
-    #[arg(long, value_name = "MESSAGES", default_value_t = Bounds::default().lag_messages)]
+    #[arg(long, value_name = "MESSAGES", default_value_t = Thresholds::default().lag_messages)]
     lag_max: i64,
     /// Largest allowed difference between a broker's clock and this machine's, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = Bounds::default().clock_ms)]
+    #[arg(long, value_name = "MS", default_value_t = Thresholds::default().clock_ms)]
     clock_max: i64,
     /// Check only the files of -c; connect to no server.
     #[arg(long, requires = "config")]
@@ -45,7 +45,7 @@ pub struct Args {
 /// The JSON answer.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report<'a> {
+struct DoctorReport<'a> {
     healthy: bool,
     /// False if a part of the cluster could not be checked.
     complete: bool,
@@ -54,16 +54,18 @@ struct Report<'a> {
     findings: &'a [Finding],
 }
 
-pub fn run(args: &Args) -> ExitCode {
+pub fn run(args: &DoctorArgs) -> ExitCode {
     let asked = if args.offline { Vec::new() } else { args.namesrv.list() };
     if asked.is_empty() && !args.offline {
         return crate::fail("doctor", "no name server address: give -n HOST:PORT", 2);
     }
-    let cluster = || Cluster::new(asked, args.timeout);
+    let cluster = || ClusterClient::new(asked, args.timeout);
     let taken = if args.offline {
-        Ok(Snapshot::default())
+        Ok(ClusterSnapshot::default())
     } else {
-        crate::block_on(async { Survey::default().take(&cluster(), Scope::Findings).await })
+        crate::block_on(async {
+            SnapshotCollector::default().take(&cluster(), SnapshotScope::Findings).await
+        })
     };
     let mut snapshot = match taken {
         Ok(snapshot) => snapshot,
@@ -73,10 +75,10 @@ pub fn run(args: &Args) -> ExitCode {
         path: path.display().to_string(),
         content: std::fs::read(path).map_err(|cause| cause.to_string()),
     }));
-    let bounds = Bounds { lag_messages: args.lag_max, clock_ms: args.clock_max };
+    let bounds = Thresholds { lag_messages: args.lag_max, clock_ms: args.clock_max };
     let findings = findings::examine(&snapshot, &bounds);
-    let report = Report {
-        healthy: findings.iter().all(|finding| finding.level == Level::Note),
+    let report = DoctorReport {
+        healthy: findings.iter().all(|finding| finding.level == Severity::Note),
         complete: !findings::is_partial(&findings),
         name_servers: snapshot.name_servers.len(),
         brokers: snapshot.brokers.len(),

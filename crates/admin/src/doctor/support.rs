@@ -6,12 +6,12 @@ use std::time::Duration;
 use skua_config::{REDACTED_TEXT, is_secret, properties};
 use skua_protocol::request::GetNamesrvConfig;
 
-use crate::client::{self, Cluster, split_addresses};
-use crate::failure::Failure;
-use crate::survey::{Broker, Scope, Survey, http_addr, http_get};
+use crate::client::{self, ClusterClient, split_addresses};
+use crate::failure::AdminError;
+use crate::survey::{BrokerSnapshot, SnapshotCollector, SnapshotScope, http_addr, http_get};
 
 /// The name of a file, with its content or the reason why it is missing.
-pub type File = (String, Result<String, Failure>);
+pub type SupportFile = (String, Result<String, AdminError>);
 
 /// Keys and values as a properties file, with all secrets hidden.
 pub fn without_secrets(pairs: BTreeMap<String, String>) -> String {
@@ -27,16 +27,21 @@ pub fn file_name(text: &str) -> String {
     text.replace(|letter| !is_safe(letter), "_")
 }
 
-pub async fn files(name_servers: &str, timeout: Duration) -> Vec<File> {
-    let cluster = &Cluster::new(split_addresses(name_servers), timeout);
+pub async fn files(name_servers: &str, timeout: Duration) -> Vec<SupportFile> {
+    let cluster = &ClusterClient::new(split_addresses(name_servers), timeout);
     let mut files = client::all(split_addresses(name_servers).into_iter().map(|addr| async move {
         let answer = cluster.namesrv_at(&addr, &GetNamesrvConfig {}, Vec::new()).await;
         let name = format!("name-servers/{}.conf", file_name(&addr));
         (name, answer.map(|answer| without_secrets(answer.properties())))
     }))
     .await;
-    let brokers = Survey::default().take(cluster, Scope::Servers).await.map(|taken| taken.brokers);
-    match brokers.and_then(|all| if all.is_empty() { Err(Failure::no_broker()) } else { Ok(all) }) {
+    let brokers = SnapshotCollector::default()
+        .take(cluster, SnapshotScope::Servers)
+        .await
+        .map(|taken| taken.brokers);
+    match brokers
+        .and_then(|all| if all.is_empty() { Err(AdminError::no_broker()) } else { Ok(all) })
+    {
         Ok(brokers) => {
             let asked = brokers.into_iter().map(|one| broker(one, timeout));
             files.extend(client::all(asked).await.into_iter().flatten());
@@ -46,22 +51,25 @@ pub async fn files(name_servers: &str, timeout: Duration) -> Vec<File> {
     files
 }
 
-async fn broker(Broker { key, addr, answer }: Broker, timeout: Duration) -> Vec<File> {
+async fn broker(
+    BrokerSnapshot { key, addr, answer }: BrokerSnapshot,
+    timeout: Duration,
+) -> Vec<SupportFile> {
     let folder = format!("brokers/{}-{}", file_name(&key.name), key.id);
     let answer = match answer {
         Ok(answer) => answer,
-        Err(none) => return vec![(folder, Err(Failure::other(none.cause)))],
+        Err(none) => return vec![(folder, Err(AdminError::other(none.cause)))],
     };
     // A snapshot keeps only a few metrics.
     let metrics = match http_addr(&addr, &answer) {
         Some(http) => {
             let page = http_get(&http, "/metrics", timeout).await;
-            page.ok_or_else(|| Failure::other(format!("no answer from {http}")))
+            page.ok_or_else(|| AdminError::other(format!("no answer from {http}")))
         }
-        None => Err(Failure::other("the broker has no httpPort")),
+        None => Err(AdminError::other("the broker has no httpPort")),
     };
     let config = Some(answer.config).filter(|config| !config.is_empty()).map(without_secrets);
-    let config = config.ok_or_else(|| Failure::other("the broker does not tell its settings"));
+    let config = config.ok_or_else(|| AdminError::other("the broker does not tell its settings"));
     vec![
         (format!("{folder}/settings.conf"), config),
         (format!("{folder}/status.txt"), Ok(without_secrets(answer.runtime))),

@@ -18,11 +18,14 @@ use skua_protocol::names::{
 use skua_protocol::record::java_hash;
 use skua_protocol::request::{GetParentTopicInfo, GetTopicSums, PopRollback, QueryConsumeQueue};
 
-use super::readers::{self, Offsets, Progress, Queues, Readers, message_type, messages_from};
-use super::scan::{RocksDbTransactions, TimerState, Timers};
-use super::servers::{Broker, Servers, Values, each, is_master};
-use super::wait::{Kind, Wait};
-use crate::failure::Failure;
+use super::readers::{
+    self, ConsumerGroups, ConsumerProgress, OffsetsByQueue, QueueRanges, message_type,
+    messages_from,
+};
+use super::scan::{RocksDbTransactions, TimerScan, TimerState};
+use super::servers::{BrokerMetadata, DrainClient, KeyValues, each, is_master};
+use super::wait::{BlockerKind, DrainBlocker};
+use crate::failure::AdminError;
 use crate::table::{TIME_UNITS, counted};
 
 /// Entries of a revive queue in one request.
@@ -32,7 +35,7 @@ const HANDLED_OFFSET_ATTRIBUTE: &str = "handled.offset";
 
 /// The part of a broker that a reading covers.
 #[derive(Clone, Copy)]
-pub(crate) enum Scope<'a> {
+pub(crate) enum BacklogScope<'a> {
     /// These topics, and the queues of the broker itself. This shows progress, but proves nothing.
     Topics(&'a BTreeSet<String>),
     All,
@@ -44,39 +47,42 @@ pub(crate) enum Scope<'a> {
 /// The results of earlier readings of one master.
 #[derive(Default)]
 pub(crate) struct Backlog {
-    timers: Timers,
+    timers: TimerScan,
     transactions: RocksDbTransactions,
 }
 
 impl Backlog {
     /// For a broker that was empty when it was closed. Its old messages are not read again.
     pub(crate) fn of_drained() -> Self {
-        Self { timers: Timers::from_end(), transactions: RocksDbTransactions::from_end() }
+        Self { timers: TimerScan::from_end(), transactions: RocksDbTransactions::from_end() }
     }
 
     pub(crate) async fn read(
         &mut self,
-        servers: Servers<'_>,
-        broker: &Broker,
-        readers: &mut Readers,
-        scope: Scope<'_>,
-    ) -> Result<Vec<Wait>, Failure> {
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+        readers: &mut ConsumerGroups,
+        scope: BacklogScope<'_>,
+    ) -> Result<Vec<DrainBlocker>, AdminError> {
         let addr = &*broker.addr;
         let progress = readers.progress(servers, broker).await?;
         let timer = TimerState::read(servers, broker).await?;
         let delivered = delay_progress(&servers.runtime(addr).await?);
         self.transactions.read_ends(servers, broker).await?;
-        if matches!(scope, Scope::Proof) && broker.is_on("popConsumerKVServiceEnable") {
+        if matches!(scope, BacklogScope::Proof) && broker.is_on("popConsumerKVServiceEnable") {
             servers.ask(addr, &PopRollback {}).await?;
         }
 
         let mut waits = Vec::new();
         let runtime = servers.runtime(addr).await?;
         if runtime.get("dispatchBehindBytes").is_none_or(|bytes| bytes != "0") {
-            waits.push(Wait::new(Kind::Unknown, "the newest records are not in their queues yet"));
+            waits.push(DrainBlocker::new(
+                BlockerKind::Unknown,
+                "the newest records are not in their queues yet",
+            ));
         }
 
-        let reading = Reading { servers, broker, progress: &progress };
+        let reading = BacklogScan { servers, broker, progress: &progress };
         waits.extend(reading.topics(scope).await?);
         waits.extend(reading.delayed(&delivered, &runtime).await?);
         waits.extend(reading.transactions().await?);
@@ -86,21 +92,21 @@ impl Backlog {
         }
         waits.extend(self.transactions.read_open(servers, broker).await?);
 
-        if matches!(scope, Scope::Topics(_)) {
+        if matches!(scope, BacklogScope::Topics(_)) {
             return Ok(waits);
         }
         let (runtime, config) = (servers.runtime(addr).await?, servers.config(addr).await?);
         if runtime.get("bootTimestamp") != broker.runtime.get("bootTimestamp")
             || !is_master(&runtime, &config)
         {
-            return Err(Failure::other(format!("the master of {} has changed", broker.name)));
+            return Err(AdminError::other(format!("the master of {} has changed", broker.name)));
         }
         Ok(waits)
     }
 }
 
 /// The next offset and the end of each delay level, by queue id.
-fn delay_progress(runtime: &Values) -> BTreeMap<i32, (i64, i64)> {
+fn delay_progress(runtime: &KeyValues) -> BTreeMap<i32, (i64, i64)> {
     let level = |(key, value): (&String, &String)| {
         let level: i32 = key.strip_prefix("scheduleMessageOffset_")?.parse().ok()?;
         let (next, end) = value.split_once(',')?;
@@ -110,20 +116,20 @@ fn delay_progress(runtime: &Values) -> BTreeMap<i32, (i64, i64)> {
 }
 
 /// Compares the progress with the ends of the queues.
-struct Reading<'a> {
-    servers: Servers<'a>,
-    broker: &'a Broker,
-    progress: &'a Progress,
+struct BacklogScan<'a> {
+    servers: DrainClient<'a>,
+    broker: &'a BrokerMetadata,
+    progress: &'a ConsumerProgress,
 }
 
-impl Reading<'_> {
-    async fn topics(&self, scope: Scope<'_>) -> Result<Vec<Wait>, Failure> {
+impl BacklogScan<'_> {
+    async fn topics(&self, scope: BacklogScope<'_>) -> Result<Vec<DrainBlocker>, AdminError> {
         let Self { servers, broker, progress } = *self;
         // A retry can have created its topic since the broker was last asked.
         let table = servers.topics(&broker.addr).await?;
         let (names, sums): (BTreeSet<&String>, _) = match scope {
-            Scope::Topics(names) => (names.iter().collect(), BTreeMap::new()),
-            Scope::All | Scope::Proof => {
+            BacklogScope::Topics(names) => (names.iter().collect(), BTreeMap::new()),
+            BacklogScope::All | BacklogScope::Proof => {
                 let light = progress.topics_from(LMQ_PREFIX.to_owned());
                 (table.topic_config_table.keys().chain(light).collect(), self.sums().await?)
             }
@@ -138,7 +144,7 @@ impl Reading<'_> {
     }
 
     /// The sums of all topics. Only Skua has them.
-    async fn sums(&self) -> Result<BTreeMap<String, TopicSummary>, Failure> {
+    async fn sums(&self) -> Result<BTreeMap<String, TopicSummary>, AdminError> {
         let (mut sums, mut header) = (BTreeMap::new(), GetTopicSums::default());
         while self.broker.is_skua() {
             let page: SummaryPage<TopicSummary> =
@@ -155,7 +161,7 @@ impl Reading<'_> {
         name: &str,
         config: Option<&TopicConfig>,
         sums: Option<&TopicSummary>,
-    ) -> Result<Vec<Wait>, Failure> {
+    ) -> Result<Vec<DrainBlocker>, AdminError> {
         let Self { servers, broker, progress } = *self;
         let (is_system, has_readers) =
             (broker.is_system_topic(name), progress.groups.contains_key(name));
@@ -170,49 +176,55 @@ impl Reading<'_> {
         let visible = queues.values().map(|it| it.max_offset).fold(0, i64::saturating_add);
         if !is_system && sums.is_some_and(|sums| sums.end > visible) {
             let text = format!("consumers cannot get the newest messages of {name} yet");
-            waits.push(Wait::new(Kind::Unknown, text).in_topic(name));
+            waits.push(DrainBlocker::new(BlockerKind::Unknown, text).in_topic(name));
         }
         let Some(config) = config else { return Ok(waits) };
         let handled =
             config.attributes.get(HANDLED_OFFSET_ATTRIBUTE).and_then(|it| it.parse().ok());
         let handled = handled.filter(|offset| *offset <= visible).map(|offset| (0, offset));
-        let kept = messages_from(&Offsets::from_iter(handled), &queues);
+        let kept = messages_from(&OffsetsByQueue::from_iter(handled), &queues);
         let messages = counted(kept, "message");
         let (kind, text) = if kept == 0 {
             return Ok(waits);
         } else if config.is_compacted() {
-            (Kind::Kept, format!("the compacted topic {name} keeps its messages only here"))
+            (BlockerKind::Kept, format!("the compacted topic {name} keeps its messages only here"))
         } else if message_type(config) == "LITE" && !has_readers {
             waits.extend(self.unread_lite_topics(name).await?);
             return Ok(waits);
         } else if has_readers {
             return Ok(waits);
         } else if let Some(group) = name.strip_prefix(DLQ_PREFIX) {
-            (Kind::DeadLetters, format!("group {group} has {}", counted(kept, "dead letter")))
+            (
+                BlockerKind::DeadLetters,
+                format!("group {group} has {}", counted(kept, "dead letter")),
+            )
         } else if name == CHECK_MAX_TIME_TOPIC {
-            (Kind::DeadLetters, format!("{name} has {messages} whose transaction was given up"))
+            (
+                BlockerKind::DeadLetters,
+                format!("{name} has {messages} whose transaction was given up"),
+            )
         } else {
-            (Kind::Unread, format!("topic {name} has {messages}, and no group reads it"))
+            (BlockerKind::Unread, format!("topic {name} has {messages}, and no group reads it"))
         };
-        waits.push(Wait::counted(kind, kept, text).in_topic(name));
+        waits.push(DrainBlocker::counted(kind, kept, text).in_topic(name));
         Ok(waits)
     }
 
-    async fn unread_lite_topics(&self, topic: &str) -> Result<Option<Wait>, Failure> {
+    async fn unread_lite_topics(&self, topic: &str) -> Result<Option<DrainBlocker>, AdminError> {
         let header = GetParentTopicInfo { topic: topic.into() };
         let info: ParentTopicInfo = self.servers.json(&self.broker.addr, &header).await?;
         let read = self.progress.lite_queues(topic).count() as i64;
         let unread = i64::from(info.lite_topic_count) - read;
         let text = format!("{topic} has {} that no group reads", counted(unread, "lite topic"));
-        Ok((unread > 0).then(|| Wait::new(Kind::Unread, text).in_topic(topic)))
+        Ok((unread > 0).then(|| DrainBlocker::new(BlockerKind::Unread, text).in_topic(topic)))
     }
 
     /// RocketMQ lists a delay level only after its first delivery, so all queues are asked.
     async fn delayed(
         &self,
         delivered: &BTreeMap<i32, (i64, i64)>,
-        runtime: &Values,
-    ) -> Result<Option<Wait>, Failure> {
+        runtime: &KeyValues,
+    ) -> Result<Option<DrainBlocker>, AdminError> {
         let levels = self.broker.config.get("messageDelayLevel").map_or("", String::as_str);
         let delay = |level: &str| {
             let of_unit = |(unit, ms): &(&str, i64)| {
@@ -228,7 +240,7 @@ impl Reading<'_> {
         for (id, queue) in &mut queues {
             queue.max_offset = queue.max_offset.max(listed.get(id).map_or(0, |(_, end)| *end));
         }
-        let next: Offsets = delivered.iter().map(|(id, (next, _))| (*id, *next)).collect();
+        let next: OffsetsByQueue = delivered.iter().map(|(id, (next, _))| (*id, *next)).collect();
         queues.retain(|id, queue| queue.max_offset > next.get(id).map_or(0, |next| *next));
         let due = |(id, queue): (&i32, &TopicOffset)| {
             let stored = Some(queue.last_update_timestamp).filter(|at| *at > 0)?;
@@ -237,24 +249,27 @@ impl Reading<'_> {
         let count = messages_from(&next, &queues);
         let text = format!("{} in delay levels, retries included", counted(count, "message"));
         let last_due = queues.iter().filter_map(due).max();
-        Ok((count > 0).then(|| Wait { last_due, ..Wait::counted(Kind::Delayed, count, text) }))
+        Ok((count > 0).then(|| DrainBlocker {
+            last_due,
+            ..DrainBlocker::counted(BlockerKind::Delayed, count, text)
+        }))
     }
 
     /// RocketMQ passes the ended transactions only when it checks the open ones.
-    async fn transactions(&self) -> Result<Option<Wait>, Failure> {
+    async fn transactions(&self) -> Result<Option<DrainBlocker>, AdminError> {
         let queues = readers::queues(self.servers, &self.broker.addr, HALF_TOPIC, [0]).await?;
         let count = messages_from(&self.progress.of_system(HALF_TOPIC, TRANSACTION_GROUP), &queues);
         let text = format!("up to {}", counted(count, "open transaction"));
-        Ok((count > 0).then(|| Wait::counted(Kind::Transactions, count, text)))
+        Ok((count > 0).then(|| DrainBlocker::counted(BlockerKind::Transactions, count, text)))
     }
 
     /// The offset of a revive queue names its last settled check point. Acknowledgements can follow it
     /// for ever, so only check points count.
-    async fn pops(&self) -> Result<Option<Wait>, Failure> {
+    async fn pops(&self) -> Result<Option<DrainBlocker>, AdminError> {
         let Self { servers, broker, progress } = *self;
         let topic = names::revive_topic(&broker.cluster);
         let settled = progress.of_system(&topic, &format!("{SYSTEM_GROUP_PREFIX}REVIVE_GROUP"));
-        let queues: Queues = readers::queues(servers, &broker.addr, &topic, []).await?;
+        let queues: QueueRanges = readers::queues(servers, &broker.addr, &topic, []).await?;
         let (mut count, check_point) = (0, i64::from(java_hash("ck")));
         for (queue_id, queue) in queues {
             let next = settled.get(&queue_id).map_or(0, |last| last.saturating_add(1));
@@ -280,7 +295,7 @@ impl Reading<'_> {
             }
         }
         let text = format!("up to {} without acknowledgement", counted(count, "pop"));
-        Ok((count > 0).then(|| Wait::counted(Kind::Pops, count, text)))
+        Ok((count > 0).then(|| DrainBlocker::counted(BlockerKind::Pops, count, text)))
     }
 }
 
@@ -293,9 +308,9 @@ pub(crate) fn static_queues(mapping: &serde_json::Value) -> impl Iterator<Item =
 }
 
 /// The offsets of a static topic are spread over its brokers, so each part counts as unread.
-fn static_parts(topic: &str, mapping: &serde_json::Value, broker: &str) -> Option<Wait> {
+fn static_parts(topic: &str, mapping: &serde_json::Value, broker: &str) -> Option<DrainBlocker> {
     let count = static_queues(mapping).filter(|parts| parts.contains(&broker)).count();
     let queues = counted(count as i64, "queue");
     let text = format!("{queues} of the static topic {topic} have messages here until they expire");
-    (count > 0).then(|| Wait::new(Kind::Kept, text).in_topic(topic))
+    (count > 0).then(|| DrainBlocker::new(BlockerKind::Kept, text).in_topic(topic))
 }

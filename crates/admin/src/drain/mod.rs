@@ -1,8 +1,8 @@
 //! Empties a broker of Skua or RocketMQ while its clients go on, so that it can be switched off.
 //!
-//! A drain works in rounds. Each round reads the cluster, makes the changes that its [`Stage`] still
+//! A drain works in rounds. Each round reads the cluster, makes the changes that its [`DrainStage`] still
 //! lacks, and finds what it waits for. So the same code begins a drain, repeats it, and goes on after a
-//! change of the master. It reaches the servers only through a [`Runtime`], so the simulation runs it, too.
+//! change of the master. It reaches the servers only through a [`DrainRuntime`], so the simulation runs it, too.
 //!
 //! `plan` copies and closes topics, and `order` hands ordered topics over. `backlog` finds the messages
 //! that wait, and `record` keeps the facts for an undo. [`scale`] uses drains to change the size of a cluster.
@@ -28,19 +28,19 @@ use skua_protocol::names::{MAY_STAY_UNSAVED_FIELD, ORDER_TOPIC_CONFIG, SELF_TEST
 use skua_protocol::request::{DeleteSubscriptionGroup, ForgetBroker, UpdateBrokerConfig};
 use skua_protocol::{Command, Millis, ResponseCode};
 
-use crate::failure::{Failure, Role};
-use backlog::{Backlog, Scope};
-use order::HandOvers;
-use plan::{Plan, listed};
-use readers::Readers;
-use record::Record;
-pub use record::Stage;
-pub use servers::Runtime;
+use crate::failure::{AdminError, ServerRole};
+use backlog::{Backlog, BacklogScope};
+use order::TopicHandovers;
+use plan::{DrainPlan, listed};
+use readers::ConsumerGroups;
+use record::DrainRecord;
+pub use record::DrainStage;
+pub use servers::DrainRuntime;
 use servers::{
-    Broker, PERM_READ_WRITE, Registry, Servers, each, is_master, permission, queues_in, unless,
-    with_perm,
+    BrokerMetadata, BrokerRegistry, DrainClient, PERM_READ_WRITE, each, is_master, permission,
+    queues_in, unless, with_perm,
 };
-pub use wait::{Kind, Leave, Wait};
+pub use wait::{BlockerKind, DrainBlocker, IgnoredBacklog};
 
 /// The shortest pause between two rounds. A slow round is followed by a longer pause.
 const POLL_INTERVAL_MS_MIN: i64 = 1000;
@@ -52,14 +52,14 @@ const ACCEPT_SEND_TIME_KEY: &str = "startAcceptSendRequestTimeStamp";
 const FAR_FUTURE_TIMESTAMP: &str = "221845392000000";
 
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct DrainOptions {
     pub broker: String,
     /// The broker that gets all topics.
     pub to: Option<String>,
     pub is_undo: bool,
     /// How long a client can keep an old route.
     pub client_refresh_ms: i64,
-    pub leave: Vec<Leave>,
+    pub leave: Vec<IgnoredBacklog>,
     /// Topics that need their order, although the cluster does not show that.
     pub ordered: Vec<String>,
     pub accepts_reordering: bool,
@@ -69,36 +69,36 @@ pub struct Options {
 
 /// The result of a round.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Status {
-    pub stage: Stage,
+pub struct DrainStatus {
+    pub stage: DrainStage,
     /// The broker can be switched off, or the undo is complete.
     pub done: bool,
-    pub waits: Vec<Wait>,
+    pub waits: Vec<DrainBlocker>,
     /// The messages that the operator leaves behind.
-    pub left: Vec<Wait>,
+    pub left: Vec<DrainBlocker>,
     /// Sentences for the operator.
     pub notes: Vec<String>,
 }
 
 /// Why a round has ended early.
-enum Stop {
+enum StopReason {
     /// The next round tries again.
-    Retry(Failure),
-    Fatal(Failure),
+    Retry(AdminError),
+    Fatal(AdminError),
 }
 
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Self {
+impl From<AdminError> for StopReason {
+    fn from(failure: AdminError) -> Self {
         if failure.is_denied() { Self::Fatal(failure) } else { Self::Retry(failure) }
     }
 }
 
 /// The things that a drain knows about one process of the master.
 #[derive(Default)]
-struct Master {
+struct MasterState {
     process: (String, Option<String>),
     backlog: Backlog,
-    hand_overs: HandOvers,
+    hand_overs: TopicHandovers,
     /// The versions of the topics and groups for which a plan has left nothing to do.
     planned: Option<[DataVersion; 2]>,
     /// Since when all name servers have the routes of this stage, on the monotonic clock.
@@ -110,34 +110,34 @@ struct Master {
     was_empty: bool,
 }
 
-pub struct Drain<'a> {
-    servers: Servers<'a>,
-    options: &'a Options,
+pub struct BrokerDrain<'a> {
+    servers: DrainClient<'a>,
+    options: &'a DrainOptions,
     /// The id of the record that this process works on.
     id: Option<i64>,
-    stage: Stage,
-    readers: Readers,
-    master: Master,
+    stage: DrainStage,
+    readers: ConsumerGroups,
+    master: MasterState,
 }
 
-impl<'a> Drain<'a> {
-    pub fn new(runtime: &'a dyn Runtime, options: &'a Options) -> Self {
-        let stage = if options.is_undo { Stage::Undoing } else { Stage::Emptying };
+impl<'a> BrokerDrain<'a> {
+    pub fn new(runtime: &'a dyn DrainRuntime, options: &'a DrainOptions) -> Self {
+        let stage = if options.is_undo { DrainStage::Undoing } else { DrainStage::Emptying };
         let (id, readers, master) = Default::default();
-        Self { servers: Servers(runtime), options, id, stage, readers, master }
+        Self { servers: DrainClient(runtime), options, id, stage, readers, master }
     }
 
     /// Finds what [`run`](Self::run) would do and wait for. Changes nothing, and fails if the drain
     /// cannot be done. Call this first.
-    pub async fn preview(&mut self) -> Result<Status, Failure> {
+    pub async fn preview(&mut self) -> Result<DrainStatus, AdminError> {
         let Self { servers, options, .. } = *self;
         if options.to.as_ref() == Some(&options.broker) {
-            return Err(Failure::other("a broker cannot be its own successor"));
+            return Err(AdminError::other("a broker cannot be its own successor"));
         }
         let registry = servers.registry().await?;
         let broker = servers.broker(&registry, &options.broker).await?;
         let (record, is_new) = self.find_record(&broker).await?;
-        let mut status = Status { stage: record.stage, ..Status::default() };
+        let mut status = DrainStatus { stage: record.stage, ..DrainStatus::default() };
         let name = &broker.name;
         if record.is_rebuilt {
             status.notes.push(format!(
@@ -154,7 +154,7 @@ impl<'a> Drain<'a> {
                     order::check_way_back(&broker, &successor)?;
                 }
             }
-            status.stage = Stage::Undoing;
+            status.stage = DrainStage::Undoing;
             status.done = is_new && !record.is_rebuilt;
             status.notes.push(if status.done {
                 format!("{name} is not being drained.")
@@ -165,13 +165,13 @@ impl<'a> Drain<'a> {
             });
             return Ok(status);
         }
-        if record.stage == Stage::Undoing {
-            return Err(Failure::other(format!(
+        if record.stage == DrainStage::Undoing {
+            return Err(AdminError::other(format!(
                 "an undo is not finished. Repeat `skua cluster drain {name} --undo` first"
             )));
         }
         if record.permissions.get(&broker.addr).is_some_and(|it| it & PERM_READ == 0) {
-            return Err(Failure::other(format!(
+            return Err(AdminError::other(format!(
                 "consumers may not read {name}. Set brokerPermission to 6 at {} first",
                 broker.addr
             )));
@@ -179,7 +179,8 @@ impl<'a> Drain<'a> {
         status.notes.extend((!is_new).then(|| format!("The drain is at {}.", record.stage.text())));
         self.follow(&broker, &record);
         self.readers.refresh(servers, &broker).await?;
-        let plan = Plan::make((servers, options), (&registry, &broker), &mut self.readers, &record);
+        let plan =
+            DrainPlan::make((servers, options), (&registry, &broker), &mut self.readers, &record);
         let plan = plan.await?;
         if is_new && let Some(first) = plan.refusals.first() {
             let others = plan.refusals[1..].iter().filter_map(|it| it.topic.as_ref());
@@ -187,11 +188,14 @@ impl<'a> Drain<'a> {
             let others = others.map(|names| format!(". These topics are refused, too: {names}"));
             let way_out = first.way_out().map(|it| format!(", or add --leave {it}"));
             let parts = [Some(first.text.clone()), way_out, others];
-            return Err(Failure::other(String::from_iter(parts.into_iter().flatten())));
+            return Err(AdminError::other(String::from_iter(parts.into_iter().flatten())));
         }
         status.notes.extend(plan.sentences());
-        let waits =
-            self.master.backlog.read(servers, &broker, &mut self.readers, Scope::All).await?;
+        let waits = self
+            .master
+            .backlog
+            .read(servers, &broker, &mut self.readers, BacklogScope::All)
+            .await?;
         let waits = [plan.refusals, plan.postponed, waits].concat();
         (status.left, status.waits) = waits.into_iter().partition(|it| it.is_left(&options.leave));
         status.waits.sort_by_key(|wait| wait.kind);
@@ -200,17 +204,21 @@ impl<'a> Drain<'a> {
 
     /// Runs until the broker can be switched off, or until the undo is complete. `report` gets the
     /// result of each other round.
-    pub async fn run(&mut self, mut report: impl FnMut(&Status)) -> Result<Status, Failure> {
+    pub async fn run(
+        &mut self,
+        mut report: impl FnMut(&DrainStatus),
+    ) -> Result<DrainStatus, AdminError> {
         let runtime = self.servers.0;
         let start = runtime.monotonic();
         loop {
             let (round_start, stage) = (runtime.monotonic(), self.stage);
             let mut status = match self.round().await {
                 Ok(status) => status,
-                Err(Stop::Retry(failure)) => {
-                    Status { waits: vec![Wait::unknown(&failure)], ..Status::default() }
-                }
-                Err(Stop::Fatal(failure)) => return Err(self.stopped(&failure.plain())),
+                Err(StopReason::Retry(failure)) => DrainStatus {
+                    waits: vec![DrainBlocker::unknown(&failure)],
+                    ..DrainStatus::default()
+                },
+                Err(StopReason::Fatal(failure)) => return Err(self.stopped(&failure.plain())),
             };
             status.stage = self.stage;
             status.waits.sort_by_key(|wait| wait.kind);
@@ -234,23 +242,27 @@ impl<'a> Drain<'a> {
         }
     }
 
-    fn stopped(&self, cause: &str) -> Failure {
+    fn stopped(&self, cause: &str) -> AdminError {
         let (name, stage) = (&self.options.broker, self.stage.text());
         let back = if self.options.is_undo { "" } else { ", or add --undo to go back" };
-        Failure::other(format!(
+        AdminError::other(format!(
             "{cause}. The command has stopped at {stage}, and {name} must stay on. Repeat the command \
              to go on{back}"
         ))
     }
 
     /// The record of this broker, or a new one. Returns true if the record is new.
-    async fn find_record(&self, broker: &Broker) -> Result<(Record, bool), Failure> {
-        let found = Record::load(self.servers, broker).await?.map(|(record, _)| record);
+    async fn find_record(
+        &self,
+        broker: &BrokerMetadata,
+    ) -> Result<(DrainRecord, bool), AdminError> {
+        let found = DrainRecord::load(self.servers, broker).await?.map(|(record, _)| record);
         let revision = found.as_ref().map_or(0, |record| record.revision);
         if let Some(record) = found.filter(|record| record.is_of(broker)) {
             return Ok((record, false));
         }
-        let mut record = Record { id: self.servers.0.now().0, revision, ..Record::default() };
+        let mut record =
+            DrainRecord { id: self.servers.0.now().0, revision, ..DrainRecord::default() };
         record.is_rebuilt = broker.markers().next().is_some();
         if !record.is_rebuilt {
             let read_only = broker.producer_topics().filter(|topic| !topic.is_writable());
@@ -264,7 +276,7 @@ impl<'a> Drain<'a> {
     }
 
     /// The record that this process works on. Fails if another process has undone the drain.
-    async fn record(&mut self, broker: &Broker) -> Result<Option<Record>, Stop> {
+    async fn record(&mut self, broker: &BrokerMetadata) -> Result<Option<DrainRecord>, StopReason> {
         let Self { servers, options, .. } = *self;
         let (mut record, mut is_saved) = match self.id {
             None => {
@@ -274,17 +286,19 @@ impl<'a> Drain<'a> {
                 }
                 (record, false)
             }
-            Some(id) => match Record::load(servers, broker).await? {
+            Some(id) => match DrainRecord::load(servers, broker).await? {
                 Some((record, is_saved)) if record.id == id => (record, is_saved),
                 _ if options.is_undo => return Ok(None),
-                _ => (Record { stage: Stage::Undoing, ..Record::default() }, true),
+                _ => (DrainRecord { stage: DrainStage::Undoing, ..DrainRecord::default() }, true),
             },
         };
         if options.is_undo {
-            is_saved &= record.stage == Stage::Undoing;
-            record.stage = Stage::Undoing;
-        } else if record.stage == Stage::Undoing {
-            return Err(Stop::Fatal(Failure::other("another command has undone the drain")));
+            is_saved &= record.stage == DrainStage::Undoing;
+            record.stage = DrainStage::Undoing;
+        } else if record.stage == DrainStage::Undoing {
+            return Err(StopReason::Fatal(AdminError::other(
+                "another command has undone the drain",
+            )));
         }
         if !is_saved {
             record.save(servers, broker).await?;
@@ -299,10 +313,10 @@ impl<'a> Drain<'a> {
 
     /// Starts again if the master or the stage has changed. A new master may lack changes, and does not
     /// know its clients yet.
-    fn follow(&mut self, broker: &Broker, record: &Record) {
+    fn follow(&mut self, broker: &BrokerMetadata, record: &DrainRecord) {
         if self.master.process != broker.process() {
-            self.master = Master { process: broker.process(), ..Master::default() };
-            if record.stage == Stage::Drained && !record.has_left {
+            self.master = MasterState { process: broker.process(), ..MasterState::default() };
+            if record.stage == DrainStage::Drained && !record.has_left {
                 self.master.backlog = Backlog::of_drained();
             }
         }
@@ -313,13 +327,13 @@ impl<'a> Drain<'a> {
         }
     }
 
-    async fn round(&mut self) -> Result<Status, Stop> {
+    async fn round(&mut self) -> Result<DrainStatus, StopReason> {
         let Self { servers, options, .. } = *self;
         let registry = servers.registry().await?;
         let mut broker = servers.broker(&registry, &options.broker).await?;
         let Some(mut record) = self.record(&broker).await? else {
-            Record::delete(servers, &broker).await?;
-            return Ok(Status { done: true, ..Status::default() });
+            DrainRecord::delete(servers, &broker).await?;
+            return Ok(DrainStatus { done: true, ..DrainStatus::default() });
         };
         self.follow(&broker, &record);
         if self.master.rounds.is_multiple_of(ROUNDS_PER_FULL_SCAN) {
@@ -327,13 +341,15 @@ impl<'a> Drain<'a> {
         }
         let mut waits = Vec::new();
         // A silent member or successor must not keep the other steps from going on.
-        let mut note = |result: Result<Vec<Wait>, Failure>| match result.map_err(Stop::from) {
+        let mut note = |result: Result<Vec<DrainBlocker>, AdminError>| match result
+            .map_err(StopReason::from)
+        {
             Ok(found) => {
                 waits.extend(found);
                 Ok(())
             }
-            Err(Stop::Retry(failure)) => {
-                waits.push(Wait::unknown(&failure));
+            Err(StopReason::Retry(failure)) => {
+                waits.push(DrainBlocker::unknown(&failure));
                 Ok(())
             }
             Err(fatal) => Err(fatal),
@@ -357,9 +373,9 @@ impl<'a> Drain<'a> {
     /// Gives all members the settings of this stage, because no member copies them from its master.
     async fn configure_members(
         &self,
-        broker: &mut Broker,
-        record: &Record,
-    ) -> Result<Vec<Wait>, Failure> {
+        broker: &mut BrokerMetadata,
+        record: &DrainRecord,
+    ) -> Result<Vec<DrainBlocker>, AdminError> {
         let (servers, mut waits) = (self.servers, Vec::new());
         let slaves = broker.members.iter().filter(|addr| **addr != broker.addr);
         for addr in Vec::from_iter([&broker.addr].into_iter().chain(slaves).cloned()) {
@@ -368,13 +384,13 @@ impl<'a> Drain<'a> {
                 if is_slave { servers.config(&addr).await? } else { broker.config.clone() };
             if is_slave && is_master(&servers.runtime(&addr).await?, &config) {
                 let text = format!("{addr} also works as master of {}", broker.name);
-                waits.push(Wait::new(Kind::Unknown, text));
+                waits.push(DrainBlocker::new(BlockerKind::Unknown, text));
             }
             let former = record.permissions.get(&addr).copied().unwrap_or(PERM_READ_WRITE);
             let wanted = match record.stage {
-                Stage::Emptying | Stage::Undoing => former,
-                Stage::ReadOnly => former & !PERM_WRITE,
-                Stage::Closed | Stage::Drained => 0,
+                DrainStage::Emptying | DrainStage::Undoing => former,
+                DrainStage::ReadOnly => former & !PERM_WRITE,
+                DrainStage::Closed | DrainStage::Drained => 0,
             };
             let refuses =
                 config.get(ACCEPT_SEND_TIME_KEY).is_some_and(|time| time == FAR_FUTURE_TIMESTAMP);
@@ -386,7 +402,7 @@ impl<'a> Drain<'a> {
             let body = format!("brokerPermission={wanted}\n{ACCEPT_SEND_TIME_KEY}={first_send}\n");
             let mut request = Command::request(&UpdateBrokerConfig {}).with_body(body);
             request.fields.push(MAY_STAY_UNSAVED_FIELD, "true");
-            servers.call(&addr, request).await?.accepted(Role::Broker)?;
+            servers.call(&addr, request).await?.accepted(ServerRole::Broker)?;
             if !is_slave {
                 broker.config = servers.config(&addr).await?;
             }
@@ -396,10 +412,10 @@ impl<'a> Drain<'a> {
 
     async fn move_topics(
         &mut self,
-        registry: &Registry,
-        broker: &Broker,
-        record: &mut Record,
-    ) -> Result<Vec<Wait>, Failure> {
+        registry: &BrokerRegistry,
+        broker: &BrokerMetadata,
+        record: &mut DrainRecord,
+    ) -> Result<Vec<DrainBlocker>, AdminError> {
         let versions = [broker.topics.data_version, broker.groups.data_version];
         let is_open = |topic: &TopicConfig| {
             topic.is_writable() && !record.hand_overs.contains_key(&topic.topic_name)
@@ -412,7 +428,7 @@ impl<'a> Drain<'a> {
             self.readers.refresh(self.servers, broker).await?;
         }
         let context = (self.servers, self.options);
-        let plan = Plan::make(context, (registry, broker), &mut self.readers, record).await?;
+        let plan = DrainPlan::make(context, (registry, broker), &mut self.readers, record).await?;
         if plan.closes_ordered_topic() {
             self.master.routes_since = None;
         }
@@ -422,15 +438,15 @@ impl<'a> Drain<'a> {
     }
 
     /// Whether the routes at all name servers lack the permissions that this stage takes away.
-    async fn routes_are_closed(&self, broker: &Broker) -> Result<bool, Failure> {
+    async fn routes_are_closed(&self, broker: &BrokerMetadata) -> Result<bool, AdminError> {
         // A broker registers all topics when its permission changes, so one of them shows that.
         let (topics, taken) = match self.stage {
-            Stage::Emptying | Stage::Undoing => {
+            DrainStage::Emptying | DrainStage::Undoing => {
                 let ordered = broker.producer_topics().filter(|topic| topic.order);
                 (ordered.map(|topic| &*topic.topic_name).collect(), PERM_WRITE)
             }
-            Stage::ReadOnly => (vec![SELF_TEST_TOPIC], PERM_WRITE),
-            Stage::Closed | Stage::Drained => (vec![SELF_TEST_TOPIC], PERM_READ_WRITE),
+            DrainStage::ReadOnly => (vec![SELF_TEST_TOPIC], PERM_WRITE),
+            DrainStage::Closed | DrainStage::Drained => (vec![SELF_TEST_TOPIC], PERM_READ_WRITE),
         };
         let routes = each(topics.into_iter().map(|topic| self.servers.routes(topic))).await?;
         let is_closed = |route: &RouteData| {
@@ -442,17 +458,20 @@ impl<'a> Drain<'a> {
     /// Reads the waiting messages, and goes to the stage that fits them.
     async fn next_stage(
         &mut self,
-        broker: &Broker,
-        record: &mut Record,
-        mut waits: Vec<Wait>,
-    ) -> Result<Status, Failure> {
+        broker: &BrokerMetadata,
+        record: &mut DrainRecord,
+        mut waits: Vec<DrainBlocker>,
+    ) -> Result<DrainStatus, AdminError> {
         let Self { servers, options, stage, .. } = *self;
-        let is_known = waits.iter().all(|wait| wait.kind != Kind::Unknown);
+        let is_known = waits.iter().all(|wait| wait.kind != BlockerKind::Unknown);
         if self.master.routes_since.is_none() && is_known {
             if self.routes_are_closed(broker).await? {
                 self.master.routes_since = Some(servers.0.monotonic());
             } else if waits.is_empty() {
-                waits.push(Wait::new(Kind::Unknown, "a name server still has the old routes"));
+                waits.push(DrainBlocker::new(
+                    BlockerKind::Unknown,
+                    "a name server still has the old routes",
+                ));
             }
         }
         // The closed broker refuses the sends of clients with old routes.
@@ -461,38 +480,43 @@ impl<'a> Drain<'a> {
             self.master.routes_since.map(|at| refresh_ms - servers.0.monotonic().since(at));
         if let Some(ms @ 1..) = rest_ms {
             let text = format!("clients can keep their old routes for {} s", (ms + 999) / 1000);
-            waits.push(Wait::new(Kind::Clients, text));
+            waits.push(DrainBlocker::new(BlockerKind::Clients, text));
         }
         let master = &mut self.master;
         let is_ready = waits.is_empty();
         let is_proof = is_ready && (master.was_empty || stage.is_closed());
         let scope = if is_proof {
             self.readers.refresh(servers, broker).await?;
-            if stage == Stage::Emptying { Scope::All } else { Scope::Proof }
+            if stage == DrainStage::Emptying { BacklogScope::All } else { BacklogScope::Proof }
         } else if master.rounds.is_multiple_of(ROUNDS_PER_FULL_SCAN) {
-            Scope::All
+            BacklogScope::All
         } else {
-            Scope::Topics(&master.watched)
+            BacklogScope::Topics(&master.watched)
         };
         let found = master.backlog.read(servers, broker, &mut self.readers, scope).await?;
         let (left, found): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|wait| wait.is_left(&options.leave));
         master.rounds += 1;
         master.watched = found.iter().filter_map(|wait| wait.topic.clone()).collect();
-        master.was_empty = found.iter().all(|it| it.is_of_system_topic && stage == Stage::Emptying);
+        master.was_empty =
+            found.iter().all(|it| it.is_of_system_topic && stage == DrainStage::Emptying);
         let needs_retries = found.iter().any(|it| it.has_messages() && !it.is_of_system_topic);
         let next = match stage {
-            Stage::Emptying if is_proof && master.was_empty => Stage::ReadOnly,
-            Stage::ReadOnly if is_proof && master.was_empty => Stage::Closed,
+            DrainStage::Emptying if is_proof && master.was_empty => DrainStage::ReadOnly,
+            DrainStage::ReadOnly if is_proof && master.was_empty => DrainStage::Closed,
             // A read-only broker refuses the messages that consumers send back.
-            Stage::ReadOnly if is_ready && needs_retries => Stage::Emptying,
-            Stage::Closed | Stage::Drained if is_proof && master.was_empty => Stage::Drained,
-            Stage::Closed | Stage::Drained if found.iter().any(Wait::has_messages) => {
-                Stage::ReadOnly
+            DrainStage::ReadOnly if is_ready && needs_retries => DrainStage::Emptying,
+            DrainStage::Closed | DrainStage::Drained if is_proof && master.was_empty => {
+                DrainStage::Drained
+            }
+            DrainStage::Closed | DrainStage::Drained
+                if found.iter().any(DrainBlocker::has_messages) =>
+            {
+                DrainStage::ReadOnly
             }
             stage => stage,
         };
-        let done = next == Stage::Drained && is_proof && master.was_empty;
+        let done = next == DrainStage::Drained && is_proof && master.was_empty;
         if next != stage || done && record.has_left == left.is_empty() {
             (record.stage, record.has_left) = (next, !left.is_empty());
             record.save(servers, broker).await?;
@@ -507,12 +531,19 @@ impl<'a> Drain<'a> {
         }
         waits.extend(found);
         if waits.is_empty() && next == stage && !done {
-            waits.push(Wait::new(Kind::Unknown, "a reading of all topics comes next"));
+            waits.push(DrainBlocker::new(
+                BlockerKind::Unknown,
+                "a reading of all topics comes next",
+            ));
         }
-        Ok(Status { stage: next, done, waits, left, notes: Vec::new() })
+        Ok(DrainStatus { stage: next, done, waits, left, notes: Vec::new() })
     }
 
-    async fn open_topics(&self, broker: &Broker, record: &Record) -> Result<Vec<Wait>, Failure> {
+    async fn open_topics(
+        &self,
+        broker: &BrokerMetadata,
+        record: &DrainRecord,
+    ) -> Result<Vec<DrainBlocker>, AdminError> {
         let is_plain = |name: &String| !record.hand_overs.contains_key(name);
         let closed = broker.producer_topics().filter(|topic| {
             let name = &topic.topic_name;
@@ -528,27 +559,30 @@ impl<'a> Drain<'a> {
 
     async fn end_undo(
         &self,
-        broker: &Broker,
-        record: &Record,
-        mut waits: Vec<Wait>,
-    ) -> Result<Status, Failure> {
+        broker: &BrokerMetadata,
+        record: &DrainRecord,
+        mut waits: Vec<DrainBlocker>,
+    ) -> Result<DrainStatus, AdminError> {
         let Self { servers, .. } = *self;
         let wanted = permission(&broker.config) & PERM_READ_WRITE;
         let is_open = |route: &RouteData| {
             queues_in(route, &broker.name).is_some_and(|it| it.perm & PERM_READ_WRITE == wanted)
         };
         if !servers.routes(SELF_TEST_TOPIC).await?.iter().all(is_open) {
-            waits.push(Wait::new(Kind::Unknown, "a name server still has the old routes"));
+            waits.push(DrainBlocker::new(
+                BlockerKind::Unknown,
+                "a name server still has the old routes",
+            ));
         }
         if !waits.is_empty() {
-            return Ok(Status { waits, ..Status::default() });
+            return Ok(DrainStatus { waits, ..DrainStatus::default() });
         }
         for marker in broker.markers() {
             let group_name = marker.as_str().into();
             let header = DeleteSubscriptionGroup { group_name, clean_offset: Some(true) };
             servers.ask(&broker.addr, &header).await?;
         }
-        Record::delete(servers, broker).await?;
+        DrainRecord::delete(servers, broker).await?;
         let absent = record.permissions.iter().filter(|(addr, _)| !broker.members.contains(*addr));
         let notes = absent.map(|(addr, former)| {
             format!(
@@ -563,6 +597,10 @@ impl<'a> Drain<'a> {
                 Vec::from_iter(topics.iter().map(String::as_str)).join(", ")
             )
         });
-        Ok(Status { done: true, notes: notes.chain(closed).collect(), ..Status::default() })
+        Ok(DrainStatus {
+            done: true,
+            notes: notes.chain(closed).collect(),
+            ..DrainStatus::default()
+        })
     }
 }

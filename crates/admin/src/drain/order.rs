@@ -11,20 +11,21 @@ use skua_protocol::Millis;
 use skua_protocol::body::{PERM_READ, PERM_WRITE, QueueData, RouteData, TopicConfig};
 use skua_protocol::names::ORDER_TOPIC_CONFIG;
 
-use super::Options;
-use super::readers::{Progress, Queues, Readers};
-use super::record::{HandOver, Record, Stage};
+use super::DrainOptions;
+use super::readers::{ConsumerGroups, ConsumerProgress, QueueRanges};
+use super::record::{DrainRecord, DrainStage, TopicHandover};
 use super::servers::{
-    BATCH_SIZE, Broker, PERM_READ_WRITE, Registry, Servers, each, queues_in, with_perm,
+    BATCH_SIZE, BrokerMetadata, BrokerRegistry, DrainClient, PERM_READ_WRITE, each, queues_in,
+    with_perm,
 };
-use super::wait::{Kind, Wait};
-use crate::failure::Failure;
+use super::wait::{BlockerKind, DrainBlocker};
+use crate::failure::AdminError;
 
 /// Broker names with their numbers of queues, in the order in which producers list them.
-pub(crate) type Positions = Vec<(String, i32)>;
+pub(crate) type BrokerQueueCounts = Vec<(String, i32)>;
 
 /// Reads an entry of `ORDER_TOPIC_CONFIG`, such as `broker-a:4;broker-b:4`.
-pub(crate) fn positions_in(list: &str) -> Positions {
+pub(crate) fn positions_in(list: &str) -> BrokerQueueCounts {
     let position = |part: &str| {
         let (name, count) = part.split_once(':')?;
         Some((name.to_owned(), count.parse().ok()?))
@@ -43,7 +44,7 @@ pub(crate) fn list_without(list: &str, broker: &str, successor: Option<&str>) ->
 }
 
 /// The brokers to which a route sends producers, unless it has an entry of `ORDER_TOPIC_CONFIG`.
-pub(crate) fn writers(route: &RouteData) -> Positions {
+pub(crate) fn writers(route: &RouteData) -> BrokerQueueCounts {
     let queues = route.queue_datas.iter();
     let open = queues.filter(|it| it.perm & PERM_WRITE != 0 && it.write_queue_nums.get() > 0);
     let mut all =
@@ -53,28 +54,29 @@ pub(crate) fn writers(route: &RouteData) -> Positions {
 }
 
 /// How the producers of one topic choose their queues.
-pub(crate) struct Layout<'a> {
+pub(crate) struct QueueLayout<'a> {
     pub broker: &'a str,
     /// It has `broker`.
-    pub writers: Positions,
+    pub writers: BrokerQueueCounts,
     /// The entry of `ORDER_TOPIC_CONFIG`, if routes have it.
-    pub listed: Option<Positions>,
+    pub listed: Option<BrokerQueueCounts>,
     /// gRPC proxies choose queues, too. They sort them by name, and use a consistent hash.
     pub has_message_groups: bool,
     /// The name servers can change a route in one step.
     pub is_atomic: bool,
 }
 
-impl Layout<'_> {
+impl QueueLayout<'_> {
     /// The hand-over to `successor`, or the reason why it would move other keys, too.
-    pub(crate) fn hand_over(&self, successor: &str) -> Result<HandOver, String> {
+    pub(crate) fn hand_over(&self, successor: &str) -> Result<TopicHandover, String> {
         let Self { broker, writers, listed, has_message_groups, is_atomic } = self;
-        let has = |list: &Positions| list.iter().any(|(name, _)| name == successor);
+        let has = |list: &BrokerQueueCounts| list.iter().any(|(name, _)| name == successor);
         let by_name = (listed.is_none() || *has_message_groups).then_some(writers);
         let is_merge = has(writers);
         if is_merge || listed.as_ref().is_some_and(has) {
             // (hash % 2n) % n is hash % n, so the keys of the successor stay in their queues.
-            let is_half = |list: &Positions| has(list) && matches!(&list[..], [a, b] if a.1 == b.1);
+            let is_half =
+                |list: &BrokerQueueCounts| has(list) && matches!(&list[..], [a, b] if a.1 == b.1);
             if !is_merge || !by_name.into_iter().chain(listed).all(is_half) {
                 return Err(format!("keys would move between the queues of {successor}"));
             }
@@ -90,12 +92,16 @@ impl Layout<'_> {
                 return Err("the name servers cannot change a route in one step".to_owned());
             }
         }
-        Ok(HandOver { successor: successor.to_owned(), is_merge, ..HandOver::default() })
+        Ok(TopicHandover { successor: successor.to_owned(), is_merge, ..TopicHandover::default() })
     }
 }
 
 /// The groups that must consume these queues before the order is safe.
-fn lags(progress: &Progress, queues: &BTreeMap<String, Queues>, options: &Options) -> Vec<Wait> {
+fn lags(
+    progress: &ConsumerProgress,
+    queues: &BTreeMap<String, QueueRanges>,
+    options: &DrainOptions,
+) -> Vec<DrainBlocker> {
     let all = queues.iter().flat_map(|(name, queues)| progress.lags(name, queues));
     all.filter(|lag| !lag.is_left(&options.leave)).collect()
 }
@@ -103,45 +109,52 @@ fn lags(progress: &Progress, queues: &BTreeMap<String, Queues>, options: &Option
 /// A hand-over stops all consumers of the topic until the slowest is done. So it does not begin while
 /// messages wait for a group without consumers.
 pub(crate) async fn idle_groups(
-    servers: Servers<'_>,
-    (broker, progress): (&Broker, &Progress),
+    servers: DrainClient<'_>,
+    (broker, progress): (&BrokerMetadata, &ConsumerProgress),
     topic: &str,
-    options: &Options,
-) -> Result<Option<Wait>, Failure> {
+    options: &DrainOptions,
+) -> Result<Option<DrainBlocker>, AdminError> {
     let queues = progress.all_queues(servers, &broker.addr, topic).await?;
     let idle = lags(progress, &queues, options).into_iter().find(|lag| lag.needs_action);
     Ok(idle.map(|lag| {
         let text = format!("the ordered topic {topic} stays at {}: {}", broker.name, lag.text);
-        Wait { kind: Kind::Topic, text, ..lag }
+        DrainBlocker { kind: BlockerKind::Topic, text, ..lag }
     }))
 }
 
 /// A hand-over lets producers write to queues that nobody can read yet. Broadcast consumers would skip
 /// these messages.
-pub(crate) fn broadcast(progress: &Progress, topic: &str, options: &Options) -> Option<Wait> {
+pub(crate) fn broadcast(
+    progress: &ConsumerProgress,
+    topic: &str,
+    options: &DrainOptions,
+) -> Option<DrainBlocker> {
     let group = progress.broadcast_groups(topic, options).into_iter().next()?;
     let text = format!(
         "the broadcast consumers of {group} would skip messages of the ordered topic {topic}. Stop its \
          producers until the command is done, and add --accept-reordering"
     );
-    let wait = Wait::new(Kind::Topic, text).in_topic(topic);
-    Some(Wait { group: Some(group), needs_action: true, ..wait })
+    let wait = DrainBlocker::new(BlockerKind::Topic, text).in_topic(topic);
+    Some(DrainBlocker { group: Some(group), needs_action: true, ..wait })
 }
 
 /// An undo cannot take topics back from a successor that has passed them on.
-pub(crate) fn check_way_back(broker: &Broker, successor: &Broker) -> Result<(), Failure> {
+pub(crate) fn check_way_back(
+    broker: &BrokerMetadata,
+    successor: &BrokerMetadata,
+) -> Result<(), AdminError> {
     if successor.markers().next().is_none() {
         return Ok(());
     }
     let (own, other) = (&broker.name, &successor.name);
-    Err(Failure::other(format!(
+    Err(AdminError::other(format!(
         "{other} has got ordered topics from {own}, and has a drain of its own. Undo the drain of \
          {other} first"
     )))
 }
 
 /// One topic on its way from one broker to another.
-struct Transfer<'a> {
+struct TopicTransfer<'a> {
     old: &'a TopicConfig,
     new: &'a TopicConfig,
     /// The old broker keeps some of the keys.
@@ -150,7 +163,7 @@ struct Transfer<'a> {
     list: Option<String>,
 }
 
-impl Transfer<'_> {
+impl TopicTransfer<'_> {
     fn topic(&self) -> &str {
         &self.old.topic_name
     }
@@ -171,34 +184,34 @@ impl Transfer<'_> {
 
 /// The hand-overs that this process has seen. After a new start, each waits for the clients again.
 #[derive(Default)]
-pub(crate) struct HandOvers {
+pub(crate) struct TopicHandovers {
     /// Since when all name servers have the new route, on the monotonic clock.
     switched_at: BTreeMap<String, Millis>,
     /// The ends of old queues that stay open, from the time when all producers had the new route.
-    ends: BTreeMap<String, BTreeMap<String, Queues>>,
+    ends: BTreeMap<String, BTreeMap<String, QueueRanges>>,
     /// The readers at each successor, for an undo.
-    readers: BTreeMap<String, Readers>,
+    readers: BTreeMap<String, ConsumerGroups>,
 }
 
 /// The brokers of some transfers.
-struct Direction<'a> {
-    servers: Servers<'a>,
-    options: &'a Options,
-    from: &'a Broker,
-    to: &'a Broker,
+struct TransferDirection<'a> {
+    servers: DrainClient<'a>,
+    options: &'a DrainOptions,
+    from: &'a BrokerMetadata,
+    to: &'a BrokerMetadata,
 }
 
-impl HandOvers {
+impl TopicHandovers {
     /// Takes the next step of each hand-over in the record. An undo finishes each one first, and then
     /// does it the other way round.
     pub(crate) async fn advance(
         &mut self,
-        (servers, options): (Servers<'_>, &Options),
-        (registry, broker): (&Registry, &Broker),
-        readers: &mut Readers,
-        record: &mut Record,
-    ) -> Result<Vec<Wait>, Failure> {
-        let is_undo = record.stage == Stage::Undoing;
+        (servers, options): (DrainClient<'_>, &DrainOptions),
+        (registry, broker): (&BrokerRegistry, &BrokerMetadata),
+        readers: &mut ConsumerGroups,
+        record: &mut DrainRecord,
+    ) -> Result<Vec<DrainBlocker>, AdminError> {
+        let is_undo = record.stage == DrainStage::Undoing;
         let mut by_successor = BTreeMap::<String, Vec<String>>::new();
         let mut reopened = Vec::new();
         for (topic, hand_over) in &record.hand_overs {
@@ -213,7 +226,7 @@ impl HandOvers {
         if !reopened.is_empty() {
             record.check(servers, broker).await?;
             servers.put_topics(broker, &reopened).await?;
-            waits.push(Wait::new(Kind::Topic, "ordered topics are closed again"));
+            waits.push(DrainBlocker::new(BlockerKind::Topic, "ordered topics are closed again"));
         }
         for (name, topics) in by_successor {
             let has_master = registry.get(&name).is_some_and(|it| it.has_master());
@@ -232,7 +245,7 @@ impl HandOvers {
             record.check(servers, broker).await?;
             let (mut forward, mut back) = (Vec::new(), Vec::new());
             for topic in topics {
-                let (HandOver { is_merge, is_back, .. }, list) =
+                let (TopicHandover { is_merge, is_back, .. }, list) =
                     (&before.hand_overs[&topic], before.order_lists.get(&topic));
                 let Some((own, other)) = broker.topic(&topic).zip(successor.topic(&topic)) else {
                     // An operator has deleted the topic.
@@ -241,13 +254,18 @@ impl HandOvers {
                 };
                 if *is_back {
                     let (old_stays_open, list) = (*is_merge, list.cloned());
-                    back.push(Transfer { old: other, new: own, old_stays_open, list });
+                    back.push(TopicTransfer { old: other, new: own, old_stays_open, list });
                 } else {
                     let list = list.map(|list| list_without(list, &broker.name, Some(&name)));
-                    forward.push(Transfer { old: own, new: other, old_stays_open: false, list });
+                    forward.push(TopicTransfer {
+                        old: own,
+                        new: other,
+                        old_stays_open: false,
+                        list,
+                    });
                 }
             }
-            let is_done = |it: &Transfer<'_>| {
+            let is_done = |it: &TopicTransfer<'_>| {
                 before.hand_overs[it.topic()].is_done || it.has(PERM_READ_WRITE)
             };
             let (arrived, forward): (Vec<_>, _) = forward.into_iter().partition(is_done);
@@ -260,7 +278,7 @@ impl HandOvers {
             for transfer in &arrived {
                 record.hand_overs.entry(transfer.topic().to_owned()).or_default().is_done = true;
             }
-            let direction = Direction { servers, options, from: broker, to: successor };
+            let direction = TransferDirection { servers, options, from: broker, to: successor };
             waits.extend(self.transfer(&direction, readers, &forward).await?);
             if !is_undo {
                 continue;
@@ -268,22 +286,24 @@ impl HandOvers {
             let mut readers = self.readers.remove(&name).unwrap_or_default();
             readers.refresh(servers, successor).await?;
             let progress = readers.progress(servers, successor).await?;
-            for topic in arrived.iter().map(Transfer::topic) {
+            for topic in arrived.iter().map(TopicTransfer::topic) {
                 let idle = idle_groups(servers, (successor, &progress), topic, options).await?;
                 let idle = broadcast(&progress, topic, options).or(idle);
                 let idle = idle.filter(|_| !options.accepts_reordering);
                 record.hand_overs.entry(topic.to_owned()).or_default().is_back = idle.is_none();
                 let text = format!("the ordered topic {topic} is about to return");
-                waits.push(idle.unwrap_or_else(|| Wait::new(Kind::Topic, text).in_topic(topic)));
+                waits.push(idle.unwrap_or_else(|| {
+                    DrainBlocker::new(BlockerKind::Topic, text).in_topic(topic)
+                }));
             }
-            let direction = Direction { from: successor, to: broker, ..direction };
+            let direction = TransferDirection { from: successor, to: broker, ..direction };
             waits.extend(self.transfer(&direction, &mut readers, &back).await?);
             self.readers.insert(name, readers);
         }
         if *record != before {
             record.save(servers, broker).await?;
             // The next round sees what the changed record asks for.
-            waits.push(Wait::new(Kind::Topic, "the last steps of ordered topics"));
+            waits.push(DrainBlocker::new(BlockerKind::Topic, "the last steps of ordered topics"));
         }
         Ok(waits)
     }
@@ -291,16 +311,17 @@ impl HandOvers {
     /// Each transfer gives a wait, because only the next reading of the brokers shows its end.
     async fn transfer(
         &mut self,
-        direction: &Direction<'_>,
-        readers: &mut Readers,
-        transfers: &[Transfer<'_>],
-    ) -> Result<Vec<Wait>, Failure> {
-        let Direction { servers, options, from, to } = *direction;
+        direction: &TransferDirection<'_>,
+        readers: &mut ConsumerGroups,
+        transfers: &[TopicTransfer<'_>],
+    ) -> Result<Vec<DrainBlocker>, AdminError> {
+        let TransferDirection { servers, options, from, to } = *direction;
         if transfers.is_empty() {
             return Ok(Vec::new());
         }
-        let is_new =
-            |it: &&Transfer<'_>| !it.has(PERM_WRITE) || !self.switched_at.contains_key(it.topic());
+        let is_new = |it: &&TopicTransfer<'_>| {
+            !it.has(PERM_WRITE) || !self.switched_at.contains_key(it.topic())
+        };
         let new: Vec<_> = transfers.iter().filter(is_new).collect();
         for batch in new.chunks(BATCH_SIZE) {
             batch.iter().for_each(|it| _ = self.switched_at.remove(it.topic()));
@@ -334,22 +355,23 @@ impl HandOvers {
                 lag.as_ref().map_or("it is being opened".to_owned(), |lag| lag.text.clone())
             };
             let text = format!("the ordered topic {topic} cannot be read at {}: {reason}", to.name);
-            let wait = lag.unwrap_or_else(|| Wait::new(Kind::Topic, "").in_topic(topic));
-            waits.push(Wait { kind: Kind::Topic, text, ..wait });
+            let wait =
+                lag.unwrap_or_else(|| DrainBlocker::new(BlockerKind::Topic, "").in_topic(topic));
+            waits.push(DrainBlocker { kind: BlockerKind::Topic, text, ..wait });
         }
         servers.put_topics(to, &free).await?;
         Ok(waits)
     }
 }
 
-impl Direction<'_> {
+impl TransferDirection<'_> {
     /// Sends the producers to the new queues. The brokers then register the same route.
-    async fn switch(&self, transfers: &[&Transfer<'_>]) -> Result<(), Failure> {
+    async fn switch(&self, transfers: &[&TopicTransfer<'_>]) -> Result<(), AdminError> {
         let Self { servers, from, to, .. } = *self;
         let readable = transfers.iter().filter(|it| it.new.is_readable());
         let hidden = Vec::from_iter(readable.map(|it| it.new_with(it.new.perm & PERM_WRITE)));
         servers.put_topics(to, &hidden).await?;
-        let queues = |broker: &Broker, topic: &TopicConfig, perm| QueueData {
+        let queues = |broker: &BrokerMetadata, topic: &TopicConfig, perm| QueueData {
             broker_name: broker.name.clone(),
             perm,
             read_queue_nums: topic.read_queue_nums,
@@ -372,9 +394,10 @@ impl Direction<'_> {
         servers.put_topics(from, &closed).await
     }
 
-    async fn is_in_routes(&self, transfer: &Transfer<'_>) -> Result<bool, Failure> {
+    async fn is_in_routes(&self, transfer: &TopicTransfer<'_>) -> Result<bool, AdminError> {
         let shows = |route: &RouteData| {
-            let perm = |broker: &Broker| queues_in(route, &broker.name).map_or(0, |it| it.perm);
+            let perm =
+                |broker: &BrokerMetadata| queues_in(route, &broker.name).map_or(0, |it| it.perm);
             perm(self.to) & (PERM_READ | PERM_WRITE) == PERM_WRITE
                 && (transfer.old_stays_open || perm(self.from) & PERM_WRITE == 0)
         };
@@ -388,13 +411,13 @@ mod tests {
 
     use super::*;
 
-    fn layout(writers: &str, has_message_groups: bool) -> Layout<'static> {
+    fn layout(writers: &str, has_message_groups: bool) -> QueueLayout<'static> {
         let writers = positions_in(writers);
-        Layout { broker: "c", writers, listed: None, has_message_groups, is_atomic: true }
+        QueueLayout { broker: "c", writers, listed: None, has_message_groups, is_atomic: true }
     }
 
     /// The queue of a key for a `MessageQueueSelector`, and for a gRPC proxy.
-    fn queues_of(key: i32, positions: &Positions) -> [(String, i32); 2] {
+    fn queues_of(key: i32, positions: &BrokerQueueCounts) -> [(String, i32); 2] {
         let all = positions.iter().flat_map(|(name, n)| (0..*n).map(|id| (name.clone(), id)));
         let all: Vec<_> = all.collect();
         let hashed = place_of_group(&format!("key-{key}"), positions.iter().cloned());
@@ -429,9 +452,9 @@ mod tests {
 
     #[test]
     fn old_name_servers_need_a_list_if_the_topic_has_other_brokers() {
-        let old = Layout { is_atomic: false, ..layout("a:4;c:4", false) };
+        let old = QueueLayout { is_atomic: false, ..layout("a:4;c:4", false) };
         assert!(old.hand_over("d").is_err());
-        let listed = Layout { listed: Some(positions_in("c:4;a:4")), ..old };
+        let listed = QueueLayout { listed: Some(positions_in("c:4;a:4")), ..old };
         assert!(listed.hand_over("d").is_ok());
         assert_eq!(list_without("c:4;a:4", "c", Some("d")), "d:4;a:4");
         assert_eq!(list_without("c:4;a:4", "c", Some("a")), "a:4");

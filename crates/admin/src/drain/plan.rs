@@ -19,17 +19,18 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, ResponseCode, json};
 
-use super::Options;
+use super::DrainOptions;
 use super::backlog::static_queues;
-use super::order::{self, Layout};
-use super::readers::{self, OffsetTable, Progress, Readers, message_type};
-use super::record::{HandOver, Record, Stage};
+use super::order::{self, QueueLayout};
+use super::readers::{self, ConsumerGroups, ConsumerProgress, OffsetTable, message_type};
+use super::record::{DrainRecord, DrainStage, TopicHandover};
 use super::servers::{
-    Broker, PERM_READ_WRITE, Registry, Servers, each, permission, unless, with_perm,
+    BrokerMetadata, BrokerRegistry, DrainClient, PERM_READ_WRITE, each, permission, unless,
+    with_perm,
 };
-use super::users::Users;
-use super::wait::{Kind, Wait};
-use crate::failure::{Failure, Role};
+use super::users::BrokerUsers;
+use super::wait::{BlockerKind, DrainBlocker};
+use crate::failure::{AdminError, ServerRole};
 use crate::table::counted;
 
 /// Clients can fail at another broker if one of these keys is on only at the drained broker.
@@ -59,14 +60,18 @@ fn as_changes<'a>(
 }
 
 async fn request_modes(
-    servers: Servers<'_>,
-    broker: &Broker,
-) -> Result<Option<MessageRequestModes>, Failure> {
+    servers: DrainClient<'_>,
+    broker: &BrokerMetadata,
+) -> Result<Option<MessageRequestModes>, AdminError> {
     let answer = servers.send_if_known(broker, &GetAllMessageRequestMode {}, Vec::new()).await?;
     answer.map(|answer| answer.json()).transpose()
 }
 
-fn has_message_groups(broker: &Broker, topic: &TopicConfig, progress: &Progress) -> bool {
+fn has_message_groups(
+    broker: &BrokerMetadata,
+    topic: &TopicConfig,
+    progress: &ConsumerProgress,
+) -> bool {
     let is_set = |group: &String| broker.group(group).is_some_and(|it| it.consume_message_orderly);
     ["FIFO", "LITE"].contains(&message_type(topic))
         || progress.readers(&topic.topic_name).any(is_set)
@@ -74,10 +79,10 @@ fn has_message_groups(broker: &Broker, topic: &TopicConfig, progress: &Progress)
 
 /// Whether the topic, its groups or its consumers say that they need the order.
 fn shows_order(
-    broker: &Broker,
+    broker: &BrokerMetadata,
     topic: &TopicConfig,
-    progress: &Progress,
-    readers: &Readers,
+    progress: &ConsumerProgress,
+    readers: &ConsumerGroups,
 ) -> bool {
     topic.order
         || has_message_groups(broker, topic, progress)
@@ -87,21 +92,21 @@ fn shows_order(
 /// Gives a new broker the topics, groups and users of `source` that it lacks. Returns the topics that
 /// are left out, because they are ordered or have broadcast consumers.
 pub(crate) async fn fill(
-    servers: Servers<'_>,
-    source: &Broker,
-    broker: Broker,
-) -> Result<Vec<String>, Failure> {
-    let mut readers = Readers::default();
+    servers: DrainClient<'_>,
+    source: &BrokerMetadata,
+    broker: BrokerMetadata,
+) -> Result<Vec<String>, AdminError> {
+    let mut readers = ConsumerGroups::default();
     readers.refresh(servers, source).await?;
     readers.ask_order(servers, source).await;
     let progress = readers.progress(servers, source).await?;
-    let (mut target, mut left_out) = (Target::read(servers, broker).await?, Vec::new());
-    if let Some(users) = Users::read(servers, source, &source.addr).await?
-        && let Some(there) = Users::read(servers, &target.broker, &target.broker.addr).await?
+    let (mut target, mut left_out) = (TargetBroker::read(servers, broker).await?, Vec::new());
+    if let Some(users) = BrokerUsers::read(servers, source, &source.addr).await?
+        && let Some(there) = BrokerUsers::read(servers, &target.broker, &target.broker.addr).await?
     {
         let (missing, hidden) = users.missing_in(&there);
         if !hidden.is_empty() {
-            return Err(Failure::other(lacks_users(&target.broker.name, &hidden, source)));
+            return Err(AdminError::other(lacks_users(&target.broker.name, &hidden, source)));
         }
         target.users.push((target.broker.addr.clone(), missing));
     }
@@ -123,7 +128,7 @@ pub(crate) async fn fill(
     Ok(left_out)
 }
 
-fn lacks_users(target: &str, users: &[String], source: &Broker) -> String {
+fn lacks_users(target: &str, users: &[String], source: &BrokerMetadata) -> String {
     format!(
         "{target} lacks the users {}, and {} does not show their passwords. Create them with `skua \
          user create`",
@@ -133,18 +138,18 @@ fn lacks_users(target: &str, users: &[String], source: &Broker) -> String {
 }
 
 /// Another master, with the things that it lacks.
-struct Target {
-    broker: Broker,
+struct TargetBroker {
+    broker: BrokerMetadata,
     offsets: OffsetTable,
     groups: Vec<SubscriptionGroupConfig>,
     /// By name, each with its final permission. A topic has none until its groups have offsets.
     topics: BTreeMap<String, TopicConfig>,
     /// The missing users of each member, by address.
-    users: Vec<(String, Users)>,
+    users: Vec<(String, BrokerUsers)>,
 }
 
-impl Target {
-    async fn read(servers: Servers<'_>, broker: Broker) -> Result<Self, Failure> {
+impl TargetBroker {
+    async fn read(servers: DrainClient<'_>, broker: BrokerMetadata) -> Result<Self, AdminError> {
         let offsets = readers::committed(servers, &broker.addr).await?;
         let (groups, topics, users) = Default::default();
         Ok(Self { broker, offsets, groups, topics, users })
@@ -177,7 +182,7 @@ impl Target {
     }
 
     /// A group with default settings is replaced, because a heartbeat may have created it.
-    fn add_groups(&mut self, source: &Broker) {
+    fn add_groups(&mut self, source: &BrokerMetadata) {
         for group in source.own_groups() {
             let is_missing = self.broker.group(&group.group_name).is_none_or(|there| {
                 there != group && *there == SubscriptionGroupConfig::new(&group.group_name)
@@ -191,10 +196,10 @@ impl Target {
 
     async fn apply(
         &self,
-        servers: Servers<'_>,
-        source: &Broker,
-        (progress, modes): (&Progress, Option<&MessageRequestModes>),
-    ) -> Result<(), Failure> {
+        servers: DrainClient<'_>,
+        source: &BrokerMetadata,
+        (progress, modes): (&ConsumerProgress, Option<&MessageRequestModes>),
+    ) -> Result<(), AdminError> {
         let addr = &*self.broker.addr;
         for (member, users) in &self.users {
             users.create(servers, member).await?;
@@ -238,11 +243,11 @@ impl Target {
     /// the end, and skip the messages that came before its consumers learned of the queue.
     async fn start_groups(
         &self,
-        servers: Servers<'_>,
-        source: &Broker,
+        servers: DrainClient<'_>,
+        source: &BrokerMetadata,
         name: &str,
-        progress: &Progress,
-    ) -> Result<(), Failure> {
+        progress: &ConsumerProgress,
+    ) -> Result<(), AdminError> {
         let Some(topic) = self.topic(name).filter(|_| !name.starts_with(RETRY_PREFIX)) else {
             return Ok(());
         };
@@ -260,7 +265,7 @@ impl Target {
             missing.extend(ids.map(|id| (group, id)));
         }
         let addr = &*self.broker.addr;
-        let mut queues = readers::Queues::new();
+        let mut queues = readers::QueueRanges::new();
         if !missing.is_empty() && self.broker.topic(name).is_some() {
             queues = readers::queues(servers, addr, name, []).await?;
         }
@@ -277,19 +282,19 @@ impl Target {
     }
 }
 
-pub(crate) struct Plan<'a> {
-    servers: Servers<'a>,
-    options: &'a Options,
-    source: &'a Broker,
-    targets: Vec<Target>,
+pub(crate) struct DrainPlan<'a> {
+    servers: DrainClient<'a>,
+    options: &'a DrainOptions,
+    source: &'a BrokerMetadata,
+    targets: Vec<TargetBroker>,
     /// The target that gets all topics. Without one, all get the topics that none of them has.
     successor: Option<usize>,
-    progress: Progress,
+    progress: ConsumerProgress,
     /// The entries of `ORDER_TOPIC_CONFIG`.
     order_lists: BTreeMap<String, String>,
     /// Topics that are closed without a hand-over.
     closings: Vec<&'a TopicConfig>,
-    hand_overs: BTreeMap<String, HandOver>,
+    hand_overs: BTreeMap<String, TopicHandover>,
     /// Ordered topics without a hand-over.
     ordered: Vec<String>,
     /// The copies that stay read-only until the broadcast consumers read them, by broker.
@@ -297,20 +302,20 @@ pub(crate) struct Plan<'a> {
     /// Ordered topics that the operator lets lose their order.
     reordered: Vec<String>,
     /// A drain does not begin while there is one of these.
-    pub refusals: Vec<Wait>,
+    pub refusals: Vec<DrainBlocker>,
     /// Topics that are closed later.
-    pub postponed: Vec<Wait>,
+    pub postponed: Vec<DrainBlocker>,
     notes: Vec<String>,
 }
 
-impl<'a> Plan<'a> {
+impl<'a> DrainPlan<'a> {
     /// Changes nothing.
     pub(crate) async fn make(
-        (servers, options): (Servers<'a>, &'a Options),
-        (registry, source): (&Registry, &'a Broker),
-        readers: &mut Readers,
-        record: &Record,
-    ) -> Result<Self, Failure> {
+        (servers, options): (DrainClient<'a>, &'a DrainOptions),
+        (registry, source): (&BrokerRegistry, &'a BrokerMetadata),
+        readers: &mut ConsumerGroups,
+        record: &DrainRecord,
+    ) -> Result<Self, AdminError> {
         let targets = targets(servers, options, registry, source).await?;
         // A group that has read a topic at another broker also wants the messages here.
         let groups = targets.iter().flat_map(|target| target.broker.own_groups());
@@ -355,11 +360,15 @@ impl<'a> Plan<'a> {
     }
 
     fn refuse(&mut self, topic: &str, text: String) {
-        let wait = Wait::new(Kind::Topic, text).in_topic(topic);
-        self.refusals.push(Wait { needs_action: true, ..wait });
+        let wait = DrainBlocker::new(BlockerKind::Topic, text).in_topic(topic);
+        self.refusals.push(DrainBlocker { needs_action: true, ..wait });
     }
 
-    async fn add_topics(&mut self, readers: &mut Readers, record: &Record) -> Result<(), Failure> {
+    async fn add_topics(
+        &mut self,
+        readers: &mut ConsumerGroups,
+        record: &DrainRecord,
+    ) -> Result<(), AdminError> {
         let source = self.source;
         let mut silent = Vec::new();
         if source.producer_topics().any(TopicConfig::is_writable) {
@@ -421,12 +430,13 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn add_closed(&mut self, topic: &TopicConfig, record: &Record) {
+    fn add_closed(&mut self, topic: &TopicConfig, record: &DrainRecord) {
         let name = &topic.topic_name;
-        let is_held = |it: &&Target| it.topic(name).is_some_and(|it| it.perm == PERM_WRITE);
+        let is_held = |it: &&TargetBroker| it.topic(name).is_some_and(|it| it.perm == PERM_WRITE);
         if let Some(target) = self.targets.iter().find(is_held).filter(|_| record.is_rebuilt) {
             let successor = target.broker.name.clone();
-            self.hand_overs.insert(name.clone(), HandOver { successor, ..HandOver::default() });
+            self.hand_overs
+                .insert(name.clone(), TopicHandover { successor, ..TopicHandover::default() });
         } else if self.targets.iter().all(|it| it.topic(name).is_none()) {
             let was_writable = !record.read_only.contains(name);
             self.copy(topic, topic.perm | if was_writable { PERM_WRITE } else { 0 });
@@ -437,9 +447,9 @@ impl<'a> Plan<'a> {
     fn hold_copies(
         &mut self,
         topic: &TopicConfig,
-        readers: &Readers,
-        record: &Record,
-    ) -> Option<Wait> {
+        readers: &ConsumerGroups,
+        record: &DrainRecord,
+    ) -> Option<DrainBlocker> {
         let name = &*topic.topic_name;
         let (groups, mut wait) = (self.progress.broadcast_groups(name, self.options), None);
         for target in &mut self.targets {
@@ -463,13 +473,21 @@ impl<'a> Plan<'a> {
                  that stays so, add --leave group:{group}"
             );
             let group = Some(group.clone());
-            wait = Some(Wait { group, ..Wait::new(Kind::Topic, text).in_topic(name) });
+            wait = Some(DrainBlocker {
+                group,
+                ..DrainBlocker::new(BlockerKind::Topic, text).in_topic(name)
+            });
             self.closed_copies.entry(broker).or_default().insert(name.to_owned());
         }
         wait
     }
 
-    fn add_plain(&mut self, topic: &'a TopicConfig, readers: &Readers, record: &Record) {
+    fn add_plain(
+        &mut self,
+        topic: &'a TopicConfig,
+        readers: &ConsumerGroups,
+        record: &DrainRecord,
+    ) {
         let name = &*topic.topic_name;
         self.copy(topic, topic.perm);
         if let Some(wait) = self.hold_copies(topic, readers, record) {
@@ -491,20 +509,21 @@ impl<'a> Plan<'a> {
         &mut self,
         topic: &'a TopicConfig,
         has_message_groups: bool,
-        readers: &Readers,
-        record: &Record,
-    ) -> Result<(), Failure> {
+        readers: &ConsumerGroups,
+        record: &DrainRecord,
+    ) -> Result<(), AdminError> {
         let Self { servers, source, options, .. } = *self;
         let name = &*topic.topic_name;
         let route = servers.routes(name).await?.pop().unwrap_or_default();
         let mut writers = order::writers(&route);
         let listed = route.order_topic_conf.as_deref().filter(|list| !list.is_empty());
         let listed = listed.map(order::positions_in);
-        let is_used = |list: &order::Positions| list.iter().any(|(it, _)| *it == source.name);
+        let is_used =
+            |list: &order::BrokerQueueCounts| list.iter().any(|(it, _)| *it == source.name);
         if !is_used(&writers) {
             if permission(&source.config) & PERM_WRITE != 0 && topic.write_queue_nums.get() > 0 {
                 let text = format!("the route of {name} does not have {} yet", source.name);
-                self.postponed.push(Wait::new(Kind::Topic, text).in_topic(name));
+                self.postponed.push(DrainBlocker::new(BlockerKind::Topic, text).in_topic(name));
                 return Ok(());
             }
             if !writers.is_empty() && !listed.as_ref().is_some_and(is_used) {
@@ -518,7 +537,7 @@ impl<'a> Plan<'a> {
         let is_atomic = writers.len() > 1
             && servers.new_name_servers().await?.len() == servers.name_servers().len();
         let layout =
-            Layout { broker: &source.name, writers, listed, has_message_groups, is_atomic };
+            QueueLayout { broker: &source.name, writers, listed, has_message_groups, is_atomic };
         let (mut reasons, broadcast) =
             (Vec::new(), order::broadcast(&self.progress, name, options));
         let successors = self.successor.map_or(0..self.targets.len(), |nth| nth..nth + 1);
@@ -559,26 +578,29 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    async fn add_users(&mut self) -> Result<(), Failure> {
+    async fn add_users(&mut self) -> Result<(), AdminError> {
         let Self { servers, source, .. } = *self;
         if source.is_on("aclEnable") {
             let text = "The drain cannot copy plain_acl.yml. The other brokers need its accounts.";
             self.notes.push(text.to_owned());
         }
-        let users = Users::read(servers, source, &source.addr).await?;
+        let users = BrokerUsers::read(servers, source, &source.addr).await?;
         let Some(users) = users.filter(|users| users.counts() != (0, 0)) else { return Ok(()) };
         for target in &mut self.targets {
-            let Broker { name, addr: master, members, .. } = &target.broker;
+            let BrokerMetadata { name, addr: master, members, .. } = &target.broker;
             // The slaves of RocketMQ copy no users.
             for addr in members.iter().filter(|it| *it == master || !target.broker.is_skua()) {
-                let Some(there) = Users::read(servers, &target.broker, addr).await? else {
+                let Some(there) = BrokerUsers::read(servers, &target.broker, addr).await? else {
                     self.notes.push(format!("{name} at {addr} does not check users."));
                     continue;
                 };
                 let (missing, hidden) = users.missing_in(&there);
                 target.users.push((addr.clone(), missing));
                 let text = lacks_users(&format!("{name} at {addr}"), &hidden, source);
-                let wait = Wait { needs_action: true, ..Wait::new(Kind::Users, text) };
+                let wait = DrainBlocker {
+                    needs_action: true,
+                    ..DrainBlocker::new(BlockerKind::Users, text)
+                };
                 if !hidden.is_empty() && !wait.is_left(&self.options.leave) {
                     self.refusals.push(wait);
                 }
@@ -587,11 +609,11 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    async fn check_grpc_clients(&mut self) -> Result<(), Failure> {
+    async fn check_grpc_clients(&mut self) -> Result<(), AdminError> {
         for addr in self.source.members.iter().filter(|_| self.source.is_skua()) {
             let mut request = Command::request(&GetBrokerRuntimeInfo {});
             request.fields.push(GRPC_CLIENTS, "true");
-            let answer = self.servers.call(addr, request).await?.accepted(Role::Broker)?;
+            let answer = self.servers.call(addr, request).await?.accepted(ServerRole::Broker)?;
             let value = answer.json::<KvTable>()?.table.remove(GRPC_CLIENTS);
             let Some(count @ 1..) = value.and_then(|it| it.parse().ok()) else { continue };
             let text = format!(
@@ -599,7 +621,10 @@ impl<'a> Plan<'a> {
                  to `skua proxy` first",
                 counted(count, "gRPC client")
             );
-            let wait = Wait { needs_action: true, ..Wait::new(Kind::GrpcClients, text) };
+            let wait = DrainBlocker {
+                needs_action: true,
+                ..DrainBlocker::new(BlockerKind::GrpcClients, text)
+            };
             self.refusals.extend(Some(wait).filter(|it| !it.is_left(&self.options.leave)));
         }
         Ok(())
@@ -622,7 +647,7 @@ impl<'a> Plan<'a> {
 
     fn compare_settings(&mut self) {
         let source = self.source;
-        for Target { broker, .. } in &self.targets {
+        for TargetBroker { broker, .. } in &self.targets {
             let lacking = FEATURE_KEYS.iter().filter(|key| source.is_on(key) && !broker.is_on(key));
             let mut keys = Vec::from_iter(lacking.map(|key| (*key).to_owned()));
             let levels = "messageDelayLevel";
@@ -641,7 +666,7 @@ impl<'a> Plan<'a> {
     pub(crate) fn sentences(&self) -> Vec<String> {
         let count = |count: usize, noun| (count > 0).then(|| counted(count as i64, noun));
         let mut lines = Vec::new();
-        for Target { broker, groups, topics, users, .. } in &self.targets {
+        for TargetBroker { broker, groups, topics, users, .. } in &self.targets {
             let (users, rules) = users.iter().map(|(_, it)| it.counts()).max().unwrap_or_default();
             let counts = [
                 (topics.len(), "topic"),
@@ -671,9 +696,12 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the topics that cannot be closed yet. The hand-overs are only written into the record.
-    pub(crate) async fn apply(&self, record: &mut Record) -> Result<Vec<Wait>, Failure> {
+    pub(crate) async fn apply(
+        &self,
+        record: &mut DrainRecord,
+    ) -> Result<Vec<DrainBlocker>, AdminError> {
         let Self { servers, source, .. } = *self;
-        let remember = |record: &mut Record| {
+        let remember = |record: &mut DrainRecord| {
             record.ordered.extend(self.ordered.iter().cloned());
             for (broker, topics) in &self.closed_copies {
                 record.closed_copies.entry(broker.clone()).or_default().extend(topics.clone());
@@ -697,7 +725,7 @@ impl<'a> Plan<'a> {
             let name = &topic.topic_name;
             if other.is_none() && topic.write_queue_nums.get() > 0 {
                 let text = format!("a name server knows no other broker for {name} yet");
-                waits.push(Wait::new(Kind::Topic, text).in_topic(name));
+                waits.push(DrainBlocker::new(BlockerKind::Topic, text).in_topic(name));
                 continue;
             }
             closed.push(with_perm(topic, topic.perm & !PERM_WRITE));
@@ -709,7 +737,7 @@ impl<'a> Plan<'a> {
                 lists.push((name, list));
             }
         }
-        let remember = |record: &mut Record| {
+        let remember = |record: &mut DrainRecord| {
             for target in &self.targets {
                 if let Some(topics) = record.closed_copies.get_mut(&target.broker.name) {
                     topics.retain(|name| target.topic(name).is_some_and(|it| !it.is_writable()));
@@ -744,13 +772,13 @@ impl<'a> Plan<'a> {
 
 /// The masters that can take over: those of the same cluster, and the named successor.
 async fn targets(
-    servers: Servers<'_>,
-    options: &Options,
-    registry: &Registry,
-    source: &Broker,
-) -> Result<Vec<Target>, Failure> {
+    servers: DrainClient<'_>,
+    options: &DrainOptions,
+    registry: &BrokerRegistry,
+    source: &BrokerMetadata,
+) -> Result<Vec<TargetBroker>, AdminError> {
     if let Some(name) = options.to.as_ref().filter(|name| !registry.contains_key(*name)) {
-        return Err(Failure::other(format!("the successor {name} is not registered")));
+        return Err(AdminError::other(format!("the successor {name} is not registered")));
     }
     let (mut targets, mut closed) = (Vec::new(), Vec::new());
     for (name, registered) in registry.iter().filter(|(name, _)| **name != source.name) {
@@ -760,11 +788,11 @@ async fn targets(
         }
         let broker = servers.broker(registry, name).await?;
         if broker.markers().next().is_some()
-            && let Some((record, _)) = Record::load(servers, &broker).await?
-            && record.stage != Stage::Drained
+            && let Some((record, _)) = DrainRecord::load(servers, &broker).await?
+            && record.stage != DrainStage::Drained
             && record.hand_overs.values().any(|it| it.successor == source.name)
         {
-            return Err(Failure::other(format!(
+            return Err(AdminError::other(format!(
                 "the drain of {name} hands ordered topics over to {}. Finish or undo it first",
                 source.name
             )));
@@ -772,16 +800,18 @@ async fn targets(
         let is_open = permission(&broker.config) & (PERM_READ | PERM_WRITE) == PERM_READ_WRITE;
         if broker.markers().next().is_some() || !is_open {
             if is_named {
-                return Err(Failure::other(format!("the successor {name} is drained or closed")));
+                return Err(AdminError::other(format!(
+                    "the successor {name} is drained or closed"
+                )));
             }
             closed.push(name.clone());
             continue;
         }
-        targets.push(Target::read(servers, broker).await?);
+        targets.push(TargetBroker::read(servers, broker).await?);
     }
     if targets.is_empty() {
         let closed = Some(listed(&closed)).filter(|names| !names.is_empty());
-        return Err(Failure::other(format!(
+        return Err(AdminError::other(format!(
             "the cluster {} has no other master that can take the sends{}. Start one with another \
              broker name first",
             source.cluster,

@@ -15,27 +15,27 @@ use skua_protocol::request::{
     InvokeBrokerToGetConsumerStatus,
 };
 
-use super::Options;
-use super::servers::{Broker, Servers, each, unless};
-use super::wait::{Kind, Leave, Wait};
+use super::DrainOptions;
+use super::servers::{BrokerMetadata, DrainClient, each, unless};
+use super::wait::{BlockerKind, DrainBlocker, IgnoredBacklog};
 use crate::client;
-use crate::failure::Failure;
+use crate::failure::AdminError;
 use crate::offsets::between;
 use crate::table::counted;
 
 /// Offsets by queue id.
-pub(crate) type Offsets = BTreeMap<i32, i64>;
+pub(crate) type OffsetsByQueue = BTreeMap<i32, i64>;
 /// The first and the last offset of each queue of a topic.
-pub(crate) type Queues = BTreeMap<i32, TopicOffset>;
+pub(crate) type QueueRanges = BTreeMap<i32, TopicOffset>;
 /// Offsets by topic and group.
-pub(crate) type OffsetTable = BTreeMap<String, BTreeMap<String, Offsets>>;
+pub(crate) type OffsetTable = BTreeMap<String, BTreeMap<String, OffsetsByQueue>>;
 
 pub(crate) fn message_type(topic: &TopicConfig) -> &str {
     topic.attributes.get(MESSAGE_TYPE).map_or("", String::as_str)
 }
 
 /// The number of messages from these offsets on. A queue without an offset counts in full.
-pub(crate) fn messages_from(offsets: &Offsets, queues: &Queues) -> i64 {
+pub(crate) fn messages_from(offsets: &OffsetsByQueue, queues: &QueueRanges) -> i64 {
     let rest = |(id, queue): (&i32, &TopicOffset)| {
         let next = offsets.get(id).map_or(queue.min_offset, |next| queue.min_offset.max(*next));
         between(next, queue.max_offset)
@@ -44,7 +44,10 @@ pub(crate) fn messages_from(offsets: &Offsets, queues: &Queues) -> i64 {
 }
 
 /// The committed offsets of all groups at a broker.
-pub(crate) async fn committed(servers: Servers<'_>, addr: &str) -> Result<OffsetTable, Failure> {
+pub(crate) async fn committed(
+    servers: DrainClient<'_>,
+    addr: &str,
+) -> Result<OffsetTable, AdminError> {
     let all: ConsumerOffsets = servers.json(addr, &GetAllConsumerOffset {}).await?;
     let light = all.lmq_offset_table.into_iter().map(|(key, offset)| (key, [(0, offset)].into()));
     let mut table = OffsetTable::new();
@@ -58,14 +61,14 @@ pub(crate) async fn committed(servers: Servers<'_>, addr: &str) -> Result<Offset
 
 /// The queues that a topic has now, and those with the `further` ids.
 pub(crate) async fn queues(
-    servers: Servers<'_>,
+    servers: DrainClient<'_>,
     addr: &str,
     topic: &str,
     further: impl IntoIterator<Item = i32>,
-) -> Result<Queues, Failure> {
+) -> Result<QueueRanges, AdminError> {
     let stats = servers.json::<TopicStats>(addr, &GetTopicStatsInfo { topic: topic.into() }).await;
     let stats = unless(ResponseCode::TopicNotExist, stats)?.unwrap_or_default();
-    let mut queues: Queues =
+    let mut queues: QueueRanges =
         stats.offset_table.into_iter().map(|(queue, ends)| (queue.queue_id, ends)).collect();
     for queue_id in further {
         if queue_id < 0 || queues.contains_key(&queue_id) {
@@ -83,8 +86,8 @@ pub(crate) async fn queues(
 
 /// The state of one consumer, if it answers.
 async fn running_info(
-    servers: Servers<'_>,
-    broker: &Broker,
+    servers: DrainClient<'_>,
+    broker: &BrokerMetadata,
     group: &str,
     client: &str,
 ) -> Option<ConsumerRunningInfo> {
@@ -95,12 +98,12 @@ async fn running_info(
 
 /// The groups of one broker name. It forgets no subscription, because a consumer may be restarting.
 #[derive(Default)]
-pub(crate) struct Readers {
+pub(crate) struct ConsumerGroups {
     /// Groups by topic. They need not have offsets yet.
     subscribed: BTreeMap<String, BTreeSet<String>>,
     connected: BTreeMap<String, ConsumerConnection>,
     /// Broadcast consumers keep their offsets themselves. These are by topic and group, then by client.
-    broadcast: BTreeMap<(String, String), BTreeMap<String, Offsets>>,
+    broadcast: BTreeMap<(String, String), BTreeMap<String, OffsetsByQueue>>,
     /// The queues that each broadcast consumer reads, by group and client.
     assigned: BTreeMap<(String, String), BTreeSet<MessageQueue>>,
     /// The groups that have ever said that they consume in order.
@@ -109,7 +112,7 @@ pub(crate) struct Readers {
     pub elsewhere: BTreeSet<String>,
 }
 
-impl Readers {
+impl ConsumerGroups {
     pub(crate) fn add(&mut self, topic: &str, group: &str) {
         self.subscribed.entry(topic.to_owned()).or_default().insert(group.to_owned());
     }
@@ -117,9 +120,9 @@ impl Readers {
     /// Asks which consumers are connected. This takes one request for each group.
     pub(crate) async fn refresh(
         &mut self,
-        servers: Servers<'_>,
-        broker: &Broker,
-    ) -> Result<(), Failure> {
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+    ) -> Result<(), AdminError> {
         let asked = broker.own_groups().map(async |group| {
             let name = &group.group_name;
             let header = GetConsumerConnectionList { consumer_group: name.as_str().into() };
@@ -144,7 +147,11 @@ impl Readers {
     }
 
     /// Asks one consumer of each group whether it consumes in order. Returns the groups that do not tell.
-    pub(crate) async fn ask_order(&mut self, servers: Servers<'_>, broker: &Broker) -> Vec<String> {
+    pub(crate) async fn ask_order(
+        &mut self,
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+    ) -> Vec<String> {
         let pushed = self.connected.iter().filter(|(group, consumers)| {
             !self.orderly.contains(*group)
                 && consumers.consume_type == ConsumeType::Passively
@@ -171,7 +178,7 @@ impl Readers {
     }
 
     /// Asks each broadcast consumer for its queues. It lists a queue when it has chosen its first offset.
-    pub(crate) async fn ask_queues(&mut self, servers: Servers<'_>, broker: &Broker) {
+    pub(crate) async fn ask_queues(&mut self, servers: DrainClient<'_>, broker: &BrokerMetadata) {
         let mut clients = BTreeSet::new();
         for ((_, group), of_group) in &self.broadcast {
             clients.extend(of_group.keys().map(|client| (group.clone(), client.clone())));
@@ -200,9 +207,9 @@ impl Readers {
 
     pub(crate) async fn progress(
         &mut self,
-        servers: Servers<'_>,
-        broker: &Broker,
-    ) -> Result<Progress, Failure> {
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+    ) -> Result<ConsumerProgress, AdminError> {
         let mut groups = committed(servers, &broker.addr).await?;
         for (topic, subscribers) in &self.subscribed {
             // The groups of a lite topic have their offsets in its light queues.
@@ -249,12 +256,12 @@ impl Readers {
         groups.retain(|_, of_topic| !of_topic.is_empty());
         let topics = |it: &ConsumerConnection| it.subscription_table.keys().cloned().collect();
         let connected = self.connected.iter().map(|(group, it)| (group.clone(), topics(it)));
-        Ok(Progress { groups, system, connected: connected.collect(), broadcast, missing })
+        Ok(ConsumerProgress { groups, system, connected: connected.collect(), broadcast, missing })
     }
 }
 
 /// The offsets of all groups at one moment. Read the ends of the queues afterwards.
-pub(crate) struct Progress {
+pub(crate) struct ConsumerProgress {
     /// The groups of applications.
     pub groups: OffsetTable,
     system: OffsetTable,
@@ -266,9 +273,9 @@ pub(crate) struct Progress {
     missing: BTreeSet<String>,
 }
 
-impl Progress {
+impl ConsumerProgress {
     /// The offsets by which the broker follows one of its own topics.
-    pub(crate) fn of_system(&self, topic: &str, group: &str) -> Offsets {
+    pub(crate) fn of_system(&self, topic: &str, group: &str) -> OffsetsByQueue {
         self.system.get(topic).and_then(|groups| groups.get(group)).cloned().unwrap_or_default()
     }
 
@@ -282,8 +289,9 @@ impl Progress {
 
     /// The broadcast groups that must get all messages of a topic. They ignore the offsets at a broker,
     /// and start a new queue at its end.
-    pub(crate) fn broadcast_groups(&self, topic: &str, options: &Options) -> Vec<String> {
-        let is_left = |group: &String| options.leave.contains(&Leave::Group(group.clone()));
+    pub(crate) fn broadcast_groups(&self, topic: &str, options: &DrainOptions) -> Vec<String> {
+        let is_left =
+            |group: &String| options.leave.contains(&IgnoredBacklog::Group(group.clone()));
         let groups = self.readers(topic).filter(|it| self.is_broadcast(topic, it) && !is_left(it));
         groups.cloned().collect()
     }
@@ -302,23 +310,23 @@ impl Progress {
     /// The queues of a topic, with those that it had when a group last read it.
     pub(crate) async fn queues(
         &self,
-        servers: Servers<'_>,
+        servers: DrainClient<'_>,
         addr: &str,
         topic: &str,
         at_least: i32,
-    ) -> Result<Queues, Failure> {
+    ) -> Result<QueueRanges, AdminError> {
         let offsets = self.groups.get(topic).into_iter().flat_map(BTreeMap::values);
-        let ids: BTreeSet<i32> = offsets.flat_map(Offsets::keys).copied().collect();
+        let ids: BTreeSet<i32> = offsets.flat_map(OffsetsByQueue::keys).copied().collect();
         queues(servers, addr, topic, ids.into_iter().chain(0..at_least)).await
     }
 
     /// The queues of a topic and of its lite topics, by name.
     pub(crate) async fn all_queues(
         &self,
-        servers: Servers<'_>,
+        servers: DrainClient<'_>,
         addr: &str,
         topic: &str,
-    ) -> Result<BTreeMap<String, Queues>, Failure> {
+    ) -> Result<BTreeMap<String, QueueRanges>, AdminError> {
         let names = [topic].into_iter().chain(self.lite_queues(topic).map(String::as_str));
         let asked = names
             .map(async |name| Ok((name.to_owned(), self.queues(servers, addr, name, 0).await?)));
@@ -326,8 +334,8 @@ impl Progress {
     }
 
     /// One wait for each group that has not consumed these queues.
-    pub(crate) fn lags(&self, topic: &str, queues: &Queues) -> Vec<Wait> {
-        let lag = |(group, offsets): (&String, &Offsets)| {
+    pub(crate) fn lags(&self, topic: &str, queues: &QueueRanges) -> Vec<DrainBlocker> {
+        let lag = |(group, offsets): (&String, &OffsetsByQueue)| {
             let lag = Some(messages_from(offsets, queues)).filter(|lag| *lag > 0)?;
             let is_implied = names::is_of_group(topic) || topic.starts_with(LMQ_PREFIX);
             let is_read = group.starts_with(LMQ_PREFIX)
@@ -343,8 +351,12 @@ impl Progress {
             };
             let messages = counted(lag, "message");
             let text = format!("group {group} has not consumed {messages} of {topic}{obstacle}");
-            let wait = Wait::counted(Kind::Lag, lag, text).in_topic(topic);
-            Some(Wait { group: Some(group.clone()), needs_action: !obstacle.is_empty(), ..wait })
+            let wait = DrainBlocker::counted(BlockerKind::Lag, lag, text).in_topic(topic);
+            Some(DrainBlocker {
+                group: Some(group.clone()),
+                needs_action: !obstacle.is_empty(),
+                ..wait
+            })
         };
         self.groups.get(topic).into_iter().flatten().filter_map(lag).collect()
     }

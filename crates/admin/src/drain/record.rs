@@ -11,12 +11,12 @@ use skua_protocol::names::{DRAIN_GROUP_PREFIX, SKUA_NAMESPACE};
 use skua_protocol::request::{DeleteKvConfig, GetKvConfig, GetKvConfigResponse};
 use skua_protocol::{ResponseCode, json};
 
-use super::servers::{Broker, Servers, unless};
-use crate::failure::Failure;
+use super::servers::{BrokerMetadata, DrainClient, unless};
+use crate::failure::AdminError;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Stage {
+pub enum DrainStage {
     /// The topics leave the routes of producers. The broker still serves all requests.
     #[default]
     Emptying,
@@ -29,7 +29,7 @@ pub enum Stage {
     Undoing,
 }
 
-impl Stage {
+impl DrainStage {
     pub fn text(self) -> &'static str {
         match self {
             Self::Emptying => "step 1 of 3 (producers leave, consumers read the rest)",
@@ -46,18 +46,18 @@ impl Stage {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Record {
+pub(crate) struct DrainRecord {
     /// The time of the start.
     pub id: i64,
     /// Counts the changes, because a name server can miss one.
     pub revision: u64,
-    pub stage: Stage,
+    pub stage: DrainStage,
     /// The former `brokerPermission` of each member, by address.
     pub permissions: BTreeMap<String, i32>,
     /// The topics that producers could not write before the drain.
     pub read_only: BTreeSet<String>,
     /// The ordered topics whose producers are sent to a successor.
-    pub hand_overs: BTreeMap<String, HandOver>,
+    pub hand_overs: BTreeMap<String, TopicHandover>,
     /// The ordered topics that have had to wait. Their consumers may not tell that at a repeat.
     pub ordered: BTreeSet<String>,
     /// The topics that wait at another broker until the drain opens them, by broker. A hand-over has
@@ -73,7 +73,7 @@ pub(crate) struct Record {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct HandOver {
+pub(crate) struct TopicHandover {
     pub successor: String,
     /// Producers already sent to the successor before the drain.
     pub is_merge: bool,
@@ -84,24 +84,24 @@ pub(crate) struct HandOver {
     pub is_back: bool,
 }
 
-fn key(broker: &Broker) -> String {
+fn key(broker: &BrokerMetadata) -> String {
     format!("drain/{}/{}", broker.cluster, broker.name)
 }
 
-impl Record {
+impl DrainRecord {
     pub(crate) fn marker(&self) -> String {
         format!("{DRAIN_GROUP_PREFIX}{}", self.id)
     }
 
-    pub(crate) fn is_of(&self, broker: &Broker) -> bool {
+    pub(crate) fn is_of(&self, broker: &BrokerMetadata) -> bool {
         broker.group(&self.marker()).is_some()
     }
 
     /// The newest record for this broker name, and whether all name servers have it.
     pub(crate) async fn load(
-        servers: Servers<'_>,
-        broker: &Broker,
-    ) -> Result<Option<(Self, bool)>, Failure> {
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+    ) -> Result<Option<(Self, bool)>, AdminError> {
         let header = GetKvConfig { namespace: SKUA_NAMESPACE.into(), key: key(broker).into() };
         let mut records: Vec<Self> = Vec::new();
         for addr in servers.name_servers() {
@@ -109,7 +109,7 @@ impl Record {
             let Some(answer) = answer else { continue };
             let value = answer.header::<GetKvConfigResponse>()?.value.unwrap_or_default();
             records.push(json::from_trusted(value.as_bytes()).map_err(|cause| {
-                Failure::other(format!(
+                AdminError::other(format!(
                     "the record of the drain at {addr} cannot be read: {cause}. Remove it with \
                      `mqadmin deleteKvConfig -s {SKUA_NAMESPACE} -k {}`",
                     header.key
@@ -125,23 +125,27 @@ impl Record {
 
     /// Fails if another command has changed or deleted the record. Call this before a change of the
     /// broker, because a round can take longer than a whole undo.
-    pub(crate) async fn check(&self, servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
+    pub(crate) async fn check(
+        &self,
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+    ) -> Result<(), AdminError> {
         let stored = Self::load(servers, broker).await?;
         // A new record replaces one that has lost its marker.
         let is_current = stored.map_or(self.revision == 0, |(stored, _)| {
             stored.revision == self.revision && (stored.id == self.id || !self.is_of(broker))
         });
         let text = || format!("the record of the drain of {} has just changed", broker.name);
-        if is_current { Ok(()) } else { Err(Failure::other(text())) }
+        if is_current { Ok(()) } else { Err(AdminError::other(text())) }
     }
 
     /// Saves a change. The record stays as it was if that fails.
     pub(crate) async fn update(
         &mut self,
-        servers: Servers<'_>,
-        broker: &Broker,
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
         change: impl FnOnce(&mut Self),
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         let mut changed = self.clone();
         change(&mut changed);
         if changed != *self {
@@ -154,15 +158,18 @@ impl Record {
     /// Call this before the change that the record describes.
     pub(crate) async fn save(
         &mut self,
-        servers: Servers<'_>,
-        broker: &Broker,
-    ) -> Result<(), Failure> {
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+    ) -> Result<(), AdminError> {
         self.check(servers, broker).await?;
         self.revision += 1;
         servers.put_value(SKUA_NAMESPACE, &key(broker), &json::to_string(self)).await
     }
 
-    pub(crate) async fn delete(servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
+    pub(crate) async fn delete(
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+    ) -> Result<(), AdminError> {
         let header = DeleteKvConfig { namespace: SKUA_NAMESPACE.into(), key: key(broker).into() };
         for addr in servers.name_servers() {
             servers.ask(addr, &header).await?;

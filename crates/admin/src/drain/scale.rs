@@ -1,8 +1,8 @@
 //! Makes a cluster have the wanted brokers and members, while something else starts and stops their
 //! processes, for example Kubernetes.
 //!
-//! [`Scale::prepare`] runs before the processes change. It drains the broker names that go away, and
-//! changes the members of the others. [`Scale::finish`] runs afterwards, and gives new broker names the
+//! [`ClusterScaler::prepare`] runs before the processes change. It drains the broker names that go away, and
+//! changes the members of the others. [`ClusterScaler::finish`] runs afterwards, and gives new broker names the
 //! topics. Both can be repeated, because the name servers keep what is done.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,21 +17,21 @@ use skua_protocol::request::{
 use skua_protocol::{Millis, ResponseCode, json};
 
 use super::plan::{self, listed};
-use super::servers::{Broker, Runtime, Servers, unless};
-use super::users::Users;
-use super::{Drain, Options, POLL_INTERVAL_MS_MIN, Status};
-use crate::failure::Failure;
+use super::servers::{BrokerMetadata, DrainClient, DrainRuntime, unless};
+use super::users::BrokerUsers;
+use super::{BrokerDrain, DrainOptions, DrainStatus, POLL_INTERVAL_MS_MIN};
+use crate::failure::AdminError;
 use crate::table::counted;
 
 /// A member of a Raft group counts as running if its leader has heard it within this time.
 const LAST_CONTACT_MS_MAX: u64 = 3000;
 
 /// The hosts of the members of each broker name. The first host is that of the member `n0`.
-pub type Layout = BTreeMap<String, Vec<String>>;
+pub type ClusterLayout = BTreeMap<String, Vec<String>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum State {
+enum BrokerScaleState {
     /// The broker may run and take messages, but it may still lack topics.
     New,
     Serving,
@@ -42,60 +42,61 @@ enum State {
 /// The value of the key `scale/CLUSTER` at the name servers.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Record {
+struct ScaleRecord {
     revision: u64,
-    states: BTreeMap<String, State>,
+    states: BTreeMap<String, BrokerScaleState>,
     /// A broker name is missing here while its members change.
-    members: Layout,
+    members: ClusterLayout,
 }
 
 /// Something for the operator.
-pub enum Progress<'a> {
+pub enum ScaleProgress<'a> {
     Sentence(&'a str),
-    Drain { broker: &'a str, status: &'a Status },
+    Drain { broker: &'a str, status: &'a DrainStatus },
 }
 
-pub struct Scale<'a> {
-    servers: Servers<'a>,
+pub struct ClusterScaler<'a> {
+    servers: DrainClient<'a>,
     cluster: &'a str,
-    layout: &'a Layout,
+    layout: &'a ClusterLayout,
     /// The options of each drain. Their time limit is that of the whole command.
-    options: &'a Options,
+    options: &'a DrainOptions,
     start: Millis,
-    report: &'a dyn Fn(Progress<'_>),
+    report: &'a dyn Fn(ScaleProgress<'_>),
 }
 
 fn host_of(addr: &str) -> &str {
     addr.rsplit_once(':').map_or(addr, |(host, _)| host)
 }
 
-impl<'a> Scale<'a> {
+impl<'a> ClusterScaler<'a> {
     pub fn new(
-        runtime: &'a dyn Runtime,
-        (cluster, layout): (&'a str, &'a Layout),
-        options: &'a Options,
-        report: &'a dyn Fn(Progress<'_>),
+        runtime: &'a dyn DrainRuntime,
+        (cluster, layout): (&'a str, &'a ClusterLayout),
+        options: &'a DrainOptions,
+        report: &'a dyn Fn(ScaleProgress<'_>),
     ) -> Self {
-        let (servers, start) = (Servers(runtime), runtime.monotonic());
+        let (servers, start) = (DrainClient(runtime), runtime.monotonic());
         Self { servers, cluster, layout, options, start, report }
     }
 
     /// Afterwards all brokers that are not in the layout can be switched off. If the layout has not
     /// changed, this needs no broker.
-    pub async fn prepare(&self) -> Result<(), Failure> {
+    pub async fn prepare(&self) -> Result<(), AdminError> {
         let registry = self.retry(async || self.servers.registry().await).await?;
         let mut record = self.retry(async || self.load().await).await?;
         if record.revision == 0 {
             let names = registry.iter().filter(|(_, broker)| broker.cluster == self.cluster);
-            record.states = names.map(|(name, _)| (name.clone(), State::Serving)).collect();
+            record.states =
+                names.map(|(name, _)| (name.clone(), BrokerScaleState::Serving)).collect();
         }
         for (name, hosts) in self.layout {
             match (record.states.get(name), record.members.get(name)) {
-                (None, _) => self.set_state(&mut record, name, State::New).await?,
+                (None, _) => self.set_state(&mut record, name, BrokerScaleState::New).await?,
                 // Its stores still name the old members, so it might never elect a master.
-                (Some(State::Drained), Some(old)) if old.len() != hosts.len() => {
+                (Some(BrokerScaleState::Drained), Some(old)) if old.len() != hosts.len() => {
                     let members = counted(old.len() as i64, "member");
-                    return Err(Failure::other(format!(
+                    return Err(AdminError::other(format!(
                         "{name} had {members} when it was drained. Add it with {members}, and change \
                          that number afterwards"
                     )));
@@ -104,7 +105,7 @@ impl<'a> Scale<'a> {
             }
         }
         for (name, state) in record.states.clone() {
-            let may_be_off = matches!(state, State::New | State::Drained);
+            let may_be_off = matches!(state, BrokerScaleState::New | BrokerScaleState::Drained);
             if may_be_off && !registry.contains_key(&name) {
                 continue;
             }
@@ -113,25 +114,29 @@ impl<'a> Scale<'a> {
                 continue;
             }
             let options = self.drain_options(&name, false);
-            let mut drain = Drain::new(self.servers.0, &options);
+            let mut drain = BrokerDrain::new(self.servers.0, &options);
             let must_stay =
-                |it: Failure| Failure::other(format!("{name} must stay: {}", it.plain()));
+                |it: AdminError| AdminError::other(format!("{name} must stay: {}", it.plain()));
             drain.preview().await.map_err(must_stay)?.notes.iter().for_each(|it| self.tell(it));
-            self.set_state(&mut record, &name, State::Draining).await?;
-            drain.run(|status| (self.report)(Progress::Drain { broker: &name, status })).await?;
-            self.set_state(&mut record, &name, State::Drained).await?;
+            self.set_state(&mut record, &name, BrokerScaleState::Draining).await?;
+            drain
+                .run(|status| (self.report)(ScaleProgress::Drain { broker: &name, status }))
+                .await?;
+            self.set_state(&mut record, &name, BrokerScaleState::Drained).await?;
             self.tell(&format!("{name} is drained."));
         }
         Ok(())
     }
 
     /// Waits for the brokers of the layout, and opens those that are new or were drained.
-    pub async fn finish(&self) -> Result<(), Failure> {
+    pub async fn finish(&self) -> Result<(), AdminError> {
         let mut record = self.retry(async || self.load().await).await?;
-        let is_serving = |name: &&String| record.states.get(*name) == Some(&State::Serving);
+        let is_serving =
+            |name: &&String| record.states.get(*name) == Some(&BrokerScaleState::Serving);
         let (serving, new): (Vec<_>, Vec<_>) = self.layout.keys().partition(is_serving);
         for name in new {
-            if let (Some(State::Drained), Some(source)) = (record.states.get(name), serving.first())
+            if let (Some(BrokerScaleState::Drained), Some(source)) =
+                (record.states.get(name), serving.first())
             {
                 self.retry(async || self.delete_former_users(name, source).await).await?;
             }
@@ -139,7 +144,7 @@ impl<'a> Scale<'a> {
             for source in &serving {
                 self.retry(async || self.fill(name, source).await).await?;
             }
-            self.set_state(&mut record, name, State::Serving).await?;
+            self.set_state(&mut record, name, BrokerScaleState::Serving).await?;
             self.tell(&format!("{name} takes messages."));
         }
         for (name, hosts) in self.layout {
@@ -147,9 +152,10 @@ impl<'a> Scale<'a> {
             self.retry(async || self.forget_former_members(name, hosts).await).await?;
         }
         for (name, state) in &record.states {
-            if matches!(state, State::Serving | State::Draining) && !self.layout.contains_key(name)
+            if matches!(state, BrokerScaleState::Serving | BrokerScaleState::Draining)
+                && !self.layout.contains_key(name)
             {
-                return Err(Failure::other(format!(
+                return Err(AdminError::other(format!(
                     "{name} has not been drained, so it may have messages. Add it again. If it is \
                      lost, run `mqadmin deleteKvConfig -s {SKUA_NAMESPACE} -k {}`",
                     self.key()
@@ -160,20 +166,23 @@ impl<'a> Scale<'a> {
     }
 
     fn tell(&self, sentence: &str) {
-        (self.report)(Progress::Sentence(sentence));
+        (self.report)(ScaleProgress::Sentence(sentence));
     }
 
     fn time_left_ms(&self) -> Option<i64> {
         self.options.limit_ms.map(|limit| limit - self.servers.0.monotonic().since(self.start))
     }
 
-    fn drain_options(&self, broker: &str, is_undo: bool) -> Options {
+    fn drain_options(&self, broker: &str, is_undo: bool) -> DrainOptions {
         let (broker, limit_ms) = (broker.to_owned(), self.time_left_ms());
-        Options { broker, is_undo, limit_ms, ..self.options.clone() }
+        DrainOptions { broker, is_undo, limit_ms, ..self.options.clone() }
     }
 
     /// Repeats a step, because servers restart during a change. Tells each new reason.
-    async fn retry<T>(&self, step: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+    async fn retry<T>(
+        &self,
+        step: impl AsyncFn() -> Result<T, AdminError>,
+    ) -> Result<T, AdminError> {
         let mut told = String::new();
         loop {
             let failure = match step().await {
@@ -182,7 +191,7 @@ impl<'a> Scale<'a> {
             };
             if self.time_left_ms().is_some_and(|ms| ms <= 0) {
                 let text = format!("the time is over: {failure}. Repeat the command to go on");
-                return Err(Failure::other(text));
+                return Err(AdminError::other(text));
             }
             if failure != told {
                 self.tell(&format!("Waiting: {failure}."));
@@ -197,15 +206,15 @@ impl<'a> Scale<'a> {
     }
 
     /// The newest record of all name servers.
-    async fn load(&self) -> Result<Record, Failure> {
+    async fn load(&self) -> Result<ScaleRecord, AdminError> {
         let header = GetKvConfig { namespace: SKUA_NAMESPACE.into(), key: self.key().into() };
         let mut records = Vec::new();
         for addr in self.servers.name_servers() {
             let answer = self.servers.ask(addr, &header).await;
             let Some(answer) = unless(ResponseCode::QueryNotFound, answer)? else { continue };
             let value = answer.header::<GetKvConfigResponse>()?.value.unwrap_or_default();
-            records.push(json::from_trusted::<Record>(value.as_bytes()).map_err(|cause| {
-                Failure::other(format!(
+            records.push(json::from_trusted::<ScaleRecord>(value.as_bytes()).map_err(|cause| {
+                AdminError::other(format!(
                     "the record at {addr} cannot be read: {cause}. Remove it with `mqadmin \
                      deleteKvConfig -s {SKUA_NAMESPACE} -k {}`",
                     header.key
@@ -215,43 +224,49 @@ impl<'a> Scale<'a> {
         Ok(records.into_iter().max_by_key(|record| record.revision).unwrap_or_default())
     }
 
-    async fn save(&self, record: &mut Record) -> Result<(), Failure> {
+    async fn save(&self, record: &mut ScaleRecord) -> Result<(), AdminError> {
         record.revision += 1;
         let (key, value) = (self.key(), json::to_string(record));
         self.retry(async || self.servers.put_value(SKUA_NAMESPACE, &key, &value).await).await
     }
 
-    async fn set_state(&self, record: &mut Record, name: &str, to: State) -> Result<(), Failure> {
+    async fn set_state(
+        &self,
+        record: &mut ScaleRecord,
+        name: &str,
+        to: BrokerScaleState,
+    ) -> Result<(), AdminError> {
         record.states.insert(name.to_owned(), to);
         self.save(record).await
     }
 
-    async fn broker(&self, name: &str) -> Result<Broker, Failure> {
+    async fn broker(&self, name: &str) -> Result<BrokerMetadata, AdminError> {
         self.servers.broker(&self.servers.registry().await?, name).await
     }
 
-    async fn undo_drain(&self, name: &str) -> Result<(), Failure> {
+    async fn undo_drain(&self, name: &str) -> Result<(), AdminError> {
         let options = self.drain_options(name, true);
-        let mut undo = Drain::new(self.servers.0, &options);
+        let mut undo = BrokerDrain::new(self.servers.0, &options);
         if !undo.preview().await?.done {
-            let done = undo.run(|status| (self.report)(Progress::Drain { broker: name, status }));
+            let done =
+                undo.run(|status| (self.report)(ScaleProgress::Drain { broker: name, status }));
             done.await?.notes.iter().for_each(|note| self.tell(note));
         }
         Ok(())
     }
 
     /// Users and rules may have been deleted or changed while the broker was off.
-    async fn delete_former_users(&self, name: &str, source: &str) -> Result<(), Failure> {
+    async fn delete_former_users(&self, name: &str, source: &str) -> Result<(), AdminError> {
         let (target, source) = (self.broker(name).await?, self.broker(source).await?);
-        if let Some(current) = Users::read(self.servers, &source, &source.addr).await?
-            && let Some(old) = Users::read(self.servers, &target, &target.addr).await?
+        if let Some(current) = BrokerUsers::read(self.servers, &source, &source.addr).await?
+            && let Some(old) = BrokerUsers::read(self.servers, &target, &target.addr).await?
         {
             old.delete_unless_in(&current, self.servers, &target.addr).await?;
         }
         Ok(())
     }
 
-    async fn fill(&self, name: &str, source: &str) -> Result<(), Failure> {
+    async fn fill(&self, name: &str, source: &str) -> Result<(), AdminError> {
         let (target, source) = (self.broker(name).await?, self.broker(source).await?);
         let left_out = plan::fill(self.servers, &source, target).await?;
         if !left_out.is_empty() {
@@ -267,10 +282,10 @@ impl<'a> Scale<'a> {
 
     async fn set_members(
         &self,
-        record: &mut Record,
+        record: &mut ScaleRecord,
         name: &str,
         hosts: &[String],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         if record.members.get(name).is_some_and(|known| known == hosts) {
             return Ok(());
         }
@@ -300,7 +315,11 @@ impl<'a> Scale<'a> {
     }
 
     /// New members are only announced. The leader gives them their vote when they have the log.
-    async fn set_raft_members(&self, broker: &Broker, hosts: &[String]) -> Result<(), Failure> {
+    async fn set_raft_members(
+        &self,
+        broker: &BrokerMetadata,
+        hosts: &[String],
+    ) -> Result<(), AdminError> {
         let ask = async |addr: &str, action: &str, id: Option<usize>, address: Option<String>| {
             let (id, address) = (id.map(|id| id as i64), address.map(Into::into));
             let header = RaftControl { action: action.into(), id, address };
@@ -318,7 +337,7 @@ impl<'a> Scale<'a> {
         let running = Vec::from_iter(voters.iter().filter(|(_, it)| runs(it)));
         if !leaving.is_empty() && running.len() <= voters.len() / 2 {
             let text = format!("most members of {name} that should stay do not run");
-            return Err(Failure::other(text));
+            return Err(AdminError::other(text));
         }
         if leaving.iter().any(|number| members[number].is_leader)
             && let Some((successor, _)) = running.iter().min_by_key(|(_, it)| it.lag_bytes)
@@ -343,7 +362,11 @@ impl<'a> Scale<'a> {
     }
 
     /// Moves the role of master away from a host that leaves. Slaves come and go by themselves.
-    async fn keep_master(&self, broker: &Broker, hosts: &[String]) -> Result<(), Failure> {
+    async fn keep_master(
+        &self,
+        broker: &BrokerMetadata,
+        hosts: &[String],
+    ) -> Result<(), AdminError> {
         let stays = |addr: &str| hosts.iter().any(|host| host == host_of(addr));
         if stays(&broker.addr) {
             return Ok(());
@@ -352,7 +375,8 @@ impl<'a> Scale<'a> {
         let header = GetBrokerMemberGroup { cluster_name, broker_name };
         let group: BrokerMemberGroupResponse =
             self.servers.json(&self.servers.name_servers()[0], &header).await?;
-        let mut failure = Failure::other(format!("no broker of {} is at these hosts", broker.name));
+        let mut failure =
+            AdminError::other(format!("no broker of {} is at these hosts", broker.name));
         for (id, addr) in group.broker_member_group.broker_addrs.iter().filter(|it| stays(it.1)) {
             let slave_address = addr.as_str().into();
             let header = HandOver { broker_id: *id, slave_address, ..HandOver::default() };
@@ -368,12 +392,12 @@ impl<'a> Scale<'a> {
     }
 
     /// Keeps the name servers from reporting the removed members as lost.
-    async fn forget_former_members(&self, name: &str, hosts: &[String]) -> Result<(), Failure> {
+    async fn forget_former_members(&self, name: &str, hosts: &[String]) -> Result<(), AdminError> {
         let is_former = |addr: &&String| hosts.iter().all(|host| host != host_of(addr));
         let registry = self.servers.registry().await?;
         let members = registry.get(name).map(|broker| &broker.members);
         if let Some(addr) = members.into_iter().flatten().find(is_former) {
-            return Err(Failure::other(format!("the former member {addr} still runs")));
+            return Err(AdminError::other(format!("the former member {addr} still runs")));
         }
         for server in self.servers.new_name_servers().await? {
             let known = self.servers.json::<KnownBrokers>(server, &GetKnownBrokers {}).await;

@@ -16,9 +16,9 @@ use skua_protocol::request::{
 use skua_protocol::{Command, Millis};
 
 use super::readers;
-use super::servers::{Broker, Servers, permission};
-use super::wait::{Kind, Wait};
-use crate::failure::{Failure, Role};
+use super::servers::{BrokerMetadata, DrainClient, permission};
+use super::wait::{BlockerKind, DrainBlocker};
+use crate::failure::{AdminError, ServerRole};
 use crate::survey::wall_clock;
 use crate::table::counted;
 
@@ -33,12 +33,12 @@ const DUE_TIMERS_MAX: usize = 1000;
 
 /// A position in the only queue of a topic.
 #[derive(Default)]
-struct Cursor {
+struct QueueCursor {
     next: Option<i64>,
     starts_at_end: bool,
 }
 
-impl Cursor {
+impl QueueCursor {
     fn from_end() -> Self {
         Self { next: None, starts_at_end: true }
     }
@@ -46,11 +46,11 @@ impl Cursor {
     /// Visits some of the new messages of `queue`. Returns the number of those that are left.
     async fn read(
         &mut self,
-        servers: Servers<'_>,
-        broker: &Broker,
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
         (topic, queue): (&str, &TopicOffset),
         mut visit: impl FnMut(&Message),
-    ) -> Result<i64, Failure> {
+    ) -> Result<i64, AdminError> {
         let next = self.next.get_or_insert(if self.starts_at_end { queue.max_offset } else { 0 });
         *next = queue.min_offset.max(*next);
         let is_readable = permission(&broker.config) & PERM_READ != 0;
@@ -70,7 +70,7 @@ impl Cursor {
             });
             let answer = servers.call(&broker.addr, request).await?;
             let Ok(header) = answer.header::<PullMessageResponse>() else {
-                return Err(answer.refusal(Role::Broker));
+                return Err(answer.refusal(ServerRole::Broker));
             };
             if answer.command.code == ResponseCode::Success as i32 {
                 answer.messages()?.iter().for_each(&mut visit);
@@ -85,10 +85,10 @@ impl Cursor {
 }
 
 async fn only_queue(
-    servers: Servers<'_>,
-    broker: &Broker,
+    servers: DrainClient<'_>,
+    broker: &BrokerMetadata,
     topic: &str,
-) -> Result<TopicOffset, Failure> {
+) -> Result<TopicOffset, AdminError> {
     Ok(readers::queues(servers, &broker.addr, topic, [0]).await?.remove(&0).unwrap_or_default())
 }
 
@@ -104,14 +104,14 @@ pub(crate) struct TimerState {
 impl TimerState {
     /// `None` for a broker without a timer.
     pub(crate) async fn read(
-        servers: Servers<'_>,
-        broker: &Broker,
-    ) -> Result<Option<Self>, Failure> {
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+    ) -> Result<Option<Self>, AdminError> {
         if !broker.is_on("timerWheelEnable") {
             return Ok(None);
         }
         let addr = &*broker.addr;
-        let unknown = |what| Failure::other(format!("{addr} does not tell {what}"));
+        let unknown = |what| AdminError::other(format!("{addr} does not tell {what}"));
         // The checkpoint has the time of the next slot, a position in a file, and the queue offset.
         let checkpoint = servers.ask(addr, &GetTimerCheckPoint {}).await?.command.body;
         let number = |at: usize| Some(i64::from_be_bytes(*checkpoint.get(at..)?.first_chunk()?));
@@ -133,25 +133,25 @@ impl TimerState {
 }
 
 #[derive(Default)]
-pub(crate) struct Timers {
-    cursor: Cursor,
+pub(crate) struct TimerScan {
+    cursor: QueueCursor,
     /// The topics of the messages that wait, and of the last due ones, by time and id.
     messages: BTreeMap<(Millis, String), String>,
 }
 
-impl Timers {
+impl TimerScan {
     pub(crate) fn from_end() -> Self {
-        Self { cursor: Cursor::from_end(), ..Self::default() }
+        Self { cursor: QueueCursor::from_end(), ..Self::default() }
     }
 
     /// A timer in RocksDB delivers in the order of time. So it is up to date if the topic of the last due
     /// message has got a message since then.
     async fn is_late(
         &self,
-        servers: Servers<'_>,
-        broker: &Broker,
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
         until: &(Millis, String),
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, AdminError> {
         let Some(((due, _), topic)) = self.messages.range(..until).next_back() else {
             return Ok(false);
         };
@@ -164,10 +164,10 @@ impl Timers {
 
     pub(crate) async fn read(
         &mut self,
-        servers: Servers<'_>,
-        broker: &Broker,
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
         state: &TimerState,
-    ) -> Result<Vec<Wait>, Failure> {
+    ) -> Result<Vec<DrainBlocker>, AdminError> {
         let mut queue = only_queue(servers, broker, TIMER_TOPIC).await?;
         let has_rocksdb = broker.is_on("timerRocksDBEnable");
         if !has_rocksdb {
@@ -200,23 +200,35 @@ impl Timers {
         let ((pops, last_pop), (timers, last_due)) = (of(true), of(false));
         let (timers, mut waits) = (timers.max(state.waiting - pops), Vec::new());
         if has_rocksdb && self.is_late(servers, broker, &until).await? {
-            let wait = Wait::new(Kind::Timers, "the timer has not delivered its last due message");
-            waits.push(Wait { needs_action: true, ..wait });
+            let wait = DrainBlocker::new(
+                BlockerKind::Timers,
+                "the timer has not delivered its last due message",
+            );
+            waits.push(DrainBlocker { needs_action: true, ..wait });
         }
         if timers > 0 {
             let text = counted(timers, "timer message");
-            waits.push(Wait { last_due, ..Wait::counted(Kind::Timers, timers, text) });
+            waits.push(DrainBlocker {
+                last_due,
+                ..DrainBlocker::counted(BlockerKind::Timers, timers, text)
+            });
         }
         if pops > 0 {
             let text = "the invisible time of popped messages";
-            waits.push(Wait { last_due: last_pop, ..Wait::new(Kind::Pops, text) });
+            waits.push(DrainBlocker {
+                last_due: last_pop,
+                ..DrainBlocker::new(BlockerKind::Pops, text)
+            });
         }
         if unread > 0 {
             let text = format!("the drain still has to read {}", counted(unread, "timer message"));
-            waits.push(Wait::new(Kind::Timers, text));
+            waits.push(DrainBlocker::new(BlockerKind::Timers, text));
         }
         if queue.max_offset > state.counted_until.max(queue.min_offset) {
-            waits.push(Wait::new(Kind::Unknown, "the timer has not counted its newest messages"));
+            waits.push(DrainBlocker::new(
+                BlockerKind::Unknown,
+                "the timer has not counted its newest messages",
+            ));
         }
         Ok(waits)
     }
@@ -225,8 +237,8 @@ impl Timers {
 /// The transactions of `transRocksDBEnable`. Each op message names the position of its half message.
 #[derive(Default)]
 pub(crate) struct RocksDbTransactions {
-    halves: Cursor,
-    ops: Cursor,
+    halves: QueueCursor,
+    ops: QueueCursor,
     open: BTreeSet<i64>,
     /// The position of the last half message that was read.
     last_half: Option<i64>,
@@ -236,15 +248,15 @@ pub(crate) struct RocksDbTransactions {
 
 impl RocksDbTransactions {
     pub(crate) fn from_end() -> Self {
-        Self { halves: Cursor::from_end(), ops: Cursor::from_end(), ..Self::default() }
+        Self { halves: QueueCursor::from_end(), ops: QueueCursor::from_end(), ..Self::default() }
     }
 
     /// Reads the op messages. They are the progress of the half messages.
     pub(crate) async fn read_ends(
         &mut self,
-        servers: Servers<'_>,
-        broker: &Broker,
-    ) -> Result<(), Failure> {
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+    ) -> Result<(), AdminError> {
         if !broker.is_on("transRocksDBEnable") {
             return Ok(());
         }
@@ -265,9 +277,9 @@ impl RocksDbTransactions {
     /// Reads the half messages, after [`read_ends`](Self::read_ends).
     pub(crate) async fn read_open(
         &mut self,
-        servers: Servers<'_>,
-        broker: &Broker,
-    ) -> Result<Option<Wait>, Failure> {
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
+    ) -> Result<Option<DrainBlocker>, AdminError> {
         if !broker.is_on("transRocksDBEnable") {
             return Ok(None);
         }
@@ -283,9 +295,9 @@ impl RocksDbTransactions {
         let count = open.len() as i64;
         if count > 0 {
             let text = format!("{} in RocksDB, open or given up", counted(count, "transaction"));
-            return Ok(Some(Wait::counted(Kind::Transactions, count, text)));
+            return Ok(Some(DrainBlocker::counted(BlockerKind::Transactions, count, text)));
         }
         let text = format!("the drain still has to read {}", counted(unread, "transaction"));
-        Ok((unread > 0).then(|| Wait::new(Kind::Transactions, text)))
+        Ok((unread > 0).then(|| DrainBlocker::new(BlockerKind::Transactions, text)))
     }
 }

@@ -20,22 +20,22 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
-use crate::client::{Answer, CONCURRENT_REQUESTS_MAX, topic_request};
-use crate::failure::{Failure, Role};
+use crate::client::{CONCURRENT_REQUESTS_MAX, ServerResponse, topic_request};
+use crate::failure::{AdminError, ServerRole};
 
 pub(crate) const PERM_READ_WRITE: i32 = PERM_READ | PERM_WRITE;
 /// Most topics or groups in one request. A broker registers once for each request.
 pub(crate) const BATCH_SIZE: usize = 200;
 
 /// The network and the clocks of a drain. The command has real ones, and the simulation its own.
-pub trait Runtime {
+pub trait DrainRuntime {
     fn name_servers(&self) -> &[String];
     /// Sends a request. The answer may be a refusal.
     fn call<'a>(
         &'a self,
         addr: &'a str,
         request: Command,
-    ) -> LocalBoxFuture<'a, Result<Command, Failure>>;
+    ) -> LocalBoxFuture<'a, Result<Command, AdminError>>;
     fn sleep(&self, ms: i64) -> LocalBoxFuture<'_, ()>;
     fn now(&self) -> Millis;
     /// A clock that never jumps.
@@ -43,38 +43,38 @@ pub trait Runtime {
 }
 
 /// Keys with their values: a broker's configuration or its runtime information.
-pub(crate) type Values = BTreeMap<String, String>;
+pub(crate) type KeyValues = BTreeMap<String, String>;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Servers<'a>(pub &'a dyn Runtime);
+pub(crate) struct DrainClient<'a>(pub &'a dyn DrainRuntime);
 
 /// The broker names that any name server lists.
-pub(crate) type Registry = BTreeMap<String, Registered>;
+pub(crate) type BrokerRegistry = BTreeMap<String, RegisteredBroker>;
 
 #[derive(Default)]
-pub(crate) struct Registered {
+pub(crate) struct RegisteredBroker {
     pub cluster: String,
     pub members: BTreeSet<String>,
     /// The address of the master, by name server.
     masters: BTreeMap<String, String>,
 }
 
-impl Registered {
+impl RegisteredBroker {
     pub(crate) fn has_master(&self) -> bool {
         !self.masters.is_empty()
     }
 }
 
 /// A broker name with the tables of its master.
-pub(crate) struct Broker {
+pub(crate) struct BrokerMetadata {
     pub name: String,
     pub cluster: String,
     /// The address of the master.
     pub addr: String,
     /// The addresses of all registered brokers of this name.
     pub members: BTreeSet<String>,
-    pub config: Values,
-    pub runtime: Values,
+    pub config: KeyValues,
+    pub runtime: KeyValues,
     pub topics: TopicConfigSerializeWrapper,
     pub groups: SubscriptionGroupTable,
     system_topics: SystemTopics,
@@ -82,7 +82,7 @@ pub(crate) struct Broker {
     listed_system_topics: Vec<String>,
 }
 
-impl Broker {
+impl BrokerMetadata {
     pub(crate) fn topic(&self, name: &str) -> Option<&TopicConfig> {
         self.topics.topic_config_table.get(name)
     }
@@ -139,12 +139,12 @@ impl Broker {
 }
 
 /// The value of `brokerPermission`.
-pub(crate) fn permission(config: &Values) -> i32 {
+pub(crate) fn permission(config: &KeyValues) -> i32 {
     config.get("brokerPermission").and_then(|it| it.parse().ok()).unwrap_or(PERM_READ_WRITE)
 }
 
 /// Whether a broker says that it is a master. RocketMQ 4 tells that only in its configuration.
-pub(crate) fn is_master(runtime: &Values, config: &Values) -> bool {
+pub(crate) fn is_master(runtime: &KeyValues, config: &KeyValues) -> bool {
     match runtime.get("brokerActive") {
         Some(active) => active == "true",
         None => config.get("brokerRole").is_some_and(|role| role != "SLAVE"),
@@ -162,9 +162,9 @@ pub(crate) fn queues_in<'a>(route: &'a RouteData, broker: &str) -> Option<&'a Qu
 }
 
 /// Runs [`CONCURRENT_REQUESTS_MAX`] calls at a time, and stops at the first failure.
-pub(crate) async fn each<T, F>(work: impl IntoIterator<Item = F>) -> Result<Vec<T>, Failure>
+pub(crate) async fn each<T, F>(work: impl IntoIterator<Item = F>) -> Result<Vec<T>, AdminError>
 where
-    F: Future<Output = Result<T, Failure>>,
+    F: Future<Output = Result<T, AdminError>>,
 {
     stream::iter(work).buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
 }
@@ -172,24 +172,28 @@ where
 /// Turns a refusal with this code into `None`.
 pub(crate) fn unless<T>(
     code: ResponseCode,
-    result: Result<T, Failure>,
-) -> Result<Option<T>, Failure> {
+    result: Result<T, AdminError>,
+) -> Result<Option<T>, AdminError> {
     match result {
         Err(failure) if failure.is_code(code) => Ok(None),
         result => result.map(Some),
     }
 }
 
-impl<'a> Servers<'a> {
+impl<'a> DrainClient<'a> {
     pub(crate) fn name_servers(self) -> &'a [String] {
         self.0.name_servers()
     }
 
     /// Sends a request. The answer may be a refusal.
-    pub(crate) async fn call(self, addr: &str, request: Command) -> Result<Answer, Failure> {
+    pub(crate) async fn call(
+        self,
+        addr: &str,
+        request: Command,
+    ) -> Result<ServerResponse, AdminError> {
         let code = RequestCode::from_i32(request.code).unwrap_or(RequestCode::GetBrokerClusterInfo);
         let command = self.0.call(addr, request).await?;
-        Ok(Answer { addr: addr.to_owned(), request: code, command })
+        Ok(ServerResponse { addr: addr.to_owned(), request: code, command })
     }
 
     /// Sends a request with a body. A refusal is an error.
@@ -198,13 +202,17 @@ impl<'a> Servers<'a> {
         addr: &str,
         header: &impl Request,
         body: impl Into<Bytes>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ServerResponse, AdminError> {
         let is_name_server = self.name_servers().iter().any(|it| it == addr);
-        let role = if is_name_server { Role::NameServer } else { Role::Broker };
+        let role = if is_name_server { ServerRole::NameServer } else { ServerRole::Broker };
         self.call(addr, Command::request(header).with_body(body)).await?.accepted(role)
     }
 
-    pub(crate) async fn ask(self, addr: &str, header: &impl Request) -> Result<Answer, Failure> {
+    pub(crate) async fn ask(
+        self,
+        addr: &str,
+        header: &impl Request,
+    ) -> Result<ServerResponse, AdminError> {
         self.send(addr, header, Bytes::new()).await
     }
 
@@ -212,13 +220,13 @@ impl<'a> Servers<'a> {
         self,
         addr: &str,
         header: &impl Request,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, AdminError> {
         self.ask(addr, header).await?.json()
     }
 
     /// Fails if a name server does not answer, because its clients may have any route.
-    pub(crate) async fn registry(self) -> Result<Registry, Failure> {
-        let mut registry = Registry::new();
+    pub(crate) async fn registry(self) -> Result<BrokerRegistry, AdminError> {
+        let mut registry = BrokerRegistry::new();
         for server in self.name_servers() {
             let info: ClusterInfo = self.json(server, &GetBrokerClusterInfo {}).await?;
             for (name, data) in info.broker_addr_table {
@@ -233,27 +241,35 @@ impl<'a> Servers<'a> {
     }
 
     /// Fails unless all name servers name the same master.
-    pub(crate) async fn broker(self, registry: &Registry, name: &str) -> Result<Broker, Failure> {
-        let Some(Registered { cluster, members, masters }) = registry.get(name) else {
+    pub(crate) async fn broker(
+        self,
+        registry: &BrokerRegistry,
+        name: &str,
+    ) -> Result<BrokerMetadata, AdminError> {
+        let Some(RegisteredBroker { cluster, members, masters }) = registry.get(name) else {
             let known = Vec::from_iter(registry.keys().map(String::as_str)).join(", ");
-            return Err(Failure::other(format!(
+            return Err(AdminError::other(format!(
                 "broker {name} is not registered (known: {known})"
             )));
         };
         let lacking = self.name_servers().iter().find(|server| !masters.contains_key(*server));
         if let Some(server) = lacking {
-            return Err(Failure::other(format!("name server {server} knows no master of {name}")));
+            return Err(AdminError::other(format!(
+                "name server {server} knows no master of {name}"
+            )));
         }
         let addrs = BTreeSet::from_iter(masters.values());
         let (Some(&addr), 1) = (addrs.first(), addrs.len()) else {
-            return Err(Failure::other(format!("the name servers know several masters of {name}")));
+            return Err(AdminError::other(format!(
+                "the name servers know several masters of {name}"
+            )));
         };
         let (runtime, config) = (self.runtime(addr).await?, self.config(addr).await?);
         if !is_master(&runtime, &config) {
-            return Err(Failure::other(format!("{addr} does not work as master of {name}")));
+            return Err(AdminError::other(format!("{addr} does not work as master of {name}")));
         }
         let listed: TopicList = self.json(addr, &GetSystemTopicListFromBroker {}).await?;
-        Ok(Broker {
+        Ok(BrokerMetadata {
             name: name.to_owned(),
             cluster: cluster.clone(),
             addr: addr.clone(),
@@ -267,20 +283,23 @@ impl<'a> Servers<'a> {
         })
     }
 
-    pub(crate) async fn topics(self, addr: &str) -> Result<TopicConfigSerializeWrapper, Failure> {
+    pub(crate) async fn topics(
+        self,
+        addr: &str,
+    ) -> Result<TopicConfigSerializeWrapper, AdminError> {
         self.json(addr, &GetAllTopicConfig::default()).await
     }
 
-    pub(crate) async fn runtime(self, addr: &str) -> Result<Values, Failure> {
+    pub(crate) async fn runtime(self, addr: &str) -> Result<KeyValues, AdminError> {
         Ok(self.json::<KvTable>(addr, &GetBrokerRuntimeInfo {}).await?.table)
     }
 
-    pub(crate) async fn config(self, addr: &str) -> Result<Values, Failure> {
+    pub(crate) async fn config(self, addr: &str) -> Result<KeyValues, AdminError> {
         Ok(self.ask(addr, &GetBrokerConfig {}).await?.properties())
     }
 
     /// The route of a topic at each name server. It is empty where the topic is unknown.
-    pub(crate) async fn routes(self, topic: &str) -> Result<Vec<RouteData>, Failure> {
+    pub(crate) async fn routes(self, topic: &str) -> Result<Vec<RouteData>, AdminError> {
         let header =
             GetRouteInfoByTopic { topic: topic.into(), accept_standard_json_only: Some(true) };
         let mut routes = Vec::new();
@@ -293,7 +312,7 @@ impl<'a> Servers<'a> {
 
     /// The name servers that run Skua, or RocketMQ from 5.1.4 on. Only they can
     /// [set a route](Self::set_route). RocketMQ 4 does not even answer a request that it lacks.
-    pub(crate) async fn new_name_servers(self) -> Result<Vec<&'a str>, Failure> {
+    pub(crate) async fn new_name_servers(self) -> Result<Vec<&'a str>, AdminError> {
         const VERSION_V5_1_4: i32 = 441;
         let mut new = Vec::new();
         for server in self.name_servers() {
@@ -309,7 +328,7 @@ impl<'a> Servers<'a> {
         name_servers: &[&str],
         topic: &str,
         queues: Vec<QueueData>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         let header = RegisterTopicInNamesrv { topic: topic.into() };
         let body = Bytes::from(json::to_vec(&RouteData { queue_datas: queues, ..<_>::default() }));
         each(name_servers.iter().map(|addr| self.send(addr, &header, body.clone()))).await.map(drop)
@@ -320,7 +339,7 @@ impl<'a> Servers<'a> {
         namespace: &str,
         key: &str,
         value: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         let header =
             PutKvConfig { namespace: namespace.into(), key: key.into(), value: value.into() };
         each(self.name_servers().iter().map(|server| self.ask(server, &header))).await.map(drop)
@@ -329,10 +348,10 @@ impl<'a> Servers<'a> {
     /// Sends a request that not all versions have. Returns `None` if the broker lacks it.
     pub(crate) async fn send_if_known(
         self,
-        broker: &Broker,
+        broker: &BrokerMetadata,
         header: &impl Request,
         body: Vec<u8>,
-    ) -> Result<Option<Answer>, Failure> {
+    ) -> Result<Option<ServerResponse>, AdminError> {
         if broker.is_version_4() {
             return Ok(None);
         }
@@ -342,9 +361,9 @@ impl<'a> Servers<'a> {
     /// Creates or changes topics. Their attributes are changes, such as `+name`.
     pub(crate) async fn put_topics(
         self,
-        broker: &Broker,
+        broker: &BrokerMetadata,
         topics: &[TopicConfig],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         for batch in topics.chunks(BATCH_SIZE) {
             let body = json::to_vec(&TopicConfigList { topic_config_list: batch.to_vec() });
             if self.send_if_known(broker, &UpdateAndCreateTopicList {}, body).await?.is_none() {
@@ -359,9 +378,9 @@ impl<'a> Servers<'a> {
     /// Creates or changes groups. Their attributes are changes, such as `+name`.
     pub(crate) async fn put_groups(
         self,
-        broker: &Broker,
+        broker: &BrokerMetadata,
         groups: &[SubscriptionGroupConfig],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         for batch in groups.chunks(BATCH_SIZE) {
             let list = SubscriptionGroupConfigList { group_config_list: batch.to_vec() };
             let header = UpdateAndCreateSubscriptionGroupList {};

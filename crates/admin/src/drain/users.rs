@@ -10,38 +10,40 @@ use skua_protocol::request::{
     Request,
 };
 
-use super::servers::{Broker, Servers};
-use crate::failure::Failure;
+use super::servers::{BrokerMetadata, DrainClient};
+use crate::failure::AdminError;
 
 /// Users with their passwords, if the broker shows those. Never print this.
 #[derive(Default)]
-pub(crate) struct Users {
+pub(crate) struct BrokerUsers {
     users: Vec<UserInfo>,
     rules: Vec<AclInfo>,
 }
 
 async fn list<T: DeserializeOwned>(
-    servers: Servers<'_>,
+    servers: DrainClient<'_>,
     addr: &str,
     header: &impl Request,
-) -> Result<Vec<T>, Failure> {
+) -> Result<Vec<T>, AdminError> {
     let answer = servers.ask(addr, header).await?;
     if answer.command.body.is_empty() { Ok(Vec::new()) } else { answer.json() }
 }
 
-impl Users {
+impl BrokerUsers {
     /// `None` if the broker has no table of users.
     pub(crate) async fn read(
-        servers: Servers<'_>,
-        broker: &Broker,
+        servers: DrainClient<'_>,
+        broker: &BrokerMetadata,
         addr: &str,
-    ) -> Result<Option<Self>, Failure> {
+    ) -> Result<Option<Self>, AdminError> {
         if broker.is_version_4() {
             return Ok(None);
         }
         // RocketMQ refuses these requests if it has no such table.
-        let is_off = |failure: &Failure| {
-            !broker.is_skua() && matches!(failure, Failure::Refused { .. }) && !failure.is_denied()
+        let is_off = |failure: &AdminError| {
+            !broker.is_skua()
+                && matches!(failure, AdminError::Refused { .. })
+                && !failure.is_denied()
         };
         let users = match list(servers, addr, &AuthListUser { filter: None }).await {
             Err(failure) if is_off(&failure) || broker.is_on("aclEnable") => return Ok(None),
@@ -94,9 +96,9 @@ impl Users {
     pub(crate) async fn delete_unless_in(
         &self,
         other: &Self,
-        servers: Servers<'_>,
+        servers: DrainClient<'_>,
         addr: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         let rules = BTreeMap::from_iter(other.rules.iter().map(|acl| (&acl.subject, acl)));
         for acl in self.rules.iter().filter(|acl| rules.get(&acl.subject) != Some(acl)) {
             let subject = acl.subject.as_deref().map(Into::into);
@@ -112,7 +114,11 @@ impl Users {
         Ok(())
     }
 
-    pub(crate) async fn create(&self, servers: Servers<'_>, addr: &str) -> Result<(), Failure> {
+    pub(crate) async fn create(
+        &self,
+        servers: DrainClient<'_>,
+        addr: &str,
+    ) -> Result<(), AdminError> {
         for user in &self.users {
             let header = AuthCreateUser { username: user.username.as_deref().map(Into::into) };
             servers.send(addr, &header, json::to_vec(user)).await?;

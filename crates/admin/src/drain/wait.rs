@@ -5,11 +5,11 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::failure::AdminError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub enum BlockerKind {
     /// A server has not told a fact, or has not made a change.
     Unknown,
     /// A topic cannot be closed yet, or its successor cannot be read yet.
@@ -32,21 +32,21 @@ pub enum Kind {
 }
 
 /// The kinds that `--leave` accepts.
-const LEAVE_OPTION_VALUES: [(&str, Kind); 8] = [
-    ("dead-letters", Kind::DeadLetters),
-    ("unread", Kind::Unread),
-    ("delayed", Kind::Delayed),
-    ("timers", Kind::Timers),
-    ("transactions", Kind::Transactions),
-    ("pops", Kind::Pops),
-    ("users", Kind::Users),
-    ("grpc-clients", Kind::GrpcClients),
+const LEAVE_OPTION_VALUES: [(&str, BlockerKind); 8] = [
+    ("dead-letters", BlockerKind::DeadLetters),
+    ("unread", BlockerKind::Unread),
+    ("delayed", BlockerKind::Delayed),
+    ("timers", BlockerKind::Timers),
+    ("transactions", BlockerKind::Transactions),
+    ("pops", BlockerKind::Pops),
+    ("users", BlockerKind::Users),
+    ("grpc-clients", BlockerKind::GrpcClients),
 ];
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Wait {
-    pub kind: Kind,
+pub struct DrainBlocker {
+    pub kind: BlockerKind,
     pub text: String,
     /// The number of messages. For pops and transactions there may be fewer.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -65,8 +65,8 @@ pub struct Wait {
     pub(super) is_of_system_topic: bool,
 }
 
-impl Wait {
-    pub(super) fn new(kind: Kind, text: impl Into<String>) -> Self {
+impl DrainBlocker {
+    pub(super) fn new(kind: BlockerKind, text: impl Into<String>) -> Self {
         Self {
             kind,
             text: text.into(),
@@ -74,17 +74,20 @@ impl Wait {
             topic: None,
             group: None,
             last_due: None,
-            needs_action: matches!(kind, Kind::Unread | Kind::DeadLetters | Kind::Kept),
+            needs_action: matches!(
+                kind,
+                BlockerKind::Unread | BlockerKind::DeadLetters | BlockerKind::Kept
+            ),
             is_of_system_topic: false,
         }
     }
 
-    pub(super) fn counted(kind: Kind, count: i64, text: impl Into<String>) -> Self {
+    pub(super) fn counted(kind: BlockerKind, count: i64, text: impl Into<String>) -> Self {
         Self { count: Some(count), ..Self::new(kind, text) }
     }
 
-    pub(super) fn unknown(failure: &Failure) -> Self {
-        Self::new(Kind::Unknown, failure.plain())
+    pub(super) fn unknown(failure: &AdminError) -> Self {
+        Self::new(BlockerKind::Unknown, failure.plain())
     }
 
     pub(super) fn in_topic(self, topic: &str) -> Self {
@@ -93,36 +96,37 @@ impl Wait {
 
     /// Whether messages are known to wait.
     pub(super) fn has_messages(&self) -> bool {
-        use Kind::{Clients, GrpcClients, Topic, Unknown, Users};
+        use BlockerKind::{Clients, GrpcClients, Topic, Unknown, Users};
         !matches!(self.kind, Unknown | Topic | Users | GrpcClients | Clients)
     }
 
     /// The value of `--leave` that ends this wait.
-    pub(crate) fn way_out(&self) -> Option<Leave> {
+    pub(crate) fn way_out(&self) -> Option<IgnoredBacklog> {
         let of_kind = LEAVE_OPTION_VALUES.iter().any(|(_, kind)| *kind == self.kind);
-        let of_topic = self.topic.clone().filter(|_| self.has_messages()).map(Leave::Topic);
-        let of_group = self.group.clone().map(Leave::Group);
-        of_kind.then_some(Leave::Kind(self.kind)).or(of_group).or(of_topic)
+        let of_topic =
+            self.topic.clone().filter(|_| self.has_messages()).map(IgnoredBacklog::Topic);
+        let of_group = self.group.clone().map(IgnoredBacklog::Group);
+        of_kind.then_some(IgnoredBacklog::Kind(self.kind)).or(of_group).or(of_topic)
     }
 
-    pub(super) fn is_left(&self, leave: &[Leave]) -> bool {
+    pub(super) fn is_left(&self, leave: &[IgnoredBacklog]) -> bool {
         leave.iter().any(|leave| match leave {
-            Leave::Kind(kind) => self.kind == *kind,
-            Leave::Group(name) => self.group.as_ref() == Some(name),
-            Leave::Topic(name) => self.has_messages() && self.topic.as_ref() == Some(name),
+            IgnoredBacklog::Kind(kind) => self.kind == *kind,
+            IgnoredBacklog::Group(name) => self.group.as_ref() == Some(name),
+            IgnoredBacklog::Topic(name) => self.has_messages() && self.topic.as_ref() == Some(name),
         })
     }
 }
 
 /// Messages that stay behind when the broker is switched off.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Leave {
-    Kind(Kind),
+pub enum IgnoredBacklog {
+    Kind(BlockerKind),
     Group(String),
     Topic(String),
 }
 
-impl FromStr for Leave {
+impl FromStr for IgnoredBacklog {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -139,7 +143,7 @@ impl FromStr for Leave {
     }
 }
 
-impl fmt::Display for Leave {
+impl fmt::Display for IgnoredBacklog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Group(name) => write!(f, "group:{name}"),

@@ -4,40 +4,40 @@
 //! Each text is English, then Chinese. [`super::template`] explains the braces and brackets. Several
 //! kinds share a code if they are one problem with different remedies.
 
-use super::Level::{self, Critical, Note, Warning};
-use Cause::{Any, Equal, Master, Peer, Same, SameTopic};
+use super::Severity::{self, Critical, Note, Warning};
+use RootCause::{Any, Equal, Master, Peer, Same, SameTopic};
 
-pub(crate) struct Kind {
+pub(crate) struct FindingKind {
     /// The name of the constant.
     pub name: &'static str,
     pub code: &'static str,
-    pub about: About,
+    pub about: SubjectKind,
     /// The usual level, then the levels that a rule can choose instead.
-    pub levels: &'static [Level],
+    pub levels: &'static [Severity],
     /// A few words, for lists.
-    pub label: Text,
+    pub label: LocalizedText,
     /// The headline. It names the subject and says what is at risk.
-    pub risk: Text,
-    pub why: Text,
-    pub advice: Text,
+    pub risk: LocalizedText,
+    pub why: LocalizedText,
+    pub advice: LocalizedText,
     /// A command that shows more and changes nothing.
     pub look: &'static str,
     /// The command that ends the finding.
     pub cure: &'static str,
     /// The tools print this condition before a cure that does harm in other cases.
-    pub only_if: Text,
+    pub only_if: LocalizedText,
     pub help: &'static str,
     /// The findings that hide this one, because they have the same cause. The compiler refuses a
     /// circle here.
-    pub hidden_by: &'static [Cause],
+    pub hidden_by: &'static [RootCause],
 }
 
-pub(crate) type Text = [&'static str; 2];
+pub(crate) type LocalizedText = [&'static str; 2];
 
 /// The type of a finding's subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum About {
+pub(crate) enum SubjectKind {
     NameServer,
     /// A broker name, or one of its members.
     Broker,
@@ -50,25 +50,25 @@ pub(crate) enum About {
     Machine,
 }
 
-pub(crate) enum Cause {
+pub(crate) enum RootCause {
     /// A finding of this kind about the same process, group or topic.
-    Same(&'static Kind),
+    Same(&'static FindingKind),
     /// A finding of this kind about the same group, if it names the same topic.
-    SameTopic(&'static Kind),
+    SameTopic(&'static FindingKind),
     /// A finding of the own kind about the master with the same name.
     Master,
     /// A finding of this kind about any broker with the same name.
-    Peer(&'static Kind),
+    Peer(&'static FindingKind),
     /// A finding of this kind about anything.
-    Any(&'static Kind),
+    Any(&'static FindingKind),
     /// A finding of the own kind that says the same about another server.
     Equal,
 }
 
-const FINDING_DEFAULTS: Kind = Kind {
+const FINDING_DEFAULTS: FindingKind = FindingKind {
     name: "",
     code: "",
-    about: About::Broker,
+    about: SubjectKind::Broker,
     levels: &[],
     label: ["", ""],
     risk: ["", ""],
@@ -84,16 +84,16 @@ const FINDING_DEFAULTS: Kind = Kind {
 macro_rules! catalogue {
     ($($name:ident = $code:literal, $about:ident, $levels:tt { $($field:ident: $value:expr,)* })*) => {
         $(#[allow(clippy::needless_update)]
-        pub(crate) const $name: Kind = Kind {
+        pub(crate) const $name: FindingKind = FindingKind {
             name: stringify!($name),
             code: $code,
-            about: About::$about,
+            about: SubjectKind::$about,
             levels: &$levels,
             $($field: $value,)*
             ..FINDING_DEFAULTS
         };)*
 
-        pub(crate) const ALL: &[&Kind] = &[$(&$name),*];
+        pub(crate) const ALL: &[&FindingKind] = &[$(&$name),*];
     };
 }
 

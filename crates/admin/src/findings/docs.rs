@@ -24,7 +24,7 @@ fn table(language: Language) -> String {
     for kind in ALL {
         let subject = format!("{:?}", kind.about).to_uppercase();
         let name =
-            |level: &super::Level| [level.name(), ["严重", "警告", "提示"][*level as usize]][at];
+            |level: &super::Severity| [level.name(), ["严重", "警告", "提示"][*level as usize]][at];
         let levels = Vec::from_iter(kind.levels.iter().map(name)).join([", ", "、"][at]);
         let mut advice = shown(kind.advice[at], &subject);
         for command in [kind.look, kind.cure].into_iter().filter(|it| !it.is_empty()) {

@@ -1,4 +1,4 @@
-//! The problems of a cluster. [`examine`] computes them from one [`Snapshot`], without sockets or
+//! The problems of a cluster. [`examine`] computes them from one [`ClusterSnapshot`], without sockets or
 //! clocks, and every tool shows its result.
 //!
 //! The [`catalogue`] has the words of each kind of finding, and [`rules`] have its condition.
@@ -15,18 +15,18 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 use skua_protocol::names::MASTER_ID;
 
-use crate::survey::Snapshot;
+use crate::survey::ClusterSnapshot;
 use crate::table::{counted, one_line};
-use catalogue::{About, Cause, Kind, Text};
+use catalogue::{FindingKind, LocalizedText, RootCause, SubjectKind};
 pub(crate) use template::Language;
-use template::Value;
+use template::TemplateValue;
 
 /// Most findings with one code that a text or a page shows.
 const PRINTED_FINDINGS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Level {
+pub(crate) enum Severity {
     /// Messages are refused or lost now, or will be soon.
     Critical,
     /// Something does not work as it should.
@@ -35,7 +35,7 @@ pub(crate) enum Level {
     Note,
 }
 
-impl Level {
+impl Severity {
     pub(crate) const ALL: [Self; 3] = [Self::Critical, Self::Warning, Self::Note];
 
     pub(crate) fn name(self) -> &'static str {
@@ -45,12 +45,12 @@ impl Level {
 
 /// Limits that the doctor's options can change.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
+pub(crate) struct Thresholds {
     pub lag_messages: i64,
     pub clock_ms: i64,
 }
 
-impl Default for Bounds {
+impl Default for Thresholds {
     fn default() -> Self {
         Self { lag_messages: 10_000, clock_ms: 3_000 }
     }
@@ -77,9 +77,9 @@ pub fn example_commands() -> Vec<String> {
 
 #[derive(Clone)]
 pub(crate) struct Finding {
-    pub kind: &'static Kind,
-    pub level: Level,
-    pub about: About,
+    pub kind: &'static FindingKind,
+    pub level: Severity,
+    pub about: SubjectKind,
     /// The name of the group, topic, broker or file, or the address of a server.
     pub name: String,
     /// The broker id, if the finding is about one member.
@@ -88,7 +88,7 @@ pub(crate) struct Finding {
     /// The cure is also needed at these addresses.
     further_addrs: Vec<String>,
     namesrv: Arc<str>,
-    values: Vec<(&'static str, Value)>,
+    values: Vec<(&'static str, TemplateValue)>,
     /// The words of a server or of the operating system. They are not translated.
     detail: Option<String>,
     /// The findings that this one hides.
@@ -111,15 +111,15 @@ impl Finding {
     }
 
     /// Whether the page of this group, topic or broker name shows the finding.
-    pub(crate) fn concerns(&self, about: About, name: &str) -> bool {
+    pub(crate) fn concerns(&self, about: SubjectKind, name: &str) -> bool {
         let keys: &[&str] = match about {
-            About::Topic => &["topic", "topics", "unread"],
-            About::Group => &["group"],
+            SubjectKind::Topic => &["topic", "topics", "unread"],
+            SubjectKind::Group => &["group"],
             _ => &[],
         };
-        let has_name = |(key, value): &(&str, Value)| match value {
-            Value::Plain(one) => keys.contains(key) && one == name,
-            Value::Names(all, _) => keys.contains(key) && all.iter().any(|it| it == name),
+        let has_name = |(key, value): &(&str, TemplateValue)| match value {
+            TemplateValue::Plain(one) => keys.contains(key) && one == name,
+            TemplateValue::Names(all, _) => keys.contains(key) && all.iter().any(|it| it == name),
             _ => false,
         };
         self.all()
@@ -131,18 +131,18 @@ impl Finding {
         [catalogue::UNCHECKED.code, catalogue::NO_ACCESS.code].contains(&self.code())
     }
 
-    fn value(&self, name: &str) -> Option<Value> {
+    fn value(&self, name: &str) -> Option<TemplateValue> {
         match name {
-            "of" => Some(Value::Plain(self.of())),
-            "name" => Some(Value::plain(&self.name)),
-            "addr" => self.addr.clone().map(Value::Plain),
+            "of" => Some(TemplateValue::Plain(self.of())),
+            "name" => Some(TemplateValue::plain(&self.name)),
+            "addr" => self.addr.clone().map(TemplateValue::Plain),
             _ => self.values.iter().find(|(key, _)| *key == name).map(|(_, value)| value.clone()),
         }
     }
 
-    fn sentence(&self, text: Text, language: Language) -> String {
+    fn sentence(&self, text: LocalizedText, language: Language) -> String {
         let value = |name: &str| {
-            self.value(name).map(|value| (value.text(language), value == Value::Count(1)))
+            self.value(name).map(|value| (value.text(language), value == TemplateValue::Count(1)))
         };
         let filled = template::fill(text[language as usize], &value);
         debug_assert!(filled.is_some(), "{} lacks a value for {text:?}", self.kind.name);
@@ -163,7 +163,7 @@ impl Finding {
         let value = |name: &str| {
             let word = match name {
                 "n" => return Some((format!("-n {}", template::quoted(&self.namesrv)), false)),
-                "addr" => Value::plain(addr?).word(),
+                "addr" => TemplateValue::plain(addr?).word(),
                 _ => self.value(name)?.word(),
             };
             // No value has this character, so it can mark those that look like an option.
@@ -250,7 +250,7 @@ impl fmt::Display for Finding {
         line("why", &self.what())?;
         let (equal, others): (Vec<_>, Vec<_>) =
             self.related.iter().partition(|other| other.kind.name == self.kind.name);
-        if let Some(names) = Value::names(equal.iter().map(|other| other.of())) {
+        if let Some(names) = TemplateValue::names(equal.iter().map(|other| other.of())) {
             line("also", &format!("The same is true of {}.", names.text(Language::English)))?;
         }
         for other in others.iter().take(PRINTED_FINDINGS_MAX) {
@@ -271,11 +271,12 @@ impl fmt::Display for Finding {
 }
 
 /// All findings, the worst first. Each has the findings with the same cause in `related`.
-pub(crate) fn examine(snapshot: &Snapshot, bounds: &Bounds) -> Vec<Finding> {
+pub(crate) fn examine(snapshot: &ClusterSnapshot, bounds: &Thresholds) -> Vec<Finding> {
     let mut findings = rules::apply(snapshot, bounds);
     let order = |of: &Finding| {
         // The largest lag comes first.
-        let lag = if let Some(Value::Count(lag)) = of.value("lag") { lag } else { i64::MAX };
+        let lag =
+            if let Some(TemplateValue::Count(lag)) = of.value("lag") { lag } else { i64::MAX };
         (of.level, std::cmp::Reverse(lag), of.code(), of.of())
     };
     findings.sort_by_cached_key(order);
@@ -307,22 +308,25 @@ fn causes(findings: &[Finding]) -> Vec<Option<usize>> {
         by_words.entry((it.kind.name, &it.values, &it.detail)).or_insert(at);
     }
     let cause = |(at, it): (usize, &Finding)| {
-        let named = |kind: &Kind| by_name.get(&(kind.name, &*it.name)).cloned().unwrap_or_default();
+        let named =
+            |kind: &FindingKind| by_name.get(&(kind.name, &*it.name)).cloned().unwrap_or_default();
         it.kind.hidden_by.iter().find_map(|cause| match cause {
-            Cause::Same(kind) => {
+            RootCause::Same(kind) => {
                 named(kind).into_iter().find(|at| findings[*at].member == it.member)
             }
-            Cause::SameTopic(kind) => {
-                let Some(Value::Plain(topic)) = it.value("topic") else { return None };
-                named(kind).into_iter().find(|at| findings[*at].concerns(About::Topic, &topic))
+            RootCause::SameTopic(kind) => {
+                let Some(TemplateValue::Plain(topic)) = it.value("topic") else { return None };
+                named(kind)
+                    .into_iter()
+                    .find(|at| findings[*at].concerns(SubjectKind::Topic, &topic))
             }
-            Cause::Master => named(it.kind)
+            RootCause::Master => named(it.kind)
                 .into_iter()
                 .find(|master| findings[*master].member == Some(MASTER_ID))
                 .filter(|_| it.member != Some(MASTER_ID)),
-            Cause::Peer(kind) => named(kind).first().copied(),
-            Cause::Any(kind) => by_kind.get(kind.name).copied(),
-            Cause::Equal => {
+            RootCause::Peer(kind) => named(kind).first().copied(),
+            RootCause::Any(kind) => by_kind.get(kind.name).copied(),
+            RootCause::Equal => {
                 Some(by_words[&(it.kind.name, &it.values, &it.detail)]).filter(|first| *first != at)
             }
         })
@@ -359,7 +363,7 @@ pub(crate) fn first_of_each_code() -> impl FnMut(&Finding) -> bool {
 
 /// `2 problems, 1 note`. Says "no problems" only if everything could be checked.
 pub(crate) fn verdict(findings: &[Finding]) -> String {
-    let notes = findings.iter().filter(|finding| finding.level == Level::Note).count();
+    let notes = findings.iter().filter(|finding| finding.level == Severity::Note).count();
     let notes_text = if notes == 0 { "no notes".to_owned() } else { counted(notes as i64, "note") };
     match findings.len() - notes {
         0 if is_partial(findings) => format!("not everything could be checked, {notes_text}"),
@@ -374,7 +378,7 @@ pub(crate) fn is_partial(findings: &[Finding]) -> bool {
 
 /// Builds the findings of [`rules`].
 impl Finding {
-    fn with(&mut self, name: &'static str, value: impl Into<Option<Value>>) -> &mut Self {
+    fn with(&mut self, name: &'static str, value: impl Into<Option<TemplateValue>>) -> &mut Self {
         self.values.extend(value.into().map(|value| (name, value)));
         self
     }
@@ -389,7 +393,7 @@ impl Finding {
         self
     }
 
-    fn level_if(&mut self, applies: bool, level: Level) -> &mut Self {
+    fn level_if(&mut self, applies: bool, level: Severity) -> &mut Self {
         debug_assert!(self.kind.levels.contains(&level), "{} lacks {level:?}", self.kind.name);
         if applies {
             self.level = level;

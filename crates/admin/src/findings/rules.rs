@@ -16,13 +16,13 @@ use skua_protocol::body::{
 };
 use skua_protocol::names::{self, MASTER_ID};
 
-use super::Level::{Critical, Note, Warning};
+use super::Severity::{Critical, Note, Warning};
 use super::catalogue::*;
-use super::template::{Language, Value};
-use super::{Bounds, Finding};
+use super::template::{Language, TemplateValue};
+use super::{Finding, Thresholds};
 use crate::survey::{
-    Answer, Broker, BrokerKey, Check, Clock, ConfigFile, Controllers, Gap, Group, Registry,
-    Snapshot, Topic,
+    BrokerKey, BrokerRegistry, BrokerSnapshot, BrokerState, ClockSkew, ClusterSnapshot, ConfigFile,
+    Controllers, FailedQuery, GroupSnapshot, QueryKind, TopicSnapshot,
 };
 
 const HOUR_SECONDS: u64 = 3600;
@@ -55,9 +55,9 @@ const OPEN_FILES_RECOMMENDED: f64 = 65_536.0;
 /// With fewer open files, one large application can use them up.
 const OPEN_FILES_MIN: f64 = 8_192.0;
 
-pub(crate) fn apply(snapshot: &Snapshot, bounds: &Bounds) -> Vec<Finding> {
+pub(crate) fn apply(snapshot: &ClusterSnapshot, bounds: &Thresholds) -> Vec<Finding> {
     let namesrv = snapshot.namesrv.as_str().into();
-    let mut rules = Rules { snapshot, bounds, namesrv, found: Vec::new() };
+    let mut rules = HealthRules { snapshot, bounds, namesrv, found: Vec::new() };
     // The survey of one topic or group knows too little about the servers to judge them.
     if !snapshot.name_servers.is_empty() {
         rules.name_servers();
@@ -85,15 +85,15 @@ pub(crate) fn apply(snapshot: &Snapshot, bounds: &Bounds) -> Vec<Finding> {
     rules.found
 }
 
-struct Rules<'a> {
-    snapshot: &'a Snapshot,
-    bounds: &'a Bounds,
+struct HealthRules<'a> {
+    snapshot: &'a ClusterSnapshot,
+    bounds: &'a Thresholds,
     namesrv: Arc<str>,
     found: Vec<Finding>,
 }
 
-impl<'a> Rules<'a> {
-    fn add(&mut self, kind: &'static Kind, name: &str) -> &mut Finding {
+impl<'a> HealthRules<'a> {
+    fn add(&mut self, kind: &'static FindingKind, name: &str) -> &mut Finding {
         let at = self.found.len();
         self.found.push(Finding {
             kind,
@@ -112,24 +112,29 @@ impl<'a> Rules<'a> {
     }
 
     /// Adds a finding about one broker process.
-    fn add_at(&mut self, kind: &'static Kind, key: &BrokerKey, addr: &str) -> &mut Finding {
+    fn add_at(&mut self, kind: &'static FindingKind, key: &BrokerKey, addr: &str) -> &mut Finding {
         let finding = self.add(kind, &key.name).addr(addr);
-        (finding.about, finding.member) = (About::Broker, Some(key.id));
+        (finding.about, finding.member) = (SubjectKind::Broker, Some(key.id));
         finding
     }
 
-    fn add_for(&mut self, kind: &'static Kind, broker: &Broker) -> &mut Finding {
+    fn add_for(&mut self, kind: &'static FindingKind, broker: &BrokerSnapshot) -> &mut Finding {
         self.add_at(kind, &broker.key, &broker.addr)
     }
 
     /// Adds a finding about a subject that is not of the kind's usual type.
-    fn add_as(&mut self, kind: &'static Kind, about: About, name: &str) -> &mut Finding {
+    fn add_as(
+        &mut self,
+        kind: &'static FindingKind,
+        about: SubjectKind,
+        name: &str,
+    ) -> &mut Finding {
         let finding = self.add(kind, name);
         finding.about = about;
         finding
     }
 
-    fn registries(&self) -> Vec<(&'a str, &'a Registry)> {
+    fn registries(&self) -> Vec<(&'a str, &'a BrokerRegistry)> {
         let servers = self.snapshot.name_servers.iter();
         servers.filter_map(|it| Some((&*it.addr, it.registry.as_ref().ok()?))).collect()
     }
@@ -152,8 +157,8 @@ impl<'a> Rules<'a> {
                 let lacking = registries.iter().filter(|(_, it)| !it.brokers.contains_key(key));
                 let addrs: Vec<_> = told.into_iter().flatten().collect();
                 self.add_at(&ROUTES_DIFFER, key, addrs[0])
-                    .with("lacking", Value::names(lacking.map(|(addr, _)| addr)))
-                    .with("addresses", Value::names(&addrs).filter(|_| addrs.len() > 1));
+                    .with("lacking", TemplateValue::names(lacking.map(|(addr, _)| addr)))
+                    .with("addresses", TemplateValue::names(&addrs).filter(|_| addrs.len() > 1));
             }
         }
         let snapshot = self.snapshot;
@@ -162,7 +167,7 @@ impl<'a> Rules<'a> {
             let servers = registries.iter().filter(|(_, it)| it.closed.contains(name));
             let is_last = self.are_all_masters_closed();
             let finding = self.add(&WRITES_WIPED, name).level_if(is_last, Critical);
-            finding.with("servers", Value::names(servers.map(|(addr, _)| addr)));
+            finding.with("servers", TemplateValue::names(servers.map(|(addr, _)| addr)));
         }
         // One name server that lists the lost brokers is enough.
         if registries.iter().all(|(_, it)| it.lost.is_none()) {
@@ -172,7 +177,7 @@ impl<'a> Rules<'a> {
             let others = registries.iter().filter(|(other, _)| other != addr);
             let lacking: BTreeSet<_> =
                 others.flat_map(|(_, other)| other.topics.difference(&own.topics)).collect();
-            if let Some(topics) = Value::names(lacking) {
+            if let Some(topics) = TemplateValue::names(lacking) {
                 self.add(&TOPICS_UNKNOWN, addr).with("topics", topics);
             }
         }
@@ -190,7 +195,7 @@ impl<'a> Rules<'a> {
     /// Brokers that run with the same name and id.
     fn duplicates(&mut self) {
         // A name server tells brokers apart by name and id, whatever their cluster is.
-        let mut claims = BTreeMap::<_, BTreeMap<_, &Broker>>::new();
+        let mut claims = BTreeMap::<_, BTreeMap<_, &BrokerSnapshot>>::new();
         for broker in self.snapshot.brokers.iter().chain(&self.snapshot.displaced) {
             let key = &broker.key;
             if let Some(answer) = broker.answer.as_ref().ok().filter(|answer| answer.claims(key)) {
@@ -203,7 +208,8 @@ impl<'a> Rules<'a> {
             let all: Vec<_> = processes.into_values().collect();
             if let [first, _, ..] = all[..] {
                 let addrs: BTreeSet<_> = all.iter().map(|broker| &broker.addr).collect();
-                self.add_for(&BROKER_DUPLICATE, first).with("addresses", Value::names(addrs));
+                self.add_for(&BROKER_DUPLICATE, first)
+                    .with("addresses", TemplateValue::names(addrs));
             }
         }
     }
@@ -220,15 +226,15 @@ impl<'a> Rules<'a> {
             )
         }));
         let (now, limit) = (self.snapshot.time.0, self.bounds.clock_ms);
-        let is_apart = |clock: &Clock| clock.ahead_ms.saturating_abs() - clock.error_ms > limit;
-        let tell = |finding: &mut Finding, clock: Clock| {
-            let seconds = Value::seconds((clock.ahead_ms.unsigned_abs() + 500) / 1000);
+        let is_apart = |clock: &ClockSkew| clock.ahead_ms.saturating_abs() - clock.error_ms > limit;
+        let tell = |finding: &mut Finding, clock: ClockSkew| {
+            let seconds = TemplateValue::seconds((clock.ahead_ms.unsigned_abs() + 500) / 1000);
             finding.with(if clock.ahead_ms > 0 { "ahead" } else { "behind" }, seconds);
         };
         for &(server, clock, end) in &servers {
             let mut add = |kind, fill: &dyn Fn(&mut Finding)| match server {
                 Ok(broker) => fill(self.add_for(kind, broker)),
-                Err(addr) => fill(self.add_as(kind, About::NameServer, addr)),
+                Err(addr) => fill(self.add_as(kind, SubjectKind::NameServer, addr)),
             };
             if let Some(clock) = clock.filter(is_apart) {
                 let is_broken = clock.ahead_ms.saturating_abs() > CLOCK_SKEW_CRITICAL_MS;
@@ -238,12 +244,13 @@ impl<'a> Rules<'a> {
                 CERTIFICATE_EXPIRY_WARNING_DAYS.map(|days| now + days * DAY_SECONDS as i64 * 1000);
             if let Some(end) = end.filter(|end| *end < soon) {
                 add(&CERTIFICATE, &|finding| {
-                    finding.with(if end < now { "ended" } else { "ends" }, Value::Time(end));
+                    finding
+                        .with(if end < now { "ended" } else { "ends" }, TemplateValue::Time(end));
                     finding.level_if(end < urgent, Critical);
                 });
             }
         }
-        let clocks: Vec<Clock> = servers.iter().filter_map(|(_, clock, _)| *clock).collect();
+        let clocks: Vec<ClockSkew> = servers.iter().filter_map(|(_, clock, _)| *clock).collect();
         if let [first, _, ..] = clocks[..]
             && clocks.iter().all(is_apart)
             && clocks.iter().all(|it| it.ahead_ms.abs_diff(first.ahead_ms) <= limit.unsigned_abs())
@@ -254,8 +261,8 @@ impl<'a> Rules<'a> {
 
     /// The brokers with one name, as a whole.
     fn broker_name(&mut self, name: &'a str) {
-        let members: Vec<&Broker> = self.snapshot.members(name).collect();
-        let answers: Vec<&Answer> = members.iter().flat_map(|it| &it.answer).collect();
+        let members: Vec<&BrokerSnapshot> = self.snapshot.members(name).collect();
+        let answers: Vec<&BrokerState> = members.iter().flat_map(|it| &it.answer).collect();
         let has_master = members.iter().any(|member| member.is_master());
         if self.snapshot.is_drained(name) {
             self.add(&DRAIN, name);
@@ -267,7 +274,7 @@ impl<'a> Rules<'a> {
         }
         let lost: Vec<&LostBroker> =
             self.snapshot.lost.iter().filter(|lost| lost.broker_name == name).collect();
-        let ago = |lost: &LostBroker| Value::Seconds(lost.millis / 1000);
+        let ago = |lost: &LostBroker| TemplateValue::Seconds(lost.millis / 1000);
         if has_master {
             for lost in lost.iter().filter(|lost| !lost.address.is_empty()) {
                 let was_last_copy = members.len() == 1 && lost.cause != LossCause::Stopped;
@@ -277,18 +284,18 @@ impl<'a> Rules<'a> {
         } else if let Some(last) = lost.iter().min_by_key(|lost| lost.millis) {
             let topics = lost.iter().map(|lost| lost.message_group_topics).max().unwrap_or(0);
             let finding = if topics > 0 {
-                self.add(&BROKER_BLOCKS, name).with("topics", Value::count(topics))
+                self.add(&BROKER_BLOCKS, name).with("topics", TemplateValue::count(topics))
             } else {
                 let has_stopped = lost.iter().all(|lost| lost.cause == LossCause::Stopped);
                 self.add(&BROKER_GONE, name).level_if(has_stopped, Warning).with("ago", ago(last))
             };
             let addrs = lost.iter().map(|lost| &lost.address).filter(|addr| !addr.is_empty());
-            finding.with("addresses", Value::names(addrs));
-            finding.with("empty", members.is_empty().then(|| Value::plain(name)));
+            finding.with("addresses", TemplateValue::names(addrs));
+            finding.with("empty", members.is_empty().then(|| TemplateValue::plain(name)));
         }
     }
 
-    fn raft(&mut self, name: &str, answers: &[&Answer], has_master: bool) {
+    fn raft(&mut self, name: &str, answers: &[&BrokerState], has_master: bool) {
         let views = || answers.iter().filter_map(|answer| answer.raft.as_ref());
         // A member of another installation can have a higher term than the leader.
         let master = self.snapshot.members(name).find(|member| member.is_master());
@@ -305,12 +312,12 @@ impl<'a> Rules<'a> {
                 (None, None) => addresses::split(listed().next().unwrap_or_default()).count(),
             };
         if !has_master || (newest.is_some() && views().all(|view| view.leader.is_none())) {
-            let finding = self.add(&NO_QUORUM, name).with("voters", Value::count(voters));
-            finding.with("running", Value::count(answers.len()));
+            let finding = self.add(&NO_QUORUM, name).with("voters", TemplateValue::count(voters));
+            finding.with("running", TemplateValue::count(answers.len()));
         }
         if voters < 3 || voters % 2 == 0 {
             let kind = if voters < 3 { &RAFT_TOO_FEW } else { &RAFT_EVEN };
-            self.add(kind, name).with("voters", Value::count(voters));
+            self.add(kind, name).with("voters", TemplateValue::count(voters));
         }
         let Some(view) = newest else { return };
         // An origin can still change until an entry is committed.
@@ -321,7 +328,7 @@ impl<'a> Rules<'a> {
         let ignored = members
             .filter(|it| it.error.as_ref().is_some_and(|it| it.contains(FOREIGN_PEER_ERROR)));
         let foreign = views().filter(is_foreign).map(|it| &it.id).chain(ignored.map(|it| &it.id));
-        if let Some(members) = Value::names(foreign.collect::<BTreeSet<_>>()) {
+        if let Some(members) = TemplateValue::names(foreign.collect::<BTreeSet<_>>()) {
             self.add(&MEMBER_FOREIGN, name).with("members", members);
         }
         self.member_list(name, listed(), view);
@@ -335,13 +342,14 @@ impl<'a> Rules<'a> {
             } else if let Some(ms) = member.stalled_millis.filter(|ms| *ms > RAFT_MEMBER_TIMEOUT_MS)
             {
                 let finding =
-                    self.add(&MEMBER_STALLED, name).with("time", Value::seconds(ms / 1000));
-                finding.with("bytes", member.lag_bytes.map(|bytes| Value::Bytes(bytes as i64)))
+                    self.add(&MEMBER_STALLED, name).with("time", TemplateValue::seconds(ms / 1000));
+                finding
+                    .with("bytes", member.lag_bytes.map(|bytes| TemplateValue::Bytes(bytes as i64)))
             } else {
                 continue;
             };
-            finding.with("member", Value::plain(&member.id)).detail(member.error.as_ref());
-            finding.with("address", Value::plain(&member.address));
+            finding.with("member", TemplateValue::plain(&member.id)).detail(member.error.as_ref());
+            finding.with("address", TemplateValue::plain(&member.address));
         }
     }
 
@@ -368,17 +376,17 @@ impl<'a> Rules<'a> {
                 continue;
             }
             let finding = self.add(&RAFT_LIST_DIFFERS, name).detail(Some(problems));
-            let id = |member: &RaftPeer| Value::Plain(format!("n{}", member.number));
+            let id = |member: &RaftPeer| TemplateValue::Plain(format!("n{}", member.number));
             match listed.iter().find(|member| lacks(&real, member)) {
-                Some(new) => {
-                    finding.with("added", id(new)).with("address", Value::plain(&new.address))
-                }
+                Some(new) => finding
+                    .with("added", id(new))
+                    .with("address", TemplateValue::plain(&new.address)),
                 None => finding.with("removed", real.iter().find(|it| lacks(&listed, it)).map(id)),
             };
         }
     }
 
-    fn broker(&mut self, broker: &Broker) {
+    fn broker(&mut self, broker: &BrokerSnapshot) {
         let is_asked_from_afar = self.snapshot.name_servers.iter().any(|it| !is_loopback(&it.addr));
         if is_asked_from_afar && is_loopback(&broker.addr) {
             self.add_for(&ADDRESS_LOOPBACK, broker);
@@ -398,7 +406,7 @@ impl<'a> Rules<'a> {
             let causes = answer.not_ready.iter().map(|it| cause_in(it, &NOT_READY_CAUSES));
             let causes: Vec<_> = causes.flatten().collect();
             self.add_for(&NOT_READY, broker)
-                .with("causes", (!causes.is_empty()).then_some(Value::Words(causes)))
+                .with("causes", (!causes.is_empty()).then_some(TemplateValue::Words(causes)))
                 .detail(Some(answer.not_ready.join("; ")));
         }
         let [reads, writes] = [PERM_READ, PERM_WRITE].map(|bit| answer.permission() & bit != 0);
@@ -407,27 +415,28 @@ impl<'a> Rules<'a> {
             self.add_for(&PERMISSION, broker)
                 .level_if(broker.is_master() && stops_all, Critical)
                 .level_if(!broker.is_master() && reads, Note)
-                .with("value", Value::plain(answer.permission()));
+                .with("value", TemplateValue::plain(answer.permission()));
         }
         self.failed_sends(broker, answer);
         self.losses(broker, answer);
         self.object_store(broker, answer);
         if let Some(places) = count("commitLogDamaged") {
-            self.add_for(&LOG_DAMAGED, broker).with("places", Value::Count(places));
+            self.add_for(&LOG_DAMAGED, broker).with("places", TemplateValue::Count(places));
         }
         if let Some(bytes) = count("commitLogHealedBytes") {
-            self.add_for(&LOG_HEALED, broker).with("bytes", Value::Bytes(bytes));
+            self.add_for(&LOG_HEALED, broker).with("bytes", TemplateValue::Bytes(bytes));
         }
         if let Some(bytes) =
             answer.number("dispatchBehindBytes").filter(|it| *it > DISPATCH_LAG_BYTES_MAX)
         {
-            self.add_for(&DISPATCH_BEHIND, broker).with("bytes", Value::Bytes(bytes as i64));
+            self.add_for(&DISPATCH_BEHIND, broker)
+                .with("bytes", TemplateValue::Bytes(bytes as i64));
         }
         if let Some(used) = count("consumerOffsetTablePercent").filter(|used| *used >= 80) {
-            self.add_for(&OFFSETS_FULL, broker).with("used", Value::Count(used));
+            self.add_for(&OFFSETS_FULL, broker).with("used", TemplateValue::Count(used));
         }
         if let Some(users) = count(names::ACL_NOT_ENFORCED_KEY) {
-            self.add_for(&RULES_NOT_ENFORCED, broker).with("users", Value::Count(users));
+            self.add_for(&RULES_NOT_ENFORCED, broker).with("users", TemplateValue::Count(users));
         }
         if answer.has_controller() && answer.is_set("allAckInSyncStateSet", "false") {
             self.add_for(&EARLY_ACK, broker);
@@ -446,7 +455,7 @@ impl<'a> Rules<'a> {
     }
 
     /// The recent failures that no state of the broker explains.
-    fn failed_sends(&mut self, broker: &Broker, answer: &Answer) {
+    fn failed_sends(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
         let recent = answer.failed_sends();
         for (kind, reasons) in
             [(&SENDS_FAIL, &SERVER_SEND_FAILURES[..]), (&SENDS_REFUSED, &CLIENT_SEND_FAILURES[..])]
@@ -456,20 +465,20 @@ impl<'a> Rules<'a> {
             let Some(ago) = found().map(|(ago, _)| ago).min() else { continue };
             self.add_for(kind, broker)
                 .level_if(ago > SEND_FAILURE_WINDOW_MS, Note)
-                .with("ago", Value::Seconds(ago / 1000))
-                .with("reasons", Value::Words(found().map(|(_, words)| words).collect()));
+                .with("ago", TemplateValue::Seconds(ago / 1000))
+                .with("reasons", TemplateValue::Words(found().map(|(_, words)| words).collect()));
         }
     }
 
-    fn object_store(&mut self, broker: &Broker, answer: &Answer) {
+    fn object_store(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
         let master = self.snapshot.members(&broker.key.name).find(|it| it.is_master());
         let of_master = master.and_then(|it| it.answer.as_ref().ok()?.object_store());
         if let (Some(own), Some(of_master)) = (answer.object_store(), of_master)
             && own != of_master
         {
             self.add_for(&OBJECT_STORE_DIFFERS, broker)
-                .with("own", Value::plain(format!("tieredStoreUrl={own}")))
-                .with("master", Value::plain(format!("tieredStoreUrl={of_master}")));
+                .with("own", TemplateValue::plain(format!("tieredStoreUrl={own}")))
+                .with("master", TemplateValue::plain(format!("tieredStoreUrl={of_master}")));
         }
         let Some(state) = answer.tiered() else { return };
         let is_disk_filling = answer.retention().is_some_and(|it| waits_for_copy(&it));
@@ -478,34 +487,37 @@ impl<'a> Rules<'a> {
         if state.error.is_some() && state.failing_millis >= tolerated {
             self.add_for(&OBJECT_STORE_FAILS, broker)
                 .level_if(is_disk_filling, Critical)
-                .with("time", Value::seconds(state.failing_millis / 1000))
+                .with("time", TemplateValue::seconds(state.failing_millis / 1000))
                 .detail(state.error.as_ref());
         }
         if let Some(ms) = state.behind_millis.filter(|ms| *ms > state.copy_millis) {
             self.add_for(&OBJECT_STORE_BEHIND, broker)
                 .level_if(is_disk_filling, Critical)
-                .with("time", Value::seconds(ms.div_ceil(1000)))
-                .with("limit", Value::seconds(state.copy_millis / 1000))
-                .with("bytes", state.behind_bytes.map(|bytes| Value::Bytes(bytes as i64)));
+                .with("time", TemplateValue::seconds(ms.div_ceil(1000)))
+                .with("limit", TemplateValue::seconds(state.copy_millis / 1000))
+                .with("bytes", state.behind_bytes.map(|bytes| TemplateValue::Bytes(bytes as i64)));
         }
-        if let Some(objects) = Value::names(&state.damaged) {
+        if let Some(objects) = TemplateValue::names(&state.damaged) {
             let detail = objects.text(Language::English);
             self.add_for(&OBJECT_STORE_DAMAGED, broker).detail(Some(detail));
         }
         if let Some(other) = &state.other_writer {
-            self.add_for(&OBJECT_STORE_SHARED, broker).with("other", Value::plain(other));
+            self.add_for(&OBJECT_STORE_SHARED, broker).with("other", TemplateValue::plain(other));
         }
     }
 
     /// The deleted messages that no group of the snapshot shows.
-    fn losses(&mut self, broker: &Broker, answer: &Answer) {
+    fn losses(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
         let Some(state) = answer.retention() else { return };
-        let at = Value::Time(self.newest_loss(&broker.addr));
+        let at = TemplateValue::Time(self.newest_loss(&broker.addr));
         if state.deleted_waiting > 0 {
             self.add_for(&WAITING_DELETED, broker)
                 .level_if(!broker.is_master(), Warning)
-                .with("messages", Value::count(state.deleted_waiting))
-                .with("slave", (!broker.is_master()).then(|| Value::plain(&broker.key.name)))
+                .with("messages", TemplateValue::count(state.deleted_waiting))
+                .with(
+                    "slave",
+                    (!broker.is_master()).then(|| TemplateValue::plain(&broker.key.name)),
+                )
                 .with("at", at.clone());
         }
         // Only the member with the lowest id is asked for the groups.
@@ -513,7 +525,7 @@ impl<'a> Rules<'a> {
         let unread = state.expired_unread.saturating_sub(state.deleted_waiting);
         if unread > 0 && !is_asked {
             let finding = self.add_for(&DELETED_AS_MASTER, broker);
-            finding.with("messages", Value::count(unread)).with("at", at);
+            finding.with("messages", TemplateValue::count(unread)).with("at", at);
         }
     }
 
@@ -531,7 +543,7 @@ impl<'a> Rules<'a> {
         times.flatten().max().unwrap_or(0)
     }
 
-    fn master(&mut self, broker: &Broker, answer: &Answer) {
+    fn master(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
         if let Some(given_up) = answer.given_up() {
             // Each member has these messages, and would report them again as the next master.
             let others = self.snapshot.answers().filter(|(other, answer)| {
@@ -543,16 +555,16 @@ impl<'a> Rules<'a> {
             let all = others.iter().chain([&broker.addr]);
             let at = all.map(|addr| self.newest_loss(addr)).fold(given_up.at, i64::max);
             self.add_for(&GIVEN_UP, broker)
-                .with("messages", Value::count(given_up.messages))
-                .with("producers", Value::names(&given_up.producer_groups))
-                .with("topics", Value::names(&given_up.topics))
-                .with("at", Value::Time(at))
+                .with("messages", TemplateValue::count(given_up.messages))
+                .with("producers", TemplateValue::names(&given_up.producer_groups))
+                .with("topics", TemplateValue::names(&given_up.topics))
+                .with("at", TemplateValue::Time(at))
                 .further_addrs = others;
         }
         if let Some(seconds) =
             answer.number("timerReadBehind").filter(|it| *it > TIMER_LAG_SECONDS_MAX)
         {
-            self.add_for(&TIMERS_LATE, broker).with("time", Value::Seconds(seconds as i64));
+            self.add_for(&TIMERS_LATE, broker).with("time", TemplateValue::Seconds(seconds as i64));
         }
         let pauses = ["flushIntervalCommitLog", "flushCommitLogThoroughInterval"];
         let allowed: f64 =
@@ -560,7 +572,8 @@ impl<'a> Rules<'a> {
         if let Some(ms) =
             answer.number(names::UNFLUSHED_MILLIS_KEY).filter(|ms| *ms > allowed + FLUSH_LAG_MS_MAX)
         {
-            self.add_for(&FLUSH_LATE, broker).with("time", Value::Seconds(ms as i64 / 1000));
+            self.add_for(&FLUSH_LATE, broker)
+                .with("time", TemplateValue::Seconds(ms as i64 / 1000));
         }
         self.missing_topics(broker, answer);
         let Some(ha) = answer.ha.as_ref().filter(|ha| ha.master) else { return };
@@ -571,9 +584,9 @@ impl<'a> Rules<'a> {
         {
             self.add_for(&REPLICATION_LAG, broker)
                 .level_if(slave.diff > limit, Critical)
-                .with("slave", Value::plain(&slave.addr))
-                .with("bytes", Value::Bytes(slave.diff))
-                .with("limit", (slave.diff > limit).then_some(Value::Bytes(limit)));
+                .with("slave", TemplateValue::plain(&slave.addr))
+                .with("bytes", TemplateValue::Bytes(slave.diff))
+                .with("limit", (slave.diff > limit).then_some(TemplateValue::Bytes(limit)));
         }
         if answer.elects() || answer.has_controller() {
             return;
@@ -584,37 +597,41 @@ impl<'a> Rules<'a> {
         if found < needed.max(promised) {
             let finding = self.add_for(&MASTER_WITHOUT_SLAVE, broker);
             finding
-                .with("needed", Value::count(needed.max(promised)))
-                .with("found", Value::count(found));
+                .with("needed", TemplateValue::count(needed.max(promised)))
+                .with("found", TemplateValue::count(found));
         }
         // RocketMQ's slaves do not say that they do not follow, so their master's count decides.
         let slaves = || self.snapshot.members(&broker.key.name).filter(|it| !it.is_master());
-        let is_reported = |slave: &Broker| slave.answer.as_ref().is_ok_and(|it| !follows(it));
+        let is_reported =
+            |slave: &BrokerSnapshot| slave.answer.as_ref().is_ok_and(|it| !follows(it));
         if slaves().count() > ha.ha_connection_info.len() && !slaves().any(is_reported) {
             self.add(&SLAVE_NOT_FOLLOWING, &broker.key.name);
         }
     }
 
-    fn slave(&mut self, broker: &Broker, answer: &Answer) {
+    fn slave(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
         if !follows(answer) {
             let port =
                 answer.ha.as_ref().and_then(|ha| ha.ha_client_runtime_info.master_addr.as_ref());
             let finding = self.add_for(&SLAVE_NOT_FOLLOWING, broker);
-            finding.with("port", port.filter(|port| !port.is_empty()).map(Value::plain));
+            finding.with("port", port.filter(|port| !port.is_empty()).map(TemplateValue::plain));
             let told = answer.runtime.get(names::NOT_FOLLOWING_KEY);
             let cause =
                 told.map_or(Some(NO_MASTER_KNOWN_TEXT), |it| cause_in(it, &NOT_FOLLOWING_CAUSES));
-            finding.with("cause", cause.map(|words| Value::Words(vec![words]))).detail(told);
+            finding
+                .with("cause", cause.map(|words| TemplateValue::Words(vec![words])))
+                .detail(told);
         }
     }
 
     /// Topics that other masters of the cluster have.
-    fn missing_topics(&mut self, broker: &Broker, answer: &Answer) {
+    fn missing_topics(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
         let (snapshot, key) = (self.snapshot, &broker.key);
-        if snapshot.gaps.iter().any(|gap| gap.check == Check::Topics && gap.source.key == *key) {
+        if snapshot.gaps.iter().any(|gap| gap.check == QueryKind::Topics && gap.source.key == *key)
+        {
             return;
         }
-        let lacks = |(name, topic): &(&String, &Topic)| {
+        let lacks = |(name, topic): &(&String, &TopicSnapshot)| {
             let keys = || topic.parts.iter().map(|part| &part.source.key);
             !topic.is_system
                 && keys().all(|other| other.name != key.name)
@@ -625,14 +642,14 @@ impl<'a> Rules<'a> {
         let Some((name, topic)) = lacking.first() else { return };
         let kind = Some(topic.kind().to_lowercase()).filter(|kind| kind != "unspecified");
         self.add_for(&TOPIC_MISSING, broker)
-            .with("topics", Value::names(lacking.iter().map(|(name, _)| name)))
-            .with("topic", Value::plain(name))
-            .with("cluster", Value::plain(&key.cluster))
-            .with("queues", Value::count(topic.parts[0].sums.read_queues.max(1)))
-            .with("type", kind.map(Value::Plain));
+            .with("topics", TemplateValue::names(lacking.iter().map(|(name, _)| name)))
+            .with("topic", TemplateValue::plain(name))
+            .with("cluster", TemplateValue::plain(&key.cluster))
+            .with("queues", TemplateValue::count(topic.parts[0].sums.read_queues.max(1)))
+            .with("type", kind.map(TemplateValue::Plain));
     }
 
-    fn disk(&mut self, broker: &Broker, answer: &Answer, state: &RetentionState) {
+    fn disk(&mut self, broker: &BrokerSnapshot, answer: &BrokerState, state: &RetentionState) {
         let Some(used) = state.used_percent else { return };
         // With an object store, early deletion loses nothing, but a file without a copy always stays.
         let (is_tiered, lacks_copy) = (answer.tiered().is_some(), waits_for_copy(state));
@@ -677,18 +694,18 @@ impl<'a> Rules<'a> {
             let may_force = state.kept_for.is_some() && !lacks_copy;
             let finding = self.add_for(kind, broker);
             finding
-                .with("used", Value::count(used))
-                .with("early", state.early_above_percent.map(Value::count))
-                .with("refused", Value::count(state.refused_above_percent))
-                .with("kept", state.kept_for.map(|it| Value::Words(vec![kept_for(it)])))
-                .with("address", may_force.then(|| Value::plain(&broker.addr)))
-                .with("broker", lacks_copy.then(|| Value::plain(&broker.key.name)))
-                .with("group", loss.map(|loss| Value::plain(&loss.group)))
-                .with("unread", loss.map(|loss| Value::plain(&loss.topic)))
-                .with("loss", loss.map(|loss| Value::seconds(loss.in_seconds)))
-                .with("topic", busiest.map(|sums| Value::plain(&sums.topic)));
+                .with("used", TemplateValue::count(used))
+                .with("early", state.early_above_percent.map(TemplateValue::count))
+                .with("refused", TemplateValue::count(state.refused_above_percent))
+                .with("kept", state.kept_for.map(|it| TemplateValue::Words(vec![kept_for(it)])))
+                .with("address", may_force.then(|| TemplateValue::plain(&broker.addr)))
+                .with("broker", lacks_copy.then(|| TemplateValue::plain(&broker.key.name)))
+                .with("group", loss.map(|loss| TemplateValue::plain(&loss.group)))
+                .with("unread", loss.map(|loss| TemplateValue::plain(&loss.topic)))
+                .with("loss", loss.map(|loss| TemplateValue::seconds(loss.in_seconds)))
+                .with("topic", busiest.map(|sums| TemplateValue::plain(&sums.topic)));
             let speed = busiest.map(|sums| sums.bytes_per_second as i64).filter(|speed| *speed > 0);
-            finding.with("speed", speed.map(Value::Bytes));
+            finding.with("speed", speed.map(TemplateValue::Bytes));
             if let Some((_, seconds)) = forecast.filter(|(own, _)| own.name == kind.name) {
                 let mut share = seconds as f64 / (2 * DAY_SECONDS) as f64;
                 // Soon after a load begins, the forecast's average is still below the topic's rate.
@@ -696,9 +713,9 @@ impl<'a> Rules<'a> {
                     share *= (average as f64 / speed as f64).min(1.0);
                 }
                 let limited = busiest.filter(|_| may_limit);
-                let rate =
-                    limited.map(|sums| Value::Count(((sums.per_second * share) as i64).max(1)));
-                finding.with("time", Value::seconds(seconds)).with("rate", rate);
+                let rate = limited
+                    .map(|sums| TemplateValue::Count(((sums.per_second * share) as i64).max(1)));
+                finding.with("time", TemplateValue::seconds(seconds)).with("rate", rate);
                 finding.level_if(seconds < HOUR_SECONDS, Critical);
             }
         }
@@ -715,7 +732,7 @@ impl<'a> Rules<'a> {
     }
 
     /// Unread messages that expire soon because of their age.
-    fn expiry(&mut self, broker: &Broker, answer: &Answer, state: &RetentionState) {
+    fn expiry(&mut self, broker: &BrokerSnapshot, answer: &BrokerState, state: &RetentionState) {
         let Some(loss) = state.first_loss.clone() else { return };
         let hours = answer.setting("fileReservedTime").and_then(|hours| hours.parse::<i32>().ok());
         // Such a message is at least 18 hours old, so the group does not keep up in this topic.
@@ -727,14 +744,14 @@ impl<'a> Rules<'a> {
             self.add(&UNREAD_EXPIRES, &loss.group)
                 .addr(&broker.addr)
                 .level_if(loss.in_seconds < HOUR_SECONDS, Critical)
-                .with("topic", Value::Plain(loss.topic))
-                .with("time", Value::seconds(loss.in_seconds))
-                .with("broker", Value::plain(&broker.key.name))
-                .with("hours", hours.map(|hours| Value::Count(i64::from(hours) + 24)));
+                .with("topic", TemplateValue::Plain(loss.topic))
+                .with("time", TemplateValue::seconds(loss.in_seconds))
+                .with("broker", TemplateValue::plain(&broker.key.name))
+                .with("hours", hours.map(|hours| TemplateValue::Count(i64::from(hours) + 24)));
         }
     }
 
-    fn descriptors(&mut self, broker: &Broker, answer: &Answer) {
+    fn descriptors(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
         let metric = |name: &str| answer.metrics.get(name).copied();
         let Some((open, limit)) = metric("process_open_fds").zip(metric("process_max_fds")) else {
             return;
@@ -746,14 +763,14 @@ impl<'a> Rules<'a> {
             self.add_for(&DESCRIPTORS, broker)
                 .level_if(limit < OPEN_FILES_MIN, Warning)
                 .level_if(is_used_up, Critical)
-                .with("limit", Value::Count(limit as i64))
-                .with("open", is_used_up.then_some(Value::Count(open as i64)))
-                .with("wanted", Value::plain(wanted));
+                .with("limit", TemplateValue::Count(limit as i64))
+                .with("open", is_used_up.then_some(TemplateValue::Count(open as i64)))
+                .with("wanted", TemplateValue::plain(wanted));
         }
     }
 
     /// Users and rules that only other brokers of the cluster have.
-    fn access(&mut self, broker: &Broker, answer: &Answer) {
+    fn access(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
         let Some(own) = &answer.access else { return };
         let mut missing = BTreeMap::new();
         for (other, answer) in
@@ -763,13 +780,14 @@ impl<'a> Rules<'a> {
             missing.extend(theirs.map(|one| (one, &other.addr)));
         }
         if let Some(from) = missing.values().next() {
-            let finding = self.add_for(&ACCESS_DIFFERS, broker).with("from", Value::plain(from));
-            finding.with("missing", Value::names(missing.keys()));
+            let finding =
+                self.add_for(&ACCESS_DIFFERS, broker).with("from", TemplateValue::plain(from));
+            finding.with("missing", TemplateValue::names(missing.keys()));
         }
     }
 
     /// Keys that have no effect. Only for Skua, because Java's broker uses all its keys.
-    fn settings(&mut self, broker: &Broker, answer: &Answer) {
+    fn settings(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
         if !answer.is_skua() {
             return;
         }
@@ -798,7 +816,7 @@ impl<'a> Rules<'a> {
     /// Checks a file as a broker does at its start.
     fn file(&mut self, file: &ConfigFile) {
         let mut add = |kind, detail: String| {
-            self.add_as(kind, About::File, &file.path).detail(Some(detail));
+            self.add_as(kind, SubjectKind::File, &file.path).detail(Some(detail));
         };
         let properties = match &file.content {
             Ok(content) => Properties::parse(content, &file.path),
@@ -833,15 +851,17 @@ impl<'a> Rules<'a> {
             (group.allows_unclean, &UNCLEAN_ELECTION),
         ] {
             if applies {
-                self.add(kind, &group.listed).with("members", Value::count(group.members));
+                self.add(kind, &group.listed).with("members", TemplateValue::count(group.members));
             }
         }
         let Some(sets) = &group.sets else { return };
-        let (leader, none) = (group.leader.as_ref().map(Value::plain), ReplicasInfo::default());
+        let (leader, none) =
+            (group.leader.as_ref().map(TemplateValue::plain), ReplicasInfo::default());
         for name in &group.broker_names {
             let set = sets.get(name).unwrap_or(&none);
             if set.master_broker_id.is_none() {
-                let addrs = Value::names(set.in_sync_replicas.iter().map(|it| &it.broker_address));
+                let addrs =
+                    TemplateValue::names(set.in_sync_replicas.iter().map(|it| &it.broker_address));
                 self.add(&NO_ELECTABLE, name)
                     .with("addresses", addrs)
                     .with("controller", leader.clone());
@@ -851,20 +871,20 @@ impl<'a> Rules<'a> {
                 self.add(&MASTER_ALONE, name).with("controller", leader.clone());
             }
             let cluster =
-                self.snapshot.members(name).next().map(|it| Value::plain(&it.key.cluster));
+                self.snapshot.members(name).next().map(|it| TemplateValue::plain(&it.key.cluster));
             for replica in &set.not_in_sync_replicas {
-                let id = Value::plain(replica.broker_id);
+                let id = TemplateValue::plain(replica.broker_id);
                 self.add(&REPLICA_NOT_IN_SYNC, name)
                     .with("dead", (replica.alive == Some(false)).then(|| id.clone()))
                     .with("id", id)
-                    .with("address", Value::plain(&replica.broker_address))
+                    .with("address", TemplateValue::plain(&replica.broker_address))
                     .with("cluster", cluster.clone())
                     .with("controller", leader.clone());
             }
         }
     }
 
-    fn topic(&mut self, name: &str, topic: &Topic) {
+    fn topic(&mut self, name: &str, topic: &TopicSnapshot) {
         // A drain keeps the successor of an ordered topic unreadable, and the cure would break the order.
         let is_handed_over =
             || topic.parts.iter().any(|it| self.snapshot.is_drained(&it.source.key.name));
@@ -881,27 +901,29 @@ impl<'a> Rules<'a> {
         let writable = sums().map(|it| it.write_queues).fold(1, i32::max);
         let access = if sums().any(|it| it.perm & PERM_WRITE != 0) { "read-write" } else { "read" };
         self.add(&STRANDED, name)
-            .with("writable", Value::count(writable.min(queues.unwrap_or(writable))))
+            .with("writable", TemplateValue::count(writable.min(queues.unwrap_or(writable))))
             .with(
                 "messages",
-                Value::count(all.iter().map(|(_, it)| u128::from(it.messages)).sum::<u128>()),
+                TemplateValue::count(
+                    all.iter().map(|(_, it)| u128::from(it.messages)).sum::<u128>(),
+                ),
             )
-            .with("brokers", Value::names(all.iter().map(|(broker, _)| broker)))
-            .with("queues", queues.map(Value::count))
-            .with("access", is_closed.then(|| Value::plain(access)));
+            .with("brokers", TemplateValue::names(all.iter().map(|(broker, _)| broker)))
+            .with("queues", queues.map(TemplateValue::count))
+            .with("access", is_closed.then(|| TemplateValue::plain(access)));
     }
 
-    fn group(&mut self, name: &str, group: &Group) {
+    fn group(&mut self, name: &str, group: &GroupSnapshot) {
         for part in &group.parts {
             for loss in &part.sums.expired_unread {
                 let at = self.newest_loss(&part.source.addr).max(loss.at);
                 self.add(&UNREAD_DELETED, name)
                     .addr(&part.source.addr)
-                    .with("messages", Value::count(loss.messages))
-                    .with("topic", Value::plain(&loss.topic))
-                    .with("broker", Value::plain(&part.source.key.name))
-                    .with("time", Value::Time(loss.at))
-                    .with("at", Value::Time(at));
+                    .with("messages", TemplateValue::count(loss.messages))
+                    .with("topic", TemplateValue::plain(&loss.topic))
+                    .with("broker", TemplateValue::plain(&part.source.key.name))
+                    .with("time", TemplateValue::Time(loss.at))
+                    .with("at", TemplateValue::Time(at));
             }
         }
         // A consumer that hangs blocks many queues, so each topic shows only its oldest one.
@@ -911,14 +933,14 @@ impl<'a> Rules<'a> {
         for (broker, queue) in stuck {
             let count = group.sums().map(|sums| sums.stuck_count).fold(0, usize::saturating_add);
             self.add(&QUEUE_STUCK, name)
-                .with("topic", Value::plain(&queue.topic))
-                .with("broker", Value::plain(broker))
-                .with("queue", Value::plain(queue.queue_id))
-                .with("offset", Value::plain(queue.offset))
-                .with("waiting", Value::Count(queue.waiting))
-                .with("time", Value::Seconds(queue.millis / 1000))
-                .with("client", queue.client.as_ref().map(Value::plain))
-                .with("queues", (count > 1).then(|| Value::count(count)));
+                .with("topic", TemplateValue::plain(&queue.topic))
+                .with("broker", TemplateValue::plain(broker))
+                .with("queue", TemplateValue::plain(queue.queue_id))
+                .with("offset", TemplateValue::plain(queue.offset))
+                .with("waiting", TemplateValue::Count(queue.waiting))
+                .with("time", TemplateValue::Seconds(queue.millis / 1000))
+                .with("client", queue.client.as_ref().map(TemplateValue::plain))
+                .with("queues", (count > 1).then(|| TemplateValue::count(count)));
         }
         if group.sums().any(|sums| sums.mixed) {
             self.add(&GROUP_MIXED, name);
@@ -933,10 +955,12 @@ impl<'a> Rules<'a> {
             let topics: BTreeSet<_> =
                 sets.iter().flat_map(|it| &it.filters).map(|it| &it.topic).collect();
             let finding = self.add(&SUBSCRIPTIONS_DIFFER, name);
-            finding.with("filters", Value::names(filters)).with("topics", Value::names(topics));
+            finding
+                .with("filters", TemplateValue::names(filters))
+                .with("topics", TemplateValue::names(topics));
         }
         let unordered: BTreeSet<_> = group.sums().flat_map(|sums| &sums.unordered_topics).collect();
-        if let Some(topics) = Value::names(unordered) {
+        if let Some(topics) = TemplateValue::names(unordered) {
             let pops = group.sums().any(|sums| sums.pops);
             self.add(if pops { &GROUP_NOT_ORDERED } else { &CLIENTS_NOT_ORDERED }, name)
                 .with("topics", topics);
@@ -945,7 +969,7 @@ impl<'a> Rules<'a> {
         let letters = group.sums().filter_map(|sums| sums.dead_letters);
         if let new @ 1.. = letters.map(|letters| letters.new).fold(0, i64::saturating_add) {
             let kind = if group.reads_retries() { &DEAD_LETTERS } else { &ORDERED_DEAD_LETTERS };
-            self.add(kind, name).with("new", Value::Count(new));
+            self.add(kind, name).with("new", TemplateValue::Count(new));
         }
         let (consumers, limit) = (group.clients().map(|all| all.len()), self.bounds.lag_messages);
         let is_paused =
@@ -965,29 +989,32 @@ impl<'a> Rules<'a> {
         };
         let behind = group.sums().flat_map(|sums| &sums.topics).filter(|topic| topic.lag > 0);
         self.add(kind, name)
-            .with("lag", Value::Count(lag))
-            .with("limit", Value::Count(limit))
-            .with("consumers", consumers.map(Value::count))
-            .with("topics", Value::names(behind.map(|it| &it.topic).collect::<BTreeSet<_>>()));
+            .with("lag", TemplateValue::Count(lag))
+            .with("limit", TemplateValue::Count(limit))
+            .with("consumers", consumers.map(TemplateValue::count))
+            .with(
+                "topics",
+                TemplateValue::names(behind.map(|it| &it.topic).collect::<BTreeSet<_>>()),
+            );
     }
 
     /// The faults of a connected group that its lag does not show.
-    fn deliveries(&mut self, name: &str, group: &Group) {
+    fn deliveries(&mut self, name: &str, group: &GroupSnapshot) {
         let pops = group.sums().any(|sums| sums.pops);
         for miss in group.filter_misses() {
             let finding = match miss.similar {
                 Some((wanted, found)) => self
                     .add(&TAG_DIFFERS, name)
-                    .with("wanted", Value::Plain(wanted))
-                    .with("found", Value::Plain(found)),
+                    .with("wanted", TemplateValue::Plain(wanted))
+                    .with("found", TemplateValue::Plain(found)),
                 None => self
                     .add(&FILTER_TAKES_NONE, name)
-                    .with("tag", miss.newest_tag.map(Value::Plain)),
+                    .with("tag", miss.newest_tag.map(TemplateValue::Plain)),
             };
             finding
-                .with("topic", Value::Plain(miss.topic))
-                .with("filter", Value::Plain(miss.expression))
-                .with("messages", Value::count(miss.messages));
+                .with("topic", TemplateValue::Plain(miss.topic))
+                .with("filter", TemplateValue::Plain(miss.expression))
+                .with("messages", TemplateValue::count(miss.messages));
         }
         if let Some(all) = self.snapshot.unread.get(name) {
             let messages = all.iter().map(|it| it.messages).fold(0, i64::saturating_add);
@@ -998,14 +1025,14 @@ impl<'a> Rules<'a> {
                 self.add(&BROKER_WITHOUT_CONSUMER, name).level_if(is_chosen, Note)
             };
             finding
-                .with("messages", Value::Count(messages))
+                .with("messages", TemplateValue::Count(messages))
                 .with(
                     "brokers",
-                    Value::names(all.iter().map(|it| &it.broker).collect::<BTreeSet<_>>()),
+                    TemplateValue::names(all.iter().map(|it| &it.broker).collect::<BTreeSet<_>>()),
                 )
                 .with(
                     "topics",
-                    Value::names(all.iter().map(|it| &it.topic).collect::<BTreeSet<_>>()),
+                    TemplateValue::names(all.iter().map(|it| &it.topic).collect::<BTreeSet<_>>()),
                 );
         }
         let recent = group.sums().fold(LastMinuteCounts::default(), |sum, it| sum.plus(it.recent));
@@ -1015,33 +1042,37 @@ impl<'a> Rules<'a> {
             && recent.retries > recent.deliveries / 2
         {
             self.add(&MANY_RETRIES, name)
-                .with("retries", Value::count(recent.retries))
-                .with("deliveries", Value::count(recent.deliveries))
-                .with("acks", (pops || recent.acks > 0).then(|| Value::count(recent.acks)));
+                .with("retries", TemplateValue::count(recent.retries))
+                .with("deliveries", TemplateValue::count(recent.deliveries))
+                .with("acks", (pops || recent.acks > 0).then(|| TemplateValue::count(recent.acks)));
         }
     }
 
     fn gaps(&mut self) {
-        let mut by_broker = BTreeMap::<_, Vec<&Gap>>::new();
+        let mut by_broker = BTreeMap::<_, Vec<&FailedQuery>>::new();
         for gap in &self.snapshot.gaps {
             by_broker.entry((&gap.source.key, &gap.source.addr)).or_default().push(gap);
         }
         for ((key, addr), mut gaps) in by_broker {
             gaps.sort_by_key(|gap| gap.check);
             // Only a super user may see users, and the HTTP port is often closed on purpose.
-            let is_minor = gaps.iter().all(|gap| matches!(gap.check, Check::Users | Check::Http));
+            let is_minor =
+                gaps.iter().all(|gap| matches!(gap.check, QueryKind::Users | QueryKind::Http));
             self.add_at(&UNCHECKED, key, addr)
                 .level_if(is_minor, Note)
-                .with("checks", Value::Words(gaps.iter().map(|gap| words(gap.check)).collect()))
+                .with(
+                    "checks",
+                    TemplateValue::Words(gaps.iter().map(|gap| words(gap.check)).collect()),
+                )
                 .detail(Some(&gaps[0].cause));
         }
     }
 }
 
-const NO_MASTER_KNOWN_TEXT: Text = ["it knows no master", "它不知道主节点的地址"];
+const NO_MASTER_KNOWN_TEXT: LocalizedText = ["it knows no master", "它不知道主节点的地址"];
 
 /// Parts of a slave's own words, as `docs/help/slave-does-not-follow.md` lists them.
-const NOT_FOLLOWING_CAUSES: [(&str, Text); 12] = [
+const NOT_FOLLOWING_CAUSES: [(&str, LocalizedText); 12] = [
     ("belongs to replica set", ["the master is of another replica set", "主节点属于其他副本组"]),
     ("the store of this master is empty", ["the master's store is empty", "主节点的存储为空"]),
     ("diverged", ["the two logs differ", "双方的 CommitLog 不一致"]),
@@ -1056,7 +1087,7 @@ const NOT_FOLLOWING_CAUSES: [(&str, Text); 12] = [
     ("is not known yet", NO_MASTER_KNOWN_TEXT),
 ];
 
-const NOT_READY_CAUSES: [(&str, Text); 3] = [
+const NOT_READY_CAUSES: [(&str, LocalizedText); 3] = [
     ("no controller answers", ["no controller answers", "没有 Controller 响应"]),
     (
         "replication stands still",
@@ -1066,19 +1097,19 @@ const NOT_READY_CAUSES: [(&str, Text); 3] = [
 ];
 
 /// The cause in a server's English words, in both languages.
-fn cause_in(told: &str, causes: &[(&str, Text)]) -> Option<Text> {
+fn cause_in(told: &str, causes: &[(&str, LocalizedText)]) -> Option<LocalizedText> {
     causes.iter().find(|(part, _)| told.contains(part)).map(|(_, words)| *words)
 }
 
 /// The reasons of failed sends that are faults of the cluster, and have no finding of their own.
-const SERVER_SEND_FAILURES: [(&str, Text); 3] = [
+const SERVER_SEND_FAILURES: [(&str, LocalizedText); 3] = [
     ("flush_disk_timeout", ["the disk is too slow", "磁盘太慢"]),
     ("flush_slave_timeout", ["the copies are too slow", "副本太慢"]),
     ("other", ["other errors", "其他错误"]),
 ];
 
 /// The reasons of failed sends that lie with a producer or with a setting.
-const CLIENT_SEND_FAILURES: [(&str, Text); 4] = [
+const CLIENT_SEND_FAILURES: [(&str, LocalizedText); 4] = [
     ("rate_limit", ["a rate limit", "限速"]),
     ("no_topic", ["a topic does not exist", "主题不存在"]),
     ("no_permission", ["a topic or the broker is closed", "主题或 Broker 不可写"]),
@@ -1086,7 +1117,7 @@ const CLIENT_SEND_FAILURES: [(&str, Text); 4] = [
 ];
 
 /// True if the log stops growing within `seconds`, because its old files expire as fast as new ones come.
-fn expires_in_time(answer: &Answer, state: &RetentionState, seconds: u64) -> bool {
+fn expires_in_time(answer: &BrokerState, state: &RetentionState, seconds: u64) -> bool {
     let fits = || {
         let reserved =
             answer.setting("fileReservedTime")?.parse::<f64>().ok()? * HOUR_SECONDS as f64;
@@ -1105,7 +1136,7 @@ fn waits_for_copy(state: &RetentionState) -> bool {
 }
 
 /// False if a slave says that it does not follow, or knows no master.
-fn follows(answer: &Answer) -> bool {
+fn follows(answer: &BrokerState) -> bool {
     let knows_none = |ha: &HaRuntimeInfo| {
         !ha.master && ha.ha_client_runtime_info.master_addr.as_deref().is_none_or(str::is_empty)
     };
@@ -1113,19 +1144,19 @@ fn follows(answer: &Answer) -> bool {
         && !answer.ha.as_ref().is_some_and(knows_none)
 }
 
-fn words(check: Check) -> Text {
+fn words(check: QueryKind) -> LocalizedText {
     match check {
-        Check::Groups => ["the progress of all groups", "全部消费组的进度"],
-        Check::Topics => ["the state of all topics", "全部主题的状态"],
-        Check::Settings => ["its settings", "它的配置"],
-        Check::Replication => ["the state of its replication", "复制状态"],
-        Check::Members => ["the members of its Raft group", "其 Raft 组的成员"],
-        Check::Users => ["its users and rules", "它的用户和规则"],
-        Check::Http => ["the pages of its HTTP port", "其 HTTP 端口的页面"],
+        QueryKind::Groups => ["the progress of all groups", "全部消费组的进度"],
+        QueryKind::Topics => ["the state of all topics", "全部主题的状态"],
+        QueryKind::Settings => ["its settings", "它的配置"],
+        QueryKind::Replication => ["the state of its replication", "复制状态"],
+        QueryKind::Members => ["the members of its Raft group", "其 Raft 组的成员"],
+        QueryKind::Users => ["its users and rules", "它的用户和规则"],
+        QueryKind::Http => ["the pages of its HTTP port", "其 HTTP 端口的页面"],
     }
 }
 
-fn kept_for(reason: RetentionReason) -> Text {
+fn kept_for(reason: RetentionReason) -> LocalizedText {
     let chinese = match reason {
         RetentionReason::Timers => "定时消息",
         RetentionReason::DelayedMessages => "延时消息或重试消息",

@@ -12,7 +12,7 @@ use crate::time;
 /// Longest list of names in a sentence.
 const LISTED_NAMES_MAX: usize = 5;
 
-/// The index of a language in a [`Text`](super::catalogue::Text).
+/// The index of a language in a [`LocalizedText`](super::catalogue::LocalizedText).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Language {
     English,
@@ -20,7 +20,7 @@ pub(crate) enum Language {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Value {
+pub(crate) enum TemplateValue {
     /// A name, an address or an offset. It is the same in all languages.
     Plain(String),
     Count(i64),
@@ -33,7 +33,7 @@ pub(crate) enum Value {
     Words(Vec<[&'static str; 2]>),
 }
 
-impl Value {
+impl TemplateValue {
     pub(crate) fn plain(value: impl ToString) -> Self {
         Self::Plain(value.to_string())
     }
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_name_is_one_word_of_a_shell() {
-        let words = ["%DLQ%g-1", "a|b", "it's $(x)"].map(|name| Value::plain(name).word());
+        let words = ["%DLQ%g-1", "a|b", "it's $(x)"].map(|name| TemplateValue::plain(name).word());
         assert_eq!(words, ["%DLQ%g-1", "'a|b'", r"'it'\''s $(x)'"]);
     }
 }

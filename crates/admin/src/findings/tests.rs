@@ -13,8 +13,9 @@ use skua_protocol::names;
 
 use super::*;
 use crate::survey::{
-    Answer, Broker, BrokerKey, Check, Clock, ConfigFile, Controllers, Gap, NameServer, NoAnswer,
-    Part, Parts, Registry, Source,
+    BrokerEntry, BrokerKey, BrokerQueryError, BrokerRegistry, BrokerSnapshot, BrokerState,
+    ClockSkew, ConfigFile, Controllers, EntriesByBroker, FailedQuery, NameServer, QueryKind,
+    SourceBroker,
 };
 
 const NOW: i64 = 1_800_000_000_000;
@@ -27,8 +28,8 @@ fn pairs(list: &[(&str, &str)]) -> std::collections::BTreeMap<String, String> {
     list.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-fn answer(id: i64) -> Answer {
-    Answer {
+fn answer(id: i64) -> BrokerState {
+    BrokerState {
         asked_at: Millis(NOW),
         runtime: pairs(&[
             (names::SKUA_VERSION, "1"),
@@ -60,43 +61,44 @@ fn answer(id: i64) -> Answer {
             }
         }),
         metrics: [("process_open_fds".into(), 100.0), ("process_max_fds".into(), 65_536.0)].into(),
-        clock: Some(Clock { ahead_ms: 0, error_ms: 0 }),
-        ..Answer::default()
+        clock: Some(ClockSkew { ahead_ms: 0, error_ms: 0 }),
+        ..BrokerState::default()
     }
 }
 
-fn source() -> Arc<Source> {
-    Arc::new(Source { key: key("a", 0), addr: "10.0.0.1:10911".into() })
+fn source() -> Arc<SourceBroker> {
+    Arc::new(SourceBroker { key: key("a", 0), addr: "10.0.0.1:10911".into() })
 }
 
-fn parts<Sums, Detail>(sums: Sums) -> Parts<Sums, Detail> {
-    let part = Part { source: source(), sums, at: Some(Millis(NOW)), is_full: true, detail: None };
-    Parts { is_system: false, parts: vec![part] }
+fn parts<Sums, Detail>(sums: Sums) -> EntriesByBroker<Sums, Detail> {
+    let part =
+        BrokerEntry { source: source(), sums, at: Some(Millis(NOW)), is_full: true, detail: None };
+    EntriesByBroker { is_system: false, parts: vec![part] }
 }
 
-fn silent() -> Result<Answer, NoAnswer> {
-    Err(NoAnswer { cause: "no answer".into(), is_denied: false })
+fn silent() -> Result<BrokerState, BrokerQueryError> {
+    Err(BrokerQueryError { cause: "no answer".into(), is_denied: false })
 }
 
 /// Two name servers, a master and its slave, without a problem.
-fn healthy() -> Snapshot {
+fn healthy() -> ClusterSnapshot {
     let members = [(key("a", 0), "10.0.0.1:10911"), (key("a", 1), "10.0.0.2:10911")];
-    let seen = Registry {
+    let seen = BrokerRegistry {
         brokers: members.iter().map(|(key, addr)| (key.clone(), (*addr).to_owned())).collect(),
         topics: ["Orders".to_owned()].into(),
         lost: Some(Vec::new()),
-        ..Registry::default()
+        ..BrokerRegistry::default()
     };
     let server = |addr: &str| NameServer { addr: addr.into(), registry: Ok(seen.clone()) };
     let brokers = members
         .iter()
-        .map(|(key, addr)| Broker {
+        .map(|(key, addr)| BrokerSnapshot {
             key: key.clone(),
             addr: (*addr).to_owned(),
             answer: Ok(answer(key.id)),
         })
         .collect();
-    Snapshot {
+    ClusterSnapshot {
         name_servers: vec![server("10.0.0.8:9876"), server("10.0.0.9:9876")],
         brokers,
         time: Millis(NOW),
@@ -107,13 +109,13 @@ fn healthy() -> Snapshot {
         )]
         .into(),
         groups: [("G".into(), parts(GroupSummary::default()))].into(),
-        ..Snapshot::default()
+        ..ClusterSnapshot::default()
     }
 }
 
 /// The findings of a snapshot. Checks that all their texts have their values.
-fn found(snapshot: &Snapshot) -> Vec<Finding> {
-    let findings = examine(snapshot, &Bounds::default());
+fn found(snapshot: &ClusterSnapshot) -> Vec<Finding> {
+    let findings = examine(snapshot, &Thresholds::default());
     for finding in findings.iter().flat_map(Finding::all) {
         assert!(finding.json().is_object() && finding.risk().contains(&finding.of()));
         assert_eq!(finding.look().is_none(), finding.kind.look.is_empty(), "{finding}");
@@ -123,42 +125,46 @@ fn found(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-fn told(snapshot: &Snapshot) -> Vec<(Level, &'static str)> {
+fn told(snapshot: &ClusterSnapshot) -> Vec<(Severity, &'static str)> {
     found(snapshot).iter().map(|finding| (finding.level, finding.code())).collect()
 }
 
 /// The only finding of a snapshot.
-fn one(snapshot: &Snapshot) -> Finding {
+fn one(snapshot: &ClusterSnapshot) -> Finding {
     let mut all = found(snapshot);
     assert_eq!(all.len(), 1, "{}", text(&all));
     all.remove(0)
 }
 
-fn at(snapshot: &mut Snapshot, nth: usize) -> &mut Answer {
+fn at(snapshot: &mut ClusterSnapshot, nth: usize) -> &mut BrokerState {
     snapshot.brokers[nth].answer.as_mut().expect("healthy")
 }
 
 /// A cluster in which the group `G` has this lag and so many consumers.
-fn with_group(lag: i64, consumers: usize, change: impl FnOnce(&mut GroupSummary)) -> Snapshot {
+fn with_group(
+    lag: i64,
+    consumers: usize,
+    change: impl FnOnce(&mut GroupSummary),
+) -> ClusterSnapshot {
     let clients = Some(vec![Default::default(); consumers]);
     let topics = vec![TopicProgress { topic: "Orders".into(), lag, committed: 0 }];
     let mut sums = GroupSummary { group: "G".into(), clients, topics, ..GroupSummary::default() };
     change(&mut sums);
-    Snapshot { groups: [("G".into(), parts(sums))].into(), ..healthy() }
+    ClusterSnapshot { groups: [("G".into(), parts(sums))].into(), ..healthy() }
 }
 
 /// The findings after a change of the master's answers.
-fn told_of(change: impl FnOnce(&mut Answer)) -> Vec<(Level, &'static str)> {
+fn told_of(change: impl FnOnce(&mut BrokerState)) -> Vec<(Severity, &'static str)> {
     let mut snapshot = healthy();
     change(snapshot.brokers[0].answer.as_mut().expect("healthy"));
     told(&snapshot)
 }
 
-fn set(answer: &mut Answer, key: &str, value: &str) {
+fn set(answer: &mut BrokerState, key: &str, value: &str) {
     answer.config.insert(key.into(), value.into());
 }
 
-fn run(answer: &mut Answer, key: &str, value: &str) {
+fn run(answer: &mut BrokerState, key: &str, value: &str) {
     answer.runtime.insert(key.into(), value.into());
 }
 
@@ -171,10 +177,10 @@ fn of_a_healthy_cluster_nothing_is_told() {
 fn a_dead_name_server_is_a_warning_and_all_of_them_critical() {
     let mut snapshot = healthy();
     snapshot.name_servers[0].registry = Err("refused".into());
-    assert_eq!(told(&snapshot), [(Level::Warning, "name-server-dead")]);
+    assert_eq!(told(&snapshot), [(Severity::Warning, "name-server-dead")]);
     snapshot.name_servers[1].registry = Err("refused".into());
     let all = told(&snapshot);
-    assert_eq!(all, [(Level::Critical, "name-server-dead"); 2]);
+    assert_eq!(all, [(Severity::Critical, "name-server-dead"); 2]);
 }
 
 #[test]
@@ -182,9 +188,10 @@ fn name_servers_without_any_broker_are_told() {
     let mut snapshot = healthy();
     snapshot.brokers.clear();
     for server in &mut snapshot.name_servers {
-        server.registry = Ok(Registry { lost: Some(Vec::new()), ..Registry::default() });
+        server.registry =
+            Ok(BrokerRegistry { lost: Some(Vec::new()), ..BrokerRegistry::default() });
     }
-    assert_eq!(told(&snapshot), [(Level::Critical, "no-broker")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "no-broker")]);
 }
 
 #[test]
@@ -192,33 +199,33 @@ fn name_servers_that_disagree_are_told_what_about() {
     let mut snapshot = healthy();
     let seen = snapshot.name_servers[1].registry.as_mut().expect("healthy");
     seen.brokers.remove(&key("a", 1));
-    assert_eq!(told(&snapshot), [(Level::Warning, "name-servers-disagree")]);
+    assert_eq!(told(&snapshot), [(Severity::Warning, "name-servers-disagree")]);
     assert!(one(&snapshot).what().ends_with("It is unknown at 10.0.0.9:9876."));
 
     snapshot.name_servers[1].registry.as_mut().expect("healthy").brokers.clear();
-    assert_eq!(told(&snapshot), [(Level::Warning, "name-servers-disagree")], "it has restarted");
+    assert_eq!(told(&snapshot), [(Severity::Warning, "name-servers-disagree")], "it has restarted");
 
     let mut snapshot = healthy();
     snapshot.name_servers[1].registry.as_mut().expect("healthy").topics.clear();
-    assert_eq!(told(&snapshot), [(Level::Warning, "name-servers-disagree")]);
+    assert_eq!(told(&snapshot), [(Severity::Warning, "name-servers-disagree")]);
 
     let mut snapshot = healthy();
     let seen = snapshot.name_servers[1].registry.as_mut().expect("healthy");
     seen.brokers.insert(key("a", 0), "172.17.0.1:10911".into());
-    assert_eq!(told(&snapshot), [(Level::Warning, "name-servers-disagree")]);
+    assert_eq!(told(&snapshot), [(Severity::Warning, "name-servers-disagree")]);
 }
 
 #[test]
 fn an_address_that_clients_cannot_reach_is_told() {
     let mut snapshot = healthy();
     snapshot.brokers[1].answer = silent();
-    assert_eq!(told(&snapshot), [(Level::Critical, "broker-unreachable")]);
-    snapshot.brokers[1].answer = Err(NoAnswer { cause: "who?".into(), is_denied: true });
-    assert_eq!(told(&snapshot), [(Level::Critical, "no-access")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "broker-unreachable")]);
+    snapshot.brokers[1].answer = Err(BrokerQueryError { cause: "who?".into(), is_denied: true });
+    assert_eq!(told(&snapshot), [(Severity::Critical, "no-access")]);
 
     let mut snapshot = healthy();
     snapshot.brokers[1].addr = "127.0.0.1:10911".into();
-    assert_eq!(told(&snapshot), [(Level::Critical, "address-loopback")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "address-loopback")]);
     // A loopback address is correct if the name server has one too.
     for server in &mut snapshot.name_servers {
         server.addr = "localhost:9876".into();
@@ -230,13 +237,13 @@ fn an_address_that_clients_cannot_reach_is_told() {
 fn slaves_without_a_master_are_told_once() {
     let mut snapshot = healthy();
     snapshot.brokers.remove(0);
-    assert_eq!(told(&snapshot), [(Level::Critical, "no-master")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "no-master")]);
 }
 
 #[test]
 fn a_broker_that_is_not_ready_tells_why() {
     let found = told_of(|answer| answer.not_ready.push("messages are refused: full".into()));
-    assert_eq!(found, [(Level::Critical, "not-ready")]);
+    assert_eq!(found, [(Severity::Critical, "not-ready")]);
 }
 
 #[test]
@@ -244,69 +251,71 @@ fn a_closed_broker_is_critical_if_no_other_one_does_its_work() {
     for value in ["2", "4"] {
         assert_eq!(
             told_of(|a| set(a, "brokerPermission", value)),
-            [(Level::Critical, "permission")]
+            [(Severity::Critical, "permission")]
         );
     }
     assert_eq!(told_of(|a| set(a, "brokerPermission", "7")), []);
     let mut snapshot = healthy();
-    for level in [Level::Warning, Level::Critical] {
+    for level in [Severity::Warning, Severity::Critical] {
         let mut open = snapshot.name_servers.iter_mut().flat_map(|it| &mut it.registry);
         open.find(|it| it.closed.is_empty()).expect("a name server").closed.push("a".into());
         assert_eq!(told(&snapshot), [(level, "permission")]);
     }
     let mut snapshot = healthy();
     set(at(&mut snapshot, 1), "brokerPermission", "4");
-    assert_eq!(told(&snapshot), [(Level::Note, "permission")], "a slave takes no sends anyway");
+    assert_eq!(told(&snapshot), [(Severity::Note, "permission")], "a slave takes no sends anyway");
 }
 
 #[test]
 fn a_drained_broker_is_a_note() {
     let mut snapshot = healthy();
     let marker = format!("{}1", names::DRAIN_GROUP_PREFIX);
-    snapshot.groups.insert(marker, Parts { is_system: true, ..parts(GroupSummary::default()) });
+    snapshot
+        .groups
+        .insert(marker, EntriesByBroker { is_system: true, ..parts(GroupSummary::default()) });
     set(at(&mut snapshot, 0), "brokerPermission", "0");
     snapshot.name_servers[0].registry.as_mut().expect("healthy").closed.push("a".into());
-    assert_eq!(told(&snapshot), [(Level::Note, "drain")]);
+    assert_eq!(told(&snapshot), [(Severity::Note, "drain")]);
 }
 
 #[test]
 fn failed_sends_and_late_work_are_told() {
     let with = |key, value| told_of(|answer| run(answer, key, value));
     let failed = |value| with(names::FAILED_SENDS_KEY, value);
-    assert_eq!(failed(r#"{"flush_slave_timeout":100}"#), [(Level::Warning, "sends-fail")]);
-    assert_eq!(failed(r#"{"flush_slave_timeout":30000}"#), [(Level::Note, "sends-fail")]);
-    assert_eq!(failed(r#"{"rate_limit":100}"#), [(Level::Note, "sends-fail")]);
-    assert_eq!(with("timerReadBehind", "300"), [(Level::Warning, "timers-late")]);
+    assert_eq!(failed(r#"{"flush_slave_timeout":100}"#), [(Severity::Warning, "sends-fail")]);
+    assert_eq!(failed(r#"{"flush_slave_timeout":30000}"#), [(Severity::Note, "sends-fail")]);
+    assert_eq!(failed(r#"{"rate_limit":100}"#), [(Severity::Note, "sends-fail")]);
+    assert_eq!(with("timerReadBehind", "300"), [(Severity::Warning, "timers-late")]);
     assert_eq!(with(names::UNFLUSHED_MILLIS_KEY, "9000"), []);
-    assert_eq!(with(names::UNFLUSHED_MILLIS_KEY, "90000"), [(Level::Warning, "flush-late")]);
+    assert_eq!(with(names::UNFLUSHED_MILLIS_KEY, "90000"), [(Severity::Warning, "flush-late")]);
 }
 
 #[test]
 fn clocks_apart_are_told() {
-    let with = |ahead_ms| told_of(|a| a.clock = Some(Clock { ahead_ms, error_ms: 0 }));
+    let with = |ahead_ms| told_of(|a| a.clock = Some(ClockSkew { ahead_ms, error_ms: 0 }));
     assert_eq!(with(2_000), []);
-    assert_eq!(with(5_000), [(Level::Warning, "clock-apart")]);
-    assert_eq!(with(-5_000), [(Level::Warning, "clock-apart")]);
-    assert_eq!(with(-120_000), [(Level::Critical, "clock-apart")]);
-    assert_eq!(told_of(|a| a.clock = Some(Clock { ahead_ms: 4000, error_ms: 2000 })), []);
+    assert_eq!(with(5_000), [(Severity::Warning, "clock-apart")]);
+    assert_eq!(with(-5_000), [(Severity::Warning, "clock-apart")]);
+    assert_eq!(with(-120_000), [(Severity::Critical, "clock-apart")]);
+    assert_eq!(told_of(|a| a.clock = Some(ClockSkew { ahead_ms: 4000, error_ms: 2000 })), []);
     let mut snapshot = healthy();
     for nth in 0..2 {
-        at(&mut snapshot, nth).clock = Some(Clock { ahead_ms: 300_000, error_ms: 0 });
+        at(&mut snapshot, nth).clock = Some(ClockSkew { ahead_ms: 300_000, error_ms: 0 });
     }
     assert!(one(&snapshot).what().contains("5 min ahead of this machine"));
 }
 
 #[test]
 fn a_master_that_promises_two_copies_and_has_one_is_told() {
-    let alone = |answer: &mut Answer| {
+    let alone = |answer: &mut BrokerState| {
         answer.ha = Some(HaRuntimeInfo { master: true, ..HaRuntimeInfo::default() });
     };
-    assert_eq!(told_of(alone), [(Level::Critical, "slave-not-following")]);
+    assert_eq!(told_of(alone), [(Severity::Critical, "slave-not-following")]);
     let knowingly = told_of(|answer| {
         alone(answer);
         set(answer, "brokerRole", "ASYNC_MASTER");
     });
-    assert_eq!(knowingly, [(Level::Warning, "slave-not-following")]);
+    assert_eq!(knowingly, [(Severity::Warning, "slave-not-following")]);
 }
 
 #[test]
@@ -317,8 +326,8 @@ fn replication_lag_is_told_by_its_size() {
         })
     };
     assert_eq!(with(1 << 20), []);
-    assert_eq!(with(32 << 20), [(Level::Warning, "replication-lag")]);
-    assert_eq!(with(300 << 20), [(Level::Critical, "replication-lag")]);
+    assert_eq!(with(32 << 20), [(Severity::Warning, "replication-lag")]);
+    assert_eq!(with(300 << 20), [(Severity::Critical, "replication-lag")]);
 }
 
 #[test]
@@ -326,7 +335,7 @@ fn a_slave_that_follows_nobody_is_told() {
     let mut snapshot = healthy();
     let slave = snapshot.brokers[1].answer.as_mut().expect("healthy");
     slave.ha.as_mut().expect("a slave").ha_client_runtime_info.master_addr = None;
-    assert_eq!(told(&snapshot), [(Level::Warning, "slave-not-following")]);
+    assert_eq!(told(&snapshot), [(Severity::Warning, "slave-not-following")]);
 }
 
 #[test]
@@ -337,8 +346,8 @@ fn raft_groups_of_two_are_told() {
             set(answer, "dLegerPeers", peers);
         })
     };
-    assert!(with("n0-h:1;n1-h:2").contains(&(Level::Critical, "raft-peers")));
-    assert!(with("n0-h:1;n1-h:2;n2-h:3;n3-h:4").contains(&(Level::Note, "raft-peers")));
+    assert!(with("n0-h:1;n1-h:2").contains(&(Severity::Critical, "raft-peers")));
+    assert!(with("n0-h:1;n1-h:2;n2-h:3;n3-h:4").contains(&(Severity::Note, "raft-peers")));
     assert!(!with("n0-h:1;n1-h:2;n2-h:3").iter().any(|(_, code)| *code == "raft-peers"));
 }
 
@@ -351,16 +360,20 @@ fn two_brokers_are_duplicates_only_if_both_claim_the_id() {
         set(&mut answer, "listenPort", port);
         answer
     };
-    let with_displaced = |id: i64, answer: Result<Answer, NoAnswer>| {
+    let with_displaced = |id: i64, answer: Result<BrokerState, BrokerQueryError>| {
         let mut snapshot = healthy();
         for broker in &mut snapshot.brokers {
             broker.answer = Ok(process(broker.key.id, "10911"));
         }
-        snapshot.displaced.push(Broker { key: key("a", id), addr: "10.0.0.3:1".into(), answer });
+        snapshot.displaced.push(BrokerSnapshot {
+            key: key("a", id),
+            addr: "10.0.0.3:1".into(),
+            answer,
+        });
         told(&snapshot)
     };
     for id in [0, 1] {
-        let duplicate = (Level::Critical, "broker-duplicate");
+        let duplicate = (Severity::Critical, "broker-duplicate");
         assert_eq!(with_displaced(id, Ok(process(id, "1"))), [duplicate]);
         assert_eq!(with_displaced(id, Ok(process(id, "10911"))), [], "the same process");
         assert_eq!(with_displaced(id, Ok(process(1 - id, "1"))), [], "its role has changed");
@@ -393,12 +406,12 @@ fn a_group_is_judged_by_its_real_members() {
         snapshot
     };
     let three = "n0-h:1;n1-h:2;n2-h:3";
-    let differs = (Level::Warning, "raft-list-differs");
+    let differs = (Severity::Warning, "raft-list-differs");
     assert_eq!(told(&group(three, &[0; 3])), []);
-    assert_eq!(told(&group(three, &[0; 2])), [(Level::Critical, "raft-peers"), differs]);
+    assert_eq!(told(&group(three, &[0; 2])), [(Severity::Critical, "raft-peers"), differs]);
     assert_eq!(told(&group("n0-h:1;n1-h:2", &[0; 3])), [differs]);
     assert_eq!(told(&group("n0-h:1;n1-h:2;n2-new:3", &[0; 3])), [differs]);
-    assert_eq!(told(&group(three, &[0, 0, 9000])), [(Level::Warning, "raft-member-silent")]);
+    assert_eq!(told(&group(three, &[0, 0, 9000])), [(Severity::Warning, "raft-member-silent")]);
 
     let mut leaderless = group(three, &[0; 3]);
     leaderless.brokers.remove(0);
@@ -407,7 +420,7 @@ fn a_group_is_judged_by_its_real_members() {
 
     let mut away = group(three, &[0, 0, 9000]);
     away.lost.push(lost(2, 0));
-    assert_eq!(told(&away), [(Level::Warning, "raft-member-silent")]);
+    assert_eq!(told(&away), [(Severity::Warning, "raft-member-silent")]);
 
     let mut foreign = group(three, &[0, 9000, 0]);
     for (nth, origin) in ["0a", "0b"].into_iter().enumerate() {
@@ -424,22 +437,22 @@ fn a_group_is_judged_by_its_real_members() {
         at(&mut stalled, nth).raft.as_mut().expect("a status").members[2].stalled_millis =
             Some(9000);
     }
-    assert_eq!(told(&stalled), [(Level::Warning, "raft-member-stalled")]);
+    assert_eq!(told(&stalled), [(Severity::Warning, "raft-member-stalled")]);
 }
 
 #[test]
 fn a_full_disk_and_one_that_fills_are_told_with_the_time() {
     let ratio = |text: &str| told_of(|a| run(a, "commitLogDiskRatio", text));
-    assert_eq!(ratio("0.80"), [(Level::Warning, "disk-full")]);
-    assert_eq!(ratio("0.93"), [(Level::Critical, "disk-full")]);
+    assert_eq!(ratio("0.80"), [(Severity::Warning, "disk-full")]);
+    assert_eq!(ratio("0.93"), [(Severity::Critical, "disk-full")]);
     // 45 GiB are left until files are deleted early.
     let growth = |bytes: u32| told_of(|answer| answer.growth = Some(bytes.into()));
     assert_eq!(growth(100 << 10), []);
-    assert_eq!(growth(1 << 20), [(Level::Warning, "disk-fills")]);
-    assert_eq!(growth(100 << 20), [(Level::Critical, "disk-fills")]);
+    assert_eq!(growth(1 << 20), [(Severity::Warning, "disk-fills")]);
+    assert_eq!(growth(100 << 20), [(Severity::Critical, "disk-fills")]);
 }
 
-fn retention(snapshot: &mut Snapshot, change: impl FnOnce(&mut RetentionState)) {
+fn retention(snapshot: &mut ClusterSnapshot, change: impl FnOnce(&mut RetentionState)) {
     let mut state = RetentionState {
         used_percent: Some(76),
         expired_above_percent: 75,
@@ -471,15 +484,15 @@ fn a_filling_disk_names_the_first_loss_and_the_topic_that_fills_it() {
     let finding = one(&snapshot);
     let wanted =
         "G will lose unread messages of Orders in about 5 min. The topic Orders receives the most";
-    assert!(finding.level == Level::Critical && finding.what().contains(wanted), "{finding}");
+    assert!(finding.level == Severity::Critical && finding.what().contains(wanted), "{finding}");
     assert_eq!(
         finding.cure().expect("a cure"),
         "skua topic alter Orders --max-rate 10 -n 'n1:1;n2:2'"
     );
 
-    assert!(finding.concerns(About::Group, "G"));
-    let of_one_group = Snapshot { name_servers: Vec::new(), ..snapshot.clone() };
-    assert!(one(&of_one_group).concerns(About::Group, "G"));
+    assert!(finding.concerns(SubjectKind::Group, "G"));
+    let of_one_group = ClusterSnapshot { name_servers: Vec::new(), ..snapshot.clone() };
+    assert!(one(&of_one_group).concerns(SubjectKind::Group, "G"));
 
     let storm = TopicSummary {
         topic: "%RETRY%G".into(),
@@ -487,7 +500,7 @@ fn a_filling_disk_names_the_first_loss_and_the_topic_that_fills_it() {
         bytes_per_second: 9e6,
         ..<_>::default()
     };
-    snapshot.topics.insert("%RETRY%G".into(), Parts { is_system: true, ..parts(storm) });
+    snapshot.topics.insert("%RETRY%G".into(), EntriesByBroker { is_system: true, ..parts(storm) });
     let state = at(&mut snapshot, 0).runtime[names::RETENTION_STATE_KEY].clone();
     run(at(&mut snapshot, 1), names::RETENTION_STATE_KEY, &state);
     let finding = one(&snapshot);
@@ -495,10 +508,10 @@ fn a_filling_disk_names_the_first_loss_and_the_topic_that_fills_it() {
     at(&mut snapshot, 1).runtime.remove(names::RETENTION_STATE_KEY);
 
     retention(&mut snapshot, |it| it.deletes_early = true);
-    assert_eq!(told(&snapshot), [(Level::Critical, "disk-full")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "disk-full")]);
     retention(&mut snapshot, |it| it.refuses_sends = true);
     at(&mut snapshot, 0).not_ready.push("messages are refused".into());
-    assert_eq!(told(&snapshot), [(Level::Critical, "disk-full")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "disk-full")]);
 
     assert_eq!(one(&snapshot).cure(), None);
     retention(&mut snapshot, |it| {
@@ -512,12 +525,12 @@ fn a_filling_disk_names_the_first_loss_and_the_topic_that_fills_it() {
     let by_age = Some(NextUnreadExpiry { is_early: false, ..loss.clone() });
     retention(&mut busy, |it| (it.used_percent, it.first_loss) = (Some(10), by_age));
     set(at(&mut busy, 0), "fileReservedTime", "72");
-    assert_eq!(told(&busy), [(Level::Critical, "unread-expires")]);
+    assert_eq!(told(&busy), [(Severity::Critical, "unread-expires")]);
 
     let mut snapshot = with_group(5, 0, |_| {});
     let loss = Some(NextUnreadExpiry { is_early: false, ..loss });
     retention(&mut snapshot, |it| (it.used_percent, it.first_loss) = (Some(10), loss));
-    assert_eq!(told(&snapshot), [(Level::Critical, "unread-expires")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "unread-expires")]);
 }
 
 #[test]
@@ -534,11 +547,11 @@ fn a_disk_does_not_fill_if_its_files_expire_as_fast_as_they_come() {
         run(answer, "earliestMessageTimeStamp", &(NOW - hours * 3_600_000).to_string());
         told(&snapshot)
     };
-    assert_eq!((with_age(72), with_age(5)), (vec![], vec![(Level::Warning, "disk-fills")]));
+    assert_eq!((with_age(72), with_age(5)), (vec![], vec![(Severity::Warning, "disk-fills")]));
 }
 
 /// A cluster whose master has an object store in this state.
-fn with_object_store(change: impl FnOnce(&mut TieredState)) -> Snapshot {
+fn with_object_store(change: impl FnOnce(&mut TieredState)) -> ClusterSnapshot {
     let mut state = TieredState { copy_millis: 60_000, ..TieredState::default() };
     change(&mut state);
     let mut snapshot = healthy();
@@ -558,26 +571,26 @@ fn an_object_store_that_fails_for_long_is_one_finding() {
     let mut snapshot = failing_for(90_000);
     let state = at(&mut snapshot, 0).runtime[names::TIERED_STATE_KEY].clone();
     run(at(&mut snapshot, 1), names::TIERED_STATE_KEY, &state);
-    assert_eq!(told(&snapshot), [(Level::Warning, "object-store-fails")]);
+    assert_eq!(told(&snapshot), [(Severity::Warning, "object-store-fails")]);
     let finding = one(&snapshot);
     assert!(finding.of() == "a:0" && finding.what().ends_with("(no route)"), "{finding}");
 
     retention(&mut snapshot, |it| {
         (it.used_percent, it.kept_for) = (Some(10), Some(RetentionReason::TieredStore));
     });
-    assert_eq!(told(&snapshot), [(Level::Critical, "object-store-fails")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "object-store-fails")]);
 }
 
 #[test]
 fn a_late_copy_damaged_objects_and_another_writer_are_reported() {
     let behind = |ms: u64| told(&with_object_store(|it| it.behind_millis = Some(ms)));
     assert_eq!(behind(60_000), []);
-    assert_eq!(behind(60_001), [(Level::Warning, "object-store-behind")]);
+    assert_eq!(behind(60_001), [(Severity::Warning, "object-store-behind")]);
     let damaged = with_object_store(|it| it.damaged.push("log/1 is missing".into()));
-    assert_eq!(told(&damaged), [(Level::Critical, "object-store-damaged")]);
+    assert_eq!(told(&damaged), [(Severity::Critical, "object-store-damaged")]);
     assert!(one(&damaged).what().contains("log/1 is missing"));
     let shared = with_object_store(|it| it.other_writer = Some("10.0.0.7:10911".into()));
-    assert_eq!(told(&shared), [(Level::Warning, "object-store-other-writer")]);
+    assert_eq!(told(&shared), [(Severity::Warning, "object-store-other-writer")]);
     assert!(one(&shared).what().contains("10.0.0.7:10911"));
 }
 
@@ -601,7 +614,7 @@ fn with_an_object_store_a_full_disk_loses_nothing_but_can_refuse_sends() {
     retention(&mut snapshot, |it| (it.used_percent, it.early_in_seconds) = (Some(50), Some(300)));
     assert_eq!(told(&snapshot), []);
     retention(&mut snapshot, |it| (it.deletes_early, it.refused_in_seconds) = (true, Some(300)));
-    assert_eq!(told(&snapshot), [(Level::Warning, "disk-full")]);
+    assert_eq!(told(&snapshot), [(Severity::Warning, "disk-full")]);
 
     let kept_for = Some(RetentionReason::TieredStore);
     retention(&mut snapshot, |it| (it.kept_for, it.refused_in_seconds) = (kept_for, Some(300)));
@@ -630,7 +643,7 @@ fn one_acknowledgement_covers_all_losses_and_all_members() {
     let mut snapshot = healthy();
     let state = RetentionState { expired_unread: 5, deleted_waiting: 2, ..<_>::default() };
     run(at(&mut snapshot, 1), names::RETENTION_STATE_KEY, &skua_protocol::json::to_string(&state));
-    let expected = [(Level::Critical, "unread-deleted"), (Level::Warning, "waiting-deleted")];
+    let expected = [(Severity::Critical, "unread-deleted"), (Severity::Warning, "waiting-deleted")];
     assert_eq!(told(&snapshot), expected);
 }
 
@@ -645,14 +658,14 @@ fn many_findings_of_one_code_do_not_push_out_the_others() {
 #[test]
 fn a_log_that_is_not_dispatched_is_told() {
     let behind = told_of(|a| run(a, "dispatchBehindBytes", "100000000"));
-    assert_eq!(behind, [(Level::Warning, "dispatch-behind")]);
+    assert_eq!(behind, [(Severity::Warning, "dispatch-behind")]);
 }
 
 #[test]
 fn a_table_of_offsets_that_is_nearly_full_is_told() {
     assert_eq!(told_of(|a| run(a, "consumerOffsetTablePercent", "79")), []);
     let full = told_of(|a| run(a, "consumerOffsetTablePercent", "87"));
-    assert_eq!(full, [(Level::Warning, "offsets-full")]);
+    assert_eq!(full, [(Severity::Warning, "offsets-full")]);
 }
 
 #[test]
@@ -663,9 +676,9 @@ fn file_descriptors_are_told_when_few_or_used_up() {
             answer.metrics.insert("process_max_fds".into(), max);
         })
     };
-    assert_eq!(with(100.0, 20_000.0), [(Level::Note, "descriptors")]);
-    assert_eq!(with(100.0, 1024.0), [(Level::Warning, "descriptors")]);
-    assert_eq!(with(900.0, 1024.0), [(Level::Critical, "descriptors")]);
+    assert_eq!(with(100.0, 20_000.0), [(Severity::Note, "descriptors")]);
+    assert_eq!(with(100.0, 1024.0), [(Severity::Warning, "descriptors")]);
+    assert_eq!(with(900.0, 1024.0), [(Severity::Critical, "descriptors")]);
 }
 
 #[test]
@@ -676,21 +689,26 @@ fn a_topic_that_a_broker_lacks_is_told() {
     other.addr = "10.0.0.3:10911".into();
     set(other.answer.as_mut().expect("healthy"), "brokerRole", "ASYNC_MASTER");
     snapshot.brokers.push(other);
-    assert_eq!(told(&snapshot), [(Level::Warning, "topic-missing")]);
+    assert_eq!(told(&snapshot), [(Severity::Warning, "topic-missing")]);
     assert!(one(&snapshot).what().contains("Orders"));
-    let source = Arc::new(Source { key: key("b", 0), addr: "10.0.0.3:10911".into() });
-    snapshot.gaps.push(Gap { source, check: Check::Topics, cause: "no".into(), is_silent: true });
-    assert_eq!(told(&snapshot), [(Level::Warning, "unchecked")]);
+    let source = Arc::new(SourceBroker { key: key("b", 0), addr: "10.0.0.3:10911".into() });
+    snapshot.gaps.push(FailedQuery {
+        source,
+        check: QueryKind::Topics,
+        cause: "no".into(),
+        is_silent: true,
+    });
+    assert_eq!(told(&snapshot), [(Severity::Warning, "unchecked")]);
     snapshot.brokers[2].answer = silent();
-    assert_eq!(told(&snapshot), [(Level::Critical, "broker-unreachable")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "broker-unreachable")]);
 }
 
 #[test]
 fn groups_that_lag_or_have_no_consumer_are_told() {
     let with = |lag, consumers| told(&with_group(lag, consumers, |_| {}));
     assert_eq!(with(5, 1), []);
-    assert_eq!(with(5, 0), [(Level::Warning, "group-without-consumer")]);
-    assert_eq!(with(50_000, 1), [(Level::Warning, "group-lags")]);
+    assert_eq!(with(5, 0), [(Severity::Warning, "group-without-consumer")]);
+    assert_eq!(with(50_000, 1), [(Severity::Warning, "group-lags")]);
     assert_eq!(with(0, 0), []);
     let mut own = with_group(5, 0, |_| {});
     own.groups.get_mut("G").expect("a group").is_system = true;
@@ -740,9 +758,9 @@ fn a_filter_without_messages_is_a_note_and_a_similar_tag_a_warning() {
         one(&with_group(0, 1, |it| it.filter_misses.push(miss)))
     };
     let rare = with(None);
-    assert!(rare.level == Level::Note && rare.what().contains("0 of 120"), "{rare}");
+    assert!(rare.level == Severity::Note && rare.what().contains("0 of 120"), "{rare}");
     let wrong = with(Some(("Paid".into(), "paid".into())));
-    assert!(wrong.level == Level::Warning && wrong.risk().contains("'paid'"), "{wrong}");
+    assert!(wrong.level == Severity::Warning && wrong.risk().contains("'paid'"), "{wrong}");
 }
 
 #[test]
@@ -754,8 +772,8 @@ fn retries_are_told_if_they_are_many_and_most_deliveries() {
             it.dead_letters = Some(DeadLetters { new, ..<_>::default() });
         }))
     };
-    assert_eq!(with(36, 28, 0), [(Level::Warning, "many-retries")]);
-    assert_eq!(with(36, 28, 1), [(Level::Warning, "dead-letters")]);
+    assert_eq!(with(36, 28, 0), [(Severity::Warning, "many-retries")]);
+    assert_eq!(with(36, 28, 1), [(Severity::Warning, "dead-letters")]);
     assert_eq!([with(5, 4, 0), with(1000, 28, 0)], [[], []]);
 }
 
@@ -766,18 +784,18 @@ fn a_broker_at_which_nobody_reads_is_told_and_counts_as_lag() {
             it.connected_millis = Some(60_000);
             at_a(it);
         });
-        let source = Arc::new(Source { key: key("b", 0), addr: "b:1".into() });
+        let source = Arc::new(SourceBroker { key: key("b", 0), addr: "b:1".into() });
         let sums = TopicSummary { topic: "Orders".into(), kept, perm: 6, ..<_>::default() };
-        let part = Part { source: source.clone(), ..parts(sums).parts.remove(0) };
+        let part = BrokerEntry { source: source.clone(), ..parts(sums).parts.remove(0) };
         snapshot.topics.get_mut("Orders").expect("there").parts.push(part);
-        let part = at_b.map(|sums| Part { source, ..parts(sums).parts.remove(0) });
+        let part = at_b.map(|sums| BrokerEntry { source, ..parts(sums).parts.remove(0) });
         snapshot.groups.get_mut("G").expect("there").parts.extend(part);
         crate::survey::unread::fill(&mut snapshot);
         (snapshot.groups["G"].lag().expect("known"), told(&snapshot))
     };
     let found = |level| vec![(level, "broker-without-consumer")];
-    assert_eq!(with(50_000, |it| it.pops = true, None), (50_000, found(Level::Warning)));
-    assert_eq!(with(9, |it| it.chooses_queues = true, None), (0, found(Level::Note)));
+    assert_eq!(with(50_000, |it| it.pops = true, None), (50_000, found(Severity::Warning)));
+    assert_eq!(with(9, |it| it.chooses_queues = true, None), (0, found(Severity::Note)));
     assert_eq!(with(9, |it| it.connected_millis = Some(5000), None), (0, vec![]));
     assert_eq!(with(0, |_| {}, None), (0, vec![]));
     let old = |clients| {
@@ -788,7 +806,7 @@ fn a_broker_at_which_nobody_reads_is_told_and_counts_as_lag() {
             ..<_>::default()
         })
     };
-    assert_eq!(with(9, |_| {}, old(0)), (4, found(Level::Warning)));
+    assert_eq!(with(9, |_| {}, old(0)), (4, found(Severity::Warning)));
     assert_eq!(with(9, |_| {}, old(1)), (4, vec![]));
 }
 
@@ -808,8 +826,10 @@ fn a_stuck_queue_names_its_message_and_hides_the_lag() {
     let place = "--broker a --queue 1 --offset 1020 -n 'n1:1;n2:2'";
     assert_eq!(finding.look(), Some(format!("skua message find Orders {place}")));
     assert_eq!(finding.cure(), Some(format!("skua group skip G --topic Orders {place}")));
-    assert!(finding.concerns(About::Topic, "Orders") && finding.concerns(About::Group, "G"));
-    assert!(!finding.concerns(About::Topic, "G"));
+    assert!(
+        finding.concerns(SubjectKind::Topic, "Orders") && finding.concerns(SubjectKind::Group, "G")
+    );
+    assert!(!finding.concerns(SubjectKind::Topic, "G"));
     snapshot.groups = snapshot.groups.into_values().map(|group| ("-g".into(), group)).collect();
     assert_eq!(
         one(&snapshot).cure(),
@@ -834,7 +854,7 @@ fn losses_are_named_with_their_numbers() {
         ..AbandonedTransactions::default()
     });
     let found = told_of(|answer| run(answer, names::ABANDONED_TRANSACTIONS_KEY, &given_up));
-    assert_eq!(found, [(Level::Critical, "transactions-given-up")]);
+    assert_eq!(found, [(Severity::Critical, "transactions-given-up")]);
 
     let mut snapshot = healthy();
     let stranded = StrandedMessages { messages: 3, read_queues_needed: 8, is_unreadable: false };
@@ -853,7 +873,7 @@ fn a_blocked_replication_port_is_one_finding_with_the_cause_of_the_slave() {
     at(&mut snapshot, 0).ha = Some(HaRuntimeInfo { master: true, ..HaRuntimeInfo::default() });
     run(at(&mut snapshot, 1), names::NOT_FOLLOWING_KEY, "cannot connect");
     let finding = one(&snapshot);
-    assert_eq!((finding.level, &*finding.of()), (Level::Critical, "a:1"));
+    assert_eq!((finding.level, &*finding.of()), (Severity::Critical, "a:1"));
     let text = finding.to_string();
     assert!(text.contains("(cannot connect)") && !text.contains("Start a slave"), "{text}");
 }
@@ -869,12 +889,12 @@ fn a_broker_that_is_gone_is_one_finding() {
     let mut snapshot = healthy();
     snapshot.brokers.pop();
     at(&mut snapshot, 0).ha = Some(HaRuntimeInfo { master: true, ..HaRuntimeInfo::default() });
-    assert_eq!(told(&snapshot), [(Level::Critical, "master-without-slave")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "master-without-slave")]);
     snapshot.lost.push(lost(1, 0));
-    assert_eq!(told(&snapshot), [(Level::Critical, "broker-gone")]);
+    assert_eq!(told(&snapshot), [(Severity::Critical, "broker-gone")]);
     snapshot.brokers.clear();
     snapshot.name_servers.iter_mut().for_each(|server| {
-        server.registry = Ok(Registry { lost: Some(Vec::new()), ..Registry::default() })
+        server.registry = Ok(BrokerRegistry { lost: Some(Vec::new()), ..BrokerRegistry::default() })
     });
     snapshot.lost.push(lost(0, 0));
     assert!(one(&snapshot).what().contains("at gone:1, gone:0"));
@@ -889,29 +909,29 @@ fn the_same_fault_of_all_brokers_is_one_finding() {
         (0..2).for_each(|nth| run(at(&mut snapshot, nth), key, &value.to_string()));
         told(&snapshot)
     };
-    assert_eq!(with(names::ACL_NOT_ENFORCED_KEY, 1), [(Level::Warning, "rules-not-enforced")]);
+    assert_eq!(with(names::ACL_NOT_ENFORCED_KEY, 1), [(Severity::Warning, "rules-not-enforced")]);
     let ends_in = |days: i64| with(names::CERTIFICATE_EXPIRY_KEY, NOW + days * 86_400_000);
     assert_eq!(ends_in(31), []);
-    assert_eq!(ends_in(20), [(Level::Warning, "certificate-expires")]);
-    assert_eq!(ends_in(-1), [(Level::Critical, "certificate-expires")]);
+    assert_eq!(ends_in(20), [(Severity::Warning, "certificate-expires")]);
+    assert_eq!(ends_in(-1), [(Severity::Critical, "certificate-expires")]);
 }
 
 #[test]
 fn the_unknown_is_never_called_good() {
     let mut snapshot = healthy();
     assert_eq!(verdict(&found(&snapshot)), "no problems, no notes");
-    snapshot.gaps.push(Gap {
+    snapshot.gaps.push(FailedQuery {
         source: source(),
-        check: Check::Users,
+        check: QueryKind::Users,
         cause: "no".into(),
         is_silent: false,
     });
     assert_eq!(verdict(&found(&snapshot)), "not everything could be checked, 1 note");
     let java = told_of(|answer| drop(answer.runtime.remove(names::SKUA_VERSION)));
-    assert_eq!(java, [(Level::Note, "unchecked")]);
+    assert_eq!(java, [(Severity::Note, "unchecked")]);
     let mut snapshot = healthy();
     snapshot.name_servers.iter_mut().flat_map(|it| &mut it.registry).for_each(|it| it.lost = None);
-    assert_eq!(told(&snapshot), [(Level::Note, "unchecked")]);
+    assert_eq!(told(&snapshot), [(Severity::Note, "unchecked")]);
 }
 
 #[test]
@@ -944,9 +964,9 @@ fn both_languages_have_every_text_with_the_same_values() {
 #[test]
 fn keys_that_do_nothing_or_are_misspelt_are_told() {
     let misspelt = told_of(|answer| set(answer, "flushDiskTyp", "SYNC_FLUSH"));
-    assert_eq!(misspelt, [(Level::Warning, "config-key")]);
+    assert_eq!(misspelt, [(Severity::Warning, "config-key")]);
     let inert = told_of(|answer| set(answer, "serverWorkerThreads", "96"));
-    assert_eq!(inert, [(Level::Note, "config-inert")]);
+    assert_eq!(inert, [(Severity::Note, "config-inert")]);
     // Java's broker uses keys that Skua ignores.
     let java = told_of(|answer| {
         answer.config.remove("httpPort");
@@ -964,12 +984,12 @@ fn a_file_is_judged_as_at_a_start() {
         told(&snapshot)
     };
     assert_eq!(with("brokerName=a\n"), []);
-    assert_eq!(with("brokerNam=a\n"), [(Level::Warning, "config-key")]);
-    assert_eq!(with("brokerName=${NOT_SET}\n"), [(Level::Warning, "config-key")]);
-    assert_eq!(with("brokerRole=KING\n"), [(Level::Critical, "config-refused")]);
+    assert_eq!(with("brokerNam=a\n"), [(Severity::Warning, "config-key")]);
+    assert_eq!(with("brokerName=${NOT_SET}\n"), [(Severity::Warning, "config-key")]);
+    assert_eq!(with("brokerRole=KING\n"), [(Severity::Critical, "config-refused")]);
     let mut snapshot = healthy();
     snapshot.files = vec![ConfigFile { path: "x".into(), content: Err("not there".into()) }];
-    assert_eq!(told(&snapshot), [(Level::Warning, "config-unreadable")]);
+    assert_eq!(told(&snapshot), [(Severity::Warning, "config-unreadable")]);
 }
 
 #[test]
@@ -983,9 +1003,9 @@ fn users_and_rules_that_a_broker_lacks_are_told() {
     let all = ["User:ann", "User:ann Allow Pub Topic:T"];
     // The other broker has no access control.
     assert_eq!(give(0, &all), []);
-    assert_eq!(give(1, &all[..1]), [(Level::Warning, "access-differs")]);
+    assert_eq!(give(1, &all[..1]), [(Severity::Warning, "access-differs")]);
     assert_eq!(give(1, &all), []);
-    assert_eq!(give(0, &all[1..]), [(Level::Warning, "access-differs")]);
+    assert_eq!(give(0, &all[1..]), [(Severity::Warning, "access-differs")]);
     let finding = one(&snapshot);
     assert!(finding.of() == "a:0" && finding.what().ends_with(": User:ann."), "{finding}");
     assert!(
@@ -1009,7 +1029,7 @@ fn controllers_and_replicas_that_cannot_replace_a_master_are_reported() {
         };
         change(&mut group, &mut set);
         group.sets = group.sets.map(|_| [("a".to_owned(), set)].into());
-        let found = told(&Snapshot { controllers: vec![group], ..healthy() });
+        let found = told(&ClusterSnapshot { controllers: vec![group], ..healthy() });
         found.into_iter().map(|(_, code)| code).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(codes(|_, _| {}), "");

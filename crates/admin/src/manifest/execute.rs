@@ -12,11 +12,11 @@ use skua_protocol::request::{
     UpdateAndCreateSubscriptionGroupList, UpdateAndCreateTopicList,
 };
 
-use super::plan::{Plan, RouteDeletion};
-use super::state::State;
-use crate::client::{self, CONCURRENT_REQUESTS_MAX, Cluster};
+use super::plan::{ApplyPlan, RouteDeletion};
+use super::state::ClusterState;
+use crate::client::{self, CONCURRENT_REQUESTS_MAX, ClusterClient};
 use crate::commands::kv;
-use crate::failure::Failure;
+use crate::failure::AdminError;
 use crate::table::number;
 use crate::topics;
 
@@ -29,14 +29,14 @@ const DELETED_TOPICS_LABEL: &str = "deleted topics";
 const NAME_SERVERS_LABEL: &str = "the name servers";
 
 /// Makes the changes of a plan.
-pub(crate) struct Executor<'a> {
-    cluster: &'a Cluster,
+pub(crate) struct PlanExecutor<'a> {
+    cluster: &'a ClusterClient,
     /// The steps so far: the kind of work, its server, and the number of items that are done.
     steps: Vec<(&'static str, String, usize)>,
 }
 
-impl<'a> Executor<'a> {
-    pub(crate) fn new(cluster: &'a Cluster) -> Self {
+impl<'a> PlanExecutor<'a> {
+    pub(crate) fn new(cluster: &'a ClusterClient) -> Self {
         Self { cluster, steps: Vec::new() }
     }
 
@@ -49,7 +49,11 @@ impl<'a> Executor<'a> {
 
     /// Groups come before topics, so that consumers are not refused when they find a new broker.
     /// Deletions come last, because they cannot be undone.
-    pub(crate) async fn run(&mut self, plan: Plan<'_>, state: &State) -> Result<(), Failure> {
+    pub(crate) async fn run(
+        &mut self,
+        plan: ApplyPlan<'_>,
+        state: &ClusterState,
+    ) -> Result<(), AdminError> {
         self.send_all(plan, state).await.map_err(|failure| {
             let step = self.steps.last().map(|(work, server, _)| format!("{work} on {server}"));
             let completed = self.completed();
@@ -58,7 +62,7 @@ impl<'a> Executor<'a> {
             let has_deleted = self.steps.iter().any(|(work, _, count)| *work == DELETED_TOPICS_LABEL && *count > 0);
             let routes = ". `mqadmin deleteTopic` removes the routes of topics that no broker has any more";
             let routes = if has_deleted { routes } else { "" };
-            Failure::other(format!(
+            AdminError::other(format!(
                 "stopped at the step \"{}\": {}. Done before: {done}. Run the command again to go on; \
                  it changes only what still differs{routes}",
                 step.unwrap_or_default(),
@@ -67,7 +71,11 @@ impl<'a> Executor<'a> {
         })
     }
 
-    async fn send_all(&mut self, plan: Plan<'_>, state: &State) -> Result<(), Failure> {
+    async fn send_all(
+        &mut self,
+        plan: ApplyPlan<'_>,
+        state: &ClusterState,
+    ) -> Result<(), AdminError> {
         let cluster = self.cluster;
         let brokers =
             state.brokers.iter().filter_map(|it| Some((it, plan.requests.get(it.name())?)));
@@ -188,8 +196,8 @@ impl<'a> Executor<'a> {
     async fn each<T, R>(
         &mut self,
         items: impl IntoIterator<Item = T>,
-        send: impl AsyncFn(T) -> Result<R, Failure>,
-    ) -> Result<(), Failure> {
+        send: impl AsyncFn(T) -> Result<R, AdminError>,
+    ) -> Result<(), AdminError> {
         for item in items {
             send(item).await?;
             self.count(1);
@@ -205,7 +213,7 @@ impl<'a> Executor<'a> {
         header: &impl Request,
         mut batches: std::slice::Chunks<'t, T>,
         body: impl Fn(&[T]) -> Vec<u8>,
-    ) -> Result<Vec<&'t T>, Failure> {
+    ) -> Result<Vec<&'t T>, AdminError> {
         while let Some(batch) = batches.next() {
             match self.cluster.broker_with(addr, header, body(batch)).await {
                 Err(failure) if failure.is_code(ResponseCode::RequestCodeNotSupported) => {
@@ -217,10 +225,13 @@ impl<'a> Executor<'a> {
         Ok(Vec::new())
     }
 
-    async fn delete_routes(&mut self, routes: &[(&String, &RouteDeletion)]) -> Result<(), Failure> {
+    async fn delete_routes(
+        &mut self,
+        routes: &[(&String, &RouteDeletion)],
+    ) -> Result<(), AdminError> {
         let cluster = self.cluster;
         // Returns false if the broker does not have the topic.
-        let register = async |addr: &str, topic: &str| -> Result<bool, Failure> {
+        let register = async |addr: &str, topic: &str| -> Result<bool, AdminError> {
             let mut config = match cluster.topic(addr, topic).await {
                 Err(none) if none.is_code(ResponseCode::TopicNotExist) => return Ok(false),
                 config => config?,

@@ -4,30 +4,34 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skua_protocol::body::{BrokerData, PERM_READ};
 
-use super::spec::{Software, Spec, User};
-use super::state::{State, order_entries};
-use super::{Entries, Entry, Kind, Manifest, Notes, Placement};
+use super::spec::{BrokerSoftware, ResourceSpec, UserSpec};
+use super::state::{ClusterState, order_entries};
+use super::{BrokerNotes, Manifest, ManifestEntries, ManifestEntry, Placement, ResourceKind};
 
 /// The topics, groups or users of one broker.
-struct Table<'a, S> {
+struct SpecsByName<'a, S> {
     broker: &'a BrokerData,
-    software: Software,
+    software: BrokerSoftware,
     specs: &'a BTreeMap<String, S>,
 }
 
 /// The file that describes `state`. Its users have the passwords that `state` has.
-pub(crate) fn manifest(state: &State, kinds: &[Kind], notes: &mut Notes) -> Manifest {
+pub(crate) fn manifest(
+    state: &ClusterState,
+    kinds: &[ResourceKind],
+    notes: &mut BrokerNotes,
+) -> Manifest {
     state.note_limits(kinds, notes);
     let clusters = BTreeSet::from_iter(state.brokers.iter().map(|it| it.data.cluster.as_str()));
     let (mut topics, mut groups, mut users) = (Vec::new(), Vec::new(), Vec::new());
     for own in &state.brokers {
         let (broker, software) = (&own.data, own.software);
         if !own.is_draining {
-            topics.push(Table { broker, software, specs: &own.topics });
-            groups.push(Table { broker, software, specs: &own.groups });
+            topics.push(SpecsByName { broker, software, specs: &own.topics });
+            groups.push(SpecsByName { broker, software, specs: &own.groups });
         }
         let Some((first, others)) = own.members.split_first() else { continue };
-        users.push(Table { broker, software, specs: &first.users });
+        users.push(SpecsByName { broker, software, specs: &first.users });
         for other in others.iter().filter(|other| !are_same(&first.users, &other.users)) {
             let text =
                 "the users differ from those of the master. The file has those of the master.";
@@ -37,9 +41,9 @@ pub(crate) fn manifest(state: &State, kinds: &[Kind], notes: &mut Notes) -> Mani
     // An empty list would say that there are none, and `--prune` would believe that.
     let has = |kind, tables: usize| tables > 0 && kinds.contains(&kind);
     let mut manifest = Manifest {
-        topics: has(Kind::Topics, topics.len()).then(|| entries(&topics, &clusters, notes)),
-        groups: has(Kind::Groups, groups.len()).then(|| entries(&groups, &clusters, notes)),
-        users: has(Kind::Users, users.len()).then(|| entries(&users, &clusters, notes)),
+        topics: has(ResourceKind::Topics, topics.len()).then(|| entries(&topics, &clusters, notes)),
+        groups: has(ResourceKind::Groups, groups.len()).then(|| entries(&groups, &clusters, notes)),
+        users: has(ResourceKind::Users, users.len()).then(|| entries(&users, &clusters, notes)),
     };
     for (name, own) in manifest.topics.iter_mut().flatten() {
         let closed = own.iter_mut().map(|entry| &mut entry.spec.0);
@@ -74,7 +78,7 @@ pub(crate) fn manifest(state: &State, kinds: &[Kind], notes: &mut Notes) -> Mani
 }
 
 /// Compares passwords only if both brokers show them.
-fn are_same(first: &BTreeMap<String, User>, second: &BTreeMap<String, User>) -> bool {
+fn are_same(first: &BTreeMap<String, UserSpec>, second: &BTreeMap<String, UserSpec>) -> bool {
     first.keys().eq(second.keys())
         && first.values().zip(second.values()).all(|(first, second)| {
             let passwords = first.password.as_ref().zip(second.password.as_ref());
@@ -82,12 +86,12 @@ fn are_same(first: &BTreeMap<String, User>, second: &BTreeMap<String, User>) -> 
         })
 }
 
-fn entries<S: Spec>(
-    all: &[Table<'_, S>],
+fn entries<S: ResourceSpec>(
+    all: &[SpecsByName<'_, S>],
     clusters: &BTreeSet<&str>,
-    notes: &mut Notes,
-) -> Entries<S> {
-    let mut entries = Entries::new();
+    notes: &mut BrokerNotes,
+) -> ManifestEntries<S> {
+    let mut entries = ManifestEntries::new();
     for cluster in clusters {
         let tables = Vec::from_iter(all.iter().filter(|table| table.broker.cluster == *cluster));
         let whole = match clusters.len() {
@@ -111,7 +115,11 @@ fn entries<S: Spec>(
                 }
                 let is_whole = nth == 0 && lacking.is_empty();
                 let placement = if is_whole { whole.clone() } else { Placement::Brokers(brokers) };
-                entries.entry(name.clone()).or_default().push(Entry { line: 0, placement, spec });
+                entries.entry(name.clone()).or_default().push(ManifestEntry {
+                    line: 0,
+                    placement,
+                    spec,
+                });
             }
         }
     }
@@ -120,8 +128,11 @@ fn entries<S: Spec>(
 
 /// The different settings of a name with their brokers, the most common first. A broker agrees with
 /// settings that it cannot keep.
-fn variants<S: Spec>(tables: &[&Table<'_, S>], name: &str) -> Vec<(S, BTreeSet<String>)> {
-    let agrees = |spec: &S, (table, own): &(&Table<'_, S>, &S)| {
+fn variants<S: ResourceSpec>(
+    tables: &[&SpecsByName<'_, S>],
+    name: &str,
+) -> Vec<(S, BTreeSet<String>)> {
+    let agrees = |spec: &S, (table, own): &(&SpecsByName<'_, S>, &S)| {
         spec == *own || spec.fitted(table.software, Some(own)) == **own
     };
     let mut rest = Vec::from_iter(tables.iter().filter_map(|it| Some((*it, it.specs.get(name)?))));

@@ -6,7 +6,7 @@ use skua_acl::yaml::{YamlError, YamlNode, YamlValue};
 use skua_protocol::names::shown;
 
 /// A table that has only known keys.
-pub(crate) struct Members<'a>(&'a YamlNode);
+pub(crate) struct YamlMapping<'a>(&'a YamlNode);
 
 /// The mistake of a word that is none of the `known` ones.
 pub(crate) fn unknown(line: usize, noun: &str, word: &str, known: &[&str]) -> YamlError {
@@ -58,7 +58,7 @@ pub(crate) fn pairs(node: &YamlNode) -> Result<impl Iterator<Item = (&str, &Yaml
     }
 }
 
-impl<'a> Members<'a> {
+impl<'a> YamlMapping<'a> {
     pub(crate) fn of(node: &'a YamlNode, keys: &[&str]) -> Result<Self, YamlError> {
         Self::checked(node, keys, |_| false)
     }

@@ -20,8 +20,8 @@ use serde_json::Value;
 use skua_acl::yaml::{self, YamlError, YamlNode};
 use skua_protocol::body::BrokerData;
 
-use members::Members;
-use spec::{Group, Spec, Topic, User};
+use members::YamlMapping;
+use spec::{GroupSpec, ResourceSpec, TopicSpec, UserSpec};
 
 use crate::table::joined;
 
@@ -31,7 +31,7 @@ pub(crate) const FILE_LEN_MAX: u64 = 64 << 20;
 const YAML_ALIAS_NODES_MAX: usize = 4_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Kind {
+pub(crate) enum ResourceKind {
     Topics,
     Groups,
     Users,
@@ -40,15 +40,15 @@ pub(crate) enum Kind {
 /// A kind is `None` if the file does not mention it.
 #[derive(Default)]
 pub(crate) struct Manifest {
-    pub topics: Option<Entries<Topic>>,
-    pub groups: Option<Entries<Group>>,
-    pub users: Option<Entries<User>>,
+    pub topics: Option<ManifestEntries<TopicSpec>>,
+    pub groups: Option<ManifestEntries<GroupSpec>>,
+    pub users: Option<ManifestEntries<UserSpec>>,
 }
 
 /// The entries of each name. No two of them name the same broker or the same cluster.
-pub(crate) type Entries<S> = BTreeMap<String, Vec<Entry<S>>>;
+pub(crate) type ManifestEntries<S> = BTreeMap<String, Vec<ManifestEntry<S>>>;
 
-pub(crate) struct Entry<S> {
+pub(crate) struct ManifestEntry<S> {
     pub line: usize,
     pub placement: Placement,
     pub spec: S,
@@ -78,7 +78,7 @@ impl Placement {
         }
     }
 
-    fn read(members: &Members<'_>) -> Result<Self, YamlError> {
+    fn read(members: &YamlMapping<'_>) -> Result<Self, YamlError> {
         let brokers = members.list("brokers", |node| members::text("brokers", node))?;
         match (brokers, members.text("cluster")?) {
             (None, None) => Ok(Self::Everywhere),
@@ -94,16 +94,16 @@ impl Placement {
 
 /// The entry that counts for a broker.
 pub(crate) fn entry_for<'a, S>(
-    entries: &'a [Entry<S>],
+    entries: &'a [ManifestEntry<S>],
     broker: &BrokerData,
-) -> Option<&'a Entry<S>> {
+) -> Option<&'a ManifestEntry<S>> {
     entries.iter().filter(|entry| entry.placement.has(broker)).min_by_key(|entry| &entry.placement)
 }
 
 impl Manifest {
     pub(crate) fn parse(text: &str) -> Result<Self, YamlError> {
         let root = yaml::parse(text, YAML_ALIAS_NODES_MAX)?;
-        let members = Members::of_file(&root, &["topics", "groups", "users"])?;
+        let members = YamlMapping::of_file(&root, &["topics", "groups", "users"])?;
         let manifest = Self {
             topics: entries(&members, "topics")?,
             groups: entries(&members, "groups")?,
@@ -115,21 +115,24 @@ impl Manifest {
         Ok(manifest)
     }
 
-    pub(crate) fn kinds(&self) -> Vec<Kind> {
-        let topics = self.topics.as_ref().map(|_| Kind::Topics);
-        let groups = self.groups.as_ref().map(|_| Kind::Groups);
-        [topics, groups, self.users.as_ref().map(|_| Kind::Users)].into_iter().flatten().collect()
+    pub(crate) fn kinds(&self) -> Vec<ResourceKind> {
+        let topics = self.topics.as_ref().map(|_| ResourceKind::Topics);
+        let groups = self.groups.as_ref().map(|_| ResourceKind::Groups);
+        [topics, groups, self.users.as_ref().map(|_| ResourceKind::Users)]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
-    pub(crate) fn retain(&mut self, kinds: &[Kind]) {
-        self.topics.take_if(|_| !kinds.contains(&Kind::Topics));
-        self.groups.take_if(|_| !kinds.contains(&Kind::Groups));
-        self.users.take_if(|_| !kinds.contains(&Kind::Users));
+    pub(crate) fn retain(&mut self, kinds: &[ResourceKind]) {
+        self.topics.take_if(|_| !kinds.contains(&ResourceKind::Topics));
+        self.groups.take_if(|_| !kinds.contains(&ResourceKind::Groups));
+        self.users.take_if(|_| !kinds.contains(&ResourceKind::Users));
     }
 
     /// The different placements of all entries, each with one of its lines.
     pub(crate) fn placements(&self) -> BTreeMap<&Placement, usize> {
-        fn of<S>(all: &Option<Entries<S>>) -> impl Iterator<Item = (&Placement, usize)> {
+        fn of<S>(all: &Option<ManifestEntries<S>>) -> impl Iterator<Item = (&Placement, usize)> {
             all.iter().flatten().flat_map(|(_, own)| own).map(|it| (&it.placement, it.line))
         }
         of(&self.topics).chain(of(&self.groups)).chain(of(&self.users)).collect()
@@ -145,12 +148,15 @@ impl Manifest {
     }
 }
 
-fn entries<S: Spec>(file: &Members<'_>, key: &str) -> Result<Option<Entries<S>>, YamlError> {
+fn entries<S: ResourceSpec>(
+    file: &YamlMapping<'_>,
+    key: &str,
+) -> Result<Option<ManifestEntries<S>>, YamlError> {
     let mut keys = vec!["name", "brokers", "cluster"];
     keys.extend(S::default().settings().into_iter().map(|(key, _)| key));
-    let mut all = Entries::<S>::new();
+    let mut all = ManifestEntries::<S>::new();
     let read = |node: &YamlNode| {
-        let members = Members::of(node, &keys)?;
+        let members = YamlMapping::of(node, &keys)?;
         let name = members.required("name")?;
         S::check_name(&name).map_err(|cause| members.mistake("name", cause))?;
         let (line, placement) = (members.line_of("name"), Placement::read(&members)?);
@@ -159,13 +165,13 @@ fn entries<S: Spec>(file: &Members<'_>, key: &str) -> Result<Option<Entries<S>>,
             let cause = format!("{} {name} is in line {} already", S::NOUN, first.line);
             return Err(YamlError::new(line, cause + ", for the same brokers"));
         }
-        own.push(Entry { line, placement, spec: S::read(&members)? });
+        own.push(ManifestEntry { line, placement, spec: S::read(&members)? });
         Ok(())
     };
     Ok(file.list(key, read)?.map(|_| all))
 }
 
-fn write_entries<S: Spec>(text: &mut String, key: &str, all: Option<&Entries<S>>) {
+fn write_entries<S: ResourceSpec>(text: &mut String, key: &str, all: Option<&ManifestEntries<S>>) {
     let Some(all) = all else { return };
     // Writing to a String cannot fail.
     let _ = writeln!(text, "{key}:{}", if all.is_empty() { " []" } else { "" });
@@ -213,9 +219,9 @@ fn scalar(text: &str) -> String {
 
 /// Sentences, each with the brokers for which it is true.
 #[derive(Default)]
-pub(crate) struct Notes(BTreeMap<String, BTreeSet<String>>);
+pub(crate) struct BrokerNotes(BTreeMap<String, BTreeSet<String>>);
 
-impl Notes {
+impl BrokerNotes {
     pub(crate) fn add(&mut self, text: impl Into<String>) {
         self.0.entry(text.into()).or_default();
     }

@@ -18,13 +18,15 @@ use skua_protocol::request::{
     UpdateAndGetGroupForbidden,
 };
 
-use super::spec::{Group, RuleKey, RuleSpec, Software, Spec, Topic, User};
-use super::state::{BrokerState, Member, State, order_entries};
-use super::{Entries, Manifest, Notes, entry_for, flow};
-use crate::access::{self, Change as UserChange};
+use super::spec::{
+    BrokerSoftware, GroupSpec, ResourceSpec, RuleKey, RuleSpec, TopicSpec, UserSpec,
+};
+use super::state::{BrokerReplica, BrokerState, ClusterState, order_entries};
+use super::{BrokerNotes, Manifest, ManifestEntries, entry_for, flow};
+use crate::access::{self, AclChange as UserChange};
 use crate::client::route::master_addr;
-use crate::client::{self, Cluster};
-use crate::failure::Failure;
+use crate::client::{self, ClusterClient};
+use crate::failure::AdminError;
 use crate::table::{counted, joined, one_line};
 use crate::{groups, offsets, stored, topics};
 
@@ -32,28 +34,28 @@ const ALL_QUEUES: Range<i32> = 0..i32::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Action {
+pub(crate) enum PlanAction {
     Create,
     Alter,
     Delete,
 }
 
 #[derive(Serialize)]
-struct Setting {
+struct SettingDiff {
     setting: String,
     old: Value,
     new: Value,
 }
 
-impl Setting {
+impl SettingDiff {
     fn new(setting: impl Into<String>, old: impl Into<Value>, new: impl Into<Value>) -> Self {
         Self { setting: setting.into(), old: old.into(), new: new.into() }
     }
 
-    fn text(&self, action: Action) -> String {
+    fn text(&self, action: PlanAction) -> String {
         let shown = |value: &Value| if value.is_null() { "none".to_owned() } else { flow(value) };
         match action {
-            Action::Create => format!("{} {}", self.setting, shown(&self.new)),
+            PlanAction::Create => format!("{} {}", self.setting, shown(&self.new)),
             _ => format!("{} {} -> {}", self.setting, shown(&self.old), shown(&self.new)),
         }
     }
@@ -61,17 +63,17 @@ impl Setting {
 
 /// One line of the difference: the same change on one or more brokers.
 #[derive(Serialize)]
-pub(crate) struct Change {
-    pub action: Action,
+pub(crate) struct PlannedChange {
+    pub action: PlanAction,
     kind: &'static str,
     name: String,
     brokers: Vec<String>,
-    settings: Vec<Setting>,
+    settings: Vec<SettingDiff>,
     /// The messages that are deleted with a topic or a group.
     pub messages: Option<i64>,
 }
 
-impl Change {
+impl PlannedChange {
     fn count(&mut self, messages: i64) {
         self.messages = Some(self.messages.unwrap_or(0).saturating_add(messages));
     }
@@ -79,7 +81,7 @@ impl Change {
 
 /// The requests for one master.
 #[derive(Default)]
-pub(crate) struct Requests {
+pub(crate) struct BrokerRequests {
     pub groups: Vec<SubscriptionGroupConfig>,
     pub forbidden: Vec<UpdateAndGetGroupForbidden>,
     pub topics: Vec<TopicConfig>,
@@ -97,32 +99,32 @@ pub(crate) struct RouteDeletion {
 }
 
 #[derive(Default)]
-pub(crate) struct Plan<'a> {
+pub(crate) struct ApplyPlan<'a> {
     /// By action, kind, name and the text of the settings.
-    changes: BTreeMap<(Action, &'static str, String, String), Change>,
-    pub warnings: Notes,
+    changes: BTreeMap<(PlanAction, &'static str, String, String), PlannedChange>,
+    pub warnings: BrokerNotes,
     /// Changes that cannot be made.
-    pub refusals: Notes,
+    pub refusals: BrokerNotes,
     /// Changes that harm waiting messages or running consumers.
-    pub risks: Notes,
+    pub risks: BrokerNotes,
     /// The names that only the brokers have, by kind. `--prune` would delete them.
     pub unlisted: BTreeMap<&'static str, BTreeSet<String>>,
     /// By broker name.
-    pub requests: BTreeMap<&'a str, Requests>,
-    pub users: Vec<(&'a Member, Vec<UserChange>)>,
+    pub requests: BTreeMap<&'a str, BrokerRequests>,
+    pub users: Vec<(&'a BrokerReplica, Vec<UserChange>)>,
     /// The new queue lists of ordered topics. An empty list is removed.
     pub order_lists: BTreeMap<String, String>,
     pub routes: BTreeMap<String, RouteDeletion>,
 }
 
-impl<'a> Plan<'a> {
+impl<'a> ApplyPlan<'a> {
     pub(crate) async fn make(
-        cluster: &'a Cluster,
+        cluster: &'a ClusterClient,
         manifest: &'a Manifest,
-        state: &'a State,
+        state: &'a ClusterState,
         prunes: bool,
-    ) -> Result<Self, Failure> {
-        let mut planner = Planner { cluster, manifest, state, prunes, plan: Self::default() };
+    ) -> Result<Self, AdminError> {
+        let mut planner = ApplyPlanner { cluster, manifest, state, prunes, plan: Self::default() };
         state.note_limits(&manifest.kinds(), &mut planner.plan.warnings);
         if let Some(entries) = &manifest.topics {
             planner.topics(entries).await?;
@@ -138,7 +140,7 @@ impl<'a> Plan<'a> {
         Ok(planner.plan)
     }
 
-    pub(crate) fn changes(&self) -> impl Iterator<Item = &Change> {
+    pub(crate) fn changes(&self) -> impl Iterator<Item = &PlannedChange> {
         self.changes.values()
     }
 
@@ -146,9 +148,9 @@ impl<'a> Plan<'a> {
     pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
         self.changes.iter().map(|((action, kind, name, settings), change)| {
             let sign = match action {
-                Action::Create => '+',
-                Action::Alter => '~',
-                Action::Delete => '-',
+                PlanAction::Create => '+',
+                PlanAction::Alter => '~',
+                PlanAction::Delete => '-',
             };
             let mut line = format!("{sign} {kind} {name} on {}", joined(&change.brokers));
             line.extend(
@@ -160,49 +162,51 @@ impl<'a> Plan<'a> {
 
     fn show(
         &mut self,
-        (action, kind, name): (Action, &'static str, &str),
+        (action, kind, name): (PlanAction, &'static str, &str),
         broker: &str,
-        settings: Vec<Setting>,
-    ) -> &mut Change {
+        settings: Vec<SettingDiff>,
+    ) -> &mut PlannedChange {
         let text = Vec::from_iter(settings.iter().map(|it| it.text(action))).join(", ");
         let change =
-            self.changes.entry((action, kind, name.to_owned(), text)).or_insert_with(|| Change {
-                action,
-                kind,
-                name: name.to_owned(),
-                brokers: Vec::new(),
-                settings,
-                messages: None,
+            self.changes.entry((action, kind, name.to_owned(), text)).or_insert_with(|| {
+                PlannedChange {
+                    action,
+                    kind,
+                    name: name.to_owned(),
+                    brokers: Vec::new(),
+                    settings,
+                    messages: None,
+                }
             });
         change.brokers.push(broker.to_owned());
         change
     }
 
-    fn show_put<S: Spec>(&mut self, name: &str, broker: &str, old: Option<&S>, new: &S) {
+    fn show_put<S: ResourceSpec>(&mut self, name: &str, broker: &str, old: Option<&S>, new: &S) {
         let (action, settings) = match old {
-            Some(old) => (Action::Alter, old.differences(new)),
+            Some(old) => (PlanAction::Alter, old.differences(new)),
             None => {
                 let own = new.own_settings().into_iter();
-                (Action::Create, own.map(|(key, new)| (key, Value::Null, new)).collect())
+                (PlanAction::Create, own.map(|(key, new)| (key, Value::Null, new)).collect())
             }
         };
-        let settings = settings.into_iter().map(|(key, old, new)| Setting::new(key, old, new));
+        let settings = settings.into_iter().map(|(key, old, new)| SettingDiff::new(key, old, new));
         self.show((action, S::NOUN, name), broker, settings.collect());
     }
 
     fn show_deletion(&mut self, kind: &'static str, name: &str, broker: &str, messages: i64) {
-        self.show((Action::Delete, kind, name), broker, Vec::new()).count(messages);
+        self.show((PlanAction::Delete, kind, name), broker, Vec::new()).count(messages);
     }
 
-    fn requests_of(&mut self, broker: &'a BrokerState) -> &mut Requests {
+    fn requests_of(&mut self, broker: &'a BrokerState) -> &mut BrokerRequests {
         self.requests.entry(broker.name()).or_default()
     }
 
     /// The settings as the broker would keep them. Warns of those that it cannot keep.
-    fn fit<S: Spec>(&mut self, broker: &BrokerState, wanted: &S, old: Option<&S>) -> S {
+    fn fit<S: ResourceSpec>(&mut self, broker: &BrokerState, wanted: &S, old: Option<&S>) -> S {
         let new = wanted.fitted(broker.software, old);
-        if broker.software != Software::Skua {
-            for (key, ..) in new.differences(&wanted.fitted(Software::Skua, old)) {
+        if broker.software != BrokerSoftware::Skua {
+            for (key, ..) in new.differences(&wanted.fitted(BrokerSoftware::Skua, old)) {
                 let text = format!(
                     "this version of RocketMQ cannot keep `{key}` of some {}s, so they differ there.",
                     S::NOUN
@@ -214,16 +218,16 @@ impl<'a> Plan<'a> {
     }
 }
 
-struct Planner<'a> {
-    cluster: &'a Cluster,
+struct ApplyPlanner<'a> {
+    cluster: &'a ClusterClient,
     manifest: &'a Manifest,
-    state: &'a State,
+    state: &'a ClusterState,
     prunes: bool,
-    plan: Plan<'a>,
+    plan: ApplyPlan<'a>,
 }
 
 /// A change of a topic that is harmless only if no message waits in some queues.
-struct Hazard<'a> {
+struct RiskyTopicChange<'a> {
     broker: &'a BrokerState,
     topic: &'a str,
     queues: Range<i32>,
@@ -231,20 +235,20 @@ struct Hazard<'a> {
 }
 
 /// The numbers of write queues that change, by topic and broker. A deleted copy has 0.
-type Writes<'a> = BTreeMap<&'a String, BTreeMap<&'a str, i32>>;
+type WriteQueueChanges<'a> = BTreeMap<&'a String, BTreeMap<&'a str, i32>>;
 
 /// The number of queues to which producers can send.
-fn write_queues(Topic(config): &Topic) -> i32 {
+fn write_queues(TopicSpec(config): &TopicSpec) -> i32 {
     if config.is_writable() { config.write_queue_nums.get() } else { 0 }
 }
 
-impl<'a> Planner<'a> {
+impl<'a> ApplyPlanner<'a> {
     /// The names in `have` that the file does not want on this broker, if they are to be deleted.
-    fn surplus<S: Spec>(
+    fn surplus<S: ResourceSpec>(
         &mut self,
         broker: &BrokerState,
         have: impl Iterator<Item = &'a String>,
-        entries: &Entries<S>,
+        entries: &ManifestEntries<S>,
         drained: &BTreeSet<String>,
     ) -> Vec<&'a String> {
         let is_wanted =
@@ -261,9 +265,10 @@ impl<'a> Planner<'a> {
         Vec::new()
     }
 
-    async fn topics(&mut self, entries: &'a Entries<Topic>) -> Result<(), Failure> {
+    async fn topics(&mut self, entries: &'a ManifestEntries<TopicSpec>) -> Result<(), AdminError> {
         let (cluster, state) = (self.cluster, self.state);
-        let (mut altered, mut hazards, mut writes) = (Vec::new(), Vec::new(), Writes::new());
+        let (mut altered, mut hazards, mut writes) =
+            (Vec::new(), Vec::new(), WriteQueueChanges::new());
         for (name, own) in entries {
             let wanted = state.active().filter_map(|it| Some((it, entry_for(own, &it.data)?)));
             let wanted = Vec::from_iter(wanted);
@@ -283,7 +288,7 @@ impl<'a> Planner<'a> {
             let order = self.order_list(name, queues.collect(), is_listed) || is_listed;
             for (broker, entry) in wanted {
                 let old = broker.topics.get(name);
-                let spec = Topic(TopicConfig { order, ..entry.spec.0.clone() });
+                let spec = TopicSpec(TopicConfig { order, ..entry.spec.0.clone() });
                 let new = self.plan.fit(broker, &spec, old);
                 if old == Some(&new) {
                     continue;
@@ -331,11 +336,11 @@ impl<'a> Planner<'a> {
             }
             if !queues.is_empty() {
                 let harm = "their queues would be removed. Lower `writeQueues` first";
-                hazards.push(Hazard { broker, topic: name, queues, harm });
+                hazards.push(RiskyTopicChange { broker, topic: name, queues, harm });
             }
             if topics::message_type(old) != topics::message_type(new) {
                 let harm = "the type of the topic would change";
-                hazards.push(Hazard { broker, topic: name, queues: ALL_QUEUES, harm });
+                hazards.push(RiskyTopicChange { broker, topic: name, queues: ALL_QUEUES, harm });
             }
         }
         for broker in state.active() {
@@ -344,7 +349,7 @@ impl<'a> Planner<'a> {
                 client::several(names.iter().map(|name| queue_stats(cluster, broker, name))).await;
             for (name, stats) in names.into_iter().zip(stats) {
                 let messages = topics::messages_in(&stats?, &ALL_QUEUES);
-                self.plan.show_deletion(Topic::NOUN, name, broker.name(), messages);
+                self.plan.show_deletion(TopicSpec::NOUN, name, broker.name(), messages);
                 self.plan.requests_of(broker).deleted_topics.push(name.clone());
                 if broker.topics.get(name).map_or(0, write_queues) > 0 {
                     writes.entry(name).or_default().insert(broker.name(), 0);
@@ -358,7 +363,7 @@ impl<'a> Planner<'a> {
         }
         hazards.extend(self.moved_keys(&writes));
         let counts = client::several(hazards.iter().map(|it| unread(cluster, it))).await;
-        for (Hazard { broker, topic, harm, .. }, count) in hazards.iter().zip(counts) {
+        for (RiskyTopicChange { broker, topic, harm, .. }, count) in hazards.iter().zip(counts) {
             if let count @ 1.. = count? {
                 let count = counted(count, "unread message");
                 let text =
@@ -371,7 +376,7 @@ impl<'a> Planner<'a> {
 
     /// Producers spread keys over the write queues of all brokers. So a change at one broker moves the
     /// keys of all, also of those that were not chosen.
-    fn moved_keys(&mut self, writes: &Writes<'a>) -> Vec<Hazard<'a>> {
+    fn moved_keys(&mut self, writes: &WriteQueueChanges<'a>) -> Vec<RiskyTopicChange<'a>> {
         let (state, mut hazards) = (self.state, Vec::new());
         for (&topic, changed) in writes {
             let copies =
@@ -397,7 +402,7 @@ impl<'a> Planner<'a> {
                     .warnings
                     .add(format!("Topic {topic}: {}.", topics::KEY_REMAPPING_WARNING));
                 let harm = "new messages may overtake them";
-                hazards.extend(copies.iter().map(|&(broker, _)| Hazard {
+                hazards.extend(copies.iter().map(|&(broker, _)| RiskyTopicChange {
                     broker,
                     topic,
                     queues: ALL_QUEUES,
@@ -413,8 +418,8 @@ impl<'a> Planner<'a> {
         &mut self,
         broker: &'a BrokerState,
         name: &str,
-        old: Option<&Topic>,
-        new: &Topic,
+        old: Option<&TopicSpec>,
+        new: &TopicSpec,
     ) -> Result<(), String> {
         if broker.static_topics.contains(name) {
             return Err("it is a static topic, so remove the entry and use mqadmin".to_owned());
@@ -475,14 +480,18 @@ impl<'a> Planner<'a> {
             let new =
                 Vec::from_iter(new.iter().map(|(name, count)| format!("{name}:{count}"))).join(";");
             let setting =
-                Setting::new("queues", old, Some(new.as_str()).filter(|it| !it.is_empty()));
-            self.plan.show((Action::Alter, "order list", topic), "the name servers", vec![setting]);
+                SettingDiff::new("queues", old, Some(new.as_str()).filter(|it| !it.is_empty()));
+            self.plan.show(
+                (PlanAction::Alter, "order list", topic),
+                "the name servers",
+                vec![setting],
+            );
             self.plan.order_lists.insert(topic.to_owned(), new);
         }
         !entries.is_empty()
     }
 
-    async fn groups(&mut self, entries: &'a Entries<Group>) -> Result<(), Failure> {
+    async fn groups(&mut self, entries: &'a ManifestEntries<GroupSpec>) -> Result<(), AdminError> {
         let (cluster, state) = (self.cluster, self.state);
         for broker in state.active() {
             for (name, own) in entries {
@@ -514,7 +523,7 @@ impl<'a> Planner<'a> {
                     );
                     self.plan.risks.add_at(broker.name(), text);
                 }
-                self.plan.show_deletion(Group::NOUN, name, broker.name(), messages);
+                self.plan.show_deletion(GroupSpec::NOUN, name, broker.name(), messages);
                 let requests = self.plan.requests_of(broker);
                 requests.deleted_topics.extend(topics);
                 requests.deleted_groups.push(name.clone());
@@ -536,12 +545,18 @@ impl<'a> Planner<'a> {
             || broker.has_topic(topic) && !is_pruned
     }
 
-    fn put_group(&mut self, broker: &'a BrokerState, name: &str, old: Option<&Group>, new: &Group) {
+    fn put_group(
+        &mut self,
+        broker: &'a BrokerState,
+        name: &str,
+        old: Option<&GroupSpec>,
+        new: &GroupSpec,
+    ) {
         self.plan.show_put(name, broker.name(), old, new);
         for text in old.iter().flat_map(|old| groups::warnings(&old.config, &new.config)) {
             self.plan.warnings.add(format!("Group {name}: {text}"));
         }
-        let (none, requests) = (Group::default(), self.plan.requests_of(broker));
+        let (none, requests) = (GroupSpec::default(), self.plan.requests_of(broker));
         let before = old.unwrap_or(&none);
         if old.is_none() || before.config != new.config {
             requests.groups.push(SubscriptionGroupConfig {
@@ -575,7 +590,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Compares every member by itself, because RocketMQ's slaves copy no users.
-    async fn users(&mut self, entries: &'a Entries<User>) -> Result<(), Failure> {
+    async fn users(&mut self, entries: &'a ManifestEntries<UserSpec>) -> Result<(), AdminError> {
         let (cluster, state, account) = (self.cluster, self.state, client::account());
         for broker in &state.brokers {
             if broker.members.len() < broker.data.broker_addrs.len() && !entries.is_empty() {
@@ -620,13 +635,18 @@ impl<'a> Planner<'a> {
                     }
                 }
                 // Brokers and proxies sign as super users, and do not tell their names.
-                let is_kept =
-                    |name: &String, user: &User| user.is_super || account.as_ref() == Some(name);
+                let is_kept = |name: &String, user: &UserSpec| {
+                    user.is_super || account.as_ref() == Some(name)
+                };
                 let others = member.users.iter().filter(|(name, user)| !is_kept(name, user));
                 for name in
                     self.surplus(broker, others.map(|(name, _)| name), entries, &BTreeSet::new())
                 {
-                    self.plan.show((Action::Delete, User::NOUN, name), &member.label, Vec::new());
+                    self.plan.show(
+                        (PlanAction::Delete, UserSpec::NOUN, name),
+                        &member.label,
+                        Vec::new(),
+                    );
                     changes.push(UserChange::DeleteUser(name.clone()));
                 }
                 for (name, user) in member.users.iter().filter(|_| self.prunes) {
@@ -645,10 +665,10 @@ impl<'a> Planner<'a> {
 
     fn create_user(
         &mut self,
-        member: &Member,
+        member: &BrokerReplica,
         name: &str,
         line: usize,
-        new: &User,
+        new: &UserSpec,
     ) -> Vec<UserChange> {
         // RocketMQ's brokers show passwords, so a broker that lacks a user can get it from the others.
         let members = self.state.brokers.iter().flat_map(|broker| &broker.members);
@@ -663,7 +683,7 @@ impl<'a> Planner<'a> {
             self.plan.refusals.add_at(&member.label, text);
             return Vec::new();
         };
-        let mut settings = Self::user_settings(&User::default(), new);
+        let mut settings = Self::user_settings(&UserSpec::default(), new);
         let info = access::user_info(
             name,
             Some(password.clone()),
@@ -671,17 +691,17 @@ impl<'a> Planner<'a> {
             Some(!new.is_disabled),
         );
         let mut changes = vec![UserChange::CreateUser(info)];
-        changes.extend(self.rules(name, &User::default(), new, &mut settings));
-        self.plan.show((Action::Create, User::NOUN, name), &member.label, settings);
+        changes.extend(self.rules(name, &UserSpec::default(), new, &mut settings));
+        self.plan.show((PlanAction::Create, UserSpec::NOUN, name), &member.label, settings);
         changes
     }
 
     /// `has_password` is `None` if the broker does not tell whether the password is that of the file.
     fn alter_user(
         &mut self,
-        member: &Member,
+        member: &BrokerReplica,
         name: &str,
-        (old, new): (&User, &User),
+        (old, new): (&UserSpec, &UserSpec),
         has_password: Option<bool>,
         is_own: bool,
     ) -> Vec<UserChange> {
@@ -691,7 +711,7 @@ impl<'a> Planner<'a> {
             self.plan.warnings.add_at(&member.label, text);
         }
         let password = new.password.clone().filter(|_| has_password == Some(false));
-        settings.extend(password.as_ref().map(|_| Setting::new("password", "old", "new")));
+        settings.extend(password.as_ref().map(|_| SettingDiff::new("password", "old", "new")));
         let may_lock_out = is_own && !(settings.is_empty() && old.is_super);
         // A user loses rights before its rules change, and gains rights after that.
         let (demotes, promotes) = (old.is_super && !new.is_super, !old.is_super && new.is_super);
@@ -715,27 +735,27 @@ impl<'a> Planner<'a> {
             return Vec::new();
         }
         if !changes.is_empty() {
-            self.plan.show((Action::Alter, User::NOUN, name), &member.label, settings);
+            self.plan.show((PlanAction::Alter, UserSpec::NOUN, name), &member.label, settings);
         }
         changes
     }
 
-    fn user_settings(old: &User, new: &User) -> Vec<Setting> {
+    fn user_settings(old: &UserSpec, new: &UserSpec) -> Vec<SettingDiff> {
         let all = [
             ("super", old.is_super, new.is_super),
             ("enabled", !old.is_disabled, !new.is_disabled),
         ];
         let changed = all.into_iter().filter(|(_, old, new)| old != new);
-        changed.map(|(key, old, new)| Setting::new(key, old, new)).collect()
+        changed.map(|(key, old, new)| SettingDiff::new(key, old, new)).collect()
     }
 
     /// Rules that deny grow first and shrink last, so that a user never has too many rights.
     fn rules(
         &mut self,
         name: &str,
-        old: &User,
-        new: &User,
-        settings: &mut Vec<Setting>,
+        old: &UserSpec,
+        new: &UserSpec,
+        settings: &mut Vec<SettingDiff>,
     ) -> Vec<UserChange> {
         let none = BTreeMap::new();
         let (old, Some(new)) = (old.rules.as_ref().unwrap_or(&none), &new.rules) else {
@@ -746,7 +766,7 @@ impl<'a> Planner<'a> {
         };
         let mut changes = Vec::new();
         for (key, rule) in new.iter().filter(|(key, rule)| old.get(*key) != Some(rule)) {
-            settings.push(Setting::new(
+            settings.push(SettingDiff::new(
                 title(key),
                 old.get(key).map(|it| it.value()),
                 rule.value(),
@@ -769,7 +789,7 @@ impl<'a> Planner<'a> {
         }
         for (key, rule) in old.iter().filter(|(key, _)| !new.contains_key(*key)) {
             if self.prunes {
-                settings.push(Setting::new(title(key), rule.value(), Value::Null));
+                settings.push(SettingDiff::new(title(key), rule.value(), Value::Null));
                 let step = if rule.denies { 3 } else { 1 };
                 changes.push((step, UserChange::DeleteRule(rule.to_rule(name, key))));
             } else {
@@ -785,19 +805,19 @@ impl<'a> Planner<'a> {
     }
 
     /// Counts the retries of pops, which brokers delete by themselves with a topic or a group.
-    async fn pop_retries(&mut self) -> Result<(), Failure> {
+    async fn pop_retries(&mut self) -> Result<(), AdminError> {
         let (cluster, plan) = (self.cluster, &mut self.plan);
-        for broker in self.state.active().filter(|it| it.software != Software::RocketMq4) {
+        for broker in self.state.active().filter(|it| it.software != BrokerSoftware::RocketMq4) {
             let Some(requests) = plan.requests.get(broker.name()) else { continue };
             let [mut deleted, groups] = [&requests.deleted_topics, &requests.deleted_groups]
                 .map(|names| BTreeSet::from_iter(names.iter().map(String::as_str)));
-            let is_skua = broker.software == Software::Skua;
+            let is_skua = broker.software == BrokerSoftware::Skua;
             let clears = broker.is_on("clearRetryTopicWhenDeleteTopic") != Some(false);
             for (retries, group, topic) in broker.pop_retry_topics() {
                 let (kind, name) = if deleted.contains(topic) {
-                    (Topic::NOUN, topic)
+                    (TopicSpec::NOUN, topic)
                 } else if groups.contains(group) {
-                    (Group::NOUN, group)
+                    (GroupSpec::NOUN, group)
                 } else {
                     continue;
                 };
@@ -809,7 +829,7 @@ impl<'a> Planner<'a> {
                 {
                     continue;
                 }
-                if !clears || !is_skua && kind == Group::NOUN {
+                if !clears || !is_skua && kind == GroupSpec::NOUN {
                     let text =
                         format!("the broker keeps {retries}, which has retries of {kind} {name}.");
                     plan.warnings.add_at(broker.name(), text);
@@ -817,7 +837,7 @@ impl<'a> Planner<'a> {
                 }
                 deleted.insert(retries);
                 let stats = cluster.topic_stats(&broker.addr, retries).await?;
-                let key = (Action::Delete, kind, name.to_owned(), String::new());
+                let key = (PlanAction::Delete, kind, name.to_owned(), String::new());
                 if let Some(change) = plan.changes.get_mut(&key) {
                     change.count(topics::messages_in(&stats, &ALL_QUEUES));
                 }
@@ -827,7 +847,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans the deletion of routes, and checks that all name servers can take their changes.
-    async fn routes(&mut self) -> Result<(), Failure> {
+    async fn routes(&mut self) -> Result<(), AdminError> {
         let (cluster, plan) = (self.cluster, &mut self.plan);
         let mut losers = BTreeMap::<&String, Vec<&BrokerState>>::new();
         for broker in self.state.active() {
@@ -884,11 +904,11 @@ impl<'a> Planner<'a> {
 
 /// Whether the user has the password of the file, or the file has none. `None` if that is unknown.
 async fn has_password(
-    cluster: &Cluster,
-    member: &Member,
+    cluster: &ClusterClient,
+    member: &BrokerReplica,
     name: &str,
-    new: &User,
-) -> Result<Option<bool>, Failure> {
+    new: &UserSpec,
+) -> Result<Option<bool>, AdminError> {
     let Some((old, password)) = member.users.get(name).zip(new.password.as_ref()) else {
         return Ok(Some(true));
     };
@@ -900,10 +920,10 @@ async fn has_password(
 
 /// The bounds of all queues of a topic. RocketMQ lists only the write queues by itself.
 async fn queue_stats(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     broker: &BrokerState,
     name: &str,
-) -> Result<TopicStats, Failure> {
+) -> Result<TopicStats, AdminError> {
     let mut stats = cluster.topic_stats(&broker.addr, name).await?;
     let count = broker.topics.get(name).map_or(0, |topic| topic.0.read_queue_nums.get());
     for queue_id in i32::try_from(stats.offset_table.len()).unwrap_or(count)..count {
@@ -932,13 +952,13 @@ async fn queue_stats(
 /// The messages in the queues of a hazard that the slowest group has not read. If no group reads the
 /// topic, all of them count.
 async fn unread(
-    cluster: &Cluster,
-    Hazard { broker, topic, queues, .. }: &Hazard<'_>,
-) -> Result<i64, Failure> {
+    cluster: &ClusterClient,
+    RiskyTopicChange { broker, topic, queues, .. }: &RiskyTopicChange<'_>,
+) -> Result<i64, AdminError> {
     let kept = topics::messages_in(&queue_stats(cluster, broker, topic).await?, queues);
     let mut most = None;
     for group in
-        cluster.readers(&broker.addr, topic).await?.iter().filter(|it| !Group::is_system(it))
+        cluster.readers(&broker.addr, topic).await?.iter().filter(|it| !GroupSpec::is_system(it))
     {
         let progress =
             cluster.progress(std::slice::from_ref(&broker.addr), group, Some(topic)).await?;
@@ -951,10 +971,10 @@ async fn unread(
 
 /// The topics that are deleted with a group, their messages, and the group's connected consumers.
 async fn group_use(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     broker: &BrokerState,
     name: &str,
-) -> Result<(Vec<String>, i64, usize), Failure> {
+) -> Result<(Vec<String>, i64, usize), AdminError> {
     let mut own = vec![retry_topic(name), dlq_topic(name)];
     if broker.has_topic(&own[0]) {
         own = stored::own_topics(cluster, std::slice::from_ref(&broker.addr), name).await?;

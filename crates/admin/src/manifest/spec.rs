@@ -15,9 +15,9 @@ use skua_protocol::body::{
 };
 use skua_protocol::names::{self, MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE, SystemTopics, shown};
 
-use super::members::{self, Members};
-use crate::access::{self, Rule};
-use crate::topics::{self, Access, DEFAULT_QUEUE_COUNT};
+use super::members::{self, YamlMapping};
+use crate::access::{self, AclRule};
+use crate::topics::{self, DEFAULT_QUEUE_COUNT, TopicPermission};
 
 const INT_RANGE: std::ops::RangeInclusive<i32> = i32::MIN..=i32::MAX;
 const LONG_RANGE: std::ops::RangeInclusive<i64> = i64::MIN..=i64::MAX;
@@ -25,24 +25,24 @@ const QUEUE_COUNT_RANGE: std::ops::RangeInclusive<i32> = 0..=QueueCount::MAX;
 
 /// The program of a broker, which decides the settings that it can keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Software {
+pub(crate) enum BrokerSoftware {
     Skua,
     RocketMq5,
     RocketMq4,
 }
 
-pub(crate) trait Spec: Clone + Default + PartialEq {
+pub(crate) trait ResourceSpec: Clone + Default + PartialEq {
     const NOUN: &'static str;
 
     fn check_name(name: &str) -> Result<(), String>;
 
-    fn read(members: &Members<'_>) -> Result<Self, YamlError>;
+    fn read(members: &YamlMapping<'_>) -> Result<Self, YamlError>;
 
     /// All keys with their values. A value is null if it is not set.
     fn settings(&self) -> Vec<(&'static str, Value)>;
 
     /// These settings as a broker would keep them. `old` has its present settings.
-    fn fitted(&self, _software: Software, _old: Option<&Self>) -> Self {
+    fn fitted(&self, _software: BrokerSoftware, _old: Option<&Self>) -> Self {
         self.clone()
     }
 
@@ -83,7 +83,10 @@ fn check_attribute(
     checked.map(drop).map_err(|cause| YamlError::new(line, cause.to_string()))
 }
 
-fn read_attributes(members: &Members<'_>, known: &[Attribute]) -> Result<Attributes, YamlError> {
+fn read_attributes(
+    members: &YamlMapping<'_>,
+    known: &[Attribute],
+) -> Result<Attributes, YamlError> {
     let mut all = Attributes::new();
     let Some(table) = members.get("attributes") else { return Ok(all) };
     for (name, node) in members::pairs(table)? {
@@ -96,15 +99,15 @@ fn read_attributes(members: &Members<'_>, known: &[Attribute]) -> Result<Attribu
 
 /// The settings of a topic, without its name.
 #[derive(Clone, PartialEq)]
-pub(crate) struct Topic(pub TopicConfig);
+pub(crate) struct TopicSpec(pub TopicConfig);
 
 /// The bits of `perm` that the file has.
-const PERM_BITS: i32 = Access::ReadWrite as i32 | PERM_INHERIT;
+const PERM_BITS: i32 = TopicPermission::ReadWrite as i32 | PERM_INHERIT;
 /// The values that these attributes have if they are not set.
 const DEFAULT_ATTRIBUTES: [(&str, &str); 3] =
     [(MESSAGE_TYPE, "NORMAL"), (QUEUE_TYPE, "SimpleCQ"), (CLEANUP_POLICY, "DELETE")];
 
-impl Topic {
+impl TopicSpec {
     pub(crate) fn of(config: TopicConfig) -> Self {
         Self(TopicConfig {
             topic_name: String::new(),
@@ -127,13 +130,13 @@ impl Topic {
     }
 }
 
-impl Default for Topic {
+impl Default for TopicSpec {
     fn default() -> Self {
-        Self(TopicConfig::new("", DEFAULT_QUEUE_COUNT, Access::ReadWrite as i32))
+        Self(TopicConfig::new("", DEFAULT_QUEUE_COUNT, TopicPermission::ReadWrite as i32))
     }
 }
 
-impl Spec for Topic {
+impl ResourceSpec for TopicSpec {
     const NOUN: &'static str = "topic";
 
     fn check_name(name: &str) -> Result<(), String> {
@@ -144,10 +147,10 @@ impl Spec for Topic {
         Ok(())
     }
 
-    fn read(members: &Members<'_>) -> Result<Self, YamlError> {
+    fn read(members: &YamlMapping<'_>) -> Result<Self, YamlError> {
         let queues = members.number("queues", DEFAULT_QUEUE_COUNT, QUEUE_COUNT_RANGE)?;
         let access = members.word("access", &["read-write", "read", "write", "none"])?;
-        let access = access.and_then(|word| Access::from_str(word, true).ok());
+        let access = access.and_then(|word| TopicPermission::from_str(word, true).ok());
         let inherit = if members.flag("inherit", false)? { PERM_INHERIT } else { 0 };
         let filter = members.word("filterType", &["SINGLE_TAG", "MULTI_TAG"])?;
         let mut attributes = read_attributes(members, &TOPIC_ATTRIBUTES)?;
@@ -160,7 +163,7 @@ impl Spec for Topic {
         Ok(Self(TopicConfig {
             attributes,
             order: members.flag("order", false)?,
-            perm: access.unwrap_or(Access::ReadWrite) as i32 | inherit,
+            perm: access.unwrap_or(TopicPermission::ReadWrite) as i32 | inherit,
             read_queue_nums: queues.into(),
             topic_filter_type: filter.and_then(TopicFilterType::from_name).unwrap_or_default(),
             topic_name: String::new(),
@@ -185,7 +188,7 @@ impl Spec for Topic {
         ]
     }
 
-    fn fitted(&self, software: Software, old: Option<&Self>) -> Self {
+    fn fitted(&self, software: BrokerSoftware, old: Option<&Self>) -> Self {
         let mut new = self.0.clone();
         if let Some(Self(old)) = old {
             new.perm = new.perm & PERM_BITS | old.perm & !PERM_BITS;
@@ -199,9 +202,9 @@ impl Spec for Topic {
             }
         }
         match software {
-            Software::Skua => {}
-            Software::RocketMq5 => drop(new.attributes.remove(SEND_LIMIT_ATTRIBUTE)),
-            Software::RocketMq4 => new.attributes.clear(),
+            BrokerSoftware::Skua => {}
+            BrokerSoftware::RocketMq5 => drop(new.attributes.remove(SEND_LIMIT_ATTRIBUTE)),
+            BrokerSoftware::RocketMq4 => new.attributes.clear(),
         }
         Self(new)
     }
@@ -215,7 +218,7 @@ impl Spec for Topic {
 
 /// The settings of a group, without its name.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct Group {
+pub(crate) struct GroupSpec {
     pub config: SubscriptionGroupConfig,
     /// The topics that the group pops, with the number of queues that its consumers share.
     pub pop: BTreeMap<String, i32>,
@@ -223,7 +226,7 @@ pub(crate) struct Group {
     pub forbidden: BTreeSet<String>,
 }
 
-impl Group {
+impl GroupSpec {
     /// Removes the parts of the retry policy that have no effect.
     pub(crate) fn of(config: SubscriptionGroupConfig) -> Self {
         let old = config.group_retry_policy;
@@ -256,7 +259,7 @@ impl Group {
 
 fn read_retry_policy(node: &YamlNode) -> Result<GroupRetryPolicy, YamlError> {
     let keys = ["delaysMillis", "initialMillis", "maxMillis", "multiplier"];
-    let (members, mut policy) = (Members::of(node, &keys)?, GroupRetryPolicy::default());
+    let (members, mut policy) = (YamlMapping::of(node, &keys)?, GroupRetryPolicy::default());
     let delays = members.list(keys[0], |node| members::number(keys[0], node, 0..=i64::MAX))?;
     match (delays, keys[1..].iter().find(|key| members.get(key).is_some())) {
         (Some(_), Some(key)) => {
@@ -279,7 +282,7 @@ fn read_retry_policy(node: &YamlNode) -> Result<GroupRetryPolicy, YamlError> {
 }
 
 fn read_subscription(node: &YamlNode) -> Result<SimpleSubscriptionData, YamlError> {
-    let members = Members::of(node, &["topic", "expression", "expressionType", "version"])?;
+    let members = YamlMapping::of(node, &["topic", "expression", "expressionType", "version"])?;
     Ok(SimpleSubscriptionData {
         topic: members.required("topic")?,
         expression: members.text("expression")?.unwrap_or("*".into()),
@@ -294,7 +297,7 @@ fn read_topic_name(key: &str, node: &YamlNode) -> Result<String, YamlError> {
     Ok(name)
 }
 
-impl Spec for Group {
+impl ResourceSpec for GroupSpec {
     const NOUN: &'static str = "group";
 
     fn check_name(name: &str) -> Result<(), String> {
@@ -305,7 +308,7 @@ impl Spec for Group {
         Ok(())
     }
 
-    fn read(members: &Members<'_>) -> Result<Self, YamlError> {
+    fn read(members: &YamlMapping<'_>) -> Result<Self, YamlError> {
         let usual = SubscriptionGroupConfig::default();
         let policy = members.get("retryPolicy").map(read_retry_policy).transpose()?;
         let subscriptions = members.list("subscriptions", read_subscription)?;
@@ -333,7 +336,7 @@ impl Spec for Group {
             )?,
         });
         members.list("pop", |node| {
-            let members = Members::of(node, &["topic", "shareQueues"])?;
+            let members = YamlMapping::of(node, &["topic", "shareQueues"])?;
             let topic = members.get("topic").ok_or_else(|| members.missing("topic"))?;
             let shared = members.number("shareQueues", 0, INT_RANGE)?;
             match group.pop.insert(read_topic_name("topic", topic)?, shared) {
@@ -378,8 +381,8 @@ impl Spec for Group {
         ]
     }
 
-    fn fitted(&self, software: Software, _: Option<&Self>) -> Self {
-        if software != Software::RocketMq4 {
+    fn fitted(&self, software: BrokerSoftware, _: Option<&Self>) -> Self {
+        if software != BrokerSoftware::RocketMq4 {
             return self.clone();
         }
         let own = &self.config;
@@ -399,7 +402,7 @@ impl Spec for Group {
 
 /// The settings of a user. The type has no `Debug`, so that the password cannot be printed.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct User {
+pub(crate) struct UserSpec {
     pub is_super: bool,
     pub is_disabled: bool,
     /// `None` if the file does not mention the rules of the user, or the broker does not show them.
@@ -426,7 +429,7 @@ pub(crate) struct RuleSpec {
 }
 
 impl RuleSpec {
-    pub(crate) fn of(Rule { policy, rule, .. }: Rule) -> (RuleKey, Self) {
+    pub(crate) fn of(AclRule { policy, rule, .. }: AclRule) -> (RuleKey, Self) {
         let is = |text: Option<String>, word| text.is_some_and(|it| it.eq_ignore_ascii_case(word));
         let resource = rule.resource.unwrap_or_default();
         let spec = Self {
@@ -437,9 +440,9 @@ impl RuleSpec {
         (RuleKey { is_default: is(policy, "default"), resource }, spec)
     }
 
-    pub(crate) fn to_rule(&self, user: &str, key: &RuleKey) -> Rule {
+    pub(crate) fn to_rule(&self, user: &str, key: &RuleKey) -> AclRule {
         let actions = self.actions.iter().filter_map(|name| skua_acl::Action::from_name(name));
-        Rule {
+        AclRule {
             subject: access::subject(user),
             policy: Some(if key.is_default { "Default" } else { "Custom" }.to_owned()),
             rule: PolicyEntryInfo {
@@ -474,7 +477,7 @@ impl RuleSpec {
     fn read(node: &YamlNode) -> Result<(RuleKey, Self), YamlError> {
         const ACL_ACTIONS: [&str; 8] =
             ["pub", "sub", "create", "update", "delete", "get", "list", "all"];
-        let members = Members::of(node, &["resource", "allow", "deny", "from", "default"])?;
+        let members = YamlMapping::of(node, &["resource", "allow", "deny", "from", "default"])?;
         let given = members.required("resource")?;
         let resource = Resource::parse(&given).filter(|it| it.name.as_deref() != Some(""));
         let resource = resource.ok_or_else(|| {
@@ -509,14 +512,14 @@ impl RuleSpec {
     }
 }
 
-impl Spec for User {
+impl ResourceSpec for UserSpec {
     const NOUN: &'static str = "user";
 
     fn check_name(name: &str) -> Result<(), String> {
         if name.trim().is_empty() { Err("the name is blank".to_owned()) } else { Ok(()) }
     }
 
-    fn read(members: &Members<'_>) -> Result<Self, YamlError> {
+    fn read(members: &YamlMapping<'_>) -> Result<Self, YamlError> {
         let mut rules = BTreeMap::new();
         let has_rules = members.list("rules", |node| {
             let (key, rule) = RuleSpec::read(node)?;

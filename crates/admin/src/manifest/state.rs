@@ -13,15 +13,15 @@ use skua_protocol::request::{
     GetAllMessageRequestMode, GetKvListByNamespace, GetSystemTopicListFromBroker,
 };
 
-use super::spec::{Group, RuleSpec, Software, Topic, User};
-use super::{Kind, Notes};
-use crate::client::{self, Cluster, route};
-use crate::failure::Failure;
+use super::spec::{BrokerSoftware, GroupSpec, RuleSpec, TopicSpec, UserSpec};
+use super::{BrokerNotes, ResourceKind};
+use crate::client::{self, ClusterClient, route};
+use crate::failure::AdminError;
 use crate::{access, topics};
 
 /// The chosen brokers of a cluster.
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct ClusterState {
     pub brokers: Vec<BrokerState>,
     /// The other brokers of the same clusters, without their users. No plan changes them.
     pub others: Vec<BrokerState>,
@@ -43,40 +43,44 @@ pub(crate) struct State {
 pub(crate) struct BrokerState {
     pub data: BrokerData,
     pub addr: String,
-    pub software: Software,
+    pub software: BrokerSoftware,
     /// A drain changes the topics of this broker, so they must not be copied or changed.
     pub is_draining: bool,
     config: BTreeMap<String, String>,
-    pub topics: BTreeMap<String, Topic>,
+    pub topics: BTreeMap<String, TopicSpec>,
     pub static_topics: BTreeSet<String>,
     /// The topics of the system and of groups. Some of them may not exist.
     pub system_topics: BTreeSet<String>,
-    pub groups: BTreeMap<String, Group>,
+    pub groups: BTreeMap<String, GroupSpec>,
     /// The members that can keep users, the master first.
-    pub members: Vec<Member>,
+    pub members: Vec<BrokerReplica>,
 }
 
-pub(crate) struct Member {
+pub(crate) struct BrokerReplica {
     pub addr: String,
     pub is_slave: bool,
     /// The broker name, and the id of a slave.
     pub label: String,
-    pub users: BTreeMap<String, User>,
+    pub users: BTreeMap<String, UserSpec>,
     /// If this is false, the rules of all its users are `None`.
     pub shows_rules: bool,
 }
 
-impl State {
+impl ClusterState {
     /// Fails unless each of the `brokers` has a master that answers. `all` has every registered broker.
     pub(crate) async fn read(
-        cluster: &Cluster,
+        cluster: &ClusterClient,
         brokers: &[BrokerData],
         all: &[BrokerData],
-        kinds: &[Kind],
-    ) -> Result<Self, Failure> {
+        kinds: &[ResourceKind],
+    ) -> Result<Self, AdminError> {
         let read = brokers.iter().map(async |broker| {
             BrokerState::read(cluster, broker, all, kinds).await.map_err(|failure| {
-                Failure::other(format!("cannot read {}: {}", broker.broker_name, failure.plain()))
+                AdminError::other(format!(
+                    "cannot read {}: {}",
+                    broker.broker_name,
+                    failure.plain()
+                ))
             })
         });
         let brokers = client::several(read).await.into_iter().collect::<Result<_, _>>()?;
@@ -96,15 +100,15 @@ impl State {
         if let Some(cause) =
             state.silent_name_server.as_ref().filter(|_| state.order_lists.is_empty())
         {
-            return Err(Failure::other(format!("cannot read the ordered topics: {cause}")));
+            return Err(AdminError::other(format!("cannot read the ordered topics: {cause}")));
         }
-        if kinds != [Kind::Users] {
+        if kinds != [ResourceKind::Users] {
             state.read_others(cluster, all).await;
         }
         // Brokers copy the flag from these lists. RocketMQ 4 has no other way to set it.
         for broker in state.brokers.iter_mut().chain(&mut state.others) {
-            for (name, Topic(config)) in &mut broker.topics {
-                config.order &= broker.software != Software::RocketMq4;
+            for (name, TopicSpec(config)) in &mut broker.topics {
+                config.order &= broker.software != BrokerSoftware::RocketMq4;
                 config.order |= state.order_lists.iter().any(|list| list.contains_key(name));
             }
         }
@@ -113,12 +117,13 @@ impl State {
     }
 
     /// These brokers need not answer, because `--broker` is the way around a broker that is down.
-    async fn read_others(&mut self, cluster: &Cluster, all: &[BrokerData]) {
+    async fn read_others(&mut self, cluster: &ClusterClient, all: &[BrokerData]) {
         let others = Vec::from_iter(all.iter().filter(|other| {
             self.brokers.iter().any(|it| it.data.cluster == other.cluster)
                 && self.brokers.iter().all(|it| it.name() != other.broker_name)
         }));
-        let read = others.iter().map(|it| BrokerState::read(cluster, it, all, &[Kind::Topics]));
+        let read =
+            others.iter().map(|it| BrokerState::read(cluster, it, all, &[ResourceKind::Topics]));
         for (data, read) in others.iter().zip(client::several(read).await) {
             match read {
                 Ok(broker) => self.others.push(broker),
@@ -130,7 +135,7 @@ impl State {
     fn find_drained(&mut self) {
         for broker in self.brokers.iter().chain(&self.others).filter(|it| it.is_draining) {
             self.drained_groups.extend(broker.groups.keys().cloned());
-            for (name, Topic(config)) in &broker.topics {
+            for (name, TopicSpec(config)) in &broker.topics {
                 let active = self.brokers.iter().filter(|it| !it.is_draining);
                 let mut copies = active.filter_map(|it| it.topics.get(name));
                 if topics::is_ordered(config)
@@ -154,18 +159,18 @@ impl State {
     }
 
     /// Notes the things that brokers have and that no file describes.
-    pub(crate) fn note_limits(&self, kinds: &[Kind], notes: &mut Notes) {
+    pub(crate) fn note_limits(&self, kinds: &[ResourceKind], notes: &mut BrokerNotes) {
         for broker in &self.brokers {
             let mut note = |text: &str| notes.add_at(broker.name(), text);
-            if broker.is_draining && kinds != [Kind::Users] {
+            if broker.is_draining && kinds != [ResourceKind::Users] {
                 note("a drain has begun, so the topics and groups of the broker are left out.");
             }
-            if kinds.contains(&Kind::Topics) {
+            if kinds.contains(&ResourceKind::Topics) {
                 for topic in &broker.static_topics {
                     note(&format!("{topic} is a static topic, which only mqadmin manages."));
                 }
             }
-            if kinds.contains(&Kind::Users) && broker.is_on("aclEnable") == Some(true) {
+            if kinds.contains(&ResourceKind::Users) && broker.is_on("aclEnable") == Some(true) {
                 note("the accounts of plain_acl.yml are left out. Copy that file to change them.");
             }
             for member in broker.members.iter().filter(|it| !it.shows_rules) {
@@ -188,17 +193,19 @@ impl BrokerState {
     }
 
     async fn read(
-        cluster: &Cluster,
+        cluster: &ClusterClient,
         data: &BrokerData,
         all: &[BrokerData],
-        kinds: &[Kind],
-    ) -> Result<Self, Failure> {
-        let addr = route::master_addr(data).ok_or_else(|| Failure::other("it has no master"))?;
+        kinds: &[ResourceKind],
+    ) -> Result<Self, AdminError> {
+        let addr = route::master_addr(data).ok_or_else(|| AdminError::other("it has no master"))?;
         let runtime = cluster.runtime(addr).await?;
         let software = match runtime.get("brokerVersion").and_then(|it| it.parse().ok()) {
-            _ if runtime.contains_key(SKUA_VERSION) => Software::Skua,
-            Some(version) if client::ROCKETMQ_4_VERSIONS.contains(&version) => Software::RocketMq4,
-            _ => Software::RocketMq5,
+            _ if runtime.contains_key(SKUA_VERSION) => BrokerSoftware::Skua,
+            Some(version) if client::ROCKETMQ_4_VERSIONS.contains(&version) => {
+                BrokerSoftware::RocketMq4
+            }
+            _ => BrokerSoftware::RocketMq5,
         };
         let mut state = Self {
             data: data.clone(),
@@ -212,20 +219,31 @@ impl BrokerState {
             groups: BTreeMap::new(),
             members: Vec::new(),
         };
-        if kinds != [Kind::Users] {
+        if kinds != [ResourceKind::Users] {
             state.read_topics(cluster, all).await?;
             state.read_groups(cluster).await?;
         }
-        for (id, addr) in data.broker_addrs.iter().filter(|_| kinds.contains(&Kind::Users)) {
+        for (id, addr) in data.broker_addrs.iter().filter(|_| kinds.contains(&ResourceKind::Users))
+        {
             let Some((users, shows_rules)) = read_users(cluster, addr).await? else { continue };
             let (name, is_slave) = (&data.broker_name, *id != MASTER_ID);
             let label = if is_slave { format!("{name}/{id}") } else { name.clone() };
-            state.members.push(Member { addr: addr.clone(), is_slave, label, users, shows_rules });
+            state.members.push(BrokerReplica {
+                addr: addr.clone(),
+                is_slave,
+                label,
+                users,
+                shows_rules,
+            });
         }
         Ok(state)
     }
 
-    async fn read_topics(&mut self, cluster: &Cluster, all: &[BrokerData]) -> Result<(), Failure> {
+    async fn read_topics(
+        &mut self,
+        cluster: &ClusterClient,
+        all: &[BrokerData],
+    ) -> Result<(), AdminError> {
         let own = cluster.broker(&self.addr, &GetSystemTopicListFromBroker {}).await?;
         self.system_topics.extend(own.json::<TopicList>()?.topic_list);
         // A broker can have the topics of other broker names, if its store is a copy.
@@ -236,27 +254,27 @@ impl BrokerState {
         let table = cluster.topics(&self.addr).await?;
         self.static_topics.extend(table.topic_queue_mapping_detail_map.into_keys());
         for (name, config) in table.topic_config_table {
-            if Topic::is_system(&name) || self.system_topics.contains(&name) {
+            if TopicSpec::is_system(&name) || self.system_topics.contains(&name) {
                 self.system_topics.insert(name);
             } else if !self.static_topics.contains(&name) {
-                self.topics.insert(name, Topic::of(config));
+                self.topics.insert(name, TopicSpec::of(config));
             }
         }
         Ok(())
     }
 
-    async fn read_groups(&mut self, cluster: &Cluster) -> Result<(), Failure> {
+    async fn read_groups(&mut self, cluster: &ClusterClient) -> Result<(), AdminError> {
         let mut table = cluster.groups(&self.addr).await?;
         for (name, config) in table.subscription_group_table {
             self.is_draining |= name.starts_with(DRAIN_GROUP_PREFIX);
-            let mut group = Group::of(config);
+            let mut group = GroupSpec::of(config);
             let topics = table.forbidden_table.remove(&name).into_iter().flatten();
             group.forbidden.extend(topics.filter(|it| it.1 & PERM_READ != 0).map(|it| it.0));
-            if !Group::is_system(&name) {
+            if !GroupSpec::is_system(&name) {
                 self.groups.insert(name, group);
             }
         }
-        if self.software == Software::RocketMq4 {
+        if self.software == BrokerSoftware::RocketMq4 {
             return Ok(());
         }
         let modes = cluster.broker(&self.addr, &GetAllMessageRequestMode {}).await?;
@@ -296,21 +314,21 @@ impl BrokerState {
 
 /// Whether a broker has no table of users or of rules. RocketMQ 4 does not know the requests. RocketMQ 5
 /// without a metadata provider answers with a general error.
-fn has_no_table(failure: &Failure) -> bool {
+fn has_no_table(failure: &AdminError) -> bool {
     failure.is_code(ResponseCode::RequestCodeNotSupported)
-        || matches!(failure, Failure::Refused { remark, .. } if remark.starts_with("An system error"))
+        || matches!(failure, AdminError::Refused { remark, .. } if remark.starts_with("An system error"))
 }
 
 /// The users of one broker, and whether it shows their rules. `None` if it cannot keep users.
 async fn read_users(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addr: &str,
-) -> Result<Option<(BTreeMap<String, User>, bool)>, Failure> {
+) -> Result<Option<(BTreeMap<String, UserSpec>, bool)>, AdminError> {
     let found = match access::users_at(cluster, addr).await {
         Err(failure) if has_no_table(&failure) => return Ok(None),
         Err(failure) if failure.is_denied() => {
             let advice = "Use a super user, or leave out the users with --only topics,groups";
-            return Err(Failure::other(format!("{}. {advice}", failure.plain())));
+            return Err(AdminError::other(format!("{}. {advice}", failure.plain())));
         }
         found => found?,
     };
@@ -321,12 +339,12 @@ async fn read_users(
     };
     let mut users = BTreeMap::new();
     for info in found {
-        let user = User {
+        let user = UserSpec {
             is_super: access::is_super(&info),
             is_disabled: !access::is_enabled(&info),
             rules: rules.as_ref().map(|_| BTreeMap::new()),
             password: info.password.filter(|password| !password.is_empty()),
-            ..User::default()
+            ..UserSpec::default()
         };
         users.insert(info.username.unwrap_or_default(), user);
     }

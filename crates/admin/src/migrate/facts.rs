@@ -12,11 +12,11 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, ResponseCode};
 
-use super::keys::{self, Judgement};
-use super::state::Config;
-use crate::client::{self, Cluster};
-use crate::failure::{ACCOUNT_ADVICE, Failure, Role};
-use crate::survey::{self, Check, Scope, Snapshot, Survey};
+use super::keys::{self, ConfigCompatibility};
+use super::state::ServerProperties;
+use crate::client::{self, ClusterClient};
+use crate::failure::{ACCOUNT_ADVICE, AdminError, ServerRole};
+use crate::survey::{self, ClusterSnapshot, QueryKind, SnapshotCollector, SnapshotScope};
 
 /// RocketMQ's proxies are consumers in this group.
 const PROXY_GROUP: &str = "CID_DefaultHeartBeatSyncerTopic";
@@ -25,10 +25,10 @@ const PROXY_GROUP: &str = "CID_DefaultHeartBeatSyncerTopic";
 pub(crate) type Version = (u32, u32, u32);
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Facts {
+pub(crate) struct ClusterInventory {
     /// All name servers, as option `-n` takes them.
     pub namesrv: String,
-    pub name_servers: Vec<Server>,
+    pub name_servers: Vec<ServerInfo>,
     pub controllers: Vec<ControllerGroup>,
     /// Sorted by name.
     pub sets: Vec<ReplicaSet>,
@@ -41,7 +41,7 @@ pub(crate) struct Facts {
 
 /// A name server or a controller that has answered.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Server {
+pub(crate) struct ServerInfo {
     pub addr: String,
     pub is_skua: bool,
     pub config: BTreeMap<String, String>,
@@ -49,7 +49,7 @@ pub(crate) struct Server {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ControllerGroup {
-    pub members: Vec<Server>,
+    pub members: Vec<ServerInfo>,
     /// All members have answered, and one of them leads.
     pub is_known: bool,
     /// By broker name. A name is missing if the controllers do not know it.
@@ -63,7 +63,7 @@ pub(crate) struct ReplicaSet {
     pub cluster: String,
     pub name: String,
     /// Sorted by id, so the master is the first.
-    pub members: Vec<Member>,
+    pub members: Vec<BrokerReplica>,
     /// All members have answered, and one of them is the master.
     pub is_known: bool,
     /// The master's topics, without those that brokers create for themselves.
@@ -71,7 +71,7 @@ pub(crate) struct ReplicaSet {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Member {
+pub(crate) struct BrokerReplica {
     pub id: i64,
     pub addr: String,
     pub config: BTreeMap<String, String>,
@@ -80,27 +80,27 @@ pub(crate) struct Member {
     pub log_bytes: u64,
     /// Users and rules, each as a text.
     pub access: BTreeSet<String>,
-    /// See [`Config::out_of_reach`].
+    /// See [`ServerProperties::out_of_reach`].
     pub out_of_reach: Vec<&'static str>,
 }
 
-impl Server {
-    pub(crate) fn config(&self) -> Config<'_> {
-        Config(&self.config)
+impl ServerInfo {
+    pub(crate) fn config(&self) -> ServerProperties<'_> {
+        ServerProperties(&self.config)
     }
 
     pub(crate) fn has_java_controller(&self) -> bool {
         !self.is_skua && self.config().is_on("enableControllerInNamesrv")
     }
 
-    pub(crate) fn judge(&self, program: Program) -> Judgement {
+    pub(crate) fn judge(&self, program: Program) -> ConfigCompatibility {
         keys::judge(program, self.config(), |_| false)
     }
 }
 
-impl Member {
-    pub(crate) fn config(&self) -> Config<'_> {
-        Config(&self.config)
+impl BrokerReplica {
+    pub(crate) fn config(&self) -> ServerProperties<'_> {
+        ServerProperties(&self.config)
     }
 
     pub(crate) fn is_skua(&self) -> bool {
@@ -128,7 +128,7 @@ impl Member {
         self.config().is_on("isInBrokerContainer")
     }
 
-    pub(crate) fn judge(&self) -> Judgement {
+    pub(crate) fn judge(&self) -> ConfigCompatibility {
         let is_tiered = self.config().has_tiered_store();
         keys::judge(Program::Broker, self.config(), |key| {
             (key == "aclEnable" && self.ignores_plain_acl())
@@ -138,7 +138,7 @@ impl Member {
 }
 
 impl ReplicaSet {
-    pub(crate) fn java_members(&self) -> impl Iterator<Item = &Member> {
+    pub(crate) fn java_members(&self) -> impl Iterator<Item = &BrokerReplica> {
         self.members.iter().filter(|member| !member.is_skua())
     }
 
@@ -159,17 +159,18 @@ impl ReplicaSet {
     }
 }
 
-impl Facts {
+impl ClusterInventory {
     /// Fails only if no name server answers.
-    pub(crate) async fn gather(mut cluster: Cluster) -> Result<Self, Failure> {
-        let mut snapshot = Survey::default().take(&cluster, Scope::Servers).await?;
+    pub(crate) async fn gather(mut cluster: ClusterClient) -> Result<Self, AdminError> {
+        let mut snapshot =
+            SnapshotCollector::default().take(&cluster, SnapshotScope::Servers).await?;
         if let Some(cause) = snapshot.failure() {
-            return Err(Failure::other(cause));
+            return Err(AdminError::other(cause));
         }
         let all = all_name_servers(cluster.name_servers()?, &snapshot);
         if all.len() > snapshot.name_servers.len() {
-            cluster = Cluster::new(all, cluster.timeout());
-            snapshot = Survey::default().take(&cluster, Scope::Servers).await?;
+            cluster = ClusterClient::new(all, cluster.timeout());
+            snapshot = SnapshotCollector::default().take(&cluster, SnapshotScope::Servers).await?;
         }
         let mut facts = Self { namesrv: snapshot.namesrv.clone(), ..Self::default() };
         for server in &snapshot.name_servers {
@@ -192,20 +193,20 @@ impl Facts {
             facts.unknown.insert((format!("{name} at {addr}"), cause));
         }
         if snapshot.brokers.is_empty() {
-            facts.unknown.insert(("brokers".into(), Failure::no_broker().plain()));
+            facts.unknown.insert(("brokers".into(), AdminError::no_broker().plain()));
         }
         Ok(facts)
     }
 
-    fn or_unknown<T>(&mut self, subject: &str, answer: Result<T, Failure>) -> Option<T> {
-        let note = |failure: Failure| {
+    fn or_unknown<T>(&mut self, subject: &str, answer: Result<T, AdminError>) -> Option<T> {
+        let note = |failure: AdminError| {
             let advice = failure.is_denied().then(|| format!("; {ACCOUNT_ADVICE}"));
             self.unknown.insert((subject.into(), failure.plain() + &advice.unwrap_or_default()))
         };
         answer.map_err(note).ok()
     }
 
-    async fn add_controllers(&mut self, cluster: &Cluster, group: &survey::Controllers) {
+    async fn add_controllers(&mut self, cluster: &ClusterClient, group: &survey::Controllers) {
         let mut addrs = client::split_addresses(&group.listed);
         // One name in DNS may stand for several controllers.
         if let Some(leader) = group.leader.as_ref().filter(|_| addrs.len() < group.members) {
@@ -240,7 +241,7 @@ impl Facts {
         }
     }
 
-    async fn add_set(&mut self, cluster: &Cluster, snapshot: &Snapshot, name: &str) {
+    async fn add_set(&mut self, cluster: &ClusterClient, snapshot: &ClusterSnapshot, name: &str) {
         let unknown_before = self.unknown.len();
         let mut set = ReplicaSet { name: name.to_owned(), ..ReplicaSet::default() };
         for broker in snapshot.members(name) {
@@ -286,7 +287,7 @@ impl Facts {
         self.sets.push(set);
     }
 
-    async fn add_clients(&mut self, cluster: &Cluster, addr: &str) -> Result<(), Failure> {
+    async fn add_clients(&mut self, cluster: &ClusterClient, addr: &str) -> Result<(), AdminError> {
         let producers = match cluster.broker(addr, &GetAllProducerInfo {}).await {
             // RocketMQ has this request since 4.9.4.
             Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => Default::default(),
@@ -317,7 +318,7 @@ impl Facts {
 }
 
 /// The given name servers, and those that only the brokers name.
-fn all_name_servers(given: &[String], snapshot: &Snapshot) -> Vec<String> {
+fn all_name_servers(given: &[String], snapshot: &ClusterSnapshot) -> Vec<String> {
     let sockets = |addr: &str| Vec::from_iter(addr.to_socket_addrs().into_iter().flatten());
     let is_local = |addr: &str| sockets(addr).iter().any(|it: &SocketAddr| it.ip().is_loopback());
     let (mut all, mut seen) = (given.to_vec(), BTreeSet::from_iter(given.iter().cloned()));
@@ -335,9 +336,12 @@ fn all_name_servers(given: &[String], snapshot: &Snapshot) -> Vec<String> {
     all
 }
 
-async fn name_server(cluster: &Cluster, server: &survey::NameServer) -> Result<Server, Failure> {
-    let is_skua = server.registry.as_ref().map_err(Failure::other)?.lost.is_some();
-    let mut known = Server { addr: server.addr.clone(), is_skua, ..Server::default() };
+async fn name_server(
+    cluster: &ClusterClient,
+    server: &survey::NameServer,
+) -> Result<ServerInfo, AdminError> {
+    let is_skua = server.registry.as_ref().map_err(AdminError::other)?.lost.is_some();
+    let mut known = ServerInfo { addr: server.addr.clone(), is_skua, ..ServerInfo::default() };
     if !is_skua {
         let answer = cluster.namesrv_at(&server.addr, &GetNamesrvConfig {}, Vec::new()).await?;
         known.config = answer.properties();
@@ -346,51 +350,53 @@ async fn name_server(cluster: &Cluster, server: &survey::NameServer) -> Result<S
 }
 
 pub(crate) async fn metadata(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     addr: &str,
-) -> Result<ControllerGetMetadataInfoResponse, Failure> {
+) -> Result<ControllerGetMetadataInfoResponse, AdminError> {
     let answer = cluster.call(addr, Command::request(&ControllerGetMetadataInfo {})).await?;
-    answer.accepted(Role::Controller)?.header()
+    answer.accepted(ServerRole::Controller)?.header()
 }
 
-async fn controller(cluster: &Cluster, addr: &str) -> Result<Server, Failure> {
+async fn controller(cluster: &ClusterClient, addr: &str) -> Result<ServerInfo, AdminError> {
     let status = RaftControl { action: "status".into(), id: None, address: None };
     let code = cluster.call(addr, Command::request(&status)).await?.command.code;
     let is_skua = code != ResponseCode::RequestCodeNotSupported as i32;
-    let mut known = Server { addr: addr.to_owned(), is_skua, ..Server::default() };
+    let mut known = ServerInfo { addr: addr.to_owned(), is_skua, ..ServerInfo::default() };
     if !is_skua {
         let answer = cluster.call(addr, Command::request(&GetControllerConfig {})).await?;
-        known.config = answer.accepted(Role::Controller)?.properties();
+        known.config = answer.accepted(ServerRole::Controller)?.properties();
     }
     Ok(known)
 }
 
 async fn member(
-    cluster: &Cluster,
-    snapshot: &Snapshot,
-    broker: &survey::Broker,
-) -> Result<Member, Failure> {
+    cluster: &ClusterClient,
+    snapshot: &ClusterSnapshot,
+    broker: &survey::BrokerSnapshot,
+) -> Result<BrokerReplica, AdminError> {
     let answer = broker.answer.as_ref().map_err(|silent| {
         let advice = silent.is_denied.then(|| format!("; {ACCOUNT_ADVICE}"));
-        Failure::other(silent.cause.clone() + &advice.unwrap_or_default())
+        AdminError::other(silent.cause.clone() + &advice.unwrap_or_default())
     })?;
     let mut gaps = snapshot.gaps.iter().filter(|gap| gap.source.addr == broker.addr);
-    if let Some(gap) = gaps.find(|gap| matches!(gap.check, Check::Settings | Check::Users)) {
+    if let Some(gap) = gaps.find(|gap| matches!(gap.check, QueryKind::Settings | QueryKind::Users))
+    {
         let advice = if gap.is_silent { String::new() } else { format!("; {ACCOUNT_ADVICE}") };
-        return Err(Failure::other(gap.cause.clone() + &advice));
+        return Err(AdminError::other(gap.cause.clone() + &advice));
     }
     let offset = |key| answer.number(key).unwrap_or(0.0).max(0.0) as u64;
-    let mut member = Member {
+    let mut member = BrokerReplica {
         id: broker.key.id,
         addr: broker.addr.clone(),
         config: answer.config.clone(),
         log_bytes: offset("commitLogMaxOffset").saturating_sub(offset("commitLogMinOffset")),
         access: answer.access.clone().unwrap_or_default(),
-        ..Member::default()
+        ..BrokerReplica::default()
     };
     if !member.is_skua() {
         member.version = answer.runtime.get("brokerVersionDesc").and_then(|name| version(name));
-        member.out_of_reach = Config(&answer.config).out_of_reach(cluster, &broker.addr).await?;
+        member.out_of_reach =
+            ServerProperties(&answer.config).out_of_reach(cluster, &broker.addr).await?;
     }
     Ok(member)
 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use skua_config::ServerRole;
 
-use super::facts::{self, Facts, Member, ReplicaSet, Server};
-use super::keys::Judgement;
+use super::facts::{self, BrokerReplica, ClusterInventory, ReplicaSet, ServerInfo};
+use super::keys::ConfigCompatibility;
 use super::state::POP_KV_ENABLE_KEY;
 use crate::table::counted;
 use crate::text::version_name;
@@ -16,7 +16,7 @@ const LISTED_NAMES_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Verdict {
+pub(crate) enum Compatibility {
     Moves,
     Differs,
     NeedsStep,
@@ -24,7 +24,7 @@ pub(crate) enum Verdict {
     Unknown,
 }
 
-impl Verdict {
+impl Compatibility {
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Moves => "Moves as it is",
@@ -37,8 +37,8 @@ impl Verdict {
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Finding {
-    pub verdict: Verdict,
+pub(crate) struct MigrationFinding {
+    pub verdict: Compatibility,
     /// The servers or clients, separated by commas.
     pub subject: String,
     pub text: String,
@@ -46,11 +46,11 @@ pub(crate) struct Finding {
 
 /// The subjects of each sentence, so that equal brokers give one finding.
 #[derive(Default)]
-struct Findings(Vec<(Verdict, String, Vec<String>)>);
+struct MigrationFindings(Vec<(Compatibility, String, Vec<String>)>);
 
 /// The findings, with the worst at the end.
-pub(crate) fn of(facts: &Facts) -> Vec<Finding> {
-    let mut found = Findings::default();
+pub(crate) fn of(facts: &ClusterInventory) -> Vec<MigrationFinding> {
+    let mut found = MigrationFindings::default();
     for server in &facts.name_servers {
         found.name_server(server);
     }
@@ -62,10 +62,10 @@ pub(crate) fn of(facts: &Facts) -> Vec<Finding> {
     }
     found.clients(facts);
     for (subject, cause) in &facts.unknown {
-        found.add(Verdict::Unknown, subject, cause);
+        found.add(Compatibility::Unknown, subject, cause);
     }
     found.0.sort_by_key(|(verdict, ..)| *verdict);
-    let finding = |(verdict, text, subjects): (_, _, Vec<String>)| Finding {
+    let finding = |(verdict, text, subjects): (_, _, Vec<String>)| MigrationFinding {
         verdict,
         subject: subjects.join(", "),
         text,
@@ -82,8 +82,8 @@ pub(crate) fn some_of<T: AsRef<str>>(names: &[T]) -> String {
     }
 }
 
-impl Findings {
-    fn add(&mut self, verdict: Verdict, subject: &str, text: impl Into<String>) {
+impl MigrationFindings {
+    fn add(&mut self, verdict: Compatibility, subject: &str, text: impl Into<String>) {
         let (text, subject) = (text.into(), subject.to_owned());
         match self.0.iter_mut().find(|known| (known.0, &known.1) == (verdict, &text)) {
             Some((.., subjects)) if subjects.contains(&subject) => {}
@@ -92,45 +92,59 @@ impl Findings {
         }
     }
 
-    fn add_if(&mut self, holds: bool, verdict: Verdict, subject: &str, text: impl Into<String>) {
+    fn add_if(
+        &mut self,
+        holds: bool,
+        verdict: Compatibility,
+        subject: &str,
+        text: impl Into<String>,
+    ) {
         if holds {
             self.add(verdict, subject, text);
         }
     }
 
-    fn name_server(&mut self, server: &Server) {
+    fn name_server(&mut self, server: &ServerInfo) {
         let subject = &format!("name server {}", server.addr);
         if server.is_skua {
-            return self.add(Verdict::Moves, subject, "runs Skua already");
+            return self.add(Compatibility::Moves, subject, "runs Skua already");
         }
-        self.add(Verdict::Moves, subject, "Skua reads the same file and key-value configuration");
+        self.add(
+            Compatibility::Moves,
+            subject,
+            "Skua reads the same file and key-value configuration",
+        );
         self.keys(subject, &server.judge(ServerRole::NameServer));
     }
 
-    fn controller(&mut self, server: &Server) {
+    fn controller(&mut self, server: &ServerInfo) {
         let subject = &format!("controller {}", server.addr);
         if server.is_skua {
-            return self.add(Verdict::Moves, subject, "runs Skua already");
+            return self.add(Compatibility::Moves, subject, "runs Skua already");
         }
         let text = "all controllers move at once, because Skua does not read their data. The \
                     brokers keep their ids";
-        self.add(Verdict::NeedsStep, subject, text);
+        self.add(Compatibility::NeedsStep, subject, text);
         self.keys(subject, &server.judge(ServerRole::Controller));
     }
 
-    fn keys(&mut self, subject: &str, judged: &Judgement) {
+    fn keys(&mut self, subject: &str, judged: &ConfigCompatibility) {
         for refusal in &judged.refusals {
-            self.add(Verdict::WouldNotWork, subject, format!("Skua would not start: {refusal}"));
+            self.add(
+                Compatibility::WouldNotWork,
+                subject,
+                format!("Skua would not start: {refusal}"),
+            );
         }
         for (keys, what) in [
             (&judged.without_effect, "these keys have no effect in Skua"),
             (&judged.unknown, "Skua does not know these keys, and ignores them"),
         ] {
             let text = format!("{what}: {}", keys.join(", "));
-            self.add_if(!keys.is_empty(), Verdict::Differs, subject, text);
+            self.add_if(!keys.is_empty(), Compatibility::Differs, subject, text);
         }
         for text in &judged.overruled {
-            self.add(Verdict::Differs, subject, text);
+            self.add(Compatibility::Differs, subject, text);
         }
     }
 
@@ -151,7 +165,8 @@ impl Findings {
             if is_tiered {
                 text.push_str(". Set tieredStoreUrl at the new broker for Skua's own object store");
             }
-            let verdict = if is_tiered { Verdict::WouldNotWork } else { Verdict::NeedsStep };
+            let verdict =
+                if is_tiered { Compatibility::WouldNotWork } else { Compatibility::NeedsStep };
             return self.add(verdict, name, text);
         }
         let mode = match (config.is_on("enableControllerMode"), set.members.len()) {
@@ -163,7 +178,7 @@ impl Findings {
             "{mode}. Skua starts on the same stores, with messages, topics, groups, offsets, delayed \
              messages and transactions"
         );
-        self.add_if(set.is_known, Verdict::Moves, name, text);
+        self.add_if(set.is_known, Compatibility::Moves, name, text);
         let topics = set.topics.values().filter(|topic| {
             topic.attributes.get("cleanup.policy").is_some_and(|it| it == "COMPACTION")
         });
@@ -173,38 +188,38 @@ impl Findings {
              the newest message of each key again just before the move",
             some_of(&topics)
         );
-        self.add_if(!topics.is_empty(), Verdict::WouldNotWork, name, text);
+        self.add_if(!topics.is_empty(), Compatibility::WouldNotWork, name, text);
     }
 
-    fn member(&mut self, set: &ReplicaSet, member: &Member, keeps_store: bool) {
+    fn member(&mut self, set: &ReplicaSet, member: &BrokerReplica, keeps_store: bool) {
         let (subject, config) = (&format!("{} at {}", set.name, member.addr), member.config());
         if member.is_skua() {
             let goes_on_alone =
                 config.is("brokerRole", "SYNC_MASTER") && config.is_on("enableAutoInSyncReplicas");
             let text = "goes on without slaves. If you have set enableAutoInSyncReplicas=true only \
                         for the move, set it to false after the last step";
-            self.add_if(goes_on_alone, Verdict::Differs, subject, text);
-            return self.add(Verdict::Moves, subject, "runs Skua already");
+            self.add_if(goes_on_alone, Compatibility::Differs, subject, text);
+            return self.add(Compatibility::Moves, subject, "runs Skua already");
         }
         let version = member.version.map_or("a version that it does not name".into(), |it| {
             format!("RocketMQ {}.{}.{}", it.0, it.1, it.2)
         });
         if member.is_supported() {
-            self.add(Verdict::Moves, subject, format!("runs {version}"));
+            self.add(Compatibility::Moves, subject, format!("runs {version}"));
         } else {
             let text = format!("runs {version}, but these steps are for RocketMQ 4.9 to 5.5");
-            self.add(Verdict::WouldNotWork, subject, text);
+            self.add(Compatibility::WouldNotWork, subject, text);
         }
         let text = "runs in a broker container. Give it a process of its own first, because Skua \
                     runs one broker in a process";
-        self.add_if(member.is_in_container(), Verdict::WouldNotWork, subject, text);
+        self.add_if(member.is_in_container(), Compatibility::WouldNotWork, subject, text);
         self.keys(subject, &member.judge());
         let text = "checks the accounts of ACL 1.0. Skua reads the same plain_acl.yml. Brokers must \
                     be in globalWhiteRemoteAddresses of each other (docs/run/mixed-access.md)";
-        self.add_if(member.has_plain_acl(), Verdict::Moves, subject, text);
+        self.add_if(member.has_plain_acl(), Compatibility::Moves, subject, text);
         if !keeps_store {
             let text = "has users and rules in RocksDB, which the drain copies";
-            return self.add_if(config.has_users(), Verdict::NeedsStep, subject, text);
+            return self.add_if(config.has_users(), Compatibility::NeedsStep, subject, text);
         }
         let in_rocksdb = [
             (config.has_users(), "users and rules"),
@@ -214,7 +229,7 @@ impl Findings {
         ];
         let in_rocksdb = Vec::from_iter(in_rocksdb.iter().filter(|it| it.0).map(|it| it.1));
         let text = format!("`skua migrate prepare` takes from RocksDB: {}", in_rocksdb.join("; "));
-        self.add_if(!in_rocksdb.is_empty(), Verdict::NeedsStep, subject, text);
+        self.add_if(!in_rocksdb.is_empty(), Compatibility::NeedsStep, subject, text);
         let is_pair = !config.is_on("enableControllerMode");
         let waits_for_nobody = is_pair
             && config.is("brokerRole", "SYNC_MASTER")
@@ -222,33 +237,33 @@ impl Findings {
         let findings = [
             (
                 member.ignores_plain_acl(),
-                Verdict::NeedsStep,
+                Compatibility::NeedsStep,
                 "RocketMQ ignores aclEnable=true, but Skua would obey it",
             ),
             (
                 config.has_rocksdb_tables() || config.is_on(POP_KV_ENABLE_KEY),
-                Verdict::Differs,
+                Compatibility::Differs,
                 "consumers can get messages again that they have finished since the preparation",
             ),
             (
                 config.is_on("indexRocksDBEnable"),
-                Verdict::Differs,
+                Compatibility::Differs,
                 "Skua builds the index from the commit log. Queries by key miss messages until then",
             ),
             (
                 waits_for_nobody && set.members.len() > 1,
-                Verdict::Differs,
+                Compatibility::Differs,
                 "this SYNC_MASTER waits for no slave. Skua waits for one, unless the file says \
                  inSyncReplicas=1",
             ),
             (
                 config.is_on("enableSlaveActingMaster") && is_pair,
-                Verdict::Differs,
+                Compatibility::Differs,
                 "the progress of an acting slave does not move between RocketMQ and Skua",
             ),
             (
                 member.is_before((5, 0, 0)) && config.is("transactionCheckInterval", "60000"),
-                Verdict::Differs,
+                Compatibility::Differs,
                 "Skua checks open transactions every 30 s, unless the file has \
                  transactionCheckInterval",
             ),
@@ -258,26 +273,26 @@ impl Findings {
         }
     }
 
-    fn clients(&mut self, facts: &Facts) {
-        let mut by_verdict = BTreeMap::<Verdict, Vec<String>>::new();
+    fn clients(&mut self, facts: &ClusterInventory) {
+        let mut by_verdict = BTreeMap::<Compatibility, Vec<String>>::new();
         for ((language, version), ids) in &facts.clients {
             let name = version_name(*version);
             // The clients in other languages send numbers that are not their own versions.
             let is_old =
                 language == "JAVA" && facts::version(&name).is_none_or(|it| it < (4, 9, 0));
-            let verdict = if is_old { Verdict::Differs } else { Verdict::Moves };
+            let verdict = if is_old { Compatibility::Differs } else { Compatibility::Moves };
             let count = counted(ids.len() as i64, "client");
             by_verdict.entry(verdict).or_default().push(format!("{language} {name} ({count})"));
         }
         for (verdict, kinds) in by_verdict {
             let advice = match verdict {
-                Verdict::Moves => "They need no change",
+                Compatibility::Moves => "They need no change",
                 _ => "Skua is not tested with Java clients before 4.9, so try them first",
             };
             self.add(verdict, "clients", format!("{}. {advice}", kinds.join(", ")));
         }
         let text = "none is connected, so their versions are not checked";
-        self.add_if(facts.clients.is_empty(), Verdict::Moves, "clients", text);
+        self.add_if(facts.clients.is_empty(), Compatibility::Moves, "clients", text);
         let hosts = facts.proxies.iter().map(|id| id.split('@').next().unwrap_or(id));
         let text = format!(
             "RocketMQ's proxy runs on {}. It works with Skua's brokers, so it can stay. Replace it \
@@ -285,11 +300,11 @@ impl Findings {
              clients",
             some_of(&Vec::from_iter(BTreeSet::from_iter(hosts)))
         );
-        self.add_if(!facts.proxies.is_empty(), Verdict::Differs, "proxies", text);
+        self.add_if(!facts.proxies.is_empty(), Compatibility::Differs, "proxies", text);
         let text = "no request shows the options of a JVM, such as -Dtls.enable, or a proxy in a \
                     broker's process (--enable-proxy). Give Skua the same options (docs/run/tls.md, \
                     docs/run/proxy.md)";
         let has_java = facts.sets.iter().any(|set| set.java_members().next().is_some());
-        self.add_if(has_java, Verdict::Differs, "start scripts", text);
+        self.add_if(has_java, Compatibility::Differs, "start scripts", text);
     }
 }

@@ -8,7 +8,7 @@ use skua_config::{
     ServerRole, Settings, UpdatePermission, is_secret,
 };
 
-use super::state::Config;
+use super::state::ServerProperties;
 
 /// The values that a broker of RocketMQ has by itself, where Skua's table has another default or no
 /// row. The first one is computed at each start. The others are those of 4.9.8.
@@ -38,7 +38,7 @@ const PER_REPLICA_KEYS: [&str; 6] = [
 const CONFIG_SOURCE_LABEL: &str = "the configuration";
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Judgement {
+pub(crate) struct ConfigCompatibility {
     /// The reasons why Skua would not start.
     pub refusals: Vec<String>,
     /// Keys that change what RocketMQ does, and have no effect in Skua.
@@ -60,9 +60,9 @@ fn rows(key: &str) -> impl Iterator<Item = &'static ConfigKey> {
 /// `ignored` are keys that a step removes, or that another finding names.
 pub(crate) fn judge(
     role: ServerRole,
-    config: Config<'_>,
+    config: ServerProperties<'_>,
     ignored: impl Fn(&str) -> bool,
-) -> Judgement {
+) -> ConfigCompatibility {
     let env = Environment::default();
     let is_default = |key: &str, value: &str| {
         JAVA_DEFAULTS.contains(&(key, value))
@@ -78,7 +78,7 @@ pub(crate) fn judge(
     if config.is_on("enableControllerMode") || config.is_on("enableDLegerCommitLog") {
         keys.retain(|key, _| !["brokerId", "brokerRole"].contains(&key.as_str()));
     }
-    let mut judged = Judgement::default();
+    let mut judged = ConfigCompatibility::default();
     let warnings = loop {
         let mut file = Properties::parse(b"", CONFIG_SOURCE_LABEL);
         keys.iter().for_each(|(key, value)| file.push(key, value.trim()));

@@ -18,19 +18,19 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::client::{ClientRefresh, Cluster, NameServers};
+use crate::client::{ClusterClient, NameServerArgs, RouteRefreshArgs};
 use crate::mqadmin::defaults::seconds_or_why;
 use crate::table::one_line;
-use facts::Facts;
-use findings::{Finding, Verdict};
-use steps::Step;
+use facts::ClusterInventory;
+use findings::{Compatibility, MigrationFinding};
+use steps::MigrationStep;
 
 #[derive(Debug, clap::Args)]
-pub struct Check {
+pub struct MigrateCheckArgs {
     #[command(flatten)]
-    namesrv: NameServers,
+    namesrv: NameServerArgs,
     #[command(flatten)]
-    client_refresh: ClientRefresh,
+    client_refresh: RouteRefreshArgs,
     /// Print JSON for scripts
     #[arg(long)]
     json: bool,
@@ -41,19 +41,19 @@ pub struct Check {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+struct MigrationReport {
     /// False if something would not work, or is not known.
     works: bool,
-    findings: Vec<Finding>,
-    steps: Vec<Step>,
+    findings: Vec<MigrationFinding>,
+    steps: Vec<MigrationStep>,
 }
 
 /// The exit status is 1 if something would not work, or is not known.
-pub fn check(args: &Check) -> ExitCode {
+pub fn check(args: &MigrateCheckArgs) -> ExitCode {
     let facts = crate::block_on(async {
-        Facts::gather(Cluster::new(args.namesrv.list(), args.timeout)).await
+        ClusterInventory::gather(ClusterClient::new(args.namesrv.list(), args.timeout)).await
     });
-    match facts.map(|facts| Report::of(&facts, args.client_refresh)) {
+    match facts.map(|facts| MigrationReport::of(&facts, args.client_refresh)) {
         Ok(report) => {
             let json = || skua_protocol::json::to_string(&report) + "\n";
             crate::say(&if args.json { json() } else { report.text() });
@@ -63,10 +63,10 @@ pub fn check(args: &Check) -> ExitCode {
     }
 }
 
-impl Report {
-    fn of(facts: &Facts, refresh: ClientRefresh) -> Self {
+impl MigrationReport {
+    fn of(facts: &ClusterInventory, refresh: RouteRefreshArgs) -> Self {
         let findings = findings::of(facts);
-        let works = findings.iter().all(|it| it.verdict < Verdict::WouldNotWork);
+        let works = findings.iter().all(|it| it.verdict < Compatibility::WouldNotWork);
         Self { works, findings, steps: steps::of(facts, refresh) }
     }
 
@@ -74,7 +74,7 @@ impl Report {
         let mut text = String::new();
         for of_verdict in self.findings.chunk_by(|a, b| a.verdict == b.verdict) {
             let _ = writeln!(text, "{}", of_verdict[0].verdict.title());
-            for Finding { subject, text: sentence, .. } in of_verdict {
+            for MigrationFinding { subject, text: sentence, .. } in of_verdict {
                 let _ = writeln!(text, "  {}: {}", one_line(subject), one_line(sentence));
             }
             text.push('\n');

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use skua_protocol::ResponseCode;
 use skua_protocol::names::ROCKSDB_HALF_TOPIC;
 
-use crate::client::Cluster;
-use crate::failure::Failure;
+use crate::client::ClusterClient;
+use crate::failure::AdminError;
 
 pub const POP_KV_ENABLE_KEY: &str = "popConsumerKVServiceEnable";
 /// Advice for a broker with offsets in RocksDB, because Skua gets those of the preparation.
@@ -16,9 +16,9 @@ pub const KEEP_OFFSETS_ADVICE: &str = "Until RocketMQ stops, reset no offsets, a
 
 /// The answer of a server to the request for its configuration.
 #[derive(Clone, Copy)]
-pub struct Config<'a>(pub &'a BTreeMap<String, String>);
+pub struct ServerProperties<'a>(pub &'a BTreeMap<String, String>);
 
-impl<'a> Config<'a> {
+impl<'a> ServerProperties<'a> {
     /// `None` also for an empty value.
     pub fn get(self, key: &str) -> Option<&'a str> {
         self.0.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
@@ -79,7 +79,7 @@ impl<'a> Config<'a> {
     }
 
     /// Says why the broker may not store the checkpoints of its open pops now, and the way out.
-    pub fn cannot_store_pops(self, runtime: Config<'_>) -> Option<String> {
+    pub fn cannot_store_pops(self, runtime: ServerProperties<'_>) -> Option<String> {
         // Java: a disk that was full stays closed until its use has fallen to this percentage.
         let forcibly = self.number("diskSpaceCleanForciblyRatio").unwrap_or(85).clamp(30, 85);
         let limit = forcibly.min(self.number("diskSpaceWarningLevelRatio").unwrap_or(90).max(35));
@@ -106,9 +106,9 @@ impl<'a> Config<'a> {
     /// The state that no request returns. A broker with such state can only be drained.
     pub async fn out_of_reach(
         self,
-        cluster: &Cluster,
+        cluster: &ClusterClient,
         addr: &str,
-    ) -> Result<Vec<&'static str>, Failure> {
+    ) -> Result<Vec<&'static str>, AdminError> {
         // The messages count without the keys too, because an operator may have removed those.
         let has_halves = (self.is_on("transRocksDBEnable")
             && self.is("transWriteOriginTransHalfEnable", "false"))
@@ -130,7 +130,11 @@ impl<'a> Config<'a> {
     }
 }
 
-async fn has_messages(cluster: &Cluster, addr: &str, topic: &str) -> Result<bool, Failure> {
+async fn has_messages(
+    cluster: &ClusterClient,
+    addr: &str,
+    topic: &str,
+) -> Result<bool, AdminError> {
     match cluster.topic_stats(addr, topic).await {
         Err(none) if none.is_code(ResponseCode::TopicNotExist) => Ok(false),
         stats => Ok(stats?.offset_table.values().any(|it| it.min_offset < it.max_offset)),

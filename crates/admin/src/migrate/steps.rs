@@ -9,10 +9,10 @@ use serde::Serialize;
 use skua_config::ServerRole;
 use skua_protocol::names::MASTER_ID;
 
-use super::facts::{ControllerGroup, Facts, Member, ReplicaSet, Server};
+use super::facts::{BrokerReplica, ClusterInventory, ControllerGroup, ReplicaSet, ServerInfo};
 use super::findings::some_of;
 use super::state::{KEEP_OFFSETS_ADVICE, POP_KV_ENABLE_KEY};
-use crate::client::{ClientRefresh, split_addresses};
+use crate::client::{RouteRefreshArgs, split_addresses};
 use crate::table::one_line;
 
 /// A busy broker of RocketMQ 5 can need this long to stop. Skua needs about a second to start.
@@ -28,7 +28,7 @@ const ROLLBACK_ADVICE: &str = "Stop Skua with SIGTERM, and start RocketMQ with t
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Action {
+pub(crate) enum StepAction {
     Run,
     Stop,
     Start,
@@ -38,7 +38,7 @@ pub(crate) enum Action {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Target {
+pub(crate) struct TargetServer {
     /// `namesrv`, `controller` or `broker`, as the command of Skua is named.
     pub kind: &'static str,
     pub name: Option<String>,
@@ -48,11 +48,11 @@ pub(crate) struct Target {
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Step {
+pub(crate) struct MigrationStep {
     pub number: usize,
-    pub action: Action,
+    pub action: StepAction,
     pub text: String,
-    pub server: Option<Target>,
+    pub server: Option<TargetServer>,
     pub command: Option<Vec<String>>,
     pub set: BTreeMap<String, String>,
     pub remove: Vec<String>,
@@ -65,22 +65,24 @@ pub(crate) struct Step {
 }
 
 /// A key that has another value while one copy of the log is missing.
-struct Relaxed {
+struct RelaxedSetting {
     key: &'static str,
     meanwhile: String,
     usual: String,
 }
 
-struct Steps<'a> {
-    facts: &'a Facts,
+struct MigrationPlanner<'a> {
+    facts: &'a ClusterInventory,
     refresh: String,
-    list: Vec<Step>,
+    list: Vec<MigrationStep>,
 }
 
-pub(crate) fn of(facts: &Facts, refresh: ClientRefresh) -> Vec<Step> {
-    let mut steps = Steps { facts, refresh: refresh.seconds.to_string(), list: Vec::new() };
+pub(crate) fn of(facts: &ClusterInventory, refresh: RouteRefreshArgs) -> Vec<MigrationStep> {
+    let mut steps =
+        MigrationPlanner { facts, refresh: refresh.seconds.to_string(), list: Vec::new() };
     // A name server with a controller moves together with the other controllers.
-    let is_later = |server: &Server| server.has_java_controller() && !facts.controllers.is_empty();
+    let is_later =
+        |server: &ServerInfo| server.has_java_controller() && !facts.controllers.is_empty();
     for server in facts.name_servers.iter().filter(|it| !it.is_skua && !is_later(it)) {
         if server.judge(ServerRole::NameServer).refusals.is_empty() {
             steps.name_server(server);
@@ -88,7 +90,7 @@ pub(crate) fn of(facts: &Facts, refresh: ClientRefresh) -> Vec<Step> {
     }
     facts.controllers.iter().filter(|group| group.is_known).for_each(|it| steps.controllers(it));
     for set in facts.sets.iter().filter(|set| set.is_known) {
-        let can_start = |member: &Member| {
+        let can_start = |member: &BrokerReplica| {
             member.is_supported() && !member.is_in_container() && member.judge().refusals.is_empty()
         };
         if !set.out_of_reach().is_empty() {
@@ -106,18 +108,18 @@ pub(crate) fn of(facts: &Facts, refresh: ClientRefresh) -> Vec<Step> {
     steps.list
 }
 
-impl Target {
-    fn of(kind: &'static str, server: &Server) -> Self {
+impl TargetServer {
+    fn of(kind: &'static str, server: &ServerInfo) -> Self {
         Self { kind, name: None, id: None, address: server.addr.clone() }
     }
 
-    fn broker(set: &ReplicaSet, member: &Member) -> Self {
+    fn broker(set: &ReplicaSet, member: &BrokerReplica) -> Self {
         let (name, id) = (Some(set.name.clone()), Some(member.id));
         Self { kind: "broker", name, id, address: member.addr.clone() }
     }
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for TargetServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.name, self.kind) {
             (Some(name), _) => write!(f, "{name} at {}", self.address),
@@ -127,8 +129,8 @@ impl fmt::Display for Target {
     }
 }
 
-impl Step {
-    fn on(&mut self, server: &Target) -> &mut Self {
+impl MigrationStep {
+    fn on(&mut self, server: &TargetServer) -> &mut Self {
         self.server = Some(server.clone());
         self
     }
@@ -145,7 +147,7 @@ impl Step {
     }
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for MigrationStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\n{:>3}. {}", self.number, one_line(&self.text))?;
         let mut line = |text: String| writeln!(f, "     {}", one_line(&text));
@@ -168,14 +170,14 @@ fn quoted(word: &str) -> String {
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
-impl Steps<'_> {
+impl MigrationPlanner<'_> {
     fn add(
         &mut self,
-        action: Action,
+        action: StepAction,
         text: impl Into<String>,
         back: impl Into<String>,
-    ) -> &mut Step {
-        self.list.push(Step {
+    ) -> &mut MigrationStep {
+        self.list.push(MigrationStep {
             number: self.list.len() + 1,
             action,
             text: text.into(),
@@ -190,28 +192,38 @@ impl Steps<'_> {
         self.list.last_mut().expect("a step was just added")
     }
 
-    fn wait(&mut self, text: String, target: &str) -> &mut Step {
+    fn wait(&mut self, text: String, target: &str) -> &mut MigrationStep {
         let facts = self.facts;
-        let step = self.add(Action::Wait, text, NO_CHANGE_TEXT);
+        let step = self.add(StepAction::Wait, text, NO_CHANGE_TEXT);
         step.skua(&["migrate", "wait", target, "-n", &facts.namesrv])
     }
 
     /// Waits for a name server or a controller to know these brokers.
-    fn wait_for_brokers(&mut self, text: String, server: &Target, wanted: impl Fn(&str) -> bool) {
+    fn wait_for_brokers(
+        &mut self,
+        text: String,
+        server: &TargetServer,
+        wanted: impl Fn(&str) -> bool,
+    ) {
         let sets = self.facts.sets.iter().filter(|set| wanted(&set.name));
         let addrs = Vec::from_iter(sets.flat_map(|set| &set.members).map(|it| it.addr.as_str()));
         self.wait(text, &server.address).on(server).skua(&["--brokers", &addrs.join(";")]);
     }
 
-    fn mqadmin(&mut self, text: String, back: impl Into<String>, words: &[&str]) -> &mut Step {
+    fn mqadmin(
+        &mut self,
+        text: String,
+        back: impl Into<String>,
+        words: &[&str],
+    ) -> &mut MigrationStep {
         let facts = self.facts;
-        let step = self.add(Action::Run, text, back);
+        let step = self.add(StepAction::Run, text, back);
         step.skua(&["mqadmin"]).skua(words).skua(&["-n", &facts.namesrv])
     }
 
-    fn check_file(&mut self, server: &Target) {
+    fn check_file(&mut self, server: &TargetServer) {
         let text = format!("On the machine of {server}, check that Skua accepts its file.");
-        self.add(Action::Run, text, NO_CHANGE_TEXT).on(server).skua(&[
+        self.add(StepAction::Run, text, NO_CHANGE_TEXT).on(server).skua(&[
             server.kind,
             "-c",
             "FILE",
@@ -219,19 +231,19 @@ impl Steps<'_> {
         ]);
     }
 
-    fn stop(&mut self, server: &Target, more: &str) -> &mut Step {
+    fn stop(&mut self, server: &TargetServer, more: &str) -> &mut MigrationStep {
         let text =
             format!("Stop {server} with SIGTERM, and wait until its process has ended.{more}");
-        self.add(Action::Stop, text, START_JAVA_ADVICE).on(server)
+        self.add(StepAction::Stop, text, START_JAVA_ADVICE).on(server)
     }
 
-    fn start(&mut self, server: &Target, back: &str) {
+    fn start(&mut self, server: &TargetServer, back: &str) {
         let text = format!("Start Skua in the place of {server}, as the same user.");
-        self.add(Action::Start, text, back).on(server).skua(&[server.kind, "-c", "FILE"]);
+        self.add(StepAction::Start, text, back).on(server).skua(&[server.kind, "-c", "FILE"]);
     }
 
-    fn name_server(&mut self, server: &Server) {
-        let target = &Target::of("namesrv", server);
+    fn name_server(&mut self, server: &ServerInfo) {
+        let target = &TargetServer::of("namesrv", server);
         self.check_file(target);
         self.stop(target, " Running clients keep their routes.");
         self.withhold_routes(target);
@@ -239,7 +251,7 @@ impl Steps<'_> {
         self.wait_for_routes(target);
     }
 
-    fn withhold_routes(&mut self, server: &Target) {
+    fn withhold_routes(&mut self, server: &TargetServer) {
         // Java: the period is at least 10 s and at most 60 s.
         let members = self.facts.sets.iter().flat_map(|set| &set.members);
         let periods = members.map(|it| it.config().number("registerNameServerPeriod"));
@@ -257,11 +269,11 @@ impl Steps<'_> {
                  Otherwise it refuses RocketMQ's brokers on the way back."
             );
         }
-        let step = self.add(Action::Edit, text, "The keys can stay.").on(server);
+        let step = self.add(StepAction::Edit, text, "The keys can stay.").on(server);
         step.set("needWaitForService", true).set("waitSecondsForService", seconds);
     }
 
-    fn wait_for_routes(&mut self, server: &Target) {
+    fn wait_for_routes(&mut self, server: &TargetServer) {
         let text = format!("Wait until {server} has all brokers with their topics.");
         self.wait_for_brokers(text, server, |_| true);
     }
@@ -273,13 +285,13 @@ impl Steps<'_> {
             return;
         }
         let hosts = facts.name_servers.iter().filter(|server| {
-            let group_of = |it: &Server| it.config.get("controllerDLegerPeers").cloned();
+            let group_of = |it: &ServerInfo| it.config.get("controllerDLegerPeers").cloned();
             server.has_java_controller() && java.iter().any(|it| group_of(it) == group_of(server))
         });
-        let hosts = Vec::from_iter(hosts.map(|server| Target::of("namesrv", server)));
+        let hosts = Vec::from_iter(hosts.map(|server| TargetServer::of("namesrv", server)));
         let own = java.iter().filter(|_| hosts.is_empty());
         let processes =
-            Vec::from_iter(own.map(|it| Target::of("controller", it)).chain(hosts.clone()));
+            Vec::from_iter(own.map(|it| TargetServer::of("controller", it)).chain(hosts.clone()));
         processes.iter().for_each(|server| self.check_file(server));
         for server in &processes {
             self.stop(
@@ -292,7 +304,7 @@ impl Steps<'_> {
             self.start(server, "Before the first electMaster: stop Skua, and start RocketMQ.");
         }
         for member in &java {
-            let server = &Target::of("controller", member);
+            let server = &TargetServer::of("controller", member);
             let text = format!("Wait until {server} knows all brokers.");
             self.wait_for_brokers(text, server, |name| group.broker_names.contains(name));
         }
@@ -307,7 +319,7 @@ impl Steps<'_> {
             let Some(found) = found.filter(|_| !java.is_empty() || !is_elected) else { continue };
             // The election leaves the master alone in the sync-state set for a moment.
             let keys = relaxed(&set.members[0], false, true, 1);
-            self.relax(&Target::broker(set, &set.members[0]), &keys);
+            self.relax(&TargetServer::broker(set, &set.members[0]), &keys);
             elected.push((set, keys));
             let (id, name) = (found.broker_id.to_string(), &set.name);
             let text =
@@ -320,15 +332,15 @@ impl Steps<'_> {
         hosts.iter().for_each(|server| self.wait_for_routes(server));
         for (set, keys) in elected.into_iter().filter(|(_, keys)| !keys.is_empty()) {
             for slave in &set.members[1..] {
-                let server = &Target::broker(set, slave);
+                let server = &TargetServer::broker(set, slave);
                 let text = format!("Wait until {server} is in the sync-state set again.");
                 self.wait(text, &slave.addr).on(server);
             }
-            self.restore(&Target::broker(set, &set.members[0]), &keys);
+            self.restore(&TargetServer::broker(set, &set.members[0]), &keys);
         }
     }
 
-    fn prepare(&mut self, server: &Target, member: &Member, purpose: &str) {
+    fn prepare(&mut self, server: &TargetServer, member: &BrokerReplica, purpose: &str) {
         let text = format!("On the machine of {server}, {purpose}");
         let back = if member.config().is_on(POP_KV_ENABLE_KEY) {
             format!(
@@ -337,11 +349,19 @@ impl Steps<'_> {
         } else {
             "RocketMQ has not changed.".to_owned()
         };
-        self.add(Action::Run, text, back).on(server).skua(&["migrate", "prepare", "-c", "FILE"]);
+        self.add(StepAction::Run, text, back)
+            .on(server)
+            .skua(&["migrate", "prepare", "-c", "FILE"]);
     }
 
     /// Starts Skua with the file and the store of a RocketMQ broker. Returns the index of the stop.
-    fn replace(&mut self, set: &ReplicaSet, member: &Member, server: &Target, stop: &str) -> usize {
+    fn replace(
+        &mut self,
+        set: &ReplicaSet,
+        member: &BrokerReplica,
+        server: &TargetServer,
+        stop: &str,
+    ) -> usize {
         let config = member.config();
         let mut purpose =
             "check its file and its store, and take the state that it has in RocksDB. \
@@ -369,7 +389,7 @@ impl Steps<'_> {
         ];
         if member.ignores_plain_acl() || keys.iter().any(|(_, value)| value.is_some()) {
             let text = format!("Edit the file of {server}, so that Skua behaves as RocketMQ did.");
-            let step = self.add(Action::Edit, text, "The change can stay.").on(server);
+            let step = self.add(StepAction::Edit, text, "The change can stay.").on(server);
             step.set
                 .extend(keys.iter().filter_map(|(key, it)| Some(((*key).into(), (*it)?.into()))));
             step.remove.extend(member.ignores_plain_acl().then(|| "aclEnable".to_owned()));
@@ -400,15 +420,16 @@ impl Steps<'_> {
                 "Remove the keys for RocksDB from the file of {server}. Its state is in files now, \
                  and RocketMQ would not find it with these keys."
             );
-            self.add(Action::Edit, text, "The way back needs this step, too.").on(server).remove =
-                rocksdb;
+            self.add(StepAction::Edit, text, "The way back needs this step, too.")
+                .on(server)
+                .remove = rocksdb;
         }
         stopped
     }
 
-    fn single(&mut self, set: &ReplicaSet, master: &Member) {
+    fn single(&mut self, set: &ReplicaSet, master: &BrokerReplica) {
         let (server, name, refresh) =
-            (&Target::broker(set, master), &set.name, self.refresh.clone());
+            (&TargetServer::broker(set, master), &set.name, self.refresh.clone());
         let others = self.facts.sets.iter().filter(|other| other.is_known && other.name != *name);
         let elsewhere = BTreeSet::from_iter(others.flat_map(ReplicaSet::writable_topics));
         let only_here = Vec::from_iter(set.writable_topics().filter(|it| !elsewhere.contains(it)));
@@ -444,17 +465,17 @@ impl Steps<'_> {
         }
     }
 
-    fn with_slaves(&mut self, set: &ReplicaSet, master: &Member, slaves: &[Member]) {
-        let is_learner = |slave: &&Member| slave.config().is_on("asyncLearner");
+    fn with_slaves(&mut self, set: &ReplicaSet, master: &BrokerReplica, slaves: &[BrokerReplica]) {
+        let is_learner = |slave: &&BrokerReplica| slave.config().is_on("asyncLearner");
         // The copies of the log that count while one broker is away.
         let copies = slaves.iter().filter(|slave| !is_learner(slave)).count().max(1) as i64;
         let is_controlled = master.config().is_on("enableControllerMode");
         let waits = is_controlled || master.config().is("brokerRole", "SYNC_MASTER");
-        let relax = |member: &Member, is_skua| {
+        let relax = |member: &BrokerReplica, is_skua| {
             if waits { relaxed(member, is_skua, is_controlled, copies) } else { Vec::new() }
         };
         let (old, java_slaves) =
-            (&Target::broker(set, master), slaves.iter().filter(|it| !it.is_skua()));
+            (&TargetServer::broker(set, master), slaves.iter().filter(|it| !it.is_skua()));
         if java_slaves.clone().next().is_some() {
             let keys = relax(master, master.is_skua());
             self.relax(old, &keys);
@@ -462,7 +483,7 @@ impl Steps<'_> {
                 step.text += " To keep all copies, add a Skua slave instead, and check again.";
             }
             for slave in java_slaves {
-                self.replace(set, slave, &Target::broker(set, slave), "");
+                self.replace(set, slave, &TargetServer::broker(set, slave), "");
             }
             self.restore(old, &keys);
         }
@@ -490,7 +511,7 @@ impl Steps<'_> {
                 "move its open pops into the log, so that the slaves get them.",
             );
         }
-        let (new, keys) = (&Target::broker(set, heir), relax(heir, true));
+        let (new, keys) = (&TargetServer::broker(set, heir), relax(heir, true));
         self.relax(new, &keys);
         let text = format!(
             "Make {new} the master. This takes {} s, because the clients move first. No send fails.",
@@ -502,20 +523,27 @@ impl Steps<'_> {
             "Change the roles by hand, as docs/run/switch-master.md says.".to_owned()
         };
         let (namesrv, refresh) = (self.facts.namesrv.clone(), self.refresh.clone());
-        let step = self.add(Action::Run, text, back);
+        let step = self.add(StepAction::Run, text, back);
         step.skua(&["cluster", "switch", "-n", &namesrv, "-b", &set.name, "--to", &heir.addr]);
         step.skua(&["--client-refresh", &refresh]).pause_seconds = SWITCH_SECONDS;
         self.replace(set, master, old, "");
         self.restore(new, &keys);
     }
 
-    fn update(&mut self, server: &Target, text: String, key: &str, value: &str, before: &str) {
+    fn update(
+        &mut self,
+        server: &TargetServer,
+        text: String,
+        key: &str,
+        value: &str,
+        before: &str,
+    ) {
         let words = ["updateBrokerConfig", "-b", &server.address, "-k", key, "-v", value];
         self.mqadmin(text, format!("Run the same command with -v {before}."), &words);
     }
 
-    fn relax(&mut self, server: &Target, keys: &[Relaxed]) {
-        for Relaxed { key, meanwhile, usual } in keys {
+    fn relax(&mut self, server: &TargetServer, keys: &[RelaxedSetting]) {
+        for RelaxedSetting { key, meanwhile, usual } in keys {
             let text = format!(
                 "Let {server} take messages with fewer copies. The loss of its disk can then lose \
                  acknowledged messages, until a later step sets {key}={usual} again. A later check \
@@ -525,8 +553,8 @@ impl Steps<'_> {
         }
     }
 
-    fn restore(&mut self, server: &Target, keys: &[Relaxed]) {
-        for Relaxed { key, meanwhile, usual } in keys.iter().rev() {
+    fn restore(&mut self, server: &TargetServer, keys: &[RelaxedSetting]) {
+        for RelaxedSetting { key, meanwhile, usual } in keys.iter().rev() {
             let text = format!("Let {server} wait for its slaves again.");
             self.update(server, text, key, usual, meanwhile);
         }
@@ -567,7 +595,7 @@ impl Steps<'_> {
                 ["aclEnable", "rocketmqHome"].into_iter().for_each(&mut copy);
                 text += " Copy conf/plain_acl.yml to each machine.";
             }
-            let step = self.add(Action::Add, text, "Stop the new brokers.");
+            let step = self.add(StepAction::Add, text, "Stop the new brokers.");
             (step.count, step.set) = (Some(count), keys);
             step.set("brokerName", &new).set("brokerClusterName", &set.cluster);
             step.set("namesrvAddr", &facts.namesrv);
@@ -587,27 +615,33 @@ impl Steps<'_> {
         }
         let (back, refresh) =
             (format!("Run `skua cluster drain {old} --undo`."), self.refresh.clone());
-        let step = self.add(Action::Run, text, &back);
+        let step = self.add(StepAction::Run, text, &back);
         step.skua(&["cluster", "drain", old, "--to", &new, "--yes", "-n", &facts.namesrv]);
         step.skua(&["--client-refresh", &refresh]);
         // The master stops last, so that nobody is elected.
         for member in set.members.iter().rev() {
-            self.stop(&Target::broker(set, member), "").back = format!("Start it again. {back}");
+            self.stop(&TargetServer::broker(set, member), "").back =
+                format!("Start it again. {back}");
         }
     }
 }
 
 /// The keys that let a master go on with only so many `copies`.
-fn relaxed(member: &Member, is_skua: bool, is_controlled: bool, copies: i64) -> Vec<Relaxed> {
+fn relaxed(
+    member: &BrokerReplica,
+    is_skua: bool,
+    is_controlled: bool,
+    copies: i64,
+) -> Vec<RelaxedSetting> {
     let config = member.config();
-    let switch = |key, meanwhile: &str, usual: &str| Relaxed {
+    let switch = |key, meanwhile: &str, usual: &str| RelaxedSetting {
         key,
         meanwhile: meanwhile.to_owned(),
         usual: usual.to_owned(),
     };
     let lower = |key| {
         let usual = config.number(key).filter(|usual| *usual > copies)?;
-        Some(Relaxed { key, meanwhile: copies.to_string(), usual: usual.to_string() })
+        Some(RelaxedSetting { key, meanwhile: copies.to_string(), usual: usual.to_string() })
     };
     let wanted = if is_skua && !is_controlled {
         // Skua's SYNC_MASTER wants two copies if its file names no number.
@@ -623,7 +657,7 @@ fn relaxed(member: &Member, is_skua: bool, is_controlled: bool, copies: i64) -> 
 }
 
 /// A broker name that sorts directly after `old`, and whether Skua runs under that name already.
-fn successor(facts: &Facts, old: &str) -> (String, bool) {
+fn successor(facts: &ClusterInventory, old: &str) -> (String, bool) {
     let next = facts.sets.iter().find(|set| *set.name > *old);
     // `-` sorts before the other usual characters of names.
     for name in (1..=8).map(|dashes| format!("{old}{}skua", "-".repeat(dashes))) {

@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 use skua_config::Properties;
 use skua_protocol::body::{ReplicaIdentity, ReplicasInfo, TopicConfig};
 
-use super::facts::{ControllerGroup, Member, ReplicaSet, Server, Version};
-use super::steps::Action;
+use super::facts::{BrokerReplica, ControllerGroup, ReplicaSet, ServerInfo, Version};
+use super::steps::StepAction;
 use super::*;
 
 const V4: Option<Version> = Some((4, 9, 8));
@@ -31,12 +31,12 @@ fn rewritten(version: Option<Version>) -> &'static str {
 
 /// The members have the addresses `NAME:0`, `NAME:1` and so on. The name has one topic, `T`.
 fn set(name: &str, members: &[(Option<Version>, &str)]) -> ReplicaSet {
-    let member = |(id, (version, own)): (i64, &(Option<Version>, &str))| Member {
+    let member = |(id, (version, own)): (i64, &(Option<Version>, &str))| BrokerReplica {
         id,
         addr: format!("{name}:{id}"),
         config: keys(&format!("{}{own}", rewritten(*version))),
         version: *version,
-        ..Member::default()
+        ..BrokerReplica::default()
     };
     ReplicaSet {
         cluster: "prod".into(),
@@ -47,17 +47,22 @@ fn set(name: &str, members: &[(Option<Version>, &str)]) -> ReplicaSet {
     }
 }
 
-fn server(addr: &str, is_skua: bool, config: &str) -> Server {
-    Server { addr: addr.into(), is_skua, config: keys(config) }
+fn server(addr: &str, is_skua: bool, config: &str) -> ServerInfo {
+    ServerInfo { addr: addr.into(), is_skua, config: keys(config) }
 }
 
-fn cluster(sets: impl Into<Vec<ReplicaSet>>) -> Facts {
+fn cluster(sets: impl Into<Vec<ReplicaSet>>) -> ClusterInventory {
     let name_servers = vec![server("n:1", true, "")];
-    Facts { namesrv: "n:1".into(), name_servers, sets: sets.into(), ..Facts::default() }
+    ClusterInventory {
+        namesrv: "n:1".into(),
+        name_servers,
+        sets: sets.into(),
+        ..ClusterInventory::default()
+    }
 }
 
 /// The master `a:0` has the id 7 at the controller.
-fn controlled(own: &str, is_skua: bool, is_elected: bool) -> Facts {
+fn controlled(own: &str, is_skua: bool, is_elected: bool) -> ClusterInventory {
     let own = format!("{CONTROLLED}\n{own}");
     let mut facts = cluster([set("a", &[(V5, &own), (V5, &own)])]);
     let replica = |(broker_id, addr): (i64, &str)| ReplicaIdentity {
@@ -79,13 +84,13 @@ fn controlled(own: &str, is_skua: bool, is_elected: bool) -> Facts {
     facts
 }
 
-fn report(facts: &Facts) -> Report {
-    Report::of(facts, ClientRefresh::DEFAULT)
+fn report(facts: &ClusterInventory) -> MigrationReport {
+    MigrationReport::of(facts, RouteRefreshArgs::DEFAULT)
 }
 
 /// Each step in a few words.
-fn steps(facts: &Facts) -> Vec<String> {
-    let brief = |step: &Step| {
+fn steps(facts: &ClusterInventory) -> Vec<String> {
+    let brief = |step: &MigrationStep| {
         assert!(!step.text.is_empty() && !step.back.is_empty());
         let addr = step.server.as_ref().map_or("", |server| &server.address);
         let words = step.command.clone().unwrap_or_default();
@@ -98,12 +103,12 @@ fn steps(facts: &Facts) -> Vec<String> {
         let set = step.set.iter().map(|(key, value)| format!(" {key}={value}"));
         let keys = String::from_iter(set.chain(step.remove.iter().map(|key| format!(" -{key}"))));
         match step.action {
-            Action::Stop => format!("stop {addr}"),
-            Action::Start => format!("start {addr}"),
-            Action::Edit => format!("edit {addr}{keys}"),
-            Action::Add => format!("add {}{keys}", step.count.expect("a count")),
+            StepAction::Stop => format!("stop {addr}"),
+            StepAction::Start => format!("start {addr}"),
+            StepAction::Edit => format!("edit {addr}{keys}"),
+            StepAction::Add => format!("add {}{keys}", step.count.expect("a count")),
             _ if words.contains(&"FILE".into()) => format!("{command} {addr}"),
-            Action::Run | Action::Wait => command,
+            StepAction::Run | StepAction::Wait => command,
         }
     };
     report(facts).steps.iter().map(brief).collect()
@@ -111,7 +116,7 @@ fn steps(facts: &Facts) -> Vec<String> {
 
 /// Lines that begin with `replace` stand for the four steps that replace a broker.
 #[track_caller]
-fn assert_steps(facts: &Facts, expected: &[&str]) {
+fn assert_steps(facts: &ClusterInventory, expected: &[&str]) {
     let whole = |line: &&str| match line.strip_prefix("replace ") {
         Some(addr) => ["prepare", "stop", "start", "wait"].map(|it| format!("{it} {addr}")).into(),
         None => vec![(*line).to_owned()],
@@ -119,7 +124,7 @@ fn assert_steps(facts: &Facts, expected: &[&str]) {
     assert_eq!(steps(facts), Vec::from_iter(expected.iter().flat_map(whole)));
 }
 
-fn said(facts: &Facts, verdict: Verdict) -> String {
+fn said(facts: &ClusterInventory, verdict: Compatibility) -> String {
     let findings = report(facts).findings.into_iter().filter(|it| it.verdict == verdict);
     findings.map(|it| it.text + "\n").collect()
 }
@@ -131,7 +136,7 @@ fn a_file_with_all_defaults_of_rocketmq_starts_skua_and_gives_no_finding() {
         let role = skua_config::ServerRole::Broker;
         skua_config::Settings::load(role, &file, &[], &Default::default()).expect("accepted");
         let judged = set("a", &[(version, "")]).members[0].judge();
-        assert_eq!(format!("{judged:?}"), format!("{:?}", keys::Judgement::default()));
+        assert_eq!(format!("{judged:?}"), format!("{:?}", keys::ConfigCompatibility::default()));
     }
 }
 
@@ -261,11 +266,11 @@ fn keys_are_judged_as_by_a_start_and_no_secret_is_shown() {
     let keys = "deleteWhen=25\nmessageStorePlugIn=com.example.Own\nclusterTopicEnabled=1\n\
                 initAuthenticationUser={\"username\":\"admin\",\"password\":\"${hunter2}\"}";
     let facts = cluster([set("a", &[(V5, keys)])]);
-    let refusals = said(&facts, Verdict::WouldNotWork);
+    let refusals = said(&facts, Compatibility::WouldNotWork);
     for key in ["deleteWhen=25", "messageStorePlugIn", "initAuthenticationUser"] {
         assert!(refusals.contains(key), "{refusals}");
     }
-    assert!(said(&facts, Verdict::Differs).contains("clusterTopicEnabled"));
+    assert!(said(&facts, Compatibility::Differs).contains("clusterTopicEnabled"));
     let report = report(&facts);
     assert!(!report.works && report.steps.is_empty() && !report.text().contains("hunter2"));
 }
@@ -280,12 +285,12 @@ fn the_lists_of_acl_1_count_only_where_rocketmq_obeys_them() {
 #[test]
 fn other_versions_the_tiered_store_and_missing_answers_are_not_good() {
     let old = cluster([set("a", &[(Some((4, 7, 1)), "")])]);
-    assert!(said(&old, Verdict::WouldNotWork).contains("4.7.1") && steps(&old).is_empty());
+    assert!(said(&old, Compatibility::WouldNotWork).contains("4.7.1") && steps(&old).is_empty());
 
     let plug_in = "messageStorePlugIn=org.apache.rocketmq.tieredstore.TieredMessageStore";
     let mut tiered = cluster([set("a", &[(V5, plug_in)])]);
     tiered.sets[0].members[0].out_of_reach = vec!["messages in the tiered store"];
-    assert_eq!(said(&tiered, Verdict::WouldNotWork).lines().count(), 1);
+    assert_eq!(said(&tiered, Compatibility::WouldNotWork).lines().count(), 1);
     assert!(steps(&tiered)[2].starts_with("cluster drain a"));
 
     let mut silent = cluster([ReplicaSet { is_known: false, ..set("a", &[(V5, "")]) }]);
@@ -299,15 +304,17 @@ fn old_java_clients_are_named() {
     for (language, version) in [("JAVA", 355), ("JAVA", 513), ("GO", 317)] {
         facts.clients.insert((language.into(), version), ["id".to_owned()].into());
     }
-    assert!(said(&facts, Verdict::Differs).contains("JAVA V4_7_1 (1 client). Skua is not tested"));
-    assert!(said(&facts, Verdict::Moves).contains("JAVA V5_5_0 (1 client)"));
+    assert!(
+        said(&facts, Compatibility::Differs).contains("JAVA V4_7_1 (1 client). Skua is not tested")
+    );
+    assert!(said(&facts, Compatibility::Moves).contains("JAVA V5_5_0 (1 client)"));
 }
 
 #[test]
 fn pops_are_not_moved_into_a_log_that_refuses_them() {
     let cause = |own: &str, runtime: &str| {
         let config = keys(&format!("{}{own}", rewritten(V5)));
-        state::Config(&config).cannot_store_pops(state::Config(&keys(runtime)))
+        state::ServerProperties(&config).cannot_store_pops(state::ServerProperties(&keys(runtime)))
     };
     assert_eq!(cause("", "commitLogDiskRatio=0.85\npageCacheLockTimeMills=3"), None);
     for (own, runtime, part) in [

@@ -13,10 +13,10 @@ use skua_protocol::request::{
 use skua_protocol::{Command, ResponseCode, json};
 
 use super::facts::metadata;
-use super::state::Config;
+use super::state::ServerProperties;
 use crate::client::route::master_addr;
-use crate::client::{CALL_TIMEOUT, Cluster, NameServers, split_addresses};
-use crate::failure::{ACCOUNT_ADVICE, Failure, Role};
+use crate::client::{CALL_TIMEOUT, ClusterClient, NameServerArgs, split_addresses};
+use crate::failure::{ACCOUNT_ADVICE, AdminError, ServerRole};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A slave has caught up if it gets its master's newest record within this time.
@@ -25,12 +25,12 @@ const LAG_MAX: Duration = Duration::from_secs(1);
 const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct MigrateWaitArgs {
     /// The address of a broker, a name server or a controller, or a broker name
     #[arg(value_name = "ADDRESS|NAME")]
     target: String,
     #[command(flatten)]
-    namesrv: NameServers,
+    namesrv: NameServerArgs,
     /// The brokers that a name server or a controller must know, separated by `;` [default: those
     /// that any name server knows]
     #[arg(long, value_name = "ADDRS")]
@@ -43,7 +43,7 @@ pub struct Args {
     limit: u32,
 }
 
-pub fn run(args: &Args) -> ExitCode {
+pub fn run(args: &MigrateWaitArgs) -> ExitCode {
     match crate::block_on(wait(args)) {
         Ok(()) => {
             crate::say(&format!("{} is ready.\n", args.target));
@@ -53,8 +53,8 @@ pub fn run(args: &Args) -> ExitCode {
     }
 }
 
-async fn wait(args: &Args) -> Result<(), Failure> {
-    let (cluster, target) = (Cluster::new(args.namesrv.list(), CALL_TIMEOUT), &args.target);
+async fn wait(args: &MigrateWaitArgs) -> Result<(), AdminError> {
+    let (cluster, target) = (ClusterClient::new(args.namesrv.list(), CALL_TIMEOUT), &args.target);
     let (started, mut noted) = (Instant::now(), Instant::now());
     while let Err(failure) = check(&cluster, args).await {
         let mut cause = failure.plain();
@@ -63,7 +63,7 @@ async fn wait(args: &Args) -> Result<(), Failure> {
         }
         if started.elapsed().as_secs() >= args.limit.into() {
             let limit = args.limit;
-            return Err(Failure::other(format!(
+            return Err(AdminError::other(format!(
                 "{target} is not ready after {limit} s: {cause}. Do not go on with the next step. \
                  Read the server's log, and wait again or go back"
             )));
@@ -78,12 +78,12 @@ async fn wait(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), Failure> {
-    if holds { Ok(()) } else { Err(Failure::other(otherwise())) }
+fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), AdminError> {
+    if holds { Ok(()) } else { Err(AdminError::other(otherwise())) }
 }
 
 /// Fails with the reason why the server is not ready.
-async fn check(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
+async fn check(cluster: &ClusterClient, args: &MigrateWaitArgs) -> Result<(), AdminError> {
     let target = &args.target;
     if !target.contains(':') {
         for answer in cluster.every_namesrv(&GetBrokerClusterInfo {}).await? {
@@ -96,7 +96,7 @@ async fn check(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
     if !cluster.name_servers()?.contains(target) {
         match cluster.broker_config(target).await {
             Err(other) if other.is_code(ResponseCode::RequestCodeNotSupported) => {}
-            config => return broker(cluster, target, Config(&config?)).await,
+            config => return broker(cluster, target, ServerProperties(&config?)).await,
         }
         match metadata(cluster, target).await {
             Err(other) if other.is_code(ResponseCode::RequestCodeNotSupported) => {}
@@ -106,7 +106,7 @@ async fn check(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
     name_server(cluster, args).await
 }
 
-async fn info_at(cluster: &Cluster, addr: &str) -> Result<ClusterInfo, Failure> {
+async fn info_at(cluster: &ClusterClient, addr: &str) -> Result<ClusterInfo, AdminError> {
     cluster.namesrv_at(addr, &GetBrokerClusterInfo {}, Vec::new()).await?.json()
 }
 
@@ -115,12 +115,12 @@ fn addrs_in(info: &ClusterInfo) -> impl Iterator<Item = &String> {
 }
 
 /// The tables of the name servers that answer.
-async fn all_infos(cluster: &Cluster) -> Result<Vec<ClusterInfo>, Failure> {
+async fn all_infos(cluster: &ClusterClient) -> Result<Vec<ClusterInfo>, AdminError> {
     let asked = cluster.name_servers()?.iter().map(|addr| info_at(cluster, addr));
     Ok(crate::client::all(asked).await.into_iter().flatten().collect())
 }
 
-async fn name_server(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
+async fn name_server(cluster: &ClusterClient, args: &MigrateWaitArgs) -> Result<(), AdminError> {
     let (addr, info) = (&args.target, info_at(cluster, &args.target).await?);
     let wanted = match &args.brokers {
         Some(brokers) => split_addresses(brokers),
@@ -141,7 +141,7 @@ async fn name_server(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
     let listed = match cluster.namesrv_at(addr, &GetAllTopicListFromNameServer {}, Vec::new()).await
     {
         // With enableAllTopicList=false, the registrations must be enough.
-        Err(Failure::Refused { .. }) => return Ok(()),
+        Err(AdminError::Refused { .. }) => return Ok(()),
         answer => BTreeSet::from_iter(answer?.json::<TopicList>()?.topic_list),
     };
     for master in info.broker_addr_table.values().filter_map(master_addr) {
@@ -153,18 +153,18 @@ async fn name_server(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
 }
 
 async fn sync_state(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     controller: &str,
     names: &BTreeSet<&String>,
-) -> Result<Vec<ReplicasInfo>, Failure> {
+) -> Result<Vec<ReplicasInfo>, AdminError> {
     let leader = metadata(cluster, controller).await?.controller_leader_address;
-    let leader = leader.ok_or_else(|| Failure::other("the controllers have no leader"))?;
+    let leader = leader.ok_or_else(|| AdminError::other("the controllers have no leader"))?;
     let request = Command::request(&ControllerGetSyncStateData {}).with_body(json::to_vec(names));
-    let answer = cluster.call(&leader, request).await?.accepted(Role::Controller)?;
+    let answer = cluster.call(&leader, request).await?.accepted(ServerRole::Controller)?;
     Ok(answer.json::<BrokerReplicasInfo>()?.replicas_info_table.into_values().collect())
 }
 
-async fn controller(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
+async fn controller(cluster: &ClusterClient, args: &MigrateWaitArgs) -> Result<(), AdminError> {
     let infos = all_infos(cluster).await?;
     let names = infos.iter().flat_map(|info| info.broker_addr_table.keys()).collect();
     let sets = sync_state(cluster, &args.target, &names).await?;
@@ -182,7 +182,11 @@ async fn controller(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
     })
 }
 
-async fn broker(cluster: &Cluster, addr: &str, config: Config<'_>) -> Result<(), Failure> {
+async fn broker(
+    cluster: &ClusterClient,
+    addr: &str,
+    config: ServerProperties<'_>,
+) -> Result<(), AdminError> {
     let name = config.get("brokerName").unwrap_or_default().to_owned();
     let mut masters = BTreeSet::new();
     for answer in cluster.every_namesrv(&GetBrokerClusterInfo {}).await? {
@@ -194,7 +198,7 @@ async fn broker(cluster: &Cluster, addr: &str, config: Config<'_>) -> Result<(),
     }
     require(masters.len() == 1, || "the name servers name different masters".to_owned())?;
     let master = masters.pop_first().flatten();
-    let master = master.ok_or_else(|| Failure::other(format!("{name} has no master")))?;
+    let master = master.ok_or_else(|| AdminError::other(format!("{name} has no master")))?;
     if master == addr {
         return Ok(());
     }
@@ -210,7 +214,7 @@ async fn broker(cluster: &Cluster, addr: &str, config: Config<'_>) -> Result<(),
     if !config.is_on("enableControllerMode") || config.is_on("asyncLearner") {
         return Ok(());
     }
-    let mut answer = Err(Failure::other("it has no controllerAddr"));
+    let mut answer = Err(AdminError::other("it has no controllerAddr"));
     for controller in split_addresses(config.get("controllerAddr").unwrap_or_default()) {
         if answer.is_err() {
             answer = sync_state(cluster, &controller, &[&name].into()).await;
@@ -222,11 +226,11 @@ async fn broker(cluster: &Cluster, addr: &str, config: Config<'_>) -> Result<(),
 }
 
 /// Fails for a slave that does not follow its master.
-async fn log_end(cluster: &Cluster, addr: &str) -> Result<i64, Failure> {
+async fn log_end(cluster: &ClusterClient, addr: &str) -> Result<i64, AdminError> {
     let runtime = cluster.runtime(addr).await?;
     if let Some(cause) = runtime.get(names::NOT_FOLLOWING_KEY) {
-        return Err(Failure::other(format!("{addr} does not follow its master: {cause}")));
+        return Err(AdminError::other(format!("{addr} does not follow its master: {cause}")));
     }
-    let end = Config(&runtime).number("commitLogMaxOffset");
-    end.ok_or_else(|| Failure::other(format!("{addr} does not say where its log ends")))
+    let end = ServerProperties(&runtime).number("commitLogMaxOffset");
+    end.ok_or_else(|| AdminError::other(format!("{addr} does not say where its log ends")))
 }

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::failure::Failure;
+use crate::failure::AdminError;
 
 const SYSTEM_CONFIG_PATH: &str = "/etc/skua/mqadmin.conf";
 const KNOWN_KEYS_TEXT: &str = "namesrvAddr, timeoutSeconds or json";
@@ -14,7 +14,7 @@ const KNOWN_KEYS_TEXT: &str = "namesrvAddr, timeoutSeconds or json";
 const TIMEOUT_MAX: f64 = 3600.0;
 
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Defaults {
+pub(crate) struct MqadminDefaults {
     pub name_servers: Option<String>,
     pub timeout: Option<Duration>,
     pub json: bool,
@@ -51,12 +51,12 @@ pub(crate) fn seconds_or_why(text: &str) -> Result<Duration, String> {
     seconds(text).ok_or_else(|| "not a number of seconds above 0 and up to 3600".to_owned())
 }
 
-impl Defaults {
-    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+impl MqadminDefaults {
+    pub(crate) fn read(path: &Path) -> Result<Self, AdminError> {
         let shown = path.display().to_string();
         let text = std::fs::read_to_string(path)
-            .map_err(|cause| Failure::File { path: shown.clone(), cause })?;
-        Self::parse(&text).map_err(|(line, cause)| Failure::Setting { path: shown, line, cause })
+            .map_err(|cause| AdminError::File { path: shown.clone(), cause })?;
+        Self::parse(&text).map_err(|(line, cause)| AdminError::Setting { path: shown, line, cause })
     }
 
     /// An error has the number of the wrong line.
@@ -99,17 +99,17 @@ mod tests {
     #[test]
     fn every_key_is_read() {
         let text = "# ours\nnamesrvAddr = a:1;b:2\n\ntimeoutSeconds=0.5\njson=true\n";
-        let expected = Defaults {
+        let expected = MqadminDefaults {
             name_servers: Some("a:1;b:2".into()),
             timeout: Some(Duration::from_millis(500)),
             json: true,
         };
-        assert_eq!(Defaults::parse(text), Ok(expected));
+        assert_eq!(MqadminDefaults::parse(text), Ok(expected));
     }
 
     #[test]
     fn an_error_names_the_line() {
-        let wrong = |text: &str| Defaults::parse(text).unwrap_err();
+        let wrong = |text: &str| MqadminDefaults::parse(text).unwrap_err();
         assert_eq!(wrong("\nnamesrv=a").0, 2);
         assert!(wrong("namesrv=a").1.contains("namesrvAddr"));
         assert_eq!(wrong("namesrvAddr").1, "`namesrvAddr` is not key=value");

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::help;
 use crate::command::SubCommand;
 use crate::commands::COMMANDS;
-use crate::options::{SKUA_OPTIONS, Syntax};
+use crate::options::{CommandSyntax, SKUA_OPTIONS};
 
 const PAGE_INTRODUCTION: &str = "\
 # mqadmin
@@ -47,7 +47,7 @@ pub fn page() -> String {
     page.push_str(PAGE_MIDDLE_TEXT);
     for command in COMMANDS {
         let _ = writeln!(page, "## {}\n\n{}\n", command.name, command.about);
-        let usage = help::usage(command.name, &Syntax::new(command.options));
+        let usage = help::usage(command.name, &CommandSyntax::new(command.options));
         let example = format!("mqadmin {} {}", command.name, command.example);
         let _ = writeln!(page, "```\n{usage}```\n\nExample: `{}`\n", example.trim_end());
         if command.answer.is_empty() {

@@ -1,7 +1,7 @@
 //! The usage text in the layout of commons-cli's `HelpFormatter`, 110 columns wide.
 
 use crate::command::SubCommand;
-use crate::options::{Opt, SKUA_OPTIONS, Syntax};
+use crate::options::{CliOption, CommandSyntax, SKUA_OPTIONS};
 
 const HELP_WIDTH: usize = 110;
 const LEFT_PAD: usize = 1;
@@ -9,7 +9,7 @@ const DESCRIPTION_PAD: usize = 3;
 
 /// The text of `-h`: Java's usage, the options that only Skua has, and an example.
 pub(crate) fn full(command: &SubCommand) -> String {
-    let mut text = usage(command.name, &Syntax::new(command.options));
+    let mut text = usage(command.name, &CommandSyntax::new(command.options));
     text.push_str("beyond RocketMQ's:\n");
     let widest = SKUA_OPTIONS.iter().map(|opt| names(opt).len()).max().unwrap_or(0);
     for opt in &SKUA_OPTIONS {
@@ -22,10 +22,10 @@ pub(crate) fn full(command: &SubCommand) -> String {
 }
 
 /// The `usage:` line and one line for each option.
-pub(crate) fn usage(command: &str, syntax: &Syntax) -> String {
+pub(crate) fn usage(command: &str, syntax: &CommandSyntax) -> String {
     let options = syntax.documented();
     let mut line = format!("usage: mqadmin {command} ");
-    let mut groups: Vec<*const Opt> = Vec::new();
+    let mut groups: Vec<*const CliOption> = Vec::new();
     let count = options.len();
     for (index, (opt, group, required)) in options.iter().enumerate() {
         match group {
@@ -33,7 +33,7 @@ pub(crate) fn usage(command: &str, syntax: &Syntax) -> String {
             // A group is printed at its first member; each other member leaves a blank.
             Some(members) if !groups.contains(&members.as_ptr()) => {
                 groups.push(members.as_ptr());
-                let mut members: Vec<&Opt> = members.iter().collect();
+                let mut members: Vec<&CliOption> = members.iter().collect();
                 members.sort_by_key(|opt| opt.key().to_lowercase());
                 let forms: Vec<String> = members.into_iter().map(form).collect();
                 line.push_str(&bracketed(&forms.join(" | "), *required));
@@ -60,13 +60,13 @@ fn bracketed(text: &str, required: bool) -> String {
     if required { text.to_owned() } else { format!("[{text}]") }
 }
 
-fn form(opt: &Opt) -> String {
+fn form(opt: &CliOption) -> String {
     let name =
         if opt.short.is_empty() { format!("--{}", opt.long) } else { format!("-{}", opt.short) };
     if opt.takes_value { format!("{name} <arg>") } else { name }
 }
 
-fn names(opt: &Opt) -> String {
+fn names(opt: &CliOption) -> String {
     let mut text = " ".repeat(LEFT_PAD);
     match opt.short {
         "" => text.push_str(&format!("   --{}", opt.long)),

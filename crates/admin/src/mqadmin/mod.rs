@@ -13,17 +13,17 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use defaults::Defaults;
+use defaults::MqadminDefaults;
 
-use crate::client::{CALL_TIMEOUT, Cluster, LOCAL_NAMESRV_ADDR, split_addresses};
-use crate::command::{Context, SubCommand};
+use crate::client::{CALL_TIMEOUT, ClusterClient, LOCAL_NAMESRV_ADDR, split_addresses};
+use crate::command::{CommandContext, SubCommand};
 use crate::commands::COMMANDS;
-use crate::failure::Failure;
-use crate::options::{Given, Syntax};
-use crate::terminal::Harmless;
+use crate::failure::AdminError;
+use crate::options::{CommandSyntax, ParsedOptions};
+use crate::terminal::EscapingWriter;
 
 /// The environment and the output of a call of mqadmin. Tests pass their own values.
-pub struct Surroundings<'a> {
+pub struct ProcessEnvironment<'a> {
     /// The name servers of the context, or the value of `NAMESRV_ADDR`.
     pub name_servers: Option<String>,
     /// The file with default options, if there is one.
@@ -37,18 +37,23 @@ pub fn main(args: Vec<String>, name_servers: Option<String>) -> ExitCode {
     let (out, err) = (std::io::stdout().lock(), std::io::stderr().lock());
     // Programs that read the answer get the names as they are.
     let mut out: Box<dyn Write> =
-        if out.is_terminal() { Box::new(Harmless(out)) } else { Box::new(out) };
-    let mut err = Harmless(err);
+        if out.is_terminal() { Box::new(EscapingWriter(out)) } else { Box::new(out) };
+    let mut err = EscapingWriter(err);
     let status = run(
         &args,
-        Surroundings { name_servers, defaults: defaults::path(), out: &mut *out, err: &mut err },
+        ProcessEnvironment {
+            name_servers,
+            defaults: defaults::path(),
+            out: &mut *out,
+            err: &mut err,
+        },
     );
     ExitCode::from(status)
 }
 
 /// As [`main`], but with `surroundings` in place of those of the process. Returns the exit status.
-pub fn run(args: &[String], surroundings: Surroundings<'_>) -> u8 {
-    let Surroundings { name_servers, defaults, out, err } = surroundings;
+pub fn run(args: &[String], surroundings: ProcessEnvironment<'_>) -> u8 {
+    let ProcessEnvironment { name_servers, defaults, out, err } = surroundings;
     // Errors of these outputs are ignored, because there is no other place to report them.
     let name = match args {
         [] => {
@@ -71,7 +76,7 @@ pub fn run(args: &[String], surroundings: Surroundings<'_>) -> u8 {
         [name, ..] => name,
     };
     let Some(command) = find(name) else { return unknown(name, err) };
-    let syntax = Syntax::new(command.options);
+    let syntax = CommandSyntax::new(command.options);
     let given = match syntax.parse(&args[1..]) {
         Ok(given) => given,
         Err(wrong) => {
@@ -92,24 +97,25 @@ pub fn run(args: &[String], surroundings: Surroundings<'_>) -> u8 {
         }
     };
     let result = crate::block_on(async {
-        let mut cluster = Cluster::new(split_addresses(&settings.name_servers), settings.timeout);
+        let mut cluster =
+            ClusterClient::new(split_addresses(&settings.name_servers), settings.timeout);
         if given.has("dry-run") {
             cluster.rehearse();
         }
-        let context = Context::new(given, settings.json, cluster, out, err);
+        let context = CommandContext::new(given, settings.json, cluster, out, err);
         let done = (command.run)(&context).await.and_then(|()| context.finish());
         let rehearsed = context.cluster.rehearsal().is_some_and(|rehearsal| !rehearsal.is_empty());
         context.print_rehearsal()?;
         match done {
             // A request that was not sent has no answer to read.
-            Err(Failure::Unreadable { .. }) if rehearsed => Ok(()),
+            Err(AdminError::Unreadable { .. }) if rehearsed => Ok(()),
             done => done.inspect(|()| context.warn_of_unread()),
         }
     });
     match result {
         Ok(()) => 0,
         // The reader has closed the pipe, as `head` does.
-        Err(Failure::Output(cause)) if cause.kind() == std::io::ErrorKind::BrokenPipe => 0,
+        Err(AdminError::Output(cause)) if cause.kind() == std::io::ErrorKind::BrokenPipe => 0,
         Err(failure) => {
             let _ = out.flush();
             let _ = writeln!(err, "mqadmin {}: {failure}", command.name);
@@ -118,42 +124,42 @@ pub fn run(args: &[String], surroundings: Surroundings<'_>) -> u8 {
     }
 }
 
-fn parse(args: &[String]) -> Result<(&'static SubCommand, Given), Failure> {
-    let (name, args) = args.split_first().ok_or_else(|| Failure::other("no command"))?;
-    let command = find(name).ok_or_else(|| Failure::other(format!("no command {name}")))?;
-    Ok((command, Syntax::new(command.options).parse(args)?))
+fn parse(args: &[String]) -> Result<(&'static SubCommand, ParsedOptions), AdminError> {
+    let (name, args) = args.split_first().ok_or_else(|| AdminError::other("no command"))?;
+    let command = find(name).ok_or_else(|| AdminError::other(format!("no command {name}")))?;
+    Ok((command, CommandSyntax::new(command.options).parse(args)?))
 }
 
 /// Reads a command line without running it.
-pub fn check(args: &[String]) -> Result<(), Failure> {
+pub fn check(args: &[String]) -> Result<(), AdminError> {
     parse(args).map(drop)
 }
 
 /// Runs one command on `cluster` and returns its answers as JSON. Nothing is printed.
-pub fn answer(args: &[&str], cluster: Cluster) -> Result<Vec<serde_json::Value>, Failure> {
+pub fn answer(args: &[&str], cluster: ClusterClient) -> Result<Vec<serde_json::Value>, AdminError> {
     let (command, given) = parse(&Vec::from_iter(args.iter().map(|arg| (*arg).to_owned())))?;
     let name = command.name;
     let (mut out, mut err) = (Vec::new(), Vec::new());
     crate::block_on(async {
-        let context = Context::new(given, true, cluster, &mut out, &mut err);
+        let context = CommandContext::new(given, true, cluster, &mut out, &mut err);
         (command.run)(&context).await.and_then(|()| context.finish())
     })
     .map_err(|failure| match String::from_utf8_lossy(&err).lines().next() {
         // The first complaint says more than the number of failed parts.
-        Some(first) if matches!(failure, Failure::Other(_)) => Failure::other(first),
+        Some(first) if matches!(failure, AdminError::Other(_)) => AdminError::other(first),
         _ => failure,
     })?;
     String::from_utf8_lossy(&out)
         .lines()
         .map(|line| {
             serde_json::from_str(line)
-                .map_err(|cause| Failure::other(format!("{name} answered no JSON: {cause}")))
+                .map_err(|cause| AdminError::other(format!("{name} answered no JSON: {cause}")))
         })
         .collect()
 }
 
 /// The settings of one run.
-struct Settings {
+struct MqadminSettings {
     name_servers: String,
     timeout: Duration,
     json: bool,
@@ -161,22 +167,22 @@ struct Settings {
 
 /// The command line overrides `NAMESRV_ADDR`, which overrides the file with default options.
 fn settings(
-    given: &Given,
+    given: &ParsedOptions,
     name_servers: Option<String>,
     file: Option<PathBuf>,
-) -> Result<Settings, Failure> {
+) -> Result<MqadminSettings, AdminError> {
     let defaults = match file {
-        Some(path) => Defaults::read(&path)?,
-        None => Defaults::default(),
+        Some(path) => MqadminDefaults::read(&path)?,
+        None => MqadminDefaults::default(),
     };
     let timeout = match given.get("timeout") {
         Some(text) => defaults::seconds(text).ok_or_else(|| {
-            Failure::bad_value("-timeout", text, "a number of seconds above 0 and up to 3600")
+            AdminError::bad_value("-timeout", text, "a number of seconds above 0 and up to 3600")
         })?,
         None => defaults.timeout.unwrap_or(CALL_TIMEOUT),
     };
     let list = given.get("n").map(str::to_owned);
-    Ok(Settings {
+    Ok(MqadminSettings {
         name_servers: list
             .or(name_servers)
             .or(defaults.name_servers)
@@ -193,7 +199,7 @@ fn find(name: &str) -> Option<&'static SubCommand> {
 /// The value of `-n` in a command line.
 pub fn given_name_servers(args: &[String]) -> Option<String> {
     let (name, args) = args.split_first()?;
-    Some(Syntax::new(find(name)?.options).parse(args).ok()?.get("n")?.to_owned())
+    Some(CommandSyntax::new(find(name)?.options).parse(args).ok()?.get("n")?.to_owned())
 }
 
 fn unknown(name: &str, err: &mut dyn Write) -> u8 {

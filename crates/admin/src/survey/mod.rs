@@ -1,7 +1,7 @@
-//! The one survey of a cluster. It asks the servers and makes a [`Snapshot`], which the doctor, the
+//! The one survey of a cluster. It asks the servers and makes a [`ClusterSnapshot`], which the doctor, the
 //! console, the lists and the support bundle read.
 //!
-//! A failed request never stops a survey. It leaves its fact unknown, and adds a [`Gap`].
+//! A failed request never stops a survey. It leaves its fact unknown, and adds a [`FailedQuery`].
 
 mod servers;
 mod snapshot;
@@ -16,28 +16,28 @@ use skua_protocol::Millis;
 use skua_protocol::body::{BrokerData, LossCause, LostBroker};
 use skua_protocol::names::{self, SystemTopics};
 
-use crate::client::{self, Cluster};
-use crate::failure::Failure;
+use crate::client::{self, ClusterClient};
+use crate::failure::AdminError;
 use crate::time;
 pub use servers::http_get;
 pub(crate) use servers::{http_addr, wall_clock};
 pub(crate) use snapshot::*;
-use visit::{Memory, Visit};
+use visit::{BrokerQuery, QueryCache};
 
 /// A broker that RocketMQ's name servers have dropped counts as lost for this time.
 const LOST_BROKER_TTL_MS: i64 = 3_600_000;
 
 /// The part of a cluster that a survey asks for.
 #[derive(Clone, Copy)]
-pub(crate) enum Scope<'a> {
+pub(crate) enum SnapshotScope<'a> {
     /// All servers, topics and groups.
     Cluster,
     /// The same, but without the offsets of topics if each topic would need its own request.
     Findings,
     /// All name servers, brokers and controllers.
     Servers,
-    Topics(&'a Filter),
-    Groups(&'a Filter),
+    Topics(&'a NameFilter),
+    Groups(&'a NameFilter),
     /// A topic with its queues, and the groups that read it.
     Topic(&'a str),
     /// A group with its queues and its dead letters.
@@ -46,7 +46,7 @@ pub(crate) enum Scope<'a> {
 
 /// The names that a list shows.
 #[derive(Debug, Default, clap::Args)]
-pub struct Filter {
+pub struct NameFilter {
     /// Only names that contain this text
     search: Option<String>,
     /// Also show those that brokers create for themselves
@@ -54,7 +54,7 @@ pub struct Filter {
     all: bool,
 }
 
-impl Filter {
+impl NameFilter {
     pub(crate) fn shows(&self, name: &str, is_system: bool) -> bool {
         (self.all || !is_system) && is_found(name, self.search.as_deref())
     }
@@ -67,27 +67,30 @@ pub(crate) fn is_found(name: &str, search: Option<&str>) -> bool {
 
 /// Takes snapshots. A tool that watches a cluster keeps its survey, so that it asks less.
 #[derive(Default)]
-pub(crate) struct Survey {
-    memory: Memory,
-    compared: subscriptions::Compared,
+pub(crate) struct SnapshotCollector {
+    memory: QueryCache,
+    compared: subscriptions::ComparisonCache,
     /// The brokers that were registered, by address, each with the time when it was last seen.
     seen: BTreeMap<String, (BrokerKey, Millis)>,
 }
 
-impl Survey {
+impl SnapshotCollector {
     /// Fails only for a scope with topics or groups alone, if their brokers cannot be found.
     pub(crate) async fn take(
         &mut self,
-        cluster: &Cluster,
-        scope: Scope<'_>,
-    ) -> Result<Snapshot, Failure> {
+        cluster: &ClusterClient,
+        scope: SnapshotScope<'_>,
+    ) -> Result<ClusterSnapshot, AdminError> {
         let addrs = cluster.name_servers()?;
-        let mut snapshot =
-            Snapshot { time: time::now(), namesrv: addrs.join(";"), ..Snapshot::default() };
+        let mut snapshot = ClusterSnapshot {
+            time: time::now(),
+            namesrv: addrs.join(";"),
+            ..ClusterSnapshot::default()
+        };
         self.memory.expire();
         let memory = &self.memory;
         let (registered, displaced) = match scope {
-            Scope::Cluster | Scope::Findings | Scope::Servers => {
+            SnapshotScope::Cluster | SnapshotScope::Findings | SnapshotScope::Servers => {
                 let asked = addrs.iter().map(|addr| servers::name_server(cluster, memory, addr));
                 snapshot.name_servers = client::all(asked).await;
                 let registered = registries(&snapshot).flat_map(|it| it.brokers.clone()).collect();
@@ -96,12 +99,15 @@ impl Survey {
                 let displaced = &displaced - &registered;
                 (registered, displaced)
             }
-            Scope::Topic(topic) => (first_of(cluster.route(topic).await?.broker_datas)?, [].into()),
+            SnapshotScope::Topic(topic) => {
+                (first_of(cluster.route(topic).await?.broker_datas)?, [].into())
+            }
             _ => (first_of(cluster.info().await?.broker_addr_table.into_values())?, [].into()),
         };
-        let visit = |(key, addr): &(BrokerKey, String)| Visit::new(cluster, memory, key, addr);
+        let visit =
+            |(key, addr): &(BrokerKey, String)| BrokerQuery::new(cluster, memory, key, addr);
         let states: Vec<_> = match scope {
-            Scope::Topics(_) | Scope::Groups(_) => Vec::new(),
+            SnapshotScope::Topics(_) | SnapshotScope::Groups(_) => Vec::new(),
             _ => registered.iter().chain(&displaced).map(visit).collect(),
         };
         // The master has the lowest id. A slave answers for a name without a master.
@@ -128,17 +134,17 @@ impl Survey {
                 group.parts.push(part);
             }
         }
-        if matches!(scope, Scope::Group(_) | Scope::Groups(_)) {
+        if matches!(scope, SnapshotScope::Group(_) | SnapshotScope::Groups(_)) {
             unread::add_topics(&tables, &mut snapshot).await;
         }
         let asked = states.into_iter().take(registered.len()).chain(tables);
-        snapshot.gaps = asked.flat_map(Visit::into_gaps).collect();
+        snapshot.gaps = asked.flat_map(BrokerQuery::into_gaps).collect();
         unread::fill(&mut snapshot);
         if is_whole {
             snapshot.controllers = servers::controllers(cluster, &snapshot).await;
             snapshot.lost = self.lost(&snapshot);
         }
-        if !matches!(scope, Scope::Groups(_)) {
+        if !matches!(scope, SnapshotScope::Groups(_)) {
             self.compared.fill(cluster, &mut snapshot).await;
         }
         Ok(snapshot)
@@ -146,9 +152,9 @@ impl Survey {
 
     /// Skua's name servers list the brokers that they have lost. RocketMQ's forget them, so a survey
     /// remembers them as long as it runs.
-    fn lost(&mut self, snapshot: &Snapshot) -> Vec<LostBroker> {
+    fn lost(&mut self, snapshot: &ClusterSnapshot) -> Vec<LostBroker> {
         let now = snapshot.time;
-        for Broker { key, addr, .. } in &snapshot.brokers {
+        for BrokerSnapshot { key, addr, .. } in &snapshot.brokers {
             // A broker with a new address replaces the broker that had its id, or else a former master.
             if !self.seen.contains_key(addr) {
                 let is_gone = |addr: &String| snapshot.brokers.iter().all(|it| it.addr != *addr);
@@ -183,7 +189,7 @@ impl Survey {
             }));
         }
         // A broker that has stopped in order is not missed if another one has its id.
-        let replaces = |broker: &Broker, lost: &LostBroker| {
+        let replaces = |broker: &BrokerSnapshot, lost: &LostBroker| {
             let has_id = broker.key.name == lost.broker_name && broker.key.id == lost.broker_id;
             broker.addr == lost.address || (has_id && lost.cause == LossCause::Stopped)
         };
@@ -194,40 +200,44 @@ impl Survey {
     }
 }
 
-fn registries(snapshot: &Snapshot) -> impl Iterator<Item = &Registry> {
+fn registries(snapshot: &ClusterSnapshot) -> impl Iterator<Item = &BrokerRegistry> {
     snapshot.name_servers.iter().filter_map(|server| server.registry.as_ref().ok())
 }
 
 /// The broker with the lowest id of each name.
 fn first_of(
     brokers: impl IntoIterator<Item = BrokerData>,
-) -> Result<BTreeSet<(BrokerKey, String)>, Failure> {
+) -> Result<BTreeSet<(BrokerKey, String)>, AdminError> {
     let first = |mut data: BrokerData| {
         let (id, addr) = data.broker_addrs.pop_first()?;
         Some((BrokerKey { cluster: data.cluster, name: data.broker_name, id }, addr))
     };
     let all: BTreeSet<_> = brokers.into_iter().filter_map(first).collect();
-    if all.is_empty() { Err(Failure::no_broker()) } else { Ok(all) }
+    if all.is_empty() { Err(AdminError::no_broker()) } else { Ok(all) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn with(members: &[(i64, &str)], lost: Option<Vec<LostBroker>>) -> Snapshot {
-        let broker = |&(id, addr): &(i64, &str)| Broker {
+    fn with(members: &[(i64, &str)], lost: Option<Vec<LostBroker>>) -> ClusterSnapshot {
+        let broker = |&(id, addr): &(i64, &str)| BrokerSnapshot {
             key: BrokerKey { name: "a".into(), id, ..BrokerKey::default() },
             addr: addr.into(),
-            answer: Ok(Answer::default()),
+            answer: Ok(BrokerState::default()),
         };
-        let registry = Ok(Registry { lost, ..Registry::default() });
+        let registry = Ok(BrokerRegistry { lost, ..BrokerRegistry::default() });
         let name_servers = vec![NameServer { addr: "n:1".into(), registry }];
-        Snapshot { name_servers, brokers: members.iter().map(broker).collect(), ..<_>::default() }
+        ClusterSnapshot {
+            name_servers,
+            brokers: members.iter().map(broker).collect(),
+            ..<_>::default()
+        }
     }
 
     #[test]
     fn a_replaced_broker_is_not_lost() {
-        let mut survey = Survey::default();
+        let mut survey = SnapshotCollector::default();
         let mut lost = |members: &[(i64, &str)], told| survey.lost(&with(members, told)).len();
         assert_eq!(lost(&[(0, "old"), (2, "other")], None), 0);
         assert_eq!(lost(&[(0, "other")], None), 1);

@@ -17,11 +17,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::snapshot::{
-    Answer, Broker, BrokerKey, Check, Clock, Controllers, NameServer, NoAnswer, Registry, Snapshot,
+    BrokerKey, BrokerQueryError, BrokerRegistry, BrokerSnapshot, BrokerState, ClockSkew,
+    ClusterSnapshot, Controllers, NameServer, QueryKind,
 };
-use super::visit::{Memory, Visit};
-use crate::client::{self, Cluster};
-use crate::failure::{Failure, Role};
+use super::visit::{BrokerQuery, QueryCache};
+use crate::client::{self, ClusterClient};
+use crate::failure::{AdminError, ServerRole};
 use crate::time;
 
 /// Shortest time between two measurements of the end of a log.
@@ -30,22 +31,30 @@ const GROWTH_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const METRICS_PAGE_LEN_MAX: u64 = 8 * 1024 * 1024;
 /// The HTTP port is by default `listenPort` plus this.
 const HTTP_PORT_OFFSET: u16 = 3;
-/// The field of request 106 that asks a name server for [`Registry::displaced`], and of its answer.
+/// The field of request 106 that asks a name server for [`BrokerRegistry::displaced`], and of its answer.
 const DISPLACED_BROKERS_FIELD: &str = "displacedBrokers";
 /// The metrics that the rules read.
 const SCRAPED_METRICS: [&str; 3] = ["process_open_fds", "process_max_fds", "skua_raft_voters"];
 
-pub(crate) async fn name_server(cluster: &Cluster, memory: &Memory, addr: &str) -> NameServer {
+pub(crate) async fn name_server(
+    cluster: &ClusterClient,
+    memory: &QueryCache,
+    addr: &str,
+) -> NameServer {
     let registry = registry(cluster, memory, addr).await.map_err(|failure| failure.plain());
     NameServer { addr: addr.to_owned(), registry }
 }
 
-async fn registry(cluster: &Cluster, memory: &Memory, addr: &str) -> Result<Registry, Failure> {
+async fn registry(
+    cluster: &ClusterClient,
+    memory: &QueryCache,
+    addr: &str,
+) -> Result<BrokerRegistry, AdminError> {
     let mut request = Command::request(&GetBrokerClusterInfo {});
     request.fields.push(DISPLACED_BROKERS_FIELD, "true");
-    let answer = cluster.call(addr, request).await?.accepted(Role::NameServer)?;
+    let answer = cluster.call(addr, request).await?.accepted(ServerRole::NameServer)?;
     let info: ClusterInfo = answer.json()?;
-    let mut registry = Registry::default();
+    let mut registry = BrokerRegistry::default();
     for (cluster, names) in &info.cluster_addr_table {
         for broker in names.iter().filter_map(|name| info.broker_addr_table.get(name)) {
             for (&id, addr) in &broker.broker_addrs {
@@ -61,7 +70,8 @@ async fn registry(cluster: &Cluster, memory: &Memory, addr: &str) -> Result<Regi
     for (cluster, name, id, addr) in listed {
         registry.displaced.insert((BrokerKey { cluster, name, id }, addr));
     }
-    let (visit, before) = (Visit::new(cluster, memory, &BrokerKey::default(), addr), time::now());
+    let (visit, before) =
+        (BrokerQuery::new(cluster, memory, &BrokerKey::default(), addr), time::now());
     if let Ok(known) = visit.json::<KnownBrokers>("", &GetKnownBrokers {}).await {
         (registry.clock, registry.closed) = (Some(clock(known.time, before)), known.closed);
         (registry.lost, registry.certificate_end) = (Some(known.lost), known.certificate_end);
@@ -73,9 +83,9 @@ async fn registry(cluster: &Cluster, memory: &Memory, addr: &str) -> Result<Regi
 }
 
 /// Compares a time that a server has read between `before` and now.
-fn clock(told: i64, before: Millis) -> Clock {
+fn clock(told: i64, before: Millis) -> ClockSkew {
     let error_ms = time::now().since(before) / 2;
-    Clock { ahead_ms: told.saturating_sub(before.plus(error_ms).0), error_ms }
+    ClockSkew { ahead_ms: told.saturating_sub(before.plus(error_ms).0), error_ms }
 }
 
 /// A broker's wall clock. RocketMQ's brokers tell only their start and their running time, such as
@@ -93,41 +103,42 @@ pub(crate) fn wall_clock(runtime: &BTreeMap<String, String>) -> Option<i64> {
 }
 
 /// The state of a broker. Unless `is_whole`, the answer has only its counters and settings.
-pub(crate) async fn broker(visit: &Visit<'_>, is_whole: bool) -> Broker {
+pub(crate) async fn broker(visit: &BrokerQuery<'_>, is_whole: bool) -> BrokerSnapshot {
     let (key, addr) = (visit.source.key.clone(), visit.source.addr.clone());
     let before = time::now();
     // A broker that does not answer this request counts as unreachable.
     let runtime = match visit.cluster.runtime(&addr).await {
         Ok(runtime) => runtime,
         Err(failure) => {
-            let answer = Err(NoAnswer { cause: failure.plain(), is_denied: failure.is_denied() });
-            return Broker { key, addr, answer };
+            let answer =
+                Err(BrokerQueryError { cause: failure.plain(), is_denied: failure.is_denied() });
+            return BrokerSnapshot { key, addr, answer };
         }
     };
     let asked_at = before.plus(time::now().since(before) / 2);
     let clock = wall_clock(&runtime).map(|told| clock(told, before));
     let not_ready = runtime.get(names::NOT_READY_KEY).and_then(|it| serde_json::from_str(it).ok());
     let not_ready = not_ready.unwrap_or_default();
-    let mut answer = Answer { asked_at, clock, runtime, not_ready, ..Answer::default() };
-    let config = visit.or_gap(Check::Settings, visit.call("", &GetBrokerConfig {}).await);
+    let mut answer = BrokerState { asked_at, clock, runtime, not_ready, ..BrokerState::default() };
+    let config = visit.or_gap(QueryKind::Settings, visit.call("", &GetBrokerConfig {}).await);
     answer.config = config.map(|config| config.properties()).unwrap_or_default();
     if is_whole {
         complete(visit, &mut answer).await;
     }
-    Broker { key, addr, answer: Ok(answer) }
+    BrokerSnapshot { key, addr, answer: Ok(answer) }
 }
 
-async fn complete(visit: &Visit<'_>, answer: &mut Answer) {
+async fn complete(visit: &BrokerQuery<'_>, answer: &mut BrokerState) {
     let measured = Instant::now();
     answer.ha = match visit.json("", &GetBrokerHaStatus {}).await {
         // RocketMQ 4 lacks the request, and RocketMQ's Raft members fail at it.
         Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => None,
         ha if answer.elects() => ha.ok(),
-        ha => visit.or_gap(Check::Replication, ha),
+        ha => visit.or_gap(QueryKind::Replication, ha),
     };
     if answer.is_skua() && answer.elects() {
         let status = RaftControl { action: "status".into(), id: None, address: None };
-        answer.raft = visit.or_gap(Check::Members, visit.json("", &status).await);
+        answer.raft = visit.or_gap(QueryKind::Members, visit.json("", &status).await);
     }
     // RocketMQ's brokers do not tell this setting.
     if answer.setting("authenticationEnabled") != Some("false") {
@@ -137,8 +148,8 @@ async fn complete(visit: &Visit<'_>, answer: &mut Answer) {
         let get = |path| http_get(&http, path, visit.cluster.timeout());
         let (page, ready) = tokio::join!(get("/metrics"), get("/ready"));
         let [page, ready] = [page, ready].map(|body| {
-            let silent = || Failure::other(format!("{http} does not answer"));
-            visit.or_gap(Check::Http, body.ok_or_else(silent))
+            let silent = || AdminError::other(format!("{http} does not answer"));
+            visit.or_gap(QueryKind::Http, body.ok_or_else(silent))
         });
         answer.metrics = page.as_deref().map(metrics).unwrap_or_default();
         if answer.not_ready.is_empty() {
@@ -151,7 +162,7 @@ async fn complete(visit: &Visit<'_>, answer: &mut Answer) {
 }
 
 /// The growth of a log since the last survey. The first survey measures twice.
-async fn growth(visit: &Visit<'_>, at: Instant, end: Option<f64>) -> Option<f64> {
+async fn growth(visit: &BrokerQuery<'_>, at: Instant, end: Option<f64>) -> Option<f64> {
     let (addr, now) = (&visit.source.addr, (at, end?));
     let last = visit.memory.log_ends.borrow_mut().insert(addr.clone(), now);
     let (first, second) = match last {
@@ -165,17 +176,17 @@ async fn growth(visit: &Visit<'_>, at: Instant, end: Option<f64>) -> Option<f64>
     Some((second.1 - first.1) / (second.0 - first.0).max(GROWTH_SAMPLE_INTERVAL).as_secs_f64())
 }
 
-async fn access(visit: &Visit<'_>) -> Option<BTreeSet<String>> {
+async fn access(visit: &BrokerQuery<'_>) -> Option<BTreeSet<String>> {
     let users = match visit.call("", &AuthListUser { filter: None }).await {
         // RocketMQ's brokers without access control refuse the request.
         Err(failure) if !failure.is_denied() => return None,
-        users => visit.or_gap(Check::Users, users)?,
+        users => visit.or_gap(QueryKind::Users, users)?,
     };
     let users: Vec<UserInfo> = users.json().ok()?;
     let request = AuthListAcl { subject_filter: None, resource_filter: None };
     // The body is empty if there are no rules.
     let rules: Vec<AclInfo> =
-        visit.or_gap(Check::Users, visit.call("", &request).await)?.json().unwrap_or_default();
+        visit.or_gap(QueryKind::Users, visit.call("", &request).await)?.json().unwrap_or_default();
     let users = users.into_iter().filter_map(|user| Some(format!("User:{}", user.username?)));
     let rules = rules.into_iter().flat_map(|rules| {
         let subject = rules.subject.unwrap_or_default();
@@ -201,7 +212,10 @@ fn rule(subject: &str, mut entry: PolicyEntryInfo) -> String {
 }
 
 /// The controllers of all brokers that have some.
-pub(crate) async fn controllers(cluster: &Cluster, snapshot: &Snapshot) -> Vec<Controllers> {
+pub(crate) async fn controllers(
+    cluster: &ClusterClient,
+    snapshot: &ClusterSnapshot,
+) -> Vec<Controllers> {
     let mut managed = BTreeMap::<String, BTreeSet<String>>::new();
     for (broker, answer) in snapshot.answers().filter(|(_, answer)| answer.has_controller()) {
         let listed = answer.setting("controllerAddr").unwrap_or_default();
@@ -212,17 +226,17 @@ pub(crate) async fn controllers(cluster: &Cluster, snapshot: &Snapshot) -> Vec<C
 }
 
 async fn controller_group(
-    cluster: &Cluster,
-    snapshot: &Snapshot,
+    cluster: &ClusterClient,
+    snapshot: &ClusterSnapshot,
     listed: String,
     broker_names: BTreeSet<String>,
 ) -> Controllers {
     async fn ask(
-        cluster: &Cluster,
+        cluster: &ClusterClient,
         addr: &str,
         request: Command,
-    ) -> Result<client::Answer, Failure> {
-        cluster.call(addr, request).await?.accepted(Role::Controller)
+    ) -> Result<client::ServerResponse, AdminError> {
+        cluster.call(addr, request).await?.accepted(ServerRole::Controller)
     }
     let has_users = snapshot.answers().any(|(broker, answer)| {
         let checks = !answer.is_skua() || answer.is_set("authenticationEnabled", "true");
@@ -262,7 +276,7 @@ async fn controller_group(
 }
 
 /// The address of a Skua broker's metrics.
-pub(crate) fn http_addr(addr: &str, answer: &Answer) -> Option<String> {
+pub(crate) fn http_addr(addr: &str, answer: &BrokerState) -> Option<String> {
     let (host, listens) = addr.rsplit_once(':')?;
     let port = match answer.setting("httpPort")?.parse::<i32>().ok()? {
         -1 => return None,
@@ -327,9 +341,9 @@ mod tests {
 
     #[test]
     fn the_http_port_is_three_above_unless_it_is_given() {
-        let with = |port: &str| Answer {
+        let with = |port: &str| BrokerState {
             config: BTreeMap::from([("httpPort".to_owned(), port.to_owned())]),
-            ..Answer::default()
+            ..BrokerState::default()
         };
         assert_eq!(http_addr("h:10911", &with("0")).as_deref(), Some("h:10914"));
         assert_eq!(http_addr("h:10911", &with("8080")).as_deref(), Some("h:8080"));
@@ -339,7 +353,7 @@ mod tests {
             exporter.config.insert(key.into(), value.into());
         }
         assert_eq!(http_addr("h:10911", &exporter).as_deref(), Some("h:5557"));
-        assert_eq!(http_addr("h:10911", &Answer::default()), None);
+        assert_eq!(http_addr("h:10911", &BrokerState::default()), None);
     }
 
     #[test]

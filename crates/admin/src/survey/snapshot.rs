@@ -14,30 +14,30 @@ use skua_protocol::body::{
 use skua_protocol::names::{self, MASTER_ID};
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Snapshot {
+pub(crate) struct ClusterSnapshot {
     pub time: Millis,
     /// The name servers as option `-n` takes them.
     pub namesrv: String,
     /// Empty unless the scope includes all servers.
     pub name_servers: Vec<NameServer>,
-    pub brokers: Vec<Broker>,
-    /// The brokers of [`Registry::displaced`] that are not in `brokers`.
-    pub displaced: Vec<Broker>,
+    pub brokers: Vec<BrokerSnapshot>,
+    /// The brokers of [`BrokerRegistry::displaced`] that are not in `brokers`.
+    pub displaced: Vec<BrokerSnapshot>,
     /// Brokers that were registered, and that no name server lists now.
     pub lost: Vec<LostBroker>,
     pub controllers: Vec<Controllers>,
     pub files: Vec<ConfigFile>,
-    pub topics: BTreeMap<String, Topic>,
-    pub groups: BTreeMap<String, Group>,
+    pub topics: BTreeMap<String, TopicSnapshot>,
+    pub groups: BTreeMap<String, GroupSnapshot>,
     /// By group.
-    pub unread: BTreeMap<String, Vec<Unread>>,
-    pub gaps: Vec<Gap>,
+    pub unread: BTreeMap<String, Vec<UnconsumedTopic>>,
+    pub gaps: Vec<FailedQuery>,
 }
 
 /// Messages of a topic at a broker to which no client of a connected group is connected.
 #[derive(Clone, Debug, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Unread {
+pub(crate) struct UnconsumedTopic {
     pub topic: String,
     pub broker: String,
     pub messages: i64,
@@ -47,14 +47,14 @@ pub(crate) struct Unread {
     pub is_chosen: bool,
 }
 
-impl Snapshot {
+impl ClusterSnapshot {
     /// The brokers that have answered.
-    pub(crate) fn answers(&self) -> impl Iterator<Item = (&Broker, &Answer)> {
+    pub(crate) fn answers(&self) -> impl Iterator<Item = (&BrokerSnapshot, &BrokerState)> {
         self.brokers.iter().filter_map(|broker| Some((broker, broker.answer.as_ref().ok()?)))
     }
 
     /// The registered brokers with this name.
-    pub(crate) fn members<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Broker> {
+    pub(crate) fn members<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a BrokerSnapshot> {
         self.brokers.iter().filter(move |broker| broker.key.name == name)
     }
 
@@ -73,8 +73,9 @@ impl Snapshot {
     }
 
     /// The bytes of its master's log that a slave lacks.
-    pub(crate) fn behind(&self, slave: &Broker) -> Option<i64> {
-        let end = |broker: &Broker| broker.answer.as_ref().ok()?.number("commitLogMaxOffset");
+    pub(crate) fn behind(&self, slave: &BrokerSnapshot) -> Option<i64> {
+        let end =
+            |broker: &BrokerSnapshot| broker.answer.as_ref().ok()?.number("commitLogMaxOffset");
         let master =
             self.members(&slave.key.name).find(|it| it.is_master() && !slave.is_master())?;
         Some((end(master)? - end(slave)?).max(0.0) as i64)
@@ -98,7 +99,7 @@ impl Snapshot {
         }
         let kept = match self.topics.get(&names::dlq_topic(name)) {
             Some(topic) => topic.messages()?,
-            None if self.gaps.iter().any(|gap| gap.check == Check::Topics) => return None,
+            None if self.gaps.iter().any(|gap| gap.check == QueryKind::Topics) => return None,
             None => 0,
         };
         Some(DeadLetters { kept, ..DeadLetters::default() })
@@ -123,16 +124,16 @@ pub(crate) struct DeadLetters {
 
 /// A question that a broker has not answered.
 #[derive(Clone, Debug)]
-pub(crate) struct Gap {
-    pub source: Arc<Source>,
-    pub check: Check,
+pub(crate) struct FailedQuery {
+    pub source: Arc<SourceBroker>,
+    pub check: QueryKind,
     pub cause: String,
     /// The broker has not refused; it has not answered at all.
     pub is_silent: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Check {
+pub(crate) enum QueryKind {
     Groups,
     Topics,
     Settings,
@@ -165,11 +166,11 @@ pub(crate) struct Controllers {
 pub(crate) struct NameServer {
     pub addr: String,
     /// The table of the name server, or the reason why it did not answer.
-    pub registry: Result<Registry, String>,
+    pub registry: Result<BrokerRegistry, String>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Registry {
+pub(crate) struct BrokerRegistry {
     /// The address of each broker, as clients get it.
     pub brokers: BTreeMap<BrokerKey, String>,
     pub topics: BTreeSet<String>,
@@ -179,13 +180,13 @@ pub(crate) struct Registry {
     pub lost: Option<Vec<LostBroker>>,
     /// The broker names without a route for producers.
     pub closed: Vec<String>,
-    pub clock: Option<Clock>,
+    pub clock: Option<ClockSkew>,
     pub certificate_end: Option<i64>,
 }
 
 /// A server's clock, compared with the clock of this machine.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock {
+pub(crate) struct ClockSkew {
     pub ahead_ms: i64,
     /// The error of `ahead_ms` is at most this large.
     pub error_ms: i64,
@@ -206,31 +207,31 @@ impl fmt::Display for BrokerKey {
 
 /// A broker at an address that clients get from a name server.
 #[derive(Clone, Debug)]
-pub(crate) struct Broker {
+pub(crate) struct BrokerSnapshot {
     pub key: BrokerKey,
     pub addr: String,
-    pub answer: Result<Answer, NoAnswer>,
+    pub answer: Result<BrokerState, BrokerQueryError>,
 }
 
-impl Broker {
+impl BrokerSnapshot {
     pub(crate) fn is_master(&self) -> bool {
         self.key.id == MASTER_ID
     }
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct NoAnswer {
+pub(crate) struct BrokerQueryError {
     pub cause: String,
     /// The broker runs, but refuses the account.
     pub is_denied: bool,
 }
 
-/// The state of a broker. A missing answer is empty here, and is a [`Gap`].
+/// The state of a broker. A missing answer is empty here, and is a [`FailedQuery`].
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Answer {
+pub(crate) struct BrokerState {
     /// The time of this machine at half of the wait for `runtime`.
     pub asked_at: Millis,
-    pub clock: Option<Clock>,
+    pub clock: Option<ClockSkew>,
     pub runtime: BTreeMap<String, String>,
     pub config: BTreeMap<String, String>,
     pub ha: Option<HaRuntimeInfo>,
@@ -246,7 +247,7 @@ pub(crate) struct Answer {
     pub not_ready: Vec<String>,
 }
 
-impl Answer {
+impl BrokerState {
     pub(crate) fn number(&self, key: &str) -> Option<f64> {
         self.runtime.get(key)?.trim().parse().ok()
     }
@@ -368,15 +369,15 @@ fn total_bytes(text: &str) -> Option<f64> {
 
 /// The broker that was asked.
 #[derive(Debug, Default)]
-pub(crate) struct Source {
+pub(crate) struct SourceBroker {
     pub key: BrokerKey,
     pub addr: String,
 }
 
 /// A topic or a group at one broker name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Part<Sums, Detail> {
-    pub source: Arc<Source>,
+pub(crate) struct BrokerEntry<Sums, Detail> {
+    pub source: Arc<SourceBroker>,
     pub sums: Sums,
     /// When the offsets were read; `None` if they are not known.
     pub at: Option<Millis>,
@@ -386,21 +387,21 @@ pub(crate) struct Part<Sums, Detail> {
     pub detail: Option<Box<Detail>>,
 }
 
-pub(crate) type TopicPart = Part<TopicSummary, (TopicConfig, TopicStats)>;
-pub(crate) type GroupPart = Part<GroupSummary, (ConsumeStats, ConsumerConnection)>;
+pub(crate) type TopicOnBroker = BrokerEntry<TopicSummary, (TopicConfig, TopicStats)>;
+pub(crate) type GroupOnBroker = BrokerEntry<GroupSummary, (ConsumeStats, ConsumerConnection)>;
 
 /// A topic or a group at all broker names.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Parts<Sums, Detail> {
+pub(crate) struct EntriesByBroker<Sums, Detail> {
     /// Brokers and clients create it for themselves.
     pub is_system: bool,
-    pub parts: Vec<Part<Sums, Detail>>,
+    pub parts: Vec<BrokerEntry<Sums, Detail>>,
 }
 
-pub(crate) type Topic = Parts<TopicSummary, (TopicConfig, TopicStats)>;
-pub(crate) type Group = Parts<GroupSummary, (ConsumeStats, ConsumerConnection)>;
+pub(crate) type TopicSnapshot = EntriesByBroker<TopicSummary, (TopicConfig, TopicStats)>;
+pub(crate) type GroupSnapshot = EntriesByBroker<GroupSummary, (ConsumeStats, ConsumerConnection)>;
 
-impl<Sums, Detail> Parts<Sums, Detail> {
+impl<Sums, Detail> EntriesByBroker<Sums, Detail> {
     /// The sums whose offsets are known.
     pub(crate) fn sums(&self) -> impl Iterator<Item = &Sums> {
         self.parts.iter().filter(|part| part.at.is_some()).map(|part| &part.sums)
@@ -416,7 +417,7 @@ pub(crate) fn kind_of(message_type: Option<&String>, is_ordered: bool) -> &str {
     message_type.map_or(if is_ordered { "FIFO" } else { "NORMAL" }, String::as_str)
 }
 
-impl Topic {
+impl TopicSnapshot {
     pub(crate) fn kind(&self) -> &str {
         self.parts.first().map_or("", |it| kind_of(it.sums.message_type.as_ref(), it.sums.order))
     }
@@ -439,7 +440,7 @@ impl Topic {
 
     /// An estimate of the bytes that the messages have; `None` unless every broker tells it.
     pub(crate) fn bytes(&self) -> Option<u64> {
-        let bytes = |part: &TopicPart| {
+        let bytes = |part: &TopicOnBroker| {
             part.sums.kept_bytes_estimate.or((part.is_full && part.sums.kept == 0).then_some(0))
         };
         self.parts.iter().try_fold(0, |sum: u64, part| Some(sum.saturating_add(bytes(part)?)))
@@ -455,12 +456,13 @@ impl Topic {
     }
 
     pub(crate) fn bytes_per_second(&self) -> Option<f64> {
-        let add = |sum, part: &TopicPart| part.is_full.then_some(sum + part.sums.bytes_per_second);
+        let add =
+            |sum, part: &TopicOnBroker| part.is_full.then_some(sum + part.sums.bytes_per_second);
         self.parts.iter().try_fold(0.0, add)
     }
 }
 
-impl Group {
+impl GroupSnapshot {
     pub(crate) fn lag(&self) -> Option<i64> {
         sum(self.sums().map(GroupSummary::lag))
     }
@@ -471,7 +473,7 @@ impl Group {
 
     /// The counts of the last minute; `None` unless every broker tells them.
     pub(crate) fn recent(&self) -> Option<LastMinuteCounts> {
-        let add = |sum: LastMinuteCounts, part: &GroupPart| {
+        let add = |sum: LastMinuteCounts, part: &GroupOnBroker| {
             part.is_full.then(|| sum.plus(part.sums.recent))
         };
         self.parts.iter().try_fold(LastMinuteCounts::default(), add)
@@ -493,7 +495,7 @@ impl Group {
     /// The protocol of each client if a broker tells it, and the brokers to which it is connected.
     pub(crate) fn connections(&self) -> BTreeMap<&str, (Option<&'static str>, BTreeSet<&str>)> {
         let mut all = BTreeMap::<&str, (Option<&'static str>, BTreeSet<&str>)>::new();
-        for Part { source, sums, is_full, .. } in &self.parts {
+        for BrokerEntry { source, sums, is_full, .. } in &self.parts {
             let popping: BTreeSet<_> = sums.popping_clients.iter().collect();
             for Connection { client_id, .. } in sums.clients.iter().flatten() {
                 let pops = if sums.mixed { popping.contains(client_id) } else { sums.pops };

@@ -8,8 +8,8 @@ use skua_protocol::body::{ConsumerRunningInfo, SubscriptionSet, TopicFilter};
 use skua_protocol::names;
 use skua_protocol::request::GetConsumerRunningInfo;
 
-use super::snapshot::{GroupPart, Snapshot};
-use crate::client::{Cluster, several};
+use super::snapshot::{ClusterSnapshot, GroupOnBroker};
+use crate::client::{ClusterClient, several};
 
 /// The same clients are asked again after this time.
 const RECHECK_INTERVAL_MS: i64 = 300_000;
@@ -37,20 +37,20 @@ pub(crate) fn filters(info: &ConsumerRunningInfo) -> BTreeMap<String, String> {
 
 /// The last comparison of each group with several clients.
 #[derive(Default)]
-pub(super) struct Compared(HashMap<String, Comparison>);
+pub(super) struct ComparisonCache(HashMap<String, SubscriptionComparison>);
 
 #[derive(Default)]
-struct Comparison {
+struct SubscriptionComparison {
     clients: Vec<String>,
     at: i64,
     sets: Vec<SubscriptionSet>,
 }
 
-impl Compared {
+impl ComparisonCache {
     /// Adds the different subscriptions to the groups of `snapshot` that lack them.
-    pub(crate) async fn fill(&mut self, cluster: &Cluster, snapshot: &mut Snapshot) {
+    pub(crate) async fn fill(&mut self, cluster: &ClusterClient, snapshot: &mut ClusterSnapshot) {
         let (now, mut last) = (snapshot.time.0, std::mem::take(&mut self.0));
-        let count = |part: &GroupPart| part.sums.clients.as_ref().map_or(0, Vec::len);
+        let count = |part: &GroupOnBroker| part.sums.clients.as_ref().map_or(0, Vec::len);
         let mut groups = Vec::new();
         for (name, group) in &mut snapshot.groups {
             if !group.is_system

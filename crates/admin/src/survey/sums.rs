@@ -18,11 +18,11 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, ResponseCode};
 
-use super::Scope;
-use super::snapshot::{Check, GroupPart, Part, TopicPart};
-use super::visit::Visit;
+use super::SnapshotScope;
+use super::snapshot::{BrokerEntry, GroupOnBroker, QueryKind, TopicOnBroker};
+use super::visit::BrokerQuery;
 use crate::client::several;
-use crate::failure::{Failure, Role};
+use crate::failure::{AdminError, ServerRole};
 use crate::offsets::has_read_queues;
 use crate::time;
 
@@ -34,36 +34,39 @@ pub(crate) fn is_system_topic(system: &SystemTopics, topic: &str) -> bool {
 }
 
 /// The topics and groups of a scope at one broker.
-pub(crate) async fn parts(visit: &Visit<'_>, scope: Scope<'_>) -> (Vec<TopicPart>, Vec<GroupPart>) {
+pub(crate) async fn parts(
+    visit: &BrokerQuery<'_>,
+    scope: SnapshotScope<'_>,
+) -> (Vec<TopicOnBroker>, Vec<GroupOnBroker>) {
     match scope {
-        Scope::Servers => Default::default(),
-        Scope::Cluster | Scope::Findings => {
-            let with_offsets = matches!(scope, Scope::Cluster);
+        SnapshotScope::Servers => Default::default(),
+        SnapshotScope::Cluster | SnapshotScope::Findings => {
+            let with_offsets = matches!(scope, SnapshotScope::Cluster);
             tokio::join!(topics(visit, |_| true, with_offsets), groups(visit, |_| true))
         }
-        Scope::Topics(filter) => {
+        SnapshotScope::Topics(filter) => {
             let key = &visit.source.key;
             let system = SystemTopics::new(&key.cluster, &key.name, None);
             let shows = |name: &str| filter.shows(name, is_system_topic(&system, name));
             (topics(visit, shows, true).await, Vec::new())
         }
-        Scope::Groups(filter) => {
+        SnapshotScope::Groups(filter) => {
             let shows = |name: &str| filter.shows(name, names::is_system_group(name));
             (Vec::new(), groups(visit, shows).await)
         }
-        Scope::Topic(name) => {
+        SnapshotScope::Topic(name) => {
             let header = QueryTopicConsumeByWho { topic: name.into() };
             let readers: Option<GroupList> =
-                visit.or_gap(Check::Groups, visit.json(name, &header).await);
+                visit.or_gap(QueryKind::Groups, visit.json(name, &header).await);
             let readers = readers.map(|readers| readers.group_list).unwrap_or_default();
             let groups = detailed_groups(visit, readers, Some(name)).await;
             (Vec::from_iter(topic(visit, name).await), groups)
         }
-        Scope::Group(name) => {
+        SnapshotScope::Group(name) => {
             let groups = detailed_groups(visit, vec![name.to_owned()], None).await;
             let letters = names::dlq_topic(name);
             // Only a Skua master counts the dead letters in the sums of the group.
-            let is_counted = |part: &GroupPart| part.is_full && part.source.key.id == 0;
+            let is_counted = |part: &GroupOnBroker| part.is_full && part.source.key.id == 0;
             let has_letters = !groups.iter().all(is_counted)
                 && !visit
                     .cluster
@@ -77,18 +80,22 @@ pub(crate) async fn parts(visit: &Visit<'_>, scope: Scope<'_>) -> (Vec<TopicPart
     }
 }
 
-fn part<Sums, Detail>(visit: &Visit<'_>, sums: Sums, is_known: bool) -> Part<Sums, Detail> {
+fn part<Sums, Detail>(
+    visit: &BrokerQuery<'_>,
+    sums: Sums,
+    is_known: bool,
+) -> BrokerEntry<Sums, Detail> {
     let (source, at) = (visit.source.clone(), is_known.then(time::now));
-    Part { source, sums, at, is_full: false, detail: None }
+    BrokerEntry { source, sums, at, is_full: false, detail: None }
 }
 
 /// The rows of all pages; `None` if the broker does not serve the request, or not to this user.
 /// Another failure is a gap, because a busy broker must not get a request for each name instead.
 async fn pages<H: Request, Sums: DeserializeOwned, Detail>(
-    visit: &Visit<'_>,
-    check: Check,
+    visit: &BrokerQuery<'_>,
+    check: QueryKind,
     header: impl Fn(Option<&str>) -> H,
-) -> Option<Vec<Part<Sums, Detail>>> {
+) -> Option<Vec<BrokerEntry<Sums, Detail>>> {
     let (mut parts, mut after) = (Vec::new(), None);
     loop {
         let page = visit.json::<SummaryPage<Sums>>("", &header(after.as_deref())).await;
@@ -97,7 +104,8 @@ async fn pages<H: Request, Sums: DeserializeOwned, Detail>(
         }
         let Some(page) = visit.or_gap(check, page) else { return Some(parts) };
         let (source, at) = (&visit.source, Some(time::now()));
-        let full = |sums| Part { source: source.clone(), sums, at, is_full: true, detail: None };
+        let full =
+            |sums| BrokerEntry { source: source.clone(), sums, at, is_full: true, detail: None };
         parts.extend(page.rows.into_iter().map(full));
         // A name that does not grow would repeat the pages for ever.
         if page.next <= after {
@@ -107,31 +115,32 @@ async fn pages<H: Request, Sums: DeserializeOwned, Detail>(
     }
 }
 
-fn is_not_served(failure: &Failure) -> bool {
+fn is_not_served(failure: &AdminError) -> bool {
     failure.is_denied() || failure.is_code(ResponseCode::RequestCodeNotSupported)
 }
 
 async fn topics(
-    visit: &Visit<'_>,
+    visit: &BrokerQuery<'_>,
     shows: impl Fn(&str) -> bool,
     with_offsets: bool,
-) -> Vec<TopicPart> {
+) -> Vec<TopicOnBroker> {
     let header = |after: Option<&str>| GetTopicSums { after: after.map(Into::into), only: None };
-    if let Some(mut parts) = pages(visit, Check::Topics, header).await {
-        parts.retain(|part: &TopicPart| shows(&part.sums.topic));
+    if let Some(mut parts) = pages(visit, QueryKind::Topics, header).await {
+        parts.retain(|part: &TopicOnBroker| shows(&part.sums.topic));
         return parts;
     }
     let table = visit.json::<TopicConfigSerializeWrapper>("", &GetAllTopicConfig::default()).await;
-    let table = visit.or_gap(Check::Topics, table).unwrap_or_default().topic_config_table;
+    let table = visit.or_gap(QueryKind::Topics, table).unwrap_or_default().topic_config_table;
     let shown = table.into_values().filter(|config| shows(&config.topic_name));
     if !with_offsets {
         return shown.map(|config| part(visit, TopicSummary::new(&config), false)).collect();
     }
-    several(shown.map(async |config| Part { detail: None, ..topic_of(visit, config).await })).await
+    several(shown.map(async |config| BrokerEntry { detail: None, ..topic_of(visit, config).await }))
+        .await
 }
 
 /// Makes the sums from the offsets of each queue.
-pub(crate) async fn topic_of(visit: &Visit<'_>, config: TopicConfig) -> TopicPart {
+pub(crate) async fn topic_of(visit: &BrokerQuery<'_>, config: TopicConfig) -> TopicOnBroker {
     let name = &config.topic_name;
     let stats =
         visit.json::<TopicStats>(name, &GetTopicStatsInfo { topic: name.as_str().into() }).await;
@@ -140,23 +149,25 @@ pub(crate) async fn topic_of(visit: &Visit<'_>, config: TopicConfig) -> TopicPar
     if stats.as_ref().is_err_and(|failure| failure.is_code(ResponseCode::TopicNotExist)) {
         return part(visit, sums, true);
     }
-    let Some(stats) = visit.or_gap(Check::Topics, stats) else { return part(visit, sums, false) };
+    let Some(stats) = visit.or_gap(QueryKind::Topics, stats) else {
+        return part(visit, sums, false);
+    };
     sums.per_second = stats.topic_put_tps;
     for queue in stats.offset_table.values() {
         sums.add(queue.min_offset, queue.max_offset);
         sums.last = sums.last.max(queue.last_update_timestamp);
     }
-    Part { detail: Some(Box::new((config, stats))), ..part(visit, sums, true) }
+    BrokerEntry { detail: Some(Box::new((config, stats))), ..part(visit, sums, true) }
 }
 
-async fn topic(visit: &Visit<'_>, name: &str) -> Option<TopicPart> {
+async fn topic(visit: &BrokerQuery<'_>, name: &str) -> Option<TopicOnBroker> {
     let config = match visit.json(name, &GetTopicConfig { topic: name.into() }).await {
         Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => {
             visit.cluster.topic(&visit.source.addr, name).await
         }
         config => config,
     };
-    let mut part = topic_of(visit, visit.or_gap(Check::Topics, config)?).await;
+    let mut part = topic_of(visit, visit.or_gap(QueryKind::Topics, config)?).await;
     let header = GetTopicSums { after: None, only: Some(name.into()) };
     let rows = visit.json::<SummaryPage<TopicSummary>>("", &header).await.map(|page| page.rows);
     if let Some(sums) = rows.into_iter().flatten().find(|sums| sums.topic == name) {
@@ -165,10 +176,10 @@ async fn topic(visit: &Visit<'_>, name: &str) -> Option<TopicPart> {
     Some(part)
 }
 
-async fn groups(visit: &Visit<'_>, shows: impl Fn(&str) -> bool) -> Vec<GroupPart> {
+async fn groups(visit: &BrokerQuery<'_>, shows: impl Fn(&str) -> bool) -> Vec<GroupOnBroker> {
     let header = |after: Option<&str>| GetGroupSums { after: after.map(Into::into) };
-    if let Some(mut parts) = pages(visit, Check::Groups, header).await {
-        parts.retain(|part: &GroupPart| shows(&part.sums.group));
+    if let Some(mut parts) = pages(visit, QueryKind::Groups, header).await {
+        parts.retain(|part: &GroupOnBroker| shows(&part.sums.group));
         return parts;
     }
     let Some(table) = group_table(visit).await else { return Vec::new() };
@@ -177,16 +188,16 @@ async fn groups(visit: &Visit<'_>, shows: impl Fn(&str) -> bool) -> Vec<GroupPar
 }
 
 /// Asks for the whole table, because RocketMQ's request for one group creates the group.
-async fn group_table(visit: &Visit<'_>) -> Option<SubscriptionGroupTable> {
-    visit.or_gap(Check::Groups, visit.json("", &GetAllSubscriptionGroupConfig::default()).await)
+async fn group_table(visit: &BrokerQuery<'_>) -> Option<SubscriptionGroupTable> {
+    visit.or_gap(QueryKind::Groups, visit.json("", &GetAllSubscriptionGroupConfig::default()).await)
 }
 
 /// The groups with these names that exist. A list passes the `table` that the names come from.
 async fn named_groups(
-    visit: &Visit<'_>,
+    visit: &BrokerQuery<'_>,
     names: Vec<String>,
     table: Option<SubscriptionGroupTable>,
-) -> Vec<GroupPart> {
+) -> Vec<GroupOnBroker> {
     let ask = async |name: &String| {
         visit.json(name, &GetSumsOfGroup { group: name.as_str().into() }).await
     };
@@ -194,7 +205,7 @@ async fn named_groups(
     let (mut parts, mut rest) = (Vec::new(), Vec::new());
     for (name, told) in names.into_iter().zip(told) {
         match told {
-            Ok(sums) => parts.push(Part { is_full: true, ..part(visit, sums, true) }),
+            Ok(sums) => parts.push(BrokerEntry { is_full: true, ..part(visit, sums, true) }),
             Err(none) if none.is_code(ResponseCode::SubscriptionGroupNotExist) => {}
             Err(_) => rest.push(name),
         }
@@ -223,7 +234,9 @@ async fn named_groups(
 
 /// The offsets of all groups in one answer. This fails without the right on the cluster, and if the
 /// answer is too long for a frame.
-async fn all_offsets(visit: &Visit<'_>) -> Result<HashMap<String, Vec<ConsumeStats>>, Failure> {
+async fn all_offsets(
+    visit: &BrokerQuery<'_>,
+) -> Result<HashMap<String, Vec<ConsumeStats>>, AdminError> {
     let topics: TopicConfigSerializeWrapper = visit.json("", &GetAllTopicConfig::default()).await?;
     let header = GetBrokerConsumeStats { is_order: false };
     let call = visit.cluster.call_within(
@@ -231,18 +244,19 @@ async fn all_offsets(visit: &Visit<'_>) -> Result<HashMap<String, Vec<ConsumeSta
         Command::request(&header),
         OFFSET_TABLE_TIMEOUT,
     );
-    let answer =
-        visit.remembered::<GetBrokerConsumeStats>("", async { call.await?.accepted(Role::Broker) });
+    let answer = visit.remembered::<GetBrokerConsumeStats>("", async {
+        call.await?.accepted(ServerRole::Broker)
+    });
     let all = answer.await?.json::<BrokerConsumeStats>()?.consume_stats_list.into_iter().flatten();
     Ok(all.filter(|(_, stats)| has_read_queues(stats, &topics)).collect())
 }
 
 /// The groups with their offsets in each queue of `topic`, or of all topics.
 async fn detailed_groups(
-    visit: &Visit<'_>,
+    visit: &BrokerQuery<'_>,
     names: Vec<String>,
     topic: Option<&str>,
-) -> Vec<GroupPart> {
+) -> Vec<GroupOnBroker> {
     let parts = named_groups(visit, names, None).await;
     several(parts.into_iter().map(async |mut part| {
         let name = &part.sums.group;
@@ -254,16 +268,20 @@ async fn detailed_groups(
     .await
 }
 
-async fn progress(visit: &Visit<'_>, group: &str, topic: Option<&str>) -> Option<ConsumeStats> {
+async fn progress(
+    visit: &BrokerQuery<'_>,
+    group: &str,
+    topic: Option<&str>,
+) -> Option<ConsumeStats> {
     let (consumer_group, topic) = (group.into(), topic.map(Into::into));
     let header = GetConsumeStats { consumer_group, topic, topic_list: None };
-    visit.or_gap(Check::Groups, visit.json(group, &header).await)
+    visit.or_gap(QueryKind::Groups, visit.json(group, &header).await)
 }
 
-async fn clients(visit: &Visit<'_>, group: &str) -> Option<ConsumerConnection> {
+async fn clients(visit: &BrokerQuery<'_>, group: &str) -> Option<ConsumerConnection> {
     match visit.json(group, &GetConsumerConnectionList { consumer_group: group.into() }).await {
         Err(none) if none.is_code(ResponseCode::ConsumerNotOnline) => Some(Default::default()),
-        answer => visit.or_gap(Check::Groups, answer),
+        answer => visit.or_gap(QueryKind::Groups, answer),
     }
 }
 

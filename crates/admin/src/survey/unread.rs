@@ -6,16 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use skua_protocol::body::{GroupSummary, PERM_READ, TopicConfig, TopicProgress};
 use skua_protocol::names::{self, MASTER_ID};
 
-use super::snapshot::{Check, Group, Part, Snapshot, TopicPart, Unread};
+use super::snapshot::{
+    BrokerEntry, ClusterSnapshot, GroupSnapshot, QueryKind, TopicOnBroker, UnconsumedTopic,
+};
 use super::sums;
-use super::visit::Visit;
+use super::visit::BrokerQuery;
 use crate::client::several;
 
 /// A client has reached all brokers after this time, because it sends a heartbeat every 30 s.
 const CLIENT_UPTIME_MS_MIN: i64 = 40_000;
 
 /// The topics that a group reads with clients that have had the time to reach all brokers.
-fn settled_topics(group: &Group) -> BTreeSet<&str> {
+fn settled_topics(group: &GroupSnapshot) -> BTreeSet<&str> {
     let settled = group
         .sums()
         .filter(|it| !group.is_system && it.connected_millis > Some(CLIENT_UPTIME_MS_MIN));
@@ -24,9 +26,9 @@ fn settled_topics(group: &Group) -> BTreeSet<&str> {
 }
 
 /// True if the group surely has no client at this broker, and has got nothing from it.
-fn is_absent(group: &Group, broker: &str) -> bool {
+fn is_absent(group: &GroupSnapshot, broker: &str) -> bool {
     group.parts.iter().filter(|part| part.source.key.name == broker).all(
-        |Part { sums, at, .. }| {
+        |BrokerEntry { sums, at, .. }| {
             let is_idle = sums.recent.deliveries == 0 && sums.per_second == 0.0;
             at.is_some() && is_idle && sums.clients.as_ref().is_some_and(Vec::is_empty)
         },
@@ -35,7 +37,7 @@ fn is_absent(group: &Group, broker: &str) -> bool {
 
 /// Adds the topics that [`fill`] needs to a survey of groups. Asks nothing if each group has clients
 /// at all brokers.
-pub(super) async fn add_topics(visits: &[Visit<'_>], snapshot: &mut Snapshot) {
+pub(super) async fn add_topics(visits: &[BrokerQuery<'_>], snapshot: &mut ClusterSnapshot) {
     let mut wanted = BTreeMap::<&str, BTreeSet<usize>>::new();
     for group in snapshot.groups.values() {
         for topic in settled_topics(group) {
@@ -56,15 +58,15 @@ pub(super) async fn add_topics(visits: &[Visit<'_>], snapshot: &mut Snapshot) {
         }
         parts
     });
-    let parts: Vec<Vec<TopicPart>> = several(asked.collect::<Vec<_>>()).await;
+    let parts: Vec<Vec<TopicOnBroker>> = several(asked.collect::<Vec<_>>()).await;
     for part in parts.into_iter().flatten() {
         snapshot.topics.entry(part.sums.topic.clone()).or_default().parts.push(part);
     }
 }
 
-/// Fills [`Snapshot::unread`]. Messages without an offset of the group become a part of its lag.
-pub(crate) fn fill(snapshot: &mut Snapshot) {
-    let gaps = snapshot.gaps.iter().filter(|gap| gap.check == Check::Groups);
+/// Fills [`ClusterSnapshot::unread`]. Messages without an offset of the group become a part of its lag.
+pub(crate) fn fill(snapshot: &mut ClusterSnapshot) {
+    let gaps = snapshot.gaps.iter().filter(|gap| gap.check == QueryKind::Groups);
     // The clients of a broker that has just started are not back yet.
     let new = snapshot.answers().filter(|(broker, answer)| {
         let times = answer.number(names::CLOCK_MILLIS_KEY).zip(answer.number("bootTimestamp"));
@@ -84,9 +86,9 @@ pub(crate) fn fill(snapshot: &mut Snapshot) {
             let is_open = key.id == MASTER_ID && part.sums.perm & PERM_READ != 0;
             is_open && !unknown.contains(&key.name) && is_absent(group, &key.name)
         });
-        let parts: Vec<&TopicPart> = parts.collect();
+        let parts: Vec<&TopicOnBroker> = parts.collect();
         let is_chosen = group.sums().any(|sums| sums.chooses_queues);
-        for TopicPart { source, sums, at, .. } in parts {
+        for TopicOnBroker { source, sums, at, .. } in parts {
             let own = group.parts.iter().position(|it| it.source.key.name == source.key.name);
             let offsets = own.and_then(|own| {
                 group.parts[own].sums.topics.iter().find(|it| it.topic == sums.topic)
@@ -104,7 +106,7 @@ pub(crate) fn fill(snapshot: &mut Snapshot) {
                         clients: Some(Vec::new()),
                         ..<_>::default()
                     };
-                    group.parts.push(Part {
+                    group.parts.push(BrokerEntry {
                         source: source.clone(),
                         sums,
                         at: *at,
@@ -120,7 +122,7 @@ pub(crate) fn fill(snapshot: &mut Snapshot) {
                     topic: topic.clone(),
                 });
             }
-            let unread = Unread { topic, broker, messages, has_offsets, is_chosen };
+            let unread = UnconsumedTopic { topic, broker, messages, has_offsets, is_chosen };
             snapshot.unread.entry(name.clone()).or_default().push(unread);
         }
     }

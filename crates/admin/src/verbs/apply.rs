@@ -13,13 +13,15 @@ use skua_protocol::body::{BrokerData, KnownBrokers, LostBroker};
 use skua_protocol::request::GetKnownBrokers;
 
 use super::lookup::unknown;
-use super::{Consent, Needs, Tool};
-use crate::failure::Failure;
-use crate::manifest::execute::Executor;
-use crate::manifest::plan::{Action, Plan};
-use crate::manifest::spec::User;
-use crate::manifest::state::State;
-use crate::manifest::{self, Entries, FILE_LEN_MAX, Kind, Manifest, Notes, Placement};
+use super::{CliContext, ConfirmArgs, ConfirmationKind};
+use crate::failure::AdminError;
+use crate::manifest::execute::PlanExecutor;
+use crate::manifest::plan::{ApplyPlan, PlanAction};
+use crate::manifest::spec::UserSpec;
+use crate::manifest::state::ClusterState;
+use crate::manifest::{
+    self, BrokerNotes, FILE_LEN_MAX, Manifest, ManifestEntries, Placement, ResourceKind,
+};
 use crate::table::{counted, joined, one_line};
 
 /// How often the brokers are compared with the file after the changes, and the pause between two
@@ -31,7 +33,7 @@ const LISTED_NAMES_MAX: usize = 5;
 const PASSWORD_LEN_MAX: u64 = 4096;
 
 #[derive(Debug, Args)]
-pub struct Export {
+pub struct ExportArgs {
     /// Write this file instead of the standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -39,11 +41,11 @@ pub struct Export {
     #[arg(long, value_name = "FOLDER")]
     passwords: Option<PathBuf>,
     #[command(flatten)]
-    selection: Selection,
+    selection: BrokerSelection,
 }
 
 #[derive(Debug, Args)]
-pub struct Apply {
+pub struct ApplyArgs {
     /// The YAML file; `-` is the standard input
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
@@ -54,13 +56,13 @@ pub struct Apply {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    selection: Selection,
+    selection: BrokerSelection,
     #[command(flatten)]
-    consent: Consent,
+    consent: ConfirmArgs,
 }
 
 #[derive(Debug, Args)]
-struct Selection {
+struct BrokerSelection {
     /// Only the brokers of this cluster
     #[arg(short, long)]
     cluster: Option<String>,
@@ -74,18 +76,18 @@ struct Selection {
         value_delimiter = ',',
         default_value = "topics,groups,users"
     )]
-    only: Vec<Kind>,
+    only: Vec<ResourceKind>,
 }
 
 /// The brokers that the name servers know.
-struct Brokers {
+struct RegisteredBrokers {
     registered: Vec<BrokerData>,
     /// Only Skua's name servers remember these.
     lost: Vec<LostBroker>,
 }
 
-impl Brokers {
-    async fn read(tool: &Tool) -> Result<Self, Failure> {
+impl RegisteredBrokers {
+    async fn read(tool: &CliContext) -> Result<Self, AdminError> {
         let registered = tool.brokers().await?;
         let known = tool.cluster.namesrv(&GetKnownBrokers {}).await;
         let known = known.and_then(|answer| answer.json::<KnownBrokers>());
@@ -103,7 +105,7 @@ impl Brokers {
     }
 
     /// Fails if a name is unknown, because `--prune` would delete what a misspelt entry stands for.
-    fn check(&self, placement: &Placement) -> Result<(), Failure> {
+    fn check(&self, placement: &Placement) -> Result<(), AdminError> {
         let lost = self.lost.iter().map(|broker| &broker.broker_name);
         let names =
             BTreeSet::from_iter(self.registered.iter().map(|it| &it.broker_name).chain(lost));
@@ -123,9 +125,9 @@ impl Brokers {
     /// file name. Fails if one of their brokers is gone.
     fn select(
         &self,
-        selection: &Selection,
+        selection: &BrokerSelection,
         placements: &[&Placement],
-    ) -> Result<Vec<BrokerData>, Failure> {
+    ) -> Result<Vec<BrokerData>, AdminError> {
         let cluster = selection.cluster.clone().map_or(Placement::Everywhere, Placement::Cluster);
         let chosen = match &selection.broker[..] {
             [] => cluster.clone(),
@@ -140,7 +142,7 @@ impl Brokers {
         {
             let cause =
                 format!("the broker {broker_name} is in the cluster {cluster}: correct --cluster");
-            return Err(Failure::other(cause));
+            return Err(AdminError::other(cause));
         }
         if chosen == Placement::Everywhere && self.clusters().len() > 1 {
             let named = self.clusters_of(placements);
@@ -152,7 +154,7 @@ impl Brokers {
                 _ => cluster.is_empty() || brokers.iter().any(|it| it.cluster == *cluster),
             };
             if is_chosen && self.registered.iter().all(|it| it.broker_name != *name) {
-                return Err(Failure::other(format!(
+                return Err(AdminError::other(format!(
                     "the broker {name} is gone. Start it, or choose the others with --broker, or run \
                      `skua cluster forget {name}` if it will not return"
                 )));
@@ -162,8 +164,8 @@ impl Brokers {
     }
 }
 
-fn file_failure(path: &Path) -> impl Fn(io::Error) -> Failure {
-    move |cause| Failure::File { path: path.display().to_string(), cause }
+fn file_failure(path: &Path) -> impl Fn(io::Error) -> AdminError {
+    move |cause| AdminError::File { path: path.display().to_string(), cause }
 }
 
 /// Replaces a file in one step, so that a failure never leaves half a file.
@@ -182,11 +184,11 @@ fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
 }
 
 /// Writes each password into a file of `folder`, and names that file in the user's entry.
-fn write_passwords(users: &mut Entries<User>, folder: &Path) -> Result<(), Failure> {
+fn write_passwords(users: &mut ManifestEntries<UserSpec>, folder: &Path) -> Result<(), AdminError> {
     if let Some((name, _)) =
         users.iter().find(|(_, own)| own.iter().any(|it| it.spec.password.is_none()))
     {
-        return Err(Failure::other(format!(
+        return Err(AdminError::other(format!(
             "a broker does not show the password of {name}. Use a super user, and set \
              showPasswords=true on Skua's brokers while you export"
         )));
@@ -210,15 +212,15 @@ fn write_passwords(users: &mut Entries<User>, folder: &Path) -> Result<(), Failu
     Ok(())
 }
 
-pub(super) async fn export(tool: &Tool, args: &Export) -> Result<(), Failure> {
-    let (brokers, kinds) = (Brokers::read(tool).await?, &args.selection.only);
+pub(super) async fn export(tool: &CliContext, args: &ExportArgs) -> Result<(), AdminError> {
+    let (brokers, kinds) = (RegisteredBrokers::read(tool).await?, &args.selection.only);
     let chosen = brokers.select(&args.selection, &[&Placement::Everywhere])?;
-    let mut state = State::read(&tool.cluster, &chosen, &brokers.registered, kinds).await?;
+    let mut state = ClusterState::read(&tool.cluster, &chosen, &brokers.registered, kinds).await?;
     if args.passwords.is_none() {
         let members = state.brokers.iter_mut().flat_map(|broker| &mut broker.members);
         members.flat_map(|member| member.users.values_mut()).for_each(|user| user.password = None);
     }
-    let mut notes = Notes::default();
+    let mut notes = BrokerNotes::default();
     let mut manifest = manifest::export::manifest(&state, kinds, &mut notes);
     if let Some((users, folder)) = manifest.users.as_mut().zip(args.passwords.as_ref()) {
         write_passwords(users, folder)?;
@@ -230,12 +232,12 @@ pub(super) async fn export(tool: &Tool, args: &Export) -> Result<(), Failure> {
     let (text, notes) = (manifest.to_yaml(), notes.lines());
     notes.iter().for_each(|line| eprintln!("{}", one_line(line)));
     if text.is_empty() {
-        return Err(Failure::other("the chosen brokers have nothing that can be exported"));
+        return Err(AdminError::other("the chosen brokers have nothing that can be exported"));
     }
     let counts = [
-        ("topic", manifest.topics.as_ref().map(Entries::len)),
-        ("group", manifest.groups.as_ref().map(Entries::len)),
-        ("user", manifest.users.as_ref().map(Entries::len)),
+        ("topic", manifest.topics.as_ref().map(ManifestEntries::len)),
+        ("group", manifest.groups.as_ref().map(ManifestEntries::len)),
+        ("user", manifest.users.as_ref().map(ManifestEntries::len)),
     ];
     let mut value = json!({"warnings": notes});
     counts.iter().for_each(|(noun, count)| value[format!("{noun}s")] = json!(count));
@@ -263,7 +265,7 @@ fn read_text(from: impl Read, len_max: u64) -> io::Result<String> {
 
 /// The password from the variable or the file that an entry names. Errors show neither name, because a
 /// password may stand there by mistake.
-fn read_password(user: &User, folder: &Path) -> Result<Option<String>, String> {
+fn read_password(user: &UserSpec, folder: &Path) -> Result<Option<String>, String> {
     let password = match (&user.password_env, &user.password_file) {
         (Some(name), _) => {
             std::env::var(name).map_err(|_| "the variable of `passwordEnv` is not set")?
@@ -283,12 +285,12 @@ fn read_password(user: &User, folder: &Path) -> Result<Option<String>, String> {
     Ok(Some(password))
 }
 
-impl Apply {
-    fn mistake(&self, line: usize, cause: String) -> Failure {
-        Failure::Setting { path: self.file.display().to_string(), line, cause }
+impl ApplyArgs {
+    fn mistake(&self, line: usize, cause: String) -> AdminError {
+        AdminError::Setting { path: self.file.display().to_string(), line, cause }
     }
 
-    fn read(&self) -> Result<Manifest, Failure> {
+    fn read(&self) -> Result<Manifest, AdminError> {
         let text = if self.file.as_os_str() == "-" {
             read_text(io::stdin(), FILE_LEN_MAX)
         } else {
@@ -310,8 +312,8 @@ impl Apply {
     fn brokers_for(
         &self,
         manifest: &Manifest,
-        brokers: &Brokers,
-    ) -> Result<Vec<BrokerData>, Failure> {
+        brokers: &RegisteredBrokers,
+    ) -> Result<Vec<BrokerData>, AdminError> {
         let placements = manifest.placements();
         for (placement, line) in &placements {
             brokers.check(placement).map_err(|failure| self.mistake(*line, failure.plain()))?;
@@ -320,7 +322,7 @@ impl Apply {
         let fits_all = placements.is_empty() || placements.contains_key(&Placement::Everywhere);
         if is_open && fits_all && brokers.clusters().len() > 1 {
             let clusters = joined(brokers.clusters());
-            return Err(Failure::other(format!(
+            return Err(AdminError::other(format!(
                 "choose a --cluster, or name one in each entry: {clusters}"
             )));
         }
@@ -332,7 +334,7 @@ impl Apply {
             if let Some(BrokerData { broker_name, cluster, .. }) =
                 chosen.iter().find(|it| !named.contains(&it.cluster))
             {
-                return Err(Failure::other(format!(
+                return Err(AdminError::other(format!(
                     "no entry names the cluster of {broker_name}. Add `--cluster {cluster}` to prune there"
                 )));
             }
@@ -342,11 +344,12 @@ impl Apply {
 }
 
 /// The difference, its sums, and the warnings.
-fn effect(plan: &Plan<'_>, warnings: &[String]) -> String {
+fn effect(plan: &ApplyPlan<'_>, warnings: &[String]) -> String {
     let mut lines = Vec::from_iter(plan.lines());
     if !lines.is_empty() {
         let count = |action| plan.changes().filter(|change| change.action == action).count();
-        let [create, alter, delete] = [Action::Create, Action::Alter, Action::Delete].map(count);
+        let [create, alter, delete] =
+            [PlanAction::Create, PlanAction::Alter, PlanAction::Delete].map(count);
         lines.push(format!("{create} to create, {alter} to change, {delete} to delete."));
         let messages =
             plan.changes().filter_map(|change| change.messages).reduce(i64::saturating_add);
@@ -365,22 +368,23 @@ fn effect(plan: &Plan<'_>, warnings: &[String]) -> String {
     lines.iter().map(|line| one_line(line) + "\n").collect()
 }
 
-fn unchanged(failure: Failure) -> Failure {
+fn unchanged(failure: AdminError) -> AdminError {
     match failure {
-        Failure::Setting { .. } => failure,
-        other => Failure::other(format!("nothing was changed: {}", other.plain())),
+        AdminError::Setting { .. } => failure,
+        other => AdminError::other(format!("nothing was changed: {}", other.plain())),
     }
 }
 
-pub(super) async fn apply(tool: &Tool, args: &Apply) -> Result<(), Failure> {
+pub(super) async fn apply(tool: &CliContext, args: &ApplyArgs) -> Result<(), AdminError> {
     let (cluster, manifest) = (&tool.cluster, args.read()?);
-    let brokers = Brokers::read(tool).await.map_err(unchanged)?;
+    let brokers = RegisteredBrokers::read(tool).await.map_err(unchanged)?;
     let (chosen, kinds) =
         (args.brokers_for(&manifest, &brokers).map_err(unchanged)?, manifest.kinds());
-    let read = async || State::read(cluster, &chosen, &brokers.registered, &kinds).await;
+    let read = async || ClusterState::read(cluster, &chosen, &brokers.registered, &kinds).await;
     let state = read().await.map_err(unchanged)?;
-    let mut plan = Plan::make(cluster, &manifest, &state, args.prune).await.map_err(unchanged)?;
-    for lost in brokers.lost.iter().filter(|_| kinds.contains(&Kind::Users)) {
+    let mut plan =
+        ApplyPlan::make(cluster, &manifest, &state, args.prune).await.map_err(unchanged)?;
+    for lost in brokers.lost.iter().filter(|_| kinds.contains(&ResourceKind::Users)) {
         if chosen.iter().any(|broker| broker.broker_name == lost.broker_name) {
             let text = format!(
                 "the member at {} is gone. Apply the file again when it is back.",
@@ -408,17 +412,17 @@ pub(super) async fn apply(tool: &Tool, args: &Apply) -> Result<(), Failure> {
             "nothing was changed, because of {} above",
             counted(refusals.len() as i64, "reason")
         );
-        return if refusals.is_empty() { Ok(()) } else { Err(Failure::other(cause)) };
+        return if refusals.is_empty() { Ok(()) } else { Err(AdminError::other(cause)) };
     }
-    let deletes = changes.iter().any(|change| change.action == Action::Delete);
+    let deletes = changes.iter().any(|change| change.action == PlanAction::Delete);
     let done = format!("Made {}.", counted(changes.len() as i64, "change"));
     let goes = args.consent.ask(
         tool,
         &effect,
-        if deletes { Needs::Name("delete") } else { Needs::Yes },
+        if deletes { ConfirmationKind::Name("delete") } else { ConfirmationKind::Yes },
     )?;
     if goes {
-        let mut executor = Executor::new(cluster);
+        let mut executor = PlanExecutor::new(cluster);
         let mut result = executor.run(plan, &state).await;
         if result.is_ok() {
             result = check(tool, &manifest, read).await;
@@ -436,12 +440,12 @@ pub(super) async fn apply(tool: &Tool, args: &Apply) -> Result<(), Failure> {
 
 /// Fails unless the brokers match the file now. Some brokers accept a setting and do not keep it.
 async fn check(
-    tool: &Tool,
+    tool: &CliContext,
     manifest: &Manifest,
-    read: impl AsyncFn() -> Result<State, Failure>,
-) -> Result<(), Failure> {
-    let unchecked = |failure: Failure| {
-        Failure::other(format!(
+    read: impl AsyncFn() -> Result<ClusterState, AdminError>,
+) -> Result<(), AdminError> {
+    let unchecked = |failure: AdminError| {
+        AdminError::other(format!(
             "all changes were sent, but their check failed: {}",
             failure.plain()
         ))
@@ -449,14 +453,15 @@ async fn check(
     let mut left = Vec::new();
     for _ in 0..VERIFY_ATTEMPTS {
         let state = read().await.map_err(unchecked)?;
-        let plan = Plan::make(&tool.cluster, manifest, &state, false).await.map_err(unchecked)?;
+        let plan =
+            ApplyPlan::make(&tool.cluster, manifest, &state, false).await.map_err(unchecked)?;
         left = Vec::from_iter(plan.lines().take(LISTED_NAMES_MAX));
         if left.is_empty() {
             return Ok(());
         }
         tokio::time::sleep(VERIFY_RETRY_DELAY).await;
     }
-    Err(Failure::other(format!(
+    Err(AdminError::other(format!(
         "the brokers have accepted all changes, but still differ from the file: {}",
         left.join("; ")
     )))

@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use skua_protocol::Millis;
 
-use crate::client::consumer::From;
-use crate::client::route::Queue;
-use crate::failure::Failure;
+use crate::client::consumer::StartPosition;
+use crate::client::route::RoutedQueue;
+use crate::failure::AdminError;
 use crate::{table, time};
 
 #[derive(Debug, Args)]
@@ -26,7 +26,7 @@ impl TopicName {
     pub(crate) fn and<'a>(
         &'a self,
         next: Option<&'a str>,
-    ) -> Result<(&'a str, Option<&'a str>), Failure> {
+    ) -> Result<(&'a str, Option<&'a str>), AdminError> {
         let words = [self.topic_option.as_deref(), self.topic.as_deref(), next];
         match Vec::from_iter(words.into_iter().flatten())[..] {
             [topic] => Ok((topic, None)),
@@ -35,13 +35,13 @@ impl TopicName {
         }
     }
 
-    pub(crate) fn alone(&self) -> Result<&str, Failure> {
+    pub(crate) fn alone(&self) -> Result<&str, AdminError> {
         let (topic, next) = self.and(None)?;
         next.map_or(Ok(topic), |_| Err(Self::twice()))
     }
 
-    fn twice() -> Failure {
-        Failure::other("the topic is named twice: leave out -t")
+    fn twice() -> AdminError {
+        AdminError::other("the topic is named twice: leave out -t")
     }
 }
 
@@ -72,12 +72,14 @@ impl QueuePosition {
     pub(crate) fn choose(
         &self,
         topic: &str,
-        mut queues: Vec<Queue>,
-    ) -> Result<Vec<Queue>, Failure> {
+        mut queues: Vec<RoutedQueue>,
+    ) -> Result<Vec<RoutedQueue>, AdminError> {
         let known = crate::stored::queue_ranges(&queues);
         queues.retain(|queue| self.has(&queue.broker_name, queue.id));
         if queues.is_empty() {
-            return Err(Failure::other(format!("topic {topic} has no such queue. It has {known}")));
+            return Err(AdminError::other(format!(
+                "topic {topic} has no such queue. It has {known}"
+            )));
         }
         Ok(queues)
     }
@@ -91,16 +93,16 @@ pub struct ClusterName {
 }
 
 /// Reads the password for `--password-stdin`.
-pub fn read_password() -> Result<String, Failure> {
+pub fn read_password() -> Result<String, AdminError> {
     let input = std::io::stdin();
     if input.is_terminal() {
         let why = "--password-stdin needs a pipe or a file, so that nobody sees the password";
-        return Err(Failure::other(why));
+        return Err(AdminError::other(why));
     }
     let line = input.lines().next().transpose();
-    let line = line.map_err(|cause| Failure::File { path: "-".into(), cause })?;
+    let line = line.map_err(|cause| AdminError::File { path: "-".into(), cause })?;
     line.filter(|line| !line.is_empty())
-        .ok_or_else(|| Failure::other("standard input has no password"))
+        .ok_or_else(|| AdminError::other("standard input has no password"))
 }
 
 /// Reads `10s`, `15m`, `2h` or `3d`.
@@ -118,12 +120,14 @@ pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// Reads a position in a queue: `beginning`, `end`, an offset, or a time.
-pub(crate) fn position(text: &str) -> Result<From, String> {
+pub(crate) fn position(text: &str) -> Result<StartPosition, String> {
     match (text, text.parse()) {
-        ("beginning", _) => Ok(From::Beginning),
-        ("end", _) => Ok(From::End),
-        (_, Ok(offset @ 0..)) => Ok(From::Offset(offset)),
-        _ => moment(text).map(From::Time).map_err(|why| format!("not beginning or end, and {why}")),
+        ("beginning", _) => Ok(StartPosition::Beginning),
+        ("end", _) => Ok(StartPosition::End),
+        (_, Ok(offset @ 0..)) => Ok(StartPosition::Offset(offset)),
+        _ => moment(text)
+            .map(StartPosition::Time)
+            .map_err(|why| format!("not beginning or end, and {why}")),
     }
 }
 
@@ -154,12 +158,15 @@ mod tests {
 
     #[test]
     fn every_place_to_begin_is_understood() {
-        assert_eq!(position("beginning"), Ok(From::Beginning));
-        assert_eq!(position("end"), Ok(From::End));
-        assert_eq!(position("12"), Ok(From::Offset(12)));
-        assert_eq!(position("@1577836800000"), Ok(From::Time(Millis(1_577_836_800_000))));
-        assert_eq!(position("2020-01-01T00:00:00Z"), Ok(From::Time(Millis(1_577_836_800_000))));
-        assert!(matches!(position("10m"), Ok(From::Time(_))));
+        assert_eq!(position("beginning"), Ok(StartPosition::Beginning));
+        assert_eq!(position("end"), Ok(StartPosition::End));
+        assert_eq!(position("12"), Ok(StartPosition::Offset(12)));
+        assert_eq!(position("@1577836800000"), Ok(StartPosition::Time(Millis(1_577_836_800_000))));
+        assert_eq!(
+            position("2020-01-01T00:00:00Z"),
+            Ok(StartPosition::Time(Millis(1_577_836_800_000)))
+        );
+        assert!(matches!(position("10m"), Ok(StartPosition::Time(_))));
         assert!(position("-1").is_err() && position("sometime").is_err());
     }
 

@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 use skua_protocol::Millis;
 
 use super::table::{one_line, table};
-use super::{Tool, is_found, moment};
-use crate::failure::Failure;
+use super::{CliContext, is_found, moment};
+use crate::failure::AdminError;
 use crate::{changes, client, time};
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct AuditLogArgs {
     /// Only changes whose action, target or user contains this text
     search: Option<String>,
     /// Only changes since this time: 15m (ago), 10:00 (today), 2026-01-31T10:00
@@ -20,7 +20,7 @@ pub struct Args {
     limit: usize,
 }
 
-pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
+pub(super) async fn run(tool: &CliContext, args: &AuditLogArgs) -> Result<(), AdminError> {
     let brokers = tool.brokers().await?;
     let count = if args.search.is_some() { usize::MAX } else { args.limit };
     let members = brokers.iter().flat_map(|of| of.broker_addrs.values().map(move |at| (of, at)));

@@ -9,33 +9,33 @@ use skua_protocol::body::KnownBrokers;
 use skua_protocol::request::{ForgetBroker, GetKnownBrokers};
 
 use super::lookup::unknown;
-use super::{Common, Consent, Needs, Single, Tool};
-use crate::failure::Failure;
-use crate::findings::{self, Bounds, Level};
-use crate::survey::{Broker, Scope, Snapshot, Survey};
+use super::{CliContext, CommonArgs, ConfirmArgs, ConfirmationKind, LeafCommand};
+use crate::failure::AdminError;
+use crate::findings::{self, Severity, Thresholds};
+use crate::survey::{BrokerSnapshot, ClusterSnapshot, SnapshotCollector, SnapshotScope};
 use crate::table::{bytes, counted, joined, span, table};
 
 #[derive(Debug, clap::Args)]
-pub struct Status {
+pub struct ClusterStatusArgs {
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Forget {
+pub struct ForgetBrokerArgs {
     /// The name of the broker
     broker: String,
     /// Only the broker of that name that had this address
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<String>,
     #[command(flatten)]
-    consent: Consent,
+    consent: ConfirmArgs,
 }
 
 /// A master or a slave. Its metrics are missing if it does not answer.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Member {
+pub(super) struct BrokerRow {
     pub cluster: String,
     pub broker: String,
     pub id: i64,
@@ -46,8 +46,8 @@ pub(super) struct Member {
     pub behind_bytes: Option<i64>,
 }
 
-impl Member {
-    pub(crate) fn of(snapshot: &Snapshot, broker: &Broker) -> Self {
+impl BrokerRow {
+    pub(crate) fn of(snapshot: &ClusterSnapshot, broker: &BrokerSnapshot) -> Self {
         let (key, answer) = (&broker.key, broker.answer.as_ref().ok());
         Self {
             cluster: key.cluster.clone(),
@@ -67,14 +67,16 @@ impl Member {
 }
 
 /// The exit status is 1 only if no name server answers. `skua doctor` has a status for problems.
-pub fn status(Status { common }: &Status) -> ExitCode {
+pub fn status(ClusterStatusArgs { common }: &ClusterStatusArgs) -> ExitCode {
     common.run("cluster status", async |tool| {
-        let snapshot = Survey::default().take(&tool.cluster, Scope::Findings).await?;
+        let snapshot =
+            SnapshotCollector::default().take(&tool.cluster, SnapshotScope::Findings).await?;
         if let Some(cause) = snapshot.failure() {
-            return Err(Failure::other(cause));
+            return Err(AdminError::other(cause));
         }
-        let members = Vec::from_iter(snapshot.brokers.iter().map(|it| Member::of(&snapshot, it)));
-        let mut findings = findings::examine(&snapshot, &Bounds::default());
+        let members =
+            Vec::from_iter(snapshot.brokers.iter().map(|it| BrokerRow::of(&snapshot, it)));
+        let mut findings = findings::examine(&snapshot, &Thresholds::default());
         let value = json!({ "brokers": members, "findings": findings });
         let rows = members.into_iter().map(|of| {
             let disk = joined(of.disk_percent.map(|percent| format!("{percent}%")));
@@ -84,19 +86,20 @@ pub fn status(Status { common }: &Status) -> ExitCode {
         });
         let titles = ["CLUSTER", "BROKER", ">ID", "ADDRESS", "ROLE", "VERSION", ">DISK", ">BEHIND"];
         let verdict = findings::verdict(&findings);
-        findings
-            .retain(|it| it.level != Level::Note || it.code() == findings::catalogue::DRAIN.code);
+        findings.retain(|it| {
+            it.level != Severity::Note || it.code() == findings::catalogue::DRAIN.code
+        });
         let text = table(titles, rows) + &findings::text(&findings);
         tool.print(&value, &format!("{text}\nskua doctor: {verdict}.\n"));
         Ok(())
     })
 }
 
-pub fn forget(given: &Single<Forget>) -> ExitCode {
+pub fn forget(given: &LeafCommand<ForgetBrokerArgs>) -> ExitCode {
     given.run("cluster forget", forget_everywhere)
 }
 
-async fn forget_everywhere(tool: &Tool, args: &Forget) -> Result<(), Failure> {
+async fn forget_everywhere(tool: &CliContext, args: &ForgetBrokerArgs) -> Result<(), AdminError> {
     let (cluster, name) = (&tool.cluster, &args.broker);
     let at = args.address.as_ref().map(|addr| format!(" at {addr}")).unwrap_or_default();
     let (mut addrs, mut lost) = (Vec::new(), Vec::new());
@@ -122,7 +125,7 @@ async fn forget_everywhere(tool: &Tool, args: &Forget) -> Result<(), Failure> {
         if !is_known {
             return Err(unknown("lost broker", name, names.iter()));
         }
-        return Err(Failure::other(format!("no name server has lost a broker {name}{at}")));
+        return Err(AdminError::other(format!("no name server has lost a broker {name}{at}")));
     }
     let topics = lost.iter().map(|it| it.message_group_topics).max().unwrap_or(0);
     lost.sort_by_key(|it| it.address.clone());
@@ -136,8 +139,11 @@ async fn forget_everywhere(tool: &Tool, args: &Forget) -> Result<(), Failure> {
             counted(topics as i64, "topic")
         );
     }
-    let goes =
-        args.consent.ask(tool, &effect, if topics > 0 { Needs::Yes } else { Needs::Nothing })?;
+    let goes = args.consent.ask(
+        tool,
+        &effect,
+        if topics > 0 { ConfirmationKind::Yes } else { ConfirmationKind::Nothing },
+    )?;
     let address = args.address.as_deref().map(Into::into);
     let header = ForgetBroker { broker_name: name.as_str().into(), address };
     for (nth, addr) in addrs.iter().enumerate().filter(|_| goes) {

@@ -7,12 +7,12 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use skua_protocol::Millis;
 use skua_protocol::record::Message;
 
-use super::Tool;
+use super::CliContext;
 use super::arguments::{TopicName, moment, position};
 use super::table::counted;
-use crate::client::consumer::{Consumer, From, PullStatus, Pulled};
-use crate::client::route::{self, Queue};
-use crate::failure::Failure;
+use crate::client::consumer::{Consumer, PullResult, PullStatus, StartPosition};
+use crate::client::route::{self, RoutedQueue};
+use crate::failure::AdminError;
 use crate::message::{plain_body, printed};
 
 /// The longest time that a broker waits for a new message before it answers. Java's push consumers
@@ -20,7 +20,7 @@ use crate::message::{plain_body, printed};
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Reading {
+pub(crate) struct ReadArgs {
     #[command(flatten)]
     pub topic: TopicName,
     /// Only messages with one of these tags, `a || b`
@@ -32,13 +32,13 @@ pub(crate) struct Reading {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct ConsumeArgs {
     #[command(flatten)]
-    reading: Reading,
+    reading: ReadArgs,
     /// Where to start in each queue: beginning, end, an offset, or a time: 15m (ago), 10:00
     /// (today), 2026-01-31T10:00 [default: beginning]
     #[arg(long, value_name = "POSITION", value_parser = position)]
-    from: Option<From>,
+    from: Option<StartPosition>,
     /// The same as --from, but only for a time
     #[arg(long, value_name = "TIME", value_parser = moment, conflicts_with = "from")]
     since: Option<Millis>,
@@ -58,24 +58,24 @@ pub struct Args {
 
 /// Ctrl-C is the usual end of these commands, and so is a reader such as `head` that has enough.
 pub(crate) async fn until_ended(
-    work: impl Future<Output = Result<(), Failure>>,
-) -> Result<(), Failure> {
+    work: impl Future<Output = Result<(), AdminError>>,
+) -> Result<(), AdminError> {
     let done = tokio::select! {
         done = work => done,
         _ = tokio::signal::ctrl_c() => Ok(()),
     };
     match done {
-        Err(Failure::Output(cause)) if cause.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        Err(AdminError::Output(cause)) if cause.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         done => done,
     }
 }
 
-pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
+pub(super) async fn run(tool: &CliContext, args: &ConsumeArgs) -> Result<(), AdminError> {
     until_ended(consume(tool, args)).await
 }
 
-async fn consume(tool: &Tool, args: &Args) -> Result<(), Failure> {
-    let Reading { topic, tag, max } = &args.reading;
+async fn consume(tool: &CliContext, args: &ConsumeArgs) -> Result<(), AdminError> {
+    let ReadArgs { topic, tag, max } = &args.reading;
     let topic = topic.alone()?;
     let queues = tool.readable(topic).await?;
     if let Some(group) = args.group.as_ref().filter(|_| args.commit) {
@@ -84,9 +84,9 @@ async fn consume(tool: &Tool, args: &Args) -> Result<(), Failure> {
     let consumer = &Consumer::new(&tool.cluster, topic, tag).in_group(args.group.as_deref());
     let mut starts = Vec::new();
     for queue in &queues {
-        let start = match args.from.or(args.since.map(From::Time)) {
+        let start = match args.from.or(args.since.map(StartPosition::Time)) {
             None if args.commit => consumer.committed(queue).await?,
-            from => consumer.start(queue, from.unwrap_or(From::Beginning)).await?,
+            from => consumer.start(queue, from.unwrap_or(StartPosition::Beginning)).await?,
         };
         starts.push((queue, start));
     }
@@ -94,7 +94,7 @@ async fn consume(tool: &Tool, args: &Args) -> Result<(), Failure> {
     let mut out = io::BufWriter::new(io::stdout().lock());
     read(consumer, starts, args.follow, *max, async |queue, messages, next| {
         let done = messages.iter().try_for_each(|message| print(message, queue, json, &mut out));
-        done.and_then(|()| out.flush()).map_err(Failure::Output)?;
+        done.and_then(|()| out.flush()).map_err(AdminError::Output)?;
         if args.commit { consumer.commit(queue, next).await } else { Ok(()) }
     })
     .await
@@ -102,7 +102,7 @@ async fn consume(tool: &Tool, args: &Args) -> Result<(), Failure> {
 
 /// Fails if a commit would take messages from consumers, or if the name looks misspelt. A user who
 /// may only consume gets no answers here, and can go on.
-async fn check_group(tool: &Tool, topic: &str, group: &str) -> Result<(), Failure> {
+async fn check_group(tool: &CliContext, topic: &str, group: &str) -> Result<(), AdminError> {
     let route = tool.route(topic).await?;
     route::require_masters(&route.broker_datas)?;
     let mut known = Vec::new();
@@ -114,7 +114,7 @@ async fn check_group(tool: &Tool, topic: &str, group: &str) -> Result<(), Failur
             clients => clients?.connection_set,
         };
         if !clients.is_empty() {
-            return Err(Failure::other(format!(
+            return Err(AdminError::other(format!(
                 "group {group} has {}, and --commit would take messages from them. Stop them, or \
                  use another group",
                 counted(clients.len() as i64, "connected consumer")
@@ -125,14 +125,14 @@ async fn check_group(tool: &Tool, topic: &str, group: &str) -> Result<(), Failur
     super::lookup::check_spelling("group", group, &known, &way_out)
 }
 
-fn print(of: &Message, queue: &Queue, json: bool, out: &mut impl Write) -> io::Result<()> {
+fn print(of: &Message, queue: &RoutedQueue, json: bool, out: &mut impl Write) -> io::Result<()> {
     if json {
         // A body that cannot be decompressed is printed as it is; sysFlag says that it is compressed.
         let body = plain_body(of).unwrap_or_else(|_| of.body.clone());
         serde_json::to_writer(&mut *out, &printed(of, &queue.broker_name, &body))?;
     } else {
         out.write_all(&plain_body(of).map_err(|cause| {
-            let Queue { broker_name, id, .. } = queue;
+            let RoutedQueue { broker_name, id, .. } = queue;
             let offset = of.queue_offset;
             io::Error::other(format!("message at {broker_name}:{id} offset {offset}: {cause}"))
         })?)?;
@@ -144,13 +144,13 @@ fn print(of: &Message, queue: &Queue, json: bool, out: &mut impl Write) -> io::R
 /// the offset of the first message that it has not got.
 pub(crate) async fn read<'a>(
     consumer: &Consumer<'_>,
-    starts: impl IntoIterator<Item = (&'a Queue, i64)>,
+    starts: impl IntoIterator<Item = (&'a RoutedQueue, i64)>,
     follow: bool,
     max: Option<u64>,
-    mut take: impl AsyncFnMut(&Queue, &[Message], i64) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    mut take: impl AsyncFnMut(&RoutedQueue, &[Message], i64) -> Result<(), AdminError>,
+) -> Result<(), AdminError> {
     let hold = follow.then_some(LONG_POLL_TIMEOUT);
-    let pull = async |queue: &'a Queue, offset| {
+    let pull = async |queue: &'a RoutedQueue, offset| {
         (queue, offset, consumer.pull_some(queue, offset, hold).await)
     };
     let mut left = max.unwrap_or(u64::MAX);
@@ -160,7 +160,7 @@ pub(crate) async fn read<'a>(
     while left > 0
         && let Some((queue, offset, pulled)) = pulls.next().await
     {
-        let Pulled { status, next_offset, messages, .. } = pulled?;
+        let PullResult { status, next_offset, messages, .. } = pulled?;
         let (taken, rest) = messages.split_at(left.min(messages.len() as u64) as usize);
         take(queue, taken, rest.first().map_or(next_offset, |next| next.queue_offset)).await?;
         left -= taken.len() as u64;

@@ -1,4 +1,4 @@
-//! `skua cluster drain`: the options and the output of a [`Drain`].
+//! `skua cluster drain`: the options and the output of a [`BrokerDrain`].
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -8,10 +8,12 @@ use serde_json::json;
 use skua_protocol::{Command, Millis};
 
 use super::arguments::duration;
-use super::{Consent, Needs, Single, Tool};
-use crate::client::{ClientRefresh, Cluster};
-use crate::drain::{Drain, Kind, Leave, Options, Runtime, Status, Wait};
-use crate::failure::Failure;
+use super::{CliContext, ConfirmArgs, ConfirmationKind, LeafCommand};
+use crate::client::{ClusterClient, RouteRefreshArgs};
+use crate::drain::{
+    BlockerKind, BrokerDrain, DrainBlocker, DrainOptions, DrainRuntime, DrainStatus, IgnoredBacklog,
+};
+use crate::failure::AdminError;
 use crate::table::{counted, one_line, span};
 use crate::time;
 
@@ -22,7 +24,7 @@ const JSON_ITEMS_MAX: usize = 100;
 const REPORT_INTERVALS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct DrainArgs {
     /// The name of the broker
     broker: String,
     /// The broker that gets all topics; without it, the other masters of the cluster
@@ -38,48 +40,48 @@ pub struct Args {
     #[arg(long)]
     accept_reordering: bool,
     #[command(flatten)]
-    limits: Limits,
+    limits: DrainLimitArgs,
     #[command(flatten)]
-    consent: Consent,
+    consent: ConfirmArgs,
 }
 
 // The options that `skua cluster scale` has, too.
 #[derive(Debug, clap::Args)]
-pub(super) struct Limits {
+pub(super) struct DrainLimitArgs {
     /// Do not wait for these: group:NAME, topic:NAME, dead-letters, unread, delayed, timers,
     /// transactions, pops, users or grpc-clients
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
-    leave: Vec<Leave>,
+    leave: Vec<IgnoredBacklog>,
     /// Stop with exit status 1 after this time, for example 30m
     #[arg(long, value_name = "TIME", value_parser = duration)]
     max_wait: Option<Duration>,
     #[command(flatten)]
-    client_refresh: ClientRefresh,
+    client_refresh: RouteRefreshArgs,
 }
 
-impl Limits {
-    pub(crate) fn options(&self) -> Options {
-        Options {
+impl DrainLimitArgs {
+    pub(crate) fn options(&self) -> DrainOptions {
+        DrainOptions {
             client_refresh_ms: millis(self.client_refresh.duration()),
             leave: self.leave.clone(),
             limit_ms: self.max_wait.map(millis),
-            ..Options::default()
+            ..DrainOptions::default()
         }
     }
 }
 
 /// Prints what a drain waits for, but not after each round.
-pub(super) struct Reporter<'a> {
-    tool: &'a Tool,
-    last: Option<(Instant, Status)>,
+pub(super) struct ProgressReporter<'a> {
+    tool: &'a CliContext,
+    last: Option<(Instant, DrainStatus)>,
 }
 
-impl<'a> Reporter<'a> {
-    pub(crate) fn new(tool: &'a Tool) -> Self {
+impl<'a> ProgressReporter<'a> {
+    pub(crate) fn new(tool: &'a CliContext) -> Self {
         Self { tool, last: None }
     }
 
-    pub(crate) fn report(&mut self, name: &str, status: &Status) {
+    pub(crate) fn report(&mut self, name: &str, status: &DrainStatus) {
         let is_due = self.last.as_ref().is_none_or(|(at, shown)| {
             shown.stage != status.stage
                 || at.elapsed() >= REPORT_INTERVALS[usize::from(shown == status)]
@@ -94,13 +96,13 @@ impl<'a> Reporter<'a> {
 }
 
 pub(super) struct RealRuntime<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a ClusterClient,
     name_servers: &'a [String],
     start: Instant,
 }
 
 impl<'a> RealRuntime<'a> {
-    pub(crate) fn new(cluster: &'a Cluster) -> Result<Self, Failure> {
+    pub(crate) fn new(cluster: &'a ClusterClient) -> Result<Self, AdminError> {
         Ok(Self { cluster, name_servers: cluster.name_servers()?, start: Instant::now() })
     }
 }
@@ -109,7 +111,7 @@ fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
-impl Runtime for RealRuntime<'_> {
+impl DrainRuntime for RealRuntime<'_> {
     fn name_servers(&self) -> &[String] {
         self.name_servers
     }
@@ -118,7 +120,7 @@ impl Runtime for RealRuntime<'_> {
         &'a self,
         addr: &'a str,
         request: Command,
-    ) -> LocalBoxFuture<'a, Result<Command, Failure>> {
+    ) -> LocalBoxFuture<'a, Result<Command, AdminError>> {
         Box::pin(async move { Ok(self.cluster.call(addr, request).await?.command) })
     }
 
@@ -135,13 +137,13 @@ impl Runtime for RealRuntime<'_> {
     }
 }
 
-pub fn run(given: &Single<Args>) -> ExitCode {
+pub fn run(given: &LeafCommand<DrainArgs>) -> ExitCode {
     given.run("cluster drain", drain)
 }
 
-async fn drain(tool: &Tool, args: &Args) -> Result<(), Failure> {
+async fn drain(tool: &CliContext, args: &DrainArgs) -> Result<(), AdminError> {
     let (runtime, name) = (RealRuntime::new(&tool.cluster)?, &*args.broker);
-    let options = Options {
+    let options = DrainOptions {
         broker: args.broker.clone(),
         to: args.to.clone(),
         is_undo: args.undo,
@@ -149,14 +151,18 @@ async fn drain(tool: &Tool, args: &Args) -> Result<(), Failure> {
         accepts_reordering: args.accept_reordering,
         ..args.limits.options()
     };
-    let mut drain = Drain::new(&runtime, &options);
-    let unchanged = |it: Failure| Failure::other(format!("nothing was changed: {}", it.plain()));
+    let mut drain = BrokerDrain::new(&runtime, &options);
+    let unchanged =
+        |it: AdminError| AdminError::other(format!("nothing was changed: {}", it.plain()));
     let preview = drain.preview().await.map_err(unchanged)?;
     let effect = notes(&preview)
         + &list("The drain waits for:", &preview.waits)
         + &list("It leaves behind:", &preview.left);
-    let goes =
-        args.consent.ask(tool, &effect, if preview.done { Needs::Nothing } else { Needs::Yes })?;
+    let goes = args.consent.ask(
+        tool,
+        &effect,
+        if preview.done { ConfirmationKind::Nothing } else { ConfirmationKind::Yes },
+    )?;
     let goes_on = if goes {
         "You can interrupt this command. Repeat it to go on.\n"
     } else {
@@ -167,7 +173,7 @@ async fn drain(tool: &Tool, args: &Args) -> Result<(), Failure> {
         return Ok(());
     }
 
-    let mut reporter = Reporter::new(tool);
+    let mut reporter = ProgressReporter::new(tool);
     let status = drain.run(|status| reporter.report(name, status)).await?;
     let end = if args.undo {
         format!("The drain is undone. {name} takes messages again.\n")
@@ -179,13 +185,13 @@ async fn drain(tool: &Tool, args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-fn notes(status: &Status) -> String {
+fn notes(status: &DrainStatus) -> String {
     status.notes.iter().map(|note| one_line(note) + "\n").collect()
 }
 
 /// The waits of each kind.
-fn by_kind(waits: &[Wait]) -> impl Iterator<Item = Vec<&Wait>> {
-    let mut kinds = std::collections::BTreeMap::<Kind, Vec<&Wait>>::new();
+fn by_kind(waits: &[DrainBlocker]) -> impl Iterator<Item = Vec<&DrainBlocker>> {
+    let mut kinds = std::collections::BTreeMap::<BlockerKind, Vec<&DrainBlocker>>::new();
     waits.iter().for_each(|wait| kinds.entry(wait.kind).or_default().push(wait));
     kinds.into_values().map(|mut waits| {
         waits.sort_by_key(|wait| (!wait.needs_action, std::cmp::Reverse(wait.count)));
@@ -193,7 +199,7 @@ fn by_kind(waits: &[Wait]) -> impl Iterator<Item = Vec<&Wait>> {
     })
 }
 
-fn list(title: &str, waits: &[Wait]) -> String {
+fn list(title: &str, waits: &[DrainBlocker]) -> String {
     let mut text = if waits.is_empty() { String::new() } else { format!("{title}\n") };
     for waits in by_kind(waits) {
         for wait in waits.iter().take(REPORT_LINES_MAX) {
@@ -214,10 +220,10 @@ fn list(title: &str, waits: &[Wait]) -> String {
     text
 }
 
-fn value(broker: &str, status: &Status) -> serde_json::Value {
-    let items = |waits: &[Wait]| {
+fn value(broker: &str, status: &DrainStatus) -> serde_json::Value {
+    let items = |waits: &[DrainBlocker]| {
         let first = by_kind(waits).flat_map(|waits| waits.into_iter().take(JSON_ITEMS_MAX));
-        let item = |wait: &Wait| {
+        let item = |wait: &DrainBlocker| {
             let mut item = json!(wait);
             item["leave"] = json!(wait.way_out().map(|it| it.to_string()));
             item

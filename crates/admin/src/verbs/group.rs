@@ -13,57 +13,59 @@ use skua_protocol::Millis;
 use skua_protocol::body::{LastMinuteCounts, MessageQueue};
 use skua_protocol::names::is_of_group;
 
-use super::Tool;
+use super::CliContext;
 use super::lookup::unknown;
-use crate::failure::Failure;
-use crate::findings::catalogue::About;
-use crate::findings::{self, Bounds};
+use crate::failure::AdminError;
+use crate::findings::catalogue::SubjectKind;
+use crate::findings::{self, Thresholds};
 use crate::offsets::lag;
-use crate::survey::{DeadLetters, Filter, Group, Scope, Snapshot, Survey};
+use crate::survey::{
+    ClusterSnapshot, DeadLetters, GroupSnapshot, NameFilter, SnapshotCollector, SnapshotScope,
+};
 use crate::table::{age, facts, joined, number, rate, span, table};
 use crate::text::version_name;
 use crate::time;
 
 #[derive(Debug, Subcommand)]
-pub enum What {
+pub enum GroupCommand {
     /// List consumer groups, the largest lag first
     #[command(visible_alias = "ls")]
-    List(Filter),
+    List(NameFilter),
     /// Show a group's lag in each queue, its consumers and their subscriptions
     Describe {
         /// The name of the consumer group
         group: String,
     },
     /// Create a consumer group on all brokers of a cluster; never changes a group that exists
-    Create(change::Create),
+    Create(change::CreateGroupArgs),
     /// Change the given settings of a group, and keep all others
     #[command(mut_group("Settings", |group| group.required(true)))]
-    Alter(change::Alter),
+    Alter(change::AlterGroupArgs),
     /// Delete a group with its offsets, its retries and its dead letters
     #[command(visible_alias = "rm")]
-    Delete(change::Delete),
+    Delete(change::DeleteGroupArgs),
     /// Skip the one message that blocks a queue, and keep a copy as a dead letter
-    Skip(skip::Args),
+    Skip(skip::SkipMessageArgs),
     /// Let a group skip messages or get them again; its consumers can keep running
-    ResetOffset(reset::Args),
+    ResetOffset(reset::ResetOffsetsArgs),
 }
 
-pub(super) async fn run(tool: &Tool, what: &What) -> Result<(), Failure> {
+pub(super) async fn run(tool: &CliContext, what: &GroupCommand) -> Result<(), AdminError> {
     match what {
-        What::List(filter) => list(tool, filter).await,
-        What::Describe { group } => describe(tool, group).await,
-        What::Create(args) => change::create(tool, args).await,
-        What::Alter(args) => change::alter(tool, args).await,
-        What::Delete(args) => change::delete(tool, args).await,
-        What::Skip(args) => skip::run(tool, args).await,
-        What::ResetOffset(args) => reset::run(tool, &tool.brokers().await?, args).await,
+        GroupCommand::List(filter) => list(tool, filter).await,
+        GroupCommand::Describe { group } => describe(tool, group).await,
+        GroupCommand::Create(args) => change::create(tool, args).await,
+        GroupCommand::Alter(args) => change::alter(tool, args).await,
+        GroupCommand::Delete(args) => change::delete(tool, args).await,
+        GroupCommand::Skip(args) => skip::run(tool, args).await,
+        GroupCommand::ResetOffset(args) => reset::run(tool, &tool.brokers().await?, args).await,
     }
 }
 
 /// A row of a list. A figure is missing if no broker has told it.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Row {
+pub(crate) struct GroupRow {
     pub group: String,
     pub lag: Option<i64>,
     pub out_per_second: Option<f64>,
@@ -71,8 +73,8 @@ pub(crate) struct Row {
     pub topics: BTreeSet<String>,
 }
 
-impl Row {
-    pub(crate) fn of(name: &str, group: &Group) -> Self {
+impl GroupRow {
+    pub(crate) fn of(name: &str, group: &GroupSnapshot) -> Self {
         Self {
             group: name.to_owned(),
             lag: group.lag(),
@@ -84,14 +86,16 @@ impl Row {
 }
 
 /// The topics in which a group has offsets, without its retries.
-fn topics(group: &Group) -> impl Iterator<Item = &str> {
+fn topics(group: &GroupSnapshot) -> impl Iterator<Item = &str> {
     let all = group.sums().flat_map(|sums| &sums.topics).map(|progress| &*progress.topic);
     all.filter(|topic| !is_of_group(topic))
 }
 
-async fn list(tool: &Tool, filter: &Filter) -> Result<(), Failure> {
-    let snapshot = tool.survey(&mut Survey::default(), Scope::Groups(filter)).await?;
-    let mut groups: Vec<_> = snapshot.groups.iter().map(|(name, of)| Row::of(name, of)).collect();
+async fn list(tool: &CliContext, filter: &NameFilter) -> Result<(), AdminError> {
+    let snapshot =
+        tool.survey(&mut SnapshotCollector::default(), SnapshotScope::Groups(filter)).await?;
+    let mut groups: Vec<_> =
+        snapshot.groups.iter().map(|(name, of)| GroupRow::of(name, of)).collect();
     groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
     let rows = groups.iter().map(|of| {
         let (lag, out) = (joined(of.lag.map(number)), joined(of.out_per_second.map(rate)));
@@ -121,11 +125,12 @@ fn last_minute(recent: LastMinuteCounts, pops: bool) -> String {
 }
 
 /// A snapshot that has the group.
-async fn survey(tool: &Tool, name: &str) -> Result<Snapshot, Failure> {
-    let snapshot = tool.survey(&mut Survey::default(), Scope::Group(name)).await?;
+async fn survey(tool: &CliContext, name: &str) -> Result<ClusterSnapshot, AdminError> {
+    let snapshot =
+        tool.survey(&mut SnapshotCollector::default(), SnapshotScope::Group(name)).await?;
     if !snapshot.groups.contains_key(name) {
         if let Some(gap) = tool.gaps.take().pop_first() {
-            return Err(Failure::other(gap));
+            return Err(AdminError::other(gap));
         }
         let known = tool.group_configs(&tool.brokers().await?).await;
         return Err(unknown("group", name, known.keys()));
@@ -133,15 +138,16 @@ async fn survey(tool: &Tool, name: &str) -> Result<Snapshot, Failure> {
     Ok(snapshot)
 }
 
-async fn describe(tool: &Tool, name: &str) -> Result<(), Failure> {
+async fn describe(tool: &CliContext, name: &str) -> Result<(), AdminError> {
     let snapshot = survey(tool, name).await?;
     let (value, text) = described(&snapshot, name, &snapshot.groups[name]);
     tool.print(&value, &text);
     Ok(())
 }
 
-fn described(snapshot: &Snapshot, name: &str, group: &Group) -> (Value, String) {
-    let (row, config, dead) = (Row::of(name, group), group.config(), snapshot.dead_letters(name));
+fn described(snapshot: &ClusterSnapshot, name: &str, group: &GroupSnapshot) -> (Value, String) {
+    let (row, config, dead) =
+        (GroupRow::of(name, group), group.config(), snapshot.dead_letters(name));
     let mut queues: Vec<_> =
         group.details().flat_map(|(_, (stats, _))| &stats.offset_table).collect();
     queues.sort_by_key(|(at, _)| (is_of_group(&at.topic), &at.topic, &at.broker_name, at.queue_id));
@@ -165,8 +171,8 @@ fn described(snapshot: &Snapshot, name: &str, group: &Group) -> (Value, String) 
     };
     let unread = snapshot.unread.get(name).map_or(&[][..], Vec::as_slice);
     let (recent, connections) = (group.recent(), group.connections());
-    let mut findings = findings::examine(snapshot, &Bounds::default());
-    findings.retain(|it| it.concerns(About::Group, name) || it.is_about_unknown());
+    let mut findings = findings::examine(snapshot, &Thresholds::default());
+    findings.retain(|it| it.concerns(SubjectKind::Group, name) || it.is_about_unknown());
 
     let mut value = json!(row);
     value["state"] = state.into();
@@ -262,11 +268,17 @@ mod tests {
     use skua_protocol::body::{GroupSummary, SubscriptionSet, TopicFilter};
 
     use super::*;
-    use crate::survey::Part;
+    use crate::survey::BrokerEntry;
 
     fn text(sums: GroupSummary, at: Option<Millis>) -> String {
-        let group = Group { is_system: false, parts: vec![Part { sums, at, ..Part::default() }] };
-        let snapshot = Snapshot { groups: [("g".to_owned(), group)].into(), ..Snapshot::default() };
+        let group = GroupSnapshot {
+            is_system: false,
+            parts: vec![BrokerEntry { sums, at, ..BrokerEntry::default() }],
+        };
+        let snapshot = ClusterSnapshot {
+            groups: [("g".to_owned(), group)].into(),
+            ..ClusterSnapshot::default()
+        };
         let text = described(&snapshot, "g", &snapshot.groups["g"]).1;
         text.split_whitespace().collect::<Vec<_>>().join(" ")
     }

@@ -9,35 +9,35 @@ use skua_protocol::body::{BrokerData, RouteData, SubscriptionGroupConfig, Subscr
 use skua_protocol::names::{SystemTopics, check_topic, is_of_group, is_system_group};
 use skua_protocol::request::{GetAllSubscriptionGroupConfig, Request};
 
-use super::Tool;
+use super::CliContext;
 use super::arguments::ClusterName;
 use super::table::joined;
-use crate::client::route::Queue;
+use crate::client::route::RoutedQueue;
 use crate::client::{self, route};
 use crate::commands::topic::all_topics;
-use crate::failure::Failure;
+use crate::failure::AdminError;
 
 #[derive(Clone, Copy, Debug)]
-pub enum Kind {
+pub enum ResourceKind {
     Topic,
     Group,
 }
 
 /// Names for completion in a shell. Gives up soon and silently, because somebody is typing.
-pub fn names(name_servers: &str, kind: Kind) -> Vec<String> {
+pub fn names(name_servers: &str, kind: ResourceKind) -> Vec<String> {
     let found = crate::block_on(async {
-        let tool = Tool::new(name_servers, Duration::from_secs(2), false);
+        let tool = CliContext::new(name_servers, Duration::from_secs(2), false);
         let brokers = tool.brokers().await?;
         let system: Vec<_> = brokers.iter().map(system_topics).collect();
         let mut names = match kind {
-            Kind::Topic => all_topics(&tool.cluster).await?,
-            Kind::Group => tool.group_configs(&brokers).await.into_keys().collect(),
+            ResourceKind::Topic => all_topics(&tool.cluster).await?,
+            ResourceKind::Group => tool.group_configs(&brokers).await.into_keys().collect(),
         };
         names.retain(|name| !is_system_group(name) && !system.iter().any(|all| all.contains(name)));
         // A shell inserts a name without quotes.
         names.retain(|name| check_topic(name).is_ok() && !name.contains('|'));
         names.sort();
-        Ok::<_, Failure>(names)
+        Ok::<_, AdminError>(names)
     });
     found.unwrap_or_default()
 }
@@ -55,10 +55,10 @@ pub(crate) fn unknown<'a>(
     kind: &str,
     name: &str,
     known: impl Iterator<Item = &'a String>,
-) -> Failure {
+) -> AdminError {
     let nearest = skua_config::nearest(name, known.map(String::as_str));
     let hint = nearest.map(|name| format!(" Did you mean {name}?")).unwrap_or_default();
-    Failure::other(format!("{kind} {name} does not exist.{hint}"))
+    AdminError::other(format!("{kind} {name} does not exist.{hint}"))
 }
 
 /// Fails if `name` is new and looks like a misspelt known name, because a broker would create it.
@@ -67,7 +67,7 @@ pub(crate) fn check_spelling(
     name: &str,
     known: &[String],
     way_out: &str,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     // Short names are all alike, and brokers choose the names of retry topics.
     if name.len() < 4 || is_of_group(name) {
         return Ok(());
@@ -76,32 +76,35 @@ pub(crate) fn check_spelling(
     let letters = |name: &str| name.replace(|letter: char| letter.is_ascii_digit(), "");
     let others = known.iter().map(String::as_str).filter(|it| letters(it) != letters(name));
     match skua_config::nearest(name, others) {
-        Some(meant) if known.iter().all(|it| it != name) => Err(Failure::other(format!(
+        Some(meant) if known.iter().all(|it| it != name) => Err(AdminError::other(format!(
             "{kind} {name} does not exist. Did you mean {meant}? {way_out}"
         ))),
         _ => Ok(()),
     }
 }
 
-impl Tool {
-    pub(crate) async fn brokers(&self) -> Result<Vec<BrokerData>, Failure> {
+impl CliContext {
+    pub(crate) async fn brokers(&self) -> Result<Vec<BrokerData>, AdminError> {
         let brokers = self.cluster.info().await?.broker_addr_table;
         if brokers.is_empty() {
-            Err(Failure::no_broker())
+            Err(AdminError::no_broker())
         } else {
             Ok(brokers.into_values().collect())
         }
     }
 
     /// The brokers of the named cluster, or of the only one. There is at least one.
-    pub(crate) async fn brokers_of(&self, name: &ClusterName) -> Result<Vec<BrokerData>, Failure> {
+    pub(crate) async fn brokers_of(
+        &self,
+        name: &ClusterName,
+    ) -> Result<Vec<BrokerData>, AdminError> {
         let mut brokers = self.brokers().await?;
         let clusters: BTreeSet<String> = brokers.iter().map(|of| of.cluster.clone()).collect();
         match &name.cluster {
             Some(name) if clusters.contains(name) => brokers.retain(|of| of.cluster == *name),
             Some(name) => return Err(unknown("cluster", name, clusters.iter())),
             None if clusters.len() > 1 => {
-                return Err(Failure::other(format!("choose a --cluster: {}", joined(clusters))));
+                return Err(AdminError::other(format!("choose a --cluster: {}", joined(clusters))));
             }
             None => {}
         }
@@ -109,15 +112,15 @@ impl Tool {
     }
 
     /// The queues of a topic that can be read. There is at least one.
-    pub(crate) async fn readable(&self, topic: &str) -> Result<Vec<Queue>, Failure> {
+    pub(crate) async fn readable(&self, topic: &str) -> Result<Vec<RoutedQueue>, AdminError> {
         let queues = route::readable(&self.route(topic).await?);
         if queues.is_empty() {
-            return Err(Failure::other(format!("topic {topic} has no queue that can be read")));
+            return Err(AdminError::other(format!("topic {topic} has no queue that can be read")));
         }
         Ok(queues)
     }
 
-    pub(crate) async fn route(&self, topic: &str) -> Result<RouteData, Failure> {
+    pub(crate) async fn route(&self, topic: &str) -> Result<RouteData, AdminError> {
         match self.cluster.route(topic).await {
             Err(failure) if failure.is_code(ResponseCode::TopicNotExist) => {
                 let known = all_topics(&self.cluster).await.unwrap_or_default();
@@ -156,10 +159,10 @@ impl Tool {
         &self,
         brokers: &[BrokerData],
         group: &str,
-    ) -> Result<SubscriptionGroupConfig, Failure> {
+    ) -> Result<SubscriptionGroupConfig, AdminError> {
         let mut configs = self.group_configs(brokers).await;
         configs.remove(group).ok_or_else(|| match self.gaps.take().pop_first() {
-            Some(gap) => Failure::other(gap),
+            Some(gap) => AdminError::other(gap),
             None => unknown("group", group, configs.keys()),
         })
     }

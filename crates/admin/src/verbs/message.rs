@@ -13,27 +13,27 @@ use skua_protocol::properties::KEYS;
 use skua_protocol::record::Message;
 
 use super::arguments::QueuePosition;
-use super::consume::{Reading, read, until_ended};
+use super::consume::{ReadArgs, read, until_ended};
 use super::table::{counted, facts, joined, one_line, table};
-use super::{Tool, moment, produce};
+use super::{CliContext, moment, produce};
 use crate::client::consumer::Consumer;
-use crate::client::route::Queue;
-use crate::failure::Failure;
+use crate::client::route::RoutedQueue;
+use crate::failure::AdminError;
 use crate::message::{plain_body, printed, properties};
-use crate::stored::{self, Found};
+use crate::stored::{self, FoundMessages};
 use crate::{text, time};
 
 /// Characters of a body in a table.
 const BODY_PREVIEW_CHARS: usize = 48;
 
 #[derive(Debug, Subcommand)]
-pub enum What {
+pub enum MessageCommand {
     /// Send one message
-    Send(produce::One),
+    Send(produce::SendArgs),
     /// Find messages by key, id, time or offset, or show the newest
     Find {
         #[command(flatten)]
-        wanted: Wanted,
+        wanted: MessageQueryArgs,
         /// Show this many of the newest matches
         #[arg(short, long, value_name = "COUNT", default_value_t = 20)]
         limit: u32,
@@ -42,15 +42,15 @@ pub enum What {
         full: bool,
     },
     /// Show the newest messages of a topic, and then new ones as they arrive
-    Tail(Tail),
+    Tail(TailArgs),
     /// Send copies of messages to their topic or to one group, and dead letters to their group
     #[command(group = ArgGroup::new("chosen").required(true).multiple(true)
         .args(["id", "key", "since", "until", "offset", "dead_letters"]))]
-    Resend(resend::Args),
+    Resend(resend::ResendArgs),
 }
 
 #[derive(Debug, Args)]
-pub struct Wanted {
+pub struct MessageQueryArgs {
     /// The name of the topic
     #[arg(required_unless_present_any = ["dead_letters", "topic_option"])]
     topic: Option<String>,
@@ -78,17 +78,17 @@ pub struct Wanted {
 }
 
 #[derive(Debug, Args)]
-pub struct Tail {
+pub struct TailArgs {
     #[command(flatten)]
-    reading: Reading,
+    reading: ReadArgs,
     /// Start with this many stored messages
     #[arg(short, long, value_name = "COUNT", default_value_t = 10)]
     last: u32,
 }
 
-pub(super) async fn run(tool: &Tool, what: &What) -> Result<(), Failure> {
+pub(super) async fn run(tool: &CliContext, what: &MessageCommand) -> Result<(), AdminError> {
     match what {
-        What::Find { wanted, limit, full } => {
+        MessageCommand::Find { wanted, limit, full } => {
             let (found, more) = wanted.find(tool, *limit).await?;
             let is_full = *full || wanted.id.is_some() || wanted.position.offset.is_some();
             let text = if found.is_empty() {
@@ -103,13 +103,13 @@ pub(super) async fn run(tool: &Tool, what: &What) -> Result<(), Failure> {
             more.inspect(|more| eprintln!("These are only the newest, because {more}."));
             Ok(())
         }
-        What::Send(args) => produce::send(tool, args).await,
-        What::Tail(args) => tail(tool, args).await,
-        What::Resend(args) => resend::run(tool, args).await,
+        MessageCommand::Send(args) => produce::send(tool, args).await,
+        MessageCommand::Tail(args) => tail(tool, args).await,
+        MessageCommand::Resend(args) => resend::run(tool, args).await,
     }
 }
 
-impl Wanted {
+impl MessageQueryArgs {
     fn topic(&self) -> String {
         let named = self.topic.clone().or(self.topic_option.clone());
         self.dead_letters.as_deref().map(dlq_topic).or(named).unwrap_or_default()
@@ -123,11 +123,15 @@ impl Wanted {
     }
 
     /// The newest `limit` matches in the order of time, and the reason if these may not be all.
-    async fn find(&self, tool: &Tool, limit: u32) -> Result<(Found, Option<String>), Failure> {
+    async fn find(
+        &self,
+        tool: &CliContext,
+        limit: u32,
+    ) -> Result<(FoundMessages, Option<String>), AdminError> {
         let (cluster, topic) = (&tool.cluster, &self.topic());
         match (tool.route(topic).await, &self.dead_letters) {
             // The first dead letter creates the topic.
-            (Err(Failure::Other(_)), Some(group)) => {
+            (Err(AdminError::Other(_)), Some(group)) => {
                 tool.group_config(&tool.brokers().await?, group).await?;
                 return Ok(Default::default());
             }
@@ -170,7 +174,7 @@ impl Wanted {
     }
 }
 
-fn keep_newest(found: &mut Found, count: u32) {
+fn keep_newest(found: &mut FoundMessages, count: u32) {
     found.sort_by_key(|(_, message)| (message.store_timestamp, message.physical_offset));
     found.drain(..found.len().saturating_sub(count as usize));
 }
@@ -178,10 +182,10 @@ fn keep_newest(found: &mut Found, count: u32) {
 /// The last `count` messages within `times`, and the offset after them in each queue.
 async fn newest(
     consumer: &Consumer<'_>,
-    queues: &[Queue],
+    queues: &[RoutedQueue],
     times: &Range<i64>,
     count: u32,
-) -> Result<(Found, Vec<i64>), Failure> {
+) -> Result<(FoundMessages, Vec<i64>), AdminError> {
     let (mut found, mut ends) = (Vec::new(), Vec::new());
     for queue in queues {
         let end = match times.end {
@@ -255,7 +259,7 @@ fn details((broker, of): &(String, Message)) -> String {
     text
 }
 
-async fn tail(tool: &Tool, Tail { reading, last }: &Tail) -> Result<(), Failure> {
+async fn tail(tool: &CliContext, TailArgs { reading, last }: &TailArgs) -> Result<(), AdminError> {
     let show = |broker: &str, of: &Message| {
         let at = time::with_millis(of.store_timestamp);
         let location = format!("{broker}:{}@{}", of.queue_id, of.queue_offset);

@@ -28,61 +28,61 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use crate::client::{Cluster, NameServers, split_addresses};
-use crate::failure::Failure;
+use crate::client::{ClusterClient, NameServerArgs, split_addresses};
+use crate::failure::AdminError;
 use crate::mqadmin::defaults::seconds_or_why;
-use crate::survey::{Check, Scope, Snapshot, Survey, is_found};
+use crate::survey::{ClusterSnapshot, QueryKind, SnapshotCollector, SnapshotScope, is_found};
 pub use crate::table;
 use arguments::moment;
 pub use arguments::read_password;
-pub use lookup::{Kind, names};
+pub use lookup::{ResourceKind, names};
 use table::one_line;
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum AdminCommand {
     /// List, describe, create, alter and delete topics
-    Topic(Family<topic::What>),
+    Topic(CommandGroup<topic::TopicCommand>),
     /// List, describe, create, alter and delete consumer groups, and move their offsets
-    Group(Family<group::What>),
+    Group(CommandGroup<group::GroupCommand>),
     /// Send and find messages, follow a topic, and send messages again
-    Message(Family<message::What>),
+    Message(CommandGroup<message::MessageCommand>),
     /// List, create, alter and delete users, and give them rights
-    User(Single<user::Args>),
+    User(LeafCommand<user::UserArgs>),
     /// Write the topics, groups, users and rules of a cluster as YAML
-    Export(Single<apply::Export>),
+    Export(LeafCommand<apply::ExportArgs>),
     /// Make topics, groups, users and rules match a YAML file; shows the difference first
-    Apply(Single<apply::Apply>),
+    Apply(LeafCommand<apply::ApplyArgs>),
     /// Send each line of a file, or of the standard input, as a message
-    Produce(Single<produce::Args>),
+    Produce(LeafCommand<produce::ProduceArgs>),
     /// Print the messages of a topic
-    Consume(Single<consume::Args>),
+    Consume(LeafCommand<consume::ConsumeArgs>),
     /// Watch brokers, rates and lag in the terminal
-    Top(Single<top::Args>),
+    Top(LeafCommand<top::TopArgs>),
     /// Show who changed what: the audit log of all brokers
-    Changes(Single<changes::Args>),
+    Changes(LeafCommand<changes::AuditLogArgs>),
 }
 
 #[derive(Debug, Args)]
-pub struct Family<T: Subcommand> {
+pub struct CommandGroup<T: Subcommand> {
     #[command(subcommand)]
     what: T,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Single<T: Args> {
+pub struct LeafCommand<T: Args> {
     #[command(flatten)]
     args: T,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Common options")]
-struct Common {
+struct CommonArgs {
     #[command(flatten)]
-    namesrv: NameServers,
+    namesrv: NameServerArgs,
     /// Print JSON for scripts
     #[arg(long, global = true)]
     json: bool,
@@ -92,44 +92,52 @@ struct Common {
 }
 
 /// Runs a command. The exit status is 1 if it failed or its answer is incomplete.
-pub fn run(verb: &Verb) -> ExitCode {
+pub fn run(verb: &AdminCommand) -> ExitCode {
     match verb {
-        Verb::Topic(it) => it.common.run("topic", async |tool| topic::run(tool, &it.what).await),
-        Verb::Group(it) => it.common.run("group", async |tool| group::run(tool, &it.what).await),
-        Verb::Message(it) => {
+        AdminCommand::Topic(it) => {
+            it.common.run("topic", async |tool| topic::run(tool, &it.what).await)
+        }
+        AdminCommand::Group(it) => {
+            it.common.run("group", async |tool| group::run(tool, &it.what).await)
+        }
+        AdminCommand::Message(it) => {
             it.common.run("message", async |tool| message::run(tool, &it.what).await)
         }
-        Verb::User(it) => it.run("user", user::run),
-        Verb::Export(it) => it.run("export", apply::export),
-        Verb::Apply(it) => it.run("apply", apply::apply),
-        Verb::Produce(it) => it.run("produce", produce::run),
-        Verb::Consume(it) => it.run("consume", consume::run),
-        Verb::Top(it) => it.run("top", top::run),
-        Verb::Changes(it) => it.run("changes", changes::run),
+        AdminCommand::User(it) => it.run("user", user::run),
+        AdminCommand::Export(it) => it.run("export", apply::export),
+        AdminCommand::Apply(it) => it.run("apply", apply::apply),
+        AdminCommand::Produce(it) => it.run("produce", produce::run),
+        AdminCommand::Consume(it) => it.run("consume", consume::run),
+        AdminCommand::Top(it) => it.run("top", top::run),
+        AdminCommand::Changes(it) => it.run("changes", changes::run),
     }
 }
 
-impl<T: Args> Single<T> {
+impl<T: Args> LeafCommand<T> {
     fn run(
         &self,
         name: &str,
-        work: impl AsyncFnOnce(&Tool, &T) -> Result<(), Failure>,
+        work: impl AsyncFnOnce(&CliContext, &T) -> Result<(), AdminError>,
     ) -> ExitCode {
         self.common.run(name, async |tool| work(tool, &self.args).await)
     }
 }
 
-impl Common {
-    fn run(&self, name: &str, work: impl AsyncFnOnce(&Tool) -> Result<(), Failure>) -> ExitCode {
+impl CommonArgs {
+    fn run(
+        &self,
+        name: &str,
+        work: impl AsyncFnOnce(&CliContext) -> Result<(), AdminError>,
+    ) -> ExitCode {
         let mut failures = Vec::new();
         let done = crate::block_on(async {
-            let tool = &Tool::new(self.namesrv.as_str(), self.timeout, self.json);
+            let tool = &CliContext::new(self.namesrv.as_str(), self.timeout, self.json);
             let done = work(tool).await;
             let gaps = tool.gaps.take().into_iter();
             failures.extend(gaps.map(|gap| format!("the answer is incomplete: {gap}")));
             done
         });
-        failures.extend(done.as_ref().err().map(Failure::plain));
+        failures.extend(done.as_ref().err().map(AdminError::plain));
         for failure in &failures {
             crate::fail(name, &one_line(failure), 1);
         }
@@ -139,21 +147,21 @@ impl Common {
 }
 
 /// The cluster and the output of one command.
-struct Tool {
-    cluster: Cluster,
+struct CliContext {
+    cluster: ClusterClient,
     json: bool,
     /// The failures after which the command went on.
     gaps: RefCell<BTreeSet<String>>,
 }
 
-impl Tool {
+impl CliContext {
     fn new(name_servers: &str, timeout: Duration, json: bool) -> Self {
-        let cluster = Cluster::new(split_addresses(name_servers), timeout);
+        let cluster = ClusterClient::new(split_addresses(name_servers), timeout);
         Self { cluster, json, gaps: RefCell::default() }
     }
 
     /// Notes a failure and goes on, so that one broker does not hide the answers of the others.
-    fn or_gap<T>(&self, result: Result<T, Failure>) -> Option<T> {
+    fn or_gap<T>(&self, result: Result<T, AdminError>) -> Option<T> {
         const PRINTED_FAILURES_MAX: usize = 10;
         let mut gaps = self.gaps.borrow_mut();
         result
@@ -162,20 +170,26 @@ impl Tool {
     }
 
     /// Takes a snapshot. Topics and groups that are missing in it make the answer incomplete.
-    async fn survey(&self, survey: &mut Survey, scope: Scope<'_>) -> Result<Snapshot, Failure> {
+    async fn survey(
+        &self,
+        survey: &mut SnapshotCollector,
+        scope: SnapshotScope<'_>,
+    ) -> Result<ClusterSnapshot, AdminError> {
         let snapshot = survey.take(&self.cluster, scope).await?;
-        for gap in
-            snapshot.gaps.iter().filter(|it| matches!(it.check, Check::Groups | Check::Topics))
+        for gap in snapshot
+            .gaps
+            .iter()
+            .filter(|it| matches!(it.check, QueryKind::Groups | QueryKind::Topics))
         {
-            self.or_gap::<()>(Err(Failure::other(&gap.cause)));
+            self.or_gap::<()>(Err(AdminError::other(&gap.cause)));
         }
         Ok(snapshot)
     }
 
     /// Fails after a gap, because nobody must confirm a change whose effect is known only in part.
-    fn require_complete(&self) -> Result<(), Failure> {
+    fn require_complete(&self) -> Result<(), AdminError> {
         let gap = self.gaps.take().pop_first();
-        gap.map_or(Ok(()), |gap| Err(Failure::other(format!("nothing was changed: {gap}"))))
+        gap.map_or(Ok(()), |gap| Err(AdminError::other(format!("nothing was changed: {gap}"))))
     }
 
     fn print(&self, value: &impl Serialize, text: &str) {
@@ -194,7 +208,7 @@ impl Tool {
 }
 
 #[derive(Debug, Args)]
-pub struct Consent {
+pub struct ConfirmArgs {
     /// Do not ask
     #[arg(short, long)]
     yes: bool,
@@ -205,17 +219,22 @@ pub struct Consent {
 
 /// The answer that a change needs.
 #[derive(Clone, Copy)]
-enum Needs<'a> {
+enum ConfirmationKind<'a> {
     Nothing,
     Yes,
     Name(&'a str),
 }
 
-impl Consent {
+impl ConfirmArgs {
     /// Shows the effect of a change and asks. Returns false in a dry run; "no" is an error.
-    fn ask(&self, tool: &Tool, effect: &str, needs: Needs<'_>) -> Result<bool, Failure> {
+    fn ask(
+        &self,
+        tool: &CliContext,
+        effect: &str,
+        needs: ConfirmationKind<'_>,
+    ) -> Result<bool, AdminError> {
         tool.require_complete()?;
-        if self.yes || self.dry_run || matches!(needs, Needs::Nothing) {
+        if self.yes || self.dry_run || matches!(needs, ConfirmationKind::Nothing) {
             if !tool.json {
                 crate::say(effect);
             }
@@ -223,18 +242,18 @@ impl Consent {
         }
         effect.lines().for_each(|line| eprintln!("{}", one_line(line)));
         if !std::io::stdin().is_terminal() {
-            return Err(Failure::other("nothing was changed: add --yes to confirm in a script"));
+            return Err(AdminError::other("nothing was changed: add --yes to confirm in a script"));
         }
         match needs {
-            Needs::Name(name) => eprint!("Type {name} to go on: "),
+            ConfirmationKind::Name(name) => eprint!("Type {name} to go on: "),
             _ => eprint!("Go on? [y/N] "),
         }
         let mut line = String::new();
         let agrees = std::io::stdin().read_line(&mut line).is_ok()
             && match needs {
-                Needs::Name(name) => line.trim() == name,
+                ConfirmationKind::Name(name) => line.trim() == name,
                 _ => ["y", "yes"].contains(&&*line.trim().to_lowercase()),
             };
-        if agrees { Ok(true) } else { Err(Failure::other("nothing was changed")) }
+        if agrees { Ok(true) } else { Err(AdminError::other("nothing was changed")) }
     }
 }

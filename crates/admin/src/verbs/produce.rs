@@ -9,13 +9,13 @@ use serde_json::json;
 use skua_protocol::ResponseCode;
 use skua_protocol::properties::{SHARDING_KEY, TIMER_DELAY_SEC};
 
-use super::Tool;
+use super::CliContext;
 use super::arguments::{TopicName, duration};
 use super::lookup::check_spelling;
 use super::table::{counted, span};
-use crate::client::producer::{NewMessage, Producer, Sent};
+use crate::client::producer::{NewMessage, Producer, SendReceipt};
 use crate::commands::topic::all_topics;
-use crate::failure::Failure;
+use crate::failure::AdminError;
 
 /// Longest message in bytes. The broker's own limit is lower by default.
 const LINE_LEN_MAX: usize = 16 * 1024 * 1024;
@@ -23,7 +23,7 @@ const LINE_LEN_MAX: usize = 16 * 1024 * 1024;
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Sending {
+pub(crate) struct MessageArgs {
     /// Keys by which `skua message find` finds the message, separated by blanks
     #[arg(short, long)]
     key: Option<String>,
@@ -48,14 +48,14 @@ pub(crate) struct Sending {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct ProduceArgs {
     #[command(flatten)]
     topic: TopicName,
     /// The file; the standard input if it is `-` or missing
     #[arg(value_hint = clap::ValueHint::FilePath)]
     file: Option<String>,
     #[command(flatten)]
-    sending: Sending,
+    sending: MessageArgs,
     /// Send the whole file as one message
     #[arg(short, long)]
     whole: bool,
@@ -65,13 +65,13 @@ pub struct Args {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct One {
+pub struct SendArgs {
     #[command(flatten)]
     topic: TopicName,
     /// The body [default: all of the standard input]
     body: Option<String>,
     #[command(flatten)]
-    sending: Sending,
+    sending: MessageArgs,
 }
 
 fn property(text: &str) -> Result<(String, String), &'static str> {
@@ -81,7 +81,7 @@ fn property(text: &str) -> Result<(String, String), &'static str> {
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Counts {
+struct SendCounts {
     topic: String,
     /// The topic did not exist before the first message.
     created: bool,
@@ -92,15 +92,19 @@ struct Counts {
     seconds: f64,
 }
 
-struct Sender<'a> {
+struct MessageSender<'a> {
     producer: Producer<'a>,
-    sending: &'a Sending,
+    sending: &'a MessageArgs,
     is_new: bool,
-    counts: Counts,
+    counts: SendCounts,
 }
 
-impl<'a> Sender<'a> {
-    async fn new(tool: &'a Tool, topic: &str, sending: &'a Sending) -> Result<Self, Failure> {
+impl<'a> MessageSender<'a> {
+    async fn new(
+        tool: &'a CliContext,
+        topic: &str,
+        sending: &'a MessageArgs,
+    ) -> Result<Self, AdminError> {
         let cluster = &tool.cluster;
         let is_new = match cluster.route(topic).await {
             Err(none) if none.is_code(ResponseCode::TopicNotExist) => true,
@@ -112,7 +116,7 @@ impl<'a> Sender<'a> {
         }
         let missing = |option| {
             let advice = format!("`skua topic create {topic}{option}` creates it");
-            Failure::other(format!("topic {topic} does not exist. {advice}"))
+            AdminError::other(format!("topic {topic} does not exist. {advice}"))
         };
         // The queue of a message group depends on the queues of the topic.
         if is_new && sending.message_group.is_some() {
@@ -122,18 +126,20 @@ impl<'a> Sender<'a> {
             Err(none) if none.is_code(ResponseCode::TopicNotExist) => return Err(missing("")),
             producer => producer?,
         };
-        let counts = Counts { topic: topic.to_owned(), ..Counts::default() };
+        let counts = SendCounts { topic: topic.to_owned(), ..SendCounts::default() };
         Ok(Self { producer, sending, is_new, counts })
     }
 
-    fn message(&self, body: Vec<u8>) -> Result<NewMessage, Failure> {
+    fn message(&self, body: Vec<u8>) -> Result<NewMessage, AdminError> {
         if body.is_empty() {
-            return Err(Failure::other("the message would be empty"));
+            return Err(AdminError::other("the message would be empty"));
         }
         if body.len() > LINE_LEN_MAX {
-            return Err(Failure::other(format!("a message is longer than {LINE_LEN_MAX} bytes")));
+            return Err(AdminError::other(format!(
+                "a message is longer than {LINE_LEN_MAX} bytes"
+            )));
         }
-        let Sending { key, tag, property, delay, message_group, .. } = self.sending;
+        let MessageArgs { key, tag, property, delay, message_group, .. } = self.sending;
         let delay = delay.map(|delay| (TIMER_DELAY_SEC.to_owned(), delay.as_secs().to_string()));
         let group = message_group.clone().map(|group| (SHARDING_KEY.to_owned(), group));
         let properties = property.iter().cloned().chain(delay).chain(group).collect();
@@ -141,7 +147,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Sends one message, or a batch.
-    async fn send(&mut self, messages: &[NewMessage]) -> Result<Sent, Failure> {
+    async fn send(&mut self, messages: &[NewMessage]) -> Result<SendReceipt, AdminError> {
         let queue = match &self.sending.message_group {
             Some(group) => Some(self.producer.queue_of(group).await?),
             None => None,
@@ -160,14 +166,18 @@ impl<'a> Sender<'a> {
         Ok(sent)
     }
 
-    async fn send_whole(&mut self, input: &mut Input) -> Result<Sent, Failure> {
+    async fn send_whole(&mut self, input: &mut InputFile) -> Result<SendReceipt, AdminError> {
         let mut body = Vec::new();
         let read = (&mut input.reader).take(LINE_LEN_MAX as u64 + 1).read_to_end(&mut body);
         read.map_err(|cause| input.failed(cause))?;
         self.send(&[self.message(body)?]).await
     }
 
-    async fn send_lines(&mut self, input: &mut Input, batch_max: usize) -> Result<(), Failure> {
+    async fn send_lines(
+        &mut self,
+        input: &mut InputFile,
+        batch_max: usize,
+    ) -> Result<(), AdminError> {
         let (mut batch, mut batch_bytes) = (Vec::new(), 0);
         while let Some(line) = line(&mut input.reader).map_err(|cause| input.failed(cause))? {
             if line.is_empty() {
@@ -185,13 +195,13 @@ impl<'a> Sender<'a> {
     }
 }
 
-struct Input {
+struct InputFile {
     path: String,
     reader: Box<dyn BufRead>,
 }
 
-impl Input {
-    fn open(path: Option<&str>) -> Result<Self, Failure> {
+impl InputFile {
+    fn open(path: Option<&str>) -> Result<Self, AdminError> {
         let path = path.unwrap_or("-").to_owned();
         if path == "-" {
             if io::stdin().is_terminal() {
@@ -201,12 +211,12 @@ impl Input {
         }
         match File::open(&path) {
             Ok(file) => Ok(Self { path, reader: Box::new(BufReader::new(file)) }),
-            Err(cause) => Err(Failure::File { path, cause }),
+            Err(cause) => Err(AdminError::File { path, cause }),
         }
     }
 
-    fn failed(&self, cause: io::Error) -> Failure {
-        Failure::File { path: self.path.clone(), cause }
+    fn failed(&self, cause: io::Error) -> AdminError {
+        AdminError::File { path: self.path.clone(), cause }
     }
 }
 
@@ -227,16 +237,17 @@ fn line(input: &mut dyn BufRead) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Sends all messages and prints their number, even after a failure.
-pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
+pub(super) async fn run(tool: &CliContext, args: &ProduceArgs) -> Result<(), AdminError> {
     let (topic, file) = args.topic.and(args.file.as_deref())?;
-    let (mut sender, start) = (Sender::new(tool, topic, &args.sending).await?, Instant::now());
-    let input = &mut Input::open(file)?;
+    let (mut sender, start) =
+        (MessageSender::new(tool, topic, &args.sending).await?, Instant::now());
+    let input = &mut InputFile::open(file)?;
     let done = if args.whole {
         sender.send_whole(input).await.map(drop)
     } else {
         sender.send_lines(input, args.batch.into()).await
     };
-    let counts = Counts { seconds: start.elapsed().as_secs_f64(), ..sender.counts };
+    let counts = SendCounts { seconds: start.elapsed().as_secs_f64(), ..sender.counts };
     let (messages, bytes) = (counted(counts.messages, "message"), counted(counts.bytes, "byte"));
     let mut text = format!("Sent {messages} ({bytes}) to {topic} in {:.3} s.", counts.seconds);
     if counts.skipped_empty > 0 {
@@ -246,12 +257,12 @@ pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
     done
 }
 
-pub(super) async fn send(tool: &Tool, args: &One) -> Result<(), Failure> {
+pub(super) async fn send(tool: &CliContext, args: &SendArgs) -> Result<(), AdminError> {
     let (topic, body) = args.topic.and(args.body.as_deref())?;
-    let mut sender = Sender::new(tool, topic, &args.sending).await?;
-    let Sent { queue, queue_offset, unique_ids, .. } = match body {
+    let mut sender = MessageSender::new(tool, topic, &args.sending).await?;
+    let SendReceipt { queue, queue_offset, unique_ids, .. } = match body {
         Some(body) => sender.send(&[sender.message(body.into())?]).await?,
-        None => sender.send_whole(&mut Input::open(None)?).await?,
+        None => sender.send_whole(&mut InputFile::open(None)?).await?,
     };
     let (id, broker) = (unique_ids.concat(), &queue.broker_name);
     let mut value = json!({"topic": topic, "created": sender.counts.created, "uniqueId": id,

@@ -1,18 +1,18 @@
-//! `skua cluster scale`: the options and the output of a [`Scale`].
+//! `skua cluster scale`: the options and the output of a [`ClusterScaler`].
 
 use std::cell::RefCell;
 use std::process::ExitCode;
 
 use serde_json::json;
 
-use super::drain::{Limits, RealRuntime, Reporter};
-use super::{Consent, Needs, Single, Tool};
-use crate::drain::scale::{Layout, Progress, Scale};
-use crate::failure::Failure;
+use super::drain::{DrainLimitArgs, ProgressReporter, RealRuntime};
+use super::{CliContext, ConfirmArgs, ConfirmationKind, LeafCommand};
+use crate::drain::scale::{ClusterLayout, ClusterScaler, ScaleProgress};
+use crate::failure::AdminError;
 use crate::table::one_line;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct ScaleArgs {
     /// Each broker name with the brokerIP1 of its members. In a Raft group, the first host is n0
     #[arg(required = true, value_name = "BROKER=HOST,HOST", value_parser = members)]
     brokers: Vec<(String, Vec<String>)>,
@@ -23,9 +23,9 @@ pub struct Args {
     #[arg(short, long, default_value = "DefaultCluster")]
     cluster: String,
     #[command(flatten)]
-    limits: Limits,
+    limits: DrainLimitArgs,
     #[command(flatten)]
-    consent: Consent,
+    consent: ConfirmArgs,
 }
 
 fn members(text: &str) -> Result<(String, Vec<String>), String> {
@@ -37,29 +37,31 @@ fn members(text: &str) -> Result<(String, Vec<String>), String> {
     Ok((name.to_owned(), hosts.split(',').map(str::to_owned).collect()))
 }
 
-pub fn run(given: &Single<Args>) -> ExitCode {
+pub fn run(given: &LeafCommand<ScaleArgs>) -> ExitCode {
     given.run("cluster scale", scale)
 }
 
-async fn scale(tool: &Tool, args: &Args) -> Result<(), Failure> {
-    let layout = Layout::from_iter(args.brokers.iter().cloned());
+async fn scale(tool: &CliContext, args: &ScaleArgs) -> Result<(), AdminError> {
+    let layout = ClusterLayout::from_iter(args.brokers.iter().cloned());
     if layout.len() < args.brokers.len() {
-        return Err(Failure::other("nothing was changed: a broker name is given twice"));
+        return Err(AdminError::other("nothing was changed: a broker name is given twice"));
     }
     let effect = if args.prepare {
         "All other broker names of the cluster are drained, and all other members are removed.\n"
     } else {
         "New broker names get the topics, groups and users of the others.\n"
     };
-    let goes = args.consent.ask(tool, effect, Needs::Yes)?;
+    let goes = args.consent.ask(tool, effect, ConfirmationKind::Yes)?;
     if goes {
         let (runtime, options) = (RealRuntime::new(&tool.cluster)?, args.limits.options());
-        let reporter = RefCell::new(Reporter::new(tool));
-        let report = |progress: Progress<'_>| match progress {
-            Progress::Sentence(it) => tool.print(&json!({ "note": it }), &(one_line(it) + "\n")),
-            Progress::Drain { broker, status } => reporter.borrow_mut().report(broker, status),
+        let reporter = RefCell::new(ProgressReporter::new(tool));
+        let report = |progress: ScaleProgress<'_>| match progress {
+            ScaleProgress::Sentence(it) => {
+                tool.print(&json!({ "note": it }), &(one_line(it) + "\n"))
+            }
+            ScaleProgress::Drain { broker, status } => reporter.borrow_mut().report(broker, status),
         };
-        let scale = Scale::new(&runtime, (&args.cluster, &layout), &options, &report);
+        let scale = ClusterScaler::new(&runtime, (&args.cluster, &layout), &options, &report);
         if args.prepare { scale.prepare().await? } else { scale.finish().await? }
     }
     let done = if args.prepare {

@@ -8,11 +8,11 @@ use rustix::termios::{self, OptionalActions, Termios};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Tool, cluster, group, topic};
-use crate::failure::Failure;
-use crate::findings::{self, Bounds, Finding, Level};
+use super::{CliContext, cluster, group, topic};
+use crate::failure::AdminError;
+use crate::findings::{self, Finding, Severity, Thresholds};
 use crate::mqadmin::defaults::seconds_or_why;
-use crate::survey::{Filter, Scope, Survey};
+use crate::survey::{NameFilter, SnapshotCollector, SnapshotScope};
 use crate::table::{joined, number, one_line, rate, span, table};
 use crate::time;
 
@@ -22,9 +22,9 @@ const FINDINGS_MAX: usize = 5;
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct TopArgs {
     #[command(flatten)]
-    filter: Filter,
+    filter: NameFilter,
     /// Pause between two views
     #[arg(short, long, value_name = "SECONDS", default_value = "2", value_parser = seconds_or_why)]
     interval: Duration,
@@ -34,11 +34,11 @@ pub struct Args {
 }
 
 #[derive(Default, Serialize)]
-struct View {
+struct TopView {
     time: i64,
-    brokers: Vec<Member>,
-    groups: Vec<Group>,
-    topics: Vec<topic::Row>,
+    brokers: Vec<BrokerRates>,
+    groups: Vec<GroupRates>,
+    topics: Vec<topic::TopicRow>,
     findings: Vec<Finding>,
     /// The questions that brokers have not answered.
     problems: Vec<String>,
@@ -46,26 +46,26 @@ struct View {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Member {
+struct BrokerRates {
     #[serde(flatten)]
-    state: cluster::Member,
+    state: cluster::BrokerRow,
     in_per_second: Option<f64>,
     out_per_second: Option<f64>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Group {
+struct GroupRates {
     #[serde(flatten)]
-    sum: group::Row,
+    sum: group::GroupRow,
     lag_per_second: Option<f64>,
 }
 
 /// Recent values of counters, by name.
 #[derive(Default)]
-struct History(HashMap<String, VecDeque<(Instant, i64)>>);
+struct CounterHistory(HashMap<String, VecDeque<(Instant, i64)>>);
 
-impl History {
+impl CounterHistory {
     /// Notes a value and returns its change per second.
     fn change(&mut self, name: String, value: i64, now: Instant) -> f64 {
         let seen = self.0.entry(name).or_default();
@@ -78,23 +78,31 @@ impl History {
     }
 }
 
-async fn look(tool: &Tool, filter: &Filter, survey: &mut Survey, history: &mut History) -> View {
+async fn look(
+    tool: &CliContext,
+    filter: &NameFilter,
+    survey: &mut SnapshotCollector,
+    history: &mut CounterHistory,
+) -> TopView {
     let now = Instant::now();
-    let snapshot = tool.or_gap(tool.survey(survey, Scope::Cluster).await).unwrap_or_default();
+    let snapshot =
+        tool.or_gap(tool.survey(survey, SnapshotScope::Cluster).await).unwrap_or_default();
     if snapshot.brokers.is_empty() {
-        tool.or_gap::<()>(Err(snapshot.failure().map_or_else(Failure::no_broker, Failure::other)));
+        tool.or_gap::<()>(Err(snapshot
+            .failure()
+            .map_or_else(AdminError::no_broker, AdminError::other)));
     }
-    let findings = findings::examine(&snapshot, &Bounds::default());
-    let mut view = View { time: time::now().0, findings, ..View::default() };
+    let findings = findings::examine(&snapshot, &Thresholds::default());
+    let mut view = TopView { time: time::now().0, findings, ..TopView::default() };
     // A counter falls after a restart or a reset.
     let mut growth = |name, value| history.change(name, value, now).max(0.0);
     for broker in &snapshot.brokers {
         let answer =
-            tool.or_gap(broker.answer.as_ref().map_err(|none| Failure::other(&none.cause)));
+            tool.or_gap(broker.answer.as_ref().map_err(|none| AdminError::other(&none.cause)));
         let mut rate =
             |key| Some(growth(format!("{key} {}", broker.addr), answer?.number(key)? as i64));
-        view.brokers.push(Member {
-            state: cluster::Member::of(&snapshot, broker),
+        view.brokers.push(BrokerRates {
+            state: cluster::BrokerRow::of(&snapshot, broker),
             in_per_second: rate("msgPutTotalTodayNow"),
             out_per_second: rate("msgGetTotalTodayNow"),
         });
@@ -103,16 +111,16 @@ async fn look(tool: &Tool, filter: &Filter, survey: &mut Survey, history: &mut H
         let known = of.parts.iter().filter(|part| part.at.is_some());
         let rates =
             known.map(|it| growth(format!("in {name} {}", it.source.key.name), it.sums.end));
-        let mut row = topic::Row::of(name, of);
+        let mut row = topic::TopicRow::of(name, of);
         row.in_per_second = rates.reduce(|sum, rate| sum + rate);
         row.bytes_per_second = of.bytes_at(row.in_per_second);
         view.topics.push(row);
     }
-    let speed = |row: &topic::Row| row.in_per_second.unwrap_or(0.0);
+    let speed = |row: &topic::TopicRow| row.in_per_second.unwrap_or(0.0);
     view.topics.sort_by(|a, b| speed(b).total_cmp(&speed(a)));
     for (name, of) in snapshot.groups.iter().filter(|(name, of)| filter.shows(name, of.is_system)) {
         let mut change = |what: String, to| history.change(format!("{name} {what}"), to, now);
-        let (mut sum, mut out, mut parts) = (group::Row::of(name, of), 0.0, 0);
+        let (mut sum, mut out, mut parts) = (group::GroupRow::of(name, of), 0.0, 0);
         for part in &of.parts {
             for it in &part.sums.topics {
                 out +=
@@ -123,7 +131,7 @@ async fn look(tool: &Tool, filter: &Filter, survey: &mut Survey, history: &mut H
         sum.out_per_second = sum.lag.map(|_| out);
         // The lag is not compared with one from more or fewer brokers.
         let lag_per_second = sum.lag.map(|lag| change(format!("{parts}"), lag));
-        view.groups.push(Group { sum, lag_per_second });
+        view.groups.push(GroupRates { sum, lag_per_second });
     }
     view.groups.sort_by_key(|group| std::cmp::Reverse(group.sum.lag));
     history.0.retain(|_, seen| seen.back().is_some_and(|(at, _)| *at == now));
@@ -131,10 +139,11 @@ async fn look(tool: &Tool, filter: &Filter, survey: &mut Survey, history: &mut H
     view
 }
 
-impl View {
+impl TopView {
     /// The view in at most about `height` lines.
     fn text(&self, height: usize) -> String {
-        let total = |of: fn(&Member) -> Option<f64>| rate(self.brokers.iter().filter_map(of).sum());
+        let total =
+            |of: fn(&BrokerRates) -> Option<f64>| rate(self.brokers.iter().filter_map(of).sum());
         let mut text = format!(
             "{}   in {}/s   out {}/s   lag {}\n",
             time::to_second(skua_protocol::Millis(self.time)),
@@ -142,7 +151,8 @@ impl View {
             total(|member| member.out_per_second),
             number(self.groups.iter().filter_map(|group| group.sum.lag).sum()),
         );
-        let problems: Vec<_> = self.findings.iter().filter(|it| it.level != Level::Note).collect();
+        let problems: Vec<_> =
+            self.findings.iter().filter(|it| it.level != Severity::Note).collect();
         for finding in problems.iter().take(FINDINGS_MAX) {
             let (level, code) = (finding.level.name(), finding.code());
             text += &format!("! {level} {code}: {}\n", finding.risk());
@@ -157,7 +167,7 @@ impl View {
             let behind = joined(of.behind_bytes.map(number));
             [of.broker.clone(), of.address.clone(), of.role.into(), sent, read, disk, behind]
         });
-        let groups = self.groups.iter().map(|Group { sum, lag_per_second }| {
+        let groups = self.groups.iter().map(|GroupRates { sum, lag_per_second }| {
             let trend = match sum.lag.zip(*lag_per_second) {
                 None | Some((0, _)) => String::new(),
                 Some((_, up)) if up > 0.0 => format!("grows by {}/s", rate(up)),
@@ -193,9 +203,9 @@ impl View {
 }
 
 /// The terminal's second screen, with keys that arrive at once. Dropping it restores the terminal.
-struct Screen(Termios);
+struct AlternateScreen(Termios);
 
-impl Screen {
+impl AlternateScreen {
     fn open() -> std::io::Result<Self> {
         let before = termios::tcgetattr(stdin())?;
         let mut raw = before.clone();
@@ -211,7 +221,7 @@ impl Screen {
         stdout().write_all(text.as_bytes()).and_then(|()| stdout().flush())
     }
 
-    fn draw(&self, view: &View) -> std::io::Result<()> {
+    fn draw(&self, view: &TopView) -> std::io::Result<()> {
         let rows = termios::tcgetwinsize(stdout()).map_or(0, |size| size.ws_row);
         let height = usize::from(if rows == 0 { 24 } else { rows }) - 1;
         let (mut frame, mut is_title) = ("\x1b[H".to_owned(), true);
@@ -224,7 +234,7 @@ impl Screen {
     }
 }
 
-impl Drop for Screen {
+impl Drop for AlternateScreen {
     fn drop(&mut self) {
         // The terminal may be gone.
         let _ = self.write("\x1b[?7h\x1b[?25h\x1b[?1049l");
@@ -232,13 +242,13 @@ impl Drop for Screen {
     }
 }
 
-pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
+pub(super) async fn run(tool: &CliContext, args: &TopArgs) -> Result<(), AdminError> {
     // A wrong address ends the command. Later failures are shown in the view.
     tool.brokers().await?;
     if stdin().is_terminal() && stdout().is_terminal() && !tool.json && args.count.is_none() {
-        return watch(tool, args).await.map_err(Failure::Output);
+        return watch(tool, args).await.map_err(AdminError::Output);
     }
-    let (mut survey, mut history) = (Survey::default(), History::default());
+    let (mut survey, mut history) = (SnapshotCollector::default(), CounterHistory::default());
     look(tool, &args.filter, &mut survey, &mut history).await;
     for _ in 0..args.count.unwrap_or(1) {
         tokio::time::sleep(args.interval).await;
@@ -249,9 +259,9 @@ pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn watch(tool: &Tool, args: &Args) -> std::io::Result<()> {
+async fn watch(tool: &CliContext, args: &TopArgs) -> std::io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
-    let screen = Screen::open()?;
+    let screen = AlternateScreen::open()?;
     let (quit, has_quit) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
         // The last two keys are Ctrl-C and Ctrl-D.
@@ -260,7 +270,7 @@ async fn watch(tool: &Tool, args: &Args) -> std::io::Result<()> {
         )
     });
     let views = async {
-        let (mut survey, mut history) = (Survey::default(), History::default());
+        let (mut survey, mut history) = (SnapshotCollector::default(), CounterHistory::default());
         loop {
             let began = Instant::now();
             screen.draw(&look(tool, &args.filter, &mut survey, &mut history).await)?;
@@ -283,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_rate_is_the_average_of_the_window() {
-        let (mut history, start) = (History::default(), Instant::now());
+        let (mut history, start) = (CounterHistory::default(), Instant::now());
         let rates = [(0, 500), (5, 600), (10, 600), (15, 600)].map(|(second, value)| {
             history.change("a".into(), value, start + Duration::from_secs(second))
         });
@@ -292,8 +302,8 @@ mod tests {
 
     #[test]
     fn a_long_table_is_cut_to_the_screen() {
-        let topics = (0..100).map(|_| topic::Row::default()).collect();
-        let text = View { topics, ..View::default() }.text(24);
+        let topics = (0..100).map(|_| topic::TopicRow::default()).collect();
+        let text = TopView { topics, ..TopView::default() }.text(24);
         assert_eq!((text.lines().count(), text.lines().last()), (24, Some("and 84 more")));
     }
 }

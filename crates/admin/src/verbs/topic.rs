@@ -13,20 +13,20 @@ use skua_protocol::request::{GetAllTopicConfig, GetTopicStatsInfo, QueryTopicCon
 
 use super::arguments::ClusterName;
 use super::lookup::addr;
-use super::{Consent, Needs, Tool, group};
+use super::{CliContext, ConfirmArgs, ConfirmationKind, group};
 use crate::client::{self, route::require_masters};
-use crate::failure::Failure;
-use crate::findings::catalogue::About;
-use crate::findings::{self, Bounds};
-use crate::survey::{Filter, Scope, Survey, Topic};
+use crate::failure::AdminError;
+use crate::findings::catalogue::SubjectKind;
+use crate::findings::{self, Thresholds};
+use crate::survey::{NameFilter, SnapshotCollector, SnapshotScope, TopicSnapshot};
 use crate::table::{age, bytes, counted, facts, joined, number, rate, table};
-use crate::topics::{self, Access, DEFAULT_QUEUE_COUNT, access, message_type};
+use crate::topics::{self, DEFAULT_QUEUE_COUNT, TopicPermission, access, message_type};
 
 #[derive(Debug, Subcommand)]
-pub enum What {
+pub enum TopicCommand {
     /// List topics with their messages and rates
     #[command(visible_alias = "ls")]
-    List(Filter),
+    List(NameFilter),
     /// Show a topic's settings, queues and consumer groups
     Describe {
         /// The name of the topic
@@ -37,7 +37,7 @@ pub enum What {
         /// The name of the new topic
         name: String,
         #[command(flatten)]
-        settings: Settings,
+        settings: TopicSettingsArgs,
         #[command(flatten)]
         cluster: ClusterName,
         /// Accept that brokers have the topic, and create it only on the others
@@ -50,9 +50,9 @@ pub enum What {
         /// The name of the topic
         topic: String,
         #[command(flatten)]
-        settings: Settings,
+        settings: TopicSettingsArgs,
         #[command(flatten)]
-        consent: Consent,
+        consent: ConfirmArgs,
     },
     /// Delete a topic with its messages and offsets
     #[command(visible_alias = "rm")]
@@ -60,12 +60,13 @@ pub enum What {
         /// The name of the topic
         topic: String,
         #[command(flatten)]
-        consent: Consent,
+        consent: ConfirmArgs,
     },
 }
 
 #[derive(Debug, Args)]
-pub struct Settings {
+#[group(id = "Settings")]
+pub struct TopicSettingsArgs {
     /// Queues on each broker [new topics: 8]
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..=i64::from(skua_protocol::QueueCount::MAX)))]
     queues: Option<i32>,
@@ -77,7 +78,7 @@ pub struct Settings {
     kind: Option<String>,
     /// Whether clients may read and write [new topics: read-write]
     #[arg(long, value_enum)]
-    access: Option<Access>,
+    access: Option<TopicPermission>,
     /// Most messages per second that each broker accepts for the topic; `none` removes the limit
     #[arg(long, value_name = "COUNT", value_parser = max_rate)]
     max_rate: Option<String>,
@@ -100,8 +101,8 @@ fn max_rate(text: &str) -> Result<String, &'static str> {
     }
 }
 
-impl Settings {
-    fn applied_to(&self, old: &TopicConfig) -> Result<TopicConfig, Failure> {
+impl TopicSettingsArgs {
+    fn applied_to(&self, old: &TopicConfig) -> Result<TopicConfig, AdminError> {
         let mut new = old.clone();
         if let Some(count) = self.queues {
             new.read_queue_nums = count.into();
@@ -110,13 +111,13 @@ impl Settings {
             new.write_queue_nums = count.into();
             let read = new.read_queue_nums.get();
             if count > read {
-                return Err(Failure::other(format!(
+                return Err(AdminError::other(format!(
                     "{count} queues would get messages, but only {read} can be read"
                 )));
             }
         }
         if let Some(access) = self.access {
-            new.perm = new.perm & !(Access::ReadWrite as i32) | access as i32;
+            new.perm = new.perm & !(TopicPermission::ReadWrite as i32) | access as i32;
         }
         new.attributes.extend(self.kind.iter().map(|of| (MESSAGE_TYPE.into(), of.to_uppercase())));
         new.attributes
@@ -127,28 +128,34 @@ impl Settings {
     }
 }
 
-pub(super) async fn run(tool: &Tool, what: &What) -> Result<(), Failure> {
+pub(super) async fn run(tool: &CliContext, what: &TopicCommand) -> Result<(), AdminError> {
     match what {
-        What::List(filter) => {
-            let snapshot = tool.survey(&mut Survey::default(), Scope::Topics(filter)).await?;
-            let topics = Vec::from_iter(snapshot.topics.iter().map(|(name, of)| Row::of(name, of)));
+        TopicCommand::List(filter) => {
+            let snapshot = tool
+                .survey(&mut SnapshotCollector::default(), SnapshotScope::Topics(filter))
+                .await?;
+            let topics =
+                Vec::from_iter(snapshot.topics.iter().map(|(name, of)| TopicRow::of(name, of)));
             tool.print(&topics, &list(&topics));
             Ok(())
         }
-        What::Describe { topic } => describe(tool, topic).await,
-        What::Create { name, settings, cluster, if_not_exists } => {
-            let config = TopicConfig::new(name, DEFAULT_QUEUE_COUNT, Access::ReadWrite as i32);
+        TopicCommand::Describe { topic } => describe(tool, topic).await,
+        TopicCommand::Create { name, settings, cluster, if_not_exists } => {
+            let config =
+                TopicConfig::new(name, DEFAULT_QUEUE_COUNT, TopicPermission::ReadWrite as i32);
             create(tool, &settings.applied_to(&config)?, cluster, *if_not_exists).await
         }
-        What::Alter { topic, settings, consent } => alter(tool, topic, settings, consent).await,
-        What::Delete { topic, consent } => delete(tool, topic, consent).await,
+        TopicCommand::Alter { topic, settings, consent } => {
+            alter(tool, topic, settings, consent).await
+        }
+        TopicCommand::Delete { topic, consent } => delete(tool, topic, consent).await,
     }
 }
 
 /// A row of a list. A figure is missing if the brokers have not told it.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Row {
+pub(crate) struct TopicRow {
     pub topic: String,
     #[serde(rename = "type")]
     kind: String,
@@ -161,8 +168,8 @@ pub(crate) struct Row {
     last_message_at: Option<i64>,
 }
 
-impl Row {
-    pub(crate) fn of(name: &str, topic: &Topic) -> Self {
+impl TopicRow {
+    pub(crate) fn of(name: &str, topic: &TopicSnapshot) -> Self {
         Self {
             topic: name.to_owned(),
             kind: topic.kind().to_lowercase(),
@@ -185,7 +192,7 @@ impl Row {
     }
 }
 
-pub(super) fn list(topics: &[Row]) -> String {
+pub(super) fn list(topics: &[TopicRow]) -> String {
     let rows = topics.iter().map(|of| {
         let ([messages, size, rate, speed], last) = (of.cells(), age(of.last_message_at));
         [
@@ -205,26 +212,30 @@ pub(super) fn list(topics: &[Row]) -> String {
 }
 
 /// A topic on one broker.
-struct Part<'a> {
+struct TopicBrokerRow<'a> {
     broker: &'a BrokerData,
     config: TopicConfig,
     stats: TopicStats,
 }
 
-async fn parts<'a>(tool: &Tool, brokers: &'a [BrokerData], topic: &str) -> Vec<Part<'a>> {
+async fn parts<'a>(
+    tool: &CliContext,
+    brokers: &'a [BrokerData],
+    topic: &str,
+) -> Vec<TopicBrokerRow<'a>> {
     let mut parts = Vec::new();
     let configs = client::all(brokers.iter().map(|it| tool.cluster.topic(addr(it), topic))).await;
     for (broker, config) in brokers.iter().zip(configs) {
         let Some(config) = tool.or_gap(config) else { continue };
         let header = GetTopicStatsInfo { topic: topic.into() };
         let stats = tool.ask_all(std::slice::from_ref(broker), &header).await.pop();
-        parts.extend(stats.map(|(_, stats)| Part { broker, config, stats }));
+        parts.extend(stats.map(|(_, stats)| TopicBrokerRow { broker, config, stats }));
     }
     parts.sort_by_key(|part| &part.broker.broker_name);
     parts
 }
 
-async fn readers(tool: &Tool, brokers: &[BrokerData], topic: &str) -> BTreeSet<String> {
+async fn readers(tool: &CliContext, brokers: &[BrokerData], topic: &str) -> BTreeSet<String> {
     let header = QueryTopicConsumeByWho { topic: topic.into() };
     let lists = tool.ask_all::<GroupList>(brokers, &header).await;
     lists.into_iter().flat_map(|(_, list)| list.group_list).collect()
@@ -240,23 +251,24 @@ fn settings_of(config: &TopicConfig) -> [String; 6] {
     [read, write, message_type(config), access(config), others, joined(topics::max_rate(config))]
 }
 
-async fn describe(tool: &Tool, name: &str) -> Result<(), Failure> {
+async fn describe(tool: &CliContext, name: &str) -> Result<(), AdminError> {
     // This suggests a name if the topic does not exist.
     tool.route(name).await?;
-    let snapshot = tool.survey(&mut Survey::default(), Scope::Topic(name)).await?;
+    let snapshot =
+        tool.survey(&mut SnapshotCollector::default(), SnapshotScope::Topic(name)).await?;
     let Some(topic) = snapshot.topics.get(name).filter(|it| it.details().next().is_some()) else {
-        return Err(Failure::other(tool.gaps.take().pop_first().unwrap_or_default()));
+        return Err(AdminError::other(tool.gaps.take().pop_first().unwrap_or_default()));
     };
     let groups = snapshot.groups.iter().map(|(reader, group)| {
         let own = group.sums().map(|sums| sums.topics.iter().filter(|it| it.topic == name));
         let lag = own.map(|own| own.map(|it| it.lag).sum()).reduce(i64::saturating_add);
         let rates = group.details().map(|(_, (stats, _))| stats.consume_tps);
         let out_per_second = rates.reduce(|sum, rate| sum + rate);
-        group::Row { lag, out_per_second, ..group::Row::of(reader, group) }
+        group::GroupRow { lag, out_per_second, ..group::GroupRow::of(reader, group) }
     });
-    let (row, groups) = (Row::of(name, topic), groups.collect::<Vec<_>>());
-    let mut findings = findings::examine(&snapshot, &Bounds::default());
-    findings.retain(|it| it.concerns(About::Topic, name) || it.is_about_unknown());
+    let (row, groups) = (TopicRow::of(name, topic), groups.collect::<Vec<_>>());
+    let mut findings = findings::examine(&snapshot, &Thresholds::default());
+    findings.retain(|it| it.concerns(SubjectKind::Topic, name) || it.is_about_unknown());
     let queues = || topic.details().flat_map(|(_, (_, stats))| &stats.offset_table);
     let mut value = json!(row);
     value["groups"] = json!(groups);
@@ -307,9 +319,9 @@ async fn describe(tool: &Tool, name: &str) -> Result<(), Failure> {
 }
 
 /// A broker with the old attributes and the new settings of a topic.
-type Update<'a> = (&'a BrokerData, &'a BTreeMap<String, String>, TopicConfig);
+type TopicUpdate<'a> = (&'a BrokerData, &'a BTreeMap<String, String>, TopicConfig);
 
-async fn write(tool: &Tool, updates: &[Update<'_>]) -> Result<(), Failure> {
+async fn write(tool: &CliContext, updates: &[TopicUpdate<'_>]) -> Result<(), AdminError> {
     for (at, (broker, old, new)) in updates.iter().enumerate() {
         let attributes = topics::attribute_changes(old, &new.attributes);
         let config = TopicConfig { attributes, ..new.clone() };
@@ -320,11 +332,11 @@ async fn write(tool: &Tool, updates: &[Update<'_>]) -> Result<(), Failure> {
 }
 
 async fn create(
-    tool: &Tool,
+    tool: &CliContext,
     config: &TopicConfig,
     cluster: &ClusterName,
     may_exist: bool,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let topic = &config.topic_name;
     let brokers = tool.brokers_of(cluster).await?;
     require_masters(&brokers)?;
@@ -335,7 +347,7 @@ async fn create(
     lacking.retain(|(_, table)| !table.topic_config_table.contains_key(topic));
     if lacking.len() < brokers.len() && !may_exist {
         let text = format!("topic {topic} exists already; `skua topic alter` changes it");
-        return Err(Failure::other(text));
+        return Err(AdminError::other(text));
     }
     let none = BTreeMap::new();
     let updates: Vec<_> = lacking.iter().map(|(at, _)| (*at, &none, config.clone())).collect();
@@ -354,11 +366,11 @@ async fn create(
 }
 
 async fn alter(
-    tool: &Tool,
+    tool: &CliContext,
     topic: &str,
-    settings: &Settings,
-    consent: &Consent,
-) -> Result<(), Failure> {
+    settings: &TopicSettingsArgs,
+    consent: &ConfirmArgs,
+) -> Result<(), AdminError> {
     let brokers = tool.route(topic).await?.broker_datas;
     require_masters(&brokers)?;
     let parts = parts(tool, &brokers, topic).await;
@@ -379,7 +391,7 @@ async fn alter(
     let plan = json!({"topic": topic, "changes": changes.collect::<Vec<_>>(), "warnings": harm});
     let mut effect = table(["BROKER", "SETTING", "OLD", "NEW"], rows.clone());
     effect.extend(harm.iter().map(|line| format!("{line}\n")));
-    let needs = if harm.is_empty() { Needs::Nothing } else { Needs::Yes };
+    let needs = if harm.is_empty() { ConfirmationKind::Nothing } else { ConfirmationKind::Yes };
     let goes = !rows.is_empty() && consent.ask(tool, &effect, needs)?;
     if goes {
         write(tool, &updates).await?;
@@ -392,7 +404,7 @@ async fn alter(
     Ok(())
 }
 
-async fn delete(tool: &Tool, topic: &str, consent: &Consent) -> Result<(), Failure> {
+async fn delete(tool: &CliContext, topic: &str, consent: &ConfirmArgs) -> Result<(), AdminError> {
     let brokers = tool.route(topic).await?.broker_datas;
     tool.cluster.require_all_servers(&brokers).await?;
     let parts = parts(tool, &brokers, topic).await;
@@ -407,7 +419,7 @@ async fn delete(tool: &Tool, topic: &str, consent: &Consent) -> Result<(), Failu
     if !groups.is_empty() {
         effect += &format!("These groups read it: {}\n", joined(&groups));
     }
-    let goes = consent.ask(tool, &effect, Needs::Name(topic))?;
+    let goes = consent.ask(tool, &effect, ConfirmationKind::Name(topic))?;
     if goes {
         topics::remove(&tool.cluster, topic, &brokers).await?;
     }

@@ -6,21 +6,21 @@ use skua_protocol::body::{PolicyEntryInfo, UserInfo};
 
 use super::arguments::{ClusterName, read_password};
 use super::lookup::unknown;
-use super::{Consent, Needs, Tool};
-use crate::access::{Access, Change, Rule, is_enabled, is_super, subject, user_info};
-use crate::failure::Failure;
+use super::{CliContext, ConfirmArgs, ConfirmationKind};
+use crate::access::{AclChange, AclRule, ClusterAcl, is_enabled, is_super, subject, user_info};
+use crate::failure::AdminError;
 use crate::table::{counted, facts, joined, table};
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct UserArgs {
     #[command(subcommand)]
-    what: What,
+    what: UserCommand,
     #[command(flatten)]
     cluster: ClusterName,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum UserCommand {
     /// List the users
     #[command(visible_alias = "ls")]
     List,
@@ -35,7 +35,7 @@ enum What {
         /// The name of the new user
         name: String,
         #[command(flatten)]
-        settings: Settings,
+        settings: UserSettingsArgs,
     },
     /// Change the given settings of a user, and keep all others
     #[command(mut_group("Settings", |group| group.required(true)))]
@@ -43,9 +43,9 @@ enum What {
         /// The name of the user
         user: String,
         #[command(flatten)]
-        settings: Settings,
+        settings: UserSettingsArgs,
         #[command(flatten)]
-        consent: Consent,
+        consent: ConfirmArgs,
     },
     /// Delete a user with the rules
     #[command(visible_alias = "rm")]
@@ -53,18 +53,19 @@ enum What {
         /// The name of the user
         user: String,
         #[command(flatten)]
-        consent: Consent,
+        consent: ConfirmArgs,
     },
     /// Allow actions on topics or groups; this replaces the user's rules for them
-    Allow(NewRules),
+    Allow(AclRuleArgs),
     /// Forbid actions on topics or groups; this replaces the user's rules for them
-    Deny(NewRules),
+    Deny(AclRuleArgs),
     /// Remove the user's rules for topics or groups
-    Revoke(Target),
+    Revoke(UserNameArgs),
 }
 
 #[derive(Debug, clap::Args)]
-struct Settings {
+#[group(id = "Settings")]
+struct UserSettingsArgs {
     /// Read the password from the standard input
     #[arg(long)]
     password_stdin: bool,
@@ -76,26 +77,26 @@ struct Settings {
     enabled: Option<bool>,
 }
 
-impl Settings {
-    fn of(&self, name: &str) -> Result<UserInfo, Failure> {
+impl UserSettingsArgs {
+    fn of(&self, name: &str) -> Result<UserInfo, AdminError> {
         let password = self.password_stdin.then(read_password).transpose()?;
         Ok(user_info(name, password, self.is_super, self.enabled))
     }
 }
 
 #[derive(Debug, clap::Args)]
-struct Target {
+struct UserNameArgs {
     /// The name of the user
     user: String,
     #[command(flatten)]
-    resources: Resources,
+    resources: ResourceArgs,
     #[command(flatten)]
-    consent: Consent,
+    consent: ConfirmArgs,
 }
 
 #[derive(Debug, clap::Args)]
 #[group(required = true)]
-struct Resources {
+struct ResourceArgs {
     /// A topic; a `*` at the end stands for any text. Can be repeated
     #[arg(short, long)]
     topic: Vec<String>,
@@ -107,7 +108,7 @@ struct Resources {
     resource: Vec<String>,
 }
 
-impl Resources {
+impl ResourceArgs {
     fn names(&self) -> impl Iterator<Item = String> {
         let topics = self.topic.iter().map(|name| format!("Topic:{name}"));
         let groups = self.group.iter().map(|name| format!("Group:{name}"));
@@ -116,12 +117,12 @@ impl Resources {
 }
 
 #[derive(Debug, clap::Args)]
-struct NewRules {
+struct AclRuleArgs {
     #[command(flatten)]
-    target: Target,
+    target: UserNameArgs,
     /// The actions, separated by commas; pub is sending, and sub is consuming
     #[arg(required = true, value_delimiter = ',', ignore_case = true)]
-    actions: Vec<Action>,
+    actions: Vec<AclAction>,
     /// Only for clients with this address, or in this network such as 10.0.0.0/8; can be repeated
     #[arg(long, value_name = "IP")]
     from: Vec<String>,
@@ -129,7 +130,7 @@ struct NewRules {
 
 /// The names are those that brokers use.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Action {
+enum AclAction {
     #[value(alias = "send", alias = "produce")]
     Pub,
     #[value(alias = "consume")]
@@ -150,8 +151,8 @@ fn yes(is: bool) -> String {
     if is { "yes" } else { "no" }.to_owned()
 }
 
-fn rule_table<'a>(rules: impl IntoIterator<Item = &'a Rule>) -> String {
-    let rows = rules.into_iter().map(|Rule { rule, .. }| {
+fn rule_table<'a>(rules: impl IntoIterator<Item = &'a AclRule>) -> String {
+    let rows = rules.into_iter().map(|AclRule { rule, .. }| {
         [
             joined(&rule.resource),
             joined(&rule.decision),
@@ -163,20 +164,20 @@ fn rule_table<'a>(rules: impl IntoIterator<Item = &'a Rule>) -> String {
 }
 
 /// The users of one cluster.
-struct Users<'a> {
-    tool: &'a Tool,
+struct ClusterUsers<'a> {
+    tool: &'a CliContext,
     cluster: String,
-    access: Access,
+    access: ClusterAcl,
 }
 
-impl Users<'_> {
-    fn get(&self, user: &str) -> Result<&UserInfo, Failure> {
+impl ClusterUsers<'_> {
+    fn get(&self, user: &str) -> Result<&UserInfo, AdminError> {
         let all = &self.access.users;
         let known = || Vec::from_iter(all.iter().map(name));
         all.iter().find(|it| name(it) == user).ok_or_else(|| unknown("user", user, known().iter()))
     }
 
-    fn rules(&self, user: &str) -> Vec<&Rule> {
+    fn rules(&self, user: &str) -> Vec<&AclRule> {
         let subject = subject(user);
         self.access.rules.iter().filter(|rule| rule.subject == subject).collect()
     }
@@ -201,7 +202,7 @@ impl Users<'_> {
         self.tool.print(&Value::from_iter(users.iter().map(|it| self.value(it))), &text);
     }
 
-    fn describe(&self, name: &str) -> Result<(), Failure> {
+    fn describe(&self, name: &str) -> Result<(), AdminError> {
         let (user, rules) = (self.get(name)?, self.rules(name));
         let head = facts([
             ("User", name.to_owned()),
@@ -217,10 +218,10 @@ impl Users<'_> {
     async fn apply(
         &self,
         user: &str,
-        changes: Vec<Change>,
+        changes: Vec<AclChange>,
         goes: bool,
         done: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AdminError> {
         for change in changes.into_iter().filter(|_| goes) {
             change.apply(&self.tool.cluster, &self.cluster).await?;
         }
@@ -236,13 +237,13 @@ impl Users<'_> {
         Ok(())
     }
 
-    async fn create(&self, name: &str, settings: &Settings) -> Result<(), Failure> {
+    async fn create(&self, name: &str, settings: &UserSettingsArgs) -> Result<(), AdminError> {
         let is_incomplete = self.access.incomplete.contains(name);
         if self.get(name).is_ok() && !is_incomplete {
             let text = format!("user {name} exists already; `skua user alter` changes it");
-            return Err(Failure::other(text));
+            return Err(AdminError::other(text));
         }
-        let changes = vec![Change::CreateUser(settings.of(name)?)];
+        let changes = vec![AclChange::CreateUser(settings.of(name)?)];
         let mut done = format!("Created user {name}.");
         if is_incomplete {
             done += " Some brokers had the user already, and they keep the old password.";
@@ -253,9 +254,9 @@ impl Users<'_> {
     async fn alter(
         &self,
         name: &str,
-        settings: &Settings,
-        consent: &Consent,
-    ) -> Result<(), Failure> {
+        settings: &UserSettingsArgs,
+        consent: &ConfirmArgs,
+    ) -> Result<(), AdminError> {
         self.get(name)?;
         let effects = [
             settings.password_stdin.then_some("will be refused with the old password"),
@@ -268,33 +269,36 @@ impl Users<'_> {
             String::from_iter(effects.iter().flatten().map(|it| format!("User {name} {it}.\n")));
         // The standard input has the password, so it cannot answer a question.
         let asks = settings.is_super.is_some() || settings.enabled == Some(false);
-        let changes = vec![Change::AlterUser(settings.of(name)?)];
-        let goes =
-            consent.ask(self.tool, &effect, if asks { Needs::Yes } else { Needs::Nothing })?;
+        let changes = vec![AclChange::AlterUser(settings.of(name)?)];
+        let goes = consent.ask(
+            self.tool,
+            &effect,
+            if asks { ConfirmationKind::Yes } else { ConfirmationKind::Nothing },
+        )?;
         self.apply(name, changes, goes, &format!("Changed user {name}.")).await
     }
 
-    async fn delete(&self, name: &str, consent: &Consent) -> Result<(), Failure> {
+    async fn delete(&self, name: &str, consent: &ConfirmArgs) -> Result<(), AdminError> {
         self.get(name)?;
         let rules = counted(self.rules(name).len() as i64, "rule");
         let effect = format!("User {name} will be deleted with {rules}. This cannot be undone.\n");
-        let goes = consent.ask(self.tool, &effect, Needs::Name(name))?;
-        let changes = vec![Change::DeleteUser(name.to_owned())];
+        let goes = consent.ask(self.tool, &effect, ConfirmationKind::Name(name))?;
+        let changes = vec![AclChange::DeleteUser(name.to_owned())];
         self.apply(name, changes, goes, &format!("Deleted user {name}.")).await
     }
 
     /// The rules that the user has for the resources.
-    fn old_rules(&self, target: &Target) -> Result<Vec<&Rule>, Failure> {
+    fn old_rules(&self, target: &UserNameArgs) -> Result<Vec<&AclRule>, AdminError> {
         self.get(&target.user)?;
         let mut rules = self.rules(&target.user);
         rules.retain(|it| target.resources.names().any(|name| it.rule.resource == Some(name)));
         Ok(rules)
     }
 
-    async fn put(&self, args: &NewRules, decision: &str) -> Result<(), Failure> {
-        let Target { user, resources, consent } = &args.target;
+    async fn put(&self, args: &AclRuleArgs, decision: &str) -> Result<(), AdminError> {
+        let UserNameArgs { user, resources, consent } = &args.target;
         let old = self.old_rules(&args.target)?;
-        let new = Vec::from_iter(resources.names().map(|resource| Rule {
+        let new = Vec::from_iter(resources.names().map(|resource| AclRule {
             subject: subject(user),
             policy: None,
             rule: PolicyEntryInfo {
@@ -307,8 +311,11 @@ impl Users<'_> {
         let mut effect = rule_table(&new);
         let lost =
             Vec::from_iter(old.into_iter().filter(|old| new.iter().all(|it| it.rule != old.rule)));
-        let needs =
-            if lost.is_empty() && decision == "Allow" { Needs::Nothing } else { Needs::Yes };
+        let needs = if lost.is_empty() && decision == "Allow" {
+            ConfirmationKind::Nothing
+        } else {
+            ConfirmationKind::Yes
+        };
         if !lost.is_empty() {
             effect += &format!("These rules will be replaced:\n{}", rule_table(lost));
         }
@@ -317,10 +324,10 @@ impl Users<'_> {
         }
         let goes = consent.ask(self.tool, &effect, needs)?;
         let done = format!("Saved {} for {user}.", counted(new.len() as i64, "rule"));
-        self.apply(user, new.into_iter().map(Change::PutRule).collect(), goes, &done).await
+        self.apply(user, new.into_iter().map(AclChange::PutRule).collect(), goes, &done).await
     }
 
-    async fn revoke(&self, target: &Target) -> Result<(), Failure> {
+    async fn revoke(&self, target: &UserNameArgs) -> Result<(), AdminError> {
         let (user, old) = (&target.user, self.old_rules(target)?);
         let has = |name: &String| old.iter().any(|it| it.rule.resource.as_ref() == Some(name));
         if let Some(name) = target.resources.names().find(|name| !has(name)) {
@@ -329,15 +336,16 @@ impl Users<'_> {
         }
         let rules = counted(old.len() as i64, "rule");
         let effect = format!("{}{rules} of {user} will be removed.\n", rule_table(old.clone()));
-        let goes = target.consent.ask(self.tool, &effect, Needs::Yes)?;
-        let changes = old.into_iter().cloned().map(Change::DeleteRule).collect();
+        let goes = target.consent.ask(self.tool, &effect, ConfirmationKind::Yes)?;
+        let changes = old.into_iter().cloned().map(AclChange::DeleteRule).collect();
         self.apply(user, changes, goes, &format!("Removed {rules} of {user}.")).await
     }
 }
 
-pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
+pub(super) async fn run(tool: &CliContext, args: &UserArgs) -> Result<(), AdminError> {
     let cluster = tool.brokers_of(&args.cluster).await?.swap_remove(0).cluster;
-    let users = Users { tool, access: Access::read(&tool.cluster, &cluster).await?, cluster };
+    let users =
+        ClusterUsers { tool, access: ClusterAcl::read(&tool.cluster, &cluster).await?, cluster };
     match users.access.checked {
         Some(true) => {}
         Some(false) => eprintln!(
@@ -347,14 +355,16 @@ pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
         None => eprintln!("Warning: a broker does not tell whether its access control is on."),
     }
     match &args.what {
-        What::List => users.list(),
-        What::Describe { user } => users.describe(user)?,
-        What::Create { name, settings } => users.create(name, settings).await?,
-        What::Alter { user, settings, consent } => users.alter(user, settings, consent).await?,
-        What::Delete { user, consent } => users.delete(user, consent).await?,
-        What::Allow(rules) => users.put(rules, "Allow").await?,
-        What::Deny(rules) => users.put(rules, "Deny").await?,
-        What::Revoke(target) => users.revoke(target).await?,
+        UserCommand::List => users.list(),
+        UserCommand::Describe { user } => users.describe(user)?,
+        UserCommand::Create { name, settings } => users.create(name, settings).await?,
+        UserCommand::Alter { user, settings, consent } => {
+            users.alter(user, settings, consent).await?
+        }
+        UserCommand::Delete { user, consent } => users.delete(user, consent).await?,
+        UserCommand::Allow(rules) => users.put(rules, "Allow").await?,
+        UserCommand::Deny(rules) => users.put(rules, "Deny").await?,
+        UserCommand::Revoke(target) => users.revoke(target).await?,
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::fake::{Fake, fixture, part, run, stdout};
-use skua_admin::client::Cluster;
+use skua_admin::client::ClusterClient;
 use skua_protocol::RequestCode;
 
 /// The command line of a fixture without the name of the program.
@@ -507,7 +507,7 @@ fn a_server_that_never_answers_is_an_error() {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let failure = runtime.block_on(async {
-        let cluster = Cluster::new(vec![addr.clone()], Duration::from_millis(100));
+        let cluster = ClusterClient::new(vec![addr.clone()], Duration::from_millis(100));
         cluster.info().await.expect_err("nobody answers")
     });
     assert!(failure.to_string().contains(&addr), "{failure}");
@@ -521,7 +521,7 @@ fn produce_sends_every_line_of_a_file() {
     #[derive(Parser)]
     struct Line {
         #[command(subcommand)]
-        verb: skua_admin::verbs::Verb,
+        verb: skua_admin::verbs::AdminCommand,
     }
 
     let fake = Fake::start();

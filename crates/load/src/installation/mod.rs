@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use serde_json::json;
-use skua_admin::client::{Cluster, route, split_addresses};
-use skua_admin::failure::Failure;
+use skua_admin::client::{ClusterClient, route, split_addresses};
+use skua_admin::failure::AdminError;
 
 use crate::{BenchError, print_json};
 pub use shape::Shape;
@@ -57,7 +57,8 @@ enum Load {
 }
 
 pub(crate) async fn run(args: &Args) -> Result<ExitCode, BenchError> {
-    let (cluster, shape) = (Cluster::new(split_addresses(&args.namesrv), RPC_TIMEOUT), args.shape);
+    let (cluster, shape) =
+        (ClusterClient::new(split_addresses(&args.namesrv), RPC_TIMEOUT), args.shape);
     let master = master(&cluster).await?;
     match &args.load {
         Load::Fill => print_json(&sends::fill(&master, shape).await?)?,
@@ -80,8 +81,8 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, BenchError> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn master(cluster: &Cluster) -> Result<String, Failure> {
+async fn master(cluster: &ClusterClient) -> Result<String, AdminError> {
     let info = cluster.info().await?;
     let master = info.broker_addr_table.values().find_map(route::master_addr);
-    master.map(str::to_owned).ok_or_else(|| Failure::other("the name server knows no master"))
+    master.map(str::to_owned).ok_or_else(|| AdminError::other("the name server knows no master"))
 }

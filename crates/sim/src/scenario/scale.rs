@@ -2,9 +2,9 @@
 
 use std::pin::Pin;
 
-use skua_admin::drain::scale::{Layout, Scale};
-use skua_admin::drain::{Options, Runtime};
-use skua_admin::failure::Failure;
+use skua_admin::drain::scale::{ClusterLayout, ClusterScaler};
+use skua_admin::drain::{DrainOptions, DrainRuntime};
+use skua_admin::failure::AdminError;
 use skua_protocol::{Command, Millis};
 
 use super::{Scenario, Server, WAIT_TIMEOUT_MS};
@@ -14,7 +14,7 @@ struct Tool {
     name_servers: [String; 1],
 }
 
-impl Runtime for Tool {
+impl DrainRuntime for Tool {
     fn name_servers(&self) -> &[String] {
         &self.name_servers
     }
@@ -23,11 +23,11 @@ impl Runtime for Tool {
         &'a self,
         addr: &'a str,
         request: Command,
-    ) -> Pin<Box<dyn Future<Output = Result<Command, Failure>> + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Command, AdminError>> + 'a>> {
         Box::pin(async move {
             let to = addr.parse().expect("servers register their addresses");
             let answer = self.sim.call(to, request, 5000).await;
-            answer.map_err(|why| Failure::Call { addr: addr.into(), cause: why.to_string() })
+            answer.map_err(|why| AdminError::Call { addr: addr.into(), cause: why.to_string() })
         })
     }
 
@@ -58,21 +58,21 @@ impl Scenario {
     fn scale(
         &self,
         groups: &[&[Server]],
-        step: impl AsyncFnOnce(&Scale<'_>) -> Result<(), Failure> + 'static,
+        step: impl AsyncFnOnce(&ClusterScaler<'_>) -> Result<(), AdminError> + 'static,
     ) -> Result<(), String> {
         let hosts =
             |members: &[Server]| members.iter().map(|it| it.addr().ip().to_string()).collect();
         let named = ('a'..).zip(groups).map(|(letter, it)| (format!("broker-{letter}"), hosts(it)));
-        let layout = Layout::from_iter(named);
+        let layout = ClusterLayout::from_iter(named);
         let name_servers = [self.first_name_server().addr().to_string()];
         let tool = Tool { sim: self.clone(), name_servers };
-        let options = Options {
+        let options = DrainOptions {
             client_refresh_ms: 1000,
             limit_ms: Some(WAIT_TIMEOUT_MS),
-            ..Options::default()
+            ..DrainOptions::default()
         };
         self.block_on(async move {
-            let scale = Scale::new(&tool, ("DefaultCluster", &layout), &options, &|_| {});
+            let scale = ClusterScaler::new(&tool, ("DefaultCluster", &layout), &options, &|_| {});
             step(&scale).await.map_err(|failure| failure.plain())
         })
     }

@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context as _, anyhow};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use skua_admin::client::{CALL_TIMEOUT, NameServers};
+use skua_admin::client::{CALL_TIMEOUT, NameServerArgs};
 use skua_admin::doctor::support::{self, file_name, without_secrets};
 use skua_config::{Properties, REDACTED_TEXT, is_secret};
 
@@ -35,7 +35,7 @@ const SYSTEM_FILES: [&str; 5] =
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    namesrv: NameServers,
+    namesrv: NameServerArgs,
     /// The archive; it must not exist [default: skua-support-TIME.tar.gz]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use clap::Command;
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
-use skua_admin::verbs::{self, Kind};
+use skua_admin::verbs::{self, ResourceKind};
 
 use crate::context::{self, Contexts, take_option};
 
@@ -66,8 +66,10 @@ fn with_names(command: Command) -> Command {
         let value = arg.get_value_names().and_then(|names| names.first());
         let names: fn() -> Option<Vec<String>> =
             match value.map(|name| name.as_str()).or(arg.get_long()).unwrap_or_default() {
-                "TOPIC" | "topic" => || of_cluster(Kind::Topic),
-                "GROUP" | "group" | "groupName" | "consumerGroup" => || of_cluster(Kind::Group),
+                "TOPIC" | "topic" => || of_cluster(ResourceKind::Topic),
+                "GROUP" | "group" | "groupName" | "consumerGroup" => {
+                    || of_cluster(ResourceKind::Group)
+                }
                 "CONTEXT" => || Some(Contexts::read().ok()?.contexts.into_keys().collect()),
                 _ => return arg,
             };
@@ -77,7 +79,7 @@ fn with_names(command: Command) -> Command {
     })
 }
 
-fn of_cluster(kind: Kind) -> Option<Vec<String>> {
+fn of_cluster(kind: ResourceKind) -> Option<Vec<String>> {
     let mut words = typed(usize::MAX);
     let addrs = take_option(&mut words, &["-n", "--namesrv", "--namesrvAddr"]);
     context::activate(take_option(&mut words, &["--context"]), addrs.clone()).ok()?;

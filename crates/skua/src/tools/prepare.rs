@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use skua_acl::{AclTable, Credentials};
-use skua_admin::client::{self, Answer, Cluster};
-use skua_admin::failure::{ACCOUNT_ADVICE, Failure};
-use skua_admin::migrate::state::{Config, KEEP_OFFSETS_ADVICE, POP_KV_ENABLE_KEY};
+use skua_admin::client::{self, ClusterClient, ServerResponse};
+use skua_admin::failure::{ACCOUNT_ADVICE, AdminError};
+use skua_admin::migrate::state::{KEEP_OFFSETS_ADVICE, POP_KV_ENABLE_KEY, ServerProperties};
 use skua_admin::table::counted;
 use skua_config::Settings;
 use skua_node::{host_and_port, with_causes};
@@ -52,7 +52,7 @@ pub(crate) struct Args {
 
 /// The running broker.
 struct Source {
-    cluster: Cluster,
+    cluster: ClusterClient,
     addr: String,
     config: BTreeMap<String, String>,
 }
@@ -107,9 +107,9 @@ impl Source {
         if options.hook.is_none() {
             options.hook = security::signing(account_in_file(settings)?);
         }
-        let cluster = Cluster::with(options, Vec::new(), RESPONSE_TIMEOUT);
+        let cluster = ClusterClient::with(options, Vec::new(), RESPONSE_TIMEOUT);
         let config = cluster.broker_config(&addr).await.map_err(|failure| match failure {
-            Failure::Call { cause, .. } => anyhow!(
+            AdminError::Call { cause, .. } => anyhow!(
                 "{cause}. The RocketMQ broker of {} must run on this machine",
                 settings.source
             ),
@@ -118,8 +118,8 @@ impl Source {
         Ok(Self { cluster, addr, config })
     }
 
-    fn config(&self) -> Config<'_> {
-        Config(&self.config)
+    fn config(&self) -> ServerProperties<'_> {
+        ServerProperties(&self.config)
     }
 
     fn layout(&self) -> Option<TableLayout> {
@@ -139,13 +139,13 @@ impl Source {
     async fn log_end(&self) -> anyhow::Result<(u64, u64)> {
         let runtime = self.cluster.runtime(&self.addr).await.map_err(explain)?;
         let number = |key: &str| {
-            let number = Config(&runtime).number(key).map(|it| it.max(0) as u64);
+            let number = ServerProperties(&runtime).number(key).map(|it| it.max(0) as u64);
             number.with_context(|| format!("the broker does not send {key}"))
         };
         Ok((number("commitLogMaxOffset")?, number("dispatchBehindBytes")?))
     }
 
-    async fn ask(&self, request: &impl Request) -> anyhow::Result<Answer> {
+    async fn ask(&self, request: &impl Request) -> anyhow::Result<ServerResponse> {
         self.cluster.broker(&self.addr, request).await.map_err(explain)
     }
 
@@ -208,7 +208,8 @@ impl Source {
         // The role may have changed since the first answer.
         let config = self.cluster.broker_config(&self.addr).await.map_err(explain)?;
         let runtime = self.cluster.runtime(&self.addr).await.map_err(explain)?;
-        let Some(cause) = Config(&config).cannot_store_pops(Config(&runtime)) else {
+        let Some(cause) = ServerProperties(&config).cannot_store_pops(ServerProperties(&runtime))
+        else {
             return Ok(Some(pops));
         };
         let count = counted(pops.len() as i64, "open pop");
@@ -469,13 +470,13 @@ fn account_in_file(settings: &Settings) -> anyhow::Result<Option<Credentials>> {
     Ok(user.and_then(|user| Some(Credentials::new(&user.username?, &user.password?))))
 }
 
-fn explain(failure: Failure) -> anyhow::Error {
+fn explain(failure: AdminError) -> anyhow::Error {
     let advice = failure.is_denied().then(|| format!("; {ACCOUNT_ADVICE}"));
     anyhow!(failure.plain() + &advice.unwrap_or_default())
 }
 
 /// Brokers answer an empty list without a body. The parser's own text may quote a password.
-fn list<T: DeserializeOwned>(answer: &Answer) -> anyhow::Result<Vec<T>> {
+fn list<T: DeserializeOwned>(answer: &ServerResponse) -> anyhow::Result<Vec<T>> {
     if answer.command.body.is_empty() {
         return Ok(Vec::new());
     }

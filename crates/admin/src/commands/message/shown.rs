@@ -12,10 +12,10 @@ use skua_protocol::{Millis, ResponseCode};
 
 use crate::client::consumer::Consumer;
 use crate::client::route;
-use crate::command::Context;
+use crate::command::CommandContext;
 use crate::commands::consumer::{connections, consume_stats};
 use crate::commands::topic::groups_of;
-use crate::failure::Failure;
+use crate::failure::AdminError;
 use crate::message::{MessageFields, plain_body};
 use crate::{text, time};
 use skua_protocol::names::retry_topic;
@@ -26,7 +26,7 @@ pub(super) const MESSAGE_JSON_FIELDS: &str = "offsetID tags keys commitLogOffset
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Found {
+struct MessageDetails {
     #[serde(flatten)]
     fields: MessageFields,
     #[serde(rename = "offsetID")]
@@ -39,20 +39,20 @@ struct Found {
     /// Only with option `-f`.
     #[serde(skip_serializing_if = "Option::is_none")]
     body: Option<String>,
-    tracks: Vec<Track>,
+    tracks: Vec<MessageTrack>,
     #[serde(skip)]
     with_offset_id: bool,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Track {
+struct MessageTrack {
     consumer_group: String,
     track_type: &'static str,
     exception_desc: Option<String>,
 }
 
-impl fmt::Display for Found {
+impl fmt::Display for MessageDetails {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fields = &self.fields;
         let mut line = |name: &str, value: &dyn fmt::Display| writeln!(f, "{name:<20} {value}");
@@ -93,19 +93,19 @@ impl fmt::Display for Found {
 }
 
 pub(super) async fn show(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     message: &Message,
     with_offset_id: bool,
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     let body = plain_body(message).unwrap_or_else(|cause| {
-        context.complain(&Failure::other(format!("message {}: {cause}", message.offset_id())));
+        context.complain(&AdminError::other(format!("message {}: {cause}", message.offset_id())));
         message.body.clone()
     });
     let tracks = tracks(context, message).await.unwrap_or_else(|failure| {
         context.complain(&failure);
         Vec::new()
     });
-    context.print(&Found {
+    context.print(&MessageDetails {
         fields: MessageFields::of(message),
         offset_id: message.offset_id(),
         tags: message.tags().map(str::to_owned),
@@ -120,7 +120,7 @@ pub(super) async fn show(
 }
 
 /// Writes the body to the file that Java's tool would write.
-fn save_body(message: &Message, body: &[u8]) -> Result<PathBuf, Failure> {
+fn save_body(message: &Message, body: &[u8]) -> Result<PathBuf, AdminError> {
     let folder = std::env::temp_dir().join("rocketmq").join("msgbodys");
     // The unique id comes from a producer, so only letters and digits may become a file name.
     let id = message
@@ -139,12 +139,15 @@ fn save_body(message: &Message, body: &[u8]) -> Result<PathBuf, Failure> {
     };
     match write() {
         Ok(()) => Ok(path),
-        Err(cause) => Err(Failure::File { path: path.display().to_string(), cause }),
+        Err(cause) => Err(AdminError::File { path: path.display().to_string(), cause }),
     }
 }
 
 /// The result of each consumer group for the message (Java: `messageTrackDetail`).
-async fn tracks(context: &Context<'_>, message: &Message) -> Result<Vec<Track>, Failure> {
+async fn tracks(
+    context: &CommandContext<'_>,
+    message: &Message,
+) -> Result<Vec<MessageTrack>, AdminError> {
     let route = context.cluster.route(&message.topic).await?;
     let broker = broker_of(context, &route, message).await;
     let mut tracks = Vec::new();
@@ -157,14 +160,14 @@ async fn tracks(context: &Context<'_>, message: &Message) -> Result<Vec<Track>, 
             }
             Err(failure) => ("UNKNOWN", Some(failure.to_string())),
         };
-        tracks.push(Track { consumer_group: group, track_type, exception_desc });
+        tracks.push(MessageTrack { consumer_group: group, track_type, exception_desc });
     }
     Ok(tracks)
 }
 
 /// The name of the broker that has the message. Queues of different brokers have the same ids.
 async fn broker_of<'a>(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     route: &'a RouteData,
     message: &Message,
 ) -> Option<&'a str> {
@@ -186,11 +189,11 @@ async fn broker_of<'a>(
 }
 
 async fn track(
-    context: &Context<'_>,
+    context: &CommandContext<'_>,
     message: &Message,
     broker: Option<&str>,
     group: &str,
-) -> Result<&'static str, Failure> {
+) -> Result<&'static str, AdminError> {
     let retry = retry_topic(group);
     let clients = connections(context, group, None).await?;
     if clients.consume_type == ConsumeType::Actively {
@@ -199,7 +202,8 @@ async fn track(
     if clients.message_model == MessageModel::Broadcasting {
         return Ok("CONSUME_BROADCASTING");
     }
-    let broker = broker.ok_or_else(|| Failure::other("no broker of the route has this message"))?;
+    let broker =
+        broker.ok_or_else(|| AdminError::other("no broker of the route has this message"))?;
     let stats = consume_stats(context, &retry, group, None).await?;
     let consumed = stats.offset_table.iter().any(|(queue, offsets)| {
         *queue.topic == *message.topic

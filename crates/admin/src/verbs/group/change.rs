@@ -5,19 +5,19 @@ use serde_json::json;
 use skua_protocol::body::{BrokerData, SubscriptionGroupConfig};
 
 use crate::client::route::require_masters;
-use crate::failure::Failure;
+use crate::failure::AdminError;
 use crate::groups;
 use crate::table::{counted, joined, table};
 use crate::verbs::arguments::ClusterName;
 use crate::verbs::lookup::addr;
-use crate::verbs::{Consent, Needs, Tool};
+use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind};
 
 #[derive(Debug, Args)]
-pub struct Create {
+pub struct CreateGroupArgs {
     /// The name of the new group
     name: String,
     #[command(flatten)]
-    settings: Settings,
+    settings: GroupSettingsArgs,
     #[command(flatten)]
     cluster: ClusterName,
     /// Accept that brokers have the group, and create it only on the others
@@ -26,29 +26,30 @@ pub struct Create {
 }
 
 #[derive(Debug, Args)]
-pub struct Alter {
+pub struct AlterGroupArgs {
     /// The name of the consumer group
     group: String,
     #[command(flatten)]
-    settings: Settings,
+    settings: GroupSettingsArgs,
     #[command(flatten)]
     cluster: ClusterName,
     #[command(flatten)]
-    consent: Consent,
+    consent: ConfirmArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Delete {
+pub struct DeleteGroupArgs {
     /// The name of the consumer group
     group: String,
     #[command(flatten)]
     cluster: ClusterName,
     #[command(flatten)]
-    consent: Consent,
+    consent: ConfirmArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Settings {
+#[group(id = "Settings")]
+pub(crate) struct GroupSettingsArgs {
     /// Give gRPC consumers the messages of each message group in order [new groups: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     ordered: Option<bool>,
@@ -72,7 +73,7 @@ fn settings_of(of: &SubscriptionGroupConfig) -> [String; 3] {
     ]
 }
 
-impl Settings {
+impl GroupSettingsArgs {
     fn applied_to(&self, old: &SubscriptionGroupConfig) -> SubscriptionGroupConfig {
         SubscriptionGroupConfig {
             consume_message_orderly: self.ordered.unwrap_or(old.consume_message_orderly),
@@ -85,10 +86,10 @@ impl Settings {
 
 /// Each broker with its settings of the group, if it has the group.
 async fn configs<'a>(
-    tool: &Tool,
+    tool: &CliContext,
     brokers: &'a [BrokerData],
     name: &str,
-) -> Result<Vec<(&'a BrokerData, Option<SubscriptionGroupConfig>)>, Failure> {
+) -> Result<Vec<(&'a BrokerData, Option<SubscriptionGroupConfig>)>, AdminError> {
     require_masters(brokers)?;
     let mut found = Vec::new();
     for broker in brokers {
@@ -100,9 +101,9 @@ async fn configs<'a>(
 }
 
 async fn write(
-    tool: &Tool,
+    tool: &CliContext,
     updates: &[(&BrokerData, SubscriptionGroupConfig)],
-) -> Result<(), Failure> {
+) -> Result<(), AdminError> {
     for (at, (broker, config)) in updates.iter().enumerate() {
         let done = updates[..at].iter().map(|update| &update.0.broker_name);
         groups::put(&tool.cluster, addr(broker), config.clone())
@@ -112,14 +113,14 @@ async fn write(
     Ok(())
 }
 
-pub(super) async fn create(tool: &Tool, args: &Create) -> Result<(), Failure> {
+pub(super) async fn create(tool: &CliContext, args: &CreateGroupArgs) -> Result<(), AdminError> {
     let (name, brokers) = (&args.name, tool.brokers_of(&args.cluster).await?);
     let config = args.settings.applied_to(&SubscriptionGroupConfig::new(name));
     let lacking = configs(tool, &brokers, name).await?.into_iter().filter(|it| it.1.is_none());
     let updates = Vec::from_iter(lacking.map(|(broker, _)| (broker, config.clone())));
     if updates.len() < brokers.len() && !args.if_not_exists {
         let text = format!("group {name} exists already; `skua group alter` changes it");
-        return Err(Failure::other(text));
+        return Err(AdminError::other(text));
     }
     write(tool, &updates).await?;
     let names = Vec::from_iter(updates.iter().map(|(broker, _)| &broker.broker_name));
@@ -129,7 +130,7 @@ pub(super) async fn create(tool: &Tool, args: &Create) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) async fn alter(tool: &Tool, args: &Alter) -> Result<(), Failure> {
+pub(super) async fn alter(tool: &CliContext, args: &AlterGroupArgs) -> Result<(), AdminError> {
     let (name, brokers) = (&args.group, tool.brokers_of(&args.cluster).await?);
     tool.group_config(&brokers, name).await?;
     let (mut updates, mut rows, mut harm) = (Vec::new(), Vec::new(), Vec::new());
@@ -151,7 +152,7 @@ pub(super) async fn alter(tool: &Tool, args: &Alter) -> Result<(), Failure> {
     let plan = json!({"group": name, "changes": Vec::from_iter(changes), "warnings": harm});
     let mut effect = table(["BROKER", "SETTING", "OLD", "NEW"], rows.clone());
     effect.extend(harm.iter().map(|line| format!("{line}\n")));
-    let needs = if harm.is_empty() { Needs::Nothing } else { Needs::Yes };
+    let needs = if harm.is_empty() { ConfirmationKind::Nothing } else { ConfirmationKind::Yes };
     let goes = !rows.is_empty() && args.consent.ask(tool, &effect, needs)?;
     if goes {
         write(tool, &updates).await?;
@@ -161,9 +162,9 @@ pub(super) async fn alter(tool: &Tool, args: &Alter) -> Result<(), Failure> {
 }
 
 pub(super) async fn delete(
-    tool: &Tool,
-    Delete { group: name, cluster, consent }: &Delete,
-) -> Result<(), Failure> {
+    tool: &CliContext,
+    DeleteGroupArgs { group: name, cluster, consent }: &DeleteGroupArgs,
+) -> Result<(), AdminError> {
     let brokers = tool.brokers_of(cluster).await?;
     tool.cluster.require_all_servers(&brokers).await?;
     tool.group_config(&brokers, name).await?;
@@ -188,7 +189,7 @@ pub(super) async fn delete(
     if snapshot.brokers.iter().any(|broker| broker.key.cluster != brokers[0].cluster) {
         effect += "Other clusters keep the group, but these numbers count them too.\n";
     }
-    let goes = consent.ask(tool, &effect, Needs::Name(name))?;
+    let goes = consent.ask(tool, &effect, ConfirmationKind::Name(name))?;
     if goes {
         groups::remove(&tool.cluster, name, &brokers).await?;
     }

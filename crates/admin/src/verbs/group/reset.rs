@@ -6,16 +6,16 @@ use serde_json::json;
 use skua_protocol::Millis;
 use skua_protocol::body::BrokerData;
 
-use crate::client::consumer::From;
-use crate::failure::Failure;
-use crate::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, Reset};
-use crate::survey::{Scope, Survey};
+use crate::client::consumer::StartPosition;
+use crate::failure::AdminError;
+use crate::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, OffsetReset};
+use crate::survey::{SnapshotCollector, SnapshotScope};
 use crate::time;
 use crate::verbs::table::{number, table};
-use crate::verbs::{Consent, Needs, Tool, arguments, group};
+use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind, arguments, group};
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct ResetOffsetsArgs {
     /// The name of the consumer group
     group: String,
     /// beginning, end, or a time: 15m (ago), 10:00 (today), 2026-01-31T10:00
@@ -25,36 +25,41 @@ pub struct Args {
     #[arg(short, long)]
     topic: Vec<String>,
     #[command(flatten)]
-    consent: Consent,
+    consent: ConfirmArgs,
 }
 
 fn position(text: &str) -> Result<Millis, String> {
     match arguments::position(text)? {
-        From::Beginning => Ok(EARLIEST_TIMESTAMP),
-        From::End => Ok(LATEST_TIMESTAMP),
-        From::Time(at) if at > time::now() => {
+        StartPosition::Beginning => Ok(EARLIEST_TIMESTAMP),
+        StartPosition::End => Ok(LATEST_TIMESTAMP),
+        StartPosition::Time(at) if at > time::now() => {
             Err(format!("{} is in the future", time::to_second(at)))
         }
-        From::Time(at) => Ok(at),
-        From::Offset(_) => {
+        StartPosition::Time(at) => Ok(at),
+        StartPosition::Offset(_) => {
             Err("not beginning, end or a time. `skua group skip` takes an offset".to_owned())
         }
     }
 }
 
-pub(super) async fn run(tool: &Tool, brokers: &[BrokerData], args: &Args) -> Result<(), Failure> {
+pub(super) async fn run(
+    tool: &CliContext,
+    brokers: &[BrokerData],
+    args: &ResetOffsetsArgs,
+) -> Result<(), AdminError> {
     let group = &args.group;
     tool.group_config(brokers, group).await?;
     let mut topics: BTreeSet<String> = args.topic.iter().cloned().collect();
     if topics.is_empty() {
-        let snapshot = tool.survey(&mut Survey::default(), Scope::Group(group)).await?;
+        let snapshot =
+            tool.survey(&mut SnapshotCollector::default(), SnapshotScope::Group(group)).await?;
         topics.extend(snapshot.groups.values().flat_map(group::topics).map(str::to_owned));
     }
     tool.require_complete()?;
     if topics.is_empty() {
-        return Err(Failure::other(format!("group {group} has no offsets yet; name a --topic")));
+        return Err(AdminError::other(format!("group {group} has no offsets yet; name a --topic")));
     }
-    let reset = Reset { cluster: &tool.cluster, group, to: args.to };
+    let reset = OffsetReset { cluster: &tool.cluster, group, to: args.to };
     let mut moves = Vec::new();
     for topic in &topics {
         moves.extend(reset.plan(topic, &tool.route(topic).await?).await?);
@@ -70,11 +75,11 @@ pub(super) async fn run(tool: &Tool, brokers: &[BrokerData], args: &Args) -> Res
     });
     let rows = table(["TOPIC", "BROKER", ">SKIPPED", ">DELIVERED AGAIN", ">NEW LAG"], rows);
     let effect = format!("Group {group} will move to {to}.\n{rows}");
-    let goes = args.consent.ask(tool, &effect, Needs::Yes)?;
+    let goes = args.consent.ask(tool, &effect, ConfirmationKind::Yes)?;
     for (done, plan) in moves.iter().enumerate().filter(|_| goes) {
         reset.apply(plan).await.map_err(|failure| {
             let (all, cause) = (moves.len(), failure.plain());
-            Failure::other(format!("only the first {done} of {all} rows were done: {cause}"))
+            AdminError::other(format!("only the first {done} of {all} rows were done: {cause}"))
         })?;
     }
     let plan = json!({"group": group, "moves": moves});

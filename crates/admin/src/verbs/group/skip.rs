@@ -4,16 +4,16 @@ use serde_json::json;
 use skua_protocol::ResponseCode;
 use skua_protocol::request::SkipMessage;
 
-use crate::client::route::Queue;
-use crate::failure::Failure;
+use crate::client::route::RoutedQueue;
+use crate::failure::AdminError;
 use crate::stored;
-use crate::survey::Group;
+use crate::survey::GroupSnapshot;
 use crate::table::{counted, span, table};
 use crate::verbs::arguments::QueuePosition;
-use crate::verbs::{Consent, Needs, Tool, message};
+use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind, message};
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct SkipMessageArgs {
     /// The name of the consumer group
     group: String,
     /// The topic [default for this and the next options: those of the stuck queue]
@@ -22,13 +22,17 @@ pub struct Args {
     #[command(flatten)]
     position: QueuePosition,
     #[command(flatten)]
-    consent: Consent,
+    consent: ConfirmArgs,
 }
 
 /// The topic, the queue and the offset of the message. Options that are missing come from the only
 /// stuck queue that fits the others.
-async fn choose(tool: &Tool, args: &Args, group: &Group) -> Result<(String, Queue, i64), Failure> {
-    let Args { group: name, topic, position, .. } = args;
+async fn choose(
+    tool: &CliContext,
+    args: &SkipMessageArgs,
+    group: &GroupSnapshot,
+) -> Result<(String, RoutedQueue, i64), AdminError> {
+    let SkipMessageArgs { group: name, topic, position, .. } = args;
     let stuck = Vec::from_iter(group.stuck().filter(|(broker, it)| {
         position.has(broker, it.queue_id)
             && topic.as_ref().is_none_or(|topic| *topic == it.topic)
@@ -42,10 +46,12 @@ async fn choose(tool: &Tool, args: &Args, group: &Group) -> Result<(String, Queu
         ([], Some(topic), Some(offset)) => {
             match &position.choose(topic, tool.readable(topic).await?)?[..] {
                 [queue] => Ok((topic.clone(), queue.clone(), offset)),
-                _ => Err(Failure::other(format!("several brokers have {topic}: name a --broker"))),
+                _ => {
+                    Err(AdminError::other(format!("several brokers have {topic}: name a --broker")))
+                }
             }
         }
-        ([], ..) => Err(Failure::other(format!(
+        ([], ..) => Err(AdminError::other(format!(
             "no broker reports a stuck queue of {name}{}. To skip its next message anyway, \
              name --topic, --queue and --offset, which `skua group describe {name}` shows",
             if topic.is_some() || position.is_given() { " that fits the options" } else { "" }
@@ -56,7 +62,7 @@ async fn choose(tool: &Tool, args: &Args, group: &Group) -> Result<(String, Queu
                 [it.topic.clone(), (*broker).to_owned(), id, offset, span(it.millis)]
             });
             eprint!("{}", table(["TOPIC", "BROKER", ">QUEUE", ">OFFSET", "STUCK FOR"], rows));
-            Err(Failure::other(format!(
+            Err(AdminError::other(format!(
                 "nothing was changed, because {} are stuck: choose one with --topic, --broker and \
                  --queue",
                 counted(stuck.len() as i64, "queue")
@@ -65,7 +71,7 @@ async fn choose(tool: &Tool, args: &Args, group: &Group) -> Result<(String, Queu
     }
 }
 
-pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
+pub(super) async fn run(tool: &CliContext, args: &SkipMessageArgs) -> Result<(), AdminError> {
     let name = &args.group;
     let snapshot = super::survey(tool, name).await?;
     tool.require_complete()?;
@@ -79,13 +85,13 @@ pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
          Its consumers will get the later messages without it.\n",
         message::list(std::slice::from_ref(&found))
     );
-    let goes = args.consent.ask(tool, &effect, Needs::Yes)?;
+    let goes = args.consent.ask(tool, &effect, ConfirmationKind::Yes)?;
     if goes {
         let (group, topic) = (name.as_str().into(), topic.as_str().into());
         let header = SkipMessage { group, topic, queue_id: queue.id, offset };
         match tool.cluster.broker(&queue.addr, &header).await {
             Err(java) if java.is_code(ResponseCode::RequestCodeNotSupported) => {
-                return Err(Failure::other(format!(
+                return Err(AdminError::other(format!(
                     "{} cannot skip a message. This moves the group without a copy: `skua mqadmin \
                      resetOffsetByTime -g {name} -t {} -b {} -q {} -o {} -s now`",
                     queue.broker_name,

@@ -8,16 +8,16 @@ use skua_protocol::body::BrokerData;
 use skua_protocol::names::{DLQ_PREFIX, dlq_topic};
 use skua_protocol::record::Message;
 
-use super::{Wanted, id, list};
+use super::{MessageQueryArgs, id, list};
 use crate::client::consumer::Consumer;
 use crate::client::producer::SendStatus;
 use crate::client::route::require_masters;
-use crate::dead_letters::{self, Letters};
-use crate::failure::Failure;
-use crate::stored::{self, Copier, Found};
+use crate::dead_letters::{self, DeadLetterRange};
+use crate::failure::AdminError;
+use crate::stored::{self, FoundMessages, MessageResender};
 use crate::table::{counted, joined, number, one_line};
 use crate::verbs::lookup::addr;
-use crate::verbs::{Consent, Needs, Tool};
+use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind};
 
 /// Most messages that a search may find, and most that a preview or the JSON answer lists.
 const SEARCH_RESULTS_MAX: u32 = 1000;
@@ -30,9 +30,9 @@ const FILTER_OPTIONS: [&str; 9] =
     ["topic", "topic_option", "key", "id", "since", "until", "broker", "queue", "offset"];
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct ResendArgs {
     #[command(flatten)]
-    wanted: Wanted,
+    wanted: MessageQueryArgs,
     /// Only this consumer group gets the copies
     #[arg(short, long, conflicts_with = "to")]
     group: Option<String>,
@@ -57,22 +57,22 @@ pub struct Args {
     #[arg(short, long, value_name = "COUNT")]
     limit: Option<u32>,
     #[command(flatten)]
-    consent: Consent,
+    consent: ConfirmArgs,
 }
 
-pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
+pub(super) async fn run(tool: &CliContext, args: &ResendArgs) -> Result<(), AdminError> {
     let topic = args.wanted.topic();
     let owner = topic.strip_prefix(DLQ_PREFIX);
     let group = args.group.as_deref().or(owner.filter(|_| args.to.as_deref() != Some("topic")));
     if group.is_none() && args.to.as_deref() == Some("group") {
-        return Err(Failure::other("name the group with --group in place of --to"));
+        return Err(AdminError::other("name the group with --group in place of --to"));
     }
     let brokers = tool.brokers().await?;
     if let Some(group) = group.or(owner) {
         tool.group_config(&brokers, group).await?;
     }
-    let copier = Copier::new(&tool.cluster, group).trusting(args.trust_topic.as_deref());
-    let resend = Resend { tool, args, brokers, group, copier, sent: Vec::new() };
+    let copier = MessageResender::new(&tool.cluster, group).trusting(args.trust_topic.as_deref());
+    let resend = ResendJob { tool, args, brokers, group, copier, sent: Vec::new() };
     // Only the owner's own letters count as handled, and only if none is left out.
     match owner.filter(|it| !args.wanted.is_filtered() && group.is_none_or(|group| group == *it)) {
         Some(owner) if args.dismiss || args.dismiss_first.is_some() => resend.dismiss(owner).await,
@@ -81,13 +81,13 @@ pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
     }
 }
 
-struct Resend<'a> {
-    tool: &'a Tool,
-    args: &'a Args,
+struct ResendJob<'a> {
+    tool: &'a CliContext,
+    args: &'a ResendArgs,
     brokers: Vec<BrokerData>,
     /// The only group that gets the copies.
     group: Option<&'a str>,
-    copier: Copier<'a>,
+    copier: MessageResender<'a>,
     /// The old and the new ids of the first copies.
     sent: Vec<Value>,
 }
@@ -97,23 +97,23 @@ fn len(offsets: &Range<i64>) -> i64 {
 }
 
 /// Names the dead letter that stops the command, and the way to pass it.
-fn stopped_at(letters: &Letters, offset: i64, failure: &Failure) -> Failure {
+fn stopped_at(letters: &DeadLetterRange, offset: i64, failure: &AdminError) -> AdminError {
     let (broker, cause) = (&letters.queue.broker_name, failure.plain());
     let mut text = format!("stopped at the dead letter at offset {offset} on {broker}: {cause}");
     if letters.first_new.is_some_and(|first| offset >= first) {
         text += &format!(". To give up this letter alone, use --dismiss-first {broker}");
     }
-    Failure::other(text)
+    AdminError::other(text)
 }
 
-impl Resend<'_> {
+impl ResendJob<'_> {
     fn addr(&self, broker: &str) -> String {
         self.brokers.iter().find(|of| of.broker_name == broker).map_or("", addr).to_owned()
     }
 
     /// Prepares the copies of `found`, so that a bad one stops the command before any is sent.
     /// Returns who will get them.
-    async fn receivers(&mut self, found: &Found) -> Result<String, Failure> {
+    async fn receivers(&mut self, found: &FoundMessages) -> Result<String, AdminError> {
         let mut topics = BTreeSet::new();
         for (broker, message) in found {
             topics.insert(self.copier.prepare(&self.addr(broker), message).await?.1);
@@ -122,7 +122,7 @@ impl Resend<'_> {
         Ok(self.group.map_or_else(all, |group| format!("group {group}")))
     }
 
-    async fn send(&mut self, addr: &str, message: &Message) -> Result<SendStatus, Failure> {
+    async fn send(&mut self, addr: &str, message: &Message) -> Result<SendStatus, AdminError> {
         let sent = self.copier.send(addr, message).await?;
         if self.sent.len() < SEARCH_RESULTS_MAX as usize {
             self.sent.push(json!({"id": id(message), "newId": sent.unique_ids.first()}));
@@ -137,8 +137,8 @@ impl Resend<'_> {
     }
 
     /// Sends the messages that a search finds, and marks none.
-    async fn matches(mut self) -> Result<(), Failure> {
-        let Args { wanted, limit, consent, .. } = self.args;
+    async fn matches(mut self) -> Result<(), AdminError> {
+        let ResendArgs { wanted, limit, consent, .. } = self.args;
         let (found, more) = wanted.find(self.tool, limit.unwrap_or(SEARCH_RESULTS_MAX)).await?;
         let why = match found.len() {
             0 => Some("no message matches".to_owned()),
@@ -148,16 +148,18 @@ impl Resend<'_> {
             _ => None,
         };
         if let Some(why) = more.or(why) {
-            return Err(Failure::other(format!("nothing was sent, because {why}")));
+            return Err(AdminError::other(format!("nothing was sent, because {why}")));
         }
         let (to, count) = (self.receivers(&found).await?, counted(found.len() as i64, "message"));
         let sample = list(&found[..found.len().min(PREVIEW_MESSAGES_MAX)]);
         let effect = format!("{sample}{count} will be sent again to {to}. The originals stay.\n");
-        let goes = consent.ask(self.tool, &effect, Needs::Yes)?;
+        let goes = consent.ask(self.tool, &effect, ConfirmationKind::Yes)?;
         for (sent, (broker, message)) in found.iter().enumerate().filter(|_| goes) {
             let status = self.send(&self.addr(broker), message).await.map_err(|failure| {
                 let (at, cause) = (message.store_timestamp, failure.plain());
-                Failure::other(format!("sent {sent} of {count}; go on with --since @{at}: {cause}"))
+                AdminError::other(format!(
+                    "sent {sent} of {count}; go on with --since @{at}: {cause}"
+                ))
             })?;
             if status != SendStatus::Ok {
                 eprintln!(
@@ -176,10 +178,10 @@ impl Resend<'_> {
     }
 
     /// The queues with letters to handle, each with their offsets. Prints the answer if there is none.
-    async fn chosen(&self, owner: &str) -> Result<Vec<(Letters, Range<i64>)>, Failure> {
+    async fn chosen(&self, owner: &str) -> Result<Vec<(DeadLetterRange, Range<i64>)>, AdminError> {
         // Only masters know which letters are new.
         require_masters(&self.brokers)?;
-        let all = Letters::of(&self.tool.cluster, owner).await?;
+        let all = DeadLetterRange::of(&self.tool.cluster, owner).await?;
         let kept: i64 = all.iter().map(|it| len(&it.kept)).sum();
         let chosen = all.into_iter().filter_map(|letters| {
             let offsets = if self.args.all { letters.kept.clone() } else { letters.unhandled() };
@@ -197,7 +199,7 @@ impl Resend<'_> {
         Ok(chosen)
     }
 
-    async fn dismiss(self, owner: &str) -> Result<(), Failure> {
+    async fn dismiss(self, owner: &str) -> Result<(), AdminError> {
         let mut chosen = self.chosen(owner).await?;
         if chosen.is_empty() {
             return Ok(());
@@ -206,7 +208,9 @@ impl Resend<'_> {
         if let Some(broker) = &self.args.dismiss_first {
             chosen.retain(|(letters, _)| letters.queue.broker_name == *broker);
             let Some((_, offsets)) = chosen.first_mut() else {
-                return Err(Failure::other(format!("{owner} has no new dead letter on {broker}")));
+                return Err(AdminError::other(format!(
+                    "{owner} has no new dead letter on {broker}"
+                )));
             };
             offsets.end = offsets.start + 1;
             location = format!(" at offset {} on {broker}", offsets.start);
@@ -214,7 +218,7 @@ impl Resend<'_> {
         if let Some((letters, _)) = chosen.iter().find(|(it, _)| it.first_new.is_none()) {
             let broker = &letters.queue.broker_name;
             let why = format!("{broker} does not remember which dead letters are handled");
-            return Err(Failure::other(format!("nothing was changed, because {why}")));
+            return Err(AdminError::other(format!("nothing was changed, because {why}")));
         }
         let count = chosen.iter().map(|(_, offsets)| len(offsets)).sum();
         let letters = counted(count, "new dead letter");
@@ -222,7 +226,7 @@ impl Resend<'_> {
             "{letters} of {owner}{location} will be marked as handled, and not sent. Dead letters stay \
              until they expire.\n"
         );
-        let goes = self.args.consent.ask(self.tool, &effect, Needs::Yes)?;
+        let goes = self.args.consent.ask(self.tool, &effect, ConfirmationKind::Yes)?;
         for (at, (letters, offsets)) in chosen.iter().enumerate().filter(|_| goes) {
             let done = chosen[..at].iter().map(|(it, _)| &it.queue.broker_name);
             dead_letters::mark(&self.tool.cluster, &letters.queue.addr, owner, offsets.end, 0)
@@ -234,7 +238,7 @@ impl Resend<'_> {
     }
 
     /// Sends all new dead letters, and marks them. After a failure it marks those that were sent.
-    async fn dead_letters(mut self, owner: &str) -> Result<(), Failure> {
+    async fn dead_letters(mut self, owner: &str) -> Result<(), AdminError> {
         let (tool, chosen) = (self.tool, self.chosen(owner).await?);
         if chosen.is_empty() {
             return Ok(());
@@ -242,11 +246,11 @@ impl Resend<'_> {
         let count: i64 = chosen.iter().map(|(_, offsets)| len(offsets)).sum();
         if let Some(limit) = self.args.limit.filter(|limit| count > i64::from(*limit)) {
             let why = format!("more than {limit} messages match: raise --limit");
-            return Err(Failure::other(format!("nothing was sent, because {why}")));
+            return Err(AdminError::other(format!("nothing was sent, because {why}")));
         }
         let consumer = Consumer::new(&tool.cluster, &dlq_topic(owner), "*");
         let (mut sample, mut notes) = (Vec::new(), BTreeSet::new());
-        for (letters @ Letters { queue, first_new, .. }, offsets) in &chosen {
+        for (letters @ DeadLetterRange { queue, first_new, .. }, offsets) in &chosen {
             let first = offsets.start
                 ..offsets.end.min(offsets.start.saturating_add(PREVIEW_MESSAGES_MAX as i64));
             let read = stored::read(&consumer, queue, first).await?;
@@ -274,13 +278,13 @@ impl Resend<'_> {
         let mut effect = list(&sample[..sample.len().min(PREVIEW_MESSAGES_MAX)]);
         effect += &format!("{messages} will be sent again to {to}. The dead letters stay.\n");
         effect.extend(notes);
-        let goes = self.args.consent.ask(tool, &effect, Needs::Yes)?;
+        let goes = self.args.consent.ask(tool, &effect, ConfirmationKind::Yes)?;
         let mut sent = 0;
         for (letters, offsets) in chosen.iter().filter(|_| goes) {
             let (mut rest, mut own) = (offsets.clone(), 0);
             let done = tokio::select! {
                 done = self.send_all(&consumer, owner, letters, &mut rest, &mut own) => done,
-                _ = tokio::signal::ctrl_c() => Err(Failure::other("you have stopped the command")),
+                _ = tokio::signal::ctrl_c() => Err(AdminError::other("you have stopped the command")),
             };
             sent += own;
             let mut marked = Ok(());
@@ -289,8 +293,8 @@ impl Resend<'_> {
                     dead_letters::mark(&tool.cluster, &letters.queue.addr, owner, rest.start, own)
                         .await;
             }
-            let failed = |what: &str, failure: Failure| {
-                Failure::other(format!("sent {sent} of {messages}{what}: {}", failure.plain()))
+            let failed = |what: &str, failure: AdminError| {
+                AdminError::other(format!("sent {sent} of {messages}{what}: {}", failure.plain()))
             };
             marked.map_err(|it| {
                 failed(", but could not mark them, so they still count as new", it)
@@ -307,11 +311,11 @@ impl Resend<'_> {
         &mut self,
         consumer: &Consumer<'_>,
         owner: &str,
-        letters: &Letters,
+        letters: &DeadLetterRange,
         rest: &mut Range<i64>,
         sent: &mut i64,
-    ) -> Result<(), Failure> {
-        let Letters { queue, first_new, .. } = letters;
+    ) -> Result<(), AdminError> {
+        let DeadLetterRange { queue, first_new, .. } = letters;
         while !rest.is_empty() {
             let end = rest.end.min(rest.start.saturating_add(RESEND_BATCH_SIZE));
             let read = stored::read(consumer, queue, rest.start..end).await?;
@@ -320,7 +324,7 @@ impl Resend<'_> {
                 let first = consumer.min_offset(queue).await?;
                 if first <= rest.start {
                     let why = "the broker does not give it now. Try again in a minute";
-                    return Err(stopped_at(letters, rest.start, &Failure::other(why)));
+                    return Err(stopped_at(letters, rest.start, &AdminError::other(why)));
                 }
                 rest.start = first.min(rest.end);
             }
@@ -331,7 +335,9 @@ impl Resend<'_> {
                 // A copy that the broker may lose must not count as handled.
                 if status != SendStatus::Ok {
                     let status = status.name();
-                    return Err(Failure::other(format!("a copy got {status}. Run `skua doctor`")));
+                    return Err(AdminError::other(format!(
+                        "a copy got {status}. Run `skua doctor`"
+                    )));
                 }
                 (rest.start, *sent) = (letter.queue_offset + 1, *sent + 1);
                 if *sent % MESSAGES_PER_OFFSET_COMMIT == 0 {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use skua_admin::mqadmin::{self, Surroundings};
+use skua_admin::mqadmin::{self, ProcessEnvironment};
 use skua_protocol::header::ExtFields;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
@@ -55,7 +55,7 @@ pub(crate) fn run_with(
 ) -> Ran {
     let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let surroundings = Surroundings {
+    let surroundings = ProcessEnvironment {
         name_servers: name_servers.map(str::to_owned),
         defaults,
         out: &mut out,

@@ -29,8 +29,8 @@ use base64::engine::general_purpose::STANDARD;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use skua_acl::Credentials;
-use skua_admin::console::{Account, Asked, Console, Watches};
-use skua_admin::failure::Failure;
+use skua_admin::console::{Account, ClusterMonitors, Console, QueryParams};
+use skua_admin::failure::AdminError;
 use skua_remoting::ClientOptions;
 use tokio::net::TcpListener;
 
@@ -52,7 +52,7 @@ const CONSOLE_CSS: &str = include_str!("built/console.css");
 const ICON_SVG: &str = include_str!("built/icon.svg");
 
 struct Served {
-    watches: Arc<Watches>,
+    watches: Arc<ClusterMonitors>,
     options: ClientOptions,
     permits: CallPermits,
 }
@@ -74,7 +74,7 @@ pub async fn start(
     if !addr.ip().is_loopback() {
         tracing::warn!(%addr, "the console is on the network: unless the cluster checks users, everybody who reaches it can do what mqadmin can");
     }
-    let watches = Arc::new(Watches::started(name_servers, &options)?);
+    let watches = Arc::new(ClusterMonitors::started(name_servers, &options)?);
     let own = Arc::<Health>::default();
     own.all_started();
     for health in [health, &own] {
@@ -86,7 +86,7 @@ pub async fn start(
     Ok(addr)
 }
 
-impl Watched for Watches {
+impl Watched for ClusterMonitors {
     fn why_not_ready(&self) -> Vec<String> {
         Vec::new()
     }
@@ -116,10 +116,14 @@ impl Watched for Watches {
 
 /// The page and its JSON. Nothing is measured before the first visit.
 pub fn routes(names: Vec<String>, name_servers: Vec<String>, options: ClientOptions) -> Router {
-    watched_routes(names, Arc::new(Watches::new(name_servers)), options)
+    watched_routes(names, Arc::new(ClusterMonitors::new(name_servers)), options)
 }
 
-fn watched_routes(names: Vec<String>, watches: Arc<Watches>, options: ClientOptions) -> Router {
+fn watched_routes(
+    names: Vec<String>,
+    watches: Arc<ClusterMonitors>,
+    options: ClientOptions,
+) -> Router {
     let names = Arc::<[String]>::from(names);
     let options = ClientOptions { hook: None, ..options };
     let permits = CallPermits::default();
@@ -197,7 +201,7 @@ async fn answer(
     served: Arc<Served>,
     from: Option<Extension<IpAddr>>,
     headers: HeaderMap,
-    work: impl FnOnce(&Console) -> Result<Option<Value>, Failure> + Send + 'static,
+    work: impl FnOnce(&Console) -> Result<Option<Value>, AdminError> + Send + 'static,
 ) -> Response {
     let Ok(credentials) = credentials(&headers) else {
         return unknown("the Authorization header is not HTTP Basic".to_owned()).await;
@@ -223,8 +227,10 @@ async fn answer(
         Ok(Err(failure) | Ok(Err(failure))) => {
             let status = match failure {
                 _ if failure.is_denied() => StatusCode::FORBIDDEN,
-                Failure::Usage(_) | Failure::BadValue { .. } => StatusCode::BAD_REQUEST,
-                Failure::Refused { .. } | Failure::Other(_) => StatusCode::UNPROCESSABLE_ENTITY,
+                AdminError::Usage(_) | AdminError::BadValue { .. } => StatusCode::BAD_REQUEST,
+                AdminError::Refused { .. } | AdminError::Other(_) => {
+                    StatusCode::UNPROCESSABLE_ENTITY
+                }
                 _ => StatusCode::BAD_GATEWAY,
             };
             refusal(status, failure.to_string())
@@ -247,7 +253,7 @@ async fn show(
     Path(page): Path<String>,
     from: Option<Extension<IpAddr>>,
     headers: HeaderMap,
-    Query(asked): Query<Asked>,
+    Query(asked): Query<QueryParams>,
 ) -> Response {
     answer(served, from, headers, move |console| console.show(&page, &asked)).await
 }
