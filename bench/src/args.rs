@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use serde::{Deserialize, Serialize};
-use skua_load::installation::Shape;
+use skua_load::installation::WorkloadShape;
 
 use crate::work::{Link, Setup};
 
@@ -90,7 +90,7 @@ pub struct Args {
 #[serde(rename_all = "camelCase")]
 pub struct Sizes {
     #[command(flatten)]
-    pub shape: Shape,
+    pub shape: WorkloadShape,
     /// Messages a second of the traffic.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub rate: u32,

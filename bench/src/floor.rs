@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate};
-use skua_load::meter::Meter;
+use skua_load::meter::ThroughputMeter;
 
 use crate::metrics::Run;
 
@@ -31,7 +31,7 @@ pub fn loopback_copy(measured: Duration) -> io::Result<f64> {
     });
     let mut stream = TcpStream::connect(addr)?;
     let mut bytes = vec![0; CHUNK];
-    let mut meter = Meter::start();
+    let mut meter = ThroughputMeter::start();
     while meter.is_within(measured) {
         meter.add(1, stream.read(&mut bytes)? as u64);
     }
@@ -50,7 +50,7 @@ pub fn write_and_sync(folder: &Path, bytes: usize, measured: Duration) -> io::Re
     file.sync_all()?;
     let bytes = vec![7; bytes];
     let (mut at, mut times) = (0, Vec::new());
-    let mut meter = Meter::start();
+    let mut meter = ThroughputMeter::start();
     while meter.is_within(measured) {
         let started = Instant::now();
         file.write_all_at(&bytes, at)?;

@@ -7,7 +7,7 @@ use std::{fs, io, thread};
 
 use serde_json::{Map, Value, json};
 use skua_interop::{Kind, wait_until};
-use skua_load::installation::Shape;
+use skua_load::installation::WorkloadShape;
 use skua_load::usage::cpu_seconds;
 
 use crate::args::Args;
@@ -18,7 +18,7 @@ use crate::servers::{Echo, Group};
 use crate::setup::{Preset, kept};
 use crate::work::{Link, Setup};
 
-pub const SMALL: Shape = Shape { topics: 1, groups: 1, connections: 2 };
+pub const SMALL: WorkloadShape = WorkloadShape { topics: 1, groups: 1, connections: 2 };
 /// Java's settings for a large installation.
 const JAVA_LARGE: &[&str] = &[
     // With files, Java needs a mapping and an open file for each queue. RocksDB is what RocketMQ
@@ -66,7 +66,7 @@ impl Stage {
 
 pub struct Site {
     pub group: Group,
-    pub shape: Shape,
+    pub shape: WorkloadShape,
     pub floor: Echo,
     /// True when the open pops exist.
     pub has_pops: bool,
@@ -95,7 +95,7 @@ impl Site {
             Stage::Large => Self::of(large, Setup::Plain, kind, args),
             Stage::Raft => Self::of(large, Setup::Raft(Link::Fast), kind, args),
             Stage::Queues => {
-                let shape = Shape { topics: large.topics.min(BUSY_TOPICS), ..SMALL };
+                let shape = WorkloadShape { topics: large.topics.min(BUSY_TOPICS), ..SMALL };
                 Self::of(shape, Setup::Plain, kind, args)
             }
             Stage::Small => {
@@ -108,7 +108,7 @@ impl Site {
         }
     }
 
-    pub fn of(shape: Shape, setup: Setup, kind: Kind, args: &Args) -> Self {
+    pub fn of(shape: WorkloadShape, setup: Setup, kind: Kind, args: &Args) -> Self {
         let (own, given) = match kind {
             Kind::Java if shape != SMALL => (JAVA_LARGE, &args.java_set),
             Kind::Java | Kind::Java4 => (&[][..], &args.java_set),
@@ -133,7 +133,8 @@ impl Site {
             self.group.wait_ready();
             let reports = self.report(&["fill"]);
             let done = [0, 1].map(|at| number(&reports[at]["messages"]) as u32);
-            let is_whole = done == [self.shape.topics * Shape::QUEUES, self.shape.offsets()];
+            let is_whole =
+                done == [self.shape.topics * WorkloadShape::QUEUES, self.shape.offsets()];
             if !is_whole {
                 eprintln!("  not all queues were filled: {reports}");
             }
@@ -146,7 +147,7 @@ impl Site {
     fn wait_for_checkpoint(&self) {
         for store in self.group.brokers.iter().map(|broker| broker.store()) {
             let modified = |path: &str| fs::metadata(store.join(path)).ok()?.modified().ok();
-            let last = format!("consumequeue/{}", Shape::topic(self.shape.topics - 1));
+            let last = format!("consumequeue/{}", WorkloadShape::topic(self.shape.topics - 1));
             wait_until("a checkpoint of all queues", CHECKPOINT_LIMIT, || {
                 (modified("checkpoint")? > modified(&last)?).then_some(())
             });
@@ -155,7 +156,7 @@ impl Site {
 
     /// `skua bench installation` with these words.
     pub fn load(&self, words: &[&str]) -> Command {
-        let Shape { topics, groups, connections } = self.shape;
+        let WorkloadShape { topics, groups, connections } = self.shape;
         let mut command = generator::command();
         command.args(["installation", "-n", &self.group.namesrv.addr]);
         command.args(["--topics", &topics.to_string(), "--groups", &groups.to_string()]);
@@ -190,7 +191,7 @@ impl Site {
 }
 
 /// Writes topics and groups into an empty store, because requests for them would take minutes.
-fn write_tables(store: &Path, shape: Shape) -> io::Result<()> {
+fn write_tables(store: &Path, shape: WorkloadShape) -> io::Result<()> {
     let topic = |name: String, queues: u32| {
         let config = json!({
             "topicName": name, "readQueueNums": queues, "writeQueueNums": queues, "perm": 6,
@@ -198,10 +199,11 @@ fn write_tables(store: &Path, shape: Shape) -> io::Result<()> {
         });
         (name, config)
     };
-    let topics = (0..shape.topics).map(|number| topic(Shape::topic(number), Shape::QUEUES));
-    let retries = (0..shape.groups).map(|number| topic(Shape::retry_topic(number), 1));
+    let topics =
+        (0..shape.topics).map(|number| topic(WorkloadShape::topic(number), WorkloadShape::QUEUES));
+    let retries = (0..shape.groups).map(|number| topic(WorkloadShape::retry_topic(number), 1));
     let group = |name: String| (name.clone(), json!({ "groupName": name }));
-    let groups = (0..shape.groups).map(Shape::group).map(group);
+    let groups = (0..shape.groups).map(WorkloadShape::group).map(group);
     let folder = store.join("config");
     fs::create_dir_all(&folder)?;
     let write = |file: &str, key: &str, table: Map<String, Value>| {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use skua_interop::{Kind, Process, free_port, skua, wait_until, wire};
-use skua_load::installation::Shape;
+use skua_load::installation::WorkloadShape;
 use skua_load::usage::{cpu_seconds_of_threads, prefer_thread, status_kib};
 
 use super::results::{Figures, NEVER};
@@ -146,7 +146,7 @@ fn tools(site: &mut Site, _: &Args) -> Figures {
         list.arg(TOOL_LIMIT.as_secs().to_string()).arg(skua_interop::skua_binary());
         let output = list.args(["group", "list", "-n", namesrv]).output().expect("timeout runs");
         eprint!("{}", String::from_utf8_lossy(&output.stderr));
-        let last = Shape::group(site.shape.groups - 1);
+        let last = WorkloadShape::group(site.shape.groups - 1);
         output.status.success() && String::from_utf8_lossy(&output.stdout).contains(&last)
     });
     site.settle();
@@ -164,7 +164,7 @@ fn tools(site: &mut Site, _: &Args) -> Figures {
         let tries = (0..).take_while(|_| started.elapsed() < TOOL_LIMIT);
         tries.inspect(|_| thread::sleep(Duration::from_millis(10))).any(|_| loads("overview"))
     });
-    let (topic, group) = (Shape::topic(0), Shape::group(0));
+    let (topic, group) = (WorkloadShape::topic(0), WorkloadShape::group(0));
     let pages = [
         "overview".to_owned(),
         "topics".to_owned(),
@@ -237,7 +237,8 @@ fn restart(site: &mut Site, args: &Args) -> Figures {
     broker.process.kill();
     let started = Instant::now();
     broker.launch_again();
-    let seconds = first_acknowledgement(&broker.addr, &Shape::topic(0), started).as_secs_f64();
+    let seconds =
+        first_acknowledgement(&broker.addr, &WorkloadShape::topic(0), started).as_secs_f64();
     let cpu = site.cpu_seconds();
     site.group.wait_ready();
     vec![("CPU", cpu), ("seconds", seconds)]
@@ -291,7 +292,7 @@ fn failover(site: &mut Site, args: &Args) -> Figures {
         assert!(messages(&report) >= args.sizes.pops.into(), "too few pops: {report}");
     }
     site.settle();
-    let topic = Shape::topic(0);
+    let topic = WorkloadShape::topic(0);
     let brokers = &mut site.group.brokers;
     // A send does not show who leads, because the other members forward it.
     let leads = |addr: &str| wire::raft_status(addr).is_some_and(|it| it["role"] == "leader");

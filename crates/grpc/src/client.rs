@@ -33,7 +33,7 @@ pub(crate) use self::room::{TelemetryBuffer, TelemetryItem, TelemetrySender};
 use crate::handle::{ReceiptHandle, TransactionId};
 use crate::memory::CallMemoryHandle;
 use crate::message;
-use crate::proto::telemetry_command::Command as Told;
+use crate::proto::telemetry_command::Command as TelemetryPayload;
 use crate::proto::{
     ClientType, Code, NotifyUnsubscribeLiteCommand, PrintThreadStackTraceCommand,
     RecoverOrphanedTransactionCommand, Resource, Settings, Status, TelemetryCommand,
@@ -480,7 +480,7 @@ impl Client {
         }
     }
 
-    fn tell(&self, command: Told) -> Result<(), PeerError> {
+    fn tell(&self, command: TelemetryPayload) -> Result<(), PeerError> {
         let command = TelemetryCommand { status: None, command: Some(command) };
         let room = self.state().stream.as_ref().map(|(_, stream)| stream.0.clone());
         room.ok_or(PeerError::Closed)?.push(self, Ok(command))
@@ -497,7 +497,7 @@ impl Client {
     }
 
     /// The broker asks what became of a transaction.
-    fn ask_about_transaction(&self, request: &Command) -> Option<Told> {
+    fn ask_about_transaction(&self, request: &Command) -> Option<TelemetryPayload> {
         let header: CheckTransactionState = request.header().ok()?;
         let stored = Stored::decode_all(&request.body).ok()?.pop()?;
         let id = TransactionId {
@@ -508,23 +508,30 @@ impl Client {
         };
         let topic = stored.property(properties::REAL_TOPIC).unwrap_or(&stored.topic).to_owned();
         let message = message::deliver(&stored, self.resource(&topic), None, self.body_max);
-        Some(Told::RecoverOrphanedTransactionCommand(RecoverOrphanedTransactionCommand {
-            message: Some(message),
-            transaction_id: id.to_string(),
-        }))
+        Some(TelemetryPayload::RecoverOrphanedTransactionCommand(
+            RecoverOrphanedTransactionCommand {
+                message: Some(message),
+                transaction_id: id.to_string(),
+            },
+        ))
     }
 
-    fn ask(&self, request: &Command, nonce: u64) -> Option<Told> {
+    fn ask(&self, request: &Command, nonce: u64) -> Option<TelemetryPayload> {
         let nonce = nonce.to_string();
         match RequestCode::from_i32(request.code)? {
             RequestCode::ConsumeMessageDirectly => {
                 let stored = Stored::decode_all(&request.body).ok()?.pop()?;
                 let topic = self.resource(&stored.topic);
                 let message = Some(message::deliver(&stored, topic, None, self.body_max));
-                Some(Told::VerifyMessageCommand(VerifyMessageCommand { nonce, message }))
+                Some(TelemetryPayload::VerifyMessageCommand(VerifyMessageCommand {
+                    nonce,
+                    message,
+                }))
             }
             RequestCode::GetConsumerRunningInfo => {
-                Some(Told::PrintThreadStackTraceCommand(PrintThreadStackTraceCommand { nonce }))
+                Some(TelemetryPayload::PrintThreadStackTraceCommand(PrintThreadStackTraceCommand {
+                    nonce,
+                }))
             }
             _ => None,
         }
@@ -611,7 +618,9 @@ impl Peer for Client {
                 let header = request.header::<NotifyUnsubscribeLite>().ok();
                 header.map(|header| {
                     let lite_topic = header.lite_topic.to_string();
-                    Told::NotifyUnsubscribeLiteCommand(NotifyUnsubscribeLiteCommand { lite_topic })
+                    TelemetryPayload::NotifyUnsubscribeLiteCommand(NotifyUnsubscribeLiteCommand {
+                        lite_topic,
+                    })
                 })
             }
             // Members of a group that pops need not know each other.
@@ -651,7 +660,7 @@ fn body_of_answer(info: Option<ConsumerRunningInfo>, answer: TelemetryCommand) -
         answer.status.unwrap_or_else(|| Status { code: Code::Ok as i32, ..Status::default() });
     if let Some(info) = info {
         let jstack = match answer.command {
-            Some(Told::ThreadStackTrace(trace)) => trace.thread_stack_trace,
+            Some(TelemetryPayload::ThreadStackTrace(trace)) => trace.thread_stack_trace,
             _ => None,
         };
         return ConsumerRunningInfo { jstack, ..info }.to_json();

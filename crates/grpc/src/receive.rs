@@ -496,7 +496,7 @@ mod tests {
     use crate::brokers::LocalBroker;
     use crate::endpoint::tests::{Still, caller, options};
     use crate::message::duration;
-    use crate::proto::telemetry_command::Command as Told;
+    use crate::proto::telemetry_command::Command as TelemetryPayload;
     use crate::proto::{
         ClientType, MessageQueue, Settings, Subscription, TelemetryCommand, settings,
     };
@@ -545,7 +545,8 @@ mod tests {
             pub_sub: Some(settings::PubSub::Subscription(subscription)),
             ..Settings::default()
         };
-        let told = TelemetryCommand { status: None, command: Some(Told::Settings(settings)) };
+        let told =
+            TelemetryCommand { status: None, command: Some(TelemetryPayload::Settings(settings)) };
         let client = endpoint.client(&caller).expect("there is room");
         endpoint.told(&client, &told).now_or_never().expect("at once").expect("good settings");
 

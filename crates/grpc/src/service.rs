@@ -23,7 +23,7 @@ use crate::endpoint::Endpoint;
 use crate::entry::AdmittedCall;
 use crate::message::timestamp;
 use crate::namespace::Namespaced;
-use crate::proto::telemetry_command::Command as Told;
+use crate::proto::telemetry_command::Command as TelemetryPayload;
 use crate::proto::{
     self, Code, PullMessageResponse, ReceiveMessageResponse, SERVICE_NAME, TelemetryCommand,
     pull_message_response, receive_message_response,
@@ -326,7 +326,7 @@ impl TelemetrySession {
         (mut told, _lists): DecodedRequest<TelemetryCommand>,
     ) -> Result<(), tonic::Status> {
         told.default_to(&self.caller.namespace);
-        let has_settings = matches!(told.command, Some(Told::Settings(_)));
+        let has_settings = matches!(told.command, Some(TelemetryPayload::Settings(_)));
         let answer = match self.endpoint.told(&self.client, &told).await {
             Err(refusal) if refusal.code == Code::Unauthorized => {
                 let refused = TelemetryCommand { status: Some(refusal.into()), command: None };

@@ -30,7 +30,7 @@ use crate::endpoint::tests::options;
 use crate::handle::ReceiptHandle;
 use crate::message::duration;
 use crate::proto::receive_message_response::Content;
-use crate::proto::telemetry_command::Command as Told;
+use crate::proto::telemetry_command::Command as TelemetryPayload;
 use crate::proto::{
     AckMessageEntry, AckMessageRequest, ChangeInvisibleDurationRequest, ClientType, Code,
     HeartbeatRequest, MessageQueue, NotifyClientTerminationRequest, ReceiveMessageRequest,
@@ -355,7 +355,8 @@ impl SimulationRun {
             pub_sub: Some(settings::PubSub::Subscription(subscription)),
             ..Settings::default()
         };
-        let told = TelemetryCommand { status: None, command: Some(Told::Settings(settings)) };
+        let told =
+            TelemetryCommand { status: None, command: Some(TelemetryPayload::Settings(settings)) };
         let answer = self.endpoint.told(&client, &told).now_or_never().expect("at once");
         assert!(answer.expect("good settings").is_some());
         self.consumers[at].stream = Some((client, number, room));

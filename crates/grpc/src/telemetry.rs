@@ -10,7 +10,7 @@ use crate::client::{Caller, Client};
 use crate::endpoint::Endpoint;
 use crate::message::{duration, full_name, topics_of};
 use crate::proto::retry_policy::Strategy;
-use crate::proto::telemetry_command::Command as Told;
+use crate::proto::telemetry_command::Command as TelemetryPayload;
 use crate::proto::{
     ClientType, Code, ExponentialBackoff, HeartbeatRequest, HeartbeatResponse, Metric,
     NotifyClientTerminationRequest, NotifyClientTerminationResponse, Publishing, RetryPolicy,
@@ -46,7 +46,7 @@ impl Endpoint {
         told: &TelemetryCommand,
     ) -> Result<Option<TelemetryCommand>, GrpcError> {
         let nonce = match &told.command {
-            Some(Told::Settings(settings)) => {
+            Some(TelemetryPayload::Settings(settings)) => {
                 check_size(settings)?;
                 let settings = self.settings(client, settings.clone()).await?;
                 // Nobody asks for the rest later.
@@ -57,11 +57,11 @@ impl Endpoint {
                     ..settings.clone()
                 };
                 client.set(Arc::new(kept), self.runtime.now())?;
-                let command = Some(Told::Settings(settings));
+                let command = Some(TelemetryPayload::Settings(settings));
                 return Ok(Some(TelemetryCommand { status: Some(ok()), command }));
             }
-            Some(Told::ThreadStackTrace(trace)) => trace.nonce.clone(),
-            Some(Told::VerifyMessageResult(result)) => result.nonce.clone(),
+            Some(TelemetryPayload::ThreadStackTrace(trace)) => trace.nonce.clone(),
+            Some(TelemetryPayload::VerifyMessageResult(result)) => result.nonce.clone(),
             _ => return Ok(None),
         };
         client.answered(&nonce, told.clone());

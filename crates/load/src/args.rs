@@ -7,35 +7,35 @@ use skua_admin::client::{ClusterClient, split_addresses};
 use skua_protocol::command::HeaderCodec;
 
 use crate::numbers::parse_seconds;
-use crate::{Pace, installation, store};
+use crate::{RunLength, installation, store};
 
 /// Measure a server, or the store on a disk.
 #[derive(Debug, Parser)]
-pub struct Args {
+pub struct BenchArgs {
     #[command(subcommand)]
-    pub what: What,
+    pub what: BenchCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum What {
+pub enum BenchCommand {
     /// Send messages: a fixed number in flight, or a fixed number each second.
-    Produce(Produce),
+    Produce(ProduceArgs),
     /// Fetch the messages of a topic.
-    Consume(Consume),
+    Consume(ConsumeArgs),
     /// Answer every request at once and do nothing else: the upper limit for servers.
-    Echo(Echo),
+    Echo(EchoArgs),
     /// Open idle connections and keep them until the standard input ends.
-    Connect(Connect),
+    Connect(ConnectArgs),
     /// Register simulated brokers with a name server, then ask it for routes.
-    Namesrv(Namesrv),
+    Namesrv(NamesrvArgs),
     /// Act as the clients of the benchmark's large installation.
-    Installation(installation::Args),
+    Installation(installation::InstallationArgs),
     /// Measure the store on a disk, without a server, beside bare write and fdatasync loops.
-    Store(store::Args),
+    Store(store::StoreBenchArgs),
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Echo {
+pub struct EchoArgs {
     /// The address to listen at, which is printed; port 0 takes a free port.
     #[arg(short, long, default_value = "127.0.0.1:0")]
     pub listen: String,
@@ -48,7 +48,7 @@ pub struct Echo {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Connect {
+pub struct ConnectArgs {
     /// The broker's address.
     #[arg(short, long)]
     pub broker: String,
@@ -72,7 +72,7 @@ pub struct Connect {
 /// The connections stay open until the standard input ends, because a name server forgets a broker
 /// that closes its connection.
 #[derive(Debug, clap::Args)]
-pub struct Namesrv {
+pub struct NamesrvArgs {
     /// The name server, `host:port`.
     #[arg(short = 'n', long, env = "NAMESRV_ADDR", default_value = "127.0.0.1:9876")]
     pub namesrv: String,
@@ -97,7 +97,7 @@ pub struct Namesrv {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Common {
+pub struct CommonArgs {
     /// Name servers, `host:port` separated by `;`.
     #[arg(short = 'n', long, env = "NAMESRV_ADDR", default_value = "127.0.0.1:9876")]
     pub namesrv: String,
@@ -126,8 +126,8 @@ pub struct Common {
     #[arg(short, long, default_value_t = 2.0, value_parser = parse_seconds)]
     pub warm_up: f64,
     /// Encoding of request headers.
-    #[arg(long, value_enum, default_value_t = Header::Json)]
-    pub header: Header,
+    #[arg(long, value_enum, default_value_t = HeaderFormat::Json)]
+    pub header: HeaderFormat,
     /// Longest wait for an answer, in seconds.
     #[arg(long, default_value_t = 10.0, value_parser = parse_seconds)]
     pub timeout: f64,
@@ -140,9 +140,9 @@ pub struct Common {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Produce {
+pub struct ProduceArgs {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
     /// Bytes of each message.
     #[arg(short, long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=4 * 1024 * 1024))]
     pub size: u32,
@@ -174,9 +174,9 @@ pub struct Produce {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Consume {
+pub struct ConsumeArgs {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
     /// Most messages of one answer.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(i32).range(1..=1024))]
     pub batch: i32,
@@ -204,9 +204,9 @@ pub struct Consume {
     pub rate: Option<u32>,
 }
 
-impl Common {
-    pub fn pace(&self) -> Pace {
-        Pace {
+impl CommonArgs {
+    pub fn pace(&self) -> RunLength {
+        RunLength {
             warm_up: crate::seconds(self.warm_up),
             duration: self.count.is_none().then(|| crate::seconds(self.duration)),
             count: self.count,
@@ -237,16 +237,16 @@ impl Common {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Header {
+pub enum HeaderFormat {
     Json,
     Binary,
 }
 
-impl From<Header> for HeaderCodec {
-    fn from(header: Header) -> Self {
+impl From<HeaderFormat> for HeaderCodec {
+    fn from(header: HeaderFormat) -> Self {
         match header {
-            Header::Json => Self::Json,
-            Header::Binary => Self::Binary,
+            HeaderFormat::Json => Self::Json,
+            HeaderFormat::Binary => Self::Binary,
         }
     }
 }

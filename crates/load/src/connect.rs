@@ -6,11 +6,11 @@ use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode, ResponseCode, frame, json};
 use tokio::net::TcpStream;
 
-use crate::args::Connect;
+use crate::args::ConnectArgs;
 use crate::connection::{Connection, ConnectionError};
 
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Connected {
+pub(crate) struct ConnectReport {
     pub connections: u32,
     pub groups: u32,
     /// Heartbeats that the broker refused.
@@ -18,7 +18,9 @@ pub(crate) struct Connected {
 }
 
 /// Opens the connections one after another. They stay open until the result is dropped.
-pub(crate) async fn run(args: &Connect) -> Result<(Connected, Vec<TcpStream>), ConnectionError> {
+pub(crate) async fn run(
+    args: &ConnectArgs,
+) -> Result<(ConnectReport, Vec<TcpStream>), ConnectionError> {
     let mut streams = Vec::with_capacity(args.count as usize);
     let mut refused = 0;
     for number in 0..args.count {
@@ -27,16 +29,16 @@ pub(crate) async fn run(args: &Connect) -> Result<(Connected, Vec<TcpStream>), C
         frame::encode(&heartbeat(args, number), &mut request);
         connection.output.extend_from_slice(&request);
         connection.flush()?;
-        let take = |answer: &crate::frames::Answer<'_>, _| {
+        let take = |answer: &crate::frames::ResponseFrame<'_>, _| {
             refused += u32::from(answer.code != ResponseCode::Success as i32);
         };
         connection.answers(take).await?;
         streams.push(connection.into_stream());
     }
-    Ok((Connected { connections: args.count, groups: args.groups, refused }, streams))
+    Ok((ConnectReport { connections: args.count, groups: args.groups, refused }, streams))
 }
 
-fn heartbeat(args: &Connect, number: u32) -> Command {
+fn heartbeat(args: &ConnectArgs, number: u32) -> Command {
     let consumer = |group: u32| ConsumerData {
         group_name: format!("skua_bench_group_{group}"),
         subscription_data_set: vec![SubscriptionData {

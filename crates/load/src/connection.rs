@@ -8,7 +8,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
 
-use crate::frames::{Answer, AnswerError, Input};
+use crate::frames::{ReadBuffer, ResponseError, ResponseFrame};
 
 /// Bytes that are read at once.
 const READ_CHUNK_BYTES: usize = 256 * 1024;
@@ -18,7 +18,7 @@ pub(crate) const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 pub(crate) struct Connection {
     pub addr: String,
     stream: TcpStream,
-    input: Input,
+    input: ReadBuffer,
     /// Requests that are not written yet.
     pub output: Vec<u8>,
     written: usize,
@@ -42,7 +42,7 @@ pub(crate) enum ConnectionError {
     #[error("the timer failed: {0}")]
     Timer(io::Error),
     #[error("cannot read the answer of {addr}: {cause}")]
-    Unreadable { addr: String, cause: AnswerError },
+    Unreadable { addr: String, cause: ResponseError },
 }
 
 impl Connection {
@@ -55,7 +55,7 @@ impl Connection {
         Ok(Self {
             addr: addr.to_owned(),
             stream,
-            input: Input::new(READ_CHUNK_BYTES),
+            input: ReadBuffer::new(READ_CHUNK_BYTES),
             output: Vec::with_capacity(WRITE_BUFFER_BYTES),
             written: 0,
             timeout,
@@ -94,7 +94,7 @@ impl Connection {
     /// [`ConnectionError::Silent`] if nothing arrives for the time limit of [`Connection::open`].
     pub(crate) async fn answers(
         &mut self,
-        mut take: impl FnMut(&Answer<'_>, Instant),
+        mut take: impl FnMut(&ResponseFrame<'_>, Instant),
     ) -> Result<(), ConnectionError> {
         loop {
             // Read before waiting, because under load the next bytes are often there already.

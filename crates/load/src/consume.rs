@@ -11,12 +11,12 @@ use skua_protocol::record::{PeekedRecord, Record, next};
 use skua_protocol::request::{PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage};
 use skua_protocol::{Command, RequestCode, ResponseCode};
 
-use crate::args::Consume;
+use crate::args::ConsumeArgs;
 use crate::connection::Connection;
-use crate::drive::{self, Jobs, Share, Step};
-use crate::frames::{Answer, Template, digits};
-use crate::report::{Report, Tally};
-use crate::target::Target;
+use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
+use crate::frames::{RequestTemplate, ResponseFrame, digits};
+use crate::report::{BenchReport, RunCounters};
+use crate::target::TargetTopic;
 use crate::{BenchError, moment};
 
 /// Placeholder of the offset to pull from.
@@ -29,23 +29,26 @@ const CONCURRENT_OFFSET_QUERIES: usize = 64;
 const FOLLOW_READY_TEXT: &str = "following";
 
 /// A queue and the offset up to which it was read.
-struct Reading {
-    template: Template,
+struct QueueCursor {
+    template: RequestTemplate,
     offset: u64,
 }
 
-pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, BenchError> {
+pub(crate) async fn run(
+    args: &ConsumeArgs,
+    target: &TargetTopic,
+) -> Result<BenchReport, BenchError> {
     let common = &args.common;
     let cluster = common.cluster();
     let consumer = Consumer::new(&cluster, &target.topic, "*");
     let from = if args.follow { StartPosition::End } else { StartPosition::Beginning };
     let offsets = stream::iter(&target.queues).map(|queue| consumer.start(queue, from));
     let offsets: Vec<i64> = offsets.buffered(CONCURRENT_OFFSET_QUERIES).try_collect().await?;
-    let mut by_broker: Vec<VecDeque<Reading>> =
+    let mut by_broker: Vec<VecDeque<QueueCursor>> =
         target.brokers.iter().map(|_| VecDeque::new()).collect();
     for (queue, offset) in target.queues.iter().zip(offsets) {
         let template = template(args, &target.topic, queue)?;
-        let reading = Reading { template, offset: u64::try_from(offset).unwrap_or(0) };
+        let reading = QueueCursor { template, offset: u64::try_from(offset).unwrap_or(0) };
         if let Some(at) = target.brokers.iter().position(|addr| addr == &queue.addr) {
             by_broker[at].push_back(reading);
         }
@@ -55,7 +58,7 @@ pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, Bench
     let brokers = target.brokers.len();
     let in_flight = (common.in_flight as usize).min(target.queues.len());
     let connections = common.connections().min(target.queues.len()).max(brokers);
-    let mut idle: Vec<VecDeque<Reading>> = (0..connections).map(|_| VecDeque::new()).collect();
+    let mut idle: Vec<VecDeque<QueueCursor>> = (0..connections).map(|_| VecDeque::new()).collect();
     for (broker, readings) in by_broker.into_iter().enumerate() {
         let own: Vec<usize> = (broker..connections).step_by(brokers).collect();
         for (turn, reading) in readings.into_iter().enumerate() {
@@ -68,7 +71,11 @@ pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, Bench
         let addr = &target.brokers[index % brokers];
         let connection = Connection::open(addr, common.timeout()).await?;
         let busy = (0..slots).map(|_| None).collect();
-        shares.push(Share { connection, jobs: Pulls { idle, busy, follow: args.follow }, slots });
+        shares.push(ConnectionWorkload {
+            connection,
+            jobs: PullWorkload { idle, busy, follow: args.follow },
+            slots,
+        });
     }
     if args.follow {
         eprintln!("{FOLLOW_READY_TEXT}");
@@ -77,7 +84,11 @@ pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, Bench
     Ok(drive::run(shares, &common.pace(), args.rate, "consume", topic).await?.0)
 }
 
-fn template(args: &Consume, topic: &str, queue: &RoutedQueue) -> Result<Template, BenchError> {
+fn template(
+    args: &ConsumeArgs,
+    topic: &str,
+    queue: &RoutedQueue,
+) -> Result<RequestTemplate, BenchError> {
     let (kind, expression) = args.sql.as_ref().map_or(("TAG", &args.tag), |sql| ("SQL92", sql));
     let header = PullMessage {
         consumer_group: TOOLS_GROUP.into(),
@@ -94,18 +105,18 @@ fn template(args: &Consume, topic: &str, queue: &RoutedQueue) -> Result<Template
     fields.set("queueOffset", OFFSET_PLACEHOLDER);
     let mut request = Command::raw_request(RequestCode::PullMessage, fields);
     request.codec = args.common.header.into();
-    Ok(Template::new(request, &[OFFSET_PLACEHOLDER])?)
+    Ok(RequestTemplate::new(request, &[OFFSET_PLACEHOLDER])?)
 }
 
-struct Pulls {
+struct PullWorkload {
     /// Queues without a pull in flight.
-    idle: VecDeque<Reading>,
+    idle: VecDeque<QueueCursor>,
     /// The queue that each slot pulls.
-    busy: Vec<Option<Reading>>,
+    busy: Vec<Option<QueueCursor>>,
     follow: bool,
 }
 
-impl Jobs for Pulls {
+impl Workload for PullWorkload {
     fn messages(&self) -> u64 {
         0
     }
@@ -125,25 +136,25 @@ impl Jobs for Pulls {
     fn answered(
         &mut self,
         slot: u32,
-        answer: &Answer<'_>,
-        mut tally: Option<&mut Tally>,
+        answer: &ResponseFrame<'_>,
+        mut tally: Option<&mut RunCounters>,
         _: &mut Vec<u8>,
-    ) -> Step {
-        let Some(mut reading) = self.busy[slot as usize].take() else { return Step::Nothing };
+    ) -> JobStep {
+        let Some(mut reading) = self.busy[slot as usize].take() else { return JobStep::Nothing };
         let next = answer.number("nextBeginOffset").and_then(|offset| u64::try_from(offset).ok());
         let (step, next) = match ResponseCode::from_i32(answer.code) {
             Some(ResponseCode::Success) => {
                 let late = tally.as_deref_mut().filter(|_| self.follow);
                 let (messages, bytes) = count(answer.body, late);
-                (Step::Done { messages, bytes }, next.unwrap_or(reading.offset + messages))
+                (JobStep::Done { messages, bytes }, next.unwrap_or(reading.offset + messages))
             }
             Some(ResponseCode::PullRetryImmediately | ResponseCode::PullOffsetMoved) => {
-                (Step::Done { messages: 0, bytes: 0 }, next.unwrap_or(reading.offset))
+                (JobStep::Done { messages: 0, bytes: 0 }, next.unwrap_or(reading.offset))
             }
-            Some(ResponseCode::PullNotFound) if self.follow => (Step::Nothing, reading.offset),
+            Some(ResponseCode::PullNotFound) if self.follow => (JobStep::Nothing, reading.offset),
             // The queue is read to its end, or cannot be read.
-            Some(ResponseCode::PullNotFound) => return Step::Nothing,
-            _ => return Step::Refused { messages: 1 },
+            Some(ResponseCode::PullNotFound) => return JobStep::Nothing,
+            _ => return JobStep::Refused { messages: 1 },
         };
         if let Some(tally) = tally {
             tally.gone_over += next.saturating_sub(reading.offset);
@@ -155,7 +166,7 @@ impl Jobs for Pulls {
 }
 
 /// Number and bytes of the messages in a pull's body. Their end-to-end times go to `tally`.
-fn count(mut body: &[u8], mut tally: Option<&mut Tally>) -> (u64, u64) {
+fn count(mut body: &[u8], mut tally: Option<&mut RunCounters>) -> (u64, u64) {
     let now = if tally.is_some() { moment::now() } else { 0 };
     let (mut messages, mut bytes) = (0, 0);
     while let Ok(PeekedRecord::Message { size }) = next(body) {

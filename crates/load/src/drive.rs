@@ -1,6 +1,6 @@
 //! The load generator: keeps a number of jobs in flight on several connections, all on one thread.
 //!
-//! A job is one request, or several in a row that belong together. An implementation of [`Jobs`]
+//! A job is one request, or several in a row that belong together. An implementation of [`Workload`]
 //! makes the jobs. Clock, schedule, tally and report are the same for all.
 
 use std::cell::Cell;
@@ -8,14 +8,14 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use crate::connection::{Connection, ConnectionError, WRITE_BUFFER_BYTES};
-use crate::frames::Answer;
+use crate::frames::ResponseFrame;
 use crate::moment;
-use crate::report::{Report, Setting, Tally, Watch};
-use crate::schedule::{Schedule, or_due};
-use crate::{BenchError, Pace};
+use crate::report::{BenchReport, CpuMeter, RunCounters, RunSettings};
+use crate::schedule::{RequestSchedule, or_due};
+use crate::{BenchError, RunLength};
 
 /// The effect of an answer on its job.
-pub(crate) enum Step {
+pub(crate) enum JobStep {
     /// The job continues with the request that was written.
     Continue,
     /// The job is done, with this number of messages and of their bytes.
@@ -27,7 +27,7 @@ pub(crate) enum Step {
 }
 
 /// The jobs of one connection.
-pub(crate) trait Jobs {
+pub(crate) trait Workload {
     /// Messages of each job, or 0 if only the answer tells.
     fn messages(&self) -> u64;
 
@@ -44,21 +44,21 @@ pub(crate) trait Jobs {
     fn answered(
         &mut self,
         slot: u32,
-        answer: &Answer<'_>,
-        tally: Option<&mut Tally>,
+        answer: &ResponseFrame<'_>,
+        tally: Option<&mut RunCounters>,
         out: &mut Vec<u8>,
-    ) -> Step;
+    ) -> JobStep;
 }
 
 /// A connection with its jobs and the number of them in flight.
-pub(crate) struct Share<J> {
+pub(crate) struct ConnectionWorkload<J> {
     pub connection: Connection,
     pub jobs: J,
     pub slots: usize,
 }
 
 /// The state that all connections of a run share.
-pub(crate) struct Clock {
+pub(crate) struct RunClock {
     start: Instant,
     pub measure_from: Instant,
     measure_until: Option<Instant>,
@@ -69,8 +69,8 @@ pub(crate) struct Clock {
     last_answer: Cell<Instant>,
 }
 
-impl Clock {
-    pub(crate) fn start(pace: &Pace) -> Rc<Self> {
+impl RunClock {
+    pub(crate) fn start(pace: &RunLength) -> Rc<Self> {
         let start = Instant::now();
         let measure_from = start + pace.warm_up;
         Rc::new(Self {
@@ -105,30 +105,30 @@ impl Clock {
 
 /// Runs the jobs of all connections, `rate` of them a second if that is given. Returns the
 /// connections too, because some servers forget a client that closes its connection.
-pub(crate) async fn run<J: Jobs + 'static>(
-    shares: Vec<Share<J>>,
-    pace: &Pace,
+pub(crate) async fn run<J: Workload + 'static>(
+    shares: Vec<ConnectionWorkload<J>>,
+    pace: &RunLength,
     rate: Option<u32>,
     what: &'static str,
     topic: String,
-) -> Result<(Report, Vec<Connection>), BenchError> {
+) -> Result<(BenchReport, Vec<Connection>), BenchError> {
     let in_flight = shares.iter().map(|share| share.slots).sum();
     let connections = shares.len();
     let mut brokers: Vec<String> =
         shares.iter().map(|share| share.connection.addr.clone()).collect();
     brokers.sort();
     brokers.dedup();
-    let watch = Watch::start(&pace.cpu_of);
-    let clock = Clock::start(pace);
+    let watch = CpuMeter::start(&pace.cpu_of);
+    let clock = RunClock::start(pace);
     let mut tasks = Vec::with_capacity(connections);
     for (index, share) in shares.into_iter().enumerate() {
         let schedule = rate
-            .map(|rate| Schedule::new(clock.start, rate, index, connections))
+            .map(|rate| RequestSchedule::new(clock.start, rate, index, connections))
             .transpose()
             .map_err(BenchError::Timer)?;
         tasks.push(tokio::task::spawn_local(drive(share, schedule, Rc::clone(&clock))));
     }
-    let mut tally = Tally::new();
+    let mut tally = RunCounters::new();
     let mut unanswered = 0;
     let mut failed = None;
     let mut held = Vec::with_capacity(connections);
@@ -147,25 +147,25 @@ pub(crate) async fn run<J: Jobs + 'static>(
     // A run that had nothing left to do ends with its last answer, before its time is over.
     let (now, last) = (Instant::now(), clock.last_answer.get());
     let until = clock.measure_until.filter(|until| *until <= now).unwrap_or(last);
-    let setting = Setting { what, topic, brokers, in_flight, connections, watch, last };
+    let setting = RunSettings { what, topic, brokers, in_flight, connections, watch, last };
     let measured = until.saturating_duration_since(clock.measure_from);
-    Ok((Report::new(setting, &tally, measured, unanswered), held))
+    Ok((BenchReport::new(setting, &tally, measured, unanswered), held))
 }
 
-struct Ended {
+struct ConnectionResult {
     connection: Connection,
-    tally: Tally,
+    tally: RunCounters,
     unanswered: u64,
     failed: Option<ConnectionError>,
 }
 
-async fn drive<J: Jobs>(
-    share: Share<J>,
-    mut schedule: Option<Schedule>,
-    clock: Rc<Clock>,
-) -> Ended {
-    let Share { mut connection, mut jobs, slots } = share;
-    let mut tally = Tally::new();
+async fn drive<J: Workload>(
+    share: ConnectionWorkload<J>,
+    mut schedule: Option<RequestSchedule>,
+    clock: Rc<RunClock>,
+) -> ConnectionResult {
+    let ConnectionWorkload { mut connection, mut jobs, slots } = share;
+    let mut tally = RunCounters::new();
     let mut began = vec![clock.start; slots];
     let mut free: Vec<u32> = (0..slots as u32).rev().collect();
     let mut next_requests = Vec::new();
@@ -199,25 +199,25 @@ async fn drive<J: Jobs>(
         }
         let answers = async {
             connection.flush()?;
-            let take = |answer: &Answer<'_>, arrived: Instant| {
+            let take = |answer: &ResponseFrame<'_>, arrived: Instant| {
                 let slot = answer.slot();
                 let Some(&began) = began.get(slot) else { return };
                 let counts = clock.counts(began, arrived);
                 let counted = counts.then_some(&mut tally);
                 match jobs.answered(slot as u32, answer, counted, &mut next_requests) {
-                    Step::Continue => return,
-                    Step::Done { messages, bytes } if counts => {
+                    JobStep::Continue => return,
+                    JobStep::Done { messages, bytes } if counts => {
                         clock.last_answer.set(arrived);
                         if jobs.messages() == 0 {
                             clock.take(messages);
                         }
                         tally.done(messages, bytes, arrived.duration_since(began));
                     }
-                    Step::Refused { messages } if counts => {
+                    JobStep::Refused { messages } if counts => {
                         clock.last_answer.set(arrived);
                         tally.refused(answer, messages);
                     }
-                    Step::Done { .. } | Step::Refused { .. } | Step::Nothing => {}
+                    JobStep::Done { .. } | JobStep::Refused { .. } | JobStep::Nothing => {}
                 }
                 free.push(slot as u32);
             };
@@ -231,5 +231,5 @@ async fn drive<J: Jobs>(
         connection.output.append(&mut next_requests);
     };
     let unanswered = (slots - free.len()) as u64;
-    Ended { connection, tally, unanswered, failed }
+    ConnectionResult { connection, tally, unanswered, failed }
 }

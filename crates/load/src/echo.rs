@@ -19,14 +19,14 @@ use skua_remoting::{BindOptions, Listener, Server, ServerOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::args::Echo;
-use crate::frames::{Input, Template, TemplateError};
+use crate::args::EchoArgs;
+use crate::frames::{ReadBuffer, RequestTemplate, TemplateError};
 use crate::grpc::{MESSAGE_PREFIX_LEN, framed};
 
 const READ_CHUNK_BYTES: usize = 256 * 1024;
 
 /// Runs until the process ends.
-pub(crate) fn run(args: &Echo) -> io::Result<Infallible> {
+pub(crate) fn run(args: &EchoArgs) -> io::Result<Infallible> {
     let threads = args.threads as usize;
     if args.remoting {
         return run_remoting(&args.listen, threads);
@@ -60,15 +60,19 @@ fn fields() -> ExtFields {
     fields
 }
 
-fn template(codec: HeaderCodec) -> Result<Template, TemplateError> {
+fn template(codec: HeaderCodec) -> Result<RequestTemplate, TemplateError> {
     let mut answer = Command::raw_request(RequestCode::SendMessageV2, fields());
     answer.code = 0;
     answer.flag |= FLAG_RESPONSE;
     answer.codec = codec;
-    Template::new(answer, &[])
+    RequestTemplate::new(answer, &[])
 }
 
-fn serve(listener: std::net::TcpListener, json: &Template, binary: &Template) -> io::Result<()> {
+fn serve(
+    listener: std::net::TcpListener,
+    json: &RequestTemplate,
+    binary: &RequestTemplate,
+) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let tasks = tokio::task::LocalSet::new();
     tasks.block_on(&runtime, async {
@@ -83,21 +87,25 @@ fn serve(listener: std::net::TcpListener, json: &Template, binary: &Template) ->
     })
 }
 
-async fn echo(mut stream: TcpStream, json: &Template, binary: &Template) -> io::Result<()> {
+async fn echo(
+    mut stream: TcpStream,
+    json: &RequestTemplate,
+    binary: &RequestTemplate,
+) -> io::Result<()> {
     let mut first = [0];
     stream.peek(&mut first).await?;
     // HTTP/2 starts with `PRI`. As a length this would be too long for a frame.
     if first == *b"P" {
         return echo_grpc(stream).await.map_err(io::Error::other);
     }
-    let (mut input, mut output) = (Input::new(READ_CHUNK_BYTES), Vec::new());
+    let (mut input, mut output) = (ReadBuffer::new(READ_CHUNK_BYTES), Vec::new());
     loop {
         let count = stream.read(input.room()).await?;
         if count == 0 {
             return Ok(());
         }
         input.received(count);
-        let answer = |request: &crate::frames::Answer<'_>| {
+        let answer = |request: &crate::frames::ResponseFrame<'_>| {
             let template = if request.codec == HeaderCodec::Json { json } else { binary };
             template.write_opaque(request.opaque, &[], &mut output);
         };
@@ -160,9 +168,9 @@ async fn answer_grpc(
 }
 
 /// Answers through the connections of Skua's own servers.
-struct Remoting;
+struct EchoService;
 
-impl Service for Remoting {
+impl Service for EchoService {
     fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> ServiceOutcome {
         ServiceOutcome::Reply(Command { fields: fields(), ..Command::success() })
     }
@@ -178,7 +186,7 @@ fn run_remoting(listen: &str, threads: usize) -> io::Result<Infallible> {
     runtime.block_on(async {
         let listener =
             Listener::bind(host, port, &BindOptions::default()).map_err(io::Error::other)?;
-        let server = Server::start(listener, Arc::new(Remoting), ServerOptions::default())?;
+        let server = Server::start(listener, Arc::new(EchoService), ServerOptions::default())?;
         skua_admin::say(&format!("{}\n", server.local_addr()));
         std::future::pending().await
     })

@@ -20,7 +20,7 @@ const BINARY_OPAQUE_POSITION: usize = FRAME_PREFIX_LEN + 2 + 1 + 2;
 
 /// An encoded request with placeholders.
 #[derive(Clone, Debug)]
-pub(crate) struct Template {
+pub(crate) struct RequestTemplate {
     bytes: Vec<u8>,
     codec: HeaderCodec,
     opaque_at: usize,
@@ -33,9 +33,9 @@ pub(crate) enum TemplateError {
     MarkMissing(String),
 }
 
-impl Template {
+impl RequestTemplate {
     /// Encodes `request`. `marks` are the placeholders in it, in the order in which
-    /// [`Template::write`] gets the texts that replace them.
+    /// [`RequestTemplate::write`] gets the texts that replace them.
     pub(crate) fn new(mut request: Command, marks: &[&str]) -> Result<Self, TemplateError> {
         request.opaque = OPAQUE_PLACEHOLDER;
         let codec = request.codec;
@@ -53,7 +53,7 @@ impl Template {
         Ok(Self { bytes, codec, opaque_at, holes })
     }
 
-    /// Appends the frame to `out`, with `slot` as opaque number (see [`Answer::slot`]).
+    /// Appends the frame to `out`, with `slot` as opaque number (see [`ResponseFrame::slot`]).
     pub(crate) fn write(&self, slot: u32, fill: &[&[u8]], out: &mut Vec<u8>) {
         self.write_opaque(OPAQUE_BASE + slot as i32, fill, out);
     }
@@ -95,7 +95,7 @@ pub(crate) fn hex(mut value: u64, out: &mut [u8]) {
 
 /// One answer of a server.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Answer<'a> {
+pub(crate) struct ResponseFrame<'a> {
     pub code: i32,
     pub opaque: i32,
     /// False for a request that the server sends.
@@ -108,7 +108,7 @@ pub(crate) struct Answer<'a> {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AnswerError {
+pub(crate) enum ResponseError {
     #[error("a frame of {0} bytes is over the limit")]
     TooLong(u64),
     #[error("a header of {header} bytes in a frame of {frame}")]
@@ -120,23 +120,23 @@ pub(crate) enum AnswerError {
 }
 
 /// The length of the first frame of `buffer`, or `None` if its first 4 bytes have not arrived.
-pub(crate) fn frame_len(buffer: &[u8]) -> Result<Option<usize>, AnswerError> {
+pub(crate) fn frame_len(buffer: &[u8]) -> Result<Option<usize>, ResponseError> {
     let Some(length) = buffer.first_chunk::<4>() else { return Ok(None) };
     let len = u64::from(u32::from_be_bytes(*length)) + 4;
     match usize::try_from(len) {
         Ok(len) if (FRAME_PREFIX_LEN..=FRAME_LEN_MAX).contains(&len) => Ok(Some(len)),
-        _ => Err(AnswerError::TooLong(len)),
+        _ => Err(ResponseError::TooLong(len)),
     }
 }
 
 /// Reads the first frame of `buffer`, or `None` if a part of it has not arrived.
-pub(crate) fn next(buffer: &[u8]) -> Result<Option<Answer<'_>>, AnswerError> {
+pub(crate) fn next(buffer: &[u8]) -> Result<Option<ResponseFrame<'_>>, ResponseError> {
     let Some(len) = frame_len(buffer)? else { return Ok(None) };
     let Some(frame) = buffer.get(..len) else { return Ok(None) };
     let header_len =
         usize::from(frame[5]) << 16 | usize::from(frame[6]) << 8 | usize::from(frame[7]);
     let Some(header) = frame.get(FRAME_PREFIX_LEN..FRAME_PREFIX_LEN + header_len) else {
-        return Err(AnswerError::HeaderTooLong { header: header_len, frame: len });
+        return Err(ResponseError::HeaderTooLong { header: header_len, frame: len });
     };
     let body = &frame[FRAME_PREFIX_LEN + header_len..];
     let (codec, code, opaque, flag) = match frame[4] {
@@ -149,14 +149,14 @@ pub(crate) fn next(buffer: &[u8]) -> Result<Option<Answer<'_>>, AnswerError> {
             let flag = number_after(header, rfind(header, b"\"flag\":"), 7);
             (
                 HeaderCodec::Json,
-                code.ok_or(AnswerError::Missing("code"))?,
-                opaque.ok_or(AnswerError::Missing("opaque"))?,
-                flag.ok_or(AnswerError::Missing("flag"))?,
+                code.ok_or(ResponseError::Missing("code"))?,
+                opaque.ok_or(ResponseError::Missing("opaque"))?,
+                flag.ok_or(ResponseError::Missing("flag"))?,
             )
         }
         1 => {
             let Some(fixed) = header.first_chunk::<13>() else {
-                return Err(AnswerError::Missing("opaque"));
+                return Err(ResponseError::Missing("opaque"));
             };
             let word = |at: usize| {
                 i64::from(i32::from_be_bytes([
@@ -169,9 +169,9 @@ pub(crate) fn next(buffer: &[u8]) -> Result<Option<Answer<'_>>, AnswerError> {
             let code = i64::from(i16::from_be_bytes([fixed[0], fixed[1]]));
             (HeaderCodec::Binary, code, word(5), word(9))
         }
-        other => return Err(AnswerError::UnknownCodec(other)),
+        other => return Err(ResponseError::UnknownCodec(other)),
     };
-    Ok(Some(Answer {
+    Ok(Some(ResponseFrame {
         code: code as i32,
         opaque: opaque as i32,
         is_response: flag & 1 == 1,
@@ -182,8 +182,8 @@ pub(crate) fn next(buffer: &[u8]) -> Result<Option<Answer<'_>>, AnswerError> {
     }))
 }
 
-impl Answer<'_> {
-    /// The slot that [`Template::write`] got. It is out of range if the answer is to another
+impl ResponseFrame<'_> {
+    /// The slot that [`RequestTemplate::write`] got. It is out of range if the answer is to another
     /// request.
     pub(crate) fn slot(&self) -> usize {
         self.opaque.wrapping_sub(OPAQUE_BASE) as u32 as usize
@@ -209,7 +209,7 @@ impl Answer<'_> {
     }
 }
 
-impl<'a> Answer<'a> {
+impl<'a> ResponseFrame<'a> {
     /// The first line of the remark. This decodes the whole frame, so it is slow.
     pub(crate) fn remark(&self) -> String {
         let remark = match frame::decode(&mut BytesMut::from(self.frame)) {
@@ -263,19 +263,19 @@ fn rfind(text: &[u8], wanted: &[u8]) -> Option<usize> {
 }
 
 /// Received bytes of which a part may be the beginning of a frame.
-pub(crate) struct Input {
+pub(crate) struct ReadBuffer {
     bytes: Vec<u8>,
     end: usize,
     len_min: usize,
 }
 
-impl Input {
+impl ReadBuffer {
     /// The buffer grows for frames that are longer than `len`.
     pub(crate) fn new(len: usize) -> Self {
         Self { bytes: vec![0; len], end: 0, len_min: len }
     }
 
-    /// Room for more bytes; report their number to [`Input::received`].
+    /// Room for more bytes; report their number to [`ReadBuffer::received`].
     pub(crate) fn room(&mut self) -> &mut [u8] {
         &mut self.bytes[self.end..]
     }
@@ -285,7 +285,10 @@ impl Input {
     }
 
     /// Gives every complete frame to `take` and removes it.
-    pub(crate) fn frames(&mut self, mut take: impl FnMut(&Answer<'_>)) -> Result<(), AnswerError> {
+    pub(crate) fn frames(
+        &mut self,
+        mut take: impl FnMut(&ResponseFrame<'_>),
+    ) -> Result<(), ResponseError> {
         let mut start = 0;
         while let Some(answer) = next(&self.bytes[start..self.end])? {
             take(&answer);
@@ -319,7 +322,8 @@ mod tests {
     #[test]
     fn a_patched_template_decodes_to_what_was_put_in() {
         for codec in [HeaderCodec::Json, HeaderCodec::Binary] {
-            let template = Template::new(request(codec), &["7777777777777777777"]).expect("marks");
+            let template =
+                RequestTemplate::new(request(codec), &["7777777777777777777"]).expect("marks");
             let mut offset = [0; 19];
             digits(42, &mut offset);
             let mut out = Vec::new();

@@ -18,11 +18,11 @@ use skua_protocol::request::{UpdateAndCreateSubscriptionGroup, UpdateConsumerOff
 use tokio::io::{copy_bidirectional_with_sizes, duplex};
 use tokio::net::TcpStream;
 
-use crate::args::{Common, Connect, Consume, Produce};
-use crate::connect::Connected;
-use crate::drive::Clock;
-use crate::report::{Report, Setting, Tally, Watch};
-use crate::target::Target;
+use crate::args::{CommonArgs, ConnectArgs, ConsumeArgs, ProduceArgs};
+use crate::connect::ConnectReport;
+use crate::drive::RunClock;
+use crate::report::{BenchReport, CpuMeter, RunCounters, RunSettings};
+use crate::target::TargetTopic;
 use crate::{BenchError, moment};
 
 /// Bytes that the server may send ahead.
@@ -216,14 +216,14 @@ async fn all_of<T>(
 /// Any answer, as far as its status. These types skip the fields that the load does not use, because the
 /// load shares the processors with the server.
 #[derive(prost::Message)]
-struct Outcome {
+struct StatusResponse {
     #[prost(message, tag = "1")]
     status: Option<Status>,
 }
 
 /// A part of `ReceiveMessageResponse`.
 #[derive(prost::Message)]
-struct Received {
+struct ReceiveResponse {
     #[prost(message, tag = "1")]
     status: Option<Status>,
     #[prost(message, tag = "2")]
@@ -248,7 +248,7 @@ struct Receipt {
 }
 
 /// The result of one send, or of one receive with its acknowledgements.
-struct Done {
+struct OperationResult {
     status: Status,
     messages: u64,
     bytes: u64,
@@ -257,22 +257,22 @@ struct Done {
 /// Repeats `job` in each slot until the run is over or there are no more messages.
 async fn drive(
     endpoint: &str,
-    common: &Common,
+    common: &CommonArgs,
     (what, role): (&'static str, PubSub),
-    job: impl AsyncFn(&Client) -> Result<Done, BenchError>,
-) -> Result<Report, BenchError> {
+    job: impl AsyncFn(&Client) -> Result<OperationResult, BenchError>,
+) -> Result<BenchReport, BenchError> {
     let mut slots = Vec::new();
     for count in common.slots() {
         let client = Client::open(endpoint, role.clone(), common.timeout()).await?;
         slots.extend(std::iter::repeat_n(Rc::new(client), count));
     }
-    let watch = Watch::start(&common.cpu_of);
-    let (clock, tally) = (Clock::start(&common.pace()), RefCell::new(Tally::new()));
+    let watch = CpuMeter::start(&common.cpu_of);
+    let (clock, tally) = (RunClock::start(&common.pace()), RefCell::new(RunCounters::new()));
     let last = Cell::new(Instant::now());
     let repeat = async |client: &Rc<Client>| {
         while !clock.is_over(Instant::now()) {
             let began = Instant::now();
-            let Done { status, messages, bytes } = job(client).await?;
+            let OperationResult { status, messages, bytes } = job(client).await?;
             if status.code() == Code::MessageNotFound {
                 break;
             }
@@ -289,7 +289,7 @@ async fn drive(
         Ok::<_, BenchError>(())
     };
     all_of(slots.iter().map(repeat)).await?;
-    let setting = Setting {
+    let setting = RunSettings {
         what,
         topic: common.topic.clone(),
         brokers: vec![endpoint.to_owned()],
@@ -299,10 +299,10 @@ async fn drive(
         last: last.get(),
     };
     let measured = last.get().saturating_duration_since(clock.measure_from);
-    Ok(Report::new(setting, &tally.into_inner(), measured, 0))
+    Ok(BenchReport::new(setting, &tally.into_inner(), measured, 0))
 }
 
-pub(crate) async fn produce(endpoint: &str, args: &Produce) -> Result<Report, BenchError> {
+pub(crate) async fn produce(endpoint: &str, args: &ProduceArgs) -> Result<BenchReport, BenchError> {
     let topic = &args.common.topic;
     let body = Bytes::from(vec![b'x'; args.size as usize]);
     let send = async |client: &Client| {
@@ -322,14 +322,18 @@ pub(crate) async fn produce(endpoint: &str, args: &Produce) -> Result<Report, Be
             body: body.clone(),
         }];
         let request = proto::SendMessageRequest { messages };
-        let sent: Outcome = client.call("SendMessage", &request).await?.remove(0);
-        Ok(Done { status: sent.status.unwrap_or_default(), messages: 1, bytes: args.size.into() })
+        let sent: StatusResponse = client.call("SendMessage", &request).await?.remove(0);
+        Ok(OperationResult {
+            status: sent.status.unwrap_or_default(),
+            messages: 1,
+            bytes: args.size.into(),
+        })
     };
     drive(endpoint, &args.common, ("gRPC send", publishing(topic)), send).await
 }
 
 /// Creates a group that starts at the first message, which a gRPC client cannot ask for.
-async fn new_group(common: &Common, target: &Target) -> Result<String, BenchError> {
+async fn new_group(common: &CommonArgs, target: &TargetTopic) -> Result<String, BenchError> {
     let (cluster, name) = (common.cluster(), format!("skua_bench_grpc_{}", moment::now()));
     let config = SubscriptionGroupConfig { group_name: name.clone(), ..Default::default() };
     for addr in &target.brokers {
@@ -351,9 +355,9 @@ async fn new_group(common: &Common, target: &Target) -> Result<String, BenchErro
 /// Receives as a simple consumer, and acknowledges each message with a call of its own.
 pub(crate) async fn consume(
     endpoint: &str,
-    args: &Consume,
-    target: &Target,
-) -> Result<Report, BenchError> {
+    args: &ConsumeArgs,
+    target: &TargetTopic,
+) -> Result<BenchReport, BenchError> {
     let group = Some(named(&new_group(&args.common, target).await?));
     let topic = Some(named(&target.topic));
     let filter = Some(proto::FilterExpression {
@@ -375,7 +379,7 @@ pub(crate) async fn consume(
             long_polling_timeout: LONG_POLL_TIMEOUT.try_into().ok(),
             ..Default::default()
         };
-        let parts = client.call::<Received>("ReceiveMessage", &request).await?;
+        let parts = client.call::<ReceiveResponse>("ReceiveMessage", &request).await?;
         let (mut status, mut bytes, mut acks) = (Status::default(), 0, Vec::new());
         for part in parts {
             status = part.status.unwrap_or(status);
@@ -390,10 +394,14 @@ pub(crate) async fn consume(
                 entries,
             });
         }
-        let acknowledge = |ack| client.call::<Outcome>("AckMessage", ack);
+        let acknowledge = |ack| client.call::<StatusResponse>("AckMessage", ack);
         let answers = all_of(acks.iter().map(acknowledge)).await?.into_iter().flatten();
         let refused = answers.filter_map(|one| one.status).find(|one| one.code() != Code::Ok);
-        Ok(Done { status: refused.unwrap_or(status), messages: acks.len() as u64, bytes })
+        Ok(OperationResult {
+            status: refused.unwrap_or(status),
+            messages: acks.len() as u64,
+            bytes,
+        })
     };
     let entry = proto::SubscriptionEntry { topic: topic.clone(), expression: filter.clone() };
     let role = PubSub::Subscription(proto::Subscription {
@@ -405,7 +413,9 @@ pub(crate) async fn consume(
 }
 
 /// Starts idle producers, each with a telemetry stream and one heartbeat.
-pub(crate) async fn connect(args: &Connect) -> Result<(Connected, Vec<Client>), BenchError> {
+pub(crate) async fn connect(
+    args: &ConnectArgs,
+) -> Result<(ConnectReport, Vec<Client>), BenchError> {
     let beat = proto::HeartbeatRequest { group: None, client_type: ClientType::Producer as i32 };
     let (mut clients, mut refused) = (Vec::new(), 0);
     for _ in 0..args.count {
@@ -415,5 +425,5 @@ pub(crate) async fn connect(args: &Connect) -> Result<(Connected, Vec<Client>), 
         refused += u32::from(answer.status.unwrap_or_default().code() != Code::Ok);
         clients.push(client);
     }
-    Ok((Connected { connections: args.count, groups: 0, refused }, clients))
+    Ok((ConnectReport { connections: args.count, groups: 0, refused }, clients))
 }

@@ -33,17 +33,17 @@ use serde::Serialize;
 use skua_admin::client::route;
 use skua_admin::failure::AdminError;
 
-use args::{Common, Connect, Consume, Namesrv, Produce, What};
+use args::{BenchCommand, CommonArgs, ConnectArgs, ConsumeArgs, NamesrvArgs, ProduceArgs};
 use connection::ConnectionError;
 use numbers::seconds;
-use report::Report;
-use target::Target;
+use report::BenchReport;
+use target::TargetTopic;
 
-pub use args::Args;
+pub use args::BenchArgs;
 
 /// The length of a run.
 #[derive(Clone, Debug)]
-pub struct Pace {
+pub struct RunLength {
     warm_up: Duration,
     /// `None` if the run ends after a number of messages.
     duration: Option<Duration>,
@@ -77,18 +77,22 @@ enum BenchError {
 }
 
 /// Runs the benchmark and prints its report.
-pub fn run(args: &Args) -> ExitCode {
+pub fn run(args: &BenchArgs) -> ExitCode {
     let result = match &args.what {
-        What::Produce(produce) => print(&produce.common, on_this_thread(measure_produce(produce))),
-        What::Consume(consume) => print(&consume.common, on_this_thread(measure_consume(consume))),
-        What::Echo(echo) => {
+        BenchCommand::Produce(produce) => {
+            print(&produce.common, on_this_thread(measure_produce(produce)))
+        }
+        BenchCommand::Consume(consume) => {
+            print(&consume.common, on_this_thread(measure_consume(consume)))
+        }
+        BenchCommand::Echo(echo) => {
             let Err(cause) = echo::run(echo);
             return skua_admin::fail("bench", &format!("{}: {cause}", echo.listen), 1);
         }
-        What::Connect(connect) => on_this_thread(hold_connections(connect)),
-        What::Namesrv(namesrv) => on_this_thread(measure_namesrv(namesrv)),
-        What::Installation(args) => on_this_thread(installation::run(args)),
-        What::Store(store) => return store::run(store),
+        BenchCommand::Connect(connect) => on_this_thread(hold_connections(connect)),
+        BenchCommand::Namesrv(namesrv) => on_this_thread(measure_namesrv(namesrv)),
+        BenchCommand::Installation(args) => on_this_thread(installation::run(args)),
+        BenchCommand::Store(store) => return store::run(store),
     };
     match result {
         Ok(code) => code,
@@ -99,7 +103,10 @@ pub fn run(args: &Args) -> ExitCode {
     }
 }
 
-fn print(common: &Common, report: Result<Report, BenchError>) -> Result<ExitCode, BenchError> {
+fn print(
+    common: &CommonArgs,
+    report: Result<BenchReport, BenchError>,
+) -> Result<ExitCode, BenchError> {
     let report = report?;
     if common.json {
         print_json(&report)?
@@ -124,7 +131,7 @@ fn wait_for_end_of_input() -> Result<(), BenchError> {
     Ok(())
 }
 
-async fn hold_connections(args: &Connect) -> Result<ExitCode, BenchError> {
+async fn hold_connections(args: &ConnectArgs) -> Result<ExitCode, BenchError> {
     if args.grpc {
         hold(grpc::connect(args).await?).await
     } else {
@@ -132,7 +139,7 @@ async fn hold_connections(args: &Connect) -> Result<ExitCode, BenchError> {
     }
 }
 
-async fn hold<T>((connected, _open): (connect::Connected, T)) -> Result<ExitCode, BenchError> {
+async fn hold<T>((connected, _open): (connect::ConnectReport, T)) -> Result<ExitCode, BenchError> {
     print_json(&connected)?;
     // Another thread waits, because gRPC connections have to answer pings.
     let ended = tokio::task::spawn_blocking(wait_for_end_of_input).await;
@@ -140,7 +147,7 @@ async fn hold<T>((connected, _open): (connect::Connected, T)) -> Result<ExitCode
     Ok(ExitCode::from(u8::from(connected.refused > 0)))
 }
 
-async fn measure_namesrv(args: &Namesrv) -> Result<ExitCode, BenchError> {
+async fn measure_namesrv(args: &NamesrvArgs) -> Result<ExitCode, BenchError> {
     let (registered, _brokers) = namesrv::register(args).await?;
     print_json(&registered)?;
     print_json(&namesrv::routes(args).await?)?;
@@ -148,26 +155,27 @@ async fn measure_namesrv(args: &Namesrv) -> Result<ExitCode, BenchError> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn measure_produce(args: &Produce) -> Result<Report, BenchError> {
-    let Common { topic, broker, queues, .. } = &args.common;
+async fn measure_produce(args: &ProduceArgs) -> Result<BenchReport, BenchError> {
+    let CommonArgs { topic, broker, queues, .. } = &args.common;
     let topics: Vec<String> = match args.topics {
         1 => vec![topic.clone()],
         several => (0..several).map(|number| format!("{topic}{number}")).collect(),
     };
     let (cluster, broker) = (args.common.cluster(), broker.as_deref());
-    let targets = Target::find_all(&cluster, &topics, broker, *queues, route::writable).await?;
+    let targets =
+        TargetTopic::find_all(&cluster, &topics, broker, *queues, route::writable).await?;
     match &args.grpc {
         Some(endpoint) => grpc::produce(endpoint, args).await,
         None => produce::run(args, &targets).await,
     }
 }
 
-async fn measure_consume(args: &Consume) -> Result<Report, BenchError> {
-    let Common { topic, broker, queues, .. } = &args.common;
+async fn measure_consume(args: &ConsumeArgs) -> Result<BenchReport, BenchError> {
+    let CommonArgs { topic, broker, queues, .. } = &args.common;
     let (cluster, broker) = (args.common.cluster(), broker.as_deref());
     let topics = std::slice::from_ref(topic);
     let target =
-        Target::find_all(&cluster, topics, broker, *queues, route::readable).await?.remove(0);
+        TargetTopic::find_all(&cluster, topics, broker, *queues, route::readable).await?.remove(0);
     match &args.grpc {
         Some(endpoint) => grpc::consume(endpoint, args, &target).await,
         None if args.pop => pop::run(args, &target).await,

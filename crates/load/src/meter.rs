@@ -8,13 +8,13 @@ use serde::Serialize;
 
 /// Counts operations and their bytes from its start.
 #[derive(Debug)]
-pub struct Meter {
+pub struct ThroughputMeter {
     started: Instant,
     pub count: u64,
     pub bytes: u64,
 }
 
-impl Meter {
+impl ThroughputMeter {
     pub fn start() -> Self {
         Self { started: Instant::now(), count: 0, bytes: 0 }
     }
@@ -28,19 +28,19 @@ impl Meter {
         self.bytes += bytes;
     }
 
-    pub fn speed(&self) -> Speed {
-        Speed::of(self.count, self.bytes, self.started.elapsed())
+    pub fn speed(&self) -> Throughput {
+        Throughput::of(self.count, self.bytes, self.started.elapsed())
     }
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Speed {
+pub struct Throughput {
     pub per_second: f64,
     pub bytes_per_second: f64,
 }
 
-impl Speed {
+impl Throughput {
     pub fn of(count: u64, bytes: u64, measured: Duration) -> Self {
         let seconds = measured.as_secs_f64().max(1e-9);
         Self { per_second: count as f64 / seconds, bytes_per_second: bytes as f64 / seconds }

@@ -8,12 +8,12 @@ use skua_protocol::header::ToFields;
 use skua_protocol::request::{GetRouteInfoByTopic, RegisterBroker};
 use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
-use crate::args::Namesrv;
+use crate::args::NamesrvArgs;
 use crate::connection::Connection;
-use crate::drive::{self, Jobs, Share, Step};
-use crate::frames::{Answer, Template, digits};
-use crate::report::{Report, Tally};
-use crate::{BenchError, Pace, seconds};
+use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
+use crate::frames::{RequestTemplate, ResponseFrame, digits};
+use crate::report::{BenchReport, RunCounters};
+use crate::{BenchError, RunLength, seconds};
 
 /// Placeholder of a registration's version. Each registration says that its topics have changed.
 const VERSION_PLACEHOLDER: i64 = 1_987_654_320;
@@ -24,9 +24,9 @@ const QUEUES_PER_TOPIC: i32 = 8;
 /// Most requests for routes in flight on one connection.
 const IN_FLIGHT_MAX: u32 = 64;
 
-impl Namesrv {
-    fn pace(&self) -> Pace {
-        Pace {
+impl NamesrvArgs {
+    fn pace(&self) -> RunLength {
+        RunLength {
             warm_up: seconds(self.warm_up),
             duration: Some(seconds(self.duration)),
             count: None,
@@ -41,32 +41,34 @@ impl Namesrv {
 
 /// Registers the brokers. They stay registered until the connections are dropped, because a name
 /// server forgets a broker that closes its connection.
-pub(crate) async fn register(args: &Namesrv) -> Result<(Report, Vec<Connection>), BenchError> {
+pub(crate) async fn register(
+    args: &NamesrvArgs,
+) -> Result<(BenchReport, Vec<Connection>), BenchError> {
     let mut brokers = Vec::with_capacity(args.brokers as usize);
     for number in 0..args.brokers {
         let mut versions = FIRST_VERSION..;
         let next = move || versions.next().unwrap_or_default();
-        let jobs = Numbered::<_, 10> { template: registration(args, number)?, next };
+        let jobs = NumberedRequests::<_, 10> { template: registration(args, number)?, next };
         let connection = Connection::open(&args.namesrv, seconds(args.timeout)).await?;
-        brokers.push(Share { connection, jobs, slots: 1 });
+        brokers.push(ConnectionWorkload { connection, jobs, slots: 1 });
     }
     drive::run(brokers, &args.pace(), None, "register", args.what()).await
 }
 
 /// Asks for the routes of the topics that [`register`] has registered.
-pub(crate) async fn routes(args: &Namesrv) -> Result<Report, BenchError> {
+pub(crate) async fn routes(args: &NamesrvArgs) -> Result<BenchReport, BenchError> {
     let mut clients = Vec::new();
     for index in 0..args.in_flight.div_ceil(IN_FLIGHT_MAX) {
         let slots = (args.in_flight - index * IN_FLIGHT_MAX).min(IN_FLIGHT_MAX) as usize;
         let header =
             GetRouteInfoByTopic { topic: topic(TOPIC_PLACEHOLDER).into(), ..Default::default() };
         let request = Command::raw_request(RequestCode::GetRouteInfoByTopic, header.to_fields());
-        let template = Template::new(request, &[TOPIC_PLACEHOLDER])?;
+        let template = RequestTemplate::new(request, &[TOPIC_PLACEHOLDER])?;
         let (topics, mut state) = (u64::from(args.topics), u64::from(index));
         let next = move || (crate::numbers::random(&mut state) >> 33) % topics;
-        let jobs = Numbered::<_, { TOPIC_PLACEHOLDER.len() }> { template, next };
+        let jobs = NumberedRequests::<_, { TOPIC_PLACEHOLDER.len() }> { template, next };
         let connection = Connection::open(&args.namesrv, seconds(args.timeout)).await?;
-        clients.push(Share { connection, jobs, slots });
+        clients.push(ConnectionWorkload { connection, jobs, slots });
     }
     Ok(drive::run(clients, &args.pace(), None, "routes", args.what()).await?.0)
 }
@@ -75,7 +77,7 @@ fn topic(number: &str) -> String {
     format!("bench-{number}")
 }
 
-fn registration(args: &Namesrv, number: u32) -> Result<Template, BenchError> {
+fn registration(args: &NamesrvArgs, number: u32) -> Result<RequestTemplate, BenchError> {
     let address = |port: u32| {
         let [_, high, middle, low] = number.to_be_bytes();
         format!("10.{high}.{middle}.{low}:{port}")
@@ -109,16 +111,16 @@ fn registration(args: &Namesrv, number: u32) -> Result<Template, BenchError> {
     };
     let request = Command::raw_request(RequestCode::RegisterBroker, header.to_fields());
     let request = request.with_body(json::to_vec(&body));
-    Ok(Template::new(request, &[&VERSION_PLACEHOLDER.to_string()])?)
+    Ok(RequestTemplate::new(request, &[&VERSION_PLACEHOLDER.to_string()])?)
 }
 
 /// Requests that differ only in a number of `DIGITS` digits.
-struct Numbered<F, const DIGITS: usize> {
-    template: Template,
+struct NumberedRequests<F, const DIGITS: usize> {
+    template: RequestTemplate,
     next: F,
 }
 
-impl<F: FnMut() -> u64, const DIGITS: usize> Jobs for Numbered<F, DIGITS> {
+impl<F: FnMut() -> u64, const DIGITS: usize> Workload for NumberedRequests<F, DIGITS> {
     fn messages(&self) -> u64 {
         1
     }
@@ -132,14 +134,14 @@ impl<F: FnMut() -> u64, const DIGITS: usize> Jobs for Numbered<F, DIGITS> {
     fn answered(
         &mut self,
         _: u32,
-        answer: &Answer<'_>,
-        _: Option<&mut Tally>,
+        answer: &ResponseFrame<'_>,
+        _: Option<&mut RunCounters>,
         _: &mut Vec<u8>,
-    ) -> Step {
+    ) -> JobStep {
         if answer.code == ResponseCode::Success as i32 {
-            Step::Done { messages: 1, bytes: answer.body.len() as u64 }
+            JobStep::Done { messages: 1, bytes: answer.body.len() as u64 }
         } else {
-            Step::Refused { messages: 1 }
+            JobStep::Refused { messages: 1 }
         }
     }
 }

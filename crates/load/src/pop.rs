@@ -10,12 +10,12 @@ use skua_protocol::record::{PeekedRecord, Record, next};
 use skua_protocol::request::{AckMessage, PopMessage};
 use skua_protocol::{Command, RequestCode, ResponseCode, frame};
 
-use crate::args::Consume;
+use crate::args::ConsumeArgs;
 use crate::connection::Connection;
-use crate::drive::{self, Jobs, Share, Step};
-use crate::frames::{Answer, OPAQUE_BASE, Template, digits};
-use crate::report::{Report, Tally};
-use crate::target::Target;
+use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
+use crate::frames::{OPAQUE_BASE, RequestTemplate, ResponseFrame, digits};
+use crate::report::{BenchReport, RunCounters};
+use crate::target::TargetTopic;
 use crate::{BenchError, moment};
 
 /// Placeholder of the time of the pop, in milliseconds.
@@ -28,7 +28,10 @@ const NO_ACK_INVISIBLE_TIME: Duration = Duration::from_secs(3600);
 /// enough, because other pops may have locked the queues.
 const EMPTY_RESPONSES_MAX: usize = 20;
 
-pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, BenchError> {
+pub(crate) async fn run(
+    args: &ConsumeArgs,
+    target: &TargetTopic,
+) -> Result<BenchReport, BenchError> {
     let common = &args.common;
     // A new group starts at the first message.
     let group = format!("skua_bench_pop_{}_{}", std::process::id(), moment::now() % 1_000_000_007);
@@ -36,22 +39,22 @@ pub(crate) async fn run(args: &Consume, target: &Target) -> Result<Report, Bench
     for (index, slots) in common.slots().enumerate() {
         let addr = &target.brokers[index % target.brokers.len()];
         let queue = target.queues.iter().find(|queue| &queue.addr == addr);
-        let jobs = Pops {
+        let jobs = PopWorkload {
             template: template(args, &target.topic, &group)?,
             group: group.clone(),
             broker_name: queue.map_or("", |queue| &queue.broker_name).to_owned(),
             codec: common.header.into(),
-            popped: vec![Popped::default(); slots],
+            popped: vec![PoppedMessages::default(); slots],
             empty: 0,
             no_ack: args.no_ack,
         };
         let connection = Connection::open(addr, common.timeout()).await?;
-        shares.push(Share { connection, jobs, slots });
+        shares.push(ConnectionWorkload { connection, jobs, slots });
     }
     Ok(drive::run(shares, &common.pace(), None, "pop", target.topic.clone()).await?.0)
 }
 
-fn template(args: &Consume, topic: &str, group: &str) -> Result<Template, BenchError> {
+fn template(args: &ConsumeArgs, topic: &str, group: &str) -> Result<RequestTemplate, BenchError> {
     let invisible = if args.no_ack { NO_ACK_INVISIBLE_TIME } else { INVISIBLE_TIME };
     let header = PopMessage {
         consumer_group: group.into(),
@@ -70,34 +73,39 @@ fn template(args: &Consume, topic: &str, group: &str) -> Result<Template, BenchE
     fields.set("bornTime", BORN_TIME_PLACEHOLDER);
     let mut request = Command::raw_request(RequestCode::PopMessage, fields);
     request.codec = args.common.header.into();
-    Ok(Template::new(request, &[BORN_TIME_PLACEHOLDER])?)
+    Ok(RequestTemplate::new(request, &[BORN_TIME_PLACEHOLDER])?)
 }
 
 /// The messages that one slot has popped.
 #[derive(Clone, Debug, Default)]
-struct Popped {
+struct PoppedMessages {
     messages: u64,
     bytes: u64,
     unacknowledged: u64,
 }
 
-struct Pops {
-    template: Template,
+struct PopWorkload {
+    template: RequestTemplate,
     group: String,
     /// Acknowledgements contain this name, but brokers do not check it.
     broker_name: String,
     codec: HeaderCodec,
-    popped: Vec<Popped>,
+    popped: Vec<PoppedMessages>,
     /// Empty answers in a row.
     empty: usize,
     no_ack: bool,
 }
 
-impl Pops {
+impl PopWorkload {
     /// Takes the messages of a pop and writes their acknowledgements.
-    fn acknowledge(&mut self, slot: u32, answer: &Answer<'_>, out: &mut Vec<u8>) -> Option<Popped> {
-        let handles = Handles::of(answer)?;
-        let mut popped = Popped::default();
+    fn acknowledge(
+        &mut self,
+        slot: u32,
+        answer: &ResponseFrame<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<PoppedMessages> {
+        let handles = ReceiptHandleFields::of(answer)?;
+        let mut popped = PoppedMessages::default();
         let mut body = answer.body;
         while let Ok(PeekedRecord::Message { size }) = next(body) {
             let Some((message, rest)) = body.split_at_checked(size) else { break };
@@ -128,7 +136,7 @@ impl Pops {
     }
 }
 
-impl Jobs for Pops {
+impl Workload for PopWorkload {
     fn messages(&self) -> u64 {
         0
     }
@@ -146,41 +154,43 @@ impl Jobs for Pops {
     fn answered(
         &mut self,
         slot: u32,
-        answer: &Answer<'_>,
-        _: Option<&mut Tally>,
+        answer: &ResponseFrame<'_>,
+        _: Option<&mut RunCounters>,
         out: &mut Vec<u8>,
-    ) -> Step {
+    ) -> JobStep {
         let success = answer.code == ResponseCode::Success as i32;
         let popped = &mut self.popped[slot as usize];
         if popped.unacknowledged > 0 {
             popped.unacknowledged -= 1;
             popped.messages -= u64::from(!success);
             return match popped.unacknowledged {
-                0 => Step::Done { messages: popped.messages, bytes: popped.bytes },
-                _ => Step::Continue,
+                0 => JobStep::Done { messages: popped.messages, bytes: popped.bytes },
+                _ => JobStep::Continue,
             };
         }
         match ResponseCode::from_i32(answer.code) {
             Some(ResponseCode::Success) => self.empty = 0,
             Some(ResponseCode::PullNotFound | ResponseCode::PollingTimeout) => {
                 self.empty += 1;
-                return Step::Nothing;
+                return JobStep::Nothing;
             }
-            _ => return Step::Refused { messages: 1 },
+            _ => return JobStep::Refused { messages: 1 },
         }
         match self.acknowledge(slot, answer, out) {
-            Some(Popped { messages, bytes, .. }) if self.no_ack => Step::Done { messages, bytes },
+            Some(PoppedMessages { messages, bytes, .. }) if self.no_ack => {
+                JobStep::Done { messages, bytes }
+            }
             Some(popped) => {
                 self.popped[slot as usize] = popped;
-                Step::Continue
+                JobStep::Continue
             }
-            None => Step::Refused { messages: 1 },
+            None => JobStep::Refused { messages: 1 },
         }
     }
 }
 
 /// The fields of a pop's answer from which the handles of its messages are built.
-struct Handles {
+struct ReceiptHandleFields {
     pop_time: i64,
     invisible_time: i64,
     revive_queue: i64,
@@ -188,8 +198,8 @@ struct Handles {
     starts: Vec<(String, i32, i64)>,
 }
 
-impl Handles {
-    fn of(answer: &Answer<'_>) -> Option<Self> {
+impl ReceiptHandleFields {
+    fn of(answer: &ResponseFrame<'_>) -> Option<Self> {
         let item = |item: &str| {
             let mut parts = item.split(' ');
             let retry = parts.next()?.to_owned();

@@ -10,13 +10,13 @@ use skua_protocol::record::encode_batch_item;
 use skua_protocol::request::{EndTransaction, TRANSACTION_COMMIT};
 use skua_protocol::{Command, RequestCode, ResponseCode};
 
-use crate::args::Produce;
+use crate::args::ProduceArgs;
 use crate::connection::Connection;
-use crate::drive::{self, Jobs, Share, Step};
-use crate::frames::{Answer, Template, digits, hex};
+use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
+use crate::frames::{RequestTemplate, ResponseFrame, digits, hex};
 use crate::message::{BORN_TIME_PLACEHOLDER, is_stored, payload};
-use crate::report::{Report, Tally};
-use crate::target::Target;
+use crate::report::{BenchReport, RunCounters};
+use crate::target::TargetTopic;
 use crate::{BenchError, moment};
 
 const PRODUCER_GROUP: &str = "skua_bench";
@@ -31,7 +31,10 @@ const TRANSACTION_PREPARED_FLAG: &str = "4";
 /// Unique ids contain the milliseconds of the month.
 const MONTH_MS: u64 = 31 * 24 * 3600 * 1000;
 
-pub(crate) async fn run(args: &Produce, targets: &[Target]) -> Result<Report, BenchError> {
+pub(crate) async fn run(
+    args: &ProduceArgs,
+    targets: &[TargetTopic],
+) -> Result<BenchReport, BenchError> {
     let common = &args.common;
     let body = payload(args.size as usize);
     let brokers: BTreeSet<&String> = targets.iter().flat_map(|target| &target.brokers).collect();
@@ -45,13 +48,13 @@ pub(crate) async fn run(args: &Produce, targets: &[Target]) -> Result<Report, Be
             .filter(|(_, queue)| &queue.addr == addr)
             .map(|(topic, queue)| {
                 let plain = (args.one_in > 1).then(|| send(args, topic, queue, &body, false));
-                Ok(Requests {
+                Ok(QueueRequests {
                     marked: send(args, topic, queue, &body, true)?,
                     plain: plain.transpose()?,
                 })
             })
             .collect::<Result<Vec<_>, BenchError>>()?;
-        let jobs = Sends {
+        let jobs = SendWorkload {
             queues,
             next_queue: index,
             one_in: args.one_in as usize,
@@ -63,7 +66,7 @@ pub(crate) async fn run(args: &Produce, targets: &[Target]) -> Result<Report, Be
             committing: vec![false; slots],
         };
         let connection = Connection::open(addr, common.timeout()).await?;
-        shares.push(Share { connection, jobs, slots });
+        shares.push(ConnectionWorkload { connection, jobs, slots });
     }
     let topic = match targets {
         [only] => only.topic.clone(),
@@ -75,12 +78,12 @@ pub(crate) async fn run(args: &Produce, targets: &[Target]) -> Result<Report, Be
 
 /// A send of `body` to `queue`. `marked` messages have the tag and the properties of the options.
 fn send(
-    args: &Produce,
+    args: &ProduceArgs,
     topic: &str,
     queue: &RoutedQueue,
     body: &[u8],
     marked: bool,
-) -> Result<Template, BenchError> {
+) -> Result<RequestTemplate, BenchError> {
     let properties = |unique_end: &str| {
         let process = std::process::id() as u16;
         let unique = format!("7F000001{process:04X}00005B0A{unique_end}");
@@ -135,11 +138,11 @@ fn send(
     let mut request = Command::raw_request(code, fields);
     request.codec = args.common.header.into();
     let marks: Vec<&str> = marks.iter().map(String::as_str).collect();
-    Ok(Template::new(request.with_body(body), &marks)?)
+    Ok(RequestTemplate::new(request.with_body(body), &marks)?)
 }
 
 /// The commit of a half message.
-fn commit(args: &Produce) -> Result<Template, BenchError> {
+fn commit(args: &ProduceArgs) -> Result<RequestTemplate, BenchError> {
     let header = EndTransaction {
         producer_group: PRODUCER_GROUP.into(),
         commit_or_rollback: TRANSACTION_COMMIT,
@@ -153,18 +156,18 @@ fn commit(args: &Produce) -> Result<Template, BenchError> {
     fields.set("commitLogOffset", OFFSET_PLACEHOLDERS[1]);
     let mut request = Command::raw_request(RequestCode::EndTransaction, fields);
     request.codec = args.common.header.into();
-    Ok(Template::new(request, &OFFSET_PLACEHOLDERS)?)
+    Ok(RequestTemplate::new(request, &OFFSET_PLACEHOLDERS)?)
 }
 
 /// The requests for one queue.
-struct Requests {
-    marked: Template,
+struct QueueRequests {
+    marked: RequestTemplate,
     /// Without tag and properties, if not all messages have them.
-    plain: Option<Template>,
+    plain: Option<RequestTemplate>,
 }
 
-struct Sends {
-    queues: Vec<Requests>,
+struct SendWorkload {
+    queues: Vec<QueueRequests>,
     next_queue: usize,
     one_in: usize,
     /// Messages of a request, and bytes of each.
@@ -175,12 +178,12 @@ struct Sends {
     /// The last number in a unique id.
     count: u64,
     /// Present for transactions.
-    commit: Option<Template>,
+    commit: Option<RequestTemplate>,
     /// For each slot: true if its half message is stored.
     committing: Vec<bool>,
 }
 
-impl Jobs for Sends {
+impl Workload for SendWorkload {
     fn messages(&self) -> u64 {
         self.batch as u64
     }
@@ -220,18 +223,18 @@ impl Jobs for Sends {
     fn answered(
         &mut self,
         slot: u32,
-        answer: &Answer<'_>,
-        _: Option<&mut Tally>,
+        answer: &ResponseFrame<'_>,
+        _: Option<&mut RunCounters>,
         out: &mut Vec<u8>,
-    ) -> Step {
+    ) -> JobStep {
         let messages = self.batch as u64;
-        let done = Step::Done { messages, bytes: self.size * messages };
+        let done = JobStep::Done { messages, bytes: self.size * messages };
         let Some(commit) = &self.commit else {
-            return if is_stored(answer.code) { done } else { Step::Refused { messages } };
+            return if is_stored(answer.code) { done } else { JobStep::Refused { messages } };
         };
         let committing = std::mem::take(&mut self.committing[slot as usize]);
         if answer.code != ResponseCode::Success as i32 {
-            return Step::Refused { messages };
+            return JobStep::Refused { messages };
         }
         if committing {
             return done;
@@ -239,13 +242,13 @@ impl Jobs for Sends {
         let id = answer.text("msgId").and_then(|id| parse_offset_id(id).ok());
         let offset = answer.number("queueOffset").and_then(|offset| u64::try_from(offset).ok());
         let (Some((_, physical)), Some(offset)) = (id, offset) else {
-            return Step::Refused { messages };
+            return JobStep::Refused { messages };
         };
         let mut texts = [[0; OFFSET_PLACEHOLDERS[0].len()]; 2];
         digits(offset, &mut texts[0]);
         digits(physical.0, &mut texts[1]);
         commit.write(slot, &[&texts[0], &texts[1]], out);
         self.committing[slot as usize] = true;
-        Step::Continue
+        JobStep::Continue
     }
 }

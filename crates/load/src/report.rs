@@ -8,14 +8,14 @@ use hdrhistogram::Histogram;
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
-use crate::frames::Answer;
-use crate::meter::{Latency, Speed, histogram};
+use crate::frames::ResponseFrame;
+use crate::meter::{Latency, Throughput, histogram};
 use crate::moment;
 use crate::usage::cpu_seconds;
 
 /// The counts without the warm-up.
 #[derive(Clone, Debug)]
-pub(crate) struct Tally {
+pub(crate) struct RunCounters {
     pub messages: u64,
     pub bytes: u64,
     /// Messages that pulls went over, including those that a filter removed.
@@ -28,7 +28,7 @@ pub(crate) struct Tally {
     pub end_to_end: Histogram<u64>,
 }
 
-impl Tally {
+impl RunCounters {
     pub(crate) fn new() -> Self {
         Self {
             messages: 0,
@@ -48,7 +48,7 @@ impl Tally {
         }
     }
 
-    pub(crate) fn refused(&mut self, answer: &Answer<'_>, messages: u64) {
+    pub(crate) fn refused(&mut self, answer: &ResponseFrame<'_>, messages: u64) {
         self.errors.entry(answer.code).or_insert_with(|| (0, answer.remark())).0 += messages;
     }
 
@@ -67,14 +67,14 @@ impl Tally {
 
 /// Measures the CPU time of this process and of servers.
 #[derive(Clone, Debug)]
-pub(crate) struct Watch {
+pub(crate) struct CpuMeter {
     started: Instant,
     cpu: Duration,
     servers: Vec<u32>,
     servers_cpu: f64,
 }
 
-impl Watch {
+impl CpuMeter {
     pub(crate) fn start(servers: &[u32]) -> Self {
         let servers_cpu = cpu_seconds(servers);
         Self { started: Instant::now(), cpu: cpu_time(), servers: servers.to_vec(), servers_cpu }
@@ -106,7 +106,7 @@ pub(crate) struct ErrorCount {
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Report {
+pub(crate) struct BenchReport {
     pub what: &'static str,
     pub topic: String,
     pub brokers: Vec<String>,
@@ -136,26 +136,26 @@ pub(crate) struct Report {
 
 /// The settings of a run for its report.
 #[derive(Clone, Debug)]
-pub(crate) struct Setting {
+pub(crate) struct RunSettings {
     pub what: &'static str,
     pub topic: String,
     pub brokers: Vec<String>,
     pub in_flight: usize,
     pub connections: usize,
     /// Started together with the load.
-    pub watch: Watch,
+    pub watch: CpuMeter,
     /// The arrival of the last counted answer.
     pub last: Instant,
 }
 
-impl Report {
+impl BenchReport {
     pub(crate) fn new(
-        setting: Setting,
-        tally: &Tally,
+        setting: RunSettings,
+        tally: &RunCounters,
         measured: Duration,
         unanswered: u64,
     ) -> Self {
-        let speed = Speed::of(tally.messages, tally.bytes, measured);
+        let speed = Throughput::of(tally.messages, tally.bytes, measured);
         let seconds = measured.as_secs_f64().max(1e-9);
         Self {
             what: setting.what,
@@ -189,7 +189,7 @@ impl Report {
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for BenchReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,

@@ -13,7 +13,7 @@ use tokio::net::unix::pipe::Receiver;
 use crate::connection::ConnectionError;
 
 /// The times at which the requests of one connection are due, at equal intervals.
-pub(crate) struct Schedule {
+pub(crate) struct RequestSchedule {
     start: Instant,
     period: Duration,
     sent: u32,
@@ -21,7 +21,7 @@ pub(crate) struct Schedule {
     timer: Receiver,
 }
 
-impl Schedule {
+impl RequestSchedule {
     /// The schedule of connection `index` of `connections`, which together send `rate` requests a
     /// second from `start` on.
     pub(crate) fn new(
@@ -93,7 +93,7 @@ impl Schedule {
 /// a request is due already, because otherwise a connection that is late would never get an answer.
 pub(crate) async fn or_due(
     answers: impl Future<Output = Result<(), ConnectionError>>,
-    schedule: Option<&Schedule>,
+    schedule: Option<&RequestSchedule>,
 ) -> Result<(), ConnectionError> {
     match schedule {
         None => answers.await,
@@ -117,7 +117,7 @@ mod tests {
     #[tokio::test]
     async fn requests_are_due_one_after_the_other() {
         let start = Instant::now();
-        let mut schedule = Schedule::new(start, 1000, 1, 2).expect("a timer");
+        let mut schedule = RequestSchedule::new(start, 1000, 1, 2).expect("a timer");
         assert_eq!(schedule.take(start), None);
         let millis = Duration::from_millis;
         assert_eq!(schedule.take(start + millis(1)), Some(start + millis(1)));

@@ -15,14 +15,14 @@ const CONCURRENT_ROUTE_QUERIES: usize = 64;
 const TOPICS_PER_REQUEST: usize = 1000;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Target {
+pub(crate) struct TargetTopic {
     pub topic: String,
     pub queues: Vec<RoutedQueue>,
     /// The different addresses of `queues`.
     pub brokers: Vec<String>,
 }
 
-impl Target {
+impl TargetTopic {
     /// The queues of each topic that `choose` selects. Missing topics are created with `queues`
     /// queues. With the address of a `broker`, no name server is needed.
     pub(crate) async fn find_all(

@@ -57,7 +57,7 @@ impl Default for PushBudget {
 
 impl fmt::Debug for PushBudget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pushes").field("max", &self.max).finish_non_exhaustive()
+        f.debug_struct("PushBudget").field("max", &self.max).finish_non_exhaustive()
     }
 }
 

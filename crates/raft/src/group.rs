@@ -134,7 +134,7 @@ pub struct RaftNode {
 
 impl std::fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Group").field("status", &self.status()).finish_non_exhaustive()
+        f.debug_struct("RaftNode").field("status", &self.status()).finish_non_exhaustive()
     }
 }
 

@@ -25,7 +25,7 @@ impl ProtocolHandoff {
 
 impl fmt::Debug for ProtocolHandoff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("OtherProtocol").field(&self.start).finish()
+        f.debug_tuple("ProtocolHandoff").field(&self.start).finish()
     }
 }
 

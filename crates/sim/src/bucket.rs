@@ -12,13 +12,13 @@ use skua_protocol::service::BoxFuture;
 use skua_tiered::{Bucket, BucketError, ListedObject, ObjectSizes};
 use tokio::sync::oneshot;
 
-use crate::world::{OPERATOR_TASK_OWNER, World};
+use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
 /// The longest delay of a call that is late.
 const CALL_DELAY_MS_MAX: i64 = 30_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Health {
+pub enum BucketHealth {
     #[default]
     Good,
     /// Each call fails at once.
@@ -45,11 +45,11 @@ impl ObjectStores {
     }
 
     pub(crate) fn heal(&self) {
-        self.by_url.borrow().values().for_each(|store| store.health.set(Health::Good));
+        self.by_url.borrow().values().for_each(|store| store.health.set(BucketHealth::Good));
     }
 
     /// Small sizes, so that a short history has many borders.
-    pub(crate) fn sizes_of_start(&self, world: &World) -> ObjectSizes {
+    pub(crate) fn sizes_of_start(&self, world: &SimExecutor) -> ObjectSizes {
         self.sizes.get().unwrap_or_else(|| ObjectSizes {
             segment: world.pick(&[20_000, 50_000, 1 << 20]),
             page: world.pick(&[512, 4096]),
@@ -64,7 +64,7 @@ impl ObjectStores {
 pub struct ObjectStore {
     /// The content of each path, and when it was stored.
     pub objects: RefCell<BTreeMap<String, (Bytes, Millis)>>,
-    pub health: Cell<Health>,
+    pub health: Cell<BucketHealth>,
     /// Milliseconds by which its clock is ahead.
     pub clock_error_ms: Cell<i64>,
     /// The most objects in one listing.
@@ -78,22 +78,22 @@ impl ObjectStore {
     }
 }
 
-pub(crate) struct SimBucket(pub SendWrapper<(World, Rc<ObjectStore>)>);
+pub(crate) struct SimBucket(pub SendWrapper<(SimExecutor, Rc<ObjectStore>)>);
 
-type Called<T> = BoxFuture<Result<T, BucketError>>;
+type BucketFuture<T> = BoxFuture<Result<T, BucketError>>;
 
 impl SimBucket {
     /// A call takes effect even if its process has ended meanwhile.
     fn call<T: Send + 'static>(
         &self,
         effect: impl FnOnce(&ObjectStore, Millis) -> Result<T, BucketError> + 'static,
-    ) -> Called<T> {
+    ) -> BucketFuture<T> {
         let ((world, store), (answer, answered)) = ((*self.0).clone(), oneshot::channel());
         let failed = || Err(BucketError::Failed("connection reset".to_owned()));
         let own = world.clone();
         world.spawn(OPERATOR_TASK_OWNER, async move {
             let health = store.health.get();
-            let is_flaky = |chances| health == Health::Flaky && own.one_in(chances);
+            let is_flaky = |chances| health == BucketHealth::Flaky && own.one_in(chances);
             let delay = |is_late| {
                 own.sleep(if is_late {
                     own.paced(own.between(0, CALL_DELAY_MS_MAX))
@@ -103,9 +103,11 @@ impl SimBucket {
             };
             delay(is_flaky(10)).await;
             let result = match health {
-                Health::Refuses => Err(BucketError::Refused("SignatureDoesNotMatch".to_owned())),
-                _ if health == Health::Silent || is_flaky(30) => return,
-                _ if health == Health::Down || is_flaky(8) => failed(),
+                BucketHealth::Refuses => {
+                    Err(BucketError::Refused("SignatureDoesNotMatch".to_owned()))
+                }
+                _ if health == BucketHealth::Silent || is_flaky(30) => return,
+                _ if health == BucketHealth::Down || is_flaky(8) => failed(),
                 _ => effect(&store, own.now().plus(store.clock_error_ms.get())),
             };
             delay(is_flaky(10)).await;
@@ -121,7 +123,7 @@ impl SimBucket {
 }
 
 impl Bucket for SimBucket {
-    fn put(&self, path: &str, content: Vec<Bytes>) -> Called<()> {
+    fn put(&self, path: &str, content: Vec<Bytes>) -> BucketFuture<()> {
         let (path, content) = (path.to_owned(), Bytes::from(content.concat()));
         self.call(move |store, now| {
             store.objects.borrow_mut().insert(path, (content, now));
@@ -129,7 +131,7 @@ impl Bucket for SimBucket {
         })
     }
 
-    fn get(&self, path: &str, range: Range<u64>, mut room: BytesMut) -> Called<Bytes> {
+    fn get(&self, path: &str, range: Range<u64>, mut room: BytesMut) -> BucketFuture<Bytes> {
         let path = path.to_owned();
         self.call(move |store, _| {
             let found = store.objects.borrow().get(&path).map(|(content, _)| content.clone());
@@ -140,7 +142,7 @@ impl Bucket for SimBucket {
         })
     }
 
-    fn list(&self, folder: &str, names: Range<String>) -> Called<Vec<ListedObject>> {
+    fn list(&self, folder: &str, names: Range<String>) -> BucketFuture<Vec<ListedObject>> {
         let folder = format!("{folder}/");
         self.call(move |store, _| {
             let objects = store.objects.borrow();
@@ -157,7 +159,7 @@ impl Bucket for SimBucket {
         })
     }
 
-    fn delete(&self, path: &str) -> Called<()> {
+    fn delete(&self, path: &str) -> BucketFuture<()> {
         let path = path.to_owned();
         self.call(move |store, _| {
             store.objects.borrow_mut().remove(&path);

@@ -9,14 +9,14 @@ use skua_protocol::names::{AUTO_CREATE_TOPIC, MASTER_ID, RETRY_PREFIX};
 use skua_protocol::request::GetRouteInfoByTopic;
 use skua_protocol::{Command, json};
 
-use crate::client::admin::Admin;
-use crate::client::link::Route;
+use crate::client::admin::AdminClient;
+use crate::client::link::ClientRoute;
 use crate::client::{Client, grpc, nasty, pop, producer, push, tables, witness};
-use crate::history::{History, What};
-use crate::machine::{Machine, QUEUES_MAX, Running, Site, ip};
-use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Fault, Group, Plan};
+use crate::history::{EventKind, History};
+use crate::machine::{Machine, QUEUES_MAX, RunningBroker, SimEnvironment, ip};
+use crate::plan::{BrokerTopology, ConsumeMode, DELAY_LEVELS, Fault, GroupPlan, SimulationPlan};
 use crate::servers::{SUCCESSOR_HOST, Servers};
-use crate::world::{OPERATOR_TASK_OWNER, World};
+use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
 /// The topic that is created and deleted again and again.
 const SHORT_LIVED_TOPIC: &str = "Short";
@@ -28,23 +28,24 @@ const ROUTE_REFRESH_INTERVAL_MS: i64 = 3000;
 pub(crate) struct Cluster {
     pub servers: Servers,
     /// The route of remoting clients, and that of gRPC clients.
-    pub route: Rc<Route>,
-    pub to_proxy: Option<Rc<Route>>,
+    pub route: Rc<ClientRoute>,
+    pub to_proxy: Option<Rc<ClientRoute>>,
     /// The operator's tools.
     pub tools: Rc<Client>,
-    pub plan: Plan,
-    pub members: RefCell<Vec<Rc<Member>>>,
+    pub plan: SimulationPlan,
+    pub members: RefCell<Vec<Rc<GroupMember>>>,
     /// True when producers must send no new messages.
     pub sending_ends: Rc<Cell<bool>>,
     pub is_ready: Cell<bool>,
-    pub numbers: producer::Numbers,
+    pub numbers: producer::MessageIdGenerator,
 }
 
 impl Cluster {
-    pub(crate) fn new(site: &Site, plan: &Plan) -> Rc<Self> {
+    pub(crate) fn new(site: &SimEnvironment, plan: &SimulationPlan) -> Rc<Self> {
         let servers = Servers::new(site, plan);
         let master = Cell::new(servers.brokers()[0].addr());
-        let route = Rc::new(Route { site: site.clone(), host: site.host(CLIENT_HOST_ID), master });
+        let route =
+            Rc::new(ClientRoute { site: site.clone(), host: site.host(CLIENT_HOST_ID), master });
         Rc::new(Self {
             to_proxy: servers.proxy.as_ref().map(|proxy| route.to(proxy.addr())),
             servers,
@@ -54,15 +55,15 @@ impl Cluster {
             members: RefCell::default(),
             sending_ends: Rc::default(),
             is_ready: Cell::new(false),
-            numbers: producer::Numbers::default(),
+            numbers: producer::MessageIdGenerator::default(),
         })
     }
 
-    pub(crate) fn world(&self) -> &World {
+    pub(crate) fn world(&self) -> &SimExecutor {
         &self.route.site.world
     }
 
-    pub(crate) fn note(&self, what: What) {
+    pub(crate) fn note(&self, what: EventKind) {
         self.route.site.history.note(what);
     }
 
@@ -102,10 +103,10 @@ impl Cluster {
             world.spawn(OPERATOR_TASK_OWNER, self.clone().follow_master());
         }
         let mut masters = vec![route.clone()];
-        if plan.brokers == Brokers::Proxied {
+        if plan.brokers == BrokerTopology::Proxied {
             masters.push(route.to(self.broker_addrs()[1]));
         }
-        for admin in masters.iter().map(|route| Admin::new(&Client::new(route))) {
+        for admin in masters.iter().map(|route| AdminClient::new(&Client::new(route))) {
             for (topic, queues) in &plan.topics {
                 admin.create_topic(topic, *queues).await;
             }
@@ -123,7 +124,7 @@ impl Cluster {
                 tables::change(client, plan.tables.clone(), master, stops),
             );
         }
-        if matches!(plan.brokers, Brokers::Group | Brokers::Controlled) {
+        if matches!(plan.brokers, BrokerTopology::Group | BrokerTopology::Controlled) {
             let (client, stops) = (Client::new(route), self.sending_ends.clone());
             let cluster = self.clone();
             world.spawn(
@@ -133,7 +134,7 @@ impl Cluster {
         }
         for group in &plan.groups {
             for _ in 0..group.members {
-                let member = Member::new(&self, group, &plan.topics);
+                let member = GroupMember::new(&self, group, &plan.topics);
                 self.members.borrow_mut().push(member.clone());
                 let own = world.clone();
                 world.spawn(OPERATOR_TASK_OWNER, async move {
@@ -142,7 +143,7 @@ impl Cluster {
                 });
             }
         }
-        let habits = producer::Habits {
+        let habits = producer::ProducerOptions {
             topics: plan.topics.clone(),
             kinds: plan.kinds.clone(),
             pause_ms: plan.pause_ms,
@@ -173,12 +174,12 @@ impl Cluster {
     }
 
     /// Creates a topic, uses it and deletes it, again and again with the same name.
-    async fn topic_comes_and_goes(&self, numbers: producer::Numbers) {
+    async fn topic_comes_and_goes(&self, numbers: producer::MessageIdGenerator) {
         let sending_ends = &self.sending_ends;
         let world = self.world();
         // If there are many queues, some get no message before the topic is deleted again.
         let topics = vec![(SHORT_LIVED_TOPIC.to_owned(), world.pick(&[2, QUEUES_MAX]))];
-        let group = Group {
+        let group = GroupPlan {
             name: "GShort".to_owned(),
             mode: if world.one_in(2) { ConsumeMode::Pop } else { ConsumeMode::Push },
             members: 1,
@@ -186,16 +187,16 @@ impl Cluster {
             begins_ms: 0,
             waits_ms: 0,
         };
-        let admin = Admin::new(&Client::new(&self.route));
-        let habits = producer::Habits {
+        let admin = AdminClient::new(&Client::new(&self.route));
+        let habits = producer::ProducerOptions {
             topics: topics.clone(),
-            kinds: vec![crate::history::Kind::Plain],
+            kinds: vec![crate::history::MessageKind::Plain],
             pause_ms: 300,
             delay_levels: Vec::new(),
         };
         while !sending_ends.get() {
             admin.create_topic(&topics[0].0, topics[0].1).await;
-            let member = Member::new(self, &group, &topics);
+            let member = GroupMember::new(self, &group, &topics);
             member.start();
             let producer = Client::new(&self.route);
             let stops = Rc::new(Cell::new(false));
@@ -232,12 +233,13 @@ impl Cluster {
 
     /// The brokers that copy each other's log, if there are several.
     pub(crate) fn replicas(&self) -> Vec<Rc<Machine>> {
-        let has_copies = !matches!(self.plan.brokers, Brokers::Single | Brokers::Proxied);
+        let has_copies =
+            !matches!(self.plan.brokers, BrokerTopology::Single | BrokerTopology::Proxied);
         if has_copies { self.servers.brokers() } else { Vec::new() }
     }
 
     /// True if `state` is the same at all replicas.
-    fn agree_on<T: PartialEq>(&self, state: impl Fn(Running) -> T) -> bool {
+    fn agree_on<T: PartialEq>(&self, state: impl Fn(RunningBroker) -> T) -> bool {
         let states: Vec<_> = self.replicas().iter().map(|one| one.running().map(&state)).collect();
         states.iter().all(|state| state.is_some() && *state == states[0])
     }
@@ -280,12 +282,12 @@ fn is_master(machine: &Machine) -> bool {
 }
 
 /// A member of a consumer group. It is one consumer at a time, which can be replaced.
-pub(crate) struct Member {
-    route: Rc<Route>,
+pub(crate) struct GroupMember {
+    route: Rc<ClientRoute>,
     /// The number of masters behind the proxy; `None` for a remoting client.
     proxied: Option<usize>,
     history: History,
-    pub group: Group,
+    pub group: GroupPlan,
     topics: Vec<(String, i32)>,
     running: RefCell<Option<Consumer>>,
 }
@@ -293,8 +295,8 @@ pub(crate) struct Member {
 /// The consumer is `Some` if the group uses push or pull consumers.
 type Consumer = (Rc<Client>, Option<Rc<push::PushConsumer>>);
 
-impl Member {
-    fn new(cluster: &Cluster, group: &Group, topics: &[(String, i32)]) -> Rc<Self> {
+impl GroupMember {
+    fn new(cluster: &Cluster, group: &GroupPlan, topics: &[(String, i32)]) -> Rc<Self> {
         let route = cluster.to_proxy.as_ref().unwrap_or(&cluster.route);
         Rc::new(Self {
             proxied: cluster.to_proxy.as_ref().map(|_| cluster.servers.brokers().len()),
@@ -312,7 +314,7 @@ impl Member {
         }
         let client = Client::new(&self.route);
         let (group, number) = (self.group.name.clone(), client.number);
-        self.history.note(What::MemberStarts { group, client: number });
+        self.history.note(EventKind::MemberStarts { group, client: number });
         let (group, topics) = (self.group.name.clone(), self.topics.clone());
         let fails_one_in = self.group.fails_one_in;
         let consumer = match self.group.mode {
@@ -320,7 +322,7 @@ impl Member {
                 let waits_ms = client.world.paced(self.group.waits_ms);
                 let (is_pull, keeps_offsets) =
                     (mode != ConsumeMode::Push, mode == ConsumeMode::OwnOffsets);
-                let habits = push::Habits {
+                let habits = push::PushConsumerOptions {
                     group,
                     topics,
                     is_pull,
@@ -332,7 +334,7 @@ impl Member {
                 Some(push::PushConsumer::start(&client, &habits))
             }
             ConsumeMode::Pop => {
-                let habits = pop::Habits {
+                let habits = pop::PopConsumerOptions {
                     group,
                     topics,
                     invisible_ms: client.world.paced(10_000),
@@ -362,7 +364,7 @@ impl Member {
     pub(crate) fn stop(&self, in_order: bool) {
         let Some((client, consumer)) = self.running.borrow_mut().take() else { return };
         let (group, number) = (self.group.name.clone(), client.number);
-        self.history.note(What::MemberEnds { group, client: number, in_order });
+        self.history.note(EventKind::MemberEnds { group, client: number, in_order });
         match consumer.filter(|_| in_order) {
             Some(consumer) => consumer.stop(),
             None => client.world.kill(client.owner),

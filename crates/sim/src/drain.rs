@@ -14,28 +14,33 @@ use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skua_protocol::request::GetRouteInfoByTopic;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
-use crate::checker::{Checker, Violation};
+use crate::checker::{HistoryChecker, Violation};
 use crate::client::{Client, TIMEOUT_MS, producer, witness};
 use crate::cluster::Cluster;
-use crate::history::{History, Kind, What};
-use crate::machine::Site;
+use crate::history::{EventKind, History, MessageKind};
+use crate::machine::SimEnvironment;
 use crate::network::Network;
-use crate::operator::Operator;
-use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Fault, Plan};
-use crate::planted::Planted;
-use crate::run::Outcome;
-use crate::wire::Ports;
-use crate::world::{OPERATOR_TASK_OWNER, START_TIME, World};
+use crate::operator::FaultInjector;
+use crate::plan::{BrokerTopology, ConsumeMode, DELAY_LEVELS, Fault, SimulationPlan};
+use crate::planted::InjectedBug;
+use crate::run::RunOutcome;
+use crate::wire::ListenerRegistry;
+use crate::world::{OPERATOR_TASK_OWNER, START_TIME, SimExecutor};
 
 /// Milliseconds after the last fault within which the drain must end.
 const DRAIN_TIMEOUT_MS: i64 = 600_000;
 /// Milliseconds for which clients go on after the end of the drain.
 const TRAFFIC_AFTER_DRAIN_MS: i64 = 10_000;
 
-/// Like [`Plan::of_brokers`], with all kinds of messages that wait, and with consumers that fail.
-pub fn plan_of(brokers: Brokers, seed: u64) -> Plan {
-    let mut plan = Plan::of_brokers(brokers, seed);
-    plan.kinds = vec![Kind::Plain, Kind::Delayed(10_000), Kind::Timer(15_000), Kind::Transaction];
+/// Like [`SimulationPlan::of_brokers`], with all kinds of messages that wait, and with consumers that fail.
+pub fn plan_of(brokers: BrokerTopology, seed: u64) -> SimulationPlan {
+    let mut plan = SimulationPlan::of_brokers(brokers, seed);
+    plan.kinds = vec![
+        MessageKind::Plain,
+        MessageKind::Delayed(10_000),
+        MessageKind::Timer(15_000),
+        MessageKind::Transaction,
+    ];
     (plan.has_nasty_client, plan.has_short_lived_topic) = (false, false);
     plan.tables.clear();
     // Enough checks for a producer that is cut off for long, so that none of its commits is given up.
@@ -52,13 +57,13 @@ pub fn plan_of(brokers: Brokers, seed: u64) -> Plan {
 }
 
 /// The machine of the operator. It loses an answer now and then.
-struct Tool {
+struct SimDrainRuntime {
     client: Rc<Client>,
     name_servers: Vec<String>,
     loses_answers: Rc<Cell<bool>>,
 }
 
-impl DrainRuntime for Tool {
+impl DrainRuntime for SimDrainRuntime {
     fn name_servers(&self) -> &[String] {
         &self.name_servers
     }
@@ -78,7 +83,7 @@ impl DrainRuntime for Tool {
             if self.loses_answers.get() && world.one_in(300) {
                 return Err(failed("the answer is lost".to_owned()));
             }
-            if let Some(Planted::DrainOverlooks(topic)) = link.route.site.planted {
+            if let Some(InjectedBug::DrainOverlooks(topic)) = link.route.site.planted {
                 hide(topic, &request, &mut answer);
             }
             Ok(answer)
@@ -126,7 +131,7 @@ fn hide(topic: &str, request: &Command, answer: &mut Command) {
 }
 
 /// Runs the command once. Returns `None` if it has failed.
-async fn command(tool: &Tool, options: &DrainOptions) -> Option<DrainStatus> {
+async fn command(tool: &SimDrainRuntime, options: &DrainOptions) -> Option<DrainStatus> {
     let history = &tool.client.history;
     let mut drain = BrokerDrain::new(tool, options);
     let mut last = String::new();
@@ -134,7 +139,7 @@ async fn command(tool: &Tool, options: &DrainOptions) -> Option<DrainStatus> {
         let waits = Vec::from_iter(status.waits.iter().map(|wait| &*wait.text)).join("; ");
         let text = format!("the drain is at {:?}: {waits}", status.stage);
         if text != last {
-            history.note(What::Note(text.clone()));
+            history.note(EventKind::Note(text.clone()));
             last = text;
         }
     };
@@ -143,14 +148,14 @@ async fn command(tool: &Tool, options: &DrainOptions) -> Option<DrainStatus> {
         Ok(_) => drain.run(report).await,
         Err(failure) => Err(failure),
     };
-    status.inspect_err(|why| history.note(What::Note(format!("the drain fails: {why}")))).ok()
+    status.inspect_err(|why| history.note(EventKind::Note(format!("the drain fails: {why}")))).ok()
 }
 
 /// Repeats the command until it is done. While faults happen, the operator interrupts and undoes it.
 async fn operate(cluster: &Cluster, has_faults: Rc<Cell<bool>>) {
     let (world, plan) = (cluster.world(), &cluster.plan);
     let name_servers = cluster.servers.name_servers.iter().map(|it| it.addr().to_string());
-    let tool = Tool {
+    let tool = SimDrainRuntime {
         client: Client::new(&cluster.route),
         name_servers: name_servers.collect(),
         loses_answers: has_faults.clone(),
@@ -172,14 +177,14 @@ async fn operate(cluster: &Cluster, has_faults: Rc<Cell<bool>>) {
         if world.within(ms, command(&tool, &options)).await.flatten().is_some() {
             return;
         }
-        cluster.note(What::Note("the drain has stopped".to_owned()));
+        cluster.note(EventKind::Note("the drain has stopped".to_owned()));
         world.sleep(world.between(0, 1000)).await;
         if has_faults.get() && world.one_in(6) {
             let undo = DrainOptions { is_undo: true, ..options.clone() };
             while command(&tool, &undo).await.is_none() {
                 world.sleep(1000).await;
             }
-            cluster.note(What::Note("the drain is undone".to_owned()));
+            cluster.note(EventKind::Note("the drain is undone".to_owned()));
         }
     }
 }
@@ -202,14 +207,18 @@ async fn follow_routes(cluster: Rc<Cluster>) {
 }
 
 /// Runs a plan until the drain has ended.
-pub fn run(plan: &Plan) -> Outcome {
-    let world = World::new(plan.seed, plan.pace);
+pub fn run(plan: &SimulationPlan) -> RunOutcome {
+    let world = SimExecutor::new(plan.seed, plan.pace);
     let history = History::new(&world);
-    let ports = Ports::new(Network::new(&world));
-    let site =
-        Site { world: world.clone(), history: history.clone(), ports, planted: plan.planted };
+    let ports = ListenerRegistry::new(Network::new(&world));
+    let site = SimEnvironment {
+        world: world.clone(),
+        history: history.clone(),
+        ports,
+        planted: plan.planted,
+    };
     let cluster = Cluster::new(&site, plan);
-    let (operator, successor) = (Operator::new(&cluster), cluster.servers.successor());
+    let (operator, successor) = (FaultInjector::new(&cluster), cluster.servers.successor());
     successor.start();
     world.spawn(OPERATOR_TASK_OWNER, cluster.clone().begin());
     world.spawn(OPERATOR_TASK_OWNER, operator.clone().look_after_brokers());
@@ -217,7 +226,7 @@ pub fn run(plan: &Plan) -> Outcome {
     world.spawn(OPERATOR_TASK_OWNER, follow_routes(cluster.clone()));
 
     // This producer ignores routes, as one with a fixed queue does.
-    let habits = producer::Habits {
+    let habits = producer::ProducerOptions {
         topics: plan.topics.clone(),
         kinds: plan.kinds.clone(),
         pause_ms: 90_000,
@@ -230,7 +239,7 @@ pub fn run(plan: &Plan) -> Outcome {
     let (own, own_has_faults, own_is_done) = (cluster.clone(), has_faults.clone(), is_done.clone());
     world.spawn(OPERATOR_TASK_OWNER, async move {
         operate(&own, own_has_faults).await;
-        own.note(What::Note("broker-a can be switched off".to_owned()));
+        own.note(EventKind::Note("broker-a can be switched off".to_owned()));
         own_is_done.set(true);
     });
     let faults = world.new_owner();
@@ -250,12 +259,12 @@ pub fn run(plan: &Plan) -> Outcome {
 
     // Consumers get nothing more, so a message that waits now or comes later stays missing.
     cluster.members.borrow().iter().for_each(|member| member.stop(false));
-    let late = producer::Habits { pause_ms: 1000, ..habits };
+    let late = producer::ProducerOptions { pause_ms: 1000, ..habits };
     if is_done.get() {
         producer::start(&Client::new(&cluster.route), &late, &cluster.numbers, &never);
         world.run_until(world.now().plus(TRAFFIC_AFTER_DRAIN_MS), || false);
     }
-    let mut checker = Checker::default();
+    let mut checker = HistoryChecker::default();
     checker.read(&history.events());
     let mut violations = Vec::new();
     // A message that was stored while the clock was ahead can wait for an hour.
@@ -269,5 +278,5 @@ pub fn run(plan: &Plan) -> Outcome {
     successor.remove();
     cluster.servers.end();
     world.end();
-    Outcome { history, violations, steps }
+    RunOutcome { history, violations, steps }
 }

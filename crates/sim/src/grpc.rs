@@ -54,7 +54,8 @@ impl Service for GrpcPort {
         for name in ["x-mq-client-id", "grpc-timeout"] {
             request = request.header(name, field(name));
         }
-        let request = request.body(Whole(Some(call.body.clone()))).expect("it is well-formed");
+        let request =
+            request.body(BufferedBody(Some(call.body.clone()))).expect("it is well-formed");
         let (mut head, body) = request.into_parts();
         let ends = ConnectionAddrs { remote: peer.remote_addr(), local: peer.local_addr() };
         ServiceOutcome::Later(Box::pin(async move {
@@ -78,9 +79,9 @@ impl Service for GrpcPort {
 }
 
 /// The body of a call that has arrived in one piece.
-struct Whole(Option<Bytes>);
+struct BufferedBody(Option<Bytes>);
 
-impl Body for Whole {
+impl Body for BufferedBody {
     type Data = Bytes;
     type Error = Box<dyn std::error::Error + Send + Sync>;
 

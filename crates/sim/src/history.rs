@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
 
-use crate::world::{START_TIME, World};
+use crate::world::{START_TIME, SimExecutor};
 
 /// Identifies a message in a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -18,7 +18,7 @@ impl fmt::Display for MessageId {
 
 /// When consumers should get a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum MessageKind {
     /// At once, in the order in which its producer sent to the queue.
     Plain,
     /// After this many milliseconds, with a delay level.
@@ -31,7 +31,7 @@ pub enum Kind {
 
 /// A table of a broker that an administrator changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Table {
+pub enum MetadataTable {
     Topics,
     Groups,
     Users,
@@ -39,20 +39,20 @@ pub enum Table {
 
 /// The way in which a broker's process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Down {
+pub enum ShutdownKind {
     Stopped,
     Killed,
     PowerCut,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum EventKind {
     /// A producer sends a message, for the first time or again.
     Sends {
         message: MessageId,
         topic: String,
         queue: i32,
-        kind: Kind,
+        kind: MessageKind,
     },
     /// The broker has acknowledged the message.
     Acknowledged {
@@ -114,7 +114,7 @@ pub enum What {
     },
     /// The master does not have a change that it or an earlier master had acknowledged.
     ChangeUndone {
-        table: Table,
+        table: MetadataTable,
         change: String,
         /// When the change was acknowledged.
         acknowledged: i64,
@@ -164,10 +164,10 @@ pub enum What {
         error_ms: i64,
     },
     /// Something has happened to a name server or a controller.
-    OfOtherServer(Box<What>),
+    OfOtherServer(Box<EventKind>),
     WentDown {
         machine: String,
-        how: Down,
+        how: ShutdownKind,
     },
     Started {
         machine: String,
@@ -243,113 +243,127 @@ pub enum What {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub struct HistoryEvent {
     /// Milliseconds since the start of the history.
     pub at: i64,
-    pub what: What,
+    pub what: EventKind,
 }
 
-impl fmt::Display for Event {
+impl fmt::Display for HistoryEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { at, what } = self;
         write!(f, "{:>4}.{:03} s  {what}", at / 1000, at % 1000)
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            What::Sends { message, topic, queue, kind } => {
+            EventKind::Sends { message, topic, queue, kind } => {
                 write!(f, "{message} is sent to queue {queue} of {topic}")?;
                 match kind {
-                    Kind::Plain => Ok(()),
-                    Kind::Delayed(ms) => write!(f, ", to be delivered after {ms} ms"),
-                    Kind::Timer(ms) => write!(f, ", to be delivered by the timer after {ms} ms"),
-                    Kind::Transaction => write!(f, ", in a transaction"),
+                    MessageKind::Plain => Ok(()),
+                    MessageKind::Delayed(ms) => write!(f, ", to be delivered after {ms} ms"),
+                    MessageKind::Timer(ms) => {
+                        write!(f, ", to be delivered by the timer after {ms} ms")
+                    }
+                    MessageKind::Transaction => write!(f, ", in a transaction"),
                 }
             }
-            What::Acknowledged { message, queue_offset } => {
+            EventKind::Acknowledged { message, queue_offset } => {
                 write!(f, "{message} is acknowledged, at offset {queue_offset}")
             }
-            What::NotAcknowledged { message, why } => {
+            EventKind::NotAcknowledged { message, why } => {
                 write!(f, "{message} is not acknowledged: {why}")
             }
-            What::Decided { message, commits: true } => write!(f, "{message} is committed"),
-            What::Decided { message, commits: false } => write!(f, "{message} is rolled back"),
-            What::GroupBegins { group, topic } => write!(f, "{group} begins to consume {topic}"),
-            What::MemberStarts { group, client } => write!(f, "client {client} of {group} starts"),
-            What::MemberEnds { group, client, in_order } => {
+            EventKind::Decided { message, commits: true } => write!(f, "{message} is committed"),
+            EventKind::Decided { message, commits: false } => write!(f, "{message} is rolled back"),
+            EventKind::GroupBegins { group, topic } => {
+                write!(f, "{group} begins to consume {topic}")
+            }
+            EventKind::MemberStarts { group, client } => {
+                write!(f, "client {client} of {group} starts")
+            }
+            EventKind::MemberEnds { group, client, in_order } => {
                 let how = if *in_order { "ends" } else { "is killed" };
                 write!(f, "client {client} of {group} {how}")
             }
-            What::Delivered { message, group, client, queue, offset, .. } => {
+            EventKind::Delivered { message, group, client, queue, offset, .. } => {
                 write!(
                     f,
                     "{group} gets {message} (client {client}, queue {queue}, offset {offset})"
                 )
             }
-            What::Consumed { message, group } => write!(f, "{group} has consumed {message}"),
-            What::SentBack { message, group } => {
+            EventKind::Consumed { message, group } => write!(f, "{group} has consumed {message}"),
+            EventKind::SentBack { message, group } => {
                 write!(f, "{group} has returned {message} and will get it again")
             }
-            What::Unknown { group, text } => {
+            EventKind::Unknown { group, text } => {
                 write!(f, "{group} gets something that nobody has sent: {text}")
             }
-            What::OffsetMoved { group, queue: (topic, queue), from, to } => {
+            EventKind::OffsetMoved { group, queue: (topic, queue), from, to } => {
                 write!(f, "{group} is sent from offset {from} to {to} of queue {queue} of {topic}")
             }
-            What::ChangeUndone { table, change, acknowledged } => {
+            EventKind::ChangeUndone { table, change, acknowledged } => {
                 write!(f, "the master has forgotten {change} in {table:?} at {acknowledged} ms")
             }
-            What::TopicCreated { topic } => write!(f, "topic {topic} is created"),
-            What::TopicDeletion { topic, is_done } => {
+            EventKind::TopicCreated { topic } => write!(f, "topic {topic} is created"),
+            EventKind::TopicDeletion { topic, is_done } => {
                 let how = if *is_done { "is deleted" } else { "is being deleted" };
                 write!(f, "topic {topic} {how}")
             }
-            What::OffsetsReset { group, topic, back_ms, is_done } => {
+            EventKind::OffsetsReset { group, topic, back_ms, is_done } => {
                 let how = if *is_done { "was reset" } else { "is being reset" };
                 match back_ms {
                     Some(ms) => write!(f, "{group} {how} back by {ms} ms in {topic}"),
                     None => write!(f, "{group} {how} to the end of {topic}"),
                 }
             }
-            What::Stops { machine } => write!(f, "{machine} begins to stop"),
-            What::RoleSaved { machine, is_master } => {
+            EventKind::Stops { machine } => write!(f, "{machine} begins to stop"),
+            EventKind::RoleSaved { machine, is_master } => {
                 write!(f, "{machine}'s file says {}", if *is_master { "master" } else { "slave" })
             }
-            What::LockShared { brokers } => write!(f, "{brokers:?} grant the same lock"),
-            What::ServiceBack { ms } => write!(f, "service is back {ms} ms after the partition"),
-            What::ClockSet { machine, error_ms } => {
+            EventKind::LockShared { brokers } => write!(f, "{brokers:?} grant the same lock"),
+            EventKind::ServiceBack { ms } => {
+                write!(f, "service is back {ms} ms after the partition")
+            }
+            EventKind::ClockSet { machine, error_ms } => {
                 write!(f, "{machine}'s clock is {error_ms} ms ahead now")
             }
-            What::OfOtherServer(what) => what.fmt(f),
-            What::WentDown { machine, how } => match how {
-                Down::Stopped => write!(f, "{machine} is stopped in order"),
-                Down::Killed => write!(f, "{machine}'s process is killed"),
-                Down::PowerCut => write!(f, "{machine} loses power"),
+            EventKind::OfOtherServer(what) => what.fmt(f),
+            EventKind::WentDown { machine, how } => match how {
+                ShutdownKind::Stopped => write!(f, "{machine} is stopped in order"),
+                ShutdownKind::Killed => write!(f, "{machine}'s process is killed"),
+                ShutdownKind::PowerCut => write!(f, "{machine} loses power"),
             },
-            What::Started { machine } => write!(f, "{machine} starts"),
-            What::CannotStart { machine, why } => write!(f, "{machine} cannot start: {why}"),
-            What::LeadMoves { to, .. } => write!(f, "the lead is moved to {to}"),
-            What::CutOff { machine, ms } => write!(f, "{machine} is cut off for {ms} ms"),
-            What::Hangs { machine, work, ms, .. } => {
+            EventKind::Started { machine } => write!(f, "{machine} starts"),
+            EventKind::CannotStart { machine, why } => write!(f, "{machine} cannot start: {why}"),
+            EventKind::LeadMoves { to, .. } => write!(f, "the lead is moved to {to}"),
+            EventKind::CutOff { machine, ms } => write!(f, "{machine} is cut off for {ms} ms"),
+            EventKind::Hangs { machine, work, ms, .. } => {
                 write!(f, "{machine}: {work} hangs for {ms} ms")
             }
-            What::StoreLost { machine } => write!(f, "{machine} has lost its store"),
-            What::Follows { slave, is_whole: true } => write!(f, "{slave} has the whole log"),
-            What::Follows { slave, .. } => write!(f, "{slave} does not have the whole log"),
-            What::NoRoute { topic } => write!(f, "a name server has no right route for {topic}"),
-            What::DiskFull { machine, ms } => write!(f, "{machine}'s disk is full for {ms} ms"),
-            What::SyncFails { machine } => write!(f, "{machine}'s disk fails at the next sync"),
-            What::ByHand { action, lacks_since: None, .. } => f.write_str(action),
-            What::ByHand { action, .. } => write!(f, "{action}, and lacks records"),
-            What::BitFlips { machine, file, offset, .. } => {
+            EventKind::StoreLost { machine } => write!(f, "{machine} has lost its store"),
+            EventKind::Follows { slave, is_whole: true } => write!(f, "{slave} has the whole log"),
+            EventKind::Follows { slave, .. } => write!(f, "{slave} does not have the whole log"),
+            EventKind::NoRoute { topic } => {
+                write!(f, "a name server has no right route for {topic}")
+            }
+            EventKind::DiskFull { machine, ms } => {
+                write!(f, "{machine}'s disk is full for {ms} ms")
+            }
+            EventKind::SyncFails { machine } => {
+                write!(f, "{machine}'s disk fails at the next sync")
+            }
+            EventKind::ByHand { action, lacks_since: None, .. } => f.write_str(action),
+            EventKind::ByHand { action, .. } => write!(f, "{action}, and lacks records"),
+            EventKind::BitFlips { machine, file, offset, .. } => {
                 write!(f, "a bit flips at {machine}, in byte {offset} of {file}")
             }
-            What::SlowSends { count } => write!(f, "{count} sends wait for a silent master"),
-            What::CommandHangs => write!(f, "the operator's command does not succeed"),
-            What::FaultsEnd => write!(f, "no more faults from now on"),
-            What::Note(text) => f.write_str(text),
+            EventKind::SlowSends { count } => write!(f, "{count} sends wait for a silent master"),
+            EventKind::CommandHangs => write!(f, "the operator's command does not succeed"),
+            EventKind::FaultsEnd => write!(f, "no more faults from now on"),
+            EventKind::Note(text) => f.write_str(text),
         }
     }
 }
@@ -357,23 +371,23 @@ impl fmt::Display for What {
 /// Collects the events of a run. All clones share one history.
 #[derive(Clone)]
 pub struct History {
-    world: World,
-    events: Rc<RefCell<Vec<Event>>>,
+    world: SimExecutor,
+    events: Rc<RefCell<Vec<HistoryEvent>>>,
 }
 
 impl History {
-    pub fn new(world: &World) -> Self {
+    pub fn new(world: &SimExecutor) -> Self {
         Self { world: world.clone(), events: Rc::default() }
     }
 
-    pub(crate) fn note(&self, what: What) {
+    pub(crate) fn note(&self, what: EventKind) {
         let at = self.world.now().since(START_TIME);
-        let event = Event { at, what };
+        let event = HistoryEvent { at, what };
         tracing::info!(target: "history", "{event}");
         self.events.borrow_mut().push(event);
     }
 
-    pub fn events(&self) -> std::cell::Ref<'_, Vec<Event>> {
+    pub fn events(&self) -> std::cell::Ref<'_, Vec<HistoryEvent>> {
         self.events.borrow()
     }
 

@@ -1,6 +1,6 @@
 //! A machine with one server: a broker, a controller, a proxy or a name server.
 //!
-//! The servers are the product's own code on a `Simulated` runtime. This module only does what the
+//! The servers are the product's own code on a `SimRuntimeState` runtime. This module only does what the
 //! binary's `main` and a service manager do: it opens the port, and starts and stops the process.
 
 use std::cell::{Cell, RefCell};
@@ -24,27 +24,27 @@ use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 use skua_store::{Disk, Store};
 
 use crate::grpc::GrpcPort;
-use crate::history::{Down, History, What};
-use crate::planted::Planted;
-use crate::process::{Exit, Host, Process};
-use crate::runtime::{self, ConfigFile, Simulated};
-use crate::wire::Ports;
+use crate::history::{EventKind, History, ShutdownKind};
+use crate::planted::InjectedBug;
+use crate::process::{ExitReason, Host, Process};
+use crate::runtime::{self, ConfigFile, SimRuntimeState};
+use crate::wire::ListenerRegistry;
 use crate::world::channel::Signal;
-use crate::world::{OPERATOR_TASK_OWNER, World};
+use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
 /// The most queues of a topic.
 pub(crate) const QUEUES_MAX: i32 = 16;
 
 /// What all machines and clients of a run share.
 #[derive(Clone)]
-pub struct Site {
-    pub world: World,
+pub struct SimEnvironment {
+    pub world: SimExecutor,
     pub history: History,
-    pub ports: Ports,
-    pub planted: Option<Planted>,
+    pub ports: ListenerRegistry,
+    pub planted: Option<InjectedBug>,
 }
 
-impl Site {
+impl SimEnvironment {
     /// The host `10.0.0.number`.
     pub fn host(&self, number: u8) -> Rc<Host> {
         let (world, disk) = (self.world.clone(), SimDisk::new(self.world.below(u64::MAX)));
@@ -73,13 +73,13 @@ pub(crate) fn port_of(role: ServerRole) -> u16 {
 
 /// A broker that has started.
 #[derive(Clone)]
-pub struct Running {
+pub struct RunningBroker {
     pub broker: Arc<Broker>,
     pub store: Arc<Store>,
     pub readiness: Readiness,
 }
 
-impl Running {
+impl RunningBroker {
     /// The next queue offsets of all topics.
     pub(crate) fn queue_ends(&self) -> BTreeMap<String, Vec<u64>> {
         let end = |topic: &str, queue| {
@@ -94,13 +94,13 @@ impl Running {
 }
 
 pub struct Machine {
-    site: Site,
+    site: SimEnvironment,
     pub name: String,
     pub host: Rc<Host>,
     role: ServerRole,
     file: Rc<ConfigFile>,
     process: RefCell<Option<Rc<Process>>>,
-    running: RefCell<Option<Running>>,
+    running: RefCell<Option<RunningBroker>>,
     /// SIGTERM for the process.
     terminate: RefCell<Signal>,
     /// The operator wants the server to run.
@@ -117,12 +117,18 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub fn new(site: &Site, role: ServerRole, name: &str, number: u8, conf: String) -> Rc<Self> {
+    pub fn new(
+        site: &SimEnvironment,
+        role: ServerRole,
+        name: &str,
+        number: u8,
+        conf: String,
+    ) -> Rc<Self> {
         let (history, machine) = (site.history.clone(), name.to_owned());
         let on_change = Box::new(move |text: &str| {
             if let Some(role) = Properties::parse(text.as_bytes(), "").get("brokerRole") {
                 let (machine, is_master) = (machine.clone(), role != "SLAVE");
-                history.note(What::RoleSaved { machine, is_master });
+                history.note(EventKind::RoleSaved { machine, is_master });
             }
         });
         on_change(&conf);
@@ -149,7 +155,7 @@ impl Machine {
     }
 
     /// `None` also while the broker's locks may be taken, because its disk stalls.
-    pub fn running(&self) -> Option<Running> {
+    pub fn running(&self) -> Option<RunningBroker> {
         let is_free = self.process.borrow().as_ref().is_some_and(|process| !process.may_block());
         self.running.borrow().clone().filter(|_| is_free)
     }
@@ -167,10 +173,10 @@ impl Machine {
     }
 
     /// The checker reads only the events of brokers, because no promise depends on the other servers.
-    fn note(&self, what: What) {
+    fn note(&self, what: EventKind) {
         match self.role {
             ServerRole::Broker => self.site.history.note(what),
-            _ => self.site.history.note(What::OfOtherServer(Box::new(what))),
+            _ => self.site.history.note(EventKind::OfOtherServer(Box::new(what))),
         }
     }
 
@@ -184,7 +190,7 @@ impl Machine {
         let process = Process::new(&self.host);
         self.process.replace(Some(process.clone()));
         self.terminate.take();
-        self.note(What::Started { machine: self.name.clone() });
+        self.note(EventKind::Started { machine: self.name.clone() });
         let (machine, own) = (self.clone(), process.clone());
         process.spawn_thread(async move { own.exit(machine.main(&own).await) });
         let machine = self.clone();
@@ -195,11 +201,12 @@ impl Machine {
         });
     }
 
-    async fn main(&self, process: &Rc<Process>) -> Exit {
-        let runtime = Simulated::runtime(process, &self.site.ports, &self.file, self.site.planted);
+    async fn main(&self, process: &Rc<Process>) -> ExitReason {
+        let runtime =
+            SimRuntimeState::runtime(process, &self.site.ports, &self.file, self.site.planted);
         let settings = load_settings(self.role, self.file.text.borrow().clone());
         let served = match (settings, self.role) {
-            (Err(why), _) => return Exit::CannotStart(why),
+            (Err(why), _) => return ExitReason::CannotStart(why),
             (Ok(settings), ServerRole::Broker) => {
                 self.run_broker(process, &runtime, settings).await
             }
@@ -213,9 +220,9 @@ impl Machine {
         };
         served.unwrap_or_else(|error| {
             if error.is::<RestartRequired>() {
-                return Exit::Stopped { is_clean: false, starts_again: true };
+                return ExitReason::Stopped { is_clean: false, starts_again: true };
             }
-            Exit::CannotStart(format!("{error:#}"))
+            ExitReason::CannotStart(format!("{error:#}"))
         })
     }
 
@@ -229,8 +236,8 @@ impl Machine {
         process: &Rc<Process>,
         runtime: &Runtime,
         settings: Settings,
-    ) -> anyhow::Result<Exit> {
-        let (Site { world, ports, planted, .. }, addr) = (&self.site, self.addr());
+    ) -> anyhow::Result<ExitReason> {
+        let (SimEnvironment { world, ports, planted, .. }, addr) = (&self.site, self.addr());
         let options = NodeOptions { settings, store_host: addr, address: addr.to_string() };
         let open_ports = async |serving: ServingContext<'_>| {
             let server = ports.serve(process, addr.port(), serving.broker.clone(), *planted);
@@ -240,14 +247,14 @@ impl Machine {
         };
         let (node, server) = BrokerNode::start(runtime, options, open_ports).await?;
         let (broker, store) = (node.broker().clone(), node.store().clone());
-        self.running.replace(Some(Running { broker, store, readiness: node.readiness() }));
+        self.running.replace(Some(RunningBroker { broker, store, readiness: node.readiness() }));
         let starts_again = tokio::select! {
             biased;
             () = self.until_terminated() => false,
             () = node.wants_restart() => true,
         };
-        self.note(What::Stops { machine: self.name.clone() });
-        Ok(Exit::Stopped { is_clean: node.stop(server.stop()).await.is_ok(), starts_again })
+        self.note(EventKind::Stops { machine: self.name.clone() });
+        Ok(ExitReason::Stopped { is_clean: node.stop(server.stop()).await.is_ok(), starts_again })
     }
 
     async fn run_controller(
@@ -255,13 +262,16 @@ impl Machine {
         process: &Rc<Process>,
         runtime: &Runtime,
         settings: Settings,
-    ) -> anyhow::Result<Exit> {
+    ) -> anyhow::Result<ExitReason> {
         let (ports, port) = (&self.site.ports, self.addr().port());
         let node = ControllerNode::start(runtime, settings, &PeerAuth::default()).await?;
         let _members = runtime::listen(ports, process, port, node.acceptor());
         let server = ports.serve(process, port, node.service().clone(), None);
         self.until_terminated().await;
-        Ok(Exit::Stopped { is_clean: node.stop(server.stop()).await.is_ok(), starts_again: false })
+        Ok(ExitReason::Stopped {
+            is_clean: node.stop(server.stop()).await.is_ok(),
+            starts_again: false,
+        })
     }
 
     async fn run_proxy(
@@ -269,14 +279,14 @@ impl Machine {
         process: &Rc<Process>,
         runtime: &Runtime,
         settings: Settings,
-    ) -> anyhow::Result<Exit> {
+    ) -> anyhow::Result<ExitReason> {
         let node = ProxyNode::start(runtime, &settings, None).await?;
         let port = Arc::new(GrpcPort(node.endpoint().clone()));
         let _server = self.site.ports.serve(process, self.addr().port(), port, None);
         while self.site.world.within(1000, self.until_terminated()).await.is_none() {
             node.endpoint().run_due();
         }
-        Ok(Exit::Stopped { is_clean: true, starts_again: false })
+        Ok(ExitReason::Stopped { is_clean: true, starts_again: false })
     }
 
     async fn run_name_server(
@@ -284,7 +294,7 @@ impl Machine {
         process: &Rc<Process>,
         runtime: &Runtime,
         settings: Settings,
-    ) -> anyhow::Result<Exit> {
+    ) -> anyhow::Result<ExitReason> {
         let outside =
             Arc::new(NameServerRuntime { runtime: runtime.clone(), client: runtime.client() });
         let (files, now) = (outside.clone(), runtime.now());
@@ -295,40 +305,43 @@ impl Machine {
         while self.site.world.within(1000, self.until_terminated()).await.is_none() {
             namesrv.run_due(runtime.now());
         }
-        Ok(Exit::Stopped { is_clean: true, starts_again: false })
+        Ok(ExitReason::Stopped { is_clean: true, starts_again: false })
     }
 
     /// Does what a service manager does after the end of the process.
-    fn has_exited(self: &Rc<Self>, exit: Exit) {
+    fn has_exited(self: &Rc<Self>, exit: ExitReason) {
         let has_bad_disk = self.has_bad_disk.get();
         match exit {
-            Exit::InCall => {
+            ExitReason::InCall => {
                 let (crash, off_ms) = self.countdown.get();
                 self.crash(crash);
                 self.start_after(off_ms);
             }
-            Exit::CannotStart(why) if !has_bad_disk && self.flipped.borrow().is_some() => {
-                self.end(CrashKind::Process, Down::Killed);
-                self.note(What::Note(format!("{} refuses to start: {why}", self.name)));
+            ExitReason::CannotStart(why) if !has_bad_disk && self.flipped.borrow().is_some() => {
+                self.end(CrashKind::Process, ShutdownKind::Killed);
+                self.note(EventKind::Note(format!("{} refuses to start: {why}", self.name)));
                 self.repair_flipped_bit();
                 self.start_after(1000);
             }
             // The first start of a store needs its object store.
-            Exit::CannotStart(why) if why.contains("the object store fails to") => {
-                self.end(CrashKind::Process, Down::Killed);
+            ExitReason::CannotStart(why) if why.contains("the object store fails to") => {
+                self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.start_after(1000);
             }
-            Exit::CannotStart(why) if !has_bad_disk => {
-                self.end(CrashKind::Process, Down::Killed);
+            ExitReason::CannotStart(why) if !has_bad_disk => {
+                self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.refusal.replace(Some(why.clone()));
-                self.site.history.note(What::CannotStart { machine: self.name.clone(), why });
+                self.site.history.note(EventKind::CannotStart { machine: self.name.clone(), why });
             }
-            Exit::CannotStart(_) | Exit::Error => {
-                self.end(CrashKind::Process, Down::Killed);
+            ExitReason::CannotStart(_) | ExitReason::Error => {
+                self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.start_after(1000);
             }
-            Exit::Stopped { is_clean, starts_again } => {
-                self.end(CrashKind::Process, if is_clean { Down::Stopped } else { Down::Killed });
+            ExitReason::Stopped { is_clean, starts_again } => {
+                self.end(
+                    CrashKind::Process,
+                    if is_clean { ShutdownKind::Stopped } else { ShutdownKind::Killed },
+                );
                 if starts_again || self.is_wanted.get() {
                     self.start();
                 }
@@ -362,10 +375,13 @@ impl Machine {
 
     /// Kills the process or cuts the power.
     pub fn crash(&self, crash: CrashKind) {
-        self.end(crash, if crash == CrashKind::Power { Down::PowerCut } else { Down::Killed });
+        self.end(
+            crash,
+            if crash == CrashKind::Power { ShutdownKind::PowerCut } else { ShutdownKind::Killed },
+        );
     }
 
-    fn end(&self, crash: CrashKind, how: Down) {
+    fn end(&self, crash: CrashKind, how: ShutdownKind) {
         if crash == CrashKind::Power {
             self.site.ports.network.power_off(self.host.ip);
         }
@@ -374,7 +390,7 @@ impl Machine {
         self.host.disk.reboot(crash);
         self.host.stall_ends.set(None);
         self.has_bad_disk.set(false);
-        self.note(What::WentDown { machine: self.name.clone(), how });
+        self.note(EventKind::WentDown { machine: self.name.clone(), how });
     }
 
     /// Kills the process and empties the disk.
@@ -384,13 +400,13 @@ impl Machine {
         let emptied = disk.remove_dir(root).and_then(|()| disk.file_system(root));
         let synced = emptied.and_then(|files| files.map_or(Ok(()), |files| files.sync()));
         synced.expect("nothing fails on a disk that has just started");
-        self.note(What::StoreLost { machine: self.name.clone() });
+        self.note(EventKind::StoreLost { machine: self.name.clone() });
     }
 
     /// The runtime and the settings of a tool that gets this broker's configuration file.
     fn tool(&self) -> (Runtime, Settings) {
         let runtime =
-            Simulated::runtime(&Process::new(&self.host), &self.site.ports, &self.file, None);
+            SimRuntimeState::runtime(&Process::new(&self.host), &self.site.ports, &self.file, None);
         (runtime, load_settings(self.role, self.file.text.borrow().clone()).expect("valid keys"))
     }
 
@@ -480,7 +496,7 @@ impl Machine {
         self.process.borrow().as_ref().inspect(|process| process.hang(thread, ms));
         let (machine, keeps_from_flushing) =
             (self.name.clone(), matches!(thread, "flush" | "raft-sync"));
-        self.note(What::Hangs { machine, work: thread, ms, keeps_from_flushing });
+        self.note(EventKind::Hangs { machine, work: thread, ms, keeps_from_flushing });
     }
 
     /// Stops all threads for some time, as SIGSTOP or a paused virtual machine does.
@@ -488,13 +504,13 @@ impl Machine {
         let until = self.site.world.now().plus(ms);
         self.process.borrow().as_ref().inspect(|process| process.freeze_until(until));
         let machine = self.name.clone();
-        self.note(What::Hangs { machine, work: "the process", ms, keeps_from_flushing: true });
+        self.note(EventKind::Hangs { machine, work: "the process", ms, keeps_from_flushing: true });
     }
 
     /// Sets the wall clock this many milliseconds ahead of the right time.
     pub fn set_clock_error(&self, ms: i64) {
         if self.host.clock_error_ms.replace(ms) != ms {
-            self.note(What::ClockSet { machine: self.name.clone(), error_ms: ms });
+            self.note(EventKind::ClockSet { machine: self.name.clone(), error_ms: ms });
         }
     }
 

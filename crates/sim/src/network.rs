@@ -17,7 +17,7 @@ use send_wrapper::SendWrapper;
 use skua_protocol::Millis;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::world::{OPERATOR_TASK_OWNER, Sleep, World};
+use crate::world::{OPERATOR_TASK_OWNER, SimExecutor, Sleep};
 
 /// The first and the longest pause before packets are repeated, and the time after which TCP gives
 /// up (Linux: `TCP_RTO_MIN`, `TCP_RTO_MAX`, `tcp_retries2`).
@@ -29,15 +29,15 @@ const CONNECT_RETRY_DELAY_MS: i64 = 1000;
 
 /// All clones are the same network.
 #[derive(Clone)]
-pub struct Network(Rc<Inner>);
+pub struct Network(Rc<NetworkState>);
 
-struct Inner {
-    world: World,
+struct NetworkState {
+    world: SimExecutor,
     /// Until when packets from one host to another are dropped.
     cuts: RefCell<BTreeMap<(IpAddr, IpAddr), Millis>>,
     /// The number of power cuts of each host, and whether the host is off.
     power: RefCell<BTreeMap<IpAddr, (u32, bool)>>,
-    pipes: RefCell<Vec<Weak<dyn Probe>>>,
+    pipes: RefCell<Vec<Weak<dyn KeepaliveProbe>>>,
     next_port: Cell<u16>,
     /// The answers of DNS.
     names: RefCell<BTreeMap<String, IpAddr>>,
@@ -59,8 +59,8 @@ pub struct Endpoint {
 }
 
 impl Network {
-    pub fn new(world: &World) -> Self {
-        Self(Rc::new(Inner {
+    pub fn new(world: &SimExecutor) -> Self {
+        Self(Rc::new(NetworkState {
             world: world.clone(),
             cuts: RefCell::default(),
             power: RefCell::default(),
@@ -142,7 +142,7 @@ impl Network {
     fn probe_all(&self) {
         self.0.pipes.borrow_mut().retain(|pipe| pipe.strong_count() > 0);
         let pipes: Vec<_> = self.0.pipes.borrow().iter().filter_map(Weak::upgrade).collect();
-        pipes.into_iter().for_each(Probe::probe);
+        pipes.into_iter().for_each(KeepaliveProbe::probe);
     }
 
     /// Makes a connection from `client` to a port of `server`. Returns their ends.
@@ -220,13 +220,13 @@ struct Pipe<T> {
     is_black_hole: Cell<bool>,
 }
 
-trait Probe {
+trait KeepaliveProbe {
     /// Lets an idle connection notice a fault, as TCP's keepalive does.
     fn probe(self: Rc<Self>);
     fn black_hole(&self, port: u16);
 }
 
-impl<T: 'static> Probe for Pipe<T> {
+impl<T: 'static> KeepaliveProbe for Pipe<T> {
     fn black_hole(&self, port: u16) {
         if self.port == port {
             self.is_black_hole.set(true);
@@ -241,7 +241,7 @@ impl<T: 'static> Probe for Pipe<T> {
 }
 
 impl<T: 'static> Pipe<T> {
-    fn world(&self) -> &World {
+    fn world(&self) -> &SimExecutor {
         &self.network.0.world
     }
 

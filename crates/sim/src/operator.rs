@@ -13,14 +13,14 @@ use skua_protocol::request::{ControllerElectMaster, HandOver, RaftControl};
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 use skua_store::{Disk, WorkerKind};
 
-use crate::client::admin::Admin;
+use crate::client::admin::AdminClient;
 use crate::client::{Client, TIMEOUT_MS, grpc, witness};
 use crate::cluster::Cluster;
-use crate::history::{Kind, MessageId, What};
+use crate::history::{EventKind, MessageId, MessageKind};
 use crate::machine::Machine;
-use crate::plan::{Brokers, ConsumeMode, Fault};
+use crate::plan::{BrokerTopology, ConsumeMode, Fault};
 use crate::servers::{RAFT_PORT, Servers};
-use crate::world::{OPERATOR_TASK_OWNER, START_TIME, World};
+use crate::world::{OPERATOR_TASK_OWNER, START_TIME, SimExecutor};
 
 /// Milliseconds between two looks of the operator at the brokers.
 const POLL_INTERVAL_MS: i64 = 3000;
@@ -28,7 +28,7 @@ const POLL_INTERVAL_MS: i64 = 3000;
 const DISK_STALL_MS_MAX: i64 = 8000;
 const COMMIT_LOG: &str = "/store/commitlog";
 
-pub(crate) struct Operator {
+pub(crate) struct FaultInjector {
     cluster: Rc<Cluster>,
     /// A fault is going on whose end the checker must see.
     pub is_in_long_fault: Cell<bool>,
@@ -40,7 +40,7 @@ pub(crate) struct Operator {
     old_master: Cell<Option<SocketAddr>>,
 }
 
-impl Operator {
+impl FaultInjector {
     pub(crate) fn new(cluster: &Rc<Cluster>) -> Rc<Self> {
         let (is_in_long_fault, is_busy, has_flipped_bit, old_master) = Default::default();
         Rc::new(Self {
@@ -52,11 +52,11 @@ impl Operator {
         })
     }
 
-    fn world(&self) -> &World {
+    fn world(&self) -> &SimExecutor {
         self.cluster.world()
     }
 
-    fn note(&self, what: What) {
+    fn note(&self, what: EventKind) {
         self.cluster.note(what);
     }
 
@@ -86,7 +86,11 @@ impl Operator {
                 if brokers.iter().all(|one| is_slave(one)) {
                     if !was_master(successor) {
                         let action = format!("{} has the longer log", successor.name);
-                        self.note(What::ByHand { action, lacks_since: None, is_promotion: true });
+                        self.note(EventKind::ByHand {
+                            action,
+                            lacks_since: None,
+                            is_promotion: true,
+                        });
                     }
                     self.make_master(successor);
                 }
@@ -163,14 +167,14 @@ impl Operator {
             }
             Fault::DiskFull => {
                 let ms = world.paced(world.between(100, 5000));
-                self.note(What::DiskFull { machine: machine.name.clone(), ms });
+                self.note(EventKind::DiskFull { machine: machine.name.clone(), ms });
                 machine.fail_disk(Some(DiskFaults { no_space: true, ..DiskFaults::default() }));
                 world.sleep(ms).await;
                 return machine.fail_disk(None);
             }
             Fault::SyncFails => {
                 let sync_fails_in = Some(world.below(5));
-                self.note(What::SyncFails { machine: machine.name.clone() });
+                self.note(EventKind::SyncFails { machine: machine.name.clone() });
                 machine.fail_disk(Some(DiskFaults { sync_fails_in, ..DiskFaults::default() }));
                 world.sleep(off_ms).await;
                 machine.fail_disk(None);
@@ -191,13 +195,17 @@ impl Operator {
             }
             Fault::CopyLost => {
                 let is_copy = match self.cluster.plan.brokers {
-                    Brokers::Single | Brokers::Proxied | Brokers::Controlled => false,
-                    Brokers::Pair | Brokers::AsyncPair | Brokers::ActingPair => {
+                    BrokerTopology::Single
+                    | BrokerTopology::Proxied
+                    | BrokerTopology::Controlled => false,
+                    BrokerTopology::Pair
+                    | BrokerTopology::AsyncPair
+                    | BrokerTopology::ActingPair => {
                         let masters = brokers.iter().filter(|one| !is_slave(one));
                         is_slave(&machine) && masters.count() == 1 && !self.is_busy.get()
                     }
                     // This member may have the only copy of some messages.
-                    Brokers::Group => self.cluster.has_one_log() && !self.is_busy.get(),
+                    BrokerTopology::Group => self.cluster.has_one_log() && !self.is_busy.get(),
                 };
                 if !is_copy {
                     return;
@@ -228,8 +236,11 @@ impl Operator {
                 let other = world.pick(&self.cluster.servers.all());
                 let (from, to) = world.pick(&[(&machine, &other), (&other, &machine)]);
                 let ms = world.paced(world.between(100, 15_000));
-                self.note(What::CutOff { machine: machine.name.clone(), ms });
-                self.note(What::Note(format!("only packets from {} to {}", from.name, to.name)));
+                self.note(EventKind::CutOff { machine: machine.name.clone(), ms });
+                self.note(EventKind::Note(format!(
+                    "only packets from {} to {}",
+                    from.name, to.name
+                )));
                 if from.host.ip != to.host.ip {
                     self.cluster.route.site.ports.network.cut(from.host.ip, to.host.ip, ms);
                 }
@@ -263,7 +274,7 @@ impl Operator {
                 } else {
                     None
                 };
-                let admin = Admin::new(&Client::new(&self.cluster.route));
+                let admin = AdminClient::new(&Client::new(&self.cluster.route));
                 return admin.reset_offsets(&group, &topic, back_ms).await;
             }
         }
@@ -294,8 +305,8 @@ impl Operator {
     async fn stall_disk(&self, machine: &Machine, below: &str, ms: i64, is_one: bool) {
         let (world, keeps_from_flushing) = (self.world(), Path::new(COMMIT_LOG).starts_with(below));
         let (name, ends) = (machine.name.clone(), world.now().plus(ms));
-        self.note(What::Hangs { machine: name, work: "the disk", ms, keeps_from_flushing });
-        self.note(What::Note(format!("only syncs below {below}")));
+        self.note(EventKind::Hangs { machine: name, work: "the disk", ms, keeps_from_flushing });
+        self.note(EventKind::Note(format!("only syncs below {below}")));
         let stall = || SyncStall { below: below.into(), saves_first: world.one_in(2) };
         if is_one {
             return machine.stall_disk(stall(), ms);
@@ -342,7 +353,7 @@ impl Operator {
                 .any(|table| file.contains(table));
         let can_heal = is_logged
             || !matches!(&*kind, "config" | "timerwheel" | "timerlog") && !is_delivery_time;
-        self.note(What::BitFlips { machine: machine.name.clone(), file, offset, can_heal });
+        self.note(EventKind::BitFlips { machine: machine.name.clone(), file, offset, can_heal });
         self.has_flipped_bit.set(true);
         match world.pick(&[None, None, Some(CrashKind::Process)]) {
             Some(crash) => {
@@ -390,7 +401,7 @@ impl Operator {
         slave.stop().await;
         let lacks_since = (new.store.flushed_offset() != old.store.appended()).then_some(0);
         let action = format!("{} is made master by hand", slave.name);
-        self.note(What::ByHand { action, lacks_since, is_promotion: true });
+        self.note(EventKind::ByHand { action, lacks_since, is_promotion: true });
         master.set_keys(&[("brokerRole", "SLAVE"), ("brokerId", "1")]);
         self.make_master(slave);
         self.world().pause(self.world().between(10, 5000)).await;
@@ -398,7 +409,7 @@ impl Operator {
     }
 
     fn make_master(&self, slave: &Rc<Machine>) {
-        let is_sync = self.cluster.plan.brokers == Brokers::Pair;
+        let is_sync = self.cluster.plan.brokers == BrokerTopology::Pair;
         let role = if is_sync { "SYNC_MASTER" } else { "ASYNC_MASTER" };
         slave.set_keys(&[("brokerRole", role), ("brokerId", "0")]);
         slave.restart();
@@ -421,7 +432,7 @@ impl Operator {
         };
         let lacks_since = (!self.cluster.replicas().iter().any(has_all)).then_some(copied_at);
         let action = format!("{} is restored from its copy", machine.name);
-        self.note(What::ByHand { action, lacks_since, is_promotion: false });
+        self.note(EventKind::ByHand { action, lacks_since, is_promotion: false });
         machine.host.disk.restore(&copy);
         machine.start();
         // The other brokers must stay until this one has their newer messages.
@@ -437,7 +448,7 @@ impl Operator {
         self.world().spawn(OPERATOR_TASK_OWNER, async move {
             let (world, servers) = (operator.world(), &operator.cluster.servers);
             let new = servers.add_member();
-            operator.note(What::LeadMoves {
+            operator.note(EventKind::LeadMoves {
                 to: format!("{} if {} leads", new.name, old.name),
                 is_handover: true,
             });
@@ -452,7 +463,7 @@ impl Operator {
                     Ok(answer) => answer.remark.unwrap_or_default().to_string(),
                     Err(why) => why.to_string(),
                 };
-                operator.note(What::Note(format!("raft {action} {}: {said}", member.name)));
+                operator.note(EventKind::Note(format!("raft {action} {}: {said}", member.name)));
                 said
             };
             // A command without an answer may have been done. Its repetition then says so.
@@ -482,8 +493,13 @@ impl Operator {
         let (world, Some(route)) = (self.world(), &self.cluster.to_proxy) else { return };
         let client = Client::new(route);
         let send = async || {
-            let probe =
-                grpc::send(&client, witness::PROBE_TOPIC, MessageId(1), Kind::Plain, TIMEOUT_MS);
+            let probe = grpc::send(
+                &client,
+                witness::PROBE_TOPIC,
+                MessageId(1),
+                MessageKind::Plain,
+                TIMEOUT_MS,
+            );
             let began = world.now();
             let _ = probe.await;
             world.now().since(began) > TIMEOUT_MS - 500
@@ -492,7 +508,9 @@ impl Operator {
             return;
         }
         for broker in self.cluster.broker_addrs() {
-            Admin::new(&Client::new(&route.to(broker))).create_topic(witness::PROBE_TOPIC, 1).await;
+            AdminClient::new(&Client::new(&route.to(broker)))
+                .create_topic(witness::PROBE_TOPIC, 1)
+                .await;
         }
         world.sleep(15_000).await;
         machine.crash(CrashKind::Power);
@@ -502,7 +520,7 @@ impl Operator {
             count += u32::from(send().await && is_counted);
             world.sleep(300).await;
         }
-        self.note(What::SlowSends { count });
+        self.note(EventKind::SlowSends { count });
         machine.start();
     }
 
@@ -520,7 +538,7 @@ impl Operator {
             network.cut(own, other, ms);
             network.cut(other, own, ms);
         }
-        self.note(What::CutOff { machine: machine.name.clone(), ms });
+        self.note(EventKind::CutOff { machine: machine.name.clone(), ms });
     }
 
     /// Separates all servers of a healthy cluster, and measures when service is back afterwards.
@@ -531,7 +549,7 @@ impl Operator {
             world.sleep(ms).await;
             let (ended, brokers) = (world.now(), cluster.broker_addrs());
             world.within(120_000, witness::until_served(&cluster.tools, &brokers)).await;
-            self.note(What::ServiceBack { ms: world.now().since(ended) });
+            self.note(EventKind::ServiceBack { ms: world.now().since(ended) });
         }
     }
 
@@ -566,9 +584,10 @@ impl Operator {
         if id == MASTER_ID || self.is_busy.replace(true) {
             return;
         }
-        let is_handover = self.cluster.plan.brokers != Brokers::Controlled || world.one_in(2);
+        let is_handover =
+            self.cluster.plan.brokers != BrokerTopology::Controlled || world.one_in(2);
         let (addr, request) = match self.cluster.plan.brokers {
-            Brokers::Group => {
+            BrokerTopology::Group => {
                 let asked = RaftControl {
                     action: "transfer".into(),
                     id: Some(member_id(&to)),
@@ -576,7 +595,7 @@ impl Operator {
                 };
                 (from.addr(), Command::request(&asked))
             }
-            Brokers::Controlled if !is_handover => {
+            BrokerTopology::Controlled if !is_handover => {
                 let asked = ControllerElectMaster {
                     cluster_name: "DefaultCluster".into(),
                     broker_name: "broker-a".into(),
@@ -597,7 +616,7 @@ impl Operator {
                 (from.addr(), Command::request(&asked))
             }
         };
-        self.note(What::LeadMoves { to: to.name.clone(), is_handover });
+        self.note(EventKind::LeadMoves { to: to.name.clone(), is_handover });
         self.old_master.set(Some(from.addr()));
         if crashes {
             let crash = world.pick(&[CrashKind::Process, CrashKind::Process, CrashKind::Power]);
@@ -611,7 +630,7 @@ impl Operator {
                 (Client::new(&cluster.route), cluster.world().pick(&[60_000, 60_000, 10]));
             let answer = tool.link.call_at(addr, request, ms).await;
             let said = answer.map(|answer| answer.remark.unwrap_or("done".into()).to_string());
-            cluster.note(What::Note(format!("the move ends: {said:?}")));
+            cluster.note(EventKind::Note(format!("the move ends: {said:?}")));
             operator.is_busy.set(false);
         });
     }

@@ -2,13 +2,13 @@
 
 use skua_seeds::Random;
 
-use crate::checker::{Copies, Promises};
-use crate::history::{Kind, Table};
-use crate::planted::Planted;
+use crate::checker::{AckedCopies, Guarantees};
+use crate::history::{MessageKind, MetadataTable};
+use crate::planted::InjectedBug;
 
 /// The value of `flushDiskType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flush {
+pub enum FlushMode {
     Async,
     Sync,
 }
@@ -86,7 +86,7 @@ impl Fault {
 
 /// The brokers of a simulated cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Brokers {
+pub enum BrokerTopology {
     Single,
     /// `SYNC_MASTER` and its slave.
     Pair,
@@ -102,7 +102,7 @@ pub enum Brokers {
     Proxied,
 }
 
-impl Brokers {
+impl BrokerTopology {
     pub const ALL: [Self; 7] = [
         Self::Single,
         Self::Pair,
@@ -126,7 +126,7 @@ pub enum ConsumeMode {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Group {
+pub struct GroupPlan {
     pub name: String,
     pub mode: ConsumeMode,
     pub members: u32,
@@ -138,24 +138,24 @@ pub struct Group {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Plan {
+pub struct SimulationPlan {
     pub seed: u64,
-    pub flush: Flush,
+    pub flush: FlushMode,
     /// Additional lines of `broker.conf`.
     pub conf: String,
-    pub brokers: Brokers,
+    pub brokers: BrokerTopology,
     /// Topics and their numbers of queues.
     pub topics: Vec<(String, i32)>,
     pub producers: u32,
     pub pause_ms: i64,
-    pub kinds: Vec<Kind>,
-    pub groups: Vec<Group>,
+    pub kinds: Vec<MessageKind>,
+    pub groups: Vec<GroupPlan>,
     /// True if there is a client that sends invalid requests.
     pub has_nasty_client: bool,
     /// True if there is a topic that is created, used and deleted again and again.
     pub has_short_lived_topic: bool,
     /// The tables that an administrator changes and watches.
-    pub tables: Vec<Table>,
+    pub tables: Vec<MetadataTable>,
     pub faults: Vec<Fault>,
     /// Milliseconds during which faults happen.
     pub faulty_ms: i64,
@@ -163,9 +163,9 @@ pub struct Plan {
     pub fault_every_ms: i64,
     /// Clients and operators act this many times as fast as real ones.
     pub pace: i64,
-    pub promises: Promises,
+    pub promises: Guarantees,
     /// A mistake that the broker has on purpose.
-    pub planted: Option<Planted>,
+    pub planted: Option<InjectedBug>,
 }
 
 /// The delay levels of all simulated brokers in milliseconds. They are shorter than the default
@@ -206,29 +206,29 @@ const FAULTS: [Fault; 13] = [
     Fault::ClockJumps,
 ];
 
-impl Plan {
+impl SimulationPlan {
     /// Makes the plan for a seed. Most plans have one or two kinds of faults, because many kinds at
     /// once hide each other.
     pub fn of(seed: u64) -> Self {
         let mut dice = Random(seed ^ 0x5EED);
-        let flush = *dice.pick(&[Flush::Async, Flush::Sync]);
+        let flush = *dice.pick(&[FlushMode::Async, FlushMode::Sync]);
         let topics = 1 + dice.below(2);
         let topics = (1..=topics).map(|topic| (format!("T{topic}"), 1 + dice.below(3) as i32));
         let topics: Vec<_> = topics.collect();
-        let mut kinds = vec![Kind::Plain; 1 + dice.below(4) as usize];
+        let mut kinds = vec![MessageKind::Plain; 1 + dice.below(4) as usize];
         if dice.one_in(2) {
-            kinds.push(Kind::Delayed(*dice.pick(&DELAY_LEVELS)));
+            kinds.push(MessageKind::Delayed(*dice.pick(&DELAY_LEVELS)));
         }
         if dice.one_in(3) {
-            kinds.push(Kind::Timer(1000 + dice.below(20_000) as i64));
+            kinds.push(MessageKind::Timer(1000 + dice.below(20_000) as i64));
         }
         if dice.one_in(3) {
-            kinds.push(Kind::Transaction);
+            kinds.push(MessageKind::Transaction);
         }
         let groups = (0..1 + dice.below(3)).map(|group| {
             use ConsumeMode::{OwnOffsets, Pop, Pull, Push};
             let mode = *dice.pick(&[Pop, Push, Push, Pop, Push, Pull, OwnOffsets]);
-            Group {
+            GroupPlan {
                 name: format!("G{group}"),
                 mode,
                 members: if mode == OwnOffsets { 1 } else { 1 + dice.below(2) as u32 },
@@ -252,7 +252,7 @@ impl Plan {
             seed,
             flush,
             conf: String::new(),
-            brokers: Brokers::Single,
+            brokers: BrokerTopology::Single,
             topics,
             producers: 1 + dice.below(2) as u32,
             pause_ms: *dice.pick(&[300, 1000, 3000]),
@@ -260,40 +260,43 @@ impl Plan {
             groups,
             has_nasty_client: dice.one_in(4),
             has_short_lived_topic: dice.one_in(4),
-            tables: [Table::Topics, Table::Groups, Table::Users][..*dice.pick(&[0, 0, 2, 3])]
+            tables: [MetadataTable::Topics, MetadataTable::Groups, MetadataTable::Users]
+                [..*dice.pick(&[0, 0, 2, 3])]
                 .to_vec(),
             faults,
             faulty_ms: 10_000 + dice.below(30_000) as i64,
             fault_every_ms: *dice.pick(&[2000, 10_000]),
             pace: 1,
-            promises: Promises::async_flush(),
+            promises: Guarantees::async_flush(),
             planted: None,
         }
         .with_flush(flush)
     }
 
     /// Like [`of`](Self::of), for these brokers and with their faults.
-    pub fn of_brokers(brokers: Brokers, seed: u64) -> Self {
+    pub fn of_brokers(brokers: BrokerTopology, seed: u64) -> Self {
         use Fault::*;
         let mut plan = Self { brokers, ..Self::of(seed) };
         let mut dice = Random(seed ^ 0xB0B);
         let mut own = vec![CutOff, OneWay, Partition, Freeze, LeadMoves, CrashInMove];
         match brokers {
-            Brokers::Single => own = vec![Freeze, CopyRestored],
-            Brokers::Proxied => {
+            BrokerTopology::Single => own = vec![Freeze, CopyRestored],
+            BrokerTopology::Proxied => {
                 own = vec![CutOff, OneWay, Freeze, MasterGoesDark, ProxyRestarts];
                 plan.use_grpc();
             }
-            Brokers::Pair | Brokers::AsyncPair => {
+            BrokerTopology::Pair | BrokerTopology::AsyncPair => {
                 own.extend([CopyLost, PromotedByHand, CopyRestored])
             }
-            Brokers::ActingPair => own.push(LongOutage),
+            BrokerTopology::ActingPair => own.push(LongOutage),
             // With `ASYNC_FLUSH` another member may lose the only other copy before it is flushed.
-            Brokers::Group if plan.flush == Flush::Sync => {
+            BrokerTopology::Group if plan.flush == FlushMode::Sync => {
                 own.extend([AllLosePower, MemberReplaced, LeadReturns, CopyLost])
             }
-            Brokers::Group => own.extend([AllLosePower, MemberReplaced, LeadReturns]),
-            Brokers::Controlled => own.extend([AllLosePower, ControllerRestarts, CopyRestored]),
+            BrokerTopology::Group => own.extend([AllLosePower, MemberReplaced, LeadReturns]),
+            BrokerTopology::Controlled => {
+                own.extend([AllLosePower, ControllerRestarts, CopyRestored])
+            }
         }
         own.push(BitFlips);
         plan.faults.extend((0..dice.below(3)).map(|_| *dice.pick(&own)));
@@ -315,8 +318,8 @@ impl Plan {
         self.groups.iter_mut().for_each(|group| group.mode = ConsumeMode::Pop);
         for kind in &mut self.kinds {
             *kind = match *kind {
-                Kind::Delayed(ms) | Kind::Timer(ms) => Kind::Timer(ms),
-                Kind::Plain | Kind::Transaction => Kind::Plain,
+                MessageKind::Delayed(ms) | MessageKind::Timer(ms) => MessageKind::Timer(ms),
+                MessageKind::Plain | MessageKind::Transaction => MessageKind::Plain,
             };
         }
     }
@@ -336,7 +339,7 @@ impl Plan {
         plan.has_short_lived_topic &= seed.is_multiple_of(3);
         plan.groups.iter_mut().for_each(|group| group.begins_ms /= 15);
         for kind in &mut plan.kinds {
-            if let Kind::Delayed(ms) | Kind::Timer(ms) = kind {
+            if let MessageKind::Delayed(ms) | MessageKind::Timer(ms) = kind {
                 *ms = 1000;
             }
         }
@@ -344,8 +347,8 @@ impl Plan {
     }
 
     /// One producer, one push consumer and no faults. Tests change what they need.
-    pub fn plain(seed: u64, flush: Flush) -> Self {
-        let group = Group {
+    pub fn plain(seed: u64, flush: FlushMode) -> Self {
+        let group = GroupPlan {
             name: "G0".to_owned(),
             mode: ConsumeMode::Push,
             members: 1,
@@ -357,11 +360,11 @@ impl Plan {
             seed,
             flush,
             conf: String::new(),
-            brokers: Brokers::Single,
+            brokers: BrokerTopology::Single,
             topics: vec![("T1".to_owned(), 1)],
             producers: 1,
             pause_ms: 300,
-            kinds: vec![Kind::Plain],
+            kinds: vec![MessageKind::Plain],
             groups: vec![group],
             has_nasty_client: false,
             has_short_lived_topic: false,
@@ -370,44 +373,50 @@ impl Plan {
             faulty_ms: 30_000,
             fault_every_ms: 5000,
             pace: 1,
-            promises: Promises::async_flush(),
+            promises: Guarantees::async_flush(),
             planted: None,
         }
         .with_flush(flush)
     }
 
-    pub(crate) fn with_flush(mut self, flush: Flush) -> Self {
+    pub(crate) fn with_flush(mut self, flush: FlushMode) -> Self {
         self.flush = flush;
         self.promises = match flush {
-            Flush::Async => Promises::async_flush(),
-            Flush::Sync => Promises::sync_flush(),
+            FlushMode::Async => Guarantees::async_flush(),
+            FlushMode::Sync => Guarantees::sync_flush(),
         };
         self
     }
 
     /// The promises for this plan. Pops do not get messages in order.
-    pub(crate) fn promises(&self) -> Promises {
+    pub(crate) fn promises(&self) -> Guarantees {
         let ordered = self.groups.iter().filter(|group| group.mode != ConsumeMode::Pop);
         let ordered_groups = ordered.map(|group| group.name.clone()).collect();
         let copies = match self.brokers {
             // The master may be the only member of its sync-state set.
-            Brokers::Single | Brokers::Proxied | Brokers::Controlled => Copies::One,
-            Brokers::Pair => Copies::Pair { is_sync: true },
-            Brokers::AsyncPair | Brokers::ActingPair => Copies::Pair { is_sync: false },
-            Brokers::Group => Copies::Majority,
+            BrokerTopology::Single | BrokerTopology::Proxied | BrokerTopology::Controlled => {
+                AckedCopies::One
+            }
+            BrokerTopology::Pair => AckedCopies::Pair { is_sync: true },
+            BrokerTopology::AsyncPair | BrokerTopology::ActingPair => {
+                AckedCopies::Pair { is_sync: false }
+            }
+            BrokerTopology::Group => AckedCopies::Majority,
         };
-        Promises { ordered_groups, copies, ..self.promises.clone() }
+        Guarantees { ordered_groups, copies, ..self.promises.clone() }
     }
 
     /// The lines of the configuration file that all brokers have.
     pub(crate) fn broker_conf(&self) -> String {
         let flush = match self.flush {
-            Flush::Sync if self.planted == Some(Planted::AnswersBeforeFlush) => "ASYNC_FLUSH",
-            Flush::Async => "ASYNC_FLUSH",
-            Flush::Sync => "SYNC_FLUSH",
+            FlushMode::Sync if self.planted == Some(InjectedBug::AnswersBeforeFlush) => {
+                "ASYNC_FLUSH"
+            }
+            FlushMode::Async => "ASYNC_FLUSH",
+            FlushMode::Sync => "SYNC_FLUSH",
         };
-        let acts = self.brokers == Brokers::ActingPair;
-        let users = if self.tables.contains(&Table::Users) { AUTH_CONF } else { "" };
+        let acts = self.brokers == BrokerTopology::ActingPair;
+        let users = if self.tables.contains(&MetadataTable::Users) { AUTH_CONF } else { "" };
         // The modelled clients ask for routes every 3 s.
         let refresh_ms = 3500 / self.pace;
         format!(

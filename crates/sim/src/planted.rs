@@ -18,7 +18,7 @@ use skua_store::{Disk, WriteMethod};
 
 /// One mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Planted {
+pub enum InjectedBug {
     /// The commit log counts as flushed without a sync.
     LogNotSynced,
     /// Consume queues count as flushed without a sync.
@@ -53,7 +53,7 @@ pub enum Planted {
     DrainOverlooks(&'static str),
 }
 
-impl Planted {
+impl InjectedBug {
     /// The mistakes that histories of a single broker can show.
     pub const SINGLE_BROKER_BUGS: [Self; 11] = [
         Self::LogNotSynced,
@@ -119,12 +119,12 @@ fn add_one(command: &mut Command, field: &str) {
 
 /// The disk of a store with a planted mistake.
 #[derive(Debug)]
-pub(crate) struct PlantedDisk {
+pub(crate) struct BuggyDisk {
     pub disk: SimDisk,
-    pub planted: Option<Planted>,
+    pub planted: Option<InjectedBug>,
 }
 
-impl PlantedDisk {
+impl BuggyDisk {
     fn wrap(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         match self.planted.filter(|planted| planted.skips_sync_of(file.path())) {
             Some(_) => Arc::new(UnsyncedFile(file)),
@@ -133,7 +133,7 @@ impl PlantedDisk {
     }
 }
 
-impl Disk for PlantedDisk {
+impl Disk for BuggyDisk {
     fn open(&self, path: &Path) -> DiskResult<Arc<dyn DiskFile>> {
         Ok(self.wrap(self.disk.open(path)?))
     }
@@ -151,7 +151,7 @@ impl Disk for PlantedDisk {
     }
 
     fn resolve(&self, path: &Path) -> Option<PathBuf> {
-        let overrules = self.planted == Some(Planted::FilesOverruleLog);
+        let overrules = self.planted == Some(InjectedBug::FilesOverruleLog);
         if overrules && path.ends_with(skua_store::USE_FILES_MARKER) {
             return Some(path.to_owned());
         }

@@ -13,9 +13,9 @@ use skua_protocol::blocking::as_deadline_thread;
 use skua_store::disk::SimDisk;
 
 use crate::network::Endpoint;
-use crate::threads::{self, Blocked, Polled, Task};
+use crate::threads::{self, BlockedPoll, PollOutcome, Task};
 use crate::world::channel::Signal;
-use crate::world::{Owner, World};
+use crate::world::{SimExecutor, TaskOwner};
 
 thread_local! {
     /// The host whose task runs, or has run last. It is the source of a log line.
@@ -24,7 +24,7 @@ thread_local! {
 
 /// What stays of a machine when its process ends.
 pub struct Host {
-    pub world: World,
+    pub world: SimExecutor,
     pub ip: IpAddr,
     pub disk: SimDisk,
     /// Milliseconds by which the wall clock is ahead.
@@ -42,7 +42,7 @@ impl Host {
 
 /// Why a process has ended by itself.
 #[derive(Clone, Debug)]
-pub(crate) enum Exit {
+pub(crate) enum ExitReason {
     /// The disk has crashed the machine in the middle of a call.
     InCall,
     Error,
@@ -55,8 +55,8 @@ pub(crate) enum Exit {
 
 pub struct Process {
     pub host: Rc<Host>,
-    pub owner: Owner,
-    exit: RefCell<Option<Exit>>,
+    pub owner: TaskOwner,
+    exit: RefCell<Option<ExitReason>>,
     exited: Signal,
     is_killed: Cell<bool>,
     /// Until this time no task runs, as after SIGSTOP.
@@ -66,7 +66,7 @@ pub struct Process {
     /// Until when the threads with these names do not get the processor.
     hangs: RefCell<Vec<(&'static str, Millis)>>,
     /// The tasks that wait inside a call, each by a number of its own.
-    blocked: RefCell<BTreeMap<Owner, Blocked>>,
+    blocked: RefCell<BTreeMap<TaskOwner, BlockedPoll>>,
 }
 
 impl Process {
@@ -84,26 +84,26 @@ impl Process {
         })
     }
 
-    pub fn world(&self) -> &World {
+    pub fn world(&self) -> &SimExecutor {
         &self.host.world
     }
 
     pub(crate) fn is_alive(&self) -> bool {
         if !self.is_killed.get() && self.host.disk.is_down() {
-            self.exit(Exit::InCall);
+            self.exit(ExitReason::InCall);
         }
         !self.is_killed.get() && self.exit.borrow().is_none()
     }
 
     /// Ends the process. Its machine cleans up a moment later.
-    pub(crate) fn exit(&self, exit: Exit) {
-        let exit = if self.host.disk.is_down() { Exit::InCall } else { exit };
+    pub(crate) fn exit(&self, exit: ExitReason) {
+        let exit = if self.host.disk.is_down() { ExitReason::InCall } else { exit };
         self.exit.borrow_mut().get_or_insert(exit);
         self.exited.give();
     }
 
     /// Returns when the process has ended; `None` if it was killed.
-    pub(crate) async fn exited(&self) -> Option<Exit> {
+    pub(crate) async fn exited(&self) -> Option<ExitReason> {
         self.exited.wait().await;
         self.exit.borrow().clone().filter(|_| !self.is_killed.get())
     }
@@ -133,8 +133,8 @@ impl Process {
             assert!(round < 1000, "{count} threads wait for each other's locks");
             for call in std::mem::take(&mut blocked) {
                 match call.resume() {
-                    Polled::Blocked(call) => blocked.push(call),
-                    Polled::Returned(task, _) => returned.push(task),
+                    PollOutcome::Blocked(call) => blocked.push(call),
+                    PollOutcome::Returned(task, _) => returned.push(task),
                 }
             }
         }
@@ -157,7 +157,7 @@ impl Process {
     pub(crate) fn spawn_thread(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
         let process = self.clone();
         // `Err` has the key of a task that is blocked.
-        let mut state: Option<Result<Task, Owner>> = Some(Ok(Box::pin(task)));
+        let mut state: Option<Result<Task, TaskOwner>> = Some(Ok(Box::pin(task)));
         let mut pause = None;
         let run = poll_fn(move |context| {
             let Host { world, disk, stall_ends, .. } = &*process.host;
@@ -177,24 +177,24 @@ impl Process {
                 }
                 Ok(mut task) => {
                     let polled = task.as_mut().poll(context);
-                    Polled::Returned(task, polled)
+                    PollOutcome::Returned(task, polled)
                 }
                 Err(key) => {
                     let call = process.blocked.borrow_mut().remove(&key).expect("it is blocked");
                     let polled = call.resume();
                     // The task may have been woken while it was blocked.
-                    if matches!(polled, Polled::Returned(..)) {
+                    if matches!(polled, PollOutcome::Returned(..)) {
                         context.waker().wake_by_ref();
                     }
                     polled
                 }
             };
             match polled {
-                Polled::Returned(task, polled) => {
+                PollOutcome::Returned(task, polled) => {
                     state = Some(Ok(task));
                     if process.is_alive() { polled } else { Poll::Pending }
                 }
-                Polled::Blocked(call) => {
+                PollOutcome::Blocked(call) => {
                     let key = world.new_owner();
                     process.blocked.borrow_mut().insert(key, call);
                     state = Some(Err(key));

@@ -2,15 +2,15 @@
 
 use std::rc::Rc;
 
-use crate::checker::{Checker, Violation};
+use crate::checker::{HistoryChecker, Violation};
 use crate::cluster::Cluster;
-use crate::history::{History, What};
-use crate::machine::{Machine, Site};
+use crate::history::{EventKind, History};
+use crate::machine::{Machine, SimEnvironment};
 use crate::network::Network;
-use crate::operator::Operator;
-use crate::plan::Plan;
-use crate::wire::Ports;
-use crate::world::{OPERATOR_TASK_OWNER, START_TIME, World};
+use crate::operator::FaultInjector;
+use crate::plan::SimulationPlan;
+use crate::wire::ListenerRegistry;
+use crate::world::{OPERATOR_TASK_OWNER, START_TIME, SimExecutor};
 
 /// Milliseconds after the last fault within which all messages must reach all groups.
 const DELIVERY_TIMEOUT_MS: i64 = 240_000;
@@ -22,7 +22,7 @@ const TRAFFIC_AFTER_FAULTS_MS: i64 = 5000;
 const POLL_INTERVAL_MS: i64 = 2000;
 
 /// The result of a run.
-pub struct Outcome {
+pub struct RunOutcome {
     pub history: History,
     pub violations: Vec<Violation>,
     /// The number of times that a task has run.
@@ -30,23 +30,27 @@ pub struct Outcome {
 }
 
 /// Runs a plan from start to end.
-pub fn run(plan: &Plan) -> Outcome {
+pub fn run(plan: &SimulationPlan) -> RunOutcome {
     run_with(plan, |_| {}, |_| {})
 }
 
 /// Also calls `begin` before the first fault, and `end` after a history without broken promises.
 pub(crate) fn run_with(
-    plan: &Plan,
+    plan: &SimulationPlan,
     begin: impl FnOnce(&Rc<Cluster>),
     end: impl FnOnce(&Rc<Cluster>),
-) -> Outcome {
-    let world = World::new(plan.seed, plan.pace);
+) -> RunOutcome {
+    let world = SimExecutor::new(plan.seed, plan.pace);
     let history = History::new(&world);
-    let ports = Ports::new(Network::new(&world));
-    let site =
-        Site { world: world.clone(), history: history.clone(), ports, planted: plan.planted };
+    let ports = ListenerRegistry::new(Network::new(&world));
+    let site = SimEnvironment {
+        world: world.clone(),
+        history: history.clone(),
+        ports,
+        planted: plan.planted,
+    };
     let cluster = Cluster::new(&site, plan);
-    let operator = Operator::new(&cluster);
+    let operator = FaultInjector::new(&cluster);
     world.spawn(OPERATOR_TASK_OWNER, cluster.clone().begin());
     world.spawn(OPERATOR_TASK_OWNER, operator.clone().look_after_brokers());
     world.run_until(START_TIME.plus(20_000), || cluster.is_ready.get());
@@ -63,8 +67,8 @@ pub(crate) fn run_with(
     let faults_end = world.now();
     world.kill(faults);
     cluster.heal();
-    history.note(What::FaultsEnd);
-    let mut checker = Checker::default();
+    history.note(EventKind::FaultsEnd);
+    let mut checker = HistoryChecker::default();
     // Connections that a fault has silenced need some time to end.
     while !checker.has_served_since_faults() && world.now() < faults_end.plus(RECOVERY_TIMEOUT_MS) {
         world.run_until(world.now().plus(world.paced(TRAFFIC_AFTER_FAULTS_MS)), || false);
@@ -88,10 +92,10 @@ pub(crate) fn run_with(
         }
     };
     if !is_done && let Some(topic) = cluster.topic_without_route() {
-        history.note(What::NoRoute { topic });
+        history.note(EventKind::NoRoute { topic });
     }
     if !is_done && operator.is_busy.get() {
-        history.note(What::CommandHangs);
+        history.note(EventKind::CommandHangs);
     }
     let replicas = cluster.replicas();
     for copy in replicas.iter().skip(1) {
@@ -101,9 +105,9 @@ pub(crate) fn run_with(
                 machine.running().map(|running| (running.store.appended(), running.queue_ends()))
             };
             let (first, own) = (state(&replicas[0]), state(copy));
-            history.note(What::Note(format!("ends of log and queues: {first:?} and {own:?}")));
+            history.note(EventKind::Note(format!("ends of log and queues: {first:?} and {own:?}")));
         }
-        history.note(What::Follows { slave: copy.name.clone(), is_whole });
+        history.note(EventKind::Follows { slave: copy.name.clone(), is_whole });
     }
     checker.read(&history.events());
     let violations = checker.finish(&promises);
@@ -113,5 +117,5 @@ pub(crate) fn run_with(
     }
     cluster.servers.end();
     world.end();
-    Outcome { history, violations, steps }
+    RunOutcome { history, violations, steps }
 }

@@ -26,11 +26,11 @@ use skua_tiered::{Bucket, ObjectSizes};
 
 use crate::bucket::SimBucket;
 use crate::network::{ByteStream, Endpoint, Socket};
-use crate::planted::{Planted, PlantedDisk};
-use crate::process::{Exit, Process};
-use crate::wire::{Connection, NoAnswer, Pool, Ports, StreamPort};
-use crate::world::channel::{Receiver, Woken, channel};
-use crate::world::{START_TIME, World};
+use crate::planted::{BuggyDisk, InjectedBug};
+use crate::process::{ExitReason, Process};
+use crate::wire::{Connection, ConnectionPool, ListenerRegistry, SimCallError, StreamPort};
+use crate::world::channel::{Receiver, WakerSignal, channel};
+use crate::world::{START_TIME, SimExecutor};
 
 /// A server's configuration file.
 pub(crate) struct ConfigFile {
@@ -40,11 +40,11 @@ pub(crate) struct ConfigFile {
 }
 
 /// The state of one process's runtime.
-pub(crate) struct Simulated {
+pub(crate) struct SimRuntimeState {
     process: Rc<Process>,
-    ports: Ports,
+    ports: ListenerRegistry,
     file: Rc<ConfigFile>,
-    planted: Option<Planted>,
+    planted: Option<InjectedBug>,
     started: Millis,
     /// A thread waits in [`Executor::block_on`]. Time stands still meanwhile.
     is_blocked: Cell<bool>,
@@ -54,24 +54,24 @@ pub(crate) struct Simulated {
 
 /// The product's traits need `Send`, but the simulation has only one thread.
 #[derive(Clone)]
-struct Shared(SendWrapper<Rc<Simulated>>);
+struct SimRuntime(SendWrapper<Rc<SimRuntimeState>>);
 
-impl std::ops::Deref for Shared {
-    type Target = Simulated;
+impl std::ops::Deref for SimRuntime {
+    type Target = SimRuntimeState;
 
-    fn deref(&self) -> &Simulated {
+    fn deref(&self) -> &SimRuntimeState {
         &self.0
     }
 }
 
-impl Simulated {
+impl SimRuntimeState {
     pub(crate) fn runtime(
         process: &Rc<Process>,
-        ports: &Ports,
+        ports: &ListenerRegistry,
         file: &Rc<ConfigFile>,
-        planted: Option<Planted>,
+        planted: Option<InjectedBug>,
     ) -> Runtime {
-        let shared = Arc::new(Shared(SendWrapper::new(Rc::new(Self {
+        let shared = Arc::new(SimRuntime(SendWrapper::new(Rc::new(Self {
             process: process.clone(),
             ports: ports.clone(),
             file: file.clone(),
@@ -80,17 +80,17 @@ impl Simulated {
             is_blocked: Cell::new(false),
             thread_ahead_ms: Cell::new(0),
         }))));
-        let disk = Arc::new(PlantedDisk { disk: process.host.disk.clone(), planted });
+        let disk = Arc::new(BuggyDisk { disk: process.host.disk.clone(), planted });
         Runtime::new(shared.clone(), shared.clone(), shared, disk)
     }
 
-    fn world(&self) -> &World {
+    fn world(&self) -> &SimExecutor {
         self.process.world()
     }
 
     /// For the connections that this process opens.
     fn endpoint(&self, keeps_alive: bool) -> Endpoint {
-        use Planted::{SilentBrokersStayInUse, SilentConnectionsStay};
+        use InjectedBug::{SilentBrokersStayInUse, SilentConnectionsStay};
         let has_limit =
             !matches!(self.planted, Some(SilentConnectionsStay | SilentBrokersStayInUse));
         let limited = self.process.endpoint(has_limit.then(|| millis(DEAD_PEER_TIMEOUT)));
@@ -107,7 +107,7 @@ impl Simulated {
 
     async fn run_thread(&self, name: &'static str, mut step: WorkerStep) {
         let world = self.world();
-        let (signal, waker) = Woken::new();
+        let (signal, waker) = WakerSignal::new();
         let planted = self.planted.filter(|_| name == ScheduledTaskKind::Deliveries.thread_name());
         let has_deadlines = ["raft", WorkerKind::Timer.name()].contains(&name)
             || ScheduledTaskKind::ALL
@@ -115,12 +115,12 @@ impl Simulated {
                 .any(|work| work.thread_name() == name && work.has_deadlines());
         loop {
             self.wait_for_turn(name).await;
-            if planted == Some(Planted::TimedWorkStops)
+            if planted == Some(InjectedBug::TimedWorkStops)
                 && world.now() > self.started.plus(world.paced(5000))
             {
                 return;
             }
-            self.thread_ahead_ms.set(if planted == Some(Planted::DeliversTooEarly) {
+            self.thread_ahead_ms.set(if planted == Some(InjectedBug::DeliversTooEarly) {
                 1500
             } else {
                 0
@@ -145,7 +145,7 @@ fn local<'a, T>(future: impl Future<Output = T> + 'a) -> ScopedFuture<'a, T> {
     Box::pin(SendWrapper::new(future))
 }
 
-impl Executor for Shared {
+impl Executor for SimRuntime {
     fn now(&self) -> Millis {
         self.process.host.now().plus(self.thread_ahead_ms.get())
     }
@@ -191,7 +191,7 @@ impl Executor for Shared {
     }
 }
 
-impl Network for Shared {
+impl Network for SimRuntime {
     fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> ScopedFuture<'a, DialedConnection> {
         local(async move {
             let (to, from) =
@@ -225,9 +225,10 @@ impl Network for Shared {
 
     /// Requests of the other server are dropped, because no simulated client of a proxy answers any.
     fn caller(&self, options: RpcOptions) -> Arc<dyn RpcTransport> {
-        let pool = Pool::new(&self.ports, &self.process, self.endpoint(false), drop);
-        let calls = Calls { shared: self.clone(), pool, options, registered: RefCell::default() };
-        Arc::new(SimCaller(SendWrapper::new(calls)))
+        let pool = ConnectionPool::new(&self.ports, &self.process, self.endpoint(false), drop);
+        let calls =
+            RpcState { shared: self.clone(), pool, options, registered: RefCell::default() };
+        Arc::new(SimRpcTransport(SendWrapper::new(calls)))
     }
 
     fn bucket(&self, url: &str) -> anyhow::Result<Arc<dyn Bucket>> {
@@ -238,7 +239,7 @@ impl Network for Shared {
 
 /// A port for a server that takes connections by a function.
 pub(crate) fn listen(
-    ports: &Ports,
+    ports: &ListenerRegistry,
     process: &Rc<Process>,
     port: u16,
     accept: impl Fn(AcceptedConnection) + 'static,
@@ -261,46 +262,46 @@ impl Listener for PeerPort {
     }
 }
 
-struct SimCaller(SendWrapper<Calls>);
+struct SimRpcTransport(SendWrapper<RpcState>);
 
-struct Calls {
-    shared: Shared,
-    pool: Pool,
+struct RpcState {
+    shared: SimRuntime,
+    pool: ConnectionPool,
     options: RpcOptions,
-    /// The name servers that have got a registration, for [`Planted::RegistersOnce`].
+    /// The name servers that have got a registration, for [`InjectedBug::RegistersOnce`].
     registered: RefCell<BTreeSet<SocketAddr>>,
 }
 
-impl Calls {
-    async fn connection(&self, to: SocketAddr, ms: i64) -> Result<Rc<Connection>, NoAnswer> {
+impl RpcState {
+    async fn connection(&self, to: SocketAddr, ms: i64) -> Result<Rc<Connection>, SimCallError> {
         let connect_ms = self.options.connect_timeout_ms.map_or(ms, |limit| ms.min(limit as i64));
         let connection = self.pool.connection(to, connect_ms).await?;
         if let Some(check) = self.options.check.as_ref().filter(|_| !connection.is_checked.get()) {
             let answer = self.pool.call_on(&connection, check.request(to), ms).await;
             if !answer.is_ok_and(|answer| check.judge(&answer).is_ok()) {
                 self.pool.retire(&connection);
-                return Err(NoAnswer::Refused);
+                return Err(SimCallError::Refused);
             }
             connection.is_checked.set(true);
         }
         Ok(connection)
     }
 
-    async fn call(&self, addr: &str, request: Command, ms: i64) -> Result<Command, NoAnswer> {
+    async fn call(&self, addr: &str, request: Command, ms: i64) -> Result<Command, SimCallError> {
         let (to, world) = (
-            self.shared.ports.network.lookup(addr).map_err(|_| NoAnswer::Refused)?,
+            self.shared.ports.network.lookup(addr).map_err(|_| SimCallError::Refused)?,
             self.shared.world(),
         );
         if self.shared.is_blocked.get() {
-            return self.pool.call_at_once(to, request).ok_or(NoAnswer::Unreachable);
+            return self.pool.call_at_once(to, request).ok_or(SimCallError::Unreachable);
         }
-        if self.shared.planted == Some(Planted::RegistersOnce)
+        if self.shared.planted == Some(InjectedBug::RegistersOnce)
             && request.code == RequestCode::RegisterBroker as i32
             && !self.registered.borrow_mut().insert(to)
         {
             return Ok(Command::success());
         }
-        if self.shared.planted == Some(Planted::SilentBrokersStayInUse)
+        if self.shared.planted == Some(InjectedBug::SilentBrokersStayInUse)
             && request.code == RequestCode::CheckClientConfig as i32
         {
             return Ok(Command::success());
@@ -311,19 +312,19 @@ impl Calls {
     }
 }
 
-fn call_error(addr: &str, timeout_ms: u64, why: NoAnswer) -> CallError {
+fn call_error(addr: &str, timeout_ms: u64, why: SimCallError) -> CallError {
     let addr = addr.to_owned();
     match why {
-        NoAnswer::Refused => {
+        SimCallError::Refused => {
             CallError::Connect { addr, source: io::ErrorKind::ConnectionRefused.into() }
         }
-        NoAnswer::Unreachable => CallError::ConnectTimeout { addr, timeout_ms },
-        NoAnswer::Broken => CallError::Closed { addr, cause: "reset".into() },
-        NoAnswer::Timeout => CallError::Timeout { addr, timeout_ms },
+        SimCallError::Unreachable => CallError::ConnectTimeout { addr, timeout_ms },
+        SimCallError::Broken => CallError::Closed { addr, cause: "reset".into() },
+        SimCallError::Timeout => CallError::Timeout { addr, timeout_ms },
     }
 }
 
-impl RpcTransport for SimCaller {
+impl RpcTransport for SimRpcTransport {
     fn call<'a>(
         &'a self,
         addr: &'a str,
@@ -332,7 +333,7 @@ impl RpcTransport for SimCaller {
     ) -> ScopedFuture<'a, Result<Command, CallError>> {
         local(async move {
             let hides_attempts = self.0.shared.planted
-                == Some(Planted::RefusalUndoesEarlierAttempt)
+                == Some(InjectedBug::RefusalUndoesEarlierAttempt)
                 && request.code == RequestCode::TakeOver as i32;
             if hides_attempts {
                 for _ in 0..200 {
@@ -359,14 +360,14 @@ impl RpcTransport for SimCaller {
                 .ports
                 .network
                 .lookup(addr)
-                .map_err(|_| call_error(addr, 0, NoAnswer::Refused))?;
+                .map_err(|_| call_error(addr, 0, SimCallError::Refused))?;
             let connection = self.0.connection(to, 3000).await;
             connection.map(|open| open.tell(request)).map_err(|why| call_error(addr, 3000, why))
         })
     }
 }
 
-impl OperatingSystem for Shared {
+impl OperatingSystem for SimRuntime {
     fn machine(&self) -> skua_broker::MachineInfo {
         skua_broker::MachineInfo { physical_memory: 8 << 30, local_hour: |_| 12 }
     }
@@ -402,7 +403,7 @@ impl OperatingSystem for Shared {
     }
 
     fn exit(&self) {
-        self.process.exit(Exit::Error);
+        self.process.exit(ExitReason::Error);
     }
 
     /// Small files and windows, because the simulated disk keeps them in memory.

@@ -34,17 +34,17 @@ use skua_protocol::{Command, Millis};
 
 use crate::bucket::ObjectStores;
 use crate::history::History;
-use crate::machine::{Machine, Site, ip, port_of};
+use crate::machine::{Machine, SimEnvironment, ip, port_of};
 use crate::network::Network;
 use crate::process::Process;
-use crate::wire::{NoAnswer, Pool, Ports};
-use crate::world::World;
-pub use clients::{Producer, Transactor};
-pub use controllers::Controlled;
+use crate::wire::{ConnectionPool, ListenerRegistry, SimCallError};
+use crate::world::SimExecutor;
+pub use clients::{Producer, TransactionProducer};
+pub use controllers::ControllerCluster;
 pub use proxy::Proxy;
 pub use raft::RaftGroup;
-pub use requests::{Popped, body_of, message, pull, request};
-pub use server::{Files, Server};
+pub use requests::{PoppedMessage, body_of, message, pull, request};
+pub use server::{FileContents, Server};
 
 /// The number of seeds of each scenario.
 const SEED_COUNT: u64 = 3;
@@ -85,10 +85,10 @@ pub fn scenario(steps: impl Fn(&Scenario) + Sync) {
 
 /// All clones are the same scenario.
 #[derive(Clone)]
-pub struct Scenario(Rc<Inner>);
+pub struct Scenario(Rc<ScenarioState>);
 
-struct Inner {
-    site: Site,
+struct ScenarioState {
+    site: SimEnvironment,
     machines: RefCell<Vec<(ServerRole, Rc<Machine>)>>,
     /// The process that sends all requests.
     client: Rc<Process>,
@@ -96,14 +96,14 @@ struct Inner {
 
 impl Scenario {
     fn new(seed: u64) -> Self {
-        let world = World::new(seed, 1);
-        let (history, ports) = (History::new(&world), Ports::new(Network::new(&world)));
-        let site = Site { world, history, ports, planted: None };
+        let world = SimExecutor::new(seed, 1);
+        let (history, ports) = (History::new(&world), ListenerRegistry::new(Network::new(&world)));
+        let site = SimEnvironment { world, history, ports, planted: None };
         let client = Process::new(&site.host(CLIENT_HOST_ID));
-        Self(Rc::new(Inner { site, machines: RefCell::default(), client }))
+        Self(Rc::new(ScenarioState { site, machines: RefCell::default(), client }))
     }
 
-    pub fn world(&self) -> &World {
+    pub fn world(&self) -> &SimExecutor {
         &self.0.site.world
     }
 
@@ -156,9 +156,9 @@ impl Scenario {
         self.world().finish(100 * WAIT_TIMEOUT_MS, future).expect("each request has a time limit")
     }
 
-    fn pool(&self, notices: impl Fn(Command) + 'static) -> Pool {
-        let Inner { site, client, .. } = &*self.0;
-        Pool::new(&site.ports, client, client.endpoint(None), notices)
+    fn pool(&self, notices: impl Fn(Command) + 'static) -> ConnectionPool {
+        let ScenarioState { site, client, .. } = &*self.0;
+        ConnectionPool::new(&site.ports, client, client.endpoint(None), notices)
     }
 
     /// Sends a request on a connection of its own. This is for clients in the background.
@@ -167,7 +167,7 @@ impl Scenario {
         to: SocketAddr,
         request: Command,
         ms: i64,
-    ) -> Result<Command, NoAnswer> {
+    ) -> Result<Command, SimCallError> {
         let pool = self.pool(drop);
         let connection = pool.connection(to, ms).await?;
         pool.call_on(&connection, request, ms).await

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use skua_config::ServerRole;
 use skua_store::disk::CrashKind;
 
-use crate::machine::{Machine, Site, ip, port_of};
-use crate::plan::{Brokers, Plan};
+use crate::machine::{Machine, SimEnvironment, ip, port_of};
+use crate::plan::{BrokerTopology, SimulationPlan};
 
 /// The smallest possible file sizes, so that a short history fills several files.
 const SMALL_FILES_CONF: &str = "\
@@ -33,7 +33,7 @@ const PROXY_HOST: u8 = 151;
 pub(crate) const RAFT_PORT: u16 = 40_911;
 
 pub(crate) struct Servers {
-    site: Site,
+    site: SimEnvironment,
     /// The lines of the configuration file that all brokers have.
     shared_conf: String,
     /// The first broker is the master at the start, unless the master is elected.
@@ -46,12 +46,15 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    pub(crate) fn new(site: &Site, plan: &Plan) -> Self {
+    pub(crate) fn new(site: &SimEnvironment, plan: &SimulationPlan) -> Self {
         let (brokers, controllers) = match plan.brokers {
-            Brokers::Single => (1, 0),
-            Brokers::Pair | Brokers::AsyncPair | Brokers::ActingPair | Brokers::Proxied => (2, 0),
-            Brokers::Group => (3, 0),
-            Brokers::Controlled => site.world.pick(&[(2, 1), (2, 1), (3, 1), (2, 3)]),
+            BrokerTopology::Single => (1, 0),
+            BrokerTopology::Pair
+            | BrokerTopology::AsyncPair
+            | BrokerTopology::ActingPair
+            | BrokerTopology::Proxied => (2, 0),
+            BrokerTopology::Group => (3, 0),
+            BrokerTopology::Controlled => site.world.pick(&[(2, 1), (2, 1), (3, 1), (2, 3)]),
         };
         let name_servers = brokers.min(2);
         let addrs = |first, count, role| {
@@ -64,17 +67,19 @@ impl Servers {
             addrs(FIRST_NAME_SERVER_HOST, name_servers, ServerRole::NameServer)
         );
         let mode = |nth: u8| match (plan.brokers, nth) {
-            (Brokers::Single, _) | (Brokers::Proxied, 0) => String::new(),
-            (Brokers::Proxied, _) => "brokerName=broker-b".to_owned(),
-            (Brokers::Pair, 0) => "brokerRole=SYNC_MASTER\nbrokerId=0".to_owned(),
-            (Brokers::AsyncPair | Brokers::ActingPair, 0) => {
+            (BrokerTopology::Single, _) | (BrokerTopology::Proxied, 0) => String::new(),
+            (BrokerTopology::Proxied, _) => "brokerName=broker-b".to_owned(),
+            (BrokerTopology::Pair, 0) => "brokerRole=SYNC_MASTER\nbrokerId=0".to_owned(),
+            (BrokerTopology::AsyncPair | BrokerTopology::ActingPair, 0) => {
                 "brokerRole=ASYNC_MASTER\nbrokerId=0".to_owned()
             }
-            (Brokers::Pair | Brokers::AsyncPair | Brokers::ActingPair, _) => {
+            (BrokerTopology::Pair | BrokerTopology::AsyncPair | BrokerTopology::ActingPair, _) => {
                 "brokerRole=SLAVE\nbrokerId=1".to_owned()
             }
-            (Brokers::Group, _) => member_conf(nth, &peers(FIRST_BROKER_HOST, brokers, RAFT_PORT)),
-            (Brokers::Controlled, _) => format!(
+            (BrokerTopology::Group, _) => {
+                member_conf(nth, &peers(FIRST_BROKER_HOST, brokers, RAFT_PORT))
+            }
+            (BrokerTopology::Controlled, _) => format!(
                 "enableControllerMode=true\nallAckInSyncStateSet=true\ncontrollerAddr={}",
                 addrs(FIRST_CONTROLLER_HOST, controllers, ServerRole::Controller)
             ),
@@ -99,8 +104,11 @@ impl Servers {
         };
         let name_server = |nth: u8| {
             let name = format!("name server {nth}");
-            let conf =
-                if plan.brokers == Brokers::ActingPair { "supportActingMaster=true" } else { "" };
+            let conf = if plan.brokers == BrokerTopology::ActingPair {
+                "supportActingMaster=true"
+            } else {
+                ""
+            };
             Machine::new(
                 site,
                 ServerRole::NameServer,
@@ -116,7 +124,7 @@ impl Servers {
             removed: RefCell::default(),
             controllers: (0..controllers).map(controller).collect(),
             name_servers: (0..name_servers).map(name_server).collect(),
-            proxy: (plan.brokers == Brokers::Proxied).then(proxy),
+            proxy: (plan.brokers == BrokerTopology::Proxied).then(proxy),
         };
         (0..brokers).for_each(|nth| drop(servers.add_broker(nth, &mode(nth))));
         servers

@@ -1,13 +1,13 @@
 //! Makes a failing plan smaller while it still fails, so that people have less to read.
 
-use crate::plan::Plan;
-use crate::run::{Outcome, run};
+use crate::plan::SimulationPlan;
+use crate::run::{RunOutcome, run};
 
 /// The most histories that are tried.
 const SHRINK_ATTEMPTS_MAX: usize = 300;
 
 /// Returns the smallest failing plan that was found, and its history.
-pub fn shrink(plan: Plan, outcome: Outcome) -> (Plan, Outcome) {
+pub fn shrink(plan: SimulationPlan, outcome: RunOutcome) -> (SimulationPlan, RunOutcome) {
     let mut best = (plan, outcome);
     let mut tries = 0;
     loop {
@@ -25,9 +25,9 @@ pub fn shrink(plan: Plan, outcome: Outcome) -> (Plan, Outcome) {
 }
 
 /// All plans that have one thing less.
-fn smaller(plan: &Plan) -> Vec<Plan> {
+fn smaller(plan: &SimulationPlan) -> Vec<SimulationPlan> {
     let mut plans = Vec::new();
-    let mut with = |change: &dyn Fn(&mut Plan)| {
+    let mut with = |change: &dyn Fn(&mut SimulationPlan)| {
         let mut smaller = plan.clone();
         change(&mut smaller);
         if smaller != *plan {

@@ -28,15 +28,15 @@ thread_local! {
 }
 
 /// A poll that waits inside a call.
-pub(crate) struct Blocked(Coroutine<(), (), (Task, Poll<()>)>);
+pub(crate) struct BlockedPoll(Coroutine<(), (), (Task, Poll<()>)>);
 
-pub(crate) enum Polled {
-    Blocked(Blocked),
+pub(crate) enum PollOutcome {
+    Blocked(BlockedPoll),
     Returned(Task, Poll<()>),
 }
 
 /// Polls a task once, on a stack of its own. `is_stalled`: the disk stalls now.
-pub(crate) fn poll(mut task: Task, waker: Waker, is_stalled: bool) -> Polled {
+pub(crate) fn poll(mut task: Task, waker: Waker, is_stalled: bool) -> PollOutcome {
     skua_protocol::sync::simulate_threads(switch);
     let stack = FREE_STACKS.with_borrow_mut(Vec::pop);
     let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_LEN).expect("there is memory"));
@@ -46,31 +46,31 @@ pub(crate) fn poll(mut task: Task, waker: Waker, is_stalled: bool) -> Polled {
         let polled = task.as_mut().poll(&mut Context::from_waker(&waker));
         (task, polled)
     };
-    Blocked(Coroutine::with_stack(stack, poll)).resume()
+    BlockedPoll(Coroutine::with_stack(stack, poll)).resume()
 }
 
-impl Blocked {
+impl BlockedPoll {
     /// Lets the call look again whether it can go on.
-    pub(crate) fn resume(mut self) -> Polled {
+    pub(crate) fn resume(mut self) -> PollOutcome {
         /// Also clears the pointer when the task panics.
-        struct Clear;
-        impl Drop for Clear {
+        struct YielderGuard;
+        impl Drop for YielderGuard {
             fn drop(&mut self) {
                 YIELDER.set(ptr::null());
             }
         }
-        let _clear = Clear;
+        let _clear = YielderGuard;
         match self.0.resume(()) {
-            CoroutineResult::Yield(()) => Polled::Blocked(self),
+            CoroutineResult::Yield(()) => PollOutcome::Blocked(self),
             CoroutineResult::Return((task, polled)) => {
                 FREE_STACKS.with_borrow_mut(|free| free.push(self.0.into_stack()));
-                Polled::Returned(task, polled)
+                PollOutcome::Returned(task, polled)
             }
         }
     }
 }
 
-/// Goes back to the caller of [`Blocked::resume`], and returns after its next call.
+/// Goes back to the caller of [`BlockedPoll::resume`], and returns after its next call.
 fn switch() {
     let yielder = YIELDER.get();
     assert!(!yielder.is_null(), "the simulation itself waits for a server whose disk stalls");
@@ -111,12 +111,13 @@ mod tests {
             };
             poll(Box::pin(task), Waker::noop().clone(), true)
         };
-        let (Polled::Blocked(first), Polled::Blocked(second)) = (start(1), start(2)) else {
+        let (PollOutcome::Blocked(first), PollOutcome::Blocked(second)) = (start(1), start(2))
+        else {
             panic!("both must wait")
         };
-        let Polled::Blocked(second) = second.resume() else { panic!("the lock is not free") };
+        let PollOutcome::Blocked(second) = second.resume() else { panic!("the lock is not free") };
         for blocked in [first, second] {
-            assert!(matches!(blocked.resume(), Polled::Returned(_, Poll::Ready(()))));
+            assert!(matches!(blocked.resume(), PollOutcome::Returned(_, Poll::Ready(()))));
         }
         assert_eq!(*lock(&order), [1, 2]);
     }

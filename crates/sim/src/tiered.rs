@@ -15,14 +15,14 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, RequestCode as Code, ResponseCode};
 use skua_store::Store;
 
-use crate::bucket::Health;
+use crate::bucket::BucketHealth;
 use crate::client::Client;
 use crate::cluster::Cluster;
-use crate::machine::{Machine, Running};
-use crate::plan::{Brokers, Fault, Plan};
-use crate::run::{Outcome, run_with};
+use crate::machine::{Machine, RunningBroker};
+use crate::plan::{BrokerTopology, Fault, SimulationPlan};
+use crate::run::{RunOutcome, run_with};
 use crate::scenario::{message, pull, request};
-use crate::world::{OPERATOR_TASK_OWNER, World};
+use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
 const BUCKET_URL: &str = "s3://bucket";
 /// The bucket as it was at the end of the history.
@@ -38,8 +38,8 @@ const WAIT_TIMEOUT_MS: i64 = 120_000;
 /// The keys of a broker that deletes its files as soon as it may. The simulated hour is always 12.
 pub const ZERO_RETENTION_CONF: &str = "fileReservedTime=0 deleteWhen=12 cleanResourceInterval=500";
 
-pub fn plan_of(brokers: Brokers, seed: u64, is_short: bool) -> Plan {
-    let plan = Plan::of_brokers(brokers, seed);
+pub fn plan_of(brokers: BrokerTopology, seed: u64, is_short: bool) -> SimulationPlan {
+    let plan = SimulationPlan::of_brokers(brokers, seed);
     let mut plan = if is_short { plan.shortened() } else { plan };
     // The witness compares bytes, and the checker expects a damaged log to be healed from a file.
     plan.faults.retain(|fault| *fault != Fault::BitFlips);
@@ -50,7 +50,7 @@ pub fn plan_of(brokers: Brokers, seed: u64, is_short: bool) -> Plan {
 }
 
 /// Also returns whether the master has deleted local files.
-pub fn run(plan: &Plan) -> (Outcome, bool) {
+pub fn run(plan: &SimulationPlan) -> (RunOutcome, bool) {
     let (moments, has_deleted) = (Rc::new(RefCell::new(Vec::new())), Cell::new(false));
     let begin = |cluster: &Rc<Cluster>| {
         let world = cluster.world();
@@ -66,7 +66,7 @@ pub fn run(plan: &Plan) -> (Outcome, bool) {
 
 /// Changes the health of the object store while other faults happen.
 async fn fail(cluster: Rc<Cluster>) {
-    use Health::{Down, Flaky, Good, Silent};
+    use BucketHealth::{Down, Flaky, Good, Silent};
     let (world, store) = (cluster.world(), cluster.route.site.ports.object_stores.at(BUCKET_URL));
     // The first start of a store needs the object store.
     while cluster.servers.brokers().iter().any(|it| it.running().is_none()) {
@@ -122,7 +122,7 @@ async fn fill(cluster: Rc<Cluster>) {
 }
 
 /// The log of a master at one moment.
-struct Moment {
+struct LogSnapshot {
     /// The store time of the last record, and the end of the log.
     time: Millis,
     end: u64,
@@ -130,7 +130,7 @@ struct Moment {
     bulk_end: u64,
 }
 
-impl Moment {
+impl LogSnapshot {
     fn of(store: &Store) -> Option<Self> {
         let (end, mut records, mut time) = (store.dispatched().0, BTreeMap::new(), Millis(0));
         let mut note = |record: &Record<'_>| {
@@ -166,13 +166,13 @@ fn master(cluster: &Cluster) -> Option<Rc<Machine>> {
 }
 
 /// The offset up to which a master says that its log is copied.
-fn copied(running: &Running) -> Option<u64> {
+fn copied(running: &RunningBroker) -> Option<u64> {
     let behind = running.broker.tiered_state()?.behind_bytes?;
     Some(running.store.dispatched().0 - behind)
         .filter(|copied| *copied > running.store.min_physical_offset().0)
 }
 
-async fn witness(cluster: Rc<Cluster>, moments: Rc<RefCell<Vec<Moment>>>) {
+async fn witness(cluster: Rc<Cluster>, moments: Rc<RefCell<Vec<LogSnapshot>>>) {
     let world = cluster.world();
     world.sleep(world.between(0, cluster.plan.faulty_ms * 3 / 2)).await;
     // A restore goes by the times of the records.
@@ -181,7 +181,7 @@ async fn witness(cluster: Rc<Cluster>, moments: Rc<RefCell<Vec<Moment>>>) {
     }
     let Some(machine) = master(&cluster) else { return };
     let Some(store) = machine.running().map(|running| running.store) else { return };
-    let (Some(moment), store) = (Moment::of(&store), Arc::downgrade(&store)) else { return };
+    let (Some(moment), store) = (LogSnapshot::of(&store), Arc::downgrade(&store)) else { return };
     loop {
         world.sleep(100).await;
         let Some(running) = machine.running() else { continue };
@@ -237,12 +237,12 @@ async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> Vec<Vec<Bytes
 }
 
 /// Lets time pass until the future is ready.
-fn finish<T: 'static>(world: &World, future: impl Future<Output = T> + 'static) -> T {
+fn finish<T: 'static>(world: &SimExecutor, future: impl Future<Output = T> + 'static) -> T {
     world.finish(WAIT_TIMEOUT_MS, future).expect("nothing fails any more")
 }
 
 /// Returns true if the master has deleted local files.
-fn check(cluster: &Rc<Cluster>, moments: &[Moment]) -> bool {
+fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> bool {
     let (world, stores) = (cluster.world(), &cluster.route.site.ports.object_stores);
     world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || master(cluster).is_some());
     let master = master(cluster).expect("a history without broken promises ends with a master");
@@ -274,8 +274,9 @@ fn check(cluster: &Rc<Cluster>, moments: &[Moment]) -> bool {
         let is_in = |generation| {
             let restored =
                 restore(Some(generation), Some(moment.time)).map(|()| spare.open_store());
-            restored
-                .is_ok_and(|store| Moment::of(&store).is_none_or(|it| moment.is_restored_as(&it)))
+            restored.is_ok_and(|store| {
+                LogSnapshot::of(&store).is_none_or(|it| moment.is_restored_as(&it))
+            })
         };
         assert!(
             (0..generations).rev().any(is_in),

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 use crate::bucket::ObjectStores;
 use crate::network::{Endpoint, Network, Socket};
-use crate::planted::Planted;
+use crate::planted::InjectedBug;
 use crate::process::Process;
 use crate::world::channel::{Sender, channel};
 
@@ -29,19 +29,19 @@ type Frame = (Option<u64>, Command);
 
 /// Who listens at which address. All clones are the same.
 #[derive(Clone)]
-pub struct Ports {
+pub struct ListenerRegistry {
     pub object_stores: Rc<ObjectStores>,
     /// The senders and codes of requests that never arrive.
     pub dropped: Rc<RefCell<BTreeSet<(IpAddr, i32)>>>,
     /// Changes all answers on their way.
-    pub forge: Rc<Cell<Option<Forge>>>,
+    pub forge: Rc<Cell<Option<CommandMutator>>>,
     pub network: Network,
-    services: Table<Server>,
-    streams: Table<StreamPort>,
+    services: ListenerTable<Server>,
+    streams: ListenerTable<StreamPort>,
 }
 
-type Forge = fn(&mut Command);
-type Table<T> = Rc<RefCell<BTreeMap<SocketAddr, Weak<T>>>>;
+type CommandMutator = fn(&mut Command);
+type ListenerTable<T> = Rc<RefCell<BTreeMap<SocketAddr, Weak<T>>>>;
 
 /// A port for connections of bytes. It is open until it is dropped.
 pub(crate) struct StreamPort {
@@ -53,7 +53,7 @@ pub(crate) struct StreamPort {
 pub struct Server {
     process: Rc<Process>,
     service: Arc<dyn Service>,
-    planted: Option<Planted>,
+    planted: Option<InjectedBug>,
     connections: RefCell<Vec<Weak<Socket<Frame>>>>,
     /// Each request that is being served has a clone.
     running: Rc<()>,
@@ -63,7 +63,7 @@ fn refused() -> io::Error {
     io::ErrorKind::ConnectionRefused.into()
 }
 
-impl Ports {
+impl ListenerRegistry {
     pub fn new(network: Network) -> Self {
         Self {
             object_stores: Rc::default(),
@@ -100,7 +100,7 @@ impl Ports {
         process: &Rc<Process>,
         port: u16,
         service: Arc<dyn Service>,
-        planted: Option<Planted>,
+        planted: Option<InjectedBug>,
     ) -> Rc<Server> {
         let (connections, running) = Default::default();
         let server =
@@ -284,7 +284,7 @@ async fn finish(
 
 /// Why there is no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoAnswer {
+pub enum SimCallError {
     /// Nobody listens there.
     Refused,
     /// The host does not answer. The request was not sent.
@@ -295,7 +295,7 @@ pub enum NoAnswer {
     Timeout,
 }
 
-impl std::fmt::Display for NoAnswer {
+impl std::fmt::Display for SimCallError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Refused => "the server is down",
@@ -310,8 +310,8 @@ impl std::fmt::Display for NoAnswer {
 const CONNECT_TIMEOUT_MS: i64 = 3000;
 
 /// The connections of one client, by address. They end when this is dropped.
-pub struct Pool {
-    ports: Ports,
+pub struct ConnectionPool {
+    ports: ListenerRegistry,
     process: Rc<Process>,
     endpoint: Endpoint,
     open: RefCell<BTreeMap<SocketAddr, Rc<Connection>>>,
@@ -328,9 +328,9 @@ pub(crate) struct Connection {
     pub is_checked: Cell<bool>,
 }
 
-impl Pool {
+impl ConnectionPool {
     pub fn new(
-        ports: &Ports,
+        ports: &ListenerRegistry,
         process: &Rc<Process>,
         endpoint: Endpoint,
         notices: impl Fn(Command) + 'static,
@@ -344,15 +344,15 @@ impl Pool {
     }
 
     /// The open connection to `to`, or a new one if that needs no time.
-    pub(crate) fn connection_now(&self, to: SocketAddr) -> Result<Rc<Connection>, NoAnswer> {
+    pub(crate) fn connection_now(&self, to: SocketAddr) -> Result<Rc<Connection>, SimCallError> {
         if let Some(open) =
             self.open.borrow().get(&to).filter(|open| open.waiting.borrow().is_some())
         {
             return Ok(open.clone());
         }
         let server = self.ports.server(&self.endpoint, to).map_err(|error| match error.kind() {
-            io::ErrorKind::TimedOut => NoAnswer::Unreachable,
-            _ => NoAnswer::Refused,
+            io::ErrorKind::TimedOut => SimCallError::Unreachable,
+            _ => SimCallError::Refused,
         })?;
         let far_end = server.process.endpoint(None);
         let (socket, far) = self.ports.network.connect(&self.endpoint, &far_end, to.port());
@@ -385,15 +385,15 @@ impl Pool {
         &self,
         to: SocketAddr,
         ms: i64,
-    ) -> Result<Rc<Connection>, NoAnswer> {
+    ) -> Result<Rc<Connection>, SimCallError> {
         let world = self.process.world();
         match self.connection_now(to) {
-            Err(NoAnswer::Unreachable) => {
+            Err(SimCallError::Unreachable) => {
                 let reached = self.ports.network.until_reached(self.endpoint.host, to.ip());
                 world
                     .within(ms.min(CONNECT_TIMEOUT_MS), reached)
                     .await
-                    .ok_or(NoAnswer::Unreachable)?;
+                    .ok_or(SimCallError::Unreachable)?;
                 self.connection_now(to)
             }
             Err(refused) => {
@@ -418,15 +418,20 @@ impl Pool {
         connection: &Connection,
         request: Command,
         ms: i64,
-    ) -> Result<Command, NoAnswer> {
+    ) -> Result<Command, SimCallError> {
         let (world, (answer, answered)) = (self.process.world(), channel());
         let number = world.new_owner().0;
-        connection.waiting.borrow_mut().as_mut().ok_or(NoAnswer::Broken)?.insert(number, answer);
+        connection
+            .waiting
+            .borrow_mut()
+            .as_mut()
+            .ok_or(SimCallError::Broken)?
+            .insert(number, answer);
         if !self.ports.dropped.borrow().contains(&(self.endpoint.host, request.code)) {
             connection.socket.send((Some(number), request));
         }
-        let answer = world.within(ms, answered.next()).await.ok_or(NoAnswer::Timeout)?;
-        let mut answer = answer.ok_or(NoAnswer::Broken)?;
+        let answer = world.within(ms, answered.next()).await.ok_or(SimCallError::Timeout)?;
+        let mut answer = answer.ok_or(SimCallError::Broken)?;
         self.ports.forge.get().inspect(|forge| forge(&mut answer));
         Ok(answer)
     }

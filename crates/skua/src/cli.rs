@@ -16,27 +16,27 @@ use crate::tools::{bundle, generate};
 #[command(arg = clap::arg!(--context <CONTEXT> "The cluster for tools to call, as `skua context` names it [env: SKUA_CONTEXT]").global(true).display_order(900))]
 pub(crate) struct Cli {
     #[command(subcommand)]
-    pub program: Program,
+    pub program: CliCommand,
 }
 
 #[derive(Subcommand)]
-pub(crate) enum Program {
+pub(crate) enum CliCommand {
     /// Start a name server and a broker in one process, without configuration
-    Standalone(Standalone),
+    Standalone(StandaloneArgs),
     /// Start a whole cluster on this machine, to try things out and to break them
-    Playground(crate::playground::Playground),
+    Playground(crate::playground::PlaygroundArgs),
     /// Start a name server (RocketMQ's mqnamesrv)
     #[command(alias = "mqnamesrv")]
-    Namesrv(NameServer),
+    Namesrv(NameServerCommandArgs),
     /// Start a broker (RocketMQ's mqbroker)
     #[command(alias = "mqbroker")]
-    Broker(Broker),
+    Broker(BrokerArgs),
     /// Start a controller, which elects the masters of brokers (RocketMQ's mqcontroller)
     #[command(alias = "mqcontroller")]
-    Controller(Common),
+    Controller(ServerArgs),
     /// Serve clients of RocketMQ 5 (gRPC) in front of a whole cluster (RocketMQ's mqproxy)
     #[command(alias = "mqproxy")]
-    Proxy(Proxy),
+    Proxy(ProxyArgs),
     /// RocketMQ's mqadmin: `skua mqadmin` lists its commands
     #[command(disable_help_flag = true)]
     Mqadmin {
@@ -47,35 +47,35 @@ pub(crate) enum Program {
     Verb(skua_admin::verbs::AdminCommand),
     /// Name clusters once, with their addresses, user and TLS settings
     #[command(subcommand)]
-    Context(context::What),
+    Context(context::ContextCommand),
     /// Show or change a group of brokers that elects its master
-    Raft(Raft),
+    Raft(RaftArgs),
     /// Show the brokers of a cluster, and move their roles
-    Cluster(Cluster),
+    Cluster(ClusterArgs),
     /// Move a RocketMQ cluster to Skua
     #[command(subcommand)]
-    Migrate(Migrate),
+    Migrate(MigrateCommand),
     /// List, verify and restore the copy of a broker in its object store
     #[command(subcommand)]
-    Backup(crate::tools::backup::What),
+    Backup(crate::tools::backup::BackupCommand),
     /// Measure a server, or the store on a disk
-    Bench(skua_load::Args),
+    Bench(skua_load::BenchArgs),
     /// Look for faults in a cluster, and say how to repair them
     Doctor(skua_admin::doctor::DoctorArgs),
     /// Serve the web console of a cluster
-    Console(Console),
+    Console(ConsoleArgs),
     /// Pack logs, settings without secrets, metrics and findings into one archive
-    SupportBundle(bundle::Args),
+    SupportBundle(bundle::SupportBundleArgs),
     /// Print files for Grafana, Prometheus and systemd
     #[command(subcommand)]
-    Generate(generate::What),
+    Generate(generate::GenerateCommand),
     /// Print a script that completes commands, options, topics and groups in a shell
     Completion {
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
     /// Show, check, repair and copy the directory of a store
-    Store(skua_storetool::Args),
+    Store(skua_storetool::StoreToolArgs),
     /// Wait until a Service of Kubernetes has a load balancer, and print its host; for the Helm chart
     #[command(hide = true)]
     LoadBalancerHost { service: String },
@@ -88,22 +88,22 @@ pub(crate) enum Program {
 }
 
 #[derive(Args)]
-pub(crate) struct Raft {
+pub(crate) struct RaftArgs {
     #[command(subcommand)]
-    pub what: RaftOf,
+    pub what: RaftSubcommand,
 }
 
 #[derive(Subcommand)]
-pub(crate) enum RaftOf {
+pub(crate) enum RaftSubcommand {
     #[command(flatten)]
     Group(skua_admin::raft::RaftCommand),
     /// Make the member of this stopped broker a group of its own, because most other members are
     /// lost for good
-    Restore(RaftRestore),
+    Restore(RaftRestoreArgs),
 }
 
 #[derive(Args)]
-pub(crate) struct RaftRestore {
+pub(crate) struct RaftRestoreArgs {
     /// The broker's configuration file
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     pub config: PathBuf,
@@ -113,13 +113,13 @@ pub(crate) struct RaftRestore {
 }
 
 #[derive(Args)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterArgs {
     #[command(subcommand)]
-    pub what: ClusterOf,
+    pub what: ClusterCommand,
 }
 
 #[derive(Subcommand)]
-pub(crate) enum ClusterOf {
+pub(crate) enum ClusterCommand {
     /// List the brokers with their roles, and the problems of the cluster
     Status(skua_admin::verbs::cluster::ClusterStatusArgs),
     /// Move the clients of a broker to the other brokers, and wait until it can be switched off
@@ -133,11 +133,11 @@ pub(crate) enum ClusterOf {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum Migrate {
+pub(crate) enum MigrateCommand {
     /// Show what moves as it is and what would not work, and print the steps; changes nothing
     Check(skua_admin::migrate::MigrateCheckArgs),
     /// Take from a running RocketMQ broker what Skua cannot read from its store
-    Prepare(crate::tools::prepare::Args),
+    Prepare(crate::tools::prepare::MigratePrepareArgs),
     /// Wait until a server does its work again
     Wait(skua_admin::migrate::wait::MigrateWaitArgs),
 }
@@ -147,7 +147,7 @@ pub(crate) const CONSOLE_LISTEN_ADDR: &str = "127.0.0.1:8088";
 pub(crate) const CONSOLE_LISTEN_ENV_VAR: &str = "SKUA_CONSOLE_LISTEN";
 
 #[derive(Args)]
-pub(crate) struct Console {
+pub(crate) struct ConsoleArgs {
     #[command(flatten)]
     pub namesrv: skua_admin::client::NameServerArgs,
     /// Where to listen. On a network address, everybody who reaches it sees the console, unless the
@@ -163,7 +163,7 @@ pub(crate) struct Console {
 }
 
 #[derive(Args)]
-pub(crate) struct Standalone {
+pub(crate) struct StandaloneArgs {
     /// Folder for all data; created if it does not exist
     #[arg(long, value_name = "DIR", default_value = "skua-data")]
     pub data: PathBuf,
@@ -206,15 +206,15 @@ pub(crate) struct Standalone {
 }
 
 #[derive(Args)]
-pub(crate) struct NameServer {
+pub(crate) struct NameServerCommandArgs {
     #[command(flatten)]
-    pub common: Common,
+    pub common: ServerArgs,
 }
 
 #[derive(Args)]
-pub(crate) struct Broker {
+pub(crate) struct BrokerArgs {
     #[command(flatten)]
-    pub common: Common,
+    pub common: ServerArgs,
     /// Print the important configuration items and exit
     #[arg(short = 'm', long = "printImportantConfig")]
     pub print_important: bool,
@@ -228,7 +228,7 @@ pub(crate) struct Broker {
 }
 
 #[derive(Args)]
-pub(crate) struct Proxy {
+pub(crate) struct ProxyArgs {
     /// Configuration file, a JSON object (-pc) [default: conf/rmq-proxy.json in RMQ_PROXY_HOME or
     /// ROCKETMQ_HOME, if it exists]
     #[arg(long = "proxyConfigPath", value_name = "FILE")]
@@ -259,7 +259,7 @@ const PROXY_OPTIONS: [(&str, &str); 3] =
 
 /// Options that Java's mqnamesrv, mqbroker and mqcontroller share.
 #[derive(Args)]
-pub(crate) struct Common {
+pub(crate) struct ServerArgs {
     /// Configuration file with `key=value` lines
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -276,7 +276,7 @@ pub(crate) struct Common {
     pub log: LogArgs,
 }
 
-impl Program {
+impl CliCommand {
     /// Fails if a server would start although a word asks for something else, as in `skua broker list`.
     pub(crate) fn check_words(&self) -> Result<(), String> {
         let (name, option, words) = match self {
@@ -372,24 +372,24 @@ pub(crate) fn arguments(
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Program {
+    fn parse(line: &str) -> CliCommand {
         let words = arguments(line.split(' ').map(OsString::from), None).expect("a known name");
         Cli::try_parse_from(words).expect("these arguments are right").program
     }
 
     #[test]
     fn a_link_named_as_rocketmqs_program_is_that_program() {
-        let Program::Broker(broker) = parse("/usr/bin/mqbroker -c b.conf -n a:1;b:2") else {
+        let CliCommand::Broker(broker) = parse("/usr/bin/mqbroker -c b.conf -n a:1;b:2") else {
             panic!("mqbroker is the broker")
         };
         assert_eq!(broker.common.namesrv_addr.as_deref(), Some("a:1;b:2"));
-        assert!(matches!(parse("./mqnamesrv"), Program::Namesrv(_)));
-        let Program::Proxy(proxy) = parse("./mqproxy -pc p.json -n a:1 -pm cluster") else {
+        assert!(matches!(parse("./mqnamesrv"), CliCommand::Namesrv(_)));
+        let CliCommand::Proxy(proxy) = parse("./mqproxy -pc p.json -n a:1 -pm cluster") else {
             panic!("mqproxy is the proxy")
         };
         assert_eq!(proxy.config, Some(PathBuf::from("p.json")));
         assert_eq!(proxy.mode.as_deref(), Some("cluster"));
-        let Program::Mqadmin { args } = parse("mqadmin topicList -n a:1 -h") else {
+        let CliCommand::Mqadmin { args } = parse("mqadmin topicList -n a:1 -h") else {
             panic!("mqadmin is mqadmin")
         };
         assert_eq!(args, ["topicList", "-n", "a:1", "-h"]);
@@ -402,7 +402,7 @@ mod tests {
         for line in commands {
             let cli = Cli::try_parse_from(line.split(' '));
             let program = cli.unwrap_or_else(|error| panic!("{line}: {error}")).program;
-            if let Program::Mqadmin { args } = program {
+            if let CliCommand::Mqadmin { args } = program {
                 skua_admin::mqadmin::check(&args).unwrap_or_else(|why| panic!("{line}: {why}"));
             }
         }
@@ -415,7 +415,7 @@ mod tests {
 
     #[test]
     fn standalone_needs_no_argument() {
-        let Program::Standalone(standalone) = parse("skua standalone") else { panic!() };
+        let CliCommand::Standalone(standalone) = parse("skua standalone") else { panic!() };
         assert_eq!(standalone.data, PathBuf::from("skua-data"));
         assert_eq!(standalone.namesrv_port, 9876);
     }

@@ -20,12 +20,12 @@ use skua_remoting::tls::{ClientTls, ClientTlsOptions, KeyFiles};
 const NAMESRV_ENV_VAR: &str = "NAMESRV_ADDR";
 
 #[derive(Subcommand)]
-pub(crate) enum What {
+pub(crate) enum ContextCommand {
     /// Name a cluster. The first context is used at once
     Add {
         name: String,
         #[command(flatten)]
-        context: Box<Context>,
+        context: Box<ClusterContext>,
         /// Read the user's password from standard input and store it. Without this, commands take
         /// it from SKUA_SECRET_KEY
         #[arg(long, requires = "user")]
@@ -58,7 +58,7 @@ pub(crate) enum What {
 
 #[derive(Args, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct Context {
+pub(crate) struct ClusterContext {
     /// Name servers, `host:port` separated by `;`
     #[arg(short, long)]
     pub namesrv: String,
@@ -82,7 +82,7 @@ pub(crate) struct Context {
     tls_key: Option<PathBuf>,
 }
 
-impl Context {
+impl ClusterContext {
     pub(crate) fn tls(&self) -> Option<ClientTlsOptions> {
         (self.tls_insecure || self.tls_ca.is_some()).then(|| ClientTlsOptions {
             test: false,
@@ -116,12 +116,12 @@ impl Context {
 
 /// The content of the file.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Contexts {
+pub(crate) struct ContextsFile {
     current: Option<String>,
-    pub contexts: BTreeMap<String, Context>,
+    pub contexts: BTreeMap<String, ClusterContext>,
 }
 
-impl Contexts {
+impl ContextsFile {
     fn path() -> Option<PathBuf> {
         Some(defaults::folder()?.join("contexts.json"))
     }
@@ -149,7 +149,7 @@ impl Contexts {
         write().with_context(|| format!("cannot write {}", path.display()))
     }
 
-    fn get(&self, name: &str) -> anyhow::Result<&Context> {
+    fn get(&self, name: &str) -> anyhow::Result<&ClusterContext> {
         self.contexts.get(name).with_context(|| match joined(self.contexts.keys()) {
             none if none.is_empty() => {
                 format!("context {name} does not exist: `skua context add` makes one")
@@ -184,14 +184,14 @@ pub(crate) fn create_private(path: &std::path::Path) -> std::io::Result<std::fs:
     std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
-pub(crate) fn run(what: What) -> anyhow::Result<()> {
-    let mut all = Contexts::read()?;
+pub(crate) fn run(what: ContextCommand) -> anyhow::Result<()> {
+    let mut all = ContextsFile::read()?;
     let done = match what {
-        What::List { json } => {
+        ContextCommand::List { json } => {
             say(&all.list(json));
             return Ok(());
         }
-        What::Add { name, mut context, password_stdin, replace } => {
+        ContextCommand::Add { name, mut context, password_stdin, replace } => {
             let is_plain = name.chars().all(|c| c.is_alphanumeric() || "._-".contains(c));
             ensure!(
                 is_plain && !name.is_empty(),
@@ -207,16 +207,16 @@ pub(crate) fn run(what: What) -> anyhow::Result<()> {
             all.contexts.insert(name.clone(), *context);
             format!("Saved context {name}. ")
         }
-        What::Use { name } => {
+        ContextCommand::Use { name } => {
             all.get(&name)?;
             all.current = Some(name);
             String::new()
         }
-        What::Leave => {
+        ContextCommand::Leave => {
             all.current = None;
             String::new()
         }
-        What::Delete { name } => {
+        ContextCommand::Delete { name } => {
             all.get(&name)?;
             all.contexts.remove(&name);
             all.current.take_if(|current| *current == name);
@@ -238,10 +238,10 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-static ACTIVE_CONTEXT: OnceLock<(String, Context)> = OnceLock::new();
+static ACTIVE_CONTEXT: OnceLock<(String, ClusterContext)> = OnceLock::new();
 
 /// The context of this process, with its name.
-pub(crate) fn active() -> Option<&'static (String, Context)> {
+pub(crate) fn active() -> Option<&'static (String, ClusterContext)> {
     ACTIVE_CONTEXT.get()
 }
 
@@ -252,7 +252,7 @@ pub(crate) fn name_servers() -> Option<String> {
 
 /// Chooses the context of this process. `named` and `addrs` come from the command line.
 pub(crate) fn activate(named: Option<String>, addrs: Option<String>) -> anyhow::Result<()> {
-    let all = Contexts::read()?;
+    let all = ContextsFile::read()?;
     let (name, addrs) = match (named, variable("SKUA_CONTEXT"), &all.current) {
         (Some(name), ..) => (name, None),
         (_, Some(name), _) => (name, addrs),

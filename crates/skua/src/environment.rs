@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 const LISTED_ADDRESSES_MAX: usize = 3;
 
 /// The address for clients, and the reason for this choice.
-pub(crate) struct Advertised {
+pub(crate) struct AdvertisedAddress {
     pub ip: IpAddr,
     pub reason: String,
     /// The address was found on this machine, and not given as an argument.
@@ -14,17 +14,17 @@ pub(crate) struct Advertised {
 }
 
 /// An address of a network interface.
-struct Card {
+struct InterfaceAddress {
     name: String,
     ip: IpAddr,
     is_up: bool,
     is_point_to_point: bool,
 }
 
-pub(crate) fn advertised_ip() -> Advertised {
+pub(crate) fn advertised_ip() -> AdvertisedAddress {
     let mut listed = if_addrs::get_if_addrs().unwrap_or_default();
     listed.sort_by_key(|interface| interface.index);
-    let cards = listed.into_iter().map(|interface| Card {
+    let cards = listed.into_iter().map(|interface| InterfaceAddress {
         ip: interface.ip(),
         is_up: interface.is_oper_up(),
         is_point_to_point: interface.is_p2p(),
@@ -39,7 +39,7 @@ pub(crate) fn advertised_ip() -> Advertised {
 /// the first private one, because a JVM lists interfaces in reverse order. Unlike RocketMQ, this
 /// prefers all others to the addresses of container bridges and tunnels, and to link-local ones,
 /// because no client outside can reach those.
-fn choose(cards: &[Card]) -> Advertised {
+fn choose(cards: &[InterfaceAddress]) -> AdvertisedAddress {
     let ranked = cards.iter().enumerate();
     let mut ranked: Vec<_> =
         ranked.filter_map(|(at, card)| Some((rank(card)?, at as i64, card))).collect();
@@ -67,14 +67,14 @@ fn choose(cards: &[Card]) -> Advertised {
             (chosen.ip, format!("{kind} of {name} rather than {told}"))
         }
     };
-    Advertised { ip, reason, is_found: true }
+    AdvertisedAddress { ip, reason, is_found: true }
 }
 
 const PUBLIC_ADDRESS_RANK: u8 = 0;
 const PRIVATE_ADDRESS_RANK: u8 = 1;
 
 /// Lower is better; `None` for addresses that only this machine can use.
-fn rank(card: &Card) -> Option<u8> {
+fn rank(card: &InterfaceAddress) -> Option<u8> {
     let bridge = ["docker", "br-", "virbr", "veth", "cni", "flannel", "cali"]
         .iter()
         .any(|prefix| card.name.starts_with(prefix));
@@ -111,12 +111,12 @@ pub(crate) fn cores() -> usize {
 mod tests {
     use super::*;
 
-    fn card(name: &str, ip: &str) -> Card {
+    fn card(name: &str, ip: &str) -> InterfaceAddress {
         let (name, ip) = (name.into(), ip.parse().expect("an address"));
-        Card { name, ip, is_up: true, is_point_to_point: false }
+        InterfaceAddress { name, ip, is_up: true, is_point_to_point: false }
     }
 
-    fn chosen(cards: &[Card]) -> (String, String) {
+    fn chosen(cards: &[InterfaceAddress]) -> (String, String) {
         let advertised = choose(cards);
         (advertised.ip.to_string(), advertised.reason)
     }
@@ -125,7 +125,7 @@ mod tests {
     fn a_public_address_wins_over_a_private_one_and_a_bridge_comes_last() {
         let mut cards = vec![
             card("docker0", "172.17.0.1"),
-            Card { is_point_to_point: true, ..card("tun0", "100.64.0.9") },
+            InterfaceAddress { is_point_to_point: true, ..card("tun0", "100.64.0.9") },
             card("eth0", "169.254.3.3"),
             card("eth0", "fd00::1"),
             card("eth0", "2001:db8::1"),
@@ -133,7 +133,7 @@ mod tests {
             card("eth1", "8.8.8.8"),
         ];
         cards.extend([card("lo", "127.0.0.1"), card("eth0", "fe80::1")]);
-        cards.push(Card { is_up: false, ..card("eth2", "9.9.9.9") });
+        cards.push(InterfaceAddress { is_up: false, ..card("eth2", "9.9.9.9") });
         let mut order = Vec::new();
         while let Some(at) = cards.iter().position(|card| card.ip == choose(&cards).ip)
             && !cards[at].ip.is_loopback()

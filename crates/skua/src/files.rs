@@ -9,9 +9,9 @@ use skua_config::{Settings, properties};
 use skua_namesrv::FileStorage;
 
 /// The name server's files on the machine's file system.
-pub(crate) struct Disk;
+pub(crate) struct DiskFileStorage;
 
-impl FileStorage for Disk {
+impl FileStorage for DiskFileStorage {
     fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
         match fs::read(path) {
             Ok(content) => Ok(Some(content)),

@@ -21,20 +21,20 @@ const PROPERTY_TO_CONFIG_KEY: [(&str, &str); 4] = [
     ("rocketmq.broker.diskSpaceCleanForciblyRatio", "diskSpaceCleanForciblyRatio"),
 ];
 
-pub struct Property {
+pub struct JavaSystemProperty {
     /// The environment variable that contains the property.
     pub variable: &'static str,
     pub name: String,
     pub value: String,
 }
 
-impl Property {
+impl JavaSystemProperty {
     fn target(&self, table: &[(&str, &'static str)]) -> Option<&'static str> {
         table.iter().find(|(name, _)| *name == self.name).map(|(_, target)| *target)
     }
 }
 
-pub fn properties() -> Vec<Property> {
+pub fn properties() -> Vec<JavaSystemProperty> {
     let mut found = Vec::new();
     for variable in JAVA_OPTION_ENV_VARS {
         for option in std::env::var(variable).unwrap_or_default().split_whitespace() {
@@ -42,7 +42,7 @@ pub fn properties() -> Vec<Property> {
                 option.strip_prefix("-D").and_then(|rest| rest.split_once('='))
             {
                 let (name, value) = (name.to_owned(), value.trim_matches(['"', '\'']).to_owned());
-                found.push(Property { variable, name, value });
+                found.push(JavaSystemProperty { variable, name, value });
             }
         }
     }
@@ -51,7 +51,7 @@ pub fn properties() -> Vec<Property> {
 
 /// The environment variables that properties replace, with their new values.
 pub fn variables() -> Vec<(&'static str, String)> {
-    let variable = |property: Property| match property.target(&PROPERTY_TO_ENV_VAR)? {
+    let variable = |property: JavaSystemProperty| match property.target(&PROPERTY_TO_ENV_VAR)? {
         "TZ" => Some(("TZ", posix_zone(&property.value))),
         name => Some((name, property.value)),
     };
@@ -72,7 +72,7 @@ pub(crate) fn broker_keys() -> anyhow::Result<Vec<(&'static str, String)>> {
     let mut keys = Vec::new();
     for property in properties() {
         let Some(key) = property.target(&PROPERTY_TO_CONFIG_KEY) else { continue };
-        let Property { variable, name, mut value } = property;
+        let JavaSystemProperty { variable, name, mut value } = property;
         // The property is a fraction, the key a percentage.
         if key.ends_with("Ratio") {
             let part = value.parse::<f64>().ok().filter(|part| (0.0..=1.0).contains(part));

@@ -34,7 +34,7 @@ use std::process::ExitCode;
 use clap::CommandFactory;
 use skua_node::with_causes;
 
-use crate::cli::{Cli, ClusterOf, Migrate, Program, Raft, RaftOf};
+use crate::cli::{Cli, CliCommand, ClusterCommand, MigrateCommand, RaftArgs, RaftSubcommand};
 use crate::tools::{bundle, completion, generate};
 
 /// Runs the program that the command line names.
@@ -65,13 +65,13 @@ pub fn main() -> ExitCode {
     // These programs call a cluster from outside.
     let calls = matches!(
         cli.program,
-        Program::Mqadmin { .. }
-            | Program::Verb(_)
-            | Program::SupportBundle(_)
-            | Program::Doctor(_)
-            | Program::Cluster(_)
-            | Program::Migrate(Migrate::Check(_) | Migrate::Wait(_))
-            | Program::Raft(Raft { what: RaftOf::Group(_) })
+        CliCommand::Mqadmin { .. }
+            | CliCommand::Verb(_)
+            | CliCommand::SupportBundle(_)
+            | CliCommand::Doctor(_)
+            | CliCommand::Cluster(_)
+            | CliCommand::Migrate(MigrateCommand::Check(_) | MigrateCommand::Wait(_))
+            | CliCommand::Raft(RaftArgs { what: RaftSubcommand::Group(_) })
     );
     if calls {
         match security::tool_options() {
@@ -83,56 +83,60 @@ pub fn main() -> ExitCode {
         }
     }
     let outcome = match cli.program {
-        Program::Standalone(args) => server::standalone(args),
-        Program::Playground(args) => server::playground(args),
-        Program::Namesrv(args) => server::namesrv(args),
-        Program::Broker(args) => server::broker(args),
-        Program::Controller(args) => server::controller(args),
-        Program::Proxy(args) => server::proxy(args),
-        Program::Console(args) => server::console(args),
-        Program::Mqadmin { args } => {
+        CliCommand::Standalone(args) => server::standalone(args),
+        CliCommand::Playground(args) => server::playground(args),
+        CliCommand::Namesrv(args) => server::namesrv(args),
+        CliCommand::Broker(args) => server::broker(args),
+        CliCommand::Controller(args) => server::controller(args),
+        CliCommand::Proxy(args) => server::proxy(args),
+        CliCommand::Console(args) => server::console(args),
+        CliCommand::Mqadmin { args } => {
             return skua_admin::mqadmin::main(args, context::name_servers());
         }
-        Program::Verb(verb) => return skua_admin::verbs::run(&verb),
-        Program::Context(what) => context::run(what),
-        Program::SupportBundle(args) => bundle::run(&args),
-        Program::Generate(what) => {
+        CliCommand::Verb(verb) => return skua_admin::verbs::run(&verb),
+        CliCommand::Context(what) => context::run(what),
+        CliCommand::SupportBundle(args) => bundle::run(&args),
+        CliCommand::Generate(what) => {
             skua_admin::say(generate::text(&what));
             Ok(())
         }
-        Program::LoadBalancerHost { service } => tools::load_balancer::print_host(&service),
-        Program::Version { json } => {
+        CliCommand::LoadBalancerHost { service } => tools::load_balancer::print_host(&service),
+        CliCommand::Version { json } => {
             let version = env!("CARGO_PKG_VERSION");
             let value = serde_json::json!({ "version": version });
             skua_admin::say(&if json { format!("{value}\n") } else { format!("skua {version}\n") });
             Ok(())
         }
-        Program::Raft(raft) => match raft.what {
-            RaftOf::Group(what) => return skua_admin::raft::run(&what),
-            RaftOf::Restore(args) => server::restore_group(&args),
+        CliCommand::Raft(raft) => match raft.what {
+            RaftSubcommand::Group(what) => return skua_admin::raft::run(&what),
+            RaftSubcommand::Restore(args) => server::restore_group(&args),
         },
-        Program::Cluster(cluster) => {
+        CliCommand::Cluster(cluster) => {
             return match cluster.what {
-                ClusterOf::Status(args) => skua_admin::verbs::cluster::status(&args),
-                ClusterOf::Drain(args) => skua_admin::verbs::drain::run(&args),
-                ClusterOf::Scale(args) => skua_admin::verbs::scale::run(&args),
-                ClusterOf::Forget(args) => skua_admin::verbs::cluster::forget(&args),
-                ClusterOf::Switch(args) => skua_admin::switch::run(&args),
+                ClusterCommand::Status(args) => skua_admin::verbs::cluster::status(&args),
+                ClusterCommand::Drain(args) => skua_admin::verbs::drain::run(&args),
+                ClusterCommand::Scale(args) => skua_admin::verbs::scale::run(&args),
+                ClusterCommand::Forget(args) => skua_admin::verbs::cluster::forget(&args),
+                ClusterCommand::Switch(args) => skua_admin::switch::run(&args),
             };
         }
-        Program::Migrate(Migrate::Check(args)) => return skua_admin::migrate::check(&args),
-        Program::Migrate(Migrate::Wait(args)) => return skua_admin::migrate::wait::run(&args),
-        Program::Migrate(Migrate::Prepare(args)) => server::broker_settings(&args.config)
+        CliCommand::Migrate(MigrateCommand::Check(args)) => {
+            return skua_admin::migrate::check(&args);
+        }
+        CliCommand::Migrate(MigrateCommand::Wait(args)) => {
+            return skua_admin::migrate::wait::run(&args);
+        }
+        CliCommand::Migrate(MigrateCommand::Prepare(args)) => server::broker_settings(&args.config)
             .and_then(|settings| tools::prepare::run(&args, settings)),
-        Program::Backup(what) => {
+        CliCommand::Backup(what) => {
             return tools::backup::run(&what, server::broker_settings(what.config_file()));
         }
-        Program::Bench(args) => return skua_load::run(&args),
-        Program::Doctor(args) => return skua_admin::doctor::run(&args),
-        Program::Completion { shell } => {
+        CliCommand::Bench(args) => return skua_load::run(&args),
+        CliCommand::Doctor(args) => return skua_admin::doctor::run(&args),
+        CliCommand::Completion { shell } => {
             completion::script(shell).map(|text| skua_admin::say(&text))
         }
-        Program::Store(args) => {
+        CliCommand::Store(args) => {
             return skua_storetool::run(&args, &|place| {
                 server::store_options(place).map_err(|error| with_causes(&error))
             });

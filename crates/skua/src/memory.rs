@@ -7,9 +7,9 @@ use skua_config::ServerConfig;
 use skua_protocol::memory::MemoryBudget;
 use skua_remoting::pool::MemoryPools;
 
-static MEMORY_LIMITS: OnceLock<Memory> = OnceLock::new();
+static MEMORY_LIMITS: OnceLock<MemoryLimits> = OnceLock::new();
 
-pub(crate) struct Memory {
+pub(crate) struct MemoryLimits {
     /// Bytes of the machine or of the cgroup. They include the page cache.
     pub available: u64,
     pub budget: MemoryBudget,
@@ -17,7 +17,7 @@ pub(crate) struct Memory {
     source: &'static str,
 }
 
-impl Memory {
+impl MemoryLimits {
     /// The memory of this process. A server calls [`start`](Self::start) first.
     pub(crate) fn get() -> &'static Self {
         MEMORY_LIMITS.get_or_init(|| Self::find(0))

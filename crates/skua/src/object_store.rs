@@ -21,13 +21,13 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use url::{Host, Url};
 
-use crate::memory::Memory;
+use crate::memory::MemoryLimits;
 
 /// The most characters of an error that are shown, because a proxy may answer with a whole page.
 const ERROR_LEN_MAX: usize = 900;
 
 #[derive(Clone)]
-struct Remote {
+struct ObjectStoreBucket {
     store: Arc<dyn ObjectStore>,
     prefix: Path,
     /// Set if the store is a folder.
@@ -39,13 +39,13 @@ struct Remote {
 pub(crate) fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
     let url = Url::parse(text)?;
     let threads = threads()?;
-    Memory::get().expect_segments();
+    MemoryLimits::get().expect_segments();
     if url.scheme() == "file" {
         anyhow::ensure!(url.query().is_none(), "a folder has no options");
         let folder = url.to_file_path().ok().context("write a folder as file:///FOLDER")?;
         anyhow::ensure!(folder.is_dir(), "the folder {} does not exist", folder.display());
         let store = Arc::new(LocalFileSystem::new_with_prefix(&folder)?.with_fsync(true));
-        return Ok(Arc::new(Remote {
+        return Ok(Arc::new(ObjectStoreBucket {
             store,
             prefix: Path::default(),
             folder: Some(folder),
@@ -99,7 +99,12 @@ pub(crate) fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
         ),
         other => bail!("{other} is no kind of object store"),
     };
-    Ok(Arc::new(Remote { store, prefix: Path::from_url_path(url.path())?, folder: None, threads }))
+    Ok(Arc::new(ObjectStoreBucket {
+        store,
+        prefix: Path::from_url_path(url.path())?,
+        folder: None,
+        threads,
+    }))
 }
 
 /// Puts the bucket into the host name if that can work, because the stores of Alibaba and Huawei refuse
@@ -164,7 +169,7 @@ fn threads() -> anyhow::Result<&'static Runtime> {
     IO_RUNTIME.get_or_init(start).as_ref().map_err(|error| anyhow::anyhow!("no threads: {error}"))
 }
 
-impl Remote {
+impl ObjectStoreBucket {
     /// Runs a call on the store's threads. It ends when the result is dropped.
     fn call<T, F>(
         &self,
@@ -216,7 +221,7 @@ fn bucket_error(error: Error) -> BucketError {
     }
 }
 
-impl Bucket for Remote {
+impl Bucket for ObjectStoreBucket {
     fn put(&self, path: &str, content: Vec<Bytes>) -> BoxFuture<Result<(), BucketError>> {
         self.call(path, |own, path| async move {
             own.store.put(&path, content.into_iter().collect()).await.map(drop)

@@ -60,7 +60,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::cli::{Cli, Program};
+    use crate::cli::{Cli, CliCommand};
     use crate::server;
 
     /// If this is set, the test is the server. The lines are the place of the panic and the arguments.
@@ -82,8 +82,8 @@ mod tests {
             }
         });
         let served = match Cli::parse_from(order.lines()).program {
-            Program::Broker(args) => server::broker(args),
-            Program::Namesrv(args) => server::namesrv(args),
+            CliCommand::Broker(args) => server::broker(args),
+            CliCommand::Namesrv(args) => server::namesrv(args),
             _ => unreachable!("the test starts no other role"),
         };
         served.expect("the server starts");

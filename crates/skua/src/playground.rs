@@ -16,9 +16,9 @@ use skua_admin::demo::DemoTraffic;
 use skua_config::{Properties, addresses};
 use tokio::sync::mpsc;
 
-use crate::http::{self, Health};
+use crate::http::{self, HealthRegistry};
 use crate::security::tool_options;
-use crate::signals::Signals;
+use crate::signals::ShutdownSignals;
 
 /// Distance between the ports of two brokers. Each broker also uses the ports from two below to
 /// three above its own. The HTTP port of a name server is this far above its own port.
@@ -32,7 +32,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The type of the cluster. The names are RocketMQ's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Mode {
+pub(crate) enum ClusterMode {
     /// One broker
     #[value(name = "single")]
     Single,
@@ -54,9 +54,9 @@ pub(crate) enum Mode {
 }
 
 #[derive(Args)]
-pub(crate) struct Playground {
+pub(crate) struct PlaygroundArgs {
     #[arg(default_value = "2m-2s-sync")]
-    pub mode: Mode,
+    pub mode: ClusterMode,
     /// Also serve the web console
     #[arg(long, value_name = "IP:PORT", num_args = 0..=1, default_missing_value = CONSOLE_ADDR)]
     pub console: Option<SocketAddr>,
@@ -231,7 +231,7 @@ struct Cluster {
 
 impl Cluster {
     /// Checks the ports, then writes the configuration files.
-    fn new(args: &Playground) -> anyhow::Result<Self> {
+    fn new(args: &PlaygroundArgs) -> anyhow::Result<Self> {
         let dir = std::path::absolute(&args.dir)?;
         let mut nodes = Vec::new();
         let mut addrs = Vec::new();
@@ -251,7 +251,7 @@ impl Cluster {
             addrs.push(addr);
         }
         let namesrv = addrs.join(";");
-        let more = if args.mode == Mode::Controller { 3 } else { 0 };
+        let more = if args.mode == ClusterMode::Controller { 3 } else { 0 };
         let ports = (0..brokers(args.mode).len() + more).map(|nth| {
             let steps = u16::try_from(nth).ok().and_then(|nth| nth.checked_mul(PORT_STEP));
             let port = steps.and_then(|steps| args.listen_port.checked_add(steps));
@@ -277,8 +277,8 @@ impl Cluster {
             let folder = dir.join(name);
             let conf = |role| broker_conf(broker_name, role, port, &namesrv, &folder);
             let text = match args.mode {
-                Mode::Raft => conf("ASYNC_MASTER") + &member_conf(role, &ports),
-                Mode::Controller => format!(
+                ClusterMode::Raft => conf("ASYNC_MASTER") + &member_conf(role, &ports),
+                ClusterMode::Controller => format!(
                     "{}enableControllerMode=true\ncontrollerAddr={controllers}\n",
                     conf("SLAVE")
                 ),
@@ -309,7 +309,7 @@ impl Cluster {
         }
     }
 
-    fn show_grpc(&self, mode: Mode) {
+    fn show_grpc(&self, mode: ClusterMode) {
         for members in brokers(mode).chunk_by(|a, b| a.1 == b.1) {
             let own = self.nodes.iter().filter(|node| members.iter().any(|it| it.0 == node.name));
             let own = own.filter(|node| node.role != "SLAVE");
@@ -359,28 +359,28 @@ const HELP_TEXT: &str =
     "status | kill NAME | stop NAME | freeze NAME | thaw NAME | start NAME | restart NAME | quit";
 
 /// The server name, the broker name and the role of each broker.
-fn brokers(mode: Mode) -> &'static [(&'static str, &'static str, &'static str)] {
+fn brokers(mode: ClusterMode) -> &'static [(&'static str, &'static str, &'static str)] {
     match mode {
-        Mode::Single => &[("broker-a", "broker-a", "ASYNC_MASTER")],
-        Mode::TwoMasters => {
+        ClusterMode::Single => &[("broker-a", "broker-a", "ASYNC_MASTER")],
+        ClusterMode::TwoMasters => {
             &[("broker-a", "broker-a", "ASYNC_MASTER"), ("broker-b", "broker-b", "ASYNC_MASTER")]
         }
-        Mode::TwoSlavesAsync => &[
+        ClusterMode::TwoSlavesAsync => &[
             ("broker-a", "broker-a", "ASYNC_MASTER"),
             ("broker-a-s", "broker-a", "SLAVE"),
             ("broker-b", "broker-b", "ASYNC_MASTER"),
             ("broker-b-s", "broker-b", "SLAVE"),
         ],
-        Mode::TwoSlavesSync => &[
+        ClusterMode::TwoSlavesSync => &[
             ("broker-a", "broker-a", "SYNC_MASTER"),
             ("broker-a-s", "broker-a", "SLAVE"),
             ("broker-b", "broker-b", "SYNC_MASTER"),
             ("broker-b-s", "broker-b", "SLAVE"),
         ],
-        Mode::Controller => {
+        ClusterMode::Controller => {
             &[("broker-1", "broker-a", "replica"), ("broker-2", "broker-a", "replica")]
         }
-        Mode::Raft => &[
+        ClusterMode::Raft => &[
             ("broker-n0", "broker-a", "n0"),
             ("broker-n1", "broker-a", "n1"),
             ("broker-n2", "broker-a", "n2"),
@@ -423,7 +423,7 @@ fn broker_conf(broker_name: &str, role: &str, port: u16, namesrv: &str, folder: 
 }
 
 /// Records the mode in the folder. Fails if the files there were made for another mode.
-fn keep_mode(dir: &Path, mode: Mode) -> anyhow::Result<()> {
+fn keep_mode(dir: &Path, mode: ClusterMode) -> anyhow::Result<()> {
     let mode = mode.to_possible_value().context("every mode has a name")?;
     let (file, mode) = (dir.join("mode"), mode.get_name());
     if let Ok(found) = fs::read_to_string(&file) {
@@ -451,7 +451,7 @@ fn node(
 }
 
 /// Runs until the user quits, or until a signal comes.
-pub(crate) async fn run(args: Playground, mut signals: Signals) -> anyhow::Result<()> {
+pub(crate) async fn run(args: PlaygroundArgs, mut signals: ShutdownSignals) -> anyhow::Result<()> {
     let console = args.console.or(args.demo.then(|| CONSOLE_ADDR.parse()).transpose()?);
     if let Some((addr, Err(cause))) = console.map(|addr| (addr, TcpListener::bind(addr))) {
         bail!("the console needs {addr}: {cause}. Choose another address with --console");
@@ -468,7 +468,7 @@ pub(crate) async fn run(args: Playground, mut signals: Signals) -> anyhow::Resul
     // The traffic ends before the servers stop, because this is dropped first.
     let _demo = args.demo.then(|| DemoTraffic::start(name_servers())).transpose()?;
     if let Some(addr) = console {
-        let (names, health) = (Vec::new(), Health::default());
+        let (names, health) = (Vec::new(), HealthRegistry::default());
         let addr =
             http::console::start(addr, names, name_servers(), tool_options()?, &health).await?;
         tell!("console: http://{addr}/");
@@ -479,7 +479,7 @@ pub(crate) async fn run(args: Playground, mut signals: Signals) -> anyhow::Resul
         );
     }
     tell!("try: skua cluster status -n '{}'", cluster.namesrv);
-    if args.mode == Mode::Controller {
+    if args.mode == ClusterMode::Controller {
         tell!("try: skua mqadmin getSyncStateSet -a '{}' -b broker-a", cluster.controllers);
     }
     tell!("{HELP_TEXT}");

@@ -27,8 +27,8 @@ use skua_tiered::{Bucket, ObjectSizes};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
-use crate::memory::Memory;
-use crate::security::{Tls, nonce};
+use crate::memory::MemoryLimits;
+use crate::security::{TlsContext, nonce};
 use crate::{clock, files};
 
 /// Longest answer that other servers may send. Slaves copy whole tables, which can be longer than the
@@ -36,31 +36,32 @@ use crate::{clock, files};
 const RESPONSE_LEN_MAX: usize = 256 << 20;
 
 /// The runtime of a server. Changed keys are written to `config_file`.
-pub(crate) fn of_server(tls: &Tls, config_file: Option<PathBuf>) -> Runtime {
+pub(crate) fn of_server(tls: &TlsContext, config_file: Option<PathBuf>) -> Runtime {
     let peer_tls = tls.replication.clone().map(|client| (client, tls.server.clone()));
     new(
-        Tcp { calls: tls.signed_calls(), peer_tls },
-        Linux { config_file, tls: Some(tls.server.clone()) },
+        TcpNetwork { calls: tls.signed_calls(), peer_tls },
+        LinuxSystem { config_file, tls: Some(tls.server.clone()) },
     )
 }
 
 /// The runtime of a tool. Outside of tokio, it can only [block on](Runtime::block_on) calls.
 pub(crate) fn of_tool(calls: ClientOptions) -> Runtime {
-    new(Tcp { calls, peer_tls: None }, Linux { config_file: None, tls: None })
+    new(TcpNetwork { calls, peer_tls: None }, LinuxSystem { config_file: None, tls: None })
 }
 
-fn new(network: Tcp, system: Linux) -> Runtime {
-    let executor = Tokio { handle: Handle::try_current().ok(), began: std::time::Instant::now() };
+fn new(network: TcpNetwork, system: LinuxSystem) -> Runtime {
+    let executor =
+        TokioExecutor { handle: Handle::try_current().ok(), began: std::time::Instant::now() };
     Runtime::new(Arc::new(executor), Arc::new(network), Arc::new(system), Arc::new(RealDisk))
 }
 
-struct Tokio {
+struct TokioExecutor {
     /// `None` in a tool.
     handle: Option<Handle>,
     began: std::time::Instant,
 }
 
-impl Tokio {
+impl TokioExecutor {
     fn handle(&self) -> &Handle {
         self.handle.as_ref().expect("only servers start tasks")
     }
@@ -75,7 +76,7 @@ pub(crate) fn block_in_place(work: &mut dyn FnMut()) {
     }
 }
 
-impl Executor for Tokio {
+impl Executor for TokioExecutor {
     fn now(&self) -> Millis {
         clock::now()
     }
@@ -123,13 +124,13 @@ impl Executor for Tokio {
     }
 }
 
-struct Tcp {
+struct TcpNetwork {
     calls: ClientOptions,
     /// Set if replication and the members of a group use TLS.
     peer_tls: Option<(Arc<ClientTls>, Arc<ServerTls>)>,
 }
 
-impl Network for Tcp {
+impl Network for TcpNetwork {
     fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> ScopedFuture<'a, DialedConnection> {
         Box::pin(async move {
             let socket = dial(addr, limit).await?;
@@ -144,7 +145,7 @@ impl Network for Tcp {
     fn listen(&self, host: &str, port: u16) -> anyhow::Result<Box<dyn Listener>> {
         let socket = skua_remoting::Listener::bind(host, port, &BindOptions::default())?;
         let tls = self.peer_tls.as_ref().map(|(_, server)| server.clone());
-        Ok(Box::new(PeerPort { socket: socket.into_socket(), tls }))
+        Ok(Box::new(PeerListener { socket: socket.into_socket(), tls }))
     }
 
     fn lookup<'a>(&'a self, addr: &'a str) -> ScopedFuture<'a, io::Result<Vec<SocketAddr>>> {
@@ -167,11 +168,11 @@ impl Network for Tcp {
         let Some(ProxiedOptions { holder, hook, handler }) = proxied else {
             let limits =
                 TransportLimits { frame_len_max: RESPONSE_LEN_MAX, ..TransportLimits::default() };
-            return Arc::new(Remoting(Client::new(ClientOptions { limits, ..own })));
+            return Arc::new(RemotingTransport(Client::new(ClientOptions { limits, ..own })));
         };
-        let proxied_for = Some(ProxiedClient { holder, pools: Memory::get().pools.clone() });
+        let proxied_for = Some(ProxiedClient { holder, pools: MemoryLimits::get().pools.clone() });
         let options = ClientOptions { hook, proxied_for, ..own };
-        Arc::new(Remoting(match handler {
+        Arc::new(RemotingTransport(match handler {
             Some(handler) => Client::with_handler(options, handler),
             None => Client::new(options),
         }))
@@ -182,12 +183,12 @@ impl Network for Tcp {
     }
 }
 
-struct PeerPort {
+struct PeerListener {
     socket: TcpListener,
     tls: Option<Arc<ServerTls>>,
 }
 
-impl Listener for PeerPort {
+impl Listener for PeerListener {
     fn accept(&self) -> ScopedFuture<'_, io::Result<AcceptedConnection>> {
         Box::pin(async {
             let (socket, remote) = descriptors::accept(&self.socket).await?;
@@ -205,9 +206,9 @@ impl Listener for PeerPort {
     }
 }
 
-struct Remoting(Client);
+struct RemotingTransport(Client);
 
-impl RpcTransport for Remoting {
+impl RpcTransport for RemotingTransport {
     fn call<'a>(
         &'a self,
         addr: &'a str,
@@ -226,19 +227,22 @@ impl RpcTransport for Remoting {
     }
 }
 
-struct Linux {
+struct LinuxSystem {
     config_file: Option<PathBuf>,
     /// `None` in a tool.
     tls: Option<Arc<ServerTls>>,
 }
 
-impl OperatingSystem for Linux {
+impl OperatingSystem for LinuxSystem {
     fn machine(&self) -> MachineInfo {
-        MachineInfo { physical_memory: Memory::get().available, local_hour: clock::local_hour }
+        MachineInfo {
+            physical_memory: MemoryLimits::get().available,
+            local_hour: clock::local_hour,
+        }
     }
 
     fn memory(&self) -> MemoryBudget {
-        Memory::get().budget
+        MemoryLimits::get().budget
     }
 
     fn cores(&self) -> usize {
@@ -301,7 +305,7 @@ impl OperatingSystem for Linux {
 
     fn size_objects(&self, sizes: ObjectSizes) -> ObjectSizes {
         // A master has three segments in memory: one as log, one to put, and one that it reads back.
-        let share = Memory::get().available / 32;
+        let share = MemoryLimits::get().available / 32;
         let cache = sizes.cache.min(2 * share as usize);
         ObjectSizes { segment: sizes.segment.min(share), cache, ..sizes }
     }

@@ -52,7 +52,7 @@ pub(crate) fn tool_options() -> anyhow::Result<ClientOptions> {
 
 /// The TLS of one role, for calls from others and to others, and its account among brokers.
 #[derive(Clone)]
-pub(crate) struct Tls {
+pub(crate) struct TlsContext {
     pub server: Arc<ServerTls>,
     /// Set if the role uses TLS for its calls.
     pub client: Option<Arc<ClientTls>>,
@@ -61,7 +61,7 @@ pub(crate) struct Tls {
     pub brokers: PeerAuth,
 }
 
-impl Tls {
+impl TlsContext {
     pub(crate) fn of(settings: &Settings) -> anyhow::Result<Self> {
         let wanted = TlsSettings::of(Some(settings))?;
         let server = wanted.server()?;

@@ -15,22 +15,22 @@ use self::warnings::{
     check_local_proxy, check_options, check_words, warn_of_openness, warn_of_readers,
 };
 use crate::cli::{
-    Broker, CONSOLE_LISTEN_ADDR, CONSOLE_LISTEN_ENV_VAR, Common, Console, NameServer, Proxy,
-    RaftRestore, Standalone,
+    BrokerArgs, CONSOLE_LISTEN_ADDR, CONSOLE_LISTEN_ENV_VAR, ConsoleArgs, NameServerCommandArgs,
+    ProxyArgs, RaftRestoreArgs, ServerArgs, StandaloneArgs,
 };
-use crate::environment::{self, Advertised};
-use crate::http::{self, Health, Http};
+use crate::environment::{self, AdvertisedAddress};
+use crate::http::{self, HealthRegistry, HttpServer};
 use crate::logging::LogArgs;
-use crate::memory::Memory;
-use crate::playground::{self, Playground};
+use crate::memory::MemoryLimits;
+use crate::playground::{self, PlaygroundArgs};
 use crate::role::access;
 use crate::role::address::wait_for_own_name;
 use crate::role::broker::BrokerRole;
 use crate::role::controller::ControllerRole;
 use crate::role::namesrv::NameServer as NameServerRole;
 use crate::role::proxy::Proxy as ProxyRole;
-use crate::security::{Tls, tool_options};
-use crate::signals::{Signals, start_again_if};
+use crate::security::{TlsContext, tool_options};
+use crate::signals::{ShutdownSignals, start_again_if};
 use crate::{files, java_options, logging, panics, runtime, signals};
 
 /// After this many tasks, a busy thread checks the sockets. Each task may serve two rounds of a
@@ -38,7 +38,7 @@ use crate::{files, java_options, logging, panics, runtime, signals};
 /// while other clients keep sending.
 const TASKS_PER_IO_POLL: u32 = 4;
 
-pub(crate) fn namesrv(args: NameServer) -> anyhow::Result<()> {
+pub(crate) fn namesrv(args: NameServerCommandArgs) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.common.log)?;
     let config = args.common.config.clone();
     let settings = load(ServerRole::NameServer, args.common.config.as_deref(), &[], &env)?;
@@ -47,13 +47,13 @@ pub(crate) fn namesrv(args: NameServer) -> anyhow::Result<()> {
         skua_admin::say(&settings.listing(false).to_string());
         return Ok(());
     }
-    Memory::start(&settings.server);
+    MemoryLimits::start(&settings.server);
     run(async {
-        let signals = Signals::listen()?;
+        let signals = ShutdownSignals::listen()?;
         signals::on_hangup(config.clone())?;
-        let health = Arc::<Health>::default();
-        let http = Http::start(&settings, health.clone())?;
-        let tls = Tls::of(&settings)?;
+        let health = Arc::<HealthRegistry>::default();
+        let http = HttpServer::start(&settings, health.clone())?;
+        let tls = TlsContext::of(&settings)?;
         warn_of_openness(&settings, "namesrv.conf");
         let role = NameServerRole::start(settings.clone(), &tls)?;
         health.watch(role.watched());
@@ -74,7 +74,7 @@ pub(crate) fn namesrv(args: NameServer) -> anyhow::Result<()> {
     })
 }
 
-pub(crate) fn controller(args: Common) -> anyhow::Result<()> {
+pub(crate) fn controller(args: ServerArgs) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.log)?;
     let settings = load(ServerRole::Controller, args.config.as_deref(), &[], &env)?;
     check_options(&args, &settings)?;
@@ -82,12 +82,12 @@ pub(crate) fn controller(args: Common) -> anyhow::Result<()> {
         skua_admin::say(&settings.listing(false));
         return Ok(());
     }
-    Memory::start(&settings.server);
+    MemoryLimits::start(&settings.server);
     run(async {
-        let signals = Signals::listen()?;
+        let signals = ShutdownSignals::listen()?;
         signals::on_hangup(args.config.clone())?;
-        let health = Arc::<Health>::default();
-        let http = Http::start(&settings, health.clone())?;
+        let health = Arc::<HealthRegistry>::default();
+        let http = HttpServer::start(&settings, health.clone())?;
         warn_of_readers(&settings, args.config.as_deref());
         let role = start_controller(settings, &health).await?;
         health.all_started();
@@ -100,7 +100,7 @@ pub(crate) fn controller(args: Common) -> anyhow::Result<()> {
 
 async fn start_controller(
     mut settings: Settings,
-    health: &Health,
+    health: &HealthRegistry,
 ) -> anyhow::Result<ControllerRole> {
     settings.become_controller();
     warn_of_openness(&settings, "the controller's file");
@@ -110,15 +110,23 @@ async fn start_controller(
     Ok(role)
 }
 
-pub(crate) fn broker(args: Broker) -> anyhow::Result<()> {
-    let Common { config, namesrv_addr, words, print_all, log } = args.common;
+pub(crate) fn broker(args: BrokerArgs) -> anyhow::Result<()> {
+    let ServerArgs { config, namesrv_addr, words, print_all, log } = args.common;
     // RocketMQ reads this file without being told.
     let usual = in_conf("rmq-proxy.json").filter(|_| args.enable_proxy && !print_all);
     let proxy_config = args.proxy_config.or(usual);
     if proxy_config.is_some() && !args.print_important {
         let broker_config = config.map(|path| path.to_string_lossy().into_owned());
         let (config, mode) = (proxy_config, Some("LOCAL".to_owned()));
-        return proxy(Proxy { config, namesrv_addr, mode, broker_config, words, print_all, log });
+        return proxy(ProxyArgs {
+            config,
+            namesrv_addr,
+            mode,
+            broker_config,
+            words,
+            print_all,
+            log,
+        });
     }
     let (env, advertised) = surroundings(None, &log)?;
     let overrides: Vec<_> =
@@ -142,12 +150,12 @@ pub(crate) fn broker(args: Broker) -> anyhow::Result<()> {
 fn serve_broker(
     settings: Settings,
     config: Option<PathBuf>,
-    advertised: &Advertised,
+    advertised: &AdvertisedAddress,
 ) -> anyhow::Result<()> {
     access::check(&settings).with_context(|| settings.source.clone())?;
-    Memory::start(&settings.server);
+    MemoryLimits::start(&settings.server);
     run(async {
-        let mut signals = Signals::listen()?;
+        let mut signals = ShutdownSignals::listen()?;
         signals::on_hangup(config.clone())?;
         let namesrv = settings.broker.namesrv_addr.clone();
         let name = settings.broker.broker_name.clone();
@@ -156,9 +164,9 @@ fn serve_broker(
         let clients_why = why("brokerIP1", &given.broker_ip1);
         let slaves_why = why("brokerIP2", &given.broker_ip2);
         let for_slaves = host_and_port(&given.broker_ip2, settings.store.ha_listen_port);
-        let health = Arc::<Health>::default();
-        let http = Http::start(&settings, health.clone())?;
-        let tls = Tls::of(&settings)?;
+        let health = Arc::<HealthRegistry>::default();
+        let http = HttpServer::start(&settings, health.clone())?;
+        let tls = TlsContext::of(&settings)?;
         warn_of_openness(&settings, "broker.conf");
         warn_of_readers(&settings, config.as_deref());
         tokio::select! {
@@ -196,7 +204,7 @@ fn wants_restart(error: anyhow::Error) -> anyhow::Result<bool> {
     if error.is::<RestartRequired>() { Ok(true) } else { Err(error) }
 }
 
-pub(crate) fn proxy(args: Proxy) -> anyhow::Result<()> {
+pub(crate) fn proxy(args: ProxyArgs) -> anyhow::Result<()> {
     let (env, advertised) = surroundings(None, &args.log)?;
     let given = [
         ("namesrvAddr", args.namesrv_addr.as_deref()),
@@ -237,14 +245,14 @@ pub(crate) fn proxy(args: Proxy) -> anyhow::Result<()> {
     tracing::info!(
         "remotingListenPort (8080) is not built yet: clients of the remoting protocol must use the name servers"
     );
-    Memory::start(&settings.server);
+    MemoryLimits::start(&settings.server);
     run(async {
-        let signals = Signals::listen()?;
+        let signals = ShutdownSignals::listen()?;
         signals::on_hangup(None)?;
-        let health = Arc::<Health>::default();
-        let http = Http::start(&settings, health.clone())?;
+        let health = Arc::<HealthRegistry>::default();
+        let http = HttpServer::start(&settings, health.clone())?;
         warn_of_readers(&settings, config.as_deref());
-        let role = ProxyRole::start(&settings, &Tls::of(&settings)?).await?;
+        let role = ProxyRole::start(&settings, &TlsContext::of(&settings)?).await?;
         health.watch(role.watched());
         health.all_started();
         let (cluster, name_servers) = (&settings.proxy.cluster_name, &settings.proxy.namesrv_addr);
@@ -277,7 +285,7 @@ fn check_usual_broker_file(given: Option<&Path>, broker: &Settings) -> anyhow::R
     })
 }
 
-pub(crate) fn standalone(args: Standalone) -> anyhow::Result<()> {
+pub(crate) fn standalone(args: StandaloneArgs) -> anyhow::Result<()> {
     let (mut env, advertised) = surroundings(args.advertise, &args.log)?;
     let data = args.data.canonicalize().or_else(|_| std::path::absolute(&args.data))?;
     // Queues and offsets of clients have the broker's name, and each container has another host name.
@@ -324,15 +332,15 @@ pub(crate) fn standalone(args: Standalone) -> anyhow::Result<()> {
     name_server.extend(shared.filter_map(|key| Some((key, settings.given(key)?))));
     let name_server = load(ServerRole::NameServer, None, &name_server, &env)?;
     access::check(&settings).with_context(|| settings.source.clone())?;
-    Memory::start(&settings.server);
+    MemoryLimits::start(&settings.server);
     run(async {
-        let mut signals = Signals::listen()?;
+        let mut signals = ShutdownSignals::listen()?;
         signals::on_hangup(args.config.clone())?;
-        let health = Arc::<Health>::default();
-        let http = Http::start(&settings, health.clone())?;
+        let health = Arc::<HealthRegistry>::default();
+        let http = HttpServer::start(&settings, health.clone())?;
         // Both servers use the same TLS settings, because the name server of a standalone server
         // has no file.
-        let tls = Tls::of(&settings)?;
+        let tls = TlsContext::of(&settings)?;
         std::fs::create_dir_all(&data)
             .with_context(|| format!("cannot make the folder {}", args.data.display()))?;
         let name_server =
@@ -395,17 +403,17 @@ fn default_console() -> anyhow::Result<std::net::SocketAddr> {
     text.parse().with_context(|| format!("{CONSOLE_LISTEN_ENV_VAR}={text}: accepted is IP:PORT"))
 }
 
-pub(crate) fn console(args: Console) -> anyhow::Result<()> {
+pub(crate) fn console(args: ConsoleArgs) -> anyhow::Result<()> {
     logging::start(&args.log)?;
     run(async {
-        let signals = Signals::listen()?;
+        let signals = ShutdownSignals::listen()?;
         let name_servers = args.namesrv.list();
         let addr = http::console::start(
             args.listen,
             args.names,
             name_servers,
             tool_options()?,
-            &Health::default(),
+            &HealthRegistry::default(),
         )
         .await?;
         tell!("The console is at http://{addr}/ for {}", args.namesrv.as_str());
@@ -448,7 +456,7 @@ pub(crate) fn broker_settings(file: &Path) -> anyhow::Result<Settings> {
 }
 
 /// Makes the member of a stopped broker its whole group.
-pub(crate) fn restore_group(args: &RaftRestore) -> anyhow::Result<()> {
+pub(crate) fn restore_group(args: &RaftRestoreArgs) -> anyhow::Result<()> {
     let settings = broker_settings(&args.config)?;
     let options = group_options(&settings)?;
     let options = options.context("enableDLegerCommitLog is not true there")?;
@@ -476,25 +484,25 @@ pub(crate) fn restore_group(args: &RaftRestore) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn stop_http(http: Option<Http>) {
+fn stop_http(http: Option<HttpServer>) {
     if let Some(http) = http {
         http.stop();
     }
 }
 
-pub(crate) fn playground(args: Playground) -> anyhow::Result<()> {
-    run(async { playground::run(args, Signals::listen()?).await })
+pub(crate) fn playground(args: PlaygroundArgs) -> anyhow::Result<()> {
+    run(async { playground::run(args, ShutdownSignals::listen()?).await })
 }
 
 /// Starts the log, and collects the facts for default values.
 fn surroundings(
     advertise: Option<std::net::IpAddr>,
     log: &LogArgs,
-) -> anyhow::Result<(Environment, Advertised)> {
+) -> anyhow::Result<(Environment, AdvertisedAddress)> {
     logging::start(log)?;
     java_options::warn_of_unread();
     let advertised = match advertise {
-        Some(ip) => Advertised { ip, reason: "as --advertise says".into(), is_found: false },
+        Some(ip) => AdvertisedAddress { ip, reason: "as --advertise says".into(), is_found: false },
         None => environment::advertised_ip(),
     };
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
@@ -511,7 +519,7 @@ fn surroundings(
 }
 
 /// Why this address is given to others. `key` is the key of the address.
-fn reason(settings: &Settings, key: &str, ip: &str, advertised: &Advertised) -> String {
+fn reason(settings: &Settings, key: &str, ip: &str, advertised: &AdvertisedAddress) -> String {
     let is_said = advertised.is_found && settings.is_given(key);
     if is_said || ip != advertised.ip.to_string() {
         return format!("as {} says", if settings.is_given(key) { key } else { "bindAddress" });
@@ -564,14 +572,17 @@ fn load(
     Ok(settings)
 }
 
-async fn until_signal(mut signals: Signals) {
+async fn until_signal(mut signals: ShutdownSignals) {
     let name = signals.next().await;
     tracing::info!(signal = name, "stopping");
     signals.exit_on_next();
 }
 
 /// Returns true if the role wants to restart before a signal comes.
-async fn until_signal_or(mut signals: Signals, wants_restart: impl Future<Output = ()>) -> bool {
+async fn until_signal_or(
+    mut signals: ShutdownSignals,
+    wants_restart: impl Future<Output = ()>,
+) -> bool {
     let (again, cause) = tokio::select! {
         name = signals.next() => (false, name),
         () = wants_restart => (true, "starts again"),
@@ -585,7 +596,7 @@ fn run<T>(role: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     files::raise_open_file_limit();
     skua_protocol::blocking::set_block_in_place(crate::runtime::block_in_place);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let workers_max = Memory::get().budget.workers();
+    let workers_max = MemoryLimits::get().budget.workers();
     if workers_max < environment::cores() {
         runtime.worker_threads(workers_max);
     }

@@ -8,12 +8,12 @@ use anyhow::Context;
 use skua_config::Properties;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-pub(crate) struct Signals {
+pub(crate) struct ShutdownSignals {
     term: Signal,
     interrupt: Signal,
 }
 
-impl Signals {
+impl ShutdownSignals {
     pub(crate) fn listen() -> std::io::Result<Self> {
         Ok(Self {
             term: signal(SignalKind::terminate())?,

@@ -7,8 +7,8 @@ use skua_protocol::record::{Message, Record};
 
 use crate::format::moment;
 use crate::message_line::MessageLine;
-use crate::select::{Selected, Selection};
-use crate::{Failure, Locate, Outcome, StoreLocation, open};
+use crate::select::{MessageSelection, SelectedMessage};
+use crate::{CommandOutcome, StoreLocation, StoreLocator, StoreToolError, open};
 
 /// The number of characters of a body that are printed.
 const BODY_PREVIEW_CHARS: usize = 120;
@@ -16,7 +16,7 @@ const BODY_PREVIEW_CHARS: usize = 120;
 const BODY_LEN_MAX: usize = 4 << 20;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct DumpArgs {
     #[command(flatten)]
     location: StoreLocation,
     /// The topic. Its messages are printed in the order in which they were stored. Without this
@@ -24,29 +24,29 @@ pub(crate) struct Args {
     #[arg(short, long)]
     topic: Option<String>,
     #[command(flatten)]
-    selection: Selection,
+    selection: MessageSelection,
     /// Print one JSON object per message, with the whole body and all properties.
     #[arg(long)]
     json: bool,
 }
 
 pub(crate) fn run(
-    args: &Args,
-    locate: Locate<'_>,
+    args: &DumpArgs,
+    locate: StoreLocator<'_>,
     out: &mut dyn Write,
-) -> Result<Outcome, Failure> {
+) -> Result<CommandOutcome, StoreToolError> {
     let directory = open(&args.location, locate)?;
-    let mut outcome = Outcome::Good;
+    let mut outcome = CommandOutcome::Good;
     args.selection.walk(&directory, args.topic.as_deref(), &mut |shown| {
         match shown {
-            Selected::Message(record) if args.json => {
+            SelectedMessage::Message(record) if args.json => {
                 serde_json::to_writer(&mut *out, &MessageLine::of(record))
                     .map_err(std::io::Error::from)?;
                 writeln!(out)?;
             }
-            Selected::Message(record) => print(record, out)?,
-            Selected::Damage { offset, reason } => {
-                outcome = Outcome::Damage;
+            SelectedMessage::Message(record) => print(record, out)?,
+            SelectedMessage::Damage { offset, reason } => {
+                outcome = CommandOutcome::Damage;
                 eprintln!("skua store: no message at physical offset {offset}: {reason}");
             }
         }

@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::message_line::MessageLine;
-use crate::select::{Selected, Selection};
-use crate::{Failure, Locate, Outcome, StoreLocation, open, topics};
+use crate::select::{MessageSelection, SelectedMessage};
+use crate::{CommandOutcome, StoreLocation, StoreLocator, StoreToolError, open, topics};
 
 /// The version of the file format.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct ExportArgs {
     #[command(flatten)]
     location: StoreLocation,
     /// The topic.
@@ -25,13 +25,13 @@ pub(crate) struct Args {
     #[arg(short = 'f', long = "file", value_name = "FILE", default_value = "-")]
     file: PathBuf,
     #[command(flatten)]
-    selection: Selection,
+    selection: MessageSelection,
 }
 
 /// The first line of an exported file.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Head {
+pub(crate) struct ExportHeader {
     /// Always `topic`.
     pub skua_export: String,
     pub version: u32,
@@ -42,13 +42,13 @@ pub(crate) struct Head {
 }
 
 pub(crate) fn run(
-    args: &Args,
-    locate: Locate<'_>,
+    args: &ExportArgs,
+    locate: StoreLocator<'_>,
     out: &mut dyn Write,
-) -> Result<Outcome, Failure> {
+) -> Result<CommandOutcome, StoreToolError> {
     let directory = open(&args.location, locate)?;
     let table = directory.table(topics::TOPICS_FILE)?.unwrap_or_default();
-    let head = Head {
+    let head = ExportHeader {
         skua_export: "topic".to_owned(),
         version: FORMAT_VERSION,
         topic: args.topic.clone(),
@@ -62,7 +62,8 @@ pub(crate) fn run(
         out
     } else {
         let made = File::create_new(&args.file);
-        let named = |why| Failure::Usage(format!("cannot create {}: {why}", args.file.display()));
+        let named =
+            |why| StoreToolError::Usage(format!("cannot create {}: {why}", args.file.display()));
         file = BufWriter::new(made.map_err(named)?);
         &mut file
     };
@@ -70,11 +71,11 @@ pub(crate) fn run(
     line(into, &head)?;
     args.selection.walk(&directory, Some(&args.topic), &mut |shown| {
         match shown {
-            Selected::Message(record) => {
+            SelectedMessage::Message(record) => {
                 line(into, &MessageLine::of(record))?;
                 count += 1;
             }
-            Selected::Damage { offset, reason } => {
+            SelectedMessage::Damage { offset, reason } => {
                 damage += 1;
                 eprintln!("skua store: no message at physical offset {offset}: {reason}");
             }
@@ -83,7 +84,7 @@ pub(crate) fn run(
     })?;
     into.flush()?;
     eprintln!("{count} messages of {} exported", args.topic);
-    Ok(if damage == 0 { Outcome::Good } else { Outcome::Damage })
+    Ok(if damage == 0 { CommandOutcome::Good } else { CommandOutcome::Damage })
 }
 
 fn line<T: Serialize>(out: &mut dyn Write, value: &T) -> std::io::Result<()> {

@@ -11,12 +11,12 @@ use skua_protocol::record::{FLAG_TRANSACTION_MASK, NewRecord};
 use skua_protocol::{Millis, QueueId};
 use skua_store::{RealDisk, Store, has_noted_loss};
 
-use crate::export::{FORMAT_VERSION, Head};
+use crate::export::{ExportHeader, FORMAT_VERSION};
 use crate::message_line::MessageLine;
-use crate::{Failure, Locate, Outcome, StoreLocation, topics};
+use crate::{CommandOutcome, StoreLocation, StoreLocator, StoreToolError, topics};
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct ImportArgs {
     #[command(flatten)]
     location: StoreLocation,
     /// The exported file, or `-` for standard input.
@@ -28,11 +28,11 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(
-    args: &Args,
-    locate: Locate<'_>,
+    args: &ImportArgs,
+    locate: StoreLocator<'_>,
     out: &mut dyn Write,
-) -> Result<Outcome, Failure> {
-    let named = |why: String| Failure::Usage(format!("{}: {why}", args.file.display()));
+) -> Result<CommandOutcome, StoreToolError> {
+    let named = |why: String| StoreToolError::Usage(format!("{}: {why}", args.file.display()));
     let mut input: Box<dyn BufRead> = if args.file.as_os_str() == "-" {
         Box::new(std::io::stdin().lock())
     } else {
@@ -41,7 +41,7 @@ pub(crate) fn run(
     };
     let mut text = String::new();
     input.read_line(&mut text)?;
-    let head: Head = serde_json::from_str(&text)
+    let head: ExportHeader = serde_json::from_str(&text)
         .map_err(|why| named(format!("line 1 is not the header of an export: {why}")))?;
     if head.skua_export != "topic" || head.version != FORMAT_VERSION {
         let found = format!("{} of version {}", head.skua_export, head.version);
@@ -51,10 +51,10 @@ pub(crate) fn run(
     }
     let topic = args.topic.clone().unwrap_or(head.topic);
 
-    let options = locate(&args.location).map_err(Failure::Usage)?;
+    let options = locate(&args.location).map_err(StoreToolError::Usage)?;
     // The broker will take its tables from the files, so these must be current.
     if options.root.join("abort").exists() || has_noted_loss(&RealDisk, &options.root) {
-        return Err(Failure::Usage(format!(
+        return Err(StoreToolError::Usage(format!(
             "{} is in use, or has crashed or was repaired; stop the broker in order, after a start if needed",
             options.root.display()
         )));
@@ -79,7 +79,7 @@ pub(crate) fn run(
     if added {
         writeln!(out, "{topic} added to config/{}", topics::TOPICS_FILE)?;
     }
-    Ok(Outcome::Good)
+    Ok(CommandOutcome::Good)
 }
 
 /// Stores the messages. Returns their number, and the number of queues that the topic needs.
@@ -87,8 +87,8 @@ fn import(
     store: &Store,
     topic: &str,
     input: &mut dyn BufRead,
-    named: &dyn Fn(String) -> Failure,
-) -> Result<(u64, u32), Failure> {
+    named: &dyn Fn(String) -> StoreToolError,
+) -> Result<(u64, u32), StoreToolError> {
     let (mut count, mut queues) = (0, 0);
     let mut text = String::new();
     for number in 2_u64.. {

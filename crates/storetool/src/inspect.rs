@@ -7,13 +7,13 @@ use serde::Serialize;
 use skua_store::inspect::{LogChunk, LogReader, StoreDirectory};
 
 use crate::format::{moment, size};
-use crate::{Failure, Locate, Outcome, StoreLocation, open};
+use crate::{CommandOutcome, StoreLocation, StoreLocator, StoreToolError, open};
 
 /// The widest topic column. The columns after a longer name move to the right.
 const TOPIC_WIDTH_MAX: usize = 40;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct InspectArgs {
     #[command(flatten)]
     location: StoreLocation,
     /// Only topics whose names contain this text.
@@ -26,20 +26,20 @@ pub(crate) struct Args {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Overview {
+struct StoreOverview {
     root: String,
     /// True if no broker is running and the last one stopped in order.
     closed: bool,
-    commit_log: Log,
-    checkpoint: Times,
-    index: Vec<Index>,
-    tables: Vec<Table>,
-    queues: Vec<Queue>,
+    commit_log: CommitLogSummary,
+    checkpoint: CheckpointSummary,
+    index: Vec<IndexFileSummary>,
+    tables: Vec<ConfigFileSummary>,
+    queues: Vec<QueueSummary>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Log {
+struct CommitLogSummary {
     files: usize,
     file_size: u64,
     min_offset: u64,
@@ -49,7 +49,7 @@ struct Log {
 }
 
 #[derive(Serialize)]
-struct Times {
+struct CheckpointSummary {
     log: u64,
     queues: u64,
     index: u64,
@@ -57,7 +57,7 @@ struct Times {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Index {
+struct IndexFileSummary {
     file: String,
     entries: u32,
     first_store_time: u64,
@@ -65,14 +65,14 @@ struct Index {
 }
 
 #[derive(Serialize)]
-struct Table {
+struct ConfigFileSummary {
     name: String,
     bytes: u64,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Queue {
+struct QueueSummary {
     topic: String,
     queue_id: u32,
     /// True for a queue of the batch type.
@@ -84,10 +84,10 @@ struct Queue {
 }
 
 pub(crate) fn run(
-    args: &Args,
-    locate: Locate<'_>,
+    args: &InspectArgs,
+    locate: StoreLocator<'_>,
     out: &mut dyn Write,
-) -> Result<Outcome, Failure> {
+) -> Result<CommandOutcome, StoreToolError> {
     let directory = open(&args.location, locate)?;
     let overview = overview(&directory, args.topic.as_deref())?;
     if args.json {
@@ -96,14 +96,17 @@ pub(crate) fn run(
     } else {
         print(&overview, out)?;
     }
-    Ok(Outcome::Good)
+    Ok(CommandOutcome::Good)
 }
 
-fn overview(directory: &StoreDirectory, topic: Option<&str>) -> Result<Overview, Failure> {
+fn overview(
+    directory: &StoreDirectory,
+    topic: Option<&str>,
+) -> Result<StoreOverview, StoreToolError> {
     let checkpoint = directory.checkpoint()?;
     let index = directory.index_files()?.into_iter().filter_map(|file| {
         let header = file.header?;
-        Some(Index {
+        Some(IndexFileSummary {
             file: file.path.file_name()?.to_string_lossy().into_owned(),
             entries: header.count.saturating_sub(1),
             first_store_time: header.first_time,
@@ -111,25 +114,27 @@ fn overview(directory: &StoreDirectory, topic: Option<&str>) -> Result<Overview,
         })
     });
     let tables = directory.tables()?.into_iter();
-    Ok(Overview {
+    Ok(StoreOverview {
         root: directory.root().display().to_string(),
         closed: !directory.is_in_use_or_killed()?,
         commit_log: log(directory)?,
-        checkpoint: Times {
+        checkpoint: CheckpointSummary {
             log: checkpoint.log,
             queues: checkpoint.queues,
             index: checkpoint.index,
         },
         index: index.collect(),
-        tables: tables.map(|table| Table { name: table.name, bytes: table.len }).collect(),
+        tables: tables
+            .map(|table| ConfigFileSummary { name: table.name, bytes: table.len })
+            .collect(),
         queues: queues(directory, topic)?,
     })
 }
 
-fn log(directory: &StoreDirectory) -> Result<Log, Failure> {
+fn log(directory: &StoreDirectory) -> Result<CommitLogSummary, StoreToolError> {
     let files = directory.log_files();
     let start = directory.log_start();
-    let mut log = Log {
+    let mut log = CommitLogSummary {
         files: files.len(),
         file_size: files.iter().map(|file| file.len).max().unwrap_or(0),
         min_offset: start,
@@ -158,7 +163,10 @@ fn log(directory: &StoreDirectory) -> Result<Log, Failure> {
     Ok(log)
 }
 
-fn queues(directory: &StoreDirectory, topic: Option<&str>) -> Result<Vec<Queue>, Failure> {
+fn queues(
+    directory: &StoreDirectory,
+    topic: Option<&str>,
+) -> Result<Vec<QueueSummary>, StoreToolError> {
     let mut reader = LogReader::new(directory);
     let mut queues = Vec::new();
     for files in directory.queues()? {
@@ -166,7 +174,7 @@ fn queues(directory: &StoreDirectory, topic: Option<&str>) -> Result<Vec<Queue>,
             continue;
         }
         let (min, max) = directory.bounds(&files)?;
-        let mut time = |queue_offset: u64| -> Result<i64, Failure> {
+        let mut time = |queue_offset: u64| -> Result<i64, StoreToolError> {
             let mut entry = None;
             directory.walk_queue(&files, queue_offset, &mut |found| {
                 entry = Some(found);
@@ -177,7 +185,7 @@ fn queues(directory: &StoreDirectory, topic: Option<&str>) -> Result<Vec<Queue>,
             Ok(time.unwrap_or(0))
         };
         let (first, last) = if min < max { (time(min)?, time(max - 1)?) } else { (0, 0) };
-        queues.push(Queue {
+        queues.push(QueueSummary {
             topic: files.topic.clone(),
             queue_id: files.queue_id.0,
             batch: files.is_batch,
@@ -190,8 +198,8 @@ fn queues(directory: &StoreDirectory, topic: Option<&str>) -> Result<Vec<Queue>,
     Ok(queues)
 }
 
-fn print(overview: &Overview, out: &mut dyn Write) -> std::io::Result<()> {
-    let Overview { commit_log: log, checkpoint, .. } = overview;
+fn print(overview: &StoreOverview, out: &mut dyn Write) -> std::io::Result<()> {
+    let StoreOverview { commit_log: log, checkpoint, .. } = overview;
     let state = if overview.closed {
         "ended cleanly"
     } else {
@@ -214,11 +222,11 @@ fn print(overview: &Overview, out: &mut dyn Write) -> std::io::Result<()> {
         [checkpoint.log, checkpoint.queues, checkpoint.index].map(|time| moment(time as i64));
     writeln!(out, "checkpoint    log {log}, queues {queues}, index {index}")?;
     for file in &overview.index {
-        let Index { file, entries, first_store_time, last_store_time } = file;
+        let IndexFileSummary { file, entries, first_store_time, last_store_time } = file;
         let (first, last) = (moment(*first_store_time as i64), moment(*last_store_time as i64));
         writeln!(out, "index         {file}: {entries} entries, {first} to {last}")?;
     }
-    for Table { name, bytes } in &overview.tables {
+    for ConfigFileSummary { name, bytes } in &overview.tables {
         writeln!(out, "config        {name} ({})", size(*bytes))?;
     }
     if overview.queues.is_empty() {

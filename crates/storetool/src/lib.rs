@@ -28,34 +28,34 @@ use skua_store::{DiskError, OpenError, RealDisk, StoreOptions};
 
 /// Show, check, repair and copy the directory of a store.
 #[derive(Debug, Parser)]
-pub struct Args {
+pub struct StoreToolArgs {
     #[command(subcommand)]
-    what: What,
+    what: StoreCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum StoreCommand {
     /// Show files, topics, queues, offsets and times.
-    Inspect(inspect::Args),
+    Inspect(inspect::InspectArgs),
     /// Check every record, queue entry and index entry. Exits with 0 if all are valid, and with 1
     /// if not.
-    Verify(verify::Args),
+    Verify(verify::VerifyArgs),
     /// Print messages.
-    Dump(dump::Args),
+    Dump(dump::DumpArgs),
     /// Show damage in the commit log, and repair it in the way that you choose. No broker may be
     /// running.
-    Repair(repair::Args),
+    Repair(repair::RepairArgs),
     /// Move the log, and all files made from it, into a folder. The next start finds an empty
     /// store, for example for a slave that must copy its master's log again. No broker may be
     /// running.
-    SetAside(set_aside::Args),
+    SetAside(set_aside::SetAsideArgs),
     /// Write the messages of a topic to a file, as one JSON object per line.
-    Export(export::Args),
+    Export(export::ExportArgs),
     /// Store the messages of an exported file. No broker may be running.
-    Import(import::Args),
+    Import(import::ImportArgs),
     /// Make a store from the directory of a broker that used RocketMQ's DLedger. The tool only
     /// reads that directory. No broker may be running on either directory.
-    ImportDledger(import_dledger::Args),
+    ImportDledger(import_dledger::ImportDLedgerArgs),
 }
 
 /// The store that a command works on.
@@ -73,11 +73,11 @@ pub struct StoreLocation {
 }
 
 /// Finds the store's options. The binary does this, because only it reads configuration files.
-pub type Locate<'a> = &'a dyn Fn(&StoreLocation) -> Result<StoreOptions, String>;
+pub type StoreLocator<'a> = &'a dyn Fn(&StoreLocation) -> Result<StoreOptions, String>;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum StoreToolError {
     #[error("{0}")]
     Usage(String),
     #[error(transparent)]
@@ -90,34 +90,34 @@ pub enum Failure {
 
 /// The result of a command that has done its work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+enum CommandOutcome {
     Good,
     Damage,
 }
 
 /// Runs the command and prints to standard output. The exit code is 0 for success, 1 if damage was
 /// found, and 2 for any other failure.
-pub fn run(args: &Args, locate: Locate<'_>) -> ExitCode {
+pub fn run(args: &StoreToolArgs, locate: StoreLocator<'_>) -> ExitCode {
     ExitCode::from(run_on(args, locate, &mut BufWriter::new(io::stdout().lock())))
 }
 
 /// Like [`run`], but writes to `out`. Returns the exit code.
-pub fn run_on(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> u8 {
+pub fn run_on(args: &StoreToolArgs, locate: StoreLocator<'_>, out: &mut dyn Write) -> u8 {
     let outcome = match &args.what {
-        What::Inspect(args) => inspect::run(args, locate, out),
-        What::Verify(args) => verify::run(args, locate, out),
-        What::Dump(args) => dump::run(args, locate, out),
-        What::Repair(args) => repair::run(args, locate, out),
-        What::SetAside(args) => set_aside::run(args, locate, out),
-        What::Export(args) => export::run(args, locate, out),
-        What::Import(args) => import::run(args, locate, out),
-        What::ImportDledger(args) => import_dledger::run(args, locate, out),
+        StoreCommand::Inspect(args) => inspect::run(args, locate, out),
+        StoreCommand::Verify(args) => verify::run(args, locate, out),
+        StoreCommand::Dump(args) => dump::run(args, locate, out),
+        StoreCommand::Repair(args) => repair::run(args, locate, out),
+        StoreCommand::SetAside(args) => set_aside::run(args, locate, out),
+        StoreCommand::Export(args) => export::run(args, locate, out),
+        StoreCommand::Import(args) => import::run(args, locate, out),
+        StoreCommand::ImportDledger(args) => import_dledger::run(args, locate, out),
     };
     match outcome.and_then(|outcome| Ok(out.flush().map(|()| outcome)?)) {
-        Ok(Outcome::Good) => 0,
-        Ok(Outcome::Damage) => 1,
+        Ok(CommandOutcome::Good) => 0,
+        Ok(CommandOutcome::Damage) => 1,
         // The reader has closed the pipe, as `head` does.
-        Err(Failure::Print(cause)) if cause.kind() == io::ErrorKind::BrokenPipe => 0,
+        Err(StoreToolError::Print(cause)) if cause.kind() == io::ErrorKind::BrokenPipe => 0,
         Err(failure) => {
             eprintln!("skua store: {failure}");
             2
@@ -126,12 +126,15 @@ pub fn run_on(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> u8 {
 }
 
 /// Opens the directory. Returns an error if there is no store.
-fn open(location: &StoreLocation, locate: Locate<'_>) -> Result<StoreDirectory, Failure> {
-    let options = locate(location).map_err(Failure::Usage)?;
+fn open(
+    location: &StoreLocation,
+    locate: StoreLocator<'_>,
+) -> Result<StoreDirectory, StoreToolError> {
+    let options = locate(location).map_err(StoreToolError::Usage)?;
     let directory = StoreDirectory::open(options, Arc::new(RealDisk))?;
     if !directory.exists()? {
         let root = directory.root().display();
-        return Err(Failure::Usage(format!("there is no store in {root}")));
+        return Err(StoreToolError::Usage(format!("there is no store in {root}")));
     }
     Ok(directory)
 }

@@ -30,7 +30,7 @@ pub(crate) struct MessageLine {
     pub reconsume_times: i32,
     pub prepared_transaction_offset: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub properties: Option<Pairs>,
+    pub properties: Option<OrderedProperties>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties_base64: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -42,7 +42,7 @@ pub(crate) struct MessageLine {
 impl MessageLine {
     pub(crate) fn of(record: &Record<'_>) -> Self {
         let encoded = record.properties().encoded();
-        let pairs = Pairs::of(encoded);
+        let pairs = OrderedProperties::of(encoded);
         let is_text = pairs.encode() == encoded;
         let body = std::str::from_utf8(record.body()).ok();
         Self {
@@ -90,9 +90,9 @@ impl MessageLine {
 
 /// Properties in their stored order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Pairs(Vec<(String, String)>);
+pub(crate) struct OrderedProperties(Vec<(String, String)>);
 
-impl Pairs {
+impl OrderedProperties {
     fn of(encoded: &[u8]) -> Self {
         let pairs = Properties::new(encoded).iter();
         Self(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
@@ -107,7 +107,7 @@ impl Pairs {
     }
 }
 
-impl Serialize for Pairs {
+impl Serialize for OrderedProperties {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.0.len()))?;
         for (name, value) in &self.0 {
@@ -117,25 +117,28 @@ impl Serialize for Pairs {
     }
 }
 
-impl<'de> Deserialize<'de> for Pairs {
+impl<'de> Deserialize<'de> for OrderedProperties {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct InOrder;
-        impl<'de> Visitor<'de> for InOrder {
-            type Value = Pairs;
+        struct OrderedPropertiesVisitor;
+        impl<'de> Visitor<'de> for OrderedPropertiesVisitor {
+            type Value = OrderedProperties;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("names with their values")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Pairs, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(
+                self,
+                mut map: A,
+            ) -> Result<OrderedProperties, A::Error> {
                 let mut pairs = Vec::new();
                 while let Some(pair) = map.next_entry()? {
                     pairs.push(pair);
                 }
-                Ok(Pairs(pairs))
+                Ok(OrderedProperties(pairs))
             }
         }
-        deserializer.deserialize_map(InOrder)
+        deserializer.deserialize_map(OrderedPropertiesVisitor)
     }
 }
 

@@ -11,10 +11,10 @@ use skua_store::{CorruptionPolicy, Disk, OpenError, RealDisk, Store, check_start
 
 use crate::format::size;
 use crate::import::now;
-use crate::{Failure, Locate, Outcome, StoreLocation, open};
+use crate::{CommandOutcome, StoreLocation, StoreLocator, StoreToolError, open};
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct RepairArgs {
     #[command(flatten)]
     location: StoreLocation,
     /// End the log before the first damage. All later messages are deleted.
@@ -33,7 +33,7 @@ pub(crate) struct Args {
 }
 
 /// A damaged part of the log.
-struct DamagedPart {
+struct DamagedRange {
     offset: u64,
     bytes: u64,
     reason: String,
@@ -42,10 +42,10 @@ struct DamagedPart {
 }
 
 pub(crate) fn run(
-    args: &Args,
-    locate: Locate<'_>,
+    args: &RepairArgs,
+    locate: StoreLocator<'_>,
     out: &mut dyn Write,
-) -> Result<Outcome, Failure> {
+) -> Result<CommandOutcome, StoreToolError> {
     let directory = open(&args.location, locate)?;
     let damage = show(&directory, out)?;
     if damage && !args.cut && !args.bridge {
@@ -58,12 +58,12 @@ pub(crate) fn run(
             out,
             "  --cut     the log ends before the first damage, all later messages are deleted"
         )?;
-        return Ok(Outcome::Damage);
+        return Ok(CommandOutcome::Damage);
     }
     if !damage && !args.rebuild_queues && !args.rebuild_index {
-        return Ok(Outcome::Good);
+        return Ok(CommandOutcome::Good);
     }
-    let mut options = locate(&args.location).map_err(Failure::Usage)?;
+    let mut options = locate(&args.location).map_err(StoreToolError::Usage)?;
     options.read_whole_log = damage || args.rebuild_queues;
     options.on_damage = match (args.cut, args.bridge) {
         (true, _) => CorruptionPolicy::Cut,
@@ -91,18 +91,18 @@ pub(crate) fn run(
     let cut = if found.cut > 0 { format!(", {} cut", size(found.cut)) } else { String::new() };
     writeln!(out, "{} records read, the log ends at {}{cut}", found.records, found.end)?;
     let again = open(&args.location, locate)?;
-    Ok(if show(&again, out)? { Outcome::Damage } else { Outcome::Good })
+    Ok(if show(&again, out)? { CommandOutcome::Damage } else { CommandOutcome::Good })
 }
 
 /// Prints the damage. Returns true if there is any.
-fn show(directory: &StoreDirectory, out: &mut dyn Write) -> Result<bool, Failure> {
-    let mut stretches: Vec<DamagedPart> = Vec::new();
+fn show(directory: &StoreDirectory, out: &mut dyn Write) -> Result<bool, StoreToolError> {
+    let mut stretches: Vec<DamagedRange> = Vec::new();
     let mut messages = 0_u64;
     directory.walk_log(directory.log_start(), &mut |offset, piece| {
         match piece {
             LogChunk::Message(_) => messages += 1,
             LogChunk::Damage { reason, next } => {
-                stretches.push(DamagedPart {
+                stretches.push(DamagedRange {
                     offset,
                     bytes: next - offset,
                     reason,
@@ -118,7 +118,7 @@ fn show(directory: &StoreDirectory, out: &mut dyn Write) -> Result<bool, Failure
         .for_each(|stretch| stretch.messages_after = messages - stretch.messages_after);
     // A damaged part without messages after it is only the torn end of the log.
     stretches.retain(|stretch| stretch.messages_after > 0);
-    for DamagedPart { offset, bytes, reason, messages_after } in &stretches {
+    for DamagedRange { offset, bytes, reason, messages_after } in &stretches {
         let file = directory.log_file_of(*offset);
         let (path, base) = file.map_or_else(Default::default, |file| {
             (file.path.display().to_string(), file.base.unwrap_or(0))

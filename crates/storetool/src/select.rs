@@ -10,14 +10,14 @@ use skua_protocol::{Millis, QueueId};
 use skua_store::DiskError;
 use skua_store::inspect::{LogChunk, LogReader, QueueEntry, QueueFiles, StoreDirectory};
 
-use crate::Failure;
+use crate::StoreToolError;
 use crate::format::parse_moment;
 
 /// The number of queue entries that are read at a time.
 const ENTRIES_PER_READ: usize = 1024;
 
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Selection {
+pub(crate) struct MessageSelection {
     /// Only this queue (with --topic).
     #[arg(short = 'q', long = "queue", value_name = "ID")]
     pub queue: Option<u32>,
@@ -43,7 +43,7 @@ pub(crate) struct Selection {
 }
 
 /// A message, or an offset that should have one.
-pub(crate) enum Selected<'a> {
+pub(crate) enum SelectedMessage<'a> {
     Message(&'a Record<'a>),
     /// An offset that has no intact message.
     Damage {
@@ -52,20 +52,20 @@ pub(crate) enum Selected<'a> {
     },
 }
 
-type Visit<'v> = &'v mut dyn FnMut(Selected<'_>) -> Result<(), Failure>;
+type MessageVisitor<'v> = &'v mut dyn FnMut(SelectedMessage<'_>) -> Result<(), StoreToolError>;
 
-impl Selection {
+impl MessageSelection {
     /// Passes all selected messages to `visit`, from `topic` or from the whole log.
     pub(crate) fn walk(
         &self,
         directory: &StoreDirectory,
         topic: Option<&str>,
-        visit: Visit<'_>,
-    ) -> Result<(), Failure> {
+        visit: MessageVisitor<'_>,
+    ) -> Result<(), StoreToolError> {
         let mut left = self.count.unwrap_or(u64::MAX);
         let mut failed = Ok(());
-        let mut show = |shown: Selected<'_>| {
-            if let Selected::Message(record) = &shown {
+        let mut show = |shown: SelectedMessage<'_>| {
+            if let SelectedMessage::Message(record) = &shown {
                 if !self.takes(record) {
                     return ControlFlow::Continue(());
                 }
@@ -103,10 +103,10 @@ impl Selection {
     fn walk_log(
         &self,
         directory: &StoreDirectory,
-        show: &mut dyn FnMut(Selected<'_>) -> ControlFlow<()>,
-    ) -> Result<(), Failure> {
+        show: &mut dyn FnMut(SelectedMessage<'_>) -> ControlFlow<()>,
+    ) -> Result<(), StoreToolError> {
         if self.queue.is_some() {
-            return Err(Failure::Usage("--queue needs --topic".to_owned()));
+            return Err(StoreToolError::Usage("--queue needs --topic".to_owned()));
         }
         let start = match (self.offset, self.begin) {
             (Some(offset), _) => offset,
@@ -118,9 +118,9 @@ impl Selection {
                 if self.end.is_some_and(|end| record.store_timestamp() > end) {
                     return ControlFlow::Break(());
                 }
-                show(Selected::Message(&record))
+                show(SelectedMessage::Message(&record))
             }
-            LogChunk::Damage { reason, .. } => show(Selected::Damage { offset, reason }),
+            LogChunk::Damage { reason, .. } => show(SelectedMessage::Damage { offset, reason }),
             LogChunk::EndOfFile | LogChunk::End { .. } => ControlFlow::Continue(()),
         })?)
     }
@@ -129,8 +129,8 @@ impl Selection {
         &self,
         directory: &StoreDirectory,
         topic: &str,
-        show: &mut dyn FnMut(Selected<'_>) -> ControlFlow<()>,
-    ) -> Result<(), Failure> {
+        show: &mut dyn FnMut(SelectedMessage<'_>) -> ControlFlow<()>,
+    ) -> Result<(), StoreToolError> {
         let mut queues = Vec::new();
         for files in directory.queues_of(topic)? {
             if self.queue.is_none_or(|queue| files.queue_id == QueueId(queue)) {
@@ -141,7 +141,9 @@ impl Selection {
         }
         if queues.is_empty() {
             let queue = self.queue.map_or_else(String::new, |queue| format!(", queue {queue}"));
-            return Err(Failure::Usage(format!("there is no topic {topic}{queue} in the store")));
+            return Err(StoreToolError::Usage(format!(
+                "there is no topic {topic}{queue} in the store"
+            )));
         }
         let mut reader = LogReader::new(directory);
         loop {
@@ -156,12 +158,13 @@ impl Selection {
             let Some((nth, entry)) = first else { return Ok(()) };
             queues[nth].entries.pop_front();
             let offset = entry.physical_offset;
-            let shown = reader.record_at(offset, |record| show(Selected::Message(record)))?;
+            let shown =
+                reader.record_at(offset, |record| show(SelectedMessage::Message(record)))?;
             let shown = shown.unwrap_or_else(|| {
                 let (topic, queue) = (&queues[nth].files.topic, queues[nth].files.queue_id);
                 let at = entry.queue_offset;
                 let reason = format!("offset {at} of {topic}, queue {queue}, has no intact record");
-                show(Selected::Damage { offset, reason })
+                show(SelectedMessage::Damage { offset, reason })
             });
             if shown.is_break() {
                 return Ok(());

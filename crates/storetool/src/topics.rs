@@ -5,7 +5,7 @@ use skua_protocol::body::TopicConfig;
 use skua_protocol::json::from_trusted;
 use skua_store::ConfigFiles;
 
-use crate::Failure;
+use crate::StoreToolError;
 
 pub(crate) const TOPICS_FILE: &str = "topics.json";
 const TOPIC_TABLE_KEY: &str = "topicConfigTable";
@@ -34,15 +34,15 @@ pub(crate) fn add(
     topic: &str,
     like: Option<&Value>,
     queues: u32,
-) -> Result<bool, Failure> {
+) -> Result<bool, StoreToolError> {
     let content = files.read(TOPICS_FILE)?.unwrap_or_default();
     let mut table: Value = if content.is_empty() {
         json!({})
     } else {
         from_trusted(&content)
-            .map_err(|why| Failure::Usage(format!("config/{TOPICS_FILE}: {why}")))?
+            .map_err(|why| StoreToolError::Usage(format!("config/{TOPICS_FILE}: {why}")))?
     };
-    let broken = || Failure::Usage(format!("config/{TOPICS_FILE} is not a table of topics"));
+    let broken = || StoreToolError::Usage(format!("config/{TOPICS_FILE} is not a table of topics"));
     let root = table.as_object_mut().ok_or_else(broken)?;
     let topics = root.entry(TOPIC_TABLE_KEY).or_insert_with(|| Value::Object(Map::new()));
     let topics = topics.as_object_mut().ok_or_else(broken)?;

@@ -9,10 +9,10 @@ use skua_protocol::PhysicalOffset;
 use skua_store::inspect::{Finding, Severity};
 use skua_store::{Disk, RealDisk, RepairSource, ReplicaFetchResult, heal_log};
 
-use crate::{Failure, Locate, Outcome, StoreLocation, open};
+use crate::{CommandOutcome, StoreLocation, StoreLocator, StoreToolError, open};
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct VerifyArgs {
     #[command(flatten)]
     location: StoreLocation,
     /// Print one JSON object per finding, and a summary at the end.
@@ -26,16 +26,16 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(
-    args: &Args,
-    locate: Locate<'_>,
+    args: &VerifyArgs,
+    locate: StoreLocator<'_>,
     out: &mut dyn Write,
-) -> Result<Outcome, Failure> {
+) -> Result<CommandOutcome, StoreToolError> {
     if let Some(peer) = &args.repair_from {
         open(&args.location, locate)?;
         let is_folder = Path::new(peer).is_dir();
         let address = (!is_folder).then(|| peer.clone());
         let location = StoreLocation { peer: address, ..args.location.clone() };
-        let mut options = locate(&location).map_err(Failure::Usage)?;
+        let mut options = locate(&location).map_err(StoreToolError::Usage)?;
         if is_folder {
             options.other_copies = Some(Arc::new(LogFolder(peer.clone())));
         }
@@ -76,7 +76,7 @@ pub(crate) fn run(
             if good { "all intact".to_owned() } else { format!("{} damaged", verified.damage) }
         )?;
     }
-    Ok(if good { Outcome::Good } else { Outcome::Damage })
+    Ok(if good { CommandOutcome::Good } else { CommandOutcome::Damage })
 }
 
 fn print(out: &mut dyn Write, finding: &Finding, as_json: bool) -> std::io::Result<()> {

@@ -70,7 +70,7 @@ fn source() -> Arc<SourceBroker> {
     Arc::new(SourceBroker { key: key("a", 0), addr: "10.0.0.1:10911".into() })
 }
 
-fn parts<Sums, Detail>(sums: Sums) -> EntriesByBroker<Sums, Detail> {
+fn parts<Summary, Detail>(sums: Summary) -> EntriesByBroker<Summary, Detail> {
     let part =
         BrokerEntry { source: source(), sums, at: Some(Millis(NOW)), is_full: true, detail: None };
     EntriesByBroker { is_system: false, parts: vec![part] }

@@ -376,9 +376,9 @@ pub(crate) struct SourceBroker {
 
 /// A topic or a group at one broker name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct BrokerEntry<Sums, Detail> {
+pub(crate) struct BrokerEntry<Summary, Detail> {
     pub source: Arc<SourceBroker>,
-    pub sums: Sums,
+    pub sums: Summary,
     /// When the offsets were read; `None` if they are not known.
     pub at: Option<Millis>,
     /// The broker has made the sums itself, so they also have the fields that only Skua knows.
@@ -392,18 +392,18 @@ pub(crate) type GroupOnBroker = BrokerEntry<GroupSummary, (ConsumeStats, Consume
 
 /// A topic or a group at all broker names.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct EntriesByBroker<Sums, Detail> {
+pub(crate) struct EntriesByBroker<Summary, Detail> {
     /// Brokers and clients create it for themselves.
     pub is_system: bool,
-    pub parts: Vec<BrokerEntry<Sums, Detail>>,
+    pub parts: Vec<BrokerEntry<Summary, Detail>>,
 }
 
 pub(crate) type TopicSnapshot = EntriesByBroker<TopicSummary, (TopicConfig, TopicStats)>;
 pub(crate) type GroupSnapshot = EntriesByBroker<GroupSummary, (ConsumeStats, ConsumerConnection)>;
 
-impl<Sums, Detail> EntriesByBroker<Sums, Detail> {
+impl<Summary, Detail> EntriesByBroker<Summary, Detail> {
     /// The sums whose offsets are known.
-    pub(crate) fn sums(&self) -> impl Iterator<Item = &Sums> {
+    pub(crate) fn sums(&self) -> impl Iterator<Item = &Summary> {
         self.parts.iter().filter(|part| part.at.is_some()).map(|part| &part.sums)
     }
 

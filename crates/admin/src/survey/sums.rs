@@ -80,25 +80,25 @@ pub(crate) async fn parts(
     }
 }
 
-fn part<Sums, Detail>(
+fn part<Summary, Detail>(
     visit: &BrokerQuery<'_>,
-    sums: Sums,
+    sums: Summary,
     is_known: bool,
-) -> BrokerEntry<Sums, Detail> {
+) -> BrokerEntry<Summary, Detail> {
     let (source, at) = (visit.source.clone(), is_known.then(time::now));
     BrokerEntry { source, sums, at, is_full: false, detail: None }
 }
 
 /// The rows of all pages; `None` if the broker does not serve the request, or not to this user.
 /// Another failure is a gap, because a busy broker must not get a request for each name instead.
-async fn pages<H: Request, Sums: DeserializeOwned, Detail>(
+async fn pages<H: Request, Summary: DeserializeOwned, Detail>(
     visit: &BrokerQuery<'_>,
     check: QueryKind,
     header: impl Fn(Option<&str>) -> H,
-) -> Option<Vec<BrokerEntry<Sums, Detail>>> {
+) -> Option<Vec<BrokerEntry<Summary, Detail>>> {
     let (mut parts, mut after) = (Vec::new(), None);
     loop {
-        let page = visit.json::<SummaryPage<Sums>>("", &header(after.as_deref())).await;
+        let page = visit.json::<SummaryPage<Summary>>("", &header(after.as_deref())).await;
         if page.as_ref().is_err_and(is_not_served) {
             return None;
         }

@@ -25,7 +25,7 @@ fn a_client_that_gives_way_loses_its_commands_at_once() {
         let room = TelemetryBuffer::new(&all, &client);
         client.opened(TelemetrySender(room.clone()), client.addr);
         let long = PrintThreadStackTraceCommand { nonce: "7".repeat(900) };
-        assert_eq!(client.tell(Told::PrintThreadStackTraceCommand(long)), Ok(()));
+        assert_eq!(client.tell(TelemetryPayload::PrintThreadStackTraceCommand(long)), Ok(()));
         room
     });
     let context = &mut Context::from_waker(Waker::noop());

@@ -14,8 +14,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::RPC_TIMEOUT;
-use super::shape::Shape;
-use crate::frames::{Answer, Input, OPAQUE_BASE};
+use super::shape::WorkloadShape;
+use crate::frames::{OPAQUE_BASE, ReadBuffer, ResponseFrame};
 
 /// The default of `heartbeatBrokerInterval`.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
@@ -30,7 +30,7 @@ const RUNNING_INFO: &[u8] =
 
 pub(crate) struct Client {
     stream: TcpStream,
-    input: Input,
+    input: ReadBuffer,
     /// Frames that [`Client::flush`] writes.
     pub output: Vec<u8>,
     /// The arrivals of notices that the members of the client's group have changed.
@@ -43,13 +43,13 @@ impl Client {
         stream.set_nodelay(true)?;
         Ok(Self {
             stream,
-            input: Input::new(READ_CHUNK_BYTES),
+            input: ReadBuffer::new(READ_CHUNK_BYTES),
             output: Vec::new(),
             notices: Vec::new(),
         })
     }
 
-    /// Adds a request to the output. Its answer has this [`Answer::slot`].
+    /// Adds a request to the output. Its answer has this [`ResponseFrame::slot`].
     pub(crate) fn push(&mut self, slot: u32, request: Command) {
         encode(Command { opaque: OPAQUE_BASE + slot as i32, ..request }, &mut self.output);
     }
@@ -62,7 +62,10 @@ impl Client {
 
     /// Reads once, gives the answers to `take`, and adds the answers to the broker's requests to the
     /// output. The future may be dropped without a loss.
-    pub(crate) async fn receive(&mut self, mut take: impl FnMut(&Answer<'_>)) -> io::Result<()> {
+    pub(crate) async fn receive(
+        &mut self,
+        mut take: impl FnMut(&ResponseFrame<'_>),
+    ) -> io::Result<()> {
         let count = self.stream.read(self.input.room()).await?;
         if count == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -86,7 +89,7 @@ impl Client {
     pub(crate) async fn call<T>(
         &mut self,
         request: Command,
-        read: impl Fn(&Answer<'_>) -> T,
+        read: impl Fn(&ResponseFrame<'_>) -> T,
     ) -> io::Result<T> {
         self.push(SYNC_CALL_SLOT, request);
         let answer = async {
@@ -96,7 +99,7 @@ impl Client {
                 if let Some(result) = result {
                     return Ok(result);
                 }
-                let take = |answer: &Answer<'_>| {
+                let take = |answer: &ResponseFrame<'_>| {
                     if answer.slot() == SYNC_CALL_SLOT as usize {
                         result = Some(read(answer));
                     }
@@ -140,7 +143,7 @@ pub(crate) fn consumer_id(group: u32) -> String {
 }
 
 /// The heartbeat of a consumer of `group`, or of a producer.
-pub(crate) fn heartbeat(shape: Shape, client_id: String, group: Option<u32>) -> Command {
+pub(crate) fn heartbeat(shape: WorkloadShape, client_id: String, group: Option<u32>) -> Command {
     let subscription = |topic| SubscriptionData {
         topic,
         sub_string: "*".to_owned(),
@@ -148,9 +151,12 @@ pub(crate) fn heartbeat(shape: Shape, client_id: String, group: Option<u32>) -> 
         ..Default::default()
     };
     let consumer = |group| {
-        let topics = shape.topics_of(group).map(Shape::topic).chain([Shape::retry_topic(group)]);
+        let topics = shape
+            .topics_of(group)
+            .map(WorkloadShape::topic)
+            .chain([WorkloadShape::retry_topic(group)]);
         ConsumerData {
-            group_name: Shape::group(group),
+            group_name: WorkloadShape::group(group),
             subscription_data_set: topics.map(subscription).collect(),
             ..Default::default()
         }

@@ -12,8 +12,8 @@ use skua_protocol::{Command, RequestCode, ResponseCode};
 use tokio::time::{Interval, sleep, timeout};
 
 use super::client::{Client, IGNORED_RESPONSE_SLOT, consumer_id, heartbeat, request};
-use super::shape::Shape;
-use crate::frames::Answer;
+use super::shape::WorkloadShape;
+use crate::frames::ResponseFrame;
 use crate::moment;
 
 /// The time for which official clients let a pull wait.
@@ -26,7 +26,7 @@ const JOIN_INTERVAL: Duration = Duration::from_millis(5);
 const QUIET_PERIOD: Duration = Duration::from_secs(5);
 
 pub(crate) struct Consumer {
-    shape: Shape,
+    shape: WorkloadShape,
     group: u32,
     queues: Vec<Queue>,
 }
@@ -38,10 +38,12 @@ struct Queue {
 }
 
 impl Consumer {
-    pub(crate) fn new(shape: Shape, group: u32) -> Self {
+    pub(crate) fn new(shape: WorkloadShape, group: u32) -> Self {
         let queue = |topic, id| Queue { topic, id, offset: None };
-        let of_topic = |topic| (0..Shape::QUEUES).map(move |id| queue(Shape::topic(topic), id));
-        let retry = queue(Shape::retry_topic(group), 0);
+        let of_topic = |topic| {
+            (0..WorkloadShape::QUEUES).map(move |id| queue(WorkloadShape::topic(topic), id))
+        };
+        let retry = queue(WorkloadShape::retry_topic(group), 0);
         let queues = shape.topics_of(group).flat_map(of_topic).chain([retry]).collect();
         Self { shape, group, queues }
     }
@@ -51,7 +53,7 @@ impl Consumer {
     }
 
     fn members(&self) -> Command {
-        let group = Shape::group(self.group);
+        let group = WorkloadShape::group(self.group);
         request(RequestCode::GetConsumerListByGroup, &[("consumerGroup", &group)])
     }
 
@@ -60,7 +62,7 @@ impl Consumer {
         let mut client = Client::open(addr).await?;
         client.require(self.heartbeat()).await?;
         client.require(self.members()).await?;
-        let group = Shape::group(self.group);
+        let group = WorkloadShape::group(self.group);
         for Queue { topic, id, offset } in self.queues.iter_mut().filter(|it| it.offset.is_none()) {
             let ask =
                 request(start, &[("consumerGroup", &group), ("topic", topic), ("queueId", id)]);
@@ -86,7 +88,7 @@ impl Consumer {
             suspend_ms = SUSPEND_TIMEOUT_MS;
             client.flush().await?;
             let mut refused = false;
-            let take = |answer: &Answer<'_>| {
+            let take = |answer: &ResponseFrame<'_>| {
                 let Some(queue) = self.queues.get_mut(answer.slot()) else { return };
                 let next = answer.number("nextBeginOffset");
                 refused |= next.is_none();
@@ -112,7 +114,7 @@ impl Consumer {
     fn pull(&self, queue: &Queue, suspend_timeout_millis: i64) -> Command {
         let offset = queue.offset.unwrap_or(0);
         Command::request(&PullMessage {
-            consumer_group: Shape::group(self.group).into(),
+            consumer_group: WorkloadShape::group(self.group).into(),
             topic: queue.topic.as_str().into(),
             queue_id: queue.id as i32,
             queue_offset: offset,
@@ -127,7 +129,7 @@ impl Consumer {
     }
 
     pub(crate) async fn leave(&self, mut client: Client) -> io::Result<()> {
-        let (id, group) = (consumer_id(self.group), Shape::group(self.group));
+        let (id, group) = (consumer_id(self.group), WorkloadShape::group(self.group));
         let leave =
             request(RequestCode::UnregisterClient, &[("clientID", &id), ("consumerGroup", &group)]);
         client.require(leave).await
@@ -146,14 +148,18 @@ fn due_times(mut body: &[u8]) -> impl Iterator<Item = i128> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Notices {
+pub(crate) struct NotificationCounts {
     all: usize,
     /// The most that one consumer got within one second.
     most_in_a_second: usize,
 }
 
 /// Lets `consumers` consumers join the first group, one after the other.
-pub(crate) async fn join(addr: &str, shape: Shape, consumers: u32) -> io::Result<Notices> {
+pub(crate) async fn join(
+    addr: &str,
+    shape: WorkloadShape,
+    consumers: u32,
+) -> io::Result<NotificationCounts> {
     let last_joins = Instant::now() + JOIN_INTERVAL * consumers;
     let member = async |number: u32| {
         sleep(JOIN_INTERVAL * number).await;
@@ -173,7 +179,7 @@ pub(crate) async fn join(addr: &str, shape: Shape, consumers: u32) -> io::Result
         };
         times.iter().enumerate().map(within).max()
     };
-    Ok(Notices {
+    Ok(NotificationCounts {
         all: members.iter().map(|member| member.notices.len()).sum(),
         most_in_a_second: members.iter().filter_map(|it| most(&it.notices)).max().unwrap_or(0),
     })

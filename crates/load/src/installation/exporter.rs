@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until};
 
 use super::client::{Client, request};
-use super::shape::Shape;
+use super::shape::WorkloadShape;
 
 /// The exporter begins each of its tasks once a minute.
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(60);
@@ -24,21 +24,21 @@ const SAMPLE_TIME: Duration = Duration::from_secs(4);
 
 /// The tasks that visit every topic. They run at the same time, and each waits for every answer.
 #[derive(Clone, Copy, PartialEq)]
-enum Task {
+enum ExporterTask {
     TopicOffsets,
     ConsumerOffsets,
     Rates,
 }
 
 pub(crate) struct Exporter {
-    shape: Shape,
+    shape: WorkloadShape,
     started: Instant,
     /// The topics that all tasks together have visited.
     visited: AtomicU64,
 }
 
 impl Exporter {
-    pub(crate) fn new(shape: Shape) -> Self {
+    pub(crate) fn new(shape: WorkloadShape) -> Self {
         Self { shape, started: Instant::now(), visited: AtomicU64::new(0) }
     }
 
@@ -66,32 +66,39 @@ impl Exporter {
                 }
             }
         };
-        tokio::join!(task(Task::TopicOffsets), task(Task::ConsumerOffsets), task(Task::Rates));
+        tokio::join!(
+            task(ExporterTask::TopicOffsets),
+            task(ExporterTask::ConsumerOffsets),
+            task(ExporterTask::Rates)
+        );
     }
 
-    async fn visit_all(&self, task: Task, addr: &str, visit: &mut u32) -> io::Result<()> {
+    async fn visit_all(&self, task: ExporterTask, addr: &str, visit: &mut u32) -> io::Result<()> {
         let mut client = Client::open(addr).await?;
         loop {
             let due = self.started + SCRAPE_INTERVAL * *visit / self.topics();
             if due > Instant::now() {
                 sleep_until(due.into()).await;
             }
-            if task == Task::TopicOffsets && visit.is_multiple_of(self.topics()) {
+            if task == ExporterTask::TopicOffsets && visit.is_multiple_of(self.topics()) {
                 ask(&mut client, request(RequestCode::GetBrokerRuntimeInfo, &[])).await?;
                 ask(&mut client, request(RequestCode::GetAllProducerInfo, &[])).await?;
             }
             // The exporter's order is that of a hash table. The factor is a prime.
             let number = (u64::from(*visit) * 1_999_993 % u64::from(self.topics())) as u32;
             let retried = number.checked_sub(self.shape.topics);
-            let topic = retried.map_or_else(|| Shape::topic(number), Shape::retry_topic);
+            let topic =
+                retried.map_or_else(|| WorkloadShape::topic(number), WorkloadShape::retry_topic);
             match task {
-                Task::TopicOffsets => {
+                ExporterTask::TopicOffsets => {
                     let offsets = request(RequestCode::GetTopicStatsInfo, &[("topic", &topic)]);
                     ask(&mut client, offsets).await?;
                 }
-                Task::ConsumerOffsets => progress(&mut client, &topic, retried.is_some()).await?,
-                Task::Rates if retried.is_none() => rates(&mut client, &topic).await?,
-                Task::Rates => {}
+                ExporterTask::ConsumerOffsets => {
+                    progress(&mut client, &topic, retried.is_some()).await?
+                }
+                ExporterTask::Rates if retried.is_none() => rates(&mut client, &topic).await?,
+                ExporterTask::Rates => {}
             }
             *visit += 1;
             self.visited.fetch_add(1, Ordering::Relaxed);
@@ -166,13 +173,13 @@ async fn rates(client: &mut Client, topic: &str) -> io::Result<()> {
 /// Mean times from a request to its answer.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Times {
+pub(crate) struct MeanLatencies {
     groups_of_topic_ms: f64,
     progress_of_group_ms: f64,
 }
 
 /// Measures requests 300 and 208. Request 208 names no topic, so the broker must find the topics.
-pub(crate) async fn measure(addr: &str, shape: Shape) -> io::Result<Times> {
+pub(crate) async fn measure(addr: &str, shape: WorkloadShape) -> io::Result<MeanLatencies> {
     let mut client = Client::open(addr).await?;
     let mut mean_ms = async |of_group: fn(u32) -> Command| {
         let (started, mut count) = (Instant::now(), 0);
@@ -182,10 +189,12 @@ pub(crate) async fn measure(addr: &str, shape: Shape) -> io::Result<Times> {
         }
         io::Result::Ok(started.elapsed().as_secs_f64() * 1e3 / f64::from(count))
     };
-    let progress =
-        |group| request(RequestCode::GetConsumeStats, &[("consumerGroup", &Shape::group(group))]);
-    Ok(Times {
-        groups_of_topic_ms: mean_ms(|group| groups_request(&Shape::topic(2 * group))).await?,
+    let progress = |group| {
+        request(RequestCode::GetConsumeStats, &[("consumerGroup", &WorkloadShape::group(group))])
+    };
+    Ok(MeanLatencies {
+        groups_of_topic_ms: mean_ms(|group| groups_request(&WorkloadShape::topic(2 * group)))
+            .await?,
         progress_of_group_ms: mean_ms(progress).await?,
     })
 }

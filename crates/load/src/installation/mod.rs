@@ -1,5 +1,5 @@
 //! `skua bench installation`: the clients of a broker with many topics and groups. The benchmark
-//! creates the topics and groups of a [`Shape`], and runs these loads against them.
+//! creates the topics and groups of a [`WorkloadShape`], and runs these loads against them.
 
 mod client;
 mod consumer;
@@ -17,30 +17,30 @@ use skua_admin::client::{ClusterClient, route, split_addresses};
 use skua_admin::failure::AdminError;
 
 use crate::{BenchError, print_json};
-pub use shape::Shape;
+pub use shape::WorkloadShape;
 
 /// Longest wait for an answer. It is long, because a slow answer is a result.
 const RPC_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct InstallationArgs {
     /// Name servers, `host:port` separated by `;`. They must know one master.
     #[arg(short = 'n', long, env = "NAMESRV_ADDR", default_value = "127.0.0.1:9876")]
     namesrv: String,
     #[command(flatten)]
-    shape: Shape,
+    shape: WorkloadShape,
     #[command(subcommand)]
-    load: Load,
+    load: LoadCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Load {
+enum LoadCommand {
     /// Send one message to each queue, and commit it for the queue's group.
     Fill,
     /// Send messages without consumers.
-    Send(sends::Args),
+    Send(sends::SendArgs),
     /// Run producers, consumers and the exporter, and measure the time from producer to consumer.
-    Traffic(traffic::Args),
+    Traffic(traffic::TrafficArgs),
     /// Connect all clients, and send only heartbeats until the standard input ends.
     Connect,
     /// Measure the times of requests 300 and 208.
@@ -56,27 +56,29 @@ enum Load {
     },
 }
 
-pub(crate) async fn run(args: &Args) -> Result<ExitCode, BenchError> {
+pub(crate) async fn run(args: &InstallationArgs) -> Result<ExitCode, BenchError> {
     let (cluster, shape) =
         (ClusterClient::new(split_addresses(&args.namesrv), RPC_TIMEOUT), args.shape);
     let master = master(&cluster).await?;
     match &args.load {
-        Load::Fill => print_json(&sends::fill(&master, shape).await?)?,
-        Load::Send(sends) => print_json(&sends::send(&master, shape, sends).await?)?,
-        Load::Traffic(traffic) => {
+        LoadCommand::Fill => print_json(&sends::fill(&master, shape).await?)?,
+        LoadCommand::Send(sends) => print_json(&sends::send(&master, shape, sends).await?)?,
+        LoadCommand::Traffic(traffic) => {
             let follow = async || self::master(&cluster).await.ok();
             print_json(&traffic::run(master, follow, shape, traffic).await?)?;
         }
-        Load::Connect => {
+        LoadCommand::Connect => {
             traffic::connect(master, shape).await?;
             print_json(&json!({ "connections": shape.connections }))?;
             let ended = tokio::task::spawn_blocking(crate::wait_for_end_of_input).await;
             ended.map_err(|cause| BenchError::Task(cause.to_string()))??;
         }
-        Load::Ask { broker } => {
+        LoadCommand::Ask { broker } => {
             print_json(&exporter::measure(broker.as_ref().unwrap_or(&master), shape).await?)?;
         }
-        Load::Join { consumers } => print_json(&consumer::join(&master, shape, *consumers).await?)?,
+        LoadCommand::Join { consumers } => {
+            print_json(&consumer::join(&master, shape, *consumers).await?)?
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -7,14 +7,14 @@ use skua_protocol::{RequestCode, ResponseCode};
 
 use super::RPC_TIMEOUT;
 use super::client::{PRODUCER_GROUP, request};
-use super::shape::Shape;
+use super::shape::WorkloadShape;
 use crate::connection::Connection;
-use crate::drive::{self, Jobs, Share, Step};
-use crate::frames::{Answer, Template, TemplateError, digits, hex};
+use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
+use crate::frames::{RequestTemplate, ResponseFrame, TemplateError, digits, hex};
 use crate::message::{BORN_TIME_PLACEHOLDER, payload};
 use crate::numbers::{parse_seconds, seconds};
-use crate::report::{Report, Tally};
-use crate::{BenchError, Pace, moment};
+use crate::report::{BenchReport, RunCounters};
+use crate::{BenchError, RunLength, moment};
 
 const BODY_LEN: usize = 1024;
 const CONNECTION_COUNT: u32 = 4;
@@ -26,7 +26,7 @@ const TOPIC_PLACEHOLDER: u32 = 999_998;
 const GROUP_PLACEHOLDER: u32 = 999_997;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct SendArgs {
     /// Seconds of load.
     #[arg(short, long, value_parser = parse_seconds)]
     duration: f64,
@@ -40,9 +40,9 @@ pub(crate) struct Args {
 
 /// An encoded send for each queue id.
 #[derive(Clone)]
-pub(crate) struct Messages(Vec<Template>);
+pub(crate) struct SendTemplates(Vec<RequestTemplate>);
 
-impl Messages {
+impl SendTemplates {
     pub(crate) fn new() -> Result<Self, TemplateError> {
         let (born, unique) = (BORN_TIME_PLACEHOLDER, "FEDCBA9876543210");
         let properties = format!("UNIQ_KEY\u{1}7F00000100005B0A{unique}\u{2}WAIT\u{1}true\u{2}");
@@ -51,9 +51,9 @@ impl Messages {
                 RequestCode::SendMessageV2,
                 &[
                     ("a", &PRODUCER_GROUP),
-                    ("b", &Shape::topic(TOPIC_PLACEHOLDER)),
+                    ("b", &WorkloadShape::topic(TOPIC_PLACEHOLDER)),
                     ("c", &AUTO_CREATE_TOPIC),
-                    ("d", &Shape::QUEUES),
+                    ("d", &WorkloadShape::QUEUES),
                     ("e", &queue),
                     ("f", &0),
                     ("g", &born),
@@ -66,9 +66,9 @@ impl Messages {
             );
             let marks =
                 [&TOPIC_PLACEHOLDER.to_string(), born, unique, moment::TIMESTAMP_PLACEHOLDER];
-            Template::new(send.with_body(payload(BODY_LEN)), &marks)
+            RequestTemplate::new(send.with_body(payload(BODY_LEN)), &marks)
         };
-        (0..Shape::QUEUES).map(template).collect::<Result<_, _>>().map(Self)
+        (0..WorkloadShape::QUEUES).map(template).collect::<Result<_, _>>().map(Self)
     }
 
     /// Appends a send to the queue with the id `turn` modulo the number of queues.
@@ -78,7 +78,7 @@ impl Messages {
         digits((due / 1_000_000) as u64, &mut born);
         hex((due as u64) << 8 | u64::from(turn % 256), &mut unique);
         moment::write(due, &mut time);
-        let template = &self.0[(turn % Shape::QUEUES) as usize];
+        let template = &self.0[(turn % WorkloadShape::QUEUES) as usize];
         template.write(slot, &[&number(topic), &born, &unique, &time], out);
     }
 }
@@ -89,31 +89,42 @@ fn number(value: u32) -> [u8; 6] {
     text
 }
 
-pub(crate) async fn send(addr: &str, shape: Shape, args: &Args) -> Result<Report, BenchError> {
-    let (messages, evenly) = (Messages::new()?, args.evenly);
+pub(crate) async fn send(
+    addr: &str,
+    shape: WorkloadShape,
+    args: &SendArgs,
+) -> Result<BenchReport, BenchError> {
+    let (messages, evenly) = (SendTemplates::new()?, args.evenly);
     let write = move |slot, turn: u32, due, out: &mut Vec<u8>| {
         let mut state = u64::from(turn).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let topic = if evenly {
-            turn / Shape::QUEUES % shape.topics
+            turn / WorkloadShape::QUEUES % shape.topics
         } else {
             shape.popular_topic(&mut state)
         };
         // Each connection has every fourth turn, and should still send to all queues.
-        messages.write(slot, topic, turn + turn / CONNECTION_COUNT % Shape::QUEUES, due, out);
+        messages.write(
+            slot,
+            topic,
+            turn + turn / CONNECTION_COUNT % WorkloadShape::QUEUES,
+            due,
+            out,
+        );
     };
     run(addr, u32::MAX - CONNECTION_COUNT, Some(seconds(args.duration)), args.rate, write).await
 }
 
 /// Returns the reports of the sends and of the commits.
-pub(crate) async fn fill(addr: &str, shape: Shape) -> Result<[Report; 2], BenchError> {
-    let messages = Messages::new()?;
+pub(crate) async fn fill(addr: &str, shape: WorkloadShape) -> Result<[BenchReport; 2], BenchError> {
+    let messages = SendTemplates::new()?;
     let send = move |slot, turn, due, out: &mut Vec<u8>| {
-        messages.write(slot, turn / Shape::QUEUES, turn, due, out);
+        messages.write(slot, turn / WorkloadShape::QUEUES, turn, due, out);
     };
-    let sent = run(addr, shape.topics * Shape::QUEUES, None, None, send).await?;
+    let sent = run(addr, shape.topics * WorkloadShape::QUEUES, None, None, send).await?;
 
     let template = |queue| {
-        let (group, topic) = (Shape::group(GROUP_PLACEHOLDER), Shape::topic(TOPIC_PLACEHOLDER));
+        let (group, topic) =
+            (WorkloadShape::group(GROUP_PLACEHOLDER), WorkloadShape::topic(TOPIC_PLACEHOLDER));
         let commit = request(
             RequestCode::UpdateConsumerOffset,
             &[
@@ -123,13 +134,16 @@ pub(crate) async fn fill(addr: &str, shape: Shape) -> Result<[Report; 2], BenchE
                 ("commitOffset", &1),
             ],
         );
-        Template::new(commit, &[&GROUP_PLACEHOLDER.to_string(), &TOPIC_PLACEHOLDER.to_string()])
+        RequestTemplate::new(
+            commit,
+            &[&GROUP_PLACEHOLDER.to_string(), &TOPIC_PLACEHOLDER.to_string()],
+        )
     };
-    let templates = (0..Shape::QUEUES).map(template).collect::<Result<Vec<_>, _>>()?;
+    let templates = (0..WorkloadShape::QUEUES).map(template).collect::<Result<Vec<_>, _>>()?;
     let commit = move |slot, turn: u32, _, out: &mut Vec<u8>| {
-        let topic = turn / Shape::QUEUES;
-        let template = &templates[(turn % Shape::QUEUES) as usize];
-        template.write(slot, &[&number(Shape::group_of(topic)), &number(topic)], out);
+        let topic = turn / WorkloadShape::QUEUES;
+        let template = &templates[(turn % WorkloadShape::QUEUES) as usize];
+        template.write(slot, &[&number(WorkloadShape::group_of(topic)), &number(topic)], out);
     };
     Ok([sent, run(addr, shape.offsets(), None, None, commit).await?])
 }
@@ -141,11 +155,11 @@ async fn run(
     duration: Option<Duration>,
     rate: Option<u32>,
     write: impl Fn(u32, u32, i128, &mut Vec<u8>) + Clone + 'static,
-) -> Result<Report, BenchError> {
+) -> Result<BenchReport, BenchError> {
     let mut shares = Vec::new();
     for turn in 0..CONNECTION_COUNT {
         let connection = Connection::open(addr, RPC_TIMEOUT).await?;
-        let jobs = Turns {
+        let jobs = SequenceWorkload {
             turn,
             end,
             write: write.clone(),
@@ -153,13 +167,13 @@ async fn run(
             refused: Vec::new(),
             retries: RETRIES_MAX,
         };
-        shares.push(Share { connection, jobs, slots: IN_FLIGHT_PER_CONNECTION });
+        shares.push(ConnectionWorkload { connection, jobs, slots: IN_FLIGHT_PER_CONNECTION });
     }
-    let pace = Pace { warm_up: Duration::ZERO, duration, count: None, cpu_of: Vec::new() };
+    let pace = RunLength { warm_up: Duration::ZERO, duration, count: None, cpu_of: Vec::new() };
     Ok(drive::run(shares, &pace, rate, "produce", "installation".to_owned()).await?.0)
 }
 
-struct Turns<F> {
+struct SequenceWorkload<F> {
     turn: u32,
     end: u32,
     write: F,
@@ -170,7 +184,7 @@ struct Turns<F> {
     retries: u32,
 }
 
-impl<F: Fn(u32, u32, i128, &mut Vec<u8>)> Jobs for Turns<F> {
+impl<F: Fn(u32, u32, i128, &mut Vec<u8>)> Workload for SequenceWorkload<F> {
     fn messages(&self) -> u64 {
         1
     }
@@ -191,17 +205,17 @@ impl<F: Fn(u32, u32, i128, &mut Vec<u8>)> Jobs for Turns<F> {
     fn answered(
         &mut self,
         slot: u32,
-        answer: &Answer<'_>,
-        _: Option<&mut Tally>,
+        answer: &ResponseFrame<'_>,
+        _: Option<&mut RunCounters>,
         _: &mut Vec<u8>,
-    ) -> Step {
+    ) -> JobStep {
         if answer.code == ResponseCode::Success as i32 {
-            return Step::Done { messages: 1, bytes: BODY_LEN as u64 };
+            return JobStep::Done { messages: 1, bytes: BODY_LEN as u64 };
         }
         if let Some(left) = self.retries.checked_sub(1) {
             self.retries = left;
             self.refused.push(self.sent[slot as usize]);
         }
-        Step::Refused { messages: 1 }
+        JobStep::Refused { messages: 1 }
     }
 }

@@ -11,7 +11,7 @@ use crate::numbers::random;
 /// topics `2g` and `2g + 1`. Half of the connections are the consumers of the first groups, and the
 /// others are producers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-pub struct Shape {
+pub struct WorkloadShape {
     /// Topics of the installation, with 4 queues each.
     #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..=900_000))]
     pub topics: u32,
@@ -23,7 +23,7 @@ pub struct Shape {
     pub connections: u32,
 }
 
-impl Shape {
+impl WorkloadShape {
     /// Queues of each topic. A retry topic has one.
     pub const QUEUES: u32 = 4;
 
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_few_topics_are_busy_and_the_tail_is_long() {
-        let shape = Shape { topics: 50_000, groups: 20_000, connections: 10_000 };
+        let shape = WorkloadShape { topics: 50_000, groups: 20_000, connections: 10_000 };
         let mut state = 1;
         let chosen: Vec<u32> = (0..10_000).map(|_| shape.popular_topic(&mut state)).collect();
         let within = |range: Range<u32>| chosen.iter().filter(|n| range.contains(n)).count();

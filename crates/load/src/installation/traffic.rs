@@ -22,14 +22,14 @@ use super::RPC_TIMEOUT;
 use super::client::{Client, HEARTBEAT_INTERVAL, IGNORED_RESPONSE_SLOT, heartbeat};
 use super::consumer::Consumer;
 use super::exporter::Exporter;
-use super::sends::Messages;
-use super::shape::Shape;
-use crate::frames::Answer;
+use super::sends::SendTemplates;
+use super::shape::WorkloadShape;
+use crate::frames::ResponseFrame;
 use crate::message::is_stored;
 use crate::meter::Latency;
 use crate::numbers::{parse_seconds, seconds};
-use crate::report::Watch;
-use crate::schedule::Schedule;
+use crate::report::CpuMeter;
+use crate::schedule::RequestSchedule;
 use crate::usage::prefer_thread;
 use crate::{BenchError, moment};
 
@@ -43,7 +43,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 const TRANSIENT_CONSUMER_LIFETIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct TrafficArgs {
     /// Messages a second.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
@@ -60,7 +60,7 @@ pub(crate) struct Args {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Report {
+pub(crate) struct TrafficReport {
     /// A message that never arrived counts with the time until the end of the run.
     end_to_end_ms: Option<Latency>,
     floor_ms: Option<Latency>,
@@ -90,12 +90,12 @@ struct Message {
 }
 
 /// The measured messages that are under way, and the times of those that have arrived.
-struct Arrivals {
+struct DeliveryTracker {
     awaited: RefCell<HashSet<i128>>,
     times: RefCell<Histogram<u64>>,
 }
 
-impl Arrivals {
+impl DeliveryTracker {
     fn new() -> Self {
         // This histogram grows, so that it cuts off no time.
         let times = Histogram::new(3).expect("it supports three digits");
@@ -116,34 +116,34 @@ impl Arrivals {
 }
 
 /// The state that all clients share.
-struct Clients {
-    shape: Shape,
+struct SharedClientState {
+    shape: WorkloadShape,
     master: watch::Sender<String>,
-    messages: Messages,
+    messages: SendTemplates,
     /// One moment on both clocks, so that a step of the wall clock changes no time.
     epoch: (Instant, i128),
     connecting: Semaphore,
     connected: Cell<u32>,
     last_error: RefCell<String>,
-    at_consumers: Arrivals,
-    at_floor: Arrivals,
+    at_consumers: DeliveryTracker,
+    at_floor: DeliveryTracker,
     refused: Cell<u64>,
     reconnections: Cell<u64>,
     visits: Cell<u64>,
 }
 
-impl Clients {
-    fn new(master: String, shape: Shape) -> Result<Rc<Self>, BenchError> {
+impl SharedClientState {
+    fn new(master: String, shape: WorkloadShape) -> Result<Rc<Self>, BenchError> {
         Ok(Rc::new(Self {
             shape,
             master: watch::Sender::new(master),
-            messages: Messages::new()?,
+            messages: SendTemplates::new()?,
             epoch: (Instant::now(), moment::now()),
             connecting: Semaphore::new(CONCURRENT_CONNECTS_MAX),
             connected: Cell::new(0),
             last_error: RefCell::default(),
-            at_consumers: Arrivals::new(),
-            at_floor: Arrivals::new(),
+            at_consumers: DeliveryTracker::new(),
+            at_floor: DeliveryTracker::new(),
             refused: Cell::new(0),
             reconnections: Cell::new(0),
             visits: Cell::new(0),
@@ -267,7 +267,7 @@ impl Clients {
                 let mut heartbeats = clients.heartbeats(number);
                 loop {
                     client.flush().await?;
-                    let take = |answer: &Answer<'_>| {
+                    let take = |answer: &ResponseFrame<'_>| {
                         let Some(message) = unanswered.remove(&answer.slot()) else { return };
                         if !is_stored(answer.code) {
                             clients.refused.update(|count| count + 1);
@@ -295,7 +295,7 @@ impl Clients {
         spawn_local(async move {
             let mut unanswered = HashMap::<usize, Message>::new();
             while client.flush().await.is_ok() {
-                let take = |answer: &Answer<'_>| {
+                let take = |answer: &ResponseFrame<'_>| {
                     if let Some(message) = unanswered.remove(&answer.slot()) {
                         clients.at_floor.arrived(message.due, clients.now());
                     }
@@ -329,8 +329,8 @@ fn send_later(outbox: &Outbox, message: Message) {
 }
 
 /// Connects all clients. They send only heartbeats, until the runtime ends.
-pub(crate) async fn connect(master: String, shape: Shape) -> Result<(), BenchError> {
-    let clients = Clients::new(master, shape)?;
+pub(crate) async fn connect(master: String, shape: WorkloadShape) -> Result<(), BenchError> {
+    let clients = SharedClientState::new(master, shape)?;
     for number in 0..shape.connections {
         clients.start_producer(number, (number < shape.consumers()).then_some(number));
     }
@@ -341,10 +341,10 @@ pub(crate) async fn connect(master: String, shape: Shape) -> Result<(), BenchErr
 pub(crate) async fn run(
     master: String,
     find_master: impl AsyncFn() -> Option<String>,
-    shape: Shape,
-    args: &Args,
-) -> Result<Report, BenchError> {
-    let clients = Clients::new(master, shape)?;
+    shape: WorkloadShape,
+    args: &TrafficArgs,
+) -> Result<TrafficReport, BenchError> {
+    let clients = SharedClientState::new(master, shape)?;
     let follow_master = async {
         loop {
             sleep(Duration::from_secs(1)).await;
@@ -359,7 +359,10 @@ pub(crate) async fn run(
     }
 }
 
-async fn measure(clients: &Rc<Clients>, args: &Args) -> Result<Report, BenchError> {
+async fn measure(
+    clients: &Rc<SharedClientState>,
+    args: &TrafficArgs,
+) -> Result<TrafficReport, BenchError> {
     let shape = clients.shape;
     for group in 0..shape.consumers() {
         spawn_local(Rc::clone(clients).consume(group));
@@ -373,17 +376,17 @@ async fn measure(clients: &Rc<Clients>, args: &Args) -> Result<Report, BenchErro
     // This comes after the start of the exporter, because a new thread inherits the priority.
     let has_priority = prefer_thread(0);
 
-    let (watch, start) = (Watch::start(&[]), Instant::now());
+    let (watch, start) = (CpuMeter::start(&[]), Instant::now());
     let measure_from = start + seconds(args.warm_up);
     let end = measure_from + seconds(args.duration);
-    let mut schedule = Schedule::new(start, args.rate, 0, 1).map_err(BenchError::Timer)?;
+    let mut schedule = RequestSchedule::new(start, args.rate, 0, 1).map_err(BenchError::Timer)?;
     let (mut state, mut messages) = (clients.epoch.1 as u64, 0);
     for turn in 0.. {
         schedule.wait().await.map_err(BenchError::Timer)?;
         let Some(due) = schedule.take(Instant::now()).filter(|due| *due < end) else { break };
         let topic = shape.popular_topic(&mut state);
         let message = Message { topic, turn, due: clients.nanos(due) };
-        if due >= measure_from && Shape::group_of(topic) < shape.consumers() {
+        if due >= measure_from && WorkloadShape::group_of(topic) < shape.consumers() {
             clients.at_consumers.awaited.borrow_mut().insert(message.due);
             clients.at_floor.awaited.borrow_mut().insert(message.due);
             messages += 1;
@@ -397,7 +400,7 @@ async fn measure(clients: &Rc<Clients>, args: &Args) -> Result<Report, BenchErro
     while missing() + clients.at_floor.awaited.borrow().len() > 0 && end.elapsed() < DRAIN_TIMEOUT {
         sleep(RETRY_DELAY).await;
     }
-    Ok(Report {
+    Ok(TrafficReport {
         messages,
         missing: missing(),
         end_to_end_ms: clients.at_consumers.finish(clients.now()),
@@ -413,7 +416,7 @@ async fn measure(clients: &Rc<Clients>, args: &Args) -> Result<Report, BenchErro
 
 /// The exporter has its own thread, so that no message waits while it reads a long answer. The
 /// thread ends with the process.
-fn start_exporter(shape: Shape, master: watch::Receiver<String>) -> Arc<Exporter> {
+fn start_exporter(shape: WorkloadShape, master: watch::Receiver<String>) -> Arc<Exporter> {
     let exporter = Arc::new(Exporter::new(shape));
     let running = Arc::clone(&exporter);
     thread::spawn(move || {

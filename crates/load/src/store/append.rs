@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use super::floor::record_len;
-use super::report::Rate;
-use super::rig::{Folder, QUEUE_COUNT, Rig, body, record, wait};
-use super::{BenchError, Pace};
-use crate::meter::Meter;
+use super::report::AppendRate;
+use super::rig::{QUEUE_COUNT, StoreFixture, TempFolder, body, record, wait};
+use super::{BenchError, RunLimits};
+use crate::meter::ThroughputMeter;
 use crate::moment::now_ms as now;
 
 /// Most threads that append.
@@ -23,16 +23,16 @@ pub(crate) fn rate(
     size: usize,
     writers: usize,
     sync: bool,
-    pace: Pace,
-) -> Result<Rate, BenchError> {
-    let folder = Folder::new(dir)?;
-    let rig = Rig::open(&folder, sync)?;
+    pace: RunLimits,
+) -> Result<AppendRate, BenchError> {
+    let folder = TempFolder::new(dir)?;
+    let rig = StoreFixture::open(&folder, sync)?;
     let body = body(size);
     let most = pace.bytes / record_len(size);
     let count = AtomicU64::new(0);
     // This creates the first file before the measurement starts.
     rig.store.append(&record(0, &body), now())?;
-    let mut meter = Meter::start();
+    let mut meter = ThroughputMeter::start();
     let threads = writers.clamp(1, APPEND_THREADS_MAX);
     thread::scope(|scope| -> Result<(), BenchError> {
         let work = |nth: usize| {
@@ -75,5 +75,5 @@ pub(crate) fn rate(
     meter.add(count, count * record_len(size));
     let speed = meter.speed();
     rig.close()?;
-    Ok(Rate { size, writers, sync, speed })
+    Ok(AppendRate { size, writers, sync, speed })
 }

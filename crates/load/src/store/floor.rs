@@ -5,10 +5,10 @@ use std::path::Path;
 use skua_store::disk::FileAllocation;
 use skua_store::{Disk, RealDisk};
 
-use super::report::Rate;
-use super::rig::{Folder, body, record};
-use super::{BenchError, Pace};
-use crate::meter::Meter;
+use super::report::AppendRate;
+use super::rig::{TempFolder, body, record};
+use super::{BenchError, RunLimits};
+use crate::meter::ThroughputMeter;
 
 /// Bytes of a stored message with a body of `size`.
 pub(crate) fn record_len(size: usize) -> u64 {
@@ -16,7 +16,7 @@ pub(crate) fn record_len(size: usize) -> u64 {
 }
 
 /// Writes records one after another into a file whose space is reserved.
-pub(crate) fn write(dir: &Path, size: usize, pace: Pace) -> Result<Rate, BenchError> {
+pub(crate) fn write(dir: &Path, size: usize, pace: RunLimits) -> Result<AppendRate, BenchError> {
     run(dir, size, 1, false, pace)
 }
 
@@ -26,8 +26,8 @@ pub(crate) fn group_commit(
     dir: &Path,
     size: usize,
     writers: usize,
-    pace: Pace,
-) -> Result<Rate, BenchError> {
+    pace: RunLimits,
+) -> Result<AppendRate, BenchError> {
     run(dir, size, writers, true, pace)
 }
 
@@ -36,15 +36,15 @@ fn run(
     size: usize,
     writers: usize,
     sync: bool,
-    pace: Pace,
-) -> Result<Rate, BenchError> {
-    let folder = Folder::new(dir)?;
+    pace: RunLimits,
+) -> Result<AppendRate, BenchError> {
+    let folder = TempFolder::new(dir)?;
     let len = record_len(size);
     let file_len = pace.bytes.max(len * writers as u64);
     let file = RealDisk.create(&folder.path().join("bare"), file_len, FileAllocation::Reserved)?;
     file.sync()?;
     let bytes = body(len as usize);
-    let mut meter = Meter::start();
+    let mut meter = ThroughputMeter::start();
     while meter.is_within(pace.duration) && meter.bytes + len * writers as u64 <= file_len {
         for _ in 0..writers {
             file.write_at(&bytes, meter.bytes)?;
@@ -54,5 +54,5 @@ fn run(
             file.sync()?;
         }
     }
-    Ok(Rate { size, writers, sync, speed: meter.speed() })
+    Ok(AppendRate { size, writers, sync, speed: meter.speed() })
 }

@@ -10,8 +10,8 @@ use skua_protocol::record::{MAGIC_END_OF_FILE, NewRecord};
 use skua_store::{FileSize, IndexOptions, RealDisk, Store, StoreOptions};
 
 use super::BenchError;
-use super::report::State;
-use super::rig::{Folder, QUEUE_COUNT, body, record};
+use super::report::ResourceUsage;
+use super::rig::{QUEUE_COUNT, TempFolder, body, record};
 use crate::moment::now_ms;
 use crate::usage::status_kib;
 
@@ -21,8 +21,8 @@ const MESSAGES_BEFORE_CRASH: u32 = 1000;
 
 /// Creates `queues` queues with one message each, after `history` GiB of old log, and measures
 /// after each step.
-pub(crate) fn run(dir: &Path, queues: u32, history: u64) -> Result<Vec<State>, BenchError> {
-    let folder = Folder::new(dir)?;
+pub(crate) fn run(dir: &Path, queues: u32, history: u64) -> Result<Vec<ResourceUsage>, BenchError> {
+    let folder = TempFolder::new(dir)?;
     let path = folder.path().join("store");
     create_history(&path, history)?;
     let mut states = Vec::new();
@@ -93,10 +93,10 @@ fn append(store: &Store, queues: u32) -> Result<(), BenchError> {
     Ok(())
 }
 
-fn state(step: &'static str, begun: Instant, store: &Store) -> State {
+fn state(step: &'static str, begun: Instant, store: &Store) -> ResourceUsage {
     let seconds = begun.elapsed().as_secs_f64();
     let mib = |key| status_kib(std::process::id(), key) / 1024.0;
-    State {
+    ResourceUsage {
         step,
         seconds,
         anonymous_mib: mib("RssAnon:"),

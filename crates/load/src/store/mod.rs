@@ -16,10 +16,10 @@ use std::time::Duration;
 use skua_store::{AppendError, DiskError, FlushError, OpenError};
 
 use crate::memory;
-use report::Report;
+use report::StoreBenchReport;
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub struct StoreBenchArgs {
     /// A folder on the disk to measure. All files in it are deleted afterwards.
     #[arg(value_name = "DIR", default_value = ".")]
     dir: PathBuf,
@@ -52,7 +52,7 @@ pub struct Args {
 
 /// The limits of one measurement.
 #[derive(Clone, Copy, Debug)]
-struct Pace {
+struct RunLimits {
     duration: Duration,
     bytes: u64,
 }
@@ -73,7 +73,7 @@ enum BenchError {
     Read(u64, u64),
 }
 
-pub(crate) fn run(args: &Args) -> ExitCode {
+pub(crate) fn run(args: &StoreBenchArgs) -> ExitCode {
     let measured = match args.queues {
         Some(queues) => many_queues::run(&args.dir, queues, args.history)
             .map(|states| report::states(&states, args.json)),
@@ -89,9 +89,10 @@ pub(crate) fn run(args: &Args) -> ExitCode {
     }
 }
 
-fn measure(args: &Args) -> Result<Report, BenchError> {
-    let pace = Pace { duration: crate::numbers::seconds(args.duration), bytes: args.mib << 20 };
-    let mut report = Report::default();
+fn measure(args: &StoreBenchArgs) -> Result<StoreBenchReport, BenchError> {
+    let pace =
+        RunLimits { duration: crate::numbers::seconds(args.duration), bytes: args.mib << 20 };
+    let mut report = StoreBenchReport::default();
     let ready = || memory::touch(&args.dir, args.touch);
     for size in &args.sizes {
         eprintln!("bodies of {size} bytes: bare loops");

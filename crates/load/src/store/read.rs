@@ -9,10 +9,10 @@ use skua_protocol::QueueId;
 use skua_store::{ExtraFilters, ReadLimits, ReadResult, ReadStatus, Store};
 
 use super::floor::record_len;
-use super::report::{ReadRate, SendTimes};
-use super::rig::{Folder, QUEUE_COUNT, Rig, TOPIC, body, forget_cache, record};
-use super::{BenchError, Pace};
-use crate::meter::{Latency, Meter, histogram};
+use super::report::{ReadRate, SendLatencies};
+use super::rig::{QUEUE_COUNT, StoreFixture, TOPIC, TempFolder, body, forget_cache, record};
+use super::{BenchError, RunLimits};
+use crate::meter::{Latency, ThroughputMeter, histogram};
 use crate::moment::now_ms as now;
 
 const BODY_LEN: usize = 1024;
@@ -20,8 +20,8 @@ const READ_LIMITS: ReadLimits = ReadLimits { max_messages: 32 };
 
 /// A store with messages of 1 KiB that was closed and opened again, and the number of messages in
 /// each queue.
-fn filled(folder: &Folder, pace: Pace) -> Result<(Rig, u64), BenchError> {
-    let rig = Rig::open(folder, false)?;
+fn filled(folder: &TempFolder, pace: RunLimits) -> Result<(StoreFixture, u64), BenchError> {
+    let rig = StoreFixture::open(folder, false)?;
     let body = body(BODY_LEN);
     let each = (pace.bytes / 2 / record_len(BODY_LEN) / u64::from(QUEUE_COUNT)).max(64);
     for _ in 0..each {
@@ -31,11 +31,11 @@ fn filled(folder: &Folder, pace: Pace) -> Result<(Rig, u64), BenchError> {
         rig.store.dispatch_here();
     }
     rig.close()?;
-    Ok((Rig::open(folder, false)?, each))
+    Ok((StoreFixture::open(folder, false)?, each))
 }
 
-pub(crate) fn rates(dir: &Path, pace: Pace) -> Result<Vec<ReadRate>, BenchError> {
-    let folder = Folder::new(dir)?;
+pub(crate) fn rates(dir: &Path, pace: RunLimits) -> Result<Vec<ReadRate>, BenchError> {
+    let folder = TempFolder::new(dir)?;
     let (rig, each) = filled(&folder, pace)?;
     let mut rates = Vec::new();
     for cold in [true, false] {
@@ -64,7 +64,7 @@ fn pull(store: &Store, queue: QueueId, from: i64, limits: ReadLimits) -> ReadRes
 /// Reads all queues in turn from beginning to end, like consumers that are far behind.
 fn sequential(store: &Store, each: u64, cold: bool) -> Result<ReadRate, BenchError> {
     let mut next = [0_i64; QUEUE_COUNT as usize];
-    let mut meter = Meter::start();
+    let mut meter = ThroughputMeter::start();
     let mut is_done = false;
     while !is_done {
         is_done = true;
@@ -87,7 +87,7 @@ fn sequential(store: &Store, each: u64, cold: bool) -> Result<ReadRate, BenchErr
 /// Reads single messages at random offsets.
 fn random(store: &Store, each: u64, cold: bool, duration: Duration) -> ReadRate {
     let mut state = 1;
-    let mut meter = Meter::start();
+    let mut meter = ThroughputMeter::start();
     while meter.is_within(duration) {
         let state = crate::numbers::random(&mut state);
         let queue = QueueId((state >> 33) as u32 % QUEUE_COUNT);
@@ -99,8 +99,11 @@ fn random(store: &Store, each: u64, cold: bool, duration: Duration) -> ReadRate 
 }
 
 /// Latencies of appends alone, and while old data is read from the disk.
-pub(crate) fn sends_beside_reads(dir: &Path, pace: Pace) -> Result<[SendTimes; 2], BenchError> {
-    let folder = Folder::new(dir)?;
+pub(crate) fn sends_beside_reads(
+    dir: &Path,
+    pace: RunLimits,
+) -> Result<[SendLatencies; 2], BenchError> {
+    let folder = TempFolder::new(dir)?;
     let (rig, each) = filled(&folder, pace)?;
     forget_cache(folder.path())?;
     let alone = sends(&rig.store, pace.duration)?;
@@ -122,19 +125,19 @@ pub(crate) fn sends_beside_reads(dir: &Path, pace: Pace) -> Result<[SendTimes; 2
                 }
             }
         });
-        let mut meter = Meter::start();
+        let mut meter = ThroughputMeter::start();
         let latency = sends(&rig.store, pace.duration);
         over.store(true, Ordering::Relaxed);
         meter.add(0, read_bytes.load(Ordering::Relaxed));
         let read = meter.speed().bytes_per_second;
-        latency.map(|latency| SendTimes { read_bytes_per_second: read, ..latency })
+        latency.map(|latency| SendLatencies { read_bytes_per_second: read, ..latency })
     })?;
     rig.close()?;
     Ok([alone, beside])
 }
 
 /// Appends a thousand messages a second and measures how long each takes.
-fn sends(store: &Store, duration: Duration) -> Result<SendTimes, BenchError> {
+fn sends(store: &Store, duration: Duration) -> Result<SendLatencies, BenchError> {
     const SEND_INTERVAL: Duration = Duration::from_millis(1);
     let body = body(BODY_LEN);
     let mut histogram = histogram();
@@ -152,7 +155,7 @@ fn sends(store: &Store, duration: Duration) -> Result<SendTimes, BenchError> {
         due += SEND_INTERVAL;
     }
     let Latency { p50, p99, p999, .. } = Latency::of(&histogram).unwrap_or_default();
-    Ok(SendTimes {
+    Ok(SendLatencies {
         count: histogram.len(),
         p50_us: p50 * 1e3,
         p99_us: p99 * 1e3,

@@ -7,16 +7,16 @@ use std::time::Instant;
 use skua_store::{RealDisk, Store, StoreOptions};
 
 use super::floor::record_len;
-use super::report::Start;
-use super::rig::{Folder, QUEUE_COUNT, body, record};
-use super::{BenchError, Pace};
+use super::report::StartupResult;
+use super::rig::{QUEUE_COUNT, TempFolder, body, record};
+use super::{BenchError, RunLimits};
 use crate::moment::now_ms as now;
 
 /// Most bytes that a start reads, because checkpoints are written that often (`checkpoint_bytes`).
 const RECOVERY_BYTES_MAX: u64 = 512 << 20;
 
-pub(crate) fn starts(dir: &Path, pace: Pace) -> Result<Vec<Start>, BenchError> {
-    let folder = Folder::new(dir)?;
+pub(crate) fn starts(dir: &Path, pace: RunLimits) -> Result<Vec<StartupResult>, BenchError> {
+    let folder = TempFolder::new(dir)?;
     let options = || StoreOptions::new(folder.path().join("store"));
     let open = || Store::open(options(), Arc::new(RealDisk), now());
     let body = body(1024);
@@ -34,7 +34,7 @@ pub(crate) fn starts(dir: &Path, pace: Pace) -> Result<Vec<Start>, BenchError> {
         let store = open()?;
         let seconds = started.elapsed().as_secs_f64();
         let found = store.recovered();
-        starts.push(Start {
+        starts.push(StartupResult {
             killed,
             records: found.records,
             bytes: found.end - found.from,

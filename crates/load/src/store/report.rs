@@ -5,17 +5,17 @@ use std::fmt::Write;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::meter::Speed;
+use crate::meter::Throughput;
 
 /// The rate of appends, or of a bare loop.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Rate {
+pub(crate) struct AppendRate {
     #[serde(rename = "bodyBytes")]
     pub size: usize,
     pub writers: usize,
     pub sync: bool,
     #[serde(flatten)]
-    pub speed: Speed,
+    pub speed: Throughput,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -23,12 +23,12 @@ pub(crate) struct ReadRate {
     pub random: bool,
     pub cold: bool,
     #[serde(flatten)]
-    pub speed: Speed,
+    pub speed: Throughput,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SendTimes {
+pub(crate) struct SendLatencies {
     pub count: u64,
     pub p50_us: f64,
     pub p99_us: f64,
@@ -37,7 +37,7 @@ pub(crate) struct SendTimes {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Start {
+pub(crate) struct StartupResult {
     pub killed: bool,
     pub records: u64,
     pub bytes: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Start {
 /// The resources that a store with many queues uses after one step.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct State {
+pub(crate) struct ResourceUsage {
     pub step: &'static str,
     pub seconds: f64,
     /// Memory that is not pages of files, and memory that is.
@@ -59,7 +59,7 @@ pub(crate) struct State {
     pub mappings: usize,
 }
 
-pub(crate) fn states(states: &[State], as_json: bool) -> String {
+pub(crate) fn states(states: &[ResourceUsage], as_json: bool) -> String {
     if as_json {
         return format!("{}\n", json!(states));
     }
@@ -68,8 +68,15 @@ pub(crate) fn states(states: &[State], as_json: bool) -> String {
         "step", "seconds", "anonymous MiB", "file MiB", "descriptors", "store files", "mappings"
     );
     for state in states {
-        let State { step, seconds, anonymous_mib, file_mib, descriptors, store_files, mappings } =
-            state;
+        let ResourceUsage {
+            step,
+            seconds,
+            anonymous_mib,
+            file_mib,
+            descriptors,
+            store_files,
+            mappings,
+        } = state;
         text.push_str(&format!(
             "{step:<32} {seconds:>8.3} {anonymous_mib:>14.1} {file_mib:>10.1} {descriptors:>12} {store_files:>12} {mappings:>9}\n"
         ));
@@ -78,19 +85,19 @@ pub(crate) fn states(states: &[State], as_json: bool) -> String {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Report {
-    pub floors: Vec<Rate>,
-    pub appends: Vec<Rate>,
+pub(crate) struct StoreBenchReport {
+    pub floors: Vec<AppendRate>,
+    pub appends: Vec<AppendRate>,
     pub reads: Vec<ReadRate>,
-    pub beside: [SendTimes; 2],
-    pub starts: Vec<Start>,
+    pub beside: [SendLatencies; 2],
+    pub starts: Vec<StartupResult>,
 }
 
 const MIB: f64 = (1 << 20) as f64;
 
-impl Report {
+impl StoreBenchReport {
     /// The bare loop that wrote the same records.
-    fn floor_of(&self, append: &Rate) -> Option<&Rate> {
+    fn floor_of(&self, append: &AppendRate) -> Option<&AppendRate> {
         self.floors.iter().find(|floor| {
             floor.size == append.size
                 && floor.sync == append.sync
@@ -138,7 +145,7 @@ impl Report {
         let [alone, beside] = &self.beside;
         writeln!(out, "sends of 1 KiB, a thousand a second: p50, p99, p99.9 in microseconds")?;
         for (name, latency) in [("alone", alone), ("old data is read", beside)] {
-            let SendTimes { p50_us, p99_us, p999_us, .. } = latency;
+            let SendLatencies { p50_us, p99_us, p999_us, .. } = latency;
             writeln!(out, "  {name:17} {p50_us:>9.1} {p99_us:>9.1} {p999_us:>9.1}")?;
         }
         writeln!(
@@ -148,7 +155,7 @@ impl Report {
             beside.read_bytes_per_second / MIB
         )?;
         writeln!(out, "starts: seconds, records read, MiB read")?;
-        for Start { killed, records, bytes, seconds } in &self.starts {
+        for StartupResult { killed, records, bytes, seconds } in &self.starts {
             let name = if *killed { "killed" } else { "closed" };
             writeln!(out, "  {name:6} {seconds:>9.3} {records:>10} {:>9.1}", *bytes as f64 / MIB)?;
         }

@@ -22,9 +22,9 @@ pub(crate) const SAMPLE_PROPERTIES: &[u8] =
 const FILE_SIZE: u64 = 1 << 30;
 
 /// A folder that is deleted when this value is dropped.
-pub(crate) struct Folder(PathBuf);
+pub(crate) struct TempFolder(PathBuf);
 
-impl Folder {
+impl TempFolder {
     pub(crate) fn new(dir: &Path) -> Result<Self, BenchError> {
         let name = format!("skua-bench-{}-{}", std::process::id(), moment::now());
         let path = dir.join(name);
@@ -37,21 +37,21 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempFolder {
     fn drop(&mut self) {
         // There is no place to report an error.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-pub(crate) struct Rig {
+pub(crate) struct StoreFixture {
     pub store: Arc<Store>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Rig {
+impl StoreFixture {
     /// With `sync` the store has the options of synchronous flush.
-    pub(crate) fn open(folder: &Folder, sync: bool) -> Result<Self, BenchError> {
+    pub(crate) fn open(folder: &TempFolder, sync: bool) -> Result<Self, BenchError> {
         let options = StoreOptions {
             commit_log_file_size: FileSize::AsFound { otherwise: FILE_SIZE },
             index: Some(IndexOptions::default()),
@@ -92,9 +92,9 @@ pub(crate) fn body(len: usize) -> Vec<u8> {
     (0..len).map(|n| b'a' + (n * 7 % 26) as u8).collect()
 }
 
-struct Unpark(Thread);
+struct ThreadWaker(Thread);
 
-impl Wake for Unpark {
+impl Wake for ThreadWaker {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }
@@ -102,7 +102,7 @@ impl Wake for Unpark {
 
 /// Blocks this thread until the append is on the disk.
 pub(crate) fn wait(mut flushed: FlushFuture) -> Result<(), BenchError> {
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let waker = Waker::from(Arc::new(ThreadWaker(thread::current())));
     let mut context = Context::from_waker(&waker);
     loop {
         match std::pin::Pin::new(&mut flushed).poll(&mut context) {

@@ -8,8 +8,8 @@ mod promises;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::history::{Down, Event, Kind, MessageId, What};
-pub use promises::{Copies, Promises};
+use crate::history::{EventKind, HistoryEvent, MessageId, MessageKind, ShutdownKind};
+pub use promises::{AckedCopies, Guarantees};
 
 /// A promise that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,9 +97,9 @@ impl fmt::Display for Violation {
 
 /// A message as the checker knows it.
 #[derive(Clone, Debug)]
-struct Message {
+struct TrackedMessage {
     topic: String,
-    kind: Kind,
+    kind: MessageKind,
     first_sent: i64,
     /// How often the producer has sent the message.
     sends: u32,
@@ -114,7 +114,7 @@ struct Message {
 
 /// The progress of a message in one group.
 #[derive(Clone, Debug, Default)]
-struct Progress {
+struct DeliveryState {
     deliveries: u32,
     consumed: bool,
     /// When a consumer last returned the message.
@@ -125,20 +125,20 @@ struct Progress {
 
 /// A group as the checker knows it.
 #[derive(Default)]
-struct Group {
+struct TrackedGroup {
     has_members: bool,
     /// When the group started to consume each topic.
     begins: BTreeMap<String, i64>,
     /// The resets of the group's offsets, by topic. The group may miss messages that were sent before.
-    resets: BTreeMap<String, Reset>,
-    progress: BTreeMap<MessageId, Progress>,
+    resets: BTreeMap<String, OffsetResetWindow>,
+    progress: BTreeMap<MessageId, DeliveryState>,
     /// Messages in the order of their first delivery.
     first: Vec<MessageId>,
 }
 
-impl Group {
+impl TrackedGroup {
     /// True if the group must get the message.
-    fn wants(&self, message: &Message) -> bool {
+    fn wants(&self, message: &TrackedMessage) -> bool {
         let begins = self.begins.get(&message.topic);
         let reset = self.resets.get(&message.topic);
         begins.is_some_and(|&begins| message.first_sent >= begins)
@@ -155,13 +155,13 @@ const IN_FLIGHT_MS_MAX: i64 = 40_000;
 
 /// Until when resets of offsets may have had their effect.
 #[derive(Default)]
-struct Reset {
+struct OffsetResetWindow {
     done: i64,
     /// For the newest reset, while it has no answer.
     unanswered: i64,
 }
 
-impl Reset {
+impl OffsetResetWindow {
     fn last_effect(&self) -> i64 {
         self.done.max(self.unanswered)
     }
@@ -169,18 +169,18 @@ impl Reset {
 
 /// The last deletion of a topic.
 #[derive(Default)]
-struct Deletion {
+struct TopicDeletion {
     begins: i64,
     ends: Option<i64>,
 }
 
 /// Collects the events of a history and finds broken promises.
 #[derive(Default)]
-pub(crate) struct Checker {
-    messages: BTreeMap<MessageId, Message>,
-    groups: BTreeMap<String, Group>,
+pub(crate) struct HistoryChecker {
+    messages: BTreeMap<MessageId, TrackedMessage>,
+    groups: BTreeMap<String, TrackedGroup>,
     /// The last deletion of each topic.
-    deletions: BTreeMap<String, Deletion>,
+    deletions: BTreeMap<String, TopicDeletion>,
     /// For each power cut: the machine, when its process had ended, and when the power failed.
     power_cuts: Vec<(String, i64, i64)>,
     /// When processes ended.
@@ -214,10 +214,10 @@ pub(crate) struct Checker {
     read: usize,
 }
 
-impl Checker {
+impl HistoryChecker {
     /// Reads the new events of a history.
-    pub(crate) fn read(&mut self, events: &[Event]) {
-        for Event { at, what } in &events[self.read..] {
+    pub(crate) fn read(&mut self, events: &[HistoryEvent]) {
+        for HistoryEvent { at, what } in &events[self.read..] {
             self.take(*at, what);
         }
         self.read = events.len();
@@ -228,10 +228,10 @@ impl Checker {
         self.served_since
     }
 
-    fn take(&mut self, at: i64, what: &What) {
+    fn take(&mut self, at: i64, what: &EventKind) {
         match what {
-            What::Sends { message, topic, queue, kind } => {
-                let known = self.messages.entry(*message).or_insert_with(|| Message {
+            EventKind::Sends { message, topic, queue, kind } => {
+                let known = self.messages.entry(*message).or_insert_with(|| TrackedMessage {
                     topic: topic.clone(),
                     kind: *kind,
                     first_sent: at,
@@ -244,26 +244,26 @@ impl Checker {
                 known.sends += 1;
                 known.queues.insert(*queue);
             }
-            What::Acknowledged { message, .. } => {
+            EventKind::Acknowledged { message, .. } => {
                 self.served_since |= self.faults_end.is_some();
                 if let Some(known) = self.messages.get_mut(message) {
                     known.acknowledged.get_or_insert(at);
                 }
             }
             // A retry may store the message in two queues.
-            What::NotAcknowledged { .. } => self.disturbed = true,
-            What::Decided { message, commits } => {
+            EventKind::NotAcknowledged { .. } => self.disturbed = true,
+            EventKind::Decided { message, commits } => {
                 if let Some(known) = self.messages.get_mut(message) {
                     known.commits = Some(*commits);
                 }
             }
-            What::Delivered { message, group, offset, is_retry, .. } => {
+            EventKind::Delivered { message, group, offset, is_retry, .. } => {
                 self.delivered(at, *message, group);
                 if !is_retry {
                     self.check_repeat(at, *message, group, *offset);
                 }
             }
-            What::OffsetMoved { group, from, to, .. } => {
+            EventKind::OffsetMoved { group, from, to, .. } => {
                 let was_reset =
                     self.groups.get(group).is_some_and(|group| !group.resets.is_empty());
                 self.disturbed |= to < from;
@@ -272,67 +272,73 @@ impl Checker {
                     self.found.push(Violation::SentBackWithoutLoss { group: group.clone() });
                 }
             }
-            What::ChangeUndone { change, acknowledged, .. } => {
+            EventKind::ChangeUndone { change, acknowledged, .. } => {
                 self.undone.push((change.clone(), *acknowledged));
             }
-            What::ByHand { lacks_since, is_promotion, .. } => {
+            EventKind::ByHand { lacks_since, is_promotion, .. } => {
                 self.disturbed = true;
                 self.removals.extend(lacks_since.map(|since| (since, at, *is_promotion)));
             }
-            What::BitFlips { machine, file, can_heal, .. } => {
+            EventKind::BitFlips { machine, file, can_heal, .. } => {
                 self.damaged_log = file.contains("/commitlog/").then(|| machine.clone());
                 self.disturbed = true;
                 self.has_unchecked_damage |= !can_heal;
                 self.disruptions.push((machine.clone(), at));
             }
-            What::SlowSends { count: 0 } => {}
-            What::SlowSends { count } => self.found.push(Violation::SlowSends { count: *count }),
-            What::StoreLost { machine } => drop(self.emptied.insert(machine.clone())),
-            What::Consumed { message, group } => self.progress(group, *message).consumed = true,
-            What::SentBack { message, group } => {
+            EventKind::SlowSends { count: 0 } => {}
+            EventKind::SlowSends { count } => {
+                self.found.push(Violation::SlowSends { count: *count })
+            }
+            EventKind::StoreLost { machine } => drop(self.emptied.insert(machine.clone())),
+            EventKind::Consumed { message, group } => {
+                self.progress(group, *message).consumed = true
+            }
+            EventKind::SentBack { message, group } => {
                 self.progress(group, *message).sent_back = Some(at);
             }
-            What::Unknown { group, text } => {
+            EventKind::Unknown { group, text } => {
                 let (group, text) = (group.clone(), text.clone());
                 self.found.push(Violation::Unknown { group, text });
             }
-            What::GroupBegins { group, topic } => {
+            EventKind::GroupBegins { group, topic } => {
                 let group = self.groups.entry(group.clone()).or_default();
                 group.begins.entry(topic.clone()).or_insert(at);
             }
-            What::MemberStarts { group, .. } => {
+            EventKind::MemberStarts { group, .. } => {
                 // The next member gets messages again that the last one has not committed.
                 let group = self.groups.entry(group.clone()).or_default();
                 self.disturbed |= std::mem::replace(&mut group.has_members, true);
             }
-            What::MemberEnds { .. } => self.disturbed = true,
-            What::LeadMoves { to, is_handover } => {
+            EventKind::MemberEnds { .. } => self.disturbed = true,
+            EventKind::LeadMoves { to, is_handover } => {
                 self.disturbed = true;
                 self.disruptions.extend((!is_handover).then(|| (to.clone(), at)));
             }
-            What::OfOtherServer(what) => self.disturbed |= !matches!(**what, What::Started { .. }),
-            What::Stops { machine } => {
+            EventKind::OfOtherServer(what) => {
+                self.disturbed |= !matches!(**what, EventKind::Started { .. })
+            }
+            EventKind::Stops { machine } => {
                 self.disturbed = true;
                 self.disruptions.push((machine.clone(), at));
             }
-            What::RoleSaved { machine, is_master } => {
+            EventKind::RoleSaved { machine, is_master } => {
                 self.roles.push((machine.clone(), at, *is_master));
                 let brokers = self.masters_at(at);
                 if brokers.len() > 1 {
                     self.found.push(Violation::TwoMasters { brokers });
                 }
             }
-            What::LockShared { brokers } => {
+            EventKind::LockShared { brokers } => {
                 self.found.push(Violation::TwoMasters { brokers: brokers.clone() });
             }
-            What::ServiceBack { ms } if *ms > promises::RECOVERY_TIMEOUT_MS => {
+            EventKind::ServiceBack { ms } if *ms > promises::RECOVERY_TIMEOUT_MS => {
                 self.found.push(Violation::SlowReturn { ms: *ms });
             }
-            What::ClockSet { machine, error_ms } => {
+            EventKind::ClockSet { machine, error_ms } => {
                 self.disturbed = true;
                 self.clocks.push((machine.clone(), at, *error_ms));
             }
-            What::OffsetsReset { group, topic, is_done, .. } => {
+            EventKind::OffsetsReset { group, topic, is_done, .. } => {
                 self.disturbed = true;
                 let group = self.groups.entry(group.clone()).or_default();
                 let reset = group.resets.entry(topic.clone()).or_default();
@@ -342,11 +348,11 @@ impl Checker {
                     (reset.done, reset.unanswered) = (reset.last_effect(), at + IN_FLIGHT_MS_MAX);
                 }
             }
-            What::TopicDeletion { topic, is_done: false } => {
-                let deletion = Deletion { begins: at, ends: None };
+            EventKind::TopicDeletion { topic, is_done: false } => {
+                let deletion = TopicDeletion { begins: at, ends: None };
                 self.deletions.insert(topic.clone(), deletion);
             }
-            What::TopicDeletion { topic, is_done: true } => {
+            EventKind::TopicDeletion { topic, is_done: true } => {
                 if let Some(deletion) = self.deletions.get_mut(topic) {
                     deletion.ends = Some(at);
                 }
@@ -355,48 +361,50 @@ impl Checker {
                     group.begins.remove(topic);
                 }
             }
-            What::WentDown { how, machine } => {
+            EventKind::WentDown { how, machine } => {
                 self.disturbed = true;
                 self.disruptions.push((machine.clone(), at));
-                if *how == Down::PowerCut {
+                if *how == ShutdownKind::PowerCut {
                     self.may_lack_checksums |= self.damaged_log.as_ref() == Some(machine);
                     self.power_cuts.push((machine.clone(), self.flushing_end(machine, at), at));
                 }
                 self.ends.push((machine.clone(), at));
             }
-            What::CannotStart { machine, why } => {
+            EventKind::CannotStart { machine, why } => {
                 let (machine, why) = (machine.clone(), why.clone());
                 self.found.push(Violation::CannotStart { machine, why });
             }
-            What::Hangs { ms, keeps_from_flushing, machine, .. } => {
+            EventKind::Hangs { ms, keeps_from_flushing, machine, .. } => {
                 self.disturbed = true;
                 self.disruptions.extend([(machine.clone(), at), (machine.clone(), at + ms)]);
                 if *keeps_from_flushing {
                     self.stalls.push((at, at + ms));
                 }
             }
-            What::DiskFull { machine, ms } | What::CutOff { machine, ms } => {
+            EventKind::DiskFull { machine, ms } | EventKind::CutOff { machine, ms } => {
                 self.disturbed = true;
                 self.disruptions.extend([(machine.clone(), at), (machine.clone(), at + ms)]);
             }
             // After a failed sync, the kernel drops the data that it could not write.
-            What::SyncFails { machine } => {
+            EventKind::SyncFails { machine } => {
                 self.disturbed = true;
                 self.disruptions.push((machine.clone(), at));
                 self.power_cuts.push((machine.clone(), at, at));
             }
-            What::CommandHangs => self.found.push(Violation::CommandHangs),
-            What::FaultsEnd => self.faults_end = Some(at),
-            What::Follows { slave, is_whole: false } if !self.may_lack_checksums => {
+            EventKind::CommandHangs => self.found.push(Violation::CommandHangs),
+            EventKind::FaultsEnd => self.faults_end = Some(at),
+            EventKind::Follows { slave, is_whole: false } if !self.may_lack_checksums => {
                 self.found.push(Violation::NotCopied { slave: slave.clone() });
             }
-            What::NoRoute { topic } => self.found.push(Violation::NoRoute { topic: topic.clone() }),
-            What::Started { machine } => {
+            EventKind::NoRoute { topic } => {
+                self.found.push(Violation::NoRoute { topic: topic.clone() })
+            }
+            EventKind::Started { machine } => {
                 self.starts.push((machine.clone(), at));
                 self.disruptions.push((machine.clone(), at));
             }
-            What::ServiceBack { .. } | What::Follows { .. } => {}
-            What::TopicCreated { .. } | What::Note(_) => {}
+            EventKind::ServiceBack { .. } | EventKind::Follows { .. } => {}
+            EventKind::TopicCreated { .. } | EventKind::Note(_) => {}
         }
     }
 
@@ -443,9 +451,9 @@ impl Checker {
         most - least
     }
 
-    fn progress(&mut self, group: &str, message: MessageId) -> &mut Progress {
+    fn progress(&mut self, group: &str, message: MessageId) -> &mut DeliveryState {
         if !self.groups.contains_key(group) {
-            self.groups.insert(group.to_owned(), Group::default());
+            self.groups.insert(group.to_owned(), TrackedGroup::default());
         }
         let group = self.groups.get_mut(group).expect("it is there now");
         group.progress.entry(message).or_default()
@@ -460,7 +468,7 @@ impl Checker {
         };
         message.seen.get_or_insert(at);
         let own_group = || group.to_owned();
-        if let Kind::Delayed(ms) | Kind::Timer(ms) = message.kind {
+        if let MessageKind::Delayed(ms) | MessageKind::Timer(ms) = message.kind {
             let early_ms = message.first_sent + ms - at;
             if early_ms > clock_error_ms && !self.has_unchecked_damage {
                 self.found.push(Violation::TooEarly { message: id, group: own_group(), early_ms });
@@ -470,7 +478,7 @@ impl Checker {
             self.found.push(Violation::RolledBack { message: id, group: own_group() });
         }
         let deletion = self.deletions.get(&message.topic);
-        if deletion.is_some_and(|Deletion { begins, ends }| {
+        if deletion.is_some_and(|TopicDeletion { begins, ends }| {
             // An operator who restores an older copy of the store asks for its topics.
             let undoes = |(since, until, is_promotion): &(i64, i64, bool)| {
                 !is_promotion && (since..=until).contains(&begins)
@@ -504,13 +512,13 @@ impl Checker {
         let progress = self.progress(group, id);
         let (first_at, first_offset) = *progress.first.get_or_insert((at, offset));
         let Some(message) = self.messages.get(&id).filter(|it| it.sends == 1) else { return };
-        let (Kind::Delayed(ms) | Kind::Timer(ms)) = message.kind else { return };
+        let (MessageKind::Delayed(ms) | MessageKind::Timer(ms)) = message.kind else { return };
         // The first delivery was between its time and the consumer's pull.
         let due = (message.first_sent + ms).min(first_at);
         let near = (due - 2 * SETTLE_TIME_MS).max(1)..first_at + SETTLE_TIME_MS;
         let is_near = |(_, disruption): &(String, i64)| near.contains(disruption);
         // A clock that is set back can make the timer rebuild its files (`wrong-clock.md`).
-        let may_rebuild = matches!(message.kind, Kind::Timer(_))
+        let may_rebuild = matches!(message.kind, MessageKind::Timer(_))
             && self.clocks.iter().any(|(_, set, _)| (first_at..=at).contains(set));
         if offset != first_offset && !may_rebuild && !self.disruptions.iter().any(is_near) {
             self.found.push(Violation::StoredAgain { message: id });
@@ -532,8 +540,8 @@ impl Checker {
     }
 
     /// True if a later power cut, or an operator's action, may undo an event at `at`.
-    fn may_be_lost(&self, at: i64, promises: &Promises) -> bool {
-        let slave_has_all = promises.copies == Copies::Pair { is_sync: true }
+    fn may_be_lost(&self, at: i64, promises: &Guarantees) -> bool {
+        let slave_has_all = promises.copies == AckedCopies::Pair { is_sync: true }
             && self.power_cuts.is_empty()
             && self.emptied.is_empty();
         let removes = |&(from, to, is_promotion): &(i64, i64, bool)| {
@@ -544,7 +552,7 @@ impl Checker {
         }
         let Some(window) = promises.lost_before_power_cut_ms else { return false };
         let takes = |&&(ref machine, ended, cut): &&(String, i64, i64)| {
-            if let Copies::Pair { is_sync } = promises.copies {
+            if let AckedCopies::Pair { is_sync } = promises.copies {
                 let mut names = self.roles.iter().map(|(name, ..)| name);
                 let other = names.find(|name| *name != machine).filter(|_| is_sync);
                 // A slave flushes its log before it becomes master.
@@ -566,11 +574,11 @@ impl Checker {
         };
         let machines: BTreeSet<_> =
             self.power_cuts.iter().filter(takes).map(|(machine, ..)| machine).collect();
-        machines.len() >= if promises.copies == Copies::Majority { 2 } else { 1 }
+        machines.len() >= if promises.copies == AckedCopies::Majority { 2 } else { 1 }
     }
 
     /// True if the broker must have the message and must show it to consumers.
-    fn must_be_there(&self, message: &Message, promises: &Promises) -> bool {
+    fn must_be_there(&self, message: &TrackedMessage, promises: &Guarantees) -> bool {
         let is_stored = match (message.acknowledged, message.seen) {
             (Some(at), _) if !self.may_be_lost(at, promises) => true,
             // A message that a consumer has seen is on the disk, even if its producer got no
@@ -582,7 +590,7 @@ impl Checker {
             }
             _ => false,
         };
-        let is_due = message.kind != Kind::Transaction || message.commits == Some(true);
+        let is_due = message.kind != MessageKind::Transaction || message.commits == Some(true);
         let deletion = self.deletions.get(&message.topic);
         let is_deleted = deletion
             .is_some_and(|deletion| deletion.ends.is_none_or(|ends| message.first_sent <= ends));
@@ -590,7 +598,7 @@ impl Checker {
     }
 
     /// All messages that groups must get and have not consumed.
-    pub(crate) fn missing(&self, promises: &Promises) -> Vec<Violation> {
+    pub(crate) fn missing(&self, promises: &Guarantees) -> Vec<Violation> {
         let mut missing = Vec::new();
         for (&id, message) in &self.messages {
             for (name, group) in &self.groups {
@@ -601,7 +609,7 @@ impl Checker {
                 let sent_back = progress.and_then(|progress| progress.sent_back);
                 let may_miss = sent_back.is_some_and(|at| self.may_be_lost(at, promises));
                 // A time that was counted on a clock that was ahead may stay.
-                let waits = matches!(message.kind, Kind::Delayed(_) | Kind::Timer(_));
+                let waits = matches!(message.kind, MessageKind::Delayed(_) | MessageKind::Timer(_));
                 let sent = (message.first_sent, message.acknowledged.unwrap_or(i64::MAX));
                 let counted = sent_back.map(|at| (at - 5000, at)).or(waits.then_some(sent));
                 let is_late = counted.is_some_and(|(from, to)| self.clock_error_ms(from, to) > 0);
@@ -615,7 +623,7 @@ impl Checker {
     }
 
     /// All promises that were broken.
-    pub(crate) fn finish(mut self, promises: &Promises) -> Vec<Violation> {
+    pub(crate) fn finish(mut self, promises: &Guarantees) -> Vec<Violation> {
         let missing = self.missing(promises);
         self.found.extend(missing);
         for (change, acknowledged) in std::mem::take(&mut self.undone) {
@@ -636,13 +644,13 @@ impl Checker {
     }
 
     /// Checks that first deliveries have the order in which the messages were sent to a queue.
-    fn out_of_order(&self, name: &str, group: &Group) -> Vec<Violation> {
+    fn out_of_order(&self, name: &str, group: &TrackedGroup) -> Vec<Violation> {
         // For each topic and queue, the message that was sent last.
         let mut latest: BTreeMap<(&str, i32), (i64, MessageId)> = BTreeMap::new();
         let mut found = Vec::new();
         for &id in &group.first {
             let message = &self.messages[&id];
-            let (Kind::Plain, Some(acked), Some(&queue), 1) =
+            let (MessageKind::Plain, Some(acked), Some(&queue), 1) =
                 (message.kind, message.acknowledged, message.queues.first(), message.sends)
             else {
                 continue;

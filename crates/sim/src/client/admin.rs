@@ -9,13 +9,13 @@ use skua_protocol::request::{
 };
 
 use super::{Client, TIMEOUT_MS};
-use crate::history::What;
+use crate::history::EventKind;
 
-pub(crate) struct Admin {
+pub(crate) struct AdminClient {
     client: Rc<Client>,
 }
 
-impl Admin {
+impl AdminClient {
     pub(crate) fn new(client: &Rc<Client>) -> Self {
         Self { client: client.clone() }
     }
@@ -33,19 +33,23 @@ impl Admin {
 
     pub(crate) async fn create_topic(&self, topic: &str, queues: i32) {
         self.ask(topic_creation(topic, queues)).await;
-        self.client.history.note(What::TopicCreated { topic: topic.to_owned() });
+        self.client.history.note(EventKind::TopicCreated { topic: topic.to_owned() });
     }
 
     pub(crate) async fn delete_topic(&self, topic: &str) {
-        self.client.history.note(What::TopicDeletion { topic: topic.to_owned(), is_done: false });
+        self.client
+            .history
+            .note(EventKind::TopicDeletion { topic: topic.to_owned(), is_done: false });
         self.ask(Command::request(&DeleteTopicInBroker { topic: topic.into() })).await;
-        self.client.history.note(What::TopicDeletion { topic: topic.to_owned(), is_done: true });
+        self.client
+            .history
+            .note(EventKind::TopicDeletion { topic: topic.to_owned(), is_done: true });
     }
 
     /// Resets a group's offsets to the position of `back_ms` ago, or to the end of the topic.
     pub(crate) async fn reset_offsets(&self, group: &str, topic: &str, back_ms: Option<i64>) {
         let timestamp = back_ms.map_or(-1, |back| self.client.world.now().plus(-back).0);
-        let reset = |is_done| What::OffsetsReset {
+        let reset = |is_done| EventKind::OffsetsReset {
             group: group.to_owned(),
             topic: topic.to_owned(),
             back_ms,

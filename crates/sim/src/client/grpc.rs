@@ -14,7 +14,7 @@ use skua_grpc::proto::{
 use super::push::CONSUME_FAILURES_MAX;
 use super::{Client, TIMEOUT_MS, body_of, pop, producer};
 use crate::grpc;
-use crate::history::{Kind, MessageId, What};
+use crate::history::{EventKind, MessageId, MessageKind};
 
 /// The default of `maxAttempts` in the official producers.
 const SEND_ATTEMPTS: u32 = 3;
@@ -47,7 +47,7 @@ pub(crate) async fn send(
     client: &Client,
     topic: &str,
     id: MessageId,
-    kind: Kind,
+    kind: MessageKind,
     timeout_ms: i64,
 ) -> Result<i64, String> {
     let mut system = SystemProperties {
@@ -55,7 +55,7 @@ pub(crate) async fn send(
         message_type: MessageType::Normal as i32,
         ..SystemProperties::default()
     };
-    if let Kind::Timer(ms) = kind {
+    if let MessageKind::Timer(ms) = kind {
         let (at, time) =
             (client.world.now().plus(ms).0, system.delivery_timestamp.insert(<_>::default()));
         (time.seconds, time.nanos) = (at / 1000, (at % 1000) as i32 * 1_000_000);
@@ -74,8 +74,8 @@ pub(crate) async fn send(
 /// Sends until `stops` is true.
 pub(crate) async fn produce(
     client: Rc<Client>,
-    habits: producer::Habits,
-    numbers: producer::Numbers,
+    habits: producer::ProducerOptions,
+    numbers: producer::MessageIdGenerator,
     stops: Rc<Cell<bool>>,
 ) {
     let Client { world, history, .. } = &*client;
@@ -84,13 +84,13 @@ pub(crate) async fn produce(
         let kind = world.pick(&habits.kinds);
         for _ in 0..SEND_ATTEMPTS {
             // The proxy chooses the queue.
-            history.note(What::Sends { message, topic: topic.clone(), queue: -1, kind });
+            history.note(EventKind::Sends { message, topic: topic.clone(), queue: -1, kind });
             match send(&client, &topic, message, kind, TIMEOUT_MS).await {
                 Ok(queue_offset) => {
-                    history.note(What::Acknowledged { message, queue_offset });
+                    history.note(EventKind::Acknowledged { message, queue_offset });
                     break;
                 }
-                Err(why) => history.note(What::NotAcknowledged { message, why }),
+                Err(why) => history.note(EventKind::NotAcknowledged { message, why }),
             }
         }
         world.sleep(world.between(1, habits.pause_ms)).await;
@@ -142,7 +142,7 @@ pub(crate) async fn receive(
 /// Receives from the brokers of a topic in turn, until the client ends.
 pub(crate) async fn consume(
     client: Rc<Client>,
-    habits: pop::Habits,
+    habits: pop::PopConsumerOptions,
     topic: String,
     brokers: usize,
 ) {
@@ -163,7 +163,7 @@ pub(crate) async fn consume(
         };
         served += 1;
         if served == brokers {
-            history.note(What::GroupBegins { group: group.clone(), topic: topic.clone() });
+            history.note(EventKind::GroupBegins { group: group.clone(), topic: topic.clone() });
         }
         for message in messages {
             let system = message.system_properties.unwrap_or_default();
@@ -178,7 +178,7 @@ pub(crate) async fn consume(
             if may_fail && world.one_in(habits.forgets_one_in) {
                 continue;
             }
-            history.note(What::Consumed { message: id, group: group.clone() });
+            history.note(EventKind::Consumed { message: id, group: group.clone() });
             let entry = AckMessageEntry {
                 message_id: system.message_id,
                 receipt_handle: system.receipt_handle.unwrap_or_default(),

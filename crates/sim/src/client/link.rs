@@ -6,20 +6,20 @@ use std::rc::Rc;
 
 use skua_protocol::Command;
 
-use crate::machine::Site;
+use crate::machine::SimEnvironment;
 use crate::network::Endpoint;
 use crate::process::{Host, Process};
-use crate::wire::{NoAnswer, Pool};
+use crate::wire::{ConnectionPool, SimCallError};
 use crate::world::channel::{Receiver, channel};
 
 /// The host of all clients, and the master as they know it.
-pub struct Route {
-    pub site: Site,
+pub struct ClientRoute {
+    pub site: SimEnvironment,
     pub host: Rc<Host>,
     pub master: Cell<SocketAddr>,
 }
 
-impl Route {
+impl ClientRoute {
     /// A route from the same host to one server.
     pub(crate) fn to(&self, server: SocketAddr) -> Rc<Self> {
         Rc::new(Self {
@@ -31,24 +31,25 @@ impl Route {
 }
 
 /// A client's end of its connections. It connects again if necessary.
-pub struct Link {
-    pub route: Rc<Route>,
-    pub pool: Pool,
+pub struct ClientConnection {
+    pub route: Rc<ClientRoute>,
+    pub pool: ConnectionPool,
     notices: Receiver<Command>,
 }
 
-impl Link {
-    pub fn new(route: &Rc<Route>, process: &Rc<Process>) -> Self {
+impl ClientConnection {
+    pub fn new(route: &Rc<ClientRoute>, process: &Rc<Process>) -> Self {
         let latency_ms = if route.site.world.one_in(4) { 40 } else { 3 };
         let endpoint = Endpoint { latency_ms, ..process.endpoint(None) };
         let (sender, notices) = channel();
-        let pool =
-            Pool::new(&route.site.ports, process, endpoint, move |notice| sender.send(notice));
+        let pool = ConnectionPool::new(&route.site.ports, process, endpoint, move |notice| {
+            sender.send(notice)
+        });
         Self { route: route.clone(), pool, notices }
     }
 
     /// Calls the master.
-    pub async fn call(&self, request: Command, timeout_ms: i64) -> Result<Command, NoAnswer> {
+    pub async fn call(&self, request: Command, timeout_ms: i64) -> Result<Command, SimCallError> {
         self.call_at(self.route.master.get(), request, timeout_ms).await
     }
 
@@ -57,7 +58,7 @@ impl Link {
         to: SocketAddr,
         request: Command,
         timeout_ms: i64,
-    ) -> Result<Command, NoAnswer> {
+    ) -> Result<Command, SimCallError> {
         let connection = self.pool.connection(to, timeout_ms).await?;
         let answer = self.pool.call_on(&connection, request, timeout_ms).await;
         // Java: `clientCloseSocketIfTimeout`.

@@ -19,11 +19,11 @@ use skua_protocol::header::ExtFields;
 use skua_protocol::record::Message;
 use skua_protocol::{Command, Millis, RequestCode, json};
 
-use crate::history::{History, MessageId, What};
-use crate::machine::Site;
+use crate::history::{EventKind, History, MessageId};
+use crate::machine::SimEnvironment;
 use crate::process::Process;
-use crate::world::{Owner, World};
-use link::{Link, Route};
+use crate::world::{SimExecutor, TaskOwner};
+use link::{ClientConnection, ClientRoute};
 
 /// Milliseconds that the official clients wait for most answers.
 pub(crate) const TIMEOUT_MS: i64 = 3000;
@@ -32,23 +32,24 @@ pub(crate) const HEARTBEAT_INTERVAL_MS: i64 = 30_000;
 
 /// The parts that every client has.
 pub struct Client {
-    pub world: World,
+    pub world: SimExecutor,
     pub history: History,
-    pub owner: Owner,
+    pub owner: TaskOwner,
     /// The client's own number, like a client id.
     pub number: u64,
-    pub link: Link,
+    pub link: ClientConnection,
 }
 
 impl Client {
-    pub fn new(route: &Rc<Route>) -> Rc<Self> {
-        let (Site { world, history, .. }, process) = (&route.site, Process::new(&route.host));
+    pub fn new(route: &Rc<ClientRoute>) -> Rc<Self> {
+        let (SimEnvironment { world, history, .. }, process) =
+            (&route.site, Process::new(&route.host));
         Rc::new(Self {
             world: world.clone(),
             history: history.clone(),
             owner: process.owner,
             number: process.owner.0,
-            link: Link::new(route, &process),
+            link: ClientConnection::new(route, &process),
         })
     }
 
@@ -111,7 +112,7 @@ impl Client {
         match number {
             Some(number) if text == body_of(MessageId(number)) => {
                 let message_id = MessageId(number);
-                self.history.note(What::Delivered {
+                self.history.note(EventKind::Delivered {
                     message: message_id,
                     group: group.to_owned(),
                     client: self.number,
@@ -123,7 +124,7 @@ impl Client {
             }
             _ => {
                 let text = text.chars().take(60).collect();
-                self.history.note(What::Unknown { group: group.to_owned(), text });
+                self.history.note(EventKind::Unknown { group: group.to_owned(), text });
                 None
             }
         }

@@ -15,13 +15,13 @@ use skua_protocol::{Command, ResponseCode};
 
 use super::push::CONSUME_FAILURES_MAX;
 use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS};
-use crate::history::{MessageId, What};
-use crate::planted::Planted;
+use crate::history::{EventKind, MessageId};
+use crate::planted::InjectedBug;
 
 const LONG_POLL_TIMEOUT_MS: i64 = 15_000;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Habits {
+pub(crate) struct PopConsumerOptions {
     pub group: String,
     pub topics: Vec<(String, i32)>,
     pub invisible_ms: i64,
@@ -33,10 +33,10 @@ pub(crate) struct Habits {
 
 struct PopConsumer {
     client: Rc<Client>,
-    habits: Habits,
+    habits: PopConsumerOptions,
 }
 
-pub(crate) fn start(client: &Rc<Client>, habits: &Habits) {
+pub(crate) fn start(client: &Rc<Client>, habits: &PopConsumerOptions) {
     let consumer = Rc::new(PopConsumer { client: client.clone(), habits: habits.clone() });
     let world = client.world.clone();
     world.spawn(client.owner, async move {
@@ -54,7 +54,10 @@ pub(crate) fn start(client: &Rc<Client>, habits: &Habits) {
             if taken && !std::mem::replace(&mut has_begun, true) {
                 for topic in &topics {
                     let (group, topic) = (consumer.habits.group.clone(), topic.clone());
-                    consumer.client.history.note(What::GroupBegins { group, topic: topic.clone() });
+                    consumer
+                        .client
+                        .history
+                        .note(EventKind::GroupBegins { group, topic: topic.clone() });
                     let popping = pop(consumer.clone(), topic);
                     consumer.client.world.spawn(consumer.client.owner, popping);
                 }
@@ -119,14 +122,15 @@ impl PopConsumer {
             let Some(id) = id else { continue };
             let Some(mut receipt) = Receipt::of(message, header, &starts) else {
                 let text = format!("{id} without a place in the receipt of its pop");
-                client.history.note(What::Unknown { group: habits.group.clone(), text });
+                client.history.note(EventKind::Unknown { group: habits.group.clone(), text });
                 continue;
             };
             let may_fail =
                 habits.forgets_one_in > 0 && message.reconsume_times < CONSUME_FAILURES_MAX;
             if may_fail && client.world.one_in(habits.forgets_one_in) {
                 if client.world.one_in(2) {
-                    if client.link.route.site.planted == Some(Planted::PopsCountAsAcknowledged) {
+                    if client.link.route.site.planted == Some(InjectedBug::PopsCountAsAcknowledged)
+                    {
                         self.acknowledge(message, &receipt).await;
                     }
                     continue;
@@ -155,7 +159,7 @@ impl PopConsumer {
                 receipt.pop = (changed.pop_time, changed.invisible_time, changed.revive_qid);
             }
             // The application has finished, even if the acknowledgement fails.
-            client.history.note(What::Consumed { message: id, group: habits.group.clone() });
+            client.history.note(EventKind::Consumed { message: id, group: habits.group.clone() });
             self.acknowledge(message, &receipt).await;
         }
     }

@@ -15,16 +15,16 @@ use skua_protocol::request::{
 use skua_protocol::{Command, RequestCode};
 
 use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS, body_of};
-use crate::history::{Kind, MessageId, What};
+use crate::history::{EventKind, MessageId, MessageKind};
 
 /// The most attempts to send a message, as `retryTimesWhenSendFailed` says.
 const SEND_ATTEMPTS: u32 = 3;
 
 /// The messages that a producer sends, and how fast.
 #[derive(Clone, Debug)]
-pub(crate) struct Habits {
+pub(crate) struct ProducerOptions {
     pub topics: Vec<(String, i32)>,
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<MessageKind>,
     /// The longest pause between two messages.
     pub pause_ms: i64,
     /// The delay of each level, starting with level 1, in milliseconds.
@@ -33,9 +33,9 @@ pub(crate) struct Habits {
 
 /// Gives each message of a history its number.
 #[derive(Clone, Default)]
-pub(crate) struct Numbers(Rc<Cell<u32>>);
+pub(crate) struct MessageIdGenerator(Rc<Cell<u32>>);
 
-impl Numbers {
+impl MessageIdGenerator {
     pub(crate) fn next(&self) -> MessageId {
         self.0.set(self.0.get() + 1);
         MessageId(self.0.get())
@@ -47,16 +47,16 @@ struct Producer {
     group: String,
     /// The application's decisions about transactions.
     decided: RefCell<BTreeMap<MessageId, bool>>,
-    habits: Habits,
-    numbers: Numbers,
+    habits: ProducerOptions,
+    numbers: MessageIdGenerator,
 }
 
 /// Starts a producer that sends until `stops` is true. After that it still answers questions about
 /// transactions.
 pub(crate) fn start(
     client: &Rc<Client>,
-    habits: &Habits,
-    numbers: &Numbers,
+    habits: &ProducerOptions,
+    numbers: &MessageIdGenerator,
     stops: &Rc<Cell<bool>>,
 ) {
     let producer = Rc::new(Producer {
@@ -106,15 +106,15 @@ impl Producer {
         let kind = world.pick(&self.habits.kinds);
         let mut queue = world.below(queues as u64) as i32;
         for attempt in 1..=SEND_ATTEMPTS {
-            let sends = What::Sends { message, topic: topic.clone(), queue, kind };
+            let sends = EventKind::Sends { message, topic: topic.clone(), queue, kind };
             self.client.history.note(sends);
             let request = self.request(message, &topic, queue, kind);
             let why = match self.client.link.call(request, TIMEOUT_MS).await {
                 Ok(answer) if answer.code == 0 => {
                     let Ok(header) = answer.header::<SendMessageResponse>() else { return };
                     let queue_offset = header.queue_offset;
-                    self.client.history.note(What::Acknowledged { message, queue_offset });
-                    if kind == Kind::Transaction {
+                    self.client.history.note(EventKind::Acknowledged { message, queue_offset });
+                    if kind == MessageKind::Transaction {
                         self.end_transaction(message, &topic, &header).await;
                     }
                     return;
@@ -123,13 +123,13 @@ impl Producer {
                 // repeat the send.
                 Ok(answer) if matches!(answer.code, 10..=12) => {
                     let why = format!("code {}", answer.code);
-                    self.client.history.note(What::NotAcknowledged { message, why });
+                    self.client.history.note(EventKind::NotAcknowledged { message, why });
                     return;
                 }
                 Ok(answer) => format!("code {}", answer.code),
                 Err(no_answer) => no_answer.to_string(),
             };
-            self.client.history.note(What::NotAcknowledged { message, why });
+            self.client.history.note(EventKind::NotAcknowledged { message, why });
             if attempt < SEND_ATTEMPTS {
                 queue = (queue + 1) % queues;
             }
@@ -139,20 +139,20 @@ impl Producer {
         world.pause(world.between(100, 1000)).await;
     }
 
-    fn request(&self, message: MessageId, topic: &str, queue: i32, kind: Kind) -> Command {
+    fn request(&self, message: MessageId, topic: &str, queue: i32, kind: MessageKind) -> Command {
         let mut properties = PropertiesEditor::new();
         properties.set(UNIQ_KEY, format!("{:032X}", message.0));
         properties.set(KEYS, message.to_string());
         let mut sys_flag = 0;
         match kind {
-            Kind::Plain => {}
-            Kind::Delayed(ms) => {
+            MessageKind::Plain => {}
+            MessageKind::Delayed(ms) => {
                 let levels = &self.habits.delay_levels;
                 let level = levels.iter().position(|level| *level == ms).unwrap_or(0) + 1;
                 properties.set(DELAY, level.to_string());
             }
-            Kind::Timer(ms) => properties.set(TIMER_DELAY_MS, ms.to_string()),
-            Kind::Transaction => {
+            MessageKind::Timer(ms) => properties.set(TIMER_DELAY_MS, ms.to_string()),
+            MessageKind::Transaction => {
                 properties.set(TRAN_MSG, "true");
                 properties.set(PGROUP, self.group.as_str());
                 sys_flag = FLAG_TRANSACTION_PREPARED;
@@ -177,7 +177,7 @@ impl Producer {
         world.sleep(world.between(0, 200)).await;
         let commits = !world.one_in(4);
         self.decided.borrow_mut().insert(message, commits);
-        self.client.history.note(What::Decided { message, commits });
+        self.client.history.note(EventKind::Decided { message, commits });
         // Sometimes the broker must ask for the result.
         if world.one_in(4) {
             return;

@@ -18,7 +18,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
 use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS};
-use crate::history::{MessageId, What};
+use crate::history::{EventKind, MessageId};
 
 const REBALANCE_INTERVAL_MS: i64 = 20_000;
 const COMMIT_INTERVAL_MS: i64 = 5000;
@@ -38,7 +38,7 @@ const OFFSET_MOVED: i32 = ResponseCode::PullOffsetMoved as i32;
 
 /// The behaviour of a consumer.
 #[derive(Clone, Debug)]
-pub(crate) struct Habits {
+pub(crate) struct PushConsumerOptions {
     pub group: String,
     /// Topics and their numbers of queues.
     pub topics: Vec<(String, i32)>,
@@ -58,7 +58,7 @@ type Queue = (String, i32);
 
 /// A queue of the consumer, until it is assigned to another consumer.
 #[derive(Default)]
-struct Assigned {
+struct AssignedQueue {
     dropped: Cell<bool>,
     /// Offsets of messages that the application has not finished.
     in_work: RefCell<BTreeSet<i64>>,
@@ -68,16 +68,16 @@ struct Assigned {
 
 pub(crate) struct PushConsumer {
     client: Rc<Client>,
-    habits: Habits,
+    habits: PushConsumerOptions,
     since: Millis,
-    assigned: RefCell<BTreeMap<Queue, Rc<Assigned>>>,
+    assigned: RefCell<BTreeMap<Queue, Rc<AssignedQueue>>>,
     /// Offsets that must be committed.
     offsets: RefCell<BTreeMap<Queue, i64>>,
     /// True after the first heartbeat was accepted.
     has_begun: Cell<bool>,
 }
 
-impl Habits {
+impl PushConsumerOptions {
     /// The topics that the consumer reads, with its retry topic.
     fn subscribed(&self) -> Vec<(String, i32)> {
         let retry = (!self.is_pull).then(|| (format!("%RETRY%{}", self.group), 1));
@@ -86,7 +86,7 @@ impl Habits {
 }
 
 impl PushConsumer {
-    pub(crate) fn start(client: &Rc<Client>, habits: &Habits) -> Rc<Self> {
+    pub(crate) fn start(client: &Rc<Client>, habits: &PushConsumerOptions) -> Rc<Self> {
         let consumer = Rc::new(Self {
             client: client.clone(),
             habits: habits.clone(),
@@ -98,7 +98,7 @@ impl PushConsumer {
         let (world, owner) = (&client.world, client.owner);
         let own = consumer.clone();
         world.spawn(owner, async move {
-            let Habits { group, is_pull, .. } = &own.habits;
+            let PushConsumerOptions { group, is_pull, .. } = &own.habits;
             let topics: Vec<_> = own.habits.subscribed().into_iter().map(|(it, _)| it).collect();
             let kind = if *is_pull { ConsumeType::Actively } else { ConsumeType::Passively };
             let heartbeat = own.client.heartbeat_of_consumer(group, kind, &topics, own.since);
@@ -108,7 +108,7 @@ impl PushConsumer {
                     own.rebalance().await;
                     for (topic, _) in &own.habits.topics {
                         let (group, topic) = (own.habits.group.clone(), topic.clone());
-                        own.client.history.note(What::GroupBegins { group, topic });
+                        own.client.history.note(EventKind::GroupBegins { group, topic });
                     }
                 }
                 // A client that cannot start is started again.
@@ -219,7 +219,7 @@ impl PushConsumer {
         if self.assigned.borrow().contains_key(&queue) {
             return;
         }
-        let assigned = Rc::new(Assigned::default());
+        let assigned = Rc::new(AssignedQueue::default());
         assigned.pulled_to.set(next);
         self.assigned.borrow_mut().insert(queue.clone(), assigned.clone());
         self.client.world.spawn(self.client.owner, pull(self.clone(), queue, assigned));
@@ -260,7 +260,7 @@ impl PushConsumer {
     }
 
     /// Records that the application has finished some messages of a queue.
-    fn note_progress(&self, queue: &Queue, assigned: &Assigned) {
+    fn note_progress(&self, queue: &Queue, assigned: &AssignedQueue) {
         if assigned.dropped.get() || self.habits.keeps_offsets {
             return;
         }
@@ -282,7 +282,7 @@ fn share(queues: i32, members: usize, place: usize) -> std::ops::Range<i32> {
 }
 
 /// Pulls a queue until it is assigned to another consumer.
-async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) {
+async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<AssignedQueue>) {
     let world = consumer.client.world.clone();
     while !assigned.dropped.get() {
         // Consumers wait while their applications have much to do.
@@ -326,7 +326,7 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
         let next = header.next_begin_offset;
         if answer.code == OFFSET_MOVED || next < from {
             let (group, queue) = (consumer.habits.group.clone(), queue.clone());
-            consumer.client.history.note(What::OffsetMoved { group, queue, from, to: next });
+            consumer.client.history.note(EventKind::OffsetMoved { group, queue, from, to: next });
         }
         match answer.code {
             PULL_FOUND => {
@@ -370,7 +370,7 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
 async fn consume(
     consumer: Rc<PushConsumer>,
     queue: Queue,
-    assigned: Rc<Assigned>,
+    assigned: Rc<AssignedQueue>,
     delivered: Vec<(Option<MessageId>, Message)>,
 ) {
     let PushConsumer { client, habits, .. } = &*consumer;
@@ -385,7 +385,9 @@ async fn consume(
             if fails {
                 give_back(&consumer, message, id).await;
             } else {
-                client.history.note(What::Consumed { message: id, group: habits.group.clone() });
+                client
+                    .history
+                    .note(EventKind::Consumed { message: id, group: habits.group.clone() });
             }
         }
         assigned.in_work.borrow_mut().remove(&message.queue_offset);
@@ -408,13 +410,13 @@ async fn give_back(consumer: &PushConsumer, message: &Message, id: MessageId) {
         });
         let answer = client.link.call(request, 5000).await;
         if answer.is_ok_and(|answer| answer.code == 0) {
-            client.history.note(What::SentBack { message: id, group: habits.group.clone() });
+            client.history.note(EventKind::SentBack { message: id, group: habits.group.clone() });
             return;
         }
         // The client gives the message to the application again.
         client.world.pause(5000).await;
         if !client.world.one_in(3) {
-            client.history.note(What::Consumed { message: id, group: habits.group.clone() });
+            client.history.note(EventKind::Consumed { message: id, group: habits.group.clone() });
             return;
         }
     }

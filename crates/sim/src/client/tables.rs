@@ -15,15 +15,15 @@ use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
 use super::admin::topic_creation;
 use super::{Client, TIMEOUT_MS};
-use crate::history::{Table, What};
+use crate::history::{EventKind, MetadataTable};
 use crate::world::START_TIME;
 
 /// The number of acknowledged changes that are watched.
 const WATCHED_CHANGES_MAX: usize = 4;
 
 /// The last change of a name. Names are not used again, so a change without an answer does no harm.
-struct Change {
-    table: Table,
+struct MetadataChange {
+    table: MetadataTable,
     name: String,
     exists: bool,
     acknowledged: i64,
@@ -32,17 +32,17 @@ struct Change {
 /// Changes `tables` until `stops` is true. `master` names a broker that thinks it is master.
 pub(crate) async fn change(
     client: Rc<Client>,
-    tables: Vec<Table>,
+    tables: Vec<MetadataTable>,
     master: impl Fn() -> Option<SocketAddr>,
     stops: Rc<Cell<bool>>,
 ) {
-    let (world, mut watched) = (&client.world, Vec::<Change>::new());
+    let (world, mut watched) = (&client.world, Vec::<MetadataChange>::new());
     for number in (0..).take_while(|_| !stops.get()) {
         world.pause(world.between(100, 4000)).await;
         let Some(at) = master() else { continue };
         let old = watched.iter().position(|change| change.exists).filter(|_| world.one_in(2));
         let (table, name) = match old.map(|old| watched.remove(old)) {
-            Some(Change { table, name, .. }) => (table, name),
+            Some(MetadataChange { table, name, .. }) => (table, name),
             None => (world.pick(&tables), format!("watched{number}")),
         };
         let request = if old.is_some() { deletion(table, &name) } else { creation(table, &name) };
@@ -59,38 +59,38 @@ pub(crate) async fn change(
                 watched.push(earlier);
                 continue;
             }
-            let Change { table, name, exists, acknowledged } = earlier;
+            let MetadataChange { table, name, exists, acknowledged } = earlier;
             let change =
                 format!("{} of {name}", if exists { "the creation" } else { "the deletion" });
-            client.history.note(What::ChangeUndone { table, change, acknowledged });
+            client.history.note(EventKind::ChangeUndone { table, change, acknowledged });
         }
-        watched.push(Change { table, name, exists: old.is_none(), acknowledged });
+        watched.push(MetadataChange { table, name, exists: old.is_none(), acknowledged });
         if watched.len() > WATCHED_CHANGES_MAX {
             watched.remove(0);
         }
     }
 }
 
-fn creation(table: Table, name: &str) -> Command {
+fn creation(table: MetadataTable, name: &str) -> Command {
     match table {
-        Table::Topics => topic_creation(name, 1),
-        Table::Groups => {
+        MetadataTable::Topics => topic_creation(name, 1),
+        MetadataTable::Groups => {
             let group = SubscriptionGroupConfig { group_name: name.into(), ..<_>::default() };
             Command::request(&UpdateAndCreateSubscriptionGroup {}).with_body(json::to_vec(&group))
         }
-        Table::Users => Command::request(&AuthCreateUser { username: Some(name.into()) })
+        MetadataTable::Users => Command::request(&AuthCreateUser { username: Some(name.into()) })
             .with_body(r#"{"password":"secret","userType":"Normal"}"#),
     }
 }
 
-fn deletion(table: Table, name: &str) -> Command {
+fn deletion(table: MetadataTable, name: &str) -> Command {
     match table {
-        Table::Topics => Command::request(&DeleteTopicInBroker { topic: name.into() }),
-        Table::Groups => Command::request(&DeleteSubscriptionGroup {
+        MetadataTable::Topics => Command::request(&DeleteTopicInBroker { topic: name.into() }),
+        MetadataTable::Groups => Command::request(&DeleteSubscriptionGroup {
             group_name: name.into(),
             clean_offset: None,
         }),
-        Table::Users => Command::request(&AuthDeleteUser { username: Some(name.into()) }),
+        MetadataTable::Users => Command::request(&AuthDeleteUser { username: Some(name.into()) }),
     }
 }
 
@@ -98,15 +98,17 @@ fn deletion(table: Table, name: &str) -> Command {
 async fn exists(
     client: &Client,
     at: SocketAddr,
-    Change { table, name, .. }: &Change,
+    MetadataChange { table, name, .. }: &MetadataChange,
 ) -> Option<bool> {
     let question = match table {
-        Table::Topics => Command::request(&GetTopicConfig { topic: name.as_str().into() }),
+        MetadataTable::Topics => Command::request(&GetTopicConfig { topic: name.as_str().into() }),
         // The question for one group would create it.
-        Table::Groups => {
+        MetadataTable::Groups => {
             Command::raw_request(RequestCode::GetAllSubscriptionGroupConfig, ExtFields::new())
         }
-        Table::Users => Command::request(&AuthGetUser { username: Some(name.as_str().into()) }),
+        MetadataTable::Users => {
+            Command::request(&AuthGetUser { username: Some(name.as_str().into()) })
+        }
     };
     let answer = client.link.call_at(at, question, TIMEOUT_MS).await.ok()?;
     let is_known = answer.code == 0 || answer.code == ResponseCode::TopicNotExist as i32;

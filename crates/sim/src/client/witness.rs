@@ -9,7 +9,7 @@ use skua_protocol::request::{LockBatchMq, SendMessage, SendMessageV2};
 use skua_protocol::{Command, json};
 
 use super::Client;
-use crate::history::What;
+use crate::history::EventKind;
 
 /// A short time limit, so that a silent broker does not delay the questions to the others.
 const TIMEOUT_MS: i64 = 300;
@@ -40,7 +40,7 @@ pub(crate) async fn ask_for_locks(
         }
         if !granting.is_empty() {
             let brokers = granting.iter().map(ToString::to_string).collect();
-            client.history.note(What::LockShared { brokers });
+            client.history.note(EventKind::LockShared { brokers });
         }
     }
 }

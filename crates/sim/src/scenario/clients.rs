@@ -152,7 +152,7 @@ impl Producer {
 }
 
 /// A producer of transactions. It answers the questions of all brokers, at first with "unknown".
-pub struct Transactor {
+pub struct TransactionProducer {
     commits: Cell<bool>,
     halves: Cell<u32>,
 }
@@ -160,8 +160,9 @@ pub struct Transactor {
 const TRANSACTION_PRODUCER_GROUP: &str = "transactors";
 
 impl Scenario {
-    pub fn transactor(&self) -> Rc<Transactor> {
-        let transactor = Rc::new(Transactor { commits: Cell::new(false), halves: Cell::new(0) });
+    pub fn transactor(&self) -> Rc<TransactionProducer> {
+        let transactor =
+            Rc::new(TransactionProducer { commits: Cell::new(false), halves: Cell::new(0) });
         for broker in self.servers(ServerRole::Broker) {
             self.spawn(transactor.clone().answer(self.clone(), broker.addr()));
         }
@@ -169,7 +170,7 @@ impl Scenario {
     }
 }
 
-impl Transactor {
+impl TransactionProducer {
     /// Sends a half message to queue 0, and does not end its transaction.
     #[track_caller]
     pub fn prepare(&self, master: &Server, topic: &str, body: &str) {

@@ -12,7 +12,7 @@ const BROKER_CONF: &str = "enableControllerMode=true allAckInSyncStateSet=true \
     controllerHeartBeatTimeoutMills=5000 haSendHeartbeatInterval=500 syncBrokerMetadataPeriod=1000 \
     checkSyncStateSetPeriod=1000";
 
-pub struct Controlled {
+pub struct ControllerCluster {
     sim: Scenario,
     pub controller: Server,
     /// In the order of their starts.
@@ -23,14 +23,14 @@ impl Scenario {
     /// Starts a controller, and brokers with these keys. Waits until they are in sync. The first one
     /// is the master.
     #[track_caller]
-    pub fn controlled(&self, brokers: usize, keys: &str) -> Controlled {
+    pub fn controlled(&self, brokers: usize, keys: &str) -> ControllerCluster {
         let conf = format!(
             "controllerDLegerGroup=controllers\ncontrollerStorePath=/controller\n\
              controllerDLegerSelfId=n0\ncontrollerDLegerPeers={}\nscanNotActiveBrokerInterval=500\n",
             self.next_peers(1, port_of(ServerRole::Controller))
         );
         let controller = self.launch(ServerRole::Controller, conf, "");
-        let mut cluster = Controlled { sim: self.clone(), controller, brokers: Vec::new() };
+        let mut cluster = ControllerCluster { sim: self.clone(), controller, brokers: Vec::new() };
         for count in 1..=brokers {
             cluster.add(keys);
             cluster.wait_in_sync(count);
@@ -39,7 +39,7 @@ impl Scenario {
     }
 }
 
-impl Controlled {
+impl ControllerCluster {
     /// Starts another broker, and does not wait for it.
     pub fn add(&mut self, keys: &str) -> Server {
         let keys = format!("{BROKER_CONF} controllerAddr={} {keys}", self.controller.addr());

@@ -16,26 +16,26 @@ use crate::process::RUNNING_HOST;
 const TAIL_LINES: usize = 60;
 
 /// The host that has written a line, and the text. The start and the end of a process have no host.
-type Line = (Option<IpAddr>, String);
+type LogLine = (Option<IpAddr>, String);
 
 thread_local! {
     /// `Some` while this thread runs a scenario.
-    static CAPTURED_LINES: RefCell<Option<Vec<Line>>> = const { RefCell::new(None) };
+    static CAPTURED_LINES: RefCell<Option<Vec<LogLine>>> = const { RefCell::new(None) };
 }
 
 /// Keeps the lines of this thread until it is dropped.
-pub(crate) struct Recording;
+pub(crate) struct LogCapture;
 
-pub(crate) fn record() -> Recording {
+pub(crate) fn record() -> LogCapture {
     // One subscriber for all threads, because `tracing` remembers for the whole process whether a line
     // is wanted.
     static INSTALL_SUBSCRIBER: Once = Once::new();
     INSTALL_SUBSCRIBER.call_once(|| {
-        tracing::subscriber::set_global_default(Recorder).expect("there is no other one");
+        tracing::subscriber::set_global_default(LogRecorder).expect("there is no other one");
         tracing::callsite::rebuild_interest_cache();
     });
     CAPTURED_LINES.set(Some(Vec::new()));
-    Recording
+    LogCapture
 }
 
 /// The number of lines of this host that contain the text.
@@ -46,7 +46,7 @@ pub(crate) fn count(host: IpAddr, text: &str) -> usize {
     })
 }
 
-impl Drop for Recording {
+impl Drop for LogCapture {
     fn drop(&mut self) {
         let lines = CAPTURED_LINES.take().unwrap_or_default();
         let count = match skua_seeds::number("SEED") {
@@ -67,9 +67,9 @@ fn is_wanted(metadata: &Metadata<'_>) -> bool {
     metadata.is_event() && *metadata.level() <= Level::INFO
 }
 
-struct Recorder;
+struct LogRecorder;
 
-impl Subscriber for Recorder {
+impl Subscriber for LogRecorder {
     fn register_callsite(&self, metadata: &Metadata<'_>) -> Interest {
         if is_wanted(metadata) { Interest::sometimes() } else { Interest::never() }
     }

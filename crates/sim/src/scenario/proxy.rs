@@ -8,9 +8,9 @@ use skua_config::ServerRole;
 use skua_grpc::proto::{Message, MessageQueue};
 
 use super::Scenario;
-use crate::client::link::Route;
+use crate::client::link::ClientRoute;
 use crate::client::{Client, grpc};
-use crate::history::{Kind, MessageId};
+use crate::history::{MessageId, MessageKind};
 
 pub struct Proxy {
     sim: Scenario,
@@ -32,7 +32,7 @@ impl Scenario {
 impl Proxy {
     fn at(sim: &Scenario, addr: SocketAddr) -> Self {
         let (site, host) = (sim.0.site.clone(), sim.0.client.host.clone());
-        let client = Client::new(&Rc::new(Route { site, host, master: Cell::new(addr) }));
+        let client = Client::new(&Rc::new(ClientRoute { site, host, master: Cell::new(addr) }));
         Self { sim: sim.clone(), addr, client }
     }
 
@@ -67,7 +67,8 @@ impl Proxy {
     /// True if a message is acknowledged within `ms` milliseconds.
     pub fn send(&self, topic: &str, ms: i64) -> bool {
         let (client, topic) = (self.client.clone(), topic.to_owned());
-        let sent = async move { grpc::send(&client, &topic, MessageId(1), Kind::Plain, ms).await };
+        let sent =
+            async move { grpc::send(&client, &topic, MessageId(1), MessageKind::Plain, ms).await };
         self.sim.block_on(sent).is_ok()
     }
 

@@ -63,7 +63,7 @@ pub fn body_of(message: &Message) -> String {
 }
 
 /// A popped message, and the request that acknowledges it.
-pub struct Popped {
+pub struct PoppedMessage {
     pub body: String,
     pub ack: Command,
 }
@@ -160,7 +160,7 @@ impl Server {
 
     /// Pops messages. `fields` has at least `maxMsgNums` and `invisibleTime`. Also returns the answer.
     #[track_caller]
-    pub fn pop(&self, group: &str, topic: &str, fields: &str) -> (Vec<Popped>, Command) {
+    pub fn pop(&self, group: &str, topic: &str, fields: &str) -> (Vec<PoppedMessage>, Command) {
         let fields = format!(
             "consumerGroup={group} topic={topic} queueId=-1 pollTime=0 bornTime=0 initMode=0 {fields}"
         );
@@ -184,7 +184,7 @@ impl Server {
                 format!("consumerGroup={group} topic={topic} queueId={queue} offset={offset}");
             let mut ack = request(Code::AckMessage, &fields);
             ack.fields.push("extraInfo", receipt);
-            Popped { body: body_of(message), ack }
+            PoppedMessage { body: body_of(message), ack }
         };
         let messages = Message::decode_all(&answer.body).expect("whole records");
         (messages.iter().map(popped).collect(), answer)

@@ -9,12 +9,12 @@ use skua_protocol::{Command, Millis};
 
 use super::{Scenario, Server, WAIT_TIMEOUT_MS};
 
-struct Tool {
+struct SimScaleRuntime {
     sim: Scenario,
     name_servers: [String; 1],
 }
 
-impl DrainRuntime for Tool {
+impl DrainRuntime for SimScaleRuntime {
     fn name_servers(&self) -> &[String] {
         &self.name_servers
     }
@@ -65,7 +65,7 @@ impl Scenario {
         let named = ('a'..).zip(groups).map(|(letter, it)| (format!("broker-{letter}"), hosts(it)));
         let layout = ClusterLayout::from_iter(named);
         let name_servers = [self.first_name_server().addr().to_string()];
-        let tool = Tool { sim: self.clone(), name_servers };
+        let tool = SimScaleRuntime { sim: self.clone(), name_servers };
         let options = DrainOptions {
             client_refresh_ms: 1000,
             limit_ms: Some(WAIT_TIMEOUT_MS),

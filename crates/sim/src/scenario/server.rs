@@ -10,10 +10,10 @@ use skua_store::Disk;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 
 use super::{Scenario, logs};
-use crate::machine::{Machine, Running};
+use crate::machine::{Machine, RunningBroker};
 
 /// The contents of files, by their paths.
-pub type Files = BTreeMap<PathBuf, Vec<u8>>;
+pub type FileContents = BTreeMap<PathBuf, Vec<u8>>;
 
 /// All clones are the same server.
 #[derive(Clone)]
@@ -46,7 +46,7 @@ impl Server {
 
     /// The broker and its store, for figures that only the HTTP port of the binary shows.
     #[track_caller]
-    pub fn inside(&self) -> Running {
+    pub fn inside(&self) -> RunningBroker {
         self.machine.running().expect("the broker runs")
     }
 
@@ -241,8 +241,8 @@ impl Server {
     }
 
     /// All files below a folder.
-    pub fn files(&self, folder: &str) -> Files {
-        let mut files = Files::new();
+    pub fn files(&self, folder: &str) -> FileContents {
+        let mut files = FileContents::new();
         for entry in self.disk().list(folder.as_ref()).expect("the disk works") {
             let path = format!("{folder}/{}", entry.name);
             if entry.is_dir {
@@ -255,13 +255,13 @@ impl Server {
     }
 
     /// Replaces the store of a stopped broker by an earlier result of `files("/store")`.
-    pub fn restore(&self, copy: &Files) {
+    pub fn restore(&self, copy: &FileContents) {
         self.remove("/store");
         copy.iter().for_each(|(path, content)| self.write(path, content));
     }
 
     /// The files of the commit log, without the zeros at their ends and without empty ones.
-    pub fn log(&self) -> Files {
+    pub fn log(&self) -> FileContents {
         let mut files = self.files("/store/commitlog");
         files.retain(|_, bytes| {
             let end = bytes.iter().rposition(|byte| *byte != 0);

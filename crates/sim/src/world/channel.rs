@@ -10,19 +10,19 @@ use std::task::{Poll, Wake, Waker};
 use skua_protocol::sync::lock;
 
 /// The state that both ends of a channel share.
-struct Shared<T> {
+struct ChannelState<T> {
     values: VecDeque<T>,
     /// True after the sender was dropped.
     closed: bool,
     waker: Option<Waker>,
 }
 
-pub(crate) struct Sender<T>(Rc<RefCell<Shared<T>>>);
+pub(crate) struct Sender<T>(Rc<RefCell<ChannelState<T>>>);
 
-pub(crate) struct Receiver<T>(Rc<RefCell<Shared<T>>>);
+pub(crate) struct Receiver<T>(Rc<RefCell<ChannelState<T>>>);
 
 pub(crate) fn channel<T>() -> (Sender<T>, Receiver<T>) {
-    let shared = Shared { values: VecDeque::new(), closed: false, waker: None };
+    let shared = ChannelState { values: VecDeque::new(), closed: false, waker: None };
     let shared = Rc::new(RefCell::new(shared));
     (Sender(shared.clone()), Receiver(shared))
 }
@@ -97,9 +97,9 @@ impl Signal {
 
 /// A signal that the product's code gives through a [`Waker`].
 #[derive(Default)]
-pub(crate) struct Woken(Mutex<(bool, Option<Waker>)>);
+pub(crate) struct WakerSignal(Mutex<(bool, Option<Waker>)>);
 
-impl Woken {
+impl WakerSignal {
     pub(crate) fn new() -> (Arc<Self>, Waker) {
         let woken = Arc::<Self>::default();
         (woken.clone(), woken.into())
@@ -115,7 +115,7 @@ impl Woken {
     }
 }
 
-impl Wake for Woken {
+impl Wake for WakerSignal {
     fn wake(self: Arc<Self>) {
         let (_, waiting) = std::mem::replace(&mut *lock(&self.0), (true, None));
         waiting.into_iter().for_each(Waker::wake);

@@ -26,13 +26,13 @@ const POLLS_PER_INSTANT_MAX: u64 = 100_000;
 
 /// The owner of a task. All tasks of an owner end together, like the threads of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Owner(pub u64);
+pub struct TaskOwner(pub u64);
 
 /// The owner of everything that is not part of a process.
-pub const OPERATOR_TASK_OWNER: Owner = Owner(0);
+pub const OPERATOR_TASK_OWNER: TaskOwner = TaskOwner(0);
 
 struct Task {
-    owner: Owner,
+    owner: TaskOwner,
     /// `None` while the task is being polled.
     future: Option<Pin<Box<dyn Future<Output = ()>>>>,
     waker: Waker,
@@ -40,11 +40,11 @@ struct Task {
 
 /// Tasks that were woken and have not run since.
 #[derive(Default)]
-struct Ready(Mutex<BTreeSet<u64>>);
+struct ReadyQueue(Mutex<BTreeSet<u64>>);
 
 struct TaskWaker {
     task: u64,
-    ready: Arc<Ready>,
+    ready: Arc<ReadyQueue>,
 }
 
 impl Wake for TaskWaker {
@@ -55,27 +55,27 @@ impl Wake for TaskWaker {
 
 /// A handle to the world. All clones are the same world.
 #[derive(Clone)]
-pub struct World(Rc<Inner>);
+pub struct SimExecutor(Rc<ExecutorState>);
 
-struct Inner {
+struct ExecutorState {
     now: Cell<i64>,
     pace: i64,
     dice: RefCell<Random>,
     tasks: RefCell<BTreeMap<u64, Task>>,
     /// Owners whose tasks were ended. The task that has ended them may still run, but it starts
     /// nothing more.
-    dead: RefCell<BTreeSet<Owner>>,
+    dead: RefCell<BTreeSet<TaskOwner>>,
     next_id: Cell<u64>,
-    ready: Arc<Ready>,
+    ready: Arc<ReadyQueue>,
     /// Sleeping tasks by time, with a number that makes each key unique.
     sleeping: RefCell<BTreeMap<(i64, u64), Waker>>,
     polls: Cell<u64>,
 }
 
-impl World {
+impl SimExecutor {
     /// Clients and operators act `pace` times as fast as real ones.
     pub fn new(seed: u64, pace: i64) -> Self {
-        Self(Rc::new(Inner {
+        Self(Rc::new(ExecutorState {
             now: Cell::new(START_TIME.0),
             pace,
             dice: RefCell::new(Random(seed)),
@@ -120,12 +120,12 @@ impl World {
         self.0.next_id.get()
     }
 
-    pub(crate) fn new_owner(&self) -> Owner {
-        Owner(self.next_id())
+    pub(crate) fn new_owner(&self) -> TaskOwner {
+        TaskOwner(self.next_id())
     }
 
     /// Runs a future until it ends or its owner is ended.
-    pub fn spawn(&self, owner: Owner, future: impl Future<Output = ()> + 'static) {
+    pub fn spawn(&self, owner: TaskOwner, future: impl Future<Output = ()> + 'static) {
         if self.is_dead(owner) {
             return;
         }
@@ -136,12 +136,12 @@ impl World {
         self.0.tasks.borrow_mut().insert(id, task);
     }
 
-    pub(crate) fn is_dead(&self, owner: Owner) -> bool {
+    pub(crate) fn is_dead(&self, owner: TaskOwner) -> bool {
         self.0.dead.borrow().contains(&owner)
     }
 
     /// Ends all tasks of an owner at once.
-    pub fn kill(&self, owner: Owner) {
+    pub fn kill(&self, owner: TaskOwner) {
         self.0.dead.borrow_mut().insert(owner);
         let mut tasks = self.0.tasks.borrow_mut();
         let (killed, kept) =
@@ -287,7 +287,7 @@ impl World {
 
 /// A future that is ready at its time.
 pub struct Sleep {
-    world: World,
+    world: SimExecutor,
     at: i64,
     key: Option<(i64, u64)>,
 }

@@ -3,17 +3,17 @@
 use skua_protocol::names::{HALF_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skua_sim::checker::Violation;
 use skua_sim::drain::{plan_of, run};
-use skua_sim::history::Kind;
-use skua_sim::plan::{Brokers, ConsumeMode, Plan};
-use skua_sim::planted::Planted;
+use skua_sim::history::MessageKind;
+use skua_sim::plan::{BrokerTopology, ConsumeMode, SimulationPlan};
+use skua_sim::planted::InjectedBug;
 
-const MODES: [Brokers; 6] = [
-    Brokers::Single,
-    Brokers::Pair,
-    Brokers::AsyncPair,
-    Brokers::ActingPair,
-    Brokers::Group,
-    Brokers::Controlled,
+const MODES: [BrokerTopology; 6] = [
+    BrokerTopology::Single,
+    BrokerTopology::Pair,
+    BrokerTopology::AsyncPair,
+    BrokerTopology::ActingPair,
+    BrokerTopology::Group,
+    BrokerTopology::Controlled,
 ];
 /// The number of lines that are printed of a failed history.
 const LINES: usize = 40;
@@ -42,19 +42,19 @@ fn a_drain_ends_and_never_while_a_message_waits() {
 #[test]
 fn a_drain_that_overlooks_one_kind_of_message_is_found() {
     for (topic, kind, mode) in [
-        ("T1", Kind::Plain, ConsumeMode::Push),
-        (SCHEDULE_TOPIC, Kind::Delayed(30_000), ConsumeMode::Push),
-        (TIMER_TOPIC, Kind::Timer(30_000), ConsumeMode::Push),
-        (HALF_TOPIC, Kind::Transaction, ConsumeMode::Push),
-        ("rmq_sys_REVIVE_LOG_DefaultCluster", Kind::Plain, ConsumeMode::Pop),
+        ("T1", MessageKind::Plain, ConsumeMode::Push),
+        (SCHEDULE_TOPIC, MessageKind::Delayed(30_000), ConsumeMode::Push),
+        (TIMER_TOPIC, MessageKind::Timer(30_000), ConsumeMode::Push),
+        (HALF_TOPIC, MessageKind::Transaction, ConsumeMode::Push),
+        ("rmq_sys_REVIVE_LOG_DefaultCluster", MessageKind::Plain, ConsumeMode::Pop),
     ] {
         let shows = |seed| {
-            let mut plan = Plan::plain(seed, skua_sim::plan::Flush::Async);
+            let mut plan = SimulationPlan::plain(seed, skua_sim::plan::FlushMode::Async);
             (plan.kinds, plan.groups[0].mode) = (vec![kind], mode);
             plan.groups[0].fails_one_in = if mode == ConsumeMode::Pop { 2 } else { 0 };
             plan.groups[0].waits_ms = if topic == "T1" { 20_000 } else { 0 };
             plan.faulty_ms = 8000;
-            plan.planted = Some(Planted::DrainOverlooks(topic));
+            plan.planted = Some(InjectedBug::DrainOverlooks(topic));
             run(&plan).violations.iter().any(|it| matches!(it, Violation::Missing { .. }))
         };
         let seed = (0..20).find(|seed| shows(*seed));

@@ -8,12 +8,12 @@ use skua_config::ServerRole;
 use skua_protocol::Command;
 use skua_protocol::request::{ControllerElectMaster, HandOver, SendMessage, SendMessageV2};
 use skua_sim::client::Client;
-use skua_sim::client::link::Route;
-use skua_sim::history::{History, What};
-use skua_sim::machine::{Machine, Site, ip};
+use skua_sim::client::link::ClientRoute;
+use skua_sim::history::{EventKind, History};
+use skua_sim::machine::{Machine, SimEnvironment, ip};
 use skua_sim::network::Network;
-use skua_sim::wire::Ports;
-use skua_sim::world::{OPERATOR_TASK_OWNER, World};
+use skua_sim::wire::ListenerRegistry;
+use skua_sim::world::{OPERATOR_TASK_OWNER, SimExecutor};
 use skua_store::disk::CrashKind;
 use skua_store::{Disk, StoreOptions, move_aside};
 
@@ -27,19 +27,19 @@ const THEIRS: u8 = 20;
 
 /// Installations that all use the same names.
 struct Lab {
-    site: Site,
+    site: SimEnvironment,
     client: Rc<Client>,
     machines: RefCell<Vec<Rc<Machine>>>,
 }
 
 impl Lab {
     fn new(seed: u64) -> Self {
-        let world = World::new(seed, 1);
-        let (history, ports) = (History::new(&world), Ports::new(Network::new(&world)));
-        let site = Site { world, history, ports, planted: None };
+        let world = SimExecutor::new(seed, 1);
+        let (history, ports) = (History::new(&world), ListenerRegistry::new(Network::new(&world)));
+        let site = SimEnvironment { world, history, ports, planted: None };
         let master = Cell::new((ip(1), 1).into());
         let client =
-            Client::new(&Rc::new(Route { site: site.clone(), host: site.host(200), master }));
+            Client::new(&Rc::new(ClientRoute { site: site.clone(), host: site.host(200), master }));
         Self { site, client, machines: RefCell::default() }
     }
 
@@ -390,8 +390,7 @@ fn a_damaged_file_stops_the_start_and_names_the_way_out() {
         broker.host.disk.damage(ID_FILE.as_ref(), 3, b"x");
         broker.start();
         let advice = format!("{ID_FILE} is damaged. Delete this file");
-        let says =
-            |what: &What| matches!(what, What::CannotStart { why, .. } if why.contains(&advice));
+        let says = |what: &EventKind| matches!(what, EventKind::CannotStart { why, .. } if why.contains(&advice));
         let count = || lab.site.history.events().iter().filter(|event| says(&event.what)).count();
         lab.until("the error", || count() > nth);
         remove(broker, ID_FILE);

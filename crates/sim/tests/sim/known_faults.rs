@@ -1,8 +1,8 @@
 //! Faults that were found with real processes, each in the smallest history that shows it. They
 //! must not come back.
 
-use skua_sim::history::{Kind, Table};
-use skua_sim::plan::{Brokers, ConsumeMode, Fault, Flush, Plan};
+use skua_sim::history::{MessageKind, MetadataTable};
+use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, FlushMode, SimulationPlan};
 use skua_sim::run::run;
 
 /// The number of histories for each fault.
@@ -11,7 +11,7 @@ const SEEDS: u64 = 16;
 /// These keys make the broker flush the log every 500 ms, even if little has changed.
 const FLUSHES_OFTEN: &str = "flushCommitLogLeastPages=0\nflushCommitLogThoroughInterval=500\n";
 
-fn check(plan: impl Fn(u64) -> Plan + Sync) {
+fn check(plan: impl Fn(u64) -> SimulationPlan + Sync) {
     skua_seeds::each(SEEDS, |seed| {
         let outcome = run(&plan(seed));
         let broken: Vec<String> = outcome.violations.iter().map(ToString::to_string).collect();
@@ -22,51 +22,54 @@ fn check(plan: impl Fn(u64) -> Plan + Sync) {
 /// The delivered copies were only in the page cache, but the progress was already saved.
 #[test]
 fn delayed_messages_outlive_a_power_cut_after_they_came_due() {
-    check(|seed| Plan {
-        kinds: vec![Kind::Delayed(5000)],
+    check(|seed| SimulationPlan {
+        kinds: vec![MessageKind::Delayed(5000)],
         faults: vec![Fault::PowerCut],
         conf: format!("{FLUSHES_OFTEN}flushDelayOffsetInterval=100\n"),
-        ..Plan::plain(seed, Flush::Async)
+        ..SimulationPlan::plain(seed, FlushMode::Async)
     });
 }
 
 #[test]
 fn delayed_messages_outlive_a_stall_and_a_power_cut_with_sync_flush() {
-    check(|seed| Plan {
-        kinds: vec![Kind::Delayed(5000)],
+    check(|seed| SimulationPlan {
+        kinds: vec![MessageKind::Delayed(5000)],
         faults: vec![Fault::StallThenCut],
         conf: "flushDelayOffsetInterval=100\n".to_owned(),
-        ..Plan::plain(seed, Flush::Sync)
+        ..SimulationPlan::plain(seed, FlushMode::Sync)
     });
 }
 
 #[test]
 fn messages_given_back_outlive_a_stall_and_a_power_cut() {
     check(|seed| {
-        let mut plan = Plan::plain(seed, Flush::Sync);
+        let mut plan = SimulationPlan::plain(seed, FlushMode::Sync);
         plan.groups[0].fails_one_in = 3;
-        Plan { faults: vec![Fault::StallThenCut], ..plan }
+        SimulationPlan { faults: vec![Fault::StallThenCut], ..plan }
     });
 }
 
 #[test]
 fn popped_messages_outlive_a_stall_and_a_power_cut() {
     check(|seed| {
-        let mut plan = Plan::plain(seed, Flush::Sync);
+        let mut plan = SimulationPlan::plain(seed, FlushMode::Sync);
         plan.groups[0].mode = ConsumeMode::Pop;
         plan.groups[0].fails_one_in = 3;
-        Plan { faults: vec![Fault::StallThenCut], ..plan }
+        SimulationPlan { faults: vec![Fault::StallThenCut], ..plan }
     });
 }
 
 /// The consumer had read messages that were not on the disk, and new messages got the same offsets.
 #[test]
 fn a_push_consumer_skips_nothing_after_a_power_cut() {
-    check(|seed| Plan { faults: vec![Fault::StallThenCut], ..Plan::plain(seed, Flush::Sync) });
-    check(|seed| Plan {
+    check(|seed| SimulationPlan {
+        faults: vec![Fault::StallThenCut],
+        ..SimulationPlan::plain(seed, FlushMode::Sync)
+    });
+    check(|seed| SimulationPlan {
         faults: vec![Fault::PowerCut],
         conf: FLUSHES_OFTEN.to_owned(),
-        ..Plan::plain(seed, Flush::Async)
+        ..SimulationPlan::plain(seed, FlushMode::Async)
     });
 }
 
@@ -75,35 +78,38 @@ fn a_push_consumer_skips_nothing_after_a_power_cut() {
 #[test]
 fn a_slow_push_consumer_skips_nothing_when_it_is_sent_back() {
     check(|seed| {
-        let mut plan = Plan::plain(seed, Flush::Async);
+        let mut plan = SimulationPlan::plain(seed, FlushMode::Async);
         plan.groups[0].waits_ms = 150_000;
         let faults = vec![Fault::PowerCut];
-        Plan { faults, pause_ms: 600, fault_every_ms: 1000, faulty_ms: 2000, ..plan }
+        SimulationPlan { faults, pause_ms: 600, fault_every_ms: 1000, faulty_ms: 2000, ..plan }
     });
 }
 
 #[test]
 fn a_pop_consumer_skips_nothing_after_a_power_cut() {
     let pops = |seed, flush| {
-        let mut plan = Plan::plain(seed, flush);
+        let mut plan = SimulationPlan::plain(seed, flush);
         plan.groups[0].mode = ConsumeMode::Pop;
         plan
     };
-    check(|seed| Plan { faults: vec![Fault::StallThenCut], ..pops(seed, Flush::Sync) });
-    check(|seed| Plan {
+    check(|seed| SimulationPlan {
+        faults: vec![Fault::StallThenCut],
+        ..pops(seed, FlushMode::Sync)
+    });
+    check(|seed| SimulationPlan {
         faults: vec![Fault::PowerCut],
         conf: FLUSHES_OFTEN.to_owned(),
-        ..pops(seed, Flush::Async)
+        ..pops(seed, FlushMode::Async)
     });
 }
 
 /// `flushCommitLogLeastPages` delayed the flush of a few bytes for up to ten seconds.
 #[test]
 fn async_flush_loses_half_a_second_at_most() {
-    check(|seed| Plan {
+    check(|seed| SimulationPlan {
         pause_ms: 2000,
         faults: vec![Fault::PowerCut],
-        ..Plan::plain(seed, Flush::Async)
+        ..SimulationPlan::plain(seed, FlushMode::Async)
     });
 }
 
@@ -111,13 +117,13 @@ fn async_flush_loses_half_a_second_at_most() {
 /// not know of the first loss.
 #[test]
 fn a_group_skips_nothing_after_it_has_lost_power_twice() {
-    check(|seed| Plan {
-        brokers: Brokers::Group,
+    check(|seed| SimulationPlan {
+        brokers: BrokerTopology::Group,
         faults: vec![Fault::AllLosePower],
         fault_every_ms: 2000,
         faulty_ms: 10_000,
         pause_ms: 100,
-        ..Plan::plain(seed, Flush::Async)
+        ..SimulationPlan::plain(seed, FlushMode::Async)
     });
 }
 
@@ -126,10 +132,10 @@ fn a_group_skips_nothing_after_it_has_lost_power_twice() {
 #[test]
 fn a_message_that_is_popped_when_the_leader_changes_is_not_lost() {
     let pops = |seed, fault| {
-        let mut plan = Plan::plain(seed, Flush::Sync);
+        let mut plan = SimulationPlan::plain(seed, FlushMode::Sync);
         plan.groups[0].mode = ConsumeMode::Pop;
-        Plan {
-            brokers: Brokers::Group,
+        SimulationPlan {
+            brokers: BrokerTopology::Group,
             faults: vec![fault],
             fault_every_ms: 1000,
             faulty_ms: 10_000,
@@ -144,11 +150,11 @@ fn a_message_that_is_popped_when_the_leader_changes_is_not_lost() {
 /// The slave kept the messages of a topic that was deleted and created again at once.
 #[test]
 fn a_slave_empties_the_queues_of_a_deleted_topic() {
-    check(|seed| Plan {
-        brokers: Brokers::Pair,
+    check(|seed| SimulationPlan {
+        brokers: BrokerTopology::Pair,
         has_short_lived_topic: true,
         faulty_ms: 15_000,
-        ..Plan::plain(seed, Flush::Async)
+        ..SimulationPlan::plain(seed, FlushMode::Async)
     });
 }
 
@@ -157,9 +163,14 @@ fn a_slave_empties_the_queues_of_a_deleted_topic() {
 #[test]
 fn a_grpc_consumer_loses_no_retry_that_comes_together_with_new_messages() {
     check(|seed| {
-        let mut plan = Plan::plain(seed, Flush::Async);
+        let mut plan = SimulationPlan::plain(seed, FlushMode::Async);
         (plan.groups[0].mode, plan.groups[0].fails_one_in) = (ConsumeMode::Pop, 2);
-        Plan { brokers: Brokers::Proxied, faults: vec![Fault::Freeze], faulty_ms: 25_000, ..plan }
+        SimulationPlan {
+            brokers: BrokerTopology::Proxied,
+            faults: vec![Fault::Freeze],
+            faulty_ms: 25_000,
+            ..plan
+        }
     });
 }
 
@@ -167,39 +178,47 @@ fn a_grpc_consumer_loses_no_retry_that_comes_together_with_new_messages() {
 #[test]
 fn a_popped_message_comes_again_if_its_leader_returns() {
     check(|seed| {
-        let mut plan = Plan::plain(seed, Flush::Async);
+        let mut plan = SimulationPlan::plain(seed, FlushMode::Async);
         (plan.groups[0].mode, plan.groups[0].fails_one_in) = (ConsumeMode::Pop, 2);
-        Plan { brokers: Brokers::Group, faults: vec![Fault::LeadReturns], ..plan }
+        SimulationPlan { brokers: BrokerTopology::Group, faults: vec![Fault::LeadReturns], ..plan }
     });
 }
 
 /// The old master granted locks until its lease ended, although an operator had another one elected.
 #[test]
 fn a_master_that_is_cut_off_grants_no_lock_after_an_election() {
-    check(|seed| Plan {
-        brokers: Brokers::Controlled,
+    check(|seed| SimulationPlan {
+        brokers: BrokerTopology::Controlled,
         faults: vec![Fault::CutOff, Fault::LeadMoves],
         fault_every_ms: 1000,
-        ..Plan::plain(seed, Flush::Sync)
+        ..SimulationPlan::plain(seed, FlushMode::Sync)
     });
 }
 
 /// A group in which one member leads whenever it can.
-fn group_with(seed: u64, fault: Fault) -> Plan {
+fn group_with(seed: u64, fault: Fault) -> SimulationPlan {
     let (conf, faults) = ("preferredLeaderId=n2\n".to_owned(), vec![fault]);
-    Plan { brokers: Brokers::Group, conf, faults, ..Plan::plain(seed, Flush::Sync) }
+    SimulationPlan {
+        brokers: BrokerTopology::Group,
+        conf,
+        faults,
+        ..SimulationPlan::plain(seed, FlushMode::Sync)
+    }
 }
 
 #[test]
 fn a_member_leads_with_the_newest_users() {
-    check(|seed| Plan { tables: vec![Table::Users], ..group_with(seed, Fault::LongOutage) });
+    check(|seed| SimulationPlan {
+        tables: vec![MetadataTable::Users],
+        ..group_with(seed, Fault::LongOutage)
+    });
 }
 
 #[test]
 fn a_member_that_was_filled_again_repeats_no_old_delayed_message_or_timer() {
-    check(|seed| Plan {
+    check(|seed| SimulationPlan {
         // The preferred member takes over in the first seconds, which may repeat a delivery.
-        kinds: vec![Kind::Delayed(5000), Kind::Timer(5000)],
+        kinds: vec![MessageKind::Delayed(5000), MessageKind::Timer(5000)],
         fault_every_ms: 20_000,
         faulty_ms: 50_000,
         ..group_with(seed, Fault::CopyLost)
@@ -208,30 +227,34 @@ fn a_member_that_was_filled_again_repeats_no_old_delayed_message_or_timer() {
 
 #[test]
 fn a_damaged_offset_at_a_follower_does_not_make_the_group_skip_messages() {
-    check(|seed| Plan { conf: String::new(), ..group_with(seed, Fault::OffsetFlips) });
+    check(|seed| SimulationPlan { conf: String::new(), ..group_with(seed, Fault::OffsetFlips) });
 }
 
 #[test]
 fn a_planned_election_sends_no_consumer_back() {
     check(|seed| {
-        let mut plan = Plan::plain(seed, Flush::Sync);
+        let mut plan = SimulationPlan::plain(seed, FlushMode::Sync);
         plan.groups[0].mode = ConsumeMode::OwnOffsets;
-        Plan { brokers: Brokers::Controlled, faults: vec![Fault::LeadMoves], ..plan }
+        SimulationPlan {
+            brokers: BrokerTopology::Controlled,
+            faults: vec![Fault::LeadMoves],
+            ..plan
+        }
     });
 }
 
 #[test]
 fn the_old_master_of_a_pair_serves_no_topic_that_was_deleted() {
-    check(|seed| Plan {
-        brokers: Brokers::AsyncPair,
+    check(|seed| SimulationPlan {
+        brokers: BrokerTopology::AsyncPair,
         faults: vec![Fault::CrashInMove],
         has_short_lived_topic: true,
         fault_every_ms: 1000,
-        ..Plan::plain(seed, Flush::Sync)
+        ..SimulationPlan::plain(seed, FlushMode::Sync)
     });
 }
 
 #[test]
 fn consumers_skip_nothing_after_a_store_was_restored() {
-    check(|seed| Plan { faults: vec![Fault::CopyRestored], ..Plan::of(seed) });
+    check(|seed| SimulationPlan { faults: vec![Fault::CopyRestored], ..SimulationPlan::of(seed) });
 }

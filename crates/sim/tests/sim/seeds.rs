@@ -3,7 +3,7 @@
 //! history together with the log lines of the brokers, and `LOG=info,skua_sim=trace` adds all requests.
 //! `BROKERS=Group` runs only the short histories of that mode.
 
-use skua_sim::plan::{Brokers, Plan};
+use skua_sim::plan::{BrokerTopology, SimulationPlan};
 use skua_sim::run::run;
 use skua_sim::shrink::shrink;
 
@@ -15,48 +15,59 @@ const LINES: usize = 80;
 
 #[test]
 fn every_history_keeps_the_promises() {
-    skua_seeds::each(2 * SEEDS, |seed| judge(&Plan::of_brokers(Brokers::Single, seed)));
+    skua_seeds::each(2 * SEEDS, |seed| {
+        judge(&SimulationPlan::of_brokers(BrokerTopology::Single, seed))
+    });
 }
 
 #[test]
 fn a_pair_keeps_the_promises() {
-    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::Pair, seed)));
+    skua_seeds::each(SEEDS, |seed| judge(&SimulationPlan::of_brokers(BrokerTopology::Pair, seed)));
 }
 
 #[test]
 fn a_group_keeps_the_promises() {
-    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::Group, seed)));
+    skua_seeds::each(SEEDS, |seed| judge(&SimulationPlan::of_brokers(BrokerTopology::Group, seed)));
 }
 
 #[test]
 fn an_async_pair_keeps_the_promises() {
-    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::AsyncPair, seed)));
+    skua_seeds::each(SEEDS, |seed| {
+        judge(&SimulationPlan::of_brokers(BrokerTopology::AsyncPair, seed))
+    });
 }
 
 #[test]
 fn a_slave_that_acts_keeps_the_promises() {
-    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::ActingPair, seed)));
+    skua_seeds::each(SEEDS, |seed| {
+        judge(&SimulationPlan::of_brokers(BrokerTopology::ActingPair, seed))
+    });
 }
 
 #[test]
 fn controlled_brokers_keep_the_promises() {
-    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::Controlled, seed)));
+    skua_seeds::each(SEEDS, |seed| {
+        judge(&SimulationPlan::of_brokers(BrokerTopology::Controlled, seed))
+    });
 }
 
 #[test]
 fn masters_behind_a_proxy_keep_the_promises() {
-    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::Proxied, seed)));
+    skua_seeds::each(SEEDS, |seed| {
+        judge(&SimulationPlan::of_brokers(BrokerTopology::Proxied, seed))
+    });
 }
 
 #[test]
 fn short_histories_keep_the_promises() {
-    let (modes, only) = (Brokers::ALL.len() as u64, std::env::var("BROKERS").ok());
-    let is_mode = |name: &String| Brokers::ALL.iter().any(|mode| format!("{mode:?}") == *name);
-    assert!(only.as_ref().is_none_or(is_mode), "BROKERS must be one of {:?}", Brokers::ALL);
+    let (modes, only) = (BrokerTopology::ALL.len() as u64, std::env::var("BROKERS").ok());
+    let is_mode =
+        |name: &String| BrokerTopology::ALL.iter().any(|mode| format!("{mode:?}") == *name);
+    assert!(only.as_ref().is_none_or(is_mode), "BROKERS must be one of {:?}", BrokerTopology::ALL);
     skua_seeds::each(SHORT * modes, |seed| {
-        let brokers = Brokers::ALL[(seed % modes) as usize];
+        let brokers = BrokerTopology::ALL[(seed % modes) as usize];
         if only.as_ref().is_none_or(|only| *only == format!("{brokers:?}")) {
-            judge(&Plan::of_brokers(brokers, seed).shortened());
+            judge(&SimulationPlan::of_brokers(brokers, seed).shortened());
         }
     });
 }
@@ -74,7 +85,7 @@ pub(crate) fn with_log<T>(run: impl FnOnce() -> T) -> T {
 }
 
 /// Panics with the end of the history if a promise was broken.
-fn judge(plan: &Plan) {
+fn judge(plan: &SimulationPlan) {
     let plan = plan.clone();
     let seed = plan.seed;
     let is_alone = skua_seeds::number("SEED").is_some();

@@ -1,6 +1,6 @@
 //! Histories with an object store. `SEED=n` prints one, and `SEEDS=n` runs more.
 
-use skua_sim::plan::Brokers;
+use skua_sim::plan::BrokerTopology;
 use skua_sim::tiered::{plan_of, run};
 
 /// The number of lines that are printed of a failed history.
@@ -8,9 +8,9 @@ const LINES: usize = 40;
 
 #[test]
 fn every_restore_equals_the_history_at_its_moment() {
-    let modes = Brokers::ALL.len() as u64;
+    let modes = BrokerTopology::ALL.len() as u64;
     let with_deletions = skua_seeds::each(10 * modes, |seed| {
-        let plan = plan_of(Brokers::ALL[(seed % modes) as usize], seed, seed % 10 != 0);
+        let plan = plan_of(BrokerTopology::ALL[(seed % modes) as usize], seed, seed % 10 != 0);
         let (outcome, has_deleted) = super::seeds::with_log(|| run(&plan));
         let text = outcome.history.text();
         if skua_seeds::number("SEED").is_some() {

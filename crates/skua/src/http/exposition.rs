@@ -25,24 +25,24 @@ type Labels = Vec<(&'static str, SmolStr)>;
 
 /// One metric with all its label sets.
 #[derive(Clone, Debug)]
-pub struct Family {
+pub struct MetricFamily {
     name: &'static str,
     with_unit: Option<&'static str>,
     help: &'static str,
     kind: MetricType,
-    samples: Vec<(Labels, Value)>,
+    samples: Vec<(Labels, MetricValue)>,
     /// A further value must be larger than this, because [`SAMPLES_MAX`] others are at least as large.
     floor: Option<f64>,
     left_out: usize,
 }
 
 #[derive(Clone, Debug)]
-enum Value {
+enum MetricValue {
     Number(f64),
     Distribution(Distribution),
 }
 
-impl Value {
+impl MetricValue {
     /// The number that decides which label sets are on the page if there are too many.
     fn size(&self) -> f64 {
         match self {
@@ -52,7 +52,7 @@ impl Value {
     }
 }
 
-impl Family {
+impl MetricFamily {
     pub fn of(metric: Metric) -> Self {
         let Metric { name, with_unit, help, kind } = metric;
         Self { name, with_unit, help, kind, samples: Vec::new(), floor: None, left_out: 0 }
@@ -62,14 +62,18 @@ impl Family {
     pub fn with<const N: usize>(
         mut self,
         labels: [(&'static str, &str); N],
-        value: impl Figure,
+        value: impl IntoMetricValue,
     ) -> Self {
         self.add(labels, value);
         self
     }
 
-    pub fn add<const N: usize>(&mut self, labels: [(&'static str, &str); N], value: impl Figure) {
-        self.push(labels, Value::Number(value.figure()));
+    pub fn add<const N: usize>(
+        &mut self,
+        labels: [(&'static str, &str); N],
+        value: impl IntoMetricValue,
+    ) {
+        self.push(labels, MetricValue::Number(value.figure()));
     }
 
     /// Adds a value of a histogram.
@@ -78,7 +82,7 @@ impl Family {
         labels: [(&'static str, &str); N],
         distribution: Distribution,
     ) {
-        self.push(labels, Value::Distribution(distribution));
+        self.push(labels, MetricValue::Distribution(distribution));
     }
 
     /// Adds a value of a histogram of milliseconds.
@@ -92,7 +96,7 @@ impl Family {
         self.add_distribution(labels, Distribution { ranges, sum: times.sum_ms as f64 });
     }
 
-    fn push<const N: usize>(&mut self, labels: [(&'static str, &str); N], value: Value) {
+    fn push<const N: usize>(&mut self, labels: [(&'static str, &str); N], value: MetricValue) {
         if self.floor.is_some_and(|floor| value.size() <= floor) {
             self.left_out += 1;
             return;
@@ -115,13 +119,13 @@ impl Family {
 }
 
 /// A type that can be the value of a metric.
-pub trait Figure {
+pub trait IntoMetricValue {
     fn figure(self) -> f64;
 }
 
 macro_rules! metric_values {
     ($($type:ty),*) => {$(
-        impl Figure for $type {
+        impl IntoMetricValue for $type {
             fn figure(self) -> f64 {
                 self as f64
             }
@@ -131,7 +135,7 @@ macro_rules! metric_values {
 
 metric_values!(u8, u32, u64, i64, usize, f64);
 
-impl Collector for Family {
+impl Collector for MetricFamily {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut family = encoder.encode_descriptor(self.name, self.help, None, self.kind)?;
         let mut texts = Vec::new();
@@ -140,11 +144,11 @@ impl Collector for Family {
             texts.extend(labels.iter().map(|(name, value)| (*name, value.as_str())));
             let mut sample = family.encode_family(&texts)?;
             match (value, self.kind) {
-                (Value::Number(value), MetricType::Counter) => {
+                (MetricValue::Number(value), MetricType::Counter) => {
                     ConstCounter::new(*value).encode(sample)?;
                 }
-                (Value::Number(value), _) => ConstGauge::new(*value).encode(sample)?,
-                (Value::Distribution(value), _) => {
+                (MetricValue::Number(value), _) => ConstGauge::new(*value).encode(sample)?,
+                (MetricValue::Distribution(value), _) => {
                     let Distribution { ranges, sum } = value;
                     sample.encode_histogram::<NoLabelSet>(*sum, value.count(), ranges, None)?;
                 }
@@ -156,8 +160,8 @@ impl Collector for Family {
 
 /// The page with all metrics. Metrics with the same name are merged, because several roles may have
 /// them.
-pub(crate) fn page(families: Vec<Family>) -> String {
-    let mut together: Vec<Family> = Vec::new();
+pub(crate) fn page(families: Vec<MetricFamily>) -> String {
+    let mut together: Vec<MetricFamily> = Vec::new();
     for family in families {
         match together.iter_mut().find(|known| known.name == family.name) {
             Some(known) => {
@@ -167,7 +171,7 @@ pub(crate) fn page(families: Vec<Family>) -> String {
             None => together.push(family),
         }
     }
-    let mut left_out = Family::of(metric::METRICS_LEFT_OUT);
+    let mut left_out = MetricFamily::of(metric::METRICS_LEFT_OUT);
     for family in &mut together {
         family.keep_largest();
         if family.left_out > 0 {
@@ -178,7 +182,7 @@ pub(crate) fn page(families: Vec<Family>) -> String {
     let mut registry = Registry::default();
     for family in together.into_iter().filter(|family| !family.samples.is_empty()) {
         if let Some(name) = family.with_unit {
-            registry.register_collector(Box::new(Family { name, ..family.clone() }));
+            registry.register_collector(Box::new(MetricFamily { name, ..family.clone() }));
         }
         registry.register_collector(Box::new(family));
     }
@@ -192,12 +196,12 @@ pub(crate) fn page(families: Vec<Family>) -> String {
 mod tests {
     use super::*;
 
-    fn gauge(name: &'static str, help: &'static str) -> Family {
-        Family::of(Metric { name, with_unit: None, help, kind: MetricType::Gauge })
+    fn gauge(name: &'static str, help: &'static str) -> MetricFamily {
+        MetricFamily::of(Metric { name, with_unit: None, help, kind: MetricType::Gauge })
     }
 
-    fn counter(name: &'static str, help: &'static str) -> Family {
-        Family::of(Metric { name, with_unit: None, help, kind: MetricType::Counter })
+    fn counter(name: &'static str, help: &'static str) -> MetricFamily {
+        MetricFamily::of(Metric { name, with_unit: None, help, kind: MetricType::Counter })
     }
 
     #[test]
@@ -219,7 +223,8 @@ mod tests {
     #[test]
     fn a_histogram_has_its_ranges_one_above_the_other() {
         let kind = MetricType::Histogram;
-        let mut times = Family::of(Metric { with_unit: None, name: "times", help: "Times", kind });
+        let mut times =
+            MetricFamily::of(Metric { with_unit: None, name: "times", help: "Times", kind });
         let ranges = vec![(1.0, 2), (3.0, 0), (f64::INFINITY, 1)].into();
         times.add_distribution([("method", "Ack")], Distribution { ranges, sum: 9.5 });
         assert_eq!(

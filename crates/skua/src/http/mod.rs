@@ -35,7 +35,7 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::timeout;
 
 pub(crate) use exposition::Distribution;
-pub use exposition::Family;
+pub use exposition::MetricFamily;
 
 /// Most connections at the same time. Beyond this, the oldest connections of the client with the
 /// most are closed, so that a probe always gets its answer.
@@ -55,7 +55,7 @@ const HTTP_PORT_NONE: i32 = -1;
 pub(crate) const HTTP_PORT_OFFSET: u16 = 3;
 
 /// The health and the metrics of a role, for the HTTP port.
-pub trait Watched: Send + Sync + 'static {
+pub trait MetricsSource: Send + Sync + 'static {
     /// Why the role cannot do its work now. Empty if it can.
     fn why_not_ready(&self) -> Vec<String>;
 
@@ -65,17 +65,17 @@ pub trait Watched: Send + Sync + 'static {
     }
 
     /// The role's metrics. May wait for the disk.
-    fn metrics(&self) -> Vec<Family>;
+    fn metrics(&self) -> Vec<MetricFamily>;
 }
 
 /// The roles of this process that have started.
-pub struct Health {
-    roles: Mutex<Vec<Arc<dyn Watched>>>,
+pub struct HealthRegistry {
+    roles: Mutex<Vec<Arc<dyn MetricsSource>>>,
     started: std::sync::atomic::AtomicBool,
     pages: Semaphore,
 }
 
-impl Default for Health {
+impl Default for HealthRegistry {
     fn default() -> Self {
         Self {
             roles: Mutex::default(),
@@ -85,8 +85,8 @@ impl Default for Health {
     }
 }
 
-impl Health {
-    pub fn watch(&self, role: Arc<dyn Watched>) {
+impl HealthRegistry {
+    pub fn watch(&self, role: Arc<dyn MetricsSource>) {
         lock(&self.roles).push(role);
     }
 
@@ -103,7 +103,7 @@ impl Health {
         done
     }
 
-    fn roles(&self) -> Vec<Arc<dyn Watched>> {
+    fn roles(&self) -> Vec<Arc<dyn MetricsSource>> {
         lock(&self.roles).clone()
     }
 
@@ -126,15 +126,18 @@ impl Health {
 }
 
 /// The port's listener.
-pub(crate) struct Http {
+pub(crate) struct HttpServer {
     addr: SocketAddr,
     accepting: JoinHandle<()>,
 }
 
-impl Http {
+impl HttpServer {
     /// Starts the port; `None` if the configuration has none. If the port is in use, this is an
     /// error only if the port is configured, because several brokers may run on one machine.
-    pub(crate) fn start(settings: &Settings, health: Arc<Health>) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn start(
+        settings: &Settings,
+        health: Arc<HealthRegistry>,
+    ) -> anyhow::Result<Option<Self>> {
         let Some((host, port, given)) = address(settings)? else { return Ok(None) };
         let key =
             if settings.server.http_port == 0 { "metricsPromExporterPort" } else { "httpPort" };
@@ -197,7 +200,7 @@ fn address(settings: &Settings) -> anyhow::Result<Option<(String, u16, bool)>> {
 }
 
 /// The paths of the port.
-pub fn routes(health: Arc<Health>) -> Router {
+pub fn routes(health: Arc<HealthRegistry>) -> Router {
     Router::new()
         .route("/health", get(live))
         .route("/ready", get(ready))
@@ -266,20 +269,20 @@ pub async fn connection(
     }
 }
 
-async fn live(State(health): State<Arc<Health>>) -> Response {
+async fn live(State(health): State<Arc<HealthRegistry>>) -> Response {
     let reasons = health.why_not_ready();
     let status = if reasons.is_empty() { "up" } else { "degraded" };
     health.with_warnings(json!({ "status": status, "reasons": reasons })).into_response()
 }
 
-async fn ready(State(health): State<Arc<Health>>) -> Response {
+async fn ready(State(health): State<Arc<HealthRegistry>>) -> Response {
     let reasons = health.why_not_ready();
     let code = if reasons.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = json!({ "ready": reasons.is_empty(), "reasons": reasons });
     (code, health.with_warnings(body)).into_response()
 }
 
-async fn metrics(State(health): State<Arc<Health>>) -> Response {
+async fn metrics(State(health): State<Arc<HealthRegistry>>) -> Response {
     // This semaphore is never closed.
     let _place = health.pages.acquire().await;
     let health = health.clone();

@@ -4,8 +4,8 @@ use std::fs;
 
 use skua_remoting::pool::MemoryPool;
 
-use super::{Family, metric};
-use crate::memory::Memory;
+use super::{MetricFamily, metric};
+use crate::memory::MemoryLimits;
 
 /// Linux counts a process's time in ticks of this length, whatever the kernel's own clock is.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -13,11 +13,13 @@ const PAGE_LEN: u64 = 4096;
 const OPEN_FILES_DIR: &str = "/proc/self/fd";
 
 /// The metrics that the system provides.
-pub(crate) fn metrics() -> Vec<Family> {
-    let mut families =
-        vec![Family::of(metric::BUILD_INFO).with([("version", env!("CARGO_PKG_VERSION"))], 1_u32)];
-    families
-        .push(Family::of(metric::CLOCK_SECONDS).with([], crate::clock::now().0 as f64 / 1000.0));
+pub(crate) fn metrics() -> Vec<MetricFamily> {
+    let mut families = vec![
+        MetricFamily::of(metric::BUILD_INFO).with([("version", env!("CARGO_PKG_VERSION"))], 1_u32),
+    ];
+    families.push(
+        MetricFamily::of(metric::CLOCK_SECONDS).with([], crate::clock::now().0 as f64 / 1000.0),
+    );
     // The command name is in parentheses and may contain anything, so count the fields after it.
     if let Ok(stat) = fs::read_to_string("/proc/self/stat")
         && let Some((_, fields)) = stat.rsplit_once(") ")
@@ -27,12 +29,14 @@ pub(crate) fn metrics() -> Vec<Family> {
         if let (Some(user), Some(system)) = (field(11), field(12)) {
             let ticks: u64 = user + system;
             families.push(
-                Family::of(metric::PROCESS_CPU_SECONDS).with([], ticks as f64 / TICKS_PER_SECOND),
+                MetricFamily::of(metric::PROCESS_CPU_SECONDS)
+                    .with([], ticks as f64 / TICKS_PER_SECOND),
             );
         }
         if let Some(pages) = field(21) {
-            families
-                .push(Family::of(metric::PROCESS_RESIDENT_MEMORY_BYTES).with([], pages * PAGE_LEN));
+            families.push(
+                MetricFamily::of(metric::PROCESS_RESIDENT_MEMORY_BYTES).with([], pages * PAGE_LEN),
+            );
         }
     }
     if let Ok(status) = fs::read_to_string("/proc/self/status") {
@@ -40,29 +44,30 @@ pub(crate) fn metrics() -> Vec<Family> {
             line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok()
         });
         if let Some(kib) = anonymous {
-            families.push(Family::of(metric::PRIVATE_MEMORY_BYTES).with([], kib * 1024));
+            families.push(MetricFamily::of(metric::PRIVATE_MEMORY_BYTES).with([], kib * 1024));
         }
     }
-    let Memory { budget, pools, .. } = Memory::get();
-    families.push(Family::of(metric::MEMORY_LIMIT_BYTES).with([], budget.0));
+    let MemoryLimits { budget, pools, .. } = MemoryLimits::get();
+    families.push(MetricFamily::of(metric::MEMORY_LIMIT_BYTES).with([], budget.0));
     for (metric, value) in [
         (metric::MEMORY_POOL_BYTES, MemoryPool::held as fn(&MemoryPool) -> u64),
         (metric::MEMORY_POOL_LIMIT_BYTES, MemoryPool::limit),
         (metric::MEMORY_POOL_WAITS, MemoryPool::waits),
         (metric::MEMORY_POOL_STALLS, MemoryPool::stalls),
     ] {
-        let add =
-            |family: Family, pool: &MemoryPool| family.with([("pool", pool.name())], value(pool));
-        families.push(pools.all().into_iter().fold(Family::of(metric), add));
+        let add = |family: MetricFamily, pool: &MemoryPool| {
+            family.with([("pool", pool.name())], value(pool))
+        };
+        families.push(pools.all().into_iter().fold(MetricFamily::of(metric), add));
     }
     // Since Linux 6.2 the folder's length is the number of its entries, and need not be counted.
     let open = fs::metadata(OPEN_FILES_DIR).map(|folder| folder.len()).ok().filter(|len| *len > 0);
     if let Some(open) = open.or_else(|| Some(fs::read_dir(OPEN_FILES_DIR).ok()?.count() as u64)) {
-        families.push(Family::of(metric::PROCESS_OPEN_FDS).with([], open));
+        families.push(MetricFamily::of(metric::PROCESS_OPEN_FDS).with([], open));
     }
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     if let Some(limit) = limit.current {
-        families.push(Family::of(metric::PROCESS_MAX_FDS).with([], limit));
+        families.push(MetricFamily::of(metric::PROCESS_MAX_FDS).with([], limit));
     }
     families
 }

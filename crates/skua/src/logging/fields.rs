@@ -16,23 +16,23 @@ const VALUE_CHARS_MAX: usize = 500;
 const JSON_LEN_MAX: usize = 8 * 1024;
 
 /// Fields as text: `message name=value name=value`.
-pub(crate) struct Plain;
+pub(crate) struct PlainFieldFormatter;
 
-impl<'w> FormatFields<'w> for Plain {
+impl<'w> FormatFields<'w> for PlainFieldFormatter {
     fn format_fields<R: RecordFields>(&self, writer: Writer<'w>, fields: R) -> fmt::Result {
-        let mut line = Line { writer, is_empty: true, result: Ok(()) };
+        let mut line = LineVisitor { writer, is_empty: true, result: Ok(()) };
         fields.record(&mut line);
         line.result
     }
 }
 
-struct Line<'w> {
+struct LineVisitor<'w> {
     writer: Writer<'w>,
     is_empty: bool,
     result: fmt::Result,
 }
 
-impl Line<'_> {
+impl LineVisitor<'_> {
     fn add(&mut self, name: &str, value: &dyn fmt::Debug) -> fmt::Result {
         if !std::mem::replace(&mut self.is_empty, false) {
             self.writer.write_char(' ')?;
@@ -44,7 +44,7 @@ impl Line<'_> {
             (false, false) => write!(self.writer, "{name}=")?,
         }
         let left = if is_message { MESSAGE_CHARS_MAX } else { VALUE_CHARS_MAX };
-        let mut shown = Shown { writer: &mut self.writer, left, is_cut: false };
+        let mut shown = TruncatingWriter { writer: &mut self.writer, left, is_cut: false };
         match write!(shown, "{value:?}") {
             Err(_) if shown.is_cut => self.writer.write_char('…'),
             written => written,
@@ -52,7 +52,7 @@ impl Line<'_> {
     }
 }
 
-impl Visit for Line<'_> {
+impl Visit for LineVisitor<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if self.result.is_ok() {
             self.result = self.add(field.name(), value);
@@ -61,13 +61,13 @@ impl Visit for Line<'_> {
 }
 
 /// Fails when a value is too long, which ends its output.
-struct Shown<'a, 'w> {
+struct TruncatingWriter<'a, 'w> {
     writer: &'a mut Writer<'w>,
     left: usize,
     is_cut: bool,
 }
 
-impl fmt::Write for Shown<'_, '_> {
+impl fmt::Write for TruncatingWriter<'_, '_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         if text.len() <= self.left && !text.chars().any(is_command) {
             self.left -= text.len();
@@ -96,9 +96,9 @@ fn is_command(char: char) -> bool {
 }
 
 /// Writes lines of JSON, and cuts long texts. JSON escapes control characters itself.
-pub(crate) struct ShortJson<W>(pub W);
+pub(crate) struct TruncatingJsonWriter<W>(pub W);
 
-impl<W: Write> Write for ShortJson<W> {
+impl<W: Write> Write for TruncatingJsonWriter<W> {
     /// Each call has one whole line.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if line.len() > JSON_LEN_MAX
@@ -158,10 +158,10 @@ mod tests {
         let out = memory.clone();
         let lines = tracing_subscriber::fmt().with_ansi(false).with_target(false).without_time();
         if is_json {
-            let out = move || ShortJson(out.clone());
+            let out = move || TruncatingJsonWriter(out.clone());
             tracing::subscriber::with_default(lines.json().with_writer(out).finish(), log);
         } else {
-            let lines = lines.with_writer(move || out.clone()).fmt_fields(Plain);
+            let lines = lines.with_writer(move || out.clone()).fmt_fields(PlainFieldFormatter);
             tracing::subscriber::with_default(lines.finish(), log);
         }
         let bytes = memory.0.lock().expect("no panic").clone();

@@ -13,16 +13,16 @@ pub(crate) struct RotatedFile {
     path: PathBuf,
     size_max: u64,
     files: u64,
-    open: Mutex<Open>,
+    open: Mutex<OpenLogFile>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenLogFile {
     file: File,
     size: u64,
 }
 
-impl Open {
+impl OpenLogFile {
     fn append(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         let size = file.metadata()?.len();
@@ -36,13 +36,13 @@ impl RotatedFile {
         if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
             fs::create_dir_all(folder)?;
         }
-        let open = Mutex::new(Open::append(path)?);
+        let open = Mutex::new(OpenLogFile::append(path)?);
         Ok(Self { path: path.to_owned(), size_max, files, open })
     }
 
     pub(crate) fn reopen(&self) -> io::Result<()> {
         let mut open = lock(&self.open);
-        *open = Open::append(&self.path)?;
+        *open = OpenLogFile::append(&self.path)?;
         Ok(())
     }
 
@@ -54,7 +54,7 @@ impl RotatedFile {
         name.into()
     }
 
-    fn rotate(&self, open: &mut Open) -> io::Result<()> {
+    fn rotate(&self, open: &mut OpenLogFile) -> io::Result<()> {
         let last = self.files - 1;
         match fs::remove_file(self.beside(last)) {
             Err(cause) if cause.kind() != io::ErrorKind::NotFound => return Err(cause),
@@ -66,7 +66,7 @@ impl RotatedFile {
                 _ => {}
             }
         }
-        *open = Open::append(&self.path)?;
+        *open = OpenLogFile::append(&self.path)?;
         Ok(())
     }
 }

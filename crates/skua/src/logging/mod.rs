@@ -35,7 +35,7 @@ pub(crate) struct LogArgs {
         env = "SKUA_LOG_FORMAT",
         default_value = "text"
     )]
-    pub log_format: Format,
+    pub log_format: LogFormat,
     /// File for the log instead of standard error
     #[arg(long, value_name = "FILE", env = "SKUA_LOG_FILE")]
     pub log_file: Option<PathBuf>,
@@ -48,20 +48,20 @@ pub(crate) struct LogArgs {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub(crate) enum LogFormat {
     #[default]
     Text,
     Json,
 }
 
 /// The parts that can change while the process runs.
-struct Running {
+struct LoggerHandles {
     filter: reload::Handle<EnvFilter, Registry>,
     levels: Mutex<String>,
     file: Option<Arc<RotatedFile>>,
 }
 
-static LOGGER_HANDLES: OnceLock<Running> = OnceLock::new();
+static LOGGER_HANDLES: OnceLock<LoggerHandles> = OnceLock::new();
 
 /// The levels in `RUST_LOG`. If it is set, the configuration at the start is ignored.
 fn levels_of_environment() -> Option<String> {
@@ -82,16 +82,17 @@ pub(crate) fn start(args: &LogArgs) -> anyhow::Result<()> {
         }
         None => None,
     };
-    let ansi = file.is_none() && args.log_format == Format::Text && io::stderr().is_terminal();
-    let out = Out { file: file.clone(), is_json: args.log_format == Format::Json };
+    let ansi = file.is_none() && args.log_format == LogFormat::Text && io::stderr().is_terminal();
+    let out = LogWriterFactory { file: file.clone(), is_json: args.log_format == LogFormat::Json };
     let lines = fmt::layer().with_writer(out).with_ansi(ansi).with_target(false);
     let lines: Box<dyn Layer<_> + Send + Sync> = match args.log_format {
-        Format::Text => lines.fmt_fields(fields::Plain).boxed(),
-        Format::Json => lines.json().flatten_event(true).with_target(true).boxed(),
+        LogFormat::Text => lines.fmt_fields(fields::PlainFieldFormatter).boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).with_target(true).boxed(),
     };
     // A tool may call this for each of its stores. The first log stays.
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
-        let _ = LOGGER_HANDLES.set(Running { filter: handle, levels: Mutex::new(levels), file });
+        let _ =
+            LOGGER_HANDLES.set(LoggerHandles { filter: handle, levels: Mutex::new(levels), file });
     }
     Ok(())
 }
@@ -143,19 +144,19 @@ pub(crate) fn reopen() {
 }
 
 /// Creates the writer for each line.
-struct Out {
+struct LogWriterFactory {
     file: Option<Arc<RotatedFile>>,
     is_json: bool,
 }
 
-impl<'a> MakeWriter<'a> for Out {
+impl<'a> MakeWriter<'a> for LogWriterFactory {
     type Writer = Box<dyn Write + 'a>;
 
     fn make_writer(&'a self) -> Self::Writer {
         match (&self.file, self.is_json) {
-            (Some(file), true) => Box::new(fields::ShortJson(&**file)),
+            (Some(file), true) => Box::new(fields::TruncatingJsonWriter(&**file)),
             (Some(file), false) => Box::new(&**file),
-            (None, true) => Box::new(fields::ShortJson(io::stderr())),
+            (None, true) => Box::new(fields::TruncatingJsonWriter(io::stderr())),
             (None, false) => Box::new(io::stderr()),
         }
     }

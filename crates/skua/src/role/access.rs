@@ -25,7 +25,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     let mut has_user = !configured_users(auth)?.is_empty();
     if auth.migrate_auth_from_v1_enabled {
         has_user |=
-            !PlainFiles::of(settings, "migrateAuthFromV1Enabled")?.read()?.0.accounts.is_empty();
+            !PlainAclFiles::of(settings, "migrateAuthFromV1Enabled")?.read()?.0.accounts.is_empty();
     }
     let config = Path::new(&settings.store.store_path_root_dir).join("config");
     // The store decides about the users of RocketMQ.
@@ -34,7 +34,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
         bail!(NO_USER_TEXT);
     }
     if settings.broker.acl_enable {
-        let files = PlainFiles::of(settings, "aclEnable")?;
+        let files = PlainAclFiles::of(settings, "aclEnable")?;
         let (rules, _) = files.read()?;
         if rules.accounts.is_empty() && rules.white.is_empty() {
             bail!(
@@ -72,7 +72,7 @@ pub(crate) fn start_authorizer(
         );
     }
     if auth.migrate_auth_from_v1_enabled {
-        migrate(broker, &PlainFiles::of(settings, "migrateAuthFromV1Enabled")?.read()?.0)?;
+        migrate(broker, &PlainAclFiles::of(settings, "migrateAuthFromV1Enabled")?.read()?.0)?;
     }
     if auth.authentication_enabled && broker.acl_table().load().is_empty() {
         bail!(NO_USER_TEXT);
@@ -80,7 +80,7 @@ pub(crate) fn start_authorizer(
     if !settings.broker.acl_enable {
         return Ok((authorizer, None));
     }
-    let files = PlainFiles::of(settings, "aclEnable")?;
+    let files = PlainAclFiles::of(settings, "aclEnable")?;
     let (rules, seen) = files.read()?;
     tell(&rules);
     authorizer.set_plain(rules);
@@ -105,19 +105,19 @@ fn migrate(broker: &Broker, rules: &PlainAcl) -> anyhow::Result<()> {
 
 /// The state of a file when it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Seen {
+struct FileStamp {
     path: PathBuf,
     modified: Option<SystemTime>,
     len: u64,
 }
 
 /// `conf/plain_acl.yml`, and all YAML files under `conf/acl`, like in RocketMQ.
-struct PlainFiles {
+struct PlainAclFiles {
     default: PathBuf,
     folder: PathBuf,
 }
 
-impl PlainFiles {
+impl PlainAclFiles {
     /// `key` is the key that needs the files.
     fn of(settings: &Settings, key: &str) -> anyhow::Result<Self> {
         let home = settings.broker.rocketmq_home.as_deref().filter(|home| !home.is_empty());
@@ -129,7 +129,7 @@ impl PlainFiles {
     }
 
     /// The files that exist, ordered by name. Like in RocketMQ, the default file is last.
-    fn look(&self) -> Vec<Seen> {
+    fn look(&self) -> Vec<FileStamp> {
         let (mut files, mut folders) = (Vec::new(), vec![self.folder.clone()]);
         while let Some(folder) = folders.pop() {
             let Ok(entries) = std::fs::read_dir(&folder) else { continue };
@@ -152,12 +152,12 @@ impl PlainFiles {
         files.push(self.default.clone());
         let seen = |path: PathBuf| {
             let data = std::fs::metadata(&path).ok()?;
-            Some(Seen { modified: data.modified().ok(), len: data.len(), path })
+            Some(FileStamp { modified: data.modified().ok(), len: data.len(), path })
         };
         files.into_iter().filter_map(seen).collect()
     }
 
-    fn read(&self) -> anyhow::Result<(PlainAcl, Vec<Seen>)> {
+    fn read(&self) -> anyhow::Result<(PlainAcl, Vec<FileStamp>)> {
         let seen = self.look();
         let mut rules = PlainAcl::default();
         for file in &seen {
@@ -177,7 +177,7 @@ impl PlainFiles {
 }
 
 /// Applies changes of the files. If a file is wrong, the old rules stay.
-async fn follow(files: PlainFiles, mut seen: Vec<Seen>, authorizer: Arc<Authorizer>) {
+async fn follow(files: PlainAclFiles, mut seen: Vec<FileStamp>, authorizer: Arc<Authorizer>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         if files.look() == seen {

@@ -11,22 +11,22 @@ use skua_protocol::{Command, Millis, ResponseCode};
 use skua_remoting::Server;
 
 use super::{listen, server_options, stop_servers};
-use crate::http::Health;
-use crate::security::Tls;
+use crate::http::HealthRegistry;
+use crate::security::TlsContext;
 
 /// The pause between two look-ups of the broker's own name.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The address at which clients reach the broker.
 #[derive(Debug)]
-pub(crate) struct Given {
+pub(crate) struct BrokerAddress {
     /// The address in message ids.
     pub host: SocketAddr,
     /// The address that name servers give to clients. Has the name if `brokerIP1` is a name.
     pub text: String,
 }
 
-impl Given {
+impl BrokerAddress {
     /// `listened` is the port on which the broker listens. The port for clients may differ.
     pub(crate) fn of(config: &BrokerConfig, listened: u16) -> anyhow::Result<Self> {
         let port = match config.advertised_port {
@@ -54,8 +54,8 @@ impl Given {
 /// of a pod only when the pod is ready. All other brokers must catch up first.
 pub(crate) async fn wait_for_own_name(
     settings: &Settings,
-    tls: &Tls,
-    health: &Health,
+    tls: &TlsContext,
+    health: &HealthRegistry,
 ) -> anyhow::Result<()> {
     let (name, port) = (settings.broker.broker_ip1.as_str(), settings.server.listen_port);
     let is_known = async || tokio::net::lookup_host((name, port)).await.is_ok();
@@ -67,7 +67,7 @@ pub(crate) async fn wait_for_own_name(
     let (bind, options) = server_options(&settings.server, tls);
     let listener = listen("listenPort", &settings.server.bind_address, port, &bind)?;
     tracing::warn!("{reason}");
-    let server = Server::start(listener, Arc::new(Refusing(reason)), options)?;
+    let server = Server::start(listener, Arc::new(RejectingService(reason)), options)?;
     let waiting = async {
         while !is_known().await {
             tokio::time::sleep(RECHECK_INTERVAL).await;
@@ -85,9 +85,9 @@ pub(crate) async fn wait_for_own_name(
 }
 
 /// Refuses every request with this reason.
-struct Refusing(String);
+struct RejectingService(String);
 
-impl Service for Refusing {
+impl Service for RejectingService {
     fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> ServiceOutcome {
         ServiceOutcome::Reply(Command::error(ResponseCode::ServiceNotAvailable, self.0.clone()))
     }
@@ -103,7 +103,8 @@ mod tests {
 
     fn given(ip: &str, advertised_port: u16) -> String {
         let config = BrokerConfig { broker_ip1: ip.into(), advertised_port, ..of_the_table() };
-        Given::of(&config, 10_911).map_or_else(|error| format!("{error:#}"), |given| given.text)
+        BrokerAddress::of(&config, 10_911)
+            .map_or_else(|error| format!("{error:#}"), |given| given.text)
     }
 
     fn of_the_table() -> BrokerConfig {

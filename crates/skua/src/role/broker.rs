@@ -12,24 +12,24 @@ use skua_remoting::{Server, ServerOptions};
 use tokio::task::JoinHandle;
 
 use super::access::start_authorizer;
-use super::address::Given;
-use super::fast_port::FastPort;
-use super::grpc_metrics::WatchedPort;
+use super::address::BrokerAddress;
+use super::fast_port::VipChannelService;
+use super::grpc_metrics::GrpcMetricsSource;
 use super::guarded::guarded;
-use super::watch::WatchedBroker;
+use super::watch::BrokerMetricsSource;
 use super::{grpc_transport, listen, server_options, stop_servers};
-use crate::http::Watched;
+use crate::http::MetricsSource;
 use crate::runtime;
-use crate::security::Tls;
+use crate::security::TlsContext;
 
 pub(crate) struct BrokerRole {
     node: BrokerNode,
-    ports: Ports,
+    ports: BrokerListeners,
     address: String,
     tls: Arc<ServerTls>,
 }
 
-struct Ports {
+struct BrokerListeners {
     servers: Vec<Server>,
     grpc: Option<GrpcServer>,
     /// The tasks that read changed files of access control and TLS.
@@ -41,14 +41,14 @@ impl BrokerRole {
     pub(crate) async fn start(
         settings: Settings,
         config_file: Option<PathBuf>,
-        tls: &Tls,
+        tls: &TlsContext,
     ) -> anyhow::Result<Self> {
         let port = settings.server.listen_port;
         let (bind, options) = server_options(&settings.server, tls);
         let host = &settings.server.bind_address;
         // Listen first, so that a second broker stops here before it changes anything.
         let listener = listen("listenPort", host, port, &bind)?;
-        let given = Given::of(&settings.broker, listener.local_addr()?.port())?;
+        let given = BrokerAddress::of(&settings.broker, listener.local_addr()?.port())?;
         let fast = match port.checked_sub(2) {
             Some(fast @ 1..) => {
                 Some(listen("listenPort - 2, the second port of a broker", host, fast, &bind)?)
@@ -77,10 +77,11 @@ impl BrokerRole {
             let service = guarded(broker.clone(), broker, java_slaves);
             let mut servers = vec![Server::start(listener, service, main)?];
             if let Some(fast) = fast {
-                let service = guarded(Arc::new(FastPort(broker.clone())), broker, java_slaves);
+                let service =
+                    guarded(Arc::new(VipChannelService(broker.clone())), broker, java_slaves);
                 servers.push(Server::start(fast, service, options)?);
             }
-            Ok(Ports { servers, grpc, following })
+            Ok(BrokerListeners { servers, grpc, following })
         };
         let options = NodeOptions { settings, store_host: given.host, address: given.text.clone() };
         let (node, ports) = BrokerNode::start(&runtime, options, open_ports).await?;
@@ -88,12 +89,12 @@ impl BrokerRole {
     }
 
     /// The health and the metrics of this broker, for the HTTP port.
-    pub(crate) fn watched(&self) -> Arc<dyn Watched> {
+    pub(crate) fn watched(&self) -> Arc<dyn MetricsSource> {
         let broker = self.node.broker();
         let names = &broker.current_settings().broker;
         let (cluster, name) = (&names.broker_cluster_name, &names.broker_name);
         let of_servers = self.ports.servers.iter().map(|server| server.metrics().clone());
-        Arc::new(WatchedBroker {
+        Arc::new(BrokerMetricsSource {
             broker: broker.clone(),
             store: self.node.store().clone(),
             cluster: cluster.clone(),
@@ -107,7 +108,7 @@ impl BrokerRole {
             group: self.node.group(),
             grpc: self.ports.grpc.as_ref().map(|grpc| {
                 let (cluster, name) = (cluster.clone(), name.clone());
-                WatchedPort { metrics: grpc.metrics(), cluster, name, mode: "local" }
+                GrpcMetricsSource { metrics: grpc.metrics(), cluster, name, mode: "local" }
             }),
         })
     }
@@ -135,7 +136,7 @@ impl BrokerRole {
 
     /// Answers the running requests, and stops the node.
     pub(crate) async fn stop(self) -> anyhow::Result<()> {
-        let Ports { servers, grpc, following } = self.ports;
+        let BrokerListeners { servers, grpc, following } = self.ports;
         let close_ports = async {
             following.iter().for_each(JoinHandle::abort);
             // These ports come first, because they pass gRPC connections on.

@@ -7,9 +7,9 @@ use skua_broker::{Broker, is_consuming};
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode};
 
-pub(crate) struct FastPort(pub Arc<Broker>);
+pub(crate) struct VipChannelService(pub Arc<Broker>);
 
-impl Service for FastPort {
+impl Service for VipChannelService {
     fn serve(
         self: Arc<Self>,
         peer: &Arc<dyn Peer>,

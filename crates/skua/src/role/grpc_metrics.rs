@@ -3,11 +3,11 @@
 
 use skua_proxy::GrpcServerMetrics;
 
-use crate::http::Family;
+use crate::http::MetricFamily;
 use crate::http::metric::{self, Metric};
 
 /// A port, with the labels that RocketMQ's proxy gives to all its metrics.
-pub(crate) struct WatchedPort {
+pub(crate) struct GrpcMetricsSource {
     pub metrics: GrpcServerMetrics,
     pub cluster: String,
     pub name: String,
@@ -15,8 +15,8 @@ pub(crate) struct WatchedPort {
     pub mode: &'static str,
 }
 
-impl WatchedPort {
-    pub(crate) fn metrics(&self) -> Vec<Family> {
+impl GrpcMetricsSource {
+    pub(crate) fn metrics(&self) -> Vec<MetricFamily> {
         let Self { metrics, cluster, name, mode } = self;
         let [cluster, node_type, node_id, mode] = [
             ("cluster", cluster.as_str()),
@@ -24,14 +24,14 @@ impl WatchedPort {
             ("node_id", name.as_str()),
             ("proxy_mode", mode),
         ];
-        let mut latency = Family::of(metric::RPC_LATENCY);
+        let mut latency = MetricFamily::of(metric::RPC_LATENCY);
         for (method, code, times) in metrics.calls().all() {
             let [protocol, method, code] =
                 [("protocol_type", "grpc"), ("request_code", method), ("response_code", code)];
             let labels = [cluster, node_type, node_id, mode, protocol, method, code];
             latency.add_times(labels, &times);
         }
-        let mut failed = Family::of(metric::SENDS_FAILED);
+        let mut failed = MetricFamily::of(metric::SENDS_FAILED);
         for (reason, count) in metrics.calls().unsent() {
             failed.add([cluster, node_type, node_id, ("reason", reason)], count);
         }
@@ -39,13 +39,13 @@ impl WatchedPort {
         let of_clients = |connected| [cluster, node_type, node_id, mode, ("connected", connected)];
         let (calls, bytes) = metrics.in_use();
         let gauge = |metric: Metric, value: u64| {
-            Family::of(metric).with([cluster, node_type, node_id, mode], value)
+            MetricFamily::of(metric).with([cluster, node_type, node_id, mode], value)
         };
         vec![
             latency,
             failed,
             gauge(metric::PROXY_UP, 1),
-            Family::of(metric::GRPC_CLIENTS)
+            MetricFamily::of(metric::GRPC_CLIENTS)
                 .with(of_clients("true"), connected)
                 .with(of_clients("false"), clients - connected),
             gauge(metric::GRPC_CONNECTIONS, metrics.connections() as u64),

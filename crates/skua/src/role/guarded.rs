@@ -22,7 +22,7 @@ use crate::clock;
 /// Limits how many requests that had to wait here use the disk at the same time.
 static BLOCKING_PERMITS: Semaphore = Semaphore::const_new(2);
 
-pub(crate) struct Guarded {
+pub(crate) struct AuthorizingService {
     broker: Arc<Broker>,
     authorizer: Arc<Authorizer>,
     service: Arc<dyn Service>,
@@ -37,7 +37,7 @@ pub(crate) fn guarded(
 ) -> Arc<dyn Service> {
     let authorizer = broker.authorizer();
     if authorizer.is_enabled() {
-        Arc::new(Guarded {
+        Arc::new(AuthorizingService {
             broker: broker.clone(),
             authorizer: authorizer.clone(),
             service,
@@ -48,7 +48,7 @@ pub(crate) fn guarded(
     }
 }
 
-impl Guarded {
+impl AuthorizingService {
     fn decide(
         &self,
         peer: &Arc<dyn Peer>,
@@ -107,7 +107,7 @@ impl Guarded {
     }
 }
 
-impl Guarded {
+impl AuthorizingService {
     /// Refuses the answer if the sender has lost the right to it while the request waited.
     fn still_allowed(
         &self,
@@ -122,7 +122,7 @@ impl Guarded {
     }
 }
 
-impl Service for Guarded {
+impl Service for AuthorizingService {
     fn serve(
         self: Arc<Self>,
         peer: &Arc<dyn Peer>,

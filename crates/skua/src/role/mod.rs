@@ -24,8 +24,8 @@ use skua_remoting::{
     BindOptions, Listener, Server, ServerOptions, TransportLimits, TrustedProxies,
 };
 
-use crate::memory::Memory;
-use crate::security::Tls;
+use crate::memory::MemoryLimits;
+use crate::security::TlsContext;
 
 /// How long a role that stops waits for running requests.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,9 +66,9 @@ fn listen(key: &str, host: &str, port: u16, options: &BindOptions) -> anyhow::Re
 /// Socket and connection settings from the configuration.
 pub(crate) fn server_options(
     config: &skua_config::ServerConfig,
-    tls: &Tls,
+    tls: &TlsContext,
 ) -> (BindOptions, ServerOptions) {
-    let Memory { budget, pools, .. } = Memory::get();
+    let MemoryLimits { budget, pools, .. } = MemoryLimits::get();
     let buffer_size = |given: u32| match given {
         0 => budget.socket_buffer().unwrap_or(0),
         given => given as usize,
@@ -90,9 +90,9 @@ pub(crate) fn server_options(
 }
 
 /// The TLS, the trusted proxies and the options for calls of a port for gRPC clients.
-fn grpc_transport(config: &skua_config::ServerConfig, tls: &Tls) -> Transport {
+fn grpc_transport(config: &skua_config::ServerConfig, tls: &TlsContext) -> Transport {
     let proxies = proxies(config, tls.brokers.guarded);
-    let Memory { budget, pools, .. } = Memory::get();
+    let MemoryLimits { budget, pools, .. } = MemoryLimits::get();
     Transport { server_tls: tls.server.clone(), proxies, budget: *budget, pools: pools.clone() }
 }
 

@@ -13,13 +13,13 @@ use skua_remoting::{Client, ClientOptions, Server};
 use tokio::task::JoinHandle;
 
 use super::namesrv_guard::{Accounts, guarded};
-use super::watch::WatchedNameServer;
+use super::watch::NamesrvMetricsSource;
 use super::{listen, server_options, stop_servers};
 use crate::clock;
-use crate::files::Disk;
-use crate::http::Watched;
-use crate::memory::Memory;
-use crate::security::Tls;
+use crate::files::DiskFileStorage;
+use crate::http::MetricsSource;
+use crate::memory::MemoryLimits;
+use crate::security::TlsContext;
 
 /// Longest sleep, so that a clock that goes back delays timed work by no more than this.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub(crate) struct NameServer {
 }
 
 impl NameServer {
-    pub(crate) fn start(settings: Settings, tls: &Tls) -> anyhow::Result<Self> {
+    pub(crate) fn start(settings: Settings, tls: &TlsContext) -> anyhow::Result<Self> {
         let (bind, options) = server_options(&settings.server, tls);
         let following = tls.follow();
         let (host, keys) = (&settings.server.bind_address, &settings.namesrv);
@@ -51,9 +51,9 @@ impl NameServer {
         let accounts = Accounts::of(&settings)?;
         let namesrv = Arc::new(Namesrv::new(NamesrvOptions {
             settings,
-            budget: Memory::get().budget,
-            files: Arc::new(Disk),
-            outbound: Arc::new(ToBrokers(to_brokers.clone())),
+            budget: MemoryLimits::get().budget,
+            files: Arc::new(DiskFileStorage),
+            outbound: Arc::new(RemotingBrokerNotifier(to_brokers.clone())),
             now: clock::now(),
         })?);
         let serves = |code: RequestCode| code.server() == request_code::ServerKind::NameServer;
@@ -87,9 +87,9 @@ impl NameServer {
     }
 
     /// The health and the metrics of this name server, for the HTTP port.
-    pub(crate) fn watched(&self) -> Arc<dyn Watched> {
+    pub(crate) fn watched(&self) -> Arc<dyn MetricsSource> {
         let of_servers = self.servers.iter().map(|server| server.metrics().clone());
-        Arc::new(WatchedNameServer {
+        Arc::new(NamesrvMetricsSource {
             ready_at: self.ready_at,
             namesrv: self.namesrv.clone(),
             tls: self.tls.clone(),
@@ -105,9 +105,9 @@ impl NameServer {
 }
 
 /// Sends one-way notices to brokers, without waiting for them.
-struct ToBrokers(Client);
+struct RemotingBrokerNotifier(Client);
 
-impl BrokerNotifier for ToBrokers {
+impl BrokerNotifier for RemotingBrokerNotifier {
     fn one_way(&self, addr: &str, request: Command) {
         let (client, addr) = (self.0.clone(), addr.to_owned());
         tokio::spawn(async move {

@@ -26,23 +26,23 @@ const VERIFIED_ACCOUNT_TTL_MS: i64 = 3_600_000;
 const VERIFIED_ACCOUNTS_MAX: usize = 10_000;
 
 /// The account that a change names, and the address that the change came from.
-pub(crate) type Sender = (IpAddr, String);
+pub(crate) type SenderKey = (IpAddr, String);
 
-pub(crate) struct Checks {
+pub(crate) struct AuthCheckLimiter {
     bytes_max: u64,
     of_known: Semaphore,
     of_others: Semaphore,
-    state: Mutex<State>,
+    state: Mutex<LimiterState>,
 }
 
 #[derive(Default)]
-struct State {
+struct LimiterState {
     waiting: HashMap<QuotaOwner, u64>,
     waiting_bytes: u64,
-    right: HashMap<Sender, Millis>,
+    right: HashMap<SenderKey, Millis>,
 }
 
-impl Checks {
+impl AuthCheckLimiter {
     pub(crate) fn new(budget: MemoryBudget) -> Self {
         let bytes_max = WAITING_BYTES_MAX.min(budget.long_requests() as u64);
         let (of_known, of_others) =
@@ -52,19 +52,19 @@ impl Checks {
 }
 
 /// The turn of a change.
-pub(crate) struct Turn<'a> {
+pub(crate) struct AuthCheckPermit<'a> {
     _asks: SemaphorePermit<'a>,
-    _waits: Waits<'a>,
+    _waits: WaitingBytesGuard<'a>,
 }
 
 /// The bytes of a change that waits.
-struct Waits<'a> {
-    checks: &'a Checks,
+struct WaitingBytesGuard<'a> {
+    checks: &'a AuthCheckLimiter,
     holder: QuotaOwner,
     bytes: u64,
 }
 
-impl Drop for Waits<'_> {
+impl Drop for WaitingBytesGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.checks.state();
         state.waiting_bytes -= self.bytes;
@@ -77,12 +77,12 @@ impl Drop for Waits<'_> {
     }
 }
 
-impl Checks {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl AuthCheckLimiter {
+    fn state(&self) -> MutexGuard<'_, LimiterState> {
         lock(&self.state)
     }
 
-    fn wait(&self, from: IpAddr, len: usize) -> Result<Waits<'_>, String> {
+    fn wait(&self, from: IpAddr, len: usize) -> Result<WaitingBytesGuard<'_>, String> {
         let (holder, bytes) = (QuotaOwner::at(from), len as u64 + REQUEST_OVERHEAD_BYTES);
         let mut state = self.state();
         let (all, own) = (state.waiting_bytes, state.waiting.get(&holder).copied().unwrap_or(0));
@@ -95,7 +95,7 @@ impl Checks {
         }
         state.waiting_bytes += bytes;
         *state.waiting.entry(holder.clone()).or_default() += bytes;
-        Ok(Waits { checks: self, holder, bytes })
+        Ok(WaitingBytesGuard { checks: self, holder, bytes })
     }
 
     /// Waits until brokers may be asked about a change of `len` bytes.
@@ -104,10 +104,10 @@ impl Checks {
     /// If too many bytes wait already.
     pub(crate) async fn turn(
         &self,
-        sender: &Sender,
+        sender: &SenderKey,
         len: usize,
         now: Millis,
-    ) -> Result<Turn<'_>, String> {
+    ) -> Result<AuthCheckPermit<'_>, String> {
         let waits = self.wait(sender.0, len)?;
         let is_known = {
             let state = self.state();
@@ -115,11 +115,11 @@ impl Checks {
         };
         let places = if is_known { &self.of_known } else { &self.of_others };
         let asks = places.acquire().await.map_err(|error| error.to_string())?;
-        Ok(Turn { _asks: asks, _waits: waits })
+        Ok(AuthCheckPermit { _asks: asks, _waits: waits })
     }
 
     /// A broker has answered about the sender's signature.
-    pub(crate) fn answered(&self, sender: Sender, is_right: bool, now: Millis) {
+    pub(crate) fn answered(&self, sender: SenderKey, is_right: bool, now: Millis) {
         let mut state = self.state();
         if !is_right {
             state.right.remove(&sender);
@@ -142,13 +142,13 @@ mod tests {
 
     const NOW: Millis = Millis(1_700_000_000_000);
 
-    fn sender(last: u8, user: &str) -> Sender {
+    fn sender(last: u8, user: &str) -> SenderKey {
         ([10, 0, 0, last].into(), user.to_owned())
     }
 
     #[test]
     fn accounts_that_were_right_do_not_wait_for_strangers() {
-        let checks = Checks::new(MemoryBudget::UNLIMITED);
+        let checks = AuthCheckLimiter::new(MemoryBudget::UNLIMITED);
         let turn = |sender| checks.turn(sender, 100, NOW).now_or_never();
         let (admin, stranger) = (sender(1, "admin"), sender(1, "other"));
         checks.answered(admin.clone(), true, NOW);
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn an_address_leaves_room_for_changes_of_others() {
-        let checks = Checks::new(MemoryBudget::UNLIMITED);
+        let checks = AuthCheckLimiter::new(MemoryBudget::UNLIMITED);
         let mut waiting = Vec::new();
         while let Ok(one) = checks.wait(sender(1, "").0, 1 << 20) {
             waiting.push(one);

@@ -9,7 +9,7 @@
 //! server accepts only this key: the key of its own account, or else the first that it has seen.
 //!
 //! Everybody can send changes. So whoever brings wrong signatures waits for the next check, as at a broker
-//! ([`AuthThrottle`]), and [`Checks`] shares the questions to brokers.
+//! ([`AuthThrottle`]), and [`AuthCheckLimiter`] shares the questions to brokers.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -37,9 +37,9 @@ use skua_remoting::{CallError, Client};
 use tokio::net::lookup_host;
 
 use super::guarded::answer_of;
-use super::namesrv_checks::{Checks, Sender};
+use super::namesrv_checks::{AuthCheckLimiter, SenderKey};
 use crate::clock;
-use crate::memory::Memory;
+use crate::memory::MemoryLimits;
 use crate::security::nonce;
 
 /// How long a broker may take to answer.
@@ -101,26 +101,26 @@ pub(crate) fn guarded(
         Accounts::NotConfigured => None,
         Accounts::Known(authorizer) => Some(authorizer),
     };
-    Ok(Arc::new(Guard {
+    Ok(Arc::new(NamesrvAuthorizer {
         service,
         serves,
         accounts,
         client,
         brokers: Mutex::default(),
-        checks: Checks::new(Memory::get().budget),
+        checks: AuthCheckLimiter::new(MemoryLimits::get().budget),
         trials: AuthThrottle::default(),
         denials: DenialCounts::default(),
         waiting: Mutex::default(),
     }))
 }
 
-struct Guard {
+struct NamesrvAuthorizer {
     service: Arc<dyn Service>,
     serves: fn(RequestCode) -> bool,
     accounts: Option<Box<Authorizer>>,
     client: Client,
-    brokers: Mutex<Brokers>,
-    checks: Checks,
+    brokers: Mutex<TrustedBrokers>,
+    checks: AuthCheckLimiter,
     trials: AuthThrottle,
     denials: DenialCounts,
     /// Requests that wait for a broker's answer, by connection. If the connection has ended
@@ -129,21 +129,21 @@ struct Guard {
 }
 
 #[derive(Default)]
-struct Brokers {
+struct TrustedBrokers {
     /// The public key of the brokers' account. Once there is one, brokers check every change.
     key: Option<Vec<u8>>,
     /// The addresses of brokers that have this account.
     vouchers: Vec<String>,
     /// Brokers of RocketMQ whose signature was confirmed, by the sender's address and the registered
     /// one. They may stay registered when no broker is left that can confirm their signature.
-    registered: HashMap<(IpAddr, String), Identity>,
+    registered: HashMap<(IpAddr, String), BrokerIdentity>,
     /// The addresses of brokers that did not offer to check signatures before they were listed.
     unconfirmed: HashSet<String>,
 }
 
 /// The registering broker: its cluster, name and id, and its account.
 #[derive(Clone, PartialEq, Eq)]
-struct Identity {
+struct BrokerIdentity {
     cluster: String,
     name: String,
     id: i64,
@@ -151,34 +151,34 @@ struct Identity {
 }
 
 /// A request that changes something.
-struct Change {
+struct MutatingRequest {
     code: RequestCode,
     is_from_brokers: bool,
-    sender: Sender,
+    sender: SenderKey,
     /// The frame of the request.
     frame: Bytes,
     /// The broker that the request registers, and its address.
-    registers: Option<(String, Identity)>,
+    registers: Option<(String, BrokerIdentity)>,
     is_bound: bool,
 }
 
 /// Why a change is refused.
-struct Refused {
+struct NamesrvAuthError {
     why: String,
     /// The signature is wrong.
     is_stranger: bool,
 }
 
-impl From<String> for Refused {
+impl From<String> for NamesrvAuthError {
     fn from(why: String) -> Self {
         Self { why, is_stranger: false }
     }
 }
 
 /// A broker's answer about a signature.
-enum Verdict {
+enum SignatureVerdict {
     Allowed,
-    Refused(Refused),
+    Refused(NamesrvAuthError),
     /// The broker did not answer in time. It may be busy.
     Late,
     /// The broker cannot be reached, or has another account.
@@ -198,14 +198,14 @@ fn may(signer: Signer, is_from_brokers: bool) -> bool {
     }
 }
 
-impl Change {
+impl MutatingRequest {
     fn of(code: RequestCode, request: &Command, from: IpAddr) -> Self {
         let mut frame = BytesMut::new();
         frame::encode(request, &mut frame);
         let header =
             (code == RequestCode::RegisterBroker).then(|| request.header::<RegisterBroker>());
         let registers = header.and_then(Result::ok).map(|header| {
-            let identity = Identity {
+            let identity = BrokerIdentity {
                 cluster: header.cluster_name.to_string(),
                 name: header.broker_name.to_string(),
                 id: header.broker_id,
@@ -232,7 +232,7 @@ impl Change {
     }
 }
 
-impl Service for Guard {
+impl Service for NamesrvAuthorizer {
     fn serve(
         self: Arc<Self>,
         peer: &Arc<dyn Peer>,
@@ -278,7 +278,7 @@ impl Service for Guard {
     }
 }
 
-impl Guard {
+impl NamesrvAuthorizer {
     /// Serves a request that changes something, if its sender may do that.
     fn change(
         self: Arc<Self>,
@@ -293,7 +293,7 @@ impl Guard {
             matches!(own, Some(Ok(signer)) if may(signer, is_from_brokers(code, &request)));
         let is_guarded = lock(&self.brokers).key.is_some();
         if is_known || self.accounts.is_none() && !is_guarded {
-            let change = Change::of(code, &request, from);
+            let change = MutatingRequest::of(code, &request, from);
             if !is_known && self.is_new_broker(&change) {
                 return self.register_after_asking(peer.clone(), change, request, now);
             }
@@ -301,16 +301,17 @@ impl Guard {
             return self.service.clone().serve(peer, request, now);
         }
         let refused = match own {
-            Some(Err(refusal)) => {
-                Refused { why: refusal.to_string(), is_stranger: refusal.is_wrong_password() }
-            }
+            Some(Err(refusal)) => NamesrvAuthError {
+                why: refusal.to_string(),
+                is_stranger: refusal.is_wrong_password(),
+            },
             _ => "the account in the signature has no right to do this".to_owned().into(),
         };
         // Brokers can know more administrators than this server, but only one account of brokers.
         if !is_guarded || self.accounts.is_some() && code.is_from_brokers() {
             return ServiceOutcome::Reply(self.refuse(code, &**peer, &refused, now));
         }
-        let change = Change::of(code, &request, from);
+        let change = MutatingRequest::of(code, &request, from);
         lock(&self.waiting).begin(peer.id());
         let peer = peer.clone();
         ServiceOutcome::Later(Box::pin(async move {
@@ -329,7 +330,7 @@ impl Guard {
         &self,
         code: RequestCode,
         peer: &dyn Peer,
-        refused: &Refused,
+        refused: &NamesrvAuthError,
         now: Millis,
     ) -> Command {
         let from = peer.remote_addr().ip();
@@ -349,7 +350,7 @@ impl Guard {
         Command::error(ResponseCode::NoPermission, remark)
     }
 
-    fn is_new_broker(&self, change: &Change) -> bool {
+    fn is_new_broker(&self, change: &MutatingRequest) -> bool {
         change.possible_voucher().is_some_and(|at| !lock(&self.brokers).unconfirmed.contains(at))
     }
 
@@ -358,7 +359,7 @@ impl Guard {
     fn register_after_asking(
         self: Arc<Self>,
         peer: Arc<dyn Peer>,
-        change: Change,
+        change: MutatingRequest,
         request: Command,
         now: Millis,
     ) -> ServiceOutcome {
@@ -378,17 +379,21 @@ impl Guard {
     }
 
     /// Returns true if the broker checks signatures from now on.
-    async fn ask_new_broker(&self, change: &Change, now: Millis) -> Result<bool, Refused> {
+    async fn ask_new_broker(
+        &self,
+        change: &MutatingRequest,
+        now: Millis,
+    ) -> Result<bool, NamesrvAuthError> {
         let addr = change.possible_voucher().unwrap_or_default();
         let _turn = self.checks.turn(&change.sender, change.frame.len(), now).await?;
         for _ in 0..NEW_BROKER_ATTEMPTS {
             match self.ask(addr, change).await {
-                Verdict::Allowed => {
+                SignatureVerdict::Allowed => {
                     self.trust(change);
                     return Ok(true);
                 }
-                Verdict::Late => {}
-                Verdict::Refused(_) | Verdict::NoAnswer => break,
+                SignatureVerdict::Late => {}
+                SignatureVerdict::Refused(_) | SignatureVerdict::NoAnswer => break,
             }
         }
         let mut brokers = lock(&self.brokers);
@@ -408,7 +413,7 @@ impl Guard {
     }
 
     /// Asks a broker that has registered whether it can check signatures.
-    fn learn_voucher(self: &Arc<Self>, change: Change) {
+    fn learn_voucher(self: &Arc<Self>, change: MutatingRequest) {
         let Some(addr) = change.possible_voucher().map(str::to_owned) else { return };
         if lock(&self.brokers).vouchers.contains(&addr) {
             return;
@@ -418,13 +423,13 @@ impl Guard {
             // The change is answered already, so only its turn counts the copy of its frame.
             let turn = guard.checks.turn(&change.sender, change.frame.len(), clock::now()).await;
             let Ok(_turn) = turn else { return };
-            if let Verdict::Allowed = guard.ask(&addr, &change).await {
+            if let SignatureVerdict::Allowed = guard.ask(&addr, &change).await {
                 guard.trust(&change);
             }
         });
     }
 
-    fn trust(&self, change: &Change) {
+    fn trust(&self, change: &MutatingRequest) {
         let Some((addr, identity)) = change.registers.clone() else { return };
         let mut brokers = lock(&self.brokers);
         if !change.is_bound {
@@ -449,7 +454,12 @@ impl Guard {
     }
 
     /// Decides about a change when its turn comes. `refused` is the reason if no broker has another.
-    async fn decide(&self, change: &Change, refused: Refused, now: Millis) -> Result<(), Refused> {
+    async fn decide(
+        &self,
+        change: &MutatingRequest,
+        refused: NamesrvAuthError,
+        now: Millis,
+    ) -> Result<(), NamesrvAuthError> {
         let _turn = self.checks.turn(&change.sender, change.frame.len(), now).await?;
         // A broker that cannot read the question would look as if it were gone.
         let len = change.frame.len();
@@ -469,21 +479,27 @@ impl Guard {
     }
 
     /// Asks the known brokers. If none can be reached, asks the broker that registers.
-    async fn ask_all(&self, change: &Change, mut refused: Refused) -> Result<(), Refused> {
+    async fn ask_all(
+        &self,
+        change: &MutatingRequest,
+        mut refused: NamesrvAuthError,
+    ) -> Result<(), NamesrvAuthError> {
         let vouchers = lock(&self.brokers).vouchers.clone();
         let mut answered = false;
         for addr in vouchers {
             match self.ask(&addr, change).await {
-                Verdict::Allowed => {
+                SignatureVerdict::Allowed => {
                     self.trust(change);
                     return Ok(());
                 }
-                Verdict::Refused(cause) => (answered, refused) = (true, cause),
-                Verdict::Late => {
+                SignatureVerdict::Refused(cause) => (answered, refused) = (true, cause),
+                SignatureVerdict::Late => {
                     // Others are asked first from now on.
                     lock(&self.brokers).vouchers.sort_by_key(|known| *known == addr);
                 }
-                Verdict::NoAnswer => lock(&self.brokers).vouchers.retain(|known| *known != addr),
+                SignatureVerdict::NoAnswer => {
+                    lock(&self.brokers).vouchers.retain(|known| *known != addr)
+                }
             }
         }
         if answered {
@@ -492,7 +508,7 @@ impl Guard {
         let Some((addr, identity)) = &change.registers else {
             return Err("no broker can be reached to check the signature".to_owned().into());
         };
-        if change.is_bound && matches!(self.ask(addr, change).await, Verdict::Allowed) {
+        if change.is_bound && matches!(self.ask(addr, change).await, SignatureVerdict::Allowed) {
             self.trust(change);
             return Ok(());
         }
@@ -513,14 +529,14 @@ impl Guard {
         *lock(&self.brokers).key.get_or_insert_with(|| key.clone()) == key
     }
 
-    async fn ask(&self, addr: &str, change: &Change) -> Verdict {
+    async fn ask(&self, addr: &str, change: &MutatingRequest) -> SignatureVerdict {
         // A stranger may have chosen any other address.
         let key = {
             let brokers = lock(&self.brokers);
             brokers.key.clone().filter(|_| brokers.vouchers.iter().any(|known| known == addr))
         };
         let addr = lookup_host(addr).await.ok().and_then(|mut found| found.next());
-        let (Some(addr), Ok(nonce)) = (addr, nonce()) else { return Verdict::NoAnswer };
+        let (Some(addr), Ok(nonce)) = (addr, nonce()) else { return SignatureVerdict::NoAnswer };
         let (to, challenge) = (addr.to_string(), BASE64_STANDARD.encode(nonce));
         let asked = Vouch {
             from: change.sender.0.to_string().into(),
@@ -533,15 +549,15 @@ impl Guard {
         let VouchResponse { signer, cause, key, proof } = match told {
             Ok((told, _)) => told,
             Err(CallError::Timeout { .. } | CallError::Full { .. } | CallError::Closed { .. }) => {
-                return Verdict::Late;
+                return SignatureVerdict::Late;
             }
             Err(CallError::Refused { code, .. }) if code == ResponseCode::SystemBusy as i32 => {
-                return Verdict::Late;
+                return SignatureVerdict::Late;
             }
             // This also happens if the broker has no access control any more.
             Err(error) => {
                 tracing::debug!(%error, "a broker vouches for nobody");
-                return Verdict::NoAnswer;
+                return SignatureVerdict::NoAnswer;
             }
         };
         let said = SignerAttestation {
@@ -553,22 +569,22 @@ impl Guard {
         let decode = |text: &str| BASE64_STANDARD.decode(text).unwrap_or_default();
         let key = decode(&key);
         if !said.holds(&key, &decode(&proof)) || !self.is_of_brokers(key) {
-            return Verdict::NoAnswer;
+            return SignatureVerdict::NoAnswer;
         }
         let (signer, is_stranger) = match &*signer {
             "brokers" => (Signer::Brokers, false),
             "administrator" => (Signer::Administrator, false),
-            "owner" => return Verdict::Allowed,
+            "owner" => return SignatureVerdict::Allowed,
             "other" => (Signer::Other, false),
             _ => (Signer::Other, true),
         };
         if may(signer, change.is_from_brokers) {
-            return Verdict::Allowed;
+            return SignatureVerdict::Allowed;
         }
         let why = cause.map_or_else(
             || format!("{} is not for this account", change.code.name()),
             |cause| cause.to_string(),
         );
-        Verdict::Refused(Refused { why, is_stranger })
+        SignatureVerdict::Refused(NamesrvAuthError { why, is_stranger })
     }
 }

@@ -8,37 +8,40 @@ use skua_proxy::{ProxyNode, Readiness};
 use skua_remoting::tls::ServerTls;
 use tokio::task::JoinHandle;
 
-use super::grpc_metrics::WatchedPort;
+use super::grpc_metrics::GrpcMetricsSource;
 use super::watch::of_certificate;
 use super::{grpc_transport, server_options};
-use crate::http::{Family, Watched};
+use crate::http::{MetricFamily, MetricsSource};
 use crate::runtime;
-use crate::security::Tls;
+use crate::security::TlsContext;
 
 pub(crate) struct Proxy {
     proxy: skua_proxy::Proxy,
-    watched: Arc<WatchedProxy>,
+    watched: Arc<ProxyMetricsSource>,
     /// The task that reads renewed certificates.
     following: JoinHandle<()>,
 }
 
 impl Proxy {
     /// Listens at once. Clients get an error that names the reason while there is no broker.
-    pub(crate) async fn start(settings: &Settings, tls: &Tls) -> anyhow::Result<Self> {
+    pub(crate) async fn start(settings: &Settings, tls: &TlsContext) -> anyhow::Result<Self> {
         let config = &settings.proxy;
         let (runtime, account) = (runtime::of_server(tls, None), tls.brokers.account.clone());
         let node = ProxyNode::start(&runtime, settings, account).await?;
         let (bind, _) = server_options(&settings.server, tls);
         let transport = grpc_transport(&settings.server, tls);
         let proxy = skua_proxy::Proxy::open(node, settings, &bind, &transport).await?;
-        let port = WatchedPort {
+        let port = GrpcMetricsSource {
             metrics: proxy.port().metrics(),
             cluster: config.proxy_cluster_name.clone(),
             name: config.proxy_name.clone(),
             mode: "cluster",
         };
-        let watched =
-            Arc::new(WatchedProxy { readiness: proxy.readiness(), port, tls: tls.server.clone() });
+        let watched = Arc::new(ProxyMetricsSource {
+            readiness: proxy.readiness(),
+            port,
+            tls: tls.server.clone(),
+        });
         Ok(Self { proxy, watched, following: tls.follow() })
     }
 
@@ -47,7 +50,7 @@ impl Proxy {
     }
 
     /// The health and the metrics of this proxy, for the HTTP port.
-    pub(crate) fn watched(&self) -> Arc<dyn Watched> {
+    pub(crate) fn watched(&self) -> Arc<dyn MetricsSource> {
         self.watched.clone()
     }
 
@@ -57,18 +60,18 @@ impl Proxy {
     }
 }
 
-struct WatchedProxy {
+struct ProxyMetricsSource {
     readiness: Readiness,
-    port: WatchedPort,
+    port: GrpcMetricsSource,
     tls: Arc<ServerTls>,
 }
 
-impl Watched for WatchedProxy {
+impl MetricsSource for ProxyMetricsSource {
     fn why_not_ready(&self) -> Vec<String> {
         self.readiness.why_not_ready()
     }
 
-    fn metrics(&self) -> Vec<Family> {
+    fn metrics(&self) -> Vec<MetricFamily> {
         self.port.metrics().into_iter().chain([of_certificate("proxy", &self.tls)]).collect()
     }
 }

@@ -19,36 +19,36 @@ use skua_remoting::RemotingMetrics;
 use skua_remoting::tls::ServerTls;
 use skua_store::Store;
 
-use super::grpc_metrics::WatchedPort;
+use super::grpc_metrics::GrpcMetricsSource;
 use crate::clock;
 use crate::http::metric::{self, Metric};
-use crate::http::{Family, Watched};
+use crate::http::{MetricFamily, MetricsSource};
 
 const REMOTING_LABEL: (&str, &str) = ("protocol_type", "remoting");
 /// The ranges of the timer's snapshot end so many seconds from now (Java: `TimerMetrics`).
 const TIMER_BUCKETS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3600, 4 * 3600, 8 * 3600, 24 * 3600];
 
 /// The metrics of each server, with the name of its port.
-pub(crate) type Ports = Vec<(&'static str, Arc<RemotingMetrics>)>;
+pub(crate) type MetricsByPort = Vec<(&'static str, Arc<RemotingMetrics>)>;
 
-pub(crate) struct WatchedBroker {
+pub(crate) struct BrokerMetricsSource {
     pub broker: Arc<Broker>,
     pub store: Arc<Store>,
     pub cluster: String,
     pub name: String,
     pub address: String,
     pub tls: Arc<ServerTls>,
-    pub ports: Ports,
+    pub ports: MetricsByPort,
     pub reached: Arc<RegistrationStatus>,
     pub readiness: Readiness,
     pub authorizer: Arc<Authorizer>,
     /// The group that elects its master, if there is one.
     pub group: Option<Arc<RaftAdmin>>,
     /// The port for gRPC clients, if it is open.
-    pub grpc: Option<WatchedPort>,
+    pub grpc: Option<GrpcMetricsSource>,
 }
 
-impl Watched for WatchedBroker {
+impl MetricsSource for BrokerMetricsSource {
     fn why_not_ready(&self) -> Vec<String> {
         self.readiness.why_not_ready()
     }
@@ -57,12 +57,12 @@ impl Watched for WatchedBroker {
         self.readiness.warnings()
     }
 
-    fn metrics(&self) -> Vec<Family> {
-        let mut of_topics = TopicFamilies::new(self.storage());
+    fn metrics(&self) -> Vec<MetricFamily> {
+        let mut of_topics = TopicMetricFamilies::new(self.storage());
         let metrics = self.broker.metrics(clock::now(), |metric| of_topics.add(metric));
         let mut families = self.of_tables(&metrics);
         // The largest lags come first, because a full page keeps the first of several equal values.
-        let mut of_largest = TopicFamilies::new(self.storage());
+        let mut of_largest = TopicMetricFamilies::new(self.storage());
         metrics.lags.iter().for_each(|lag| of_largest.add_lag(lag));
         families.extend(of_largest.into_families().into_iter().chain(of_topics.into_families()));
         families.extend(self.of_clients(&metrics));
@@ -83,64 +83,64 @@ impl Watched for WatchedBroker {
         let (registered, known) = self.reached.counts();
         let denials = &self.authorizer.denials;
         families.push(
-            Family::of(metric::DENIED_REQUESTS)
+            MetricFamily::of(metric::DENIED_REQUESTS)
                 .with([("check", "authentication")], denials.authentication.load(Relaxed))
                 .with([("check", "authorization")], denials.authorization.load(Relaxed)),
         );
         families.push(
-            Family::of(metric::NAME_SERVERS)
+            MetricFamily::of(metric::NAME_SERVERS)
                 .with([("registered", "true")], registered)
                 .with([("registered", "false")], known - registered),
         );
-        families.extend(self.grpc.iter().flat_map(WatchedPort::metrics));
+        families.extend(self.grpc.iter().flat_map(GrpcMetricsSource::metrics));
         families
     }
 }
 
 /// The metrics that have a value for each topic, or for each group in a topic.
-struct TopicFamilies<'a> {
+struct TopicMetricFamilies<'a> {
     /// The labels of the store's metrics. The first three are those of all metrics.
     storage: [(&'static str, &'a str); 5],
-    lag: Family,
-    age: Family,
-    ready: Family,
-    in_flight: Family,
-    ready_age: Family,
-    messages_in: Family,
-    bytes_in: Family,
-    sizes: Family,
-    from_timer: Family,
-    messages_out: Family,
-    bytes_out: Family,
-    dead_letters: Family,
-    revived: Family,
-    pops_written: Family,
-    pops_read: Family,
+    lag: MetricFamily,
+    age: MetricFamily,
+    ready: MetricFamily,
+    in_flight: MetricFamily,
+    ready_age: MetricFamily,
+    messages_in: MetricFamily,
+    bytes_in: MetricFamily,
+    sizes: MetricFamily,
+    from_timer: MetricFamily,
+    messages_out: MetricFamily,
+    bytes_out: MetricFamily,
+    dead_letters: MetricFamily,
+    revived: MetricFamily,
+    pops_written: MetricFamily,
+    pops_read: MetricFamily,
 }
 
-impl<'a> TopicFamilies<'a> {
+impl<'a> TopicMetricFamilies<'a> {
     fn new(storage: [(&'static str, &'a str); 5]) -> Self {
         Self {
             storage,
-            lag: Family::of(metric::CONSUMER_LAG_MESSAGES),
-            age: Family::of(metric::CONSUMER_LAG_LATENCY),
-            ready: Family::of(metric::CONSUMER_READY_MESSAGES),
-            in_flight: Family::of(metric::CONSUMER_INFLIGHT_MESSAGES),
-            ready_age: Family::of(metric::CONSUMER_QUEUEING_LATENCY),
-            messages_in: Family::of(metric::MESSAGES_IN),
-            bytes_in: Family::of(metric::THROUGHPUT_IN),
-            sizes: Family::of(metric::MESSAGE_SIZE),
-            from_timer: Family::of(metric::TIMER_DEQUEUE),
-            messages_out: Family::of(metric::MESSAGES_OUT),
-            bytes_out: Family::of(metric::THROUGHPUT_OUT),
-            dead_letters: Family::of(metric::SEND_TO_DLQ_MESSAGES),
-            revived: Family::of(metric::POP_REVIVE_RETRY_MESSAGES),
-            pops_written: Family::of(metric::POP_REVIVE_IN),
-            pops_read: Family::of(metric::POP_REVIVE_OUT),
+            lag: MetricFamily::of(metric::CONSUMER_LAG_MESSAGES),
+            age: MetricFamily::of(metric::CONSUMER_LAG_LATENCY),
+            ready: MetricFamily::of(metric::CONSUMER_READY_MESSAGES),
+            in_flight: MetricFamily::of(metric::CONSUMER_INFLIGHT_MESSAGES),
+            ready_age: MetricFamily::of(metric::CONSUMER_QUEUEING_LATENCY),
+            messages_in: MetricFamily::of(metric::MESSAGES_IN),
+            bytes_in: MetricFamily::of(metric::THROUGHPUT_IN),
+            sizes: MetricFamily::of(metric::MESSAGE_SIZE),
+            from_timer: MetricFamily::of(metric::TIMER_DEQUEUE),
+            messages_out: MetricFamily::of(metric::MESSAGES_OUT),
+            bytes_out: MetricFamily::of(metric::THROUGHPUT_OUT),
+            dead_letters: MetricFamily::of(metric::SEND_TO_DLQ_MESSAGES),
+            revived: MetricFamily::of(metric::POP_REVIVE_RETRY_MESSAGES),
+            pops_written: MetricFamily::of(metric::POP_REVIVE_IN),
+            pops_read: MetricFamily::of(metric::POP_REVIVE_OUT),
         }
     }
 
-    fn into_families(self) -> [Family; 15] {
+    fn into_families(self) -> [MetricFamily; 15] {
         [
             self.lag,
             self.age,
@@ -231,7 +231,7 @@ impl<'a> TopicFamilies<'a> {
     }
 }
 
-impl WatchedBroker {
+impl BrokerMetricsSource {
     /// The labels of all metrics in RocketMQ's exporter.
     fn node(&self) -> [(&'static str, &str); 3] {
         [("cluster", &self.cluster), ("node_type", "broker"), ("node_id", &self.name)]
@@ -243,26 +243,26 @@ impl WatchedBroker {
         [cluster, node_type, node_id, ("storage_type", "local"), ("storage_medium", "disk")]
     }
 
-    fn of_tables(&self, metrics: &BrokerMetrics) -> Vec<Family> {
+    fn of_tables(&self, metrics: &BrokerMetrics) -> Vec<MetricFamily> {
         let node = self.node();
         vec![
-            Family::of(metric::COMMITS_DROPPED).with(node, metrics.commits_dropped),
-            Family::of(metric::SEND_LATENCY).with(node, metrics.send_latency_ms),
-            Family::of(metric::BROKER_PERMISSION).with(node, i64::from(metrics.permission)),
-            Family::of(metric::TOPIC_NUMBER).with(node, metrics.topics),
-            Family::of(metric::CONSUMER_GROUP_NUMBER).with(node, metrics.groups),
-            Family::of(metric::PARKED_PULLS).with(node, metrics.parked_pulls),
-            Family::of(metric::PARKED_PULLS_MAX).with(node, metrics.parked_pulls_max),
+            MetricFamily::of(metric::COMMITS_DROPPED).with(node, metrics.commits_dropped),
+            MetricFamily::of(metric::SEND_LATENCY).with(node, metrics.send_latency_ms),
+            MetricFamily::of(metric::BROKER_PERMISSION).with(node, i64::from(metrics.permission)),
+            MetricFamily::of(metric::TOPIC_NUMBER).with(node, metrics.topics),
+            MetricFamily::of(metric::CONSUMER_GROUP_NUMBER).with(node, metrics.groups),
+            MetricFamily::of(metric::PARKED_PULLS).with(node, metrics.parked_pulls),
+            MetricFamily::of(metric::PARKED_PULLS_MAX).with(node, metrics.parked_pulls_max),
         ]
     }
 
     /// Only a master reports the faults of groups, so that each fault counts once.
-    fn of_conditions(&self) -> [Family; 5] {
+    fn of_conditions(&self) -> [MetricFamily; 5] {
         let node @ [cluster, node_type, node_id] = self.node();
         let is_master = self.broker.is_master();
-        let mut stuck = Family::of(metric::STUCK_QUEUES);
-        let mut faults = Family::of(metric::GROUP_FAULTS);
-        let mut dead_letters = Family::of(metric::NEW_DEAD_LETTERS);
+        let mut stuck = MetricFamily::of(metric::STUCK_QUEUES);
+        let mut faults = MetricFamily::of(metric::GROUP_FAULTS);
+        let mut dead_letters = MetricFamily::of(metric::NEW_DEAD_LETTERS);
         if is_master {
             self.broker.visit_connected_groups(clock::now(), |of| {
                 let group = ("consumer_group", of.group.as_str());
@@ -285,33 +285,33 @@ impl WatchedBroker {
                 }
             });
         }
-        let role = Family::of(metric::BROKER_IS_MASTER)
+        let role = MetricFamily::of(metric::BROKER_IS_MASTER)
             .with([cluster, node_type, node_id, ("address", &self.address)], u32::from(is_master));
-        let rules = Family::of(metric::ACCESS_RULES_NOT_ENFORCED)
+        let rules = MetricFamily::of(metric::ACCESS_RULES_NOT_ENFORCED)
             .with(node, self.broker.rules_not_enforced());
         [role, stuck, faults, dead_letters, rules]
     }
 
     /// Failed sends, deleted unread messages, and transactions that were given up.
-    fn of_losses(&self, metrics: &BrokerMetrics) -> [Family; 8] {
+    fn of_losses(&self, metrics: &BrokerMetrics) -> [MetricFamily; 8] {
         let node @ [cluster, node_type, node_id] = self.node();
-        let mut failed = Family::of(metric::SENDS_FAILED);
+        let mut failed = MetricFamily::of(metric::SENDS_FAILED);
         for &(reason, count) in &metrics.sends_failed {
             failed.add([cluster, node_type, node_id, ("reason", reason)], count);
         }
-        let mut lost = Family::of(metric::EXPIRED_UNREAD_UNACKNOWLEDGED);
+        let mut lost = MetricFamily::of(metric::EXPIRED_UNREAD_UNACKNOWLEDGED);
         for (group, loss) in &metrics.losses {
             let (group, topic) = (("consumer_group", &**group), ("topic", &*loss.topic));
             lost.add([cluster, node_type, node_id, group, topic], loss.messages);
         }
         let retention = &metrics.retention;
-        let mut first_loss = Family::of(metric::UNREAD_LOSS_IN_SECONDS);
+        let mut first_loss = MetricFamily::of(metric::UNREAD_LOSS_IN_SECONDS);
         if let Some(first) = &retention.first_loss {
             let (group, topic) = (("consumer_group", &*first.group), ("topic", &*first.topic));
             let cause = ("cause", if first.is_early { "disk" } else { "age" });
             first_loss.add([cluster, node_type, node_id, group, topic, cause], first.in_seconds);
         }
-        let mut given_up = Family::of(metric::TRANSACTIONS_GIVEN_UP_UNACKNOWLEDGED);
+        let mut given_up = MetricFamily::of(metric::TRANSACTIONS_GIVEN_UP_UNACKNOWLEDGED);
         if let Some(count) = metrics.given_up_unacknowledged {
             given_up.add(node, count);
         }
@@ -321,17 +321,19 @@ impl WatchedBroker {
             lost,
             first_loss,
             given_up,
-            Family::of(metric::EXPIRED_UNREAD).with(node, metrics.expired_unread),
-            Family::of(metric::DISK_DELETES_EARLY).with(node, u32::from(retention.deletes_early)),
-            Family::of(metric::DISK_KEPT_FOR_WAITING).with(node, u32::from(is_kept)),
-            Family::of(metric::TRANSACTIONS_GIVEN_UP).with(node, metrics.transactions_given_up),
+            MetricFamily::of(metric::EXPIRED_UNREAD).with(node, metrics.expired_unread),
+            MetricFamily::of(metric::DISK_DELETES_EARLY)
+                .with(node, u32::from(retention.deletes_early)),
+            MetricFamily::of(metric::DISK_KEPT_FOR_WAITING).with(node, u32::from(is_kept)),
+            MetricFamily::of(metric::TRANSACTIONS_GIVEN_UP)
+                .with(node, metrics.transactions_given_up),
         ]
     }
 
-    fn of_clients(&self, metrics: &BrokerMetrics) -> [Family; 2] {
+    fn of_clients(&self, metrics: &BrokerMetrics) -> [MetricFamily; 2] {
         let [cluster, node_type, node_id] = self.node();
-        let mut producers = Family::of(metric::PRODUCER_CONNECTIONS);
-        let mut consumers = Family::of(metric::CONSUMER_CONNECTIONS);
+        let mut producers = MetricFamily::of(metric::PRODUCER_CONNECTIONS);
+        let mut consumers = MetricFamily::of(metric::CONSUMER_CONNECTIONS);
         // Several numbers can have the same name of a version.
         let mut counts = BTreeMap::<_, usize>::new();
         for (kind, count) in &metrics.connections {
@@ -367,7 +369,7 @@ impl WatchedBroker {
     }
 
     /// The times of requests on all ports of the remoting protocol.
-    fn of_requests(&self) -> [Family; 4] {
+    fn of_requests(&self) -> [MetricFamily; 4] {
         use RequestCode as Code;
         let [cluster, node_type, node_id] = self.node();
         let mut all = BTreeMap::<_, LatencyHistogram>::new();
@@ -391,7 +393,7 @@ impl WatchedBroker {
                 .or_default()
                 .merge(&times);
         }
-        let mut latency = Family::of(metric::RPC_LATENCY);
+        let mut latency = MetricFamily::of(metric::RPC_LATENCY);
         for ((request, response, is_long_poll, is_one_way), times) in all {
             let (request, response) = (request.to_lowercase(), response.to_lowercase());
             let labels = [
@@ -406,25 +408,25 @@ impl WatchedBroker {
             ];
             latency.add_times(labels, &times);
         }
-        let mut of_topics = Family::of(metric::TOPIC_CREATE_TIME);
-        let mut of_groups = Family::of(metric::GROUP_CREATE_TIME);
+        let mut of_topics = MetricFamily::of(metric::TOPIC_CREATE_TIME);
+        let mut of_groups = MetricFamily::of(metric::GROUP_CREATE_TIME);
         for (failed, status) in ["success", "failure"].into_iter().enumerate() {
             let (status, system) = (("invocation_status", status), ("is_system", "false"));
             of_topics.add_times([cluster, node_type, node_id, status, system], &topics[failed]);
             of_groups.add_times([cluster, node_type, node_id, status], &groups[failed]);
         }
         let queued = self.ports.iter().map(|(_, port)| port.requests_queued_now.load(Relaxed));
-        let queued = Family::of(metric::PROCESSOR_WATERMARK)
+        let queued = MetricFamily::of(metric::PROCESSOR_WATERMARK)
             .with([cluster, node_type, node_id, ("processor", "disk")], queued.sum::<u64>());
         [latency, of_topics, of_groups, queued]
     }
 
-    fn of_transactions(&self, metrics: &BrokerMetrics) -> [Family; 4] {
+    fn of_transactions(&self, metrics: &BrokerMetrics) -> [MetricFamily; 4] {
         let [cluster, node_type, node_id] = self.node();
-        let mut open = Family::of(metric::HALF_MESSAGES);
-        let mut commits = Family::of(metric::COMMIT_MESSAGES);
-        let mut rollbacks = Family::of(metric::ROLLBACK_MESSAGES);
-        let mut latency = Family::of(metric::FINISH_MESSAGE_LATENCY);
+        let mut open = MetricFamily::of(metric::HALF_MESSAGES);
+        let mut commits = MetricFamily::of(metric::COMMIT_MESSAGES);
+        let mut rollbacks = MetricFamily::of(metric::ROLLBACK_MESSAGES);
+        let mut latency = MetricFamily::of(metric::FINISH_MESSAGE_LATENCY);
         for of in &metrics.transactions {
             let labels = [cluster, node_type, node_id, ("topic", of.topic.as_str())];
             open.add(labels, of.open);
@@ -438,10 +440,10 @@ impl WatchedBroker {
     }
 
     /// Popped messages that may have to come back.
-    fn of_revivals(&self, metrics: &BrokerMetrics) -> [Family; 3] {
+    fn of_revivals(&self, metrics: &BrokerMetrics) -> [MetricFamily; 3] {
         let [cluster, node_type, node_id] = self.node();
-        let mut unread = Family::of(metric::POP_REVIVE_LAG);
-        let mut late = Family::of(metric::POP_REVIVE_LATENCY);
+        let mut unread = MetricFamily::of(metric::POP_REVIVE_LAG);
+        let mut late = MetricFamily::of(metric::POP_REVIVE_LATENCY);
         for (id, of) in metrics.revivals.iter().enumerate() {
             let id = id.to_string();
             let labels = [cluster, node_type, node_id, ("queue_id", id.as_str())];
@@ -449,19 +451,20 @@ impl WatchedBroker {
             late.add(labels, of.late_ms);
         }
         let pending: usize = metrics.revivals.iter().map(|of| of.pending).sum();
-        let pending = Family::of(metric::POP_CHECKPOINT_BUFFER_SIZE).with(self.node(), pending);
+        let pending =
+            MetricFamily::of(metric::POP_CHECKPOINT_BUFFER_SIZE).with(self.node(), pending);
         [unread, late, pending]
     }
 
     /// The timer, and the age of the log.
-    fn of_times(&self, metrics: &BrokerMetrics) -> Vec<Family> {
+    fn of_times(&self, metrics: &BrokerMetrics) -> Vec<MetricFamily> {
         let labels @ [cluster, node_type, node_id, kind, medium] = self.storage();
-        let mut waiting = Family::of(metric::TIMING_MESSAGES);
+        let mut waiting = MetricFamily::of(metric::TIMING_MESSAGES);
         for (topic, of) in self.store.timer_metrics().unwrap_or_default().timing_count {
             waiting.add([cluster, node_type, node_id, kind, medium, ("topic", &topic)], of.count);
         }
-        let mut sent = Family::of(metric::TIMER_ENQUEUE);
-        let mut delays = Family::of(metric::DELAY_MESSAGE_LATENCY);
+        let mut sent = MetricFamily::of(metric::TIMER_ENQUEUE);
+        let mut delays = MetricFamily::of(metric::DELAY_MESSAGE_LATENCY);
         for (topic, of) in &metrics.delays {
             let labels = [cluster, node_type, node_id, kind, medium, ("topic", topic)];
             sent.add(labels, of.count());
@@ -470,13 +473,14 @@ impl WatchedBroker {
         let mut families = vec![waiting, sent, delays];
         families.extend(self.of_timer(clock::now()).into_iter().flatten());
         if let Some(age_ms) = metrics.reserved_ms {
-            families.push(Family::of(metric::STORAGE_MESSAGE_RESERVE_TIME).with(labels, age_ms));
+            families
+                .push(MetricFamily::of(metric::STORAGE_MESSAGE_RESERVE_TIME).with(labels, age_ms));
         }
         families
     }
 
     /// `None` if there is no timer, or if its files cannot be read.
-    fn of_timer(&self, now: Millis) -> Option<[Family; 5]> {
+    fn of_timer(&self, now: Millis) -> Option<[MetricFamily; 5]> {
         let labels @ [cluster, node_type, node_id, kind, medium] = self.storage();
         let store = &self.store;
         let timer = store.timer_state(now).ok()??;
@@ -485,7 +489,7 @@ impl WatchedBroker {
         let stored = store.store_time(names::TIMER_TOPIC, QueueId(0), unread);
         let unread_ms = stored.map_or(0, |stored| now.since(stored).max(0));
         let due = store.timer_waiting_between(Millis(0), now).ok()?;
-        let mut snapshot = Family::of(metric::TIMER_MESSAGE_SNAPSHOT);
+        let mut snapshot = MetricFamily::of(metric::TIMER_MESSAGE_SNAPSHOT);
         let mut from = now;
         for seconds in TIMER_BUCKETS_SECONDS {
             let (until, bound) = (now.plus(seconds * 1000), seconds.to_string());
@@ -494,22 +498,22 @@ impl WatchedBroker {
             from = until;
         }
         Some([
-            Family::of(metric::TIMER_ENQUEUE_LAG).with(labels, timer.behind_messages),
-            Family::of(metric::TIMER_ENQUEUE_LATENCY).with(labels, unread_ms),
-            Family::of(metric::TIMER_DEQUEUE_LAG).with(labels, due),
-            Family::of(metric::TIMER_DEQUEUE_LATENCY).with(labels, timer.behind_ms),
+            MetricFamily::of(metric::TIMER_ENQUEUE_LAG).with(labels, timer.behind_messages),
+            MetricFamily::of(metric::TIMER_ENQUEUE_LATENCY).with(labels, unread_ms),
+            MetricFamily::of(metric::TIMER_DEQUEUE_LAG).with(labels, due),
+            MetricFamily::of(metric::TIMER_DEQUEUE_LATENCY).with(labels, timer.behind_ms),
             snapshot,
         ])
     }
 
-    fn of_group(&self, status: &RaftNodeStatus) -> Vec<Family> {
+    fn of_group(&self, status: &RaftNodeStatus) -> Vec<MetricFamily> {
         let node = self.node();
         let [cluster, node_type, node_id] = node;
         let leads = matches!(status.role, RaftRole::Leader { .. });
         let voters = status.peers.iter().filter(|peer| peer.votes).count();
-        let mut lag = Family::of(metric::RAFT_LAG_BYTES);
-        let mut silent = Family::of(metric::RAFT_MEMBER_SILENT_SECONDS);
-        let mut stalled = Family::of(metric::RAFT_MEMBER_STALLED_SECONDS);
+        let mut lag = MetricFamily::of(metric::RAFT_LAG_BYTES);
+        let mut silent = MetricFamily::of(metric::RAFT_MEMBER_SILENT_SECONDS);
+        let mut stalled = MetricFamily::of(metric::RAFT_MEMBER_STALLED_SECONDS);
         let seconds = |ms: Option<u64>| ms.unwrap_or(0) as f64 / 1000.0;
         for peer in status.peers.iter().filter(|peer| peer.id != status.id) {
             // Only the leader knows the lag, and only the leader hears all members.
@@ -522,29 +526,31 @@ impl WatchedBroker {
             }
         }
         vec![
-            Family::of(metric::RAFT_TERM).with(node, status.term),
-            Family::of(metric::RAFT_LEADS).with(node, u32::from(leads)),
-            Family::of(metric::RAFT_HAS_LEADER).with(node, u32::from(status.leader.is_some())),
-            Family::of(metric::RAFT_VOTERS).with(node, voters),
+            MetricFamily::of(metric::RAFT_TERM).with(node, status.term),
+            MetricFamily::of(metric::RAFT_LEADS).with(node, u32::from(leads)),
+            MetricFamily::of(metric::RAFT_HAS_LEADER)
+                .with(node, u32::from(status.leader.is_some())),
+            MetricFamily::of(metric::RAFT_VOTERS).with(node, voters),
             lag,
             silent,
             stalled,
         ]
     }
 
-    fn of_replication(&self) -> Vec<Family> {
+    fn of_replication(&self) -> Vec<MetricFamily> {
         let node = self.node();
         let [cluster, node_type, node_id] = node;
         if let Some(link) = self.broker.link_to_master() {
             return vec![
-                Family::of(metric::REPLICATION_CONNECTED).with(node, u32::from(link.connected)),
-                Family::of(metric::REPLICATION_DIVERGED).with(node, u32::from(link.diverged)),
+                MetricFamily::of(metric::REPLICATION_CONNECTED)
+                    .with(node, u32::from(link.connected)),
+                MetricFamily::of(metric::REPLICATION_DIVERGED).with(node, u32::from(link.diverged)),
             ];
         }
         let (slaves, diverged) = self.broker.slaves();
         let end = self.store.appended().0;
-        let mut behind = Family::of(metric::REPLICATION_LAG_BYTES);
-        let mut lag = Family::of(metric::REPLICATION_LAG_MILLISECONDS);
+        let mut behind = MetricFamily::of(metric::REPLICATION_LAG_BYTES);
+        let mut lag = MetricFamily::of(metric::REPLICATION_LAG_MILLISECONDS);
         let in_sync = slaves.iter().filter(|slave| slave.in_sync).count();
         for slave in &slaves {
             let addr = slave.addr.to_string();
@@ -554,16 +560,17 @@ impl WatchedBroker {
             lag.add(labels, slave.progress.lag_ms);
         }
         vec![
-            Family::of(metric::REPLICATION_SLAVES).with(node, slaves.len()),
-            Family::of(metric::REPLICATION_SLAVES_IN_SYNC).with(node, in_sync),
-            Family::of(metric::REPLICATION_SLAVES_NEEDED).with(node, self.broker.slaves_needed()),
-            Family::of(metric::REPLICATION_DIVERGED).with(node, diverged.len()),
+            MetricFamily::of(metric::REPLICATION_SLAVES).with(node, slaves.len()),
+            MetricFamily::of(metric::REPLICATION_SLAVES_IN_SYNC).with(node, in_sync),
+            MetricFamily::of(metric::REPLICATION_SLAVES_NEEDED)
+                .with(node, self.broker.slaves_needed()),
+            MetricFamily::of(metric::REPLICATION_DIVERGED).with(node, diverged.len()),
             behind,
             lag,
         ]
     }
 
-    fn of_store(&self) -> Vec<Family> {
+    fn of_store(&self) -> Vec<MetricFamily> {
         let (node, labels, store) = (self.node(), self.storage(), &self.store);
         // Read the smaller offsets first, so that appends meanwhile do not make them larger than
         // the end.
@@ -571,69 +578,76 @@ impl WatchedBroker {
         let (flushed, appended) = (store.flushed_offset().0, store.appended().0);
         let usage = store.disk_use();
         let mut families = vec![
-            Family::of(metric::STORAGE_SIZE).with(labels, appended.saturating_sub(min)),
-            Family::of(metric::STORAGE_FLUSH_BEHIND_BYTES)
+            MetricFamily::of(metric::STORAGE_SIZE).with(labels, appended.saturating_sub(min)),
+            MetricFamily::of(metric::STORAGE_FLUSH_BEHIND_BYTES)
                 .with(labels, appended.saturating_sub(flushed)),
-            Family::of(metric::STORAGE_DISPATCH_BEHIND_BYTES)
+            MetricFamily::of(metric::STORAGE_DISPATCH_BEHIND_BYTES)
                 .with(labels, appended.saturating_sub(dispatched)),
-            Family::of(metric::STORAGE_APPENDED_BYTES).with(node, appended),
-            Family::of(metric::STORAGE_OPEN_FILES).with(node, store.open_files()),
-            Family::of(metric::STORAGE_DAMAGED).with(node, store.log_health().damaged),
-            Family::of(metric::STORAGE_HEALED_BYTES).with(node, store.log_health().healed_bytes),
-            Family::of(metric::STORAGE_FAILED).with(node, u32::from(store.failure().is_some())),
-            Family::of(metric::DISK_FULL).with(node, u32::from(usage.full.is_some())),
-            Family::of(metric::STORAGE_GROWTH_BYTES_PER_SECOND).with(node, usage.bytes_per_second),
+            MetricFamily::of(metric::STORAGE_APPENDED_BYTES).with(node, appended),
+            MetricFamily::of(metric::STORAGE_OPEN_FILES).with(node, store.open_files()),
+            MetricFamily::of(metric::STORAGE_DAMAGED).with(node, store.log_health().damaged),
+            MetricFamily::of(metric::STORAGE_HEALED_BYTES)
+                .with(node, store.log_health().healed_bytes),
+            MetricFamily::of(metric::STORAGE_FAILED)
+                .with(node, u32::from(store.failure().is_some())),
+            MetricFamily::of(metric::DISK_FULL).with(node, u32::from(usage.full.is_some())),
+            MetricFamily::of(metric::STORAGE_GROWTH_BYTES_PER_SECOND)
+                .with(node, usage.bytes_per_second),
         ];
         if let Some(used_percent) = usage.used_percent {
             families.push(
-                Family::of(metric::DISK_USED_RATIO).with(node, f64::from(used_percent) / 100.0),
+                MetricFamily::of(metric::DISK_USED_RATIO)
+                    .with(node, f64::from(used_percent) / 100.0),
             );
         }
         if let Some(seconds) = usage.seconds_left {
-            families.push(Family::of(metric::DISK_FULL_IN_SECONDS).with(node, seconds));
+            families.push(MetricFamily::of(metric::DISK_FULL_IN_SECONDS).with(node, seconds));
         }
         families
     }
 
     /// Empty if the broker has no object store.
-    fn of_object_store(&self) -> Vec<Family> {
+    fn of_object_store(&self) -> Vec<MetricFamily> {
         let Some(state) = self.broker.tiered_state() else { return Vec::new() };
         let node @ [cluster, node_type, node_id] = self.node();
         let (counts, seconds) = (state.requests, |ms: u64| ms as f64 / 1000.0);
         let labels = |operation| [cluster, node_type, node_id, ("operation", operation)];
         let mut families = vec![
-            Family::of(metric::OBJECT_STORE_REQUESTS)
+            MetricFamily::of(metric::OBJECT_STORE_REQUESTS)
                 .with(labels("put"), counts.puts)
                 .with(labels("get"), counts.gets)
                 .with(labels("list"), counts.lists)
                 .with(labels("delete"), counts.deletes),
-            Family::of(metric::OBJECT_STORE_FAILURES).with(node, counts.failures),
-            Family::of(metric::OBJECT_STORE_UPLOADED_BYTES).with(node, counts.upload_bytes),
-            Family::of(metric::OBJECT_STORE_DOWNLOADED_BYTES).with(node, counts.download_bytes),
-            Family::of(metric::OBJECT_STORE_STORED_BYTES).with(node, state.stored_bytes),
-            Family::of(metric::OBJECT_STORE_DAMAGED).with(node, state.damaged.len()),
-            Family::of(metric::OBJECT_STORE_BEHIND_LIMIT_SECONDS)
+            MetricFamily::of(metric::OBJECT_STORE_FAILURES).with(node, counts.failures),
+            MetricFamily::of(metric::OBJECT_STORE_UPLOADED_BYTES).with(node, counts.upload_bytes),
+            MetricFamily::of(metric::OBJECT_STORE_DOWNLOADED_BYTES)
+                .with(node, counts.download_bytes),
+            MetricFamily::of(metric::OBJECT_STORE_STORED_BYTES).with(node, state.stored_bytes),
+            MetricFamily::of(metric::OBJECT_STORE_DAMAGED).with(node, state.damaged.len()),
+            MetricFamily::of(metric::OBJECT_STORE_BEHIND_LIMIT_SECONDS)
                 .with(node, seconds(state.copy_millis)),
         ];
         if let Some(ms) = state.behind_millis {
-            families.push(Family::of(metric::OBJECT_STORE_BEHIND_SECONDS).with(node, seconds(ms)));
+            families.push(
+                MetricFamily::of(metric::OBJECT_STORE_BEHIND_SECONDS).with(node, seconds(ms)),
+            );
         }
         if let Some(bytes) = state.behind_bytes {
-            families.push(Family::of(metric::OBJECT_STORE_BEHIND_BYTES).with(node, bytes));
+            families.push(MetricFamily::of(metric::OBJECT_STORE_BEHIND_BYTES).with(node, bytes));
         }
         families
     }
 }
 
-pub(crate) struct WatchedNameServer {
+pub(crate) struct NamesrvMetricsSource {
     /// Until then, routes may lack brokers that have not registered again.
     pub ready_at: Instant,
     pub namesrv: Arc<Namesrv>,
     pub tls: Arc<ServerTls>,
-    pub ports: Ports,
+    pub ports: MetricsByPort,
 }
 
-impl Watched for WatchedNameServer {
+impl MetricsSource for NamesrvMetricsSource {
     fn why_not_ready(&self) -> Vec<String> {
         let left = self.ready_at.saturating_duration_since(Instant::now());
         let reason = || {
@@ -645,10 +659,10 @@ impl Watched for WatchedNameServer {
         Vec::from_iter((!left.is_zero()).then(reason))
     }
 
-    fn metrics(&self) -> Vec<Family> {
-        let mut used = Family::of(metric::NAME_SERVER_MEMORY_BYTES);
-        let mut limits = Family::of(metric::NAME_SERVER_MEMORY_LIMIT_BYTES);
-        let mut refusals = Family::of(metric::NAME_SERVER_MEMORY_REFUSALS);
+    fn metrics(&self) -> Vec<MetricFamily> {
+        let mut used = MetricFamily::of(metric::NAME_SERVER_MEMORY_BYTES);
+        let mut limits = MetricFamily::of(metric::NAME_SERVER_MEMORY_LIMIT_BYTES);
+        let mut refusals = MetricFamily::of(metric::NAME_SERVER_MEMORY_REFUSALS);
         for account in self.namesrv.accounts() {
             let labels = [("part", account.name())];
             used.add(labels, account.used() as u64);
@@ -656,7 +670,7 @@ impl Watched for WatchedNameServer {
             refusals.add(labels, account.refusals());
         }
         let mut families = of_ports(&self.ports);
-        let mut brokers = Family::of(metric::NAME_SERVER_BROKERS);
+        let mut brokers = MetricFamily::of(metric::NAME_SERVER_BROKERS);
         for ((cluster, name), counts) in self.namesrv.broker_counts(clock::now()) {
             for (state, count) in ["master", "slave", "duplicate", "lost"].into_iter().zip(counts) {
                 brokers
@@ -673,15 +687,15 @@ fn flag(is: bool) -> &'static str {
 }
 
 /// The family is empty without a certificate from a file.
-pub(crate) fn of_certificate(server: &str, tls: &ServerTls) -> Family {
-    let mut family = Family::of(metric::TLS_CERTIFICATE_END_SECONDS);
+pub(crate) fn of_certificate(server: &str, tls: &ServerTls) -> MetricFamily {
+    let mut family = MetricFamily::of(metric::TLS_CERTIFICATE_END_SECONDS);
     if let Some(end) = tls.certificate_end() {
         family.add([("server", server)], end.0 / 1000);
     }
     family
 }
 
-pub(crate) fn of_ports(ports: &Ports) -> Vec<Family> {
+pub(crate) fn of_ports(ports: &MetricsByPort) -> Vec<MetricFamily> {
     type Get = fn(&RemotingMetrics) -> &AtomicU64;
     let rows: [(Metric, Get); 14] = [
         (metric::CONNECTIONS, |m| &m.connections_now),
@@ -699,11 +713,11 @@ pub(crate) fn of_ports(ports: &Ports) -> Vec<Family> {
         (metric::TLS_HANDSHAKES, |m| &m.tls_handshakes),
         (metric::TLS_FAILURES, |m| &m.tls_failures),
     ];
-    let family = |mut family: Family, get: Get| {
+    let family = |mut family: MetricFamily, get: Get| {
         for (port, metrics) in ports {
             family.add([("port", port)], get(metrics).load(Relaxed));
         }
         family
     };
-    rows.into_iter().map(|(metric, get)| family(Family::of(metric), get)).collect()
+    rows.into_iter().map(|(metric, get)| family(MetricFamily::of(metric), get)).collect()
 }

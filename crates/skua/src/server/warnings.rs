@@ -5,10 +5,10 @@ use std::path::Path;
 use anyhow::Context;
 use skua_config::{AuthChecks, ConfigKey, KeyEffect, ServerRole, Settings};
 
-use crate::cli::Common;
+use crate::cli::ServerArgs;
 
 /// Logs a warning for each option that name servers and controllers accept, but do not use.
-pub(crate) fn check_options(args: &Common, settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check_options(args: &ServerArgs, settings: &Settings) -> anyhow::Result<()> {
     if args.namesrv_addr.is_some() {
         tracing::warn!("-n has no effect here, as in RocketMQ: only brokers and proxies need it");
     }

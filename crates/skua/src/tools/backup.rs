@@ -17,34 +17,34 @@ use skua_tiered::{Backup, BackupGeneration, TieredError};
 use crate::{clock, runtime};
 
 #[derive(clap::Subcommand)]
-pub(crate) enum What {
+pub(crate) enum BackupCommand {
     /// List the generations of the backup, with the times that can be restored
     List {
         #[command(flatten)]
-        broker: BrokerFile,
+        broker: BrokerConfigArgs,
         /// Print JSON for scripts
         #[arg(long)]
         json: bool,
     },
     /// Read every object, and plan restores. Exits with 1 if an object is missing or damaged, or if a
     /// restore would be refused
-    Verify(BrokerFile),
+    Verify(BrokerConfigArgs),
     /// Make the store of a broker from the backup. Its folder must be empty. Exits with 1 if the store
     /// is made, but lacks messages of its moment
-    Restore(Restore),
+    Restore(RestoreArgs),
 }
 
 #[derive(clap::Args)]
-pub(crate) struct BrokerFile {
+pub(crate) struct BrokerConfigArgs {
     /// The broker's configuration file, which has tieredStoreUrl and the names of cluster and broker
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     config: PathBuf,
 }
 
 #[derive(clap::Args)]
-pub(crate) struct Restore {
+pub(crate) struct RestoreArgs {
     #[command(flatten)]
-    broker: BrokerFile,
+    broker: BrokerConfigArgs,
     /// Restore only what was stored up to this time: "YYYY-MM-DD HH:MM:SS", or milliseconds since 1970
     /// [default: everything]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
@@ -59,33 +59,33 @@ fn parse_time(text: &str) -> Result<Millis, String> {
     time.ok_or_else(|| "write YYYY-MM-DD HH:MM:SS, or milliseconds since 1970".to_owned())
 }
 
-impl What {
+impl BackupCommand {
     pub(crate) fn config_file(&self) -> &PathBuf {
         match self {
             Self::List { broker, .. }
             | Self::Verify(broker)
-            | Self::Restore(Restore { broker, .. }) => &broker.config,
+            | Self::Restore(RestoreArgs { broker, .. }) => &broker.config,
         }
     }
 }
 
 /// The exit code is 0 for success, 1 if damage or a loss was found, and 2 for any other failure.
-pub(crate) fn run(what: &What, settings: anyhow::Result<Settings>) -> ExitCode {
+pub(crate) fn run(what: &BackupCommand, settings: anyhow::Result<Settings>) -> ExitCode {
     let work = async {
         let (settings, runtime) = (settings?, runtime::of_tool(ClientOptions::default()));
         let backup = open_backup(&runtime, &settings).await?;
         let names = &settings.broker;
         anyhow::ensure!(
-            !backup.generations().is_empty() || matches!(what, What::List { .. }),
+            !backup.generations().is_empty() || matches!(what, BackupCommand::List { .. }),
             "{} has no backup of the broker {} in the cluster {}",
             settings.store.tiered_store_url,
             names.broker_name,
             names.broker_cluster_name
         );
         match what {
-            What::List { json, .. } => list(&backup, *json).await,
-            What::Verify(_) => verify(&backup).await,
-            What::Restore(args) => restore(&backup, args, &runtime, &settings).await,
+            BackupCommand::List { json, .. } => list(&backup, *json).await,
+            BackupCommand::Verify(_) => verify(&backup).await,
+            BackupCommand::Restore(args) => restore(&backup, args, &runtime, &settings).await,
         }
     };
     skua_admin::block_on::<_, anyhow::Error>(work)
@@ -95,31 +95,31 @@ pub(crate) fn run(what: &What, settings: anyhow::Result<Settings>) -> ExitCode {
 async fn list(backup: &Backup, as_json: bool) -> anyhow::Result<ExitCode> {
     let mut rows = Vec::new();
     for (nth, generation) in backup.generations().iter().enumerate() {
-        rows.push(ListRow {
+        rows.push(GenerationRow {
             number: nth + 1,
             generation,
             oldest: backup.oldest_moment(nth).await?,
         });
     }
     if as_json {
-        tell!("{}", json!({ "generations": Vec::from_iter(rows.iter().map(ListRow::json)) }));
+        tell!("{}", json!({ "generations": Vec::from_iter(rows.iter().map(GenerationRow::json)) }));
         return Ok(ExitCode::SUCCESS);
     }
     let head =
         ["GENERATION", "OLDEST MOMENT", "NEWEST MOMENT", "OFFSETS", "OBJECTS", "SIZE", "WRITER"];
-    skua_admin::say(&table(head, rows.iter().map(ListRow::cells)));
+    skua_admin::say(&table(head, rows.iter().map(GenerationRow::cells)));
     rows.iter().filter_map(|row| row.oldest.as_ref().err()).for_each(|error| tell!("{error}"));
     Ok(ExitCode::SUCCESS)
 }
 
-struct ListRow<'a> {
+struct GenerationRow<'a> {
     number: usize,
     generation: &'a BackupGeneration,
     /// The oldest moment that can be restored, or why none can.
     oldest: Result<Millis, TieredError>,
 }
 
-impl ListRow<'_> {
+impl GenerationRow<'_> {
     fn moments(&self) -> [Option<Millis>; 2] {
         let oldest = self.oldest.as_ref().ok().copied();
         [oldest, oldest.map(|_| self.generation.last_stored())]
@@ -161,7 +161,7 @@ async fn verify(backup: &Backup) -> anyhow::Result<ExitCode> {
 
 async fn restore(
     backup: &Backup,
-    args: &Restore,
+    args: &RestoreArgs,
     runtime: &Runtime,
     settings: &Settings,
 ) -> anyhow::Result<ExitCode> {

@@ -33,7 +33,7 @@ const SYSTEM_FILES: [&str; 5] =
     ["/etc/os-release", "/proc/version", "/proc/meminfo", "/proc/loadavg", "/proc/diskstats"];
 
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct SupportBundleArgs {
     #[command(flatten)]
     namesrv: NameServerArgs,
     /// The archive; it must not exist [default: skua-support-TIME.tar.gz]
@@ -50,13 +50,13 @@ pub(crate) struct Args {
     logs: Vec<PathBuf>,
 }
 
-struct Bundle {
+struct SupportBundle {
     archive: tar::Builder<GzEncoder<std::fs::File>>,
     folder: String,
     missing: String,
 }
 
-impl Bundle {
+impl SupportBundle {
     fn add(&mut self, name: &str, content: anyhow::Result<String>) -> anyhow::Result<()> {
         let content = match content {
             Ok(content) => content,
@@ -105,7 +105,7 @@ impl Bundle {
         Ok(())
     }
 
-    fn add_machine(&mut self, args: &Args) -> anyhow::Result<()> {
+    fn add_machine(&mut self, args: &SupportBundleArgs) -> anyhow::Result<()> {
         let mut system = format!("skua {}\n", env!("CARGO_PKG_VERSION"));
         for path in SYSTEM_FILES {
             system += &format!("\n# {path}\n{}", std::fs::read_to_string(path).unwrap_or_default());
@@ -142,13 +142,13 @@ impl Bundle {
     }
 }
 
-pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+pub(crate) fn run(args: &SupportBundleArgs) -> anyhow::Result<()> {
     let folder = format!("skua-support-{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let path = args.output.clone().unwrap_or_else(|| format!("{folder}.tar.gz").into());
     let shown = path.display();
     let file = context::create_private(&path).with_context(|| format!("cannot create {shown}"))?;
     let archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
-    let mut bundle = Bundle { archive, folder, missing: String::new() };
+    let mut bundle = SupportBundle { archive, folder, missing: String::new() };
     bundle.add_cluster(args.namesrv.as_str())?;
     bundle.add_machine(args)?;
     let missing = std::mem::take(&mut bundle.missing);

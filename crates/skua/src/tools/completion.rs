@@ -9,7 +9,7 @@ use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
 use skua_admin::verbs::{self, ResourceKind};
 
-use crate::context::{self, Contexts, take_option};
+use crate::context::{self, ContextsFile, take_option};
 
 /// The script sets this variable to the name of its shell.
 const COMPLETION_ENV_VAR: &str = "SKUA_COMPLETE";
@@ -70,7 +70,7 @@ fn with_names(command: Command) -> Command {
                 "GROUP" | "group" | "groupName" | "consumerGroup" => {
                     || of_cluster(ResourceKind::Group)
                 }
-                "CONTEXT" => || Some(Contexts::read().ok()?.contexts.into_keys().collect()),
+                "CONTEXT" => || Some(ContextsFile::read().ok()?.contexts.into_keys().collect()),
                 _ => return arg,
             };
         let candidates =

@@ -3,7 +3,7 @@
 use clap::{Subcommand, ValueEnum};
 
 #[derive(Subcommand)]
-pub(crate) enum What {
+pub(crate) enum GenerateCommand {
     /// A dashboard for Grafana
     Grafana,
     /// Alert rules for Prometheus
@@ -13,12 +13,12 @@ pub(crate) enum What {
     /// A unit for systemd
     Systemd {
         #[arg(value_enum, default_value = "broker")]
-        server: Server,
+        server: ServerKind,
     },
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-pub(crate) enum Server {
+pub(crate) enum ServerKind {
     Broker,
     Namesrv,
     Controller,
@@ -30,14 +30,18 @@ macro_rules! packaged {
     };
 }
 
-pub(crate) fn text(what: &What) -> &'static str {
+pub(crate) fn text(what: &GenerateCommand) -> &'static str {
     match what {
-        What::Grafana => packaged!("grafana/skua.json"),
-        What::Alerts => packaged!("prometheus/alerts.yml"),
-        What::Scrape => packaged!("prometheus/scrape.yml"),
-        What::Systemd { server: Server::Broker } => packaged!("systemd/skua-broker.service"),
-        What::Systemd { server: Server::Namesrv } => packaged!("systemd/skua-namesrv.service"),
-        What::Systemd { server: Server::Controller } => {
+        GenerateCommand::Grafana => packaged!("grafana/skua.json"),
+        GenerateCommand::Alerts => packaged!("prometheus/alerts.yml"),
+        GenerateCommand::Scrape => packaged!("prometheus/scrape.yml"),
+        GenerateCommand::Systemd { server: ServerKind::Broker } => {
+            packaged!("systemd/skua-broker.service")
+        }
+        GenerateCommand::Systemd { server: ServerKind::Namesrv } => {
+            packaged!("systemd/skua-namesrv.service")
+        }
+        GenerateCommand::Systemd { server: ServerKind::Controller } => {
             packaged!("systemd/skua-controller.service")
         }
     }

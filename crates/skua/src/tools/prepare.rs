@@ -44,23 +44,23 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 const ROCKSDB_WRITE_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct MigratePrepareArgs {
     /// The configuration file of the RocketMQ broker that runs on this machine
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     pub config: PathBuf,
 }
 
 /// The running broker.
-struct Source {
+struct SourceBroker {
     cluster: ClusterClient,
     addr: String,
     config: BTreeMap<String, String>,
 }
 
-pub(crate) fn run(args: &Args, mut settings: Settings) -> anyhow::Result<()> {
+pub(crate) fn run(args: &MigratePrepareArgs, mut settings: Settings) -> anyhow::Result<()> {
     restrict_backup(&args.config);
     let prepared = skua_admin::block_on(async {
-        let source = Source::connect(&settings).await.context("nothing was changed")?;
+        let source = SourceBroker::connect(&settings).await.context("nothing was changed")?;
         if source.config().is_of_skua() {
             return Ok(None);
         }
@@ -97,7 +97,7 @@ pub(crate) fn run(args: &Args, mut settings: Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Source {
+impl SourceBroker {
     async fn connect(settings: &Settings) -> anyhow::Result<Self> {
         let bound = &settings.server.bind_address;
         let is_any = bound.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::counting::{Counting, peak_of};
-use skua::http::{Health, connection, console, routes};
+use skua::http::{HealthRegistry, connection, console, routes};
 use skua_remoting::ClientOptions;
 use skua_seeds::Random;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -96,7 +96,7 @@ async fn slow_clients_are_disconnected() {
     let page = "GET /console.js HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n";
     let with_console =
         || console::routes(vec![], vec!["127.0.0.1:1".to_owned()], ClientOptions::default());
-    let watched = || routes(Arc::<Health>::default());
+    let watched = || routes(Arc::<HealthRegistry>::default());
     for (what, routes, begin) in [
         ("a body by the byte", with_console(), post),
         ("a head by the byte", watched(), "GET /hea"),

@@ -49,7 +49,7 @@ unsafe impl Sync for MappedWindow {}
 
 impl fmt::Debug for MappedWindow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Window")
+        f.debug_struct("MappedWindow")
             .field("len", &self.len)
             .field("published", &self.published.load(Ordering::Relaxed))
             .finish_non_exhaustive()

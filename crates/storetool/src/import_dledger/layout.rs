@@ -7,12 +7,12 @@ const FILLER_LEN: u64 = 8;
 
 /// The end of the new log while it is written.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Layout {
+pub(crate) struct LogLayout {
     pub file_size: u64,
     pub at: u64,
 }
 
-impl Layout {
+impl LogLayout {
     /// The bytes that are left in the current file.
     pub(crate) fn room(&self) -> u64 {
         self.file_size - self.at % self.file_size

@@ -15,12 +15,12 @@ use std::path::PathBuf;
 use serde::Serialize;
 use skua_store::inspect::DLedgerError;
 
-use crate::{Failure, Locate, Outcome, StoreLocation};
-use source::{ImportError, Source, SourceSummary};
-use target::Target;
+use crate::{CommandOutcome, StoreLocation, StoreLocator, StoreToolError};
+use source::{ImportError, ImportSource, SourceSummary};
+use target::ImportTarget;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub(crate) struct ImportDLedgerArgs {
     /// The new store, which must be empty or not exist.
     #[command(flatten)]
     location: StoreLocation,
@@ -53,7 +53,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+struct ImportReport {
     member: String,
     /// The messages in DLedger's log, and those in the commit log from before it.
     messages: u64,
@@ -79,8 +79,8 @@ struct Report {
     tables: u64,
 }
 
-impl Report {
-    fn of(source: &Source, summary: &SourceSummary) -> Self {
+impl ImportReport {
+    fn of(source: &ImportSource, summary: &SourceSummary) -> Self {
         Self {
             member: source.dledger.id().to_owned(),
             messages: summary.messages,
@@ -143,19 +143,19 @@ impl Report {
 }
 
 pub(crate) fn run(
-    args: &Args,
-    locate: Locate<'_>,
+    args: &ImportDLedgerArgs,
+    locate: StoreLocator<'_>,
     out: &mut dyn Write,
-) -> Result<Outcome, Failure> {
+) -> Result<CommandOutcome, StoreToolError> {
     match import(args, locate) {
         Ok(report) if args.json => {
             let text = serde_json::to_string(&report).map_err(std::io::Error::from)?;
             writeln!(out, "{text}")?;
-            Ok(Outcome::Good)
+            Ok(CommandOutcome::Good)
         }
         Ok(report) => {
             report.print(out)?;
-            Ok(Outcome::Good)
+            Ok(CommandOutcome::Good)
         }
         Err(ImportError::Source(DLedgerError::Damaged { path, position, reason })) => {
             if args.json {
@@ -171,20 +171,20 @@ pub(crate) fn run(
                     "import another member's store, or a copy of this one that ends before the damage"
                 )?;
             }
-            Ok(Outcome::Damage)
+            Ok(CommandOutcome::Damage)
         }
         Err(ImportError::Source(DLedgerError::Disk(cause))) => Err(cause.into()),
-        Err(ImportError::Source(cause)) => Err(Failure::Usage(cause.to_string())),
+        Err(ImportError::Source(cause)) => Err(StoreToolError::Usage(cause.to_string())),
         Err(ImportError::Other(failure)) => Err(failure),
     }
 }
 
-fn import(args: &Args, locate: Locate<'_>) -> Result<Report, ImportError> {
-    let options = locate(&args.location).map_err(Failure::Usage)?;
-    let source = Source::open(args)?;
-    let target = Target::look(args, options, &source)?;
+fn import(args: &ImportDLedgerArgs, locate: StoreLocator<'_>) -> Result<ImportReport, ImportError> {
+    let options = locate(&args.location).map_err(StoreToolError::Usage)?;
+    let source = ImportSource::open(args)?;
+    let target = ImportTarget::look(args, options, &source)?;
     let summary = source.summary(target.wanted_file_size())?;
-    let mut report = Report::of(&source, &summary);
+    let mut report = ImportReport::of(&source, &summary);
     if args.dry_run {
         return Ok(report);
     }

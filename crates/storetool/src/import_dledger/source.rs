@@ -12,15 +12,15 @@ use skua_store::inspect::{
 };
 use skua_store::{Disk, DiskError, RealDisk, ReplicateError, StoreOptions};
 
-use super::Args;
-use super::layout::Layout;
-use crate::Failure;
+use super::ImportDLedgerArgs;
+use super::layout::LogLayout;
+use crate::StoreToolError;
 
 /// Why an import failed.
 #[derive(Debug)]
 pub(crate) enum ImportError {
     Source(DLedgerError),
-    Other(Failure),
+    Other(StoreToolError),
 }
 
 impl From<DLedgerError> for ImportError {
@@ -29,8 +29,8 @@ impl From<DLedgerError> for ImportError {
     }
 }
 
-impl From<Failure> for ImportError {
-    fn from(cause: Failure) -> Self {
+impl From<StoreToolError> for ImportError {
+    fn from(cause: StoreToolError) -> Self {
         Self::Other(cause)
     }
 }
@@ -54,7 +54,7 @@ impl From<std::io::Error> for ImportError {
 }
 
 pub(crate) fn refuse(why: String) -> ImportError {
-    ImportError::Other(Failure::Usage(why))
+    ImportError::Other(StoreToolError::Usage(why))
 }
 
 /// An item of the source.
@@ -66,7 +66,7 @@ pub(crate) enum SourceItem<'a> {
     Entry(&'a DLedgerEntry<'a>, Record<'a>),
 }
 
-pub(crate) struct Source {
+pub(crate) struct ImportSource {
     pub directory: StoreDirectory,
     pub dledger: DLedger,
     committed_only: bool,
@@ -96,8 +96,8 @@ pub(crate) struct SourceSummary {
     pub torn: u64,
 }
 
-impl Source {
-    pub(crate) fn open(args: &Args) -> Result<Self, ImportError> {
+impl ImportSource {
+    pub(crate) fn open(args: &ImportDLedgerArgs) -> Result<Self, ImportError> {
         let root = &args.from;
         let mut options = StoreOptions::new(root);
         let mut folders = args.from_log.iter();
@@ -153,7 +153,7 @@ impl Source {
             (true, _) => self.directory.log_start(),
             (false, begins) => begins.unwrap_or(0).next_multiple_of(summary.file_size),
         };
-        let mut layout = Layout { file_size: summary.file_size, at: summary.start };
+        let mut layout = LogLayout { file_size: summary.file_size, at: summary.start };
         if let Some(end) = plain_end.filter(|_| has_plain) {
             // DLedger starts after a full file, even if a crash has damaged the end of that file.
             let full = end.next_multiple_of(own);
@@ -282,7 +282,7 @@ pub(crate) struct OffsetMap {
 
 impl OffsetMap {
     pub(crate) fn new(
-        args: &Args,
+        args: &ImportDLedgerArgs,
         directory: &StoreDirectory,
         divided: u64,
     ) -> Result<Self, ImportError> {

@@ -11,12 +11,14 @@ use skua_store::{
     Disk, FileSize, IMPORT_MARKER_FILE, RealDisk, Store, StoreOptions, copy_timer, is_lmq,
 };
 
-use super::layout::{Layout, filler};
-use super::source::{ImportError, OffsetMap, Source, SourceItem, SourceSummary, canonical, refuse};
-use super::{Args, Report};
+use super::layout::{LogLayout, filler};
+use super::source::{
+    ImportError, ImportSource, OffsetMap, SourceItem, SourceSummary, canonical, refuse,
+};
+use super::{ImportDLedgerArgs, ImportReport};
 use crate::format::size;
 use crate::import::now;
-use crate::{Failure, topics};
+use crate::{StoreToolError, topics};
 
 /// Bytes that are given to the store at a time.
 const WRITE_CHUNK_BYTES: usize = 1 << 20;
@@ -27,18 +29,18 @@ const QUEUE_OFFSET_MAX: u64 = 1 << 56;
 /// Bytes of a queue entry.
 const QUEUE_ENTRY_LEN: u64 = 20;
 
-pub(crate) struct Target {
+pub(crate) struct ImportTarget {
     options: StoreOptions,
     mark: Vec<u8>,
     is_begun: bool,
 }
 
-impl Target {
+impl ImportTarget {
     /// Checks that the directory is new, empty, or has an earlier part of the same import.
     pub(crate) fn look(
-        args: &Args,
+        args: &ImportDLedgerArgs,
         mut options: StoreOptions,
-        source: &Source,
+        source: &ImportSource,
     ) -> Result<Self, ImportError> {
         let (root, from) = (&options.root, canonical(&args.from));
         if canonical(root).starts_with(&from) || from.starts_with(canonical(root)) {
@@ -90,7 +92,7 @@ impl Target {
     /// Returns an error if the disk has too little space.
     pub(crate) fn check_space(
         &self,
-        source: &Source,
+        source: &ImportSource,
         summary: &SourceSummary,
     ) -> Result<(), ImportError> {
         if !self.options.commit_log_more.is_empty() {
@@ -126,20 +128,20 @@ impl Target {
     /// Writes the whole store.
     pub(crate) fn fill(
         mut self,
-        args: &Args,
-        source: &Source,
+        args: &ImportDLedgerArgs,
+        source: &ImportSource,
         summary: &SourceSummary,
-        report: &mut Report,
+        report: &mut ImportReport,
     ) -> Result<(), ImportError> {
         let root = self.options.root.clone();
         let mark = root.join(IMPORT_MARKER_FILE);
         std::fs::create_dir_all(&root)
-            .map_err(|why| Failure::Usage(format!("{}: {why}", root.display())))?;
+            .map_err(|why| StoreToolError::Usage(format!("{}: {why}", root.display())))?;
         RealDisk.write_whole(&mark, &self.mark)?;
         RealDisk.sync_dir(&root)?;
         self.options.commit_log_file_size = FileSize::Exactly(summary.file_size);
-        let store =
-            Store::open(self.options.clone(), Arc::new(RealDisk), now()).map_err(Failure::from)?;
+        let store = Store::open(self.options.clone(), Arc::new(RealDisk), now())
+            .map_err(StoreToolError::from)?;
         let mut offsets = OffsetMap::new(args, &source.directory, summary.divided)?;
         copy_log(&store, source, summary, &mut offsets)?;
         report.queues_continued = continue_queues(&store, &source.directory)?;
@@ -157,9 +159,9 @@ impl Target {
 }
 
 /// Writes the log. Bytes that an earlier import has written are compared instead.
-struct Writer<'a> {
+struct LogWriter<'a> {
     store: &'a Store,
-    layout: Layout,
+    layout: LogLayout,
     /// The offset of the first byte in `piece`.
     at: u64,
     piece: Vec<u8>,
@@ -168,7 +170,7 @@ struct Writer<'a> {
     flush_at: u64,
 }
 
-impl Writer<'_> {
+impl LogWriter<'_> {
     fn put(&mut self, at: u64, bytes: &[u8]) -> Result<(), ImportError> {
         let file = |at: u64| at / self.layout.file_size;
         if self.piece.is_empty()
@@ -231,7 +233,7 @@ impl Writer<'_> {
 
 fn copy_log(
     store: &Store,
-    source: &Source,
+    source: &ImportSource,
     summary: &SourceSummary,
     offsets: &mut OffsetMap,
 ) -> Result<(), ImportError> {
@@ -243,10 +245,10 @@ fn copy_log(
             summary.start
         )));
     }
-    let layout = Layout { file_size: summary.file_size, at: summary.start };
+    let layout = LogLayout { file_size: summary.file_size, at: summary.start };
     let known = store.appended().0;
     let (at, flush_at) = (summary.start, summary.start + FLUSH_INTERVAL_BYTES);
-    let mut writer = Writer { store, layout, at, piece: Vec::new(), known, flush_at };
+    let mut writer = LogWriter { store, layout, at, piece: Vec::new(), known, flush_at };
     let mut record_bytes = Vec::new();
     source.walk(&mut |found| match found {
         SourceItem::Plain(record) => {

@@ -15,7 +15,7 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, properties};
 use skua_seeds::Random;
 use skua_store::inspect::StoreDirectory;
 use skua_store::{FileSize, IMPORT_MARKER_FILE, OpenError, RealDisk, Store, StoreOptions};
-use skua_storetool::{Args, StoreLocation, run_on};
+use skua_storetool::{StoreLocation, StoreToolArgs, run_on};
 use tempfile::TempDir;
 
 const FILE: u64 = 65_536;
@@ -181,7 +181,7 @@ impl Source {
 }
 
 fn run(words: &[String]) -> (u8, String) {
-    let args = Args::try_parse_from(words).expect("these arguments are right");
+    let args = StoreToolArgs::try_parse_from(words).expect("these arguments are right");
     let mut out = Vec::new();
     let status = run_on(&args, &options, &mut out);
     (status, String::from_utf8(out).expect("text"))

@@ -13,7 +13,7 @@ use skua_protocol::record::{FLAG_INNER_BATCH, FLAG_NEED_UNWRAP, NewRecord, encod
 use skua_protocol::{Millis, QueueId};
 use skua_store::{FileSize, IndexOptions, RealDisk, Store, StoreOptions};
 use skua_store::{REFILL_MARKER_FILE, move_aside};
-use skua_storetool::{Args, StoreLocation, run_on};
+use skua_storetool::{StoreLocation, StoreToolArgs, run_on};
 use tempfile::TempDir;
 
 struct Fixture {
@@ -49,7 +49,7 @@ impl Fixture {
         let root = self.root.to_string_lossy().into_owned();
         let words = ["store", command, &root].into_iter();
         let words = words.chain(rest.split(' ').filter(|word| !word.is_empty()));
-        let args = Args::try_parse_from(words).expect("these arguments are right");
+        let args = StoreToolArgs::try_parse_from(words).expect("these arguments are right");
         let mut out = Vec::new();
         let status = run_on(&args, &options, &mut out);
         (status, String::from_utf8(out).expect("text"))

@@ -3,7 +3,7 @@
 
 use skua_protocol::RequestCode::{GetEndedQueues, GetKvConfig, HandOver};
 use skua_protocol::ResponseCode::{ServiceNotAvailable, SlaveNotAvailable, Success};
-use skua_sim::scenario::{Files, Scenario, Server, request, scenario};
+use skua_sim::scenario::{FileContents, Scenario, Server, request, scenario};
 
 use super::{TOPIC, count_in, log_file};
 
@@ -16,7 +16,7 @@ fn written_twice(sim: &Scenario) -> [Server; 2] {
 
 /// Makes the master acknowledge five more messages. Returns its store from before them, which a power
 /// cut could leave.
-fn five_more(master: &Server) -> Files {
+fn five_more(master: &Server) -> FileContents {
     master.kill();
     let copy = master.files("/store");
     master.start();
@@ -28,7 +28,7 @@ fn five_more(master: &Server) -> Files {
 
 /// Checks that the pair works again, and that the master's log begins with this one.
 #[track_caller]
-fn goes_on_from(sim: &Scenario, [master, slave]: [&Server; 2], log: &Files) {
+fn goes_on_from(sim: &Scenario, [master, slave]: [&Server; 2], log: &FileContents) {
     master.wait_send(TOPIC);
     master.wait_followed();
     sim.wait_same_logs([master, slave]);

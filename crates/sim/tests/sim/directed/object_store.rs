@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use skua_protocol::body::TieredState;
 use skua_protocol::record::{FLAG_INNER_BATCH, Message};
 use skua_protocol::{Command, Millis, RequestCode as Code, ResponseCode};
-use skua_sim::bucket::Health;
+use skua_sim::bucket::BucketHealth;
 use skua_sim::scenario::{
     LOG_FILE_BYTES, SLAVE_CONF, Scenario, Server, message, pull, request, scenario,
 };
@@ -223,7 +223,7 @@ fn a_rare_topic_is_read_without_the_others() {
 
 #[test]
 fn without_the_object_store_sends_go_on_and_consumers_skip_nothing() {
-    for health in [Health::Down, Health::Silent] {
+    for health in [BucketHealth::Down, BucketHealth::Silent] {
         scenario(|sim| {
             let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
             broker.send_many(TOPIC, 20, 500);
@@ -249,7 +249,7 @@ fn without_the_object_store_sends_go_on_and_consumers_skip_nothing() {
                     broker.crash();
                 }
             }
-            bucket.health.set(Health::Good);
+            bucket.health.set(BucketHealth::Good);
             sim.sleep(60_000);
             wait_copied(sim, &broker);
             assert_eq!((broker.bodies(TOPIC).len(), broker.bodies("filler").len()), (20, 38));
@@ -440,10 +440,10 @@ fn a_start_without_the_right_object_store_skips_nothing() {
         broker.send_many(TOPIC, 5, 10);
         move_out(sim, &broker, &[]);
         broker.stop();
-        bucket.health.set(Health::Refuses);
+        bucket.health.set(BucketHealth::Refuses);
         broker.launch();
         assert!(broker.refusal().contains("SignatureDoesNotMatch"));
-        bucket.health.set(Health::Good);
+        bucket.health.set(BucketHealth::Good);
         broker.set("tieredStoreUrl=");
         broker.launch();
         assert!(broker.refusal().contains("delete the file /store/tieredStore"));
@@ -1270,11 +1270,11 @@ fn an_empty_master_does_not_start_beside_its_backup() {
         broker.lose_store();
         broker.launch();
         assert!(broker.refusal().contains("run `skua backup restore`"));
-        bucket.health.set(Health::Down);
+        bucket.health.set(BucketHealth::Down);
         broker.launch();
         sim.sleep(5000);
         assert!(!broker.is_ready());
-        bucket.health.set(Health::Good);
+        bucket.health.set(BucketHealth::Good);
         assert!(broker.refusal().contains("run `skua backup restore`"));
         broker.restore_backup(None).expect("restored");
         broker.start();

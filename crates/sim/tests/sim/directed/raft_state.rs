@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use skua_protocol::{RequestCode as Code, ResponseCode};
-use skua_sim::scenario::{Popped, Scenario, Server, message, request, scenario};
+use skua_sim::scenario::{PoppedMessage, Scenario, Server, message, request, scenario};
 
 use super::{TOPIC, lock_request, locks};
 
@@ -105,7 +105,7 @@ fn what_was_answered_of_offsets_topics_and_groups_stands_at_the_next_leader() {
     });
 }
 
-fn bodies(popped: &[Popped]) -> Vec<&str> {
+fn bodies(popped: &[PoppedMessage]) -> Vec<&str> {
     popped.iter().map(|popped| popped.body.as_str()).collect()
 }
 

@@ -34,7 +34,7 @@ use skua_admin::failure::AdminError;
 use skua_remoting::ClientOptions;
 use tokio::net::TcpListener;
 
-use super::{Family, Health, Watched, metric};
+use super::{HealthRegistry, MetricFamily, MetricsSource, metric};
 use crate::security::signing;
 use permits::CallPermits;
 
@@ -51,7 +51,7 @@ const CONSOLE_JS: &str = include_str!("built/console.js");
 const CONSOLE_CSS: &str = include_str!("built/console.css");
 const ICON_SVG: &str = include_str!("built/icon.svg");
 
-struct Served {
+struct ConsoleServer {
     watches: Arc<ClusterMonitors>,
     options: ClientOptions,
     permits: CallPermits,
@@ -65,7 +65,7 @@ pub async fn start(
     names: Vec<String>,
     name_servers: Vec<String>,
     options: ClientOptions,
-    health: &Health,
+    health: &HealthRegistry,
 ) -> anyhow::Result<SocketAddr> {
     let listener = TcpListener::bind(listen)
         .await
@@ -75,7 +75,7 @@ pub async fn start(
         tracing::warn!(%addr, "the console is on the network: unless the cluster checks users, everybody who reaches it can do what mqadmin can");
     }
     let watches = Arc::new(ClusterMonitors::started(name_servers, &options)?);
-    let own = Arc::<Health>::default();
+    let own = Arc::<HealthRegistry>::default();
     own.all_started();
     for health in [health, &own] {
         health.watch(watches.clone());
@@ -86,18 +86,19 @@ pub async fn start(
     Ok(addr)
 }
 
-impl Watched for ClusterMonitors {
+impl MetricsSource for ClusterMonitors {
     fn why_not_ready(&self) -> Vec<String> {
         Vec::new()
     }
 
-    fn metrics(&self) -> Vec<Family> {
+    fn metrics(&self) -> Vec<MetricFamily> {
         let Some(report) = self.report() else { return Vec::new() };
-        let (mut each, mut counts) = (Family::of(metric::FINDING), Family::of(metric::FINDINGS));
+        let (mut each, mut counts) =
+            (MetricFamily::of(metric::FINDING), MetricFamily::of(metric::FINDINGS));
         for (level, code, subject) in &report.findings {
             each.add([("level", *level), ("code", *code), ("subject", subject.as_str())], 1_u8);
         }
-        let mut time = Family::of(metric::SURVEY_TIME);
+        let mut time = MetricFamily::of(metric::SURVEY_TIME);
         if let Some(at) = report.time {
             time.add([], at as f64 / 1000.0);
             report
@@ -109,7 +110,7 @@ impl Watched for ClusterMonitors {
             each,
             counts,
             time,
-            Family::of(metric::SURVEY_SUCCESS).with([], u8::from(report.is_success)),
+            MetricFamily::of(metric::SURVEY_SUCCESS).with([], u8::from(report.is_success)),
         ]
     }
 }
@@ -127,7 +128,7 @@ fn watched_routes(
     let names = Arc::<[String]>::from(names);
     let options = ClientOptions { hook: None, ..options };
     let permits = CallPermits::default();
-    let served = Arc::new(Served { watches, options, permits });
+    let served = Arc::new(ConsoleServer { watches, options, permits });
     Router::new()
         .route("/", get(|| file("text/html; charset=utf-8", INDEX_HTML)))
         .route("/console.js", get(|| file("text/javascript; charset=utf-8", CONSOLE_JS)))
@@ -198,7 +199,7 @@ fn credentials(headers: &HeaderMap) -> Result<Option<(Account, Credentials)>, ()
 
 /// Does `work` with the visitor's account, on a thread that may wait.
 async fn answer(
-    served: Arc<Served>,
+    served: Arc<ConsoleServer>,
     from: Option<Extension<IpAddr>>,
     headers: HeaderMap,
     work: impl FnOnce(&Console) -> Result<Option<Value>, AdminError> + Send + 'static,
@@ -249,7 +250,7 @@ async fn unknown(cause: String) -> Response {
 }
 
 async fn show(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ConsoleServer>>,
     Path(page): Path<String>,
     from: Option<Extension<IpAddr>>,
     headers: HeaderMap,
@@ -259,7 +260,7 @@ async fn show(
 }
 
 async fn act(
-    State(served): State<Arc<Served>>,
+    State(served): State<Arc<ConsoleServer>>,
     Path(action): Path<String>,
     from: Option<Extension<IpAddr>>,
     headers: HeaderMap,

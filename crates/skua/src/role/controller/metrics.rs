@@ -9,20 +9,20 @@ use skua_protocol::sync::lock;
 use skua_raft::RaftRole;
 use skua_remoting::tls::ServerTls;
 
-use crate::http::{Distribution, Family, Watched, metric};
-use crate::role::watch::{Ports, of_certificate, of_ports};
+use crate::http::{Distribution, MetricFamily, MetricsSource, metric};
+use crate::role::watch::{MetricsByPort, of_certificate, of_ports};
 
-pub(crate) struct WatchedController {
+pub(crate) struct ControllerMetricsSource {
     pub service: Arc<ControllerService>,
-    pub ports: Ports,
+    pub ports: MetricsByPort,
     pub tls: Arc<ServerTls>,
 }
 
-impl WatchedController {
-    fn of_table(&self, [address, group, id]: Labels<'_>) -> [Family; 3] {
-        let mut alive = Family::of(metric::CONTROLLER_BROKERS);
-        let mut masters = Family::of(metric::CONTROLLER_HAS_MASTER);
-        let mut in_sync = Family::of(metric::CONTROLLER_IN_SYNC);
+impl ControllerMetricsSource {
+    fn of_table(&self, [address, group, id]: Labels<'_>) -> [MetricFamily; 3] {
+        let mut alive = MetricFamily::of(metric::CONTROLLER_BROKERS);
+        let mut masters = MetricFamily::of(metric::CONTROLLER_HAS_MASTER);
+        let mut in_sync = MetricFamily::of(metric::CONTROLLER_IN_SYNC);
         self.service.inspect(|controller, now| {
             for (name, set) in controller.table().into_iter().flatten() {
                 let labels = [address, group, id, ("cluster", &set.cluster), ("broker_set", name)];
@@ -36,7 +36,7 @@ impl WatchedController {
     }
 }
 
-impl Watched for WatchedController {
+impl MetricsSource for ControllerMetricsSource {
     /// A controller stays ready when it loses its leader, because its name server must stay in service.
     fn why_not_ready(&self) -> Vec<String> {
         let diverged =
@@ -48,7 +48,7 @@ impl Watched for WatchedController {
         self.service.failure().into_iter().chain(reasons).collect()
     }
 
-    fn metrics(&self) -> Vec<Family> {
+    fn metrics(&self) -> Vec<MetricFamily> {
         let (status, store) = (self.service.group.status(), &self.service.store);
         let own = status.peers.iter().find(|peer| peer.id == status.id);
         let (address, id) = (own.map_or("", |own| &own.address), status.id.to_string());
@@ -60,9 +60,9 @@ impl Watched for WatchedController {
         };
         let bytes = store.appended().0.saturating_sub(store.min_physical_offset().0);
         let mut all = vec![
-            Family::of(metric::CONTROLLER_ROLE).with(labels, role),
-            Family::of(metric::CONTROLLER_DISK_USAGE).with(labels, bytes),
-            Family::of(metric::CONTROLLER_HAS_LEADER)
+            MetricFamily::of(metric::CONTROLLER_ROLE).with(labels, role),
+            MetricFamily::of(metric::CONTROLLER_DISK_USAGE).with(labels, bytes),
+            MetricFamily::of(metric::CONTROLLER_HAS_LEADER)
                 .with(labels, u32::from(status.leader.is_some())),
         ];
         all.extend(self.of_table(labels));
@@ -73,9 +73,12 @@ impl Watched for WatchedController {
     }
 }
 
-fn of_counters(counters: &ControllerMetrics, [address, group, id]: Labels<'_>) -> [Family; 5] {
-    let mut requests = Family::of(metric::CONTROLLER_REQUESTS);
-    let mut latency = Family::of(metric::CONTROLLER_REQUEST_LATENCY);
+fn of_counters(
+    counters: &ControllerMetrics,
+    [address, group, id]: Labels<'_>,
+) -> [MetricFamily; 5] {
+    let mut requests = MetricFamily::of(metric::CONTROLLER_REQUESTS);
+    let mut latency = MetricFamily::of(metric::CONTROLLER_REQUEST_LATENCY);
     for (name, calls) in &counters.requests {
         let name = format!("controller_{}", name.trim_start_matches("CONTROLLER_")).to_lowercase();
         let kind = ("request_type", name.as_str());
@@ -84,14 +87,14 @@ fn of_counters(counters: &ControllerMetrics, [address, group, id]: Labels<'_>) -
         }
         latency.add_distribution([address, group, id, kind], durations(calls));
     }
-    let mut appends = Family::of(metric::CONTROLLER_APPENDS);
-    let mut append_latency = Family::of(metric::CONTROLLER_APPEND_LATENCY);
+    let mut appends = MetricFamily::of(metric::CONTROLLER_APPENDS);
+    let mut append_latency = MetricFamily::of(metric::CONTROLLER_APPEND_LATENCY);
     let kind = ("dledger_operation", "append");
     for (result, count) in counters.appends.results() {
         appends.add([address, group, id, kind, ("dLedger_operation_status", result)], count);
     }
     append_latency.add_distribution([address, group, id, kind], durations(&counters.appends));
-    let mut elections = Family::of(metric::CONTROLLER_ELECTIONS);
+    let mut elections = MetricFamily::of(metric::CONTROLLER_ELECTIONS);
     for (name, (cluster, counts)) in &counters.elections {
         let (cluster, name) = (("cluster", cluster.as_str()), ("broker_set", name.as_str()));
         for (result, count) in ["no_master_elected", "new_master_elected"].into_iter().zip(counts) {

@@ -20,11 +20,11 @@ use tokio::task::JoinHandle;
 
 use super::namesrv_guard::{Accounts, guarded};
 use super::{listen, server_options, stop_servers};
-use crate::http::Watched;
+use crate::http::MetricsSource;
 use crate::runtime;
-use crate::security::Tls;
-use metrics::WatchedController;
-use paced::Paced;
+use crate::security::TlsContext;
+use metrics::ControllerMetricsSource;
+use paced::ThrottledService;
 
 /// The longest request. It is short, because requests are read while the table is locked.
 const FRAME_LEN_MAX: usize = 32 << 10;
@@ -48,7 +48,7 @@ impl ControllerRole {
             Accounts::NotConfigured => Accounts::Open,
             accounts => accounts,
         };
-        let mut tls = Tls::of(&settings)?;
+        let mut tls = TlsContext::of(&settings)?;
         tls.brokers.guarded = matches!(accounts, Accounts::Known(_));
         tls.replication = tls.client.clone();
         warn_of_risks(&settings, &group.root, group.peers.len());
@@ -66,7 +66,7 @@ impl ControllerRole {
         options.limits.frame_len_max = FRAME_LEN_MAX;
         options.limits.requests_in_flight_max = IN_FLIGHT_MAX;
         options.other_protocol = Some(members(node.acceptor()));
-        let server = Server::start(listener, Paced::new(guarded), options)?;
+        let server = Server::start(listener, ThrottledService::new(guarded), options)?;
         Ok(Self { node, server, tls: tls.server.clone(), following: tls.follow() })
     }
 
@@ -75,9 +75,9 @@ impl ControllerRole {
     }
 
     /// The health and the metrics of this controller, for the HTTP port.
-    pub(crate) fn watched(&self) -> Arc<dyn Watched> {
+    pub(crate) fn watched(&self) -> Arc<dyn MetricsSource> {
         let ports = vec![("controller", self.server.metrics().clone())];
-        Arc::new(WatchedController {
+        Arc::new(ControllerMetricsSource {
             service: self.node.service().clone(),
             ports,
             tls: self.tls.clone(),

@@ -23,19 +23,19 @@ const QUEUED_REQUESTS_MAX: usize = 256;
 /// How long a heartbeat counts.
 const HEARTBEAT_TTL: Duration = Duration::from_secs(60);
 
-pub(crate) struct Paced {
+pub(crate) struct ThrottledService {
     service: Arc<dyn Service>,
-    senders: Mutex<HashMap<QuotaOwner, Sender>>,
+    senders: Mutex<HashMap<QuotaOwner, SenderState>>,
 }
 
 #[derive(Default)]
-struct Sender {
+struct SenderState {
     heard_at: Option<Instant>,
     /// Each request in the queue has a clone.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Sender {
+impl SenderState {
     fn is_broker(&self) -> bool {
         self.heard_at.is_some_and(|at| at.elapsed() < HEARTBEAT_TTL)
     }
@@ -45,7 +45,7 @@ impl Sender {
     }
 }
 
-impl Paced {
+impl ThrottledService {
     pub(crate) fn new(service: Arc<dyn Service>) -> Arc<Self> {
         Arc::new(Self { service, senders: Mutex::default() })
     }
@@ -65,7 +65,7 @@ impl Paced {
     }
 }
 
-impl Service for Paced {
+impl Service for ThrottledService {
     fn serve(
         self: Arc<Self>,
         peer: &Arc<dyn Peer>,

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skua::http::{Family, Health, Watched, connection, console, metric, routes};
+use skua::http::{
+    HealthRegistry, MetricFamily, MetricsSource, connection, console, metric, routes,
+};
 use skua_remoting::ClientOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -20,13 +22,13 @@ const KEPT: Duration = Duration::from_secs(20);
 
 struct Role;
 
-impl Watched for Role {
+impl MetricsSource for Role {
     fn why_not_ready(&self) -> Vec<String> {
         vec!["it is a test".to_owned()]
     }
 
-    fn metrics(&self) -> Vec<Family> {
-        vec![Family::of(metric::BUILD_INFO).with([("version", "\"\n\\")], 1_u32)]
+    fn metrics(&self) -> Vec<MetricFamily> {
+        vec![MetricFamily::of(metric::BUILD_INFO).with([("version", "\"\n\\")], 1_u32)]
     }
 }
 
@@ -74,7 +76,7 @@ fn statuses(answer: &[u8]) -> Vec<(u16, String)> {
 
 /// The port of health and metrics.
 pub fn watch(data: &[u8]) {
-    let health = Arc::<Health>::default();
+    let health = Arc::<HealthRegistry>::default();
     health.watch(Arc::new(Role));
     for (status, _) in statuses(&answered(routes(health), data)) {
         assert!([200, 400, 404, 405, 408, 413, 414, 431, 503].contains(&status), "{status}");
