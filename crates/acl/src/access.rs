@@ -23,9 +23,9 @@ use skua_protocol::names::{
     SELF_TEST_TOPIC, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER, TRACE_DATA_PREFIX,
     TRACE_TOPIC,
 };
+use skua_protocol::permission::{BodyResources, RequiredPermission, ResourceField};
 use skua_protocol::properties::{ORIGIN_GROUP, REAL_TOPIC, RETRY_TOPIC};
 use skua_protocol::record::Record;
-use skua_protocol::right::{BodyResources, RequiredPermission, ResourceField};
 use skua_protocol::{Command, RequestCode, json};
 
 use crate::resource::{Action, ResourceType};

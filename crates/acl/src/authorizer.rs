@@ -13,17 +13,17 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use skua_protocol::names::{ORDER_TOPIC_CONFIG, SystemTopics};
+use skua_protocol::permission::Action;
 use skua_protocol::record::Record;
-use skua_protocol::right::Action;
 use skua_protocol::{Command, Millis, RequestCode};
 
 use crate::access::{self, ResourceAccess, UnparsableRequest};
 use crate::acl_table::{AclTable, Unauthorized, UserStatus, UserType};
+use crate::attestation::AttestationSigner;
 use crate::binding::{BINDING_FIELD, BindingError, BindingPurpose, SignatureBinding};
 use crate::credentials::Credentials;
 use crate::sign::{ACCESS_KEY, SignatureCoverage, SigningKey};
-use crate::trials::AuthThrottle;
-use crate::voucher::AttestationSigner;
+use crate::throttle::AuthThrottle;
 use crate::{forwarded, plain};
 
 /// The most log lines about refusals per second. Further refusals are only counted.
@@ -54,7 +54,7 @@ pub struct AuthorizerOptions {
     pub brokers: Option<Credentials>,
     /// True if the brokers' account is the only administrator. Then it may do everything. With ACL 1.0
     /// the lists decide this.
-    pub brokers_administer: bool,
+    pub broker_account_is_admin: bool,
     /// Further addresses of this server, for example behind port forwarding.
     pub addresses: Vec<SocketAddr>,
     /// Brokers and administrators must add a [binding](crate::binding) to their requests.
@@ -540,7 +540,7 @@ impl Authorizer {
             && if rules.plain {
                 self.plain.load().has_other_administrator(name)
             } else {
-                !rules.brokers_administer
+                !rules.broker_account_is_admin
             }
     }
 

@@ -8,6 +8,7 @@
 
 pub mod access;
 mod acl_table;
+mod attestation;
 mod authorizer;
 pub mod binding;
 mod credentials;
@@ -17,13 +18,13 @@ mod placeholder;
 pub mod plain;
 mod resource;
 mod sign;
-mod trials;
-mod voucher;
+mod throttle;
 pub mod yaml;
 
 pub use acl_table::{
     AclTable, AclTableError, Decision, Policy, PolicyEntry, PolicyType, User, UserStatus, UserType,
 };
+pub use attestation::{AttestationSigner, SignerAttestation};
 pub use authorizer::{
     AuthCheckKind, AuthError, AuthorizedRequest, Authorizer, AuthorizerOptions, DenialCounts,
     Principal, RequestOrigin, Signer, WhiteList,
@@ -33,5 +34,4 @@ pub use ip::{IpNetwork, IpNetworkError};
 pub use placeholder::is_placeholder;
 pub use resource::{Action, Resource, ResourcePattern, ResourceType};
 pub use sign::{ACCESS_KEY, PASSWORD_PROOF_FIELD, SIGNATURE_FIELD, SigningKey};
-pub use trials::{AuthThrottle, ThrottleDecision, ThrottleTicket};
-pub use voucher::{AttestationSigner, SignerAttestation};
+pub use throttle::{AuthThrottle, ThrottleDecision, ThrottleTicket};

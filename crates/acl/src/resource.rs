@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-pub use skua_protocol::right::Action;
+pub use skua_protocol::permission::Action;
 
 skua_protocol::named! {
     /// Java: `ResourceType`.

@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use skua_protocol::request::Request;
 
-use crate::client::rehearsal::DryRun;
+use crate::client::dry_run::DryRun;
 use crate::client::{ClusterClient, route};
 use crate::failure::AdminError;
 use crate::options::{OptionSpec, ParsedOptions, UsageError};

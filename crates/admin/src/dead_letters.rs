@@ -41,9 +41,10 @@ impl DeadLetterRange {
         let mark = match cluster.broker(addr, &GetSumsOfGroup { group: group.into() }).await {
             Err(java) if java.is_code(ResponseCode::RequestCodeNotSupported) => None,
             Err(none) if none.is_code(ResponseCode::SubscriptionGroupNotExist) => None,
-            sums => {
-                sums?.json::<GroupSummary>()?.dead_letters.map(|it| it.end.saturating_sub(it.new))
-            }
+            summary => summary?
+                .json::<GroupSummary>()?
+                .dead_letters
+                .map(|it| it.end.saturating_sub(it.new)),
         };
         let letters = queues.into_iter().filter(|(_, it)| it.min_offset < it.max_offset);
         let letters = letters.map(|(at, it)| Self {

@@ -106,14 +106,14 @@ async fn ask(what: &RaftCommand, group_args: &GroupArgs) -> Result<Value, AdminE
         }
     };
     let (action, id, address, limit) = match what {
-        RaftCommand::Status(_) => return Ok(look(&cluster, &addrs).await?.1),
+        RaftCommand::Status(_) => return Ok(query_status(&cluster, &addrs).await?.1),
         RaftCommand::Transfer { member, .. } => ("transfer", Some(*member), None, CALL_TIMEOUT * 3),
         RaftCommand::Add { member, address, .. } => {
             ("add", Some(*member), Some(address), ADD_MEMBER_TIMEOUT)
         }
         RaftCommand::Remove { member, .. } => ("remove", Some(*member), None, CALL_TIMEOUT * 3),
     };
-    let (addr, status) = look(&cluster, &addrs).await?;
+    let (addr, status) = query_status(&cluster, &addrs).await?;
     if !leads(&status) && group_args.address_of_broker.is_none() {
         let member = |id: &Value| id.as_str().unwrap_or("nobody").to_owned();
         return Err(AdminError::other(format!(
@@ -142,7 +142,7 @@ fn leads(status: &Value) -> bool {
 
 /// Asks all members at the same time and returns the address and the status of the leader. If the
 /// leader does not answer, the member with the latest term counts.
-pub(crate) async fn look(
+pub(crate) async fn query_status(
     cluster: &ClusterClient,
     addrs: &[String],
 ) -> Result<(String, Value), AdminError> {
@@ -257,15 +257,16 @@ mod tests {
         let cluster = ClusterClient::new(Vec::new(), CALL_TIMEOUT);
         let begun = Instant::now();
         let addrs = [frozen.0.clone(), old.clone(), one.clone()];
-        let (addr, status) = look(&cluster, &addrs).await.expect("an answer");
+        let (addr, status) = query_status(&cluster, &addrs).await.expect("an answer");
         assert_eq!((addr, &status["id"]), (one.clone(), &json!("n1")), "the latest term counts");
         assert!(begun.elapsed() < CALL_TIMEOUT, "{:?}", begun.elapsed());
 
         let (_leader, leader) = member(json!({"role": "leader", "term": 4, "id": "n3"}));
         let addrs = [frozen.0.clone(), one, leader.clone()];
-        assert_eq!(look(&cluster, &addrs).await.expect("an answer").0, leader);
+        assert_eq!(query_status(&cluster, &addrs).await.expect("an answer").0, leader);
 
-        let failure = look(&cluster, &["127.0.0.1:1".to_owned()]).await.expect_err("nobody");
+        let failure =
+            query_status(&cluster, &["127.0.0.1:1".to_owned()]).await.expect_err("nobody");
         assert!(failure.to_string().contains("cannot connect to 127.0.0.1:1"), "{failure}");
     }
 }

@@ -65,7 +65,7 @@ use crate::sql92::bloom::BloomFilter;
 use crate::sql92::consumer_filters;
 use crate::stats::BrokerCounters;
 use crate::tables::MetadataTables;
-use crate::users::seal::UserCipher;
+use crate::users::cipher::UserCipher;
 use crate::users::{self, UserChangeError, UserTable};
 use crate::waiting::SuspendedRequests;
 use controlled::ControllerModeState;
@@ -264,7 +264,7 @@ impl Broker {
             whole_registration: RegisterBodyCache::default(),
             settings: LiveSettings::new(settings, now),
         };
-        let is_from_log = broker.agreement().open_tables()?;
+        let is_from_log = broker.metadata_log().open_tables()?;
         let emptied =
             broken.settle(is_from_log, |name| options::config_file(&broker.store, name))?;
         let topics = &broker.tables.topics;
@@ -287,10 +287,10 @@ impl Broker {
             // The other members copy only the log, and each of them may be the first leader.
             broker.store.open_appends();
             broker.take_over_state(None, succession, now)?;
-            let logged = broker.agreement().log_for_answer(false);
+            let logged = broker.metadata_log().log_for_answer(false);
             logged.map_err(|cause| OpenError::TablesNotLogged(cause.to_string()))?;
             broker.store.close_appends();
-            broker.agreement().yield_tables();
+            broker.metadata_log().stop_leading_tables();
             broker.tables.offsets.keep_local_commits();
         } else if broker.is_master() {
             broker.take_over_state(None, succession, now)?;

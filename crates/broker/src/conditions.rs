@@ -119,7 +119,7 @@ impl Broker {
         let name = &*group.name;
         (sums.mixed, sums.pops) = (group.members.is_mixed(), group.members.has_popping());
         sums.connected_millis = group.members.first().map(|first| now.since(first.joined));
-        sums.chooses_queues = group.pulls_itself();
+        sums.chooses_queues = group.is_pull_consumer();
         if sums.mixed {
             let popping = group.members.all().into_iter().filter(|member| member.pops);
             sums.popping_clients = popping.map(|member| member.client_id.to_string()).collect();
@@ -181,8 +181,10 @@ impl Broker {
     /// Brokers write dead letters only to the first queue of the topic.
     pub(crate) fn dead_letters(&self, topic: &Topic) -> DeadLetters {
         let (store, queue) = (&self.store, QueueId(0));
-        let end = store.ends_for_sums(&topic.name, [queue].into_iter()).next().unwrap_or(0) as i64;
-        let start = (MessageReader::from(self).start_for_sums(&topic.name, queue) as i64).min(end);
+        let end =
+            store.ends_for_checksums(&topic.name, [queue].into_iter()).next().unwrap_or(0) as i64;
+        let start =
+            (MessageReader::from(self).start_for_checksums(&topic.name, queue) as i64).min(end);
         // A mark after the end is from other messages, for example from a copied configuration.
         let handled =
             topic.number(HANDLED_OFFSET_ATTRIBUTE).filter(|offset| *offset <= end).unwrap_or(0);

@@ -97,12 +97,12 @@ impl MessageFilter {
     }
 
     /// Whether the filter can use bit maps.
-    pub(crate) fn looks_at_bits(&self) -> bool {
+    pub(crate) fn needs_bit_map(&self) -> bool {
         matches!(self, Self::Sql(_, Some(_)))
     }
 
     /// Whether the filter needs the record.
-    pub(crate) fn looks_at_records(&self) -> bool {
+    pub(crate) fn needs_records(&self) -> bool {
         matches!(self, Self::Sql(..) | Self::Retried { .. })
     }
 
@@ -119,7 +119,7 @@ impl MessageFilter {
 
     /// Whether a new message may match. `record` returns the message if it can be read.
     pub(crate) fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool {
-        if !self.takes(tags_code) || !self.looks_at_records() {
+        if !self.takes(tags_code) || !self.needs_records() {
             return self.takes(tags_code);
         }
         let Some(bytes) = record() else { return true };

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use skua_protocol::body::SubscriptionData;
 use skua_protocol::properties::{Properties, RETRY_TOPIC};
-use skua_protocol::share::QuotaOwner;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, json};
 

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 
-use skua_protocol::share::{QuotaOwner, room};
+use skua_protocol::quota::{QuotaOwner, room};
 use skua_protocol::sync::lock;
 
 /// A user with this many groups counts as the holder of everything.
@@ -44,7 +44,7 @@ impl GroupUsers {
 
 #[cfg(test)]
 mod tests {
-    use skua_protocol::share::may_take;
+    use skua_protocol::quota::may_take;
 
     use super::*;
 

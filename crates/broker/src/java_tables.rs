@@ -65,7 +65,7 @@ impl JavaMetadataSync {
     pub fn overrule_log(broker: &Broker, log_end: PhysicalOffset) -> Result<(), MasterSyncError> {
         broker.tables.follows_java.store(true, Ordering::SeqCst);
         let saved = broker.tables.overrule_log(&broker.store, log_end);
-        broker.agreement().keep_snapshot(&lock(&broker.tables.log));
+        broker.metadata_log().keep_snapshot(&lock(&broker.tables.log));
         saved.map_err(with("the position of the tables"))
     }
 

@@ -95,5 +95,5 @@ pub use store_options::{MachineInfo, store_options};
 pub use tiered_source::{TieredSource, snapshot_position, topic_changes};
 pub use topic_table::note_new_topics;
 pub use users::{
-    UserChangeError, UsersError, brokers_administer, configured_users, inner_credentials,
+    UserChangeError, UsersError, broker_account_is_admin, configured_users, inner_credentials,
 };

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict, room};
 use skua_protocol::service::{ConnectionId, Peer};
-use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way, room};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, TopicQueue};
 
@@ -234,7 +234,7 @@ impl<W: LongPoll> LongPolls<W> {
                 id: parked.ticket,
             }));
         }
-        let gone = give_way(parts, room(self.parked_max as u64));
+        let gone = evict(parts, room(self.parked_max as u64));
         let Some(largest) = gone.first() else { return false };
         tracing::warn!(refused = gone.len(), holder = %largest.holder, limit = self.parked_max, "too many pulls wait");
         let gone: HashSet<LongPollId> = gone.into_iter().map(|part| part.id).collect();

@@ -62,7 +62,7 @@ impl MasterClient {
 
     /// Applies the whole log. Returns true if it has all tables. Reads the disk.
     pub fn has_logged_tables(broker: &Broker) -> bool {
-        broker.agreement().follow_to_end()
+        broker.metadata_log().follow_to_end()
     }
 
     /// Whether the tables have the first record of the master of `epoch`, or of a later one.

@@ -12,7 +12,7 @@ use std::sync::Mutex;
 
 use skua_protocol::Millis;
 use skua_protocol::body::{DataVersion, MessageQueue};
-use skua_protocol::share::{QuotaOwner, may_take};
+use skua_protocol::quota::{QuotaOwner, may_take};
 use skua_protocol::sync::lock;
 
 use crate::group_users::GroupUsers;

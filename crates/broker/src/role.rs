@@ -355,7 +355,7 @@ impl MasterTerm {
 }
 
 /// The role at the start, by the configuration. A master whose store takes copies
-/// ([`Store::become_copy`]) lacks a part of its log. It accepts no
+/// ([`Store::become_replica`]) lacks a part of its log. It accepts no
 /// requests until [`Broker::lead`].
 pub(crate) fn role_at_start(settings: &Settings, store: &Store) -> Role {
     match settings.store.broker_role {

@@ -365,10 +365,10 @@ impl MetadataTables {
         self.save_offsets(store)?;
         // Only the master decides which entries are removed.
         if self.orders.is_changed() && role.get() == Role::Master {
-            let lives = |topic: &str, group: &str| {
+            let still_exists = |topic: &str, group: &str| {
                 self.topics.contains(topic) && self.groups.contains(group)
             };
-            self.orders.tidy(lives, now);
+            self.orders.remove_stale(still_exists, now);
         }
         self.orders.save()?;
         self.export_definitions(store)?;

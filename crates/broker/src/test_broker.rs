@@ -410,7 +410,7 @@ impl TestBroker {
         let Broker { clock, tables, role, .. } = &*self.broker;
         for _ in 0..2 {
             clock.log_tables.set(self.now);
-            self.broker.agreement().run_tables(false, 0, self.now);
+            self.broker.metadata_log().run_tables(false, 0, self.now);
             self.store.flush_now().expect("nothing fails on this disk");
             self.dispatch();
         }
@@ -501,7 +501,7 @@ impl TestBroker {
     /// Copies the rest of the master's log to this slave, with all changes of tables.
     pub(crate) fn copy_log(&self, master: &Self) {
         master.broker.tables.progress.sample(&master.broker.delay, &master.store);
-        master.broker.agreement().log_tables(master.now);
+        master.broker.metadata_log().log_tables(master.now);
         let (end, file) = (master.store.appended(), master.store.commit_log_file_size());
         while self.store.appended() < end {
             let at = self.store.appended();
@@ -510,7 +510,7 @@ impl TestBroker {
             self.store.append_copy(at, &bytes).expect("nothing fails on this disk");
         }
         self.dispatch();
-        self.broker.agreement().follow_to_end();
+        self.broker.metadata_log().follow_to_end();
     }
 
     /// Stores a record that no client may send.

@@ -4,8 +4,8 @@
 //! a change is in the log before its answer, and the file follows later. Otherwise a change becomes
 //! valid when the whole file is written.
 
+pub(crate) mod cipher;
 mod logged;
-pub(crate) mod seal;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -70,7 +70,7 @@ pub(crate) struct UserTable {
     /// Held during a change. Has the length of the users in the file.
     changing: Mutex<usize>,
     /// `None`: users do not travel between brokers.
-    seal: Option<seal::UserCipher>,
+    seal: Option<cipher::UserCipher>,
     /// Locked after `changing`, and never during a write.
     logged: Mutex<logged::UserChangeState>,
 }
@@ -79,7 +79,7 @@ impl UserTable {
     pub(crate) fn open(
         file: ConfigFile,
         config: &AuthConfig,
-        seal: Option<seal::UserCipher>,
+        seal: Option<cipher::UserCipher>,
     ) -> Result<Self, UsersError> {
         let acl_table = file.load(AclTable::from_json)?.unwrap_or_default();
         let users = Self {
@@ -254,7 +254,10 @@ pub fn configured_users(config: &AuthConfig) -> Result<AclTable, UsersError> {
 
 /// Whether the account that brokers use is also an administrator's. True if it is the first user,
 /// as in RocketMQ's guide, or if no other user may do everything.
-pub fn brokers_administer(config: &AuthConfig, acl_table: &AclTable) -> Result<bool, UsersError> {
+pub fn broker_account_is_admin(
+    config: &AuthConfig,
+    acl_table: &AclTable,
+) -> Result<bool, UsersError> {
     let Some(inner) = inner_credentials(config)? else { return Ok(false) };
     let is = |user: &User| user.name == inner.access_key();
     let is_first = configured_users(&AuthConfig {
@@ -287,7 +290,7 @@ pub(crate) fn authorizer_rules(
         authorization: auth.authorization_enabled,
         authorization_white: white(&auth.authorization_whitelist),
         brokers: inner_credentials(auth)?,
-        brokers_administer: brokers_administer(auth, acl_table)?,
+        broker_account_is_admin: broker_account_is_admin(auth, acl_table)?,
         addresses: own_addresses(auth, address),
         bound_only: auth.bound_signatures_only,
     })

@@ -45,7 +45,7 @@ impl Controller {
     /// Starts to decide, with the table from the whole log.
     pub fn lead(&mut self, table: BrokerSetTable, now: Millis) {
         for (name, set) in &table {
-            self.liveness.forget_strangers(name, set.replica_set_id);
+            self.liveness.forget_foreign_peers(name, set.replica_set_id);
         }
         self.table = Some(table);
         (self.liveness.listens_since, self.ran_at) = (now, now);
@@ -148,7 +148,7 @@ impl Controller {
             }
         }
         for (name, set) in changed {
-            self.liveness.forget_strangers(&name, set.replica_set_id);
+            self.liveness.forget_foreign_peers(&name, set.replica_set_id);
             self.put(&name, set, now);
         }
     }
@@ -329,8 +329,8 @@ impl Controller {
         let unknown = || ControllerError::NotCleaned("the broker name is unknown".into());
         let mut set = self.table()?.get(name).ok_or_else(unknown)?.clone();
         let goes = |id: &BrokerId| ids.is_empty() || ids.contains(id);
-        let lives = |id: &&BrokerId| goes(id) && !self.liveness.is_lost(name, **id, now);
-        if let Some(id) = set.replicas.keys().find(lives).filter(|_| !also_living) {
+        let is_live = |id: &&BrokerId| goes(id) && !self.liveness.is_lost(name, **id, now);
+        if let Some(id) = set.replicas.keys().find(is_live).filter(|_| !also_living) {
             return Err(ControllerError::NotCleaned(format!("broker {id} is still alive")));
         }
         set.replicas.retain(|id, _| !goes(id));

@@ -112,7 +112,7 @@ impl BrokerLiveness {
     }
 
     /// Forgets the brokers of other replica sets, which were heard before `id` was known here.
-    pub(crate) fn forget_strangers(&mut self, name: &str, id: Option<ReplicaSetId>) {
+    pub(crate) fn forget_foreign_peers(&mut self, name: &str, id: Option<ReplicaSetId>) {
         if let Some(contacts) = self.contacts.get_mut(name) {
             contacts.retain(|_, one| ReplicaSetId::conflict(one.replica_set_id, id).is_none());
         }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use skua_protocol::latency::LatencyHistogram;
 use skua_protocol::sync::lock;
-use skua_protocol::times::LatencyHistogram;
 
 use crate::proto::Code;
 

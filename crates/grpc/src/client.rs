@@ -17,12 +17,12 @@ use skua_protocol::body::{
     ConsumeDirectlyResult, ConsumeResult, ConsumerRunningInfo, MessageQueue, PopProcessQueueInfo,
 };
 use skua_protocol::command::Language;
+use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage};
 use skua_protocol::record::Message as Stored;
 use skua_protocol::request::{
     CheckTransactionState, GetConsumerRunningInfo, NotifyUnsubscribeLite,
 };
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
-use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, json, properties};
 use tokio::sync::oneshot;

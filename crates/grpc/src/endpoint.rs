@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex, RwLock, Weak};
 use futures_util::future::join_all;
 use skua_protocol::names::{self, SystemTopics};
 use skua_protocol::pushes::PushBudget;
+use skua_protocol::quota::keeping;
 use skua_protocol::request::{
     ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, GetSubscriptionGroupConfig,
     GetTopicConfig, PopMessage,
 };
 use skua_protocol::service::{BoxFuture, Peer, ServiceOutcome};
-use skua_protocol::share::keeping;
 use skua_protocol::{Command, Millis, json};
 use smallvec::SmallVec;
 use tokio::sync::Semaphore;
@@ -22,9 +22,9 @@ use tokio::sync::Semaphore;
 use crate::brokers::{BrokerBackend, Destination, RequiredTopicInfo};
 use crate::calls::CallMetrics;
 use crate::client::{Caller, Client, ClientMemory, InFlightMessage, SignedUser};
-use crate::facts::{GroupMetadata, MetadataCache, TopicMetadata};
 use crate::handle::ReceiptHandle;
 use crate::message::{MessageLimits, full_name};
+use crate::metadata_cache::{GroupMetadata, MetadataCache, TopicMetadata};
 use crate::proto::{Code, Endpoints, MessageQueue, Resource};
 use crate::refusal::GrpcError;
 use crate::runtime::{GrpcRuntime, finish};

@@ -7,20 +7,20 @@
 //! Start at `service` for the methods, at `endpoint` for what they
 //! share, and at `client` for what is kept of each client.
 
+mod admission;
 mod bodies;
 mod brokers;
 mod calls;
 mod client;
 mod codec;
+mod decompress;
 mod endpoint;
-mod entry;
-mod facts;
 mod handle;
 mod lite;
 mod memory;
 mod message;
+mod metadata_cache;
 mod namespace;
-mod open;
 pub mod proto;
 mod pull;
 mod receive;
@@ -37,6 +37,7 @@ mod subscriptions;
 mod telemetry;
 mod transaction;
 
+pub use admission::{AdmittedCall, ConnectionAddrs};
 pub use bodies::{Reply, RequestBody};
 pub use brokers::{
     BROKER_NAME_FIELD, BrokerBackend, BrokerQueues, DENIED_FIELD, Destination, LocalBroker,
@@ -45,7 +46,6 @@ pub use brokers::{
 pub use calls::CallMetrics;
 pub use client::SignedUser;
 pub use endpoint::{Endpoint, EndpointOptions, GrpcAuthorizer};
-pub use entry::{AdmittedCall, ConnectionAddrs};
 pub use memory::{CallMemory, MemoryReservation};
 pub use message::MessageLimits;
 pub use refusal::GrpcError;

@@ -14,9 +14,9 @@ use skua_protocol::{Command, ResponseCode, TopicQueue};
 
 use crate::brokers::Destination;
 use crate::client::{Caller, Client};
+use crate::decompress::MessageStream;
 use crate::endpoint::Endpoint;
 use crate::message::{duration_ms, millis};
-use crate::open::MessageStream;
 use crate::proto::pull_message_response::Content;
 use crate::proto::{
     Code, GetOffsetRequest, GetOffsetResponse, MessageQueue, PullMessageRequest,

@@ -23,10 +23,10 @@ use tokio::sync::oneshot;
 
 use crate::brokers::Destination;
 use crate::client::{Caller, Client, InFlightMessage, ReceiveResponse, RequestedQueue};
+use crate::decompress::MessageStream;
 use crate::endpoint::Endpoint;
 use crate::handle::ReceiptHandle;
 use crate::message::{duration_ms, timestamp};
-use crate::open::MessageStream;
 use crate::proto::receive_message_response::Content;
 use crate::proto::{Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Status};
 use crate::refusal::{GrpcError, ok};
@@ -329,7 +329,7 @@ impl Endpoint {
         for (stored, in_flight, is_wanted) in others {
             if !is_wanted {
                 // Its tag has the hash of another.
-                self.acknowledge_unasked(&delivery.client, &in_flight).await;
+                self.acknowledge_filtered(&delivery.client, &in_flight).await;
                 continue;
             }
             let id = stored.unique_id().map_or_else(|| stored.offset_id(), str::to_owned);

@@ -10,7 +10,7 @@ use skua_protocol::request::GetRouteInfoByTopic;
 use crate::brokers::{BrokerQueues, RequiredTopicInfo};
 use crate::client::Caller;
 use crate::endpoint::Endpoint;
-use crate::facts::TopicMetadata;
+use crate::metadata_cache::TopicMetadata;
 use crate::proto::{
     Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, MessageType,
     Permission, QueryAssignmentRequest, QueryAssignmentResponse, QueryRouteRequest,

@@ -16,9 +16,9 @@ use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 use crate::brokers::{BROKER_NAME_FIELD, BrokerQueues, Destination, RequiredTopicInfo};
 use crate::client::{Caller, Client};
 use crate::endpoint::{Endpoint, InlineVec};
-use crate::facts::TopicMetadata;
 use crate::handle::{TransactionId, broker_of_recall};
 use crate::message::{encode, kind_of, millis, system};
+use crate::metadata_cache::TopicMetadata;
 use crate::proto::{
     Code, Encoding, Message, MessageType, RecallMessageRequest, RecallMessageResponse as Recalled,
     SendMessageRequest, SendMessageResponse as Sent, SendResultEntry,

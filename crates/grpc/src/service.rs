@@ -16,11 +16,11 @@ use tonic::body::Body;
 use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{HeaderMap, Response};
 
+use crate::admission::AdmittedCall;
 use crate::bodies::{Reply, RequestBody, read_many, read_one, write_many, write_one};
 use crate::client::{Caller, Client, TelemetryBuffer, TelemetryItem, TelemetrySender as ToClient};
 use crate::codec::DecodedRequest;
 use crate::endpoint::Endpoint;
-use crate::entry::AdmittedCall;
 use crate::message::timestamp;
 use crate::namespace::Namespaced;
 use crate::proto::telemetry_command::Command as TelemetryPayload;

@@ -13,9 +13,9 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic_health::ServingStatus;
 
+use crate::admission::{AdmittedCall, service_of};
 use crate::bodies::{Reply, RequestBody};
 use crate::endpoint::Endpoint;
-use crate::entry::{AdmittedCall, service_of};
 use crate::proto::{DESCRIPTORS, SERVICE_NAME};
 
 /// Longest request: 32 messages with the longest body, and their properties.

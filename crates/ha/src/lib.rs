@@ -14,8 +14,8 @@
 //!
 //! The links take all times from a monotonic clock.
 
+pub mod auth;
 mod divergence;
-pub mod entry;
 mod epochs;
 mod link_error;
 mod master;
@@ -26,8 +26,8 @@ mod slave;
 mod sync_set;
 pub mod wire;
 
+pub use auth::{AdmissionPolicy, Nonce, ReplicationKey};
 pub use divergence::{Divergence, DivergenceProbe, DivergenceSearch, ProbeAction, ProbeResult};
-pub use entry::{AdmissionPolicy, Nonce, ReplicationKey};
 pub use epochs::{EpochStart, Epochs};
 pub use link_error::LinkError;
 pub use master::{MasterAction, MasterLink, MasterLinkOptions};

@@ -50,7 +50,7 @@ pub enum LinkError {
          innerClientAuthenticationCredentials yet; a slave of RocketMQ shows them within seconds, by \
          its requests for tables"
     )]
-    Stranger,
+    ForeignPeer,
     #[error("broker id {0} is not the id of a slave")]
     BrokerId(i64),
     #[error(

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use skua_protocol::{Millis, ReplicaSetId};
 
-use crate::entry::AdmissionPolicy;
+use crate::auth::AdmissionPolicy;
 use crate::wire::{
     self, AUTH_PROOF_MAGIC, EPOCH_REQUEST_MAGIC, HANDSHAKE_MAGIC, HANDSHAKE_WORDS,
     LEARNER_EPOCH_REQUEST_MAGIC, MasterHello, PREAMBLE_WORDS, REPLICA_SET_MAGIC, SlaveHandshake,
@@ -260,7 +260,7 @@ impl MasterLink {
             let Ok(answer) = <&[u64; 4]>::try_from(&words[..]) else { return Ok(()) };
             self.is_admitted |= self.rules.admits.accepts(answer, self.rules.group);
             self.proof = None;
-            return if self.is_admitted { Ok(()) } else { Err(LinkError::Stranger) };
+            return if self.is_admitted { Ok(()) } else { Err(LinkError::ForeignPeer) };
         }
         if self.slave_id == SlaveId::Announced {
             self.slave_id = SlaveId::Told(ReplicaSetId::from_word(word as u64));
@@ -274,7 +274,7 @@ impl MasterLink {
                 | REPLICA_SET_MAGIC
                 | EPOCH_REQUEST_MAGIC
                 | LEARNER_EPOCH_REQUEST_MAGIC,
-            ) if !self.is_admitted => Err(LinkError::Stranger),
+            ) if !self.is_admitted => Err(LinkError::ForeignPeer),
             (MasterLinkStage::Greeted, AUTH_PROOF_MAGIC) => {
                 self.proof = Some(Vec::with_capacity(4));
                 Ok(())

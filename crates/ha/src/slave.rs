@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use skua_protocol::record::{PeekedRecord, Record, RecordError, next};
 use skua_protocol::{Millis, ReplicaSetId};
 
-use crate::entry::ReplicationKey;
+use crate::auth::ReplicationKey;
 use crate::wire::auto_switch::SlaveFrame;
 use crate::wire::{
     self, CONTROL_FRAME_LEN_MAX, CONTROL_FRAME_OFFSET, ControlFrame, EPOCH_REQUEST_MAGIC,
@@ -171,7 +171,7 @@ impl SlaveLink {
     }
 
     /// When the last bytes came from the master, and when the last bytes were sent.
-    pub fn heard_and_told(&self) -> (Millis, Millis) {
+    pub fn last_received_and_sent(&self) -> (Millis, Millis) {
         (self.read_at, self.written_at)
     }
 
@@ -257,7 +257,7 @@ impl SlaveLink {
             (ControlFrame::Hello(hello), SlaveLinkStage::Knocked { .. }) => {
                 self.is_skua = true;
                 if let Some(nonce) = &hello.nonce {
-                    let key = self.rules.key.ok_or(LinkError::Stranger)?;
+                    let key = self.rules.key.ok_or(LinkError::ForeignPeer)?;
                     self.out.push_back(wire::proof(&key.answer(nonce, hello.group)));
                 }
                 if hello.group != self.rules.group {

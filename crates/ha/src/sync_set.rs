@@ -98,7 +98,7 @@ impl SyncStateTracker {
     }
 
     /// Ends the wait of a new master for its first slave, because no other replica lives.
-    pub fn expect_nobody(&mut self) {
+    pub fn stop_waiting_for_slaves(&mut self) {
         self.alone_from = None;
     }
 

@@ -21,7 +21,7 @@
 //! slave asks for a later one, which it may do only if the hello offers it.
 //!
 //! If a master accepts only brokers that have its account, its hello ends with a nonce. The slave
-//! answers the nonce before it introduces itself (see [`crate::entry`]):
+//! answers the nonce before it introduces itself (see [`crate::auth`]):
 //!
 //! ```text
 //! slave, words: PROOF | 4 words of the answer
@@ -42,7 +42,7 @@ pub(crate) mod auto_switch;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use skua_protocol::ReplicaSetId;
 
-use crate::entry::Nonce;
+use crate::auth::Nonce;
 use crate::{EpochStart, Epochs, LogRange};
 
 /// Bytes of one report from a slave.

@@ -17,7 +17,7 @@ use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
 use crate::frames::{RequestTemplate, ResponseFrame, digits};
 use crate::report::{BenchReport, RunCounters};
 use crate::target::TargetTopic;
-use crate::{BenchError, moment};
+use crate::{BenchError, timestamp};
 
 /// Placeholder of the offset to pull from.
 const OFFSET_PLACEHOLDER: &str = "7777777777777777777";
@@ -167,14 +167,14 @@ impl Workload for PullWorkload {
 
 /// Number and bytes of the messages in a pull's body. Their end-to-end times go to `tally`.
 fn count(mut body: &[u8], mut tally: Option<&mut RunCounters>) -> (u64, u64) {
-    let now = if tally.is_some() { moment::now() } else { 0 };
+    let now = if tally.is_some() { timestamp::now() } else { 0 };
     let (mut messages, mut bytes) = (0, 0);
     while let Ok(PeekedRecord::Message { size }) = next(body) {
         let Some((message, rest)) = body.split_at_checked(size) else { break };
         if let Some(tally) = &mut tally
             && let Ok(record) = Record::parse(message)
         {
-            let born = moment::read(record.body())
+            let born = timestamp::read(record.body())
                 .unwrap_or_else(|| i128::from(record.born_timestamp().0) * 1_000_000);
             let nanos = u64::try_from(now - born).unwrap_or(0);
             tally.end_to_end.saturating_record(nanos.max(1));

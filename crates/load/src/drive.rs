@@ -9,9 +9,9 @@ use std::time::Instant;
 
 use crate::connection::{Connection, ConnectionError, WRITE_BUFFER_BYTES};
 use crate::frames::ResponseFrame;
-use crate::moment;
 use crate::report::{BenchReport, CpuMeter, RunCounters, RunSettings};
 use crate::schedule::{RequestSchedule, or_due};
+use crate::timestamp;
 use crate::{BenchError, RunLength};
 
 /// The effect of an answer on its job.
@@ -170,7 +170,7 @@ async fn drive<J: Workload>(
     let mut free: Vec<u32> = (0..slots as u32).rev().collect();
     let mut next_requests = Vec::new();
     let failed = loop {
-        let (now, wall) = (Instant::now(), moment::now());
+        let (now, wall) = (Instant::now(), timestamp::now());
         let mut is_open = !clock.is_over(now);
         while is_open && jobs.has_next() && connection.output.len() < WRITE_BUFFER_BYTES {
             let Some(&slot) = free.last() else { break };

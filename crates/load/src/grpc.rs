@@ -23,7 +23,7 @@ use crate::connect::ConnectReport;
 use crate::drive::RunClock;
 use crate::report::{BenchReport, CpuMeter, RunCounters, RunSettings};
 use crate::target::TargetTopic;
-use crate::{BenchError, moment};
+use crate::{BenchError, timestamp};
 
 /// Bytes that the server may send ahead.
 const HTTP2_WINDOW_BYTES: u32 = 16 << 20;
@@ -77,7 +77,7 @@ impl Client {
                 uris: RefCell::default(),
                 headers: headers()?,
                 timeout: timeout + LONG_POLL_TIMEOUT,
-                last_id: Cell::new(moment::now() << 32),
+                last_id: Cell::new(timestamp::now() << 32),
                 _telemetry: None,
             };
             let (answer, mut out) = client.begin("Telemetry", Some("31535999M")).await?;
@@ -159,7 +159,7 @@ impl Client {
 
 /// The headers that are the same in all calls of a client.
 fn headers() -> Result<HeaderMap, BenchError> {
-    let id = format!("skua-bench@{}@{}", std::process::id(), moment::now());
+    let id = format!("skua-bench@{}@{}", std::process::id(), timestamp::now());
     let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
     let mut headers = HeaderMap::new();
     for (name, value) in [
@@ -334,7 +334,7 @@ pub(crate) async fn produce(endpoint: &str, args: &ProduceArgs) -> Result<BenchR
 
 /// Creates a group that starts at the first message, which a gRPC client cannot ask for.
 async fn new_group(common: &CommonArgs, target: &TargetTopic) -> Result<String, BenchError> {
-    let (cluster, name) = (common.cluster(), format!("skua_bench_grpc_{}", moment::now()));
+    let (cluster, name) = (common.cluster(), format!("skua_bench_grpc_{}", timestamp::now()));
     let config = SubscriptionGroupConfig { group_name: name.clone(), ..Default::default() };
     for addr in &target.brokers {
         let create = UpdateAndCreateSubscriptionGroup {};

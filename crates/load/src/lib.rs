@@ -15,7 +15,6 @@ pub mod installation;
 pub mod memory;
 mod message;
 pub mod meter;
-mod moment;
 mod namesrv;
 mod numbers;
 mod pop;
@@ -24,6 +23,7 @@ mod report;
 mod schedule;
 mod store;
 mod target;
+mod timestamp;
 pub mod usage;
 
 use std::process::ExitCode;

@@ -16,7 +16,7 @@ use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
 use crate::frames::{OPAQUE_BASE, RequestTemplate, ResponseFrame, digits};
 use crate::report::{BenchReport, RunCounters};
 use crate::target::TargetTopic;
-use crate::{BenchError, moment};
+use crate::{BenchError, timestamp};
 
 /// Placeholder of the time of the pop, in milliseconds.
 const BORN_TIME_PLACEHOLDER: &str = "1699999999999";
@@ -34,7 +34,8 @@ pub(crate) async fn run(
 ) -> Result<BenchReport, BenchError> {
     let common = &args.common;
     // A new group starts at the first message.
-    let group = format!("skua_bench_pop_{}_{}", std::process::id(), moment::now() % 1_000_000_007);
+    let group =
+        format!("skua_bench_pop_{}_{}", std::process::id(), timestamp::now() % 1_000_000_007);
     let mut shares = Vec::new();
     for (index, slots) in common.slots().enumerate() {
         let addr = &target.brokers[index % target.brokers.len()];

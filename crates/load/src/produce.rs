@@ -17,7 +17,7 @@ use crate::frames::{RequestTemplate, ResponseFrame, digits, hex};
 use crate::message::{BORN_TIME_PLACEHOLDER, is_stored, payload};
 use crate::report::{BenchReport, RunCounters};
 use crate::target::TargetTopic;
-use crate::{BenchError, moment};
+use crate::{BenchError, timestamp};
 
 const PRODUCER_GROUP: &str = "skua_bench";
 /// Placeholder of the end of a unique id: time and counter.
@@ -130,8 +130,8 @@ fn send(
         (RequestCode::SendBatchMessage, encoded)
     } else {
         marks.push(UNIQUE_ID_PLACEHOLDER.to_owned());
-        if body.starts_with(moment::TIMESTAMP_PLACEHOLDER.as_bytes()) {
-            marks.push(moment::TIMESTAMP_PLACEHOLDER.to_owned());
+        if body.starts_with(timestamp::TIMESTAMP_PLACEHOLDER.as_bytes()) {
+            marks.push(timestamp::TIMESTAMP_PLACEHOLDER.to_owned());
         }
         (RequestCode::SendMessageV2, body.to_vec())
     };
@@ -209,8 +209,8 @@ impl Workload for SendWorkload {
             text
         };
         if self.batch == 1 {
-            let mut moment = [0; moment::TIMESTAMP_PLACEHOLDER.len()];
-            moment::write(due, &mut moment);
+            let mut moment = [0; timestamp::TIMESTAMP_PLACEHOLDER.len()];
+            timestamp::write(due, &mut moment);
             template.write(slot, &[&self.born.1, &next_unique(), &moment], out);
         } else {
             let ids: Vec<_> = (0..self.batch).map(|_| next_unique()).collect();

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::frames::ResponseFrame;
 use crate::meter::{Latency, Throughput, histogram};
-use crate::moment;
+use crate::timestamp;
 use crate::usage::cpu_seconds;
 
 /// The counts without the warm-up.
@@ -170,7 +170,7 @@ impl BenchReport {
             gone_over_per_second: tally.gone_over as f64 / seconds,
             generator_busy: setting.watch.busy(),
             server_cpu_seconds: setting.watch.servers(),
-            ended_at: moment::now() as f64 / 1e6 - setting.last.elapsed().as_secs_f64() * 1e3,
+            ended_at: timestamp::now() as f64 / 1e6 - setting.last.elapsed().as_secs_f64() * 1e3,
             messages_per_second: speed.per_second,
             megabytes_per_second: speed.bytes_per_second / 1e6,
             latency_ms: Latency::of(&tally.latency),

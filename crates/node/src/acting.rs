@@ -12,7 +12,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::healing::saved_members;
 use crate::name_servers::NameServers;
-use crate::neighbours::members_at;
+use crate::peer_brokers::members_at;
 use crate::runtime::{RpcClient, Runtime, Task};
 
 /// The pause when no message is due, and between the rounds of a starting master.

@@ -69,7 +69,7 @@ impl DeletionNotices {
     }
 
     /// Asks again and again. Never ends.
-    pub(crate) async fn keep_asking(self) {
+    pub(crate) async fn poll_forever(self) {
         let (mut last, mut logged) = (None, None);
         loop {
             self.runtime.sleep(POLL_INTERVAL).await;

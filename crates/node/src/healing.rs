@@ -61,7 +61,7 @@ pub struct RepairPeers {
     own: Option<LocalBroker>,
     members: Mutex<BTreeMap<String, RepairPeer>>,
     /// When the name servers were last asked.
-    looked: Mutex<Option<Instant>>,
+    refreshed_at: Mutex<Option<Instant>>,
 }
 
 struct LocalBroker {
@@ -111,7 +111,7 @@ impl RepairPeers {
         let members =
             addresses.into_iter().map(|addr| (addr.to_owned(), RepairPeer::new(runtime.instant())));
         let members = Mutex::new(members.take(MEMBERS_MAX).collect());
-        Self { runtime: runtime.clone(), own: None, members, looked: Mutex::default() }
+        Self { runtime: runtime.clone(), own: None, members, refreshed_at: Mutex::default() }
     }
 
     /// The ids and addresses of the other brokers, as the name servers list them now.
@@ -125,13 +125,13 @@ impl RepairPeers {
     }
 
     /// Updates the members and their file, at most once per round.
-    fn look(&self) {
+    fn refresh_members(&self) {
         let runtime = &self.runtime;
-        let mut looked = lock(&self.looked);
-        let is_due = looked.is_none_or(|at| runtime.elapsed(at) >= SCRUB_INTERVAL);
+        let mut refreshed_at = lock(&self.refreshed_at);
+        let is_due = refreshed_at.is_none_or(|at| runtime.elapsed(at) >= SCRUB_INTERVAL);
         let Some(own) = self.own.as_ref().filter(|_| is_due) else { return };
         let listed = runtime.block_on(self.listed());
-        *looked = Some(runtime.instant());
+        *refreshed_at = Some(runtime.instant());
         let Ok(Ok(listed)) = listed else { return };
         let lines: String = {
             let mut members = lock(&self.members);
@@ -162,9 +162,9 @@ impl RepairPeers {
     }
 
     /// True if the broker at this address belongs to another replica set or Raft group.
-    async fn is_stranger(&self, client: &RpcClient, member: &str) -> anyhow::Result<bool> {
+    async fn is_foreign_peer(&self, client: &RpcClient, member: &str) -> anyhow::Result<bool> {
         let Some(own) = &self.own else { return Ok(false) };
-        let is_stranger = match own.replica_set.as_ref().map(|set| set.id()) {
+        let is_foreign_peer = match own.replica_set.as_ref().map(|set| set.id()) {
             Some(None) => false,
             Some(id) => {
                 ReplicaSetId::conflict(id, id_at(client, member, RPC_TIMEOUT_MS).await?).is_some()
@@ -179,19 +179,19 @@ impl RepairPeers {
                 origin_at(client, member, RPC_TIMEOUT_MS).await? != Some(origin)
             }
         };
-        if is_stranger {
+        if is_foreign_peer {
             tracing::warn!(
                 member,
                 "a broker with this name belongs to another replica set, so its log is not used"
             );
         }
-        Ok(is_stranger)
+        Ok(is_foreign_peer)
     }
 
     async fn fetch(&self, member: &str, at: u64, len: usize) -> anyhow::Result<Bytes> {
         let runtime = &self.runtime;
         let client = runtime.client();
-        if self.is_stranger(&client, member).await? {
+        if self.is_foreign_peer(&client, member).await? {
             return Ok(Bytes::new());
         }
         let request = ReadLog { offset: at.try_into()?, length: len.try_into()? };
@@ -215,7 +215,7 @@ impl RepairPeers {
             let mut why = anyhow!("no other member is the master");
             let listed = self.listed().await.unwrap_or_default();
             for (_, addr) in listed.iter().filter(|(id, _)| *id == MASTER_ID) {
-                why = match self.is_stranger(&client, addr).await {
+                why = match self.is_foreign_peer(&client, addr).await {
                     Ok(false) => return Ok(()),
                     Ok(true) => anyhow!("the master {addr} is in another group; check namesrvAddr"),
                     Err(error) => error,
@@ -257,9 +257,9 @@ impl RepairPeers {
     /// Runs the store's scrub from the time when its log is first replicated.
     pub(crate) async fn scrub(self: Arc<Self>, broker: Arc<Broker>, store: Arc<Store>) {
         let runtime = &self.runtime;
-        let has_sums = store.has_checksums();
+        let has_checksums = store.has_checksums();
         let slaves = || broker.slaves().0.len();
-        while !(has_sums || store.is_raft() || store.is_copy() || slaves() > 0) {
+        while !(has_checksums || store.is_raft() || store.is_copy() || slaves() > 0) {
             runtime.sleep(SCRUB_INTERVAL).await;
         }
         let mut said = String::new();
@@ -269,7 +269,7 @@ impl RepairPeers {
             let (copies, store) = (self.clone(), store.clone());
             let done = runtime.spawn_blocking(move |_| {
                 if is_new || round.is_multiple_of(ROUNDS_PER_MEMBER_REFRESH) {
-                    copies.look();
+                    copies.refresh_members();
                 }
                 store.scrub(u64::try_from(bytes).unwrap_or(0))
             });
@@ -285,7 +285,7 @@ impl RepairPeers {
 
 impl RepairSource for RepairPeers {
     fn members(&self) -> Vec<String> {
-        self.look();
+        self.refresh_members();
         let members = lock(&self.members);
         let mut addresses: Vec<_> = members.keys().cloned().collect();
         // A member that does not answer would delay every healing.

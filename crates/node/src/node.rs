@@ -24,9 +24,9 @@ use crate::healing::RepairPeers;
 use crate::java_slaves::JavaSlaves;
 use crate::last_run::LastRun;
 use crate::name_servers::NameServers;
-use crate::neighbours::PeerBrokerClient;
 use crate::outbound::OutboundCalls;
 use crate::peer_auth::PeerAuth;
+use crate::peer_brokers::PeerBrokerClient;
 use crate::readiness::Readiness;
 use crate::refill;
 use crate::registration::{self, Registrar, RegistrationStatus};
@@ -150,7 +150,7 @@ impl BrokerNode {
         let lacks = if is_slave || group.is_some() {
             None
         } else {
-            slaves.look(&store, settings.store.store_path_root_dir.as_ref()).await
+            slaves.find_missing_log(&store, settings.store.store_path_root_dir.as_ref()).await
         };
         // An empty master may still get its log from a slave. Its promotion is checked after that.
         let may_be_filled = lacks.is_some() && store.appended() == store.min_physical_offset();
@@ -160,7 +160,7 @@ impl BrokerNode {
             tiered::check_folder(tiered, &settings).inspect_err(close)?;
         }
         if lacks.is_some() {
-            store.become_copy();
+            store.become_replica();
             store.set_timer_delivers(false);
         }
         let epoch_log =
@@ -232,8 +232,8 @@ impl BrokerNode {
             // A master that lacks nothing serves without a promotion.
             let role = role.clone();
             let begin = move |_: &Runtime| {
-                set.draw_if_missing();
-                role.end_doubt();
+                set.ensure_id();
+                role.mark_log_complete();
             };
             runtime.spawn_blocking(begin).await?;
         }
@@ -281,7 +281,7 @@ impl BrokerNode {
             // Before the ports open, because topics may have been deleted while this broker was down.
             notices.ask().await;
         }
-        tasks.push(runtime.spawn(notices.clone().keep_asking()));
+        tasks.push(runtime.spawn(notices.clone().poll_forever()));
 
         let java_slaves = Arc::<JavaSlaves>::default();
         let serving = ServingContext {

@@ -14,7 +14,7 @@ use skua_protocol::{Command, Millis, ReplicaSetId};
 use skua_remoting::CallError;
 
 use crate::elector::raft::RaftAdmin;
-use crate::neighbours::PeerBrokerClient;
+use crate::peer_brokers::PeerBrokerClient;
 use crate::registration::RegistrationRequests;
 use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;

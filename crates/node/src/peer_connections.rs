@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
-use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way};
+use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict};
 use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 
@@ -47,7 +47,7 @@ impl PeerConnections {
                     since: number,
                     id: number,
                 });
-                give_way(parts, 1).pop().map(|part| part.id)
+                evict(parts, 1).pop().map(|part| part.id)
             };
             let gone = oldest(false).or_else(|| oldest(true))?;
             if let Some(gone) = open.remove(&gone) {

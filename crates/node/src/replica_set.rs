@@ -71,7 +71,7 @@ impl ReplicaSet {
 
     /// Draws an id if the store has none. May wait for the disk. After a failure the broker goes on
     /// without an id, because consumers must be served from a full disk, too.
-    pub(crate) fn draw_if_missing(&self) {
+    pub(crate) fn ensure_id(&self) {
         let _writing = lock(&self.writing);
         if self.id().is_some() {
             return;
@@ -136,7 +136,7 @@ fn question() -> Command {
 }
 
 /// The question of a [`ServerCheck`], which must sign its request itself.
-pub(crate) fn signed_question(
+pub(crate) fn signed_check_request(
     runtime: &Runtime,
     account: Option<&Credentials>,
     to: SocketAddr,
@@ -191,7 +191,7 @@ impl fmt::Debug for ReplicaSetCheck {
 
 impl ServerCheck for ReplicaSetCheck {
     fn request(&self, to: SocketAddr) -> Command {
-        signed_question(&self.set.runtime, self.account.as_ref(), to)
+        signed_check_request(&self.set.runtime, self.account.as_ref(), to)
     }
 
     fn judge(&self, answer: &Command) -> Result<(), String> {

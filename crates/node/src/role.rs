@@ -173,7 +173,7 @@ impl RoleChanger {
             // With `SYNC_FLUSH`, only records on the disk are dispatched.
             store.flush_now()?;
             if let Some(set) = &own.replica_set {
-                set.draw_if_missing();
+                set.ensure_id();
             }
             prepare()?;
             while store.dispatch() > 0 {}
@@ -184,7 +184,7 @@ impl RoleChanger {
             let step = lock(&own.step);
             let registered = broker.lead(promotion.epoch, promotion.succession, runtime.now())?;
             drop(step);
-            own.end_doubt();
+            own.mark_log_complete();
             own.note_ready();
             Ok(registered)
         };
@@ -192,7 +192,7 @@ impl RoleChanger {
     }
 
     /// Notes that the log of this master needs no further pause. Waits for the disk.
-    pub(crate) fn end_doubt(&self) {
+    pub(crate) fn mark_log_complete(&self) {
         if self.last_run.may_lack_records() && self.store.flush_now().is_ok() {
             self.last_run.set(false);
         }

@@ -102,7 +102,7 @@ pub struct RpcOptions {
 #[derive(Clone)]
 pub struct ProxiedOptions {
     /// Whom long answers count for, while they are in memory.
-    pub holder: skua_protocol::share::QuotaOwner,
+    pub holder: skua_protocol::quota::QuotaOwner,
     /// Changes every request, instead of the signature with the server's own account.
     pub hook: Option<RpcHook>,
     /// Serves the requests that the other server sends.

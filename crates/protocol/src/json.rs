@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde::{Deserialize, Serialize};
 
-pub use self::room::DecodeBudget;
+pub use self::budget::DecodeBudget;
 use crate::message_queue::MessageQueue;
 
-mod room;
+mod budget;
 
 /// The most bytes of JSON text that are read from others. Frames are shorter.
 pub const TEXT_LEN_MAX: usize = 256 * 1024 * 1024;

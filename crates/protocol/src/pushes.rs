@@ -9,8 +9,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use crate::memory::MemoryBudget;
+use crate::quota::{QuotaOwner, QuotaUsage, evict, room};
 use crate::service::{ConnectionId, PeerError};
-use crate::share::{QuotaOwner, QuotaUsage, give_way, room};
 use crate::sync::lock;
 use crate::units::Millis;
 
@@ -23,7 +23,7 @@ const EVICTION_SCAN_INTERVAL_MS: i64 = 100;
 pub trait PushRecipient: Send + Sync {
     fn owner(&self) -> QuotaOwner;
     /// Ends the connection or stream. Its bytes must be freed at once, because they count no longer.
-    fn give_way(&self);
+    fn evict(&self);
 }
 
 /// The bytes that wait for all clients of a server, whatever protocol they use.
@@ -104,9 +104,9 @@ impl PushTable {
         }
         let needed = (self.bytes + len).saturating_sub(max);
         let missing = needed.max(room(max));
-        let mut gone = give_way(self.parts(STALL_THRESHOLD_MS, now), missing);
+        let mut gone = evict(self.parts(STALL_THRESHOLD_MS, now), missing);
         if gone.iter().map(|part| part.amount).sum::<u64>() < needed {
-            gone = give_way(self.parts(0, now), missing);
+            gone = evict(self.parts(0, now), missing);
             if gone.first().is_none_or(|first| first.holder == *by) {
                 self.refused = Some((now, by.clone()));
                 return Err(full);
@@ -134,7 +134,7 @@ impl Outbox {
     }
 
     /// Counts `len` more bytes for this client of `holder`. Returns the clients that had to give way. The
-    /// caller calls [`PushRecipient::give_way`], and must not hold a lock of a client when it does.
+    /// caller calls [`PushRecipient::evict`], and must not hold a lock of a client when it does.
     ///
     /// # Errors
     /// If there is no room, and no other holder has more bytes.
@@ -199,7 +199,7 @@ mod tests {
             user(self.0)
         }
 
-        fn give_way(&self) {}
+        fn evict(&self) {}
     }
 
     fn user(name: &str) -> QuotaOwner {

@@ -122,8 +122,8 @@ macro_rules! requests {
 
             /// The right that the sender needs.
             #[allow(unused_imports, reason = "small tables need few of them")]
-            pub const fn right(self) -> $crate::right::RequiredPermission {
-                use $crate::right::{Action::*, BodyResources::*, ResourceField::*, RequiredPermission::*};
+            pub const fn right(self) -> $crate::permission::RequiredPermission {
+                use $crate::permission::{Action::*, BodyResources::*, ResourceField::*, RequiredPermission::*};
                 match self {
                     $(Self::$variant => $right,)+
                 }
@@ -604,7 +604,7 @@ impl RequestCode {
     /// True if the request only reads but needs the right to change users. Its answer holds secrets
     /// or all messages, so its signature must be bound to the request and to the server.
     pub fn needs_bound_signature(self) -> bool {
-        use crate::right::{Action, RequiredPermission};
+        use crate::permission::{Action, RequiredPermission};
         self.effect() == RequestEffect::Reads
             && matches!(self.right(), RequiredPermission::Users(actions) if actions.contains(&Action::Update))
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::command::Command;
-use crate::share::QuotaOwner;
+use crate::quota::QuotaOwner;
 use crate::units::Millis;
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -11,11 +11,11 @@ mod clock;
 mod cluster;
 mod demand;
 mod directory;
-mod gate;
 mod local;
 mod options;
 mod port;
 mod proxy;
+mod remote_auth;
 mod runtime;
 mod silence;
 #[cfg(test)]

@@ -15,9 +15,9 @@ use skua_protocol::pushes::PushBudget;
 use skua_protocol::service::BoxFuture;
 use skua_remoting::{BindOptions, Listener, ServerCheck};
 
-use crate::gate::identify;
 use crate::options;
 use crate::port::{GrpcServer, Transport};
+use crate::remote_auth::identify;
 use crate::runtime::EndpointRuntime;
 use crate::to_master::MasterForwarder;
 

@@ -16,7 +16,7 @@ use skua_grpc::{
     request_max,
 };
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::share::QuotaOwner;
+use skua_protocol::quota::QuotaOwner;
 use skua_remoting::pool::MemoryPools;
 use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, ProxyHeader};
 use skua_remoting::tls::{MaybeTlsStream, ServerTls, TLS_HANDSHAKE_BYTE, TlsMode};

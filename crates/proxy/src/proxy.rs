@@ -13,9 +13,9 @@ use skua_remoting::{BindOptions, Listener};
 
 use crate::cluster::ClusterBackend;
 use crate::demand::AuthRequirement;
-use crate::gate::RemoteAuthorizer;
 use crate::options;
 use crate::port::{GrpcServer, Transport};
+use crate::remote_auth::RemoteAuthorizer;
 use crate::runtime::EndpointRuntime;
 
 /// A running proxy without its port. It ends when it is dropped.

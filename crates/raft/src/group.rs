@@ -1,6 +1,5 @@
 //! One member of the group.
 
-mod advances;
 mod copy;
 mod diverged;
 mod lead;
@@ -8,7 +7,8 @@ mod lost_leader;
 mod lost_store;
 mod open;
 mod origin;
-mod questions;
+mod peer_progress;
+mod read_index;
 mod ready;
 mod receive;
 mod space;
@@ -64,7 +64,7 @@ pub enum RaftEffect {
         read: LogRead,
     },
     Role(RaftRole),
-    /// The log is committed up to this offset. Call `Store::dispatch_here`.
+    /// The log is committed up to this offset. Call `Store::dispatch_inline`.
     Committed(PhysicalOffset),
 }
 
@@ -96,7 +96,7 @@ pub struct RaftNode {
     /// A `Ready` of the library whose entries wait for space on the disk.
     pending: Option<PendingReady>,
     heard: BTreeMap<u64, PeerContact>,
-    advances: advances::PeerProgressTable,
+    advances: peer_progress::PeerProgressTable,
     peer_errors: BTreeMap<u64, String>,
     copying: Option<IncomingSnapshot>,
     outgoing: BTreeMap<u64, OutgoingSnapshot>,
@@ -105,8 +105,8 @@ pub struct RaftNode {
     has_caught_up: bool,
     is_leaving: bool,
     lost_store_check: LostStoreCheck,
-    /// See [`RaftNode::set_doubt`].
-    is_in_doubt: bool,
+    /// See [`RaftNode::set_may_lack_entries`].
+    may_lack_entries: bool,
     /// The last term in which this member got the vote of a member in doubt.
     doubtful_term: u64,
     /// The origin in each member's last answer to a question of this member.
@@ -191,7 +191,7 @@ impl RaftNode {
         }
         self.ask_last_incarnations();
         self.try_start()?;
-        self.end_suspicion()?;
+        self.resume_voting()?;
         self.note_caught_up();
         self.set_priority();
         if self.may_campaign() {
@@ -450,7 +450,9 @@ impl RaftNode {
     fn send_all(&mut self, messages: Vec<Message>) {
         for mut message in messages {
             let to = message.to;
-            if self.is_in_doubt && message.get_msg_type() == MessageType::MsgRequestVoteResponse {
+            if self.may_lack_entries
+                && message.get_msg_type() == MessageType::MsgRequestVoteResponse
+            {
                 message.context = IN_DOUBT_VOTE_CONTEXT.into();
             }
             if let Some(body) = self.offer(message) {

@@ -25,7 +25,7 @@
 //!         Effect::Read { number, read }  => on another thread `group.reader().read(read)`, then
 //!                                        `read_done(number)` here
 //!         Effect::Role(role)          => change the broker's role at once
-//!         Effect::Committed(offset)   => `store.dispatch_here()`, after all other effects
+//!         Effect::Committed(offset)   => `store.dispatch_inline()`, after all other effects
 //!     }
 //! }
 //! ```
@@ -51,13 +51,13 @@
 
 mod changes;
 mod cold;
-mod cut;
 mod dirty;
 mod error;
 mod frame;
 mod group;
 mod index;
 mod log;
+mod log_chunk;
 mod logger;
 mod members;
 mod options;

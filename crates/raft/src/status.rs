@@ -59,7 +59,7 @@ pub struct RaftNodeStatus {
     pub has_caught_up: bool,
     /// While the member is being filled: the bytes that it has, and the bytes that it needs.
     pub copying: Option<(u64, u64)>,
-    /// The last term in which this member got the vote of a member [in doubt](crate::RaftNode::set_doubt).
+    /// The last term in which this member got the vote of a member [in doubt](crate::RaftNode::set_may_lack_entries).
     /// The group may have lost committed entries before that term.
     pub doubtful_term: u64,
     /// The disk is full, and entries wait for space.

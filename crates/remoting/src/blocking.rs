@@ -7,8 +7,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict, may_take, room};
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way, may_take, room};
 use skua_protocol::sync::lock;
 
 /// Called exactly once, whether the job runs or is refused.
@@ -152,7 +152,7 @@ impl BlockingPoolState {
             let part = QuotaUsage { holder: holder.clone(), amount: 1, since: 0, id: () };
             std::iter::repeat_n(part, self.clients[holder].waiting)
         });
-        let gone = give_way(parts, room(waiting_max as u64));
+        let gone = evict(parts, room(waiting_max as u64));
         let jobs = gone.iter().filter_map(|part| self.pop(&part.holder)).collect();
         self.turns.retain(|holder| self.clients.contains_key(holder));
         jobs

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use skua_protocol::ResponseCode;
 use skua_protocol::command::Command;
 use skua_protocol::header::DecodeFieldsError;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::Request;
 use skua_protocol::service::{ConnectionId, Peer, PeerError, Service, ServiceOutcome};
-use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use skua_protocol::units::Millis;
 use tokio::time::{Instant, timeout_at};
@@ -316,7 +316,7 @@ impl Client {
         let link = |candidate| async move {
             let socket = dial::connect(candidate).await?;
             if self.0.limits_silence {
-                dial::limit_silence(&socket)?;
+                dial::set_dead_peer_timeout(&socket)?;
             }
             let stream = match &self.0.tls {
                 Some(tls) => tls.connect(socket, addr).await?,

@@ -27,16 +27,16 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use crate::blocking::JobAdmission;
+use crate::in_flight::{
+    BlockingJob, FinishedRequest, InFlightRequest, InFlightRequests, PendingResponse,
+    ResponseContext,
+};
 use crate::link::{ConnectionHandle, wall_clock};
 use crate::other_protocol::HandoffConnection;
 use crate::proxy_protocol::{self, ProxyHeader};
 use crate::read_buffer::ReadBuffer;
 use crate::shared::{ConnectionRegistration, ShutdownStage, TransportState};
 use crate::tls::{self, MaybeTlsStream, TlsMode};
-use crate::under_way::{
-    BlockingJob, FinishedRequest, InFlightRequest, InFlightRequests, PendingResponse,
-    ResponseContext,
-};
 use crate::write_queue::WriteQueue;
 use crate::wrong_port::Protocol;
 use crate::{RemotingMetrics, ResponseCodec, TransportLimits};
@@ -382,7 +382,7 @@ impl Connection {
             self.serve(ticket, request, wall_now);
         }
         let frame_len_max = self.limits().frame_len_max;
-        let half = self.read.half_of_few();
+        let half = self.read.buffered_early_answers();
         let mut served = 0;
         // Writes ahead at most as many bytes as may be queued, then other connections get their
         // turn.

@@ -20,7 +20,7 @@ pub fn keep_alive(socket: &TcpStream) -> io::Result<()> {
 }
 
 /// Ends a connection when bytes have waited for [`DEAD_PEER_TIMEOUT`] to be sent or acknowledged.
-pub(crate) fn limit_silence(socket: &TcpStream) -> io::Result<()> {
+pub(crate) fn set_dead_peer_timeout(socket: &TcpStream) -> io::Result<()> {
     SockRef::from(socket).set_tcp_user_timeout(Some(DEAD_PEER_TIMEOUT))
 }
 
@@ -39,7 +39,9 @@ pub enum DialError {
 /// address may have changed. The connection has the [`DEAD_PEER_TIMEOUT`].
 pub async fn dial(addr: &str, limit: Duration) -> Result<TcpStream, DialError> {
     let socket = dial_by(addr, Instant::now() + limit, connect).await?;
-    limit_silence(&socket).and_then(|()| keep_alive(&socket)).map_err(DialError::Connect)?;
+    set_dead_peer_timeout(&socket)
+        .and_then(|()| keep_alive(&socket))
+        .map_err(DialError::Connect)?;
     Ok(socket)
 }
 

@@ -12,6 +12,7 @@ mod client;
 mod connection;
 pub mod descriptors;
 mod dial;
+mod in_flight;
 mod limits;
 mod link;
 mod listener;
@@ -22,7 +23,6 @@ pub mod proxy_protocol;
 mod read_buffer;
 mod shared;
 pub mod tls;
-mod under_way;
 mod write_queue;
 pub mod wrong_port;
 

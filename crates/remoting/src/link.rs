@@ -16,8 +16,8 @@ use futures_util::task::AtomicWaker;
 use skua_protocol::Millis;
 use skua_protocol::command::Command;
 use skua_protocol::pushes::{Outbox, PushRecipient};
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
-use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -177,7 +177,7 @@ impl ConnectionHandle {
                 %holder,
                 "connections closed, because their clients do not read what the server sends them"
             );
-            gone.iter().for_each(|client| client.give_way());
+            gone.iter().for_each(|client| client.evict());
         }
         let pushed = push(&mut self.lock());
         if pushed.is_err() {
@@ -347,7 +347,7 @@ impl PushRecipient for ConnectionHandle {
         self.holder()
     }
 
-    fn give_way(&self) {
+    fn evict(&self) {
         self.close();
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::pushes::PushBudget;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::Service;
-use skua_protocol::share::QuotaOwner;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;

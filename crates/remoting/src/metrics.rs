@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use skua_protocol::times::LatencyHistogram;
+use skua_protocol::latency::LatencyHistogram;
 
 /// Requests of one kind that ended in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::share::{QuotaOwner, room};
+use skua_protocol::quota::{QuotaOwner, room};
 use skua_protocol::sync::lock;
 use tokio::time::Instant;
 

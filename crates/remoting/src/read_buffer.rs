@@ -87,7 +87,7 @@ impl ReadBuffer {
     }
 
     /// Returns the [`early_answers`] for the whole frames in the buffer.
-    pub(crate) fn half_of_few(&self) -> usize {
+    pub(crate) fn buffered_early_answers(&self) -> usize {
         // This counts all frames. A loop that stops earlier makes LLVM 22 hang (constraint
         // elimination).
         early_answers(frame::count(&self.bytes))
@@ -116,7 +116,7 @@ mod tests {
                 ..Default::default()
             };
             for rest in [&[][..], &frame[..3], &frame[..8], &[0xff; 9]] {
-                assert_eq!(with_rest(rest).half_of_few(), half, "{frames} and {rest:?}");
+                assert_eq!(with_rest(rest).buffered_early_answers(), half, "{frames} and {rest:?}");
             }
         }
     }

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use skua_protocol::pushes::PushBudget;
+use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict, room};
 use skua_protocol::service::{ConnectionId, Peer, Service};
-use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way, room};
 use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -117,7 +117,7 @@ impl TransportState {
 
     /// Returns the connections to close so that `wanted` of a resource becomes free. `held` returns
     /// how much of it a connection uses, and since when.
-    fn give_way(
+    fn evict(
         &self,
         wanted: u64,
         held: impl Fn(&ConnectionHandle) -> Option<(u64, u64)>,
@@ -127,7 +127,7 @@ impl TransportState {
             let (amount, since) = held(link)?;
             Some(QuotaUsage { holder: link.holder(), amount, since, id: Arc::clone(link) })
         });
-        give_way(parts, wanted).into_iter().map(|part| part.id).collect()
+        evict(parts, wanted).into_iter().map(|part| part.id).collect()
     }
 
     /// Counts a TLS handshake that begins on `link`. At the limit, ends the oldest handshakes of
@@ -135,7 +135,7 @@ impl TransportState {
     pub(crate) fn begin_handshake(&self, link: &ConnectionHandle) {
         let limit = self.limits.tls_handshakes_max as u64;
         if self.handshakes.fetch_add(1, Relaxed) as u64 >= limit {
-            let gone = self.give_way(room(limit), |link| {
+            let gone = self.evict(room(limit), |link| {
                 let begun = link.handshake.load(Relaxed);
                 (begun > 0).then_some((1, begun))
             });
@@ -173,7 +173,7 @@ impl TransportState {
             return false;
         }
         let wanted = room(self.links().len() as u64);
-        let gone = self.give_way(wanted, |link| Some((1, link.id().0)));
+        let gone = self.evict(wanted, |link| Some((1, link.id().0)));
         let largest = gone.first().map(|link| link.holder());
         let Some(largest) = largest.filter(|most| most != holder) else {
             *refused = Some((now + EVICTION_SCAN_INTERVAL_MS, holder.clone()));

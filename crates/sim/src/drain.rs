@@ -221,7 +221,7 @@ pub fn run(plan: &SimulationPlan) -> RunOutcome {
     let (operator, successor) = (FaultInjector::new(&cluster), cluster.servers.successor());
     successor.start();
     world.spawn(OPERATOR_TASK_OWNER, cluster.clone().begin());
-    world.spawn(OPERATOR_TASK_OWNER, operator.clone().look_after_brokers());
+    world.spawn(OPERATOR_TASK_OWNER, operator.clone().repair_brokers());
     world.run_until(START_TIME.plus(20_000), || cluster.is_ready.get());
     world.spawn(OPERATOR_TASK_OWNER, follow_routes(cluster.clone()));
 

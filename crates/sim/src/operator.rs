@@ -61,7 +61,7 @@ impl FaultInjector {
     }
 
     /// Does what the errors of brokers tell an operator to do.
-    pub(crate) async fn look_after_brokers(self: Rc<Self>) {
+    pub(crate) async fn repair_brokers(self: Rc<Self>) {
         loop {
             self.world().sleep(POLL_INTERVAL_MS).await;
             let brokers = &self.cluster.servers.brokers();

@@ -52,7 +52,7 @@ pub(crate) fn run_with(
     let cluster = Cluster::new(&site, plan);
     let operator = FaultInjector::new(&cluster);
     world.spawn(OPERATOR_TASK_OWNER, cluster.clone().begin());
-    world.spawn(OPERATOR_TASK_OWNER, operator.clone().look_after_brokers());
+    world.spawn(OPERATOR_TASK_OWNER, operator.clone().repair_brokers());
     world.run_until(START_TIME.plus(20_000), || cluster.is_ready.get());
 
     begin(&cluster);

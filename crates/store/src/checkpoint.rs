@@ -81,7 +81,7 @@ impl Checkpoint {
 
     /// Deletes the checksums of the log and the bounds of the queues if Java has used the store since,
     /// because Java may have truncated the log.
-    pub(crate) fn remove_stale_sums(&self, disk: &dyn Disk, root: &Path) -> DiskResult<()> {
+    pub(crate) fn remove_stale_checksums(&self, disk: &dyn Disk, root: &Path) -> DiskResult<()> {
         let dir = root.join(crate::file_names::CHECKSUMS_FOLDER);
         // A missing or damaged checkpoint is no sign of Java.
         if self.own.is_some() || self.physic_timestamp == 0 || disk.list(&dir)?.is_empty() {

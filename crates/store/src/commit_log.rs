@@ -11,6 +11,7 @@ mod abort_file;
 mod append;
 mod blocks;
 mod checked;
+mod checksums;
 mod expire;
 mod extent;
 mod folders;
@@ -19,7 +20,6 @@ mod properties;
 mod read;
 mod replica;
 mod search;
-mod sums;
 mod truncate;
 mod window;
 mod write;
@@ -42,20 +42,20 @@ use crate::error::{FatalStoreError, OpenError};
 use crate::file_names::base_of;
 use crate::handles::{FileHandleCache, FileKey};
 use crate::options::StoreOptions;
-use crate::other_copies::RepairSource;
+use crate::repair_source::RepairSource;
 use crate::signal::WakeSignal;
 use crate::watermark::Epoch;
 use window::{ActiveWindow, PreallocatedWindow, ReadableWindow};
 
 pub(crate) use append::{AppendPart, AppendResult, ExpectedOffset, QueueOffsetAssigner};
-pub(crate) use blocks::{CachedBlock, worth_blocks};
+pub(crate) use blocks::{CachedBlock, should_read_blocks};
+pub(crate) use checksums::{CHECKSUM_BLOCK_LEN, ChecksumFiles, summed_files};
 pub(crate) use extent::LOG_EXTENT_FILE;
 pub(crate) use extent::LogExtent;
 pub(crate) use heal::FETCH_BYTES_MAX;
 pub use heal::{LogHealth, RepairResult};
 pub(crate) use properties::PropertyReader;
 pub(crate) use search::{MAGIC_LEN, MAGIC_POSITION, NextRecord};
-pub(crate) use sums::{CHECKSUM_BLOCK_LEN, ChecksumFiles, summed_files};
 
 pub(crate) use folders::CommitLogFolders;
 
@@ -80,7 +80,7 @@ pub(crate) struct CommitLog {
     seals: bool,
     handles: Arc<FileHandleCache>,
     other_copies: Option<Arc<dyn RepairSource>>,
-    sums: ChecksumFiles,
+    checksums: ChecksumFiles,
     /// Held while checksums change, or bytes that may have checksums. Taken before `tail`.
     rewriting: Mutex<()>,
     /// First offsets of damaged blocks, with the result of the attempts to heal them.
@@ -144,7 +144,7 @@ impl CommitLog {
         }
         let file_size = log_file_size(options, &*disk, &folders.list(&*disk, base_of)?)?;
         let log = Self {
-            sums: ChecksumFiles::open(
+            checksums: ChecksumFiles::open(
                 Arc::clone(&disk),
                 Arc::clone(&handles),
                 &options.root,
@@ -190,7 +190,7 @@ impl CommitLog {
         };
         log.restore_files()?;
         let files = log.find_files()?;
-        log.forget_sums(0..files.first().copied().unwrap_or(u64::MAX))?;
+        log.forget_checksums(0..files.first().copied().unwrap_or(u64::MAX))?;
         log.start_at(files.first().copied().unwrap_or(0), 0);
         *write_lock(&log.files) = files;
         Ok(log)
@@ -460,7 +460,7 @@ impl CommitLog {
     pub(crate) fn overwrite(&self, at: u64, bytes: &[u8]) -> DiskResult<()> {
         let _rewriting = lock(&self.rewriting);
         let Some(base) = self.file_of(at) else { return Ok(()) };
-        self.forget_sums(at..at + bytes.len() as u64)?;
+        self.forget_checksums(at..at + bytes.len() as u64)?;
         let file = self.file(base)?;
         file.write_at(bytes, at - base)?;
         file.sync()
@@ -490,8 +490,8 @@ pub(crate) fn log_file_size(
 ) -> Result<u64, OpenError> {
     let found = listed.iter().map(|(_, entry)| entry.len).find(|len| *len > 0);
     // The names of the checksum files are right even if a log file was shortened.
-    let summed = summed_files(disk, &options.root)?.pop();
-    let found = summed.map(|file| file.end - file.start).or(found);
+    let checksummed_end = summed_files(disk, &options.root)?.pop();
+    let found = checksummed_end.map(|file| file.end - file.start).or(found);
     let value = options.commit_log_file_size.resolve(found);
     if value <= END_OF_FILE_LEN {
         return Err(OpenError::Option {

@@ -122,21 +122,21 @@ impl Drop for FlushFuture {
 #[derive(Debug)]
 pub(crate) struct FlushScheduler {
     rules: FlushOptions,
-    looked: Millis,
+    checked_at: Millis,
     thorough: Millis,
 }
 
 impl FlushScheduler {
     pub(crate) fn new(rules: FlushOptions, now: Millis) -> Self {
-        Self { rules, looked: now, thorough: now }
+        Self { rules, checked_at: now, thorough: now }
     }
 
     /// Returns true if a flush of the `unflushed` bytes is due at `now`, and counts it as done.
     pub(crate) fn due(&mut self, now: Millis, unflushed: Range<u64>, is_waited_for: bool) -> bool {
         let has_enough = self.rules.log_is_due(unflushed.end, unflushed.start);
         let mut is_due = is_waited_for || (self.rules.log_on_append && has_enough);
-        if is_over(self.looked, self.rules.log_interval_ms, now) {
-            self.looked = now;
+        if is_over(self.checked_at, self.rules.log_interval_ms, now) {
+            self.checked_at = now;
             let thorough = is_over(self.thorough, self.rules.log_thorough_ms, now);
             is_due |= has_enough || (thorough && !unflushed.is_empty());
         }
@@ -148,7 +148,7 @@ impl FlushScheduler {
 
     /// Returns when to check again if nobody waits for a flush.
     pub(crate) fn next(&self) -> Millis {
-        self.looked.plus(clamp(self.rules.log_interval_ms))
+        self.checked_at.plus(clamp(self.rules.log_interval_ms))
     }
 }
 
@@ -172,14 +172,14 @@ pub(crate) struct DirtyQueues {
 #[derive(Debug)]
 pub(crate) struct CheckpointScheduler {
     rules: FlushOptions,
-    looked: Millis,
+    checked_at: Millis,
     thorough: Millis,
     checkpointed: u64,
 }
 
 impl CheckpointScheduler {
     pub(crate) fn new(rules: FlushOptions, now: Millis, checkpointed: u64) -> Self {
-        Self { rules, looked: now, thorough: now, checkpointed }
+        Self { rules, checked_at: now, thorough: now, checkpointed }
     }
 
     /// Returns what is due at `now`, and counts it as done.
@@ -189,10 +189,10 @@ impl CheckpointScheduler {
         dispatched: u64,
         dirty: DirtyQueues,
     ) -> Option<CheckpointWork> {
-        if !is_over(self.looked, self.rules.queue_interval_ms, now) {
+        if !is_over(self.checked_at, self.rules.queue_interval_ms, now) {
             return None;
         }
-        self.looked = now;
+        self.checked_at = now;
         let thorough = is_over(self.thorough, self.rules.queue_thorough_ms, now);
         let behind = dispatched.saturating_sub(self.checkpointed);
         let are_few = dirty.queues <= self.rules.few_queues;
@@ -215,7 +215,7 @@ impl CheckpointScheduler {
 
     /// Returns when to check again.
     pub(crate) fn next(&self) -> Millis {
-        self.looked.plus(clamp(self.rules.queue_interval_ms))
+        self.checked_at.plus(clamp(self.rules.queue_interval_ms))
     }
 }
 

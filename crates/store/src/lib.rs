@@ -28,10 +28,10 @@ mod log_end;
 mod multi_dispatch;
 mod next_start;
 mod options;
-mod other_copies;
 mod preparation;
 mod record_check;
 mod recovery;
+mod repair_source;
 mod retention;
 mod rocksdb;
 mod set_aside;
@@ -62,11 +62,11 @@ pub use options::{
     CorruptionPolicy, FileSize, FlushOptions, IndexOptions, StoreOptions, TimerOptions,
     TransferLimits,
 };
-pub use other_copies::{RepairSource, ReplicaFetchResult};
 pub use preparation::{
     MigrationSnapshot, PREPARED_FILE, RocksDbContents, TableLayout, TableVersions, UnackedPop,
 };
 pub use recovery::RecoveryResult;
+pub use repair_source::{RepairSource, ReplicaFetchResult};
 pub use retention::RetentionPolicy;
 pub use set_aside::{REFILL_MARKER_FILE, SetAsideError, aside_name, is_of_member, move_aside};
 pub use signal::{WorkerStep, run_steps};

@@ -96,7 +96,7 @@ impl LogEnd {
         self.mark.advance(end);
         drop(flushing);
         if !self.shows_unflushed {
-            self.tell_round();
+            self.notify_log_progress();
             self.dispatch_wanted.wake_if_asleep();
         }
         Ok(())
@@ -164,7 +164,7 @@ impl LogEnd {
     }
 
     /// Calls `on_round` if the log has grown since the last call.
-    pub(crate) fn tell_round(&self) {
+    pub(crate) fn notify_log_progress(&self) {
         if let Some(tell) = self.on_round.get() {
             let end = self.copyable();
             if self.round_told.swap(end, Ordering::SeqCst) != end {

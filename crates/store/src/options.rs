@@ -9,8 +9,8 @@ use skua_protocol::memory::MemoryBudget;
 use crate::disk::{WINDOW_ALIGNMENT, WriteMethod};
 use crate::error::OpenError;
 use crate::multi_dispatch::MultiDispatch;
-use crate::other_copies::RepairSource;
 use crate::record_check::CrcChecks;
+use crate::repair_source::RepairSource;
 use crate::retention::RetentionPolicy;
 
 /// Number of slots of half a turn: the seconds of a week (Java: `TIMER_WHEEL_TTL_DAY`).
@@ -222,7 +222,7 @@ pub struct StoreOptions {
     /// Size of the index files; `None` for a store without an index (`messageIndexEnable`).
     pub index: Option<IndexOptions>,
     /// The log is a copy of another broker's log. The store accepts only copies of its records,
-    /// until [`Store::become_own`](crate::Store::become_own).
+    /// until [`Store::become_primary`](crate::Store::become_primary).
     pub is_copy: bool,
     /// Options of the timer; `None` for a store without timer messages (`timerWheelEnable`).
     pub timer: Option<TimerOptions>,

@@ -159,7 +159,7 @@ impl Recovery<'_> {
         };
         self.dispatcher.limit = u64::MAX;
         log.start_at(end, timestamp.0.max(0) as u64);
-        log.forget_sums(end..u64::MAX)?;
+        log.forget_checksums(end..u64::MAX)?;
         let cut = if scan.is_clean { 0 } else { log.cut(end)? };
         if last_run == LastShutdown::DiskFailed {
             log.rewrite(scan.from, end)?;

@@ -35,7 +35,7 @@ pub fn check_start(options: &StoreOptions, disk: &dyn Disk) -> Result<(), OpenEr
     if !foreign.is_empty() {
         return Err(OpenError::Refused(foreign));
     }
-    let log = missing::CommitLogListing::look(options, disk, &folders)?;
+    let log = missing::CommitLogListing::examine(options, disk, &folders)?;
     if let Some(missing) = log.find_missing()? {
         return Err(OpenError::Refused(vec![missing]));
     }

@@ -207,7 +207,7 @@ impl Store {
             Err(cause) if !cause.is_temporary() => return Err(cause.into()),
             _ => {}
         }
-        checkpoint.remove_stale_sums(&*disk, &options.root)?;
+        checkpoint.remove_stale_checksums(&*disk, &options.root)?;
         let handles = Arc::new(FileHandleCache::new(Arc::clone(&disk), options.open_files));
         let log = Arc::new(CommitLog::open(&options, Arc::clone(&disk), Arc::clone(&handles))?);
         log.save_extent()?;
@@ -459,7 +459,7 @@ impl Store {
 
     /// The ends of some queues of a topic, for metrics and lists. An end comes from the last checkpoint
     /// if its queue is not in use, because loading all queues would take many seconds.
-    pub fn ends_for_sums(
+    pub fn ends_for_checksums(
         &self,
         topic: &str,
         ids: impl Iterator<Item = QueueId> + Clone,
@@ -473,8 +473,8 @@ impl Store {
     }
 
     /// The queue offsets of some queues of a topic, with one look-up. `None` for a queue that is not
-    /// loaded, and for a compacted one. Then use [`ends_for_sums`](Self::ends_for_sums) and
-    /// [`start_for_sums`](Self::start_for_sums).
+    /// loaded, and for a compacted one. Then use [`ends_for_checksums`](Self::ends_for_checksums) and
+    /// [`start_for_checksums`](Self::start_for_checksums).
     pub fn loaded_offsets(
         &self,
         topic: &str,
@@ -487,9 +487,9 @@ impl Store {
         loaded
     }
 
-    /// Like [`ends_for_sums`](Self::ends_for_sums), for the first offset of one queue. Loads the queue if
+    /// Like [`ends_for_checksums`](Self::ends_for_checksums), for the first offset of one queue. Loads the queue if
     /// some of its messages may have expired since the checkpoint.
-    pub fn start_for_sums(&self, topic: &str, queue_id: QueueId) -> u64 {
+    pub fn start_for_checksums(&self, topic: &str, queue_id: QueueId) -> u64 {
         if let Some(queue) = self.queues.get_loaded(topic, queue_id) {
             return self.first_offset(&queue);
         }
@@ -507,7 +507,7 @@ impl Store {
 
     /// Like [`physical_offset`](Self::physical_offset), but a queue that is not in use is loaded only
     /// while `loads` is above 0. Without that, the result may be too small.
-    pub fn position_for_sums(
+    pub fn position_for_checksums(
         &self,
         topic: &str,
         queue_id: QueueId,
@@ -774,7 +774,7 @@ impl Store {
         self.end.mark.end(FlushError::Closed);
         let _scrub = lock(&self.scrub);
         if result.is_ok()
-            && self.log.summed() > 0
+            && self.log.checksummed_end() > 0
             && let Err(cause) = self.sum_new_bytes()
         {
             tracing::warn!(%cause, "the last bytes of the commit log get no checksums");

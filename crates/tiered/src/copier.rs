@@ -290,7 +290,7 @@ impl UploadWorker {
         }
         let mark = tiered.mark.clone();
         let was_copied =
-            start > 0 && blocking(&*tiered.objects.host, move || mark.says_copied()).await?;
+            start > 0 && blocking(&*tiered.objects.host, move || mark.is_marked_copied()).await?;
         if was_copied {
             self.open = None;
             tiered.set_catalog(None);

@@ -55,12 +55,12 @@ impl MarkerFile {
         Self { disk: disk.clone(), path: root.join(MARKER_FILE) }
     }
 
-    pub(crate) fn says_copied(&self) -> Result<bool> {
+    pub(crate) fn is_marked_copied(&self) -> Result<bool> {
         Ok(self.disk.read_whole(&self.path)?.is_some_and(|content| !content.is_empty()))
     }
 
     pub(crate) fn note_copied(&self) -> Result<()> {
-        if !self.says_copied()? {
+        if !self.is_marked_copied()? {
             self.disk.replace(&self.path, COPIED_MARKER_TEXT)?;
         }
         Ok(())
@@ -70,7 +70,7 @@ impl MarkerFile {
 /// For a start without `tieredStoreUrl`. Fails if consumers would skip the messages in the object store.
 pub fn check_switched_off(disk: &Arc<dyn Disk>, root: &Path, store: &Store) -> Result<()> {
     let (mark, start) = (MarkerFile::new(disk, root), store.min_physical_offset().0);
-    if mark.says_copied()? && start > 0 {
+    if mark.is_marked_copied()? && start > 0 {
         return Err(TieredError::Other(format!(
             "tieredStoreUrl is not set, but the messages before physical offset {start} are only in an \
              object store. Set the key again. If nobody needs these messages, delete the file {}",

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skua_interop::{Broker, Client, Driver, Kind, Namesrv, Scene, check, wait_until, wire};
 
-use crate::replication_strangers::{SLAVE, copy_tree, member, wait_code, wait_followed};
+use crate::replication_foreign_peers::{SLAVE, copy_tree, member, wait_code, wait_followed};
 
 /// The topic of [`wire::send_code`].
 const TOPIC: &str = "codes";

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 use skua_interop::{Broker, Kind, Namesrv, Scene, Tuning, skua, wait_until, wire};
 
-use crate::replication_strangers::{SLAVE, member, wait_code, written_twice};
+use crate::replication_foreign_peers::{SLAVE, member, wait_code, written_twice};
 
 const LIMIT: Duration = Duration::from_secs(120);
 

@@ -24,7 +24,7 @@ use skua_interop::{
 };
 
 use super::healing::wait_summed;
-use super::replication_strangers::wait_followed;
+use super::replication_foreign_peers::wait_followed;
 use site::{LARGE, LIMIT, Site, http_of, packaged, wait_for};
 use table::*;
 

@@ -208,9 +208,10 @@ impl Offsets {
                         panic!("{group} queue {queue}: {offset} after {} without a kill", last.1)
                     });
                     // Offsets from before an earlier kill do not count.
-                    let life = kills.next_back().map(|kill| kill.1).max(Some(seen[0].0));
-                    let of_life = seen[..nth].iter().filter(|before| Some(before.0) >= life);
-                    let saved = of_life.filter(|before| before.0 + Self::UNSAVED < kill);
+                    let incarnation = kills.next_back().map(|kill| kill.1).max(Some(seen[0].0));
+                    let of_incarnation =
+                        seen[..nth].iter().filter(|before| Some(before.0) >= incarnation);
+                    let saved = of_incarnation.filter(|before| before.0 + Self::UNSAVED < kill);
                     let saved = saved.map(|before| before.1).max().unwrap_or(0);
                     assert!(
                         *offset >= saved && last.0 < kill + Self::UNSAVED,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use skua_interop::{Broker, Kind, Namesrv, Scene, Tuning, wait_until, wire};
 
-use crate::replication_strangers::{
+use crate::replication_foreign_peers::{
     SLAVE, copy_tree, member, wait_code, wait_followed, written_twice,
 };
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use skua_protocol::right::RequiredPermission;
+use skua_protocol::permission::RequiredPermission;
 use skua_protocol::{Command, RequestCode};
 
 use super::{AuthError, Authorizer};

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use skua_protocol::body::HeartbeatData;
 use skua_protocol::names::{RETRY_PREFIX, TRACE_TOPIC};
-use skua_protocol::right::{BodyResources, RequiredPermission};
+use skua_protocol::permission::{BodyResources, RequiredPermission};
 use skua_protocol::{Command, RequestCode};
 
 use crate::access::{self, ResourceAccess, UnparsableRequest};

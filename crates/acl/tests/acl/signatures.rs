@@ -144,7 +144,7 @@ fn the_brokers_account_may_do_what_brokers_do() {
         assert!(administers.iter().all(|word| !name.contains(word)), "{name}");
     }
     // If this account is the only administrator, it keeps all rights.
-    let shared = AuthorizerOptions { brokers_administer: true, ..rules() };
+    let shared = AuthorizerOptions { broker_account_is_admin: true, ..rules() };
     let mut request = request(RequestCode::AuthListUser);
     inner().sign(&mut request);
     assert_eq!(say(&self::authorizer(shared), &request, NOW), Ok(Signer::Administrator));

@@ -5,8 +5,8 @@
 
 mod calls;
 pub mod consumer;
+pub(crate) mod dry_run;
 pub mod producer;
-pub(crate) mod rehearsal;
 pub mod route;
 pub(crate) mod unique_id;
 
@@ -34,7 +34,7 @@ use skua_remoting::{Client, ClientOptions};
 use crate::failure::{AdminError, ServerRole};
 
 pub(crate) use calls::topic_request;
-use rehearsal::DryRun;
+use dry_run::DryRun;
 
 /// Default of the longest wait for one answer, as in Java's mqadmin.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);

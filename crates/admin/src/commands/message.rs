@@ -1,6 +1,6 @@
 //! Finds messages by id, key, unique id or offset, and prints what became of them.
 
-mod shown;
+mod details;
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ use crate::failure::AdminError;
 use crate::message::{MessageFields, plain_body, properties};
 use crate::options::{flag, required, value};
 use crate::text::{self, Columns};
-use shown::show;
+use details::show;
 
 const CLUSTER_HELP: &str = "Cluster name or lmq parent topic, lmq is used to find the route.";
 
@@ -29,7 +29,7 @@ pub(crate) const QUERY_MSG_BY_ID: SubCommand = SubCommand {
     example: "-t TopicTest -i C0A8000100002A9F0000000000000000",
     answer: &[
         MessageFields::NAMES,
-        shown::MESSAGE_JSON_FIELDS,
+        details::MESSAGE_JSON_FIELDS,
         ConsumeDirectlyOutput::NAMES,
         "done offsetMsgId",
     ],
@@ -72,7 +72,7 @@ pub(crate) const QUERY_MSG_BY_UNIQUE_KEY: SubCommand = SubCommand {
     name: "queryMsgByUniqueKey",
     about: "Query Message by Unique key.",
     example: "-t TopicTest -i 7F000001ABCD1B28BC0400000001",
-    answer: &[MessageFields::NAMES, shown::MESSAGE_JSON_FIELDS, ConsumeDirectlyOutput::NAMES],
+    answer: &[MessageFields::NAMES, details::MESSAGE_JSON_FIELDS, ConsumeDirectlyOutput::NAMES],
     options: &[
         required("i", "msgId", "Message Id"),
         value("g", "consumerGroup", "consumer group name"),
@@ -90,7 +90,7 @@ pub(crate) const QUERY_MSG_BY_OFFSET: SubCommand = SubCommand {
     name: "queryMsgByOffset",
     about: "Query Message by offset.",
     example: "-t TopicTest -b broker-a -i 0 -o 0",
-    answer: &[MessageFields::NAMES, shown::MESSAGE_JSON_FIELDS],
+    answer: &[MessageFields::NAMES, details::MESSAGE_JSON_FIELDS],
     options: &[
         required("t", "topic", "topic name"),
         required("b", "brokerName", "Broker Name"),

@@ -69,7 +69,7 @@ pub(crate) async fn switch(
 /// The address and the status of the leader of a Raft group.
 async fn leader(cluster: &ClusterClient, name: &str) -> Result<(String, Value), AdminError> {
     let addrs: Vec<_> = registered(cluster, name).await?.broker_addrs.into_values().collect();
-    raft::look(cluster, &addrs).await
+    raft::query_status(cluster, &addrs).await
 }
 
 pub(crate) async fn members(cluster: &ClusterClient, name: &str) -> Result<Value, AdminError> {

@@ -167,7 +167,7 @@ impl ClusterMetrics {
             };
             for part in &of.parts {
                 let names = (&*part.source.key.name, &**name, "");
-                add(&mut topic.sent, part.at.and_then(|at| rate(names, part.sums.end, at.0)));
+                add(&mut topic.sent, part.at.and_then(|at| rate(names, part.summary.end, at.0)));
             }
             topic.consumed = topic.sent.map(|_| 0.0);
             topic.bytes_per_second = of.bytes_at(topic.sent);
@@ -197,8 +197,8 @@ impl ClusterMetrics {
             for part in &of.parts {
                 let Some(at) = part.at else { continue };
                 // If nobody reads, only a reset moves offsets.
-                let idle = group.clients == Some(0) && part.sums.per_second == 0.0;
-                for &TopicProgress { ref topic, lag, committed } in &part.sums.topics {
+                let idle = group.clients == Some(0) && part.summary.per_second == 0.0;
+                for &TopicProgress { ref topic, lag, committed } in &part.summary.topics {
                     let names = (&*part.source.key.name, &**topic, &**name);
                     let rate = if idle { Some(0.0) } else { rate(names, committed, at.0) };
                     let own = group.topics.entry(topic.to_owned()).or_default();

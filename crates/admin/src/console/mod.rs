@@ -83,7 +83,7 @@ impl Console {
     }
 
     /// Succeeds if a broker accepts the visitor's account. Name servers do not check accounts.
-    pub fn may_look(&self) -> Result<(), AdminError> {
+    pub fn check_read_access(&self) -> Result<(), AdminError> {
         crate::block_on(async {
             let config = accepted(&self.cluster()).await?;
             if config.properties().get("aclEnable").is_none_or(|on| on != "true") {

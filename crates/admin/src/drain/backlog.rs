@@ -127,54 +127,56 @@ impl BacklogScan<'_> {
         let Self { servers, broker, progress } = *self;
         // A retry can have created its topic since the broker was last asked.
         let table = servers.topics(&broker.addr).await?;
-        let (names, sums): (BTreeSet<&String>, _) = match scope {
+        let (names, summary): (BTreeSet<&String>, _) = match scope {
             BacklogScope::Topics(names) => (names.iter().collect(), BTreeMap::new()),
             BacklogScope::All | BacklogScope::Proof => {
                 let light = progress.topics_from(LMQ_PREFIX.to_owned());
-                (table.topic_config_table.keys().chain(light).collect(), self.sums().await?)
+                (table.topic_config_table.keys().chain(light).collect(), self.summary().await?)
             }
         };
         let asked = names.into_iter().map(async |name| {
             if let Some(mapping) = table.topic_queue_mapping_detail_map.get(name) {
                 return Ok(Vec::from_iter(static_parts(name, mapping, &broker.name)));
             }
-            self.topic(name, table.topic_config_table.get(name), sums.get(name)).await
+            self.topic(name, table.topic_config_table.get(name), summary.get(name)).await
         });
         Ok(each(asked).await?.concat())
     }
 
     /// The sums of all topics. Only Skua has them.
-    async fn sums(&self) -> Result<BTreeMap<String, TopicSummary>, AdminError> {
-        let (mut sums, mut header) = (BTreeMap::new(), GetTopicSums::default());
+    async fn summary(&self) -> Result<BTreeMap<String, TopicSummary>, AdminError> {
+        let (mut summary, mut header) = (BTreeMap::new(), GetTopicSums::default());
         while self.broker.is_skua() {
             let page: SummaryPage<TopicSummary> =
                 self.servers.json(&self.broker.addr, &header).await?;
-            sums.extend(page.rows.into_iter().map(|row| (row.topic.clone(), row)));
+            summary.extend(page.rows.into_iter().map(|row| (row.topic.clone(), row)));
             let Some(next) = page.next else { break };
             header.after = Some(next.into());
         }
-        Ok(sums)
+        Ok(summary)
     }
 
     async fn topic(
         &self,
         name: &str,
         config: Option<&TopicConfig>,
-        sums: Option<&TopicSummary>,
+        summary: Option<&TopicSummary>,
     ) -> Result<Vec<DrainBlocker>, AdminError> {
         let Self { servers, broker, progress } = *self;
         let (is_system, has_readers) =
             (broker.is_system_topic(name), progress.groups.contains_key(name));
-        let is_empty = sums.is_some_and(|sums| sums.kept == 0 && sums.stranded.is_none());
+        let is_empty =
+            summary.is_some_and(|summary| summary.kept == 0 && summary.stranded.is_none());
         if is_empty || is_system && !has_readers && name != CHECK_MAX_TIME_TOPIC {
             return Ok(Vec::new());
         }
-        let stranded = sums.and_then(|sums| sums.stranded).map_or(0, |it| it.read_queues_needed);
+        let stranded =
+            summary.and_then(|summary| summary.stranded).map_or(0, |it| it.read_queues_needed);
         let queues = progress.queues(servers, &broker.addr, name, stranded).await?;
         let mut waits = progress.lags(name, &queues);
         waits.iter_mut().for_each(|wait| wait.is_of_system_topic = is_system);
         let visible = queues.values().map(|it| it.max_offset).fold(0, i64::saturating_add);
-        if !is_system && sums.is_some_and(|sums| sums.end > visible) {
+        if !is_system && summary.is_some_and(|summary| summary.end > visible) {
             let text = format!("consumers cannot get the newest messages of {name} yet");
             waits.push(DrainBlocker::new(BlockerKind::Unknown, text).in_topic(name));
         }

@@ -645,7 +645,7 @@ impl<'a> HealthRules<'a> {
             .with("topics", TemplateValue::names(lacking.iter().map(|(name, _)| name)))
             .with("topic", TemplateValue::plain(name))
             .with("cluster", TemplateValue::plain(&key.cluster))
-            .with("queues", TemplateValue::count(topic.parts[0].sums.read_queues.max(1)))
+            .with("queues", TemplateValue::count(topic.parts[0].summary.read_queues.max(1)))
             .with("type", kind.map(TemplateValue::Plain));
     }
 
@@ -677,17 +677,17 @@ impl<'a> HealthRules<'a> {
             let topics = self.snapshot.topics.values().filter(|_| is_whole);
             let parts = topics.flat_map(|topic| topic.parts.iter().map(|it| (it, topic.is_system)));
             let own = parts.filter(|(it, _)| it.source.key.name == broker.key.name);
-            let own: Vec<_> = own.filter(|(it, _)| it.sums.per_second > 0.0).collect();
+            let own: Vec<_> = own.filter(|(it, _)| it.summary.per_second > 0.0).collect();
             let busiest = own.iter().max_by(|(a, _), (b, _)| {
-                let by_bytes = a.sums.bytes_per_second.total_cmp(&b.sums.bytes_per_second);
-                by_bytes.then(a.sums.per_second.total_cmp(&b.sums.per_second))
+                let by_bytes = a.summary.bytes_per_second.total_cmp(&b.summary.bytes_per_second);
+                by_bytes.then(a.summary.per_second.total_cmp(&b.summary.per_second))
             });
             // A limit helps only if the topic causes most of the growth. RocketMQ has no such limit.
-            let growth: f64 = own.iter().map(|(it, _)| it.sums.bytes_per_second).sum();
+            let growth: f64 = own.iter().map(|(it, _)| it.summary.bytes_per_second).sum();
             let may_limit = busiest.is_some_and(|(it, is_system)| {
-                it.is_full && !is_system && it.sums.bytes_per_second > growth / 2.0
+                it.is_full && !is_system && it.summary.bytes_per_second > growth / 2.0
             });
-            let busiest = busiest.map(|(it, _)| &it.sums);
+            let busiest = busiest.map(|(it, _)| &it.summary);
             let loses = [DISK_FILLS.name, DISK_DELETES.name].contains(&kind.name);
             let loss = state.first_loss.as_ref().filter(|loss| loses && loss.is_early);
             let loss = loss.filter(|loss| self.is_behind(&loss.group));
@@ -703,8 +703,9 @@ impl<'a> HealthRules<'a> {
                 .with("group", loss.map(|loss| TemplateValue::plain(&loss.group)))
                 .with("unread", loss.map(|loss| TemplateValue::plain(&loss.topic)))
                 .with("loss", loss.map(|loss| TemplateValue::seconds(loss.in_seconds)))
-                .with("topic", busiest.map(|sums| TemplateValue::plain(&sums.topic)));
-            let speed = busiest.map(|sums| sums.bytes_per_second as i64).filter(|speed| *speed > 0);
+                .with("topic", busiest.map(|summary| TemplateValue::plain(&summary.topic)));
+            let speed =
+                busiest.map(|summary| summary.bytes_per_second as i64).filter(|speed| *speed > 0);
             finding.with("speed", speed.map(TemplateValue::Bytes));
             if let Some((_, seconds)) = forecast.filter(|(own, _)| own.name == kind.name) {
                 let mut share = seconds as f64 / (2 * DAY_SECONDS) as f64;
@@ -713,8 +714,9 @@ impl<'a> HealthRules<'a> {
                     share *= (average as f64 / speed as f64).min(1.0);
                 }
                 let limited = busiest.filter(|_| may_limit);
-                let rate = limited
-                    .map(|sums| TemplateValue::Count(((sums.per_second * share) as i64).max(1)));
+                let rate = limited.map(|summary| {
+                    TemplateValue::Count(((summary.per_second * share) as i64).max(1))
+                });
                 finding.with("time", TemplateValue::seconds(seconds)).with("rate", rate);
                 finding.level_if(seconds < HOUR_SECONDS, Critical);
             }
@@ -888,18 +890,20 @@ impl<'a> HealthRules<'a> {
         // A drain keeps the successor of an ordered topic unreadable, and the cure would break the order.
         let is_handed_over =
             || topic.parts.iter().any(|it| self.snapshot.is_drained(&it.source.key.name));
-        let parts = topic.parts.iter().filter(|it| it.sums.perm != PERM_WRITE || !is_handed_over());
+        let parts =
+            topic.parts.iter().filter(|it| it.summary.perm != PERM_WRITE || !is_handed_over());
         let all: Vec<_> =
-            parts.filter_map(|it| Some((&it.source.key.name, it.sums.stranded?))).collect();
+            parts.filter_map(|it| Some((&it.source.key.name, it.summary.stranded?))).collect();
         let Some(needed) = all.iter().map(|(_, it)| it.read_queues_needed).max() else { return };
         // The command sets one number on all brokers, and none of them must lose a queue.
-        let queues = || topic.parts.iter().map(|part| part.sums.read_queues);
+        let queues = || topic.parts.iter().map(|part| part.summary.read_queues);
         let queues = queues().any(|it| it < needed).then(|| queues().fold(needed, i32::max));
         let is_closed = all.iter().any(|(_, it)| it.is_unreadable);
         // Producers must not get queues or rights that they do not have now.
-        let sums = || topic.parts.iter().map(|part| &part.sums);
-        let writable = sums().map(|it| it.write_queues).fold(1, i32::max);
-        let access = if sums().any(|it| it.perm & PERM_WRITE != 0) { "read-write" } else { "read" };
+        let summary = || topic.parts.iter().map(|part| &part.summary);
+        let writable = summary().map(|it| it.write_queues).fold(1, i32::max);
+        let access =
+            if summary().any(|it| it.perm & PERM_WRITE != 0) { "read-write" } else { "read" };
         self.add(&STRANDED, name)
             .with("writable", TemplateValue::count(writable.min(queues.unwrap_or(writable))))
             .with(
@@ -915,7 +919,7 @@ impl<'a> HealthRules<'a> {
 
     fn group(&mut self, name: &str, group: &GroupSnapshot) {
         for part in &group.parts {
-            for loss in &part.sums.expired_unread {
+            for loss in &part.summary.expired_unread {
                 let at = self.newest_loss(&part.source.addr).max(loss.at);
                 self.add(&UNREAD_DELETED, name)
                     .addr(&part.source.addr)
@@ -931,7 +935,8 @@ impl<'a> HealthRules<'a> {
         stuck.sort_by_key(|(_, queue)| (&queue.topic, std::cmp::Reverse(queue.millis)));
         stuck.dedup_by_key(|(_, queue)| &queue.topic);
         for (broker, queue) in stuck {
-            let count = group.sums().map(|sums| sums.stuck_count).fold(0, usize::saturating_add);
+            let count =
+                group.summary().map(|summary| summary.stuck_count).fold(0, usize::saturating_add);
             self.add(&QUEUE_STUCK, name)
                 .with("topic", TemplateValue::plain(&queue.topic))
                 .with("broker", TemplateValue::plain(broker))
@@ -942,7 +947,7 @@ impl<'a> HealthRules<'a> {
                 .with("client", queue.client.as_ref().map(TemplateValue::plain))
                 .with("queues", (count > 1).then(|| TemplateValue::count(count)));
         }
-        if group.sums().any(|sums| sums.mixed) {
+        if group.summary().any(|summary| summary.mixed) {
             self.add(&GROUP_MIXED, name);
         }
         if let sets @ [_, ..] = group.subscriptions() {
@@ -959,21 +964,22 @@ impl<'a> HealthRules<'a> {
                 .with("filters", TemplateValue::names(filters))
                 .with("topics", TemplateValue::names(topics));
         }
-        let unordered: BTreeSet<_> = group.sums().flat_map(|sums| &sums.unordered_topics).collect();
+        let unordered: BTreeSet<_> =
+            group.summary().flat_map(|summary| &summary.unordered_topics).collect();
         if let Some(topics) = TemplateValue::names(unordered) {
-            let pops = group.sums().any(|sums| sums.pops);
+            let pops = group.summary().any(|summary| summary.pops);
             self.add(if pops { &GROUP_NOT_ORDERED } else { &CLIENTS_NOT_ORDERED }, name)
                 .with("topics", topics);
         }
         self.deliveries(name, group);
-        let letters = group.sums().filter_map(|sums| sums.dead_letters);
+        let letters = group.summary().filter_map(|summary| summary.dead_letters);
         if let new @ 1.. = letters.map(|letters| letters.new).fold(0, i64::saturating_add) {
             let kind = if group.reads_retries() { &DEAD_LETTERS } else { &ORDERED_DEAD_LETTERS };
             self.add(kind, name).with("new", TemplateValue::Count(new));
         }
         let (consumers, limit) = (group.clients().map(|all| all.len()), self.bounds.lag_messages);
         let is_paused =
-            group.sums().any(|it| it.config.as_ref().is_some_and(|it| !it.consume_enable));
+            group.summary().any(|it| it.config.as_ref().is_some_and(|it| !it.consume_enable));
         let Some(lag) = group.lag().filter(|lag| *lag > 0) else {
             // A group that has never read has no offsets, and so it has no lag.
             if is_paused && consumers > Some(0) {
@@ -987,7 +993,8 @@ impl<'a> HealthRules<'a> {
             _ if lag > limit => &GROUP_LAGS,
             _ => return,
         };
-        let behind = group.sums().flat_map(|sums| &sums.topics).filter(|topic| topic.lag > 0);
+        let behind =
+            group.summary().flat_map(|summary| &summary.topics).filter(|topic| topic.lag > 0);
         self.add(kind, name)
             .with("lag", TemplateValue::Count(lag))
             .with("limit", TemplateValue::Count(limit))
@@ -1000,7 +1007,7 @@ impl<'a> HealthRules<'a> {
 
     /// The faults of a connected group that its lag does not show.
     fn deliveries(&mut self, name: &str, group: &GroupSnapshot) {
-        let pops = group.sums().any(|sums| sums.pops);
+        let pops = group.summary().any(|summary| summary.pops);
         for miss in group.filter_misses() {
             let finding = match miss.similar {
                 Some((wanted, found)) => self
@@ -1035,8 +1042,9 @@ impl<'a> HealthRules<'a> {
                     TemplateValue::names(all.iter().map(|it| &it.topic).collect::<BTreeSet<_>>()),
                 );
         }
-        let recent = group.sums().fold(LastMinuteCounts::default(), |sum, it| sum.plus(it.recent));
-        let is_connected = group.sums().any(|sums| sums.connected_millis.is_some());
+        let recent =
+            group.summary().fold(LastMinuteCounts::default(), |sum, it| sum.plus(it.recent));
+        let is_connected = group.summary().any(|summary| summary.connected_millis.is_some());
         if is_connected
             && recent.retries >= RETRIES_PER_MINUTE_MIN
             && recent.retries > recent.deliveries / 2

@@ -70,9 +70,14 @@ fn source() -> Arc<SourceBroker> {
     Arc::new(SourceBroker { key: key("a", 0), addr: "10.0.0.1:10911".into() })
 }
 
-fn parts<Summary, Detail>(sums: Summary) -> EntriesByBroker<Summary, Detail> {
-    let part =
-        BrokerEntry { source: source(), sums, at: Some(Millis(NOW)), is_full: true, detail: None };
+fn parts<Summary, Detail>(summary: Summary) -> EntriesByBroker<Summary, Detail> {
+    let part = BrokerEntry {
+        source: source(),
+        summary,
+        at: Some(Millis(NOW)),
+        is_full: true,
+        detail: None,
+    };
     EntriesByBroker { is_system: false, parts: vec![part] }
 }
 
@@ -148,9 +153,10 @@ fn with_group(
 ) -> ClusterSnapshot {
     let clients = Some(vec![Default::default(); consumers]);
     let topics = vec![TopicProgress { topic: "Orders".into(), lag, committed: 0 }];
-    let mut sums = GroupSummary { group: "G".into(), clients, topics, ..GroupSummary::default() };
-    change(&mut sums);
-    ClusterSnapshot { groups: [("G".into(), parts(sums))].into(), ..healthy() }
+    let mut summary =
+        GroupSummary { group: "G".into(), clients, topics, ..GroupSummary::default() };
+    change(&mut summary);
+    ClusterSnapshot { groups: [("G".into(), parts(summary))].into(), ..healthy() }
 }
 
 /// The findings after a change of the master's answers.
@@ -470,8 +476,8 @@ fn a_filling_disk_names_the_first_loss_and_the_topic_that_fills_it() {
     retention(&mut snapshot, |_| {});
     assert!(one(&snapshot).what().contains("Only expired files are deleted now. Above 85 %"));
 
-    let sums = &mut snapshot.topics.get_mut("Orders").expect("a topic").parts[0].sums;
-    (sums.per_second, sums.bytes_per_second) = (5760.0, 2e6);
+    let summary = &mut snapshot.topics.get_mut("Orders").expect("a topic").parts[0].summary;
+    (summary.per_second, summary.bytes_per_second) = (5760.0, 2e6);
     let loss = NextUnreadExpiry {
         group: "G".into(),
         topic: "Orders".into(),
@@ -785,10 +791,10 @@ fn a_broker_at_which_nobody_reads_is_told_and_counts_as_lag() {
             at_a(it);
         });
         let source = Arc::new(SourceBroker { key: key("b", 0), addr: "b:1".into() });
-        let sums = TopicSummary { topic: "Orders".into(), kept, perm: 6, ..<_>::default() };
-        let part = BrokerEntry { source: source.clone(), ..parts(sums).parts.remove(0) };
+        let summary = TopicSummary { topic: "Orders".into(), kept, perm: 6, ..<_>::default() };
+        let part = BrokerEntry { source: source.clone(), ..parts(summary).parts.remove(0) };
         snapshot.topics.get_mut("Orders").expect("there").parts.push(part);
-        let part = at_b.map(|sums| BrokerEntry { source, ..parts(sums).parts.remove(0) });
+        let part = at_b.map(|summary| BrokerEntry { source, ..parts(summary).parts.remove(0) });
         snapshot.groups.get_mut("G").expect("there").parts.extend(part);
         crate::survey::unread::fill(&mut snapshot);
         (snapshot.groups["G"].lag().expect("known"), told(&snapshot))
@@ -835,7 +841,7 @@ fn a_stuck_queue_names_its_message_and_hides_the_lag() {
         one(&snapshot).cure(),
         Some(format!("skua group skip --topic Orders {place} -- -g"))
     );
-    snapshot.groups.get_mut("-g").expect("a group").parts[0].sums.stuck[0].topic = "-t".into();
+    snapshot.groups.get_mut("-g").expect("a group").parts[0].summary.stuck[0].topic = "-t".into();
     assert_eq!(one(&snapshot).cure(), Some(format!("skua group skip --topic=-t {place} -- -g")));
 }
 
@@ -858,8 +864,8 @@ fn losses_are_named_with_their_numbers() {
 
     let mut snapshot = healthy();
     let stranded = StrandedMessages { messages: 3, read_queues_needed: 8, is_unreadable: false };
-    let sums = &mut snapshot.topics.get_mut("Orders").expect("a topic").parts[0].sums;
-    (sums.stranded, sums.write_queues) =
+    let summary = &mut snapshot.topics.get_mut("Orders").expect("a topic").parts[0].summary;
+    (summary.stranded, summary.write_queues) =
         (Some(StrandedMessages { is_unreadable: true, ..stranded }), 4);
     assert_eq!(
         one(&snapshot).cure().expect("a cure"),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use skua_config::ServerRole;
 
-use super::facts::{self, BrokerReplica, ClusterInventory, ReplicaSet, ServerInfo};
+use super::inventory::{self, BrokerReplica, ClusterInventory, ReplicaSet, ServerInfo};
 use super::keys::ConfigCompatibility;
 use super::state::POP_KV_ENABLE_KEY;
 use crate::table::counted;
@@ -279,7 +279,7 @@ impl MigrationFindings {
             let name = version_name(*version);
             // The clients in other languages send numbers that are not their own versions.
             let is_old =
-                language == "JAVA" && facts::version(&name).is_none_or(|it| it < (4, 9, 0));
+                language == "JAVA" && inventory::version(&name).is_none_or(|it| it < (4, 9, 0));
             let verdict = if is_old { Compatibility::Differs } else { Compatibility::Moves };
             let count = counted(ids.len() as i64, "client");
             by_verdict.entry(verdict).or_default().push(format!("{language} {name} ({count})"));

@@ -1,10 +1,10 @@
 //! `skua migrate check` and `skua migrate wait`: the steps that move a RocketMQ cluster to Skua.
 //!
-//! `facts.rs` asks the servers, `findings.rs` judges the answers, and `steps.rs` makes the steps.
+//! `inventory.rs` asks the servers, `findings.rs` judges the answers, and `steps.rs` makes the steps.
 //! The last two only compute, so tests give them recorded facts.
 
-mod facts;
 mod findings;
+mod inventory;
 mod keys;
 pub mod state;
 mod steps;
@@ -21,8 +21,8 @@ use serde::Serialize;
 use crate::client::{ClusterClient, NameServerArgs, RouteRefreshArgs};
 use crate::mqadmin::defaults::seconds_or_why;
 use crate::table::one_line;
-use facts::ClusterInventory;
 use findings::{Compatibility, MigrationFinding};
+use inventory::ClusterInventory;
 use steps::MigrationStep;
 
 #[derive(Debug, clap::Args)]

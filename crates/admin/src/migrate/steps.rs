@@ -9,8 +9,8 @@ use serde::Serialize;
 use skua_config::ServerRole;
 use skua_protocol::names::MASTER_ID;
 
-use super::facts::{BrokerReplica, ClusterInventory, ControllerGroup, ReplicaSet, ServerInfo};
 use super::findings::some_of;
+use super::inventory::{BrokerReplica, ClusterInventory, ControllerGroup, ReplicaSet, ServerInfo};
 use super::state::{KEEP_OFFSETS_ADVICE, POP_KV_ENABLE_KEY};
 use crate::client::{RouteRefreshArgs, split_addresses};
 use crate::table::one_line;

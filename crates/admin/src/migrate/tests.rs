@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use skua_config::Properties;
 use skua_protocol::body::{ReplicaIdentity, ReplicasInfo, TopicConfig};
 
-use super::facts::{BrokerReplica, ControllerGroup, ReplicaSet, ServerInfo, Version};
+use super::inventory::{BrokerReplica, ControllerGroup, ReplicaSet, ServerInfo, Version};
 use super::steps::StepAction;
 use super::*;
 

@@ -12,7 +12,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, ResponseCode, json};
 
-use super::facts::metadata;
+use super::inventory::metadata;
 use super::state::ServerProperties;
 use crate::client::route::master_addr;
 use crate::client::{CALL_TIMEOUT, ClusterClient, NameServerArgs, split_addresses};

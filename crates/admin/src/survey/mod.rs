@@ -3,12 +3,12 @@
 //!
 //! A failed request never stops a survey. It leaves its fact unknown, and adds a [`FailedQuery`].
 
+mod broker_query;
 mod servers;
 mod snapshot;
 pub(crate) mod subscriptions;
-mod sums;
+mod summaries;
 pub(crate) mod unread;
-mod visit;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,10 +19,10 @@ use skua_protocol::names::{self, SystemTopics};
 use crate::client::{self, ClusterClient};
 use crate::failure::AdminError;
 use crate::time;
+use broker_query::{BrokerQuery, QueryCache};
 pub use servers::http_get;
 pub(crate) use servers::{http_addr, wall_clock};
 pub(crate) use snapshot::*;
-use visit::{BrokerQuery, QueryCache};
 
 /// A broker that RocketMQ's name servers have dropped counts as lost for this time.
 const LOST_BROKER_TTL_MS: i64 = 3_600_000;
@@ -116,7 +116,7 @@ impl SnapshotCollector {
         let is_whole = !snapshot.name_servers.is_empty();
         let (mut brokers, parts) = tokio::join!(
             client::all(states.iter().map(|visit| servers::broker(visit, is_whole))),
-            client::all(tables.iter().map(|visit| sums::parts(visit, scope))),
+            client::all(tables.iter().map(|visit| summaries::parts(visit, scope))),
         );
         snapshot.displaced = brokers.split_off(brokers.len() - displaced.len());
         snapshot.brokers = brokers;
@@ -124,13 +124,13 @@ impl SnapshotCollector {
             let BrokerKey { cluster, name, .. } = &visit.source.key;
             let system = SystemTopics::new(cluster, name, None);
             for part in topics {
-                let topic = snapshot.topics.entry(part.sums.topic.clone()).or_default();
-                topic.is_system |= sums::is_system_topic(&system, &part.sums.topic);
+                let topic = snapshot.topics.entry(part.summary.topic.clone()).or_default();
+                topic.is_system |= summaries::is_system_topic(&system, &part.summary.topic);
                 topic.parts.push(part);
             }
             for part in groups {
-                let group = snapshot.groups.entry(part.sums.group.clone()).or_default();
-                group.is_system = names::is_system_group(&part.sums.group);
+                let group = snapshot.groups.entry(part.summary.group.clone()).or_default();
+                group.is_system = names::is_system_group(&part.summary.group);
                 group.parts.push(part);
             }
         }

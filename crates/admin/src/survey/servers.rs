@@ -16,11 +16,11 @@ use skua_remoting::{Client, ClientOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::broker_query::{BrokerQuery, QueryCache};
 use super::snapshot::{
     BrokerKey, BrokerQueryError, BrokerRegistry, BrokerSnapshot, BrokerState, ClockSkew,
     ClusterSnapshot, Controllers, NameServer, QueryKind,
 };
-use super::visit::{BrokerQuery, QueryCache};
 use crate::client::{self, ClusterClient};
 use crate::failure::{AdminError, ServerRole};
 use crate::time;

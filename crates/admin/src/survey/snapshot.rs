@@ -85,7 +85,7 @@ impl ClusterSnapshot {
     pub(crate) fn dead_letters(&self, name: &str) -> Option<DeadLetters> {
         let group = self.groups.get(name)?;
         if group.parts.iter().all(|part| part.is_full && part.source.key.id == MASTER_ID) {
-            let all = || group.sums().filter_map(|sums| sums.dead_letters);
+            let all = || group.summary().filter_map(|summary| summary.dead_letters);
             let handled_at = all().map(|letters| letters.handled_at).max().filter(|at| *at > 0);
             // One command marks the letters of all masters within a moment.
             let is_last = |at: i64| handled_at.is_some_and(|last| last.abs_diff(at) < 60_000);
@@ -378,7 +378,7 @@ pub(crate) struct SourceBroker {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BrokerEntry<Summary, Detail> {
     pub source: Arc<SourceBroker>,
-    pub sums: Summary,
+    pub summary: Summary,
     /// When the offsets were read; `None` if they are not known.
     pub at: Option<Millis>,
     /// The broker has made the sums itself, so they also have the fields that only Skua knows.
@@ -403,8 +403,8 @@ pub(crate) type GroupSnapshot = EntriesByBroker<GroupSummary, (ConsumeStats, Con
 
 impl<Summary, Detail> EntriesByBroker<Summary, Detail> {
     /// The sums whose offsets are known.
-    pub(crate) fn sums(&self) -> impl Iterator<Item = &Summary> {
-        self.parts.iter().filter(|part| part.at.is_some()).map(|part| &part.sums)
+    pub(crate) fn summary(&self) -> impl Iterator<Item = &Summary> {
+        self.parts.iter().filter(|part| part.at.is_some()).map(|part| &part.summary)
     }
 
     pub(crate) fn details(&self) -> impl Iterator<Item = (&str, &Detail)> {
@@ -419,29 +419,33 @@ pub(crate) fn kind_of(message_type: Option<&String>, is_ordered: bool) -> &str {
 
 impl TopicSnapshot {
     pub(crate) fn kind(&self) -> &str {
-        self.parts.first().map_or("", |it| kind_of(it.sums.message_type.as_ref(), it.sums.order))
+        self.parts
+            .first()
+            .map_or("", |it| kind_of(it.summary.message_type.as_ref(), it.summary.order))
     }
 
     pub(crate) fn queues(&self) -> i64 {
-        self.parts.iter().map(|part| i64::from(part.sums.read_queues)).sum()
+        self.parts.iter().map(|part| i64::from(part.summary.read_queues)).sum()
     }
 
     pub(crate) fn messages(&self) -> Option<i64> {
-        sum(self.sums().map(|sums| sums.kept))
+        sum(self.summary().map(|summary| summary.kept))
     }
 
     pub(crate) fn per_second(&self) -> Option<f64> {
-        self.sums().map(|sums| sums.per_second).reduce(|sum, rate| sum + rate)
+        self.summary().map(|summary| summary.per_second).reduce(|sum, rate| sum + rate)
     }
 
     pub(crate) fn last_message_at(&self) -> Option<i64> {
-        self.sums().map(|sums| sums.last).max().filter(|at| *at > 0)
+        self.summary().map(|summary| summary.last).max().filter(|at| *at > 0)
     }
 
     /// An estimate of the bytes that the messages have; `None` unless every broker tells it.
     pub(crate) fn bytes(&self) -> Option<u64> {
         let bytes = |part: &TopicOnBroker| {
-            part.sums.kept_bytes_estimate.or((part.is_full && part.sums.kept == 0).then_some(0))
+            part.summary
+                .kept_bytes_estimate
+                .or((part.is_full && part.summary.kept == 0).then_some(0))
         };
         self.parts.iter().try_fold(0, |sum: u64, part| Some(sum.saturating_add(bytes(part)?)))
     }
@@ -457,24 +461,24 @@ impl TopicSnapshot {
 
     pub(crate) fn bytes_per_second(&self) -> Option<f64> {
         let add =
-            |sum, part: &TopicOnBroker| part.is_full.then_some(sum + part.sums.bytes_per_second);
+            |sum, part: &TopicOnBroker| part.is_full.then_some(sum + part.summary.bytes_per_second);
         self.parts.iter().try_fold(0.0, add)
     }
 }
 
 impl GroupSnapshot {
     pub(crate) fn lag(&self) -> Option<i64> {
-        sum(self.sums().map(GroupSummary::lag))
+        sum(self.summary().map(GroupSummary::lag))
     }
 
     pub(crate) fn per_second(&self) -> Option<f64> {
-        self.sums().map(|sums| sums.per_second).reduce(|sum, rate| sum + rate)
+        self.summary().map(|summary| summary.per_second).reduce(|sum, rate| sum + rate)
     }
 
     /// The counts of the last minute; `None` unless every broker tells them.
     pub(crate) fn recent(&self) -> Option<LastMinuteCounts> {
         let add = |sum: LastMinuteCounts, part: &GroupOnBroker| {
-            part.is_full.then(|| sum.plus(part.sums.recent))
+            part.is_full.then(|| sum.plus(part.summary.recent))
         };
         self.parts.iter().try_fold(LastMinuteCounts::default(), add)
     }
@@ -482,7 +486,7 @@ impl GroupSnapshot {
     /// One for each topic, with the examined messages of all brokers that report it.
     pub(crate) fn filter_misses(&self) -> Vec<FilterMiss> {
         let mut all = BTreeMap::<&str, FilterMiss>::new();
-        for miss in self.sums().flat_map(|sums| &sums.filter_misses) {
+        for miss in self.summary().flat_map(|summary| &summary.filter_misses) {
             let sum = all
                 .entry(&miss.topic)
                 .or_insert_with(|| FilterMiss { messages: 0, ..miss.clone() });
@@ -495,10 +499,10 @@ impl GroupSnapshot {
     /// The protocol of each client if a broker tells it, and the brokers to which it is connected.
     pub(crate) fn connections(&self) -> BTreeMap<&str, (Option<&'static str>, BTreeSet<&str>)> {
         let mut all = BTreeMap::<&str, (Option<&'static str>, BTreeSet<&str>)>::new();
-        for BrokerEntry { source, sums, is_full, .. } in &self.parts {
-            let popping: BTreeSet<_> = sums.popping_clients.iter().collect();
-            for Connection { client_id, .. } in sums.clients.iter().flatten() {
-                let pops = if sums.mixed { popping.contains(client_id) } else { sums.pops };
+        for BrokerEntry { source, summary, is_full, .. } in &self.parts {
+            let popping: BTreeSet<_> = summary.popping_clients.iter().collect();
+            for Connection { client_id, .. } in summary.clients.iter().flatten() {
+                let pops = if summary.mixed { popping.contains(client_id) } else { summary.pops };
                 let (protocol, brokers) = all.entry(client_id).or_default();
                 *protocol = protocol.or(is_full.then_some(if pops { "gRPC" } else { "remoting" }));
                 brokers.insert(&source.key.name);
@@ -509,37 +513,39 @@ impl GroupSnapshot {
 
     /// The connected clients by id; `None` if no broker has told them.
     pub(crate) fn clients(&self) -> Option<BTreeMap<&str, &Connection>> {
-        let mut told = self.parts.iter().filter_map(|part| part.sums.clients.as_ref()).peekable();
+        let mut told =
+            self.parts.iter().filter_map(|part| part.summary.clients.as_ref()).peekable();
         told.peek()?;
         Some(told.flatten().map(|client| (&*client.client_id, client)).collect())
     }
 
     pub(crate) fn config(&self) -> SubscriptionGroupConfig {
-        self.parts.first().map(|part| part.sums.config()).unwrap_or_default()
+        self.parts.first().map(|part| part.summary.config()).unwrap_or_default()
     }
 
     /// False for an ordered group, unless remoting clients are connected.
     pub(crate) fn reads_retries(&self) -> bool {
         let has_clients = self.clients().is_some_and(|clients| !clients.is_empty());
-        !self.config().consume_message_orderly || has_clients && !self.sums().any(|sums| sums.pops)
+        !self.config().consume_message_orderly
+            || has_clients && !self.summary().any(|summary| summary.pops)
     }
 
     /// The stuck queues, each with the name of its broker.
     pub(crate) fn stuck(&self) -> impl Iterator<Item = (&str, &StuckQueue)> {
         self.parts.iter().flat_map(|part| {
-            part.sums.stuck.iter().map(move |queue| (&*part.source.key.name, queue))
+            part.summary.stuck.iter().map(move |queue| (&*part.source.key.name, queue))
         })
     }
 
     /// The different subscriptions of the clients; empty if they agree.
     pub(crate) fn subscriptions(&self) -> &[SubscriptionSet] {
-        let all = self.parts.iter().map(|part| &*part.sums.subscriptions);
+        let all = self.parts.iter().map(|part| &*part.summary.subscriptions);
         all.max_by_key(|sets| sets.len()).unwrap_or_default()
     }
 
     /// Whether the connected clients consume in order; `None` if no broker knows.
     pub(crate) fn in_order(&self) -> Option<bool> {
-        self.sums().filter_map(|sums| sums.in_order).max()
+        self.summary().filter_map(|summary| summary.in_order).max()
     }
 }
 

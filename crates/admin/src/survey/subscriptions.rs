@@ -50,7 +50,7 @@ impl ComparisonCache {
     /// Adds the different subscriptions to the groups of `snapshot` that lack them.
     pub(crate) async fn fill(&mut self, cluster: &ClusterClient, snapshot: &mut ClusterSnapshot) {
         let (now, mut last) = (snapshot.time.0, std::mem::take(&mut self.0));
-        let count = |part: &GroupOnBroker| part.sums.clients.as_ref().map_or(0, Vec::len);
+        let count = |part: &GroupOnBroker| part.summary.clients.as_ref().map_or(0, Vec::len);
         let mut groups = Vec::new();
         for (name, group) in &mut snapshot.groups {
             if !group.is_system
@@ -58,7 +58,7 @@ impl ComparisonCache {
                 && let Some(part) = group.parts.iter_mut().max_by_key(|part| count(part))
                 && count(part) > 1
             {
-                let ids = part.sums.clients.iter().flatten().map(|it| it.client_id.clone());
+                let ids = part.summary.clients.iter().flatten().map(|it| it.client_id.clone());
                 let mut clients: Vec<String> = ids.collect();
                 clients.sort();
                 let mut known = last.remove(name).unwrap_or_default();
@@ -72,7 +72,7 @@ impl ComparisonCache {
         let due = groups.iter_mut().filter(|(_, known)| now - known.at >= RECHECK_INTERVAL_MS);
         let until = tokio::time::Instant::now() + CLIENT_QUERY_TIMEOUT;
         several(due.take(GROUPS_MAX).map(|(part, known)| async move {
-            let (addr, group) = (&part.source.addr, &part.sums.group);
+            let (addr, group) = (&part.source.addr, &part.summary.group);
             let answers = several(known.clients.iter().map(|client| async move {
                 let header = running(group, client, false);
                 let answer = tokio::time::timeout_at(until, cluster.broker(addr, &header)).await;
@@ -86,8 +86,8 @@ impl ComparisonCache {
         }))
         .await;
         for (part, known) in groups {
-            part.sums.subscriptions.clone_from(&known.sets);
-            self.0.insert(part.sums.group.clone(), known);
+            part.summary.subscriptions.clone_from(&known.sets);
+            self.0.insert(part.summary.group.clone(), known);
         }
     }
 }

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use skua_protocol::body::{GroupSummary, PERM_READ, TopicConfig, TopicProgress};
 use skua_protocol::names::{self, MASTER_ID};
 
+use super::broker_query::BrokerQuery;
 use super::snapshot::{
     BrokerEntry, ClusterSnapshot, GroupSnapshot, QueryKind, TopicOnBroker, UnconsumedTopic,
 };
-use super::sums;
-use super::visit::BrokerQuery;
+use super::summaries;
 use crate::client::several;
 
 /// A client has reached all brokers after this time, because it sends a heartbeat every 30 s.
@@ -19,18 +19,18 @@ const CLIENT_UPTIME_MS_MIN: i64 = 40_000;
 /// The topics that a group reads with clients that have had the time to reach all brokers.
 fn settled_topics(group: &GroupSnapshot) -> BTreeSet<&str> {
     let settled = group
-        .sums()
+        .summary()
         .filter(|it| !group.is_system && it.connected_millis > Some(CLIENT_UPTIME_MS_MIN));
-    let topics = settled.flat_map(|sums| &sums.topics).map(|progress| &*progress.topic);
+    let topics = settled.flat_map(|summary| &summary.topics).map(|progress| &*progress.topic);
     topics.filter(|topic| !names::is_of_group(topic)).collect()
 }
 
 /// True if the group surely has no client at this broker, and has got nothing from it.
 fn is_absent(group: &GroupSnapshot, broker: &str) -> bool {
     group.parts.iter().filter(|part| part.source.key.name == broker).all(
-        |BrokerEntry { sums, at, .. }| {
-            let is_idle = sums.recent.deliveries == 0 && sums.per_second == 0.0;
-            at.is_some() && is_idle && sums.clients.as_ref().is_some_and(Vec::is_empty)
+        |BrokerEntry { summary, at, .. }| {
+            let is_idle = summary.recent.deliveries == 0 && summary.per_second == 0.0;
+            at.is_some() && is_idle && summary.clients.as_ref().is_some_and(Vec::is_empty)
         },
     )
 }
@@ -53,14 +53,14 @@ pub(super) async fn add_topics(visits: &[BrokerQuery<'_>], snapshot: &mut Cluste
         for visit in all.into_iter().map(|at| &visits[at]) {
             let own = route.queue_datas.iter().find(|it| it.broker_name == visit.source.key.name);
             if let Some(own) = own {
-                parts.push(sums::topic_of(visit, TopicConfig::new(topic, 1, own.perm)).await);
+                parts.push(summaries::topic_of(visit, TopicConfig::new(topic, 1, own.perm)).await);
             }
         }
         parts
     });
     let parts: Vec<Vec<TopicOnBroker>> = several(asked.collect::<Vec<_>>()).await;
     for part in parts.into_iter().flatten() {
-        snapshot.topics.entry(part.sums.topic.clone()).or_default().parts.push(part);
+        snapshot.topics.entry(part.summary.topic.clone()).or_default().parts.push(part);
     }
 }
 
@@ -83,40 +83,40 @@ pub(crate) fn fill(snapshot: &mut ClusterSnapshot) {
             settled_topics(group).into_iter().filter_map(|topic| snapshot.topics.get(topic));
         let parts = topics.flat_map(|topic| &topic.parts).filter(|part| {
             let key = &part.source.key;
-            let is_open = key.id == MASTER_ID && part.sums.perm & PERM_READ != 0;
+            let is_open = key.id == MASTER_ID && part.summary.perm & PERM_READ != 0;
             is_open && !unknown.contains(&key.name) && is_absent(group, &key.name)
         });
         let parts: Vec<&TopicOnBroker> = parts.collect();
-        let is_chosen = group.sums().any(|sums| sums.chooses_queues);
-        for TopicOnBroker { source, sums, at, .. } in parts {
+        let is_chosen = group.summary().any(|summary| summary.chooses_queues);
+        for TopicOnBroker { source, summary, at, .. } in parts {
             let own = group.parts.iter().position(|it| it.source.key.name == source.key.name);
             let offsets = own.and_then(|own| {
-                group.parts[own].sums.topics.iter().find(|it| it.topic == sums.topic)
+                group.parts[own].summary.topics.iter().find(|it| it.topic == summary.topic)
             });
             let (has_offsets, messages) =
-                (offsets.is_some(), offsets.map_or(sums.kept, |it| it.lag));
+                (offsets.is_some(), offsets.map_or(summary.kept, |it| it.lag));
             if messages == 0 {
                 continue;
             }
-            let (topic, broker) = (sums.topic.clone(), source.key.name.clone());
+            let (topic, broker) = (summary.topic.clone(), source.key.name.clone());
             if !has_offsets && !is_chosen {
                 let own = own.unwrap_or_else(|| {
-                    let sums = GroupSummary {
+                    let summary = GroupSummary {
                         group: name.clone(),
                         clients: Some(Vec::new()),
                         ..<_>::default()
                     };
                     group.parts.push(BrokerEntry {
                         source: source.clone(),
-                        sums,
+                        summary,
                         at: *at,
                         is_full: true,
                         detail: None,
                     });
                     group.parts.len() - 1
                 });
-                let committed = sums.end.saturating_sub(messages);
-                group.parts[own].sums.topics.push(TopicProgress {
+                let committed = summary.end.saturating_sub(messages);
+                group.parts[own].summary.topics.push(TopicProgress {
                     committed,
                     lag: messages,
                     topic: topic.clone(),

@@ -87,7 +87,7 @@ impl GroupRow {
 
 /// The topics in which a group has offsets, without its retries.
 fn topics(group: &GroupSnapshot) -> impl Iterator<Item = &str> {
-    let all = group.sums().flat_map(|sums| &sums.topics).map(|progress| &*progress.topic);
+    let all = group.summary().flat_map(|summary| &summary.topics).map(|progress| &*progress.topic);
     all.filter(|topic| !is_of_group(topic))
 }
 
@@ -211,7 +211,7 @@ fn described(snapshot: &ClusterSnapshot, name: &str, group: &GroupSnapshot) -> (
         ("Out per second", known(row.out_per_second.map(rate))),
         (
             "Last minute",
-            known(recent.map(|it| last_minute(it, group.sums().any(|sums| sums.pops)))),
+            known(recent.map(|it| last_minute(it, group.summary().any(|summary| summary.pops)))),
         ),
         ("Most retries", format!("{}, unless a client sets its own", config.retry_max_times)),
         ("Dead letters", known(dead.map(dead_letters))),
@@ -270,10 +270,10 @@ mod tests {
     use super::*;
     use crate::survey::BrokerEntry;
 
-    fn text(sums: GroupSummary, at: Option<Millis>) -> String {
+    fn text(summary: GroupSummary, at: Option<Millis>) -> String {
         let group = GroupSnapshot {
             is_system: false,
-            parts: vec![BrokerEntry { sums, at, ..BrokerEntry::default() }],
+            parts: vec![BrokerEntry { summary, at, ..BrokerEntry::default() }],
         };
         let snapshot = ClusterSnapshot {
             groups: [("g".to_owned(), group)].into(),
@@ -296,9 +296,9 @@ mod tests {
             clients: vec![format!("of-{tag}")],
             filters: vec![TopicFilter { topic: "orders".into(), expression: tag.into() }],
         };
-        let sums =
+        let summary =
             GroupSummary { subscriptions: vec![set("eu"), set("us")], ..GroupSummary::default() };
-        let text = text(sums, Some(Millis(1)));
+        let text = text(summary, Some(Millis(1)));
         assert!(
             text.contains("orders eu of-eu orders us of-us WARNING subscriptions-differ"),
             "{text}"

@@ -78,7 +78,7 @@ impl CounterHistory {
     }
 }
 
-async fn look(
+async fn poll_view(
     tool: &CliContext,
     filter: &NameFilter,
     survey: &mut SnapshotCollector,
@@ -110,7 +110,7 @@ async fn look(
     for (name, of) in snapshot.topics.iter().filter(|(name, of)| filter.shows(name, of.is_system)) {
         let known = of.parts.iter().filter(|part| part.at.is_some());
         let rates =
-            known.map(|it| growth(format!("in {name} {}", it.source.key.name), it.sums.end));
+            known.map(|it| growth(format!("in {name} {}", it.source.key.name), it.summary.end));
         let mut row = topic::TopicRow::of(name, of);
         row.in_per_second = rates.reduce(|sum, rate| sum + rate);
         row.bytes_per_second = of.bytes_at(row.in_per_second);
@@ -122,7 +122,7 @@ async fn look(
         let mut change = |what: String, to| history.change(format!("{name} {what}"), to, now);
         let (mut sum, mut out, mut parts) = (group::GroupRow::of(name, of), 0.0, 0);
         for part in &of.parts {
-            for it in &part.sums.topics {
+            for it in &part.summary.topics {
                 out +=
                     change(format!("{} {}", part.source.key.name, it.topic), it.committed).max(0.0);
                 parts += 1;
@@ -249,11 +249,11 @@ pub(super) async fn run(tool: &CliContext, args: &TopArgs) -> Result<(), AdminEr
         return watch(tool, args).await.map_err(AdminError::Output);
     }
     let (mut survey, mut history) = (SnapshotCollector::default(), CounterHistory::default());
-    look(tool, &args.filter, &mut survey, &mut history).await;
+    poll_view(tool, &args.filter, &mut survey, &mut history).await;
     for _ in 0..args.count.unwrap_or(1) {
         tokio::time::sleep(args.interval).await;
         tool.gaps.take();
-        let view = look(tool, &args.filter, &mut survey, &mut history).await;
+        let view = poll_view(tool, &args.filter, &mut survey, &mut history).await;
         tool.print(&view, &(view.text(usize::MAX) + "\n"));
     }
     Ok(())
@@ -273,7 +273,7 @@ async fn watch(tool: &CliContext, args: &TopArgs) -> std::io::Result<()> {
         let (mut survey, mut history) = (SnapshotCollector::default(), CounterHistory::default());
         loop {
             let began = Instant::now();
-            screen.draw(&look(tool, &args.filter, &mut survey, &mut history).await)?;
+            screen.draw(&poll_view(tool, &args.filter, &mut survey, &mut history).await)?;
             tool.gaps.take();
             // A large cluster is asked less often.
             tokio::time::sleep((began.elapsed() * 4).min(RATE_WINDOW).max(args.interval)).await;

@@ -260,7 +260,8 @@ async fn describe(tool: &CliContext, name: &str) -> Result<(), AdminError> {
         return Err(AdminError::other(tool.gaps.take().pop_first().unwrap_or_default()));
     };
     let groups = snapshot.groups.iter().map(|(reader, group)| {
-        let own = group.sums().map(|sums| sums.topics.iter().filter(|it| it.topic == name));
+        let own =
+            group.summary().map(|summary| summary.topics.iter().filter(|it| it.topic == name));
         let lag = own.map(|own| own.map(|it| it.lag).sum()).reduce(i64::saturating_add);
         let rates = group.details().map(|(_, (stats, _))| stats.consume_tps);
         let out_per_second = rates.reduce(|sum, rate| sum + rate);

@@ -110,7 +110,7 @@ impl ActingMaster<'_> {
         if self.escaped.count() >= ESCAPED_MESSAGES_MAX {
             return Err(TransactionError::TooManyEscaped(ESCAPED_MESSAGES_MAX));
         }
-        known.ask_producers(self, now);
+        known.check_transactions(self, now);
         let due = if escapes { known.take_due(self, now)? } else { Vec::new() };
         self.acting.is_sending.store(!due.is_empty(), Ordering::SeqCst);
         Ok(due)

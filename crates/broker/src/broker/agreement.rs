@@ -140,7 +140,7 @@ impl MetadataLog<'_> {
 
     /// Ends when the group has agreed on all table changes so far. If the answer has table entries,
     /// the group must also have confirmed that this broker still leads.
-    pub(crate) async fn tables_agreed(
+    pub(crate) async fn tables_committed(
         &self,
         epoch: Epoch,
         answer: MetadataResponseInfo<'_>,
@@ -375,7 +375,7 @@ impl MetadataLog<'_> {
         // are its own or older.
         let max = records_in(self.store);
         if log.leads(self.epoch()) {
-            log.agreed_up_to(max);
+            log.committed_up_to(max);
             self.keep_snapshot(&log);
         }
         if !self.role.is_master() {
@@ -749,9 +749,9 @@ impl MetadataLog<'_> {
     }
 
     /// This broker stays leader after it had closed its log for a handover.
-    pub(crate) fn lead_tables_on(&self) {
+    pub(crate) fn resume_leading_tables(&self) {
         if self.replica_set.quorum != Quorum::Majority {
-            lock(&self.tables.log).lead_on(self.epoch());
+            lock(&self.tables.log).resume_leading(self.epoch());
             self.tables.mastered.store(self.epoch().map_or(0, |epoch| epoch.0), Ordering::SeqCst);
         }
     }
@@ -794,7 +794,7 @@ impl MetadataLog<'_> {
     }
 
     /// This broker does not lead any more.
-    pub(crate) fn yield_tables(&self) {
+    pub(crate) fn stop_leading_tables(&self) {
         let mut log = lock(&self.tables.log);
         log.give_up();
         self.tables.mastered.store(0, Ordering::SeqCst);

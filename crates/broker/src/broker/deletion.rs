@@ -121,7 +121,7 @@ pub(crate) struct ResourceDeleter<'a> {
     pub(super) identity: &'a BrokerIdentity,
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
-    pub(super) agreement: MetadataLog<'a>,
+    pub(super) metadata_log: MetadataLog<'a>,
     pub(super) replica_set: ReplicaSetOptions,
     pub(super) lite_topics: LiteTopics<'a>,
     pub(super) pops: PopReviver<'a>,
@@ -238,7 +238,7 @@ impl ResourceDeleter<'_> {
 
     /// A former master must not go on, because its queues may belong to a new topic already.
     fn check_may_delete(&self) -> Result<(), RequestError> {
-        let is_former = self.role.is_slave() || self.agreement.has_lost_leadership();
+        let is_former = self.role.is_slave() || self.metadata_log.has_lost_leadership();
         if self.replica_set.has_elections && is_former {
             Err(RequestError::NoMaster)
         } else {
@@ -287,7 +287,7 @@ impl ResourceDeleter<'_> {
             return self.postpone(at, &deletion, error, now);
         }
         // A member that has the second record must have the changed tables, too.
-        if !self.agreement.log_tables(now) {
+        if !self.metadata_log.log_tables(now) {
             return Err(RequestError::NotAgreed);
         }
         self.log_deletion(DeletionRecord { done: at + 1, ..DeletionRecord::default() }, now)?;

@@ -1,6 +1,6 @@
 //! How safe a record must be before its answer: on the disk, and at slaves.
 //!
-//! [`DurabilityWaiter::when_safe`] is the only wait for that. Each kind of replication supplies the facts
+//! [`DurabilityWaiter::await_durable`] is the only wait for that. Each kind of replication supplies the facts
 //! behind it, as a [`DurabilityPolicy`].
 
 use std::pin::pin;
@@ -243,7 +243,7 @@ impl DurabilityWaiter<'_> {
 
     /// Returns `answer` when the log before `end` is safe, at once or by a future. The answer is
     /// changed if that fails or takes too long.
-    pub(crate) fn when_safe(
+    pub(crate) fn await_durable(
         &self,
         mut answer: Command,
         end: PhysicalOffset,

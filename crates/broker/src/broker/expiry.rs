@@ -237,7 +237,7 @@ impl ExpiryTracker<'_> {
         self.each_behind(now, |LaggingQueue { group, topic, queue, committed }| {
             // This test loads no queue whose messages all exist.
             let has_gap =
-                || committed.is_some_and(|at| at < self.store.start_for_sums(topic, queue));
+                || committed.is_some_and(|at| at < self.store.start_for_checksums(topic, queue));
             if from.is_none() && !has_gap() {
                 return;
             }
@@ -245,7 +245,8 @@ impl ExpiryTracker<'_> {
                 (searched, ranges) = (topic.clone(), BTreeMap::new());
             }
             let range = *ranges.entry(queue.0).or_insert_with(|| {
-                let first = || self.store.position_for_sums(topic, queue, QueueOffset(0), &mut 0);
+                let first =
+                    || self.store.position_for_checksums(topic, queue, QueueOffset(0), &mut 0);
                 if from.is_some() && first().is_none_or(|first| first >= end) {
                     return None;
                 }
@@ -269,28 +270,29 @@ impl ExpiryTracker<'_> {
     /// Calls `visit` for each queue that counts for the lag of a user's group and has a lag. Returns the
     /// number of queues that it has looked at.
     fn each_behind(&self, now: Millis, mut visit: impl FnMut(LaggingQueue<'_>)) -> usize {
-        let mut looked_at = 0;
+        let mut scanned = 0;
         for progress in self.tables.offsets.all_progress() {
             let (group, topic) = (&progress.group, &progress.topic);
             // A compacted topic keeps its messages in files of its own.
             let found = self.tables.topics.get(topic).filter(|it| !it.config.is_compacted());
             let Some(found) = found.filter(|_| self.reads(group, topic, now)) else { continue };
             // An application that pulls itself may read only some of the queues.
-            let reads_some = self.consumers.get(group).is_some_and(|it| it.pulls_itself());
+            let reads_some = self.consumers.get(group).is_some_and(|it| it.is_pull_consumer());
             let read = found.config.read_queue_nums.get();
             let further = progress.queues.iter().map(|it| it.queue).filter(|queue| *queue >= read);
             let ids = (0..read).chain(further);
-            for (queue, end) in ids.clone().zip(self.store.ends_for_sums(topic, ids.map(queue_id)))
+            for (queue, end) in
+                ids.clone().zip(self.store.ends_for_checksums(topic, ids.map(queue_id)))
             {
                 let at = progress.queues.binary_search_by_key(&queue, |it| it.queue).ok();
                 let committed = at.map(|at| progress.queues[at].committed.max(0) as u64);
                 if committed.map_or(end > 0 && !reads_some, |committed| committed < end) {
                     visit(LaggingQueue { group, topic, queue: queue_id(queue), committed });
                 }
-                looked_at += 1;
+                scanned += 1;
             }
         }
-        looked_at
+        scanned
     }
 
     /// False for the broker's own groups, and for offsets that an earlier subscription has left.
@@ -338,9 +340,9 @@ impl ExpiryTracker<'_> {
 
     fn search(&self, now: Millis) -> OldestUnreadSearch {
         let (mut found, mut loads) = (None::<(PhysicalOffset, SmolStr, SmolStr)>, QUEUE_LOADS_MAX);
-        let looked_at = self.each_behind(now, |LaggingQueue { group, topic, queue, committed }| {
+        let scanned = self.each_behind(now, |LaggingQueue { group, topic, queue, committed }| {
             let next = QueueOffset(committed.unwrap_or(0));
-            let Some(at) = self.store.position_for_sums(topic, queue, next, &mut loads) else {
+            let Some(at) = self.store.position_for_checksums(topic, queue, next, &mut loads) else {
                 return;
             };
             if found.as_ref().is_none_or(|(oldest, name, _)| (at, group) < (*oldest, name)) {
@@ -348,7 +350,7 @@ impl ExpiryTracker<'_> {
             }
         });
         // A long search is repeated less often, so that it takes only a small part of the time.
-        let valid_ms = (looked_at as i64 / 4).min(60_000);
+        let valid_ms = (scanned as i64 / 4).min(60_000);
         let search =
             OldestUnreadSearch { valid_until: self.clock.monotonic(now).plus(valid_ms), found };
         *lock(&self.oldest_unread.0) = Some(search.clone());

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::NotifyUnsubscribeLite;
-use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId};
 use skua_store::Store;
@@ -112,7 +112,7 @@ impl LiteTopics<'_> {
             wildcard_again_after_ms: settings
                 .lite_event_full_dispatch_delay_time_for_wildcard_group,
             subscriptions_checked_every_ms: settings.lite_subscription_check_interval,
-            subscription_lives_ms: settings.lite_subscription_check_timeout_mills,
+            subscription_ttl_ms: settings.lite_subscription_check_timeout_mills,
         }
     }
 
@@ -215,7 +215,7 @@ impl LiteTopics<'_> {
     /// Deletes expired lite topics (Java: `LiteLifecycleManager`).
     pub(super) fn expire_due(&self, deleter: &impl LiteDeleter, now: Millis) -> Option<Millis> {
         let settings = self.settings.load();
-        let lives = settings.broker.min_lite_ttl;
+        let ttl_ms = settings.broker.min_lite_ttl;
         if !settings.store.enable_lmq || self.role.is_slave() {
             return None;
         }
@@ -226,7 +226,7 @@ impl LiteTopics<'_> {
             return Some(now.plus(interval_ms));
         }
         let usable_since = self.clock.started.max(self.outage.last(now));
-        for (at, interval_ms) in [(usable_since.plus(lives), lives), (due, interval_ms)] {
+        for (at, interval_ms) in [(usable_since.plus(ttl_ms), ttl_ms), (due, interval_ms)] {
             if !is_due(at, interval_ms, now) {
                 return Some(at);
             }
@@ -240,7 +240,7 @@ impl LiteTopics<'_> {
             }
             for queue in self.queues_of(&parent.config.topic_name) {
                 let last = self.max_offset(&queue) - 1;
-                let silent = |at: Millis| now.since(at) > lives.max(minutes * 60_000);
+                let silent = |at: Millis| now.since(at) > ttl_ms.max(minutes * 60_000);
                 if self.lite_store_time(&queue, last).is_some_and(silent) && deleter.stays(&queue) {
                     expired.push((queue, last as u64 + 1));
                 }
@@ -251,7 +251,7 @@ impl LiteTopics<'_> {
                 tracing::warn!(%error, "expired lite topics are not deleted");
             }
         }
-        self.expire_unused(lives, now);
+        self.expire_unused(ttl_ms, now);
         let next = now.plus(interval_ms);
         self.lite.expiry_due.store(next.0, Ordering::Relaxed);
         Some(next)
@@ -260,20 +260,20 @@ impl LiteTopics<'_> {
     /// Removes the offsets of lite topics that have had no message and no subscriber for their
     /// lifetime. Otherwise these offsets would fill the table.
     fn expire_unused(&self, lives_min_ms: i64, now: Millis) {
-        let lives_ms = |queue: &str| {
+        let topic_ttl_ms = |queue: &str| {
             let minutes = i64::from(expiration(&*self.tables.topics.get(parent_of(queue)?)?));
             (minutes > 0).then(|| lives_min_ms.max(minutes * 60_000))
         };
         let mut unused_since = lock(&self.lite.unused_since);
         let before = std::mem::take(&mut *unused_since);
         for (queue, _) in self.tables.offsets.committed_pairs() {
-            let Some(lives_ms) = lives_ms(&queue) else { continue };
+            let Some(topic_ttl_ms) = topic_ttl_ms(&queue) else { continue };
             let end = self.store.assigned_end_of_queue(&queue, QUEUE_ID);
             if !end.is_ok_and(|end| end.0 == 0) || self.lite.read(|it| it.is_subscribed(&queue)) {
                 continue;
             }
             let since = before.get(&queue).copied().unwrap_or(now);
-            if now.since(since) > lives_ms {
+            if now.since(since) > topic_ttl_ms {
                 self.tables.offsets.remove_topic(&queue);
                 self.scheduler.wake_to_save_offsets(now);
             } else {

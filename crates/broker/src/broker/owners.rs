@@ -120,7 +120,7 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn agreement(&self) -> MetadataLog<'_> {
+    pub(crate) fn metadata_log(&self) -> MetadataLog<'_> {
         MetadataLog {
             settings: &self.settings,
             tables: &self.tables,
@@ -151,7 +151,7 @@ impl Broker {
             clock: &self.clock,
             deletion_turn: &self.deletions.turn,
             messages: self.into(),
-            agreement: self.agreement(),
+            metadata_log: self.metadata_log(),
             scheduler: self.scheduler(),
             stats: self.stats(),
         }
@@ -177,7 +177,7 @@ impl Broker {
             clock: &self.clock,
             delay: &self.delay,
             delays: self.delays(),
-            agreement: self.agreement(),
+            metadata_log: self.metadata_log(),
             scheduler: self.scheduler(),
             stats: self.stats(),
         }
@@ -213,7 +213,7 @@ impl Broker {
             identity: &self.identity,
             role: &self.role,
             settings: &self.settings,
-            agreement: self.agreement(),
+            metadata_log: self.metadata_log(),
             replica_set: self.replica_set,
             lite_topics: self.lite_topics(),
             pops: self.pops(),

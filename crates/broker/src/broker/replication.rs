@@ -34,13 +34,13 @@ impl Broker {
     /// Handles new progress of a slave, or the end of its link.
     pub fn slaves_changed(&self) {
         if self.durability().update_high_watermark() {
-            self.store.dispatch_here();
+            self.store.dispatch_inline();
         }
     }
 
     /// A slave that was empty gets the log from `start` on.
     pub fn slave_begins_at(&self, start: PhysicalOffset) {
-        self.agreement().want_snapshot_from(start);
+        self.metadata_log().want_snapshot_from(start);
     }
 
     /// This broker took over from another master. Its slaves will connect by `until`, a monotonic time.

@@ -92,7 +92,7 @@ pub(crate) struct PopReviver<'a> {
     /// Held during the work of a deletion.
     pub(super) deletion_turn: &'a Mutex<()>,
     pub(super) messages: MessageReader<'a>,
-    pub(super) agreement: MetadataLog<'a>,
+    pub(super) metadata_log: MetadataLog<'a>,
     pub(super) scheduler: MetadataScheduler<'a>,
     pub(super) stats: Statistics<'a>,
 }
@@ -284,7 +284,7 @@ impl PopReviver<'_> {
     /// Forgets the pops of a deleted topic. Their messages are not delivered again, even if a new
     /// topic gets the same name.
     pub(crate) fn forget_pops_of(&self, topic: &str, now: Millis) -> Result<(), AppendError> {
-        self.store.dispatch_here();
+        self.store.dispatch_inline();
         let mut popped = false;
         for queue in 0..self.pop.revivals.len() as i32 {
             self.read_entries(queue);
@@ -692,7 +692,7 @@ impl PopReviver<'_> {
             retry_topic_v1(topic, group)
         };
         let is_new = !self.tables.topics.contains(&name);
-        self.agreement
+        self.metadata_log
             .ensure_own_topic(&name, now)
             .map_err(|error| ReviveError::ForNow(error.to_string()))?;
         let key = GroupQueue { topic: &*name, group, queue: 0 };

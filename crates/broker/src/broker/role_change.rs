@@ -106,7 +106,7 @@ impl Broker {
         let _held = hold_masters_work(&self.clock, &self.deletions);
         self.transactions.shutdown(&self.transaction_context(), now);
         self.log_last_progress(now);
-        self.store.become_copy()
+        self.store.become_replica()
     }
 
     /// Stops the timer, and writes the progress of all confirmed deliveries to the log.
@@ -114,20 +114,20 @@ impl Broker {
         self.store.set_timer_delivers(false);
         self.delay.count_confirmed(&self.store, now);
         self.tables.progress.sample(&self.delay, &self.store);
-        self.agreement().log_tables(now);
+        self.metadata_log().log_tables(now);
     }
 
     /// Ends the role of master at once, because another broker may already have it. Waiting answers
     /// do not say that their message is safe. The name servers are told at once.
     pub fn demote(&self, id: i64) -> PhysicalOffset {
         let _changing = lock(&self.role.changing);
-        let end = self.store.become_copy();
+        let end = self.store.become_replica();
         if self.is_master() {
             self.role.note_loss();
         }
         self.role.set(Role::Neither(id), |next| next.holds_epoch = false);
         self.durability().update_high_watermark();
-        self.agreement().yield_tables();
+        self.metadata_log().stop_leading_tables();
         drop(self.scheduler().register_all());
         self.store.set_timer_delivers(false);
         end
@@ -137,8 +137,8 @@ impl Broker {
     /// become master.
     pub fn resume_accepting(&self, now: Millis) {
         let _changing = lock(&self.role.changing);
-        self.store.stay_own();
-        self.agreement().lead_tables_on();
+        self.store.stay_primary();
+        self.metadata_log().resume_leading_tables();
         self.start_accepting(self.leadership().epoch, now);
     }
 
@@ -179,8 +179,8 @@ impl Broker {
         succession: LogCompleteness,
         now: Millis,
     ) -> Result<(), PromotionError> {
-        let (agreement, end) = (self.agreement(), self.store.appended());
-        let is_from_log = agreement.lead_tables(|| self.store.become_own())?;
+        let (metadata_log, end) = (self.metadata_log(), self.store.appended());
+        let is_from_log = metadata_log.lead_tables(|| self.store.become_primary())?;
         let may_lack_records = succession == LogCompleteness::MayLackRecords;
         let taken = (|| {
             self.deleter().resume_deletions(epoch.unwrap_or(0));
@@ -189,7 +189,7 @@ impl Broker {
                 // A Java broker that is elected next registers with its epoch, which must be greater.
                 let next = self.tables.topics.version().state_version.saturating_add(1);
                 let state = if self.replica_set.may_elect_java { epoch } else { next.max(epoch) };
-                self.tables.topics.begin_state(state, !agreement.is_blank(), now)?;
+                self.tables.topics.begin_state(state, !metadata_log.is_blank(), now)?;
             } else {
                 // As in RocketMQ, locks end with a master that has no successor.
                 self.tables.locks.clear();
@@ -207,8 +207,8 @@ impl Broker {
             Ok(())
         })();
         if taken.is_err() {
-            self.store.become_copy();
-            agreement.yield_tables();
+            self.store.become_replica();
+            metadata_log.stop_leading_tables();
             return taken;
         }
         let pauses = may_lack_records && self.settings().broker.pause_after_loss_ms > 0;
@@ -222,7 +222,7 @@ impl Broker {
         }
         // The pause and these corrections go into the log before any new message.
         self.tables.progress.sample(&self.delay, &self.store);
-        agreement.log_tables(now);
+        metadata_log.log_tables(now);
         Ok(())
     }
 
@@ -242,16 +242,16 @@ impl Broker {
     pub fn follow(&self, id: i64, now: Millis) {
         let _changing = lock(&self.role.changing);
         let was = self.role.get();
-        self.store.become_copy();
+        self.store.become_replica();
         if was == Role::Master {
             self.role.note_loss();
         }
         self.store.set_timer_delivers(false);
-        self.agreement().yield_tables();
+        self.metadata_log().stop_leading_tables();
         self.tables.offsets.keep_local_commits();
         self.role.set(Role::Slave(id), |next| next.holds_epoch = false);
         self.durability().update_high_watermark();
-        self.agreement().tables_arrived();
+        self.metadata_log().tables_arrived();
         drop(self.scheduler().register_all());
         self.clock.wake_all(now);
         tracing::info!(id, was_master = was == Role::Master, "this broker is a slave now");

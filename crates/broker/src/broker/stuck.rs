@@ -153,7 +153,7 @@ impl NextMessageFinder<'_> {
         for topic in group.subscriptions.keys() {
             let Some(found) = tables.topics.get(topic) else { continue };
             let queues = found.config.read_queue_nums.get();
-            let ends = store.ends_for_sums(topic, (0..queues).map(queue_id));
+            let ends = store.ends_for_checksums(topic, (0..queues).map(queue_id));
             for (queue, end) in (0..).zip(ends).filter(|(_, end)| *end > 0) {
                 let key = GroupQueue::<&str> { topic, group: name, queue };
                 let committed = tables.offsets.committed(key);
@@ -164,7 +164,7 @@ impl NextMessageFinder<'_> {
                     continue;
                 }
                 // Such an application may commit rarely, so its pulls show whether it goes on.
-                let pulled = group.pulls_itself().then(|| tables.offsets.pulled(key)).flatten();
+                let pulled = group.is_pull_consumer().then(|| tables.offsets.pulled(key)).flatten();
                 if pulled >= Some(end as i64) {
                     continue;
                 }
@@ -184,7 +184,7 @@ impl NextMessageFinder<'_> {
                     break;
                 }
                 let id = queue_id(queue);
-                let start = committed.max(self.messages.start_for_sums(topic, id) as i64);
+                let start = committed.max(self.messages.start_for_checksums(topic, id) as i64);
                 let end = store.consumable_end(topic, id).map_or(0, |end| end.0 as i64);
                 if start >= end {
                     continue;
@@ -252,7 +252,7 @@ impl NextMessageFinder<'_> {
             *reads -= 1;
             let keep = &mut |entry: &ConsumeQueueEntry| filter.takes(entry.tags_code);
             let mut record = |properties: Properties<'_>| filter.takes_record(properties);
-            let record: Option<RecordFilter<'_>> = filter.looks_at_records().then_some(&mut record);
+            let record: Option<RecordFilter<'_>> = filter.needs_records().then_some(&mut record);
             let (limits, more) =
                 (ReadLimits { max_messages: 1 }, ExtraFilters { record, bits: None });
             let read = self.messages.read((topic, queue), from, limits, keep, more)?;

@@ -130,7 +130,7 @@ impl Broker {
                 deletion::DELETION_QUEUE_ID => {
                     self.clock.wake_at(ScheduledTaskKind::Upkeep, self.clock.now())
                 }
-                crate::tables::METADATA_QUEUE_ID => self.agreement().tables_arrived(),
+                crate::tables::METADATA_QUEUE_ID => self.metadata_log().tables_arrived(),
                 _ => {}
             }
         }
@@ -159,7 +159,8 @@ impl Broker {
             ScheduledTaskKind::Deliveries => self.deliver_due(now),
             ScheduledTaskKind::Tables => {
                 let pause_ms = self.settings().broker.pause_after_loss_ms;
-                let next = self.agreement().run_tables(self.slave().sees_master(), pause_ms, now);
+                let next =
+                    self.metadata_log().run_tables(self.slave().sees_master(), pause_ms, now);
                 earlier(next, self.transactions.load_due(&self.transaction_context(), now))
             }
             ScheduledTaskKind::Upkeep => self.run_upkeep(now),

@@ -97,7 +97,7 @@ pub(crate) struct TransactionContext<'a> {
     pub(super) clock: &'a BrokerClock,
     pub(super) delay: &'a DelayLevels,
     pub(super) delays: DelayRouter<'a>,
-    pub(super) agreement: MetadataLog<'a>,
+    pub(super) metadata_log: MetadataLog<'a>,
     pub(super) scheduler: MetadataScheduler<'a>,
     pub(super) stats: Statistics<'a>,
 }
@@ -232,7 +232,7 @@ impl Transactions {
     }
 
     /// Like [`end`](Self::end), but returns `None` if that would wait for the disk. The caller must
-    /// dispatch the records afterwards (`Store::dispatch_here`). Other threads hold the half queue
+    /// dispatch the records afterwards (`Store::dispatch_inline`). Other threads hold the half queue
     /// only for an append, unless they read it again from the disk.
     pub(crate) fn try_end(
         &self,
@@ -430,7 +430,7 @@ impl Transactions {
     ) -> bool {
         let store = broker.store;
         let epoch = store.epoch();
-        if broker.agreement.has_lost_leadership() {
+        if broker.metadata_log.has_lost_leadership() {
             return false;
         }
         let mut under_way = lock(&self.under_way);
@@ -503,7 +503,7 @@ pub(super) fn for_each_open(
 }
 
 /// Asks a producer about a transaction that is old enough, without storing its half message again.
-pub(super) fn ask_in_place(broker: &TransactionContext<'_>, message: &HalfMessage, now: Millis) {
+pub(super) fn check_in_place(broker: &TransactionContext<'_>, message: &HalfMessage, now: Millis) {
     let queues = StoredTransactionQueues { broker };
     let half = queues.half(message);
     let from = match half.immunity_ms {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::body::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
+use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit};
 use skua_protocol::request::NotifyConsumerIdsChanged;
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
@@ -59,7 +59,7 @@ pub(crate) struct ConsumerGroup {
 
 impl ConsumerGroup {
     /// True if the application chooses its queues, and the times of its commits.
-    pub(crate) fn pulls_itself(&self) -> bool {
+    pub(crate) fn is_pull_consumer(&self) -> bool {
         self.consume_type == ConsumeType::Actively && !self.members.has_popping()
     }
 

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::properties::{Properties, REPLY_TO_CLIENT};
+use skua_protocol::quota::{FairQuota, QuotaPermit};
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{FairQuota, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skua_protocol::body::{SUBSCRIBE_ALL, SubscriptionData, SubscriptionSet, TopicFilter};
+use skua_protocol::quota::{FairQuota, QuotaPermit};
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{FairQuota, QuotaPermit};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, by_name, names};
 

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::frame::FRAME_LEN_MAX;
-use skua_protocol::share::{QuotaOwner, may_take};
+use skua_protocol::quota::{QuotaOwner, may_take};
 use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets};

@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use skua_protocol::Millis;
+use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit};
 use skua_protocol::service::Peer;
-use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
 
 use events::{DispatchTarget, LiteEventQueue};
 
@@ -39,7 +39,7 @@ pub(crate) struct LiteOptions {
     pub again_after_ms: i64,
     pub wildcard_again_after_ms: i64,
     pub subscriptions_checked_every_ms: i64,
-    pub subscription_lives_ms: i64,
+    pub subscription_ttl_ms: i64,
 }
 
 /// The attributes of a group.

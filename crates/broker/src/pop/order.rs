@@ -413,15 +413,16 @@ impl ConsumerOrderInfos {
 
     /// Removes old entries.
     pub(crate) fn forget(&self, now: Millis) {
-        self.tidy(|_, _| true, now);
+        self.remove_stale(|_, _| true, now);
     }
 
     /// Removes old entries, and entries of deleted topics and groups.
-    pub(crate) fn tidy(&self, lives: impl Fn(&str, &str) -> bool, now: Millis) {
+    pub(crate) fn remove_stale(&self, still_exists: impl Fn(&str, &str) -> bool, now: Millis) {
         self.in_parts(|table, range| {
             table.retain(range, |key, _, info| {
                 now.since(Millis(info.last_popped)) <= ORDER_INFO_TTL_MS
-                    && split_topic_and_group(key).is_some_and(|(topic, group)| lives(topic, group))
+                    && split_topic_and_group(key)
+                        .is_some_and(|(topic, group)| still_exists(topic, group))
             });
         });
     }

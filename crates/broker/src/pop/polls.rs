@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use bytes::Bytes;
 use skua_protocol::Millis;
 use skua_protocol::names::RETRY_PREFIX;
+use skua_protocol::quota::{QuotaUsage, evict, room};
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{QuotaUsage, give_way, room};
 use skua_protocol::sync::lock;
 
 use super::receipt::{retry_topic_v1, retry_topic_v2};
@@ -192,7 +192,7 @@ impl<W: LongPoll> PopLongPolls<W> {
                 since: parked.ticket.id,
                 id: parked.ticket,
             };
-            give_way(parked.map(part), room(all as u64))
+            evict(parked.map(part), room(all as u64))
         };
         if let Some(largest) = gone.first() {
             tracing::warn!(refused = gone.len(), holder = %largest.holder, limit = all, "too many pops wait");

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use skua_protocol::Millis;
-use skua_protocol::share::may_take;
+use skua_protocol::quota::may_take;
 
 use super::INVISIBLE_MS_MAX;
 use super::receipt::ReceiptHandle;

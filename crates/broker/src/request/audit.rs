@@ -9,8 +9,8 @@ mod target;
 use std::sync::Arc;
 
 use skua_protocol::body::{AuditEntry, RaftStatus};
+use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request::GetChanges;
-use skua_protocol::right::RequiredPermission;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode, json};
 

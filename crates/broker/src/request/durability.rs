@@ -13,13 +13,13 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use futures_util::future::{join, select};
-use skua_protocol::right::RequiredPermission;
+use skua_protocol::permission::RequiredPermission;
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 use skua_store::{Epoch, note_appends};
 
 use super::call::RequestContext;
-use super::row::{HandlerSpec, HandlerThread, Promise, RateLimitClass};
+use super::handler_spec::{HandlerSpec, HandlerThread, Promise, RateLimitClass};
 use crate::broker::Broker;
 use crate::broker::agreement::MetadataCommitError;
 use crate::broker::durability::NotDurableResponse;
@@ -149,7 +149,7 @@ fn run(
     work: impl FnOnce() -> ServiceOutcome,
 ) -> ServiceOutcome {
     match done.note(work) {
-        ServiceOutcome::Reply(answer) => match when_true(broker, asked, done, answer) {
+        ServiceOutcome::Reply(answer) => match await_commit(broker, asked, done, answer) {
             Ok(answer) => ServiceOutcome::Reply(answer),
             Err(later) => ServiceOutcome::Later(later),
         },
@@ -157,7 +157,8 @@ fn run(
             let broker = broker.clone();
             ServiceOutcome::Later(Box::pin(async move {
                 let answer = poll_fn(|context| done.note(|| later.as_mut().poll(context))).await;
-                match when_true(&broker, RequestKind { may_block: false, ..asked }, done, answer) {
+                match await_commit(&broker, RequestKind { may_block: false, ..asked }, done, answer)
+                {
                     Ok(answer) => answer,
                     Err(later) => later.await,
                 }
@@ -172,7 +173,7 @@ fn run(
 }
 
 /// The answer if it is true already, else a future that gives it when it is.
-fn when_true(
+fn await_commit(
     broker: &Arc<Broker>,
     asked: RequestKind,
     mut done: PendingWrites,
@@ -215,14 +216,14 @@ fn when_true(
         }
         (None, _) | (_, ReplicationRequirement::Group) => Ok(answer),
         (Some(end), ReplicationRequirement::Fixed) => {
-            durability.when_safe(answer, end, durability.of_fixed_master(end, asked.late))
+            durability.await_durable(answer, end, durability.of_fixed_master(end, asked.late))
         }
         (Some(end), ReplicationRequirement::SyncStateSet(Some(epoch))) => {
             let mut safety = durability.of_sync_state_set(epoch, asked.late);
             if !has_records && asked.is_for_consumers {
                 safety = safety.without_count_of_slaves();
             }
-            let safe = durability.when_safe(answer, end, safety);
+            let safe = durability.await_durable(answer, end, safety);
             let is_of_tables = asked.is_of_tables || asked.changes_tables && !has_records;
             if is_of_tables && !broker.settings().store.all_ack_in_sync_state_set {
                 let broker = broker.clone();
@@ -279,7 +280,7 @@ fn log_tables(
     if !(must_write || asked.promises_tables || needs_definitions) {
         return Ok(None);
     }
-    let end = broker.agreement().log_for_answer(must_write)?;
+    let end = broker.metadata_log().log_for_answer(must_write)?;
     Ok(Some(end).filter(|end| end.0 > 0))
 }
 

@@ -10,7 +10,7 @@ use skua_protocol::{Command, Millis};
 use skua_tiered::{PendingRead, PinnedPages, TieredError};
 
 use super::call::{HandlerOutcome, HandlerResult, RequestContext, reply};
-use super::row::HandlerThread;
+use super::handler_spec::HandlerThread;
 use crate::broker::Broker;
 use crate::error::RequestError;
 

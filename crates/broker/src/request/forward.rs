@@ -78,7 +78,7 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
                     lock::copy_from_master(&broker, holder, request, &answer);
                 }
                 if let Some(at) = answer.fields.remove(REWIND_POSITION_FIELD) {
-                    broker.agreement().follow_up_to(at.parse().unwrap_or(0));
+                    broker.metadata_log().follow_up_to(at.parse().unwrap_or(0));
                 }
                 // A client may use a new user here at once, so this follower reads the change first.
                 let at =
@@ -93,7 +93,7 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
             }
             // Consumers can go on reading while most members of a group are down. The offset that
             // is known here may be older.
-            (None, Some(own)) => offset::known_here(&broker, &own),
+            (None, Some(own)) => offset::local_offset(&broker, &own),
             (None, None) => RequestError::NoMaster.answer(),
         }
     }))
@@ -109,9 +109,9 @@ async fn call_master(
     let polls: i64 = request.fields.get("pollTime").and_then(|ms| ms.parse().ok()).unwrap_or(0);
     let timeout_ms = RESPONSE_TIMEOUT_MS.saturating_add(polls.clamp(0, 60_000));
     // A takeover ends with a master, so a client with a long time limit gains by waiting.
-    let look_ms =
+    let lookup_timeout_ms =
         if broker.role.takes_over() { RESPONSE_TIMEOUT_MS } else { MASTER_LOOKUP_TIMEOUT_MS };
-    let give_up = broker.clock.monotonic(now).plus(look_ms);
+    let give_up = broker.clock.monotonic(now).plus(lookup_timeout_ms);
     loop {
         let changed = broker.role_changed();
         // A takeover waits for forwarded requests, but not for long polls. RocketMQ leaves some

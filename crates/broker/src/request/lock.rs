@@ -1,7 +1,7 @@
 //! Locks on ordered queues (41 and 42).
 
 use skua_protocol::body::{LockBatch, LockBatchResponse};
-use skua_protocol::share::QuotaOwner;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::{Command, RequestCode, json};
 
 use super::call::{HandlerResult, RequestContext};

@@ -23,6 +23,7 @@ mod fetching;
 mod forward;
 mod group;
 mod ha;
+mod handler_spec;
 mod lite;
 mod lock;
 mod maintenance;
@@ -34,7 +35,6 @@ mod query;
 mod raft_durability;
 mod recall;
 mod retries;
-mod row;
 mod runtime;
 #[cfg(test)]
 mod scale;
@@ -43,7 +43,7 @@ mod send_back;
 mod starts;
 mod static_topic;
 mod stats;
-mod sums;
+mod summaries;
 mod table;
 mod timer;
 mod to_client;
@@ -53,8 +53,8 @@ mod transaction;
 use std::sync::Arc;
 
 use skua_acl::forwarded;
+use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request_code::ServerKind;
-use skua_protocol::right::RequiredPermission;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, sync};
 
@@ -66,7 +66,7 @@ use crate::replica_set::Quorum;
 use crate::role::Role;
 use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
 use call::{RequestContext, reply};
-use row::{HandlerSpec, Promise, QueueOperation, RateLimitClass, ServedBy};
+use handler_spec::{HandlerSpec, Promise, QueueOperation, RateLimitClass, ServedBy};
 
 pub use forward::{NOT_ACCEPTED_FIELD, has_replica_at};
 pub use ha::GROUP_ORIGIN_FIELD;
@@ -93,7 +93,7 @@ impl Service for Broker {
     }
 
     fn round_ended(&self) {
-        self.store.dispatch_here();
+        self.store.dispatch_inline();
     }
 
     fn closed(&self, peer: ConnectionId, now: Millis) {
@@ -213,11 +213,11 @@ fn serve_as_master(
 ) -> ServiceOutcome {
     let broker = call.broker;
     let leads = || {
-        let agreement = broker.agreement();
+        let metadata_log = broker.metadata_log();
         if row.agrees.is_of_tables() {
-            agreement.leads_tables()
+            metadata_log.leads_tables()
         } else {
-            !agreement.has_lost_leadership()
+            !metadata_log.has_lost_leadership()
         }
     };
     match broker.role.begin_request() {

@@ -47,7 +47,7 @@ pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutco
 }
 
 /// The offset that this broker knows, if it finds no leader of its group.
-pub(crate) fn known_here(broker: &Broker, request: &Command) -> Command {
+pub(crate) fn local_offset(broker: &Broker, request: &Command) -> Command {
     let answer = request.header().map_err(RequestError::from).and_then(|header| {
         let QueryConsumerOffset { consumer_group, topic, queue_id, .. } = header;
         let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
@@ -95,7 +95,7 @@ fn commit(
     }
     let read =
         request.fields.get(crate::tables::METADATA_POSITION_FIELD).and_then(|at| at.parse().ok());
-    if read.is_some_and(|read| broker.agreement().offsets_set_back_since(read)) {
+    if read.is_some_and(|read| broker.metadata_log().offsets_set_back_since(read)) {
         return Err(RequestError::Other("the offset was set back meanwhile".to_owned()));
     }
     if let Some(end) =
@@ -120,7 +120,7 @@ fn commit(
         return Ok(reply(Ok(Command::success())));
     }
     Ok(call.blocking(move |broker| {
-        broker.agreement().log_tables(now);
+        broker.metadata_log().log_tables(now);
         broker.store.flush_now()?;
         Ok(Command::success())
     }))

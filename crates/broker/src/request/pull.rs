@@ -67,8 +67,8 @@ impl PullRequest {
         }
     }
 
-    fn looks_at_records(&self) -> bool {
-        self.filter.looks_at_records() || self.retry_user.is_some()
+    fn needs_records(&self) -> bool {
+        self.filter.needs_records() || self.retry_user.is_some()
     }
 }
 
@@ -135,7 +135,7 @@ const FILTERED_IN_PLACE_MAX: i64 = 64;
 
 /// Whether a pull may have to read many records before it finds its messages.
 fn is_long(broker: &Broker, pull: &PullRequest) -> bool {
-    pull.looks_at_records()
+    pull.needs_records()
         && max_of(broker, &pull.topic.config.topic_name, pull.queue.0 as i32)
             .saturating_sub(pull.from)
             > FILTERED_IN_PLACE_MAX
@@ -393,7 +393,7 @@ fn if_still_master(
     moved: Command,
     now: Millis,
 ) -> ServiceOutcome {
-    if broker.lacks_lease() || broker.agreement().has_lost_leadership() {
+    if broker.lacks_lease() || broker.metadata_log().has_lost_leadership() {
         return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now);
     }
     if broker.replica_set.quorum != Quorum::Majority {
@@ -608,8 +608,8 @@ fn read_by<T>(
     };
     let mut bits = |time: Millis, map: &[u8]| filter.takes_bits(time, map);
     let more = ExtraFilters {
-        bits: if filter.looks_at_bits() { Some(&mut bits) } else { None },
-        record: if pull.looks_at_records() { Some(&mut record) } else { None },
+        bits: if filter.needs_bit_map() { Some(&mut bits) } else { None },
+        record: if pull.needs_records() { Some(&mut record) } else { None },
     };
     read(&pull.topic, limits, keep, more)
 }

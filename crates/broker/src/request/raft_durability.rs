@@ -12,7 +12,7 @@ use skua_protocol::{Command, ResponseCode};
 use skua_store::Epoch;
 
 use super::call::RequestContext;
-use super::row::{HandlerSpec, Promise};
+use super::handler_spec::{HandlerSpec, Promise};
 use super::{forward, lock, run};
 use crate::broker::Broker;
 use crate::broker::agreement::{COMMIT_TIMEOUT_MS, MetadataResponseInfo};
@@ -139,8 +139,8 @@ async fn agreed(
             | PendingPromise::TableEntries
             | PendingPromise::QueueLocks(None) => MetadataResponseInfo::Entries,
         };
-        let agreement = broker.agreement();
-        match select(pin!(agreement.tables_agreed(epoch, tells)), &mut limit).await {
+        let metadata_log = broker.metadata_log();
+        match select(pin!(metadata_log.tables_committed(epoch, tells)), &mut limit).await {
             Either::Left((Ok(()), _)) => {}
             Either::Left((Err(cause), _)) => {
                 tracing::debug!(%cause, "the group has not agreed on an answer");
@@ -159,7 +159,7 @@ async fn agreed(
     if broker.store.epoch() != Some(epoch) {
         return RequestError::NotAgreed.answer();
     }
-    match broker.durability().when_safe(answer, end, DurabilityPolicy::of_group(epoch, limit)) {
+    match broker.durability().await_durable(answer, end, DurabilityPolicy::of_group(epoch, limit)) {
         Ok(answer) => answer,
         Err(later) => later.await,
     }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use skua_acl::{ACCESS_KEY, Authorizer};
 use skua_protocol::Command;
 use skua_protocol::names::RETRY_PREFIX;
+use skua_protocol::permission::Action;
 use skua_protocol::properties::{ORIGIN_GROUP, Properties, RETRY_TOPIC};
-use skua_protocol::right::Action;
 
 use crate::broker::Broker;
 use crate::error::RequestError;

@@ -60,7 +60,7 @@ pub(crate) fn info(call: &RequestContext<'_>, request: Command) -> HandlerResult
         ("msgPut", counters.user_puts.value(), &counters.put_days),
         ("msgGet", counters.user_gets.value(), &counters.got_days),
     ] {
-        let (yesterday, today) = days.mornings();
+        let (yesterday, today) = days.midnight_totals();
         put(&format!("{name}TotalYesterdayMorning"), yesterday.to_string());
         put(&format!("{name}TotalTodayMorning"), today.to_string());
         put(&format!("{name}TotalTodayNow"), total.to_string());

@@ -16,7 +16,7 @@ use skua_store::BoundaryType;
 use super::bounds::offset_at;
 use super::call::{HandlerResult, RequestContext, reply};
 use super::fetching::until_fetched;
-use super::row::{HandlerSpec, LogicalQueue, QueueOperation};
+use super::handler_spec::{HandlerSpec, LogicalQueue, QueueOperation};
 use super::{durability, starts};
 use crate::broker::Broker;
 use crate::error::RequestError;

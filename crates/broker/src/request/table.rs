@@ -6,13 +6,13 @@ use skua_protocol::{Command, RequestCode, served};
 
 use super::audit::{self, AuditTargetKind};
 use super::call::{HandlerOutcome, HandlerResult, RequestContext};
-use super::row::{
+use super::handler_spec::{
     HandlerSpec, HandlerThread, LogicalQueue, Promise, QueueOperation, RateLimitClass, ServedBy,
 };
 use super::{
     ack, assignment, auth, clean, client, config, dead_letters, fetching, group, ha, lite, lock,
     maintenance, notification, offset, pop, pull, query, recall, runtime, send, send_back,
-    static_topic, stats, sums, timer, to_client, topic, transaction,
+    static_topic, stats, summaries, timer, to_client, topic, transaction,
 };
 use crate::broker::Broker;
 use crate::pop::receipt::is_of_ordered;
@@ -206,9 +206,9 @@ table! {
     GetTopicStatsInfo => stats::topic, Blocking, Anyone, Nothing, Counted;
     GetConsumeStats => stats::consume, Blocking, Anyone, Nothing, Counted;
     GetBrokerConsumeStats => stats::consume_all, Blocking, Anyone, Nothing, Counted;
-    GetGroupSums => sums::groups, Blocking, Anyone, Nothing, Counted;
-    GetSumsOfGroup => sums::group, Blocking, Anyone, Nothing, Counted;
-    GetTopicSums => sums::topics, Blocking, Anyone, Nothing, Counted;
+    GetGroupSums => summaries::groups, Blocking, Anyone, Nothing, Counted;
+    GetSumsOfGroup => summaries::group, Blocking, Anyone, Nothing, Counted;
+    GetTopicSums => summaries::topics, Blocking, Anyone, Nothing, Counted;
     QueryConsumeTimeSpan => stats::time_span, Blocking, Anyone, Nothing, Counted;
     ViewBrokerStatsData => stats::view, Here, Anyone, Nothing, Counted;
 

@@ -8,11 +8,11 @@ use skua_config::Settings;
 use skua_protocol::body::{
     DataVersion, GroupList, TopicConfig, TopicConfigList, TopicFilterType, TopicList,
 };
+use skua_protocol::permission::Action;
 use skua_protocol::request::{
     DeleteTopicInBroker, GetAllTopicConfig, GetAllTopicConfigResponse, GetTopicConfig,
     QueryTopicConsumeByWho, QueryTopicsByConsumer, UpdateAndCreateTopic,
 };
-use skua_protocol::right::Action;
 use skua_protocol::{Command, json, names};
 
 use super::call::{HandlerOutcome, HandlerResult, RequestContext};

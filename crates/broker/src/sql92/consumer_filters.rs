@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use skua_protocol::Millis;
 use skua_protocol::body::{EXPRESSION_SQL92, SubscriptionData};
 use skua_protocol::properties::Properties;
-use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit};
+use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit};
 
 use super::CompiledFilter;
 use super::bloom::{BloomBits, BloomFilter, GroupBitMapFilter};

@@ -1,7 +1,7 @@
 use serde_json::Value;
 use skua_protocol::body::{EXPRESSION_SQL92, SubscriptionData};
 use skua_protocol::properties::Properties;
-use skua_protocol::share::QuotaOwner;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::{Millis, json};
 
 use super::bloom::BloomFilter;

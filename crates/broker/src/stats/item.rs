@@ -99,7 +99,7 @@ impl<const N: usize> StatsItem<N> {
                 });
                 // There may be a million counters, so none keeps room for later samples.
                 samples.reserve_exact(1);
-                samples.push((now.0, self.sums()));
+                samples.push((now.0, self.totals()));
             }
         }
         self.next_tick.store(now.0 + 1, Ordering::Release);
@@ -110,7 +110,7 @@ impl<const N: usize> StatsItem<N> {
         self.next_tick.load(Ordering::Relaxed) > 0
     }
 
-    fn sums(&self) -> StatsTotals<N> {
+    fn totals(&self) -> StatsTotals<N> {
         let values = self.values.each_ref().map(|value| value.load(Ordering::Relaxed));
         StatsTotals { values, times: self.times.load(Ordering::Relaxed) }
     }
@@ -125,12 +125,12 @@ impl<const N: usize> StatsItem<N> {
     }
 
     /// The sums at the start of a tick for which a window keeps a sample.
-    fn sums_at(&self, history: &SampleHistory<N>, tick: u32) -> StatsTotals<N> {
+    fn totals_at(&self, history: &SampleHistory<N>, tick: u32) -> StatsTotals<N> {
         if tick <= history.first {
             return StatsTotals { values: [0; N], times: 0 };
         }
         let later = history.samples.iter().find(|(at, _)| *at >= tick);
-        later.map_or_else(|| self.sums(), |(_, sums)| *sums)
+        later.map_or_else(|| self.totals(), |(_, totals)| *totals)
     }
 
     fn window(&self, nth: usize, span: WindowSpec, Tick(now): Tick) -> BrokerStatsItem {
@@ -141,7 +141,7 @@ impl<const N: usize> StatsItem<N> {
         if begin >= last {
             return BrokerStatsItem::default();
         }
-        let [from, to] = [begin, last].map(|sample| self.sums_at(&history, sample * span.ticks));
+        let [from, to] = [begin, last].map(|sample| self.totals_at(&history, sample * span.ticks));
         let value = (to.values[nth] - from.values[nth]) as f64;
         let times = to.times - from.times;
         let ms = i64::from((last - begin) * span.ticks) * TICK_MS;
@@ -160,7 +160,8 @@ impl StatsItem {
 
     /// The sum of the last minute and of the current tick.
     pub(crate) fn in_last_minute(&self, Tick(now): Tick) -> u64 {
-        let before = self.sums_at(&lock(&self.history), now.saturating_sub(MINUTE_WINDOW.samples));
+        let before =
+            self.totals_at(&lock(&self.history), now.saturating_sub(MINUTE_WINDOW.samples));
         self.value().saturating_sub(before.values[0])
     }
 

@@ -229,7 +229,7 @@ impl DailyTotals {
         }
     }
 
-    pub(crate) fn mornings(&self) -> (u64, u64) {
+    pub(crate) fn midnight_totals(&self) -> (u64, u64) {
         let yesterday = self.yesterday_morning.load(Ordering::Relaxed);
         (yesterday, self.today_morning.load(Ordering::Relaxed))
     }
@@ -271,6 +271,6 @@ mod tests {
         days.note(10, Millis(DAY_MS));
         days.note(15, Millis(DAY_MS + 5));
         days.note(30, Millis(2 * DAY_MS));
-        assert_eq!(days.mornings(), (10, 30));
+        assert_eq!(days.midnight_totals(), (10, 30));
     }
 }

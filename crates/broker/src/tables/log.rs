@@ -244,7 +244,7 @@ impl MetadataLogState {
     }
 
     /// This broker has kept its role after a handover that failed. Its store may have a new epoch.
-    pub(crate) fn lead_on(&mut self, epoch: Option<Epoch>) {
+    pub(crate) fn resume_leading(&mut self, epoch: Option<Epoch>) {
         self.leads = self.leads.and(epoch);
     }
 
@@ -258,7 +258,7 @@ impl MetadataLogState {
     }
 
     /// The group has agreed on this leader's records before `max`.
-    pub(crate) fn agreed_up_to(&mut self, max: u64) {
+    pub(crate) fn committed_up_to(&mut self, max: u64) {
         self.kept = self.kept.max(max.min(self.next));
         if self.completed_at < self.kept {
             self.kept_snapshot = self.snapshot;

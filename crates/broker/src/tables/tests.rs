@@ -248,11 +248,11 @@ fn a_master_that_has_lost_leadership_does_not_answer() {
     leader.store.close_appends();
     assert_ne!(ready(waiting).code, 0);
     assert_eq!(leader.broker.role(), Role::Master);
-    assert!(!leader.broker.agreement().leads_tables());
+    assert!(!leader.broker.metadata_log().leads_tables());
     // Elected again, it may have missed another leader's changes. It must become master again.
     leader.store.truncate_to(leader.store.confirmed()).expect("nothing fails on this disk");
     assert!(leader.store.open_appends().is_some());
-    assert!(!leader.broker.agreement().leads_tables());
+    assert!(!leader.broker.metadata_log().leads_tables());
     leader.broker.demote(1);
     leader.broker.follow(1, leader.now);
     drop(
@@ -261,7 +261,7 @@ fn a_master_that_has_lost_leadership_does_not_answer() {
             .lead(3, crate::LogCompleteness::Clean, leader.now)
             .expect("nothing fails on this disk"),
     );
-    assert!(leader.broker.agreement().leads_tables());
+    assert!(leader.broker.metadata_log().leads_tables());
 }
 
 /// Appends messages until the file is full and the disk has no room for the next file.

@@ -160,13 +160,13 @@ pub(crate) fn check<Q: TransactionQueues>(
     now: Millis,
     rules: &TransactionCheckOptions,
 ) -> Result<CheckOutcome, Q::Error> {
-    let mut looked_at = 0;
+    let mut scanned = 0;
     loop {
         let Some(offset) = lock(queue).next_immune(now) else { break };
-        if looked_at >= SCANNED_MESSAGES_MAX {
+        if scanned >= SCANNED_MESSAGES_MAX {
             return Ok(CheckOutcome::GoOn);
         }
-        looked_at += 1;
+        scanned += 1;
         match queues.half_message(offset)? {
             Some(message) => {
                 let queue = lock(queue);
@@ -181,7 +181,7 @@ pub(crate) fn check<Q: TransactionQueues>(
             None => lock(queue).finish(offset),
         }
     }
-    while looked_at < SCANNED_MESSAGES_MAX {
+    while scanned < SCANNED_MESSAGES_MAX {
         let from = {
             let mut queue = lock(queue);
             queue.pass_settled();
@@ -196,7 +196,7 @@ pub(crate) fn check<Q: TransactionQueues>(
             continue;
         }
         for (offset, message) in chunk.messages {
-            looked_at += 1;
+            scanned += 1;
             let mut queue = lock(queue);
             queue.pass_settled();
             if offset < queue.next() {

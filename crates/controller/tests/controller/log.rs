@@ -32,7 +32,7 @@ fn the_log_stays_small_and_keeps_rows_that_never_change() {
             table.extend(set.clone().map(|set| (name.clone(), set)));
             let change = BrokerSetChange { name, set, is_election: false, notify: Vec::new() };
             log.append(&[change], &table, now).expect("space");
-            store.dispatch_here();
+            store.dispatch_inline();
             now = now.plus(20_000);
             store.files_due(now);
         }

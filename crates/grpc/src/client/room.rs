@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use futures_util::task::AtomicWaker;
 use prost::Message as _;
 use skua_protocol::pushes::{Outbox, PushBudget, PushRecipient};
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::{Peer, PeerError};
-use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 
@@ -56,7 +56,7 @@ impl PushRecipient for TelemetryBuffer {
         self.holder.clone()
     }
 
-    fn give_way(&self) {
+    fn evict(&self) {
         self.close();
     }
 }
@@ -136,7 +136,7 @@ impl TelemetryBuffer {
         let gone = self.outbox.add(self.owner(), len as u64, client.runtime.now())?;
         if let Some(first) = gone.first() {
             tracing::warn!(closed = gone.len(), holder = %first.owner(), "clients lose their connections, because they do not read what the server sends them");
-            gone.iter().for_each(|client| client.give_way());
+            gone.iter().for_each(|client| client.evict());
         }
         self.bytes.fetch_add(len, Relaxed);
         Ok(())

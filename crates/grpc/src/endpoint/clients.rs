@@ -9,11 +9,11 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use skua_protocol::body::ConsumerListResponse;
 use skua_protocol::header::ExtFields;
+use skua_protocol::quota::{evict, room};
 use skua_protocol::request::{
     ChangeMessageInvisibleTime, GetConsumerListByGroup, UnregisterClient,
 };
 use skua_protocol::service::Peer;
-use skua_protocol::share::{give_way, room};
 use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
@@ -79,9 +79,9 @@ impl Endpoint {
             let clients = clients.values().filter(move |one| one.has_stream() == with_stream);
             clients.map(Client::part)
         };
-        let mut gone = give_way(parts(false), wanted);
+        let mut gone = evict(parts(false), wanted);
         if gone.is_empty() {
-            gone = give_way(parts(true), wanted);
+            gone = evict(parts(true), wanted);
         }
         if let Some(first) = gone.first() {
             tracing::warn!(forgotten = gone.len(), holder = %first.holder, limit = self.clients_max(), "gRPC clients forgotten to make room for others");

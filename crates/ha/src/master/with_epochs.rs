@@ -59,7 +59,7 @@ impl MasterLink {
         while let Some(frame) = SlaveFrame::take(&mut self.input)? {
             let mode = self.with_epochs.as_mut().ok_or(LinkError::OtherMode)?;
             match (frame, self.stage) {
-                _ if !self.is_admitted => return Err(LinkError::Stranger),
+                _ if !self.is_admitted => return Err(LinkError::ForeignPeer),
                 (SlaveFrame::Handshake { broker_id: id @ ..=0, .. }, _) => {
                     return Err(LinkError::BrokerId(id));
                 }

@@ -74,6 +74,6 @@ fn a_new_master_waits_a_moment_for_a_slave() {
     let mut master = master(&[1]);
     assert_eq!(master.confirm(200, Millis(999)), 100);
     assert_eq!(master.clone().confirm(200, Millis(1000)), 200);
-    master.expect_nobody();
+    master.stop_waiting_for_slaves();
     assert_eq!(master.confirm(200, Millis(999)), 200);
 }

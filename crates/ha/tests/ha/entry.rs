@@ -64,9 +64,12 @@ fn a_slave_gets_the_log_if_it_has_the_masters_account() {
     let proven = || master(AdmissionPolicy::Proven(vec![KEY], [1, 2, 3, 4]));
     assert_eq!(meet(proven(), slave(Some(KEY))), Ok(()));
     for key in [None, Some(ReplicationKey([8; 32]))] {
-        assert_eq!(meet(proven(), slave(key)), Err(LinkError::Stranger));
+        assert_eq!(meet(proven(), slave(key)), Err(LinkError::ForeignPeer));
     }
-    assert_eq!(meet(master(AdmissionPolicy::Nobody), slave(Some(KEY))), Err(LinkError::Stranger));
+    assert_eq!(
+        meet(master(AdmissionPolicy::Nobody), slave(Some(KEY))),
+        Err(LinkError::ForeignPeer)
+    );
     assert_eq!(meet(master(AdmissionPolicy::Anyone), slave(None)), Ok(()));
 }
 
@@ -85,7 +88,7 @@ fn an_answer_counts_for_its_own_nonce() {
     let (_, old) = listen([1, 2, 3, 4]);
     let (mut master, _) = listen([1, 2, 3, 5]);
     master.received(&old, LOG, NOW);
-    assert!(matches!(master.act(LOG, NOW), MasterAction::Close(LinkError::Stranger, _)));
+    assert!(matches!(master.act(LOG, NOW), MasterAction::Close(LinkError::ForeignPeer, _)));
 }
 
 #[test]
@@ -94,7 +97,7 @@ fn who_asks_as_a_slave_of_rocketmq_gets_nothing() {
         for admits in [AdmissionPolicy::Nobody, AdmissionPolicy::Proven(vec![KEY], [1, 2, 3, 4])] {
             let mut master = master(admits);
             master.received(&request.to_be_bytes(), LOG, NOW);
-            assert!(matches!(master.act(LOG, NOW), MasterAction::Close(LinkError::Stranger, _)));
+            assert!(matches!(master.act(LOG, NOW), MasterAction::Close(LinkError::ForeignPeer, _)));
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::{Interval, sleep, timeout};
 use super::client::{Client, IGNORED_RESPONSE_SLOT, consumer_id, heartbeat, request};
 use super::shape::WorkloadShape;
 use crate::frames::ResponseFrame;
-use crate::moment;
+use crate::timestamp;
 
 /// The time for which official clients let a pull wait.
 const SUSPEND_TIMEOUT_MS: i64 = 15_000;
@@ -143,7 +143,7 @@ fn due_times(mut body: &[u8]) -> impl Iterator<Item = i128> {
         body = rest;
         Record::parse(record).ok()
     });
-    records.filter_map(|record| moment::read(record.body()))
+    records.filter_map(|record| timestamp::read(record.body()))
 }
 
 #[derive(Serialize)]

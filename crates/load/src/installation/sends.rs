@@ -14,7 +14,7 @@ use crate::frames::{RequestTemplate, ResponseFrame, TemplateError, digits, hex};
 use crate::message::{BORN_TIME_PLACEHOLDER, payload};
 use crate::numbers::{parse_seconds, seconds};
 use crate::report::{BenchReport, RunCounters};
-use crate::{BenchError, RunLength, moment};
+use crate::{BenchError, RunLength, timestamp};
 
 const BODY_LEN: usize = 1024;
 const CONNECTION_COUNT: u32 = 4;
@@ -65,7 +65,7 @@ impl SendTemplates {
                 ],
             );
             let marks =
-                [&TOPIC_PLACEHOLDER.to_string(), born, unique, moment::TIMESTAMP_PLACEHOLDER];
+                [&TOPIC_PLACEHOLDER.to_string(), born, unique, timestamp::TIMESTAMP_PLACEHOLDER];
             RequestTemplate::new(send.with_body(payload(BODY_LEN)), &marks)
         };
         (0..WorkloadShape::QUEUES).map(template).collect::<Result<_, _>>().map(Self)
@@ -74,10 +74,10 @@ impl SendTemplates {
     /// Appends a send to the queue with the id `turn` modulo the number of queues.
     pub(crate) fn write(&self, slot: u32, topic: u32, turn: u32, due: i128, out: &mut Vec<u8>) {
         let (mut born, mut unique) = ([0; BORN_TIME_PLACEHOLDER.len()], [0; 16]);
-        let mut time = [0; moment::TIMESTAMP_PLACEHOLDER.len()];
+        let mut time = [0; timestamp::TIMESTAMP_PLACEHOLDER.len()];
         digits((due / 1_000_000) as u64, &mut born);
         hex((due as u64) << 8 | u64::from(turn % 256), &mut unique);
-        moment::write(due, &mut time);
+        timestamp::write(due, &mut time);
         let template = &self.0[(turn % WorkloadShape::QUEUES) as usize];
         template.write(slot, &[&number(topic), &born, &unique, &time], out);
     }

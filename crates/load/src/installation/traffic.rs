@@ -31,7 +31,7 @@ use crate::numbers::{parse_seconds, seconds};
 use crate::report::CpuMeter;
 use crate::schedule::RequestSchedule;
 use crate::usage::prefer_thread;
-use crate::{BenchError, moment};
+use crate::{BenchError, timestamp};
 
 /// Clients that connect at the same time.
 const CONCURRENT_CONNECTS_MAX: usize = 64;
@@ -138,7 +138,7 @@ impl SharedClientState {
             shape,
             master: watch::Sender::new(master),
             messages: SendTemplates::new()?,
-            epoch: (Instant::now(), moment::now()),
+            epoch: (Instant::now(), timestamp::now()),
             connecting: Semaphore::new(CONCURRENT_CONNECTS_MAX),
             connected: Cell::new(0),
             last_error: RefCell::default(),

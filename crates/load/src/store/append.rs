@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
+use super::fixture::{QUEUE_COUNT, StoreFixture, TempFolder, body, record, wait};
 use super::floor::record_len;
 use super::report::AppendRate;
-use super::rig::{QUEUE_COUNT, StoreFixture, TempFolder, body, record, wait};
 use super::{BenchError, RunLimits};
 use crate::meter::ThroughputMeter;
-use crate::moment::now_ms as now;
+use crate::timestamp::now_ms as now;
 
 /// Most threads that append.
 const APPEND_THREADS_MAX: usize = 2;
@@ -49,7 +49,7 @@ pub(crate) fn rate(
                             in_flight.push_back((receipt.end, store.flushed(receipt.end)));
                         }
                     }
-                    store.dispatch_here();
+                    store.dispatch_inline();
                     count.fetch_add(free as u64, Ordering::Relaxed);
                     if let Some((_, oldest)) = in_flight.pop_front() {
                         wait(oldest)?;

@@ -5,8 +5,8 @@ use std::path::Path;
 use skua_store::disk::FileAllocation;
 use skua_store::{Disk, RealDisk};
 
+use super::fixture::{TempFolder, body, record};
 use super::report::AppendRate;
-use super::rig::{TempFolder, body, record};
 use super::{BenchError, RunLimits};
 use crate::meter::ThroughputMeter;
 

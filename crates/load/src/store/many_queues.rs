@@ -10,9 +10,9 @@ use skua_protocol::record::{MAGIC_END_OF_FILE, NewRecord};
 use skua_store::{FileSize, IndexOptions, RealDisk, Store, StoreOptions};
 
 use super::BenchError;
+use super::fixture::{QUEUE_COUNT, TempFolder, body, record};
 use super::report::ResourceUsage;
-use super::rig::{QUEUE_COUNT, TempFolder, body, record};
-use crate::moment::now_ms;
+use crate::timestamp::now_ms;
 use crate::usage::status_kib;
 
 const LOG_FILE_LEN: u64 = 1 << 30;

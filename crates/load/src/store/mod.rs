@@ -2,12 +2,12 @@
 //! same kind of file show what the disk itself can do.
 
 mod append;
+mod fixture;
 mod floor;
 mod many_queues;
 mod read;
 mod recover;
 mod report;
-mod rig;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use skua_protocol::QueueId;
 use skua_store::{ExtraFilters, ReadLimits, ReadResult, ReadStatus, Store};
 
+use super::fixture::{QUEUE_COUNT, StoreFixture, TOPIC, TempFolder, body, forget_cache, record};
 use super::floor::record_len;
 use super::report::{ReadRate, SendLatencies};
-use super::rig::{QUEUE_COUNT, StoreFixture, TOPIC, TempFolder, body, forget_cache, record};
 use super::{BenchError, RunLimits};
 use crate::meter::{Latency, ThroughputMeter, histogram};
-use crate::moment::now_ms as now;
+use crate::timestamp::now_ms as now;
 
 const BODY_LEN: usize = 1024;
 const READ_LIMITS: ReadLimits = ReadLimits { max_messages: 32 };
@@ -28,7 +28,7 @@ fn filled(folder: &TempFolder, pace: RunLimits) -> Result<(StoreFixture, u64), B
         for queue in 0..QUEUE_COUNT {
             rig.store.append_only(&record(queue, &body), now())?;
         }
-        rig.store.dispatch_here();
+        rig.store.dispatch_inline();
     }
     rig.close()?;
     Ok((StoreFixture::open(folder, false)?, each))
@@ -151,7 +151,7 @@ fn sends(store: &Store, duration: Duration) -> Result<SendLatencies, BenchError>
         let waited =
             before.saturating_duration_since(due).saturating_sub(Duration::from_micros(500));
         histogram.saturating_record((before.elapsed() + waited).as_nanos() as u64);
-        store.dispatch_here();
+        store.dispatch_inline();
         due += SEND_INTERVAL;
     }
     let Latency { p50, p99, p999, .. } = Latency::of(&histogram).unwrap_or_default();

@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use skua_store::{RealDisk, Store, StoreOptions};
 
+use super::fixture::{QUEUE_COUNT, TempFolder, body, record};
 use super::floor::record_len;
 use super::report::StartupResult;
-use super::rig::{QUEUE_COUNT, TempFolder, body, record};
 use super::{BenchError, RunLimits};
-use crate::moment::now_ms as now;
+use crate::timestamp::now_ms as now;
 
 /// Most bytes that a start reads, because checkpoints are written that often (`checkpoint_bytes`).
 const RECOVERY_BYTES_MAX: u64 = 512 << 20;
@@ -24,7 +24,7 @@ pub(crate) fn starts(dir: &Path, pace: RunLimits) -> Result<Vec<StartupResult>, 
     let store = open()?;
     for nth in 0..count {
         store.append_only(&record(nth as u32 % QUEUE_COUNT, &body), now())?;
-        store.dispatch_here();
+        store.dispatch_inline();
     }
     // Without `close` this is like a crash: no checkpoint was written.
     drop(store);

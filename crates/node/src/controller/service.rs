@@ -251,7 +251,7 @@ impl ControllerService {
     fn when_confirmed(&self, answer: Command, basis: LogDependency) -> ServiceOutcome {
         let written = self.store.confirmed_when(basis.end, basis.epoch);
         let leads = self.store.confirm_leadership(basis.epoch);
-        self.store.dispatch_here();
+        self.store.dispatch_inline();
         let runtime = self.runtime.clone();
         ServiceOutcome::Later(Box::pin(async move {
             let confirmed = async { leads.await.is_ok() && written.await.is_ok() };

@@ -179,7 +179,7 @@ impl EpochLog {
         work: impl FnOnce(&mut SyncStateTracker, Millis) -> T,
     ) -> Option<T> {
         let result = self.confirm_after(|leading, now| work(&mut leading.set, now))?;
-        self.store.dispatch_here();
+        self.store.dispatch_inline();
         Some(result)
     }
 
@@ -293,7 +293,7 @@ impl SlaveReports<'_> {
             leading.set.acked(id, acked, store.copyable().0, now);
             Ok(())
         });
-        store.dispatch_here();
+        store.dispatch_inline();
         link.confirm(store.confirmed().0);
         counted.ok_or_else(epoch_ended)?
     }

@@ -112,7 +112,7 @@ impl SlaveDiscovery {
     /// Finds out which part of the log this master may lack. Asks name servers only if the store is
     /// empty or has had slaves. The name servers get [`RPC_TIMEOUT_MS`] to answer, and the slaves the same
     /// time again.
-    pub(crate) async fn look(&self, store: &Store, root: &Path) -> Option<MissingLog> {
+    pub(crate) async fn find_missing_log(&self, store: &Store, root: &Path) -> Option<MissingLog> {
         let runtime = &self.runtime;
         if runtime.disk().exists(&root.join(FILL_MARKER_FILE)) {
             return Some(MissingLog::Everything);
@@ -339,7 +339,7 @@ impl LogRecoveryFromSlaves {
                 );
             }
             runtime.sleep(POLL_INTERVAL).await;
-            let lacks = self.slaves.look(store, &self.root).await;
+            let lacks = self.slaves.find_missing_log(store, &self.root).await;
             if lacks != Some(MissingLog::Unknown) {
                 // A name server that has lost its disk may not know a slave that has connected here.
                 let may_have_slave = connected.notified().now_or_never();

@@ -209,7 +209,7 @@ async fn follow_while_slave(shared: Arc<ReplicationState>) {
         follows.send_replace(true);
         let news = Arc::new(watch::Sender::new(MasterLinkStatus::default()));
         let follow = slave::follow(shared.clone(), addresses.clone(), news.clone());
-        let copy = tables::keep_in_step(shared.clone(), addresses.clone(), news.subscribe());
+        let copy = tables::sync_metadata(shared.clone(), addresses.clone(), news.subscribe());
         tokio::select! {
             biased;
             () = until_role(&broker, |role| !matches!(role, Role::Slave(_))) => {}

@@ -412,7 +412,7 @@ impl SlaveReplicator {
             }
             if now >= viewed.plus(STATUS_INTERVAL_MS) {
                 viewed = now;
-                let (heard_at, told_at) = link.heard_and_told();
+                let (heard_at, told_at) = link.last_received_and_sent();
                 let wall = |at: Millis| runtime.now().plus(at.since(runtime.monotonic()));
                 // The machine of a frozen master still accepts connections.
                 self.view.heard = if *heard { wall(heard_at) } else { self.view.heard };

@@ -22,7 +22,7 @@ const LOG_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a slave checks whether its log has the messages that an answer refers to.
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(super) async fn keep_in_step(
+pub(super) async fn sync_metadata(
     shared: Arc<ReplicationState>,
     addresses: KnownMaster,
     mut news: watch::Receiver<MasterLinkStatus>,

@@ -20,7 +20,7 @@ mod route;
 mod running;
 mod static_topic;
 mod stats;
-mod sums;
+mod summaries;
 mod topic;
 mod version;
 
@@ -39,7 +39,7 @@ pub use route::*;
 pub use running::*;
 pub use static_topic::*;
 pub use stats::*;
-pub use sums::*;
+pub use summaries::*;
 pub use topic::*;
 pub use version::*;
 

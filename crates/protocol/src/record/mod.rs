@@ -13,18 +13,18 @@
 //! filler for its remaining bytes, which has a third magic number.
 
 mod batch;
+mod crc_property;
 mod encode;
 mod hash;
 mod message;
-mod seal;
 mod view;
 
 pub use batch::{BatchItem, BatchItems, encode_batch_item};
+pub use crc_property::{check_seal, reserve_seal, seal};
 pub use encode::{NewRecord, move_to, stamp};
 pub use hash::{java_hash, tags_code};
 pub(crate) use message::inflate;
 pub use message::{BodyError, Message};
-pub use seal::{check_seal, reserve_seal, seal};
 pub use view::{PeekedRecord, Record, next};
 
 /// Magic number of a record whose topic length has one byte.

@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use http_body::{Body, Frame};
 use skua_grpc::delivers_messages;
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::share::keeping;
+use skua_protocol::quota::keeping;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -110,8 +110,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CallSource for Http2Connection<S> {
 /// Sends pings while no bytes of calls move. Returns if the client does not answer one.
 pub(crate) async fn keep_alive(mut pings: PingPong, connection: &Connection) -> anyhow::Error {
     loop {
-        sleep(PING_INTERVAL.saturating_sub(connection.still_for())).await;
-        if connection.still_for() < PING_INTERVAL {
+        sleep(PING_INTERVAL.saturating_sub(connection.stalled_for())).await;
+        if connection.stalled_for() < PING_INTERVAL {
             continue;
         }
         let answer = timeout(PING_TIMEOUT, pings.ping(Ping::opaque())).await;

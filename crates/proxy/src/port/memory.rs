@@ -17,8 +17,8 @@ use http_body::{Body, Frame};
 use skua_acl::AuthThrottle;
 use skua_grpc::{CallMemory, MemoryReservation, Reply, RetainedBytes};
 use skua_protocol::memory::MemoryBudget;
+use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage, evict, room};
 use skua_protocol::service::ConnectionId;
-use skua_protocol::share::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage, give_way, room};
 use skua_protocol::sync::lock;
 use skua_remoting::descriptors;
 use skua_remoting::pool::{
@@ -144,7 +144,7 @@ impl ConnectionTable {
                 return None;
             }
             let parts = open.values().map(|one| one.part(1, one.id));
-            let gone = give_way(parts, room(open.len() as u64));
+            let gone = evict(parts, room(open.len() as u64));
             if gone.first().is_none_or(|first| first.holder == holder) {
                 *refused = Some((now + EVICTION_SCAN_INTERVAL_MS, holder));
                 return None;
@@ -191,7 +191,7 @@ impl ConnectionTable {
         if parts.iter().map(|part| part.amount).sum::<u64>() < limit / 2 {
             return;
         }
-        let gone = give_way(parts.into_iter().filter(|part| part.amount > 0), missing.max(step));
+        let gone = evict(parts.into_iter().filter(|part| part.amount > 0), missing.max(step));
         if let Some(first) = gone.first() {
             tracing::warn!(closed = gone.len(), holder = %first.holder, limit, "gRPC connections closed, because their open calls fill the memory for short_requests");
         }
@@ -318,7 +318,7 @@ impl Connection {
     }
 
     /// The time since the last look that found that bytes of calls had come or gone.
-    pub(crate) fn still_for(&self) -> Duration {
+    pub(crate) fn stalled_for(&self) -> Duration {
         Duration::from_millis(self.still_ms(self.all.clock()))
     }
 

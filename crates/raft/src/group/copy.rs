@@ -10,10 +10,10 @@ use skua_store::{ExpiredQueue, ReplicateError};
 
 use super::RaftNode;
 use crate::cold::ReadPurpose;
-use crate::cut;
 use crate::error::GroupError;
 use crate::frame::{FrameBody, FrameHeader, SnapshotChunk, SnapshotOffer};
 use crate::index::CompactedEntry;
+use crate::log_chunk;
 
 /// Milliseconds without an answer before the member asks for a piece again.
 const REQUEST_RETRY_INTERVAL_MS: i64 = 500;
@@ -218,7 +218,7 @@ impl RaftNode {
         if chunk.at != at || at + u64::from(chunk.len) > end || !fits {
             return Ok(());
         }
-        let bytes = cut::with_filler(chunk.len, chunk.flags, &chunk.data);
+        let bytes = log_chunk::with_filler(chunk.len, chunk.flags, &chunk.data);
         match self.store.append_copy(PhysicalOffset(at), &bytes) {
             Ok(()) => self.request_next(),
             // The member asks again later.
@@ -283,7 +283,7 @@ impl RaftNode {
                 Err(cause) => return Err(cause),
             }
         }
-        let piece = cut::next_piece(&self.store, at, until, self.options.entry_bytes);
+        let piece = log_chunk::next_piece(&self.store, at, until, self.options.entry_bytes);
         let is_damaged = match &piece {
             Ok(Some(piece)) => !self.store.is_intact(PhysicalOffset(at), &piece.data),
             Err(GroupError::Broken(_)) => true,

@@ -6,10 +6,10 @@ use skua_protocol::blocking::block_in_place;
 use skua_store::Epoch;
 
 use super::RaftNode;
-use super::questions::ReadIndexRequests;
-use crate::cut;
+use super::read_index::ReadIndexRequests;
 use crate::error::{ChangeError, GroupError};
 use crate::log::DataHeader;
+use crate::log_chunk;
 use crate::members::MembershipChange;
 use crate::options::{ADDRESS_LEN_MAX, PEERS_MAX, PeerId};
 
@@ -62,7 +62,7 @@ impl RaftNode {
             block_in_place(|| self.store.truncate_to(PhysicalOffset(end)))?;
         }
         if leads && self.leading.is_none() {
-            self.draw_origin()?;
+            self.generate_origin()?;
             self.leading = Some(LeaderState {
                 term,
                 epoch: None,
@@ -81,7 +81,7 @@ impl RaftNode {
         if leading.takes_appends() || !self.node.raft.apply_to_current_term() {
             return Ok(());
         }
-        self.store.dispatch_here();
+        self.store.dispatch_inline();
         // Connections append as soon as the store is open, and their bytes are not proposed yet.
         if let Some((epoch, end)) = self.store.open_appends() {
             leading.epoch = Some(epoch);
@@ -109,7 +109,8 @@ impl RaftNode {
         if rounds >= self.options.rounds && !is_full {
             return Ok(false);
         }
-        let Some(piece) = cut::next_piece(&self.store, from, until, self.options.entry_bytes)?
+        let Some(piece) =
+            log_chunk::next_piece(&self.store, from, until, self.options.entry_bytes)?
         else {
             return Ok(false);
         };

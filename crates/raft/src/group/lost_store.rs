@@ -185,7 +185,7 @@ impl RaftNode {
         if self.has_lost_store() && self.longest_log().is_some() {
             self.skip_voted_terms();
         }
-        self.end_suspicion()
+        self.resume_voting()
     }
 
     /// Notes that another member heard this one in a life that the store does not know.

@@ -178,7 +178,7 @@ impl RaftNode {
             target: None,
             has_caught_up: false,
             is_leaving: false,
-            is_in_doubt: false,
+            may_lack_entries: false,
             doubtful_term: 0,
             lost_store_check: LostStoreCheck::after(previous),
             answered_origins: BTreeMap::new(),

@@ -36,7 +36,7 @@ impl RaftNode {
     }
 
     /// Draws the origin if this new leader is the first to write an entry.
-    pub(super) fn draw_origin(&mut self) -> Result<(), GroupError> {
+    pub(super) fn generate_origin(&mut self) -> Result<(), GroupError> {
         let mut log = self.log.lock();
         if log.index.last() == 0 {
             let dice =

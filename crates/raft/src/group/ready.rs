@@ -11,10 +11,10 @@ use skua_protocol::blocking::block_in_place;
 use skua_store::ReplicateError;
 
 use super::{MessagesAfterSync, RaftEffect, RaftNode};
-use crate::cut;
 use crate::error::GroupError;
 use crate::index::CompactedEntry;
 use crate::log::kind_of;
+use crate::log_chunk;
 use crate::slot::EntryKind;
 
 /// A `Ready` of the library whose entries are not all written yet.
@@ -151,7 +151,7 @@ impl RaftNode {
                     let cause = format!("entry {} reaches into the next file", entry.index);
                     return Err(GroupError::Broken(cause));
                 }
-                let bytes = cut::with_filler(slot.len, slot.flags, &entry.data);
+                let bytes = log_chunk::with_filler(slot.len, slot.flags, &entry.data);
                 self.store.append_copy(PhysicalOffset(slot.at), &bytes)?;
             }
         }

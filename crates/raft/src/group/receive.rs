@@ -40,7 +40,7 @@ pub(super) struct PeerContact {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SenderKind {
     /// The frame is not of this group. The owner must not use anything that the sender has said.
-    Stranger,
+    ForeignPeer,
     /// The sender has not shown the group's origin, for example because its store is empty.
     Peer,
     /// The sender has the group's origin.
@@ -63,7 +63,7 @@ impl RaftNode {
                 self.error(from.0, cause.to_string());
                 // The connection to a later release must go on.
                 let is_later = matches!(cause, FrameError::UnknownKind(_));
-                return Ok(if is_later { SenderKind::Peer } else { SenderKind::Stranger });
+                return Ok(if is_later { SenderKind::Peer } else { SenderKind::ForeignPeer });
             }
         };
         let has_origin = self.settled_origin() == Some(head.origin);

@@ -29,8 +29,8 @@ pub(super) struct CatchUpTarget {
 impl RaftNode {
     /// Says whether this member may have lost committed entries, and no leader has made up for that
     /// yet. Its votes then tell the candidate, whose own log may never have had these entries.
-    pub fn set_doubt(&mut self, is_in_doubt: bool) {
-        self.is_in_doubt = is_in_doubt;
+    pub fn set_may_lack_entries(&mut self, may_lack_entries: bool) {
+        self.may_lack_entries = may_lack_entries;
     }
 
     /// Asks the leader for its last entry, unless it has answered already.
@@ -70,7 +70,7 @@ impl RaftNode {
         {
             target.last = Some(last);
         }
-        self.end_suspicion()
+        self.resume_voting()
     }
 
     pub(super) fn is_long_ago(&self, time: Millis) -> bool {
@@ -101,7 +101,7 @@ impl RaftNode {
     }
 
     /// Lets the member vote again if it has everything.
-    pub(super) fn end_suspicion(&mut self) -> Result<(), GroupError> {
+    pub(super) fn resume_voting(&mut self) -> Result<(), GroupError> {
         let (has_begun, suspect, copying, durable) = {
             let log = self.log.lock();
             let (state, persisted) = (&log.state, self.node.raft.raft_log.persisted);

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::Connection;
 use super::memory::MemoryUsage;
-use crate::under_way::ResponseContext;
+use crate::in_flight::ResponseContext;
 use crate::{PROGRESS_BYTES, RemotingMetrics, RequestMetricKey};
 
 /// Counts of one wake-up, added to the shared metrics at its end.

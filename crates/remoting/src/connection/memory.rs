@@ -3,14 +3,14 @@
 use std::task::{Context, Poll};
 
 use skua_protocol::Command;
-use skua_protocol::share::keeping;
+use skua_protocol::quota::keeping;
 use tokio::time::Instant;
 
+use crate::in_flight::ResponseContext;
 use crate::pool::{
     BlockedOn, ConnectionStalled, MemoryLease, MemoryPools, SMALL_REQUEST_LEN_MAX, StallDetector,
 };
 use crate::shared::ConnectionRegistration;
-use crate::under_way::ResponseContext;
 
 /// The longest request with a filter: its expression, and the rest of its header.
 const FILTER_REQUEST_LEN_MAX: usize = (64 << 10) + SMALL_REQUEST_LEN_MAX;

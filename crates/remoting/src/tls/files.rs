@@ -154,20 +154,20 @@ pub(crate) struct WatchedFiles {
 impl WatchedFiles {
     pub(crate) fn new<'a>(paths: impl IntoIterator<Item = &'a Option<PathBuf>>) -> Self {
         let paths: Vec<_> = paths.into_iter().flatten().cloned().collect();
-        let seen = look(&paths);
+        let seen = file_stamps(&paths);
         Self { paths, seen }
     }
 
     /// Returns true if a file has changed since the last call.
     pub(crate) fn changed(&mut self) -> bool {
-        let now = look(&self.paths);
+        let now = file_stamps(&self.paths);
         let changed = now != self.seen;
         self.seen = now;
         changed
     }
 }
 
-fn look(paths: &[PathBuf]) -> Vec<Option<(SystemTime, u64)>> {
+fn file_stamps(paths: &[PathBuf]) -> Vec<Option<(SystemTime, u64)>> {
     let state = |path: &PathBuf| {
         let data = fs::metadata(path).ok()?;
         Some((data.modified().ok()?, data.len()))

@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 pub(crate) use skua_broker::Distribution;
-use skua_protocol::times::{LATENCY_BUCKETS_MS, LatencyHistogram};
+use skua_protocol::latency::{LATENCY_BUCKETS_MS, LatencyHistogram};
 use smol_str::SmolStr;
 
 use super::metric::{self, Metric};

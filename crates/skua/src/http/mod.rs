@@ -24,7 +24,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use serde_json::json;
 use skua_config::{MetricsExporterType, ServerRole, Settings};
-use skua_protocol::share::{QuotaOwner, QuotaUsage, give_way, room};
+use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict, room};
 use skua_protocol::sync::lock;
 use skua_remoting::wrong_port::Protocol;
 use skua_remoting::{BindOptions, Listener, descriptors};
@@ -228,7 +228,7 @@ async fn accept(listener: TcpListener, routes: Router) {
                 since: id,
                 id,
             };
-            for gone in give_way(open.iter().map(part), room(CONNECTIONS_MAX as u64)) {
+            for gone in evict(open.iter().map(part), room(CONNECTIONS_MAX as u64)) {
                 if let Some((_, task)) = open.remove(&gone.id) {
                     task.abort();
                 }

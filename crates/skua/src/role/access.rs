@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, bail};
 use skua_acl::plain::{PlainAcl, file::FILE_LEN_MAX};
 use skua_acl::{AclTable, Authorizer};
-use skua_broker::{Broker, brokers_administer, configured_users};
+use skua_broker::{Broker, broker_account_is_admin, configured_users};
 use skua_config::Settings;
 use tokio::task::JoinHandle;
 
@@ -64,7 +64,7 @@ pub(crate) fn start_authorizer(
         );
     } else if is_enabled
         && !settings.broker.acl_enable
-        && brokers_administer(auth, &broker.acl_table().load())?
+        && broker_account_is_admin(auth, &broker.acl_table().load())?
     {
         tracing::warn!(
             "innerClientAuthenticationCredentials is an administrator's account: give brokers one of \
@@ -129,7 +129,7 @@ impl PlainAclFiles {
     }
 
     /// The files that exist, ordered by name. Like in RocketMQ, the default file is last.
-    fn look(&self) -> Vec<FileStamp> {
+    fn file_stamps(&self) -> Vec<FileStamp> {
         let (mut files, mut folders) = (Vec::new(), vec![self.folder.clone()]);
         while let Some(folder) = folders.pop() {
             let Ok(entries) = std::fs::read_dir(&folder) else { continue };
@@ -158,7 +158,7 @@ impl PlainAclFiles {
     }
 
     fn read(&self) -> anyhow::Result<(PlainAcl, Vec<FileStamp>)> {
-        let seen = self.look();
+        let seen = self.file_stamps();
         let mut rules = PlainAcl::default();
         for file in &seen {
             let path = file.path.display();
@@ -180,7 +180,7 @@ impl PlainAclFiles {
 async fn follow(files: PlainAclFiles, mut seen: Vec<FileStamp>, authorizer: Arc<Authorizer>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if files.look() == seen {
+        if files.file_stamps() == seen {
             continue;
         }
         match files.read() {
@@ -194,7 +194,7 @@ async fn follow(files: PlainAclFiles, mut seen: Vec<FileStamp>, authorizer: Arc<
                     cause = skua_node::with_causes(&error),
                     "the access control lists cannot be read, so the old ones stay active"
                 );
-                seen = files.look();
+                seen = files.file_stamps();
             }
         }
     }

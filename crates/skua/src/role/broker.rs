@@ -13,9 +13,9 @@ use tokio::task::JoinHandle;
 
 use super::access::start_authorizer;
 use super::address::BrokerAddress;
+use super::authorizing::guarded;
 use super::fast_port::VipChannelService;
 use super::grpc_metrics::GrpcMetricsSource;
-use super::guarded::guarded;
 use super::watch::BrokerMetricsSource;
 use super::{grpc_transport, listen, server_options, stop_servers};
 use crate::http::MetricsSource;

@@ -2,11 +2,11 @@
 
 pub(crate) mod access;
 pub(crate) mod address;
+mod authorizing;
 pub(crate) mod broker;
 pub(crate) mod controller;
 mod fast_port;
 mod grpc_metrics;
-mod guarded;
 pub(crate) mod namesrv;
 mod namesrv_checks;
 mod namesrv_guard;

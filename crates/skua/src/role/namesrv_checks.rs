@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use skua_protocol::Millis;
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::share::{QuotaOwner, may_take};
+use skua_protocol::quota::{QuotaOwner, may_take};
 use skua_protocol::sync::lock;
 use tokio::sync::{Semaphore, SemaphorePermit};
 

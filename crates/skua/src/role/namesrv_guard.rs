@@ -24,19 +24,19 @@ use skua_acl::{
     ACCESS_KEY, AuthCheckKind, AuthThrottle, Authorizer, AuthorizerOptions, DenialCounts, Signer,
     SignerAttestation, ThrottleDecision,
 };
-use skua_broker::{brokers_administer, configured_users, inner_credentials};
+use skua_broker::{broker_account_is_admin, configured_users, inner_credentials};
 use skua_config::Settings;
 use skua_namesrv::PendingRegistrations;
+use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request::{RegisterBroker, Vouch, VouchResponse};
 use skua_protocol::request_code::RequestEffect;
-use skua_protocol::right::RequiredPermission;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
 use skua_remoting::{CallError, Client};
 use tokio::net::lookup_host;
 
-use super::guarded::answer_of;
+use super::authorizing::answer_of;
 use super::namesrv_checks::{AuthCheckLimiter, SenderKey};
 use crate::clock;
 use crate::memory::MemoryLimits;
@@ -77,8 +77,8 @@ impl Accounts {
             authentication: true,
             brokers: Some(brokers),
             // Without a first user, brokers check the signatures of administrators.
-            brokers_administer: auth.init_authentication_user.is_some()
-                && brokers_administer(auth, &acl_table)?,
+            broker_account_is_admin: auth.init_authentication_user.is_some()
+                && broker_account_is_admin(auth, &acl_table)?,
             ..AuthorizerOptions::default()
         };
         Ok(Self::Known(Box::new(Authorizer::new(
@@ -166,12 +166,12 @@ struct MutatingRequest {
 struct NamesrvAuthError {
     why: String,
     /// The signature is wrong.
-    is_stranger: bool,
+    is_foreign_peer: bool,
 }
 
 impl From<String> for NamesrvAuthError {
     fn from(why: String) -> Self {
-        Self { why, is_stranger: false }
+        Self { why, is_foreign_peer: false }
     }
 }
 
@@ -248,7 +248,7 @@ impl Service for NamesrvAuthorizer {
         let Some(code) = code.filter(is_guarded) else {
             return self.service.clone().serve(peer, request, now);
         };
-        let (request, len) = super::guarded::without_frame(request);
+        let (request, len) = super::authorizing::without_frame(request);
         match self.trials.turn(peer.id(), peer.remote_addr().ip(), len, now) {
             ThrottleDecision::Now => self.change(peer, code, request, now),
             ThrottleDecision::After(wait) => {
@@ -303,7 +303,7 @@ impl NamesrvAuthorizer {
         let refused = match own {
             Some(Err(refusal)) => NamesrvAuthError {
                 why: refusal.to_string(),
-                is_stranger: refusal.is_wrong_password(),
+                is_foreign_peer: refusal.is_wrong_password(),
             },
             _ => "the account in the signature has no right to do this".to_owned().into(),
         };
@@ -334,7 +334,7 @@ impl NamesrvAuthorizer {
         now: Millis,
     ) -> Command {
         let from = peer.remote_addr().ip();
-        if refused.is_stranger {
+        if refused.is_foreign_peer {
             self.trials.failed(peer.id(), from, now);
         }
         let mut why: String = refused.why.chars().take(256).collect();
@@ -471,8 +471,8 @@ impl NamesrvAuthorizer {
             return Err(why.into());
         }
         let decided = self.ask_all(change, refused).await;
-        let is_stranger = decided.as_ref().is_err_and(|refused| refused.is_stranger);
-        if decided.is_ok() || is_stranger {
+        let is_foreign_peer = decided.as_ref().is_err_and(|refused| refused.is_foreign_peer);
+        if decided.is_ok() || is_foreign_peer {
             self.checks.answered(change.sender.clone(), decided.is_ok(), now);
         }
         decided
@@ -571,7 +571,7 @@ impl NamesrvAuthorizer {
         if !said.holds(&key, &decode(&proof)) || !self.is_of_brokers(key) {
             return SignatureVerdict::NoAnswer;
         }
-        let (signer, is_stranger) = match &*signer {
+        let (signer, is_foreign_peer) = match &*signer {
             "brokers" => (Signer::Brokers, false),
             "administrator" => (Signer::Administrator, false),
             "owner" => return SignatureVerdict::Allowed,
@@ -585,6 +585,6 @@ impl NamesrvAuthorizer {
             || format!("{} is not for this account", change.code.name()),
             |cause| cause.to_string(),
         );
-        SignatureVerdict::Refused(NamesrvAuthError { why, is_stranger })
+        SignatureVerdict::Refused(NamesrvAuthError { why, is_foreign_peer })
     }
 }

@@ -20,4 +20,4 @@ mod modes;
 mod output;
 mod package;
 mod refused_start;
-mod strangers;
+mod untrusted_clients;

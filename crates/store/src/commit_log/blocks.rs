@@ -36,7 +36,7 @@ const COALESCED_READS_MIN: usize = 4;
 
 /// Returns true if reading whole blocks is cheaper for `runs` pieces between the offsets `first`
 /// and `last`.
-pub(crate) fn worth_blocks(first: u64, last: u64, runs: usize) -> bool {
+pub(crate) fn should_read_blocks(first: u64, last: u64, runs: usize) -> bool {
     runs >= COALESCED_READS_MIN && last.saturating_sub(first) / runs as u64 <= COALESCE_GAP_MAX
 }
 
@@ -358,8 +358,8 @@ mod tests {
 
     #[test]
     fn sparse_records_are_not_worth_blocks() {
-        assert!(worth_blocks(0, 32 * 9_600, 32));
-        assert!(!worth_blocks(0, 32 * 100_000, 32));
-        assert!(!worth_blocks(0, 2000, 2));
+        assert!(should_read_blocks(0, 32 * 9_600, 32));
+        assert!(!should_read_blocks(0, 32 * 100_000, 32));
+        assert!(!should_read_blocks(0, 2000, 2));
     }
 }

@@ -1,4 +1,4 @@
-//! Reads of the log's files that compare every block with its checksum (`sums.rs`).
+//! Reads of the log's files that compare every block with its checksum (`checksums.rs`).
 //!
 //! All readers of the files come through here. So consumers, slaves, queues, the index and the
 //! timer get healed bytes, and need no code for that.
@@ -8,12 +8,12 @@ use std::ops::Range;
 
 use skua_protocol::sync::lock;
 
+use super::checksums::{BlockChecksum, CHECKSUM_BLOCK_LEN};
 use super::heal::FETCH_BYTES_MAX;
-use super::sums::{BlockChecksum, CHECKSUM_BLOCK_LEN};
 use super::{CommitLog, LOG_OWNER_ID, RepairResult};
 use crate::disk::{BlockingMode, DiskError, DiskResult, FileAllocation};
 use crate::handles::FileKey;
-use crate::other_copies::ReplicaFetchResult;
+use crate::repair_source::ReplicaFetchResult;
 
 /// The most damaged blocks that are remembered.
 const DAMAGED_BLOCKS_MAX: usize = 1 << 20;
@@ -28,8 +28,8 @@ struct ReadBlocks {
 
 impl CommitLog {
     /// Returns the offset from which on no byte has a checksum.
-    pub(crate) fn summed(&self) -> u64 {
-        self.sums.end()
+    pub(crate) fn checksummed_end(&self) -> u64 {
+        self.checksums.end()
     }
 
     /// Reads from the file at `base`. Damaged blocks are healed first. If no broker has a block any
@@ -43,7 +43,7 @@ impl CommitLog {
     ) -> DiskResult<()> {
         self.write_before(at + into.len() as u64)?;
         let mut was_healed = false;
-        while at < self.summed() {
+        while at < self.checksummed_end() {
             let mut read = self.read_blocks(base, at..at + into.len() as u64, wait)?;
             if read.damaged.is_empty() {
                 into.copy_from_slice(&read.bytes[(at - read.start) as usize..][..into.len()]);
@@ -71,9 +71,9 @@ impl CommitLog {
         wait: BlockingMode,
     ) -> DiskResult<ReadBlocks> {
         self.write_before(range.end)?;
-        let sums = self.sums.get(base, range.clone(), wait)?;
-        let start = sums.first().map_or(range.start, |(at, _)| *at);
-        let end = (start + sums.len() as u64 * CHECKSUM_BLOCK_LEN).min(base + self.file_size);
+        let checksums = self.checksums.get(base, range.clone(), wait)?;
+        let start = checksums.first().map_or(range.start, |(at, _)| *at);
+        let end = (start + checksums.len() as u64 * CHECKSUM_BLOCK_LEN).min(base + self.file_size);
         let read = |at: u64, into: &mut [u8]| self.file(base)?.read(into, at - base, wait);
         let mut bytes = vec![0; (end - start) as usize];
         let is_read = match read(start, &mut bytes) {
@@ -84,7 +84,7 @@ impl CommitLog {
         };
         let mut damaged = Vec::new();
         for ((at, sum), block) in
-            sums.into_iter().zip(bytes.chunks_mut(CHECKSUM_BLOCK_LEN as usize))
+            checksums.into_iter().zip(bytes.chunks_mut(CHECKSUM_BLOCK_LEN as usize))
         {
             let result = if is_read { Ok(()) } else { read(at, block) };
             match sum {
@@ -190,7 +190,9 @@ impl CommitLog {
         }
         let file = match self.file(base) {
             // Appends would not reach a new file in the place of the active one.
-            Err(cause) if cause.is_not_found() && base + self.file_size <= self.summed() => {
+            Err(cause)
+                if cause.is_not_found() && base + self.file_size <= self.checksummed_end() =>
+            {
                 self.create_again(base)?;
                 self.file(base)?
             }
@@ -213,7 +215,11 @@ impl CommitLog {
     }
 
     fn sum_at(&self, base: u64, at: u64) -> DiskResult<Option<BlockChecksum>> {
-        Ok(self.sums.get(base, at..at + 1, BlockingMode::ForDisk)?.pop().and_then(|(_, sum)| sum))
+        Ok(self
+            .checksums
+            .get(base, at..at + 1, BlockingMode::ForDisk)?
+            .pop()
+            .and_then(|(_, sum)| sum))
     }
 
     /// Tries again to heal the first blocks from `from` on that are known to be damaged. Returns
@@ -224,8 +230,11 @@ impl CommitLog {
             return Ok(None);
         };
         let end = (at + FETCH_BYTES_MAX as u64).min(base + self.file_size);
-        let read =
-            self.read_blocks(base, at..self.summed().clamp(at, end), BlockingMode::ForDisk)?;
+        let read = self.read_blocks(
+            base,
+            at..self.checksummed_end().clamp(at, end),
+            BlockingMode::ForDisk,
+        )?;
         let is_damaged = |block: &u64| read.damaged.iter().any(|(at, _)| at == block);
         lock(&self.damaged).retain(|block, _| !(at..end).contains(block) || is_damaged(block));
         Ok(Some((self.heal_blocks(base, read)?, end)))
@@ -233,7 +242,11 @@ impl CommitLog {
 
     /// Gives checksums to the bytes of `range` that have none. `settled` returns the offset before
     /// which the log is durable and will not be rolled back.
-    pub(crate) fn add_sums(&self, range: Range<u64>, settled: impl Fn() -> u64) -> DiskResult<()> {
+    pub(crate) fn add_checksums(
+        &self,
+        range: Range<u64>,
+        settled: impl Fn() -> u64,
+    ) -> DiskResult<()> {
         let mut from = range.start;
         let mut bytes = Vec::new();
         loop {
@@ -241,21 +254,21 @@ impl CommitLog {
             let end = range.end.min(settled());
             let Some(base) = self.file_of(from).filter(|_| from < end) else { return Ok(()) };
             let to = end.min(base + self.file_size).min(from + FETCH_BYTES_MAX as u64);
-            let old = self.sums.get(base, from..to, BlockingMode::ForDisk)?;
+            let old = self.checksums.get(base, from..to, BlockingMode::ForDisk)?;
             let old = old.into_iter().map(|(at, sum)| (at, sum.unwrap_or_default()));
             let is_whole = |(at, sum): &(u64, BlockChecksum)| {
                 sum.len as u64 >= CHECKSUM_BLOCK_LEN.min(to - at)
             };
-            let mut sums: Vec<_> = old.skip_while(is_whole).collect();
-            if let Some((start, _)) = sums.first().copied() {
+            let mut checksums: Vec<_> = old.skip_while(is_whole).collect();
+            if let Some((start, _)) = checksums.first().copied() {
                 bytes.resize((to - start) as usize, 0);
                 self.file(base)?.read_at(&mut bytes, start - base)?;
                 for ((_, sum), block) in
-                    sums.iter_mut().zip(bytes.chunks(CHECKSUM_BLOCK_LEN as usize))
+                    checksums.iter_mut().zip(bytes.chunks(CHECKSUM_BLOCK_LEN as usize))
                 {
                     *sum = sum.extended(block);
                 }
-                self.sums.put(base, &sums)?;
+                self.checksums.put(base, &checksums)?;
             }
             from = to;
         }
@@ -263,18 +276,18 @@ impl CommitLog {
 
     /// Must be called before the bytes of `range` are changed or removed. While the store is open,
     /// the caller holds `rewriting`.
-    pub(crate) fn forget_sums(&self, range: Range<u64>) -> DiskResult<()> {
+    pub(crate) fn forget_checksums(&self, range: Range<u64>) -> DiskResult<()> {
         let base = self.file_of(range.start).unwrap_or(range.start);
         let blocks = range.start - (range.start - base) % CHECKSUM_BLOCK_LEN..range.end;
         lock(&self.damaged).retain(|at, _| !blocks.contains(at));
-        self.sums.forget(range, |file, range| {
+        self.checksums.forget(range, |file, range| {
             self.cut_file(file, range, crate::disk::FileAllocation::Reserved)
         })
     }
 
     /// Closes a full file, so that the next read notices if it was deleted or replaced.
     pub(crate) fn reopen(&self, base: u64) {
-        if base + self.file_size <= self.summed() {
+        if base + self.file_size <= self.checksummed_end() {
             self.handles.forget(FileKey { owner: LOG_OWNER_ID, base });
         }
     }
@@ -287,21 +300,21 @@ impl CommitLog {
     /// Creates missing files again at the start, and extends short ones. The checksums show
     /// which files there were. Their content is then healed like other damage.
     pub(super) fn restore_files(&self) -> DiskResult<()> {
-        if self.other_copies.is_none() || self.summed() == 0 {
+        if self.other_copies.is_none() || self.checksummed_end() == 0 {
             return Ok(());
         }
         let mut found = Vec::new();
         for (path, listed) in self.folders.list(&*self.disk, super::base_of)? {
             let Some(base) = super::base_of(&listed.name) else { continue };
             found.push(base);
-            if listed.len < self.file_size && (listed.len > 0 || base < self.summed()) {
+            if listed.len < self.file_size && (listed.len > 0 || base < self.checksummed_end()) {
                 tracing::warn!(file = %path.display(), bytes = listed.len, "a commit log file is too short");
                 self.disk.open(&path)?.set_len(self.file_size)?;
                 self.suspect(base, listed.len);
             }
         }
-        for base in self.sums.files().into_iter().rev() {
-            if base >= self.summed() || found.contains(&base) {
+        for base in self.checksums.files().into_iter().rev() {
+            if base >= self.checksummed_end() || found.contains(&base) {
                 continue;
             }
             // An operator may have deleted the oldest files to gain space.
@@ -347,8 +360,8 @@ impl CommitLog {
 
     /// Marks the file at `base` as damaged from byte `from` on, so that the scrub heals it.
     fn suspect(&self, base: u64, from: u64) {
-        let rest =
-            base + from - from % CHECKSUM_BLOCK_LEN..self.summed().min(base + self.file_size);
+        let rest = base + from - from % CHECKSUM_BLOCK_LEN
+            ..self.checksummed_end().min(base + self.file_size);
         lock(&self.damaged)
             .extend(rest.step_by(FETCH_BYTES_MAX).map(|at| (at, RepairResult::NotYet)));
     }

@@ -21,7 +21,7 @@ impl CommitLog {
         }
         // The checksums go first. Otherwise the next start might restore the file.
         let forgotten =
-            self.forget_sums(0..base + self.file_size).and_then(|()| self.save_extent());
+            self.forget_checksums(0..base + self.file_size).and_then(|()| self.save_extent());
         drop(rewriting);
         if let Err(cause) = forgotten.and_then(|()| self.disk.remove(&self.path(base))) {
             // The file still exists. Without it in the list, the next deletion would leave a gap in

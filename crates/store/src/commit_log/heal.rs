@@ -20,8 +20,8 @@ use super::CommitLog;
 use super::window::ReadableWindow;
 use crate::disk::{BlockingMode, DiskError, DiskResult};
 use crate::error::ReadError;
-use crate::other_copies::ReplicaFetchResult;
 use crate::record_check::{CrcChecks, RECORD_LEN_MAX, ValidationLevel, check};
+use crate::repair_source::ReplicaFetchResult;
 
 /// Maximum bytes of one fetched piece, unless a single record is longer.
 pub(crate) const FETCH_BYTES_MAX: usize = 1 << 20;

@@ -196,6 +196,6 @@ impl CommitLog {
         offset: u64,
     ) -> Option<&'a ReadableWindow> {
         let window = hot[..hot.partition_point(|window| window.range.start <= offset)].last()?;
-        (self.summed()..window.range.end).contains(&offset).then_some(window)
+        (self.checksummed_end()..window.range.end).contains(&offset).then_some(window)
     }
 }

@@ -38,7 +38,7 @@ impl CommitLog {
     /// Deletes all files. The empty log then begins at `at`.
     pub(crate) fn restart_log(&self, at: u64) -> DiskResult<()> {
         let _rewriting = lock(&self.rewriting);
-        self.forget_sums(0..u64::MAX)?;
+        self.forget_checksums(0..u64::MAX)?;
         let mut tail = self.written_tail()?;
         let _making = lock(&self.making);
         let mut prepared = lock(&self.prepared);
@@ -75,7 +75,7 @@ impl CommitLog {
     /// Removes everything from `to` on. No reader may hold or have seen these bytes.
     pub(crate) fn truncate(&self, to: u64) -> DiskResult<()> {
         let _rewriting = lock(&self.rewriting);
-        self.forget_sums(to..u64::MAX)?;
+        self.forget_checksums(to..u64::MAX)?;
         let mut tail = self.written_tail()?;
         // Nobody may create a file or a window in the meantime.
         let _making = lock(&self.making);

@@ -1,7 +1,7 @@
 //! The index: finds messages by their keys.
 //!
 //! Indexing runs after dispatch on its own thread, so consumers never wait for it. If it is slow,
-//! it continues later from the log. Dispatch passes it the keys that it reads (`handed.rs`), which
+//! it continues later from the log. Dispatch passes it the keys that it reads (`pending_keys.rs`), which
 //! saves reading the log again. Entries are collected in memory and written tens of thousands at a
 //! time (`batch.rs`). Searches use both memory and files (`query.rs`). The header of a file is
 //! written only with the checkpoint, after all counted entries are durable, so that a start knows
@@ -12,10 +12,10 @@
 
 mod batch;
 mod follow;
-mod handed;
 mod hashes;
 pub(crate) mod layout;
 mod load;
+mod pending_keys;
 mod query;
 
 use std::ops::Range;
@@ -34,8 +34,8 @@ use crate::options::{IndexOptions, StoreOptions};
 use batch::IndexBatch;
 use layout::{IndexEntry, IndexFileHeader, IndexLayout, entry_hash, hash_on, name_at};
 
-pub(crate) use handed::PendingIndexKeys;
 pub(crate) use hashes::{KeyProperties, key_hashes};
+pub(crate) use pending_keys::PendingIndexKeys;
 pub use query::{KeyKind, KeyQuery, KeyQueryResult};
 
 /// Owner number of the index files among the open files. No queue has it.

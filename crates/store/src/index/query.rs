@@ -86,7 +86,7 @@ impl KeyIndex {
         hit: &mut dyn FnMut(u64) -> DiskResult<bool>,
     ) -> DiskResult<()> {
         let (views, waiting) = self.views(hash)?;
-        let mut looked_at = 0;
+        let mut scanned = 0;
         for (nth, view) in views.iter().rev().enumerate() {
             let header = &view.header;
             let (first, last) = (header.first_time, header.last_time);
@@ -100,9 +100,9 @@ impl KeyIndex {
                 }
                 let mut chain = HashChain::new(view, self.layout, hash)?;
                 while let Some(entry) = chain.next()? {
-                    looked_at += 1;
+                    scanned += 1;
                     let is_hit = entry.hash == hash && is_within(header, &entry, begin, end);
-                    if looked_at > SCANNED_ENTRIES_MAX || (is_hit && !hit(entry.offset)?) {
+                    if scanned > SCANNED_ENTRIES_MAX || (is_hit && !hit(entry.offset)?) {
                         return Ok(());
                     }
                 }

@@ -1,8 +1,8 @@
 //! Checks every record, queue entry and index entry against the others.
 
+mod checksums;
 mod log;
 mod queues;
-mod sums;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
@@ -102,7 +102,7 @@ impl StoreDirectory {
         verify.checkpoint()?;
         verify.log_files();
         verify.log()?;
-        verify.sums()?;
+        verify.checksums()?;
         verify.lacking();
         verify.queues()?;
         for file in self.index_files()? {

@@ -46,7 +46,7 @@ struct ListedLogFile<'a> {
 }
 
 impl<'a> CommitLogListing<'a> {
-    pub(crate) fn look(
+    pub(crate) fn examine(
         options: &'a StoreOptions,
         disk: &'a dyn Disk,
         folders: &'a CommitLogFolders,
@@ -56,7 +56,7 @@ impl<'a> CommitLogListing<'a> {
         let is_javas = checkpoint.own.is_none() && checkpoint.physic_timestamp > 0;
         let extent = LogExtent::read(disk, &options.root)?.filter(|_| !is_javas);
         let has_size = |len: u64| options.commit_log_file_size.resolve(Some(len)) == len;
-        let summed = summed_files(disk, &options.root)?.pop();
+        let checksummed_end = summed_files(disk, &options.root)?.pop();
         Ok(Self {
             options,
             disk,
@@ -64,7 +64,7 @@ impl<'a> CommitLogListing<'a> {
             checkpoint,
             extent,
             listed: folders.list(disk, base_of)?,
-            can_heal: summed.is_some_and(|file| has_size(file.end - file.start)),
+            can_heal: checksummed_end.is_some_and(|file| has_size(file.end - file.start)),
             is_of_member: !disk.list(&options.root.join("raft"))?.is_empty(),
         })
     }

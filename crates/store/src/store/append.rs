@@ -89,7 +89,7 @@ impl Store {
     }
 
     /// Like [`append`](Self::append), but wakes no other thread. The caller must call
-    /// [`dispatch_here`](Self::dispatch_here) soon, after it has sent its answers.
+    /// [`dispatch_inline`](Self::dispatch_inline) soon, after it has sent its answers.
     ///
     /// With [`WriteMethod::Call`](crate::WriteMethod::Call), the message may not be in the page cache before
     /// that call. So an answer must wait for the flush, or the caller uses

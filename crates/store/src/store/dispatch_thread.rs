@@ -29,7 +29,7 @@ impl Store {
     }
 
     /// Call this before the threads of the [`WorkerKind`](crate::WorkerKind)s start. Otherwise
-    /// [`dispatch_here`](Self::dispatch_here) does all the work itself, and may wait for the disk.
+    /// [`dispatch_inline`](Self::dispatch_inline) does all the work itself, and may wait for the disk.
     pub fn expect_workers(&self) {
         self.has_dispatch_thread.store(true, Ordering::Relaxed);
     }
@@ -37,11 +37,11 @@ impl Store {
     /// Dispatches new records on the caller's thread, because waking the dispatch thread for a few
     /// records costs more. The dispatch thread does the rest if it is already at work, if there
     /// are many records, or if a queue must be loaded or one of its files opened.
-    pub fn dispatch_here(&self) {
+    pub fn dispatch_inline(&self) {
         let has_thread = self.has_dispatch_thread.load(Ordering::Relaxed);
         let wait = if has_thread { BlockingMode::Never } else { BlockingMode::ForDisk };
         self.end.try_write();
-        self.end.tell_round();
+        self.end.notify_log_progress();
         self.wake_flush_for_append();
         for _ in 0..INLINE_DISPATCH_ROUNDS {
             if self.dispatched().0 >= self.end.visible() {

@@ -83,7 +83,7 @@ impl Store {
 
     /// Wakes whoever has work after an append.
     pub(crate) fn wake_for_append(&self) {
-        self.end.tell_round();
+        self.end.notify_log_progress();
         // In the other modes a record becomes visible later, and that event wakes dispatch.
         if self.end.shows_unflushed && !self.watermark.is_raft() {
             self.end.dispatch_wanted.wake_if_asleep();

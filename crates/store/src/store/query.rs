@@ -40,10 +40,10 @@ impl Store {
         let (begin, end) = (query.begin.0.max(0) as u64, query.end.0.max(0) as u64);
         let hash = key_hash(query.topic, query.kind, query.key);
         let mut failed = None;
-        let mut looked_at = 0;
+        let mut scanned = 0;
         index.search(hash, begin, end, &mut |offset| {
-            looked_at += 1;
-            if found.len() >= query.count || looked_at > SCANNED_MESSAGES_MAX {
+            scanned += 1;
+            if found.len() >= query.count || scanned > SCANNED_MESSAGES_MAX {
                 return Ok(false);
             }
             match self.matching(query, offset) {

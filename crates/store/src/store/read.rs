@@ -13,7 +13,7 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
-use crate::commit_log::{CachedBlock, PropertyReader, worth_blocks};
+use crate::commit_log::{CachedBlock, PropertyReader, should_read_blocks};
 use crate::consume_queue::tags_code;
 use crate::consume_queue::{ConsumeQueue, ConsumeQueueEntry};
 use crate::disk::{BlockingMode, DiskError, DiskResult};
@@ -285,7 +285,7 @@ impl Store {
             last_looked_at: None,
         };
         let mut chunk = Vec::with_capacity(wanted);
-        let mut look = PropertyFilterState {
+        let mut filter_state = PropertyFilterState {
             is_dense: false,
             reader: <_>::default(),
             wait,
@@ -297,7 +297,7 @@ impl Store {
             self.whole_entries(queue, selected.next, count, wait, &mut chunk)?;
             let (Some(first), Some(last)) = (chunk.first(), chunk.last()) else { break };
             let (first, last) = (first.physical_offset.0, last.physical_offset.0);
-            look.is_dense = worth_blocks(first, last, chunk.len());
+            filter_state.is_dense = should_read_blocks(first, last, chunk.len());
             for nth in 0..chunk.len() {
                 let mut entry = chunk[nth];
                 let physical_offset = entry.physical_offset.0;
@@ -338,7 +338,7 @@ impl Store {
                 }
                 if may_be_taken
                     && ((keep.entry)(&entry) || is_damaged)
-                    && self.keeps_record(keep, &chunk[nth..], &mut look)?
+                    && self.keeps_record(keep, &chunk[nth..], &mut filter_state)?
                 {
                     selected.bytes = bytes;
                     selected.messages += u32::from(entry.messages);
@@ -393,7 +393,7 @@ impl Store {
         let last = selected.entries.last().map_or(first, |entry| entry.physical_offset.0);
         let count = selected.entries.chunk_by(together).count();
         let mut fetch =
-            FetchStrategy { by_blocks: worth_blocks(first, last, count), last: None, wait };
+            FetchStrategy { by_blocks: should_read_blocks(first, last, count), last: None, wait };
         for run in selected.entries.chunk_by(together) {
             if self.fetch(run, &mut fetch, &mut body)? {
                 read.count += keep_records(queue, run, &mut body, &mut wrong);
@@ -448,32 +448,32 @@ impl Store {
         &self,
         keep: &mut ReadFilters<'_, '_>,
         entries: &[ConsumeQueueEntry],
-        look: &mut PropertyFilterState,
+        filter_state: &mut PropertyFilterState,
     ) -> DiskResult<bool> {
         let Some(keep_record) = &mut keep.more.record else { return Ok(true) };
         let records = entries.iter().map(|entry| {
             entry.physical_offset.0..entry.physical_offset.0.saturating_add(entry.size.into())
         });
         let Some(record) = records.clone().next() else { return Ok(true) };
-        if let Some(properties) = look.reader.take(&record) {
+        if let Some(properties) = filter_state.reader.take(&record) {
             return Ok(keep_record(properties));
         }
         let (at, size) = (record.start, entries[0].size as usize);
         let hot = self.log.hot_bytes(at, size);
-        if hot.is_none() && look.is_dense {
-            look.reader.load(&self.log, records, look.wait);
-            match look.reader.take(&record) {
+        if hot.is_none() && filter_state.is_dense {
+            filter_state.reader.load(&self.log, records, filter_state.wait);
+            match filter_state.reader.take(&record) {
                 Some(properties) => return Ok(keep_record(properties)),
                 // The next runs may be damaged as well, or not in the page cache.
-                None => look.is_dense = false,
+                None => filter_state.is_dense = false,
             }
         }
         let bytes = match &hot {
             Some(bytes) => bytes,
             None => {
-                look.buffer.clear();
-                match self.log.read_into(at, size, look.wait, &mut look.buffer) {
-                    Ok(()) => look.buffer.as_slice(),
+                filter_state.buffer.clear();
+                match self.log.read_into(at, size, filter_state.wait, &mut filter_state.buffer) {
+                    Ok(()) => filter_state.buffer.as_slice(),
                     Err(ReadError::Disk(cause)) if cause.would_block() || cause.is_temporary() => {
                         return Err(cause);
                     }

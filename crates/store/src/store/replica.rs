@@ -12,11 +12,11 @@ use crate::disk::{BlockingMode, DiskResult};
 use crate::error::{ReadError, ReplicateError};
 use crate::file_names::is_storable_topic;
 use crate::log_end::{FlushCallback, LogProgressCallback};
-use crate::other_copies::ReplicaFetchResult;
+use crate::repair_source::ReplicaFetchResult;
 
 impl Store {
     /// Calls `tell` once after each round of requests of a connection that appended records
-    /// ([`dispatch_here`](Self::dispatch_here) ends the round), and after each append outside of
+    /// ([`dispatch_inline`](Self::dispatch_inline) ends the round), and after each append outside of
     /// such a round. Only the first call has an effect.
     pub fn on_round(&self, tell: LogProgressCallback) {
         let _ = self.end.on_round.set(tell);
@@ -36,7 +36,7 @@ impl Store {
     /// Makes the log a copy of another broker's log: from now on the store refuses own messages and
     /// accepts copies. Returns the end of the log, after which no own message can be appended any
     /// more. Has no effect in a group that elects its master, because the group decides this.
-    pub fn become_copy(&self) -> PhysicalOffset {
+    pub fn become_replica(&self) -> PhysicalOffset {
         if self.is_controlled() {
             self.close_appends();
         }
@@ -45,9 +45,9 @@ impl Store {
 
     /// Makes the log this broker's own: from now on the store accepts messages and refuses copies.
     /// Everything in the log must have been dispatched, because queues continue after their last
-    /// entry. Like [`become_copy`](Self::become_copy), has no effect in a group that elects its
+    /// entry. Like [`become_replica`](Self::become_replica), has no effect in a group that elects its
     /// master.
-    pub fn become_own(&self) {
+    pub fn become_primary(&self) {
         if self.is_controlled() {
             self.open_appends();
         } else if !self.is_raft() {
@@ -60,13 +60,13 @@ impl Store {
         }
     }
 
-    /// Undoes [`become_copy`](Self::become_copy) for a log that nobody has changed since then. Records
+    /// Undoes [`become_replica`](Self::become_replica) for a log that nobody has changed since then. Records
     /// need not be confirmed or dispatched, because the queues still have their next offsets.
-    pub fn stay_own(&self) {
+    pub fn stay_primary(&self) {
         if self.is_controlled() {
             self.log.open_appends(self.log.appended(), || self.watermark.begin());
         } else {
-            self.become_own();
+            self.become_primary();
         }
     }
 

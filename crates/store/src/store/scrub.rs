@@ -102,7 +102,7 @@ impl ScrubProgress {
 impl Store {
     /// Whether a part of the log has checksums, because it is or was replicated.
     pub fn has_checksums(&self) -> bool {
-        self.log.summed() > 0
+        self.log.checksummed_end() > 0
     }
 
     /// Searches the log for records of a queue after its last entry. For a caller who knows that the
@@ -118,9 +118,9 @@ impl Store {
         if self.is_closing() || self.failure().is_some() {
             return Ok(());
         }
-        let is_first = self.log.summed() == 0;
+        let is_first = self.log.checksummed_end() == 0;
         self.sum_new_bytes()?;
-        if is_first && self.log.summed() > 0 {
+        if is_first && self.log.checksummed_end() > 0 {
             // A start trusts the checksums only if the checkpoint is not Java's.
             self.flush_all()?;
         }
@@ -150,7 +150,7 @@ impl Store {
             let read = scrub.at.saturating_sub(from).min(FETCH_BYTES_MAX as u64);
             scrub.debt += read.max(records * RECORD_COST_BYTES_MIN);
             match stepped {
-                Ok(()) => self.log.add_sums(from..scrub.at, || self.settled())?,
+                Ok(()) => self.log.add_checksums(from..scrub.at, || self.settled())?,
                 Err(cause) if cause.is_temporary() => return Err(cause),
                 Err(cause) => {
                     // One unreadable file must not keep the others from being checked.
@@ -170,9 +170,12 @@ impl Store {
 
     pub(crate) fn sum_new_bytes(&self) -> DiskResult<()> {
         let end = self.settled();
-        let from =
-            self.log.summed().max(self.log.min()).max(end.saturating_sub(TAIL_CHECKSUM_BYTES_MAX));
-        self.log.add_sums(from..end, || self.settled())
+        let from = self
+            .log
+            .checksummed_end()
+            .max(self.log.min())
+            .max(end.saturating_sub(TAIL_CHECKSUM_BYTES_MAX));
+        self.log.add_checksums(from..end, || self.settled())
     }
 
     /// The log before this offset is durable and will not be rolled back.
@@ -192,12 +195,12 @@ pub fn heal_log(options: &StoreOptions, disk: Arc<dyn Disk>) -> Result<LogHealth
     let lock_path = options.root.join("lock");
     let _lock = disk.lock(&lock_path)?.ok_or(OpenError::Locked(lock_path))?;
     let checkpoint = CheckpointFile::new(&options.root).read(&*disk)?;
-    checkpoint.remove_stale_sums(&*disk, &options.root)?;
+    checkpoint.remove_stale_checksums(&*disk, &options.root)?;
     let handles = Arc::new(FileHandleCache::new(Arc::clone(&disk), options.open_files));
     let log = CommitLog::open(options, disk, handles)?;
     let files_end = log.files().last().map_or(0, |last| last + log.file_size());
     log.show_until(files_end);
-    let durable = checkpoint.own.map_or(0, |marks| marks.flushed).max(log.summed());
+    let durable = checkpoint.own.map_or(0, |marks| marks.flushed).max(log.checksummed_end());
     let mut scrub = ScrubProgress { at: log.min(), end: files_end, ..ScrubProgress::default() };
     // After the durable part, invalid bytes are the end of the log unless a record follows.
     while scrub.at < durable.min(files_end) || log.next_record_offset(scrub.at)?.is_some() {

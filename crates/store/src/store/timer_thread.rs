@@ -39,7 +39,7 @@ impl Store {
         }
         let until = |at| until(at, clock()).min(SLEEP_MAX);
         let step = timer.step(self, clock());
-        self.dispatch_here();
+        self.dispatch_inline();
         Some(match step {
             // The lock of a step is not fair, so a busy timer would never let the flush begin.
             Ok(NextWakeup::Again) if timer.is_flush_waiting(clock()) => Duration::from_millis(1),
@@ -92,7 +92,7 @@ impl Store {
                 return None;
             }
             let step = timer.flush_and_step(self, now);
-            self.dispatch_here();
+            self.dispatch_inline();
             match step {
                 Ok(NextWakeup::Again) => {}
                 Ok(NextWakeup::Idle(at)) => return at,

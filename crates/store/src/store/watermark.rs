@@ -59,7 +59,7 @@ impl Store {
 
     /// The high watermark of a master without elections. Readers see no further records than those
     /// before `held`, which may lie inside a record. With `None` they see all. The caller must call
-    /// [`dispatch_here`](Self::dispatch_here) soon if this returns true.
+    /// [`dispatch_inline`](Self::dispatch_inline) soon if this returns true.
     pub fn show_until(&self, held: Option<PhysicalOffset>) -> bool {
         let before = self.watermark.confirmed();
         let Some(PhysicalOffset(held)) = held else {
@@ -139,7 +139,7 @@ impl Store {
     }
 
     /// Advances the confirmed offset to `end`: the group has agreed on everything before it. The
-    /// caller must call [`dispatch_here`](Self::dispatch_here) soon, because this wakes no other
+    /// caller must call [`dispatch_inline`](Self::dispatch_inline) soon, because this wakes no other
     /// thread.
     pub fn confirm(&self, end: PhysicalOffset) {
         if !self.watermark.is_on() || end.0 <= self.watermark.confirmed() {

@@ -82,7 +82,7 @@ impl Timer {
             }
         }
         work.entries = entries;
-        self.void_until(work, relocated)?;
+        self.invalidate_until(work, relocated)?;
         result?;
         self.settle_late(work, messages, now);
         Ok(taken > 0)

@@ -173,7 +173,7 @@ impl Timer {
             // The copies before it must be in the wheel first.
             if nth == 0 {
                 tracing::error!(offset, cause, "a waiting timer message is skipped");
-                self.void_until(work, offset + 1)?;
+                self.invalidate_until(work, offset + 1)?;
             }
             break;
         }
@@ -201,7 +201,11 @@ impl Timer {
     }
 
     /// From now on, the units before the physical offset `until` do not count.
-    pub(super) fn void_until(&self, work: &mut TimerWorkerState, until: u64) -> DiskResult<()> {
+    pub(super) fn invalidate_until(
+        &self,
+        work: &mut TimerWorkerState,
+        until: u64,
+    ) -> DiskResult<()> {
         let before = work.relocated_until;
         if until <= before {
             return Ok(());

@@ -336,7 +336,7 @@ impl World {
         None
     }
 
-    fn life(&mut self, timer: &Timer) {
+    fn incarnation(&mut self, timer: &Timer) {
         for _ in 0..self.random.below(25) {
             match self.random.below(10) {
                 0..3 => self.send(),
@@ -449,7 +449,7 @@ fn run(seed: u64) -> (usize, bool) {
             let refuses_in = Some(1 + world.random.below(8));
             world.fake.log.borrow_mut().refuses_in = refuses_in;
         }
-        world.life(&timer);
+        world.incarnation(&timer);
         let now = Millis(world.now);
         let is_clean = closes
             && timer.finish_slot(&world.fake, now).is_ok_and(|is_whole| is_whole)

@@ -368,7 +368,7 @@ fn what_senders_dispatch_themselves_needs_no_dispatch_thread_to_notice() {
                         store.append_only(&message, clock()).expect("stored");
                         // Like a round of a connection: some requests, then one call.
                         if number % 3 == 0 || number == EACH - 1 {
-                            store.dispatch_here();
+                            store.dispatch_inline();
                         }
                     }
                 })
@@ -425,7 +425,7 @@ fn many_senders_on_a_real_disk_with_all_threads_running() {
                             store.append(&message, clock()).expect("stored")
                         } else {
                             let receipt = store.append_only(&message, clock()).expect("stored");
-                            store.dispatch_here();
+                            store.dispatch_inline();
                             receipt
                         };
                         if number % 20 == 0 {

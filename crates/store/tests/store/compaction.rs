@@ -185,7 +185,7 @@ fn run(seed: u64) -> bool {
     let disk = SimDisk::new(seed);
     let mut model = Model { now: NOW.0, ..Model::default() };
     let mut deleted = false;
-    for _life in 0..4 {
+    for _incarnation in 0..4 {
         let store = open(&disk, model.now);
         let crash_in = (random.below(4) > 0).then(|| random.below(200));
         disk.set_faults(DiskFaults { crash_in, ..DiskFaults::default() });

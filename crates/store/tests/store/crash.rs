@@ -71,7 +71,7 @@ impl Model {
         }
         // Other threads work before the round ends, and a crash may come.
         if random.one_in(2) {
-            store.dispatch_here();
+            store.dispatch_inline();
             if store.failure().is_none() && !disk.is_down() {
                 self.answered = store.appended().0;
             }
@@ -292,7 +292,7 @@ fn run(seed: u64) -> u64 {
     let body_len_max = if has_windows(seed) { 6000 << random.below(4) } else { 700 };
     let mut model = Model { now: NOW.0, sync_flush, body_len_max, ..Model::default() };
     let mut deleted = 0;
-    for _life in 0..4 {
+    for _incarnation in 0..4 {
         let mut store = Some(open(&disk, seed, model.now));
         let live = store.as_ref().expect("just opened");
         let mut faults = DiskFaults { crash_in: Some(random.below(120)), ..DiskFaults::default() };

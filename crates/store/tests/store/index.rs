@@ -294,7 +294,7 @@ fn run(seed: u64) {
     let disk = SimDisk::new(seed);
     let mut numbers = 0;
     let mut now = NOW;
-    for _life in 0..4 {
+    for _incarnation in 0..4 {
         let store = Store::open(sim_options(), Arc::new(disk.clone()), now).expect("it opens");
         let mut faults = DiskFaults { crash_in: Some(random.below(150)), ..DiskFaults::default() };
         match random.below(8) {

@@ -38,7 +38,7 @@ fn master(messages: usize) -> Store {
 }
 
 fn copy(from: &Store, to: &Store, at: u64) {
-    to.become_copy();
+    to.become_replica();
     for (offset, bytes) in pieces(from, at) {
         to.append_copy(offset, &bytes).expect("copied");
     }
@@ -108,7 +108,7 @@ fn what_does_not_go_on_where_the_log_ends_is_refused() {
     let pieces = pieces(&master, 0);
     let (first, second) = (&pieces[0], &pieces[1]);
     assert!(matches!(slave.append_copy(first.0, &first.1), Err(ReplicateError::Own)));
-    slave.become_copy();
+    slave.become_replica();
     let refused = slave.append_copy(second.0, &second.1);
     assert!(matches!(refused, Err(ReplicateError::NotTheEnd { end: 0, .. })));
     let half = &first.1[..first.1.len() - 1];
@@ -125,10 +125,10 @@ fn a_slave_that_becomes_master_goes_on_where_the_old_one_stopped() {
     copy(&old, &new, 0);
     assert!(matches!(new.append(&message("TopicA", 0, b"early"), NOW), Err(AppendError::Copy)));
     dispatch_all(&new);
-    let end = old.become_copy();
+    let end = old.become_replica();
     assert_eq!(end, new.appended());
     assert!(matches!(old.append(&message("TopicA", 0, b"late"), NOW), Err(AppendError::Copy)));
-    new.become_own();
+    new.become_primary();
     let receipts = ["TopicA", "TopicB"].map(|topic| {
         let stored = new.append(&message(topic, 0, b"next"), NOW).expect("its own log");
         assert_eq!(stored.queue_offset, old.max_offset(topic, QueueId(0)).expect("has messages"));
@@ -148,7 +148,7 @@ fn a_slave_that_has_missed_a_deletion_continues_the_new_queue_as_master() {
     old.append(&message("TopicA", 0, b"first"), NOW).expect("stored");
     copy(&old, &new, new.appended().0);
     dispatch_all(&new);
-    new.become_own();
+    new.become_primary();
     let stored = new.append(&message("TopicA", 0, b"second"), NOW).expect("its own log");
     assert_eq!(stored.queue_offset.0, 1);
 }

@@ -44,7 +44,7 @@ fn gathered_records_are_written_for_whoever_needs_them() {
     let record = message("TopicA", 0, b"body");
     type Need<'a> = &'a dyn Fn(&Store, AppendReceipt);
     let needs: [Need<'_>; 4] = [
-        &|store, _| store.dispatch_here(),
+        &|store, _| store.dispatch_inline(),
         &|store, _| assert!(store.append(&record, NOW).is_ok()),
         &|store, _| assert!(store.unawaited(|| store.append_only(&record, NOW)).is_ok()),
         &|store, at| {
@@ -68,7 +68,7 @@ fn senders_hear_that_the_write_of_their_round_has_failed() {
     let store = open_with(&disk, WriteMethod::Call);
     let receipt = store.append_only(&message("TopicA", 0, b"body"), NOW).expect("stored");
     disk.set_faults(DiskFaults { write_fails_in: Some(0), ..DiskFaults::default() });
-    store.dispatch_here();
+    store.dispatch_inline();
     let flushed = pin!(store.flushed(receipt.end)).poll(&mut Context::from_waker(Waker::noop()));
     assert!(matches!(flushed, Poll::Ready(Err(_))), "{flushed:?}");
     assert!(store.append_only(&message("TopicA", 0, b"body"), NOW).is_err());

@@ -303,7 +303,7 @@ fn a_connection_leaves_the_files_of_a_queue_to_the_dispatch_thread() {
     let mut left = 0;
     for _ in 0..20 {
         it.store.append_only(&message("New", 0, b"x"), it.now).expect("nothing fails");
-        it.store.dispatch_here();
+        it.store.dispatch_inline();
         if it.store.dispatched() < it.store.appended() {
             assert!(!it.disk.exists(Path::new("/store/consumequeue/New")));
             left += 1;
@@ -438,8 +438,8 @@ fn sums_of_unused_queues_load_none() {
     let loaded = || topics.iter().filter(|topic| store.is_queue_loaded(topic, QueueId(0))).count();
     let before = loaded();
     for topic in &topics {
-        assert_eq!(store.start_for_sums(topic, QueueId(0)), 0);
-        assert!(store.ends_for_sums(topic, [QueueId(0)].into_iter()).eq([1]));
+        assert_eq!(store.start_for_checksums(topic, QueueId(0)), 0);
+        assert!(store.ends_for_checksums(topic, [QueueId(0)].into_iter()).eq([1]));
     }
     assert!(before < topics.len() && loaded() == before);
 }

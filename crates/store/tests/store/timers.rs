@@ -140,7 +140,7 @@ impl World {
         }
     }
 
-    fn life(&mut self) {
+    fn incarnation(&mut self) {
         let store = self.open();
         let mut faults =
             DiskFaults { crash_in: Some(self.random.below(160)), ..DiskFaults::default() };
@@ -261,7 +261,7 @@ fn run(seed: u64) -> usize {
     // Otherwise the first file would count as old and expire.
     world.disk.set_time(NOW);
     for _ in 0..1 + world.random.below(3) {
-        world.life();
+        world.incarnation();
     }
     world.check();
     world.sent.len()

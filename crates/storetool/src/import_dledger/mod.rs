@@ -182,7 +182,7 @@ pub(crate) fn run(
 fn import(args: &ImportDLedgerArgs, locate: StoreLocator<'_>) -> Result<ImportReport, ImportError> {
     let options = locate(&args.location).map_err(StoreToolError::Usage)?;
     let source = ImportSource::open(args)?;
-    let target = ImportTarget::look(args, options, &source)?;
+    let target = ImportTarget::examine(args, options, &source)?;
     let summary = source.summary(target.wanted_file_size())?;
     let mut report = ImportReport::of(&source, &summary);
     if args.dry_run {

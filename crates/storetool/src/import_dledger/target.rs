@@ -37,7 +37,7 @@ pub(crate) struct ImportTarget {
 
 impl ImportTarget {
     /// Checks that the directory is new, empty, or has an earlier part of the same import.
-    pub(crate) fn look(
+    pub(crate) fn examine(
         args: &ImportDLedgerArgs,
         mut options: StoreOptions,
         source: &ImportSource,

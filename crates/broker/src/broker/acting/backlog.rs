@@ -93,7 +93,7 @@ impl EscapeBacklog {
     }
 
     /// Asks about open transactions in every interval. Only the master gives a transaction up.
-    pub(crate) fn ask_producers(&mut self, acting: &ActingMaster<'_>, now: Millis) {
+    pub(crate) fn check_transactions(&mut self, acting: &ActingMaster<'_>, now: Millis) {
         let interval_ms = acting.settings.load().broker.transaction_check_interval;
         if !is_due(self.next_check, interval_ms, now) {
             return;
@@ -101,7 +101,7 @@ impl EscapeBacklog {
         self.next_check = now.plus(interval_ms);
         for at in self.halves.values() {
             if let Some(half) = record_at(acting, *at).and_then(HalfMessage::of) {
-                transactions::ask_in_place(&acting.transactions, &half, now);
+                transactions::check_in_place(&acting.transactions, &half, now);
             }
         }
     }
@@ -262,9 +262,9 @@ impl EscapeBacklog {
         let store = acting.store;
         let first = store.min_offset(TIMER_TOPIC, QueueId(0)).map_or(0, |first| first.0);
         let end = store.max_offset(TIMER_TOPIC, QueueId(0)).map_or(0, |end| end.0);
-        let mut looked_at = 0;
-        while looked_at < SCANNED_MESSAGES_MAX {
-            looked_at += 1;
+        let mut scanned = 0;
+        while scanned < SCANNED_MESSAGES_MAX {
+            scanned += 1;
             if let Some(next) = self.timer_next.map(|next| next.max(first)).filter(|at| *at < end) {
                 if let Some(at) = store.physical_offset(TIMER_TOPIC, QueueId(0), QueueOffset(next))
                 {
@@ -272,7 +272,7 @@ impl EscapeBacklog {
                 }
                 self.timer_next = Some(next + 1);
             } else if let Some((slot, records)) = store.due_timer_slot(self.timer_slot, now)? {
-                looked_at += records.len();
+                scanned += records.len();
                 records.into_iter().try_for_each(|at| self.note_timer(acting, at, oldest))?;
                 self.timer_slot = slot + 1;
             } else {

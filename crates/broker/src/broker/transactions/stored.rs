@@ -363,7 +363,7 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
         why: GiveUpReason,
         now: Millis,
     ) -> Result<(), TransactionError> {
-        self.broker.agreement.ensure_own_topic(CHECK_MAX_TIME_TOPIC, now)?;
+        self.broker.metadata_log.ensure_own_topic(CHECK_MAX_TIME_TOPIC, now)?;
         let record = message.record();
         let receipt = self.store_as(&record, CHECK_MAX_TIME_TOPIC, &editor(&record), now)?;
         let topic = record.properties().get(properties::REAL_TOPIC).unwrap_or_default();

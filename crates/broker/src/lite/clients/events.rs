@@ -290,8 +290,8 @@ impl LiteClients {
         }
         let every = at.rules.subscriptions_checked_every_ms.max(1);
         if self.check_at.is_some_and(|due| is_due(due, every, now)) {
-            let lives = at.rules.subscription_lives_ms;
-            let over = self.subscriptions.iter().filter(|(_, s)| now.since(s.updated) > lives);
+            let ttl_ms = at.rules.subscription_ttl_ms;
+            let over = self.subscriptions.iter().filter(|(_, s)| now.since(s.updated) > ttl_ms);
             let over: Vec<LiteClientKey> = over.map(|(member, _)| member.clone()).collect();
             for (client, group) in over {
                 self.remove_client(&client, &group, at);

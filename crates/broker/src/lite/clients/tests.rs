@@ -69,7 +69,7 @@ fn rules() -> LiteOptions {
         again_after_ms: 10_000,
         wildcard_again_after_ms: 10_000,
         subscriptions_checked_every_ms: 120_000,
-        subscription_lives_ms: 600_000,
+        subscription_ttl_ms: 600_000,
     }
 }
 

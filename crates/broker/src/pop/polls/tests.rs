@@ -41,7 +41,7 @@ impl Scene {
         tag: Option<i64>,
     ) -> Option<PopPollId> {
         let sleeper = Sleeper { name, tag, woken: self.woken.clone() };
-        let holder = skua_protocol::share::QuotaOwner::at([10, 0, 0, 1].into());
+        let holder = skua_protocol::quota::QuotaOwner::at([10, 0, 0, 1].into());
         let by = PollOwner { connection: ConnectionId(1), holder };
         self.polls
             .park(GroupQueue { topic, group, queue }, by, Millis(deadline), sleeper, LIMITS)

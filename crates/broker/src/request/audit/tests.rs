@@ -1,8 +1,8 @@
 use skua_protocol::RequestCode as Code;
+use skua_protocol::permission::{Action, BodyResources, RequiredPermission};
 use skua_protocol::request_code::RequestEffect;
-use skua_protocol::right::{Action, BodyResources, RequiredPermission};
 
-use super::super::row::HandlerThread;
+use super::super::handler_spec::HandlerThread;
 use super::super::table::row;
 use super::*;
 use crate::audit_log::{AUDIT_LOG_FILE, FILE_LEN_MAX};

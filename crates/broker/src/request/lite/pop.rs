@@ -7,12 +7,12 @@ use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 use skua_protocol::body::{PERM_READ, SubscriptionGroupConfig};
 use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{
     AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, PopLiteMessage,
     PopLiteMessageResponse,
 };
 use skua_protocol::service::{Peer, ServiceOutcome};
-use skua_protocol::share::QuotaOwner;
 use skua_protocol::{Command, Millis, QueueId, ResponseCode, names};
 use skua_store::{ExtraFilters, ReadLimits, ReadResult, ReadStatus};
 use skua_tiered::PendingRead;

@@ -150,7 +150,7 @@ pub(crate) fn attempt(
     // A new group must be in the log before its check points. Otherwise a power cut could keep only
     // those, and their messages would not be delivered again.
     if broker.tables.has_config_changes() {
-        broker.agreement().log_tables(now);
+        broker.metadata_log().log_tables(now);
     }
     // The first queue changes with each pop, and so does the order of the topic and its retry
     // topic.
@@ -277,7 +277,7 @@ fn from_queue(
                 && !(is_shared && is_retried_for_other(group, name, properties))
                 && filter.takes_record(properties)
         };
-        let looks = is_retry || is_shared || filter.looks_at_records();
+        let looks = is_retry || is_shared || filter.needs_records();
         let record: Option<RecordFilter<'_>> = looks.then_some(&mut record);
         let more = ExtraFilters { record, bits: None };
         let messages = MessageReader::from(broker);

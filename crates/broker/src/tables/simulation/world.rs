@@ -327,7 +327,7 @@ impl MetadataSimulation {
         let broker = &self.group.at(nth).broker;
         let next = self.next_of(nth);
         let behind = |records: u64| {
-            next < records || (broker.is_master() && !broker.agreement().leads_tables())
+            next < records || (broker.is_master() && !broker.metadata_log().leads_tables())
         };
         for (key, (value, records)) in self.known.iter().filter(|(_, (_, at))| !behind(*at)) {
             let there = match *key {

@@ -229,7 +229,7 @@ async fn invite(shared: Arc<ElectorState>, epoch: i32) {
             others.retain(|other| other.alive == Some(true));
             log.with_set(|set, _| {
                 if others.is_empty() {
-                    set.expect_nobody();
+                    set.stop_waiting_for_slaves();
                 }
                 others.retain(|other| !set.members().contains(&other.broker_id));
             });

@@ -162,8 +162,8 @@ impl RoleDriver {
             self.resign(id).await;
             bail!("the log has epoch {last} already, so this broker asks for a later one");
         }
-        let is_in_doubt = shared.parts.role.last_run.may_lack_records();
-        if let Some(better) = master::longer_log(&shared, self.epoch, is_in_doubt).await? {
+        let may_lack_entries = shared.parts.role.last_run.may_lack_records();
+        if let Some(better) = master::longer_log(&shared, self.epoch, may_lack_entries).await? {
             tracing::warn!(
                 better = better.broker_id,
                 "this broker leaves the role of master to one with more records"

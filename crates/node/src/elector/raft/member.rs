@@ -119,8 +119,8 @@ impl RaftHandle {
         self.0.net.has_guest_at(host)
     }
 
-    /// See [`RaftNode::set_doubt`].
-    pub(crate) fn end_doubt(&self) {
+    /// See [`RaftNode::set_may_lack_entries`].
+    pub(crate) fn mark_log_complete(&self) {
         let _ = self.0.events.send(RaftEvent::EndDoubt);
     }
 
@@ -176,7 +176,7 @@ impl RaftInbox for RaftHandle {
 
     fn dispatch(&self) {
         if self.is_dispatch_due() && self.0.is_dispatch_due.swap(false, Ordering::SeqCst) {
-            self.0.store.dispatch_here();
+            self.0.store.dispatch_inline();
         }
     }
 
@@ -261,7 +261,7 @@ impl RaftDriver {
                 inner.or_exit(core, |core| core.group.tick());
                 inner.apply(core);
                 if self.ticks % STATUS_INTERVAL_TICKS == 1 {
-                    inner.look(core);
+                    inner.poll_state(core);
                 }
             }
         });
@@ -327,13 +327,13 @@ impl SharedRaftState {
             RaftEvent::Transfer(to, done) => {
                 let given = core.group.transfer(to);
                 // The caller looks at the status next, so it must be up to date.
-                self.look(core);
+                self.poll_state(core);
                 let _ = done.send(given);
             }
             RaftEvent::Change(change, done) => {
                 let _ = done.send(core.group.propose_change(&change));
             }
-            RaftEvent::EndDoubt => core.group.set_doubt(false),
+            RaftEvent::EndDoubt => core.group.set_may_lack_entries(false),
             RaftEvent::Leave => core.group.leave(),
             RaftEvent::Stop => {}
         }
@@ -354,7 +354,7 @@ impl SharedRaftState {
                     let _ = core.reads.send((number, read));
                 }
                 RaftEffect::Role(role) => {
-                    self.look(core);
+                    self.poll_state(core);
                     core.roles.send_replace(role);
                 }
                 RaftEffect::Committed(_) => self.is_dispatch_due.store(true, Ordering::SeqCst),
@@ -363,7 +363,7 @@ impl SharedRaftState {
         self.term.store(core.group.term(), Ordering::Relaxed);
     }
 
-    fn look(&self, core: &RaftCore) {
+    fn poll_state(&self, core: &RaftCore) {
         let status = self.net.connect_members(core.group.status());
         *lock(&self.status) = status;
     }

@@ -1,10 +1,10 @@
 //! Runs a broker or a controller as a member of a Raft group (RocketMQ's DLedger keys). This module
 //! has the connections, the threads, and the changes of a broker's role. The rules are in `skua_raft`.
 
+mod auth;
 mod combiner;
 mod control;
 mod diverged;
-mod entry;
 mod keepalive;
 mod member;
 mod net;
@@ -53,7 +53,7 @@ async fn open_member(
     settings: &Settings,
     address: String,
     auth: &PeerAuth,
-    is_in_doubt: bool,
+    may_lack_entries: bool,
 ) -> anyhow::Result<(RaftDriver, Arc<PeerNetwork>, watch::Receiver<RaftRole>)> {
     let configured = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
     let net = PeerNetwork::new(
@@ -70,7 +70,7 @@ async fn open_member(
     let group =
         runtime.spawn_blocking(move |runtime| RaftNode::open(options, disk, opened, runtime.now()));
     let mut group = group.await?.context("the group's files")?;
-    group.set_doubt(is_in_doubt);
+    group.set_may_lack_entries(may_lack_entries);
     let roles = watch::Sender::new(RaftRole::Candidate);
     let changes = roles.subscribe();
     let member = RaftDriver::new(runtime, group, store.clone(), net.clone(), roles, tick)?;
@@ -105,9 +105,9 @@ impl RaftElector {
         let listener = runtime.network().listen(host, port).context("dLegerPeers")?;
         let address = role.broker.unregistration().broker_addr.to_string();
         let (id, syncs) = (options.id, options.sync);
-        let is_in_doubt = role.last_run.may_lack_records();
+        let may_lack_entries = role.last_run.may_lack_records();
         let (member, net, changes) =
-            open_member(runtime, options, store, settings, address, auth, is_in_doubt).await?;
+            open_member(runtime, options, store, settings, address, auth, may_lack_entries).await?;
         let handle = member.handle();
         role.broker.forward_to_master();
         let mut tasks = vec![runtime.spawn(net.clone().listen(listener, handle.clone()))];

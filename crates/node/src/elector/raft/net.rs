@@ -2,7 +2,7 @@
 //! which is restored when it ends.
 //!
 //! ```text
-//! first, once, after the check in `entry.rs`:
+//! first, once, after the check in `auth.rs`:
 //!               | 8 "SKUAPEER" | 8 member | 2 length | address for clients |
 //!               | 2 length | address for members |
 //! then frames:  of the group (`skua_raft::frame_len`)
@@ -35,7 +35,7 @@ use skua_raft::{FRAME_HEADER_LEN, PeerId, RaftNodeStatus, SenderKind, frame_len}
 use skua_remoting::canonical;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 
-use super::entry::{self, HandshakeAcceptor};
+use super::auth::{self, HandshakeAcceptor};
 use super::keepalive::{ACK_TIMEOUT, AckReader, PING_MAGIC};
 use super::peer_queue::{PeerQueue, send_all};
 use crate::peer_auth::PeerAuth;
@@ -94,7 +94,7 @@ pub(crate) struct InboundConnection {
     client_address: String,
     has_ended: AtomicBool,
     /// The group has refused a frame of it.
-    is_stranger: AtomicBool,
+    is_foreign_peer: AtomicBool,
     /// It has shown the group's origin.
     is_member: AtomicBool,
 }
@@ -297,7 +297,7 @@ impl PeerNetwork {
             None => guests.len() < INBOUND_PEERS_MAX,
         };
         let has_ended = connection.has_ended.load(Ordering::SeqCst);
-        let enters = is_new && !has_ended && sender != SenderKind::Stranger;
+        let enters = is_new && !has_ended && sender != SenderKind::ForeignPeer;
         if enters {
             guests.insert(from, connection.clone());
         }
@@ -306,7 +306,7 @@ impl PeerNetwork {
             self.connect_all();
         }
         match sender {
-            SenderKind::Stranger => connection.is_stranger.store(true, Ordering::Relaxed),
+            SenderKind::ForeignPeer => connection.is_foreign_peer.store(true, Ordering::Relaxed),
             SenderKind::Peer => {}
             SenderKind::Member | SenderKind::Leader => {
                 if !connection.is_member.swap(true, Ordering::Relaxed)
@@ -330,7 +330,7 @@ impl PeerNetwork {
         let magic = runtime
             .timeout(
                 HANDSHAKE_TIMEOUT,
-                entry::first_word(
+                auth::first_word(
                     &mut stream,
                     self.listening(self.id),
                     &self.auth,
@@ -379,7 +379,7 @@ impl PeerNetwork {
         let mut head = [0; FRAME_HEADER_LEN];
         loop {
             stream.read_exact(&mut head[..4]).await?;
-            if connection.is_stranger.load(Ordering::Relaxed) {
+            if connection.is_foreign_peer.load(Ordering::Relaxed) {
                 // Without acknowledgements, the sender gives up and looks its peer's name up again.
                 runtime.sleep(ACK_TIMEOUT).await;
                 return Ok(());
@@ -432,14 +432,14 @@ impl PeerNetwork {
         if guests.len() >= INBOUND_PEERS_MAX && !guests.contains_key(&from) {
             return Err(io::Error::other("too many brokers are connected"));
         }
-        let [has_ended, is_stranger, is_member] = Default::default();
+        let [has_ended, is_foreign_peer, is_member] = Default::default();
         Ok(InboundConnection {
             from,
             host,
             address,
             client_address,
             has_ended,
-            is_stranger,
+            is_foreign_peer,
             is_member,
         })
     }

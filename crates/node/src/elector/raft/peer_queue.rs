@@ -16,7 +16,7 @@ use skua_remoting::DialError;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::{Notify, watch};
 
-use super::entry::{self, HandshakeAcceptor};
+use super::auth::{self, HandshakeAcceptor};
 use super::keepalive::{ACK_TIMEOUT, PING_INTERVAL, PING_MAGIC};
 use crate::peer_auth::PeerAuth;
 use crate::runtime::{Runtime, Stream};
@@ -205,7 +205,7 @@ pub(crate) async fn send_all(
             Ok((mut stream, _)) => {
                 let began = runtime.instant();
                 let sent = async {
-                    let shown = entry::show(&mut stream, to, &auth, runtime.system().random()?);
+                    let shown = auth::show(&mut stream, to, &auth, runtime.system().random()?);
                     runtime.timeout(CONNECT_TIMEOUT, shown).await??;
                     runtime.timeout(CONNECT_TIMEOUT, stream.write_all(&greeting)).await??;
                     let on_ack = || {

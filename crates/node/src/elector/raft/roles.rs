@@ -102,7 +102,7 @@ impl RoleApplier {
                 return false;
             }
             self.last_error = None;
-            self.member.end_doubt();
+            self.member.mark_log_complete();
         }
         is_known
     }
@@ -124,7 +124,7 @@ async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: RaftHandl
             // The leader's first record begins the pause, if one is needed.
             if status.whole && MasterClient::has_tables_of(broker, status.term) {
                 role.note_caught_up().await;
-                member.end_doubt();
+                member.mark_log_complete();
             }
         }
         if let Err(error) = MasterClient::new(broker.clone(), &leader).send_commits().await {

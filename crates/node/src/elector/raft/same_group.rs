@@ -12,7 +12,7 @@ use skua_remoting::ServerCheck;
 
 use super::control::origin_text;
 use super::member::RaftHandle;
-use crate::replica_set::signed_question;
+use crate::replica_set::signed_check_request;
 use crate::runtime::Runtime;
 
 pub(super) struct RaftGroupCheck {
@@ -32,7 +32,7 @@ impl std::fmt::Debug for RaftGroupCheck {
 
 impl ServerCheck for RaftGroupCheck {
     fn request(&self, to: SocketAddr) -> Command {
-        signed_question(&self.runtime, self.account.as_ref(), to)
+        signed_check_request(&self.runtime, self.account.as_ref(), to)
     }
 
     fn judge(&self, answer: &Command) -> Result<(), String> {

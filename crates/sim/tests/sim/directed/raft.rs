@@ -166,7 +166,7 @@ fn a_member_that_lost_its_store_or_bytes_of_it_gets_them_from_the_others() {
 }
 
 /// Returns a dead member, whose name server lists only another group with the same names.
-fn member_among_strangers(sim: &Scenario) -> Server {
+fn member_among_foreign_peers(sim: &Scenario) -> Server {
     let ours = sim.raft_group(3, "");
     send(&ours, 0..260);
     sim.wait_same_logs(&ours.members);
@@ -181,7 +181,7 @@ fn member_among_strangers(sim: &Scenario) -> Server {
 fn a_damaged_member_keeps_its_store_if_the_master_is_a_stranger() {
     for files in [&["state"][..], &["state", "origin"]] {
         scenario(|sim| {
-            let member = member_among_strangers(sim);
+            let member = member_among_foreign_peers(sim);
             files.iter().for_each(|file| member.write(format!("/store/raft/{file}"), "damaged"));
             let log = member.log();
             member.launch();
@@ -194,7 +194,7 @@ fn a_damaged_member_keeps_its_store_if_the_master_is_a_stranger() {
 #[test]
 fn a_damaged_member_does_not_fill_its_log_from_a_stranger() {
     scenario(|sim| {
-        let member = member_among_strangers(sim);
+        let member = member_among_foreign_peers(sim);
         // Checksums would refuse the stranger's bytes, too.
         member.remove("/store/checksums");
         member.remove(&log_file(1));

@@ -215,7 +215,7 @@ async fn answer(
     // The work keeps its place even if the visitor hangs up.
     let done = tokio::task::spawn_blocking(move || {
         let _place = place;
-        let accepted = console.may_look();
+        let accepted = console.check_read_access();
         if let Some(account) = &console.account {
             served.permits.note(account, accepted.is_ok());
         }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Weak};
 
 use skua_admin::console::Account;
-use skua_protocol::share::QuotaOwner;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::sync::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

@@ -2,7 +2,7 @@
 //! controllers.
 
 mod metrics;
-mod paced;
+mod throttle;
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ use crate::http::MetricsSource;
 use crate::runtime;
 use crate::security::TlsContext;
 use metrics::ControllerMetricsSource;
-use paced::ThrottledService;
+use throttle::ThrottledService;
 
 /// The longest request. It is short, because requests are read while the table is locked.
 const FRAME_LEN_MAX: usize = 32 << 10;

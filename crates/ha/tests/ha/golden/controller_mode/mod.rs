@@ -112,7 +112,7 @@ fn a_master_sends_a_java_slave_the_same_frames() {
         to_master(&mut link, &log[..end], &asks[28..]).unwrap();
         assert_eq!((link.broker_id(), link.acked()), (Some(2), Some(end as u64)));
         let mut guarded = master_link(&log, AdmissionPolicy::Nobody);
-        assert_eq!(to_master(&mut guarded, &log, &asks), Err(LinkError::Stranger));
+        assert_eq!(to_master(&mut guarded, &log, &asks), Err(LinkError::ForeignPeer));
     }
 }
 

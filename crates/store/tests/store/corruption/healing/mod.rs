@@ -315,7 +315,7 @@ fn run(seed: u64) -> u64 {
     let sizes = Random(random.number());
     write(&truth, sizes.clone(), 10, 3);
     if mode != Mode::Group && random.one_in(2) {
-        store.become_own();
+        store.become_primary();
         write(&store, sizes, 10, 3);
     }
     for (store, disk) in stores.iter().zip(&brokers.disks) {

@@ -8,7 +8,7 @@ use crate::disk::{BlockingMode, DiskResult};
 use crate::handles::FileHandleCache;
 
 impl StoreVerifier<'_> {
-    pub(super) fn sums(&mut self) -> DiskResult<()> {
+    pub(super) fn checksums(&mut self) -> DiskResult<()> {
         let directory = self.directory;
         let file_size = directory.log.iter().map(|file| file.len).max();
         // Java may have changed the log since the checksums were made.
@@ -16,14 +16,14 @@ impl StoreVerifier<'_> {
             return Ok(());
         };
         let handles = Arc::new(FileHandleCache::new(Arc::clone(&directory.disk), 1));
-        let sums =
+        let checksums =
             ChecksumFiles::open(Arc::clone(&directory.disk), handles, directory.root(), file_size)?;
         let mut block = [0; CHECKSUM_BLOCK_LEN as usize];
         for log in &directory.log {
-            let Some(base) = log.base.filter(|base| *base < sums.end()) else { continue };
+            let Some(base) = log.base.filter(|base| *base < checksums.end()) else { continue };
             let file = directory.disk.open_read(&log.path)?;
             let mut damaged = Vec::new();
-            for (at, sum) in sums.get(base, base..base + file_size, BlockingMode::ForDisk)? {
+            for (at, sum) in checksums.get(base, base..base + file_size, BlockingMode::ForDisk)? {
                 let Some(sum) = sum else { continue };
                 if file.read_at(&mut block[..sum.len], at - base).is_err() || !sum.matches(&block) {
                     damaged.push(at - base);

@@ -12,7 +12,7 @@ use skua_store::{
 };
 
 use super::BenchError;
-use crate::moment::{self, now_ms as now};
+use crate::timestamp::{self, now_ms as now};
 
 pub(crate) const TOPIC: &str = "SkuaBenchStore";
 pub(crate) const QUEUE_COUNT: u32 = 8;
@@ -26,7 +26,7 @@ pub(crate) struct TempFolder(PathBuf);
 
 impl TempFolder {
     pub(crate) fn new(dir: &Path) -> Result<Self, BenchError> {
-        let name = format!("skua-bench-{}-{}", std::process::id(), moment::now());
+        let name = format!("skua-bench-{}-{}", std::process::id(), timestamp::now());
         let path = dir.join(name);
         std::fs::create_dir_all(&path)?;
         Ok(Self(path))

@@ -1,7 +1,7 @@
 //! Shares scarce resources between clients: waiting pulls, buffered bytes, handshakes, threads.
 //!
 //! While there is enough, nobody is counted, so this costs ordinary requests nothing. One client alone
-//! may use nearly everything. When a resource is used up, [`give_way`] selects the parts to free: the
+//! may use nearly everything. When a resource is used up, [`evict`] selects the parts to free: the
 //! oldest parts of the client that holds the most. Some resources cannot be taken back, such as popped
 //! messages. For them, [`may_take`] refuses requests early.
 
@@ -59,7 +59,7 @@ pub fn room(whole: u64) -> u64 {
 }
 
 /// Returns the parts to free so that `wanted` becomes free. The largest holder loses parts first.
-pub fn give_way<K: Clone + Eq + Hash, I>(
+pub fn evict<K: Clone + Eq + Hash, I>(
     parts: impl IntoIterator<Item = QuotaUsage<K, I>>,
     wanted: u64,
 ) -> Vec<QuotaUsage<K, I>> {
@@ -192,7 +192,7 @@ mod tests {
     fn the_largest_holder_gives_its_oldest_parts_until_another_is_larger() {
         let held = [("a", 5), ("b", 4), ("a", 5), ("a", 1), ("b", 4), ("c", 1)];
         let gone = |wanted| {
-            let gone = give_way(parts(&held), wanted);
+            let gone = evict(parts(&held), wanted);
             gone.iter().map(|part| part.id).collect::<Vec<_>>()
         };
         assert_eq!(gone(1), [0]);

@@ -99,16 +99,16 @@ impl ChecksumFiles {
         let found = summed_files(&*disk, root)?.into_iter();
         let files = found.filter(|file| file.end - file.start == file_size).map(|file| file.start);
         let (dir, files) = (root.join(CHECKSUMS_FOLDER), RwLock::new(files.collect()));
-        let sums = Self { disk, handles, dir, files, file_size, end: AtomicU64::new(0) };
-        for base in sums.files().into_iter().rev() {
-            let blocks = sums.get(base, base..base + file_size, BlockingMode::ForDisk)?;
+        let checksums = Self { disk, handles, dir, files, file_size, end: AtomicU64::new(0) };
+        for base in checksums.files().into_iter().rev() {
+            let blocks = checksums.get(base, base..base + file_size, BlockingMode::ForDisk)?;
             let mut ends = blocks.iter().filter_map(|(at, sum)| Some(at + (*sum)?.len as u64));
             if let Some(end) = ends.next_back() {
-                sums.end.store(end, Ordering::SeqCst);
+                checksums.end.store(end, Ordering::SeqCst);
                 break;
             }
         }
-        Ok(sums)
+        Ok(checksums)
     }
 
     pub(crate) fn end(&self) -> u64 {
@@ -174,9 +174,11 @@ impl ChecksumFiles {
     }
 
     /// Writes the checksums of consecutive blocks, each with the block's first offset.
-    pub(super) fn put(&self, base: u64, sums: &[(u64, BlockChecksum)]) -> DiskResult<()> {
-        let Some(((first, _), (last, sum))) = sums.first().zip(sums.last()) else { return Ok(()) };
-        let entries: Vec<u8> = sums.iter().flat_map(|(at, sum)| sum.encode(*at)).collect();
+    pub(super) fn put(&self, base: u64, checksums: &[(u64, BlockChecksum)]) -> DiskResult<()> {
+        let Some(((first, _), (last, sum))) = checksums.first().zip(checksums.last()) else {
+            return Ok(());
+        };
+        let entries: Vec<u8> = checksums.iter().flat_map(|(at, sum)| sum.encode(*at)).collect();
         let file = self.writable(base)?;
         // A write that fails may still have stored some entries.
         self.end.fetch_max(last + sum.len as u64, Ordering::SeqCst);

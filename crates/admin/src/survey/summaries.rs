@@ -19,8 +19,8 @@ use skua_protocol::request::{
 use skua_protocol::{Command, ResponseCode};
 
 use super::SnapshotScope;
+use super::broker_query::BrokerQuery;
 use super::snapshot::{BrokerEntry, GroupOnBroker, QueryKind, TopicOnBroker};
-use super::visit::BrokerQuery;
 use crate::client::several;
 use crate::failure::{AdminError, ServerRole};
 use crate::offsets::has_read_queues;
@@ -82,11 +82,11 @@ pub(crate) async fn parts(
 
 fn part<Summary, Detail>(
     visit: &BrokerQuery<'_>,
-    sums: Summary,
+    summary: Summary,
     is_known: bool,
 ) -> BrokerEntry<Summary, Detail> {
     let (source, at) = (visit.source.clone(), is_known.then(time::now));
-    BrokerEntry { source, sums, at, is_full: false, detail: None }
+    BrokerEntry { source, summary, at, is_full: false, detail: None }
 }
 
 /// The rows of all pages; `None` if the broker does not serve the request, or not to this user.
@@ -104,8 +104,13 @@ async fn pages<H: Request, Summary: DeserializeOwned, Detail>(
         }
         let Some(page) = visit.or_gap(check, page) else { return Some(parts) };
         let (source, at) = (&visit.source, Some(time::now()));
-        let full =
-            |sums| BrokerEntry { source: source.clone(), sums, at, is_full: true, detail: None };
+        let full = |summary| BrokerEntry {
+            source: source.clone(),
+            summary,
+            at,
+            is_full: true,
+            detail: None,
+        };
         parts.extend(page.rows.into_iter().map(full));
         // A name that does not grow would repeat the pages for ever.
         if page.next <= after {
@@ -126,7 +131,7 @@ async fn topics(
 ) -> Vec<TopicOnBroker> {
     let header = |after: Option<&str>| GetTopicSums { after: after.map(Into::into), only: None };
     if let Some(mut parts) = pages(visit, QueryKind::Topics, header).await {
-        parts.retain(|part: &TopicOnBroker| shows(&part.sums.topic));
+        parts.retain(|part: &TopicOnBroker| shows(&part.summary.topic));
         return parts;
     }
     let table = visit.json::<TopicConfigSerializeWrapper>("", &GetAllTopicConfig::default()).await;
@@ -144,20 +149,20 @@ pub(crate) async fn topic_of(visit: &BrokerQuery<'_>, config: TopicConfig) -> To
     let name = &config.topic_name;
     let stats =
         visit.json::<TopicStats>(name, &GetTopicStatsInfo { topic: name.as_str().into() }).await;
-    let mut sums = TopicSummary::new(&config);
+    let mut summary = TopicSummary::new(&config);
     // The topic was deleted a moment ago, or this broker has no part of it.
     if stats.as_ref().is_err_and(|failure| failure.is_code(ResponseCode::TopicNotExist)) {
-        return part(visit, sums, true);
+        return part(visit, summary, true);
     }
     let Some(stats) = visit.or_gap(QueryKind::Topics, stats) else {
-        return part(visit, sums, false);
+        return part(visit, summary, false);
     };
-    sums.per_second = stats.topic_put_tps;
+    summary.per_second = stats.topic_put_tps;
     for queue in stats.offset_table.values() {
-        sums.add(queue.min_offset, queue.max_offset);
-        sums.last = sums.last.max(queue.last_update_timestamp);
+        summary.add(queue.min_offset, queue.max_offset);
+        summary.last = summary.last.max(queue.last_update_timestamp);
     }
-    BrokerEntry { detail: Some(Box::new((config, stats))), ..part(visit, sums, true) }
+    BrokerEntry { detail: Some(Box::new((config, stats))), ..part(visit, summary, true) }
 }
 
 async fn topic(visit: &BrokerQuery<'_>, name: &str) -> Option<TopicOnBroker> {
@@ -170,8 +175,8 @@ async fn topic(visit: &BrokerQuery<'_>, name: &str) -> Option<TopicOnBroker> {
     let mut part = topic_of(visit, visit.or_gap(QueryKind::Topics, config)?).await;
     let header = GetTopicSums { after: None, only: Some(name.into()) };
     let rows = visit.json::<SummaryPage<TopicSummary>>("", &header).await.map(|page| page.rows);
-    if let Some(sums) = rows.into_iter().flatten().find(|sums| sums.topic == name) {
-        (part.sums, part.is_full) = (sums, true);
+    if let Some(summary) = rows.into_iter().flatten().find(|summary| summary.topic == name) {
+        (part.summary, part.is_full) = (summary, true);
     }
     Some(part)
 }
@@ -179,7 +184,7 @@ async fn topic(visit: &BrokerQuery<'_>, name: &str) -> Option<TopicOnBroker> {
 async fn groups(visit: &BrokerQuery<'_>, shows: impl Fn(&str) -> bool) -> Vec<GroupOnBroker> {
     let header = |after: Option<&str>| GetGroupSums { after: after.map(Into::into) };
     if let Some(mut parts) = pages(visit, QueryKind::Groups, header).await {
-        parts.retain(|part: &GroupOnBroker| shows(&part.sums.group));
+        parts.retain(|part: &GroupOnBroker| shows(&part.summary.group));
         return parts;
     }
     let Some(table) = group_table(visit).await else { return Vec::new() };
@@ -205,7 +210,7 @@ async fn named_groups(
     let (mut parts, mut rest) = (Vec::new(), Vec::new());
     for (name, told) in names.into_iter().zip(told) {
         match told {
-            Ok(sums) => parts.push(BrokerEntry { is_full: true, ..part(visit, sums, true) }),
+            Ok(summary) => parts.push(BrokerEntry { is_full: true, ..part(visit, summary, true) }),
             Err(none) if none.is_code(ResponseCode::SubscriptionGroupNotExist) => {}
             Err(_) => rest.push(name),
         }
@@ -222,10 +227,10 @@ async fn named_groups(
                 None => progress(visit, name, None).await.map(|stats| vec![stats]),
                 stats => stats,
             };
-            let mut sums = of_group(name, stats.iter().flatten());
-            sums.clients = clients(visit, name).await.map(|clients| clients.connection_set);
-            sums.set_config(config);
-            part(visit, sums, stats.is_some())
+            let mut summary = of_group(name, stats.iter().flatten());
+            summary.clients = clients(visit, name).await.map(|clients| clients.connection_set);
+            summary.set_config(config);
+            part(visit, summary, stats.is_some())
         })
     });
     parts.extend(several(asked).await);
@@ -259,7 +264,7 @@ async fn detailed_groups(
 ) -> Vec<GroupOnBroker> {
     let parts = named_groups(visit, names, None).await;
     several(parts.into_iter().map(async |mut part| {
-        let name = &part.sums.group;
+        let name = &part.summary.group;
         let clients = if topic.is_none() { clients(visit, name).await } else { None };
         let stats = progress(visit, name, topic).await;
         part.detail = stats.map(|stats| Box::new((stats, clients.unwrap_or_default())));
@@ -287,15 +292,15 @@ async fn clients(visit: &BrokerQuery<'_>, group: &str) -> Option<ConsumerConnect
 
 /// The sums of a group's offsets. They have neither its clients nor its settings.
 fn of_group<'a>(group: &str, all: impl IntoIterator<Item = &'a ConsumeStats>) -> GroupSummary {
-    let mut sums = GroupSummary { group: group.to_owned(), ..GroupSummary::default() };
+    let mut summary = GroupSummary { group: group.to_owned(), ..GroupSummary::default() };
     let mut topics = BTreeMap::<&str, TopicProgress>::new();
     for stats in all {
-        sums.per_second += stats.consume_tps;
+        summary.per_second += stats.consume_tps;
         for (queue, at) in &stats.offset_table {
             topics.entry(&queue.topic).or_default().add(at.consumer_offset, at.broker_offset);
         }
     }
     let named =
         |(topic, progress): (&str, _)| TopicProgress { topic: topic.to_owned(), ..progress };
-    GroupSummary { topics: topics.into_iter().map(named).collect(), ..sums }
+    GroupSummary { topics: topics.into_iter().map(named).collect(), ..summary }
 }

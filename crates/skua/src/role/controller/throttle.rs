@@ -8,13 +8,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
-use skua_protocol::share::QuotaOwner;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
 use crate::clock;
-use crate::role::guarded::{answer_of, without_frame};
+use crate::role::authorizing::{answer_of, without_frame};
 
 /// The pause before each request in a queue.
 const THROTTLE_DELAY: Duration = Duration::from_millis(2);
