@@ -12,7 +12,7 @@ use yaml_rust2::scanner::TScalarStyle;
 
 /// The deepest nesting of lists and tables.
 const NESTING_DEPTH_MAX: usize = 32;
-/// A text counts as one more node for each of so many bytes.
+/// A text counts as one more node per this many bytes.
 const BYTES_PER_NODE: usize = 64;
 /// The key that copies the members of other tables.
 const MERGE_KEY: &str = "<<";

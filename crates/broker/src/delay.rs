@@ -141,7 +141,7 @@ struct UnconfirmedDelivery {
 
 pub(crate) struct DelayLevels {
     levels: Vec<DelayLevel>,
-    /// Only so many levels get new messages. The others deliver those that still wait.
+    /// Only this many levels get new messages. The others deliver those that still wait.
     configured: usize,
     file: ConfigFile,
     saving: Mutex<PersistState>,

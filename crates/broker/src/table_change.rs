@@ -21,7 +21,7 @@ pub(crate) const OFFSETS_PER_RECORD_MAX: usize = 500;
 pub(crate) const CONFIGS_PER_RECORD_MAX: usize = 50;
 pub(crate) const ORDER_INFOS_PER_RECORD_MAX: usize = 200;
 pub(crate) const LOCKS_PER_RECORD_MAX: usize = 500;
-/// A table adds no further entry to a record after so many bytes, because a record must fit into a file.
+/// A table adds no further entry to a record after this many bytes, because a record must fit into a file.
 const TABLE_LEN_MAX: usize = 16 << 10;
 
 /// A table whose changes are records in the log. It reads and writes only its own part of a [`MetadataRecord`].

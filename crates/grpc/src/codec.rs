@@ -19,9 +19,9 @@ use crate::proto;
 
 /// Memory for the lists of one request: 1,024 messages with as many properties as they may have.
 const DECODE_BUDGET_BYTES: usize = 64 << 20;
-/// The port counts so much for the lists of every call.
+/// The port counts this much for the lists of every call.
 const PRERESERVED_BYTES: usize = 4 << 10;
-/// A list takes memory for up to so many elements when it gets one.
+/// A list takes memory for up to this many elements when it gets one.
 const LIST_INITIAL_CAPACITY: usize = 4;
 /// More than a text or a number takes.
 const STRING_OVERHEAD_BYTES: usize = 32;

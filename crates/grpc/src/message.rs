@@ -22,7 +22,7 @@ use crate::refusal::GrpcError;
 /// Longest time that a broker may wait before it asks about a transaction.
 const TRANSACTION_RECOVERY_SECONDS_MAX: i64 = 3600;
 
-/// A body is converted to gzip if it has at most so many times `maxMessageSize` after decompression.
+/// A body is converted to gzip if it has at most this many times `maxMessageSize` after decompression.
 /// Other deliveries may wait for that work.
 const DECOMPRESSED_SIZE_FACTOR_MAX: usize = 8;
 

@@ -18,7 +18,7 @@ use crate::proto::{CustomizedBackoff, ExponentialBackoff, MessageType};
 const TOPIC_CACHE_TTL_MS: i64 = 1_000;
 /// How long a group is taken to be as it was.
 const GROUP_CACHE_TTL_MS: i64 = 5_000;
-/// A topic or group that was not looked at for so long may have changed much.
+/// A topic or group that was not looked at for this long may have changed much.
 const STALE_AFTER_MS: i64 = 60_000;
 /// Topics and groups kept; then all are forgotten.
 const CACHE_ENTRIES_MAX: usize = 10_000;

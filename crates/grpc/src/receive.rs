@@ -42,10 +42,10 @@ const POLL_TIMEOUT_MARGIN_MS: i64 = 300;
 const POLL_EXTENSION_MS: i64 = 60;
 const INVISIBLE_MS_MIN: i64 = 10_000;
 const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
-/// A message that its consumer works on is kept from others for so long.
+/// A message that its consumer works on is kept from others for this long.
 const PROCESSING_MS_MAX: i64 = 3 * 60 * 60 * 1000;
 /// The first invisible time for push consumers of ordered messages. It is short, because the whole
-/// queue waits for so long if a crash loses the answer or the acknowledgement.
+/// queue waits for this long if a crash loses the answer or the acknowledgement.
 const FIFO_INVISIBLE_MS: i64 = 60_000;
 /// A longer `attempt_id` is not kept. Clients send a UUID.
 const ATTEMPT_ID_LEN_MAX: usize = 64;

@@ -29,7 +29,7 @@ use crate::runtime::{Instant, RpcClient, Runtime};
 /// The file in the store's root that lists the other brokers, because name servers forget a broker
 /// while it is away.
 const MEMBERS_FILE: &str = "members";
-/// A broker that no name server has listed for so long no longer counts as a copy.
+/// A broker that no name server has listed for this long no longer counts as a copy.
 const MEMBER_TTL: Duration = Duration::from_secs(24 * 3600);
 const MEMBERS_MAX: usize = 32;
 /// The time limit of one answer, in milliseconds.

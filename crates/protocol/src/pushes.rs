@@ -14,7 +14,7 @@ use crate::service::{ConnectionId, PeerError};
 use crate::sync::lock;
 use crate::units::Millis;
 
-/// Clients give way first if they have read nothing for so long.
+/// Clients give way first if they have read nothing for this long.
 const STALL_THRESHOLD_MS: i64 = 1_000;
 /// How soon clients are looked through again after none gave way.
 const EVICTION_SCAN_INTERVAL_MS: i64 = 100;

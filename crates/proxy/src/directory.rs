@@ -22,7 +22,7 @@ use crate::silence::{CallTimeout, FailureDetector};
 const NAME_SERVER_TIMEOUT: CallTimeout = CallTimeout { poll_ms: 0, answer_ms: 1_000 };
 /// Shortest time between two questions for the brokers of the cluster.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// A broker that could not be reached, or that was late, is the last choice for so long.
+/// A broker that could not be reached, or that was late, is the last choice for this long.
 const FAILED_BROKER_BACKOFF: Duration = Duration::from_secs(5);
 
 pub(crate) struct BrokerDirectory {

@@ -162,7 +162,7 @@ impl ConnectionHandle {
         Ok(())
     }
 
-    /// Queues a request of so many bytes, if there is room for it over all clients.
+    /// Queues a request of `bytes` bytes, if there is room for it over all clients.
     fn queue<T>(
         &self,
         bytes: usize,

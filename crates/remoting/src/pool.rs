@@ -154,7 +154,7 @@ impl MemoryPool {
         self.held() >= self.limit || self.waiting() > 0
     }
 
-    /// The bytes that each of so many connections may hold now.
+    /// The bytes that each of the `connections` may hold now.
     pub fn share(&self, connections: impl FnOnce() -> u64) -> u64 {
         if self.is_full() { self.limit / connections().max(1) } else { u64::MAX }
     }

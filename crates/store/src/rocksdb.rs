@@ -185,7 +185,7 @@ fn take<'a>(bytes: &mut &'a [u8], len: u64) -> Option<&'a [u8]> {
     bytes.split_off(..usize::try_from(len).ok()?)
 }
 
-/// Takes a length, and so many bytes.
+/// Takes a length, and that many bytes.
 fn counted<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = varint(bytes)?;
     take(bytes, len)

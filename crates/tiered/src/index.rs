@@ -25,7 +25,7 @@ use crate::options::{ObjectSizes, TopicChange, TopicChanges};
 use crate::segment::{StoredEntry, all_entries};
 
 const QUEUE_RANGE_ENTRY_LEN: usize = 18;
-/// An index ends when its keys and runs need so much memory.
+/// An index ends when its keys and runs need this much memory.
 const INDEX_BUILDER_BYTES_MAX: usize = 24 << 20;
 
 /// A queue since its topic was last created.

@@ -22,7 +22,7 @@ use crate::segment::{StoredEntry, entries, key_hash};
 const MESSAGES_PER_READ_MAX: usize = 256;
 /// The most links of one read, because each may need a page of its own.
 const LINKS_PER_READ_MAX: usize = 8;
-/// A search by key asks so many indexes at a time, and leaves the other calls to consumers.
+/// A search by key asks this many indexes at a time, and leaves the other calls to consumers.
 const CONCURRENT_SEARCHES_MAX: usize = 8;
 /// The most bytes that a search by key returns.
 const RESULT_BYTES_MAX: usize = 2 << 20;

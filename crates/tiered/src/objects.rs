@@ -19,7 +19,7 @@ use crate::segment::point_at;
 
 /// The time limit of a call without content.
 const RPC_TIMEOUT_MS: i64 = 10_000;
-/// A call gets one more millisecond for so many bytes.
+/// A call gets one more millisecond per this many bytes.
 const SLOWEST_BYTES_PER_MS: u64 = 512;
 /// The time limit of a listing of a broker, which has a few pages.
 pub(crate) const LIST_TIMEOUT_MS: i64 = 60_000;

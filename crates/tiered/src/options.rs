@@ -39,9 +39,9 @@ pub struct ObjectSizes {
     pub page: usize,
     /// The pages in memory.
     pub cache: usize,
-    /// So many tails are replaced by a segment, even if it is short.
+    /// This many tails are replaced by a segment, even if it is short.
     pub tails: usize,
-    /// So many segments get an index, even if their log file is not full.
+    /// This many segments get an index, even if their log file is not full.
     pub segments: usize,
 }
 

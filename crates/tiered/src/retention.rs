@@ -17,7 +17,7 @@ use crate::objects::ObjectClient;
 const RETENTION_FOLDER: &str = "retention";
 /// The retention time of a broker without `tieredStoreFileReservedTime`.
 pub(crate) const UNLIMITED_RETENTION_MS: i64 = i64::MAX;
-/// A retention time ends so long after a master has first wanted a shorter one. Then a mistake on Friday
+/// A retention time ends this long after a master has first wanted a shorter one. Then a mistake on Friday
 /// can still be undone on Monday.
 const RETENTION_GRACE_MS: i64 = 4 * 24 * 3_600_000;
 

@@ -28,7 +28,7 @@ use crate::options::ObjectSizes;
 const ENTRY_LEN: usize = 26;
 /// Size and magic of a record, or of the filler that ends a file.
 const HEADER_LEN: usize = 8;
-/// A segment ends after so many keys and entries, because one message can have thousands.
+/// A segment ends after this many keys and entries, because one message can have thousands.
 const SEGMENT_ENTRIES_MAX: usize = 1 << 19;
 /// The log is read in steps that fit into the processor's cache, because the store checks the bytes.
 const READ_CHUNK_BYTES: u64 = 128 << 10;

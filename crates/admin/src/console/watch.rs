@@ -24,7 +24,7 @@ use crate::survey::{SnapshotCollector, SnapshotScope, http_addr};
 /// Time between two measurements while somebody looks, and while nobody does.
 const ACTIVE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// A pause is at least so many times as long as the measurement, to spare large clusters.
+/// A pause is at least this many times as long as the measurement, to spare large clusters.
 const POLL_BACKOFF_FACTOR: u32 = 2;
 /// For a scraper of metrics the pause is longer, because a scraper never goes away.
 const SCRAPE_BACKOFF_FACTOR: u32 = 9;

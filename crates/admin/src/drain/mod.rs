@@ -44,7 +44,7 @@ pub use wait::{BlockerKind, DrainBlocker, IgnoredBacklog};
 
 /// The shortest pause between two rounds. A slow round is followed by a longer pause.
 const POLL_INTERVAL_MS_MIN: i64 = 1000;
-/// All topics and groups are read in one of so many rounds, and whenever the drain may end.
+/// All topics and groups are read in one of this many rounds, and whenever the drain may end.
 const ROUNDS_PER_FULL_SCAN: u64 = 15;
 /// Brokers refuse all sends before the time in this key.
 const ACCEPT_SEND_TIME_KEY: &str = "startAcceptSendRequestTimeStamp";

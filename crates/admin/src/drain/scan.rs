@@ -24,11 +24,11 @@ use crate::table::counted;
 
 /// Most pulls from one topic in one reading, so that the drain goes on showing its progress.
 const PULLS_PER_SCAN_MAX: usize = 1000;
-/// A timer with a wheel counts its messages, so only so many of the newest are read.
+/// A timer with a wheel counts its messages, so only this many of the newest are read.
 const SCANNED_TIMERS_MAX: i64 = 100_000;
 /// RocketMQ does not tell how far its timer in RocksDB is, so it gets this time for a due message.
 const ROCKSDB_TIMER_GRACE_MS: i64 = 10_000;
-/// So many due timer messages are remembered, because some of them may turn out to be recalled.
+/// This many due timer messages are remembered, because some of them may turn out to be recalled.
 const DUE_TIMERS_MAX: usize = 1000;
 
 /// A position in the only queue of a topic.

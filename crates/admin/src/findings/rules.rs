@@ -29,7 +29,7 @@ const HOUR_SECONDS: u64 = 3600;
 const DAY_SECONDS: u64 = 24 * HOUR_SECONDS;
 /// A larger difference between clocks is critical.
 const CLOCK_SKEW_CRITICAL_MS: i64 = 60_000;
-/// A certificate is reported so many days before its end, and is critical in the last ones.
+/// A certificate is reported this many days before its end, and is critical in the last ones.
 const CERTIFICATE_EXPIRY_WARNING_DAYS: [i64; 2] = [30, 7];
 /// A larger lag of a slave is reported.
 const SLAVE_LAG_BYTES_MAX: i64 = 16 << 20;
@@ -44,9 +44,9 @@ const SEND_FAILURE_WINDOW_MS: i64 = 10_000;
 /// An object store is reported if it fails for half of `tieredStoreCopyMillis`, within these limits.
 const OBJECT_STORE_OUTAGE_MS_MIN: u64 = 5000;
 const OBJECT_STORE_OUTAGE_MS_MAX: u64 = 30_000;
-/// A flush is reported if it is so much later than its settings allow.
+/// A flush is reported if it is this much later than its settings allow.
 const FLUSH_LAG_MS_MAX: f64 = 30_000.0;
-/// A timer is reported if it is so many seconds behind.
+/// A timer is reported if it is this many seconds behind.
 const TIMER_LAG_SECONDS_MAX: f64 = 60.0;
 /// Fewer retries in a minute can come from one or two messages.
 const RETRIES_PER_MINUTE_MIN: u64 = 10;

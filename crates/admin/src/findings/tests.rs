@@ -145,7 +145,7 @@ fn at(snapshot: &mut ClusterSnapshot, nth: usize) -> &mut BrokerState {
     snapshot.brokers[nth].answer.as_mut().expect("healthy")
 }
 
-/// A cluster in which the group `G` has this lag and so many consumers.
+/// A cluster in which the group `G` has the given `lag` and number of `consumers`.
 fn with_group(
     lag: i64,
     consumers: usize,

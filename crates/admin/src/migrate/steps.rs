@@ -626,7 +626,7 @@ impl MigrationPlanner<'_> {
     }
 }
 
-/// The keys that let a master go on with only so many `copies`.
+/// The keys that let a master go on with only `copies` replicas.
 fn relaxed(
     member: &BrokerReplica,
     is_skua: bool,

@@ -12,9 +12,9 @@ use crate::tables::MetadataTables;
 
 /// How long changes are collected if no answer waits for them.
 pub(crate) const LINGER_MS: i64 = 50;
-/// The files of topics, groups and users wait for one millisecond for so many entries.
+/// The files of topics, groups and users wait for one millisecond per this many entries.
 const SAVED_ENTRIES_PER_MS: usize = 10;
-/// The files of offsets and ordered pops wait for one millisecond for so many bytes.
+/// The files of offsets and ordered pops wait for one millisecond per this many bytes.
 const SAVED_BYTES_PER_MS: u64 = 100;
 /// About the length of an ordered pop in its file.
 const ORDER_INFO_BYTES: u64 = 100;

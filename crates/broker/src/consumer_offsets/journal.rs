@@ -15,7 +15,7 @@ use crate::table_change::{
     CONFIGS_PER_RECORD_MAX, MetadataRecord, OFFSETS_PER_RECORD_MAX, OffsetChanges, ReplicatedTable,
 };
 
-/// A record gets no further offset after so many bytes of names.
+/// A record gets no further offset after this many bytes of names.
 const NAMES_LEN_MAX: usize = 64 << 10;
 
 /// The changes since the last [`ReplicatedTable::take_changes`]. Has no values,

@@ -30,7 +30,7 @@ const MESSAGES_PER_POP_MAX: usize = 64;
 /// The group's log does not have longer attempt ids. Another leader takes such an attempt for a new
 /// one.
 const ATTEMPT_ID_LEN_MAX: usize = 128;
-/// Work on the whole table releases its lock after so many pairs of topic and group.
+/// Work on the whole table releases its lock after this many pairs of topic and group.
 const KEYS_PER_STEP: usize = 64;
 
 impl OrderInfo {

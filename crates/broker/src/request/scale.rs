@@ -17,7 +17,7 @@ use crate::test_peer::TestPeer;
 
 const SMALL_TOPIC_COUNT: usize = 32;
 const LARGE_TOPIC_COUNT: usize = 512;
-/// The median of so many operations counts. A few of them pay for a checkpoint, for a new window of the
+/// The median of this many operations counts. A few of them pay for a checkpoint, for a new window of the
 /// log, or for a table that doubles.
 const REPETITIONS: usize = 11;
 const BROKER_CONF: &str = "enablePropertyFilter=true\nenableLmq=true\nenableMultiDispatch=true\n";

@@ -27,7 +27,7 @@ pub(crate) use latency::LatencyHistogram;
 pub(crate) use topic::{GroupStats, QueueStats, TopicStats};
 
 const TICKS_PER_MINUTE: u32 = (60_000 / TICK_MS) as u32;
-/// All windows are empty after so many ticks, so a longer jump of the clock counts as this.
+/// All windows are empty after this many ticks, so a longer jump of the clock counts as this.
 const ELAPSED_TICKS_MAX: i64 = 2 * DAY_MS / TICK_MS;
 
 /// The growth of a total per second, over about the last `W` milliseconds. An event changes only

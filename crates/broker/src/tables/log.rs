@@ -8,9 +8,9 @@ use crate::table_change::MetadataSnapshot;
 
 /// A snapshot is written again only after this many times its bytes, which bounds its share of the log.
 const SNAPSHOT_SPACING_FACTOR: u64 = 3;
-/// A snapshot that is not urgent waits one millisecond for so many bytes of the last one.
+/// A snapshot that is not urgent waits one millisecond per this many bytes of the last one.
 const SNAPSHOT_BYTES_PER_MS: u64 = 200;
-/// So many bytes of records are read quickly, however small the tables are.
+/// This many bytes of records are read quickly, however small the tables are.
 const REPLAY_BYTES_MIN: u64 = 1 << 20;
 /// More records after a snapshot make a start slow, because each may need its own read of the disk.
 const RECORDS_AFTER_SNAPSHOT_MAX: u64 = 4096;

@@ -51,7 +51,7 @@ struct MasterEpochState {
     set: SyncStateTracker,
     /// The number of the newest link, by broker id.
     links: BTreeMap<i64, u64>,
-    /// The controller has named this master after so many questions.
+    /// The controller has named this master after this many questions.
     answered: watch::Sender<u64>,
 }
 

@@ -68,7 +68,7 @@ pub struct HeartbeatData {
 
 /// Most groups and topics that a heartbeat names.
 pub const HEARTBEAT_NAMES_MAX: usize = 4096;
-/// Memory for so many of them, each with a list of its own.
+/// Memory for [`HEARTBEAT_NAMES_MAX`] names, each with a list of its own.
 const HEARTBEAT_DECODE_BUDGET: usize = 16 << 20;
 
 impl HeartbeatData {

@@ -23,10 +23,10 @@ use crate::record::{BodyError, inflate};
 
 /// The most bytes of a decompressed body.
 pub const REGISTER_BODY_LEN_MAX: usize = 64 * 1024 * 1024;
-/// A compressed body opens to at most so many times its length, and the first megabyte.
+/// A compressed body opens to at most this many times its length, and the first megabyte.
 const COMPRESSION_RATIO_MAX: usize = 64;
 const DECOMPRESS_ALLOWANCE_BYTES: usize = 1024 * 1024;
-/// Memory for the parts of a compressed body: so many times its length when it is open, as a topic with a
+/// Memory for the parts of a compressed body: this many times its length when it is open, as a topic with a
 /// short name and an attribute needs, and at least the first number and at most the second.
 const DECODE_BUDGET_FACTOR: usize = 16;
 const DECODE_BUDGET_RANGE: [usize; 2] = [16 << 20, 256 << 20];

@@ -221,7 +221,7 @@ pub struct StrandedMessages {
     /// The topic lacks the permission to read.
     pub is_unreadable: bool,
     pub messages: u64,
-    /// Consumers reach all these messages if the topic has so many read queues.
+    /// Consumers reach all these messages if the topic has this many read queues.
     pub read_queues_needed: i32,
 }
 

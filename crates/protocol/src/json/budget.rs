@@ -15,11 +15,11 @@ use super::{JsonError, standardise};
 
 /// Memory that every text may need.
 const BASE_BUDGET_BYTES: usize = 4 << 20;
-/// A longer text may need so many times its length. Tables of topics with attributes need four times.
+/// A longer text may need this many times its length. Tables of topics with attributes need four times.
 const BUDGET_FACTOR: usize = 8;
 /// The copies of a text that no room counts: its strings, and the text in standard JSON or decompressed.
 const UNCOUNTED_TEXT_COPIES: usize = 4;
-/// The first element of a list or a map may get memory for so many.
+/// The first element of a list or a map may get memory for this many.
 const INITIAL_CAPACITY: usize = 11;
 /// Each later one, because lists grow to twice their length.
 const GROWTH_FACTOR: usize = 2;

@@ -32,7 +32,7 @@ use super::round::CallSource;
 const STREAMS_MAX: u32 = 16_384;
 /// Bytes of the headers of a call.
 const HEADERS_LEN_MAX: u32 = 16 << 10;
-/// A connection ends if its client does not read so many refusals, because no pool counts them.
+/// A connection ends if its client does not read this many refusals, because no pool counts them.
 const UNREAD_REJECTIONS_MAX: usize = 256;
 /// Balancers cut connections that are silent for a minute or so.
 const PING_INTERVAL: Duration = Duration::from_secs(30);

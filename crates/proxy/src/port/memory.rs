@@ -31,7 +31,7 @@ use tonic::Status;
 
 /// Answers that a client has not read. Above it, further calls on its connection wait.
 const UNREAD_BYTES_MAX: u64 = 1 << 20;
-/// A connection is closed if its client has read nothing of them for so long.
+/// A connection is closed if its client has read nothing of them for this long.
 const SLOW_READER_TIMEOUT_MS: u64 = 30_000;
 /// The least that a call needs, with short lists in its request.
 const CALL_OVERHEAD_BYTES: u64 = 8 << 10;

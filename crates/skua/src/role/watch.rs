@@ -25,7 +25,7 @@ use crate::http::metric::{self, Metric};
 use crate::http::{MetricFamily, MetricsSource};
 
 const REMOTING_LABEL: (&str, &str) = ("protocol_type", "remoting");
-/// The ranges of the timer's snapshot end so many seconds from now (Java: `TimerMetrics`).
+/// The ranges of the timer's snapshot end this many seconds from now (Java: `TimerMetrics`).
 const TIMER_BUCKETS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3600, 4 * 3600, 8 * 3600, 24 * 3600];
 
 /// The metrics of each server, with the name of its port.

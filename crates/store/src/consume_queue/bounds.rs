@@ -113,7 +113,7 @@ fn checksum(topics: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Takes a number, and so many items of `item_len` bytes.
+/// Takes a number, and that many items of `item_len` bytes.
 fn take_items<'a>(bytes: &mut &'a [u8], item_len: usize) -> Option<&'a [u8]> {
     let count = bytes.try_get_u32().ok()? as usize;
     bytes.split_off(..count.checked_mul(item_len)?)

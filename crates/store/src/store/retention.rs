@@ -45,7 +45,7 @@ pub trait ExpiryWatcher: Send + Sync {
         is_urgent: bool,
         now: Millis,
     ) -> Option<RetentionReason>;
-    /// The log before `end` is about to be deleted, with so many waiting `timers`. The result is
+    /// The log before `end` is about to be deleted, with `timers` waiting timer messages. The result is
     /// called if that has succeeded.
     fn before_deletion(&self, end: PhysicalOffset, timers: u64, now: Millis) -> Box<dyn FnOnce()>;
 }

@@ -24,7 +24,7 @@ const SEARCH_RESULTS_MAX: u32 = 1000;
 const PREVIEW_MESSAGES_MAX: usize = 10;
 /// Dead letters that are in memory at one time.
 const RESEND_BATCH_SIZE: i64 = 32;
-/// The mark moves after so many letters, because a command that is killed cannot move it.
+/// The mark moves after this many letters, because a command that is killed cannot move it.
 const MESSAGES_PER_OFFSET_COMMIT: i64 = 1000;
 const FILTER_OPTIONS: [&str; 9] =
     ["topic", "topic_option", "key", "id", "since", "until", "broker", "queue", "offset"];

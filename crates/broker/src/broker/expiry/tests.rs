@@ -38,7 +38,7 @@ fn use_disk(test: &TestBroker, percent: u64) {
     test.disk.set_faults(DiskFaults { available, ..DiskFaults::default() });
 }
 
-/// All timed work of so many seconds.
+/// All timed work of the given number of `seconds`.
 fn work(test: &mut TestBroker, seconds: i64) {
     for _ in 0..seconds {
         test.run_after(1000);
