@@ -121,18 +121,16 @@ pub fn use_binary(path: &str) {
     BINARY.get_or_init(|| path.into());
 }
 
-/// The binary under test: that of [`use_binary`], or `$SKUA_BIN`. Otherwise the build with all
-/// optimisations, which is built if it is out of date.
+/// The binary under test: that of [`use_binary`], or `$SKUA_BIN`. Otherwise the release build,
+/// which is built if it is out of date.
 pub fn skua_binary() -> &'static Path {
     BINARY.get_or_init(|| {
         if let Some(path) = env::var_os("SKUA_BIN") {
             return path.into();
         }
         let root = interop().parent().expect("interop is a folder of the workspace");
-        run(cargo()
-            .args(["build", "--profile", "dist", "--quiet", "--bin", "skua"])
-            .current_dir(root));
+        run(cargo().args(["build", "--release", "--quiet", "--bin", "skua"]).current_dir(root));
         let target = env::var_os("CARGO_TARGET_DIR").map_or(root.join("target"), PathBuf::from);
-        target.join("dist/skua")
+        target.join("release/skua")
     })
 }

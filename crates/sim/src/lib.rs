@@ -11,7 +11,7 @@
 //! cargo test -p skua-sim                                    # some histories of each mode, and all other tests
 //! SEED=7 cargo test -p skua-sim --test sim seeds::every -- --nocapture        # one history in full
 //! SEED=7 LOG=debug cargo test -p skua-sim --test sim seeds::every -- --nocapture  # with the brokers' logs
-//! SEEDS=1000000 FAILURES=20 cargo test --release -p skua-sim --test sim seeds:: # a long run
+//! SEEDS=1000000 FAILURES=20 cargo test --profile seeds -p skua-sim --test sim seeds:: # a long run
 //! ```
 //!
 //! `every` runs single brokers. `tests/sim/seeds.rs` has the names of the other modes. Without such a

@@ -363,6 +363,9 @@ pub(crate) fn standalone(args: StandaloneArgs) -> anyhow::Result<()> {
         health.watch(broker.watched());
         health.all_started();
         tell!("Skua {}: name server and broker are running.", env!("CARGO_PKG_VERSION"));
+        if cfg!(debug_assertions) {
+            tell!("  debug build    slow; `cargo build --release` builds the fast one");
+        }
         tell!("  name server    listens on {}", name_server.local_addr());
         tell!("  broker         listens on {}", broker.listens_on());
         tell!("  for clients    {} ({reason})", broker.address());

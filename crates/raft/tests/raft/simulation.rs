@@ -1,6 +1,6 @@
 //! Random faults of every kind, by seed, with checks after each step. `SEED=n` runs one seed;
 //! `SEEDS=n` runs that many, starting with `FROM=n`, on `THREADS=n`; `TRACE=1` prints what happens.
-//! A long run: `SEEDS=200000 cargo test --release -p skua-raft --test raft simulation:: -- --nocapture`.
+//! A long run: `SEEDS=200000 cargo test --profile seeds -p skua-raft --test raft simulation:: -- --nocapture`.
 
 use crate::cluster;
 use crate::cluster::{Cluster, Wire};
