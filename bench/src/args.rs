@@ -8,10 +8,10 @@ use skua_load::installation::WorkloadShape;
 
 use crate::work::{Link, Setup};
 
-pub const RESULTS: &str = "results.json";
+pub(crate) const RESULTS: &str = "results.json";
 
 #[derive(Debug, Parser)]
-pub struct Args {
+pub(crate) struct Args {
     /// Rounds: how many times each server is measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub rounds: u32,
@@ -88,7 +88,7 @@ pub struct Args {
 
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Sizes {
+pub(crate) struct Sizes {
     #[command(flatten)]
     pub shape: WorkloadShape,
     /// Messages a second of the traffic.
@@ -106,21 +106,21 @@ pub struct Sizes {
 }
 
 impl Args {
-    pub fn wants(&self, name: &str) -> bool {
+    pub(crate) fn wants(&self, name: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|text| name.contains(text.as_str()))
     }
 
     /// Java does not run with slow links, because these works compare the modes of Skua.
-    pub fn wants_java(&self, setup: Setup) -> bool {
+    pub(crate) fn wants_java(&self, setup: Setup) -> bool {
         !self.without_java && setup.link() == Link::Fast
     }
 
-    pub fn results(&self) -> PathBuf {
+    pub(crate) fn results(&self) -> PathBuf {
         self.out.join(RESULTS)
     }
 
     /// The folder of the servers.
-    pub fn ground(&self) -> PathBuf {
+    pub(crate) fn ground(&self) -> PathBuf {
         self.out.join("servers")
     }
 }

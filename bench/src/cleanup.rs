@@ -8,7 +8,7 @@ use std::{fs, thread};
 const THREADS: usize = 64;
 
 /// Removes the consume queues of all stores in `folder`. Errors are left to the removal of `folder`.
-pub fn remove_queues(folder: &Path) {
+pub(crate) fn remove_queues(folder: &Path) {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     let folders: Vec<PathBuf> = folders.map(|entry| entry.path()).collect();

@@ -19,7 +19,7 @@ const CHUNK: usize = 256 * 1024;
 const FILE_LEN: u64 = 256 * 1024 * 1024;
 
 /// Bytes a second over the loopback interface, in chunks as large as a pull's answer.
-pub fn loopback_copy(measured: Duration) -> io::Result<f64> {
+pub(crate) fn loopback_copy(measured: Duration) -> io::Result<f64> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let addr = listener.local_addr()?;
     let writer = thread::spawn(move || -> io::Result<()> {
@@ -43,7 +43,7 @@ pub fn loopback_copy(measured: Duration) -> io::Result<f64> {
 
 /// Measures how many times per second this many bytes can be written and synced, and how long each
 /// time takes.
-pub fn write_and_sync(folder: &Path, bytes: usize, measured: Duration) -> io::Result<Run> {
+pub(crate) fn write_and_sync(folder: &Path, bytes: usize, measured: Duration) -> io::Result<Run> {
     let path = folder.join("floor");
     let file = File::create(&path)?;
     fallocate(&file, FallocateFlags::empty(), 0, FILE_LEN)?;

@@ -13,7 +13,7 @@ use crate::metrics::Run;
 
 /// Options of `skua bench produce`.
 #[derive(Clone, Copy, Debug)]
-pub struct Sends {
+pub(crate) struct Sends {
     pub size: u32,
     pub in_flight: u32,
     pub batch: u32,
@@ -24,7 +24,7 @@ pub struct Sends {
 
 impl Sends {
     /// Messages of 1 KiB to one topic.
-    pub const fn plain(in_flight: u32) -> Self {
+    pub(crate) const fn plain(in_flight: u32) -> Self {
         Self { size: 1024, in_flight, batch: 1, topics: 1, queues: QUEUES }
     }
 }
@@ -34,10 +34,10 @@ impl Sends {
 const PATIENCE: &str = "60";
 
 /// Queues of a topic, unless a work needs another number.
-pub const QUEUES: u32 = 8;
+pub(crate) const QUEUES: u32 = 8;
 
 /// The options for the time of a run.
-pub fn pace(args: &Args) -> [String; 4] {
+pub(crate) fn pace(args: &Args) -> [String; 4] {
     let (seconds, warm_up) = (args.seconds.to_string(), args.warm_up.to_string());
     ["--duration".into(), seconds, "--warm-up".into(), warm_up]
 }
@@ -45,31 +45,36 @@ pub fn pace(args: &Args) -> [String; 4] {
 static BINARY: OnceLock<PathBuf> = OnceLock::new();
 
 /// Makes the load with this binary instead of the server's.
-pub fn use_binary(path: PathBuf) {
+pub(crate) fn use_binary(path: PathBuf) {
     BINARY.get_or_init(|| path);
 }
 
 /// `skua bench`.
-pub fn command() -> Command {
+pub(crate) fn command() -> Command {
     let mut command = BINARY.get().map_or_else(skua, child_command);
     command.arg("bench");
     command
 }
 
-pub fn bench(what: &str, target: &[&str], topic: &str) -> Command {
+pub(crate) fn bench(what: &str, target: &[&str], topic: &str) -> Command {
     let mut command = command();
     command.args([what, "--json", "-t", topic, "--timeout", PATIENCE]).args(target);
     command
 }
 
-pub fn produce<P: AsRef<OsStr>>(target: &[&str], topic: &str, sends: Sends, pace: &[P]) -> Value {
+pub(crate) fn produce<P: AsRef<OsStr>>(
+    target: &[&str],
+    topic: &str,
+    sends: Sends,
+    pace: &[P],
+) -> Value {
     let mut command = produce_of(target, topic, sends);
     command.args(pace);
     report(command)
 }
 
 /// The command without its time.
-pub fn produce_of(target: &[&str], topic: &str, sends: Sends) -> Command {
+pub(crate) fn produce_of(target: &[&str], topic: &str, sends: Sends) -> Command {
     let mut command = bench("produce", target, topic);
     let Sends { size, in_flight, batch, topics, queues } = sends;
     command.args(["-i", &in_flight.to_string(), "-s", &size.to_string()]);
@@ -84,14 +89,14 @@ pub fn produce_of(target: &[&str], topic: &str, sends: Sends) -> Command {
 }
 
 /// Runs `skua bench` and reads its report.
-pub fn report(mut command: Command) -> Value {
+pub(crate) fn report(mut command: Command) -> Value {
     let output = command.output().expect("the skua binary runs");
     let text = String::from_utf8_lossy(&output.stdout);
     serde_json::from_str(&text)
         .unwrap_or_else(|e| panic!("{e}: {text}\n{}", String::from_utf8_lossy(&output.stderr)))
 }
 
-pub fn run_of(report: &Value) -> Run {
+pub(crate) fn run_of(report: &Value) -> Run {
     let refused = report["errors"].as_array().into_iter().flatten();
     let run = Run {
         refused: refused.map(|error| number(&error["count"])).sum::<f64>() as u64,
@@ -103,7 +108,7 @@ pub fn run_of(report: &Value) -> Run {
 }
 
 /// `run` with these percentiles.
-pub fn with_times(run: Run, times: &Value) -> Run {
+pub(crate) fn with_times(run: Run, times: &Value) -> Run {
     Run {
         p50_ms: number(&times["p50"]),
         p99_ms: number(&times["p99"]),
@@ -115,7 +120,7 @@ pub fn with_times(run: Run, times: &Value) -> Run {
 
 /// `run` with the CPU time for a million messages. The report has the CPU time of warm-up and
 /// measurement together, so only the measured share of it counts.
-pub fn with_cpu(run: Run, report: &Value, args: &Args) -> Run {
+pub(crate) fn with_cpu(run: Run, report: &Value, args: &Args) -> Run {
     let share = f64::from(args.seconds) / f64::from(args.seconds + args.warm_up);
     let spent = report["serverCpuSeconds"].as_f64().filter(|_| number(&report["messages"]) > 0.0);
     let per_message = |spent| spent * share / number(&report["messages"]);
@@ -123,10 +128,10 @@ pub fn with_cpu(run: Run, report: &Value, args: &Args) -> Run {
 }
 
 /// The options for the processes whose CPU time is reported.
-pub fn cpu_of(pids: &[u32]) -> Vec<String> {
+pub(crate) fn cpu_of(pids: &[u32]) -> Vec<String> {
     pids.iter().flat_map(|pid| ["--cpu-of".to_owned(), pid.to_string()]).collect()
 }
 
-pub fn number(value: &Value) -> f64 {
+pub(crate) fn number(value: &Value) -> f64 {
     value.as_f64().unwrap_or(0.0)
 }

@@ -9,11 +9,11 @@ use skua_interop::skua;
 use crate::args::Args;
 
 /// The version of the Java servers that `interop/java/fetch` downloads.
-pub const JAVA_ROCKETMQ: &str = "5.5.0";
+pub(crate) const JAVA_ROCKETMQ: &str = "5.5.0";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Machine {
+pub(crate) struct Machine {
     pub processor: String,
     pub cores: usize,
     pub memory_gib: u64,
@@ -29,7 +29,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub fn here(args: &Args) -> Self {
+    pub(crate) fn here(args: &Args) -> Self {
         let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let kib = after(&memory, "MemTotal").and_then(|text| text.split(' ').next()?.parse().ok());
@@ -53,7 +53,7 @@ impl Machine {
 
     /// The first difference to an earlier run that makes their figures incomparable. The date does
     /// not count, so that rounds can be added later.
-    pub fn differs(&self, earlier: &Self) -> Option<String> {
+    pub(crate) fn differs(&self, earlier: &Self) -> Option<String> {
         let pairs = [
             ("processor", &self.processor, &earlier.processor),
             ("system", &self.system, &earlier.system),
@@ -68,19 +68,19 @@ impl Machine {
     }
 
     /// The machine in one line.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         let Self { processor, cores, memory_gib, system, date, .. } = self;
         format!("{processor}, {cores} cores, {memory_gib} GiB, {system}; {date}")
     }
 
-    pub fn programs(&self) -> String {
+    pub(crate) fn programs(&self) -> String {
         match self.java.as_str() {
             "" => self.skua.clone(),
             machine => format!("{}, RocketMQ {JAVA_ROCKETMQ} on {machine}", self.skua),
         }
     }
 
-    pub fn versions(&self) -> String {
+    pub(crate) fn versions(&self) -> String {
         let Self { rounds, seconds, .. } = self;
         let plural = if *rounds == 1 { "" } else { "s" };
         format!("{}; {rounds} round{plural} of {seconds} s", self.programs())

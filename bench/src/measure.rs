@@ -39,7 +39,7 @@ impl Progress {
     }
 }
 
-pub fn all(metrics: &mut Metrics, args: &Args) -> io::Result<()> {
+pub(crate) fn all(metrics: &mut Metrics, args: &Args) -> io::Result<()> {
     let count = |setup| plan::jobs(setup, args, metrics).len();
     let all = Setup::ALL.into_iter().map(count).sum();
     let mut progress = Progress { all, ..Progress::default() };
@@ -111,6 +111,6 @@ fn one_setup(
 
 /// Turns a panic into an error, because a failure must end only the job under way. The panic has
 /// printed its message.
-pub fn caught<T>(what: impl FnOnce() -> T) -> Result<T, ()> {
+pub(crate) fn caught<T>(what: impl FnOnce() -> T) -> Result<T, ()> {
     catch_unwind(AssertUnwindSafe(what)).map_err(drop)
 }

@@ -10,13 +10,13 @@ use skua_interop::Kind;
 use crate::machine::Machine;
 
 /// Names of figures that are measured once, at the start of a server.
-pub const IDLE_MEMORY: &str = "memory without files, idle";
-pub const FIRST: &str = "start to first acknowledgement, empty";
+pub(crate) const IDLE_MEMORY: &str = "memory without files, idle";
+pub(crate) const FIRST: &str = "start to first acknowledgement, empty";
 
 /// The server that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Competitor {
+pub(crate) enum Competitor {
     /// A server that answers at once and stores nothing, or a bare loop.
     Floor,
     Java,
@@ -24,9 +24,9 @@ pub enum Competitor {
 }
 
 impl Competitor {
-    pub const ALL: [Self; 3] = [Self::Floor, Self::Java, Self::Skua];
+    pub(crate) const ALL: [Self; 3] = [Self::Floor, Self::Java, Self::Skua];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Floor => "floor",
             Self::Java => "Java",
@@ -34,7 +34,7 @@ impl Competitor {
         }
     }
 
-    pub fn of(kind: Kind) -> Self {
+    pub(crate) fn of(kind: Kind) -> Self {
         match kind {
             Kind::Java | Kind::Java4 => Self::Java,
             Kind::Skua => Self::Skua,
@@ -45,7 +45,7 @@ impl Competitor {
 /// One run of one work by one server.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Run {
+pub(crate) struct Run {
     pub per_second: f64,
     pub p50_ms: f64,
     pub p99_ms: f64,
@@ -73,7 +73,7 @@ pub struct Run {
 
 /// A figure that is measured once for each server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Once {
+pub(crate) struct Once {
     pub name: String,
     pub competitor: Competitor,
     pub value: f64,
@@ -81,7 +81,7 @@ pub struct Once {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Row {
+pub(crate) struct Row {
     pub work: String,
     pub competitor: Competitor,
     /// The unit of the runs' `value`.
@@ -91,7 +91,7 @@ pub struct Row {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     pub machine: Machine,
     pub rows: Vec<Row>,
     pub once: Vec<Once>,
@@ -101,33 +101,38 @@ pub struct Metrics {
 
 /// A work of a server, or the start of a setup, that failed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Failed {
+pub(crate) struct Failed {
     pub what: String,
     pub competitor: Option<Competitor>,
 }
 
-pub fn read_json<T: DeserializeOwned>(file: &Path) -> io::Result<T> {
+pub(crate) fn read_json<T: DeserializeOwned>(file: &Path) -> io::Result<T> {
     let named = |cause: String| io::Error::other(format!("{}: {cause}", file.display()));
     let text = fs::read(file).map_err(|cause| named(cause.to_string()))?;
     serde_json::from_slice(&text).map_err(|cause| named(cause.to_string()))
 }
 
 /// Replaces the file in one step, because the program may be stopped at any time.
-pub fn write_json(figures: &impl Serialize, file: &Path) -> io::Result<()> {
+pub(crate) fn write_json(figures: &impl Serialize, file: &Path) -> io::Result<()> {
     let new = file.with_extension("json.new");
     fs::write(&new, serde_json::to_string_pretty(figures)?)?;
     fs::rename(new, file)
 }
 
 /// Returns `None` if there are no values.
-pub fn median(mut values: Vec<f64>) -> Option<f64> {
+pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let lower = values.len().checked_sub(1)? / 2;
     Some(f64::midpoint(values[lower], values[values.len() / 2]))
 }
 
 impl Metrics {
-    pub fn add(&mut self, (work, unit): (&str, Option<&str>), competitor: Competitor, run: Run) {
+    pub(crate) fn add(
+        &mut self,
+        (work, unit): (&str, Option<&str>),
+        competitor: Competitor,
+        run: Run,
+    ) {
         let same = |row: &&mut Row| row.work == work && row.competitor == competitor;
         match self.rows.iter_mut().find(same) {
             Some(row) => row.runs.push(run),
@@ -141,37 +146,37 @@ impl Metrics {
     }
 
     /// Replaces the figure of an earlier start.
-    pub fn set_once(&mut self, name: &str, competitor: Competitor, value: f64, unit: &str) {
+    pub(crate) fn set_once(&mut self, name: &str, competitor: Competitor, value: f64, unit: &str) {
         self.once.retain(|once| once.name != name || once.competitor != competitor);
         let (name, unit) = (name.to_owned(), unit.to_owned());
         self.once.push(Once { name, competitor, value, unit });
     }
 
-    pub fn fail(&mut self, what: &str, competitor: Option<Competitor>) {
+    pub(crate) fn fail(&mut self, what: &str, competitor: Option<Competitor>) {
         self.failed.push(Failed { what: what.to_owned(), competitor });
     }
 
-    pub fn has_failed(&self, what: &str, competitor: Competitor) -> bool {
+    pub(crate) fn has_failed(&self, what: &str, competitor: Competitor) -> bool {
         self.failed
             .iter()
             .any(|failed| failed.what == what && failed.competitor == Some(competitor))
     }
 
-    pub fn of(&self, work: &str, competitor: Competitor) -> Option<&Row> {
+    pub(crate) fn of(&self, work: &str, competitor: Competitor) -> Option<&Row> {
         self.rows.iter().find(|row| row.work == work && row.competitor == competitor)
     }
 
-    pub fn once_of(&self, name: &str, competitor: Competitor) -> Option<&Once> {
+    pub(crate) fn once_of(&self, name: &str, competitor: Competitor) -> Option<&Once> {
         self.once.iter().find(|once| once.name == name && once.competitor == competitor)
     }
 
     /// The number of finished runs.
-    pub fn runs(&self, work: &str, competitor: Competitor) -> usize {
+    pub(crate) fn runs(&self, work: &str, competitor: Competitor) -> usize {
         self.of(work, competitor).map_or(0, |row| row.runs.len())
     }
 
     /// The works in the order of their first runs.
-    pub fn works(&self) -> Vec<&str> {
+    pub(crate) fn works(&self) -> Vec<&str> {
         let mut works: Vec<&str> = Vec::new();
         for row in &self.rows {
             if !works.contains(&row.work.as_str()) {
@@ -183,24 +188,24 @@ impl Metrics {
 }
 
 impl Row {
-    pub fn median(&self, of: impl Fn(&Run) -> f64) -> f64 {
+    pub(crate) fn median(&self, of: impl Fn(&Run) -> f64) -> f64 {
         median(self.runs.iter().map(of).collect()).expect("a row has a run")
     }
 
     /// The smallest and the largest value.
-    pub fn range(&self, of: impl Fn(&Run) -> f64) -> (f64, f64) {
+    pub(crate) fn range(&self, of: impl Fn(&Run) -> f64) -> (f64, f64) {
         let values = || self.runs.iter().map(&of);
         (values().fold(f64::MAX, f64::min), values().fold(f64::MIN, f64::max))
     }
 
     /// The median, or `None` if a run lacks the value.
-    pub fn median_of(&self, of: impl Fn(&Run) -> Option<f64>) -> Option<f64> {
+    pub(crate) fn median_of(&self, of: impl Fn(&Run) -> Option<f64>) -> Option<f64> {
         let has = self.runs.iter().all(|run| of(run).is_some());
         has.then(|| self.median(|run| of(run).unwrap_or(0.0)))
     }
 
     /// The median of the runs' `value`.
-    pub fn value(&self) -> Option<f64> {
+    pub(crate) fn value(&self) -> Option<f64> {
         self.median_of(|run| run.value)
     }
 }

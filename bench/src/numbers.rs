@@ -1,7 +1,7 @@
 //! Numbers as text.
 
 /// One decimal for small numbers, commas between thousands for large ones.
-pub fn number(value: f64) -> String {
+pub(crate) fn number(value: f64) -> String {
     if value < 100.0 {
         return format!("{value:.1}");
     }
@@ -17,7 +17,7 @@ pub fn number(value: f64) -> String {
 }
 
 /// Three significant digits.
-pub fn precise(value: f64) -> String {
+pub(crate) fn precise(value: f64) -> String {
     let digits = match value.abs() {
         small if small < 0.1 => 3,
         small if small < 10.0 => 2,

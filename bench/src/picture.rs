@@ -42,7 +42,7 @@ const DARK: [(RGBColor, &str); 7] = [
     (PLAIN, "#58a6ff"),
 ];
 
-pub fn draw(metrics: &Metrics, file: &Path) -> Outcome {
+pub(crate) fn draw(metrics: &Metrics, file: &Path) -> Outcome {
     let bars: Vec<(String, f64)> = metrics
         .works()
         .into_iter()

@@ -8,14 +8,14 @@ use crate::work::{Load, Rate, Setup, WORKS, Work};
 
 /// One round of a work for one server.
 #[derive(Clone, Copy)]
-pub struct Job {
+pub(crate) struct Job {
     pub work: &'static Work,
     pub competitor: Competitor,
     pub round: u32,
 }
 
 /// The remaining jobs of one setup, ordered by round, work and server.
-pub fn jobs(setup: Setup, args: &Args, metrics: &Metrics) -> Vec<Job> {
+pub(crate) fn jobs(setup: Setup, args: &Args, metrics: &Metrics) -> Vec<Job> {
     let mut jobs = Vec::new();
     for round in 0..args.rounds {
         for work in WORKS.iter().filter(|work| work.setup == setup && is_wanted(work, args)) {
@@ -50,7 +50,7 @@ fn takes_part(competitor: Competitor, work: &Work, args: &Args) -> bool {
 }
 
 /// Expected time until the servers of a setup are ready.
-pub fn start(setup: Setup, args: &Args) -> Duration {
+pub(crate) fn start(setup: Setup, args: &Args) -> Duration {
     let skua = 2.0;
     let java = match setup {
         _ if !args.wants_java(setup) => 0.0,
@@ -64,7 +64,7 @@ pub fn start(setup: Setup, args: &Args) -> Duration {
 
 impl Job {
     /// The expected time on two cores. Work that is done once is spread over the rounds.
-    pub fn estimate(&self, args: &Args) -> Duration {
+    pub(crate) fn estimate(&self, args: &Args) -> Duration {
         let pace = f64::from(args.seconds + args.warm_up);
         let rounds = f64::from(args.rounds);
         let java = self.competitor == Competitor::Java;
@@ -104,7 +104,7 @@ impl Job {
 }
 
 /// The expected time for all remaining jobs.
-pub fn left(args: &Args, metrics: &Metrics) -> Duration {
+pub(crate) fn left(args: &Args, metrics: &Metrics) -> Duration {
     let of_setup = |setup| {
         let jobs = jobs(setup, args, metrics);
         let start = if jobs.is_empty() { Duration::ZERO } else { start(setup, args) };
@@ -114,7 +114,7 @@ pub fn left(args: &Args, metrics: &Metrics) -> Duration {
 }
 
 /// Prints the works of a run and their expected time.
-pub fn list(args: &Args) {
+pub(crate) fn list(args: &Args) {
     let nothing = Metrics::default();
     for setup in Setup::ALL {
         let jobs = jobs(setup, args, &nothing);
@@ -131,7 +131,7 @@ pub fn list(args: &Args) {
 }
 
 /// A duration as text.
-pub fn minutes(time: Duration) -> String {
+pub(crate) fn minutes(time: Duration) -> String {
     match time.as_secs() {
         seconds @ 0..90 => format!("{seconds} s"),
         seconds => format!("{} minutes", (seconds + 30) / 60),

@@ -12,7 +12,7 @@ const ROWS: usize = 24;
 
 /// Samples the whole machine while `load` runs, and writes `profiles/WORK.md` into `out`. `load`
 /// returns the processes of the servers, whose time is divided into steps.
-pub fn take(work: &str, out: &Path, load: impl FnOnce() -> Vec<u32>) -> io::Result<()> {
+pub(crate) fn take(work: &str, out: &Path, load: impl FnOnce() -> Vec<u32>) -> io::Result<()> {
     let samples = tempfile::NamedTempFile::new()?;
     let mut perf = Command::new("perf");
     perf.args(["record", "-q", "-a", "-g", "-N", "-e", "cpu-clock", "-F", "1999", "-o"]);

@@ -25,13 +25,13 @@ const RESIDENT: &str = "VmRSS:";
 const ANONYMOUS: &str = "RssAnon:";
 
 /// The servers of one setup.
-pub struct Servers {
+pub(crate) struct Servers {
     floor: Echo,
     groups: Vec<Group>,
 }
 
 /// Name server and brokers of one kind.
-pub struct Group {
+pub(crate) struct Group {
     pub kind: Kind,
     pub setup: Setup,
     pub namesrv: Namesrv,
@@ -43,7 +43,7 @@ pub struct Group {
 }
 
 /// `skua bench echo`.
-pub struct Echo {
+pub(crate) struct Echo {
     child: Child,
     pub addr: String,
     /// A folder on the disk of the servers' stores.
@@ -75,7 +75,7 @@ impl Drop for Group {
 }
 
 impl Servers {
-    pub fn start(setup: Setup, args: &Args, metrics: &mut Metrics) -> Self {
+    pub(crate) fn start(setup: Setup, args: &Args, metrics: &mut Metrics) -> Self {
         let kinds: &[Kind] =
             if !args.wants_java(setup) { &[Kind::Skua] } else { &[Kind::Java, Kind::Skua] };
         let mut groups: Vec<Group> = Vec::new();
@@ -90,7 +90,7 @@ impl Servers {
     }
 
     /// Runs one work, or returns `None` if this server does not take part in it.
-    pub fn run(&mut self, competitor: Competitor, work: &Work, args: &Args) -> Option<Run> {
+    pub(crate) fn run(&mut self, competitor: Competitor, work: &Work, args: &Args) -> Option<Run> {
         let started = Instant::now();
         let (run, pids) = if competitor == Competitor::Floor {
             (self.floor.run(work, args)?, vec![self.floor.id()])
@@ -112,7 +112,7 @@ impl Servers {
     }
 
     /// Runs one work of Skua under `perf`.
-    pub fn profile(&mut self, work: &Work, args: &Args) -> io::Result<()> {
+    pub(crate) fn profile(&mut self, work: &Work, args: &Args) -> io::Result<()> {
         let skua = self.groups.iter_mut().find(|group| group.kind == Kind::Skua);
         let skua = skua.expect("Skua takes part in every setup");
         skua.thaw();
@@ -136,7 +136,7 @@ fn touch(work: &Work, args: &Args) {
 }
 
 impl Group {
-    pub fn start(
+    pub(crate) fn start(
         kind: Kind,
         setup: Setup,
         preset: Option<Preset<'_>>,
@@ -165,7 +165,7 @@ impl Group {
     }
 
     /// Load for Java's compiler.
-    pub fn warm_up(&self, seconds: u32) {
+    pub(crate) fn warm_up(&self, seconds: u32) {
         match self.setup {
             _ if self.kind != Kind::Java => return,
             Setup::NameServer => return self.warm_up_name_server(seconds),
@@ -186,16 +186,16 @@ impl Group {
         self.brokers.iter().map(|broker| &broker.process).chain([&self.namesrv.process])
     }
 
-    pub fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         self.processes().map(Process::id).collect()
     }
 
-    pub fn freeze(&self) {
+    pub(crate) fn freeze(&self) {
         self.processes().for_each(Process::freeze);
     }
 
     /// Continues the servers and waits until they have found each other again.
-    pub fn thaw(&self) {
+    pub(crate) fn thaw(&self) {
         self.processes().for_each(Process::thaw);
         self.wait_ready();
         if matches!(self.setup, Setup::Raft(_)) {
@@ -205,7 +205,7 @@ impl Group {
     }
 
     /// Waits until a master accepts messages and is registered.
-    pub fn wait_ready(&self) {
+    pub(crate) fn wait_ready(&self) {
         if !self.brokers.is_empty() {
             wait_until("a master that is known and takes messages", PATIENCE, || self.master());
         }
@@ -229,17 +229,17 @@ impl Group {
     }
 
     /// The option of `skua bench` for load by gRPC.
-    pub fn by_grpc(&self) -> String {
+    pub(crate) fn by_grpc(&self) -> String {
         format!("--grpc={}", grpc_of(&self.brokers[0].addr))
     }
 
-    pub fn produce(&self, topic: &str, sends: Sends, pace: &[&str]) -> Value {
+    pub(crate) fn produce(&self, topic: &str, sends: Sends, pace: &[&str]) -> Value {
         let target = self.target();
         let target: Vec<&str> = target.iter().map(String::as_str).collect();
         generator::produce(&target, topic, sends, pace)
     }
 
-    pub fn consume(&self, topic: &str, pulls: u32, pace: &[&str]) -> Value {
+    pub(crate) fn consume(&self, topic: &str, pulls: u32, pace: &[&str]) -> Value {
         let mut command = generator::bench("consume", &[], topic);
         command.args(self.target()).args(["-i", &pulls.to_string()]).args(pace);
         generator::report(command)
@@ -252,7 +252,7 @@ fn mib(pids: &[u32], key: &str) -> f64 {
 }
 
 impl Echo {
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let (mut command, scene) = (generator::command(), Scene::new());
         command.arg("echo").stdout(Stdio::piped());
         let mut child = command.spawn().expect("the skua binary runs");
@@ -262,7 +262,7 @@ impl Echo {
         Self { child, addr: addr.trim().to_owned(), scene }
     }
 
-    pub fn id(&self) -> u32 {
+    pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 }

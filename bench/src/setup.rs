@@ -12,10 +12,10 @@ use crate::metrics::{Competitor, FIRST, Metrics};
 use crate::work::{Link, Setup};
 
 /// Longest wait for servers to be ready.
-pub const PATIENCE: Duration = Duration::from_secs(300);
-pub const JAVA_OPTIONS: &str = "-server -Xms4g -Xmx4g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
+pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
+pub(crate) const JAVA_OPTIONS: &str = "-server -Xms4g -Xmx4g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
 /// A name server that knows tens of thousands of topics.
-pub const JAVA_OPTIONS_OF_NAMESRV: &str = "-server -Xmx1g -XX:+UseG1GC";
+pub(crate) const JAVA_OPTIONS_OF_NAMESRV: &str = "-server -Xmx1g -XX:+UseG1GC";
 /// Three brokers with few topics on one machine.
 const JAVA_OPTIONS_OF_THREE: &str = "-server -Xms2g -Xmx2g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
 const RAFT_NODES: usize = 3;
@@ -23,13 +23,13 @@ const RAFT_GROUP: &str = "raft";
 const SLOW_LINK: Duration = Duration::from_millis(2);
 
 /// Further settings of brokers, and the content of their stores before the first start.
-pub struct Preset<'a> {
+pub(crate) struct Preset<'a> {
     pub settings: Vec<&'static str>,
     pub prepare: &'a dyn Fn(&Path),
 }
 
 /// The folder, the kind and the name server of a group of brokers.
-pub struct Ground<'a> {
+pub(crate) struct Ground<'a> {
     pub scene: &'a Scene,
     pub kind: Kind,
     pub namesrv: &'a str,
@@ -69,7 +69,7 @@ impl Ground<'_> {
         addr
     }
 
-    pub fn start(&mut self, setup: Setup, metrics: &mut Metrics) -> Vec<Broker> {
+    pub(crate) fn start(&mut self, setup: Setup, metrics: &mut Metrics) -> Vec<Broker> {
         match setup {
             Setup::Raft(_) => self.raft(setup),
             Setup::NameServer => Vec::new(),
@@ -181,13 +181,13 @@ fn common(setup: Setup) -> Vec<&'static str> {
 }
 
 /// Leaks a few dozen bytes for each group, because settings must live as long as the program.
-pub fn kept(text: String) -> &'static str {
+pub(crate) fn kept(text: String) -> &'static str {
     text.leak()
 }
 
 /// The time from `started` until the broker at `addr` has accepted a message. The pauses between
 /// two tries are shorter than those of `wait_until`, which would be most of the result.
-pub fn first_acknowledgement(addr: &str, topic: &str, started: Instant) -> Duration {
+pub(crate) fn first_acknowledgement(addr: &str, topic: &str, started: Instant) -> Duration {
     while !wire::send(addr, topic) {
         assert!(started.elapsed() < PATIENCE, "no first send");
         thread::sleep(Duration::from_micros(200));

@@ -16,7 +16,7 @@ use crate::setup::{JAVA_OPTIONS, first_acknowledgement};
 const SIZES: &str = "100,1024,4096";
 const WRITERS: &str = "1,16,64";
 
-pub fn run(args: &Args, dir: &Path) -> io::Result<()> {
+pub(crate) fn run(args: &Args, dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let dir = dir.canonicalize()?;
     let (seconds, mib) = (args.seconds.to_string(), args.store_mib.to_string());

@@ -13,7 +13,7 @@ const BUSY: f64 = 0.9;
 /// not counted over exactly the same seconds.
 const KEPT_UP: f64 = 0.97;
 
-pub fn markdown(metrics: &Metrics) -> String {
+pub(crate) fn markdown(metrics: &Metrics) -> String {
     let machine = &metrics.machine;
     let mut text = format!("{}\n\n{}\n\n", machine.line(), machine.versions());
     comparison(metrics, &mut text);
@@ -65,7 +65,7 @@ fn names(metrics: &Metrics) -> Vec<&str> {
 }
 
 /// How many times better Skua is than Java, or `None` without figures of both.
-pub fn ratio(metrics: &Metrics, name: &str) -> Option<f64> {
+pub(crate) fn ratio(metrics: &Metrics, name: &str) -> Option<f64> {
     if let (Some(java), Some(skua)) = (metrics.once_of(name, Java), metrics.once_of(name, Skua)) {
         return Some(java.value / skua.value);
     }
@@ -78,7 +78,7 @@ pub fn ratio(metrics: &Metrics, name: &str) -> Option<f64> {
 }
 
 /// The rows in which Java is better.
-pub fn behind(metrics: &Metrics) -> Vec<&str> {
+pub(crate) fn behind(metrics: &Metrics) -> Vec<&str> {
     let is_behind = |name: &&str| ratio(metrics, name).is_some_and(|ratio| ratio < 1.0);
     names(metrics).into_iter().filter(is_behind).collect()
 }
@@ -153,25 +153,25 @@ fn percent(share: f64) -> String {
     format!("{:.0} %", share * 100.0)
 }
 
-pub fn none() -> String {
+pub(crate) fn none() -> String {
     "–".to_owned()
 }
 
-pub fn say(text: &mut String, what: &str) {
+pub(crate) fn say(text: &mut String, what: &str) {
     writeln!(text, "{what}").expect("into a string");
 }
 
-pub fn head(text: &mut String, names: &[&str]) {
+pub(crate) fn head(text: &mut String, names: &[&str]) {
     say(text, &format!("| {} |", names.join(" | ")));
     say(text, &format!("|{}", "---|".repeat(names.len())));
 }
 
-pub fn line(text: &mut String, cells: &[String]) {
+pub(crate) fn line(text: &mut String, cells: &[String]) {
     say(text, &format!("| {} |", cells.join(" | ")));
 }
 
 /// True for works with a fixed rate, whose result is a time.
-pub fn by_time(work: &str) -> bool {
+pub(crate) fn by_time(work: &str) -> bool {
     work.starts_with("end to end") || work.ends_with("at 10,000/s")
 }
 
@@ -212,7 +212,7 @@ fn figure(row: &Row) -> String {
 }
 
 /// One run in a line for the log.
-pub fn brief(run: &Run, unit: Option<&str>) -> String {
+pub(crate) fn brief(run: &Run, unit: Option<&str>) -> String {
     let mut text = match run.value {
         Some(value) if run.per_second == 0.0 => {
             format!("{} {}", number(value), unit.unwrap_or_default())

@@ -4,7 +4,7 @@ use Link::{Fast, Slow};
 
 /// The servers and settings that several works share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Setup {
+pub(crate) enum Setup {
     /// One broker, asynchronous flush.
     Plain,
     /// One broker that answers a send after it is on the disk.
@@ -29,14 +29,14 @@ pub enum Setup {
 
 /// The connections between brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Link {
+pub(crate) enum Link {
     Fast,
     /// Each byte takes 2 ms in each direction.
     Slow,
 }
 
 impl Setup {
-    pub const ALL: [Self; 13] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::Plain,
         Self::SyncFlush,
         Self::AsyncReplication(Fast),
@@ -52,18 +52,18 @@ impl Setup {
         Self::NameServer,
     ];
 
-    pub fn replicates(self) -> bool {
+    pub(crate) fn replicates(self) -> bool {
         matches!(self, Self::AsyncReplication(_) | Self::DoubleWrite(_) | Self::Raft(_))
     }
 
-    pub fn link(self) -> Link {
+    pub(crate) fn link(self) -> Link {
         match self {
             Self::AsyncReplication(link) | Self::DoubleWrite(link) | Self::Raft(link) => link,
             _ => Fast,
         }
     }
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Plain => "one broker, asynchronous flush",
             Self::SyncFlush => "one broker, synchronous flush",
@@ -84,7 +84,7 @@ impl Setup {
 
 impl Load {
     /// True if messages are sent as fast as the server accepts them.
-    pub fn fills_memory(self) -> bool {
+    pub(crate) fn fills_memory(self) -> bool {
         match self {
             Self::Send { .. }
             | Self::BesideReader { .. }
@@ -98,7 +98,7 @@ impl Load {
 
 /// One row of the table.
 #[derive(Clone, Copy, Debug)]
-pub struct Work {
+pub(crate) struct Work {
     pub name: &'static str,
     pub setup: Setup,
     pub load: Load,
@@ -112,7 +112,7 @@ pub struct Work {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Load {
+pub(crate) enum Load {
     /// Sends with a fixed number in flight.
     Send { size: u32, in_flight: u32, batch: u32, topics: u32 },
     /// Reads a whole topic with this many pulls in flight. The topic is filled once.
@@ -150,13 +150,13 @@ pub enum Load {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum FilterBy {
+pub(crate) enum FilterBy {
     Tag,
     Sql,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Rate {
+pub(crate) enum Rate {
     /// Messages a second.
     Fixed(u32),
     /// A share of the server's measured capacity.
@@ -213,7 +213,7 @@ const fn gated(least: f64, work: Work) -> Work {
 }
 
 /// All works. The names are used in the table and in `results.json`.
-pub const WORKS: &[Work] = &[
+pub(crate) const WORKS: &[Work] = &[
     gated(0.35, send(Setup::Plain, "send 1 KiB, 1 in flight", 1024, 1, 1, 1)),
     gated(0.08, send(Setup::Plain, "send 1 KiB, 16 in flight", 1024, 16, 1, 1)),
     gated(0.05, send(Setup::Plain, "send 1 KiB, 256 in flight", 1024, 256, 1, 1)),

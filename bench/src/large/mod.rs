@@ -26,7 +26,7 @@ use steps::{STEPS, Step};
 /// Open files that a broker needs besides its connections.
 const OTHER_FILES: u64 = 4096;
 
-pub fn run(args: &Args) -> io::Result<ExitCode> {
+pub(crate) fn run(args: &Args) -> io::Result<ExitCode> {
     if !STEPS.iter().any(|step| args.wants(step.name)) {
         let names: Vec<&str> = STEPS.iter().map(|step| step.name).collect();
         return Err(io::Error::other(format!("--only takes a part of: {}", names.join(", "))));

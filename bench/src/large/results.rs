@@ -12,14 +12,14 @@ use crate::metrics::{Competitor, median, read_json, write_json};
 use crate::numbers::precise;
 
 /// The figure of something that did not succeed in time. JSON has no infinity.
-pub const NEVER: f64 = f64::MAX;
+pub(crate) const NEVER: f64 = f64::MAX;
 
 /// The figures of one round, by name.
-pub type Figures = Vec<(&'static str, f64)>;
+pub(crate) type Figures = Vec<(&'static str, f64)>;
 type Rounds = Vec<BTreeMap<String, f64>>;
 
 #[derive(Serialize, Deserialize)]
-pub struct Results {
+pub(crate) struct Results {
     pub machine: Machine,
     pub sizes: Sizes,
     steps: BTreeMap<String, BTreeMap<Competitor, Rounds>>,
@@ -29,12 +29,12 @@ pub struct Results {
 }
 
 impl Results {
-    pub fn new(machine: Machine, sizes: Sizes) -> Self {
+    pub(crate) fn new(machine: Machine, sizes: Sizes) -> Self {
         Self { machine, sizes, steps: BTreeMap::new(), failed: Vec::new() }
     }
 
     /// Takes the figures of an earlier run, if they can be combined with those of this run.
-    pub fn take_over(&mut self, file: &Path) -> io::Result<()> {
+    pub(crate) fn take_over(&mut self, file: &Path) -> io::Result<()> {
         let mut earlier: Self = read_json(file)?;
         // A run without Java may follow one with Java, and the other way round.
         if self.machine.java.is_empty() {
@@ -51,22 +51,22 @@ impl Results {
         Ok(())
     }
 
-    pub fn write(&self, file: &Path) -> io::Result<()> {
+    pub(crate) fn write(&self, file: &Path) -> io::Result<()> {
         write_json(self, file)
     }
 
-    pub fn add(&mut self, step: &str, competitor: Competitor, figures: &Figures) {
+    pub(crate) fn add(&mut self, step: &str, competitor: Competitor, figures: &Figures) {
         let texts = figures.iter().map(|(name, value)| format!("{name} {}", text(*value)));
         eprintln!("  {}", texts.collect::<Vec<_>>().join(", "));
         let round = figures.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
         self.steps.entry(step.to_owned()).or_default().entry(competitor).or_default().push(round);
     }
 
-    pub fn fail(&mut self, step: &str, competitor: Competitor) {
+    pub(crate) fn fail(&mut self, step: &str, competitor: Competitor) {
         self.failed.push(format!("{step} ({})", competitor.name()));
     }
 
-    pub fn forget_skua(&mut self, step: &str) {
+    pub(crate) fn forget_skua(&mut self, step: &str) {
         self.steps.get_mut(step).and_then(|step| step.remove(&Competitor::Skua));
     }
 
@@ -74,17 +74,17 @@ impl Results {
         self.steps.get(step).and_then(|step| step.get(&competitor)).map_or(&[], Vec::as_slice)
     }
 
-    pub fn rounds(&self, step: &str, competitor: Competitor) -> u32 {
+    pub(crate) fn rounds(&self, step: &str, competitor: Competitor) -> u32 {
         self.of(step, competitor).len() as u32
     }
 
-    pub fn median(&self, step: &str, competitor: Competitor, figure: &str) -> Option<f64> {
+    pub(crate) fn median(&self, step: &str, competitor: Competitor, figure: &str) -> Option<f64> {
         let rounds = self.of(step, competitor).iter();
         median(rounds.filter_map(|round| round.get(figure).copied()).collect())
     }
 }
 
-pub fn text(figure: f64) -> String {
+pub(crate) fn text(figure: f64) -> String {
     // The median of two rounds can be half of `NEVER`.
     if figure >= NEVER / 2.0 { "failed".to_owned() } else { precise(figure) }
 }

@@ -82,7 +82,7 @@ impl Limit {
 }
 
 /// Returns the tables, and true if no step failed and Skua misses no limit that the floor meets.
-pub fn markdown(results: &Results, args: &Args) -> (String, bool) {
+pub(crate) fn markdown(results: &Results, args: &Args) -> (String, bool) {
     let Sizes { shape, rate, traffic_seconds, send_rate, pops } = &results.sizes;
     let mut out = format!("{}\n\n{}\n\n", results.machine.line(), results.machine.programs());
     let sizes = format!(

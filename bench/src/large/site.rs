@@ -18,7 +18,7 @@ use crate::servers::{Echo, Group};
 use crate::setup::{Preset, kept};
 use crate::work::{Link, Setup};
 
-pub const SMALL: WorkloadShape = WorkloadShape { topics: 1, groups: 1, connections: 2 };
+pub(crate) const SMALL: WorkloadShape = WorkloadShape { topics: 1, groups: 1, connections: 2 };
 /// Java's settings for a large installation.
 const JAVA_LARGE: &[&str] = &[
     // With files, Java needs a mapping and an open file for each queue. RocksDB is what RocketMQ
@@ -41,7 +41,7 @@ const CHECKPOINT_LIMIT: Duration = Duration::from_secs(600);
 
 /// The servers that several steps share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// One broker with one topic. It runs beside the other competitor's broker.
     Pair,
     /// One broker with the large installation.
@@ -55,16 +55,17 @@ pub enum Stage {
 }
 
 impl Stage {
-    pub const ALL: [Self; 5] = [Self::Pair, Self::Large, Self::Small, Self::Queues, Self::Raft];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Pair, Self::Large, Self::Small, Self::Queues, Self::Raft];
 
     /// The number of competitors whose rounds take turns. The others run later, because the memory
     /// does not hold two large installations.
-    pub fn competitors_at_once(self) -> usize {
+    pub(crate) fn competitors_at_once(self) -> usize {
         if self == Self::Pair { 2 } else { 1 }
     }
 }
 
-pub struct Site {
+pub(crate) struct Site {
     pub group: Group,
     pub shape: WorkloadShape,
     pub floor: Echo,
@@ -84,7 +85,7 @@ impl Drop for Site {
 }
 
 impl Site {
-    pub fn start(stage: Stage, kind: Kind, args: &Args) -> Self {
+    pub(crate) fn start(stage: Stage, kind: Kind, args: &Args) -> Self {
         let large = args.sizes.shape;
         match stage {
             Stage::Pair => {
@@ -108,7 +109,7 @@ impl Site {
         }
     }
 
-    pub fn of(shape: WorkloadShape, setup: Setup, kind: Kind, args: &Args) -> Self {
+    pub(crate) fn of(shape: WorkloadShape, setup: Setup, kind: Kind, args: &Args) -> Self {
         let (own, given) = match kind {
             Kind::Java if shape != SMALL => (JAVA_LARGE, &args.java_set),
             Kind::Java | Kind::Java4 => (&[][..], &args.java_set),
@@ -128,7 +129,7 @@ impl Site {
     }
 
     /// Sends a message to each queue, and commits the first message for the queue's group.
-    pub fn fill(&self) {
+    pub(crate) fn fill(&self) {
         let fill = |_: &usize| {
             self.group.wait_ready();
             let reports = self.report(&["fill"]);
@@ -155,7 +156,7 @@ impl Site {
     }
 
     /// `skua bench installation` with these words.
-    pub fn load(&self, words: &[&str]) -> Command {
+    pub(crate) fn load(&self, words: &[&str]) -> Command {
         let WorkloadShape { topics, groups, connections } = self.shape;
         let mut command = generator::command();
         command.args(["installation", "-n", &self.group.namesrv.addr]);
@@ -164,21 +165,21 @@ impl Site {
         command
     }
 
-    pub fn report(&self, words: &[&str]) -> Value {
+    pub(crate) fn report(&self, words: &[&str]) -> Value {
         generator::report(self.load(words))
     }
 
     /// The process ids of the brokers.
-    pub fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         self.group.brokers.iter().map(|broker| broker.process.id()).collect()
     }
 
-    pub fn cpu_seconds(&self) -> f64 {
+    pub(crate) fn cpu_seconds(&self) -> f64 {
         cpu_seconds(&self.pids())
     }
 
     /// Waits until the brokers have done the work that earlier load has left, at most a minute.
-    pub fn settle(&self) {
+    pub(crate) fn settle(&self) {
         let look = Duration::from_millis(500);
         for _ in 0..QUIET_LOOKS_MAX {
             let before = self.cpu_seconds();

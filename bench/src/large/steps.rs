@@ -25,19 +25,19 @@ const SQL_PASSES: u32 = 10;
 const POP_TOPIC: &str = "pops";
 const POP_QUEUES: u32 = 64;
 
-pub struct Step {
+pub(crate) struct Step {
     pub name: &'static str,
     pub stage: Stage,
     with_java: bool,
     pub run: fn(&mut Site, &Args) -> Figures,
 }
 
-pub const LARGE: &str = "traffic-large";
-pub const SMALL_TRAFFIC: &str = "traffic-small";
-pub const RAFT: &str = "traffic-raft";
+pub(crate) const LARGE: &str = "traffic-large";
+pub(crate) const SMALL_TRAFFIC: &str = "traffic-small";
+pub(crate) const RAFT: &str = "traffic-raft";
 
 /// The steps of a stage run in this order.
-pub const STEPS: &[Step] = &[
+pub(crate) const STEPS: &[Step] = &[
     Step { name: "sql", stage: Stage::Pair, with_java: true, run: sql },
     Step { name: LARGE, stage: Stage::Large, with_java: true, run: traffic },
     Step { name: "requests", stage: Stage::Large, with_java: true, run: requests },
@@ -52,11 +52,11 @@ pub const STEPS: &[Step] = &[
 ];
 
 impl Step {
-    pub fn is_for(&self, kind: Kind, args: &Args) -> bool {
+    pub(crate) fn is_for(&self, kind: Kind, args: &Args) -> bool {
         args.wants(self.name) && (kind == Kind::Skua || self.with_java)
     }
 
-    pub fn rounds(&self, args: &Args) -> u32 {
+    pub(crate) fn rounds(&self, args: &Args) -> u32 {
         if self.name == RAFT { args.raft_rounds } else { args.rounds }
     }
 }

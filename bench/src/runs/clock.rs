@@ -29,7 +29,7 @@ impl Consumers {
 }
 
 impl Group {
-    pub fn end_to_end(&mut self, wanted: Rate, args: &Args) -> Run {
+    pub(crate) fn end_to_end(&mut self, wanted: Rate, args: &Args) -> Run {
         let (topic, rate) = match wanted {
             Rate::Fixed(rate) => (format!("end-to-end-{rate}"), rate),
             Rate::OfCapacity { percent } => {
@@ -47,7 +47,7 @@ impl Group {
     }
 
     /// Many queues that consumers share, each with its own connection.
-    pub fn tail(&self, consumers: u32, rate: Option<u32>, args: &Args) -> Run {
+    pub(crate) fn tail(&self, consumers: u32, rate: Option<u32>, args: &Args) -> Run {
         let consumers = Consumers { connections: consumers, queues: TAIL_QUEUES };
         match rate {
             Some(rate) => {

@@ -30,7 +30,7 @@ const READER_BATCH: u64 = 32;
 const WARM_AGAIN: u32 = 10;
 
 impl Group {
-    pub fn cold(&mut self, pulls: u32, args: &Args) -> Run {
+    pub(crate) fn cold(&mut self, pulls: u32, args: &Args) -> Run {
         let count = (COLD_BYTES / STORED).to_string();
         self.make_cold(&count, args);
         let pace = ["--count", &count, "--warm-up", "0"];
@@ -39,7 +39,7 @@ impl Group {
     }
 
     /// Sends with 64 in flight, with or without a reader of old messages.
-    pub fn beside_reader(&mut self, reader: bool, args: &Args) -> Run {
+    pub(crate) fn beside_reader(&mut self, reader: bool, args: &Args) -> Run {
         let needed = u64::from(args.seconds + args.warm_up + 1) * READER_PULLS * READER_BATCH;
         let count = needed.max(COLD_BYTES / STORED).to_string();
         self.make_cold(&count, args);

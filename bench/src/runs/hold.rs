@@ -26,7 +26,7 @@ const WARM_UP_BROKERS: u32 = 100;
 const REST: Duration = Duration::from_secs(1);
 
 /// A running `skua bench`; it is stopped when this value is dropped.
-pub struct Held {
+pub(crate) struct Held {
     child: Child,
     output: BufReader<ChildStdout>,
     /// Kept open, because the process may still write to it.
@@ -37,14 +37,14 @@ pub struct Held {
 
 impl Held {
     /// Starts the command and waits for its first report.
-    pub fn start(command: Command) -> Self {
+    pub(crate) fn start(command: Command) -> Self {
         let mut held = Self::started(command);
         held.read();
         held
     }
 
     /// Starts a consumer and waits until it misses no further message.
-    pub fn following(mut command: Command) -> Self {
+    pub(crate) fn following(mut command: Command) -> Self {
         command.arg("--follow").stderr(Stdio::piped());
         let mut held = Self::started(command);
         let mut errors = BufReader::new(held.child.stderr.take().expect("piped"));
@@ -69,7 +69,7 @@ impl Held {
     }
 
     /// Waits at most `limit` for the end of the command and returns its report.
-    pub fn read_within(&mut self, limit: Duration) -> Option<Value> {
+    pub(crate) fn read_within(&mut self, limit: Duration) -> Option<Value> {
         let deadline = Instant::now() + limit;
         while self.child.try_wait().expect("a child of this process").is_none() {
             if Instant::now() >= deadline {
@@ -100,7 +100,7 @@ impl Drop for Held {
 
 impl Group {
     /// The memory of a broker for each idle connection.
-    pub fn connections(&self, count: u32) -> Run {
+    pub(crate) fn connections(&self, count: u32) -> Run {
         let broker = &self.brokers[0];
         let resident = || status_kib(broker.process.id(), "RssAnon:");
         let before = resident();
@@ -123,7 +123,7 @@ impl Group {
 
     /// Kills a broker with a store of `mib` MiB, and measures the time from its next start to the
     /// first accepted message.
-    pub fn recover(&mut self, mib: u64) -> Run {
+    pub(crate) fn recover(&mut self, mib: u64) -> Run {
         let messages = mib * 1024 * 1024 / FILL_STORED;
         let sends = Sends { batch: FILL_BATCH, ..Sends::plain(16) };
         self.fill("recover", sends, &messages.to_string(), &[]);
@@ -138,7 +138,7 @@ impl Group {
     }
 
     /// Simulated brokers register their topics again and again.
-    pub fn register(&self, brokers: u32, topics: u32, args: &Args) -> Run {
+    pub(crate) fn register(&self, brokers: u32, topics: u32, args: &Args) -> Run {
         let pid = self.namesrv.process.id();
         let before = cpu_seconds(&[pid]);
         let held = self.simulate(brokers, topics, &pace(args));
@@ -147,7 +147,7 @@ impl Group {
     }
 
     /// Clients ask for routes after the registrations.
-    pub fn routes(&self, brokers: u32, topics: u32, args: &Args) -> Run {
+    pub(crate) fn routes(&self, brokers: u32, topics: u32, args: &Args) -> Run {
         let pid = self.namesrv.process.id();
         let mut held = self.simulate(brokers, topics, &pace(args));
         let before = cpu_seconds(&[pid]);
@@ -183,7 +183,7 @@ impl Group {
     }
 
     /// Load for Java's compiler.
-    pub fn warm_up_name_server(&self, seconds: u32) {
+    pub(crate) fn warm_up_name_server(&self, seconds: u32) {
         let half = (seconds / 2).to_string();
         let pace = ["--duration", "1", "--warm-up", &half].map(str::to_owned);
         let mut held = self.simulate(WARM_UP_BROKERS, WARM_UP_BROKERS * 10, &pace);

@@ -17,14 +17,14 @@ use crate::metrics::Run;
 use crate::servers::{Echo, Group};
 use crate::work::{Load, Rate, Setup, Work};
 
-pub use hold::Held;
+pub(crate) use hold::Held;
 
 /// Bytes of each message in a pull's answer in addition to its body.
 const AROUND_A_BODY: u32 = 150;
 
 impl Echo {
     /// Returns `None` if the machine has no limit to measure for this work.
-    pub fn run(&self, work: &Work, args: &Args) -> Option<Run> {
+    pub(crate) fn run(&self, work: &Work, args: &Args) -> Option<Run> {
         match work.load {
             // No server that waits for the disk before it answers can be faster.
             Load::Send { size, in_flight, .. } if work.setup == Setup::SyncFlush => {
@@ -71,7 +71,7 @@ impl Echo {
 }
 
 impl Group {
-    pub fn run(&mut self, work: &Work, args: &Args) -> Run {
+    pub(crate) fn run(&mut self, work: &Work, args: &Args) -> Run {
         match work.load {
             Load::Send { size, in_flight, batch, topics } => {
                 let sends = Sends { size, in_flight, batch, topics, queues: queues_of(topics) };
@@ -102,7 +102,7 @@ impl Group {
     }
 
     /// Sends for the time that the arguments give.
-    pub fn send(&self, topic: &str, sends: Sends, args: &Args) -> Run {
+    pub(crate) fn send(&self, topic: &str, sends: Sends, args: &Args) -> Run {
         let pace = pace(args);
         let pace: Vec<&str> = pace.iter().map(String::as_str).collect();
         let report = self.produce(topic, sends, &pace);

@@ -17,7 +17,7 @@ const ONE_IN: &str = "100";
 const ALL: &str = "1000000000";
 
 impl Group {
-    pub fn catch_up(&self, size: u32, pulls: u32, queues: u32) -> Run {
+    pub(crate) fn catch_up(&self, size: u32, pulls: u32, queues: u32) -> Run {
         let topic = format!("catch-up-{size}-{queues}");
         let count = (CATCH_UP_BYTES / u64::from(size + AROUND_A_BODY)).to_string();
         let all = ["--count", &count, "--warm-up", "0"];
@@ -30,7 +30,7 @@ impl Group {
     }
 
     /// Measures the rate of all messages that the filter checks, not only of those that it accepts.
-    pub fn filter(&self, by: FilterBy) -> Run {
+    pub(crate) fn filter(&self, by: FilterBy) -> Run {
         let topic = "filter";
         let plain = Sends::plain(64);
         let count = (CATCH_UP_BYTES / u64::from(plain.size + AROUND_A_BODY)).to_string();
@@ -50,12 +50,12 @@ impl Group {
 
     /// Sends `count` messages to `topic` unless it has all messages of an earlier call. Returns
     /// true if messages were sent.
-    pub fn fill(&self, topic: &str, sends: Sends, count: &str, more: &[&str]) -> bool {
+    pub(crate) fn fill(&self, topic: &str, sends: Sends, count: &str, more: &[&str]) -> bool {
         self.fill_as(topic, topic, sends, count, more)
     }
 
     /// As [`Group::fill`] for several topics, of which only `first` is checked.
-    pub fn fill_as(
+    pub(crate) fn fill_as(
         &self,
         topic: &str,
         first: &str,

@@ -23,7 +23,7 @@ const DUE_AFTER: Duration = Duration::from_secs(8);
 const LATEST: Duration = Duration::from_secs(60);
 
 impl Group {
-    pub fn pop(&self, in_flight: u32, args: &Args) -> Run {
+    pub(crate) fn pop(&self, in_flight: u32, args: &Args) -> Run {
         let plain = Sends::plain(64);
         let topic = "pop";
         let count = (POP_BYTES / u64::from(plain.size + super::AROUND_A_BODY)).to_string();
@@ -38,14 +38,14 @@ impl Group {
         counted(&report, number(&report["messages"]))
     }
 
-    pub fn grpc_send(&self, in_flight: u32, args: &Args) -> Run {
+    pub(crate) fn grpc_send(&self, in_flight: u32, args: &Args) -> Run {
         let [duration, seconds, warm, warm_up] = &pace(args);
         let pace = [&*self.by_grpc(), duration, seconds, warm, warm_up];
         let report = self.produce("grpc", Sends::plain(in_flight), &pace);
         with_cpu(run_of(&report), &report, args)
     }
 
-    pub fn transactions(&self, in_flight: u32, args: &Args) -> Run {
+    pub(crate) fn transactions(&self, in_flight: u32, args: &Args) -> Run {
         let [duration, seconds, warm, warm_up] = &pace(args);
         let pace = ["--transaction", duration, seconds, warm, warm_up];
         let report = self.produce("transaction", Sends::plain(in_flight), &pace);
@@ -53,7 +53,7 @@ impl Group {
     }
 
     /// Measures the rate of sends, and how late the messages arrive.
-    pub fn delayed(&self) -> Run {
+    pub(crate) fn delayed(&self) -> Run {
         let (run, received) = self.send_delayed("delay", "DELAY=1");
         let Some(received) = received else { return run };
         let mut run = with_times(run, &received["endToEndMs"]);
@@ -64,7 +64,7 @@ impl Group {
     }
 
     /// Measures the rate of sends, and the time from the common delivery time to the last arrival.
-    pub fn timers(&self) -> Run {
+    pub(crate) fn timers(&self) -> Run {
         let due = jiff::Timestamp::now().as_millisecond() + DUE_AFTER.as_millis() as i64;
         let (run, received) = self.send_delayed("timer", &format!("TIMER_DELIVER_MS={due}"));
         let after = |received: Value| number(&received["endedAt"]) - due as f64;
