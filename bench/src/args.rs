@@ -6,9 +6,9 @@ use clap::Parser;
 use serde::{Deserialize, Serialize};
 use skua_load::installation::WorkloadShape;
 
-use crate::work::{Link, Setup};
+use crate::workload::{Link, Setup};
 
-pub(crate) const RESULTS: &str = "results.json";
+pub(crate) const RESULTS_FILE: &str = "results.json";
 
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
@@ -28,13 +28,13 @@ pub(crate) struct Args {
     /// server waits for the host of a virtual machine.
     #[arg(long, default_value_t = 2048, value_parser = clap::value_parser!(u32).range(0..=65_536))]
     pub touch: u32,
-    /// Only works, or steps of --large, whose name contains one of these.
+    /// Only workloads, or steps of --large, whose name contains one of these.
     #[arg(long)]
     pub only: Vec<String>,
     /// Without the Java servers.
     #[arg(long)]
     pub without_java: bool,
-    /// Run each of Skua's works once more under `perf`, and write where its time goes into the
+    /// Run each of Skua's workloads once more under `perf`, and write where its time goes into the
     /// folder `profiles`. The profiled run does not count for the rates and times.
     #[arg(long, conflicts_with_all = ["gate", "large", "store"])]
     pub profile: bool,
@@ -54,24 +54,24 @@ pub(crate) struct Args {
     /// that.
     #[arg(long, default_value_t = 2048, value_parser = clap::value_parser!(u64).range(64..))]
     pub store_mib: u64,
-    /// The folder for `results.md`, `results.json` and `works.svg`.
+    /// The folder for `results.md`, `results.json` and `workloads.svg`.
     #[arg(long, default_value = "target/bench")]
     pub out: PathBuf,
     /// Continue with the `results.json` of a run that was interrupted, or that had fewer rounds or
-    /// works.
+    /// workloads.
     #[arg(long, conflicts_with_all = ["gate", "store"])]
     pub resume: bool,
     /// Measure nothing; write the tables and the picture from this `results.json`.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["gate", "large", "store", "resume"])]
     pub from: Option<PathBuf>,
-    /// Measure nothing; print the works and how long they would take.
+    /// Measure nothing; print the workloads and how long they would take.
     #[arg(long)]
     pub list: bool,
     /// The `skua` binary that makes the load, if it is not the server's (`SKUA_BIN`).
     #[arg(long, value_name = "FILE")]
     pub generator: Option<PathBuf>,
     #[command(flatten, next_help_heading = "Options of --large")]
-    pub sizes: Sizes,
+    pub sizes: LargeOptions,
     /// Rounds of the traffic with a Raft group.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub raft_rounds: u32,
@@ -88,7 +88,7 @@ pub(crate) struct Args {
 
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Sizes {
+pub(crate) struct LargeOptions {
     #[command(flatten)]
     pub shape: WorkloadShape,
     /// Messages a second of the traffic.
@@ -110,17 +110,17 @@ impl Args {
         self.only.is_empty() || self.only.iter().any(|text| name.contains(text.as_str()))
     }
 
-    /// Java does not run with slow links, because these works compare the modes of Skua.
+    /// Java does not run with slow links, because these workloads compare the modes of Skua.
     pub(crate) fn wants_java(&self, setup: Setup) -> bool {
         !self.without_java && setup.link() == Link::Fast
     }
 
     pub(crate) fn results(&self) -> PathBuf {
-        self.out.join(RESULTS)
+        self.out.join(RESULTS_FILE)
     }
 
     /// The folder of the servers.
-    pub(crate) fn ground(&self) -> PathBuf {
+    pub(crate) fn servers_dir(&self) -> PathBuf {
         self.out.join("servers")
     }
 }

@@ -13,7 +13,7 @@ use crate::metrics::Run;
 
 /// Options of `skua bench produce`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sends {
+pub(crate) struct SendOptions {
     pub size: u32,
     pub in_flight: u32,
     pub batch: u32,
@@ -22,7 +22,7 @@ pub(crate) struct Sends {
     pub queues: u32,
 }
 
-impl Sends {
+impl SendOptions {
     /// Messages of 1 KiB to one topic.
     pub(crate) const fn plain(in_flight: u32) -> Self {
         Self { size: 1024, in_flight, batch: 1, topics: 1, queues: QUEUES }
@@ -31,9 +31,9 @@ impl Sends {
 
 /// Longest wait for an answer in seconds, because the first sends to thousands of topics create
 /// files.
-const PATIENCE: &str = "60";
+const REQUEST_TIMEOUT_SECONDS: &str = "60";
 
-/// Queues of a topic, unless a work needs another number.
+/// Queues of a topic, unless a workload needs another number.
 pub(crate) const QUEUES: u32 = 8;
 
 /// The options for the time of a run.
@@ -58,14 +58,14 @@ pub(crate) fn command() -> Command {
 
 pub(crate) fn bench(what: &str, target: &[&str], topic: &str) -> Command {
     let mut command = command();
-    command.args([what, "--json", "-t", topic, "--timeout", PATIENCE]).args(target);
+    command.args([what, "--json", "-t", topic, "--timeout", REQUEST_TIMEOUT_SECONDS]).args(target);
     command
 }
 
 pub(crate) fn produce<P: AsRef<OsStr>>(
     target: &[&str],
     topic: &str,
-    sends: Sends,
+    sends: SendOptions,
     pace: &[P],
 ) -> Value {
     let mut command = produce_of(target, topic, sends);
@@ -74,9 +74,9 @@ pub(crate) fn produce<P: AsRef<OsStr>>(
 }
 
 /// The command without its time.
-pub(crate) fn produce_of(target: &[&str], topic: &str, sends: Sends) -> Command {
+pub(crate) fn produce_of(target: &[&str], topic: &str, sends: SendOptions) -> Command {
     let mut command = bench("produce", target, topic);
-    let Sends { size, in_flight, batch, topics, queues } = sends;
+    let SendOptions { size, in_flight, batch, topics, queues } = sends;
     command.args(["-i", &in_flight.to_string(), "-s", &size.to_string()]);
     if topics > 1 {
         command.args(["--topics", &topics.to_string()]);

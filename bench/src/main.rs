@@ -21,7 +21,7 @@ mod servers;
 mod setup;
 mod store;
 mod table;
-mod work;
+mod workload;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -32,7 +32,7 @@ use clap::Parser;
 use args::Args;
 use machine::Machine;
 use metrics::{Competitor, Metrics, read_json};
-use work::{WORKS, Work};
+use workload::{WORKLOADS, Workload};
 
 fn main() -> io::Result<ExitCode> {
     let mut args = Args::parse();
@@ -47,25 +47,25 @@ fn main() -> io::Result<ExitCode> {
     if let Some(path) = &args.generator {
         generator::use_binary(path.clone());
     }
-    let ground = ground(&args)?;
+    let servers_dir = servers_dir(&args)?;
     let code = run(&args)?;
-    fs::remove_dir_all(ground)?;
+    fs::remove_dir_all(servers_dir)?;
     Ok(code)
 }
 
 /// Creates the folder of the servers beside the results, because that is on a real disk. The next
 /// run removes what an interrupted run has left there.
-fn ground(args: &Args) -> io::Result<PathBuf> {
+fn servers_dir(args: &Args) -> io::Result<PathBuf> {
     fs::create_dir_all(&args.out)?;
-    let ground = args.ground();
-    if ground.exists() {
-        cleanup::remove_queues(&ground);
-        fs::remove_dir_all(&ground)?;
+    let servers_dir = args.servers_dir();
+    if servers_dir.exists() {
+        cleanup::remove_queues(&servers_dir);
+        fs::remove_dir_all(&servers_dir)?;
     }
-    fs::create_dir(&ground)?;
-    tempfile::env::override_temp_dir(&ground.canonicalize()?)
+    fs::create_dir(&servers_dir)?;
+    tempfile::env::override_temp_dir(&servers_dir.canonicalize()?)
         .map_err(|other| io::Error::other(format!("temporary files go to {}", other.display())))?;
-    Ok(ground)
+    Ok(servers_dir)
 }
 
 fn run(args: &Args) -> io::Result<ExitCode> {
@@ -83,7 +83,7 @@ fn run(args: &Args) -> io::Result<ExitCode> {
     }
     measure::all(&mut metrics, args)?;
     show(&metrics, args)?;
-    let missed = WORKS.iter().filter(|work| args.gate && !passes(work, &metrics)).count();
+    let missed = WORKLOADS.iter().filter(|work| args.gate && !passes(work, &metrics)).count();
     let passed = missed == 0 && metrics.failed.is_empty() && table::behind(&metrics).is_empty();
     Ok(ExitCode::from(u8::from(!passed)))
 }
@@ -97,7 +97,7 @@ fn resumed(now: &Machine, args: &Args) -> io::Result<Metrics> {
         return Err(io::Error::other(text));
     }
     metrics.machine.rounds = metrics.machine.rounds.max(args.rounds);
-    // Failed works are tried again.
+    // Failed workloads are tried again.
     metrics.failed.clear();
     Ok(metrics)
 }
@@ -114,7 +114,7 @@ fn show(metrics: &Metrics, args: &Args) -> io::Result<()> {
 }
 
 /// True if Skua reaches its share of the floor's rate. If not, prints both.
-fn passes(work: &Work, metrics: &Metrics) -> bool {
+fn passes(work: &Workload, metrics: &Metrics) -> bool {
     let Some(least) = work.gate else { return true };
     let rate = |competitor| {
         metrics.of(work.name, competitor).map_or(0.0, |row| row.median(|run| run.per_second))

@@ -10,10 +10,10 @@ use crate::metrics::{Competitor, Metrics, write_json};
 use crate::plan::{self, Job};
 use crate::servers::Servers;
 use crate::table;
-use crate::work::Setup;
+use crate::workload::Setup;
 
 /// Number of jobs after which the estimate is corrected by the time that they took.
-const LEARNED: usize = 6;
+const CALIBRATION_JOBS: usize = 6;
 
 /// The finished jobs, with their expected and their real time.
 #[derive(Default)]
@@ -32,7 +32,7 @@ impl Progress {
 
     /// The remaining time, corrected by the speed of this machine.
     fn corrected(&self, left: Duration) -> Duration {
-        if self.done < LEARNED {
+        if self.done < CALIBRATION_JOBS {
             return left;
         }
         left.mul_f64(self.taken.as_secs_f64() / self.expected.as_secs_f64().max(1.0))
@@ -59,7 +59,7 @@ fn one_setup(
     let mut servers: Option<Servers> = None;
     for job in plan::jobs(setup, args, metrics) {
         let Job { work, competitor, round } = job;
-        // A work that failed once is not tried again.
+        // A workload that failed once is not tried again.
         if metrics.has_failed(work.name, competitor) {
             continue;
         }

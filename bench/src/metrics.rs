@@ -11,7 +11,7 @@ use crate::machine::Machine;
 
 /// Names of figures that are measured once, at the start of a server.
 pub(crate) const IDLE_MEMORY: &str = "memory without files, idle";
-pub(crate) const FIRST: &str = "start to first acknowledgement, empty";
+pub(crate) const STARTUP_TIME: &str = "start to first acknowledgement, empty";
 
 /// The server that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ impl Competitor {
     }
 }
 
-/// One run of one work by one server.
+/// One run of one workload by one server.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Run {
@@ -55,7 +55,7 @@ pub(crate) struct Run {
     pub refused: u64,
     /// CPU seconds of the servers for a million messages.
     pub cpu_per_million: Option<f64>,
-    /// CPU seconds of the servers, for works that do not count messages.
+    /// CPU seconds of the servers, for workloads that do not count messages.
     pub cpu_seconds: Option<f64>,
     /// Memory of the servers at the end of the run: all of it, and without pages of files.
     pub resident_mib: Option<f64>,
@@ -65,7 +65,7 @@ pub(crate) struct Run {
     pub generator_busy: Option<f64>,
     /// The share of the sent messages that consumers got in the same time.
     pub kept_up: Option<f64>,
-    /// The figure of works that do not measure a rate, in the unit of the work.
+    /// The figure of workloads that do not measure a rate, in the unit of the workload.
     pub value: Option<f64>,
     /// Seconds of the run with its preparations.
     pub took_seconds: f64,
@@ -73,7 +73,7 @@ pub(crate) struct Run {
 
 /// A figure that is measured once for each server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Once {
+pub(crate) struct StartupMetric {
     pub name: String,
     pub competitor: Competitor,
     pub value: f64,
@@ -94,14 +94,14 @@ pub(crate) struct Row {
 pub(crate) struct Metrics {
     pub machine: Machine,
     pub rows: Vec<Row>,
-    pub once: Vec<Once>,
+    pub once: Vec<StartupMetric>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub failed: Vec<Failed>,
+    pub failed: Vec<Failure>,
 }
 
-/// A work of a server, or the start of a setup, that failed.
+/// A workload of a server, or the start of a setup, that failed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Failed {
+pub(crate) struct Failure {
     pub what: String,
     pub competitor: Option<Competitor>,
 }
@@ -149,11 +149,11 @@ impl Metrics {
     pub(crate) fn set_once(&mut self, name: &str, competitor: Competitor, value: f64, unit: &str) {
         self.once.retain(|once| once.name != name || once.competitor != competitor);
         let (name, unit) = (name.to_owned(), unit.to_owned());
-        self.once.push(Once { name, competitor, value, unit });
+        self.once.push(StartupMetric { name, competitor, value, unit });
     }
 
     pub(crate) fn fail(&mut self, what: &str, competitor: Option<Competitor>) {
-        self.failed.push(Failed { what: what.to_owned(), competitor });
+        self.failed.push(Failure { what: what.to_owned(), competitor });
     }
 
     pub(crate) fn has_failed(&self, what: &str, competitor: Competitor) -> bool {
@@ -166,7 +166,7 @@ impl Metrics {
         self.rows.iter().find(|row| row.work == work && row.competitor == competitor)
     }
 
-    pub(crate) fn once_of(&self, name: &str, competitor: Competitor) -> Option<&Once> {
+    pub(crate) fn once_of(&self, name: &str, competitor: Competitor) -> Option<&StartupMetric> {
         self.once.iter().find(|once| once.name == name && once.competitor == competitor)
     }
 
@@ -175,7 +175,7 @@ impl Metrics {
         self.of(work, competitor).map_or(0, |row| row.runs.len())
     }
 
-    /// The works in the order of their first runs.
+    /// The workloads in the order of their first runs.
     pub(crate) fn works(&self) -> Vec<&str> {
         let mut works: Vec<&str> = Vec::new();
         for row in &self.rows {

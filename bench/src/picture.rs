@@ -102,7 +102,7 @@ fn floor(metrics: &Metrics, work: &str) -> Option<f64> {
     ratio.is_finite().then_some(ratio)
 }
 
-/// The name of a work and how many times better Skua is, or `None` without figures of both.
+/// The name of a workload and how many times better Skua is, or `None` without figures of both.
 fn better(metrics: &Metrics, work: &str) -> Option<(String, f64)> {
     let name = if by_time(work) { format!("{work}, p50") } else { work.to_owned() };
     Some((name, ratio(metrics, work)?))

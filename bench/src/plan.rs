@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use crate::args::Args;
 use crate::metrics::{Competitor, Metrics};
-use crate::work::{Load, Rate, Setup, WORKS, Work};
+use crate::workload::{Load, Rate, Setup, WORKLOADS, Workload};
 
-/// One round of a work for one server.
+/// One round of a workload for one server.
 #[derive(Clone, Copy)]
 pub(crate) struct Job {
-    pub work: &'static Work,
+    pub work: &'static Workload,
     pub competitor: Competitor,
     pub round: u32,
 }
 
-/// The remaining jobs of one setup, ordered by round, work and server.
+/// The remaining jobs of one setup, ordered by round, workload and server.
 pub(crate) fn jobs(setup: Setup, args: &Args, metrics: &Metrics) -> Vec<Job> {
     let mut jobs = Vec::new();
     for round in 0..args.rounds {
-        for work in WORKS.iter().filter(|work| work.setup == setup && is_wanted(work, args)) {
+        for work in WORKLOADS.iter().filter(|work| work.setup == setup && is_wanted(work, args)) {
             for competitor in Competitor::ALL {
                 let done = metrics.runs(work.name, competitor) > round as usize;
                 let again = !work.once || round == 0;
@@ -31,13 +31,13 @@ pub(crate) fn jobs(setup: Setup, args: &Args, metrics: &Metrics) -> Vec<Job> {
     jobs
 }
 
-fn is_wanted(work: &Work, args: &Args) -> bool {
+fn is_wanted(work: &Workload, args: &Args) -> bool {
     (!args.gate || work.gate.is_some()) && args.wants(work.name)
 }
 
-fn takes_part(competitor: Competitor, work: &Work, args: &Args) -> bool {
+fn takes_part(competitor: Competitor, work: &Workload, args: &Args) -> bool {
     match competitor {
-        // The works with one broker have the same floors.
+        // The workloads with one broker have the same floors.
         Competitor::Floor if work.setup.replicates() => false,
         Competitor::Floor => match work.load {
             Load::Send { .. } | Load::GrpcSend { .. } | Load::CatchUp { .. } => true,
@@ -113,7 +113,7 @@ pub(crate) fn left(args: &Args, metrics: &Metrics) -> Duration {
     Setup::ALL.into_iter().map(of_setup).sum()
 }
 
-/// Prints the works of a run and their expected time.
+/// Prints the workloads of a run and their expected time.
 pub(crate) fn list(args: &Args) {
     let nothing = Metrics::default();
     for setup in Setup::ALL {
@@ -121,7 +121,7 @@ pub(crate) fn list(args: &Args) {
         if !jobs.is_empty() {
             println!("{}, {} to start", setup.name(), minutes(start(setup, args)));
         }
-        for work in WORKS.iter().filter(|work| work.setup == setup && is_wanted(work, args)) {
+        for work in WORKLOADS.iter().filter(|work| work.setup == setup && is_wanted(work, args)) {
             let of_work = |job: &&Job| job.work.name == work.name;
             let time: Duration = jobs.iter().filter(of_work).map(|job| job.estimate(args)).sum();
             println!("  {}: {}", work.name, minutes(time));
@@ -171,8 +171,12 @@ mod tests {
 
     #[test]
     fn each_work_has_a_name_of_its_own() {
-        for (nth, work) in WORKS.iter().enumerate() {
-            assert!(WORKS[nth + 1..].iter().all(|other| other.name != work.name), "{}", work.name);
+        for (nth, work) in WORKLOADS.iter().enumerate() {
+            assert!(
+                WORKLOADS[nth + 1..].iter().all(|other| other.name != work.name),
+                "{}",
+                work.name
+            );
         }
     }
 }

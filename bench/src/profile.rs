@@ -1,4 +1,4 @@
-//! Shows where the processors spend their time during a work, by samples of Linux's `perf`.
+//! Shows where the processors spend their time during a workload, by samples of Linux's `perf`.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -43,15 +43,15 @@ pub(crate) fn take(work: &str, out: &Path, load: impl FnOnce() -> Vec<u32>) -> i
 }
 
 /// Numbers of samples by name.
-type Counts = HashMap<String, u32>;
+type SampleCounts = HashMap<String, u32>;
 
 #[derive(Default)]
 struct Profile {
     /// All samples. The other counts have only those of the servers.
-    machine: Counts,
-    threads: Counts,
-    steps: Counts,
-    functions: Counts,
+    machine: SampleCounts,
+    threads: SampleCounts,
+    steps: SampleCounts,
+    functions: SampleCounts,
 }
 
 impl Profile {
@@ -59,7 +59,8 @@ impl Profile {
     /// each function from the innermost to the outermost, and an empty line.
     fn of(script: &str, servers: &[u32]) -> Self {
         let mut profile = Self::default();
-        let count = |counts: &mut Counts, name: &str| *counts.entry(name.into()).or_default() += 1;
+        let count =
+            |counts: &mut SampleCounts, name: &str| *counts.entry(name.into()).or_default() += 1;
         for sample in script.split("\n\n") {
             let mut lines = sample.lines().map(str::trim);
             let Some((thread, pid)) = lines.next().and_then(|line| line.rsplit_once(' ')) else {

@@ -1,4 +1,4 @@
-//! The servers: started once for all works of a setup, and frozen while another server is loaded.
+//! The servers: started once for all workloads of a setup, and frozen while another server is loaded.
 
 use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -13,25 +13,25 @@ use skua_load::memory;
 use skua_load::usage::status_kib;
 
 use crate::args::Args;
-use crate::generator::{self, Sends};
+use crate::generator::{self, SendOptions};
 use crate::metrics::{Competitor, IDLE_MEMORY, Metrics, Run};
 use crate::profile;
-use crate::setup::{Ground, JAVA_OPTIONS, JAVA_OPTIONS_OF_NAMESRV, PATIENCE, Preset};
-use crate::work::{Setup, Work};
+use crate::setup::{BrokerLauncher, JAVA_OPTIONS, JAVA_OPTIONS_OF_NAMESRV, Preset, READY_TIMEOUT};
+use crate::workload::{Setup, Workload};
 
 /// A Raft group that was frozen may elect another master, so it gets this time to settle.
-const SETTLED: Duration = Duration::from_millis(1500);
+const ELECTION_WAIT: Duration = Duration::from_millis(1500);
 const RESIDENT: &str = "VmRSS:";
 const ANONYMOUS: &str = "RssAnon:";
 
 /// The servers of one setup.
 pub(crate) struct Servers {
-    floor: Echo,
-    groups: Vec<Group>,
+    floor: EchoServer,
+    groups: Vec<Cluster>,
 }
 
 /// Name server and brokers of one kind.
-pub(crate) struct Group {
+pub(crate) struct Cluster {
     pub kind: Kind,
     pub setup: Setup,
     pub namesrv: Namesrv,
@@ -43,14 +43,14 @@ pub(crate) struct Group {
 }
 
 /// `skua bench echo`.
-pub(crate) struct Echo {
+pub(crate) struct EchoServer {
     child: Child,
     pub addr: String,
     /// A folder on the disk of the servers' stores.
     pub scene: Scene,
 }
 
-impl Drop for Echo {
+impl Drop for EchoServer {
     fn drop(&mut self) {
         // Errors mean that the process has ended already.
         let _ = self.child.kill();
@@ -58,7 +58,7 @@ impl Drop for Echo {
     }
 }
 
-impl Drop for Group {
+impl Drop for Cluster {
     /// A build that counts its branches (`packaging/release --guided`) writes the counts only if it
     /// exits normally.
     fn drop(&mut self) {
@@ -69,7 +69,7 @@ impl Drop for Group {
         let brokers = self.brokers.iter_mut().map(|broker| &mut broker.process);
         for process in brokers.chain([&mut self.namesrv.process]) {
             process.terminate();
-            assert!(process.wait(PATIENCE).success(), "no counts: {}", process.output());
+            assert!(process.wait(READY_TIMEOUT).success(), "no counts: {}", process.output());
         }
     }
 }
@@ -78,19 +78,24 @@ impl Servers {
     pub(crate) fn start(setup: Setup, args: &Args, metrics: &mut Metrics) -> Self {
         let kinds: &[Kind] =
             if !args.wants_java(setup) { &[Kind::Skua] } else { &[Kind::Java, Kind::Skua] };
-        let mut groups: Vec<Group> = Vec::new();
+        let mut groups: Vec<Cluster> = Vec::new();
         for kind in kinds {
             eprintln!("{}: {kind:?} starts", setup.name());
-            let group = Group::start(*kind, setup, None, metrics);
+            let group = Cluster::start(*kind, setup, None, metrics);
             group.warm_up(args.java_warm_up);
             group.freeze();
             groups.push(group);
         }
-        Self { floor: Echo::start(), groups }
+        Self { floor: EchoServer::start(), groups }
     }
 
-    /// Runs one work, or returns `None` if this server does not take part in it.
-    pub(crate) fn run(&mut self, competitor: Competitor, work: &Work, args: &Args) -> Option<Run> {
+    /// Runs one workload, or returns `None` if this server does not take part in it.
+    pub(crate) fn run(
+        &mut self,
+        competitor: Competitor,
+        work: &Workload,
+        args: &Args,
+    ) -> Option<Run> {
         let started = Instant::now();
         let (run, pids) = if competitor == Competitor::Floor {
             (self.floor.run(work, args)?, vec![self.floor.id()])
@@ -111,14 +116,14 @@ impl Servers {
         })
     }
 
-    /// Runs one work of Skua under `perf`.
-    pub(crate) fn profile(&mut self, work: &Work, args: &Args) -> io::Result<()> {
+    /// Runs one workload of Skua under `perf`.
+    pub(crate) fn profile(&mut self, work: &Workload, args: &Args) -> io::Result<()> {
         let skua = self.groups.iter_mut().find(|group| group.kind == Kind::Skua);
         let skua = skua.expect("Skua takes part in every setup");
         skua.thaw();
         touch(work, args);
         let taken = profile::take(work.name, &args.out, || {
-            // Some works start a broker again.
+            // Some workloads start a broker again.
             let before = skua.pids();
             skua.run(work, args);
             [before, skua.pids()].concat()
@@ -128,14 +133,14 @@ impl Servers {
     }
 }
 
-/// Fills and frees memory before a work that writes as fast as possible (`--touch`).
-fn touch(work: &Work, args: &Args) {
+/// Fills and frees memory before a workload that writes as fast as possible (`--touch`).
+fn touch(work: &Workload, args: &Args) {
     if work.load.fills_memory() {
-        memory::touch(&args.ground(), args.touch.into()).expect("space on the disk");
+        memory::touch(&args.servers_dir(), args.touch.into()).expect("space on the disk");
     }
 }
 
-impl Group {
+impl Cluster {
     pub(crate) fn start(
         kind: Kind,
         setup: Setup,
@@ -149,10 +154,15 @@ impl Group {
         };
         let tuning = Tuning { java_options, ..Tuning::default() };
         let namesrv = Namesrv::start_tuned(&scene, kind, &tuning);
-        let mut ground =
-            Ground { scene: &scene, kind, namesrv: &namesrv.addr, preset, relays: Vec::new() };
-        let brokers = ground.start(setup, metrics);
-        let _relays = ground.relays;
+        let mut launcher = BrokerLauncher {
+            scene: &scene,
+            kind,
+            namesrv: &namesrv.addr,
+            preset,
+            relays: Vec::new(),
+        };
+        let brokers = launcher.start(setup, metrics);
+        let _relays = launcher.relays;
         let group = Self { kind, setup, namesrv, brokers, capacity: None, _relays, _scene: scene };
         group.wait_ready();
         if setup == Setup::Plain {
@@ -176,7 +186,7 @@ impl Group {
         let mut pace = vec!["--duration", "1", "--warm-up", &seconds];
         let grpc = (self.setup == Setup::Grpc).then(|| self.by_grpc());
         pace.extend(grpc.as_deref());
-        self.produce("warm-up", Sends::plain(64), &pace);
+        self.produce("warm-up", SendOptions::plain(64), &pace);
         if matches!(self.setup, Setup::Plain | Setup::Cold) {
             self.consume("warm-up", 8, &["--count", "1000000", "--warm-up", "0"]);
         }
@@ -199,7 +209,7 @@ impl Group {
         self.processes().for_each(Process::thaw);
         self.wait_ready();
         if matches!(self.setup, Setup::Raft(_)) {
-            thread::sleep(SETTLED);
+            thread::sleep(ELECTION_WAIT);
             self.wait_ready();
         }
     }
@@ -207,7 +217,9 @@ impl Group {
     /// Waits until a master accepts messages and is registered.
     pub(crate) fn wait_ready(&self) {
         if !self.brokers.is_empty() {
-            wait_until("a master that is known and takes messages", PATIENCE, || self.master());
+            wait_until("a master that is known and takes messages", READY_TIMEOUT, || {
+                self.master()
+            });
         }
     }
 
@@ -233,7 +245,7 @@ impl Group {
         format!("--grpc={}", grpc_of(&self.brokers[0].addr))
     }
 
-    pub(crate) fn produce(&self, topic: &str, sends: Sends, pace: &[&str]) -> Value {
+    pub(crate) fn produce(&self, topic: &str, sends: SendOptions, pace: &[&str]) -> Value {
         let target = self.target();
         let target: Vec<&str> = target.iter().map(String::as_str).collect();
         generator::produce(&target, topic, sends, pace)
@@ -251,7 +263,7 @@ fn mib(pids: &[u32], key: &str) -> f64 {
     pids.iter().map(|pid| status_kib(*pid, key)).sum::<f64>() / 1024.0
 }
 
-impl Echo {
+impl EchoServer {
     pub(crate) fn start() -> Self {
         let (mut command, scene) = (generator::command(), Scene::new());
         command.arg("echo").stdout(Stdio::piped());

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use skua_interop::{Broker, Kind, Relay, Scene, Tuning, free_port, grpc_of, wait_until, wire};
 
-use crate::metrics::{Competitor, FIRST, Metrics};
-use crate::work::{Link, Setup};
+use crate::metrics::{Competitor, Metrics, STARTUP_TIME};
+use crate::workload::{Link, Setup};
 
 /// Longest wait for servers to be ready.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(300);
 pub(crate) const JAVA_OPTIONS: &str = "-server -Xms4g -Xmx4g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
 /// A name server that knows tens of thousands of topics.
 pub(crate) const JAVA_OPTIONS_OF_NAMESRV: &str = "-server -Xmx1g -XX:+UseG1GC";
@@ -29,7 +29,7 @@ pub(crate) struct Preset<'a> {
 }
 
 /// The folder, the kind and the name server of a group of brokers.
-pub(crate) struct Ground<'a> {
+pub(crate) struct BrokerLauncher<'a> {
     pub scene: &'a Scene,
     pub kind: Kind,
     pub namesrv: &'a str,
@@ -38,7 +38,7 @@ pub(crate) struct Ground<'a> {
     pub relays: Vec<Relay>,
 }
 
-impl Ground<'_> {
+impl BrokerLauncher<'_> {
     fn broker(
         &self,
         folder: &str,
@@ -91,11 +91,11 @@ impl Ground<'_> {
         if setup == Setup::Plain {
             let ms = first_acknowledgement(&broker.addr, "first", started).as_secs_f64() * 1e3;
             let competitor = Competitor::of(self.kind);
-            metrics.set_once(FIRST, competitor, ms, "ms");
+            metrics.set_once(STARTUP_TIME, competitor, ms, "ms");
         }
         broker.wait_registered();
         if setup == Setup::Grpc {
-            wait_until("the gRPC port", PATIENCE, || {
+            wait_until("the gRPC port", READY_TIMEOUT, || {
                 TcpStream::connect(grpc_of(&broker.addr)).ok()
             });
         }
@@ -124,7 +124,7 @@ impl Ground<'_> {
         let mut slave = self.broker("slave", settings, JAVA_OPTIONS);
         slave.wait_registered();
         // The first sends must not wait for the slave to connect.
-        wait_until("the slave with its master's log", PATIENCE, || {
+        wait_until("the slave with its master's log", READY_TIMEOUT, || {
             wire::send(&master.addr, "first").then_some(())?;
             let holds = fs::read_dir(slave.commit_log()).ok()?.next().is_some();
             holds.then_some(())
@@ -163,7 +163,7 @@ impl Ground<'_> {
 /// The settings of all brokers.
 fn common(setup: Setup) -> Vec<&'static str> {
     let log_file = match setup {
-        // Small files, so that a start does not read the messages that a work reads.
+        // Small files, so that a start does not read the messages that a workload reads.
         Setup::Cold => "mappedFileSizeCommitLog=67108864",
         _ => "mappedFileSizeCommitLog=1073741824",
     };
@@ -189,7 +189,7 @@ pub(crate) fn kept(text: String) -> &'static str {
 /// two tries are shorter than those of `wait_until`, which would be most of the result.
 pub(crate) fn first_acknowledgement(addr: &str, topic: &str, started: Instant) -> Duration {
     while !wire::send(addr, topic) {
-        assert!(started.elapsed() < PATIENCE, "no first send");
+        assert!(started.elapsed() < READY_TIMEOUT, "no first send");
         thread::sleep(Duration::from_micros(200));
     }
     started.elapsed()

@@ -8,10 +8,10 @@ use crate::numbers::{number, precise};
 
 const COLUMNS: [Competitor; 3] = [Java, Skua, Floor];
 /// From this share of a core on, the load generator limits the rate as much as the server does.
-const BUSY: f64 = 0.9;
+const GENERATOR_CPU_LIMIT: f64 = 0.9;
 /// Consumers kept up if they got this share of the sent messages. It is below 1 because both are
 /// not counted over exactly the same seconds.
-const KEPT_UP: f64 = 0.97;
+const CONSUMED_RATIO_MIN: f64 = 0.97;
 
 pub(crate) fn markdown(metrics: &Metrics) -> String {
     let machine = &metrics.machine;
@@ -29,7 +29,7 @@ pub(crate) fn markdown(metrics: &Metrics) -> String {
     text
 }
 
-/// The table of all works. The rule is that Skua is behind Java in no row.
+/// The table of all workloads. The rule is that Skua is behind Java in no row.
 fn comparison(metrics: &Metrics, text: &mut String) {
     head(text, &["workload", "Java 5.5.0", "Skua", "floor", "ratio"]);
     for name in names(metrics) {
@@ -52,13 +52,14 @@ fn comparison(metrics: &Metrics, text: &mut String) {
     // Only with real servers, because with the floor the generator should be busy.
     let is_limited = |work: &&str| {
         let rows = [Java, Skua].into_iter().filter_map(|server| metrics.of(work, server));
-        rows.filter_map(|row| row.median_of(|run| run.generator_busy)).any(|share| share > BUSY)
+        rows.filter_map(|row| row.median_of(|run| run.generator_busy))
+            .any(|share| share > GENERATOR_CPU_LIMIT)
     };
     let limited: Vec<&str> = metrics.works().into_iter().filter(is_limited).collect();
     say(text, &format!("\n{}", bottleneck(&limited)));
 }
 
-/// The works, and the figures that are measured once.
+/// The workloads, and the figures that are measured once.
 fn names(metrics: &Metrics) -> Vec<&str> {
     let once = metrics.once.iter().filter(|once| once.competitor == Skua);
     metrics.works().into_iter().chain(once.map(|once| once.name.as_str())).collect()
@@ -84,7 +85,7 @@ pub(crate) fn behind(metrics: &Metrics) -> Vec<&str> {
 }
 
 fn bottleneck(limiting: &[&str]) -> String {
-    let most = format!("{:.0} %", BUSY * 100.0);
+    let most = format!("{:.0} %", GENERATOR_CPU_LIMIT * 100.0);
     match limiting {
         [] => format!("The generator took less than {most} of a core beside every server."),
         works => format!(
@@ -130,7 +131,7 @@ fn costs(metrics: &Metrics, text: &mut String) {
     of_each(metrics, text, title, cell);
 }
 
-/// A table of the works for which at least one server has a cell.
+/// A table of the workloads for which at least one server has a cell.
 fn of_each(
     metrics: &Metrics,
     text: &mut String,
@@ -170,7 +171,7 @@ pub(crate) fn line(text: &mut String, cells: &[String]) {
     say(text, &format!("| {} |", cells.join(" | ")));
 }
 
-/// True for works with a fixed rate, whose result is a time.
+/// True for workloads with a fixed rate, whose result is a time.
 pub(crate) fn by_time(work: &str) -> bool {
     work.starts_with("end to end") || work.ends_with("at 10,000/s")
 }
@@ -200,7 +201,7 @@ fn figure(row: &Row) -> String {
     }
     if let Some(share) = row.median_of(|run| run.kept_up) {
         parts.push(match share {
-            kept if kept > KEPT_UP => "kept up".to_owned(),
+            kept if kept > CONSUMED_RATIO_MIN => "kept up".to_owned(),
             share => format!("{} of what was sent", percent(share)),
         });
     }

@@ -20,18 +20,18 @@ use crate::measure::caught;
 use crate::metrics::Competitor;
 use crate::plan;
 use results::Results;
-use site::{Site, Stage};
+use site::{Installation, Stage};
 use steps::{STEPS, Step};
 
 /// Open files that a broker needs besides its connections.
-const OTHER_FILES: u64 = 4096;
+const RESERVED_DESCRIPTORS: u64 = 4096;
 
 pub(crate) fn run(args: &Args) -> io::Result<ExitCode> {
     if !STEPS.iter().any(|step| args.wants(step.name)) {
         let names: Vec<&str> = STEPS.iter().map(|step| step.name).collect();
         return Err(io::Error::other(format!("--only takes a part of: {}", names.join(", "))));
     }
-    allow_open_files(u64::from(args.sizes.shape.connections) + OTHER_FILES)?;
+    allow_open_files(u64::from(args.sizes.shape.connections) + RESERVED_DESCRIPTORS)?;
     let file = args.out.join("large.json");
     let mut results = Results::new(Machine::here(args), args.sizes.clone());
     if args.resume {
@@ -75,7 +75,7 @@ pub(crate) fn run(args: &Args) -> io::Result<ExitCode> {
 fn round(
     step: &Step,
     kind: Kind,
-    site: &mut Option<Site>,
+    site: &mut Option<Installation>,
     args: &Args,
     results: &mut Results,
 ) -> bool {
@@ -83,7 +83,8 @@ fn round(
     eprintln!("{}, {kind:?}, round {}", step.name, results.rounds(step.name, competitor) + 1);
     let figures = caught(|| {
         // A panic drops the servers, because their state is unknown. That also prints their logs.
-        let mut servers = site.take().unwrap_or_else(|| Site::start(step.stage, kind, args));
+        let mut servers =
+            site.take().unwrap_or_else(|| Installation::start(step.stage, kind, args));
         let figures = (step.run)(&mut servers, args);
         *site = Some(servers);
         figures

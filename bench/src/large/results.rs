@@ -6,22 +6,22 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::args::Sizes;
+use crate::args::LargeOptions;
 use crate::machine::Machine;
 use crate::metrics::{Competitor, median, read_json, write_json};
 use crate::numbers::precise;
 
 /// The figure of something that did not succeed in time. JSON has no infinity.
-pub(crate) const NEVER: f64 = f64::MAX;
+pub(crate) const TIMED_OUT: f64 = f64::MAX;
 
 /// The figures of one round, by name.
-pub(crate) type Figures = Vec<(&'static str, f64)>;
+pub(crate) type Measurements = Vec<(&'static str, f64)>;
 type Rounds = Vec<BTreeMap<String, f64>>;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Results {
     pub machine: Machine,
-    pub sizes: Sizes,
+    pub sizes: LargeOptions,
     steps: BTreeMap<String, BTreeMap<Competitor, Rounds>>,
     /// The steps that came to no end in this run.
     #[serde(skip)]
@@ -29,7 +29,7 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    pub(crate) fn new(machine: Machine, sizes: Sizes) -> Self {
+    pub(crate) fn new(machine: Machine, sizes: LargeOptions) -> Self {
         Self { machine, sizes, steps: BTreeMap::new(), failed: Vec::new() }
     }
 
@@ -55,7 +55,7 @@ impl Results {
         write_json(self, file)
     }
 
-    pub(crate) fn add(&mut self, step: &str, competitor: Competitor, figures: &Figures) {
+    pub(crate) fn add(&mut self, step: &str, competitor: Competitor, figures: &Measurements) {
         let texts = figures.iter().map(|(name, value)| format!("{name} {}", text(*value)));
         eprintln!("  {}", texts.collect::<Vec<_>>().join(", "));
         let round = figures.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
@@ -86,5 +86,5 @@ impl Results {
 
 pub(crate) fn text(figure: f64) -> String {
     // The median of two rounds can be half of `NEVER`.
-    if figure >= NEVER / 2.0 { "failed".to_owned() } else { precise(figure) }
+    if figure >= TIMED_OUT / 2.0 { "failed".to_owned() } else { precise(figure) }
 }

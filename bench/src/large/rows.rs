@@ -2,7 +2,7 @@
 
 use super::results::{Results, text};
 use super::steps::{LARGE, RAFT, SMALL_TRAFFIC};
-use crate::args::{Args, Sizes};
+use crate::args::{Args, LargeOptions};
 use crate::metrics::Competitor::{Java, Skua};
 use crate::numbers::precise;
 use crate::table::{head, line, none, say};
@@ -47,7 +47,7 @@ const ROWS: &[Row] = &[
 ];
 
 /// The figures that show whether the traffic ran as planned.
-const OF_TRAFFIC: [(&str, &str); 8] = [
+const TRAFFIC_METRICS: [(&str, &str); 8] = [
     ("median", "median, ms"),
     ("brokers' cores", "cores of the brokers"),
     ("generator's cores", "cores of the generator"),
@@ -83,7 +83,7 @@ impl Limit {
 
 /// Returns the tables, and true if no step failed and Skua misses no limit that the floor meets.
 pub(crate) fn markdown(results: &Results, args: &Args) -> (String, bool) {
-    let Sizes { shape, rate, traffic_seconds, send_rate, pops } = &results.sizes;
+    let LargeOptions { shape, rate, traffic_seconds, send_rate, pops } = &results.sizes;
     let mut out = format!("{}\n\n{}\n\n", results.machine.line(), results.machine.programs());
     let sizes = format!(
         "{} topics, {} groups, {} queues with offsets, {} connections, {rate} messages a second \
@@ -138,7 +138,7 @@ pub(crate) fn markdown(results: &Results, args: &Args) -> (String, bool) {
     }
     say(&mut out, "\nThe ratio says how many times better Skua is than Java.\n");
     head(&mut out, &["traffic: Java / Skua", "small", "large", "large Raft group"]);
-    for (figure, title) in OF_TRAFFIC {
+    for (figure, title) in TRAFFIC_METRICS {
         let both = |step| {
             let of = |server| results.median(step, server, figure).map_or_else(none, text);
             format!("{} / {}", of(Java), of(Skua))

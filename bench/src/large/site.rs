@@ -12,11 +12,11 @@ use skua_load::usage::cpu_seconds;
 
 use crate::args::Args;
 use crate::cleanup::remove_queues;
-use crate::generator::{self, Sends, number};
+use crate::generator::{self, SendOptions, number};
 use crate::metrics::Metrics;
-use crate::servers::{Echo, Group};
+use crate::servers::{Cluster, EchoServer};
 use crate::setup::{Preset, kept};
-use crate::work::{Link, Setup};
+use crate::workload::{Link, Setup};
 
 pub(crate) const SMALL: WorkloadShape = WorkloadShape { topics: 1, groups: 1, connections: 2 };
 /// Java's settings for a large installation.
@@ -31,13 +31,13 @@ const JAVA_LARGE: &[&str] = &[
 /// Topics of [`Stage::Queues`].
 const BUSY_TOPICS: u32 = 4000;
 /// Messages of other load before the small installation is measured, for each second of traffic.
-const OTHER_LOAD: u32 = 7000;
+const PREFILL_RATE: u32 = 7000;
 /// An election can interrupt the filling.
 const FILL_TRIES: usize = 3;
 /// Servers are quiet when they use less than this share of a core for half a second.
-const QUIET: f64 = 0.1;
-const QUIET_LOOKS_MAX: usize = 120;
-const CHECKPOINT_LIMIT: Duration = Duration::from_secs(600);
+const IDLE_CPU_MAX: f64 = 0.1;
+const IDLE_POLLS_MAX: usize = 120;
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The servers that several steps share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,15 +65,15 @@ impl Stage {
     }
 }
 
-pub(crate) struct Site {
-    pub group: Group,
+pub(crate) struct Installation {
+    pub group: Cluster,
     pub shape: WorkloadShape,
-    pub floor: Echo,
+    pub floor: EchoServer,
     /// True when the open pops exist.
     pub has_pops: bool,
 }
 
-impl Drop for Site {
+impl Drop for Installation {
     fn drop(&mut self) {
         for broker in &mut self.group.brokers {
             broker.process.kill();
@@ -84,7 +84,7 @@ impl Drop for Site {
     }
 }
 
-impl Site {
+impl Installation {
     pub(crate) fn start(stage: Stage, kind: Kind, args: &Args) -> Self {
         let large = args.sizes.shape;
         match stage {
@@ -101,8 +101,13 @@ impl Site {
             }
             Stage::Small => {
                 let site = Self::of(SMALL, Setup::Plain, kind, args);
-                let count = (OTHER_LOAD * args.sizes.traffic_seconds).to_string();
-                site.group.fill("other", Sends { batch: 8, ..Sends::plain(64) }, &count, &[]);
+                let count = (PREFILL_RATE * args.sizes.traffic_seconds).to_string();
+                site.group.fill(
+                    "other",
+                    SendOptions { batch: 8, ..SendOptions::plain(64) },
+                    &count,
+                    &[],
+                );
                 site.group.warm_up(args.java_warm_up);
                 site
             }
@@ -118,8 +123,8 @@ impl Site {
         let settings = own.iter().copied().chain(given.iter().cloned().map(kept)).collect();
         let prepare = &|store: &Path| write_tables(store, shape).expect("space on the disk");
         let preset = Preset { settings, prepare };
-        let group = Group::start(kind, setup, Some(preset), &mut Metrics::default());
-        let site = Self { group, shape, floor: Echo::start(), has_pops: false };
+        let group = Cluster::start(kind, setup, Some(preset), &mut Metrics::default());
+        let site = Self { group, shape, floor: EchoServer::start(), has_pops: false };
         site.fill();
         if kind == Kind::Skua && shape.topics > BUSY_TOPICS {
             // An installation of this size has its files already. Skua makes them at a checkpoint.
@@ -149,7 +154,7 @@ impl Site {
         for store in self.group.brokers.iter().map(|broker| broker.store()) {
             let modified = |path: &str| fs::metadata(store.join(path)).ok()?.modified().ok();
             let last = format!("consumequeue/{}", WorkloadShape::topic(self.shape.topics - 1));
-            wait_until("a checkpoint of all queues", CHECKPOINT_LIMIT, || {
+            wait_until("a checkpoint of all queues", CHECKPOINT_TIMEOUT, || {
                 (modified("checkpoint")? > modified(&last)?).then_some(())
             });
         }
@@ -178,13 +183,13 @@ impl Site {
         cpu_seconds(&self.pids())
     }
 
-    /// Waits until the brokers have done the work that earlier load has left, at most a minute.
+    /// Waits until the brokers have done the workload that earlier load has left, at most a minute.
     pub(crate) fn settle(&self) {
         let look = Duration::from_millis(500);
-        for _ in 0..QUIET_LOOKS_MAX {
+        for _ in 0..IDLE_POLLS_MAX {
             let before = self.cpu_seconds();
             thread::sleep(look);
-            if self.cpu_seconds() - before < QUIET * look.as_secs_f64() {
+            if self.cpu_seconds() - before < IDLE_CPU_MAX * look.as_secs_f64() {
                 return;
             }
         }

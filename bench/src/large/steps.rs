@@ -11,16 +11,16 @@ use skua_interop::{Kind, Process, free_port, skua, wait_until, wire};
 use skua_load::installation::WorkloadShape;
 use skua_load::usage::{cpu_seconds_of_threads, prefer_thread, status_kib};
 
-use super::results::{Figures, NEVER};
-use super::site::{SMALL, Site, Stage};
+use super::results::{Measurements, TIMED_OUT};
+use super::site::{Installation, SMALL, Stage};
 use crate::args::Args;
-use crate::generator::{self, Sends, number};
-use crate::runs::Held;
-use crate::setup::{PATIENCE, first_acknowledgement};
-use crate::work::{FilterBy, Setup};
+use crate::generator::{self, SendOptions, number};
+use crate::runs::BackgroundLoad;
+use crate::setup::{READY_TIMEOUT, first_acknowledgement};
+use crate::workload::{FilterBy, Setup};
 
 /// Longest wait for a tool or a page.
-const TOOL_LIMIT: Duration = Duration::from_secs(60);
+const TOOL_TIMEOUT: Duration = Duration::from_secs(60);
 const SQL_PASSES: u32 = 10;
 const POP_TOPIC: &str = "pops";
 const POP_QUEUES: u32 = 64;
@@ -29,7 +29,7 @@ pub(crate) struct Step {
     pub name: &'static str,
     pub stage: Stage,
     with_java: bool,
-    pub run: fn(&mut Site, &Args) -> Figures,
+    pub run: fn(&mut Installation, &Args) -> Measurements,
 }
 
 pub(crate) const LARGE: &str = "traffic-large";
@@ -66,7 +66,7 @@ fn part_of_traffic(args: &Args, divisor: u32) -> String {
     args.sizes.traffic_seconds.div_ceil(divisor).to_string()
 }
 
-fn traffic(site: &mut Site, args: &Args) -> Figures {
+fn traffic(site: &mut Installation, args: &Args) -> Measurements {
     site.group.wait_ready();
     site.settle();
     let (rate, seconds) = (args.sizes.rate.to_string(), part_of_traffic(args, 1));
@@ -110,13 +110,13 @@ fn traffic(site: &mut Site, args: &Args) -> Figures {
 }
 
 /// Connects all clients. They send heartbeats until the result is dropped.
-fn connect(site: &Site) -> Held {
-    let clients = Held::start(site.load(&["connect"]));
+fn connect(site: &Installation) -> BackgroundLoad {
+    let clients = BackgroundLoad::start(site.load(&["connect"]));
     site.settle();
     clients
 }
 
-fn requests(site: &mut Site, _: &Args) -> Figures {
+fn requests(site: &mut Installation, _: &Args) -> Measurements {
     let _clients = connect(site);
     let (broker, floor) =
         (site.report(&["ask"]), site.report(&["ask", "--broker", &site.floor.addr]));
@@ -128,22 +128,22 @@ fn requests(site: &mut Site, _: &Args) -> Figures {
     ]
 }
 
-/// The seconds until `work` has succeeded.
+/// The seconds until `workload` has succeeded.
 fn seconds_of(work: impl FnOnce() -> bool) -> f64 {
     let started = Instant::now();
-    if work() { started.elapsed().as_secs_f64() } else { NEVER }
+    if work() { started.elapsed().as_secs_f64() } else { TIMED_OUT }
 }
 
-fn tools(site: &mut Site, _: &Args) -> Figures {
+fn tools(site: &mut Installation, _: &Args) -> Measurements {
     let _clients = connect(site);
     let (broker, namesrv) = (&site.group.brokers[0].addr, &site.group.namesrv.addr);
     let before = site.cpu_seconds();
     let answer = wire::http(broker, "/metrics").filter(|(status, _)| *status == 200);
-    let metrics = answer.map_or(NEVER, |_| site.cpu_seconds() - before);
+    let metrics = answer.map_or(TIMED_OUT, |_| site.cpu_seconds() - before);
 
     let group_list = seconds_of(|| {
         let mut list = Command::new("timeout");
-        list.arg(TOOL_LIMIT.as_secs().to_string()).arg(skua_interop::skua_binary());
+        list.arg(TOOL_TIMEOUT.as_secs().to_string()).arg(skua_interop::skua_binary());
         let output = list.args(["group", "list", "-n", namesrv]).output().expect("timeout runs");
         eprint!("{}", String::from_utf8_lossy(&output.stderr));
         let last = WorkloadShape::group(site.shape.groups - 1);
@@ -156,12 +156,12 @@ fn tools(site: &mut Site, _: &Args) -> Figures {
     console.args(["console", "-n", namesrv, "--listen", &addr]);
     let _console = Process::start(&mut console, site.floor.scene.unused("console.log"));
     let loads = |page: &str| {
-        let answer = wire::http_within(TOOL_LIMIT, &addr, &format!("/api/{page}"));
+        let answer = wire::http_within(TOOL_TIMEOUT, &addr, &format!("/api/{page}"));
         answer.is_some_and(|(status, _)| status == 200)
     };
     let first_page = seconds_of(|| {
         let started = Instant::now();
-        let tries = (0..).take_while(|_| started.elapsed() < TOOL_LIMIT);
+        let tries = (0..).take_while(|_| started.elapsed() < TOOL_TIMEOUT);
         tries.inspect(|_| thread::sleep(Duration::from_millis(10))).any(|_| loads("overview"))
     });
     let (topic, group) = (WorkloadShape::topic(0), WorkloadShape::group(0));
@@ -186,7 +186,7 @@ fn tools(site: &mut Site, _: &Args) -> Figures {
     ]
 }
 
-fn join(site: &mut Site, _: &Args) -> Figures {
+fn join(site: &mut Installation, _: &Args) -> Measurements {
     site.settle();
     let report =
         site.report(&["join", "--consumers", &site.shape.connections.div_ceil(10).to_string()]);
@@ -194,8 +194,8 @@ fn join(site: &mut Site, _: &Args) -> Figures {
 }
 
 /// Measures the CPU time of a send here. For Skua, a new broker with one topic follows.
-fn send(site: &mut Site, args: &Args) -> Figures {
-    let micros = |site: &Site, divisor| {
+fn send(site: &mut Installation, args: &Args) -> Measurements {
+    let micros = |site: &Installation, divisor| {
         let before = site.cpu_seconds();
         let (rate, seconds) = (args.sizes.send_rate.to_string(), part_of_traffic(args, divisor));
         let report = site.report(&["send", "--rate", &rate, "--duration", &seconds]);
@@ -216,7 +216,7 @@ fn send(site: &mut Site, args: &Args) -> Figures {
     // Its checkpoint and its unwritten pages would slow the other broker down.
     site.group.freeze();
     rustix::fs::sync();
-    let small = Site::of(SMALL, Setup::Plain, site.group.kind, args);
+    let small = Installation::of(SMALL, Setup::Plain, site.group.kind, args);
     let one_topic = micros(&small, 20);
     site.group.thaw();
     vec![("large", large), ("one topic", one_topic), ("ratio", large / one_topic)]
@@ -229,7 +229,7 @@ fn messages(report: &Value) -> f64 {
 }
 
 /// Kills the broker right after sends, so that its start has something to recover.
-fn restart(site: &mut Site, args: &Args) -> Figures {
+fn restart(site: &mut Installation, args: &Args) -> Measurements {
     site.settle();
     let rate = args.sizes.rate.to_string();
     messages(&site.report(&["send", "--rate", &rate, "--duration", &part_of_traffic(args, 30)]));
@@ -246,7 +246,7 @@ fn restart(site: &mut Site, args: &Args) -> Figures {
 
 /// The competitors take turns, because this ratio follows the speed of the machine, and that
 /// speed can change by a third within minutes.
-fn sql(site: &mut Site, _: &Args) -> Figures {
+fn sql(site: &mut Installation, _: &Args) -> Measurements {
     site.group.thaw();
     site.settle();
     // One pass takes only a part of a second.
@@ -259,7 +259,7 @@ fn sql(site: &mut Site, _: &Args) -> Figures {
 }
 
 /// Measures the share of the busiest thread that has no twin. The threads of a pool have one name.
-fn serial(site: &mut Site, args: &Args) -> Figures {
+fn serial(site: &mut Installation, args: &Args) -> Measurements {
     site.settle();
     let pid = site.pids()[0];
     let (before, all_before) = (cpu_seconds_of_threads(pid), site.cpu_seconds());
@@ -280,12 +280,13 @@ fn serial(site: &mut Site, args: &Args) -> Figures {
 }
 
 /// Kills the leader, and measures the time until another member accepts a message.
-fn failover(site: &mut Site, args: &Args) -> Figures {
+fn failover(site: &mut Installation, args: &Args) -> Measurements {
     site.group.wait_ready();
     if !std::mem::replace(&mut site.has_pops, true) {
         let count = args.sizes.pops.to_string();
         let all = ["--count", &count, "--warm-up", "0"];
-        let sends = Sends { size: 100, batch: 32, queues: POP_QUEUES, ..Sends::plain(16) };
+        let sends =
+            SendOptions { size: 100, batch: 32, queues: POP_QUEUES, ..SendOptions::plain(16) };
         site.group.produce(POP_TOPIC, sends, &all);
         let one_each = [&all[..], &["--pop", "--no-ack", "--batch", "1"]].concat();
         let report = site.group.consume(POP_TOPIC, POP_QUEUES, &one_each);
@@ -296,7 +297,7 @@ fn failover(site: &mut Site, args: &Args) -> Figures {
     let brokers = &mut site.group.brokers;
     // A send does not show who leads, because the other members forward it.
     let leads = |addr: &str| wire::raft_status(addr).is_some_and(|it| it["role"] == "leader");
-    let leader = wait_until("a leader that accepts messages", PATIENCE, || {
+    let leader = wait_until("a leader that accepts messages", READY_TIMEOUT, || {
         brokers.iter().position(|broker| leads(&broker.addr) && wire::send(&broker.addr, &topic))
     });
     let (killed, took) = (Instant::now(), OnceLock::new());
@@ -305,7 +306,7 @@ fn failover(site: &mut Site, args: &Args) -> Figures {
     thread::scope(|scope| {
         for addr in brokers.iter().map(|broker| &broker.addr) {
             scope.spawn(|| {
-                while took.get().is_none() && killed.elapsed() < PATIENCE {
+                while took.get().is_none() && killed.elapsed() < READY_TIMEOUT {
                     if wire::send(addr, &topic) {
                         took.get_or_init(|| killed.elapsed().as_secs_f64());
                     }
@@ -316,5 +317,5 @@ fn failover(site: &mut Site, args: &Args) -> Figures {
     });
     brokers[leader].launch_again();
     brokers[leader].wait_registered();
-    vec![("seconds", took.into_inner().unwrap_or(NEVER))]
+    vec![("seconds", took.into_inner().unwrap_or(TIMED_OUT))]
 }

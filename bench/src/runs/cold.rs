@@ -9,29 +9,29 @@ use rustix::fs::{Advice, fadvise};
 
 use super::counted;
 use crate::args::Args;
-use crate::generator::{Sends, bench, number, report};
+use crate::generator::{SendOptions, bench, number, report};
 use crate::metrics::Run;
-use crate::servers::Group;
+use crate::servers::Cluster;
 
 const TOPIC: &str = "cold";
 const COLD_QUEUES: u32 = 256;
 /// Bytes of the messages that are read.
 const COLD_BYTES: u64 = 400 * 1024 * 1024;
 /// Bytes of a message of 1 KiB in the commit log.
-const STORED: u64 = 1024 + 150;
+const RECORD_BYTES: u64 = 1024 + 150;
 /// Bytes of later messages. They are needed because a server reads its last files of 64 MiB when it
 /// starts.
-const AFTER_BYTES: u64 = 320 * 1024 * 1024;
+const PADDING_BYTES: u64 = 320 * 1024 * 1024;
 /// Pulls per second of the reader that runs during sends, and messages of each pull. They are
 /// fixed, so that all servers read the same number of messages.
 const READER_PULLS: u64 = 1000;
 const READER_BATCH: u64 = 32;
 /// Longest load after each start for Java's compiler.
-const WARM_AGAIN: u32 = 10;
+const RESTART_WARM_UP_SECONDS: u32 = 10;
 
-impl Group {
+impl Cluster {
     pub(crate) fn cold(&mut self, pulls: u32, args: &Args) -> Run {
-        let count = (COLD_BYTES / STORED).to_string();
+        let count = (COLD_BYTES / RECORD_BYTES).to_string();
         self.make_cold(&count, args);
         let pace = ["--count", &count, "--warm-up", "0"];
         let report = self.consume(TOPIC, pulls, &pace);
@@ -41,7 +41,7 @@ impl Group {
     /// Sends with 64 in flight, with or without a reader of old messages.
     pub(crate) fn beside_reader(&mut self, reader: bool, args: &Args) -> Run {
         let needed = u64::from(args.seconds + args.warm_up + 1) * READER_PULLS * READER_BATCH;
-        let count = needed.max(COLD_BYTES / STORED).to_string();
+        let count = needed.max(COLD_BYTES / RECORD_BYTES).to_string();
         self.make_cold(&count, args);
         let consumer = reader.then(|| {
             let mut consumer = bench("consume", &["-n", &self.namesrv.addr], TOPIC);
@@ -49,7 +49,7 @@ impl Group {
             consumer.args(["--duration", &(args.seconds + args.warm_up).to_string()]);
             thread::spawn(move || report(consumer))
         });
-        let run = self.send("send", Sends::plain(64), args);
+        let run = self.send("send", SendOptions::plain(64), args);
         let read = consumer.map(|consumer| {
             let report = consumer.join().expect("the reader's thread");
             number(&report["messagesPerSecond"])
@@ -59,12 +59,12 @@ impl Group {
 
     /// Makes sure that topic [`TOPIC`] has `count` messages and that none of them is in memory.
     fn make_cold(&mut self, count: &str, args: &Args) {
-        let sends = Sends { queues: COLD_QUEUES, ..Sends::plain(256) };
+        let sends = SendOptions { queues: COLD_QUEUES, ..SendOptions::plain(256) };
         if self.fill(TOPIC, sends, count, &[]) {
-            let after = (AFTER_BYTES / (65_536 + 150)).to_string();
+            let after = (PADDING_BYTES / (65_536 + 150)).to_string();
             self.produce(
                 "after",
-                Sends { size: 65_536, ..Sends::plain(16) },
+                SendOptions { size: 65_536, ..SendOptions::plain(16) },
                 &["--count", &after, "--warm-up", "0"],
             );
         }
@@ -73,7 +73,7 @@ impl Group {
         drop_pages(&broker.store()).expect("the files of the store");
         broker.launch_again();
         broker.wait_registered();
-        self.warm_up(args.java_warm_up.min(WARM_AGAIN));
+        self.warm_up(args.java_warm_up.min(RESTART_WARM_UP_SECONDS));
     }
 }
 

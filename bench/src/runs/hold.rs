@@ -1,4 +1,4 @@
-//! Works about memory and starts: idle connections, the tables of a name server, a start after a
+//! Workloads about memory and starts: idle connections, the tables of a name server, a start after a
 //! crash.
 
 use std::io::{BufRead, BufReader};
@@ -11,22 +11,22 @@ use skua_interop::{grpc_of, wait_until, wire};
 use skua_load::usage::{cpu_seconds, status_kib};
 
 use crate::args::Args;
-use crate::generator::{self, Sends, number, pace, run_of, with_cpu};
+use crate::generator::{self, SendOptions, number, pace, run_of, with_cpu};
 use crate::metrics::Run;
-use crate::servers::Group;
-use crate::setup::{PATIENCE, first_acknowledgement};
-use crate::work::Setup;
+use crate::servers::Cluster;
+use crate::setup::{READY_TIMEOUT, first_acknowledgement};
+use crate::workload::Setup;
 
 /// Messages in each batch that fills a store before the crash.
 const FILL_BATCH: u32 = 64;
-const FILL_STORED: u64 = 1024 + 150;
+const RECORD_BYTES: u64 = 1024 + 150;
 /// Few, so that the warm-up leaves no large tables.
 const WARM_UP_BROKERS: u32 = 100;
 /// Pause before memory is measured.
-const REST: Duration = Duration::from_secs(1);
+const IDLE_WAIT: Duration = Duration::from_secs(1);
 
 /// A running `skua bench`; it is stopped when this value is dropped.
-pub(crate) struct Held {
+pub(crate) struct BackgroundLoad {
     child: Child,
     output: BufReader<ChildStdout>,
     /// Kept open, because the process may still write to it.
@@ -35,7 +35,7 @@ pub(crate) struct Held {
     pub report: Value,
 }
 
-impl Held {
+impl BackgroundLoad {
     /// Starts the command and waits for its first report.
     pub(crate) fn start(command: Command) -> Self {
         let mut held = Self::started(command);
@@ -90,7 +90,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for BackgroundLoad {
     fn drop(&mut self) {
         // Errors mean that the process has ended already.
         let _ = self.child.kill();
@@ -98,7 +98,7 @@ impl Drop for Held {
     }
 }
 
-impl Group {
+impl Cluster {
     /// The memory of a broker for each idle connection.
     pub(crate) fn connections(&self, count: u32) -> Run {
         let broker = &self.brokers[0];
@@ -113,8 +113,8 @@ impl Group {
         } else {
             command.args(["--broker", &broker.addr]);
         }
-        let held = Held::start(command);
-        thread::sleep(REST);
+        let held = BackgroundLoad::start(command);
+        thread::sleep(IDLE_WAIT);
         let spent = cpu_seconds(&pids) - spent_before;
         let kib = (resident() - before).max(0.0) / f64::from(count);
         let refused = number(&held.report["refused"]) as u64;
@@ -124,8 +124,8 @@ impl Group {
     /// Kills a broker with a store of `mib` MiB, and measures the time from its next start to the
     /// first accepted message.
     pub(crate) fn recover(&mut self, mib: u64) -> Run {
-        let messages = mib * 1024 * 1024 / FILL_STORED;
-        let sends = Sends { batch: FILL_BATCH, ..Sends::plain(16) };
+        let messages = mib * 1024 * 1024 / RECORD_BYTES;
+        let sends = SendOptions { batch: FILL_BATCH, ..SendOptions::plain(16) };
         self.fill("recover", sends, &messages.to_string(), &[]);
         let broker = &mut self.brokers[0];
         broker.process.kill();
@@ -156,16 +156,16 @@ impl Group {
         self.of_name_server(held, spent, args)
     }
 
-    fn simulate(&self, brokers: u32, topics: u32, pace: &[String]) -> Held {
+    fn simulate(&self, brokers: u32, topics: u32, pace: &[String]) -> BackgroundLoad {
         let mut command = generator::command();
         command.args(["namesrv", "-n", &self.namesrv.addr, "--timeout", "60"]);
         command.args(pace);
         command.args(["--brokers", &brokers.to_string(), "--topics", &topics.to_string()]);
-        Held::start(command)
+        BackgroundLoad::start(command)
     }
 
     /// The figures of a name server. Removes the simulated brokers for the next run.
-    fn of_name_server(&self, held: Held, spent: f64, args: &Args) -> Run {
+    fn of_name_server(&self, held: BackgroundLoad, spent: f64, args: &Args) -> Run {
         let mut report = held.report.clone();
         report["serverCpuSeconds"] = spent.into();
         let mut run = with_cpu(run_of(&report), &report, args);
@@ -174,9 +174,9 @@ impl Group {
         run
     }
 
-    fn let_go(&self, held: Held) {
+    fn let_go(&self, held: BackgroundLoad) {
         drop(held);
-        wait_until("the simulated brokers to be forgotten", PATIENCE, || {
+        wait_until("the simulated brokers to be forgotten", READY_TIMEOUT, || {
             let list = wire::cluster_list(&self.namesrv.addr)?;
             (!list.contains("bench-broker")).then_some(())
         });

@@ -1,4 +1,4 @@
-//! Runs one work once.
+//! Runs one workload once.
 
 mod clock;
 mod cold;
@@ -12,30 +12,31 @@ use serde_json::Value;
 
 use crate::args::Args;
 use crate::floor;
-use crate::generator::{self, QUEUES, Sends, cpu_of, pace, run_of, with_cpu};
+use crate::generator::{self, QUEUES, SendOptions, cpu_of, pace, run_of, with_cpu};
 use crate::metrics::Run;
-use crate::servers::{Echo, Group};
-use crate::work::{Load, Rate, Setup, Work};
+use crate::servers::{Cluster, EchoServer};
+use crate::workload::{Load, Rate, Setup, Workload};
 
-pub(crate) use hold::Held;
+pub(crate) use hold::BackgroundLoad;
 
 /// Bytes of each message in a pull's answer in addition to its body.
-const AROUND_A_BODY: u32 = 150;
+const RECORD_OVERHEAD_BYTES: u32 = 150;
 
-impl Echo {
-    /// Returns `None` if the machine has no limit to measure for this work.
-    pub(crate) fn run(&self, work: &Work, args: &Args) -> Option<Run> {
+impl EchoServer {
+    /// Returns `None` if the machine has no limit to measure for this workload.
+    pub(crate) fn run(&self, work: &Workload, args: &Args) -> Option<Run> {
         match work.load {
             // No server that waits for the disk before it answers can be faster.
             Load::Send { size, in_flight, .. } if work.setup == Setup::SyncFlush => {
-                let bytes = (size + AROUND_A_BODY) as usize * in_flight as usize;
+                let bytes = (size + RECORD_OVERHEAD_BYTES) as usize * in_flight as usize;
                 let measured = Duration::from_secs(args.seconds.into());
                 let syncs = floor::write_and_sync(self.scene.path(), bytes, measured);
                 let syncs = syncs.expect("a file");
                 Some(Run { per_second: syncs.per_second * f64::from(in_flight), ..syncs })
             }
             Load::Send { size, in_flight, batch, topics } => {
-                let sends = Sends { size, in_flight, batch, topics, queues: queues_of(topics) };
+                let sends =
+                    SendOptions { size, in_flight, batch, topics, queues: queues_of(topics) };
                 let watched = cpu_of(&[self.id()]);
                 let target = ["--broker", &self.addr, &watched[0], &watched[1]];
                 let report = generator::produce(&target, "floor", sends, &pace(args));
@@ -45,8 +46,12 @@ impl Echo {
                 let watched = cpu_of(&[self.id()]);
                 let target =
                     ["--broker", &self.addr, &watched[0], &watched[1], "--grpc", &self.addr];
-                let report =
-                    generator::produce(&target, "floor", Sends::plain(in_flight), &pace(args));
+                let report = generator::produce(
+                    &target,
+                    "floor",
+                    SendOptions::plain(in_flight),
+                    &pace(args),
+                );
                 Some(with_cpu(run_of(&report), &report, args))
             }
             // The time up to the answer: how long the machine itself delays a request.
@@ -55,14 +60,18 @@ impl Echo {
                 let target = ["--broker", &self.addr, &watched[0], &watched[1]];
                 let by_clock = ["--rate", &rate.to_string(), "-c", "1"].map(str::to_owned);
                 let pace = [&pace(args)[..], &by_clock[..]].concat();
-                let report =
-                    generator::produce(&target, "floor", Sends::plain(clock::IN_FLIGHT), &pace);
+                let report = generator::produce(
+                    &target,
+                    "floor",
+                    SendOptions::plain(clock::IN_FLIGHT),
+                    &pace,
+                );
                 Some(with_cpu(run_of(&report), &report, args))
             }
             // The bytes of a pull's answer, copied over the loopback interface.
             Load::CatchUp { size, .. } => {
                 let rate = floor::loopback_copy(Duration::from_secs(1)).expect("the loopback");
-                let per_second = rate / f64::from(size + AROUND_A_BODY);
+                let per_second = rate / f64::from(size + RECORD_OVERHEAD_BYTES);
                 Some(Run { per_second, ..Run::default() })
             }
             _ => None,
@@ -70,11 +79,12 @@ impl Echo {
     }
 }
 
-impl Group {
-    pub(crate) fn run(&mut self, work: &Work, args: &Args) -> Run {
+impl Cluster {
+    pub(crate) fn run(&mut self, work: &Workload, args: &Args) -> Run {
         match work.load {
             Load::Send { size, in_flight, batch, topics } => {
-                let sends = Sends { size, in_flight, batch, topics, queues: queues_of(topics) };
+                let sends =
+                    SendOptions { size, in_flight, batch, topics, queues: queues_of(topics) };
                 let topic = if topics == 1 { "send" } else { "many" };
                 if topics > 1 {
                     // Send to every queue once, so that its files exist.
@@ -102,7 +112,7 @@ impl Group {
     }
 
     /// Sends for the time that the arguments give.
-    pub(crate) fn send(&self, topic: &str, sends: Sends, args: &Args) -> Run {
+    pub(crate) fn send(&self, topic: &str, sends: SendOptions, args: &Args) -> Run {
         let pace = pace(args);
         let pace: Vec<&str> = pace.iter().map(String::as_str).collect();
         let report = self.produce(topic, sends, &pace);

@@ -3,25 +3,25 @@
 use serde_json::json;
 use skua_interop::wire;
 
-use super::{AROUND_A_BODY, counted};
-use crate::generator::{Sends, number};
+use super::{RECORD_OVERHEAD_BYTES, counted};
+use crate::generator::{SendOptions, number};
 use crate::metrics::Run;
-use crate::servers::Group;
-use crate::work::FilterBy;
+use crate::servers::Cluster;
+use crate::workload::FilterBy;
 
 /// Bytes to read. They fit into the page cache.
 const CATCH_UP_BYTES: u64 = 400 * 1024 * 1024;
 /// Filters accept one of this many messages.
-const ONE_IN: &str = "100";
+const FILTER_ONE_IN: &str = "100";
 /// More messages than there are, so that a run ends with the last queue.
-const ALL: &str = "1000000000";
+const UNLIMITED_COUNT: &str = "1000000000";
 
-impl Group {
+impl Cluster {
     pub(crate) fn catch_up(&self, size: u32, pulls: u32, queues: u32) -> Run {
         let topic = format!("catch-up-{size}-{queues}");
-        let count = (CATCH_UP_BYTES / u64::from(size + AROUND_A_BODY)).to_string();
+        let count = (CATCH_UP_BYTES / u64::from(size + RECORD_OVERHEAD_BYTES)).to_string();
         let all = ["--count", &count, "--warm-up", "0"];
-        if self.fill(&topic, Sends { size, queues, ..Sends::plain(64) }, &count, &[]) {
+        if self.fill(&topic, SendOptions { size, queues, ..SendOptions::plain(64) }, &count, &[]) {
             // The first run is for Java's compiler.
             self.consume(&topic, pulls, &all);
         }
@@ -32,14 +32,14 @@ impl Group {
     /// Measures the rate of all messages that the filter checks, not only of those that it accepts.
     pub(crate) fn filter(&self, by: FilterBy) -> Run {
         let topic = "filter";
-        let plain = Sends::plain(64);
-        let count = (CATCH_UP_BYTES / u64::from(plain.size + AROUND_A_BODY)).to_string();
-        let marks = ["--tag", "wanted", "--property", "kind=7", "--one-in", ONE_IN];
+        let plain = SendOptions::plain(64);
+        let count = (CATCH_UP_BYTES / u64::from(plain.size + RECORD_OVERHEAD_BYTES)).to_string();
+        let marks = ["--tag", "wanted", "--property", "kind=7", "--one-in", FILTER_ONE_IN];
         let wanted = match by {
             FilterBy::Tag => ["--tag", "wanted"],
             FilterBy::Sql => ["--sql", "kind = 7"],
         };
-        let pace = [&wanted[..], &["--count", ALL, "--warm-up", "0"]].concat();
+        let pace = [&wanted[..], &["--count", UNLIMITED_COUNT, "--warm-up", "0"]].concat();
         if self.fill(topic, plain, &count, &marks) {
             self.consume(topic, 8, &pace);
         }
@@ -50,16 +50,16 @@ impl Group {
 
     /// Sends `count` messages to `topic` unless it has all messages of an earlier call. Returns
     /// true if messages were sent.
-    pub(crate) fn fill(&self, topic: &str, sends: Sends, count: &str, more: &[&str]) -> bool {
+    pub(crate) fn fill(&self, topic: &str, sends: SendOptions, count: &str, more: &[&str]) -> bool {
         self.fill_as(topic, topic, sends, count, more)
     }
 
-    /// As [`Group::fill`] for several topics, of which only `first` is checked.
+    /// As [`Cluster::fill`] for several topics, of which only `first` is checked.
     pub(crate) fn fill_as(
         &self,
         topic: &str,
         first: &str,
-        sends: Sends,
+        sends: SendOptions,
         count: &str,
         more: &[&str],
     ) -> bool {

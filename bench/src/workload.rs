@@ -1,8 +1,8 @@
-//! The works of the benchmark, and the setups of the servers for them.
+//! The workloads of the benchmark, and the setups of the servers for them.
 
 use Link::{Fast, Slow};
 
-/// The servers and settings that several works share.
+/// The servers and settings that several workloads share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setup {
     /// One broker, asynchronous flush.
@@ -98,14 +98,14 @@ impl Load {
 
 /// One row of the table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Work {
+pub(crate) struct Workload {
     pub name: &'static str,
     pub setup: Setup,
     pub load: Load,
     /// The share of the floor's rate that Skua must reach with `--gate`. It is far below the real
     /// share, so that a busy machine does not fail the check.
     pub gate: Option<f64>,
-    /// The unit of works that do not measure a rate.
+    /// The unit of workloads that do not measure a rate.
     pub unit: Option<&'static str>,
     /// Measure only in the first round, because servers do not return memory.
     pub once: bool,
@@ -170,21 +170,21 @@ const fn send(
     in_flight: u32,
     batch: u32,
     topics: u32,
-) -> Work {
+) -> Workload {
     of(setup, name, Load::Send { size, in_flight, batch, topics })
 }
 
 /// Sends over a slow link. With 64 in flight, the link alone would limit every server to 16,000 a
 /// second.
-const fn slow(setup: Setup, name: &'static str) -> Work {
+const fn slow(setup: Setup, name: &'static str) -> Workload {
     send(setup, name, 1024, 1024, 1, 1)
 }
 
-const fn of(setup: Setup, name: &'static str, load: Load) -> Work {
-    Work { name, setup, load, gate: None, unit: None, once: false }
+const fn of(setup: Setup, name: &'static str, load: Load) -> Workload {
+    Workload { name, setup, load, gate: None, unit: None, once: false }
 }
 
-const fn other(name: &'static str, load: Load) -> Work {
+const fn other(name: &'static str, load: Load) -> Workload {
     of(Setup::Plain, name, load)
 }
 
@@ -200,20 +200,20 @@ const fn tail(consumers: u32, rate: Option<u32>) -> Load {
     Load::Tail { consumers, rate }
 }
 
-const fn valued(unit: &'static str, work: Work) -> Work {
-    Work { unit: Some(unit), ..work }
+const fn valued(unit: &'static str, work: Workload) -> Workload {
+    Workload { unit: Some(unit), ..work }
 }
 
-const fn once(work: Work) -> Work {
-    Work { once: true, ..work }
+const fn once(work: Workload) -> Workload {
+    Workload { once: true, ..work }
 }
 
-const fn gated(least: f64, work: Work) -> Work {
-    Work { gate: Some(least), ..work }
+const fn gated(least: f64, work: Workload) -> Workload {
+    Workload { gate: Some(least), ..work }
 }
 
-/// All works. The names are used in the table and in `results.json`.
-pub(crate) const WORKS: &[Work] = &[
+/// All workloads. The names are used in the table and in `results.json`.
+pub(crate) const WORKLOADS: &[Workload] = &[
     gated(0.35, send(Setup::Plain, "send 1 KiB, 1 in flight", 1024, 1, 1, 1)),
     gated(0.08, send(Setup::Plain, "send 1 KiB, 16 in flight", 1024, 16, 1, 1)),
     gated(0.05, send(Setup::Plain, "send 1 KiB, 256 in flight", 1024, 256, 1, 1)),
