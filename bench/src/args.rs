@@ -21,8 +21,8 @@ pub(crate) struct Args {
     /// Seconds of load before each measurement.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=600))]
     pub warm_up: u32,
-    /// Seconds of load before the first round, so that Java's compiler has done its work.
-    #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u32).range(0..=600))]
+    /// Longest warm-up of a Java server in seconds. It ends earlier when the rate stops rising.
+    #[arg(long, default_value_t = 180, value_parser = clap::value_parser!(u32).range(1..=600))]
     pub java_warm_up: u32,
     /// MiB of memory to fill and free before each run that writes as fast as possible, so that no
     /// server waits for the host of a virtual machine.

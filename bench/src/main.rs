@@ -21,6 +21,7 @@ mod servers;
 mod setup;
 mod store;
 mod table;
+mod warm_up;
 mod workload;
 
 use std::path::PathBuf;

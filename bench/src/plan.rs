@@ -6,6 +6,8 @@ use crate::args::Args;
 use crate::metrics::{Competitor, Metrics};
 use crate::workload::{Load, Rate, Setup, WORKLOADS, Workload};
 
+const EXPECTED_WARM_UP_SECONDS: u32 = 90;
+
 /// One round of a workload for one server.
 #[derive(Clone, Copy)]
 pub(crate) struct Job {
@@ -52,12 +54,13 @@ fn takes_part(competitor: Competitor, work: &Workload, args: &Args) -> bool {
 /// Expected time until the servers of a setup are ready.
 pub(crate) fn start(setup: Setup, args: &Args) -> Duration {
     let skua = 2.0;
+    let warm_up = f64::from(args.java_warm_up.min(EXPECTED_WARM_UP_SECONDS));
     let java = match setup {
         _ if !args.wants_java(setup) => 0.0,
         Setup::Fresh => 15.0,
-        Setup::Raft(_) => 40.0 + f64::from(args.java_warm_up),
-        Setup::NameServer => 5.0 + f64::from(args.java_warm_up),
-        _ => 20.0 + f64::from(args.java_warm_up),
+        Setup::Raft(_) => 40.0 + warm_up,
+        Setup::NameServer => 5.0 + warm_up,
+        _ => 20.0 + warm_up,
     };
     Duration::from_secs_f64(skua + java)
 }
@@ -146,9 +149,9 @@ mod tests {
     use crate::metrics::Run;
 
     #[test]
-    fn the_whole_table_takes_about_seventy_minutes() {
+    fn the_whole_table_takes_about_eighty_minutes() {
         let time = left(&Args::parse_from(["skua-bench"]), &Metrics::default());
-        assert!((60..=80).contains(&(time.as_secs() / 60)), "{}", minutes(time));
+        assert!((70..=90).contains(&(time.as_secs() / 60)), "{}", minutes(time));
     }
 
     #[test]

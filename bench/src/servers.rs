@@ -17,6 +17,7 @@ use crate::generator::{self, SendOptions};
 use crate::metrics::{Competitor, IDLE_MEMORY, Metrics, Run};
 use crate::profile;
 use crate::setup::{BrokerLauncher, JAVA_OPTIONS, JAVA_OPTIONS_OF_NAMESRV, Preset, READY_TIMEOUT};
+use crate::warm_up::WarmUp;
 use crate::workload::{Setup, Workload};
 
 /// A Raft group that was frozen may elect another master, so it gets this time to settle.
@@ -174,19 +175,21 @@ impl Cluster {
         group
     }
 
-    /// Load for Java's compiler.
-    pub(crate) fn warm_up(&self, seconds: u32) {
-        match self.setup {
-            _ if self.kind != Kind::Java => return,
-            Setup::NameServer => return self.warm_up_name_server(seconds),
-            Setup::Fresh => return,
-            _ => {}
+    /// Loads a Java server until its rate stops rising, but at most for `seconds_max`.
+    pub(crate) fn warm_up(&self, seconds_max: u32) {
+        if self.kind != Kind::Java || self.setup == Setup::Fresh {
+            return;
         }
-        let seconds = seconds.to_string();
-        let mut pace = vec!["--duration", "1", "--warm-up", &seconds];
+        let mut pace = vec!["--duration", "4", "--warm-up", "0"];
         let grpc = (self.setup == Setup::Grpc).then(|| self.by_grpc());
         pace.extend(grpc.as_deref());
-        self.produce("warm-up", SendOptions::plain(64), &pace);
+        WarmUp::run(&self.pids(), Duration::from_secs(seconds_max.into()), || match self.setup {
+            Setup::NameServer => self.sample_route_rate(),
+            _ => {
+                generator::run_of(&self.produce("warm-up", SendOptions::plain(64), &pace))
+                    .per_second
+            }
+        });
         if matches!(self.setup, Setup::Plain | Setup::Cold) {
             self.consume("warm-up", 8, &["--count", "1000000", "--warm-up", "0"]);
         }

@@ -15,6 +15,8 @@ use crate::setup::{JAVA_OPTIONS, first_acknowledgement};
 
 const SIZES: &str = "100,1024,4096";
 const WRITERS: &str = "1,16,64";
+/// Fixed, because Java's store runs in a program that reports only at its end.
+const JAVA_WARM_UP_SECONDS: &str = "25";
 
 pub(crate) fn run(args: &Args, dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
@@ -29,7 +31,7 @@ pub(crate) fn run(args: &Args, dir: &Path) -> io::Result<()> {
     if !args.without_java {
         let mut command = java_store_bench(JAVA_OPTIONS);
         command.arg("bench").arg(&dir);
-        command.args([&seconds, &mib, &args.java_warm_up.to_string(), SIZES, WRITERS, &touch]);
+        command.args([&seconds, &mib, JAVA_WARM_UP_SECONDS, SIZES, WRITERS, &touch]);
         java = report(&mut command)?;
         starts = self::starts(&dir, args.store_mib / 4)?;
     }

@@ -182,12 +182,13 @@ impl Cluster {
         });
     }
 
-    /// Load for Java's compiler.
-    pub(crate) fn warm_up_name_server(&self, seconds: u32) {
-        let half = (seconds / 2).to_string();
-        let pace = ["--duration", "1", "--warm-up", &half].map(str::to_owned);
+    /// One sample of a name server's warm-up. Returns the routes per second.
+    pub(crate) fn sample_route_rate(&self) -> f64 {
+        let pace = ["--duration", "2", "--warm-up", "0"].map(str::to_owned);
         let mut held = self.simulate(WARM_UP_BROKERS, WARM_UP_BROKERS * 10, &pace);
         held.read();
+        let rate = run_of(&held.report).per_second;
         self.let_go(held);
+        rate
     }
 }
