@@ -12,6 +12,13 @@ pub(crate) const RESULTS_FILE: &str = "results.json";
 
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
+    /// Measure the workloads of the README, and write its tables and pictures. Keeps the raw results
+    /// in `readme.json`, which --resume and --from read. Run it in the root of the repository.
+    #[arg(long, conflicts_with_all = ["gate", "large", "store", "list", "profile", "only", "without_java", "java_warm_up"])]
+    pub readme: bool,
+    /// With --readme: the time for the whole run, which limits Java's warm-ups.
+    #[arg(long, default_value_t = 16, requires = "readme")]
+    pub minutes: u32,
     /// Rounds: how many times each server is measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub rounds: u32,

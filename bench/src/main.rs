@@ -16,6 +16,7 @@ mod numbers;
 mod picture;
 mod plan;
 mod profile;
+mod readme;
 mod runs;
 mod servers;
 mod setup;
@@ -38,6 +39,9 @@ use workload::{WORKLOADS, Workload};
 fn main() -> io::Result<ExitCode> {
     let mut args = Args::parse();
     if let Some(file) = &args.from {
+        if args.readme {
+            return readme::write_pages(file).map(|()| ExitCode::SUCCESS);
+        }
         return show(&read_json(file)?, &args).map(|()| ExitCode::SUCCESS);
     }
     args.without_java |= args.gate;
@@ -70,6 +74,9 @@ fn servers_dir(args: &Args) -> io::Result<PathBuf> {
 }
 
 fn run(args: &Args) -> io::Result<ExitCode> {
+    if args.readme {
+        return readme::run(args).map(|()| ExitCode::SUCCESS);
+    }
     if args.large {
         return large::run(args);
     }

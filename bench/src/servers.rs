@@ -221,20 +221,21 @@ impl Cluster {
     pub(crate) fn wait_ready(&self) {
         if !self.brokers.is_empty() {
             wait_until("a master that is known and takes messages", READY_TIMEOUT, || {
-                self.master()
+                self.master_except(None)
             });
         }
     }
 
-    /// The broker that accepts messages and is registered as master.
-    fn master(&self) -> Option<&Broker> {
+    /// The broker that accepts messages and is registered as master. A `frozen` broker is not asked.
+    pub(crate) fn master_except(&self, frozen: Option<&Broker>) -> Option<&Broker> {
         let list = wire::cluster_list(&self.namesrv.addr)?;
         // Java writes numbers as bare keys.
         let leads = |broker: &&Broker| {
             let [bare, quoted] = ["0", "\"0\""].map(|id| format!("{id}:\"{}\"", broker.addr));
             (list.contains(&bare) || list.contains(&quoted)) && wire::send(&broker.addr, "first")
         };
-        self.brokers.iter().find(leads)
+        let runs = |broker: &&Broker| frozen.is_none_or(|frozen| frozen.addr != broker.addr);
+        self.brokers.iter().filter(runs).find(leads)
     }
 
     /// Options of `skua bench`: the name server, and the processes whose CPU time it reports.
