@@ -1,5 +1,5 @@
 //! The regression gate: Skua's rates as shares of the floor's. `./test speed` runs it, because it
-//! needs the profile `dist` and a machine that does nothing else.
+//! needs the release build and a machine that does nothing else.
 
 use std::process::Command;
 

@@ -102,45 +102,27 @@ fn every_link_and_every_path_of_a_page_has_a_target() {
     assert!(broken.is_empty(), "no target:\n{}", broken.join("\n"));
 }
 
-/// The cells of the first table row that begins with the cell `name`.
-fn row<'a>(page: &'a str, name: &str) -> Vec<&'a str> {
-    let line = page.lines().find(|line| line.starts_with(&format!("| {name} |")));
-    cells(line.unwrap_or_else(|| panic!("no table has the row `{name}`")))
-}
-
 fn cells(row: &str) -> Vec<&str> {
     row.trim_matches('|').split('|').map(|cell| cell.trim_matches([' ', '*'])).collect()
 }
 
+/// The figures of RocketMQ and Skua in the first table of a page, row by row.
+fn figures(name: &str) -> Vec<String> {
+    let page = fs::read_to_string(root().join(name)).expect(name);
+    let table = page.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
+    let rows = table.take_while(|line| line.starts_with('|'));
+    rows.flat_map(|line| cells(line).into_iter().skip(1).take(2)).map(str::to_owned).collect()
+}
+
 #[test]
 fn the_readme_has_the_figures_of_the_benchmark() {
-    let read = |path: &str| fs::read_to_string(root().join(path)).expect(path);
-    let (readme, benchmark) = (read("README.md"), read("docs/inside/benchmarks.md"));
-    let java_and_skua = |name: &str| row(&benchmark, name)[1..3].to_vec();
-    let elections = ["Java, DLedger of three", "Skua, group of three"];
-    let measured = [
-        java_and_skua("send 1 KiB, 256 in flight"),
-        java_and_skua("producer to consumer at 1,000/s: median"),
-        java_and_skua("memory, idle"),
-        java_and_skua("start until the first message is taken, empty store"),
-        elections.map(|name| row(&benchmark, name)[1]).to_vec(),
-    ];
-    let table = readme.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
-    let rows = table.take_while(|line| line.starts_with('|'));
-    let shown: Vec<_> = rows.map(|line| cells(line)[1..].to_vec()).collect();
-    assert_eq!(shown, measured);
-
-    let bars = [
-        "send 1 KiB, 256 in flight",
-        "send 1 KiB with `SYNC_FLUSH`, 256 in flight",
-        "POP and acknowledge, 16 in flight",
-        "read old messages of 1 KiB, 8 pulls in flight",
-    ];
+    let measured = figures("docs/inside/benchmarks.md");
+    assert!(!measured.is_empty());
+    assert_eq!(figures("README.md"), measured);
     for picture in ["docs/start/speed.svg", "docs/zh/start/speed.svg"] {
-        let text = read(picture);
-        for rate in bars.into_iter().flat_map(java_and_skua) {
-            let label = format!(">{}<", rate.trim_end_matches("/s"));
-            assert!(text.contains(&label), "{picture} has no bar for {rate}");
+        let text = fs::read_to_string(root().join(picture)).expect(picture);
+        for rate in measured.iter().filter_map(|figure| figure.strip_suffix("/s")) {
+            assert!(text.contains(&format!(">{rate}<")), "{picture} has no bar for {rate}");
         }
     }
 }
@@ -248,12 +230,6 @@ fn each_chinese_page_is_in_step_with_its_english_page() {
 
 #[test]
 fn both_readmes_have_the_same_figures() {
-    let figures = |name: &str| {
-        let page = fs::read_to_string(root().join(name)).expect(name);
-        let table = page.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
-        let rows = table.take_while(|line| line.starts_with('|'));
-        rows.map(|line| cells(line)[1..].join(" ")).collect::<Vec<_>>()
-    };
     assert_eq!(figures("README.zh.md"), figures("README.md"));
 }
 
