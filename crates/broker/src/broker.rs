@@ -3,7 +3,6 @@
 //! lists them.
 
 pub(crate) mod acting;
-pub(crate) mod agreement;
 mod clients;
 pub(crate) mod controlled;
 mod delay;
@@ -14,6 +13,7 @@ pub(crate) mod expiry;
 mod lite_topics;
 mod loss;
 pub(crate) mod messages;
+pub(crate) mod metadata_log;
 pub(crate) mod metrics;
 mod options;
 mod owners;

@@ -20,7 +20,7 @@ const STALL_THRESHOLD_MS: i64 = 1_000;
 const EVICTION_SCAN_INTERVAL_MS: i64 = 100;
 
 /// A connection or a stream on which bytes wait for a client.
-pub trait PushRecipient: Send + Sync {
+pub trait EvictableConnection: Send + Sync {
     fn owner(&self) -> QuotaOwner;
     /// Ends the connection or stream. Its bytes must be freed at once, because they count no longer.
     fn evict(&self);
@@ -42,7 +42,7 @@ struct PushTable {
 }
 
 struct PendingPushes {
-    peer: Weak<dyn PushRecipient>,
+    peer: Weak<dyn EvictableConnection>,
     holder: QuotaOwner,
     bytes: u64,
     /// When the client last took some of them.
@@ -96,7 +96,7 @@ impl PushTable {
         max: u64,
         by: &QuotaOwner,
         now: Millis,
-    ) -> Result<Vec<Arc<dyn PushRecipient>>, PeerError> {
+    ) -> Result<Vec<Arc<dyn EvictableConnection>>, PeerError> {
         let full = PeerError::Full { what: "bytes for all clients", limit: max };
         let is_recent = |at: &Millis| (0..EVICTION_SCAN_INTERVAL_MS).contains(&now.since(*at));
         if self.refused.as_ref().is_some_and(|(at, most)| is_recent(at) && most == by) {
@@ -125,16 +125,16 @@ impl PushTable {
 pub struct Outbox {
     all: Arc<PushBudget>,
     id: ConnectionId,
-    peer: Weak<dyn PushRecipient>,
+    peer: Weak<dyn EvictableConnection>,
 }
 
 impl Outbox {
-    pub fn new(all: &Arc<PushBudget>, peer: Weak<dyn PushRecipient>) -> Self {
+    pub fn new(all: &Arc<PushBudget>, peer: Weak<dyn EvictableConnection>) -> Self {
         Self { all: all.clone(), id: ConnectionId::next(), peer }
     }
 
     /// Counts `len` more bytes for this client of `holder`. Returns the clients that had to give way. The
-    /// caller calls [`PushRecipient::evict`], and must not hold a lock of a client when it does.
+    /// caller calls [`EvictableConnection::evict`], and must not hold a lock of a client when it does.
     ///
     /// # Errors
     /// If there is no room, and no other holder has more bytes.
@@ -143,7 +143,7 @@ impl Outbox {
         holder: QuotaOwner,
         len: u64,
         now: Millis,
-    ) -> Result<Vec<Arc<dyn PushRecipient>>, PeerError> {
+    ) -> Result<Vec<Arc<dyn EvictableConnection>>, PeerError> {
         let mut table = self.all.table();
         let mut gone = Vec::new();
         if table.bytes + len > self.all.max {
@@ -194,7 +194,7 @@ mod tests {
 
     struct Client(&'static str);
 
-    impl PushRecipient for Client {
+    impl EvictableConnection for Client {
         fn owner(&self) -> QuotaOwner {
             user(self.0)
         }
@@ -211,11 +211,11 @@ mod tests {
         let all = Arc::new(PushBudget::new(1600));
         let clients = ["1", "2", "3", "4"].map(|name| Arc::new(Client(name)));
         let outboxes = clients.each_ref().map(|client| {
-            let peer: Weak<dyn PushRecipient> = Arc::<Client>::downgrade(client);
+            let peer: Weak<dyn EvictableConnection> = Arc::<Client>::downgrade(client);
             Outbox::new(&all, peer)
         });
         let [deaf, deaf_too, alive, other] = &outboxes;
-        let ids = |gone: Vec<Arc<dyn PushRecipient>>| {
+        let ids = |gone: Vec<Arc<dyn EvictableConnection>>| {
             gone.iter().map(|gone| gone.owner()).collect::<Vec<_>>()
         };
         let now = Millis(1_000_000);

@@ -15,7 +15,7 @@ use std::time::SystemTime;
 use futures_util::task::AtomicWaker;
 use skua_protocol::Millis;
 use skua_protocol::command::Command;
-use skua_protocol::pushes::{Outbox, PushRecipient};
+use skua_protocol::pushes::{EvictableConnection, Outbox};
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
 use skua_protocol::sync::lock;
@@ -342,7 +342,7 @@ fn len_of(request: &Command) -> usize {
     FRAME_OVERHEAD + texts.sum::<usize>() + request.body.len()
 }
 
-impl PushRecipient for ConnectionHandle {
+impl EvictableConnection for ConnectionHandle {
     fn owner(&self) -> QuotaOwner {
         self.holder()
     }

@@ -19,7 +19,7 @@ const HEADER_LEN: usize = 8;
 
 /// One piece of the commit log.
 #[derive(Debug)]
-pub enum LogChunk<'a> {
+pub enum LogScanItem<'a> {
     /// A valid record at its own offset.
     Message(Record<'a>),
     /// The file has no more records.
@@ -69,7 +69,7 @@ impl LogChunkReader {
 pub(crate) fn walk_one_file(
     file: Arc<dyn DiskFile>,
     base: u64,
-    visit: &mut dyn FnMut(u64, LogChunk<'_>) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(u64, LogScanItem<'_>) -> ControlFlow<()>,
 ) -> DiskResult<()> {
     walk_file(&mut LogChunkReader::new(file), base, 0, &|| Ok(false), visit).map(drop)
 }
@@ -107,18 +107,20 @@ pub(crate) fn walk_file(
     base: u64,
     start: u64,
     more: &dyn Fn() -> DiskResult<bool>,
-    visit: &mut dyn FnMut(u64, LogChunk<'_>) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(u64, LogScanItem<'_>) -> ControlFlow<()>,
 ) -> DiskResult<ControlFlow<()>> {
     let len = pieces.len();
     let mut at = start;
     while at + HEADER_LEN as u64 <= len {
         let bytes = pieces.bytes(at, HEADER_LEN)?;
         let reason = match next(bytes) {
-            Ok(PeekedRecord::EndOfFile { .. }) => return Ok(visit(base + at, LogChunk::EndOfFile)),
+            Ok(PeekedRecord::EndOfFile { .. }) => {
+                return Ok(visit(base + at, LogScanItem::EndOfFile));
+            }
             Err(RecordError::Truncated { .. })
                 if bytes[4..8] == MAGIC_END_OF_FILE.to_be_bytes() =>
             {
-                return Ok(visit(base + at, LogChunk::EndOfFile));
+                return Ok(visit(base + at, LogScanItem::EndOfFile));
             }
             Ok(PeekedRecord::Empty) => "no record begins there".to_owned(),
             Ok(PeekedRecord::Message { size }) | Err(RecordError::Truncated { size, .. })
@@ -127,7 +129,7 @@ pub(crate) fn walk_file(
                 let bytes = pieces.bytes(at, size)?;
                 match whole(bytes, base + at) {
                     Ok(record) => {
-                        if visit(base + at, LogChunk::Message(record)).is_break() {
+                        if visit(base + at, LogScanItem::Message(record)).is_break() {
                             return Ok(ControlFlow::Break(()));
                         }
                         at += size as u64;
@@ -144,11 +146,11 @@ pub(crate) fn walk_file(
         let found = next_whole(pieces, base, at)?;
         if found.is_none() && !more()? {
             let bytes = dirty_bytes(&*pieces.file, at)?;
-            let _ = visit(base + at, LogChunk::End { bytes, reason });
+            let _ = visit(base + at, LogScanItem::End { bytes, reason });
             return Ok(ControlFlow::Break(()));
         }
         let next = found.unwrap_or(len);
-        if visit(base + at, LogChunk::Damage { reason, next: base + next }).is_break() {
+        if visit(base + at, LogScanItem::Damage { reason, next: base + next }).is_break() {
             return Ok(ControlFlow::Break(()));
         }
         at = next;
@@ -211,7 +213,7 @@ pub(crate) fn walk_log(
     disk: &dyn Disk,
     files: &[LogFile],
     from: u64,
-    visit: &mut dyn FnMut(u64, LogChunk<'_>) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(u64, LogScanItem<'_>) -> ControlFlow<()>,
 ) -> DiskResult<()> {
     let files: Vec<_> = files.iter().filter_map(|file| Some((file.base?, file))).collect();
     for (nth, (base, file)) in files.iter().enumerate() {

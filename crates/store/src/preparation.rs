@@ -26,7 +26,7 @@ use skua_protocol::{Millis, QueueId, json};
 
 use crate::disk::{Disk, DiskResult};
 use crate::error::{OpenError, StartupBlocker};
-use crate::file_walk::{LogChunk, log_files, walk_log};
+use crate::file_walk::{LogScanItem, log_files, walk_log};
 use crate::options::StoreOptions;
 use crate::rocksdb::{
     ACL_DB_PATHS, CONFIG_V2_DB_PATH, CONSUME_QUEUE_DB_PATHS, DB_FOLDERS, DEFAULT_COLUMN_FAMILY,
@@ -139,7 +139,7 @@ impl UnackedPop {
     ) -> DiskResult<Vec<Self>> {
         let mut missing = BTreeMap::from_iter(pops.into_iter().map(|pop| (pop.id(), pop)));
         walk_log(disk, &log_files(disk, options)?, from, &mut |_, piece| {
-            if let LogChunk::Message(record) = piece
+            if let LogScanItem::Message(record) = piece
                 && let Some(id) = record.properties().get(UNIQ_KEY)
                 && let Some((id, _broker)) =
                     id.strip_suffix("@ck").and_then(|it| it.rsplit_once('@'))
@@ -339,7 +339,7 @@ impl MigrationSnapshot {
             }
         };
         walk_log(disk, &log_files(disk, options)?, from, &mut |_, piece| {
-            if let LogChunk::Message(record) = piece {
+            if let LogScanItem::Message(record) = piece {
                 note(record.topic(), record.queue_id());
                 // A retry waits in another topic first.
                 let real = record.properties().get(REAL_TOPIC);

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 
 use serde::Serialize;
-use skua_store::inspect::{LogChunk, LogReader, StoreDirectory};
+use skua_store::inspect::{LogReader, LogScanItem, StoreDirectory};
 
 use crate::format::{moment, size};
 use crate::{CommandOutcome, StoreLocation, StoreLocator, StoreToolError, open};
@@ -148,11 +148,11 @@ fn log(directory: &StoreDirectory) -> Result<CommitLogSummary, StoreToolError> {
     for base in files.iter().rev().filter_map(|file| file.base) {
         directory.walk_log(base, &mut |offset, piece| {
             match piece {
-                LogChunk::Message(record) => {
+                LogScanItem::Message(record) => {
                     log.max_offset = offset + record.size() as u64;
                     log.last_store_time = record.store_timestamp().0;
                 }
-                LogChunk::EndOfFile | LogChunk::Damage { .. } | LogChunk::End { .. } => {}
+                LogScanItem::EndOfFile | LogScanItem::Damage { .. } | LogScanItem::End { .. } => {}
             }
             ControlFlow::Continue(())
         })?;

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use skua_protocol::TopicQueue;
-use skua_store::inspect::{LogChunk, StoreDirectory};
+use skua_store::inspect::{LogScanItem, StoreDirectory};
 use skua_store::{CorruptionPolicy, Disk, OpenError, RealDisk, Store, check_start};
 
 use crate::format::size;
@@ -100,8 +100,8 @@ fn show(directory: &StoreDirectory, out: &mut dyn Write) -> Result<bool, StoreTo
     let mut messages = 0_u64;
     directory.walk_log(directory.log_start(), &mut |offset, piece| {
         match piece {
-            LogChunk::Message(_) => messages += 1,
-            LogChunk::Damage { reason, next } => {
+            LogScanItem::Message(_) => messages += 1,
+            LogScanItem::Damage { reason, next } => {
                 stretches.push(DamagedRange {
                     offset,
                     bytes: next - offset,
@@ -109,7 +109,7 @@ fn show(directory: &StoreDirectory, out: &mut dyn Write) -> Result<bool, StoreTo
                     messages_after: messages,
                 });
             }
-            LogChunk::EndOfFile | LogChunk::End { .. } => {}
+            LogScanItem::EndOfFile | LogScanItem::End { .. } => {}
         }
         ControlFlow::Continue(())
     })?;

@@ -8,7 +8,7 @@ use skua_protocol::properties::UNIQ_KEY;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId};
 use skua_store::DiskError;
-use skua_store::inspect::{LogChunk, LogReader, QueueEntry, QueueFiles, StoreDirectory};
+use skua_store::inspect::{LogReader, LogScanItem, QueueEntry, QueueFiles, StoreDirectory};
 
 use crate::StoreToolError;
 use crate::format::parse_moment;
@@ -114,14 +114,14 @@ impl MessageSelection {
             (None, None) => directory.log_start(),
         };
         Ok(directory.walk_log(start, &mut |offset, piece| match piece {
-            LogChunk::Message(record) => {
+            LogScanItem::Message(record) => {
                 if self.end.is_some_and(|end| record.store_timestamp() > end) {
                     return ControlFlow::Break(());
                 }
                 show(SelectedMessage::Message(&record))
             }
-            LogChunk::Damage { reason, .. } => show(SelectedMessage::Damage { offset, reason }),
-            LogChunk::EndOfFile | LogChunk::End { .. } => ControlFlow::Continue(()),
+            LogScanItem::Damage { reason, .. } => show(SelectedMessage::Damage { offset, reason }),
+            LogScanItem::EndOfFile | LogScanItem::End { .. } => ControlFlow::Continue(()),
         })?)
     }
 

@@ -19,8 +19,8 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{AppendReceipt, ReadLimits, Store};
 
-use super::agreement::MetadataLog;
 use super::lite_topics::{LiteDeleter, LiteTopics};
+use super::metadata_log::MetadataLog;
 use super::queues::TopicQueues;
 use super::revive::PopReviver;
 use super::scheduler::MetadataScheduler;

@@ -16,14 +16,14 @@ const OFFSETS_CORRECTED_TEXT: &str =
     "saved offsets after the end of their queue were set to that end";
 
 /// Decides how far consumers may pull, and corrects saved offsets.
-pub(crate) struct DataLossGuard<'a> {
+pub(crate) struct ConsumerOffsetGuard<'a> {
     pub(super) store: &'a Store,
     pub(super) tables: &'a MetadataTables,
     pub(super) delay: &'a DelayLevels,
     pub(super) role: &'a RoleState,
 }
 
-impl DataLossGuard<'_> {
+impl ConsumerOffsetGuard<'_> {
     /// The end of a queue for consumers during a pause. A greater offset is from before the loss.
     #[inline]
     pub(crate) fn paused_end(&self, topic: &str, queue: QueueId) -> Option<i64> {

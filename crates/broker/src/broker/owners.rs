@@ -3,15 +3,15 @@
 
 use super::Broker;
 use super::acting::ActingMaster;
-use super::agreement::MetadataLog;
 use super::clients::SubscriptionLookup;
 use super::delay::DelayRouter;
 use super::deletion::ResourceDeleter;
 use super::durability::DurabilityWaiter;
 use super::expiry::ExpiryTracker;
 use super::lite_topics::LiteTopics;
-use super::loss::DataLossGuard;
+use super::loss::ConsumerOffsetGuard;
 use super::messages::MessageReader;
+use super::metadata_log::MetadataLog;
 use super::queues::TopicQueues;
 use super::revive::PopReviver;
 use super::scheduler::MetadataScheduler;
@@ -224,8 +224,8 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn loss_guard(&self) -> DataLossGuard<'_> {
-        DataLossGuard {
+    pub(crate) fn loss_guard(&self) -> ConsumerOffsetGuard<'_> {
+        ConsumerOffsetGuard {
             store: &self.store,
             tables: &self.tables,
             delay: &self.delay,

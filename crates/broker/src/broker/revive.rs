@@ -14,8 +14,8 @@ use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{AppendError, ExtraFilters, ReadLimits, ReadStatus, Store};
 
-use super::agreement::MetadataLog;
 use super::messages::MessageReader;
+use super::metadata_log::MetadataLog;
 use super::scheduler::MetadataScheduler;
 use super::statistics::Statistics;
 use crate::clock::{BrokerClock, earlier, is_due};

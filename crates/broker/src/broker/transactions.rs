@@ -18,8 +18,8 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{AppendError, AppendReceipt, Epoch, Store};
 
-use super::agreement::MetadataLog;
 use super::delay::DelayRouter;
+use super::metadata_log::MetadataLog;
 use super::scheduler::MetadataScheduler;
 use super::statistics::Statistics;
 use crate::client::ProducerRegistry;

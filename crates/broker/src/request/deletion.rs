@@ -7,8 +7,8 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis};
 
 use crate::broker::Broker;
-use crate::broker::agreement::COMMIT_TIMEOUT_MS;
 use crate::broker::deletion::DeletionBatch;
+use crate::broker::metadata_log::COMMIT_TIMEOUT_MS;
 use crate::error::RequestError;
 
 /// Deletes, and answers the request for that. May wait for the disk.

@@ -15,8 +15,8 @@ use super::call::RequestContext;
 use super::handler_spec::{HandlerSpec, Promise};
 use super::{forward, lock, run};
 use crate::broker::Broker;
-use crate::broker::agreement::{COMMIT_TIMEOUT_MS, MetadataResponseInfo};
 use crate::broker::durability::DurabilityPolicy;
+use crate::broker::metadata_log::{COMMIT_TIMEOUT_MS, MetadataResponseInfo};
 use crate::error::RequestError;
 
 /// The promise of an answer. The group must agree before the client gets it.

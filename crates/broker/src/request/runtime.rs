@@ -68,11 +68,11 @@ pub(crate) fn info(call: &RequestContext<'_>, request: Command) -> HandlerResult
 
     for pool in ["send", "pull", "litePull", "query", "ack"] {
         put(&format!("{pool}ThreadPoolQueueSize"), "0".to_owned());
-        put(&format!("{pool}ThreadPoolQueueCapacity"), ABSENT_POOL_CAPACITY.to_owned());
+        put(&format!("{pool}ThreadPoolQueueCapacity"), PLACEHOLDER_POOL_CAPACITY.to_owned());
         put(&format!("{pool}ThreadPoolQueueHeadWaitTimeMills"), "0".to_owned());
     }
     put("EndTransactionQueueSize", "0".to_owned());
-    put("EndTransactionThreadPoolQueueCapacity", ABSENT_POOL_CAPACITY.to_owned());
+    put("EndTransactionThreadPoolQueueCapacity", PLACEHOLDER_POOL_CAPACITY.to_owned());
     let timer = broker.store.timer_state(now)?.unwrap_or_default();
     put("timerReadBehind", (timer.behind_ms / 1000).to_string());
     put("timerOffsetBehind", timer.behind_messages.to_string());
@@ -129,7 +129,7 @@ pub(crate) fn info(call: &RequestContext<'_>, request: Command) -> HandlerResult
 /// RocketMQ's name for the version that Skua announces.
 const VERSION_TEXT: &str = "V5_5_0";
 /// The capacity of thread pools that do not exist.
-const ABSENT_POOL_CAPACITY: &str = "0";
+const PLACEHOLDER_POOL_CAPACITY: &str = "0";
 
 /// The running time in Java's format: `[ 0 days, 0 hours, 2 minutes, 54 seconds ]`.
 fn running_time(ms: i64) -> String {

@@ -14,7 +14,7 @@ pub(crate) const TICK_MS: i64 = 10_000;
 
 /// The number of whole ticks since the broker's start.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Tick(pub u32);
+pub(crate) struct TickCount(pub u32);
 
 /// The ticks between two samples of a window, and its number of samples.
 #[derive(Clone, Copy)]
@@ -30,7 +30,7 @@ const DAY_WINDOW: WindowSpec = WindowSpec { ticks: 360, samples: 24 };
 impl WindowSpec {
     /// Whether the window needs a sample at the start of a tick after `after` and up to `until`, now or
     /// later.
-    fn needs(self, after: u32, until: u32, Tick(now): Tick) -> bool {
+    fn needs(self, after: u32, until: u32, TickCount(now): TickCount) -> bool {
         let newest = until / self.ticks;
         newest > after / self.ticks && newest + self.samples >= now / self.ticks
     }
@@ -71,7 +71,7 @@ impl<const N: usize> Default for StatsItem<N> {
 }
 
 impl<const N: usize> StatsItem<N> {
-    pub(crate) fn add(&self, values: [u64; N], times: u64, now: Tick) {
+    pub(crate) fn add(&self, values: [u64; N], times: u64, now: TickCount) {
         if self.next_tick.load(Ordering::Acquire) <= now.0 {
             self.begin_tick(now);
         }
@@ -84,7 +84,7 @@ impl<const N: usize> StatsItem<N> {
     }
 
     #[cold]
-    fn begin_tick(&self, now: Tick) {
+    fn begin_tick(&self, now: TickCount) {
         let SampleHistory { first, samples } = &mut *lock(&self.history);
         match self.next_tick.load(Ordering::Relaxed) {
             0 => *first = now.0,
@@ -116,7 +116,7 @@ impl<const N: usize> StatsItem<N> {
     }
 
     /// The windows of the sum with the index `nth`; `None` if nothing was counted.
-    pub(crate) fn windows(&self, nth: usize, now: Tick) -> Option<BrokerStats> {
+    pub(crate) fn windows(&self, nth: usize, now: TickCount) -> Option<BrokerStats> {
         self.is_used().then(|| BrokerStats {
             stats_minute: self.window(nth, MINUTE_WINDOW, now),
             stats_hour: self.window(nth, HOUR_WINDOW, now),
@@ -133,7 +133,7 @@ impl<const N: usize> StatsItem<N> {
         later.map_or_else(|| self.totals(), |(_, totals)| *totals)
     }
 
-    fn window(&self, nth: usize, span: WindowSpec, Tick(now): Tick) -> BrokerStatsItem {
+    fn window(&self, nth: usize, span: WindowSpec, TickCount(now): TickCount) -> BrokerStatsItem {
         let history = lock(&self.history);
         // The window begins at the last sample before the first addition, if that is later.
         let last = now / span.ticks;
@@ -159,20 +159,20 @@ impl StatsItem {
     }
 
     /// The sum of the last minute and of the current tick.
-    pub(crate) fn in_last_minute(&self, Tick(now): Tick) -> u64 {
+    pub(crate) fn in_last_minute(&self, TickCount(now): TickCount) -> u64 {
         let before =
             self.totals_at(&lock(&self.history), now.saturating_sub(MINUTE_WINDOW.samples));
         self.value().saturating_sub(before.values[0])
     }
 
-    pub(crate) fn is_used_in_last_hour(&self, Tick(now): Tick) -> bool {
+    pub(crate) fn is_used_in_last_hour(&self, TickCount(now): TickCount) -> bool {
         self.is_used()
             && self.next_tick.load(Ordering::Relaxed) + HOUR_WINDOW.ticks * HOUR_WINDOW.samples
                 > now
     }
 
     /// The value per second in the last minute.
-    pub(crate) fn per_second(&self, now: Tick) -> f64 {
+    pub(crate) fn per_second(&self, now: TickCount) -> f64 {
         self.window(0, MINUTE_WINDOW, now).tps
     }
 }
@@ -182,18 +182,18 @@ mod tests {
     use super::*;
 
     fn at(item: &StatsItem, tick: u32) -> BrokerStats {
-        item.windows(0, Tick(tick)).expect("it is used")
+        item.windows(0, TickCount(tick)).expect("it is used")
     }
 
     #[test]
     fn a_minute_is_six_samples_and_the_first_counts_from_ten_seconds_before() {
         let item = StatsItem::default();
-        assert_eq!(item.windows(0, Tick(6)), None);
-        item.add([50], 5, Tick(6));
+        assert_eq!(item.windows(0, TickCount(6)), None);
+        item.add([50], 5, TickCount(6));
         assert_eq!(at(&item, 6), BrokerStats::default(), "there is no sample yet");
         let shown = at(&item, 7).stats_minute;
         assert_eq!((shown.sum, shown.tps, shown.avgpt), (50, 5.0, 10.0));
-        item.add([60], 1, Tick(12));
+        item.add([60], 1, TickCount(12));
         let shown = at(&item, 12).stats_minute;
         assert_eq!((shown.sum, shown.tps), (50, 50.0 / 60.0));
         let shown = at(&item, 13).stats_minute;
@@ -204,17 +204,19 @@ mod tests {
     #[test]
     fn the_last_minute_includes_the_current_tick() {
         let item = StatsItem::default();
-        item.add([5], 1, Tick(3));
-        assert_eq!(item.in_last_minute(Tick(3)), 5);
-        item.add([2], 1, Tick(8));
-        assert_eq!([9, 10, 15].map(|now| item.in_last_minute(Tick(now))), [7, 2, 0]);
-        assert!(item.is_used_in_last_hour(Tick(300)) && !item.is_used_in_last_hour(Tick(400)));
+        item.add([5], 1, TickCount(3));
+        assert_eq!(item.in_last_minute(TickCount(3)), 5);
+        item.add([2], 1, TickCount(8));
+        assert_eq!([9, 10, 15].map(|now| item.in_last_minute(TickCount(now))), [7, 2, 0]);
+        assert!(
+            item.is_used_in_last_hour(TickCount(300)) && !item.is_used_in_last_hour(TickCount(400))
+        );
     }
 
     #[test]
     fn hours_and_days_begin_at_their_own_samples() {
         let item = StatsItem::default();
-        item.add([600], 1, Tick(58));
+        item.add([600], 1, TickCount(58));
         assert_eq!(at(&item, 59).stats_hour, BrokerStatsItem::default());
         let shown = at(&item, 61);
         assert_eq!((shown.stats_hour.sum, shown.stats_hour.tps), (600, 1.0));
@@ -230,13 +232,17 @@ mod tests {
             let item = StatsItem::default();
             for now in 0..360 * 27 {
                 if now % step == 0 {
-                    item.add([1], 1, Tick(now));
+                    item.add([1], 1, TickCount(now));
                 }
                 for span in [MINUTE_WINDOW, HOUR_WINDOW, DAY_WINDOW] {
                     let last = now / span.ticks;
                     let before = |sample: u32| (sample * span.ticks).div_ceil(step);
                     let sum = before(last) - before(last.saturating_sub(span.samples));
-                    assert_eq!(item.window(0, span, Tick(now)).sum, i64::from(sum), "{step} {now}");
+                    assert_eq!(
+                        item.window(0, span, TickCount(now)).sum,
+                        i64::from(sum),
+                        "{step} {now}"
+                    );
                 }
                 assert!(lock(&item.history).samples.len() <= 40);
             }

@@ -22,7 +22,7 @@ pub use histogram::Distribution;
 pub(crate) use histogram::{
     DELAY_SECONDS_BUCKETS, MESSAGE_BYTES_BUCKETS, TRANSACTION_SECONDS_BUCKETS,
 };
-pub(crate) use item::{StatsItem, Tick};
+pub(crate) use item::{StatsItem, TickCount};
 pub(crate) use latency::LatencyHistogram;
 pub(crate) use topic::{GroupStats, QueueStats, TopicStats};
 
@@ -138,8 +138,8 @@ impl BrokerCounters {
         Self { tick_ends: AtomicI64::new(now.plus(TICK_MS).0), ..Self::default() }
     }
 
-    pub(crate) fn tick(&self) -> Tick {
-        Tick(self.tick.load(Ordering::Relaxed))
+    pub(crate) fn tick(&self) -> TickCount {
+        TickCount(self.tick.load(Ordering::Relaxed))
     }
 
     /// Begins the next tick if that is due, and notes the totals at midnight. Returns when to call

@@ -11,7 +11,7 @@ use skua_protocol::sync::{read_lock, write_lock};
 use smol_str::SmolStr;
 
 use super::histogram::Histogram;
-use super::item::{StatsItem, Tick};
+use super::item::{StatsItem, TickCount};
 
 /// The counters of one topic. They stay when its configuration changes.
 // The fields of a send come first, so that they share lines of the CPU's cache.
@@ -88,7 +88,7 @@ impl TopicStats {
 }
 
 impl QueueStats {
-    pub(crate) fn add(&self, queue: i32, values: [u64; 3], now: Tick) {
+    pub(crate) fn add(&self, queue: i32, values: [u64; 3], now: TickCount) {
         {
             let queues = read_lock(&self.0);
             if let Ok(at) = position(&queues, queue) {
@@ -104,7 +104,7 @@ impl QueueStats {
     }
 
     /// See [`StatsItem::windows`].
-    pub(crate) fn windows(&self, queue: i32, nth: usize, now: Tick) -> Option<BrokerStats> {
+    pub(crate) fn windows(&self, queue: i32, nth: usize, now: TickCount) -> Option<BrokerStats> {
         let queues = read_lock(&self.0);
         queues[position(&queues, queue).ok()?].1.windows(nth, now)
     }

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use futures_util::task::AtomicWaker;
 use prost::Message as _;
-use skua_protocol::pushes::{Outbox, PushBudget, PushRecipient};
+use skua_protocol::pushes::{EvictableConnection, Outbox, PushBudget};
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::{Peer, PeerError};
 use skua_protocol::sync::lock;
@@ -51,7 +51,7 @@ struct CommandQueue {
     has_ended: bool,
 }
 
-impl PushRecipient for TelemetryBuffer {
+impl EvictableConnection for TelemetryBuffer {
     fn owner(&self) -> QuotaOwner {
         self.holder.clone()
     }

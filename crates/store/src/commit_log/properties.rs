@@ -24,7 +24,7 @@ use crate::disk::BlockingMode;
 /// Most bytes of log that one call reads.
 const READ_CHUNK_BYTES: u64 = 256 * 1024;
 /// Records that the processor fetches from memory while a filter looks at an earlier one.
-const PREFETCHED_RECORDS: usize = 6;
+const CPU_PREFETCH_DISTANCE: usize = 6;
 const CACHE_LINE: usize = 64;
 
 thread_local! {
@@ -285,7 +285,7 @@ impl PropertyReader {
             self.loaded.push_back((record, before.1..end.1));
             before = end;
         }
-        for (_, properties) in self.loaded.iter().take(PREFETCHED_RECORDS) {
+        for (_, properties) in self.loaded.iter().take(CPU_PREFETCH_DISTANCE) {
             prefetch(&run.bytes[properties.clone()]);
         }
     }
@@ -296,7 +296,7 @@ impl PropertyReader {
         let (_, properties) =
             std::iter::from_fn(|| self.loaded.pop_front()).find(|loaded| loaded.0 == *record)?;
         let bytes = &self.run.as_ref()?.bytes;
-        if let Some((_, later)) = self.loaded.get(PREFETCHED_RECORDS - 1) {
+        if let Some((_, later)) = self.loaded.get(CPU_PREFETCH_DISTANCE - 1) {
             prefetch(&bytes[later.clone()]);
         }
         Some(Properties::new(&bytes[properties]))

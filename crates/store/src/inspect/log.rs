@@ -7,7 +7,7 @@ use skua_protocol::record::Record;
 
 use super::StoreDirectory;
 use crate::disk::DiskResult;
-use crate::file_walk::{LogChunk, LogChunkReader, LogFile, record_in, walk_log};
+use crate::file_walk::{LogChunkReader, LogFile, LogScanItem, record_in, walk_log};
 
 impl StoreDirectory {
     /// Returns the files of the log, sorted by their first offset.
@@ -31,7 +31,7 @@ impl StoreDirectory {
     pub fn walk_log(
         &self,
         from: u64,
-        visit: &mut dyn FnMut(u64, LogChunk<'_>) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(u64, LogScanItem<'_>) -> ControlFlow<()>,
     ) -> DiskResult<()> {
         walk_log(&*self.disk, &self.log, from, visit)
     }

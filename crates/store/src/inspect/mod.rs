@@ -15,7 +15,7 @@ mod verify;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use crate::file_walk::{LogChunk, LogFile};
+pub use crate::file_walk::{LogFile, LogScanItem};
 pub use dledger::{DLedger, DLedgerEnd, DLedgerEntry, DLedgerError, OffsetTranslation};
 pub use index::{IndexFile, IndexHeader};
 pub use log::LogReader;

@@ -14,7 +14,7 @@ use crate::consume_queue::found_file_size;
 use crate::disk::{DirectoryEntry, Disk, DiskFile, DiskResult};
 use crate::error::StartupBlocker;
 use crate::file_names::base_of;
-use crate::file_walk::{LogChunk, walk_one_file};
+use crate::file_walk::{LogScanItem, walk_one_file};
 use crate::options::StoreOptions;
 use crate::timer::TimerCheckpoint;
 
@@ -287,7 +287,7 @@ impl<'a> CommitLogListing<'a> {
     fn is_full(&self, file: &ListedLogFile<'_>) -> DiskResult<bool> {
         let mut is_full = false;
         walk_one_file(self.disk.open_read(file.path)?, file.base, &mut |_, piece| {
-            is_full = matches!(piece, LogChunk::EndOfFile);
+            is_full = matches!(piece, LogScanItem::EndOfFile);
             ControlFlow::Continue(())
         })?;
         Ok(is_full)

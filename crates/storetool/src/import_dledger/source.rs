@@ -8,7 +8,7 @@ use std::sync::Arc;
 use skua_protocol::record::Record;
 use skua_store::disk::{DiskLock, DiskResult};
 use skua_store::inspect::{
-    DLedger, DLedgerEntry, DLedgerError, LogChunk, OffsetTranslation, StoreDirectory,
+    DLedger, DLedgerEntry, DLedgerError, LogScanItem, OffsetTranslation, StoreDirectory,
 };
 use skua_store::{Disk, DiskError, RealDisk, ReplicateError, StoreOptions};
 
@@ -243,15 +243,15 @@ impl ImportSource {
         let mut result = Ok(());
         directory.walk_log(directory.log_start(), &mut |offset, piece| {
             result = match piece {
-                LogChunk::Message(record) => each(SourceItem::Plain(record)),
-                LogChunk::EndOfFile => each(SourceItem::EndOfFile(offset)),
-                LogChunk::Damage { reason, .. } => {
+                LogScanItem::Message(record) => each(SourceItem::Plain(record)),
+                LogScanItem::EndOfFile => each(SourceItem::EndOfFile(offset)),
+                LogScanItem::Damage { reason, .. } => {
                     let file = directory.log_file_of(offset);
                     let path = file.map(|file| file.path.clone()).unwrap_or_default();
                     let base = file.and_then(|file| file.base).unwrap_or_default();
                     Err(DLedgerError::Damaged { path, position: offset - base, reason }.into())
                 }
-                LogChunk::End { .. } => Ok(()),
+                LogScanItem::End { .. } => Ok(()),
             };
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;

@@ -11,7 +11,7 @@ use super::StoreVerifier;
 use crate::consume_queue::tags_code;
 use crate::consume_queue::{BATCH_ENTRY_LEN, ENTRY_LEN, gets_queue_entry};
 use crate::disk::DiskResult;
-use crate::inspect::{LogChunk, QueueEntry};
+use crate::inspect::{LogScanItem, QueueEntry};
 
 /// Maximum number of cached blocks of queue files while the log is read: 16 MiB.
 const CACHED_BLOCKS_MAX: usize = 4096;
@@ -50,7 +50,7 @@ impl StoreVerifier<'_> {
             let file = directory.log_file_of(offset);
             let path = || file.map_or_else(PathBuf::new, |file| file.path.clone());
             match piece {
-                LogChunk::Message(record) => {
+                LogScanItem::Message(record) => {
                     self.done.records += 1;
                     self.log_end = offset + record.size() as u64;
                     let time = record.store_timestamp().0;
@@ -64,15 +64,15 @@ impl StoreVerifier<'_> {
                         return ControlFlow::Break(());
                     }
                 }
-                LogChunk::EndOfFile => {}
-                LogChunk::Damage { reason, next } => {
+                LogScanItem::EndOfFile => {}
+                LogScanItem::Damage { reason, next } => {
                     let what = format!(
                         "{reason}; {} bytes from physical offset {offset} hold no whole record",
                         next - offset
                     );
                     self.damage(path(), offset - base, what);
                 }
-                LogChunk::End { bytes, reason } => {
+                LogScanItem::End { bytes, reason } => {
                     let durable = self.checkpoint.own.map_or(0, |own| own.flushed);
                     if offset < durable {
                         let what = format!("{reason}, but the log was durable up to {durable}");
