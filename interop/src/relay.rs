@@ -10,7 +10,7 @@ const STALL: u8 = 1;
 const CUT: u8 = 2;
 /// The time between two checks for a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// Most bytes that are delayed in one direction.
+/// Maximum number of bytes that are delayed in one direction.
 const ON_THE_WAY_MAX: usize = 8 << 20;
 
 /// Receives the bytes that clients send, after each read.

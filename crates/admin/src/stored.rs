@@ -26,7 +26,7 @@ use crate::message::{plain_body, properties};
 use crate::table::one_line;
 use crate::topics;
 
-/// Most messages that one broker finds for a key.
+/// Maximum number of messages that one broker finds for a key.
 pub(crate) const KEY_QUERY_RESULTS_MAX: usize = 64;
 pub(crate) const FULL_TIME_RANGE: Range<i64> = 0..i64::MAX;
 pub(crate) const PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";

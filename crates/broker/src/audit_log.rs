@@ -18,7 +18,7 @@ const CLUSTER_AUDIT_LOG_FILE: &str = "cluster-changes.log";
 pub(crate) const FILE_LEN_MAX: u64 = 2 << 20;
 /// Longer texts of an entry are cut.
 const TEXT_LEN_MAX: usize = 2048;
-/// Most entries of one write. They must fit into one file.
+/// Maximum number of entries of one write. They must fit into one file.
 const ENTRIES_PER_WRITE_MAX: usize = 64;
 
 pub(crate) struct AuditLog {

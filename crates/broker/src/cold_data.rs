@@ -11,9 +11,9 @@ use skua_protocol::{Millis, json};
 const FLOW_CONTROL_PERIOD_MS: i64 = 5_000;
 /// A group that has read no cold data for this long is removed.
 const IDLE_GROUP_TTL_MS: i64 = 60_000;
-/// Most groups for which an operator may set a threshold.
+/// Maximum number of groups for which an operator may set a threshold.
 const CONFIGURED_GROUPS_MAX: usize = 10_000;
-/// Most groups whose threshold is lowered after a period.
+/// Maximum number of groups whose threshold is lowered after a period.
 const THROTTLED_GROUPS_MAX: usize = 3;
 /// Periods that the control loop uses.
 const HISTORY_PERIODS: usize = 10;

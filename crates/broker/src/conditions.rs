@@ -16,7 +16,7 @@ use crate::topic_table::attributes::{
     HANDLED_OFFSET_ATTRIBUTE, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE, MESSAGE_TYPE,
 };
 
-/// Most stuck queues, and most topics without order, that a group lists.
+/// Maximum number of stuck queues, and most topics without order, that a group lists.
 const LISTED_QUEUES_MAX: usize = 16;
 /// An ordered consumer has locked its queues after this time, if `queueStuckMillis` gives no time.
 const QUEUE_LOCK_GRACE_MS: i64 = 60_000;

@@ -32,9 +32,9 @@ const RETRY_DELAY_MS: i64 = 100;
 const COMMIT_POLL_INTERVAL_MS: i64 = 2;
 /// Queue entries in one read.
 const ENTRIES_PER_READ: u32 = 64;
-/// Most deliveries of one level, before other levels and other work get their turn.
+/// Maximum number of deliveries of one level, before other levels and other work get their turn.
 const DELIVERIES_PER_STEP_MAX: usize = 1024;
-/// Most reads in one search for steps back, so that a long queue does not hold up other work.
+/// Maximum number of reads in one search for steps back, so that a long queue does not hold up other work.
 const SEARCH_READS_MAX: u32 = 256;
 /// Levels that a broker always serves, because another broker of its name may have more levels.
 const DELAY_LEVELS_MIN: usize = 32;

@@ -25,7 +25,7 @@ use crate::transaction::half_queue::HalfMessageHash;
 const ESCAPED_MESSAGES_FILE: &str = "escaped";
 /// With this many entries, a slave leaves further messages to its master.
 pub(crate) const ESCAPED_MESSAGES_MAX: usize = 1_000_000;
-/// Most entries in one answer.
+/// Maximum number of entries in one answer.
 const PAGE_SIZE: usize = if cfg!(test) { 2 } else { 50_000 };
 
 /// Names a waiting message on all brokers that have its record.

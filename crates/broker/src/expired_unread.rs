@@ -18,7 +18,7 @@ use crate::files::ConfigFile;
 pub(crate) const EXPIRED_UNREAD_FILE: &str = "expiredUnread.json";
 /// A loss that nobody acknowledges is reported for this long.
 const LOSS_REPORT_TTL_MS: i64 = 72 * 3_600_000;
-/// Most lines in the log for one deletion.
+/// Maximum number of lines in the log for one deletion.
 const LOG_LINES_MAX: usize = 20;
 
 /// Stands for the group of deleted messages that waited for their delivery. No group has this name.

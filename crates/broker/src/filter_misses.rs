@@ -20,7 +20,7 @@ use crate::topic_table::{Topic, queue_id};
 const SAMPLED_QUEUES_MAX: usize = 4;
 const SAMPLED_MESSAGES_MAX: i64 = 32;
 const SAMPLED_TAGS_MAX: usize = 16;
-/// Most topics that a group lists.
+/// Maximum number of topics that a group lists.
 const LISTED_TOPICS_MAX: usize = 16;
 
 /// Adds the number of its reads to `work`. Waits for the disk.

@@ -23,7 +23,7 @@ use crate::topic_table::attributes::{self, AttributeError, GROUP_ATTRIBUTES};
 /// its offsets must fit into a record of the log.
 const LMQ_GROUP_LEN_MAX: usize = 1024;
 
-/// Most groups that one heartbeat may create.
+/// Maximum number of groups that one heartbeat may create.
 const AUTO_CREATED_GROUPS_MAX: usize = 100;
 
 /// Bit in the forbidden table: the group may not read the topic (Java: `INDEX_PERM_READ`).

@@ -18,7 +18,7 @@ use skua_protocol::{Millis, QueueId, TopicQueue};
 
 const SHARD_COUNT: usize = 32;
 
-/// Most parked pulls. Beyond this, the oldest pulls of the client with the most are refused as
+/// Maximum number of parked pulls. Beyond this, the oldest pulls of the client with the most are refused as
 /// busy.
 pub(crate) const SUSPENDED_PULLS_MAX: usize = 200_000;
 

@@ -15,7 +15,7 @@ use crate::tables::{METADATA_POSITION_FIELD, ONLY_FORWARD_FIELD};
 
 /// Longest wait for one answer.
 const RPC_TIMEOUT_MS: u64 = 3_000;
-/// Most offsets that are sent back at once.
+/// Maximum number of offsets that are sent back at once.
 const OFFSETS_PER_SYNC_MAX: usize = 1000;
 
 /// Why a slave did not get what it needs from its master.

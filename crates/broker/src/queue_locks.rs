@@ -23,7 +23,7 @@ use crate::table_change::{DirtyKeys, LOCKS_PER_RECORD_MAX, MetadataRecord, Repli
 const LOCK_TTL_MS: i64 = 60_000;
 /// How often expired locks are removed.
 const SWEEP_INTERVAL_MS: i64 = 60_000;
-/// Most locks of all groups, because clients may ask for queues that do not exist.
+/// Maximum number of locks of all groups, because clients may ask for queues that do not exist.
 const LOCKS_MAX: u64 = 1_000_000;
 /// Separates the parts of a lock's name in the log. No topic or group contains it.
 const LOCK_NAME_SEPARATOR: char = '\n';

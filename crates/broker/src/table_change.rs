@@ -16,7 +16,7 @@ use skua_protocol::names::split_topic_and_group;
 /// needs no new format. Unit tests play the next release, so that they can try a change of the format.
 pub(crate) const FORMAT_VERSION: u32 = skua_config::FORMAT_VERSION_MAX + cfg!(test) as u32;
 
-/// Most entries in one record, for each table.
+/// Maximum number of entries in one record, for each table.
 pub(crate) const OFFSETS_PER_RECORD_MAX: usize = 500;
 pub(crate) const CONFIGS_PER_RECORD_MAX: usize = 50;
 pub(crate) const ORDER_INFOS_PER_RECORD_MAX: usize = 200;

@@ -21,7 +21,7 @@ const FIRST_VERSION: u64 = 1_000_000_000;
 /// Placeholder of the number of a topic.
 const TOPIC_PLACEHOLDER: &str = "99999987";
 const QUEUES_PER_TOPIC: i32 = 8;
-/// Most requests for routes in flight on one connection.
+/// Maximum number of requests for routes in flight on one connection.
 const IN_FLIGHT_MAX: u32 = 64;
 
 impl NamesrvArgs {

@@ -10,7 +10,7 @@ use skua_protocol::names::MASTER_ID;
 
 use crate::route::RemovedMember;
 
-/// Most brokers in the list. The oldest is forgotten first.
+/// Maximum number of brokers in the list. The oldest is forgotten first.
 const LOST_BROKERS_MAX: usize = 256;
 /// A broker with longer names and address is not listed, so that the list stays small.
 const BROKER_IDENTITY_LEN_MAX: usize = 768;

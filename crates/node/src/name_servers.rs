@@ -13,7 +13,7 @@ use crate::runtime::Runtime;
 
 /// The time limit for one search.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Most name servers that a search can find. Each one costs a task and a connection.
+/// Maximum number of name servers that a search can find. Each one costs a task and a connection.
 const NAME_SERVERS_MAX: usize = 64;
 
 /// The current list. The search for changes ends when the last clone is dropped.

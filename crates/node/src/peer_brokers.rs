@@ -14,7 +14,7 @@ use crate::runtime::{Instant, RpcClient, Runtime};
 
 /// How long a broker's address is used before the name servers are asked again.
 const ADDRESS_TTL: Duration = Duration::from_secs(30);
-/// Most addresses that are remembered. Beyond this, all are forgotten.
+/// Maximum number of addresses that are remembered. Beyond this, all are forgotten.
 const CACHED_ADDRESSES_MAX: usize = 1024;
 
 pub(crate) struct PeerBrokerClient {

@@ -13,7 +13,7 @@ use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict};
 use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 
-/// Most connections at a time, which is more than any port of this kind needs.
+/// Maximum number of connections at a time, which is more than any port of this kind needs.
 const CONNECTIONS_MAX: usize = 64;
 
 #[derive(Default)]

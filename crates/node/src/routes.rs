@@ -16,7 +16,7 @@ use crate::runtime::{Instant, RpcClient, Runtime};
 const RPC_TIMEOUT_MS: u64 = 3_000;
 /// Longest use of a route. New queues may be assigned this much later.
 const ROUTE_TTL: Duration = Duration::from_secs(5);
-/// Most routes that are kept.
+/// Maximum number of routes that are kept.
 const CACHED_ROUTES_MAX: usize = 10_000;
 
 type CachedRoutes = HashMap<String, (Instant, Option<Arc<RouteData>>)>;

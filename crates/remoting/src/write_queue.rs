@@ -17,7 +17,7 @@ const BODY_BY_REFERENCE_LEN_MIN: usize = 4096;
 /// (`docs/inside/performance.md`).
 const QUEUED_LARGE_RESPONSES_MAX: usize = 2;
 const QUEUED_LARGE_BYTES_MAX: usize = 24 * 1024;
-/// Most buffers of one system call.
+/// Maximum number of buffers of one system call.
 const IO_SLICES_MAX: usize = 32;
 
 /// Invariant: `tail` comes after all `pieces`; `len` is the sum of both.

@@ -385,7 +385,7 @@ impl FaultInjector {
         served.is_some() && !self.is_busy.get()
     }
 
-    /// The master of a pair fails, and the operator follows "By hand" in `switch-master.md`.
+    /// The master of a pair fails, and the operator follows "Manual failover" in `switch-master.md`.
     async fn promote_by_hand(&self) {
         let (slaves, masters): (Vec<_>, Vec<_>) =
             self.cluster.servers.brokers().into_iter().partition(|one| is_slave(one));

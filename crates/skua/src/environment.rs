@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Most addresses in the reason that were not chosen.
+/// Maximum number of addresses in the reason that were not chosen.
 const LISTED_ADDRESSES_MAX: usize = 3;
 
 /// The address for clients, and the reason for this choice.

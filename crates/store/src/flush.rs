@@ -77,7 +77,7 @@ impl FlushWatermark {
     }
 }
 
-/// Future that is ready when everything before its offset is durable, or never will be. See
+/// Completes when all bytes before its offset are flushed, or can no longer be flushed. See
 /// [`Store::flushed`](crate::Store::flushed).
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]

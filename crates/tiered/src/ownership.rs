@@ -69,7 +69,7 @@ impl FolderOwnership {
         if self.is_proven() {
             return Ok(true);
         }
-        // In this order, because the master of this replica may store its first object in between.
+        // `is_used` comes first, because the master may store its first object between the two calls.
         if self.is_used().await? && !self.has_own_record().await? {
             return Ok(false);
         }

@@ -19,7 +19,7 @@ use crate::failure::{AdminError, ServerRole};
 
 /// The group that pulls name, because every broker has it.
 pub const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
-/// Most messages of one pull; by default brokers give no more.
+/// Maximum number of messages of one pull; by default brokers give no more.
 const PULL_BATCH_SIZE: i32 = 32;
 
 /// The position at which reading starts.

@@ -42,7 +42,7 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two requests for the route of a topic that was just created.
 pub const ROUTE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Most requests that one list or page has under way.
+/// Maximum number of requests that one list or page has under way.
 pub const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 static CLIENT_OPTIONS: OnceLock<ClientOptions> = OnceLock::new();

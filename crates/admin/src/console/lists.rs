@@ -12,7 +12,7 @@ use crate::findings::{Finding, Severity, Thresholds, first_of_each_code};
 
 /// Rows on a page.
 const PAGE_SIZE: usize = 50;
-/// Most names of each kind that a search suggests.
+/// Maximum number of names of each kind that a search suggests.
 const SUGGESTIONS_MAX: usize = 8;
 
 /// The first findings of each code for this visitor. Only a visitor who may list users sees their names.

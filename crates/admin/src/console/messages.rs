@@ -23,15 +23,15 @@ use crate::offsets::between;
 use crate::stored::{self, FULL_TIME_RANGE, FoundMessages, by_id, indexed, read_as};
 use crate::text;
 
-/// Most messages on a page.
+/// Maximum number of messages on a page.
 const MESSAGES_MAX: usize = 64;
 /// Queues that are read at the same time.
 const CONCURRENT_QUEUES_MAX: usize = 4;
-/// Most groups for which the fate of a message is told.
+/// Maximum number of groups for which the fate of a message is told.
 const GROUPS_MAX: usize = 100;
 /// Longest body in a list by time. Other pages share [`MESSAGES_MAX`] times this among their bodies.
 const LISTED_BODY_LEN_MAX: usize = 64 << 10;
-/// Most steps in the trace of a message.
+/// Maximum number of steps in the trace of a message.
 const TRACE_STEPS_MAX: usize = 1000;
 
 pub(crate) async fn find(

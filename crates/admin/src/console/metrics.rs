@@ -13,7 +13,7 @@ use crate::survey::{ClusterSnapshot, DeadLetters, QueryKind};
 
 /// The growth of a lag is an average over this time.
 const LAG_GROWTH_WINDOW_MS: i64 = 300_000;
-/// Most clients of one group that are remembered after they left.
+/// Maximum number of clients of one group that are remembered after they left.
 const DISCONNECTED_CLIENTS_MAX: usize = 32;
 
 #[derive(Default)]

@@ -13,7 +13,7 @@ use crate::dead_letters;
 use crate::failure::AdminError;
 use crate::stored::{self, MessageResender, PRODUCER_GROUP};
 
-/// Most dead letters of one request.
+/// Maximum number of dead letters of one request.
 const DEAD_LETTERS_MAX: i64 = 64;
 
 #[derive(Default, Deserialize)]

@@ -14,7 +14,7 @@ use crate::survey::kind_of;
 use crate::topics::{max_rate, messages_in, remove, update_order, wait_for_route};
 
 const QUEUES_MAX: i32 = 4096;
-/// Most groups on the page of a topic, those with the most lag.
+/// Maximum number of groups on the page of a topic, those with the most lag.
 const LISTED_GROUPS_MAX: usize = 200;
 
 /// A topic at one broker.

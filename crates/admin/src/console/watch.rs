@@ -28,7 +28,7 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
 const POLL_BACKOFF_FACTOR: u32 = 2;
 /// For a scraper of metrics the pause is longer, because a scraper never goes away.
 const SCRAPE_BACKOFF_FACTOR: u32 = 9;
-/// Most subjects with one code in a [`HealthReport`], so that one kind cannot push out the others.
+/// Maximum number of subjects with one code in a [`HealthReport`], so that one kind cannot push out the others.
 const FINDINGS_PER_CODE_MAX: usize = 50;
 /// A visitor's watch ends this long after the last visit.
 const MONITOR_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);

@@ -42,7 +42,7 @@ const FEATURE_KEYS: [&str; 6] = [
     "timerWheelEnable",
     "traceTopicEnable",
 ];
-/// Most names in one sentence.
+/// Maximum number of names in one sentence.
 const LISTED_NAMES_MAX: usize = 8;
 
 pub(crate) fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
@@ -77,7 +77,7 @@ fn has_message_groups(
         || progress.readers(&topic.topic_name).any(is_set)
 }
 
-/// Whether the topic, its groups or its consumers say that they need the order.
+/// Whether the topic, its groups or its consumers are configured for ordered messages.
 fn shows_order(
     broker: &BrokerMetadata,
     topic: &TopicConfig,

@@ -22,7 +22,7 @@ use crate::failure::{AdminError, ServerRole};
 use crate::survey::wall_clock;
 use crate::table::counted;
 
-/// Most pulls from one topic in one reading, so that the drain goes on showing its progress.
+/// Maximum number of pulls from one topic in one reading, so that the drain goes on showing its progress.
 const PULLS_PER_SCAN_MAX: usize = 1000;
 /// A timer with a wheel counts its messages, so only this many of the newest are read.
 const SCANNED_TIMERS_MAX: i64 = 100_000;

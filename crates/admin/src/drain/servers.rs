@@ -24,7 +24,7 @@ use crate::client::{CONCURRENT_REQUESTS_MAX, ServerResponse, topic_request};
 use crate::failure::{AdminError, ServerRole};
 
 pub(crate) const PERM_READ_WRITE: i32 = PERM_READ | PERM_WRITE;
-/// Most topics or groups in one request. A broker registers once for each request.
+/// Maximum number of topics or groups in one request. A broker registers once for each request.
 pub(crate) const BATCH_SIZE: usize = 200;
 
 /// The network and the clocks of a drain. The command has real ones, and the simulation its own.

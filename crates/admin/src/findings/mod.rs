@@ -21,7 +21,7 @@ use catalogue::{FindingKind, LocalizedText, RootCause, SubjectKind};
 pub(crate) use template::Language;
 use template::TemplateValue;
 
-/// Most findings with one code that a text or a page shows.
+/// Maximum number of findings with one code that a text or a page shows.
 const PRINTED_FINDINGS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

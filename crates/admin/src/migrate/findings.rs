@@ -11,7 +11,7 @@ use super::state::POP_KV_ENABLE_KEY;
 use crate::table::counted;
 use crate::text::version_name;
 
-/// Most names in one sentence.
+/// Maximum number of names in one sentence.
 const LISTED_NAMES_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -13,7 +13,7 @@ use crate::client::{ClusterClient, several};
 
 /// The same clients are asked again after this time.
 const RECHECK_INTERVAL_MS: i64 = 300_000;
-/// Most groups of one survey. The others follow in the next ones.
+/// Maximum number of groups of one survey. The others follow in the next ones.
 const GROUPS_MAX: usize = 64;
 /// Longest wait for the clients of a group, because some kinds of clients never answer.
 pub(crate) const CLIENT_QUERY_TIMEOUT: Duration = Duration::from_secs(3);

@@ -17,7 +17,7 @@ use crate::failure::AdminError;
 use crate::table::{counted, one_line, span};
 use crate::time;
 
-/// Most waits of one kind in one report, as text and as JSON.
+/// Maximum number of waits of one kind in one report, as text and as JSON.
 const REPORT_LINES_MAX: usize = 5;
 const JSON_ITEMS_MAX: usize = 100;
 /// The time between two reports, if the numbers change and if they do not.

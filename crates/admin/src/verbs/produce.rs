@@ -19,7 +19,7 @@ use crate::failure::AdminError;
 
 /// Longest message in bytes. The broker's own limit is lower by default.
 const LINE_LEN_MAX: usize = 16 * 1024 * 1024;
-/// Most bytes of one batch. Brokers accept 4 MiB by default.
+/// Maximum number of bytes of one batch. Brokers accept 4 MiB by default.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug, clap::Args)]

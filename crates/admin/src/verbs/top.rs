@@ -16,7 +16,7 @@ use crate::survey::{NameFilter, SnapshotCollector, SnapshotScope};
 use crate::table::{joined, number, one_line, rate, span, table};
 use crate::time;
 
-/// Most findings above the tables.
+/// Maximum number of findings above the tables.
 const FINDINGS_MAX: usize = 5;
 /// Rates are averages over this time, because consumers commit only every few seconds.
 const RATE_WINDOW: Duration = Duration::from_secs(10);

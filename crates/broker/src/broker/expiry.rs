@@ -38,9 +38,9 @@ use crate::settings::LiveSettings;
 use crate::tables::MetadataTables;
 use crate::topic_table::queue_id;
 
-/// Most queues that one forecast loads.
+/// Maximum number of queues that one forecast loads.
 const QUEUE_LOADS_MAX: u32 = 100;
-/// Most given-up transactions that are read for their names.
+/// Maximum number of given-up transactions that are read for their names.
 const ABANDONED_TRANSACTION_READS_MAX: u32 = 16;
 
 /// The result of the last search for the oldest unread message.

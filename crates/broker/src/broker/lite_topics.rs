@@ -33,7 +33,7 @@ use crate::topic_table::attributes::{
 use crate::waiting::{LITE_NOTIFICATION_QUEUE_ID, SuspendedRequests};
 
 const QUEUE_ID: QueueId = QueueId(0);
-/// Most expired lite topics in one record of the log.
+/// Maximum number of expired lite topics in one record of the log.
 const EXPIRED_TOPICS_PER_RECORD_MAX: usize = 200;
 
 /// Deletes the lite topics that have expired.

@@ -30,8 +30,8 @@ impl ConsumerOffsetGuard<'_> {
         Some(self.end_at(topic, queue, self.tables.pause.log_end()?)?.0 as i64)
     }
 
-    /// The physical offset from which on pulls get no messages now. At a replica this is also the first
-    /// record of tables that is not applied yet, because it may begin a pause or delete the topic.
+    /// The physical offset at which pulls stop now. At a replica, they also stop at the first
+    /// metadata record that is not applied yet, because it may begin a pause or delete the topic.
     /// Call this after the read.
     #[inline]
     pub(crate) fn held_from(&self) -> Option<PhysicalOffset> {

@@ -46,7 +46,7 @@ pub(crate) const COMMIT_TIMEOUT_MS: i64 = 2_500;
 /// with disk space can become leader.
 const HANDOVER_TIMEOUT_MS: i64 = 5_000;
 
-/// Most records in one read.
+/// Maximum number of records in one read.
 const RECORDS_PER_READ: u64 = 32;
 
 /// The entries of a snapshot that are written at a time. Answers wait meanwhile.

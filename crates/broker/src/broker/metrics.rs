@@ -27,9 +27,9 @@ use crate::stats::{
 };
 use crate::topic_table::{Topic, queue_id};
 
-/// Most lags whose age is looked up, the largest first. Each look-up reads the log.
+/// Maximum number of lags whose age is looked up, the largest first. Each look-up reads the log.
 const LAG_AGE_LOOKUPS_MAX: usize = 100;
-/// Most lags that are sorted, so that each page of metrics has the same ones.
+/// Maximum number of lags that are sorted, so that each page of metrics has the same ones.
 pub const LAG_SERIES_MAX: usize = 1000;
 /// Topics whose counters the processor fetches from memory at the same time.
 const PREFETCHED_TOPICS: usize = 64;

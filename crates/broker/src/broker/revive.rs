@@ -51,9 +51,9 @@ const DISPATCH_POLL_INTERVAL_MS: i64 = 5;
 const RETRY_DELAY_MS: i64 = 1000;
 /// After an outage, clients have this time to repeat the acknowledgements that were refused.
 const OUTAGE_GRACE_MS: i64 = 3000;
-/// Most check points of each revive queue in one round.
+/// Maximum number of check points of each revive queue in one round.
 const CHECK_POINTS_PER_STEP: usize = 32;
-/// Most reads of each revive queue in one step of the recovery.
+/// Maximum number of reads of each revive queue in one step of the recovery.
 const RECOVERY_READS_MAX: usize = 8;
 /// An old check point is written again if more than this many entries follow it, and more than
 /// [`REWRITE_THRESHOLD_PER_PENDING`] for each pending check point. So a start need not read many more

@@ -25,7 +25,7 @@ use crate::tables::MetadataTables;
 use crate::topic_table::attributes::{MESSAGE_TYPE, MESSAGE_TYPE_LITE, MESSAGE_TYPE_PRIORITY};
 use crate::topic_table::queue_id;
 
-/// Most reads of the store in one scan. Only groups with a filter need them.
+/// Maximum number of reads of the store in one scan. Only groups with a filter need them.
 const READS_PER_SCAN_MAX: usize = 256;
 
 /// The time between two scans, for this value of `queueStuckMillis`.

@@ -17,7 +17,7 @@ use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
 use crate::{lite, outage};
 
-/// Most filters by properties that are evaluated when a message arrives.
+/// Maximum number of filters by properties that are evaluated when a message arrives.
 const FILTERS_PER_ARRIVAL_MAX: u32 = 64;
 
 struct BrokerExpiryWatcher(Weak<Broker>);

@@ -57,7 +57,7 @@ const TRANSACTION_TTL_HOURS_MIN: i32 = 72;
 /// A start may always have to read this many bytes of log for transactions.
 const REPLAY_ALLOWANCE_BYTES: u64 = 256 << 20;
 
-/// Most half messages that are read for one page of metrics.
+/// Maximum number of half messages that are read for one page of metrics.
 const HALF_MESSAGE_READS_MAX: usize = 1000;
 
 /// How a transaction ended.

@@ -77,7 +77,7 @@ pub(crate) enum LiteEffect {
     Wake { client: Name, group: Name },
     /// The lite topic is empty, so a group without an offset begins with its first message.
     Begin { group: Name, queue: Name, by: QuotaOwner },
-    /// The group goes on at another offset.
+    /// Resets the group's consumer offset.
     Reset { group: Name, queue: Name, offset: i64, by: QuotaOwner },
     /// The client has lost the lite topic to another client.
     NotifyExcluded { peer: Arc<dyn Peer>, client: Name, group: Name, queue: Name },

@@ -31,7 +31,7 @@ use crate::group_users::GroupUsers;
 use resume::ResumeOffsets;
 use revive::ReviveQueueState;
 
-/// Most pending check points. When few are left, pops of the users with the most are refused as
+/// Maximum number of pending check points. When few are left, pops of the users with the most are refused as
 /// busy.
 pub(crate) const PENDING_CHECK_POINTS_MAX: usize = 1_000_000;
 /// Longest time for which a popped message is invisible. RocketMQ's timer takes no longer delays

@@ -25,7 +25,7 @@ pub(crate) const ORDER_INFO_FILE: &str = "consumerOrderInfo.json";
 const TOPIC_GROUP_SEPARATOR: char = '@';
 /// Entries without a pop for this long are removed.
 const ORDER_INFO_TTL_MS: i64 = 24 * 60 * 60 * 1000;
-/// Most messages in one pop, because the acknowledgements are a map of 64 bits.
+/// Maximum number of messages in one pop, because the acknowledgements are a map of 64 bits.
 const MESSAGES_PER_POP_MAX: usize = 64;
 /// The group's log does not have longer attempt ids. Another leader takes such an attempt for a new
 /// one.

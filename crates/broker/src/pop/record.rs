@@ -19,7 +19,7 @@ const CHECK_POINT_TAG: &str = "ck";
 const ACK_TAG: &str = "ack";
 const BATCH_ACK_TAG: &str = "bAck";
 
-/// Most messages in one check point, because its map has 32 bits.
+/// Maximum number of messages in one check point, because its map has 32 bits.
 pub(crate) const CHECK_POINT_MESSAGES_MAX: usize = 32;
 
 /// Java: `PopCheckPoint`.

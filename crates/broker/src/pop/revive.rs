@@ -21,7 +21,7 @@ use crate::group_queue::GroupQueue;
 const TIMER_GRACE_MS: i64 = 3000;
 /// Check points from Java's timer may arrive this long after they are due.
 const TIMER_LAG_MS_MAX: i64 = 60_000;
-/// Most acknowledgements that wait for their check point. When few are left, those of the groups
+/// Maximum number of acknowledgements that wait for their check point. When few are left, those of the groups
 /// with the most are ignored, and their messages are delivered again.
 const EARLY_ACKS_MAX: u64 = 10_000;
 

@@ -24,7 +24,7 @@ use crate::pop::record::{Ack, CheckPoint, ReviveEntry, changed};
 use crate::runtime::ScheduledTaskKind;
 use crate::topic_table::Topic;
 
-/// Most messages that one item of a batch may acknowledge.
+/// Maximum number of messages that one item of a batch may acknowledge.
 const BATCH_ACK_MESSAGES_MAX: usize = 4096;
 
 pub(crate) fn ack(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {

@@ -40,7 +40,7 @@ pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutco
     })))
 }
 
-/// Most queues that are taken from a route, because name servers repeat what others told them.
+/// Maximum number of queues that are taken from a route, because name servers repeat what others told them.
 const QUEUES_OF_ROUTE_MAX: usize = 65_536;
 
 /// A topic's readable queues on all brokers.

@@ -22,7 +22,7 @@ use crate::topic_table::attributes::{
 };
 use crate::topic_table::dlq_topic_config;
 
-/// Most reads in the search for the next message that passes a group's filter.
+/// Maximum number of reads in the search for the next message that passes a group's filter.
 const SEARCH_READS_MAX: usize = 4096;
 
 pub(crate) fn skip(call: &RequestContext<'_>, request: Command) -> HandlerResult {

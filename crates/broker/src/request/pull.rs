@@ -129,7 +129,7 @@ fn start(
     }))
 }
 
-/// Most records that a pull may filter on the connection's thread. A longer pull moves to the
+/// Maximum number of records that a pull may filter on the connection's thread. A longer pull moves to the
 /// blocking pool, because it would delay the other requests of its connection.
 const FILTERED_IN_PLACE_MAX: i64 = 64;
 

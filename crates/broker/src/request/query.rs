@@ -18,7 +18,7 @@ use crate::broker::messages::MessageReader;
 use crate::client::sender;
 use crate::error::RequestError;
 
-/// Most entries of a consume queue in one answer.
+/// Maximum number of entries of a consume queue in one answer.
 const QUEUE_ENTRIES_MAX: i32 = 65_536;
 /// Java's exact text if nothing is found.
 const NOT_FOUND_REMARK: &str = "can not find message, maybe time range not correct";

@@ -41,7 +41,7 @@ use message::IncomingMessage;
 /// First client version whose own retry limit counts (Java: `V3_4_9`).
 pub(crate) const VERSION_WITH_OWN_RETRY_LIMIT: i32 = 121;
 
-/// Most queues that a message may name in `INNER_MULTI_DISPATCH`, because each new one gets folders
+/// Maximum number of queues that a message may name in `INNER_MULTI_DISPATCH`, because each new one gets folders
 /// and a file.
 const MULTI_DISPATCH_QUEUES_MAX: usize = 128;
 

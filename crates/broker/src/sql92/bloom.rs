@@ -25,7 +25,7 @@ pub enum BloomError {
     Consumers(i32),
 }
 
-/// Most consumers for which a map may be made. The map then has 960 KB for each entry, which is
+/// Maximum number of consumers for which a map may be made. The map then has 960 KB for each entry, which is
 /// more than anybody needs.
 pub const CONSUMERS_MAX: i32 = 1 << 20;
 

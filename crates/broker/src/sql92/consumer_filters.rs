@@ -83,7 +83,7 @@ impl FilterData {
     }
 }
 
-/// Most memory of all filters, including dead ones, in bytes. One user alone can use most of it.
+/// Maximum memory of all filters, including dead ones, in bytes. One user alone can use most of it.
 const FILTER_BYTES_MAX: u64 = 64 << 20;
 
 /// Why a subscription has no filter.

@@ -50,7 +50,7 @@ const KEYWORDS: [(&str, Keyword); 12] = [
 /// Longer symbols come first.
 const SYMBOLS: [&str; 11] = ["<>", "<=", ">=", "=", "<", ">", "(", ")", ",", "+", "-"];
 
-/// Most characters of a token in an error message.
+/// Maximum number of characters of a token in an error message.
 const ERROR_EXCERPT_LEN_MAX: usize = 40;
 
 impl Token<'_> {

@@ -32,18 +32,18 @@ use tree::Expression;
 
 /// Longest expression in bytes. Java's only limit is the frame.
 pub(crate) const EXPRESSION_LEN_MAX: usize = 64 << 10;
-/// Most operators and operands in an expression. The texts of an IN list do not count.
+/// Maximum number of operators and operands in an expression. The texts of an IN list do not count.
 pub(crate) const TERMS_MAX: usize = 16 << 10;
 /// Deepest nesting of parentheses and operators. A chain of AND or of OR is one level. Java goes on
 /// until its stack overflows, and then also reports a syntax error.
 pub(crate) const NESTING_MAX: usize = 100;
-/// Most steps of one evaluation: one for each node, and one for each [`BYTES_PER_EVALUATION_STEP`] bytes of a
+/// Maximum number of steps of one evaluation: one for each node, and one for each [`BYTES_PER_EVALUATION_STEP`] bytes of a
 /// property that is read. A message that needs more steps does not match.
 const EVALUATION_STEPS_MAX: u32 = 20_000;
 const BYTES_PER_EVALUATION_STEP: usize = 32;
-/// Most properties that are searched one by one. More of them are found faster in one pass.
+/// Maximum number of properties that are searched one by one. More of them are found faster in one pass.
 const PROPERTY_FINDERS_MAX: usize = 4;
-/// Most properties whose values need no allocation.
+/// Maximum number of properties whose values need no allocation.
 const PROPERTIES_INLINE: usize = 8;
 
 /// An expression that can be evaluated for messages.

@@ -24,7 +24,7 @@ use super::grpc_calls::{Calls, Handles, SUBJECTS};
 use super::requests::{next_request, request};
 use super::server::{NAME, START, Server, ready};
 
-/// Most calls and steps of the clock in one sequence.
+/// Maximum number of calls and steps of the clock in one sequence.
 const STEPS_MAX: usize = 100;
 /// Steps of the clock. They pass a long poll, an invisible time, and the life of a silent client.
 const PAUSES_MS: [i64; 8] = [1, 1_000, 3_000, 11_000, 11_000, 21_000, 45_000, 130_000];

@@ -6,7 +6,7 @@ use skua_protocol::{Command, RequestCode};
 
 use super::server::{START, Server};
 
-/// Most requests in one sequence.
+/// Maximum number of requests in one sequence.
 const REQUESTS_MAX: usize = 40;
 
 /// The values for `#`.

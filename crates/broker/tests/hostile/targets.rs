@@ -19,7 +19,7 @@ use skua_broker::sql92::consumer_filters::ConsumerFilters;
 use skua_protocol::properties::Properties;
 use skua_protocol::{Millis, json};
 
-/// Most bytes that a broker may use for a sequence of requests, including its disk, and most
+/// Maximum number of bytes that a broker may use for a sequence of requests, including its disk, and most
 /// allocations in that time. A loop over billions of queues would allocate billions of times.
 const MEMORY_MAX: u64 = 64 << 20;
 const STEPS_MAX: u64 = 3_000_000;

@@ -13,7 +13,7 @@ use super::{BenchError, RunLimits};
 use crate::meter::ThroughputMeter;
 use crate::timestamp::now_ms as now;
 
-/// Most threads that append.
+/// Maximum number of threads that append.
 const APPEND_THREADS_MAX: usize = 2;
 
 /// Measures appends with `writers` of them in flight. With `sync` an append is done when it is on

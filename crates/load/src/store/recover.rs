@@ -12,7 +12,7 @@ use super::report::StartupResult;
 use super::{BenchError, RunLimits};
 use crate::timestamp::now_ms as now;
 
-/// Most bytes that a start reads, because checkpoints are written that often (`checkpoint_bytes`).
+/// Maximum number of bytes that a start reads, because checkpoints are written that often (`checkpoint_bytes`).
 const RECOVERY_BYTES_MAX: u64 = 512 << 20;
 
 pub(crate) fn starts(dir: &Path, pace: RunLimits) -> Result<Vec<StartupResult>, BenchError> {

@@ -66,7 +66,7 @@ pub struct HeartbeatData {
     pub without_sub: bool,
 }
 
-/// Most groups and topics that a heartbeat names.
+/// Maximum number of groups and topics that a heartbeat names.
 pub const HEARTBEAT_NAMES_MAX: usize = 4096;
 /// Memory for [`HEARTBEAT_NAMES_MAX`] names, each with a list of its own.
 const HEARTBEAT_DECODE_BUDGET: usize = 16 << 20;

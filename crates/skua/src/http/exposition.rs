@@ -16,7 +16,7 @@ use super::metric::{self, Metric};
 
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Most label sets of one metric, so that ten thousand topics do not make a page of megabytes.
+/// Maximum number of label sets of one metric, so that ten thousand topics do not make a page of megabytes.
 const SAMPLES_MAX: usize = 1000;
 // The choice among equal lags would otherwise change from page to page.
 const _: () = assert!(SAMPLES_MAX <= skua_broker::LAG_SERIES_MAX);

@@ -37,10 +37,10 @@ use tokio::time::timeout;
 pub(crate) use exposition::Distribution;
 pub use exposition::MetricFamily;
 
-/// Most connections at the same time. Beyond this, the oldest connections of the client with the
+/// Maximum number of connections at the same time. Beyond this, the oldest connections of the client with the
 /// most are closed, so that a probe always gets its answer.
 const CONNECTIONS_MAX: usize = 512;
-/// Most pages of metrics that are built at the same time. Others wait.
+/// Maximum number of pages of metrics that are built at the same time. Others wait.
 const CONCURRENT_SCRAPES_MAX: usize = 4;
 /// Longest wait for the head of a request.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 /// How often the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Most files and folders that are read. No folder of access control lists has more.
+/// Maximum number of files and folders that are read. No folder of access control lists has more.
 const ACL_FILES_MAX: usize = 1000;
 const NO_USER_TEXT: &str = "authenticationEnabled=true, but there is no user: add \
     initAuthenticationUser={\"username\":\"admin\",\"password\":\"…\"}, the first administrator";

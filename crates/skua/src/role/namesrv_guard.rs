@@ -46,9 +46,9 @@ use crate::security::nonce;
 const RPC_TIMEOUT_MS: u64 = 2_000;
 /// Questions to a new broker that is late, before it is listed without an answer.
 const NEW_BROKER_ATTEMPTS: usize = 3;
-/// Most brokers that are asked. Several are asked in turn, because each has its own users.
+/// Maximum number of brokers that are asked. Several are asked in turn, because each has its own users.
 const ATTESTING_BROKERS_MAX: usize = 8;
-/// Most brokers whose registrations are remembered.
+/// Maximum number of brokers whose registrations are remembered.
 const REGISTERED_BROKERS_MAX: usize = 10_000;
 /// Bytes of the longest host name with a port.
 const ADDRESS_LEN_MAX: usize = 260;

@@ -21,7 +21,7 @@ use skua_protocol::sync::lock;
 use super::CommitLog;
 use crate::disk::BlockingMode;
 
-/// Most bytes of log that one call reads.
+/// Maximum number of bytes of log that one call reads.
 const READ_CHUNK_BYTES: u64 = 256 * 1024;
 /// Records that the processor fetches from memory while a filter looks at an earlier one.
 const CPU_PREFETCH_DISTANCE: usize = 6;

@@ -1,4 +1,4 @@
-//! The store as the timer uses it: the timer topic's queue, records, and a way to store
+//! The timer's interface to the store. It reads the timer topic's queue and records, and appends
 //! messages. Tests use a small implementation of their own.
 
 use skua_protocol::record::{NewRecord, Record};

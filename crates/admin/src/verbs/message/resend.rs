@@ -19,7 +19,7 @@ use crate::table::{counted, joined, number, one_line};
 use crate::verbs::lookup::addr;
 use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind};
 
-/// Most messages that a search may find, and most that a preview or the JSON answer lists.
+/// Maximum number of messages that a search may find, and most that a preview or the JSON answer lists.
 const SEARCH_RESULTS_MAX: u32 = 1000;
 const PREVIEW_MESSAGES_MAX: usize = 10;
 /// Dead letters that are in memory at one time.

@@ -22,7 +22,7 @@ use crate::transaction::half_queue::HalfMessageHash;
 
 /// Messages of one kind that one call looks at, so that requests get their turn.
 const SCANNED_MESSAGES_MAX: usize = 4096;
-/// Most messages, and about the most bytes, that are on their way together.
+/// Maximum number of messages, and about the most bytes, that are on their way together.
 const IN_FLIGHT_MESSAGES_MAX: usize = 128;
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 /// Pause for a topic after no master took its messages.
@@ -166,7 +166,7 @@ impl EscapeBacklog {
         Ok(taken)
     }
 
-    /// Queues the messages again that no master took. They come last, so that a message which
+    /// Puts back the messages that no master accepted. They come last, so that a message which
     /// every master refuses does not hold up its topic.
     pub(crate) fn put_back(&mut self, sent: Vec<EscapingMessage>, now: Millis) {
         for EscapingMessage { topic, mut item, failure, .. } in sent {

@@ -22,7 +22,7 @@ use crate::escaped::EscapeCursor;
 
 /// Longest wait for one answer.
 const RPC_TIMEOUT_MS: u64 = 2_000;
-/// Most answers of one broker in a round.
+/// Maximum number of answers of one broker in a round.
 const PAGES_PER_ROUND_MAX: usize = 50;
 /// A slave does not act for this many rounds after a broker with a lower id has asked.
 const YIELD_ROUNDS: i64 = 3;

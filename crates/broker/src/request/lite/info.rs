@@ -21,7 +21,7 @@ use crate::lite::{self, LITE_QUEUE_ID};
 use crate::request::call::{HandlerResult, RequestContext};
 use crate::topic_table::Topic;
 
-/// Most lite topics of a client in one answer.
+/// Maximum number of lite topics of a client in one answer.
 const LISTED_TOPICS_MAX: usize = 10_000;
 const LISTED_TOPICS_DEFAULT: i32 = 1_000;
 

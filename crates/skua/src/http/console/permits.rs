@@ -9,7 +9,7 @@ use skua_protocol::quota::QuotaOwner;
 use skua_protocol::sync::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Most requests that call the cluster at the same time, in all and of one visitor. Others wait.
+/// Maximum number of requests that call the cluster at the same time, in all and of one visitor. Others wait.
 const CONCURRENT_CALLS_MAX: usize = 12;
 const CALLS_PER_USER_MAX: usize = 4;
 const KNOWN_USERS_MAX: usize = 256;
