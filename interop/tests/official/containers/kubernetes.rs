@@ -49,13 +49,7 @@ impl Release {
     /// Installs the chart with the topics of the ledgers, small files, and these values.
     fn install(mut self, values: Value) -> Self {
         let topics = ["plain", "delayed", "grpc"].map(|name| json!({ "name": name, "queues": 4 }));
-        // The lab's volumes share the machine's disk. Its use must not be a finding of the doctor.
-        let config = json!({
-            "mappedFileSizeCommitLog": 16 << 20,
-            "diskMaxUsedSpaceRatio": 95,
-            "cleanFileForciblyEnable": false,
-            "diskSpaceWarningLevelRatio": 99,
-        });
+        let config = json!({ "mappedFileSizeCommitLog": 16 << 20 });
         let resources = json!({ "requests": { "cpu": "10m" } });
         self.values =
             json!({ "topics": topics, "broker": { "config": config, "resources": resources } });
