@@ -66,7 +66,7 @@ impl WarmUp {
 }
 
 /// True if the last window of `rates` is hardly faster than the window before it.
-fn has_plateau(rates: &[f64]) -> bool {
+pub(crate) fn has_plateau(rates: &[f64]) -> bool {
     let mut medians = window_medians(rates);
     let (Some(last), Some(previous)) = (medians.next(), medians.next()) else { return false };
     last > 0.0 && last <= previous * (1.0 + PLATEAU_RISE_MAX)

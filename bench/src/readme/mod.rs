@@ -16,6 +16,7 @@ use crate::args::Args;
 use crate::machine::Machine;
 use crate::measure::caught;
 use crate::metrics::{read_json, write_json};
+use crate::warm_up::has_plateau;
 use measure::Runner;
 use results::{Metric, Results};
 
@@ -55,7 +56,12 @@ pub(crate) fn run(args: &Args) -> io::Result<()> {
             || warm_up_limit(end.saturating_duration_since(Instant::now()), row_time, &weights);
         if let Ok(comparison) = caught(|| runner.measure(metric, limit)) {
             println!("{}", pages::detailed_row(metric, &comparison));
-            results.rows.insert(metric, comparison);
+            // A cold JVM would make Skua look better than it is.
+            if comparison.java_warm_up.as_ref().is_none_or(|it| has_plateau(&it.rates)) {
+                results.rows.insert(metric, comparison);
+            } else {
+                eprintln!("  The row is left out, because Java's rate still rose: raise --minutes");
+            }
         }
         write_json(&results, &file)?;
     }
