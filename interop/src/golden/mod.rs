@@ -139,10 +139,10 @@ pub const COMMANDS: &[Line] = &[
 pub const NOT_RUN: &[(&str, &str)] = &[
     (
         "updateTopicList, updateSubGroupList",
-        "read a file; the tests of `crates/admin` compare them",
+        "read a file",
     ),
     ("addBroker, removeBroker", "need a broker container, which neither cluster has"),
-    ("queryMsgTraceById", "needs a client with message tracing; see the test `trace`"),
+    ("queryMsgTraceById", "needs a client with message tracing"),
     ("clusterRT, startMonitoring", "run until they are stopped"),
     ("exportMetadata, exportConfigs, exportMetrics", "write files below /tmp"),
     (
@@ -150,7 +150,7 @@ pub const NOT_RUN: &[(&str, &str)] = &[
         "need a controller",
     ),
     ("copyUser, copyAcl", "need two brokers with users"),
-    ("updateStaticTopic, remappingStaticTopic", "see the test `static_topics`"),
+    ("updateStaticTopic, remappingStaticTopic", "change a topic at several brokers"),
     (
         "exportMetadataInRocksDB, rocksDBConfigToJson, checkRocksdbCqWriteProgress",
         "need RocksDB, which Skua does not use",
