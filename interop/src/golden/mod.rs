@@ -137,10 +137,7 @@ pub const COMMANDS: &[Line] = &[
 
 /// Commands that are not compared, with the reason.
 pub const NOT_RUN: &[(&str, &str)] = &[
-    (
-        "updateTopicList, updateSubGroupList",
-        "read a file",
-    ),
+    ("updateTopicList, updateSubGroupList", "read a file"),
     ("addBroker, removeBroker", "need a broker container, which neither cluster has"),
     ("queryMsgTraceById", "needs a client with message tracing"),
     ("clusterRT, startMonitoring", "run until they are stopped"),

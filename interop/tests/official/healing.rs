@@ -60,7 +60,7 @@ fn damage_files(store: &Path) {
 }
 
 /// Waits until the first three log files have their checksums, and another broker is known.
-pub fn wait_summed(store: &Path) {
+pub(crate) fn wait_summed(store: &Path) {
     wait_until("the checksums", LIMIT, || {
         let fourth = store.join(format!("checksums/{:020}-{:020}", 3 << 20, 4 << 20));
         let files = [fourth, store.join("checksums/queues"), store.join("members")];

@@ -42,7 +42,7 @@ fn number(fields: &Value, name: &str) -> i64 {
 }
 
 impl Popper {
-    pub fn new(broker: &str, topic: &str) -> Self {
+    pub(crate) fn new(broker: &str, topic: &str) -> Self {
         let popper = Self {
             broker: broker.to_owned(),
             topic: topic.to_owned(),
@@ -56,7 +56,7 @@ impl Popper {
         popper
     }
 
-    pub fn call(&self, code: i32, fields: Value, body: &[u8]) -> (Value, Vec<u8>) {
+    pub(crate) fn call(&self, code: i32, fields: Value, body: &[u8]) -> (Value, Vec<u8>) {
         wire::call(&self.broker, code, fields, body).expect("an answer")
     }
 
@@ -66,7 +66,7 @@ impl Popper {
         header
     }
 
-    pub fn send(&self, body: &str) {
+    pub(crate) fn send(&self, body: &str) {
         let fields = json!({
             "a": "interop", "b": self.topic, "c": "TBW102", "d": "4", "e": "0", "f": "0",
             "g": "1700000000000", "h": "0", "i": "TAGS\u{1}A\u{2}", "j": "0", "k": "false",
@@ -75,7 +75,7 @@ impl Popper {
         self.code(310, fields, body.as_bytes(), SUCCESS);
     }
 
-    pub fn fields(&self, most: u32, invisible_ms: u32, poll_ms: u32) -> Value {
+    pub(crate) fn fields(&self, most: u32, invisible_ms: u32, poll_ms: u32) -> Value {
         json!({
             "consumerGroup": self.group, "topic": self.topic, "queueId": "-1",
             "maxMsgNums": most.to_string(), "invisibleTime": invisible_ms.to_string(),
@@ -83,7 +83,7 @@ impl Popper {
         })
     }
 
-    pub fn pop_with(&self, fields: Value) -> (Value, Vec<Popped>) {
+    pub(crate) fn pop_with(&self, fields: Value) -> (Value, Vec<Popped>) {
         let (header, body) = self.call(200_050, fields, b"");
         let messages = messages(&header["extFields"], &body, &self.group);
         (header, messages)
@@ -100,7 +100,7 @@ impl Popper {
         })
     }
 
-    pub fn ack(&self, popped: &Popped) {
+    pub(crate) fn ack(&self, popped: &Popped) {
         self.code(200_051, self.ack_fields(popped), b"", SUCCESS);
     }
 

@@ -48,11 +48,11 @@ pub(super) struct Plan {
 }
 
 impl Group {
-    pub fn start(size: usize, settings: &str) -> Self {
+    pub(crate) fn start(size: usize, settings: &str) -> Self {
         Self::start_as(size, settings, Plan::default())
     }
 
-    pub fn start_as(size: usize, settings: &str, plan: Plan) -> Self {
+    pub(crate) fn start_as(size: usize, settings: &str, plan: Plan) -> Self {
         let Plan { operator, hosts, moves_in } = plan;
         let scene = Scene::new();
         let mut namesrv = Namesrv::start(&scene, Kind::Skua);
@@ -96,7 +96,7 @@ impl Group {
         group
     }
 
-    pub fn status(&self, node: usize) -> Option<Value> {
+    pub(crate) fn status(&self, node: usize) -> Option<Value> {
         let addr = &self.nodes[node].addr;
         match self.operator {
             Some(user) => {
@@ -116,14 +116,14 @@ impl Group {
         command
     }
 
-    pub fn leader(&self) -> Option<usize> {
+    pub(crate) fn leader(&self) -> Option<usize> {
         let leads =
             |node: &usize| self.status(*node).is_some_and(|status| status["role"] == "leader");
         (0..self.nodes.len()).find(leads)
     }
 
     /// Waits for a leader that accepts messages.
-    pub fn wait_leader(&self) -> usize {
+    pub(crate) fn wait_leader(&self) -> usize {
         let leader = wait_until("a leader", LIMIT, || self.leader());
         wait_until("a master at the name server", LIMIT, || {
             let list = wire::cluster_list(&self.namesrv.addr)?;
@@ -133,7 +133,7 @@ impl Group {
     }
 
     /// Waits until the name server sends clients to this member.
-    pub fn wait_master(&self, node: usize) {
+    pub(crate) fn wait_master(&self, node: usize) {
         let place = format!(":\"{}\"", self.nodes[node].addr);
         let places = [format!("0{place}"), format!("\"0\"{place}")];
         wait_until("it is the master", LIMIT, || {
@@ -142,7 +142,7 @@ impl Group {
         });
     }
 
-    pub fn restart(&mut self, node: usize) {
+    pub(crate) fn restart(&mut self, node: usize) {
         let process = start(&self.nodes[node].dir, &self.namesrv.addr);
         self.nodes[node].process = process;
     }
@@ -151,7 +151,7 @@ impl Group {
         log_files(&self.nodes[node].dir.join("store/commitlog"))
     }
 
-    pub fn wait_same_logs(&self) {
+    pub(crate) fn wait_same_logs(&self) {
         wait_until("the logs to be the same", LIMIT, || {
             let first = self.log(0);
             let same = |node: usize| self.log(node) == first;
@@ -159,7 +159,7 @@ impl Group {
         });
     }
 
-    pub fn make_topic(&self, topic: &str) {
+    pub(crate) fn make_topic(&self, topic: &str) {
         wait_until("the topic", LIMIT, || {
             let made = self
                 .skua()
@@ -172,7 +172,7 @@ impl Group {
 
     /// Starts one more broker as member `id`. Its list has the other members, but they do not know
     /// it yet. Returns the address of its port for other members.
-    pub fn newcomer(&mut self, id: usize) -> String {
+    pub(crate) fn newcomer(&mut self, id: usize) -> String {
         let port = skua_interop::free_port();
         let file = self.nodes[0].dir.join("broker.conf");
         let first = fs::read_to_string(file).expect("its file");
@@ -197,7 +197,7 @@ impl Group {
     }
 
     /// Runs `skua raft` and returns the new number of members.
-    pub fn change(&self, words: &[&str]) -> usize {
+    pub(crate) fn change(&self, words: &[&str]) -> usize {
         let output = self
             .skua()
             .arg("raft")

@@ -21,7 +21,7 @@ fn setting(text: String) -> &'static str {
     Box::leak(text.into_boxed_str())
 }
 
-pub struct Field {
+pub(crate) struct Field {
     pub brokers: Vec<Broker>,
     pub namesrv: Namesrv,
     pub scene: Scene,
@@ -82,7 +82,7 @@ const ALL: [Fault; 20] = [
 ];
 
 impl Field {
-    pub fn start(mut net: Net) -> Self {
+    pub(crate) fn start(mut net: Net) -> Self {
         let scene = Scene::new();
         let names = net.node();
         let namesrv = Namesrv::start_at(&scene, Kind::Skua, "namesrv", &names.host());
@@ -114,18 +114,18 @@ impl Field {
         field
     }
 
-    pub fn leader(&self) -> Option<usize> {
+    pub(crate) fn leader(&self) -> Option<usize> {
         (0..3).find(|nth| {
             let status = wire::raft_status(&self.brokers[*nth].addr);
             status.is_some_and(|status| status["role"] == "leader")
         })
     }
 
-    pub fn wait_leader(&self) -> usize {
+    pub(crate) fn wait_leader(&self) -> usize {
         wait_until("a leader", LIMIT, || self.leader())
     }
 
-    pub fn wait_same_logs(&self) {
+    pub(crate) fn wait_same_logs(&self) {
         wait_until("the logs to be the same", LIMIT, || {
             let status = wire::raft_status(&self.brokers[self.leader()?].addr)?;
             let members = status["members"].as_array()?;
@@ -207,7 +207,7 @@ impl Field {
 
     /// Causes a random fault and returns its description. Each kind occurs once before a kind
     /// repeats.
-    pub fn fault(&mut self, random: &mut Random) -> String {
+    pub(crate) fn fault(&mut self, random: &mut Random) -> String {
         if self.deck.is_empty() {
             self.deck = ALL.to_vec();
         }
@@ -321,7 +321,7 @@ impl Field {
     }
 
     /// The member id of a broker, for messages of the test.
-    pub fn id(&self, nth: usize) -> usize {
+    pub(crate) fn id(&self, nth: usize) -> usize {
         self.ids[nth]
     }
 }

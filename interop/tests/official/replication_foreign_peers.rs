@@ -17,7 +17,7 @@ const OK: i64 = 0;
 const NO_SLAVE: i64 = 11;
 const SLAVE_LATE: i64 = 12;
 
-pub fn member(scene: &Scene, folder: &str, namesrv: &str, own: &[&'static str]) -> Broker {
+pub(crate) fn member(scene: &Scene, folder: &str, namesrv: &str, own: &[&'static str]) -> Broker {
     let mut settings = vec![
         "mappedFileSizeCommitLog=1048576",
         "brokerIP2=127.0.0.1",
@@ -31,14 +31,14 @@ pub fn member(scene: &Scene, folder: &str, namesrv: &str, own: &[&'static str]) 
     broker
 }
 
-pub const SLAVE: [&str; 3] = ["brokerName=broker-a", "brokerId=1", "brokerRole=SLAVE"];
+pub(crate) const SLAVE: [&str; 3] = ["brokerName=broker-a", "brokerId=1", "brokerRole=SLAVE"];
 const OTHER_SLAVE: [&str; 3] = ["brokerName=broker-a", "brokerId=2", "brokerRole=SLAVE"];
 
-pub fn wait_followed(master: &Broker) {
+pub(crate) fn wait_followed(master: &Broker) {
     wait_until("the slave at its master", LIMIT, || wire::is_followed(&master.addr).then_some(()));
 }
 
-pub fn wait_code(master: &Broker, code: i64) {
+pub(crate) fn wait_code(master: &Broker, code: i64) {
     let what = format!("a send answered {code}");
     wait_until(&what, LIMIT, || (wire::send_code(&master.addr) == code).then_some(()));
 }
@@ -61,7 +61,7 @@ fn two_slaves_with_one_id_are_one_copy_and_are_named() {
     wait_code(&master, OK);
 }
 
-pub fn copy_tree(from: &Path, to: &Path) {
+pub(crate) fn copy_tree(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for entry in fs::read_dir(from).expect("a folder").flatten() {
         let (path, target) = (entry.path(), to.join(entry.file_name()));
@@ -96,7 +96,7 @@ fn is_turned_away(slave: &Broker, master: &Broker, why: &str) {
 }
 
 /// Starts a master with double writing and its slave, with some messages in both.
-pub fn written_twice(scene: &Scene) -> (Namesrv, Broker, Broker) {
+pub(crate) fn written_twice(scene: &Scene) -> (Namesrv, Broker, Broker) {
     let namesrv = Namesrv::start(scene, Kind::Skua);
     let master = member(scene, "broker-a", &namesrv.addr, &["brokerRole=SYNC_MASTER"]);
     let slave = member(scene, "slave", &namesrv.addr, &SLAVE);

@@ -18,7 +18,7 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    pub fn start(role: &'static str) -> Self {
+    pub(crate) fn start(role: &'static str) -> Self {
         let scene = Scene::new();
         let namesrv = Namesrv::start(&scene, Kind::Skua);
         let start = |folder: &str, settings: &[&'static str]| {
@@ -36,7 +36,7 @@ impl Pair {
     }
 
     /// Runs the command and returns its output.
-    pub fn switch(&self) -> Value {
+    pub(crate) fn switch(&self) -> Value {
         let output = skua()
             .args(["cluster", "switch", "--json", "-b", "broker-a", "-n", &self.namesrv.addr])
             .output()

@@ -13,7 +13,7 @@ const GUIDE: &str = "docs/run/container.md";
 
 /// Repeats a line of the shell until it succeeds, and returns its output.
 #[track_caller]
-pub fn wait_for(line: &str) -> String {
+pub(crate) fn wait_for(line: &str) -> String {
     let began = Instant::now();
     loop {
         match lab::try_run(line) {
@@ -86,30 +86,30 @@ impl Drop for Container<'_> {
 }
 
 /// The services of a compose file, which are removed with the value, together with their volumes.
-pub struct Compose<'a> {
+pub(crate) struct Compose<'a> {
     command: String,
     scene: &'a Scene,
 }
 
 impl<'a> Compose<'a> {
-    pub fn new(scene: &'a Scene, project: &str, file: &str) -> Self {
+    pub(crate) fn new(scene: &'a Scene, project: &str, file: &str) -> Self {
         Self { command: format!("docker-compose -p {project} -f {file}"), scene }
     }
 
     #[track_caller]
-    pub fn run(&self, words: &str) -> String {
+    pub(crate) fn run(&self, words: &str) -> String {
         lab::run(&format!("{} {words}", self.command))
     }
 
     /// Starts all services, and waits until they are healthy.
     #[track_caller]
-    pub fn up(&self) {
+    pub(crate) fn up(&self) {
         self.run(&format!("up --wait --wait-timeout {}", LIMIT.as_secs()));
     }
 
     /// Stops and removes the containers. Each server must end by itself, without an error.
     #[track_caller]
-    pub fn down(&self) {
+    pub(crate) fn down(&self) {
         self.run("stop --timeout 120");
         let ends = self.run("ps --all --format '{{.Service}} {{.ExitCode}}'");
         assert!(ends.lines().all(|line| line.ends_with(" 0")), "{ends:?}");

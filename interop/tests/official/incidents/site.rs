@@ -16,18 +16,18 @@ use skua_interop::{
 
 use super::table::{ALL, Incident};
 
-pub const LIMIT: Duration = Duration::from_secs(180);
+pub(crate) const LIMIT: Duration = Duration::from_secs(180);
 /// The size of a disk that does not fill. Only its files take memory.
-pub const LARGE: usize = 1 << 40;
+pub(crate) const LARGE: usize = 1 << 40;
 /// The dashboard's rows that have data only in one mode.
 const ROWS_OF_MODES: [&str; 3] = ["Master and slaves", "Raft", "Controllers"];
 
-pub fn packaged(file: &str) -> PathBuf {
+pub(crate) fn packaged(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging").join(file)
 }
 
 /// Like `wait_until`, but it asks less often, and a failure shows the last reason.
-pub fn wait_for<T>(mut probe: impl FnMut() -> Result<T, String>) -> T {
+pub(crate) fn wait_for<T>(mut probe: impl FnMut() -> Result<T, String>) -> T {
     let started = Instant::now();
     loop {
         match probe() {
@@ -39,7 +39,7 @@ pub fn wait_for<T>(mut probe: impl FnMut() -> Result<T, String>) -> T {
 }
 
 /// The HTTP address of a server with this address for clients.
-pub fn http_of(addr: &str) -> String {
+pub(crate) fn http_of(addr: &str) -> String {
     let (host, port) = addr.rsplit_once(':').expect("a port");
     format!("{host}:{}", port.parse::<u16>().expect("a number") + 3)
 }
@@ -121,7 +121,7 @@ impl Case {
     }
 }
 
-pub struct Site {
+pub(crate) struct Site {
     pub namesrv: Namesrv,
     console: String,
     tools: Option<(Process, Prometheus)>,
@@ -134,7 +134,7 @@ pub struct Site {
 }
 
 impl Site {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let scene = Scene::new();
         let namesrv = Namesrv::start(&scene, Kind::Skua);
         let (console, servers) = (format!("127.0.0.1:{}", free_port()), vec![namesrv.addr.clone()]);
@@ -143,7 +143,7 @@ impl Site {
 
     /// Starts a broker of `broker-a`, without waiting. It has its own disk, so that the free space of
     /// this machine causes no finding.
-    pub fn launch(&mut self, folder: &str, own: &[&str]) -> Broker {
+    pub(crate) fn launch(&mut self, folder: &str, own: &[&str]) -> Broker {
         self.disks.push(Volume::mount(&self.scene.folder(&format!("{folder}/store")), LARGE));
         let mut settings = vec![
             "brokerName=broker-a",
@@ -161,14 +161,14 @@ impl Site {
         broker
     }
 
-    pub fn broker(&mut self, folder: &str, own: &[&str]) -> Broker {
+    pub(crate) fn broker(&mut self, folder: &str, own: &[&str]) -> Broker {
         let mut broker = self.launch(folder, own);
         broker.wait_registered();
         broker
     }
 
     /// Starts the console and Prometheus.
-    pub fn watch(&mut self) {
+    pub(crate) fn watch(&mut self) {
         let mut console = skua();
         console.args(["console", "-n", &self.namesrv.addr, "--listen", &self.console]);
         let console = Process::start(&mut console, self.scene.path().join("console.log"));
@@ -183,7 +183,7 @@ impl Site {
     }
 
     /// Runs `skua` with these words, for this cluster.
-    pub fn run(&self, words: &str) {
+    pub(crate) fn run(&self, words: &str) {
         let mut command = skua();
         let ran = command.args(words.split(' ')).env("NAMESRV_ADDR", &self.namesrv.addr).output();
         let ran = ran.expect("skua runs");
@@ -256,7 +256,7 @@ impl Site {
 
     /// Checks a healthy cluster while 1,000 messages wait for a connected consumer: no finding, no
     /// alert, and a dashboard with data. `rows` are the dashboard's rows of this mode.
-    pub fn is_healthy(&self, master: &str, rows: &[&str]) {
+    pub(crate) fn is_healthy(&self, master: &str, rows: &[&str]) {
         self.run("topic create healthy --queues 1");
         self.run("topic create pulse --queues 1");
         self.produce("healthy", 1000);
@@ -326,14 +326,14 @@ impl Site {
     }
 
     /// Sends short messages in batches.
-    pub fn produce(&self, topic: &str, count: usize) {
+    pub(crate) fn produce(&self, topic: &str, count: usize) {
         let file = self.scene.path().join("lines");
         fs::write(&file, "x\n".repeat(count)).expect("a file");
         self.run(&format!("produce -t {topic} --batch 1000 {}", file.display()));
     }
 
     /// Commits an offset in queue 0 for a group, which is created if it is new.
-    pub fn group_at(&self, master: &str, group: &str, topic: &str, offset: i64) {
+    pub(crate) fn group_at(&self, master: &str, group: &str, topic: &str, offset: i64) {
         self.run(&format!("mqadmin updateSubGroup -b {master} -g {group}"));
         let offset = offset.to_string();
         let fields = json!({ "consumerGroup": group, "topic": topic, "queueId": "0", "commitOffset": offset });
@@ -342,14 +342,14 @@ impl Site {
     }
 
     /// Notes that the fault of an incident begins now.
-    pub fn begin(&mut self, incident: &'static Incident, subject: &str, server: &str) {
+    pub(crate) fn begin(&mut self, incident: &'static Incident, subject: &str, server: &str) {
         let (subject, server, started) = (subject.to_owned(), server.to_owned(), Instant::now());
         let (named, cure) = Default::default();
         self.cases.push(Case { incident, subject, server, started, named, cure });
     }
 
     /// Waits until all tools name all open incidents, with one finding for each.
-    pub fn wait_named(&mut self) {
+    pub(crate) fn wait_named(&mut self) {
         wait_for(|| {
             let needs_doctor = self.cases.iter().any(|case| case.missing().contains(&"doctor"));
             let doctor = if needs_doctor { self.doctor() } else { Vec::new() };
@@ -405,7 +405,7 @@ impl Site {
     }
 
     /// The doctor's finding for an open incident.
-    pub fn finding(&mut self, incident: &Incident) -> Value {
+    pub(crate) fn finding(&mut self, incident: &Incident) -> Value {
         wait_for(|| {
             let found = self.doctor().into_iter().find(|it| self.case(incident).has(it));
             found.ok_or_else(|| format!("no finding for `{}`", incident.name))
@@ -413,7 +413,7 @@ impl Site {
     }
 
     /// Runs the commands of the incident's finding as they are printed. `answer` gives consent.
-    pub fn cure(&mut self, incident: &Incident, answer: &str) {
+    pub(crate) fn cure(&mut self, incident: &Incident, answer: &str) {
         let finding = wait_for(|| match self.finding(incident) {
             finding if finding["command"].is_string() => Ok(finding),
             finding => Err(format!("no command in {finding}")),
@@ -428,7 +428,7 @@ impl Site {
     }
 
     /// Notes how the test ends a fault whose cure is not a command. Runs the finding's `look` before.
-    pub fn undo(&mut self, incident: &Incident, how: &str) {
+    pub(crate) fn undo(&mut self, incident: &Incident, how: &str) {
         if !incident.finding.is_empty()
             && let Some(look) = self.finding(incident)["look"].as_str()
         {
@@ -438,7 +438,7 @@ impl Site {
     }
 
     /// Waits until no tool names a cured incident any more.
-    pub fn wait_over(&mut self) {
+    pub(crate) fn wait_over(&mut self) {
         let (over, open) =
             self.cases.drain(..).partition::<Vec<_>, _>(|case| !case.cure.is_empty());
         self.cases = open;

@@ -1,6 +1,6 @@
 //! Each incident, with the answers that the tools must give.
 
-pub struct Incident {
+pub(crate) struct Incident {
     pub name: &'static str,
     /// The code of its only finding. Empty if only Prometheus can see it.
     pub finding: &'static str,
@@ -17,9 +17,9 @@ const DEFAULTS: Incident = Incident { name: "", finding: "", hides: &[], alerts:
 macro_rules! incidents {
     ($($id:ident = $name:literal, $finding:literal, $alerts:tt $(, $field:ident: $value:expr)*;)*) => {
         $(#[allow(clippy::needless_update)]
-        pub const $id: Incident =
+        pub(crate) const $id: Incident =
             Incident { name: $name, finding: $finding, alerts: &$alerts, $($field: $value,)* ..DEFAULTS };)*
-        pub const ALL: &[&Incident] = &[$(&$id),*];
+        pub(crate) const ALL: &[&Incident] = &[$(&$id),*];
     };
 }
 
