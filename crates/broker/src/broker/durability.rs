@@ -1,7 +1,7 @@
 //! How safe a record must be before its answer: on the disk, and at slaves.
 //!
-//! [`DurabilityWaiter::await_durable`] is the only wait for that. Each kind of replication supplies the facts
-//! behind it, as a [`DurabilityPolicy`].
+//! [`DurabilityWaiter::await_durable`] is the only wait for that. Each kind of replication supplies
+//! its conditions as a [`DurabilityPolicy`].
 
 use std::pin::pin;
 use std::sync::Arc;

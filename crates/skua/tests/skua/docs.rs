@@ -107,7 +107,7 @@ fn cells(row: &str) -> Vec<&str> {
 }
 
 /// The figures of RocketMQ and Skua in the first table of a page, row by row.
-fn figures(name: &str) -> Vec<String> {
+fn benchmark_results(name: &str) -> Vec<String> {
     let page = fs::read_to_string(root().join(name)).expect(name);
     let table = page.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
     let rows = table.take_while(|line| line.starts_with('|'));
@@ -116,9 +116,9 @@ fn figures(name: &str) -> Vec<String> {
 
 #[test]
 fn the_readme_has_the_figures_of_the_benchmark() {
-    let measured = figures("docs/inside/benchmarks.md");
+    let measured = benchmark_results("docs/inside/benchmarks.md");
     assert!(!measured.is_empty());
-    assert_eq!(figures("README.md"), measured);
+    assert_eq!(benchmark_results("README.md"), measured);
     for picture in ["docs/start/speed.svg", "docs/zh/start/speed.svg"] {
         let text = fs::read_to_string(root().join(picture)).expect(picture);
         for rate in measured.iter().filter_map(|figure| figure.strip_suffix("/s")) {
@@ -230,7 +230,7 @@ fn each_chinese_page_is_in_step_with_its_english_page() {
 
 #[test]
 fn both_readmes_have_the_same_figures() {
-    assert_eq!(figures("README.zh.md"), figures("README.md"));
+    assert_eq!(benchmark_results("README.zh.md"), benchmark_results("README.md"));
 }
 
 #[test]
