@@ -5,10 +5,10 @@
 //! for each queue. The pulled offset says up to where messages were handed out. The reset offset
 //! was set by an operator: the next pull goes back to it, and until then no commit may replace it.
 
-mod journal;
+mod change_tracker;
 mod local;
-mod popped;
-mod room;
+mod memory_limit;
+mod uncommitted_pops;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Mutex;
@@ -23,12 +23,12 @@ use smol_str::SmolStr;
 
 use crate::files::{ConfigFile, LoadError};
 use crate::group_queue::GroupQueue;
-use journal::OffsetChangeTracker;
-use popped::UncommittedPop;
-use room::{OffsetTableQuota, QuotaCharge};
+use change_tracker::OffsetChangeTracker;
+use memory_limit::{OffsetTableQuota, QuotaCharge};
+use uncommitted_pops::UncommittedPop;
 
-pub(crate) use room::OffsetTableFull;
-pub(crate) use room::RESPONSE_LEN_MAX;
+pub(crate) use memory_limit::OffsetTableFull;
+pub(crate) use memory_limit::RESPONSE_LEN_MAX;
 
 /// Name of the file under `config/`.
 pub(crate) const CONSUMER_OFFSET_FILE: &str = "consumerOffset.json";

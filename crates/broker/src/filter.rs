@@ -10,7 +10,7 @@ use skua_protocol::body::{SUBSCRIBE_ALL, SubscriptionData};
 use skua_protocol::properties::Properties;
 use skua_protocol::record::Record;
 
-use crate::filters::FilterRegistry;
+use crate::filter_registry::FilterRegistry;
 use crate::sql92::CompiledFilter;
 use crate::sql92::bloom::GroupBitMapFilter;
 

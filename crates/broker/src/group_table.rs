@@ -12,8 +12,8 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, TooManyQueues, json, names};
 use skua_store::is_lmq;
 
+use crate::copy_on_write_map::CopyOnWriteMap;
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::swap_map::CopyOnWriteMap;
 use crate::table_change::{
     CONFIGS_PER_RECORD_MAX, DirtyKeys, ForbiddenTable, MetadataRecord, ReplicatedTable,
 };

@@ -9,7 +9,7 @@ use skua_protocol::Millis;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::sync::lock;
 
-use crate::swap_map::CopyOnWriteMap;
+use crate::copy_on_write_map::CopyOnWriteMap;
 
 /// Counts events within each second.
 #[derive(Debug, Default)]

@@ -20,8 +20,8 @@ use skua_protocol::body::{DataVersion, MappingItemsError, check_items};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, TooManyQueues, json};
 
+use crate::copy_on_write_map::CopyOnWriteMap;
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::swap_map::CopyOnWriteMap;
 use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
 
 pub(crate) use skua_protocol::body::{

@@ -22,9 +22,9 @@ use skua_protocol::{Millis, QueueCount, QueueId, TooManyQueues, json};
 use skua_store::{can_have_queues, is_lmq};
 use smol_str::SmolStr;
 
+use crate::copy_on_write_map::CopyOnWriteMap;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::TopicStats;
-use crate::swap_map::CopyOnWriteMap;
 use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
 use attributes::{AttributeError, Attributes};
 

@@ -11,9 +11,9 @@ use crate::bodies::{Reply, write_one};
 use crate::client::SignedUser;
 use crate::codec::method_at;
 use crate::endpoint::{Endpoint, GrpcAuthorizer};
+use crate::error::GrpcError;
 use crate::memory::{CallMemory, CallMemoryHandle};
 use crate::proto::{Code, HeartbeatResponse, SERVICE_NAME};
-use crate::refusal::GrpcError;
 
 /// The service that balancers ask without an account.
 const HEALTH_SERVICE_NAME: &str = "grpc.health.v1.Health";

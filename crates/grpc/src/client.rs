@@ -4,7 +4,7 @@
 //! requests go over the client's telemetry stream.
 
 mod answers;
-mod room;
+mod telemetry_queue;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -29,7 +29,8 @@ use tokio::sync::oneshot;
 
 use self::answers::UnconfirmedResponses;
 pub(crate) use self::answers::{ReceiveResponse, RequestedQueue};
-pub(crate) use self::room::{TelemetryBuffer, TelemetryItem, TelemetrySender};
+pub(crate) use self::telemetry_queue::{TelemetryBuffer, TelemetryItem, TelemetrySender};
+use crate::error::GrpcError;
 use crate::handle::{ReceiptHandle, TransactionId};
 use crate::memory::CallMemoryHandle;
 use crate::message;
@@ -39,7 +40,6 @@ use crate::proto::{
     RecoverOrphanedTransactionCommand, Resource, Settings, Status, TelemetryCommand,
     VerifyMessageCommand, settings,
 };
-use crate::refusal::GrpcError;
 use crate::runtime::GrpcRuntime;
 use crate::subscriptions::subscriptions;
 

@@ -20,13 +20,13 @@ use smallvec::SmallVec;
 use tokio::sync::Semaphore;
 
 use crate::brokers::{BrokerBackend, Destination, RequiredTopicInfo};
-use crate::calls::CallMetrics;
+use crate::call_metrics::CallMetrics;
 use crate::client::{Caller, Client, ClientMemory, InFlightMessage, SignedUser};
+use crate::error::GrpcError;
 use crate::handle::ReceiptHandle;
 use crate::message::{MessageLimits, full_name};
 use crate::metadata_cache::{GroupMetadata, MetadataCache, TopicMetadata};
 use crate::proto::{Code, Endpoints, MessageQueue, Resource};
-use crate::refusal::GrpcError;
 use crate::runtime::{GrpcRuntime, finish};
 
 /// Long bodies that are opened at a time. The threads for this also read the disk.

@@ -9,8 +9,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use skua_protocol::names::RETRY_PREFIX;
 
+use crate::error::GrpcError;
 use crate::proto::Code;
-use crate::refusal::GrpcError;
 
 /// The receipt of a popped message, in the format of Java's proxy:
 /// `start popTime invisibleTime reviveQueue kind broker queue offset commitLogOffset`.

@@ -7,14 +7,16 @@
 //! Start at `service` for the methods, at `endpoint` for what they
 //! share, and at `client` for what is kept of each client.
 
+mod ack;
 mod admission;
 mod bodies;
 mod brokers;
-mod calls;
+mod call_metrics;
 mod client;
 mod codec;
 mod decompress;
 mod endpoint;
+mod error;
 mod handle;
 mod lite;
 mod memory;
@@ -24,13 +26,11 @@ mod namespace;
 pub mod proto;
 mod pull;
 mod receive;
-mod refusal;
 mod route;
 mod runtime;
 mod send;
 mod service;
 mod services;
-mod settle;
 #[cfg(test)]
 mod simulation;
 mod subscriptions;
@@ -43,11 +43,11 @@ pub use brokers::{
     BROKER_NAME_FIELD, BrokerBackend, BrokerQueues, DENIED_FIELD, Destination, LocalBroker,
     RequiredTopicInfo, TopicRoute,
 };
-pub use calls::CallMetrics;
+pub use call_metrics::CallMetrics;
 pub use client::SignedUser;
 pub use endpoint::{Endpoint, EndpointOptions, GrpcAuthorizer};
+pub use error::GrpcError;
 pub use memory::{CallMemory, MemoryReservation};
 pub use message::MessageLimits;
-pub use refusal::GrpcError;
 pub use runtime::GrpcRuntime;
 pub use services::{RetainedBytes, ServiceRouter, delivers_messages, is_long_lived, request_max};

@@ -9,12 +9,12 @@ use skua_protocol::{Command, RequestCode, json};
 
 use crate::client::Caller;
 use crate::endpoint::Endpoint;
+use crate::error::{GrpcError, ok};
 use crate::message::check_lite_topic;
 use crate::proto::offset_option::OffsetType;
 use crate::proto::{
     Code, LiteSubscriptionAction, SyncLiteSubscriptionRequest, SyncLiteSubscriptionResponse,
 };
-use crate::refusal::{GrpcError, ok};
 
 impl Endpoint {
     pub async fn sync_lite(

@@ -4,8 +4,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::error::GrpcError;
 use crate::proto::Code;
-use crate::refusal::GrpcError;
 
 /// Counted bytes. They are free again when this is dropped, which may be after the end of their call.
 pub type MemoryReservation = Box<dyn Send + Sync>;

@@ -12,12 +12,12 @@ use skua_protocol::names::{DLQ_PREFIX, RETRY_PREFIX};
 use skua_protocol::properties::{self as names, Properties};
 use skua_protocol::record::{FLAG_TRANSACTION_MASK, FLAG_TRANSACTION_PREPARED, Message as Stored};
 
+use crate::error::GrpcError;
 use crate::handle::ReceiptHandle;
 use crate::proto::{
     Code, DeadLetterQueue, Digest, DigestType, Encoding, Message, MessageType, Resource, Settings,
     SystemProperties, settings,
 };
-use crate::refusal::GrpcError;
 
 /// Longest time that a broker may wait before it asks about a transaction.
 const TRANSACTION_RECOVERY_SECONDS_MAX: i64 = 3600;

@@ -16,6 +16,7 @@ use crate::brokers::Destination;
 use crate::client::{Caller, Client};
 use crate::decompress::MessageStream;
 use crate::endpoint::Endpoint;
+use crate::error::{GrpcError, ok};
 use crate::message::{duration_ms, millis};
 use crate::proto::pull_message_response::Content;
 use crate::proto::{
@@ -23,7 +24,6 @@ use crate::proto::{
     PullMessageResponse as Pulled, QueryOffsetPolicy, QueryOffsetRequest, QueryOffsetResponse,
     UpdateOffsetRequest, UpdateOffsetResponse,
 };
-use crate::refusal::{GrpcError, ok};
 use crate::subscriptions::filter;
 
 const LONG_POLL_TIMEOUT_MS: i64 = 20_000;

@@ -10,13 +10,13 @@ use skua_protocol::request::GetRouteInfoByTopic;
 use crate::brokers::{BrokerQueues, RequiredTopicInfo};
 use crate::client::Caller;
 use crate::endpoint::Endpoint;
+use crate::error::{GrpcError, ok};
 use crate::metadata_cache::TopicMetadata;
 use crate::proto::{
     Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, MessageType,
     Permission, QueryAssignmentRequest, QueryAssignmentResponse, QueryRouteRequest,
     QueryRouteResponse, Resource,
 };
-use crate::refusal::{GrpcError, ok};
 
 /// The most bytes of the endpoints that a client names, and the bytes of an address without its host.
 const ENDPOINTS_LEN_MAX: usize = 1024;

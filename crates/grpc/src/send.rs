@@ -16,6 +16,7 @@ use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 use crate::brokers::{BROKER_NAME_FIELD, BrokerQueues, Destination, RequiredTopicInfo};
 use crate::client::{Caller, Client};
 use crate::endpoint::{Endpoint, InlineVec};
+use crate::error::{GrpcError, of_all, ok};
 use crate::handle::{TransactionId, broker_of_recall};
 use crate::message::{encode, kind_of, millis, system};
 use crate::metadata_cache::TopicMetadata;
@@ -23,7 +24,6 @@ use crate::proto::{
     Code, Encoding, Message, MessageType, RecallMessageRequest, RecallMessageResponse as Recalled,
     SendMessageRequest, SendMessageResponse as Sent, SendResultEntry,
 };
-use crate::refusal::{GrpcError, of_all, ok};
 
 /// Messages in one request.
 const MESSAGES_MAX: usize = 1024;

@@ -21,6 +21,7 @@ use crate::bodies::{Reply, RequestBody, read_many, read_one, write_many, write_o
 use crate::client::{Caller, Client, TelemetryBuffer, TelemetryItem, TelemetrySender as ToClient};
 use crate::codec::DecodedRequest;
 use crate::endpoint::Endpoint;
+use crate::error::GrpcError;
 use crate::message::timestamp;
 use crate::namespace::Namespaced;
 use crate::proto::telemetry_command::Command as TelemetryPayload;
@@ -28,7 +29,6 @@ use crate::proto::{
     self, Code, PullMessageResponse, ReceiveMessageResponse, SERVICE_NAME, TelemetryCommand,
     pull_message_response, receive_message_response,
 };
-use crate::refusal::GrpcError;
 use crate::services::{CallResult, RetainedBytes, not_served};
 
 const TIMEOUT_HEADER: &str = "grpc-timeout";

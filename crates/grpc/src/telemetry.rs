@@ -8,6 +8,7 @@ use skua_protocol::body::HEARTBEAT_NAMES_MAX;
 
 use crate::client::{Caller, Client};
 use crate::endpoint::Endpoint;
+use crate::error::{GrpcError, ok};
 use crate::message::{duration, full_name, topics_of};
 use crate::proto::retry_policy::Strategy;
 use crate::proto::telemetry_command::Command as TelemetryPayload;
@@ -16,7 +17,6 @@ use crate::proto::{
     NotifyClientTerminationRequest, NotifyClientTerminationResponse, Publishing, RetryPolicy,
     Settings, Subscription, TelemetryCommand, settings,
 };
-use crate::refusal::{GrpcError, ok};
 
 /// How often a producer tries to send a message.
 const PRODUCER_ATTEMPTS: i32 = 3;

@@ -8,11 +8,11 @@ use skua_protocol::request::{
 use crate::brokers::Destination;
 use crate::client::Caller;
 use crate::endpoint::Endpoint;
+use crate::error::{GrpcError, ok};
 use crate::handle::TransactionId;
 use crate::proto::{
     Code, EndTransactionRequest, EndTransactionResponse, TransactionResolution, TransactionSource,
 };
-use crate::refusal::{GrpcError, ok};
 
 impl Endpoint {
     pub async fn end_transaction(

@@ -23,7 +23,7 @@ mod reconnect;
 mod refill;
 mod replicas;
 mod slave;
-mod sync_set;
+mod sync_state_set;
 pub mod wire;
 
 pub use auth::{AdmissionPolicy, Nonce, ReplicationKey};
@@ -38,7 +38,7 @@ pub use replicas::{
     RequiredSlaveAcks,
 };
 pub use slave::{EpochLinkOptions, LogChunk, SlaveAction, SlaveLink, SlaveLinkOptions};
-pub use sync_set::{SyncStateOptions, SyncStateTracker};
+pub use sync_state_set::{SyncStateOptions, SyncStateTracker};
 
 /// The part of the commit log that a broker has: its first offset, and the offset after its last
 /// byte.

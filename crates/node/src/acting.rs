@@ -10,9 +10,9 @@ use skua_broker::{Broker, PeerReplicas, Role};
 use skua_protocol::request::{BrokerHeartbeat, ExchangeBrokerHaInfo};
 use tokio::sync::{oneshot, watch};
 
-use crate::healing::saved_members;
 use crate::name_servers::NameServers;
 use crate::peer_brokers::members_at;
+use crate::repair_peers::saved_members;
 use crate::runtime::{RpcClient, Runtime, Task};
 
 /// The pause when no message is due, and between the rounds of a starting master.

@@ -28,9 +28,9 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 use skua_remoting::{CallError, RpcHook, ServerCheck, descriptors};
 
-use crate::demand::AuthRequirement;
+use crate::auth_requirement::AuthRequirement;
+use crate::call_timeout::CallTimeout;
 use crate::directory::{BrokerDirectory, RouteLookup};
-use crate::silence::CallTimeout;
 
 /// How often the name servers are asked for the brokers, and while there are none.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);

@@ -16,7 +16,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, QueueCount, RequestCode, ResponseCode, json};
 use skua_remoting::{CallError, read_answer};
 
-use crate::silence::{CallTimeout, FailureDetector};
+use crate::call_timeout::{CallTimeout, FailureDetector};
 
 /// Time for one name server's answer.
 const NAME_SERVER_TIMEOUT: CallTimeout = CallTimeout { poll_ms: 0, answer_ms: 1_000 };

@@ -7,20 +7,20 @@
 //!
 //! Start at `port.rs` for connections, and at `cluster.rs` for the way of a request to a broker.
 
+mod auth_requirement;
+mod call_timeout;
 mod clock;
 mod cluster;
-mod demand;
 mod directory;
 mod local;
+mod master_forwarder;
 mod options;
 mod port;
 mod proxy;
 mod remote_auth;
 mod runtime;
-mod silence;
 #[cfg(test)]
 mod tests;
-mod to_master;
 
 pub use options::PORT_KEYS;
 pub use port::{GrpcServer, GrpcServerMetrics, Transport};

@@ -15,11 +15,11 @@ use skua_protocol::pushes::PushBudget;
 use skua_protocol::service::BoxFuture;
 use skua_remoting::{BindOptions, Listener, ServerCheck};
 
+use crate::master_forwarder::MasterForwarder;
 use crate::options;
 use crate::port::{GrpcServer, Transport};
 use crate::remote_auth::identify;
 use crate::runtime::EndpointRuntime;
-use crate::to_master::MasterForwarder;
 
 impl GrpcServer {
     /// Starts to listen on `grpcServerPort`. Returns `None` if the port is switched off. Also returns

@@ -34,13 +34,13 @@ use self::http2::{
 use self::memory::{
     CallReservation, Connection, ConnectionTable, MeteredReply, MeteredRequestBody, OpenConnection,
 };
-use self::round::CallScheduler;
+use self::scheduler::CallScheduler;
 
 mod authority;
 mod http2;
 mod memory;
-pub(crate) mod round;
-mod slowed;
+pub(crate) mod scheduler;
+mod throttle;
 
 /// Time until a connection has shown what it speaks.
 const PROTOCOL_DETECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -122,7 +122,7 @@ impl GrpcServerState {
         let deadline = limit.and_then(|limit| Instant::now().checked_add(limit));
         connection.caught_up().await;
         let admitted =
-            until(deadline, pin!(slowed::admit(&self.endpoint, connection, ends, head))).await;
+            until(deadline, pin!(throttle::admit(&self.endpoint, connection, ends, head))).await;
         let admitted = match admitted {
             Ok(Ok(admitted)) => admitted.counted_by(call.clone()),
             Ok(Err(refusal)) => return short(self.endpoint.refuse(head, refusal)),

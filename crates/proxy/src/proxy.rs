@@ -11,8 +11,8 @@ use skua_node::{NameServers, Runtime};
 use skua_protocol::pushes::PushBudget;
 use skua_remoting::{BindOptions, Listener};
 
+use crate::auth_requirement::AuthRequirement;
 use crate::cluster::ClusterBackend;
-use crate::demand::AuthRequirement;
 use crate::options;
 use crate::port::{GrpcServer, Transport};
 use crate::remote_auth::RemoteAuthorizer;

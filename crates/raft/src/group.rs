@@ -1,8 +1,7 @@
 //! One member of the group.
 
-mod copy;
 mod diverged;
-mod lead;
+mod leader;
 mod lost_leader;
 mod lost_store;
 mod open;
@@ -11,6 +10,7 @@ mod peer_progress;
 mod read_index;
 mod ready;
 mod receive;
+mod snapshot;
 mod space;
 mod suspect;
 
@@ -23,18 +23,18 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Store;
 
-use crate::cold::{ColdReader, LogRead, ReadPurpose};
+use crate::cold_read::{ColdReader, LogRead, ReadPurpose};
 use crate::error::GroupError;
 use crate::frame::{self, FrameBody, FrameHeader, PeerHello};
 use crate::log::SharedLog;
 use crate::options::{PeerId, RaftOptions, hash};
 use crate::status::{PeerStatus, RaftNodeStatus, RaftRole};
-use copy::{IncomingSnapshot, OutgoingSnapshot};
-use lead::LeaderState;
+use leader::LeaderState;
 use lost_leader::LostLeader;
 use lost_store::LostStoreCheck;
 use ready::PendingReady;
 use receive::PeerContact;
+use snapshot::{IncomingSnapshot, OutgoingSnapshot};
 use suspect::CatchUpTarget;
 
 pub(crate) use open::check_owner;

@@ -45,12 +45,12 @@
 //!   earlier run of a peer are dropped. The peer port is for a trusted network.
 //!
 //! Read next: `group.rs` for the calls, `group/ready.rs` for the order of the steps,
-//! `group/open.rs` for the start, `group/origin.rs` for the group's identity, `group/lead.rs` for new
-//! entries, `group/copy.rs` for filling a new member, and `index.rs`, `state.rs` and `changes.rs` for
+//! `group/open.rs` for the start, `group/origin.rs` for the group's identity, `group/leader.rs` for new
+//! entries, `group/snapshot.rs` for filling a new member, and `index.rs`, `state.rs` and `conf_change.rs` for
 //! the files under `raft/`.
 
-mod changes;
-mod cold;
+mod cold_read;
+mod conf_change;
 mod dirty;
 mod error;
 mod frame;
@@ -67,7 +67,7 @@ mod state;
 mod status;
 mod wire;
 
-pub use cold::{ColdReader, LogRead};
+pub use cold_read::{ColdReader, LogRead};
 pub use error::{ChangeError, FRAME_LEN_MAX, FrameError, GroupError, OpenError};
 pub use frame::{FRAME_HEADER_LEN, frame_len, is_append_or_heartbeat};
 pub use group::{LogHint, RaftEffect, RaftNode, SenderKind, log_hint};

@@ -9,8 +9,8 @@ use skua_protocol::sync::lock;
 use skua_store::Store;
 use skua_store::disk::DiskResult;
 
-use crate::changes::ConfChangeLog;
-use crate::cold::{ColdReads, ReadPurpose};
+use crate::cold_read::{ColdReads, ReadPurpose};
+use crate::conf_change::ConfChangeLog;
 use crate::error::{FrameError, GroupError};
 use crate::index::RaftIndex;
 use crate::members::MembershipChange;

@@ -41,11 +41,11 @@ use crate::write_queue::WriteQueue;
 use crate::wrong_port::Protocol;
 use crate::{RemotingMetrics, ResponseCodec, TransportLimits};
 use accounting::LocalCounters;
-use end::CloseReason;
+use close_reason::CloseReason;
 use memory::ConnectionMemory;
 
 mod accounting;
-mod end;
+mod close_reason;
 mod memory;
 
 /// Rounds, and so reads, of one wake-up before other connections get their turn.

@@ -12,11 +12,10 @@ mod bucket;
 mod buffer;
 mod cache;
 mod catalog;
-mod copier;
+mod cleaner;
 mod deletion_guard;
 mod error;
 mod index;
-mod janitor;
 mod lookup;
 mod name;
 mod object;
@@ -27,11 +26,11 @@ mod restore;
 mod retention;
 mod segment;
 mod tiered_store;
+mod uploader;
 
 pub use backup::{Backup, BackupGeneration};
 pub use bucket::{Bucket, BucketError, ListedObject, TieredRuntime};
 pub use catalog::TieredQueue;
-pub use copier::UploadWorker;
 pub use error::TieredError;
 pub use lookup::{Message, PinnedPages};
 pub use options::{
@@ -39,3 +38,4 @@ pub use options::{
 };
 pub use restore::{RestorePlan, RestoreTarget};
 pub use tiered_store::{PendingRead, TieredStore, check_switched_off};
+pub use uploader::UploadWorker;

@@ -5,7 +5,7 @@ use skua_protocol::body::SubscriptionData;
 
 use crate::client::{ConsumerRegistry, PulledSubscriptions};
 use crate::clock::{BrokerClock, earlier};
-use crate::filters::FilterRegistry;
+use crate::filter_registry::FilterRegistry;
 use crate::settings::LiveSettings;
 use crate::tables::MetadataTables;
 

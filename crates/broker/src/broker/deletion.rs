@@ -28,7 +28,7 @@ use super::statistics::Statistics;
 use crate::clock::is_due;
 use crate::error::RequestError;
 use crate::expired_unread::ExpiredUnreadTable;
-use crate::filters::FilterRegistry;
+use crate::filter_registry::FilterRegistry;
 use crate::identity::BrokerIdentity;
 use crate::limits::RateLimits;
 use crate::lite::clients::BrokerView;

@@ -23,7 +23,7 @@ use crate::lite;
 use crate::replica_set::Quorum;
 use crate::role::{Role, RoleState};
 use crate::settings::LiveSettings;
-use crate::waiting::SuspendedRequests;
+use crate::suspended::SuspendedRequests;
 
 /// Copies that a SYNC_MASTER needs if no number is configured: its own and one more. RocketMQ 5
 /// needs only its own, which contradicts the name.

@@ -25,12 +25,12 @@ use crate::pop::polls::ANY_QUEUE_ID;
 use crate::role::RoleState;
 use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
+use crate::suspended::{LITE_NOTIFICATION_QUEUE_ID, SuspendedRequests};
 use crate::tables::MetadataTables;
 use crate::topic_table::attributes::{
     LITE_EVENT_LIMIT_ATTRIBUTE, LITE_RESET_EXCLUSIVE_ATTRIBUTE, LITE_RESET_UNSUBSCRIBE_ATTRIBUTE,
     LITE_SUB_EXCLUSIVE, LITE_SUB_MODEL_ATTRIBUTE,
 };
-use crate::waiting::{LITE_NOTIFICATION_QUEUE_ID, SuspendedRequests};
 
 const QUEUE_ID: QueueId = QueueId(0);
 /// Maximum number of expired lite topics in one record of the log.

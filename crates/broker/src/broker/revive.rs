@@ -37,9 +37,9 @@ use crate::role::RoleState;
 use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
 use crate::stats::Traffic;
+use crate::suspended::SuspendedRequests;
 use crate::tables::MetadataTables;
 use crate::topic_table::queue_id;
-use crate::waiting::SuspendedRequests;
 
 /// Entries in one read.
 const ENTRIES_PER_READ: u32 = 64;

@@ -19,7 +19,7 @@ use super::messages::MessageReader;
 use crate::client::{ConsumerGroup, ConsumerRegistry};
 use crate::clock::is_due;
 use crate::filter::MessageFilter;
-use crate::filters::FilterRegistry;
+use crate::filter_registry::FilterRegistry;
 use crate::group_queue::GroupQueue;
 use crate::tables::MetadataTables;
 use crate::topic_table::attributes::{MESSAGE_TYPE, MESSAGE_TYPE_LITE, MESSAGE_TYPE_PRIORITY};

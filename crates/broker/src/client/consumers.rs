@@ -10,11 +10,11 @@ use skua_protocol::service::ConnectionId;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
-use super::notices::RebalanceNotifier;
+use super::rebalance_notifier::RebalanceNotifier;
 use super::{CONSUMER_BYTES_MAX, GroupMember, GroupMembers, Memberships, SCAN_INTERVAL_MS};
 use crate::clock::is_due;
+use crate::copy_on_write_map::CopyOnWriteMap;
 use crate::filter::MessageFilter;
-use crate::swap_map::CopyOnWriteMap;
 
 /// Bytes of a member, of a subscription, of a tag and of a tag's hash, each without its texts.
 const MEMBER_OVERHEAD_BYTES: usize = 256;

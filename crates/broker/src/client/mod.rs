@@ -5,9 +5,9 @@
 //! heartbeat.
 
 mod consumers;
-mod notices;
 mod producers;
 mod pulled_subscriptions;
+mod rebalance_notifier;
 mod requests;
 mod subscription_sets;
 

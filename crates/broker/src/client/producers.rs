@@ -13,7 +13,7 @@ use skua_protocol::{Command, Millis};
 use super::requests::RequestOwners;
 use super::{GroupMember, GroupMembers, Memberships, SCAN_INTERVAL_MS};
 use crate::clock::is_due;
-use crate::swap_map::CopyOnWriteMap;
+use crate::copy_on_write_map::CopyOnWriteMap;
 
 /// Bytes for the members of all groups, and for one member without its names.
 const PRODUCER_BYTES_MAX: u64 = 256 << 20;

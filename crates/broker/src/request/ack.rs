@@ -12,7 +12,7 @@ use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode, json, names};
 
 use super::bounds::{max_of, min_of};
-use super::call::{HandlerOutcome, HandlerResult, RequestContext, check_kept, reply};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept, reply};
 use super::lite;
 use super::pop::check_invisible_time;
 use crate::broker::Broker;

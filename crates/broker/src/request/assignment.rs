@@ -11,7 +11,7 @@ use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, json};
 
-use super::call::{HandlerOutcome, HandlerResult, RequestContext};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::error::RequestError;
 

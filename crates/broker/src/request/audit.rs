@@ -14,7 +14,7 @@ use skua_protocol::request::GetChanges;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode, json};
 
-use super::call::{HandlerOutcome, HandlerResult, RequestContext};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::client::sender;
 use crate::error::RequestError;

@@ -13,7 +13,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, json};
 
-use super::call::{HandlerResult, RequestContext};
+use super::context::{HandlerResult, RequestContext};
 use crate::error::RequestError;
 
 fn body<T: DeserializeOwned + Default>(request: &Command) -> Result<T, RequestError> {

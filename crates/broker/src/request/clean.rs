@@ -7,7 +7,7 @@ use skua_protocol::names::LMQ_PREFIX;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, PhysicalOffset};
 
-use super::call::{HandlerOutcome, HandlerResult, RequestContext};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use super::deletion;
 use crate::broker::deletion::DeletionBatch;
 

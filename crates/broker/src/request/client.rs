@@ -14,8 +14,8 @@ use skua_protocol::request::{
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, json, names};
 
-use super::call::{HandlerOutcome, HandlerResult, RequestContext, check_kept, reply};
-use super::starts;
+use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept, reply};
+use super::start_offsets;
 use crate::broker::Broker;
 use crate::client::{ConsumerHeartbeat, GroupMember};
 use crate::error::RequestError;
@@ -160,7 +160,7 @@ impl ClientHeartbeat {
                 message_model: consumer.message_model,
                 consume_from_where: consumer.consume_from_where,
                 subscriptions: (!short).then_some(&*consumer.subscription_data_set),
-                since: starts::is_at_end(consumer).then_some(*log_end),
+                since: start_offsets::is_at_end(consumer).then_some(*log_end),
                 fingerprint: heartbeat.heartbeat_fingerprint,
                 notify: config.notify_consumer_ids_changed_enable
                     && broker.settings.notifies_clients(),

@@ -4,7 +4,7 @@ use skua_config::{ConfigRequester, Properties};
 use skua_protocol::request::GetBrokerConfigResponse;
 use skua_protocol::{Command, json, names};
 
-use super::call::{HandlerResult, RequestContext};
+use super::context::{HandlerResult, RequestContext};
 
 /// Changes keys that may change while the broker runs. If one is refused, none changes.
 pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResult {

@@ -8,7 +8,7 @@ use skua_protocol::request::{MarkDeadLetters, SkipMessage};
 use skua_protocol::{Command, Millis, QueueId, names};
 
 use super::bounds::min_of;
-use super::call::{HandlerResult, RequestContext};
+use super::context::{HandlerResult, RequestContext};
 use super::{send_back, to_client};
 use crate::broker::Broker;
 use crate::broker::stuck::{NextMessage, NextMessageFinder};

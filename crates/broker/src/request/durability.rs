@@ -18,7 +18,7 @@ use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 use skua_store::{Epoch, note_appends};
 
-use super::call::RequestContext;
+use super::context::RequestContext;
 use super::handler_spec::{HandlerSpec, HandlerThread, Promise, RateLimitClass};
 use crate::broker::Broker;
 use crate::broker::durability::NotDurableResponse;

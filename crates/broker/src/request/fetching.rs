@@ -9,7 +9,7 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis};
 use skua_tiered::{PendingRead, PinnedPages, TieredError};
 
-use super::call::{HandlerOutcome, HandlerResult, RequestContext, reply};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use super::handler_spec::HandlerThread;
 use crate::broker::Broker;
 use crate::error::RequestError;

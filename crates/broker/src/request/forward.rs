@@ -14,7 +14,7 @@ use skua_protocol::command::FLAG_ONE_WAY;
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 
-use super::call::RequestContext;
+use super::context::RequestContext;
 use super::{lock, offset};
 use crate::broker::Broker;
 use crate::error::RequestError;

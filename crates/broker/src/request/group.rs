@@ -11,7 +11,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, json, names};
 
-use super::call::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::deletion;
 use super::topic::{PageRequest, page};
 use crate::broker::deletion::DeletionBatch;

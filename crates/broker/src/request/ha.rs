@@ -12,7 +12,7 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::ReplicaFetchResult;
 
-use super::call::{HandlerOutcome, HandlerResult, RequestContext, reply};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use crate::broker::Broker;
 use crate::broker::controlled::{IS_LEARNER_FIELD, IS_SKUA_FIELD, LACKS_SPACE_FIELD};
 use crate::error::RequestError;

@@ -3,7 +3,7 @@
 use skua_protocol::Command;
 use skua_protocol::service::ServiceOutcome;
 
-use super::call::RequestContext;
+use super::context::RequestContext;
 use crate::broker::Broker;
 
 /// One request's row.

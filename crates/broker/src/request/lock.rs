@@ -4,7 +4,7 @@ use skua_protocol::body::{LockBatch, LockBatchResponse};
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::{Command, RequestCode, json};
 
-use super::call::{HandlerResult, RequestContext};
+use super::context::{HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::error::RequestError;
 

@@ -9,7 +9,7 @@ use skua_protocol::request::{
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode};
 
-use super::call::{HandlerResult, RequestContext};
+use super::context::{HandlerResult, RequestContext};
 use crate::error::RequestError;
 
 /// Sets how many bytes of cold data groups may read in a period. Java: values that are no numbers

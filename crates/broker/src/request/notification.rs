@@ -19,7 +19,7 @@ use skua_store::{ExtraFilters, ReadLimits, ReadStatus};
 use skua_tiered::PendingRead;
 
 use super::bounds::{max_of, min_of};
-use super::call::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::pop::{check_topic_and_group, has_messages, park_in, retry_topics};
 use super::retries::RetryUser;
 use crate::broker::Broker;
@@ -31,8 +31,8 @@ use crate::group_queue::GroupQueue;
 use crate::lite::clients::BrokerView;
 use crate::long_poll::WakeReason;
 use crate::pop::record::is_retried_for;
+use crate::suspended::LITE_NOTIFICATION_QUEUE_ID;
 use crate::topic_table::Topic;
-use crate::waiting::LITE_NOTIFICATION_QUEUE_ID;
 
 /// A waiting notification is answered this long before its client gives up.
 const POLL_TIMEOUT_MARGIN_MS: i64 = 50;

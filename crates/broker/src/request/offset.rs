@@ -14,8 +14,8 @@ use skua_store::BoundaryType;
 use skua_tiered::PendingRead;
 
 use super::bounds::{exact_min_of, max_of, min_of, offset_at, readable, readable_max_of};
-use super::call::{HandlerOutcome, HandlerResult, RequestContext, reply};
-use super::{starts, to_client};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
+use super::{start_offsets, to_client};
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::consumer_offsets::RESPONSE_LEN_MAX;
@@ -25,7 +25,7 @@ use crate::lite;
 use crate::pop::resume::ResumeMarker;
 use crate::replica_set::Quorum;
 
-/// A group's offset. For a group without one, [`starts`] finds the start, or the client decides.
+/// A group's offset. For a group without one, [`start_offsets`] finds the start, or the client decides.
 pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let broker = call.broker;
     let header: QueryConsumerOffset = request.header()?;
@@ -41,7 +41,10 @@ pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutco
         _ if set_zero_if_not_found == Some(false) => reply(Err(RequestError::OffsetUnknown)),
         _ => call.blocking(move |broker| {
             let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
-            found(starts::of_new_group(broker, key).ok_or(RequestError::OffsetUnknownNotZero)?)
+            found(
+                start_offsets::of_new_group(broker, key)
+                    .ok_or(RequestError::OffsetUnknownNotZero)?,
+            )
         }),
     })
 }

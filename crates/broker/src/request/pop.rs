@@ -12,7 +12,7 @@ use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, names};
 
-use super::call::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::fetching;
 use super::pull::filter::may_filter_by;
 use crate::broker::Broker;
@@ -26,8 +26,8 @@ use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
 use crate::pop::{INVISIBLE_MS_MAX, PENDING_CHECK_POINTS_MAX};
 use crate::sql92::consumer_filters;
+use crate::suspended::SuspendedRequest;
 use crate::topic_table::Topic;
-use crate::waiting::SuspendedRequest;
 use attempt::{PopAttempt, attempt};
 
 pub(crate) use attempt::{first_offset, has_messages};

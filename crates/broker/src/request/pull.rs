@@ -22,7 +22,7 @@ use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadSt
 use skua_tiered::PendingRead;
 
 use super::bounds::{max_of, min_of, readable_max_of};
-use super::call::RequestContext;
+use super::context::RequestContext;
 use super::fetching;
 use super::retries::RetryUser;
 use crate::broker::Broker;
@@ -37,8 +37,8 @@ use crate::oneshot::oneshot;
 use crate::replica_set::Quorum;
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
+use crate::suspended::SuspendedRequest;
 use crate::topic_table::Topic;
-use crate::waiting::SuspendedRequest;
 use filter::{filter_of_group, filter_of_request};
 
 /// A checked pull. It may wait for a long time, so it keeps no part of the request's frame.

@@ -10,7 +10,7 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::{KeyKind, KeyQuery, KeyQueryResult, ReadLimits};
 
-use super::call::{HandlerOutcome, HandlerResult, RequestContext};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use super::retries::RetryUser;
 use crate::broker::Broker;
 use crate::broker::denied::open_message;

@@ -11,7 +11,7 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode};
 use skua_store::Epoch;
 
-use super::call::RequestContext;
+use super::context::RequestContext;
 use super::handler_spec::{HandlerSpec, Promise};
 use super::{forward, lock, run};
 use crate::broker::Broker;

@@ -11,7 +11,7 @@ use skua_protocol::record::NewRecord;
 use skua_protocol::request::{RecallMessage, RecallMessageResponse};
 use skua_protocol::service::ServiceOutcome;
 
-use super::call::{HandlerResult, RequestContext};
+use super::context::{HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::stats::Traffic;

@@ -8,7 +8,7 @@ use skua_protocol::record::Record;
 use skua_protocol::{Command, json, names};
 use skua_store::{Store, UncheckedRecord};
 
-use super::call::{HandlerResult, RequestContext};
+use super::context::{HandlerResult, RequestContext};
 use crate::broker::expiry::ExpiryTracker;
 use crate::role::Role;
 use crate::stats::SendFailure;

@@ -21,7 +21,7 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 use skua_store::{AppendError, AppendReceipt};
 
-use super::call::RequestContext;
+use super::context::RequestContext;
 use super::retries::RetryUser;
 use super::{failed_send, recall};
 use crate::broker::Broker;

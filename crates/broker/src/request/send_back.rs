@@ -9,7 +9,7 @@ use skua_protocol::record::{FLAG_INNER_BATCH, NewRecord, Record};
 use skua_protocol::request::ConsumerSendMsgBack;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
-use super::call::{HandlerResult, RequestContext};
+use super::context::{HandlerResult, RequestContext};
 use super::retries::RetryUser;
 use super::send::retry_limit;
 use crate::broker::Broker;

@@ -14,10 +14,10 @@ use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json, names};
 use skua_store::BoundaryType;
 
 use super::bounds::offset_at;
-use super::call::{HandlerResult, RequestContext, reply};
+use super::context::{HandlerResult, RequestContext, reply};
 use super::fetching::until_fetched;
 use super::handler_spec::{HandlerSpec, LogicalQueue, QueueOperation};
-use super::{durability, starts};
+use super::{durability, start_offsets};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
@@ -245,7 +245,7 @@ impl LogicalQueueRequest<'_> {
             // broker.
             let newest = items.last().filter(|item| item.bname == own && item.is_decided());
             let start = newest.and_then(|item| {
-                let noted = starts::noted(
+                let noted = start_offsets::noted(
                     &broker,
                     GroupQueue { topic: &topic, group: &group, queue: item.queue_id },
                 )?;

@@ -13,7 +13,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, Millis, json};
 
 use super::bounds::{exact_min_of, max_of, min_of};
-use super::call::{HandlerOutcome, HandlerResult, RequestContext};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use super::fetching::{OptionalFetches, with_optional};
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;

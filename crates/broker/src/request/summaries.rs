@@ -11,7 +11,7 @@ use skua_protocol::body::{
 use skua_protocol::request::{GetGroupSums, GetSumsOfGroup, GetTopicSums};
 use skua_protocol::{Command, Millis, json};
 
-use super::call::{HandlerResult, RequestContext};
+use super::context::{HandlerResult, RequestContext};
 use super::stats::keep_subscribed;
 use crate::broker::Broker;
 use crate::broker::expiry::ExpiryTracker;

@@ -5,7 +5,7 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, RequestCode, served};
 
 use super::audit::{self, AuditTargetKind};
-use super::call::{HandlerOutcome, HandlerResult, RequestContext};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use super::handler_spec::{
     HandlerSpec, HandlerThread, LogicalQueue, Promise, QueueOperation, RateLimitClass, ServedBy,
 };

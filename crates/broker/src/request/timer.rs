@@ -3,7 +3,7 @@
 use skua_protocol::request::SwitchTimerEngine;
 use skua_protocol::{Command, json};
 
-use super::call::{HandlerResult, RequestContext};
+use super::context::{HandlerResult, RequestContext};
 use crate::error::RequestError;
 
 pub(crate) fn check_point(call: &RequestContext<'_>, _: Command) -> HandlerResult {

@@ -15,7 +15,7 @@ use skua_protocol::{Command, Millis, json};
 use skua_store::BoundaryType;
 
 use super::bounds::{offset_at, readable_max_of};
-use super::call::{HandlerOutcome, HandlerResult, RequestContext, reply};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use crate::broker::Broker;
 use crate::broker::denied::open_message;
 use crate::client::GroupMember;

@@ -15,7 +15,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, json, names};
 
-use super::call::{HandlerOutcome, HandlerResult, RequestContext};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use super::deletion;
 use super::retries::RetryUser;
 use crate::broker::Broker;

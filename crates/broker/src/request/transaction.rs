@@ -11,7 +11,7 @@ use skua_protocol::request::{
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, properties};
 
-use super::call::{HandlerResult, RequestContext, reply};
+use super::context::{HandlerResult, RequestContext, reply};
 use crate::broker::Broker;
 use crate::broker::denied::{open_message, open_record};
 use crate::broker::transactions::{

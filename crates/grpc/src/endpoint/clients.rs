@@ -20,10 +20,10 @@ use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 use super::{ClientKey, Endpoint, ReceiptRenewals, changed_handle, own_change};
 use crate::brokers::Destination;
 use crate::client::{Caller, Client, InFlightMessage};
+use crate::error::GrpcError;
 use crate::handle::ReceiptHandle;
 use crate::message::{full_name, topics_of};
 use crate::proto::{Code, Settings};
-use crate::refusal::GrpcError;
 use crate::subscriptions::heartbeat;
 
 /// Clients at a time. For one more, those of the user with the most are forgotten.

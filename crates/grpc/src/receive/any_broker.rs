@@ -11,7 +11,7 @@ use super::PopRequest;
 use crate::brokers::{Destination, RequiredTopicInfo};
 use crate::client::{Caller, Client};
 use crate::endpoint::Endpoint;
-use crate::refusal::GrpcError;
+use crate::error::GrpcError;
 use crate::route::ANY_QUEUE_ID;
 
 /// How long a broker is asked to wait for messages at a time. It goes on waiting if another broker has some.

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
+use super::baseline::record_len;
 use super::fixture::{QUEUE_COUNT, StoreFixture, TempFolder, body, record, wait};
-use super::floor::record_len;
 use super::report::AppendRate;
 use super::{BenchError, RunLimits};
 use crate::meter::ThroughputMeter;

@@ -2,8 +2,8 @@
 //! same kind of file show what the disk itself can do.
 
 mod append;
+mod baseline;
 mod fixture;
-mod floor;
 mod many_queues;
 mod read;
 mod recover;
@@ -97,11 +97,11 @@ fn measure(args: &StoreBenchArgs) -> Result<StoreBenchReport, BenchError> {
     for size in &args.sizes {
         eprintln!("bodies of {size} bytes: bare loops");
         ready()?;
-        let write = floor::write(&args.dir, *size, pace)?;
+        let write = baseline::write(&args.dir, *size, pace)?;
         report.floors.push(write);
         for writers in &args.writers {
             ready()?;
-            report.floors.push(floor::group_commit(&args.dir, *size, *writers, pace)?);
+            report.floors.push(baseline::group_commit(&args.dir, *size, *writers, pace)?);
         }
         for writers in &args.writers {
             for sync in [false, true] {

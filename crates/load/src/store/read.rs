@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use skua_protocol::QueueId;
 use skua_store::{ExtraFilters, ReadLimits, ReadResult, ReadStatus, Store};
 
+use super::baseline::record_len;
 use super::fixture::{QUEUE_COUNT, StoreFixture, TOPIC, TempFolder, body, forget_cache, record};
-use super::floor::record_len;
 use super::report::{ReadRate, SendLatencies};
 use super::{BenchError, RunLimits};
 use crate::meter::{Latency, ThroughputMeter, histogram};

@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use skua_store::{RealDisk, Store, StoreOptions};
 
+use super::baseline::record_len;
 use super::fixture::{QUEUE_COUNT, TempFolder, body, record};
-use super::floor::record_len;
 use super::report::StartupResult;
 use super::{BenchError, RunLimits};
 use crate::timestamp::now_ms as now;

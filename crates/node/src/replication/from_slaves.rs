@@ -35,9 +35,9 @@ use tokio::sync::watch;
 
 use super::had_slaves::HadSlavesMarker;
 use super::link::DisconnectReason;
+use super::peer_log::survey;
 use super::slave::SlaveReplicator;
-use super::survey::survey;
-use super::{ReplicationState, holders, tables};
+use super::{ReplicationState, slave_hosts, tables};
 use crate::known_master::KnownMaster;
 use crate::name_servers::NameServers;
 use crate::replica_set::id_at;
@@ -117,7 +117,7 @@ impl SlaveDiscovery {
         if runtime.disk().exists(&root.join(FILL_MARKER_FILE)) {
             return Some(MissingLog::Everything);
         }
-        let noted = holders::noted(runtime, root);
+        let noted = slave_hosts::noted(runtime, root);
         if let Some(slaves) = noted.filter(|slaves| *slaves > 0 && store.recovered().was_killed) {
             return Some(MissingLog::End { slaves });
         }
@@ -135,7 +135,7 @@ impl SlaveDiscovery {
         let have_more = surveys.iter().flatten().filter(|slave| slave.end > store.appended().0);
         match have_more.count() {
             0 => {
-                holders::forget(runtime, root);
+                slave_hosts::forget(runtime, root);
                 None
             }
             slaves => Some(MissingLog::End { slaves }),
@@ -223,7 +223,7 @@ pub(super) async fn run(
         let (own, root) = (runtime.clone(), root.clone());
         let forget = move || {
             // New slaves are recorded as soon as this broker leads.
-            holders::forget(&own, &root);
+            slave_hosts::forget(&own, &root);
             Ok(())
         };
         // This broker registers with the name servers as soon as it serves.

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::ReplicationState;
 use super::link::{DisconnectReason, tail};
-use super::survey::survey;
+use super::peer_log::survey;
 use crate::runtime::Runtime;
 
 /// The time limit of one answer, in milliseconds.

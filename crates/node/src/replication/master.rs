@@ -18,7 +18,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_remoting::canonical;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::holders::SlaveHostGuard;
+use super::slave_hosts::SlaveHostGuard;
 use super::{ReplicationState, entry_key, reverse_group, write_or_flush};
 use crate::peer_connections::{PeerConnections, PeerPermit};
 use crate::runtime::{AcceptedConnection, Listener, Stream, Task};

@@ -2,15 +2,15 @@
 //! master. The tasks follow the broker's role when it changes.
 
 mod epoch_log;
+mod epoch_truncation;
 pub(super) mod from_slaves;
 mod had_slaves;
-mod holders;
 pub(super) mod java;
 mod link;
 mod master;
-mod parted;
+pub(super) mod peer_log;
 mod slave;
-pub(super) mod survey;
+mod slave_hosts;
 pub(super) mod tables;
 mod truncation;
 
@@ -37,7 +37,7 @@ use crate::role::RoleChanger;
 use crate::runtime::{Runtime, Task};
 pub(crate) use epoch_log::EpochLog;
 use from_slaves::{MissingLog, SlaveDiscovery};
-use holders::SlaveHosts;
+use slave_hosts::SlaveHosts;
 
 /// News about the master from the link to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

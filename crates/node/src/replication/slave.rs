@@ -24,7 +24,8 @@ use super::link::{DisconnectReason, connect, tail};
 use super::master::ByteRate;
 use super::truncation::{self, TruncationPoint};
 use super::{
-    MasterLinkStatus, ReplicationState, entry_key, java, parted, reverse_group, write_or_flush,
+    MasterLinkStatus, ReplicationState, entry_key, epoch_truncation, java, reverse_group,
+    write_or_flush,
 };
 use crate::known_master::KnownMaster;
 use crate::refill;
@@ -164,7 +165,7 @@ impl SlaveReplicator {
         if let (DisconnectReason::Link(LinkError::Parted { at, has_followed }), Some(log)) =
             (end, &self.shared.epoch_log)
         {
-            return parted::cut(&self.shared, log, *at, *has_followed).await;
+            return epoch_truncation::cut(&self.shared, log, *at, *has_followed).await;
         }
         let rule = self.refill_rule();
         let (DisconnectReason::Link(link_error), Some(master)) = (end, self.master) else {

@@ -26,7 +26,7 @@ use super::authority::AuthorityRewriter;
 use super::memory::{
     CallReservation, Connection, MeteredReply, ResponseChunk, StreamingResponseBody,
 };
-use super::round::CallSource;
+use super::scheduler::CallSource;
 
 /// Calls of one connection at a time, waiting receives among them.
 const STREAMS_MAX: u32 = 16_384;

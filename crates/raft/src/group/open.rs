@@ -10,8 +10,8 @@ use skua_store::{Disk, Store};
 
 use super::lost_store::LostStoreCheck;
 use super::{RaftNode, RaftRole};
-use crate::changes::ConfChangeLog;
-use crate::cold::ColdReads;
+use crate::cold_read::ColdReads;
+use crate::conf_change::ConfChangeLog;
 use crate::dirty::DirtyFiles;
 use crate::error::OpenError;
 use crate::frame::NO_ORIGIN;

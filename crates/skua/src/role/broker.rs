@@ -16,7 +16,7 @@ use super::address::BrokerAddress;
 use super::authorizing::guarded;
 use super::fast_port::VipChannelService;
 use super::grpc_metrics::GrpcMetricsSource;
-use super::watch::BrokerMetricsSource;
+use super::metrics::BrokerMetricsSource;
 use super::{grpc_transport, listen, server_options, stop_servers};
 use crate::http::MetricsSource;
 use crate::runtime;

@@ -7,11 +7,11 @@ pub(crate) mod broker;
 pub(crate) mod controller;
 mod fast_port;
 mod grpc_metrics;
+mod metrics;
 pub(crate) mod namesrv;
 mod namesrv_checks;
 mod namesrv_guard;
 pub(crate) mod proxy;
-mod watch;
 
 use std::io::ErrorKind;
 use std::sync::Arc;

@@ -12,8 +12,8 @@ use skua_remoting::tls::ServerTls;
 use skua_remoting::{Client, ClientOptions, Server};
 use tokio::task::JoinHandle;
 
+use super::metrics::NamesrvMetricsSource;
 use super::namesrv_guard::{Accounts, guarded};
-use super::watch::NamesrvMetricsSource;
 use super::{listen, server_options, stop_servers};
 use crate::clock;
 use crate::files::DiskFileStorage;

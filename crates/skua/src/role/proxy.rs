@@ -9,7 +9,7 @@ use skua_remoting::tls::ServerTls;
 use tokio::task::JoinHandle;
 
 use super::grpc_metrics::GrpcMetricsSource;
-use super::watch::of_certificate;
+use super::metrics::of_certificate;
 use super::{grpc_transport, server_options};
 use crate::http::{MetricFamily, MetricsSource};
 use crate::runtime;

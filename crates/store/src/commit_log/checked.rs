@@ -9,7 +9,7 @@ use std::ops::Range;
 use skua_protocol::sync::lock;
 
 use super::checksums::{BlockChecksum, CHECKSUM_BLOCK_LEN};
-use super::heal::FETCH_BYTES_MAX;
+use super::repair::FETCH_BYTES_MAX;
 use super::{CommitLog, LOG_OWNER_ID, RepairResult};
 use crate::disk::{BlockingMode, DiskError, DiskResult, FileAllocation};
 use crate::handles::FileKey;

@@ -12,12 +12,12 @@ mod entry;
 mod expire;
 mod extension;
 mod files;
-mod heal;
 mod load;
 mod names;
 mod put;
 mod queue;
 mod recent;
+mod repair;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;

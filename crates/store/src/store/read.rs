@@ -2,7 +2,7 @@
 //! The limits are RocketMQ's.
 
 mod check;
-mod heal;
+mod repair;
 
 use std::io;
 use std::sync::Arc;

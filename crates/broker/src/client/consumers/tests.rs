@@ -4,7 +4,7 @@ use skua_protocol::command::Language;
 use skua_protocol::service::Peer;
 
 use super::*;
-use crate::client::notices::NOTIFY_DEBOUNCE_MS;
+use crate::client::rebalance_notifier::NOTIFY_DEBOUNCE_MS;
 use crate::test_peer::TestPeer;
 
 const NOW: Millis = Millis(1_000);

@@ -18,7 +18,7 @@ use crate::broker::messages::MessageReader;
 use crate::error::RequestError;
 use crate::lite::clients::BrokerView;
 use crate::lite::{self, LITE_QUEUE_ID};
-use crate::request::call::{HandlerResult, RequestContext};
+use crate::request::context::{HandlerResult, RequestContext};
 use crate::topic_table::Topic;
 
 /// Maximum number of lite topics of a client in one answer.

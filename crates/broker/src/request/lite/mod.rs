@@ -12,7 +12,7 @@ use skua_protocol::body::{
 use skua_protocol::service::Peer;
 use skua_protocol::{Command, Millis, json, names};
 
-use super::call::{HandlerResult, RequestContext, check_kept};
+use super::context::{HandlerResult, RequestContext, check_kept};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::lite::clients::{StartPosition, Subscriber};

@@ -30,7 +30,7 @@ use crate::pop::order::{DeliveryCounts, OrderedAckResult, OrderedPop};
 use crate::pop::polls::{ANY_QUEUE_ID, PopPollId};
 use crate::pop::receipt::ReceiptHandle;
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
-use crate::request::call::{HandlerOutcome, RequestContext, check_kept};
+use crate::request::context::{HandlerOutcome, RequestContext, check_kept};
 use crate::request::fetching;
 use crate::request::pop::{check_invisible_time, first_offset, park_in};
 use crate::runtime::ScheduledTaskKind;

@@ -25,7 +25,7 @@ use crate::pop::order::OrderedPop;
 use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, PopOffsetInfo, ReceiptHandle, may_be_shared};
 use crate::pop::record::{self, CheckPoint, is_retried_for, is_retried_for_other};
 use crate::request::bounds::{max_of, min_of};
-use crate::request::starts;
+use crate::request::start_offsets;
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
@@ -488,7 +488,7 @@ fn offset_of(broker: &Broker, key: GroupQueue<&str>, init_mode: i32) -> i64 {
     // Java: the group gets the last message, so that it has an offset from now on.
     let last = (max_of(broker, topic, queue) - 1).max(0);
     // The group also gets messages that were stored after it subscribed.
-    starts::noted(broker, key).map_or(last, |end| end.clamp(min.min(last), last))
+    start_offsets::noted(broker, key).map_or(last, |end| end.clamp(min.min(last), last))
 }
 
 /// Whether a pop of the group may find a message in a queue, in all queues, or in the retry topics.

@@ -245,7 +245,7 @@ impl MetadataSimulation {
                 self.sent.push((topic, records));
             }
             ExpectedEntries::HandedOn { of, commit } if self.group.is_up(of) => {
-                crate::master_calls::commit_answered(&self.group.at(of).broker, &commit, answer);
+                crate::master_client::commit_answered(&self.group.at(of).broker, &commit, answer);
             }
             ExpectedEntries::Held(asked) => self.held_answered(began, asked, answer),
             _ => {}
@@ -272,7 +272,7 @@ impl MetadataSimulation {
         }
         for commit in self.group.at(to).broker.tables.offsets.local_commits() {
             let read = self.group.at(to).broker.tables.records_read();
-            let request = crate::master_calls::commit_request(&commit, read);
+            let request = crate::master_client::commit_request(&commit, read);
             self.begin(from, request, ExpectedEntries::HandedOn { of: to, commit });
         }
     }

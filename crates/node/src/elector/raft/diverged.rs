@@ -12,8 +12,8 @@ use skua_store::{OpenError, Store};
 use tokio::sync::Notify;
 
 use super::member::RaftHandle;
-use crate::healing::RepairPeers;
 use crate::refill;
+use crate::repair_peers::RepairPeers;
 use crate::runtime::Runtime;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -47,7 +47,7 @@ fn move_out(sim: &Scenario, master: &Server, others: &[&Server]) {
     sim.until("deleted files", || [master].iter().chain(others).all(|it| log_start(it) >= end));
 }
 
-/// Sets the clocks of the bucket and of these brokers ahead, and lets the janitor do some rounds.
+/// Sets the clocks of the bucket and of these brokers ahead, and lets the cleaner do some rounds.
 fn set_clocks(sim: &Scenario, brokers: &[&Server], ahead_ms: i64) {
     brokers.iter().for_each(|broker| broker.set_clock_error(ahead_ms));
     sim.object_stores().at(URL).clock_error_ms.set(ahead_ms);

@@ -10,7 +10,7 @@ use skua_raft::RaftRole;
 use skua_remoting::tls::ServerTls;
 
 use crate::http::{Distribution, MetricFamily, MetricsSource, metric};
-use crate::role::watch::{MetricsByPort, of_certificate, of_ports};
+use crate::role::metrics::{MetricsByPort, of_certificate, of_ports};
 
 pub(crate) struct ControllerMetricsSource {
     pub service: Arc<ControllerService>,

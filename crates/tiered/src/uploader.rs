@@ -18,10 +18,10 @@ use crate::backup::intact;
 use crate::bucket::blocking;
 use crate::buffer::ReusableBuffer;
 use crate::catalog::ObjectCatalog;
+use crate::cleaner::ObjectCleaner;
 use crate::deletion_guard::DeletionGuard;
 use crate::error::{Result, TieredError};
 use crate::index::IndexBuilder;
-use crate::janitor::ObjectCleaner;
 use crate::name::{LogPosition, ObjectKind, ObjectName, ObjectsByEnd};
 use crate::object::{EncodedObject, ObjectHeader, RestoreRequirement};
 use crate::objects::ObjectListing;
@@ -125,7 +125,7 @@ impl UploadWorker {
     /// need not be master any more for that.
     pub async fn run(mut self, stop: impl Future<Output = u64>) {
         let LocalLog { tiered, source } = self.log.clone();
-        let janitor = pin!(ObjectCleaner::new(tiered.clone(), source.clone()).run());
+        let cleaner = pin!(ObjectCleaner::new(tiered.clone(), source.clone()).run());
         let pause_ms = POLL_INTERVAL_MS.min(tiered.options.copy_ms / 4);
         let guard = pin!(DeletionGuard::new(tiered.clone()).run(pause_ms));
         let copier = pin!(async move {
@@ -144,7 +144,7 @@ impl UploadWorker {
                 }
             }
         });
-        select(copier, select(janitor, guard)).await;
+        select(copier, select(cleaner, guard)).await;
     }
 
     /// Returns true if the next round should follow at once.

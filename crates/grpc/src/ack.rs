@@ -7,6 +7,7 @@ use skua_protocol::{Command, ResponseCode};
 use crate::brokers::Destination;
 use crate::client::{Caller, Client, InFlightMessage};
 use crate::endpoint::{Endpoint, InlineVec, change, changed_handle};
+use crate::error::{GrpcError, of_all, ok};
 use crate::handle::ReceiptHandle;
 use crate::message::duration_ms;
 use crate::proto::{
@@ -14,7 +15,6 @@ use crate::proto::{
     ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse, Code,
     ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse, Resource,
 };
-use crate::refusal::{GrpcError, of_all, ok};
 
 const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
 /// Entries in one AckMessage, because each becomes a request to a broker. Clients send one.

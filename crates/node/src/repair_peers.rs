@@ -23,7 +23,7 @@ use crate::name_servers::NameServers;
 use crate::replica_set::{ReplicaSet, id_at, origin_at};
 use crate::replication::from_slaves::SlaveDiscovery;
 use crate::replication::java;
-use crate::replication::survey::survey;
+use crate::replication::peer_log::survey;
 use crate::runtime::{Instant, RpcClient, Runtime};
 
 /// The file in the store's root that lists the other brokers, because name servers forget a broker

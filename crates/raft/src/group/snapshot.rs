@@ -9,7 +9,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{ExpiredQueue, ReplicateError};
 
 use super::RaftNode;
-use crate::cold::ReadPurpose;
+use crate::cold_read::ReadPurpose;
 use crate::error::GroupError;
 use crate::frame::{FrameBody, FrameHeader, SnapshotChunk, SnapshotOffer};
 use crate::index::CompactedEntry;

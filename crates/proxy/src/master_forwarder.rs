@@ -16,7 +16,7 @@ use skua_protocol::{Command, Millis};
 use skua_remoting::ServerCheck;
 
 use crate::cluster::ClusterBackend;
-use crate::port::round;
+use crate::port::scheduler;
 
 pub(crate) struct MasterForwarder {
     broker: Arc<Broker>,
@@ -70,7 +70,7 @@ impl Service for MasterForwarder {
     }
 
     fn round_ended(&self) {
-        if !round::is_open() {
+        if !scheduler::is_open() {
             self.broker.round_ended();
         }
     }

@@ -21,7 +21,7 @@ use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode, ResponseCode, 
 use skua_store::TimerCheckpoint;
 
 use crate::broker::Broker;
-use crate::master_calls::{MasterClient, MasterSyncError, with};
+use crate::master_client::{MasterClient, MasterSyncError, with};
 
 /// Topics or groups in one answer, like Java's slave.
 const PAGE_SIZE: i32 = 2000;
