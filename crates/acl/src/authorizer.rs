@@ -459,7 +459,7 @@ impl Authorizer {
         now: Millis,
     ) -> Result<Principal, AuthError> {
         let (account, signed) = match sender {
-            plain::RequestSender::White => {
+            plain::RequestSender::Whitelisted => {
                 return Ok(Principal { signer: Signer::Administrator, is_bound: false });
             }
             plain::RequestSender::Account(account, signed) => (account, *signed),
@@ -529,7 +529,7 @@ impl Authorizer {
         if let BindingAudience::At(arrived) = receiver
             && !self.is_here(binding.to, arrived)
         {
-            return Err(BindingError::Elsewhere(binding.to).into());
+            return Err(BindingError::WrongAudience(binding.to).into());
         }
         Ok(Principal { signer, is_bound: true })
     }

@@ -49,7 +49,7 @@ pub enum BindingError {
         "the signature is for {0}, where this server is not; if it is reached there, name the \
          address in ownAddresses"
     )]
-    Elsewhere(SocketAddr),
+    WrongAudience(SocketAddr),
     #[error(
         "the signature was made {0} ms before this server's time; {SIGNATURE_AGE_MS_MAX} ms is the most"
     )]

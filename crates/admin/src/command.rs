@@ -43,7 +43,7 @@ impl<T: Display + Serialize> CommandOutput for T {}
 pub(crate) enum ErrorPolicy {
     Stop,
     /// Print the refusal and ask the others, if `-c` named a whole cluster.
-    GoOn,
+    Continue,
 }
 
 pub(crate) struct CommandContext<'a> {
@@ -226,7 +226,7 @@ impl<'a> CommandContext<'a> {
                 Ok(_) => {
                     self.print(&SuccessMessage::new(sentence(&addr)).with("brokerAddr", addr))?
                 }
-                Err(failure) if on_refusal == ErrorPolicy::GoOn && self.has("c") => {
+                Err(failure) if on_refusal == ErrorPolicy::Continue && self.has("c") => {
                     self.complain(&failure);
                 }
                 Err(failure) => return Err(failure),

@@ -350,7 +350,7 @@ impl DelayLevels {
                 }
             }
             if let Err(error) = store_again(store, delivered, entry, now) {
-                if matches!(error, DeliveryError::ForNow(_) | DeliveryError::Damaged(_)) {
+                if matches!(error, DeliveryError::Transient(_) | DeliveryError::Damaged(_)) {
                     tracing::warn!(%error, "a delayed message cannot be delivered now");
                     return Some(now.plus(RETRY_DELAY_MS).0);
                 }
@@ -520,11 +520,11 @@ pub(crate) fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Dela
 #[derive(Debug, thiserror::Error)]
 enum DeliveryError {
     #[error("{0}")]
-    ForNow(AppendError),
+    Transient(AppendError),
     #[error("{0}")]
     Damaged(ReadError),
     #[error("it is not in the log")]
-    NotThere,
+    NotFound,
     #[error("{0}")]
     Unreadable(String),
     #[error("it has no {0}")]
@@ -549,7 +549,7 @@ fn store_again(
             ReadError::Disk(ref cause) if cause.is_temporary() => DeliveryError::Damaged(error),
             error => unreadable(&error),
         })?
-        .ok_or(DeliveryError::NotThere)?
+        .ok_or(DeliveryError::NotFound)?
         .for_broker();
     let record = Record::parse(&bytes).map_err(|error| unreadable(&error))?;
     if store.due_action(&record, now) == DueAction::Skip {
@@ -576,7 +576,7 @@ fn store_again(
             Ok(())
         }
         Err(error) if error.is_of_the_message() => Err(DeliveryError::NotStorable(error)),
-        Err(error) => Err(DeliveryError::ForNow(error)),
+        Err(error) => Err(DeliveryError::Transient(error)),
     }
 }
 

@@ -20,7 +20,7 @@ pub enum SearchStep {
     /// Ask the master again, with a [`DivergenceProbe`](skua_ha::DivergenceProbe).
     Ask(TruncationSearch),
     /// Truncate the slave's log to `at`. It ends at `end` now.
-    Cut { at: u64, end: u64 },
+    Truncate { at: u64, end: u64 },
     /// Keep the log. An operator must decide which log is right.
     Refused(String),
     /// The master has the whole log now.
@@ -48,7 +48,7 @@ impl TruncationSearch {
     pub fn answered(mut self, answer: ProbeResult) -> SearchStep {
         match answer {
             ProbeResult::Found(Divergence::Nowhere) => SearchStep::Nothing,
-            ProbeResult::Found(Divergence::At(at)) => SearchStep::Cut { at, end: self.end },
+            ProbeResult::Found(Divergence::At(at)) => SearchStep::Truncate { at, end: self.end },
             ProbeResult::Damaged(at) => SearchStep::Refused(format!(
                 "both logs have the message at offset {at}, and one copy is damaged"
             )),

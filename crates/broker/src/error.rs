@@ -76,7 +76,7 @@ pub(crate) enum RequestError {
     Parameter { name: &'static str, value: String, accepted: &'static str },
 
     #[error("broker unable to service, until {0} ms")]
-    NotYet(Millis),
+    NotServingYet(Millis),
     #[error("the broker[{ip}] sending message is forbidden")]
     BrokerNotWritable { ip: String },
     #[error("Sending message to topic[{0}] is forbidden.")]
@@ -101,7 +101,7 @@ pub(crate) enum RequestError {
     #[error(transparent)]
     TransactionWork(TransactionError),
     #[error("the message names {count} queues in INNER_MULTI_DISPATCH, the limit is {limit}")]
-    FurtherQueues { count: usize, limit: usize },
+    TooManyDispatchQueues { count: usize, limit: usize },
     #[error("message body is empty")]
     EmptyBody,
     #[error("message topic length too long {0}")]
@@ -172,7 +172,7 @@ pub(crate) enum RequestError {
         "in-sync replicas not enough: the group did not agree in time, or has another leader; \
          the message may be stored or not"
     )]
-    NotAgreed,
+    NotCommitted,
     #[error(
         "offset {offset} is of a message that may have been lost, because the queue ends at {end}; \
          the consumer's next pull gets the right offset"
@@ -203,7 +203,7 @@ pub(crate) enum RequestError {
 
     /// Java's text, followed by the numbers.
     #[error("in-sync replicas not enough: {there} copies, minInSyncReplicas={least}")]
-    TooFewCopies { there: i32, least: i32 },
+    NotEnoughReplicas { there: i32, least: i32 },
 
     #[error("subscription group not exist, {0} {see}", see = FAQ_REMARK_SUFFIX)]
     NoGroupToSend(String),
@@ -266,13 +266,13 @@ pub(crate) enum RequestError {
         "[OVERLOAD]system busy, {flow}: {parked} pulls wait, the limit is {limit}",
         flow = FLOW_CONTROL_REMARK
     )]
-    TooManyParked { parked: usize, limit: usize },
+    TooManySuspended { parked: usize, limit: usize },
     /// RocketMQ does not have this limit.
     #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
-    Limited(#[from] LimitExceeded),
-    /// Like [`Limited`](Self::Limited), for requests on whose code clients wait only a short time.
+    RateLimited(#[from] LimitExceeded),
+    /// Like [`RateLimited`](Self::RateLimited), for requests on whose code clients wait only a short time.
     #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
-    LimitedPull(LimitExceeded),
+    PullRateLimited(LimitExceeded),
     #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
     OffsetsFull(#[from] OffsetTableFull),
     #[error("{topic}-{queue} does not exit in request process of current broker {broker}")]

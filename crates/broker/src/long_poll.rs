@@ -34,7 +34,7 @@ pub(crate) enum WakeReason {
     /// The broker is stopping.
     Shutdown,
     /// Other pulls need the room, and no client has more pulls than this one.
-    Crowded,
+    Evicted,
 }
 
 /// Who has parked a pull.
@@ -238,7 +238,7 @@ impl<W: LongPoll> LongPolls<W> {
         let Some(largest) = gone.first() else { return false };
         tracing::warn!(refused = gone.len(), holder = %largest.holder, limit = self.parked_max, "too many pulls wait");
         let gone: HashSet<LongPollId> = gone.into_iter().map(|part| part.id).collect();
-        self.drain_all(|parked| gone.contains(&parked.ticket), WakeReason::Crowded);
+        self.drain_all(|parked| gone.contains(&parked.ticket), WakeReason::Evicted);
         true
     }
 

@@ -32,19 +32,19 @@ pub enum UsersError {
     #[error(transparent)]
     Load(#[from] LoadError),
     #[error(transparent)]
-    Keep(#[from] UserChangeError),
+    Save(#[from] UserChangeError),
     /// The parser's own text is left out, because it may quote the password.
     #[error("initAuthenticationUser takes a JSON object with the strings username and password")]
-    First,
+    InitialUser,
     #[error(
         "the password in initAuthenticationUser is the name of a variable that nothing has replaced: \
          write ${{NAME}}, and set the variable NAME"
     )]
     Placeholder,
     #[error("initAuthenticationUser needs username and password")]
-    FirstIsNobody,
+    InitialUserIncomplete,
     #[error("innerClientAuthenticationCredentials: {0}")]
-    Inner(#[from] CredentialsError),
+    InnerCredentials(#[from] CredentialsError),
 }
 
 /// Why a change was refused.
@@ -230,9 +230,9 @@ fn with_own(mut acl_table: AclTable, config: &AuthConfig) -> Result<AclTable, Us
     }
     if let Some(text) = given(config.init_authentication_user.as_deref()) {
         let first: InitialUser =
-            json::from_slice(text.as_bytes()).map_err(|_| UsersError::First)?;
+            json::from_slice(text.as_bytes()).map_err(|_| UsersError::InitialUser)?;
         if first.username.trim().is_empty() || first.password.trim().is_empty() {
-            return Err(UsersError::FirstIsNobody);
+            return Err(UsersError::InitialUserIncomplete);
         }
         if skua_acl::is_placeholder(&first.password) {
             return Err(UsersError::Placeholder);

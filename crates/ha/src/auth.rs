@@ -41,21 +41,21 @@ impl ReplicationKey {
 pub enum AdmissionPolicy {
     Anyone,
     /// Slaves that prove with their answer to this nonce that they have one of the keys.
-    Proven(Vec<ReplicationKey>, Nonce),
+    Authenticated(Vec<ReplicationKey>, Nonce),
     Nobody,
 }
 
 impl AdmissionPolicy {
     pub(crate) fn nonce(&self) -> Option<Nonce> {
         match self {
-            Self::Proven(_, nonce) => Some(*nonce),
+            Self::Authenticated(_, nonce) => Some(*nonce),
             Self::Anyone | Self::Nobody => None,
         }
     }
 
     /// True if the answer is correct. The time that this takes does not depend on the answer.
     pub(crate) fn accepts(&self, answer: &[u64; 4], group: u64) -> bool {
-        let Self::Proven(keys, nonce) = self else { return false };
+        let Self::Authenticated(keys, nonce) = self else { return false };
         let is_right = |key: &ReplicationKey| {
             let right = key.answer(nonce, group);
             right.iter().zip(answer).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0

@@ -7,19 +7,19 @@ use skua_protocol::record::RecordError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     #[error("the slave has {slave} bytes of log, more than the master's {master}: it has diverged")]
-    Longer { slave: u64, master: u64 },
+    SlaveAhead { slave: u64, master: u64 },
     #[error("the logs differ before offset {end}: the slave has diverged")]
-    Different { end: u64 },
+    LogDiverged { end: u64 },
     #[error(
         "the epochs show that the master does not have the slave's records from offset {at} on"
     )]
-    Parted {
+    EpochsDiverged {
         at: u64,
         /// The master has copied this log up to `at`. If `at` is 0, it knows that it has lost nothing.
         has_followed: bool,
     },
     #[error("the master has epoch {master}, but the controller has started epoch {known}")]
-    OldMaster { master: i32, known: i32 },
+    StaleMasterEpoch { master: i32, known: i32 },
     #[error("a frame is unexpected; enableControllerMode must be the same at master and slave")]
     OtherMode,
     /// The next connection waits longer for the hello, which avoids this error.
@@ -50,7 +50,7 @@ pub enum LinkError {
          innerClientAuthenticationCredentials yet; a slave of RocketMQ shows them within seconds, by \
          its requests for tables"
     )]
-    ForeignPeer,
+    Unauthenticated,
     #[error("broker id {0} is not the id of a slave")]
     BrokerId(i64),
     #[error(
@@ -63,13 +63,13 @@ pub enum LinkError {
     #[error("the slave reports {0}, which is not an offset")]
     BadReport(i64),
     #[error("the master sends offset {sent}, but the slave's log ends at {wanted}")]
-    OtherOffset { sent: i64, wanted: u64 },
+    UnexpectedOffset { sent: i64, wanted: u64 },
     #[error("a frame has an invalid size of {0} bytes")]
     FrameSize(i32),
     #[error("offset {offset} of the master's log: {cause}")]
     NoRecord { offset: u64, cause: RecordError },
     #[error("the record at {offset} of the master's log says it is at {says}")]
-    OtherPlace { offset: u64, says: i64 },
+    PhysicalOffsetMismatch { offset: u64, says: i64 },
     #[error("the record at {offset} has {size} bytes, but at most {max} are allowed")]
     TooLarge { offset: u64, size: usize, max: usize },
     #[error("a file of the master's log ends at {end}, where no file ends here")]
@@ -85,9 +85,11 @@ pub enum LinkError {
 impl LinkError {
     /// True if the two logs differ. Then the slave cannot continue from its own log.
     pub fn is_divergence(&self) -> bool {
-        matches!(self, Self::Longer { .. } | Self::Different { .. } | Self::TooFarBehind { .. })
-            || matches!(self, Self::OtherOffset { .. } | Self::OtherPlace { .. })
-            || matches!(self, Self::NoRecord { .. } | Self::Parted { .. })
+        matches!(
+            self,
+            Self::SlaveAhead { .. } | Self::LogDiverged { .. } | Self::TooFarBehind { .. }
+        ) || matches!(self, Self::UnexpectedOffset { .. } | Self::PhysicalOffsetMismatch { .. })
+            || matches!(self, Self::NoRecord { .. } | Self::EpochsDiverged { .. })
             || matches!(self, Self::OtherReplicaSet { .. })
     }
 

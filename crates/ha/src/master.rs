@@ -59,13 +59,13 @@ pub enum MasterAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MasterLinkStage {
     /// The slave has asked for nothing yet. `knocks` words of a knock have come.
-    Silent {
+    Connected {
         knocks: usize,
     },
     /// A Skua slave has knocked and must introduce itself, or a Java slave has got the epochs.
-    Greeted,
+    AwaitingHandshake,
     /// The slave has introduced itself, and the end of its log is being compared.
-    Compared(SlaveHandshake),
+    ComparingTail(SlaveHandshake),
     Running,
 }
 
@@ -73,10 +73,10 @@ enum MasterLinkStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SlaveId {
     /// Slaves of RocketMQ and of Skua 0.2.0 say nothing.
-    Untold,
+    Unreported,
     /// The next word is the id.
     Announced,
-    Told(Option<ReplicaSetId>),
+    Reported(Option<ReplicaSetId>),
 }
 
 /// The master's end of a connection to a slave.
@@ -129,13 +129,13 @@ impl MasterLink {
         Self {
             is_admitted: rules.admits == AdmissionPolicy::Anyone,
             rules,
-            stage: MasterLinkStage::Silent { knocks: 0 },
+            stage: MasterLinkStage::Connected { knocks: 0 },
             input: BytesMut::new(),
             out: VecDeque::new(),
             introduction: None,
             proof: None,
             replica_set_id: None,
-            slave_id: SlaveId::Untold,
+            slave_id: SlaveId::Unreported,
             next: 0,
             trusted,
             requested: None,
@@ -164,20 +164,20 @@ impl MasterLink {
 
     /// The ids of slave and master, if they differ.
     fn conflict(&self) -> Option<(ReplicaSetId, ReplicaSetId)> {
-        let SlaveId::Told(slave) = self.slave_id else { return None };
+        let SlaveId::Reported(slave) = self.slave_id else { return None };
         ReplicaSetId::conflict(slave, self.replica_set_id)
     }
 
     /// Checks the id of a slave whose log is a part of the master's log.
     fn check_replica_set(&self, has_same_records: bool) -> Result<(), LinkError> {
         match (self.slave_id, self.replica_set_id) {
-            (SlaveId::Told(Some(slave)), Some(master)) if slave == master => Ok(()),
-            (SlaveId::Told(Some(slave)), Some(master)) if !has_same_records => {
+            (SlaveId::Reported(Some(slave)), Some(master)) if slave == master => Ok(()),
+            (SlaveId::Reported(Some(slave)), Some(master)) if !has_same_records => {
                 Err(LinkError::OtherReplicaSet { slave, master })
             }
             // One log gets a second id if its store was without the first one, as after a time with
             // RocketMQ. Records have times and hosts, so no other installation has the same ones.
-            (SlaveId::Told(_), Some(master)) => Err(LinkError::MustAdopt(master)),
+            (SlaveId::Reported(_), Some(master)) => Err(LinkError::MustAdopt(master)),
             _ => Ok(()),
         }
     }
@@ -260,34 +260,34 @@ impl MasterLink {
             let Ok(answer) = <&[u64; 4]>::try_from(&words[..]) else { return Ok(()) };
             self.is_admitted |= self.rules.admits.accepts(answer, self.rules.group);
             self.proof = None;
-            return if self.is_admitted { Ok(()) } else { Err(LinkError::ForeignPeer) };
+            return if self.is_admitted { Ok(()) } else { Err(LinkError::Unauthenticated) };
         }
         if self.slave_id == SlaveId::Announced {
-            self.slave_id = SlaveId::Told(ReplicaSetId::from_word(word as u64));
+            self.slave_id = SlaveId::Reported(ReplicaSetId::from_word(word as u64));
             return Ok(());
         }
         match (self.stage, word) {
             (
-                MasterLinkStage::Silent { .. } | MasterLinkStage::Greeted,
+                MasterLinkStage::Connected { .. } | MasterLinkStage::AwaitingHandshake,
                 0..
                 | HANDSHAKE_MAGIC
                 | REPLICA_SET_MAGIC
                 | EPOCH_REQUEST_MAGIC
                 | LEARNER_EPOCH_REQUEST_MAGIC,
-            ) if !self.is_admitted => Err(LinkError::ForeignPeer),
-            (MasterLinkStage::Greeted, AUTH_PROOF_MAGIC) => {
+            ) if !self.is_admitted => Err(LinkError::Unauthenticated),
+            (MasterLinkStage::AwaitingHandshake, AUTH_PROOF_MAGIC) => {
                 self.proof = Some(Vec::with_capacity(4));
                 Ok(())
             }
-            (MasterLinkStage::Greeted, REPLICA_SET_MAGIC) => {
+            (MasterLinkStage::AwaitingHandshake, REPLICA_SET_MAGIC) => {
                 self.slave_id = SlaveId::Announced;
                 Ok(())
             }
-            (MasterLinkStage::Silent { knocks }, -1) => {
-                self.stage = MasterLinkStage::Silent { knocks: knocks + 1 };
+            (MasterLinkStage::Connected { knocks }, -1) => {
+                self.stage = MasterLinkStage::Connected { knocks: knocks + 1 };
                 if knocks + 1 >= PREAMBLE_WORDS {
                     self.is_skua = true;
-                    self.stage = MasterLinkStage::Greeted;
+                    self.stage = MasterLinkStage::AwaitingHandshake;
                     let MasterLinkOptions { group, file_size, ref admits, .. } = self.rules;
                     let (nonce, replica_set_id) = (admits.nonce(), self.replica_set_id);
                     let hello = MasterHello { group, file_size, log, nonce, replica_set_id };
@@ -295,19 +295,21 @@ impl MasterLink {
                 }
                 Ok(())
             }
-            (MasterLinkStage::Greeted, EPOCH_REQUEST_MAGIC) => self.send_epochs(false),
-            (MasterLinkStage::Greeted, LEARNER_EPOCH_REQUEST_MAGIC) => self.send_epochs(true),
-            (MasterLinkStage::Greeted, HANDSHAKE_MAGIC) => {
+            (MasterLinkStage::AwaitingHandshake, EPOCH_REQUEST_MAGIC) => self.send_epochs(false),
+            (MasterLinkStage::AwaitingHandshake, LEARNER_EPOCH_REQUEST_MAGIC) => {
+                self.send_epochs(true)
+            }
+            (MasterLinkStage::AwaitingHandshake, HANDSHAKE_MAGIC) => {
                 self.introduction = Some(Vec::with_capacity(HANDSHAKE_WORDS));
                 Ok(())
             }
             // Java: an empty slave gets only the last file.
-            (MasterLinkStage::Silent { .. } | MasterLinkStage::Greeted, 0..) => {
+            (MasterLinkStage::Connected { .. } | MasterLinkStage::AwaitingHandshake, 0..) => {
                 self.request(word as u64, log, true)
             }
             (MasterLinkStage::Running, 0..) => self.report(word as u64, now),
             // An offset says nothing new before anything was sent. As in Java, -1 is not a request.
-            (MasterLinkStage::Compared(_), 0..) | (_, -1) => Ok(()),
+            (MasterLinkStage::ComparingTail(_), 0..) | (_, -1) => Ok(()),
             (_, other) => Err(LinkError::BadReport(other)),
         }
     }
@@ -320,7 +322,7 @@ impl MasterLink {
         from_last_file: bool,
     ) -> Result<(), LinkError> {
         if offset > log.end {
-            return Err(LinkError::Longer { slave: offset, master: log.end });
+            return Err(LinkError::SlaveAhead { slave: offset, master: log.end });
         }
         self.next = match offset {
             0 if from_last_file => log.last_file(self.rules.file_size),
@@ -349,7 +351,7 @@ impl MasterLink {
         }
         if introduction.log.end > log.end || introduction.begin > log.end {
             let (slave, master) = (introduction.log.end.max(introduction.begin), log.end);
-            return Err(LinkError::Longer { slave, master });
+            return Err(LinkError::SlaveAhead { slave, master });
         }
         let goes_on = if introduction.log.end == 0 {
             introduction.begin.is_multiple_of(self.rules.file_size)
@@ -365,7 +367,7 @@ impl MasterLink {
             return Err(LinkError::TooFarBehind { end: introduction.begin, min: log.min });
         }
         self.broker_id = Some(introduction.broker_id);
-        self.stage = MasterLinkStage::Compared(introduction);
+        self.stage = MasterLinkStage::ComparingTail(introduction);
         if introduction.tail_from >= introduction.log.end {
             // The slave's log is empty, so there is nothing to compare.
             self.tail(Some(introduction.tail_crc));
@@ -375,13 +377,13 @@ impl MasterLink {
 
     /// Takes the checksum that [`MasterAction::Tail`] asked for; `None` if the range cannot be read.
     pub fn tail(&mut self, crc: Option<u32>) {
-        let MasterLinkStage::Compared(introduction) = self.stage else { return };
+        let MasterLinkStage::ComparingTail(introduction) = self.stage else { return };
         let Some(crc) = crc else {
             self.error = Some(LinkError::TailGone { from: introduction.tail_from });
             return;
         };
         if crc != introduction.tail_crc {
-            self.error = Some(LinkError::Different { end: introduction.log.end });
+            self.error = Some(LinkError::LogDiverged { end: introduction.log.end });
             return;
         }
         if let Err(error) = self.check_replica_set(introduction.tail_from < introduction.log.end) {
@@ -435,7 +437,7 @@ impl MasterLink {
         let give_up = self.read_at.plus(self.rules.housekeeping_ms + 1);
         match self.stage {
             // A connection that asks for nothing is closed, even if it sends heartbeats.
-            MasterLinkStage::Silent { .. } | MasterLinkStage::Greeted => {
+            MasterLinkStage::Connected { .. } | MasterLinkStage::AwaitingHandshake => {
                 let waited = now.since(self.began_at);
                 let housekeeping_ms = self.rules.housekeeping_ms;
                 let most = if self.is_admitted {
@@ -449,7 +451,7 @@ impl MasterLink {
                 let until = self.began_at.plus(most + 1);
                 return MasterAction::Wait(give_up.min(until));
             }
-            MasterLinkStage::Compared(introduction) => {
+            MasterLinkStage::ComparingTail(introduction) => {
                 return MasterAction::Tail {
                     from: introduction.tail_from,
                     to: introduction.log.end,

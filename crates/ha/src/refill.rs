@@ -18,7 +18,8 @@ impl SlaveRefillPolicy {
     /// no such offset.
     pub fn cuts(self, error: &LinkError, master: Option<LogRange>) -> bool {
         let has_log = master.is_some_and(|log| log.end > log.min);
-        let is_parted = matches!(error, LinkError::Longer { .. } | LinkError::Different { .. });
+        let is_parted =
+            matches!(error, LinkError::SlaveAhead { .. } | LinkError::LogDiverged { .. });
         self != Self::Never && has_log && is_parted
     }
 
@@ -28,7 +29,7 @@ impl SlaveRefillPolicy {
     pub fn allows(self, error: &LinkError, master: Option<LogRange>) -> Option<u64> {
         let is_allowed = match error {
             LinkError::TooFarBehind { .. } => self != Self::Never,
-            LinkError::Longer { .. } | LinkError::Different { .. } => self == Self::Diverged,
+            LinkError::SlaveAhead { .. } | LinkError::LogDiverged { .. } => self == Self::Diverged,
             // All other errors are about the connection or single records, and do not prove that
             // the logs differ.
             _ => false,

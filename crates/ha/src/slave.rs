@@ -64,13 +64,13 @@ pub struct LogChunk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SlaveLinkStage {
     /// The slave waits for the hello of a Skua master. A Java master sends none.
-    Knocked {
+    AwaitingHello {
         until: Millis,
     },
     /// The slave waits for the master's epochs. Only a Skua master has sent a hello before.
-    AskedForEpochs(Option<MasterHello>),
+    AwaitingEpochs(Option<MasterHello>),
     /// The hello has come. The end of the slave's own log is being read.
-    Greeted(MasterHello),
+    ReadingTail(MasterHello),
     Running,
 }
 
@@ -116,7 +116,7 @@ impl SlaveLink {
     /// `own` is the part of the log that the slave has.
     pub fn new(rules: SlaveLinkOptions, own: LogRange, now: Millis) -> Self {
         Self {
-            stage: SlaveLinkStage::Knocked { until: now.plus(rules.knock_ms) },
+            stage: SlaveLinkStage::AwaitingHello { until: now.plus(rules.knock_ms) },
             out: VecDeque::from([wire::knock()]),
             input: BytesMut::new(),
             content_left: 0,
@@ -240,7 +240,7 @@ impl SlaveLink {
         let at = u64::try_from(offset).ok();
         match self.wanted {
             Some(wanted) if at == Some(wanted) => Ok(()),
-            Some(wanted) => Err(LinkError::OtherOffset { sent: offset, wanted }),
+            Some(wanted) => Err(LinkError::UnexpectedOffset { sent: offset, wanted }),
             None if size == 0 => Ok(()),
             None => {
                 let start = at.filter(|at| at.is_multiple_of(self.rules.file_size));
@@ -254,10 +254,10 @@ impl SlaveLink {
 
     fn take_control(&mut self, control_frame: ControlFrame) -> Result<(), LinkError> {
         match (control_frame, self.stage) {
-            (ControlFrame::Hello(hello), SlaveLinkStage::Knocked { .. }) => {
+            (ControlFrame::Hello(hello), SlaveLinkStage::AwaitingHello { .. }) => {
                 self.is_skua = true;
                 if let Some(nonce) = &hello.nonce {
-                    let key = self.rules.key.ok_or(LinkError::ForeignPeer)?;
+                    let key = self.rules.key.ok_or(LinkError::Unauthenticated)?;
                     self.out.push_back(wire::proof(&key.answer(nonce, hello.group)));
                 }
                 if hello.group != self.rules.group {
@@ -280,10 +280,10 @@ impl SlaveLink {
                     EPOCH_REQUEST_MAGIC
                 };
                 self.out.push_back(Bytes::copy_from_slice(&word.to_be_bytes()));
-                self.stage = SlaveLinkStage::AskedForEpochs(Some(hello));
+                self.stage = SlaveLinkStage::AwaitingEpochs(Some(hello));
                 Ok(())
             }
-            (ControlFrame::Epochs(epochs), SlaveLinkStage::AskedForEpochs(Some(hello))) => {
+            (ControlFrame::Epochs(epochs), SlaveLinkStage::AwaitingEpochs(Some(hello))) => {
                 self.compare_epochs(epochs, hello.log.end)?;
                 self.compare_ends(hello)
             }
@@ -294,7 +294,7 @@ impl SlaveLink {
             (ControlFrame::Adopt(id), SlaveLinkStage::Running) => Err(LinkError::MustAdopt(id)),
             (ControlFrame::Refusal(why), _) => {
                 // A refusal comes as text, so the text is compared.
-                let different = LinkError::Different { end: self.own.end };
+                let different = LinkError::LogDiverged { end: self.own.end };
                 let is_that = why == different.to_string();
                 Err(if is_that { different } else { LinkError::Refused(why) })
             }
@@ -316,14 +316,14 @@ impl SlaveLink {
         if self.own.end > hello.log.end {
             self.introduce(self.own.end, self.own.end, 0);
             let (slave, master) = (self.own.end, hello.log.end);
-            return Err(LinkError::Longer { slave, master });
+            return Err(LinkError::SlaveAhead { slave, master });
         }
         if self.own.end > 0 && self.own.end < hello.log.min {
             self.introduce(self.own.end, self.own.end, 0);
             let (end, min) = (self.own.end, hello.log.min);
             return Err(LinkError::TooFarBehind { end, min });
         }
-        self.stage = SlaveLinkStage::Greeted(hello);
+        self.stage = SlaveLinkStage::ReadingTail(hello);
         Ok(())
     }
 
@@ -378,7 +378,7 @@ impl SlaveLink {
             .map_err(|cause| LinkError::NoRecord { offset, cause })?;
         let says = record.physical_offset();
         if u64::try_from(says) != Ok(offset) {
-            return Err(LinkError::OtherPlace { offset, says });
+            return Err(LinkError::PhysicalOffsetMismatch { offset, says });
         }
         Ok(())
     }
@@ -398,7 +398,7 @@ impl SlaveLink {
 
     /// Takes the checksum that [`SlaveAction::Tail`] asked for.
     pub fn tail(&mut self, from: u64, crc: u32) {
-        let SlaveLinkStage::Greeted(hello) = self.stage else { return };
+        let SlaveLinkStage::ReadingTail(hello) = self.stage else { return };
         // An empty slave is filled from the master's first file. A Java master would send only its
         // last file.
         let from_last_file = self.epoch_rules.as_ref().is_some_and(|rules| rules.from_last_file);
@@ -446,18 +446,18 @@ impl SlaveLink {
         }
         let give_up = self.read_at.plus(self.rules.housekeeping_ms + 1);
         match self.stage {
-            SlaveLinkStage::AskedForEpochs(_) => return SlaveAction::Wait(give_up),
-            SlaveLinkStage::Knocked { .. } if self.epoch_rules.is_some() => {
+            SlaveLinkStage::AwaitingEpochs(_) => return SlaveAction::Wait(give_up),
+            SlaveLinkStage::AwaitingHello { .. } if self.epoch_rules.is_some() => {
                 return SlaveAction::Wait(give_up);
             }
-            SlaveLinkStage::Knocked { until } if now < until => {
+            SlaveLinkStage::AwaitingHello { until } if now < until => {
                 return SlaveAction::Wait(until.min(give_up));
             }
-            SlaveLinkStage::Knocked { .. } => {
+            SlaveLinkStage::AwaitingHello { .. } => {
                 self.stage = SlaveLinkStage::Running;
                 self.reported = None;
             }
-            SlaveLinkStage::Greeted(hello) => {
+            SlaveLinkStage::ReadingTail(hello) => {
                 let from = self.own.end.saturating_sub(COMPARED_TAIL_LEN);
                 let from = from.max(self.own.min).max(hello.log.min.min(self.own.end));
                 return SlaveAction::Tail { from };

@@ -298,7 +298,7 @@ impl RepairSource for RepairPeers {
         let failed = lock(&self.members).get(member).and_then(|member| member.failed);
         if failed.is_some_and(|at| runtime.elapsed(at) < SCRUB_INTERVAL) {
             let _ = runtime.block_on(runtime.sleep(RETRY_DELAY));
-            return ReplicaFetchResult::NotNow;
+            return ReplicaFetchResult::Unavailable;
         }
         let note = |failed: bool| {
             if let Some(member) = lock(&self.members).get_mut(member) {
@@ -316,7 +316,7 @@ impl RepairSource for RepairPeers {
                 if failed.is_none() {
                     tracing::warn!(member, %error, "a broker does not send its copy of damaged bytes");
                 }
-                ReplicaFetchResult::NotNow
+                ReplicaFetchResult::Unavailable
             }
         }
     }

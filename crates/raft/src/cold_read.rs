@@ -24,7 +24,7 @@ pub(crate) enum ReadPurpose {
     /// The library, which wants to send entries to a peer.
     Entries(GetEntriesContext),
     /// A peer that copies the log.
-    Copy { to: u64, at: u64, until: u64 },
+    Snapshot { to: u64, at: u64, until: u64 },
 }
 
 /// A range of the log that another thread reads or repairs.

@@ -156,7 +156,7 @@ impl RaftNode {
         // again.
         match purpose.filter(|_| self.pending.is_none()) {
             Some(ReadPurpose::Entries(context)) => self.node.on_entries_fetched(context),
-            Some(ReadPurpose::Copy { to, at, until }) => self.send_chunk(to, at, until)?,
+            Some(ReadPurpose::Snapshot { to, at, until }) => self.send_chunk(to, at, until)?,
             None => return Ok(()),
         }
         self.advance()

@@ -306,7 +306,7 @@ impl Client {
         let link = self.connect(addr, due).await.map_err(|error| match error {
             DialError::Lookup(source) => CallError::Lookup { addr: addr.to_owned(), source },
             DialError::Connect(source) => CallError::Connect { addr: addr.to_owned(), source },
-            DialError::Late => timed_out(),
+            DialError::Timeout => timed_out(),
         })?;
         *slot.lock() = Some(Arc::clone(&link));
         Ok(link)

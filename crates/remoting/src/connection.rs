@@ -105,7 +105,7 @@ enum ServeBufferResult {
     /// At most an unfinished frame is left.
     Served,
     /// A limit was reached before all frames were served.
-    Left,
+    LimitReached,
 }
 
 /// Starts the task of a connection and returns the handle to it.
@@ -237,7 +237,7 @@ impl Connection {
             // After serving, because a future must be polled once before it can wake the task.
             self.drive_under_way(cx);
             let (was_full, are_left) =
-                (self.answers_full(), matches!(served, Ok(ServeBufferResult::Left)));
+                (self.answers_full(), matches!(served, Ok(ServeBufferResult::LimitReached)));
             let wrote = self.write.poll_write(cx, &mut self.socket, &mut self.tally.bytes_out);
             if std::mem::take(&mut self.served_in_round) {
                 self.shared().service.round_ended();
@@ -418,7 +418,7 @@ impl Connection {
                 self.write_ahead(cx)?;
             }
         }
-        Ok(ServeBufferResult::Left)
+        Ok(ServeBufferResult::LimitReached)
     }
 
     /// Writes as much as the socket accepts before the next frame is served, so that the client can

@@ -19,7 +19,7 @@ const RESERVED_FDS_RANGE: std::ops::RangeInclusive<u64> = 64..=2048;
 pub(crate) enum ConnectionPurpose {
     Clients,
     /// Health probes, slaves and members of the group. They are few and may use half the reserve.
-    Upkeep,
+    Internal,
 }
 
 /// Returns how many files this process may have open. Reads the limit each time, because other
@@ -48,7 +48,7 @@ pub fn is_short(socket: &TcpStream) -> bool {
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     loop {
         let (socket, addr) = listener.accept().await?;
-        if !is_reserved(&socket, ConnectionPurpose::Upkeep) {
+        if !is_reserved(&socket, ConnectionPurpose::Internal) {
             return Ok((socket, addr));
         }
     }

@@ -32,7 +32,7 @@ pub enum DialError {
     #[error(transparent)]
     Connect(io::Error),
     #[error("no answer in time")]
-    Late,
+    Timeout,
 }
 
 /// Connects to `addr`, a `host:port`, within `limit`. Looks the name up each time, because its
@@ -60,7 +60,7 @@ pub(crate) async fn dial_by<T, F>(
 where
     F: Future<Output = io::Result<T>>,
 {
-    let found = timeout_at(due, lookup_host(addr)).await.map_err(|_| DialError::Late)?;
+    let found = timeout_at(due, lookup_host(addr)).await.map_err(|_| DialError::Timeout)?;
     let found: Vec<_> = found.map_err(DialError::Lookup)?.collect();
     first_of(&found, due, attempt).await
 }
@@ -82,7 +82,7 @@ where
         match timeout(share, attempt(addr)).await {
             Ok(Ok(done)) => return Ok(done),
             Ok(Err(error)) => last = DialError::Connect(error),
-            Err(_) => last = DialError::Late,
+            Err(_) => last = DialError::Timeout,
         }
     }
     Err(last)
@@ -113,7 +113,7 @@ mod tests {
             assert_eq!(reached.ok(), Some(addrs[usize::from(good) - 1]), "{good}");
         }
         let none = first_of(&addrs, due(), attempt(9)).await;
-        assert!(matches!(none, Err(DialError::Late)), "{none:?}");
+        assert!(matches!(none, Err(DialError::Timeout)), "{none:?}");
         let none = first_of(&[], due(), attempt(9)).await;
         assert!(matches!(none, Err(DialError::Lookup(_))), "{none:?}");
     }

@@ -197,7 +197,7 @@ impl Network for SimRuntime {
             let (to, from) =
                 (self.ports.network.lookup(addr).map_err(DialError::Lookup)?, self.endpoint(true));
             let connected = self.world().within(millis(limit), self.ports.connect(&from, to)).await;
-            let socket = connected.ok_or(DialError::Late)?.map_err(DialError::Connect)?;
+            let socket = connected.ok_or(DialError::Timeout)?.map_err(DialError::Connect)?;
             Ok((Box::new(ByteStream::new(socket)) as _, to))
         })
     }

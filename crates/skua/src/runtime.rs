@@ -137,7 +137,7 @@ impl Network for TcpNetwork {
             let to = socket.peer_addr().map_err(DialError::Connect)?;
             let Some((tls, _)) = &self.peer_tls else { return Ok((Box::new(socket) as _, to)) };
             let connected = tokio::time::timeout(limit, tls.connect(socket, addr)).await;
-            let stream = connected.map_err(|_| DialError::Late)?.map_err(DialError::Connect)?;
+            let stream = connected.map_err(|_| DialError::Timeout)?.map_err(DialError::Connect)?;
             Ok((Box::new(stream) as _, to))
         })
     }

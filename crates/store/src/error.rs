@@ -147,7 +147,7 @@ pub enum ReplicateError {
     #[error("the record at {offset} has another physical offset, or its topic cannot be stored")]
     BadRecord { offset: u64 },
     #[error("this broker is not a slave, so its log accepts no copies")]
-    Own,
+    NotSlave,
     #[error("the store is closing")]
     Closed,
 }

@@ -12,7 +12,7 @@ pub(crate) const RECORD_LEN_MAX: usize = 256 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValidationLevel {
     /// The store wrote the record since it was opened, so its checksums need no check.
-    Own,
+    Trusted,
     /// The bytes may be a torn record, or no record.
     Check(CrcChecks),
 }
@@ -36,7 +36,7 @@ impl CrcChecks {
         record.check_crc()?;
         match record::check_seal(record.bytes()) {
             Some(checked) if self.seal => checked,
-            None if self.seal_is_there => Err(RecordError::NoSeal),
+            None if self.seal_is_there => Err(RecordError::NoPropertyCrc),
             _ => Ok(()),
         }
     }

@@ -255,8 +255,10 @@ impl Recovery<'_> {
         let end = damage.next.map_or(flushed, |next| next.0).max(at + 1);
         let before = self.log.health(0).healed_bytes;
         match self.log.refetch(at, end - at)? {
-            RepairResult::NotYet => Err(self.log.no_copy_now(at).into()),
-            RepairResult::Yes | RepairResult::Lost => Ok(self.log.health(0).healed_bytes > before),
+            RepairResult::RetryLater => Err(self.log.no_copy_now(at).into()),
+            RepairResult::Repaired | RepairResult::Lost => {
+                Ok(self.log.health(0).healed_bytes > before)
+            }
         }
     }
 

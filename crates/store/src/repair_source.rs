@@ -13,7 +13,7 @@ pub enum ReplicaFetchResult {
     /// The broker does not have the first byte, or its copy is damaged there.
     Missing,
     /// The broker cannot be reached or cannot answer at the moment.
-    NotNow,
+    Unavailable,
 }
 
 /// The other brokers that have a copy of the log. Calls may wait for some seconds.

@@ -31,9 +31,9 @@ pub enum AclFileError {
     #[error("account {access_key}: {key}: `{value}` is not NAME=PERMISSION")]
     Permission { access_key: String, key: &'static str, value: String },
     #[error("account {access_key}: whiteRemoteAddress: {source}")]
-    White { access_key: String, source: AddressError },
+    Whitelist { access_key: String, source: AddressError },
     #[error("globalWhiteRemoteAddresses: {0}")]
-    GlobalWhite(AddressError),
+    GlobalWhitelist(AddressError),
 }
 
 /// The result of copying the accounts of ACL 1.0 into an ACL table.
@@ -78,7 +78,7 @@ impl PlainAcl {
         let mut white = Vec::new();
         for addresses in list(&yaml, "globalWhiteRemoteAddresses")? {
             let text = addresses.text().unwrap_or_default();
-            white.push(AddressPattern::parse(text).map_err(AclFileError::GlobalWhite)?);
+            white.push(AddressPattern::parse(text).map_err(AclFileError::GlobalWhitelist)?);
         }
         let accounts = list(&yaml, "accounts")?.iter().enumerate();
         let accounts: Result<Vec<_>, _> =
@@ -161,7 +161,7 @@ fn read_account(number: usize, yaml: &YamlNode) -> Result<Account, AclFileError>
     let mut account = Account::new(&access_key, &secret);
     let key = || access_key.clone();
     account.white = AddressPattern::parse(&text("whiteRemoteAddress").unwrap_or_default())
-        .map_err(|source| AclFileError::White { access_key: key(), source })?;
+        .map_err(|source| AclFileError::Whitelist { access_key: key(), source })?;
     // Java reads YAML 1.1, and then converts the value to a boolean.
     let is_true =
         |text: String| ["true", "yes", "on", "y", "t", "1"].contains(&&*text.to_lowercase());

@@ -63,7 +63,7 @@ pub struct Account {
 /// The sender of a request.
 pub enum RequestSender<'a> {
     /// Anyone at an address that has all rights.
-    White,
+    Whitelisted,
     /// An account and what its signature covers. `None` if its address needs no signature.
     Account(&'a Account, Option<SignatureCoverage>),
 }
@@ -199,7 +199,7 @@ impl PlainAcl {
         from: IpAddr,
     ) -> Result<RequestSender<'_>, PlainAclError> {
         if self.is_white(from) {
-            return Ok(RequestSender::White);
+            return Ok(RequestSender::Whitelisted);
         }
         let access_key = request.fields.get(ACCESS_KEY).ok_or(PlainAclError::NoAccessKey)?;
         let Some(account) = self.accounts.get(access_key) else {

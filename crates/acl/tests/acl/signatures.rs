@@ -72,7 +72,7 @@ fn a_bound_signature_counts_once_at_one_place() {
     assert_eq!(say(&authorizer, &good, NOW), Ok(Signer::Administrator));
 
     let elsewhere = signed_for(RequestCode::GetMinOffset, &admin(), addr("198.51.100.7:10911"));
-    let refused = AuthError::Unbound(BindingError::Elsewhere(addr("198.51.100.7:10911")));
+    let refused = AuthError::Unbound(BindingError::WrongAudience(addr("198.51.100.7:10911")));
     assert_eq!(say(&authorizer, &elsewhere, NOW), Err(refused));
     let later = AuthError::Unbound(BindingError::OtherTime(600_000));
     assert_eq!(say(&authorizer, &good, NOW.plus(600_000)), Err(later));

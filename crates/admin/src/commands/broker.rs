@@ -216,7 +216,7 @@ async fn update_config(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let all = context.has("a");
     let addrs = if all { context.members().await? } else { context.masters().await? };
     let sentence = |addr: &str| format!("update broker config success, {addr}");
-    context.change(addrs, ErrorPolicy::GoOn, &UpdateBrokerConfig {}, body, sentence).await?;
+    context.change(addrs, ErrorPolicy::Continue, &UpdateBrokerConfig {}, body, sentence).await?;
     context.finish()?;
     context.warn_of_update(skua_config::ServerRole::Broker, context.required("k")?);
     Ok(())
@@ -284,5 +284,5 @@ async fn switch_timer_engine(context: &CommandContext<'_>) -> Result<(), AdminEr
     let header = SwitchTimerEngine { engine_type: Some(engine.into()) };
     let addrs = context.masters().await?;
     let sentence = |addr: &str| format!("switchTimerEngine to {name} success, {addr}");
-    context.change(addrs, ErrorPolicy::GoOn, &header, Vec::new(), sentence).await
+    context.change(addrs, ErrorPolicy::Continue, &header, Vec::new(), sentence).await
 }

@@ -99,7 +99,7 @@ async fn change(
     what: &str,
 ) -> Result<(), AdminError> {
     let sentence = |addr: &str| format!("{what} success, {addr}");
-    context.change(context.masters().await?, ErrorPolicy::GoOn, header, body, sentence).await
+    context.change(context.masters().await?, ErrorPolicy::Continue, header, body, sentence).await
 }
 
 async fn update_group(context: &CommandContext<'_>) -> Result<(), AdminError> {

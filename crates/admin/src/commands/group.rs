@@ -163,7 +163,7 @@ async fn update_group(context: &CommandContext<'_>) -> Result<(), AdminError> {
     }
     let (addrs, header) = (context.masters().await?, UpdateAndCreateSubscriptionGroup {});
     let sentence = |addr: &str| format!("create subscription group to {addr} success.");
-    context.change(addrs, ErrorPolicy::GoOn, &header, json::to_vec(&config), sentence).await?;
+    context.change(addrs, ErrorPolicy::Continue, &header, json::to_vec(&config), sentence).await?;
     if context.has("m") {
         context.warn("-m is saved, but has no effect: RocketMQ ignores it too");
     }

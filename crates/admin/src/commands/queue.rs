@@ -135,7 +135,7 @@ async fn set_consume_mode(context: &CommandContext<'_>) -> Result<(), AdminError
     });
     let (addrs, header) = (context.masters().await?, SetMessageRequestMode {});
     let sentence = |addr: &str| format!("set consume mode to {addr} success.");
-    context.change(addrs, ErrorPolicy::GoOn, &header, body, sentence).await?;
+    context.change(addrs, ErrorPolicy::Continue, &header, body, sentence).await?;
     let sentence =
         format!("topic[{topic}] group[{group}] consume mode[{mode}] popShareQueueNum[{share}]");
     context.print(&SuccessMessage::new(sentence).with("topic", topic).with("group", group))

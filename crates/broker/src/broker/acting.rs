@@ -135,7 +135,7 @@ impl ActingMaster<'_> {
             backlog.as_mut().filter(|_| self.acting.is_acting(&self.slave, now)).map(settle);
         drop(backlog);
         self.save_escaped()?;
-        settled.ok_or(TransactionError::ChangingHands)
+        settled.ok_or(TransactionError::HandoverInProgress)
     }
 
     /// Commits or rolls back a transaction at an acting slave. Waits for the disk.
@@ -146,7 +146,7 @@ impl ActingMaster<'_> {
         now: Millis,
     ) -> Result<EndTransactionResult, TransactionError> {
         self.settle_acting(now, |backlog| backlog.end(self, half, decision))?
-            .ok_or(TransactionError::ChangingHands)
+            .ok_or(TransactionError::HandoverInProgress)
     }
 
     /// Acknowledges popped messages at an acting slave. Waits for the disk.

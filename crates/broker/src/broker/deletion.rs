@@ -288,7 +288,7 @@ impl ResourceDeleter<'_> {
         }
         // A member that has the second record must have the changed tables, too.
         if !self.metadata_log.log_tables(now) {
-            return Err(RequestError::NotAgreed);
+            return Err(RequestError::NotCommitted);
         }
         self.log_deletion(DeletionRecord { done: at + 1, ..DeletionRecord::default() }, now)?;
         if let Some(done) = lock(&self.deletions.all).remove(&at).and_then(|it| it.done) {

@@ -72,7 +72,7 @@ impl DurabilityPolicy {
             epoch: Some(epoch),
             copies: RequiredAcks::Nothing,
             limit: Some(limit),
-            late: NotDurableResponse::NotAgreed,
+            late: NotDurableResponse::NotCommitted,
         }
     }
 }
@@ -106,7 +106,7 @@ impl DurabilityWaiter<'_> {
         };
         let (there, least) = (there as i32, settings.store.min_in_sync_replicas);
         if there < least && !(matches!(self.quorum, Quorum::SyncStateSet) && self.awaits_slaves()) {
-            return Err(RequestError::TooFewCopies { there, least });
+            return Err(RequestError::NotEnoughReplicas { there, least });
         }
         Ok(())
     }
@@ -280,7 +280,7 @@ impl DurabilityWaiter<'_> {
                 if let Some(confirmed) = confirmed {
                     confirmed.await.map_err(|cause| {
                         tracing::debug!(%cause, "the records of an answer are not confirmed");
-                        RequestError::NotAgreed
+                        RequestError::NotCommitted
                     })?;
                 }
                 if let Some((copied, store)) = copied {
@@ -324,8 +324,8 @@ pub(crate) enum NotDurableResponse {
     Error,
     /// By an error, also if no slave is connected, because the tables are as safe as messages.
     Change { awaits_slave: bool },
-    /// By [`RequestError::NotAgreed`], because the next leader may not have the records.
-    NotAgreed,
+    /// By [`RequestError::NotCommitted`], because the next leader may not have the records.
+    NotCommitted,
 }
 
 impl NotDurableResponse {
@@ -341,8 +341,8 @@ impl NotDurableResponse {
         let no_slave = wanted == RequiredAcks::NotAvailable;
         let code = match self {
             Self::Status | Self::Change { .. } if no_slave => ResponseCode::SlaveNotAvailable,
-            Self::NotAgreed if !copied => {
-                *answer = RequestError::NotAgreed.answer();
+            Self::NotCommitted if !copied => {
+                *answer = RequestError::NotCommitted.answer();
                 return;
             }
             _ if !copied => ResponseCode::FlushSlaveTimeout,

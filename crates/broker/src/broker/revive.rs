@@ -66,9 +66,9 @@ const REWRITE_THRESHOLD_PER_PENDING: i64 = 4;
 pub(super) enum ReviveError {
     /// The message is tried again later.
     #[error("{0}")]
-    ForNow(String),
+    Transient(String),
     #[error("{0}")]
-    ForEver(String),
+    Permanent(String),
 }
 
 /// The group whose offsets say how far the revive topic is settled.
@@ -528,7 +528,7 @@ impl PopReviver<'_> {
             for &offset in &due.offsets {
                 match self.revive(queue, &due, offset, now) {
                     Ok(()) => lock(revival).finish(due.revive_offset, offset),
-                    Err(ReviveError::ForEver(cause)) => {
+                    Err(ReviveError::Permanent(cause)) => {
                         tracing::warn!(
                             topic = &*due.topic,
                             group,
@@ -543,7 +543,7 @@ impl PopReviver<'_> {
                             self.store.offset_by_position(&due.topic, queue_id(due.queue), min);
                         expired += u64::from(kept.is_ok_and(|kept| offset < kept.0 as i64));
                     }
-                    Err(ReviveError::ForNow(cause)) => {
+                    Err(ReviveError::Transient(cause)) => {
                         tracing::warn!(
                             topic = &*due.topic,
                             group,
@@ -576,7 +576,7 @@ impl PopReviver<'_> {
         offset: i64,
     ) -> Result<Bytes, ReviveError> {
         let source = u32::try_from(due.queue).map(QueueId);
-        let source = source.map_err(|_| ReviveError::ForEver(format!("queue {}", due.queue)))?;
+        let source = source.map_err(|_| ReviveError::Permanent(format!("queue {}", due.queue)))?;
         let limits = ReadLimits { max_messages: 1 };
         let mut read = self.store.read(&due.topic, source, offset, limits, &mut |_| true);
         if read.status == ReadStatus::OffsetTooSmall {
@@ -584,15 +584,15 @@ impl PopReviver<'_> {
             read = self.messages.read(queue, offset, limits, &mut |_| true, all).map_err(
                 |pending| {
                     pending.start();
-                    ReviveError::ForNow("it is being fetched from the object store".to_owned())
+                    ReviveError::Transient("it is being fetched from the object store".to_owned())
                 },
             )?;
         }
-        let gone = |why: &str| ReviveError::ForEver(why.to_owned());
+        let gone = |why: &str| ReviveError::Permanent(why.to_owned());
         match read.status {
             ReadStatus::Found => {}
             ReadStatus::OffsetFoundNull => {
-                return Err(ReviveError::ForNow("its queue cannot be read".to_owned()));
+                return Err(ReviveError::Transient("its queue cannot be read".to_owned()));
             }
             other => return Err(gone(other.name())),
         }
@@ -626,7 +626,7 @@ impl PopReviver<'_> {
         }
         let bytes = self.popped_record(due, offset)?;
         let record =
-            Record::parse(&bytes).map_err(|error| ReviveError::ForEver(error.to_string()))?;
+            Record::parse(&bytes).map_err(|error| ReviveError::Permanent(error.to_string()))?;
         let retry_topic = self.ensure_retry_topic(&due.topic, &due.group, now)?;
         let properties = revived_properties(&record, due.pop_time, &due.group);
         let attempts = attempts_before(&due.topic, record.reconsume_times());
@@ -673,8 +673,10 @@ impl PopReviver<'_> {
                 }
                 Ok(())
             }
-            Err(error) if error.is_of_the_message() => Err(ReviveError::ForEver(error.to_string())),
-            Err(error) => Err(ReviveError::ForNow(error.to_string())),
+            Err(error) if error.is_of_the_message() => {
+                Err(ReviveError::Permanent(error.to_string()))
+            }
+            Err(error) => Err(ReviveError::Transient(error.to_string())),
         }
     }
 
@@ -694,7 +696,7 @@ impl PopReviver<'_> {
         let is_new = !self.tables.topics.contains(&name);
         self.metadata_log
             .ensure_own_topic(&name, now)
-            .map_err(|error| ReviveError::ForNow(error.to_string()))?;
+            .map_err(|error| ReviveError::Transient(error.to_string()))?;
         let key = GroupQueue { topic: &*name, group, queue: 0 };
         if is_new && self.tables.offsets.committed(key).is_none() {
             self.tables.offsets.commit(key, 0, now);

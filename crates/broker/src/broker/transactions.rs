@@ -78,9 +78,9 @@ pub(crate) struct TransactionDecision {
 /// The effect of a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EndTransactionResult {
-    Now,
+    Ended,
     /// The transaction was settled or given up before.
-    Before,
+    AlreadyEnded,
 }
 
 /// The parts of the broker that [`Transactions`] uses.
@@ -395,7 +395,7 @@ impl Transactions {
             }
         };
         *under_way = Some(round);
-        if work::check(shared, &queues, round, now, &rules)? == CheckOutcome::GoOn {
+        if work::check(shared, &queues, round, now, &rules)? == CheckOutcome::Continue {
             return Ok(Some(now));
         }
         *under_way = None;
@@ -573,10 +573,10 @@ fn settle(
             write_ops(broker, &mut queue, now)?;
             broker.store.note_log();
         }
-        return Ok(EndTransactionResult::Before);
+        return Ok(EndTransactionResult::AlreadyEnded);
     };
     if !broker.escaped.is_complete(broker.clock.monotonic(now)) {
-        return Err(TransactionError::ChangingHands);
+        return Err(TransactionError::HandoverInProgress);
     }
     // A decision that an acting slave got came first.
     let is_committed = broker.escaped.has(|| EscapeKey::committed(half.identity()));
@@ -597,7 +597,7 @@ fn settle(
         drop(queue);
         broker.clock.wake_at(ScheduledTaskKind::Deliveries, at);
     }
-    Ok(EndTransactionResult::Now)
+    Ok(EndTransactionResult::Ended)
 }
 
 /// Stores a committed message in its real topic, or in the queue for its delay.

@@ -89,7 +89,7 @@ impl RequestError {
             | E::NoGroupForMode
             | E::NoGroupConfig(_) => ResponseCode::SubscriptionGroupNotExist,
             E::EmptyBody
-            | E::FurtherQueues { .. }
+            | E::TooManyDispatchQueues { .. }
             | E::BatchTopicLength(_)
             | E::BatchToRetry(_)
             | E::DelayedBatch
@@ -114,12 +114,12 @@ impl RequestError {
             }
             E::Append(error) => append_code(error),
             E::Slave
-            | E::TooManyParked { .. }
+            | E::TooManySuspended { .. }
             | E::TooManyCheckPoints { .. }
             | E::ColdData
             | E::OffsetsFull(_)
-            | E::Limited(_) => ResponseCode::SystemBusy,
-            E::LimitedPull(_) => ResponseCode::FlowControl,
+            | E::RateLimited(_) => ResponseCode::SystemBusy,
+            E::PullRateLimited(_) => ResponseCode::FlowControl,
             E::NotLeader { .. } => ResponseCode::NotLeaderForQueue,
             E::GroupNotConnected | E::NoSubscription | E::PullConsumerRejected => {
                 ResponseCode::SubscriptionNotExist
@@ -142,7 +142,7 @@ impl RequestError {
             | E::TimerDisabled
             | E::RecallFailed
             | E::Json(_)
-            | E::NotYet(_)
+            | E::NotServingYet(_)
             | E::NoMessageAt(_)
             | E::OtherMessageAt { .. }
             | E::NoMessageToView(_)
@@ -164,7 +164,7 @@ impl RequestError {
             | E::NoMappedTime
             | E::Forward { .. }
             | E::MasterUnreachable { .. }
-            | E::NotAgreed
+            | E::NotCommitted
             | E::Raft(_)
             | E::NotHandedOver(_)
             | E::NotTakenOver(_)
@@ -174,7 +174,7 @@ impl RequestError {
             | E::UpdateGroup(_)
             | E::Save(_)
             | E::Mapping(_)
-            | E::TooFewCopies { .. }
+            | E::NotEnoughReplicas { .. }
             | E::Transaction(_)
             | E::TransactionWork(_)
             | E::UsersTooLong { .. }

@@ -13,7 +13,7 @@ fn errors_become_the_codes_that_clients_act_on() {
         (E::Append(AppendError::Closed), 14, "service not available now."),
         (E::Slave, 2, "[REJECTREQUEST]system busy, start flow control for a while"),
         (
-            E::TooManyParked { parked: 7, limit: 7 },
+            E::TooManySuspended { parked: 7, limit: 7 },
             2,
             "[OVERLOAD]system busy, start flow control for a while: 7 pulls wait, the limit is 7",
         ),

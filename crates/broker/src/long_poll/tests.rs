@@ -94,7 +94,7 @@ fn the_table_is_bounded_and_room_comes_back() {
     let bench = Bench::new(1);
     assert!(bench.park(1, 0, None, 100).is_some());
     assert!(bench.park(2, 0, None, 100).is_some());
-    assert_eq!(bench.woken(), [(1, WakeReason::Crowded)], "the oldest pull leaves");
+    assert_eq!(bench.woken(), [(1, WakeReason::Evicted)], "the oldest pull leaves");
     bench.polls.run_due(Millis(100));
     assert!(bench.park(3, 0, None, 200).is_some());
 }
@@ -107,7 +107,7 @@ fn in_a_full_table_the_oldest_pulls_of_the_largest_client_leave() {
         bench.park(name, 0, None, 100 + name as i64).expect("room");
     }
     bench.park(7000, 0, None, 100).expect("the two oldest pulls of the other client leave");
-    assert_eq!(bench.woken(), [(0, WakeReason::Crowded), (1, WakeReason::Crowded)]);
+    assert_eq!(bench.woken(), [(0, WakeReason::Evicted), (1, WakeReason::Evicted)]);
     assert_eq!(bench.polls.parked(), 31);
     assert!(bench.polls.take(others).is_some(), "a client with few pulls keeps them");
 }
@@ -193,7 +193,7 @@ proptest! {
                 match why {
                     WakeReason::Arrival => prop_assert!(announced > from),
                     WakeReason::Timeout => prop_assert!(now >= deadlines[index]),
-                    WakeReason::Closed | WakeReason::Shutdown | WakeReason::Crowded => prop_assert!(false),
+                    WakeReason::Closed | WakeReason::Shutdown | WakeReason::Evicted => prop_assert!(false),
                 }
                 // A pull that was woken between parking and the second look finds its ticket gone.
                 pulls[index] = Pull::Done;

@@ -197,7 +197,7 @@ impl<W: LongPoll> PopLongPolls<W> {
         if let Some(largest) = gone.first() {
             tracing::warn!(refused = gone.len(), holder = %largest.holder, limit = all, "too many pops wait");
         }
-        self.wake(|_| gone.into_iter().map(|part| part.id).collect(), WakeReason::Crowded);
+        self.wake(|_| gone.into_iter().map(|part| part.id).collect(), WakeReason::Evicted);
     }
 
     /// Removes a parked poll and returns it; `None` if it was woken meanwhile.

@@ -32,7 +32,7 @@ pub(super) fn serve(
         });
         match select(done, limit).await {
             Either::Left((Some(answer), _)) => answer,
-            _ => RequestError::NotAgreed.answer(),
+            _ => RequestError::NotCommitted.answer(),
         }
     })))
 }

@@ -93,7 +93,7 @@ pub(super) fn serve(
     let late = match call.code.right() {
         RequiredPermission::Send(_) | RequiredPermission::Reply(_) => NotDurableResponse::Status,
         _ if matches!(row.agrees, Promise::Tables) && row.runs != HandlerThread::Polls => {
-            NotDurableResponse::Change { awaits_slave: row.share != RateLimitClass::Vital }
+            NotDurableResponse::Change { awaits_slave: row.share != RateLimitClass::Exempt }
         }
         _ => NotDurableResponse::Error,
     };
@@ -126,7 +126,7 @@ pub(super) fn serve(
 /// Runs the handler on the thread that its row names.
 fn handle(call: &RequestContext<'_>, row: &HandlerSpec, request: Command) -> ServiceOutcome {
     match row.runs {
-        HandlerThread::Here | HandlerThread::Polls | HandlerThread::Reads => {
+        HandlerThread::Inline | HandlerThread::Polls | HandlerThread::Reads => {
             (row.handler)(call, request)
         }
         HandlerThread::Blocking => {
@@ -191,7 +191,7 @@ fn await_commit(
         Err(cause) if cause.is_full() && asked.is_for_consumers => {}
         Err(MetadataCommitError::Append(cause)) => return Ok(RequestError::from(cause).answer()),
         Err(MetadataCommitError::Files(cause)) => return Ok(RequestError::from(cause).answer()),
-        Err(MetadataCommitError::Lost) => return Ok(RequestError::NotAgreed.answer()),
+        Err(MetadataCommitError::Lost) => return Ok(RequestError::NotCommitted.answer()),
     }
     // An operator's change outlives a power cut also with `ASYNC_FLUSH`, as RocketMQ's files do.
     if asked.promises_tables
@@ -235,7 +235,7 @@ fn await_commit(
             }
         }
         (Some(_), ReplicationRequirement::SyncStateSet(None)) => {
-            Ok(RequestError::NotAgreed.answer())
+            Ok(RequestError::NotCommitted.answer())
         }
     };
     let Some(known) = known else { return safe };
@@ -290,7 +290,7 @@ fn when_controller_confirms(broker: &Broker, answer: Command) -> BoxFuture<Comma
         return Box::pin(std::future::ready(answer));
     }
     let is_master = broker.runtime.confirm_master();
-    Box::pin(async { if is_master.await { answer } else { RequestError::NotAgreed.answer() } })
+    Box::pin(async { if is_master.await { answer } else { RequestError::NotCommitted.answer() } })
 }
 
 /// Registers all topics. The future ends when the name servers know them, or after

@@ -25,7 +25,7 @@ pub(super) fn note_reason(answer: &mut Command, error: &RequestError) {
         | RequestError::Disk(_)
         | RequestError::Save(_) => SendFailure::StoreFailed,
         RequestError::Slave => SendFailure::NotMaster,
-        RequestError::TooFewCopies { .. } => SendFailure::TooFewReplicas,
+        RequestError::NotEnoughReplicas { .. } => SendFailure::TooFewReplicas,
         RequestError::TimerFlow { .. } => SendFailure::RateLimit,
         RequestError::Denied(_) => SendFailure::AccessDenied,
         RequestError::BeingDeleted(_) => SendFailure::NoTopic,
@@ -59,7 +59,7 @@ fn count(broker: &Broker, forwards: bool, answer: &mut Command) {
     if is_masters || answer.fields.get(NOT_ACCEPTED_FIELD).is_some() {
         return;
     }
-    let is_not_agreed = || answer.remark == RequestError::NotAgreed.answer().remark;
+    let is_not_agreed = || answer.remark == RequestError::NotCommitted.answer().remark;
     let by_code = match ResponseCode::from_i32(answer.code) {
         Some(ResponseCode::SlaveNotAvailable) => SendFailure::SlaveNotAvailable,
         Some(ResponseCode::FlushDiskTimeout) => SendFailure::FlushDiskTimeout,

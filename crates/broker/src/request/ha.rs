@@ -220,7 +220,7 @@ pub(crate) fn read_log(call: &RequestContext<'_>, request: Command) -> HandlerRe
     Ok(match call.broker.store.bytes_for_copy(PhysicalOffset(at), len) {
         ReplicaFetchResult::Bytes(bytes) => Command::success().with_body(bytes),
         ReplicaFetchResult::Missing => Command::success(),
-        ReplicaFetchResult::NotNow => {
+        ReplicaFetchResult::Unavailable => {
             Command::error(ResponseCode::SystemBusy, format!("offset {at} cannot be read yet"))
         }
     })

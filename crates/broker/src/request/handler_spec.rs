@@ -25,8 +25,8 @@ pub(crate) struct HandlerSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HandlerThread {
     /// The connection's thread. The handler must not wait for the disk.
-    Here,
-    /// Like `Here`, for long polls, which may wait for messages.
+    Inline,
+    /// Like `Inline`, for long polls, which may wait for messages.
     Polls,
     /// Like `Polls`, for handlers that store nothing and create no topic.
     Reads,
@@ -55,7 +55,7 @@ impl HandlerSpec {
     /// Whether a slave that acts for its master may serve the request instead of forwarding it. The
     /// master would not learn of a changed topic or group, but consumers need their commits and locks.
     pub(super) fn is_for_acting_slave(&self) -> bool {
-        self.share == RateLimitClass::Vital
+        self.share == RateLimitClass::Exempt
             || !matches!(self.agrees, Promise::Tables | Promise::Leader)
     }
 
@@ -106,7 +106,7 @@ pub(crate) enum RateLimitClass {
     /// there.
     Consumes,
     /// Never refused, because the request keeps a client alive or gives something back.
-    Vital,
+    Exempt,
 }
 
 /// The fields that name a topic and its queue.

@@ -136,7 +136,7 @@ fn serve(
     if (is_of_client || is_send(&request)) && !forwarded::is_forwarded(&request) {
         peer.count_in(&broker.role.clients);
     }
-    if row.share != RateLimitClass::Vital {
+    if row.share != RateLimitClass::Exempt {
         let most = broker.settings().broker.max_requests_per_second_of_connection;
         if let Err(exceeded) = broker.limits.request(peer.id(), most, now) {
             return reply(Err(exceeded.into()));
@@ -144,7 +144,7 @@ fn serve(
     }
     // The fence: a master that may have lost its role acknowledges no change.
     let is_fenced = row.is_fenced(&request);
-    if is_fenced && row.share == RateLimitClass::Vital {
+    if is_fenced && row.share == RateLimitClass::Exempt {
         note_outage(broker, now);
     }
     if is_fenced && broker.lacks_lease() {

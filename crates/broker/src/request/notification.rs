@@ -147,7 +147,7 @@ impl SuspendedNotification {
             let found = self.has_messages();
             let now = self.broker.clock.monotonic(self.broker.clock.now());
             if found || why != WakeReason::Arrival || self.deadline <= now {
-                return answer(found, !found && why == WakeReason::Crowded);
+                return answer(found, !found && why == WakeReason::Evicted);
             }
             match self.park() {
                 ServiceOutcome::Later(later) => later.await,

@@ -111,7 +111,7 @@ fn start(
     };
     let most = broker.settings().broker.max_messages_per_second_of_group;
     if let Err(exceeded) = broker.limits.may_get(pop.group_name(), most, now) {
-        return refuse(&RequestError::LimitedPull(exceeded));
+        return refuse(&RequestError::PullRateLimited(exceeded));
     }
     // The invisible time must not include the wait for a thread.
     let now = if may_block { broker.clock.catch_up().max(now) } else { now };
@@ -443,7 +443,7 @@ async fn wait(
         if last.is_final() {
             return last.answer();
         }
-        if why == WakeReason::Crowded {
+        if why == WakeReason::Evicted {
             return last.full();
         }
         let over = match pop.deadline {

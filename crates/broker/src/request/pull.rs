@@ -107,7 +107,7 @@ fn start(
     };
     let most = broker.settings().broker.max_messages_per_second_of_group;
     if let Err(exceeded) = broker.limits.may_get(&pull.group.group_name, most, now) {
-        return refuse(&RequestError::LimitedPull(exceeded));
+        return refuse(&RequestError::PullRateLimited(exceeded));
     }
     let is_long = !may_block && is_long(broker, &pull);
     if broker.slave().has_old_queues() || broker.lacks_deletion_of(&header.topic) {
@@ -475,7 +475,7 @@ fn park(
     let most = broker.settings().broker.max_waiting_pulls_of_group;
     let slot_of_group = match broker.limits.wait(&pull.group.group_name, most) {
         Ok(slot) => slot,
-        Err(exceeded) => return refuse(&RequestError::LimitedPull(exceeded)),
+        Err(exceeded) => return refuse(&RequestError::PullRateLimited(exceeded)),
     };
     let (sender, woken) = oneshot();
     let topic = &pull.topic.config.topic_name;
@@ -484,7 +484,7 @@ fn park(
     let polls = &broker.waiting.pulls;
     let Ok(ticket) = polls.park(position, PollOwner::of(&**peer), deadline, parked) else {
         let (parked, limit) = (polls.parked(), polls.parked_max());
-        return refuse(&RequestError::TooManyParked { parked, limit });
+        return refuse(&RequestError::TooManySuspended { parked, limit });
     };
     // A message may have arrived since the attempt, or the broker may have begun to stop.
     let arrived = broker.is_stopping() || max_of(broker, topic, pull.queue.0 as i32) > pull.from;
@@ -499,9 +499,9 @@ fn park(
         match why {
             // Nobody reads this answer.
             WakeReason::Closed => Command::response(ResponseCode::PullNotFound),
-            WakeReason::Crowded => {
+            WakeReason::Evicted => {
                 let limit = broker.waiting.pulls.parked_max();
-                RequestError::TooManyParked { parked: limit, limit }.answer()
+                RequestError::TooManySuspended { parked: limit, limit }.answer()
             }
             // The offset may be from before a loss. The consumer's next pull is checked for that.
             _ if is_ahead => nothing(&broker, &pull, broker.clock.now()),

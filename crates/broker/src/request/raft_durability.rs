@@ -1,6 +1,6 @@
 //! Answers in a group that elects its master. An answer waits until the group has agreed on the
 //! records and table changes of its request. If that fails, the answer is
-//! [`RequestError::NotAgreed`].
+//! [`RequestError::NotCommitted`].
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -144,9 +144,9 @@ async fn agreed(
             Either::Left((Ok(()), _)) => {}
             Either::Left((Err(cause), _)) => {
                 tracing::debug!(%cause, "the group has not agreed on an answer");
-                return RequestError::NotAgreed.answer();
+                return RequestError::NotCommitted.answer();
             }
-            Either::Right(_) => return RequestError::NotAgreed.answer(),
+            Either::Right(_) => return RequestError::NotCommitted.answer(),
         }
     }
     if matches!(
@@ -157,7 +157,7 @@ async fn agreed(
     }
     let end = broker.store.appended();
     if broker.store.epoch() != Some(epoch) {
-        return RequestError::NotAgreed.answer();
+        return RequestError::NotCommitted.answer();
     }
     match broker.durability().await_durable(answer, end, DurabilityPolicy::of_group(epoch, limit)) {
         Ok(answer) => answer,

@@ -200,7 +200,10 @@ impl SendRequest<'_> {
         let queues = queues.filter(|queue| !queue.is_empty());
         let count = queues.clone().count();
         if count > MULTI_DISPATCH_QUEUES_MAX {
-            return Err(RequestError::FurtherQueues { count, limit: MULTI_DISPATCH_QUEUES_MAX });
+            return Err(RequestError::TooManyDispatchQueues {
+                count,
+                limit: MULTI_DISPATCH_QUEUES_MAX,
+            });
         }
         if !authorizer.is_enabled() {
             return Ok(());
@@ -225,7 +228,7 @@ impl SendRequest<'_> {
     ) -> Result<(), RequestError> {
         let starts = Millis(settings.broker.start_accept_send_request_time_stamp);
         if self.now < starts {
-            return Err(RequestError::NotYet(starts));
+            return Err(RequestError::NotServingYet(starts));
         }
         if !self.is_in_flight {
             match self.broker.role() {

@@ -83,62 +83,62 @@ macro_rules! first {
 }
 
 table! {
-    SendMessage => send::send, Here, Master, Log, Counted, queue("topic", "queueId", Send);
-    SendMessageV2 => send::send, Here, Master, Log, Counted, queue("b", "e", Send);
-    SendBatchMessage => send::send, Here, Master, Log, Counted, queue("b", "e", Send);
-    SendReplyMessage => send::send, Here, Master, Log, Counted;
-    SendReplyMessageV2 => send::send, Here, Master, Log, Counted;
+    SendMessage => send::send, Inline, Master, Log, Counted, queue("topic", "queueId", Send);
+    SendMessageV2 => send::send, Inline, Master, Log, Counted, queue("b", "e", Send);
+    SendBatchMessage => send::send, Inline, Master, Log, Counted, queue("b", "e", Send);
+    SendReplyMessage => send::send, Inline, Master, Log, Counted;
+    SendReplyMessageV2 => send::send, Inline, Master, Log, Counted;
 
     PullMessage => pull::pull, Reads, Anyone, Nothing, Consumes, queue("topic", "queueId", Pull);
     LitePullMessage => pull::pull, Reads, Anyone, Nothing, Consumes, queue("topic", "queueId", Pull);
 
     PopMessage => pop::pop, Polls, Master, LogOr(is_ordered_pop), Consumes;
-    AckMessage => ack::ack, Here, Master, LogOr(is_of_ordered_pop), Vital;
-    BatchAckMessage => ack::batch_ack, Here, Master, LogOr(may_be_of_ordered_pop), Vital;
-    CheckReceipt => ack::check_receipt, Blocking, Master, Nothing, Vital;
-    ChangeMessageInvisibleTime => ack::change_invisible_time, Here, Master, LogOr(is_of_ordered_pop), Vital;
+    AckMessage => ack::ack, Inline, Master, LogOr(is_of_ordered_pop), Exempt;
+    BatchAckMessage => ack::batch_ack, Inline, Master, LogOr(may_be_of_ordered_pop), Exempt;
+    CheckReceipt => ack::check_receipt, Blocking, Master, Nothing, Exempt;
+    ChangeMessageInvisibleTime => ack::change_invisible_time, Inline, Master, LogOr(is_of_ordered_pop), Exempt;
     Notification => notification::notification, Polls, Anyone, Nothing, Consumes;
     PollingInfo => notification::polling_info, Blocking, Anyone, Nothing, Consumes;
     PeekMessage => notification::peek, Blocking, Anyone, Nothing, Consumes;
-    PopRollback => pop::rollback, Here, Anyone, Nothing, Counted;
-    QueryAssignment => assignment::query, Here, Anyone, Nothing, Counted;
+    PopRollback => pop::rollback, Inline, Anyone, Nothing, Counted;
+    QueryAssignment => assignment::query, Inline, Anyone, Nothing, Counted;
     SetMessageRequestMode => assignment::set_mode, Blocking, Replica, Tables, Counted [RequestMode];
     GetAllMessageRequestMode => assignment::all_modes, Blocking, Anyone, CopiedTable, Counted;
 
     ConsumerSendMsgBack => send_back::send_back, Blocking, Master, Log, Counted;
-    RecallMessage => recall::recall, Here, Master, Log, Counted;
+    RecallMessage => recall::recall, Inline, Master, Log, Counted;
 
     GetTimerCheckPoint => timer::check_point, Blocking, Anyone, CopiedTable, Counted;
     GetTimerMetrics => timer::metrics, Blocking, Anyone, CopiedTable, Counted;
-    SwitchTimerEngine => timer::switch_engine, Here, Anyone, Nothing, Counted;
+    SwitchTimerEngine => timer::switch_engine, Inline, Anyone, Nothing, Counted;
 
-    EndTransaction => transaction::end, Here, Master, Log, Vital;
+    EndTransaction => transaction::end, Inline, Master, Log, Exempt;
     ResumeCheckHalfMessage => transaction::resume_check, Blocking, Master, Log, Counted;
 
-    HeartBeat => client::heartbeat, Here, Anyone, Nothing, Vital;
-    UnregisterClient => client::unregister, Here, Anyone, Nothing, Vital;
-    CheckClientConfig => client::check_config, Here, Anyone, Nothing, Counted;
-    GetConsumerListByGroup => client::list, Here, Anyone, Nothing, Vital;
-    GetConsumerConnectionList => client::consumers, Here, Anyone, Nothing, Counted;
-    GetProducerConnectionList => client::producers, Here, Anyone, Nothing, Counted;
+    HeartBeat => client::heartbeat, Inline, Anyone, Nothing, Exempt;
+    UnregisterClient => client::unregister, Inline, Anyone, Nothing, Exempt;
+    CheckClientConfig => client::check_config, Inline, Anyone, Nothing, Counted;
+    GetConsumerListByGroup => client::list, Inline, Anyone, Nothing, Exempt;
+    GetConsumerConnectionList => client::consumers, Inline, Anyone, Nothing, Counted;
+    GetProducerConnectionList => client::producers, Inline, Anyone, Nothing, Counted;
     GetAllProducerInfo => client::all_producers, Blocking, Anyone, Nothing, Counted;
 
-    QueryConsumerOffset => offset::query, Here, Anyone, TableEntries, Counted, queue("topic", "queueId", Committed);
-    UpdateConsumerOffset => offset::update, Here, Replica, Tables, Vital, queue("topic", "queueId", Commit);
+    QueryConsumerOffset => offset::query, Inline, Anyone, TableEntries, Counted, queue("topic", "queueId", Committed);
+    UpdateConsumerOffset => offset::update, Inline, Replica, Tables, Exempt, queue("topic", "queueId", Commit);
     GetMaxOffset => offset::max, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", Last);
     GetMinOffset => offset::min, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", First);
     SearchOffsetByTimestamp => offset::by_time, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", ByTime);
     GetEarliestMsgStoreTime => offset::earliest_time, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", FirstTime);
     GetAllConsumerOffset => offset::all, Blocking, Anyone, CopiedTable, Counted;
-    GetAllDelayOffset => offset::all_delay, Here, Anyone, CopiedTable, Counted;
+    GetAllDelayOffset => offset::all_delay, Inline, Anyone, CopiedTable, Counted;
     InvokeBrokerToResetOffset => offset::reset, Blocking, Replica, Tables, Counted [Offsets];
     CloneGroupOffset => offset::clone_group, Blocking, Replica, Tables, Counted [ClonedOffsets];
     SkipMessage => dead_letters::skip, Blocking, Master, Tables, Counted [Skipped];
     MarkDeadLetters => dead_letters::mark, Blocking, Master, Tables, Counted [DeadLetters];
     QueryCorrectionOffset => offset::correction, Blocking, Anyone, Nothing, Counted;
 
-    InvokeBrokerToGetConsumerStatus => to_client::status, Here, Anyone, Nothing, Counted;
-    GetConsumerRunningInfo => to_client::running_info, Here, Anyone, Nothing, Counted;
+    InvokeBrokerToGetConsumerStatus => to_client::status, Inline, Anyone, Nothing, Counted;
+    GetConsumerRunningInfo => to_client::running_info, Inline, Anyone, Nothing, Counted;
     ConsumeMessageDirectly => to_client::consume_directly, Blocking, Anyone, Nothing, Counted;
 
     PopLiteMessage => lite::pop, Polls, Replica, Tables, Counted;
@@ -150,19 +150,19 @@ table! {
     GetLiteGroupInfo => lite::group_info, Blocking, Anyone, Nothing, Counted;
     TriggerLiteDispatch => lite::trigger_dispatch, Blocking, Anyone, Nothing, Counted;
 
-    LockBatchMq => lock::take, Here, Master, QueueLocks, Vital;
-    UnlockBatchMq => lock::give_back, Here, Master, Tables, Vital;
+    LockBatchMq => lock::take, Inline, Master, QueueLocks, Exempt;
+    UnlockBatchMq => lock::give_back, Inline, Master, Tables, Exempt;
 
     UpdateAndCreateTopic => topic::update, Blocking, Master, Tables, Counted [Topic];
     UpdateAndCreateTopicList => topic::update_list, Blocking, Master, Tables, Counted [TopicList];
     UpdateAndCreateStaticTopic => static_topic::update, Blocking, Replica, Tables, Counted [Topic];
     DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
     DeleteTopicInBrokerList => topic::delete_list, Blocking, Master, Tables, Counted [DeletedTopics];
-    GetTopicConfig => topic::get, Here, Anyone, Nothing, Counted;
+    GetTopicConfig => topic::get, Inline, Anyone, Nothing, Counted;
     GetAllTopicConfig => topic::get_all, Blocking, Anyone, CopiedTable, Counted;
-    GetSystemTopicListFromBroker => topic::system_list, Here, Anyone, Nothing, Counted;
-    QueryTopicConsumeByWho => topic::consumed_by, Here, Anyone, Nothing, Counted;
-    QueryTopicsByConsumer => topic::of_consumer, Here, Anyone, Nothing, Counted;
+    GetSystemTopicListFromBroker => topic::system_list, Inline, Anyone, Nothing, Counted;
+    QueryTopicConsumeByWho => topic::consumed_by, Inline, Anyone, Nothing, Counted;
+    QueryTopicsByConsumer => topic::of_consumer, Inline, Anyone, Nothing, Counted;
 
     UpdateAndCreateSubscriptionGroup => group::update, Blocking, Master, Tables, Counted [Group];
     UpdateAndCreateSubscriptionGroupList => group::update_list, Blocking, Master, Tables, Counted [GroupList];
@@ -171,34 +171,34 @@ table! {
     GetSubscriptionGroupConfig => group::get, Blocking, Anyone, Nothing, Counted;
     GetAllSubscriptionGroupConfig => group::get_all, Blocking, Anyone, CopiedTable, Counted;
     UpdateAndGetGroupForbidden => group::forbidden, Blocking, Replica, Tables, Counted [Readable];
-    QuerySubscriptionByConsumer => group::subscription, Here, Anyone, Nothing, Counted;
+    QuerySubscriptionByConsumer => group::subscription, Inline, Anyone, Nothing, Counted;
 
-    UpdateBrokerConfig => config::update, Blocking, Anyone, Nothing, Vital [Configuration];
-    GetBrokerConfig => config::get, Here, Anyone, Nothing, Counted;
+    UpdateBrokerConfig => config::update, Blocking, Anyone, Nothing, Exempt [Configuration];
+    GetBrokerConfig => config::get, Inline, Anyone, Nothing, Counted;
 
-    ExchangeBrokerHaInfo => ha::exchange, Here, Anyone, Nothing, Counted;
-    GetBrokerEpochCache => ha::epochs, Here, Anyone, Nothing, Counted;
-    NotifyBrokerRoleChanged => ha::role_changed, Here, Anyone, Nothing, Counted;
-    GetBrokerHaStatus => ha::status, Here, Anyone, Nothing, Counted;
+    ExchangeBrokerHaInfo => ha::exchange, Inline, Anyone, Nothing, Counted;
+    GetBrokerEpochCache => ha::epochs, Inline, Anyone, Nothing, Counted;
+    NotifyBrokerRoleChanged => ha::role_changed, Inline, Anyone, Nothing, Counted;
+    GetBrokerHaStatus => ha::status, Inline, Anyone, Nothing, Counted;
     ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted [Files("reset master flush offset")];
     ReadLog => ha::read_log, Blocking, Anyone, Nothing, Counted;
     GetEndedQueues => ha::ended_queues, Blocking, Anyone, CopiedTable, Counted;
-    GetEscaped => ha::escaped, Blocking, Anyone, Nothing, Vital;
-    RaftControl => ha::raft_control, Here, Anyone, Nothing, Counted [Members];
-    HandOver => ha::hand_over, Here, Anyone, Nothing, Counted [Role("hand over master")];
-    Vouch => ha::vouch, Here, Anyone, Nothing, Counted;
-    TakeOver => ha::take_over, Here, Anyone, Nothing, Counted [Role("take over master")];
+    GetEscaped => ha::escaped, Blocking, Anyone, Nothing, Exempt;
+    RaftControl => ha::raft_control, Inline, Anyone, Nothing, Counted [Members];
+    HandOver => ha::hand_over, Inline, Anyone, Nothing, Counted [Role("hand over master")];
+    Vouch => ha::vouch, Inline, Anyone, Nothing, Counted;
+    TakeOver => ha::take_over, Inline, Anyone, Nothing, Counted [Role("take over master")];
 
     DeleteExpiredCommitLog => clean::expired_commit_log, Blocking, Anyone, Nothing, Counted [Files("delete expired commit log")];
     CleanExpiredConsumeQueue => clean::expired_consume_queues, Blocking, Anyone, Nothing, Counted [Files("delete expired consume queues")];
     CleanUnusedTopic => clean::unused_topics, Blocking, Anyone, Nothing, Counted [Files("delete unused queues")];
     UpdateColdDataFlowCtrConfig => maintenance::set_cold_data, Blocking, Anyone, Nothing, Counted [ColdData];
     RemoveColdDataFlowCtrConfig => maintenance::unset_cold_data, Blocking, Anyone, Nothing, Counted [ColdData];
-    GetColdDataFlowCtrInfo => maintenance::cold_data, Here, Anyone, Nothing, Counted;
+    GetColdDataFlowCtrInfo => maintenance::cold_data, Inline, Anyone, Nothing, Counted;
     SetCommitLogReadMode => maintenance::set_read_mode, Blocking, Anyone, Nothing, Counted [Configuration];
-    CheckRocksDbCqWriteProgress => maintenance::check_rocksdb, Here, Anyone, Nothing, Counted;
-    ExportRocksDbConfigToJson => maintenance::export_rocksdb, Here, Anyone, Nothing, Counted;
-    NotifyMinBrokerIdChange => maintenance::min_broker_id, Here, Anyone, Nothing, Counted;
+    CheckRocksDbCqWriteProgress => maintenance::check_rocksdb, Inline, Anyone, Nothing, Counted;
+    ExportRocksDbConfigToJson => maintenance::export_rocksdb, Inline, Anyone, Nothing, Counted;
+    NotifyMinBrokerIdChange => maintenance::min_broker_id, Inline, Anyone, Nothing, Counted;
 
     GetChanges => audit::newest, Blocking, Anyone, Nothing, Counted;
     GetBrokerRuntimeInfo => runtime::info, Blocking, Anyone, Nothing, Counted;
@@ -210,7 +210,7 @@ table! {
     GetSumsOfGroup => summaries::group, Blocking, Anyone, Nothing, Counted;
     GetTopicSums => summaries::topics, Blocking, Anyone, Nothing, Counted;
     QueryConsumeTimeSpan => stats::time_span, Blocking, Anyone, Nothing, Counted;
-    ViewBrokerStatsData => stats::view, Here, Anyone, Nothing, Counted;
+    ViewBrokerStatsData => stats::view, Inline, Anyone, Nothing, Counted;
 
     QueryConsumeQueue => query::consume_queue, Blocking, Anyone, Nothing, Counted;
     QueryMessage => query::by_key, Blocking, Anyone, Nothing, Counted;
@@ -222,10 +222,10 @@ table! {
     AuthCreateAcl => auth::create_acl, Blocking, Master, Tables, Counted [Rules];
     AuthUpdateAcl => auth::update_acl, Blocking, Master, Tables, Counted [Rules];
     AuthDeleteAcl => auth::delete_acl, Blocking, Master, Tables, Counted [Rules];
-    AuthGetUser => auth::get_user, Here, Anyone, Nothing, Counted;
-    AuthListUser => auth::list_users, Here, Anyone, Nothing, Counted;
-    AuthGetAcl => auth::get_acl, Here, Anyone, Nothing, Counted;
-    AuthListAcl => auth::list_acls, Here, Anyone, Nothing, Counted;
+    AuthGetUser => auth::get_user, Inline, Anyone, Nothing, Counted;
+    AuthListUser => auth::list_users, Inline, Anyone, Nothing, Counted;
+    AuthGetAcl => auth::get_acl, Inline, Anyone, Nothing, Counted;
+    AuthListAcl => auth::list_acls, Inline, Anyone, Nothing, Counted;
 }
 
 /// Whether the second port refuses the request.

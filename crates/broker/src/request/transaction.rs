@@ -142,7 +142,7 @@ impl EndRequest {
 
 fn answer_to(ended: EndTransactionResult) -> Command {
     let mut answer = Command::success();
-    if ended == EndTransactionResult::Before {
+    if ended == EndTransactionResult::AlreadyEnded {
         answer.remark = Some(ALREADY_ENDED_REMARK.into());
     }
     answer

@@ -79,7 +79,7 @@ pub(crate) struct TransactionCheckOptions {
 /// Why a half message is given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GiveUpReason {
-    AskedTooOften,
+    TooManyChecks,
     TooOld,
 }
 
@@ -95,10 +95,10 @@ pub(crate) enum CheckAction {
     /// Store it again, without asking its producer.
     PutBack,
     /// Store it again, and ask its producer.
-    Ask {
+    CheckBack {
         checks: i32,
     },
-    GiveUp(GiveUpReason),
+    Discard(GiveUpReason),
 }
 
 /// Whether a half message can be settled.
@@ -368,10 +368,10 @@ impl HalfQueue {
         // Each question stores the message again. If the last answer may be lost, ask once more.
         let may_give_up = half.stored >= rules.answers_since;
         if may_give_up && half.checks.is_some_and(|checks| checks >= rules.check_max) {
-            return CheckAction::GiveUp(GiveUpReason::AskedTooOften);
+            return CheckAction::Discard(GiveUpReason::TooManyChecks);
         }
         if may_give_up && age > rules.reserved_ms {
-            return CheckAction::GiveUp(GiveUpReason::TooOld);
+            return CheckAction::Discard(GiveUpReason::TooOld);
         }
         if half.physical_offset >= log_end {
             return CheckAction::Wait;
@@ -389,7 +389,7 @@ impl HalfQueue {
             None if age >= 0 && age.max(now.since(half.stored)) <= rules.timeout_ms => {
                 CheckAction::Wait
             }
-            _ => CheckAction::Ask { checks: half.checks.unwrap_or(0).saturating_add(1) },
+            _ => CheckAction::CheckBack { checks: half.checks.unwrap_or(0).saturating_add(1) },
         }
     }
 

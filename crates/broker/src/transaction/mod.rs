@@ -28,7 +28,7 @@ pub enum TransactionError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     #[error("the waiting messages are moving between the master and its acting slave; try again")]
-    ChangingHands,
+    HandoverInProgress,
     #[error("the new topic {0} is not in the log of the group yet")]
     TopicNotLogged(String),
     #[error("this slave has settled {0} messages for its master; further ones wait for the master")]

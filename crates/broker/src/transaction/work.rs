@@ -148,7 +148,7 @@ pub(crate) fn begin_round<Q: TransactionQueues>(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckOutcome {
     /// There are more messages to check.
-    GoOn,
+    Continue,
     Done,
 }
 
@@ -164,7 +164,7 @@ pub(crate) fn check<Q: TransactionQueues>(
     loop {
         let Some(offset) = lock(queue).next_immune(now) else { break };
         if scanned >= SCANNED_MESSAGES_MAX {
-            return Ok(CheckOutcome::GoOn);
+            return Ok(CheckOutcome::Continue);
         }
         scanned += 1;
         match queues.half_message(offset)? {
@@ -210,7 +210,7 @@ pub(crate) fn check<Q: TransactionQueues>(
             }
         }
     }
-    Ok(CheckOutcome::GoOn)
+    Ok(CheckOutcome::Continue)
 }
 
 /// Does the next work on one half message. Returns [`CheckOutcome::Done`] if the message and all later ones
@@ -228,7 +228,7 @@ fn work_on<Q: TransactionQueues>(
         && queues.adopt_decision(message, now)
     {
         queue.settle(offset);
-        return Ok(CheckOutcome::GoOn);
+        return Ok(CheckOutcome::Continue);
     }
     // One message must not keep the producers of all others from being asked.
     let pass_over = |error| {
@@ -242,19 +242,19 @@ fn work_on<Q: TransactionQueues>(
         CheckAction::Wait => return Ok(CheckOutcome::Done),
         CheckAction::Leave => {
             queue.leave(offset, &half);
-            return Ok(CheckOutcome::GoOn);
+            return Ok(CheckOutcome::Continue);
         }
         CheckAction::Superseded => {
             queue.finish(offset);
-            return Ok(CheckOutcome::GoOn);
+            return Ok(CheckOutcome::Continue);
         }
-        CheckAction::GiveUp(why) => {
+        CheckAction::Discard(why) => {
             queues.give_up(message, why, now).or_else(pass_over)?;
             queue.finish(offset);
-            return Ok(CheckOutcome::GoOn);
+            return Ok(CheckOutcome::Continue);
         }
         CheckAction::PutBack => None,
-        CheckAction::Ask { checks } => Some(checks),
+        CheckAction::CheckBack { checks } => Some(checks),
     };
     match queues.put_back(message, checks, now) {
         Ok(copy) => {
@@ -269,7 +269,7 @@ fn work_on<Q: TransactionQueues>(
             queue.finish(offset);
         }
     }
-    Ok(CheckOutcome::GoOn)
+    Ok(CheckOutcome::Continue)
 }
 
 /// Writes one op message. Returns false if there are no decisions to write.

@@ -169,14 +169,18 @@ impl Settings {
         let effects = || self.rows(name).map(|row| row.effect);
         if effects().next().is_none() {
             warnings.push(match self.class_elsewhere(name) {
-                Some(class) => ConfigWarning::Elsewhere { place, key, class },
+                Some(class) => ConfigWarning::OtherComponent { place, key, class },
                 None => self.unknown(file, entry, &value)?,
             });
             self.given.insert(name.to_owned(), value);
             return Ok(());
         }
         if is_of_brokers(self.role, name) && !self.is_default(name, &value) {
-            warnings.push(ConfigWarning::Elsewhere { place, key, class: "broker configuration" });
+            warnings.push(ConfigWarning::OtherComponent {
+                place,
+                key,
+                class: "broker configuration",
+            });
             return Ok(());
         }
         if effects().all(|effect| effect == KeyEffect::Unset) {
@@ -213,14 +217,14 @@ impl Settings {
             });
         if is_of_controllers && !has_controller && !self.is_default(name, &value) {
             let class = "controller, which needs enableControllerInNamesrv=true";
-            warnings.push(ConfigWarning::Elsewhere {
+            warnings.push(ConfigWarning::OtherComponent {
                 place: place.clone(),
                 key: key.clone(),
                 class,
             });
         }
         if let Some(rest) = self.run_on(&value) {
-            warnings.push(ConfigWarning::RunOn {
+            warnings.push(ConfigWarning::MissingLineBreak {
                 place: place.clone(),
                 key,
                 rest: rest.to_owned(),

@@ -57,7 +57,7 @@ pub enum ConfigWarning {
     #[error("{place}: {key} is not a configuration key{}", suggestion(.nearest.as_deref()))]
     Unknown { place: String, key: String, nearest: Option<String> },
     #[error("{place}: {key} has no effect here: it belongs to RocketMQ's {class}")]
-    Elsewhere { place: String, key: String, class: &'static str },
+    OtherComponent { place: String, key: String, class: &'static str },
     #[error(
         "{place}: {key} is read as {right}. RocketMQ ignores this spelling, so add the line {right}={value} before RocketMQ opens a store that Skua began"
     )]
@@ -71,7 +71,7 @@ pub enum ConfigWarning {
     #[error(
         "{place}: the value of {key} includes `{rest}` and the rest of the line; each key and each comment needs a line of its own"
     )]
-    RunOn { place: String, key: String, rest: String },
+    MissingLineBreak { place: String, key: String, rest: String },
     #[error("{place}: this looks like JSON, but the file must have key=value lines")]
     Json { place: String },
     #[error("{place}: {key} cannot be set, as in RocketMQ")]

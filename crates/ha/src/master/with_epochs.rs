@@ -49,7 +49,9 @@ impl MasterLink {
     /// knock.
     pub(super) fn reads_auto_switch(&self) -> bool {
         let knocks = match self.stage {
-            MasterLinkStage::Silent { knocks } => knocks > 0 || self.input.first() == Some(&0xff),
+            MasterLinkStage::Connected { knocks } => {
+                knocks > 0 || self.input.first() == Some(&0xff)
+            }
             _ => self.is_skua,
         };
         self.with_epochs.is_some() && !knocks
@@ -59,23 +61,24 @@ impl MasterLink {
         while let Some(frame) = SlaveFrame::take(&mut self.input)? {
             let mode = self.with_epochs.as_mut().ok_or(LinkError::OtherMode)?;
             match (frame, self.stage) {
-                _ if !self.is_admitted => return Err(LinkError::ForeignPeer),
+                _ if !self.is_admitted => return Err(LinkError::Unauthenticated),
                 (SlaveFrame::Handshake { broker_id: id @ ..=0, .. }, _) => {
                     return Err(LinkError::BrokerId(id));
                 }
                 (
                     SlaveFrame::Handshake { from_last_file, is_learner, broker_id },
-                    MasterLinkStage::Silent { .. },
+                    MasterLinkStage::Connected { .. },
                 ) => {
                     (mode.is_asked, mode.is_learner) = (true, is_learner);
                     mode.from_last_file = from_last_file;
-                    (self.broker_id, self.stage) = (Some(broker_id), MasterLinkStage::Greeted);
+                    (self.broker_id, self.stage) =
+                        (Some(broker_id), MasterLinkStage::AwaitingHandshake);
                     let epochs = mode.epochs.clone();
                     self.out.push_back(MasterFrame::Handshake { end: log.end, epochs }.encode());
                 }
                 // Java's slave repeats its handshake if the answer is late.
                 (SlaveFrame::Handshake { .. }, _) => {}
-                (SlaveFrame::Report(offset @ 0..), MasterLinkStage::Greeted) => {
+                (SlaveFrame::Report(offset @ 0..), MasterLinkStage::AwaitingHandshake) => {
                     let from_last_file = mode.from_last_file;
                     self.request(offset as u64, log, from_last_file)?;
                     // The slave has cut its log to the part that both have.

@@ -22,14 +22,14 @@ pub struct EpochLinkOptions {
 
 impl SlaveLink {
     /// Makes this the link of a slave in controller mode. If the slave has records that the master
-    /// does not have, the link ends with [`LinkError::Parted`].
+    /// does not have, the link ends with [`LinkError::EpochsDiverged`].
     pub fn with_epochs(mut self, rules: EpochLinkOptions) -> Self {
         if rules.master_is_java {
             let EpochLinkOptions { from_last_file, is_learner, .. } = rules;
             let broker_id = self.rules.broker_id;
             let handshake = SlaveFrame::Handshake { from_last_file, is_learner, broker_id };
             (self.out, self.stage) =
-                ([handshake.encode()].into(), SlaveLinkStage::AskedForEpochs(None));
+                ([handshake.encode()].into(), SlaveLinkStage::AwaitingEpochs(None));
         }
         self.epoch_rules = Some(rules);
         self
@@ -57,7 +57,7 @@ impl SlaveLink {
             (MasterFrame::Handshake { end, epochs }, None) => {
                 self.compare_epochs(epochs, end)?;
                 if self.own.end > end {
-                    return Err(LinkError::Longer { slave: self.own.end, master: end });
+                    return Err(LinkError::SlaveAhead { slave: self.own.end, master: end });
                 }
                 (self.stage, self.accepted) = (SlaveLinkStage::Running, true);
             }
@@ -80,7 +80,7 @@ impl SlaveLink {
         let (master, known) = (epochs.last().unwrap_or(-1), rules.master_epoch);
         // A Java master does not note its epoch if the epoch before is empty.
         if master < known && !rules.master_is_java {
-            return Err(LinkError::OldMaster { master, known });
+            return Err(LinkError::StaleMasterEpoch { master, known });
         }
         let common_end = rules.own.common_end(self.own.end, &epochs, end);
         let at = match common_end {
@@ -92,7 +92,7 @@ impl SlaveLink {
         if at < self.own.end {
             // A Java master keeps its epochs if it has lost its whole log. A Skua master does not.
             let has_followed = common_end == Some(at) && !rules.master_is_java;
-            return Err(LinkError::Parted { at, has_followed });
+            return Err(LinkError::EpochsDiverged { at, has_followed });
         }
         self.master_epochs = Some(epochs);
         Ok(())

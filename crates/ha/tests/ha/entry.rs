@@ -61,14 +61,14 @@ fn meet(mut master: MasterLink, mut slave: SlaveLink) -> Result<(), LinkError> {
 
 #[test]
 fn a_slave_gets_the_log_if_it_has_the_masters_account() {
-    let proven = || master(AdmissionPolicy::Proven(vec![KEY], [1, 2, 3, 4]));
+    let proven = || master(AdmissionPolicy::Authenticated(vec![KEY], [1, 2, 3, 4]));
     assert_eq!(meet(proven(), slave(Some(KEY))), Ok(()));
     for key in [None, Some(ReplicationKey([8; 32]))] {
-        assert_eq!(meet(proven(), slave(key)), Err(LinkError::ForeignPeer));
+        assert_eq!(meet(proven(), slave(key)), Err(LinkError::Unauthenticated));
     }
     assert_eq!(
         meet(master(AdmissionPolicy::Nobody), slave(Some(KEY))),
-        Err(LinkError::ForeignPeer)
+        Err(LinkError::Unauthenticated)
     );
     assert_eq!(meet(master(AdmissionPolicy::Anyone), slave(None)), Ok(()));
 }
@@ -76,7 +76,7 @@ fn a_slave_gets_the_log_if_it_has_the_masters_account() {
 #[test]
 fn an_answer_counts_for_its_own_nonce() {
     let listen = |nonce| {
-        let mut master = master(AdmissionPolicy::Proven(vec![KEY], nonce));
+        let mut master = master(AdmissionPolicy::Authenticated(vec![KEY], nonce));
         let mut slave = slave(Some(KEY));
         let SlaveAction::Write(knock) = slave.act(0, NOW) else { panic!("no knock") };
         master.received(&knock, LOG, NOW);
@@ -88,16 +88,21 @@ fn an_answer_counts_for_its_own_nonce() {
     let (_, old) = listen([1, 2, 3, 4]);
     let (mut master, _) = listen([1, 2, 3, 5]);
     master.received(&old, LOG, NOW);
-    assert!(matches!(master.act(LOG, NOW), MasterAction::Close(LinkError::ForeignPeer, _)));
+    assert!(matches!(master.act(LOG, NOW), MasterAction::Close(LinkError::Unauthenticated, _)));
 }
 
 #[test]
 fn who_asks_as_a_slave_of_rocketmq_gets_nothing() {
     for request in [0_i64, 1, 5000] {
-        for admits in [AdmissionPolicy::Nobody, AdmissionPolicy::Proven(vec![KEY], [1, 2, 3, 4])] {
+        for admits in
+            [AdmissionPolicy::Nobody, AdmissionPolicy::Authenticated(vec![KEY], [1, 2, 3, 4])]
+        {
             let mut master = master(admits);
             master.received(&request.to_be_bytes(), LOG, NOW);
-            assert!(matches!(master.act(LOG, NOW), MasterAction::Close(LinkError::ForeignPeer, _)));
+            assert!(matches!(
+                master.act(LOG, NOW),
+                MasterAction::Close(LinkError::Unauthenticated, _)
+            ));
         }
     }
 }
@@ -105,7 +110,8 @@ fn who_asks_as_a_slave_of_rocketmq_gets_nothing() {
 #[test]
 fn the_replica_set_id_is_checked_with_and_without_an_account() {
     let [ours, theirs] = [1, 2].map(|byte| ReplicaSetId::from_random([byte; 32]));
-    for admits in [AdmissionPolicy::Anyone, AdmissionPolicy::Proven(vec![KEY], [1, 2, 3, 4])] {
+    for admits in [AdmissionPolicy::Anyone, AdmissionPolicy::Authenticated(vec![KEY], [1, 2, 3, 4])]
+    {
         let master = |id| master(admits.clone()).in_replica_set(id);
         let with = |id| slave(Some(KEY)).in_replica_set(id);
         let refusal = LinkError::OtherReplicaSet { slave: theirs, master: ours };

@@ -70,7 +70,7 @@ pub(super) async fn compare(
         }
         *master = Some(LogRange { min: log.min, end: log.end });
         if own.end > log.end {
-            return Err(LinkError::Longer { slave: own.end, master: log.end }.into());
+            return Err(LinkError::SlaveAhead { slave: own.end, master: log.end }.into());
         }
         from = from.max(log.min);
     }
@@ -78,6 +78,6 @@ pub(super) async fn compare(
     {
         Ok(())
     } else {
-        Err(LinkError::Different { end: own.end }.into())
+        Err(LinkError::LogDiverged { end: own.end }.into())
     }
 }

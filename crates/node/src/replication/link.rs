@@ -26,19 +26,19 @@ pub(super) enum DisconnectReason {
     #[error(transparent)]
     Disk(#[from] skua_store::DiskError),
     #[error("own log: {0}")]
-    Own(#[from] skua_store::ReadError),
+    LocalRead(#[from] skua_store::ReadError),
     #[error("not flushed: {0}")]
     Flush(#[from] skua_store::FlushError),
     #[error("cannot connect within {} s", CONNECT_TIMEOUT.as_secs())]
-    Late,
+    ConnectTimeout,
     #[error("cannot find the address of {0}: {1}")]
     NoAddress(String, String),
     #[error("{0}; the log cannot be set aside either: {1}")]
-    NoRefill(String, String),
+    RefillFailed(String, String),
     #[error("{0}; the log cannot be truncated there either: {1}")]
-    NoCut(LinkError, String),
+    TruncationFailed(LinkError, String),
     #[error("the master's address has changed")]
-    Moved,
+    MasterChanged,
 }
 
 /// Connects to the master. Also returns the address that `addr` stands for.
@@ -49,7 +49,7 @@ pub(super) async fn connect(
     shared.runtime.network().connect(addr, CONNECT_TIMEOUT).await.map_err(|error| match error {
         DialError::Lookup(why) => DisconnectReason::NoAddress(addr.to_owned(), why.to_string()),
         DialError::Connect(error) => error.into(),
-        DialError::Late => DisconnectReason::Late,
+        DialError::Timeout => DisconnectReason::ConnectTimeout,
     })
 }
 

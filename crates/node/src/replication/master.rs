@@ -114,7 +114,7 @@ async fn admits(
     }
     let nonce = runtime.system().random()?;
     let (words, _) = nonce.as_chunks::<8>();
-    Ok(AdmissionPolicy::Proven(keys, [0, 1, 2, 3].map(|nth| u64::from_be_bytes(words[nth]))))
+    Ok(AdmissionPolicy::Authenticated(keys, [0, 1, 2, 3].map(|nth| u64::from_be_bytes(words[nth]))))
 }
 
 fn rules(shared: &ReplicationState, to: AllowedPeer, admits: AdmissionPolicy) -> MasterLinkOptions {

@@ -81,17 +81,17 @@ pub(super) async fn follow(
                         slave.shared.restart.notify_one();
                         return std::future::pending().await;
                     }
-                    Err(why) => end = DisconnectReason::NoRefill(end.to_string(), why),
+                    Err(why) => end = DisconnectReason::RefillFailed(end.to_string(), why),
                 }
                 why
             }
             TruncationPoint::Failed(why) => Some(why),
         };
         if let (DisconnectReason::Link(link_error), Some(why)) = (&end, refused) {
-            end = DisconnectReason::NoCut(link_error.clone(), why);
+            end = DisconnectReason::TruncationFailed(link_error.clone(), why);
         }
         slave.ended(&end);
-        if lasted || matches!(end, DisconnectReason::Moved) {
+        if lasted || matches!(end, DisconnectReason::MasterChanged) {
             pause = ReconnectBackoff::default();
         }
         // Logged once, not at each attempt.
@@ -162,7 +162,7 @@ impl SlaveReplicator {
     /// it. Returns the reason if the log must stay as it is.
     async fn cut_back(&mut self, addr: &str, end: &DisconnectReason) -> TruncationPoint {
         let runtime = &self.shared.runtime;
-        if let (DisconnectReason::Link(LinkError::Parted { at, has_followed }), Some(log)) =
+        if let (DisconnectReason::Link(LinkError::EpochsDiverged { at, has_followed }), Some(log)) =
             (end, &self.shared.epoch_log)
         {
             return epoch_truncation::cut(&self.shared, log, *at, *has_followed).await;
@@ -282,7 +282,7 @@ impl SlaveReplicator {
             self.view.error = Some(end.to_string());
             self.view.diverged = matches!(
                 end,
-                DisconnectReason::NoRefill(..) | DisconnectReason::NoCut(..)
+                DisconnectReason::RefillFailed(..) | DisconnectReason::TruncationFailed(..)
             ) || matches!(end, DisconnectReason::Link(link_error) if link_error.is_divergence() || matches!(link_error, LinkError::Refused(_)));
         }
         self.shared.broker.set_slave_view(self.view.clone());
@@ -395,7 +395,7 @@ impl SlaveReplicator {
                         }
                         compared?;
                     }
-                    () = addresses.changed() => return Err(DisconnectReason::Moved),
+                    () = addresses.changed() => return Err(DisconnectReason::MasterChanged),
                 }
             }
             if link.is_accepted() {
@@ -444,7 +444,7 @@ impl SlaveReplicator {
                 }
                 () = addresses.changed() => {
                     if addresses.get().ha.as_deref() != Some(addr) {
-                        return Err(DisconnectReason::Moved);
+                        return Err(DisconnectReason::MasterChanged);
                     }
                 }
                 read = reader.read(&mut input) => match read? {

@@ -58,7 +58,7 @@ pub(super) async fn cut_back(
     let (at, end) = loop {
         let search = match step {
             SearchStep::Ask(search) => search,
-            SearchStep::Cut { at, end } => break (at, end),
+            SearchStep::Truncate { at, end } => break (at, end),
             SearchStep::Refused(why) => return Ok(TruncationPoint::Refused(Some(why))),
             SearchStep::Nothing => return Ok(TruncationPoint::Later),
         };

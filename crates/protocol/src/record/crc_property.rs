@@ -47,7 +47,11 @@ pub fn check_seal(record: &[u8]) -> Option<Result<(), RecordError>> {
     let value = |sum: u64, digit: &u8| sum * 10 + u64::from(digit - b'0');
     let stored = digits.iter().rev().fold(0, value) as u32;
     let computed = body_crc(content);
-    Some(if stored == computed { Ok(()) } else { Err(RecordError::Seal { stored, computed }) })
+    Some(if stored == computed {
+        Ok(())
+    } else {
+        Err(RecordError::PropertyCrc { stored, computed })
+    })
 }
 
 #[cfg(test)]
@@ -65,7 +69,7 @@ mod tests {
         for at in 0..plain.len() {
             let mut flipped = record.clone();
             flipped[at] ^= 1;
-            assert!(matches!(check_seal(&flipped), Some(Err(RecordError::Seal { .. }))));
+            assert!(matches!(check_seal(&flipped), Some(Err(RecordError::PropertyCrc { .. }))));
         }
         assert_eq!(check_seal(&plain), None);
         assert_eq!(check_seal(b""), None);

@@ -128,9 +128,9 @@ pub enum RecordError {
     #[error("CRC of the body is {computed:#010x}, the record says {stored:#010x}")]
     Crc { stored: u32, computed: u32 },
     #[error("CRC of the record is {computed:#010x}, its property says {stored:#010x}")]
-    Seal { stored: u32, computed: u32 },
+    PropertyCrc { stored: u32, computed: u32 },
     #[error("the record has no property with its CRC, which forceVerifyPropCRC demands")]
-    NoSeal,
+    NoPropertyCrc,
     #[error("topic of {0} bytes is longer than {max}", max = i16::MAX)]
     TopicTooLong(usize),
     #[error("properties of {0} bytes are longer than {max}", max = i16::MAX)]

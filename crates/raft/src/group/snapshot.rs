@@ -273,7 +273,7 @@ impl RaftNode {
             match log.bytes_now(at, (end - at) as usize) {
                 Ok(Some(_)) => {}
                 Ok(None) => {
-                    log.cold.request(at..end, ReadPurpose::Copy { to, at, until });
+                    log.cold.request(at..end, ReadPurpose::Snapshot { to, at, until });
                     return Ok(());
                 }
                 Err(GroupError::Read(cause)) => {
@@ -293,7 +293,8 @@ impl RaftNode {
             // A damaged piece is repaired from another member before it is sent.
             let mut log = self.log.lock();
             if !log.cold.repair_was_tried(at) {
-                log.cold.request_repair(at..end.max(at + 1), ReadPurpose::Copy { to, at, until });
+                log.cold
+                    .request_repair(at..end.max(at + 1), ReadPurpose::Snapshot { to, at, until });
                 return Ok(());
             }
         }

@@ -180,7 +180,7 @@ enum SignatureVerdict {
     Allowed,
     Refused(NamesrvAuthError),
     /// The broker did not answer in time. It may be busy.
-    Late,
+    Timeout,
     /// The broker cannot be reached, or has another account.
     NoAnswer,
 }
@@ -392,7 +392,7 @@ impl NamesrvAuthorizer {
                     self.trust(change);
                     return Ok(true);
                 }
-                SignatureVerdict::Late => {}
+                SignatureVerdict::Timeout => {}
                 SignatureVerdict::Refused(_) | SignatureVerdict::NoAnswer => break,
             }
         }
@@ -493,7 +493,7 @@ impl NamesrvAuthorizer {
                     return Ok(());
                 }
                 SignatureVerdict::Refused(cause) => (answered, refused) = (true, cause),
-                SignatureVerdict::Late => {
+                SignatureVerdict::Timeout => {
                     // Others are asked first from now on.
                     lock(&self.brokers).vouchers.sort_by_key(|known| *known == addr);
                 }
@@ -549,10 +549,10 @@ impl NamesrvAuthorizer {
         let VouchResponse { signer, cause, key, proof } = match told {
             Ok((told, _)) => told,
             Err(CallError::Timeout { .. } | CallError::Full { .. } | CallError::Closed { .. }) => {
-                return SignatureVerdict::Late;
+                return SignatureVerdict::Timeout;
             }
             Err(CallError::Refused { code, .. }) if code == ResponseCode::SystemBusy as i32 => {
-                return SignatureVerdict::Late;
+                return SignatureVerdict::Timeout;
             }
             // This also happens if the broker has no access control any more.
             Err(error) => {

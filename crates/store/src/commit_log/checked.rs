@@ -57,8 +57,10 @@ impl CommitLog {
             match self.heal_blocks(base, read)? {
                 RepairResult::Lost => break,
                 // Healed blocks are checked again, because a failing disk may return other bytes each time.
-                RepairResult::Yes if !was_healed => was_healed = true,
-                RepairResult::Yes | RepairResult::NotYet => return Err(self.no_copy_now(first)),
+                RepairResult::Repaired if !was_healed => was_healed = true,
+                RepairResult::Repaired | RepairResult::RetryLater => {
+                    return Err(self.no_copy_now(first));
+                }
             }
         }
         self.file(base)?.read(into, at - base, wait)
@@ -102,7 +104,7 @@ impl CommitLog {
         let end = range.end.min(base + self.file_size).min(range.start + FETCH_BYTES_MAX as u64);
         let read = match self.read_blocks(base, range.start..end, BlockingMode::ForDisk) {
             Ok(read) => read,
-            Err(cause) if cause.is_temporary() => return ReplicaFetchResult::NotNow,
+            Err(cause) if cause.is_temporary() => return ReplicaFetchResult::Unavailable,
             Err(_) => return ReplicaFetchResult::Missing,
         };
         let end = read.damaged.first().map_or(end, |(at, _)| *at);
@@ -125,8 +127,8 @@ impl CommitLog {
                     (piece_at, piece) = match self.fetch(&member, at..end) {
                         ReplicaFetchResult::Bytes(bytes) => (at, bytes),
                         ReplicaFetchResult::Missing => continue,
-                        ReplicaFetchResult::NotNow => {
-                            otherwise = RepairResult::NotYet;
+                        ReplicaFetchResult::Unavailable => {
+                            otherwise = RepairResult::RetryLater;
                             break;
                         }
                     };
@@ -155,15 +157,17 @@ impl CommitLog {
         otherwise: RepairResult,
     ) -> DiskResult<RepairResult> {
         let Some(((first, _), (last, _))) = blocks.first().zip(blocks.last()) else {
-            return Ok(RepairResult::Yes);
+            return Ok(RepairResult::Repaired);
         };
         let _rewriting = lock(&self.rewriting);
         if self.file_of(base).is_none() {
-            return Ok(RepairResult::Yes);
+            return Ok(RepairResult::Repaired);
         }
         let mut read = self.read_blocks(base, *first..last + 1, BlockingMode::ForDisk)?;
         read.damaged.retain(|(at, _)| blocks.binary_search_by_key(at, |(at, _)| *at).is_ok());
-        let Some((offset, _)) = read.damaged.first().copied() else { return Ok(RepairResult::Yes) };
+        let Some((offset, _)) = read.damaged.first().copied() else {
+            return Ok(RepairResult::Repaired);
+        };
         let mut noted = lock(&self.damaged);
         if noted.get(&offset).is_none_or(|before| ![otherwise, RepairResult::Lost].contains(before))
         {
@@ -319,11 +323,11 @@ impl CommitLog {
             }
             // An operator may have deleted the oldest files to gain space.
             let is_oldest = found.first().is_none_or(|first| base < *first);
-            match if is_oldest { self.can_restore(base)? } else { RepairResult::Yes } {
-                RepairResult::Yes => {}
+            match if is_oldest { self.can_restore(base)? } else { RepairResult::Repaired } {
+                RepairResult::Repaired => {}
                 // The newest file never expires, so the whole log is missing by accident.
-                RepairResult::NotYet if found.is_empty() => return Err(self.no_copy_now(base)),
-                RepairResult::NotYet | RepairResult::Lost => {
+                RepairResult::RetryLater if found.is_empty() => return Err(self.no_copy_now(base)),
+                RepairResult::RetryLater | RepairResult::Lost => {
                     let before = base + self.file_size;
                     tracing::error!(
                         before,
@@ -349,10 +353,10 @@ impl CommitLog {
         for member in self.members() {
             match self.fetch(&member, base..base + sum.len as u64) {
                 ReplicaFetchResult::Bytes(bytes) if sum.matches(&bytes) => {
-                    return Ok(RepairResult::Yes);
+                    return Ok(RepairResult::Repaired);
                 }
                 ReplicaFetchResult::Bytes(_) | ReplicaFetchResult::Missing => {}
-                ReplicaFetchResult::NotNow => otherwise = RepairResult::NotYet,
+                ReplicaFetchResult::Unavailable => otherwise = RepairResult::RetryLater,
             }
         }
         Ok(otherwise)
@@ -363,6 +367,6 @@ impl CommitLog {
         let rest = base + from - from % CHECKSUM_BLOCK_LEN
             ..self.checksummed_end().min(base + self.file_size);
         lock(&self.damaged)
-            .extend(rest.step_by(FETCH_BYTES_MAX).map(|at| (at, RepairResult::NotYet)));
+            .extend(rest.step_by(FETCH_BYTES_MAX).map(|at| (at, RepairResult::RetryLater)));
     }
 }

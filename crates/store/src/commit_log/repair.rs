@@ -42,11 +42,11 @@ pub struct LogHealth {
 /// Result of a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairResult {
-    Yes,
+    Repaired,
     /// No copy has the records, so they are lost.
     Lost,
     /// Some copy cannot be reached at the moment.
-    NotYet,
+    RetryLater,
 }
 
 /// Returns the length of the intact records at the beginning of `bytes`, which belong at offset
@@ -127,10 +127,10 @@ impl CommitLog {
         while range.start + (all.len() as u64) < range.end {
             match self.fetch(member, range.start + all.len() as u64..range.end) {
                 ReplicaFetchResult::Bytes(bytes) => all.extend_from_slice(&bytes),
-                ReplicaFetchResult::NotNow if all.is_empty() => {
+                ReplicaFetchResult::Unavailable if all.is_empty() => {
                     return Err(self.no_copy_now(range.start));
                 }
-                ReplicaFetchResult::Missing | ReplicaFetchResult::NotNow => break,
+                ReplicaFetchResult::Missing | ReplicaFetchResult::Unavailable => break,
             }
         }
         Ok(all.into())
@@ -191,11 +191,11 @@ impl CommitLog {
         for member in self.members() {
             loop {
                 match self.replace_records(&member, from..to) {
-                    Ok(Some(next)) if next >= to => return Ok(RepairResult::Yes),
+                    Ok(Some(next)) if next >= to => return Ok(RepairResult::Repaired),
                     Ok(Some(next)) => from = next,
                     Ok(None) => break,
                     Err(cause) if cause.waits_for_copy() => {
-                        otherwise = RepairResult::NotYet;
+                        otherwise = RepairResult::RetryLater;
                         break;
                     }
                     Err(cause) => return Err(cause),
@@ -280,9 +280,9 @@ impl CommitLog {
             return Err(cause);
         }
         match self.refetch(offset, 1)? {
-            RepairResult::Yes => self.checked_record_at(offset, size, buffer),
+            RepairResult::Repaired => self.checked_record_at(offset, size, buffer),
             RepairResult::Lost => Err(cause),
-            RepairResult::NotYet => Err(self.no_copy_now(offset).into()),
+            RepairResult::RetryLater => Err(self.no_copy_now(offset).into()),
         }
     }
 

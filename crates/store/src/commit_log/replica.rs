@@ -29,7 +29,7 @@ impl CommitLog {
                 return Err(self.failure().map_or(ReplicateError::Closed, ReplicateError::Failed));
             }
             if tail.epoch.is_some() {
-                return Err(ReplicateError::Own);
+                return Err(ReplicateError::NotSlave);
             }
             if at != tail.end {
                 return Err(ReplicateError::NotTheEnd { at, end: tail.end });

@@ -22,8 +22,8 @@ pub(super) struct ActiveWindow {
 #[derive(Debug)]
 pub(super) enum PreallocatedWindow {
     /// Zeros are being written to the window that begins at this offset.
-    Begun(u64),
-    Made(ActiveWindow),
+    Preparing(u64),
+    Ready(ActiveWindow),
 }
 
 /// The reading side of a window.
@@ -80,9 +80,9 @@ impl CommitLog {
             // Hold the lock while mapping, so that the files thread does not prepare the same
             // window.
             let mut prepared = lock(&self.prepared);
-            let here = |made: &mut PreallocatedWindow| matches!(made, PreallocatedWindow::Made(w) if w.range.start == at);
+            let here = |made: &mut PreallocatedWindow| matches!(made, PreallocatedWindow::Ready(w) if w.range.start == at);
             let window = match prepared.take_if(here) {
-                Some(PreallocatedWindow::Made(window)) => window,
+                Some(PreallocatedWindow::Ready(window)) => window,
                 _ => self.map_window(at)?,
             };
             at = window.range.end;
@@ -153,7 +153,7 @@ impl CommitLog {
         *prepared = None;
         let window = self.map_window(next)?;
         let reader = Arc::clone(window.writer.reader());
-        *prepared = Some(PreallocatedWindow::Made(window));
+        *prepared = Some(PreallocatedWindow::Ready(window));
         drop(prepared);
         if self.write_by == WriteMethod::Mapping {
             // This also needs no append lock.
@@ -175,11 +175,11 @@ impl CommitLog {
         let Some((base, range)) = self.window_range(next) else { return Ok(false) };
         {
             let mut prepared = lock(&self.prepared);
-            let made = matches!(&*prepared, Some(PreallocatedWindow::Made(window)) if window.range.start == next);
+            let made = matches!(&*prepared, Some(PreallocatedWindow::Ready(window)) if window.range.start == next);
             if made || !self.is_untouched(next) {
                 return Ok(false);
             }
-            *prepared = Some(PreallocatedWindow::Begun(next));
+            *prepared = Some(PreallocatedWindow::Preparing(next));
         }
         let zeros = vec![0; ZERO_FILL_CHUNK_BYTES];
         let (mut at, mut synced) = (next, next);
@@ -209,7 +209,7 @@ impl CommitLog {
     }
 
     fn is_being_made(&self, prepared: &Option<PreallocatedWindow>, next: u64) -> bool {
-        matches!(*prepared, Some(PreallocatedWindow::Begun(begun)) if begun == next)
+        matches!(*prepared, Some(PreallocatedWindow::Preparing(begun)) if begun == next)
             && self.is_untouched(next)
     }
 

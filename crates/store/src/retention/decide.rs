@@ -73,17 +73,17 @@ impl RetentionPolicy {
 /// Why a round deletes files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeletionReason {
-    Asked,
-    Hour,
-    Space,
+    Manual,
+    Scheduled,
+    DiskUsage,
 }
 
 impl fmt::Display for DeletionReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Asked => "asked for",
-            Self::Hour => "at the configured hour",
-            Self::Space => "because the disk fills up",
+            Self::Manual => "asked for",
+            Self::Scheduled => "at the configured hour",
+            Self::DiskUsage => "because the disk fills up",
         })
     }
 }
@@ -128,11 +128,11 @@ pub(crate) fn judge(rules: &RetentionPolicy, situation: RetentionInputs) -> Rete
     // The lower of the two limits applies.
     let is_tight = is_over(rules.forcible_percent) || is_over(rules.refuse_percent);
     let reason = if situation.asked {
-        Some(DeletionReason::Asked)
+        Some(DeletionReason::Manual)
     } else if is_tight || is_over(rules.max_used_percent) {
-        Some(DeletionReason::Space)
+        Some(DeletionReason::DiskUsage)
     } else if rules.delete_hours.contains(&situation.hour) {
-        Some(DeletionReason::Hour)
+        Some(DeletionReason::Scheduled)
     } else {
         None
     };

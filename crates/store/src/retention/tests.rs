@@ -39,38 +39,38 @@ fn hours_and_ratios_decide_what_goes() {
         (
             "its hour",
             RetentionInputs { hour: 4, ..quiet },
-            (Some(DeletionReason::Hour), false, true),
+            (Some(DeletionReason::Scheduled), false, true),
         ),
         (
             "its other hour",
             RetentionInputs { hour: 16, ..quiet },
-            (Some(DeletionReason::Hour), false, true),
+            (Some(DeletionReason::Scheduled), false, true),
         ),
         (
             "asked",
             RetentionInputs { asked: true, ..quiet },
-            (Some(DeletionReason::Asked), false, true),
+            (Some(DeletionReason::Manual), false, true),
         ),
         ("at 75", RetentionInputs { used_percent: Some(75), ..quiet }, (None, false, false)),
         (
             "over 75",
             RetentionInputs { used_percent: Some(76), ..quiet },
-            (Some(DeletionReason::Space), false, true),
+            (Some(DeletionReason::DiskUsage), false, true),
         ),
         (
             "at 85",
             RetentionInputs { used_percent: Some(85), ..quiet },
-            (Some(DeletionReason::Space), false, true),
+            (Some(DeletionReason::DiskUsage), false, true),
         ),
         (
             "over 85",
             RetentionInputs { used_percent: Some(86), ..quiet },
-            (Some(DeletionReason::Space), true, true),
+            (Some(DeletionReason::DiskUsage), true, true),
         ),
         (
             "over 90",
             RetentionInputs { used_percent: Some(91), ..quiet },
-            (Some(DeletionReason::Space), true, true),
+            (Some(DeletionReason::DiskUsage), true, true),
         ),
         ("unknown use", RetentionInputs { used_percent: None, ..quiet }, (None, false, false)),
     ];

@@ -78,7 +78,7 @@ impl Store {
             }
         };
         let round =
-            dispatcher.round(&self.log, &self.queues, end, ValidationLevel::Own, wait, &tell);
+            dispatcher.round(&self.log, &self.queues, end, ValidationLevel::Trusted, wait, &tell);
         let cause = match round {
             Ok((count, DispatchStopReason::Done)) => {
                 let (to, time) = (dispatcher.position, dispatcher.timestamp);

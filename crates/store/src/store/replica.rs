@@ -140,7 +140,11 @@ impl Store {
         if at.0 < visible {
             return self.log.undamaged(at.0..visible.min(at.0.saturating_add(len as u64)));
         }
-        if at < self.appended() { ReplicaFetchResult::NotNow } else { ReplicaFetchResult::Missing }
+        if at < self.appended() {
+            ReplicaFetchResult::Unavailable
+        } else {
+            ReplicaFetchResult::Missing
+        }
     }
 
     /// Replaces the bytes `at..at + len` of the log with those of another copy

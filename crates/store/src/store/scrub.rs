@@ -128,7 +128,7 @@ impl Store {
             let tried = self.log.heal_known(std::mem::take(&mut scrub.retry_at))?;
             let Some((healed, next)) = tried else { break };
             scrub.retry_at = next;
-            if healed != RepairResult::Yes {
+            if healed != RepairResult::Repaired {
                 break;
             }
         }

@@ -506,7 +506,7 @@ impl Timer {
             }
         }
         match store_again(messages, &record, Some(unit.write_time), rolls, work, now) {
-            DeliveryResult::Yes => {
+            DeliveryResult::Delivered => {
                 lock(&self.shared).metrics.dequeued.add(1, now);
                 if let Some(topic) = topic {
                     match slot.counts.get_mut(topic) {
@@ -516,8 +516,8 @@ impl Timer {
                 }
                 true
             }
-            DeliveryResult::Never => true,
-            DeliveryResult::NotNow => false,
+            DeliveryResult::Dropped => true,
+            DeliveryResult::RetryLater => false,
         }
     }
 }
@@ -547,11 +547,11 @@ fn collect_keys(
 
 /// Result of storing a message again.
 pub(super) enum DeliveryResult {
-    Yes,
+    Delivered,
     /// The message can never be stored. This was logged.
-    Never,
+    Dropped,
     /// The store accepts no messages at the moment.
-    NotNow,
+    RetryLater,
 }
 
 /// Stores a message again: under its real topic or, if it `rolls`, under the timer topic. The
@@ -566,13 +566,13 @@ pub(super) fn store_again(
 ) -> DeliveryResult {
     match messages.due_action(record, now) {
         DueAction::Deliver => {}
-        DueAction::Skip => return DeliveryResult::Yes,
-        DueAction::Wait => return DeliveryResult::NotNow,
+        DueAction::Skip => return DeliveryResult::Delivered,
+        DueAction::Wait => return DeliveryResult::RetryLater,
     }
     let offset = record.physical_offset();
     let passed_over = |cause: &dyn std::fmt::Display| {
         tracing::error!(offset, %cause, "a timer message cannot be delivered and is skipped");
-        DeliveryResult::Never
+        DeliveryResult::Dropped
     };
     let given = record.properties();
     let (topic, queue) = if rolls {
@@ -597,12 +597,12 @@ pub(super) fn store_again(
             if rolls {
                 work.rolled_until = messages.appended();
             }
-            DeliveryResult::Yes
+            DeliveryResult::Delivered
         }
         Err(cause) if cause.is_of_the_message() => passed_over(&cause),
         Err(cause) => {
             tracing::warn!(%cause, "a timer message cannot be delivered now");
-            DeliveryResult::NotNow
+            DeliveryResult::RetryLater
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct OverdueMessages {
 enum EnqueueResult {
     Done,
     /// Try the entry again later.
-    Not,
+    RetryLater,
 }
 
 impl Timer {
@@ -69,7 +69,7 @@ impl Timer {
         for entry in &entries {
             match self.take(work, messages, entry, &mut relocated, now) {
                 Ok(EnqueueResult::Done) => taken += 1,
-                Ok(EnqueueResult::Not) => break,
+                Ok(EnqueueResult::RetryLater) => break,
                 Err(cause) => {
                     result = Err(cause);
                     break;
@@ -184,17 +184,17 @@ impl Timer {
             let stored = AppendedMessages::from_now(messages);
             return Ok(
                 match store_again(messages, &record, Some(NO_ENQUEUE_TIME), false, work, now) {
-                    DeliveryResult::Yes => {
+                    DeliveryResult::Delivered => {
                         work.late.get_or_insert(OverdueMessages { stored, next: 0 });
                         let mut shared = lock(&self.shared);
                         shared.metrics.enqueued.add(1, now);
                         shared.metrics.dequeued.add(1, now);
                         EnqueueResult::Done
                     }
-                    DeliveryResult::Never => EnqueueResult::Done,
-                    DeliveryResult::NotNow => {
+                    DeliveryResult::Dropped => EnqueueResult::Done,
+                    DeliveryResult::RetryLater => {
                         work.retry_at = Some(now.plus(self.retry_after()));
-                        EnqueueResult::Not
+                        EnqueueResult::RetryLater
                     }
                 },
             );
@@ -214,7 +214,7 @@ impl Timer {
         }
         let write_time = write_tick * options.precision_ms;
         let Some(slot) = self.slot_for(work, tick, out_tick.min(now_tick), now)? else {
-            return Ok(EnqueueResult::Not);
+            return Ok(EnqueueResult::RetryLater);
         };
         // In the message's own slot, the unit has the exact time of the message.
         let time = if tick == out_tick { out } else { tick * options.precision_ms };

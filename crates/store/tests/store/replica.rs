@@ -107,7 +107,7 @@ fn what_does_not_go_on_where_the_log_ends_is_refused() {
     let slave = Store::open(small_options(), Arc::new(SimDisk::new(4)), NOW).expect("opens");
     let pieces = pieces(&master, 0);
     let (first, second) = (&pieces[0], &pieces[1]);
-    assert!(matches!(slave.append_copy(first.0, &first.1), Err(ReplicateError::Own)));
+    assert!(matches!(slave.append_copy(first.0, &first.1), Err(ReplicateError::NotSlave)));
     slave.become_replica();
     let refused = slave.append_copy(second.0, &second.1);
     assert!(matches!(refused, Err(ReplicateError::NotTheEnd { end: 0, .. })));

@@ -115,7 +115,7 @@ impl EscapeBacklog {
     ) -> Option<EndTransactionResult> {
         let identity = half.identity();
         if self.halves.remove(&identity).is_none() {
-            return self.has_all_halves.then_some(EndTransactionResult::Before);
+            return self.has_all_halves.then_some(EndTransactionResult::AlreadyEnded);
         }
         if decision == TransactionOutcome::Commit {
             acting.escaped.add(EscapeKey::committed(identity), self.log_end);
@@ -123,7 +123,7 @@ impl EscapeBacklog {
         } else {
             acting.escaped.add(EscapeKey::ended(identity), self.log_end);
         }
-        Some(EndTransactionResult::Now)
+        Some(EndTransactionResult::Ended)
     }
 
     /// The next messages to send. The topic that has waited longest for its turn comes first.

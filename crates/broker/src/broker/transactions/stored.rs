@@ -373,7 +373,7 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
             group = record.properties().get(properties::PGROUP),
             topic,
             why = match why {
-                GiveUpReason::AskedTooOften =>
+                GiveUpReason::TooManyChecks =>
                     "no producer has decided in transactionCheckMax rounds",
                 GiveUpReason::TooOld => "it is too old",
             },

@@ -103,7 +103,7 @@ fn deadlines_are_kept_and_limits_too() {
     scene.park("third", ("T", "g", 1), 30);
     scene.park("fourth", ("T", "h", 1), 30);
     let fifth = scene.park("fifth", ("U", "h", 1), 30).expect("the oldest poll leaves");
-    assert_eq!(scene.take_woken(), [("first", WakeReason::Crowded)], "four polls wait");
+    assert_eq!(scene.take_woken(), [("first", WakeReason::Evicted)], "four polls wait");
     assert_eq!(scene.polls.run_due(Millis(10)), Some(Millis(30)));
     assert_eq!(scene.take_woken(), [("second", WakeReason::Timeout)]);
     assert_eq!(scene.polls.take(fifth).map(|sleeper| sleeper.name), Some("fifth"));

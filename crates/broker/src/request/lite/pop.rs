@@ -163,7 +163,7 @@ fn check(
         return Err(RequestError::LiteBoundElsewhere(names::shown(group)));
     }
     let most = broker.settings().broker.max_messages_per_second_of_group;
-    broker.limits.may_get(group, most, now).map_err(RequestError::LimitedPull)?;
+    broker.limits.may_get(group, most, now).map_err(RequestError::PullRateLimited)?;
     let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
     let waits = header.poll_time > 0 && !broker.is_stopping();
     Ok(LitePopRequest {
@@ -237,7 +237,7 @@ async fn wait(
         // The message that woke the pop is new, so it is still in memory.
         let mut last = attempt(&broker, &pop, now);
         drop(pins.take());
-        if last.messages == 0 && why == WakeReason::Crowded {
+        if last.messages == 0 && why == WakeReason::Evicted {
             return last.answer(&pop, ResponseCode::PollingFull, now);
         }
         let over = matches!(why, WakeReason::Timeout | WakeReason::Shutdown)

@@ -223,7 +223,7 @@ pub(crate) async fn send_all(
                 ended
             }
             Err(DialError::Lookup(error) | DialError::Connect(error)) => error,
-            Err(DialError::Late) => io::ErrorKind::TimedOut.into(),
+            Err(DialError::Timeout) => io::ErrorKind::TimedOut.into(),
         };
         if was_there.replace(false) != Some(false) {
             tracing::warn!(member = %to.id, address, %error, "no connection to a member");

@@ -112,7 +112,7 @@ impl RepairSource for Others {
 
     fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
         let store = lock(&self.1)[&member.parse().expect("an id")].upgrade();
-        store.map_or(ReplicaFetchResult::NotNow, |store| store.bytes_for_copy(at, len))
+        store.map_or(ReplicaFetchResult::Unavailable, |store| store.bytes_for_copy(at, len))
     }
 }
 

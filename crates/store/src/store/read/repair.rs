@@ -198,12 +198,12 @@ impl Store {
             let intact = self.log.intact(at, 1, self.log.appended());
             // If the record is intact, the queue entry is wrong.
             let healed = intact.and_then(|intact| match intact {
-                Some(_) => Ok(RepairResult::Yes),
+                Some(_) => Ok(RepairResult::Repaired),
                 None => self.log.refetch(at, 1),
             });
             match healed {
-                Ok(RepairResult::Yes | RepairResult::Lost) => {}
-                Ok(RepairResult::NotYet) => blocked.push(entry.queue_offset.0),
+                Ok(RepairResult::Repaired | RepairResult::Lost) => {}
+                Ok(RepairResult::RetryLater) => blocked.push(entry.queue_offset.0),
                 Err(cause) if cause.is_temporary() => blocked.push(entry.queue_offset.0),
                 Err(cause) => {
                     tracing::warn!(%cause, "damaged bytes cannot be replaced from another copy")

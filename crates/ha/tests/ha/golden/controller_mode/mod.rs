@@ -112,7 +112,7 @@ fn a_master_sends_a_java_slave_the_same_frames() {
         to_master(&mut link, &log[..end], &asks[28..]).unwrap();
         assert_eq!((link.broker_id(), link.acked()), (Some(2), Some(end as u64)));
         let mut guarded = master_link(&log, AdmissionPolicy::Nobody);
-        assert_eq!(to_master(&mut guarded, &log, &asks), Err(LinkError::ForeignPeer));
+        assert_eq!(to_master(&mut guarded, &log, &asks), Err(LinkError::Unauthenticated));
     }
 }
 
@@ -135,8 +135,11 @@ fn both_dialects_copy_the_log_and_find_where_logs_part() {
         let rules = || epoch_rules(epochs_until(0), is_java);
         assert_eq!(run(1371, rules()), Ok(true));
         assert_eq!(run(0, EpochLinkOptions { is_learner: true, ..rules() }), Ok(false));
-        assert_eq!(run(2290, rules()), Err(LinkError::Parted { at: 1829, has_followed: !is_java }));
+        assert_eq!(
+            run(2290, rules()),
+            Err(LinkError::EpochsDiverged { at: 1829, has_followed: !is_java })
+        );
     }
     let newer = EpochLinkOptions { master_epoch: 6, ..epoch_rules(epochs_until(0), false) };
-    assert_eq!(run(2290, newer), Err(LinkError::OldMaster { master: 5, known: 6 }));
+    assert_eq!(run(2290, newer), Err(LinkError::StaleMasterEpoch { master: 5, known: 6 }));
 }

@@ -62,7 +62,7 @@ impl RepairSource for Others {
         }
         let store = lock(&self.1.stores)[member.parse::<usize>().expect("a number")].upgrade();
         let store = store.filter(|_| !self.1.is_down.load(Ordering::Relaxed));
-        store.map_or(ReplicaFetchResult::NotNow, |store| store.bytes_for_copy(at, len))
+        store.map_or(ReplicaFetchResult::Unavailable, |store| store.bytes_for_copy(at, len))
     }
 }
 
@@ -387,7 +387,7 @@ fn expire(store: &Store) {
 fn a_block_that_is_healed_or_expires_during_a_fetch_does_not_count_as_damaged() {
     let read = |store: &Store| drop(store.log_bytes(PhysicalOffset(FILE), 200));
     let changes: [fn(&Store); 3] = [|_| {}, read, expire];
-    let damaged = [[ReplicaFetchResult::NotNow], [ReplicaFetchResult::Missing]]
+    let damaged = [[ReplicaFetchResult::Unavailable], [ReplicaFetchResult::Missing]]
         .map(|answers| changes.map(|change| damaged_after(read, &answers, change)));
     assert_eq!(damaged, [[1, 0, 0]; 2]);
 }
