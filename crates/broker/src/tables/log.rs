@@ -297,10 +297,12 @@ impl MetadataLogState {
     /// Only one round runs at a time. Answers that come meanwhile share the next round.
     pub(crate) fn step(&self, ticket: CommitTicket, confirmed: PhysicalOffset) -> CommitStep {
         let is_in = ticket.0.is_none_or(|round| self.rounds > round);
-        match self.end <= confirmed {
-            true if is_in => CommitStep::Done,
-            true => CommitStep::Append,
-            false => CommitStep::Wait(self.end),
+        if self.end > confirmed {
+            CommitStep::Wait(self.end)
+        } else if is_in {
+            CommitStep::Done
+        } else {
+            CommitStep::Append
         }
     }
 }

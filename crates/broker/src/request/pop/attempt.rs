@@ -156,12 +156,15 @@ pub(crate) fn attempt(
     // topic.
     let turn = broker.round_robin.next_queue(100);
     let keys = &settings.broker;
-    let (order, retry_percent) = match follows_priorities(pop, turn) {
-        true if keys.priority_order_asc => {
-            (QueueReadOrder::LastFirst, keys.pop_from_retry_probability_for_priority)
-        }
-        true => (QueueReadOrder::From(0), keys.pop_from_retry_probability_for_priority),
-        false => (QueueReadOrder::From(turn), keys.pop_from_retry_probability),
+    let (order, retry_percent) = if follows_priorities(pop, turn) {
+        let order = if keys.priority_order_asc {
+            QueueReadOrder::LastFirst
+        } else {
+            QueueReadOrder::From(0)
+        };
+        (order, keys.pop_from_retry_probability_for_priority)
+    } else {
+        (QueueReadOrder::From(turn), keys.pop_from_retry_probability)
     };
     let retry_first = turn < retry_percent;
     let mut retries = retry_topics(broker, pop.topic_name(), pop.group_name());
