@@ -91,7 +91,7 @@ impl ResourceAccess {
     }
 
     /// Returns the resource in the form of rules, for example `Topic:orders`.
-    pub fn resource(&self) -> String {
+    pub(crate) fn resource(&self) -> String {
         format!("{}:{}", self.kind.name(), self.name)
     }
 }

@@ -52,7 +52,7 @@ pub struct AttestationSigner(Ed25519KeyPair);
 
 impl AttestationSigner {
     /// Takes about 20 ms. Never returns `None`, because every seed of 32 bytes is valid.
-    pub fn of(account: &Credentials) -> Option<Self> {
+    pub(crate) fn of(account: &Credentials) -> Option<Self> {
         let salt = [b"skua voucher ", account.access_key().as_bytes()].concat();
         let mut seed = [0; 32];
         let secret = account.secret().as_bytes();

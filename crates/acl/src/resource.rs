@@ -63,7 +63,7 @@ impl Resource {
         Self { kind, name: Some(name.to_owned()), pattern: ResourcePattern::Literal }
     }
 
-    pub fn any(kind: ResourceType) -> Self {
+    pub(crate) fn any(kind: ResourceType) -> Self {
         Self { kind, name: None, pattern: ResourcePattern::Any }
     }
 

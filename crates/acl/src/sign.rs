@@ -79,7 +79,7 @@ impl SigningKey {
     }
 
     /// Returns the value of [`SIGNATURE_FIELD`] for this request and secret.
-    pub fn sign(&self, request: &Command) -> String {
+    pub(crate) fn sign(&self, request: &Command) -> String {
         self.over(request, true).signature
     }
 
@@ -95,7 +95,7 @@ impl SigningKey {
     }
 
     /// Checks the signature with this secret. A wrong signature takes as long as a correct one.
-    pub fn verify(&self, request: &Command) -> Option<SignatureCoverage> {
+    pub(crate) fn verify(&self, request: &Command) -> Option<SignatureCoverage> {
         given(request, self.over(request, request.version > VERSION_V4_9_3))
     }
 

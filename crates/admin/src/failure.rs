@@ -64,7 +64,7 @@ impl AdminError {
         Self::BadValue { option, given: given.into(), accepted }
     }
 
-    pub fn missing(option: &str) -> Self {
+    pub(crate) fn missing(option: &str) -> Self {
         Self::Usage(UsageError::MissingRequired(vec![option.to_owned()]))
     }
 

@@ -53,7 +53,7 @@ pub(crate) fn one_line(text: &str) -> String {
 }
 
 /// `4,145`
-pub fn number(value: i64) -> String {
+pub(crate) fn number(value: i64) -> String {
     let mut text = value.unsigned_abs().to_string();
     for at in (1..text.len().saturating_sub(2)).rev().step_by(3) {
         text.insert(at, ',');
@@ -66,7 +66,7 @@ pub fn counted(count: i64, noun: &str) -> String {
     format!("{} {noun}{}", number(count), if count == 1 { "" } else { "s" })
 }
 
-pub fn rate(per_second: f64) -> String {
+pub(crate) fn rate(per_second: f64) -> String {
     if per_second > 0.0 && per_second < 10.0 {
         format!("{per_second:.1}")
     } else {
@@ -86,7 +86,7 @@ pub fn bytes(mut count: f64) -> String {
 }
 
 /// `90s`, `5m`, `3d`
-pub fn span(ms: i64) -> String {
+pub(crate) fn span(ms: i64) -> String {
     let (unit, size) =
         TIME_UNITS.into_iter().find(|(_, size)| ms >= 2 * size).unwrap_or(TIME_UNITS[3]);
     format!("{}{unit}", ms.max(0) / size)

@@ -40,7 +40,7 @@ impl Columns {
 }
 
 /// The parts of a list joined by commas, without blanks around them.
-pub fn list(text: &str) -> Vec<String> {
+pub(crate) fn list(text: &str) -> Vec<String> {
     text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn java_queue(topic: &str, broker_name: &str, id: i32) -> String {
 }
 
 /// One line for each item.
-pub fn lines<T: Display>(items: impl IntoIterator<Item = T>) -> String {
+pub(crate) fn lines<T: Display>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string() + "\n").collect()
 }
 

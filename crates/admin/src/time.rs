@@ -5,7 +5,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use skua_protocol::Millis;
 
-pub fn now() -> Millis {
+pub(crate) fn now() -> Millis {
     Millis(Timestamp::now().as_millisecond())
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn to_second(at: Millis) -> String {
 }
 
 /// `20261123203027123`
-pub fn digits(at: Millis) -> String {
+pub(crate) fn digits(at: Millis) -> String {
     let text = with_millis(at);
     text.chars().filter(char::is_ascii_digit).collect()
 }

@@ -71,7 +71,7 @@ impl Broker {
     }
 
     /// The number of clients at this broker's own gRPC port. They know no other broker.
-    pub fn grpc_clients(&self) -> usize {
+    pub(crate) fn grpc_clients(&self) -> usize {
         let port = self.settings().broker.grpc_server_port;
         let producers = self.producers.all().into_iter().flat_map(|(_, group)| group.all());
         let consumers = self.consumers.all().into_iter().flat_map(|group| group.members.all());

@@ -81,7 +81,7 @@ impl Properties {
     }
 
     /// The position of an entry, for messages.
-    pub fn position(&self, entry: &Property) -> String {
+    pub(crate) fn position(&self, entry: &Property) -> String {
         format!("{}:{}", self.source, entry.line)
     }
 

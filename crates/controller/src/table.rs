@@ -57,7 +57,7 @@ pub struct Replica {
 }
 
 impl BrokerSet {
-    pub fn master_address(&self) -> Option<&str> {
+    pub(crate) fn master_address(&self) -> Option<&str> {
         Some(&self.replicas.get(&self.master?)?.address)
     }
 

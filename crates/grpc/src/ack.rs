@@ -83,7 +83,7 @@ impl Endpoint {
         Ok((self.topic_name(topic)?, self.group_name(group)?))
     }
 
-    pub async fn acknowledge(
+    pub(crate) async fn acknowledge(
         &self,
         caller: &Caller,
         request: AckMessageRequest,
@@ -132,7 +132,7 @@ impl Endpoint {
         }
     }
 
-    pub async fn change_invisible(
+    pub(crate) async fn change_invisible(
         &self,
         caller: &Caller,
         request: ChangeInvisibleDurationRequest,

@@ -47,7 +47,7 @@ impl BrokerQueues {
     }
 
     /// The number of queues that consumers can read.
-    pub fn readable(&self) -> i32 {
+    pub(crate) fn readable(&self) -> i32 {
         if self.may_read { self.read.max(0) } else { 0 }
     }
 

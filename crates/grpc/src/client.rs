@@ -70,7 +70,7 @@ impl ClientMemory {
 
 /// The caller, from the headers and the connection.
 #[derive(Clone, Debug)]
-pub struct Caller {
+pub(crate) struct Caller {
     pub client_id: Arc<str>,
     /// The namespace of topics and groups that name none. It may be empty.
     pub namespace: Box<str>,
@@ -89,7 +89,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub fn user(&self) -> Option<Arc<str>> {
+    pub(crate) fn user(&self) -> Option<Arc<str>> {
         self.signed.as_ref().map(|signed| signed.user.clone())
     }
 }

@@ -17,7 +17,7 @@ use crate::proto::{
 };
 
 impl Endpoint {
-    pub async fn sync_lite(
+    pub(crate) async fn sync_lite(
         &self,
         caller: &Caller,
         request: SyncLiteSubscriptionRequest,

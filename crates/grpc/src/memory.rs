@@ -20,15 +20,15 @@ pub trait CallMemory: Send + Sync + 'static {
 
 /// The [`CallMemory`] of a call. The default counts nothing, for calls that come through no port.
 #[derive(Clone, Default)]
-pub struct CallMemoryHandle(pub(crate) Option<Arc<dyn CallMemory>>);
+pub(crate) struct CallMemoryHandle(pub(crate) Option<Arc<dyn CallMemory>>);
 
 impl CallMemoryHandle {
-    pub fn reserve(&self, bytes: usize) -> Result<MemoryReservation, GrpcError> {
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<MemoryReservation, GrpcError> {
         let Some(call) = &self.0 else { return Ok(Box::new(())) };
         call.reserve(bytes).map_err(|why| GrpcError::new(Code::TooManyRequests, why))
     }
 
-    pub fn of_request(&self) -> Option<MemoryReservation> {
+    pub(crate) fn of_request(&self) -> Option<MemoryReservation> {
         self.0.as_ref().map(|call| call.of_request())
     }
 }

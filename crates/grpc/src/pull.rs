@@ -64,7 +64,7 @@ impl Endpoint {
 
     /// Messages from an offset on: status, messages, and the offset to go on from. Also returns how many
     /// bytes they have, and the code of the status.
-    pub async fn pull(
+    pub(crate) async fn pull(
         self: &Arc<Self>,
         caller: &Caller,
         request: PullMessageRequest,
@@ -120,7 +120,7 @@ impl Endpoint {
         Ok((contents, answer.body.len(), code))
     }
 
-    pub async fn update_offset(
+    pub(crate) async fn update_offset(
         &self,
         caller: &Caller,
         request: UpdateOffsetRequest,
@@ -143,7 +143,7 @@ impl Endpoint {
         Ok(UpdateOffsetResponse { status: Some(ok()) })
     }
 
-    pub async fn get_offset(
+    pub(crate) async fn get_offset(
         &self,
         caller: &Caller,
         request: GetOffsetRequest,
@@ -162,7 +162,7 @@ impl Endpoint {
         Ok(GetOffsetResponse { status: Some(ok()), offset })
     }
 
-    pub async fn query_offset(
+    pub(crate) async fn query_offset(
         &self,
         caller: &Caller,
         request: QueryOffsetRequest,

@@ -72,7 +72,7 @@ struct PopRequest {
 }
 
 impl Endpoint {
-    pub async fn receive(
+    pub(crate) async fn receive(
         self: &Arc<Self>,
         caller: &Caller,
         request: ReceiveMessageRequest,
@@ -392,7 +392,7 @@ impl PopRequest {
 
 /// The answer to ReceiveMessage. Its messages come back at once if the call ends before the
 /// connection has taken them. The connection takes up to 32 KiB before it writes anything.
-pub struct ReceiveStream {
+pub(crate) struct ReceiveStream {
     endpoint: Arc<Endpoint>,
     client: Arc<Client>,
     answers: MessageStream<ReceiveMessageResponse>,

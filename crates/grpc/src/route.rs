@@ -25,7 +25,7 @@ const ADDRESS_OVERHEAD_BYTES: usize = 16;
 pub(crate) const ANY_QUEUE_ID: i32 = -1;
 
 impl Endpoint {
-    pub async fn query_route(
+    pub(crate) async fn query_route(
         &self,
         caller: &Caller,
         request: QueryRouteRequest,
@@ -55,7 +55,7 @@ impl Endpoint {
         Ok(QueryRouteResponse { status: Some(ok()), message_queues: message_queues.collect() })
     }
 
-    pub async fn query_assignment(
+    pub(crate) async fn query_assignment(
         &self,
         caller: &Caller,
         request: QueryAssignmentRequest,

@@ -29,7 +29,7 @@ use crate::proto::{
 const MESSAGES_MAX: usize = 1024;
 
 impl Endpoint {
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         caller: &Caller,
         request: SendMessageRequest,
@@ -209,7 +209,7 @@ impl Endpoint {
         told.or(self.brokers.only().map(|name| &**name)).unwrap_or_default().to_owned()
     }
 
-    pub async fn recall(
+    pub(crate) async fn recall(
         &self,
         caller: &Caller,
         request: RecallMessageRequest,

@@ -126,7 +126,7 @@ impl Endpoint {
         Ok(settings)
     }
 
-    pub async fn heartbeat(
+    pub(crate) async fn heartbeat(
         &self,
         caller: &Caller,
         _: HeartbeatRequest,
@@ -137,7 +137,7 @@ impl Endpoint {
         Ok(HeartbeatResponse { status: Some(ok()) })
     }
 
-    pub async fn terminate(
+    pub(crate) async fn terminate(
         self: &Arc<Self>,
         caller: &Caller,
         request: NotifyClientTerminationRequest,

@@ -15,7 +15,7 @@ use crate::proto::{
 };
 
 impl Endpoint {
-    pub async fn end_transaction(
+    pub(crate) async fn end_transaction(
         &self,
         caller: &Caller,
         request: EndTransactionRequest,

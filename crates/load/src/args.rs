@@ -205,7 +205,7 @@ pub struct ConsumeArgs {
 }
 
 impl CommonArgs {
-    pub fn pace(&self) -> RunLength {
+    pub(crate) fn pace(&self) -> RunLength {
         RunLength {
             warm_up: crate::seconds(self.warm_up),
             duration: self.count.is_none().then(|| crate::seconds(self.duration)),
@@ -214,7 +214,7 @@ impl CommonArgs {
         }
     }
 
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         let wanted = self.connections.unwrap_or(self.in_flight.div_ceil(64));
         wanted.min(self.in_flight) as usize
     }
@@ -227,11 +227,11 @@ impl CommonArgs {
         })
     }
 
-    pub fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         crate::seconds(self.timeout)
     }
 
-    pub fn cluster(&self) -> ClusterClient {
+    pub(crate) fn cluster(&self) -> ClusterClient {
         ClusterClient::new(split_addresses(&self.namesrv), self.timeout())
     }
 }

@@ -41,7 +41,7 @@ pub struct Throughput {
 }
 
 impl Throughput {
-    pub fn of(count: u64, bytes: u64, measured: Duration) -> Self {
+    pub(crate) fn of(count: u64, bytes: u64, measured: Duration) -> Self {
         let seconds = measured.as_secs_f64().max(1e-9);
         Self { per_second: count as f64 / seconds, bytes_per_second: bytes as f64 / seconds }
     }
@@ -64,7 +64,7 @@ pub struct Latency {
 }
 
 impl Latency {
-    pub fn of(histogram: &Histogram<u64>) -> Option<Self> {
+    pub(crate) fn of(histogram: &Histogram<u64>) -> Option<Self> {
         if histogram.is_empty() {
             return None;
         }

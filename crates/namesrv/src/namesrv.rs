@@ -149,7 +149,7 @@ impl Namesrv {
     }
 
     /// The port at which clients get the external addresses of brokers.
-    pub fn external_port(&self) -> Option<u16> {
+    pub(crate) fn external_port(&self) -> Option<u16> {
         self.external_port
     }
 

@@ -25,7 +25,7 @@ const VISIBILITY_LABELS: [&str; 2] = ["flushed", "unflushed"];
 /// Whether the log may lack records.
 const LOG_COMPLETENESS_LABELS: [&str; 2] = ["whole", "doubtful"];
 
-pub struct LastRun {
+pub(crate) struct LastRun {
     runtime: Runtime,
     path: PathBuf,
     shows_unflushed: bool,
@@ -37,7 +37,7 @@ pub struct LastRun {
 impl LastRun {
     /// Judges the last run, and records this one. `was_killed`: the last run did not end in order.
     /// `is_copy`: this broker starts as a slave that only an operator can promote.
-    pub fn open(
+    pub(crate) fn open(
         runtime: &Runtime,
         settings: &Settings,
         was_killed: bool,
@@ -125,7 +125,7 @@ impl LastRun {
     }
 
     /// Writes to the disk if the doubt begins or ends.
-    pub fn set(&self, may_lack_records: bool) {
+    pub(crate) fn set(&self, may_lack_records: bool) {
         if self.may_lack_records() != may_lack_records {
             self.save(may_lack_records);
         }

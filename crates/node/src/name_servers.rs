@@ -25,7 +25,7 @@ pub struct NameServers {
 
 impl NameServers {
     /// Returns after the first search, also if it has failed.
-    pub async fn start(runtime: &Runtime, config: &BrokerConfig) -> anyhow::Result<Self> {
+    pub(crate) async fn start(runtime: &Runtime, config: &BrokerConfig) -> anyhow::Result<Self> {
         let listed: Vec<_> = addresses::split(&config.namesrv_addr).map(str::to_owned).collect();
         let source = DiscoverySource::of(config, &listed)?;
         let is_configured = source.is_some() || !listed.is_empty();
@@ -82,7 +82,7 @@ impl NameServers {
     }
 
     /// Waits until the list changes.
-    pub async fn changed(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         if self.list.changed().await.is_err() {
             std::future::pending().await
         }

@@ -92,7 +92,7 @@ impl fmt::Debug for RepairPeers {
 
 impl RepairPeers {
     /// For the broker at `address`.
-    pub fn of_broker(
+    pub(crate) fn of_broker(
         runtime: &Runtime,
         settings: &Arc<Settings>,
         namesrvs: &NameServers,
@@ -229,7 +229,10 @@ impl RepairPeers {
     }
 
     /// Opens the store. If the start finds damage, it waits some time for the other brokers.
-    pub async fn open_store(self: &Arc<Self>, mut options: StoreOptions) -> anyhow::Result<Store> {
+    pub(crate) async fn open_store(
+        self: &Arc<Self>,
+        mut options: StoreOptions,
+    ) -> anyhow::Result<Store> {
         let runtime = &self.runtime;
         options.other_copies = Some(self.clone());
         let began = runtime.instant();

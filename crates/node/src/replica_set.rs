@@ -26,7 +26,7 @@ use crate::runtime::{RpcClient, Runtime};
 pub(crate) const REPLICA_SET_ID_FILE: &str = "replicaSetId";
 
 /// The replica set that a store belongs to.
-pub struct ReplicaSet {
+pub(crate) struct ReplicaSet {
     runtime: Runtime,
     path: PathBuf,
     /// See [`ReplicaSetId::to_word`]. Readers must not wait for the disk.
@@ -38,7 +38,7 @@ pub struct ReplicaSet {
 
 impl ReplicaSet {
     /// Reads the id. A new store has none, and neither has a store of RocketMQ or Skua 0.2.0.
-    pub fn open(runtime: &Runtime, root: &Path) -> anyhow::Result<Arc<Self>> {
+    pub(crate) fn open(runtime: &Runtime, root: &Path) -> anyhow::Result<Arc<Self>> {
         let path = root.join(REPLICA_SET_ID_FILE);
         let damaged = || {
             format!(
@@ -59,7 +59,7 @@ impl ReplicaSet {
     }
 
     /// The id that this broker gives to its slaves.
-    pub fn id(&self) -> Option<ReplicaSetId> {
+    pub(crate) fn id(&self) -> Option<ReplicaSetId> {
         ReplicaSetId::from_word(self.id.load(Ordering::SeqCst))
     }
 
@@ -107,7 +107,7 @@ impl ReplicaSet {
 
     /// The check for connections to the other brokers of this replica set. `None` if they would
     /// refuse the question.
-    pub fn check(
+    pub(crate) fn check(
         self: &Arc<Self>,
         store: &Arc<Store>,
         auth: &PeerAuth,

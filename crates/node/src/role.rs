@@ -45,7 +45,7 @@ pub(crate) struct Promotion {
 }
 
 /// Why a handover has failed.
-pub enum HandoverError {
+pub(crate) enum HandoverError {
     /// No other broker has become master, so this one goes on.
     NothingDone(String),
     /// Another broker may be master, so this one accepts no more requests.
@@ -61,7 +61,7 @@ impl std::fmt::Display for HandoverError {
 
 /// A log that a handover has closed.
 #[derive(Clone, Copy)]
-pub struct ClosedLog {
+pub(crate) struct ClosedLog {
     pub end: PhysicalOffset,
     /// When requests began to wait.
     pub since: Instant,
@@ -77,7 +77,7 @@ impl ClosedLog {
 }
 
 /// Changes the role of one broker.
-pub struct RoleChanger {
+pub(crate) struct RoleChanger {
     runtime: Runtime,
     pub broker: Arc<Broker>,
     store: Arc<Store>,
@@ -103,7 +103,7 @@ pub struct RoleChanger {
 
 #[expect(clippy::disallowed_methods, reason = "only these sequences take the broker's steps")]
 impl RoleChanger {
-    pub fn new(
+    pub(crate) fn new(
         runtime: Runtime,
         broker: Arc<Broker>,
         store: Arc<Store>,
@@ -223,7 +223,7 @@ impl RoleChanger {
     }
 
     /// Makes the broker a slave with this id.
-    pub async fn follow(&self, id: i64) {
+    pub(crate) async fn follow(&self, id: i64) {
         if self.broker.role() == Role::Slave(id) {
             return;
         }
@@ -269,7 +269,7 @@ impl RoleChanger {
 
     /// Lets new requests wait, closes the log, and awaits `appoint`, which makes another broker
     /// master. The elector then demotes this broker, or lets it follow.
-    pub async fn hand_over<T, Appoint: Future<Output = Result<T, HandoverError>>>(
+    pub(crate) async fn hand_over<T, Appoint: Future<Output = Result<T, HandoverError>>>(
         self: &Arc<Self>,
         appoint: impl FnOnce(ClosedLog) -> Appoint,
     ) -> Result<T, HandoverError> {
@@ -321,7 +321,7 @@ impl RoleChanger {
     }
 
     /// Returns false if the condition is not true within `limit`.
-    pub async fn wait_until(&self, limit: Duration, is_done: impl Fn() -> bool) -> bool {
+    pub(crate) async fn wait_until(&self, limit: Duration, is_done: impl Fn() -> bool) -> bool {
         let began = self.runtime.instant();
         while !is_done() {
             if self.runtime.elapsed(began) >= limit {

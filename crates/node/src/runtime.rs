@@ -195,7 +195,7 @@ impl Runtime {
         Self(Arc::new(RuntimeComponents { executor, network, system, disk }))
     }
 
-    pub fn network(&self) -> &dyn Network {
+    pub(crate) fn network(&self) -> &dyn Network {
         &*self.0.network
     }
 
@@ -227,7 +227,7 @@ impl Runtime {
     }
 
     /// The time until `monotonic` returns `deadline`.
-    pub fn until(&self, deadline: Millis) -> Duration {
+    pub(crate) fn until(&self, deadline: Millis) -> Duration {
         Duration::from_millis(u64::try_from(deadline.since(self.monotonic())).unwrap_or(0))
     }
 
@@ -248,7 +248,7 @@ impl Runtime {
         }
     }
 
-    pub async fn yield_now(&self) {
+    pub(crate) async fn yield_now(&self) {
         self.0.executor.yield_now().await;
     }
 
@@ -288,7 +288,11 @@ impl Runtime {
     }
 
     /// Starts a thread that calls `step` until it has ended.
-    pub fn spawn_thread(&self, name: &'static str, mut step: WorkerStep) -> io::Result<Thread> {
+    pub(crate) fn spawn_thread(
+        &self,
+        name: &'static str,
+        mut step: WorkerStep,
+    ) -> io::Result<Thread> {
         let (done, ended) = oneshot::channel();
         let mut done = Some(done);
         let step: WorkerStep = Box::new(move |context| {
@@ -313,7 +317,10 @@ impl Runtime {
     }
 
     /// See [`Executor::block_on`].
-    pub fn block_on<T: Send>(&self, future: impl Future<Output = T> + Send) -> io::Result<T> {
+    pub(crate) fn block_on<T: Send>(
+        &self,
+        future: impl Future<Output = T> + Send,
+    ) -> io::Result<T> {
         let mut result = None;
         self.0.executor.block_on(Box::pin(async { result = Some(future.await) }))?;
         result.ok_or_else(|| io::Error::other("the call has not ended"))
@@ -346,18 +353,18 @@ pub struct Task {
 
 impl Task {
     /// Ends the task at its next wait.
-    pub fn abort(&self) {
+    pub(crate) fn abort(&self) {
         self.abort.abort();
     }
 
     /// Returns when the task has ended and has dropped all that it had.
-    pub async fn join(mut self) {
+    pub(crate) async fn join(mut self) {
         if !self.ended.is_terminated() {
             let _ = (&mut self.ended).await;
         }
     }
 
-    pub fn is_running(&mut self) -> bool {
+    pub(crate) fn is_running(&mut self) -> bool {
         self.ended.try_recv() == Err(oneshot::error::TryRecvError::Empty)
     }
 }
@@ -375,7 +382,7 @@ pub struct Thread {
 
 impl Thread {
     /// Returns after the thread's last step.
-    pub async fn join(self) {
+    pub(crate) async fn join(self) {
         let _ = self.ended.await;
     }
 }
@@ -395,7 +402,7 @@ impl RpcClient {
         self.0.call(addr, request, timeout_ms).await
     }
 
-    pub async fn request<H: Request>(
+    pub(crate) async fn request<H: Request>(
         &self,
         addr: &str,
         header: &H,
@@ -404,7 +411,7 @@ impl RpcClient {
         Ok(self.request_with_body(addr, header, Bytes::new(), timeout_ms).await?.0)
     }
 
-    pub async fn request_with_body<H: Request>(
+    pub(crate) async fn request_with_body<H: Request>(
         &self,
         addr: &str,
         header: &H,

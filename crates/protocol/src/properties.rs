@@ -13,9 +13,9 @@ use memchr::memmem;
 use crate::search::first_of;
 
 /// Separates a name from its value.
-pub const NAME_VALUE_SEPARATOR: u8 = 1;
+pub(crate) const NAME_VALUE_SEPARATOR: u8 = 1;
 /// Ends a value.
-pub const PROPERTY_SEPARATOR: u8 = 2;
+pub(crate) const PROPERTY_SEPARATOR: u8 = 2;
 /// The most bytes of encoded properties. Their length is a signed 16-bit number in the record.
 pub const PROPERTIES_LEN_MAX: usize = i16::MAX as usize;
 

@@ -109,12 +109,6 @@ impl PhysicalOffset {
     }
 }
 
-impl QueueOffset {
-    pub fn plus(self, count: u64) -> Self {
-        Self(self.0 + count)
-    }
-}
-
 impl Millis {
     /// The date and the time of day in UTC. A time outside the calendar counts as 1970.
     pub fn utc(self) -> jiff::civil::DateTime {

@@ -6,7 +6,7 @@ use skua_store::disk::DiskError;
 use skua_store::{ReadError, ReplicateError};
 
 /// The most bytes that a frame can have.
-pub const FRAME_LEN_MAX: usize = 256 << 20;
+pub(crate) const FRAME_LEN_MAX: usize = 256 << 20;
 
 /// The member cannot start with the files that it found.
 #[derive(Debug, thiserror::Error)]

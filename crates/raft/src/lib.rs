@@ -68,7 +68,7 @@ mod status;
 mod wire;
 
 pub use cold_read::{ColdReader, LogRead};
-pub use error::{ChangeError, FRAME_LEN_MAX, FrameError, GroupError, OpenError};
+pub use error::{ChangeError, FrameError, GroupError, OpenError};
 pub use frame::{FRAME_HEADER_LEN, frame_len, is_append_or_heartbeat};
 pub use group::{LogHint, RaftEffect, RaftNode, SenderKind, log_hint};
 pub use members::MembershipChange;

@@ -337,7 +337,7 @@ impl StallDetector {
     }
 
     /// The time of the next [`check`](Self::check).
-    pub fn due(&self, pool: &MemoryPool) -> Option<Instant> {
+    pub(crate) fn due(&self, pool: &MemoryPool) -> Option<Instant> {
         let first =
             self.since? + pool.patience * if self.is_slowed { 5 } else { 1 } - pool.recheck();
         Some(self.late.map_or(first, |late| first.max(late + pool.recheck())))

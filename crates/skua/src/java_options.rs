@@ -34,7 +34,7 @@ impl JavaSystemProperty {
     }
 }
 
-pub fn properties() -> Vec<JavaSystemProperty> {
+pub(crate) fn properties() -> Vec<JavaSystemProperty> {
     let mut found = Vec::new();
     for variable in JAVA_OPTION_ENV_VARS {
         for option in std::env::var(variable).unwrap_or_default().split_whitespace() {

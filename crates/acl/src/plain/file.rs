@@ -62,7 +62,7 @@ fn list<'a>(yaml: &'a YamlNode, key: &'static str) -> Result<&'a [YamlNode], Acl
 }
 
 /// Reads `accessKey` and `secretKey` from the top level of a file such as `tools.yml`.
-pub fn account(text: &str) -> Result<(Option<String>, Option<String>), String> {
+pub(crate) fn account(text: &str) -> Result<(Option<String>, Option<String>), String> {
     let yaml = document(text)?;
     Ok((scalar(&yaml, "accessKey"), scalar(&yaml, "secretKey")))
 }

@@ -31,7 +31,7 @@ impl Permission {
     pub(crate) const DENY: Self = Self { publish: false, subscribe: false };
 
     /// Java: unknown text means that everything is denied.
-    pub fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         match text.trim() {
             "PUB" => Self { publish: true, subscribe: false },
             "SUB" => Self { publish: false, subscribe: true },
@@ -144,7 +144,7 @@ fn needs(right: RequiredPermission) -> PlainAclRequirement {
 }
 
 impl Account {
-    pub fn new(access_key: &str, secret: &str) -> Self {
+    pub(crate) fn new(access_key: &str, secret: &str) -> Self {
         Self {
             access_key: access_key.to_owned(),
             secret: secret.to_owned(),
@@ -189,11 +189,11 @@ impl PlainAcl {
     }
 
     /// Whether everything is allowed from this address.
-    pub fn is_white(&self, from: IpAddr) -> bool {
+    pub(crate) fn is_white(&self, from: IpAddr) -> bool {
         self.white.iter().any(|addresses| addresses.contain(from))
     }
 
-    pub fn identify(
+    pub(crate) fn identify(
         &self,
         request: &Command,
         from: IpAddr,

@@ -15,11 +15,14 @@ use super::{ClusterClient, all};
 use crate::failure::{AdminError, ServerRole};
 
 impl ClusterClient {
-    pub async fn topics(&self, addr: &str) -> Result<TopicConfigSerializeWrapper, AdminError> {
+    pub(crate) async fn topics(
+        &self,
+        addr: &str,
+    ) -> Result<TopicConfigSerializeWrapper, AdminError> {
         self.broker(addr, &GetAllTopicConfig::default()).await?.json()
     }
 
-    pub async fn topic(&self, addr: &str, name: &str) -> Result<TopicConfig, AdminError> {
+    pub(crate) async fn topic(&self, addr: &str, name: &str) -> Result<TopicConfig, AdminError> {
         match self.broker(addr, &GetTopicConfig { topic: name.into() }).await {
             // Brokers of RocketMQ 4 tell only the whole table.
             Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => {
@@ -36,7 +39,7 @@ impl ClusterClient {
     }
 
     /// All groups. Use this for one group too, because the request for one group creates it.
-    pub async fn groups(&self, addr: &str) -> Result<SubscriptionGroupTable, AdminError> {
+    pub(crate) async fn groups(&self, addr: &str) -> Result<SubscriptionGroupTable, AdminError> {
         self.broker(addr, &GetAllSubscriptionGroupConfig::default()).await?.json()
     }
 
@@ -45,13 +48,13 @@ impl ClusterClient {
     }
 
     /// The groups that consume a topic.
-    pub async fn readers(&self, addr: &str, topic: &str) -> Result<Vec<String>, AdminError> {
+    pub(crate) async fn readers(&self, addr: &str, topic: &str) -> Result<Vec<String>, AdminError> {
         let answer = self.broker(addr, &QueryTopicConsumeByWho { topic: topic.into() }).await?;
         Ok(answer.json::<GroupList>()?.group_list)
     }
 
     /// The clients of a group; empty if none is connected.
-    pub async fn consumers(
+    pub(crate) async fn consumers(
         &self,
         addr: &str,
         group: &str,
@@ -63,7 +66,7 @@ impl ClusterClient {
     }
 
     /// The offsets of a group at several brokers, in one topic or in all its topics.
-    pub async fn progress(
+    pub(crate) async fn progress(
         &self,
         addrs: &[String],
         group: &str,

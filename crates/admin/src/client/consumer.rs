@@ -52,7 +52,7 @@ pub enum PullStatus {
 }
 
 impl PullStatus {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Found => "FOUND",
             Self::NoNewMessage => "NO_NEW_MSG",
@@ -99,13 +99,13 @@ impl<'a> Consumer<'a> {
         self
     }
 
-    pub async fn min_offset(&self, queue: &RoutedQueue) -> Result<i64, AdminError> {
+    pub(crate) async fn min_offset(&self, queue: &RoutedQueue) -> Result<i64, AdminError> {
         let header = GetMinOffset { topic: self.topic.as_str().into(), queue_id: queue.id };
         let answer = self.cluster.broker(&queue.addr, &header).await?;
         Ok(answer.header::<GetMinOffsetResponse>()?.offset)
     }
 
-    pub async fn max_offset(&self, queue: &RoutedQueue) -> Result<i64, AdminError> {
+    pub(crate) async fn max_offset(&self, queue: &RoutedQueue) -> Result<i64, AdminError> {
         let header = GetMaxOffset {
             topic: self.topic.as_str().into(),
             queue_id: queue.id,
@@ -131,7 +131,7 @@ impl<'a> Consumer<'a> {
     }
 
     /// The offset of the group, or the first offset if the group has none.
-    pub async fn committed(&self, queue: &RoutedQueue) -> Result<i64, AdminError> {
+    pub(crate) async fn committed(&self, queue: &RoutedQueue) -> Result<i64, AdminError> {
         let header = QueryConsumerOffset {
             consumer_group: self.group.as_str().into(),
             topic: self.topic.as_str().into(),
@@ -144,7 +144,7 @@ impl<'a> Consumer<'a> {
         }
     }
 
-    pub async fn commit(&self, queue: &RoutedQueue, offset: i64) -> Result<(), AdminError> {
+    pub(crate) async fn commit(&self, queue: &RoutedQueue, offset: i64) -> Result<(), AdminError> {
         let header = UpdateConsumerOffset {
             consumer_group: self.group.as_str().into(),
             topic: self.topic.as_str().into(),
@@ -165,7 +165,7 @@ impl<'a> Consumer<'a> {
 
     /// Pulls at most `count` messages. If there is none, the broker may wait as long as `hold` for
     /// one.
-    pub async fn pull(
+    pub(crate) async fn pull(
         &self,
         queue: &RoutedQueue,
         offset: i64,

@@ -98,17 +98,17 @@ impl ServerResponse {
     }
 
     /// The body as a properties file (Java: `MixAll.string2Properties`).
-    pub fn properties(&self) -> BTreeMap<String, String> {
+    pub(crate) fn properties(&self) -> BTreeMap<String, String> {
         let properties = Properties::parse(&self.command.body, &self.addr);
         properties.iter().map(|entry| (entry.key.clone(), entry.value.clone())).collect()
     }
 
     /// The body as stored messages.
-    pub fn messages(&self) -> Result<Vec<Message>, AdminError> {
+    pub(crate) fn messages(&self) -> Result<Vec<Message>, AdminError> {
         Message::decode_all(&self.command.body).map_err(|cause| self.unreadable(cause.to_string()))
     }
 
-    pub fn header<T: skua_protocol::header::FromFields>(&self) -> Result<T, AdminError> {
+    pub(crate) fn header<T: skua_protocol::header::FromFields>(&self) -> Result<T, AdminError> {
         self.command.header().map_err(|cause| self.unreadable(cause.to_string()))
     }
 
@@ -125,7 +125,7 @@ impl ServerResponse {
         }
     }
 
-    pub fn refusal(&self, role: ServerRole) -> AdminError {
+    pub(crate) fn refusal(&self, role: ServerRole) -> AdminError {
         AdminError::Refused {
             code: self.command.code,
             remark: self.command.remark.as_deref().unwrap_or_default().to_owned(),
@@ -168,7 +168,7 @@ impl RouteRefreshArgs {
     /// RocketMQ's clients ask for routes every 30 s (`ClientConfig.pollNameServerInterval`).
     pub(crate) const DEFAULT: Self = Self { seconds: 35 };
 
-    pub fn duration(self) -> Duration {
+    pub(crate) fn duration(self) -> Duration {
         Duration::from_secs(self.seconds.into())
     }
 }
@@ -213,11 +213,11 @@ impl ClusterClient {
     }
 
     /// Longest wait for one answer.
-    pub fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    pub fn name_servers(&self) -> Result<&[String], AdminError> {
+    pub(crate) fn name_servers(&self) -> Result<&[String], AdminError> {
         if self.name_servers.is_empty() {
             return Err(AdminError::NoNameServer);
         }
@@ -225,11 +225,15 @@ impl ClusterClient {
     }
 
     /// Sends `request` to `addr`. The answer may be a refusal.
-    pub async fn call(&self, addr: &str, request: Command) -> Result<ServerResponse, AdminError> {
+    pub(crate) async fn call(
+        &self,
+        addr: &str,
+        request: Command,
+    ) -> Result<ServerResponse, AdminError> {
         self.call_within(addr, request, self.timeout).await
     }
 
-    pub async fn call_within(
+    pub(crate) async fn call_within(
         &self,
         addr: &str,
         request: Command,
@@ -341,7 +345,10 @@ impl ClusterClient {
 
     /// Sends a request to the first name server that can be reached. Its refusal is an error, and
     /// no other name server is asked.
-    pub async fn namesrv<H: Request>(&self, header: &H) -> Result<ServerResponse, AdminError> {
+    pub(crate) async fn namesrv<H: Request>(
+        &self,
+        header: &H,
+    ) -> Result<ServerResponse, AdminError> {
         let mut failed = None;
         for addr in self.name_servers()? {
             match self.namesrv_at(addr, header, Bytes::new()).await {

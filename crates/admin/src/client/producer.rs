@@ -98,7 +98,7 @@ pub enum SendStatus {
 
 impl SendStatus {
     /// The status for a response code, if the message was stored.
-    pub fn of(code: i32) -> Option<Self> {
+    pub(crate) fn of(code: i32) -> Option<Self> {
         Some(match ResponseCode::from_i32(code)? {
             ResponseCode::Success => Self::Ok,
             ResponseCode::FlushDiskTimeout => Self::FlushDiskTimeout,
@@ -108,7 +108,7 @@ impl SendStatus {
         })
     }
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Ok => "SEND_OK",
             Self::FlushDiskTimeout => "FLUSH_DISK_TIMEOUT",
@@ -133,7 +133,7 @@ pub struct Producer<'a> {
 impl<'a> Producer<'a> {
     /// Looks up the route of `topic`. If the topic does not exist, the producer uses the route of
     /// [`AUTO_CREATE_TOPIC`], whose brokers create the topic at the first send.
-    pub async fn new(
+    pub(crate) async fn new(
         cluster: &'a ClusterClient,
         topic: &str,
         group: &str,
@@ -169,7 +169,7 @@ impl<'a> Producer<'a> {
         })
     }
 
-    pub fn queues(&self) -> &[RoutedQueue] {
+    pub(crate) fn queues(&self) -> &[RoutedQueue] {
         &self.queues
     }
 
@@ -209,7 +209,7 @@ impl<'a> Producer<'a> {
     }
 
     /// Sends one message to `queue`, or to the next queue in turn.
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         message: &NewMessage,
         queue: Option<&RoutedQueue>,

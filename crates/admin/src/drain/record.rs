@@ -30,7 +30,7 @@ pub enum DrainStage {
 }
 
 impl DrainStage {
-    pub fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Self::Emptying => "step 1 of 3 (producers leave, consumers read the rest)",
             Self::ReadOnly => "step 2 of 3 (the broker is read-only)",

@@ -32,7 +32,7 @@ pub fn folder() -> Option<PathBuf> {
 
 /// The path of the file. `SKUA_MQADMIN_CONF` counts even if the file does not exist, so that
 /// reading it fails.
-pub fn path() -> Option<PathBuf> {
+pub(crate) fn path() -> Option<PathBuf> {
     if let Some(named) = variable("SKUA_MQADMIN_CONF") {
         return Some(named.into());
     }
@@ -41,7 +41,7 @@ pub fn path() -> Option<PathBuf> {
 }
 
 /// Reads a time limit such as `5` or `0.5`.
-pub fn seconds(text: &str) -> Option<Duration> {
+pub(crate) fn seconds(text: &str) -> Option<Duration> {
     let seconds: f64 = text.trim().parse().ok()?;
     (seconds > 0.0 && seconds <= TIMEOUT_MAX).then(|| Duration::from_secs_f64(seconds))
 }

@@ -1,67 +1,7 @@
 //! Writes `docs/reference/mqadmin.md` from the table of commands.
 
-use std::fmt::Write;
-
-use super::help;
 use crate::command::SubCommand;
 use crate::commands::COMMANDS;
-use crate::options::{CommandSyntax, SKUA_OPTIONS};
-
-const PAGE_INTRODUCTION: &str = "\
-# mqadmin
-
-This page lists every command of `mqadmin` with its options and the fields of its JSON answer.
-
-Names, options and printed columns are those of RocketMQ 5.5.0's `mqadmin`. All commands work with Java's name server and broker too. Every command has these options in addition:
-
-| option | what it does |
-|---|---|
-";
-
-const PAGE_MIDDLE_TEXT: &str = "
-Exit status: 0 if the command succeeded; 1 if it failed, with the cause and the address in one line on the error output; 2 if the command line is wrong, or if Skua does not have the feature.
-
-The name servers come from `-n`, else from the environment variable `NAMESRV_ADDR` or a [context](command-line.md#contexts), else from the file with default options. Without all of these, the name server is `127.0.0.1:9876`. The path of that file is `$SKUA_MQADMIN_CONF`, else `~/.config/skua/mqadmin.conf`, else `/etc/skua/mqadmin.conf`:
-
-```
-namesrvAddr=192.168.0.1:9876;192.168.0.2:9876
-timeoutSeconds=5
-json=false
-```
-
-A dry run (`--dry-run`) sends only requests that read. It prints each request that would change something, for example `would send DELETE_TOPIC_IN_BROKER to 192.168.0.1:10911: topic=TopicTest`.
-
-`skua completion bash` (or `zsh`, `fish`) prints a script that completes commands, options, topics and groups in a shell.
-
-With `--json` every answer is one line with one JSON value; a command that does several things prints several lines. The fields listed here keep their names in later versions, and new fields may be added. `list[].name` is a field of each element of a list. `*` stands for a name that is data, such as a topic or a key.
-
-";
-
-pub fn page() -> String {
-    let mut page = PAGE_INTRODUCTION.to_owned();
-    for opt in &SKUA_OPTIONS {
-        let value = if opt.takes_value { " SECONDS" } else { "" };
-        // Writing to a String cannot fail.
-        let _ = writeln!(page, "| `--{}{value}` | {} |", opt.long, opt.help);
-    }
-    page.push_str(PAGE_MIDDLE_TEXT);
-    for command in COMMANDS {
-        let _ = writeln!(page, "## {}\n\n{}\n", command.name, command.about);
-        let usage = help::usage(command.name, &CommandSyntax::new(command.options));
-        let example = format!("mqadmin {} {}", command.name, command.example);
-        let _ = writeln!(page, "```\n{usage}```\n\nExample: `{}`\n", example.trim_end());
-        if command.answer.is_empty() {
-            page.push_str("Skua does not have this feature: the command prints the reason.\n\n");
-            continue;
-        }
-        let fields = fields(command).into_iter().map(|field| format!("`{field}`"));
-        let fields: Vec<String> = fields.collect();
-        let _ = writeln!(page, "JSON: {}\n", fields.join(", "));
-    }
-    page.truncate(page.trim_end().len());
-    page.push('\n');
-    page
-}
 
 /// The fields of a command's answer, with `a.{b c}` written as `a.b` and `a.c`.
 fn fields(command: &SubCommand) -> Vec<String> {
@@ -123,7 +63,69 @@ fn covers(listed: &str, path: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::fmt::Write;
+
     use super::*;
+    use crate::mqadmin::help;
+    use crate::options::{CommandSyntax, SKUA_OPTIONS};
+
+    const PAGE_INTRODUCTION: &str = "\
+# mqadmin
+
+This page lists every command of `mqadmin` with its options and the fields of its JSON answer.
+
+Names, options and printed columns are those of RocketMQ 5.5.0's `mqadmin`. All commands work with Java's name server and broker too. Every command has these options in addition:
+
+| option | what it does |
+|---|---|
+";
+
+    const PAGE_MIDDLE_TEXT: &str = "
+Exit status: 0 if the command succeeded; 1 if it failed, with the cause and the address in one line on the error output; 2 if the command line is wrong, or if Skua does not have the feature.
+
+The name servers come from `-n`, else from the environment variable `NAMESRV_ADDR` or a [context](command-line.md#contexts), else from the file with default options. Without all of these, the name server is `127.0.0.1:9876`. The path of that file is `$SKUA_MQADMIN_CONF`, else `~/.config/skua/mqadmin.conf`, else `/etc/skua/mqadmin.conf`:
+
+```
+namesrvAddr=192.168.0.1:9876;192.168.0.2:9876
+timeoutSeconds=5
+json=false
+```
+
+A dry run (`--dry-run`) sends only requests that read. It prints each request that would change something, for example `would send DELETE_TOPIC_IN_BROKER to 192.168.0.1:10911: topic=TopicTest`.
+
+`skua completion bash` (or `zsh`, `fish`) prints a script that completes commands, options, topics and groups in a shell.
+
+With `--json` every answer is one line with one JSON value; a command that does several things prints several lines. The fields listed here keep their names in later versions, and new fields may be added. `list[].name` is a field of each element of a list. `*` stands for a name that is data, such as a topic or a key.
+
+";
+
+    fn page() -> String {
+        let mut page = PAGE_INTRODUCTION.to_owned();
+        for opt in &SKUA_OPTIONS {
+            let value = if opt.takes_value { " SECONDS" } else { "" };
+            // Writing to a String cannot fail.
+            let _ = writeln!(page, "| `--{}{value}` | {} |", opt.long, opt.help);
+        }
+        page.push_str(PAGE_MIDDLE_TEXT);
+        for command in COMMANDS {
+            let _ = writeln!(page, "## {}\n\n{}\n", command.name, command.about);
+            let usage = help::usage(command.name, &CommandSyntax::new(command.options));
+            let example = format!("mqadmin {} {}", command.name, command.example);
+            let _ = writeln!(page, "```\n{usage}```\n\nExample: `{}`\n", example.trim_end());
+            if command.answer.is_empty() {
+                page.push_str(
+                    "Skua does not have this feature: the command prints the reason.\n\n",
+                );
+                continue;
+            }
+            let fields = fields(command).into_iter().map(|field| format!("`{field}`"));
+            let fields: Vec<String> = fields.collect();
+            let _ = writeln!(page, "JSON: {}\n", fields.join(", "));
+        }
+        page.truncate(page.trim_end().len());
+        page.push('\n');
+        page
+    }
 
     #[test]
     fn a_field_that_is_not_listed_is_found() {

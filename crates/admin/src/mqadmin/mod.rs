@@ -136,7 +136,10 @@ pub fn check(args: &[String]) -> Result<(), AdminError> {
 }
 
 /// Runs one command on `cluster` and returns its answers as JSON. Nothing is printed.
-pub fn answer(args: &[&str], cluster: ClusterClient) -> Result<Vec<serde_json::Value>, AdminError> {
+pub(crate) fn answer(
+    args: &[&str],
+    cluster: ClusterClient,
+) -> Result<Vec<serde_json::Value>, AdminError> {
     let (command, given) = parse(&Vec::from_iter(args.iter().map(|arg| (*arg).to_owned())))?;
     let name = command.name;
     let (mut out, mut err) = (Vec::new(), Vec::new());

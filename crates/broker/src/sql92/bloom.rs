@@ -27,7 +27,7 @@ pub enum BloomError {
 
 /// Maximum number of consumers for which a map may be made. The map then has 960 KB for each entry, which is
 /// more than anybody needs.
-pub const CONSUMERS_MAX: i32 = 1 << 20;
+pub(crate) const CONSUMERS_MAX: i32 = 1 << 20;
 
 /// The bits of a group (Java: `BloomFilterData`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +95,7 @@ impl BloomFilter {
     }
 
     /// Sets a group's bits. Does nothing if they were computed for another size.
-    pub fn set(self, map: &mut [u8], bits: &BloomBits) {
+    pub(crate) fn set(self, map: &mut [u8], bits: &BloomBits) {
         if self.is_for(map, bits) {
             for &bit in &bits.bit_pos {
                 map[bit as usize / 8] |= 1 << (bit % 8);

@@ -22,7 +22,7 @@ use super::CompiledFilter;
 use super::bloom::{BloomBits, BloomFilter, GroupBitMapFilter};
 
 /// Name of the file under `config/`.
-pub const CONSUMER_FILTER_FILE: &str = "consumerFilter.json";
+pub(crate) const CONSUMER_FILTER_FILE: &str = "consumerFilter.json";
 /// Filters that were in use when the file was written count as dead for this long when it is read.
 const DEAD_AT_LOAD_MS: i64 = 30_000;
 
@@ -62,7 +62,7 @@ pub struct FilterData {
 }
 
 impl FilterData {
-    pub fn is_dead(&self) -> bool {
+    pub(crate) fn is_dead(&self) -> bool {
         self.dead_time >= self.born_time
     }
 
@@ -131,12 +131,12 @@ impl ConsumerFilters {
         Self { bloom, topics: BTreeMap::new(), index: GroupIndex::default(), has_changed: false }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.topics.is_empty()
     }
 
     /// A group's filter for a topic, dead or not.
-    pub fn get(&self, topic: &str, group: &str) -> Option<&FilterData> {
+    pub(crate) fn get(&self, topic: &str, group: &str) -> Option<&FilterData> {
         self.topics.get(topic)?.group_filter_data.get(group)
     }
 
@@ -145,7 +145,7 @@ impl ConsumerFilters {
     ///
     /// Topics that do not exist get no filter. `register_one` adds it at the first
     /// pull.
-    pub fn register<'s>(
+    pub(crate) fn register<'s>(
         &mut self,
         (group, by): (&str, &QuotaOwner),
         subscriptions: impl Iterator<Item = &'s SubscriptionData> + Clone,
@@ -351,7 +351,7 @@ impl ConsumerFilters {
 }
 
 /// Compiles the filter of a subscription that is not by tags.
-pub fn compile(expression_type: &str, expression: &str) -> Result<CompiledFilter, String> {
+pub(crate) fn compile(expression_type: &str, expression: &str) -> Result<CompiledFilter, String> {
     if expression_type != EXPRESSION_SQL92 {
         return Err(format!("there are no filters of type {expression_type:?}"));
     }

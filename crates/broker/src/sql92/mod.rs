@@ -71,7 +71,7 @@ impl CompiledFilter {
     }
 
     /// Bytes that the filter uses in memory.
-    pub fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         let slots = self.slots.iter().map(|slot| size_of_val(slot) + slot.0.len());
         let finders = self.finders.iter().zip(&self.slots);
         let finders = finders.map(|(finder, slot)| size_of_val(finder) + slot.0.len());

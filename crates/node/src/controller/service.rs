@@ -114,12 +114,12 @@ impl ControllerService {
         state.failure.as_ref().filter(|_| self.store.epoch().is_some()).map(|(_, why)| why.clone())
     }
 
-    pub fn follow(&self) {
+    pub(crate) fn follow(&self) {
         lock(&self.state).follow();
     }
 
     /// Reads the table whenever this controller becomes the leader, and replaces silent masters.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let runtime = &self.runtime;
         loop {
             if !self.lead_if_elected() {

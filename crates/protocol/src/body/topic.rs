@@ -85,10 +85,10 @@ impl TopicConfig {
 
 /// Attribute: what happens to old messages.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
-pub const CLEANUP_POLICY_COMPACTION: &str = "COMPACTION";
+pub(crate) const CLEANUP_POLICY_COMPACTION: &str = "COMPACTION";
 /// Attribute: the type of the topic's queues.
 pub const QUEUE_TYPE: &str = "queue.type";
-pub const QUEUE_TYPE_BATCH: &str = "BatchCQ";
+pub(crate) const QUEUE_TYPE_BATCH: &str = "BatchCQ";
 
 /// Java: `TopicConfigSerializeWrapper` and its subclass with mappings. The body of 21, and a part
 /// of 103.

@@ -33,7 +33,7 @@ pub struct DecodeBudget {
 }
 
 impl DecodeBudget {
-    pub fn new(size: usize) -> Self {
+    pub(crate) fn new(size: usize) -> Self {
         Self { size, left: Cell::new(size), is_short: Cell::new(false) }
     }
 
@@ -48,13 +48,13 @@ impl DecodeBudget {
     }
 
     /// Makes a new room so small that it fits into `memory` bytes together with the copies of `text`.
-    pub fn within(self, memory: usize, text: &[u8]) -> Result<Self, JsonError> {
+    pub(crate) fn within(self, memory: usize, text: &[u8]) -> Result<Self, JsonError> {
         let left = memory.checked_sub(text.len().saturating_mul(UNCOUNTED_TEXT_COPIES));
         Ok(Self::new(self.size.min(left.ok_or(JsonError::TooLarge { max: memory })?)))
     }
 
     /// Takes room for something that is not read from JSON.
-    pub fn take(&self, bytes: usize) -> Result<(), JsonError> {
+    pub(crate) fn take(&self, bytes: usize) -> Result<(), JsonError> {
         match self.left.get().checked_sub(bytes) {
             Some(left) => {
                 self.left.set(left);
@@ -68,7 +68,7 @@ impl DecodeBudget {
     }
 
     /// Reads a text in standard JSON or in fastjson's form.
-    pub fn read<T: DeserializeOwned>(&self, text: &[u8]) -> Result<T, JsonError> {
+    pub(crate) fn read<T: DeserializeOwned>(&self, text: &[u8]) -> Result<T, JsonError> {
         let before = self.left.get();
         let strict = match self.read_standard(text) {
             Ok(value) => return Ok(value),

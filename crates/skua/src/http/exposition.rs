@@ -68,7 +68,7 @@ impl MetricFamily {
         self
     }
 
-    pub fn add<const N: usize>(
+    pub(crate) fn add<const N: usize>(
         &mut self,
         labels: [(&'static str, &str); N],
         value: impl IntoMetricValue,

@@ -47,7 +47,7 @@ impl DiskError {
     }
 
     /// Returns true if bytes are damaged, and a broker that may have them cannot be reached now.
-    pub fn waits_for_copy(&self) -> bool {
+    pub(crate) fn waits_for_copy(&self) -> bool {
         self.cause.get_ref().is_some_and(|cause| cause.is::<NoIntactReplica>())
     }
 

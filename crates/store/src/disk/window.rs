@@ -61,21 +61,12 @@ pub type WindowReader = Arc<MappedWindow>;
 
 impl MappedWindow {
     /// Returns the number of published bytes.
-    pub fn published(&self) -> usize {
+    pub(crate) fn published(&self) -> usize {
         self.published.load(Ordering::Acquire)
     }
 
-    /// Returns the length of the window in bytes.
-    pub fn len(&self) -> usize {
-        self.len
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     /// Returns published bytes; `None` if `range` is not fully published.
-    pub fn bytes(&self, range: Range<usize>) -> Option<&[u8]> {
+    pub(crate) fn bytes(&self, range: Range<usize>) -> Option<&[u8]> {
         if range.start > range.end || range.end > self.published() {
             return None;
         }
@@ -185,7 +176,7 @@ impl WindowWriter {
         Self { window, hook, beside: false }
     }
 
-    pub fn reader(&self) -> &WindowReader {
+    pub(crate) fn reader(&self) -> &WindowReader {
         &self.window
     }
 
@@ -195,7 +186,7 @@ impl WindowWriter {
     /// # Panics
     /// If the write would change published bytes or is outside of the window, because readers would
     /// see bytes change.
-    pub fn write(&mut self, at: usize, bytes: &[u8]) -> DiskResult<()> {
+    pub(crate) fn write(&mut self, at: usize, bytes: &[u8]) -> DiskResult<()> {
         let end = at.checked_add(bytes.len()).expect("positions fit memory");
         assert!(
             at >= self.window.published.load(Ordering::Relaxed) && end <= self.window.len,
@@ -219,7 +210,7 @@ impl WindowWriter {
     ///
     /// # Panics
     /// If `upto` is before the published position or after the end of the window.
-    pub fn publish(&mut self, upto: usize) {
+    pub(crate) fn publish(&mut self, upto: usize) {
         let published = self.window.published.load(Ordering::Relaxed);
         assert!(upto >= published && upto <= self.window.len, "{upto} of {:?}", self.window);
         self.window.published.store(upto, Ordering::Release);

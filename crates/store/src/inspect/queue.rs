@@ -76,12 +76,12 @@ impl QueueEntry {
 }
 
 impl QueueFiles {
-    pub fn path(&self, base: u64) -> PathBuf {
+    pub(crate) fn path(&self, base: u64) -> PathBuf {
         self.dir.join(format!("{base:020}"))
     }
 
     /// Returns the file that contains the entry at `index`, and its position there.
-    pub fn location(&self, index: u64) -> (PathBuf, u64) {
+    pub(crate) fn location(&self, index: u64) -> (PathBuf, u64) {
         let at = index * self.entry_len();
         let base = self.files.iter().rfind(|(base, _)| *base <= at).map_or(0, |file| file.0);
         (self.path(base), at.saturating_sub(base))

@@ -44,7 +44,7 @@ fn name(id: PeerId) -> String {
 }
 
 impl RaftAdmin {
-    pub fn new(
+    pub(crate) fn new(
         runtime: Runtime,
         role: Option<&Arc<RoleChanger>>,
         handle: RaftHandle,
@@ -73,7 +73,7 @@ impl RaftAdmin {
         self.handle.append_in(epoch, append)
     }
 
-    pub async fn handle(&self, asked: RaftControl) -> Result<Vec<u8>, String> {
+    pub(crate) async fn handle(&self, asked: RaftControl) -> Result<Vec<u8>, String> {
         let id = || match asked.id {
             Some(id) if (0..1000).contains(&id) => Ok(PeerId(id as u64 + 1)),
             _ => Err("the member must be one of n0 to n999".to_owned()),

@@ -68,7 +68,7 @@ struct SharedRaftState {
 
 /// A handle through which other tasks use the member.
 #[derive(Clone)]
-pub struct RaftHandle(Arc<SharedRaftState>);
+pub(crate) struct RaftHandle(Arc<SharedRaftState>);
 
 impl RaftHandle {
     /// Tells the group after each round of appends. The store must not keep the member alive.
@@ -111,7 +111,7 @@ impl RaftHandle {
     }
 
     /// The member's status, which may be some milliseconds old.
-    pub fn status(&self) -> RaftNodeStatus {
+    pub(crate) fn status(&self) -> RaftNodeStatus {
         lock(&self.0.status).clone()
     }
 
@@ -133,7 +133,7 @@ impl RaftHandle {
         self.ask(|done| RaftEvent::Transfer(to, done)).await
     }
 
-    pub async fn change(&self, change: MembershipChange) -> Result<(), String> {
+    pub(crate) async fn change(&self, change: MembershipChange) -> Result<(), String> {
         self.ask(|done| RaftEvent::Change(change, done)).await
     }
 
@@ -147,7 +147,7 @@ impl RaftHandle {
         answer.map_err(|error| error.to_string())
     }
 
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         let _ = self.0.events.send(RaftEvent::Stop);
     }
 }

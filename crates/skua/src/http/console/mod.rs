@@ -60,7 +60,7 @@ struct ConsoleServer {
 /// Serves the console until the process ends. Returns its address. `options` are the options of the
 /// process. Its account serves only to measure the cluster. The findings become metrics of `health`,
 /// and of `/metrics` at the console's port.
-pub async fn start(
+pub(crate) async fn start(
     listen: SocketAddr,
     names: Vec<String>,
     name_servers: Vec<String>,
