@@ -7,6 +7,8 @@ pub mod broker;
 #[cfg(feature = "sockets")]
 #[path = "../../crates/skua/tests/skua/hostile/targets.rs"]
 pub mod http;
+#[path = "../../crates/skua/tests/skua/hostile_peers/targets.rs"]
+pub mod peers;
 #[path = "../../crates/protocol/tests/protocol/hostile/targets.rs"]
 pub mod protocol;
 #[cfg(feature = "sockets")]

@@ -68,28 +68,6 @@ fn bytes_that_are_no_frames_of_the_group_change_nothing() {
 }
 
 #[test]
-fn forged_frames_panic_nowhere() {
-    for seed in 60..64 {
-        let (mut cluster, _) = recorded(seed);
-        let seen = cluster.seen.take().expect("recorded");
-        for nth in 0..1500 {
-            let nth_seen = cluster.random.below(seen.len() as u64) as usize;
-            let (from, to, mut frame) = seen[nth_seen].clone();
-            let body = (frame.len() - BODY_AT) as u64;
-            if body == 0 || cluster.nodes[&to].incarnation.is_none() {
-                continue;
-            }
-            for _ in 0..1 + nth % 3 {
-                let at = BODY_AT + cluster.random.below(body.min(120)) as usize;
-                frame[at] = cluster.random.below(256) as u8;
-            }
-            seal(&mut frame);
-            receive(&mut cluster, from, to, &frame);
-        }
-    }
-}
-
-#[test]
 fn an_offer_of_a_log_without_committed_records_is_ignored() {
     let (mut cluster, leader) = recorded(52);
     let follower = leader % 3 + 1;

@@ -12,6 +12,8 @@ mod differential;
 mod docs;
 mod drain;
 mod hostile;
+mod hostile_peers;
+mod hostile_tenant;
 mod http;
 mod load;
 mod logging;

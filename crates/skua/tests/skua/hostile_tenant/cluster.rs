@@ -1,0 +1,403 @@
+//! Real servers with the tenants `eve` and `bob`, and the checks that the servers are whole.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use bytes::BytesMut;
+use serde_json::{Value, json};
+use skua_acl::Credentials;
+use skua_interop::{Broker, Kind, Namesrv, Scene, Tuning, free_port, wire};
+use skua_protocol::{Command, RequestCode, frame};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const MEMORY_LIMIT_MIB: u64 = 64;
+/// Longer than the period of the broker's work on its tables.
+const IDLE: Duration = Duration::from_millis(1200);
+/// The processor time in which an idle broker must come to rest, in hundredths of a second.
+const IDLE_TICKS_MAX: u64 = 150;
+const SETTINGS: &str = r#"authenticationEnabled=true
+authorizationEnabled=true
+initAuthenticationUser={"username":"admin","password":"admin-pw"}
+innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-pw"}
+brokerName=broker-a
+bindAddress=127.0.0.1
+enablePropertyFilter=true
+clientRefreshMillis=200
+enableLmq=true
+enableMultiDispatch=true
+recallMessageEnable=true
+mappedFileSizeCommitLog=16777216"#;
+
+pub(super) struct Client {
+    socket: TcpStream,
+    credentials: Credentials,
+    received: BytesMut,
+    /// The bytes of all requests.
+    pub(super) sent: usize,
+}
+
+impl Client {
+    pub(super) fn connect(addr: &str, user: &str) -> Result<Self> {
+        let socket = TcpStream::connect(addr)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_write_timeout(Some(PATIENCE))?;
+        let credentials = Credentials::new(user, &format!("{user}-pw"));
+        Ok(Self { socket, credentials, received: BytesMut::new(), sent: 0 })
+    }
+
+    pub(super) fn write(&mut self, mut command: Command) -> io::Result<()> {
+        self.credentials.sign(&mut command);
+        let mut bytes = BytesMut::new();
+        frame::encode(&command, &mut bytes);
+        self.sent += bytes.len();
+        self.socket.write_all(&bytes)
+    }
+
+    pub(super) fn call(&mut self, request: Command) -> Result<Command> {
+        self.write(request)?;
+        let mut part = [0; 16 << 10];
+        loop {
+            match frame::decode(&mut self.received)? {
+                Some(answer) if answer.is_response() => return Ok(answer),
+                Some(notice) if notice.is_one_way() => {}
+                Some(Command { opaque, .. }) => {
+                    self.write(Command { opaque, ..Command::success() })?
+                }
+                None => {
+                    let len = self.socket.read(&mut part).context("no answer")?;
+                    ensure!(len > 0, "the server has closed the connection");
+                    self.received.extend_from_slice(&part[..len]);
+                }
+            }
+        }
+    }
+
+    /// A request that must succeed. The fields have the form `name=value&name=value`.
+    fn ask(&mut self, code: RequestCode, fields: &str, body: &str) -> Result<Command> {
+        let parsed = fields.split('&').filter_map(|field| field.split_once('=')).collect();
+        let answer = self.call(Command::raw_request(code, parsed).with_body(body.to_owned()))?;
+        ensure!(answer.code == 0, "{code:?} {fields}: {} {:?}", answer.code, answer.remark);
+        Ok(answer)
+    }
+
+    fn create_topic(&mut self, name: &str, attributes: &str) -> Result<Command> {
+        let rest = "readQueueNums=1&writeQueueNums=1&perm=6&topicFilterType=SINGLE_TAG";
+        self.ask(
+            RequestCode::UpdateAndCreateTopic,
+            &format!("topic={name}&attributes={attributes}&{rest}"),
+            "",
+        )
+    }
+
+    fn create_group(&mut self, name: &str, attributes: Value) -> Result<Command> {
+        let group = json!({ "groupName": name, "attributes": attributes });
+        self.ask(RequestCode::UpdateAndCreateSubscriptionGroup, "", &group.to_string())
+    }
+
+    fn delete(&mut self, topic: &str, group: &str) -> Result<Command> {
+        self.ask(RequestCode::DeleteTopicInBroker, &format!("topic={topic}"), "")?;
+        self.ask(
+            RequestCode::DeleteSubscriptionGroup,
+            &format!("groupName={group}&cleanOffset=true"),
+            "",
+        )
+    }
+
+    /// Sends messages for the next pop of `eve`, unless she has spoiled her topics.
+    pub(super) fn refill(&mut self) {
+        let _ = self.send("eve-topic", 0, "");
+        let _ = self.send("eve-lite", 0, "__LITE_TOPIC:eve-lite");
+    }
+
+    fn send(&mut self, topic: &str, flag: i32, properties: &str) -> Result<Command> {
+        let properties = properties.replace(':', "\u{1}").replace(' ', "\u{2}");
+        let fields = format!("a=eve-group&b={topic}&e=0&f={flag}&g=1&h=0&i={properties}");
+        self.ask(RequestCode::SendMessageV2, &fields, &format!("content of {topic}"))
+    }
+}
+
+fn field(answer: &Command, name: &str) -> String {
+    answer.fields.get(name).unwrap_or("0").to_owned()
+}
+
+fn physical_offset(sent: &Command) -> Result<String> {
+    Ok(u64::from_str_radix(&field(sent, "msgId")[16..], 16)?.to_string())
+}
+
+/// Whether the process or thread with this folder in `/proc` can run, and its processor time.
+fn stat(folder: &Path) -> Option<(bool, u64)> {
+    let text = std::fs::read_to_string(folder.join("stat")).ok()?;
+    let fields = Vec::from_iter(text.rsplit_once(") ")?.1.split(' '));
+    Some((fields[0] == "R", fields[11..13].iter().filter_map(|it| it.parse::<u64>().ok()).sum()))
+}
+
+/// Like `wait_until`, but returns the last error.
+fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let begun = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if begun.elapsed() < PATIENCE => std::thread::sleep(Duration::from_millis(50)),
+            result => return result,
+        }
+    }
+}
+
+pub(super) struct Cluster {
+    pub(super) namesrv: Namesrv,
+    brokers: Vec<Broker>,
+    /// The physical offset of a message of `bob`.
+    foreign_offset: String,
+    bobs_view: Vec<String>,
+}
+
+impl Cluster {
+    /// More than one broker make a Raft group.
+    pub(super) fn start(scene: &Scene, size: usize) -> Result<Self> {
+        let limit = format!("memoryLimitMiB={MEMORY_LIMIT_MIB}");
+        let namesrv = Namesrv::start(scene, Kind::Skua);
+        let peers =
+            Vec::from_iter((0..size).map(|nth| format!("n{nth}-127.0.0.1:{}", free_port())));
+        let start = |nth| {
+            let mut own = limit.clone();
+            if size > 1 {
+                let peers = peers.join(";");
+                own += &format!(
+                    "\nenableDLegerCommitLog=true\ndLegerPeers={peers}\ndLegerSelfId=n{nth}"
+                );
+            }
+            let tuning = Tuning { settings: vec![SETTINGS, own.leak()], java_options: None };
+            Broker::start_tuned(scene, Kind::Skua, &format!("n{nth}"), &namesrv.addr, tuning)
+        };
+        let brokers = (0..size).map(start).collect();
+        let mut cluster =
+            Self { namesrv, brokers, foreign_offset: String::new(), bobs_view: Vec::new() };
+        for user in ["eve", "bob"] {
+            eventually(|| cluster.create_tenant(user))?;
+        }
+        cluster.foreign_offset = eventually(|| {
+            let mut bob = cluster.connect("bob")?;
+            bob.create_topic("bob-topic", "")?;
+            bob.create_group("bob-group", json!({}))?;
+            let sent = bob.send("bob-topic", 0, "")?;
+            let commit = "consumerGroup=bob-group&topic=bob-topic&queueId=0&commitOffset=1";
+            bob.ask(RequestCode::UpdateConsumerOffset, commit, "")?;
+            physical_offset(&sent)
+        })?;
+        cluster.bobs_view = eventually(|| cluster.read_as_bob())?;
+        Ok(cluster)
+    }
+
+    fn create_tenant(&self, user: &str) -> Result<Command> {
+        let mut admin = self.connect("admin")?;
+        let name = format!("username={user}");
+        let password = json!({ "password": format!("{user}-pw") }).to_string();
+        let created = admin.ask(RequestCode::AuthCreateUser, &name, &password);
+        created.or_else(|_| admin.ask(RequestCode::AuthUpdateUser, &name, &password))?;
+        let entries = ["Topic", "Group"].map(|kind| {
+            json!({ "resource": format!("{kind}:{user}-*"), "actions": ["All"], "decision": "Allow" })
+        });
+        let policy = json!({ "policyType": "Custom", "entries": entries });
+        let rules = json!({ "subject": format!("User:{user}"), "policies": [policy] });
+        admin.ask(RequestCode::AuthCreateAcl, &format!("subject=User:{user}"), &rules.to_string())
+    }
+
+    fn master(&self) -> Result<usize> {
+        let leads = |broker: &Broker| {
+            let fields = wire::signed(json!({ "action": "status" }), b"", ("admin", "admin-pw"));
+            wire::raft_status_for(&broker.addr, fields).is_some_and(|it| it["role"] == "leader")
+        };
+        eventually(|| {
+            self.brokers
+                .iter()
+                .position(|it| self.brokers.len() == 1 || leads(it))
+                .context("no leader")
+        })
+    }
+
+    pub(super) fn connect(&self, user: &str) -> Result<Client> {
+        Client::connect(&self.brokers[self.master()?].addr, user)
+    }
+
+    /// Gives `eve` topics, groups, a consumer and messages to work on. Returns the values that name
+    /// them. Steps may fail, because `eve` may have spoiled her own topics.
+    pub(super) fn prepare(
+        &self,
+        eve: &mut Client,
+        code: RequestCode,
+    ) -> BTreeMap<&'static str, String> {
+        let mut learned = BTreeMap::from([("foreignOffset", self.foreign_offset.clone())]);
+        let mut steps = || {
+            eve.create_topic("eve-topic", "")?;
+            eve.create_group("eve-group", json!({}))?;
+            let groups = json!([{ "groupName": "eve-group", "subscriptionDataSet": [{ "topic": "eve-topic" }] }]);
+            let heartbeat = json!({ "clientID": "eve-client", "consumerDataSet": groups, "producerDataSet": groups });
+            eve.ask(RequestCode::HeartBeat, "", &heartbeat.to_string())?;
+            // Without an offset, a pop would start after the messages.
+            let commit = "consumerGroup=eve-group&topic=eve-topic&queueId=0&commitOffset=0";
+            eve.ask(RequestCode::UpdateConsumerOffset, commit, "")?;
+            let sent = eve.send("eve-topic", 0, "KEYS:eve-x")?;
+            learned.extend([("offset", physical_offset(&sent)?), ("msgId", field(&sent, "msgId"))]);
+            let dead = format!("group=eve-group&delayLevel=-1&offset={}", learned["offset"]);
+            eve.ask(RequestCode::ConsumerSendMsgBack, &dead, "")?;
+            let half = eve.send("eve-topic", 4, "TRAN_MSG:true PGROUP:eve-group UNIQ_KEY:A")?;
+            learned.insert("commitLogOffset", physical_offset(&half)?);
+            learned.insert("tranStateTableOffset", field(&half, "queueOffset"));
+            let timer = eve.send("eve-topic", 0, "TIMER_DELAY_SEC:3600 UNIQ_KEY:B")?;
+            learned.insert("recallHandle", field(&timer, "recallHandle"));
+            if code.name().contains("LITE") {
+                eve.create_topic("eve-lite", "+message.type=LITE")?;
+                eve.create_group("eve-lite", json!({ "+lite.bind.topic": "eve-lite" }))?;
+            }
+            if code == RequestCode::PopLiteMessage {
+                let wanted = json!({
+                    "clientId": "eve-client", "group": "eve-lite", "topic": "eve-lite",
+                    "liteTopicSet": ["eve-lite"],
+                });
+                eve.ask(
+                    RequestCode::LiteSubscriptionCtl,
+                    "",
+                    &json!({ "subscriptionSet": [wanted] }).to_string(),
+                )?;
+            }
+            let now = jiff::Timestamp::now().as_millisecond();
+            let pop = format!(
+                "consumerGroup=eve-group&topic=eve-topic&maxMsgNums=1&invisibleTime=600000&bornTime={now}"
+            );
+            let popped = eve.ask(RequestCode::PopMessage, &pop, "")?;
+            let [time, queue] = ["popTime", "reviveQid"].map(|name| field(&popped, name));
+            learned.insert("extraInfo", format!("0 {time} 600000 {queue} 0 broker-a 0 0"));
+            learned.insert("popTime", time);
+            anyhow::Ok(())
+        };
+        if let Err(error) = steps() {
+            eprintln!("the preparation is incomplete: {error}");
+        }
+        learned
+    }
+
+    fn read_as_bob(&self) -> Result<Vec<String>> {
+        let fields = "topic=bob-topic&group=bob-group&consumerGroup=bob-group&queueId=0&queueOffset=0&\
+                      maxMsgNums=32&sysFlag=4&subscription=*";
+        Client::connect(&self.namesrv.addr, "bob")?.ask(
+            RequestCode::GetRouteInfoByTopic,
+            fields,
+            "",
+        )?;
+        let (mut bob, mut view) = (self.connect("bob")?, Vec::new());
+        for (code, fields) in [
+            (RequestCode::GetTopicConfig, fields),
+            (RequestCode::GetSubscriptionGroupConfig, fields),
+            (RequestCode::QueryConsumerOffset, fields),
+            (RequestCode::PullMessage, fields),
+            (RequestCode::QueryTopicConsumeByWho, fields),
+            (RequestCode::GetMaxOffset, "topic=%RETRY%bob-group&queueId=0"),
+        ] {
+            let answer = bob.ask(code, fields, "")?;
+            view.push(format!("{code:?} {} {:?}", field(&answer, "offset"), answer.body));
+        }
+        Ok(view)
+    }
+
+    /// The most memory of a broker that the kernel cannot take back.
+    pub(super) fn memory_mib(&self) -> u64 {
+        let of = |broker: &Broker| {
+            let status =
+                std::fs::read_to_string(format!("/proc/{}/status", broker.process.id())).ok()?;
+            status.split_once("RssAnon:")?.1.split_whitespace().next()?.parse::<u64>().ok()
+        };
+        self.brokers.iter().filter_map(of).max().unwrap_or(0) >> 10
+    }
+
+    pub(super) fn check_memory(&self) -> Result<()> {
+        let used = self.memory_mib();
+        ensure!(used <= MEMORY_LIMIT_MIB, "over the memory limit with {used} MiB");
+        Ok(())
+    }
+
+    pub(super) fn check_no_panic(&self) -> Result<()> {
+        for process in self.brokers.iter().map(|it| &it.process).chain([&self.namesrv.process]) {
+            let output = process.output();
+            let panic = output.find("panicked at").map(|at| &output[at..]);
+            ensure!(panic.is_none(), "{:.200}", panic.unwrap_or_default());
+        }
+        Ok(())
+    }
+
+    fn check_service(&self) -> Result<()> {
+        let view = eventually(|| self.read_as_bob()).context("the other tenant cannot read")?;
+        for (now, before) in view.iter().zip(&self.bobs_view) {
+            ensure!(now == before, "the other tenant sees {now:.600} instead of {before}");
+        }
+        eventually(|| {
+            let mut bob = self.connect("bob")?;
+            bob.create_topic("bob-new", "")?;
+            bob.create_group("bob-new", json!({}))?;
+            bob.send("bob-new", 0, "")?;
+            bob.delete("bob-new", "bob-new")
+        })
+        .context("the other tenant cannot create, send and delete")?;
+        self.check_memory()
+    }
+
+    pub(super) fn check_idle_log(&self) -> Result<()> {
+        let mut last = (Value::Null, Instant::now());
+        eventually(|| {
+            let info = self.connect("admin")?.ask(RequestCode::GetBrokerRuntimeInfo, "", "")?;
+            let end =
+                serde_json::from_slice::<Value>(&info.body)?["table"]["commitLogMaxOffset"].take();
+            ensure!(!end.is_null(), "the broker does not report the end of its log");
+            if end != last.0 {
+                last = (end, Instant::now());
+            }
+            ensure!(last.1.elapsed() > IDLE, "the idle log grows");
+            Ok(())
+        })
+    }
+
+    /// The limit is processor time, so the verdict is the same on a loaded machine.
+    pub(super) fn check_idle_threads(&self) -> Result<()> {
+        let process = PathBuf::from(format!("/proc/{}", self.brokers[self.master()?].process.id()));
+        let ticks = || stat(&process).map(|(_, ticks)| ticks).context("the broker has ended");
+        let (before, mut quiet_samples) = (ticks()?, 0);
+        while quiet_samples < 5 {
+            ensure!(ticks()? - before < IDLE_TICKS_MAX, "the idle broker keeps a processor busy");
+            let threads = std::fs::read_dir(process.join("task"))?.flatten();
+            let is_busy = threads.filter_map(|it| stat(&it.path())).any(|(runs, _)| runs);
+            quiet_samples = if is_busy { 0 } else { quiet_samples + 1 };
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(())
+    }
+
+    /// Checks the service before and after a crash or an orderly stop of the master.
+    pub(super) fn check_restart(&mut self, crashes: bool) -> Result<()> {
+        self.check_service()?;
+        let master = self.master()?;
+        let process = &mut self.brokers[master].process;
+        if crashes {
+            process.kill();
+        } else {
+            process.terminate();
+            let status = process.wait(PATIENCE);
+            ensure!(status.success(), "the stop ends with {status}");
+        }
+        if self.brokers.len() > 1 {
+            self.check_service().context("after the failover")?;
+        }
+        self.brokers[master].launch_again();
+        for broker in &self.brokers {
+            eventually(|| {
+                let page = wire::http(&broker.addr, "/ready");
+                ensure!(matches!(page, Some((200, _))), "not ready after the restart: {page:?}");
+                Ok(())
+            })?;
+        }
+        self.check_service().context("after the restart")?;
+        eventually(|| self.connect("admin")?.delete("eve-topic", "eve-group")).map(drop)
+    }
+}

@@ -1,0 +1,236 @@
+//! The fields of each request, learned from the `Deserialize` code of its header and its body.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
+use skua_protocol::permission::{BodyResources, RequiredPermission};
+use skua_protocol::request_code::ServerKind;
+use skua_protocol::{RequestCode, body, request};
+
+#[derive(Clone, Debug)]
+pub(super) enum Schema {
+    Bool,
+    Int,
+    Long,
+    Text,
+    Enum(&'static [&'static str]),
+    Optional(Box<Schema>),
+    List(Box<Schema>),
+    Map(Box<Schema>),
+    Struct(Vec<(&'static str, Schema)>),
+}
+
+/// True if the request is for a broker or a name server, and needs no right on the whole cluster.
+pub(super) fn is_for_tenants(code: RequestCode) -> bool {
+    matches!(code.server(), ServerKind::Broker | ServerKind::NameServer)
+        && !matches!(code.right(), RequiredPermission::Cluster(_) | RequiredPermission::Users(_))
+}
+
+pub(super) fn is_send(code: RequestCode) -> bool {
+    matches!(code.right(), RequiredPermission::Send(_) | RequiredPermission::Reply(_))
+}
+
+/// The table of requests does not lead to the types of the headers, so they are named here.
+pub(super) fn header(code: RequestCode) -> Schema {
+    macro_rules! by_name {
+        ($($name:ident)+) => {
+            match code {
+                $(RequestCode::$name => of::<request::$name>(&[]),)+
+                _ if is_send(code) => of::<request::SendMessage>(&[]),
+                _ if is_for_tenants(code) => panic!("add {code:?} to the list in {}", file!()),
+                _ => Schema::Struct(Vec::new()),
+            }
+        };
+    }
+    by_name! {
+        AckMessage AddWritePermOfBroker BatchAckMessage BrokerHeartbeat ChangeMessageInvisibleTime
+        CheckClientConfig CheckReceipt CheckRocksDbCqWriteProgress CloneGroupOffset
+        ConsumeMessageDirectly ConsumerSendMsgBack DeleteKvConfig DeleteSubscriptionGroup
+        DeleteSubscriptionGroupList DeleteTopicInBroker DeleteTopicInBrokerList DeleteTopicInNamesrv
+        EndTransaction ForgetBroker GetAllDelayOffset GetAllMessageRequestMode
+        GetAllSubscriptionGroupConfig GetAllTopicConfig GetAllTopicListFromNameServer
+        GetBrokerClusterInfo GetBrokerConfig GetBrokerHaStatus GetBrokerMemberGroup
+        GetBrokerRuntimeInfo GetColdDataFlowCtrInfo GetConsumeStats GetConsumerConnectionList
+        GetConsumerListByGroup GetConsumerRunningInfo GetEarliestMsgStoreTime GetHasUnitSubTopicList
+        GetHasUnitSubUnunitTopicList GetKnownBrokers GetKvConfig GetKvListByNamespace
+        GetLiteClientInfo GetLiteGroupInfo GetLiteTopicInfo GetMaxOffset GetMinOffset
+        GetParentTopicInfo GetRouteInfoByTopic GetSubscriptionGroupConfig GetSumsOfGroup
+        GetSystemTopicListFromBroker GetSystemTopicListFromNs GetTimerCheckPoint GetTimerMetrics
+        GetTopicConfig GetTopicStatsInfo GetTopicsByCluster GetUnitTopicList HeartBeat
+        InvokeBrokerToGetConsumerStatus InvokeBrokerToResetOffset LitePullMessage
+        LiteSubscriptionCtl LockBatchMq MarkDeadLetters Notification PeekMessage PollingInfo
+        PopLiteMessage PopMessage PopRollback PullMessage PutKvConfig QueryAssignment
+        QueryConsumeQueue QueryConsumeTimeSpan QueryConsumerOffset QueryCorrectionOffset
+        QueryDataVersion QueryMessage QuerySubscriptionByConsumer QueryTopicConsumeByWho
+        QueryTopicsByConsumer RecallMessage RegisterBroker RegisterTopicInNamesrv
+        ResumeCheckHalfMessage SearchOffsetByTimestamp SetMessageRequestMode SkipMessage
+        TriggerLiteDispatch UnlockBatchMq UnregisterBroker UnregisterClient
+        UpdateAndCreateStaticTopic UpdateAndCreateSubscriptionGroup
+        UpdateAndCreateSubscriptionGroupList UpdateAndCreateTopic UpdateAndCreateTopicList
+        UpdateAndGetGroupForbidden UpdateConsumerOffset UpdateNamesrvConfig ViewMessageById Vouch
+        WipeWritePermOfBroker
+    }
+}
+
+/// `None` if the body is not JSON.
+pub(super) fn body(code: RequestCode) -> Option<Schema> {
+    let of = match (code, code.right()) {
+        (_, RequiredPermission::Body(resources)) => match resources {
+            BodyResources::Heartbeat => of::<body::HeartbeatData>,
+            BodyResources::Assignment => of::<body::QueryAssignmentBody>,
+            BodyResources::QueueLocks => of::<body::LockBatch>,
+            BodyResources::Acknowledgements => of::<body::BatchAckBody>,
+            BodyResources::LiteSubscriptions => of::<body::LiteSubscriptions>,
+            BodyResources::Topics => of::<body::TopicConfigList>,
+            BodyResources::OneGroup => of::<body::SubscriptionGroupConfig>,
+            BodyResources::Groups => of::<body::SubscriptionGroupConfigList>,
+            BodyResources::DeletedTopics => of::<body::TopicList>,
+            BodyResources::DeletedGroups => of::<body::GroupsToDelete>,
+            BodyResources::RequestMode => of::<body::MessageRequestModeConfig>,
+        },
+        (RequestCode::CheckClientConfig, _) => of::<body::CheckClient>,
+        (RequestCode::UpdateAndCreateStaticTopic, _) => of::<body::TopicQueueMappingDetail>,
+        _ => return None,
+    };
+    Some(of(&[]))
+}
+
+type Path<'a> = &'a [&'static str];
+
+fn of<T: DeserializeOwned>(path: Path<'_>) -> Schema {
+    explore(|probe| T::deserialize(probe).err(), path).1
+}
+
+/// Returns an id of the last field in the path, and the schema there.
+fn explore(read: fn(Probe<'_>) -> Option<Found>, path: Path<'_>) -> (String, Schema) {
+    let field_id = RefCell::default();
+    let below = |step| explore(read, &[path, &[step]].concat());
+    let schema = match read(Probe { path, field_id: &field_id }) {
+        Some(Found::Leaf(schema)) => schema,
+        Some(Found::Container(wrap)) => wrap(Box::new(below("0").1)),
+        Some(Found::Struct(names)) => {
+            // A field may have several names. The longest says most about its meaning.
+            let mut names = names.to_vec();
+            names.sort_by_key(|name| name.len());
+            let fields = names.into_iter().map(|name| {
+                let (id, schema) = below(name);
+                (id, (name, schema))
+            });
+            Schema::Struct(fields.collect::<BTreeMap<_, _>>().into_values().collect())
+        }
+        None => Schema::Int,
+    };
+    (field_id.into_inner(), schema)
+}
+
+/// A deserializer that follows a path, and then fails with the type that it is asked for.
+#[derive(Clone, Copy)]
+struct Probe<'a> {
+    path: Path<'a>,
+    field_id: &'a RefCell<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the end of the path")]
+enum Found {
+    Leaf(Schema),
+    Container(fn(Box<Schema>) -> Schema),
+    Struct(&'static [&'static str]),
+}
+
+impl de::Error for Found {
+    /// All other types that refuse a text take a number.
+    fn custom<T>(_: T) -> Self {
+        Self::Leaf(Schema::Long)
+    }
+
+    fn unknown_variant(_: &str, names: &'static [&'static str]) -> Self {
+        Self::Leaf(Schema::Enum(names))
+    }
+}
+
+impl Probe<'_> {
+    fn descend(self, at_end: Found) -> Result<Self, Found> {
+        Ok(Self { path: self.path.get(1..).ok_or(at_end)?, ..self })
+    }
+}
+
+macro_rules! leaves {
+    ($($method:ident $schema:ident)+) => {
+        $(fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Found> {
+            Err(Found::Leaf(Schema::$schema))
+        })+
+    };
+}
+
+impl<'de> de::Deserializer<'de> for Probe<'_> {
+    type Error = Found;
+
+    leaves! { deserialize_bool Bool deserialize_i32 Int deserialize_str Text deserialize_string Text }
+
+    serde::forward_to_deserialize_any! {
+        i8 i16 i64 u8 u16 u32 u64 f32 f64 char bytes byte_buf unit unit_struct newtype_struct tuple
+        tuple_struct enum identifier ignored_any
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Found> {
+        visitor.visit_str("?")
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Found> {
+        visitor.visit_some(self.descend(Found::Container(Schema::Optional))?)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Found> {
+        visitor.visit_seq(Entry(Some("0"), self.descend(Found::Container(Schema::List))?))
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Found> {
+        visitor.visit_map(Entry(Some("0"), self.descend(Found::Container(Schema::Map))?))
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        names: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Found> {
+        visitor.visit_map(Entry(self.path.first().copied(), self.descend(Found::Struct(names))?))
+    }
+}
+
+/// The only entry of a list, a map or a struct. The key is `None` after it was read.
+struct Entry<'a>(Option<&'static str>, Probe<'a>);
+
+impl<'de> de::SeqAccess<'de> for Entry<'_> {
+    type Error = Found;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Found> {
+        self.0.take().map(|_| seed.deserialize(self.1)).transpose()
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Entry<'_> {
+    type Error = Found;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Found> {
+        let Some(name) = self.0.take() else { return Ok(None) };
+        if std::any::type_name::<S::Value>() == "i32" {
+            return seed.deserialize(0_i32.into_deserializer()).map(Some);
+        }
+        let key = seed.deserialize(IntoDeserializer::<Found>::into_deserializer(name))?;
+        self.1.field_id.replace(format!("{:?}", std::mem::discriminant(&key)));
+        Ok(Some(key))
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Found> {
+        seed.deserialize(self.1)
+    }
+}
