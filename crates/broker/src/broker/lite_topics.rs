@@ -122,6 +122,19 @@ impl LiteTopics<'_> {
         now: Millis,
         change: impl FnOnce(&mut LiteClients, &mut ChangeContext<'_>) -> T,
     ) -> T {
+        let (out, due) = self.change_clients(now, change);
+        if let Some(due) = due {
+            self.clock.wake_at(ScheduledTaskKind::Deliveries, due);
+        }
+        out
+    }
+
+    /// Also returns when the clients need timed work.
+    fn change_clients<T>(
+        &self,
+        now: Millis,
+        change: impl FnOnce(&mut LiteClients, &mut ChangeContext<'_>) -> T,
+    ) -> (T, Option<Millis>) {
         let rules = self.lite_rules();
         let mut at = ChangeContext { broker: self, rules: &rules, effects: Vec::new(), now };
         let (out, due) = {
@@ -133,10 +146,7 @@ impl LiteTopics<'_> {
         for effect in at.effects {
             self.do_lite(effect, now);
         }
-        if let Some(due) = due {
-            self.clock.wake_at(ScheduledTaskKind::Deliveries, due);
-        }
-        out
+        (out, due)
     }
 
     fn do_lite(&self, effect: LiteEffect, now: Millis) {
@@ -205,10 +215,8 @@ impl LiteTopics<'_> {
         for GroupQueue { topic: queue, group, .. } in free {
             self.lite_is_free(&queue, &group, now);
         }
-        let due = self.with_lite(now, |clients, at| {
-            clients.run_due(at);
-            clients.due()
-        });
+        // Timed work returns its next time. A wake-up of its own thread would run it again at once.
+        let (_, due) = self.change_clients(now, |clients, at| clients.run_due(at));
         earlier(release, due)
     }
 

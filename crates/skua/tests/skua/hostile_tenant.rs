@@ -43,12 +43,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         request: RequestCode::LiteSubscriptionCtl,
         error: "over the memory limit",
     },
-    KnownFault {
-        name: "the thread `due` spins after a subscription to a lite topic",
-        seed: 2,
-        request: RequestCode::PopLiteMessage,
-        error: "keeps a processor busy",
-    },
 ];
 
 impl KnownFault {
@@ -189,11 +183,6 @@ fn can_flood(code: RequestCode) -> bool {
         && schema::is_for_tenants(code)
 }
 
-/// These requests cause the known fault of the spinning thread. Remove this function with it.
-fn subscribes_to_lite_topics(code: RequestCode) -> bool {
-    matches!(code, RequestCode::LiteSubscriptionCtl | RequestCode::PopLiteMessage)
-}
-
 /// Returns the requests that were accepted with extreme values.
 fn attack_and_check(
     cluster: &mut Cluster,
@@ -201,18 +190,12 @@ fn attack_and_check(
     codes: &[RequestCode],
 ) -> Result<Vec<RequestCode>> {
     let mut accepted = Vec::new();
-    let mut send_extremes = |&code: &RequestCode| {
+    for &code in codes {
         let count = Attack::new(cluster, seed, code)?.send_extremes();
         if count.with_context(|| format!("request {code:?}"))? > 0 {
             accepted.push(code);
         }
-        anyhow::Ok(())
-    };
-    let (lite, others): (Vec<RequestCode>, Vec<_>) =
-        codes.iter().partition(|code| subscribes_to_lite_topics(**code));
-    others.iter().try_for_each(&mut send_extremes)?;
-    cluster.check_idle_threads()?;
-    lite.iter().try_for_each(send_extremes)?;
+    }
 
     // Only one flood, so that later errors have a clear cause.
     let flooded = codes.iter().copied().find(|code| can_flood(*code));
@@ -225,9 +208,7 @@ fn attack_and_check(
             eprintln!("seed {seed}: {} MiB after a flood of {code:?}", cluster.memory_mib());
         }
         cluster.check_idle_log()?;
-        if lite.is_empty() || is_single {
-            cluster.check_idle_threads()?;
-        }
+        cluster.check_idle_threads()?;
         cluster.check_restart(Random(seed).one_in(2))
     };
     rest().with_context(|| {
