@@ -266,9 +266,13 @@ impl RaftNode {
             return Ok(());
         }
         let until = until.min(confirmed);
+        // The peer chooses `at`, so it can be any number.
+        if at >= until {
+            return Ok(());
+        }
         let file = self.store.commit_log_file_size();
         let end = until.min((at / file + 1) * file).min(at + self.options.entry_bytes as u64);
-        if at < end {
+        {
             let mut log = self.log.lock();
             match log.bytes_now(at, (end - at) as usize) {
                 Ok(Some(_)) => {}

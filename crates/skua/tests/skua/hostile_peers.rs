@@ -73,13 +73,14 @@ fn edited_raft_frames_cause_no_panic_and_use_little_memory() {
     let known = [
         // The library panics at a forged append.
         (199, "log_unstable.rs: unstable.slice["),
-        // `send_chunk` does not check the offset that a peer asks for.
-        (270, "group/snapshot.rs: attempt to add with overflow"),
-        (2512, "group/snapshot.rs: attempt to multiply with overflow"),
         // Nothing checks the queue offset in a copied record.
         (931, "consume_queue/put.rs: attempt to multiply with overflow"),
     ];
     search(targets::raft_frames, 100, &known);
+    // These edits ask for a piece of the log at a huge offset.
+    for seed in [270, 2512] {
+        targets::raft_frames(&edits(seed));
+    }
 }
 
 #[test]
