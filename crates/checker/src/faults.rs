@@ -1,0 +1,279 @@
+//! The faults of a history, and which writes they can have touched.
+
+use std::collections::BTreeSet;
+
+use crate::guarantees::{FLUSH_DELAY_MS_MAX, Failure, SLAVE_QUERY_TIMEOUT_MS};
+use crate::{
+    ClusterConfig, DamagedData, Event, EventKind, Impairment, Interval, Mode, Operation,
+    ShutdownKind,
+};
+
+/// After this long without a fault, all replicas follow their master and all routes are right.
+pub(crate) const SETTLE_MS: i64 = 35_000;
+/// Without a fault, a request has its effect and a replica has its copy within this time.
+const LATENCY_MS_MAX: i64 = 1000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FaultKind {
+    Stopping,
+    Down(ShutdownKind),
+    Impaired(Impairment),
+    Operator(Operation),
+    Clock { error_ms: i64 },
+    Damaged(DamagedData),
+    StoreLost,
+    ManualFailover,
+    Restored { lacks_since: Option<i64> },
+}
+
+pub(crate) struct Fault<'a> {
+    /// Empty for the work of an operator.
+    pub machine: &'a str,
+    pub kind: FaultKind,
+    pub time: Interval,
+}
+
+pub(crate) struct Faults<'a> {
+    pub config: &'a ClusterConfig,
+    /// In the order of their beginnings.
+    pub all: Vec<Fault<'a>>,
+    /// For each loss of a broker's page cache: the time of the writes that were not flushed.
+    unflushed: Vec<(&'a str, Interval)>,
+    /// For each possible failover: the time of the writes that were not copied.
+    uncopied: Vec<Interval>,
+    /// When which file of a pair began to say "master" or "slave".
+    roles: Vec<(i64, &'a str, bool)>,
+    sync_state_sets: Vec<(Interval, &'a [String])>,
+}
+
+impl<'a> Faults<'a> {
+    pub(crate) fn new(events: &'a [Event], config: &'a ClusterConfig) -> Self {
+        let (all, unflushed, uncopied, roles) = Default::default();
+        let sync_state_sets = vec![(Interval(0, Interval::OPEN_END), &[][..])];
+        let mut faults = Self { config, all, unflushed, uncopied, roles, sync_state_sets };
+        events.iter().for_each(|event| faults.read(event));
+        faults.unflushed = faults.all.iter().filter_map(|it| faults.unflushed_by(it)).collect();
+        faults.uncopied = faults.all.iter().filter_map(|it| faults.uncopied_by(it)).collect();
+        faults
+    }
+
+    fn read(&mut self, &Event { at, ref what }: &'a Event) {
+        use FaultKind::*;
+        let (machine, kind, end): (&str, _, _) = match what {
+            EventKind::Started { machine } | EventKind::Removed { machine } => {
+                return self.end(at, machine, |kind| matches!(kind, Down(_)));
+            }
+            EventKind::Stops { machine } => (machine, Stopping, Interval::OPEN_END),
+            EventKind::WentDown { machine, how } => {
+                self.end(at, machine, |kind| kind == Stopping);
+                (machine, Down(*how), Interval::OPEN_END)
+            }
+            EventKind::Impaired { machine, how, ms } => (machine, Impaired(*how), at + ms),
+            EventKind::Operator { operation, is_done: false } => {
+                ("", Operator(*operation), Interval::OPEN_END)
+            }
+            EventKind::Operator { operation, is_done: true } => {
+                return self.end(at, "", |kind| kind == Operator(*operation));
+            }
+            EventKind::ClockSet { machine, error_ms } => {
+                self.end(at, machine, |kind| matches!(kind, Clock { .. }));
+                let end = if *error_ms == 0 { at } else { Interval::OPEN_END };
+                (machine, Clock { error_ms: *error_ms }, end)
+            }
+            EventKind::Damaged { machine, data } => (machine, Damaged(*data), at),
+            EventKind::StoreLost { machine } => (machine, StoreLost, at),
+            EventKind::ManualFailover { machine } => (machine, ManualFailover, at),
+            EventKind::Restored { machine, lacks_since } => {
+                (machine, Restored { lacks_since: *lacks_since }, at)
+            }
+            EventKind::RoleSaved { machine, is_master } => {
+                return self.roles.push((at, machine, *is_master));
+            }
+            EventKind::SyncStateSet { machines } => {
+                if let Some((time, _)) = self.sync_state_sets.last_mut() {
+                    time.1 = at;
+                }
+                // The observer learns of a change a little late.
+                let time = Interval(at - LATENCY_MS_MAX, Interval::OPEN_END);
+                return self.sync_state_sets.push((time, machines));
+            }
+            _ => return,
+        };
+        self.all.push(Fault { machine, kind, time: Interval(at, end) });
+    }
+
+    fn end(&mut self, at: i64, machine: &str, is_kind: impl Fn(FaultKind) -> bool) {
+        for fault in self.all.iter_mut().filter(|it| it.machine == machine && is_kind(it.kind)) {
+            fault.time.1 = fault.time.1.min(at);
+        }
+    }
+
+    pub(crate) fn during(&self, time: Interval) -> impl Iterator<Item = &Fault<'a>> {
+        self.all.iter().filter(move |fault| fault.time.overlaps(time))
+    }
+
+    pub(crate) fn has(&self, kind: FaultKind, time: Interval) -> bool {
+        self.during(time).any(|fault| fault.kind == kind)
+    }
+
+    /// The end of the last period of `ms` before `at` in which no such fault was going on.
+    fn last_calm(&self, mut at: i64, ms: i64, counts: impl Fn(&Fault<'_>) -> bool) -> i64 {
+        while let Some(fault) = self.during(Interval(at - ms, at - 1)).find(|it| counts(it)) {
+            at = fault.time.0;
+        }
+        at
+    }
+
+    fn unflushed_by(&self, fault: &Fault<'a>) -> Option<(&'a str, Interval)> {
+        let end = match fault.kind {
+            FaultKind::Down(ShutdownKind::PowerCut | ShutdownKind::VolumeFailure) => fault.time.0,
+            FaultKind::Impaired(Impairment::SyncFailure) => fault.time.1,
+            _ => return None,
+        };
+        let stops_flush = |other: &Fault<'_>| {
+            use {FaultKind::*, Impairment::*};
+            other.machine == fault.machine
+                && matches!(other.kind, Down(_) | Impaired(FlushStall | SyncFailure))
+        };
+        let from = self.last_calm(fault.time.0, FLUSH_DELAY_MS_MAX, stops_flush);
+        let time = Interval(from - FLUSH_DELAY_MS_MAX, end);
+        self.config.is_broker(fault.machine).then_some((fault.machine, time))
+    }
+
+    fn uncopied_by(&self, fault: &Fault<'_>) -> Option<Interval> {
+        let end = match (fault.kind, self.config.mode.failover_ms_max()) {
+            (FaultKind::ManualFailover, _) => fault.time.0,
+            (_, Some(ms)) if self.may_change_master(fault) => fault.time.1 + ms,
+            _ => return None,
+        };
+        let calm = self.last_calm(fault.time.0, SETTLE_MS, |_| true);
+        Some(Interval(if calm < SETTLE_MS { 0 } else { calm - LATENCY_MS_MAX }, end))
+    }
+
+    /// True if the fault can end the work of a master.
+    pub(crate) fn may_change_master(&self, fault: &Fault<'_>) -> bool {
+        let mut others = self.config.name_servers.iter().chain(&self.config.proxies);
+        !matches!(fault.kind, FaultKind::Clock { .. }) && others.all(|it| it != fault.machine)
+    }
+
+    /// The brokers whose files say "master" at this time.
+    pub(crate) fn masters_at(&self, at: i64) -> BTreeSet<&'a str> {
+        let mut masters = BTreeSet::new();
+        for &(_, machine, is_master) in self.roles.iter().take_while(|role| role.0 <= at) {
+            if is_master {
+                masters.insert(machine)
+            } else {
+                masters.remove(machine)
+            };
+        }
+        masters
+    }
+
+    /// True if a broker of a pair was the slave of a master for all this time.
+    fn is_slave(&self, machine: &str, time: Interval) -> bool {
+        let changes =
+            self.roles.iter().map(|role| role.0).filter(|at| (time.0..=time.1).contains(at));
+        let mut masters = changes.chain([time.0.max(0)]).map(|at| self.masters_at(at));
+        masters.all(|masters| !masters.is_empty() && !masters.contains(machine))
+    }
+
+    pub(crate) fn sync_state_sets(&self, time: Interval) -> impl Iterator<Item = &'a [String]> {
+        self.sync_state_sets.iter().filter(move |(own, _)| own.overlaps(time)).map(|(_, set)| *set)
+    }
+
+    /// True if a broker that lost its cache at `cut` could ask the others in the `wait_ms` after its start.
+    fn can_ask_replicas(&self, machine: &str, cut: i64, wait_ms: i64) -> bool {
+        let is_own_outage =
+            |it: &&Fault<'_>| it.machine == machine && matches!(it.kind, FaultKind::Down(_));
+        let outage = self.during(Interval(cut, Interval::OPEN_END)).find(is_own_outage);
+        let start = outage.map_or(cut, |outage| outage.time.1);
+        let calm = self.last_calm(start + wait_ms + 1, SLAVE_QUERY_TIMEOUT_MS, |_| true);
+        calm > start
+    }
+
+    /// How the losses of page caches have hit a write.
+    fn power_failure(&self, write: Interval) -> Option<Failure> {
+        let hits = Vec::from_iter(self.unflushed.iter().filter(|(_, time)| time.overlaps(write)));
+        if hits.is_empty() {
+            return None;
+        }
+        let later = Interval(write.0, Interval::OPEN_END);
+        let emptied = self.during(later).filter(|it| it.kind == FaultKind::StoreLost);
+        let machines: BTreeSet<_> =
+            hits.iter().map(|hit| hit.0).chain(emptied.map(|it| it.machine)).collect();
+        let mut at_master = hits.iter().filter(|hit| !self.is_slave(hit.0, write));
+        let mut is_alone = |ms| at_master.any(|hit| !self.can_ask_replicas(hit.0, hit.1.1, ms));
+        let hits_all = match self.config.mode {
+            Mode::Single | Mode::AsyncController => true,
+            Mode::AsyncPair => at_master.next().is_some(),
+            Mode::SyncPair => {
+                machines.len() > 1
+                    || is_alone(SLAVE_QUERY_TIMEOUT_MS)
+                    || self.has(FaultKind::ManualFailover, later)
+            }
+            Mode::Raft => machines.len() > 1,
+            Mode::Controller => {
+                self.sync_state_sets(write).any(|set| set.iter().all(|it| machines.contains(&**it)))
+                    || is_alone(self.config.replica_wait_ms)
+            }
+        };
+        Some(if hits_all { Failure::PowerOfAll } else { Failure::PowerOfOne })
+    }
+
+    /// The failures that can have touched a write that was made at some moment of this interval.
+    fn failures(&self, write: Interval) -> impl Iterator<Item = Failure> {
+        let later = self.during(Interval(write.0, Interval::OPEN_END));
+        let others = later.map(move |fault| match fault.kind {
+            FaultKind::Restored { lacks_since: Some(since) } if since <= write.1 => {
+                Failure::Restore
+            }
+            FaultKind::StoreLost => Failure::ReplicaDisk,
+            _ => Failure::Crash,
+        });
+        let failover = self.uncopied.iter().any(|time| time.overlaps(write));
+        others.chain(self.power_failure(write)).chain(failover.then_some(Failure::Failover))
+    }
+
+    /// True if the guarantees allow the loss of a write that was made at some moment of this interval.
+    pub(crate) fn may_lose(&self, write: Interval) -> bool {
+        self.failures(write).any(|failure| self.config.allows_loss(failure))
+    }
+
+    /// True if the guarantees allow a pause that begins at this time.
+    pub(crate) fn may_pause(&self, at: i64) -> bool {
+        // The pause for an earlier failure is over if the cluster has been calm since.
+        let calm = self.last_calm(at + 1, self.config.pause_ms + SETTLE_MS, |_| true);
+        let time = Interval(calm, at);
+        let is_restored = self.during(time).any(|it| matches!(it.kind, FaultKind::Restored { .. }));
+        let has_failed_over = self.during(time).any(|it| self.uncopied_by(it).is_some());
+        let failures = [
+            self.power_failure(time),
+            is_restored.then_some(Failure::Restore),
+            has_failed_over.then_some(Failure::Failover),
+        ];
+        // Without this file, a broker cannot know which failure it has had.
+        self.has(FaultKind::Damaged(DamagedData::LastRun), Interval(0, at))
+            || failures.into_iter().flatten().any(|failure| self.config.allows_pause(failure))
+    }
+
+    /// The last moment at which a request without an answer can have its effect.
+    pub(crate) fn in_flight_until(&self, sent: i64) -> i64 {
+        let delays = self.all.iter().filter(|it| matches!(it.kind, FaultKind::Impaired(_)));
+        delays.fold(sent + LATENCY_MS_MAX, |until, Fault { time, .. }| {
+            // TCP doubles its pauses, so a connection can stay silent for twice as long as its path.
+            let end = time.1 + (time.1 - time.0) + LATENCY_MS_MAX;
+            if time.0 <= until { until.max(end) } else { until }
+        })
+    }
+
+    /// The largest difference between the errors that clocks have had in this time.
+    pub(crate) fn clock_skew_ms(&self, time: Interval) -> i64 {
+        let (mut least, mut most) = (0, 0);
+        for fault in self.during(time) {
+            if let FaultKind::Clock { error_ms } = fault.kind {
+                (least, most) = (least.min(error_ms), most.max(error_ms));
+            }
+        }
+        most - least
+    }
+}

@@ -1,0 +1,274 @@
+//! What each mode guarantees after each kind of failure, and what the answer to a send means.
+
+use std::collections::BTreeSet;
+
+/// How the brokers of one name copy their log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    Single,
+    AsyncPair,
+    SyncPair,
+    Raft,
+    Controller,
+    /// With `allAckInSyncStateSet=false`.
+    AsyncController,
+}
+
+/// The settings of a test on which guarantees depend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterConfig {
+    pub mode: Mode,
+    pub is_sync_flush: bool,
+    /// The names of machines. All other machines are brokers.
+    pub name_servers: Vec<String>,
+    pub controllers: Vec<String>,
+    pub proxies: Vec<String>,
+    /// Groups that must get the messages of a queue in order.
+    pub ordered_groups: BTreeSet<String>,
+    /// `pauseAfterLossMillis`.
+    pub pause_ms: i64,
+    /// `maxWaitForReplicasMillis`.
+    pub replica_wait_ms: i64,
+    /// How long a start may wait for a silent object store.
+    pub bucket_wait_ms: i64,
+}
+
+/// A kind of failure, as one write sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// Any fault that leaves the disks and their caches as they are.
+    Crash,
+    /// A broker loses its page cache, and the mode can use another copy.
+    PowerOfOne,
+    /// All copies that the mode can use lose their page cache.
+    PowerOfAll,
+    /// The store of a slave or a follower is lost.
+    ReplicaDisk,
+    /// Another broker becomes master without a handover.
+    Failover,
+    Restore,
+}
+
+/// The acknowledged writes that a failure may remove.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Loss {
+    None,
+    /// Those that were not flushed. `SYNC_FLUSH` has none.
+    Unflushed,
+    /// Those that the new master had not copied.
+    Uncopied,
+    /// Those after the copy of the store was made.
+    SinceBackup,
+}
+
+/// Whether the pause after a possible loss may follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pause {
+    No,
+    WithAsyncFlush,
+    Yes,
+}
+
+/// A failure, its words in the book, and what it may cause.
+type Guarantee = (Failure, &'static str, Loss, Pause);
+
+/// `flushIntervalCommitLog`, and 50 ms because a thread may run a little late.
+pub(crate) const FLUSH_DELAY_MS_MAX: i64 = 550;
+/// A `SYNC_MASTER` that starts after a power failure asks its slave for this long.
+pub(crate) const SLAVE_QUERY_TIMEOUT_MS: i64 = 5000;
+/// A broker stores a due message twice only if a fault comes within this time after the first copy.
+pub(crate) const PROGRESS_DELAY_MS_MAX: i64 = 15_000;
+/// When all servers are healthy, a send succeeds within this time.
+pub(crate) const RECOVERY_MS_MAX: i64 = 5000;
+
+impl Mode {
+    /// A failure without a row may cause nothing.
+    #[rustfmt::skip]
+    fn guarantees(self) -> &'static [Guarantee] {
+        use Failure::*;
+        const CRASH: Guarantee = (Crash, "crash, freeze, network fault or full disk (2)", Loss::None, Pause::No);
+        const RESTORE: Guarantee = (Restore, "an older copy of the store is restored", Loss::SinceBackup, Pause::Yes);
+        const SLAVE_DISK: Guarantee = (ReplicaDisk, "slave's disk lost", Loss::None, Pause::No);
+        const BY_HAND: &str = "the master is lost, and you promote the slave";
+        match self {
+            Self::Single => &[
+                CRASH,
+                (PowerOfAll, "power failure", Loss::Unflushed, Pause::WithAsyncFlush),
+                RESTORE,
+            ],
+            Self::AsyncPair => &[
+                CRASH,
+                (PowerOfOne, "power failure of the slave", Loss::None, Pause::No),
+                (PowerOfAll, "power failure of the master", Loss::Unflushed, Pause::WithAsyncFlush),
+                SLAVE_DISK,
+                (Failover, BY_HAND, Loss::Uncopied, Pause::Yes),
+                RESTORE,
+            ],
+            Self::SyncPair => &[
+                CRASH,
+                (PowerOfOne, "power failure of one (3)", Loss::None, Pause::WithAsyncFlush),
+                (PowerOfAll, "power failure of both, or the slave does not answer within 5 s of the master's next start", Loss::Unflushed, Pause::WithAsyncFlush),
+                SLAVE_DISK,
+                (Failover, BY_HAND, Loss::None, Pause::Yes),
+                RESTORE,
+            ],
+            Self::Raft => &[
+                CRASH,
+                (PowerOfOne, "power failure of one (3)", Loss::None, Pause::WithAsyncFlush),
+                (PowerOfAll, "power failure of two or three", Loss::Unflushed, Pause::WithAsyncFlush),
+                (ReplicaDisk, "disk lost on one", Loss::None, Pause::No),
+            ],
+            Self::Controller => &[
+                CRASH,
+                (PowerOfOne, "power failure of one, while another replica is in sync (3) (4)", Loss::None, Pause::WithAsyncFlush),
+                (PowerOfAll, "power failure of all replicas in sync", Loss::Unflushed, Pause::WithAsyncFlush),
+                (Failover, "the master is lost, and a replica in sync is elected", Loss::None, Pause::No),
+                RESTORE,
+            ],
+            Self::AsyncController => &[
+                (PowerOfAll, "power failure of the master", Loss::Unflushed, Pause::WithAsyncFlush),
+                (Failover, "any election without a handover", Loss::Uncopied, Pause::Yes),
+                RESTORE,
+            ],
+        }
+    }
+
+    /// The time within which a send succeeds while one broker is faulty. `None`: no such guarantee.
+    pub(crate) fn failover_ms_max(self) -> Option<i64> {
+        match self {
+            Self::Single | Self::AsyncPair | Self::SyncPair => None,
+            Self::Raft => Some(5000),
+            // `controllerHeartBeatTimeoutMills`, `haMaxTimeSlaveNotCatchup`, and the recovery.
+            Self::Controller | Self::AsyncController => Some(30_000),
+        }
+    }
+}
+
+impl ClusterConfig {
+    fn guarantee(&self, failure: Failure) -> (Loss, Pause) {
+        let row = self.mode.guarantees().iter().find(|row| row.0 == failure);
+        row.map_or((Loss::None, Pause::No), |&(_, _, loss, pause)| (loss, pause))
+    }
+
+    pub(crate) fn allows_loss(&self, failure: Failure) -> bool {
+        match self.guarantee(failure).0 {
+            Loss::None => false,
+            Loss::Unflushed => !self.is_sync_flush,
+            Loss::Uncopied | Loss::SinceBackup => true,
+        }
+    }
+
+    pub(crate) fn allows_pause(&self, failure: Failure) -> bool {
+        match self.guarantee(failure).1 {
+            Pause::No => false,
+            Pause::WithAsyncFlush => !self.is_sync_flush,
+            Pause::Yes => true,
+        }
+    }
+
+    pub(crate) fn is_broker(&self, machine: &str) -> bool {
+        let mut others = self.name_servers.iter().chain(&self.controllers).chain(&self.proxies);
+        others.all(|other| other != machine)
+    }
+}
+
+/// What the answer to a send says about its message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SendOutcome {
+    Stored,
+    NotStored,
+    Unknown,
+}
+
+/// RocketMQ's `ResponseCode`. All other codes are [`SendOutcome::Unknown`].
+const SEND_OUTCOMES: [(i32, &str, SendOutcome); 11] = [
+    (0, "SEND_OK", SendOutcome::Stored),
+    (1, "SYSTEM_ERROR", SendOutcome::Unknown),
+    (2, "SYSTEM_BUSY", SendOutcome::NotStored),
+    (10, "FLUSH_DISK_TIMEOUT", SendOutcome::Unknown),
+    (11, "SLAVE_NOT_AVAILABLE", SendOutcome::Unknown),
+    (12, "FLUSH_SLAVE_TIMEOUT", SendOutcome::Unknown),
+    (13, "MESSAGE_ILLEGAL", SendOutcome::NotStored),
+    // A broker can give this answer after the append, if it cannot log its tables.
+    (14, "SERVICE_NOT_AVAILABLE", SendOutcome::Unknown),
+    (16, "NO_PERMISSION", SendOutcome::NotStored),
+    (17, "TOPIC_NOT_EXIST", SendOutcome::NotStored),
+    (29, "INVALID_PARAMETER", SendOutcome::NotStored),
+];
+
+impl SendOutcome {
+    /// The meaning of a response code of the remoting protocol.
+    pub fn of_code(code: i32) -> Self {
+        SEND_OUTCOMES.iter().find(|row| row.0 == code).map_or(Self::Unknown, |row| row.2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MODES: [(Mode, &str); 6] = [
+        (Mode::Single, "one broker"),
+        (Mode::AsyncPair, "`ASYNC_MASTER` with a slave"),
+        (Mode::SyncPair, "`SYNC_MASTER` with a slave"),
+        (Mode::Raft, "Raft group of three"),
+        (Mode::Controller, "controller mode"),
+        (Mode::AsyncController, "controller mode, `allAckInSyncStateSet=false`"),
+    ];
+
+    fn loss_rows() -> String {
+        let mut rows = String::new();
+        for (mode, name) in MODES {
+            let mut name = format!(" **{name}**");
+            for (_, failure, loss, pause) in mode.guarantees() {
+                let loss = match loss {
+                    Loss::None => "none",
+                    Loss::Unflushed => "the last 500 ms (1); none with `SYNC_FLUSH`",
+                    Loss::Uncopied => "those that the new master did not have yet",
+                    Loss::SinceBackup => "those after the copy, if no other broker has them",
+                };
+                let pause = match pause {
+                    Pause::No => "no",
+                    Pause::WithAsyncFlush => "with `ASYNC_FLUSH`",
+                    Pause::Yes => "yes",
+                };
+                rows +=
+                    &format!("|{} | {failure} | {loss} | {pause} |\n", std::mem::take(&mut name));
+            }
+        }
+        rows
+    }
+
+    fn outcome_rows() -> String {
+        let row = |(outcome, others, meaning)| {
+            let codes = SEND_OUTCOMES.iter().filter(|row| row.2 == outcome);
+            let codes = Vec::from_iter(codes.map(|(code, name, _)| format!("`{name}` ({code})")));
+            format!("| {}{others} | {meaning} |\n", codes.join(", "))
+        };
+        [
+            (SendOutcome::Stored, "", "stored"),
+            (SendOutcome::NotStored, "", "not stored. No consumer gets it"),
+            (SendOutcome::Unknown, ", any other code, no answer", "unknown. Consumers may get it"),
+        ]
+        .map(row)
+        .concat()
+    }
+
+    #[test]
+    fn the_book_has_these_tables() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/run/promises.md");
+        let old = std::fs::read_to_string(path).unwrap();
+        let mut new = old.clone();
+        for (head, rows) in [("| mode | failure |", loss_rows()), ("| answer |", outcome_rows())] {
+            let after =
+                |from: usize, text: &str| from + new[from..].find(text).unwrap() + text.len();
+            let start = after(after(0, head), "---|\n");
+            let end = after(start - 1, "\n\n") - 1;
+            new.replace_range(start..end, &rows);
+        }
+        if std::env::var_os("UPDATE").is_some() {
+            return std::fs::write(path, new).unwrap();
+        }
+        assert!(new == old, "run `UPDATE=1 cargo test -p skua-checker`");
+    }
+}
