@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use skua_checker::{Anomaly, ClusterConfig, EventKind, MessageKind, Mode};
 use skua_protocol::body::RouteData;
 use skua_protocol::names::{AUTO_CREATE_TOPIC, MASTER_ID, RETRY_PREFIX};
 use skua_protocol::request::GetRouteInfoByTopic;
@@ -11,19 +12,22 @@ use skua_protocol::{Command, json};
 
 use crate::client::admin::AdminClient;
 use crate::client::link::ClientRoute;
-use crate::client::{Client, grpc, nasty, pop, producer, push, tables, witness};
-use crate::history::{EventKind, History};
+use crate::client::{Client, auditor, grpc, nasty, pop, producer, push, reply, tables, witness};
+use crate::history::History;
 use crate::machine::{Machine, QUEUES_MAX, RunningBroker, SimEnvironment, ip};
-use crate::plan::{BrokerTopology, ConsumeMode, DELAY_LEVELS, Fault, GroupPlan, SimulationPlan};
+use crate::network::Network;
+use crate::plan::{
+    BrokerTopology, ConsumeMode, Fault, Feature, FlushMode, GroupPlan, SimulationPlan,
+};
 use crate::servers::{SUCCESSOR_HOST, Servers};
+use crate::tiered;
+use crate::wire::ListenerRegistry;
 use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
 /// The topic that is created and deleted again and again.
 const SHORT_LIVED_TOPIC: &str = "Short";
 /// The number of the clients' host.
 const CLIENT_HOST_ID: u8 = 200;
-/// The most milliseconds between two questions of clients to a name server.
-const ROUTE_REFRESH_INTERVAL_MS: i64 = 3000;
 
 pub(crate) struct Cluster {
     pub servers: Servers,
@@ -33,6 +37,7 @@ pub(crate) struct Cluster {
     /// The operator's tools.
     pub tools: Rc<Client>,
     pub plan: SimulationPlan,
+    pub config: ClusterConfig,
     pub members: RefCell<Vec<Rc<GroupMember>>>,
     /// True when producers must send no new messages.
     pub sending_ends: Rc<Cell<bool>>,
@@ -41,13 +46,17 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(site: &SimEnvironment, plan: &SimulationPlan) -> Rc<Self> {
+    pub(crate) fn new(plan: &SimulationPlan) -> Rc<Self> {
+        let world = SimExecutor::new(plan.seed, plan.pace);
+        let (history, ports) = (History::new(&world), ListenerRegistry::new(Network::new(&world)));
+        let site = &SimEnvironment { world, history, ports, planted: plan.planted };
         let servers = Servers::new(site, plan);
         let master = Cell::new(servers.brokers()[0].addr());
         let route =
             Rc::new(ClientRoute { site: site.clone(), host: site.host(CLIENT_HOST_ID), master });
         Rc::new(Self {
             to_proxy: servers.proxy.as_ref().map(|proxy| route.to(proxy.addr())),
+            config: checker_config(plan, &servers),
             servers,
             tools: Client::new(&route),
             route,
@@ -61,6 +70,23 @@ impl Cluster {
 
     pub(crate) fn world(&self) -> &SimExecutor {
         &self.route.site.world
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.route.site.history
+    }
+
+    /// Frees the memory at the end of a run.
+    pub(crate) fn end(&self) {
+        self.servers.end();
+        self.world().end();
+    }
+
+    /// Returns when the topics exist and the clients have started.
+    pub(crate) async fn until_ready(&self) {
+        while !self.is_ready.get() {
+            self.world().sleep(20).await;
+        }
     }
 
     pub(crate) fn note(&self, what: EventKind) {
@@ -85,7 +111,7 @@ impl Cluster {
     async fn follow_master(self: Rc<Self>) {
         let world = self.world();
         loop {
-            world.sleep(world.paced(world.between(10, ROUTE_REFRESH_INTERVAL_MS))).await;
+            world.sleep(world.between(1, self.plan.route_refresh_ms())).await;
             let name_server = world.pick(&self.servers.name_servers);
             let mut masters = self.masters_at(&name_server, AUTO_CREATE_TOPIC).into_iter();
             if let Some(master) = masters.rfind(|master| master.ip() != ip(SUCCESSOR_HOST)) {
@@ -98,18 +124,47 @@ impl Cluster {
     pub(crate) async fn begin(self: Rc<Self>) {
         let Self { route, plan, .. } = &*self;
         let world = self.world().clone();
-        self.servers.all().iter().for_each(Machine::start);
         if !self.replicas().is_empty() {
             world.spawn(OPERATOR_TASK_OWNER, self.clone().follow_master());
         }
+        if plan.has(Feature::ExpiredStart) {
+            self.expire_first_files().await;
+        }
+        self.servers.all().iter().for_each(Machine::start);
         let mut masters = vec![route.clone()];
         if plan.brokers == BrokerTopology::Proxied {
             masters.push(route.to(self.broker_addrs()[1]));
         }
-        for admin in masters.iter().map(|route| AdminClient::new(&Client::new(route))) {
+        if !self.servers.controllers.is_empty() {
+            world.spawn(OPERATOR_TASK_OWNER, auditor::watch_sync_state_set(self.clone()));
+        }
+        for client in masters.iter().map(Client::new) {
+            let admin = AdminClient::new(&client);
             for (topic, queues) in &plan.topics {
                 admin.create_topic(topic, *queues).await;
             }
+            for group in plan.groups.iter().filter(|group| group.mode == ConsumeMode::OrderedPop) {
+                admin.create_ordered_group(&group.name).await;
+            }
+            if plan.has(Feature::ObjectStore) {
+                tiered::commit_starts(&self, &client).await;
+            }
+        }
+        if plan.has(Feature::Prober) {
+            world.spawn(OPERATOR_TASK_OWNER, witness::measure_outages(self.clone()));
+        }
+        if plan.has(Feature::Auditor) {
+            world.spawn(OPERATOR_TASK_OWNER, auditor::audit(self.clone()));
+        }
+        if plan.has(Feature::Replies) {
+            world.spawn(OPERATOR_TASK_OWNER, reply::exchange_replies(self.clone()));
+        }
+        if plan.has(Feature::Bulk) {
+            let (client, ms) = (Client::new(route), plan.faulty_ms);
+            world.spawn(
+                OPERATOR_TASK_OWNER,
+                async move { producer::send_bulk(&client, 30, ms).await },
+            );
         }
         if !plan.tables.is_empty() {
             let (client, stops) = (Client::new(route), self.sending_ends.clone());
@@ -132,6 +187,10 @@ impl Cluster {
                 witness::ask_for_locks(client, move || cluster.broker_addrs(), stops),
             );
         }
+        // In the other modes a send needs the same replicas as a lock.
+        if plan.mode() == Mode::AsyncController {
+            world.spawn(OPERATOR_TASK_OWNER, witness::send_to_each(self.clone()));
+        }
         for group in &plan.groups {
             for _ in 0..group.members {
                 let member = GroupMember::new(&self, group, &plan.topics);
@@ -143,12 +202,7 @@ impl Cluster {
                 });
             }
         }
-        let habits = producer::ProducerOptions {
-            topics: plan.topics.clone(),
-            kinds: plan.kinds.clone(),
-            pause_ms: plan.pause_ms,
-            delay_levels: DELAY_LEVELS.to_vec(),
-        };
+        let habits = producer::ProducerOptions::of(plan);
         let numbers = self.numbers.clone();
         for _ in 0..plan.producers {
             let (client, stops) =
@@ -162,15 +216,37 @@ impl Cluster {
                 grpc::produce(client, habits.clone(), numbers.clone(), stops.clone()),
             );
         }
-        if plan.has_nasty_client {
+        if plan.has(Feature::InvalidRequests) {
             nasty::start(&Client::new(&self.route), &self.sending_ends);
         }
-        if plan.has_short_lived_topic {
+        if plan.has(Feature::ShortLivedTopic) {
             let cluster = self.clone();
             let lives = async move { cluster.topic_comes_and_goes(numbers).await };
             world.spawn(OPERATOR_TASK_OWNER, lives);
         }
         self.is_ready.set(true);
+    }
+
+    /// Runs the brokers without an object store until their first files have expired, and stops them.
+    async fn expire_first_files(&self) {
+        let brokers = self.servers.brokers();
+        let keys = tiered::ZERO_RETENTION_CONF.split(' ').filter_map(|key| key.split_once('='));
+        let keys = Vec::from_iter(keys.chain([("tieredStoreUrl", "")]));
+        brokers.iter().for_each(|broker| broker.set_keys(&keys));
+        self.servers.all().iter().for_each(Machine::start);
+        while brokers[0].running().is_none_or(|it| it.store.min_physical_offset().0 == 0) {
+            producer::send_bulk(&self.tools, 4, 1000).await;
+        }
+        let has_bucket = self.plan.has(Feature::ObjectStore);
+        let key = if has_bucket {
+            ("tieredStoreUrl", tiered::BUCKET_URL)
+        } else {
+            ("fileReservedTime", "72")
+        };
+        for broker in &brokers {
+            broker.stop_or_kill().await;
+            broker.set_keys(&[key]);
+        }
     }
 
     /// Creates a topic, uses it and deletes it, again and again with the same name.
@@ -190,9 +266,9 @@ impl Cluster {
         let admin = AdminClient::new(&Client::new(&self.route));
         let habits = producer::ProducerOptions {
             topics: topics.clone(),
-            kinds: vec![crate::history::MessageKind::Plain],
+            kinds: vec![MessageKind::Plain],
             pause_ms: 300,
-            delay_levels: Vec::new(),
+            ..producer::ProducerOptions::default()
         };
         while !sending_ends.get() {
             admin.create_topic(&topics[0].0, topics[0].1).await;
@@ -248,12 +324,37 @@ impl Cluster {
         self.agree_on(|running| running.store.appended())
     }
 
-    /// Returns true if all replicas have the same log and the same topics and queues. Consumers then
-    /// get the same messages from each of them.
-    pub(crate) fn is_copied(&self) -> bool {
-        self.has_one_log()
-            && self.agree_on(|running| running.queue_ends())
-            && self.agree_on(|running| running.broker.missed_deletions())
+    /// How replicas or routes differ. Without a difference, each broker would give the same messages.
+    pub(crate) fn divergence(&self) -> Option<(Anomaly, String)> {
+        let details = if !self.has_one_log() {
+            let ends = self.replicas().into_iter().map(|it| Some(it.running()?.store.appended().0));
+            format!("the logs end at {:?}", Vec::from_iter(ends))
+        } else if !self.agree_on(|running| running.queue_ends()) {
+            let ends =
+                self.replicas().into_iter().filter_map(|it| Some(it.running()?.queue_ends()));
+            let ends = Vec::from_iter(ends);
+            let differs = |(topic, own): &(&String, &Vec<u64>)| {
+                ends.iter().any(|it| it.get(*topic) != Some(own))
+            };
+            format!(
+                "the queues differ: {:?}",
+                Vec::from_iter(ends.iter().flatten().filter(differs))
+            )
+        } else if !self.agree_on(|running| running.broker.missed_deletions()) {
+            "a replica has missed a deletion".to_owned()
+        } else if let Some(machine) = self.replicas().iter().find(|it| it.has_damaged_log()) {
+            format!("the commit log of {} is not healed", machine.name)
+        } else {
+            format!("a name server lacks the master of {}", self.topic_without_route()?)
+        };
+        Some((Anomaly::NoConvergence, details))
+    }
+
+    /// True if all brokers of this name run, and no other one thinks it is master.
+    pub(crate) fn is_only_master(&self, machine: &Machine) -> bool {
+        let is_other_slave =
+            |it: &Rc<Machine>| it.name == machine.name || it.running().is_some() && !is_master(it);
+        is_master(machine) && self.replicas().iter().all(is_other_slave)
     }
 
     /// The first broker that thinks it is master.
@@ -262,7 +363,7 @@ impl Cluster {
     }
 
     /// A topic of the clients for which a name server does not name the master.
-    pub(crate) fn topic_without_route(&self) -> Option<String> {
+    fn topic_without_route(&self) -> Option<String> {
         let master = self.master().and_then(|master| Some((master.addr(), master.running()?)));
         let Some((addr, running)) = master else { return Some(self.plan.topics[0].0.clone()) };
         let is_used = |topic: &String| {
@@ -274,6 +375,23 @@ impl Cluster {
         running.broker.topic_names().into_iter().filter(is_used).find(|topic| {
             servers.iter().any(|server| !self.masters_at(server, topic).contains(&addr))
         })
+    }
+}
+
+fn checker_config(plan: &SimulationPlan, servers: &Servers) -> ClusterConfig {
+    let names = |machines: &[Rc<Machine>]| machines.iter().map(|it| it.name.clone()).collect();
+    let ordered = plan.groups.iter().filter(|group| group.mode != ConsumeMode::Pop);
+    let keys = servers.brokers()[0].settings().broker;
+    ClusterConfig {
+        mode: plan.mode(),
+        is_sync_flush: plan.flush == FlushMode::Sync,
+        name_servers: names(&servers.name_servers),
+        controllers: names(&servers.controllers),
+        proxies: names(servers.proxy.as_slice()),
+        ordered_groups: ordered.map(|group| group.name.clone()).collect(),
+        pause_ms: keys.pause_after_loss_ms,
+        bucket_wait_ms: if plan.faults.contains(&Fault::BucketFails) { 5000 } else { 0 },
+        replica_wait_ms: keys.max_wait_for_replicas_ms,
     }
 }
 
@@ -314,11 +432,14 @@ impl GroupMember {
         }
         let client = Client::new(&self.route);
         let (group, number) = (self.group.name.clone(), client.number);
-        self.history.note(EventKind::MemberStarts { group, client: number });
+        self.history.note(EventKind::Note(format!("client {number} of {group} starts")));
         let (group, topics) = (self.group.name.clone(), self.topics.clone());
         let fails_one_in = self.group.fails_one_in;
         let consumer = match self.group.mode {
-            mode @ (ConsumeMode::Push | ConsumeMode::Pull | ConsumeMode::OwnOffsets) => {
+            mode @ (ConsumeMode::Push
+            | ConsumeMode::Pull
+            | ConsumeMode::OwnOffsets
+            | ConsumeMode::LightQueue) => {
                 let waits_ms = client.world.paced(self.group.waits_ms);
                 let (is_pull, keeps_offsets) =
                     (mode != ConsumeMode::Push, mode == ConsumeMode::OwnOffsets);
@@ -327,18 +448,20 @@ impl GroupMember {
                     topics,
                     is_pull,
                     keeps_offsets,
+                    reads_light_queues: mode == ConsumeMode::LightQueue,
                     fails_one_in,
                     waits_ms,
                     work_ms: 5,
                 };
                 Some(push::PushConsumer::start(&client, &habits))
             }
-            ConsumeMode::Pop => {
+            mode @ (ConsumeMode::Pop | ConsumeMode::OrderedPop) => {
                 let habits = pop::PopConsumerOptions {
                     group,
                     topics,
                     invisible_ms: client.world.paced(10_000),
                     forgets_one_in: fails_one_in,
+                    is_ordered: mode == ConsumeMode::OrderedPop,
                     work_ms: 5,
                 };
                 match self.proxied {
@@ -364,7 +487,7 @@ impl GroupMember {
     pub(crate) fn stop(&self, in_order: bool) {
         let Some((client, consumer)) = self.running.borrow_mut().take() else { return };
         let (group, number) = (self.group.name.clone(), client.number);
-        self.history.note(EventKind::MemberEnds { group, client: number, in_order });
+        self.history.note(EventKind::Note(format!("client {number} of {group} ends")));
         match consumer.filter(|_| in_order) {
             Some(consumer) => consumer.stop(),
             None => client.world.kill(client.owner),

@@ -9,23 +9,20 @@ use std::rc::Rc;
 
 use skua_admin::drain::{BrokerDrain, DrainOptions, DrainRuntime, DrainStatus, IgnoredBacklog};
 use skua_admin::failure::AdminError;
+use skua_checker::{Anomaly, EventKind, MessageKind};
 use skua_protocol::body::{KvTable, PERM_WRITE, RouteData, SummaryPage, TopicSummary};
 use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skua_protocol::request::GetRouteInfoByTopic;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
-use crate::checker::{HistoryChecker, Violation};
 use crate::client::{Client, TIMEOUT_MS, producer, witness};
 use crate::cluster::Cluster;
-use crate::history::{EventKind, History, MessageKind};
-use crate::machine::SimEnvironment;
-use crate::network::Network;
-use crate::operator::FaultInjector;
-use crate::plan::{BrokerTopology, ConsumeMode, DELAY_LEVELS, Fault, SimulationPlan};
+use crate::faults::FaultInjector;
+use crate::logs;
+use crate::plan::{BrokerTopology, ConsumeMode, Fault, SimulationPlan};
 use crate::planted::InjectedBug;
 use crate::run::RunOutcome;
-use crate::wire::ListenerRegistry;
-use crate::world::{OPERATOR_TASK_OWNER, START_TIME, SimExecutor};
+use crate::world::{OPERATOR_TASK_OWNER, START_TIME};
 
 /// Milliseconds after the last fault within which the drain must end.
 const DRAIN_TIMEOUT_MS: i64 = 600_000;
@@ -41,13 +38,15 @@ pub fn plan_of(brokers: BrokerTopology, seed: u64) -> SimulationPlan {
         MessageKind::Timer(15_000),
         MessageKind::Transaction,
     ];
-    (plan.has_nasty_client, plan.has_short_lived_topic) = (false, false);
+    plan.features.clear();
+    plan.faults.retain(|fault| *fault != Fault::DrainUndone);
+    plan.fault_ms_max = plan.fault_ms_max.min(25_000);
     plan.tables.clear();
     // Enough checks for a producer that is cut off for long, so that none of its commits is given up.
     plan.conf = "transactionCheckInterval=10000\ntransactionCheckMax=40\n".to_owned();
     for group in &mut plan.groups {
-        // The model of such a consumer does not tell its offsets.
-        if group.mode == ConsumeMode::OwnOffsets {
+        // The other models do not tell their offsets, or cannot take these messages and failures.
+        if !matches!(group.mode, ConsumeMode::Push | ConsumeMode::Pull) {
             group.mode = ConsumeMode::Pop;
         }
         group.fails_one_in = 3;
@@ -151,26 +150,55 @@ async fn command(tool: &SimDrainRuntime, options: &DrainOptions) -> Option<Drain
     status.inspect_err(|why| history.note(EventKind::Note(format!("the drain fails: {why}")))).ok()
 }
 
-/// Repeats the command until it is done. While faults happen, the operator interrupts and undoes it.
-async fn operate(cluster: &Cluster, has_faults: Rc<Cell<bool>>) {
+fn prepare(cluster: &Cluster, loses_answers: Rc<Cell<bool>>) -> (SimDrainRuntime, DrainOptions) {
     let (world, plan) = (cluster.world(), &cluster.plan);
     let name_servers = cluster.servers.name_servers.iter().map(|it| it.addr().to_string());
     let tool = SimDrainRuntime {
         client: Client::new(&cluster.route),
         name_servers: name_servers.collect(),
-        loses_answers: has_faults.clone(),
+        loses_answers,
     };
     let options = DrainOptions {
         broker: "broker-a".to_owned(),
         // The time is too short for most clients, so that waiting alone hides no mistake.
         client_refresh_ms: 1000,
         // A producer that got no acknowledgement never decides its transaction.
-        leave: [witness::PROBE_TOPIC, CHECK_MAX_TIME_TOPIC]
+        leave: [witness::PROBE_TOPIC, producer::BULK_TOPIC, CHECK_MAX_TIME_TOPIC]
             .map(|it| IgnoredBacklog::Topic(it.to_owned()))
             .into(),
         ordered: Vec::from_iter(world.one_in(3).then(|| plan.topics[0].0.clone())),
         ..DrainOptions::default()
     };
+    (tool, options)
+}
+
+async fn undo(tool: &SimDrainRuntime, options: &DrainOptions) {
+    while command(tool, &DrainOptions { is_undo: true, ..options.clone() }).await.is_none() {
+        tool.client.world.sleep(1000).await;
+    }
+    tool.client.history.note(EventKind::Note("the drain is undone".to_owned()));
+}
+
+/// Drains up to a random step, or until `interrupt`. Then repeats the undo until it succeeds.
+pub(crate) async fn drain_and_undo(cluster: &Cluster, interrupt: impl Future<Output = ()>) {
+    let (world, (tool, options)) = (cluster.world(), prepare(cluster, Rc::default()));
+    cluster.servers.start_successor();
+    cluster.numbers.is_paused.set(true);
+    world.sleep(1000).await;
+    tokio::select! {
+        biased;
+        _ = world.within(world.between(1, 90_000), command(&tool, &options)) => {}
+        () = interrupt => {}
+    }
+    world.sleep(world.between(0, 5000)).await;
+    undo(&tool, &options).await;
+    cluster.numbers.is_paused.set(false);
+}
+
+/// Repeats the command until it is done. While faults happen, the operator interrupts and undoes it.
+async fn operate(cluster: &Cluster, has_faults: Rc<Cell<bool>>) {
+    let (world, plan) = (cluster.world(), &cluster.plan);
+    let (tool, options) = prepare(cluster, has_faults.clone());
     world.sleep(world.between(0, plan.faulty_ms / 4)).await;
     loop {
         let ms = if has_faults.get() { world.between(1, plan.faulty_ms) } else { DRAIN_TIMEOUT_MS };
@@ -180,11 +208,7 @@ async fn operate(cluster: &Cluster, has_faults: Rc<Cell<bool>>) {
         cluster.note(EventKind::Note("the drain has stopped".to_owned()));
         world.sleep(world.between(0, 1000)).await;
         if has_faults.get() && world.one_in(6) {
-            let undo = DrainOptions { is_undo: true, ..options.clone() };
-            while command(&tool, &undo).await.is_none() {
-                world.sleep(1000).await;
-            }
-            cluster.note(EventKind::Note("the drain is undone".to_owned()));
+            undo(&tool, &options).await;
         }
     }
 }
@@ -208,30 +232,18 @@ async fn follow_routes(cluster: Rc<Cluster>) {
 
 /// Runs a plan until the drain has ended.
 pub fn run(plan: &SimulationPlan) -> RunOutcome {
-    let world = SimExecutor::new(plan.seed, plan.pace);
-    let history = History::new(&world);
-    let ports = ListenerRegistry::new(Network::new(&world));
-    let site = SimEnvironment {
-        world: world.clone(),
-        history: history.clone(),
-        ports,
-        planted: plan.planted,
-    };
-    let cluster = Cluster::new(&site, plan);
-    let (operator, successor) = (FaultInjector::new(&cluster), cluster.servers.successor());
-    successor.start();
+    let cluster = Cluster::new(plan);
+    let (world, history) = (cluster.world(), cluster.history().clone());
+    let _logs = logs::record_in(&history);
+    let injector = FaultInjector::start(&cluster);
+    cluster.servers.start_successor();
     world.spawn(OPERATOR_TASK_OWNER, cluster.clone().begin());
-    world.spawn(OPERATOR_TASK_OWNER, operator.clone().repair_brokers());
     world.run_until(START_TIME.plus(20_000), || cluster.is_ready.get());
     world.spawn(OPERATOR_TASK_OWNER, follow_routes(cluster.clone()));
 
     // This producer ignores routes, as one with a fixed queue does.
-    let habits = producer::ProducerOptions {
-        topics: plan.topics.clone(),
-        kinds: plan.kinds.clone(),
-        pause_ms: 90_000,
-        delay_levels: DELAY_LEVELS.to_vec(),
-    };
+    let habits =
+        producer::ProducerOptions { pause_ms: 90_000, ..producer::ProducerOptions::of(plan) };
     let (client, never) = (Client::new(&cluster.route), Rc::default());
     producer::start(&client, &habits, &cluster.numbers, &never);
 
@@ -242,14 +254,7 @@ pub fn run(plan: &SimulationPlan) -> RunOutcome {
         own.note(EventKind::Note("broker-a can be switched off".to_owned()));
         own_is_done.set(true);
     });
-    let faults = world.new_owner();
-    if !plan.faults.is_empty() {
-        world.spawn(faults, operator.clone().fail());
-    }
-    world.run_until(world.now().plus(plan.faulty_ms), || is_done.get());
-    let limit = world.now().plus(DRAIN_TIMEOUT_MS);
-    world.run_until(limit, || is_done.get() || !operator.is_in_long_fault.get());
-    world.kill(faults);
+    world.run_until(world.now().plus(DRAIN_TIMEOUT_MS), || is_done.get() || injector.is_done());
     has_faults.set(false);
     let limit = world.now().plus(DRAIN_TIMEOUT_MS);
     while !is_done.get() && world.now() < limit {
@@ -264,19 +269,14 @@ pub fn run(plan: &SimulationPlan) -> RunOutcome {
         producer::start(&Client::new(&cluster.route), &late, &cluster.numbers, &never);
         world.run_until(world.now().plus(TRAFFIC_AFTER_DRAIN_MS), || false);
     }
-    let mut checker = HistoryChecker::default();
-    checker.read(&history.events());
     let mut violations = Vec::new();
     // A message that was stored while the clock was ahead can wait for an hour.
-    let may_hang = [Fault::ClockJumps, Fault::BitFlips].iter().any(|it| plan.faults.contains(it));
+    let may_hang = [Fault::ClockJumps, Fault::FileDamage].iter().any(|it| plan.faults.contains(it));
     if is_done.get() {
-        violations = checker.missing(&plan.promises());
+        violations = skua_checker::unconsumed(&history.events(), &cluster.config);
     } else if !may_hang {
-        violations.push(Violation::CommandHangs);
+        violations.push(Anomaly::FailedCommand.at(history.now(), "the drain does not end"));
     }
-    let steps = world.polls();
-    successor.remove();
-    cluster.servers.end();
-    world.end();
-    RunOutcome { history, violations, steps }
+    cluster.end();
+    RunOutcome { history, violations }
 }

@@ -7,11 +7,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use skua_broker::Broker;
+use skua_checker::{Anomaly, DamagedData, EventKind, Impairment, ShutdownKind};
 use skua_config::{Environment, Properties, ServerRole, Settings};
 use skua_namesrv::{BrokerNotifier, FileStorage, Namesrv, NamesrvOptions};
 use skua_node::{
@@ -23,8 +23,9 @@ use skua_proxy::ProxyNode;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 use skua_store::{Disk, Store};
 
+use crate::damage::FileDamage;
 use crate::grpc::GrpcPort;
-use crate::history::{EventKind, History, ShutdownKind};
+use crate::history::History;
 use crate::planted::InjectedBug;
 use crate::process::{ExitReason, Host, Process};
 use crate::runtime::{self, ConfigFile, SimRuntimeState};
@@ -34,6 +35,8 @@ use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
 /// The most queues of a topic.
 pub(crate) const QUEUES_MAX: i32 = 16;
+/// The default of `TimeoutStopSec` in systemd.
+const STOP_TIMEOUT_MS: i64 = 90_000;
 
 /// What all machines and clients of a run share.
 #[derive(Clone)]
@@ -52,6 +55,7 @@ impl SimEnvironment {
             world,
             ip: ip(number),
             disk,
+            cache: Arc::default(),
             clock_error_ms: Cell::new(0),
             stall_ends: Cell::new(None),
         })
@@ -110,8 +114,10 @@ pub struct Machine {
     countdown: Cell<(CrashKind, i64)>,
     /// The disk has had a fault since the process started.
     has_bad_disk: Cell<bool>,
-    /// A file, an offset in it, and the byte there before and after a bit has flipped.
-    flipped: RefCell<Option<(PathBuf, usize, [u8; 2])>>,
+    full_disk: RefCell<Option<DiskFaults>>,
+    damage: RefCell<Vec<FileDamage>>,
+    /// The number of faults and operators that keep the server from starting.
+    start_blockers: Cell<u32>,
     /// Why the last start was refused.
     pub refusal: RefCell<Option<String>>,
 }
@@ -144,7 +150,9 @@ impl Machine {
             is_wanted: Cell::new(false),
             countdown: Cell::new((CrashKind::Process, 0)),
             has_bad_disk: Cell::new(false),
-            flipped: RefCell::default(),
+            full_disk: RefCell::default(),
+            damage: RefCell::default(),
+            start_blockers: Cell::new(0),
             refusal: RefCell::default(),
         })
     }
@@ -172,19 +180,43 @@ impl Machine {
         self.file.text.replace(text);
     }
 
-    /// The checker reads only the events of brokers, because no promise depends on the other servers.
+    /// 0 for `broker-a`, and 1 for any other name.
+    pub(crate) fn replica_set(&self) -> u8 {
+        u8::from(!self.file.text.borrow().contains("brokerName=broker-a"))
+    }
+
     fn note(&self, what: EventKind) {
-        match self.role {
-            ServerRole::Broker => self.site.history.note(what),
-            _ => self.site.history.note(EventKind::OfOtherServer(Box::new(what))),
-        }
+        self.site.history.note(what);
+    }
+
+    pub(crate) fn note_impairment(&self, how: Impairment, ms: i64) {
+        self.note(EventKind::Impaired { machine: self.name.clone(), how, ms });
+    }
+
+    /// Lets nobody start the server during these steps, and starts it afterwards.
+    pub(crate) async fn keep_down<T>(self: &Rc<Self>, steps: impl Future<Output = T>) -> T {
+        self.start_blockers.update(|count| count + 1);
+        let result = steps.await;
+        self.start_blockers.update(|count| count - 1);
+        self.start();
+        result
+    }
+
+    /// Switches the server off for good.
+    pub(crate) fn retire(&self) {
+        self.start_blockers.update(|count| count + 1);
+        self.crash(CrashKind::Process);
+        self.note(EventKind::Removed { machine: self.name.clone() });
     }
 
     /// Starts the server if it does not run. This must succeed after all faults.
     pub fn start(self: &Rc<Self>) {
         self.is_wanted.set(true);
-        if self.process.borrow().is_some() {
+        if self.process.borrow().is_some() || self.start_blockers.get() > 0 {
             return;
+        }
+        if let Some(full) = self.full_disk.borrow().clone() {
+            self.fail_disk(Some(full));
         }
         self.site.ports.network.power_on(self.host.ip);
         let process = Process::new(&self.host);
@@ -317,10 +349,14 @@ impl Machine {
                 self.crash(crash);
                 self.start_after(off_ms);
             }
-            ExitReason::CannotStart(why) if !has_bad_disk && self.flipped.borrow().is_some() => {
+            ExitReason::CannotStart(why) if !has_bad_disk && !self.damage.borrow().is_empty() => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.note(EventKind::Note(format!("{} refuses to start: {why}", self.name)));
-                self.repair_flipped_bit();
+                // A refused start must have harmed nothing. The commit log must heal by itself.
+                let mut damage = self.damage.borrow_mut();
+                let files =
+                    Vec::from_iter(damage.extract_if(.., |it| it.data() != DamagedData::CommitLog));
+                files.iter().rev().for_each(|file| file.undo(&self.host.disk));
                 self.start_after(1000);
             }
             // The first start of a store needs its object store.
@@ -331,7 +367,7 @@ impl Machine {
             ExitReason::CannotStart(why) if !has_bad_disk => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.refusal.replace(Some(why.clone()));
-                self.site.history.note(EventKind::CannotStart { machine: self.name.clone(), why });
+                self.site.history.report(Anomaly::RefusedStart, format!("{}: {why}", self.name));
             }
             ExitReason::CannotStart(_) | ExitReason::Error => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
@@ -349,7 +385,7 @@ impl Machine {
         }
     }
 
-    fn start_after(self: &Rc<Self>, ms: i64) {
+    pub(crate) fn start_after(self: &Rc<Self>, ms: i64) {
         let machine = self.clone();
         self.site.world.spawn(OPERATOR_TASK_OWNER, async move {
             machine.site.world.sleep(ms).await;
@@ -367,10 +403,14 @@ impl Machine {
         }
     }
 
-    /// Sends SIGTERM, and starts the server again after its end.
-    pub(crate) fn restart(self: &Rc<Self>) {
-        self.terminate.borrow().give();
-        self.start();
+    /// Like [`stop`](Self::stop), with the time limit of a service manager.
+    pub(crate) async fn stop_or_kill(&self) {
+        self.site.world.within(STOP_TIMEOUT_MS, self.stop()).await;
+        // The machine cleans up a moment after the end of the process.
+        self.site.world.sleep(1).await;
+        if self.process.borrow().is_some() {
+            self.crash(CrashKind::Process);
+        }
     }
 
     /// Kills the process or cuts the power.
@@ -382,7 +422,7 @@ impl Machine {
     }
 
     fn end(&self, crash: CrashKind, how: ShutdownKind) {
-        if crash == CrashKind::Power {
+        if how == ShutdownKind::PowerCut {
             self.site.ports.network.power_off(self.host.ip);
         }
         self.process.take().inspect(|process| process.kill());
@@ -407,7 +447,11 @@ impl Machine {
     fn tool(&self) -> (Runtime, Settings) {
         let runtime =
             SimRuntimeState::runtime(&Process::new(&self.host), &self.site.ports, &self.file, None);
-        (runtime, load_settings(self.role, self.file.text.borrow().clone()).expect("valid keys"))
+        (runtime, self.settings())
+    }
+
+    pub(crate) fn settings(&self) -> Settings {
+        load_settings(self.role, self.file.text.borrow().clone()).expect("valid keys")
     }
 
     /// Does what `skua backup verify` does. Returns the number of generations, and the faults.
@@ -468,43 +512,65 @@ impl Machine {
         });
     }
 
-    /// Flips one bit of the byte at `offset`.
-    pub(crate) fn flip_bit(&self, path: PathBuf, offset: usize, byte: u8) {
-        let flipped = byte ^ 1 << self.site.world.below(8);
+    /// The disk stays full for `ms` milliseconds, also if the server starts again meanwhile.
+    pub(crate) async fn fill_disk(&self, ms: i64) {
+        self.note_impairment(Impairment::DiskFull, ms);
+        let available = self.site.world.one_in(2).then_some(0);
+        self.full_disk.replace(Some(DiskFaults {
+            no_space: true,
+            available,
+            ..DiskFaults::default()
+        }));
+        self.fail_disk(self.full_disk.borrow().clone());
+        self.site.world.sleep(ms).await;
+        self.full_disk.take();
         self.fail_disk(None);
-        self.host.disk.damage(&path, offset as u64, &[flipped]);
-        self.flipped.replace(Some((path, offset, [byte, flipped])));
     }
 
-    /// Like an operator who takes the file from a backup. A start that refuses must have harmed
-    /// nothing, so the next one must work.
-    fn repair_flipped_bit(&self) {
-        let Some((path, offset, [right, wrong])) = self.flipped.take() else { return };
-        let content = self.host.disk.read_whole(&path).ok().flatten().unwrap_or_default();
-        if content.get(offset) == Some(&wrong) {
-            self.host.disk.damage(&path, offset as u64, &[right]);
+    pub(crate) fn evict_cache(&self) {
+        self.host.cache.evict();
+        self.note(EventKind::CacheEvicted { machine: self.name.clone() });
+    }
+
+    /// The volume loses what was not synced, and the process ends. The machine does not boot.
+    pub(crate) fn fail_volume(&self) {
+        self.end(CrashKind::Power, ShutdownKind::VolumeFailure);
+        self.host.cache.evict();
+    }
+
+    pub(crate) fn has_damaged_log(&self) -> bool {
+        let damage = self.damage.borrow();
+        damage.iter().any(|it| it.data() == DamagedData::CommitLog && it.remains(&self.host.disk))
+    }
+
+    pub(crate) fn record_damage(&self, damage: FileDamage) {
+        self.damage.borrow_mut().push(damage);
+    }
+
+    /// Restarts a broker whose store has stopped because of its disk, as its error says.
+    pub(crate) fn restart_if_failed(self: &Rc<Self>) {
+        if self.running().is_some_and(|running| running.store.failure().is_some()) {
+            self.terminate.borrow().give();
+            self.start();
         }
-    }
-
-    /// True if the store has stopped because of its disk.
-    pub(crate) fn has_failed(&self) -> bool {
-        self.running().is_some_and(|running| running.store.failure().is_some())
     }
 
     /// Makes the thread with this name wait for some time.
     pub(crate) fn hang(&self, thread: &'static str, ms: i64) {
         self.process.borrow().as_ref().inspect(|process| process.hang(thread, ms));
-        let (machine, keeps_from_flushing) =
-            (self.name.clone(), matches!(thread, "flush" | "raft-sync"));
-        self.note(EventKind::Hangs { machine, work: thread, ms, keeps_from_flushing });
+        let flushes = matches!(thread, "flush" | "raft-sync");
+        self.note_impairment(
+            if flushes { Impairment::FlushStall } else { Impairment::OtherStall },
+            ms,
+        );
+        self.note(EventKind::Note(format!("only the thread {thread}")));
     }
 
     /// Stops all threads for some time, as SIGSTOP or a paused virtual machine does.
     pub fn freeze(&self, ms: i64) {
         let until = self.site.world.now().plus(ms);
         self.process.borrow().as_ref().inspect(|process| process.freeze_until(until));
-        let machine = self.name.clone();
-        self.note(EventKind::Hangs { machine, work: "the process", ms, keeps_from_flushing: true });
+        self.note_impairment(Impairment::FlushStall, ms);
     }
 
     /// Sets the wall clock this many milliseconds ahead of the right time.
@@ -519,7 +585,8 @@ impl Machine {
         self.process.borrow().as_ref().inspect(|process| process.heal());
         self.fail_disk(None);
         self.set_clock_error(0);
-        if self.has_failed() { self.restart() } else { self.start() }
+        self.restart_if_failed();
+        self.start();
     }
 
     /// Frees the memory of a machine at the end of a run.
@@ -570,5 +637,11 @@ fn load_settings(role: ServerRole, conf: String) -> Result<Settings, String> {
             .map(|(settings, _)| settings)
             .map_err(|error| format!("{error:?}"))
     };
-    SETTINGS_CACHE.with_borrow_mut(|loaded| loaded.entry(conf).or_insert_with_key(load).clone())
+    SETTINGS_CACHE.with_borrow_mut(|loaded| {
+        // Nearly every plan has keys of its own.
+        if loaded.len() > 200 {
+            loaded.clear();
+        }
+        loaded.entry(conf).or_insert_with_key(load).clone()
+    })
 }

@@ -37,7 +37,7 @@ struct NetworkState {
     cuts: RefCell<BTreeMap<(IpAddr, IpAddr), Millis>>,
     /// The number of power cuts of each host, and whether the host is off.
     power: RefCell<BTreeMap<IpAddr, (u32, bool)>>,
-    pipes: RefCell<Vec<Weak<dyn KeepaliveProbe>>>,
+    pipes: RefCell<Vec<Weak<dyn PipeFaults>>>,
     next_port: Cell<u16>,
     /// The answers of DNS.
     names: RefCell<BTreeMap<String, IpAddr>>,
@@ -99,6 +99,12 @@ impl Network {
         pipes.iter().filter_map(Weak::upgrade).for_each(|pipe| pipe.black_hole(port));
     }
 
+    /// Resets the connections of `host` to `peer`. The peer does not learn of it at once.
+    pub(crate) fn reset(&self, host: IpAddr, peer: IpAddr) {
+        let pipes = self.0.pipes.borrow();
+        pipes.iter().filter_map(Weak::upgrade).for_each(|pipe| pipe.reset(host, peer));
+    }
+
     pub(crate) fn heal(&self) {
         self.0.cuts.borrow_mut().clear();
     }
@@ -142,7 +148,7 @@ impl Network {
     fn probe_all(&self) {
         self.0.pipes.borrow_mut().retain(|pipe| pipe.strong_count() > 0);
         let pipes: Vec<_> = self.0.pipes.borrow().iter().filter_map(Weak::upgrade).collect();
-        pipes.into_iter().for_each(KeepaliveProbe::probe);
+        pipes.into_iter().for_each(PipeFaults::probe);
     }
 
     /// Makes a connection from `client` to a port of `server`. Returns their ends.
@@ -220,16 +226,23 @@ struct Pipe<T> {
     is_black_hole: Cell<bool>,
 }
 
-trait KeepaliveProbe {
+trait PipeFaults {
     /// Lets an idle connection notice a fault, as TCP's keepalive does.
     fn probe(self: Rc<Self>);
     fn black_hole(&self, port: u16);
+    fn reset(&self, host: IpAddr, peer: IpAddr);
 }
 
-impl<T: 'static> KeepaliveProbe for Pipe<T> {
+impl<T: 'static> PipeFaults for Pipe<T> {
     fn black_hole(&self, port: u16) {
         if self.port == port {
             self.is_black_hole.set(true);
+        }
+    }
+
+    fn reset(&self, host: IpAddr, peer: IpAddr) {
+        if (self.from.host, self.to) == (host, peer) {
+            self.own.borrow_mut().push(self.world().now(), None);
         }
     }
 

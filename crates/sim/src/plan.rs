@@ -1,10 +1,13 @@
-//! The plan of a run: the broker's configuration, its clients, and the faults.
+//! The plan of a run: the brokers' configuration, their clients, and the faults.
+//!
+//! Each plan has only a random subset of all features, clients and faults, because a run with all of
+//! them goes deep in none (Groce and others, "Swarm Testing", 2012).
 
+use skua_checker::{MessageKind, Mode};
 use skua_seeds::Random;
 
-use crate::checker::{AckedCopies, Guarantees};
-use crate::history::{MessageKind, MetadataTable};
 use crate::planted::InjectedBug;
+use crate::tiered::{BUCKET_URL, ZERO_RETENTION_CONF};
 
 /// The value of `flushDiskType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,74 +16,94 @@ pub enum FlushMode {
     Sync,
 }
 
-/// A kind of fault.
+/// A kind of fault. Its length is drawn when it happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The broker is stopped in order and started again.
     Restart,
     KillProcess,
+    /// The kernel drops all clean pages, and then perhaps kills the broker.
+    MemoryPressure,
     PowerCut,
-    /// A broker is killed, and stays away for up to 30 s.
-    LongOutage,
+    /// The volume loses its page cache and is mounted again. The machine does not boot.
+    VolumeFails,
+    /// All brokers are killed, or lose power, at the same time.
+    AllCrash,
     /// The process or the machine stops during a call to the disk.
     CutInCall,
-    /// Syncs of some or all files wait inside their calls: once for seconds, or often for moments.
+    /// Syncs of some or all files wait inside their calls: once for long, or often for moments.
     DiskStalls,
     /// Syncs of the commit log wait, and then the power fails.
     StallThenCut,
-    /// One thread does not get the processor.
-    WorkHangs,
-    /// The disk is full for some time.
     DiskFull,
     SyncFails,
-    /// A consumer's process is killed or stops in order, and starts again.
-    ConsumerRestarts,
-    /// An administrator resets the offsets of a group.
-    OffsetsReset,
+    /// A bit of a file flips, a block is written to the wrong place, or a file is cut.
+    FileDamage,
+    /// An offset in the file of a stopped slave or follower becomes larger.
+    OffsetFlips,
     /// A slave or a group member loses its directory, so it must copy the whole log again.
     CopyLost,
-    /// A broker and the other servers cannot reach each other. Clients still reach it.
-    CutOff,
-    /// Packets from one server to another are dropped, but not those in the other direction.
-    OneWay,
-    /// No server reaches another one, for up to 70 s.
-    Partition,
+    /// One thread does not get the processor.
+    WorkHangs,
     /// A broker's process stands still.
     Freeze,
-    /// A broker's clock is wrong for some time.
     ClockJumps,
+
+    /// A broker and the other servers cannot reach each other. Clients still reach it.
+    CutOff,
+    /// Nobody reaches a broker.
+    Isolated,
+    /// Packets from one server to another are dropped, but not those in the other direction.
+    OneWay,
+    /// No server reaches another one.
+    Partition,
+
+    /// A consumer's process is killed or stops in order, and starts again.
+    ConsumerRestarts,
+    NameServerRestarts,
+    /// A controller stops, is killed or loses power.
+    ControllerRestarts,
+    ProxyRestarts,
+    /// One of the masters behind a proxy has no power for 20 s.
+    MasterGoesDark,
+    /// The object store fails, is silent, or refuses the credentials.
+    BucketFails,
+    /// The leader of a group is cut off, and its successor dies before it has become master.
+    LeadReturns,
+
+    /// An operator resets the offsets of a group.
+    OffsetsReset,
     /// An operator moves the role of master to another broker.
     LeadMoves,
     /// The same, and one of the two brokers crashes meanwhile.
     CrashInMove,
-    /// The leader of a group is cut off, and its successor dies before it has become master.
-    LeadReturns,
-    /// A controller stops, is killed or loses power, and starts again.
-    ControllerRestarts,
-    /// An offset in the file of a stopped slave or follower becomes larger.
-    OffsetFlips,
-    /// One bit of any file of a store changes.
-    BitFlips,
-    /// The master of a pair fails, and an operator makes its slave master by the file.
+    /// The master of a pair fails, and an operator makes its slave master by the file. Sometimes the old
+    /// master starts before its file is changed.
     PromotedByHand,
     /// An operator copies a store, and later puts the copy back.
     CopyRestored,
     /// An operator adds a new member to a group, and removes an old one.
     MemberReplaced,
-    /// One of the masters behind a proxy has no power for 20 s.
-    MasterGoesDark,
-    ProxyRestarts,
-    /// All machines lose power at the same time.
-    AllLosePower,
-    /// A name server is killed, and starts again without its routes.
-    NameServerRestarts,
+    /// An operator drains the brokers, and undoes that.
+    DrainUndone,
+    /// An operator changes a key in one broker's file, for its next start.
+    KeyChanged,
+    /// An operator starts another cluster with the same names and the same bucket.
+    SecondCluster,
 }
 
 impl Fault {
-    /// True if the operator needs many seconds for the fault, and must not be interrupted.
-    pub(crate) fn is_long(self) -> bool {
-        use Fault::*;
-        matches!(self, Partition | MasterGoesDark | CopyRestored | PromotedByHand | LeadReturns)
+    /// True if the operator starts a command, which runs on after its incident.
+    pub(crate) fn is_command(self) -> bool {
+        matches!(
+            self,
+            Self::LeadMoves | Self::CrashInMove | Self::MemberReplaced | Self::DrainUndone
+        )
+    }
+
+    /// True if the fault is a fixed series of steps, which another fault would break.
+    pub(crate) fn is_scripted(self) -> bool {
+        matches!(self, Self::MasterGoesDark | Self::LeadReturns | Self::OffsetFlips)
     }
 }
 
@@ -103,7 +126,8 @@ pub enum BrokerTopology {
 }
 
 impl BrokerTopology {
-    pub const ALL: [Self; 7] = [
+    /// The last digit of a seed chooses from this list. Modes with more states come more often.
+    const BY_LAST_DIGIT: [Self; 10] = [
         Self::Single,
         Self::Pair,
         Self::AsyncPair,
@@ -111,7 +135,54 @@ impl BrokerTopology {
         Self::Group,
         Self::Controlled,
         Self::Proxied,
+        Self::Group,
+        Self::Controlled,
+        Self::Single,
     ];
+
+    /// The faults that only some clusters can have.
+    fn own_faults(self) -> Vec<Fault> {
+        use Fault::*;
+        let own: &[Fault] = match self {
+            Self::Single => return vec![CopyRestored, DrainUndone, OffsetsReset],
+            Self::Proxied => return vec![OneWay, MasterGoesDark, ProxyRestarts],
+            Self::Pair | Self::AsyncPair => &[CopyLost, PromotedByHand, CopyRestored],
+            Self::ActingPair => &[],
+            Self::Group => &[CopyLost, MemberReplaced, LeadReturns],
+            Self::Controlled => &[ControllerRestarts, CopyRestored],
+        };
+        [own, &[OneWay, Partition, AllCrash, LeadMoves, CrashInMove, DrainUndone, OffsetsReset]]
+            .concat()
+    }
+}
+
+/// A part of the world that a plan can switch on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// A client sends invalid requests.
+    InvalidRequests,
+    /// A topic is created, used and deleted again and again.
+    ShortLivedTopic,
+    /// A client tries all brokers all the time, and measures outages.
+    Prober,
+    /// A client reads messages at all replicas, and the offsets of all groups.
+    Auditor,
+    /// A client replies to the requests of another one.
+    Replies,
+    /// A producer fills the files of the log with long messages.
+    Bulk,
+    /// Producers make no bursts and no long pauses.
+    SteadyTraffic,
+    /// Clients ask for routes every 30 s, and not every 3 s.
+    SlowRoutes,
+    /// Files are copied to an object store, and expire as soon as they are there.
+    ObjectStore,
+    /// The first files of the log have expired before the clients start.
+    ExpiredStart,
+    /// Faults do not wait for the end of the first start.
+    FaultsFromStart,
+    /// `allAckInSyncStateSet=false`.
+    AsyncReplicas,
 }
 
 /// The way in which a group consumes.
@@ -122,7 +193,19 @@ pub enum ConsumeMode {
     Pull,
     /// A pull consumer that keeps its offsets itself, as broadcast consumers do.
     OwnOffsets,
+    /// A pull consumer that reads one light queue for each topic.
+    LightQueue,
     Pop,
+    /// Behind a proxy, this consumes message groups.
+    OrderedPop,
+}
+
+/// A table of a broker that an administrator changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MetadataTable {
+    Topics,
+    Groups,
+    Users,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,7 +214,7 @@ pub struct GroupPlan {
     pub mode: ConsumeMode,
     pub members: u32,
     pub fails_one_in: u64,
-    /// When the group's first consumer starts, in milliseconds since the start.
+    /// When the group's first consumer starts, in milliseconds after the producers.
     pub begins_ms: i64,
     /// The longest time for which pulled messages wait for a free thread of the application.
     pub waits_ms: i64,
@@ -150,20 +233,19 @@ pub struct SimulationPlan {
     pub pause_ms: i64,
     pub kinds: Vec<MessageKind>,
     pub groups: Vec<GroupPlan>,
-    /// True if there is a client that sends invalid requests.
-    pub has_nasty_client: bool,
-    /// True if there is a topic that is created, used and deleted again and again.
-    pub has_short_lived_topic: bool,
+    pub features: Vec<Feature>,
     /// The tables that an administrator changes and watches.
     pub tables: Vec<MetadataTable>,
     pub faults: Vec<Fault>,
-    /// Milliseconds during which faults happen.
+    /// Milliseconds during which incidents begin. An incident is a set of faults that overlap.
     pub faulty_ms: i64,
-    /// The average number of milliseconds between two faults.
+    /// The average number of milliseconds between two incidents.
     pub fault_every_ms: i64,
-    /// Clients and operators act this many times as fast as real ones.
+    /// The longest fault, and the most faults in one incident.
+    pub fault_ms_max: i64,
+    pub overlap_max: i64,
+    /// Clients act this many times as fast as real ones.
     pub pace: i64,
-    pub promises: Guarantees,
     /// A mistake that the broker has on purpose.
     pub planted: Option<InjectedBug>,
 }
@@ -190,160 +272,217 @@ transactionCheckMax=200
 registerNameServerPeriod=10000
 ";
 
-const FAULTS: [Fault; 13] = [
-    Fault::Restart,
-    Fault::KillProcess,
-    Fault::PowerCut,
-    Fault::CutInCall,
-    Fault::DiskStalls,
-    Fault::StallThenCut,
-    Fault::WorkHangs,
-    Fault::DiskFull,
-    Fault::SyncFails,
-    Fault::ConsumerRestarts,
-    Fault::OffsetsReset,
-    Fault::NameServerRestarts,
-    Fault::ClockJumps,
+/// Time limits and counts of the product, each with a small value and its default. A plan draws some of
+/// them from this range, so that short faults cross them too.
+pub(crate) const LIMITS: [(&str, i64, i64); 16] = [
+    ("brokerNotActiveTimeoutMillis", 4000, 10_000),
+    ("channelExpiredTimeout", 40_000, 120_000),
+    ("controllerHeartBeatTimeoutMills", 4000, 10_000),
+    ("flushConsumeQueueThoroughInterval", 1000, 60_000),
+    ("flushConsumerOffsetInterval", 100, 5000),
+    ("flushDelayOffsetInterval", 100, 10_000),
+    ("forwardTimeout", 300, 3000),
+    ("haHousekeepingInterval", 8000, 20_000),
+    ("haMaxTimeSlaveNotCatchup", 8000, 15_000),
+    ("haSendHeartbeatInterval", 500, 5000),
+    ("registerNameServerPeriod", 10_000, 30_000),
+    ("slaveTimeout", 300, 3000),
+    ("syncFlushTimeout", 300, 5000),
+    ("transactionCheckInterval", 3000, 30_000),
+    ("transactionCheckMax", 4, 15),
+    ("transactionOpBatchInterval", 100, 3000),
 ];
 
+/// The everyday faults of machines. They have half of all chances.
+const COMMON_FAULTS: [Fault; 8] = {
+    use Fault::*;
+    [Restart, KillProcess, MemoryPressure, PowerCut, PowerCut, VolumeFails, CutOff, Isolated]
+};
+
+const RARE_FAULTS: [Fault; 12] = {
+    use Fault::*;
+    [
+        CutInCall,
+        DiskStalls,
+        StallThenCut,
+        DiskFull,
+        SyncFails,
+        FileDamage,
+        WorkHangs,
+        Freeze,
+        ClockJumps,
+        ConsumerRestarts,
+        NameServerRestarts,
+        KeyChanged,
+    ]
+};
+
+/// Each feature is on in one of this many plans.
+const FEATURE_ODDS: [(Feature, u64); 12] = [
+    (Feature::InvalidRequests, 5),
+    (Feature::ShortLivedTopic, 5),
+    (Feature::Prober, 3),
+    (Feature::Auditor, 2),
+    (Feature::Replies, 5),
+    (Feature::Bulk, 6),
+    (Feature::SteadyTraffic, 2),
+    (Feature::SlowRoutes, 5),
+    (Feature::ObjectStore, 7),
+    (Feature::ExpiredStart, 7),
+    (Feature::FaultsFromStart, 5),
+    (Feature::AsyncReplicas, 5),
+];
+
+/// A number from `least` to `most`. Each order of magnitude is equally likely.
+pub(crate) fn log_uniform(dice: &mut Random, least: i64, most: i64) -> i64 {
+    let from = least << dice.below(u64::from((most / least).max(1).ilog2()) + 1);
+    from + dice.below((most.min(2 * from) - from + 1).max(1) as u64) as i64
+}
+
 impl SimulationPlan {
-    /// Makes the plan for a seed. Most plans have one or two kinds of faults, because many kinds at
-    /// once hide each other.
     pub fn of(seed: u64) -> Self {
-        let mut dice = Random(seed ^ 0x5EED);
-        let flush = *dice.pick(&[FlushMode::Async, FlushMode::Sync]);
-        let topics = 1 + dice.below(2);
-        let topics = (1..=topics).map(|topic| (format!("T{topic}"), 1 + dice.below(3) as i32));
-        let topics: Vec<_> = topics.collect();
-        let mut kinds = vec![MessageKind::Plain; 1 + dice.below(4) as usize];
-        if dice.one_in(2) {
-            kinds.push(MessageKind::Delayed(*dice.pick(&DELAY_LEVELS)));
-        }
-        if dice.one_in(3) {
-            kinds.push(MessageKind::Timer(1000 + dice.below(20_000) as i64));
-        }
-        if dice.one_in(3) {
-            kinds.push(MessageKind::Transaction);
-        }
-        let groups = (0..1 + dice.below(3)).map(|group| {
-            use ConsumeMode::{OwnOffsets, Pop, Pull, Push};
-            let mode = *dice.pick(&[Pop, Push, Push, Pop, Push, Pull, OwnOffsets]);
-            GroupPlan {
-                name: format!("G{group}"),
-                mode,
-                members: if mode == OwnOffsets { 1 } else { 1 + dice.below(2) as u32 },
-                fails_one_in: *dice.pick(&[0, 0, 10, 3]),
-                begins_ms: if dice.one_in(4) { dice.below(20_000) as i64 } else { 0 },
-                waits_ms: *dice.pick(&[0, 0, 0, 8000]),
-            }
-        });
-        let groups: Vec<_> = groups.collect();
-        let faults = match dice.below(16) {
-            0 => 0,
-            1 => FAULTS.len() as u64,
-            2..=8 => 1,
-            _ => 2,
-        };
-        let faults = match faults {
-            0..=2 => (0..faults).map(|_| *dice.pick(&FAULTS)).collect(),
-            _ => FAULTS.to_vec(),
-        };
-        Self {
-            seed,
-            flush,
-            conf: String::new(),
-            brokers: BrokerTopology::Single,
-            topics,
-            producers: 1 + dice.below(2) as u32,
-            pause_ms: *dice.pick(&[300, 1000, 3000]),
-            kinds,
-            groups,
-            has_nasty_client: dice.one_in(4),
-            has_short_lived_topic: dice.one_in(4),
-            tables: [MetadataTable::Topics, MetadataTable::Groups, MetadataTable::Users]
-                [..*dice.pick(&[0, 0, 2, 3])]
-                .to_vec(),
-            faults,
-            faulty_ms: 10_000 + dice.below(30_000) as i64,
-            fault_every_ms: *dice.pick(&[2000, 10_000]),
-            pace: 1,
-            promises: Guarantees::async_flush(),
-            planted: None,
-        }
-        .with_flush(flush)
+        let plan = Self::of_brokers(BrokerTopology::BY_LAST_DIGIT[(seed % 10) as usize], seed);
+        if Random(seed).one_in(2) { plan.shortened() } else { plan }
     }
 
-    /// Like [`of`](Self::of), for these brokers and with their faults.
     pub fn of_brokers(brokers: BrokerTopology, seed: u64) -> Self {
-        use Fault::*;
-        let mut plan = Self { brokers, ..Self::of(seed) };
-        let mut dice = Random(seed ^ 0xB0B);
-        let mut own = vec![CutOff, OneWay, Partition, Freeze, LeadMoves, CrashInMove];
-        match brokers {
-            BrokerTopology::Single => own = vec![Freeze, CopyRestored],
-            BrokerTopology::Proxied => {
-                own = vec![CutOff, OneWay, Freeze, MasterGoesDark, ProxyRestarts];
-                plan.use_grpc();
-            }
-            BrokerTopology::Pair | BrokerTopology::AsyncPair => {
-                own.extend([CopyLost, PromotedByHand, CopyRestored])
-            }
-            BrokerTopology::ActingPair => own.push(LongOutage),
-            // With `ASYNC_FLUSH` another member may lose the only other copy before it is flushed.
-            BrokerTopology::Group if plan.flush == FlushMode::Sync => {
-                own.extend([AllLosePower, MemberReplaced, LeadReturns, CopyLost])
-            }
-            BrokerTopology::Group => own.extend([AllLosePower, MemberReplaced, LeadReturns]),
-            BrokerTopology::Controlled => {
-                own.extend([AllLosePower, ControllerRestarts, CopyRestored])
+        let dice = &mut Random(seed ^ 0x5EED);
+        let flush = *dice.pick(&[FlushMode::Async, FlushMode::Async, FlushMode::Sync]);
+        let mut plan = Self { brokers, ..Self::plain(seed, flush) };
+        plan.features.extend(FEATURE_ODDS.iter().filter(|it| dice.one_in(it.1)).map(|it| it.0));
+        // The checker reads the last one from the plan, so no operator changes it.
+        for (key, least, most) in
+            LIMITS.into_iter().chain([("maxWaitForReplicasMillis", 5000, 600_000)])
+        {
+            if dice.one_in(3) {
+                plan.conf += &format!("{key}={}\n", log_uniform(dice, least, most));
             }
         }
-        own.push(BitFlips);
-        plan.faults.extend((0..dice.below(3)).map(|_| *dice.pick(&own)));
-        if plan.faults.contains(&BitFlips) {
-            // These faults could remove the only right copy.
-            let removes = [CopyLost, PromotedByHand, CopyRestored, MemberReplaced];
-            plan.faults.retain(|fault| !removes.contains(fault));
-        }
-        // These faults may remove the records of a deletion.
-        let removes_records = |fault: &Fault| matches!(fault, PromotedByHand | CopyRestored);
-        plan.has_short_lived_topic &= !plan.faults.iter().any(removes_records);
+        plan.draw_faults(dice);
+        plan.draw_clients(dice);
+        plan.remove_conflicts();
         plan
     }
 
-    /// Leaves out what the models of gRPC clients cannot do.
-    fn use_grpc(&mut self) {
-        self.has_short_lived_topic = false;
-        self.faults.retain(|fault| *fault != Fault::OffsetsReset);
-        self.groups.iter_mut().for_each(|group| group.mode = ConsumeMode::Pop);
-        for kind in &mut self.kinds {
-            *kind = match *kind {
-                MessageKind::Delayed(ms) | MessageKind::Timer(ms) => MessageKind::Timer(ms),
-                MessageKind::Plain | MessageKind::Transaction => MessageKind::Plain,
-            };
+    fn draw_faults(&mut self, dice: &mut Random) {
+        let own = self.brokers.own_faults();
+        for _ in 0..*dice.pick(&[1, 1, 2, 2, 3, 3, 4, 8]) {
+            let list = *dice.pick(&[&COMMON_FAULTS[..], &COMMON_FAULTS, &RARE_FAULTS, &own]);
+            self.faults.push(*dice.pick(list));
+        }
+        if self.has(Feature::ObjectStore) {
+            self.features.push(Feature::Bulk);
+            self.faults.extend((!dice.one_in(3)).then_some(Fault::BucketFails));
+            self.faults.extend(dice.one_in(8).then_some(Fault::SecondCluster));
+        }
+        // A history costs as much as it is long, so hours are rare.
+        self.fault_ms_max = match dice.below(2000) {
+            0 => 7_200_000,
+            1..10 => 900_000,
+            10..300 => 90_000,
+            300..1400 => 25_000,
+            _ => 3000,
+        };
+        self.overlap_max = *dice.pick(&[1, 2, 3, 3]);
+        self.faulty_ms = 10_000 + dice.below(30_000) as i64 + self.fault_ms_max / 2;
+        self.fault_every_ms = *dice.pick(&[1000, 2000, 6000]);
+    }
+
+    fn draw_clients(&mut self, dice: &mut Random) {
+        use {ConsumeMode::*, MetadataTable::*};
+        let topic = |nth| (format!("T{nth}"), 1 + dice.below(3) as i32);
+        self.topics = (1..=2).map(topic).collect();
+        self.topics.truncate(1 + dice.below(2) as usize);
+        self.kinds = vec![MessageKind::Plain; 1 + dice.below(4) as usize];
+        let delayed = MessageKind::Delayed(*dice.pick(&DELAY_LEVELS));
+        let timer = MessageKind::Timer(1000 + dice.below(20_000) as i64);
+        self.kinds
+            .extend([delayed, timer, MessageKind::Transaction].iter().filter(|_| dice.one_in(3)));
+        self.groups = Vec::from_iter((0..1 + dice.below(3)).map(|nth| {
+            let mode =
+                *dice.pick(&[Pop, Pop, OrderedPop, Push, Push, Push, Pull, OwnOffsets, LightQueue]);
+            GroupPlan {
+                name: format!("G{nth}"),
+                mode,
+                members: if mode == OwnOffsets { 1 } else { 1 + dice.below(2) as u32 },
+                // Each failure of an ordered pop stops its queue for the invisible time.
+                fails_one_in: *dice.pick(if mode == OrderedPop {
+                    &[0, 0, 100, 50]
+                } else {
+                    &[0, 0, 10, 3]
+                }),
+                begins_ms: if dice.one_in(4) { dice.below(20_000) as i64 } else { 0 },
+                waits_ms: *dice.pick(&[0, 0, 0, 8000]),
+            }
+        }));
+        self.tables = [Topics, Groups, Users][..*dice.pick(&[0, 0, 0, 2, 3])].to_vec();
+        self.producers = 1 + dice.below(2) as u32;
+        self.pause_ms = (self.fault_ms_max / 100).max(*dice.pick(&[300, 1000, 3000]));
+        if self.fault_ms_max <= 3000 && dice.one_in(12) {
+            (self.producers, self.pause_ms, self.faulty_ms) = (12, 100, 6000);
+            self.groups.iter_mut().for_each(|group| group.fails_one_in = 0);
+        }
+    }
+
+    /// Removes what the models of clients cannot do, and combinations that have no guarantees.
+    fn remove_conflicts(&mut self) {
+        use {ConsumeMode::*, Fault::*};
+        if self.brokers == BrokerTopology::Proxied {
+            self.remove(Feature::ShortLivedTopic);
+            for group in &mut self.groups {
+                group.mode = if group.mode == OrderedPop { OrderedPop } else { Pop };
+            }
+            for kind in &mut self.kinds {
+                *kind = match *kind {
+                    MessageKind::Delayed(ms) | MessageKind::Timer(ms) => MessageKind::Timer(ms),
+                    MessageKind::Plain | MessageKind::Transaction => MessageKind::Plain,
+                };
+            }
+        }
+        if self.has(Feature::ObjectStore) {
+            // The check of the backup compares bytes.
+            self.faults.retain(|fault| *fault != FileDamage);
+            self.groups.iter_mut().filter(|it| it.mode == LightQueue).for_each(|it| it.mode = Pull);
+        }
+        if self.has_group(LightQueue) {
+            self.kinds = vec![MessageKind::Plain];
+            // Only an operator heals light queues.
+            self.faults.retain(|fault| *fault != FileDamage);
+        }
+        if self.faults.contains(&FileDamage) {
+            // These faults could remove the only right copy.
+            self.faults.retain(|fault| !matches!(fault, CopyLost | PromotedByHand | CopyRestored));
+        }
+        // A deletion could be lost, or arrive after its topic was created again.
+        let hits_deletions =
+            |it: &Fault| matches!(it, PromotedByHand | CopyRestored | Isolated | DrainUndone);
+        if self.fault_ms_max > 25_000 || self.faults.iter().any(hits_deletions) {
+            self.remove(Feature::ShortLivedTopic);
+        }
+        if self.has(Feature::ExpiredStart) {
+            self.remove(Feature::FaultsFromStart);
         }
     }
 
     /// Makes the history last a few seconds, in which faults follow each other closely. So they meet
     /// stores that are almost empty, and brokers that have not yet recovered from the last fault.
-    pub fn shortened(self) -> Self {
-        let (seed, mut plan) = (self.seed, self);
-        plan.faults.retain(|fault| !fault.is_long());
-        plan.pace = 10;
-        plan.conf = SHORT_INTERVALS_CONF.to_owned();
-        plan.faulty_ms /= 15;
-        plan.fault_every_ms = plan.faulty_ms / 2;
-        plan.pause_ms = 500 * i64::from(plan.producers);
-        plan.topics.truncate(1);
-        plan.groups.truncate(2);
-        plan.has_short_lived_topic &= seed.is_multiple_of(3);
-        plan.groups.iter_mut().for_each(|group| group.begins_ms /= 15);
-        for kind in &mut plan.kinds {
+    fn shortened(mut self) -> Self {
+        self.faults.retain(|fault| !fault.is_scripted() && *fault != Fault::DrainUndone);
+        self.pace = 10;
+        self.conf += SHORT_INTERVALS_CONF;
+        self.faulty_ms = self.faulty_ms.min(45_000) / 8;
+        self.fault_every_ms = self.faulty_ms / 6;
+        self.fault_ms_max = self.fault_ms_max.min(40_000) / 10;
+        self.pause_ms = 300 * i64::from(self.producers);
+        self.topics.truncate(1);
+        self.groups.truncate(2);
+        self.groups.iter_mut().for_each(|group| group.begins_ms /= 15);
+        for kind in &mut self.kinds {
             if let MessageKind::Delayed(ms) | MessageKind::Timer(ms) = kind {
                 *ms = 1000;
             }
         }
-        plan
+        self
     }
 
     /// One producer, one push consumer and no faults. Tests change what they need.
@@ -366,63 +505,64 @@ impl SimulationPlan {
             pause_ms: 300,
             kinds: vec![MessageKind::Plain],
             groups: vec![group],
-            has_nasty_client: false,
-            has_short_lived_topic: false,
+            features: Vec::new(),
             tables: Vec::new(),
             faults: Vec::new(),
             faulty_ms: 30_000,
             fault_every_ms: 5000,
+            fault_ms_max: 5000,
+            overlap_max: 1,
             pace: 1,
-            promises: Guarantees::async_flush(),
             planted: None,
         }
-        .with_flush(flush)
     }
 
-    pub(crate) fn with_flush(mut self, flush: FlushMode) -> Self {
-        self.flush = flush;
-        self.promises = match flush {
-            FlushMode::Async => Guarantees::async_flush(),
-            FlushMode::Sync => Guarantees::sync_flush(),
-        };
-        self
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
     }
 
-    /// The promises for this plan. Pops do not get messages in order.
-    pub(crate) fn promises(&self) -> Guarantees {
-        let ordered = self.groups.iter().filter(|group| group.mode != ConsumeMode::Pop);
-        let ordered_groups = ordered.map(|group| group.name.clone()).collect();
-        let copies = match self.brokers {
-            // The master may be the only member of its sync-state set.
-            BrokerTopology::Single | BrokerTopology::Proxied | BrokerTopology::Controlled => {
-                AckedCopies::One
-            }
-            BrokerTopology::Pair => AckedCopies::Pair { is_sync: true },
-            BrokerTopology::AsyncPair | BrokerTopology::ActingPair => {
-                AckedCopies::Pair { is_sync: false }
-            }
-            BrokerTopology::Group => AckedCopies::Majority,
-        };
-        Guarantees { ordered_groups, copies, ..self.promises.clone() }
+    pub(crate) fn remove(&mut self, feature: Feature) {
+        self.features.retain(|own| *own != feature);
+    }
+
+    pub(crate) fn has_group(&self, mode: ConsumeMode) -> bool {
+        self.groups.iter().any(|group| group.mode == mode)
+    }
+
+    pub fn mode(&self) -> Mode {
+        match self.brokers {
+            BrokerTopology::Single | BrokerTopology::Proxied => Mode::Single,
+            BrokerTopology::Pair => Mode::SyncPair,
+            BrokerTopology::AsyncPair | BrokerTopology::ActingPair => Mode::AsyncPair,
+            BrokerTopology::Group => Mode::Raft,
+            BrokerTopology::Controlled if self.has(Feature::AsyncReplicas) => Mode::AsyncController,
+            BrokerTopology::Controlled => Mode::Controller,
+        }
+    }
+
+    /// The most milliseconds between two questions of clients to a name server.
+    pub(crate) fn route_refresh_ms(&self) -> i64 {
+        (if self.has(Feature::SlowRoutes) { 30_000 } else { 3000 }) / self.pace
     }
 
     /// The lines of the configuration file that all brokers have.
     pub(crate) fn broker_conf(&self) -> String {
-        let flush = match self.flush {
-            FlushMode::Sync if self.planted == Some(InjectedBug::AnswersBeforeFlush) => {
-                "ASYNC_FLUSH"
-            }
-            FlushMode::Async => "ASYNC_FLUSH",
-            FlushMode::Sync => "SYNC_FLUSH",
-        };
+        let is_sync =
+            self.flush == FlushMode::Sync && self.planted != Some(InjectedBug::AnswersBeforeFlush);
+        let flush = if is_sync { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
         let acts = self.brokers == BrokerTopology::ActingPair;
         let users = if self.tables.contains(&MetadataTable::Users) { AUTH_CONF } else { "" };
-        // The modelled clients ask for routes every 3 s.
-        let refresh_ms = 3500 / self.pace;
-        format!(
-            "flushDiskType={flush}\nenableSlaveActingMaster={acts}\nclientRefreshMillis={refresh_ms}\n\
-             {users}{DELAY_LEVELS_KEY}{}",
-            self.conf
-        )
+        let (refresh_ms, light) =
+            (self.route_refresh_ms() * 7 / 6, self.has_group(ConsumeMode::LightQueue));
+        let mut keys = format!(
+            "flushDiskType={flush} enableSlaveActingMaster={acts} clientRefreshMillis={refresh_ms} \
+             enableLmq={light} enableMultiDispatch={light} "
+        );
+        if self.has(Feature::ObjectStore) {
+            keys += &format!(
+                "tieredStoreUrl={BUCKET_URL} tieredStoreCopyMillis=1000 {ZERO_RETENTION_CONF} "
+            );
+        }
+        format!("{}{users}{DELAY_LEVELS_KEY}{}", keys.replace(' ', "\n"), self.conf)
     }
 }

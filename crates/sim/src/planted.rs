@@ -4,17 +4,10 @@
 //! the product's code needs no switches for them. Each one makes a correct broker behave as if it
 //! had the mistake.
 
-use std::ops::Range;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
 use skua_protocol::body::{LockBatchResponse, MessageQueue};
-use skua_protocol::{Command, RequestCode, json};
-use skua_store::disk::{
-    DirectoryEntry, DiskFile, DiskLock, DiskResult, DiskSpace, FileAllocation, FileSystem, SimDisk,
-    WindowWriter,
-};
-use skua_store::{Disk, WriteMethod};
+use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
 /// One mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,27 +42,32 @@ pub enum InjectedBug {
     RefusalUndoesEarlierAttempt,
     /// A proxy keeps its connection to a silent broker, and does not probe that broker.
     SilentBrokersStayInUse,
+    /// The answer to a send names the next offset.
+    AcknowledgesWrongOffset,
+    /// Each send is served twice.
+    StoresTwice,
+    /// Some stored messages are answered with `SYSTEM_BUSY`.
+    RefusesAfterStoring,
+    /// The acknowledgement of a popped message is confirmed, but has no effect.
+    AckDoesNothing,
+    /// The same for the commit of an offset.
+    CommitDoesNothing,
+    /// An ordered pop is served like any other one.
+    PopIgnoresOrder,
+    /// Popped messages are invisible for half of their time.
+    InvisibleTimeHalved,
+    /// A broker gives others no bytes for their damaged logs.
+    RefusesRepairs,
+    /// The members of a group wait twenty times as long for a silent leader.
+    SlowElections,
+    /// A pull skips a message when it passes the end of the first file of a consume queue.
+    SkipsAtFileEnd,
     /// A drain takes this topic for empty.
     DrainOverlooks(&'static str),
 }
 
 impl InjectedBug {
-    /// The mistakes that histories of a single broker can show.
-    pub const SINGLE_BROKER_BUGS: [Self; 11] = [
-        Self::LogNotSynced,
-        Self::QueuesNotSynced,
-        Self::AnswersBeforeFlush,
-        Self::FilesOverruleLog,
-        Self::PullSkipsOne,
-        Self::CommitsOneMore,
-        Self::DeliversTooEarly,
-        Self::TimedWorkStops,
-        Self::SendBackDoesNothing,
-        Self::PopsCountAsAcknowledged,
-        Self::RegistersOnce,
-    ];
-
-    fn skips_sync_of(self, path: &Path) -> bool {
+    pub(crate) fn skips_sync_of(self, path: &Path) -> bool {
         let is_below = |dir: &str| path.components().any(|part| part.as_os_str() == dir);
         match self {
             Self::LogNotSynced => is_below("commitlog"),
@@ -90,6 +88,22 @@ impl InjectedBug {
             {
                 return Some(Command::success());
             }
+            Self::AckDoesNothing if request.code == RequestCode::AckMessage as i32 => {
+                return Some(Command::success());
+            }
+            Self::CommitDoesNothing if request.code == RequestCode::UpdateConsumerOffset as i32 => {
+                return Some(Command::success());
+            }
+            Self::RefusesRepairs if request.code == RequestCode::ReadLog as i32 => {
+                return Some(Command::response(ResponseCode::SystemError));
+            }
+            Self::PopIgnoresOrder if request.code == RequestCode::PopMessage as i32 => {
+                request.fields.set("order", "false");
+            }
+            Self::InvisibleTimeHalved if request.code == RequestCode::PopMessage as i32 => {
+                let half = number(request, "invisibleTime")? / 2;
+                request.fields.set("invisibleTime", half.to_string());
+            }
             _ => {}
         }
         None
@@ -101,6 +115,17 @@ impl InjectedBug {
         if self == Self::PullSkipsOne && is_pull {
             add_one(answer, "nextBeginOffset");
         }
+        if self == Self::SkipsAtFileEnd && is_pull && number(answer, "nextBeginOffset") == Some(200)
+        {
+            add_one(answer, "nextBeginOffset");
+        }
+        let is_send = request == RequestCode::SendMessageV2 as i32 && answer.code == 0;
+        if self == Self::AcknowledgesWrongOffset && is_send {
+            add_one(answer, "queueOffset");
+        }
+        if self == Self::RefusesAfterStoring && is_send && number(answer, "queueOffset") < Some(3) {
+            answer.code = ResponseCode::SystemBusy as i32;
+        }
         let lacks_lease =
             || answer.remark.as_ref().is_some_and(|why| why.contains("no controller"));
         let is_lock = request == RequestCode::LockBatchMq as i32;
@@ -111,145 +136,12 @@ impl InjectedBug {
     }
 }
 
+fn number(command: &Command, field: &str) -> Option<i64> {
+    command.fields.get(field)?.parse().ok()
+}
+
 fn add_one(command: &mut Command, field: &str) {
-    if let Some(number) = command.fields.get(field).and_then(|text| text.parse::<i64>().ok()) {
+    if let Some(number) = number(command, field) {
         command.fields.set(field, number.saturating_add(1).to_string());
-    }
-}
-
-/// The disk of a store with a planted mistake.
-#[derive(Debug)]
-pub(crate) struct BuggyDisk {
-    pub disk: SimDisk,
-    pub planted: Option<InjectedBug>,
-}
-
-impl BuggyDisk {
-    fn wrap(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        match self.planted.filter(|planted| planted.skips_sync_of(file.path())) {
-            Some(_) => Arc::new(UnsyncedFile(file)),
-            None => file,
-        }
-    }
-}
-
-impl Disk for BuggyDisk {
-    fn open(&self, path: &Path) -> DiskResult<Arc<dyn DiskFile>> {
-        Ok(self.wrap(self.disk.open(path)?))
-    }
-
-    fn create(&self, path: &Path, len: u64, how: FileAllocation) -> DiskResult<Arc<dyn DiskFile>> {
-        Ok(self.wrap(self.disk.create(path, len, how)?))
-    }
-
-    fn write_whole(&self, path: &Path, content: &[u8]) -> DiskResult<()> {
-        self.disk.write_whole(path, content)
-    }
-
-    fn read_whole(&self, path: &Path) -> DiskResult<Option<Vec<u8>>> {
-        self.disk.read_whole(path)
-    }
-
-    fn resolve(&self, path: &Path) -> Option<PathBuf> {
-        let overrules = self.planted == Some(InjectedBug::FilesOverruleLog);
-        if overrules && path.ends_with(skua_store::USE_FILES_MARKER) {
-            return Some(path.to_owned());
-        }
-        self.disk.resolve(path)
-    }
-
-    fn identity(&self, path: &Path) -> Option<u128> {
-        self.disk.identity(path)
-    }
-
-    fn create_dir(&self, dir: &Path) -> DiskResult<()> {
-        self.disk.create_dir(dir)
-    }
-
-    fn list(&self, dir: &Path) -> DiskResult<Vec<DirectoryEntry>> {
-        self.disk.list(dir)
-    }
-
-    fn remove(&self, path: &Path) -> DiskResult<()> {
-        self.disk.remove(path)
-    }
-
-    fn remove_dir(&self, dir: &Path) -> DiskResult<()> {
-        self.disk.remove_dir(dir)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
-        self.disk.rename(from, to)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> DiskResult<()> {
-        self.disk.sync_dir(dir)
-    }
-
-    fn space(&self, path: &Path) -> DiskResult<DiskSpace> {
-        self.disk.space(path)
-    }
-
-    fn file_system(&self, dir: &Path) -> DiskResult<Option<Arc<dyn FileSystem>>> {
-        self.disk.file_system(dir)
-    }
-
-    fn lock(&self, path: &Path) -> DiskResult<Option<Box<dyn DiskLock>>> {
-        self.disk.lock(path)
-    }
-}
-
-/// A file whose syncs do nothing.
-#[derive(Debug)]
-struct UnsyncedFile(Arc<dyn DiskFile>);
-
-impl DiskFile for UnsyncedFile {
-    fn path(&self) -> &Path {
-        self.0.path()
-    }
-
-    fn len(&self) -> u64 {
-        self.0.len()
-    }
-
-    fn set_len(&self, len: u64) -> DiskResult<()> {
-        self.0.set_len(len)
-    }
-
-    fn read_at(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {
-        self.0.read_at(into, offset)
-    }
-
-    fn read_cached(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {
-        self.0.read_cached(into, offset)
-    }
-
-    fn will_need(&self, range: Range<u64>) {
-        self.0.will_need(range);
-    }
-
-    fn write_at(&self, bytes: &[u8], offset: u64) -> DiskResult<()> {
-        self.0.write_at(bytes, offset)
-    }
-
-    fn data(&self, from: u64) -> DiskResult<Vec<Range<u64>>> {
-        self.0.data(from)
-    }
-
-    fn zero(&self, range: Range<u64>, how: FileAllocation) -> DiskResult<()> {
-        self.0.zero(range, how)
-    }
-
-    fn window(
-        &self,
-        range: Range<u64>,
-        published: usize,
-        by: WriteMethod,
-    ) -> DiskResult<WindowWriter> {
-        self.0.window(range, published, by)
-    }
-
-    fn sync(&self) -> DiskResult<()> {
-        Ok(())
     }
 }

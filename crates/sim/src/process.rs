@@ -6,12 +6,14 @@ use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, Waker, ready};
 
 use skua_protocol::Millis;
 use skua_protocol::blocking::as_deadline_thread;
 use skua_store::disk::SimDisk;
 
+use crate::disk::PageCache;
 use crate::network::Endpoint;
 use crate::threads::{self, BlockedPoll, PollOutcome, Task};
 use crate::world::channel::Signal;
@@ -27,6 +29,7 @@ pub struct Host {
     pub world: SimExecutor,
     pub ip: IpAddr,
     pub disk: SimDisk,
+    pub(crate) cache: Arc<PageCache>,
     /// Milliseconds by which the wall clock is ahead.
     pub clock_error_ms: Cell<i64>,
     /// When the stall of the disk ends, if there is one.
@@ -120,6 +123,7 @@ impl Process {
     fn unblock(&self) {
         let mut blocked: Vec<_> = self.blocked.take().into_values().collect();
         if !blocked.is_empty() {
+            RUNNING_HOST.set(Some(self.host.ip));
             self.host.disk.go_down();
         }
         // A task that is dropped may need one of these locks.

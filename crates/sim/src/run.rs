@@ -1,121 +1,125 @@
 //! Runs a plan and checks the resulting history.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
-use crate::checker::{HistoryChecker, Violation};
-use crate::cluster::Cluster;
-use crate::history::{EventKind, History};
-use crate::machine::{Machine, SimEnvironment};
-use crate::network::Network;
-use crate::operator::FaultInjector;
-use crate::plan::SimulationPlan;
-use crate::wire::ListenerRegistry;
-use crate::world::{OPERATOR_TASK_OWNER, START_TIME, SimExecutor};
+use skua_checker::{Anomaly, Event, EventKind, Violation};
 
-/// Milliseconds after the last fault within which all messages must reach all groups.
+use crate::client::auditor;
+use crate::cluster::Cluster;
+use crate::faults::FaultInjector;
+use crate::history::History;
+use crate::logs;
+use crate::plan::{Feature, SimulationPlan};
+use crate::tiered::BackupCheck;
+use crate::world::OPERATOR_TASK_OWNER;
+
+/// Milliseconds after the last fault within which a producer must succeed. It may need a new route.
+const RECOVERY_TIMEOUT_MS: i64 = 120_000;
+/// After that, the test gives up if no group consumes a missing message for this long.
 const DELIVERY_TIMEOUT_MS: i64 = 240_000;
-/// Milliseconds after the last fault within which a send must be acknowledged.
-const RECOVERY_TIMEOUT_MS: i64 = 60_000;
 /// Milliseconds for which producers continue after the last fault.
 const TRAFFIC_AFTER_FAULTS_MS: i64 = 5000;
-/// Milliseconds between two checks whether everything is done.
+/// The shortest time between two checks whether everything is done.
 const POLL_INTERVAL_MS: i64 = 2000;
 
 /// The result of a run.
 pub struct RunOutcome {
     pub history: History,
+    /// The worst kind comes first.
     pub violations: Vec<Violation>,
-    /// The number of times that a task has run.
-    pub steps: u64,
 }
 
 /// Runs a plan from start to end.
 pub fn run(plan: &SimulationPlan) -> RunOutcome {
-    run_with(plan, |_| {}, |_| {})
+    let cluster = Cluster::new(plan);
+    let history = cluster.history().clone();
+    let _logs = logs::record_in(&history);
+    let violations =
+        catch_unwind(AssertUnwindSafe(|| run_and_check(&cluster))).unwrap_or_else(|panic| {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+            vec![Anomaly::Panic.at(history.now(), text)]
+        });
+    RunOutcome { history, violations }
 }
 
-/// Also calls `begin` before the first fault, and `end` after a history without broken promises.
-pub(crate) fn run_with(
-    plan: &SimulationPlan,
-    begin: impl FnOnce(&Rc<Cluster>),
-    end: impl FnOnce(&Rc<Cluster>),
-) -> RunOutcome {
-    let world = SimExecutor::new(plan.seed, plan.pace);
-    let history = History::new(&world);
-    let ports = ListenerRegistry::new(Network::new(&world));
-    let site = SimEnvironment {
-        world: world.clone(),
-        history: history.clone(),
-        ports,
-        planted: plan.planted,
-    };
-    let cluster = Cluster::new(&site, plan);
-    let operator = FaultInjector::new(&cluster);
-    world.spawn(OPERATOR_TASK_OWNER, cluster.clone().begin());
-    world.spawn(OPERATOR_TASK_OWNER, operator.clone().repair_brokers());
-    world.run_until(START_TIME.plus(20_000), || cluster.is_ready.get());
+fn run_and_check(cluster: &Rc<Cluster>) -> Vec<Violation> {
+    let (injector, history) = (FaultInjector::start(cluster), cluster.history());
+    cluster.world().spawn(OPERATOR_TASK_OWNER, cluster.clone().begin());
+    let backup = cluster.plan.has(Feature::ObjectStore).then(|| BackupCheck::start(cluster));
+    let is_whole = run_to_end(cluster, &injector);
+    let mut violations = skua_checker::check(&history.events(), &cluster.config);
+    if let Some(Err(why)) = backup.filter(|_| is_whole).map(BackupCheck::finish) {
+        violations.push(Anomaly::FailedCommand.at(history.now(), why));
+        violations.sort_by_key(|violation| violation.anomaly);
+    }
+    cluster.end();
+    violations
+}
 
-    begin(&cluster);
-    let faults = world.new_owner();
-    if !plan.faults.is_empty() {
-        world.spawn(faults, operator.clone().fail());
+/// Returns true if the cluster has recovered, and has all messages.
+fn run_to_end(cluster: &Rc<Cluster>, injector: &FaultInjector) -> bool {
+    let (world, history) = (cluster.world(), cluster.history());
+    while !injector.is_done() {
+        world.run_until(world.now().plus(POLL_INTERVAL_MS), || injector.is_done());
     }
-    world.run_until(world.now().plus(plan.faulty_ms), || false);
-    if operator.is_in_long_fault.get() {
-        world.run_until(world.now().plus(DELIVERY_TIMEOUT_MS), || !operator.is_in_long_fault.get());
-    }
-    let faults_end = world.now();
-    world.kill(faults);
-    cluster.heal();
     history.note(EventKind::FaultsEnd);
-    let mut checker = HistoryChecker::default();
-    // Connections that a fault has silenced need some time to end.
-    while !checker.has_served_since_faults() && world.now() < faults_end.plus(RECOVERY_TIMEOUT_MS) {
-        world.run_until(world.now().plus(world.paced(TRAFFIC_AFTER_FAULTS_MS)), || false);
-        // A store can still fail at the end of a stall.
-        cluster.heal();
-        checker.read(&history.events());
+    if !recovers(cluster, injector) {
+        history.report(Anomaly::NoRecovery, "no producer succeeds after the last fault");
+        return false;
     }
     cluster.sending_ends.set(true);
 
-    let promises = plan.promises();
-    let last = faults_end.plus(DELIVERY_TIMEOUT_MS);
-    let is_done = loop {
-        world.run_until(world.now().plus(world.paced(POLL_INTERVAL_MS)), || false);
-        checker.read(&history.events());
-        let is_done = checker.missing(&promises).is_empty()
-            && !operator.is_busy.get()
-            && cluster.is_copied()
-            && cluster.topic_without_route().is_none();
-        if world.now() >= last || is_done {
-            break is_done;
+    let (start, mut progress) = (world.now(), (usize::MAX, world.now()));
+    loop {
+        let waited = world.now().since(start);
+        world.run_until(world.now().plus(world.paced(POLL_INTERVAL_MS).max(waited / 4)), || false);
+        cluster.heal();
+        let unconsumed = skua_checker::unconsumed(&history.events(), &cluster.config).len();
+        progress = progress.min((unconsumed, world.now()));
+        let is_late = world.now().since(progress.1) >= DELIVERY_TIMEOUT_MS;
+        let unfinished = injector.operator.unfinished().or_else(|| cluster.divergence());
+        if !is_late && (unfinished.is_some() || unconsumed > 0) {
+            continue;
         }
-    };
-    if !is_done && let Some(topic) = cluster.topic_without_route() {
-        history.note(EventKind::NoRoute { topic });
-    }
-    if !is_done && operator.is_busy.get() {
-        history.note(EventKind::CommandHangs);
-    }
-    let replicas = cluster.replicas();
-    for copy in replicas.iter().skip(1) {
-        let is_whole = cluster.is_copied();
-        if !is_whole {
-            let state = |machine: &Machine| {
-                machine.running().map(|running| (running.store.appended(), running.queue_ends()))
-            };
-            let (first, own) = (state(&replicas[0]), state(copy));
-            history.note(EventKind::Note(format!("ends of log and queues: {first:?} and {own:?}")));
+        let reads = world.finish(DELIVERY_TIMEOUT_MS, auditor::read_all(cluster.clone())).flatten();
+        if is_late || reads.as_ref().is_some_and(|reads| has_all_messages(cluster, reads)) {
+            let unread = (Anomaly::NoConvergence, "the master cannot be read".to_owned());
+            if let Some((anomaly, details)) = unfinished.or(reads.is_none().then_some(unread)) {
+                history.report(anomaly, details);
+            }
+            reads.into_iter().flatten().for_each(|read| history.note(read));
+            return !is_late;
         }
-        history.note(EventKind::Follows { slave: copy.name.clone(), is_whole });
     }
-    checker.read(&history.events());
-    let violations = checker.finish(&promises);
-    let steps = world.polls();
-    if violations.is_empty() {
-        end(&cluster);
+}
+
+/// Waits until a producer has a message acknowledged.
+fn recovers(cluster: &Cluster, injector: &FaultInjector) -> bool {
+    let (world, history) = (cluster.world(), cluster.history());
+    let first = history.events().len();
+    let deadline = world.now().plus(RECOVERY_TIMEOUT_MS + cluster.plan.pause_ms);
+    while world.now() < deadline {
+        cluster.heal();
+        world.run_until(world.now().plus(world.paced(TRAFFIC_AFTER_FAULTS_MS)), || false);
+        let is_ack = |event: &Event| matches!(event.what, EventKind::Acknowledged { .. });
+        if history.events()[first..].iter().any(is_ack) {
+            return true;
+        }
     }
-    cluster.servers.end();
-    world.end();
-    RunOutcome { history, violations, steps }
+    if let Some((anomaly, details)) = injector.operator.unfinished() {
+        history.report(anomaly, details);
+    }
+    false
+}
+
+/// False while messages still wait for their time, for a consumer, or for the end of a pause.
+fn has_all_messages(cluster: &Cluster, reads: &[EventKind]) -> bool {
+    let (at, mut events) = (cluster.history().now(), cluster.history().events().clone());
+    events.extend(reads.iter().map(|what| Event { at, what: what.clone() }));
+    let found = skua_checker::check(&events, &cluster.config);
+    found.iter().all(|violation| {
+        !matches!(violation.anomaly, Anomaly::LostMessage | Anomaly::SkippedMessage)
+    })
 }

@@ -25,8 +25,9 @@ use skua_store::{StoreOptions, TimerOptions, WorkerKind, WorkerStep};
 use skua_tiered::{Bucket, ObjectSizes};
 
 use crate::bucket::SimBucket;
+use crate::disk::ProcessDisk;
 use crate::network::{ByteStream, Endpoint, Socket};
-use crate::planted::{BuggyDisk, InjectedBug};
+use crate::planted::InjectedBug;
 use crate::process::{ExitReason, Process};
 use crate::wire::{Connection, ConnectionPool, ListenerRegistry, SimCallError, StreamPort};
 use crate::world::channel::{Receiver, WakerSignal, channel};
@@ -80,7 +81,11 @@ impl SimRuntimeState {
             is_blocked: Cell::new(false),
             thread_ahead_ms: Cell::new(0),
         }))));
-        let disk = Arc::new(BuggyDisk { disk: process.host.disk.clone(), planted });
+        let disk = Arc::new(ProcessDisk {
+            disk: process.host.disk.clone(),
+            cache: process.host.cache.clone(),
+            planted,
+        });
         Runtime::new(shared.clone(), shared.clone(), shared, disk)
     }
 
@@ -423,5 +428,8 @@ impl OperatingSystem for SimRuntime {
 
     fn size_group(&self, options: &mut RaftOptions) {
         options.index_file_slots = 1000;
+        if self.planted == Some(InjectedBug::SlowElections) {
+            options.election_ticks *= 20;
+        }
     }
 }

@@ -18,7 +18,6 @@
 
 mod clients;
 mod controllers;
-mod logs;
 mod proxy;
 mod raft;
 mod requests;
@@ -34,6 +33,7 @@ use skua_protocol::{Command, Millis};
 
 use crate::bucket::ObjectStores;
 use crate::history::History;
+use crate::logs;
 use crate::machine::{Machine, SimEnvironment, ip, port_of};
 use crate::network::Network;
 use crate::process::Process;

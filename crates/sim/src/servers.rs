@@ -1,13 +1,14 @@
 //! The servers of a run, and their configuration files.
 
 use std::cell::RefCell;
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use skua_config::ServerRole;
-use skua_store::disk::CrashKind;
 
+use crate::history::History;
 use crate::machine::{Machine, SimEnvironment, ip, port_of};
-use crate::plan::{BrokerTopology, SimulationPlan};
+use crate::plan::{BrokerTopology, Feature, SimulationPlan};
 
 /// The smallest possible file sizes, so that a short history fills several files.
 const SMALL_FILES_CONF: &str = "\
@@ -24,6 +25,7 @@ cleanFileForciblyEnable=false
 
 /// The number of the first host of each kind.
 const FIRST_BROKER_HOST: u8 = 1;
+const SPARE_HOST: u8 = 49;
 pub(crate) const SUCCESSOR_HOST: u8 = 50;
 const FIRST_CONTROLLER_HOST: u8 = 51;
 const FIRST_NAME_SERVER_HOST: u8 = 101;
@@ -40,6 +42,7 @@ pub(crate) struct Servers {
     brokers: RefCell<Vec<Rc<Machine>>>,
     /// Former members of a group.
     removed: RefCell<Vec<Rc<Machine>>>,
+    outside: RefCell<Vec<Rc<Machine>>>,
     pub controllers: Vec<Rc<Machine>>,
     pub name_servers: Vec<Rc<Machine>>,
     pub proxy: Option<Rc<Machine>>,
@@ -80,7 +83,8 @@ impl Servers {
                 member_conf(nth, &peers(FIRST_BROKER_HOST, brokers, RAFT_PORT))
             }
             (BrokerTopology::Controlled, _) => format!(
-                "enableControllerMode=true\nallAckInSyncStateSet=true\ncontrollerAddr={}",
+                "enableControllerMode=true\nallAckInSyncStateSet={}\ncontrollerAddr={}",
+                !plan.has(Feature::AsyncReplicas),
                 addrs(FIRST_CONTROLLER_HOST, controllers, ServerRole::Controller)
             ),
         };
@@ -122,6 +126,7 @@ impl Servers {
             shared_conf: format!("{SMALL_FILES_CONF}{namesrv}{}", plan.broker_conf()),
             brokers: RefCell::default(),
             removed: RefCell::default(),
+            outside: RefCell::default(),
             controllers: (0..controllers).map(controller).collect(),
             name_servers: (0..name_servers).map(name_server).collect(),
             proxy: (plan.brokers == BrokerTopology::Proxied).then(proxy),
@@ -145,19 +150,26 @@ impl Servers {
         machine
     }
 
-    /// A second master that takes over from a drained one. It gets no faults.
-    pub(crate) fn successor(&self) -> Rc<Machine> {
-        let (own, shared) = (ip(SUCCESSOR_HOST), &self.shared_conf);
-        let conf = format!("brokerName=broker-b\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
-        Machine::new(&self.site, ServerRole::Broker, "the successor", SUCCESSOR_HOST, conf)
+    /// A broker outside of the cluster under test. It gets no faults, and the checker does not see it.
+    fn outside_broker(&self, name: &str, host: u8) -> Rc<Machine> {
+        let (own, shared) = (ip(host), &self.shared_conf);
+        let conf = format!("brokerName={name}\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
+        let site = SimEnvironment { history: History::new(&self.site.world), ..self.site.clone() };
+        let machine = Machine::new(&site, ServerRole::Broker, name, host, conf);
+        self.outside.borrow_mut().push(machine.clone());
+        machine
     }
 
-    /// A machine for a restore of `broker-a`. It knows no other server.
+    /// Starts a second master that takes over from a drained one, unless it runs already.
+    pub(crate) fn start_successor(&self) {
+        if self.outside.borrow().iter().all(|machine| machine.host.ip != ip(SUCCESSOR_HOST)) {
+            self.outside_broker("broker-b", SUCCESSOR_HOST).start();
+        }
+    }
+
+    /// An empty machine with the name and the keys of `broker-a`. It knows no other server.
     pub(crate) fn spare(&self) -> Rc<Machine> {
-        let (own, shared) = (ip(SUCCESSOR_HOST), &self.shared_conf);
-        let conf = format!("brokerName=broker-a\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
-        let machine =
-            Machine::new(&self.site, ServerRole::Broker, "the spare", SUCCESSOR_HOST, conf);
+        let machine = self.outside_broker("broker-a", SPARE_HOST);
         machine.set_keys(&[("namesrvAddr", "")]);
         machine
     }
@@ -173,7 +185,7 @@ impl Servers {
     pub(crate) fn remove_member(&self, old: &Rc<Machine>) {
         self.brokers.borrow_mut().retain(|machine| !Rc::ptr_eq(machine, old));
         self.removed.borrow_mut().push(old.clone());
-        old.crash(CrashKind::Process);
+        old.retire();
         let peers = self.peers();
         self.brokers().iter().for_each(|machine| machine.set_keys(&[("dLegerPeers", &peers)]));
     }
@@ -195,8 +207,14 @@ impl Servers {
 
     /// Frees the memory at the end of a run.
     pub(crate) fn end(&self) {
-        self.all().iter().chain(&*self.removed.borrow()).for_each(|machine| machine.remove());
+        self.all().iter().chain(&*self.outside.borrow()).for_each(|machine| machine.remove());
     }
+}
+
+/// The name of the broker at this address, if it belongs to the cluster under test.
+pub(crate) fn broker_at(host: IpAddr) -> Option<String> {
+    let number = (FIRST_BROKER_HOST..SPARE_HOST).find(|number| ip(*number) == host)?;
+    Some(format!("n{}", number - FIRST_BROKER_HOST))
 }
 
 fn member_conf(nth: u8, peers: &str) -> String {

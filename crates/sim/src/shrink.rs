@@ -8,6 +8,8 @@ const SHRINK_ATTEMPTS_MAX: usize = 300;
 
 /// Returns the smallest failing plan that was found, and its history.
 pub fn shrink(plan: SimulationPlan, outcome: RunOutcome) -> (SimulationPlan, RunOutcome) {
+    let worst = |outcome: &RunOutcome| outcome.violations.first().map(|it| it.anomaly);
+    let anomaly = worst(&outcome);
     let mut best = (plan, outcome);
     let mut tries = 0;
     loop {
@@ -15,7 +17,7 @@ pub fn shrink(plan: SimulationPlan, outcome: RunOutcome) -> (SimulationPlan, Run
         let found = candidates.find_map(|plan| {
             tries += 1;
             let outcome = (tries <= SHRINK_ATTEMPTS_MAX).then(|| run(&plan))?;
-            (!outcome.violations.is_empty()).then_some((plan, outcome))
+            (worst(&outcome) == anomaly).then_some((plan, outcome))
         });
         match found {
             Some(smaller) => best = smaller,
@@ -34,8 +36,10 @@ fn smaller(plan: &SimulationPlan) -> Vec<SimulationPlan> {
             plans.push(smaller);
         }
     };
-    with(&|plan| plan.has_nasty_client = false);
-    with(&|plan| plan.has_short_lived_topic = false);
+    for &feature in &plan.features {
+        with(&|plan| plan.remove(feature));
+    }
+    with(&|plan| plan.overlap_max = (plan.overlap_max - 1).max(1));
     with(&|plan| plan.tables.clear());
     with(&|plan| plan.producers = 1);
     with(&|plan| plan.topics.truncate(1));

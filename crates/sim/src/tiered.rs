@@ -1,15 +1,16 @@
-//! Histories with an object store that fails. Local files are deleted as soon as they are copied, so the
-//! usual promises also cover the reads from the object store.
+//! Checks the backup of a history with an object store. Local files are deleted as soon as they are
+//! copied, so the usual guarantees also cover the reads from the object store.
 //!
 //! A witness notes the master's log at random moments. At the end, each moment that the master has called
 //! copied must be restored with exactly that log. A broker on the newest restore must give the same
 //! messages as the master.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, RequestCode as Code, ResponseCode};
@@ -17,19 +18,16 @@ use skua_store::Store;
 
 use crate::bucket::BucketHealth;
 use crate::client::Client;
+use crate::client::producer::BULK_TOPIC;
 use crate::cluster::Cluster;
 use crate::machine::{Machine, RunningBroker};
-use crate::plan::{BrokerTopology, Fault, SimulationPlan};
-use crate::run::{RunOutcome, run_with};
-use crate::scenario::{message, pull, request};
+use crate::plan::{Fault, Feature};
+use crate::scenario::{pull, request};
 use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
-const BUCKET_URL: &str = "s3://bucket";
+pub(crate) const BUCKET_URL: &str = "s3://bucket";
 /// The bucket as it was at the end of the history.
 const COPY_URL: &str = "s3://copy";
-/// The topic whose long messages fill the files of the log.
-const BULK_TOPIC: &str = "Bulk";
-const BULK_MESSAGES: i64 = 30;
 /// The moments of a history that are restored.
 const RESTORE_POINT_COUNT: usize = 2;
 /// The longest wait for the end of the copy, and for a tool.
@@ -38,51 +36,29 @@ const WAIT_TIMEOUT_MS: i64 = 120_000;
 /// The keys of a broker that deletes its files as soon as it may. The simulated hour is always 12.
 pub const ZERO_RETENTION_CONF: &str = "fileReservedTime=0 deleteWhen=12 cleanResourceInterval=500";
 
-pub fn plan_of(brokers: BrokerTopology, seed: u64, is_short: bool) -> SimulationPlan {
-    let plan = SimulationPlan::of_brokers(brokers, seed);
-    let mut plan = if is_short { plan.shortened() } else { plan };
-    // The witness compares bytes, and the checker expects a damaged log to be healed from a file.
-    plan.faults.retain(|fault| *fault != Fault::BitFlips);
-    let keys =
-        format!("tieredStoreUrl={BUCKET_URL} tieredStoreCopyMillis=1000 {ZERO_RETENTION_CONF} ");
-    plan.conf += &keys.replace(' ', "\n");
-    plan
+pub(crate) struct BackupCheck {
+    cluster: Rc<Cluster>,
+    moments: Rc<RefCell<Vec<LogSnapshot>>>,
 }
 
-/// Also returns whether the master has deleted local files.
-pub fn run(plan: &SimulationPlan) -> (RunOutcome, bool) {
-    let (moments, has_deleted) = (Rc::new(RefCell::new(Vec::new())), Cell::new(false));
-    let begin = |cluster: &Rc<Cluster>| {
-        let world = cluster.world();
-        world.spawn(OPERATOR_TASK_OWNER, fail(cluster.clone()));
-        world.spawn(OPERATOR_TASK_OWNER, fill(cluster.clone()));
+impl BackupCheck {
+    pub(crate) fn start(cluster: &Rc<Cluster>) -> Self {
+        let moments = Rc::<RefCell<Vec<LogSnapshot>>>::default();
         for _ in 0..RESTORE_POINT_COUNT {
-            world.spawn(OPERATOR_TASK_OWNER, witness(cluster.clone(), moments.clone()));
+            cluster.world().spawn(OPERATOR_TASK_OWNER, witness(cluster.clone(), moments.clone()));
         }
-    };
-    let end = |cluster: &Rc<Cluster>| has_deleted.set(check(cluster, &moments.take()));
-    (run_with(plan, begin, end), has_deleted.get())
-}
+        Self { cluster: cluster.clone(), moments }
+    }
 
-/// Changes the health of the object store while other faults happen.
-async fn fail(cluster: Rc<Cluster>) {
-    use BucketHealth::{Down, Flaky, Good, Silent};
-    let (world, store) = (cluster.world(), cluster.route.site.ports.object_stores.at(BUCKET_URL));
-    // The first start of a store needs the object store.
-    while cluster.servers.brokers().iter().any(|it| it.running().is_none()) {
-        world.sleep(100).await;
+    /// Ends the cluster and restores it. The error says what is wrong with the backup.
+    pub(crate) fn finish(self) -> Result<(), String> {
+        check(&self.cluster, &self.moments.take()).map_err(|error| format!("backup: {error:#}"))
     }
-    let ends = world.now().plus(cluster.plan.faulty_ms);
-    while world.now() < ends {
-        store.health.set(world.pick(&[Good, Good, Flaky, Flaky, Down, Silent]));
-        world.sleep(world.between(1, cluster.plan.faulty_ms / 3)).await;
-    }
-    store.health.set(Good);
 }
 
 /// Gives each group an offset. A new group starts at the end of a queue whose first file is deleted, but
 /// the checker expects it to start at the first message.
-async fn commit_starts(cluster: &Cluster, client: &Client) {
+pub(crate) async fn commit_starts(cluster: &Cluster, client: &Client) {
     let succeeds =
         async |asked| client.link.call(asked, 3000).await.is_ok_and(|answer| answer.code == 0);
     for group in &cluster.plan.groups {
@@ -98,26 +74,13 @@ async fn commit_starts(cluster: &Cluster, client: &Client) {
                     let mut asked = pull(topic, queue, 0);
                     asked.fields.set("consumerGroup", group.name.clone());
                     succeeds(asked).await;
-                    cluster.world().sleep(20).await;
+                    cluster.world().sleep(200).await;
                     if cluster.sending_ends.get() {
                         return;
                     }
                 }
             }
         }
-    }
-}
-
-async fn fill(cluster: Rc<Cluster>) {
-    let (world, client) = (cluster.world(), Client::new(&cluster.route));
-    commit_starts(&cluster, &client).await;
-    for nth in 0..BULK_MESSAGES {
-        if cluster.sending_ends.get() {
-            return;
-        }
-        let body = vec![nth as u8; world.between(1, 40_000) as usize];
-        let _ = client.link.call(message(BULK_TOPIC, 0, body, ""), 3000).await;
-        world.sleep(world.between(0, 2 * cluster.plan.faulty_ms / BULK_MESSAGES)).await;
     }
 }
 
@@ -174,6 +137,7 @@ fn copied(running: &RunningBroker) -> Option<u64> {
 
 async fn witness(cluster: Rc<Cluster>, moments: Rc<RefCell<Vec<LogSnapshot>>>) {
     let world = cluster.world();
+    cluster.until_ready().await;
     world.sleep(world.between(0, cluster.plan.faulty_ms * 3 / 2)).await;
     // A restore goes by the times of the records.
     if cluster.plan.faults.contains(&Fault::ClockJumps) {
@@ -195,8 +159,9 @@ async fn witness(cluster: Rc<Cluster>, moments: Rc<RefCell<Vec<LogSnapshot>>>) {
 }
 
 /// The records of the clients' topics that a broker gives from offset 0 on. None may be missing.
-async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> Vec<Vec<Bytes>> {
-    let (mut all, bulk) = (Vec::new(), [(BULK_TOPIC.to_owned(), 1)]);
+async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> anyhow::Result<Vec<Vec<Bytes>>> {
+    let (mut all, bulk) = (Vec::new(), (BULK_TOPIC.to_owned(), 1));
+    let bulk = (!cluster.plan.has(Feature::ExpiredStart)).then_some(bulk);
     for (topic, queues) in cluster.plan.topics.iter().chain(&bulk) {
         for queue in 0..*queues {
             let mut records = Vec::new();
@@ -213,7 +178,7 @@ async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> Vec<Vec<Bytes
                 match ResponseCode::from_i32(answer.code) {
                     Some(ResponseCode::Success) => {}
                     Some(ResponseCode::PullNotFound | ResponseCode::TopicNotExist) => break,
-                    code => panic!(
+                    code => bail!(
                         "{}: {topic}:{queue} at {}: {code:?} {:?}",
                         broker.name,
                         records.len(),
@@ -222,9 +187,8 @@ async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> Vec<Vec<Bytes
                 }
                 let mut rest = answer.body;
                 while let Ok(record) = Record::parse_with(&rest, true) {
-                    assert_eq!(
-                        record.queue_offset(),
-                        records.len() as i64,
+                    ensure!(
+                        record.queue_offset() == records.len() as i64,
                         "a gap in {topic}:{queue}"
                     );
                     records.push(rest.split_to(record.size()));
@@ -233,28 +197,29 @@ async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> Vec<Vec<Bytes
             all.push(records);
         }
     }
-    all
+    Ok(all)
 }
 
 /// Lets time pass until the future is ready.
-fn finish<T: 'static>(world: &SimExecutor, future: impl Future<Output = T> + 'static) -> T {
-    world.finish(WAIT_TIMEOUT_MS, future).expect("nothing fails any more")
+fn finish<T: 'static>(
+    world: &SimExecutor,
+    future: impl Future<Output = anyhow::Result<T>> + 'static,
+) -> anyhow::Result<T> {
+    world.finish(WAIT_TIMEOUT_MS, future).context("a read or a tool does not end")?
 }
 
-/// Returns true if the master has deleted local files.
-fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> bool {
+fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
     let (world, stores) = (cluster.world(), &cluster.route.site.ports.object_stores);
     world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || master(cluster).is_some());
-    let master = master(cluster).expect("a history without broken promises ends with a master");
-    let expected = finish(world, consume_all(cluster.clone(), master.clone()));
-    let running = master.running().expect("it runs");
+    let master = master(cluster).context("there is no master")?;
+    let expected = finish(world, consume_all(cluster.clone(), master.clone()))?;
+    let running = master.running().context("the master has stopped")?;
     let (end, limit) = (running.store.dispatched().0, world.now().plus(WAIT_TIMEOUT_MS));
     while copied(&running) < Some(end) && end > 0 {
         let state = running.broker.tiered_state();
-        assert!(world.now() < limit, "the log is not copied up to {end}: {state:?}");
+        ensure!(world.now() < limit, "the log is not copied up to {end}: {state:?}");
         world.run_until(world.now().plus(100), || false);
     }
-    let has_deleted = running.store.min_physical_offset().0 > 0;
     drop(running);
     // A copy, because the restored broker writes, and the others must not replace tails meanwhile.
     stores.at(COPY_URL).objects.replace(stores.at(BUCKET_URL).objects.borrow().clone());
@@ -262,8 +227,8 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> bool {
     let spare = cluster.servers.spare();
     spare.set_keys(&[("tieredStoreUrl", COPY_URL)]);
     let own = spare.clone();
-    let (generations, faults) = finish(world, async move { own.verify_backup().await });
-    assert!(faults.is_empty(), "{faults:?}");
+    let (generations, faults) = finish(world, async move { Ok(own.verify_backup().await) })?;
+    ensure!(faults.is_empty(), "{faults:?}");
 
     let restore = |generation, time| {
         let spare = spare.clone();
@@ -278,29 +243,32 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> bool {
                 LogSnapshot::of(&store).is_none_or(|it| moment.is_restored_as(&it))
             })
         };
-        assert!(
+        ensure!(
             (0..generations).rev().any(is_in),
             "no generation has the log up to {}",
             moment.end
         );
     }
+    if world.one_in(8) {
+        stores.at(COPY_URL).health.set(BucketHealth::Flaky);
+        let result = restore(generations.checked_sub(1), None);
+        stores.heal();
+        result.context("a restore from a flaky bucket")?;
+    }
     // With several generations, the operator may have to choose.
-    let mut candidates = [None].into_iter().chain((0..generations).rev().map(Some));
-    let has_all = candidates.any(|generation| {
+    for generation in [None].into_iter().chain((0..generations).rev().map(Some)) {
         if let Err(error) = restore(generation, None) {
-            assert!(generations > 1, "the restore fails: {error:#}");
-            return false;
+            ensure!(generations > 1, "the restore fails: {error:#}");
+            continue;
         }
         spare.start();
         world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || spare.running().is_some());
-        let found = finish(world, consume_all(cluster.clone(), spare.clone()));
-        let has_all =
-            found.iter().zip(&expected).all(|(found, expected)| found.starts_with(expected));
+        let found = finish(world, consume_all(cluster.clone(), spare.clone()))?;
+        if found.iter().zip(&expected).all(|(found, expected)| found.starts_with(expected)) {
+            return Ok(());
+        }
         let may_mislead = cluster.plan.faults.contains(&Fault::ClockJumps);
-        assert!(has_all || generation.is_some() || may_mislead, "the restore lacks messages");
-        has_all
-    });
-    assert!(has_all, "no generation has the master's messages");
-    spare.remove();
-    has_deleted
+        ensure!(generation.is_some() || may_mislead, "the restore succeeds, but lacks messages");
+    }
+    bail!("no generation has the master's messages")
 }

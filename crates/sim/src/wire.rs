@@ -13,9 +13,9 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use send_wrapper::SendWrapper;
-use skua_protocol::Command;
 use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
+use skua_protocol::{Command, RequestCode};
 use tokio::sync::watch;
 
 use crate::bucket::ObjectStores;
@@ -122,12 +122,15 @@ impl ListenerRegistry {
         &self,
         from: &Endpoint,
         to: SocketAddr,
-        request: Command,
+        mut request: Command,
     ) -> Option<Command> {
         let server = self.server(from, to).ok()?;
         let Server { process, service, .. } = &*server;
         if !process.is_alive() || process.is_frozen() || process.may_block() {
             return None;
+        }
+        if let Some(answer) = server.planted.and_then(|planted| planted.receive(&mut request)) {
+            return Some(answer);
         }
         let id = ConnectionId(process.world().new_owner().0);
         let (socket, remote) = (SendWrapper::new(Weak::new()), SocketAddr::new(from.host, 1));
@@ -181,8 +184,11 @@ impl Peer for SimPeer {
         self.socket.upgrade().map(|socket| socket.send((None, request))).is_some()
     }
 
-    fn call(&self, _: Command, timeout_ms: u64) -> BoxFuture<Result<Command, PeerError>> {
-        Box::pin(std::future::ready(Err(PeerError::Timeout(timeout_ms))))
+    /// Clients accept replies, and answer no other request.
+    fn call(&self, request: Command, timeout_ms: u64) -> BoxFuture<Result<Command, PeerError>> {
+        let is_reply = request.code == RequestCode::PushReplyMessageToClient as i32;
+        let answer = (is_reply && self.notify(request)).then(Command::success);
+        Box::pin(std::future::ready(answer.ok_or(PeerError::Timeout(timeout_ms))))
     }
 
     fn close(&self) {
@@ -231,6 +237,9 @@ impl Server {
             while let Some((number, mut request)) = poll_fn(|cx| socket.poll_next(cx)).await {
                 let code = request.code;
                 tracing::trace!(from = %socket.remote, to = %socket.local, code, fields = ?request.fields);
+                if planted == Some(InjectedBug::StoresTwice) && code == RequestCode::SendMessageV2 as i32 {
+                    drop(service.clone().serve(&peer, request.clone(), host.now()));
+                }
                 let outcome = match planted.and_then(|planted| planted.receive(&mut request)) {
                     Some(answer) => ServiceOutcome::Reply(answer),
                     None => service.clone().serve(&peer, request, host.now()),

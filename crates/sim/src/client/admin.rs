@@ -3,13 +3,15 @@
 
 use std::rc::Rc;
 
-use skua_protocol::Command;
+use skua_checker::EventKind;
+use skua_protocol::body::SubscriptionGroupConfig;
 use skua_protocol::request::{
-    DeleteTopicInBroker, InvokeBrokerToResetOffset, UpdateAndCreateTopic,
+    DeleteTopicInBroker, InvokeBrokerToResetOffset, UpdateAndCreateSubscriptionGroup,
+    UpdateAndCreateTopic,
 };
+use skua_protocol::{Command, json};
 
 use super::{Client, TIMEOUT_MS};
-use crate::history::EventKind;
 
 pub(crate) struct AdminClient {
     client: Rc<Client>,
@@ -33,7 +35,19 @@ impl AdminClient {
 
     pub(crate) async fn create_topic(&self, topic: &str, queues: i32) {
         self.ask(topic_creation(topic, queues)).await;
-        self.client.history.note(EventKind::TopicCreated { topic: topic.to_owned() });
+        self.client.history.note(EventKind::Note(format!("{topic} is created")));
+    }
+
+    pub(crate) async fn create_ordered_group(&self, name: &str) {
+        let group = SubscriptionGroupConfig {
+            group_name: name.into(),
+            consume_message_orderly: true,
+            ..<_>::default()
+        };
+        self.ask(
+            Command::request(&UpdateAndCreateSubscriptionGroup {}).with_body(json::to_vec(&group)),
+        )
+        .await;
     }
 
     pub(crate) async fn delete_topic(&self, topic: &str) {
@@ -52,7 +66,6 @@ impl AdminClient {
         let reset = |is_done| EventKind::OffsetsReset {
             group: group.to_owned(),
             topic: topic.to_owned(),
-            back_ms,
             is_done,
         };
         self.client.history.note(reset(false));

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use skua_checker::{EventKind, MessageId, MessageKind, Position, SendOutcome};
 use skua_grpc::proto::receive_message_response::Content;
 use skua_grpc::proto::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, Code, Message, MessageQueue,
@@ -12,9 +13,8 @@ use skua_grpc::proto::{
 };
 
 use super::push::CONSUME_FAILURES_MAX;
-use super::{Client, TIMEOUT_MS, body_of, pop, producer};
+use super::{Client, TIMEOUT_MS, body_of, invisible_time, is_retry_receipt, pop, producer};
 use crate::grpc;
-use crate::history::{EventKind, MessageId, MessageKind};
 
 /// The default of `maxAttempts` in the official producers.
 const SEND_ATTEMPTS: u32 = 3;
@@ -42,19 +42,24 @@ pub(crate) async fn call<A: prost::Message + Default>(
     answer.map(|answer| grpc::messages(&answer)).unwrap_or_default()
 }
 
-/// One attempt to send a message. Returns its queue offset, or why it is not acknowledged.
+/// One attempt to send a message. The error says why it is not acknowledged.
 pub(crate) async fn send(
     client: &Client,
     topic: &str,
     id: MessageId,
     kind: MessageKind,
+    message_group: Option<i32>,
     timeout_ms: i64,
-) -> Result<i64, String> {
+) -> Result<(), String> {
     let mut system = SystemProperties {
         message_id: format!("{:032X}", id.0),
         message_type: MessageType::Normal as i32,
         ..SystemProperties::default()
     };
+    if let Some(number) = message_group {
+        system.message_group = Some(format!("key{number}"));
+        system.message_type = MessageType::Fifo as i32;
+    }
     if let MessageKind::Timer(ms) = kind {
         let (at, time) =
             (client.world.now().plus(ms).0, system.delivery_timestamp.insert(<_>::default()));
@@ -65,7 +70,7 @@ pub(crate) async fn send(
     let message = Message { topic, body, system_properties: Some(system), ..Message::default() };
     let request = SendMessageRequest { messages: vec![message] };
     match call::<SendMessageResponse>(client, "SendMessage", &request, timeout_ms).await.pop() {
-        Some(sent) if is_ok(sent.status.as_ref()) => Ok(sent.entries[0].offset),
+        Some(sent) if is_ok(sent.status.as_ref()) => Ok(()),
         Some(refused) => Err(refused.status.unwrap_or_default().message),
         None => Err("no answer".to_owned()),
     }
@@ -82,15 +87,20 @@ pub(crate) async fn produce(
     while !stops.get() {
         let (message, (topic, _)) = (numbers.next(), world.pick(&habits.topics));
         let kind = world.pick(&habits.kinds);
+        let is_ordered = habits.has_message_groups && kind == MessageKind::Plain;
+        let order_key = is_ordered.then(|| world.below(4) as i32);
         for _ in 0..SEND_ATTEMPTS {
-            // The proxy chooses the queue.
-            history.note(EventKind::Sends { message, topic: topic.clone(), queue: -1, kind });
-            match send(&client, &topic, message, kind, TIMEOUT_MS).await {
-                Ok(queue_offset) => {
-                    history.note(EventKind::Acknowledged { message, queue_offset });
+            history.note(EventKind::Sends { message, topic: topic.clone(), order_key, kind });
+            match send(&client, &topic, message, kind, order_key, TIMEOUT_MS).await {
+                Ok(()) => {
+                    history.note(EventKind::Acknowledged { message, position: None });
                     break;
                 }
-                Err(why) => history.note(EventKind::NotAcknowledged { message, why }),
+                Err(why) => history.note(EventKind::NotAcknowledged {
+                    message,
+                    outcome: SendOutcome::Unknown,
+                    why,
+                }),
             }
         }
         world.sleep(world.between(1, habits.pause_ms)).await;
@@ -165,17 +175,29 @@ pub(crate) async fn consume(
         if served == brokers {
             history.note(EventKind::GroupBegins { group: group.clone(), topic: topic.clone() });
         }
-        for message in messages {
+        let note = |message: Message| {
             let system = message.system_properties.unwrap_or_default();
-            let offset = system.queue_offset.unwrap_or_default();
-            let (position, is_retry) =
-                ((system.queue_id, offset), system.delivery_attempt > Some(1));
-            let Some(id) = client.note_body(group, &message.body, position, is_retry) else {
-                continue;
-            };
+            let receipt = system.receipt_handle.as_deref().unwrap_or_default();
+            let pop_time = receipt.split(' ').nth(1).and_then(|time| time.parse().ok());
+            let invisible = invisible_time(pop_time.expect("a receipt"), INVISIBLE_SECONDS * 1000);
+            let position = (!is_retry_receipt(receipt)).then(|| Position {
+                replica_set: u8::from(!receipt.contains("broker-a")),
+                queue: system.queue_id,
+                offset: system.queue_offset.unwrap_or_default(),
+            });
+            Some((
+                client.note_body(group, &message.body, position, Some(invisible))?,
+                system,
+                invisible,
+            ))
+        };
+        for (id, system, invisible) in Vec::from_iter(messages.into_iter().filter_map(note)) {
             let may_fail =
                 habits.forgets_one_in > 0 && system.delivery_attempt <= Some(CONSUME_FAILURES_MAX);
             if may_fail && world.one_in(habits.forgets_one_in) {
+                if habits.is_ordered {
+                    break;
+                }
                 continue;
             }
             history.note(EventKind::Consumed { message: id, group: group.clone() });
@@ -189,9 +211,13 @@ pub(crate) async fn consume(
                 topic: named(&topic),
                 entries: vec![entry],
             };
-            let client = client.clone();
+            let (client, group) = (client.clone(), group.clone());
             world.spawn(client.owner, async move {
-                call::<AckMessageResponse>(&client, "AckMessage", &request, TIMEOUT_MS).await;
+                let answer =
+                    call::<AckMessageResponse>(&client, "AckMessage", &request, TIMEOUT_MS).await;
+                if answer.iter().any(|answer| is_ok(answer.status.as_ref())) {
+                    client.note_ack(&group, id, invisible);
+                }
             });
         }
     }

@@ -1,28 +1,33 @@
 //! Models of the official clients. Brokers cannot see a difference.
 
 pub(crate) mod admin;
+pub(crate) mod auditor;
 pub mod grpc;
 pub mod link;
 pub(crate) mod nasty;
 pub(crate) mod pop;
 pub(crate) mod producer;
 pub(crate) mod push;
+pub(crate) mod reply;
 pub(crate) mod tables;
 pub(crate) mod witness;
 
 use std::rc::Rc;
 
+use skua_checker::{Anomaly, Delivery, EventKind, Interval, MessageId, Position};
 use skua_protocol::body::{
     ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, ProducerData, SubscriptionData,
 };
 use skua_protocol::header::ExtFields;
+use skua_protocol::names::RETRY_PREFIX;
+use skua_protocol::properties::POP_CK;
 use skua_protocol::record::Message;
 use skua_protocol::{Command, Millis, RequestCode, json};
 
-use crate::history::{EventKind, History, MessageId};
+use crate::history::History;
 use crate::machine::SimEnvironment;
 use crate::process::Process;
-use crate::world::{SimExecutor, TaskOwner};
+use crate::world::{START_TIME, SimExecutor, TaskOwner};
 use link::{ClientConnection, ClientRoute};
 
 /// Milliseconds that the official clients wait for most answers.
@@ -95,40 +100,69 @@ impl Client {
     }
 
     /// Records a delivery. Returns the message's id.
-    pub(crate) fn note_delivery(&self, group: &str, message: &Message) -> Option<MessageId> {
-        let position = (message.queue_id, message.queue_offset);
-        self.note_body(group, &message.body, position, message.reconsume_times > 0)
+    fn note_delivery(
+        &self,
+        group: &str,
+        message: &Message,
+        invisible: Option<Interval>,
+    ) -> Option<MessageId> {
+        let position =
+            Position { replica_set: 0, queue: message.queue_id, offset: message.queue_offset };
+        let is_retry = message.topic.starts_with(RETRY_PREFIX)
+            || message.property(POP_CK).is_some_and(is_retry_receipt);
+        self.note_body(group, &message.body, (!is_retry).then_some(position), invisible)
     }
 
     fn note_body(
         &self,
         group: &str,
         body: &[u8],
-        (queue, offset): (i32, i64),
-        is_retry: bool,
+        position: Option<Position>,
+        invisible: Option<Interval>,
     ) -> Option<MessageId> {
+        let (message, group, client) = (self.identify(body)?, group.to_owned(), self.number);
+        self.history.note(EventKind::Delivered(Delivery {
+            message,
+            group,
+            client,
+            position,
+            invisible,
+        }));
+        Some(message)
+    }
+
+    /// The message that has this body. Reports a body that nobody has sent.
+    fn identify(&self, body: &[u8]) -> Option<MessageId> {
         let text = String::from_utf8_lossy(body);
         let number = text.strip_prefix('m').and_then(|rest| rest.split(' ').next()?.parse().ok());
-        match number {
-            Some(number) if text == body_of(MessageId(number)) => {
-                let message_id = MessageId(number);
-                self.history.note(EventKind::Delivered {
-                    message: message_id,
-                    group: group.to_owned(),
-                    client: self.number,
-                    queue,
-                    offset,
-                    is_retry,
-                });
-                Some(message_id)
-            }
-            _ => {
-                let text = text.chars().take(60).collect();
-                self.history.note(EventKind::Unknown { group: group.to_owned(), text });
-                None
-            }
+        let id = number.map(MessageId).filter(|id| text == body_of(*id));
+        if id.is_none() {
+            self.history.report(Anomaly::CorruptMessage, String::from_iter(text.chars().take(60)));
+        }
+        id
+    }
+
+    /// Records the answer to an acknowledgement. A late one guarantees nothing.
+    fn note_ack(&self, group: &str, message: MessageId, invisible: Interval) {
+        if self.history.now() < invisible.1 {
+            self.history.note(EventKind::AckConfirmed { message, group: group.to_owned() });
         }
     }
+}
+
+/// True if the receipt of a pop names a retry topic.
+fn is_retry_receipt(receipt: &str) -> bool {
+    receipt.split(' ').nth(4) != Some("0")
+}
+
+/// The invisible time of a pop, in the time of the history.
+fn invisible_time(pop_time: i64, ms: i64) -> Interval {
+    Interval(pop_time - START_TIME.0, pop_time - START_TIME.0 + ms)
+}
+
+/// The light queue that gets all messages of a topic.
+fn light_queue_of(topic: &str) -> String {
+    format!("%LMQ%{topic}")
 }
 
 /// The body of a message: its number, and some bytes that depend on the number.

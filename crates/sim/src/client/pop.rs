@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use skua_checker::{Anomaly, EventKind, MessageId};
 use skua_protocol::body::ConsumeType;
 use skua_protocol::properties::POP_CK;
 use skua_protocol::record::Message;
@@ -14,8 +15,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, ResponseCode};
 
 use super::push::CONSUME_FAILURES_MAX;
-use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS};
-use crate::history::{EventKind, MessageId};
+use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS, invisible_time};
 use crate::planted::InjectedBug;
 
 const LONG_POLL_TIMEOUT_MS: i64 = 15_000;
@@ -25,6 +25,7 @@ pub(crate) struct PopConsumerOptions {
     pub group: String,
     pub topics: Vec<(String, i32)>,
     pub invisible_ms: i64,
+    pub is_ordered: bool,
     /// One in this many messages is not acknowledged; 0 means none.
     pub forgets_one_in: u64,
     /// The longest time that the application needs for a message.
@@ -82,7 +83,7 @@ async fn pop(consumer: Rc<PopConsumer>, topic: String) {
             init_mode: 0,
             exp_type: Some("TAG".into()),
             exp: Some("*".into()),
-            order: Some(false),
+            order: Some(habits.is_ordered),
             attempt_id: None,
         });
         match client.link.call(request, LONG_POLL_TIMEOUT_MS + 10_000).await {
@@ -115,19 +116,26 @@ impl PopConsumer {
     async fn consume(&self, header: &PopMessageResponse, messages: Vec<Message>) {
         let Self { client, habits } = self;
         let starts = start_offsets(header.start_offset_info.as_deref().unwrap_or_default());
-        let ids: Vec<Option<MessageId>> =
-            messages.iter().map(|message| client.note_delivery(&habits.group, message)).collect();
+        let invisible = invisible_time(header.pop_time, habits.invisible_ms);
+        let ids: Vec<Option<MessageId>> = messages
+            .iter()
+            .map(|message| client.note_delivery(&habits.group, message, Some(invisible)))
+            .collect();
         for (message, id) in messages.iter().zip(ids) {
             client.world.sleep(client.world.between(0, habits.work_ms)).await;
             let Some(id) = id else { continue };
+            let mut invisible = invisible;
             let Some(mut receipt) = Receipt::of(message, header, &starts) else {
                 let text = format!("{id} without a place in the receipt of its pop");
-                client.history.note(EventKind::Unknown { group: habits.group.clone(), text });
+                client.history.report(Anomaly::CorruptMessage, text);
                 continue;
             };
             let may_fail =
                 habits.forgets_one_in > 0 && message.reconsume_times < CONSUME_FAILURES_MAX;
             if may_fail && client.world.one_in(habits.forgets_one_in) {
+                if habits.is_ordered {
+                    return;
+                }
                 if client.world.one_in(2) {
                     if client.link.route.site.planted == Some(InjectedBug::PopsCountAsAcknowledged)
                     {
@@ -149,22 +157,35 @@ impl PopConsumer {
                     keep_receipt: None,
                 });
                 let answer = client.link.call(request, TIMEOUT_MS).await;
+                if !answer.as_ref().is_ok_and(|it| it.code == 0)
+                    || client.history.now() >= invisible.1
+                {
+                    client.history.note(EventKind::RenewalInDoubt {
+                        message: id,
+                        group: habits.group.clone(),
+                    });
+                }
                 let Ok(answer) = answer else { continue };
                 let changed = answer.header::<ChangeMessageInvisibleTimeResponse>();
                 let Ok(changed) = changed else { continue };
                 if answer.code != 0 || client.world.one_in(2) {
                     continue;
                 }
+                invisible = invisible_time(changed.pop_time, habits.invisible_ms);
                 receipt.start = message.queue_offset.to_string();
                 receipt.pop = (changed.pop_time, changed.invisible_time, changed.revive_qid);
             }
             // The application has finished, even if the acknowledgement fails.
             client.history.note(EventKind::Consumed { message: id, group: habits.group.clone() });
-            self.acknowledge(message, &receipt).await;
+            if self.acknowledge(message, &receipt).await {
+                client.note_ack(&habits.group, id, invisible);
+            } else if habits.is_ordered {
+                return;
+            }
         }
     }
 
-    async fn acknowledge(&self, message: &Message, receipt: &Receipt) {
+    async fn acknowledge(&self, message: &Message, receipt: &Receipt) -> bool {
         let request = Command::request(&AckMessage {
             consumer_group: self.habits.group.as_str().into(),
             topic: receipt.topic(message, &self.habits.group).into(),
@@ -173,7 +194,7 @@ impl PopConsumer {
             offset: message.queue_offset,
             lite_topic: None,
         });
-        let _ = self.client.link.call(request, TIMEOUT_MS).await;
+        self.client.link.call(request, TIMEOUT_MS).await.is_ok_and(|answer| answer.code == 0)
     }
 }
 

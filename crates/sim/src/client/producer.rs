@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use skua_checker::{EventKind, MessageId, MessageKind, Position, SendOutcome};
 use skua_protocol::properties::{
     DELAY, KEYS, PGROUP, PropertiesEditor, TIMER_DELAY_MS, TRAN_MSG, UNIQ_KEY,
 };
@@ -12,33 +13,72 @@ use skua_protocol::request::{
     CheckTransactionState, EndTransaction, SendMessage, SendMessageResponse, SendMessageV2,
     TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, TRANSACTION_UNKNOWN,
 };
-use skua_protocol::{Command, RequestCode};
+use skua_protocol::{Command, RequestCode, ResponseCode};
 
-use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS, body_of};
-use crate::history::{EventKind, MessageId, MessageKind};
+use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS, body_of, light_queue_of};
+use crate::plan::{ConsumeMode, DELAY_LEVELS, Feature, SimulationPlan};
+use crate::scenario;
+use crate::wire::SimCallError;
+use crate::world::SimExecutor;
 
 /// The most attempts to send a message, as `retryTimesWhenSendFailed` says.
 const SEND_ATTEMPTS: u32 = 3;
+/// The topic of [`send_bulk`].
+pub(crate) const BULK_TOPIC: &str = "Bulk";
 
 /// The messages that a producer sends, and how fast.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ProducerOptions {
     pub topics: Vec<(String, i32)>,
     pub kinds: Vec<MessageKind>,
     /// The longest pause between two messages.
     pub pause_ms: i64,
-    /// The delay of each level, starting with level 1, in milliseconds.
-    pub delay_levels: Vec<i64>,
+    /// True if all pauses are nearly equal, and there are no bursts.
+    pub is_steady: bool,
+    pub has_light_queues: bool,
+    pub has_message_groups: bool,
+}
+
+impl ProducerOptions {
+    pub(crate) fn of(plan: &SimulationPlan) -> Self {
+        Self {
+            topics: plan.topics.clone(),
+            kinds: plan.kinds.clone(),
+            pause_ms: plan.pause_ms,
+            is_steady: plan.has(Feature::SteadyTraffic),
+            has_light_queues: plan.has_group(ConsumeMode::LightQueue),
+            has_message_groups: plan.has_group(ConsumeMode::OrderedPop),
+        }
+    }
 }
 
 /// Gives each message of a history its number.
 #[derive(Clone, Default)]
-pub(crate) struct MessageIdGenerator(Rc<Cell<u32>>);
+pub(crate) struct MessageIdGenerator {
+    last: Rc<Cell<u32>>,
+    /// Producers send to other brokers for now, because these are drained.
+    pub is_paused: Rc<Cell<bool>>,
+}
 
 impl MessageIdGenerator {
     pub(crate) fn next(&self) -> MessageId {
-        self.0.set(self.0.get() + 1);
-        MessageId(self.0.get())
+        self.last.update(|last| last + 1);
+        MessageId(self.last.get())
+    }
+
+    pub(crate) async fn until_resumed(&self, world: &SimExecutor) {
+        while self.is_paused.get() {
+            world.sleep(500).await;
+        }
+    }
+}
+
+/// Sends long messages that no group reads, spread over about `ms` milliseconds.
+pub(crate) async fn send_bulk(client: &Client, count: i64, ms: i64) {
+    for nth in 0..count {
+        let body = vec![nth as u8; client.world.between(1, 40_000) as usize];
+        let _ = client.link.call(scenario::message(BULK_TOPIC, 0, body, ""), TIMEOUT_MS).await;
+        client.world.sleep(client.world.between(1, 2 * ms / count)).await;
     }
 }
 
@@ -79,6 +119,12 @@ pub(crate) fn start(
     world.spawn(client.owner, async move {
         while !stops.get() {
             let world = &own.client.world;
+            own.numbers.until_resumed(world).await;
+            if own.habits.is_steady {
+                own.send_next().await;
+                world.sleep(own.habits.pause_ms / 2).await;
+                continue;
+            }
             // Sometimes many messages come at once.
             let burst =
                 if world.one_in(16) { world.below(world.paced(20).max(4) as u64) } else { 0 };
@@ -106,30 +152,40 @@ impl Producer {
         let kind = world.pick(&self.habits.kinds);
         let mut queue = world.below(queues as u64) as i32;
         for attempt in 1..=SEND_ATTEMPTS {
-            let sends = EventKind::Sends { message, topic: topic.clone(), queue, kind };
+            let sends =
+                EventKind::Sends { message, topic: topic.clone(), order_key: Some(queue), kind };
             self.client.history.note(sends);
             let request = self.request(message, &topic, queue, kind);
-            let why = match self.client.link.call(request, TIMEOUT_MS).await {
+            let (code, why) = match self.client.link.call(request, TIMEOUT_MS).await {
                 Ok(answer) if answer.code == 0 => {
                     let Ok(header) = answer.header::<SendMessageResponse>() else { return };
-                    let queue_offset = header.queue_offset;
-                    self.client.history.note(EventKind::Acknowledged { message, queue_offset });
+                    let position = Position {
+                        replica_set: 0,
+                        queue: header.queue_id,
+                        offset: header.queue_offset,
+                    };
+                    let position = (kind == MessageKind::Plain).then_some(position);
+                    self.client.history.note(EventKind::Acknowledged { message, position });
                     if kind == MessageKind::Transaction {
                         self.end_transaction(message, &topic, &header).await;
                     }
                     return;
                 }
-                // The message is stored, but with fewer copies or without a flush. Clients do not
-                // repeat the send.
-                Ok(answer) if matches!(answer.code, 10..=12) => {
-                    let why = format!("code {}", answer.code);
-                    self.client.history.note(EventKind::NotAcknowledged { message, why });
-                    return;
+                Ok(answer) => (
+                    Some(answer.code),
+                    format!("code {} {}", answer.code, answer.remark.unwrap_or_default()),
+                ),
+                Err(why @ (SimCallError::Refused | SimCallError::Unreachable)) => {
+                    (None, why.to_string())
                 }
-                Ok(answer) => format!("code {}", answer.code),
-                Err(no_answer) => no_answer.to_string(),
+                Err(why) => (Some(ResponseCode::SystemError as i32), why.to_string()),
             };
-            self.client.history.note(EventKind::NotAcknowledged { message, why });
+            let outcome = code.map_or(SendOutcome::NotStored, SendOutcome::of_code);
+            self.client.history.note(EventKind::NotAcknowledged { message, outcome, why });
+            // The message has too few copies, or no flush. Clients do not repeat such a send.
+            if matches!(code, Some(10..=12)) {
+                break;
+            }
             if attempt < SEND_ATTEMPTS {
                 queue = (queue + 1) % queues;
             }
@@ -143,12 +199,14 @@ impl Producer {
         let mut properties = PropertiesEditor::new();
         properties.set(UNIQ_KEY, format!("{:032X}", message.0));
         properties.set(KEYS, message.to_string());
+        if self.habits.has_light_queues {
+            properties.set("INNER_MULTI_DISPATCH", light_queue_of(topic));
+        }
         let mut sys_flag = 0;
         match kind {
             MessageKind::Plain => {}
             MessageKind::Delayed(ms) => {
-                let levels = &self.habits.delay_levels;
-                let level = levels.iter().position(|level| *level == ms).unwrap_or(0) + 1;
+                let level = DELAY_LEVELS.iter().position(|level| *level == ms).unwrap_or(0) + 1;
                 properties.set(DELAY, level.to_string());
             }
             MessageKind::Timer(ms) => properties.set(TIMER_DELAY_MS, ms.to_string()),

@@ -8,6 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use skua_checker::{EventKind, MessageId, Queue};
 use skua_protocol::body::{ConsumeType, ConsumerListResponse};
 use skua_protocol::record::Message;
 use skua_protocol::request::{
@@ -17,8 +18,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
-use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS};
-use crate::history::{EventKind, MessageId};
+use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS, light_queue_of};
 
 const REBALANCE_INTERVAL_MS: i64 = 20_000;
 const COMMIT_INTERVAL_MS: i64 = 5000;
@@ -46,6 +46,7 @@ pub(crate) struct PushConsumerOptions {
     pub is_pull: bool,
     /// True for a consumer that commits nothing. Its connections end from time to time.
     pub keeps_offsets: bool,
+    pub reads_light_queues: bool,
     /// One in this many messages fails; 0 means none.
     pub fails_one_in: u64,
     /// The longest time for which pulled messages wait for a free thread.
@@ -53,8 +54,6 @@ pub(crate) struct PushConsumerOptions {
     /// The longest time that the application needs for a message.
     pub work_ms: i64,
 }
-
-type Queue = (String, i32);
 
 /// A queue of the consumer, until it is assigned to another consumer.
 #[derive(Default)]
@@ -80,6 +79,9 @@ pub(crate) struct PushConsumer {
 impl PushConsumerOptions {
     /// The topics that the consumer reads, with its retry topic.
     fn subscribed(&self) -> Vec<(String, i32)> {
+        if self.reads_light_queues {
+            return self.topics.iter().map(|(topic, _)| (light_queue_of(topic), 1)).collect();
+        }
         let retry = (!self.is_pull).then(|| (format!("%RETRY%{}", self.group), 1));
         self.topics.iter().cloned().chain(retry).collect()
     }
@@ -127,7 +129,7 @@ impl PushConsumer {
         world.spawn(owner, async move {
             loop {
                 own.client.world.pause(COMMIT_INTERVAL_MS).await;
-                own.commit();
+                own.commit(own.client.world.one_in(2));
             }
         });
         let own = consumer.clone();
@@ -144,7 +146,7 @@ impl PushConsumer {
 
     /// Stops in order: commits offsets and unregisters.
     pub(crate) fn stop(&self) {
-        self.commit();
+        self.commit(false);
         let (client_id, group) = (self.client.id(), self.habits.group.as_str());
         self.client.link.tell(Command::request(&UnregisterClient {
             client_id: client_id.into(),
@@ -154,15 +156,38 @@ impl PushConsumer {
         self.client.world.kill(self.client.owner);
     }
 
-    fn commit(&self) {
-        for ((topic, queue), &offset) in &*self.offsets.borrow() {
-            self.client.link.tell(Command::request(&UpdateConsumerOffset {
-                consumer_group: self.habits.group.as_str().into(),
-                topic: topic.as_str().into(),
-                queue_id: *queue,
-                commit_offset: offset,
-            }));
+    /// Commits all offsets. Clients wait for the answer only in some cases.
+    fn commit(&self, waits: bool) {
+        for (queue, &offset) in &*self.offsets.borrow() {
+            let (request, client) = (self.commit_request(queue, offset), self.client.clone());
+            if !waits {
+                client.link.tell(request);
+                continue;
+            }
+            let (group, queue, sent) =
+                (self.habits.group.clone(), queue.clone(), client.history.now());
+            self.client.world.spawn(client.owner, async move {
+                if client.link.call(request, TIMEOUT_MS).await.is_ok_and(|answer| answer.code == 0)
+                {
+                    client.history.note(EventKind::CommitConfirmed { group, queue, offset, sent });
+                }
+            });
         }
+    }
+
+    fn note_commit(&self, queue: &Queue, offset: i64) {
+        let (group, queue) = (self.habits.group.clone(), queue.clone());
+        self.client.history.note(EventKind::Commits { group, queue, offset });
+    }
+
+    fn commit_request(&self, queue: &Queue, offset: i64) -> Command {
+        self.note_commit(queue, offset);
+        Command::request(&UpdateConsumerOffset {
+            consumer_group: self.habits.group.as_str().into(),
+            topic: queue.0.as_str().into(),
+            queue_id: queue.1,
+            commit_offset: offset,
+        })
     }
 
     /// Takes this consumer's share of all queues.
@@ -203,19 +228,21 @@ impl PushConsumer {
         let Some(assigned) = self.assigned.borrow_mut().remove(queue) else { return };
         assigned.dropped.set(true);
         if let Some(offset) = self.offsets.borrow_mut().remove(queue) {
-            self.client.link.tell(Command::request(&UpdateConsumerOffset {
-                consumer_group: self.habits.group.as_str().into(),
-                topic: queue.0.as_str().into(),
-                queue_id: queue.1,
-                commit_offset: offset,
-            }));
+            self.client.link.tell(self.commit_request(queue, offset));
         }
     }
 
     /// Starts to pull a queue at the group's offset. A new group starts at the end of the queue,
     /// but at the first message of its retry topic.
     async fn take(self: &Rc<Self>, queue: Queue) {
+        let (group, sent) = (self.habits.group.clone(), self.client.history.now());
         let Some(next) = self.first_offset(&queue).await else { return };
+        self.client.history.note(EventKind::OffsetRead {
+            group,
+            queue: queue.clone(),
+            offset: next,
+            sent,
+        });
         if self.assigned.borrow().contains_key(&queue) {
             return;
         }
@@ -296,7 +323,8 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<AssignedQue
         let from = assigned.pulled_to.get();
         let commit = consumer.offsets.borrow().get(&queue).copied().filter(|offset| *offset > 0);
         let is_pull = consumer.habits.is_pull;
-        let commit = commit.filter(|_| !is_pull);
+        let commit =
+            commit.filter(|_| !is_pull).inspect(|offset| consumer.note_commit(&queue, *offset));
         let kind = if is_pull { PULL_SUBSCRIPTION } else { 0 };
         let request = Command::request(&PullMessage {
             consumer_group: consumer.habits.group.as_str().into(),
@@ -332,11 +360,17 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<AssignedQue
             PULL_FOUND => {
                 let messages = Message::decode_all(&answer.body).unwrap_or_default();
                 assigned.pulled_to.set(next);
-                let offsets = messages.iter().map(|message| message.queue_offset);
-                assigned.in_work.borrow_mut().extend(offsets);
                 let group = &consumer.habits.group;
-                let note = |message| (consumer.client.note_delivery(group, &message), message);
-                let delivered: Vec<_> = messages.into_iter().map(note).collect();
+                let note =
+                    |message| (consumer.client.note_delivery(group, &message, None), message);
+                let mut delivered: Vec<_> = messages.into_iter().map(note).collect();
+                for (offset, (_, message)) in (from..).zip(&mut delivered) {
+                    // A record has only its offset in its own topic.
+                    if consumer.habits.reads_light_queues {
+                        message.queue_offset = offset;
+                    }
+                    assigned.in_work.borrow_mut().insert(message.queue_offset);
+                }
                 let work = consume(consumer.clone(), queue.clone(), assigned.clone(), delivered);
                 world.spawn(consumer.client.owner, work);
             }
@@ -408,9 +442,14 @@ async fn give_back(consumer: &PushConsumer, message: &Message, id: MessageId) {
             unit_mode: Some(false),
             max_reconsume_times: Some(16),
         });
+        let sent = client.history.now();
         let answer = client.link.call(request, 5000).await;
         if answer.is_ok_and(|answer| answer.code == 0) {
-            client.history.note(EventKind::SentBack { message: id, group: habits.group.clone() });
+            client.history.note(EventKind::SentBack {
+                message: id,
+                group: habits.group.clone(),
+                sent,
+            });
             return;
         }
         // The client gives the message to the application again.

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use skua_checker::{EventKind, Interval};
 use skua_protocol::body::SubscriptionGroupConfig;
 use skua_protocol::header::ExtFields;
 use skua_protocol::request::{
@@ -15,8 +16,7 @@ use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
 use super::admin::topic_creation;
 use super::{Client, TIMEOUT_MS};
-use crate::history::{EventKind, MetadataTable};
-use crate::world::START_TIME;
+use crate::plan::MetadataTable;
 
 /// The number of acknowledged changes that are watched.
 const WATCHED_CHANGES_MAX: usize = 4;
@@ -26,7 +26,7 @@ struct MetadataChange {
     table: MetadataTable,
     name: String,
     exists: bool,
-    acknowledged: i64,
+    made: Interval,
 }
 
 /// Changes `tables` until `stops` is true. `master` names a broker that thinks it is master.
@@ -46,11 +46,12 @@ pub(crate) async fn change(
             None => (world.pick(&tables), format!("watched{number}")),
         };
         let request = if old.is_some() { deletion(table, &name) } else { creation(table, &name) };
+        let sent = client.history.now();
         if !client.link.call_at(at, request, TIMEOUT_MS).await.is_ok_and(|answer| answer.code == 0)
         {
             continue;
         }
-        let acknowledged = world.now().since(START_TIME);
+        let made = Interval(sent, client.history.now());
         // A master that has acknowledged a change must know all earlier ones.
         for earlier in std::mem::take(&mut watched) {
             let found =
@@ -59,12 +60,14 @@ pub(crate) async fn change(
                 watched.push(earlier);
                 continue;
             }
-            let MetadataChange { table, name, exists, acknowledged } = earlier;
-            let change =
-                format!("{} of {name}", if exists { "the creation" } else { "the deletion" });
-            client.history.note(EventKind::ChangeUndone { table, change, acknowledged });
+            let MetadataChange { table, name, exists, made } = earlier;
+            let change = format!(
+                "{} of {name} in {table:?}",
+                if exists { "the creation" } else { "the deletion" }
+            );
+            client.history.note(EventKind::ChangeUndone { change, made });
         }
-        watched.push(MetadataChange { table, name, exists: old.is_none(), acknowledged });
+        watched.push(MetadataChange { table, name, exists: old.is_none(), made });
         if watched.len() > WATCHED_CHANGES_MAX {
             watched.remove(0);
         }

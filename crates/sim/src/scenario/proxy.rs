@@ -4,13 +4,13 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use skua_checker::{MessageId, MessageKind};
 use skua_config::ServerRole;
 use skua_grpc::proto::{Message, MessageQueue};
 
 use super::Scenario;
 use crate::client::link::ClientRoute;
 use crate::client::{Client, grpc};
-use crate::history::{MessageId, MessageKind};
 
 pub struct Proxy {
     sim: Scenario,
@@ -67,8 +67,9 @@ impl Proxy {
     /// True if a message is acknowledged within `ms` milliseconds.
     pub fn send(&self, topic: &str, ms: i64) -> bool {
         let (client, topic) = (self.client.clone(), topic.to_owned());
-        let sent =
-            async move { grpc::send(&client, &topic, MessageId(1), MessageKind::Plain, ms).await };
+        let sent = async move {
+            grpc::send(&client, &topic, MessageId(1), MessageKind::Plain, None, ms).await
+        };
         self.sim.block_on(sent).is_ok()
     }
 

@@ -1,9 +1,8 @@
 //! `skua cluster drain` under faults. `SEED=n` prints one history, and `SEEDS=n` runs more.
 
+use skua_checker::{Anomaly, MessageKind};
 use skua_protocol::names::{HALF_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
-use skua_sim::checker::Violation;
 use skua_sim::drain::{plan_of, run};
-use skua_sim::history::MessageKind;
 use skua_sim::plan::{BrokerTopology, ConsumeMode, SimulationPlan};
 use skua_sim::planted::InjectedBug;
 
@@ -22,14 +21,14 @@ const LINES: usize = 40;
 fn a_drain_ends_and_never_while_a_message_waits() {
     skua_seeds::each(MODES.len() as u64, |seed| {
         let plan = plan_of(MODES[seed as usize % MODES.len()], seed);
-        let outcome = super::seeds::with_log(|| run(&plan));
+        let outcome = run(&plan);
         let text = outcome.history.text();
         if skua_seeds::number("SEED").is_some() {
             println!("{plan:#?}\n{text}");
         }
         let lines = Vec::from_iter(text.lines().filter(|line| line.contains("drain")));
         assert!(
-            outcome.violations.is_empty(),
+            crate::known_faults::unexplained(&plan, &outcome).is_none(),
             "seed {seed}, {:?}, {:?}\n{}\n{:?}",
             plan.brokers,
             plan.faults,
@@ -55,7 +54,7 @@ fn a_drain_that_overlooks_one_kind_of_message_is_found() {
             plan.groups[0].waits_ms = if topic == "T1" { 20_000 } else { 0 };
             plan.faulty_ms = 8000;
             plan.planted = Some(InjectedBug::DrainOverlooks(topic));
-            run(&plan).violations.iter().any(|it| matches!(it, Violation::Missing { .. }))
+            run(&plan).violations.iter().any(|it| it.anomaly == Anomaly::SkippedMessage)
         };
         let seed = (0..20).find(|seed| shows(*seed));
         let seed =

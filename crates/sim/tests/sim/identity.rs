@@ -4,12 +4,13 @@ use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 
+use skua_checker::EventKind;
 use skua_config::ServerRole;
 use skua_protocol::Command;
 use skua_protocol::request::{ControllerElectMaster, HandOver, SendMessage, SendMessageV2};
 use skua_sim::client::Client;
 use skua_sim::client::link::ClientRoute;
-use skua_sim::history::{EventKind, History};
+use skua_sim::history::History;
 use skua_sim::machine::{Machine, SimEnvironment, ip};
 use skua_sim::network::Network;
 use skua_sim::wire::ListenerRegistry;
@@ -390,7 +391,7 @@ fn a_damaged_file_stops_the_start_and_names_the_way_out() {
         broker.host.disk.damage(ID_FILE.as_ref(), 3, b"x");
         broker.start();
         let advice = format!("{ID_FILE} is damaged. Delete this file");
-        let says = |what: &EventKind| matches!(what, EventKind::CannotStart { why, .. } if why.contains(&advice));
+        let says = |what: &EventKind| matches!(what, EventKind::Observed { details, .. } if details.contains(&advice));
         let count = || lab.site.history.events().iter().filter(|event| says(&event.what)).count();
         lab.until("the error", || count() > nth);
         remove(broker, ID_FILE);

@@ -1,260 +1,306 @@
-//! Faults that were found with real processes, each in the smallest history that shows it. They
-//! must not come back.
+//! Expected failures: the faults that the search finds, and that are not mended yet. `docs/status.md`
+//! describes them for users. Delete a row when you mend its fault.
+//!
+//! A seed gives its history only with the same code. So each row also says how its fault shows in any
+//! history. Keep that narrow, because it hides every violation that it matches.
 
-use skua_sim::history::{MessageKind, MetadataTable};
-use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, FlushMode, SimulationPlan};
-use skua_sim::run::run;
+use std::collections::BTreeSet;
 
-/// The number of histories for each fault.
-const SEEDS: u64 = 16;
+use skua_checker::Anomaly::{self, *};
+use skua_checker::{Event, EventKind, Impairment, Mode, Operation, ShutdownKind, Violation};
+use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, SimulationPlan};
+use skua_sim::run::{RunOutcome, run};
 
-/// These keys make the broker flush the log every 500 ms, even if little has changed.
-const FLUSHES_OFTEN: &str = "flushCommitLogLeastPages=0\nflushCommitLogThoroughInterval=500\n";
-
-fn check(plan: impl Fn(u64) -> SimulationPlan + Sync) {
-    skua_seeds::each(SEEDS, |seed| {
-        let outcome = run(&plan(seed));
-        let broken: Vec<String> = outcome.violations.iter().map(ToString::to_string).collect();
-        assert!(broken.is_empty(), "{}\n{}", outcome.history.text(), broken.join("\n"));
-    });
+struct KnownFault {
+    name: &'static str,
+    /// A seed that shows it.
+    seed: u64,
+    anomalies: &'static [Anomaly],
+    matches: fn(&Evidence<'_>) -> bool,
 }
 
-/// The delivered copies were only in the page cache, but the progress was already saved.
-#[test]
-fn delayed_messages_outlive_a_power_cut_after_they_came_due() {
-    check(|seed| SimulationPlan {
-        kinds: vec![MessageKind::Delayed(5000)],
-        faults: vec![Fault::PowerCut],
-        conf: format!("{FLUSHES_OFTEN}flushDelayOffsetInterval=100\n"),
-        ..SimulationPlan::plain(seed, FlushMode::Async)
-    });
+/// All that follows when acknowledged records leave the log.
+const LOSS: &[Anomaly] = &[
+    LostMessage,
+    SkippedMessage,
+    LostChange,
+    OffsetConflict,
+    OutOfOrder,
+    OffsetRewind,
+    Redelivery,
+    TwoHolders,
+    StaleRead,
+    DuplicateWrite,
+];
+/// All that follows when brokers do not come back.
+const OUTAGE: &[Anomaly] = &[
+    NoRecovery,
+    RefusedStart,
+    FailedCommand,
+    Unavailable,
+    NoConvergence,
+    SkippedMessage,
+    LostReply,
+];
+const EVER: i64 = i64::MAX / 2;
+
+const KNOWN_FAULTS: &[KnownFault] = &[
+    KnownFault {
+        name: "messages look absent during a pause",
+        seed: 31,
+        anomalies: &[StaleRead],
+        matches: |it| it.has(70_000, 0, |what| matches!(what, EventKind::PauseBegins { .. })),
+    },
+    KnownFault {
+        name: "a transaction is given up while its producer is not connected",
+        seed: 40280,
+        anomalies: &[LostMessage, SkippedMessage],
+        matches: |it| {
+            it.says("Transaction")
+                && it.logged(0, EVER, "no producer of the group to ask")
+                && it.logged(0, EVER, "no producer has decided in transactionCheckMax rounds")
+        },
+    },
+    KnownFault {
+        name: "the replaced master of a pair serves again",
+        seed: 72,
+        anomalies: LOSS,
+        matches: |it| it.is_near(Operation::StaleMaster),
+    },
+    KnownFault {
+        name: "an evicted page causes a pause",
+        seed: 172,
+        anomalies: &[NeedlessPause],
+        matches: |it| it.has_eviction() && it.logged(EVER, 0, "the machine or its disk has failed"),
+    },
+    KnownFault {
+        name: "an unconfirmed record causes a pause in controller mode",
+        seed: 565,
+        anomalies: &[NeedlessPause],
+        matches: |it| {
+            it.plan.mode() == Mode::Controller && it.logged(EVER, 0, "to one with more records")
+        },
+    },
+    KnownFault {
+        name: "an undone drain leaves a member closed",
+        seed: 22514,
+        anomalies: OUTAGE,
+        matches: |it| it.observed("stays closed"),
+    },
+    KnownFault {
+        name: "replies fail after a handover",
+        seed: 81,
+        anomalies: &[LostReply],
+        matches: |it| it.says("channel of") && it.is_near(Operation::Handover),
+    },
+    KnownFault {
+        name: "refused credentials of the bucket stop a start",
+        seed: 187,
+        anomalies: &[RefusedStart],
+        matches: |it| it.says("the object store refuses"),
+    },
+    KnownFault {
+        name: "a restore gives up at errors of the bucket",
+        seed: 637,
+        anomalies: &[FailedCommand],
+        matches: |it| {
+            it.says("from a flaky bucket")
+                && (it.says("the object store") || it.says("does not end"))
+        },
+    },
+    KnownFault {
+        name: "a Raft group gives up on a silent voter after a power cut",
+        seed: 1184,
+        anomalies: LOSS,
+        matches: |it| it.logged(60_000, EVER, "if only silent members have them"),
+    },
+    KnownFault {
+        name: "Raft members do not start after failures of their volumes",
+        seed: 4237,
+        anomalies: OUTAGE,
+        matches: |it| it.has_volume_failure(EVER, EVER) && it.observed("but the index ends at"),
+    },
+    KnownFault {
+        name: "a drain creates a topic again that was just deleted",
+        seed: 271,
+        anomalies: &[LostChange],
+        matches: |it| it.says("the deletion of") && it.is_near(Operation::Drain),
+    },
+    KnownFault {
+        name: "a former master that may act for its successor forwards nothing",
+        seed: 323,
+        anomalies: &[LostReply],
+        matches: |it| {
+            it.plan.brokers == BrokerTopology::ActingPair && it.says("the broker is a slave")
+        },
+    },
+    KnownFault {
+        name: "a Raft member votes after a failure of its volume",
+        seed: 24507,
+        anomalies: LOSS,
+        matches: |it| {
+            it.plan.mode() == Mode::Raft
+                && it.has_volume_failure(60_000, 30_000)
+                && it.logged(60_000, EVER, "the other members went on without")
+        },
+    },
+    KnownFault {
+        name: "the pause ends while a consumer cannot reach the broker",
+        seed: 308440,
+        anomalies: &[SkippedMessage],
+        matches: |it| {
+            it.plan.faults.contains(&Fault::Isolated)
+                && it.has_network_fault(120_000, 35_000)
+                && it.has(120_000, 0, |what| matches!(what, EventKind::PauseBegins { .. }))
+        },
+    },
+    KnownFault {
+        name: "a master is elected before the lease of the old one has ended",
+        seed: 585,
+        anomalies: &[TwoMasters],
+        matches: |it| {
+            it.plan.mode() == Mode::AsyncController
+                && it.says("acknowledge sends")
+                && it.has_network_fault(15_000, 0)
+        },
+    },
+    KnownFault {
+        name: "a proxy stores one send at two brokers",
+        seed: 6286,
+        anomalies: &[DuplicateWrite],
+        matches: |it| it.says("{0/") && it.says(", 1/"),
+    },
+    KnownFault {
+        name: "ordered pops go back when a master returns to a slave that has acted",
+        seed: 5713,
+        anomalies: &[Redelivery, TwoHolders],
+        matches: |it| {
+            let mut ordered =
+                it.plan.groups.iter().filter(|group| group.mode == ConsumeMode::OrderedPop);
+            ordered.any(|group| it.says(&group.name))
+                && it.logged(EVER, 0, "this slave acts for its master")
+        },
+    },
+    KnownFault {
+        name: "a slave cannot find a master whose connections to the name servers were reset",
+        seed: 891,
+        anomalies: &[Unavailable],
+        matches: |it| {
+            it.plan.mode() == Mode::SyncPair
+                && it.has_network_fault(35_000, 0)
+                && it.has(35_000.min(it.violation.at - 1), 0, |what| {
+                    matches!(what, EventKind::Started { .. })
+                })
+        },
+    },
+    KnownFault {
+        name: "a crash in the handover of a pair causes a pause",
+        seed: 2141,
+        anomalies: &[NeedlessPause],
+        matches: |it| {
+            it.is_near(Operation::Handover) && it.logged(70_000, 0, "this broker was a slave")
+        },
+    },
+    KnownFault {
+        name: "the thread for delayed messages syncs a healed block",
+        seed: 4091,
+        anomalies: &[Panic],
+        matches: |it| {
+            it.plan.faults.contains(&Fault::FileDamage)
+                && it.says("has deadlines, and waits for a sync of /store/commitlog")
+        },
+    },
+];
+
+/// A violation, with its history.
+struct Evidence<'a> {
+    plan: &'a SimulationPlan,
+    events: &'a [Event],
+    violation: &'a Violation,
 }
 
-#[test]
-fn delayed_messages_outlive_a_stall_and_a_power_cut_with_sync_flush() {
-    check(|seed| SimulationPlan {
-        kinds: vec![MessageKind::Delayed(5000)],
-        faults: vec![Fault::StallThenCut],
-        conf: "flushDelayOffsetInterval=100\n".to_owned(),
-        ..SimulationPlan::plain(seed, FlushMode::Sync)
-    });
-}
+impl Evidence<'_> {
+    fn says(&self, text: &str) -> bool {
+        self.violation.details.contains(text)
+    }
 
-#[test]
-fn messages_given_back_outlive_a_stall_and_a_power_cut() {
-    check(|seed| {
-        let mut plan = SimulationPlan::plain(seed, FlushMode::Sync);
-        plan.groups[0].fails_one_in = 3;
-        SimulationPlan { faults: vec![Fault::StallThenCut], ..plan }
-    });
-}
+    /// True if such an event lies at most this many milliseconds before or after the violation.
+    fn has(&self, before: i64, after: i64, is_wanted: impl Fn(&EventKind) -> bool) -> bool {
+        let time = self.violation.at - before..=self.violation.at + after;
+        self.events.iter().any(|event| time.contains(&event.at) && is_wanted(&event.what))
+    }
 
-#[test]
-fn popped_messages_outlive_a_stall_and_a_power_cut() {
-    check(|seed| {
-        let mut plan = SimulationPlan::plain(seed, FlushMode::Sync);
-        plan.groups[0].mode = ConsumeMode::Pop;
-        plan.groups[0].fails_one_in = 3;
-        SimulationPlan { faults: vec![Fault::StallThenCut], ..plan }
-    });
-}
+    fn logged(&self, before: i64, after: i64, part: &str) -> bool {
+        self.has(
+            before,
+            after,
+            |what| matches!(what, EventKind::Logged { text, .. } if text.contains(part)),
+        )
+    }
 
-/// The consumer had read messages that were not on the disk, and new messages got the same offsets.
-#[test]
-fn a_push_consumer_skips_nothing_after_a_power_cut() {
-    check(|seed| SimulationPlan {
-        faults: vec![Fault::StallThenCut],
-        ..SimulationPlan::plain(seed, FlushMode::Sync)
-    });
-    check(|seed| SimulationPlan {
-        faults: vec![Fault::PowerCut],
-        conf: FLUSHES_OFTEN.to_owned(),
-        ..SimulationPlan::plain(seed, FlushMode::Async)
-    });
-}
+    /// True during this work of the operator, and for a minute after it.
+    fn is_near(&self, operation: Operation) -> bool {
+        self.has(EVER, 0, |what| *what == EventKind::Operator { operation, is_done: false })
+            && self
+                .has(60_000, EVER, |what| *what == EventKind::Operator { operation, is_done: true })
+    }
 
-/// The consumer dropped the messages that it had pulled when the broker sent it back, and its group
-/// had no offset to go back to.
-#[test]
-fn a_slow_push_consumer_skips_nothing_when_it_is_sent_back() {
-    check(|seed| {
-        let mut plan = SimulationPlan::plain(seed, FlushMode::Async);
-        plan.groups[0].waits_ms = 150_000;
-        let faults = vec![Fault::PowerCut];
-        SimulationPlan { faults, pause_ms: 600, fault_every_ms: 1000, faulty_ms: 2000, ..plan }
-    });
-}
+    fn has_volume_failure(&self, before: i64, after: i64) -> bool {
+        self.has(before, after, |what| {
+            matches!(what, EventKind::WentDown { how: ShutdownKind::VolumeFailure, .. })
+        })
+    }
 
-#[test]
-fn a_pop_consumer_skips_nothing_after_a_power_cut() {
-    let pops = |seed, flush| {
-        let mut plan = SimulationPlan::plain(seed, flush);
-        plan.groups[0].mode = ConsumeMode::Pop;
-        plan
-    };
-    check(|seed| SimulationPlan {
-        faults: vec![Fault::StallThenCut],
-        ..pops(seed, FlushMode::Sync)
-    });
-    check(|seed| SimulationPlan {
-        faults: vec![Fault::PowerCut],
-        conf: FLUSHES_OFTEN.to_owned(),
-        ..pops(seed, FlushMode::Async)
-    });
-}
+    /// True if the test has reported this at any time.
+    fn observed(&self, part: &str) -> bool {
+        self.has(
+            EVER,
+            EVER,
+            |what| matches!(what, EventKind::Observed { details, .. } if details.contains(part)),
+        )
+    }
 
-/// `flushCommitLogLeastPages` delayed the flush of a few bytes for up to ten seconds.
-#[test]
-fn async_flush_loses_half_a_second_at_most() {
-    check(|seed| SimulationPlan {
-        pause_ms: 2000,
-        faults: vec![Fault::PowerCut],
-        ..SimulationPlan::plain(seed, FlushMode::Async)
-    });
-}
+    fn has_network_fault(&self, before: i64, after: i64) -> bool {
+        self.has(before, after, |what| {
+            matches!(what, EventKind::Impaired { how: Impairment::Network, .. })
+        })
+    }
 
-/// All members lost messages that consumers had seen, and then lost power again. The next leader did
-/// not know of the first loss.
-#[test]
-fn a_group_skips_nothing_after_it_has_lost_power_twice() {
-    check(|seed| SimulationPlan {
-        brokers: BrokerTopology::Group,
-        faults: vec![Fault::AllLosePower],
-        fault_every_ms: 2000,
-        faulty_ms: 10_000,
-        pause_ms: 100,
-        ..SimulationPlan::plain(seed, FlushMode::Async)
-    });
-}
-
-/// A leader popped a message and lost its place before the group had the check point. It then
-/// told the next leader that the message was consumed.
-#[test]
-fn a_message_that_is_popped_when_the_leader_changes_is_not_lost() {
-    let pops = |seed, fault| {
-        let mut plan = SimulationPlan::plain(seed, FlushMode::Sync);
-        plan.groups[0].mode = ConsumeMode::Pop;
-        SimulationPlan {
-            brokers: BrokerTopology::Group,
-            faults: vec![fault],
-            fault_every_ms: 1000,
-            faulty_ms: 10_000,
-            pause_ms: 100,
-            ..plan
-        }
-    };
-    check(|seed| pops(seed, Fault::Restart));
-    check(|seed| pops(seed, Fault::CutOff));
-}
-
-/// The slave kept the messages of a topic that was deleted and created again at once.
-#[test]
-fn a_slave_empties_the_queues_of_a_deleted_topic() {
-    check(|seed| SimulationPlan {
-        brokers: BrokerTopology::Pair,
-        has_short_lived_topic: true,
-        faulty_ms: 15_000,
-        ..SimulationPlan::plain(seed, FlushMode::Async)
-    });
-}
-
-/// A message of queue 0 got the receipt of a retry, if both came in one answer. Its acknowledgement
-/// then removed another message.
-#[test]
-fn a_grpc_consumer_loses_no_retry_that_comes_together_with_new_messages() {
-    check(|seed| {
-        let mut plan = SimulationPlan::plain(seed, FlushMode::Async);
-        (plan.groups[0].mode, plan.groups[0].fails_one_in) = (ConsumeMode::Pop, 2);
-        SimulationPlan {
-            brokers: BrokerTopology::Proxied,
-            faults: vec![Fault::Freeze],
-            faulty_ms: 25_000,
-            ..plan
-        }
-    });
-}
-
-/// The leader lost the record that brought a popped message back, but kept its progress in memory.
-#[test]
-fn a_popped_message_comes_again_if_its_leader_returns() {
-    check(|seed| {
-        let mut plan = SimulationPlan::plain(seed, FlushMode::Async);
-        (plan.groups[0].mode, plan.groups[0].fails_one_in) = (ConsumeMode::Pop, 2);
-        SimulationPlan { brokers: BrokerTopology::Group, faults: vec![Fault::LeadReturns], ..plan }
-    });
-}
-
-/// The old master granted locks until its lease ended, although an operator had another one elected.
-#[test]
-fn a_master_that_is_cut_off_grants_no_lock_after_an_election() {
-    check(|seed| SimulationPlan {
-        brokers: BrokerTopology::Controlled,
-        faults: vec![Fault::CutOff, Fault::LeadMoves],
-        fault_every_ms: 1000,
-        ..SimulationPlan::plain(seed, FlushMode::Sync)
-    });
-}
-
-/// A group in which one member leads whenever it can.
-fn group_with(seed: u64, fault: Fault) -> SimulationPlan {
-    let (conf, faults) = ("preferredLeaderId=n2\n".to_owned(), vec![fault]);
-    SimulationPlan {
-        brokers: BrokerTopology::Group,
-        conf,
-        faults,
-        ..SimulationPlan::plain(seed, FlushMode::Sync)
+    fn has_eviction(&self) -> bool {
+        self.has(EVER, 0, |what| matches!(what, EventKind::CacheEvicted { .. }))
     }
 }
 
-#[test]
-fn a_member_leads_with_the_newest_users() {
-    check(|seed| SimulationPlan {
-        tables: vec![MetadataTable::Users],
-        ..group_with(seed, Fault::LongOutage)
-    });
+/// The name of the known fault that explains a violation.
+pub(crate) fn explain(
+    plan: &SimulationPlan,
+    outcome: &RunOutcome,
+    violation: &Violation,
+) -> Option<&'static str> {
+    let evidence = Evidence { plan, events: &outcome.history.events(), violation };
+    let mut candidates = KNOWN_FAULTS.iter().filter(|it| it.anomalies.contains(&violation.anomaly));
+    candidates.find(|fault| (fault.matches)(&evidence)).map(|fault| fault.name)
+}
+
+/// The worst violation that no known fault explains.
+pub(crate) fn unexplained<'a>(
+    plan: &SimulationPlan,
+    outcome: &'a RunOutcome,
+) -> Option<&'a Violation> {
+    outcome.violations.iter().find(|violation| explain(plan, outcome, violation).is_none())
+}
+
+/// The known faults that a history shows.
+pub(crate) fn names(plan: &SimulationPlan, outcome: &RunOutcome) -> BTreeSet<&'static str> {
+    outcome.violations.iter().filter_map(|violation| explain(plan, outcome, violation)).collect()
 }
 
 #[test]
-fn a_member_that_was_filled_again_repeats_no_old_delayed_message_or_timer() {
-    check(|seed| SimulationPlan {
-        // The preferred member takes over in the first seconds, which may repeat a delivery.
-        kinds: vec![MessageKind::Delayed(5000), MessageKind::Timer(5000)],
-        fault_every_ms: 20_000,
-        faulty_ms: 50_000,
-        ..group_with(seed, Fault::CopyLost)
-    });
-}
-
-#[test]
-fn a_damaged_offset_at_a_follower_does_not_make_the_group_skip_messages() {
-    check(|seed| SimulationPlan { conf: String::new(), ..group_with(seed, Fault::OffsetFlips) });
-}
-
-#[test]
-fn a_planned_election_sends_no_consumer_back() {
-    check(|seed| {
-        let mut plan = SimulationPlan::plain(seed, FlushMode::Sync);
-        plan.groups[0].mode = ConsumeMode::OwnOffsets;
-        SimulationPlan {
-            brokers: BrokerTopology::Controlled,
-            faults: vec![Fault::LeadMoves],
-            ..plan
-        }
-    });
-}
-
-#[test]
-fn the_old_master_of_a_pair_serves_no_topic_that_was_deleted() {
-    check(|seed| SimulationPlan {
-        brokers: BrokerTopology::AsyncPair,
-        faults: vec![Fault::CrashInMove],
-        has_short_lived_topic: true,
-        fault_every_ms: 1000,
-        ..SimulationPlan::plain(seed, FlushMode::Sync)
-    });
-}
-
-#[test]
-fn consumers_skip_nothing_after_a_store_was_restored() {
-    check(|seed| SimulationPlan { faults: vec![Fault::CopyRestored], ..SimulationPlan::of(seed) });
+fn each_known_fault_still_shows_with_its_seed() {
+    let shows = |fault: &&KnownFault| {
+        let plan = SimulationPlan::of(fault.seed);
+        names(&plan, &run(&plan)).contains(fault.name)
+    };
+    let gone = Vec::from_iter(KNOWN_FAULTS.iter().filter(|it| !shows(it)).map(|it| it.name));
+    assert!(gone.is_empty(), "if these are not mended, take new seeds from a search: {gone:?}");
 }

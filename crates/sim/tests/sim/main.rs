@@ -5,6 +5,6 @@ mod drain;
 mod identity;
 mod known_faults;
 mod planted;
+mod regressions;
 mod same_seed;
 mod seeds;
-mod tiered;

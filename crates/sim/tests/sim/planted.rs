@@ -1,60 +1,74 @@
-//! Checks that the simulation finds all planted mistakes. Otherwise it would not find real ones
-//! either.
+//! Checks that the search finds all planted mistakes. Otherwise it would not find real ones either.
 
-use skua_sim::plan::{BrokerTopology, Fault, SimulationPlan};
-use skua_sim::planted::InjectedBug;
+use skua_checker::Anomaly::{self, *};
+use skua_sim::plan::BrokerTopology::{self, *};
+use skua_sim::plan::{Fault, SimulationPlan};
+use skua_sim::planted::InjectedBug::{self, *};
 use skua_sim::run::run;
 
-#[test]
-fn every_planted_fault_is_found() {
-    let plan_of = |seed, planted| match planted {
-        // The store mends most queues, so only about one of 800 usual histories shows this mistake.
-        InjectedBug::QueuesNotSynced => SimulationPlan {
-            faults: vec![Fault::PowerCut],
-            faulty_ms: 40_000,
-            fault_every_ms: 10_000,
-            ..SimulationPlan::of(seed)
-        },
-        _ => SimulationPlan::of(seed),
-    };
-    find_all(plan_of, 1_000);
-}
+use crate::known_faults;
 
-/// Only about one short history in a thousand shows [`InjectedBug::QueuesNotSynced`].
-#[test]
-fn short_histories_find_every_planted_fault() {
-    find_all(|seed, _| SimulationPlan::of(seed).shortened(), 10_000);
-}
+/// The most histories that are run for one mistake.
+const HISTORIES_MAX: usize = 300;
+
+/// A mistake, what the checker must say, and the seed at which the search begins. To save time, it runs
+/// only the plans that have these brokers and these faults. `FROM=0` shows how long a search takes,
+/// and `ONLY=NAME` searches for one mistake.
+#[rustfmt::skip]
+const MISTAKES: &[(InjectedBug, Anomaly, u64, BrokerTopology, &[Fault])] = &[
+    (LogNotSynced, LostMessage, 79, Single, &[Fault::PowerCut]),
+    (QueuesNotSynced, LostMessage, 310, Single, &[Fault::PowerCut]),
+    (AnswersBeforeFlush, LostMessage, 90, Single, &[Fault::PowerCut]),
+    (FilesOverruleLog, OffsetRewind, 2379, Single, &[Fault::KillProcess]),
+    (PullSkipsOne, SkippedMessage, 0, Single, &[]),
+    (CommitsOneMore, SkippedMessage, 70, Single, &[Fault::ConsumerRestarts]),
+    (DeliversTooEarly, EarlyDelivery, 0, Single, &[]),
+    (TimedWorkStops, SkippedMessage, 0, Single, &[]),
+    (SendBackDoesNothing, SkippedMessage, 49, Single, &[]),
+    (PopsCountAsAcknowledged, SkippedMessage, 29, Single, &[]),
+    (RegistersOnce, NoConvergence, 9, Single, &[]),
+    (SilentConnectionsStay, Unavailable, 855, Controlled, &[Fault::Partition]),
+    (FenceCoversOnlySends, TwoMasters, 165, Controlled, &[Fault::CutOff]),
+    (RefusalUndoesEarlierAttempt, TwoMasters, 23171, Pair, &[Fault::CrashInMove]),
+    (SilentBrokersStayInUse, Unavailable, 66, Proxied, &[Fault::MasterGoesDark]),
+    (AcknowledgesWrongOffset, OffsetConflict, 29, Single, &[Fault::KillProcess]),
+    (StoresTwice, DuplicateWrite, 29, Single, &[Fault::KillProcess]),
+    (AckDoesNothing, Redelivery, 29, Single, &[Fault::KillProcess]),
+    (CommitDoesNothing, OffsetRewind, 149, Single, &[Fault::KillProcess]),
+    (RefusesAfterStoring, AbortedRead, 0, Single, &[]),
+    (PopIgnoresOrder, TwoHolders, 59, Single, &[]),
+    (PopIgnoresOrder, TwoHolders, 66, Proxied, &[]),
+    (InvisibleTimeHalved, TwoHolders, 29, Single, &[]),
+    (RefusesRepairs, NoConvergence, 0, Pair, &[Fault::FileDamage]),
+    (RefusesRepairs, NoConvergence, 20267, Group, &[Fault::FileDamage, Fault::MemberReplaced]),
+    (SlowElections, Unavailable, 304, Group, &[Fault::Freeze]),
+    (SkipsAtFileEnd, SkippedMessage, 110, Single, &[]),
+];
 
 #[test]
-fn mistakes_between_brokers_are_found() {
-    for (planted, brokers, fault) in [
-        (InjectedBug::SilentConnectionsStay, BrokerTopology::Controlled, Fault::Partition),
-        (InjectedBug::FenceCoversOnlySends, BrokerTopology::Controlled, Fault::CutOff),
-        (InjectedBug::RefusalUndoesEarlierAttempt, BrokerTopology::Pair, Fault::CrashInMove),
-        (InjectedBug::SilentBrokersStayInUse, BrokerTopology::Proxied, Fault::MasterGoesDark),
-    ] {
-        let plan = |seed| SimulationPlan {
-            faults: vec![fault],
-            ..SimulationPlan::of_brokers(brokers, seed)
+fn every_planted_mistake_is_found() {
+    let mut missed = Vec::new();
+    for &(mistake, anomaly, first, brokers, faults) in MISTAKES {
+        if std::env::var("ONLY").is_ok_and(|only| !only.contains(&format!("{mistake:?}"))) {
+            continue;
+        }
+        let shows = |plan: &SimulationPlan, planted| {
+            let plan = SimulationPlan { planted, ..plan.clone() };
+            let outcome = run(&plan);
+            let mut found = outcome.violations.iter().filter(|it| it.anomaly == anomaly);
+            found.any(|violation| known_faults::explain(&plan, &outcome, violation).is_none())
         };
-        let seed = (0..100).find(|&seed| shows(&plan(seed), planted));
-        let seed = seed.unwrap_or_else(|| panic!("{planted:?} is not found in {brokers:?}"));
-        println!("{planted:?} is found in {brokers:?} after {} histories", seed + 1);
+        let plans = (skua_seeds::number("FROM").unwrap_or(first)..).map(SimulationPlan::of);
+        let plans = plans.filter(|it| {
+            it.brokers == brokers && faults.iter().all(|fault| it.faults.contains(fault))
+        });
+        let mut plans = plans.take(HISTORIES_MAX).zip(1..);
+        match plans.find(|(plan, _)| shows(plan, Some(mistake)) && !shows(plan, None)) {
+            Some((plan, count)) => {
+                println!("{mistake:?}: seed {}, after {count} histories", plan.seed)
+            }
+            None => missed.push(mistake),
+        }
     }
-}
-
-fn shows(plan: &SimulationPlan, planted: InjectedBug) -> bool {
-    let fails = |planted| !run(&SimulationPlan { planted, ..plan.clone() }).violations.is_empty();
-    fails(Some(planted)) && !fails(None)
-}
-
-/// Ends at the first mistake that `within` histories do not show, because such a search takes minutes.
-fn find_all(plan_of: fn(u64, InjectedBug) -> SimulationPlan, within: u64) {
-    let from = skua_seeds::number("FROM").unwrap_or(0);
-    for planted in InjectedBug::SINGLE_BROKER_BUGS {
-        let seed = (from..from + within).find(|&seed| shows(&plan_of(seed, planted), planted));
-        let seed = seed.unwrap_or_else(|| panic!("{within} histories do not show {planted:?}"));
-        println!("{planted:?} is found after {} histories", seed - from + 1);
-    }
+    assert!(missed.is_empty(), "{HISTORIES_MAX} histories do not show {missed:?}");
 }

@@ -1,19 +1,31 @@
-//! The log lines of the servers of a scenario.
+//! The log lines of the servers. A scenario keeps them, and a random run adds them to its history.
 
 use std::cell::RefCell;
 use std::fmt::{self, Write};
 use std::net::IpAddr;
-use std::sync::Once;
+use std::sync::{LazyLock, Once};
 
+use skua_checker::EventKind;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
+use tracing_subscriber::filter::Targets;
 
+use crate::history::History;
 use crate::process::RUNNING_HOST;
+use crate::servers::broker_at;
 
 /// The number of lines that a failed scenario prints.
 const TAIL_LINES: usize = 60;
+/// Only this line of the log shows the pause after a possible loss.
+const PAUSE_LINE: &str = "get newer messages only after a pause";
+
+/// The lines that a history gets.
+static HISTORY_FILTER: LazyLock<Targets> = LazyLock::new(|| {
+    let filter = std::env::var("LOG").unwrap_or_else(|_| "warn".to_owned());
+    filter.parse().expect("LOG is a filter, such as info,skua_raft=debug")
+});
 
 /// The host that has written a line, and the text. The start and the end of a process have no host.
 type LogLine = (Option<IpAddr>, String);
@@ -21,12 +33,14 @@ type LogLine = (Option<IpAddr>, String);
 thread_local! {
     /// `Some` while this thread runs a scenario.
     static CAPTURED_LINES: RefCell<Option<Vec<LogLine>>> = const { RefCell::new(None) };
+    /// `Some` while this thread runs a plan.
+    static HISTORY: RefCell<Option<History>> = const { RefCell::new(None) };
 }
 
 /// Keeps the lines of this thread until it is dropped.
 pub(crate) struct LogCapture;
 
-pub(crate) fn record() -> LogCapture {
+fn install_subscriber() {
     // One subscriber for all threads, because `tracing` remembers for the whole process whether a line
     // is wanted.
     static INSTALL_SUBSCRIBER: Once = Once::new();
@@ -34,8 +48,24 @@ pub(crate) fn record() -> LogCapture {
         tracing::subscriber::set_global_default(LogRecorder).expect("there is no other one");
         tracing::callsite::rebuild_interest_cache();
     });
+}
+
+pub(crate) fn record() -> LogCapture {
+    install_subscriber();
     CAPTURED_LINES.set(Some(Vec::new()));
     LogCapture
+}
+
+pub(crate) fn record_in(history: &History) -> LogCapture {
+    install_subscriber();
+    HISTORY.set(Some(history.clone()));
+    LogCapture
+}
+
+/// Adds an event to the lines of a scenario.
+pub(crate) fn record_event(event: &skua_checker::Event) {
+    CAPTURED_LINES
+        .with_borrow_mut(|lines| lines.as_mut().map(|it| it.push((None, event.to_string()))));
 }
 
 /// The number of lines of this host that contain the text.
@@ -48,6 +78,7 @@ pub(crate) fn count(host: IpAddr, text: &str) -> usize {
 
 impl Drop for LogCapture {
     fn drop(&mut self) {
+        HISTORY.take();
         let lines = CAPTURED_LINES.take().unwrap_or_default();
         let count = match skua_seeds::number("SEED") {
             Some(_) => lines.len(),
@@ -64,7 +95,9 @@ impl Drop for LogCapture {
 }
 
 fn is_wanted(metadata: &Metadata<'_>) -> bool {
-    metadata.is_event() && *metadata.level() <= Level::INFO
+    metadata.is_event()
+        && (*metadata.level() <= Level::INFO
+            || HISTORY_FILTER.would_enable(metadata.target(), metadata.level()))
 }
 
 struct LogRecorder;
@@ -75,7 +108,9 @@ impl Subscriber for LogRecorder {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        is_wanted(metadata) && CAPTURED_LINES.with_borrow(Option::is_some)
+        let is_for_history = HISTORY_FILTER.would_enable(metadata.target(), metadata.level())
+            && HISTORY.with_borrow(Option::is_some);
+        is_wanted(metadata) && (is_for_history || CAPTURED_LINES.with_borrow(Option::is_some))
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -86,7 +121,13 @@ impl Subscriber for LogRecorder {
                 name => write!(line, " {name}={value:?}"),
             };
         });
-        let source = RUNNING_HOST.get().filter(|_| event.metadata().target() != "history");
+        let source = RUNNING_HOST.get();
+        if let Some((history, host)) = HISTORY.with_borrow(Clone::clone).zip(source) {
+            return history.note(match broker_at(host) {
+                Some(machine) if line.contains(PAUSE_LINE) => EventKind::PauseBegins { machine },
+                name => EventKind::Logged { machine: name.unwrap_or(host.to_string()), text: line },
+            });
+        }
         CAPTURED_LINES
             .with_borrow_mut(|lines| lines.as_mut().map(|lines| lines.push((source, line))));
     }

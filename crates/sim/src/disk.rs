@@ -1,0 +1,184 @@
+//! The disk as a server's process sees it: with the kernel's page cache, and with planted mistakes.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use skua_protocol::sync::lock;
+use skua_store::disk::{
+    DirectoryEntry, DiskFile, DiskLock, DiskResult, DiskSpace, FileAllocation, FileSystem, SimDisk,
+    WindowWriter,
+};
+use skua_store::{Disk, WriteMethod};
+
+use crate::planted::InjectedBug;
+
+/// The files that have been used since the kernel dropped its clean pages; `None` if it never has.
+#[derive(Debug, Default)]
+pub(crate) struct PageCache(Mutex<Option<BTreeSet<PathBuf>>>);
+
+impl PageCache {
+    pub(crate) fn evict(&self) {
+        *lock(&self.0) = Some(BTreeSet::new());
+    }
+
+    fn load(&self, path: &Path) {
+        if let Some(files) = &mut *lock(&self.0) {
+            files.insert(path.to_owned());
+        }
+    }
+
+    fn has(&self, path: &Path) -> bool {
+        lock(&self.0).as_ref().is_none_or(|files| files.contains(path))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct ProcessDisk {
+    pub disk: SimDisk,
+    pub cache: Arc<PageCache>,
+    pub planted: Option<InjectedBug>,
+}
+
+impl ProcessDisk {
+    fn wrap(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+        let skips_syncs = self.planted.is_some_and(|planted| planted.skips_sync_of(file.path()));
+        Arc::new(ProcessFile { file, cache: self.cache.clone(), skips_syncs })
+    }
+}
+
+impl Disk for ProcessDisk {
+    fn open(&self, path: &Path) -> DiskResult<Arc<dyn DiskFile>> {
+        Ok(self.wrap(self.disk.open(path)?))
+    }
+
+    fn create(&self, path: &Path, len: u64, how: FileAllocation) -> DiskResult<Arc<dyn DiskFile>> {
+        self.cache.load(path);
+        Ok(self.wrap(self.disk.create(path, len, how)?))
+    }
+
+    fn write_whole(&self, path: &Path, content: &[u8]) -> DiskResult<()> {
+        self.cache.load(path);
+        self.disk.write_whole(path, content)
+    }
+
+    fn read_whole(&self, path: &Path) -> DiskResult<Option<Vec<u8>>> {
+        self.cache.load(path);
+        self.disk.read_whole(path)
+    }
+
+    fn resolve(&self, path: &Path) -> Option<PathBuf> {
+        let overrules = self.planted == Some(InjectedBug::FilesOverruleLog);
+        if overrules && path.ends_with(skua_store::USE_FILES_MARKER) {
+            return Some(path.to_owned());
+        }
+        self.disk.resolve(path)
+    }
+
+    fn identity(&self, path: &Path) -> Option<u128> {
+        self.disk.identity(path)
+    }
+
+    fn create_dir(&self, dir: &Path) -> DiskResult<()> {
+        self.disk.create_dir(dir)
+    }
+
+    fn list(&self, dir: &Path) -> DiskResult<Vec<DirectoryEntry>> {
+        self.disk.list(dir)
+    }
+
+    fn remove(&self, path: &Path) -> DiskResult<()> {
+        self.disk.remove(path)
+    }
+
+    fn remove_dir(&self, dir: &Path) -> DiskResult<()> {
+        self.disk.remove_dir(dir)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
+        self.cache.load(to);
+        self.disk.rename(from, to)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> DiskResult<()> {
+        self.disk.sync_dir(dir)
+    }
+
+    fn space(&self, path: &Path) -> DiskResult<DiskSpace> {
+        self.disk.space(path)
+    }
+
+    fn file_system(&self, dir: &Path) -> DiskResult<Option<Arc<dyn FileSystem>>> {
+        self.disk.file_system(dir)
+    }
+
+    fn lock(&self, path: &Path) -> DiskResult<Option<Box<dyn DiskLock>>> {
+        self.disk.lock(path)
+    }
+}
+
+#[derive(Debug)]
+struct ProcessFile {
+    file: Arc<dyn DiskFile>,
+    cache: Arc<PageCache>,
+    skips_syncs: bool,
+}
+
+impl DiskFile for ProcessFile {
+    fn path(&self) -> &Path {
+        self.file.path()
+    }
+
+    fn len(&self) -> u64 {
+        self.file.len()
+    }
+
+    fn set_len(&self, len: u64) -> DiskResult<()> {
+        self.file.set_len(len)
+    }
+
+    fn read_at(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {
+        self.cache.load(self.path());
+        self.file.read_at(into, offset)
+    }
+
+    fn read_cached(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {
+        if self.cache.has(self.path()) {
+            return self.file.read_cached(into, offset);
+        }
+        // The simulated disk never has the second page, so this returns `WouldBlock`.
+        self.file.read_cached(&mut [0], 4096)
+    }
+
+    fn will_need(&self, range: Range<u64>) {
+        self.cache.load(self.path());
+        self.file.will_need(range);
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> DiskResult<()> {
+        self.cache.load(self.path());
+        self.file.write_at(bytes, offset)
+    }
+
+    fn data(&self, from: u64) -> DiskResult<Vec<Range<u64>>> {
+        self.file.data(from)
+    }
+
+    fn zero(&self, range: Range<u64>, how: FileAllocation) -> DiskResult<()> {
+        self.file.zero(range, how)
+    }
+
+    fn window(
+        &self,
+        range: Range<u64>,
+        published: usize,
+        by: WriteMethod,
+    ) -> DiskResult<WindowWriter> {
+        self.file.window(range, published, by)
+    }
+
+    fn sync(&self) -> DiskResult<()> {
+        if self.skips_syncs { Ok(()) } else { self.file.sync() }
+    }
+}
