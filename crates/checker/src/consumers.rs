@@ -1,4 +1,4 @@
-//! What groups get: each message, in order if they ask for that, and again only for a reason.
+//! Checks that each group gets all messages, in the right order and without needless repeats.
 
 use std::collections::BTreeMap;
 

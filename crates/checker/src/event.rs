@@ -103,7 +103,7 @@ pub enum Operation {
     SecondCluster,
 }
 
-/// What a damaged part of a file holds.
+/// The kind of data in a damaged part of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamagedData {
     CommitLog,

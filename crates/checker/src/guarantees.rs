@@ -1,4 +1,4 @@
-//! What each mode guarantees after each kind of failure, and what the answer to a send means.
+//! The guarantees of each mode after each kind of failure, and the meaning of response codes.
 
 use std::collections::BTreeSet;
 
@@ -53,11 +53,11 @@ pub(crate) enum Failure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
     None,
-    /// Those that were not flushed. `SYNC_FLUSH` has none.
+    /// Writes that were not flushed. `SYNC_FLUSH` has none.
     Unflushed,
-    /// Those that the new master had not copied.
+    /// Writes that the new master had not copied.
     Uncopied,
-    /// Those after the copy of the store was made.
+    /// Writes after the copy of the store was made.
     SinceBackup,
 }
 
@@ -172,7 +172,7 @@ impl ClusterConfig {
     }
 }
 
-/// What the answer to a send says about its message.
+/// Says whether a send has stored its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendOutcome {
     Stored,

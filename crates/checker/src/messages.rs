@@ -1,4 +1,4 @@
-//! What brokers store: each acknowledged message once, at one offset, and nothing else.
+//! Checks that brokers store each acknowledged message once, and no refused message.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -61,7 +61,7 @@ impl Operator {
         self.faults_end.give();
     }
 
-    /// What the operator's commands have not achieved yet.
+    /// Describes a command that still runs, or that has not done its job.
     pub(crate) fn unfinished(&self) -> Option<(Anomaly, String)> {
         if self.is_busy() {
             return Some((Anomaly::FailedCommand, "a command does not end".to_owned()));
