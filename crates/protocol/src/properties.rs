@@ -26,6 +26,9 @@ pub const SENT_PROPERTIES_LEN_MAX: usize = PROPERTIES_LEN_MAX - 1024;
 macro_rules! names {
     ($($(#[$doc:meta])* $name:ident = $text:literal;)+) => {
         $($(#[$doc])* pub const $name: &str = $text;)+
+
+        /// The names of all properties that have a meaning for servers or clients.
+        pub const ALL: &[&str] = &[$($name),+];
     };
 }
 

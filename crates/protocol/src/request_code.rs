@@ -6,12 +6,16 @@
 //! does not compile. `FromBrokers` at the end marks the requests that brokers send with their own
 //! account. That account may send no other requests.
 //!
+//! If a request to a broker or a name server has a JSON body, the type in [`crate::body`] follows
+//! the name in parentheses. The tests generate hostile requests from the types of header and body.
+//!
 //! ```
 //! skua_protocol::requests! {
 //!     /// A row that is complete.
 //!     pub enum Complete;
 //!     DeleteAll = 1, "DELETE_ALL", Broker, Changes, Cluster(&[Delete]);
 //! }
+//! # fn main() {}
 //! ```
 //! ```compile_fail
 //! skua_protocol::requests! {
@@ -85,14 +89,22 @@ macro_rules! requests {
         pub enum $name:ident;
         $(
             $(#[$doc:meta])*
-            $variant:ident = $number:literal, $text:literal, $server:ident, $effect:ident, $right:expr
-                $(, $sender:ident)?;
+            $variant:ident $(($body:ident))? = $number:literal, $text:literal, $server:ident,
+                $effect:ident, $right:expr $(, $sender:ident)?;
         )+
     ) => {
         $crate::codes! {
             $(#[$meta])*
             pub enum $name;
             $($(#[$doc])* $variant = $number, $text;)+
+        }
+
+        /// Calls a macro with all rows of the table, each as `Server Name;` or `Server Name(Body);`.
+        #[macro_export]
+        macro_rules! with_requests {
+            ($callback:ident) => {
+                $callback! { $($server $variant $(($body))?;)+ }
+            };
         }
 
         impl $name {
@@ -183,7 +195,8 @@ requests! {
     UpdateAndCreateTopic = 17, "UPDATE_AND_CREATE_TOPIC", Broker, Changes,
         On(&[Create], &[Topic("topic")]);
     /// Create or change several topics.
-    UpdateAndCreateTopicList = 18, "UPDATE_AND_CREATE_TOPIC_LIST", Broker, Changes, Body(Topics);
+    UpdateAndCreateTopicList(TopicConfigList) = 18, "UPDATE_AND_CREATE_TOPIC_LIST", Broker, Changes,
+        Body(Topics);
     /// All topics of a broker with their configuration.
     GetAllTopicConfig = 21, "GET_ALL_TOPIC_CONFIG", Broker, Reads, Known, FromBrokers;
     /// Number without a handler.
@@ -212,7 +225,7 @@ requests! {
     ViewMessageById = 33, "VIEW_MESSAGE_BY_ID", Broker, Reads,
         On(&[Get], &[Maybe(&Topic("topic"))]);
     /// A client reports its groups and subscriptions.
-    HeartBeat = 34, "HEART_BEAT", Broker, Changes, Body(Heartbeat);
+    HeartBeat(HeartbeatData) = 34, "HEART_BEAT", Broker, Changes, Body(Heartbeat);
     /// A client unregisters before it stops.
     UnregisterClient = 35, "UNREGISTER_CLIENT", Broker, Changes,
         On(&[Sub], &[Maybe(&Group("consumerGroup"))]);
@@ -230,15 +243,16 @@ requests! {
     /// Broker tells consumers that the members of their group changed.
     NotifyConsumerIdsChanged = 40, "NOTIFY_CONSUMER_IDS_CHANGED", Client, Changes, Known;
     /// Take order locks on queues.
-    LockBatchMq = 41, "LOCK_BATCH_MQ", Broker, Changes, Body(QueueLocks), FromBrokers;
+    LockBatchMq(LockBatch) = 41, "LOCK_BATCH_MQ", Broker, Changes, Body(QueueLocks), FromBrokers;
     /// Release order locks on queues.
-    UnlockBatchMq = 42, "UNLOCK_BATCH_MQ", Broker, Changes, Body(QueueLocks), FromBrokers;
+    UnlockBatchMq(LockBatch) = 42, "UNLOCK_BATCH_MQ", Broker, Changes,
+        Body(QueueLocks), FromBrokers;
     /// All consumer offsets, for a slave.
     GetAllConsumerOffset = 43, "GET_ALL_CONSUMER_OFFSET", Broker, Reads, Cluster(&[Get]), FromBrokers;
     /// Progress of the delay levels, for a slave.
     GetAllDelayOffset = 45, "GET_ALL_DELAY_OFFSET", Broker, Reads, Known, FromBrokers;
     /// Check a subscription before a consumer starts.
-    CheckClientConfig = 46, "CHECK_CLIENT_CONFIG", Broker, Reads, Known;
+    CheckClientConfig(CheckClient) = 46, "CHECK_CLIENT_CONFIG", Broker, Reads, Known;
     /// Number without a handler.
     GetClientConfig = 47, "GET_CLIENT_CONFIG", Nobody, Reads, Known;
     /// Timer checkpoint, for a slave.
@@ -252,7 +266,8 @@ requests! {
     /// Delete a configuration value of the name server.
     DeleteKvConfig = 102, "DELETE_KV_CONFIG", NameServer, Changes, Known;
     /// A broker registers with its topics.
-    RegisterBroker = 103, "REGISTER_BROKER", NameServer, Changes, Known, FromBrokers;
+    RegisterBroker(RegisterBrokerBody) = 103, "REGISTER_BROKER", NameServer, Changes,
+        Known, FromBrokers;
     /// A broker unregisters.
     UnregisterBroker = 104, "UNREGISTER_BROKER", NameServer, Changes, Known, FromBrokers;
     /// Brokers and queues of a topic.
@@ -260,8 +275,8 @@ requests! {
     /// All brokers of all clusters.
     GetBrokerClusterInfo = 106, "GET_BROKER_CLUSTER_INFO", NameServer, Reads, Known;
     /// Create or change a subscription group.
-    UpdateAndCreateSubscriptionGroup = 200, "UPDATE_AND_CREATE_SUBSCRIPTIONGROUP", Broker, Changes,
-        Body(OneGroup);
+    UpdateAndCreateSubscriptionGroup(SubscriptionGroupConfig) = 200,
+        "UPDATE_AND_CREATE_SUBSCRIPTIONGROUP", Broker, Changes, Body(OneGroup);
     /// All subscription groups of a broker.
     GetAllSubscriptionGroupConfig = 201, "GET_ALL_SUBSCRIPTIONGROUP_CONFIG", Broker, Reads, Known, FromBrokers;
     /// Offsets of a topic's queues.
@@ -300,7 +315,8 @@ requests! {
     /// Delete a topic at the name server.
     DeleteTopicInNamesrv = 216, "DELETE_TOPIC_IN_NAMESRV", NameServer, Changes, Known;
     /// Register one topic's queues at the name server.
-    RegisterTopicInNamesrv = 217, "REGISTER_TOPIC_IN_NAMESRV", NameServer, Changes, Known, FromBrokers;
+    RegisterTopicInNamesrv(RouteData) = 217, "REGISTER_TOPIC_IN_NAMESRV", NameServer, Changes,
+        Known, FromBrokers;
     /// All configuration values of a namespace.
     GetKvListByNamespace = 219, "GET_KVLIST_BY_NAMESPACE", NameServer, Reads, Known;
     /// Broker tells consumers to reset offsets.
@@ -316,8 +332,8 @@ requests! {
     /// Topics of a cluster.
     GetTopicsByCluster = 224, "GET_TOPICS_BY_CLUSTER", NameServer, Reads, Known;
     /// Create or change several subscription groups.
-    UpdateAndCreateSubscriptionGroupList = 225, "UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST", Broker, Changes,
-        Body(Groups);
+    UpdateAndCreateSubscriptionGroupList(SubscriptionGroupConfigList) = 225,
+        "UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST", Broker, Changes, Body(Groups);
     /// Consumer groups of a topic.
     QueryTopicConsumeByWho = 300, "QUERY_TOPIC_CONSUME_BY_WHO", Broker, Reads,
         On(&[Get], &[Topic("topic")]);
@@ -372,7 +388,8 @@ requests! {
     QueryConsumeQueue = 321, "QUERY_CONSUME_QUEUE", Broker, Reads,
         On(&[Get], &[Topic("topic"), Maybe(&Group("consumerGroup"))]);
     /// Ask whether the name server has a broker's current data.
-    QueryDataVersion = 322, "QUERY_DATA_VERSION", NameServer, Changes, Known, FromBrokers;
+    QueryDataVersion(DataVersion) = 322, "QUERY_DATA_VERSION", NameServer, Changes,
+        Known, FromBrokers;
     /// Check a half message again that the broker had given up.
     ResumeCheckHalfMessage = 323, "RESUME_CHECK_HALF_MESSAGE", Broker, Changes,
         On(&[Update], &[Maybe(&Topic("topic"))]);
@@ -413,14 +430,15 @@ requests! {
     /// Cancel a delayed message that is not delivered yet.
     RecallMessage = 370, "RECALL_MESSAGE", Broker, Changes, On(&[Pub], &[Topic("topic")]);
     /// Queues that a client should read. The broker assigns them.
-    QueryAssignment = 400, "QUERY_ASSIGNMENT", Broker, Reads, Body(Assignment);
+    QueryAssignment(QueryAssignmentBody) = 400, "QUERY_ASSIGNMENT", Broker, Reads, Body(Assignment);
     /// Choose between pull and pop for a group and a topic.
-    SetMessageRequestMode = 401, "SET_MESSAGE_REQUEST_MODE", Broker, Changes, Body(RequestMode);
+    SetMessageRequestMode(MessageRequestModeConfig) = 401, "SET_MESSAGE_REQUEST_MODE", Broker,
+        Changes, Body(RequestMode);
     /// All choices between pull and pop, for a slave.
     GetAllMessageRequestMode = 402, "GET_ALL_MESSAGE_REQUEST_MODE", Broker, Reads, Known, FromBrokers;
     /// Create or change a static topic.
-    UpdateAndCreateStaticTopic = 513, "UPDATE_AND_CREATE_STATIC_TOPIC", Broker, Changes,
-        On(&[Create], &[Topic("topic")]);
+    UpdateAndCreateStaticTopic(TopicQueueMappingDetail) = 513, "UPDATE_AND_CREATE_STATIC_TOPIC",
+        Broker, Changes, On(&[Create], &[Topic("topic")]);
     /// Addresses of all brokers of one broker name.
     GetBrokerMemberGroup = 901, "GET_BROKER_MEMBER_GROUP", NameServer, Reads, Known;
     /// Start a broker in a container.
@@ -455,7 +473,8 @@ requests! {
     /// Epochs of a broker's log.
     GetBrokerEpochCache = 1007, "GET_BROKER_EPOCH_CACHE", Broker, Reads, Cluster(&[Get]), FromBrokers;
     /// Controller tells a broker its role.
-    NotifyBrokerRoleChanged = 1008, "NOTIFY_BROKER_ROLE_CHANGED", Broker, Changes, Cluster(&[Update]), FromBrokers;
+    NotifyBrokerRoleChanged(SyncStateSet) = 1008, "NOTIFY_BROKER_ROLE_CHANGED", Broker, Changes,
+        Cluster(&[Update]), FromBrokers;
     /// Change controller configuration while running.
     UpdateControllerConfig = 1009, "UPDATE_CONTROLLER_CONFIG", Controller, Changes, Cluster(&[Update]);
     /// Controller configuration as properties text.
@@ -490,9 +509,9 @@ requests! {
     /// Choose how commit log files are read ahead.
     SetCommitLogReadMode = 2004, "SET_COMMITLOG_READ_MODE", Broker, Changes, Cluster(&[Update]);
     /// Create a user.
-    AuthCreateUser = 3001, "AUTH_CREATE_USER", Broker, Changes, Users(&[Update]);
+    AuthCreateUser(UserInfo) = 3001, "AUTH_CREATE_USER", Broker, Changes, Users(&[Update]);
     /// Change a user.
-    AuthUpdateUser = 3002, "AUTH_UPDATE_USER", Broker, Changes, Users(&[Update]);
+    AuthUpdateUser(UserInfo) = 3002, "AUTH_UPDATE_USER", Broker, Changes, Users(&[Update]);
     /// Delete a user.
     AuthDeleteUser = 3003, "AUTH_DELETE_USER", Broker, Changes, Users(&[Update]);
     /// One user.
@@ -500,9 +519,9 @@ requests! {
     /// All users.
     AuthListUser = 3005, "AUTH_LIST_USER", Broker, Reads, Users(&[Get]);
     /// Create access rules.
-    AuthCreateAcl = 3006, "AUTH_CREATE_ACL", Broker, Changes, Users(&[Update]);
+    AuthCreateAcl(AclInfo) = 3006, "AUTH_CREATE_ACL", Broker, Changes, Users(&[Update]);
     /// Change access rules.
-    AuthUpdateAcl = 3007, "AUTH_UPDATE_ACL", Broker, Changes, Users(&[Update]);
+    AuthUpdateAcl(AclInfo) = 3007, "AUTH_UPDATE_ACL", Broker, Changes, Users(&[Update]);
     /// Delete access rules.
     AuthDeleteAcl = 3008, "AUTH_DELETE_ACL", Broker, Changes, Users(&[Update]);
     /// Access rules of one subject.
@@ -512,10 +531,11 @@ requests! {
     /// Choose the engine for timed messages.
     SwitchTimerEngine = 5001, "SWITCH_TIMER_ENGINE", Broker, Changes, Cluster(&[Update]);
     /// Delete several topics on a broker. Since RocketMQ 5.5.1.
-    DeleteTopicInBrokerList = 5002, "DELETE_TOPIC_IN_BROKER_LIST", Broker, Changes, Body(DeletedTopics);
+    DeleteTopicInBrokerList(TopicList) = 5002, "DELETE_TOPIC_IN_BROKER_LIST", Broker, Changes,
+        Body(DeletedTopics);
     /// Delete several subscription groups. Since RocketMQ 5.5.1.
-    DeleteSubscriptionGroupList = 5003, "DELETE_SUBSCRIPTION_GROUP_LIST", Broker, Changes,
-        Body(DeletedGroups);
+    DeleteSubscriptionGroupList(GroupsToDelete) = 5003, "DELETE_SUBSCRIPTION_GROUP_LIST", Broker,
+        Changes, Body(DeletedGroups);
     /// Take messages for a limited time (pop).
     PopMessage = 200050, "POP_MESSAGE", Broker, Changes,
         On(&[Sub], &[Group("consumerGroup"), Topic("topic")]);
@@ -539,7 +559,8 @@ requests! {
     PopLiteMessage = 200070, "POP_LITE_MESSAGE", Broker, Changes,
         On(&[Sub], &[Group("consumerGroup"), Topic("topic")]);
     /// Change a client's lite subscriptions.
-    LiteSubscriptionCtl = 200071, "LITE_SUBSCRIPTION_CTL", Broker, Changes, Body(LiteSubscriptions);
+    LiteSubscriptionCtl(LiteSubscriptions) = 200071, "LITE_SUBSCRIPTION_CTL", Broker, Changes,
+        Body(LiteSubscriptions);
     /// Number without a handler.
     AckLiteMessage = 200072, "ACK_LITE_MESSAGE", Nobody, Reads, Known;
     /// Broker tells a proxy that a lite subscription ended.
@@ -561,7 +582,8 @@ requests! {
     TriggerLiteDispatch = 200079, "TRIGGER_LITE_DISPATCH", Broker, Changes,
         On(&[Update], &[Group("group")]);
     /// Acknowledge several popped messages.
-    BatchAckMessage = 200151, "BATCH_ACK_MESSAGE", Broker, Changes, Body(Acknowledgements);
+    BatchAckMessage(BatchAckBody) = 200151, "BATCH_ACK_MESSAGE", Broker, Changes,
+        Body(Acknowledgements);
     /// Skua only: tell the master to hand its role over to a slave.
     HandOver = 770001, "SKUA_HAND_OVER", Broker, Changes, Cluster(&[Update]);
     /// Skua only: tell a slave to take over its master's role.
