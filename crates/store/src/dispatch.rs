@@ -10,8 +10,8 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
 
 use crate::commit_log::CommitLog;
 use crate::consume_queue::{
-    BatchQueueEntry, ConsumeQueues, ExtensionUnit, RawQueueEntry, RecentQueues, gets_queue_entry,
-    inner_messages, tags_code,
+    BatchQueueEntry, ConsumeQueues, ExtensionUnit, QUEUE_OFFSET_MAX, RawQueueEntry, RecentQueues,
+    gets_queue_entry, inner_messages, tags_code,
 };
 use crate::disk::{BlockingMode, DiskError};
 use crate::error::ReadError;
@@ -304,7 +304,7 @@ impl Dispatcher {
         if !gets_queue_entry(record.sys_flag()) {
             return;
         }
-        let (Ok(queue_id), Ok(queue_offset)) =
+        let (Ok(queue_id), Ok(queue_offset @ ..=QUEUE_OFFSET_MAX)) =
             (u32::try_from(record.queue_id()), u64::try_from(record.queue_offset()))
         else {
             tracing::warn!(position, "record without a valid queue id or offset is in no queue");

@@ -11,6 +11,8 @@ use skua_protocol::properties::{INNER_MULTI_DISPATCH, INNER_MULTI_QUEUE_OFFSET};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{QueueId, TopicQueue};
 
+use crate::consume_queue::QUEUE_OFFSET_MAX;
+
 /// Id of the only queue of a light queue's topic.
 pub(crate) const LMQ_QUEUE_ID: QueueId = QueueId(0);
 const QUEUE_NAME_SEPARATOR: char = ',';
@@ -62,7 +64,8 @@ impl MultiDispatch {
             .zip(offsets.split(QUEUE_NAME_SEPARATOR))
             .filter_map(|(name, offset)| {
                 let queue_id = if self.lmq && is_lmq(name) { LMQ_QUEUE_ID } else { own };
-                Some((TopicQueue { topic: name, queue: queue_id }, offset.parse().ok()?))
+                let offset = offset.parse().ok().filter(|offset| *offset <= QUEUE_OFFSET_MAX)?;
+                Some((TopicQueue { topic: name, queue: queue_id }, offset))
             })
             .collect()
     }

@@ -33,7 +33,7 @@ use crate::checkpoint::LastShutdown;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::commit_log::{AbortFile, CommitLog};
 use crate::config_files::ConfigFiles;
-use crate::consume_queue::{ConsumeQueues, gets_queue_entry, inner_messages};
+use crate::consume_queue::{ConsumeQueues, QUEUE_OFFSET_MAX, gets_queue_entry, inner_messages};
 use crate::disk::{BlockingMode, Disk, DiskError, DiskLock, DiskResult, DiskSpace};
 use crate::dispatch::{Dispatcher, FilterBitMapFn, MessageArrival};
 use crate::error::{FatalStoreError, FlushError, OpenError, ReadError};
@@ -567,7 +567,7 @@ impl Store {
     pub fn queue_entries_of<'a>(&self, record: &Record<'a>) -> Option<QueueEntries<'a>> {
         if !gets_queue_entry(record.sys_flag())
             || record.queue_id() < 0
-            || record.queue_offset() < 0
+            || record.queue_offset() as u64 > QUEUE_OFFSET_MAX
         {
             return None;
         }

@@ -303,6 +303,15 @@ impl RaftNode {
         if kind == MsgSnapshot || message.term > u64::MAX / 2 {
             return Ok(());
         }
+        // The library uses term 0 for an entry that it lacks. It would take such an entry as
+        // present, and panic at the gap.
+        let follows_gap =
+            message.log_term == 0 && message.index > self.node.raft.raft_log.last_index();
+        if kind == MsgAppend
+            && (follows_gap || message.entries.first().is_some_and(|entry| entry.term == 0))
+        {
+            return Ok(());
+        }
         if asks_for_vote {
             self.tell_removed(message.from);
         }

@@ -70,15 +70,9 @@ fn search(target: fn(&[u8]) -> bool, seeds: u64, known: &[(u64, &str)]) {
 
 #[test]
 fn edited_raft_frames_cause_no_panic_and_use_little_memory() {
-    let known = [
-        // The library panics at a forged append.
-        (199, "log_unstable.rs: unstable.slice["),
-        // Nothing checks the queue offset in a copied record.
-        (931, "consume_queue/put.rs: attempt to multiply with overflow"),
-    ];
-    search(targets::raft_frames, 100, &known);
-    // These edits ask for a piece of the log at a huge offset.
-    for seed in [270, 2512] {
+    search(targets::raft_frames, 100, &[]);
+    // An append after a gap, a huge queue offset, and two requests for bytes at a huge offset.
+    for seed in [199, 931, 270, 2512] {
         targets::raft_frames(&edits(seed));
     }
 }

@@ -16,6 +16,9 @@ use crate::options::deliver_time;
 
 /// Bytes of an entry on disk.
 pub(crate) const ENTRY_LEN: usize = 20;
+/// A record with a greater queue offset is damaged and gets no entry, because the position of that
+/// entry could overflow.
+pub(crate) const QUEUE_OFFSET_MAX: u64 = u64::MAX / 64;
 /// Size in blank entries, which fill queue offsets before the queue's first message.
 const BLANK_SIZE: i32 = i32::MAX;
 

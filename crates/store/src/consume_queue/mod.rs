@@ -48,7 +48,7 @@ use queue::merge;
 pub(crate) use batch::{BATCH_ENTRY_LEN, BatchQueueEntry, inner_messages};
 pub use entry::ConsumeQueueEntry;
 pub(crate) use entry::tags_code;
-pub(crate) use entry::{ENTRY_LEN, RawQueueEntry};
+pub(crate) use entry::{ENTRY_LEN, QUEUE_OFFSET_MAX, RawQueueEntry};
 pub(crate) use extension::ExtensionUnit;
 pub(crate) use files::found_file_size;
 pub use load::QueueLoadCallback;
