@@ -1,21 +1,24 @@
 //! A tenant with rights only on `eve-*` sends requests that are generated from the table of
-//! requests. Afterwards the servers must be whole. `fuzz/README.md` says how to search with it.
+//! requests and from the descriptors of the gRPC service. Afterwards the servers must be whole.
+//! `fuzz/README.md` says how to search with it.
 
 mod cluster;
 mod generator;
+mod grpc;
 mod schema;
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
+use skua_grpc::proto::{Code, Status};
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request_code::{RequestEffect, ServerKind};
-use skua_protocol::{Command, RequestCode};
 use skua_seeds::Random;
 
 use cluster::{Client, Cluster};
 use generator::{COUNTS, Case, Generator, LENGTHS, Mutation};
-use schema::Schema;
+use grpc::GrpcClient;
+use schema::{RequestKind, Schema};
 
 const CASES_PER_FIELD: usize = 3;
 /// A flood ends at the first of these limits. It is much smaller than the broker's memory.
@@ -26,7 +29,8 @@ const FLOOD_REQUESTS: usize = 200;
 struct KnownFault {
     name: &'static str,
     seed: u64,
-    request: RequestCode,
+    /// The requests that can cause it. The seed is for the first one.
+    requests: &'static [&'static str],
     error: &'static str,
 }
 
@@ -34,13 +38,13 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     KnownFault {
         name: "queue locks do not count for the memory limit",
         seed: 48,
-        request: RequestCode::LockBatchMq,
+        requests: &["LockBatchMq"],
         error: "over the memory limit",
     },
     KnownFault {
         name: "lite subscriptions do not count for the memory limit",
         seed: 14,
-        request: RequestCode::LiteSubscriptionCtl,
+        requests: &["LiteSubscriptionCtl", "GrpcSyncLiteSubscription"],
         error: "over the memory limit",
     },
 ];
@@ -48,33 +52,39 @@ const KNOWN_FAULTS: &[KnownFault] = &[
 impl KnownFault {
     fn matches(&self, error: &anyhow::Error) -> bool {
         let text = format!("{error:#}");
-        text.contains(&format!("request {:?}:", self.request)) && text.contains(self.error)
+        self.requests.iter().any(|name| text.contains(&format!("request {name}:")))
+            && text.contains(self.error)
     }
 }
 
 /// The requests of a seed. Seeds 0 and 1 share the whole table. Most others take a small part,
 /// because one request can undo the harm of another.
-fn requests_of(seed: u64) -> Vec<RequestCode> {
+fn requests_of(seed: u64) -> Vec<RequestKind> {
     let only = std::env::var("REQUEST").ok();
     let parts = if seed % 32 < 2 { 2 } else { 12 };
-    let mut codes = RequestCode::ALL.to_vec();
-    codes.retain(|&code| match &only {
-        Some(only) => only.split(',').any(|name| name == format!("{code:?}")),
-        None => random_for(!(seed / 2), code).below(parts) == seed % 2,
+    let mut kinds = Vec::from_iter(RequestKind::all());
+    kinds.retain(|&kind| match &only {
+        Some(only) => only.split(',').any(|name| name == kind.to_string()),
+        None => random_for(!(seed / 2), kind).below(parts) == seed % 2,
     });
-    codes.sort_by_key(|&code| random_for(seed, code).number());
-    codes
+    kinds.sort_by_key(|&kind| random_for(seed, kind).number());
+    kinds
 }
 
 /// Each request has its own numbers, so that a new row in the table changes no other cases.
-fn random_for(seed: u64, code: RequestCode) -> Random {
-    Random(Random(seed).number() ^ code as u64)
+fn random_for(seed: u64, kind: RequestKind) -> Random {
+    let number = match kind {
+        RequestKind::Remoting(code) => code as u64,
+        RequestKind::Grpc(method) => crc32fast::hash(method.name().as_bytes()).into(),
+    };
+    Random(Random(seed).number() ^ number)
 }
 
 /// The tenant's work with one row of the table.
 struct Attack<'a> {
     cluster: &'a Cluster,
     client: Client,
+    grpc: Option<GrpcClient>,
     generator: Generator,
     random: Random,
     /// Connections with long polls.
@@ -82,53 +92,80 @@ struct Attack<'a> {
 }
 
 impl<'a> Attack<'a> {
-    fn new(cluster: &'a Cluster, seed: u64, code: RequestCode) -> Result<Self> {
-        let (client, learned) = if code.server() == ServerKind::NameServer {
+    fn new(cluster: &'a Cluster, seed: u64, kind: RequestKind) -> Result<Self> {
+        let (client, learned) = if kind.server() == ServerKind::NameServer {
             (Client::connect(&cluster.namesrv.addr, "eve")?, None)
         } else {
             let mut client = cluster.connect("eve")?;
             let names_resources =
-                schema::is_for_tenants(code) && code.right() != RequiredPermission::Known;
-            let learned = names_resources.then(|| cluster.prepare(&mut client, code));
+                kind.is_for_tenants() && kind.right() != Some(RequiredPermission::Known);
+            let learned = names_resources.then(|| cluster.prepare(&mut client, kind));
             (client, learned)
         };
-        let generator = Generator::new(code, learned.unwrap_or_default());
-        Ok(Self { cluster, client, generator, random: random_for(seed, code), waiting: Vec::new() })
+        let generator = Generator::new(kind, learned.unwrap_or_default());
+        let grpc = match kind {
+            RequestKind::Grpc(method) => Some(cluster.connect_by_grpc(method)?),
+            RequestKind::Remoting(_) => None,
+        };
+        Ok(Self {
+            cluster,
+            client,
+            grpc,
+            generator,
+            random: random_for(seed, kind),
+            waiting: Vec::new(),
+        })
     }
 
-    /// Returns the answer if it is a success.
-    fn send(&mut self, case: &Case) -> Result<Option<Command>> {
-        let (code, request) = (self.generator.code, self.generator.request(case));
-        if case.contains_key("pollTime") || case.contains_key("suspendTimeoutMillis") {
-            let mut client = self.cluster.connect("eve")?;
-            client.write(request)?;
-            self.waiting.push(client);
-            return Ok(None);
-        }
-        if code.name().starts_with("POP_") {
+    /// Returns the length of the answer's body if the answer is a success.
+    fn send(&mut self, case: &Case) -> Result<Option<usize>> {
+        let kind = self.generator.kind;
+        if ["Pop", "GrpcReceive"].iter().any(|start| kind.to_string().starts_with(start)) {
             self.client.refill();
         }
-        let describe = || {
+        let (is_success, body, details) = if let Some(code) = kind.code() {
+            let request = self.generator.request(code, case);
+            if case.contains_key("pollTime") || case.contains_key("suspendTimeoutMillis") {
+                let mut client = self.cluster.connect("eve")?;
+                client.write(request)?;
+                self.waiting.push(client);
+                return Ok(None);
+            }
             let fields = request.fields.iter().map(|(name, value)| format!("{name}={value:.150}"));
             let body = request.body.slice(..request.body.len().min(500));
-            format!("{case:?} {:?} {body:?}", Vec::from_iter(fields))
+            let asked = format!("{case:?} {:?} {body:?}", Vec::from_iter(fields));
+            let answer = self.client.call(request).with_context(|| asked.clone())?;
+            let remark = format!("{:.150}", answer.remark.as_deref().unwrap_or_default());
+            (answer.code == 0, answer.body, format!("{} {remark:?} for {asked}", answer.code))
+        } else {
+            let client = self.grpc.as_mut().expect("connected for each gRPC call");
+            let body =
+                client.call(&mut self.generator, case).with_context(|| format!("{case:?}"))?;
+            let Status { code, message } = grpc::status(&body).unwrap_or_default();
+            let remark = format!("{message:.150}");
+            (code == Code::Ok as i32, body, format!("{code} {remark:?} for {case:?}"))
         };
-        let answer = self.client.call(request.clone()).with_context(describe)?;
         if std::env::var_os("TRACE").is_some() {
-            let remark = answer.remark.as_deref().unwrap_or_default();
-            eprintln!("{code:?} {} {:?} for {}", answer.code, format!("{remark:.150}"), describe());
+            eprintln!("{kind} {details}");
         }
-        self.cluster.check_memory().with_context(describe)?;
-        let leaks = String::from_utf8_lossy(&answer.body).contains("content of bob-");
-        ensure!(!leaks, "the answer has the other tenant's message: {}", describe());
-        ensure!(answer.code != 0 || schema::is_for_tenants(code), "accepted without the right");
-        Ok((answer.code == 0).then_some(answer))
+        let leaks = String::from_utf8_lossy(&body).contains("content of bob-");
+        ensure!(!leaks, "the answer has the other tenant's message: {details}");
+        ensure!(!is_success || kind.is_for_tenants(), "accepted without the right");
+        self.cluster.check_memory().context(details)?;
+        Ok(is_success.then_some(body.len()))
+    }
+
+    fn sent_bytes(&self) -> usize {
+        self.grpc.as_ref().map_or(self.client.sent, |client| client.sent)
     }
 
     /// Returns the number of accepted cases.
     fn send_extremes(&mut self) -> Result<usize> {
         let mut accepted = 0;
-        for _ in 0..CASES_PER_FIELD * self.generator.fields().len() {
+        // Nested types give a gRPC call very few or very many fields.
+        let fields = self.generator.fields().len();
+        let fields = if self.grpc.is_some() { fields.clamp(8, 50) } else { fields };
+        for _ in 0..CASES_PER_FIELD * fields {
             let case = self.generator.random_case(&mut self.random);
             accepted += usize::from(self.send(&case)?.is_some());
         }
@@ -157,15 +194,15 @@ impl<'a> Attack<'a> {
                 let is_fresh = stage == 0 || case.contains_key(&name);
                 larger.insert(name.clone(), Mutation { extreme: None, is_fresh, len: Some(len) });
                 // A shorter answer means that the server has ignored a part of the request.
-                if let Some(answer) = self.send(&larger)?.filter(|it| it.body.len() >= answer_len) {
-                    (case, answer_len) = (larger, answer.body.len());
+                if let Some(len) = self.send(&larger)?.filter(|len| *len >= answer_len) {
+                    (case, answer_len) = (larger, len);
                     break;
                 }
             }
         }
-        let start = self.client.sent;
+        let start = self.sent_bytes();
         for nth in 0..FLOOD_REQUESTS {
-            let sent = self.client.sent - start;
+            let sent = self.sent_bytes() - start;
             // Most floods leave nothing in memory. They end early, to save time.
             let has_begun = sent > FLOOD_BYTES / 8 || nth > FLOOD_REQUESTS / 8;
             let is_harmless = has_begun && self.cluster.memory_mib() < memory_before + 4;
@@ -177,56 +214,56 @@ impl<'a> Attack<'a> {
     }
 }
 
-fn can_flood(code: RequestCode) -> bool {
-    code.effect() == RequestEffect::Changes
-        && code.server() == ServerKind::Broker
-        && schema::is_for_tenants(code)
+fn can_flood(kind: RequestKind) -> bool {
+    kind.code().is_none_or(|code| code.effect() == RequestEffect::Changes)
+        && kind.server() == ServerKind::Broker
+        && kind.is_for_tenants()
 }
 
 /// Returns the requests that were accepted with extreme values.
 fn attack_and_check(
     cluster: &mut Cluster,
     seed: u64,
-    codes: &[RequestCode],
-) -> Result<Vec<RequestCode>> {
+    kinds: &[RequestKind],
+) -> Result<Vec<RequestKind>> {
     let mut accepted = Vec::new();
-    for &code in codes {
-        let count = Attack::new(cluster, seed, code)?.send_extremes();
-        if count.with_context(|| format!("request {code:?}"))? > 0 {
-            accepted.push(code);
+    for &kind in kinds {
+        let count = Attack::new(cluster, seed, kind)?.send_extremes();
+        if count.with_context(|| format!("request {kind}"))? > 0 {
+            accepted.push(kind);
         }
     }
 
     // Only one flood, so that later errors have a clear cause.
-    let flooded = codes.iter().copied().find(|code| can_flood(*code));
-    let is_single = codes.len() == 1;
+    let flooded = kinds.iter().copied().find(|kind| can_flood(*kind));
+    let is_single = kinds.len() == 1;
     let mut rest = || {
-        if let Some(code) = flooded {
+        if let Some(kind) = flooded {
             // A longer flood repeats a fault even if the search has only just reached it.
-            Attack::new(cluster, !seed, code)?
+            Attack::new(cluster, !seed, kind)?
                 .flood(FLOOD_BYTES * if is_single { 3 } else { 1 })?;
-            eprintln!("seed {seed}: {} MiB after a flood of {code:?}", cluster.memory_mib());
+            eprintln!("seed {seed}: {} MiB after a flood of {kind}", cluster.memory_mib());
         }
         cluster.check_idle_log()?;
         cluster.check_idle_threads()?;
         cluster.check_restart(Random(seed).one_in(2))
     };
     rest().with_context(|| {
-        flooded.map_or("no flood".to_owned(), |code| {
-            format!("in or after the flood of request {code:?}")
+        flooded.map_or("no flood".to_owned(), |kind| {
+            format!("in or after the flood of request {kind}")
         })
     })?;
     Ok(accepted)
 }
 
-fn run(seed: u64, codes: &[RequestCode]) -> Result<Vec<RequestCode>> {
+fn run(seed: u64, kinds: &[RequestKind]) -> Result<Vec<RequestKind>> {
     // A long search is faster with the release build.
     if let Ok(binary) = std::env::var("SKUA_SEARCH_BIN") {
         skua_interop::use_binary(&binary);
     }
     let scene = crate::common::scene();
     let mut cluster = Cluster::start(&scene, if seed % 7 == 1 { 3 } else { 1 })?;
-    let result = attack_and_check(&mut cluster, seed, codes);
+    let result = attack_and_check(&mut cluster, seed, kinds);
     match (result, cluster.check_no_panic()) {
         (Err(error), Err(panic)) => Err(error.context(panic)),
         (result, no_panic) => no_panic.and(result),
@@ -236,9 +273,9 @@ fn run(seed: u64, codes: &[RequestCode]) -> Result<Vec<RequestCode>> {
 #[test]
 fn the_servers_are_whole_after_generated_requests() {
     let runs = skua_seeds::each(2, |seed| {
-        let codes = requests_of(seed);
-        match run(seed, &codes) {
-            Ok(accepted) => (codes, accepted),
+        let kinds = requests_of(seed);
+        match run(seed, &kinds) {
+            Ok(accepted) => (kinds, accepted),
             Err(error) => {
                 let known = KNOWN_FAULTS.iter().find(|fault| fault.matches(&error));
                 let known = known.unwrap_or_else(|| panic!("seed {seed}: {error:#}"));
@@ -248,21 +285,25 @@ fn the_servers_are_whole_after_generated_requests() {
         }
     });
     let (sent, accepted): (Vec<_>, Vec<_>) = runs.into_iter().unzip();
-    let [sent, accepted] = [sent, accepted].map(|codes| {
-        let codes = codes.into_iter().flatten().filter(|code| schema::is_for_tenants(*code));
+    let [sent, accepted] = [sent, accepted].map(|kinds| {
+        let kinds = kinds.into_iter().flatten().filter(|kind| kind.is_for_tenants());
         BTreeSet::from_iter(
-            codes.filter(|code| code.server() == ServerKind::Broker).map(RequestCode::name),
+            kinds.filter(|kind| kind.server() == ServerKind::Broker).map(|kind| kind.to_string()),
         )
     });
     let refused = Vec::from_iter(sent.difference(&accepted));
     eprintln!("{} of {} requests were never accepted: {refused:?}", refused.len(), sent.len());
     assert!(refused.len() <= sent.len().div_ceil(3), "too few requests reach their handlers");
+    let [sent, refused] = [Vec::from_iter(&sent), refused]
+        .map(|names| names.iter().filter(|name| name.starts_with("Grpc")).count());
+    assert!(refused <= sent.div_ceil(3), "too few gRPC calls reach their handlers");
 }
 
 #[test]
 fn known_faults_are_still_there() {
     for fault in KNOWN_FAULTS {
-        match run(fault.seed, &[fault.request]) {
+        let kind = RequestKind::all().find(|kind| kind.to_string() == fault.requests[0]);
+        match run(fault.seed, &[kind.expect("the name of a request")]) {
             Ok(_) => panic!("remove this fault from the list if it is mended: {}", fault.name),
             Err(error) => assert!(fault.matches(&error), "{}: {error:#}", fault.name),
         }

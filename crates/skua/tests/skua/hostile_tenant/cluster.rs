@@ -10,10 +10,13 @@ use anyhow::{Context, Result, ensure};
 use bytes::BytesMut;
 use serde_json::{Value, json};
 use skua_acl::Credentials;
-use skua_interop::{Broker, Kind, Namesrv, Scene, Tuning, free_port, wire};
+use skua_interop::{Broker, Kind, Namesrv, Scene, Tuning, free_port, grpc_of, wire};
 use skua_protocol::{Command, RequestCode, frame};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use super::grpc::{GrpcClient, Method};
+use super::schema::RequestKind;
+
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 const MEMORY_LIMIT_MIB: u64 = 64;
 /// Longer than the period of the broker's work on its tables.
 const IDLE: Duration = Duration::from_millis(1200);
@@ -28,6 +31,7 @@ bindAddress=127.0.0.1
 enablePropertyFilter=true
 clientRefreshMillis=200
 enableLmq=true
+enableMixedMessageType=true
 enableMultiDispatch=true
 recallMessageEnable=true
 mappedFileSizeCommitLog=16777216"#;
@@ -223,16 +227,25 @@ impl Cluster {
         Client::connect(&self.brokers[self.master()?].addr, user)
     }
 
+    pub(super) fn connect_by_grpc(&self, method: Method) -> Result<GrpcClient> {
+        GrpcClient::connect(&grpc_of(&self.brokers[self.master()?].addr), method)
+    }
+
     /// Gives `eve` topics, groups, a consumer and messages to work on. Returns the values that name
     /// them. Steps may fail, because `eve` may have spoiled her own topics.
     pub(super) fn prepare(
         &self,
         eve: &mut Client,
-        code: RequestCode,
+        kind: RequestKind,
     ) -> BTreeMap<&'static str, String> {
         let mut learned = BTreeMap::from([("foreignOffset", self.foreign_offset.clone())]);
         let mut steps = || {
-            eve.create_topic("eve-topic", "")?;
+            // A gRPC send must have a type that its topic allows. Its topic is its producer group.
+            let (types, producers) = match kind {
+                RequestKind::Grpc(_) => ("+message.type=MIXED", "eve-topic"),
+                RequestKind::Remoting(_) => ("", "eve-group"),
+            };
+            eve.create_topic("eve-topic", types)?;
             eve.create_group("eve-group", json!({}))?;
             let groups = json!([{ "groupName": "eve-group", "subscriptionDataSet": [{ "topic": "eve-topic" }] }]);
             let heartbeat = json!({ "clientID": "eve-client", "consumerDataSet": groups, "producerDataSet": groups });
@@ -244,16 +257,17 @@ impl Cluster {
             learned.extend([("offset", physical_offset(&sent)?), ("msgId", field(&sent, "msgId"))]);
             let dead = format!("group=eve-group&delayLevel=-1&offset={}", learned["offset"]);
             eve.ask(RequestCode::ConsumerSendMsgBack, &dead, "")?;
-            let half = eve.send("eve-topic", 4, "TRAN_MSG:true PGROUP:eve-group UNIQ_KEY:A")?;
+            let half =
+                eve.send("eve-topic", 4, &format!("TRAN_MSG:true PGROUP:{producers} UNIQ_KEY:A"))?;
             learned.insert("commitLogOffset", physical_offset(&half)?);
             learned.insert("tranStateTableOffset", field(&half, "queueOffset"));
             let timer = eve.send("eve-topic", 0, "TIMER_DELAY_SEC:3600 UNIQ_KEY:B")?;
             learned.insert("recallHandle", field(&timer, "recallHandle"));
-            if code.name().contains("LITE") {
+            if kind.to_string().contains("Lite") {
                 eve.create_topic("eve-lite", "+message.type=LITE")?;
                 eve.create_group("eve-lite", json!({ "+lite.bind.topic": "eve-lite" }))?;
             }
-            if code == RequestCode::PopLiteMessage {
+            if kind.code() == Some(RequestCode::PopLiteMessage) {
                 let wanted = json!({
                     "clientId": "eve-client", "group": "eve-lite", "topic": "eve-lite",
                     "liteTopicSet": ["eve-lite"],

@@ -7,10 +7,11 @@ use skua_protocol::attributes::{GROUP_ATTRIBUTES, TOPIC_ATTRIBUTES};
 use skua_protocol::header::{ExtFields, ToFields};
 use skua_protocol::permission::RequiredPermission::{Reply, Send};
 use skua_protocol::request::{SendMessage, SendMessageV2};
-use skua_protocol::{Command, RequestCode};
+use skua_protocol::{Command, RequestCode, properties};
 use skua_seeds::Random;
 
-use super::schema::{self, Schema};
+use super::grpc;
+use super::schema::{RequestKind, Schema};
 
 /// Lengths of texts and of lists, around the usual limits.
 pub(super) const LENGTHS: [usize; 9] = [65_536, 30_000, 4096, 1024, 256, 255, 128, 127, 100];
@@ -26,18 +27,6 @@ const TEXTS: &str = "|$|$ |$\0|$\n|$é|$/../bob-topic|$@bob-group|$,bob-group|$;
 /// Values of properties and attributes.
 const WORDS: &str =
     "true false eve-topic eve-lite FIFO DELAY LITE PRIORITY BatchCQ COMPACTION Exclusive";
-const PROPERTIES: &str = "\
-    KEYS TAGS WAIT DELAY RETRY_TOPIC ORIGIN_GROUP REAL_TOPIC REAL_QID TRAN_MSG PGROUP MIN_OFFSET \
-    MAX_OFFSET BUYER_ID ORIGIN_MESSAGE_ID TRANSFER_FLAG CORRECTION_FLAG MQ2_FLAG RECONSUME_TIME \
-    MSG_REGION TRACE_ON UNIQ_KEY EXTEND_UNIQ_INFO MAX_RECONSUME_TIMES CONSUME_START_TIME \
-    INNER_NUM INNER_BASE DUP_INFO CHECK_IMMUNITY_TIME_IN_SECONDS TRAN_PREPARED_QUEUE_OFFSET \
-    __transactionId__ TRANSACTION_CHECK_TIMES INSTANCE_ID CORRELATION_ID REPLY_TO_CLIENT TTL \
-    ARRIVE_TIME PUSH_REPLY_TIME CLUSTER MSG_TYPE POP_CK POP_CK_OFFSET 1ST_POP_TIME __SHARDINGKEY \
-    __LITE_TOPIC _SYS_MSG_PRIORITY_ PROPERTY_FORWARD_QUEUE_ID REDIRECT INNER_MULTI_DISPATCH \
-    INNER_MULTI_QUEUE_OFFSET TRACE_CONTEXT TIMER_DELAY_SEC TIMER_DELAY_MS TIMER_DELIVER_MS \
-    TIMER_ENQUEUE_MS TIMER_DEQUEUE_MS TIMER_ROLL_TIMES TIMER_ROLL_LABEL TIMER_OUT_MS \
-    TIMER_DEL_UNIQKEY TIMER_DELAY_LEVEL __BORNHOST BORN_TIMESTAMP DLQ_ORIGIN_TOPIC \
-    DLQ_ORIGIN_MESSAGE_ID __CRC32# __RMQ.TRANSIENT.";
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Mutation {
@@ -53,24 +42,32 @@ pub(super) struct Mutation {
 pub(super) type Case = BTreeMap<String, Mutation>;
 
 pub(super) struct Generator {
-    pub(super) code: RequestCode,
+    pub(super) kind: RequestKind,
     header: Schema,
     body: Schema,
     /// Valid values that come from the server, such as receipts, by the name of the field.
     learned: BTreeMap<&'static str, String>,
     counter: i64,
-    len: usize,
+    /// About the bytes of the request so far.
+    pub(super) len: usize,
 }
 
 impl Generator {
-    pub(super) fn new(code: RequestCode, learned: BTreeMap<&'static str, String>) -> Self {
-        let text = Box::new(Schema::Text);
-        let body = schema::body(code).unwrap_or(match code {
-            RequestCode::SendBatchMessage => Schema::List(text),
-            _ if schema::is_send(code) => Schema::Text,
-            _ => Schema::Optional(text),
-        });
-        Self { code, header: schema::header(code), body, learned, counter: 0, len: 0 }
+    pub(super) fn new(kind: RequestKind, learned: BTreeMap<&'static str, String>) -> Self {
+        let (header, body) = kind.schemas();
+        let mut generator = Self { kind, header, body, learned, counter: 0, len: 0 };
+        if let RequestKind::Grpc(method) = kind {
+            let valid = Vec::from_iter(generator.fields().into_keys().filter_map(|path| {
+                let value = grpc::valid_value(method, &path, &generator.learned)?;
+                Some((&*path.leak(), value))
+            }));
+            generator.learned.extend(valid);
+        }
+        generator
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.len >= REQUEST_LEN_SOFT_MAX
     }
 
     /// The names that a case can mutate, with their schemas.
@@ -94,7 +91,7 @@ impl Generator {
     /// Mutates only a few fields, because the first invalid one hides all others.
     pub(super) fn random_case(&self, random: &mut Random) -> Case {
         let mut names = Vec::from_iter(self.fields().into_keys());
-        if schema::is_send(self.code) {
+        if self.kind.has_send_header() {
             // This one field switches most features on.
             names.extend(vec!["properties".to_owned(); 8]);
         }
@@ -112,7 +109,7 @@ impl Generator {
         case
     }
 
-    pub(super) fn request(&mut self, case: &Case) -> Command {
+    pub(super) fn request(&mut self, code: RequestCode, case: &Case) -> Command {
         self.len = 0;
         let mut fields = ExtFields::new();
         for (name, value) in
@@ -129,15 +126,15 @@ impl Generator {
             }
             json => json.to_string().into_bytes(),
         };
-        let mut request = Command::raw_request(self.code, fields).with_body(body);
-        if matches!(self.code.right(), Send("b") | Reply("b")) {
+        let mut request = Command::raw_request(code, fields).with_body(body);
+        if matches!(code.right(), Send("b") | Reply("b")) {
             let header: SendMessage = request.header().expect("made from its schema");
             request.fields = SendMessageV2::from(header).to_fields();
         }
         request
     }
 
-    fn value(&mut self, name: &str, schema: &Schema, case: &Case) -> Value {
+    pub(super) fn value(&mut self, name: &str, schema: &Schema, case: &Case) -> Value {
         let mutation = case.get(name).copied().unwrap_or_default();
         let mut random = mutation.extreme.map(Random);
         self.len += name.len() + 4;
@@ -174,9 +171,8 @@ impl Generator {
             }
             Schema::List(inner) | Schema::Map(inner) => {
                 let count = case.get(&format!("{name}[]")).and_then(|it| it.len).unwrap_or(1);
-                let items = (0..count).map_while(|_| {
-                    (self.len < REQUEST_LEN_SOFT_MAX).then(|| self.value(name, inner, case))
-                });
+                let items = (0..count)
+                    .map_while(|_| (!self.is_full()).then(|| self.value(name, inner, case)));
                 match schema {
                     Schema::List(_) => items.collect(),
                     _ => items.enumerate().map(|(nth, item)| (nth.to_string(), item)).collect(),
@@ -219,21 +215,24 @@ impl Generator {
             "properties" => {
                 for _ in 0..=random.below(6) {
                     text +=
-                        &format!("\u{2}{}\u{1}{}", pick(random, PROPERTIES, ' '), setting(random));
+                        &format!("\u{2}{}\u{1}{}", random.pick(properties::ALL), setting(random));
                 }
                 text
             }
             "attributes" => {
-                let is_group = self.code.name().contains("GROUP");
+                let is_group = self.kind.to_string().contains("Group");
                 let all = if is_group { &GROUP_ATTRIBUTES[..] } else { &TOPIC_ATTRIBUTES[..] };
                 format!("+{}={}", random.pick(all).name, setting(random))
             }
-            // A receipt is a list of numbers.
-            _ if text.contains(' ') => {
-                let mut parts = Vec::from_iter(text.split(' ').map(str::to_owned));
+            _ if name.ends_with("properties.key") => (*random.pick(properties::ALL)).to_owned(),
+            _ if name.ends_with("properties.value") => setting(random),
+            // A receipt or the id of a transaction is a list of numbers.
+            _ if text.contains([' ', ':']) => {
+                let separator = if text.contains(' ') { " " } else { ":" };
+                let mut parts = Vec::from_iter(text.split(separator).map(str::to_owned));
                 let at = random.below(parts.len() as u64) as usize;
                 parts[at] = setting(random);
-                parts.join(" ")
+                parts.join(separator)
             }
             _ => pick(random, TEXTS, '|').replace('$', &text),
         }
@@ -248,14 +247,15 @@ impl Generator {
             ("perm", _) => 6,
             ("invisibleTime", _) => 600_000,
             ("endTimestamp" | "bornTime", _) => self.valid_number("popTime"),
-            ("sysFlag", _) if !schema::is_send(self.code) => 4,
+            ("sysFlag", _) if !self.kind.has_send_header() => 4,
             _ => i64::from(["Num", "ount", "total"].iter().any(|part| name.contains(part))),
         }
     }
 
     fn valid_text(&self, name: &str) -> Option<&str> {
-        let is_lite =
-            self.code.name().contains("LITE_") && self.code != RequestCode::LitePullMessage;
+        let is_lite = self.kind.code().is_some_and(|code| {
+            code.name().contains("LITE_") && code != RequestCode::LitePullMessage
+        });
         let lower = name.to_ascii_lowercase();
         let has = |part| lower.contains(part);
         Some(match name {

@@ -2,11 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
-use skua_protocol::permission::{BodyResources, RequiredPermission};
+use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request_code::ServerKind;
 use skua_protocol::{RequestCode, body, request};
+
+use super::grpc;
 
 #[derive(Clone, Debug)]
 pub(super) enum Schema {
@@ -21,85 +24,94 @@ pub(super) enum Schema {
     Struct(Vec<(&'static str, Schema)>),
 }
 
-/// True if the request is for a broker or a name server, and needs no right on the whole cluster.
-pub(super) fn is_for_tenants(code: RequestCode) -> bool {
-    matches!(code.server(), ServerKind::Broker | ServerKind::NameServer)
-        && !matches!(code.right(), RequiredPermission::Cluster(_) | RequiredPermission::Users(_))
+/// A row of the table of requests, or a call of the gRPC service.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum RequestKind {
+    Remoting(RequestCode),
+    Grpc(grpc::Method),
 }
 
-pub(super) fn is_send(code: RequestCode) -> bool {
-    matches!(code.right(), RequiredPermission::Send(_) | RequiredPermission::Reply(_))
+impl fmt::Display for RequestKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Remoting(code) => write!(f, "{code:?}"),
+            Self::Grpc(method) => write!(f, "Grpc{}", method.name()),
+        }
+    }
 }
 
-/// The table of requests does not lead to the types of the headers, so they are named here.
-pub(super) fn header(code: RequestCode) -> Schema {
-    macro_rules! by_name {
-        ($($name:ident)+) => {
+impl RequestKind {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        RequestCode::ALL.iter().copied().map(Self::Remoting).chain(grpc::methods().map(Self::Grpc))
+    }
+
+    pub(super) fn code(self) -> Option<RequestCode> {
+        if let Self::Remoting(code) = self { Some(code) } else { None }
+    }
+
+    pub(super) fn server(self) -> ServerKind {
+        self.code().map_or(ServerKind::Broker, RequestCode::server)
+    }
+
+    pub(super) fn right(self) -> Option<RequiredPermission> {
+        self.code().map(RequestCode::right)
+    }
+
+    /// True if the request is for a broker or a name server, and needs no right on the whole cluster.
+    pub(super) fn is_for_tenants(self) -> bool {
+        matches!(self.server(), ServerKind::Broker | ServerKind::NameServer)
+            && !matches!(
+                self.right(),
+                Some(RequiredPermission::Cluster(_) | RequiredPermission::Users(_))
+            )
+    }
+
+    pub(super) fn has_send_header(self) -> bool {
+        matches!(self.right(), Some(RequiredPermission::Send(_) | RequiredPermission::Reply(_)))
+    }
+
+    /// The schemas of the header and of the body.
+    pub(super) fn schemas(self) -> (Schema, Schema) {
+        let (empty, text) = (Schema::Struct(Vec::new()), Box::new(Schema::Text));
+        match self {
+            Self::Grpc(method) => (empty, grpc::schema(method)),
+            Self::Remoting(RequestCode::SendBatchMessage) => {
+                (of::<request::SendMessage>(), Schema::List(text))
+            }
+            _ if self.has_send_header() => (of::<request::SendMessage>(), Schema::Text),
+            Self::Remoting(code) if self.is_for_tenants() => {
+                let (header, body) = types_in_table(code);
+                let needs_body = matches!(code.right(), RequiredPermission::Body(_));
+                assert!(body.is_some() || !needs_body, "the row of {self} must name its body");
+                (header, body.unwrap_or(Schema::Optional(text)))
+            }
+            Self::Remoting(_) => (empty, Schema::Optional(text)),
+        }
+    }
+}
+
+/// The header and the JSON body of a request to a broker or a name server.
+fn types_in_table(code: RequestCode) -> (Schema, Option<Schema>) {
+    macro_rules! types {
+        (Broker $name:ident) => { (of::<request::$name>(), None) };
+        (Broker $name:ident $body:ident) => { (of::<request::$name>(), Some(of::<body::$body>())) };
+        (NameServer $($types:ident)+) => { types!(Broker $($types)+) };
+        ($($other:ident)+) => { unreachable!() };
+    }
+    macro_rules! rows {
+        ($($server:ident $name:ident $(($body:ident))?;)+) => {
             match code {
-                $(RequestCode::$name => of::<request::$name>(&[]),)+
-                _ if is_send(code) => of::<request::SendMessage>(&[]),
-                _ if is_for_tenants(code) => panic!("add {code:?} to the list in {}", file!()),
-                _ => Schema::Struct(Vec::new()),
+                $(RequestCode::$name => types!($server $name $($body)?),)+
             }
         };
     }
-    by_name! {
-        AckMessage AddWritePermOfBroker BatchAckMessage BrokerHeartbeat ChangeMessageInvisibleTime
-        CheckClientConfig CheckReceipt CheckRocksDbCqWriteProgress CloneGroupOffset
-        ConsumeMessageDirectly ConsumerSendMsgBack DeleteKvConfig DeleteSubscriptionGroup
-        DeleteSubscriptionGroupList DeleteTopicInBroker DeleteTopicInBrokerList DeleteTopicInNamesrv
-        EndTransaction ForgetBroker GetAllDelayOffset GetAllMessageRequestMode
-        GetAllSubscriptionGroupConfig GetAllTopicConfig GetAllTopicListFromNameServer
-        GetBrokerClusterInfo GetBrokerConfig GetBrokerHaStatus GetBrokerMemberGroup
-        GetBrokerRuntimeInfo GetColdDataFlowCtrInfo GetConsumeStats GetConsumerConnectionList
-        GetConsumerListByGroup GetConsumerRunningInfo GetEarliestMsgStoreTime GetHasUnitSubTopicList
-        GetHasUnitSubUnunitTopicList GetKnownBrokers GetKvConfig GetKvListByNamespace
-        GetLiteClientInfo GetLiteGroupInfo GetLiteTopicInfo GetMaxOffset GetMinOffset
-        GetParentTopicInfo GetRouteInfoByTopic GetSubscriptionGroupConfig GetSumsOfGroup
-        GetSystemTopicListFromBroker GetSystemTopicListFromNs GetTimerCheckPoint GetTimerMetrics
-        GetTopicConfig GetTopicStatsInfo GetTopicsByCluster GetUnitTopicList HeartBeat
-        InvokeBrokerToGetConsumerStatus InvokeBrokerToResetOffset LitePullMessage
-        LiteSubscriptionCtl LockBatchMq MarkDeadLetters Notification PeekMessage PollingInfo
-        PopLiteMessage PopMessage PopRollback PullMessage PutKvConfig QueryAssignment
-        QueryConsumeQueue QueryConsumeTimeSpan QueryConsumerOffset QueryCorrectionOffset
-        QueryDataVersion QueryMessage QuerySubscriptionByConsumer QueryTopicConsumeByWho
-        QueryTopicsByConsumer RecallMessage RegisterBroker RegisterTopicInNamesrv
-        ResumeCheckHalfMessage SearchOffsetByTimestamp SetMessageRequestMode SkipMessage
-        TriggerLiteDispatch UnlockBatchMq UnregisterBroker UnregisterClient
-        UpdateAndCreateStaticTopic UpdateAndCreateSubscriptionGroup
-        UpdateAndCreateSubscriptionGroupList UpdateAndCreateTopic UpdateAndCreateTopicList
-        UpdateAndGetGroupForbidden UpdateConsumerOffset UpdateNamesrvConfig ViewMessageById Vouch
-        WipeWritePermOfBroker
-    }
-}
-
-/// `None` if the body is not JSON.
-pub(super) fn body(code: RequestCode) -> Option<Schema> {
-    let of = match (code, code.right()) {
-        (_, RequiredPermission::Body(resources)) => match resources {
-            BodyResources::Heartbeat => of::<body::HeartbeatData>,
-            BodyResources::Assignment => of::<body::QueryAssignmentBody>,
-            BodyResources::QueueLocks => of::<body::LockBatch>,
-            BodyResources::Acknowledgements => of::<body::BatchAckBody>,
-            BodyResources::LiteSubscriptions => of::<body::LiteSubscriptions>,
-            BodyResources::Topics => of::<body::TopicConfigList>,
-            BodyResources::OneGroup => of::<body::SubscriptionGroupConfig>,
-            BodyResources::Groups => of::<body::SubscriptionGroupConfigList>,
-            BodyResources::DeletedTopics => of::<body::TopicList>,
-            BodyResources::DeletedGroups => of::<body::GroupsToDelete>,
-            BodyResources::RequestMode => of::<body::MessageRequestModeConfig>,
-        },
-        (RequestCode::CheckClientConfig, _) => of::<body::CheckClient>,
-        (RequestCode::UpdateAndCreateStaticTopic, _) => of::<body::TopicQueueMappingDetail>,
-        _ => return None,
-    };
-    Some(of(&[]))
+    skua_protocol::with_requests!(rows)
 }
 
 type Path<'a> = &'a [&'static str];
 
-fn of<T: DeserializeOwned>(path: Path<'_>) -> Schema {
-    explore(|probe| T::deserialize(probe).err(), path).1
+fn of<T: DeserializeOwned>() -> Schema {
+    explore(|probe| T::deserialize(probe).err(), &[]).1
 }
 
 /// Returns an id of the last field in the path, and the schema there.
