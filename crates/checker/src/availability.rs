@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::faults::{Fault, FaultKind, Faults, SETTLE_MS};
-use crate::guarantees::RECOVERY_MS_MAX;
+use crate::faults::{Fault, FaultKind, Faults};
+use crate::guarantees::{RECOVERY_MS_MAX, SETTLE_MS};
 use crate::{
     Anomaly, Event, EventKind, Impairment, Interval, Mode, Operation, ShutdownKind, Violation,
 };
@@ -33,7 +33,23 @@ pub(crate) fn check(events: &[Event], faults: &Faults<'_>) -> Vec<Violation> {
         }
         _ => None,
     };
-    events.iter().filter_map(check).collect()
+    events.iter().filter_map(check).chain(unproven_end(events)).collect()
+}
+
+/// After the last fault, a history must show that sends work and which messages are left.
+fn unproven_end(events: &[Event]) -> Option<Violation> {
+    let rest = &events[events.iter().position(|it| it.what == EventKind::FaultsEnd)?..];
+    let has = |is_wanted: fn(&EventKind) -> bool| rest.iter().any(|it| is_wanted(&it.what));
+    let at = rest.last()?.at;
+    if has(|it| matches!(it, EventKind::Observed { .. })) {
+        // The test has given its own reason.
+        None
+    } else if !has(|it| matches!(it, EventKind::Acknowledged { .. })) {
+        Some(Anomaly::NoRecovery.at(at, "no send is acknowledged after the last fault"))
+    } else {
+        (!has(|it| matches!(it, EventKind::FinalRead { .. })))
+            .then(|| Anomaly::NoConvergence.at(at, "no topic is read after the last fault"))
+    }
 }
 
 /// Finds a part of an outage that is longer than guaranteed, although enough servers were healthy.
@@ -45,7 +61,7 @@ fn needless_outage(faults: &Faults<'_>, outage: Interval) -> Option<Violation> {
     limits.into_iter().find_map(|(tolerated, ms)| {
         let ms = ms.filter(|_| tolerated == 0 || can_fail_over(faults, outage))?;
         (outage.0..outage.1 - ms).step_by(STEP_MS).find_map(|from| {
-            let faulty = faulty_brokers(faults, Interval(from, from + ms))?;
+            let faulty = faulty_servers(faults, Interval(from, from + ms))?;
             let has_successor = faults.config.mode == Mode::Raft
                 || faults
                     .sync_state_sets(Interval(from, from + ms))
@@ -74,8 +90,8 @@ fn can_fail_over(faults: &Faults<'_>, outage: Interval) -> bool {
     outage.0 > 0 && (is_one_machine || !recent().any(may_lack_records))
 }
 
-/// The brokers that had a fault in this time. `None` if something else can stop all sends.
-fn faulty_brokers<'a>(faults: &Faults<'a>, time: Interval) -> Option<BTreeSet<&'a str>> {
+/// The brokers and controllers that had a fault in this time. `None` if something else can stop all sends.
+fn faulty_servers<'a>(faults: &Faults<'a>, time: Interval) -> Option<BTreeSet<&'a str>> {
     let config = faults.config;
     // A slave finds its master through the name servers, which need the next registration for that.
     let mut recent = faults.during(Interval(time.0 - SETTLE_MS, time.1));
@@ -84,9 +100,18 @@ fn faulty_brokers<'a>(faults: &Faults<'a>, time: Interval) -> Option<BTreeSet<&'
     {
         return None;
     }
+    // An `ASYNC_MASTER` does not need its slave, unless the roles are in doubt after another fault.
+    let lately = Interval(time.0 - SETTLE_MS, time.1);
+    let is_slave_down = |it: &Fault<'_>| {
+        matches!(it.kind, FaultKind::Stopping | FaultKind::Down(_))
+            && config.is_broker(it.machine)
+            && faults.is_slave(it.machine, Interval(it.time.0 - SETTLE_MS, time.1))
+    };
+    if config.mode == Mode::AsyncPair && faults.during(lately).all(is_slave_down) {
+        return Some(BTreeSet::new());
+    }
+    let is_replaceable =
+        |it: &&str| !it.is_empty() && (config.is_broker(it) || config.controllers.len() >= 3);
     let relevant = faults.during(time).filter(|fault| faults.may_change_master(fault));
-    relevant
-        .filter(|fault| fault.kind != FaultKind::Operator(Operation::SecondCluster))
-        .map(|fault| Some(fault.machine).filter(|it| !it.is_empty() && config.is_broker(it)))
-        .collect()
+    relevant.map(|fault| Some(fault.machine).filter(is_replaceable)).collect()
 }

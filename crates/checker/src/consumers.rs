@@ -1,13 +1,17 @@
 //! Checks that each group gets all messages, in the right order and without needless repeats.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use crate::faults::{FaultKind, Faults};
+use crate::faults::Faults;
+use crate::guarantees::Repeat;
 use crate::messages::{Message, Messages};
 use crate::{
-    Anomaly, Delivery, Event, EventKind, Impairment, Interval, MessageId, MessageKind, Queue,
-    Violation,
+    Anomaly, Delivery, Event, EventKind, Interval, MessageId, MessageKind, Queue, Violation,
 };
+
+/// A pull that waits during a reset of offsets can still return new messages for this long.
+const LONG_POLL_MS_MAX: i64 = 30_000;
 
 /// The progress of a message in one group.
 #[derive(Default)]
@@ -15,8 +19,8 @@ struct Progress<'a> {
     deliveries: Vec<(i64, &'a Delivery)>,
     consumed: Option<i64>,
     sent_back: Option<Interval>,
-    ack_confirmed: Option<i64>,
-    has_renewal_in_doubt: bool,
+    confirmed_acks: Vec<i64>,
+    renewals_in_doubt: usize,
 }
 
 #[derive(Default)]
@@ -31,6 +35,8 @@ struct Group<'a> {
     /// When which offset was sent.
     commits: BTreeMap<&'a Queue, Vec<(i64, i64)>>,
     confirmed_commits: BTreeMap<&'a Queue, Vec<(Interval, i64)>>,
+    /// When the broker has told a consumer to continue at which offset.
+    starts: BTreeMap<&'a Queue, Vec<(i64, i64)>>,
 }
 
 impl Group<'_> {
@@ -90,10 +96,10 @@ impl<'a> Consumers<'a> {
                 self.progress(group, *message).sent_back = Some(Interval(*sent, at));
             }
             EventKind::AckConfirmed { message, group } => {
-                self.progress(group, *message).ack_confirmed.get_or_insert(at);
+                self.progress(group, *message).confirmed_acks.push(at);
             }
             EventKind::RenewalInDoubt { message, group } => {
-                self.progress(group, *message).has_renewal_in_doubt = true;
+                self.progress(group, *message).renewals_in_doubt += 1;
             }
             EventKind::Commits { group, queue, offset } => {
                 self.group(group).commits.entry(queue).or_default().push((at, *offset));
@@ -101,6 +107,10 @@ impl<'a> Consumers<'a> {
             EventKind::CommitConfirmed { group, queue, offset, sent } => {
                 let commits = self.group(group).confirmed_commits.entry(queue).or_default();
                 commits.push((Interval(*sent, at), *offset));
+            }
+            EventKind::OffsetRead { group, queue, offset, .. }
+            | EventKind::OffsetMoved { group, queue, to: offset, .. } => {
+                self.group(group).starts.entry(queue).or_default().push((at, *offset));
             }
             EventKind::OffsetsReset { group, topic, is_done: false } => {
                 let time = Interval(at, self.faults.in_flight_until(at));
@@ -127,7 +137,7 @@ impl<'a> Consumers<'a> {
                 }
                 // A retry is a write of its own, and a wrong clock can give it a late time.
                 let may_lack_retry = progress.and_then(|it| it.sent_back).is_some_and(|write| {
-                    self.faults.may_lose(write) || self.faults.clock_skew_ms(write) > 0
+                    self.faults.may_lose(write) || self.messages.may_still_wait(write, 0)
                 });
                 if !may_lack_retry && self.messages.must_exist(message) {
                     let details = format!("({:?}) is not consumed by {name}", message.kind);
@@ -142,6 +152,7 @@ impl<'a> Consumers<'a> {
         let mut found = self.unconsumed();
         for (name, group) in &self.groups {
             found.extend(group.progress.values().filter_map(|it| self.repeated_pop(group, it)));
+            found.extend(group.progress.values().filter_map(|it| self.repeated_pull(group, it)));
             if self.faults.config.ordered_groups.contains(*name) {
                 found.extend(self.out_of_order(group));
             }
@@ -152,13 +163,8 @@ impl<'a> Consumers<'a> {
                     found.extend(self.stale_offset(group, queue, *offset, Interval(*sent, at)));
                 }
                 EventKind::OffsetMoved { group, queue, from, to } if to < from => {
-                    let before = Interval(0, at);
-                    let is_allowed = self.faults.may_lose(before)
-                        || self.messages.is_deleted(&queue.0, before)
-                        || self
-                            .groups
-                            .get(&**group)
-                            .is_some_and(|it| it.is_reset(&queue.0, before));
+                    let is_allowed =
+                        self.may_move_back(&self.groups[&**group], queue, *to..*from, at);
                     let details = format!("{group} is sent from {from} to {to} in {queue:?}");
                     found.extend((!is_allowed).then(|| Anomaly::OffsetRewind.at(at, details)));
                 }
@@ -168,38 +174,90 @@ impl<'a> Consumers<'a> {
         found
     }
 
-    /// True if the broker may have forgotten or cut short the invisible time of this pop.
-    fn may_forget_pop(&self, group: &Group<'_>, topic: &str, pop: Interval, until: i64) -> bool {
-        let time = Interval(pop.0, until);
-        self.faults.may_lose(pop)
-            // A reset takes effect with the next pop, however late that comes.
-            || group.is_reset(topic, Interval(0, until))
-            || self.faults.clock_skew_ms(Interval(0, until)) > 0
-            || self.faults.has(FaultKind::Impaired(Impairment::DiskFull), time)
+    /// True if a reset can take a group back from this offset. A reset takes effect with the next pull,
+    /// however late that comes. So only a message from after the reset shows that it is over.
+    fn may_be_reset(&self, group: &Group<'_>, queue: &Queue, offset: i64, at: i64) -> bool {
+        let sent = self.messages.writes_at(queue, offset - 1).map(|write| write.0).min();
+        group.is_reset(&queue.0, Interval(sent.map_or(0, |sent| sent - LONG_POLL_MS_MAX), at))
     }
 
-    /// Finds a pop during the message's invisible time, or after its acknowledgement.
+    /// True if the broker may tell a consumer to read these offsets again.
+    fn may_move_back(&self, group: &Group<'_>, queue: &Queue, again: Range<i64>, at: i64) -> bool {
+        let before = Interval(0, at);
+        let first = self.messages.writes_at(queue, again.start).min_by_key(|write| write.1);
+        self.faults.may_have_forgotten(first.unwrap_or(before), at)
+            || self.messages.is_deleted(&queue.0, before)
+            || self.may_be_reset(group, queue, again.end, at)
+    }
+
+    /// True if the broker may have forgotten or cut short the invisible time of this pop.
+    fn may_forget_pop(
+        &self,
+        group: &Group<'_>,
+        message: &Message<'_>,
+        pop: Interval,
+        until: i64,
+    ) -> bool {
+        // After a clock was set back, the broker has times that lie in the future.
+        let since = pop.0 - self.faults.clock_skew_ms(Interval(0, until));
+        self.faults.may_have_forgotten(pop, until)
+            // A reset takes effect with the next pop, however late that comes.
+            || group.is_reset(message.topic, Interval(message.first_sent, until))
+            || self.faults.causes_of(Repeat::Invisible, Interval(since, until)) > 0
+    }
+
+    /// Finds a pop while all copies of the message are invisible or acknowledged.
     fn repeated_pop(&self, group: &Group<'_>, progress: &Progress<'_>) -> Option<Violation> {
-        let mut pairs = progress.deliveries.iter().zip(progress.deliveries.get(1..)?);
-        pairs.find_map(|(&(first_at, first), &(at, second))| {
-            let (old, new) = (first.invisible?, second.invisible?);
-            let (anomaly, written) = match progress.ack_confirmed {
-                Some(confirmed) if confirmed < new.0 => (Anomaly::Redelivery, confirmed),
-                _ if new.0 < old.1 && old.0 < new.1 => (Anomaly::TwoHolders, first_at),
+        let Progress { deliveries, confirmed_acks, renewals_in_doubt, .. } = progress;
+        (1..deliveries.len()).find_map(|nth| {
+            let (earlier, (at, delivery)) = (&deliveries[..nth], deliveries[nth]);
+            let ((first_at, first), (last_at, last)) = (earlier[0], earlier[nth - 1]);
+            let (old, new) = (last.invisible?, delivery.invisible?);
+            let message = &self.messages.by_id[&delivery.message];
+            let is_same_copy = delivery.position.is_some()
+                && earlier.iter().all(|(_, it)| it.position == delivery.position);
+            let stored =
+                if is_same_copy { 1 } else { message.writes.max(message.positions.len()).max(1) };
+            let copies = stored + renewals_in_doubt;
+            let holders = earlier.iter().filter_map(|(_, it)| it.invisible);
+            let holders = holders.filter(|held| new.0 < held.1 && held.0 < new.1).count();
+            let (anomaly, written) = match confirmed_acks.get(copies - 1) {
+                Some(&confirmed) if confirmed < new.0 => (Anomaly::Redelivery, confirmed),
+                _ if holders >= copies => (Anomaly::TwoHolders, last_at),
                 _ => return None,
             };
-            let message = &self.messages.by_id[&first.message];
-            let is_due_work = message.kind != MessageKind::Plain
-                || progress.deliveries.iter().filter(|(_, it)| it.position.is_none()).count() > 1;
-            let has_copies = message.writes > 1
-                || message.positions.len() > 1
-                || progress.has_renewal_in_doubt
-                || is_due_work
-                    && self.messages.may_repeat_work(Interval(message.first_sent, first_at));
-            let pops = Interval(message.first_sent, written);
-            let details = format!("is popped by {} at {} and at {}", first.group, old.0, new.0);
-            (!has_copies && !self.may_forget_pop(group, message.topic, pops, at))
-                .then(|| anomaly.of(first.message, at, details))
+            let popped = first.invisible?.0.min(first_at);
+            let retries = deliveries.iter().filter(|(_, it)| it.position.is_none()).count();
+            let is_due_work = message.kind != MessageKind::Plain || retries > 1;
+            let may_be_copy = !is_same_copy
+                && is_due_work
+                && self.faults.may_repeat_work(Interval(message.nearly_due(), last_at), at);
+            let details = format!("is popped by {} at {} and at {}", last.group, old.0, new.0);
+            (!may_be_copy && !self.may_forget_pop(group, message, Interval(popped, written), at))
+                .then(|| anomaly.of(last.message, at, details))
+        })
+    }
+
+    /// Finds a committed message that a consumer pulls again, although nobody has sent it back there.
+    fn repeated_pull(&self, group: &Group<'_>, progress: &Progress<'_>) -> Option<Violation> {
+        let mut pairs = progress.deliveries.iter().zip(progress.deliveries.get(1..)?);
+        pairs.find_map(|(&(first_at, first), &(at, second))| {
+            let position =
+                second.position.filter(|_| first == second && first.invisible.is_none())?;
+            let queue = (self.messages.by_id[&first.message].topic.to_owned(), position.queue);
+            let mut starts = group.starts.get(&queue).into_iter().flatten();
+            if starts
+                .any(|&(told, offset)| (first_at..=at).contains(&told) && offset <= position.offset)
+            {
+                return None;
+            }
+            let stale =
+                self.stale_offset(&first.group, &queue, position.offset, Interval(at, at))?;
+            Some(Anomaly::Redelivery.of(
+                first.message,
+                at,
+                format!("comes again: {}", stale.details),
+            ))
         })
     }
 
@@ -210,12 +268,17 @@ impl<'a> Consumers<'a> {
         let mut found = Vec::new();
         for &(at, delivery) in &group.first_deliveries {
             let (id, message) = (delivery.message, &self.messages.by_id[&delivery.message]);
-            let (MessageKind::Plain, Some(write), Some(key), 1) =
-                (message.kind, message.acknowledged, message.order_key, message.writes)
+            let (MessageKind::Plain, Some(write), Some(key)) =
+                (message.kind, message.acknowledged, message.order_key)
             else {
                 continue;
             };
             if !group.must_get(message) || !self.messages.must_exist(message) {
+                continue;
+            }
+            // An earlier attempt may have stored a copy anywhere, so such a message may come early.
+            let is_single = message.writes == 1;
+            if !is_single && !newest.contains_key(&(message.topic, key)) {
                 continue;
             }
             let newest = newest.entry((message.topic, key)).or_insert((write.0, at, delivery));
@@ -224,14 +287,20 @@ impl<'a> Consumers<'a> {
             if other_sent > write.1 {
                 found.push(Anomaly::OutOfOrder.of(id, at, details("after")));
             } else if let (Some(old), Some(new)) = (other.invisible, delivery.invisible)
+                && is_single
                 && old.0 < new.0
                 && group.progress[&other.message].consumed.is_none_or(|consumed| consumed > at)
                 && new.0 < old.1
-                && !self.may_forget_pop(group, message.topic, Interval(old.0, other_at), at)
+                && !self.may_forget_pop(
+                    group,
+                    &self.messages.by_id[&other.message],
+                    Interval(old.0, other_at),
+                    at,
+                )
             {
                 found.push(Anomaly::TwoHolders.of(id, at, details("while a consumer had")));
             }
-            if write.0 >= other_sent {
+            if is_single && write.0 >= other_sent {
                 *newest = (write.0, at, delivery);
             }
         }
@@ -248,15 +317,16 @@ impl<'a> Consumers<'a> {
     ) -> Option<Violation> {
         let group = self.groups.get(name)?;
         let mut commits = group.confirmed_commits.get(queue)?.iter();
-        let &(write, confirmed) =
-            commits.rfind(|(write, _)| write.1 < read.0 && !self.faults.may_lose(*write))?;
+        let &(write, confirmed) = commits.rfind(|(write, _)| {
+            write.1 < read.0 && !self.faults.may_have_forgotten(*write, read.1)
+        })?;
         // A former owner of the queue may still commit its own, older offset.
         let overwrites = |&(sent, other): &(i64, i64)| {
             other <= offset && sent <= read.1 && self.faults.in_flight_until(sent) >= write.0
         };
         let is_allowed = offset >= confirmed
-            || group.commits.get(queue)?.iter().any(overwrites)
-            || group.is_reset(&queue.0, Interval(0, read.1))
+            || group.commits.get(queue).into_iter().flatten().any(overwrites)
+            || self.may_be_reset(group, queue, confirmed, read.1)
             || self.messages.is_deleted(&queue.0, Interval(write.0, read.1));
         let details =
             || format!("{name} has committed {confirmed} in {queue:?}, but reads {offset}");

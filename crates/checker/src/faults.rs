@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::guarantees::{FLUSH_DELAY_MS_MAX, Failure, SLAVE_QUERY_TIMEOUT_MS};
+use crate::guarantees::{
+    FLUSH_LATENESS_MS_MAX, Failure, PROGRESS_DELAY_MS_MAX, Repeat, SETTLE_MS,
+    SLAVE_QUERY_TIMEOUT_MS,
+};
 use crate::{
     ClusterConfig, DamagedData, Event, EventKind, Impairment, Interval, Mode, Operation,
     ShutdownKind,
 };
 
-/// After this long without a fault, all replicas follow their master and all routes are right.
-pub(crate) const SETTLE_MS: i64 = 35_000;
 /// Without a fault, a request has its effect and a replica has its copy within this time.
 const LATENCY_MS_MAX: i64 = 1000;
 
@@ -33,14 +34,27 @@ pub(crate) struct Fault<'a> {
     pub time: Interval,
 }
 
+/// The writes that one fault can remove.
+struct Exposure<'a> {
+    machine: &'a str,
+    fault_begins: i64,
+    writes: Interval,
+}
+
+impl Exposure<'_> {
+    fn hits(&self, write: Interval, until: i64) -> bool {
+        self.fault_begins <= until && self.writes.overlaps(write)
+    }
+}
+
 pub(crate) struct Faults<'a> {
     pub config: &'a ClusterConfig,
     /// In the order of their beginnings.
     pub all: Vec<Fault<'a>>,
     /// For each loss of a broker's page cache: the time of the writes that were not flushed.
-    unflushed: Vec<(&'a str, Interval)>,
+    unflushed: Vec<Exposure<'a>>,
     /// For each possible failover: the time of the writes that were not copied.
-    uncopied: Vec<Interval>,
+    uncopied: Vec<Exposure<'a>>,
     /// When which file of a pair began to say "master" or "slave".
     roles: Vec<(i64, &'a str, bool)>,
     sync_state_sets: Vec<(Interval, &'a [String])>,
@@ -124,7 +138,27 @@ impl<'a> Faults<'a> {
         at
     }
 
-    fn unflushed_by(&self, fault: &Fault<'a>) -> Option<(&'a str, Interval)> {
+    /// True if the fault can keep a replica from following its master.
+    fn hinders_replicas(&self, fault: &Fault<'_>) -> bool {
+        self.may_change_master(fault)
+            || matches!(fault.kind, FaultKind::Down(_) | FaultKind::Impaired(_))
+                && self.config.name_servers.iter().any(|it| it == fault.machine)
+    }
+
+    /// True if all earlier faults have had their effects on the replicas at this time.
+    pub(crate) fn is_settled(&self, at: i64) -> bool {
+        !self.during(Interval(at - SETTLE_MS, at)).any(|it| self.hinders_replicas(it))
+    }
+
+    /// The time at which all replicas have a write from `at` again, if one replica has kept it.
+    fn next_settled(&self, at: i64) -> i64 {
+        let faults = self.all.iter().filter(|it| self.hinders_replicas(it));
+        faults.fold(at + SETTLE_MS, |until, Fault { time, .. }| {
+            if time.0 <= until { until.max(time.1 + SETTLE_MS) } else { until }
+        })
+    }
+
+    fn unflushed_by(&self, fault: &Fault<'a>) -> Option<Exposure<'a>> {
         let end = match fault.kind {
             FaultKind::Down(ShutdownKind::PowerCut | ShutdownKind::VolumeFailure) => fault.time.0,
             FaultKind::Impaired(Impairment::SyncFailure) => fault.time.1,
@@ -133,27 +167,35 @@ impl<'a> Faults<'a> {
         let stops_flush = |other: &Fault<'_>| {
             use {FaultKind::*, Impairment::*};
             other.machine == fault.machine
+                && other.kind != Down(ShutdownKind::Stopped)
                 && matches!(other.kind, Down(_) | Impaired(FlushStall | SyncFailure))
         };
-        let from = self.last_calm(fault.time.0, FLUSH_DELAY_MS_MAX, stops_flush);
-        let time = Interval(from - FLUSH_DELAY_MS_MAX, end);
-        self.config.is_broker(fault.machine).then_some((fault.machine, time))
+        let delay_ms = self.config.flush_interval_ms + FLUSH_LATENESS_MS_MAX;
+        let from = self.last_calm(fault.time.0, delay_ms, stops_flush);
+        let writes = Interval(from - delay_ms, end);
+        let exposure = Exposure { machine: fault.machine, fault_begins: fault.time.0, writes };
+        self.config.is_broker(fault.machine).then_some(exposure)
     }
 
-    fn uncopied_by(&self, fault: &Fault<'_>) -> Option<Interval> {
+    fn uncopied_by(&self, fault: &Fault<'a>) -> Option<Exposure<'a>> {
         let end = match (fault.kind, self.config.mode.failover_ms_max()) {
             (FaultKind::ManualFailover, _) => fault.time.0,
+            (FaultKind::Operator(Operation::Handover), _) => return None,
             (_, Some(ms)) if self.may_change_master(fault) => fault.time.1 + ms,
             _ => return None,
         };
-        let calm = self.last_calm(fault.time.0, SETTLE_MS, |_| true);
-        Some(Interval(if calm < SETTLE_MS { 0 } else { calm - LATENCY_MS_MAX }, end))
+        let calm = self.last_calm(fault.time.0, SETTLE_MS, |it| self.hinders_replicas(it));
+        let writes = Interval(if calm < SETTLE_MS { 0 } else { calm - LATENCY_MS_MAX }, end);
+        Some(Exposure { machine: fault.machine, fault_begins: fault.time.0, writes })
     }
 
     /// True if the fault can end the work of a master.
     pub(crate) fn may_change_master(&self, fault: &Fault<'_>) -> bool {
         let mut others = self.config.name_servers.iter().chain(&self.config.proxies);
-        !matches!(fault.kind, FaultKind::Clock { .. }) && others.all(|it| it != fault.machine)
+        !matches!(
+            fault.kind,
+            FaultKind::Clock { .. } | FaultKind::Operator(Operation::SecondCluster)
+        ) && others.all(|it| it != fault.machine)
     }
 
     /// The brokers whose files say "master" at this time.
@@ -170,7 +212,7 @@ impl<'a> Faults<'a> {
     }
 
     /// True if a broker of a pair was the slave of a master for all this time.
-    fn is_slave(&self, machine: &str, time: Interval) -> bool {
+    pub(crate) fn is_slave(&self, machine: &str, time: Interval) -> bool {
         let changes =
             self.roles.iter().map(|role| role.0).filter(|at| (time.0..=time.1).contains(at));
         let mut masters = changes.chain([time.0.max(0)]).map(|at| self.masters_at(at));
@@ -183,26 +225,25 @@ impl<'a> Faults<'a> {
 
     /// True if a broker that lost its cache at `cut` could ask the others in the `wait_ms` after its start.
     fn can_ask_replicas(&self, machine: &str, cut: i64, wait_ms: i64) -> bool {
-        let is_own_outage =
-            |it: &&Fault<'_>| it.machine == machine && matches!(it.kind, FaultKind::Down(_));
-        let outage = self.during(Interval(cut, Interval::OPEN_END)).find(is_own_outage);
-        let start = outage.map_or(cut, |outage| outage.time.1);
-        let calm = self.last_calm(start + wait_ms + 1, SLAVE_QUERY_TIMEOUT_MS, |_| true);
+        let start = self.next_start(machine, cut).unwrap_or(cut);
+        let calm = self
+            .last_calm(start + wait_ms + 1, SLAVE_QUERY_TIMEOUT_MS, |it| self.hinders_replicas(it));
         calm > start
     }
 
-    /// How the losses of page caches have hit a write.
-    fn power_failure(&self, write: Interval) -> Option<Failure> {
-        let hits = Vec::from_iter(self.unflushed.iter().filter(|(_, time)| time.overlaps(write)));
+    /// How the losses of page caches have hit a write, up to the time `until`.
+    fn power_failure(&self, write: Interval, until: i64) -> Option<Failure> {
+        let hits = Vec::from_iter(self.unflushed.iter().filter(|it| it.hits(write, until)));
         if hits.is_empty() {
             return None;
         }
-        let later = Interval(write.0, Interval::OPEN_END);
+        let later = Interval(write.0, self.next_settled(write.1).min(until));
         let emptied = self.during(later).filter(|it| it.kind == FaultKind::StoreLost);
         let machines: BTreeSet<_> =
-            hits.iter().map(|hit| hit.0).chain(emptied.map(|it| it.machine)).collect();
-        let mut at_master = hits.iter().filter(|hit| !self.is_slave(hit.0, write));
-        let mut is_alone = |ms| at_master.any(|hit| !self.can_ask_replicas(hit.0, hit.1.1, ms));
+            hits.iter().map(|hit| hit.machine).chain(emptied.map(|it| it.machine)).collect();
+        let mut at_master = hits.iter().filter(|hit| !self.is_slave(hit.machine, write));
+        let mut is_alone =
+            |ms| at_master.any(|hit| !self.can_ask_replicas(hit.machine, hit.writes.1, ms));
         let hits_all = match self.config.mode {
             Mode::Single | Mode::AsyncController => true,
             Mode::AsyncPair => at_master.next().is_some(),
@@ -220,40 +261,92 @@ impl<'a> Faults<'a> {
         Some(if hits_all { Failure::PowerOfAll } else { Failure::PowerOfOne })
     }
 
-    /// The failures that can have touched a write that was made at some moment of this interval.
-    fn failures(&self, write: Interval) -> impl Iterator<Item = Failure> {
-        let later = self.during(Interval(write.0, Interval::OPEN_END));
-        let others = later.map(move |fault| match fault.kind {
+    /// The failures up to `until` that can have touched a write from some moment of this interval.
+    fn failures(&self, write: Interval, until: i64) -> impl Iterator<Item = Failure> {
+        let others = self.during(Interval(write.0, until)).map(move |fault| match fault.kind {
             FaultKind::Restored { lacks_since: Some(since) } if since <= write.1 => {
                 Failure::Restore
             }
             FaultKind::StoreLost => Failure::ReplicaDisk,
+            FaultKind::Impaired(Impairment::DiskFull) => Failure::FullDisk,
             _ => Failure::Crash,
         });
-        let failover = self.uncopied.iter().any(|time| time.overlaps(write));
-        others.chain(self.power_failure(write)).chain(failover.then_some(Failure::Failover))
+        let failover = self.uncopied.iter().any(|it| it.hits(write, until));
+        others.chain(self.power_failure(write, until)).chain(failover.then_some(Failure::Failover))
     }
 
     /// True if the guarantees allow the loss of a write that was made at some moment of this interval.
     pub(crate) fn may_lose(&self, write: Interval) -> bool {
-        self.failures(write).any(|failure| self.config.allows_loss(failure))
+        self.may_have_lost(write, Interval::OPEN_END)
+    }
+
+    /// True if the write may be lost already at the time `seen`. A later fault explains nothing.
+    pub(crate) fn may_have_lost(&self, write: Interval, seen: i64) -> bool {
+        self.failures(write, seen).any(|failure| self.config.allows_loss(failure))
+    }
+
+    /// True if messages may come again at the time `seen`, because this record of progress is lost.
+    pub(crate) fn may_have_forgotten(&self, write: Interval, seen: i64) -> bool {
+        self.failures(write, seen).any(|it| self.config.allows_repeat(it, Repeat::Forgotten))
+    }
+
+    /// The failure that a fault is for the work that a master does at that time.
+    fn interruption(&self, fault: &Fault<'_>) -> Option<Failure> {
+        use {FaultKind::*, Operation::*, ShutdownKind::*};
+        let (is_broker, at) = (self.config.is_broker(fault.machine), fault.time.0);
+        Some(match fault.kind {
+            Clock { error_ms } if is_broker && error_ms != 0 => Failure::WrongClock,
+            _ if !self.may_change_master(fault) => return None,
+            _ if !is_broker => Failure::Crash,
+            Down(PowerCut | VolumeFailure) => self.power_failure(Interval(at, at), at)?,
+            Impaired(Impairment::DiskFull) => Failure::FullDisk,
+            Operator(Handover | Drain | MemberChange) => Failure::Handover,
+            Damaged(DamagedData::LastRun) => Failure::DamagedLastRun,
+            StoreLost => Failure::ReplicaDisk,
+            ManualFailover => Failure::Failover,
+            Restored { .. } => Failure::Restore,
+            _ => Failure::Crash,
+        })
+    }
+
+    /// The number of faults in this time that allow the repeat.
+    pub(crate) fn causes_of(&self, repeat: Repeat, time: Interval) -> usize {
+        let failures = self.during(time).filter_map(|fault| self.interruption(fault));
+        failures.filter(|&failure| self.config.allows_repeat(failure, repeat)).count()
+    }
+
+    /// True if a broker that has stored a due message in this interval may store it again by `seen`.
+    pub(crate) fn may_repeat_work(&self, work: Interval, seen: i64) -> bool {
+        let unsaved = Interval(work.0, seen.min(work.1 + PROGRESS_DELAY_MS_MAX));
+        self.causes_of(Repeat::Due, unsaved) > 0 || self.may_have_forgotten(work, seen)
     }
 
     /// True if the guarantees allow a pause that begins at this time.
     pub(crate) fn may_pause(&self, at: i64) -> bool {
         // The pause for an earlier failure is over if the cluster has been calm since.
-        let calm = self.last_calm(at + 1, self.config.pause_ms + SETTLE_MS, |_| true);
-        let time = Interval(calm, at);
+        let calm_ms = self.config.pause_ms + SETTLE_MS;
+        let time = Interval(self.last_calm(at + 1, calm_ms, |it| self.hinders_replicas(it)), at);
         let is_restored = self.during(time).any(|it| matches!(it.kind, FaultKind::Restored { .. }));
         let has_failed_over = self.during(time).any(|it| self.uncopied_by(it).is_some());
+        // Only the next start reads the damaged file.
+        let has_read_damage = self.during(Interval(0, at)).any(|it| {
+            it.kind == FaultKind::Damaged(DamagedData::LastRun)
+                && self.next_start(it.machine, it.time.0).is_some_and(|start| start >= time.0)
+        });
         let failures = [
-            self.power_failure(time),
+            self.power_failure(time, at),
             is_restored.then_some(Failure::Restore),
             has_failed_over.then_some(Failure::Failover),
+            has_read_damage.then_some(Failure::DamagedLastRun),
         ];
-        // Without this file, a broker cannot know which failure it has had.
-        self.has(FaultKind::Damaged(DamagedData::LastRun), Interval(0, at))
-            || failures.into_iter().flatten().any(|failure| self.config.allows_pause(failure))
+        failures.into_iter().flatten().any(|failure| self.config.allows_pause(failure))
+    }
+
+    fn next_start(&self, machine: &str, at: i64) -> Option<i64> {
+        let mut later = self.during(Interval(at, Interval::OPEN_END));
+        let outage =
+            later.find(|it| it.machine == machine && matches!(it.kind, FaultKind::Down(_)));
+        outage.map(|outage| outage.time.1)
     }
 
     /// The last moment at which a request without an answer can have its effect.
@@ -266,10 +359,10 @@ impl<'a> Faults<'a> {
         })
     }
 
-    /// The largest difference between the errors that clocks have had in this time.
+    /// The largest difference between the errors that the clocks of brokers have had in this time.
     pub(crate) fn clock_skew_ms(&self, time: Interval) -> i64 {
         let (mut least, mut most) = (0, 0);
-        for fault in self.during(time) {
+        for fault in self.during(time).filter(|it| self.config.is_broker(it.machine)) {
             if let FaultKind::Clock { error_ms } = fault.kind {
                 (least, most) = (least.min(error_ms), most.max(error_ms));
             }

@@ -25,6 +25,8 @@ pub struct ClusterConfig {
     pub proxies: Vec<String>,
     /// Groups that must get the messages of a queue in order.
     pub ordered_groups: BTreeSet<String>,
+    /// `flushIntervalCommitLog`.
+    pub flush_interval_ms: i64,
     /// `pauseAfterLossMillis`.
     pub pause_ms: i64,
     /// `maxWaitForReplicasMillis`.
@@ -38,6 +40,14 @@ pub struct ClusterConfig {
 pub(crate) enum Failure {
     /// Any fault that leaves the disks and their caches as they are.
     Crash,
+    FullDisk,
+    /// An operator moves the role of the master in order, or changes the members.
+    Handover,
+    WrongClock,
+    /// Damage to a file with delivery times. These files have no checksums.
+    DamagedTimes,
+    /// Without this file, a broker cannot know which failure it has had.
+    DamagedLastRun,
     /// A broker loses its page cache, and the mode can use another copy.
     PowerOfOne,
     /// All copies that the mode can use lose their page cache.
@@ -59,6 +69,19 @@ pub(crate) enum Loss {
     Uncopied,
     /// Writes after the copy of the store was made.
     SinceBackup,
+    /// Delayed messages and timers that still wait.
+    Waiting,
+}
+
+/// The messages that a broker may deliver again, although no client has caused that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Repeat {
+    /// Delayed messages, timers, retries and transactions that were due around the failure.
+    Due,
+    /// Popped messages that were invisible during the failure.
+    Invisible,
+    /// Messages whose pop, acknowledgement or commit is among the lost writes.
+    Forgotten,
 }
 
 /// Whether the pause after a possible loss may follow.
@@ -70,64 +93,76 @@ pub(crate) enum Pause {
 }
 
 /// A failure, its words in the book, and what it may cause.
-type Guarantee = (Failure, &'static str, Loss, Pause);
+type Guarantee = (Failure, &'static str, Loss, Pause, &'static [Repeat]);
 
-/// `flushIntervalCommitLog`, and 50 ms because a thread may run a little late.
-pub(crate) const FLUSH_DELAY_MS_MAX: i64 = 550;
+#[rustfmt::skip]
+const EVERY_MODE: &[Guarantee] = {
+    use {Failure::*, Repeat::*};
+    &[
+        (Crash, "stop, crash, freeze or network fault", Loss::None, Pause::No, &[Due]),
+        (FullDisk, "full disk (2)", Loss::None, Pause::No, &[Due, Invisible]),
+        (Handover, "handover or change of members", Loss::None, Pause::No, &[Due]),
+        (WrongClock, "a broker's clock is wrong", Loss::None, Pause::No, &[Due, Invisible]),
+        (DamagedTimes, "[damage](../help/damaged-log.md) to a file with delivery times", Loss::Waiting, Pause::No, &[Due]),
+        (DamagedLastRun, "damage to the file `lastRun`", Loss::None, Pause::Yes, &[]),
+    ]
+};
+
+/// The thread that flushes may run this much later than its interval says.
+pub(crate) const FLUSH_LATENESS_MS_MAX: i64 = 50;
 /// A `SYNC_MASTER` that starts after a power failure asks its slave for this long.
 pub(crate) const SLAVE_QUERY_TIMEOUT_MS: i64 = 5000;
 /// A broker stores a due message twice only if a fault comes within this time after the first copy.
 pub(crate) const PROGRESS_DELAY_MS_MAX: i64 = 15_000;
 /// When all servers are healthy, a send succeeds within this time.
 pub(crate) const RECOVERY_MS_MAX: i64 = 5000;
+/// The default of `registerNameServerPeriod`. A test must not set a longer time.
+const REGISTER_PERIOD_MS: i64 = 30_000;
+/// After this long without a fault, all replicas follow their master and all routes are right. A slave
+/// may need the next registration to find its master, and then recovers.
+pub(crate) const SETTLE_MS: i64 = REGISTER_PERIOD_MS + RECOVERY_MS_MAX;
 
 impl Mode {
-    /// A failure without a row may cause nothing.
+    /// A failure without a row here or in [`EVERY_MODE`] may cause nothing.
     #[rustfmt::skip]
     fn guarantees(self) -> &'static [Guarantee] {
-        use Failure::*;
-        const CRASH: Guarantee = (Crash, "crash, freeze, network fault or full disk (2)", Loss::None, Pause::No);
-        const RESTORE: Guarantee = (Restore, "an older copy of the store is restored", Loss::SinceBackup, Pause::Yes);
-        const SLAVE_DISK: Guarantee = (ReplicaDisk, "slave's disk lost", Loss::None, Pause::No);
+        use {Failure::*, Repeat::*};
+        const RESTORE: Guarantee = (Restore, "an older copy of the store is restored", Loss::SinceBackup, Pause::Yes, &[Due, Forgotten]);
+        const SLAVE_DISK: Guarantee = (ReplicaDisk, "slave's disk lost", Loss::None, Pause::No, &[]);
         const BY_HAND: &str = "the master is lost, and you promote the slave";
         match self {
             Self::Single => &[
-                CRASH,
-                (PowerOfAll, "power failure", Loss::Unflushed, Pause::WithAsyncFlush),
+                (PowerOfAll, "power failure", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
                 RESTORE,
             ],
             Self::AsyncPair => &[
-                CRASH,
-                (PowerOfOne, "power failure of the slave", Loss::None, Pause::No),
-                (PowerOfAll, "power failure of the master", Loss::Unflushed, Pause::WithAsyncFlush),
+                (PowerOfOne, "power failure of the slave", Loss::None, Pause::No, &[]),
+                (PowerOfAll, "power failure of the master", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
                 SLAVE_DISK,
-                (Failover, BY_HAND, Loss::Uncopied, Pause::Yes),
+                (Failover, BY_HAND, Loss::Uncopied, Pause::Yes, &[Due, Forgotten]),
                 RESTORE,
             ],
             Self::SyncPair => &[
-                CRASH,
-                (PowerOfOne, "power failure of one (3)", Loss::None, Pause::WithAsyncFlush),
-                (PowerOfAll, "power failure of both, or the slave does not answer within 5 s of the master's next start", Loss::Unflushed, Pause::WithAsyncFlush),
+                (PowerOfOne, "power failure of one (3)", Loss::None, Pause::WithAsyncFlush, &[Due]),
+                (PowerOfAll, "power failure of both, or the slave does not answer within 5 s of the master's next start", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
                 SLAVE_DISK,
-                (Failover, BY_HAND, Loss::None, Pause::Yes),
+                (Failover, BY_HAND, Loss::None, Pause::Yes, &[Due]),
                 RESTORE,
             ],
             Self::Raft => &[
-                CRASH,
-                (PowerOfOne, "power failure of one (3)", Loss::None, Pause::WithAsyncFlush),
-                (PowerOfAll, "power failure of two or three", Loss::Unflushed, Pause::WithAsyncFlush),
-                (ReplicaDisk, "disk lost on one", Loss::None, Pause::No),
+                (PowerOfOne, "power failure of one (3)", Loss::None, Pause::WithAsyncFlush, &[Due]),
+                (PowerOfAll, "power failure of two or three", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
+                (ReplicaDisk, "disk lost on one", Loss::None, Pause::No, &[]),
             ],
             Self::Controller => &[
-                CRASH,
-                (PowerOfOne, "power failure of one, while another replica is in sync (3) (4)", Loss::None, Pause::WithAsyncFlush),
-                (PowerOfAll, "power failure of all replicas in sync", Loss::Unflushed, Pause::WithAsyncFlush),
-                (Failover, "the master is lost, and a replica in sync is elected", Loss::None, Pause::No),
+                (PowerOfOne, "power failure of one, while another replica is in sync (3) (4)", Loss::None, Pause::WithAsyncFlush, &[Due]),
+                (PowerOfAll, "power failure of all replicas in sync", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
+                (Failover, "the master is lost, and a replica in sync is elected", Loss::None, Pause::No, &[Due]),
                 RESTORE,
             ],
             Self::AsyncController => &[
-                (PowerOfAll, "power failure of the master", Loss::Unflushed, Pause::WithAsyncFlush),
-                (Failover, "any election without a handover", Loss::Uncopied, Pause::Yes),
+                (PowerOfAll, "power failure of the master", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
+                (Failover, "any election without a handover", Loss::Uncopied, Pause::Yes, &[Due, Forgotten]),
                 RESTORE,
             ],
         }
@@ -145,17 +180,24 @@ impl Mode {
 }
 
 impl ClusterConfig {
-    fn guarantee(&self, failure: Failure) -> (Loss, Pause) {
-        let row = self.mode.guarantees().iter().find(|row| row.0 == failure);
-        row.map_or((Loss::None, Pause::No), |&(_, _, loss, pause)| (loss, pause))
+    fn guarantee(&self, failure: Failure) -> (Loss, Pause, &'static [Repeat]) {
+        let row = self.mode.guarantees().iter().chain(EVERY_MODE).find(|row| row.0 == failure);
+        row.map_or((Loss::None, Pause::No, &[]), |&(_, _, loss, pause, repeats)| {
+            (loss, pause, repeats)
+        })
     }
 
     pub(crate) fn allows_loss(&self, failure: Failure) -> bool {
         match self.guarantee(failure).0 {
             Loss::None => false,
             Loss::Unflushed => !self.is_sync_flush,
-            Loss::Uncopied | Loss::SinceBackup => true,
+            Loss::Uncopied | Loss::SinceBackup | Loss::Waiting => true,
         }
+    }
+
+    pub(crate) fn allows_repeat(&self, failure: Failure, repeat: Repeat) -> bool {
+        self.guarantee(failure).2.contains(&repeat)
+            && (repeat != Repeat::Forgotten || self.allows_loss(failure))
     }
 
     pub(crate) fn allows_pause(&self, failure: Failure) -> bool {
@@ -218,22 +260,30 @@ mod tests {
 
     fn loss_rows() -> String {
         let mut rows = String::new();
-        for (mode, name) in MODES {
+        let modes = MODES.map(|(mode, name)| (mode.guarantees(), name));
+        for (guarantees, name) in [(EVERY_MODE, "every mode")].into_iter().chain(modes) {
             let mut name = format!(" **{name}**");
-            for (_, failure, loss, pause) in mode.guarantees() {
+            for (_, failure, loss, pause, repeats) in guarantees {
                 let loss = match loss {
                     Loss::None => "none",
                     Loss::Unflushed => "the last 500 ms (1); none with `SYNC_FLUSH`",
                     Loss::Uncopied => "those that the new master did not have yet",
                     Loss::SinceBackup => "those after the copy, if no other broker has them",
+                    Loss::Waiting => "delayed messages and timers that still wait",
                 };
                 let pause = match pause {
                     Pause::No => "no",
                     Pause::WithAsyncFlush => "with `ASYNC_FLUSH`",
                     Pause::Yes => "yes",
                 };
-                rows +=
-                    &format!("|{} | {failure} | {loss} | {pause} |\n", std::mem::take(&mut name));
+                let repeats = Vec::from_iter(repeats.iter().map(|repeat| match repeat {
+                    Repeat::Due => "due",
+                    Repeat::Invisible => "invisible",
+                    Repeat::Forgotten => "forgotten",
+                }));
+                let repeats = if repeats.is_empty() { "none" } else { &repeats.join(", ") };
+                let name = std::mem::take(&mut name);
+                rows += &format!("|{name} | {failure} | {loss} | {pause} | {repeats} |\n");
             }
         }
         rows
@@ -252,6 +302,13 @@ mod tests {
         ]
         .map(row)
         .concat()
+    }
+
+    #[test]
+    fn the_register_period_is_the_default_of_the_product() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
+        let row = format!("| `registerNameServerPeriod` | int | `{REGISTER_PERIOD_MS}` |");
+        assert!(std::fs::read_to_string(path).unwrap().contains(&row));
     }
 
     #[test]

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::faults::{FaultKind, Faults};
-use crate::guarantees::PROGRESS_DELAY_MS_MAX;
+use crate::guarantees::{Failure, PROGRESS_DELAY_MS_MAX, Repeat, SETTLE_MS};
 use crate::{
     Anomaly, DamagedData, Delivery, Event, EventKind, Interval, MessageId, MessageKind, Position,
-    SendOutcome, Violation,
+    Queue, SendOutcome, Violation,
 };
 
 pub(crate) struct Message<'a> {
@@ -19,15 +19,28 @@ pub(crate) struct Message<'a> {
     pub writes: usize,
     /// From the successful send to its answer.
     pub acknowledged: Option<Interval>,
-    /// The producer's decision, if the message is a transaction.
-    commits: Option<bool>,
-    /// Each place at which it was acknowledged or read, and when that first happened.
-    pub positions: BTreeMap<Position, i64>,
+    /// When the producer has decided to commit, if the message is a transaction.
+    committed: Option<i64>,
+    /// Each place at which it was acknowledged or read, from the first time to the last.
+    pub positions: BTreeMap<Position, Interval>,
     /// From its first read to its last one.
     read: Option<Interval>,
+    /// The last read at a place in its own topic.
+    last_in_queue: Option<i64>,
+    /// How often the masters have it at the end.
+    final_copies: usize,
 }
 
 impl Message<'_> {
+    fn record_position(&mut self, position: Position, at: i64) {
+        self.positions.entry(position).or_insert(Interval(at, at)).1 = at;
+    }
+
+    /// The first time at which a fault can disturb the delivery of this message to its queue.
+    pub(crate) fn nearly_due(&self) -> i64 {
+        self.first_sent + (self.delay_ms() - SETTLE_MS).max(0)
+    }
+
     pub(crate) fn delay_ms(&self) -> i64 {
         match self.kind {
             MessageKind::Delayed(ms) | MessageKind::Timer(ms) => ms,
@@ -42,12 +55,15 @@ pub(crate) struct Messages<'a> {
     /// The topic and the time of each deletion.
     deletions: Vec<(&'a str, Interval)>,
     never_sent: Vec<Violation>,
+    /// The time of the last event.
+    end: i64,
 }
 
 impl<'a> Messages<'a> {
     pub(crate) fn new(events: &'a [Event], faults: &'a Faults<'a>) -> Self {
         let (by_id, deletions, never_sent) = Default::default();
-        let mut messages = Self { faults, by_id, deletions, never_sent };
+        let end = events.last().map_or(0, |event| event.at);
+        let mut messages = Self { faults, by_id, deletions, never_sent, end };
         events.iter().for_each(|event| messages.read(event));
         messages
     }
@@ -63,9 +79,11 @@ impl<'a> Messages<'a> {
                     last_sent: at,
                     writes: 0,
                     acknowledged: None,
-                    commits: None,
+                    committed: None,
                     positions: BTreeMap::new(),
                     read: None,
+                    last_in_queue: None,
+                    final_copies: 0,
                 });
                 (known.order_key, known.last_sent) = (*order_key, at);
                 known.writes += 1;
@@ -73,14 +91,16 @@ impl<'a> Messages<'a> {
             EventKind::Acknowledged { message, position } => self.update(*message, at, |known| {
                 known.acknowledged = Some(Interval(known.last_sent, at));
                 if let Some(position) = position {
-                    known.positions.entry(*position).or_insert(at);
+                    known.record_position(*position, at);
                 }
             }),
             EventKind::NotAcknowledged { message, outcome: SendOutcome::NotStored, .. } => {
                 self.update(*message, at, |known| known.writes -= 1);
             }
             EventKind::Decided { message, commits } => {
-                self.update(*message, at, |known| known.commits = Some(*commits));
+                self.update(*message, at, |known| {
+                    known.committed = commits.then_some(known.committed.unwrap_or(at));
+                });
             }
             EventKind::Delivered(Delivery { message, position, .. }) => {
                 self.record_read(*message, *position, at);
@@ -89,6 +109,16 @@ impl<'a> Messages<'a> {
                 messages
                     .iter()
                     .for_each(|&(id, position)| self.record_read(id, Some(position), at));
+            }
+            EventKind::FinalRead { messages, .. } => {
+                let mut copies = BTreeMap::new();
+                messages.iter().for_each(|&id| *copies.entry(id).or_default() += 1);
+                for (id, count) in copies {
+                    self.update(id, at, |known| {
+                        known.read.get_or_insert(Interval(at, at)).1 = at;
+                        known.final_copies = count;
+                    });
+                }
             }
             EventKind::TopicDeletion { topic, is_done: false } => {
                 self.deletions.push((topic, Interval(at, Interval::OPEN_END)));
@@ -113,7 +143,8 @@ impl<'a> Messages<'a> {
         self.update(id, at, |known| {
             known.read.get_or_insert(Interval(at, at)).1 = at;
             if let Some(position) = position {
-                known.positions.entry(position).or_insert(at);
+                known.record_position(position, at);
+                known.last_in_queue = Some(at);
             }
         });
     }
@@ -122,18 +153,29 @@ impl<'a> Messages<'a> {
         self.deletions.iter().any(|(own, deletion)| *own == topic && deletion.overlaps(time))
     }
 
-    /// True if the message's delivery time is in a damaged file that has no checksums.
-    fn has_damaged_time(&self, message: &Message<'_>) -> bool {
-        let ever = Interval(0, Interval::OPEN_END);
+    /// True if the message's delivery time is in a file that was damaged by the time `until`.
+    fn has_damaged_time(&self, message: &Message<'_>, until: i64) -> bool {
         let (data, time) = match message.kind {
             // A damaged slot of the wheel also takes later timers.
-            MessageKind::Timer(_) => (DamagedData::TimerFiles, ever),
+            MessageKind::Timer(_) => (DamagedData::TimerFiles, Interval(0, until)),
             MessageKind::Delayed(_) => {
-                (DamagedData::DeliveryTimes, Interval(message.first_sent, ever.1))
+                (DamagedData::DeliveryTimes, Interval(message.first_sent, until))
             }
             MessageKind::Plain | MessageKind::Transaction => return false,
         };
         self.faults.has(FaultKind::Damaged(data), time)
+    }
+
+    /// True if a wrong clock can have given this write a delivery time after the end of the history.
+    pub(crate) fn may_still_wait(&self, write: Interval, delay_ms: i64) -> bool {
+        let skew_ms = self.faults.clock_skew_ms(Interval(write.0, self.end));
+        self.faults.clock_skew_ms(write) > 0
+            && write.1 + delay_ms + skew_ms + PROGRESS_DELAY_MS_MAX > self.end
+    }
+
+    /// True if a read at this time shows a message that no fault, earlier or later, may remove.
+    fn has_survived(&self, read: i64) -> bool {
+        self.faults.is_settled(read) && !self.faults.may_lose(Interval(read, read))
     }
 
     /// True if the message must be in its queue at the end.
@@ -141,19 +183,31 @@ impl<'a> Messages<'a> {
         // A message that somebody has read is as safe as an acknowledged one.
         let seen = message.read.map(|read| Interval(message.first_sent, read.0));
         let Some(write) = message.acknowledged.or(seen) else { return false };
-        // A delivery time from a wrong clock can be after the end of the history.
-        let may_wait = message.delay_ms() > 0 && self.faults.clock_skew_ms(write) > 0;
-        (message.kind != MessageKind::Transaction || message.commits == Some(true))
-            && !may_wait
-            && !self.has_damaged_time(message)
-            && !self.is_deleted(message.topic, Interval(message.first_sent, Interval::OPEN_END))
-            && !self.faults.may_lose(write)
+        let delay_ms = message.delay_ms();
+        let may_wait = delay_ms > 0 && self.may_still_wait(write, delay_ms);
+        let waits_until =
+            seen.filter(|&seen| !self.faults.may_lose(seen)).map_or(self.end, |it| it.1);
+        let may_be_lost = self.faults.may_lose(write)
+            || self.has_damaged_time(message, waits_until)
+                && self.faults.config.allows_loss(Failure::DamagedTimes);
+        let has_survived = || {
+            message.final_copies > 0
+                || message.last_in_queue.is_some_and(|at| self.has_survived(at))
+        };
+        (message.kind != MessageKind::Transaction || message.committed.is_some())
+            && !self.is_deleted(message.topic, Interval(write.0, Interval::OPEN_END))
+            && (!(may_wait || may_be_lost) || has_survived())
     }
 
-    /// True if a broker may do work again that it has done at some moment of this interval.
-    pub(crate) fn may_repeat_work(&self, work: Interval) -> bool {
-        let mut faults = self.faults.during(Interval(work.0, work.1 + PROGRESS_DELAY_MS_MAX));
-        faults.any(|fault| self.faults.may_change_master(fault)) || self.faults.may_lose(work)
+    /// For each message that was seen at this offset: from its send until it was first seen there.
+    pub(crate) fn writes_at(
+        &self,
+        (topic, queue): &Queue,
+        offset: i64,
+    ) -> impl Iterator<Item = Interval> {
+        let position = Position { replica_set: 0, queue: *queue, offset };
+        let messages = self.by_id.values().filter(move |it| it.topic == topic);
+        messages.filter_map(move |it| Some(Interval(it.first_sent, it.positions.get(&position)?.0)))
     }
 
     pub(crate) fn check(&self, events: &[Event]) -> Vec<Violation> {
@@ -172,7 +226,9 @@ impl<'a> Messages<'a> {
                 EventKind::EndOfQueue { topic, position, sent } => {
                     found.extend(self.stale_read(topic, *position, Interval(*sent, at)));
                 }
-                EventKind::ChangeUndone { change, made } if !self.faults.may_lose(*made) => {
+                EventKind::ChangeUndone { change, made }
+                    if !self.faults.may_have_lost(*made, at) =>
+                {
                     found.push(Anomaly::LostChange.at(made.0, change));
                 }
                 _ => {}
@@ -187,11 +243,13 @@ impl<'a> Messages<'a> {
             topic == message.topic
                 && message.acknowledged.is_some_and(|write| write.1 < deletion.0)
                 && deletion.1 < read.1
-                && !self.faults.may_lose(deletion)
+                && !self.faults.may_have_lost(deletion, read.1)
         };
         let why = if message.writes == 0 {
             "was refused"
-        } else if message.kind == MessageKind::Transaction && message.commits != Some(true) {
+        } else if message.kind == MessageKind::Transaction
+            && message.committed.is_none_or(|at| read.0 < at)
+        {
             "was not committed"
         } else if message.writes == 1 && self.deletions.iter().any(removes_it) {
             "was deleted with its topic"
@@ -205,41 +263,49 @@ impl<'a> Messages<'a> {
         let at = message.read?.0;
         let early_ms = message.first_sent + message.delay_ms() - at;
         let is_early = early_ms > self.faults.clock_skew_ms(Interval(message.first_sent, at));
-        (is_early && !self.has_damaged_time(message))
+        (is_early && !self.has_damaged_time(message, at))
             .then(|| Anomaly::EarlyDelivery.of(id, at, format!("came {early_ms} ms early")))
     }
 
     fn duplicate_write(&self, id: MessageId, message: &Message<'_>) -> Option<Violation> {
         let Message { positions, writes, kind, first_sent, .. } = message;
-        if positions.len() <= (*writes).max(1) {
+        let copies = positions.len().max(message.final_copies);
+        if copies <= (*writes).max(1) {
             return None;
         }
-        let mut times = Vec::from_iter(positions.values().copied());
+        let mut times = Vec::from_iter(positions.values().map(|seen| seen.0));
         times.sort_unstable();
+        times.resize(copies, self.end);
         let (first, last) = (times[writes.saturating_sub(1)], *times.last()?);
+        let (faults, life) = (self.faults, Interval(*first_sent, last));
+        let allows = |failure| faults.config.allows_repeat(failure, Repeat::Due);
         let is_allowed = *kind != MessageKind::Plain
-            && (self.may_repeat_work(Interval(*first_sent, first))
-                || self.faults.clock_skew_ms(Interval(*first_sent, last)) > 0
-                || self.has_damaged_time(message));
-        let details = format!("({kind:?}) was sent {writes} times, but is at {positions:?}");
+            && (faults.may_repeat_work(Interval(message.nearly_due(), first), last)
+                && copies <= writes * (1 + faults.causes_of(Repeat::Due, life).max(1))
+                || faults.clock_skew_ms(life) > 0 && allows(Failure::WrongClock)
+                || self.has_damaged_time(message, last) && allows(Failure::DamagedTimes));
+        let details =
+            format!("({kind:?}) was sent {writes} times, but has {copies} copies: {positions:?}");
         (!is_allowed).then(|| Anomaly::DuplicateWrite.of(id, last, details))
     }
 
     fn offset_conflicts(&self) -> Vec<Violation> {
         let mut by_position = BTreeMap::<_, Vec<_>>::new();
         for (&id, message) in &self.by_id {
-            for (position, &at) in &message.positions {
-                let write = Interval(message.first_sent, at);
-                by_position.entry((message.topic, position)).or_default().push((id, write));
+            for (position, seen) in &message.positions {
+                let write = Interval(message.first_sent, seen.0);
+                by_position.entry((message.topic, position)).or_default().push((id, write, seen.1));
             }
         }
         let mut found = Vec::new();
         for ((topic, position), mut writes) in by_position {
-            writes.sort_by_key(|(_, write)| write.1);
-            for (&(old, first), &(new, second)) in writes.iter().zip(&writes[1..]) {
+            writes.sort_by_key(|(_, write, _)| write.1);
+            for (&(old, first, old_seen), &(new, second, _)) in writes.iter().zip(&writes[1..]) {
                 // The earlier message must be the lost one, unless two masters can overlap.
-                let is_allowed = self.faults.may_lose(first)
-                    || second.0 <= first.1 && self.faults.may_lose(second)
+                let is_allowed = self.faults.may_have_lost(first, second.1)
+                    && (!self.has_survived(old_seen)
+                        || self.faults.may_have_lost(second, old_seen))
+                    || second.0 <= first.1 && self.faults.may_have_lost(second, second.1)
                     || self.is_deleted(topic, Interval(first.0.min(second.0), second.1));
                 let details = || format!("and {new} are both at {position:?} of {topic}");
                 found.extend(
@@ -266,9 +332,10 @@ impl<'a> Messages<'a> {
         let (&id, _) = self.by_id.iter().find(|(_, message)| {
             let known = message.positions.get(&end).filter(|_| message.topic == topic);
             // With `ASYNC_FLUSH`, a send is answered a moment before its dispatch.
-            known.is_some_and(|&at| {
+            known.is_some_and(|&Interval(at, _)| {
                 self.faults.in_flight_until(at) < read.0
-                    && !self.faults.may_lose(Interval(message.first_sent, at))
+                    && !self.faults.may_have_lost(Interval(message.first_sent, at), read.1)
+                    && !self.is_deleted(topic, Interval(message.first_sent, read.1))
             })
         })?;
         Some(Anomaly::StaleRead.of(id, read.1, format!("is at {end:?}, but {topic} ends there")))

@@ -23,6 +23,8 @@ pub enum Anomaly {
     OffsetConflict,
     /// A message has come although it was refused, rolled back or deleted.
     AbortedRead,
+    /// A server has served a client that lacks the right.
+    UnauthorizedAccess,
     /// Two brokers of one name are masters at the same time.
     TwoMasters,
     /// A broker does not start.
@@ -31,6 +33,8 @@ pub enum Anomaly {
     FailedCommand,
     /// Replicas or routes still differ long after the last fault.
     NoConvergence,
+    /// A server has used more memory than its limit.
+    MemoryOveruse,
     OutOfOrder,
     /// A message has come before its delivery time.
     EarlyDelivery,
