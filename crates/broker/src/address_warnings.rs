@@ -26,7 +26,7 @@ impl AddressWarnings {
         }
         let mut warned = lock(&self.0);
         if warned.len() < LOGGED_ADDRESSES_MAX && warned.insert(at) {
-            tracing::warn!(
+            skua_coverage::warn!(
                 client = %from,
                 reached_at = %at,
                 given = address,

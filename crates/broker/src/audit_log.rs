@@ -85,7 +85,7 @@ impl AuditLog {
                     && let Err(error) =
                         self.files.append_lines(file, lines.as_bytes(), FILE_LEN_MAX)
                 {
-                    tracing::error!(%error, "changes are missing in the audit log");
+                    skua_coverage::error!(%error, "changes are missing in the audit log");
                 }
             }
         }

@@ -200,7 +200,7 @@ impl ConsumerOffsets {
         }
         for (key, offsets) in file.offset_table {
             let Some((topic, group)) = split_topic_and_group(&key) else {
-                tracing::warn!(key, "consumer offsets without topic and group are dropped");
+                skua_coverage::warn!(key, "consumer offsets without topic and group are dropped");
                 continue;
             };
             self.with_mut(group, topic, |progress| {

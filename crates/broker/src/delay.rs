@@ -297,7 +297,7 @@ impl DelayLevels {
                 level.next.store(next, Ordering::Relaxed);
                 self.note(messages, now);
             }
-            Some(Err(_)) => tracing::warn!(
+            Some(Err(_)) => skua_coverage::warn!(
                 level = queue.0 + 1,
                 messages,
                 "delayed messages are delivered again, because the group did not agree on the first delivery"
@@ -351,10 +351,10 @@ impl DelayLevels {
             }
             if let Err(error) = store_again(store, delivered, entry, now) {
                 if matches!(error, DeliveryError::Transient(_) | DeliveryError::Damaged(_)) {
-                    tracing::warn!(%error, "a delayed message cannot be delivered now");
+                    skua_coverage::warn!(%error, "a delayed message cannot be delivered now");
                     return Some(now.plus(RETRY_DELAY_MS).0);
                 }
-                tracing::error!(
+                skua_coverage::error!(
                     offset = %entry.physical_offset,
                     cause = %error,
                     "a delayed message is skipped"
@@ -385,7 +385,7 @@ impl DelayLevels {
         // Before the write, because deliveries go on meanwhile.
         lock(&self.saving).save_at = None;
         if let Err(error) = self.save() {
-            tracing::error!(%error, "progress of delayed messages not saved");
+            skua_coverage::error!(%error, "progress of delayed messages not saved");
             self.note(0, now);
         }
         lock(&self.saving).save_at
@@ -499,7 +499,7 @@ pub(crate) fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Dela
     });
     match read.status {
         ReadStatus::OffsetTooSmall | ReadStatus::OffsetOverflowBadly => {
-            tracing::warn!(
+            skua_coverage::warn!(
                 level = queue.0 + 1,
                 next,
                 corrected = read.next_offset,

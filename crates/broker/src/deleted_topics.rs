@@ -127,7 +127,7 @@ impl DeletedTopics {
         if deletions.len() < before
             && let Err(error) = file.save(|| json::to_vec(&deletions))
         {
-            tracing::error!(%error, "deletions of topics that are not in the log any more stay");
+            skua_coverage::error!(%error, "deletions of topics that are not in the log any more stay");
         }
         let mut recent = RecentDeletions::default();
         deletions.iter().for_each(|(topic, end)| recent.set(topic, *end));

@@ -95,7 +95,7 @@ pub(crate) struct EscapedMessages {
 impl EscapedMessages {
     pub(crate) fn open(files: ConfigFiles, is_complete: bool, now: Millis) -> Self {
         let lines = files.read(ESCAPED_MESSAGES_FILE).unwrap_or_else(|error| {
-            tracing::error!(%error, "messages that a slave has delivered may be delivered again");
+            skua_coverage::error!(%error, "messages that a slave has delivered may be delivered again");
             None
         });
         let escaped = Self {

@@ -77,7 +77,7 @@ impl ExpiredUnreadTable {
     /// A broken file does not stop the start, because it is only a report.
     pub(crate) fn open(file: ConfigFile) -> Self {
         let content = file.load(json::from_trusted::<ExpiredUnreadFile>).unwrap_or_else(|error| {
-            tracing::warn!(%error, "earlier losses of unread messages are not reported");
+            skua_coverage::warn!(%error, "earlier losses of unread messages are not reported");
             None
         });
         let content = Mutex::new(content.unwrap_or_default());
@@ -131,10 +131,10 @@ impl ExpiredUnreadTable {
         self.total.fetch_add(sum(&unread), Ordering::Relaxed);
         let (named, rest) = unread.split_at(unread.len().min(LOG_LINES_MAX));
         for UnreadCounts { group, topic, messages } in named {
-            tracing::warn!(group, topic, messages, "unread messages were deleted");
+            skua_coverage::warn!(group, topic, messages, "unread messages were deleted");
         }
         if !rest.is_empty() {
-            tracing::warn!(
+            skua_coverage::warn!(
                 groups_and_topics = rest.len(),
                 messages = sum(rest),
                 "unread messages of further groups were deleted; skua doctor names them"
@@ -176,7 +176,7 @@ impl ExpiredUnreadTable {
     /// Writes the file if it lacks a change. After an error, the next call tries again.
     pub(crate) fn save(&self) {
         if let Err(error) = self.file.export(|| json::to_vec(&*lock(&self.content))) {
-            tracing::debug!(%error, "the report of deleted unread messages is saved later");
+            skua_coverage::debug!(%error, "the report of deleted unread messages is saved later");
         }
     }
 }

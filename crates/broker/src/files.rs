@@ -63,7 +63,7 @@ impl CorruptConfigFiles {
             }
             // On a full disk the next start finds the same.
             let is_emptied = file(name).save(|| b"{}".to_vec()).is_ok();
-            tracing::warn!(name, is_emptied, error = %source, "broken file, the commit log is used");
+            skua_coverage::warn!(name, is_emptied, error = %source, "broken file, the commit log is used");
         }
         Ok(names)
     }
@@ -131,7 +131,7 @@ impl ConfigFile {
         let backup = self.files.read_backup(name).map_err(io)?;
         match backup.and_then(|content| parse(&content).ok()) {
             Some(value) => {
-                tracing::warn!(name, error = %source, "broken file, its backup is used");
+                skua_coverage::warn!(name, error = %source, "broken file, its backup is used");
                 Ok(Some(value))
             }
             None => {

@@ -153,7 +153,7 @@ impl FilterRegistry {
             return (due != i64::MAX).then_some(Millis(due));
         }
         if let Err(error) = self.save(span_ms, has_members, now) {
-            tracing::error!(%error, "filters of consumers not saved");
+            skua_coverage::error!(%error, "filters of consumers not saved");
         }
         let next = self.table().map(|_| now.plus(SAVE_INTERVAL_MS));
         self.due.store(next.map_or(i64::MAX, |next| next.0), Ordering::Relaxed);

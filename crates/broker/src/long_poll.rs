@@ -236,7 +236,7 @@ impl<W: LongPoll> LongPolls<W> {
         }
         let gone = evict(parts, room(self.parked_max as u64));
         let Some(largest) = gone.first() else { return false };
-        tracing::warn!(refused = gone.len(), holder = %largest.holder, limit = self.parked_max, "too many pulls wait");
+        skua_coverage::warn!(refused = gone.len(), holder = %largest.holder, limit = self.parked_max, "too many pulls wait");
         let gone: HashSet<LongPollId> = gone.into_iter().map(|part| part.id).collect();
         self.drain_all(|parked| gone.contains(&parked.ticket), WakeReason::Evicted);
         true

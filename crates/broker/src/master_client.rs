@@ -167,7 +167,14 @@ pub(crate) fn commit_answered(broker: &Broker, commit: &LocalCommit, answer: &Co
         _ => {
             let remark = answer.remark.as_deref().unwrap_or("");
             let LocalCommit { topic, group, queue, offset } = commit;
-            tracing::warn!(topic, group, queue, offset, remark, "the master refuses an offset");
+            skua_coverage::warn!(
+                topic,
+                group,
+                queue,
+                offset,
+                remark,
+                "the master refuses an offset"
+            );
         }
     }
     broker.tables.offsets.mark_commit_known(commit);

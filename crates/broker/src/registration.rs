@@ -166,7 +166,7 @@ pub(crate) fn ordered_topics(body: &[u8]) -> Vec<String> {
     match json::from_slice::<KvTable>(body) {
         Ok(table) => table.table.into_keys().collect(),
         Err(error) => {
-            tracing::warn!(%error, "a name server's list of ordered topics cannot be read");
+            skua_coverage::warn!(%error, "a name server's list of ordered topics cannot be read");
             Vec::new()
         }
     }

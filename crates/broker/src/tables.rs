@@ -239,7 +239,7 @@ impl MetadataTables {
         self.has_taken_files.store(true, Ordering::SeqCst);
         let saved = self.overrule_log(store, store.appended());
         if let Err(error) = saved.and_then(|()| self.note_files_taken(store)) {
-            tracing::warn!(%error, "tables cannot be changed yet");
+            skua_coverage::warn!(%error, "tables cannot be changed yet");
         }
     }
 

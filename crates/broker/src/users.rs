@@ -203,15 +203,15 @@ fn warn_of_passwords(stored: &AclTable, configured: &AclTable) {
     for user in stored.users(None) {
         let name = &user.name;
         match (configured.user(name), user.has_placeholder()) {
-            (Some(_), true) => tracing::warn!(
+            (Some(_), true) => skua_coverage::warn!(
                 "the stored password of {name} was the name of a variable, so the configured password \
                  replaces it. Strangers may have used it: check mqadmin listUser and listAcl"
             ),
-            (None, true) => tracing::warn!(
+            (None, true) => skua_coverage::warn!(
                 "nobody can log in as {name}, because the stored password is the name of a variable: \
                  set another one with mqadmin updateUser"
             ),
-            (Some(own), false) if !own.has_password_of(user) => tracing::warn!(
+            (Some(own), false) if !own.has_password_of(user) => skua_coverage::warn!(
                 "the configured password of {name} differs from the one in config/{USERS_FILE}. The stored \
                  password counts: change it with mqadmin updateUser"
             ),

@@ -128,7 +128,7 @@ impl Endpoint {
     pub(crate) async fn acknowledge_filtered(&self, client: &Client, in_flight: &InFlightMessage) {
         let answer = self.ask_for(client, at(in_flight), Command::request(&ack(in_flight))).await;
         if let Err(cause) = GrpcError::check(&answer) {
-            tracing::warn!(%cause, handle = %in_flight.handle, "a filtered message comes again");
+            skua_coverage::warn!(%cause, handle = %in_flight.handle, "a filtered message comes again");
         }
     }
 

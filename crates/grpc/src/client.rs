@@ -392,7 +392,7 @@ impl Client {
             IN_FLIGHT_ENTRY_BYTES * messages.len() as u64,
         ) {
             if !std::mem::replace(&mut state.was_out_of_memory, true) {
-                tracing::warn!(client_id = %self.client_id, %holder, limit, "messages of a push consumer come again after their first invisible time, because the user's share of the memory for gRPC clients is full");
+                skua_coverage::warn!(client_id = %self.client_id, %holder, limit, "messages of a push consumer come again after their first invisible time, because the user's share of the memory for gRPC clients is full");
             }
             return true;
         }

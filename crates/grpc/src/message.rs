@@ -454,7 +454,7 @@ fn delivered_body(stored: &Stored, body_max: usize) -> (Bytes, Encoding) {
     let deflated =
         stored.deflated_body(body_max.saturating_mul(DECOMPRESSED_SIZE_FACTOR_MAX), body_max);
     deflated.map(|body| (body, Encoding::Gzip)).unwrap_or_else(|cause| {
-        tracing::warn!(%cause, id = stored.offset_id(), "a body is delivered as it is stored");
+        skua_coverage::warn!(%cause, id = stored.offset_id(), "a body is delivered as it is stored");
         (stored.body.clone(), Encoding::Identity)
     })
 }

@@ -334,7 +334,7 @@ impl Endpoint {
             }
             let id = stored.unique_id().map_or_else(|| stored.offset_id(), str::to_owned);
             if let Err(cause) = self.move_to_dead_letters(&delivery.client, &in_flight, id).await {
-                tracing::warn!(%cause, handle = %in_flight.handle, "not moved to the dead letters");
+                skua_coverage::warn!(%cause, handle = %in_flight.handle, "not moved to the dead letters");
             }
         }
         if let Some(answer) = pop.answer.as_ref().filter(|_| !delivery.unseen.is_empty())

@@ -341,7 +341,7 @@ impl TelemetrySession {
         if has_settings
             && let Err(refusal) = self.endpoint.register(&self.caller, &self.client).await
         {
-            tracing::warn!(client_id = %self.client.client_id, %refusal, "client not registered");
+            skua_coverage::warn!(client_id = %self.client.client_id, %refusal, "client not registered");
             if refusal.code == Code::Unauthorized {
                 let refused = TelemetryCommand { status: Some(refusal.into()), command: None };
                 self.say(Ok(refused)).await?;

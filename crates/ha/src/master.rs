@@ -432,6 +432,7 @@ impl MasterLink {
         }
         let silent = now.since(self.read_at);
         if silent > self.rules.housekeeping_ms {
+            skua_coverage::mark!("a master gives up a silent slave");
             return MasterAction::Close(LinkError::Silent(silent), None);
         }
         let give_up = self.read_at.plus(self.rules.housekeeping_ms + 1);

@@ -316,11 +316,13 @@ impl SlaveLink {
         if self.own.end > hello.log.end {
             self.introduce(self.own.end, self.own.end, 0);
             let (slave, master) = (self.own.end, hello.log.end);
+            skua_coverage::mark!("a slave is ahead of its master");
             return Err(LinkError::SlaveAhead { slave, master });
         }
         if self.own.end > 0 && self.own.end < hello.log.min {
             self.introduce(self.own.end, self.own.end, 0);
             let (end, min) = (self.own.end, hello.log.min);
+            skua_coverage::mark!("the next bytes of a slave have expired at its master");
             return Err(LinkError::TooFarBehind { end, min });
         }
         self.stage = SlaveLinkStage::ReadingTail(hello);
@@ -442,6 +444,7 @@ impl SlaveLink {
         }
         let silent = now.since(self.read_at);
         if silent > self.rules.housekeeping_ms {
+            skua_coverage::mark!("a slave gives up a silent master");
             return SlaveAction::Close(LinkError::Silent(silent));
         }
         let give_up = self.read_at.plus(self.rules.housekeeping_ms + 1);

@@ -89,7 +89,7 @@ impl MemoryQuota {
         self.refusals += 1;
         if self.warned.is_none_or(|at| now.since(at).abs() >= WARN_INTERVAL_MS) {
             self.warned = Some(now);
-            tracing::warn!(refusals = self.refusals, "changes are refused, because {full}");
+            skua_coverage::warn!(refusals = self.refusals, "changes are refused, because {full}");
         }
         Err(full)
     }

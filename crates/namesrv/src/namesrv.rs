@@ -133,7 +133,7 @@ impl Namesrv {
         state.lost.add(&expired.members, LossCause::Silent, now);
         drop(state);
         for member in expired.members {
-            tracing::warn!(
+            skua_coverage::warn!(
                 broker = %member.broker_name, id = member.broker_id, addr = %member.addr,
                 timeout_ms = member.timeout_ms, "broker expired"
             );
@@ -306,7 +306,7 @@ impl Namesrv {
         };
         self.write(path, properties::edit(&file, changed.changes()).as_bytes())?;
         for warning in changes.iter().filter_map(|entry| changed.warning_of_update(&entry.key)) {
-            tracing::warn!("{warning}");
+            skua_coverage::warn!("{warning}");
         }
         self.settings.store(changed);
         self.state().routes.invalidate();
@@ -315,7 +315,7 @@ impl Namesrv {
 
     fn write(&self, path: String, content: &[u8]) -> Result<(), RequestError> {
         self.files.write(&path, content).map_err(|error| {
-            tracing::error!(%path, %error, "cannot write");
+            skua_coverage::error!(%path, %error, "cannot write");
             RequestError::Write { path, error }
         })
     }

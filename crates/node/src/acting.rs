@@ -75,7 +75,7 @@ async fn work(runtime: Runtime, broker: Arc<Broker>, mut stopped: oneshot::Recei
             return;
         };
         if let (true, Err(error)) = (std::mem::replace(&mut was_well, due.is_ok()), &due) {
-            tracing::error!(%error, "this broker cannot act for its master");
+            skua_coverage::error!(%error, "this broker cannot act for its master");
         }
         sent = broker.escape(due.unwrap_or_default()).await;
         if sent.is_empty() {
@@ -83,7 +83,7 @@ async fn work(runtime: Runtime, broker: Arc<Broker>, mut stopped: oneshot::Recei
         }
     }
     if let Ok(Err(error)) = runtime.spawn_blocking(move |_| broker.save_escaped()).await {
-        tracing::error!(%error, "messages that a slave has delivered may be delivered again");
+        skua_coverage::error!(%error, "messages that a slave has delivered may be delivered again");
     }
 }
 

@@ -81,7 +81,7 @@ impl DeletionNotices {
             }
             logged = missed;
             let Some(topics) = &logged else { continue };
-            tracing::warn!(
+            skua_coverage::warn!(
                 topics,
                 "the master has deleted these topics, but this broker has not copied that yet. So it \
                  does not serve their consumers. If that master is gone for good, make another broker \

@@ -56,7 +56,10 @@ impl LastRun {
         let doubt;
         (doubt, run.has_all_writes) = run.judge(was_killed);
         if let Some(cause) = doubt.filter(|_| !is_copy) {
-            tracing::warn!(cause, "the commit log may lack messages that consumers have seen");
+            skua_coverage::warn!(
+                cause,
+                "the commit log may lack messages that consumers have seen"
+            );
         }
         run.save(doubt.is_some() || is_copy);
         Arc::new(run)
@@ -136,7 +139,7 @@ impl LastRun {
         let _writing = lock(&self.writing);
         self.may_lack_records.store(may_lack_records, Ordering::SeqCst);
         if let Err(error) = self.write(may_lack_records) {
-            tracing::warn!(%error, "the next start may not notice a loss of messages");
+            skua_coverage::warn!(%error, "the next start may not notice a loss of messages");
         }
     }
 

@@ -91,7 +91,7 @@ impl NameServerEntry {
         if let Err(error) = self.client.request(namesrv, &put, RPC_TIMEOUT_MS).await
             && !std::mem::replace(&mut lock(&self.state).has_warned, true)
         {
-            tracing::warn!(
+            skua_coverage::warn!(
                 %error,
                 key = self.key,
                 "a name server has not saved an entry of this master; check its kvConfigPath"

@@ -30,7 +30,7 @@ impl NameServers {
         let source = DiscoverySource::of(config, &listed)?;
         let is_configured = source.is_some() || !listed.is_empty();
         if !is_configured {
-            tracing::warn!(
+            skua_coverage::warn!(
                 "clients cannot find this broker, because it has no name server: use -n HOST:9876, \
                  the key namesrvAddr or the variable NAMESRV_ADDR"
             );
@@ -103,7 +103,7 @@ impl DiscoverySource {
     fn of(config: &BrokerConfig, listed: &[String]) -> anyhow::Result<Option<Self>> {
         if !listed.is_empty() {
             if config.by_address_server {
-                tracing::warn!("the address server is not asked, because namesrvAddr is set");
+                skua_coverage::warn!("the address server is not asked, because namesrvAddr is set");
             }
             let names = listed.iter().map(|name| (name.clone(), vec![name.clone()]));
             return Ok(config.by_dns_lookup.then(|| Self::Dns(names.collect())));
@@ -183,7 +183,7 @@ impl NameServerDiscovery {
                 }
             }
             Err(_) if had_failed => {}
-            Err(cause) => tracing::warn!(%cause, "the list of name servers stays as it is"),
+            Err(cause) => skua_coverage::warn!(%cause, "the list of name servers stays as it is"),
         }
     }
 }

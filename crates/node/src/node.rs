@@ -132,7 +132,7 @@ impl BrokerNode {
         if let Some(from) =
             withheld.filter(|_| settings.store.broker_role == BrokerRole::SyncMaster)
         {
-            tracing::info!(
+            skua_coverage::info!(
                 from = from.0,
                 to = store.appended().0,
                 "consumers get this part of the commit log only when a slave has it"
@@ -542,7 +542,10 @@ fn warn_of_clock_jump(runtime: &Runtime, offset_ms: &mut Option<i64>) {
     let jump_ms = clock_offset_ms(runtime).map(|now| now - offset_ms.replace(now).unwrap_or(now));
     if let Some(jump_ms) = jump_ms.filter(|ms| ms.abs() >= CLOCK_JUMP_MS_MIN) {
         let direction = if jump_ms > 0 { "forward" } else { "back" };
-        tracing::warn!(ms = jump_ms.abs(), "the clock of this machine has jumped {direction}");
+        skua_coverage::warn!(
+            ms = jump_ms.abs(),
+            "the clock of this machine has jumped {direction}"
+        );
     }
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn truncation_at_start(
     let Some(asked) = disk.read_text(&mark)? else { return Ok(None) };
     if !is_slave {
         // The broker's role has changed since, and its log is the valid one now.
-        tracing::warn!(file = %mark.display(), "this broker is no longer a slave, so its log is not truncated");
+        skua_coverage::warn!(file = %mark.display(), "this broker is no longer a slave, so its log is not truncated");
         truncation_done(disk, root)?;
         return Ok(None);
     }
@@ -55,7 +55,7 @@ pub(crate) fn truncation_at_start(
     let offset = lines.next().and_then(|line| line.parse().ok());
     let offset = offset.with_context(|| format!("{} has no offset", mark.display()))?;
     let (kept, why) = (lines.next().unwrap_or(""), lines.next().unwrap_or(""));
-    tracing::warn!(offset, kept, why, "the commit log is truncated");
+    skua_coverage::warn!(offset, kept, why, "the commit log is truncated");
     Ok(Some(offset))
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn set_aside_at_start(
     let (name, why) = asked.trim_end().split_once('\n').unwrap_or((asked.trim_end(), ""));
     if !(is_slave || is_member && is_of_member(disk, root, name)) {
         // The broker's role has changed since, and its log is the valid one now.
-        tracing::warn!(file = %mark.display(), "this broker is no longer a slave, so its store is kept");
+        skua_coverage::warn!(file = %mark.display(), "this broker is no longer a slave, so its store is kept");
         return Ok(disk.remove(&mark)?);
     }
     let aside = move_aside(disk, options, name, &mut |_, _| ())
@@ -87,6 +87,6 @@ pub(crate) fn set_aside_at_start(
     if let Some(id) = disk.read_whole(&aside.join(replica_set::REPLICA_SET_ID_FILE))? {
         disk.replace(&root.join(replica_set::REPLICA_SET_ID_FILE), &id)?;
     }
-    tracing::warn!(kept = %aside.display(), why, "the store was set aside, and the new one copies the master's log");
+    skua_coverage::warn!(kept = %aside.display(), why, "the store was set aside, and the new one copies the master's log");
     Ok(())
 }

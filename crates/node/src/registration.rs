@@ -233,7 +233,7 @@ impl Registrar {
             if let Err(error) =
                 self.parts.client.request(addr, &farewell, UNREGISTER_TIMEOUT_MS).await
             {
-                tracing::warn!(%error, "not unregistered");
+                skua_coverage::warn!(%error, "not unregistered");
             }
         }))
         .await;
@@ -415,7 +415,9 @@ async fn tell(
         if was_well.replace(well) != Some(well) {
             match told {
                 Ok(()) => tracing::info!(namesrv = %server.addr, "registered"),
-                Err(error) => tracing::warn!(namesrv = %server.addr, %error, "not registered"),
+                Err(error) => {
+                    skua_coverage::warn!(namesrv = %server.addr, %error, "not registered")
+                }
             }
         }
     }

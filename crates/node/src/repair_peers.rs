@@ -151,7 +151,7 @@ impl RepairPeers {
             && let Err(cause) =
                 runtime.disk().write_whole(&members_file(&own.settings), lines.as_bytes())
         {
-            tracing::warn!(%cause, "cannot save the list of the other brokers");
+            skua_coverage::warn!(%cause, "cannot save the list of the other brokers");
         }
     }
 
@@ -180,7 +180,7 @@ impl RepairPeers {
             }
         };
         if is_foreign_peer {
-            tracing::warn!(
+            skua_coverage::warn!(
                 member,
                 "a broker with this name belongs to another replica set, so its log is not used"
             );
@@ -279,7 +279,7 @@ impl RepairPeers {
             if let Ok(Err(cause)) = done.await
                 && std::mem::replace(&mut said, cause.to_string()) != said
             {
-                tracing::warn!(%cause, "a part of the commit log is not checked");
+                skua_coverage::warn!(%cause, "a part of the commit log is not checked");
             }
             runtime.sleep(SCRUB_INTERVAL).await;
         }
@@ -317,7 +317,7 @@ impl RepairSource for RepairPeers {
             Ok(bytes) => ReplicaFetchResult::Bytes(bytes),
             Err(error) => {
                 if failed.is_none() {
-                    tracing::warn!(member, %error, "a broker does not send its copy of damaged bytes");
+                    skua_coverage::warn!(member, %error, "a broker does not send its copy of damaged bytes");
                 }
                 ReplicaFetchResult::Unavailable
             }

@@ -78,7 +78,7 @@ impl ReplicaSet {
         }
         let drawn = self.runtime.system().random().map(ReplicaSetId::from_random);
         if let Err(error) = drawn.and_then(|id| self.save(id, true)) {
-            tracing::warn!(%error, "this master has no replica set id until its next start");
+            skua_coverage::warn!(%error, "this master has no replica set id until its next start");
         }
     }
 

@@ -239,7 +239,7 @@ impl RoleChanger {
             }
         });
         if let Err(error) = followed.await {
-            tracing::error!(%error, "this broker has not become a slave");
+            skua_coverage::error!(%error, "this broker has not become a slave");
         }
     }
 
@@ -292,7 +292,7 @@ impl RoleChanger {
         // An election may have ended the epoch meanwhile.
         if matches!(result, Err(HandoverError::NothingDone(_))) && self.led_epoch() == Some(epoch) {
             self.broker.resume_accepting(self.runtime.now());
-            tracing::warn!("the role was not moved, so this broker accepts requests again");
+            skua_coverage::warn!("the role was not moved, so this broker accepts requests again");
         }
         result
     }
@@ -357,7 +357,10 @@ impl RoleChanger {
             }
             if !std::mem::replace(&mut has_told, true) {
                 let seconds = end.0.saturating_sub(runtime.instant().0).as_secs();
-                tracing::info!(seconds, "requests are forwarded until clients know the new master");
+                skua_coverage::info!(
+                    seconds,
+                    "requests are forwarded until clients know the new master"
+                );
             }
             runtime.sleep(FORWARD_CHECK_INTERVAL).await;
         }

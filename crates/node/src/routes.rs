@@ -60,7 +60,7 @@ impl RouteCache {
                 }
                 Ok(answer) => tracing::debug!(topic, code = answer.code, "no route"),
                 Err(error) => {
-                    tracing::warn!(topic, %error, "a name server does not return a route")
+                    skua_coverage::warn!(topic, %error, "a name server does not return a route")
                 }
             }
         }

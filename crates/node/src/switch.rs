@@ -197,7 +197,7 @@ impl MasterSwitch {
         if matches!(taken, Err(HandoverError::NothingDone(_)))
             && let Err(error) = self.steps(role).save(kind, MASTER_ID).await
         {
-            tracing::error!(error, "the role for the next start cannot be saved");
+            skua_coverage::error!(error, "the role for the next start cannot be saved");
         }
         taken.map(|taken| (taken, log))
     }
@@ -352,7 +352,7 @@ impl PairSwitchSteps<'_> {
         let mut has_failed = false;
         while let Err(error) = self.save(BrokerRole::Slave, id).await {
             if !std::mem::replace(&mut has_failed, true) {
-                tracing::error!(error, "the role for the next start cannot be saved");
+                skua_coverage::error!(error, "the role for the next start cannot be saved");
             }
             self.runtime.sleep(RETRY_DELAY).await;
         }

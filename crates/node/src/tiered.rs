@@ -116,7 +116,7 @@ pub(crate) async fn open(
          only the files on its master's disk anyway"
     );
     if let Some(warning) = missing_in_backup(settings) {
-        tracing::warn!("{warning}");
+        skua_coverage::warn!("{warning}");
     }
     let cache = usize::try_from(keys.tiered_store_cache_bytes).unwrap_or(0);
     let options = TieredOptions {
@@ -139,7 +139,7 @@ pub(crate) async fn open(
 pub(crate) fn check_folder(tiered: &TieredStore, settings: &Settings) -> anyhow::Result<()> {
     let checked = tiered.check_folder();
     if checked.is_err() {
-        tracing::error!(
+        skua_coverage::error!(
             "this master does not start, so that it cannot harm the backup of another store"
         );
     }

@@ -41,7 +41,7 @@ impl AuthRequirement {
         }
         let why = self.why(broker);
         if lock(&self.unmet).insert(broker.clone()) {
-            tracing::error!("{why}");
+            skua_coverage::error!("{why}");
         }
         Some(forwarded::mark_denied(Command::error(ResponseCode::NoPermission, why)))
     }

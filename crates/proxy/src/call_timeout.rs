@@ -156,7 +156,7 @@ async fn probe(
             }
         }
         if !std::mem::replace(&mut is_logged, true) {
-            tracing::warn!(%addr, "a server gets no requests of gRPC clients until it answers again");
+            skua_coverage::warn!(%addr, "a server gets no requests of gRPC clients until it answers again");
         }
         runtime.sleep(PROBE_INTERVAL).await;
     }

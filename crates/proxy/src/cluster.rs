@@ -140,7 +140,7 @@ impl ClusterBackend {
             let last_error = self.directory().last_error();
             if last_error != told {
                 match &last_error {
-                    Some(why) => tracing::warn!("clients get errors: {why}"),
+                    Some(why) => skua_coverage::warn!("clients get errors: {why}"),
                     None => tracing::info!(
                         brokers = self.directory().members().join(","),
                         "brokers found"
@@ -316,6 +316,7 @@ impl ClusterState {
             // The time counts from the first failure, because a receive may have waited before it.
             let now = self.runtime.instant();
             if now >= *give_up.get_or_insert(now + BROKER_LOOKUP_TIMEOUT) {
+                skua_coverage::mark!("a proxy gives up its search for a broker");
                 return unavailable(&why.unwrap_or_else(|| "there is no broker".into()));
             }
             self.directory.refresh().await;

@@ -42,7 +42,7 @@ impl GrpcServer {
                 return Err(cause).context("grpcServerPort, the port of the gRPC protocol");
             }
             Err(cause) => {
-                tracing::warn!(cause = %cause.source, "gRPC clients cannot connect to this broker, because port {port} is in use. Set grpcServerPort to another port");
+                skua_coverage::warn!(cause = %cause.source, "gRPC clients cannot connect to this broker, because port {port} is in use. Set grpcServerPort to another port");
                 return Ok(None);
             }
         };
@@ -74,7 +74,7 @@ impl LocalAuthorizer {
     fn refused(&self, user: Option<&str>, refusal: &Denied) -> GrpcError {
         if let Some(unlogged) = self.authorizer.denials.count(refusal.check(), self.runtime.now()) {
             let who: String = user.unwrap_or("nobody").chars().take(64).collect();
-            tracing::warn!(who = %who.escape_debug(), why = %refusal, unlogged_before = unlogged, "gRPC call denied");
+            skua_coverage::warn!(who = %who.escape_debug(), why = %refusal, unlogged_before = unlogged, "gRPC call denied");
         }
         GrpcError::new(Code::Unauthorized, refusal.to_string())
     }

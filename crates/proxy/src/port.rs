@@ -306,7 +306,7 @@ async fn accept(listener: TcpListener, shared: Arc<GrpcServerState>) {
         let (socket, remote) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(cause) => {
-                tracing::warn!(%cause, "cannot accept on the gRPC port");
+                skua_coverage::warn!(%cause, "cannot accept on the gRPC port");
                 sleep(Duration::from_millis(100)).await;
                 continue;
             }

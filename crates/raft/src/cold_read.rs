@@ -73,6 +73,7 @@ impl ColdReads {
 
     /// Asks for a repair of `range`, which starts with a record.
     pub(crate) fn request_repair(&mut self, range: Range<u64>, purpose: ReadPurpose) {
+        skua_coverage::mark!("a member asks for the repair of entries");
         self.add(range, true, purpose);
     }
 
@@ -128,7 +129,7 @@ impl ColdReader {
         if is_damaged {
             // Without another copy the bytes are sent as they are, and the receiver refuses them.
             if let Err(cause) = self.store.refetch(PhysicalOffset(at), len) {
-                tracing::warn!(%cause, "damaged bytes cannot be replaced");
+                skua_coverage::warn!(%cause, "damaged bytes cannot be replaced");
             }
             return;
         }

@@ -331,6 +331,7 @@ impl RaftIndex {
         if from > self.last {
             return Ok(());
         }
+        skua_coverage::mark!("entries leave the Raft log");
         let last = self.last;
         while let Some(file) = self.files.back().filter(|file| file.first >= from) {
             self.dirty.forget(&file.file);

@@ -10,8 +10,12 @@ impl Drain for TracingDrain {
 
     fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
         match record.level() {
-            Level::Critical | Level::Error => tracing::error!(target: "raft", "{}", record.msg()),
-            Level::Warning => tracing::warn!(target: "raft", "{}", record.msg()),
+            Level::Critical | Level::Error => {
+                tracing::event!(target: "raft", tracing::Level::ERROR, "{}", record.msg())
+            }
+            Level::Warning => {
+                tracing::event!(target: "raft", tracing::Level::WARN, "{}", record.msg())
+            }
             Level::Info => tracing::debug!(target: "raft", "{}", record.msg()),
             Level::Debug | Level::Trace => tracing::trace!(target: "raft", "{}", record.msg()),
         }

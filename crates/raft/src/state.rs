@@ -289,7 +289,7 @@ impl StateFile {
                 self.disk.replace(&origin_path(&self.root), &encode_origin(state.origin))
             })
         {
-            tracing::warn!(%error, "the group's origin has no copy until the next start");
+            skua_coverage::warn!(%error, "the group's origin has no copy until the next start");
         }
         Ok(())
     }

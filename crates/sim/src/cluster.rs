@@ -389,6 +389,7 @@ fn checker_config(plan: &SimulationPlan, servers: &Servers) -> ClusterConfig {
         controllers: names(&servers.controllers),
         proxies: names(servers.proxy.as_slice()),
         ordered_groups: ordered.map(|group| group.name.clone()).collect(),
+        flush_interval_ms: 500,
         pause_ms: keys.pause_after_loss_ms,
         bucket_wait_ms: if plan.faults.contains(&Fault::BucketFails) { 5000 } else { 0 },
         replica_wait_ms: keys.max_wait_for_replicas_ms,

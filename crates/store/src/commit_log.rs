@@ -389,7 +389,7 @@ impl CommitLog {
     /// Stops all writes. Only the first cause is kept.
     pub(crate) fn fail(&self, cause: DiskError) -> FatalStoreError {
         let failure = self.failure.get_or_init(|| {
-            tracing::error!(%cause, "no more writes; restart the broker when the disk works again");
+            skua_coverage::error!(%cause, "no more writes; restart the broker when the disk works again");
             FatalStoreError(Arc::new(cause))
         });
         self.refusing.store(true, Ordering::SeqCst);

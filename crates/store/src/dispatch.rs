@@ -307,7 +307,10 @@ impl Dispatcher {
         let (Ok(queue_id), Ok(queue_offset @ ..=QUEUE_OFFSET_MAX)) =
             (u32::try_from(record.queue_id()), u64::try_from(record.queue_offset()))
         else {
-            tracing::warn!(position, "record without a valid queue id or offset is in no queue");
+            skua_coverage::warn!(
+                position,
+                "record without a valid queue id or offset is in no queue"
+            );
             return;
         };
         let queue_id = QueueId(queue_id);

@@ -1,5 +1,7 @@
 //! Names of files and folders that several parts of the store know.
 
+use skua_coverage::PastBug;
+
 /// The folder in the store's root with the checksums of the commit log.
 pub(crate) const CHECKSUMS_FOLDER: &str = "checksums";
 /// Name of a file in the store's root that exists while another store's log is being imported.
@@ -22,5 +24,6 @@ pub(crate) fn is_storable_topic(topic: &str) -> bool {
 /// Returns true if the topic's queues can have a directory. File systems take names of up to 255
 /// bytes, but a record of the log can have a longer topic.
 pub fn can_have_queues(topic: &str) -> bool {
-    topic.len() <= skua_protocol::names::PREFIXED_TOPIC_LEN_MAX && is_storable_topic(topic)
+    let fits = topic.len() <= skua_protocol::names::PREFIXED_TOPIC_LEN_MAX;
+    (fits || PastBug::DeletionBlocksOthers.is_planted()) && is_storable_topic(topic)
 }

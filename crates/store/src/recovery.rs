@@ -75,7 +75,7 @@ impl Recovery<'_> {
         let Self { log, queues, last_run, .. } = self;
         let was_killed = last_run != LastShutdown::Closed;
         if last_run == LastShutdown::DiskFailed {
-            tracing::warn!(
+            skua_coverage::warn!(
                 "the disk failed in the last run; data that was not durable is written again"
             );
             queues.rewrite();
@@ -84,7 +84,7 @@ impl Recovery<'_> {
         let Some((first, last)) = files.first().copied().zip(files.last().copied()) else {
             if !queues.is_empty()? {
                 // The log was emptied on purpose, or the check before the start would have failed.
-                tracing::warn!(dir = %log.dir().display(), "there is no commit log; the consume queues are deleted");
+                skua_coverage::warn!(dir = %log.dir().display(), "there is no commit log; the consume queues are deleted");
                 queues.delete_all()?;
             }
             queues.forget_deleted_after(0);
@@ -133,7 +133,7 @@ impl Recovery<'_> {
         let mut scan = self.scan(from, files_end)?;
         // A deletion has destroyed queues. If its record is cut, their messages count again.
         while queues.has_gap() || queues.forget_deleted_after(self.dispatcher.position) {
-            tracing::warn!(
+            skua_coverage::warn!(
                 "consume queues lack entries of older records; the whole log is read again"
             );
             queues.unload();
@@ -169,7 +169,7 @@ impl Recovery<'_> {
         queues.trust_before(dispatched);
         if cut > 0 {
             let (reason, what) = (&scan.reason, scan.what);
-            tracing::warn!(offset = end, bytes = cut, reason, "{what} is cut");
+            skua_coverage::warn!(offset = end, bytes = cut, reason, "{what} is cut");
         }
         let RecoveryScan { from, records, .. } = scan;
         Ok(RecoveryResult { was_killed, from, end, dispatched, records, cut })
@@ -301,7 +301,7 @@ impl Recovery<'_> {
             (CorruptionPolicy::Stop, _) => Err(damage.into()),
             (CorruptionPolicy::Bridge, Some(next)) => {
                 let bytes = next.0 - end;
-                tracing::warn!(
+                skua_coverage::warn!(
                     offset = end,
                     bytes,
                     "damaged bytes in the commit log are replaced by an empty record"

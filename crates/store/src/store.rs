@@ -559,7 +559,7 @@ impl Store {
         }
         self.queues.set_batch(topic);
         if let Err(cause) = self.queues.make_batch_folder(topic) {
-            tracing::warn!(topic, %cause, "the next start may have to read the whole commit log");
+            skua_coverage::warn!(topic, %cause, "the next start may have to read the whole commit log");
         }
     }
 
@@ -696,7 +696,7 @@ impl Store {
             && let Err(cause) = self.log.prepare(&|zeros| self.end.sync_zeros(zeros))
         {
             // The next append that needs the file tries again and reports the error.
-            tracing::warn!(%cause, "the next file of the commit log cannot be prepared");
+            skua_coverage::warn!(%cause, "the next file of the commit log cannot be prepared");
         }
         self.log.forget_cold_windows();
         let next = self.retention_due(now).min(self.compaction_due(now));
@@ -777,7 +777,7 @@ impl Store {
             && self.log.checksummed_end() > 0
             && let Err(cause) = self.sum_new_bytes()
         {
-            tracing::warn!(%cause, "the last bytes of the commit log get no checksums");
+            skua_coverage::warn!(%cause, "the last bytes of the commit log get no checksums");
         }
         if result.is_ok() {
             self.log.abort_file.remove()?;

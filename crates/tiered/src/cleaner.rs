@@ -53,7 +53,7 @@ impl ObjectCleaner {
             let Some(catalog) = self.tiered.catalog() else { continue };
             let error = self.round(&catalog).await.err();
             if let (Some(error), None) = (&error, &last_error) {
-                tracing::warn!(%error, "old objects are not checked or deleted now");
+                skua_coverage::warn!(%error, "old objects are not checked or deleted now");
             }
             last_error = error;
         }
@@ -150,7 +150,7 @@ impl ObjectCleaner {
         if let Some(ObjectName { to, time, .. }) = last_expired(now, keep_ms) {
             let name = ObjectName::new(ObjectKind::Start, to, to, time);
             objects.put(EncodedObject { name, content: Vec::new() }).await?;
-            tracing::info!(before = to.offset, "messages in the object store have expired");
+            skua_coverage::info!(before = to.offset, "messages in the object store have expired");
         }
         if must_sweep {
             self.sweep(start, now.plus(-keep_ms)).await?;

@@ -77,7 +77,7 @@ impl ObjectClient {
     fn note(&self, name: ObjectName, error: TieredError) -> TieredError {
         let mut damaged = lock(&self.damaged);
         if damaged.len() < DAMAGED_OBJECTS_MAX && damaged.insert(name, error.clone()).is_none() {
-            tracing::error!("{error}");
+            skua_coverage::error!("{error}");
         }
         error
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use skua_coverage::PastBug;
 use skua_protocol::PhysicalOffset;
 use skua_store::{Disk, Store};
 
@@ -70,14 +71,17 @@ impl FolderOwnership {
             return Ok(true);
         }
         // `is_used` comes first, because the master may store its first object between the two calls.
-        if self.is_used().await? && !self.has_own_record().await? {
+        if !PastBug::NoFolderOwner.is_planted()
+            && self.is_used().await?
+            && !self.has_own_record().await?
+        {
             return Ok(false);
         }
         let (disk, path, location) = (self.disk.clone(), self.path.clone(), self.location.clone());
         let save = move || Ok(disk.replace(&path, location.as_bytes())?);
         // A full disk needs the copy.
         if let Err(error) = blocking(&*self.objects.host, save).await {
-            tracing::warn!(%error, "the next start compares the object store with the log again");
+            skua_coverage::warn!(%error, "the next start compares the object store with the log again");
         }
         self.is_proven.store(true, Ordering::SeqCst);
         Ok(true)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use skua_coverage::PastBug;
 use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
@@ -292,8 +293,11 @@ impl Backup {
         }
         // No head says which messages still waited, so the restore takes all. The tables must be there.
         if needed.is_none()
-            && (oldest_file == 0 || self.find_snapshot(log, cut.offset).await? >= Some(oldest_file))
+            && (oldest_file == 0
+                || !PastBug::SegmentsLackRestoreStart.is_planted()
+                    && self.find_snapshot(log, cut.offset).await? >= Some(oldest_file))
         {
+            skua_coverage::mark!("a restore takes all objects, because no head has its start");
             needed = Some(oldest_file);
         }
         let (mut latest, mut rows) = (first.is_root().then_some(first.offset), None);

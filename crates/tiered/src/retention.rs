@@ -8,6 +8,7 @@
 //! retention/MILLIS-TIME.ending   at TIME, a master has wanted a shorter one
 //! ```
 
+use skua_coverage::PastBug;
 use skua_protocol::Millis;
 
 use crate::bucket::ListedObject;
@@ -71,7 +72,7 @@ pub(crate) async fn agree(
     for RetentionEntry { name, keep_ms, .. } in keeps.iter().filter(|it| it.keep_ms != wanted_ms) {
         let own = endings.iter().filter(|it| it.keep_ms == *keep_ms);
         let has_ended = match own.filter_map(|it| it.ending_since).max() {
-            _ if *keep_ms < wanted_ms => true,
+            _ if *keep_ms < wanted_ms || PastBug::NoRetentionGrace.is_planted() => true,
             // Both clocks must agree, so that one wrong clock cannot end the grace period.
             Some(since) => {
                 now.since(since) > RETENTION_GRACE_MS
@@ -79,7 +80,7 @@ pub(crate) async fn agree(
             }
             None => {
                 objects.put_empty(RETENTION_FOLDER, &format!("{keep_ms}-{}.ending", now.0)).await?;
-                tracing::warn!(
+                skua_coverage::warn!(
                     from = in_hours(*keep_ms),
                     to = in_hours(wanted_ms),
                     "the time to keep messages has become shorter. The object store deletes by the new \

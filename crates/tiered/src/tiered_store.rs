@@ -182,7 +182,7 @@ impl TieredStore {
             !is_own
         };
         if is_foreign && ownership.is_log_empty() {
-            tracing::warn!(
+            skua_coverage::warn!(
                 "this store is empty, but the object store has a backup. If no other broker of this name \
                  has the log, run `skua backup restore`"
             );

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use futures_util::future::{Either, join, select};
+use skua_coverage::PastBug;
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
@@ -165,7 +166,7 @@ impl UploadWorker {
             (Ok(_), Some(_)) => tracing::info!("the object store works again"),
             (Err(error), Some((_, since))) => status.failure = Some((error.clone(), since)),
             (Err(error), None) => {
-                tracing::warn!(%error, "the broker goes on without the object store, and deletes no file");
+                skua_coverage::warn!(%error, "the broker goes on without the object store, and deletes no file");
                 status.failure = Some((error.clone(), tiered.objects.host.monotonic()));
             }
         }
@@ -407,7 +408,7 @@ impl LocalLog {
         let catalog = ObjectCatalog::load(objects, indexes, has_gap).await?;
         // A full disk needs the deletions that the catalog allows. The next index tries again.
         if let Err(error) = blocking(&*objects.host, move || mark.note_copied()).await {
-            tracing::warn!(%error, "a start without the object store would not be refused");
+            skua_coverage::warn!(%error, "a start without the object store would not be refused");
         }
         self.tiered.set_catalog(Some(catalog));
         Ok(())
@@ -529,7 +530,10 @@ impl UnindexedTail {
         let writer =
             objects.head(foreign).await.map_or_else(|_| "unknown".to_owned(), |it| it.writer);
         if lock(&log.tiered.status).other_writer.replace(writer.clone()).is_none() {
-            tracing::error!(writer, "another master copies another log to the same object store");
+            skua_coverage::error!(
+                writer,
+                "another master copies another log to the same object store"
+            );
         }
         Ok(())
     }
@@ -601,7 +605,8 @@ impl Uploader {
         // An object is longer than its part of the log. Room that is not used costs no memory.
         let len = 2 * dispatched.min(limit).saturating_sub(from.offset);
         let room = (buffers.input.take(len), buffers.output.take(len));
-        let object = log.encode(kind, from, limit, [self.asked, self.reached], room).await?;
+        let reached = self.reached.filter(|_| !PastBug::SegmentsLackRestoreStart.is_planted());
+        let object = log.encode(kind, from, limit, [self.asked, reached], room).await?;
         self.reached = self.asked.take_if(|it| it.as_of <= object.name.to.offset).or(self.reached);
         self.unsent = Some(object);
         Ok(())
@@ -645,7 +650,7 @@ impl Uploader {
         }
         self.own.push(new);
         objects.put(object).await?;
-        tracing::warn!(object = objects.path(new), "a lost object was stored again");
+        skua_coverage::warn!(object = objects.path(new), "a lost object was stored again");
         for name in self.segments.iter_mut().chain(&mut self.tails).filter(|it| **it == old) {
             *name = new;
         }

@@ -104,7 +104,7 @@ impl ActingMaster<'_> {
             drop(backlog);
             let read = EscapeBacklog::read(self, now);
             *lock(&self.acting.backlog) = Some(read);
-            tracing::warn!(enableRemoteEscape = escapes, "this slave acts for its master");
+            skua_coverage::warn!(enableRemoteEscape = escapes, "this slave acts for its master");
             return Ok(Vec::new());
         };
         if self.escaped.count() >= ESCAPED_MESSAGES_MAX {

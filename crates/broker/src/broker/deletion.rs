@@ -13,6 +13,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
+use skua_coverage::PastBug;
 use skua_protocol::names::{METADATA_TOPIC, RETRY_PREFIX};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
@@ -270,7 +271,7 @@ impl ResourceDeleter<'_> {
             first.not_before = now.plus(RETRY_DELAY_MS);
         }
         if let Err(error) = self.finish_oldest(now) {
-            tracing::warn!(%error, "a deletion is not finished yet");
+            skua_coverage::warn!(%error, "a deletion is not finished yet");
         }
         Some(now)
     }
@@ -310,14 +311,14 @@ impl ResourceDeleter<'_> {
         let logged = DeletionRecord { done: at + 1, ..self.first_record(deletion) };
         let mut all = lock(&self.deletions.all);
         all.entry(at).and_modify(|it| it.has_failed = true);
-        if all.values().all(|it| it.has_failed) {
+        if all.values().all(|it| it.has_failed) || PastBug::DeletionBlocksOthers.is_planted() {
             return Err(error);
         }
         let again = self.log_deletion(logged, now)?.queue_offset.0;
         if let Some(failed) = all.remove(&at) {
             all.insert(again, failed);
         }
-        tracing::warn!(%error, "a deletion has failed, and is tried again after the later ones");
+        skua_coverage::warn!(%error, "a deletion has failed, and is tried again after the later ones");
         Ok(())
     }
 
@@ -332,7 +333,7 @@ impl ResourceDeleter<'_> {
         while at > done {
             at -= 1;
             let Some((logged, position)) = self.read_deletion(at) else {
-                tracing::error!(
+                skua_coverage::error!(
                     at,
                     "a record of deletions cannot be read; older ones count as done"
                 );

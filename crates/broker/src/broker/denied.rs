@@ -43,7 +43,7 @@ pub fn deny(
     if let Some(unlogged) = authorizer.denials.count(refusal.check(), now) {
         let who = request.fields.get(ACCESS_KEY).unwrap_or("nobody");
         let what = RequestCode::from_i32(request.code).map_or("UNKNOWN", RequestCode::name);
-        tracing::warn!(
+        skua_coverage::warn!(
             %who, what, code = request.code, %from, why = %refusal, unlogged_before = unlogged,
             "request denied"
         );

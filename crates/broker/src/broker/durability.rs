@@ -279,7 +279,7 @@ impl DurabilityWaiter<'_> {
                 }
                 if let Some(confirmed) = confirmed {
                     confirmed.await.map_err(|cause| {
-                        tracing::debug!(%cause, "the records of an answer are not confirmed");
+                        skua_coverage::debug!(%cause, "the records of an answer are not confirmed");
                         RequestError::NotCommitted
                     })?;
                 }

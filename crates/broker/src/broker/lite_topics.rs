@@ -93,7 +93,7 @@ impl BrokerView for LiteTopics<'_> {
 
     fn queues_of(&self, parent: &str) -> Vec<String> {
         let names = self.store.topics(&prefix_of(parent)).unwrap_or_else(|error| {
-            tracing::warn!(%error, parent, "lite topics cannot be listed");
+            skua_coverage::warn!(%error, parent, "lite topics cannot be listed");
             Vec::new()
         });
         let names = names.iter().filter(|name| parent_of(name) == Some(parent));
@@ -256,7 +256,7 @@ impl LiteTopics<'_> {
         }
         for some in expired.chunks(EXPIRED_TOPICS_PER_RECORD_MAX) {
             if let Err(error) = deleter.delete_expired(some, now) {
-                tracing::warn!(%error, "expired lite topics are not deleted");
+                skua_coverage::warn!(%error, "expired lite topics are not deleted");
             }
         }
         self.expire_unused(ttl_ms, now);

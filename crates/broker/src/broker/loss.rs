@@ -90,7 +90,7 @@ impl ConsumerOffsetGuard<'_> {
             self.tables.orders.forget_after(|topic, queue| end_of(topic, queue, is_from_log))?;
         let delays = self.delay.correct(self.store)?;
         if corrected + pops + delays > 0 {
-            tracing::warn!(
+            skua_coverage::warn!(
                 consumers = corrected,
                 ordered_pops = pops,
                 delay_levels = delays,
@@ -119,7 +119,7 @@ impl ConsumerOffsetGuard<'_> {
         });
         if let Some(example) = groups.first() {
             let example = format!("{example} in {topic}:{queue}");
-            tracing::warn!(consumers = groups.len(), example, "{OFFSETS_CORRECTED_TEXT}");
+            skua_coverage::warn!(consumers = groups.len(), example, "{OFFSETS_CORRECTED_TEXT}");
         }
         !groups.is_empty()
     }

@@ -275,7 +275,7 @@ impl MessageReader<'_> {
             (read.behind, read.suggest_slave) = self.store.distance_to_end(physical_offset);
             let Ok(record) = Record::parse_with(&message.bytes, true) else {
                 let offset = physical_offset.0;
-                tracing::error!(
+                skua_coverage::error!(
                     offset,
                     "a message was damaged before it was copied, and is skipped"
                 );

@@ -250,7 +250,7 @@ impl MetadataLog<'_> {
             match self.store.append(&record, now) {
                 Ok(receipt) => {
                     if !log.appended(receipt.queue_offset.0, receipt.end, receipt.epoch) {
-                        tracing::warn!(
+                        skua_coverage::warn!(
                             at = change.at,
                             written_at = receipt.queue_offset.0,
                             "another leader has written table changes"
@@ -407,7 +407,7 @@ impl MetadataLog<'_> {
         if (self.tables.has_changes() || log.draft.is_some())
             && let Err(cause) = self.append_changes(&mut log, now)
         {
-            tracing::warn!(%cause, "table changes are not in the log yet");
+            skua_coverage::warn!(%cause, "table changes are not in the log yet");
             self.scheduler.wake_to_log_tables(now);
         }
     }
@@ -446,7 +446,7 @@ impl MetadataLog<'_> {
         if lacks_some() && self.store.appended().0 > 0 {
             let healed = self.store.heal_end_of_queue(METADATA_TOPIC, METADATA_QUEUE_ID);
             if lacks_some() {
-                tracing::warn!(
+                skua_coverage::warn!(
                     in_files = self.tables.in_files,
                     in_log = records_in(self.store),
                     error = healed.err().map(|error| error.to_string()),
@@ -535,7 +535,7 @@ impl MetadataLog<'_> {
         self.tables.followed.store(log.next(), Ordering::SeqCst);
         if has_new_topics {
             if let Err(error) = self.tables.topics.changed() {
-                tracing::error!(%error, "topics from the log are not saved");
+                skua_coverage::error!(%error, "topics from the log are not saved");
             }
             self.scheduler.wake_to_export(self.clock.now());
             self.queues.tell_store_topic_kinds();
@@ -598,7 +598,7 @@ impl MetadataLog<'_> {
         self.keep_snapshot(log);
         let Some((whole, lens)) = whole else { return false };
         if is_first {
-            tracing::info!(
+            skua_coverage::info!(
                 bytes = lens.replay,
                 "the tables are taken from the commit log, and changes by hand in config/ are \
                  ignored; to use them, create the file config/useFiles before a start"
@@ -626,7 +626,7 @@ impl MetadataLog<'_> {
                 &mut |_| true,
             );
             if read.status != ReadStatus::Found && read.next_offset <= from as i64 {
-                tracing::warn!(from, status = ?read.status, "records of table changes cannot be read");
+                skua_coverage::warn!(from, status = ?read.status, "records of table changes cannot be read");
                 break;
             }
             for message in Message::decode_all(&read.body).unwrap_or_default() {
@@ -637,7 +637,7 @@ impl MetadataLog<'_> {
                 };
                 let format = change.as_ref().map_or_else(head, |change| change.format);
                 if format > FORMAT_VERSION {
-                    tracing::error!("{}", PromotionError::Format(format));
+                    skua_coverage::error!("{}", PromotionError::Format(format));
                     self.tables.unknown_format.store(format, Ordering::SeqCst);
                     return ((message.queue_offset as u64).max(from), true);
                 }
@@ -653,7 +653,11 @@ impl MetadataLog<'_> {
         }
         let skipped = (from - range.start).saturating_sub(parsed);
         if skipped > 0 {
-            tracing::error!(skipped, before = from, "damaged records of table changes are skipped");
+            skua_coverage::error!(
+                skipped,
+                before = from,
+                "damaged records of table changes are skipped"
+            );
         }
         (from, skipped == 0)
     }
@@ -667,7 +671,7 @@ impl MetadataLog<'_> {
             // Otherwise this member would deliver the old messages if it led after the topic was
             // created again.
             if let Err(error) = self.store.empty_deleted_topic(topic, PhysicalOffset(position)) {
-                tracing::error!(%topic, %error, "the queues of a deleted topic are not empty");
+                skua_coverage::error!(%topic, %error, "the queues of a deleted topic are not empty");
             }
         }
         self.tables.apply_logged(change)
@@ -769,7 +773,7 @@ impl MetadataLog<'_> {
             && self.tables.has_changes()
             && let Err(cause) = self.append_changes(&mut log, now)
         {
-            tracing::warn!(%cause, "table changes were not written to the log");
+            skua_coverage::warn!(%cause, "table changes were not written to the log");
             return false;
         }
         true

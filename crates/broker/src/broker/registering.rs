@@ -81,7 +81,7 @@ impl Broker {
         let topics = ordered_topics(body);
         if let Err(error) = self.tables.topics.mark_ordered(topics.iter().map(String::as_str), now)
         {
-            tracing::error!(%error, "ordered topics not saved");
+            skua_coverage::error!(%error, "ordered topics not saved");
         }
     }
 

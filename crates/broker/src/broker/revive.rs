@@ -459,7 +459,7 @@ impl PopReviver<'_> {
                 | ReadStatus::OffsetFoundNull
                 | ReadStatus::MessageWasRemoving
                 | ReadStatus::NoMatchedMessage => {
-                    tracing::warn!(
+                    skua_coverage::warn!(
                         queue,
                         from,
                         to = read.next_offset,
@@ -489,7 +489,7 @@ impl PopReviver<'_> {
             {
                 ack.broker_name = self.identity.name.clone();
             }
-            None => tracing::warn!(
+            None => skua_coverage::warn!(
                 offset = record.physical_offset(),
                 "a record of the revive topic cannot be read"
             ),
@@ -520,7 +520,7 @@ impl PopReviver<'_> {
             };
             let group = &*due.group;
             if !self.tables.topics.contains(topic) || !self.tables.groups.contains(group) {
-                tracing::info!(topic, group, "topic or group is gone, nothing is revived");
+                skua_coverage::info!(topic, group, "topic or group is gone, nothing is revived");
                 lock(revival).drop_check_point(due.revive_offset);
                 continue;
             }
@@ -529,7 +529,7 @@ impl PopReviver<'_> {
                 match self.revive(queue, &due, offset, now) {
                     Ok(()) => lock(revival).finish(due.revive_offset, offset),
                     Err(ReviveError::Permanent(cause)) => {
-                        tracing::warn!(
+                        skua_coverage::warn!(
                             topic = &*due.topic,
                             group,
                             queue = due.queue,
@@ -544,7 +544,7 @@ impl PopReviver<'_> {
                         expired += u64::from(kept.is_ok_and(|kept| offset < kept.0 as i64));
                     }
                     Err(ReviveError::Transient(cause)) => {
-                        tracing::warn!(
+                        skua_coverage::warn!(
                             topic = &*due.topic,
                             group,
                             queue = due.queue,
@@ -713,7 +713,7 @@ impl PopReviver<'_> {
         };
         let Some(oldest) = oldest else { return };
         if let Err(error) = self.append_pop_entries(queue, &[oldest], false, now) {
-            tracing::warn!(%error, "an old entry of the revive topic cannot be written again");
+            skua_coverage::warn!(%error, "an old entry of the revive topic cannot be written again");
         }
     }
 

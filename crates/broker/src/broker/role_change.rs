@@ -214,7 +214,7 @@ impl Broker {
         let pauses = may_lack_records && self.settings().broker.pause_after_loss_ms > 0;
         self.tables.pause.lead(pauses.then_some(end));
         if let Some(log_end) = self.tables.pause.log_end() {
-            tracing::warn!(
+            skua_coverage::warn!(
                 log_end = log_end.0,
                 pauseAfterLossMillis = self.settings().broker.pause_after_loss_ms,
                 "messages may have been lost, so consumers that pull get newer messages only after a pause"

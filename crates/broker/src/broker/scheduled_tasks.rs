@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell};
 use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Weak};
 
+use skua_coverage::PastBug;
 use skua_protocol::body::RetentionReason;
 use skua_protocol::names::{METADATA_TOPIC, SCHEDULE_TOPIC};
 use skua_protocol::sync::lock;
@@ -46,7 +47,7 @@ impl ExpiryWatcher for BrokerExpiryWatcher {
 #[inline]
 pub(crate) fn note_outage(broker: &Broker, now: Millis) {
     let is_full = || broker.store.check_space().is_err() && broker.is_master();
-    let refuses = broker.lacks_lease() || is_full();
+    let refuses = broker.lacks_lease() && !PastBug::ChecksWithoutLease.is_planted() || is_full();
     broker.outage.note(refuses, &broker.tables.locks, &broker.clock, now);
 }
 
@@ -248,7 +249,7 @@ impl Broker {
         ];
         for (what, saved) in saved {
             if let Err(error) = saved {
-                tracing::error!(%error, what, "not saved at the end");
+                skua_coverage::error!(%error, what, "not saved at the end");
             }
         }
     }

@@ -88,7 +88,7 @@ impl MetadataScheduler<'_> {
         self.clock.export_tables.at()?;
         self.clock.export_tables.run_due(self.export_pause_ms(), now, || {
             if let Err(error) = self.tables.export_definitions(self.store) {
-                tracing::error!(%error, "topics and groups are only in the commit log for now");
+                skua_coverage::error!(%error, "topics and groups are only in the commit log for now");
                 self.wake_to_save_offsets(now);
             }
         })
@@ -111,7 +111,7 @@ impl MetadataScheduler<'_> {
     pub(super) fn save_offsets_due(&self, role: &RoleState, now: Millis) -> Option<Millis> {
         self.clock.save_offsets.run_due(self.save_pause_ms(), now, || {
             if let Err(error) = self.tables.save_consumed(self.store, role, now) {
-                tracing::error!(%error, "consumer offsets not saved");
+                skua_coverage::error!(%error, "consumer offsets not saved");
                 self.wake_to_save_offsets(now);
             }
         })

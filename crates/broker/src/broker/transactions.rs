@@ -196,7 +196,7 @@ impl Transactions {
             && broker.escaped.is_complete(broker.clock.monotonic(now))
             && self.queue.load().is_none();
         let error = is_wanted.then(|| self.load(broker, now))?.err()?;
-        tracing::error!(%error, "the open transactions are read again later");
+        skua_coverage::error!(%error, "the open transactions are read again later");
         Some(now.plus(RETRY_DELAY_MS))
     }
 
@@ -304,7 +304,7 @@ impl Transactions {
         match self.work(broker, &settings, now) {
             Ok(next) => next,
             Err(error) => {
-                tracing::error!(%error, "the work on transactions is tried again later");
+                skua_coverage::error!(%error, "the work on transactions is tried again later");
                 Some(now.plus(RETRY_DELAY_MS))
             }
         }
@@ -386,7 +386,7 @@ impl Transactions {
                 }
                 self.round_due.store(NO_DEADLINE, Ordering::Release);
                 if self.offsets_were_set(broker) {
-                    tracing::warn!(
+                    skua_coverage::warn!(
                         "consumer offsets of {TRANSACTION_GROUP} were set, so the half messages are read again"
                     );
                     self.read_again(broker, shared, now)?;
@@ -476,7 +476,7 @@ impl Transactions {
         let Some(shared) = self.queue.load_full() else { return };
         let mut queue = lock(&shared);
         if let Err(error) = write_ops(broker, &mut queue, now) {
-            tracing::error!(%error, "decisions about transactions are not written");
+            skua_coverage::error!(%error, "decisions about transactions are not written");
         }
         // The offset of the op queue follows that of the half queue in the next call.
         while queue.has_progress() && self.keep_agreed(broker, &mut queue, now) {}

@@ -199,7 +199,7 @@ impl ConsumerRegistry {
         let was_mixed = group.members.is_mixed();
         let is_new_member = join(&group, GroupMember { pops, ..member }, now);
         if group.members.is_mixed() && !was_mixed {
-            tracing::warn!(
+            skua_coverage::warn!(
                 group = %group.name,
                 "the group gets most messages twice, because it has gRPC consumers and older \
                  consumers. Use only one kind in a group"
@@ -284,7 +284,7 @@ impl ConsumerRegistry {
         for group in self.all() {
             for member in group.members.silent(self.expire_after_ms, now) {
                 self.unregister(&group.name, member.peer.id(), notify(&group.name));
-                tracing::info!(client_id = %member.client_id, "consumer without heartbeat removed");
+                skua_coverage::info!(client_id = %member.client_id, "consumer without heartbeat removed");
                 member.peer.close();
             }
         }
@@ -322,7 +322,7 @@ fn join(group: &ConsumerGroup, member: GroupMember, now: Millis) -> bool {
             known.see(now);
             return false;
         }
-        Some(known) => tracing::warn!(
+        Some(known) => skua_coverage::warn!(
             group = %group.name,
             before = %known.client_id,
             client_id = %member.client_id,

@@ -148,7 +148,7 @@ impl ProducerRegistry {
         for (name, group) in self.all() {
             for member in group.silent(self.expire_after_ms, now) {
                 self.unregister(&name, member.peer.id());
-                tracing::info!(client_id = %member.client_id, "producer without heartbeat removed");
+                skua_coverage::info!(client_id = %member.client_id, "producer without heartbeat removed");
                 member.peer.close();
             }
         }

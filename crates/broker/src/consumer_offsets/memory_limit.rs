@@ -114,7 +114,7 @@ impl ConsumerOffsets {
     pub(crate) fn note_dropped(&self, group: &str, topic: &str, cause: &dyn std::fmt::Display) {
         let dropped = self.room.dropped.fetch_add(1, Ordering::Relaxed) + 1;
         if dropped.is_power_of_two() {
-            tracing::warn!(group, topic, %cause, dropped, "a consumer's commit is dropped");
+            skua_coverage::warn!(group, topic, %cause, dropped, "a consumer's commit is dropped");
         }
     }
 

@@ -195,7 +195,7 @@ impl<W: LongPoll> PopLongPolls<W> {
             evict(parked.map(part), room(all as u64))
         };
         if let Some(largest) = gone.first() {
-            tracing::warn!(refused = gone.len(), holder = %largest.holder, limit = all, "too many pops wait");
+            skua_coverage::warn!(refused = gone.len(), holder = %largest.holder, limit = all, "too many pops wait");
         }
         self.wake(|_| gone.into_iter().map(|part| part.id).collect(), WakeReason::Evicted);
     }

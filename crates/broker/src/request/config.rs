@@ -20,14 +20,14 @@ pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResu
     let may_stay_unsaved = request.fields.get(names::MAY_STAY_UNSAVED_FIELD) == Some("true");
     let save = |settings: &_| match broker.runtime.save_settings(settings) {
         Err(error) if may_stay_unsaved => {
-            tracing::warn!(%error, "changed keys are not saved, and last until the next start");
+            skua_coverage::warn!(%error, "changed keys are not saved, and last until the next start");
             Ok(())
         }
         saved => saved,
     };
     broker.settings.update(&changes, by, &broker.store, save, now)?;
     for warning in changes.iter().filter_map(|entry| settings.warning_of_update(&entry.key)) {
-        tracing::warn!("{warning}");
+        skua_coverage::warn!("{warning}");
     }
     if ["brokerPermission", "externalAddr"].iter().any(|key| changes.get(key).is_some()) {
         broker.tables.topics.bump_version(now);

@@ -83,7 +83,10 @@ pub(super) async fn until_fetched<T>(
         let _pins = pending.wait().await?;
         pending = match attempt() {
             Ok(result) => return Ok(result),
-            Err(_) if now() >= ends => return Err(late(TOTAL_FETCH_TIMEOUT_MS)),
+            Err(_) if now() >= ends => {
+                skua_coverage::mark!("a request needs too many fetches");
+                return Err(late(TOTAL_FETCH_TIMEOUT_MS));
+            }
             Err(next) => next,
         };
     }

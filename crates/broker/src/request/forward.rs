@@ -146,6 +146,7 @@ async fn call_master(
         drop(in_flight);
         let left_ms = give_up.since(broker.clock.monotonic(broker.clock.now()));
         if left_ms <= 0 {
+            skua_coverage::mark!("a request is not forwarded, because no master is found");
             return None;
         }
         let sleep = broker.clock.sleep(pause_ms.min(left_ms));

@@ -24,7 +24,7 @@ pub(crate) fn set_cold_data(call: &RequestContext<'_>, request: Command) -> Hand
             Ok(bytes) => {
                 cold.set(group, bytes).map_err(|error| RequestError::Other(error.to_string()))?;
             }
-            Err(_) => tracing::warn!(group, text, "threshold for cold data is no number"),
+            Err(_) => skua_coverage::warn!(group, text, "threshold for cold data is no number"),
         }
     }
     Ok(Command::success())

@@ -430,7 +430,7 @@ fn way_back(broker: &Broker, pull: &PullRequest) -> Option<(i64, ReadStatus)> {
         None if pull.suspend_ms.is_some() => (end, ReadStatus::NoMatchedMessage),
         None => (end, ReadStatus::OffsetReset),
     };
-    tracing::warn!(
+    skua_coverage::warn!(
         group,
         topic,
         queue = queue.0,
@@ -695,7 +695,7 @@ fn answer(broker: &Broker, pull: &PullRequest, found: &PullResult, now: Millis) 
         forbidden_type: None,
     };
     if found.code == ResponseCode::PullOffsetMoved {
-        tracing::info!(
+        skua_coverage::info!(
             group = %group.group_name,
             topic = %topic.topic_name,
             queue = pull.queue.0,

@@ -143,7 +143,7 @@ async fn agreed(
         match select(pin!(metadata_log.tables_committed(epoch, tells)), &mut limit).await {
             Either::Left((Ok(()), _)) => {}
             Either::Left((Err(cause), _)) => {
-                tracing::debug!(%cause, "the group has not agreed on an answer");
+                skua_coverage::debug!(%cause, "the group has not agreed on an answer");
                 return RequestError::NotCommitted.answer();
             }
             Either::Right(_) => return RequestError::NotCommitted.answer(),

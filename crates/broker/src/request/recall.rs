@@ -148,7 +148,7 @@ fn store(call: &RequestContext<'_>, request: &Command) -> HandlerResult {
         ..NewRecord::own(waits.topic, queue_id(waits.queue), broker.identity.store_host, now)
     };
     let receipt = broker.store.append(&record, now).map_err(|cause| {
-        tracing::warn!(%cause, "a request to recall was not stored");
+        skua_coverage::warn!(%cause, "a request to recall was not stored");
         RequestError::RecallFailed
     })?;
     if let Some(topic) = broker.tables.topics.get(waits.topic) {

@@ -119,7 +119,7 @@ pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerR
     }
     if dead {
         broker.stats().count_dead_letter(first_topic, group);
-        tracing::info!(
+        skua_coverage::info!(
             group,
             topic = header.origin_topic.as_deref().unwrap_or_default(),
             offset,

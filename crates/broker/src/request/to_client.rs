@@ -206,7 +206,7 @@ pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> HandlerOutc
             let body = match answer.await {
                 Ok(answer) => answer.body,
                 Err(cause) => {
-                    tracing::warn!(client, %cause, "a client does not return its offsets");
+                    skua_coverage::warn!(client, %cause, "a client does not return its offsets");
                     continue;
                 }
             };

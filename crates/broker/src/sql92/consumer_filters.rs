@@ -306,7 +306,7 @@ impl ConsumerFilters {
                 Ok(compiled) => data.compiled = Some(Arc::new(compiled)),
                 Err(cause) => {
                     let FilterData { topic, consumer_group: group, .. } = &*data;
-                    tracing::warn!(topic, group, cause, "filter does not compile");
+                    skua_coverage::warn!(topic, group, cause, "filter does not compile");
                 }
             }
             if data.dead_time == Millis(0) {

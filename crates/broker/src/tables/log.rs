@@ -251,6 +251,7 @@ impl MetadataLogState {
     /// This broker does not write any more. Records may be gone that the group has not agreed on.
     pub(crate) fn give_up(&mut self) {
         if self.leads.take().is_some() {
+            skua_coverage::mark!("a former leader checks its tables again");
             self.source = MetadataSource::Unchecked;
         }
         self.draft = None;

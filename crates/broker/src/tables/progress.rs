@@ -135,7 +135,7 @@ impl DeliveryProgress {
         drop(state);
         let timer = TimerCheckpoint { last_read_time, master_queue_offset, ..<_>::default() };
         if let Err(error) = store.follow_timer(timer, now) {
-            tracing::warn!(%error, "the timer does not have the leader's progress yet");
+            skua_coverage::warn!(%error, "the timer does not have the leader's progress yet");
             lock(&self.state).is_new = true;
         }
         if names.is_some() {

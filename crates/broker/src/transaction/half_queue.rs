@@ -371,6 +371,7 @@ impl HalfQueue {
             return CheckAction::Discard(GiveUpReason::TooManyChecks);
         }
         if may_give_up && age > rules.reserved_ms {
+            skua_coverage::mark!("a transaction is too old");
             return CheckAction::Discard(GiveUpReason::TooOld);
         }
         if half.physical_offset >= log_end {

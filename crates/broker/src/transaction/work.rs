@@ -235,7 +235,7 @@ fn work_on<Q: TransactionQueues>(
         if !Q::is_for_ever(&error) {
             return Err(error);
         }
-        tracing::warn!(offset, %error, "a half message is passed over, because its copy cannot be stored");
+        skua_coverage::warn!(offset, %error, "a half message is passed over, because its copy cannot be stored");
         Ok(())
     };
     let checks = match queue.next_action(offset, &half, round.log_end, now, rules) {

@@ -47,7 +47,7 @@ impl UserTable {
         }
         let has_new_key = !state.unreadable.is_empty();
         if has_new_key && self.acl_table.load().version < state.version.counter {
-            tracing::error!("{}", UserChangeError::OtherKey);
+            skua_coverage::error!("{}", UserChangeError::OtherKey);
             return false;
         }
         state.unreadable.clear();
@@ -131,7 +131,7 @@ impl ReplicatedTable for UserTable {
             (acl_table.version, acl_table.origin) =
                 (logged.version.counter, logged.version.timestamp);
         } else if state.is_restored && !std::mem::replace(&mut state.has_warned, true) {
-            tracing::warn!(
+            skua_coverage::warn!(
                 "users and rules are not copied, because the master has another \
                  initAuthenticationUser or innerClientAuthenticationCredentials"
             );

@@ -135,7 +135,7 @@ impl TelemetryBuffer {
         }
         let gone = self.outbox.add(self.owner(), len as u64, client.runtime.now())?;
         if let Some(first) = gone.first() {
-            tracing::warn!(closed = gone.len(), holder = %first.owner(), "clients lose their connections, because they do not read what the server sends them");
+            skua_coverage::warn!(closed = gone.len(), holder = %first.owner(), "clients lose their connections, because they do not read what the server sends them");
             gone.iter().for_each(|client| client.evict());
         }
         self.bytes.fetch_add(len, Relaxed);

@@ -84,7 +84,7 @@ impl Endpoint {
             gone = evict(parts(true), wanted);
         }
         if let Some(first) = gone.first() {
-            tracing::warn!(forgotten = gone.len(), holder = %first.holder, limit = self.clients_max(), "gRPC clients forgotten to make room for others");
+            skua_coverage::warn!(forgotten = gone.len(), holder = %first.holder, limit = self.clients_max(), "gRPC clients forgotten to make room for others");
         }
         let mut forgotten = lock(&self.forgotten);
         for client in gone.into_iter().map(|part| part.id) {
@@ -269,7 +269,7 @@ impl Endpoint {
             }
         }
         if let Some(cause) = failure {
-            tracing::warn!(%cause, broker, "messages of push consumers come again unless a later renewal succeeds");
+            skua_coverage::warn!(%cause, broker, "messages of push consumers come again unless a later renewal succeeds");
         }
     }
 

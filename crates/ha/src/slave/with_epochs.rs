@@ -80,6 +80,7 @@ impl SlaveLink {
         let (master, known) = (epochs.last().unwrap_or(-1), rules.master_epoch);
         // A Java master does not note its epoch if the epoch before is empty.
         if master < known && !rules.master_is_java {
+            skua_coverage::mark!("a slave refuses the master of an old epoch");
             return Err(LinkError::StaleMasterEpoch { master, known });
         }
         let common_end = rules.own.common_end(self.own.end, &epochs, end);
@@ -92,6 +93,7 @@ impl SlaveLink {
         if at < self.own.end {
             // A Java master keeps its epochs if it has lost its whole log. A Skua master does not.
             let has_followed = common_end == Some(at) && !rules.master_is_java;
+            skua_coverage::mark!("the epochs of a slave and its master differ");
             return Err(LinkError::EpochsDiverged { at, has_followed });
         }
         self.master_epochs = Some(epochs);

@@ -132,13 +132,13 @@ fn take(
                 tracing::info!(broker = %name, id, %addr, "broker registered");
             }
             if new && lacks_external {
-                tracing::warn!(
+                skua_coverage::warn!(
                     broker = %name, id, %addr,
                     "clients at externalListenPort get this address until the broker has an externalAddr"
                 );
             }
             if let Some(other) = duplicate {
-                tracing::warn!(
+                skua_coverage::warn!(
                     broker = %name, id, %addr, %other,
                     "two connected brokers have the same name and id, and routes now show the one \
                      at addr; if both run, stop one"
@@ -151,11 +151,11 @@ fn take(
             namesrv.notify(notice);
         }
         Ok(RegisterResult::Outdated { holder }) => {
-            tracing::warn!(broker = %name, id, %addr, other = %holder, "registration ignored: two connected brokers have the same name and id, and the other one has a newer state version");
+            skua_coverage::warn!(broker = %name, id, %addr, other = %holder, "registration ignored: two connected brokers have the same name and id, and the other one has a newer state version");
         }
         Err(RegisterError::Full(full)) => return Err(full.into()),
         Err(error) => {
-            tracing::warn!(%error, %addr, "registration refused");
+            skua_coverage::warn!(%error, %addr, "registration refused");
             return Err(RequestError::Unregistrable);
         }
     }

@@ -74,7 +74,7 @@ fn register_now(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerRes
     match registered {
         Ok(()) => {}
         Err(RegisterError::Full(full)) => return Err(full.into()),
-        Err(error) => tracing::warn!(%error, "topic not registered"),
+        Err(error) => skua_coverage::warn!(%error, "topic not registered"),
     }
     Ok(Command::success())
 }

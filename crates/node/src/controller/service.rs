@@ -63,7 +63,7 @@ impl ControllerState {
     }
 
     fn fail(&mut self, error: &LogError, now: Instant) {
-        tracing::error!(%error, "this controller cannot decide");
+        skua_coverage::error!(%error, "this controller cannot decide");
         self.failure = Some((now, error.to_string()));
         self.follow();
     }
@@ -216,12 +216,14 @@ impl ControllerService {
                 Some(master) if is_election => {
                     tracing::info!(broker = name, master, epoch, "master elected")
                 }
-                None if in_sync.is_empty() && (set.is_adopted || epoch > 0) => tracing::warn!(
-                    broker = name,
-                    "no replica is known to have all messages; choose the master with `mqadmin electMaster`"
-                ),
+                None if in_sync.is_empty() && (set.is_adopted || epoch > 0) => {
+                    skua_coverage::warn!(
+                        broker = name,
+                        "no replica is known to have all messages; choose the master with `mqadmin electMaster`"
+                    )
+                }
                 None if is_election => {
-                    tracing::warn!(
+                    skua_coverage::warn!(
                         broker = name,
                         ?in_sync,
                         "no master until a replica that is in sync is back"
@@ -240,7 +242,7 @@ impl ControllerService {
                 let notice = request::notice(&set);
                 runtime.detach(async move {
                     if let Err(error) = client.one_way(&to, notice).await {
-                        tracing::debug!(%error, "notice to a broker not sent");
+                        skua_coverage::debug!(%error, "notice to a broker not sent");
                     }
                 });
             }

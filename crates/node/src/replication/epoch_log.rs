@@ -70,7 +70,7 @@ impl EpochLog {
         let read = |path: &Path| Epochs::from_text(&runtime.disk().read_text(path).ok()??);
         let saved = read(&path).or_else(|| read(&backup(&path)));
         if saved.is_none() && runtime.disk().exists(&path) {
-            tracing::warn!(file = %path.display(), "the epoch file is damaged and will be replaced");
+            skua_coverage::warn!(file = %path.display(), "the epoch file is damaged and will be replaced");
         }
         let log = Self {
             runtime: runtime.clone(),

@@ -56,7 +56,7 @@ async fn cut_invisible(
         store.truncate_to(PhysicalOffset(at))?;
         truncation::delete_oldest(disk, &root, &kept);
         log.save(log.epochs())?;
-        tracing::warn!(
+        skua_coverage::warn!(
             from = at,
             to = end,
             kept = %kept.display(),

@@ -230,7 +230,7 @@ pub(super) async fn run(
         let Err(error) = shared.role.promote(promotion, forget).await else { break };
         let error = crate::text::with_causes(&error);
         if std::mem::replace(&mut said, error.clone()) != error {
-            tracing::error!(error, "this master cannot serve yet");
+            skua_coverage::error!(error, "this master cannot serve yet");
         }
         runtime.sleep(RETRY_DELAY).await;
     }
@@ -261,7 +261,7 @@ impl LogRecoveryFromSlaves {
             MissingLog::End { slaves } => ("the end", slaves, NAMESRV_WAIT_TIMEOUT),
             MissingLog::Everything | MissingLog::Unknown => ("everything", 1, Duration::MAX),
         };
-        tracing::info!(part, "this master asks its slaves for what its log may lack");
+        skua_coverage::info!(part, "this master asks its slaves for what its log may lack");
         let mut began = runtime.instant();
         let mut said: Option<Instant> = None;
         let (mut has_lost, mut warned) = (false, None);
@@ -289,7 +289,11 @@ impl LogRecoveryFromSlaves {
                         if self.must {
                             self.refuse(&addr, &error);
                         } else if !is_empty {
-                            tracing::info!(slave = addr, error, "a slave does not send its log");
+                            skua_coverage::info!(
+                                slave = addr,
+                                error,
+                                "a slave does not send its log"
+                            );
                         }
                     }
                     Err(_) => {}
@@ -313,7 +317,7 @@ impl LogRecoveryFromSlaves {
             }
             if !self.must && (is_done || is_late && !has_lost) {
                 if !is_done {
-                    tracing::warn!(
+                    skua_coverage::warn!(
                         waited_ms = limit.as_millis() as u64,
                         "not every slave answered; records that only those slaves have are missing"
                     );
@@ -331,7 +335,7 @@ impl LogRecoveryFromSlaves {
         loop {
             if said.is_none_or(|said| runtime.elapsed(said) > WARN_INTERVAL) {
                 said = Some(runtime.instant());
-                tracing::warn!(
+                skua_coverage::warn!(
                     namesrvAddr = self.slaves.namesrvs.now().join(";"),
                     "the store of this master is empty, and no name server answers. This broker takes \
                      no requests until one does, because the name servers know whether a slave has \
@@ -377,7 +381,7 @@ impl LogRecoveryFromSlaves {
     }
 
     fn say(&self, why: String) {
-        tracing::error!("{why}");
+        skua_coverage::error!("{why}");
         let mut view = SlaveLinkStatus::default();
         (view.error, view.diverged) = (Some(why), true);
         self.shared.broker.set_slave_view(view);
@@ -425,7 +429,7 @@ impl LogRecoveryFromSlaves {
         let from = if was_empty { survey.min } else { store.appended().0 };
         if self.must {
             let to = survey.end;
-            tracing::warn!(
+            skua_coverage::warn!(
                 slave = addr,
                 from,
                 to,
@@ -446,7 +450,7 @@ impl LogRecoveryFromSlaves {
             Some(DisconnectReason::Link(link_error))
                 if link_error.is_divergence() && !self.must =>
             {
-                tracing::warn!(slave = addr, trouble = %link_error, "no records are taken from a slave, because its log differs");
+                skua_coverage::warn!(slave = addr, trouble = %link_error, "no records are taken from a slave, because its log differs");
                 return Ok(());
             }
             Some(end) => return Err(anyhow!(end.to_string())),
@@ -464,7 +468,7 @@ impl LogRecoveryFromSlaves {
             block_in_place(|| runtime.disk().remove(&self.root.join(FILL_MARKER_FILE)))?;
             self.must = false;
         }
-        tracing::warn!(slave = addr, from, to = to.0, "the log was completed from a slave");
+        skua_coverage::warn!(slave = addr, from, to = to.0, "the log was completed from a slave");
         Ok(())
     }
 }

@@ -63,7 +63,7 @@ pub(super) async fn listen(shared: Arc<ReplicationState>, listener: Box<dyn List
                 let is_known = shared.replicas.trusted(addr.ip()) > 0
                     || shared.java_slaves.contain(addr.ip(), runtime.now());
                 let Some(permit) = permits.enter(addr.ip(), is_known) else {
-                    tracing::warn!(%addr, "a replication connection was refused, because slaves have all places");
+                    skua_coverage::warn!(%addr, "a replication connection was refused, because slaves have all places");
                     continue;
                 };
                 let shared = shared.clone();
@@ -72,7 +72,7 @@ pub(super) async fn listen(shared: Arc<ReplicationState>, listener: Box<dyn List
                 }));
             }
             Err(error) => {
-                tracing::warn!(%error, "a replication connection was not accepted");
+                skua_coverage::warn!(%error, "a replication connection was not accepted");
                 runtime.sleep(Duration::from_millis(100)).await;
             }
         }
@@ -147,11 +147,11 @@ async fn serve(
     let stream = match runtime.timeout(HANDSHAKE_TIMEOUT, accepted.stream).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
-            tracing::warn!(%addr, %error, "a replication connection was refused");
+            skua_coverage::warn!(%addr, %error, "a replication connection was refused");
             return;
         }
         Err(_) => {
-            tracing::warn!(%addr, "a replication connection was refused because it sent no TLS handshake");
+            skua_coverage::warn!(%addr, "a replication connection was refused because it sent no TLS handshake");
             return;
         }
     };
@@ -174,14 +174,14 @@ async fn serve(
     if let LinkError::MustAdopt(id) = link_error {
         tracing::info!(%addr, %id, "a broker gets the replica set id");
     } else if to == AllowedPeer::Master {
-        tracing::info!(%addr, trouble = %link_error, "the master cannot use the log of this slave");
+        skua_coverage::info!(%addr, trouble = %link_error, "the master cannot use the log of this slave");
     } else if link_error.is_divergence() {
         // Logged once, not at each attempt of the slave.
         if shared.replicas.note_diverged(addr.ip(), &link_error.to_string()) {
-            tracing::error!(%addr, trouble = %link_error, "a slave was refused because its log differs; it has no valid copy");
+            skua_coverage::error!(%addr, trouble = %link_error, "a slave was refused because its log differs; it has no valid copy");
         }
     } else {
-        tracing::warn!(%addr, trouble = %link_error, "a replication connection was closed");
+        skua_coverage::warn!(%addr, trouble = %link_error, "a replication connection was closed");
     }
 }
 
@@ -274,7 +274,7 @@ async fn run(
         let twins = replica.as_ref().and_then(|replica| replica.update(progress));
         shared.broker.slaves_changed();
         if let Some(DuplicateBrokerId { broker_id, one, other }) = twins {
-            tracing::error!(
+            skua_coverage::error!(
                 broker_id,
                 %one,
                 %other,

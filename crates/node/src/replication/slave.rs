@@ -99,9 +99,9 @@ pub(super) async fn follow(
         if text != said {
             match &end {
                 _ if slave.view.diverged => {
-                    tracing::error!(master = addr, cause = text, "replication stands still");
+                    skua_coverage::error!(master = addr, cause = text, "replication stands still");
                 }
-                _ => tracing::warn!(master = addr, cause = text, "no replication for now"),
+                _ => skua_coverage::warn!(master = addr, cause = text, "no replication for now"),
             }
             said = text;
         }
@@ -266,7 +266,7 @@ impl SlaveReplicator {
             runtime.now(),
         )
         .map_err(|error| format!("{root}: {error}"))?;
-        tracing::warn!(
+        skua_coverage::warn!(
             cause = link_error.to_string(),
             bytes,
             "the process restarts, sets the store aside and copies the master's log"

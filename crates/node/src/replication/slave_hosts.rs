@@ -70,7 +70,7 @@ pub(super) fn noted(runtime: &Runtime, root: &Path) -> Option<usize> {
 pub(super) fn forget(runtime: &Runtime, root: &Path) {
     let path = root.join(SLAVES_FILE);
     if let Err(error) = runtime.disk().write_whole(&path, b"") {
-        tracing::warn!(path = %path.display(), %error, "the file cannot be emptied");
+        skua_coverage::warn!(path = %path.display(), %error, "the file cannot be emptied");
     }
 }
 
@@ -111,7 +111,7 @@ impl Drop for SlaveHostGuard {
             let leaving =
                 move |_: &Runtime| shared.holders.change(host, |count| count.saturating_sub(1));
             if let Ok(Err(error)) = runtime.spawn_blocking(leaving).await {
-                tracing::warn!(%error, "the file with the names of slaves cannot be written");
+                skua_coverage::warn!(%error, "the file with the names of slaves cannot be written");
             }
         });
     }

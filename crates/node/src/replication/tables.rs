@@ -40,7 +40,7 @@ pub(super) async fn sync_metadata(
                     match (std::mem::replace(&mut was_well, done.is_ok()), done) {
                         (true, Err(error)) => {
                             let error = crate::text::with_causes(&error);
-                            tracing::warn!(
+                            skua_coverage::warn!(
                                 master = addr,
                                 error,
                                 "the master's tables cannot be copied"

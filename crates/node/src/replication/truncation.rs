@@ -53,6 +53,7 @@ pub(super) async fn cut_back(
     rules: impl Fn(SocketAddr) -> SlaveLinkOptions,
     master: LogRange,
 ) -> Result<TruncationPoint, DisconnectReason> {
+    skua_coverage::mark!("a slave searches the last byte that it shares with its master");
     let begin = move |store: &Store| Ok(TruncationSearch::begin(store, master)?);
     let mut step = blocking(shared, begin).await?;
     let (at, end) = loop {
@@ -65,7 +66,7 @@ pub(super) async fn cut_back(
         let result = match probe(shared, addr, &rules, search.divergence(), master).await {
             Ok(result) => result,
             Err(cause) => {
-                tracing::info!(master = addr, %cause, "the offset where the logs start to differ is not found yet");
+                skua_coverage::info!(master = addr, %cause, "the offset where the logs start to differ is not found yet");
                 return Ok(TruncationPoint::Later);
             }
         };
@@ -98,7 +99,7 @@ pub(super) async fn cut_at(
         keep_and_request(&**runtime.disk(), store, &root, at..end, &why, runtime.now())
     });
     let kept = kept.await?;
-    tracing::warn!(
+    skua_coverage::warn!(
         from = at,
         to = end,
         kept = %kept.display(),
@@ -229,7 +230,7 @@ pub(super) fn keep(
 /// Deletes a folder that is no longer needed.
 fn discard(disk: &dyn Disk, folder: &Path) {
     if let Err(error) = disk.remove_dir(folder) {
-        tracing::warn!(folder = %folder.display(), %error, "the folder cannot be deleted");
+        skua_coverage::warn!(folder = %folder.display(), %error, "the folder cannot be deleted");
     }
 }
 
@@ -300,7 +301,7 @@ pub(super) fn delete_oldest(disk: &dyn Disk, root: &Path, newest: &Path) {
     let older =
         paths.filter(|path| path != newest && disk.exists(&path.join(TRUNCATED_RANGE_FILE)));
     for folder in older.rev().skip(TRUNCATION_BACKUPS_MAX - 1) {
-        tracing::warn!(folder = %folder.display(), "the oldest folder with truncated records is deleted");
+        skua_coverage::warn!(folder = %folder.display(), "the oldest folder with truncated records is deleted");
         discard(disk, &folder);
     }
 }

@@ -86,7 +86,7 @@ impl JavaTakeover<'_> {
                 Ok(HandOverResponse { master_address, offset: end.0 as i64, waited_millis })
             }
             Err(HandoverError::NothingDone(cause)) => {
-                tracing::warn!(cause, "the role is not taken over");
+                skua_coverage::warn!(cause, "the role is not taken over");
                 self.give_routes_back(refresh).await;
                 Err(match self.check_roles() {
                     Ok(()) => format!("{cause}. {master} is still the master"),
@@ -355,7 +355,7 @@ impl JavaTakeover<'_> {
         let slaves = slaves.iter().filter(|_| self.elections.is_none());
         join_all(slaves.map(|slave| async {
             if let Err(error) = self.client.request(slave, &invitation, RESPONSE_TIMEOUT_MS).await {
-                tracing::warn!(%error, "a slave follows only after its next registration");
+                skua_coverage::warn!(%error, "a slave follows only after its next registration");
             }
         }))
         .await;

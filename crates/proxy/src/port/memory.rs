@@ -149,7 +149,7 @@ impl ConnectionTable {
                 *refused = Some((now + EVICTION_SCAN_INTERVAL_MS, holder));
                 return None;
             }
-            tracing::warn!(closed = gone.len(), holder = %gone[0].holder, "gRPC connections closed for others");
+            skua_coverage::warn!(closed = gone.len(), holder = %gone[0].holder, "gRPC connections closed for others");
             for part in gone {
                 open.remove(&part.id.id);
                 part.id.close();
@@ -193,7 +193,7 @@ impl ConnectionTable {
         }
         let gone = evict(parts.into_iter().filter(|part| part.amount > 0), missing.max(step));
         if let Some(first) = gone.first() {
-            tracing::warn!(closed = gone.len(), holder = %first.holder, limit, "gRPC connections closed, because their open calls fill the memory for short_requests");
+            skua_coverage::warn!(closed = gone.len(), holder = %first.holder, limit, "gRPC connections closed, because their open calls fill the memory for short_requests");
         }
         gone.iter().for_each(|part| part.id.close());
     }
@@ -210,7 +210,7 @@ impl ConnectionTable {
         self.make_room_for_calls(&open);
         for one in open.values() {
             if let Err(cause) = one.check_paces(instant) {
-                tracing::warn!(holder = %one.holder(), %cause, "gRPC connection closed");
+                skua_coverage::warn!(holder = %one.holder(), %cause, "gRPC connection closed");
                 one.close();
             }
             let still_ms = one.still_ms(now);

@@ -182,7 +182,7 @@ impl RaftNode {
         }
         let is_over = self.now.0 >= transfer.until;
         if is_over || (transfer.is_sent && self.node.raft.lead_transferee.is_none()) {
-            tracing::warn!(
+            skua_coverage::warn!(
                 to = %PeerId(transfer.to),
                 "the leadership was not taken over, so this member keeps it"
             );

@@ -206,7 +206,7 @@ impl RaftNode {
     pub(super) fn distrust_store(&mut self) -> Result<(), GroupError> {
         let mut log = self.log.lock();
         if !log.state.store_is_lost {
-            tracing::warn!(
+            skua_coverage::warn!(
                 "the store is older than this member's last run; this member does not vote until the others \
                  have filled it"
             );

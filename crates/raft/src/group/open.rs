@@ -143,9 +143,11 @@ impl RaftNode {
         }
         log.save(true)?;
         if is_new && log.state.store_is_lost {
-            tracing::info!("the store is empty, so this member asks the others before it votes");
+            skua_coverage::info!(
+                "the store is empty, so this member asks the others before it votes"
+            );
         } else if log.state.suspect {
-            tracing::warn!(
+            skua_coverage::warn!(
                 "this member may have lost messages that it acknowledged; it does not vote until it has them again"
             );
         }
@@ -310,7 +312,7 @@ impl RaftLogStorage {
         }
         let lost = (self.index.last() + 1).saturating_sub(at);
         if lost > 0 {
-            tracing::warn!(entries = lost, from = at, "torn entries are removed");
+            skua_coverage::warn!(entries = lost, from = at, "torn entries are removed");
             self.index.truncate(at)?;
         }
         // The slots of the last run may be only in the page cache, or lost if a sync failed.
@@ -331,7 +333,10 @@ impl RaftLogStorage {
             });
         }
         if log_end > end {
-            tracing::info!(bytes = log_end - end, "bytes that were never proposed are removed");
+            skua_coverage::info!(
+                bytes = log_end - end,
+                "bytes that were never proposed are removed"
+            );
             self.store.truncate_to(PhysicalOffset(end))?;
         }
         Ok(())
@@ -340,6 +345,7 @@ impl RaftLogStorage {
     /// Fetches the bytes of a committed entry from another member. An uncommitted entry may be
     /// torn, and no other member has to have it.
     fn heal(&self, index: u64, slot: &crate::slot::IndexSlot) -> Result<bool, OpenError> {
+        skua_coverage::mark!("a member tries to heal an entry at its start");
         if index > self.state.committed {
             return Ok(false);
         }

@@ -63,7 +63,7 @@ impl RaftNode {
                 Ok(()) => {}
                 Err(cause) if is_temporary(&cause) => {
                     if !std::mem::replace(&mut pending.has_warned, true) {
-                        tracing::warn!(%cause, "entries of the group wait for space");
+                        skua_coverage::warn!(%cause, "entries of the group wait for space");
                     }
                     self.pending = Some(pending);
                     return Ok(false);

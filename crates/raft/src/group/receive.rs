@@ -109,7 +109,7 @@ impl RaftNode {
 
     pub(super) fn error(&mut self, of: u64, what: String) {
         if self.peer_errors.get(&of) != Some(&what) {
-            tracing::warn!(member = %PeerId(of), "peer of the group: {what}");
+            skua_coverage::warn!(member = %PeerId(of), "peer of the group: {what}");
             // Only members and configured peers can connect. The limit is a precaution.
             if self.peer_errors.len() < 64 {
                 self.peer_errors.insert(of, what);
@@ -210,7 +210,7 @@ impl RaftNode {
             (log.state.members_at, !log.state.members.is_empty())
         };
         if has_begun && at > known_at && self.removed_by.is_none() {
-            tracing::error!(
+            skua_coverage::error!(
                 member = %PeerId(from),
                 "this member was removed from the group; it no longer takes part"
             );
@@ -339,7 +339,7 @@ impl RaftNode {
         if matches!(kind, MsgAppend | MsgHeartbeat) && message.term >= self.node.raft.term {
             self.leader_heard = self.now;
             if kind == MsgAppend && self.removed_by.take().is_some() {
-                tracing::info!("a leader sends entries again, so this member takes part");
+                skua_coverage::info!("a leader sends entries again, so this member takes part");
             }
             self.adopt_origin(head)?;
             self.ask_last_entry(message.from, message.term);

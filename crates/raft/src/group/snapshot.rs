@@ -116,7 +116,10 @@ impl RaftNode {
             begins
         };
         if begins {
-            tracing::info!(end = offer.end, "this member copies the commit log from the leader");
+            skua_coverage::info!(
+                end = offer.end,
+                "this member copies the commit log from the leader"
+            );
             self.rebuild()?;
         }
         let knows_start = self.copying.as_ref().is_some_and(|copying| copying.knows_start);
@@ -134,7 +137,7 @@ impl RaftNode {
             if end < self.store.min_physical_offset() {
                 block_in_place(|| self.store.restart_log(PhysicalOffset(0), &[]))?;
             } else if end < self.store.confirmed().max(self.store.dispatched()) {
-                tracing::error!(%end, "a leader offers a log without committed records; it is ignored");
+                skua_coverage::error!(%end, "a leader offers a log without committed records; it is ignored");
                 self.copying = None;
                 return Ok(());
             } else {
@@ -281,7 +284,7 @@ impl RaftNode {
                     return Ok(());
                 }
                 Err(GroupError::Read(cause)) => {
-                    tracing::info!(%cause, "the piece to copy has just expired");
+                    skua_coverage::info!(%cause, "the piece to copy has just expired");
                     return Ok(());
                 }
                 Err(cause) => return Err(cause),
@@ -311,7 +314,7 @@ impl RaftNode {
                 return Ok(());
             }
             Err(GroupError::Read(cause)) => {
-                tracing::info!(%cause, "the piece to copy has just expired");
+                skua_coverage::info!(%cause, "the piece to copy has just expired");
                 return Ok(());
             }
             Err(cause) => return Err(cause),

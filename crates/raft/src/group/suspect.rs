@@ -119,7 +119,7 @@ impl RaftNode {
             return Ok(());
         }
         if !is_filled && self.has_waited() {
-            tracing::error!(
+            skua_coverage::error!(
                 "there was no leader for {} ms after a power cut; this member votes again, and \
                  messages that were acknowledged before may be missing if only silent members have them",
                 self.options.hold_ms
@@ -135,7 +135,7 @@ impl RaftNode {
         let mut log = self.log.lock();
         (log.state.suspect, log.state.store_is_lost) = (false, false);
         log.save(true)?;
-        tracing::info!("this member has all entries again and votes");
+        skua_coverage::info!("this member has all entries again and votes");
         Ok(())
     }
 
@@ -154,7 +154,7 @@ impl RaftNode {
         if let Some(progress) = raft.mut_prs().get_mut(from)
             && last < progress.matched
         {
-            tracing::warn!(
+            skua_coverage::warn!(
                 member = %crate::PeerId(from),
                 last,
                 matched = progress.matched,

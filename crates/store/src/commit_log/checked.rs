@@ -176,7 +176,7 @@ impl CommitLog {
                 _ => "readers wait until another broker that has these bytes can be reached",
             };
             let (file, blocks) = (self.path(base), read.damaged.len());
-            tracing::error!(file = %file.display(), offset, blocks, "the commit log is damaged: {why}");
+            skua_coverage::error!(file = %file.display(), offset, blocks, "the commit log is damaged: {why}");
         }
         for (at, _) in read.damaged {
             if noted.len() < DAMAGED_BLOCKS_MAX && noted.get(&at) != Some(&RepairResult::Lost) {
@@ -312,7 +312,7 @@ impl CommitLog {
             let Some(base) = super::base_of(&listed.name) else { continue };
             found.push(base);
             if listed.len < self.file_size && (listed.len > 0 || base < self.checksummed_end()) {
-                tracing::warn!(file = %path.display(), bytes = listed.len, "a commit log file is too short");
+                skua_coverage::warn!(file = %path.display(), bytes = listed.len, "a commit log file is too short");
                 self.disk.open(&path)?.set_len(self.file_size)?;
                 self.suspect(base, listed.len);
             }
@@ -329,14 +329,14 @@ impl CommitLog {
                 RepairResult::RetryLater if found.is_empty() => return Err(self.no_copy_now(base)),
                 RepairResult::RetryLater | RepairResult::Lost => {
                     let before = base + self.file_size;
-                    tracing::error!(
+                    skua_coverage::error!(
                         before,
                         "the oldest commit log files are missing and count as expired"
                     );
                     break;
                 }
             }
-            tracing::warn!(file = %self.path(base).display(), "a commit log file is missing");
+            skua_coverage::warn!(file = %self.path(base).display(), "a commit log file is missing");
             self.create_again(base)?;
             self.suspect(base, 0);
         }

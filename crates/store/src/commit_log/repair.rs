@@ -160,7 +160,7 @@ impl CommitLog {
     pub(super) fn note_healed(&self, offset: u64, bytes: usize, from: &str) {
         self.blocks.clear();
         self.healed_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        tracing::warn!(offset, bytes, from, "damaged bytes of the commit log were replaced");
+        skua_coverage::warn!(offset, bytes, from, "damaged bytes of the commit log were replaced");
     }
 
     /// `records` is the number of damaged records that the scrub has found.
@@ -225,7 +225,7 @@ impl CommitLog {
         }
         if self.own(fetched.clone())? != records {
             if !self.has_same_history(member, at, last)? {
-                tracing::warn!(
+                skua_coverage::warn!(
                     member,
                     offset = at,
                     "a broker has another log, so its bytes are not used"

@@ -37,6 +37,7 @@ impl CommitLog {
 
     /// Deletes all files. The empty log then begins at `at`.
     pub(crate) fn restart_log(&self, at: u64) -> DiskResult<()> {
+        skua_coverage::mark!("the commit log begins again at another offset");
         let _rewriting = lock(&self.rewriting);
         self.forget_checksums(0..u64::MAX)?;
         let mut tail = self.written_tail()?;
@@ -74,6 +75,7 @@ impl CommitLog {
 
     /// Removes everything from `to` on. No reader may hold or have seen these bytes.
     pub(crate) fn truncate(&self, to: u64) -> DiskResult<()> {
+        skua_coverage::mark!("the commit log of a running store is cut");
         let _rewriting = lock(&self.rewriting);
         self.forget_checksums(to..u64::MAX)?;
         let mut tail = self.written_tail()?;

@@ -287,7 +287,7 @@ impl ConsumeQueues {
                 tracing::info!(topic = %queue.topic, queue = queue.id.0, "queue starts again at 0");
                 self.restart(queue, &mut state, 0)?;
             } else if slot.first < max && !self.corrects_last(queue, &mut state, slot)? {
-                tracing::warn!(topic = %queue.topic, queue = queue.id.0, max, first = slot.first,
+                skua_coverage::warn!(topic = %queue.topic, queue = queue.id.0, max, first = slot.first,
                     physical_offset = slot.physical_offset,
                     "record with a damaged queue offset is in no queue");
                 continue;
@@ -375,7 +375,7 @@ impl ConsumeQueues {
                 || self.has_valid_batch_after_end(queue, &state, trusted)?
         };
         if is_damaged {
-            tracing::warn!(topic = %queue.topic, queue = queue.id.0,
+            skua_coverage::warn!(topic = %queue.topic, queue = queue.id.0,
                 "batch consume queue is damaged; it is rebuilt from the log");
             self.restart(queue, &mut queue.state(), 0)?;
             self.records_of(queue, 0..trusted, &mut |record, offset| {

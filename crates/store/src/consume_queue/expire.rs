@@ -99,7 +99,7 @@ impl ConsumeQueues {
                 None => match self.get(topic, id) {
                     Ok(queue) => queue,
                     Err(cause) => {
-                        tracing::warn!(topic, queue = id.0, %cause, "expired files are kept");
+                        skua_coverage::warn!(topic, queue = id.0, %cause, "expired files are kept");
                         continue;
                     }
                 },

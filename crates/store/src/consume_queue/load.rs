@@ -176,7 +176,7 @@ impl ConsumeQueues {
             let at = slot(end - 1)?.physical_offset;
             has_wrong_size = self.has_record(queue, end - 1, at, None).unwrap_or(false);
             end = self.last_valid_end(queue, first..end)?;
-            tracing::warn!(topic = %queue.topic, queue = queue.id.0, end,
+            skua_coverage::warn!(topic = %queue.topic, queue = queue.id.0, end,
                 "consume queue had entries of records that are not in the log; they are cut");
         }
         if end > first {
@@ -275,7 +275,7 @@ impl ConsumeQueues {
             let has_gap = !files.is_empty() && base != files.end;
             if self.can_heal(queue) && (!fits || has_gap || has_bad) {
                 let path = path.display();
-                tracing::warn!(%path, bytes = entry.len,
+                skua_coverage::warn!(%path, bytes = entry.len,
                     "consume queue file with a wrong name or length is deleted");
                 self.disk.remove(&dir.join(&entry.name))?;
                 has_bad = true;

@@ -39,7 +39,7 @@ impl ConsumeQueues {
 
         if first == 0 && max > 0 && first_slot.physical_offset >= state.physical_end {
             // The topic was deleted and created again, and its old entries survived a crash.
-            tracing::info!(topic = %queue.topic, queue = queue.id.0, "queue starts again at 0");
+            skua_coverage::info!(topic = %queue.topic, queue = queue.id.0, "queue starts again at 0");
             self.restart(queue, state, 0)?;
             max = 0;
         }
@@ -51,7 +51,7 @@ impl ConsumeQueues {
             if max > 0 && self.is_wide(max, first) && state.physical_end > self.log.min() {
                 // Queue offsets have no gaps in the log. This one is damaged, because no checksum
                 // covers it.
-                tracing::warn!(topic = %queue.topic, queue = queue.id.0, max, first,
+                skua_coverage::warn!(topic = %queue.topic, queue = queue.id.0, max, first,
                     physical_offset = first_slot.physical_offset,
                     "record with a damaged queue offset is in no queue");
                 return Ok(());
@@ -60,7 +60,7 @@ impl ConsumeQueues {
         }
         let passed = (max - first).min(slots.len() as u64);
         if passed > 0 && !self.recovering.load(Ordering::Relaxed) {
-            tracing::debug!(topic = %queue.topic, queue = queue.id.0, first, max, "entries again");
+            skua_coverage::debug!(topic = %queue.topic, queue = queue.id.0, first, max, "entries again");
         }
         let slots = &slots[passed as usize..];
         if slots.is_empty() {
@@ -179,13 +179,13 @@ impl ConsumeQueues {
         let file_start = self.base(queue, kept * ENTRY_LEN as u64) / ENTRY_LEN as u64;
         let from = if state.files.is_empty() || self.is_wide(max, first) {
             if max > 0 {
-                tracing::warn!(topic = %queue.topic, queue = queue.id.0, max, first,
+                skua_coverage::warn!(topic = %queue.topic, queue = queue.id.0, max, first,
                     "consume queue has a gap wider than a file; it begins after it");
             }
             self.restart(queue, state, file_start)?;
             file_start
         } else {
-            tracing::warn!(topic = %queue.topic, queue = queue.id.0, max, first,
+            skua_coverage::warn!(topic = %queue.topic, queue = queue.id.0, max, first,
                 "consume queue has a gap; it is filled with blanks");
             max
         };

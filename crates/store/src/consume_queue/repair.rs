@@ -44,7 +44,7 @@ impl ConsumeQueues {
         stretch: Range<u64>,
     ) -> DiskResult<()> {
         let end = queue.max();
-        tracing::warn!(topic = %queue.topic, queue = queue.id.0, end,
+        skua_coverage::warn!(topic = %queue.topic, queue = queue.id.0, end,
             "consume queue is damaged; its entries from there on are rebuilt from the log");
         let mut row: Vec<RawQueueEntry> = Vec::new();
         let mut first = 0;
@@ -87,7 +87,7 @@ impl ConsumeQueues {
             self.heal_between_neighbours(queue, &wanted)?
         };
         if changed {
-            tracing::warn!(topic = %queue.topic, queue = queue.id.0, ?wanted,
+            skua_coverage::warn!(topic = %queue.topic, queue = queue.id.0, ?wanted,
                 "entries of the consume queue were damaged and were rebuilt from the log");
         } else {
             let mut unrepairable = lock(&self.unrepairable);
@@ -151,6 +151,7 @@ impl ConsumeQueues {
         queue: &Arc<ConsumeQueue>,
         wanted: &Range<u64>,
     ) -> DiskResult<bool> {
+        skua_coverage::mark!("queue entries are searched between their neighbours");
         self.write_out(queue, &mut queue.state())?;
         let (from, until) = self.neighbours(queue, wanted)?;
         let mut found = Vec::new();

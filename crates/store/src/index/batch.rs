@@ -140,6 +140,7 @@ pub(super) fn rebuild_slots(
     layout: IndexLayout,
     header: &mut IndexFileHeader,
 ) -> DiskResult<()> {
+    skua_coverage::mark!("the slots of an index file are rebuilt");
     let mut table = vec![0_u32; layout.slots as usize];
     let mut bytes = Vec::new();
     let mut number = 1;

@@ -43,7 +43,7 @@ pub(super) fn load(
             continue;
         }
         if listed.len != layout.file_size() {
-            tracing::warn!(file = %listed.name, bytes = listed.len, expected = layout.file_size(),
+            skua_coverage::warn!(file = %listed.name, bytes = listed.len, expected = layout.file_size(),
                 "index file does not match maxHashSlotNum and maxIndexNum and is not used");
             continue;
         }

@@ -136,7 +136,7 @@ impl Store {
             Ok(0) => wanted.sleep(context, IDLE_SLEEP_MAX, ready),
             Ok(_) => Duration::ZERO,
             Err(cause) if cause.is_temporary() => {
-                tracing::warn!(%cause, "consume queues are written later");
+                skua_coverage::warn!(%cause, "consume queues are written later");
                 wanted.sleep(context, DISK_FULL_RETRY_DELAY, is_closing)
             }
             Err(_) => wanted.sleep(context, IDLE_SLEEP_MAX, is_closing),

@@ -29,7 +29,7 @@ impl Store {
             // Another thread may have found the error. Waiters and the next start must know it too.
             self.fail(DiskError::clone(&cause));
         } else if is_due && let Err(cause) = self.end.flush() {
-            tracing::warn!(%cause, "the commit log is not flushed");
+            skua_coverage::warn!(%cause, "the commit log is not flushed");
         }
         next
     }
@@ -53,7 +53,7 @@ impl Store {
         match result {
             // A full disk is no reason to stop: the checkpoint is written when there is space
             // again.
-            Err(cause) if cause.is_temporary() => tracing::warn!(%cause, "no checkpoint"),
+            Err(cause) if cause.is_temporary() => skua_coverage::warn!(%cause, "no checkpoint"),
             Err(cause) => self.fail(cause),
             Ok(()) => {}
         }
@@ -141,7 +141,7 @@ impl Store {
         *checkpoint = next;
         drop(checkpoint);
         if let Err(cause) = self.queues.finish_checkpoint() {
-            tracing::warn!(%cause, "the bounds of the queues are not saved");
+            skua_coverage::warn!(%cause, "the bounds of the queues are not saved");
         }
         if self.disk_failed.swap(false, Ordering::SeqCst) {
             self.disk.remove(&self.end.failed_path)?;

@@ -73,7 +73,7 @@ impl Store {
             }
             Ok(_) => Duration::ZERO,
             Err(cause) if cause.is_temporary() => {
-                tracing::warn!(%cause, "index files are written later");
+                skua_coverage::warn!(%cause, "index files are written later");
                 DISK_FULL_RETRY_DELAY
             }
             Err(_) => self.index_wanted.sleep(context, IDLE_SLEEP_MAX, || self.is_closing()),
@@ -112,7 +112,10 @@ impl Store {
             }
         }
         let behind = self.dispatched().0.saturating_sub(index.position());
-        tracing::warn!(bytes = behind, "the index is behind the log; the next start continues");
+        skua_coverage::warn!(
+            bytes = behind,
+            "the index is behind the log; the next start continues"
+        );
         Ok(())
     }
 }
@@ -122,7 +125,7 @@ fn if_space<T>(result: DiskResult<T>) -> DiskResult<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(cause) if cause.is_temporary() => {
-            tracing::warn!(%cause, "the index is saved later");
+            skua_coverage::warn!(%cause, "the index is saved later");
             Ok(None)
         }
         Err(cause) => Err(cause),

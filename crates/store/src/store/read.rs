@@ -212,7 +212,7 @@ impl Store {
             return read.or_else(|cause| match wait {
                 BlockingMode::Never if cause.would_block() => Err(WouldBlock),
                 _ => {
-                    tracing::warn!(%cause, "the compacted file of a queue cannot be read");
+                    skua_coverage::warn!(%cause, "the compacted file of a queue cannot be read");
                     Ok(bounds(ReadStatus::OffsetFoundNull, file.until))
                 }
             });
@@ -238,7 +238,7 @@ impl Store {
             Err(cause) if cause.is_temporary() => Ok(bounds(ReadStatus::OffsetFoundNull, from)),
             Err(cause) => {
                 let (topic, id) = (queue.topic(), queue.id().0);
-                tracing::warn!(topic, queue = id, from, %cause, "queue entries cannot be read");
+                skua_coverage::warn!(topic, queue = id, from, %cause, "queue entries cannot be read");
                 Ok(bounds(ReadStatus::OffsetFoundNull, self.queues.next_file(queue, from).min(max)))
             }
         }
@@ -436,7 +436,7 @@ impl Store {
                 return Err(WouldBlock);
             }
             Err(ReadError::Disk(cause)) if cause.waits_for_copy() => {}
-            Err(cause) => tracing::warn!(%cause, "records cannot be read"),
+            Err(cause) => skua_coverage::warn!(%cause, "records cannot be read"),
         }
         body.truncate(start);
         Ok(false)

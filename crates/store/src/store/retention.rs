@@ -197,7 +197,7 @@ impl Retention {
         let bytes = full.map_or([0, 0], |full| [full.used_percent, full.limit_percent]);
         let before = self.full.swap(u32::from(u16::from_be_bytes(bytes)), Ordering::Relaxed);
         match (before, full) {
-            (0, Some(full)) => tracing::error!("messages are refused: {full}"),
+            (0, Some(full)) => skua_coverage::error!("messages are refused: {full}"),
             (1.., None) => tracing::info!("there is space again; messages are accepted"),
             _ => {}
         }
@@ -386,7 +386,7 @@ impl Store {
         if let Err(cause) = self.delete_log_file(progress, &rules, verdict, now)
             && now >= progress.next_failure_warning
         {
-            tracing::warn!(%cause, "an expired file of the commit log cannot be deleted");
+            skua_coverage::warn!(%cause, "an expired file of the commit log cannot be deleted");
             progress.next_failure_warning = now.plus(WARN_INTERVAL_MS);
         }
         if progress.left > 0 {
@@ -398,7 +398,7 @@ impl Store {
             Err(cause) => {
                 progress.has_searched = false;
                 if now >= progress.next_failure_warning {
-                    tracing::warn!(%cause, "expired files of consume queues cannot be deleted");
+                    skua_coverage::warn!(%cause, "expired files of consume queues cannot be deleted");
                     progress.next_failure_warning = now.plus(WARN_INTERVAL_MS);
                 }
             }
@@ -582,7 +582,7 @@ impl Store {
             ),
             None => "the log does not grow at the moment".to_owned(),
         };
-        tracing::warn!(
+        skua_coverage::warn!(
             used_percent = used,
             deleted_early_from = rules.early_percent(),
             refused_from = rules.refuse_percent,

@@ -101,7 +101,7 @@ impl Store {
                 written.store(watermark, Ordering::SeqCst);
             }
             Err(cause) if !std::mem::replace(&mut state.has_warned, true) => {
-                tracing::warn!(%cause, "the high watermark is not saved; after a restart, consumers may get the newer messages only when a slave follows");
+                skua_coverage::warn!(%cause, "the high watermark is not saved; after a restart, consumers may get the newer messages only when a slave follows");
             }
             Err(_) => {}
         }

@@ -74,7 +74,7 @@ impl ScrubProgress {
                 && self.records.len() < DAMAGED_RECORDS_MAX
                 && self.records.insert(at)
             {
-                tracing::error!(
+                skua_coverage::error!(
                     offset = at,
                     "a record is damaged, and no other broker has sent a copy of it"
                 );

@@ -164,5 +164,5 @@ impl Store {
 
 /// Logs a disk error and returns `None`, because the caller can do nothing about it.
 fn told<T>(result: DiskResult<T>) -> Option<T> {
-    result.inspect_err(|cause| tracing::warn!(%cause, "a store time cannot be read")).ok()
+    result.inspect_err(|cause| skua_coverage::warn!(%cause, "a store time cannot be read")).ok()
 }

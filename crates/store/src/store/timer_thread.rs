@@ -50,7 +50,7 @@ impl Store {
             }
             Ok(NextWakeup::Refused(at)) => sleep(until(at)),
             Err(cause) if cause.is_temporary() => {
-                tracing::warn!(%cause, "timer messages are delivered later");
+                skua_coverage::warn!(%cause, "timer messages are delivered later");
                 sleep(DISK_FULL_RETRY_DELAY)
             }
             Err(cause) => {
@@ -71,7 +71,7 @@ impl Store {
         }
         match timer.flush_due(self, clock()) {
             Err(cause) if cause.is_temporary() => {
-                tracing::warn!(%cause, "the timer is saved later");
+                skua_coverage::warn!(%cause, "the timer is saved later");
                 return Some(DISK_FULL_RETRY_DELAY);
             }
             Err(cause) => self.fail(cause),
@@ -243,8 +243,10 @@ impl Store {
         if self.failure().is_none() {
             match timer.finish_slot(self, self.dispatched_time()) {
                 Ok(true) => {}
-                Ok(false) => tracing::warn!("some timer messages will be delivered again"),
-                Err(cause) => tracing::warn!(%cause, "timer messages will be delivered again"),
+                Ok(false) => skua_coverage::warn!("some timer messages will be delivered again"),
+                Err(cause) => {
+                    skua_coverage::warn!(%cause, "timer messages will be delivered again")
+                }
             }
         }
     }

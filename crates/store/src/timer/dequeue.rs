@@ -166,7 +166,11 @@ impl SlotDelivery {
             let Some(unit) = unit else {
                 if at >= log.start() as i64 || (at < 0 && self.units == 0) {
                     let time = self.tick * options.precision_ms;
-                    tracing::error!(time, position = at, "the chain of a timer slot is broken");
+                    skua_coverage::error!(
+                        time,
+                        position = at,
+                        "the chain of a timer slot is broken"
+                    );
                     self.phase = DequeuePhase::Damaged;
                     return Ok(());
                 }
@@ -312,7 +316,7 @@ impl Timer {
             match slot.stored.is_confirmed(messages) {
                 Some(Ok(())) => {}
                 Some(Err(_)) => {
-                    tracing::warn!(
+                    skua_coverage::warn!(
                         "timer messages are delivered again: the group did not agree on them"
                     );
                     work.rolled_until = work.rolled_until.min(messages.appended());
@@ -451,13 +455,16 @@ impl Timer {
                 if (messages.min_physical_offset()..INVALID_PHYSICAL_OFFSET)
                     .contains(&unit.physical_offset) =>
             {
-                tracing::error!(offset = unit.physical_offset, "a timer unit refers to no record");
+                skua_coverage::error!(
+                    offset = unit.physical_offset,
+                    "a timer unit refers to no record"
+                );
                 slot.phase = DequeuePhase::Damaged;
                 Ok(false)
             }
             Ok(false) => {
                 let offset = unit.physical_offset;
-                tracing::error!(offset, "a due message is not in the log and is skipped");
+                skua_coverage::error!(offset, "a due message is not in the log and is skipped");
                 Ok(true)
             }
             Err(cause) => Err(cause),
@@ -479,7 +486,7 @@ impl Timer {
         let record = match Record::parse(bytes) {
             Ok(record) if record.topic() == TIMER_TOPIC => record,
             _ => {
-                tracing::error!(
+                skua_coverage::error!(
                     offset,
                     "a timer unit does not refer to a timer message and is skipped"
                 );
@@ -571,7 +578,7 @@ pub(super) fn store_again(
     }
     let offset = record.physical_offset();
     let passed_over = |cause: &dyn std::fmt::Display| {
-        tracing::error!(offset, %cause, "a timer message cannot be delivered and is skipped");
+        skua_coverage::error!(offset, %cause, "a timer message cannot be delivered and is skipped");
         DeliveryResult::Dropped
     };
     let given = record.properties();
@@ -601,7 +608,7 @@ pub(super) fn store_again(
         }
         Err(cause) if cause.is_of_the_message() => passed_over(&cause),
         Err(cause) => {
-            tracing::warn!(%cause, "a timer message cannot be delivered now");
+            skua_coverage::warn!(%cause, "a timer message cannot be delivered now");
             DeliveryResult::RetryLater
         }
     }

@@ -49,7 +49,12 @@ impl Timer {
             let mut shared = lock(&self.shared);
             let next = shared.queue_offset;
             if next < min || next > max {
-                tracing::warn!(next, min, max, "the timer's queue offset is outside of its queue");
+                skua_coverage::warn!(
+                    next,
+                    min,
+                    max,
+                    "the timer's queue offset is outside of its queue"
+                );
                 shared.queue_offset = min;
                 if next > max {
                     // The commit log may have lost copies. The others are found again.
@@ -129,7 +134,7 @@ impl Timer {
             return Ok(EnqueueResult::Done);
         }
         if !is_found {
-            tracing::warn!(offset, "a timer message is not in the log and is skipped");
+            skua_coverage::warn!(offset, "a timer message is not in the log and is skipped");
             return Ok(EnqueueResult::Done);
         }
         let bytes = std::mem::take(&mut work.record);
@@ -148,7 +153,7 @@ impl Timer {
     ) -> DiskResult<EnqueueResult> {
         let offset = entry.physical_offset.0;
         let passed_over = |cause: &dyn std::fmt::Display| {
-            tracing::error!(offset, %cause, "a timer message is skipped");
+            skua_coverage::error!(offset, %cause, "a timer message is skipped");
             Ok(EnqueueResult::Done)
         };
         let record = match Record::parse(bytes) {

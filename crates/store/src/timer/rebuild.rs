@@ -55,7 +55,7 @@ impl Timer {
         messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<()> {
-        tracing::error!("the timer's files are damaged and are rebuilt from the commit log");
+        skua_coverage::error!("the timer's files are damaged and are rebuilt from the commit log");
         let (read, delivers) = {
             let shared = lock(&self.shared);
             (shared.read, shared.delivers)
@@ -111,7 +111,7 @@ impl Timer {
         mark_damaged(&*flusher.checkpoint_file, false)?;
         work.is_damaged = false;
         let waiting = lock(&self.shared).wheel.waiting();
-        tracing::warn!(waiting, "the timer's files were rebuilt");
+        skua_coverage::warn!(waiting, "the timer's files were rebuilt");
         Ok(())
     }
 
@@ -140,7 +140,10 @@ impl Timer {
                 let offset = entry.physical_offset.0;
                 let record = Record::parse(&bytes).ok();
                 let Some(record) = record.filter(|it| is_found && it.topic() == TIMER_TOPIC) else {
-                    tracing::warn!(offset, "a timer message is not in the log and is skipped");
+                    skua_coverage::warn!(
+                        offset,
+                        "a timer message is not in the log and is skipped"
+                    );
                     continue;
                 };
                 let numbers = record.properties().get_each([TIMER_OUT_MS, TIMER_ROLL_TIMES]);

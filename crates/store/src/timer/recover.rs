@@ -60,7 +60,7 @@ impl Timer {
         let is_ahead = queue_offset > max;
         if is_ahead {
             // The commit log has lost messages that have units, so all units are checked.
-            tracing::warn!(
+            skua_coverage::warn!(
                 queue_offset,
                 max,
                 "the timer's queue offset is after the end of its queue"
@@ -102,7 +102,7 @@ impl Timer {
         let expected = checkpoint.read_slots(&*checkpoint_file)?.unwrap_or(0);
         let lacks_slots = is_known && found < expected;
         if lacks_slots {
-            tracing::error!(found, expected, "the timer wheel has lost slots");
+            skua_coverage::error!(found, expected, "the timer wheel has lost slots");
         }
         let is_lost = lacks_slots
             || (had_units && (is_new || !is_known))
@@ -116,7 +116,7 @@ impl Timer {
         }
         let mut add_from = from;
         if is_lost {
-            tracing::warn!(last, end = log.end(), "the timer wheel is rebuilt from its log");
+            skua_coverage::warn!(last, end = log.end(), "the timer wheel is rebuilt from its log");
             // Until the new wheel is durable, every start must rebuild it.
             if is_known {
                 // The flushed end stays, or the next start would take a damaged unit for that end.

@@ -162,7 +162,7 @@ impl Timer {
                     continue;
                 }
                 Some(Err(cause)) if !cause.is_of_the_message() => {
-                    tracing::warn!(%cause, "a waiting timer message cannot be stored again now");
+                    skua_coverage::warn!(%cause, "a waiting timer message cannot be stored again now");
                     // Retention asks again in its next round.
                     work.relocate_before = 0;
                     return Ok(nth > 0);
@@ -172,7 +172,7 @@ impl Timer {
             };
             // The copies before it must be in the wheel first.
             if nth == 0 {
-                tracing::error!(offset, cause, "a waiting timer message is skipped");
+                skua_coverage::error!(offset, cause, "a waiting timer message is skipped");
                 self.invalidate_until(work, offset + 1)?;
             }
             break;

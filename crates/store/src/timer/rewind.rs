@@ -104,7 +104,7 @@ impl Timer {
             others.insert(unit.physical_offset);
             position = unit.before;
         }
-        tracing::warn!("the timer goes back to an earlier time, so its files are rebuilt");
+        skua_coverage::warn!("the timer goes back to an earlier time, so its files are rebuilt");
         self.refill(work, flusher, messages, &UndeliveredMessages { from: read, others }, to, now)
     }
 }

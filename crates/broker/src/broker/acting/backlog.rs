@@ -87,7 +87,7 @@ impl EscapeBacklog {
             }
         });
         if let Err(error) = &read {
-            tracing::error!(%error, "open transactions wait for the master");
+            skua_coverage::error!(%error, "open transactions wait for the master");
         }
         Self { has_all_halves: read.is_ok(), ..backlog }
     }
@@ -140,7 +140,7 @@ impl EscapeBacklog {
             if self.timer_next.is_some()
                 && let Err(error) = self.find_timers(acting, oldest, now)
             {
-                tracing::error!(%error, "further timer messages wait for the master");
+                skua_coverage::error!(%error, "further timer messages wait for the master");
                 self.timer_next = None;
             }
             self.find_popped(acting, now);
@@ -175,7 +175,7 @@ impl EscapeBacklog {
             let next_turn = now.plus(RETRY_DELAY_MS);
             let line = self.due.entry(topic.clone()).or_default();
             if line.next_turn < next_turn && item.failures.is_power_of_two() {
-                tracing::warn!(
+                skua_coverage::warn!(
                     topic,
                     cause,
                     "due messages wait, because no other master took them"
@@ -333,6 +333,7 @@ fn physical_offset(record: &Record<'_>) -> PhysicalOffset {
 /// Returns `None` if the record has expired or cannot be read. Its message is left to the master.
 fn record_at(acting: &ActingMaster<'_>, at: PhysicalOffset) -> Option<Bytes> {
     let found = acting.store.record_at(at, None);
-    let found = found.inspect_err(|error| tracing::warn!(%error, "a message waits for the master"));
+    let found =
+        found.inspect_err(|error| skua_coverage::warn!(%error, "a message waits for the master"));
     found.ok()?.map(UncheckedRecord::for_broker)
 }

@@ -77,7 +77,7 @@ impl PeerReplicas {
             || began.since(*self.waits_since.get_or_insert(began)) >= timeout_ms
         {
             if !has_all && !was_complete {
-                tracing::warn!(
+                skua_coverage::warn!(
                     "not all brokers of this name have answered, so messages that a slave has delivered may be delivered again"
                 );
             }

@@ -86,7 +86,7 @@ fn editor(record: &Record<'_>) -> PropertiesEditor {
 /// The half messages that an op message settles. Empty if the record is no op message.
 fn halves_of(record: &Record<'_>) -> Vec<u64> {
     if record.tags() != Some(REMOVE_TAG) {
-        tracing::warn!(tags = record.tags(), "an op message of an unknown type is skipped");
+        skua_coverage::warn!(tags = record.tags(), "an op message of an unknown type is skipped");
         return Vec::new();
     }
     let body = String::from_utf8_lossy(record.body());
@@ -146,7 +146,7 @@ impl StoredTransactionQueues<'_> {
                 None if entry.physical_offset < self.broker.store.min_physical_offset() => {}
                 None => {
                     let at = entry.physical_offset;
-                    tracing::error!(topic, offset, %at, "a queue entry is skipped, because the log has no such record");
+                    skua_coverage::error!(topic, offset, %at, "a queue entry is skipped, because the log has no such record");
                 }
             }
         }
@@ -317,7 +317,7 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
             properties.get(properties::PGROUP),
         ) else {
             let offset = copy.queue_offset;
-            tracing::warn!(
+            skua_coverage::warn!(
                 offset,
                 "a half message has no topic or producer group, so nobody can be asked"
             );
@@ -342,7 +342,7 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
             ..NewRecord::copy_of(&record)
         };
         if let Err(error) = shown.encode(&mut body) {
-            tracing::warn!(%error, "a half message cannot be sent to its producer");
+            skua_coverage::warn!(%error, "a half message cannot be sent to its producer");
             return;
         }
         let offset = QueueOffset(copy.queue_offset);
@@ -353,7 +353,11 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
             self.broker.authorizer.check_publish(member.user.as_deref(), from, topic).is_ok()
         };
         if !self.broker.producers.notify_one(group, &question, may_see) {
-            tracing::warn!(group, topic, "no producer of the group to ask about a transaction");
+            skua_coverage::warn!(
+                group,
+                topic,
+                "no producer of the group to ask about a transaction"
+            );
         }
     }
 
@@ -369,7 +373,7 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
         let topic = record.properties().get(properties::REAL_TOPIC).unwrap_or_default();
         let moved_to = receipt.queue_offset.0;
         self.broker.stats.count_given_up();
-        tracing::warn!(
+        skua_coverage::warn!(
             group = record.properties().get(properties::PGROUP),
             topic,
             why = match why {

@@ -317,7 +317,7 @@ fn from_queue(
             .offsets
             .make_room(group, queue, LITE_QUEUE_ID..LITE_QUEUE_ID + 1, || pop.holder.clone());
     if let Err(error) = room {
-        tracing::warn!(%error, group, queue, "a lite topic is passed over");
+        skua_coverage::warn!(%error, group, queue, "a lite topic is passed over");
         return true;
     }
     let offset = match broker.tables.offsets.take_reset(key) {
@@ -389,7 +389,7 @@ fn read(
         | ReadStatus::NoMatchedMessage
         | ReadStatus::MessageWasRemoving
         | ReadStatus::NoMatchedLogicQueue => {
-            tracing::warn!(
+            skua_coverage::warn!(
                 group,
                 queue,
                 offset,

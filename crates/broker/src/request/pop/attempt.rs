@@ -298,7 +298,7 @@ fn from_queue(
         read.status,
         ReadStatus::OffsetTooSmall | ReadStatus::OffsetOverflowBadly | ReadStatus::OffsetFoundNull
     ) {
-        tracing::warn!(
+        skua_coverage::warn!(
             topic = name,
             group,
             queue,
@@ -318,7 +318,7 @@ fn from_queue(
         ReadStatus::Found => {
             let source = TopicQueue { topic: name, queue };
             if let Err(error) = take(broker, pop, source, (offset, &read), attempt, now) {
-                tracing::warn!(%error, topic = name, group, queue, "a pop gets no messages, because its check point cannot be stored");
+                skua_coverage::warn!(%error, topic = name, group, queue, "a pop gets no messages, because its check point cannot be stored");
                 attempt.failed = Some(error);
                 attempt.rest = attempt.rest.saturating_add(rest(offset));
                 return;

@@ -66,7 +66,7 @@ impl SendRequest<'_> {
                     response.queue_offset = receipt.queue_offset.0 as i64;
                 }
                 // The stored copy is only for later questions, so the reply goes out without it.
-                Err(error) => tracing::warn!(%error, "a reply is not stored"),
+                Err(error) => skua_coverage::warn!(%error, "a reply is not stored"),
             }
         }
         let failed = |response: &SendMessageResponse, remark: String| {
@@ -89,7 +89,7 @@ impl SendRequest<'_> {
                     Command::success().with_header(&response)
                 }
                 Ok(answer) => {
-                    tracing::warn!(
+                    skua_coverage::warn!(
                         code = answer.code,
                         remark = answer.remark.as_deref(),
                         "reply not accepted"
@@ -97,7 +97,7 @@ impl SendRequest<'_> {
                     failed(&response, remark)
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "reply not delivered");
+                    skua_coverage::warn!(%error, "reply not delivered");
                     failed(&response, remark)
                 }
             }

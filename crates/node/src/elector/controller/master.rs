@@ -68,7 +68,8 @@ pub(super) async fn longer_log(
                 "this broker is elected, but waits up to {wait_ms} ms (maxWaitForReplicasMillis) for a \
                  replica that may have more records")))
         }
-        _ => Ok(best),
+Some(_) => {skua_coverage::mark!("an elected broker gives up a silent replica"); Ok(best)}
+None => Ok(best),
     }
 }
 
@@ -187,7 +188,7 @@ async fn watch(shared: Arc<ElectorState>) {
         shared.parts.runtime.sleep(TICK_INTERVAL).await;
         publish_state(&shared);
         if std::mem::replace(&mut had_lease, shared.parts.log.has_lease()) && !had_lease {
-            tracing::error!(
+            skua_coverage::error!(
                 "sends and all other changes are refused, because no controller answers"
             );
         }

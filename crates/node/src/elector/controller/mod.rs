@@ -93,7 +93,7 @@ impl ControllerElector {
     pub(crate) async fn leave(&self) {
         if let Err(error) = self.roles.lock().await.hand_over().await {
             let error = crate::text::with_causes(&error);
-            tracing::warn!(error, "the role of master was not handed over");
+            skua_coverage::warn!(error, "the role of master was not handed over");
         }
     }
 }
@@ -161,7 +161,7 @@ async fn run(shared: Arc<ElectorState>, roles: Arc<Mutex<RoleDriver>>) {
             Err(error) => {
                 let error = crate::text::with_causes(&error);
                 if error != said {
-                    tracing::warn!(error, "the broker cannot follow its controller for now");
+                    skua_coverage::warn!(error, "the broker cannot follow its controller for now");
                     said = error;
                 }
                 runtime.sleep(RETRY_DELAY).await;

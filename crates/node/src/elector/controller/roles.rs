@@ -150,7 +150,7 @@ impl RoleDriver {
         if let Some(needs_election) = needs_election {
             master::publish_state(&shared);
             if needs_election {
-                tracing::warn!(
+                skua_coverage::warn!(
                     "this master resigns, because a lost slave may be in the sync-state set"
                 );
                 self.resign(id).await;
@@ -164,7 +164,7 @@ impl RoleDriver {
         }
         let may_lack_entries = shared.parts.role.last_run.may_lack_records();
         if let Some(better) = master::longer_log(&shared, self.epoch, may_lack_entries).await? {
-            tracing::warn!(
+            skua_coverage::warn!(
                 better = better.broker_id,
                 "this broker leaves the role of master to one with more records"
             );
@@ -301,7 +301,7 @@ impl RoleDriver {
         if others.is_empty() {
             return Ok(false);
         }
-        tracing::warn!("this master hands its role over, because its disk is full");
+        skua_coverage::warn!("this master hands its role over, because its disk is full");
         let elected = self.elect_successor(&others).await;
         match elected {
             Ok(_) => self.end_role(id).await,

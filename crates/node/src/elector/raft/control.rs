@@ -236,13 +236,13 @@ impl RaftAdmin {
             if let Some(to) = self.status().successor {
                 match self.transfer(to).await {
                     Ok(()) => {
-                        tracing::warn!(
+                        skua_coverage::warn!(
                             to = name(to),
                             "this member has no disk space, so another one leads now"
                         );
                     }
                     Err(cause) => {
-                        tracing::warn!(
+                        skua_coverage::warn!(
                             to = name(to),
                             cause,
                             "this member has no disk space, but no other member could take the leadership"
@@ -261,7 +261,7 @@ impl RaftAdmin {
         if let (RaftRole::Leader { .. }, Some(to)) = (status.role, Self::successor(&status))
             && let Err(cause) = self.transfer(to).await
         {
-            tracing::warn!(cause, "the leadership could not be handed over");
+            skua_coverage::warn!(cause, "the leadership could not be handed over");
         }
     }
 
@@ -285,7 +285,7 @@ impl RaftAdmin {
             if let Some(to) = better.copied().collect::<Vec<_>>().iter().find(can)
                 && let Err(cause) = self.transfer(*to).await
             {
-                tracing::info!(
+                skua_coverage::info!(
                     to = name(*to),
                     cause,
                     "the preferred member could not take the leadership"

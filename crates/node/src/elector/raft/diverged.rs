@@ -44,12 +44,12 @@ pub(crate) fn replace_store(
         }
         match block_in_place(|| request(&runtime)) {
             Ok(()) => {
-                tracing::error!(
+                skua_coverage::error!(
                     "{DIVERGENCE_REASON}; it moves its store to a folder and starts again"
                 );
                 restart.notify_one();
             }
-            Err(why) => tracing::error!(
+            Err(why) => skua_coverage::error!(
                 "{DIVERGENCE_REASON}. It keeps its store and cannot follow, because {why}. If the others are \
                  right, stop it, run `skua store set-aside -c broker.conf`, and start it"
             ),
@@ -88,7 +88,7 @@ pub(crate) async fn replace_if_broken(
         // A master that was elected without this member has all acknowledged messages.
         copies.wait_for_master().await?;
         refill::request_new_store(disk, &options.root, &cause, runtime.now())?;
-        tracing::error!("{cause}; this member moves its store to a folder and starts again");
+        skua_coverage::error!("{cause}; this member moves its store to a folder and starts again");
         anyhow::Ok(())
     };
     match replace.await {

@@ -273,7 +273,7 @@ impl RaftDriver {
             if !std::mem::replace(&mut core.is_closed, true)
                 && let Err(error) = core.group.close()
             {
-                tracing::error!(%error, "the group's files were not closed in order");
+                skua_coverage::error!(%error, "the group's files were not closed in order");
             }
         });
         None
@@ -403,6 +403,6 @@ fn read_all(
 }
 
 fn exit(runtime: &Runtime, cause: &GroupError) {
-    tracing::error!(%cause, "this member cannot continue, so the process ends");
+    skua_coverage::error!(%cause, "this member cannot continue, so the process ends");
     runtime.system().exit();
 }

@@ -233,7 +233,7 @@ impl PeerNetwork {
                     connections.extend(serving.map(|serving| self.runtime.spawn(serving)));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a member's connection was not accepted");
+                    skua_coverage::warn!(%error, "a member's connection was not accepted");
                     runtime.sleep(Duration::from_millis(100)).await;
                 }
             }
@@ -244,7 +244,7 @@ impl PeerNetwork {
         let addr = canonical(addr);
         let permit = self.permits.enter(addr.ip(), self.is_member_at(addr.ip()));
         if permit.is_none() {
-            tracing::warn!(%addr, "a connection was refused, because members have all places");
+            skua_coverage::warn!(%addr, "a connection was refused, because members have all places");
         }
         permit
     }
@@ -473,7 +473,7 @@ async fn read_address(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Strin
 fn log_end(addr: std::net::SocketAddr, error: &io::Error) {
     match error.kind() {
         io::ErrorKind::Other | io::ErrorKind::InvalidData => {
-            tracing::warn!(%addr, %error, "a connection to the peer port was refused");
+            skua_coverage::warn!(%addr, %error, "a connection to the peer port was refused");
         }
         _ => tracing::debug!(%addr, %error, "a member's connection ended"),
     }

@@ -226,7 +226,7 @@ pub(crate) async fn send_all(
             Err(DialError::Timeout) => io::ErrorKind::TimedOut.into(),
         };
         if was_there.replace(false) != Some(false) {
-            tracing::warn!(member = %to.id, address, %error, "no connection to a member");
+            skua_coverage::warn!(member = %to.id, address, %error, "no connection to a member");
         }
         // The waiting frames would be out of date on the next connection.
         *queue.out() = SendBuffer::default();

@@ -82,7 +82,7 @@ pub(crate) fn warn_of_members(settings: &Settings, status: &RaftNodeStatus) {
     let voters = status.peers.iter().filter(|peer| peer.votes).count();
     let is_controller = settings.role == ServerRole::Controller;
     if let Some(warning) = too_few(voters).filter(|_| !is_controller) {
-        tracing::warn!(members = voters, "{warning}; use three or five");
+        skua_coverage::warn!(members = voters, "{warning}; use three or five");
     }
     let (key, listed) = if is_controller {
         ("controllerDLegerPeers", &settings.controller.peers)
@@ -103,7 +103,7 @@ pub(crate) fn warn_of_members(settings: &Settings, status: &RaftNodeStatus) {
     };
     for found in members::differences(&listed, &real.collect::<Vec<_>>(), &options) {
         let text = format!("{}: {}", found.problem, found.advice);
-        tracing::warn!("{}", text.replace("dLegerPeers", key));
+        skua_coverage::warn!("{}", text.replace("dLegerPeers", key));
     }
 }
 

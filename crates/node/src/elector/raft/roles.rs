@@ -97,7 +97,7 @@ impl RoleApplier {
             let promotion = Promotion { epoch, succession, slaves_come_ms: None };
             if let Err(error) = role.promote(promotion, || Ok(())).await {
                 if self.last_error.replace(error.to_string()) != self.last_error {
-                    tracing::warn!(%error, "this broker cannot become master yet");
+                    skua_coverage::warn!(%error, "this broker cannot become master yet");
                 }
                 return false;
             }
@@ -128,7 +128,7 @@ async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: RaftHandl
             }
         }
         if let Err(error) = MasterClient::new(broker.clone(), &leader).send_commits().await {
-            tracing::debug!(leader, %error, "commits are sent to the leader later");
+            skua_coverage::debug!(leader, %error, "commits are sent to the leader later");
         }
     }
 }

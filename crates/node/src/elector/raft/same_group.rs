@@ -40,7 +40,7 @@ impl ServerCheck for RaftGroupCheck {
         if !self.has_failed.swap(verdict.is_err(), Ordering::Relaxed)
             && let Err(cause) = &verdict
         {
-            tracing::warn!(cause, "no request is forwarded to the leader's address");
+            skua_coverage::warn!(cause, "no request is forwarded to the leader's address");
         }
         verdict
     }

@@ -56,7 +56,7 @@ impl CompactedFile {
                     sync_dirs(disk, dir)?;
                     continue;
                 }
-                tracing::warn!(path = %path.display(), "incomplete compacted file is deleted");
+                skua_coverage::warn!(path = %path.display(), "incomplete compacted file is deleted");
             }
             disk.remove(&path)?;
         }

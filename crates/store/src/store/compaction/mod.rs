@@ -146,7 +146,7 @@ impl Store {
             let offset = file.record(nth, wait, &mut bytes)?;
             let Ok(record) = Record::parse_with(&bytes, true) else {
                 let (topic, id) = (queue.topic(), queue.id().0);
-                tracing::error!(topic, queue = id, offset, "damaged message is not served");
+                skua_coverage::error!(topic, queue = id, offset, "damaged message is not served");
                 continue;
             };
             if read.count > 0 && (body.len() + bytes.len()) as u64 > rules.bytes_in_memory {

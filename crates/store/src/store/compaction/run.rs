@@ -42,7 +42,7 @@ impl Store {
             *next = now.plus(self.options.compaction_interval_ms);
         }
         if let Err(cause) = self.compact_all(None) {
-            tracing::warn!(%cause, "topics cannot be compacted");
+            skua_coverage::warn!(%cause, "topics cannot be compacted");
         }
         *lock(&self.compaction.next_round)
     }

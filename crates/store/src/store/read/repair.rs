@@ -102,7 +102,7 @@ impl Store {
             return Err(WouldBlock);
         }
         Ok(self.queues.heal_entries(queue, wrong).unwrap_or_else(|cause| {
-            tracing::warn!(%cause, "damaged queue entries cannot be rebuilt");
+            skua_coverage::warn!(%cause, "damaged queue entries cannot be rebuilt");
             false
         }))
     }
@@ -149,7 +149,7 @@ impl Store {
             Err(cause) if cause.is_temporary() => {
                 blocked.extend(wrong.iter().map(|entry| entry.queue_offset.0));
             }
-            Err(cause) => tracing::warn!(%cause, "damaged queue entries cannot be rebuilt"),
+            Err(cause) => skua_coverage::warn!(%cause, "damaged queue entries cannot be rebuilt"),
         }
         // If another copy may still have a message, end the answer before it, so that the reader
         // asks for it again.
@@ -160,7 +160,7 @@ impl Store {
         for entry in wrong {
             let (topic, queue, offset) = (queue.topic(), queue.id().0, entry.queue_offset.0);
             let physical_offset = entry.physical_offset.0;
-            tracing::error!(
+            skua_coverage::error!(
                 topic,
                 queue,
                 offset,
@@ -206,7 +206,7 @@ impl Store {
                 Ok(RepairResult::RetryLater) => blocked.push(entry.queue_offset.0),
                 Err(cause) if cause.is_temporary() => blocked.push(entry.queue_offset.0),
                 Err(cause) => {
-                    tracing::warn!(%cause, "damaged bytes cannot be replaced from another copy")
+                    skua_coverage::warn!(%cause, "damaged bytes cannot be replaced from another copy")
                 }
             }
         }
