@@ -1,0 +1,3 @@
+//! Random faults on real processes.
+
+fn main() {}
