@@ -17,7 +17,7 @@ jobs:
       fail-fast: false
       matrix:
         # Several jobs, because a job may take six hours at most.
-        arguments: [seeds, --without seeds soak, advisories]
+        arguments: [seeds, chaos_soak, --without seeds --without chaos_soak soak, advisories]
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/debian

@@ -1,0 +1,156 @@
+//! The faults of `docs/status.md` that these histories can meet. Delete a row when you mend its fault.
+//!
+//! Keep each rule narrow, because it hides every violation that it matches.
+
+use skua_checker::Anomaly::{self, *};
+use skua_checker::{Event, EventKind, Impairment, Mode, ShutdownKind, Violation};
+
+use crate::cluster::PAUSE_MS;
+use crate::plan::Plan;
+
+struct KnownFault {
+    name: &'static str,
+    anomalies: &'static [Anomaly],
+    matches: fn(&Evidence<'_>) -> bool,
+}
+
+/// All that follows when acknowledged records leave the log.
+const LOSS: &[Anomaly] = &[
+    LostMessage,
+    SkippedMessage,
+    LostChange,
+    OffsetConflict,
+    OutOfOrder,
+    OffsetRewind,
+    Redelivery,
+    TwoHolders,
+    DuplicateWrite,
+];
+/// All that follows when brokers do not come back.
+const OUTAGE: &[Anomaly] = &[NoRecovery, RefusedStart, Unavailable, NoConvergence, SkippedMessage];
+const EVER: i64 = i64::MAX / 2;
+
+const KNOWN_FAULTS: &[KnownFault] = &[
+    KnownFault {
+        name: "messages look absent during a pause",
+        anomalies: &[StaleRead],
+        matches: |it| {
+            it.has(2 * PAUSE_MS, 1000, |what| matches!(what, EventKind::PauseBegins { .. }))
+        },
+    },
+    KnownFault {
+        name: "an evicted page causes a pause",
+        anomalies: &[NeedlessPause],
+        // The kernel also evicts pages by itself, so the history need not have such a fault.
+        matches: |it| it.logged(60_000, 0, "the machine or its disk has failed"),
+    },
+    KnownFault {
+        name: "an unconfirmed record causes a pause in controller mode",
+        anomalies: &[NeedlessPause],
+        matches: |it| {
+            it.plan.mode == Mode::Controller && it.logged(EVER, 1000, "to one with more records")
+        },
+    },
+    KnownFault {
+        name: "a Raft group gives up on a silent voter after a power cut",
+        anomalies: LOSS,
+        matches: |it| it.logged(60_000, 60_000, "if only silent members have them"),
+    },
+    KnownFault {
+        name: "a Raft member votes after a failure of its volume",
+        anomalies: LOSS,
+        matches: |it| {
+            it.has_volume_failure(60_000, 30_000)
+                && it.logged(60_000, EVER, "the other members went on without")
+        },
+    },
+    KnownFault {
+        name: "Raft members do not start after failures of their volumes",
+        anomalies: OUTAGE,
+        matches: |it| {
+            it.has_volume_failure(EVER, EVER) && it.logged(EVER, EVER, "but the index ends at")
+        },
+    },
+    KnownFault {
+        name: "a slave cannot find a master whose connections to the name servers were reset",
+        anomalies: &[Unavailable],
+        matches: |it| {
+            it.plan.mode == Mode::SyncPair
+                && it.has_network_fault(35_000, 0)
+                && it.has(10_000, 0, |what| matches!(what, EventKind::Started { .. }))
+        },
+    },
+    KnownFault {
+        name: "the slave of a pair answers with old offsets while it is filled again",
+        anomalies: &[OffsetRewind],
+        matches: |it| {
+            // Clients ask that slave only until they have the route to the new master.
+            it.has(30_000, 0, |what| matches!(what, EventKind::ManualFailover { .. }))
+                && it.has(
+                    3000,
+                    30_000,
+                    |what| matches!(what, EventKind::Note(text) if text.starts_with("the route")),
+                )
+        },
+    },
+    KnownFault {
+        name: "a broker that finds no master answers with its own, older offset",
+        anomalies: &[OffsetRewind],
+        matches: |it| {
+            // It first looks for a master for more than two seconds.
+            let asked = it.violation.at - 2000;
+            it.plan.replicas > 1
+                && it.has(
+                    0,
+                    0,
+                    |what| matches!(what, EventKind::OffsetRead { sent, .. } if *sent < asked),
+                )
+        },
+    },
+];
+
+/// A violation, with its history.
+struct Evidence<'a> {
+    plan: &'a Plan,
+    events: &'a [Event],
+    violation: &'a Violation,
+}
+
+impl Evidence<'_> {
+    /// True if such an event lies at most this many milliseconds before or after the violation.
+    fn has(&self, before: i64, after: i64, is_wanted: impl Fn(&EventKind) -> bool) -> bool {
+        let time = self.violation.at - before..=self.violation.at + after;
+        self.events.iter().any(|event| time.contains(&event.at) && is_wanted(&event.what))
+    }
+
+    fn logged(&self, before: i64, after: i64, part: &str) -> bool {
+        self.has(
+            before,
+            after,
+            |what| matches!(what, EventKind::Logged { text, .. } if text.contains(part)),
+        )
+    }
+
+    fn has_volume_failure(&self, before: i64, after: i64) -> bool {
+        self.has(before, after, |what| {
+            matches!(what, EventKind::WentDown { how: ShutdownKind::VolumeFailure, .. })
+        })
+    }
+
+    fn has_network_fault(&self, before: i64, after: i64) -> bool {
+        self.has(before, after, |what| {
+            matches!(what, EventKind::Impaired { how: Impairment::Network, .. })
+        })
+    }
+}
+
+/// The name of the known fault that explains a violation.
+pub(crate) fn explain(
+    plan: &Plan,
+    events: &[Event],
+    violation: &Violation,
+) -> Option<&'static str> {
+    let evidence = Evidence { plan, events, violation };
+    let mut candidates = KNOWN_FAULTS.iter().filter(|it| it.anomalies.contains(&violation.anomaly));
+    candidates.find(|fault| (fault.matches)(&evidence)).map(|fault| fault.name)
+}
