@@ -25,7 +25,7 @@ HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent))
 # The checks import these names from here.
 from harness.process import SKUA, Process, cannot_run, isolate, temporary_folder, until
-from rmq import COMMIT, ROLLBACK, Client, Gone, Refused  # noqa: F401
+from rmq import Client, Gone, Refused  # noqa: F401
 
 FS = os.environ.get("FS", "ext4")
 MODE = os.environ.get("MODE", "sync")
@@ -245,23 +245,6 @@ class Verdict:
 
     def end(self):
         sys.exit(0 if self.good and not self.bad and not _failures else 1)
-
-
-class Cuts:
-    """The power cuts of a run."""
-
-    def __init__(self):
-        self.moments = []  # (time of the cut, time when the broker was started again)
-
-    def cut(self, broker):
-        moment = cut_power(broker)
-        self.moments.append((moment, time.time()))
-        broker.start()
-
-    def age(self, when):
-        """Returns how many seconds before the next cut a message was acknowledged, or a large
-        number if no cut followed. An answer that was on its way at the cut has the age 0."""
-        return next((max(0, moment - when) for moment, again in self.moments if when < again), 1e9)
 
 
 def _try_a_cut():

@@ -6,7 +6,7 @@ import time
 from harness.client import Connection, now, physical, records
 
 OK, NO_MESSAGE, RETRY_AT_ONCE, OFFSET_MOVED, UNKNOWN = 0, 19, 20, 21, 22
-COMMIT, ROLLBACK = 8, 12
+COMMIT = 8
 
 
 class Gone(Exception):
@@ -166,9 +166,6 @@ class Client:
     def topic_exists(self, topic):
         return self.call(351, dict(topic=topic), good=None).code == OK
 
-    def group_exists(self, group):
-        return self.call(352, dict(group=group), good=None).code == OK
-
     def user_exists(self, name):
         return bool(self.call(3004, dict(username=name)).body)
 
@@ -257,38 +254,3 @@ class Client:
 
     def end(self, transaction, how=COMMIT):
         self.call(37, dict(transaction, commitOrRollback=how))
-
-    def answer_checks(self, decisions, seconds, group="TXP"):
-        """Runs a producer for this number of seconds. It answers when the broker asks for the
-        outcome of a transaction (request 39). `decisions` has COMMIT or ROLLBACK by message id."""
-        self.ask(Connection.beat, "answering", producers=[group])
-        end = time.time() + seconds
-        while time.time() < end:
-            try:
-                self._answer_check(decisions, group)
-            except TimeoutError:
-                pass
-            except OSError as why:
-                self.close()
-                raise Gone(str(why)) from None
-
-    def _answer_check(self, decisions, group):
-        self.connection.sock.settimeout(0.5)
-        head, _ = self.connection.read()
-        if head["code"] == 39 and not head.get("flag", 0) & 1:
-            ext = head["extFields"]
-            same = {
-                key: ext[key]
-                for key in ("msgId", "transactionId", "tranStateTableOffset", "commitLogOffset")
-            }
-            how = decisions.get(ext["msgId"], ROLLBACK)
-            self.connection.send(
-                37,
-                dict(
-                    same,
-                    producerGroup=group,
-                    topic=ext.get("topic", ""),
-                    commitOrRollback=how,
-                    fromTransactionCheck=True,
-                ),
-            )
