@@ -71,7 +71,7 @@ func (s *sender) Shutdown() error {
 	return s.producer.Shutdown()
 }
 
-// flood sends until halt, and tells when each send was begun and ended.
+// flood sends until halt.
 func (s *sender) flood(c command) {
 	pause := time.Duration(c.number("pause", 0)) * time.Millisecond
 	var next atomic.Int64
@@ -82,10 +82,8 @@ func (s *sender) flood(c command) {
 			defer s.flooded.Done()
 			for s.flooding.Load() {
 				m := message(c, int(next.Add(1)-1))
-				begun := micros()
 				result, err := s.producer.SendSync(context.Background(), m)
-				when := fmt.Sprintf(" begun=%d ended=%d", begun, micros())
-				if err = s.sentAt(when, result, err, m); err != nil {
+				if err = s.sent(result, err, m); err != nil {
 					tell("lost by=%s %s why=%s", s.name, body(m.Body), oneWord(err.Error()))
 					// Must not spin while the server is away.
 					time.Sleep(20 * time.Millisecond)
@@ -94,13 +92,6 @@ func (s *sender) flood(c command) {
 			}
 		}()
 	}
-}
-
-var started = time.Now()
-
-// micros is microseconds since the epoch by a clock that nobody sets back.
-func micros() int64 {
-	return started.UnixMicro() + time.Since(started).Microseconds()
 }
 
 func (s *sender) halt() {
@@ -169,10 +160,6 @@ func (s *sender) async(ctx context.Context, messages []*primitive.Message) error
 }
 
 func (s *sender) sent(result *primitive.SendResult, err error, messages ...*primitive.Message) error {
-	return s.sentAt("", result, err, messages...)
-}
-
-func (s *sender) sentAt(when string, result *primitive.SendResult, err error, messages ...*primitive.Message) error {
 	if err != nil {
 		return err
 	}
@@ -181,9 +168,9 @@ func (s *sender) sentAt(when string, result *primitive.SendResult, err error, me
 	}
 	// The client knows no id for each message of a batch: the first's offset is all there is.
 	for i, m := range messages {
-		tell("sent by=%s topic=%s broker=%s queue=%d offset=%d %s tag=%s id=%s%s", s.name, m.Topic,
+		tell("sent by=%s topic=%s broker=%s queue=%d offset=%d %s tag=%s id=%s", s.name, m.Topic,
 			result.MessageQueue.BrokerName, result.MessageQueue.QueueId, result.QueueOffset+int64(i), body(m.Body),
-			m.GetTags(), result.MsgID, when)
+			m.GetTags(), result.MsgID)
 	}
 	return nil
 }

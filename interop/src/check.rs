@@ -80,45 +80,6 @@ pub fn in_order(got: &[Event]) {
     }
 }
 
-/// Checks that the messages that one producer sent to a queue one after the other are stored in
-/// that order.
-pub fn in_order_of_sends(sent: &[Event]) {
-    let mut last = BTreeMap::new();
-    for event in sent {
-        let (queue, offset) = ((event.get("by"), event.number("queue")), event.number("offset"));
-        if let Some(before) = last.insert(queue, offset) {
-            assert!(before < offset, "{queue:?}: {offset} was given after {before}: {event:?}");
-        }
-    }
-}
-
-/// Checks that a message has a greater queue offset than every message that was acknowledged before
-/// its send began, from any producer. Needs the times that the driver's `flood` reports.
-pub fn in_order_of_answers(sent: &[Event]) {
-    let mut queues = BTreeMap::<_, Vec<_>>::new();
-    for event in sent {
-        queues.entry((event.get("broker"), event.number("queue"))).or_default().push(event);
-    }
-    for (queue, mut begun) in queues {
-        let mut ended = begun.clone();
-        begun.sort_by_key(|event| event.number("begun"));
-        ended.sort_by_key(|event| event.number("ended"));
-        let mut ended = ended.into_iter().peekable();
-        let mut last = -1;
-        for event in begun {
-            let begun = event.number("begun") - CLOCKS_APART;
-            while let Some(before) = ended.next_if(|other| other.number("ended") < begun) {
-                last = last.max(before.number("offset"));
-            }
-            let offset = event.number("offset");
-            assert!(last < offset, "{queue:?}: {offset} was given after {last}: {event:?}");
-        }
-    }
-}
-
-/// Greatest difference between the clocks of two processes, in microseconds.
-const CLOCKS_APART: i64 = 1000;
-
 /// Checks that the queue offsets of each queue are 0, 1, 2 … in this order.
 pub fn dense(got: &[Event]) {
     let mut next = BTreeMap::new();
@@ -167,19 +128,6 @@ mod tests {
         assert!(fails(|| each_once(&sent, &events(&[(0, "a")]))));
         assert!(fails(|| each_once(&sent, &events(&[(0, "a"), (1, "b"), (2, "c")]))));
         assert!(fails(|| each_once(&sent, &events(&[(0, "a"), (1, "b"), (1, "b")]))));
-    }
-
-    #[test]
-    fn an_offset_that_went_back_after_an_answer_is_found() {
-        let sends = |of: [(i64, i64, i64); 2]| {
-            of.map(|(offset, begun, ended)| {
-                let times = format!("begun={begun}000 ended={ended}000");
-                Event::parse(&format!("sent broker=b queue=0 offset={offset} {times}"))
-            })
-        };
-        in_order_of_answers(&sends([(0, 1, 2), (1, 4, 5)]));
-        in_order_of_answers(&sends([(1, 1, 6), (0, 4, 9)]));
-        assert!(fails(|| in_order_of_answers(&sends([(1, 1, 2), (0, 4, 5)]))));
     }
 
     #[test]

@@ -181,7 +181,7 @@ impl Net {
     }
 
     fn try_start() -> Result<Self, String> {
-        for tool in ["ip", "tc", "ss", "nsenter", "unshare"] {
+        for tool in ["ip", "ss", "nsenter", "unshare"] {
             let found = ["/usr/bin", "/usr/sbin", "/bin", "/sbin"]
                 .iter()
                 .any(|folder| Path::new(folder).join(tool).exists());
@@ -237,8 +237,7 @@ impl Net {
         own.run(&format!("ip addr add {ip}/24 dev eth0"));
         own.run("ip link set lo up");
         own.run("ip link set eth0 up");
-        let hub = self.hub.path();
-        Node { own, hub, port, ip }
+        Node { own, ip }
     }
 }
 
@@ -246,8 +245,6 @@ impl Net {
 #[derive(Debug)]
 pub struct Node {
     own: Namespace,
-    hub: String,
-    port: String,
     pub ip: Ipv4Addr,
 }
 
@@ -283,46 +280,6 @@ impl Node {
     /// Loses all packets from here to `to`. Packets from `to` still arrive.
     pub fn drop_packets_to(&self, to: Ipv4Addr) {
         self.own.run(&format!("ip neigh replace {to} lladdr {NOBODY} dev eth0 nud permanent"));
-    }
-
-    /// Ends [`Node::drop_packets_to`].
-    pub fn deliver_packets_to(&self, to: Ipv4Addr) {
-        self.own.run(&format!("ip neigh del {to} dev eth0"));
-    }
-
-    /// Blocks the route to `to`, so that connections fail at once with an error.
-    pub fn block_route_to(&self, to: Ipv4Addr) {
-        self.own.run(&format!("ip route add unreachable {to}/32"));
-    }
-
-    pub fn restore_route_to(&self, to: Ipv4Addr) {
-        self.own.run(&format!("ip route del unreachable {to}/32"));
-    }
-
-    fn cable(&self, state: &str) {
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.hub));
-        let status = command.args(["ip", "link", "set", &self.port, state]).status();
-        assert!(status.is_ok_and(|s| s.success()), "{} {state}", self.port);
-    }
-
-    /// Unplugs the cable from the bridge.
-    pub fn unplug(&self) {
-        self.cable("down");
-    }
-
-    pub fn plug(&self) {
-        self.cable("up");
-    }
-
-    /// Limits the rate of outgoing data, such as `2mbit` (bits per second).
-    pub fn limit_rate(&self, rate: &str) {
-        let shape = "burst 16kb latency 300ms";
-        self.own.run(&format!("tc qdisc replace dev eth0 root tbf rate {rate} {shape}"));
-    }
-
-    pub fn remove_rate_limit(&self) {
-        self.own.run("tc qdisc del dev eth0 root");
     }
 
     /// Resets every TCP connection between here and `other`.

@@ -20,7 +20,7 @@ import org.apache.rocketmq.remoting.RPCHook;
  * send     NAME topic=T mode=sync|async|oneway|batch count=N prefix=P [tags=A,B] [size=N] [delay=L] [queue=Q] [props=K:V;…]
  *          [timer=delay:MS|sec:S|deliver:MS] [due=MS]   due: the delay that receivers expect
  * recall   NAME topic=T handle=H                   takes back a timer message
- * flood    NAME topic=T prefix=P [threads=N] [pause=MS]   sends until `halt NAME`; tells when each was begun and ended
+ * flood    NAME topic=T prefix=P [threads=N] [pause=MS]   sends until `halt NAME`
  *          [keys=N]                                ordered messages of N keys. A transactor can flood, too
  * halt     NAME
  * consumer NAME namesrv=A group=G topic=T kind=concurrent|orderly|broadcast|pop|lite [tags=EXPR] [sql=EXPR] [trace=true] [ak=USER sk=SECRET]

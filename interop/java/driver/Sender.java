@@ -168,12 +168,10 @@ final class Sender implements Driver.Producer {
                     int number = next.getAndIncrement();
                     Message m = message(c, number);
                     try {
-                        long begun = Line.micros();
                         SendResult result = keys == 0 ? producer.send(m)
                             : producer.send(m, new SelectMessageQueueByHash(), number % keys);
                         check(result);
-                        sentLine(m, result, result.getQueueOffset(), result.getMsgId())
-                            .add("begun", begun).add("ended", Line.micros()).print();
+                        sentLine(m, result, result.getQueueOffset(), result.getMsgId()).print();
                         pause(pause);
                     } catch (Exception e) {
                         // What the broker said stands in the cause.

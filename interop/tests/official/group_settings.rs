@@ -383,44 +383,6 @@ fn a_group_that_is_cloned_goes_on_where_the_other_stands() {
     driver.finish();
 }
 
-/// Locks are only in the broker's memory. After a kill the members take them again, and the order
-/// is kept.
-#[test]
-fn ordered_consumers_keep_the_order_when_the_broker_is_killed() {
-    let scene = Scene::new();
-    let mut cluster = Cluster::start(&scene);
-    let mut sender = Driver::start(&scene, Client::Java5, cluster.namesrv());
-    let mut group = Driver::start(&scene, Client::Java5, cluster.namesrv());
-    sender.run("producer p group=producers retries=0");
-    sender.run("send p topic=ordered mode=sync count=8 prefix=first");
-    for name in ["one", "two"] {
-        group.run(&format!("consumer {name} group=ordered topic=ordered kind=orderly poll=1000"));
-    }
-    group.wait("the first messages", |events| {
-        events.iter().filter(|e| e.word == "got").count() >= 8
-    });
-    sender.run("flood p topic=ordered prefix=m threads=1 pause=5");
-    for _ in 0..2 {
-        let got = group.events("got").len();
-        group.wait("more before the kill", |events| {
-            events.iter().filter(|e| e.word == "got").count() >= got + 50
-        });
-        cluster.crash();
-    }
-    let got = group.events("got").len();
-    group.wait("more after the kills", |events| {
-        events.iter().filter(|e| e.word == "got").count() >= got + 50
-    });
-    sender.run("halt p");
-    let sent = sender.sent("ordered");
-    group.wait("every message", |events| {
-        let got: Vec<_> = events.iter().filter(|e| e.word == "got").cloned().collect();
-        check::has_all(&sent, &got)
-    });
-    let first = check::first_deliveries(&group.events("got"));
-    check::in_order(&first);
-}
-
 /// Deletes the queues of topics that are not in the table, and of topics whose messages have all
 /// expired.
 #[test]

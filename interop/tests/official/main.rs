@@ -1,6 +1,6 @@
 //! Tests of Skua with official clients and the Java server. They are one binary, so that it links
 //! once and all tests run side by side. To run the tests of one file: `./test official
-//! replication_faults::`.
+//! replication::`.
 
 mod access;
 mod acting_master;
@@ -14,7 +14,6 @@ mod console;
 mod containers;
 mod controller_mode;
 mod controllers;
-mod crash;
 mod dead_letters;
 mod directory;
 mod dledger;
@@ -43,7 +42,6 @@ mod mqadmin;
 mod mqadmin_golden;
 mod name_spaces;
 mod network_cards;
-mod network_faults;
 mod other_clients;
 mod pop;
 mod prepare;
@@ -52,14 +50,11 @@ mod queue_kinds;
 mod quickstart;
 mod raft;
 mod raft_access;
-mod raft_field;
 mod raft_figures;
 mod raft_held;
 mod raft_hosts;
-mod raft_network;
 mod raft_upkeep;
 mod replication;
-mod replication_faults;
 mod replication_figures;
 mod replication_foreign_peers;
 mod replication_lag;

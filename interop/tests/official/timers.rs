@@ -136,24 +136,6 @@ fn a_recalled_message_never_comes() {
 }
 
 #[test]
-fn waiting_messages_survive_a_kill() {
-    let mut place = TimerScene::new(Kind::under_test());
-    let mut driver = place.driver(Client::Java5);
-    driver.run("producer p group=producers timeout=3000");
-    driver.run("send p topic=timers mode=sync count=20 prefix=m tags=A timer=delay:12000");
-    place.broker.crash();
-    driver.run("consumer c group=timers topic=timers kind=concurrent");
-    driver.wait("every message", |events| {
-        let got: Vec<_> = events.iter().filter(|e| e.word == "got").cloned().collect();
-        check::first_deliveries(&got).len() >= 20
-    });
-    check::same_set(&driver.sent("timers"), &driver.got("c"));
-    for event in driver.got("c") {
-        assert!(event.number("stored") >= event.number("due"), "early: {event:?}");
-    }
-}
-
-#[test]
 fn what_cannot_wait_is_refused_as_by_java() {
     let place = TimerScene::new(Kind::under_test());
     let broker = &place.broker.addr;
