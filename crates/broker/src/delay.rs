@@ -546,7 +546,7 @@ fn store_again(
     let bytes = store
         .record_of(SCHEDULE_TOPIC, entry.queue, &entry.entry)
         .map_err(|error| match error {
-            ReadError::Disk(ref cause) if cause.is_temporary() => DeliveryError::Damaged(error),
+            ReadError::Disk(ref cause) if cause.hides_content() => DeliveryError::Damaged(error),
             error => unreadable(&error),
         })?
         .ok_or(DeliveryError::NotFound)?

@@ -60,6 +60,13 @@ impl DiskError {
             || self.waits_for_copy()
     }
 
+    /// Returns true if the error says nothing about the stored bytes. A reader must then ask again, and
+    /// skip nothing.
+    pub fn hides_content(&self) -> bool {
+        self.is_temporary()
+            || self.cause.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+    }
+
     /// The process, or the machine, has as many files open as it may. The disk was not asked.
     pub(crate) fn wants_descriptors(&self) -> bool {
         use rustix::io::Errno;

@@ -213,7 +213,10 @@ impl Store {
                 BlockingMode::Never if cause.would_block() => Err(WouldBlock),
                 _ => {
                     skua_coverage::warn!(%cause, "the compacted file of a queue cannot be read");
-                    Ok(bounds(ReadStatus::OffsetFoundNull, file.until))
+                    Ok(bounds(
+                        ReadStatus::OffsetFoundNull,
+                        if cause.hides_content() { from } else { file.until },
+                    ))
                 }
             });
         }
@@ -239,7 +242,9 @@ impl Store {
             Err(cause) => {
                 let (topic, id) = (queue.topic(), queue.id().0);
                 skua_coverage::warn!(topic, queue = id, from, %cause, "queue entries cannot be read");
-                Ok(bounds(ReadStatus::OffsetFoundNull, self.queues.next_file(queue, from).min(max)))
+                let next =
+                    if cause.hides_content() { from } else { self.queues.next_file(queue, from) };
+                Ok(bounds(ReadStatus::OffsetFoundNull, next.min(max)))
             }
         }
     }
@@ -392,9 +397,13 @@ impl Store {
         let mut body = Vec::with_capacity((selected.bytes as usize).min(PREALLOCATED_BYTES_MAX));
         let last = selected.entries.last().map_or(first, |entry| entry.physical_offset.0);
         let count = selected.entries.chunk_by(together).count();
-        let mut fetch =
-            FetchStrategy { by_blocks: should_read_blocks(first, last, count), last: None, wait };
-        for run in selected.entries.chunk_by(together) {
+        let mut fetch = FetchStrategy {
+            by_blocks: should_read_blocks(first, last, count),
+            last: None,
+            wait,
+            has_failed: false,
+        };
+        'runs: for run in selected.entries.chunk_by(together) {
             if self.fetch(run, &mut fetch, &mut body)? {
                 read.count += keep_records(queue, run, &mut body, &mut wrong);
                 continue;
@@ -403,6 +412,15 @@ impl Store {
             for entry in run.chunks(1) {
                 if run.len() > 1 && self.fetch(entry, &mut fetch, &mut body)? {
                     read.count += keep_records(queue, entry, &mut body, &mut wrong);
+                } else if fetch.has_failed {
+                    if wait == BlockingMode::Never {
+                        return Err(WouldBlock);
+                    }
+                    // Another broker may have the bytes of a bad sector.
+                    self.heal_records(entry);
+                    (read.status, read.next_offset) =
+                        (ReadStatus::OffsetFoundNull, entry[0].queue_offset.0 as i64);
+                    break 'runs;
                 } else if entry[0].physical_offset.0 >= self.log.min() {
                     wrong.extend_from_slice(entry);
                 }
@@ -429,6 +447,7 @@ impl Store {
         } else {
             self.log.read_scattered(at, len, wait, body)
         };
+        how.has_failed = matches!(&read, Err(ReadError::Disk(cause)) if cause.hides_content() && !cause.waits_for_copy());
         match read {
             Ok(()) => return Ok(true),
             Err(ReadError::NotThere { .. }) => {}
@@ -514,6 +533,8 @@ struct WouldBlock;
 
 /// How the records of one read are read from the log.
 struct FetchStrategy {
+    /// The disk has refused the last read, so its records may be intact.
+    has_failed: bool,
     by_blocks: bool,
     last: Option<CachedBlock>,
     wait: BlockingMode,

@@ -125,23 +125,26 @@ impl Store {
     }
 
     /// Returns the physical offset of the queue's first message from queue offset `from` on; `None`
-    /// if there is none. Reads the disk.
+    /// if there is none. Reads the disk. If that fails, returns the start of the log, because callers
+    /// keep the files from this offset on.
     pub fn physical_offset(
         &self,
         topic: &str,
         queue_id: QueueId,
         from: QueueOffset,
     ) -> Option<PhysicalOffset> {
-        let queue = told(self.queues.find(topic, queue_id))?;
-        let mut entries = Vec::with_capacity(1);
-        told(self.queues.entries(
-            &queue,
-            from.0.max(queue.min()),
-            1,
-            BlockingMode::ForDisk,
-            &mut entries,
-        ))?;
-        entries.first().map(|entry| entry.physical_offset)
+        let first = self.queues.find(topic, queue_id).and_then(|queue| {
+            let (from, mut entries) = (from.0.max(queue.min()), Vec::with_capacity(1));
+            self.queues.entries(&queue, from, 1, BlockingMode::ForDisk, &mut entries)?;
+            Ok(entries.first().map(|entry| entry.physical_offset))
+        });
+        match first {
+            Err(cause) if cause.hides_content() => {
+                skua_coverage::warn!(%cause, "a queue cannot be read, so the files of the log are kept");
+                Some(self.min_physical_offset())
+            }
+            first => told(first).flatten(),
+        }
     }
 
     fn stored(&self, queue: &ConsumeQueue, index: u64) -> DiskResult<Option<Millis>> {

@@ -146,7 +146,7 @@ impl Store {
                 (read, wrong) = self.collect(queue, &selected, min, max, wait)?;
             }
             Ok(false) => {}
-            Err(cause) if cause.is_temporary() => {
+            Err(cause) if cause.hides_content() => {
                 blocked.extend(wrong.iter().map(|entry| entry.queue_offset.0));
             }
             Err(cause) => skua_coverage::warn!(%cause, "damaged queue entries cannot be rebuilt"),
@@ -204,7 +204,7 @@ impl Store {
             match healed {
                 Ok(RepairResult::Repaired | RepairResult::Lost) => {}
                 Ok(RepairResult::RetryLater) => blocked.push(entry.queue_offset.0),
-                Err(cause) if cause.is_temporary() => blocked.push(entry.queue_offset.0),
+                Err(cause) if cause.hides_content() => blocked.push(entry.queue_offset.0),
                 Err(cause) => {
                     skua_coverage::warn!(%cause, "damaged bytes cannot be replaced from another copy")
                 }
