@@ -1,7 +1,6 @@
 //! Checks that each group gets all messages, in the right order and without needless repeats.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use crate::faults::Faults;
 use crate::guarantees::Repeat;
@@ -163,8 +162,9 @@ impl<'a> Consumers<'a> {
                     found.extend(self.stale_offset(group, queue, *offset, Interval(*sent, at)));
                 }
                 EventKind::OffsetMoved { group, queue, from, to } if to < from => {
-                    let is_allowed =
-                        self.may_move_back(&self.groups[&**group], queue, *to..*from, at);
+                    // After a loss, a consumer goes back to its committed offset.
+                    let is_allowed = self.may_move_back(&self.groups[&**group], queue, *from, at)
+                        && self.stale_offset(group, queue, *to, Interval(at, at)).is_none();
                     let details = format!("{group} is sent from {from} to {to} in {queue:?}");
                     found.extend((!is_allowed).then(|| Anomaly::OffsetRewind.at(at, details)));
                 }
@@ -181,13 +181,14 @@ impl<'a> Consumers<'a> {
         group.is_reset(&queue.0, Interval(sent.map_or(0, |sent| sent - LONG_POLL_MS_MAX), at))
     }
 
-    /// True if the broker may tell a consumer to read these offsets again.
-    fn may_move_back(&self, group: &Group<'_>, queue: &Queue, again: Range<i64>, at: i64) -> bool {
+    /// True if the broker may tell a consumer to go back from this offset.
+    fn may_move_back(&self, group: &Group<'_>, queue: &Queue, from: i64, at: i64) -> bool {
         let before = Interval(0, at);
-        let first = self.messages.writes_at(queue, again.start).min_by_key(|write| write.1);
-        self.faults.may_have_forgotten(first.unwrap_or(before), at)
+        let mut last = self.messages.writes_at(queue, from - 1).peekable();
+        let unknown = last.peek().is_none().then_some(before);
+        last.chain(unknown).any(|write| self.faults.may_have_forgotten(write, at))
             || self.messages.is_deleted(&queue.0, before)
-            || self.may_be_reset(group, queue, again.end, at)
+            || self.may_be_reset(group, queue, from, at)
     }
 
     /// True if the broker may have forgotten or cut short the invisible time of this pop.

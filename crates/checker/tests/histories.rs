@@ -76,7 +76,8 @@ fn a_repeat_needs_a_cause() {
         (Single, TwoHolders, "send 1, put 1 1, pop 1 0, pop 1 [1|0]"),
         (Single, TwoHolders, "put 1 0, pop 1 0, full [a|c1] 1, pop 1"),
         (Single, TwoHolders, "clock a 20, [|clock a 0], 99 put 1 0, pop 1 0, pop 1"),
-        (Single, OffsetRewind, "put 1 0, 50 put 2 1, cut a, start a, moved 2 [1|0]"),
+        (Single, OffsetRewind, "put 1 0, commit 1, 50 put 2 1, cut a, start a, moved 2 [1|0]"),
+        (Single, OffsetRewind, "put 1 0, 50 put 2 1, cut a, start a, moved [2|1] 0"),
         (Single, OffsetRewind, "reset, [1|99] put 1 0, commit 1, offset 0"),
     ]);
 }

@@ -35,7 +35,7 @@ impl PullConsumer {
     /// Returns `None` after an error.
     fn step(&mut self, random: &mut Random) -> Option<()> {
         let (history, master) = (self.cluster.history, self.cluster.master(self.queue.replica_set));
-        let (pause_of_master, sent) = (master.pause_began(), history.now());
+        let pause_of_master = master.pause_began();
         let from = self.offset.or_else(|| self.read_offset(master))?;
         let pull = pull_request(PULL_GROUP, TOPIC, self.queue.id, from, LONG_POLL_MS);
         let answer = self.client.call(master.addr(), pull).ok()?;
@@ -46,7 +46,8 @@ impl PullConsumer {
         }
         self.handled_pause = self.handled_pause.max(pause_of_master);
         if next < from {
-            self.record_rewind(from, next, sent);
+            let (group, queue) = self.names();
+            history.record(EventKind::OffsetMoved { group, queue, from, to: next });
         }
         for (message, record) in decode_messages(self.cluster, &answer) {
             let (group, position) =
@@ -61,15 +62,6 @@ impl PullConsumer {
             self.commit(master, next)?;
         }
         Some(())
-    }
-
-    /// A broker sends a consumer back to its committed offset, if the last message that it got is lost.
-    /// Two events let the checker judge both parts.
-    fn record_rewind(&self, from: i64, offset: i64, sent: i64) {
-        let ((group, queue), history) = (self.names(), self.cluster.history);
-        history.record(EventKind::OffsetMoved { group, queue, from, to: from - 1 });
-        let (group, queue) = self.names();
-        history.record(EventKind::OffsetRead { group, queue, offset, sent });
     }
 
     /// The guarantees exclude a consumer that keeps an offset from before a loss until after the pause.
