@@ -182,9 +182,9 @@ impl Broker {
     pub(crate) fn dead_letters(&self, topic: &Topic) -> DeadLetters {
         let (store, queue) = (&self.store, QueueId(0));
         let end =
-            store.ends_for_checksums(&topic.name, [queue].into_iter()).next().unwrap_or(0) as i64;
+            store.ends_for_statistics(&topic.name, [queue].into_iter()).next().unwrap_or(0) as i64;
         let start =
-            (MessageReader::from(self).start_for_checksums(&topic.name, queue) as i64).min(end);
+            (MessageReader::from(self).start_for_statistics(&topic.name, queue) as i64).min(end);
         // A mark after the end is from other messages, for example from a copied configuration.
         let handled =
             topic.number(HANDLED_OFFSET_ATTRIBUTE).filter(|offset| *offset <= end).unwrap_or(0);

@@ -75,9 +75,9 @@ impl<'a> MessageSample<'a> {
         let (store, name) = (heads.store, &*topic.name);
         let queues = || (0..topic.config.read_queue_nums.get()).map(queue_id);
         let ranges =
-            queues().zip(store.ends_for_checksums(name, queues())).filter_map(|(queue, end)| {
+            queues().zip(store.ends_for_statistics(name, queues())).filter_map(|(queue, end)| {
                 let from = (end as i64 - SAMPLED_MESSAGES_MAX)
-                    .max(store.start_for_checksums(name, queue) as i64);
+                    .max(store.start_for_statistics(name, queue) as i64);
                 (from < end as i64).then_some((queue, from, end as i64))
             });
         Self { heads, topic: name, ranges: ranges.take(SAMPLED_QUEUES_MAX).collect(), work }

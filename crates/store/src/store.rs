@@ -459,7 +459,7 @@ impl Store {
 
     /// The ends of some queues of a topic, for metrics and lists. An end comes from the last checkpoint
     /// if its queue is not in use, because loading all queues would take many seconds.
-    pub fn ends_for_checksums(
+    pub fn ends_for_statistics(
         &self,
         topic: &str,
         ids: impl Iterator<Item = QueueId> + Clone,
@@ -473,8 +473,8 @@ impl Store {
     }
 
     /// The queue offsets of some queues of a topic, with one look-up. `None` for a queue that is not
-    /// loaded, and for a compacted one. Then use [`ends_for_checksums`](Self::ends_for_checksums) and
-    /// [`start_for_checksums`](Self::start_for_checksums).
+    /// loaded, and for a compacted one. Then use [`ends_for_statistics`](Self::ends_for_statistics) and
+    /// [`start_for_statistics`](Self::start_for_statistics).
     pub fn loaded_offsets(
         &self,
         topic: &str,
@@ -487,9 +487,9 @@ impl Store {
         loaded
     }
 
-    /// Like [`ends_for_checksums`](Self::ends_for_checksums), for the first offset of one queue. Loads the queue if
+    /// Like [`ends_for_statistics`](Self::ends_for_statistics), for the first offset of one queue. Loads the queue if
     /// some of its messages may have expired since the checkpoint.
-    pub fn start_for_checksums(&self, topic: &str, queue_id: QueueId) -> u64 {
+    pub fn start_for_statistics(&self, topic: &str, queue_id: QueueId) -> u64 {
         if let Some(queue) = self.queues.get_loaded(topic, queue_id) {
             return self.first_offset(&queue);
         }
@@ -507,7 +507,7 @@ impl Store {
 
     /// Like [`physical_offset`](Self::physical_offset), but a queue that is not in use is loaded only
     /// while `loads` is above 0. Without that, the result may be too small.
-    pub fn position_for_checksums(
+    pub fn position_for_statistics(
         &self,
         topic: &str,
         queue_id: QueueId,

@@ -237,7 +237,7 @@ impl ExpiryTracker<'_> {
         self.each_behind(now, |LaggingQueue { group, topic, queue, committed }| {
             // This test loads no queue whose messages all exist.
             let has_gap =
-                || committed.is_some_and(|at| at < self.store.start_for_checksums(topic, queue));
+                || committed.is_some_and(|at| at < self.store.start_for_statistics(topic, queue));
             if from.is_none() && !has_gap() {
                 return;
             }
@@ -246,7 +246,7 @@ impl ExpiryTracker<'_> {
             }
             let range = *ranges.entry(queue.0).or_insert_with(|| {
                 let first =
-                    || self.store.position_for_checksums(topic, queue, QueueOffset(0), &mut 0);
+                    || self.store.position_for_statistics(topic, queue, QueueOffset(0), &mut 0);
                 if from.is_some() && first().is_none_or(|first| first >= end) {
                     return None;
                 }
@@ -282,7 +282,7 @@ impl ExpiryTracker<'_> {
             let further = progress.queues.iter().map(|it| it.queue).filter(|queue| *queue >= read);
             let ids = (0..read).chain(further);
             for (queue, end) in
-                ids.clone().zip(self.store.ends_for_checksums(topic, ids.map(queue_id)))
+                ids.clone().zip(self.store.ends_for_statistics(topic, ids.map(queue_id)))
             {
                 let at = progress.queues.binary_search_by_key(&queue, |it| it.queue).ok();
                 let committed = at.map(|at| progress.queues[at].committed.max(0) as u64);
@@ -342,7 +342,8 @@ impl ExpiryTracker<'_> {
         let (mut found, mut loads) = (None::<(PhysicalOffset, SmolStr, SmolStr)>, QUEUE_LOADS_MAX);
         let scanned = self.each_behind(now, |LaggingQueue { group, topic, queue, committed }| {
             let next = QueueOffset(committed.unwrap_or(0));
-            let Some(at) = self.store.position_for_checksums(topic, queue, next, &mut loads) else {
+            let Some(at) = self.store.position_for_statistics(topic, queue, next, &mut loads)
+            else {
                 return;
             };
             if found.as_ref().is_none_or(|(oldest, name, _)| (at, group) < (*oldest, name)) {

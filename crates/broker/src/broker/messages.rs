@@ -84,9 +84,9 @@ impl MessageReader<'_> {
         self.first_stored(topic, queue, self.local_min(topic, queue))
     }
 
-    /// Like [`start`](Self::start), for metrics and lists. See [`Store::start_for_checksums`].
-    pub(crate) fn start_for_checksums(self, topic: &str, queue: QueueId) -> u64 {
-        self.first_stored(topic, queue, self.store.start_for_checksums(topic, queue))
+    /// Like [`start`](Self::start), for metrics and lists. See [`Store::start_for_statistics`].
+    pub(crate) fn start_for_statistics(self, topic: &str, queue: QueueId) -> u64 {
+        self.first_stored(topic, queue, self.store.start_for_statistics(topic, queue))
     }
 
     /// The offset of the first message that consumers can get. Reads the disk.

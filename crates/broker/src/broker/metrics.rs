@@ -384,14 +384,14 @@ fn lag(
             lag.messages += pop.in_flight(GroupQueue { topic, group, queue }) as u64;
         }
         let QueueId(queue) = queue_id(queue);
-        let saved = || store.ends_for_checksums(topic, [QueueId(queue)].into_iter()).next();
+        let saved = || store.ends_for_statistics(topic, [QueueId(queue)].into_iter()).next();
         let max = loaded.as_ref().map(|offsets| offsets.end).or_else(saved).unwrap_or(0);
         // Most queues have no lag, and need no further look-ups.
         if u64::try_from(committed).unwrap_or(0) >= max {
             continue;
         }
         let min =
-            loaded.map_or_else(|| store.start_for_checksums(topic, QueueId(queue)), |it| it.start);
+            loaded.map_or_else(|| store.start_for_statistics(topic, QueueId(queue)), |it| it.start);
         let min = messages.first_stored(topic, QueueId(queue), min);
         let wanted = u64::try_from(committed).unwrap_or(0).max(min);
         let behind = max.saturating_sub(wanted);

@@ -81,13 +81,14 @@ impl TopicQueues<'_> {
         groups.retain(|group| self.tables.groups.contains(group));
         let mut stranded =
             StrandedMessages { is_unreadable, messages: 0, read_queues_needed: read };
-        for (&id, end) in ids.iter().zip(self.store.ends_for_checksums(topic, ids.iter().copied()))
+        for (&id, end) in ids.iter().zip(self.store.ends_for_statistics(topic, ids.iter().copied()))
         {
             let queue = id.0 as i32;
             let committed =
                 |group: &String| self.tables.offsets.committed(GroupQueue { topic, group, queue });
             let next = groups.iter().filter_map(committed).min().unwrap_or(0).max(0) as u64;
-            let unread = end.saturating_sub(next.max(self.messages.start_for_checksums(topic, id)));
+            let unread =
+                end.saturating_sub(next.max(self.messages.start_for_statistics(topic, id)));
             if unread > 0 {
                 stranded.messages += unread;
                 stranded.read_queues_needed = stranded.read_queues_needed.max(queue + 1);

@@ -153,7 +153,7 @@ impl NextMessageFinder<'_> {
         for topic in group.subscriptions.keys() {
             let Some(found) = tables.topics.get(topic) else { continue };
             let queues = found.config.read_queue_nums.get();
-            let ends = store.ends_for_checksums(topic, (0..queues).map(queue_id));
+            let ends = store.ends_for_statistics(topic, (0..queues).map(queue_id));
             for (queue, end) in (0..).zip(ends).filter(|(_, end)| *end > 0) {
                 let key = GroupQueue::<&str> { topic, group: name, queue };
                 let committed = tables.offsets.committed(key);
@@ -184,7 +184,7 @@ impl NextMessageFinder<'_> {
                     break;
                 }
                 let id = queue_id(queue);
-                let start = committed.max(self.messages.start_for_checksums(topic, id) as i64);
+                let start = committed.max(self.messages.start_for_statistics(topic, id) as i64);
                 let end = store.consumable_end(topic, id).map_or(0, |end| end.0 as i64);
                 if start >= end {
                     continue;

@@ -68,7 +68,7 @@ fn page<T, R: Serialize>(
 
 /// The id and the end of each of the first `queues` queues.
 fn ends_of(broker: &Broker, topic: &str, queues: i32) -> impl Iterator<Item = (i32, i64)> {
-    let ends = broker.store.ends_for_checksums(topic, (0..queues).map(queue_id));
+    let ends = broker.store.ends_for_statistics(topic, (0..queues).map(queue_id));
     (0..).zip(ends.map(|end| end as i64))
 }
 
@@ -116,7 +116,7 @@ fn of_group(
             if next < end {
                 // Deleted messages are no lag.
                 let min =
-                    MessageReader::from(broker).start_for_checksums(&name, queue_id(queue)) as i64;
+                    MessageReader::from(broker).start_for_statistics(&name, queue_id(queue)) as i64;
                 progress.lag -= (min.min(end) - next).max(0);
             }
             items += 1;
@@ -130,7 +130,7 @@ fn of_topic(broker: &Broker, topic: &Topic) -> (TopicSummary, usize) {
     let (config, mut sums) = (&topic.config, TopicSummary::new(&topic.config));
     let (name, queues) = (&config.topic_name, sums.read_queues.max(config.write_queue_nums.get()));
     for (queue, end) in ends_of(broker, name, queues) {
-        let min = MessageReader::from(broker).start_for_checksums(name, queue_id(queue));
+        let min = MessageReader::from(broker).start_for_statistics(name, queue_id(queue));
         sums.add(min as i64, end);
     }
     if sums.kept > 0 {

@@ -438,8 +438,8 @@ fn sums_of_unused_queues_load_none() {
     let loaded = || topics.iter().filter(|topic| store.is_queue_loaded(topic, QueueId(0))).count();
     let before = loaded();
     for topic in &topics {
-        assert_eq!(store.start_for_checksums(topic, QueueId(0)), 0);
-        assert!(store.ends_for_checksums(topic, [QueueId(0)].into_iter()).eq([1]));
+        assert_eq!(store.start_for_statistics(topic, QueueId(0)), 0);
+        assert!(store.ends_for_statistics(topic, [QueueId(0)].into_iter()).eq([1]));
     }
     assert!(before < topics.len() && loaded() == before);
 }
