@@ -16,6 +16,8 @@ use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
 /// The longest delay of a call that is late.
 const CALL_DELAY_MS_MAX: i64 = 30_000;
+const SLOW_LINK_BYTES_PER_MS: usize = 8;
+const ARCHIVE_AFTER_MS: i64 = 3_600_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BucketHealth {
@@ -29,6 +31,10 @@ pub enum BucketHealth {
     Refuses,
     /// A call may fail, hang, lose its answer, or take effect long after its caller has given up.
     Flaky,
+    /// The link to the bucket carries only a few kilobytes per second.
+    Slow,
+    /// Objects that are older than an hour cannot be read.
+    Archived,
 }
 
 /// All object stores of a run, by their URLs.
@@ -125,17 +131,30 @@ impl SimBucket {
 impl Bucket for SimBucket {
     fn put(&self, path: &str, content: Vec<Bytes>) -> BucketFuture<()> {
         let (path, content) = (path.to_owned(), Bytes::from(content.concat()));
-        self.call(move |store, now| {
+        let (bucket, is_slow) = (Self(self.0.clone()), self.0.1.health.get() == BucketHealth::Slow);
+        let transfer_ms = (content.len() / SLOW_LINK_BYTES_PER_MS) as i64;
+        let store = move |store: &ObjectStore, now| {
             store.objects.borrow_mut().insert(path, (content, now));
             Ok(())
-        })
+        };
+        if !is_slow {
+            return self.call(store);
+        }
+        Box::pin(SendWrapper::new(async move {
+            bucket.0.0.sleep(transfer_ms).await;
+            bucket.call(store).await
+        }))
     }
 
     fn get(&self, path: &str, range: Range<u64>, mut room: BytesMut) -> BucketFuture<Bytes> {
         let path = path.to_owned();
-        self.call(move |store, _| {
-            let found = store.objects.borrow().get(&path).map(|(content, _)| content.clone());
-            let content = found.ok_or(BucketError::NotFound(path))?;
+        self.call(move |store, now| {
+            let found = store.objects.borrow().get(&path).cloned();
+            let (content, stored) = found.ok_or(BucketError::NotFound(path))?;
+            if store.health.get() == BucketHealth::Archived && now.since(stored) > ARCHIVE_AFTER_MS
+            {
+                return Err(BucketError::Refused("InvalidObjectState".to_owned()));
+            }
             let within = |at: u64| content.len().min(at as usize);
             room.extend_from_slice(&content[within(range.start)..within(range.end)]);
             Ok(room.freeze())

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use skua_checker::{Anomaly, ClusterConfig, EventKind, MessageKind, Mode};
+use skua_config::Settings;
 use skua_protocol::body::RouteData;
 use skua_protocol::names::{AUTO_CREATE_TOPIC, MASTER_ID, RETRY_PREFIX};
 use skua_protocol::request::GetRouteInfoByTopic;
@@ -12,7 +13,9 @@ use skua_protocol::{Command, json};
 
 use crate::client::admin::AdminClient;
 use crate::client::link::ClientRoute;
-use crate::client::{Client, auditor, grpc, nasty, pop, producer, push, reply, tables, witness};
+use crate::client::{
+    Client, auditor, grpc, grpc_push, nasty, pop, producer, push, reply, tables, witness,
+};
 use crate::history::History;
 use crate::machine::{Machine, QUEUES_MAX, RunningBroker, SimEnvironment, ip};
 use crate::network::Network;
@@ -143,10 +146,13 @@ impl Cluster {
             for (topic, queues) in &plan.topics {
                 admin.create_topic(topic, *queues).await;
             }
-            for group in plan.groups.iter().filter(|group| group.mode == ConsumeMode::OrderedPop) {
-                admin.create_ordered_group(&group.name).await;
+            for group in &plan.groups {
+                let is_ordered = group.mode == ConsumeMode::OrderedPop;
+                if is_ordered || self.to_proxy.is_some() && plan.has(Feature::GrpcPush) {
+                    admin.create_group(&group.name, is_ordered).await;
+                }
             }
-            if plan.has(Feature::ObjectStore) {
+            if plan.has(Feature::ObjectStore) || plan.has(Feature::FilesExpire) {
                 tiered::commit_starts(&self, &client).await;
             }
         }
@@ -203,7 +209,7 @@ impl Cluster {
             }
         }
         let habits = producer::ProducerOptions::of(plan);
-        let numbers = self.numbers.clone();
+        let (numbers, decisions) = (self.numbers.clone(), Rc::default());
         for _ in 0..plan.producers {
             let (client, stops) =
                 (Client::new(self.to_proxy.as_ref().unwrap_or(route)), &self.sending_ends);
@@ -213,7 +219,13 @@ impl Cluster {
             }
             world.spawn(
                 client.owner,
-                grpc::produce(client, habits.clone(), numbers.clone(), stops.clone()),
+                grpc::produce(
+                    client,
+                    habits.clone(),
+                    numbers.clone(),
+                    stops.clone(),
+                    Rc::clone(&decisions),
+                ),
             );
         }
         if plan.has(Feature::InvalidRequests) {
@@ -381,7 +393,7 @@ impl Cluster {
 fn checker_config(plan: &SimulationPlan, servers: &Servers) -> ClusterConfig {
     let names = |machines: &[Rc<Machine>]| machines.iter().map(|it| it.name.clone()).collect();
     let ordered = plan.groups.iter().filter(|group| group.mode != ConsumeMode::Pop);
-    let keys = servers.brokers()[0].settings().broker;
+    let Settings { broker: keys, store, .. } = servers.brokers()[0].settings();
     ClusterConfig {
         mode: plan.mode(),
         is_sync_flush: plan.flush == FlushMode::Sync,
@@ -389,7 +401,7 @@ fn checker_config(plan: &SimulationPlan, servers: &Servers) -> ClusterConfig {
         controllers: names(&servers.controllers),
         proxies: names(servers.proxy.as_slice()),
         ordered_groups: ordered.map(|group| group.name.clone()).collect(),
-        flush_interval_ms: 500,
+        flush_interval_ms: store.flush_interval_commit_log.into(),
         pause_ms: keys.pause_after_loss_ms,
         bucket_wait_ms: if plan.faults.contains(&Fault::BucketFails) { 5000 } else { 0 },
         replica_wait_ms: keys.max_wait_for_replicas_ms,
@@ -405,6 +417,7 @@ pub(crate) struct GroupMember {
     route: Rc<ClientRoute>,
     /// The number of masters behind the proxy; `None` for a remoting client.
     proxied: Option<usize>,
+    is_grpc_push: bool,
     history: History,
     pub group: GroupPlan,
     topics: Vec<(String, i32)>,
@@ -419,6 +432,7 @@ impl GroupMember {
         let route = cluster.to_proxy.as_ref().unwrap_or(&cluster.route);
         Rc::new(Self {
             proxied: cluster.to_proxy.as_ref().map(|_| cluster.servers.brokers().len()),
+            is_grpc_push: cluster.plan.has(Feature::GrpcPush),
             route: route.clone(),
             history: route.site.history.clone(),
             group: group.clone(),
@@ -467,6 +481,9 @@ impl GroupMember {
                 };
                 match self.proxied {
                     None => pop::start(&client, &habits),
+                    Some(brokers) if self.is_grpc_push => {
+                        grpc_push::start(&client, &habits, brokers)
+                    }
                     Some(brokers) => {
                         for (topic, _) in &habits.topics {
                             let consume = grpc::consume(

@@ -122,6 +122,9 @@ impl DamageInjector {
         let log_offset = path.strip_prefix("/store/commitlog").ok().and_then(Path::to_str);
         let log_offset = log_offset.map(str::parse::<usize>).transpose().ok()?;
         if let Some(start) = log_offset {
+            // The others may have deleted this file.
+            let has_file = |it: &Rc<Machine>| it.host.disk.exists(&path);
+            cluster.replicas().iter().all(has_file).then_some(())?;
             used = used.min(copied.checked_sub(start + 1)? + 1);
         }
         let damage = FileDamage::draw(world, path, &content, used);

@@ -1,17 +1,20 @@
-//! The disk as a server's process sees it: with the kernel's page cache, and with planted mistakes.
+//! The disk as a server's process sees it: with the page cache, failing calls and planted mistakes.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::sync::lock;
+use skua_seeds::Random;
 use skua_store::disk::{
-    DirectoryEntry, DiskFile, DiskLock, DiskResult, DiskSpace, FileAllocation, FileSystem, SimDisk,
-    WindowWriter,
+    DirectoryEntry, DiskError, DiskFile, DiskLock, DiskResult, DiskSpace, FileAllocation,
+    FileSystem, SimDisk, WindowWriter,
 };
 use skua_store::{Disk, WriteMethod};
 
+use self::FailingCalls::{Opens, Reads, Writes};
 use crate::planted::InjectedBug;
 
 /// The files that have been used since the kernel dropped its clean pages; `None` if it never has.
@@ -34,8 +37,55 @@ impl PageCache {
     }
 }
 
+/// The calls that fail for a while. A failed call changes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FailingCalls {
+    /// `EMFILE` for each call that needs a new file descriptor.
+    Opens,
+    /// `EIO` for reads.
+    Reads,
+    /// `EIO` for writes and for changes of folders.
+    Writes,
+}
+
+#[derive(Debug)]
+pub(crate) struct CallFault {
+    pub calls: FailingCalls,
+    pub below: &'static str,
+    pub one_in: u64,
+    pub dice: Random,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct CallErrors(Mutex<Option<CallFault>>);
+
+impl CallErrors {
+    pub(crate) fn set(&self, fault: Option<CallFault>) {
+        *lock(&self.0) = fault;
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        lock(&self.0).is_some()
+    }
+
+    fn check(&self, call: &'static str, kinds: &[FailingCalls], path: &Path) -> DiskResult<()> {
+        const EIO: i32 = 5;
+        const EMFILE: i32 = 24;
+        if let Some(CallFault { calls, below, one_in, dice }) = &mut *lock(&self.0)
+            && kinds.contains(calls)
+            && path.starts_with(below)
+            && dice.one_in(*one_in)
+        {
+            let number = if *calls == Opens { EMFILE } else { EIO };
+            return Err(DiskError::new(call, path, io::Error::from_raw_os_error(number)));
+        }
+        Ok(())
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct ProcessDisk {
+    pub errors: Arc<CallErrors>,
     pub disk: SimDisk,
     pub cache: Arc<PageCache>,
     pub planted: Option<InjectedBug>,
@@ -44,26 +94,35 @@ pub(crate) struct ProcessDisk {
 impl ProcessDisk {
     fn wrap(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         let skips_syncs = self.planted.is_some_and(|planted| planted.skips_sync_of(file.path()));
-        Arc::new(ProcessFile { file, cache: self.cache.clone(), skips_syncs })
+        Arc::new(ProcessFile {
+            file,
+            errors: self.errors.clone(),
+            cache: self.cache.clone(),
+            skips_syncs,
+        })
     }
 }
 
 impl Disk for ProcessDisk {
     fn open(&self, path: &Path) -> DiskResult<Arc<dyn DiskFile>> {
+        self.errors.check("open", &[Opens], path)?;
         Ok(self.wrap(self.disk.open(path)?))
     }
 
     fn create(&self, path: &Path, len: u64, how: FileAllocation) -> DiskResult<Arc<dyn DiskFile>> {
+        self.errors.check("create", &[Opens, Writes], path)?;
         self.cache.load(path);
         Ok(self.wrap(self.disk.create(path, len, how)?))
     }
 
     fn write_whole(&self, path: &Path, content: &[u8]) -> DiskResult<()> {
+        self.errors.check("write", &[Opens, Writes], path)?;
         self.cache.load(path);
         self.disk.write_whole(path, content)
     }
 
     fn read_whole(&self, path: &Path) -> DiskResult<Option<Vec<u8>>> {
+        self.errors.check("read", &[Opens, Reads], path)?;
         self.cache.load(path);
         self.disk.read_whole(path)
     }
@@ -81,27 +140,33 @@ impl Disk for ProcessDisk {
     }
 
     fn create_dir(&self, dir: &Path) -> DiskResult<()> {
+        self.errors.check("create", &[Writes], dir)?;
         self.disk.create_dir(dir)
     }
 
     fn list(&self, dir: &Path) -> DiskResult<Vec<DirectoryEntry>> {
+        self.errors.check("list", &[Opens, Reads], dir)?;
         self.disk.list(dir)
     }
 
     fn remove(&self, path: &Path) -> DiskResult<()> {
+        self.errors.check("remove", &[Writes], path)?;
         self.disk.remove(path)
     }
 
     fn remove_dir(&self, dir: &Path) -> DiskResult<()> {
+        self.errors.check("remove", &[Opens, Writes], dir)?;
         self.disk.remove_dir(dir)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
+        self.errors.check("rename", &[Writes], to)?;
         self.cache.load(to);
         self.disk.rename(from, to)
     }
 
     fn sync_dir(&self, dir: &Path) -> DiskResult<()> {
+        self.errors.check("open", &[Opens], dir)?;
         self.disk.sync_dir(dir)
     }
 
@@ -122,6 +187,7 @@ impl Disk for ProcessDisk {
 struct ProcessFile {
     file: Arc<dyn DiskFile>,
     cache: Arc<PageCache>,
+    errors: Arc<CallErrors>,
     skips_syncs: bool,
 }
 
@@ -139,6 +205,7 @@ impl DiskFile for ProcessFile {
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {
+        self.errors.check("read", &[Reads], self.path())?;
         self.cache.load(self.path());
         self.file.read_at(into, offset)
     }
@@ -157,6 +224,7 @@ impl DiskFile for ProcessFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> DiskResult<()> {
+        self.errors.check("write", &[Writes], self.path())?;
         self.cache.load(self.path());
         self.file.write_at(bytes, offset)
     }

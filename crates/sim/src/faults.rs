@@ -4,6 +4,7 @@
 //! begin close to each other and have independent lengths.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 use std::rc::Rc;
@@ -18,6 +19,7 @@ use crate::client::admin::AdminClient;
 use crate::client::{Client, TIMEOUT_MS, grpc, witness};
 use crate::cluster::Cluster;
 use crate::damage::DamageInjector;
+use crate::disk::{CallFault, FailingCalls};
 use crate::machine::Machine;
 use crate::operator::Operator;
 use crate::plan::{ConsumeMode, Fault, Feature, log_uniform};
@@ -86,6 +88,9 @@ impl FaultInjector {
 
     async fn run(self: Rc<Self>) {
         let (world, plan) = (self.world(), &self.cluster.plan);
+        if plan.has(Feature::CrashesInRecovery) {
+            world.spawn(OPERATOR_TASK_OWNER, self.clone().crash_in_recoveries());
+        }
         if plan.has(Feature::FaultsFromStart) {
             world.sleep(self.duration(1000)).await;
             self.incident(&plan.faults).await;
@@ -103,8 +108,31 @@ impl FaultInjector {
             world.sleep(world.between(1, 2 * plan.fault_every_ms)).await;
             self.incident(&others).await;
         }
+        if plan.has(Feature::CrashesInRecovery) {
+            world.pause(3000).await;
+        }
         self.operator.end_commands();
         self.is_done.set(true);
+    }
+
+    /// Ends a broker's process just after a server has logged a warning that is new in this history. A
+    /// warning shows a rare step, and all state that is only in memory is then lost in that step.
+    async fn crash_in_recoveries(self: Rc<Self>) {
+        let (world, history) = (self.world(), self.cluster.history());
+        let mut known = BTreeSet::new();
+        while !self.is_done() {
+            let seen = history.events().len();
+            world.sleep(5).await;
+            let is_new = |event: &&Event| matches!(&event.what, EventKind::Logged { text, .. } if known.insert(String::from_iter(text.chars().take(30))));
+            if history.events()[seen..].iter().filter(is_new).count() == 0 || world.one_in(2) {
+                continue;
+            }
+            world.sleep(self.duration(world.pick(&[10, 100]))).await;
+            let machine = world.pick(&self.cluster.servers.brokers());
+            if !self.is_done() {
+                self.take_down(&machine, Some(CrashKind::Process), self.duration(1000)).await;
+            }
+        }
     }
 
     async fn incident(self: &Rc<Self>, kinds: &[Fault]) {
@@ -193,6 +221,14 @@ impl FaultInjector {
                 return self.take_down(machine, Some(CrashKind::Power), self.duration(ms)).await;
             }
             Fault::DiskFull => return machine.fill_disk(ms).await,
+            Fault::CallsFail => {
+                use FailingCalls::{Opens, Reads, Writes};
+                let calls = world.pick(&[Opens, Reads, Writes]);
+                let below =
+                    world.pick(&["/", "/", COMMIT_LOG, "/store/consumequeue", "/store/config"]);
+                let (one_in, dice) = (world.pick(&[1, 3, 20]), Random(world.below(u64::MAX)));
+                return machine.fail_calls(CallFault { calls, below, one_in, dice }, ms).await;
+            }
             Fault::SyncFails => {
                 machine.note_impairment(Impairment::SyncFailure, ms);
                 let sync_fails_in = Some(world.below(5));
@@ -252,6 +288,9 @@ impl FaultInjector {
             Fault::NameServerRestarts => {
                 let server = world.pick(&cluster.servers.name_servers);
                 return self.take_down(&server, Some(any_crash), ms).await;
+            }
+            Fault::ControllersCutOff => {
+                cluster.servers.controllers.iter().for_each(|it| self.cut_off(it, ms));
             }
             Fault::ControllerRestarts | Fault::ProxyRestarts => {
                 let Servers { proxy, controllers, .. } = &cluster.servers;

@@ -54,8 +54,9 @@ impl Service for GrpcPort {
         for name in ["x-mq-client-id", "grpc-timeout"] {
             request = request.header(name, field(name));
         }
-        let request =
-            request.body(BufferedBody(Some(call.body.clone()))).expect("it is well-formed");
+        let (stays_open, peer) = (field(METHOD_FIELD) == "Telemetry", peer.clone());
+        let body = BufferedBody { bytes: Some(call.body.clone()), stays_open };
+        let request = request.body(body).expect("it is well-formed");
         let (mut head, body) = request.into_parts();
         let ends = ConnectionAddrs { remote: peer.remote_addr(), local: peer.local_addr() };
         ServiceOutcome::Later(Box::pin(async move {
@@ -70,6 +71,11 @@ impl Service for GrpcPort {
             let mut body = Vec::new();
             while let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut answer).poll_frame(cx)).await {
                 body.extend(frame.into_data().unwrap_or_default());
+                // Each message of an endless stream travels as a request to the client.
+                if stays_open {
+                    let notice = Command::raw_request(RequestCode::HeartBeat, ExtFields::new());
+                    peer.notify(notice.with_body(std::mem::take(&mut body)));
+                }
             }
             Command::success().with_body(body)
         }))
@@ -79,7 +85,10 @@ impl Service for GrpcPort {
 }
 
 /// The body of a call that has arrived in one piece.
-struct BufferedBody(Option<Bytes>);
+struct BufferedBody {
+    bytes: Option<Bytes>,
+    stays_open: bool,
+}
 
 impl Body for BufferedBody {
     type Data = Bytes;
@@ -89,6 +98,9 @@ impl Body for BufferedBody {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        Poll::Ready(self.0.take().map(|bytes| Ok(Frame::data(bytes))))
+        match self.bytes.take() {
+            None if self.stays_open => Poll::Pending,
+            bytes => Poll::Ready(bytes.map(|bytes| Ok(Frame::data(bytes)))),
+        }
     }
 }

@@ -28,6 +28,7 @@ mod operator;
 pub mod plan;
 pub mod planted;
 mod process;
+mod retention;
 pub mod run;
 mod runtime;
 pub mod scenario;

@@ -24,6 +24,7 @@ use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 use skua_store::{Disk, Store};
 
 use crate::damage::FileDamage;
+use crate::disk::CallFault;
 use crate::grpc::GrpcPort;
 use crate::history::History;
 use crate::planted::InjectedBug;
@@ -56,6 +57,7 @@ impl SimEnvironment {
             ip: ip(number),
             disk,
             cache: Arc::default(),
+            errors: Arc::default(),
             clock_error_ms: Cell::new(0),
             stall_ends: Cell::new(None),
         })
@@ -429,7 +431,7 @@ impl Machine {
         self.running.take();
         self.host.disk.reboot(crash);
         self.host.stall_ends.set(None);
-        self.has_bad_disk.set(false);
+        self.has_bad_disk.set(self.host.errors.is_on());
         self.note(EventKind::WentDown { machine: self.name.clone(), how });
     }
 
@@ -527,6 +529,22 @@ impl Machine {
         self.fail_disk(None);
     }
 
+    /// Lets calls to the disk fail for `ms` milliseconds, also if the server starts again meanwhile.
+    pub(crate) async fn fail_calls(self: &Rc<Self>, fault: CallFault, ms: i64) {
+        // The guarantees are those of a full disk that may also miss its flushes.
+        self.note_impairment(Impairment::DiskFull, ms);
+        self.note_impairment(Impairment::FlushStall, ms);
+        self.note(EventKind::Note(format!(
+            "only one in {} {:?} below {}",
+            fault.one_in, fault.calls, fault.below
+        )));
+        self.has_bad_disk.set(true);
+        self.host.errors.set(Some(fault));
+        self.site.world.sleep(ms).await;
+        self.host.errors.set(None);
+        self.restart_if_failed();
+    }
+
     pub(crate) fn evict_cache(&self) {
         self.host.cache.evict();
         self.note(EventKind::CacheEvicted { machine: self.name.clone() });
@@ -596,13 +614,11 @@ impl Machine {
     }
 }
 
-/// A simulated name server stores nothing.
 struct NameServerRuntime {
     runtime: Runtime,
     client: skua_node::runtime::RpcClient,
 }
 
-/// The only file that a simulated name server writes.
 /// The place of a name server's file on the simulated disk.
 fn name_server_file(path: &str) -> std::path::PathBuf {
     let name = std::path::Path::new(path).file_name().expect("it names a file");

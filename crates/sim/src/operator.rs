@@ -19,6 +19,7 @@ use crate::drain;
 use crate::machine::Machine;
 use crate::plan::{BrokerTopology, Fault, FlushMode, LIMITS};
 use crate::servers::RAFT_PORT;
+use crate::tiered::BUCKET_URL;
 use crate::world::channel::Signal;
 use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
@@ -269,9 +270,16 @@ impl Operator {
         }
         let steps = async {
             let other = self.cluster.servers.spare();
+            let bucket = self.cluster.route.site.ports.object_stores.at(BUCKET_URL);
+            let has_backup = bucket.paths(".segment").iter().any(|path| path.contains("broker-a"));
             other.start();
             let client = Client::new(&self.cluster.route.to(other.addr()));
             self.world().within(ms, producer::send_bulk(&client, 20, ms)).await;
+            if has_backup && other.running().is_some() {
+                self.cluster
+                    .history()
+                    .report(Anomaly::TwoMasters, "two clusters write to one folder of the bucket");
+            }
             other.retire();
         };
         self.record(Operation::SecondCluster, steps).await;

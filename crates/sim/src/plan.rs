@@ -37,6 +37,8 @@ pub enum Fault {
     StallThenCut,
     DiskFull,
     SyncFails,
+    /// Some reads or writes fail, or the process has no free file descriptor.
+    CallsFail,
     /// A bit of a file flips, a block is written to the wrong place, or a file is cut.
     FileDamage,
     /// An offset in the file of a stopped slave or follower becomes larger.
@@ -63,6 +65,8 @@ pub enum Fault {
     NameServerRestarts,
     /// A controller stops, is killed or loses power.
     ControllerRestarts,
+    /// No server reaches a controller.
+    ControllersCutOff,
     ProxyRestarts,
     /// One of the masters behind a proxy has no power for 20 s.
     MasterGoesDark,
@@ -183,6 +187,16 @@ pub enum Feature {
     FaultsFromStart,
     /// `allAckInSyncStateSet=false`.
     AsyncReplicas,
+    /// Files expire as soon as all groups have consumed them.
+    FilesExpire,
+    /// After the restore from the object store, months pass and retention times change.
+    Retention,
+    /// Brokers also crash at the rare steps that follow a fault.
+    CrashesInRecovery,
+    /// The consumers behind a proxy are push consumers.
+    GrpcPush,
+    /// The commit log is flushed only after seconds, so that each power cut loses messages.
+    RareFlushes,
 }
 
 /// The way in which a group consumes.
@@ -333,6 +347,24 @@ const FEATURE_ODDS: [(Feature, u64); 12] = [
     (Feature::AsyncReplicas, 5),
 ];
 
+/// Further features and faults, each with its odds and the number of its own random stream. A new row
+/// changes only the plans in which it is on. So you can choose a stream that keeps the recorded seeds.
+const INDEPENDENT_FEATURES: [(Feature, u64, u64); 5] = [
+    (Feature::RareFlushes, 3, 17_191_308),
+    (Feature::FilesExpire, 8, 375),
+    (Feature::CrashesInRecovery, 4, 125_213),
+    (Feature::Retention, 2, 133_467),
+    (Feature::GrpcPush, 2, 133_471),
+];
+const INDEPENDENT_FAULTS: [(Fault, u64, u64); 2] =
+    [(Fault::CallsFail, 10, 125_231), (Fault::ControllersCutOff, 5, 133_466)];
+
+fn draw_independently<T: Copy>(seed: u64, rows: &[(T, u64, u64)]) -> impl Iterator<Item = T> {
+    rows.iter().filter_map(move |&(item, odds, stream)| {
+        Random(seed ^ Random(stream).number()).one_in(odds).then_some(item)
+    })
+}
+
 /// A number from `least` to `most`. Each order of magnitude is equally likely.
 pub(crate) fn log_uniform(dice: &mut Random, least: i64, most: i64) -> i64 {
     let from = least << dice.below(u64::from((most / least).max(1).ilog2()) + 1);
@@ -360,6 +392,12 @@ impl SimulationPlan {
         }
         plan.draw_faults(dice);
         plan.draw_clients(dice);
+        plan.features.extend(draw_independently(seed, &INDEPENDENT_FEATURES));
+        plan.faults.extend(draw_independently(seed, &INDEPENDENT_FAULTS));
+        if plan.has(Feature::RareFlushes) {
+            plan.conf +=
+                &format!("flushIntervalCommitLog={}\n", dice.pick(&[3000, 10_000, 30_000]));
+        }
         plan.remove_conflicts();
         plan
     }
@@ -427,6 +465,13 @@ impl SimulationPlan {
     /// Removes what the models of clients cannot do, and combinations that have no guarantees.
     fn remove_conflicts(&mut self) {
         use {ConsumeMode::*, Fault::*};
+        if self.brokers != BrokerTopology::Controlled {
+            self.faults.retain(|fault| *fault != ControllersCutOff);
+        }
+        if self.has(Feature::ObjectStore) && self.faults.contains(&DrainUndone) {
+            // These groups have a first offset, so a drain would wait for their commits.
+            self.groups.iter_mut().filter(|it| it.mode == OwnOffsets).for_each(|it| it.mode = Pull);
+        }
         if self.brokers == BrokerTopology::Proxied {
             self.remove(Feature::ShortLivedTopic);
             for group in &mut self.groups {
@@ -435,7 +480,7 @@ impl SimulationPlan {
             for kind in &mut self.kinds {
                 *kind = match *kind {
                     MessageKind::Delayed(ms) | MessageKind::Timer(ms) => MessageKind::Timer(ms),
-                    MessageKind::Plain | MessageKind::Transaction => MessageKind::Plain,
+                    MessageKind::Plain | MessageKind::Transaction => *kind,
                 };
             }
         }
@@ -443,6 +488,25 @@ impl SimulationPlan {
             // The check of the backup compares bytes.
             self.faults.retain(|fault| *fault != FileDamage);
             self.groups.iter_mut().filter(|it| it.mode == LightQueue).for_each(|it| it.mode = Pull);
+        }
+        if self.has(Feature::ObjectStore) || self.has(Feature::ExpiredStart) {
+            self.remove(Feature::FilesExpire);
+        }
+        if self.has(Feature::FilesExpire) {
+            self.features.push(Feature::Bulk);
+            // Only committed offsets protect a file.
+            self.remove(Feature::ShortLivedTopic);
+            self.faults.retain(|fault| !matches!(fault, FileDamage | OffsetsReset));
+            self.groups
+                .iter_mut()
+                .filter(|it| matches!(it.mode, OwnOffsets | LightQueue))
+                .for_each(|it| it.mode = Pull);
+        }
+        if !self.has(Feature::ObjectStore) || self.faults.contains(&ClockJumps) {
+            self.remove(Feature::Retention);
+        }
+        if self.faults.iter().any(|fault| fault.is_scripted()) {
+            self.remove(Feature::CrashesInRecovery);
         }
         if self.has_group(LightQueue) {
             self.kinds = vec![MessageKind::Plain];
@@ -562,6 +626,9 @@ impl SimulationPlan {
             keys += &format!(
                 "tieredStoreUrl={BUCKET_URL} tieredStoreCopyMillis=1000 {ZERO_RETENTION_CONF} "
             );
+        }
+        if self.has(Feature::FilesExpire) {
+            keys += &format!("protectUnconsumedData=true {ZERO_RETENTION_CONF} ");
         }
         format!("{}{users}{DELAY_LEVELS_KEY}{}", keys.replace(' ', "\n"), self.conf)
     }

@@ -1,11 +1,12 @@
 //! Mistakes that are added to the broker on purpose. The simulation must find each of them.
 //!
-//! The mistakes are outside the broker: in its disk, its clock, and its requests and answers. So
+//! Most mistakes are outside the broker: in its disk, its clock, and its requests and answers. So
 //! the product's code needs no switches for them. Each one makes a correct broker behave as if it
 //! had the mistake.
 
 use std::path::Path;
 
+use skua_coverage::PastBug;
 use skua_protocol::body::{LockBatchResponse, MessageQueue};
 use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
@@ -64,9 +65,15 @@ pub enum InjectedBug {
     SkipsAtFileEnd,
     /// A drain takes this topic for empty.
     DrainOverlooks(&'static str),
+    /// A mistake inside the broker.
+    Past(PastBug),
 }
 
 impl InjectedBug {
+    pub(crate) fn inside(self) -> Option<PastBug> {
+        if let Self::Past(bug) = self { Some(bug) } else { None }
+    }
+
     pub(crate) fn skips_sync_of(self, path: &Path) -> bool {
         let is_below = |dir: &str| path.components().any(|part| part.as_os_str() == dir);
         match self {

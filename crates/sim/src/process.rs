@@ -13,7 +13,7 @@ use skua_protocol::Millis;
 use skua_protocol::blocking::as_deadline_thread;
 use skua_store::disk::SimDisk;
 
-use crate::disk::PageCache;
+use crate::disk::{CallErrors, PageCache};
 use crate::network::Endpoint;
 use crate::threads::{self, BlockedPoll, PollOutcome, Task};
 use crate::world::channel::Signal;
@@ -30,6 +30,7 @@ pub struct Host {
     pub ip: IpAddr,
     pub disk: SimDisk,
     pub(crate) cache: Arc<PageCache>,
+    pub(crate) errors: Arc<CallErrors>,
     /// Milliseconds by which the wall clock is ahead.
     pub clock_error_ms: Cell<i64>,
     /// When the stall of the disk ends, if there is one.

@@ -1,9 +1,11 @@
 //! Runs a plan and checks the resulting history.
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
-use skua_checker::{Anomaly, Event, EventKind, Violation};
+use skua_checker::{Anomaly, Delivery, Event, EventKind, Violation};
+use skua_coverage::PastBug;
 
 use crate::client::auditor;
 use crate::cluster::Cluster;
@@ -11,6 +13,7 @@ use crate::faults::FaultInjector;
 use crate::history::History;
 use crate::logs;
 use crate::plan::{Feature, SimulationPlan};
+use crate::planted::InjectedBug;
 use crate::tiered::BackupCheck;
 use crate::world::OPERATOR_TASK_OWNER;
 
@@ -32,6 +35,7 @@ pub struct RunOutcome {
 
 /// Runs a plan from start to end.
 pub fn run(plan: &SimulationPlan) -> RunOutcome {
+    PastBug::plant(plan.planted.and_then(InjectedBug::inside));
     let cluster = Cluster::new(plan);
     let history = cluster.history().clone();
     let _logs = logs::record_in(&history);
@@ -41,6 +45,7 @@ pub fn run(plan: &SimulationPlan) -> RunOutcome {
             let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
             vec![Anomaly::Panic.at(history.now(), text)]
         });
+    PastBug::plant(None);
     RunOutcome { history, violations }
 }
 
@@ -49,6 +54,10 @@ fn run_and_check(cluster: &Rc<Cluster>) -> Vec<Violation> {
     cluster.world().spawn(OPERATOR_TASK_OWNER, cluster.clone().begin());
     let backup = cluster.plan.has(Feature::ObjectStore).then(|| BackupCheck::start(cluster));
     let is_whole = run_to_end(cluster, &injector);
+    let missing = missing_pause(&history.events(), cluster.config.pause_ms);
+    if let Some(details) = missing {
+        history.report(Anomaly::OffsetConflict, details);
+    }
     let mut violations = skua_checker::check(&history.events(), &cluster.config);
     if let Some(Err(why)) = backup.filter(|_| is_whole).map(BackupCheck::finish) {
         violations.push(Anomaly::FailedCommand.at(history.now(), why));
@@ -56,6 +65,39 @@ fn run_and_check(cluster: &Rc<Cluster>) -> Vec<Violation> {
     }
     cluster.end();
     violations
+}
+
+/// Finds a new message at an offset that a consumer has pulled, although no master has paused. The
+/// checker sees that only if the consumer comes back late enough to skip a message.
+fn missing_pause(events: &[Event], pause_ms: i64) -> Option<String> {
+    let (mut topics, mut pulled, mut pause_ends) = (BTreeMap::new(), BTreeMap::new(), 0);
+    for Event { at, what } in events {
+        match what {
+            EventKind::Sends { message, topic, .. } => _ = topics.insert(message, topic),
+            EventKind::PauseBegins { .. } => pause_ends = at + pause_ms,
+            EventKind::TopicDeletion { topic, .. } => pulled.retain(|(own, _), _| *own != topic),
+            EventKind::Delivered(Delivery {
+                message,
+                position: Some(position),
+                invisible: None,
+                ..
+            }) => {
+                pulled.entry((*topics.get(message)?, position)).or_insert((message, *at));
+            }
+            EventKind::Read { messages, .. } => {
+                for (message, position) in messages {
+                    if let Some(&(old, read_at)) = pulled.get(&(*topics.get(message)?, position))
+                        && old != message
+                        && pause_ends < read_at
+                    {
+                        return Some(format!("{message} has replaced {old} without a pause"));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Returns true if the cluster has recovered, and has all messages.

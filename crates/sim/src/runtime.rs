@@ -84,6 +84,7 @@ impl SimRuntimeState {
         let disk = Arc::new(ProcessDisk {
             disk: process.host.disk.clone(),
             cache: process.host.cache.clone(),
+            errors: process.host.errors.clone(),
             planted,
         });
         Runtime::new(shared.clone(), shared.clone(), shared, disk)
@@ -228,9 +229,15 @@ impl Network for SimRuntime {
         Box::pin(std::future::ready(None))
     }
 
-    /// Requests of the other server are dropped, because no simulated client of a proxy answers any.
     fn caller(&self, options: RpcOptions) -> Arc<dyn RpcTransport> {
-        let pool = ConnectionPool::new(&self.ports, &self.process, self.endpoint(false), drop);
+        let handler = options.proxied.as_ref().and_then(|proxied| proxied.handler.clone());
+        let process = self.process.clone();
+        let pool =
+            ConnectionPool::new(&self.ports, &self.process, self.endpoint(false), move |request| {
+                if let Some(handler) = &handler {
+                    crate::wire::serve_notice(&process, handler.clone(), request);
+                }
+            });
         let calls =
             RpcState { shared: self.clone(), pool, options, registered: RefCell::default() };
         Arc::new(SimRpcTransport(SendWrapper::new(calls)))

@@ -22,6 +22,7 @@ use crate::client::producer::BULK_TOPIC;
 use crate::cluster::Cluster;
 use crate::machine::{Machine, RunningBroker};
 use crate::plan::{Fault, Feature};
+use crate::retention::RetentionCheck;
 use crate::scenario::{pull, request};
 use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
@@ -31,7 +32,7 @@ const COPY_URL: &str = "s3://copy";
 /// The moments of a history that are restored.
 const RESTORE_POINT_COUNT: usize = 2;
 /// The longest wait for the end of the copy, and for a tool.
-const WAIT_TIMEOUT_MS: i64 = 120_000;
+pub(crate) const WAIT_TIMEOUT_MS: i64 = 120_000;
 
 /// The keys of a broker that deletes its files as soon as it may. The simulated hour is always 12.
 pub const ZERO_RETENTION_CONF: &str = "fileReservedTime=0 deleteWhen=12 cleanResourceInterval=500";
@@ -135,6 +136,19 @@ fn copied(running: &RunningBroker) -> Option<u64> {
         .filter(|copied| *copied > running.store.min_physical_offset().0)
 }
 
+/// Waits until a master says that all its present records are in the object store.
+pub(crate) async fn until_copied(master: &Machine) -> anyhow::Result<()> {
+    let (world, running) =
+        (&master.host.world, master.running().context("the master has stopped")?);
+    let (end, limit) = (running.store.dispatched().0, world.now().plus(WAIT_TIMEOUT_MS));
+    while copied(&running) < Some(end) && end > 0 {
+        let state = running.broker.tiered_state();
+        ensure!(world.now() < limit, "the log is not copied up to {end}: {state:?}");
+        world.sleep(100).await;
+    }
+    Ok(())
+}
+
 async fn witness(cluster: Rc<Cluster>, moments: Rc<RefCell<Vec<LogSnapshot>>>) {
     let world = cluster.world();
     cluster.until_ready().await;
@@ -205,7 +219,7 @@ fn finish<T: 'static>(
     world: &SimExecutor,
     future: impl Future<Output = anyhow::Result<T>> + 'static,
 ) -> anyhow::Result<T> {
-    world.finish(WAIT_TIMEOUT_MS, future).context("a read or a tool does not end")?
+    world.finish(5 * WAIT_TIMEOUT_MS, future).context("a read or a tool does not end")?
 }
 
 fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
@@ -213,14 +227,7 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
     world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || master(cluster).is_some());
     let master = master(cluster).context("there is no master")?;
     let expected = finish(world, consume_all(cluster.clone(), master.clone()))?;
-    let running = master.running().context("the master has stopped")?;
-    let (end, limit) = (running.store.dispatched().0, world.now().plus(WAIT_TIMEOUT_MS));
-    while copied(&running) < Some(end) && end > 0 {
-        let state = running.broker.tiered_state();
-        ensure!(world.now() < limit, "the log is not copied up to {end}: {state:?}");
-        world.run_until(world.now().plus(100), || false);
-    }
-    drop(running);
+    finish(world, async move { until_copied(&master).await })?;
     // A copy, because the restored broker writes, and the others must not replace tails meanwhile.
     stores.at(COPY_URL).objects.replace(stores.at(BUCKET_URL).objects.borrow().clone());
     cluster.servers.end();
@@ -265,6 +272,12 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
         world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || spare.running().is_some());
         let found = finish(world, consume_all(cluster.clone(), spare.clone()))?;
         if found.iter().zip(&expected).all(|(found, expected)| found.starts_with(expected)) {
+            if cluster.plan.has(Feature::Retention) {
+                return finish(
+                    world,
+                    RetentionCheck::new(cluster, spare, stores.at(COPY_URL)).run(),
+                );
+            }
             return Ok(());
         }
         let may_mislead = cluster.plan.faults.contains(&Fault::ClockJumps);

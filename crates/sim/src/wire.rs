@@ -136,7 +136,7 @@ impl ListenerRegistry {
         let (socket, remote) = (SendWrapper::new(Weak::new()), SocketAddr::new(from.host, 1));
         let peer: Arc<dyn Peer> =
             Arc::new(SimPeer { id, socket, local: to, remote, counter: <_>::default() });
-        let mut outcome = service.clone().serve(&peer, request, process.host.now());
+        let mut outcome = service.clone().serve(&peer, request.one_way(), process.host.now());
         let answer = loop {
             match outcome {
                 ServiceOutcome::Reply(answer) => break Some(answer),
@@ -262,6 +262,19 @@ impl Server {
             service.closed(peer.id(), host.now());
         });
     }
+}
+
+/// Serves a one-way request that has come on a connection which this process has opened.
+pub(crate) fn serve_notice(process: &Process, service: Arc<dyn Service>, request: Command) {
+    let addr = (process.host.ip, 0).into();
+    let peer: Arc<dyn Peer> = Arc::new(SimPeer {
+        counter: <_>::default(),
+        id: ConnectionId(0),
+        socket: SendWrapper::new(Weak::new()),
+        local: addr,
+        remote: addr,
+    });
+    drop(service.serve(&peer, request.one_way(), process.host.now()));
 }
 
 /// As in `remoting`, an answer that comes later is dropped when its connection has `ended`.

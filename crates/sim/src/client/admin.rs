@@ -38,10 +38,12 @@ impl AdminClient {
         self.client.history.note(EventKind::Note(format!("{topic} is created")));
     }
 
-    pub(crate) async fn create_ordered_group(&self, name: &str) {
+    pub(crate) async fn create_group(&self, name: &str, is_ordered: bool) {
         let group = SubscriptionGroupConfig {
             group_name: name.into(),
-            consume_message_orderly: true,
+            consume_message_orderly: is_ordered,
+            // The messages of a lost answer come to a gRPC push consumer after this time.
+            consume_timeout_minute: 1,
             ..<_>::default()
         };
         self.ask(

@@ -1,5 +1,6 @@
 //! Clients that only look: at the queues of each replica, at offsets, and at the sync-state set.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use serde_json::Value;
@@ -10,7 +11,7 @@ use skua_protocol::{RequestCode, ResponseCode, json};
 use super::{Client, TIMEOUT_MS};
 use crate::cluster::Cluster;
 use crate::machine::Machine;
-use crate::plan::ConsumeMode;
+use crate::plan::{ConsumeMode, Feature};
 use crate::scenario::{pull, request};
 
 const SYNC_STATE_POLL_MS: i64 = 500;
@@ -64,9 +65,35 @@ pub(crate) async fn read_all(cluster: Rc<Cluster>) -> Option<Vec<EventKind>> {
                 }
             }
         }
+        if cluster.plan.has(Feature::FilesExpire) {
+            messages.extend(
+                &finished_by_all_groups(&cluster, topic) - &BTreeSet::from_iter(messages.clone()),
+            );
+        }
         reads.push(EventKind::FinalRead { topic: topic.clone(), messages });
     }
     Some(reads)
+}
+
+/// These messages may have expired, so they count as present.
+fn finished_by_all_groups(cluster: &Cluster, topic: &str) -> BTreeSet<MessageId> {
+    let (events, mut sent, mut finished) =
+        (cluster.history().events(), BTreeSet::new(), BTreeSet::new());
+    for event in events.iter() {
+        match &event.what {
+            EventKind::Sends { message, topic: own, .. } if own == topic => {
+                _ = sent.insert(*message)
+            }
+            EventKind::Consumed { message, group } | EventKind::SentBack { message, group, .. } => {
+                _ = finished.insert((*message, group))
+            }
+            _ => {}
+        }
+    }
+    sent.retain(|id| {
+        cluster.plan.groups.iter().all(|group| finished.contains(&(*id, &group.name)))
+    });
+    sent
 }
 
 /// Reads the ends of random queues at random brokers, and the offsets of groups there.

@@ -1,15 +1,20 @@
 //! Producers and simple consumers of the gRPC protocol. Their route leads to a proxy.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use skua_checker::{EventKind, MessageId, MessageKind, Position, SendOutcome};
+use skua_checker::{EventKind, Interval, MessageId, MessageKind, Position, SendOutcome};
 use skua_grpc::proto::receive_message_response::Content;
+use skua_grpc::proto::settings::PubSub;
+use skua_grpc::proto::telemetry_command::Command as TelemetryPayload;
 use skua_grpc::proto::{
-    AckMessageEntry, AckMessageRequest, AckMessageResponse, Code, Message, MessageQueue,
-    MessageType, QueryRouteRequest, QueryRouteResponse, ReceiveMessageRequest,
-    ReceiveMessageResponse, Resource, SendMessageRequest, SendMessageResponse, Status,
-    SystemProperties,
+    AckMessageEntry, AckMessageRequest, AckMessageResponse, ClientType, Code,
+    EndTransactionRequest, EndTransactionResponse, HeartbeatRequest, HeartbeatResponse, Message,
+    MessageQueue, MessageType, Publishing, QueryRouteRequest, QueryRouteResponse,
+    ReceiveMessageRequest, ReceiveMessageResponse, Resource, SendMessageRequest,
+    SendMessageResponse, Settings, Status, SystemProperties, TelemetryCommand,
+    TransactionResolution, TransactionSource,
 };
 
 use super::push::CONSUME_FAILURES_MAX;
@@ -18,7 +23,10 @@ use crate::grpc;
 
 /// The default of `maxAttempts` in the official producers.
 const SEND_ATTEMPTS: u32 = 3;
-const LONG_POLL_SECONDS: i64 = 5;
+pub(super) const LONG_POLL_SECONDS: i64 = 5;
+const HEARTBEAT_INTERVAL_MS: i64 = 10_000;
+/// A telemetry stream has no time limit, so this is longer than any history.
+const STREAM_TIMEOUT_MS: i64 = 86_400_000;
 /// The proxy accepts no shorter invisible time.
 const INVISIBLE_SECONDS: i64 = 10;
 
@@ -26,7 +34,7 @@ pub fn named(name: &str) -> Option<Resource> {
     Some(Resource { name: name.to_owned(), ..Resource::default() })
 }
 
-fn is_ok(status: Option<&Status>) -> bool {
+pub(super) fn is_ok(status: Option<&Status>) -> bool {
     status.is_some_and(|status| status.code == Code::Ok as i32)
 }
 
@@ -42,7 +50,33 @@ pub(crate) async fn call<A: prost::Message + Default>(
     answer.map(|answer| grpc::messages(&answer)).unwrap_or_default()
 }
 
-/// One attempt to send a message. The error says why it is not acknowledged.
+/// Keeps a telemetry stream open, and sends heartbeats. The server's commands come as notices.
+pub(super) async fn keep_session(client: Rc<Client>, kind: ClientType, pub_sub: PubSub) {
+    let settings =
+        Settings { client_type: Some(kind as i32), pub_sub: Some(pub_sub), ..Settings::default() };
+    let opening =
+        TelemetryCommand { status: None, command: Some(TelemetryPayload::Settings(settings)) };
+    let heartbeat = HeartbeatRequest { group: None, client_type: kind as i32 };
+    loop {
+        let until_silent = async {
+            client.world.sleep(200).await;
+            while !call::<HeartbeatResponse>(&client, "Heartbeat", &heartbeat, TIMEOUT_MS)
+                .await
+                .is_empty()
+            {
+                client.world.pause(HEARTBEAT_INTERVAL_MS).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = call::<TelemetryCommand>(&client, "Telemetry", &opening, STREAM_TIMEOUT_MS) => {}
+            () = until_silent => {}
+        }
+        client.world.pause(1000).await;
+    }
+}
+
+/// One attempt to send a message. Returns the id of its transaction. The error says why it is not acknowledged.
 pub(crate) async fn send(
     client: &Client,
     topic: &str,
@@ -50,7 +84,7 @@ pub(crate) async fn send(
     kind: MessageKind,
     message_group: Option<i32>,
     timeout_ms: i64,
-) -> Result<(), String> {
+) -> Result<String, String> {
     let mut system = SystemProperties {
         message_id: format!("{:032X}", id.0),
         message_type: MessageType::Normal as i32,
@@ -66,24 +100,73 @@ pub(crate) async fn send(
         (time.seconds, time.nanos) = (at / 1000, (at % 1000) as i32 * 1_000_000);
         system.message_type = MessageType::Delay as i32;
     }
+    if kind == MessageKind::Transaction {
+        system.message_type = MessageType::Transaction as i32;
+    }
     let (topic, body) = (named(topic), body_of(id).into());
     let message = Message { topic, body, system_properties: Some(system), ..Message::default() };
     let request = SendMessageRequest { messages: vec![message] };
     match call::<SendMessageResponse>(client, "SendMessage", &request, timeout_ms).await.pop() {
-        Some(sent) if is_ok(sent.status.as_ref()) => Ok(()),
+        Some(sent) if is_ok(sent.status.as_ref()) => {
+            Ok(sent.entries.into_iter().map(|entry| entry.transaction_id).collect())
+        }
         Some(refused) => Err(refused.status.unwrap_or_default().message),
         None => Err("no answer".to_owned()),
     }
 }
 
-/// Sends until `stops` is true.
+/// The decisions of a producer's application about its transactions.
+type Decisions = Rc<RefCell<BTreeMap<MessageId, bool>>>;
+
+async fn end_transaction(
+    client: &Client,
+    message: MessageId,
+    commits: bool,
+    request: EndTransactionRequest,
+) {
+    let resolution =
+        if commits { TransactionResolution::Commit } else { TransactionResolution::Rollback };
+    let request = EndTransactionRequest {
+        message_id: format!("{:032X}", message.0),
+        resolution: resolution as i32,
+        ..request
+    };
+    call::<EndTransactionResponse>(client, "EndTransaction", &request, TIMEOUT_MS).await;
+}
+
+async fn answer_checks(client: Rc<Client>, decisions: Decisions) {
+    loop {
+        for told in grpc::messages::<TelemetryCommand>(&client.link.notice().await) {
+            if let Some(TelemetryPayload::RecoverOrphanedTransactionCommand(asked)) = told.command
+                && let Some(Message { topic, body, .. }) = asked.message
+                && let Some(message) = client.identify(&body)
+            {
+                let Some(commits) = decisions.borrow().get(&message).copied() else { continue };
+                let (transaction_id, source) =
+                    (asked.transaction_id, TransactionSource::SourceServerCheck as i32);
+                let request =
+                    EndTransactionRequest { topic, transaction_id, source, ..<_>::default() };
+                end_transaction(&client, message, commits, request).await;
+            }
+        }
+    }
+}
+
+/// Sends until `stops` is true. All producers share their decisions, because the broker may ask any.
 pub(crate) async fn produce(
     client: Rc<Client>,
     habits: producer::ProducerOptions,
     numbers: producer::MessageIdGenerator,
     stops: Rc<Cell<bool>>,
+    decisions: Decisions,
 ) {
     let Client { world, history, .. } = &*client;
+    if habits.kinds.contains(&MessageKind::Transaction) {
+        let topics = habits.topics.iter().filter_map(|(topic, _)| named(topic)).collect();
+        let publishing = PubSub::Publishing(Publishing { topics, ..Publishing::default() });
+        world.spawn(client.owner, keep_session(client.clone(), ClientType::Producer, publishing));
+        world.spawn(client.owner, answer_checks(client.clone(), decisions.clone()));
+    }
     while !stops.get() {
         let (message, (topic, _)) = (numbers.next(), world.pick(&habits.topics));
         let kind = world.pick(&habits.kinds);
@@ -92,8 +175,22 @@ pub(crate) async fn produce(
         for _ in 0..SEND_ATTEMPTS {
             history.note(EventKind::Sends { message, topic: topic.clone(), order_key, kind });
             match send(&client, &topic, message, kind, order_key, TIMEOUT_MS).await {
-                Ok(()) => {
+                Ok(transaction_id) => {
                     history.note(EventKind::Acknowledged { message, position: None });
+                    if kind == MessageKind::Transaction {
+                        let commits = !world.one_in(4);
+                        decisions.borrow_mut().insert(message, commits);
+                        history.note(EventKind::Decided { message, commits });
+                        let request = EndTransactionRequest {
+                            topic: named(&topic),
+                            transaction_id,
+                            ..<_>::default()
+                        };
+                        // Sometimes the broker must ask for the result.
+                        if !world.one_in(4) {
+                            end_transaction(&client, message, commits, request).await;
+                        }
+                    }
                     break;
                 }
                 Err(why) => history.note(EventKind::NotAcknowledged {
@@ -103,6 +200,7 @@ pub(crate) async fn produce(
                 }),
             }
         }
+        decisions.borrow_mut().entry(message).or_insert(false);
         world.sleep(world.between(1, habits.pause_ms)).await;
     }
 }
@@ -132,6 +230,14 @@ pub(crate) async fn receive(
         ..ReceiveMessageRequest::default()
     };
     request.invisible_duration.get_or_insert_default().seconds = INVISIBLE_SECONDS;
+    poll(client, request, poll_s).await
+}
+
+pub(super) async fn poll(
+    client: &Client,
+    mut request: ReceiveMessageRequest,
+    poll_s: i64,
+) -> Option<Vec<Message>> {
     request.long_polling_timeout.get_or_insert_default().seconds = poll_s;
     let timeout_ms = poll_s * 1000 + TIMEOUT_MS;
     let parts: Vec<ReceiveMessageResponse> =
@@ -147,6 +253,43 @@ pub(crate) async fn receive(
         }
     }
     is_served.then_some(messages)
+}
+
+/// Records a delivery. Returns the message's id, its properties, and its invisible time.
+pub(super) fn note_delivery(
+    client: &Client,
+    group: &str,
+    message: Message,
+    invisible_ms: i64,
+) -> Option<(MessageId, SystemProperties, Interval)> {
+    let system = message.system_properties.unwrap_or_default();
+    let receipt = system.receipt_handle.as_deref().unwrap_or_default();
+    let pop_time = receipt.split(' ').nth(1).and_then(|time| time.parse().ok());
+    let invisible = invisible_time(pop_time.expect("a receipt"), invisible_ms);
+    let position = (!is_retry_receipt(receipt)).then(|| Position {
+        replica_set: u8::from(!receipt.contains("broker-a")),
+        queue: system.queue_id,
+        offset: system.queue_offset.unwrap_or_default(),
+    });
+    Some((client.note_body(group, &message.body, position, Some(invisible))?, system, invisible))
+}
+
+/// Returns true if the acknowledgement is confirmed.
+pub(super) async fn acknowledge(
+    client: &Client,
+    group: &str,
+    topic: &str,
+    system: SystemProperties,
+) -> bool {
+    let entry = AckMessageEntry {
+        message_id: system.message_id,
+        receipt_handle: system.receipt_handle.unwrap_or_default(),
+        lite_topic: None,
+    };
+    let request =
+        AckMessageRequest { group: named(group), topic: named(topic), entries: vec![entry] };
+    let answer = call::<AckMessageResponse>(client, "AckMessage", &request, TIMEOUT_MS).await;
+    answer.iter().any(|answer| is_ok(answer.status.as_ref()))
 }
 
 /// Receives from the brokers of a topic in turn, until the client ends.
@@ -175,22 +318,7 @@ pub(crate) async fn consume(
         if served == brokers {
             history.note(EventKind::GroupBegins { group: group.clone(), topic: topic.clone() });
         }
-        let note = |message: Message| {
-            let system = message.system_properties.unwrap_or_default();
-            let receipt = system.receipt_handle.as_deref().unwrap_or_default();
-            let pop_time = receipt.split(' ').nth(1).and_then(|time| time.parse().ok());
-            let invisible = invisible_time(pop_time.expect("a receipt"), INVISIBLE_SECONDS * 1000);
-            let position = (!is_retry_receipt(receipt)).then(|| Position {
-                replica_set: u8::from(!receipt.contains("broker-a")),
-                queue: system.queue_id,
-                offset: system.queue_offset.unwrap_or_default(),
-            });
-            Some((
-                client.note_body(group, &message.body, position, Some(invisible))?,
-                system,
-                invisible,
-            ))
-        };
+        let note = |message| note_delivery(&client, group, message, INVISIBLE_SECONDS * 1000);
         for (id, system, invisible) in Vec::from_iter(messages.into_iter().filter_map(note)) {
             let may_fail =
                 habits.forgets_one_in > 0 && system.delivery_attempt <= Some(CONSUME_FAILURES_MAX);
@@ -201,21 +329,9 @@ pub(crate) async fn consume(
                 continue;
             }
             history.note(EventKind::Consumed { message: id, group: group.clone() });
-            let entry = AckMessageEntry {
-                message_id: system.message_id,
-                receipt_handle: system.receipt_handle.unwrap_or_default(),
-                lite_topic: None,
-            };
-            let request = AckMessageRequest {
-                group: named(group),
-                topic: named(&topic),
-                entries: vec![entry],
-            };
-            let (client, group) = (client.clone(), group.clone());
+            let (client, group, topic) = (client.clone(), group.clone(), topic.clone());
             world.spawn(client.owner, async move {
-                let answer =
-                    call::<AckMessageResponse>(&client, "AckMessage", &request, TIMEOUT_MS).await;
-                if answer.iter().any(|answer| is_ok(answer.status.as_ref())) {
+                if acknowledge(&client, &group, &topic, system).await {
                     client.note_ack(&group, id, invisible);
                 }
             });

@@ -3,6 +3,7 @@
 pub(crate) mod admin;
 pub(crate) mod auditor;
 pub mod grpc;
+pub(crate) mod grpc_push;
 pub mod link;
 pub(crate) mod nasty;
 pub(crate) mod pop;

@@ -46,6 +46,58 @@ const EVER: i64 = i64::MAX / 2;
 
 const KNOWN_FAULTS: &[KnownFault] = &[
     KnownFault {
+        name: "a slow link stops the backup",
+        seed: 249,
+        anomalies: &[FailedCommand],
+        matches: |it| it.says("Degraded(Slow): the log is not copied"),
+    },
+    KnownFault {
+        name: "archived objects stop the backup",
+        seed: 8949,
+        anomalies: &[FailedCommand],
+        matches: |it| it.says("Degraded(Archived): the log is not copied"),
+    },
+    KnownFault {
+        name: "a replica forgets the loss of its master in a restart",
+        seed: 266295645,
+        anomalies: &[SkippedMessage, OffsetConflict],
+        matches: |it| {
+            it.logged(EVER, 60_000, "to one with more records") && it.observed("without a pause")
+        },
+    },
+    KnownFault {
+        name: "a failed write causes a pause",
+        seed: 890,
+        anomalies: &[NeedlessPause],
+        matches: |it| {
+            it.logged(EVER, 0, "Input/output error")
+                && it.logged(EVER, 0, "the disk failed in the last run")
+        },
+    },
+    KnownFault {
+        name: "a crash in the first start causes a pause",
+        seed: 4369,
+        anomalies: &[NeedlessPause],
+        matches: |it| it.logged(EVER, 0, r#"consumers have seen cause="a crash""#),
+    },
+    KnownFault {
+        name: "a failed read looks like the end of a queue",
+        seed: 75948,
+        anomalies: &[StaleRead],
+        matches: |it| {
+            it.plan.faults.contains(&Fault::CallsFail) && it.is_during(Impairment::DiskFull)
+        },
+    },
+    KnownFault {
+        name: "a broker without a role answers with an old offset",
+        seed: 438,
+        anomalies: &[OffsetRewind],
+        matches: |it| {
+            // The broker first looks for a master for 2.5 s.
+            it.has(0, 0, |what| matches!(what, EventKind::OffsetRead { sent, .. } if it.violation.at - sent >= 2500))
+        },
+    },
+    KnownFault {
         name: "messages look absent during a pause",
         seed: 31,
         anomalies: &[StaleRead],
@@ -101,7 +153,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a restore gives up at errors of the bucket",
-        seed: 637,
+        seed: 339,
         anomalies: &[FailedCommand],
         matches: |it| {
             it.says("from a flaky bucket")
@@ -150,6 +202,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         anomalies: &[SkippedMessage],
         matches: |it| {
             it.plan.faults.contains(&Fault::Isolated)
+                && it.plan.brokers != BrokerTopology::Proxied
                 && it.has_network_fault(120_000, 35_000)
                 && it.has(120_000, 0, |what| matches!(what, EventKind::PauseBegins { .. }))
         },
@@ -202,11 +255,11 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "the thread for delayed messages syncs a healed block",
+        name: "a thread with deadlines syncs the log after damage or a failed read",
         seed: 4091,
         anomalies: &[Panic],
         matches: |it| {
-            it.plan.faults.contains(&Fault::FileDamage)
+            [Fault::FileDamage, Fault::CallsFail].iter().any(|fault| it.plan.faults.contains(fault))
                 && it.says("has deadlines, and waits for a sync of /store/commitlog")
         },
     },
@@ -240,7 +293,8 @@ impl Evidence<'_> {
 
     /// True during this work of the operator, and for a minute after it.
     fn is_near(&self, operation: Operation) -> bool {
-        self.has(EVER, 0, |what| *what == EventKind::Operator { operation, is_done: false })
+        // A violation has the time of the first send, and a client repeats that for up to 9 s.
+        self.has(EVER, 9000, |what| *what == EventKind::Operator { operation, is_done: false })
             && self
                 .has(60_000, EVER, |what| *what == EventKind::Operator { operation, is_done: true })
     }
@@ -264,6 +318,11 @@ impl Evidence<'_> {
         self.has(before, after, |what| {
             matches!(what, EventKind::Impaired { how: Impairment::Network, .. })
         })
+    }
+
+    fn is_during(&self, impairment: Impairment) -> bool {
+        // The answer needs a moment to reach its client.
+        self.events.iter().any(|event| matches!(event.what, EventKind::Impaired { how, ms, .. } if how == impairment && (event.at..event.at + ms + 100).contains(&self.violation.at)))
     }
 
     fn has_eviction(&self) -> bool {

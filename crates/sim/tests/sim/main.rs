@@ -4,6 +4,7 @@ mod directed;
 mod drain;
 mod identity;
 mod known_faults;
+mod marks;
 mod planted;
 mod regressions;
 mod same_seed;

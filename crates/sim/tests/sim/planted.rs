@@ -1,54 +1,60 @@
 //! Checks that the search finds all planted mistakes. Otherwise it would not find real ones either.
 
 use skua_checker::Anomaly::{self, *};
+use skua_coverage::PastBug::*;
 use skua_sim::plan::BrokerTopology::{self, *};
-use skua_sim::plan::{Fault, SimulationPlan};
+use skua_sim::plan::SimulationPlan;
 use skua_sim::planted::InjectedBug::{self, *};
 use skua_sim::run::run;
 
 use crate::known_faults;
+use crate::seeds::has_texts;
 
 /// The most histories that are run for one mistake.
 const HISTORIES_MAX: usize = 300;
 
 /// A mistake, what the checker must say, and the seed at which the search begins. To save time, it runs
-/// only the plans that have these brokers and these faults. `FROM=0` shows how long a search takes,
+/// only the plans that have these brokers and these texts. `FROM=0` shows how long a search takes,
 /// and `ONLY=NAME` searches for one mistake.
 #[rustfmt::skip]
-const MISTAKES: &[(InjectedBug, Anomaly, u64, BrokerTopology, &[Fault])] = &[
-    (LogNotSynced, LostMessage, 79, Single, &[Fault::PowerCut]),
-    (QueuesNotSynced, LostMessage, 310, Single, &[Fault::PowerCut]),
-    (AnswersBeforeFlush, LostMessage, 90, Single, &[Fault::PowerCut]),
-    (FilesOverruleLog, OffsetRewind, 2379, Single, &[Fault::KillProcess]),
-    (PullSkipsOne, SkippedMessage, 0, Single, &[]),
-    (CommitsOneMore, SkippedMessage, 70, Single, &[Fault::ConsumerRestarts]),
-    (DeliversTooEarly, EarlyDelivery, 0, Single, &[]),
-    (TimedWorkStops, SkippedMessage, 0, Single, &[]),
-    (SendBackDoesNothing, SkippedMessage, 49, Single, &[]),
-    (PopsCountAsAcknowledged, SkippedMessage, 29, Single, &[]),
-    (RegistersOnce, NoConvergence, 9, Single, &[]),
-    (SilentConnectionsStay, Unavailable, 855, Controlled, &[Fault::Partition]),
-    (FenceCoversOnlySends, TwoMasters, 165, Controlled, &[Fault::CutOff]),
-    (RefusalUndoesEarlierAttempt, TwoMasters, 23171, Pair, &[Fault::CrashInMove]),
-    (SilentBrokersStayInUse, Unavailable, 66, Proxied, &[Fault::MasterGoesDark]),
-    (AcknowledgesWrongOffset, OffsetConflict, 29, Single, &[Fault::KillProcess]),
-    (StoresTwice, DuplicateWrite, 29, Single, &[Fault::KillProcess]),
-    (AckDoesNothing, Redelivery, 29, Single, &[Fault::KillProcess]),
-    (CommitDoesNothing, OffsetRewind, 149, Single, &[Fault::KillProcess]),
-    (RefusesAfterStoring, AbortedRead, 0, Single, &[]),
-    (PopIgnoresOrder, TwoHolders, 59, Single, &[]),
-    (PopIgnoresOrder, TwoHolders, 66, Proxied, &[]),
-    (InvisibleTimeHalved, TwoHolders, 29, Single, &[]),
-    (RefusesRepairs, NoConvergence, 0, Pair, &[Fault::FileDamage]),
-    (RefusesRepairs, NoConvergence, 20267, Group, &[Fault::FileDamage, Fault::MemberReplaced]),
-    (SlowElections, Unavailable, 304, Group, &[Fault::Freeze]),
-    (SkipsAtFileEnd, SkippedMessage, 110, Single, &[]),
+const MISTAKES: &[(InjectedBug, Anomaly, u64, BrokerTopology, &str)] = &[
+    (LogNotSynced, LostMessage, 79, Single, "PowerCut"),
+    (QueuesNotSynced, LostMessage, 310, Single, "PowerCut"),
+    (AnswersBeforeFlush, LostMessage, 90, Single, "PowerCut"),
+    (FilesOverruleLog, OffsetRewind, 2379, Single, "KillProcess"),
+    (PullSkipsOne, SkippedMessage, 0, Single, ""),
+    (CommitsOneMore, SkippedMessage, 70, Single, "ConsumerRestarts"),
+    (DeliversTooEarly, EarlyDelivery, 0, Single, ""),
+    (TimedWorkStops, SkippedMessage, 0, Single, ""),
+    (SendBackDoesNothing, SkippedMessage, 49, Single, ""),
+    (PopsCountAsAcknowledged, SkippedMessage, 29, Single, ""),
+    (RegistersOnce, NoConvergence, 9, Single, ""),
+    (SilentConnectionsStay, Unavailable, 855, Controlled, "Partition"),
+    (FenceCoversOnlySends, TwoMasters, 165, Controlled, "CutOff"),
+    (RefusalUndoesEarlierAttempt, TwoMasters, 23171, Pair, "CrashInMove"),
+    (SilentBrokersStayInUse, Unavailable, 66, Proxied, "MasterGoesDark"),
+    (AcknowledgesWrongOffset, OffsetConflict, 29, Single, "KillProcess"),
+    (StoresTwice, DuplicateWrite, 29, Single, "KillProcess"),
+    (AckDoesNothing, Redelivery, 29, Single, "KillProcess"),
+    (CommitDoesNothing, OffsetRewind, 149, Single, "KillProcess"),
+    (RefusesAfterStoring, AbortedRead, 0, Single, ""),
+    (PopIgnoresOrder, TwoHolders, 59, Single, ""),
+    (PopIgnoresOrder, TwoHolders, 66, Proxied, ""),
+    (InvisibleTimeHalved, TwoHolders, 29, Single, ""),
+    (RefusesRepairs, NoConvergence, 2321, Pair, "FileDamage"),
+    (RefusesRepairs, NoConvergence, 20267, Group, "FileDamage;MemberReplaced"),
+    (SlowElections, Unavailable, 304, Group, "Freeze"),
+    (SkipsAtFileEnd, SkippedMessage, 110, Single, ""),
+    (Past(ChecksWithoutLease), LostMessage, 793_575, Controlled, "ControllersCutOff;Transaction;CheckInterval;CheckMax;fault_ms_max: 90000"),
+    (Past(SegmentsLackRestoreStart), FailedCommand, 350, Single, "ObjectStore;ExpiredStart"),
+    (Past(NoRetentionGrace), FailedCommand, 949, Single, "Retention"),
+    (Past(NoFolderOwner), TwoMasters, 339, Single, "SecondCluster"),
 ];
 
 #[test]
 fn every_planted_mistake_is_found() {
     let mut missed = Vec::new();
-    for &(mistake, anomaly, first, brokers, faults) in MISTAKES {
+    for &(mistake, anomaly, first, brokers, texts) in MISTAKES {
         if std::env::var("ONLY").is_ok_and(|only| !only.contains(&format!("{mistake:?}"))) {
             continue;
         }
@@ -59,9 +65,7 @@ fn every_planted_mistake_is_found() {
             found.any(|violation| known_faults::explain(&plan, &outcome, violation).is_none())
         };
         let plans = (skua_seeds::number("FROM").unwrap_or(first)..).map(SimulationPlan::of);
-        let plans = plans.filter(|it| {
-            it.brokers == brokers && faults.iter().all(|fault| it.faults.contains(fault))
-        });
+        let plans = plans.filter(|it| it.brokers == brokers && has_texts(it, texts));
         let mut plans = plans.take(HISTORIES_MAX).zip(1..);
         match plans.find(|(plan, _)| shows(plan, Some(mistake)) && !shows(plan, None)) {
             Some((plan, count)) => {

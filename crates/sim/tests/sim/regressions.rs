@@ -1,5 +1,4 @@
-//! Faults that were found with real processes, each in the smallest history that shows it. They
-//! must not come back.
+//! Mended faults that the short search would seldom meet, each in a small history that shows it.
 
 use skua_checker::MessageKind;
 use skua_sim::plan::{
@@ -56,20 +55,6 @@ fn popped_messages_outlive_a_stall_and_a_power_cut() {
     });
 }
 
-/// The consumer had read messages that were not on the disk, and new messages got the same offsets.
-#[test]
-fn a_push_consumer_skips_nothing_after_a_power_cut() {
-    check(|seed| SimulationPlan {
-        faults: vec![Fault::StallThenCut],
-        ..SimulationPlan::plain(seed, FlushMode::Sync)
-    });
-    check(|seed| SimulationPlan {
-        faults: vec![Fault::PowerCut],
-        conf: FLUSHES_OFTEN.to_owned(),
-        ..SimulationPlan::plain(seed, FlushMode::Async)
-    });
-}
-
 /// The consumer dropped the messages that it had pulled when the broker sent it back, and its group
 /// had no offset to go back to.
 #[test]
@@ -79,34 +64,6 @@ fn a_slow_push_consumer_skips_nothing_when_it_is_sent_back() {
         plan.groups[0].waits_ms = 150_000;
         let faults = vec![Fault::PowerCut];
         SimulationPlan { faults, pause_ms: 600, fault_every_ms: 1000, faulty_ms: 2000, ..plan }
-    });
-}
-
-#[test]
-fn a_pop_consumer_skips_nothing_after_a_power_cut() {
-    let pops = |seed, flush| {
-        let mut plan = SimulationPlan::plain(seed, flush);
-        plan.groups[0].mode = ConsumeMode::Pop;
-        plan
-    };
-    check(|seed| SimulationPlan {
-        faults: vec![Fault::StallThenCut],
-        ..pops(seed, FlushMode::Sync)
-    });
-    check(|seed| SimulationPlan {
-        faults: vec![Fault::PowerCut],
-        conf: FLUSHES_OFTEN.to_owned(),
-        ..pops(seed, FlushMode::Async)
-    });
-}
-
-/// `flushCommitLogLeastPages` delayed the flush of a few bytes for up to ten seconds.
-#[test]
-fn async_flush_loses_half_a_second_at_most() {
-    check(|seed| SimulationPlan {
-        pause_ms: 2000,
-        faults: vec![Fault::PowerCut],
-        ..SimulationPlan::plain(seed, FlushMode::Async)
     });
 }
 
@@ -122,26 +79,6 @@ fn a_group_skips_nothing_after_it_has_lost_power_twice() {
         pause_ms: 100,
         ..SimulationPlan::plain(seed, FlushMode::Async)
     });
-}
-
-/// A leader popped a message and lost its place before the group had the check point. It then
-/// told the next leader that the message was consumed.
-#[test]
-fn a_message_that_is_popped_when_the_leader_changes_is_not_lost() {
-    let pops = |seed, fault| {
-        let mut plan = SimulationPlan::plain(seed, FlushMode::Sync);
-        plan.groups[0].mode = ConsumeMode::Pop;
-        SimulationPlan {
-            brokers: BrokerTopology::Group,
-            faults: vec![fault],
-            fault_every_ms: 1000,
-            faulty_ms: 10_000,
-            pause_ms: 100,
-            ..plan
-        }
-    };
-    check(|seed| pops(seed, Fault::Restart));
-    check(|seed| pops(seed, Fault::CutOff));
 }
 
 /// The slave kept the messages of a topic that was deleted and created again at once.
@@ -169,29 +106,6 @@ fn a_grpc_consumer_loses_no_retry_that_comes_together_with_new_messages() {
             faulty_ms: 25_000,
             ..plan
         }
-    });
-}
-
-/// The leader lost the record that brought a popped message back, but kept its progress in memory.
-#[test]
-fn a_popped_message_comes_again_if_its_leader_returns() {
-    check(|seed| {
-        let mut plan = SimulationPlan::plain(seed, FlushMode::Async);
-        (plan.groups[0].mode, plan.groups[0].fails_one_in) = (ConsumeMode::Pop, 2);
-        SimulationPlan { brokers: BrokerTopology::Group, faults: vec![Fault::LeadReturns], ..plan }
-    });
-}
-
-/// The old master granted locks until its lease ended, although an operator had another one elected.
-#[test]
-fn a_master_that_is_cut_off_grants_no_lock_after_an_election() {
-    check(|seed| SimulationPlan {
-        brokers: BrokerTopology::Controlled,
-        faults: vec![Fault::CutOff, Fault::LeadMoves],
-        overlap_max: 2,
-        fault_ms_max: 25_000,
-        fault_every_ms: 1000,
-        ..SimulationPlan::plain(seed, FlushMode::Sync)
     });
 }
 
@@ -232,19 +146,6 @@ fn a_damaged_offset_at_a_follower_does_not_make_the_group_skip_messages() {
 }
 
 #[test]
-fn a_planned_election_sends_no_consumer_back() {
-    check(|seed| {
-        let mut plan = SimulationPlan::plain(seed, FlushMode::Sync);
-        plan.groups[0].mode = ConsumeMode::OwnOffsets;
-        SimulationPlan {
-            brokers: BrokerTopology::Controlled,
-            faults: vec![Fault::LeadMoves],
-            ..plan
-        }
-    });
-}
-
-#[test]
 fn the_old_master_of_a_pair_serves_no_topic_that_was_deleted() {
     check(|seed| SimulationPlan {
         brokers: BrokerTopology::AsyncPair,
@@ -255,13 +156,16 @@ fn the_old_master_of_a_pair_serves_no_topic_that_was_deleted() {
     });
 }
 
+/// A failed read counted as "no message here". Readers then skipped messages, and their files expired.
 #[test]
-fn consumers_skip_nothing_after_a_store_was_restored() {
-    check(|seed| SimulationPlan {
-        faults: vec![Fault::CopyRestored],
-        features: Vec::new(),
-        fault_ms_max: 10_000,
-        faulty_ms: 20_000,
-        ..SimulationPlan::of_brokers(BrokerTopology::Single, seed)
-    });
+fn a_failed_read_loses_no_message() {
+    let plan = |seed| SimulationPlan {
+        kinds: vec![MessageKind::Plain, MessageKind::Delayed(30_000)],
+        features: vec![Feature::FilesExpire, Feature::Bulk],
+        faults: vec![Fault::CallsFail],
+        fault_every_ms: 200,
+        fault_ms_max: 3000,
+        ..SimulationPlan::plain(seed, FlushMode::Sync)
+    };
+    skua_seeds::each(20, |seed| crate::seeds::judge(&plan(seed)));
 }

@@ -15,16 +15,30 @@ use skua_sim::run::run;
 use skua_sim::shrink::shrink;
 
 use crate::known_faults;
+use crate::marks::MarkReport;
 
 const SEEDS: u64 = 300;
 
+/// True if the printed plan has all texts. Semicolons separate them.
+pub(crate) fn has_texts(plan: &SimulationPlan, texts: &str) -> bool {
+    let printed = format!("{plan:?}");
+    texts.split(';').all(|text| printed.contains(text))
+}
+
 #[test]
 fn every_history_keeps_the_guarantees() {
+    search(SEEDS);
+}
+
+pub(crate) fn search(seeds: u64) {
+    let reached = MarkReport::default();
     let words = std::env::var("ONLY").unwrap_or_default();
-    let judged = skua_seeds::each(SEEDS, |seed| {
+    let judged = skua_seeds::each(seeds, |seed| {
         let plan = SimulationPlan::of(seed);
-        let text = format!("{plan:?}");
-        words.split(';').all(|part| text.contains(part)).then(|| judge(&plan))
+        has_texts(&plan, &words).then(|| {
+            judge(&plan);
+            reached.print_new(seed);
+        })
     });
     let count = judged.iter().flatten().count();
     assert!(count > 0, "no plan has {words:?}");

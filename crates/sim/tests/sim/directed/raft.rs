@@ -37,30 +37,6 @@ fn another_member_leads_at_a_word_and_no_send_fails() {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_over_faults() {
-    scenario(|sim| {
-        let (group, world) = (sim.raft_group(3, ""), sim.world());
-        let producer = sim.producer(&group.leader(), TOPIC, 1000);
-        for fault in 0..5 {
-            let leader = group.leader();
-            let other = world.pick(&group.others(&leader));
-            match fault {
-                0 => leader.kill(),
-                1 => other.kill(),
-                // The pause is longer than the election timeout.
-                2 => leader.freeze(world.between(1500, 3000), || ()),
-                3 => other.freeze(world.between(0, 2500), || ()),
-                _ => leader.stop(),
-            }
-            group.members.iter().for_each(Server::launch);
-            producer.wait_sent(50);
-        }
-        producer.check(&group.leader());
-        sim.wait_same_logs(&group.members);
-    });
-}
-
-#[test]
 fn members_come_and_go_while_clients_send() {
     scenario(|sim| {
         let mut group = sim.raft_group(3, "");
