@@ -184,3 +184,26 @@ fn any_damaged_bytes_of_one_member_are_healed() {
         cluster.heal_and_check(&[1, 2, 3]);
     });
 }
+
+#[test]
+fn an_intact_log_is_copied_without_repairs_and_a_kill_keeps_its_start() {
+    let mut cluster = Cluster::new(1040, 3, true);
+    cluster.move_in(1);
+    cluster.start_all();
+    let leader = elected(&mut cluster);
+    for _ in 0..150 {
+        cluster.send(leader);
+        cluster.run(20);
+    }
+    assert_eq!(cluster.cold_reads, 0, "a repair counts as a read");
+
+    let empty = leader % 3 + 1;
+    cluster.crash(empty, CrashKind::Process);
+    cluster.lose_store(empty, false);
+    cluster.start(empty);
+    cluster.run_until(10_000, "the first piece", |cluster| store(cluster, empty).appended().0 > 0);
+    cluster.crash(empty, CrashKind::Process);
+    cluster.start(empty);
+    assert_eq!(store(&cluster, empty).min_physical_offset(), PhysicalOffset(0));
+    cluster.heal_and_check(&[1, 2, 3]);
+}

@@ -1,6 +1,7 @@
 //! Random and damaged bytes on the connections between members.
 
 use skua_raft::PeerId;
+use skua_store::disk::CrashKind;
 
 use crate::cluster::Cluster;
 use crate::elected;
@@ -94,4 +95,41 @@ fn an_offer_of_a_log_without_committed_records_is_ignored() {
     receive(&mut cluster, leader, follower, &frame);
     assert_eq!(status(&cluster).confirmed, before.confirmed);
     cluster.heal_and_check(&[1, 2, 3]);
+}
+
+#[test]
+fn a_member_leaves_only_for_a_change_that_is_newer_than_its_own() {
+    let (mut cluster, leader) = recorded(53);
+    let follower = leader % 3 + 1;
+    let mut seen = cluster.seen.take().expect("recorded").into_iter();
+    let (.., mut frame) =
+        seen.rfind(|(from, to, _)| (*from, *to) == (leader, follower)).expect("a frame");
+    for (at, removed_by) in [(0_u64, None), (1000, Some(PeerId(leader)))] {
+        // The frame `Removed`.
+        frame[5] = 10;
+        frame.splice(BODY_AT.., at.to_be_bytes());
+        frame[CRC_AT - 4..CRC_AT].copy_from_slice(&8_u32.to_be_bytes());
+        seal(&mut frame);
+        receive(&mut cluster, leader, follower, &frame);
+        let member = cluster.nodes[&follower].incarnation.as_ref().expect("it lives");
+        assert_eq!(member.group.status().removed_by, removed_by);
+    }
+}
+
+/// Only the answer can show that the store is an old copy.
+#[test]
+fn a_member_with_an_intact_store_asks_for_its_last_incarnation_at_once() {
+    const ASK_LAST_INCARNATION: u8 = 11;
+    let (mut cluster, leader) = recorded(54);
+    let follower = leader % 3 + 1;
+    cluster.crash(follower, CrashKind::Process);
+    cluster.seen = Some(Vec::new());
+    cluster.start(follower);
+    cluster.run(300);
+    let seen = cluster.seen.take().expect("recorded");
+    assert!(
+        seen.iter().any(
+            |(from, _, frame)| *from == follower && frame.get(5) == Some(&ASK_LAST_INCARNATION)
+        )
+    );
 }

@@ -61,7 +61,7 @@ fn a_leader_whose_process_dies_is_followed_at_once() {
         let at = cluster.now;
         elected(&mut cluster);
         let took = cluster.now - at;
-        assert!(took < 250, "elected after {took} ms, the least timeout is 300");
+        assert!(took < 125, "elected after {took} ms, the least timeout is 300");
     }
     cluster.heal_and_check(&[1, 2, 3]);
 }

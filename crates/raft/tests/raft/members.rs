@@ -305,3 +305,22 @@ fn a_follower_far_behind_is_sent_what_is_on_the_disk_alone() {
     assert!(cluster.cold_reads > before + 5, "{} reads", cluster.cold_reads);
     cluster.heal_and_check(&[1, 2, 3]);
 }
+
+#[test]
+fn a_change_of_members_stays_in_the_log_of_a_killed_member() {
+    let mut cluster = Cluster::new(49, 3, true);
+    cluster.checkpoints = false;
+    cluster.start_all();
+    let leader = elected(&mut cluster);
+    let follower = leader % 3 + 1;
+    assert!(cluster.send(leader));
+    cluster.run(500);
+    change(&mut cluster, MembershipChange::AddLearner(cluster::peer(4)));
+    cluster.run(500);
+    let last = |cluster: &Cluster, id| {
+        cluster.nodes[&id].incarnation.as_ref().expect("it lives").group.status().last
+    };
+    cluster.crash(follower, CrashKind::Process);
+    cluster.start(follower);
+    assert_eq!(last(&cluster, follower), last(&cluster, leader));
+}

@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex};
 
 use crate::common::{NOW, dispatch_all, entries, message, messages, open, small_options};
 use skua_protocol::properties::Properties;
-use skua_protocol::record::{NewRecord, PeekedRecord, Record, next};
+use skua_protocol::record::{FLAG_INNER_BATCH, NewRecord, PeekedRecord, Record, next};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::WorkerKind;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
-use skua_store::inspect::StoreDirectory;
+use skua_store::inspect::{Severity, StoreDirectory};
 use skua_store::{
     AppendError, BoundaryType, Disk, ExtraFilters, FileSize, ReadLimits, ReadStatus, RealDisk,
     SCHEDULE_TOPIC, Store, StoreOptions,
@@ -582,5 +582,67 @@ fn of_many_records_those_come_that_are_wanted() {
         let expected: Vec<_> =
             (0..count).filter(|n| n % 10 == 7).map(|n| format!("{n:03}")).collect();
         assert_eq!(seen, expected, "{topic}");
+    }
+}
+
+#[test]
+fn verify_takes_a_cut_checkpoint_or_table_for_damage_but_not_a_cut_backup() {
+    for (name, severity) in [
+        ("checkpoint", Severity::Damage),
+        ("config/topics.json", Severity::Damage),
+        ("config/topics.json.bak", Severity::Note),
+    ] {
+        let (disk, path) = (SimDisk::new(1), Path::new("/store").join(name));
+        let store = open(&disk);
+        store.append(&message("TopicA", 0, b"x"), NOW).expect("nothing fails");
+        store.close().expect("nothing fails");
+        disk.write_whole(&path, b"{").expect("writable");
+        let directory = StoreDirectory::open(small_options(), Arc::new(disk)).expect("readable");
+        let mut found = Vec::new();
+        directory
+            .verify(&mut |finding| found.push((finding.path, finding.severity)))
+            .expect("readable");
+        assert!(found.contains(&(path, severity)), "{name}: {found:?}");
+    }
+}
+
+#[test]
+fn a_closed_store_refuses_appends() {
+    let store = open(&SimDisk::new(1));
+    let end = store.append(&message("TopicA", 0, b"x"), NOW).expect("nothing fails").end;
+    store.close().expect("nothing fails");
+    assert!(store.append(&message("TopicA", 0, b"late"), NOW).is_err());
+    assert_eq!(store.appended(), end);
+}
+
+#[test]
+fn only_an_inner_batch_loses_the_queue_offset_that_its_sender_gave() {
+    let store = open(&SimDisk::new(1));
+    let ends = [0, FLAG_INNER_BATCH].map(|sys_flag| {
+        let record = NewRecord {
+            sys_flag,
+            properties: b"INNER_BASE\x017\x02",
+            ..message("TopicA", 0, b"x")
+        };
+        store.append(&record, NOW).expect("nothing fails").end.0
+    });
+    assert_eq!(ends[1] - ends[0], ends[0] - "INNER_BASE=7;".len() as u64);
+}
+
+#[test]
+fn records_of_a_failed_sync_are_durable_after_the_next_start() {
+    for seed in 0..10 {
+        let disk = SimDisk::new(seed);
+        let store = open(&disk);
+        store.append(&message("TopicA", 0, b"synced"), NOW).expect("nothing fails");
+        store.flush().expect("nothing fails");
+        store.append(&message("TopicA", 0, &[b'x'; 1500]), NOW).expect("nothing fails");
+        disk.set_faults(DiskFaults { sync_fails_in: Some(0), ..DiskFaults::default() });
+        assert!(store.flush_now().is_err());
+        assert!(store.close().is_err());
+        disk.reboot(CrashKind::Process);
+        open(&disk).close().expect("nothing fails");
+        disk.reboot(CrashKind::Power);
+        assert_eq!(messages(&open(&disk), "TopicA", 0).len(), 2, "seed {seed}");
     }
 }

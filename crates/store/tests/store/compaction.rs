@@ -9,7 +9,7 @@ use skua_protocol::record::NewRecord;
 use skua_protocol::{Millis, QueueId};
 use skua_seeds::Random;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
-use skua_store::{ReadLimits, RetentionPolicy, Store, StoreOptions};
+use skua_store::{ExtraFilters, ReadLimits, RetentionPolicy, Store, StoreOptions};
 
 const TOPIC: &str = "Compacted";
 const SEEDS: u64 = 1000;
@@ -143,6 +143,19 @@ fn only_the_latest_of_each_key_is_served_and_stays_when_the_log_expires() {
     store.checkpoint_due(Millis(NOW.0 + 70_000));
     store.files_due(Millis(NOW.0 + 70_000));
     assert_eq!(offsets(&store), latest(&model));
+    for (by_entry, by_record) in [(true, false), (false, true)] {
+        let more = ExtraFilters { bits: None, record: Some(&mut |_| by_record) };
+        let limits = ReadLimits { max_messages: 32 };
+        let read = store.read_filtered(
+            TOPIC,
+            QueueId(0),
+            offsets(&store)[0],
+            limits,
+            &mut |_| by_entry,
+            more,
+        );
+        assert_eq!(read.count, 0, "a message must pass both filters");
+    }
     // A new message is served at once. The message that it replaces is removed in the next round.
     model.send(&store, &disk, &mut random);
     dispatch_all(&store);

@@ -196,3 +196,15 @@ fn the_log_of_another_store_is_refused_until_the_checkpoint_is_deleted() {
         assert_eq!(messages(&open(&disk, mixed), "TopicA", 0).len(), count);
     }
 }
+
+#[test]
+fn the_flushed_offset_alone_shows_that_a_log_is_missing() {
+    let disk = SimDisk::new(1);
+    let store = Store::open(small_options(), Arc::new(disk.clone()), Millis(0)).expect("opens");
+    store.append(&message("TopicA", 0, b"x"), Millis(0)).expect("nothing fails");
+    store.close().expect("nothing fails");
+    for dir in ["/store/commitlog", "/store/consumequeue"] {
+        disk.remove_dir(Path::new(dir)).expect("nothing fails");
+    }
+    assert!(refusal(&disk, small_options()).contains("there is no commit log"));
+}

@@ -344,3 +344,25 @@ fn a_real_disk_fills_refuses_serves_reads_and_recovers() {
     let store = Store::open(options, Arc::new(RealDisk), now).expect("the store opens");
     assert_eq!(messages(&store, "TopicA", 0).len(), found.len());
 }
+
+#[test]
+fn a_batch_queue_without_its_first_files_keeps_its_offsets_in_a_restart() {
+    let disk = SimDisk::new(1);
+    disk.set_time(NOW);
+    let open = |now| {
+        let options = StoreOptions {
+            retention: rules(),
+            batch_topics: vec!["Batch".to_owned()],
+            ..small_options()
+        };
+        Store::open(options, Arc::new(disk.clone()), now).expect("the store opens")
+    };
+    let store = open(NOW);
+    fill(&store, "Batch", 0, 12, NOW);
+    fill(&store, "Other", 0, 30, NOW);
+    let now = tend(&store, NOW.plus(73 * HOUR));
+    assert_eq!(files(&disk, "/store/batchconsumequeue/Batch/0"), [460]);
+    store.close().expect("closed");
+    let receipt = open(now).append(&message("Batch", 0, b"next"), now).expect("stored");
+    assert_eq!(receipt.queue_offset, QueueOffset(12));
+}

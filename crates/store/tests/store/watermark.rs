@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 
 use crate::common::{NOW, message, messages, small_options};
 use skua_protocol::{PhysicalOffset, QueueId};
@@ -31,6 +31,7 @@ fn readers_see_what_is_confirmed_and_waiters_hear() {
     let store = open(&disk, 0);
     let refused = store.append(&message("TopicA", 0, b"early"), NOW);
     assert!(matches!(refused, Err(AppendError::Copy)));
+    assert!(!store.takes_appends());
     let (epoch, begin) = store.open_appends().expect("nothing is behind");
     let one = store.append(&message("TopicA", 0, b"one"), NOW).expect("stored");
     let two = store.append(&message("TopicA", 0, b"two"), NOW).expect("stored");
@@ -180,4 +181,36 @@ fn whether_a_broker_leads_still_is_answered_within_its_epoch_alone() {
     // Another broker may have been leader in between.
     assert!(matches!(second.as_mut().poll(&mut context), Poll::Ready(Err(_))));
     assert!(matches!(old.as_mut().poll(&mut context), Poll::Ready(Err(_))));
+}
+
+#[test]
+fn a_dropped_check_of_leadership_frees_its_task() {
+    struct Task(std::sync::atomic::AtomicBool);
+    impl Wake for Task {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, std::sync::atomic::Ordering::SeqCst);
+        }
+    }
+    let store = open(&SimDisk::new(1), 0);
+    let (epoch, _) = store.open_appends().expect("nothing is behind");
+    let task = Arc::new(Task(false.into()));
+    {
+        let waker = Waker::from(Arc::clone(&task));
+        let check = pin!(store.confirm_leadership(epoch));
+        assert!(check.poll(&mut Context::from_waker(&waker)).is_pending());
+    }
+    assert_eq!(Arc::strong_count(&task), 1);
+}
+
+#[test]
+fn a_watermark_inside_a_record_shows_the_records_before_it() {
+    let store = crate::common::open(&SimDisk::new(1));
+    store.show_until(Some(PhysicalOffset(0)));
+    let ends =
+        [(); 5].map(|()| store.append(&message("TopicA", 0, b"x"), NOW).expect("stored").end);
+    for (before, end) in ends.into_iter().enumerate() {
+        store.show_until(Some(PhysicalOffset(end.0 - 1)));
+        dispatch(&store);
+        assert_eq!(bodies(&store).len(), before);
+    }
 }

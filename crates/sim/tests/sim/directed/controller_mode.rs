@@ -341,3 +341,34 @@ fn a_negative_epoch_from_the_controller_is_refused() {
         cluster.wait_in_sync(2);
     });
 }
+
+#[test]
+fn a_killed_master_is_replaced_before_its_heartbeat_times_out() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let [master, slave] = &cluster.brokers[..] else { unreachable!() };
+        assert_eq!(cluster.controller.logged("master elected"), 1);
+        master.kill();
+        sim.within(1000, "the election", || cluster.master().as_ref() == Some(slave));
+    });
+}
+
+#[test]
+fn a_stopping_master_stays_in_the_route_until_its_successor_registers() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let [master, slave] = &cluster.brokers[..] else { unreachable!() };
+        let name_server = sim.first_name_server();
+        sim.until("the route", || name_server.id_of(master) == Some(0));
+        let producer = sim.producer(master, TOPIC, 30_000);
+        producer.wait_sent(2);
+        sim.cut(slave, &name_server);
+        let broker = master.inside().broker;
+        master.begin_stop();
+        sim.within(5000, "the successor's address", || {
+            !broker.is_master() && broker.master_address().is_some()
+        });
+        sim.sleep(500);
+        assert_eq!(name_server.id_of(master), Some(0));
+    });
+}

@@ -1349,3 +1349,36 @@ fn a_reset_of_many_queues_ends_with_a_small_cache_and_is_audited() {
         assert!(broker.read_text("/store/config/changes.log").contains("reset"));
     });
 }
+
+#[test]
+fn steady_small_messages_share_one_tail() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(ObjectSizes::default()));
+        let broker = sim.broker(&keys("tieredStoreCopyMillis=60000"));
+        for _ in 0..10 {
+            broker.send_many(TOPIC, 1, 10);
+            sim.sleep(2000);
+        }
+        assert!(sim.object_stores().at(URL).paths(".tail").len() <= 1);
+    });
+}
+
+#[test]
+fn an_old_copy_of_a_store_does_not_continue_a_tail_that_its_log_lacks() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(ObjectSizes::default()));
+        let broker = sim.broker(&keys(""));
+        broker.send_many(TOPIC, 1, 10);
+        wait_copied(sim, &broker);
+        broker.stop();
+        let old = broker.files("/store");
+        for count in [9, 2] {
+            broker.restore(&old);
+            broker.start();
+            broker.send_many(TOPIC, count, 1000);
+            wait_copied(sim, &broker);
+            broker.stop();
+        }
+        assert_eq!(broker.verify_backup(), (2, vec![]));
+    });
+}

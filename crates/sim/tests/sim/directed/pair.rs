@@ -240,3 +240,13 @@ fn a_slave_gets_each_table_of_its_master_and_most_within_a_second() {
         assert!(took[took.len() / 2] < 1000, "{took:?}");
     });
 }
+
+#[test]
+fn a_slave_with_async_flush_acknowledges_without_its_disk() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("SYNC_MASTER", "");
+        master.wait_send(TOPIC);
+        slave.stall_disk("/store/commitlog", 20_000);
+        assert_eq!(master.send(TOPIC), Success);
+    });
+}

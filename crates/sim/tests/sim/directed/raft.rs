@@ -200,3 +200,10 @@ fn a_leader_whose_disk_is_full_hands_over() {
         sim.wait_same_logs(&group.members);
     });
 }
+
+#[test]
+fn a_group_of_two_warns_of_its_size() {
+    scenario(|sim| {
+        sim.raft_group(2, "").leader().wait_logged("a group of two survives no failure")
+    });
+}

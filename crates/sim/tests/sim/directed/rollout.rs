@@ -186,3 +186,12 @@ fn a_member_leaves_a_stranger_when_dns_has_the_right_address_again() {
         sim.within(10_000, "the member's return", || members[2].is_ready());
     });
 }
+
+#[test]
+fn a_member_refuses_itself_if_dns_gives_its_address_to_another_member() {
+    scenario(|sim| {
+        sim.first_name_server();
+        ["m0", "m1"].into_iter().for_each(|name| sim.set_name(name, host(0)));
+        named_member(sim, 0, 2, "").wait_logged("cannot connect to itself");
+    });
+}

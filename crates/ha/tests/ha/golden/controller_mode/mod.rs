@@ -143,3 +143,11 @@ fn both_dialects_copy_the_log_and_find_where_logs_part() {
     let newer = EpochLinkOptions { master_epoch: 6, ..epoch_rules(epochs_until(0), false) };
     assert_eq!(run(2290, newer), Err(LinkError::StaleMasterEpoch { master: 5, known: 6 }));
 }
+
+#[test]
+fn an_empty_slave_of_java_gets_the_log_from_its_first_kept_file() {
+    let log = LogRange { min: MASTER.file_size, end: 3 * MASTER.file_size + 100 };
+    let mut link = MasterLink::new(MASTER, 0, NOW).with_epochs(epochs_until(log.end));
+    link.received(&stream(&FIRST, "s2m")[..28], log, NOW);
+    assert_eq!(link.requested(), Some(log.min));
+}

@@ -405,3 +405,16 @@ fn a_record_that_expires_while_the_scrub_fetches_it_does_not_count_as_damaged() 
     let changes: [fn(&Store); 2] = [|_| {}, expire];
     assert_eq!(changes.map(|change| damaged_after(scrub, &answers, change)), [1, 0]);
 }
+
+#[test]
+fn a_short_file_without_checksums_does_not_stop_the_start() {
+    let disk = SimDisk::new(0);
+    let brokers = Brokers { mode: Mode::Pair, disks: vec![disk.clone()], network: Arc::default() };
+    let open = || brokers.open(0, brokers.options(0, 0)).expect("it opens");
+    let truth = Store::open(plain_options(), Arc::new(SimDisk::new(0)), NOW).expect("it opens");
+    truth.append(&message("Topic", 0, &[b'x'; 6000]), NOW).expect("stored");
+    replicate(&truth, &open(), true);
+    disk.reboot(CrashKind::Process);
+    disk.write_whole(&log_file(FILE), &[0; 100]).expect("written");
+    assert_eq!(open().appended(), truth.appended());
+}
